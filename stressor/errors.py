@@ -27,7 +27,7 @@ class ExitCode(IntEnum):
     TERMINATED = 143
 
 
-MEANINGS: Mapping[ExitCode, str] = MappingProxyType(
+EXIT_CODE_DESCRIPTIONS: Mapping[ExitCode, str] = MappingProxyType(
     {
         ExitCode.PASS: "passed, or every host is proven clean",
         ExitCode.INTERNAL: "unexpected error, or a bug",
@@ -58,9 +58,9 @@ class ConfigError(StressorError):
 
     exit_code = ExitCode.USAGE
 
-    def __init__(self, mistakes: tuple[str, ...]) -> None:
-        super().__init__("\n".join(mistakes))
-        self.mistakes = mistakes
+    def __init__(self, problems: tuple[str, ...]) -> None:
+        super().__init__("\n".join(problems))
+        self.problems = problems
 
 
 class Refused(StressorError):

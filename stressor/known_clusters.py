@@ -6,37 +6,37 @@
 from pathlib import Path
 
 from stressor.errors import ConfigError
-from stressor.lifeline import path_of, replace_file
+from stressor.lifeline import get_lifeline_path, replace_file
 from stressor.model import Inventory
 
 
-def file_of(state: Path, cluster: str) -> Path:
+def get_uid_path(state: Path, cluster: str) -> Path:
     """Raises ConfigError if the name is not a valid file name."""
-    return path_of(state, cluster).with_suffix(".uid")
+    return get_lifeline_path(state, cluster).with_suffix(".uid")
 
 
-def known_uid(state: Path, cluster: str) -> str | None:
+def read_known_uid(state: Path, cluster: str) -> str | None:
     """Return the stored UID, or None on first use. Raises ConfigError if the file is unreadable or empty."""
-    path = file_of(state, cluster)
+    path = get_uid_path(state, cluster)
     try:
-        words = path.read_text("ascii", "replace").split()
+        fields = path.read_text("ascii", "replace").split()
     except FileNotFoundError:
         return None
     except OSError as error:
         raise ConfigError((f"{path}: cannot be read: {error.strerror}",)) from error
-    if len(words) != 1 or not words[0].isprintable():
+    if len(fields) != 1 or not fields[0].isprintable():
         raise ConfigError((f"{path}: damaged. Remove it and set stressor_cluster_uid in the inventory.",))
-    return words[0]
+    return fields[0]
 
 
-def first_uid(state: Path, site: Inventory) -> str | None:
+def read_uid_unless_pinned(state: Path, inventory: Inventory) -> str | None:
     """Return the stored UID, or None if the inventory pins the UID itself."""
-    return None if site.cluster_uid else known_uid(state, site.cluster)
+    return None if inventory.cluster_uid else read_known_uid(state, inventory.cluster)
 
 
-def remember(state: Path, cluster: str, uid: str) -> None:
+def write_known_uid(state: Path, cluster: str, uid: str) -> None:
     """Store the UID. Raises ConfigError if the write fails."""
-    path = file_of(state, cluster)
+    path = get_uid_path(state, cluster)
     try:
         replace_file(path, f"{uid}\n".encode("ascii", "replace"))
     except OSError as error:

@@ -19,7 +19,7 @@ from stressor.errors import ExitCode, StressorError
 if TYPE_CHECKING:
     from click.shell_completion import CompletionItem
 
-VERBS: Mapping[str, tuple[str, str]] = MappingProxyType(
+COMMANDS: Mapping[str, tuple[str, str]] = MappingProxyType(
     {
         "abort": ("stressor.cli.abort:abort", "Stop all load over SSH and verify that it is gone"),
         "changepoints": (
@@ -79,56 +79,56 @@ VERBS: Mapping[str, tuple[str, str]] = MappingProxyType(
         "watch": ("stressor.cli.watch:watch", "Follow a run live in the terminal or a browser"),
     }
 )
-FOR_ABORT = frozenset({"stop", "kill", "cancel", "halt"})
+ABORT_SYNONYMS = frozenset({"stop", "kill", "cancel", "halt"})
 """Unknown commands for which `abort` is suggested."""
 
-DESCRIPTORS = 65536
+MAX_DESCRIPTORS = 65536
 """Enough for thousands of hosts. The hard limit may be a billion, and some children close every descriptor below it."""
 
 
-class Verbs(click.Group):
+class LazyCommandGroup(click.Group):
     """A command group that imports its commands on use."""
 
     def list_commands(self, ctx: click.Context) -> list[str]:
-        return sorted(VERBS)
+        return sorted(COMMANDS)
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
-        if cmd_name not in VERBS:
+        if cmd_name not in COMMANDS:
             return None
-        module, _, name = VERBS[cmd_name][0].partition(":")
-        found = getattr(importlib.import_module(module), name)
-        assert isinstance(found, click.Command)
+        module, _, name = COMMANDS[cmd_name][0].partition(":")
+        command = getattr(importlib.import_module(module), name)
+        assert isinstance(command, click.Command)
         if ctx.resilient_parsing:
-            from stressor.cli.completing import offer_files
+            from stressor.cli.completing import enable_file_completion
 
-            offer_files(found)
-        return found
+            enable_file_completion(command)
+        return command
 
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
-        if args[0] not in VERBS and not ctx.resilient_parsing:
+        if args[0] not in COMMANDS and not ctx.resilient_parsing:
             import difflib
 
-            meant = ["abort"] if args[0] in FOR_ABORT else difflib.get_close_matches(args[0], VERBS)
-            ctx.fail(f"No such command {args[0]!r}.{f' Did you mean {meant[0]}?' if meant else ''}")
+            suggestions = ["abort"] if args[0] in ABORT_SYNONYMS else difflib.get_close_matches(args[0], COMMANDS)
+            ctx.fail(f"No such command {args[0]!r}.{f' Did you mean {suggestions[0]}?' if suggestions else ''}")
         # abort imports little and prints its first line itself.
-        if ctx.resilient_parsing or args[0] == "abort" or not _is_watched():
+        if ctx.resilient_parsing or args[0] == "abort" or not _is_interactive():
             return super().resolve_command(ctx, args)
         # Imports can take a second, so show immediately that the command has started.
-        _show(f"{args[0]} ...")
+        _print_if_writable(f"{args[0]} ...")
         try:
             return super().resolve_command(ctx, args)
         finally:
-            _show("\r\x1b[K")
+            _print_if_writable("\r\x1b[K")
 
     def shell_complete(self, ctx: click.Context, incomplete: str) -> "list[CompletionItem]":
         """Complete command names without importing every command, which would take seconds."""
         from click.shell_completion import CompletionItem
 
-        names = (name for name in sorted(VERBS) if name.startswith(incomplete))
-        verbs = [CompletionItem(name, help=VERBS[name][1]) for name in names]
-        return [*verbs, *click.Command.shell_complete(self, ctx, incomplete)]
+        names = (name for name in sorted(COMMANDS) if name.startswith(incomplete))
+        commands = [CompletionItem(name, help=COMMANDS[name][1]) for name in names]
+        return [*commands, *click.Command.shell_complete(self, ctx, incomplete)]
 
     def invoke(self, ctx: click.Context) -> object:
         """Run the subcommand and turn unexpected exceptions into a short error message."""
@@ -147,14 +147,14 @@ class Verbs(click.Group):
         except Exception as error:
             if ctx.params["debug"]:
                 raise
-            raise StressorError(_unforeseen(error)) from error
+            raise StressorError(_describe_unexpected_error(error)) from error
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         with formatter.section("Commands"):
-            formatter.write_dl([(name, VERBS[name][1]) for name in sorted(VERBS)])
+            formatter.write_dl([(name, COMMANDS[name][1]) for name in sorted(COMMANDS)])
 
 
-@click.group(cls=Verbs, context_settings={"help_option_names": ["-h", "--help"]})
+@click.group(cls=LazyCommandGroup, context_settings={"help_option_names": ["-h", "--help"]})
 @click.version_option(__version__)
 @click.option(
     "-c",
@@ -188,23 +188,23 @@ def stressor(
     if config is not None:
         # Subcommands and their child processes read it from the environment.
         os.environ["STRESSOR_CONFIG"] = os.path.abspath(config)
-    ctx.obj = {"log_file": log_file, "log_level": _log_level(verbose, quiet)}
+    ctx.obj = {"log_file": log_file, "log_level": _select_log_level(verbose, quiet)}
 
 
-def _is_watched() -> bool:
+def _is_interactive() -> bool:
     """Return whether stdout and stderr are a terminal that can erase a line."""
     is_plain = os.environ.get("TERM", "dumb") == "dumb" or os.environ.get("CI")
-    return not is_plain and all(one and one.isatty() for one in (sys.stdout, sys.stderr))
+    return not is_plain and all(stream and stream.isatty() for stream in (sys.stdout, sys.stderr))
 
 
-def _show(text: str) -> None:
+def _print_if_writable(text: str) -> None:
     """Print to stderr unless it would block: `recover` must not wait for a paused terminal."""
     with contextlib.suppress(OSError):
         if select.select((), (2,), (), 0.0)[1]:
             print(text, end="", file=sys.stderr, flush=True)
 
 
-def _log_level(verbose: int, quiet: bool) -> str | None:
+def _select_log_level(verbose: int, quiet: bool) -> str | None:
     """Return the log level name, or None if no option was given. Uses strings to avoid importing the logging module."""
     if verbose and quiet:
         raise click.UsageError("--verbose and --quiet cannot be used together")
@@ -213,7 +213,7 @@ def _log_level(verbose: int, quiet: bool) -> str | None:
     return (None, "info", "debug")[min(verbose, 2)]
 
 
-def _unforeseen(error: Exception) -> str:
+def _describe_unexpected_error(error: Exception) -> str:
     """Describe the error, its location and what to do."""
     import traceback
 
@@ -230,36 +230,36 @@ def _unforeseen(error: Exception) -> str:
 
 def kubectl_plugin() -> None:
     """Entry point of `kubectl stressor`, installed as kubectl-stressor."""
-    main(called="kubectl stressor")
+    main(prog_name="kubectl stressor")
 
 
-def main(argv: Sequence[str] | None = None, called: str = "stressor") -> None:
+def main(argv: Sequence[str] | None = None, prog_name: str = "stressor") -> None:
     """Run the command line. A StressorError exits with its code, any other error with 1."""
     raise_descriptor_limit()
     try:
-        stressor.main(args=None if argv is None else list(argv), prog_name=called)
+        stressor.main(args=None if argv is None else list(argv), prog_name=prog_name)
     except StressorError as error:
         # Escape control characters, which may come from a host. A closed terminal must not change the exit code.
-        told = "".join(c if c.isprintable() or c == "\n" else ascii(c)[1:-1] for c in str(error))
+        message = "".join(c if c.isprintable() or c == "\n" else ascii(c)[1:-1] for c in str(error))
         with contextlib.suppress(OSError):
-            print(f"stressor: {told}", file=sys.stderr)
+            print(f"stressor: {message}", file=sys.stderr)
         sys.exit(int(error.exit_code))
     finally:
-        _let_go(sys.stdout)
-        _let_go(sys.stderr)
+        _flush_or_discard(sys.stdout)
+        _flush_or_discard(sys.stderr)
 
 
 def raise_descriptor_limit() -> None:
     """Raise the open-file limit up to MAX_DESCRIPTORS. The usual limit is 1024, and OpenSSH uses three per host."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    wanted = DESCRIPTORS if hard == resource.RLIM_INFINITY else min(hard, DESCRIPTORS)
+    wanted = MAX_DESCRIPTORS if hard == resource.RLIM_INFINITY else min(hard, MAX_DESCRIPTORS)
     if soft != resource.RLIM_INFINITY and soft < wanted:
         # A refusal must not stop an abort.
         with contextlib.suppress(OSError, ValueError):
             resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, hard))
 
 
-def _let_go(stream: TextIO | None) -> None:
+def _flush_or_discard(stream: TextIO | None) -> None:
     """Flush the stream, or redirect it to /dev/null. If the flush at exit fails, Python changes the exit code
     to 120."""
     if stream is None:

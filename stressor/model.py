@@ -123,11 +123,11 @@ class Inventory:
     ceph_cluster_id: str | None = None
     source_path: str = ""
 
-    def with_role(self, role: Role) -> tuple[Host, ...]:
+    def list_hosts_with_role(self, role: Role) -> tuple[Host, ...]:
         """Return the hosts with `role`, in inventory order."""
         return tuple(host for host in self.hosts if role in host.roles)
 
-    def host(self, name: str) -> Host:
+    def get_host(self, name: str) -> Host:
         """Return the host called `name`. Raises KeyError."""
         for host in self.hosts:
             if host.name == name:
@@ -166,7 +166,7 @@ class Gate:
     action: GateAction = GateAction.STOP
 
 
-class Subject(StrEnum):
+class SignalSubject(StrEnum):
     """The component that a signal measures, which determines the hosts that must report it."""
 
     ETCD = "etcd"
@@ -179,7 +179,7 @@ class SignalSpec:
     """A signal definition. The name ends in the unit. A signal is stale after 3 × `period_s`."""
 
     name: str
-    subject: Subject
+    subject: SignalSubject
     period_s: float
     meaning: str
 
@@ -236,7 +236,7 @@ class Toleration:
 
 @wire.names("blocks seed share move_leader")
 @dataclass(frozen=True, slots=True)
-class Turns:
+class BlockDesign:
     """A randomised block design: the same load on each node alone and on all nodes together.
 
     `seed` determines the order within each of the `blocks`. `share` holds the per-node parameters that keep the total
@@ -252,22 +252,22 @@ class Turns:
 
 @wire.names("params said")
 @dataclass(frozen=True, slots=True)
-class Level:
+class SoakLevel:
     """Soak parameters derived from an earlier run. `explanation` gives their source, or why there are none."""
 
     params: Mapping[str, ParamValue]
-    said: str
+    explanation: str
 
 
 @wire.names("name kind needs stands_on")
 @dataclass(frozen=True, slots=True)
-class Later:
+class DeferredPhase:
     """A phase that is deferred to a follow-up run."""
 
     name: str
     kind: str
     needs: tuple[str, ...] = ()
-    stands_on: tuple[str, ...] = ()
+    depends_on: tuple[str, ...] = ()
 
 
 @wire.names(
@@ -299,9 +299,9 @@ class Phase:
     needs: tuple[str, ...] = ()
     params: Mapping[str, ParamValue] = field(default_factory=dict)
     steps: tuple[Mapping[str, ParamValue], ...] = ({},)
-    turns: Turns | None = None
-    stands_on: tuple[str, ...] = ()
-    levels: tuple[Level, ...] = ()
+    turns: BlockDesign | None = None
+    depends_on: tuple[str, ...] = ()
+    levels: tuple[SoakLevel, ...] = ()
     tolerations: tuple[Toleration, ...] = ()
     control_plane_nodes: tuple[str, ...] = ()
 
@@ -445,7 +445,7 @@ class Plan:
     needs: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     storage_apart: Mapping[str, str] = field(default_factory=dict)
     members: tuple[str, ...] = ()
-    later: tuple[Later, ...] = ()
+    deferred: tuple[DeferredPhase, ...] = ()
     levels: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
 
 
@@ -495,7 +495,7 @@ class HostProof:
     detail: str = ""
     cause: str = ""
     late_s: float | None = None
-    instead: tuple[str, ...] | None = None
+    other_runs: tuple[str, ...] | None = None
     uptime_s: float | None = None
 
 

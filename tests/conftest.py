@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from hypothesis import settings
 
-from tests.lab.bed import Bed
+from tests.lab.bed import LabHarness
 from tests.provenance import collect_provenance
 from tests.tiers import DEFAULT_PROFILE, mark_compat_tests, rank_by_lab_profile
 
@@ -31,7 +31,7 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> Generator[None]:
 
 
 @pytest.fixture(scope="session")
-def lab() -> Bed:
+def lab() -> LabHarness:
     """Start and heal the lab. It stays up for later tests."""
     for words in (
         ("up", "--profile", DEFAULT_PROFILE),
@@ -39,7 +39,7 @@ def lab() -> Bed:
         ("break", "spindle", "--ms", DEFAULT_SPINDLE_MS),
     ):
         subprocess.run((sys.executable, "-m", "stressor", "lab", *words), check=True, timeout=1500)
-    bed = Bed.of_lab()
+    bed = LabHarness.from_lab()
     # Runs require a drill, which is valid for a month.
     if bed.stressor("preflight", "--only", "drill").returncode != 0:
         drilled = bed.stressor("drill")

@@ -20,7 +20,7 @@ from types import MappingProxyType
 
 from tests.disks import slow_disk, stalling_disk
 from tests.etcds import Etcds, Member, running_etcds
-from tests.sshd import Started
+from tests.sshd import ProcessHandle
 
 LIMIT_S = 90
 """The longest that any load can run."""
@@ -102,7 +102,7 @@ class Ground:
         with member.log.open("ab") as log:
             argv, none = self.etcds.argv(member), subprocess.DEVNULL
             child = subprocess.Popen(argv, stdin=none, stdout=log, stderr=log)
-        member.process = Started.of(child.pid)
+        member.process = ProcessHandle.from_pid(child.pid)
         self.ends.callback(child.wait)
         self.ends.callback(child.kill)
 

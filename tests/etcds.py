@@ -22,7 +22,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from tests.disks import in_memory
-from tests.sshd import Started, alive, free_port
+from tests.sshd import ProcessHandle, free_port, is_alive
 
 _START_S = 30.0
 _DAY = datetime.timedelta(days=1)
@@ -94,7 +94,7 @@ class Member:
     metrics_port: int
     data: Path
     log: Path
-    process: Started | None = None
+    process: ProcessHandle | None = None
 
     @property
     def metrics_url(self) -> str:
@@ -105,7 +105,7 @@ class Member:
         assert self.process is not None
         self.process.signal(number)
         end_s = time.monotonic() + _START_S
-        while number == signal.SIGKILL and alive(self.process.pid) and time.monotonic() < end_s:
+        while number == signal.SIGKILL and is_alive(self.process.pid) and time.monotonic() < end_s:
             time.sleep(0.02)
 
 
@@ -230,7 +230,7 @@ class Etcds:
         argv, none = (*self.argv(member), *options), subprocess.DEVNULL
         out = write if pipe else none
         with subprocess.Popen(argv, stdin=none, stdout=out, stderr=out) as child:
-            member.process = Started.of(child.pid)
+            member.process = ProcessHandle.from_pid(child.pid)
             drain = _Drain(read, write)
             try:
                 yield drain.fill
@@ -305,7 +305,7 @@ def running_etcds(
             log = stack.enter_context(member.log.open("wb"))
             argv = etcds.argv(member)
             child = subprocess.Popen(argv, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
-            member.process = Started.of(child.pid)
+            member.process = ProcessHandle.from_pid(child.pid)
             stack.callback(child.wait)
             stack.callback(child.kill)
         etcds.wait_for_leader()

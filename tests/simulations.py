@@ -13,7 +13,7 @@ from stressor.testing.recorded import records
 from stressor.testing.sim import SimCluster
 from tests.recovery.test_simulated_clusters import recovered
 from tests.report.journals import HEADER
-from tests.sim_aborts import aborted
+from tests.sim_aborts import simulate_abort
 
 
 def trial(seed: int) -> SimCluster:
@@ -25,8 +25,8 @@ def trial(seed: int) -> SimCluster:
         assert _is_reported(sim), "the report is better than the run (I8)"
         if sim.left:
             restarted(sim)
-            aborted(seed, sim.left)
-        aborted(seed)
+            simulate_abort(seed, sim.left)
+        simulate_abort(seed)
         recovered(seed)
     except AssertionError as error:
         error.add_note(f"replay: STRESSOR_SIM_SEEDS={seed}:{seed + 1} python -m pytest tests/sim")

@@ -19,14 +19,14 @@ _PORTS = iter(random.sample(range(15_000, 30_000), 15_000))
 
 
 @dataclass(frozen=True, slots=True)
-class Started:
+class ProcessHandle:
     """A process by pid and start time, so that nothing else is ever signalled."""
 
     pid: int
     start_ticks: int
 
     @classmethod
-    def of(cls, pid: int) -> "Started":
+    def from_pid(cls, pid: int) -> "ProcessHandle":
         return cls(pid, start_ticks(pid))
 
     def signal(self, number: int) -> None:
@@ -42,7 +42,7 @@ def start_ticks(pid: int) -> int:
     return int(stat.rpartition(")")[2].split()[19])
 
 
-def alive(pid: int) -> bool:
+def is_alive(pid: int) -> bool:
     """Return whether any thread is still running. A thread blocked on a disk keeps the process's ports and locks."""
     states = list[str]()
     for stat in Path(f"/proc/{pid}/task").glob("*/stat"):
@@ -51,21 +51,21 @@ def alive(pid: int) -> bool:
     return any(state not in "ZX" for state in states)
 
 
-def children(pid: int) -> tuple[int, ...]:
+def list_descendants(pid: int) -> tuple[int, ...]:
     """The pids below `pid`, at any depth."""
     try:
         text = Path(f"/proc/{pid}/task/{pid}/children").read_text()
     except (FileNotFoundError, ProcessLookupError):
         return ()
-    direct = tuple(int(word) for word in text.split())
-    return tuple(found for child in direct for found in (child, *children(child)))
+    direct = tuple(int(arg) for arg in text.split())
+    return tuple(descendant for child in direct for descendant in (child, *list_descendants(child)))
 
 
 @dataclass(frozen=True, slots=True)
 class Sshd:
     """One running sshd."""
 
-    started: Started
+    started: ProcessHandle
     port: int
     host_key: str
     key_path: str
@@ -79,18 +79,18 @@ class Sshd:
         """A host behind it."""
         return Host("loop", (self.route(**changes),), transport=transport)
 
-    def sessions(self) -> tuple[Started, ...]:
+    def list_sessions(self) -> tuple[ProcessHandle, ...]:
         """The processes of its open connections, whatever they run included."""
-        found: list[Started] = []
-        for pid in children(self.started.pid):
+        result: list[ProcessHandle] = []
+        for pid in list_descendants(self.started.pid):
             with contextlib.suppress(FileNotFoundError, ProcessLookupError):
-                found.append(Started.of(pid))
-        return tuple(found)
+                result.append(ProcessHandle.from_pid(pid))
+        return tuple(result)
 
     @contextlib.contextmanager
     def frozen(self, *, whole: bool = False) -> Iterator[None]:
         """Stop all sessions while TCP keeps acknowledging, like a hung machine. `whole` also stops the listener."""
-        stopped = (self.started, *self.sessions()) if whole else self.sessions()
+        stopped = (self.started, *self.list_sessions()) if whole else self.list_sessions()
         for process in stopped:
             process.signal(signal.SIGSTOP)
         try:
@@ -120,17 +120,17 @@ def running_sshd(folder: Path, *options: str, keys: Sequence[Path] = ()) -> Iter
     (folder / "authorized").chmod(0o600)
     port = free_port()
     host_keys = keys or [folder / "host"]
-    (folder / "config").write_text(_config(folder, port, options, host_keys))
+    (folder / "config").write_text(_format_config(folder, port, options, host_keys))
     log = (folder / "log").open("wb")
     argv = ["/usr/sbin/sshd", "-D", "-e", "-f", str(folder / "config")]
     with log, subprocess.Popen(argv, stderr=log, stdin=subprocess.DEVNULL) as process:
-        started = Started.of(process.pid)
+        started = ProcessHandle.from_pid(process.pid)
         sshd = Sshd(started, port, host_key, str(folder / "client"))
         try:
-            _wait_for(port, process, folder / "log")
+            _wait_for_listener(port, process, folder / "log")
             yield sshd
         finally:
-            for each in (*sshd.sessions(), started):
+            for each in (*sshd.list_sessions(), started):
                 each.signal(signal.SIGKILL)
 
 
@@ -143,7 +143,7 @@ def free_port() -> int:
     raise RuntimeError("all ports were given away")
 
 
-def _config(folder: Path, port: int, options: tuple[str, ...], keys: Sequence[Path]) -> str:
+def _format_config(folder: Path, port: int, options: tuple[str, ...], keys: Sequence[Path]) -> str:
     lines = [
         *options,
         f"Port {port}",
@@ -159,19 +159,19 @@ def _config(folder: Path, port: int, options: tuple[str, ...], keys: Sequence[Pa
         "PidFile none",
         "PermitRootLogin prohibit-password",
         # Of this option the last value wins, and not the first.
-        "" if any(one.startswith("MaxStartups") for one in options) else "MaxStartups 100",
-        "PerSourcePenalties no" if _knows_penalties() else "",
+        "" if any(option.startswith("MaxStartups") for option in options) else "MaxStartups 100",
+        "PerSourcePenalties no" if _supports_penalties() else "",
     ]
     return "\n".join(lines) + "\n"
 
 
-def _knows_penalties() -> bool:
-    asked = ["/usr/sbin/sshd", "-T", "-f", "/dev/null", "-h", "/dev/null"]
-    said = subprocess.run(asked, capture_output=True, timeout=20, check=False)
-    return b"persourcepenalties" in said.stdout
+def _supports_penalties() -> bool:
+    argv = ["/usr/sbin/sshd", "-T", "-f", "/dev/null", "-h", "/dev/null"]
+    output = subprocess.run(argv, capture_output=True, timeout=20, check=False)
+    return b"persourcepenalties" in output.stdout
 
 
-def _wait_for(port: int, process: "subprocess.Popen[bytes]", log: Path) -> None:
+def _wait_for_listener(port: int, process: "subprocess.Popen[bytes]", log: Path) -> None:
     end_s = time.monotonic() + _START_S
     while time.monotonic() < end_s and process.poll() is None:
         with contextlib.suppress(OSError), socket.create_connection(("127.0.0.1", port), 1):

@@ -150,10 +150,10 @@ def test_released_wire_names_are_still_declared(declarations):
 
 def test_released_lifeline_file_is_rewritten_byte_for_byte(tmp_path):
     released = RELEASE / "state" / "lifeline" / "lab.json"
-    content = lifeline.read(released)
-    assert lifeline.write(tmp_path, content).read_bytes() == released.read_bytes()
+    content = lifeline.read_lifeline(released)
+    assert lifeline.write_lifeline(tmp_path, content).read_bytes() == released.read_bytes()
     # As df6fafe computes it. Another digest would invalidate every recorded drill.
-    assert lifeline.access_of(content.hosts[0]) == "63ad685096d9ef98"
+    assert lifeline.compute_access_digest(content.hosts[0]) == "63ad685096d9ef98"
 
 
 def test_no_module_derives_a_format_from_python_names(sources):

@@ -8,8 +8,8 @@ from stressor import wire
 from stressor.config import schema, values
 from stressor.core.effects import Effect
 from stressor.core.events import Event
-from stressor.errors import MEANINGS
-from stressor.guard.protocol import Message
+from stressor.errors import EXIT_CODE_DESCRIPTIONS
+from stressor.guard.protocol import GuardMessage
 from stressor.probes import SIGNALS
 from stressor.report.exposition import HELP
 from stressor.workloads import WORKLOADS
@@ -33,7 +33,7 @@ def names() -> str:
     kinds = ((w.KIND, ", ".join(f"`{k}: {v}`" for k, v in w.DEFAULTS.items())) for w in WORKLOADS)
     records = (*_list_journal_records(Event, "event"), *_list_journal_records(Effect, "effect"))
     signals = ((one.name, f"{one.period_s:g} s", one.meaning) for one in SIGNALS)
-    codes = ((int(code), meaning) for code, meaning in MEANINGS.items())
+    codes = ((int(code), meaning) for code, meaning in EXIT_CODE_DESCRIPTIONS.items())
     return HEAD + "".join(
         (
             _section("[Phase file](phase-file.md)", "Key | Required", _keys()),
@@ -41,7 +41,7 @@ def names() -> str:
             _section("[Signals](signals.md)", "Signal | Period | Meaning", signals),
             _section("[Inventory](inventory.md)", "Variable | Of | Value", read),
             _section("[Journal](journal.md)", "Kind | Fields | Meaning", records),
-            _section("[Guard](guard-protocol.md)", "Line | Fields | Meaning", _records(Message)),
+            _section("[Guard](guard-protocol.md)", "Line | Fields | Meaning", _records(GuardMessage)),
             _section("[Metrics](exporter.md)", "Metric | Meaning", HELP.items()),
             _section("[Exit codes](exit-codes.md)", "Code | Meaning", codes),
         )

@@ -109,7 +109,7 @@ def judge_bystanders(inventory: Inventory, *, needed: bool = False) -> tuple[Che
 
     With `required` (load that runs for hours), a missing declaration fails instead of warning.
     """
-    named = inventory.with_role(Role.BYSTANDER)
+    named = inventory.list_hosts_with_role(Role.BYSTANDER)
     if named:
         return tuple(_evaluate_listed_bystanders(named))
     if inventory.bystanders_none_reason:

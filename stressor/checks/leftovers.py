@@ -8,7 +8,7 @@ from stressor.checks.base import CheckFinding, CheckLevel, HostReading, make_unk
 from stressor.model import Host
 
 NAME = "leftovers"
-RECOVERIES = "recover"
+RECOVERY_DIR = "recover"
 """The directory of etcd recovery state, beside the run directories."""
 # Only the state and start time in /proc/PID/stat are used, because a process can choose its name.
 _SCRIPT = """\
@@ -37,19 +37,19 @@ for dir in /run/stressor/*/; do
     done
 done
 """
-_RUN = re.compile(r"[a-z0-9][a-z0-9-]{0,62}")
+_RUN_ID_PATTERN = re.compile(r"[a-z0-9][a-z0-9-]{0,62}")
 
 
 @dataclass(frozen=True, slots=True)
-class Owner:
+class HostOwner:
     """A run with a running guard on a host. `user` is who started it, or "-" if unknown."""
 
     run: str
     pid: str
-    who: str
+    user: str
 
 
-class Hold(StrEnum):
+class HostHold(StrEnum):
     """Whether a run holds a host.
 
     UNPROVEN: its directory exists, no guard is running, and no kill ended with proof. A tombstone is not proof, because
@@ -77,87 +77,87 @@ def evaluate_reading(reading: HostReading) -> tuple[CheckFinding, ...]:
             make_unknown_finding(NAME, host, CheckLevel.FAIL, "/run/stressor", remedy, code="run-state-unreadable"),
         )
     ended = set(facts.all("tombstone"))
-    living = owners(reading)
-    dead = sorted(set(facts.all("run")) - ended - {RECOVERIES} - {owner.run for owner in living})
-    unproven = sorted(set(facts.all("unproven")) & ended - {owner.run for owner in living})
-    found = (
-        *_held(host, living),
-        *_dead(host, dead, "lost its guard", "guard-lost"),
-        *_dead(host, unproven, "was killed without proof", "kill-not-proven"),
+    active = list_host_owners(reading)
+    dead = sorted(set(facts.all("run")) - ended - {RECOVERY_DIR} - {owner.run for owner in active})
+    unproven = sorted(set(facts.all("unproven")) & ended - {owner.run for owner in active})
+    findings = (
+        *_report_running_guards(host, active),
+        *_report_unproven_runs(host, dead, "lost its guard", "guard-lost"),
+        *_report_unproven_runs(host, unproven, "was killed without proof", "kill-not-proven"),
     )
     text = f"no guard running; {len(ended)} ended runs left tombstones"
-    return found or (CheckFinding(NAME, host, CheckLevel.PASS, text),)
+    return findings or (CheckFinding(NAME, host, CheckLevel.PASS, text),)
 
 
-def owners(reading: HostReading) -> tuple[Owner, ...]:
+def list_host_owners(reading: HostReading) -> tuple[HostOwner, ...]:
     """Return the runs that have a running guard on the host."""
     facts = reading.facts
-    who = dict(line.split(" ", 1) for line in facts.all("holder") if " " in line)
-    living = dict(filter(None, map(_living, facts.all("guard"))))
-    return tuple(Owner(run, pid, who.get(run, "-")[:64]) for run, pid in living.items())
+    users = dict(line.split(" ", 1) for line in facts.all("holder") if " " in line)
+    guard_pids = dict(filter(None, map(_parse_running_guard, facts.all("guard"))))
+    return tuple(HostOwner(run, pid, users.get(run, "-")[:64]) for run, pid in guard_pids.items())
 
 
-def hold(reading: HostReading, run: str) -> Hold | None:
+def get_host_hold(reading: HostReading, run: str) -> HostHold | None:
     """Return whether `run` holds the host, or None if /run/stressor is unreadable."""
     facts = reading.facts
     if facts.one("folder") == "none":
-        return Hold.FREE
+        return HostHold.FREE
     if facts.one("folder") is None:
         return None
-    if any(owner.run == run for owner in owners(reading)):
-        return Hold.HELD
+    if any(owner.run == run for owner in list_host_owners(reading)):
+        return HostHold.HELD
     killed = run in facts.all("tombstone") and run in facts.all("proven")
-    return Hold.FREE if killed or run not in facts.all("run") else Hold.UNPROVEN
+    return HostHold.FREE if killed or run not in facts.all("run") else HostHold.UNPROVEN
 
 
-def _living(line: str) -> tuple[str, str] | None:
+def _parse_running_guard(line: str) -> tuple[str, str] | None:
     """Return the run and PID if that process still is the one that wrote the PID file.
 
     The line holds the run, PID and recorded start time, then /proc/PID/stat from field 3. The start time is field 22.
     """
-    words = line.split()
-    if len(words) < 23:
+    fields = line.split()
+    if len(fields) < 23:
         return None
-    run, pid, noted, *stat = words
-    if stat[0] in ("Z", "X", "x") or stat[19] != noted:
+    run, pid, recorded_start, *stat = fields
+    if stat[0] in ("Z", "X", "x") or stat[19] != recorded_start:
         return None
     return run, pid
 
 
-def _held(host: str, living: tuple[Owner, ...]) -> tuple[CheckFinding, ...]:
+def _report_running_guards(host: str, active: tuple[HostOwner, ...]) -> tuple[CheckFinding, ...]:
     return tuple(
         CheckFinding(
             NAME,
             host,
             CheckLevel.FAIL,
-            f"run {owner.run[:24]}{_of(owner)} has a running guard (pid {owner.pid[:10]})",
-            f"wait for it to end, or {abort_command(owner.run)}",
+            f"run {owner.run[:24]}{_format_owner(owner)} has a running guard (pid {owner.pid[:10]})",
+            f"wait for it to end, or {format_abort_command(owner.run)}",
             code="host-held-by-run",
         )
-        for owner in living
+        for owner in active
     )
 
 
-def _of(owner: Owner) -> str:
-    return "" if owner.who == "-" else f" by {owner.who}"
+def _format_owner(owner: HostOwner) -> str:
+    return "" if owner.user == "-" else f" by {owner.user}"
 
 
-def _dead(host: str, runs: list[str], why: str, code: str) -> tuple[CheckFinding, ...]:
+def _report_unproven_runs(host: str, runs: list[str], problem: str, code: str) -> tuple[CheckFinding, ...]:
     return tuple(
         CheckFinding(
             NAME,
             host,
             CheckLevel.WARN,
-            f"run {run[:24]} {why}: load may still be running",
-            abort_command(run),
+            f"run {run[:24]} {problem}: load may still be running",
+            format_abort_command(run),
             code=code,
         )
         for run in runs
     )
 
 
-def abort_command(run: str) -> str:
+def format_abort_command(run: str) -> str:
     """Return the abort command. The run name comes from the host, so it is validated first."""
-    if _RUN.fullmatch(run):
+    if _RUN_ID_PATTERN.fullmatch(run):
         return f"stressor abort --run {run}"
     return "inspect /run/stressor as root"

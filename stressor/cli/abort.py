@@ -12,15 +12,15 @@ from pathlib import Path
 
 import click
 
-from stressor.cli.abort_hosts import Asked, hosts_of, require_usable_keys
-from stressor.cli.abort_screen import DRAIN_S, WIDTH, LogFile, Screen, log_path
-from stressor.cli.abort_task import Fencing, Task, names_of
-from stressor.cli.abort_task import hosts_of as routes_of
-from stressor.cli.lifelines import Choice, choose, may_live
+from stressor.cli.abort_hosts import SshOptions, build_hosts_from_options, require_usable_keys
+from stressor.cli.abort_screen import DRAIN_S, WIDTH, AbortConsole, AbortLog, get_abort_log_path
+from stressor.cli.abort_task import AbortTarget, FenceMode, list_target_names
+from stressor.cli.abort_task import resolve_target_hosts as routes_of
+from stressor.cli.lifelines import LifelineSelection, list_possibly_active_runs, select_lifeline
 from stressor.errors import ConfigError, StressorError
-from stressor.lifeline import Lifeline, permission_warning, state_dir
+from stressor.lifeline import Lifeline, check_file_permissions, get_state_dir
 
-_RUN = re.compile(r"[a-z0-9][a-z0-9-]{0,62}")
+_RUN_ID_PATTERN = re.compile(r"[a-z0-9][a-z0-9-]{0,62}")
 """Must match `run_id` in guard/lib.sh."""
 
 
@@ -75,100 +75,106 @@ def abort(
       stressor abort
       stressor abort --host 10.0.0.11 --user ops --sudo
     """
-    screen = Screen(time.monotonic(), as_json=output == "json")
+    console = AbortConsole(time.monotonic(), as_json=output == "json")
     signal.signal(signal.SIGHUP, signal.SIG_IGN)
-    if run_name is not None and not _RUN.fullmatch(run_name):
+    if run_name is not None and not _RUN_ID_PATTERN.fullmatch(run_name):
         raise ConfigError((f"--run {run_name}: invalid run ID. Use only a-z, 0-9 and `-`.",))
-    asked = Asked(hosts, user, port, key, host_keys, sudo, jumps, run_name, jump_key)
+    options = SshOptions(hosts, user, port, key, host_keys, sudo, jumps, run_name, jump_key)
     if hosts and cluster is not None:
         raise ConfigError(("--cluster and --host both select hosts. Use only one of them.",))
-    if not hosts and asked != Asked((), run=run_name):
-        line = "--user, --port, --key, --host-key, --sudo and --jump require --host"
-        raise ConfigError((line,))
+    if not hosts and options != SshOptions((), run=run_name):
+        message = "--user, --port, --key, --host-key, --sudo and --jump require --host"
+        raise ConfigError((message,))
     if fence_quorum and not fence:
         raise ConfigError(("--fence-quorum requires --fence",))
-    fencing = Fencing.WITH_QUORUM if fence_quorum else Fencing.YES if fence else Fencing.NO
-    known = (reason, budget, fencing)
-    chosen, task = _by_hand(asked, *known) if hosts else _by_file(cluster, run_name, *known)
+    fencing = FenceMode.WITH_QUORUM if fence_quorum else FenceMode.YES if fence else FenceMode.NO
+    settings = (reason, budget, fencing)
+    selection, target = (
+        _target_from_options(options, *settings) if hosts else _target_from_lifeline(cluster, run_name, *settings)
+    )
     if print_commands:
-        _print(task)
+        _print_commands(target)
         return
-    _open(screen, chosen, task)
+    _print_header(console, selection, target)
     try:
-        _require_hosts(asked, task)
+        _validate_hosts(options, target)
     except StressorError:
-        screen.drain(DRAIN_S)
+        console.drain(DRAIN_S)
         raise
     # Imported late so that the first line of output does not wait for it.
     from stressor.cli import abort_flow
 
-    abort_flow.run(screen, task)
+    abort_flow.run_abort(console, target)
 
 
-def _require_hosts(asked: Asked, task: Task) -> None:
-    if asked.hosts:
-        require_usable_keys(asked, task.lifeline.hosts)
-    elif not names_of(task):
+def _validate_hosts(options: SshOptions, target: AbortTarget) -> None:
+    if options.hosts:
+        require_usable_keys(options, target.lifeline.hosts)
+    elif not list_target_names(target):
         # No host was contacted, so nothing is proven (I5). This must not look like "all clean".
         raise ConfigError(("the lifeline file lists no hosts, so nothing was stopped. Use --host.",))
 
 
-def _by_hand(asked: Asked, reason: str, budget_s: float, fence: Fencing) -> tuple[None, Task]:
+def _target_from_options(
+    options: SshOptions, reason: str, budget_s: float, fence: FenceMode
+) -> tuple[None, AbortTarget]:
     """Build the target from --host, without reading or writing a lifeline file."""
-    hosts = hosts_of(asked, os.environ)
+    hosts = build_hosts_from_options(options, os.environ)
     lifeline = Lifeline("by hand", 0.0, hosts)
-    return None, Task(lifeline, None, asked.run or "all", reason, budget_s, None, fence)
+    return None, AbortTarget(lifeline, None, options.run or "all", reason, budget_s, None, fence)
 
 
-def _by_file(
-    cluster: str | None, run_name: str | None, reason: str, budget_s: float, fence: Fencing
-) -> tuple[Choice, Task]:
-    chosen = choose(state_dir(os.environ), cluster, run_name, time.time())
-    return chosen, task_of(chosen.lifeline, run_name, reason, budget_s, fence)
+def _target_from_lifeline(
+    cluster: str | None, run_name: str | None, reason: str, budget_s: float, fence: FenceMode
+) -> tuple[LifelineSelection, AbortTarget]:
+    selection = select_lifeline(get_state_dir(os.environ), cluster, run_name, time.time())
+    return selection, select_abort_target(selection.lifeline, run_name, reason, budget_s, fence)
 
 
-def task_of(lifeline: Lifeline, run_name: str | None, reason: str, budget_s: float, fence: Fencing) -> Task:
+def select_abort_target(
+    lifeline: Lifeline, run_name: str | None, reason: str, budget_s: float, fence: FenceMode
+) -> AbortTarget:
     """Select the named run, else the only run that may be active, else all runs."""
-    live = may_live(lifeline.open_runs, time.time())
+    candidates = list_possibly_active_runs(lifeline.open_runs, time.time())
     if run_name is not None:
-        live = tuple(entry for entry in lifeline.runs if entry.run == run_name)
-    entry = live[0] if len(live) == 1 else None
+        candidates = tuple(entry for entry in lifeline.runs if entry.run == run_name)
+    entry = candidates[0] if len(candidates) == 1 else None
     run = run_name or (entry.run if entry is not None else "all")
-    return Task(lifeline, entry, run, reason, budget_s, lifeline.cluster, fence)
+    return AbortTarget(lifeline, entry, run, reason, budget_s, lifeline.cluster, fence)
 
 
-def _print(task: Task) -> None:
+def _print_commands(target: AbortTarget) -> None:
     """Print the equivalent ssh commands without running them."""
     from stressor.cli import abort_commands
 
-    for host in routes_of(task)[0]:
-        for line in abort_commands.lines(host, task.run, task.left_s(time.time())):
+    for host in routes_of(target)[0]:
+        for line in abort_commands.format_ssh_commands(host, target.run, target.remaining_s(time.time())):
             click.echo(line)
 
 
-def _open(screen: Screen, chosen: Choice | None, task: Task) -> None:
+def _print_header(console: AbortConsole, selection: LifelineSelection | None, target: AbortTarget) -> None:
     """Print the first lines, before any slow operation."""
-    count = len(names_of(task))
-    if chosen is None:
-        screen.say(f"ABORT  {task.called}  {count} hosts from --host")
-        screen.say(f"       over SSH, API not used, budget {task.budget_s:.0f} s")
+    count = len(list_target_names(target))
+    if selection is None:
+        console.print_line(f"ABORT  {target.label}  {count} hosts from --host")
+        console.print_line(f"       over SSH, API not used, budget {target.budget_s:.0f} s")
         return
-    screen.say(f"ABORT  {task.called}  cluster {task.cluster}")
-    screen.say(f"       {count} hosts over SSH, API not used, budget {task.budget_s:.0f} s")
-    log = log_path(state_dir(os.environ), time.time(), os.getpid())
-    screen.log_to(LogFile(log))
-    screen.say("log    " + _short(log, WIDTH - 7))
-    warning = permission_warning(chosen.path)
+    console.print_line(f"ABORT  {target.label}  cluster {target.cluster}")
+    console.print_line(f"       {count} hosts over SSH, API not used, budget {target.budget_s:.0f} s")
+    log = get_abort_log_path(get_state_dir(os.environ), time.time(), os.getpid())
+    console.attach_log(AbortLog(log))
+    console.print_line("log    " + _shorten_path(log, WIDTH - 7))
+    warning = check_file_permissions(selection.path)
     if warning is not None:
-        screen.say(f"WARNING  lifeline file {warning}")
-    for name in chosen.damaged:
-        screen.say(f"WARNING  cluster skipped, lifeline file damaged: {name}")
-        screen.say_all("         to try it: ", f"stressor abort --cluster {name}")
-    if task.entry is None and task.run != "all":
-        screen.say("WARNING  this run was not started from this machine")
+        console.print_line(f"WARNING  lifeline file {warning}")
+    for name in selection.damaged:
+        console.print_line(f"WARNING  cluster skipped, lifeline file damaged: {name}")
+        console.print_wrapped("         to try it: ", f"stressor abort --cluster {name}")
+    if target.entry is None and target.run != "all":
+        console.print_line("WARNING  this run was not started from this machine")
 
 
-def _short(path: Path, limit: int) -> str:
+def _shorten_path(path: Path, limit: int) -> str:
     home = os.environ.get("HOME", "")
     text = str(path)
     text = "~" + text.removeprefix(home) if home and text.startswith(home + "/") else text

@@ -8,7 +8,7 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 
-from stressor.cli.abort_lines import survived
+from stressor.cli.abort_lines import format_survivor
 from stressor.errors import ExitCode
 from stressor.lifeline import Lifeline, RunEntry
 from stressor.model import PROVEN, HostProof, HostState, StopReason
@@ -16,7 +16,7 @@ from stressor.model import PROVEN, HostProof, HostState, StopReason
 DEADMAN_SLACK_S = 1.5
 """Heartbeats may continue for HEAD_START_S after the abort begins, and guards check once a second."""
 _RULE = "-" * 62
-_SHOWN = 4
+_MAX_LISTED = 4
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,7 +32,7 @@ class Backstops:
 
 
 @dataclass(frozen=True, slots=True)
-class Outcome:
+class AbortSummary:
     """The final state of an abort.
 
     `late_unix_s`: per host, until when late-starting load is killed (in the past if it is not). `fences`: fence
@@ -44,44 +44,44 @@ class Outcome:
     backstops: Mapping[str, Backstops]
     late_unix_s: Mapping[str, float]
     now_unix_s: float
-    cleanup: str
-    again: str
+    cleanup_command: str
+    retry_command: str
     fences: tuple[str, ...] = ()
-    unknown: str | None = None
+    unknown_run: str | None = None
 
     @property
     def unproven(self) -> tuple[HostProof, ...]:
         return tuple(p for p in self.proofs.values() if p.state not in PROVEN)
 
     @property
-    def staying(self) -> tuple[float, ...]:
+    def late_killer_ends(self) -> tuple[float, ...]:
         """The end times of the late-start killers that are still running."""
-        return tuple(at for at in self.late_unix_s.values() if at > self.now_unix_s)
+        return tuple(end_s for end_s in self.late_unix_s.values() if end_s > self.now_unix_s)
 
     @property
     def late_until_unix_s(self) -> float | None:
         """When the first late-start killer ends; None if none is running."""
-        return min(self.staying, default=None)
+        return min(self.late_killer_ends, default=None)
 
     @property
     def code(self) -> ExitCode:
         if self.unproven:
             return ExitCode.UNVERIFIED_HOSTS
-        return ExitCode.PASS if self.unknown is None else ExitCode.USAGE
+        return ExitCode.PASS if self.unknown_run is None else ExitCode.USAGE
 
 
-def unknown(proofs: Iterable[HostProof]) -> bool:
+def is_unknown_run(proofs: Iterable[HostProof]) -> bool:
     """Return whether every host reports that the run never had a guard or load there."""
     proofs = tuple(proofs)
-    return all(p.instead is not None and not p.stopped and not p.survivors for p in proofs)
+    return all(p.other_runs is not None and not p.stopped and not p.survivors for p in proofs)
 
 
-def others(proofs: Iterable[HostProof]) -> tuple[str, ...]:
+def list_guarded_runs(proofs: Iterable[HostProof]) -> tuple[str, ...]:
     """Return the runs that have a guard on these hosts."""
-    return tuple(dict.fromkeys(run for proof in proofs for run in proof.instead or ()))
+    return tuple(dict.fromkeys(run for proof in proofs for run in proof.other_runs or ()))
 
 
-def backstops_of(lifeline: Lifeline, entry: RunEntry | None, host: str, silent_unix_s: float | None) -> Backstops:
+def compute_backstops(lifeline: Lifeline, entry: RunEntry | None, host: str, silent_unix_s: float | None) -> Backstops:
     """Compute the backstops of `host` for `entry`, or for all open runs.
 
     `silent_unix_s` is when heartbeats stopped, or None if unknown.
@@ -93,11 +93,11 @@ def backstops_of(lifeline: Lifeline, entry: RunEntry | None, host: str, silent_u
     deadline_s = max(run.deadline_unix_s for run in runs)
     if silent_unix_s is None:
         return Backstops(None, deadline_s)
-    beat_s = max(run.beat_timeout_s for run in runs)
-    return Backstops(min(deadline_s, silent_unix_s + beat_s + DEADMAN_SLACK_S), deadline_s)
+    heartbeat_timeout_s = max(run.beat_timeout_s for run in runs)
+    return Backstops(min(deadline_s, silent_unix_s + heartbeat_timeout_s + DEADMAN_SLACK_S), deadline_s)
 
 
-def of_day(unix_s: float, now_unix_s: float) -> str:
+def format_time_of_day(unix_s: float, now_unix_s: float) -> str:
     """Format a time as `03:14:10Z (in 74 s)`."""
     stamp = time.strftime("%H:%M:%SZ", time.gmtime(unix_s))
     ahead_s = unix_s - now_unix_s
@@ -110,97 +110,97 @@ def of_day(unix_s: float, now_unix_s: float) -> str:
     return f"{stamp} (in {ahead_s / 3600:.1f} h)"
 
 
-def told(outcome: Outcome, column: int) -> Iterator[tuple[str, str]]:
+def format_summary(summary: AbortSummary, column: int) -> Iterator[tuple[str, str]]:
     """Yield the summary as (heading, text) pairs for `print_wrapped`."""
     yield _RULE, ""
-    if outcome.unproven:
-        clean = len(outcome.proofs) - len(outcome.unproven)
-        yield f"PARTIAL  {clean} hosts proven clean, {len(outcome.unproven)} not:", ""
-        for proof in outcome.unproven:
-            yield f"  {proof.host:<{column}.{column}} {proof.state}: ", _detail(proof)
-            yield from (("    " + line, "") for line in meaning(proof, outcome))
-        yield from _causes(outcome)
-        yield from _late(outcome)
-        yield from ((line, "") for line in outcome.fences)
-        yield f"NEXT     {outcome.again}        (safe to repeat)", ""
+    if summary.unproven:
+        clean = len(summary.proofs) - len(summary.unproven)
+        yield f"PARTIAL  {clean} hosts proven clean, {len(summary.unproven)} not:", ""
+        for proof in summary.unproven:
+            yield f"  {proof.host:<{column}.{column}} {proof.state}: ", _format_detail(proof)
+            yield from (("    " + line, "") for line in explain_host_state(proof, summary))
+        yield from _format_earlier_kills(summary)
+        yield from _format_late_killers(summary)
+        yield from ((line, "") for line in summary.fences)
+        yield f"NEXT     {summary.retry_command}        (safe to repeat)", ""
         return
-    if outcome.unknown is not None:
-        yield "UNKNOWN  no host ever had a guard or load for ", f"run {outcome.unknown}"
-        there = ", ".join(others(outcome.proofs.values())[:_SHOWN])
-        yield "         runs with a guard on these hosts: ", there or "none"
-        yield "NEXT     ", outcome.again
+    if summary.unknown_run is not None:
+        yield "UNKNOWN  no host ever had a guard or load for ", f"run {summary.unknown_run}"
+        guarded_runs = ", ".join(list_guarded_runs(summary.proofs.values())[:_MAX_LISTED])
+        yield "         runs with a guard on these hosts: ", guarded_runs or "none"
+        yield "NEXT     ", summary.retry_command
         return
-    stopped = sum(proof.stopped for proof in outcome.proofs.values())
-    word = f"STOPPED  {stopped} processes" if stopped else "CLEAN    nothing to stop"
-    yield f"{word}; all {len(outcome.proofs)} hosts proven clean", ""
-    yield from _causes(outcome)
-    yield from _late(outcome)
-    yield f"NEXT     {outcome.cleanup}", ""
+    stopped = sum(proof.stopped for proof in summary.proofs.values())
+    verdict = f"STOPPED  {stopped} processes" if stopped else "CLEAN    nothing to stop"
+    yield f"{verdict}; all {len(summary.proofs)} hosts proven clean", ""
+    yield from _format_earlier_kills(summary)
+    yield from _format_late_killers(summary)
+    yield f"NEXT     {summary.cleanup_command}", ""
 
 
-def _causes(outcome: Outcome) -> Iterator[tuple[str, str]]:
+def _format_earlier_kills(summary: AbortSummary) -> Iterator[tuple[str, str]]:
     """Report what had already killed the load, other than this abort acting through the run's process."""
-    causes = Counter(proof.cause for proof in outcome.proofs.values())
+    causes = Counter(proof.cause for proof in summary.proofs.values())
     for cause, hosts in causes.items():
         if cause not in ("", StopReason.ABORTED_ELSEWHERE):
             yield f"before   already killed on {hosts} hosts: ", cause
 
 
-def _detail(proof: HostProof) -> str:
+def _format_detail(proof: HostProof) -> str:
     if proof.state is not HostState.SURVIVORS:
         return proof.detail
     stuck = sum(survivor.state == "D" for survivor in proof.survivors)
-    where = f", {stuck} in D" if stuck else ""
-    return f"{len(proof.survivors)} survived the kill{where}"
+    suffix = f", {stuck} in D" if stuck else ""
+    return f"{len(proof.survivors)} survived the kill{suffix}"
 
 
-def _late(outcome: Outcome) -> Iterator[tuple[str, str]]:
-    until = outcome.late_until_unix_s
+def _format_late_killers(summary: AbortSummary) -> Iterator[tuple[str, str]]:
+    until = summary.late_until_unix_s
     if until is not None:
-        there = f"{len(outcome.staying)} of {len(outcome.proofs)}"
-        yield f"late     load is killed on {there} hosts until ", of_day(until, outcome.now_unix_s)
-    elif outcome.late_unix_s:
+        coverage = f"{len(summary.late_killer_ends)} of {len(summary.proofs)}"
+        yield f"late     load is killed on {coverage} hosts until ", format_time_of_day(until, summary.now_unix_s)
+    elif summary.late_unix_s:
         yield "late     load that starts later will not be killed", ""
     else:
         yield "late     no host confirmed that it will kill later load", ""
 
 
-def meaning(proof: HostProof, outcome: Outcome) -> Iterator[str]:
+def explain_host_state(proof: HostProof, summary: AbortSummary) -> Iterator[str]:
     """Explain what an unproven host state means for the operator."""
-    stops = outcome.backstops.get(proof.host, Backstops(None, None))
+    backstops = summary.backstops.get(proof.host, Backstops(None, None))
     match proof.state:
         case HostState.SURVIVORS:
-            yield from (survived(one) for one in proof.survivors[:_SHOWN])
-            yield from _stuck(proof, stops, outcome.now_unix_s)
+            yield from (format_survivor(survivor) for survivor in proof.survivors[:_MAX_LISTED])
+            yield from _explain_survivors(proof, backstops, summary.now_unix_s)
         case HostState.UNVERIFIED if "unseen-load" in proof.detail:
             yield "a pod may be running that scans cannot see: check"
             yield "crictl pods, then rm /run/stressor/RUN/unverified"
-            yield from _waiting(stops, outcome.now_unix_s)
+            yield from _format_backstops(backstops, summary.now_unix_s)
         case HostState.UNVERIFIED:
             yield "the host answered without proof: load may be running"
-            yield from _waiting(stops, outcome.now_unix_s)
+            yield from _format_backstops(backstops, summary.now_unix_s)
         case HostState.UNREACHABLE:
-            yield from _waiting(stops, outcome.now_unix_s)
+            yield from _format_backstops(backstops, summary.now_unix_s)
         case HostState.KEY_CHANGED:
             yield "host reinstalled or connection intercepted: check the"
             yield "fingerprint on its console; no command was sent"
-            yield from _waiting(stops, outcome.now_unix_s)
+            yield from _format_backstops(backstops, summary.now_unix_s)
         case HostState.CLEAN | HostState.STOPPED:
             return
 
 
-def _stuck(proof: HostProof, stops: Backstops, now_unix_s: float) -> Iterator[str]:
-    if any(one.state == "D" for one in proof.survivors):
+def _explain_survivors(proof: HostProof, backstops: Backstops, now_unix_s: float) -> Iterator[str]:
+    if any(survivor.state == "D" for survivor in proof.survivors):
         yield "state D: blocked on storage I/O, so SIGKILL is pending;"
         yield "the process exits when the storage responds"
-    if stops.deadline_unix_s is not None:
-        yield f"the deadline cannot end it either: {of_day(stops.deadline_unix_s, now_unix_s)}"
+    if backstops.deadline_unix_s is not None:
+        yield f"the deadline cannot end it either: {format_time_of_day(backstops.deadline_unix_s, now_unix_s)}"
 
 
-def _waiting(stops: Backstops, now_unix_s: float) -> Iterator[str]:
-    if stops.deadman_unix_s is not None:
-        yield f"guard should stop the load by {of_day(stops.deadman_unix_s, now_unix_s)}"
-    if stops.deadline_unix_s is None:
+def _format_backstops(backstops: Backstops, now_unix_s: float) -> Iterator[str]:
+    if backstops.deadman_unix_s is not None:
+        yield f"guard should stop the load by {format_time_of_day(backstops.deadman_unix_s, now_unix_s)}"
+    if backstops.deadline_unix_s is None:
         yield "no known run on this host, so no known deadline"
     else:
-        yield f"load deadline {of_day(stops.deadline_unix_s, now_unix_s)}"
+        yield f"load deadline {format_time_of_day(backstops.deadline_unix_s, now_unix_s)}"

@@ -12,16 +12,16 @@ from pathlib import Path
 
 from stressor.errors import ConfigError
 from stressor.model import Host, Route
-from stressor.remote.fault import Fault, hops
-from stressor.remote.trust import fingerprints, pinned
+from stressor.remote.fault import SshError, list_hops
+from stressor.remote.trust import list_fingerprints, parse_pin
 
-_KEYS = ("id_ed25519", "id_ecdsa", "id_rsa")
+_DEFAULT_KEY_NAMES = ("id_ed25519", "id_ecdsa", "id_rsa")
 _MAX_KEY_BYTES = 64 * 1024
-_CONSOLE = "  ssh-keygen -lf /etc/ssh/ssh_host_ed25519_key.pub     on the host's console"
+_FINGERPRINT_HINT = "  ssh-keygen -lf /etc/ssh/ssh_host_ed25519_key.pub     on the host's console"
 
 
 @dataclass(frozen=True, slots=True)
-class Asked:
+class SshOptions:
     """The SSH options of an emergency command.
 
     Every host and jump host must present one of `host_keys` (fingerprints or public keys). If there are none,
@@ -37,38 +37,40 @@ class Asked:
     jumps: tuple[str, ...] = ()
     run: str | None = None
     jump_key: str | None = None
-    verb: str = "abort"
+    command: str = "abort"
 
 
-def hosts_of(asked: Asked, env: Mapping[str, str]) -> tuple[Host, ...]:
+def build_hosts_from_options(options: SshOptions, env: Mapping[str, str]) -> tuple[Host, ...]:
     """Build hosts named by address. Raises ConfigError for an invalid address or key, or an unknown host key."""
     home = Path(env["HOME"]) / ".ssh" if env.get("HOME") else None
-    key = asked.key or _own_key(home)
+    key = options.key or _find_default_key(home)
     if key is None:
-        raise ConfigError(("no private key found in ~/.ssh. Specify one:", _command(asked, "--key", "KEY")))
-    pin = _pin(asked)
-    jump_key = asked.jump_key or key
-    jumps = tuple(_route(*_jump(jump, asked), jump_key, pin, home) for jump in asked.jumps)
-    addresses = dict.fromkeys(asked.hosts)
-    routes = tuple(_route(a, asked.user, asked.port, key, pin, home) for a in addresses)
-    _require_trust(asked, (*jumps, *routes))
-    return tuple(Host(route.address, (replace(route, jumps=jumps),), become=asked.sudo) for route in routes)
+        raise ConfigError(
+            ("no private key found in ~/.ssh. Specify one:", _format_retry_command(options, "--key", "KEY"))
+        )
+    pin = _join_fingerprints(options)
+    jump_key = options.jump_key or key
+    jumps = tuple(_build_route(*_parse_jump(jump, options), jump_key, pin, home) for jump in options.jumps)
+    addresses = dict.fromkeys(options.hosts)
+    routes = tuple(_build_route(a, options.user, options.port, key, pin, home) for a in addresses)
+    _require_known_host_keys(options, (*jumps, *routes))
+    return tuple(Host(route.address, (replace(route, jumps=jumps),), become=options.sudo) for route in routes)
 
 
-def require_usable_keys(asked: Asked, hosts: tuple[Host, ...]) -> None:
+def require_usable_keys(options: SshOptions, hosts: tuple[Host, ...]) -> None:
     """Raise ConfigError for a private key that neither backend can use.
 
     Unrecognised formats are accepted, because OpenSSH reads some that paramiko does not.
     """
-    paths = (hop.key_path for host in hosts for hop in hops(host.routes[0]) if hop.key_path)
+    paths = (hop.key_path for host in hosts for hop in list_hops(host.routes[0]) if hop.key_path)
     for path in dict.fromkeys(paths):
         problem = _find_key_problem(path)
         if problem is None:
             continue
-        if path == asked.jump_key:
-            retry = _command(replace(asked, jump_key=None), "--jump-key", "KEY")
+        if path == options.jump_key:
+            retry = _format_retry_command(replace(options, jump_key=None), "--jump-key", "KEY")
         else:
-            retry = _command(replace(asked, key=None), "--key", "KEY")
+            retry = _format_retry_command(replace(options, key=None), "--key", "KEY")
         raise ConfigError((problem, retry))
 
 
@@ -91,24 +93,24 @@ def _find_key_problem(path: str) -> str | None:
     return None
 
 
-def _own_key(home: Path | None) -> str | None:
+def _find_default_key(home: Path | None) -> str | None:
     if home is None:
         return None
-    return next((str(home / name) for name in _KEYS if (home / name).exists()), None)
+    return next((str(home / name) for name in _DEFAULT_KEY_NAMES if (home / name).exists()), None)
 
 
-def _pin(asked: Asked) -> str | None:
+def _join_fingerprints(options: SshOptions) -> str | None:
     """Return all --host-key values as space-separated fingerprints."""
-    found: list[str] = []
-    for text in asked.host_keys:
+    pins: list[str] = []
+    for text in options.host_keys:
         try:
-            found += pinned(text).fingerprints
-        except Fault as fault:
+            pins += parse_pin(text).fingerprints
+        except SshError as fault:
             raise ConfigError((f"--host-key {text}: {fault.detail}",)) from fault
-    return " ".join(found) or None
+    return " ".join(pins) or None
 
 
-def _jump(text: str, asked: Asked) -> tuple[str, str, int]:
+def _parse_jump(text: str, options: SshOptions) -> tuple[str, str, int]:
     """Parse [USER@]ADDRESS[:PORT] into (address, user, port). An IPv6 address with a port needs brackets."""
     user, _, rest = text.rpartition("@")
     address, port = rest, "22"
@@ -119,10 +121,10 @@ def _jump(text: str, asked: Asked) -> tuple[str, str, int]:
         address, _, port = rest.partition(":")
     if not (port.isascii() and port.isdigit() and 0 < int(port) < 65536):
         raise ConfigError((f"--jump {text}: `{port}` is not a valid port. Use USER@ADDRESS:PORT",))
-    return address, user or asked.user, int(port)
+    return address, user or options.user, int(port)
 
 
-def _route(address: str, user: str, port: int, key: str, pin: str | None, home: Path | None) -> Route:
+def _build_route(address: str, user: str, port: int, key: str, pin: str | None, home: Path | None) -> Route:
     try:
         ipaddress.ip_address(address)
     except ValueError as error:
@@ -131,35 +133,35 @@ def _route(address: str, user: str, port: int, key: str, pin: str | None, home: 
     route = Route(address, port, user, key, host_key=pin)
     if pin is not None:
         return route
-    known = [Path("/etc/ssh/ssh_known_hosts")]
-    known = [home / "known_hosts", *known] if home is not None else known
-    tried = (Route(address, port, user, key, known_hosts_path=str(path)) for path in known)
-    return next((one for one in tried if fingerprints(one)), route)
+    known_hosts_paths = [Path("/etc/ssh/ssh_known_hosts")]
+    known_hosts_paths = [home / "known_hosts", *known_hosts_paths] if home is not None else known_hosts_paths
+    candidates = (Route(address, port, user, key, known_hosts_path=str(path)) for path in known_hosts_paths)
+    return next((candidate for candidate in candidates if list_fingerprints(candidate)), route)
 
 
-def _require_trust(asked: Asked, routes: tuple[Route, ...]) -> None:
-    unknown = [route.address for route in routes if not fingerprints(route)]
+def _require_known_host_keys(options: SshOptions, routes: tuple[Route, ...]) -> None:
+    unknown = [route.address for route in routes if not list_fingerprints(route)]
     if unknown:
         lines = (
             f"unknown host key for {', '.join(unknown)}.",
             "Find the fingerprint in the report, preflight output or abort-CLUSTER.sh, or run:",
-            _CONSOLE,
+            _FINGERPRINT_HINT,
             "Then run:",
-            _command(asked, "--host-key", "SHA256:FINGERPRINT"),
+            _format_retry_command(options, "--host-key", "SHA256:FINGERPRINT"),
         )
         raise ConfigError(lines)
 
 
-def _command(asked: Asked, *more: str) -> str:
+def _format_retry_command(options: SshOptions, *extra: str) -> str:
     """Format the same command with the `extra` arguments appended."""
-    words = ["stressor", *asked.verb.split()]
-    words += [word for host in dict.fromkeys(asked.hosts) for word in ("--host", host)]
-    words += ["--user", asked.user]
-    words += ["--port", str(asked.port)] if asked.port != 22 else []
-    words += ["--key", asked.key] if asked.key else []
-    words += ["--sudo"] if asked.sudo else []
-    words += ["--run", asked.run] if asked.run else []
-    words += [word for jump in asked.jumps for word in ("--jump", jump)]
-    words += ["--jump-key", asked.jump_key] if asked.jump_key else []
-    words += [word for key in asked.host_keys for word in ("--host-key", key)]
-    return "  " + shlex.join((*words, *more))
+    args = ["stressor", *options.command.split()]
+    args += [arg for host in dict.fromkeys(options.hosts) for arg in ("--host", host)]
+    args += ["--user", options.user]
+    args += ["--port", str(options.port)] if options.port != 22 else []
+    args += ["--key", options.key] if options.key else []
+    args += ["--sudo"] if options.sudo else []
+    args += ["--run", options.run] if options.run else []
+    args += [arg for jump in options.jumps for arg in ("--jump", jump)]
+    args += ["--jump-key", options.jump_key] if options.jump_key else []
+    args += [arg for key in options.host_keys for arg in ("--host-key", key)]
+    return "  " + shlex.join((*args, *extra))

@@ -12,7 +12,7 @@ SCHEMA_VERSION = 1
 
 
 @dataclass(frozen=True, slots=True)
-class Ending:
+class AbortResult:
     """The data of an abort's JSON result.
 
     `cluster` is None with --host. `jobs_suspended` is None if the API was not asked or timed out. `late_until_unix_s`
@@ -29,23 +29,23 @@ class Ending:
     late_until_unix_s: float | None = None
 
 
-def repeated() -> str:
+def format_current_command() -> str:
     """Return the command line that started this abort."""
     return shlex.join(("stressor", *sys.argv[1:]))
 
 
-def of_all_runs() -> str:
+def format_command_without_run() -> str:
     """Return the same command line without --run."""
-    words = sys.argv[1:]
-    kept = [
-        word
-        for before, word in zip(("", *words), words, strict=False)
-        if "--run" not in (word, before) and not word.startswith("--run=")
+    args = sys.argv[1:]
+    remaining = [
+        arg
+        for previous, arg in zip(("", *args), args, strict=False)
+        if "--run" not in (arg, previous) and not arg.startswith("--run=")
     ]
-    return shlex.join(("stressor", *kept))
+    return shlex.join(("stressor", *remaining))
 
 
-def render(ending: Ending) -> str:
+def format_abort_json(result: AbortResult) -> str:
     """Format the result as JSON.
 
     The verdict is `fail` with survivors, `unknown` with any other unproven host or an unknown run, else `pass`. `run`
@@ -53,20 +53,20 @@ def render(ending: Ending) -> str:
     """
     document = {
         "schema_version": SCHEMA_VERSION,
-        "verdict": "unknown" if ending.code is ExitCode.USAGE else _verdict(ending.proofs),
-        "exit_code": int(ending.code),
-        "next_command": ending.next_command,
-        "cluster": ending.cluster,
-        "run": None if ending.run == "all" else ending.run,
-        "took_s": round(ending.took_s, 3),
-        "jobs_suspended": ending.jobs_suspended,
-        "late_until_unix_s": ending.late_until_unix_s,
-        "hosts": [{**wire.to_dict(p), "proven": p.state in PROVEN} for p in ending.proofs.values()],
+        "verdict": "unknown" if result.code is ExitCode.USAGE else _compute_verdict(result.proofs),
+        "exit_code": int(result.code),
+        "next_command": result.next_command,
+        "cluster": result.cluster,
+        "run": None if result.run == "all" else result.run,
+        "took_s": round(result.took_s, 3),
+        "jobs_suspended": result.jobs_suspended,
+        "late_until_unix_s": result.late_until_unix_s,
+        "hosts": [{**wire.to_dict(p), "proven": p.state in PROVEN} for p in result.proofs.values()],
     }
     return json.dumps(document, indent=2) + "\n"
 
 
-def _verdict(proofs: Mapping[str, HostProof]) -> str:
+def _compute_verdict(proofs: Mapping[str, HostProof]) -> str:
     states = {proof.state for proof in proofs.values()}
     if HostState.SURVIVORS in states:
         return "fail"

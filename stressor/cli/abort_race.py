@@ -16,99 +16,99 @@ from typing import assert_never
 from stressor.core.proof_order import ScanTime, has_survivors
 from stressor.engine.control import (
     HEAD_START_S,
-    Accepted,
-    Acknowledged,
-    Gone,
-    Hear,
-    Proven,
-    Word,
+    ControlCallback,
+    ControlClosed,
+    ControlMessage,
+    KillAcknowledged,
+    RelayedProof,
+    RequestAccepted,
 )
-from stressor.engine.dialling import in_thread
-from stressor.engine.sweep import Line
+from stressor.engine.dialling import try_start_thread
+from stressor.engine.sweep import KillProgress
 from stressor.model import PROVEN, Host, HostProof, HostState
 
-PASSED_ON = "reported by its guard; new SSH login failed"
+RELAYED_DETAIL = "reported by its guard; new SSH login failed"
 BUDGET_SLACK_S = 0.5
 """Backstop in case the cluster-wide kill does not end at the budget."""
 
 
 @dataclass(frozen=True, slots=True)
-class Cold:
+class SshKillStarted:
     """The kills over new SSH connections are starting. Counts the hosts with and without an acknowledgement."""
 
     acknowledged: int
     others: int
 
 
-class Left(Exception):
+class AbortInterrupted(Exception):
     """The operator interrupted the abort and wants the verdict now."""
 
 
 @dataclass(frozen=True, slots=True)
-class _Swept:
+class _ClusterKillFinished:
     """The cluster-wide kill has finished."""
 
 
-Told = Line | Word | Cold
-_Item = Line | Word | _Swept | Left
-Ask = Callable[[Hear], None]
-Sweeping = Callable[[tuple[Host, ...]], Iterable[Line]]
+AbortEvent = KillProgress | ControlMessage | SshKillStarted
+_QueueItem = KillProgress | ControlMessage | _ClusterKillFinished | AbortInterrupted
+AbortRequester = Callable[[ControlCallback], None]
+ClusterKill = Callable[[tuple[Host, ...]], Iterable[KillProgress]]
 
 
 @dataclass(slots=True)
-class Race:
+class AbortRace:
     """The state of one abort.
 
     Each of `requests` contacts one run. `trust_relayed` means that relayed proofs cover all of the targeted load.
     `late_until_s` holds the time until which each host keeps killing load that starts late.
     """
 
-    sweep: Sweeping
-    asks: tuple[Ask, ...]
+    kill_hosts: ClusterKill
+    requests: tuple[AbortRequester, ...]
     now_s: Callable[[], float]
     budget_s: float
-    counts: bool = True
-    own: dict[str, HostProof] = field(default_factory=dict, init=False)
-    passed_on: dict[str, HostProof] = field(default_factory=dict, init=False)
+    trust_relayed: bool = True
+    direct_proofs: dict[str, HostProof] = field(default_factory=dict, init=False)
+    relayed_proofs: dict[str, HostProof] = field(default_factory=dict, init=False)
     late_until_s: dict[str, float] = field(default_factory=dict, init=False)
     acknowledged: set[str] = field(default_factory=set, init=False)
     accepted: bool = field(default=False, init=False)
-    left: bool = field(default=False, init=False)
-    _queue: "queue.SimpleQueue[_Item]" = field(default_factory=queue.SimpleQueue, init=False)
-    _over: set[str] = field(default_factory=set, init=False)
+    interrupted: bool = field(default=False, init=False)
+    _queue: "queue.SimpleQueue[_QueueItem]" = field(default_factory=queue.SimpleQueue, init=False)
+    _finished_hosts: set[str] = field(default_factory=set, init=False)
     _clean_scans: dict[str, list[ScanTime]] = field(default_factory=dict, init=False)
     _survivors: dict[str, list[tuple[ScanTime, HostProof]]] = field(default_factory=dict, init=False)
-    _gone: int = field(default=0, init=False)
+    _closed_requests: int = field(default=0, init=False)
 
-    def run(self, hosts: tuple[Host, ...]) -> Iterator[Told]:
+    def run(self, hosts: tuple[Host, ...]) -> Iterator[AbortEvent]:
         """Kill on all hosts and yield events until every host is done, the budget expires or `interrupt` is called."""
-        for ask in self.asks:
+        for request in self.requests:
             # If no thread can be started, the request is skipped. The kill over SSH still runs.
-            in_thread(partial(ask, self._queue.put), "ask")
+            try_start_thread(partial(request, self._queue.put), "ask")
         try:
-            yield from self._head_start(hosts)
+            yield from self._wait_for_guards(hosts)
             first = [host for host in hosts if host.name not in self.acknowledged]
             later = [host for host in hosts if host.name in self.acknowledged]
-            yield Cold(len(later), len(first))
-            self._go(tuple(first + later))
-            yield from self._until_over(hosts)
-        except Left:
-            self.left = True
+            yield SshKillStarted(len(later), len(first))
+            self._start_ssh_kill(tuple(first + later))
+            yield from self._wait_for_hosts(hosts)
+        except AbortInterrupted:
+            self.interrupted = True
 
-    def leave(self) -> None:
+    def interrupt(self) -> None:
         """End the abort with the results so far. Safe to call from a signal handler."""
-        self._queue.put(Left())
+        self._queue.put(AbortInterrupted())
 
-    def tried(self, host: str) -> bool:
+    def has_finished_attempt(self, host: str) -> bool:
         """Return whether an attempt on `host` has finished. Always False after an interrupt: a kill may be running."""
-        return not self.left and host in self.own
+        return not self.interrupted and host in self.direct_proofs
 
-    def proofs(self, known: Mapping[str, HostProof]) -> dict[str, HostProof]:
+    def collect_proofs(self, defaults: Mapping[str, HostProof]) -> dict[str, HostProof]:
         """Return the best proof for each host in `defaults`, or its default if there is none."""
-        return {host: self._select_proof(host) or nothing for host, nothing in known.items()}
+        return {host: self._select_proof(host) or default for host, default in defaults.items()}
 
     def _select_proof(self, host: str) -> HostProof | None:
-        proof = weighed(self.own.get(host), self.passed_on.get(host))
+        proof = merge_proofs(self.direct_proofs.get(host), self.relayed_proofs.get(host))
         if proof is None or proof.state in PROVEN:
             return self._find_survivors(host) or proof
         return proof
@@ -128,97 +128,97 @@ class Race:
         elif proof.state in PROVEN:
             self._clean_scans.setdefault(proof.host, []).append(scan)
 
-    def _head_start(self, hosts: tuple[Host, ...]) -> Iterator[Told]:
+    def _wait_for_guards(self, hosts: tuple[Host, ...]) -> Iterator[AbortEvent]:
         names = {host.name for host in hosts}
         end_s = self.now_s() + HEAD_START_S
-        while self._gone < len(self.asks) and not names <= self.acknowledged:
-            item = self._next(end_s)
+        while self._closed_requests < len(self.requests) and not names <= self.acknowledged:
+            item = self._next_item(end_s)
             if item is None:
                 return
-            yield from self._note(item)
+            yield from self._record_event(item)
 
-    def _go(self, hosts: tuple[Host, ...]) -> None:
-        if not in_thread(partial(self._sweep, hosts), "sweep"):
-            self._sweep(hosts)
+    def _start_ssh_kill(self, hosts: tuple[Host, ...]) -> None:
+        if not try_start_thread(partial(self._run_ssh_kill, hosts), "sweep"):
+            self._run_ssh_kill(hosts)
 
-    def _sweep(self, hosts: tuple[Host, ...]) -> None:
+    def _run_ssh_kill(self, hosts: tuple[Host, ...]) -> None:
         try:
-            for line in self.sweep(hosts):
-                self._queue.put(line)
+            for progress in self.kill_hosts(hosts):
+                self._queue.put(progress)
         finally:
-            self._queue.put(_Swept())
+            self._queue.put(_ClusterKillFinished())
 
-    def _until_over(self, hosts: tuple[Host, ...]) -> Iterator[Told]:
+    def _wait_for_hosts(self, hosts: tuple[Host, ...]) -> Iterator[AbortEvent]:
         names = {host.name for host in hosts}
         end_s = self.budget_s + BUDGET_SLACK_S
-        while not names <= self._over:
-            item = self._next(end_s)
-            if item is None or isinstance(item, _Swept):
+        while not names <= self._finished_hosts:
+            item = self._next_item(end_s)
+            if item is None or isinstance(item, _ClusterKillFinished):
                 return
-            yield from self._note(item)
-            self._over |= {name for name in names if self._by_guard_alone(name)}
+            yield from self._record_event(item)
+            self._finished_hosts |= {name for name in names if self._is_proven_by_guard_only(name)}
 
-    def _by_guard_alone(self, host: str) -> bool:
+    def _is_proven_by_guard_only(self, host: str) -> bool:
         """Return whether the guard proved the host clean and a direct attempt got no response."""
-        own, passed_on = self.own.get(host), self.passed_on.get(host)
-        if own is None or passed_on is None:
+        direct, relayed = self.direct_proofs.get(host), self.relayed_proofs.get(host)
+        if direct is None or relayed is None:
             return False
-        return _wordless(own) and passed_on.state in PROVEN and not self._find_survivors(host)
+        return _is_unanswered(direct) and relayed.state in PROVEN and not self._find_survivors(host)
 
-    def _next(self, end_s: float) -> _Item | None:
+    def _next_item(self, end_s: float) -> _QueueItem | None:
         try:
             return self._queue.get(timeout=max(0.0, end_s - self.now_s()))
         except queue.Empty:
             return None
 
-    def _note(self, item: _Item) -> Iterator[Told]:
+    def _record_event(self, item: _QueueItem) -> Iterator[AbortEvent]:
         match item:
-            case Left():
+            case AbortInterrupted():
                 raise item
-            case _Swept():
+            case _ClusterKillFinished():
                 return
-            case Line():
-                self.own[item.proof.host] = item.proof
+            case KillProgress():
+                self.direct_proofs[item.proof.host] = item.proof
                 self._record_scan(item.proof, item.started_s, item.at_s)
                 if item.proof.late_s is not None:
                     self.late_until_s[item.proof.host] = item.at_s + item.proof.late_s
                 if item.last:
-                    self._over.add(item.proof.host)
-            case Accepted():
+                    self._finished_hosts.add(item.proof.host)
+            case RequestAccepted():
                 self.accepted = True
-            case Acknowledged():
+            case KillAcknowledged():
                 self.acknowledged.add(item.host)
-            case Proven():
-                self._note_passed_on(item.proof)
-            case Gone():
-                self._gone += 1
+            case RelayedProof():
+                self._record_relayed_proof(item.proof)
+            case ControlClosed():
+                self._closed_requests += 1
             case _:
                 assert_never(item)
         yield item
 
-    def _note_passed_on(self, proof: HostProof) -> None:
+    def _record_relayed_proof(self, proof: HostProof) -> None:
         """Record a relayed proof, dated to the start of the abort because the run may have been paused.
 
         Survivors count even without `trust_relayed`.
         """
-        if self.counts:
-            self.passed_on[proof.host] = proof
-        if self.counts or has_survivors(proof):
+        if self.trust_relayed:
+            self.relayed_proofs[proof.host] = proof
+        if self.trust_relayed or has_survivors(proof):
             now_s = self.now_s()
             self._record_scan(proof, min(0.0, now_s - (proof.took_s or 0.0)), now_s)
 
 
-def weighed(own: HostProof | None, passed_on: HostProof | None) -> HostProof | None:
+def merge_proofs(direct: HostProof | None, relayed: HostProof | None) -> HostProof | None:
     """Prefer the direct proof, with the guard's higher kill count. Use the relayed one if the host did not respond."""
-    if passed_on is None:
-        return own
-    if own is None or _wordless(own):
-        return replace(passed_on, detail=PASSED_ON)
-    if own.state in PROVEN and passed_on.stopped > own.stopped:
-        return replace(own, state=HostState.STOPPED, stopped=passed_on.stopped)
-    return own
+    if relayed is None:
+        return direct
+    if direct is None or _is_unanswered(direct):
+        return replace(relayed, detail=RELAYED_DETAIL)
+    if direct.state in PROVEN and relayed.stopped > direct.stopped:
+        return replace(direct, state=HostState.STOPPED, stopped=relayed.stopped)
+    return direct
 
 
-def _wordless(proof: HostProof) -> bool:
+def _is_unanswered(proof: HostProof) -> bool:
     """Return whether the host sent nothing. A changed host key is excluded, because it must be reported."""
     return proof.took_s is None and proof.state is not HostState.KEY_CHANGED

@@ -14,15 +14,15 @@ from stressor.cli import wiring_ssh
 from stressor.cli.clusters import open_cluster_of
 from stressor.cli.logs import start_anyway
 from stressor.cli.output import output_option
-from stressor.cli.runs import entry_of
-from stressor.engine.tidy import tidy
+from stressor.cli.runs import find_run_entry
+from stressor.engine.tidy import clean_up_host
 from stressor.errors import ConfigError, ExitCode, KubeError
-from stressor.known_clusters import file_of, known_uid
+from stressor.known_clusters import get_uid_path, read_known_uid
 from stressor.kube.base import Kube
-from stressor.lifeline import RunEntry, close_run, path_of, read, state_dir
+from stressor.lifeline import RunEntry, close_run, get_lifeline_path, get_state_dir, read_lifeline
 from stressor.log import Log
 from stressor.model import PROVEN, Host
-from stressor.remote.connect import connect_any as connect
+from stressor.remote.connect import connect_with_fallback as connect
 from stressor.report.lines import ascii_only
 
 API_DEADLINE_S = 5.0
@@ -74,7 +74,7 @@ def cleanup(run_name: str, suspend: bool, dry_run: bool, keep_lock: bool, timeou
     """
     if dry_run and suspend:
         raise click.UsageError("--dry-run cannot be combined with --suspend")
-    cluster, entry = entry_of(run_name)
+    cluster, entry = find_run_entry(run_name)
     if dry_run:
         _preview(cluster, entry, timeout, output)
         return
@@ -84,7 +84,7 @@ def cleanup(run_name: str, suspend: bool, dry_run: bool, keep_lock: bool, timeou
     with start_anyway() as log:
         outcome = _clean(cluster, entry, timeout, log.bind(run=run_name), keep_lock)
     if not outcome.remains:
-        close_run(state_dir(os.environ), cluster, run_name, time.time())
+        close_run(get_state_dir(os.environ), cluster, run_name, time.time())
     click.echo(as_json(outcome) if output == "json" else as_text(outcome), nl=False)
     raise SystemExit(int(outcome.exit_code))
 
@@ -137,7 +137,7 @@ def _clean(cluster: str, entry: RunEntry, timeout: float, log: Log, keep_lock: b
     keep_lock = keep_lock or any(troubles.values())
     deleted, left = _delete(cluster, entry, timeout, keep_lock)
     log.info("api cleaned", deleted=deleted, left=left)
-    hosts = read(path_of(state_dir(os.environ), cluster)).hosts
+    hosts = read_lifeline(get_lifeline_path(get_state_dir(os.environ), cluster)).hosts
     # Imported late to keep `cleanup --suspend`, which abort calls, fast.
     from stressor.cli.hosted import remove_leftover_keys
 
@@ -147,7 +147,7 @@ def _clean(cluster: str, entry: RunEntry, timeout: float, log: Log, keep_lock: b
 
 def _tidy_hosts(cluster: str, entry: RunEntry, log: Log) -> dict[str, str | None]:
     """Return each host's problem, or None if it was proven clean and its files were removed."""
-    lifeline = read(path_of(state_dir(os.environ), cluster))
+    lifeline = read_lifeline(get_lifeline_path(get_state_dir(os.environ), cluster))
     hosts = tuple(host for host in lifeline.hosts if host.name in entry.hosts)
     lost = sorted(set(entry.hosts) - {host.name for host in hosts})
     with ThreadPoolExecutor(max_workers=max(1, min(len(hosts), 32))) as pool:
@@ -158,13 +158,13 @@ def _tidy_hosts(cluster: str, entry: RunEntry, log: Log) -> dict[str, str | None
 
 def _tidy_host(host: Host, run: str, log: Log) -> str | None:
     here = log.bind(node=host.name)
-    proof = wiring_ssh.cold_killer().kill(host, run, "cleanup", 0.0)
+    proof = wiring_ssh.create_ssh_killer().kill(host, run, "cleanup", 0.0)
     here.info("host scanned", state=proof.state, stopped=proof.stopped, took_s=proof.took_s)
     if proof.state not in PROVEN:
         return f"{host.name} {proof.state}: {proof.detail}; not cleaned up"
     remote = connect(host)
     try:
-        trouble = tidy(remote, host, run)
+        trouble = clean_up_host(remote, host, run)
     finally:
         remote.close()
     here.info("host cleaned up" if trouble is None else "host not cleaned up", detail=trouble or "")
@@ -173,11 +173,11 @@ def _tidy_host(host: Host, run: str, log: Log) -> str | None:
 
 def _require_same(cluster: str, kube: Kube) -> None:
     """Raise KubeError for a different cluster, which would look clean because it never had the run."""
-    state = state_dir(os.environ)
-    if (known := known_uid(state, cluster)) is None:
+    state = get_state_dir(os.environ)
+    if (known := read_known_uid(state, cluster)) is None:
         return
     if (uid := kube.get_cluster_uid(deadline_s=API_DEADLINE_S)) != known:
-        gone = f"if that cluster no longer exists, remove {file_of(state, cluster)}"
+        gone = f"if that cluster no longer exists, remove {get_uid_path(state, cluster)}"
         raise KubeError(f"wrong cluster: UID is {uid}, but {cluster} had {known}; {gone}")
 
 

@@ -16,7 +16,7 @@ WAIT_S = 1.0
 """A healthy disk needs about 10 ms. The rest allows for a busy machine."""
 
 
-def close_aside(state: Path, cluster: str, *runs: str) -> bool | None:
+def mark_runs_ended(state: Path, cluster: str, *runs: str) -> bool | None:
     """Return whether all `runs` were marked, or None if the child is still running after WAIT_S."""
     argv = (sys.executable, "-m", "stressor.cli.closing", str(state), cluster, *runs)
     return run_detached_write(argv, WAIT_S)
@@ -25,7 +25,7 @@ def close_aside(state: Path, cluster: str, *runs: str) -> bool | None:
 def run_detached_write(argv: tuple[str, ...], wait_s: float) -> bool | None:
     """Return whether the child succeeded, or None if it did not start or still runs after `wait_s`."""
 
-    def note() -> bool:
+    def run_writer() -> bool:
         child = subprocess.Popen(
             argv,
             stdin=subprocess.DEVNULL,
@@ -37,7 +37,7 @@ def run_detached_write(argv: tuple[str, ...], wait_s: float) -> bool | None:
 
     try:
         # Starting the child can also block, on the disk that holds the interpreter.
-        return Attempt(note).wait(Deadline.after(wait_s))
+        return Attempt(run_writer).wait(Deadline.after(wait_s))
     except (Overrun, OSError, RuntimeError):  # no process, no thread
         return None
 

@@ -137,8 +137,8 @@ class ClusterChecker:
         """Check the plan's nodes or, without a plan, the workers."""
         nodes = kube.list_nodes(deadline_s=API_DEADLINE_S)
         if self.plan is None:
-            workers = match_nodes(self.inventory.with_role(Role.WORKER), nodes).items()
-            results = [scheduling.check_worker_scheduling(self.inventory.host(h), n) for h, n in workers]
+            workers = match_nodes(self.inventory.list_hosts_with_role(Role.WORKER), nodes).items()
+            results = [scheduling.check_worker_scheduling(self.inventory.get_host(h), n) for h, n in workers]
         else:
             placements = list_pod_placements(self.plan, self.inventory, nodes)
             results = [scheduling.check_step_scheduling(*placement) for placement in placements]
@@ -170,15 +170,15 @@ class ClusterChecker:
 
     def _check_failure_domains(self, kube: Kube) -> tuple[CheckFinding, ...]:
         all_nodes = kube.list_nodes(deadline_s=API_DEADLINE_S)
-        workers = match_nodes(self.inventory.with_role(Role.WORKER), all_nodes)
+        workers = match_nodes(self.inventory.list_hosts_with_role(Role.WORKER), all_nodes)
         names = {node.name: host for host, node in workers.items()}
         nodes = tuple(
             failure_domain.ControlPlaneNode(node.name, node.taints, node.unschedulable, names.get(node.name, ""))
             for node in all_nodes
             if node.control_plane
         )
-        is_external = bool(self.inventory.with_role(Role.ETCD))
-        control_plane = self.inventory.with_role(Role.CONTROL_PLANE)
+        is_external = bool(self.inventory.list_hosts_with_role(Role.ETCD))
+        control_plane = self.inventory.list_hosts_with_role(Role.CONTROL_PLANE)
         voters = etcd_hosts(self.inventory.hosts) if is_external else control_plane
         return failure_domain.check_failure_domains(voters, nodes)
 
@@ -195,7 +195,7 @@ class ClusterChecker:
             if node_images.node in hosts
         )
         findings = images.check_images(image, IMAGE_PULL_POLICY, listed)
-        workers = {host.name for host in self.inventory.with_role(Role.WORKER)}
+        workers = {host.name for host in self.inventory.list_hosts_with_role(Role.WORKER)}
         if self.plan is not None or not workers:
             return findings
         # Only some suites place pods on the control plane, so a missing image there is a warning.

@@ -12,12 +12,12 @@ from typing import TYPE_CHECKING, NoReturn
 
 import click
 
-from stressor.cli.abort_hosts import Asked, hosts_of, require_usable_keys
-from stressor.cli.lifelines import choose
+from stressor.cli.abort_hosts import SshOptions, build_hosts_from_options, require_usable_keys
+from stressor.cli.lifelines import select_lifeline
 from stressor.cli.output import output_option
 from stressor.core.quorum import etcd_hosts
 from stressor.errors import ConfigError
-from stressor.lifeline import Lifeline, permission_warning, state_dir
+from stressor.lifeline import Lifeline, check_file_permissions, get_state_dir
 from stressor.model import Host
 
 if TYPE_CHECKING:
@@ -96,8 +96,8 @@ def diagnose(
         if command is not None:
             by_ansible.print_command(command, answers or "-")
         by_ansible.diagnose(inventory, answers, output)
-    asked = Asked(names, user, port, key, host_keys, sudo, verb="diagnose")
-    by_hand = data_dir is not None or asked != Asked(names, verb="diagnose")
+    asked = SshOptions(names, user, port, key, host_keys, sudo, command="diagnose")
+    by_hand = data_dir is not None or asked != SshOptions(names, command="diagnose")
     if by_hand and (cluster is not None or not names):
         raise ConfigError(("--user, --port, --key, --host-key, --sudo and --data-dir need --host, without --cluster",))
     patients = _by_hand(asked, data_dir) if by_hand else _known(cluster, names, asked)
@@ -133,15 +133,15 @@ def conclude(
     raise SystemExit(int(diagnosis.exit_code(found)))
 
 
-def _known(cluster: str | None, names: tuple[str, ...], asked: Asked) -> Patients:
+def _known(cluster: str | None, names: tuple[str, ...], asked: SshOptions) -> Patients:
     """Select hosts from the lifeline file. If it has none of `names`, connect to them directly."""
     try:
-        chosen = choose(state_dir(os.environ), cluster, None, time.time(), "diagnose")
+        chosen = select_lifeline(get_state_dir(os.environ), cluster, None, time.time(), "diagnose")
     except ConfigError:
         if not names or cluster is not None:
             raise
         return _by_hand(asked)
-    warning = permission_warning(chosen.path)
+    warning = check_file_permissions(chosen.path)
     if warning is not None:
         _say(f"WARNING   lifeline file {warning}")
     if not names:
@@ -160,8 +160,8 @@ def _is_named(host: Host, names: tuple[str, ...]) -> bool:
     return host.name in names or any(route.address in names for route in host.routes)
 
 
-def _by_hand(asked: Asked, data_dir: str | None = None) -> Patients:
-    hosts = hosts_of(asked, os.environ)
+def _by_hand(asked: SshOptions, data_dir: str | None = None) -> Patients:
+    hosts = build_hosts_from_options(asked, os.environ)
     require_usable_keys(asked, hosts)
     return Patients(tuple(replace(host, etcd_data_dir=data_dir) for host in hosts), None)
 

@@ -28,7 +28,7 @@ from stressor.config.settings import settings
 from stressor.core.stored_hosts import KeepReason
 from stressor.engine import drill_fence, fence
 from stressor.engine import sleeper as sleeping
-from stressor.engine.abort_script import export_script, script_path
+from stressor.engine.abort_script import export_script, get_abort_script_path
 from stressor.engine.clock import BootClock
 from stressor.engine.drill import Drill
 from stressor.engine.drill_backstops import Backstops
@@ -36,14 +36,14 @@ from stressor.engine.drill_crew import Crew
 from stressor.engine.drill_dates import entries, failed
 from stressor.engine.drill_routes import RouteDrill
 from stressor.engine.drill_trial import Rehearsal, Trial
-from stressor.engine.lifeline_update import publish
+from stressor.engine.lifeline_update import publish_lifeline
 from stressor.engine.lock import refuse_held_hosts
 from stressor.engine.sleeper import SLEEP_S, Sleeper
 from stressor.errors import ConfigError, ExitCode
 from stressor.lifeline import record_drills
 from stressor.model import PROVEN, Host, HostProof, Inventory
-from stressor.remote.connect import connect_any as connect
-from stressor.remote.connect import preload
+from stressor.remote.connect import connect_with_fallback as connect
+from stressor.remote.connect import preload_abort_modules
 from stressor.report.lines import ascii_only, row
 
 
@@ -144,10 +144,10 @@ def _rehearse(asked: Asked) -> None:
     chosen = settings(os.environ, inventory_flag=asked.inventory)
     site = open_inventory(chosen.inventory_path)
     hosts, state = _hosts(site, asked.names), chosen.state_dir
-    publish(state, site.cluster, site.hosts, time.time())
+    publish_lifeline(state, site.cluster, site.hosts, time.time())
     refuse_protected(site.cluster, site.hosts)
     refuse_held_hosts(hosts, connect)
-    preload()
+    preload_abort_modules()
     _store_routes(state, site, hosts)
     results, crew = Results(asked.output), Crew()
     with _terminated():
@@ -167,7 +167,7 @@ def _rehearse(asked: Asked) -> None:
 def _store_routes(state: Path, site: Inventory, drilled: Sequence[Host]) -> None:
     """Store changed routes, so that the script is drilled with them. A route that does not work is
     left to the drill to report. Raises Refused if an open run holds other routes."""
-    kept = update_lifeline(state, site).kept
+    kept = update_lifeline(state, site).keep_reasons
     held = {h.name: KeepReason.OPEN_RUN for h in drilled if kept.get(h.name) is KeepReason.OPEN_RUN}
     refuse_outdated_routes(check_stored_routes(held, ()))
 
@@ -182,7 +182,7 @@ def _drill(
     backstops: bool,
 ) -> None:
     name = f"d{secrets.token_hex(3)}"
-    killer, clock, script = wiring_ssh.cold_killer(), BootClock.start(), script_path
+    killer, clock, script = wiring_ssh.create_ssh_killer(), BootClock.start(), get_abort_script_path
     ways = Drill(name, connect, killer, clock, holder(), script(state, site.cluster), crew=crew)
     for trial in ways.run(hosts):
         results.trial(trial)
@@ -192,7 +192,7 @@ def _drill(
         return
     for one in Backstops(name, connect, killer, clock, holder(), crew).run(hosts):
         results.rehearsal(one)
-    for one in drill_fence.rehearse(hosts, fence.rehearse, crew):
+    for one in drill_fence.rehearse(hosts, fence.check_fence_command, crew):
         results.rehearsal(one)
     # Imported late because it loads the Kubernetes client.
     from stressor.cli.drill_job import rehearse_job
@@ -247,7 +247,7 @@ def _interrupted(crew: Crew) -> None:
     """Kill the canaries and report any that may remain. A second interrupt exits immediately."""
     try:
         _say("INTERRUPTED: killing the canaries; interrupt again to exit immediately")
-        for host, proof in crew.stop(wiring_ssh.cold_killer().kill, _end_sleep):
+        for host, proof in crew.stop(wiring_ssh.create_ssh_killer().kill, _end_sleep):
             _say(_left(host, proof))
     except KeyboardInterrupt:
         _say(f"exiting: remaining canaries expire within {SLEEP_S} s")

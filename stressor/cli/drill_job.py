@@ -5,7 +5,7 @@ from stressor.cli.clusters import open_cluster
 from stressor.cli.holder import holder
 from stressor.cli.identity import refuse_stranger
 from stressor.cli.wiring import hostnames
-from stressor.cli.wiring_ssh import cold_killer
+from stressor.cli.wiring_ssh import create_ssh_killer
 from stressor.engine.clock import BootClock
 from stressor.engine.drill_crew import Crew
 from stressor.engine.drill_job import JobDrill, unknown
@@ -37,7 +37,7 @@ def rehearse_job(site: Inventory, hosts: Sequence[Host], name: str, crew: Crew, 
         nodes,
         site.cluster_uid,
         connect,
-        cold_killer(),
+        create_ssh_killer(),
         BootClock.start(),
         holder(),
         crew,

@@ -12,17 +12,17 @@ import click
 
 from stressor import wire
 from stressor.cli.inventories import open_inventory
-from stressor.cli.lifelines import choose
+from stressor.cli.lifelines import select_lifeline
 from stressor.cli.output import output_option
-from stressor.cli.wiring_ssh import cold_killer
+from stressor.cli.wiring_ssh import create_ssh_killer
 from stressor.config.settings import settings
 from stressor.engine.clock import BootClock
 from stressor.engine.drill_crew import Crew
 from stressor.engine.drill_routes import Dialled, dial
 from stressor.errors import ConfigError, ExitCode
-from stressor.lifeline import Lifeline, access_of, permission_warning, state_dir
+from stressor.lifeline import Lifeline, check_file_permissions, compute_access_digest, get_state_dir
 from stressor.model import Host, Inventory
-from stressor.remote.connect import preload
+from stressor.remote.connect import preload_abort_modules
 from stressor.report.lines import RULE, ascii_only, row
 
 SCHEMA_VERSION = 1
@@ -48,14 +48,14 @@ def lifeline(cluster: str | None, inventory: str | None, output: str) -> None:
 
     Exit codes: 0 every route reaches root; 4 a route failed, or the file no longer matches the inventory.
     """
-    chosen = choose(state_dir(os.environ), cluster, None, time.time())
+    chosen = select_lifeline(get_state_dir(os.environ), cluster, None, time.time())
     path, known = chosen.path, chosen.lifeline
     if not known.hosts:
         raise ConfigError((f"{path} has no hosts: run stressor preflight",))
-    preload()
+    preload_abort_modules()
     dialled: list[Dialled] = []
     try:
-        for one in dial(known.hosts, cold_killer(), BootClock.start(), Crew()):
+        for one in dial(known.hosts, create_ssh_killer(), BootClock.start(), Crew()):
             dialled.append(one)
             click.echo(_line(one), err=output != "text")
     except KeyboardInterrupt:
@@ -92,7 +92,7 @@ def _reached(host: Host, dialled: Sequence[Dialled]) -> Reached:
 
 def _compared(path: Path, known: Lifeline, inventory: str | None) -> tuple[tuple[str, ...], tuple[str, ...]]:
     """Return the differences from the inventory, and other warnings."""
-    warning = permission_warning(path)
+    warning = check_file_permissions(path)
     notes = () if warning is None else (f"the lifeline file {warning}",)
     try:
         chosen = settings(os.environ, inventory_flag=inventory).inventory_path
@@ -114,7 +114,11 @@ def changes(known: Lifeline, site: Inventory) -> tuple[str, ...]:
     """Describe where the lifeline file differs from the inventory."""
     filed = {host.name: host for host in known.hosts}
     missing = [host.name for host in site.hosts if host.name not in filed]
-    moved = [host.name for host in site.hosts if host.name in filed and access_of(filed[host.name]) != access_of(host)]
+    moved = [
+        host.name
+        for host in site.hosts
+        if host.name in filed and compute_access_digest(filed[host.name]) != compute_access_digest(host)
+    ]
     texts = [f"the lifeline file lacks {name}: an abort would skip it" for name in missing]
     texts += [f"{name}: routes, keys or sudo differ from the inventory" for name in moved]
     return tuple(texts)

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 
-from stressor.remote.child import Child, end, read_some, start
+from stressor.remote.child import ChildProcess, kill_child, read_available, start_child
 from stressor.remote.deadline import Attempt, Deadline
 from stressor.remote.lines import LineBuffer
 
@@ -39,11 +39,11 @@ def follow(argv: Sequence[str], limit_s: float, hear: Callable[[str], None]) -> 
     """
     errand = _Errand(hear, Deadline.after(limit_s))
     with _taking_signals(errand.interrupt):
-        child = Attempt(partial(start, argv), discard=end).wait(Deadline.after(START_S))
+        child = Attempt(partial(start_child, argv), discard=kill_child).wait(Deadline.after(START_S))
         try:
             return errand.run(child)
         finally:
-            end(child)
+            kill_child(child)
 
 
 @contextlib.contextmanager
@@ -63,7 +63,7 @@ class _Errand:
     hear: Callable[[str], None]
     deadline: Deadline
     interrupted: bool = False
-    _child: Child | None = field(default=None, init=False)
+    _child: ChildProcess | None = field(default=None, init=False)
     _out: bytearray = field(default_factory=bytearray, init=False)
     _lines: LineBuffer = field(default_factory=LineBuffer, init=False)
     _last: str = field(default="", init=False)
@@ -76,7 +76,7 @@ class _Errand:
         if self._child is not None:
             self._child.send_signal(signal.SIGINT)
 
-    def run(self, child: Child) -> Said:
+    def run(self, child: ChildProcess) -> Said:
         """Read the child's output until it exits."""
         assert child.stdout is not None
         assert child.stderr is not None
@@ -115,7 +115,7 @@ class _Errand:
 
 
 def _take(selector: selectors.BaseSelector, key: selectors.SelectorKey) -> None:
-    data = read_some(key.fd)
+    data = read_available(key.fd)
     if data:
         key.data(data)
     elif data is not None:

@@ -9,7 +9,7 @@ from typing import Any
 
 import click
 
-from stressor.cli.abort_hosts import Asked
+from stressor.cli.abort_hosts import SshOptions
 from stressor.cli.output import output_option
 from stressor.cli.protection import refuse_protected
 from stressor.cli.recover import F, Site, site_of, typed
@@ -112,7 +112,7 @@ def _site(
     sudo: bool,
 ) -> Site:
     """Resolve the options to the etcd hosts. Raises ConfigError."""
-    return site_of(cluster, Asked(names, user, port, key, host_keys, sudo, verb=verb))
+    return site_of(cluster, SshOptions(names, user, port, key, host_keys, sudo, command=verb))
 
 
 def _end(code: ExitCode) -> None:

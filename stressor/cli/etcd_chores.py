@@ -19,9 +19,9 @@ from stressor.engine.recover_trail import hold_alone
 from stressor.engine.upkeep import Kept, keep
 from stressor.errors import ExitCode, LockHeld
 from stressor.journal import encode
-from stressor.lifeline import state_dir
+from stressor.lifeline import get_state_dir
 from stressor.model import Host
-from stressor.remote.connect import connect_any
+from stressor.remote.connect import connect_with_fallback
 from stressor.report.etcd import confirming, head, plans_text, rooms, shown, wrapped
 from stressor.report.recovery import exit_code, next_command
 
@@ -51,11 +51,11 @@ def run(site: Site, chore: Chore, as_json: bool) -> ExitCode:
     Raises LockHeld if a run or other work on this etcd is active, and JournalError, before anything is changed.
     """
     narrate(f"ETCD      {site.cluster}  {len(site.hosts)} hosts over SSH, API not used")
-    options, state = _options(site), state_dir(os.environ)
+    options, state = _options(site), get_state_dir(os.environ)
     folder = Task(site.hosts, options, state, BUDGET_S, 0.0).folder
     alone = hold_alone(folder)
     try:
-        refuse_held_hosts(site.hosts, connect_any)
+        refuse_held_hosts(site.hosts, connect_with_fallback)
         # Use a separate directory: a recovery would resume a journal that it finds in its own.
         kept = _kept(site, chore, options, state / "etcd" / folder.name)
     except KeyboardInterrupt:
@@ -143,7 +143,7 @@ def _options(site: Site) -> Options:
 def _held(hosts: Sequence[Host]) -> bool:
     """Return whether a run's guard is active on any of the hosts."""
     try:
-        refuse_held_hosts(hosts, connect_any)
+        refuse_held_hosts(hosts, connect_with_fallback)
     except LockHeld:
         return True
     return False

@@ -16,7 +16,7 @@ from stressor.core.upkeep import giver
 from stressor.engine.snapshot import Snapshot, Taker, refuse_taken
 from stressor.engine.snapshot_notes import folder_of, note
 from stressor.errors import ExitCode, Refused
-from stressor.lifeline import state_dir
+from stressor.lifeline import get_state_dir
 from stressor.report import diagnosis as diagnosed
 from stressor.report.etcd import head, status_json, status_text, wrapped
 
@@ -46,7 +46,7 @@ def snapshot(site: Site, out: Path | None, as_json: bool) -> ExitCode:
     if site.loaded:
         narrate("NOTE      a run may be loading the cluster; reading the whole db adds to that load")
     narrate(f"from      {own.host}")
-    notes = folder_of(state_dir(os.environ), site.cluster)
+    notes = folder_of(get_state_dir(os.environ), site.cluster)
     try:
         taken = _taken(site, own, out or _own_place(notes))
     except KeyboardInterrupt:

@@ -11,7 +11,7 @@ from prometheus_client import CollectorRegistry
 from stressor.cli import nights_store, prom_file
 from stressor.cli.changepoints import Ruling, accepted, ack_option, rule_options
 from stressor.cli.page_server import server
-from stressor.cli.runs import journal_of
+from stressor.cli.runs import find_journal
 from stressor.cli.served_runs import ServedRuns, is_open
 from stressor.cli.stores import is_there, place, store_option
 from stressor.core.past import PastRun
@@ -94,7 +94,7 @@ def textfile(
     """
     path, rules = prom_file.checked(out), Ruling.of(directions, precisions, max_p)
     acks = accepted(ack)
-    journal = read(journal_of(run))
+    journal = read(find_journal(run))
     found = past(journal)
     if found.exit_code in UNSTARTED:
         raise ConfigError((f"run {found.run} was refused before any load started. Choose another run.",))

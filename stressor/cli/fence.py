@@ -1,78 +1,78 @@
 import shlex
 from collections.abc import Callable, Mapping, Sequence
 
-from stressor.cli.abort_task import Fencing
-from stressor.engine.fence import FENCE_DEADLINE_S, fence_all, fenceable, quorum_at_stake
+from stressor.cli.abort_task import FenceMode
+from stressor.engine.fence import FENCE_DEADLINE_S, fence_hosts, find_quorum_critical_hosts, list_fenceable_hosts
 from stressor.model import Host, HostProof
 
 WIDTH = 64
-Say = Callable[[str], None]
+PrintLine = Callable[[str], None]
 
 
-def last_resort(
-    asked: Fencing,
+def apply_fencing(
+    mode: FenceMode,
     hosts: Sequence[Host],
     proofs: Mapping[str, HostProof],
-    say: Say,
-    spared: frozenset[str] = frozenset(),
+    print_line: PrintLine,
+    excluded: frozenset[str] = frozenset(),
 ) -> dict[str, HostProof]:
     """Fence the eligible hosts, except `excluded`, if `mode` allows it. Return the updated proofs."""
-    known = dict(proofs)
-    if asked is Fencing.NO:
-        return known
-    kept = _kept(hosts, proofs) if asked is Fencing.YES else frozenset[str]()
-    chosen = [host for host in fenceable(hosts, proofs) if host.name not in kept | spared]
-    if chosen or kept:
-        say("-" * (WIDTH - 2))
-    if chosen:
-        say(f"FENCE    {len(chosen)} hosts, {FENCE_DEADLINE_S:.0f} s at most")
-    _say_kept(kept, say)
-    for proof in fence_all(chosen, proofs):
-        known[proof.host] = proof
-        say(f"       {proof.host[:24]}: {proof.detail}")
-    return known
+    updated = dict(proofs)
+    if mode is FenceMode.NO:
+        return updated
+    quorum_hosts = _find_hosts_needed_for_quorum(hosts, proofs) if mode is FenceMode.YES else frozenset[str]()
+    eligible = [host for host in list_fenceable_hosts(hosts, proofs) if host.name not in quorum_hosts | excluded]
+    if eligible or quorum_hosts:
+        print_line("-" * (WIDTH - 2))
+    if eligible:
+        print_line(f"FENCE    {len(eligible)} hosts, {FENCE_DEADLINE_S:.0f} s at most")
+    _print_quorum_warning(quorum_hosts, print_line)
+    for proof in fence_hosts(eligible, proofs):
+        updated[proof.host] = proof
+        print_line(f"       {proof.host[:24]}: {proof.detail}")
+    return updated
 
 
-def say_ready(
-    asked: Fencing,
+def print_fence_commands(
+    mode: FenceMode,
     hosts: Sequence[Host],
     proofs: Mapping[str, HostProof],
-    say: Say,
-    spared: frozenset[str] = frozenset(),
+    print_line: PrintLine,
+    excluded: frozenset[str] = frozenset(),
 ) -> None:
     """Print the fence commands that were not run, omitting hosts that etcd needs for quorum."""
-    kept = _kept(hosts, proofs)
-    left = {host.name for host in hosts} if asked is Fencing.NO else spared
-    chosen = [host for host in fenceable(hosts, proofs) if host.name in left - kept]
-    if chosen:
-        say("FENCE    last resort, not run: these commands cut the power")
-    for host in chosen:
-        for line in typed(host.fence) or (f"# {host.name[:20]}: too wide; stressor abort --fence",):
-            say(line)
-    if asked is Fencing.NO:
-        _say_kept(kept, say)
+    quorum_hosts = _find_hosts_needed_for_quorum(hosts, proofs)
+    not_fenced = {host.name for host in hosts} if mode is FenceMode.NO else excluded
+    eligible = [host for host in list_fenceable_hosts(hosts, proofs) if host.name in not_fenced - quorum_hosts]
+    if eligible:
+        print_line("FENCE    last resort, not run: these commands cut the power")
+    for host in eligible:
+        for line in wrap_shell_command(host.fence) or (f"# {host.name[:20]}: too wide; stressor abort --fence",):
+            print_line(line)
+    if mode is FenceMode.NO:
+        _print_quorum_warning(quorum_hosts, print_line)
 
 
-def _kept(hosts: Sequence[Host], proofs: Mapping[str, HostProof]) -> frozenset[str]:
-    return quorum_at_stake(hosts, proofs) & {host.name for host in fenceable(hosts, proofs)}
+def _find_hosts_needed_for_quorum(hosts: Sequence[Host], proofs: Mapping[str, HostProof]) -> frozenset[str]:
+    return find_quorum_critical_hosts(hosts, proofs) & {host.name for host in list_fenceable_hosts(hosts, proofs)}
 
 
-def _say_kept(kept: frozenset[str], say: Say) -> None:
-    if kept:
-        say(f"FENCE    {len(kept)} etcd hosts skipped: quorum would be lost")
-        say("         override: stressor abort --fence --fence-quorum")
+def _print_quorum_warning(quorum_hosts: frozenset[str], print_line: PrintLine) -> None:
+    if quorum_hosts:
+        print_line(f"FENCE    {len(quorum_hosts)} etcd hosts skipped: quorum would be lost")
+        print_line("         override: stressor abort --fence --fence-quorum")
 
 
-def typed(argv: Sequence[str], width: int = WIDTH) -> tuple[str, ...]:
+def wrap_shell_command(argv: Sequence[str], width: int = WIDTH) -> tuple[str, ...]:
     """Wrap a command with backslash continuations. Return () if a quoted argument does not fit `width`."""
     lines, line = list[str](), ""
-    for word in (shlex.quote(word) for word in argv):
-        if line and len(line) + 1 + len(word) > width - 2:
+    for arg in (shlex.quote(arg) for arg in argv):
+        if line and len(line) + 1 + len(arg) > width - 2:
             lines.append(f"{line} \\")
             line = ""
-        line = f"{line} {word}" if line else word
+        line = f"{line} {arg}" if line else arg
         while len(line) > width - 2:
-            if line.startswith("'") or "'" in word:
+            if line.startswith("'") or "'" in arg:
                 return ()
             lines.append(f"{line[: width - 2]}\\")
             line = line[width - 2 :]

@@ -21,7 +21,7 @@ from stressor.core.past import Job, Metric, PastRun, Point
 from stressor.core.verdict import of_exit_code
 from stressor.errors import ConfigError, ExitCode, JournalError
 from stressor.history.store import NO_JOB, open_store
-from stressor.lifeline import journal_path, runs_dir, state_dir
+from stressor.lifeline import get_journal_path, get_runs_dir, get_state_dir
 from stressor.report import history as shown
 from stressor.report.document import document
 from stressor.report.lines import ascii_only
@@ -66,7 +66,7 @@ def import_(
 
     Exits 6 if a journal is unreadable; the others are still imported.
     """
-    journals = journals_of(runs, state_dir(os.environ))
+    journals = journals_of(runs, get_state_dir(os.environ))
     alone = len(journals) == 1
     if (revision or build_url) and not alone:
         raise click.UsageError("--revision and --build-url apply to a single run. Name one run.")
@@ -101,7 +101,7 @@ def import_(
 
 def journals_of(words: Sequence[str], state: Path) -> tuple[Path, ...]:
     """Resolve run IDs, directories and files to unique journal paths. Raises ConfigError if there are none."""
-    own = runs_dir(state)
+    own = get_runs_dir(state)
     found = [path for word in words for path in _journals(word, state)]
     found = found if words else sorted(own.rglob(JOURNAL))
     if not found:
@@ -110,14 +110,14 @@ def journals_of(words: Sequence[str], state: Path) -> tuple[Path, ...]:
 
 
 def _journals(word: str, state: Path) -> Iterable[Path]:
-    own = journal_path(state, word)
+    own = get_journal_path(state, word)
     if "/" not in word and os.path.isfile(own):
         return (own,)
     if os.path.isdir(word):
         return sorted(Path(word).rglob(JOURNAL))
     if os.path.isfile(word):
         return (Path(word),)
-    raise ConfigError((f"`{word}` is neither a run in {runs_dir(state)} nor an existing path",))
+    raise ConfigError((f"`{word}` is neither a run in {get_runs_dir(state)} nor an existing path",))
 
 
 def _read(path: Path, given: Job) -> Imported:

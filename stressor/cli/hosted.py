@@ -19,7 +19,7 @@ from stressor.findings.etcd_room import count_leftover_keys
 from stressor.journal import parse
 from stressor.model import Host, Inventory, Plan
 from stressor.remote.base import Remote
-from stressor.remote.connect import connect_any
+from stressor.remote.connect import connect_with_fallback
 from stressor.report.evidence import evidence
 from stressor.workloads import control_plane
 
@@ -60,7 +60,7 @@ def check_etcd_access(plan: Plan | None, inventory: Inventory) -> tuple[CheckFin
     if plan is None:
         return ()
     ctls = locate_etcdctls(_list_etcdctl_hosts(plan, inventory), _list_loaded_nodes(plan))
-    gateways = _map_members([inventory.host(node) for node in _list_gateway_nodes(plan)], gateway.locate_gateway)
+    gateways = _map_members([inventory.get_host(node) for node in _list_gateway_nodes(plan)], gateway.locate_gateway)
     return tuple(map(_make_finding, (*ctls.items(), *gateways.items())))
 
 
@@ -77,7 +77,7 @@ def _make_finding(entry: tuple[str, Etcdctl | EtcdGateway | EtcdAccessProblem]) 
 
 def _list_etcdctl_hosts(plan: Plan, inventory: Inventory) -> list[Host]:
     names = dict.fromkeys((*_list_loaded_nodes(plan), *plan.members))
-    return [inventory.host(name) for name in names]
+    return [inventory.get_host(name) for name in names]
 
 
 def _list_loaded_nodes(plan: Plan) -> tuple[str, ...]:
@@ -127,7 +127,7 @@ def _find_nodes_with_keys(journal: Path) -> Mapping[str, bool]:
 
 
 def _delete_prefix(ctl: Etcdctl | EtcdGateway, key_prefix: str) -> int | None:
-    remote = connect_any(ctl.host)
+    remote = connect_with_fallback(ctl.host)
     try:
         if isinstance(ctl, EtcdGateway):
             return gateway.delete_gateway_keys(remote, ctl, key_prefix)
@@ -151,7 +151,7 @@ def _map_members(hosts: Sequence[Host], find: Callable[[Remote, MemberFacts], T]
     from stressor.cli.wiring_etcd import diagnoser
 
     def find_on_host(host: Host, member: MemberFacts) -> T:
-        with closing(connect_any(host)) as remote:
+        with closing(connect_with_fallback(host)) as remote:
             return find(remote, member)
 
     facts = diagnoser(False).ask(hosts)

@@ -24,7 +24,7 @@ from stressor.core.member import Distro
 from stressor.errors import ConfigError, KubeError
 from stressor.kube.base import Kube, NodeFacts
 from stressor.kube.login import KubeLogin
-from stressor.lifeline import state_dir
+from stressor.lifeline import get_state_dir
 
 API_DEADLINE_S = 10.0
 """Timeout for one API request."""
@@ -135,7 +135,7 @@ def api_of(asked: Asked, source: Source, env: Mapping[str, str], open_api: OpenA
     except ConfigError as error:
         if source.hosts is None or asked.kubeconfig or asked.context:
             raise
-        return Api(problem="; ".join(error.mistakes))
+        return Api(problem="; ".join(error.problems))
     if asked.offline:
         return Api(kubeconfig, problem="--offline: the API was not queried")
     api = _answers(kubeconfig, open_api)
@@ -191,7 +191,7 @@ def known_hosts(env: Mapping[str, str]) -> Iterator[KnownHosts]:
 
 def _lab(env: Mapping[str, str]) -> Path:
     # This package must not import the lab. A test checks that the two paths agree.
-    path = state_dir(env) / "lab" / "inventory.yaml"
+    path = get_state_dir(env) / "lab" / "inventory.yaml"
     if not path.exists():
         raise ConfigError((f"{path}: no lab is running: start one with `stressor lab up`",))
     return path

@@ -59,12 +59,12 @@ from stressor.engine.orchestrator import read_free_bytes, read_local_machine
 from stressor.engine.preflight import HostInspector
 from stressor.engine.snapshot_notes import folder_of, newest_unix_s
 from stressor.errors import ConfigError, KubeError, Refused, RemoteError
-from stressor.known_clusters import first_uid
+from stressor.known_clusters import read_uid_unless_pinned
 from stressor.kube.readyz import ApiServerCredentials, fetch_readyz, load_credentials
-from stressor.lifeline import Lifeline, access_of, state_dir
+from stressor.lifeline import Lifeline, compute_access_digest, get_state_dir
 from stressor.model import TRIP_LIMITS, Host, Inventory, Plan, Role, Suite, Transport, TripLimit
 from stressor.probes import counters, setups
-from stressor.remote.connect import connect_any as connect
+from stressor.remote.connect import connect_with_fallback as connect
 from stressor.report.lines import row
 from stressor.report.preflight import render_finding
 
@@ -136,7 +136,7 @@ class PreflightRequest:
 
 def run_preflight(request: PreflightRequest) -> Iterator[tuple[str, tuple[CheckFinding, ...]]]:
     """Yield each host's name and findings as they arrive, then the cluster's under an empty name."""
-    machine = read_local_machine(state_dir(os.environ), os.environ)
+    machine = read_local_machine(get_state_dir(os.environ), os.environ)
     if request.notebook is not None:
         request.notebook.ask_api_servers(request.inventory)
     with ThreadPoolExecutor(max_workers=MAX_CONCURRENT_CHECKS, thread_name_prefix="cluster") as pool:
@@ -160,7 +160,7 @@ def run_preflight(request: PreflightRequest) -> Iterator[tuple[str, tuple[CheckF
         ]
         if any(map(request.is_selected, cluster_asks.API_CHECK_NAMES)):
             inventory = request.inventory
-            known_uid = first_uid(state_dir(os.environ), inventory)
+            known_uid = read_uid_unless_pinned(get_state_dir(os.environ), inventory)
             checker = ClusterChecker(inventory, request.plan, request.is_selected, request.notebook, known_uid)
             futures.append(pool.submit(checker.run))
         host_findings = list[CheckFinding]()
@@ -169,7 +169,7 @@ def run_preflight(request: PreflightRequest) -> Iterator[tuple[str, tuple[CheckF
             yield host.name, findings
         cluster_findings = (*_collect_findings(futures), *_check_snapshot(request, host_findings))
         if request.updates_lifeline and not _is_other_cluster(cluster_findings):
-            update = update_lifeline(state_dir(os.environ), request.inventory, inspector.failed_logins)
+            update = update_lifeline(get_state_dir(os.environ), request.inventory, inspector.failed_logins)
             passed = (stored_routes.LIFELINE_UP_TO_DATE,) if request.is_selected(stored_routes.LIFELINE_CHECK) else ()
             cluster_findings = (*cluster_findings, *(list_findings(update) or passed))
         yield "", cluster_findings
@@ -182,7 +182,7 @@ def _is_other_cluster(findings: Iterable[CheckFinding]) -> bool:
 
 def _select_host_checks(request: PreflightRequest) -> frozenset[str]:
     """`--only bystanders` includes the host check that verifies `stressor_etcd_none`."""
-    if cluster.BYSTANDERS in request.only and request.inventory.with_role(Role.BYSTANDER):
+    if cluster.BYSTANDERS in request.only and request.inventory.list_hosts_with_role(Role.BYSTANDER):
         return request.only | {etcd_metrics.NAME}
     return request.only
 
@@ -255,7 +255,7 @@ def require_preflight(
 
 
 def _build_cluster_checks(request: PreflightRequest) -> Mapping[str, ClusterCheck]:
-    hosts, state = request.inventory, state_dir(os.environ)
+    hosts, state = request.inventory, get_state_dir(os.environ)
     return {
         routes.ROUTES_CHECK: lambda: _check_routes(request),
         blast_radius.ORCHESTRATOR_CHECK: lambda: _check_orchestrator(hosts),
@@ -312,19 +312,21 @@ def _check_routes(request: PreflightRequest) -> tuple[CheckFinding, ...]:
 
 
 def _check_orchestrator(hosts: Inventory) -> tuple[CheckFinding, ...]:
-    machine = read_local_machine(state_dir(os.environ), os.environ)
+    machine = read_local_machine(get_state_dir(os.environ), os.environ)
     return (*blast_radius.check_local_machine(machine), *blast_radius.check_jump_hosts(hosts.hosts))
 
 
 def _check_drills(request: PreflightRequest) -> tuple[CheckFinding, ...]:
-    current = tuple(drill.CurrentAccess(host.name, access_of(host), expected(host)) for host in request.inventory.hosts)
+    current = tuple(
+        drill.CurrentAccess(host.name, compute_access_digest(host), expected(host)) for host in request.inventory.hosts
+    )
     last_drills = tuple(
         drill.LastDrill(
             record.host,
             record.at_unix_s,
-            record.ways,
+            record.mechanisms,
             record.access,
-            tuple(drill.TestedBackstop(r.way, r.at_unix_s, r.access) for r in record.rehearsed),
+            tuple(drill.TestedBackstop(r.mechanism, r.at_unix_s, r.access) for r in record.verified),
         )
         for record in request.lifeline.drills
     )
@@ -394,7 +396,7 @@ def _check_snapshot(request: PreflightRequest, host_findings: Iterable[CheckFind
     suite, hosts = request.suite, request.inventory
     writes = suite is not None and touches_storage(suite, list_storage_kinds())
     needed = writes and not hosts.disposable
-    taken_unix_s = newest_unix_s(folder_of(state_dir(os.environ), hosts.cluster))
+    taken_unix_s = newest_unix_s(folder_of(get_state_dir(os.environ), hosts.cluster))
     return snapshot.check_cluster_snapshot(host_findings, taken_unix_s, time.time(), needed=needed)
 
 

@@ -4,7 +4,7 @@ from pathlib import Path
 
 from stressor.checks.base import CheckFinding, CheckLevel
 from stressor.checks.stored_routes import check_stored_routes
-from stressor.cli.wiring_ssh import cold_killer
+from stressor.cli.wiring_ssh import create_ssh_killer
 from stressor.core.stored_hosts import SshLogin
 from stressor.engine.lifeline_update import LifelineUpdate, verify_and_publish
 from stressor.errors import Refused
@@ -14,13 +14,13 @@ from stressor.report.preflight import render_finding
 
 def update_lifeline(state: Path, inventory: Inventory, failed: Collection[SshLogin] = ()) -> LifelineUpdate:
     """Store the inventory's routes as far as they work. `failed`: logins that have just failed."""
-    verify = cold_killer().rehearse
+    verify = create_ssh_killer().verify_abort_route
     return verify_and_publish(state, inventory.cluster, inventory.hosts, time.time(), verify, failed=failed)
 
 
 def list_findings(update: LifelineUpdate) -> tuple[CheckFinding, ...]:
     """Report the hosts whose stored routes were not updated, as preflight findings."""
-    return check_stored_routes(update.kept, update.script_blockers)
+    return check_stored_routes(update.keep_reasons, update.script_blockers)
 
 
 def refuse_outdated_routes(findings: Collection[CheckFinding]) -> None:

@@ -37,7 +37,7 @@ def start_anyway() -> Iterator[Log]:
         try:
             kept = stack.enter_context(start(resolve(os.environ, flags=given())))
         except ConfigError as error:
-            for mistake in error.mistakes:
+            for mistake in error.problems:
                 click.echo(f"WARNING  {mistake}", err=True)
             level = Level(str(given().get("log_level") or Level.WARNING))
             kept = stack.enter_context(log.start(level, None, sys.stderr))

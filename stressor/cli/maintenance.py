@@ -24,12 +24,12 @@ from stressor.cli.protection import refuse_protected
 from stressor.cli.psi_cluster import pinned
 from stressor.cli.psi_options import Aim
 from stressor.cli.wiring_etcd import diagnoser, reach
-from stressor.cli.wiring_ssh import whence, who
+from stressor.cli.wiring_ssh import describe_origin, get_user_name
 from stressor.config.settings import settings
 from stressor.core import events as ev
 from stressor.core.reboots import Boot, Loader
 from stressor.engine.clock import BootClock
-from stressor.engine.control import socket_path
+from stressor.engine.control import get_socket_path
 from stressor.engine.control_server import Control
 from stressor.engine.lock import refuse_held_hosts
 from stressor.engine.maintenance.course import RealCourse
@@ -41,7 +41,7 @@ from stressor.journal import Header, JournalWriter
 from stressor.kube.kubectl import Kubectl
 from stressor.lifeline import RunEntry, close_run, record_run
 from stressor.model import Host, Inventory, Role, StopReason
-from stressor.remote.connect import connect_any, preload
+from stressor.remote.connect import connect_with_fallback, preload_abort_modules
 from stressor.report.lines import folded
 from stressor.report.maintenance import Ending, turns
 
@@ -63,7 +63,7 @@ class Ground:
     def survey(self, *, on: bool | None) -> dict[Host, Boot]:
         """See `survey_hosts`. Raises Refused, or LockHeld if a run is active."""
         warn(f"PSI       {self.inventory.cluster}: checking hosts, nodes and etcd")
-        refuse_held_hosts(self.inventory.hosts, connect_any)
+        refuse_held_hosts(self.inventory.hosts, connect_with_fallback)
         return survey(self.site, self.hosts, Loader(self.aim.platform), on=on)
 
     def planned(self, lines: Sequence[str], *more: str) -> Ending:
@@ -203,20 +203,20 @@ def _begun(ground: Ground) -> Iterator[Maintenance]:
     name, clock = f"m{secrets.token_hex(3)}", BootClock.start()
     path = ground.state / "maintenance" / name / _JOURNAL
     inventory, stops = ground.inventory, queue.SimpleQueue[ev.Event]()
-    preload()
+    preload_abort_modules()
     refuse_outdated_routes(list_findings(update_lifeline(ground.state, inventory)))
     with ExitStack() as stack:
         journal = JournalWriter(path, _header(name, ground, clock), clock=clock.now_s, aside=True)
         stack.callback(journal.close, _CLOSE_S)
         control = Control(name, clock, stops)
-        if (why := control.listen(socket_path(path))) is not None:
+        if (why := control.listen(get_socket_path(path))) is not None:
             raise ConfigError((f"{path.parent}: cannot listen for `stressor abort`: {why}",))
         stack.callback(control.close, _CLOSE_S)
         course = RealCourse(clock, stops, journal, lambda line: warn("\n".join(folded(line, 22))))
         stack.enter_context(_signals(course))
         warn(f"journal   {path}\nto stop   Ctrl-C, or on this machine: stressor abort")
         loader, limit_s = Loader(ground.aim.platform), ground.aim.timeout_s
-        plane = inventory.with_role(Role.CONTROL_PLANE)
+        plane = inventory.list_hosts_with_role(Role.CONTROL_PLANE)
         mandate = Mandate(name, holder(), ground.site.kube, ground.site, plane, course.note)
         stack.callback(mandate.release)
         rolling = Rolling(ground.site, ground.kubectl, course, loader, limit_s, mandate.doubts)
@@ -247,12 +247,12 @@ def _header(name: str, ground: Ground, clock: BootClock) -> Header:
         suite="maintenance",
         anchor_unix_s=clock.anchor_unix_s,
         anchor_boot_s=clock.anchor_s,
-        who=who(os.environ),
+        who=get_user_name(os.environ),
         host=os.uname().nodename,
         argv=tuple(sys.argv),
         reason="psi",
         pid=os.getpid(),
-        whence=whence(os.environ),
+        whence=describe_origin(os.environ),
     )
 
 
@@ -267,5 +267,5 @@ def _entry(ground: Ground, folder: Path, now_unix_s: float, load_s: float) -> Ru
         kubeconfig_path=os.pathsep.join(ground.kubectl.kubeconfigs),
         context=ground.kubectl.context,
         hosts=tuple(host.name for host in ground.inventory.hosts),
-        control_path=str(socket_path(folder / _JOURNAL)),
+        control_path=str(get_socket_path(folder / _JOURNAL)),
     )

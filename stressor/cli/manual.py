@@ -12,7 +12,7 @@ from click.shell_completion import get_completion_class
 
 from stressor import __version__, shipped
 from stressor.cli.output import output_option
-from stressor.errors import MEANINGS, ConfigError, ExitCode
+from stressor.errors import EXIT_CODE_DESCRIPTIONS, ConfigError, ExitCode
 from stressor.report.document import document
 from stressor.report.table import table
 
@@ -42,10 +42,10 @@ def completion(ctx: click.Context, shell: str) -> None:
 def exit_codes(output: str) -> None:
     """List the exit codes. They are the same for every command."""
     if output == "json":
-        codes = [{"code": int(c), "name": c.name, "meaning": MEANINGS[c]} for c in ExitCode]
+        codes = [{"code": int(c), "name": c.name, "meaning": EXIT_CODE_DESCRIPTIONS[c]} for c in ExitCode]
         click.echo(document("pass", ExitCode.PASS, None, {"codes": codes}), nl=False)
     else:
-        rows = [(str(int(code)), code.name, MEANINGS[code]) for code in ExitCode]
+        rows = [(str(int(code)), code.name, EXIT_CODE_DESCRIPTIONS[code]) for code in ExitCode]
         click.echo("\n".join(table(("CODE", "NAME", "MEANING"), rows)))
 
 
@@ -112,7 +112,7 @@ def _roff(ctx: click.Context) -> Iterator[str]:
     below = [(f"{_title(ctx)}-{n}(1)", one.get_short_help_str(200)) for n, one in _below(ctx)]
     yield from _section("COMMANDS", below)
     if ctx.parent is None:
-        yield from _section("EXIT STATUS", [(str(int(code)), MEANINGS[code]) for code in ExitCode])
+        yield from _section("EXIT STATUS", [(str(int(code)), EXIT_CODE_DESCRIPTIONS[code]) for code in ExitCode])
     else:
         yield ".SH SEE ALSO\nstressor(1)"
 

@@ -10,7 +10,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import TextIO
 
-from stressor.cli.abort_screen import DRAIN_S, stream
+from stressor.cli.abort_screen import DRAIN_S, start_stream_writer
 from stressor.core import effects as fx
 from stressor.core import events as ev
 from stressor.core.remaining import left
@@ -35,7 +35,7 @@ class Unwaited:
     """An output stream that never blocks, so that a suspended or disconnected terminal cannot stall the controller."""
 
     def __init__(self, to: TextIO | None) -> None:
-        self._sink = stream(to)
+        self._sink = start_stream_writer(to)
 
     def write(self, text: str, /) -> None:
         """Safe in a signal handler."""
@@ -46,7 +46,7 @@ class Unwaited:
 
     def drain(self) -> None:
         """Wait briefly for queued output to be written."""
-        self._sink.drained(DRAIN_S)
+        self._sink.wait_until_flushed(DRAIN_S)
 
 
 @dataclass(slots=True)

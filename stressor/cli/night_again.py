@@ -20,7 +20,7 @@ from stressor.core.nights import nights
 from stressor.core.past import PastRun
 from stressor.errors import ConfigError, StressorError
 from stressor.history.store import open_store
-from stressor.lifeline import journal_path, state_dir
+from stressor.lifeline import get_journal_path, get_state_dir
 from stressor.report.night import ENDED, Night, Seen
 
 OPTION = "--confirm-within"
@@ -85,7 +85,7 @@ def once_more(
     if how is None or night.run_code not in ENDED or not found:
         yield night
         return
-    path = journal_path(state_dir(env), night.name).with_name("again.yaml")
+    path = get_journal_path(get_state_dir(env), night.name).with_name("again.yaml")
     try:
         phases = {name.partition("/")[0] for name in found}
         text = only(how.phasefile, phases)
@@ -110,7 +110,7 @@ def heard(night: Night, ran: Ran, where: str, env: Mapping[str, str]) -> Night:
     again = Night(ran.exit_code, ran.took_s, ran.run)
     if ran.exit_code in ENDED and ran.run:
         try:
-            second = past_of(journal_path(state_dir(env), ran.run))
+            second = past_of(get_journal_path(get_state_dir(env), ran.run))
             again = replace(again, run=second)
             with open_store(where) as store:
                 store.put(second, job(env))

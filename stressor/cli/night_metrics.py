@@ -18,7 +18,7 @@ from stressor.core.queried import Queried, queried, unmeasured
 from stressor.engine.metrics import Server, collect
 from stressor.errors import StressorError
 from stressor.journal import read
-from stressor.lifeline import journal_path, state_dir
+from stressor.lifeline import get_journal_path, get_state_dir
 from stressor.remote.prometheus import prometheus
 from stressor.report.night import ENDED
 from stressor.report.spans import spans
@@ -87,7 +87,7 @@ def measure(how: Asked | None, env: Mapping[str, str], ran: Ran) -> dict[str, st
     """
     if how is None or ran.exit_code not in ENDED or not ran.run:
         return {}
-    path = journal_path(state_dir(env), ran.run)
+    path = get_journal_path(get_state_dir(env), ran.run)
     try:
         found = _answers(how, _chosen(spans(read(path)), how.phases), ran)
         queried_file.save(path, ran.run, found)

@@ -26,7 +26,7 @@ from stressor.cli.profile import MOST_S
 from stressor.config.planfile import is_plan_file, read_plan
 from stressor.engine.profile_folder import of_run, root_of
 from stressor.errors import ExitCode, StressorError
-from stressor.lifeline import journal_path, state_dir
+from stressor.lifeline import get_journal_path, get_state_dir
 from stressor.profiles.components import Component
 from stressor.profiles.flame import differential
 from stressor.report import read
@@ -173,7 +173,7 @@ def attributed(night: Night, how: Asked | None, ran: Ran, env: Mapping[str, str]
     """Attach a profile comparison to each unresolved regression. The verdict is unchanged."""
     if how is None or not _has_time(ran):
         return night
-    between = cache(partial(_between, state_dir(env), night.context.cluster, how.phase))
+    between = cache(partial(_between, get_state_dir(env), night.context.cluster, how.phase))
     runs = night.history.runs
     found = {
         (name, one.first_after): between(runs[one.last_before].name, runs[one.first_after].name)
@@ -192,7 +192,7 @@ def _between(state: Path, cluster: str, phase: str, good: str, bad: str) -> tupl
         found = sorted(profile_nights.compared(*both), key=lambda one: not one.slower)
     except (StressorError, OSError) as error:
         return (Slower(phase, why=str(error)),)
-    folder = journal_path(state, bad).absolute().parent
+    folder = get_journal_path(state, bad).absolute().parent
     return tuple(slower(phase, one, _drawn(one, folder, good)) for one in found)
 
 

@@ -29,7 +29,7 @@ from stressor.cli.telling import Others, notify_option
 from stressor.core.tonight import Ack, find_unmatched_acks, tonight
 from stressor.errors import ExitCode, StressorError
 from stressor.history.store import open_store
-from stressor.lifeline import journal_path, state_dir
+from stressor.lifeline import get_journal_path, get_state_dir
 from stressor.report import night as report
 from stressor.report import night_junit, night_markdown
 from stressor.report.changepoints import Context
@@ -172,7 +172,7 @@ def night_of(ran: Ran, where: str, rules: Ruling, acks: Sequence[Ack], env: Mapp
         lost = "the run did not report its ID: run `stressor history import`"
         return replace(night, problem=lost if ran.exit_code in ENDED else "")
     try:
-        run = past_of(journal_path(state_dir(env), ran.run))
+        run = past_of(get_journal_path(get_state_dir(env), ran.run))
         with open_store(where) as store:
             store.put(run, job(env))
             left = nights_kept.load(store, run)

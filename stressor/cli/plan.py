@@ -22,8 +22,8 @@ from stressor.core.drift import PlannedCluster, detect_cluster_drift
 from stressor.core.etcd_coverage import list_coverage_gaps
 from stressor.engine import api_load, host_load
 from stressor.errors import ConfigError, KubeError
-from stressor.known_clusters import first_uid
-from stressor.lifeline import state_dir
+from stressor.known_clusters import read_uid_unless_pinned
+from stressor.lifeline import get_state_dir
 from stressor.report import plan as planned
 
 
@@ -95,7 +95,7 @@ def _check_against_server(source: PlanSource) -> tuple[tuple[CheckFinding, ...],
                 server_checks.CLUSTER_CHECK, "", CheckLevel.FAIL, str(error), remedy, code="api-unreachable"
             ),
         ), None
-    known_uid = first_uid(state_dir(os.environ), source.inventory)
+    known_uid = read_uid_unless_pinned(get_state_dir(os.environ), source.inventory)
     return server_checks.check_plan_on_server(source.plan, source.inventory, kube, known_uid), cluster
 
 

@@ -234,7 +234,7 @@ def _describe_phase_file_changes(plan: PlanFile, inventory: Inventory) -> Iterab
     try:
         suite = select_phases(load_suite(path, inventory=inventory, selected=plan.phases), plan.phases)
     except ConfigError as error:
-        yield f"{path} is no longer valid ({error.mistakes[0]}); using the saved steps"
+        yield f"{path} is no longer valid ({error.problems[0]}); using the saved steps"
         return
     levels = {phase.name: phase.levels for phase in plan.inputs.suite.phases}
     phases = tuple(with_levels(phase, levels.get(phase.name, ())) for phase in suite.phases)

@@ -15,8 +15,8 @@ from stressor.core.needs import parted
 from stressor.errors import ConfigError
 from stressor.model import Inventory, Plan, Route, Suite
 from stressor.probes import SIGNALS
-from stressor.remote.fault import Fault, hops
-from stressor.remote.trust import trust_of
+from stressor.remote.fault import SshError, list_hops
+from stressor.remote.trust import load_trusted_keys
 from stressor.workloads import SOAK_KINDS, WORKLOADS, get_workload
 from stressor.workloads.gates import build_safety_gates, compute_slow_fsync_s
 
@@ -51,8 +51,8 @@ def make_plan(
     )
     if errors := tuple(dict.fromkeys(_validate_node_pairs(plan))):
         raise ConfigError(tuple(f"{suite.source_path}: {text}" for text in errors))
-    levels = {phase.name: tuple(level.said for level in phase.levels) for phase in immediate if phase.levels}
-    return replace(plan, later=deferred, levels=levels)
+    levels = {phase.name: tuple(level.explanation for level in phase.levels) for phase in immediate if phase.levels}
+    return replace(plan, deferred=deferred, levels=levels)
 
 
 def _validate_node_pairs(plan: Plan) -> Iterator[str]:
@@ -136,15 +136,15 @@ def _read_known_hosts(inventory: Inventory) -> Mapping[str, tuple[str, ...]]:
     return {
         host.name: tuple(key for hop in unpinned_hops for key in _read_host_keys(hop))
         for host in inventory.hosts
-        if (unpinned_hops := [h for r in host.routes for h in hops(r) if h.host_key is None])
+        if (unpinned_hops := [h for r in host.routes for h in list_hops(r) if h.host_key is None])
     }
 
 
 def _read_host_keys(route: Route) -> tuple[str, ...]:
     """Return the route's known_hosts keys; empty if the file is unreadable."""
     try:
-        trust = trust_of(route)
-    except Fault:
+        trust = load_trusted_keys(route)
+    except SshError:
         return ()
     revoked = (f"revoked {key.kind} {key.blob}" for key in trust.revoked)
     return (*(f"{key.kind} {key.blob}" for key in trust.keys), *revoked)

@@ -18,10 +18,10 @@ from stressor.cli.phase_file_argument import PHASE_FILE
 from stressor.cli.plan_source import PlanOptions, load_plan_source
 from stressor.config.layers import ELECTION_TIMEOUT_S
 from stressor.config.settings import settings
-from stressor.engine.abort_script import by_hand
-from stressor.engine.lifeline_update import publish
+from stressor.engine.abort_script import list_manual_abort_commands
+from stressor.engine.lifeline_update import publish_lifeline
 from stressor.errors import ConfigError
-from stressor.lifeline import state_dir
+from stressor.lifeline import get_state_dir
 from stressor.model import Inventory, Plan, Suite
 from stressor.report import preflight as preflight_report
 from stressor.report.quorum import rule
@@ -76,7 +76,7 @@ def preflight(
         click.echo(f"NOTE  {text}", err=True)
     # From here on `stressor abort` works for this cluster, whatever preflight finds. Stored routes
     # are replaced only after the checks.
-    lifeline = publish(state_dir(os.environ), hosts.cluster, hosts.hosts, time.time()).lifeline
+    lifeline = publish_lifeline(get_state_dir(os.environ), hosts.cluster, hosts.hosts, time.time()).lifeline
     slow_s = compute_slow_fsync_s(target.election_timeout_s)
     inspection = PreflightRequest(
         hosts, lifeline, slow_s, frozenset(only), target.suite, target.plan, updates_lifeline=True
@@ -91,7 +91,7 @@ def preflight(
     took_s = time.monotonic() - started_s
     named = (*(host.name for host in hosts.hosts), *(f.host for f in findings if f.host))
     names = tuple(dict.fromkeys(named))
-    commands = tuple(line for host in hosts.hosts for line in by_hand(host))
+    commands = tuple(line for host in hosts.hosts for line in list_manual_abort_commands(host))
     selection = PlanOptions(phases=phases).to_args()
     load = "PHASEFILE" if phasefile is None else shlex.join((str(phasefile), *selection))
     recover = "" if target.plan is None else rule(target.plan.recover_s)

@@ -11,7 +11,7 @@ from stressor import __version__
 from stressor.cli.output import output_option, outputs
 from stressor.engine.profile_folder import program_of, read
 from stressor.errors import ConfigError
-from stressor.lifeline import state_dir
+from stressor.lifeline import get_state_dir
 from stressor.profiles.change import pair
 from stressor.profiles.components import Component
 from stressor.profiles.flame import differential, flame
@@ -173,7 +173,7 @@ def since(time: str, phase: str | None, cluster: str | None, output: str) -> Non
     from stressor.cli.metrics import unix_s
     from stressor.cli.profile_nights import nights
 
-    _show_nights(*nights(state_dir(os.environ), cluster, unix_s(time), phase), output)
+    _show_nights(*nights(get_state_dir(os.environ), cluster, unix_s(time), phase), output)
 
 
 def _diff(before: Named, after: Named, output: str, wanted: dict[str, Any], *chosen: str) -> None:

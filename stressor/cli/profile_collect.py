@@ -19,12 +19,12 @@ from stressor.engine import profile_folder
 from stressor.engine.api_page import Api, api_of
 from stressor.engine.profiling import Profiled, Recorder, Target, targets
 from stressor.errors import ConfigError, KubeError, ProfileError
-from stressor.lifeline import state_dir
+from stressor.lifeline import get_state_dir
 from stressor.model import Inventory
 from stressor.profiles.collection import NO_SAMPLES, Collection, Recording, State
 from stressor.profiles.components import Component, Problem
 from stressor.profiles.decode import decode
-from stressor.remote.connect import connect_any
+from stressor.remote.connect import connect_with_fallback
 
 MOST = 64
 """Profiles recorded at once. Each may take 8 MiB of memory until it is written."""
@@ -65,7 +65,7 @@ def collect(inventory: str | None, asked: Asked) -> Collected:
     Raises ConfigError, or Refused while a run is being stopped.
     """
     hosts = open_inventory(settings(os.environ, inventory_flag=inventory).inventory_path)
-    wanted, state = _targets(hosts, asked), state_dir(os.environ)
+    wanted, state = _targets(hosts, asked), get_state_dir(os.environ)
     root = profile_folder.root_of(state, hosts.cluster).absolute()
     _make(root)
     where = (state, hosts.cluster)
@@ -85,7 +85,7 @@ def _recorded(
     wanted: Sequence[Target], api: Api | str, seconds: int, began_unix_s: float
 ) -> tuple[tuple[Recording, ...], dict[str, bytes]]:
     """Return the result for each target, and the profiles by file name."""
-    recorder = Recorder(api, lambda host, route: connect_any(host, route=route), seconds)
+    recorder = Recorder(api, lambda host, route: connect_with_fallback(host, route=route), seconds)
     recordings, files = list[Recording](), dict[str, bytes]()
     for target, found in recorder.all(wanted):
         name = _name(target, began_unix_s)

@@ -11,9 +11,9 @@ from enum import StrEnum
 from pathlib import Path
 
 from stressor.cli.following import Growing
-from stressor.cli.lifelines import may_live
+from stressor.cli.lifelines import list_possibly_active_runs
 from stressor.errors import Refused
-from stressor.lifeline import RunEntry, path_of, read
+from stressor.lifeline import RunEntry, get_lifeline_path, read_lifeline
 from stressor.system import exists
 
 BEGIN_S = 900.0
@@ -145,8 +145,8 @@ def _refuse_ended(follower: Follower, live: RunEntry | None) -> None:
 
 def _live(state: Path, cluster: str) -> RunEntry | None:
     """Return the most recently started run that may be alive."""
-    path = path_of(state, cluster)
-    live = may_live(read(path).open_runs, time.time()) if exists(path) else ()
+    path = get_lifeline_path(state, cluster)
+    live = list_possibly_active_runs(read_lifeline(path).open_runs, time.time()) if exists(path) else ()
     return max(live, key=lambda run: run.started_unix_s, default=None)
 
 

@@ -11,7 +11,7 @@ from stressor.core.past import PastRun
 from stressor.core.verdict import of_exit_code
 from stressor.errors import ConfigError
 from stressor.journal import Header, parse
-from stressor.lifeline import journal_path, runs_dir, state_dir
+from stressor.lifeline import get_journal_path, get_runs_dir, get_state_dir
 from stressor.report.exposition import Families
 from stressor.report.night import UNSTARTED, Night
 from stressor.report.textfile import ended
@@ -69,10 +69,10 @@ def of_night(ran: Ran, night: Night, ended_unix_s: float) -> Families | None:
 
 def _header(ran: Ran, ended_unix_s: float) -> Header | None:
     """Return the run's journal header. A killed run never printed its ID, so it is matched by PID."""
-    state = state_dir(os.environ)
+    state = get_state_dir(os.environ)
     if ran.run:
-        return head(journal_path(state, ran.run))
-    for path in runs_dir(state).glob("*/journal.jsonl"):
+        return head(get_journal_path(state, ran.run))
+    for path in get_runs_dir(state).glob("*/journal.jsonl"):
         found = head(path) if path.stat().st_mtime > ended_unix_s - ran.took_s else None
         if found is not None and found.pid == ran.pid:
             return found

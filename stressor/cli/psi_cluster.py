@@ -15,7 +15,7 @@ from stressor.errors import ConfigError, KubeError
 from stressor.kube.base import Kube
 from stressor.kube.client import connect_cluster
 from stressor.model import Inventory, Role
-from stressor.remote.connect import connect_any
+from stressor.remote.connect import connect_with_fallback
 
 _API_DEADLINE_S = 5.0
 
@@ -46,7 +46,7 @@ def node_statuses(inventory: str | None, timeout_s: float) -> tuple[Status, ...]
         kube = pinned(hosts)
     except (ConfigError, KubeError) as error:
         kube = str(error)
-    return statuses(own, lambda host, route: connect_any(host, route=route), kube, timeout_s)
+    return statuses(own, lambda host, route: connect_with_fallback(host, route=route), kube, timeout_s)
 
 
 def _cluster(asked: Asked) -> Kube:

@@ -19,24 +19,24 @@ from stressor.cli.maintenance import Ground, Maintenance, ground_of, has_psi, ma
 from stressor.cli.night_run import warn
 from stressor.cli.private import private
 from stressor.cli.psi_options import Aim, Crossed
-from stressor.cli.wiring_ssh import cold_killer
+from stressor.cli.wiring_ssh import create_ssh_killer
 from stressor.config.experiment import parse_experiment
 from stressor.core.crossover import Experiment
 from stressor.core.etcd_coverage import list_coverage_gaps
 from stressor.core.periods import Period, blocks_needed, dealt
 from stressor.core.reboots import Boot
 from stressor.core.schedule import guarded_hosts, trip_limits
-from stressor.engine.fleet import Fleet
+from stressor.engine.fleet import GuardPool
 from stressor.engine.maintenance.course import Halted, until
 from stressor.engine.maintenance.crossover import Crossing, Design, Value
 from stressor.engine.maintenance.guarded import Guarded, most_s
 from stressor.errors import ConfigError, Refused
-from stressor.guard.script import guard_argv
-from stressor.lifeline import access_of, path_of, read
+from stressor.guard.script import build_guard_command
+from stressor.lifeline import compute_access_digest, get_lifeline_path, read_lifeline
 from stressor.model import TRIP_LIMITS, Host, Role
 from stressor.probes.outcomes import Benchmark, sched_pipe
-from stressor.remote.base import Outcome
-from stressor.remote.connect import connect_any
+from stressor.remote.base import CommandOutcome
+from stressor.remote.connect import connect_with_fallback
 from stressor.report.lines import row
 from stressor.report.maintenance import Ending, crossed, lot
 from stressor.tables.formulas import escape_formula
@@ -91,16 +91,16 @@ def _probe(text: str) -> Benchmark:
 
 def _guarded(ground: Ground) -> tuple[Host, ...]:
     names = guarded_hosts(ground.inventory, (host.name for host in ground.hosts))
-    return tuple(map(ground.inventory.host, names))
+    return tuple(map(ground.inventory.get_host, names))
 
 
 def _refuse_undrilled(ground: Ground) -> None:
     """Allow no load on hosts without an abort drill (I1)."""
-    path = path_of(ground.state, ground.inventory.cluster)
-    drills = read(path).drills if path.exists() else ()
+    path = get_lifeline_path(ground.state, ground.inventory.cluster)
+    drills = read_lifeline(path).drills if path.exists() else ()
     found = drill.check_drills(
-        [drill.CurrentAccess(host.name, access_of(host)) for host in _guarded(ground)],
-        [drill.LastDrill(one.host, one.at_unix_s, one.ways, one.access) for one in drills],
+        [drill.CurrentAccess(host.name, compute_access_digest(host)) for host in _guarded(ground)],
+        [drill.LastDrill(one.host, one.at_unix_s, one.mechanisms, one.access) for one in drills],
         now_unix_s=time.time(),
     )
     if whys := [f"{f.host}: {f.text}: {f.remedy}" for f in found if f.level is not CheckLevel.PASS]:
@@ -124,12 +124,14 @@ def _cross(design: Design, boots: Mapping[Host, Boot], work: Maintenance) -> End
     return replace(ending, exit_code=stop.exit_code, result=str(stop))
 
 
-def _run(work: Maintenance, hosts: Sequence[Host], commands: Sequence[Sequence[str]]) -> list[dict[Host, Outcome]]:
-    killer, course, ground = cold_killer(), work.course, work.ground
+def _run(
+    work: Maintenance, hosts: Sequence[Host], commands: Sequence[Sequence[str]]
+) -> list[dict[Host, CommandOutcome]]:
+    killer, course, ground = create_ssh_killer(), work.course, work.ground
     until(course, lambda: work.mandate.doubts(hosts), ground.aim.timeout_s)
     work.announce(most_s(len(commands)))
-    ways = (connect_any, killer.rehearse, guard_argv(), holder(), killer.dialling)
-    fleet = Fleet(work.name, course.clock, queue.SimpleQueue(), *ways)
+    ways = (connect_with_fallback, killer.verify_abort_route, build_guard_command(), holder(), killer.dialer)
+    fleet = GuardPool(work.name, course.clock, queue.SimpleQueue(), *ways)
     limits = trip_limits(TRIP_LIMITS, SLOW_FSYNC_S)
     return Guarded(fleet, killer, ground.site, course, _guarded(ground), limits).run(hosts, commands)
 

@@ -71,7 +71,7 @@ def pull(inventory: str | None, image: str | None, host: tuple[str, ...], timeou
 
 def nodes_for(site: Inventory, names: Sequence[str], kube: Kube) -> Mapping[str, str]:
     """Return the hostname label of each selected host. Raises Refused for a host that is not a node."""
-    wanted = names or [host.name for host in site.with_role(Role.WORKER)]
+    wanted = names or [host.name for host in site.list_hosts_with_role(Role.WORKER)]
     nodes = match_nodes(site.hosts, kube.list_nodes(deadline_s=API_DEADLINE_S))
     if not wanted:
         raise Refused("REFUSED: the inventory has no worker; name nodes with --host")

@@ -13,7 +13,7 @@ from stressor.metrics_url import find_url_problem
 from stressor.model import Host
 from stressor.probes import api_requests, apiserver_metrics
 from stressor.remote import scrape
-from stressor.remote.connect import connect_any
+from stressor.remote.connect import connect_with_fallback
 
 
 def start_readers(
@@ -43,7 +43,7 @@ def scrape_of(host: Host) -> Callable[[float], bytes]:
     """Return a function that fetches this host's etcd metrics within a deadline, or raises RemoteError."""
     assert host.etcd_metrics_url is not None
     problem = find_url_problem(host.etcd_metrics_url)
-    scraper = None if problem else scrape.Scraper(connect_any(host), host.etcd_metrics_url)
+    scraper = None if problem else scrape.Scraper(connect_with_fallback(host), host.etcd_metrics_url)
 
     def fetch(deadline_s: float) -> bytes:
         if scraper is None:

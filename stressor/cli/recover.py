@@ -12,14 +12,14 @@ from typing import Any, TypeVar
 
 import click
 
-from stressor.cli.abort_hosts import Asked, hosts_of, require_usable_keys
+from stressor.cli.abort_hosts import SshOptions, build_hosts_from_options, require_usable_keys
 from stressor.cli.diagnose import members_of
-from stressor.cli.lifelines import choose, may_live
+from stressor.cli.lifelines import list_possibly_active_runs, select_lifeline
 from stressor.cli.output import output_option
 from stressor.cli.protection import refuse_protected
 from stressor.core.ladder import Options
 from stressor.errors import ConfigError
-from stressor.lifeline import permission_warning, state_dir
+from stressor.lifeline import check_file_permissions, get_state_dir
 from stressor.model import Host
 
 F = TypeVar("F", bound=Callable[..., Any])
@@ -154,7 +154,7 @@ def recover(
     if script:
         flow.print_script()
         return
-    asked = Asked(names, user, port, key, host_keys, sudo, verb="recover")
+    asked = SshOptions(names, user, port, key, host_keys, sudo, command="recover")
     site = site_of(cluster, asked)
     if confirm is not None and write_plan is not None:
         raise ConfigError(("--write-plan saves the plan and --confirm applies it. Use only one of them.",))
@@ -185,7 +185,7 @@ def recover(
         typed_cluster=confirm or "",
         majority_gone=majority_gone,
     )
-    task = flow.Task(site.hosts, options, state_dir(os.environ), budget, hold, prove, hands, write_plan)
+    task = flow.Task(site.hosts, options, get_state_dir(os.environ), budget, hold, prove, hands, write_plan)
     as_json = output == "json"
     code = flow.show(task, as_json) if confirm is None else flow.run(task, as_json)
     sys.stdout.flush()
@@ -203,20 +203,20 @@ def _accepted(option: str | None, *, played: bool) -> str:
     return reason.strip()
 
 
-def site_of(cluster: str | None, asked: Asked) -> Site:
+def site_of(cluster: str | None, asked: SshOptions) -> Site:
     """Return the members given with `--host`, or else those in the lifeline file. Raises ConfigError."""
     return _by_hand(cluster, asked) if asked.hosts else _known(cluster, asked)
 
 
-def _by_hand(cluster: str | None, asked: Asked) -> Site:
+def _by_hand(cluster: str | None, asked: SshOptions) -> Site:
     if cluster is not None:
         raise ConfigError(("--cluster and --host both select the hosts. Use only one of them.",))
-    hosts = hosts_of(asked, os.environ)
+    hosts = build_hosts_from_options(asked, os.environ)
     require_usable_keys(asked, hosts)
     return Site(BY_HAND, hosts, _typed(asked))
 
 
-def _typed(asked: Asked) -> tuple[str, ...]:
+def _typed(asked: SshOptions) -> tuple[str, ...]:
     words = [word for host in asked.hosts for word in ("--host", host)]
     words += ["--user", asked.user, "--port", str(asked.port)]
     words += ["--key", asked.key] if asked.key is not None else []
@@ -224,15 +224,15 @@ def _typed(asked: Asked) -> tuple[str, ...]:
     return (*words, *(("--sudo",) if asked.sudo else ()))
 
 
-def _known(cluster: str | None, asked: Asked) -> Site:
-    if asked != Asked((), verb=asked.verb):
+def _known(cluster: str | None, asked: SshOptions) -> Site:
+    if asked != SshOptions((), command=asked.command):
         raise ConfigError(("--user, --port, --key, --host-key and --sudo need --host",))
-    chosen = choose(state_dir(os.environ), cluster, None, time.time(), asked.verb)
-    warning = permission_warning(chosen.path)
+    chosen = select_lifeline(get_state_dir(os.environ), cluster, None, time.time(), asked.command)
+    warning = check_file_permissions(chosen.path)
     if warning is not None:
         click.echo(f"WARNING   lifeline file {warning}", err=True)
     lifeline = chosen.lifeline
-    loaded = bool(may_live(lifeline.open_runs, time.time()))
+    loaded = bool(list_possibly_active_runs(lifeline.open_runs, time.time()))
     aim = ("--cluster", lifeline.cluster)
     return Site(lifeline.cluster, members_of(lifeline), aim, loaded)
 

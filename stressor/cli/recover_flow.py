@@ -23,7 +23,7 @@ from stressor.cli.recover_ending import (
     progress,
 )
 from stressor.cli.wiring_etcd import diagnoser, reach
-from stressor.cli.wiring_ssh import whence, who
+from stressor.cli.wiring_ssh import describe_origin, get_user_name
 from stressor.core.diagnosis import diagnose
 from stressor.core.given_up import given_up
 from stressor.core.ladder import SAFETY_S, Decision, Options, Rung, Stage
@@ -215,12 +215,12 @@ def begin_trail(folder: Path, options: Options, verb: str) -> Trail:
         suite=verb,
         anchor_unix_s=time.time(),
         anchor_boot_s=time.clock_gettime(time.CLOCK_BOOTTIME),
-        who=who(os.environ),
+        who=get_user_name(os.environ),
         host=os.uname().nodename,
         argv=tuple(sys.argv),
         reason=verb,
         pid=os.getpid(),
-        whence=whence(os.environ),
+        whence=describe_origin(os.environ),
     )
     trail, path = open_trail(folder, header, lambda: time.monotonic() - began_s, _unjournaled, aside=True)
     narrate(f"journal   {path}")

@@ -6,7 +6,7 @@ from functools import partial
 import click
 
 from stressor.cli.output import WIDE, outputs
-from stressor.cli.runs import journal_of
+from stressor.cli.runs import find_journal
 from stressor.journal import read
 from stressor.report import json as as_json
 from stressor.report import junit as as_junit
@@ -34,7 +34,7 @@ def report(run: str | None, output: str) -> None:
     Example:
       stressor report -o html > report.html
     """
-    journal = read(journal_of(run))
+    journal = read(find_journal(run))
     if output == "html":
         # Imported lazily, so that the JSON report at the end of a run starts quickly.
         from stressor.report.page.render import render

@@ -24,7 +24,7 @@ def build_api_driver(
     tls_credentials = load_credentials(login)
 
     def get_url(node: str) -> str:
-        return inventory.host(node).apiserver_url or ""
+        return inventory.get_host(node).apiserver_url or ""
 
     def make_connector(node: str) -> Callable[[], Client]:
         return partial(HttpsApiConnection, get_url(node), tls_credentials, get_auth_headers(login))

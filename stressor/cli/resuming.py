@@ -8,7 +8,7 @@ import shlex
 from dataclasses import replace
 
 from stressor.cli.plan_source import PlanSource, build_plan_args, restrict_to_phases
-from stressor.cli.runs import journal_of
+from stressor.cli.runs import find_journal
 from stressor.core.levels import Borne, levelled
 from stressor.core.needs import Continued, go_on, left
 from stressor.errors import ConfigError, Refused
@@ -24,7 +24,7 @@ def resume_run(run: str | None, source: PlanSource) -> tuple[PlanSource, Continu
     """Resume from the journal of `run`. If `run` is None, return the source unchanged."""
     if run is None:
         return source, None
-    return resume_from_report(fold(read(journal_of(run))), source)
+    return resume_from_report(fold(read(find_journal(run))), source)
 
 
 def resume_from_report(report: RunReport, source: PlanSource) -> tuple[PlanSource, Continued]:
@@ -50,20 +50,20 @@ def resume_from_report(report: RunReport, source: PlanSource) -> tuple[PlanSourc
 
 def build_resume_command(run: str, source: PlanSource) -> str:
     """Return the command that runs the phases deferred by `run`, or ""."""
-    if not source.plan.later:
+    if not source.plan.deferred:
         return ""
     if not source.is_saved_plan:
         # --phases stays: the cluster may lack the hosts for the phases that it left out.
         args = build_plan_args(source)
         return shlex.join(("stressor", "run", source.path, *args, "--resume", run))
-    deferred = tuple(phase.name for phase in source.plan.later)
+    deferred = tuple(phase.name for phase in source.plan.deferred)
     args = build_plan_args(replace(source, phases=deferred, levels_from=(run,)))
     return shlex.join(("stressor", "plan", source.phasefile, *args))
 
 
 def _apply_soak_levels(source: PlanSource, sustained: tuple[Borne, ...]) -> PlanSource:
     phases = (
-        levelled(phase, sustained) if phase.kind in SOAK_KINDS and phase.stands_on else phase
+        levelled(phase, sustained) if phase.kind in SOAK_KINDS and phase.depends_on else phase
         for phase in source.suite.phases
     )
     return replace(source, suite=replace(source.suite, phases=tuple(phases)))

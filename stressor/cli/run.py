@@ -46,14 +46,14 @@ from stressor.core import placement
 from stressor.core.effects import Finish
 from stressor.core.needs import Continued
 from stressor.engine import openstack
-from stressor.engine.lifeline_update import publish
+from stressor.engine.lifeline_update import publish_lifeline
 from stressor.engine.lock import refuse_held_hosts
 from stressor.errors import Refused
 from stressor.kube.base import Kube, NodeFacts
 from stressor.kube.client import connect_cluster as connect_kube
-from stressor.lifeline import journal_path, path_of, permission_warning, state_dir
+from stressor.lifeline import check_file_permissions, get_journal_path, get_lifeline_path, get_state_dir
 from stressor.model import Inventory, Plan, Suite
-from stressor.remote.connect import connect_any as connect
+from stressor.remote.connect import connect_with_fallback as connect
 from stressor.report.ending import ending
 from stressor.report.facts import RecoveryFact
 from stressor.report.later import describe_deferred_phases, describe_soak_levels
@@ -131,7 +131,7 @@ def run(detach: bool, **words: Any) -> None:
     name, length_s = request.plan.run, request.plan.deadline_s
     finish, recovery = _execute(request, screen, plain=options.plain)
     finish, found = judged(name, finish, length_s=length_s)
-    journal = journal_path(state_dir(os.environ), name)
+    journal = get_journal_path(get_state_dir(os.environ), name)
     if not record_verdict(journal, finish):
         screen.write(f"WARNING  could not write the verdict to {journal}; check its disk\n")
     if options.output == "json":
@@ -146,7 +146,7 @@ def _execute(request: wiring.Request, screen: Unwaited, *, plain: bool) -> tuple
     with contextlib.ExitStack() as stack:
         stack.callback(screen.drain)
         if not plain and takes_frames(sys.stderr, os.environ):
-            journal = journal_path(state_dir(os.environ), request.plan.run)
+            journal = get_journal_path(get_state_dir(os.environ), request.plan.run)
             screen = stack.enter_context(relayed(journal, screen))
         log = stack.enter_context(logs.start(resolve(os.environ, flags=logs.given()), screen))
         return wiring.execute(replace(request, screen=screen, log=log))
@@ -157,9 +157,9 @@ def _request(options: Options, screen: Unwaited) -> tuple[wiring.Request, PlanSo
     reasons = parse_accept_options(options.accept)
     limits = (options.election_timeout, options.phases, options.max_duration)
     asked = PlanOptions(options.inventory, options.image, *limits, options.levels_from)
-    state = state_dir(os.environ)
+    state = get_state_dir(os.environ)
     source = load_plan_source(
-        options.phasefile, asked, os.environ, lambda i: _warn_of_lifeline(path_of(state, i.cluster))
+        options.phasefile, asked, os.environ, lambda i: _warn_of_lifeline(get_lifeline_path(state, i.cluster))
     )
     source, continued = resume_run(options.resume, source)
     enforce_max_duration(source)
@@ -167,7 +167,7 @@ def _request(options: Options, screen: Unwaited) -> tuple[wiring.Request, PlanSo
         _say(f"NOTE  {text}")
     hosts, suite = source.inventory, source.suite
     # From now on `stressor abort` works on this machine, even against another operator's run.
-    lifeline = publish(state, hosts.cluster, hosts.hosts, time.time()).lifeline
+    lifeline = publish_lifeline(state, hosts.cluster, hosts.hosts, time.time()).lifeline
     refuse_protected(hosts.cluster, hosts.hosts)
     refuse_held_hosts(hosts.hosts, connect)
     slow_s = compute_slow_fsync_s(source.election_timeout_s)
@@ -216,7 +216,7 @@ def _request(options: Options, screen: Unwaited) -> tuple[wiring.Request, PlanSo
 
 def _warn_of_lifeline(path: Path) -> None:
     """Warn before the run rewrites the file and resets its mode: entries that others added may be kept."""
-    warning = permission_warning(path)
+    warning = check_file_permissions(path)
     if warning is not None:
         _say(f"WARNING  {path} {warning}")
 

@@ -10,10 +10,10 @@ from pathlib import Path
 from prometheus_client.metrics_core import Metric
 
 from stressor.cli.following import Following
-from stressor.cli.lifelines import read_each
-from stressor.cli.runs import journal_of
+from stressor.cli.lifelines import read_all_lifelines
+from stressor.cli.runs import find_journal
 from stressor.errors import ConfigError, JournalError
-from stressor.lifeline import state_dir
+from stressor.lifeline import get_state_dir
 from stressor.report.exposition import Families, load_unproven
 from stressor.report.live import Stand, add_live
 
@@ -67,7 +67,7 @@ def is_open(run: str, cluster: str) -> bool | None:
 
     A damaged lifeline file for its cluster counts as open.
     """
-    sound, damaged = read_each(state_dir(os.environ))
+    sound, damaged = read_all_lifelines(get_state_dir(os.environ))
     entries = (entry for one in sound for entry in one.lifeline.runs if entry.run == run)
     known = next((entry.closed_unix_s is None for entry in entries), None)
     return True if known is None and cluster in damaged else known
@@ -75,8 +75,8 @@ def is_open(run: str, cluster: str) -> bool | None:
 
 def _journals() -> Iterator[Path]:
     with suppress(ConfigError):
-        yield journal_of(None)
-    sound, _ = read_each(state_dir(os.environ))
+        yield find_journal(None)
+    sound, _ = read_all_lifelines(get_state_dir(os.environ))
     for one in sound:
         newest = sorted(one.lifeline.open_runs, key=lambda entry: entry.started_unix_s)[-1:]
         yield from (Path(entry.journal_path) for entry in newest)

@@ -82,7 +82,7 @@ def list_pod_placements(
     for name in dict.fromkeys(name for step in pod_steps for name in step.nodes):
         if name in node_by_host:
             steps = tuple(step for step in pod_steps if name in step.nodes)
-            yield inventory.host(name), node_by_host[name], steps
+            yield inventory.get_host(name), node_by_host[name], steps
 
 
 def map_hosts_to_nodes(inventory: Inventory, nodes: Sequence[NodeFacts]) -> Mapping[str, NodeFacts]:

@@ -4,7 +4,7 @@ import time
 import click
 
 from stressor.cli.output import output_option
-from stressor.cli.runs import journal_of
+from stressor.cli.runs import find_journal
 from stressor.journal import Journal, encode, read
 from stressor.report import status as live
 from stressor.report.facts import RunReport
@@ -18,7 +18,7 @@ SCHEMA_VERSION = 1
 @output_option
 def status(run: str | None, output: str) -> None:
     """Show the current state of RUN (default: the latest run)."""
-    journal = read(journal_of(run))
+    journal = read(find_journal(run))
     now_s = time.clock_gettime(time.CLOCK_BOOTTIME) - _anchor_s(journal)
     report = fold(journal)
     if output == "json":

@@ -14,7 +14,7 @@ from stressor.core.queried import joined
 from stressor.errors import ConfigError, JournalError
 from stressor.history.store import Store, open_store
 from stressor.journal import encode, read
-from stressor.lifeline import journal_path, state_dir
+from stressor.lifeline import get_journal_path, get_state_dir
 from stressor.report.past import past
 from stressor.system import exists
 
@@ -44,7 +44,7 @@ def past_run(name: str, option: str | None) -> PastRun:
 
     Raises ConfigError if neither has it.
     """
-    where, path = place(option), journal_path(state_dir(os.environ), name)
+    where, path = place(option), get_journal_path(get_state_dir(os.environ), name)
     found = None
     if is_there(where):
         with open_store(where) as store:

@@ -19,7 +19,7 @@ from stressor.config.notify import Format, Notify, load_notify
 from stressor.engine.posting import PAUSE_S, Letter, post_all
 from stressor.engine.silences import Alerts, silencing
 from stressor.journal import read
-from stressor.lifeline import journal_path, runs_dir, state_dir
+from stressor.lifeline import get_journal_path, get_runs_dir, get_state_dir
 from stressor.report import notices
 from stressor.report.night import Night, may_be_alive
 from stressor.report.regions import annotation, regions
@@ -50,7 +50,7 @@ class Others:
         wanted = self.notify.silence
         if wanted is None:
             return nullcontext()
-        return silencing(Alerts(wanted.web, wanted.matchers), runs_dir(state_dir(os.environ)), say)
+        return silencing(Alerts(wanted.web, wanted.matchers), get_runs_dir(get_state_dir(os.environ)), say)
 
     def tell(self, night: Night, words: Sequence[str]) -> None:
         """Send the notifications within SEND_BUDGET_S. No failure here changes the exit code."""
@@ -64,7 +64,7 @@ class Others:
         letters = [*self._messages(night, shlex.join(words))]
         # Do not wait for the disk if load may be alive.
         if self.notify.grafana is not None and night.name and not alive:
-            path = journal_path(state_dir(os.environ), night.name)
+            path = get_journal_path(get_state_dir(os.environ), night.name)
             letters.append(Letter(self.notify.grafana, "/api/annotations", partial(_marks, path)))
         for trouble in post_all(letters, URGENT_S if alive else BUDGET_S):
             say(trouble)

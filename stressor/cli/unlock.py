@@ -16,17 +16,17 @@ from types import MappingProxyType
 
 import click
 
-from stressor.checks.leftovers import Hold
+from stressor.checks.leftovers import HostHold
 from stressor.cli.clusters import open_cluster, open_cluster_of
 from stressor.cli.inventories import open_inventory
 from stressor.cli.output import output_option
-from stressor.cli.runs import entry_of
+from stressor.cli.runs import find_run_entry
 from stressor.engine.lock import API_DEADLINE_S, EXPIRES_S, holds
 from stressor.errors import ConfigError, ExitCode, KubeError
 from stressor.kube.base import Kube, Lease
-from stressor.lifeline import path_of, read, state_dir
+from stressor.lifeline import get_lifeline_path, get_state_dir, read_lifeline
 from stressor.model import Host
-from stressor.remote.connect import connect_any as connect
+from stressor.remote.connect import connect_with_fallback as connect
 from stressor.report.lines import RULE, ascii_only, moment, row
 
 SCHEMA_VERSION = 1
@@ -79,8 +79,8 @@ def _site(run: str, inventory: str | None) -> Site:
     if inventory is not None:
         site = open_inventory(Path(inventory))
         return Site(site.hosts, (), _opened(lambda: open_cluster(site)))
-    cluster, entry = entry_of(run)
-    known = read(path_of(state_dir(os.environ), cluster)).hosts
+    cluster, entry = find_run_entry(run)
+    known = read_lifeline(get_lifeline_path(get_state_dir(os.environ), cluster)).hosts
     hosts = tuple(host for host in known if host.name in entry.hosts)
     lost = tuple(sorted(set(entry.hosts) - {host.name for host in hosts}))
     return Site(hosts, lost, _opened(lambda: open_cluster_of(entry)))
@@ -95,12 +95,12 @@ def _opened(open_: Callable[[], Kube]) -> Kube | KubeError:
         return KubeError(str(error))
 
 
-def _hosts_say(run: str, found: Mapping[str, Hold | None]) -> Outcome | None:
+def _hosts_say(run: str, found: Mapping[str, HostHold | None]) -> Outcome | None:
     """Return why the lock must stay, or None if the hosts allow its release."""
     abort = f"stressor abort --run {run}"
     for hold, code, text in (
-        (Hold.HELD, ExitCode.LOCK_HELD, "the run is active: its guard is running on"),
-        (Hold.UNPROVEN, ExitCode.UNVERIFIED_HOSTS, "its load is not proven dead on"),
+        (HostHold.HELD, ExitCode.LOCK_HELD, "the run is active: its guard is running on"),
+        (HostHold.UNPROVEN, ExitCode.UNVERIFIED_HOSTS, "its load is not proven dead on"),
         (None, ExitCode.UNVERIFIED_HOSTS, "unknown: no answer from"),
     ):
         names = [name for name, one in found.items() if one is hold]
@@ -148,7 +148,7 @@ def _holder(lease: Lease) -> str:
     return f"run {lease.run or '(unnamed)'} of {lease.holder or 'an unknown user'}"
 
 
-def _lines(run: str, found: Mapping[str, Hold | None], outcome: Outcome) -> Iterator[str]:
+def _lines(run: str, found: Mapping[str, HostHold | None], outcome: Outcome) -> Iterator[str]:
     for name, hold in found.items():
         yield f"  {ascii_only(name):<16} {hold or 'unknown'}"
     yield RULE
@@ -171,7 +171,7 @@ def _lease_json(lease: Lease) -> dict[str, str]:
     }
 
 
-def _json(run: str, found: Mapping[str, Hold | None], outcome: Outcome) -> str:
+def _json(run: str, found: Mapping[str, HostHold | None], outcome: Outcome) -> str:
     document = {
         "schema_version": SCHEMA_VERSION,
         "verdict": _VERDICTS[outcome.code],

@@ -15,7 +15,7 @@ from stressor.cli.judging import judged
 from stressor.cli.live.terminal import FRAME_S, own_screen, painted, takes_frames, view_of
 from stressor.cli.live.watched import Watched
 from stressor.cli.narrate import HEARTBEAT_S
-from stressor.cli.runs import journal_of, name_of
+from stressor.cli.runs import find_journal, format_run_argument
 from stressor.errors import ExitCode
 from stressor.report.ending import ending
 from stressor.report.lines import RULE, ascii_only, row
@@ -53,12 +53,12 @@ def watch(run: str | None, once: bool, exit_code: bool, plain: bool, serve: bool
     """
     if once and (serve or exit_code or output == "jsonl"):
         raise click.UsageError("--once cannot be combined with --serve, --exit-code or -o jsonl")
-    watched, wide = Watched(journal_of(run)), output == "wide"
+    watched, wide = Watched(find_journal(run)), output == "wide"
     if once:
         watched.look()
         _print_frame(watched, wide)
         if watched.board.finish is not None:
-            click.echo("\n".join(row("NEXT", f"stressor report {name_of(watched.path)}")))
+            click.echo("\n".join(row("NEXT", f"stressor report {format_run_argument(watched.path)}")))
         return
     # Yield the CPU to the run, which also evaluates the journal at its end.
     os.nice(10)
@@ -141,7 +141,7 @@ def _end(watched: Watched, *, as_json: bool) -> int:
     else:
         finish, phases = judged(str(watched.path), watched.board.finish)
         code, summary = finish.exit_code, finish.summary
-        lines = list(ending(name_of(watched.path), finish, None, phases))
+        lines = list(ending(format_run_argument(watched.path), finish, None, phases))
     if as_json:
         _say("end", watched.now_s, summary, as_json, exit_code=code)
     else:

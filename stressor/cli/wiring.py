@@ -14,7 +14,7 @@ from pathlib import Path
 from stressor import __version__
 from stressor.cli.aftercare import Aftercare, Witness
 from stressor.cli.ci import job
-from stressor.cli.closing import close_aside
+from stressor.cli.closing import mark_runs_ended
 from stressor.cli.giving_back import GivingBack, Note
 from stressor.cli.holder import holder
 from stressor.cli.narrate import Narrator, late_lines
@@ -22,19 +22,19 @@ from stressor.cli.readers import start_readers
 from stressor.cli.requesting import build_api_driver
 from stressor.cli.run_log import logged
 from stressor.cli.signals import on_signals
-from stressor.cli.wiring_ssh import cold_killer, whence
+from stressor.cli.wiring_ssh import create_ssh_killer, describe_origin
 from stressor.core.effects import Finish
 from stressor.core.needs import Continued
 from stressor.core.nodes import match_nodes
 from stressor.core.quorum import etcd_hosts
 from stressor.core.setups import Setup, written
-from stressor.engine.abort_script import by_hand
+from stressor.engine.abort_script import list_manual_abort_commands
 from stressor.engine.accounts import Accounts
 from stressor.engine.clock import BootClock
-from stressor.engine.control import socket_path
+from stressor.engine.control import get_socket_path
 from stressor.engine.control_server import Control
 from stressor.engine.etcdctl import Etcdctl
-from stressor.engine.fleet import Fleet
+from stressor.engine.fleet import GuardPool
 from stressor.engine.gateway import EtcdGateway
 from stressor.engine.gateway_load import GatewayLoadDriver
 from stressor.engine.host_load import EtcdctlLoadDriver
@@ -49,15 +49,15 @@ from stressor.engine.results import Results
 from stressor.engine.sampler import Sampler
 from stressor.engine.start import Starter
 from stressor.errors import ExitCode, StressorError
-from stressor.guard.script import guard_argv
+from stressor.guard.script import build_guard_command
 from stressor.journal import Header, JournalWriter
 from stressor.kube.base import Kube
 from stressor.kube.login import KubeLogin
 from stressor.kube.readyz import load_credentials
-from stressor.lifeline import RunEntry, journal_path, record_run, state_dir
+from stressor.lifeline import RunEntry, get_journal_path, get_state_dir, record_run
 from stressor.log import Log, Screen, Silent
 from stressor.model import Inventory, Plan, Role, Taint
-from stressor.remote.connect import connect, connect_any, preload
+from stressor.remote.connect import connect, connect_with_fallback, preload_abort_modules
 from stressor.report.facts import RecoveryFact
 from stressor.report.verdict import RULES_KIND, RULES_VERSION, VERDICT_KIND, RunVerdict
 
@@ -110,11 +110,11 @@ def new_run() -> str:
 
 def execute(request: Request) -> tuple[Finish, RecoveryFact | None]:
     """Run to completion. Return the final effect, and the etcd recovery outcome if quorum was in doubt."""
-    state = state_dir(os.environ)
+    state = get_state_dir(os.environ)
     clock = BootClock.start()
     started_unix_s = clock.unix_s()
     plan = request.plan
-    path = journal_path(state, plan.run)
+    path = get_journal_path(state, plan.run)
     path.parent.mkdir(parents=True, mode=0o700)
     journal = JournalWriter(path, _header(request, clock), clock=clock.now_s, aside=True)
 
@@ -127,7 +127,7 @@ def execute(request: Request) -> tuple[Finish, RecoveryFact | None]:
     try:
         lock = ClusterLock.take(request.api.kube, holder(), plan.run, note)
         try:
-            deaf = control.listen(socket_path(path))
+            deaf = control.listen(get_socket_path(path))
             if deaf is not None:
                 note("control", f"no control socket; abort will use new SSH connections: {deaf}")
             record_run(state, plan.cluster, _entry(request, path, started_unix_s))
@@ -154,7 +154,7 @@ def _record_inputs(request: Request, clock: BootClock, journal: JournalWriter) -
     journal.append("note.Setup", clock.now_s(), written(request.setup))
     if request.continued is not None:
         journal.append("note.Continued", clock.now_s(), request.continued)
-    commands = [line for host in request.inventory.hosts for line in by_hand(host)]
+    commands = [line for host in request.inventory.hosts for line in list_manual_abort_commands(host)]
     journal.append("note.ByHand", clock.now_s(), {"commands": commands})
 
 
@@ -178,7 +178,7 @@ def _look_after(
     """Mark the run as closed, so that a recovery has no load to stop, then check etcd quorum."""
     plan, hangs = request.plan, False
     if finish.exit_code != ExitCode.NOT_PROVEN_DEAD:
-        hangs = close_aside(state_dir(os.environ), plan.cluster, plan.run) is None
+        hangs = mark_runs_ended(get_state_dir(os.environ), plan.cluster, plan.run) is None
     while not events.empty():
         # Events after the last decision, such as a Ctrl-C.
         witness.see(events.get(), ())
@@ -213,7 +213,7 @@ def _header(request: Request, clock: BootClock) -> Header:
         argv=tuple(sys.argv),
         reason=request.reason,
         pid=os.getpid(),
-        whence=whence(os.environ),
+        whence=describe_origin(os.environ),
         version=__version__,
         revision=made_by.revision,
         build_url=made_by.build_url,
@@ -231,7 +231,7 @@ def _entry(request: Request, journal: Path, started_unix_s: float) -> RunEntry:
         context=request.api.context,
         hosts=request.plan.guarded,
         beat_timeout_s=request.plan.beat_timeout_s,
-        control_path=str(socket_path(journal)),
+        control_path=str(get_socket_path(journal)),
     )
 
 
@@ -243,20 +243,20 @@ def _drive(
     control: Control,
     witness: Witness,
 ) -> Finish:
-    preload()
+    preload_abort_modules()
     plan, events = request.plan, control.events
     anchor_unix_s = clock.unix_s() - clock.now_s()
     narrator = Narrator(anchor_unix_s, sys.stderr.isatty(), request.screen)
-    killer = cold_killer()
-    fleet = Fleet(
+    killer = create_ssh_killer()
+    fleet = GuardPool(
         plan.run,
         clock,
         events,
         connect,
-        killer.rehearse,
-        guard_argv(),
+        killer.verify_abort_route,
+        build_guard_command(),
         holder(),
-        killer.dialling,
+        killer.dialer,
     )
     hostname = request.hostnames.__getitem__
     kube, on_hosts = request.api.kube, _on_hosts(request, clock, events, journal)
@@ -275,7 +275,7 @@ def _drive(
     fact = _fact_noter(clock, journal)
     requesting = build_api_driver(plan, request.inventory, request.api.login, clock, events, fact)
     starter.requesting = requesting
-    starter.writing = GatewayLoadDriver(plan, clock, events, request.gateways, connect_any, fact)
+    starter.writing = GatewayLoadDriver(plan, clock, events, request.gateways, connect_with_fallback, fact)
     aloud = _aloud(note, lambda text: narrator.say(clock.now_s(), text))
     results = Results(plan, clock, events, kube, hostname, aloud, fact)
     hosts = {host.name: host for host in request.inventory.hosts}
@@ -310,9 +310,9 @@ def _looking(request: Request, fact: Note, by: Starter, watch: RunObserver) -> R
     """Extend `observe` with the collectors of node data that some workloads need for their analysis."""
     plan, kube, hostname = request.plan, request.api.kube, request.hostnames.__getitem__
     hosts = {host.name: host for host in request.inventory.hosts}
-    watch = MemoryCollector(hosts, hostname, kube, connect_any, fact).wrap_observer(watch)
+    watch = MemoryCollector(hosts, hostname, kube, connect_with_fallback, fact).wrap_observer(watch)
     watch = ImagePullCollector(plan, hostname, kube, fact).wrap_observer(watch)
-    network = NetworkCollector(plan, hosts, hostname, kube, connect_any, fact, by.halted, request.seats)
+    network = NetworkCollector(plan, hosts, hostname, kube, connect_with_fallback, fact, by.halted, request.seats)
     return network.wrap_observer(watch)
 
 
@@ -334,14 +334,14 @@ def _aloud(note: Callable[[str, str], None], say: Callable[[str], None]) -> Call
 def _on_hosts(request: Request, clock: BootClock, events: EventQueue, journal: JournalWriter) -> EtcdctlLoadDriver:
     members = etcd_hosts(request.inventory.hosts)
     known = (request.plan, clock, events, request.etcdctls, members)
-    return EtcdctlLoadDriver(*known, connect_any, _fact_noter(clock, journal))
+    return EtcdctlLoadDriver(*known, connect_with_fallback, _fact_noter(clock, journal))
 
 
 def _leadership(
     request: Request, clock: BootClock, events: EventQueue, journal: JournalWriter, by: Starter
 ) -> Leadership:
     members = {name: request.etcdctls[name] for name in request.plan.members}
-    return Leadership(clock, events, journal, members, connect_any, by.halted)
+    return Leadership(clock, events, journal, members, connect_with_fallback, by.halted)
 
 
 def _fact_noter(clock: BootClock, journal: JournalWriter) -> Note:

@@ -1,12 +1,12 @@
 from stressor.engine.diagnose import Diagnoser
 from stressor.model import Host
 from stressor.remote.base import Remote
-from stressor.remote.connect import connect_any
+from stressor.remote.connect import connect_with_fallback
 
 
 def reach(host: Host, route: int) -> Remote:
     """Connect to `host` by route index. Falls back to OpenSSH if paramiko cannot log in."""
-    return connect_any(host, route=route)
+    return connect_with_fallback(host, route=route)
 
 
 def diagnoser(prove: bool) -> Diagnoser:

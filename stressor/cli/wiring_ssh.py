@@ -10,16 +10,16 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from stressor.engine.abort import ColdKiller
-from stressor.engine.dialling import in_thread
-from stressor.engine.sweep import Line, Sweep
+from stressor.engine.abort import SshKiller
+from stressor.engine.dialling import try_start_thread
+from stressor.engine.sweep import ClusterKiller, KillProgress
 from stressor.lifeline import RunEntry
 from stressor.model import Host, Transport
 from stressor.remote.base import Remote
 from stressor.remote.connect import connect
 
 if TYPE_CHECKING:
-    from stressor.engine.control import Hear
+    from stressor.engine.control import ControlCallback
 
 _BACKENDS: Mapping[Transport, str] = {
     Transport.LOCAL: "stressor.remote.local",
@@ -28,61 +28,63 @@ _BACKENDS: Mapping[Transport, str] = {
 }
 
 
-def cold_killer() -> ColdKiller:
-    return ColdKiller(_connect)
+def create_ssh_killer() -> SshKiller:
+    return SshKiller(_connect_route)
 
 
-def cold_sweep(
+def create_cluster_kill(
     now_s: Callable[[], float], budget_s: float, run: str, reason: str, left_s: float | None
-) -> Callable[[tuple[Host, ...]], Iterable[Line]]:
+) -> Callable[[tuple[Host, ...]], Iterable[KillProgress]]:
     """Return a function that kills `run` on the given hosts until `now_s()` reaches `budget_s`."""
-    sweep = Sweep(cold_killer(), now_s, time.sleep, budget_s)
-    return lambda hosts: sweep.run(hosts, run, reason, left_s)
+    killer = ClusterKiller(create_ssh_killer(), now_s, time.sleep, budget_s)
+    return lambda hosts: killer.run(hosts, run, reason, left_s)
 
 
-def preload_aside(hosts: tuple[Host, ...]) -> None:
+def preload_backends(hosts: tuple[Host, ...]) -> None:
     """Import the SSH backends of `hosts` in a background thread."""
     names = sorted({_BACKENDS[host.transport] for host in hosts})
-    in_thread(partial(_import, names), "preload")
+    try_start_thread(partial(_import_modules, names), "preload")
 
 
-def _import(names: Iterable[str]) -> None:
+def _import_modules(names: Iterable[str]) -> None:
     for name in names:
         importlib.import_module(name)
 
 
-def asks_of(runs: Iterable[RunEntry], reason: str, limit_s: float) -> "tuple[Callable[[Hear], None], ...]":
+def build_abort_requests(
+    runs: Iterable[RunEntry], reason: str, limit_s: float
+) -> "tuple[Callable[[ControlCallback], None], ...]":
     """Return one abort request function for each run that has a control socket."""
     # Imported late so that the first line of output does not wait for it.
     from stressor.engine import control
 
-    request = control.Request(who(os.environ), whence(os.environ), reason)
+    request = control.AbortRequest(get_user_name(os.environ), describe_origin(os.environ), reason)
     return tuple(
-        partial(control.ask, Path(run.control_path), run.run, request, limit_s)
+        partial(control.request_abort, Path(run.control_path), run.run, request, limit_s)
         for run in runs
         if run.control_path is not None
     )
 
 
-def who(env: Mapping[str, str]) -> str:
+def get_user_name(env: Mapping[str, str]) -> str:
     """Return the user name from the environment. A passwd lookup could block on the network."""
     names = (env.get(name) for name in ("SUDO_USER", "LOGNAME", "USER"))
     return next((name for name in names if name), f"uid {os.getuid()}")
 
 
-def whence(env: Mapping[str, str]) -> str:
+def describe_origin(env: Mapping[str, str]) -> str:
     """Describe the session: the SSH client address if any, the host name and the terminal."""
-    words = [f"ssh {env['SSH_CONNECTION'].split(' ')[0]}"] if env.get("SSH_CONNECTION") else []
-    words.append(os.uname().nodename)
+    parts = [f"ssh {env['SSH_CONNECTION'].split(' ')[0]}"] if env.get("SSH_CONNECTION") else []
+    parts.append(os.uname().nodename)
     for descriptor in (0, 1, 2):
         try:
-            return " ".join((*words, os.ttyname(descriptor).removeprefix("/dev/")))
+            return " ".join((*parts, os.ttyname(descriptor).removeprefix("/dev/")))
         except OSError:
             continue
-    return " ".join((*words, "no terminal"))
+    return " ".join((*parts, "no terminal"))
 
 
-def start_suspend(run: str) -> subprocess.Popen[bytes]:
+def start_job_suspension(run: str) -> subprocess.Popen[bytes]:
     """Start a detached child that suspends the run's Jobs, with a 20 s timeout."""
     argv = (sys.executable, "-m", "stressor", "cleanup", "--run", run, "--suspend")
     return subprocess.Popen(
@@ -94,5 +96,5 @@ def start_suspend(run: str) -> subprocess.Popen[bytes]:
     )
 
 
-def _connect(host: Host, route: int) -> Remote:
+def _connect_route(host: Host, route: int) -> Remote:
     return connect(host, route=route)

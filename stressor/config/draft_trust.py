@@ -5,7 +5,7 @@ from dataclasses import dataclass, replace
 
 from stressor.config.draft_hosts import DraftHost
 from stressor.model import Transport
-from stressor.remote.trust import Trust, parse_known_hosts
+from stressor.remote.trust import TrustedKeys, parse_known_hosts
 
 _OWN = ("stressor_host_key", "stressor_known_hosts")
 
@@ -64,8 +64,8 @@ def is_trusted(host: DraftHost) -> bool:
     return local or any(name in host.variables for name in _OWN)
 
 
-def _good(trust: Trust) -> tuple[str, ...]:
-    kept = tuple(key.fingerprint() for key in trust.keys if key not in trust.revoked)
+def _good(trust: TrustedKeys) -> tuple[str, ...]:
+    kept = tuple(key.compute_fingerprint() for key in trust.keys if key not in trust.revoked)
     return tuple(dict.fromkeys(kept))
 
 

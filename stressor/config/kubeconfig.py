@@ -122,7 +122,7 @@ def _read_all(paths: tuple[str, ...], *, must_exist: bool) -> tuple[list[Kubecon
         except FileNotFoundError:
             missing.append(path)
         except ConfigError as error:
-            errors += error.mistakes
+            errors += error.problems
     if must_exist:
         errors += [f"{path}:1: kubeconfig not found" for path in missing]
     if errors:

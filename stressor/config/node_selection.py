@@ -32,7 +32,7 @@ def select_control_plane_nodes(placement: PlacementEntry, inventory: Inventory |
     the control-plane taints. `role: worker` asks for none, even if a worker has both roles."""
     if inventory is None or placement.role == Role.WORKER:
         return ()
-    control_plane = {host.name for host in inventory.with_role(Role.CONTROL_PLANE)}
+    control_plane = {host.name for host in inventory.list_hosts_with_role(Role.CONTROL_PLANE)}
     return tuple(name for name in select_nodes(placement, inventory) if name in control_plane)
 
 

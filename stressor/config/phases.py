@@ -45,6 +45,7 @@ from stressor.core.quorum import may_recover
 from stressor.errors import ConfigError
 from stressor.formatting import format_number
 from stressor.model import (
+    BlockDesign,
     Comparison,
     Gate,
     GuardRules,
@@ -56,7 +57,6 @@ from stressor.model import (
     SignalSpec,
     Suite,
     Toleration,
-    Turns,
 )
 from stressor.probes import SIGNALS
 from stressor.workloads import STARTUP_ALLOWANCES_S, WORKLOADS
@@ -136,7 +136,7 @@ def _build_phase(entry: PhaseEntry, inventory: Inventory | None) -> Phase:
         warm_up_s=entry.warm_up,
         cool_down_s=entry.cool_down,
         needs=tuple(entry.needs),
-        stands_on=tuple(entry.stands_on),
+        depends_on=tuple(entry.stands_on),
         gates=tuple(_build_gate(gate) for gate in entry.gates),
         params=MappingProxyType(entry.params),
         steps=tuple(MappingProxyType(step) for step in entry.steps),
@@ -150,7 +150,7 @@ def _build_toleration(entry: TolerationEntry) -> Toleration:
     return Toleration(entry.key, entry.operator or "Equal", entry.value, entry.effect)
 
 
-def _build_phase_turns(entry: PhaseEntry, nodes: int) -> Turns | None:
+def _build_phase_turns(entry: PhaseEntry, nodes: int) -> BlockDesign | None:
     blocks, seed = entry.placement.turns, entry.placement.seed or 0
     if blocks is None:
         return None

@@ -18,7 +18,7 @@ from stressor.config.layers import (
     read_flag,
 )
 from stressor.errors import ConfigError
-from stressor.lifeline import state_dir
+from stressor.lifeline import get_state_dir
 from stressor.log import Level
 
 NO_INVENTORY = "no inventory: pass --inventory FILE, set $STRESSOR_INVENTORY, or add `inventory: FILE` to stressor.yaml"
@@ -136,7 +136,7 @@ def resolve(
         raise ConfigError(tuple(mistakes))
     warnings = tuple(line for file in files if (line := group_warning(file)) is not None)
     chosen = tuple(_setting(key, layers) for key in KEYS)
-    return Resolved(chosen, state_dir(env), _state_origin(env), files, warnings)
+    return Resolved(chosen, get_state_dir(env), _state_origin(env), files, warnings)
 
 
 def _cwd() -> Path | None:
@@ -153,7 +153,7 @@ def _read_all(files: tuple[ConfigFile, ...], env: Mapping[str, str], mistakes: l
         try:
             layers.append(read_file(file, env))
         except ConfigError as error:
-            mistakes += error.mistakes
+            mistakes += error.problems
     return layers
 
 

@@ -6,7 +6,7 @@ from stressor.config.schema import DEADLINE_LIMIT_S
 from stressor.core import leadership
 from stressor.core.quorum import etcd_hosts
 from stressor.core.schedule import SETTLING_S
-from stressor.model import Host, ParamValue, Phase, Turns
+from stressor.model import BlockDesign, Host, ParamValue, Phase
 from stressor.workloads import LOAD_DIVIDERS
 
 MAX_TURN_BLOCKS = 12
@@ -22,7 +22,7 @@ def build_turns(
     blocks: int,
     seed: int,
     move_leader: bool = False,
-) -> Turns:
+) -> BlockDesign:
     """Split the load across nodes. Raises ValueError if the kind or node count does not allow it.
 
     Nothing is split with `move_leader` or without nodes (a role without an inventory).
@@ -31,8 +31,8 @@ def build_turns(
         supported = ", ".join(f"`{name}`" for name in LOAD_DIVIDERS)
         raise ValueError(f"`turns`: load of kind `{kind}` cannot be split across nodes (supported: {supported})")
     if move_leader or not nodes:
-        return Turns(blocks, seed, {}, move_leader)
-    return Turns(blocks, seed, LOAD_DIVIDERS[kind](params, nodes))
+        return BlockDesign(blocks, seed, {}, move_leader)
+    return BlockDesign(blocks, seed, LOAD_DIVIDERS[kind](params, nodes))
 
 
 def validate_turn_limits(

@@ -6,7 +6,7 @@ from dataclasses import dataclass, replace
 
 from stressor import wire
 from stressor.literals import share
-from stressor.model import Level, ParamValue, Phase
+from stressor.model import ParamValue, Phase, SoakLevel
 
 CPU, MEMORY = "cpu", "memory"
 """The phase kinds that provide a level."""
@@ -42,26 +42,26 @@ def levelled(phase: Phase, known: Iterable[Borne]) -> Phase:
 
 def sources(phase: Phase, known: Iterable[Borne]) -> tuple[Borne, ...]:
     """Return the loads of the phases that the soak names, or all loads if it names none."""
-    return tuple(one for one in known if not phase.stands_on or one.phase in phase.stands_on)
+    return tuple(one for one in known if not phase.depends_on or one.phase in phase.depends_on)
 
 
-def with_levels(phase: Phase, levels: tuple[Level, ...]) -> Phase:
+def with_levels(phase: Phase, levels: tuple[SoakLevel, ...]) -> Phase:
     """Return the phase with its parameters overridden by `levels`."""
     taken = {name: value for level in levels for name, value in level.params.items()}
     return replace(phase, params={**phase.params, **taken}, levels=levels)
 
 
-def _level(phase: Phase, kind: str, found: Sequence[Borne]) -> Level:
+def _level(phase: Phase, kind: str, found: Sequence[Borne]) -> SoakLevel:
     """Use the lowest sustained load. If any source gives no level, keep the configured one, unless it is a CPU load
     above what another source sustained."""
     doubts = "; ".join(_doubts(phase, kind, found))
     least = min((one for one in found if one.amount), key=lambda o: o.amount or 0.0, default=None)
     if least is None or (doubts and not _above(phase, least)):
-        return Level({}, f"{kind} level from the phase file: {doubts}")
+        return SoakLevel({}, f"{kind} level from the phase file: {doubts}")
     params = (_cpu if kind == CPU else _memory)(least.amount or 0.0)
     words = ", ".join(f"{name} {value}" for name, value in params.items())
     others = "" if set(phase.nodes) <= set(least.nodes) else ", which ran on other nodes"
-    return Level(params, f"{kind} level ({words}) from {_named(least)}{others}: {least.why}")
+    return SoakLevel(params, f"{kind} level ({words}) from {_named(least)}{others}: {least.why}")
 
 
 def _above(phase: Phase, borne: Borne) -> bool:

@@ -12,7 +12,7 @@ from stressor.core.effects import SkipPhase
 from stressor.core.findings import PhaseResult
 from stressor.core.levels import Borne
 from stressor.core.verdict import merge
-from stressor.model import Later, Phase, Plan, Verdict
+from stressor.model import DeferredPhase, Phase, Plan, Verdict
 
 _SAID = {Verdict.UNKNOWN: "was not valid", Verdict.FAIL: "failed"}
 
@@ -35,21 +35,21 @@ def unmet(needs: Iterable[str], came_to: Mapping[str, Verdict]) -> str:
     return ", ".join(f"{name} {_SAID[v]}" for name, v in found.items() if v is not Verdict.PASS)
 
 
-def held_back(phase: Phase | Later, came_to: Mapping[str, Verdict]) -> str:
+def held_back(phase: Phase | DeferredPhase, came_to: Mapping[str, Verdict]) -> str:
     """Like `describe_unmet_needs`, but also skip a phase if the source of its load level failed."""
-    failed = (name for name in phase.stands_on if came_to.get(name) is Verdict.FAIL)
+    failed = (name for name in phase.depends_on if came_to.get(name) is Verdict.FAIL)
     return unmet((*phase.needs, *failed), came_to)
 
 
-def parted(phases: Sequence[Phase], soaks: Collection[str]) -> tuple[tuple[Phase, ...], tuple[Later, ...]]:
+def parted(phases: Sequence[Phase], soaks: Collection[str]) -> tuple[tuple[Phase, ...], tuple[DeferredPhase, ...]]:
     """Split `phases` into this run's and the deferred ones.
 
     Deferral starts at the first phase that takes its level from a phase of this run, or is a soak that needs one.
     """
     for at, phase in enumerate(phases):
-        judged = (*phase.stands_on, *(phase.needs if phase.kind in soaks else ()))
+        judged = (*phase.depends_on, *(phase.needs if phase.kind in soaks else ()))
         if any(one.name in judged for one in phases[:at]):
-            later = (Later(one.name, one.kind, one.needs, one.stands_on) for one in phases[at:])
+            later = (DeferredPhase(one.name, one.kind, one.needs, one.depends_on) for one in phases[at:])
             return tuple(phases[:at]), tuple(later)
     return tuple(phases), ()
 
@@ -82,7 +82,7 @@ def left(phases: Sequence[PhaseResult], begun: Iterable[str]) -> tuple[str, ...]
 
 
 def go_on(
-    phases: Iterable[Phase | Later], came_to: Mapping[str, Verdict]
+    phases: Iterable[Phase | DeferredPhase], came_to: Mapping[str, Verdict]
 ) -> tuple[tuple[str, ...], tuple[SkipPhase, ...]]:
     """Split the remaining phases into runnable and skipped ones, given the earlier verdicts."""
     known, wanted, skipped = dict(came_to), list[str](), list[SkipPhase]()

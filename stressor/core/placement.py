@@ -137,7 +137,7 @@ def list_etcd_locations(inventory: Inventory) -> tuple[StorageLocation, ...]:
     Hosts with `stressor_etcd_none`, and the control plane of a cluster with external etcd, count
     only if they have an etcd variable. Preflight fails if an etcd runs on one of the others.
     """
-    roles = {Role.BYSTANDER, Role.ETCD if inventory.with_role(Role.ETCD) else Role.CONTROL_PLANE}
+    roles = {Role.BYSTANDER, Role.ETCD if inventory.list_hosts_with_role(Role.ETCD) else Role.CONTROL_PLANE}
     return tuple(
         StorageLocation(host.name, host.etcd_data_dir)
         for host in inventory.hosts
@@ -152,7 +152,7 @@ def touches_storage(suite: Suite, storage_kinds: frozenset[str]) -> bool:
 
 def check_bystanders_declared(inventory: Inventory) -> tuple[str, ...]:
     """Return a refusal unless the inventory lists bystanders or says why there are none."""
-    if inventory.with_role(Role.BYSTANDER) or inventory.bystanders_none_reason:
+    if inventory.list_hosts_with_role(Role.BYSTANDER) or inventory.bystanders_none_reason:
         return ()
     return (
         "no bystanders are listed: name the hosts of other clusters that may share storage, or "

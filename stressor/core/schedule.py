@@ -22,8 +22,8 @@ from stressor.model import (
     Plan,
     Role,
     SignalSpec,
+    SignalSubject,
     Step,
-    Subject,
     Suite,
     TripLimit,
 )
@@ -96,7 +96,7 @@ def guarded_hosts(inventory: Inventory, load_nodes: Iterable[str]) -> tuple[str,
     """Control plane, etcd hosts, bystanders and load hosts, in inventory order (I1)."""
     wanted = set(load_nodes)
     for role in (Role.CONTROL_PLANE, Role.ETCD, Role.BYSTANDER):
-        wanted |= {host.name for host in inventory.with_role(role)}
+        wanted |= {host.name for host in inventory.list_hosts_with_role(role)}
     return tuple(host.name for host in inventory.hosts if host.name in wanted)
 
 
@@ -193,13 +193,13 @@ def _gate_flaws(plan: Plan, step: Step) -> Iterable[str]:
             yield f"{gate.signal} has no sampling period"
 
 
-def _reports(host: Host, subject: Subject) -> bool:
+def _reports(host: Host, subject: SignalSubject) -> bool:
     match subject:
-        case Subject.ETCD:
+        case SignalSubject.ETCD:
             return host.etcd_metrics_url is not None
-        case Subject.APISERVER:
+        case SignalSubject.APISERVER:
             return host.apiserver_url is not None
-        case Subject.HOST:
+        case SignalSubject.HOST:
             return True
 
 

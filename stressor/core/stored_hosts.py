@@ -41,7 +41,7 @@ class MergedHosts:
     """The hosts to store, and by name those that keep routes that the inventory does not have."""
 
     hosts: tuple[Host, ...]
-    kept: dict[str, KeepReason]
+    keep_reasons: dict[str, KeepReason]
 
 
 def list_logins(host: Host) -> tuple[SshLogin, ...]:
@@ -93,18 +93,18 @@ def merge_hosts(
         and not (wanted and len(reachable) == len(wanted))
         and not _shares_address(host, reachable)
     ]
-    hosts, kept = list[Host](), {host.name: KeepReason.REMOVAL_POSTPONED for host in postponed}
+    hosts, keep_reasons = list[Host](), {host.name: KeepReason.REMOVAL_POSTPONED for host in postponed}
     for host in wanted:
         if host.name not in by_name and _shares_address(host, postponed):
-            kept[host.name] = KeepReason.LOGIN_FAILED
+            keep_reasons[host.name] = KeepReason.LOGIN_FAILED
             continue
         merged, reason = _merge_host(by_name.get(host.name, host), host, runs, working)
         hosts.append(merged)
         if reason is not None:
-            kept[host.name] = reason
+            keep_reasons[host.name] = reason
     if any(host.protected for host in wanted):
         postponed = [replace(host, protected=True) for host in postponed]
-    return MergedHosts((*hosts, *of_runs, *postponed), kept)
+    return MergedHosts((*hosts, *of_runs, *postponed), keep_reasons)
 
 
 def _shares_address(host: Host, others: Sequence[Host]) -> bool:

@@ -11,32 +11,32 @@ from typing import assert_never
 
 from stressor.engine.dialling import (
     STAGGER_S,
-    Dialling,
-    Lane,
-    Race,
-    retry_after_s,
-    worth_another_try,
+    Dialer,
+    RouteProgress,
+    RouteRace,
+    can_retry_arming,
+    compute_retry_delay_s,
 )
-from stressor.engine.reach import AROUND, Way, detours, own_ways, twin
+from stressor.engine.reach import DETOUR_REASONS, RouteCandidate, get_openssh_fallback, list_detours, list_direct_routes
 from stressor.guard import protocol
-from stressor.guard.script import kill_argv
+from stressor.guard.script import build_kill_command
 from stressor.model import PROVEN, Host, HostProof, HostState
 from stressor.remote.base import (
+    CommandOutcome,
     Completed,
-    Outcome,
     Remote,
     TimedOut,
     Unreachable,
     UnreachableReason,
 )
-from stressor.remote.gate import Gated
+from stressor.remote.gate import HandshakeLimited
 
 KILL_DEADLINE_S = 8.0
 """Covers the login, the kill, and the survivor reports at 1 s and 5 s."""
 _OVERRUN_S = 2.0
 """A backend that overruns its deadline by more than this is considered stuck."""
 _DECISIVE = PROVEN | {HostState.SURVIVORS}
-_BEST_LAST = (
+_STATE_PRECEDENCE = (
     HostState.UNREACHABLE,
     HostState.KEY_CHANGED,
     HostState.UNVERIFIED,
@@ -46,11 +46,11 @@ _BEST_LAST = (
 )
 """From least to most informative. Decides between routes that disagree."""
 
-Answers = list[tuple[Way, Outcome]]
+RouteOutcomes = list[tuple[RouteCandidate, CommandOutcome]]
 
 
 @dataclass(frozen=True, slots=True)
-class Killed:
+class KillAttempt:
     """The result of one kill attempt on a host.
 
     `reasons` explains the routes that failed. `final` means that a retry is pointless: every route shows a changed host
@@ -62,34 +62,36 @@ class Killed:
     final: bool = False
 
 
-class _Course:
+class _RouteQueue:
     """The routes left to try in one attempt. Fallbacks are added as results arrive."""
 
-    def __init__(self, ways: Sequence[Way], around: Callable[[], Sequence[Way]]) -> None:
-        self._left, self._around = deque(ways), around
-        self.answers: Answers = []
-        self._went_around = False
+    def __init__(
+        self, candidates: Sequence[RouteCandidate], list_detours: Callable[[], Sequence[RouteCandidate]]
+    ) -> None:
+        self._pending, self._list_detours = deque(candidates), list_detours
+        self.outcomes: RouteOutcomes = []
+        self._has_queued_detours = False
 
-    def next(self) -> Way | None:
+    def pop_route(self) -> RouteCandidate | None:
         """Return the next route, or None for now. Detours come last, and only if no result rules them out."""
-        if not self._left and not self._went_around and self._may_go_around():
-            self._left += self._around()
-            self._went_around = bool(self._left)
-        return self._left.popleft() if self._left else None
+        if not self._pending and not self._has_queued_detours and self._can_use_detours():
+            self._pending += self._list_detours()
+            self._has_queued_detours = bool(self._pending)
+        return self._pending.popleft() if self._pending else None
 
-    def heard(self, way: Way, outcome: Outcome) -> None:
+    def record_outcome(self, candidate: RouteCandidate, outcome: CommandOutcome) -> None:
         """Record an outcome, and queue OpenSSH next if it may succeed where paramiko failed."""
-        self.answers.append((way, outcome))
-        other = twin(way, outcome.reason) if isinstance(outcome, Unreachable) else None
-        if other is not None:
-            self._left.appendleft(other)
+        self.outcomes.append((candidate, outcome))
+        fallback = get_openssh_fallback(candidate, outcome.reason) if isinstance(outcome, Unreachable) else None
+        if fallback is not None:
+            self._pending.appendleft(fallback)
 
-    def _may_go_around(self) -> bool:
-        return all(isinstance(o, Unreachable) and o.reason in AROUND for _, o in self.answers)
+    def _can_use_detours(self) -> bool:
+        return all(isinstance(o, Unreachable) and o.reason in DETOUR_REASONS for _, o in self.outcomes)
 
 
 @dataclass(frozen=True, slots=True)
-class ColdKiller:
+class SshKiller:
     """Kills load on one host over a new SSH connection.
 
     `connect` takes a host and a route index. `dialer` is shared by all code that connects to these hosts. `stagger_s`
@@ -97,7 +99,7 @@ class ColdKiller:
     """
 
     connect: Callable[[Host, int], Remote]
-    dialling: Dialling = field(default_factory=Dialling)
+    dialer: Dialer = field(default_factory=Dialer)
     stagger_s: float = STAGGER_S
 
     def kill(self, host: Host, run: str, reason: str, left_s: float | None, unseen: Sequence[str] = ()) -> HostProof:
@@ -106,22 +108,22 @@ class ColdKiller:
         Load that starts late is killed for another `left_s` (None: until the deadline stored on the host). Each route
         has KILL_DEADLINE_S from the time it gets a handshake slot. `unseen` comes from `build_unseen_args`.
         """
-        return self._try(host, run, (*kill_argv(run, reason, left_s), *unseen), 1).proof
+        return self._attempt_kill(host, run, (*build_kill_command(run, reason, left_s), *unseen), 1).proof
 
-    def try_kill(self, host: Host, run: str, reason: str, left_s: float | None, attempt: int = 1) -> Killed:
+    def try_kill(self, host: Host, run: str, reason: str, left_s: float | None, attempt: int = 1) -> KillAttempt:
         """Like `kill`, but also return what a retry needs. `attempt` starts at 1 and rotates the detours."""
-        return self._try(host, run, kill_argv(run, reason, left_s), attempt)
+        return self._attempt_kill(host, run, build_kill_command(run, reason, left_s), attempt)
 
-    def _try(self, host: Host, run: str, argv: tuple[str, ...], attempt: int) -> Killed:
-        def around() -> tuple[Way, ...]:
-            return detours(host, self.dialling.reach.answered(), attempt)
+    def _attempt_kill(self, host: Host, run: str, argv: tuple[str, ...], attempt: int) -> KillAttempt:
+        def get_detours() -> tuple[RouteCandidate, ...]:
+            return list_detours(host, self.dialer.route_cache.list_working_routes(), attempt)
 
-        def decisive(outcome: Outcome) -> bool:
-            return judge(host.name, outcome, run).state in _DECISIVE
+        def is_decisive(outcome: CommandOutcome) -> bool:
+            return evaluate_kill_outcome(host.name, outcome, run).state in _DECISIVE
 
-        return concluded(host, self._race(host, argv, around, decisive), run)
+        return summarize_attempt(host, self._race_routes(host, argv, get_detours, is_decisive), run)
 
-    def rehearse(self, host: Host) -> str | None:
+    def verify_abort_route(self, host: Host) -> str | None:
         """Log in as `kill` would and check for root. Return None on success, else the reason (I1).
 
         Detours do not count, because they depend on another host. Lost connections are retried, up to ARMING_TRIES
@@ -129,123 +131,128 @@ class ColdKiller:
         """
         attempt = 1
         while True:
-            answers = self._race(host, ("id", "-u"), tuple, lambda o: _no_root(o) is None)
-            if any(_no_root(outcome) is None for _, outcome in answers):
+            outcomes = self._race_routes(host, ("id", "-u"), tuple, lambda o: _find_root_problem(o) is None)
+            if any(_find_root_problem(outcome) is None for _, outcome in outcomes):
                 return None
-            reasons = _reasons(answers)
-            unheard = all(isinstance(outcome, Unreachable) for _, outcome in answers)
-            if not unheard or not worth_another_try(reasons, attempt):
-                return _why_no_way(answers)
-            self.dialling.pause(retry_after_s(reasons, attempt, self.dialling.chance()))
+            reasons = _list_failure_reasons(outcomes)
+            is_unreachable = all(isinstance(outcome, Unreachable) for _, outcome in outcomes)
+            if not is_unreachable or not can_retry_arming(reasons, attempt):
+                return _explain_route_failure(outcomes)
+            self.dialer.sleep(compute_retry_delay_s(reasons, attempt, self.dialer.jitter()))
             attempt += 1
 
-    def _race(
+    def _race_routes(
         self,
         host: Host,
         argv: tuple[str, ...],
-        around: Callable[[], Sequence[Way]],
-        decisive: Callable[[Outcome], bool],
-    ) -> Answers:
+        list_detours: Callable[[], Sequence[RouteCandidate]],
+        is_decisive: Callable[[CommandOutcome], bool],
+    ) -> RouteOutcomes:
         """Return each route's outcome. A decisive outcome, if any, is last."""
-        reach = self.dialling.reach
-        course = _Course(own_ways(host, reach.proven(host)), around)
+        route_cache = self.dialer.route_cache
+        route_queue = _RouteQueue(list_direct_routes(host, route_cache.get_working_route(host)), list_detours)
 
-        def decides(way: Way, outcome: Outcome) -> bool:
-            course.heard(way, outcome)
+        def record_and_check(candidate: RouteCandidate, outcome: CommandOutcome) -> bool:
+            route_queue.record_outcome(candidate, outcome)
             if isinstance(outcome, Completed):
-                reach.worked(way)
-            return decisive(outcome)
+                route_cache.record_success(candidate)
+            return is_decisive(outcome)
 
-        race = Race[Outcome](
-            course.next,
-            lambda way, lane: self._run(way, lane, argv),
-            decides,
-            lambda way: TimedOut(way.of.name, KILL_DEADLINE_S),
+        race = RouteRace[CommandOutcome](
+            route_queue.pop_route,
+            lambda candidate, lane: self._run_on_route(candidate, lane, argv),
+            record_and_check,
+            lambda candidate: TimedOut(candidate.inventory_host.name, KILL_DEADLINE_S),
         )
-        race.run(self.dialling.handshakes, self.stagger_s, KILL_DEADLINE_S + _OVERRUN_S)
-        if not any(isinstance(outcome, Completed) for _, outcome in course.answers):
-            reach.failed(host)
-        return course.answers
+        race.run(self.dialer.handshakes, self.stagger_s, KILL_DEADLINE_S + _OVERRUN_S)
+        if not any(isinstance(outcome, Completed) for _, outcome in route_queue.outcomes):
+            route_cache.record_failure(host)
+        return route_queue.outcomes
 
-    def _run(self, way: Way, lane: Lane, argv: tuple[str, ...]) -> Outcome:
+    def _run_on_route(self, candidate: RouteCandidate, lane: RouteProgress, argv: tuple[str, ...]) -> CommandOutcome:
         """Run `argv` over a new connection. Verification gets the same deadline as a real kill."""
         try:
-            remote = self.connect(way.host, way.route)
-            if not isinstance(remote, Gated):
-                return _run(remote, argv)
-            remote.turn = lane.turn
-            with lane.queue(way.host.routes[way.route]):
-                return _run(remote, argv)
+            remote = self.connect(candidate.host, candidate.route)
+            if not isinstance(remote, HandshakeLimited):
+                return _run_and_close(remote, argv)
+            remote.handshake_slot = lane.hold_slot
+            with lane.reserve_slot(candidate.host.routes[candidate.route]):
+                return _run_and_close(remote, argv)
         except TimeoutError as error:
             detail = f"timed out waiting for a handshake slot: {error}"
-            return Unreachable(way.of.name, UnreachableReason.SILENT, detail)
+            return Unreachable(candidate.inventory_host.name, UnreachableReason.SILENT, detail)
         except Exception as error:  # noqa: BLE001  thread entry point: the caller waits for a result
             detail = f"{type(error).__name__}: {error}"
-            return Unreachable(way.of.name, UnreachableReason.PROTOCOL, detail)
+            return Unreachable(candidate.inventory_host.name, UnreachableReason.PROTOCOL, detail)
 
 
-def _run(remote: Remote, argv: tuple[str, ...]) -> Outcome:
+def _run_and_close(remote: Remote, argv: tuple[str, ...]) -> CommandOutcome:
     try:
         return remote.run(argv, deadline_s=KILL_DEADLINE_S)
     finally:
         remote.close()
 
 
-def _why_no_way(answers: Answers) -> str:
+def _explain_route_failure(outcomes: RouteOutcomes) -> str:
     """Return the last route's error, preferring paramiko's to the less specific one of the OpenSSH fallback."""
-    own = [outcome for way, outcome in answers if not way.fell_back]
-    last = own or [outcome for _, outcome in answers]
-    return (_no_root(last[-1]) if last else None) or "no route"
+    primary = [outcome for candidate, outcome in outcomes if not candidate.fallback_reason]
+    last = primary or [outcome for _, outcome in outcomes]
+    return (_find_root_problem(last[-1]) if last else None) or "no route"
 
 
-def concluded(host: Host, answers: Answers, run: str | None = None) -> Killed:
+def summarize_attempt(host: Host, outcomes: RouteOutcomes, run: str | None = None) -> KillAttempt:
     """Combine the outcomes of one attempt. Among equally conclusive proofs, the last one wins."""
-    judged = [(way, _of_way(way, judge(host.name, outcome, run))) for way, outcome in answers]
-    if not judged:
-        return Killed(HostProof(host.name, HostState.UNREACHABLE, detail="no route"))
-    best = max(_BEST_LAST.index(proof.state) for _, proof in judged)
-    ranked = [one for one in judged if _BEST_LAST.index(one[1].state) == best]
-    way, proof = ranked[-1] if proof_counts(ranked[-1][1]) else ranked[0]
-    changed = [w for w, p in judged if p.state is HostState.KEY_CHANGED]
-    final = len(changed) == len(judged)
-    return Killed(_noted(proof, way, changed, len(judged)), _reasons(answers), final)
+    proofs = [
+        (candidate, _adjust_for_detour(candidate, evaluate_kill_outcome(host.name, outcome, run)))
+        for candidate, outcome in outcomes
+    ]
+    if not proofs:
+        return KillAttempt(HostProof(host.name, HostState.UNREACHABLE, detail="no route"))
+    best = max(_STATE_PRECEDENCE.index(proof.state) for _, proof in proofs)
+    ranked = [pair for pair in proofs if _STATE_PRECEDENCE.index(pair[1].state) == best]
+    candidate, proof = ranked[-1] if is_conclusive_proof(ranked[-1][1]) else ranked[0]
+    changed = [w for w, p in proofs if p.state is HostState.KEY_CHANGED]
+    final = len(changed) == len(proofs)
+    return KillAttempt(_annotate_proof(proof, candidate, changed, len(proofs)), _list_failure_reasons(outcomes), final)
 
 
-def _of_way(way: Way, proof: HostProof) -> HostProof:
+def _adjust_for_detour(candidate: RouteCandidate, proof: HostProof) -> HostProof:
     """Treat a different key behind a detour as another machine with the same private address, not a changed host."""
-    if way.over and proof.state is HostState.KEY_CHANGED:
-        detail = f"via {way.over}, the address leads to another machine"
+    if candidate.via and proof.state is HostState.KEY_CHANGED:
+        detail = f"via {candidate.via}, the address leads to another machine"
         return replace(proof, state=HostState.UNREACHABLE, detail=detail)
     return proof
 
 
-def proof_counts(proof: HostProof) -> bool:
+def is_conclusive_proof(proof: HostProof) -> bool:
     """Return whether the proof comes from a completed scan on the host."""
     return proof.state in _DECISIVE
 
 
-def _noted(proof: HostProof, way: Way, changed: Sequence[Way], ways: int) -> HostProof:
+def _annotate_proof(
+    proof: HostProof, candidate: RouteCandidate, changed: Sequence[RouteCandidate], route_count: int
+) -> HostProof:
     """Add any unusual route details to the proof."""
-    words = [proof.detail] if proof.detail else []
-    if proof_counts(proof):
-        words += [way.note()] if way.note() else []
-        words += [f"route {w.route + 1} has a changed host key" for w in changed]
-    elif ways > 1:
-        words.append(f"{ways} routes tried")
-    return replace(proof, detail="; ".join(words))
+    notes = [proof.detail] if proof.detail else []
+    if is_conclusive_proof(proof):
+        notes += [candidate.describe_route()] if candidate.describe_route() else []
+        notes += [f"route {w.route + 1} has a changed host key" for w in changed]
+    elif route_count > 1:
+        notes.append(f"{route_count} routes tried")
+    return replace(proof, detail="; ".join(notes))
 
 
-def _reasons(answers: Answers) -> tuple[UnreachableReason, ...]:
-    return tuple(o.reason for _, o in answers if isinstance(o, Unreachable))
+def _list_failure_reasons(outcomes: RouteOutcomes) -> tuple[UnreachableReason, ...]:
+    return tuple(o.reason for _, o in outcomes if isinstance(o, Unreachable))
 
 
-def _no_root(outcome: Outcome) -> str | None:
+def _find_root_problem(outcome: CommandOutcome) -> str | None:
     """Return why this outcome of `id -u` does not show root access, or None if it does."""
     match outcome:
         case Completed(returncode=0):
             # A login shell may print a banner first.
-            said = outcome.stdout.decode("utf-8", "replace").split()[-1:]
-            return None if said == ["0"] else f"not root, UID is {' '.join(said) or 'unknown'}"
+            uid = outcome.stdout.decode("utf-8", "replace").split()[-1:]
+            return None if uid == ["0"] else f"not root, UID is {' '.join(uid) or 'unknown'}"
         case Completed():
             return f"`id -u` exited {outcome.returncode}"
         case TimedOut():
@@ -256,13 +263,13 @@ def _no_root(outcome: Outcome) -> str | None:
             assert_never(outcome)
 
 
-def judge(host: str, outcome: Outcome, run: str | None = None) -> HostProof:
+def evaluate_kill_outcome(host: str, outcome: CommandOutcome, run: str | None = None) -> HostProof:
     """Convert the kill script's outcome to a proof. Output about another run proves nothing (None: any run)."""
     match outcome:
         case Completed():
-            return _spoken(host, run, outcome.stdout, f"no proof, exit {outcome.returncode}")
+            return _parse_kill_output(host, run, outcome.stdout, f"no proof, exit {outcome.returncode}")
         case TimedOut():
-            return _spoken(host, run, outcome.stdout, f"no answer for {outcome.after_s:.0f} s")
+            return _parse_kill_output(host, run, outcome.stdout, f"no answer for {outcome.after_s:.0f} s")
         case Unreachable(reason=UnreachableReason.KEY_CHANGED):
             return HostProof(host, HostState.KEY_CHANGED, detail=outcome.detail)
         case Unreachable():
@@ -271,9 +278,9 @@ def judge(host: str, outcome: Outcome, run: str | None = None) -> HostProof:
             assert_never(outcome)
 
 
-def _spoken(host: str, run: str | None, stdout: bytes, silence: str) -> HostProof:
+def _parse_kill_output(host: str, run: str | None, stdout: bytes, fallback_detail: str) -> HostProof:
     lines = stdout.decode("utf-8", "replace").splitlines()
-    proof = protocol.proof_of(host, lines, run)
+    proof = protocol.parse_kill_output(host, lines, run)
     if proof is None:
-        return HostProof(host, HostState.UNVERIFIED, detail=silence)
-    return replace(proof, instead=protocol.never_armed(lines))
+        return HostProof(host, HostState.UNVERIFIED, detail=fallback_detail)
+    return replace(proof, other_runs=protocol.parse_never_armed(lines))

@@ -14,29 +14,29 @@ from importlib.resources import files
 from pathlib import Path
 
 from stressor.errors import ConfigError
-from stressor.guard.script import kill_argv
-from stressor.lifeline import Lifeline, path_of
+from stressor.guard.script import build_kill_command
+from stressor.lifeline import Lifeline, get_lifeline_path
 from stressor.model import Host, Route, Transport
 from stressor.remote.base import UnreachableReason
-from stressor.remote.command import elevated
-from stressor.remote.fault import Fault, hops, require_literals
-from stressor.remote.openssh_config import known_hosts_text, open_config_text
-from stressor.remote.trust import fingerprints, required_trust
+from stressor.remote.command import wrap_with_sudo
+from stressor.remote.fault import SshError, list_hops, require_ip_addresses
+from stressor.remote.openssh_config import format_known_hosts, format_portable_config
+from stressor.remote.trust import list_fingerprints, require_trusted_keys
 
-_TAIL = ("all", "script", "0.00")
+_KILL_ARGS_TAIL = ("all", "script", "0.00")
 """The last arguments of the kill command, which the script replaces with its run and duration."""
 
 
-def script_path(state: Path, cluster: str) -> Path:
+def get_abort_script_path(state: Path, cluster: str) -> Path:
     """Return the script path for `cluster`. Raises ConfigError if the name is not a valid file name."""
-    return path_of(state, cluster).with_name(f"abort-{cluster}.sh")
+    return get_lifeline_path(state, cluster).with_name(f"abort-{cluster}.sh")
 
 
 def list_hosts_with_changed_keys(state: Path, lifeline: Lifeline) -> tuple[Host, ...]:
     """The hosts that the existing script can log in to with other host keys than their known_hosts
     files now have. The script embeds the keys, so rewriting it would change these routes."""
     try:
-        script = script_path(state, lifeline.cluster).read_text(encoding="utf-8", errors="replace")
+        script = get_abort_script_path(state, lifeline.cluster).read_text(encoding="utf-8", errors="replace")
     except OSError:
         return ()  # A missing or unreadable script has no route to lose.
     return tuple(
@@ -48,12 +48,12 @@ def list_hosts_with_changed_keys(state: Path, lifeline: Lifeline) -> tuple[Host,
 
 def _has_changed_keys(route: Route, script: str) -> bool:
     try:
-        config = shlex.quote(open_config_text(hops(route)).rstrip())
-    except Fault:
+        config = shlex.quote(format_portable_config(list_hops(route)).rstrip())
+    except SshError:
         return False  # No script has ever had this route.
     try:
         return config in script and _format_route(route) not in script
-    except Fault:
+    except SshError:
         return config in script
 
 
@@ -62,20 +62,20 @@ def export_script(state: Path, cluster: str, path: Path) -> Path:
 
     It is not generated again: that would embed unverified host keys from known_hosts (I11).
     """
-    source = script_path(state, cluster)
+    source = get_abort_script_path(state, cluster)
     try:
         text = source.read_text(encoding="utf-8", errors="replace")
     except OSError as error:
         raise ConfigError((f"{source}: cannot be read: {error.strerror}",)) from error
-    return _write(path / source.name if path.is_dir() else path, text)
+    return _write_atomically(path / source.name if path.is_dir() else path, text)
 
 
 def write_script(state: Path, lifeline: Lifeline) -> Path:
     """Write the script atomically with mode 0700. Raises ConfigError."""
-    return _write(script_path(state, lifeline.cluster), script_text(lifeline))
+    return _write_atomically(get_abort_script_path(state, lifeline.cluster), build_abort_script(lifeline))
 
 
-def _write(path: Path, text: str) -> Path:
+def _write_atomically(path: Path, text: str) -> Path:
     temporary = path.with_name(f".{path.name}.{os.getpid()}")
     try:
         fd = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_NOFOLLOW, 0o700)
@@ -91,107 +91,107 @@ def _write(path: Path, text: str) -> Path:
     return path
 
 
-def script_text(lifeline: Lifeline) -> str:
+def build_abort_script(lifeline: Lifeline) -> str:
     """Generate the script. Routes without a full host key are reported as errors when it runs."""
     head = files("stressor.engine").joinpath("abort_head.sh").read_text(encoding="utf-8")
-    return "\n".join(("#!/bin/sh", head, *_body(lifeline)))
+    return "\n".join(("#!/bin/sh", head, *_generate_body(lifeline)))
 
 
-def _body(lifeline: Lifeline) -> Iterator[str]:
-    kill = kill_argv("all", "script", 0.0)
-    assert kill[-3:] == _TAIL
+def _generate_body(lifeline: Lifeline) -> Iterator[str]:
+    kill = build_kill_command("all", "script", 0.0)
+    assert kill[-3:] == _KILL_ARGS_TAIL
     yield f"kill_root={shlex.quote(shlex.join(kill[:-3]))}"
-    sudo = elevated(Host("", (), become=True), kill[:-3])
+    sudo = wrap_with_sudo(Host("", (), become=True), kill[:-3])
     yield f"kill_sudo={shlex.quote(shlex.join(sudo))}"
     count = len(lifeline.hosts)
-    yield f"echo {shlex.quote(shown(f'ABORT  cluster {lifeline.cluster}, {count} hosts'))}"
-    names = _names(lifeline.hosts)
+    yield f"echo {shlex.quote(sanitize_ascii(f'ABORT  cluster {lifeline.cluster}, {count} hosts'))}"
+    names = _list_display_names(lifeline.hosts)
     for number, (host, name) in enumerate(zip(lifeline.hosts, names, strict=True), 1):
-        yield from _host(number, host, name)
+        yield from _generate_host_job(number, host, name)
     yield "wait"
     yield f"verdict {count}\n"
 
 
-def _names(hosts: tuple[Host, ...]) -> tuple[str, ...]:
+def _list_display_names(hosts: tuple[Host, ...]) -> tuple[str, ...]:
     """Return display names, numbered where two would look alike."""
-    names = [shown(host.name) for host in hosts]
+    names = [sanitize_ascii(host.name) for host in hosts]
     return tuple(f"{name}#{number}" if names.count(name) > 1 else name for number, name in enumerate(names, 1))
 
 
-def _host(number: int, host: Host, name: str) -> Iterator[str]:
+def _generate_host_job(number: int, host: Host, name: str) -> Iterator[str]:
     """Generate a background job that tries the host's routes in order.
 
     It retries once after an answer without proof, because a loaded host may need a second scan.
     """
     yield f"# {name}"
-    yield from (f"#   {shown(line)}" for line in by_hand(host))
+    yield from (f"#   {sanitize_ascii(line)}" for line in list_manual_abort_commands(host))
     yield "("
-    yield f": >{_work(number, 'log')}"
+    yield f": >{_format_work_path(number, 'log')}"
     yield "STATE='' STOPPED='' SILENT='' SURVIVED=0 STUCK=0"
     prefix = '"$kill_sudo"' if host.become else '"$kill_root"'
     if host.transport is Transport.LOCAL:
         yield f"ways() {{ here {number} {prefix}; }}"
     else:
-        ways = " || ".join([*(_way(number, route, prefix) for route in host.routes), ":"])
-        yield f"ways() {{ {ways}; }}"
+        attempts = " || ".join([*(_generate_route_attempt(number, route, prefix) for route in host.routes), ":"])
+        yield f"ways() {{ {attempts}; }}"
     yield 'ways; if again; then ways; [ -n "$STATE" ] || STATE=$FIRST; fi'
     yield f"print_result {number} {shlex.quote(name)}"
     yield ") &"
 
 
-def by_hand(host: Host) -> Iterator[str]:
+def list_manual_abort_commands(host: Host) -> Iterator[str]:
     """Yield a `stressor abort --host` command for each route with known host keys and at most one jump key."""
     for route in host.routes:
-        chain = hops(route)
-        known = [fingerprints(hop) for hop in chain]
+        chain = list_hops(route)
+        hop_fingerprints = [list_fingerprints(hop) for hop in chain]
         keys = {hop.key_path for hop in chain[:-1]}
-        if not all(known) or len(keys) > 1:
+        if not all(hop_fingerprints) or len(keys) > 1:
             continue
-        words = ["stressor", "abort", "--host", route.address, "--user", route.user]
-        words += ["--port", str(route.port)] if route.port != 22 else []
-        words += ["--key", route.key_path] if route.key_path else []
-        words += ["--sudo"] if host.become else []
+        args = ["stressor", "abort", "--host", route.address, "--user", route.user]
+        args += ["--port", str(route.port)] if route.port != 22 else []
+        args += ["--key", route.key_path] if route.key_path else []
+        args += ["--sudo"] if host.become else []
         for hop in chain[:-1]:
-            words += ["--jump", _jump(hop)]
+            args += ["--jump", _format_jump(hop)]
         for key in keys - {None, route.key_path}:
-            words += ["--jump-key", str(key)]
-        for one in dict.fromkeys(itertools.chain(*known)):
-            words += ["--host-key", one]
-        yield shlex.join(words)
+            args += ["--jump-key", str(key)]
+        for fingerprint in dict.fromkeys(itertools.chain(*hop_fingerprints)):
+            args += ["--host-key", fingerprint]
+        yield shlex.join(args)
 
 
-def _jump(hop: Route) -> str:
+def _format_jump(hop: Route) -> str:
     address = f"[{hop.address}]" if ":" in hop.address else hop.address
     return f"{hop.user}@{address}:{hop.port}"
 
 
-def _way(number: int, route: Route, prefix: str) -> str:
+def _generate_route_attempt(number: int, route: Route, prefix: str) -> str:
     try:
         return f"way {number} {_format_route(route)} {prefix}"
-    except Fault as fault:
-        return _impossible(number, fault.detail)
+    except SshError as fault:
+        return _generate_route_error(number, fault.detail)
 
 
 def _format_route(route: Route) -> str:
     """The route's ssh_config and known_hosts as two shell words. Raises Fault if it has neither."""
-    chain = hops(route)
-    require_literals(hop.address for hop in chain)
-    trusts = tuple(required_trust(hop) for hop in chain)
+    chain = list_hops(route)
+    require_ip_addresses(hop.address for hop in chain)
+    trusts = tuple(require_trusted_keys(hop) for hop in chain)
     if not all(trust.keys for trust in trusts):
-        raise Fault(UnreachableReason.KEY_UNKNOWN, "only a fingerprint of its host key is known")
-    config, known = open_config_text(chain), known_hosts_text(trusts)
-    return f"{shlex.quote(config.rstrip())} {shlex.quote(known.rstrip())}"
+        raise SshError(UnreachableReason.KEY_UNKNOWN, "only a fingerprint of its host key is known")
+    config, known_hosts = format_portable_config(chain), format_known_hosts(trusts)
+    return f"{shlex.quote(config.rstrip())} {shlex.quote(known_hosts.rstrip())}"
 
 
-def _impossible(number: int, why: str) -> str:
+def _generate_route_error(number: int, reason: str) -> str:
     """Generate a command that logs why a route is unusable, and fails."""
-    return f"{{ echo {shlex.quote(shown(why))} >{_work(number, 'log')}; false; }}"
+    return f"{{ echo {shlex.quote(sanitize_ascii(reason))} >{_format_work_path(number, 'log')}; false; }}"
 
 
-def _work(number: int, name: str) -> str:
+def _format_work_path(number: int, name: str) -> str:
     return f'"$work/{number}.{name}"'
 
 
-def shown(text: str) -> str:
+def sanitize_ascii(text: str) -> str:
     """Replace control characters and non-ASCII characters."""
     return re.sub(r"[^ -~]", "?", text)

@@ -24,7 +24,7 @@ from stressor.engine.api_clients import (
     RequestOutcome,
 )
 from stressor.engine.clock import Clock
-from stressor.engine.dialling import NO_THREAD, in_thread
+from stressor.engine.dialling import NO_THREAD, try_start_thread
 from stressor.engine.loop import EventQueue
 from stressor.errors import KubeError
 from stressor.findings.api_facts import API_SERVED_TOPIC
@@ -55,7 +55,7 @@ def validate_api_plan(plan: Plan, inventory: Inventory) -> Iterator[str]:
         if step.warm_up_s:
             yield f"{label} API load does not support `warm_up`: remove it"
         for node in step.nodes:
-            if inventory.host(node).apiserver_url is None:
+            if inventory.get_host(node).apiserver_url is None:
                 yield f"{label} {node} has no API server: place it on `role: control_plane`"
         # Metrics are read from each server in turn before the load, and the last responses may be late.
         needed_s = step.hold_s + api.REQUEST_TIMEOUT_S + METRICS_TIMEOUT_S * (len(step.nodes) + 1)
@@ -104,7 +104,7 @@ class ApiLoadDriver:
         self._grants[step.index, node] = grants
         self._queues[node] = _QueuePeaks()
         work = partial(self._run_step, step, node, grants, connect, before)
-        return None if in_thread(work, f"api-load-{node}") else NO_THREAD
+        return None if try_start_thread(work, f"api-load-{node}") else NO_THREAD
 
     def grant(self, effect: fx.GrantRequests) -> None:
         """Pass a grant to the step's clients, without blocking."""

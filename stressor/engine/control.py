@@ -27,55 +27,55 @@ HEAD_START_S = 0.5
 """How long an abort waits for the run's guards. They answered within 0.1 s in a test with 200 hosts."""
 LINE_LIMIT_BYTES = 256 * 1024
 """A proof with 1,000 survivors is about 100 KB."""
-NAME = "control.sock"
+SOCKET_NAME = "control.sock"
 
 
 @wire.names("who origin reason")
 @dataclass(frozen=True, slots=True)
-class Request:
+class AbortRequest:
     """The user who requests the stop, their SSH session or terminal, and the reason."""
 
-    who: str
+    user: str
     origin: str
     reason: str
 
 
 @dataclass(frozen=True, slots=True)
-class Accepted:
+class RequestAccepted:
     """The run received the request. Its controller may still be frozen."""
 
 
 @dataclass(frozen=True, slots=True)
-class Acknowledged:
+class KillAcknowledged:
     """The guard on `host` acknowledged the kill order. This is not proof."""
 
     host: str
 
 
 @dataclass(frozen=True, slots=True)
-class Proven:
+class RelayedProof:
     """A host's proof, relayed by the run. A clean proof was always requested after the abort request."""
 
     proof: HostProof
 
 
 @dataclass(frozen=True, slots=True)
-class Gone:
+class ControlClosed:
     """The run will send no more messages."""
 
-    why: str
+    reason: str
 
 
-Word = Accepted | Acknowledged | Proven | Gone
-Hear = Callable[[Word], None]
+ControlMessage = RequestAccepted | KillAcknowledged | RelayedProof | ControlClosed
+ControlCallback = Callable[[ControlMessage], None]
 
 
-def socket_path(journal: Path) -> Path:
+def get_socket_path(journal: Path) -> Path:
     """Return the control socket path of the run that writes `journal`."""
-    return journal.with_name(NAME)
+    return journal.with_name(SOCKET_NAME)
 
 
-def ask(path: Path, run: str, request: Request, limit_s: float, hear: Hear) -> None:
+def request_abort(path: Path, run: str, request: AbortRequest, limit_s: float, on_message: ControlCallback) -> None:
     """Ask the run at `path` to stop and pass each reply to `on_message`, ending with ControlClosed.
 
     Each wait is limited to `limit_s`. Never raises, because the abort continues over SSH regardless.
@@ -83,66 +83,66 @@ def ask(path: Path, run: str, request: Request, limit_s: float, hear: Hear) -> N
     try:
         with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as connection:
             connection.settimeout(limit_s)
-            with short(path) as name:
+            with shorten_socket_path(path) as name:
                 connection.connect(name)
-            hear(Gone(_listened(connection, run, request, hear)))
+            on_message(ControlClosed(_exchange_messages(connection, run, request, on_message)))
     except OSError as error:
-        hear(Gone(error.strerror or str(error)))
+        on_message(ControlClosed(error.strerror or str(error)))
 
 
-def _listened(connection: socket.socket, run: str, request: Request, hear: Hear) -> str:
-    if not trusted(connection):
+def _exchange_messages(connection: socket.socket, run: str, request: AbortRequest, on_message: ControlCallback) -> str:
+    if not is_trusted_peer(connection):
         return "socket is owned by another user"
-    connection.sendall(encoded({"abort": wire.to_dict(request)}))
-    lines = lines_of(connection, LINE_LIMIT_BYTES)
-    if decoded(next(lines, b"")) != {"run": run}:
+    connection.sendall(encode_message({"abort": wire.to_dict(request)}))
+    lines = read_lines(connection, LINE_LIMIT_BYTES)
+    if decode_message(next(lines, b"")) != {"run": run}:
         return "socket does not belong to this run"
-    hear(Accepted())
+    on_message(RequestAccepted())
     for line in lines:
-        word = _word(decoded(line))
-        if word is None:
+        message = _parse_message(decode_message(line))
+        if message is None:
             return "unrecognised reply"
-        hear(word)
+        on_message(message)
     return "the run has ended"
 
 
-def _word(data: Mapping[str, object]) -> Acknowledged | Proven | None:
+def _parse_message(data: Mapping[str, object]) -> KillAcknowledged | RelayedProof | None:
     host = data.get("acknowledged")
     if isinstance(host, str):
-        return Acknowledged(host)
+        return KillAcknowledged(host)
     proof = data.get("proof")
-    parsed = _proof(proof) if isinstance(proof, dict) else None
-    return None if parsed is None else Proven(parsed)
+    parsed = _parse_proof(proof) if isinstance(proof, dict) else None
+    return None if parsed is None else RelayedProof(parsed)
 
 
-def _proof(data: Mapping[str, object]) -> HostProof | None:
+def _parse_proof(data: Mapping[str, object]) -> HostProof | None:
     """Return the proof, or None if a field is missing or invalid, or if a clean state lists survivors."""
     try:
         state = HostState(str(data["state"]))
-        host, stopped, took_s, rest = (data[k] for k in ("host", "stopped", "took_s", "survivors"))
-        survivors = tuple(wire.from_dict(Survivor, one) for one in rest)  # type: ignore[attr-defined]
+        host, stopped, took_s, raw_survivors = (data[k] for k in ("host", "stopped", "took_s", "survivors"))
+        survivors = tuple(wire.from_dict(Survivor, raw) for raw in raw_survivors)  # type: ignore[attr-defined]
     except (KeyError, TypeError, ValueError):
         return None
-    good = isinstance(host, str) and _is_count(stopped) and _is_span(took_s)
-    good = good and all(map(_is_sound, survivors))
-    contradicts = survivors and state in (HostState.CLEAN, HostState.STOPPED)
-    if not good or state not in PROOF_STATES or contradicts:
+    is_valid = isinstance(host, str) and _is_count(stopped) and _is_duration(took_s)
+    is_valid = is_valid and all(map(_is_valid_survivor, survivors))
+    is_contradictory = survivors and state in (HostState.CLEAN, HostState.STOPPED)
+    if not is_valid or state not in PROOF_STATES or is_contradictory:
         return None
     proof = HostProof(str(host), state, int(str(stopped)), survivors, float(str(took_s)))
     uptime_s = data.get("uptime_s")
-    return replace(proof, uptime_s=float(str(uptime_s))) if _is_span(uptime_s) else proof
+    return replace(proof, uptime_s=float(str(uptime_s))) if _is_duration(uptime_s) else proof
 
 
-def _is_sound(one: Survivor) -> bool:
-    texts = all(isinstance(text, str) for text in (one.comm, one.state, one.wchan))
-    return texts and _is_count(one.pid) and _is_span(one.age_s)
+def _is_valid_survivor(survivor: Survivor) -> bool:
+    has_text_fields = all(isinstance(text, str) for text in (survivor.comm, survivor.state, survivor.wchan))
+    return has_text_fields and _is_count(survivor.pid) and _is_duration(survivor.age_s)
 
 
 def _is_count(value: object) -> bool:
     return type(value) is int and value >= 0
 
 
-def _is_span(value_s: object) -> bool:
+def _is_duration(value_s: object) -> bool:
     return isinstance(value_s, float) and 0.0 <= value_s < float("inf")
 
 
@@ -150,27 +150,27 @@ def _is_span(value_s: object) -> bool:
 
 
 @contextlib.contextmanager
-def short(path: Path) -> Iterator[str]:
+def shorten_socket_path(path: Path) -> Iterator[str]:
     """Yield an alias of `path`, via a directory descriptor, that fits the 108 bytes of sockaddr_un (unix(7))."""
-    folder = os.open(path.parent, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
+    dir_fd = os.open(path.parent, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
-        yield f"/proc/self/fd/{folder}/{path.name}"
+        yield f"/proc/self/fd/{dir_fd}/{path.name}"
     finally:
-        os.close(folder)
+        os.close(dir_fd)
 
 
-def trusted(connection: socket.socket) -> bool:
+def is_trusted_peer(connection: socket.socket) -> bool:
     """Return whether the peer is this user or root."""
     raw = connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, struct.calcsize("3i"))
     _, uid, _ = struct.unpack("3i", raw)
     return uid in (0, os.geteuid())
 
 
-def encoded(data: Mapping[str, object]) -> bytes:
+def encode_message(data: Mapping[str, object]) -> bytes:
     return json.dumps(data).encode("ascii") + b"\n"
 
 
-def decoded(line: bytes) -> Mapping[str, object]:
+def decode_message(line: bytes) -> Mapping[str, object]:
     try:
         data = json.loads(line)
     except (ValueError, RecursionError):
@@ -178,11 +178,11 @@ def decoded(line: bytes) -> Mapping[str, object]:
     return data if isinstance(data, dict) else {}
 
 
-def lines_of(connection: socket.socket, limit_bytes: int) -> Iterator[bytes]:
+def read_lines(connection: socket.socket, limit_bytes: int) -> Iterator[bytes]:
     """Yield complete lines until the peer closes. Raises OSError, including for a line above `limit_bytes`."""
     rest = b""
     while data := connection.recv(65536):
-        *whole, rest = (rest + data).split(b"\n")
-        yield from whole
+        *complete, rest = (rest + data).split(b"\n")
+        yield from complete
         if len(rest) > limit_bytes:
             raise OSError(f"line exceeds {limit_bytes} bytes")

@@ -16,7 +16,14 @@ from stressor.core import events as ev
 from stressor.core.proof_order import has_survivors
 from stressor.core.state import RunState
 from stressor.engine.clock import Clock
-from stressor.engine.control import Request, decoded, encoded, lines_of, short, trusted
+from stressor.engine.control import (
+    AbortRequest,
+    decode_message,
+    encode_message,
+    is_trusted_peer,
+    read_lines,
+    shorten_socket_path,
+)
 from stressor.engine.loop import EventQueue
 from stressor.model import StopReason
 from stressor.remote.child import run_child
@@ -118,26 +125,26 @@ class Control:
     def _answer(self, connection: socket.socket) -> None:
         with connection, contextlib.suppress(OSError):
             connection.settimeout(SEND_LIMIT_S)
-            if not trusted(connection):
+            if not is_trusted_peer(connection):
                 return
-            request = _request(next(lines_of(connection, REQUEST_LIMIT_BYTES), b""))
+            request = _request(next(read_lines(connection, REQUEST_LIMIT_BYTES), b""))
             if request is not None:
                 self._stop_for(request, connection)
 
-    def _stop_for(self, request: Request, connection: socket.socket) -> None:
+    def _stop_for(self, request: AbortRequest, connection: socket.socket) -> None:
         """Stop the run and stream the results. The stop reason is the same as for a tombstone, which may arrive
         first."""
         caller = Caller(self.clock.now_s())
         with self._lock:
             self._callers = (*self._callers, caller)
         try:
-            detail = f"stressor abort by {request.who} from {request.origin}: {request.reason}"
+            detail = f"stressor abort by {request.user} from {request.origin}: {request.reason}"
             self.events.put(ev.StopRequested(caller.asked_s, StopReason.ABORTED_ELSEWHERE, detail))
-            connection.sendall(encoded({"run": self.run}))
+            connection.sendall(encode_message({"run": self.run}))
             while (event := caller.events.get()) is not None:
                 data = _told(event, caller.asked_s)
                 if data is not None:
-                    connection.sendall(encoded(data))
+                    connection.sendall(encode_message(data))
         finally:
             with self._lock:
                 self._callers = tuple(one for one in self._callers if one is not caller)
@@ -163,7 +170,7 @@ def _listening(path: Path) -> socket.socket:
     """Create a socket that only its owner can use; the mode is set before `listen`. Raises OSError."""
     server = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     try:
-        with short(path) as name:
+        with shorten_socket_path(path) as name:
             server.bind(name)
             os.chmod(name, 0o600)
         server.listen(BACKLOG)
@@ -173,12 +180,12 @@ def _listening(path: Path) -> socket.socket:
     return server
 
 
-def _request(line: bytes) -> Request | None:
-    data = decoded(line).get("abort")
+def _request(line: bytes) -> AbortRequest | None:
+    data = decode_message(line).get("abort")
     if not isinstance(data, dict):
         return None
     who, origin, reason = (_plain(data.get(name)) for name in ("who", "origin", "reason"))
-    return Request(who, origin, reason)
+    return AbortRequest(who, origin, reason)
 
 
 def _plain(value: object) -> str:

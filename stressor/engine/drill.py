@@ -14,16 +14,16 @@ from pathlib import Path
 
 from stressor.core import events as ev
 from stressor.engine import sleeper as sleeping
-from stressor.engine.abort import ColdKiller
+from stressor.engine.abort import SshKiller
 from stressor.engine.clock import Clock
 from stressor.engine.drill_crew import INTERRUPTED, Crew
 from stressor.engine.drill_script import proof_in, script_lines, script_proof
 from stressor.engine.drill_trial import Kill, Told, Trial, Way, judge, silent
-from stressor.engine.fleet import Fleet
+from stressor.engine.fleet import GuardPool
 from stressor.engine.loop import EventQueue
 from stressor.engine.sleeper import SLEEP_S, Sleeper
-from stressor.engine.tidy import tidy
-from stressor.guard.script import guard_argv
+from stressor.engine.tidy import clean_up_host
+from stressor.guard.script import build_guard_command
 from stressor.model import PROVEN, Host
 from stressor.remote.base import Remote
 
@@ -50,7 +50,7 @@ class Drill:
 
     name: str
     connect: Callable[[Host], Remote]
-    killer: ColdKiller
+    killer: SshKiller
     clock: Clock
     holder: str
     script: Path
@@ -129,31 +129,31 @@ class Drill:
     def _guarded(self, hosts: Sequence[Host]) -> Iterator[Trial]:
         """Arm all guards in one pool, as a run does, then have them kill their canaries."""
         events = queue.SimpleQueue[ev.Event]()
-        fleet = Fleet(
+        fleet = GuardPool(
             self._run_of(Way.GUARD),
             self.clock,
             events,
             self.connect,
-            self.killer.rehearse,
-            guard_argv(),
+            self.killer.verify_abort_route,
+            build_guard_command(),
             self.holder,
-            self.killer.dialling,
+            self.killer.dialer,
         )
         fleet.start()
         wait_s = HASTE_S
         try:
-            fleet.arm(hosts, left_s=SLEEP_S * 2.0, beat_s=BEAT_S)
+            fleet.arm(hosts, left_s=SLEEP_S * 2.0, heartbeat_timeout_s=BEAT_S)
             refused = self._arming(events, hosts)
             yield from refused.values()
             armed = [host for host in hosts if host.name not in refused]
             yield from self._way(armed, Way.GUARD, lambda found, tell: self._order(fleet, events, found, tell))
             wait_s = QUIT_WAIT_S
         except BaseException:
-            fleet.order("kill interrupted")
+            fleet.send_command("kill interrupted")
             raise
         finally:
             fleet.quit()
-            fleet.wait_quit(wait_s)
+            fleet.wait_for_quit(wait_s)
             fleet.close()
 
     def _arming(self, events: EventQueue, hosts: Sequence[Host]) -> dict[str, Trial]:
@@ -169,13 +169,13 @@ class Drill:
                 refused[event.host] = _unarmed(event.host, event.reason)
         return refused | {name: _unarmed(name, "the guard did not arm in time") for name in waiting}
 
-    def _order(self, fleet: Fleet, events: EventQueue, sleepers: Sequence[Sleeper], tell: Told) -> None:
+    def _order(self, fleet: GuardPool, events: EventQueue, sleepers: Sequence[Sleeper], tell: Told) -> None:
         """Send the kill once every guard has seen its canary. Report each proof on arrival, and the last status of
         unproven hosts at the end."""
         hosts = tuple(sleeper.host.name for sleeper in sleepers)
         seen = self._seen(fleet, events, hosts)
         began_s, last = self.clock.now_s(), dict[str, Kill]()
-        fleet.order("kill drill", hosts)
+        fleet.send_command("kill drill", hosts)
         open_hosts = set(hosts)
         while open_hosts and (event := self._next(events, began_s + PROOF_WAIT_S)) is not None:
             if not isinstance(event, ev.HostProven):
@@ -188,12 +188,12 @@ class Drill:
         for host in open_hosts & last.keys():
             tell(last[host])
 
-    def _seen(self, fleet: Fleet, events: EventQueue, hosts: Sequence[str]) -> frozenset[str]:
+    def _seen(self, fleet: GuardPool, events: EventQueue, hosts: Sequence[str]) -> frozenset[str]:
         """Return the hosts whose guard sees the canary. A kill proves nothing on the others."""
         unseen = set(hosts)
         until_s = self.clock.now_s() + self.see_wait_s
         while unseen and self.clock.now_s() < until_s:
-            fleet.order("watch", tuple(unseen))
+            fleet.send_command("watch", tuple(unseen))
             again_s = min(until_s, self.clock.now_s() + LOOK_AGAIN_S)
             while unseen and (event := self._next(events, again_s)) is not None:
                 if isinstance(event, ev.LoadSeen) and event.processes > 0:
@@ -253,7 +253,7 @@ class Drill:
 
         def one(trial: Trial) -> None:
             with self.crew.visit(self.connect(by_name[trial.host])) as remote:
-                tidy(remote, by_name[trial.host], self._run_of(trial.way))
+                clean_up_host(remote, by_name[trial.host], self._run_of(trial.way))
 
         self.crew.each(one, proven)
 

@@ -12,13 +12,13 @@ from functools import partial
 
 from stressor.checks.base import parse_facts, script_argv
 from stressor.engine import sleeper as sleeping
-from stressor.engine.abort import KILL_DEADLINE_S, ColdKiller, judge
+from stressor.engine.abort import KILL_DEADLINE_S, SshKiller, evaluate_kill_outcome
 from stressor.engine.clock import Clock
 from stressor.engine.drill_crew import INTERRUPTED, Crew
 from stressor.engine.drill_guard import SEE_WAIT_S, DrillGuard, NotTried, arm
 from stressor.engine.drill_trial import Backstop, Evidence, Kill, Rehearsal, flaw
 from stressor.engine.sleeper import SLEEP_S, Sleeper
-from stressor.engine.tidy import tidy
+from stressor.engine.tidy import clean_up_host
 from stressor.guard.script import STATE_DIR
 from stressor.model import PROVEN, Host
 from stressor.remote.base import Completed, Remote
@@ -97,7 +97,7 @@ class Backstops:
 
     name: str
     connect: Callable[[Host], Remote]
-    killer: ColdKiller
+    killer: SshKiller
     clock: Clock
     holder: str
     crew: Crew = field(default_factory=Crew)
@@ -180,7 +180,7 @@ class Backstops:
         self._killed_first(remote, run, 0.0)
         asleep, began_s = self._sleep(remote, run, again=True), self.clock.now_s()
         argv = ("sh", f"{STATE_DIR}/{run}/kill.sh")
-        proof = judge(remote.host.name, remote.run(argv, deadline_s=KILL_DEADLINE_S))
+        proof = evaluate_kill_outcome(remote.host.name, remote.run(argv, deadline_s=KILL_DEADLINE_S))
         took_s = self.clock.now_s() - began_s
         return _judged(Kill(proof, took_s), self._gone(remote, asleep.sleeper))
 
@@ -246,7 +246,7 @@ class Backstops:
         fails."""
         if killed or self.killer.kill(remote.host, run, "drill", 0.0).state in PROVEN:
             self.crew.ended(remote.host, run)
-            tidy(remote, remote.host, run)
+            clean_up_host(remote, remote.host, run)
 
 
 def _judged(kill: Kill, gone: bool | None) -> Found:

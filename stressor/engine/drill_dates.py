@@ -2,7 +2,7 @@ from collections.abc import Iterable, Sequence
 
 from stressor.engine.drill_routes import label
 from stressor.engine.drill_trial import Backstop, Evidence, Rehearsal, Trial, Way
-from stressor.lifeline import DrillEntry, ProvenWay, access_of, route_access
+from stressor.lifeline import DrillEntry, VerifiedMechanism, compute_access_digest, compute_route_digest
 from stressor.model import Host, Role, Transport
 
 _OF_ANY_HOST = (
@@ -21,7 +21,7 @@ def expected(host: Host) -> tuple[tuple[str, str], ...]:
     kinds = list(_OF_ANY_HOST)
     kinds += _OF_LOAD_HOSTS if Role.WORKER in host.roles else ()
     kinds += [Backstop.FENCE] if host.fence else []
-    access = access_of(host)
+    access = compute_access_digest(host)
     return (*_routes(host), *((str(kind), access) for kind in kinds))
 
 
@@ -30,7 +30,8 @@ def _routes(host: Host) -> tuple[tuple[str, str], ...]:
     if host.transport is Transport.LOCAL or len(host.routes) < 2:
         return ()
     return tuple(
-        (f"{Backstop.ROUTE} {label(route)}", route_access(host, number)) for number, route in enumerate(host.routes)
+        (f"{Backstop.ROUTE} {label(route)}", compute_route_digest(host, number))
+        for number, route in enumerate(host.routes)
     )
 
 
@@ -49,7 +50,7 @@ def entries(
     replaces a complete one."""
     made = (_entry(host, trials, rehearsals, now_unix_s) for host in hosts)
     bad = failed(rehearsals)
-    return tuple(one for one in made if one.ways or one.rehearsed or one.host in bad)
+    return tuple(one for one in made if one.mechanisms or one.verified or one.host in bad)
 
 
 def _entry(host: Host, trials: Iterable[Trial], rehearsals: Iterable[Rehearsal], now_unix_s: float) -> DrillEntry:
@@ -57,11 +58,11 @@ def _entry(host: Host, trials: Iterable[Trial], rehearsals: Iterable[Rehearsal],
     whole = tuple(sorted(Way)) if proven == set(Way) else ()
     bound = dict(expected(host))
     rehearsed = tuple(
-        ProvenWay(called(one), now_unix_s, bound.get(called(one), access_of(host)))
+        VerifiedMechanism(called(one), now_unix_s, bound.get(called(one), compute_access_digest(host)))
         for one in rehearsals
         if one.host == host.name and one.evidence is Evidence.PROVEN
     )
-    return DrillEntry(host.name, now_unix_s if whole else 0.0, whole, access_of(host), rehearsed)
+    return DrillEntry(host.name, now_unix_s if whole else 0.0, whole, compute_access_digest(host), rehearsed)
 
 
 def failed(rehearsals: Iterable[Rehearsal]) -> dict[str, frozenset[str]]:

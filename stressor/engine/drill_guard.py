@@ -9,7 +9,7 @@ from stressor.engine.clock import Clock
 from stressor.engine.fleet import ARM_DEADLINE_S
 from stressor.errors import ChannelClosed
 from stressor.guard import protocol
-from stressor.guard.script import guard_argv
+from stressor.guard.script import build_guard_command
 from stressor.model import PROVEN, HostProof, Survivor
 from stressor.remote.base import Channel, Remote, TimedOut, Unreachable
 
@@ -35,7 +35,7 @@ class DrillGuard:
     facts: tuple[str, ...] = ()
     tripped: str | None = None
     _sequence: int = 1
-    _heard: deque[protocol.Message] = field(default_factory=deque)
+    _heard: deque[protocol.GuardMessage] = field(default_factory=deque)
 
     def order(self, words: str) -> None:
         """Raises NotTestedError if the channel is closed."""
@@ -63,13 +63,13 @@ class DrillGuard:
             if isinstance(message, protocol.SurvivorLine):
                 survivors.append(message.survivor)
             if isinstance(message, protocol.ProofLine):
-                last = protocol.host_proof(self.host, message, tuple(survivors))
+                last = protocol.build_host_proof(self.host, message, tuple(survivors))
                 survivors = []
                 if last.state in PROVEN:
                     break
         return last
 
-    def messages(self, until_s: float) -> Iterator[protocol.Message]:
+    def messages(self, until_s: float) -> Iterator[protocol.GuardMessage]:
         """Yield messages until `until_s` or channel close, always including buffered ones. Unread messages stay
         queued."""
         with selectors.DefaultSelector() as selector:
@@ -87,7 +87,7 @@ class DrillGuard:
                     yield self._heard.popleft()
 
     def _hear(self, lines: tuple[str, ...]) -> None:
-        for message in map(protocol.parse, lines):
+        for message in map(protocol.parse_guard_line, lines):
             if isinstance(message, protocol.Tripped):
                 self.tripped = message.reason
             self._heard.append(message)
@@ -102,7 +102,7 @@ class DrillGuard:
 
 def arm(remote: Remote, run: str, left_s: float, holder: str, clock: Clock, wait_s: float) -> DrillGuard:
     """Start a guard and arm it for `lifetime_s`. Raises NotTestedError."""
-    channel = remote.open_channel(guard_argv(), deadline_s=ARM_DEADLINE_S)
+    channel = remote.open_channel(build_guard_command(), deadline_s=ARM_DEADLINE_S)
     if isinstance(channel, Unreachable):
         raise NotTried(f"no guard: {channel.reason}: {channel.detail}")
     if isinstance(channel, TimedOut):
@@ -122,8 +122,8 @@ def arm(remote: Remote, run: str, left_s: float, holder: str, clock: Clock, wait
 
 def _armed(guard: DrillGuard, until_s: float) -> tuple[str, ...]:
     for message in guard.messages(until_s):
-        if isinstance(message, protocol.Ack) and message.verb == "arm":
+        if isinstance(message, protocol.Ack) and message.command == "arm":
             return message.facts
-        if isinstance(message, protocol.Refusal) and message.verb == "arm":
+        if isinstance(message, protocol.GuardRefusal) and message.command == "arm":
             raise NotTried(f"the guard refused: {message.reason}")
     raise NotTried("the guard did not arm in time")

@@ -11,7 +11,7 @@ from contextlib import ExitStack
 from dataclasses import dataclass, field, replace
 
 from stressor.core.pod_start import describe_cause
-from stressor.engine.abort import ColdKiller
+from stressor.engine.abort import SshKiller
 from stressor.engine.clock import Clock
 from stressor.engine.drill_crew import INTERRUPTED, Crew
 from stressor.engine.drill_guard import DrillGuard, NotTried, arm
@@ -19,7 +19,7 @@ from stressor.engine.drill_trial import Backstop, Evidence, Kill, Rehearsal, fla
 from stressor.engine.lock import ClusterLock
 from stressor.engine.node_tolerations import fetch_node_tolerations
 from stressor.engine.pod_monitor import JobInspector
-from stressor.engine.tidy import tidy
+from stressor.engine.tidy import clean_up_host
 from stressor.errors import KubeError, LockHeld
 from stressor.kube.base import Kube, PodFacts
 from stressor.model import PROVEN, Host, HostState, Step, Toleration
@@ -62,7 +62,7 @@ class JobDrill:
     hostname: Mapping[str, str]
     cluster_uid: str | None
     connect: Callable[[Host], Remote]
-    killer: ColdKiller
+    killer: SshKiller
     clock: Clock
     holder: str
     crew: Crew = field(default_factory=Crew)
@@ -251,7 +251,7 @@ class JobDrill:
         proven = bool(mine) and mine[0].evidence is Evidence.PROVEN
         if proven or self.killer.kill(host, self._run, "drill", 0.0).state in PROVEN:
             self.crew.ended(host, self._run)
-            tidy(remote, host, self._run)
+            clean_up_host(remote, host, self._run)
 
 
 def unknown(hosts: Sequence[Host], why: str) -> tuple[Rehearsal, ...]:

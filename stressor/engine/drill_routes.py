@@ -8,18 +8,18 @@ from dataclasses import dataclass, field, replace
 
 from stressor import wire
 from stressor.engine import sleeper as sleeping
-from stressor.engine.abort import ColdKiller
+from stressor.engine.abort import SshKiller
 from stressor.engine.clock import Clock
 from stressor.engine.drill_crew import INTERRUPTED, Crew
 from stressor.engine.drill_trial import Backstop, Evidence, Kill, Rehearsal, flaw
-from stressor.engine.tidy import tidy
+from stressor.engine.tidy import clean_up_host
 from stressor.model import Host, Route, Transport
-from stressor.remote.fault import hops
+from stressor.remote.fault import list_hops
 
 
 def label(route: Route) -> str:
     """Format as USER@ADDRESS:PORT, preceded by any jump hosts."""
-    return " > ".join(f"{hop.user}@{_literal(hop.address)}:{hop.port}" for hop in hops(route))
+    return " > ".join(f"{hop.user}@{_literal(hop.address)}:{hop.port}" for hop in list_hops(route))
 
 
 def _literal(address: str) -> str:
@@ -38,7 +38,7 @@ class RouteDrill:
     """Kills a canary over each route of the hosts that have several."""
 
     name: str
-    killer: ColdKiller
+    killer: SshKiller
     clock: Clock
     crew: Crew = field(default_factory=Crew)
 
@@ -69,7 +69,7 @@ class RouteDrill:
                 self.crew.ended(single, run)
             if why:
                 return replace(found, took_s=took_s, detail=why)
-            tidy(remote, single, run)
+            clean_up_host(remote, single, run)
         return replace(found, evidence=Evidence.PROVEN, took_s=took_s)
 
 
@@ -87,16 +87,16 @@ class Dialled:
     pinned: bool
 
 
-def dial(hosts: Sequence[Host], killer: ColdKiller, clock: Clock, crew: Crew) -> Iterator[Dialled]:
+def dial(hosts: Sequence[Host], killer: SshKiller, clock: Clock, crew: Crew) -> Iterator[Dialled]:
     """Log in over every route of every host. Nothing is started or killed."""
 
     def routes(host: Host) -> Iterable[Dialled]:
         for number, single in enumerate(by_routes(host), 1):
             began_s = clock.now_s()
-            why = killer.rehearse(single)
+            why = killer.verify_abort_route(single)
             took_s = clock.now_s() - began_s
             route = single.routes[0]
-            pinned = all(hop.host_key is not None for hop in hops(route))
+            pinned = all(hop.host_key is not None for hop in list_hops(route))
             yield Dialled(host.name, number, label(route), why, took_s, pinned)
 
     yield from crew.stream(routes, list(hosts))

@@ -4,7 +4,7 @@ import re
 import selectors
 from collections.abc import Callable, Iterator, Sequence
 
-from stressor.engine.abort_script import shown
+from stressor.engine.abort_script import sanitize_ascii
 from stressor.engine.drill_trial import silent
 from stressor.errors import ChannelClosed, RemoteError
 from stressor.model import HostProof, HostState
@@ -22,7 +22,7 @@ def script_proof(host: str, said: str) -> HostProof:
 
 def proof_in(host: str, line: str) -> HostProof | None:
     """Return None if the line is not about `host`."""
-    start = f"  {shown(host):<14} "
+    start = f"  {sanitize_ascii(host):<14} "
     state, _, rest = line.removeprefix(start).partition(" ")
     if not line.startswith(start) or state not in tuple(HostState):
         return None
@@ -37,7 +37,7 @@ def script_lines(argv: Sequence[str], left_s: Callable[[], float]) -> Iterator[s
     Raises RemoteError if it cannot be started.
     """
     try:
-        channel = child.PipeChannel(child.start(argv), kill=True)
+        channel = child.PipeChannel(child.start_child(argv), kill=True)
     except OSError as error:
         raise RemoteError(f"{argv[0]} cannot be started: {error.strerror}") from error
     try:

@@ -22,5 +22,5 @@ class EtcdMetricsCheck:
         return script_argv(NAME, ":")
 
     def evaluate_reading(self, reading: HostReading) -> tuple[CheckFinding, ...]:
-        host = self.inventory.host(reading.host)
+        host = self.inventory.get_host(reading.host)
         return (etcd_metrics.check_etcd_metrics_url(host, self.inventory, parse_processes(reading.facts)),)

@@ -11,7 +11,7 @@ from stressor.engine.etcd_tls import resolve_host_paths
 from stressor.framing import host_port, parse_facts, script_argv
 from stressor.model import Host
 from stressor.probes import etcdctl
-from stressor.remote.base import Completed, Outcome, Remote
+from stressor.remote.base import CommandOutcome, Completed, Remote
 
 LOCATE_TIMEOUT_S = 20.0
 """An SSH login, plus 5 s for each command that may hang."""
@@ -149,7 +149,7 @@ def query_member_status(remote: Remote, ctl: Etcdctl) -> etcdctl.MemberLeaderSta
     return None if output is None else etcdctl.parse_member_status(output)
 
 
-def run_etcdctl(remote: Remote, ctl: Etcdctl, timeout_s: int, *args: str) -> Outcome:
+def run_etcdctl(remote: Remote, ctl: Etcdctl, timeout_s: int, *args: str) -> CommandOutcome:
     """Run etcdctl with `args`. The host kills it after `timeout_s`."""
     timeout = ("timeout", "-s", "KILL", str(timeout_s))
     argv = (*ETCDCTL_ENVIRONMENT, *timeout, *ctl.argv, "--write-out=json", *args)

@@ -16,9 +16,9 @@ from stressor.core.symptoms import (
     silent,
     stopped,
 )
-from stressor.engine.dialling import STAGGER_S, Handshakes, Lane, Race
+from stressor.engine.dialling import STAGGER_S, HandshakeLimiter, RouteProgress, RouteRace
 from stressor.engine.etcd_asks import RESERVE_S, WINDOW_S, EtcdAsks
-from stressor.engine.reach import Way, own_ways
+from stressor.engine.reach import RouteCandidate, list_direct_routes
 from stressor.engine.sheet import Sheet
 from stressor.model import Host
 from stressor.probes import papers, processes, site
@@ -32,7 +32,7 @@ from stressor.probes.host_scripts import (
 )
 from stressor.probes.identity import client_files, config_paths
 from stressor.probes.member_facts import began_unix_s, facts
-from stressor.remote.base import Completed, Outcome, Remote, TimedOut, Unreachable
+from stressor.remote.base import CommandOutcome, Completed, Remote, TimedOut, Unreachable
 from stressor.remote.tls import TlsError, context
 
 LOGIN_S = 14.0
@@ -87,33 +87,33 @@ class Examination:
         while self._open:
             self._open.pop().close()
 
-    def _connected(self, way: Way) -> Remote:
+    def _connected(self, way: RouteCandidate) -> Remote:
         remote = self.connect(way.host, way.route)
         self._open.append(remote)
         return remote
 
-    def _way(self) -> Way | None:
+    def _way(self) -> RouteCandidate | None:
         """Return the first route on which the login succeeds. An unresponsive route does not delay the next."""
-        ways, answers = deque(own_ways(self.host)), list[Outcome]()
-        inside = list[Way]()
+        ways, answers = deque(list_direct_routes(self.host)), list[CommandOutcome]()
+        inside = list[RouteCandidate]()
 
-        def hears(way: Way, outcome: Outcome) -> bool:
+        def hears(way: RouteCandidate, outcome: CommandOutcome) -> bool:
             answers.append(outcome)
             inside.extend([way] if isinstance(outcome, Completed) else [])
             return bool(inside)
 
-        race = Race[Outcome](
+        race = RouteRace[CommandOutcome](
             lambda: ways.popleft() if ways else None,
             self._knock,
             hears,
-            lambda way: TimedOut(way.of.name, LOGIN_S),
+            lambda way: TimedOut(way.inventory_host.name, LOGIN_S),
         )
-        race.run(Handshakes(), STAGGER_S, LOGIN_S + 1.0)
+        race.run(HandshakeLimiter(), STAGGER_S, LOGIN_S + 1.0)
         if not inside:
             self.sheet.add("problems", *_why_not(answers))
         return inside[0] if inside else None
 
-    def _knock(self, way: Way, _lane: Lane) -> Outcome:
+    def _knock(self, way: RouteCandidate, _lane: RouteProgress) -> CommandOutcome:
         """Try to log in on a route. The first working connection is kept."""
         remote = self.connect(way.host, way.route)
         left_s = min(LOGIN_S, self.sheet.deadline.remaining_s())
@@ -240,7 +240,7 @@ def _log_in(remote: Remote) -> None:
     remote.run(("true",), deadline_s=LOOK_S)
 
 
-def _why_not(answers: Sequence[Outcome]) -> list[str]:
+def _why_not(answers: Sequence[CommandOutcome]) -> list[str]:
     """Return the login failure of each route."""
     said = []
     for one in answers:

@@ -15,15 +15,15 @@ from functools import partial
 
 from stressor.core import events as ev
 from stressor.engine.clock import Clock
-from stressor.engine.dialling import NO_THREAD, Dialling, in_thread
+from stressor.engine.dialling import NO_THREAD, Dialer, try_start_thread
 from stressor.engine.loop import EventQueue
-from stressor.engine.opening import Opener
-from stressor.engine.reach import Way
-from stressor.engine.reports import Reports
+from stressor.engine.opening import ChannelOpener
+from stressor.engine.reach import RouteCandidate
+from stressor.engine.reports import GuardTranslator
 from stressor.engine.wakeup import Wakeup
 from stressor.errors import ChannelClosed
 from stressor.guard import protocol
-from stressor.guard.limits import limit_words
+from stressor.guard.limits import format_limit_args
 from stressor.model import Host, TripLimit
 from stressor.remote.base import Channel, Remote
 
@@ -31,12 +31,12 @@ ARM_DEADLINE_S = 20.0
 """Covers the handshake, sudo and the guard's first reply. A slower host is refused."""
 PENDING_LIMIT = 256
 """Unanswered commands remembered per host. A frozen host gets at most four a second."""
-PROOF_FOLLOWS = frozenset({"kill", "prove"})
+COMMANDS_WITH_PROOF = frozenset({"kill", "prove"})
 SELECT_S = 0.5
 
 
 @dataclass(slots=True)
-class Member:
+class GuardConnection:
     """The channel to one host's guard.
 
     `pending` maps the sequence numbers of unanswered commands to their name and send time. `proofs` does the same for
@@ -45,28 +45,28 @@ class Member:
     """
 
     host: str
-    way: Way
+    candidate: RouteCandidate
     remote: Remote
     channel: Channel
     descriptor: int
-    reports: Reports
+    translator: GuardTranslator
     sequence: int = 0
     pending: dict[int, tuple[str, float]] = field(default_factory=dict)
     proofs: dict[int, tuple[str, float]] = field(default_factory=dict)
     answered_s: float = 0.0
     lock: threading.RLock = field(default_factory=threading.RLock)
 
-    def order(self, words: str, at_s: float) -> int:
+    def send_command(self, command: str, at_s: float) -> int:
         """Send a command and return its sequence number. Raises ChannelClosed."""
         with self.lock:
             self.sequence += 1
-            asked = self.pending[self.sequence] = (words.split(" ", 1)[0], at_s)
-            if asked[0] in PROOF_FOLLOWS:
-                self.proofs[self.sequence] = asked
-            for known in (self.pending, self.proofs):
-                while len(known) > PENDING_LIMIT:
-                    del known[next(iter(known))]
-            self.channel.send(f"{self.sequence} {words}")
+            request = self.pending[self.sequence] = (command.split(" ", 1)[0], at_s)
+            if request[0] in COMMANDS_WITH_PROOF:
+                self.proofs[self.sequence] = request
+            for table in (self.pending, self.proofs):
+                while len(table) > PENDING_LIMIT:
+                    del table[next(iter(table))]
+            self.channel.send(f"{self.sequence} {command}")
             return self.sequence
 
     def close(self) -> None:
@@ -74,17 +74,17 @@ class Member:
         self.channel.close()
         self.remote.close()
 
-    def settle(self, sequence: int, *, willing: bool) -> tuple[str, float] | None:
+    def record_reply(self, sequence: int, *, succeeded: bool) -> tuple[str, float] | None:
         """Return the name and send time of the answered command, or None. Only a success counts as a sign of life."""
         with self.lock:
-            asked = self.pending.pop(sequence, None)
-            if willing and asked is not None:
-                self.answered_s = max(self.answered_s, asked[1])
-            return asked
+            request = self.pending.pop(sequence, None)
+            if succeeded and request is not None:
+                self.answered_s = max(self.answered_s, request[1])
+            return request
 
 
 @dataclass(slots=True)
-class Fleet:
+class GuardPool:
     """All guards of one run.
 
     `verify_route` tests a host's abort route and returns any error. It must share `dialer`, which caches the route that
@@ -96,31 +96,31 @@ class Fleet:
     clock: Clock
     events: EventQueue
     connect: Callable[[Host], Remote]
-    rehearse: Callable[[Host], str | None]
+    verify_route: Callable[[Host], str | None]
     guard_argv: tuple[str, ...]
     holder: str = "-"
-    dialling: Dialling = field(default_factory=Dialling)
-    members: dict[str, Member] = field(default_factory=dict, init=False)
+    dialer: Dialer = field(default_factory=Dialer)
+    connections: dict[str, GuardConnection] = field(default_factory=dict, init=False)
     late_s: dict[str, float] = field(default_factory=dict, init=False)
     _selector: selectors.BaseSelector = field(default_factory=selectors.DefaultSelector, init=False)
     _wakeup: Wakeup = field(default_factory=Wakeup.create, init=False)
-    _joining: list[Member] = field(default_factory=list, init=False)
-    _gone: list[Member] = field(default_factory=list, init=False)
+    _joining: list[GuardConnection] = field(default_factory=list, init=False)
+    _lost_connections: list[GuardConnection] = field(default_factory=list, init=False)
     _answered: threading.Condition = field(default_factory=threading.Condition, init=False)
-    _leaving: bool = field(default=False, init=False)
+    _quitting: bool = field(default=False, init=False)
     _closing: bool = field(default=False, init=False)
 
     def start(self) -> None:
         """Start the reader thread."""
         self._selector.register(self._wakeup.reader, selectors.EVENT_READ, None)
-        threading.Thread(target=self._read, name="guards", daemon=True).start()
+        threading.Thread(target=self._run_reader, name="guards", daemon=True).start()
 
     def arm(
         self,
         hosts: Iterable[Host],
         *,
         left_s: float,
-        beat_s: float,
+        heartbeat_timeout_s: float,
         limits: tuple[TripLimit, ...] = (),
     ) -> None:
         """Verify and arm each host in a separate thread.
@@ -128,154 +128,156 @@ class Fleet:
         Results arrive as GuardArmed, which lists the `limits` that the host can enforce, or GuardRefused.
         """
         for host in hosts:
-            words = self._arm_words(host, left_s, beat_s, limits)
-            if not in_thread(partial(self._arm, host, words), f"arm-{host.name}"):
+            command = self._build_arm_command(host, left_s, heartbeat_timeout_s, limits)
+            if not try_start_thread(partial(self._arm_host, host, command), f"arm-{host.name}"):
                 self.events.put(ev.GuardRefused(self.clock.now_s(), host.name, NO_THREAD))
 
-    def _arm_words(self, host: Host, left_s: float, beat_s: float, limits: tuple[TripLimit, ...]) -> str:
-        words = ("arm", self.run, f"{left_s:.0f}", f"{beat_s:.0f}", self.holder)
-        return " ".join((*words, *limit_words(limits, host.etcd_metrics_url)))
+    def _build_arm_command(
+        self, host: Host, left_s: float, heartbeat_timeout_s: float, limits: tuple[TripLimit, ...]
+    ) -> str:
+        args = ("arm", self.run, f"{left_s:.0f}", f"{heartbeat_timeout_s:.0f}", self.holder)
+        return " ".join((*args, *format_limit_args(limits, host.etcd_metrics_url)))
 
-    def order(self, words: str, hosts: Iterable[str] | None = None) -> None:
+    def send_command(self, command: str, hosts: Iterable[str] | None = None) -> None:
         """Send a command to all guards, or to those on `hosts`, without blocking."""
-        names = self.members if hosts is None else hosts
+        names = self.connections if hosts is None else hosts
         for name in tuple(names):
-            member = self.members.get(name)
-            if member is None:
+            connection = self.connections.get(name)
+            if connection is None:
                 continue
             try:
-                member.order(words, self.clock.now_s())
+                connection.send_command(command, self.clock.now_s())
             except ChannelClosed as error:
-                self._lost(member, str(error))
+                self._mark_lost(connection, str(error))
 
-    def round_trip(self, hosts: tuple[str, ...], deadline_s: float) -> tuple[str, ...]:
+    def find_unresponsive_hosts(self, hosts: tuple[str, ...], deadline_s: float) -> tuple[str, ...]:
         """Send a heartbeat to `hosts` and return those that do not reply in time."""
-        asked_s = self.clock.now_s()
-        self.order("beat", hosts)
+        sent_s = self.clock.now_s()
+        self.send_command("beat", hosts)
         with self._answered:
-            self._answered.wait_for(lambda: not self._silent(hosts, asked_s), timeout=deadline_s)
-        return self._silent(hosts, asked_s)
+            self._answered.wait_for(lambda: not self._list_silent_hosts(hosts, sent_s), timeout=deadline_s)
+        return self._list_silent_hosts(hosts, sent_s)
 
     def quit(self, hosts: Iterable[str] | None = None) -> None:
         """Send `quit` without blocking, and cancel arming in progress: such a guard would hold its host until the
         deadline."""
-        self._leaving = True
-        self.order("quit", hosts)
+        self._quitting = True
+        self.send_command("quit", hosts)
 
-    def wait_quit(self, deadline_s: float) -> None:
+    def wait_for_quit(self, deadline_s: float) -> None:
         """Wait up to `deadline_s` for every `quit` to be acknowledged."""
         with self._answered:
-            self._answered.wait_for(self._all_quit, timeout=deadline_s)
+            self._answered.wait_for(self._have_all_quit, timeout=deadline_s)
 
-    def _all_quit(self) -> bool:
+    def _have_all_quit(self) -> bool:
         # Copy first: the reader thread removes guards as their channels close.
-        members = tuple(self.members.values())
-        return "quit" not in (verb for m in members for verb, _ in tuple(m.pending.values()))
+        connections = tuple(self.connections.values())
+        return "quit" not in (name for m in connections for name, _ in tuple(m.pending.values()))
 
     def close(self) -> None:
         """Close every channel without blocking. Guards that did not receive `quit` kill the load."""
         self._closing = True
         self._wakeup.wake()
-        for member in (*tuple(self.members.values()), *tuple(self._gone)):
-            member.close()
+        for connection in (*tuple(self.connections.values()), *tuple(self._lost_connections)):
+            connection.close()
 
-    def _silent(self, hosts: tuple[str, ...], asked_s: float) -> tuple[str, ...]:
-        members = {name: self.members.get(name) for name in hosts}
-        return tuple(n for n, m in members.items() if m is None or m.answered_s < asked_s)
+    def _list_silent_hosts(self, hosts: tuple[str, ...], sent_s: float) -> tuple[str, ...]:
+        connections = {name: self.connections.get(name) for name in hosts}
+        return tuple(n for n, m in connections.items() if m is None or m.answered_s < sent_s)
 
-    def _arm(self, host: Host, words: str) -> None:
-        refused = self._rehearsed(host) or self._open(host, words)
-        if refused is not None:
-            self.events.put(ev.GuardRefused(self.clock.now_s(), host.name, refused))
+    def _arm_host(self, host: Host, command: str) -> None:
+        error = self._check_abort_route(host) or self._open_guard(host, command)
+        if error is not None:
+            self.events.put(ev.GuardRefused(self.clock.now_s(), host.name, error))
 
-    def _rehearsed(self, host: Host) -> str | None:
-        why = self.rehearse(host)
-        return None if why is None else f"abort route check failed: {why}"
+    def _check_abort_route(self, host: Host) -> str | None:
+        reason = self.verify_route(host)
+        return None if reason is None else f"abort route check failed: {reason}"
 
-    def _open(self, host: Host, words: str) -> str | None:
-        opener = Opener(self.connect, self.dialling, self.guard_argv)
+    def _open_guard(self, host: Host, command: str) -> str | None:
+        opener = ChannelOpener(self.connect, self.dialer, self.guard_argv)
         opened = opener.open(host, ARM_DEADLINE_S)
         if isinstance(opened, str):
             return opened
-        descriptor, reports = opened.channel.fileno(), Reports(host.name)
-        member = Member(host.name, opened.way, opened.remote, opened.channel, descriptor, reports)
+        descriptor, translator = opened.channel.fileno(), GuardTranslator(host.name)
+        connection = GuardConnection(host.name, opened.candidate, opened.remote, opened.channel, descriptor, translator)
         # Hold the lock so that `arm` is sent before any broadcast. A guard rejects commands until it is armed.
-        with member.lock:
-            self.members[host.name] = member
-            if self._leaving or self._closing:
+        with connection.lock:
+            self.connections[host.name] = connection
+            if self._quitting or self._closing:
                 # Shutdown may have missed this connection. Never arm a guard for a finished run.
-                member.close()
+                connection.close()
                 return "the run ended during arming"
-            self._joining.append(member)
+            self._joining.append(connection)
             self._wakeup.wake()
             try:
-                member.order(words, self.clock.now_s())
+                connection.send_command(command, self.clock.now_s())
             except ChannelClosed as error:
                 return str(error)
         return None
 
-    def _read(self) -> None:
+    def _run_reader(self) -> None:
         try:
-            self._read_on()
+            self._read_until_closed()
         except Exception as error:  # noqa: BLE001  thread entry point: report every guard as lost
-            for member in tuple(self.members.values()):
-                self._lost(member, f"guard reader thread failed: {type(error).__name__}: {error}")
+            for connection in tuple(self.connections.values()):
+                self._mark_lost(connection, f"guard reader thread failed: {type(error).__name__}: {error}")
 
-    def _read_on(self) -> None:
+    def _read_until_closed(self) -> None:
         while not self._closing:
-            self._admit()
+            self._register_new_connections()
             for key, _ in self._selector.select(SELECT_S):
-                if isinstance(key.data, Member):
-                    self._receive(key.data)
+                if isinstance(key.data, GuardConnection):
+                    self._receive_lines(key.data)
                 else:
                     self._wakeup.drain()
 
-    def _admit(self) -> None:
+    def _register_new_connections(self) -> None:
         while self._joining:
-            member = self._joining.pop()
-            self._selector.register(member.descriptor, selectors.EVENT_READ, member)
+            connection = self._joining.pop()
+            self._selector.register(connection.descriptor, selectors.EVENT_READ, connection)
 
-    def _receive(self, member: Member) -> None:
+    def _receive_lines(self, connection: GuardConnection) -> None:
         try:
-            lines = member.channel.receive()
+            lines = connection.channel.receive()
         except ChannelClosed as error:
-            self._selector.unregister(member.descriptor)
-            self._lost(member, str(error))
+            self._selector.unregister(connection.descriptor)
+            self._mark_lost(connection, str(error))
             return
         at_s = self.clock.now_s()
         for line in lines:
-            self._say(member, protocol.parse(line), at_s)
+            self._handle_message(connection, protocol.parse_guard_line(line), at_s)
 
-    def _say(self, member: Member, message: protocol.Message, at_s: float) -> None:
-        asked = None
-        if isinstance(message, protocol.Ack | protocol.Refusal | protocol.GuardSample):
-            willing = not isinstance(message, protocol.Refusal)
+    def _handle_message(self, connection: GuardConnection, message: protocol.GuardMessage, at_s: float) -> None:
+        request = None
+        if isinstance(message, protocol.Ack | protocol.GuardRefusal | protocol.GuardSample):
+            succeeded = not isinstance(message, protocol.GuardRefusal)
             if isinstance(message, protocol.Ack):
-                self._note_late(member.host, message)
-            asked = member.settle(message.sequence, willing=willing)
+                self._record_late_killer(connection.host, message)
+            request = connection.record_reply(message.sequence, succeeded=succeeded)
             with self._answered:
                 self._answered.notify_all()
         if isinstance(message, protocol.ProofLine):
-            if message.sequence > member.sequence:
+            if message.sequence > connection.sequence:
                 # This sequence number has not been sent yet, so the line is not evidence (I5).
                 return
-            asked = member.proofs.get(message.sequence)
-        for event in member.reports.events(message, asked, at_s):
-            self.events.put(_with_way(event, member.way))
+            request = connection.proofs.get(message.sequence)
+        for event in connection.translator.translate_message(message, request, at_s):
+            self.events.put(_add_route_facts(event, connection.candidate))
 
-    def _note_late(self, host: str, ack: protocol.Ack) -> None:
-        late_s = protocol.late_after_quit(ack) if ack.verb == "quit" else None
+    def _record_late_killer(self, host: str, ack: protocol.Ack) -> None:
+        late_s = protocol.parse_late_kill_seconds(ack) if ack.command == "quit" else None
         if late_s is not None:
             self.late_s[host] = late_s
 
-    def _lost(self, member: Member, why: str) -> None:
-        if not self._closing and self.members.pop(member.host, None) is not None:
-            self._gone.append(member)
-            self.events.put(ev.GuardLost(self.clock.now_s(), member.host, why))
+    def _mark_lost(self, connection: GuardConnection, reason: str) -> None:
+        if not self._closing and self.connections.pop(connection.host, None) is not None:
+            self._lost_connections.append(connection)
+            self.events.put(ev.GuardLost(self.clock.now_s(), connection.host, reason))
 
 
-def _with_way(event: ev.Event, way: Way) -> ev.Event:
+def _add_route_facts(event: ev.Event, candidate: RouteCandidate) -> ev.Event:
     """Add the transport and route to GuardArmed, for the report (I1)."""
     if isinstance(event, ev.GuardArmed):
-        return replace(event, facts=(*event.facts, *way.facts()))
+        return replace(event, facts=(*event.facts, *candidate.list_facts()))
     return event

@@ -11,7 +11,7 @@ from functools import partial
 
 from stressor.core.write_capacity import ECHO_PERIOD_S, WriteTimings
 from stressor.engine.api_clients import RequestGrants
-from stressor.engine.dialling import NO_THREAD, in_thread
+from stressor.engine.dialling import NO_THREAD, try_start_thread
 from stressor.errors import RemoteError
 from stressor.probes import etcd_kv
 from stressor.remote.base import LOOPBACK, Stream
@@ -74,7 +74,7 @@ class GatewayWriters:
                 finally:
                     ended.set()
 
-        if not in_thread(run, "etcd-client"):
+        if not try_start_thread(run, "etcd-client"):
             self._fail(NO_THREAD)
         return ended
 

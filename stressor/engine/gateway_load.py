@@ -16,7 +16,7 @@ from stressor.engine import gateway
 from stressor.engine.api_clients import RequestGrants
 from stressor.engine.api_processes import identify_api_servers
 from stressor.engine.clock import Clock
-from stressor.engine.dialling import NO_THREAD, in_thread
+from stressor.engine.dialling import NO_THREAD, try_start_thread
 from stressor.engine.gateway import EtcdGateway
 from stressor.engine.gateway_clients import GatewayWriters
 from stressor.engine.host_load import build_key_prefix
@@ -54,7 +54,7 @@ class GatewayLoadDriver:
         grants = self._grants[step.index] = RequestGrants(self.clock.now_s, halted, end_s)
         writers = GatewayWriters(self._build_step_prefix(step), load.writes_per_s, grants, self.clock.now_s)
         work = partial(self._run_step, step, node, remote, writers, streams)
-        if reason is None and in_thread(work, f"load-{node}"):
+        if reason is None and try_start_thread(work, f"load-{node}"):
             return None
         remote.close()
         for stream in streams:

@@ -19,14 +19,14 @@ from stressor.core.schedule import load_bounds_unix_s
 from stressor.core.write_capacity import PERF_DURATION_S
 from stressor.engine.api_processes import identify_api_servers
 from stressor.engine.clock import Clock
-from stressor.engine.dialling import NO_THREAD, in_thread
+from stressor.engine.dialling import NO_THREAD, try_start_thread
 from stressor.engine.etcdctl import ETCDCTL_ENVIRONMENT, Etcdctl, delete_keys, query_db_sizes
 from stressor.engine.loop import EventQueue
 from stressor.guard.script import STATE_DIR
 from stressor.model import Host, Inventory, LoadResult, Plan, Step, Verdict
 from stressor.remote.base import (
+    CommandOutcome,
     Completed,
-    Outcome,
     Remote,
     TimedOut,
     Unreachable,
@@ -123,7 +123,7 @@ class EtcdctlLoadDriver:
         if node not in self.etcdctls:
             return f"no etcd endpoint is known for {node}"
         work = partial(self._run_step, step, node, halted, ordered_unix_s)
-        return None if in_thread(work, f"load-{node}") else NO_THREAD
+        return None if try_start_thread(work, f"load-{node}") else NO_THREAD
 
     def _run_step(self, step: Step, node: str, halted: threading.Event, ordered_unix_s: float) -> None:
         ctl = self.etcdctls[node]
@@ -181,7 +181,7 @@ class EtcdctlLoadDriver:
         self.record_fact(step.index, f"apiserver_starts_{when}", servers)
 
 
-def _build_result(step: Step, node: str, outcome: Outcome) -> LoadResult:
+def _build_result(step: Step, node: str, outcome: CommandOutcome) -> LoadResult:
     match outcome:
         case Completed():
             return _parse_completed(step, node, outcome)

@@ -11,7 +11,7 @@ from stressor.core import effects as fx
 from stressor.core import events as ev
 from stressor.core.pulls import IMAGE_TOPIC, PULLED, PULLING, ImageState, classify_pulled_event
 from stressor.core.state import RunState, Stage
-from stressor.engine.dialling import in_thread
+from stressor.engine.dialling import try_start_thread
 from stressor.engine.looks import FactRecorder, RunObserver
 from stressor.errors import KubeError
 from stressor.kube.base import Kube
@@ -46,7 +46,7 @@ class ImagePullCollector:
             if (state.step.index, state.stage) not in self._started:
                 self._started.add((state.step.index, state.stage))
                 collect = self.record_present_images if state.stage is Stage.STARTING else self.record_pull_events
-                in_thread(partial(collect, state.step), "image-looks")
+                try_start_thread(partial(collect, state.step), "image-looks")
 
         return observe_event
 

@@ -14,13 +14,13 @@ from stressor.core import effects as fx
 from stressor.core import events as ev
 from stressor.core.leadership import ORDER_S
 from stressor.engine.clock import Clock
-from stressor.engine.dialling import NO_THREAD, in_thread
+from stressor.engine.dialling import NO_THREAD, try_start_thread
 from stressor.engine.etcdctl import Etcdctl, query_member_status, run_etcdctl
 from stressor.engine.loop import EventQueue
 from stressor.engine.start import START_AGE_LIMIT_S, Synced
 from stressor.model import Host
 from stressor.probes.etcdctl import MemberLeaderStatus
-from stressor.remote.base import Completed, Outcome, Remote
+from stressor.remote.base import CommandOutcome, Completed, Remote
 
 MOVE_S = 5
 """etcdctl's default. etcd abandons a transfer after one election timeout and refuses writes until then (leadTransferee
@@ -54,7 +54,7 @@ class Leadership:
 
     def move(self, effect: fx.MoveLeader) -> None:
         """Transfer in a thread, which sends a LeaderMoved."""
-        if not in_thread(partial(self._run, effect), "leader"):
+        if not try_start_thread(partial(self._run, effect), "leader"):
             self.events.put(ev.LeaderMoved(self.clock.now_s(), effect.to, None, None, NO_THREAD))
 
     def _run(self, effect: fx.MoveLeader) -> None:
@@ -121,7 +121,7 @@ def look(members: Members) -> Seen:
     return Seen(found, "" if found else "the leader is not a known member", seats)
 
 
-def _refusal(outcome: Outcome) -> str:
+def _refusal(outcome: CommandOutcome) -> str:
     if not isinstance(outcome, Completed):
         return f"no answer to move-leader: {outcome}"
     if outcome.returncode == 0:

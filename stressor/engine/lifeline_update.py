@@ -18,7 +18,7 @@ from stressor.core.stored_hosts import (
     merge_hosts,
 )
 from stressor.engine.abort_script import list_hosts_with_changed_keys, write_script
-from stressor.lifeline import CLOCK_SLACK_S, Lifeline, exclusive, read_or_create, write
+from stressor.lifeline import CLOCK_SLACK_S, Lifeline, lock_lifeline, read_or_create_lifeline, write_lifeline
 from stressor.model import Host
 
 MAX_PARALLEL_LOGINS = 32
@@ -37,11 +37,11 @@ class LifelineUpdate:
 
     path: Path
     lifeline: Lifeline
-    kept: Mapping[str, KeepReason]
+    keep_reasons: Mapping[str, KeepReason]
     script_blockers: tuple[str, ...] = ()
 
 
-def publish(
+def publish_lifeline(
     state: Path,
     cluster: str,
     hosts: Sequence[Host],
@@ -50,12 +50,12 @@ def publish(
 ) -> LifelineUpdate:
     """Write both files without any login. New hosts are added; a stored route is replaced only by
     one in `working`. Raises ConfigError if the lifeline file is damaged or cannot be written."""
-    with exclusive(state, cluster):
-        stored = read_or_create(state, cluster)
+    with lock_lifeline(state, cluster):
+        stored = read_or_create_lifeline(state, cluster)
         runs = _list_run_hosts(stored, now_unix_s)
         merged = merge_hosts(stored.hosts, hosts, runs, working)
         lifeline = replace(stored, written_unix_s=now_unix_s, hosts=merged.hosts)
-        path = write(state, lifeline)
+        path = write_lifeline(state, lifeline)
         routes = {host.name: host.routes for host in merged.hosts}
         # A removed host of an expired run has no load left, and may never answer a login again.
         retired = runs.expired - {host.name for host in hosts}
@@ -68,7 +68,7 @@ def publish(
         )
         if not blockers:
             write_script(state, lifeline)
-    return LifelineUpdate(path, lifeline, merged.kept, blockers)
+    return LifelineUpdate(path, lifeline, merged.keep_reasons, blockers)
 
 
 def verify_and_publish(
@@ -85,7 +85,7 @@ def verify_and_publish(
     The logins in `failed` are not tried again: OpenSSH 9.8 and later block an address after a few
     refused logins (PerSourcePenalties), and that would block an abort too.
     """
-    stored = read_or_create(state, cluster)
+    stored = read_or_create_lifeline(state, cluster)
     changed = list_logins_to_verify(stored.hosts, hosts, _list_run_hosts(stored, now_unix_s))
     rekeyed_hosts = list_hosts_with_changed_keys(state, stored)
     rekeyed = (login for host in rekeyed_hosts for login in list_logins(host))
@@ -93,7 +93,7 @@ def verify_and_publish(
     with ThreadPoolExecutor(MAX_PARALLEL_LOGINS, thread_name_prefix="verify-route") as pool:
         errors = list(pool.map(verify, map(_build_single_route_host, logins)))
     working = {login for login, error in zip(logins, errors, strict=True) if error is None}
-    return publish(state, cluster, hosts, now_unix_s, working)
+    return publish_lifeline(state, cluster, hosts, now_unix_s, working)
 
 
 def _build_single_route_host(login: SshLogin) -> Host:

@@ -34,25 +34,25 @@ def refuse_held_hosts(hosts: Iterable[Host], connect: Callable[[Host], Remote]) 
     for name, owners in told:
         for owner in owners:
             held.setdefault(owner.run, []).append(name)
-            who[owner.run] = owner.who
+            who[owner.run] = owner.user
     if held:
         lines = (
-            f"run {run} of {who[run]} holds {', '.join(names)}: {leftovers.abort_command(run)}"
+            f"run {run} of {who[run]} holds {', '.join(names)}: {leftovers.format_abort_command(run)}"
             for run, names in held.items()
         )
         raise LockHeld("\n".join(("another run is in progress; nothing was started", *lines)))
 
 
-def holds(hosts: Iterable[Host], run: str, connect: Callable[[Host], Remote]) -> dict[str, leftovers.Hold | None]:
+def holds(hosts: Iterable[Host], run: str, connect: Callable[[Host], Remote]) -> dict[str, leftovers.HostHold | None]:
     """Return the status of `run` on each host, or None for a host that did not answer."""
     with ThreadPoolExecutor(max_workers=AT_ONCE) as pool:
         readings = tuple(pool.map(lambda host: _reading(host, connect), hosts))
-    return {name: None if reading is None else leftovers.hold(reading, run) for name, reading in readings}
+    return {name: None if reading is None else leftovers.get_host_hold(reading, run) for name, reading in readings}
 
 
-def _owners(host: Host, connect: Callable[[Host], Remote]) -> tuple[str, tuple[leftovers.Owner, ...]]:
+def _owners(host: Host, connect: Callable[[Host], Remote]) -> tuple[str, tuple[leftovers.HostOwner, ...]]:
     name, reading = _reading(host, connect)
-    return name, () if reading is None else leftovers.owners(reading)
+    return name, () if reading is None else leftovers.list_host_owners(reading)
 
 
 def _reading(host: Host, connect: Callable[[Host], Remote]) -> tuple[str, HostReading | None]:

@@ -15,7 +15,7 @@ from stressor.core.node_config import SettingSeverity
 from stressor.core.shortage import EVENTS_TOPIC, LOAD_TOPIC, NODE_TOPIC, SETUP_TOPIC, CollectionPoint
 from stressor.core.state import RunState, Stage
 from stressor.engine.api_processes import identify_api_servers
-from stressor.engine.dialling import in_thread
+from stressor.engine.dialling import try_start_thread
 from stressor.errors import KubeError
 from stressor.framing import joined, parse_facts
 from stressor.journal import encode
@@ -64,11 +64,11 @@ class MemoryCollector:
         return observe_event
 
     def _start_queries(self, step: Step, when: CollectionPoint) -> None:
-        in_thread(partial(self.collect_from_api, step, when), f"look-{when}")
+        try_start_thread(partial(self.collect_from_api, step, when), f"look-{when}")
         for name in step.nodes:
-            in_thread(partial(self.collect_from_host, step, when, self.hosts[name]), f"look-{name}")
+            try_start_thread(partial(self.collect_from_host, step, when, self.hosts[name]), f"look-{name}")
         if step.kind in SOAK_KINDS and when is not CollectionPoint.HELD:
-            in_thread(partial(self.collect_api_processes, step, when), "look-servers")
+            try_start_thread(partial(self.collect_api_processes, step, when), "look-servers")
 
     def collect_from_api(self, step: Step, when: CollectionPoint) -> None:
         """Record every node's conditions, and new events."""

@@ -14,7 +14,7 @@ from stressor.core import effects as fx
 from stressor.core import events as ev
 from stressor.core.overlay import FelixSettings
 from stressor.core.state import RunState, Stage
-from stressor.engine.dialling import in_thread
+from stressor.engine.dialling import try_start_thread
 from stressor.errors import KubeError
 from stressor.kube import calico
 from stressor.kube.base import Kube, KubeRefused, NodeFacts
@@ -79,14 +79,14 @@ class NetworkCollector:
         if step.kind != network.KIND or step.index in self._collected:
             return
         self._collected.add(step.index)
-        in_thread(partial(self._collect_step, step), "network-looks")
+        try_start_thread(partial(self._collect_step, step), "network-looks")
 
     def _collect_step(self, step: Step) -> None:
         targets = self._build_targets(step)
         remotes = [self.connect(entry.host) for entry in targets]
         try:
             first = [_take_snapshot(*pair) for pair in zip(remotes, targets, strict=True)]
-            in_thread(self.fetch_felix_settings, "network-felix")
+            try_start_thread(self.fetch_felix_settings, "network-felix")
             self.halted.wait(SNAPSHOT_GAP_RATIO * (step.warm_up_s + step.hold_s))
             second = first
             if not self.halted.is_set():

@@ -5,77 +5,80 @@ from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from stressor.engine.dialling import Dialling, retry_after_s, worth_another_try
-from stressor.engine.reach import Way, own_ways
+from stressor.engine.dialling import Dialer, can_retry_arming, compute_retry_delay_s
+from stressor.engine.reach import RouteCandidate, list_direct_routes
 from stressor.model import Host
 from stressor.remote.base import Channel, Remote, TimedOut, Unreachable
 from stressor.remote.deadline import Deadline
-from stressor.remote.gate import Gated
+from stressor.remote.gate import HandshakeLimited
 
-Failed = Unreachable | TimedOut
+OpenFailure = Unreachable | TimedOut
 
 
 @dataclass(frozen=True, slots=True)
-class Opened:
+class OpenChannel:
     """An open channel and the route that it uses."""
 
-    way: Way
+    candidate: RouteCandidate
     remote: Remote
     channel: Channel
 
 
 @dataclass(frozen=True, slots=True)
-class Opener:
+class ChannelOpener:
     """Opens a channel to `argv`. `connect` takes a host with a single route."""
 
     connect: Callable[[Host], Remote]
-    dialling: Dialling
+    dialer: Dialer
     argv: tuple[str, ...]
 
-    def open(self, host: Host, deadline_s: float) -> Opened | str:
+    def open(self, host: Host, deadline_s: float) -> OpenChannel | str:
         """Return the channel, or an error message. `deadline_s` covers all routes.
 
         The known working route is tried first. Lost connections are retried, because sshd drops some above MaxStartups.
         """
         deadline, attempt = Deadline.after(deadline_s), 1
         while True:
-            found = self._by_any_way(host, deadline)
-            if isinstance(found, Opened):
-                return found
-            reasons = [one.reason for one in found if isinstance(one, Unreachable)]
-            wait_s = retry_after_s(reasons, attempt, self.dialling.chance())
-            silent = any(isinstance(one, TimedOut) for one in found)
-            again = worth_another_try(reasons, attempt) and not silent
-            if not again or wait_s >= deadline.remaining_s():
-                return _why(found[-1]) if found else "no route"
-            self.dialling.pause(wait_s)
+            result = self._try_routes(host, deadline)
+            if isinstance(result, OpenChannel):
+                return result
+            reasons = [failure.reason for failure in result if isinstance(failure, Unreachable)]
+            wait_s = compute_retry_delay_s(reasons, attempt, self.dialer.jitter())
+            timed_out = any(isinstance(failure, TimedOut) for failure in result)
+            should_retry = can_retry_arming(reasons, attempt) and not timed_out
+            if not should_retry or wait_s >= deadline.remaining_s():
+                return _describe_open_failure(result[-1]) if result else "no route"
+            self.dialer.sleep(wait_s)
             attempt += 1
 
-    def _by_any_way(self, host: Host, deadline: Deadline) -> Opened | list[Failed]:
+    def _try_routes(self, host: Host, deadline: Deadline) -> OpenChannel | list[OpenFailure]:
         """Return the channel, or each route's failure."""
-        left, said = deque(own_ways(host, self.dialling.reach.proven(host))), list[Failed]()
-        while left and not deadline.passed():
-            way = left.popleft()
+        pending, failures = (
+            deque(list_direct_routes(host, self.dialer.route_cache.get_working_route(host))),
+            list[OpenFailure](),
+        )
+        while pending and not deadline.passed():
+            candidate = pending.popleft()
             # Leave half of the remaining time for the later routes.
-            found = self._by(way, deadline.remaining_s() / (2 if left else 1))
-            if isinstance(found, Opened):
-                return found
-            said.append(found)
-        return said
+            result = self._try_route(candidate, deadline.remaining_s() / (2 if pending else 1))
+            if isinstance(result, OpenChannel):
+                return result
+            failures.append(result)
+        return failures
 
-    def _by(self, way: Way, deadline_s: float) -> Opened | Failed:
-        host = way.alone()
+    def _try_route(self, candidate: RouteCandidate, deadline_s: float) -> OpenChannel | OpenFailure:
+        host = candidate.to_single_route_host()
         remote = self.connect(host)
-        if isinstance(remote, Gated):
-            remote.turn = self.dialling.handshakes.turn
+        if isinstance(remote, HandshakeLimited):
+            remote.handshake_slot = self.dialer.handshakes.hold_slot
         channel = remote.open_channel(self.argv, deadline_s=deadline_s)
         if not isinstance(channel, Unreachable | TimedOut):
-            return Opened(way, remote, channel)
+            return OpenChannel(candidate, remote, channel)
         remote.close()
         return channel
 
 
-def _why(failed: Failed) -> str:
-    if isinstance(failed, Unreachable):
-        return f"{failed.reason}: {failed.detail}"
-    return f"the guard did not start within {failed.after_s:.0f} s"
+def _describe_open_failure(failure: OpenFailure) -> str:
+    if isinstance(failure, Unreachable):
+        return f"{failure.reason}: {failure.detail}"
+    return f"the guard did not start within {failure.after_s:.0f} s"

@@ -12,12 +12,12 @@ from typing import Protocol, assert_never
 
 from stressor.core import effects as fx
 from stressor.core import events as ev
-from stressor.engine.abort import ColdKiller
+from stressor.engine.abort import SshKiller
 from stressor.engine.clock import Clock
-from stressor.engine.dialling import NO_THREAD, in_thread
-from stressor.engine.fleet import Fleet
+from stressor.engine.dialling import NO_THREAD, try_start_thread
+from stressor.engine.fleet import GuardPool
 from stressor.engine.loop import EventQueue
-from stressor.engine.reports import since
+from stressor.engine.reports import backdate_proof
 from stressor.engine.start import Starter
 from stressor.guard.script import build_unseen_args
 from stressor.model import Breach, Host, HostProof, HostState, Plan
@@ -43,9 +43,9 @@ class Performer:
     hosts: dict[str, Host]
     clock: Clock
     events: EventQueue
-    fleet: Fleet
+    fleet: GuardPool
     starter: Starter
-    killer: ColdKiller
+    killer: SshKiller
     cleanup_argv: Callable[[bool], tuple[str, ...]]
     warn: Callable[[Breach], None]
     leadership: Leading | None = None
@@ -68,7 +68,7 @@ class Performer:
                 self._go_cold(effect)
             case fx.CleanUp():
                 # If no thread can be started, the controller's cleanup limit applies.
-                in_thread(partial(self._clean_up, effect.suspend_only), "clean-up")
+                try_start_thread(partial(self._clean_up, effect.suspend_only), "clean-up")
             case fx.Disarm():
                 self._disarm()
             case fx.Finish() | fx.SkipPhase():
@@ -81,18 +81,18 @@ class Performer:
             case fx.ArmGuards():
                 self._arm(effect.hosts)
             case fx.Beat():
-                self.fleet.order("beat")
-                self.fleet.order("sample")
+                self.fleet.send_command("beat")
+                self.fleet.send_command("sample")
             case fx.WatchLoad():
-                self.fleet.order("watch", effect.hosts)
+                self.fleet.send_command("watch", effect.hosts)
             case fx.ProveClean():
-                self.fleet.order("prove", effect.hosts)
+                self.fleet.send_command("prove", effect.hosts)
 
     def _arm(self, names: tuple[str, ...]) -> None:
         hosts = tuple(self.hosts[name] for name in names)
         left_s = self.plan.deadline_s - self.clock.now_s()
         beat_s, limits = self.plan.beat_timeout_s, self.plan.limits
-        self.fleet.arm(hosts, left_s=left_s, beat_s=beat_s, limits=limits)
+        self.fleet.arm(hosts, left_s=left_s, heartbeat_timeout_s=beat_s, limits=limits)
 
     def _load(self, effect: fx.StartLoad | fx.GrantRequests) -> None:
         if isinstance(effect, fx.StartLoad):
@@ -102,11 +102,11 @@ class Performer:
 
     def _stop(self, effect: fx.StopLoad) -> None:
         self.starter.halted.set()
-        self.fleet.order(f"kill {effect.reason}")
+        self.fleet.send_command(f"kill {effect.reason}")
 
     def _go_cold(self, effect: fx.ColdKill) -> None:
         """Always produce a HostProven, because the controller counts pending kills."""
-        if not in_thread(partial(self._cold_kill, effect), "cold-kill"):
+        if not try_start_thread(partial(self._cold_kill, effect), "cold-kill"):
             proof = HostProof(effect.host, HostState.UNREACHABLE, detail=NO_THREAD)
             self.events.put(ev.HostProven(self.clock.now_s(), proof, cold=True))
 
@@ -116,7 +116,7 @@ class Performer:
         unseen = build_unseen_args(effect.pod_uids, effect.unverified_s)
         proof = self.killer.kill(self.hosts[effect.host], self.plan.run, "cold", left_s, unseen)
         at_s = self.clock.now_s()
-        self.events.put(ev.HostProven(at_s, since(proof, asked_s, at_s), cold=True))
+        self.events.put(ev.HostProven(at_s, backdate_proof(proof, asked_s, at_s), cold=True))
 
     def _clean_up(self, suspend_only: bool) -> None:
         self.starter.idle.wait(SUSPEND_BUDGET_S)
@@ -127,7 +127,7 @@ class Performer:
     def _disarm(self) -> None:
         self.starter.halted.set()
         self.fleet.quit()
-        self.fleet.wait_quit(DISARM_DEADLINE_S)
+        self.fleet.wait_for_quit(DISARM_DEADLINE_S)
         self.fleet.close()
 
 

@@ -19,7 +19,7 @@ from stressor.engine.recover_crew import Crew, StepEnded, judge, script
 from stressor.errors import RemoteError
 from stressor.model import Host
 from stressor.probes import played
-from stressor.remote.base import Completed, Outcome, TimedOut, Unreachable, UnreachableReason
+from stressor.remote.base import CommandOutcome, Completed, TimedOut, Unreachable, UnreachableReason
 
 SCHEMA = 1
 VALID_S = 600.0
@@ -37,7 +37,7 @@ mkdir -p -m 0700 "${1%/*}" && printf %s "$2" | base64 -d >"$1.new.$$" &&
     [ "$(wc -c <"$1.new.$$")" -eq "$3" ] && chmod 0700 "$1.new.$$" && mv -f "$1.new.$$" "$1"
 """
 """Installs the recovery script. base64 keeps Ansible from treating any of it as a template."""
-Told = Mapping[str, Mapping[str, Outcome]]
+Told = Mapping[str, Mapping[str, CommandOutcome]]
 """Command outcomes by host and command name."""
 Play = Callable[[str, Mapping[str, str], int, float], str]
 """Runs a playbook, given its name, variables, forks and timeout, and returns a one-line summary. The answers are
@@ -104,7 +104,7 @@ def told(text: str) -> Told:
     return {host: {name: _outcome(host, one) for name, one in answers.items()} for host, answers in hosts.items()}
 
 
-def _outcome(host: str, said: Mapping[str, object]) -> Outcome:
+def _outcome(host: str, said: Mapping[str, object]) -> CommandOutcome:
     """Convert a registered result of Ansible's `raw` module. A missing exit code counts as a timeout."""
     why = str(said.get("msg") or "")
     if said.get("unreachable"):
@@ -144,13 +144,13 @@ def _named(hosts: Mapping[str, Mapping[str, str]]) -> dict[str, str | None]:
     return {host: one.get("etcd_data_dir") or None for host, one in (known or hosts).items()}
 
 
-def _member(host: str, answers: Mapping[str, Outcome], data_dir: str | None) -> MemberFacts:
+def _member(host: str, answers: Mapping[str, CommandOutcome], data_dir: str | None) -> MemberFacts:
     texts, problems = _heard(answers)
     missing = () if answers else ("the playbook returned no output for this host",)
     return played.member(host, texts, (*problems, *missing), data_dir)
 
 
-def _heard(answers: Mapping[str, Outcome]) -> tuple[dict[str, str], tuple[str, ...]]:
+def _heard(answers: Mapping[str, CommandOutcome]) -> tuple[dict[str, str], tuple[str, ...]]:
     """Return each query's output, which may be partial, and the connection errors."""
     texts, problems = dict[str, str](), dict[str, None]()
     for name, one in answers.items():
@@ -223,7 +223,7 @@ class PlayedCrew:
         self.here.close()
 
 
-def _of(answers: Told, step: Step, ending: str) -> Outcome:
+def _of(answers: Told, step: Step, ending: str) -> CommandOutcome:
     """Return the step's outcome, or else the script upload's failure, or else the playbook's summary.
 
     In the last case it is unknown whether the step ran.

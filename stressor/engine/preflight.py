@@ -31,19 +31,19 @@ from stressor.engine.doors import SshProbe, SshProbeCache
 from stressor.engine.keys import has_locked_key
 from stressor.engine.turns import Turns
 from stressor.guard import protocol
-from stressor.guard.limits import limit_words
-from stressor.guard.script import guard_argv
+from stressor.guard.limits import format_limit_args
+from stressor.guard.script import build_guard_command
 from stressor.model import Host, Route, Transport, TripLimit
 from stressor.remote.base import (
+    CommandOutcome,
     Completed,
-    Outcome,
     Remote,
     TimedOut,
     Unreachable,
     UnreachableReason,
 )
-from stressor.remote.command import begun, last_line, own_output
-from stressor.remote.knock import knock
+from stressor.remote.command import extract_command_output, get_last_line, wrap_with_begin_marker
+from stressor.remote.knock import probe_ssh_banner
 
 SCRIPT_DEADLINE_S = 8.0
 """Deadline for one script."""
@@ -87,7 +87,9 @@ class HostBudget:
         self.remaining_s -= took_s
         return outcome, took_s
 
-    def run(self, remote: Remote, argv: tuple[str, ...], max_s: float, stdin: bytes = b"") -> tuple[Outcome, float]:
+    def run(
+        self, remote: Remote, argv: tuple[str, ...], max_s: float, stdin: bytes = b""
+    ) -> tuple[CommandOutcome, float]:
         """Run `argv` on the host and return the outcome and duration. Nothing is sent once the time is used up."""
         if self.remaining_s <= 0.0:
             return TimedOut(remote.host.name, 0.0), 0.0
@@ -122,7 +124,7 @@ class HostInspector:
     disposable: bool = False
     limits: tuple[TripLimit, ...] = ()
     extra_checks: tuple[HostCheck, ...] = ()
-    probe: SshProbe = knock
+    probe: SshProbe = probe_ssh_banner
     unix_s: Clock = time.time
     now_s: Clock = time.monotonic
     login_slots: Turns = field(default_factory=lambda: Turns(MAX_CONCURRENT_LOGINS, LOGIN_SLOT_TIMEOUT_S))
@@ -260,8 +262,8 @@ def _time_sudo(remote: Remote, attempt: login.LoginAttempt, budget: HostBudget) 
     return replace(attempt, reason=UnreachableReason.SUDO.value if refused else _describe_outcome(outcome))
 
 
-def _is_limits_ack(message: protocol.Message) -> TypeGuard[protocol.Ack]:
-    return isinstance(message, protocol.Ack) and message.verb == "limits"
+def _is_limits_ack(message: protocol.GuardMessage) -> TypeGuard[protocol.Ack]:
+    return isinstance(message, protocol.Ack) and message.command == "limits"
 
 
 @dataclass(frozen=True, slots=True)
@@ -290,16 +292,16 @@ class HostSession:
 
     def _test_guard(self) -> tuple[CheckFinding, ...]:
         """Start a guard as a run does, ask which limits it can enforce, and stop it."""
-        limits = " ".join(limit_words(self.inspector.limits, self.host.etcd_metrics_url))
+        limits = " ".join(format_limit_args(self.inspector.limits, self.host.etcd_metrics_url))
         host, commands = self.host.name, f"1 beat\n3 limits {limits}\n2 quit\n".encode()
-        outcome, took_s = self._run_as_root(guard_argv(), SCRIPT_DEADLINE_S, commands)
+        outcome, took_s = self._run_as_root(build_guard_command(), SCRIPT_DEADLINE_S, commands)
         if not isinstance(outcome, Completed):
             return guard_trip.check_guard_start(host, False, took_s, _describe_outcome(outcome))
         lines = outcome.stdout.decode("utf-8", "replace").splitlines()
-        messages = [protocol.parse(line) for line in lines]
+        messages = [protocol.parse_guard_line(line) for line in lines]
         limit_facts = tuple(fact for message in messages if _is_limits_ack(message) for fact in message.facts)
         messages = [message for message in messages if not _is_limits_ack(message)]
-        expected = [protocol.Refusal(1, "beat", "not-armed"), protocol.Ack(2, "quit")]
+        expected = [protocol.GuardRefusal(1, "beat", "not-armed"), protocol.Ack(2, "quit")]
         problem = f"output: {' | '.join(lines)[:60] or 'none'} (exit {outcome.returncode})"
         return guard_trip.check_guard_start(host, messages == expected, took_s, problem, limit_facts)
 
@@ -360,16 +362,16 @@ class HostSession:
         problem = "" if isinstance(outcome, Completed) else _describe_outcome(outcome)
         return ScriptOutput(self.host.name, stdout, sent_unix_s, received_unix_s, problem)
 
-    def _run_as_root(self, argv: tuple[str, ...], max_s: float, stdin: bytes = b"") -> tuple[Outcome, float]:
+    def _run_as_root(self, argv: tuple[str, ...], max_s: float, stdin: bytes = b"") -> tuple[CommandOutcome, float]:
         """Run a command as root, discarding any output from sudo itself."""
         if not self.host.become:
             return self.budget.run(self.remote, argv, max_s, stdin)
-        outcome, took_s = self.budget.run(self.remote, begun(self.host, argv), max_s, stdin)
+        outcome, took_s = self.budget.run(self.remote, wrap_with_begin_marker(self.host, argv), max_s, stdin)
         if isinstance(outcome, Unreachable):
             return outcome, took_s
-        stdout = own_output(outcome.stdout)
+        stdout = extract_command_output(outcome.stdout)
         if stdout is None and isinstance(outcome, Completed):
-            detail = last_line(outcome.stderr)
+            detail = get_last_line(outcome.stderr)
             return Unreachable(self.host.name, UnreachableReason.SUDO, detail), took_s
         return replace(outcome, stdout=stdout or b""), took_s
 
@@ -406,7 +408,7 @@ def count_hosts_behind_jumps(hosts: Sequence[Host]) -> dict[Host, int]:
     return {jump: len(behind[endpoint]) for endpoint, jump in jumps.items()}
 
 
-def _describe_outcome(outcome: Outcome) -> str:
+def _describe_outcome(outcome: CommandOutcome) -> str:
     if isinstance(outcome, Unreachable):
         return outcome.reason.value
     if isinstance(outcome, TimedOut):

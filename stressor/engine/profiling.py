@@ -24,7 +24,7 @@ from stressor.model import Host, Role
 from stressor.probes import port_owner
 from stressor.profiles.components import Component, Problem, refusal
 from stressor.profiles.wire import MOST_GZIP_BYTES
-from stressor.remote.base import Completed, Outcome, Remote, Stream, TimedOut, Unreachable
+from stressor.remote.base import CommandOutcome, Completed, Remote, Stream, TimedOut, Unreachable
 from stressor.remote.deadline import Deadline
 from stressor.remote.endpoint import Endpoint, Files, ask
 from stressor.remote.http import HttpAnswer, get
@@ -233,7 +233,7 @@ class Recorder:
             stream.close()
 
     @contextmanager
-    def _inside(self, host: Host, argv: Sequence[str]) -> Iterator[tuple[Remote, Outcome]]:
+    def _inside(self, host: Host, argv: Sequence[str]) -> Iterator[tuple[Remote, CommandOutcome]]:
         """Connect on the first route that works, or else the last one, and yield the outcome of `argv`."""
         remote = self.connect(host, 0)
         outcome = remote.run(argv, deadline_s=LOGIN_S)
@@ -249,7 +249,7 @@ class Recorder:
             remote.close()
 
 
-def _rows(outcome: Outcome) -> str:
+def _rows(outcome: CommandOutcome) -> str:
     """Return the host's listening sockets as /proc/net/tcp rows."""
     if not isinstance(outcome, Completed):
         raise _unreached(outcome)
@@ -271,7 +271,7 @@ def _profile(component: Component, status: int, body: bytes) -> bytes:
     return body
 
 
-def _unreached(outcome: Outcome) -> _NoProfile:
+def _unreached(outcome: CommandOutcome) -> _NoProfile:
     if isinstance(outcome, Unreachable):
         return _NoProfile(Problem(f"unreachable: {outcome.reason}: {outcome.detail}"))
     return _NoProfile(Problem("SSH timed out"))

@@ -9,7 +9,7 @@ from typing import Any
 from stressor.core.nodes import match_nodes
 from stressor.core.psi_status import Kubelet, Status, Support, judge
 from stressor.engine import cadvisor
-from stressor.engine.dialling import Handshakes
+from stressor.engine.dialling import HandshakeLimiter
 from stressor.errors import KubeError
 from stressor.kube.base import Kube, NodeFacts
 from stressor.model import Host
@@ -17,7 +17,7 @@ from stressor.probes import psi_support
 from stressor.probes.cadvisor import CadvisorPage
 from stressor.remote.base import Completed, Remote, Unreachable
 from stressor.remote.deadline import Deadline
-from stressor.remote.gate import Gated
+from stressor.remote.gate import HandshakeLimited
 
 AT_ONCE = 16
 HOST_DEADLINE_S = 15.0
@@ -32,7 +32,7 @@ def statuses(hosts: Sequence[Host], connect: Connect, kube: Kube | str, deadline
     `kube` is the API, or the reason why it is unavailable. Hosts and API are queried in parallel, each within
     `deadline_s` in total.
     """
-    ask = partial(_support, connect, Handshakes(), Deadline.after(deadline_s))
+    ask = partial(_support, connect, HandshakeLimiter(), Deadline.after(deadline_s))
     with ThreadPoolExecutor(AT_ONCE, thread_name_prefix="psi") as pool:
         told = pool.submit(kubelets, hosts, kube, deadline_s)
         support = list(pool.map(ask, hosts))
@@ -40,14 +40,14 @@ def statuses(hosts: Sequence[Host], connect: Connect, kube: Kube | str, deadline
     return tuple(judge(host.name, own, known[host.name]) for host, own in zip(hosts, support, strict=True))
 
 
-def _support(connect: Connect, handshakes: Handshakes, end: Deadline, host: Host) -> Support | str:
+def _support(connect: Connect, handshakes: HandshakeLimiter, end: Deadline, host: Host) -> Support | str:
     """Use the first route that reaches the host."""
     if end.passed():
         return cadvisor.NO_TIME
     for route in range(max(len(host.routes), 1)):
         with closing(connect(host, route)) as remote:
-            if isinstance(remote, Gated):
-                remote.turn = handshakes.turn
+            if isinstance(remote, HandshakeLimited):
+                remote.handshake_slot = handshakes.hold_slot
             outcome = remote.run(psi_support.argv(), deadline_s=min(end.remaining_s(), HOST_DEADLINE_S))
         if not isinstance(outcome, Unreachable) or end.passed():
             break

@@ -11,67 +11,67 @@ from dataclasses import dataclass, replace
 
 from stressor.model import Host, Route, Transport
 from stressor.remote.base import UnreachableReason as Why
-from stressor.remote.fallback import FALLS_BACK
+from stressor.remote.fallback import FALLBACK_REASONS
 
-AROUND = frozenset({Why.SILENT, Why.REFUSED, Why.NO_ROUTE, Why.LOST, Why.FORBIDDEN})
+DETOUR_REASONS = frozenset({Why.SILENT, Why.REFUSED, Why.NO_ROUTE, Why.LOST, Why.FORBIDDEN})
 """Failures that may lie on the network path. A refused login would fail on any path and add to sshd's penalties."""
-DETOURS = 3
+MAX_DETOURS = 3
 """Detours per attempt. A dead host must cost the others little, and its direct routes are retried only afterwards."""
 
 
 @dataclass(frozen=True, slots=True)
-class Way:
+class RouteCandidate:
     """A route and transport to try for `inventory_host`. `host` and the index `route` are what is dialled.
 
     `via` names the jump host of a detour. `fallback_reason` is why paramiko failed.
     """
 
-    of: Host
+    inventory_host: Host
     host: Host
     route: int
-    over: str = ""
-    fell_back: str = ""
+    via: str = ""
+    fallback_reason: str = ""
 
-    def alone(self) -> Host:
+    def to_single_route_host(self) -> Host:
         """Return the host with only this route."""
         return replace(self.host, routes=self.host.routes[self.route : self.route + 1])
 
-    def note(self) -> str:
+    def describe_route(self) -> str:
         """Describe how this differs from the first route and configured transport, or return ""."""
-        words = [f"via jump host {self.over}"] if self.over else []
-        if self.route and not self.over:
-            words.append(f"via route {self.route + 1}, {self.host.routes[self.route].address}")
-        if self.host.transport is not self.of.transport:
-            words.append(f"using {self.host.transport}")
-        return ", ".join(words)
+        parts = [f"via jump host {self.via}"] if self.via else []
+        if self.route and not self.via:
+            parts.append(f"via route {self.route + 1}, {self.host.routes[self.route].address}")
+        if self.host.transport is not self.inventory_host.transport:
+            parts.append(f"using {self.host.transport}")
+        return ", ".join(parts)
 
-    def facts(self) -> tuple[str, ...]:
+    def list_facts(self) -> tuple[str, ...]:
         """Return the transport, route and fallback reason for the journal."""
         if self.host.transport is Transport.LOCAL:
             return ("transport=local",)
-        found = (f"transport={self.host.transport}", f"route={self.route + 1}")
-        return (*found, f"fell-back={self.fell_back}") if self.fell_back else found
+        route_facts = (f"transport={self.host.transport}", f"route={self.route + 1}")
+        return (*route_facts, f"fell-back={self.fallback_reason}") if self.fallback_reason else route_facts
 
 
-def own_ways(host: Host, proven: Way | None = None) -> tuple[Way, ...]:
+def list_direct_routes(host: Host, known_good: RouteCandidate | None = None) -> tuple[RouteCandidate, ...]:
     """Return the host's configured routes in order. A known working route comes first, unless it is a detour."""
-    plain = tuple(Way(host, host, route) for route in range(len(host.routes)))
-    if proven is None or proven.of != host:
-        return plain
-    if proven.over:
-        return (*plain, proven)
-    return (proven, *(way for way in plain if way.route != proven.route))
+    configured = tuple(RouteCandidate(host, host, route) for route in range(len(host.routes)))
+    if known_good is None or known_good.inventory_host != host:
+        return configured
+    if known_good.via:
+        return (*configured, known_good)
+    return (known_good, *(candidate for candidate in configured if candidate.route != known_good.route))
 
 
-def twin(way: Way, reason: Why) -> Way | None:
+def get_openssh_fallback(candidate: RouteCandidate, reason: Why) -> RouteCandidate | None:
     """Return the same route over OpenSSH, if OpenSSH may avoid paramiko's failure."""
-    if way.over or way.host.transport is not Transport.PARAMIKO or reason not in FALLS_BACK:
+    if candidate.via or candidate.host.transport is not Transport.PARAMIKO or reason not in FALLBACK_REASONS:
         return None
-    host = replace(way.host, transport=Transport.OPENSSH)
-    return replace(way, host=host, fell_back=reason.value)
+    host = replace(candidate.host, transport=Transport.OPENSSH)
+    return replace(candidate, host=host, fallback_reason=reason.value)
 
 
-def detours(host: Host, answered: Sequence[Way], attempt: int) -> tuple[Way, ...]:
+def list_detours(host: Host, responsive: Sequence[RouteCandidate], attempt: int) -> tuple[RouteCandidate, ...]:
     """Return up to MAX_DETOURS routes to `host` through responsive hosts.
 
     The choice rotates by host name, to spread the load, and by `attempt` (from 1), so that retries use other hosts. The
@@ -79,60 +79,60 @@ def detours(host: Host, answered: Sequence[Way], attempt: int) -> tuple[Way, ...
     """
     if host.transport is Transport.LOCAL:
         return ()
-    others = [way for way in answered if _leads(way, host)]
-    pairs = [(way, end) for end in _ends(host) for way in others]
+    others = [candidate for candidate in responsive if _is_usable_jump_host(candidate, host)]
+    pairs = [(candidate, endpoint) for endpoint in _list_endpoints(host) for candidate in others]
     if not pairs:
         return ()
-    first = zlib.crc32(host.name.encode()) + (attempt - 1) * DETOURS
-    chosen = dict.fromkeys((first + step) % len(pairs) for step in range(DETOURS))
-    return tuple(_detour(host, *pairs[at]) for at in chosen)
+    first = zlib.crc32(host.name.encode()) + (attempt - 1) * MAX_DETOURS
+    chosen = dict.fromkeys((first + step) % len(pairs) for step in range(MAX_DETOURS))
+    return tuple(_build_detour(host, *pairs[index]) for index in chosen)
 
 
-def _leads(way: Way, host: Host) -> bool:
+def _is_usable_jump_host(candidate: RouteCandidate, host: Host) -> bool:
     """Return whether this route's host can be a jump host for `host`. Detours are never chained."""
-    same = way.of.name == host.name
-    return not (same or way.over or way.host.transport is Transport.LOCAL)
+    same = candidate.inventory_host.name == host.name
+    return not (same or candidate.via or candidate.host.transport is Transport.LOCAL)
 
 
-def _ends(host: Host) -> tuple[Route, ...]:
+def _list_endpoints(host: Host) -> tuple[Route, ...]:
     """Return the host's distinct endpoints, without their jump hosts."""
     return tuple(dict.fromkeys(replace(route, jumps=()) for route in host.routes))
 
 
-def _detour(host: Host, way: Way, end: Route) -> Way:
-    last = way.host.routes[way.route]
+def _build_detour(host: Host, candidate: RouteCandidate, endpoint: Route) -> RouteCandidate:
+    last = candidate.host.routes[candidate.route]
     jumps = (*last.jumps, replace(last, jumps=()))
     # Keep the transport that worked for the jump host.
-    fallen = way.host.transport is Transport.OPENSSH
-    transport = Transport.OPENSSH if fallen else host.transport
-    routes = (*host.routes, replace(end, jumps=jumps))
+    uses_openssh = candidate.host.transport is Transport.OPENSSH
+    transport = Transport.OPENSSH if uses_openssh else host.transport
+    routes = (*host.routes, replace(endpoint, jumps=jumps))
     dialled = replace(host, routes=routes, transport=transport)
-    return Way(host, dialled, len(host.routes), over=way.of.name)
+    return RouteCandidate(host, dialled, len(host.routes), via=candidate.inventory_host.name)
 
 
-class Reach:
+class RouteCache:
     """Remembers the last working route of each host. Thread-safe."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
-        self._ways: dict[str, Way] = {}
+        self._routes: dict[str, RouteCandidate] = {}
 
-    def answered(self) -> tuple[Way, ...]:
+    def list_working_routes(self) -> tuple[RouteCandidate, ...]:
         """Return each host's last working route, in order of first success."""
         with self._lock:
-            return tuple(self._ways.values())
+            return tuple(self._routes.values())
 
-    def proven(self, host: Host) -> Way | None:
+    def get_working_route(self, host: Host) -> RouteCandidate | None:
         """Return the last working route, or None if there is none or the host's settings have changed."""
         with self._lock:
-            way = self._ways.get(host.name)
-        return way if way is not None and way.of == host else None
+            candidate = self._routes.get(host.name)
+        return candidate if candidate is not None and candidate.inventory_host == host else None
 
-    def worked(self, way: Way) -> None:
+    def record_success(self, candidate: RouteCandidate) -> None:
         with self._lock:
-            self._ways[way.of.name] = way
+            self._routes[candidate.inventory_host.name] = candidate
 
-    def failed(self, host: Host) -> None:
+    def record_failure(self, host: Host) -> None:
         """Forget the host's route, so that it is no longer used for detours."""
         with self._lock:
-            self._ways.pop(host.name, None)
+            self._routes.pop(host.name, None)

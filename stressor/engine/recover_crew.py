@@ -13,10 +13,10 @@ from typing import Protocol, assert_never
 
 from stressor import wire
 from stressor.core.ladder import Action, Step
-from stressor.engine.dialling import in_thread
+from stressor.engine.dialling import try_start_thread
 from stressor.model import Host, Transport
-from stressor.remote.base import Completed, Outcome, Remote, TimedOut, Unreachable
-from stressor.remote.command import last_line
+from stressor.remote.base import CommandOutcome, Completed, Remote, TimedOut, Unreachable
+from stressor.remote.command import get_last_line
 from stressor.remote.deadline import now_s
 
 HERE = Host("", (), transport=Transport.LOCAL)
@@ -96,7 +96,7 @@ class Crew:
         answers: queue.SimpleQueue[tuple[int, StepEnded]] = queue.SimpleQueue()
         for number, step in enumerate(steps):
             work = partial(self._answered, answers, number, step, left_s)
-            if not in_thread(work, f"recover-{step.host}"):
+            if not try_start_thread(work, f"recover-{step.host}"):
                 work()
         ended: dict[int, StepEnded] = {}
         limit_s = max((min(step.limit_s, left_s) for step in steps), default=0.0)
@@ -160,7 +160,7 @@ class Crew:
             return StepEnded(step.host, step.action, StepState.UNREACHABLE, told)
         return judge(step, remote.run(step.argv, deadline_s=limit_s))
 
-    def _carry(self, remote: Remote) -> Outcome | None:
+    def _carry(self, remote: Remote) -> CommandOutcome | None:
         """Upload the script. Return the failed outcome, or None on success."""
         folder = self._path.rpartition("/")[0]
         made = remote.run(("mkdir", "-p", "-m", "0700", folder), deadline_s=CARRY_S)
@@ -176,11 +176,11 @@ class Crew:
             remote.close()
 
 
-def _well(outcome: Outcome) -> bool:
+def _well(outcome: CommandOutcome) -> bool:
     return isinstance(outcome, Completed) and outcome.returncode == 0
 
 
-def judge(step: Step, outcome: Outcome) -> StepEnded:
+def judge(step: Step, outcome: CommandOutcome) -> StepEnded:
     """Convert a command outcome into a step result."""
     match outcome:
         case Completed():
@@ -201,12 +201,12 @@ def _word(step: Step, outcome: Completed) -> tuple[StepState, str]:
     if step.action in (Action.ABORT, Action.SNAPSHOT):
         if outcome.returncode == 0:
             return StepState.DONE, "exit 0"
-        why = last_line(outcome.stderr)
+        why = get_last_line(outcome.stderr)
         return StepState.FAILED, f"exit {outcome.returncode}{f': {why}' if why else ''}"
-    said = last_line(outcome.stdout)
+    said = get_last_line(outcome.stdout)
     start = f"{_PREFIX} {step.argv[3]} {step.action} "
     if not said.startswith(start):
-        told = last_line(outcome.stderr) or "no output"
+        told = get_last_line(outcome.stderr) or "no output"
         return StepState.UNKNOWN, f"exit {outcome.returncode}: {told}"
     word = said.removeprefix(start)
     state, _, detail = word.partition(" ")

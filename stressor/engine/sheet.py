@@ -3,7 +3,7 @@ from collections.abc import Callable
 from dataclasses import replace
 from typing import Any
 
-from stressor.engine.dialling import in_thread
+from stressor.engine.dialling import try_start_thread
 from stressor.probes.member_facts import Answers
 from stressor.remote.deadline import Deadline
 
@@ -59,6 +59,6 @@ class Sheet:
             finally:
                 done.set()
 
-        if not in_thread(work, "diagnose"):
+        if not try_start_thread(work, "diagnose"):
             work()
         return done

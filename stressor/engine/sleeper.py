@@ -9,7 +9,7 @@ from enum import StrEnum
 
 from stressor.checks.base import parse_facts, script_argv
 from stressor.model import Host
-from stressor.remote.base import Completed, Outcome, Remote, TimedOut, Unreachable
+from stressor.remote.base import CommandOutcome, Completed, Remote, TimedOut, Unreachable
 
 SLEEP_S = 60
 """Longer than the slowest path from a drill's first canary to its kill."""
@@ -128,7 +128,7 @@ def _ask(remote: Remote, argv: tuple[str, ...]) -> dict[str, str]:
     return {key: facts.one(key) or "" for key in facts.values}
 
 
-def _words(outcome: Outcome) -> str:
+def _words(outcome: CommandOutcome) -> str:
     match outcome:
         case TimedOut():
             return f"no answer within {outcome.after_s:.0f} s"

@@ -26,7 +26,7 @@ from stressor.model import Host
 from stressor.probes import etcd_snapshot
 from stressor.probes.etcd_snapshot import Piece, could_be, piece
 from stressor.remote.base import Completed, Remote
-from stressor.remote.command import last_line
+from stressor.remote.command import get_last_line
 from stressor.remote.endpoint import Endpoint, ask_for_lines
 from stressor.remote.local import LocalRemote
 from stressor.system import exists
@@ -149,7 +149,7 @@ class Taker:
             said = json.loads(outcome.stdout)
             return int(said["revision"]), int(said["totalKey"])
         except (ValueError, KeyError, TypeError) as error:
-            told = last_line(outcome.stderr) or f"exit {outcome.returncode}"
+            told = get_last_line(outcome.stderr) or f"exit {outcome.returncode}"
             raise NoSnapshot(f"etcdutl rejects the snapshot: {told}") from error
 
 

@@ -19,7 +19,7 @@ from stressor.core.schedule import START_MARGIN_S, load_bounds_unix_s
 from stressor.core.taints import list_tolerations
 from stressor.core.write_capacity import is_gateway_client
 from stressor.engine.clock import Clock
-from stressor.engine.dialling import NO_THREAD, in_thread
+from stressor.engine.dialling import NO_THREAD, try_start_thread
 from stressor.engine.loop import EventQueue
 from stressor.errors import KubeError
 from stressor.kube.base import Kube, KubeRefused, PodFacts
@@ -55,7 +55,7 @@ class Synced(Protocol):
 class Answering(Protocol):
     """`round_trip` returns the hosts whose guards did not answer in time."""
 
-    def round_trip(self, hosts: tuple[str, ...], deadline_s: float) -> tuple[str, ...]: ...
+    def find_unresponsive_hosts(self, hosts: tuple[str, ...], deadline_s: float) -> tuple[str, ...]: ...
 
 
 class OnHosts(Protocol):
@@ -103,7 +103,7 @@ class Starter:
     def start(self, effect: fx.StartLoad) -> None:
         """Start the step's load in a thread."""
         self.idle.clear()
-        if not in_thread(partial(self._run, effect), "start"):
+        if not try_start_thread(partial(self._run, effect), "start"):
             self.idle.set()
             self.events.put(self._dropped(effect, NO_THREAD, 0))
 
@@ -154,7 +154,7 @@ class Starter:
         self._halt()
 
     def _guarded(self) -> None:
-        silent = self.guards.round_trip(self.plan.guarded, START_AGE_LIMIT_S)
+        silent = self.guards.find_unresponsive_hosts(self.plan.guarded, START_AGE_LIMIT_S)
         if silent:
             raise Dropped(f"the guard of {', '.join(silent)} did not answer")
 

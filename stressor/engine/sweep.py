@@ -4,18 +4,18 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from functools import partial
 
-from stressor.engine.abort import ColdKiller
-from stressor.engine.dialling import in_thread, retry_after_s
+from stressor.engine.abort import SshKiller
+from stressor.engine.dialling import compute_retry_delay_s, try_start_thread
 from stressor.model import PROVEN, Host, HostProof
 
-THREADS_EACH = 4
+THREADS_PER_LOGIN = 4
 """Threads per login: one each for the host, the route, the call and the connection."""
-SHORT_S = 0.5
+THREAD_RETRY_S = 0.5
 """Retry interval when no thread could be started."""
 
 
 @dataclass(frozen=True, slots=True)
-class Line:
+class KillProgress:
     """The result of one attempt on one host. `last` means that no retry follows."""
 
     at_s: float
@@ -26,7 +26,7 @@ class Line:
 
 
 @dataclass(frozen=True, slots=True)
-class _Try:
+class _ScheduledAttempt:
     """A scheduled attempt. It holds no thread while it waits, so dead hosts cannot starve the others of threads."""
 
     host: Host
@@ -34,76 +34,80 @@ class _Try:
     due_s: float = 0.0
 
 
-_Said = tuple[Line, _Try | None]
+_AttemptReport = tuple[KillProgress, _ScheduledAttempt | None]
 
 
 @dataclass(frozen=True, slots=True)
-class Sweep:
+class ClusterKiller:
     """Kills on all hosts and retries until each is proven clean or the budget expires.
 
     `now_s` returns seconds since the abort began. `jitter` returns a value in [0, 1).
     """
 
-    killer: ColdKiller
+    killer: SshKiller
     now_s: Callable[[], float]
-    pause: Callable[[float], None]
+    sleep: Callable[[float], None]
     budget_s: float
-    chance: Callable[[], float] = random.random
+    jitter: Callable[[], float] = random.random
 
-    def run(self, hosts: tuple[Host, ...], run: str, reason: str, left_s: float | None) -> Iterator[Line]:
+    def run(self, hosts: tuple[Host, ...], run: str, reason: str, left_s: float | None) -> Iterator[KillProgress]:
         """Kill on all hosts concurrently, as far as threads are available, and yield results as they arrive.
 
         Hosts that are unfinished when the budget expires get no result with `last` set. Their state is unknown.
         """
-        said: queue.SimpleQueue[_Said] = queue.SimpleQueue()
-        waiting, busy, most = [_Try(host) for host in hosts], 0, len(hosts)
+        results: queue.SimpleQueue[_AttemptReport] = queue.SimpleQueue()
+        waiting, busy, max_concurrent = [_ScheduledAttempt(host) for host in hosts], 0, len(hosts)
         while waiting or busy:
-            for one in self._due(waiting)[: most - busy]:
-                work = partial(self._try, one, run, reason, left_s, said.put)
-                if not in_thread(work, one.host.name):
-                    most = max(1, busy // THREADS_EACH)
+            for scheduled in self._list_due_attempts(waiting)[: max_concurrent - busy]:
+                work = partial(self._run_attempt, scheduled, run, reason, left_s, results.put)
+                if not try_start_thread(work, scheduled.host.name):
+                    max_concurrent = max(1, busy // THREADS_PER_LOGIN)
                     break
-                waiting.remove(one)
+                waiting.remove(scheduled)
                 busy += 1
-            heard = self._hear(said, waiting, busy)
-            if heard is None and self.now_s() > self.budget_s:
+            report = self._wait_for_result(results, waiting, busy)
+            if report is None and self.now_s() > self.budget_s:
                 return
-            if heard is not None:
-                line, again = heard
+            if report is not None:
+                progress, retry = report
                 busy -= 1
-                waiting += [again] if again is not None else []
-                yield line
+                waiting += [retry] if retry is not None else []
+                yield progress
 
-    def _due(self, waiting: list[_Try]) -> list[_Try]:
+    def _list_due_attempts(self, waiting: list[_ScheduledAttempt]) -> list[_ScheduledAttempt]:
         """Return the attempts that are due, hosts with the fewest attempts first."""
         now_s = self.now_s()
-        return sorted((one for one in waiting if one.due_s <= now_s), key=lambda one: one.attempt)
+        return sorted(
+            (scheduled for scheduled in waiting if scheduled.due_s <= now_s), key=lambda scheduled: scheduled.attempt
+        )
 
-    def _hear(self, said: "queue.SimpleQueue[_Said]", waiting: list[_Try], busy: int) -> _Said | None:
+    def _wait_for_result(
+        self, results: "queue.SimpleQueue[_AttemptReport]", waiting: list[_ScheduledAttempt], busy: int
+    ) -> _AttemptReport | None:
         """Return the next result, or None when another attempt is due or the budget has expired."""
         now_s = self.now_s()
-        dues_s = [one.due_s - now_s if one.due_s > now_s else SHORT_S for one in waiting]
+        dues_s = [scheduled.due_s - now_s if scheduled.due_s > now_s else THREAD_RETRY_S for scheduled in waiting]
         wait_s = max(0.01, min([self.budget_s - now_s, *dues_s]))
         if not busy:
-            self.pause(wait_s)
+            self.sleep(wait_s)
             return None
         try:
-            return said.get(timeout=wait_s)
+            return results.get(timeout=wait_s)
         except queue.Empty:
             return None
 
-    def _try(
+    def _run_attempt(
         self,
-        one: _Try,
+        scheduled: _ScheduledAttempt,
         run: str,
         reason: str,
         left_s: float | None,
-        say: Callable[[_Said], None],
+        on_result: Callable[[_AttemptReport], None],
     ) -> None:
         started_s = self.now_s()
-        killed = self.killer.try_kill(one.host, run, reason, left_s, one.attempt)
+        result = self.killer.try_kill(scheduled.host, run, reason, left_s, scheduled.attempt)
         now_s = self.now_s()
-        due_s = now_s + retry_after_s(killed.reasons, one.attempt, self.chance())
-        last = killed.proof.state in PROVEN or killed.final or due_s > self.budget_s
-        again = None if last else _Try(one.host, one.attempt + 1, due_s)
-        say((Line(now_s, killed.proof, one.attempt, last, started_s), again))
+        due_s = now_s + compute_retry_delay_s(result.reasons, scheduled.attempt, self.jitter())
+        last = result.proof.state in PROVEN or result.final or due_s > self.budget_s
+        retry = None if last else _ScheduledAttempt(scheduled.host, scheduled.attempt + 1, due_s)
+        on_result((KillProgress(now_s, result.proof, scheduled.attempt, last, started_s), retry))

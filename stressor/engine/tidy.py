@@ -6,7 +6,7 @@ Only names that contain the run ID are touched. Callers must first prove that th
 from stressor.model import Host
 from stressor.remote.base import Completed, Remote
 
-TIDY_DEADLINE_S = 15.0
+CLEANUP_DEADLINE_S = 15.0
 
 # Pause the late-start killer and let its scan finish before stopping its unit. With cgroup v1 in a container, systemd
 # gets no empty-cgroup notification, so a scan that outlived the loop left the unit "deactivating" for 90 s (measured in
@@ -35,13 +35,13 @@ exit "$left"
 """
 
 
-def tidy(remote: Remote, host: Host, run: str) -> str | None:
+def clean_up_host(remote: Remote, host: Host, run: str) -> str | None:
     """Remove the run's files and units from `host`. Return None on success, else the error."""
     argv = ("sh", "-c", _SCRIPT, "stressor-tidy", run, host.scratch_dir or "")
-    outcome = remote.run(argv, deadline_s=TIDY_DEADLINE_S)
+    outcome = remote.run(argv, deadline_s=CLEANUP_DEADLINE_S)
     if not isinstance(outcome, Completed):
         return f"{host.name}: cleanup failed ({type(outcome).__name__})"
     if outcome.returncode != 0:
-        said = outcome.stderr.decode("utf-8", "replace").strip()
-        return f"{host.name}: cleanup failed (exit {outcome.returncode}) {said}".rstrip()
+        stderr = outcome.stderr.decode("utf-8", "replace").strip()
+        return f"{host.name}: cleanup failed (exit {outcome.returncode}) {stderr}".rstrip()
     return None

@@ -13,13 +13,13 @@ from importlib.resources import files
 from stressor.model import StopReason
 
 STATE_DIR = "/run/stressor"
-_PIECES = (
+_SCRIPT_PARTS = (
     *("lib", "cgroups", "marks", "unseen", "proof", "kill"),
     *("arm", "protect", "limits", "sample", "worker", "guard", "main"),
 )
 
 
-class Shell(StrEnum):
+class GuardShell(StrEnum):
     """The shell that runs the guard. AUTO picks the best one on the host."""
 
     AUTO = "auto"
@@ -28,33 +28,33 @@ class Shell(StrEnum):
     DASH = "dash"
 
 
-def _piece(name: str) -> str:
+def _read_script_part(name: str) -> str:
     return files("stressor.guard").joinpath(f"{name}.sh").read_text(encoding="utf-8")
 
 
-def _without_comments(text: str) -> str:
+def _strip_comments(text: str) -> str:
     lines = (line for line in text.splitlines() if not line.lstrip().startswith("#"))
     return "\n".join(line for line in lines if line.strip())
 
 
 @cache
-def script_text(state_dir: str = STATE_DIR) -> str:
+def build_guard_script(state_dir: str = STATE_DIR) -> str:
     """Return the script without comments. Raises ValueError unless `state_dir` is a plain absolute path."""
     plain = state_dir.replace("/", "").replace("-", "").replace("_", "").replace(".", "")
     if not (state_dir.startswith("/") and plain.isascii() and plain.isalnum()):
         raise ValueError(f"not a plain absolute path: {state_dir!r}")
-    body = "\n".join(_without_comments(_piece(name)) for name in _PIECES)
+    body = "\n".join(_strip_comments(_read_script_part(name)) for name in _SCRIPT_PARTS)
     return f"#!/bin/sh\nBASE={state_dir}\n{body}\n"
 
 
 @cache
-def _launcher() -> str:
-    return _without_comments(_piece("launch"))
+def _read_launcher() -> str:
+    return _strip_comments(_read_script_part("launch"))
 
 
-def guard_argv(shell: Shell = Shell.AUTO, *, state_dir: str = STATE_DIR) -> tuple[str, ...]:
+def build_guard_command(shell: GuardShell = GuardShell.AUTO, *, state_dir: str = STATE_DIR) -> tuple[str, ...]:
     """Build the command for the resident guard, which speaks the protocol on stdin and stdout."""
-    return ("sh", "-c", _launcher(), "stressor-guard", shell.value, script_text(state_dir))
+    return ("sh", "-c", _read_launcher(), "stressor-guard", shell.value, build_guard_script(state_dir))
 
 
 def is_pod_uid(text: str) -> bool:
@@ -71,12 +71,12 @@ def build_unseen_args(pod_uids: Sequence[str], unverified_s: float) -> tuple[str
     return (*(f"pod={uid}" for uid in pod_uids), *hold)
 
 
-def kill_argv(
+def build_kill_command(
     run: str,
     reason: StopReason | str,
     left_s: float | None,
     *,
-    shell: Shell = Shell.AUTO,
+    shell: GuardShell = GuardShell.AUTO,
     state_dir: str = STATE_DIR,
 ) -> tuple[str, ...]:
     """Build the command for a one-shot kill of `run` ("all": every run).
@@ -84,6 +84,6 @@ def kill_argv(
     A detached loop then kills late-starting load for at least `left_s` (None: until the deadline stored on the host; 0:
     no loop). The command exits 0 for CLEAN or STOPPED, 2 for a usage error, else 4.
     """
-    text = script_text(state_dir)
-    head = ("sh", "-c", _launcher(), "stressor-kill", shell.value, text)
+    text = build_guard_script(state_dir)
+    head = ("sh", "-c", _read_launcher(), "stressor-kill", shell.value, text)
     return (*head, run, str(reason), "-" if left_s is None else f"{max(0.0, left_s):.2f}")

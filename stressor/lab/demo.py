@@ -23,7 +23,7 @@ from stressor import shipped
 from stressor.errors import ExitCode, StressorError
 from stressor.lab import places as p
 from stressor.lab.simulated import show
-from stressor.lifeline import state_dir
+from stressor.lifeline import get_state_dir
 
 SLOW_DISK_MS = 20
 """With 32 synced writers on a disk with 20 ms flushes, an etcd fsync exceeds the immediate gate's 0.5 s limit. Without
@@ -79,7 +79,7 @@ def demo(phases: Path, simulated: bool) -> None:
       stressor demo --simulated
     """
     if simulated:
-        show(state_dir(os.environ))
+        show(get_state_dir(os.environ))
         return
     began_s = time.monotonic()
     places = p.places()

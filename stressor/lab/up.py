@@ -253,7 +253,7 @@ def bring_up(places: p.Places, shape: Shape, say: Say) -> Record:
     ledger.update()
     _write_inventory(ledger, places, hosts, kit.load_image)
     # This is a new cluster with the old name, so forget the old cluster's identity.
-    known_clusters.file_of(places.state.parent, inventory.CLUSTER).unlink(missing_ok=True)
+    known_clusters.get_uid_path(places.state.parent, inventory.CLUSTER).unlink(missing_ok=True)
     _start(ledger, places, hosts, kit, say)
     ledger.update(phase="up")
     return ledger.record

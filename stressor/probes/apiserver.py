@@ -4,7 +4,7 @@ No response from /readyz means unknown rather than unready, because the network 
 fires its gate anyway.
 """
 
-from stressor.model import Sample, SignalSpec, Subject
+from stressor.model import Sample, SignalSpec, SignalSubject
 
 PERIOD_S = 2.0
 """Twice the 1 s polling interval, because a response may use its whole 1 s deadline and three slow ones may only mean a
@@ -13,11 +13,11 @@ busy local machine. The signal goes stale after 6 s."""
 SIGNALS = (
     SignalSpec(
         "apiserver_ready",
-        Subject.APISERVER,
+        SignalSubject.APISERVER,
         PERIOD_S,
         "1 if /readyz returned 200, 0 for any other status",
     ),
-    SignalSpec("apiserver_readyz_s", Subject.APISERVER, PERIOD_S, "response time of /readyz"),
+    SignalSpec("apiserver_readyz_s", SignalSubject.APISERVER, PERIOD_S, "response time of /readyz"),
 )
 
 # These statuses reject the request and say nothing about the server's health.

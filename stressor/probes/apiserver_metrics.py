@@ -20,7 +20,7 @@ from enum import StrEnum
 
 from stressor.core import histogram
 from stressor.core.histogram import Histogram, Window
-from stressor.model import Sample, SignalSpec, Subject
+from stressor.model import Sample, SignalSpec, SignalSubject
 from stressor.probes import etcd
 
 PERIOD_S = 15.0
@@ -54,7 +54,7 @@ class Figure(StrEnum):
 
 
 SIGNALS = tuple(
-    SignalSpec(name, Subject.APISERVER, PERIOD_S, meaning)
+    SignalSpec(name, SignalSubject.APISERVER, PERIOD_S, meaning)
     for name, meaning in (
         ("apiserver_read_p50_s", "median server-side read latency"),
         ("apiserver_read_p99_s", "99th percentile of read latency"),

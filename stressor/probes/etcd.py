@@ -11,7 +11,7 @@ from dataclasses import dataclass
 
 from stressor.core import histogram
 from stressor.core.histogram import Histogram, Window
-from stressor.model import Sample, SignalSpec, Subject
+from stressor.model import Sample, SignalSpec, SignalSubject
 
 _FSYNC = "etcd_disk_wal_fsync_duration_seconds"
 _WANTED = (
@@ -29,15 +29,15 @@ _RESIDENT = re.compile(rb"\nprocess_resident_memory_bytes (\S+)\r?\n")
 QUANTILE_MIN_COUNT = 100
 
 FSYNC_SIGNALS = (
-    SignalSpec("etcd_wal_fsync_slow_count", Subject.ETCD, 2.0, "fsyncs slower than half the election timeout"),
-    SignalSpec("etcd_wal_fsync_p99_s", Subject.ETCD, 2.0, "99th percentile of WAL fsync latency"),
-    SignalSpec("etcd_wal_fsync_mean_s", Subject.ETCD, 2.0, "mean WAL fsync latency"),
+    SignalSpec("etcd_wal_fsync_slow_count", SignalSubject.ETCD, 2.0, "fsyncs slower than half the election timeout"),
+    SignalSpec("etcd_wal_fsync_p99_s", SignalSubject.ETCD, 2.0, "99th percentile of WAL fsync latency"),
+    SignalSpec("etcd_wal_fsync_mean_s", SignalSubject.ETCD, 2.0, "mean WAL fsync latency"),
 )
 SIGNALS = (
     *FSYNC_SIGNALS,
-    SignalSpec("etcd_has_leader", Subject.ETCD, 2.0, "1 if the member has a leader, else 0"),
-    SignalSpec("etcd_is_leader", Subject.ETCD, 2.0, "1 if the member is the leader, else 0"),
-    SignalSpec("etcd_leader_changes_count", Subject.ETCD, 2.0, "leader changes seen in the window"),
+    SignalSpec("etcd_has_leader", SignalSubject.ETCD, 2.0, "1 if the member has a leader, else 0"),
+    SignalSpec("etcd_is_leader", SignalSubject.ETCD, 2.0, "1 if the member is the leader, else 0"),
+    SignalSpec("etcd_leader_changes_count", SignalSubject.ETCD, 2.0, "leader changes seen in the window"),
 )
 
 

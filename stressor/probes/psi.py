@@ -8,21 +8,21 @@ import re
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from stressor.model import Sample, SignalSpec, Subject
+from stressor.model import Sample, SignalSpec, SignalSubject
 
 SIGNALS = (
-    SignalSpec("psi_cpu_some_ratio", Subject.HOST, 1.0, "share of time in which a task waited for a CPU"),
-    SignalSpec("psi_io_some_ratio", Subject.HOST, 1.0, "share of time in which a task waited for I/O"),
-    SignalSpec("psi_io_full_ratio", Subject.HOST, 1.0, "share of time in which all tasks waited for I/O"),
+    SignalSpec("psi_cpu_some_ratio", SignalSubject.HOST, 1.0, "share of time in which a task waited for a CPU"),
+    SignalSpec("psi_io_some_ratio", SignalSubject.HOST, 1.0, "share of time in which a task waited for I/O"),
+    SignalSpec("psi_io_full_ratio", SignalSubject.HOST, 1.0, "share of time in which all tasks waited for I/O"),
     SignalSpec(
         "psi_memory_some_ratio",
-        Subject.HOST,
+        SignalSubject.HOST,
         1.0,
         "share of time in which a task waited for memory",
     ),
     SignalSpec(
         "psi_memory_full_ratio",
-        Subject.HOST,
+        SignalSubject.HOST,
         1.0,
         "share of time in which all tasks waited for memory",
     ),

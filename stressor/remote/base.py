@@ -61,7 +61,7 @@ class TimedOut:
     stdout: bytes = b""
 
 
-Outcome = Completed | Unreachable | TimedOut
+CommandOutcome = Completed | Unreachable | TimedOut
 
 
 class Channel(Protocol):
@@ -109,15 +109,15 @@ class Remote(Protocol):
     @property
     def host(self) -> Host: ...
 
-    def run(self, argv: Sequence[str], *, deadline_s: float, stdin: bytes = b"") -> Outcome:
+    def run(self, argv: Sequence[str], *, deadline_s: float, stdin: bytes = b"") -> CommandOutcome:
         """Run `argv`, wait for its end, collect its output (bounded to 8 MiB a stream)."""
         ...
 
-    def put(self, data: bytes, path: str, *, mode: int, deadline_s: float) -> Outcome:
+    def put(self, data: bytes, path: str, *, mode: int, deadline_s: float) -> CommandOutcome:
         """Write `data` to `path` atomically, with `mode`."""
         ...
 
-    def get(self, path: str, *, deadline_s: float) -> Outcome:
+    def get(self, path: str, *, deadline_s: float) -> CommandOutcome:
         """Return the file's content in `stdout`, or a non-zero return code with the error in `stderr`."""
         ...
 

@@ -11,15 +11,15 @@ from dataclasses import dataclass
 from typing import IO
 
 from stressor.errors import ChannelClosed
-from stressor.remote.command import BEGIN, Output
+from stressor.remote.command import BEGIN, OutputBuffer
 from stressor.remote.deadline import Deadline
-from stressor.remote.lines import LineBuffer, encode_line, require_room
+from stressor.remote.lines import LineBuffer, encode_line, require_buffer_space
 
 # exec can block on a disk. With vfork(2), Python before 3.11.4 (Debian 12 has 3.11.2) then blocks all threads. With
 # fork(2), only the caller blocks.
 subprocess._USE_VFORK = False  # type: ignore[misc]  # documented as a switch
 
-Child = subprocess.Popen[bytes]
+ChildProcess = subprocess.Popen[bytes]
 
 _CHUNK_BYTES = 65536
 _TAIL_BYTES = 4096
@@ -27,7 +27,7 @@ _REAP_S = 0.05
 
 
 @dataclass(frozen=True, slots=True)
-class Ended:
+class ProcessResult:
     """The output of a child. `returncode` is None if it was killed at the deadline."""
 
     returncode: int | None
@@ -35,39 +35,39 @@ class Ended:
     stderr: bytes
 
 
-def start(argv: Sequence[str]) -> Child:
+def start_child(argv: Sequence[str]) -> ChildProcess:
     """Start a child with non-blocking pipes, in a new session so that Ctrl-C does not reach it. Raises OSError."""
     pipe = subprocess.PIPE
     child = subprocess.Popen(argv, stdin=pipe, stdout=pipe, stderr=pipe, start_new_session=True, bufsize=0)
-    for end in _pipes(child):
-        os.set_blocking(end.fileno(), False)
+    for child_pipe in _list_pipes(child):
+        os.set_blocking(child_pipe.fileno(), False)
     return child
 
 
-def run_child(argv: Sequence[str], stdin: bytes, deadline: Deadline) -> Ended:
+def run_child(argv: Sequence[str], stdin: bytes, deadline: Deadline) -> ProcessResult:
     """Run a child to completion, or kill its process group at the deadline. Raises OSError."""
-    child = start(argv)
+    child = start_child(argv)
     try:
-        pump = _Pump(child, stdin)
-        in_time = pump.run(deadline) and _exited(child, deadline)
+        pump = _PipePump(child, stdin)
+        in_time = pump.run(deadline) and _wait_for_exit(child, deadline)
         returncode = child.returncode if in_time else None
-        return Ended(returncode, pump.out.raw(), pump.err.raw())
+        return ProcessResult(returncode, pump.out.to_bytes(), pump.err.to_bytes())
     finally:
-        end(child)
+        kill_child(child)
 
 
-def end(child: Child) -> None:
+def kill_child(child: ChildProcess) -> None:
     """Close the child's pipes and kill its process group, without waiting for a process stuck in the kernel."""
-    for pipe in _pipes(child):
+    for pipe in _list_pipes(child):
         pipe.close()
     if child.poll() is not None:
         return
     with contextlib.suppress(ProcessLookupError, PermissionError):
         os.killpg(child.pid, signal.SIGKILL)
-    reap(child)
+    reap_child(child)
 
 
-def reap(child: Child) -> None:
+def reap_child(child: ChildProcess) -> None:
     """Collect the child's exit status, now or on a daemon thread."""
     try:
         child.wait(_REAP_S)
@@ -75,17 +75,17 @@ def reap(child: Child) -> None:
         threading.Thread(target=child.wait, name="stressor-reap", daemon=True).start()
 
 
-def _pipes(child: Child) -> tuple[IO[bytes], ...]:
+def _list_pipes(child: ChildProcess) -> tuple[IO[bytes], ...]:
     return tuple(pipe for pipe in (child.stdin, child.stdout, child.stderr) if pipe is not None)
 
 
-def _three(child: Child) -> tuple[IO[bytes], IO[bytes], IO[bytes]]:
+def _get_standard_pipes(child: ChildProcess) -> tuple[IO[bytes], IO[bytes], IO[bytes]]:
     if child.stdin is None or child.stdout is None or child.stderr is None:
         raise ValueError("the child was not started with three pipes")
     return child.stdin, child.stdout, child.stderr
 
 
-def _exited(child: Child, deadline: Deadline) -> bool:
+def _wait_for_exit(child: ChildProcess, deadline: Deadline) -> bool:
     try:
         child.wait(max(_REAP_S, deadline.remaining_s()))
     except subprocess.TimeoutExpired:
@@ -93,12 +93,12 @@ def _exited(child: Child, deadline: Deadline) -> bool:
     return True
 
 
-class _Pump:
+class _PipePump:
     """Writes stdin and reads both outputs concurrently, so that a full pipe cannot block the child."""
 
-    def __init__(self, child: Child, stdin: bytes) -> None:
-        self.out, self.err = Output.empty(), Output.empty()
-        self._stdin, stdout, stderr = _three(child)
+    def __init__(self, child: ChildProcess, stdin: bytes) -> None:
+        self.out, self.err = OutputBuffer.empty(), OutputBuffer.empty()
+        self._stdin, stdout, stderr = _get_standard_pipes(child)
         self._unsent = memoryview(stdin)
         self._selector = selectors.DefaultSelector()
         self._selector.register(stdout, selectors.EVENT_READ, self.out)
@@ -110,23 +110,23 @@ class _Pump:
         with self._selector:
             while self._selector.get_map():
                 for key, _ in self._selector.select(deadline.remaining_s()):
-                    self._turn(key)
+                    self._handle_ready(key)
                 if deadline.passed():
                     return not self._selector.get_map()
         return True
 
-    def _turn(self, key: selectors.SelectorKey) -> None:
+    def _handle_ready(self, key: selectors.SelectorKey) -> None:
         if key.data is None:
-            self._feed()
+            self._feed_stdin()
             return
-        data = read_some(key.fd)
+        data = read_available(key.fd)
         if data is None:
             return
         key.data.add(data)
         if not data:
             self._selector.unregister(key.fileobj)
 
-    def _feed(self) -> None:
+    def _feed_stdin(self) -> None:
         try:
             self._unsent = self._unsent[os.write(self._stdin.fileno(), self._unsent) :]
         except BlockingIOError:
@@ -138,7 +138,7 @@ class _Pump:
             self._stdin.close()
 
 
-def read_some(fd: int, size: int = _CHUNK_BYTES) -> bytes | None:
+def read_available(fd: int, size: int = _CHUNK_BYTES) -> bytes | None:
     """Read from a non-blocking descriptor. Return None if there is no data yet, or b"" at EOF."""
     try:
         return os.read(fd, size)
@@ -151,9 +151,9 @@ def read_some(fd: int, size: int = _CHUNK_BYTES) -> bytes | None:
 class PipeChannel:
     """A Channel over the pipes of a child process."""
 
-    def __init__(self, child: Child, *, kill: bool) -> None:
+    def __init__(self, child: ChildProcess, *, kill: bool) -> None:
         self._child, self._kill = child, kill
-        self._stdin, self._stdout, self._stderr = (pipe.fileno() for pipe in _three(child))
+        self._stdin, self._stdout, self._stderr = (pipe.fileno() for pipe in _get_standard_pipes(child))
         self._buffer, self._unsent, self._tail = LineBuffer(), b"", b""
         self._lock = threading.Lock()
         self._closed = False
@@ -167,7 +167,7 @@ class PipeChannel:
         with self._lock:
             self._require_open()
             self._flush()
-            require_room(len(self._unsent), len(data))
+            require_buffer_space(len(self._unsent), len(data))
             self._unsent += data
             self._flush()
 
@@ -186,19 +186,19 @@ class PipeChannel:
                 return
             self._closed = True
         if self._kill:
-            end(self._child)
+            kill_child(self._child)
             return
-        for pipe in _pipes(self._child):
+        for pipe in _list_pipes(self._child):
             pipe.close()
-        reap(self._child)
+        reap_child(self._child)
 
     def _read_lines(self) -> tuple[str, ...]:
-        data = read_some(self._stdout)
+        data = read_available(self._stdout)
         if data is None:
             return ()
         if not data:
             self._drain_stderr()
-            raise ChannelClosed("the peer closed the channel" + self._last_words())
+            raise ChannelClosed("the peer closed the channel" + self._format_stderr_tail())
         return self._buffer.feed(data)
 
     def _require_open(self) -> None:
@@ -212,7 +212,7 @@ class PipeChannel:
         except BlockingIOError:
             return
         except OSError as error:
-            raise ChannelClosed("the peer closed the channel" + self._last_words()) from error
+            raise ChannelClosed("the peer closed the channel" + self._format_stderr_tail()) from error
 
     def _flush_quietly(self) -> None:
         # Deliver the peer's remaining output first. The next read reports the closure.
@@ -220,16 +220,16 @@ class PipeChannel:
             self._flush()
 
     def _drain_stderr(self) -> None:
-        while data := read_some(self._stderr):
+        while data := read_available(self._stderr):
             self._tail = (self._tail + data)[-_TAIL_BYTES:]
 
-    def _last_words(self) -> str:
-        words = self._tail.decode("utf-8", "replace").strip().splitlines()
-        return f": {words[-1]}" if words else ""
+    def _format_stderr_tail(self) -> str:
+        lines = self._tail.decode("utf-8", "replace").strip().splitlines()
+        return f": {lines[-1]}" if lines else ""
 
 
 @dataclass(frozen=True, slots=True)
-class Begun:
+class ChildStartup:
     """Whether a long-running child printed BEGIN, its stderr so far, and whether it exited."""
 
     begun: bool
@@ -237,32 +237,32 @@ class Begun:
     exited: bool
 
 
-def await_begin(child: Child, deadline: Deadline) -> Begun:
+def await_begin(child: ChildProcess, deadline: Deadline) -> ChildStartup:
     """Read until BEGIN, exit or the deadline. Later data stays unread, so that the descriptor remains readable."""
-    _, stdout, stderr = _three(child)
-    out, err = Output.empty(), Output.empty()
+    _, stdout, stderr = _get_standard_pipes(child)
+    out, err = OutputBuffer.empty(), OutputBuffer.empty()
     with selectors.DefaultSelector() as selector:
         selector.register(stdout, selectors.EVENT_READ, (out, 1))
         selector.register(stderr, selectors.EVENT_READ, (err, _CHUNK_BYTES))
-        while not out.kept.endswith(BEGIN) and selector.get_map() and not deadline.passed():
+        while not out.content.endswith(BEGIN) and selector.get_map() and not deadline.passed():
             _read_ready(selector, deadline.remaining_s())
-        exited = not selector.get_map() and _exited(child, deadline)
-    return Begun(out.kept.endswith(BEGIN), err.raw(), exited)
+        exited = not selector.get_map() and _wait_for_exit(child, deadline)
+    return ChildStartup(out.content.endswith(BEGIN), err.to_bytes(), exited)
 
 
 def _read_ready(selector: selectors.BaseSelector, timeout_s: float) -> None:
     for key, _ in selector.select(timeout_s):
         output, size = key.data
-        data = read_some(key.fd, size)
+        data = read_available(key.fd, size)
         if data:
             output.add(data)
         elif data is not None:
             selector.unregister(key.fileobj)
 
 
-def wait_until(holds: Callable[[], bool], deadline: Deadline, pause: Callable[[], object]) -> bool:
+def wait_until(condition: Callable[[], bool], deadline: Deadline, pause: Callable[[], object]) -> bool:
     """Poll `condition`, calling `pause` in between. Return False if the deadline passes first."""
-    while not holds():
+    while not condition():
         if deadline.passed():
             return False
         pause()

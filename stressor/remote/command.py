@@ -10,8 +10,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from stressor.model import Host
-from stressor.remote.base import Completed, Outcome, UnreachableReason
-from stressor.remote.fault import Fault
+from stressor.remote.base import CommandOutcome, Completed, UnreachableReason
+from stressor.remote.fault import SshError
 
 OUTPUT_LIMIT_BYTES = 8 * 1024 * 1024
 """Limit per output stream. Further output is read and discarded so that the command can finish."""
@@ -34,7 +34,7 @@ chmod -- "$2" "$temp" && mv -f -- "$temp" "$1"
 """
 
 
-def put_argv(path: str, *, mode: int, size: int) -> tuple[str, ...]:
+def build_put_command(path: str, *, mode: int, size: int) -> tuple[str, ...]:
     """Build a command that writes stdin to `path` atomically, with `mode`.
 
     It checks the size, because a dropped connection looks like a normal end of input.
@@ -42,91 +42,91 @@ def put_argv(path: str, *, mode: int, size: int) -> tuple[str, ...]:
     return ("sh", "-c", _PUT_SCRIPT, "sh", path, format(mode, "o"), str(size))
 
 
-def get_argv(path: str) -> tuple[str, ...]:
+def build_get_command(path: str) -> tuple[str, ...]:
     return ("cat", "--", path)
 
 
-class FilesByRun(ABC):
+class FileTransferMixin(ABC):
     """Implements `put` and `get` in terms of `run`."""
 
     @abstractmethod
-    def run(self, argv: Sequence[str], *, deadline_s: float, stdin: bytes = b"") -> Outcome:
+    def run(self, argv: Sequence[str], *, deadline_s: float, stdin: bytes = b"") -> CommandOutcome:
         """See Remote.run."""
 
-    def put(self, data: bytes, path: str, *, mode: int, deadline_s: float) -> Outcome:
+    def put(self, data: bytes, path: str, *, mode: int, deadline_s: float) -> CommandOutcome:
         """See Remote.put."""
-        argv = put_argv(path, mode=mode, size=len(data))
+        argv = build_put_command(path, mode=mode, size=len(data))
         return self.run(argv, deadline_s=deadline_s, stdin=data)
 
-    def get(self, path: str, *, deadline_s: float) -> Outcome:
+    def get(self, path: str, *, deadline_s: float) -> CommandOutcome:
         """See Remote.get."""
-        return self.run(get_argv(path), deadline_s=deadline_s)
+        return self.run(build_get_command(path), deadline_s=deadline_s)
 
 
-def elevated(host: Host, argv: Sequence[str]) -> tuple[str, ...]:
+def wrap_with_sudo(host: Host, argv: Sequence[str]) -> tuple[str, ...]:
     """Prefix `argv` with non-interactive sudo if the host requires it."""
     if not argv:
         raise ValueError("argv must not be empty")
     return ("sudo", "-n", "--", *argv) if host.become else tuple(argv)
 
 
-def begun(host: Host, argv: Sequence[str]) -> tuple[str, ...]:
+def wrap_with_begin_marker(host: Host, argv: Sequence[str]) -> tuple[str, ...]:
     """Wrap `argv` in the script that prints BEGIN."""
     if not argv:
         raise ValueError("argv must not be empty")
-    return elevated(host, ("sh", "-c", BEGIN_SCRIPT, "sh", *argv))
+    return wrap_with_sudo(host, ("sh", "-c", BEGIN_SCRIPT, "sh", *argv))
 
 
-def command_line(host: Host, argv: Sequence[str]) -> str:
+def format_remote_command(host: Host, argv: Sequence[str]) -> str:
     """Return the quoted string for the remote login shell."""
-    return shlex.join(begun(host, argv))
+    return shlex.join(wrap_with_begin_marker(host, argv))
 
 
-def own_output(raw: bytes) -> bytes | None:
+def extract_command_output(raw: bytes) -> bytes | None:
     """Return the output after BEGIN, up to the limit, or None if the command never started."""
-    _, mark, own = raw.partition(BEGIN)
-    return own[:OUTPUT_LIMIT_BYTES] if mark else None
+    _, marker, output = raw.partition(BEGIN)
+    return output[:OUTPUT_LIMIT_BYTES] if marker else None
 
 
-def completed(host: Host, returncode: int, out: bytes, err: bytes, took_s: float) -> Outcome:
+def build_outcome(host: Host, returncode: int, out: bytes, err: bytes, took_s: float) -> CommandOutcome:
     """Build the outcome of a session that exited."""
-    own = own_output(out)
-    if own is None:
-        return not_begun(host, returncode, err).at(host)
-    own_err = own_output(err)
-    kept = err[:OUTPUT_LIMIT_BYTES] if own_err is None else own_err
-    return Completed(returncode, own, kept, took_s, noise_bytes=out.index(BEGIN))
+    stdout = extract_command_output(out)
+    if stdout is None:
+        return explain_start_failure(host, returncode, err).to_unreachable(host)
+    command_err = extract_command_output(err)
+    stderr = err[:OUTPUT_LIMIT_BYTES] if command_err is None else command_err
+    return Completed(returncode, stdout, stderr, took_s, noise_bytes=out.index(BEGIN))
 
 
-def not_begun(host: Host, returncode: int, err: bytes) -> Fault:
+def explain_start_failure(host: Host, returncode: int, err: bytes) -> SshError:
     """Explain why a session exited before the command started: sudo, or else the login shell."""
-    said = last_line(err)
+    error_line = get_last_line(err)
     if host.become:
-        return Fault(UnreachableReason.SUDO, said or f"sudo -n exited {returncode}")
-    what = f"the login shell exited {returncode} before the command started"
-    return Fault(UnreachableReason.PROTOCOL, f"{what}: {said}" if said else what)
+        return SshError(UnreachableReason.SUDO, error_line or f"sudo -n exited {returncode}")
+    problem = f"the login shell exited {returncode} before the command started"
+    return SshError(UnreachableReason.PROTOCOL, f"{problem}: {error_line}" if error_line else problem)
 
 
-def last_line(text: bytes) -> str:
+def get_last_line(text: bytes) -> str:
     """Return the last non-empty line."""
     lines = [line.strip() for line in text.decode("utf-8", "replace").splitlines()]
     return next((line for line in reversed(lines) if line), "")
 
 
 @dataclass(slots=True)
-class Output:
+class OutputBuffer:
     """A size-limited buffer for one output stream."""
 
-    kept: bytearray
+    content: bytearray
 
     @classmethod
-    def empty(cls) -> "Output":
+    def empty(cls) -> "OutputBuffer":
         return cls(bytearray())
 
     def add(self, data: bytes) -> None:
         """Append as much as fits. Login shell output has a separate allowance."""
-        room = OUTPUT_LIMIT_BYTES + _NOISE_LIMIT_BYTES - len(self.kept)
-        self.kept += data[:room]
+        capacity = OUTPUT_LIMIT_BYTES + _NOISE_LIMIT_BYTES - len(self.content)
+        self.content += data[:capacity]
 
-    def raw(self) -> bytes:
-        return bytes(self.kept)
+    def to_bytes(self) -> bytes:
+        return bytes(self.content)

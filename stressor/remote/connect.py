@@ -39,18 +39,18 @@ def connect(host: Host, *, route: int = 0) -> Remote:
             assert_never(host.transport)
 
 
-def connect_any(host: Host, *, route: int = 0) -> Remote:
+def connect_with_fallback(host: Host, *, route: int = 0) -> Remote:
     """Like `connect`, but use OpenSSH if paramiko cannot log in."""
     if host.transport is not Transport.PARAMIKO:
         return connect(host, route=route)
     from stressor.remote.fallback import FallbackRemote
 
-    other = replace(host, transport=Transport.OPENSSH)
+    openssh_host = replace(host, transport=Transport.OPENSSH)
     first = connect(host, route=route)
-    return FallbackRemote(host, first, lambda: connect(other, route=route))
+    return FallbackRemote(host, first, lambda: connect(openssh_host, route=route))
 
 
-def preload() -> None:
+def preload_abort_modules() -> None:
     """Import every module that a backend may need later."""
     for name in _ABORT_MODULES:
         importlib.import_module(name)

@@ -8,26 +8,26 @@ from stressor.model import Host
 from stressor.remote.base import (
     LOOPBACK,
     Channel,
-    Outcome,
+    CommandOutcome,
     Remote,
     Stream,
     TimedOut,
     Unreachable,
     UnreachableReason,
 )
-from stressor.remote.command import FilesByRun
+from stressor.remote.command import FileTransferMixin
 from stressor.remote.deadline import Deadline
-from stressor.remote.gate import Gated, at_once
+from stressor.remote.gate import HandshakeLimited, grant_slot_immediately
 
-FALLS_BACK = frozenset({UnreachableReason.AUTH, UnreachableReason.PROTOCOL, UnreachableReason.LOST})
+FALLBACK_REASONS = frozenset({UnreachableReason.AUTH, UnreachableReason.PROTOCOL, UnreachableReason.LOST})
 """Failures that OpenSSH may avoid: hardware keys, ciphers or key exchanges that paramiko lacks, and banner errors
 (which paramiko reports as a lost connection)."""
 
 
-_SETTLED_BY = ("true",)
+_PROBE_COMMAND = ("true",)
 
 
-class FallbackRemote(FilesByRun, Gated):
+class FallbackRemote(FileTransferMixin, HandshakeLimited):
     """Uses `first`, or `second` if only that one can log in.
 
     The choice is made by running `true`, so a real command never runs twice. If the first command is `true` (to time a
@@ -36,30 +36,30 @@ class FallbackRemote(FilesByRun, Gated):
 
     def __init__(self, host: Host, first: Remote, second: Callable[[], Remote]) -> None:
         self._host, self._first, self._second = host, first, second
-        self.turn = at_once
-        self._settling = threading.Lock()
-        self._settled: Remote | None = None
-        self._answer: Outcome | None = None
+        self.handshake_slot = grant_slot_immediately
+        self._selection_lock = threading.Lock()
+        self._selected: Remote | None = None
+        self._probe_outcome: CommandOutcome | None = None
 
     @property
     def host(self) -> Host:
         return self._host
 
-    def run(self, argv: Sequence[str], *, deadline_s: float, stdin: bytes = b"") -> Outcome:
+    def run(self, argv: Sequence[str], *, deadline_s: float, stdin: bytes = b"") -> CommandOutcome:
         """See Remote.run."""
         deadline = Deadline.after(deadline_s)
-        remote = self._remote(deadline)
+        remote = self._get_backend(deadline)
         if isinstance(remote, Unreachable | TimedOut):
             return remote
-        answer, self._answer = self._answer, None
-        if answer is not None and tuple(argv) == _SETTLED_BY:
-            return answer
+        probe_outcome, self._probe_outcome = self._probe_outcome, None
+        if probe_outcome is not None and tuple(argv) == _PROBE_COMMAND:
+            return probe_outcome
         return remote.run(argv, deadline_s=deadline.remaining_s(), stdin=stdin)
 
     def open_channel(self, argv: Sequence[str], *, deadline_s: float) -> Channel | Unreachable | TimedOut:
         """See Remote.open_channel."""
         deadline = Deadline.after(deadline_s)
-        remote = self._remote(deadline)
+        remote = self._get_backend(deadline)
         if isinstance(remote, Unreachable | TimedOut):
             return remote
         return remote.open_channel(argv, deadline_s=deadline.remaining_s())
@@ -67,52 +67,52 @@ class FallbackRemote(FilesByRun, Gated):
     def forward(self, port: int, *, deadline_s: float, address: str = LOOPBACK) -> Stream | Unreachable | TimedOut:
         """See Remote.forward."""
         deadline = Deadline.after(deadline_s)
-        remote = self._remote(deadline)
+        remote = self._get_backend(deadline)
         if isinstance(remote, Unreachable | TimedOut):
             return remote
         return remote.forward(port, deadline_s=deadline.remaining_s(), address=address)
 
     def close(self) -> None:
         """See Remote.close."""
-        settled = self._settled
+        selected = self._selected
         self._first.close()
-        if settled is not None and settled is not self._first:
-            settled.close()
+        if selected is not None and selected is not self._first:
+            selected.close()
 
-    def _remote(self, deadline: Deadline) -> Remote | Unreachable | TimedOut:
-        if self._settled is not None:
-            return self._settled
-        if not self._settling.acquire(timeout=deadline.remaining_s()):
+    def _get_backend(self, deadline: Deadline) -> Remote | Unreachable | TimedOut:
+        if self._selected is not None:
+            return self._selected
+        if not self._selection_lock.acquire(timeout=deadline.remaining_s()):
             detail = "another call is still logging in"
             return Unreachable(self._host.name, UnreachableReason.SILENT, detail)
         try:
-            return self._settled or self._settle(deadline)
+            return self._selected or self._select_backend(deadline)
         finally:
-            self._settling.release()
+            self._selection_lock.release()
 
-    def _settle(self, deadline: Deadline) -> Remote | Unreachable | TimedOut:
-        self._gate(self._first)
-        said = self._first.run(_SETTLED_BY, deadline_s=deadline.remaining_s())
-        if isinstance(said, Unreachable) and said.reason in FALLS_BACK:
-            return self._fall_back(said, deadline)
-        if isinstance(said, Unreachable | TimedOut):
-            return said
-        self._settled, self._answer = self._first, said
+    def _select_backend(self, deadline: Deadline) -> Remote | Unreachable | TimedOut:
+        self._share_handshake_limit(self._first)
+        first_outcome = self._first.run(_PROBE_COMMAND, deadline_s=deadline.remaining_s())
+        if isinstance(first_outcome, Unreachable) and first_outcome.reason in FALLBACK_REASONS:
+            return self._fall_back(first_outcome, deadline)
+        if isinstance(first_outcome, Unreachable | TimedOut):
+            return first_outcome
+        self._selected, self._probe_outcome = self._first, first_outcome
         return self._first
 
-    def _fall_back(self, said: Unreachable, deadline: Deadline) -> Remote | Unreachable:
+    def _fall_back(self, first_outcome: Unreachable, deadline: Deadline) -> Remote | Unreachable:
         second = self._second()
-        self._gate(second)
-        answer = second.run(_SETTLED_BY, deadline_s=deadline.remaining_s())
-        if isinstance(answer, Unreachable | TimedOut):
+        self._share_handshake_limit(second)
+        probe_outcome = second.run(_PROBE_COMMAND, deadline_s=deadline.remaining_s())
+        if isinstance(probe_outcome, Unreachable | TimedOut):
             second.close()
-            if said.reason is not UnreachableReason.LOST:
-                self._settled = self._first
-            return said
+            if first_outcome.reason is not UnreachableReason.LOST:
+                self._selected = self._first
+            return first_outcome
         self._first.close()
-        self._settled, self._answer = second, answer
+        self._selected, self._probe_outcome = second, probe_outcome
         return second
 
-    def _gate(self, remote: Remote) -> None:
-        if isinstance(remote, Gated):
-            remote.turn = self.turn
+    def _share_handshake_limit(self, remote: Remote) -> None:
+        if isinstance(remote, HandshakeLimited):
+            remote.handshake_slot = self.handshake_slot

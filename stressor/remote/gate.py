@@ -6,27 +6,27 @@ from contextlib import AbstractContextManager, ExitStack, nullcontext
 from stressor.model import Route
 from stressor.remote.base import UnreachableReason
 from stressor.remote.deadline import Deadline
-from stressor.remote.fault import Fault
+from stressor.remote.fault import SshError
 
-Turn = Callable[[Route, float], AbstractContextManager[object]]
+HandshakeSlot = Callable[[Route, float], AbstractContextManager[object]]
 """Takes a route and a maximum wait. Entering raises TimeoutError if no slot is free in time. A normal exit reports a
 successful login."""
 
 
-def at_once(_route: Route, _wait_s: float) -> AbstractContextManager[object]:
+def grant_slot_immediately(_route: Route, _wait_s: float) -> AbstractContextManager[object]:
     """Grant a slot immediately."""
     return nullcontext()
 
 
-class Gated:
+class HandshakeLimited:
     """A backend with limited concurrent handshakes. Set `handshake_slot` before the first call."""
 
-    turn: Turn
+    handshake_slot: HandshakeSlot
 
-    def _take_turn(self, stack: ExitStack, route: Route, deadline: Deadline) -> None:
+    def _acquire_slot(self, stack: ExitStack, route: Route, deadline: Deadline) -> None:
         """Hold a slot until `stack` exits. Raises SshError (SILENT) on timeout."""
         try:
-            stack.enter_context(self.turn(route, deadline.remaining_s()))
+            stack.enter_context(self.handshake_slot(route, deadline.remaining_s()))
         except TimeoutError as error:
             detail = f"timed out waiting for a handshake slot: {error}"
-            raise Fault(UnreachableReason.SILENT, detail) from error
+            raise SshError(UnreachableReason.SILENT, detail) from error

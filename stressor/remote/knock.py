@@ -6,7 +6,7 @@ import time
 
 from stressor.model import Route
 from stressor.remote.base import UnreachableReason
-from stressor.remote.fault import hops
+from stressor.remote.fault import list_hops
 
 BANNER = b"SSH-"
 _LIMIT_BYTES = 8192
@@ -14,12 +14,12 @@ _LIMIT_BYTES = 8192
 _NO_ROUTE = frozenset({errno.EHOSTUNREACH, errno.ENETUNREACH, errno.EHOSTDOWN, errno.ENETDOWN})
 
 
-def knock(route: Route, deadline_s: float) -> UnreachableReason | None:
+def probe_ssh_banner(route: Route, deadline_s: float) -> UnreachableReason | None:
     """Return None if the route's first hop sends an SSH banner within `deadline_s`, else the failure reason."""
-    first, end_s = hops(route)[0], time.monotonic() + deadline_s
+    first, end_s = list_hops(route)[0], time.monotonic() + deadline_s
     try:
         with socket.create_connection((first.address, first.port), timeout=deadline_s) as stream:
-            return _listen(stream, end_s)
+            return _read_banner(stream, end_s)
     except TimeoutError:
         return UnreachableReason.SILENT
     except ConnectionRefusedError:
@@ -29,17 +29,17 @@ def knock(route: Route, deadline_s: float) -> UnreachableReason | None:
         return UnreachableReason.LOST if lost else UnreachableReason.NO_ROUTE
 
 
-def _listen(stream: socket.socket, end_s: float) -> UnreachableReason | None:
-    heard = b""
-    while len(heard) < _LIMIT_BYTES:
-        left_s = end_s - time.monotonic()
-        if left_s <= 0:
+def _read_banner(stream: socket.socket, end_s: float) -> UnreachableReason | None:
+    received = b""
+    while len(received) < _LIMIT_BYTES:
+        remaining_s = end_s - time.monotonic()
+        if remaining_s <= 0:
             return UnreachableReason.SILENT
-        stream.settimeout(left_s)
-        more = stream.recv(512)
-        if not more:
+        stream.settimeout(remaining_s)
+        chunk = stream.recv(512)
+        if not chunk:
             return UnreachableReason.LOST
-        heard += more
-        if any(line.startswith(BANNER) for line in heard.split(b"\n")):
+        received += chunk
+        if any(line.startswith(BANNER) for line in received.split(b"\n")):
             return None
     return UnreachableReason.PROTOCOL

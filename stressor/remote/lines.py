@@ -14,7 +14,7 @@ def encode_line(line: str) -> bytes:
     return line.encode() + b"\n"
 
 
-def require_room(unsent: int, more: int) -> None:
+def require_buffer_space(unsent: int, more: int) -> None:
     """Raise ChannelClosed if `more` bytes would overflow the send buffer."""
     if unsent + more > UNSENT_LIMIT_BYTES:
         raise ChannelClosed(f"send buffer full: {unsent} unread + {more} new bytes (limit {UNSENT_LIMIT_BYTES})")

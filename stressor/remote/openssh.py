@@ -21,48 +21,48 @@ from stressor.model import Host, Route
 from stressor.remote.base import (
     LOOPBACK,
     Channel,
-    Outcome,
+    CommandOutcome,
     Stream,
     TimedOut,
     Unreachable,
     UnreachableReason,
 )
 from stressor.remote.child import (
-    Begun,
-    Child,
-    Ended,
+    ChildProcess,
+    ChildStartup,
     PipeChannel,
+    ProcessResult,
     await_begin,
-    end,
+    kill_child,
     run_child,
-    start,
+    start_child,
     wait_until,
 )
 from stressor.remote.command import (
-    FilesByRun,
-    command_line,
-    completed,
-    not_begun,
-    own_output,
+    FileTransferMixin,
+    build_outcome,
+    explain_start_failure,
+    extract_command_output,
+    format_remote_command,
 )
 from stressor.remote.deadline import Deadline
-from stressor.remote.fault import Fault, hops, require_literals
-from stressor.remote.gate import Gated, at_once
+from stressor.remote.fault import SshError, list_hops, require_ip_addresses
+from stressor.remote.gate import HandshakeLimited, grant_slot_immediately
 from stressor.remote.openssh_config import (
-    KNOWN_SCRIPT,
-    TARGET,
-    config_text,
-    known_hosts_text,
-    prints_name,
-    prints_text,
+    KNOWN_HOSTS_SCRIPT,
+    TARGET_ALIAS,
+    format_fingerprint_config,
+    format_known_hosts,
+    format_ssh_config,
+    get_fingerprint_file_name,
 )
-from stressor.remote.openssh_log import authenticated, fault_in, fault_or_protocol
+from stressor.remote.openssh_log import classify_log_error, find_log_error, is_authenticated
 from stressor.remote.streams import SocketStream
-from stressor.remote.trust import Trust, required_trust
+from stressor.remote.trust import TrustedKeys, require_trusted_keys
 
 T = TypeVar("T")
 
-_MASTER = """\
+_MASTER_SCRIPT = """\
 folder=$1
 shift
 exec 3<&0 </dev/null
@@ -72,36 +72,39 @@ exec "$@" 3<&-
 """Execs the master and leaves a watcher on stdin. If stdin closes without a line, stressor has died, and the watcher
 removes the directory and kills the connection."""
 
-_MEMORY = "/dev/shm"
+_TMPFS = "/dev/shm"
 _SSH_FAILED = 255
-_LOOK_S = 0.005
+_POLL_S = 0.005
 _SETTLE_S = 0.2
-_SESSIONS = 8
+_MAX_SESSIONS = 8
 """Concurrent sessions per connection. sshd's MaxSessions defaults to 10."""
 
 
-def in_memory() -> str | None:
+def find_tmpfs_dir() -> str | None:
     """Return /dev/shm if it is usable and TMPDIR is unset, because /tmp may be on a hung disk."""
-    usable = "TMPDIR" not in os.environ and os.access(_MEMORY, os.W_OK | os.X_OK)
-    return _MEMORY if usable else None
+    usable = "TMPDIR" not in os.environ and os.access(_TMPFS, os.W_OK | os.X_OK)
+    return _TMPFS if usable else None
 
 
-class Folder:
+class SshWorkDir:
     """The temporary directory of one route: config, known_hosts, control socket and logs."""
 
     def __init__(self, route: Route) -> None:
-        chain = hops(route)
-        require_literals(hop.address for hop in chain)
-        self.trusts: tuple[Trust, ...] = tuple(required_trust(hop) for hop in chain)
-        self.path = Path(tempfile.mkdtemp(prefix="stressor-ssh-", dir=in_memory()))
-        prints = prints_text(self.trusts, self.path)
-        self._write("config", prints + config_text(chain, self.path))
-        self._write("known_hosts", known_hosts_text(self.trusts))
-        self._write("known.sh", KNOWN_SCRIPT)
+        chain = list_hops(route)
+        require_ip_addresses(hop.address for hop in chain)
+        self.trusts: tuple[TrustedKeys, ...] = tuple(require_trusted_keys(hop) for hop in chain)
+        self.path = Path(tempfile.mkdtemp(prefix="stressor-ssh-", dir=find_tmpfs_dir()))
+        fingerprint_config = format_fingerprint_config(self.trusts, self.path)
+        self._write("config", fingerprint_config + format_ssh_config(chain, self.path))
+        self._write("known_hosts", format_known_hosts(self.trusts))
+        self._write("known.sh", KNOWN_HOSTS_SCRIPT)
         for index, trust in enumerate(self.trusts):
-            self._write(prints_name(index), "".join(f"{one}\n" for one in trust.prints))
+            self._write(
+                get_fingerprint_file_name(index),
+                "".join(f"{fingerprint}\n" for fingerprint in trust.pinned_fingerprints),
+            )
 
-    def log(self) -> Path:
+    def create_log(self) -> Path:
         """Create an empty log file for one ssh process."""
         descriptor, name = tempfile.mkstemp(prefix="log-", dir=self.path)
         os.close(descriptor)
@@ -116,271 +119,273 @@ class Folder:
             file.write(text)
 
 
-class Master:
+class ControlMaster:
     """The ControlMaster process of one host."""
 
-    def __init__(self, folder: Folder) -> None:
-        self._folder = folder
-        self.socket = Path(tempfile.mktemp(prefix="mux-", dir=folder.path))  # noqa: S306 (private directory)
-        self.log = folder.log()
-        self.child = _spawn_master(folder, self.socket, self.log)
+    def __init__(self, work_dir: SshWorkDir) -> None:
+        self._work_dir = work_dir
+        self.socket = Path(tempfile.mktemp(prefix="mux-", dir=work_dir.path))  # noqa: S306 (private directory)
+        self.log = work_dir.create_log()
+        self.child = _spawn_master(work_dir, self.socket, self.log)
 
-    def alive(self) -> bool:
+    def is_alive(self) -> bool:
         return self.child.poll() is None
 
-    def up(self, deadline: Deadline) -> None:
+    def wait_until_ready(self, deadline: Deadline) -> None:
         """Wait until the master accepts sessions. Raises SshError."""
-        wait_until(lambda: self.socket.exists() or not self.alive(), deadline, _look_again)
-        if not self.alive():
-            raise _honest(fault_or_protocol(self.log.read_text(errors="replace")))
+        wait_until(lambda: self.socket.exists() or not self.is_alive(), deadline, _sleep_between_polls)
+        if not self.is_alive():
+            raise _reclassify_unknown_key(classify_log_error(self.log.read_text(errors="replace")))
         if not self.socket.exists():
-            raise Fault(UnreachableReason.SILENT, "login timed out")
+            raise SshError(UnreachableReason.SILENT, "login timed out")
 
     def close(self) -> None:
         """Terminate the master without waiting for the peer."""
         if self.child.stdin is not None and not self.child.stdin.closed:
             with contextlib.suppress(OSError):
                 self.child.stdin.write(b"closed\n")
-        end(self.child)
+        kill_child(self.child)
 
 
-class OpenSshRemote(FilesByRun, Gated):
+class OpenSshRemote(FileTransferMixin, HandshakeLimited):
     """A Remote that runs `ssh`. Thread-safe."""
 
     def __init__(self, host: Host, route: Route) -> None:
         self._host, self._route = host, route
-        self.turn = at_once
+        self.handshake_slot = grant_slot_immediately
         self._lock = threading.Lock()
-        self._sessions = threading.BoundedSemaphore(_SESSIONS)
-        self._folder: Folder | None = None
-        self._master: Master | None = None
+        self._sessions = threading.BoundedSemaphore(_MAX_SESSIONS)
+        self._work_dir: SshWorkDir | None = None
+        self._master: ControlMaster | None = None
 
     @property
     def host(self) -> Host:
         return self._host
 
-    def run(self, argv: Sequence[str], *, deadline_s: float, stdin: bytes = b"") -> Outcome:
+    def run(self, argv: Sequence[str], *, deadline_s: float, stdin: bytes = b"") -> CommandOutcome:
         """See Remote.run. A command killed by a signal gives return code 255, as with ssh."""
         deadline = Deadline.after(deadline_s)
-        command = command_line(self._host, argv)
+        command = format_remote_command(self._host, argv)
         try:
-            with self._session(deadline):
-                return self._run(command, stdin, deadline)
-        except Fault as fault:
-            return fault.at(self._host)
+            with self._hold_session(deadline):
+                return self._run_in_session(command, stdin, deadline)
+        except SshError as fault:
+            return fault.to_unreachable(self._host)
 
     def open_channel(self, argv: Sequence[str], *, deadline_s: float) -> Channel | Unreachable | TimedOut:
         """See Remote.open_channel. Returns once the process has started."""
         deadline = Deadline.after(deadline_s)
-        command = command_line(self._host, argv)
+        command = format_remote_command(self._host, argv)
         try:
             return self._open_channel(command, deadline)
-        except Fault as fault:
-            return fault.at(self._host)
+        except SshError as fault:
+            return fault.to_unreachable(self._host)
 
     def forward(self, port: int, *, deadline_s: float, address: str = LOOPBACK) -> Stream | Unreachable | TimedOut:
         """See Remote.forward."""
         deadline = Deadline.after(deadline_s)
         try:
-            return self._forward(host_port(address, port), self._up(deadline), deadline)
-        except Fault as fault:
-            return fault.at(self._host)
+            return self._open_forward(host_port(address, port), self._get_master(deadline), deadline)
+        except SshError as fault:
+            return fault.to_unreachable(self._host)
 
     def close(self) -> None:
         """End the connection and remove the temporary folder."""
         with self._lock:
             master, self._master = self._master, None
-            folder, self._folder = self._folder, None
+            work_dir, self._work_dir = self._work_dir, None
         if master is not None:
             master.close()
-        if folder is not None:
-            folder.remove()
+        if work_dir is not None:
+            work_dir.remove()
 
-    def _run(self, command: str, stdin: bytes, deadline: Deadline) -> Outcome:
-        master, folder = self._up(deadline), self._opened()
-        log = folder.log()
+    def _run_in_session(self, command: str, stdin: bytes, deadline: Deadline) -> CommandOutcome:
+        master, work_dir = self._get_master(deadline), self._get_work_dir()
+        log = work_dir.create_log()
         try:
-            ended = _run_ssh([*_ssh(folder, log, master.socket), command], stdin, deadline)
-            return self._outcome(ended, master, log.read_text(errors="replace"), deadline)
+            result = _run_ssh([*_build_ssh_command(work_dir, log, master.socket), command], stdin, deadline)
+            return self._build_outcome(result, master, log.read_text(errors="replace"), deadline)
         finally:
             log.unlink(missing_ok=True)
 
-    def _outcome(self, ended: Ended, master: Master, log: str, deadline: Deadline) -> Outcome:
-        if ended.returncode is None:
-            own = own_output(ended.stdout) or b""
-            return TimedOut(self._host.name, deadline.took_s(), own)
-        if ended.returncode == _SSH_FAILED:
+    def _build_outcome(
+        self, result: ProcessResult, master: ControlMaster, log: str, deadline: Deadline
+    ) -> CommandOutcome:
+        if result.returncode is None:
+            stdout = extract_command_output(result.stdout) or b""
+            return TimedOut(self._host.name, deadline.took_s(), stdout)
+        if result.returncode == _SSH_FAILED:
             _require_connection(master, log)
         took_s = deadline.took_s()
-        return completed(self._host, ended.returncode, ended.stdout, ended.stderr, took_s)
+        return build_outcome(self._host, result.returncode, result.stdout, result.stderr, took_s)
 
     def _open_channel(self, command: str, deadline: Deadline) -> Channel | TimedOut:
-        folder = self._opened()
-        log = folder.log()
+        work_dir = self._get_work_dir()
+        log = work_dir.create_log()
         with contextlib.ExitStack() as stack:
-            self._take_turn(stack, self._route, deadline)
-            child = _start_ssh([*_ssh(folder, log, None), command])
-            first = await_begin(child, deadline)
-        if first.begun:
+            self._acquire_slot(stack, self._route, deadline)
+            child = _start_ssh([*_build_ssh_command(work_dir, log, None), command])
+            startup = await_begin(child, deadline)
+        if startup.begun:
             return PipeChannel(child, kill=True)
-        end(child)
+        kill_child(child)
         text = log.read_text(errors="replace")
-        if first.exited:
-            raise self._why_not(child, first, text)
-        if authenticated(text, self._route.address):
+        if startup.exited:
+            raise self._explain_channel_failure(child, startup, text)
+        if is_authenticated(text, self._route.address):
             return TimedOut(self._host.name, deadline.took_s())
-        raise Fault(UnreachableReason.SILENT, "login timed out")
+        raise SshError(UnreachableReason.SILENT, "login timed out")
 
-    def _why_not(self, child: Child, first: Begun, log: str) -> Fault:
+    def _explain_channel_failure(self, child: ChildProcess, startup: ChildStartup, log: str) -> SshError:
         if child.returncode != _SSH_FAILED:
-            return not_begun(self._host, child.returncode or 0, first.stderr)
-        return _honest(fault_or_protocol(log + first.stderr.decode("utf-8", "replace")))
+            return explain_start_failure(self._host, child.returncode or 0, startup.stderr)
+        return _reclassify_unknown_key(classify_log_error(log + startup.stderr.decode("utf-8", "replace")))
 
-    def _forward(self, target: str, master: Master, deadline: Deadline) -> Stream:
-        folder = self._opened()
-        log, before = folder.log(), master.log.stat().st_size
-        argv = [*_ssh(folder, log, master.socket, "-v", "-W", target)]
-        ours, child = _spawn_forward(argv)
-        stream = SocketStream(ours, lambda: _release(child, log))
+    def _open_forward(self, target: str, master: ControlMaster, deadline: Deadline) -> Stream:
+        work_dir = self._get_work_dir()
+        log, before = work_dir.create_log(), master.log.stat().st_size
+        argv = [*_build_ssh_command(work_dir, log, master.socket, "-v", "-W", target)]
+        local_end, child = _spawn_forward(argv)
+        stream = SocketStream(local_end, lambda: _release_forward(child, log))
         # The master replies once the host has opened or refused the port. The client logs that only with `-v`.
-        opened = wait_until(lambda: _says_opened(log) or child.poll() is not None, deadline, _look_again)
-        if _says_opened(log):
+        opened = wait_until(lambda: _is_forward_open(log) or child.poll() is not None, deadline, _sleep_between_polls)
+        if _is_forward_open(log):
             return stream
         stream.close()
         if not opened:
-            raise Fault(UnreachableReason.SILENT, f"{target} was not opened in time")
-        raise _refused_forward(target, master.log.read_bytes()[before:])
+            raise SshError(UnreachableReason.SILENT, f"{target} was not opened in time")
+        raise _explain_forward_failure(target, master.log.read_bytes()[before:])
 
-    def _up(self, deadline: Deadline) -> Master:
+    def _get_master(self, deadline: Deadline) -> ControlMaster:
         if not self._lock.acquire(timeout=deadline.remaining_s()):
-            raise Fault(UnreachableReason.SILENT, "another call is still logging in")
+            raise SshError(UnreachableReason.SILENT, "another call is still logging in")
         try:
-            return self._connected(deadline)
+            return self._ensure_master(deadline)
         finally:
             self._lock.release()
 
-    def _connected(self, deadline: Deadline) -> Master:
+    def _ensure_master(self, deadline: Deadline) -> ControlMaster:
         master = self._master
-        if master is not None and master.alive():
+        if master is not None and master.is_alive():
             return master
         self._master = None
         if master is not None:
             master.close()
-        folder = self._require_folder()
+        work_dir = self._ensure_work_dir()
         with contextlib.ExitStack() as stack:
-            self._take_turn(stack, self._route, deadline)
-            self._master = _raised(folder, deadline)
+            self._acquire_slot(stack, self._route, deadline)
+            self._master = _start_master(work_dir, deadline)
         return self._master
 
-    def _opened(self) -> Folder:
+    def _get_work_dir(self) -> SshWorkDir:
         with self._lock:
-            return self._require_folder()
+            return self._ensure_work_dir()
 
-    def _require_folder(self) -> Folder:
-        if self._folder is None:
-            self._folder = Folder(self._route)
-        return self._folder
+    def _ensure_work_dir(self) -> SshWorkDir:
+        if self._work_dir is None:
+            self._work_dir = SshWorkDir(self._route)
+        return self._work_dir
 
     @contextlib.contextmanager
-    def _session(self, deadline: Deadline) -> Iterator[None]:
+    def _hold_session(self, deadline: Deadline) -> Iterator[None]:
         if not self._sessions.acquire(timeout=deadline.remaining_s()):
-            raise Fault(UnreachableReason.SILENT, f"{_SESSIONS} sessions are still busy")
+            raise SshError(UnreachableReason.SILENT, f"{_MAX_SESSIONS} sessions are still busy")
         try:
             yield
         finally:
             self._sessions.release()
 
 
-def _ssh(folder: Folder, log: Path, mux: Path | None, *options: str) -> list[str]:
+def _build_ssh_command(work_dir: SshWorkDir, log: Path, mux: Path | None, *options: str) -> list[str]:
     control = "none" if mux is None else str(mux)
     return [
-        "ssh", "-F", str(folder.path / "config"), "-E", str(log), "-S", control, "-T",
-        *options, TARGET,
+        "ssh", "-F", str(work_dir.path / "config"), "-E", str(log), "-S", control, "-T",
+        *options, TARGET_ALIAS,
     ]  # fmt: skip
 
 
-def _raised(folder: Folder, deadline: Deadline) -> Master:
-    fresh = Master(folder)
+def _start_master(work_dir: SshWorkDir, deadline: Deadline) -> ControlMaster:
+    master = ControlMaster(work_dir)
     try:
-        fresh.up(deadline)
-    except Fault:
-        fresh.close()
+        master.wait_until_ready(deadline)
+    except SshError:
+        master.close()
         raise
-    return fresh
+    return master
 
 
-def _spawn_master(folder: Folder, mux: Path, log: Path) -> Child:
-    ssh = _ssh(folder, log, mux, "-M", "-N")
-    argv = ["sh", "-c", _MASTER, "stressor-master", str(folder.path), *ssh]
+def _spawn_master(work_dir: SshWorkDir, mux: Path, log: Path) -> ChildProcess:
+    ssh = _build_ssh_command(work_dir, log, mux, "-M", "-N")
+    argv = ["sh", "-c", _MASTER_SCRIPT, "stressor-master", str(work_dir.path), *ssh]
     with log.open("ab") as stderr:
-        return _popen(argv, subprocess.PIPE, subprocess.DEVNULL, stderr.fileno())
+        return _spawn_ssh(argv, subprocess.PIPE, subprocess.DEVNULL, stderr.fileno())
 
 
-def _spawn_forward(argv: list[str]) -> tuple[socket.socket, Child]:
-    ours, theirs = socket.socketpair()
-    with theirs:
+def _spawn_forward(argv: list[str]) -> tuple[socket.socket, ChildProcess]:
+    local_end, child_end = socket.socketpair()
+    with child_end:
         try:
-            return ours, _popen(argv, theirs.fileno(), theirs.fileno(), subprocess.DEVNULL)
-        except Fault:
-            ours.close()
+            return local_end, _spawn_ssh(argv, child_end.fileno(), child_end.fileno(), subprocess.DEVNULL)
+        except SshError:
+            local_end.close()
             raise
 
 
-def _popen(argv: list[str], stdin: int, stdout: int, stderr: int) -> Child:
-    def spawn() -> Child:
+def _spawn_ssh(argv: list[str], stdin: int, stdout: int, stderr: int) -> ChildProcess:
+    def start_process() -> ChildProcess:
         return subprocess.Popen(argv, stdin=stdin, stdout=stdout, stderr=stderr, start_new_session=True, bufsize=0)
 
-    return _needs_ssh(spawn)
+    return _convert_start_errors(start_process)
 
 
-def _start_ssh(argv: list[str]) -> Child:
-    return _needs_ssh(lambda: start(argv))
+def _start_ssh(argv: list[str]) -> ChildProcess:
+    return _convert_start_errors(lambda: start_child(argv))
 
 
-def _run_ssh(argv: list[str], stdin: bytes, deadline: Deadline) -> Ended:
-    return _needs_ssh(lambda: run_child(argv, stdin, deadline))
+def _run_ssh(argv: list[str], stdin: bytes, deadline: Deadline) -> ProcessResult:
+    return _convert_start_errors(lambda: run_child(argv, stdin, deadline))
 
 
-def _needs_ssh(work: Callable[[], T]) -> T:
+def _convert_start_errors(work: Callable[[], T]) -> T:
     try:
         return work()
     except OSError as error:
         detail = f"cannot start ssh: {error.strerror}"
-        raise Fault(UnreachableReason.PROTOCOL, detail) from error
+        raise SshError(UnreachableReason.PROTOCOL, detail) from error
 
 
-def _require_connection(master: Master, log: str) -> None:
+def _require_connection(master: ControlMaster, log: str) -> None:
     """Raise SshError if exit status 255 came from ssh: it logged an error, or its master exits shortly after."""
-    fault = fault_in(log)
+    fault = find_log_error(log)
     if fault is not None:
-        raise _honest(fault)
-    if wait_until(lambda: not master.alive(), Deadline.after(_SETTLE_S), _look_again):
-        raise Fault(UnreachableReason.LOST, "the connection was lost while the command ran")
+        raise _reclassify_unknown_key(fault)
+    if wait_until(lambda: not master.is_alive(), Deadline.after(_SETTLE_S), _sleep_between_polls):
+        raise SshError(UnreachableReason.LOST, "the connection was lost while the command ran")
 
 
-def _says_opened(log: Path) -> bool:
+def _is_forward_open(log: Path) -> bool:
     return "master session id" in log.read_text(errors="replace")
 
 
-def _release(child: Child, log: Path) -> None:
-    end(child)
+def _release_forward(child: ChildProcess, log: Path) -> None:
+    kill_child(child)
     log.unlink(missing_ok=True)
 
 
-def _refused_forward(target: str, log: bytes) -> Fault:
-    fault = fault_or_protocol(log.decode("utf-8", "replace"))
+def _explain_forward_failure(target: str, log: bytes) -> SshError:
+    fault = classify_log_error(log.decode("utf-8", "replace"))
     if fault.reason is UnreachableReason.PROTOCOL and b"connect failed" in log:
-        return Fault(UnreachableReason.REFUSED, fault.detail)
-    return Fault(fault.reason, f"{target}: {fault.detail}")
+        return SshError(UnreachableReason.REFUSED, fault.detail)
+    return SshError(fault.reason, f"{target}: {fault.detail}")
 
 
-def _honest(fault: Fault) -> Fault:
+def _reclassify_unknown_key(fault: SshError) -> SshError:
     # Hosts without a trusted key are refused before ssh starts. So if ssh finds no key of the presented type, the key
     # has changed.
     if fault.reason is UnreachableReason.KEY_UNKNOWN:
-        return Fault(UnreachableReason.KEY_CHANGED, fault.detail)
+        return SshError(UnreachableReason.KEY_CHANGED, fault.detail)
     return fault
 
 
-def _look_again() -> None:
-    time.sleep(_LOOK_S)
+def _sleep_between_polls() -> None:
+    time.sleep(_POLL_S)

@@ -10,10 +10,10 @@ from pathlib import Path
 
 from stressor.model import Route
 from stressor.remote.base import UnreachableReason
-from stressor.remote.fault import Fault
-from stressor.remote.trust import Trust
+from stressor.remote.fault import SshError
+from stressor.remote.trust import TrustedKeys
 
-TARGET = "stressor-target"
+TARGET_ALIAS = "stressor-target"
 
 KEX_ALGORITHMS = (
     "curve25519-sha256",
@@ -31,7 +31,7 @@ CONNECT_TIMEOUT_S = 20
 """Equal to the arming deadline. Callers enforce their own deadlines. This one ends orphaned ssh processes, including
 those that ssh starts for jump hosts."""
 
-_FIRST = f"""\
+_KEX_PREFERENCE = f"""\
 Host *
   KexAlgorithms ^{",".join(KEX_ALGORITHMS)}
 """
@@ -67,76 +67,76 @@ _OPTIONS: Mapping[str, str] = {
     "KexAlgorithms": ",".join(KEX_ALGORITHMS),
 }
 
-_PLAIN = re.compile(r"[^\"\\\x00-\x1f\x7f]+")
+_QUOTABLE = re.compile(r"[^\"\\\x00-\x1f\x7f]+")
 
 
-def alias(index: int, count: int) -> str:
+def get_hop_alias(index: int, count: int) -> str:
     """Return a hop's alias in the generated files. The last hop is the target."""
-    return TARGET if index == count - 1 else f"stressor-hop-{index}"
+    return TARGET_ALIAS if index == count - 1 else f"stressor-hop-{index}"
 
 
-def config_text(hops: tuple[Route, ...], folder: Path) -> str:
+def format_ssh_config(hops: tuple[Route, ...], folder: Path) -> str:
     """Generate the route's ssh_config. Raises SshError (PROTOCOL) for a value that cannot be quoted."""
-    known = f"  UserKnownHostsFile {_quoted(str(folder / 'known_hosts'))}\n"
-    return _FIRST + open_config_text(hops) + known
+    known_hosts_line = f"  UserKnownHostsFile {_quote_value(str(folder / 'known_hosts'))}\n"
+    return _KEX_PREFERENCE + format_portable_config(hops) + known_hosts_line
 
 
-def open_config_text(hops: tuple[Route, ...]) -> str:
+def format_portable_config(hops: tuple[Route, ...]) -> str:
     """Generate the ssh_config without the known_hosts path, for use when the directory is not yet known."""
     common = "".join(f"  {name} {value}\n" for name, value in _OPTIONS.items())
-    blocks = [_block(hops, index) for index in range(len(hops))]
+    blocks = [_format_host_block(hops, index) for index in range(len(hops))]
     return "".join(blocks) + "Host *\n" + common
 
 
-def known_hosts_text(trusts: tuple[Trust, ...]) -> str:
+def format_known_hosts(trusts: tuple[TrustedKeys, ...]) -> str:
     """Generate a known_hosts file that lists each hop under its alias."""
     lines: list[str] = []
     for index, trust in enumerate(trusts):
-        name = alias(index, len(trusts))
+        name = get_hop_alias(index, len(trusts))
         lines += [f"{name} {key.kind} {key.blob}\n" for key in trust.keys]
         lines += [f"@revoked {name} {key.kind} {key.blob}\n" for key in trust.revoked]
     return "".join(lines)
 
 
-KNOWN_SCRIPT = """\
+KNOWN_HOSTS_SCRIPT = """\
 # Called by ssh (KnownHostsCommand) with the key that a host shows: is it a pinned one?
 while read -r known; do [ "$known" = "$2" ] && echo "$5 $3 $4" && exit 0; done <"$1"
 exit 0
 """
 
 
-def prints_name(index: int) -> str:
+def get_fingerprint_file_name(index: int) -> str:
     return f"prints-{index}"
 
 
-def prints_text(trusts: tuple[Trust, ...], folder: Path) -> str:
+def format_fingerprint_config(trusts: tuple[TrustedKeys, ...], folder: Path) -> str:
     """Generate KnownHostsCommand blocks (OpenSSH 8.5 or later) for the hops that are pinned by fingerprint."""
     lines: list[str] = []
     for index, trust in enumerate(trusts):
-        if trust.prints:
-            words = (folder / "known.sh", folder / prints_name(index))
-            quoted = " ".join(_quoted(str(word)) for word in words)
-            lines += [f"Host {alias(index, len(trusts))}\n"]
+        if trust.pinned_fingerprints:
+            paths = (folder / "known.sh", folder / get_fingerprint_file_name(index))
+            quoted = " ".join(_quote_value(str(path)) for path in paths)
+            lines += [f"Host {get_hop_alias(index, len(trusts))}\n"]
             lines += [f"  KnownHostsCommand /bin/sh {quoted} %f %t %K %H\n"]
     return "".join(lines)
 
 
-def _block(hops: tuple[Route, ...], index: int) -> str:
-    hop, name = hops[index], alias(index, len(hops))
-    key = "none" if hop.key_path is None else _quoted(hop.key_path)
+def _format_host_block(hops: tuple[Route, ...], index: int) -> str:
+    hop, name = hops[index], get_hop_alias(index, len(hops))
+    key = "none" if hop.key_path is None else _quote_value(hop.key_path)
     values = {
         "HostName": hop.address,
         "Port": str(hop.port),
-        "User": _quoted(hop.user),
+        "User": _quote_value(hop.user),
         "HostKeyAlias": name,
         "IdentityFile": key,
-        "ProxyJump": alias(index - 1, len(hops)) if index else "none",
+        "ProxyJump": get_hop_alias(index - 1, len(hops)) if index else "none",
     }
     return f"Host {name}\n" + "".join(f"  {option} {value}\n" for option, value in values.items())
 
 
-def _quoted(value: str) -> str:
-    if not _PLAIN.fullmatch(value):
+def _quote_value(value: str) -> str:
+    if not _QUOTABLE.fullmatch(value):
         detail = f"{value!r} cannot be written into an ssh_config"
-        raise Fault(UnreachableReason.PROTOCOL, detail)
+        raise SshError(UnreachableReason.PROTOCOL, detail)
     return '"' + value.replace("%", "%%") + '"'

@@ -3,9 +3,9 @@
 import re
 
 from stressor.remote.base import UnreachableReason as Reason
-from stressor.remote.fault import Fault
+from stressor.remote.fault import SshError
 
-_MEANINGS: tuple[tuple[re.Pattern[str], Reason], ...] = tuple(
+_ERROR_PATTERNS: tuple[tuple[re.Pattern[str], Reason], ...] = tuple(
     (re.compile(pattern), reason)
     for pattern, reason in (
         (r"HOST IDENTIFICATION HAS CHANGED|REVOKED HOST KEY|marked as revoked", Reason.KEY_CHANGED),
@@ -27,25 +27,25 @@ _MEANINGS: tuple[tuple[re.Pattern[str], Reason], ...] = tuple(
     )
 )
 
-_NARRATION = re.compile(r"debug\d:|OpenSSH_|Authenticated to|Transferred:|Bytes per second|@@@|Warning: Permanently")
+_INFO_LINE = re.compile(r"debug\d:|OpenSSH_|Authenticated to|Transferred:|Bytes per second|@@@|Warning: Permanently")
 
 
-def authenticated(log: str, address: str) -> bool:
+def is_authenticated(log: str, address: str) -> bool:
     return f"Authenticated to {address} " in log
 
 
-def fault_in(log: str) -> Fault | None:
+def find_log_error(log: str) -> SshError | None:
     """Return the error for the first pattern that matches a log line, or None."""
-    lines = [line.strip() for line in log.splitlines() if not _NARRATION.match(line)]
-    for pattern, reason in _MEANINGS:
-        said = next((line for line in lines if pattern.search(line)), None)
-        if said is not None:
-            return Fault(reason, said)
+    lines = [line.strip() for line in log.splitlines() if not _INFO_LINE.match(line)]
+    for pattern, reason in _ERROR_PATTERNS:
+        error_line = next((line for line in lines if pattern.search(line)), None)
+        if error_line is not None:
+            return SshError(reason, error_line)
     return None
 
 
-def fault_or_protocol(log: str) -> Fault:
+def classify_log_error(log: str) -> SshError:
     """Like `find_log_error`, but default to PROTOCOL with the last line."""
-    lines = [line.strip() for line in log.splitlines() if not _NARRATION.match(line)]
-    said = next((line for line in reversed(lines) if line), "ssh exited without an error message")
-    return fault_in(log) or Fault(Reason.PROTOCOL, said)
+    lines = [line.strip() for line in log.splitlines() if not _INFO_LINE.match(line)]
+    error_line = next((line for line in reversed(lines) if line), "ssh exited without an error message")
+    return find_log_error(log) or SshError(Reason.PROTOCOL, error_line)

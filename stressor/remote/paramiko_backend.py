@@ -15,230 +15,234 @@ from stressor.model import Host, Route
 from stressor.remote.base import (
     LOOPBACK,
     Channel,
-    Outcome,
+    CommandOutcome,
     Stream,
     TimedOut,
     Unreachable,
     UnreachableReason,
 )
 from stressor.remote.command import (
-    FilesByRun,
-    command_line,
-    completed,
-    not_begun,
-    own_output,
+    FileTransferMixin,
+    build_outcome,
+    explain_start_failure,
+    extract_command_output,
+    format_remote_command,
 )
 from stressor.remote.deadline import Attempt, Deadline, Overrun
-from stressor.remote.fault import Fault, hops, require_literals
-from stressor.remote.gate import Gated, at_once
-from stressor.remote.paramiko_channel import Broken, ParamikoChannel, ParamikoStream, Session
-from stressor.remote.paramiko_dial import Keys, Link, Seat, dial, load_keys
-from stressor.remote.trust import Trust, required_trust
+from stressor.remote.fault import SshError, list_hops, require_ip_addresses
+from stressor.remote.gate import HandshakeLimited, grant_slot_immediately
+from stressor.remote.paramiko_channel import PARAMIKO_ERRORS, ParamikoChannel, ParamikoSession, ParamikoStream
+from stressor.remote.paramiko_dial import ConnectionLease, ParamikoConnection, PrivateKeys, connect_route, load_keys
+from stressor.remote.trust import TrustedKeys, require_trusted_keys
 
 T = TypeVar("T")
 
-_SESSIONS = 8
+_MAX_SESSIONS = 8
 """Concurrent sessions per connection. sshd's MaxSessions defaults to 10."""
 
-_RETRIED = frozenset({UnreachableReason.LOST, UnreachableReason.SILENT})
+_RETRYABLE_REASONS = frozenset({UnreachableReason.LOST, UnreachableReason.SILENT})
 
 
-class _Secrets:
+class _Credentials:
     """The private keys and trusted host keys of a route, read from disk once."""
 
     def __init__(self, route: Route) -> None:
-        chain = hops(route)
-        require_literals(hop.address for hop in chain)
-        self.trusts: tuple[Trust, ...] = tuple(required_trust(hop) for hop in chain)
-        self.keys: Keys = load_keys(route)
+        chain = list_hops(route)
+        require_ip_addresses(hop.address for hop in chain)
+        self.trusts: tuple[TrustedKeys, ...] = tuple(require_trusted_keys(hop) for hop in chain)
+        self.keys: PrivateKeys = load_keys(route)
 
 
-class ParamikoRemote(FilesByRun, Gated):
+class ParamikoRemote(FileTransferMixin, HandshakeLimited):
     """A Remote that uses paramiko. Thread-safe."""
 
     def __init__(self, host: Host, route: Route) -> None:
         self._host, self._route = host, route
-        self.turn = at_once
-        self._state = threading.Lock()
-        self._dialling = threading.Lock()
-        self._sessions = threading.BoundedSemaphore(_SESSIONS)
-        self._secrets: _Secrets | None = None
-        self._link: Link | None = None
-        self._retired: list[Link] = []
+        self.handshake_slot = grant_slot_immediately
+        self._state_lock = threading.Lock()
+        self._connect_lock = threading.Lock()
+        self._sessions = threading.BoundedSemaphore(_MAX_SESSIONS)
+        self._credentials: _Credentials | None = None
+        self._connection: ParamikoConnection | None = None
+        self._retired: list[ParamikoConnection] = []
 
     @property
     def host(self) -> Host:
         return self._host
 
-    def run(self, argv: Sequence[str], *, deadline_s: float, stdin: bytes = b"") -> Outcome:
+    def run(self, argv: Sequence[str], *, deadline_s: float, stdin: bytes = b"") -> CommandOutcome:
         """See Remote.run. A command killed by a signal gives return code 255, as with ssh."""
-        command, deadline = command_line(self._host, argv), Deadline.after(deadline_s)
-        seat = Seat()
-        attempt = Attempt(lambda: self._run(command, stdin, deadline, seat))
+        command, deadline = format_remote_command(self._host, argv), Deadline.after(deadline_s)
+        lease = ConnectionLease()
+        attempt = Attempt(lambda: self._run_in_session(command, stdin, deadline, lease))
         try:
             return attempt.wait(deadline)
-        except Fault as fault:
-            return fault.at(self._host)
+        except SshError as fault:
+            return fault.to_unreachable(self._host)
         except Overrun:
-            self._abandon(seat)
+            self._abandon_call(lease)
             return TimedOut(self._host.name, deadline.took_s())
 
     def open_channel(self, argv: Sequence[str], *, deadline_s: float) -> Channel | Unreachable | TimedOut:
         """See Remote.open_channel. Returns once the process has started."""
-        command, deadline = command_line(self._host, argv), Deadline.after(deadline_s)
-        link = Link()
-        attempt = Attempt(lambda: self._open_channel(command, link, deadline), _discard)
+        command, deadline = format_remote_command(self._host, argv), Deadline.after(deadline_s)
+        connection = ParamikoConnection()
+        attempt = Attempt(lambda: self._open_channel(command, connection, deadline), _close_late_channel)
         try:
             return attempt.wait(deadline)
-        except Fault as fault:
-            link.close()
-            return fault.at(self._host)
+        except SshError as fault:
+            connection.close()
+            return fault.to_unreachable(self._host)
         except Overrun:
-            link.close()
+            connection.close()
             return TimedOut(self._host.name, deadline.took_s())
 
     def forward(self, port: int, *, deadline_s: float, address: str = LOOPBACK) -> Stream | Unreachable | TimedOut:
         """See Remote.forward."""
-        deadline, seat = Deadline.after(deadline_s), Seat()
-        attempt = Attempt(lambda: self._forward(address, port, deadline, seat), ParamikoStream.close)
+        deadline, lease = Deadline.after(deadline_s), ConnectionLease()
+        attempt = Attempt(lambda: self._open_forward(address, port, deadline, lease), ParamikoStream.close)
         try:
             return attempt.wait(deadline)
-        except Fault as fault:
-            return fault.at(self._host)
+        except SshError as fault:
+            return fault.to_unreachable(self._host)
         except Overrun:
-            self._abandon(seat)
+            self._abandon_call(lease)
             return TimedOut(self._host.name, deadline.took_s())
 
     def close(self) -> None:
         """Close the connection even if it is in use. The next call reconnects."""
-        with self._state:
-            links, self._link, self._retired = [*self._retired, self._link], None, []
-        for link in links:
-            if link is not None:
-                link.close()
+        with self._state_lock:
+            connections, self._connection, self._retired = [*self._retired, self._connection], None, []
+        for connection in connections:
+            if connection is not None:
+                connection.close()
 
-    def _abandon(self, seat: Seat) -> None:
+    def _abandon_call(self, lease: ConnectionLease) -> None:
         """Retire the connection of a call stuck in paramiko. Closing it, once other calls finish, frees the thread."""
-        link = seat.link
-        if link is not None:
-            self._drop(link)
-        seat.leave()
+        connection = lease.connection
+        if connection is not None:
+            self._retire_connection(connection)
+        lease.release()
 
-    def _run(self, command: str, stdin: bytes, deadline: Deadline, seat: Seat) -> Outcome:
+    def _run_in_session(self, command: str, stdin: bytes, deadline: Deadline, lease: ConnectionLease) -> CommandOutcome:
         if not self._sessions.acquire(timeout=deadline.remaining_s()):
-            raise Fault(UnreachableReason.SILENT, f"{_SESSIONS} sessions are still busy")
+            raise SshError(UnreachableReason.SILENT, f"{_MAX_SESSIONS} sessions are still busy")
         try:
-            channel = self._opened(Link.session, deadline, seat)
+            channel = self._open_shared_channel(ParamikoConnection.open_session, deadline, lease)
             try:
-                return self._converse(channel, command, stdin, deadline)
+                return self._execute_command(channel, command, stdin, deadline)
             finally:
-                with contextlib.suppress(*Broken):
+                with contextlib.suppress(*PARAMIKO_ERRORS):
                     channel.close()
         finally:
-            seat.leave()
+            lease.release()
             self._sessions.release()
 
-    def _converse(self, channel: paramiko.Channel, command: str, stdin: bytes, deadline: Deadline) -> Outcome:
-        session = Session(channel, deadline)
-        session.execute(command)
-        said = session.finish(stdin)
+    def _execute_command(
+        self, channel: paramiko.Channel, command: str, stdin: bytes, deadline: Deadline
+    ) -> CommandOutcome:
+        session = ParamikoSession(channel, deadline)
+        session.start_command(command)
+        result = session.wait_for_exit(stdin)
         took_s = deadline.took_s()
-        if said.returncode is None:
-            return TimedOut(self._host.name, took_s, own_output(said.stdout) or b"")
-        return completed(self._host, said.returncode, said.stdout, said.stderr, took_s)
+        if result.returncode is None:
+            return TimedOut(self._host.name, took_s, extract_command_output(result.stdout) or b"")
+        return build_outcome(self._host, result.returncode, result.stdout, result.stderr, took_s)
 
-    def _open_channel(self, command: str, link: Link, deadline: Deadline) -> ParamikoChannel | TimedOut:
-        self._dial(link, deadline)
-        channel = link.session(deadline.remaining_s(), armed=True)
-        session = Session(channel, deadline)
-        session.execute(command)
-        if session.begins():
-            link.rest()
-            return ParamikoChannel(link, channel)
-        returncode = session.returncode()
-        link.close()
+    def _open_channel(
+        self, command: str, connection: ParamikoConnection, deadline: Deadline
+    ) -> ParamikoChannel | TimedOut:
+        self._connect_route(connection, deadline)
+        channel = connection.open_session(deadline.remaining_s(), armed=True)
+        session = ParamikoSession(channel, deadline)
+        session.start_command(command)
+        if session.wait_for_begin():
+            connection.slow_polling()
+            return ParamikoChannel(connection, channel)
+        returncode = session.wait_for_status()
+        connection.close()
         channel.close()
         if returncode is None:
             return TimedOut(self._host.name, deadline.took_s())
-        raise not_begun(self._host, returncode, session.err.raw())
+        raise explain_start_failure(self._host, returncode, session.err.to_bytes())
 
-    def _forward(self, address: str, port: int, deadline: Deadline, seat: Seat) -> ParamikoStream:
-        def direct(link: Link, timeout_s: float) -> paramiko.Channel:
-            return link.direct(address, port, timeout_s)
+    def _open_forward(self, address: str, port: int, deadline: Deadline, lease: ConnectionLease) -> ParamikoStream:
+        def open_direct(connection: ParamikoConnection, timeout_s: float) -> paramiko.Channel:
+            return connection.open_direct(address, port, timeout_s)
 
         try:
-            return ParamikoStream(self._opened(direct, deadline, seat), seat.leave)
+            return ParamikoStream(self._open_shared_channel(open_direct, deadline, lease), lease.release)
         except BaseException:
-            seat.leave()
+            lease.release()
             raise
 
-    def _opened(
-        self, open_: Callable[[Link, float], paramiko.Channel], deadline: Deadline, seat: Seat
+    def _open_shared_channel(
+        self, open_: Callable[[ParamikoConnection, float], paramiko.Channel], deadline: Deadline, lease: ConnectionLease
     ) -> paramiko.Channel:
         """Open a channel on the shared connection.
 
         A reused connection that is dead, or silent for half of the remaining time, is replaced once. No command has
         been sent at that point.
         """
-        link, fresh = self._linked(deadline, seat)
+        connection, fresh = self._lease_connection(deadline, lease)
         remaining_s = deadline.remaining_s()
         try:
-            return open_(link, remaining_s if fresh else remaining_s / 2)
-        except Fault as fault:
-            if fault.reason not in _RETRIED:
+            return open_(connection, remaining_s if fresh else remaining_s / 2)
+        except SshError as fault:
+            if fault.reason not in _RETRYABLE_REASONS:
                 raise
-            self._drop(link)
+            self._retire_connection(connection)
             if fresh:
                 raise
-        link, _ = self._linked(deadline, seat)
-        return open_(link, deadline.remaining_s())
+        connection, _ = self._lease_connection(deadline, lease)
+        return open_(connection, deadline.remaining_s())
 
-    def _linked(self, deadline: Deadline, seat: Seat) -> tuple[Link, bool]:
-        if not self._dialling.acquire(timeout=deadline.remaining_s()):
-            raise Fault(UnreachableReason.SILENT, "another call is still logging in")
+    def _lease_connection(self, deadline: Deadline, lease: ConnectionLease) -> tuple[ParamikoConnection, bool]:
+        if not self._connect_lock.acquire(timeout=deadline.remaining_s()):
+            raise SshError(UnreachableReason.SILENT, "another call is still logging in")
         try:
-            link = self._link
-            if link is not None and link.alive():
-                seat.take(link)
-                return link, False
-            return self._relink(deadline, seat), True
+            connection = self._connection
+            if connection is not None and connection.is_alive():
+                lease.acquire(connection)
+                return connection, False
+            return self._reconnect(deadline, lease), True
         finally:
-            self._dialling.release()
+            self._connect_lock.release()
 
-    def _relink(self, deadline: Deadline, seat: Seat) -> Link:
-        link = Link()
-        seat.take(link)
-        with self._state:
-            gone, self._link = self._link, link
-        if gone is not None:
-            gone.close()
+    def _reconnect(self, deadline: Deadline, lease: ConnectionLease) -> ParamikoConnection:
+        connection = ParamikoConnection()
+        lease.acquire(connection)
+        with self._state_lock:
+            previous, self._connection = self._connection, connection
+        if previous is not None:
+            previous.close()
         try:
-            self._dial(link, deadline)
-        except Fault:
-            self._drop(link)
+            self._connect_route(connection, deadline)
+        except SshError:
+            self._retire_connection(connection)
             raise
-        return link
+        return connection
 
-    def _drop(self, link: Link) -> None:
+    def _retire_connection(self, connection: ParamikoConnection) -> None:
         """Stop using the connection for new calls. Running sessions continue, because the host may only be busy."""
-        with self._state:
-            if self._link is link:
-                self._link = None
-            self._retired = [one for one in self._retired if one.alive()] + [link]
-        link.retire()
+        with self._state_lock:
+            if self._connection is connection:
+                self._connection = None
+            self._retired = [retired for retired in self._retired if retired.is_alive()] + [connection]
+        connection.retire()
 
-    def _dial(self, link: Link, deadline: Deadline) -> None:
-        with self._state:
-            secrets = self._secrets
-        if secrets is None:
-            secrets = _Secrets(self._route)
-            with self._state:
-                self._secrets = secrets
+    def _connect_route(self, connection: ParamikoConnection, deadline: Deadline) -> None:
+        with self._state_lock:
+            credentials = self._credentials
+        if credentials is None:
+            credentials = _Credentials(self._route)
+            with self._state_lock:
+                self._credentials = credentials
         with ExitStack() as stack:
-            self._take_turn(stack, self._route, deadline)
-            dial(self._route, link, secrets.trusts, secrets.keys, deadline)
+            self._acquire_slot(stack, self._route, deadline)
+            connect_route(self._route, connection, credentials.trusts, credentials.keys, deadline)
 
 
-def _discard(late: ParamikoChannel | TimedOut) -> None:
-    if isinstance(late, ParamikoChannel):
-        late.close()
+def _close_late_channel(result: ParamikoChannel | TimedOut) -> None:
+    if isinstance(result, ParamikoChannel):
+        result.close()

@@ -5,11 +5,11 @@ descriptors, and closing it can race with a write to a reused descriptor number.
 import threading
 
 
-class News(threading.Event):
+class DataReadyEvent(threading.Event):
     """Set when either buffer receives data. Only the reader resets it, before it reads."""
 
     def clear(self) -> None:
         """Do nothing: an emptied buffer must not undo the other buffer's notification."""
 
-    def take(self) -> None:
+    def reset(self) -> None:
         super().clear()

@@ -12,7 +12,7 @@ if TYPE_CHECKING:
     from paramiko.message import Message
 
 
-class Orderly:
+class OrderedTransport:
     """A per-channel transport proxy that serialises messages and drops any sent after the close.
 
     Its lock is held no longer than the transport's own send lock.
@@ -35,7 +35,7 @@ class Orderly:
             self._transport._send_user_message(message)  # type: ignore[attr-defined]
 
 
-def in_order(channel: paramiko.Channel) -> paramiko.Channel:
+def enforce_message_order(channel: paramiko.Channel) -> paramiko.Channel:
     """Install the proxy. Call this before the channel's first message."""
-    channel.transport = Orderly(channel.get_transport())  # type: ignore[assignment]
+    channel.transport = OrderedTransport(channel.get_transport())  # type: ignore[assignment]
     return channel

@@ -21,7 +21,7 @@ class SocketStream:
         except TimeoutError:
             raise
         except OSError as error:
-            raise self._broken(error) from error
+            raise self._convert_error(error) from error
 
     def recv(self, size: int) -> bytes:
         try:
@@ -29,7 +29,7 @@ class SocketStream:
         except TimeoutError:
             raise
         except OSError as error:
-            raise self._broken(error) from error
+            raise self._convert_error(error) from error
 
     def close(self) -> None:
         """Close the socket and release the underlying transport."""
@@ -38,7 +38,7 @@ class SocketStream:
             self._raw.close()
             self._release()
 
-    def _broken(self, error: OSError) -> RemoteError:
+    def _convert_error(self, error: OSError) -> RemoteError:
         if self._closed:
             return ChannelClosed("the stream was closed locally")
         return RemoteError(f"the stream failed: {error.strerror or error}")

@@ -17,7 +17,7 @@ from dataclasses import dataclass
 from stressor import userfile
 from stressor.model import Route
 from stressor.remote.base import UnreachableReason
-from stressor.remote.fault import Fault
+from stressor.remote.fault import SshError
 
 _MAX_BYTES = 64 * 2**20
 """Above the usual limit: a fleet's known_hosts file is large, and an abort depends on it."""
@@ -33,128 +33,138 @@ class HostKey:
     kind: str
     blob: str
 
-    def fingerprint(self) -> str:
+    def compute_fingerprint(self) -> str:
         """Return the fingerprint in the format of `ssh-keygen -l`."""
         digest = hashlib.sha256(base64.b64decode(self.blob)).digest()
         return "SHA256:" + base64.b64encode(digest).decode().rstrip("=")
 
 
 @dataclass(frozen=True, slots=True)
-class Trust:
+class TrustedKeys:
     """The accepted and revoked keys of a host, and accepted fingerprints for which the key is not known."""
 
     keys: tuple[HostKey, ...]
     revoked: tuple[HostKey, ...] = ()
-    prints: tuple[str, ...] = ()
+    pinned_fingerprints: tuple[str, ...] = ()
     has_authority: bool = False
     """known_hosts has a `@cert-authority` line for the host. It is reported, but not trusted."""
 
     @property
     def fingerprints(self) -> tuple[str, ...]:
         """The fingerprints of all trusted keys."""
-        return (*(key.fingerprint() for key in self.keys), *self.prints)
+        return (*(key.compute_fingerprint() for key in self.keys), *self.pinned_fingerprints)
 
-    def check(self, shown: HostKey, address: str) -> None:
+    def verify_key(self, presented: HostKey, address: str) -> None:
         """Raise SshError (KEY_CHANGED) unless `presented` is trusted. A key of another type counts as changed."""
-        print_ = f"{shown.kind} {shown.fingerprint()}"
-        if shown in self.revoked:
-            raise Fault(UnreachableReason.KEY_CHANGED, f"{address} presented revoked key {print_}")
-        if shown not in self.keys and shown.fingerprint() not in self.prints:
-            raise Fault(UnreachableReason.KEY_CHANGED, f"{address} presented untrusted key {print_}")
+        description = f"{presented.kind} {presented.compute_fingerprint()}"
+        if presented in self.revoked:
+            raise SshError(UnreachableReason.KEY_CHANGED, f"{address} presented revoked key {description}")
+        if presented not in self.keys and presented.compute_fingerprint() not in self.pinned_fingerprints:
+            raise SshError(UnreachableReason.KEY_CHANGED, f"{address} presented untrusted key {description}")
 
 
-def unknown(address: str, *, only_authority: bool = False) -> Fault:
+def build_unknown_key_error(address: str, *, only_authority: bool = False) -> SshError:
     """Build the error for a host without a known key. `only_authority`: known_hosts has only a CA for it."""
     if only_authority:
         reason = "host certificates (@cert-authority) are not supported"
-        return Fault(UnreachableReason.KEY_UNKNOWN, f"{reason}: set stressor_host_key for {address}")
+        return SshError(UnreachableReason.KEY_UNKNOWN, f"{reason}: set stressor_host_key for {address}")
     detail = f"unknown host key for {address}: set stressor_host_key or stressor_known_hosts"
-    return Fault(UnreachableReason.KEY_UNKNOWN, detail)
+    return SshError(UnreachableReason.KEY_UNKNOWN, detail)
 
 
-def trust_of(route: Route) -> Trust:
+def load_trusted_keys(route: Route) -> TrustedKeys:
     """Return a hop's trusted keys: the pin if there is one, else the known_hosts entries.
 
     Raises SshError: PROTOCOL for an invalid pin, KEY_UNKNOWN for an unreadable file.
     """
     if route.host_key is not None:
-        return pinned(route.host_key)
+        return parse_pin(route.host_key)
     if route.known_hosts_path is None:
-        return Trust(())
+        return TrustedKeys(())
     try:
         content = userfile.read_bytes(route.known_hosts_path, _MAX_BYTES, timeout_s=_PIPE_TIMEOUT_S)
         text = userfile.decode_text(content, "replace")
         return parse_known_hosts(text, route.address, route.port)
     except OSError as error:
         detail = f"cannot read {route.known_hosts_path}: {error.strerror}"
-        raise Fault(UnreachableReason.KEY_UNKNOWN, detail) from error
+        raise SshError(UnreachableReason.KEY_UNKNOWN, detail) from error
 
 
-def required_trust(route: Route) -> Trust:
+def require_trusted_keys(route: Route) -> TrustedKeys:
     """Like `load_trusted_keys`, but raise SshError (KEY_UNKNOWN) if there are none."""
-    trust = trust_of(route)
+    trust = load_trusted_keys(route)
     if not trust.fingerprints:
-        raise unknown(route.address, only_authority=trust.has_authority)
+        raise build_unknown_key_error(route.address, only_authority=trust.has_authority)
     return trust
 
 
-def parse_known_hosts(text: str, address: str, port: int) -> Trust:
+def parse_known_hosts(text: str, address: str, port: int) -> TrustedKeys:
     """Return the known_hosts entries for this address and port."""
     name = address if port == 22 else f"[{address}]:{port}"
     lines = [line.split() for line in text.splitlines() if not line.lstrip().startswith("#")]
-    revoked = [_key(words[2:]) for words in lines if words[:1] == ["@revoked"] and words[3:] and _names(words[1], name)]
-    keys = [_key(words[1:]) for words in lines if words[2:] and not words[0].startswith("@") and _names(words[0], name)]
-    has_authority = any(words[:1] == ["@cert-authority"] and words[3:] and _names(words[1], name) for words in lines)
-    return Trust(tuple(filter(None, keys)), tuple(filter(None, revoked)), (), has_authority)
+    revoked = [
+        _parse_key(fields[2:])
+        for fields in lines
+        if fields[:1] == ["@revoked"] and fields[3:] and _matches_host_field(fields[1], name)
+    ]
+    keys = [
+        _parse_key(fields[1:])
+        for fields in lines
+        if fields[2:] and not fields[0].startswith("@") and _matches_host_field(fields[0], name)
+    ]
+    has_authority = any(
+        fields[:1] == ["@cert-authority"] and fields[3:] and _matches_host_field(fields[1], name) for fields in lines
+    )
+    return TrustedKeys(tuple(filter(None, keys)), tuple(filter(None, revoked)), (), has_authority)
 
 
-def pinned(text: str) -> Trust:
+def parse_pin(text: str) -> TrustedKeys:
     """Parse a pinned key or fingerprints. Raises SshError (PROTOCOL) if `text` is neither."""
-    words = text.split()
-    if words and all(_FINGERPRINT.fullmatch(word) for word in words):
-        return Trust((), prints=tuple(words))
-    key = _key(words)
-    if key is None or words[0].startswith("SHA256:"):
+    fields = text.split()
+    if fields and all(_FINGERPRINT.fullmatch(token) for token in fields):
+        return TrustedKeys((), pinned_fingerprints=tuple(fields))
+    key = _parse_key(fields)
+    if key is None or fields[0].startswith("SHA256:"):
         detail = "the pinned host key is neither `type base64` nor SHA256:…"
-        raise Fault(UnreachableReason.PROTOCOL, detail)
-    return Trust((key,))
+        raise SshError(UnreachableReason.PROTOCOL, detail)
+    return TrustedKeys((key,))
 
 
-def fingerprints(route: Route) -> tuple[str, ...]:
+def list_fingerprints(route: Route) -> tuple[str, ...]:
     """Return the trusted, unrevoked fingerprints of the route's last hop, if any."""
     try:
-        trust = trust_of(route)
-    except Fault:
+        trust = load_trusted_keys(route)
+    except SshError:
         return ()
-    revoked = {key.fingerprint() for key in trust.revoked}
-    return tuple(one for one in trust.fingerprints if one not in revoked)
+    revoked = {key.compute_fingerprint() for key in trust.revoked}
+    return tuple(fingerprint for fingerprint in trust.fingerprints if fingerprint not in revoked)
 
 
-def _key(words: list[str]) -> HostKey | None:
-    if len(words) < 2:
+def _parse_key(fields: list[str]) -> HostKey | None:
+    if len(fields) < 2:
         return None
     try:
-        base64.b64decode(words[1], validate=True)
+        base64.b64decode(fields[1], validate=True)
     except ValueError:
         return None
-    return HostKey(words[0], words[1])
+    return HostKey(fields[0], fields[1])
 
 
-def _names(field: str, name: str) -> bool:
+def _matches_host_field(field: str, name: str) -> bool:
     if field.startswith("|1|"):
-        return _hashed_name(field, name)
+        return _matches_hashed_name(field, name)
     patterns = field.split(",")
-    if any(_matches(pattern[1:], name) for pattern in patterns if pattern.startswith("!")):
+    if any(_matches_pattern(pattern[1:], name) for pattern in patterns if pattern.startswith("!")):
         return False
-    return any(_matches(pattern, name) for pattern in patterns)
+    return any(_matches_pattern(pattern, name) for pattern in patterns)
 
 
-def _matches(pattern: str, name: str) -> bool:
-    translated = re.sub(r"([\[\]])", lambda found: f"[{found[1]}]", pattern)
+def _matches_pattern(pattern: str, name: str) -> bool:
+    translated = re.sub(r"([\[\]])", lambda match: f"[{match[1]}]", pattern)
     return fnmatch.fnmatchcase(name, translated)
 
 
-def _hashed_name(field: str, name: str) -> bool:
+def _matches_hashed_name(field: str, name: str) -> bool:
     try:
         salt, digest = (base64.b64decode(part) for part in field.split("|")[2:4])
     except (ValueError, binascii.Error):

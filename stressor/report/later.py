@@ -10,7 +10,7 @@ def describe_soak_levels(plan: Plan) -> Iterator[str]:
 
 def describe_deferred_phases(plan: Plan) -> Iterator[str]:
     """Describe the phases that are deferred to a later run, if any."""
-    if plan.later:
-        first, names = plan.later[0], ", ".join(phase.name for phase in plan.later)
-        prerequisites = ", ".join(dict.fromkeys((*first.stands_on, *first.needs)))
+    if plan.deferred:
+        first, names = plan.deferred[0], ", ".join(phase.name for phase in plan.deferred)
+        prerequisites = ", ".join(dict.fromkeys((*first.depends_on, *first.needs)))
         yield f"not in this run: {names}; continue with --resume once {prerequisites} can be evaluated"

@@ -8,7 +8,7 @@ from stressor.core.needs import Continued, go_on
 from stressor.core.verdict import merge
 from stressor.findings import evaluate_phase
 from stressor.journal import Journal
-from stressor.model import Later, Verdict
+from stressor.model import DeferredPhase, Verdict
 from stressor.report import read
 from stressor.report.evidence import evidence
 from stressor.report.facts import Data
@@ -50,7 +50,7 @@ class _Plan:
     skipped: dict[str, str] = field(default_factory=dict)
     last: str = ""
     stopped: Finding | None = None
-    later: tuple[Later, ...] = ()
+    later: tuple[DeferredPhase, ...] = ()
     levels: dict[str, tuple[str, ...]] = field(default_factory=dict)
     earlier: dict[str, Verdict] = field(default_factory=dict)
     over: bool = False

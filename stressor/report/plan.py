@@ -319,7 +319,7 @@ def _render_guards(preview: PlanPreview) -> Iterator[str]:
         roles = ", ".join((*host.roles, "runs load")) if host.load else ", ".join(host.roles)
         yield from item(f"{host.name} ({host.login}): {roles}")
         yield from item(f"must report: {', '.join(host.signals) or 'nothing'}", 6)
-        if reason := preview.inventory.host(host.name).no_etcd_reason:
+        if reason := preview.inventory.get_host(host.name).no_etcd_reason:
             yield from item(f"no etcd, which preflight verifies: {reason}", 6)
 
 
@@ -351,7 +351,7 @@ def _format_job_name(preview: PlanPreview, step: Step, node: str) -> str:
 def _find_hostname(preview: PlanPreview, name: str) -> str:
     """Return the node's hostname label if the API was queried, or else its inventory name."""
     nodes = preview.cluster.nodes if preview.cluster else ()
-    host = preview.inventory.host(name)
+    host = preview.inventory.get_host(name)
     hostnames = (n.hostname for n in nodes if is_same_node(host, n.name, n.addresses))
     return next(hostnames, name)
 
@@ -362,7 +362,7 @@ def _list_cleanup_gaps(preview: PlanPreview) -> Iterator[str]:
     for step in preview.plan.steps:
         path = get_workload(step.kind).get_requirements(step.params).host_path
         for node in step.nodes if path else ():
-            if preview.inventory.host(node).scratch_dir != path:
+            if preview.inventory.get_host(node).scratch_dir != path:
                 nodes_by_path.setdefault(str(path), []).append(node)
     for path, nodes in nodes_by_path.items():
         node_names = ", ".join(dict.fromkeys(nodes))

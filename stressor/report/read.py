@@ -11,7 +11,7 @@ from stressor.core.effects import SkipPhase
 from stressor.core.findings import Finding, Measurement, PhaseResult
 from stressor.core.levels import Borne
 from stressor.core.needs import Continued
-from stressor.model import HostState, Later, Verdict
+from stressor.model import DeferredPhase, HostState, Verdict
 from stressor.report.facts import (
     BreachFact,
     Data,
@@ -167,8 +167,8 @@ def continued(data: Data) -> Continued:
     return Continued(text(data, "run"), phases, passed_over, tuple(map(_borne, parts(data, "borne"))))
 
 
-def later(data: Data) -> Later:
-    return Later(text(data, "name"), text(data, "kind"), texts(data, "needs"), texts(data, "stands_on"))
+def later(data: Data) -> DeferredPhase:
+    return DeferredPhase(text(data, "name"), text(data, "kind"), texts(data, "needs"), texts(data, "stands_on"))
 
 
 def _borne(data: Data) -> Borne:

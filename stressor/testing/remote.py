@@ -11,8 +11,8 @@ from stressor.model import Host
 from stressor.remote.base import (
     LOOPBACK,
     Channel,
+    CommandOutcome,
     Completed,
-    Outcome,
     Stream,
     TimedOut,
     Unreachable,
@@ -21,7 +21,7 @@ from stressor.remote.base import (
 from stressor.remote.lines import encode_line
 from stressor.remote.readable import Readable
 
-Command = Callable[[tuple[str, ...], bytes], Outcome]
+Command = Callable[[tuple[str, ...], bytes], CommandOutcome]
 Answer = Callable[[str], Sequence[str]]
 Serve = Callable[[bytes], bytes]
 Scripted = TypeVar("Scripted")
@@ -48,7 +48,7 @@ class FakeHost:
     """
 
     host: Host
-    commands: Mapping[tuple[str, ...], Outcome | Command] = field(default_factory=dict)
+    commands: Mapping[tuple[str, ...], CommandOutcome | Command] = field(default_factory=dict)
     channels: Mapping[tuple[str, ...], Answer] = field(default_factory=dict)
     ports: Mapping[int, Serve] = field(default_factory=dict)
     files: dict[str, bytes] = field(default_factory=dict)
@@ -75,21 +75,21 @@ class FakeRemote:
     def host(self) -> Host:
         return self._machine.host
 
-    def run(self, argv: Sequence[str], *, deadline_s: float, stdin: bytes = b"") -> Outcome:
+    def run(self, argv: Sequence[str], *, deadline_s: float, stdin: bytes = b"") -> CommandOutcome:
         if not argv:
             raise ValueError("an empty argv names no command")
         self._machine.calls.append(tuple(argv))
         fault = self._fault(deadline_s)
         return fault or self._scripted(tuple(argv), stdin)
 
-    def put(self, data: bytes, path: str, *, mode: int, deadline_s: float) -> Outcome:
+    def put(self, data: bytes, path: str, *, mode: int, deadline_s: float) -> CommandOutcome:
         self._machine.calls.append(("put", path))
         fault = self._fault(deadline_s)
         if fault is None:
             self._machine.files[path], self._machine.modes[path] = data, mode
         return fault or Completed(0, b"", b"", 0.0)
 
-    def get(self, path: str, *, deadline_s: float) -> Outcome:
+    def get(self, path: str, *, deadline_s: float) -> CommandOutcome:
         self._machine.calls.append(("get", path))
         fault = self._fault(deadline_s)
         if fault is not None:
@@ -125,7 +125,7 @@ class FakeRemote:
     def close(self) -> None:
         """Do nothing: no connection is held."""
 
-    def _fault(self, deadline_s: float) -> Outcome | None:
+    def _fault(self, deadline_s: float) -> CommandOutcome | None:
         match self._machine.fault:
             case FakeFault.NONE:
                 return None
@@ -138,7 +138,7 @@ class FakeRemote:
             case FakeFault.LYING:
                 return Completed(0, b"", b"", 0.0)
 
-    def _scripted(self, argv: tuple[str, ...], stdin: bytes) -> Outcome:
+    def _scripted(self, argv: tuple[str, ...], stdin: bytes) -> CommandOutcome:
         scripted = _longest(self._machine.commands, argv)
         if scripted is None:
             return Completed(127, b"", f"{argv[0]}: not found\n".encode(), 0.0)

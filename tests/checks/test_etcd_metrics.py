@@ -14,7 +14,7 @@ from stressor.core.etcd_coverage import EtcdProcess, list_coverage_gaps
 from stressor.core.placement import list_etcd_locations
 from stressor.engine.etcd_discovery import EtcdMetricsCheck
 from stressor.errors import Refused, RemoteError
-from stressor.guard.limits import limit_words
+from stressor.guard.limits import format_limit_args
 from stressor.lifeline import Lifeline
 from stressor.metrics_url import DEFAULT_URL, parse_port
 from stressor.model import Host, Inventory, Role, Route, Transport, Trip, TripLimit
@@ -99,7 +99,7 @@ def test_i11_an_unusable_url_is_a_clear_failure(url, problem):
     finding = evaluate(host, ())
     assert (finding.level, problem in finding.text) == (CheckLevel.FAIL, True)
     assert [f.level for f in cluster.judge_bystanders(Inventory("c", (host,)))] == [CheckLevel.FAIL]
-    assert limit_words((TripLimit(Trip.ETCD_FSYNC, 0.5, 5.0),), url) == ()
+    assert format_limit_args((TripLimit(Trip.ETCD_FSYNC, 0.5, 5.0),), url) == ()
     with pytest.raises(RemoteError, match=problem):
         scrape_of(host)(1.0)
 

@@ -13,5 +13,5 @@ from stressor.model import Host, Role, Route
 def state(tmp_path: Path) -> Path:
     """A cluster of one host behind a closed port."""
     role = frozenset({Role.CONTROL_PLANE})
-    lifeline.write(tmp_path, Lifeline("c", 1.0, (Host("cp1", (Route("127.0.0.1", 1),), role),)))
+    lifeline.write_lifeline(tmp_path, Lifeline("c", 1.0, (Host("cp1", (Route("127.0.0.1", 1),), role),)))
     return tmp_path

@@ -6,7 +6,7 @@ from pathlib import Path
 from stressor.cli.changepoints import Ruling
 from stressor.cli.night_run import Ran
 from stressor.cli.nightly import night_of
-from stressor.lifeline import journal_path
+from stressor.lifeline import get_journal_path
 from stressor.report.night import Night
 from tests.report.journals import HEADER, clean, raw
 
@@ -29,7 +29,7 @@ def nights_in(folder: Path) -> Nights:
 
 def written(folder: Path, name: str, journal: bytes, began_s: int) -> None:
     """Write the journal under the given run ID and start time."""
-    path = journal_path(folder, name)
+    path = get_journal_path(folder, name)
     path.parent.mkdir(parents=True)
     journal = journal.replace(f"{BEGAN_S}.0".encode(), f"{began_s}.0".encode())
     path.write_bytes(journal.replace(HEADER.run.encode(), name.encode()))

@@ -12,38 +12,38 @@ from pathlib import Path
 
 import pytest
 
-from stressor.cli.abort_hosts import Asked, hosts_of
+from stressor.cli.abort_hosts import SshOptions, build_hosts_from_options
 from stressor.errors import ConfigError
 from tests.cli.test_abort_path import HEAVY
 from tests.sshd import make_key, running_sshd
 
-PRINT = "SHA256:" + "A" * 43
-ASKED = Asked(("10.0.0.1", "fd00::1"), "ops", 2222, "/k", (PRINT,), sudo=True)
+FINGERPRINT = "SHA256:" + "A" * 43
+OPTIONS = SshOptions(("10.0.0.1", "fd00::1"), "ops", 2222, "/k", (FINGERPRINT,), sudo=True)
 
 
-def test_the_hosts_are_what_was_typed() -> None:
-    first, second = hosts_of(replace(ASKED, jumps=("j@192.0.2.1:23", "[fd00::2]")), {})
+def test_hosts_are_built_from_options() -> None:
+    first, second = build_hosts_from_options(replace(OPTIONS, jumps=("j@192.0.2.1:23", "[fd00::2]")), {})
     assert (first.name, second.name) == ("10.0.0.1", "fd00::1")
     assert first.become
     (route,) = first.routes
-    assert (route.user, route.port, route.key_path, route.host_key) == ("ops", 2222, "/k", PRINT)
+    assert (route.user, route.port, route.key_path, route.host_key) == ("ops", 2222, "/k", FINGERPRINT)
     assert [(j.user, j.address, j.port, j.host_key) for j in route.jumps] == [
-        ("j", "192.0.2.1", 23, PRINT),
-        ("ops", "fd00::2", 22, PRINT),
+        ("j", "192.0.2.1", 23, FINGERPRINT),
+        ("ops", "fd00::2", 22, FINGERPRINT),
     ]
 
 
-def test_a_public_key_is_as_good_as_its_fingerprint(tmp_path: Path) -> None:
+def test_public_key_is_converted_to_fingerprint(tmp_path: Path) -> None:
     public = make_key(tmp_path / "k")
-    (host, _) = hosts_of(replace(ASKED, host_keys=(public, PRINT)), {})
-    words = str(host.routes[0].host_key).split()
-    assert len(words) == 2
-    assert words[1] == PRINT
-    assert words[0].startswith("SHA256:")
+    (host, _) = build_hosts_from_options(replace(OPTIONS, host_keys=(public, FINGERPRINT)), {})
+    args = str(host.routes[0].host_key).split()
+    assert len(args) == 2
+    assert args[1] == FINGERPRINT
+    assert args[0].startswith("SHA256:")
 
 
 @pytest.mark.parametrize(
-    ("changes", "said"),
+    ("changes", "expected"),
     [
         ({"hosts": ("node1",)}, "not an IP address"),
         ({"jumps": ("gate.example:22",)}, "not an IP address"),
@@ -53,53 +53,53 @@ def test_a_public_key_is_as_good_as_its_fingerprint(tmp_path: Path) -> None:
         ({"key": None}, "--key KEY"),
     ],
 )
-def test_what_cannot_be_used_gets_a_ready_line(changes: dict[str, object], said: str) -> None:
+def test_invalid_option_raises_with_remedy(changes: dict[str, object], expected: str) -> None:
     with pytest.raises(ConfigError) as caught:
-        hosts_of(replace(ASKED, **changes), {})  # type: ignore[arg-type]
-    assert said in str(caught.value)
+        build_hosts_from_options(replace(OPTIONS, **changes), {})  # type: ignore[arg-type]
+    assert expected in str(caught.value)
 
 
-def test_known_hosts_vouches_where_no_key_was_typed(tmp_path: Path) -> None:
+def test_known_hosts_is_used_without_host_key_option(tmp_path: Path) -> None:
     folder = tmp_path / ".ssh"
     folder.mkdir()
     public = make_key(folder / "id_ed25519")
     (folder / "known_hosts").write_text(f"10.0.0.1 {public}\n")
-    (host,) = hosts_of(Asked(("10.0.0.1",)), {"HOME": str(tmp_path)})
+    (host,) = build_hosts_from_options(SshOptions(("10.0.0.1",)), {"HOME": str(tmp_path)})
     assert host.routes[0].known_hosts_path == str(folder / "known_hosts")
     assert host.routes[0].key_path == str(folder / "id_ed25519")
     with pytest.raises(ConfigError):
-        hosts_of(Asked(("10.0.0.2",)), {"HOME": str(tmp_path)})
+        build_hosts_from_options(SshOptions(("10.0.0.2",)), {"HOME": str(tmp_path)})
 
 
-def test_an_address_that_is_named_twice_is_one_host() -> None:
-    assert len(hosts_of(replace(ASKED, hosts=("10.0.0.1", "10.0.0.1")), {})) == 1
+def test_duplicate_address_gives_one_host() -> None:
+    assert len(build_hosts_from_options(replace(OPTIONS, hosts=("10.0.0.1", "10.0.0.1")), {})) == 1
 
 
-def test_jump_hosts_may_have_a_key_of_their_own() -> None:
-    (host, _) = hosts_of(replace(ASKED, jumps=("192.0.2.1",), jump_key="/j"), {})
+def test_jump_key_applies_only_to_jump_hosts() -> None:
+    (host, _) = build_hosts_from_options(replace(OPTIONS, jumps=("192.0.2.1",), jump_key="/j"), {})
     assert host.routes[0].key_path == "/k"
     assert host.routes[0].jumps[0].key_path == "/j"
 
 
-def test_the_ready_command_keeps_what_was_typed() -> None:
-    asked = replace(ASKED, host_keys=(), jumps=("j@192.0.2.1",), jump_key="/j", run="r1")
+def test_retry_command_keeps_all_options() -> None:
+    options = replace(OPTIONS, host_keys=(), jumps=("j@192.0.2.1",), jump_key="/j", run="r1")
     with pytest.raises(ConfigError) as caught:
-        hosts_of(asked, {})
+        build_hosts_from_options(options, {})
     assert str(caught.value).splitlines()[-1].strip() == (
         "stressor abort --host 10.0.0.1 --host fd00::1 --user ops --port 2222 --key /k --sudo "
         "--run r1 --jump j@192.0.2.1 --jump-key /j --host-key SHA256:FINGERPRINT"
     )
 
 
-def bare(*words: str) -> subprocess.CompletedProcess[str]:
+def run_abort_without_env(*args: str) -> subprocess.CompletedProcess[str]:
     """Run abort without HOME or a state directory."""
-    return alone("-m", "stressor", "abort", *words)
+    return run_python_without_env("-m", "stressor", "abort", *args)
 
 
-def alone(*words: str) -> subprocess.CompletedProcess[str]:
+def run_python_without_env(*args: str) -> subprocess.CompletedProcess[str]:
     """Run Python with only PYTHONPATH set."""
     return subprocess.run(
-        (sys.executable, "-B", *words),
+        (sys.executable, "-B", *args),
         env={"PYTHONPATH": os.environ.get("PYTHONPATH", "")},
         cwd="/",
         capture_output=True,
@@ -109,22 +109,22 @@ def alone(*words: str) -> subprocess.CompletedProcess[str]:
     )
 
 
-def test_without_a_fingerprint_it_ends_with_the_ready_command() -> None:
-    done = bare("--host", "127.0.0.1", "--key", "/none")
+def test_unknown_host_key_prints_retry_command() -> None:
+    done = run_abort_without_env("--host", "127.0.0.1", "--key", "/none")
     assert done.returncode == 2
     last = done.stderr.rstrip().splitlines()[-1].strip()
     assert last == ("stressor abort --host 127.0.0.1 --user root --key /none --host-key SHA256:FINGERPRINT")
 
 
-@pytest.mark.parametrize("words", [("--host-key", PRINT), ("--sudo",), ("--user", "ops")])
-def test_options_without_a_host_are_a_mistake(words: tuple[str, ...]) -> None:
-    done = bare(*words)
+@pytest.mark.parametrize("args", [("--host-key", FINGERPRINT), ("--sudo",), ("--user", "ops")])
+def test_ssh_options_require_host(args: tuple[str, ...]) -> None:
+    done = run_abort_without_env(*args)
     assert done.returncode == 2
     assert "require --host" in done.stderr
 
 
 @pytest.mark.parametrize(
-    ("words", "said"),
+    ("args", "expected"),
     [
         (("--cluster", "lab"), "--cluster and --host"),
         (("--run", "r1;id"), "invalid run ID"),
@@ -132,18 +132,20 @@ def test_options_without_a_host_are_a_mistake(words: tuple[str, ...]) -> None:
         (("--key", "/none"), "--key KEY"),
     ],
 )
-def test_what_could_only_fail_later_is_said_at_once(words: tuple[str, ...], said: str) -> None:
-    done = bare("--host", "127.0.0.1", "--host-key", PRINT, *words)
+def test_invalid_options_exit_2_before_connecting(args: tuple[str, ...], expected: str) -> None:
+    done = run_abort_without_env("--host", "127.0.0.1", "--host-key", FINGERPRINT, *args)
     assert done.returncode == 2
-    assert said in done.stderr
+    assert expected in done.stderr
 
 
-def test_a_host_that_does_not_answer_is_named_in_full_with_the_next_step(tmp_path: Path) -> None:
+def test_unreachable_hosts_are_named_in_full(tmp_path: Path) -> None:
     """The two addresses differ only in their last character, and both refuse connections."""
     make_key(tmp_path / "k")
     hosts = ("127.100.100.101", "127.100.100.102")
-    words = [word for host in hosts for word in ("--host", host)]
-    done = bare(*words, "--port", "1", "--key", str(tmp_path / "k"), "--host-key", PRINT, "--budget", "3")
+    args = [arg for host in hosts for arg in ("--host", host)]
+    done = run_abort_without_env(
+        *args, "--port", "1", "--key", str(tmp_path / "k"), "--host-key", FINGERPRINT, "--budget", "3"
+    )
     assert done.returncode == 4, done.stderr
     lines = done.stdout.splitlines()
     assert lines[0] == "ABORT  all runs  2 hosts from --host"
@@ -154,7 +156,7 @@ def test_a_host_that_does_not_answer_is_named_in_full_with_the_next_step(tmp_pat
     assert max(map(len, lines)) <= 64
 
 
-WATCHED = """\
+AUDIT_SCRIPT = """\
 import json, sys
 seen = []
 def note(event, args):
@@ -186,14 +188,14 @@ def known_run() -> Iterator[str]:
 
 
 @pytest.mark.ssh
-def test_a_host_is_proven_clean_from_a_machine_without_any_file(tmp_path: Path, known_run: str) -> None:
+def test_host_is_proven_clean_without_lifeline_file(tmp_path: Path, known_run: str) -> None:
     with running_sshd(tmp_path / "sshd") as sshd:
-        own = hosts_of(Asked(("127.0.0.1",), key="/k", host_keys=(sshd.host_key,)), {})
-        words = ("--host", "127.0.0.1", "--port", str(sshd.port), "--key", sshd.key_path)
+        hosts = build_hosts_from_options(SshOptions(("127.0.0.1",), key="/k", host_keys=(sshd.host_key,)), {})
+        args = ("--host", "127.0.0.1", "--port", str(sshd.port), "--key", sshd.key_path)
         # Not "all": other tests on this machine may have load.
-        of = ("--run", known_run)
-        good = bare(*words, *of, "--host-key", str(own[0].routes[0].host_key))
-        bad = bare(*words, *of, "--host-key", PRINT, "--budget", "10")
+        run_option = ("--run", known_run)
+        good = run_abort_without_env(*args, *run_option, "--host-key", str(hosts[0].routes[0].host_key))
+        bad = run_abort_without_env(*args, *run_option, "--host-key", FINGERPRINT, "--budget", "10")
     assert good.returncode == 0, good.stdout + good.stderr
     assert "127.0.0.1    CLEAN" in good.stdout
     assert good.stdout.splitlines()[-1].startswith("exit 0")
@@ -205,30 +207,30 @@ def test_a_host_is_proven_clean_from_a_machine_without_any_file(tmp_path: Path, 
 
 @pytest.mark.ssh
 @pytest.mark.ci
-def test_i6_an_abort_by_hand_writes_no_file_starts_no_process_and_asks_no_name(tmp_path: Path, known_run: str) -> None:
+def test_i6_abort_with_host_uses_no_file_child_or_dns(tmp_path: Path, known_run: str) -> None:
     """An audit hook shows that nothing is opened for writing, so a read-only disk is enough."""
     with running_sshd(tmp_path / "sshd") as sshd:
-        words = ("--host", "127.0.0.1", "--port", str(sshd.port), "--key", sshd.key_path)
-        done = alone("-c", WATCHED, *words, "--host-key", sshd.host_key, "--run", known_run)
+        args = ("--host", "127.0.0.1", "--port", str(sshd.port), "--key", sshd.key_path)
+        done = run_python_without_env("-c", AUDIT_SCRIPT, *args, "--host-key", sshd.host_key, "--run", known_run)
     assert "CLEAN" in done.stdout, done.stdout + done.stderr
-    said = json.loads(done.stdout.splitlines()[-1])
-    assert said["code"] == 0
-    names = {name for event, name in said["seen"] if event == "socket.getaddrinfo"}
-    others = [one for one in said["seen"] if one[0] != "socket.getaddrinfo"]
+    audit = json.loads(done.stdout.splitlines()[-1])
+    assert audit["code"] == 0
+    names = {name for event, name in audit["seen"] if event == "socket.getaddrinfo"}
+    others = [item for item in audit["seen"] if item[0] != "socket.getaddrinfo"]
     assert others == []
     assert names <= {"127.0.0.1"}
-    heavy = [name for name in said["modules"] if name.split(".")[0] in HEAVY]
+    heavy = [name for name in audit["modules"] if name.split(".")[0] in HEAVY]
     assert heavy == []
-    assert "paramiko" in said["modules"], "the abort did not go over SSH"
+    assert "paramiko" in audit["modules"], "the abort did not go over SSH"
 
 
 @pytest.mark.ssh
-def test_a_jump_host_is_gone_through_and_verified_too(tmp_path: Path, known_run: str) -> None:
+def test_jump_host_is_used_and_verified(tmp_path: Path, known_run: str) -> None:
     with running_sshd(tmp_path / "a") as jump, running_sshd(tmp_path / "b") as sshd:
-        words = ("--host", "127.0.0.1", "--port", str(sshd.port), "--key", sshd.key_path)
+        args = ("--host", "127.0.0.1", "--port", str(sshd.port), "--key", sshd.key_path)
         by = ("--jump", f"root@127.0.0.1:{jump.port}", "--jump-key", jump.key_path)
         both = ("--host-key", sshd.host_key, "--host-key", jump.host_key)
-        good = bare(*words, *by, *both, "--run", known_run)
-        bad = bare(*words, *by, "--host-key", sshd.host_key, "--run", known_run, "--budget", "10")
+        good = run_abort_without_env(*args, *by, *both, "--run", known_run)
+        bad = run_abort_without_env(*args, *by, "--host-key", sshd.host_key, "--run", known_run, "--budget", "10")
     assert good.returncode == 0, good.stdout + good.stderr
     assert (bad.returncode, "KEY_CHANGED" in bad.stdout) == (4, True)

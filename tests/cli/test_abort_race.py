@@ -6,180 +6,195 @@ from dataclasses import dataclass, field
 
 import pytest
 
-from stressor.cli.abort_race import PASSED_ON, Ask, Cold, Race, Told, weighed
-from stressor.engine.control import HEAD_START_S, Accepted, Acknowledged, Gone, Hear, Proven
-from stressor.engine.sweep import Line
+from stressor.cli.abort_race import RELAYED_DETAIL, AbortEvent, AbortRace, AbortRequester, SshKillStarted, merge_proofs
+from stressor.engine.control import (
+    HEAD_START_S,
+    ControlCallback,
+    ControlClosed,
+    KillAcknowledged,
+    RelayedProof,
+    RequestAccepted,
+)
+from stressor.engine.sweep import KillProgress
 from stressor.model import Host, HostProof, HostState, Survivor
 from tests.threads import no_threads
 
 WAIT_S = 20.0
 HOSTS = (Host("a", ()), Host("b", ()), Host("c", ()))
-KNOWN = {host.name: HostProof(host.name, HostState.UNREACHABLE, detail="silent") for host in HOSTS}
+DEFAULTS = {host.name: HostProof(host.name, HostState.UNREACHABLE, detail="silent") for host in HOSTS}
 
 
-def clean(host: str) -> HostProof:
+def make_clean_proof(host: str) -> HostProof:
     return HostProof(host, HostState.CLEAN, 0, (), 0.6)
 
 
-def stopped(host: str, count: int = 5) -> HostProof:
+def make_stopped_proof(host: str, count: int = 5) -> HostProof:
     return HostProof(host, HostState.STOPPED, count, (), 0.4)
 
 
 @dataclass
-class Sweeping:
+class FakeClusterKill:
     """Yields `lines` and records the order of the hosts in `orders`."""
 
-    lines: tuple[Line, ...] = ()
+    lines: tuple[KillProgress, ...] = ()
     hold: threading.Event | None = None
     orders: list[str] = field(default_factory=list)
     expired: bool = False
 
-    def __call__(self, hosts: tuple[Host, ...]) -> Iterator[Line]:
+    def __call__(self, hosts: tuple[Host, ...]) -> Iterator[KillProgress]:
         self.orders += [host.name for host in hosts]
         yield from self.lines
         if self.hold is not None:
             self.expired = not self.hold.wait(WAIT_S)
 
 
-def last(proof: HostProof) -> Line:
-    return Line(1.0, proof, 1, last=True)
+def final_result(proof: HostProof) -> KillProgress:
+    return KillProgress(1.0, proof, 1, last=True)
 
 
-def again(proof: HostProof) -> Line:
-    return Line(1.0, proof, 1, last=False)
+def retried_result(proof: HostProof) -> KillProgress:
+    return KillProgress(1.0, proof, 1, last=False)
 
 
-class Jumping:
+class JumpingClock:
     """Jumps past every deadline after `reads` calls, so that tests never wait."""
 
-    def __init__(self, looks: int) -> None:
-        self.looks = looks
+    def __init__(self, reads: int) -> None:
+        self.reads = reads
 
     def __call__(self) -> float:
-        self.looks -= 1
-        return 0.0 if self.looks >= 0 else 1e6
+        self.reads -= 1
+        return 0.0 if self.reads >= 0 else 1e6
 
 
-def saying(*words: object) -> Ask:
-    def ask(hear: Hear) -> None:
-        for word in words:
-            hear(word)  # type: ignore[arg-type]
+def make_requester(*messages: object) -> AbortRequester:
+    def ask(on_message: ControlCallback) -> None:
+        for message in messages:
+            on_message(message)  # type: ignore[arg-type]
 
     return ask
 
 
-def zero() -> float:
+def zero_clock() -> float:
     return 0.0
 
 
-def race(sweeping: Sweeping, *asks: Ask, counts: bool = True, budget_s: float = WAIT_S) -> Race:
-    return Race(sweeping, asks, zero, budget_s, counts=counts)
+def make_race(
+    kill_hosts: FakeClusterKill, *requests: AbortRequester, counts: bool = True, budget_s: float = WAIT_S
+) -> AbortRace:
+    return AbortRace(kill_hosts, requests, zero_clock, budget_s, trust_relayed=counts)
 
 
-def told(one: Race) -> list[Told]:
-    return list(one.run(HOSTS))
+def collect_events(abort_race: AbortRace) -> list[AbortEvent]:
+    return list(abort_race.run(HOSTS))
 
 
-ALL_CLEAN = tuple(last(clean(host.name)) for host in HOSTS)
+ALL_CLEAN = tuple(final_result(make_clean_proof(host.name)) for host in HOSTS)
 
 
-def test_without_a_run_the_cold_kill_goes_at_once() -> None:
-    cold = Sweeping(ALL_CLEAN)
-    assert told(race(cold)) == [Cold(0, 3), *ALL_CLEAN]
-    assert cold.orders == ["a", "b", "c"]
+def test_ssh_kill_starts_at_once_without_a_run() -> None:
+    ssh_kill = FakeClusterKill(ALL_CLEAN)
+    assert collect_events(make_race(ssh_kill)) == [SshKillStarted(0, 3), *ALL_CLEAN]
+    assert ssh_kill.orders == ["a", "b", "c"]
 
 
-def test_a_run_that_is_gone_costs_no_head_start() -> None:
-    cold = Sweeping(ALL_CLEAN)
-    happened = told(race(cold, saying(Gone("Connection refused"))))
-    assert happened[:2] == [Gone("Connection refused"), Cold(0, 3)]
+def test_dead_run_gets_no_head_start() -> None:
+    ssh_kill = FakeClusterKill(ALL_CLEAN)
+    events = collect_events(make_race(ssh_kill, make_requester(ControlClosed("Connection refused"))))
+    assert events[:2] == [ControlClosed("Connection refused"), SshKillStarted(0, 3)]
 
 
-def test_hosts_without_acknowledgement_are_gone_to_first_and_the_others_as_well() -> None:
-    cold = Sweeping(ALL_CLEAN)
-    asked = saying(Accepted(), Acknowledged("a"), Acknowledged("c"), Gone("ended"))
-    told(race(cold, asked))
-    assert cold.orders == ["b", "a", "c"]
+def test_unacknowledged_hosts_are_killed_first() -> None:
+    ssh_kill = FakeClusterKill(ALL_CLEAN)
+    requester = make_requester(RequestAccepted(), KillAcknowledged("a"), KillAcknowledged("c"), ControlClosed("ended"))
+    collect_events(make_race(ssh_kill, requester))
+    assert ssh_kill.orders == ["b", "a", "c"]
 
 
-def test_a_lying_run_that_acknowledges_everything_delays_nothing() -> None:
-    cold, stay = Sweeping(ALL_CLEAN), threading.Event()
+def test_acknowledgements_without_proof_skip_no_host() -> None:
+    ssh_kill, stay = FakeClusterKill(ALL_CLEAN), threading.Event()
 
-    def lie(hear: Hear) -> None:
+    def lie(on_message: ControlCallback) -> None:
         for host in HOSTS:
-            hear(Acknowledged(host.name))
+            on_message(KillAcknowledged(host.name))
         stay.wait(WAIT_S)
 
-    one = race(cold, lie)
-    happened = told(one)
+    abort_race = make_race(ssh_kill, lie)
+    events = collect_events(abort_race)
     stay.set()
-    assert Cold(3, 0) in happened
-    assert sorted(cold.orders) == ["a", "b", "c"]
-    assert one.proofs(KNOWN) == {host.name: clean(host.name) for host in HOSTS}
+    assert SshKillStarted(3, 0) in events
+    assert sorted(ssh_kill.orders) == ["a", "b", "c"]
+    assert abort_race.collect_proofs(DEFAULTS) == {host.name: make_clean_proof(host.name) for host in HOSTS}
 
 
-def test_a_frozen_run_costs_the_head_start_and_no_more() -> None:
+def test_frozen_run_delays_only_by_head_start() -> None:
     """The run accepts the request and never replies."""
     stay = threading.Event()
     at_s = iter([0.0, 0.1, HEAD_START_S + 0.001])
-    cold = Sweeping(ALL_CLEAN)
+    ssh_kill = FakeClusterKill(ALL_CLEAN)
 
-    def freeze(_hear: Hear) -> None:
+    def freeze(_hear: ControlCallback) -> None:
         stay.wait(WAIT_S)
 
-    one = Race(cold, (freeze,), lambda: next(at_s, 1.0), WAIT_S)
-    happened = told(one)
+    abort_race = AbortRace(ssh_kill, (freeze,), lambda: next(at_s, 1.0), WAIT_S)
+    events = collect_events(abort_race)
     stay.set()
-    assert happened == [Cold(0, 3), *ALL_CLEAN]
+    assert events == [SshKillStarted(0, 3), *ALL_CLEAN]
 
 
-def test_a_sweep_that_hangs_is_left_at_the_budget() -> None:
+def test_hung_ssh_kill_is_abandoned_at_budget() -> None:
     hold = threading.Event()
-    one = Race(Sweeping((last(clean("a")),), hold=hold), (), Jumping(2), 60.0)
-    list(one.run(HOSTS))
+    abort_race = AbortRace(
+        FakeClusterKill((final_result(make_clean_proof("a")),), hold=hold), (), JumpingClock(2), 60.0
+    )
+    list(abort_race.run(HOSTS))
     hold.set()
-    assert one.proofs(KNOWN)["b"] == KNOWN["b"]
+    assert abort_race.collect_proofs(DEFAULTS)["b"] == DEFAULTS["b"]
 
 
-def test_a_sweep_that_ends_early_makes_no_verdict_better() -> None:
-    one = race(Sweeping((last(clean("a")),)))
-    list(one.run(HOSTS))
-    assert [one.proofs(KNOWN)[name].state for name in "abc"] == [
+def test_hosts_without_result_stay_unreachable() -> None:
+    abort_race = make_race(FakeClusterKill((final_result(make_clean_proof("a")),)))
+    list(abort_race.run(HOSTS))
+    assert [abort_race.collect_proofs(DEFAULTS)[name].state for name in "abc"] == [
         HostState.CLEAN,
         HostState.UNREACHABLE,
         HostState.UNREACHABLE,
     ]
 
 
-def test_who_leaves_gets_the_verdict_of_now() -> None:
+def test_interrupt_returns_results_so_far() -> None:
     hold = threading.Event()
-    one = race(Sweeping((last(clean("a")),), hold=hold))
-    for happened in one.run(HOSTS):
-        if happened == last(clean("a")):
-            one.leave()
+    abort_race = make_race(FakeClusterKill((final_result(make_clean_proof("a")),), hold=hold))
+    for event in abort_race.run(HOSTS):
+        if event == final_result(make_clean_proof("a")):
+            abort_race.interrupt()
     hold.set()
-    assert one.proofs(KNOWN) == {**KNOWN, "a": clean("a")}
+    assert abort_race.collect_proofs(DEFAULTS) == {**DEFAULTS, "a": make_clean_proof("a")}
 
 
-def test_a_starved_host_that_its_guard_has_proven_is_not_tried_until_the_budget() -> None:
+def test_host_proven_by_guard_is_not_retried() -> None:
     hold = threading.Event()
     silent = HostProof("a", HostState.UNREACHABLE, detail="no banner")
-    cold = Sweeping((again(silent), last(clean("b")), last(clean("c"))), hold=hold)
-    one = race(cold, saying(Accepted(), Proven(stopped("a")), Gone("ended")))
-    happened = told(one)
+    ssh_kill = FakeClusterKill(
+        (retried_result(silent), final_result(make_clean_proof("b")), final_result(make_clean_proof("c"))), hold=hold
+    )
+    abort_race = make_race(
+        ssh_kill, make_requester(RequestAccepted(), RelayedProof(make_stopped_proof("a")), ControlClosed("ended"))
+    )
+    events = collect_events(abort_race)
     hold.set()
-    assert happened[-1] == last(clean("c"))
-    assert not cold.expired, "it was waited for until the sweep gave up"
-    assert one.proofs(KNOWN)["a"].state is HostState.STOPPED
-    assert one.proofs(KNOWN)["a"].detail == PASSED_ON
+    assert events[-1] == final_result(make_clean_proof("c"))
+    assert not ssh_kill.expired, "it was waited for until the sweep gave up"
+    assert abort_race.collect_proofs(DEFAULTS)["a"].state is HostState.STOPPED
+    assert abort_race.collect_proofs(DEFAULTS)["a"].detail == RELAYED_DETAIL
 
 
-def test_i5_what_one_of_several_runs_passes_on_is_no_proof_of_all() -> None:
-    silent = tuple(last(HostProof(h.name, HostState.UNREACHABLE)) for h in HOSTS)
-    words = (Proven(stopped(h.name)) for h in HOSTS)
-    one = race(Sweeping(silent), saying(*words, Gone("ended")), counts=False)
-    told(one)
-    assert {p.state for p in one.proofs(KNOWN).values()} == {HostState.UNREACHABLE}
+def test_i5_relayed_proofs_do_not_cover_several_runs() -> None:
+    silent = tuple(final_result(HostProof(h.name, HostState.UNREACHABLE)) for h in HOSTS)
+    messages = (RelayedProof(make_stopped_proof(h.name)) for h in HOSTS)
+    abort_race = make_race(FakeClusterKill(silent), make_requester(*messages, ControlClosed("ended")), counts=False)
+    collect_events(abort_race)
+    assert {p.state for p in abort_race.collect_proofs(DEFAULTS).values()} == {HostState.UNREACHABLE}
 
 
 STUCK = HostProof("a", HostState.SURVIVORS, 1, (Survivor(7, "fio", "D", "w", 3.0),), 5.0)
@@ -188,35 +203,35 @@ SILENT = HostProof("a", HostState.UNVERIFIED, detail="no answer for 8 s")
 DOUBTFUL = HostProof("a", HostState.UNVERIFIED, 0, (), 2.0, "proc")
 
 
-@pytest.mark.parametrize("own", [STUCK, CHANGED, DOUBTFUL])
-def test_i5_bad_news_of_our_own_beats_good_news_passed_on(own: HostProof) -> None:
-    assert weighed(own, stopped("a")) == own
+@pytest.mark.parametrize("direct", [STUCK, CHANGED, DOUBTFUL])
+def test_i5_direct_failure_outranks_relayed_success(direct: HostProof) -> None:
+    assert merge_proofs(direct, make_stopped_proof("a")) == direct
 
 
-@pytest.mark.parametrize("own", [SILENT, None])
-def test_silence_is_no_word_and_the_guards_proof_stands_by_name(own: HostProof | None) -> None:
-    found = weighed(own, stopped("a"))
-    assert found is not None
-    assert (found.state, found.stopped, found.detail) == (HostState.STOPPED, 5, PASSED_ON)
-    worse = weighed(own, STUCK)
+@pytest.mark.parametrize("direct", [SILENT, None])
+def test_relayed_proof_is_used_and_labelled_without_direct_reply(direct: HostProof | None) -> None:
+    result = merge_proofs(direct, make_stopped_proof("a"))
+    assert result is not None
+    assert (result.state, result.stopped, result.detail) == (HostState.STOPPED, 5, RELAYED_DETAIL)
+    worse = merge_proofs(direct, STUCK)
     assert worse is not None
     assert worse.state is HostState.SURVIVORS
 
 
-def test_what_the_guard_killed_before_we_came_is_counted() -> None:
-    found = weighed(clean("a"), stopped("a"))
-    assert found is not None
-    assert (found.state, found.stopped, found.detail) == (HostState.STOPPED, 5, "")
-    assert weighed(stopped("a", 9), stopped("a")) == stopped("a", 9)
-    thawed = weighed(clean("a"), STUCK)
+def test_guard_kill_count_is_kept() -> None:
+    result = merge_proofs(make_clean_proof("a"), make_stopped_proof("a"))
+    assert result is not None
+    assert (result.state, result.stopped, result.detail) == (HostState.STOPPED, 5, "")
+    assert merge_proofs(make_stopped_proof("a", 9), make_stopped_proof("a")) == make_stopped_proof("a", 9)
+    thawed = merge_proofs(make_clean_proof("a"), STUCK)
     assert thawed is not None
     assert thawed.state is HostState.STOPPED
-    assert weighed(None, None) is None
+    assert merge_proofs(None, None) is None
 
 
-def test_without_a_thread_to_spare_the_cold_kill_goes_all_the_same() -> None:
-    sweep = Sweeping(tuple(last(clean(host.name)) for host in HOSTS))
-    race = Race(sweep, (lambda _hear: pytest.fail("the run was contacted"),), lambda: 0.0, 60.0)
+def test_ssh_kill_runs_when_no_thread_is_available() -> None:
+    sweep = FakeClusterKill(tuple(final_result(make_clean_proof(host.name)) for host in HOSTS))
+    race = AbortRace(sweep, (lambda _hear: pytest.fail("the run was contacted"),), lambda: 0.0, 60.0)
     with no_threads():
-        told = list(race.run(HOSTS))
-    assert [line for line in told if isinstance(line, Line)] == list(sweep.lines)
+        events = list(race.run(HOSTS))
+    assert [line for line in events if isinstance(line, KillProgress)] == list(sweep.lines)

@@ -231,7 +231,7 @@ def test_without_an_answer_its_last_words_are_kept(said: Said, verdict: str) -> 
 @pytest.mark.slow
 def test_the_verb_itself_answers_in_this_way(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """With unreachable hosts, the diagnosis ends with a reason and a next command."""
-    lifeline.write(tmp_path, Lifeline("c", 1.0, MEMBERS[:1]))
+    lifeline.write_lifeline(tmp_path, Lifeline("c", 1.0, MEMBERS[:1]))
     monkeypatch.setenv("STRESSOR_STATE", str(tmp_path))
     story, desk = breached(), Desk()
     finish = story.end()
@@ -270,7 +270,7 @@ def test_a_ctrl_c_after_the_last_decision_is_heard_and_the_run_noted_as_over(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("STRESSOR_STATE", str(tmp_path))
-    lifeline.write(tmp_path, Lifeline("c", 1.0, MEMBERS))
+    lifeline.write_lifeline(tmp_path, Lifeline("c", 1.0, MEMBERS))
     entry = lifeline.RunEntry("r1", 1.0, 2.0, "/j", "stressor-r1", None, HOSTS)
     path = lifeline.record_run(tmp_path, "c", entry)
     story, paper, clock = breached(replace(PLAN, recover_s=600.0)), Paper(), BootClock.start()
@@ -285,5 +285,5 @@ def test_a_ctrl_c_after_the_last_decision_is_heard_and_the_run_noted_as_over(
     assert journal.close(5.0)
     assert fact is not None
     assert fact.verdict == "not checked: an operator stopped the run"
-    assert lifeline.read(path).open_runs == ()
+    assert lifeline.read_lifeline(path).open_runs == ()
     assert fold(read_journal(tmp_path / "journal.jsonl")).recovery == fact

@@ -23,7 +23,7 @@ def test_the_plan_of_a_real_diagnosis_is_shown(tmp_path: Path, monkeypatch: pyte
         hosts = tuple(
             Host(one.name, HERE, PLANE, transport=Transport.LOCAL, etcd_data_dir=str(one.data)) for one in etcds.members
         )
-        lifeline.write(tmp_path, Lifeline("c", 1.0, hosts))
+        lifeline.write_lifeline(tmp_path, Lifeline("c", 1.0, hosts))
         for member in etcds.members[1:]:
             member.signal(signal.SIGSTOP)
         story, desk = breached(), Desk()

@@ -10,11 +10,11 @@ from pathlib import Path
 import pytest
 
 from stressor.engine.abort_script import export_script
-from stressor.engine.lifeline_update import publish
+from stressor.engine.lifeline_update import publish_lifeline
 from stressor.errors import ConfigError, HistoryError, JournalError
 from stressor.history.store import open_store
 from stressor.journal import JournalWriter, read
-from stressor.lifeline import journal_path
+from stressor.lifeline import get_journal_path
 from stressor.model import Host, Route
 from tests.history.runs import run
 from tests.report.journals import HEADER
@@ -30,74 +30,74 @@ def disk(tmp_path: Path) -> Iterator[Path]:
     subprocess.run(("umount", "--lazy", tmp_path), check=True)
 
 
-def fill(disk: Path) -> int:
+def fill_disk(disk: Path) -> int:
     with suppress(OSError):
         (disk / "fill").write_bytes(bytes(2**22))
     return errno.ENOSPC
 
 
-def lock(disk: Path) -> int:
+def remount_read_only(disk: Path) -> int:
     subprocess.run(("mount", "-o", "remount,ro", disk), check=True)
     return errno.EROFS
 
 
-def heal(disk: Path) -> None:
+def repair_disk(disk: Path) -> None:
     subprocess.run(("mount", "-o", "remount,rw", disk), check=True)
     (disk / "fill").unlink(missing_ok=True)
 
 
-FAULTS = pytest.mark.parametrize("fault", [fill, lock], ids=["full", "read-only"])
+FAULTS = pytest.mark.parametrize("fault", [fill_disk, remount_read_only], ids=["full", "read-only"])
 
 
 @FAULTS
-def test_a_history_keeps_its_runs_and_takes_more_afterwards(disk: Path, fault: Callable[[Path], int]) -> None:
-    where = str(disk / "history.db")
-    with open_store(where) as store:
+def test_history_survives_bad_disk_and_accepts_runs_afterwards(disk: Path, fault: Callable[[Path], int]) -> None:
+    db_path = str(disk / "history.db")
+    with open_store(db_path) as store:
         store.put(run(1))
     remedy = "Make room" if fault(disk) == errno.ENOSPC else "read-only.*copy it"
-    with pytest.raises(HistoryError, match=f"{where}: .*{remedy}"), open_store(where) as store:
+    with pytest.raises(HistoryError, match=f"{db_path}: .*{remedy}"), open_store(db_path) as store:
         store.put(run(2))
-    heal(disk)
-    with open_store(where) as store:
+    repair_disk(disk)
+    with open_store(db_path) as store:
         assert store.runs() == (run(1),)
         store.put(run(2))
     assert [path.name for path in disk.iterdir()] == ["history.db"]
 
 
 @FAULTS
-def test_no_journal_begins_and_what_is_there_of_it_is_no_run(disk: Path, fault: Callable[[Path], int]) -> None:
-    path, why = journal_path(disk, "r1"), os.strerror(fault(disk))
-    with pytest.raises(JournalError, match=f"{path}: cannot be written: {why}"):
+def test_journal_creation_fails_without_leaving_a_run(disk: Path, fault: Callable[[Path], int]) -> None:
+    path, reason = get_journal_path(disk, "r1"), os.strerror(fault(disk))
+    with pytest.raises(JournalError, match=f"{path}: cannot be written: {reason}"):
         JournalWriter(path, HEADER, clock=float)
     assert not path.exists() or read(path).header is None
 
 
 @pytest.mark.parametrize("aside", [False, True])
-def test_a_journal_that_runs_out_of_room_says_so_and_can_be_read(disk: Path, aside: bool) -> None:
-    writer = JournalWriter(path := journal_path(disk, "r1"), HEADER, clock=float, aside=aside)
+def test_journal_on_full_disk_reports_error_and_stays_readable(disk: Path, aside: bool) -> None:
+    writer = JournalWriter(path := get_journal_path(disk, "r1"), HEADER, clock=float, aside=aside)
     writer.append("note.Text", 1.0, {"text": "before"})
     assert writer.sync(30.0)
-    fill(disk)
+    fill_disk(disk)
     writer.append("note.Text", 2.0, {"text": "x" * 2**16})
     assert (writer.sync(30.0), writer.close(30.0)) == (False, False)
     assert writer.failure == f"{path}: No space left on device"
-    kept = read(path)
-    assert ([one.data for one in kept.records], kept.cut) == ([{"text": "before"}], True)
+    journal = read(path)
+    assert ([record.data for record in journal.records], journal.cut) == ([{"text": "before"}], True)
 
 
-def test_half_a_script_is_not_left(disk: Path) -> None:
-    publish(disk, "c", HOSTS, 1.0)
-    fill(disk)
+def test_failed_export_leaves_no_partial_script(disk: Path) -> None:
+    publish_lifeline(disk, "c", HOSTS, 1.0)
+    fill_disk(disk)
     with pytest.raises(ConfigError, match="No space left"):
         export_script(disk, "c", disk / "abort.sh")
     assert {path.name for path in disk.iterdir()} == {"fill", "lifeline"}
 
 
 @FAULTS
-def test_the_lifeline_file_and_its_script_stay_as_they_were(disk: Path, fault: Callable[[Path], int]) -> None:
-    folder = publish(disk, "c", HOSTS, 1.0).path.parent
+def test_failed_publish_keeps_lifeline_file_and_script(disk: Path, fault: Callable[[Path], int]) -> None:
+    folder = publish_lifeline(disk, "c", HOSTS, 1.0).path.parent
     before = {path: path.read_bytes() for path in folder.iterdir()}
-    why = os.strerror(fault(disk))
-    with pytest.raises(ConfigError, match=f"c.json: cannot be written: {why}"):
-        publish(disk, "c", HOSTS, 2.0)
+    reason = os.strerror(fault(disk))
+    with pytest.raises(ConfigError, match=f"c.json: cannot be written: {reason}"):
+        publish_lifeline(disk, "c", HOSTS, 2.0)
     assert {path: path.read_bytes() for path in folder.iterdir()} == before

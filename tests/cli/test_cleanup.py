@@ -49,7 +49,7 @@ class Desk:
             kubeconfig_path=str(self.path / "kubeconfig"),
             hosts=hosts,
         )
-        lifeline.write(self.state, Lifeline("c", 1.0, (DEAD_END,), (entry,)))
+        lifeline.write_lifeline(self.state, Lifeline("c", 1.0, (DEAD_END,), (entry,)))
 
     def stressor(self, *words: str) -> subprocess.CompletedProcess[str]:
         return run(sys.executable, "-m", "stressor", *words, state=self.state)
@@ -69,7 +69,7 @@ def test_nothing_left_is_exit_0_and_closes_the_run(desk: Desk) -> None:
     done = desk.stressor("cleanup", "--run", "r1")
     assert (done.returncode, done.stderr) == (0, "")
     assert done.stdout == "api    nothing found\nCLEAN  nothing of run r1 is left\n"
-    assert lifeline.read(lifeline.path_of(desk.state, "c")).open_runs == ()
+    assert lifeline.read_lifeline(lifeline.get_lifeline_path(desk.state, "c")).open_runs == ()
 
 
 def test_a_dry_run_names_what_would_go_and_leaves_it(desk: Desk) -> None:
@@ -84,7 +84,7 @@ def test_a_dry_run_names_what_would_go_and_leaves_it(desk: Desk) -> None:
         "api    Namespace stressor-r1",
     ]
     assert kube.list_leftovers("r1", deadline_s=1.0)
-    assert lifeline.read(lifeline.path_of(desk.state, "c")).open_runs
+    assert lifeline.read_lifeline(lifeline.get_lifeline_path(desk.state, "c")).open_runs
 
 
 def test_complaint_24_what_a_run_left_that_died_is_found_and_removed(desk: Desk) -> None:
@@ -121,7 +121,7 @@ def test_json_of_a_host_that_was_not_proven(desk: Desk) -> None:
     ]
     assert "UNREACHABLE" in said["hosts"][0]["detail"]
     assert "no route in the lifeline file" in said["hosts"][1]["detail"]
-    assert lifeline.read(lifeline.path_of(desk.state, "c")).open_runs != ()
+    assert lifeline.read_lifeline(lifeline.get_lifeline_path(desk.state, "c")).open_runs != ()
 
 
 def test_a_run_that_cleans_up_after_itself_keeps_its_lock(desk: Desk) -> None:
@@ -149,7 +149,7 @@ def test_complaint_11_a_run_is_kept_on_file_while_its_load_may_live(desk: Desk) 
     desk.knows("node1")
     for words in (("abort", "--budget", "1"), ("cleanup",)):
         assert desk.stressor(*words, "--run", "r1").returncode == 4
-        (kept,) = lifeline.read(lifeline.path_of(desk.state, "c")).open_runs
+        (kept,) = lifeline.read_lifeline(lifeline.get_lifeline_path(desk.state, "c")).open_runs
         assert (kept.run, kept.hosts) == ("r1", ("node1",))
 
 

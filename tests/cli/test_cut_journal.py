@@ -20,7 +20,7 @@ from stressor.cli.report import report
 from stressor.cli.status import as_json, status
 from stressor.cli.watch import watch
 from stressor.journal import Journal, parse
-from stressor.lifeline import journal_path
+from stressor.lifeline import get_journal_path
 from stressor.model import Verdict
 from stressor.report.fold import fold
 from stressor.report.screen.frame import View
@@ -79,7 +79,7 @@ def test_i8_watch_sees_no_end_after_any_record_but_the_last_nor_within_one(tmp_p
 
 @pytest.mark.slow
 def test_i8_no_verb_takes_a_run_that_died_for_one_that_passed(tmp_path: Path) -> None:
-    (path := journal_path(tmp_path, RUN)).parent.mkdir(parents=True)
+    (path := get_journal_path(tmp_path, RUN)).parent.mkdir(parents=True)
     for cut in (*cuts_at_turns(), whole := b"".join(lines())):
         path.write_bytes(cut)
         wanted = ("pass", 0) if cut == whole else ("unknown", None)

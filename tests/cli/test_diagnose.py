@@ -48,7 +48,7 @@ def test_without_a_control_plane_nobody_is_asked() -> None:
 
 @pytest.mark.slow
 def test_hosts_that_cannot_be_reached_are_unknown(tmp_path: Path) -> None:
-    lifeline.write(tmp_path, Lifeline("c", 1.0, (host("cp1", Role.CONTROL_PLANE, DATA),)))
+    lifeline.write_lifeline(tmp_path, Lifeline("c", 1.0, (host("cp1", Role.CONTROL_PLANE, DATA),)))
     code, out, narration = diagnose(tmp_path, "-o", "json")
     said = json.loads(out)
     assert (code, said["verdict"], said["exit_code"]) == (6, "unknown", 6)
@@ -64,7 +64,7 @@ def test_without_a_lifeline_it_says_what_to_do(tmp_path: Path) -> None:
 
 def test_several_clusters_get_a_ready_line_each(tmp_path: Path) -> None:
     for name in ("a", "b"):
-        lifeline.write(tmp_path, Lifeline(name, 1.0, ()))
+        lifeline.write_lifeline(tmp_path, Lifeline(name, 1.0, ()))
     code, _, said = diagnose(tmp_path)
     assert code == 2
     assert "stressor diagnose --cluster a\n" in said
@@ -77,6 +77,6 @@ def test_a_host_by_hand_needs_somebody_who_vouches_for_it(tmp_path: Path) -> Non
 
 
 def test_a_name_that_the_cluster_lacks(tmp_path: Path) -> None:
-    lifeline.write(tmp_path, Lifeline("c", 1.0, (host("cp1", Role.CONTROL_PLANE, DATA),)))
+    lifeline.write_lifeline(tmp_path, Lifeline("c", 1.0, (host("cp1", Role.CONTROL_PLANE, DATA),)))
     code, _, said = diagnose(tmp_path, "--cluster", "c", "--host", "cp9")
     assert (code, "cluster c has no host cp9" in said) == (2, True)

@@ -25,7 +25,7 @@ from stressor.lifeline import DrillEntry
 from stressor.model import Host, HostState, Inventory, Route
 from tests.cli.child import run
 from tests.cli.test_preflight import write_inventory
-from tests.guard.trees import alive, eventually
+from tests.guard.trees import eventually, is_alive
 from tests.sshd import Sshd, free_port, make_key, running_sshd
 
 NODES = (Host("n1", (Route("10.0.0.1"),)), Host("n2", (Route("10.0.0.2"),)))
@@ -43,11 +43,11 @@ def test_a_date_is_given_only_to_hosts_with_every_way_proven() -> None:
     for trials in (half, (*half, BAD)):
         assert [entry.host for entry in entries(NODES, trials, (), 1.0)] == ["n1"]
     both = entries(NODES, GOOD, (), 1.0)
-    assert [(entry.host, entry.ways) for entry in both] == [
+    assert [(entry.host, entry.mechanisms) for entry in both] == [
         ("n1", ("cold", "guard", "script")),
         ("n2", ("cold", "guard", "script")),
     ]
-    assert both[0].access == lifeline.access_of(NODES[0])
+    assert both[0].access == lifeline.compute_access_digest(NODES[0])
 
 
 def test_the_document_says_each_way_of_each_host() -> None:
@@ -85,7 +85,7 @@ def test_a_host_that_is_down_is_no_success_and_gets_no_date(tmp_path: Path) -> N
         assert any(f"loop           {way:<7} FAILED" in line for line in lines), lines
     assert "0 of 3 proven" in lines[-2]
     assert lines[-1].startswith("NEXT")
-    known = lifeline.read(lifeline.path_of(tmp_path, "c"))
+    known = lifeline.read_lifeline(lifeline.get_lifeline_path(tmp_path, "c"))
     assert [host.name for host in known.hosts] == ["loop"]
     assert known.drills == ()
 
@@ -102,7 +102,7 @@ def test_a_host_that_a_run_holds_is_left_alone_and_the_holder_is_named(tmp_path:
     assert done.returncode == 5, done.stderr
     assert "run r4f09c2 of ann@desk:7 holds loop: stressor abort --run r4f09c2" in done.stderr
     assert done.stdout == ""
-    assert lifeline.read(lifeline.path_of(tmp_path, "c")).drills == ()
+    assert lifeline.read_lifeline(lifeline.get_lifeline_path(tmp_path, "c")).drills == ()
 
 
 def private_run(folder: Path) -> str:
@@ -127,10 +127,10 @@ def test_i1_a_whole_drill_is_dated_and_preflight_takes_it(tmp_path: Path) -> Non
         assert other == path
         assert run(sys.executable, "-m", "stressor", *check, state=tmp_path).returncode == 3
     assert [(trial["way"], trial["proven"]) for trial in document["trials"]] == [(way, True) for way in Way]
-    (entry,) = lifeline.read(lifeline.path_of(tmp_path, "c")).drills
+    (entry,) = lifeline.read_lifeline(lifeline.get_lifeline_path(tmp_path, "c")).drills
     assert isinstance(entry, DrillEntry)
     assert entry.at_unix_s >= began_unix_s
-    script = lifeline.path_of(tmp_path, "c").with_name("abort-c.sh")
+    script = lifeline.get_lifeline_path(tmp_path, "c").with_name("abort-c.sh")
     assert stat.S_IMODE(script.stat().st_mode) == 0o700
 
 
@@ -188,7 +188,7 @@ def test_the_word_abort_is_the_whole_rehearsal_and_the_script_can_be_taken_away(
     assert "0 of 3 proven" in done.stdout
     taken = tmp_path / "usb" / "abort-c.sh"
     assert stat.S_IMODE(taken.stat().st_mode) == 0o700
-    beside = lifeline.path_of(tmp_path, "c").with_name("abort-c.sh")
+    beside = lifeline.get_lifeline_path(tmp_path, "c").with_name("abort-c.sh")
     assert taken.read_bytes() == beside.read_bytes()
 
 
@@ -224,7 +224,7 @@ def test_an_interrupted_drill_ends_at_once_and_leaves_no_sleep(tmp_path: Path, n
         assert eventually(lambda: not sleeps_below(sshd), within_s=20)
     assert child.returncode == code, said
     assert "INTERRUPTED" in said
-    assert lifeline.read(lifeline.path_of(tmp_path, "c")).drills == ()
+    assert lifeline.read_lifeline(lifeline.get_lifeline_path(tmp_path, "c")).drills == ()
 
 
 def sleeps_below(sshd: Sshd) -> tuple[int, ...]:
@@ -235,6 +235,6 @@ def sleeps_below(sshd: Sshd) -> tuple[int, ...]:
             with contextlib.suppress(OSError):
                 environ = (entry / "environ").read_bytes()
                 port = f" {sshd.port}\0".encode()
-                if b"STRESSOR_RUN=d" in environ and port in environ and alive(int(entry.name)):
+                if b"STRESSOR_RUN=d" in environ and port in environ and is_alive(int(entry.name)):
                     found.append(int(entry.name))
     return tuple(found)

@@ -43,7 +43,7 @@ def test_without_a_lifeline_file_there_is_nothing_to_dial(tmp_path: Path) -> Non
 
 
 def test_a_lifeline_file_that_names_nobody_is_no_success(tmp_path: Path) -> None:
-    lifeline.write(tmp_path, Lifeline("c", 1.0, ()))
+    lifeline.write_lifeline(tmp_path, Lifeline("c", 1.0, ()))
     done = dialled(tmp_path)
     assert done.returncode == 2
     assert "has no hosts" in done.stderr
@@ -52,7 +52,7 @@ def test_a_lifeline_file_that_names_nobody_is_no_success(tmp_path: Path) -> None
 def test_a_route_that_leads_nowhere_is_a_failure(tmp_path: Path) -> None:
     key = make_key(tmp_path / "k")
     route = Route("127.0.0.1", free_port(), "root", str(tmp_path / "k"), key)
-    lifeline.write(tmp_path, Lifeline("c", time.time(), (Host("loop", (route,)),)))
+    lifeline.write_lifeline(tmp_path, Lifeline("c", time.time(), (Host("loop", (route,)),)))
     done = dialled(tmp_path, "-o", "json")
     document = json.loads(done.stdout)
     assert (done.returncode, document["verdict"], document["exit_code"]) == (4, "fail", 4)
@@ -65,22 +65,22 @@ def test_a_route_that_leads_nowhere_is_a_failure(tmp_path: Path) -> None:
 def test_every_route_is_dialled_and_the_second_is_missed_when_it_is_gone(tmp_path: Path) -> None:
     with running_sshd(tmp_path / "sshd") as sshd:
         routes = (sshd.route(), sshd.route(port=free_port()))
-        lifeline.write(tmp_path, Lifeline("c", time.time(), (Host("loop", routes),)))
-        before = lifeline.path_of(tmp_path, "c").read_bytes()
+        lifeline.write_lifeline(tmp_path, Lifeline("c", time.time(), (Host("loop", routes),)))
+        before = lifeline.get_lifeline_path(tmp_path, "c").read_bytes()
         done = dialled(tmp_path)
         assert done.returncode == 4, done.stderr
         lines = done.stdout.splitlines()
         assert any("route 1  ROOT" in line for line in lines), lines
         assert any("route 2  FAILED" in line for line in lines), lines
         assert any("1 of 2 routes work" in line for line in lines), lines
-        assert lifeline.path_of(tmp_path, "c").read_bytes() == before
+        assert lifeline.get_lifeline_path(tmp_path, "c").read_bytes() == before
 
 
 @pytest.mark.ssh
 def test_a_file_that_is_older_than_its_inventory_is_noticed(tmp_path: Path) -> None:
     with running_sshd(tmp_path / "sshd") as sshd:
         path = write_inventory(tmp_path, sshd.port, sshd.key_path, sshd.host_key)
-        lifeline.write(tmp_path, Lifeline("c", time.time() - 60, (Host("loop", (sshd.route(),)),)))
+        lifeline.write_lifeline(tmp_path, Lifeline("c", time.time() - 60, (Host("loop", (sshd.route(),)),)))
         same = dialled(tmp_path, "--inventory", str(path))
         assert same.returncode == 0, same.stdout + same.stderr
         assert "newer than the lifeline file, but has the same hosts" in " ".join(same.stdout.split())

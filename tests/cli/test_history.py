@@ -15,14 +15,14 @@ from stressor.cli.history import history, journals_of, matching
 from stressor.cli.report import report
 from stressor.core.past import Job, Metric
 from stressor.errors import ConfigError
-from stressor.lifeline import journal_path
+from stressor.lifeline import get_journal_path
 from tests.report.journals import HEADER, aborted, clean, raw
 
 Call = Callable[..., Result]
 
 
 def _journal(state: Path, run: str, text: bytes) -> Path:
-    path = journal_path(state, run)
+    path = get_journal_path(state, run)
     path.parent.mkdir(parents=True)
     path.write_bytes(text.replace(HEADER.run.encode(), run.encode()))
     return path
@@ -141,7 +141,7 @@ def test_two_runs_are_compared_without_a_store_too(call: Call, state: Path) -> N
     assert [one["ratio"] for one in said["figures"]] == [pytest.approx(88 / 812.5), 0.0]
     assert not (state / "history.db").exists()
     call(history, "import", "r1")
-    journal_path(state, "r1").unlink()
+    get_journal_path(state, "r1").unlink()
     assert call(compare, "r1", "r3").exit_code == 0, "one from the store, one from its journal"
     assert "run `r9` not found" in str(call(compare, "r1", "r9").exception)
 
@@ -162,7 +162,7 @@ def test_a_store_that_cannot_be_looked_at_is_not_taken_for_none(call: Call, stat
 
 
 def test_journals_are_found_by_name_by_folder_and_by_file(state: Path, tmp_path: Path) -> None:
-    first, second = journal_path(state, "r1"), journal_path(state, "r2")
+    first, second = get_journal_path(state, "r1"), get_journal_path(state, "r2")
     assert journals_of((), state) == (first, second)
     assert journals_of(("r2", str(state), str(first)), state) == (second, first)
     for word in ("r9", ""):

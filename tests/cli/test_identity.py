@@ -12,7 +12,7 @@ from stressor.cli.identity import refuse_stranger
 from stressor.config.inventory import load_inventory
 from stressor.engine.drill_crew import Crew
 from stressor.errors import ConfigError, Refused
-from stressor.known_clusters import file_of, known_uid, remember
+from stressor.known_clusters import get_uid_path, read_known_uid, write_known_uid
 from stressor.main import main
 from stressor.model import Host, Inventory, Role, Route
 from stressor.testing.kube import FakeKube
@@ -34,39 +34,39 @@ UID = cluster().get_cluster_uid(deadline_s=1.0)
 
 def test_the_first_contact_is_remembered_and_may_come_again(tmp_path: Path) -> None:
     refuse_stranger(tmp_path, SITE, cluster())
-    assert known_uid(tmp_path, "c") == UID
-    assert stat.S_IMODE(file_of(tmp_path, "c").stat().st_mode) == 0o600
+    assert read_known_uid(tmp_path, "c") == UID
+    assert stat.S_IMODE(get_uid_path(tmp_path, "c").stat().st_mode) == 0o600
     refuse_stranger(tmp_path, SITE, cluster())
 
 
 def test_a_wrong_context_at_the_first_contact_is_not_remembered(tmp_path: Path) -> None:
     with pytest.raises(Refused, match="unknown cluster"):
         refuse_stranger(tmp_path, SITE, cluster("theirs"))
-    assert known_uid(tmp_path, "c") is None
+    assert read_known_uid(tmp_path, "c") is None
 
 
 def test_another_with_the_same_nodes_is_refused_until_it_is_pinned(tmp_path: Path) -> None:
-    remember(tmp_path, "c", "first")
+    write_known_uid(tmp_path, "c", "first")
     with pytest.raises(Refused, match=f"stressor_cluster_uid: {UID}"):
         refuse_stranger(tmp_path, SITE, cluster())
-    assert known_uid(tmp_path, "c") == "first"
+    assert read_known_uid(tmp_path, "c") == "first"
     refuse_stranger(tmp_path, replace(SITE, cluster_uid=UID), cluster())
-    assert known_uid(tmp_path, "c") == UID
+    assert read_known_uid(tmp_path, "c") == UID
 
 
 def test_no_memory_outranks_a_pin(tmp_path: Path) -> None:
-    remember(tmp_path, "c", UID)
+    write_known_uid(tmp_path, "c", UID)
     with pytest.raises(Refused, match="the inventory pins other"):
         refuse_stranger(tmp_path, replace(SITE, cluster_uid="other"), cluster())
 
 
 @pytest.mark.parametrize("text", ["", "two words", "\x1b[2J"])
 def test_i4_a_damaged_memory_is_no_first_contact(tmp_path: Path, text: str) -> None:
-    remember(tmp_path, "c", text)
+    write_known_uid(tmp_path, "c", text)
     with pytest.raises(ConfigError, match="damaged"):
         refuse_stranger(tmp_path, SITE, cluster())
     refuse_stranger(tmp_path, replace(SITE, cluster_uid=UID), cluster())
-    assert known_uid(tmp_path, "c") == UID
+    assert read_known_uid(tmp_path, "c") == UID
 
 
 @pytest.fixture
@@ -75,7 +75,7 @@ def desk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Desk]:
     api = cluster().api
     server = serve(api)
     made = Desk(tmp_path, server.server_address[1], api)
-    remember(made.state, "c", "first")
+    write_known_uid(made.state, "c", "first")
     more = f"{tmp_path}/kubeconfig, stressor_load_image: i"
     plain = Path(__file__).with_name("inventory.yaml").read_text()
     (tmp_path / "inventory.yaml").write_text(plain.replace("/nowhere", more))
@@ -128,5 +128,5 @@ def test_that_another_has_nothing_of_a_run_is_not_clean(desk: Desk) -> None:
     done = desk.stressor("cleanup", "--run", "r1")
     assert (done.returncode, "but c had first" in done.stdout) == (4, True)
     assert desk.stressor("cleanup", "--run", "r1", "--suspend").returncode == 0
-    remember(desk.state, "c", UID)
+    write_known_uid(desk.state, "c", UID)
     assert desk.stressor("cleanup", "--run", "r1").returncode == 0

@@ -18,7 +18,7 @@ from stressor.kube.login import KubeLogin
 from stressor.lab import inventory as lab_inventory
 from stressor.lab import places as lab_places
 from stressor.lab.flavours import layout
-from stressor.lifeline import state_dir
+from stressor.lifeline import get_state_dir
 from stressor.model import Inventory, Role
 from stressor.testing.kube import FakeKube, Fault
 from tests.cli.child import run
@@ -124,8 +124,8 @@ def test_from_the_api_alone(desk: Desk) -> None:
     }
     assert (inventory.cluster, inventory.context, inventory.cluster_uid) == ("staging", "ctx", UID)
     assert inventory.kubeconfig_path == str(desk.kubeconfig)
-    assert inventory.host("cp1").apiserver_url == "https://192.0.2.1:6443"
-    assert inventory.host("cp1").etcd_data_dir == "/var/lib/etcd"
+    assert inventory.get_host("cp1").apiserver_url == "https://192.0.2.1:6443"
+    assert inventory.get_host("cp1").etcd_data_dir == "/var/lib/etcd"
     assert {request.method for request in desk.kube.api.requests} == {"GET"}
 
 
@@ -156,18 +156,18 @@ def test_another_distribution_by_its_kubelets_or_by_word(desk: Desk) -> None:
     desk.kube = cluster("v1.34.4+rke2r1")
     label = {"node-role.kubernetes.io/etcd": "true"}
     desk.kube.api.objects["/api/v1/nodes/cp1"]["metadata"]["labels"] |= label
-    assert desk.read().host("cp1").etcd_data_dir == "/var/lib/rancher/rke2/server/db/etcd"
-    assert desk.read(distro="kubeadm").host("cp1").etcd_data_dir == "/var/lib/etcd"
+    assert desk.read().get_host("cp1").etcd_data_dir == "/var/lib/rancher/rke2/server/db/etcd"
+    assert desk.read(distro="kubeadm").get_host("cp1").etcd_data_dir == "/var/lib/etcd"
 
 
 def test_a_k3s_without_the_label_carries_no_etcd(desk: Desk) -> None:
     desk.kube = cluster("v1.34.4+k3s1")
-    assert desk.read().host("cp1").etcd_data_dir is None
+    assert desk.read().get_host("cp1").etcd_data_dir is None
 
 
 def test_i4_kubelets_of_somebody_else_are_not_taken_for_kubeadms(desk: Desk) -> None:
     desk.kube = cluster("v1.34.4-eks-1a2b3c")
-    assert desk.read().host("cp1").etcd_data_dir is None
+    assert desk.read().get_host("cp1").etcd_data_dir is None
     assert any("v1.34.4-eks-1a2b3c" in note for note in desk.make().notes)
 
 
@@ -261,7 +261,7 @@ def test_every_mistake_of_a_list_is_told_with_its_line(desk: Desk) -> None:
     desk.hosts.write_text("cp1\nw1 192.0.2.2 group=wrokers\n")
     with pytest.raises(ConfigError) as error:
         desk.make(hosts=desk.hosts)
-    assert [one.split(" ")[0] for one in error.value.mistakes] == [
+    assert [one.split(" ")[0] for one in error.value.problems] == [
         f"{desk.hosts}:1:",
         f"{desk.hosts}:2:",
     ]
@@ -318,7 +318,7 @@ def test_a_pin_that_the_source_has_is_kept_and_held_against_the_api(desk: Desk) 
 def test_from_the_lab_the_same_hosts_come_out(desk: Desk) -> None:
     desk.env["STRESSOR_STATE"] = str(desk.path / "state")
     places = lab_places.places(desk.env)
-    assert places.inventory == state_dir(desk.env) / "lab" / "inventory.yaml"
+    assert places.inventory == get_state_dir(desk.env) / "lab" / "inventory.yaml"
     with pytest.raises(ConfigError, match="stressor lab up"):
         desk.make(from_lab=True)
     hosts = lab_places.hosts(2)
@@ -329,7 +329,7 @@ def test_from_the_lab_the_same_hosts_come_out(desk: Desk) -> None:
     places.inventory.write_text(lab_inventory.text(places, hosts, "image:1", layout("kubeadm")))
     was, is_now = load_inventory(places.inventory), desk.read(from_lab=True, offline=True)
     assert is_now == replace(was, source_path=is_now.source_path, context="ctx")
-    assert {len(is_now.with_role(role)) for role in (Role.CONTROL_PLANE, Role.WORKER)} == {2}
+    assert {len(is_now.list_hosts_with_role(role)) for role in (Role.CONTROL_PLANE, Role.WORKER)} == {2}
 
 
 def test_a_folder_of_variables_beside_the_draft_is_named(desk: Desk) -> None:
@@ -371,7 +371,7 @@ def test_the_port_of_an_api_server_is_the_kubeconfigs_where_it_names_the_host(
     desk: Desk, server: str, url: str
 ) -> None:
     kubeconfig(desk.kubeconfig, server)
-    assert desk.read().host("cp1").apiserver_url == url
+    assert desk.read().get_host("cp1").apiserver_url == url
 
 
 def test_a_source_that_is_missing_is_named(desk: Desk) -> None:

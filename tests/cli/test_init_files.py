@@ -15,7 +15,7 @@ from stressor.errors import ConfigError
 from stressor.playbooks import find_ansible
 from tests.cli.child import run
 from tests.cli.test_init import UID, Desk, found, kubeconfig
-from tests.cli.test_plan_verbs import WATCHED
+from tests.cli.test_plan_verbs import AUDIT_SCRIPT
 from tests.contract.kube.conftest import serve
 
 PAIR = {"inventory.yaml": "a: 1\n", "stressor.yaml": "b: 2\n"}
@@ -43,7 +43,7 @@ def test_nothing_is_replaced_and_nothing_is_left(tmp_path: Path, there: list[str
     assert {(tmp_path / name).read_text() for name in there} == {"mine"}
     with pytest.raises(ConfigError) as error:
         refuse_existing(tmp_path)
-    assert len(error.value.mistakes) == len(there)
+    assert len(error.value.problems) == len(there)
 
 
 def test_a_link_that_leads_nowhere_is_a_file_of_somebody(tmp_path: Path) -> None:
@@ -70,7 +70,7 @@ def stressor(desk: Desk, *words: str, start: tuple[str, ...] = ("-m", "stressor"
 def test_offline_opens_no_socket_and_starts_no_child(desk: Desk) -> None:
     desk.hosts.write_text("cp1 192.0.2.1 group=control_plane\n")
     out = str(desk.path / "out put")
-    done = stressor(desk, "--offline", "--out", out, start=("-c", WATCHED))
+    done = stressor(desk, "--offline", "--out", out, start=("-c", AUDIT_SCRIPT))
     assert done.returncode == 0, done.stderr
     assert "TOUCHED" not in done.stderr
     assert done.stdout.splitlines()[-1] == (f"NEXT      stressor preflight --inventory '{out}/inventory.yaml'")

@@ -19,7 +19,7 @@ from stressor.core.placement import Isolation, StorageLocation
 from stressor.errors import KubeError
 from stressor.model import Host, Inventory, Role
 from stressor.remote.base import Completed
-from stressor.remote.child import Ended
+from stressor.remote.child import ProcessResult
 from tests.engine.clients import FIXTURES, FSID
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(200)]
@@ -166,7 +166,7 @@ class FakeStorage:
         if fault == "not installed":
             raise FileNotFoundError(2, "No such file or directory")
         outputs = {"truncated": output[:-1], "empty": b"", "other document": b"{}"}
-        return Ended({"exit": 1, "timeout": None}.get(fault, 0), outputs.get(fault, output), b"")
+        return ProcessResult({"exit": 1, "timeout": None}.get(fault, 0), outputs.get(fault, output), b"")
 
     def connect(self, host):
         mounts = {"/data": getattr(self.layout, host.name).mount}

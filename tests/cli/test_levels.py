@@ -15,7 +15,7 @@ from stressor.core.findings import PhaseResult
 from stressor.core.levels import Borne, levelled
 from stressor.errors import ConfigError, Refused
 from stressor.findings import evaluate_phase
-from stressor.model import Later, Plan, Verdict
+from stressor.model import DeferredPhase, Plan, Verdict
 from stressor.report import plan as planned
 from stressor.report.ending import ending
 from stressor.report.facts import RunReport, StepFact
@@ -91,7 +91,7 @@ def test_a_run_ends_before_a_soak_that_waits_for_its_phases(tmp_path: Path, key:
     chosen = restrict_to_phases(source, ("ramp", "soak"))
     assert build_resume_command("r1", chosen).endswith("--phases ramp,soak --resume r1")
     alone = restrict_to_phases(source, ("soak",))
-    assert (len(alone.plan.steps), alone.plan.later, build_resume_command("r1", alone)) == (1, (), "")
+    assert (len(alone.plan.steps), alone.plan.deferred, build_resume_command("r1", alone)) == (1, (), "")
 
 
 def test_soak_can_depend_only_on_earlier_phases(tmp_path: Path) -> None:
@@ -123,7 +123,7 @@ def test_no_soak_starts_after_a_phase_that_failed(source: PlanSource) -> None:
     failed = make_first_report(held=Verdict.FAIL)
     with pytest.raises(Refused, match="soak is skipped: held failed"):
         resume_from_report(failed, source)
-    unnamed = replace(source.suite, phases=(replace(source.suite.phases[2], stands_on=()),))
+    unnamed = replace(source.suite, phases=(replace(source.suite.phases[2], depends_on=()),))
     for suite in (source.suite, unnamed):
         with pytest.raises(Refused, match="cannot run soak because held failed"):
             apply_levels_from_reports([failed], suite, "c")
@@ -162,7 +162,7 @@ def test_levels_carry_over_an_intermediate_run(source: PlanSource) -> None:
     between = fold(journal([(0.0, "note.Continued", continued), *clean()]))
     soak = apply_levels_from_reports([between], source.suite, between.cluster).phases[2]
     assert soak.params["bytes"] == "3072MiB"
-    assert "from held of run r1" in soak.levels[1].said
+    assert "from held of run r1" in soak.levels[1].explanation
 
 
 def test_levels_ignore_other_clusters_and_keep_step_params(source: PlanSource) -> None:
@@ -172,7 +172,7 @@ def test_levels_ignore_other_clusters_and_keep_step_params(source: PlanSource) -
     sustained = (Borne("r", "ramp", "cpu", ("n1",), 2, ""), Borne("r", "held", "memory", (), 1e9, ""))
     result = levelled(soak, sustained)
     assert result.params == soak.params
-    assert [level.said.partition("as written: ")[2] for level in result.levels] == [
+    assert [level.explanation.partition("as written: ")[2] for level in result.levels] == [
         "its steps have their own",
         "held of run r held nothing on n1",
     ]
@@ -194,7 +194,7 @@ def test_plan_file_cannot_resume_into_deferred_phases(source: PlanSource, tmp_pa
 
 
 def test_run_with_deferred_phase_is_inconclusive_and_suggests_resume() -> None:
-    plan = replace(PLAN, later=(Later("soak", "soak", (), ("disk",)),))
+    plan = replace(PLAN, deferred=(DeferredPhase("soak", "soak", (), ("disk",)),))
     report = build_level_report(plan, clean())
     assert (report.exit_code, report.phases[-1].measured) == (6, "not run")
     assert report.summary.endswith("what was measured: pass; still to be run: soak")

@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from stressor import lifeline
-from stressor.cli.lifelines import choose, may_live
-from stressor.cli.runs import entry_of
+from stressor.cli.lifelines import list_possibly_active_runs, select_lifeline
+from stressor.cli.runs import find_run_entry
 from stressor.errors import ConfigError
 from stressor.lifeline import CLOCK_SLACK_S, Lifeline, RunEntry
 from stressor.model import Host, Route
@@ -21,105 +21,105 @@ CLOSED = replace(OPEN, run="rb", closed_unix_s=NOW - 1)
 STALE = replace(OPEN, run="r0", started_unix_s=NOW - 9e5, deadline_unix_s=NOW - 8e5)
 
 
-def known(state: Path, cluster: str, *runs: RunEntry) -> None:
-    lifeline.write(state, Lifeline(cluster, 1.0, HOSTS, runs))
+def write_cluster(state: Path, cluster: str, *runs: RunEntry) -> None:
+    lifeline.write_lifeline(state, Lifeline(cluster, 1.0, HOSTS, runs))
 
 
-def damage(state: Path, cluster: str) -> None:
-    known(state, cluster)
-    lifeline.path_of(state, cluster).write_text("{")
+def damage_cluster(state: Path, cluster: str) -> None:
+    write_cluster(state, cluster)
+    lifeline.get_lifeline_path(state, cluster).write_text("{")
 
 
-def chosen(state: Path, name: str | None = None, now_unix_s: float = NOW) -> str:
-    return choose(state, None, name, now_unix_s).lifeline.cluster
+def select_cluster(state: Path, name: str | None = None, now_unix_s: float = NOW) -> str:
+    return select_lifeline(state, None, name, now_unix_s).lifeline.cluster
 
 
-def refused(state: Path, name: str | None = None, now_unix_s: float = NOW) -> tuple[str, ...]:
+def capture_errors(state: Path, name: str | None = None, now_unix_s: float = NOW) -> tuple[str, ...]:
     with pytest.raises(ConfigError) as caught:
-        choose(state, None, name, now_unix_s)
-    return caught.value.mistakes
+        select_lifeline(state, None, name, now_unix_s)
+    return caught.value.problems
 
 
-def test_a_run_is_sought_where_it_is_known_not_where_another_is_open(tmp_path: Path) -> None:
-    known(tmp_path, "a", OPEN)
-    known(tmp_path, "b", CLOSED)
-    assert chosen(tmp_path, "rb") == "b"
-    assert chosen(tmp_path, "ra") == "a"
-    assert chosen(tmp_path) == "a"
+def test_named_run_selects_its_cluster(tmp_path: Path) -> None:
+    write_cluster(tmp_path, "a", OPEN)
+    write_cluster(tmp_path, "b", CLOSED)
+    assert select_cluster(tmp_path, "rb") == "b"
+    assert select_cluster(tmp_path, "ra") == "a"
+    assert select_cluster(tmp_path) == "a"
 
 
-def test_a_run_that_no_file_knows_is_sought_nowhere_by_guess(tmp_path: Path) -> None:
-    known(tmp_path, "a", OPEN)
-    known(tmp_path, "b")
-    question, *lines = refused(tmp_path, "rx")
+def test_unknown_run_with_several_clusters_is_refused(tmp_path: Path) -> None:
+    write_cluster(tmp_path, "a", OPEN)
+    write_cluster(tmp_path, "b")
+    question, *lines = capture_errors(tmp_path, "rx")
     assert question == "run rx is not in any lifeline file. Choose a cluster:"
     assert lines == [f"  stressor abort --cluster {name} --run rx" for name in "ab"]
 
 
-def test_with_one_cluster_a_run_from_elsewhere_is_sought_there(tmp_path: Path) -> None:
-    known(tmp_path, "a", OPEN)
-    assert chosen(tmp_path, "rx") == "a"
+def test_unknown_run_with_one_cluster_selects_it(tmp_path: Path) -> None:
+    write_cluster(tmp_path, "a", OPEN)
+    assert select_cluster(tmp_path, "rx") == "a"
 
 
-def test_a_damaged_file_keeps_no_other_cluster_from_its_abort(tmp_path: Path) -> None:
-    damage(tmp_path, "a")
-    known(tmp_path, "b", OPEN)
-    found = choose(tmp_path, None, None, NOW)
-    assert (found.lifeline.cluster, found.damaged) == ("b", ("a",))
+def test_damaged_file_does_not_block_other_clusters(tmp_path: Path) -> None:
+    damage_cluster(tmp_path, "a")
+    write_cluster(tmp_path, "b", OPEN)
+    result = select_lifeline(tmp_path, None, None, NOW)
+    assert (result.lifeline.cluster, result.damaged) == ("b", ("a",))
 
 
-def test_i4_a_damaged_file_is_not_taken_for_a_cluster_without_load(tmp_path: Path) -> None:
+def test_i4_damaged_file_is_not_treated_as_idle_cluster(tmp_path: Path) -> None:
     """The other cluster has no open run, so the intended run may be in the damaged file."""
-    damage(tmp_path, "a")
-    known(tmp_path, "b", CLOSED)
-    _, *lines = refused(tmp_path)
+    damage_cluster(tmp_path, "a")
+    write_cluster(tmp_path, "b", CLOSED)
+    _, *lines = capture_errors(tmp_path)
     assert lines[0] == "  stressor abort --cluster b"
     assert lines[1].startswith("  stressor abort --host IP ")
     script = tmp_path / "lifeline" / "abort-a.sh"
     script.write_text("")
-    assert refused(tmp_path)[2] == f"  sh {script}"
-    assert refused(tmp_path, "rx")[2] == f"  sh {script} rx"
+    assert capture_errors(tmp_path)[2] == f"  sh {script}"
+    assert capture_errors(tmp_path, "rx")[2] == f"  sh {script} rx"
 
 
-def test_a_single_file_that_is_damaged_is_said_with_what_still_works(tmp_path: Path) -> None:
-    damage(tmp_path, "a")
+def test_only_file_damaged_suggests_abort_script(tmp_path: Path) -> None:
+    damage_cluster(tmp_path, "a")
     (tmp_path / "lifeline" / "abort-a.sh").write_text("")
-    wrong, line = refused(tmp_path)
+    wrong, line = capture_errors(tmp_path)
     assert "a.json: damaged" in wrong
     assert line == f"  sh {tmp_path}/lifeline/abort-a.sh"
 
 
-def test_a_run_that_nobody_closed_counts_until_its_deadline(tmp_path: Path) -> None:
-    known(tmp_path, "a", STALE)
-    known(tmp_path, "b", OPEN)
-    assert chosen(tmp_path) == "b"
-    assert may_live((STALE, OPEN), NOW) == (OPEN,)
+def test_expired_open_run_is_ignored(tmp_path: Path) -> None:
+    write_cluster(tmp_path, "a", STALE)
+    write_cluster(tmp_path, "b", OPEN)
+    assert select_cluster(tmp_path) == "b"
+    assert list_possibly_active_runs((STALE, OPEN), NOW) == (OPEN,)
 
 
-def test_a_clock_that_jumped_makes_the_choice_wider_and_never_another_one(tmp_path: Path) -> None:
+def test_clock_jump_only_widens_the_candidates(tmp_path: Path) -> None:
     """With the clock a day ahead, the current run looks expired and an earlier, longer one does not."""
     longer = replace(STALE, deadline_unix_s=NOW + 9e5)
-    known(tmp_path, "a", longer)
-    known(tmp_path, "b", OPEN)
+    write_cluster(tmp_path, "a", longer)
+    write_cluster(tmp_path, "b", OPEN)
     ahead = NOW + 86400
-    assert may_live((longer, OPEN), ahead) == (longer, OPEN)
-    assert len(refused(tmp_path, None, ahead)) == 3
-    assert may_live((STALE, OPEN), ahead) == (STALE, OPEN)
-    assert may_live((OPEN,), OPEN.deadline_unix_s + CLOCK_SLACK_S - 1) == (OPEN,)
+    assert list_possibly_active_runs((longer, OPEN), ahead) == (longer, OPEN)
+    assert len(capture_errors(tmp_path, None, ahead)) == 3
+    assert list_possibly_active_runs((STALE, OPEN), ahead) == (STALE, OPEN)
+    assert list_possibly_active_runs((OPEN,), OPEN.deadline_unix_s + CLOCK_SLACK_S - 1) == (OPEN,)
 
 
-def test_the_clean_up_of_a_run_needs_its_own_file_only(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    damage(tmp_path, "a")
-    known(tmp_path, "b", CLOSED)
+def test_run_lookup_ignores_other_damaged_files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    damage_cluster(tmp_path, "a")
+    write_cluster(tmp_path, "b", CLOSED)
     monkeypatch.setenv("STRESSOR_STATE", str(tmp_path))
-    assert entry_of("rb") == ("b", CLOSED)
+    assert find_run_entry("rb") == ("b", CLOSED)
     with pytest.raises(ConfigError, match="json is damaged"):
-        entry_of("rx")
+        find_run_entry("rx")
 
 
-def test_an_abort_names_the_cluster_that_it_could_not_ask(tmp_path: Path) -> None:
-    damage(tmp_path, "a")
-    known(tmp_path, "b", OPEN)
+def test_abort_warns_about_damaged_cluster(tmp_path: Path) -> None:
+    damage_cluster(tmp_path, "a")
+    write_cluster(tmp_path, "b", OPEN)
     done = run(sys.executable, "-m", "stressor", "abort", "--budget", "1", state=tmp_path)
     assert done.returncode == 4, done.stderr
     lines = done.stdout.splitlines()

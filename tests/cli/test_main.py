@@ -19,9 +19,9 @@ except SystemExit:
 
 
 @pytest.mark.parametrize("hard", [4096, 300])
-def test_a_process_may_open_as_many_files_as_the_system_lets_it(tmp_path: Path, hard: int) -> None:
+def test_open_file_limit_is_raised_to_hard_limit(tmp_path: Path, hard: int) -> None:
     """200 hosts armed over OpenSSH need 600 descriptors."""
     script = f'ulimit -Sn 256 && ulimit -Hn {hard} && exec "$@"'
-    words = ("bash", "-c", script, "bash", sys.executable, "-c", LIMITS)
-    done = run(*words, state=tmp_path)
+    args = ("bash", "-c", script, "bash", sys.executable, "-c", LIMITS)
+    done = run(*args, state=tmp_path)
     assert json.loads(done.stdout.splitlines()[-1]) == [hard, hard], done.stderr

@@ -15,7 +15,7 @@ from click.testing import CliRunner
 from stressor.cli.manual import commands
 from stressor.cli.output import FORMS, output_option
 from stressor.errors import ConfigError, ExitCode, StressorError
-from stressor.main import Verbs, stressor
+from stressor.main import LazyCommandGroup, stressor
 from tests.cli.child import run
 
 
@@ -122,7 +122,7 @@ def test_examples_are_copied_and_never_overwritten(tmp_path: Path) -> None:
 
 
 def test_a_bug_is_three_lines_and_a_traceback_only_when_asked_for() -> None:
-    class Buggy(Verbs):
+    class Buggy(LazyCommandGroup):
         def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command:
             return click.Command(cmd_name, callback=lambda: 1 / 0)
 

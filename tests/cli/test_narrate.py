@@ -14,7 +14,7 @@ from stressor.core.state import Stage
 from stressor.model import HostProof, HostState, Survivor
 from stressor.report.lines import WIDTH
 from stressor.report.units import clock
-from tests.cli.test_abort_contract import stuck
+from tests.cli.test_abort_contract import open_blocked_output
 from tests.report.journals import PLAN
 
 FACTS = "cgroup=v1 kill=freezer shell=busybox deadman=read-t timer=ok oom=refused boot=18448.85"
@@ -113,7 +113,7 @@ def test_a_skipped_phase_is_told_with_the_reason(capsys: pytest.CaptureFixture[s
 
 def test_a_terminal_that_takes_nothing_does_not_keep_the_decider_waiting() -> None:
     """Regression: Ctrl-S or a dead connection stopped heartbeats and SSH kills."""
-    with stuck("terminal") as terminal, os.fdopen(os.dup(terminal), "w") as stream:
+    with open_blocked_output("terminal") as terminal, os.fdopen(os.dup(terminal), "w") as stream:
         narrator, began_s = Narrator(0.0, screen=Unwaited(stream)), time.monotonic()
         for second in range(100):
             narrator.say(float(second), "ABORT  operator: Ctrl-C")

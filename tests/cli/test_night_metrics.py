@@ -21,7 +21,7 @@ from stressor.core.over_time import NO_SERIES, Figures, Measured
 from stressor.core.queried import queried
 from stressor.errors import ConfigError, JournalError
 from stressor.findings.direction import worse
-from stressor.lifeline import journal_path
+from stressor.lifeline import get_journal_path
 from stressor.remote.prometheus import prometheus
 from stressor.report import night as report
 from stressor.report import night_junit, night_markdown
@@ -138,7 +138,7 @@ def test_nobody_is_asked_while_somebody_waits_for_the_end(site: Site) -> None:
 
 def test_answers_that_cannot_be_kept_or_read_are_not_passed_over(site: Site) -> None:
     site.night(0, vector(0.25))
-    journal = journal_path(site.folder, "r00")
+    journal = get_journal_path(site.folder, "r00")
     file = journal.with_name("prometheus.json")
     file.write_text("{")
     with pytest.raises(JournalError, match=r"prometheus\.json next to the journal"):

@@ -23,7 +23,7 @@ def read(text: str) -> History:
 def mistakes(text: str) -> tuple[str, ...]:
     with pytest.raises(ConfigError) as caught:
         read(text)
-    return caught.value.mistakes
+    return caught.value.problems
 
 
 def test_runs_are_put_in_order_and_what_one_did_not_measure_is_unknown() -> None:
@@ -161,5 +161,5 @@ def test_any_text_is_a_history_or_a_mistake(lines: Iterable[str], headed: bool) 
         history = read(text)
         assert all(len(one.values) == len(history.runs) for one in history.metrics.values())
     except ConfigError as error:
-        said = error.mistakes
+        said = error.problems
     assert all(one.isprintable() for one in said)

@@ -247,7 +247,7 @@ def test_phases_are_chosen_in_the_order_of_the_file(folder: PlanDirectory) -> No
 def test_unknown_phases_are_all_named_with_a_suggestion(folder: PlanDirectory) -> None:
     with pytest.raises(ConfigError) as error:
         folder.load_phase_file(PlanOptions(phases="wram,soak"))
-    assert error.value.mistakes == (
+    assert error.value.problems == (
         f"{folder.phases}: --phases: unknown phase `wram` (did you mean `warm`?)",
         f"{folder.phases}: --phases: unknown phase `soak`: choose from warm, write",
     )

@@ -13,7 +13,7 @@ from tests.cli.child import run
 from tests.cli.test_plan import CPU, INVENTORY
 from tests.contract.kube.conftest import serve
 
-WATCHED = """\
+AUDIT_SCRIPT = """\
 import sys
 def watch(event, args):
     if event in ("socket.__new__", "socket.connect", "socket.getaddrinfo", "subprocess.Popen"):
@@ -25,7 +25,7 @@ main(sys.argv[1:])
 """Runs the command and reports every socket and child process."""
 
 
-class Desk:
+class Workspace:
     """An operator's directory. Each call starts a new process."""
 
     def __init__(self, path: Path, server: str = "http://127.0.0.1:1") -> None:
@@ -42,17 +42,17 @@ class Desk:
         }
         (path / "kubeconfig").write_text(json.dumps(config))
 
-    def planned(self, *words: str) -> subprocess.CompletedProcess[str]:
+    def run_plan(self, *args: str) -> subprocess.CompletedProcess[str]:
         named = ("plan", str(self.phases), "--inventory", str(self.inventory))
-        return run(sys.executable, "-c", WATCHED, *named, *words, state=self.path / "state")
+        return run(sys.executable, "-c", AUDIT_SCRIPT, *named, *args, state=self.path / "state")
 
-    def stressor(self, *words: str) -> subprocess.CompletedProcess[str]:
-        return run(sys.executable, "-m", "stressor", *words, state=self.path / "state")
+    def run_stressor(self, *args: str) -> subprocess.CompletedProcess[str]:
+        return run(sys.executable, "-m", "stressor", *args, state=self.path / "state")
 
 
 @pytest.fixture
-def desk(tmp_path: Path) -> Desk:
-    return Desk(tmp_path)
+def workspace(tmp_path: Path) -> Workspace:
+    return Workspace(tmp_path)
 
 
 @pytest.fixture
@@ -64,40 +64,40 @@ def api() -> MemoryApi:
 
 
 @pytest.fixture
-def served(tmp_path: Path, api: MemoryApi) -> Iterator[Desk]:
+def workspace_with_api(tmp_path: Path, api: MemoryApi) -> Iterator[Workspace]:
     """With an API on loopback."""
     server = serve(api)
-    yield Desk(tmp_path, f"http://127.0.0.1:{server.server_address[1]}")
+    yield Workspace(tmp_path, f"http://127.0.0.1:{server.server_address[1]}")
     server.shutdown()
     server.server_close()
 
 
 @pytest.mark.slow
-def test_complaint_49_a_plan_opens_no_socket_and_starts_no_child(desk: Desk) -> None:
-    done = desk.planned("--out", str(desk.plan), "-o", "json")
+def test_complaint_49_plan_opens_no_socket_and_starts_no_child(workspace: Workspace) -> None:
+    done = workspace.run_plan("--out", str(workspace.plan), "-o", "json")
     assert done.returncode == 0, done.stderr
     assert "TOUCHED" not in done.stderr
     assert json.loads(done.stdout)["api_was_asked"] is False
     # The audit hook does detect sockets when the plan may open them.
-    assert "TOUCHED socket.__new__" in desk.planned("--dry-run=server").stderr
+    assert "TOUCHED socket.__new__" in workspace.run_plan("--dry-run=server").stderr
 
 
 @pytest.mark.slow
-def test_the_plan_file_is_written_whole_and_named(desk: Desk) -> None:
-    done = desk.planned("--out", str(desk.plan))
+def test_plan_file_is_private_and_not_overwritten(workspace: Workspace) -> None:
+    done = workspace.run_plan("--out", str(workspace.plan))
     assert done.returncode == 0, done.stderr
     assert "WRITTEN " in done.stdout
-    assert done.stdout.splitlines()[-1] == f"NEXT      stressor run {desk.plan}"
-    assert desk.plan.stat().st_mode & 0o777 == 0o600
-    again = desk.planned("--out", str(desk.plan))
+    assert done.stdout.splitlines()[-1] == f"NEXT      stressor run {workspace.plan}"
+    assert workspace.plan.stat().st_mode & 0o777 == 0o600
+    again = workspace.run_plan("--out", str(workspace.plan))
     assert again.returncode == 2
     assert "already exists" in again.stderr
-    assert desk.planned("--out", str(desk.plan), "--force").returncode == 0
+    assert workspace.run_plan("--out", str(workspace.plan), "--force").returncode == 0
 
 
 @pytest.mark.slow
-def test_a_plan_that_would_be_refused_is_not_written(desk: Desk) -> None:
-    done = desk.planned("--out", str(desk.plan), "--max-duration", "3m", "-o", "json")
+def test_refused_plan_is_not_written(workspace: Workspace) -> None:
+    done = workspace.run_plan("--out", str(workspace.plan), "--max-duration", "3m", "-o", "json")
     document = json.loads(done.stdout)
     assert (done.returncode, document["exit_code"], document["verdict"]) == (3, 3, "refused")
     assert document["flaws"] == [
@@ -105,96 +105,100 @@ def test_a_plan_that_would_be_refused_is_not_written(desk: Desk) -> None:
         "choose fewer --phases or shorter deadlines"
     ]
     assert document["plan_file"] is None
-    assert not desk.plan.exists()
+    assert not workspace.plan.exists()
 
 
 @pytest.mark.slow
-def test_run_refuses_a_plan_whose_ground_moved_and_touches_nothing(desk: Desk) -> None:
-    assert desk.planned("--out", str(desk.plan)).returncode == 0
-    text = desk.inventory.read_text()
-    desk.inventory.write_text(text.replace("192.0.2.2}", "192.0.2.3}"))
-    done = desk.stressor("run", str(desk.plan))
+def test_run_refuses_drifted_plan_without_side_effects(workspace: Workspace) -> None:
+    assert workspace.run_plan("--out", str(workspace.plan)).returncode == 0
+    text = workspace.inventory.read_text()
+    workspace.inventory.write_text(text.replace("192.0.2.2}", "192.0.2.3}"))
+    done = workspace.run_stressor("run", str(workspace.plan))
     assert done.returncode == 3
     assert "\n  n2 address 192.0.2.2 -> 192.0.2.3\n" in done.stderr
-    assert not (desk.path / "state").exists()
-    assert desk.stressor("plan", str(desk.plan)).returncode == 3
+    assert not (workspace.path / "state").exists()
+    assert workspace.run_stressor("plan", str(workspace.plan)).returncode == 3
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("words", "code", "told"),
+    ("args", "code", "message"),
     [
         (("--max-duration", "3m"), 3, "35 s too late"),
         (("--phases", "warm"), 2, "--phases is fixed by the plan"),
     ],
 )
-def test_run_holds_a_plan_to_its_options(desk: Desk, words: tuple[str, ...], code: int, told: str) -> None:
-    assert desk.planned("--out", str(desk.plan)).returncode == 0
-    done = desk.stressor("run", str(desk.plan), *words)
-    assert (done.returncode, told in done.stderr) == (code, True), done.stderr
-    assert not (desk.path / "state").exists()
+def test_run_validates_options_against_plan(
+    workspace: Workspace, args: tuple[str, ...], code: int, message: str
+) -> None:
+    assert workspace.run_plan("--out", str(workspace.plan)).returncode == 0
+    done = workspace.run_stressor("run", str(workspace.plan), *args)
+    assert (done.returncode, message in done.stderr) == (code, True), done.stderr
+    assert not (workspace.path / "state").exists()
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("words", "code", "told"),
+    ("args", "code", "message"),
     [
         (("--max-duration", "3m"), 3, "35 s too late"),
         (("--phases", "wram"), 2, "did you mean `warm`?"),
     ],
 )
-def test_run_holds_a_phase_file_to_them_too(desk: Desk, words: tuple[str, ...], code: int, told: str) -> None:
-    named = (str(desk.phases), "--inventory", str(desk.inventory))
-    done = desk.stressor("run", *named, *words)
-    assert (done.returncode, told in done.stderr) == (code, True), done.stderr
-    assert not (desk.path / "state").exists()
+def test_run_validates_options_against_phase_file(
+    workspace: Workspace, args: tuple[str, ...], code: int, message: str
+) -> None:
+    named = (str(workspace.phases), "--inventory", str(workspace.inventory))
+    done = workspace.run_stressor("run", *named, *args)
+    assert (done.returncode, message in done.stderr) == (code, True), done.stderr
+    assert not (workspace.path / "state").exists()
 
 
 @pytest.mark.slow
-def test_a_cut_plan_and_a_report_are_named_as_such(desk: Desk) -> None:
-    done = desk.planned("--out", str(desk.plan), "-o", "json")
-    whole = desk.plan.read_bytes()
-    desk.plan.write_bytes(whole[: len(whole) // 2])
-    cut = desk.stressor("run", str(desk.plan))
+def test_truncated_plan_and_json_report_are_rejected(workspace: Workspace) -> None:
+    done = workspace.run_plan("--out", str(workspace.plan), "-o", "json")
+    whole = workspace.plan.read_bytes()
+    workspace.plan.write_bytes(whole[: len(whole) // 2])
+    cut = workspace.run_stressor("run", str(workspace.plan))
     assert cut.returncode == 2
     assert "damaged plan file" in cut.stderr
-    desk.plan.write_text(done.stdout)
-    report = desk.stressor("run", str(desk.plan))
+    workspace.plan.write_text(done.stdout)
+    report = workspace.run_stressor("run", str(workspace.plan))
     assert report.returncode == 2
     assert "a report of `stressor plan -o json`" in report.stderr
 
 
 @pytest.mark.slow
-def test_the_api_is_read_and_its_word_kept_in_the_plan(served: Desk, api: MemoryApi) -> None:
-    done = served.planned("--dry-run=server", "--out", str(served.plan))
+def test_server_dry_run_stores_cluster_state_in_plan(workspace_with_api: Workspace, api: MemoryApi) -> None:
+    done = workspace_with_api.run_plan("--dry-run=server", "--out", str(workspace_with_api.plan))
     assert done.returncode == 0, done.stdout + done.stderr
     assert "PLANNED   nothing was started; the API was read, no host was asked" in done.stdout
     assert {request.method for request in api.requests} == {"GET"}
-    cluster = json.loads(served.plan.read_text())["footing"]["cluster"]
+    cluster = json.loads(workspace_with_api.plan.read_text())["footing"]["cluster"]
     assert [node["kubelet_version"] for node in cluster["nodes"]] == ["v1.36.0"] * 2
     api.objects["/api/v1/nodes/n2"]["status"]["nodeInfo"]["kubeletVersion"] = "v1.37.0"
-    again = served.stressor("plan", str(served.plan), "--dry-run=server")
+    again = workspace_with_api.run_stressor("plan", str(workspace_with_api.plan), "--dry-run=server")
     assert again.returncode == 3
-    said = " ".join(again.stdout.split())
-    assert "REFUSED cluster node n2 kubelet_version v1.36.0 -> v1.37.0" in said
+    output = " ".join(again.stdout.split())
+    assert "REFUSED cluster node n2 kubelet_version v1.36.0 -> v1.37.0" in output
 
 
 @pytest.mark.slow
-def test_what_the_api_says_against_a_plan_refuses_it(served: Desk, api: MemoryApi) -> None:
+def test_server_dry_run_refuses_cordoned_node(workspace_with_api: Workspace, api: MemoryApi) -> None:
     api.objects["/api/v1/nodes/n2"]["spec"] = {"unschedulable": True}
-    done = served.planned("--dry-run=server", "--out", str(served.plan))
+    done = workspace_with_api.run_plan("--dry-run=server", "--out", str(workspace_with_api.plan))
     assert done.returncode == 3
     assert "FAIL      n2: placement: node n2 is cordoned" in done.stdout
     assert "-> kubectl uncordon n2" in done.stdout
-    assert not served.plan.exists()
+    assert not workspace_with_api.plan.exists()
 
 
 @pytest.mark.slow
 @pytest.mark.ci
-def test_i4_an_api_that_does_not_answer_refuses_the_plan(desk: Desk) -> None:
-    done = desk.planned("--dry-run=server", "--out", str(desk.plan), "-o", "json")
+def test_i4_unreachable_api_refuses_plan(workspace: Workspace) -> None:
+    done = workspace.run_plan("--dry-run=server", "--out", str(workspace.plan), "-o", "json")
     document = json.loads(done.stdout)
     assert done.returncode == 3, done.stderr
     (finding,) = document["findings"]
     assert (finding["level"], finding["unknown"]) == ("fail", True)
-    assert not desk.plan.exists()
+    assert not workspace.plan.exists()

@@ -236,7 +236,7 @@ def test_nights_without_a_common_component_are_not_compared(site: Site) -> None:
 def test_nobody_is_asked_while_load_is_killed(site: Site) -> None:
     state, journal = site.folder / "state", site.folder / "journal.jsonl"
     journal.write_text('{"t":1.0,"kind":"effect.StopLoad","data":{}}\n')
-    lifeline.write(state, Lifeline("c", 1.0, (Host("w-1", (Route("127.0.0.1"),)),)))
+    lifeline.write_lifeline(state, Lifeline("c", 1.0, (Host("w-1", (Route("127.0.0.1"),)),)))
     now_s = time.time()
     run = RunEntry("r1", now_s, now_s + 60, str(journal), "n", None, ("w-1",))
     lifeline.record_run(state, "c", run)
@@ -248,7 +248,7 @@ def test_nobody_is_asked_while_load_is_killed(site: Site) -> None:
 @pytest.mark.slow
 def test_a_night_has_the_name_of_its_phase_only_if_the_load_outlived_it(site: Site) -> None:
     state = site.folder / "state"
-    lifeline.write(state, Lifeline("c", 1.0, (Host("w-1", (Route("127.0.0.1"),)),)))
+    lifeline.write_lifeline(state, Lifeline("c", 1.0, (Host("w-1", (Route("127.0.0.1"),)),)))
     written(state, START, SEEN)
     site.pages = {API: recording("before")}
     asked = ("collect", "--component", "kube-apiserver", "--phase", "disk", "-o", "json")

@@ -8,12 +8,12 @@ import pytest
 
 from stressor.cli.manual import commands
 from stressor.config.inventory import load_inventory
-from stressor.engine.lifeline_update import publish
+from stressor.engine.lifeline_update import publish_lifeline
 from stressor.main import main, stressor
 from tests.cli.child import run
 
 PHASES = "suite: s\nphases: [{name: p, kind: cpu, placement: {nodes: [node1]}, hold: 5s, deadline: 60s}]"
-CHANGING = {
+MUTATING = {
     "run": "phases.yaml --image i",
     "pull": "",
     "drill": "",
@@ -26,13 +26,13 @@ CHANGING = {
     "psi crossover": "--for grub --confirm c",
     "psi experiment": "--for grub --confirm c --prometheus http://127.0.0.1:1",
 }
-BY_RUN = {"nightly"}
-TAKING_AWAY = {"abort", "cleanup", "unlock"}
-LOOKING = {
+VIA_RUN = {"nightly"}
+REMOVING_LOAD = {"abort", "cleanup", "unlock"}
+READ_ONLY = {
     *("diagnose", "drill lifeline", "etcd snapshot", "etcd status", "init", "metrics", "plan"),
     *("preflight", "profile collect", "psi compare", "psi estimate", "psi status"),
 }
-ELSEWHERE = {
+LOCAL_ONLY = {
     *("changepoints", "compare", "completion", "config", "crossover", "demo", "examples"),
     *("exit-codes", "exporter", "history", "lab", "man", "manifests", "profile diff"),
     *("profile show", "profile since", "psi relabel", "report", "status", "watch"),
@@ -45,23 +45,23 @@ def protected(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     plain = Path(__file__).with_name("inventory.yaml").read_text()
     (path := tmp_path / "inventory.yaml").write_text(plain.replace("vars: {", "vars: {protected: true, "))
     (tmp_path / "phases.yaml").write_text(PHASES)
-    publish(tmp_path, "c", load_inventory(path).hosts, 0.0)
+    publish_lifeline(tmp_path, "c", load_inventory(path).hosts, 0.0)
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("STRESSOR_STATE", str(tmp_path))
     monkeypatch.setenv("STRESSOR_INVENTORY", str(path))
 
 
 @pytest.mark.usefixtures("protected")
-@pytest.mark.parametrize("verb", CHANGING)
-def test_it_is_refused(verb: str, capsys: pytest.CaptureFixture[str]) -> None:
+@pytest.mark.parametrize("command", MUTATING)
+def test_mutating_command_is_refused(command: str, capsys: pytest.CaptureFixture[str]) -> None:
     with pytest.raises(SystemExit) as ended:
-        main(f"{verb} {CHANGING[verb]}".split())
+        main(f"{command} {MUTATING[command]}".split())
     assert "cluster c is protected" in "".join(capsys.readouterr())
     assert ended.value.code == 3
 
 
 @pytest.mark.usefixtures("protected")
-def test_no_plan_of_a_recovery_is_written(capsys: pytest.CaptureFixture[str]) -> None:
+def test_recovery_plan_is_refused(capsys: pytest.CaptureFixture[str]) -> None:
     with pytest.raises(SystemExit) as ended:
         main(["recover", "--write-plan", "plan.json"])
     assert "cluster c is protected" in "".join(capsys.readouterr())
@@ -92,23 +92,23 @@ def test_i6_emergency_commands_do_not_validate_the_inventory(command, tmp_path) 
 
 @pytest.mark.slow
 @pytest.mark.usefixtures("protected")
-def test_a_night_is_refused(tmp_path: Path) -> None:
-    words = (sys.executable, "-m", "stressor", "nightly", *CHANGING["run"].split())
-    done = run(*words, "--inventory", "inventory.yaml", state=tmp_path)
+def test_nightly_is_refused(tmp_path: Path) -> None:
+    args = (sys.executable, "-m", "stressor", "nightly", *MUTATING["run"].split())
+    done = run(*args, "--inventory", "inventory.yaml", state=tmp_path)
     assert (done.returncode, "cluster c is protected" in done.stderr) == (3, True)
 
 
-def test_of_every_verb_it_is_said_whether_it_changes_a_cluster() -> None:
-    verbs = {
+def test_every_command_is_classified() -> None:
+    command_names = {
         ctx.command_path.removeprefix("stressor ")
         for ctx in commands(stressor)
         if not isinstance(ctx.command, click.Group) or ctx.command.invoke_without_command
     }
-    known = {"stressor", *CHANGING, *BY_RUN, *TAKING_AWAY, *LOOKING, *ELSEWHERE}
-    assert {verb for verb in verbs - known if verb.split()[0] not in ELSEWHERE} == set()
+    known = {"stressor", *MUTATING, *VIA_RUN, *REMOVING_LOAD, *READ_ONLY, *LOCAL_ONLY}
+    assert {command for command in command_names - known if command.split()[0] not in LOCAL_ONLY} == set()
 
 
-def test_no_verb_that_wants_a_confirmation_is_forgotten() -> None:
-    verbs = (c for c in commands(stressor) if any("--confirm" in p.opts for p in c.command.params))
-    found = {ctx.command_path.removeprefix("stressor ") for ctx in verbs}
-    assert found == {verb for verb, words in CHANGING.items() if "--confirm" in words}
+def test_every_command_with_confirm_is_classified_as_mutating() -> None:
+    command_names = (c for c in commands(stressor) if any("--confirm" in p.opts for p in c.command.params))
+    result = {ctx.command_path.removeprefix("stressor ") for ctx in command_names}
+    assert result == {command for command, args in MUTATING.items() if "--confirm" in args}

@@ -77,7 +77,7 @@ def test_other_suite_or_cluster_is_an_error(source: PlanSource) -> None:
     other = replace(make_report("a"), suite="t", cluster="d", phases=make_report("a").phases)
     with pytest.raises(ConfigError) as result:
         resume_from_report(other, source)
-    assert [line.partition("run r1 ")[2] for line in result.value.mistakes] == [
+    assert [line.partition("run r1 ")[2] for line in result.value.problems] == [
         "used cluster d, not c",
         "used suite t, not s",
     ]

@@ -6,37 +6,37 @@ import subprocess
 import sys
 from pathlib import Path
 
-from stressor.lifeline import journal_path
+from stressor.lifeline import get_journal_path
 from tests.cli.child import run
 from tests.report.journals import clean, raw
 
 
-def _report(*words: str, state: Path) -> subprocess.CompletedProcess[str]:
-    return run(sys.executable, "-m", "stressor", "report", *words, state=state)
+def _run_report(*args: str, state: Path) -> subprocess.CompletedProcess[str]:
+    return run(sys.executable, "-m", "stressor", "report", *args, state=state)
 
 
-def _journal(state: Path, name: str, written_unix_s: float) -> None:
-    path = journal_path(state, name)
+def _write_journal(state: Path, name: str, written_unix_s: float) -> None:
+    path = get_journal_path(state, name)
     path.parent.mkdir(parents=True)
     path.write_bytes(raw(clean()).replace(b'"7f3a"', f'"{name}"'.encode()))
     os.utime(path, (written_unix_s, written_unix_s))
 
 
-def test_the_newest_run_is_reported_or_the_named_one(tmp_path: Path) -> None:
-    _journal(tmp_path, "a-new", 2e9)
-    _journal(tmp_path, "b-old", 1e9)
-    journal_path(tmp_path, "c-bare").parent.mkdir()
-    newest = _report("-o", "json", state=tmp_path)
+def test_report_uses_named_or_newest_run(tmp_path: Path) -> None:
+    _write_journal(tmp_path, "a-new", 2e9)
+    _write_journal(tmp_path, "b-old", 1e9)
+    get_journal_path(tmp_path, "c-bare").parent.mkdir()
+    newest = _run_report("-o", "json", state=tmp_path)
     assert json.loads(newest.stdout)["run"] == "a-new", newest.stderr
-    named = _report("b-old", "-o", "json", state=tmp_path)
+    named = _run_report("b-old", "-o", "json", state=tmp_path)
     assert json.loads(named.stdout)["run"] == "b-old", named.stderr
 
 
-def test_an_unknown_run_is_told_which_there_are(tmp_path: Path) -> None:
-    none_yet = _report(state=tmp_path)
+def test_unknown_run_error_lists_known_runs(tmp_path: Path) -> None:
+    none_yet = _run_report(state=tmp_path)
     assert none_yet.returncode == 2
     assert f"no run in {tmp_path / 'runs'} yet" in none_yet.stderr
-    _journal(tmp_path, "a", 1e9)
-    unknown = _report("b", state=tmp_path)
+    _write_journal(tmp_path, "a", 1e9)
+    unknown = _run_report("b", state=tmp_path)
     assert unknown.returncode == 2
     assert f"no run `b` in {tmp_path / 'runs'}; known runs: a" in unknown.stderr

@@ -22,7 +22,7 @@ from stressor.engine.node_config import NodeConfigCheck, fetch_kubelet_configs
 from stressor.framing import Facts
 from stressor.kube.base import NodeFacts
 from stressor.kube.survey_facts import sum_node_requests
-from stressor.lifeline import journal_path
+from stressor.lifeline import get_journal_path
 from stressor.model import Host, Inventory, Route
 from stressor.report import changepoints, night_markdown
 from stressor.testing.kube import FakeKube, MemoryApi
@@ -121,7 +121,7 @@ ETCD = Group(Topic.ETCD, ("n1",), (("version", "3.6.5"),))
 @pytest.mark.slow
 def test_an_import_keeps_it_and_compare_names_the_difference(tmp_path: Path) -> None:
     for run, setup in (("r1", (ETCD, *sysctls("1"))), ("r2", sysctls("\x1b[2J\0\ud800"))):
-        path = journal_path(tmp_path, run)
+        path = get_journal_path(tmp_path, run)
         path.parent.mkdir(parents=True)
         text = raw([(0.0, "note.Setup", written(setup)), *clean()])
         path.write_bytes(text.replace(HEADER.run.encode(), run.encode()))
@@ -133,7 +133,7 @@ def test_an_import_keeps_it_and_compare_names_the_difference(tmp_path: Path) -> 
     runner = CliRunner(env=env)
     assert runner.invoke(history, ["import"]).exit_code == 0
     for run in ("r1", "r2"):
-        journal_path(tmp_path, run).unlink()
+        get_journal_path(tmp_path, run).unlink()
     lines = runner.invoke(compare, ["r1", "r2"]).stdout.splitlines()
     assert "NOTE      not recorded in both runs: etcd" in lines
     assert r"CHANGED   sysctl s0 1 -> \x1b[2J\x00\ud800 on n1, n2" in lines

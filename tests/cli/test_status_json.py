@@ -9,7 +9,7 @@ import pytest
 
 from stressor.cli.status import as_json
 from stressor.journal import Journal
-from stressor.lifeline import journal_path
+from stressor.lifeline import get_journal_path
 from stressor.report.fold import fold
 from tests.cli.child import run
 from tests.report.journals import aborted, armed, clean, journal, killed, loading, raw
@@ -68,7 +68,7 @@ def test_i4_a_time_that_nobody_knows_is_null() -> None:
 
 
 def test_the_verb_answers_from_the_journal_alone(tmp_path: Path) -> None:
-    path = journal_path(tmp_path, "7f3a")
+    path = get_journal_path(tmp_path, "7f3a")
     path.parent.mkdir(parents=True)
     path.write_bytes(raw(clean()))
     done = run(sys.executable, "-m", "stressor", "status", "-o", "json", state=tmp_path)

@@ -13,7 +13,7 @@ from click.testing import CliRunner, Result
 from stressor.cli import telling
 from stressor.cli.nightly import nightly
 from stressor.cli.telling import Others
-from stressor.lifeline import journal_path
+from stressor.lifeline import get_journal_path
 from stressor.report.night import Night
 from tests.alertmanagers import Alertmanager
 from tests.inboxes import Inbox, Received, answer, inbox
@@ -42,7 +42,7 @@ def others(folder: Path, url: str) -> Others:
 
 
 def test_a_chat_hears_of_a_bad_night_and_grafana_when_it_was(folder: Path) -> None:
-    path = journal_path(folder, HEADER.run)
+    path = get_journal_path(folder, HEADER.run)
     path.parent.mkdir(parents=True)
     path.write_bytes(raw(clean()))
     with inbox() as box:

@@ -10,14 +10,14 @@ import pytest
 
 from stressor import lifeline
 from stressor.checks.base import Facts, HostReading, ScriptOutput, parse_reading
-from stressor.checks.leftovers import NAME, Hold, build_command, evaluate_reading, hold
+from stressor.checks.leftovers import NAME, HostHold, build_command, evaluate_reading, get_host_hold
 from stressor.cli.unlock import CLOCKS_APART_S, Outcome, _hosts_say, _json, _lease
 from stressor.errors import ExitCode, KubeError
 from stressor.lifeline import Lifeline, RunEntry
 from stressor.model import Host, Transport
 from stressor.testing.kube import FakeKube, Fault
 from tests.cli.child import run
-from tests.guard.trees import fresh_run
+from tests.guard.trees import new_run_id
 from tests.sshd import running_sshd
 
 STAT = "S 1 " + "0 " * 17 + "77"
@@ -30,17 +30,17 @@ def reading(**facts: tuple[str, ...]) -> HostReading:
 @pytest.mark.parametrize(
     ("facts", "expected"),
     [
-        ({"folder": ("none",)}, Hold.FREE),
-        ({"folder": ("read",)}, Hold.FREE),
+        ({"folder": ("none",)}, HostHold.FREE),
+        ({"folder": ("read",)}, HostHold.FREE),
         ({}, None),
-        ({"folder": ("read",), "run": ("r1",), "tombstone": ("r1",)}, Hold.UNPROVEN),
+        ({"folder": ("read",), "run": ("r1",), "tombstone": ("r1",)}, HostHold.UNPROVEN),
         (
             {"folder": ("read",), "run": ("r1",), "tombstone": ("r1",), "unproven": ("r1",)},
-            Hold.UNPROVEN,
+            HostHold.UNPROVEN,
         ),
         (
             {"folder": ("read",), "run": ("r1",), "tombstone": ("r1",), "proven": ("r1",)},
-            Hold.FREE,
+            HostHold.FREE,
         ),
         (
             {
@@ -50,29 +50,29 @@ def reading(**facts: tuple[str, ...]) -> HostReading:
                 "proven": ("r1",),
                 "guard": (f"r1 9 77 {STAT}",),
             },
-            Hold.HELD,
+            HostHold.HELD,
         ),
-        ({"folder": ("read",), "run": ("r1",), "proven": ("r1",)}, Hold.UNPROVEN),
-        ({"folder": ("read",), "run": ("r1",)}, Hold.UNPROVEN),
-        ({"folder": ("read",), "run": ("r1",), "guard": (f"r1 9 77 {STAT}",)}, Hold.HELD),
-        ({"folder": ("read",), "run": ("r2",), "guard": (f"r2 9 77 {STAT}",)}, Hold.FREE),
+        ({"folder": ("read",), "run": ("r1",), "proven": ("r1",)}, HostHold.UNPROVEN),
+        ({"folder": ("read",), "run": ("r1",)}, HostHold.UNPROVEN),
+        ({"folder": ("read",), "run": ("r1",), "guard": (f"r1 9 77 {STAT}",)}, HostHold.HELD),
+        ({"folder": ("read",), "run": ("r2",), "guard": (f"r2 9 77 {STAT}",)}, HostHold.FREE),
     ],
 )
-def test_what_a_run_is_to_a_host(facts: dict[str, tuple[str, ...]], found: Hold | None) -> None:
-    assert hold(reading(**facts), "r1") is found
+def test_what_a_run_is_to_a_host(facts: dict[str, tuple[str, ...]], found: HostHold | None) -> None:
+    assert get_host_hold(reading(**facts), "r1") is found
 
 
 @pytest.mark.parametrize(
     ("host_locks", "code", "text"),
     [
-        ({"n1": Hold.FREE, "n2": Hold.HELD}, ExitCode.LOCK_HELD, "its guard is running on n2"),
-        ({"n1": Hold.UNPROVEN, "n2": None}, ExitCode.UNVERIFIED_HOSTS, "not proven dead on n1"),
-        ({"n1": Hold.FREE, "n2": None}, ExitCode.UNVERIFIED_HOSTS, "no answer from n2"),
+        ({"n1": HostHold.FREE, "n2": HostHold.HELD}, ExitCode.LOCK_HELD, "its guard is running on n2"),
+        ({"n1": HostHold.UNPROVEN, "n2": None}, ExitCode.UNVERIFIED_HOSTS, "not proven dead on n1"),
+        ({"n1": HostHold.FREE, "n2": None}, ExitCode.UNVERIFIED_HOSTS, "no answer from n2"),
         ({}, ExitCode.UNVERIFIED_HOSTS, "no hosts are known"),
     ],
 )
 def test_a_lock_stays_until_every_host_has_said_that_it_may_go(
-    found: dict[str, Hold | None], code: ExitCode, text: str
+    found: dict[str, HostHold | None], code: ExitCode, text: str
 ) -> None:
     outcome = _hosts_say("r1", found)
     assert outcome is not None
@@ -86,7 +86,7 @@ def held(kube: FakeKube, run: str = "r1") -> None:
 
 
 def test_free_hosts_leave_it_to_the_lease() -> None:
-    assert _hosts_say("r1", {"n1": Hold.FREE}) is None
+    assert _hosts_say("r1", {"n1": HostHold.FREE}) is None
     kube = FakeKube()
     now_s = kube.api.unix_s
     assert _lease("r1", kube, now_s).text == "free: the cluster is not locked"
@@ -147,7 +147,7 @@ ENTRY = RunEntry("r1", 1.0, 2.0, "/j", "ns", "/none/kubeconfig", ("loop", "gone"
 
 def test_i5_a_host_of_the_run_that_nobody_has_a_route_to_is_not_free(tmp_path: Path) -> None:
     """Runs the whole command. One host is missing from the lifeline file, and the other has no route."""
-    lifeline.write(tmp_path, Lifeline("c", 1.0, (Host("loop", ()),), runs=(ENTRY,)))
+    lifeline.write_lifeline(tmp_path, Lifeline("c", 1.0, (Host("loop", ()),), runs=(ENTRY,)))
     done = run(sys.executable, "-m", "stressor", "unlock", "r1", "-o", "json", state=tmp_path)
     assert done.returncode == 4, done.stderr
     said = json.loads(done.stdout)
@@ -157,11 +157,11 @@ def test_i5_a_host_of_the_run_that_nobody_has_a_route_to_is_not_free(tmp_path: P
 
 @pytest.mark.ssh
 def test_with_the_api_dead_the_hosts_word_and_the_end_of_the_lease_are_said(tmp_path: Path) -> None:
-    name = fresh_run()
+    name = new_run_id()
     entry = replace(ENTRY, run=name, hosts=("loop",))
     with running_sshd(tmp_path / "sshd") as sshd:
         hosts = (sshd.host(Transport.PARAMIKO),)
-        lifeline.write(tmp_path, Lifeline("c", 1.0, hosts, runs=(entry,)))
+        lifeline.write_lifeline(tmp_path, Lifeline("c", 1.0, hosts, runs=(entry,)))
         done = run(sys.executable, "-m", "stressor", "unlock", name, state=tmp_path)
     assert done.returncode == 4, done.stderr
     said = " ".join(done.stdout.split())
@@ -187,12 +187,12 @@ def test_what_a_host_says_of_its_runs(tmp_path: Path, shell: str) -> None:
     done = subprocess.run([shell, flag, script, *words], capture_output=True, text=True, timeout=20, check=True)
     facts = parse_reading(NAME, ScriptOutput("n1", done.stdout, 0.0, 0.0))
     assert isinstance(facts, HostReading)
-    assert {one: hold(facts, one) for one in ("a", "b", "c", "d", "e")} == {
-        "a": Hold.FREE,
-        "b": Hold.UNPROVEN,
-        "c": Hold.UNPROVEN,
-        "d": Hold.UNPROVEN,
-        "e": Hold.FREE,
+    assert {one: get_host_hold(facts, one) for one in ("a", "b", "c", "d", "e")} == {
+        "a": HostHold.FREE,
+        "b": HostHold.UNPROVEN,
+        "c": HostHold.UNPROVEN,
+        "d": HostHold.UNPROVEN,
+        "e": HostHold.FREE,
     }
     assert [one.text for one in evaluate_reading(facts)] == [
         "run b killed, not proven dead: load may live",

@@ -19,7 +19,7 @@ from stressor.core import effects as fx
 from stressor.core import events as ev
 from stressor.core.findings import PhaseResult
 from stressor.journal import read
-from stressor.lifeline import journal_path
+from stressor.lifeline import get_journal_path
 from stressor.model import HostState, LoadResult, StopReason, Verdict
 from stressor.report.exposition import Families
 from stressor.report.fold import fold
@@ -67,7 +67,7 @@ ENDINGS = {
 @pytest.fixture
 def path(state, monkeypatch):
     monkeypatch.setenv("STRESSOR_STATE", str(state))
-    path = journal_path(state, RUN)
+    path = get_journal_path(state, RUN)
     path.parent.mkdir(parents=True)
     return path
 

@@ -13,7 +13,7 @@ from stressor.core.setups import Group, Topic, setup_of
 from stressor.engine.etcdctl import Etcdctl
 from stressor.errors import ExitCode, LockHeld
 from stressor.journal import read
-from stressor.lifeline import journal_path
+from stressor.lifeline import get_journal_path
 from stressor.model import Host, Inventory, Role, Route, Step
 from stressor.report.fold import fold
 from stressor.testing.kube import FakeKube
@@ -70,7 +70,7 @@ def test_a_run_whose_hosts_cannot_be_armed_ends_before_any_load(
     finish, recovery = execute(build_request(step))
     assert (finish.exit_code, recovery) == (ExitCode.REFUSED, None)
     assert "could not be armed" in finish.summary
-    journal = read(journal_path(state, "r1"))
+    journal = read(get_journal_path(state, "r1"))
     assert journal.header is not None
     assert (journal.header.version, journal.header.revision) == (__version__, "abc")
     told = {one.kind: one.data for one in journal.records}
@@ -87,6 +87,6 @@ def test_report_shows_the_exit_code_of_a_run_that_found_the_lock_held(state, mon
     request.api.kube.acquire_lease(holder="other", run="r0", abort_command="", expires_s=60, deadline_s=1.0)
     with pytest.raises(LockHeld):
         execute(request)
-    report = fold(read(journal_path(state, "r1")))
+    report = fold(read(get_journal_path(state, "r1")))
     assert (report.verdict, report.exit_code) == ("unknown", ExitCode.LOCK_HELD)
     assert "locked by other" in report.summary

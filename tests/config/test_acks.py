@@ -50,7 +50,7 @@ def test_expiry_may_have_any_unambiguous_spelling(expires: str) -> None:
 def test_mistakes_are_told_with_their_line(old: str, new: str, said: str) -> None:
     with pytest.raises(ConfigError) as error:
         parse_acks(parse_yaml("acks.yaml", GOOD.replace(old, new)))
-    assert any(one.startswith(said) for one in error.value.mistakes), error.value.mistakes
+    assert any(one.startswith(said) for one in error.value.problems), error.value.problems
 
 
 @given(st.dictionaries(st.sampled_from([*KEYS, "x"]), st.text() | st.dates().map(str)))

@@ -107,7 +107,7 @@ def test_groups_that_were_named_count_alone() -> None:
 def test_a_group_that_is_not_there_is_a_mistake() -> None:
     with pytest.raises(ConfigError) as error:
         adopted(KUBESPRAY, Chosen(("kube_control_plan",), ("x",)))
-    assert error.value.mistakes == (
+    assert error.value.problems == (
         "--control-plane-group: /site/hosts.yaml has no group `kube_control_plan` (did you mean `kube_control_plane`?)",
         "--worker-group: /site/hosts.yaml has no group `x`",
     )

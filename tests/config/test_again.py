@@ -21,7 +21,7 @@ def test_each_phase_of_a_suite_can_be_run_alone_as_it_was(tmp_path: Path, name: 
         alone = tmp_path / f"{phase.name}.yaml"
         alone.write_text(only(path, (phase.name,)))
         found = load_suite(alone, inventory=None)
-        assert found.phases == (replace(phase, needs=(), stands_on=()),)
+        assert found.phases == (replace(phase, needs=(), depends_on=()),)
         assert found.name == f"{name}-again"
         assert (found.baseline_s, found.guard) == (whole.baseline_s, whole.guard)
 

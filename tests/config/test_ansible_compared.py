@@ -303,8 +303,8 @@ def test_templates_and_vault_values_are_resolved_by_the_operators_own_settings(
     path = _secrets(tmp_path)
     with pytest.raises(ConfigError) as told:
         read_inventory(path, installed().ask, tmp_path)
-    assert all(" host `w1`: Ansible cannot resolve " in one for one in told.value.mistakes)
-    assert "`ansible_host`" in told.value.mistakes[0]
+    assert all(" host `w1`: Ansible cannot resolve " in one for one in told.value.problems)
+    assert "`ansible_host`" in told.value.problems[0]
     setting = f"ANSIBLE_VAULT_PASSWORD_FILE='{tmp_path / 'password'}'"
     operators = with_setting(tmp_path / "programs", setting)
     inventory = read_inventory(path, operators.ask, tmp_path)

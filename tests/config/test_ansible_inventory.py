@@ -50,15 +50,15 @@ def read(folder: Path, *answers: Answer) -> Inventory:
 def mistakes(folder: Path, *answers: Answer) -> list[str]:
     with pytest.raises(ConfigError) as told:
         read(folder, *answers)
-    return [line.replace(f"{folder}/", "") for line in told.value.mistakes]
+    return [line.replace(f"{folder}/", "") for line in told.value.problems]
 
 
 def needs(path: Path, working_folder: Path | None = None) -> list[str]:
     with pytest.raises(ConfigError) as told:
         read_inventory(path, None, working_folder or path.parent)
     tail = ": this requires Ansible, which is not installed: pip install 'stressor[ansible]'"
-    assert all(line.endswith(tail) for line in told.value.mistakes), told.value.mistakes
-    return [m.removesuffix(tail).replace(f"{path.parent}/", "") for m in told.value.mistakes]
+    assert all(line.endswith(tail) for line in told.value.problems), told.value.problems
+    return [m.removesuffix(tail).replace(f"{path.parent}/", "") for m in told.value.problems]
 
 
 def control(address: str) -> Host:

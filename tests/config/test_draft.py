@@ -66,12 +66,12 @@ def test_a_draft_is_the_inventory_that_was_meant() -> None:
         ("w1", WORKER),
         ("m", frozenset({Role.BYSTANDER})),
     ]
-    first = inventory.host("cp1")
+    first = inventory.get_host("cp1")
     (route,) = first.routes
     assert (route.address, route.port, route.user, first.become) == ("192.0.2.1", 2222, "ops", True)
     assert first.apiserver_url == "https://192.0.2.1:6443"
-    assert inventory.host("both").apiserver_url == "https://[2001:db8::1]:6443"
-    assert inventory.host("w1").apiserver_url is None
+    assert inventory.get_host("both").apiserver_url == "https://[2001:db8::1]:6443"
+    assert inventory.get_host("w1").apiserver_url is None
     assert (inventory.kubeconfig_path, inventory.context, inventory.cluster_uid) == (
         "/k",
         "ctx",
@@ -89,7 +89,7 @@ def test_a_draft_is_the_inventory_that_was_meant() -> None:
 )
 def test_a_distribution_is_a_guess_that_says_so(distro: Distro, folder: str) -> None:
     one = draft(distro=distro, distro_reason="kubelet v1")
-    host = read(one).host("cp1")
+    host = read(one).get_host("cp1")
     assert (host.etcd_data_dir, host.etcd_metrics_url) == (folder, "http://127.0.0.1:2381/metrics")
     said = f"Guessed from the etcd defaults of {distro} (kubelet v1), as seen from the host."
     assert f"{said} Preflight verifies them." in told(one)
@@ -97,7 +97,7 @@ def test_a_distribution_is_a_guess_that_says_so(distro: Distro, folder: str) -> 
 
 def test_i4_an_unknown_distribution_is_no_kubeadm() -> None:
     one = draft(distro_reason="no node was seen")
-    host = read(one).host("cp1")
+    host = read(one).get_host("cp1")
     assert (host.etcd_data_dir, host.etcd_metrics_url) == (None, None)
     assert "etcd location unknown: no node was seen." in inventory_text(one)
 
@@ -105,14 +105,14 @@ def test_i4_an_unknown_distribution_is_no_kubeadm() -> None:
 def test_where_not_every_host_has_an_etcd_the_guess_stands_with_those_that_have() -> None:
     one = draft(cp(), replace(cp("cp2", "192.0.2.2"), etcd=False), distro=Distro.K3S)
     found = read(one)
-    assert found.host("cp1").etcd_data_dir == "/var/lib/rancher/k3s/server/db/etcd"
-    assert found.host("cp2").etcd_data_dir is None
+    assert found.get_host("cp1").etcd_data_dir == "/var/lib/rancher/k3s/server/db/etcd"
+    assert found.get_host("cp2").etcd_data_dir is None
 
 
 def test_a_source_that_knows_where_its_etcd_is_is_not_guessed_over() -> None:
     own = {"etcd_data_dir": "/data", "etcd_metrics_url": "http://127.0.0.1:9/metrics"}
     one = draft(cp(**own), distro=Distro.KUBEADM)
-    host = read(one).host("cp1")
+    host = read(one).get_host("cp1")
     assert (host.etcd_data_dir, host.etcd_metrics_url) == tuple(own.values())
     assert "Guessed" not in inventory_text(one)
 
@@ -136,8 +136,8 @@ def test_an_external_etcd_host_does_not_answer_the_bystander_question() -> None:
     outside = DraftHost("etcd1", "192.0.2.9", frozenset({Role.ETCD}), etcd=True)
     one = draft(replace(cp(), etcd=False), outside, distro=Distro.KUBEADM)
     assert one.bystanders_asked
-    assert read(one).host("etcd1").etcd_data_dir == "/var/lib/etcd"
-    assert read(one).host("cp1").etcd_data_dir is None
+    assert read(one).get_host("etcd1").etcd_data_dir == "/var/lib/etcd"
+    assert read(one).get_host("cp1").etcd_data_dir is None
 
 
 def test_i4_a_cluster_that_is_not_pinned_says_why_and_what_to_type() -> None:
@@ -174,7 +174,7 @@ def test_what_only_the_operator_knows_is_an_example_that_the_reader_takes(name: 
     (line,) = [one for one in text.splitlines() if one.startswith(f"# example: {name}:")]
     written = line.removeprefix("# example: ")
     filled = text.replace("      ansible_host:", f"      {written}\n      ansible_host:")
-    host = read_back(draft(), filled, Path("/d")).host("cp1")
+    host = read_back(draft(), filled, Path("/d")).get_host("cp1")
     assert (len(host.routes) > 1, host.routes[0].jumps, host.fence, host.hypervisor) != (
         False,
         (),
@@ -308,6 +308,6 @@ def test_unusable_cluster_name_requires_the_cluster_option(kubeconfig_name: str 
 def test_what_was_typed_is_refused_by_its_option() -> None:
     with pytest.raises(ConfigError) as error:
         readable((("--user", "ansible_user", "{{ u }}"), ("--key", "ansible_port", "x")))
-    assert [one.split(":")[0] for one in error.value.mistakes] == ["--user", "--key"]
+    assert [one.split(":")[0] for one in error.value.problems] == ["--user", "--key"]
     with pytest.raises(ConfigError, match="begins or ends with a space"):
         readable((("context", "stressor_context", " c"),))

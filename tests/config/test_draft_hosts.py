@@ -49,7 +49,7 @@ def listed(name: str, address: str | None, *roles: Role) -> Described:
 def wrong(*described: Described, nodes: tuple[NodeFacts, ...] | None = NODES) -> str:
     with pytest.raises(ConfigError) as error:
         join(described, nodes)
-    return "\n".join(error.value.mistakes)
+    return "\n".join(error.value.problems)
 
 
 def test_nodes_alone_give_names_addresses_and_roles() -> None:

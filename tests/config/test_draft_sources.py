@@ -9,8 +9,8 @@ from stressor.cli.init_facts import Asked
 from stressor.config.inventory import load_inventory
 from stressor.model import Route
 from stressor.playbooks import find_ansible
-from stressor.remote.fault import Fault
-from stressor.remote.trust import required_trust
+from stressor.remote.fault import SshError
+from stressor.remote.trust import require_trusted_keys
 
 AUTHORITY = "@cert-authority 192.0.2.* ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIA== ca\n"
 MASTERS = "masters: {hosts: {cp1: {ansible_host: 192.0.2.11, ansible_user: ops}}}\n"
@@ -21,14 +21,14 @@ def draft(tmp_path, text, option="from_ansible", name="source.yaml", ask=None):
     """Return the drafted inventory as it is read back, and the notes."""
     source = tmp_path / name
     source.write_text(text)
-    asked = Asked(offline=True, cluster="c", out=tmp_path, **{option: source})
-    drafted = make(asked, {"HOME": str(tmp_path)}, None, ask)
+    options = Asked(offline=True, cluster="c", out=tmp_path, **{option: source})
+    drafted = make(options, {"HOME": str(tmp_path)}, None, ask)
     (tmp_path / "inventory.yaml").write_text(drafted.inventory)
     return load_inventory(tmp_path / "inventory.yaml"), "\n".join(drafted.notes)
 
 
 def list_jumps(inventory, host="cp1"):
-    return [f"{j.user}@{j.address}:{j.port}" for j in inventory.host(host).routes[0].jumps]
+    return [f"{j.user}@{j.address}:{j.port}" for j in inventory.get_host(host).routes[0].jumps]
 
 
 def with_arguments(arguments, variable="ansible_ssh_common_args"):
@@ -36,9 +36,9 @@ def with_arguments(arguments, variable="ansible_ssh_common_args"):
     return f"all:\n{hosts}  vars:\n    {variable}: >-\n      {arguments}\n{MASTERS}"
 
 
-@pytest.mark.parametrize("place", ["all: {hosts: {bastion: %s}}", "bastion: {hosts: {b1: %s}}"])
-def test_the_kubespray_bastion_becomes_a_jump_host(tmp_path, place):
-    bastion = place % f"{{ansible_host: {GATE}, ansible_user: hop, ansible_port: 2222}}"
+@pytest.mark.parametrize("template", ["all: {hosts: {bastion: %s}}", "bastion: {hosts: {b1: %s}}"])
+def test_the_kubespray_bastion_becomes_a_jump_host(tmp_path, template):
+    bastion = template % f"{{ansible_host: {GATE}, ansible_user: hop, ansible_port: 2222}}"
     inventory, notes = draft(tmp_path, f"{MASTERS}{bastion}\n")
     assert [host.name for host in inventory.hosts] == ["cp1"]
     assert list_jumps(inventory) == [f"hop@{GATE}:2222"]
@@ -67,7 +67,7 @@ def test_ssh_arguments_become_jump_hosts(tmp_path, arguments, jumps):
 def test_the_key_of_a_proxy_command_is_kept_and_ignored_options_are_named(tmp_path):
     arguments = f'-o ProxyCommand="ssh -i keys/hop -o ForwardAgent=yes -W %h:%p {GATE}"'
     inventory, notes = draft(tmp_path, with_arguments(arguments, "ansible_ssh_args"))
-    assert inventory.host("cp1").routes[0].jumps[0].key_path == str(tmp_path / "keys/hop")
+    assert inventory.get_host("cp1").routes[0].jumps[0].key_path == str(tmp_path / "keys/hop")
     assert "its options forwardagent" in notes
 
 
@@ -102,14 +102,14 @@ def test_an_encrypted_password_does_not_keep_a_template_from_being_resolved(tmp_
     host = f'{{ip: 192.0.2.7, ansible_host: "{{{{ ip }}}}", {password}: {vault}}}'
     ask = find_ansible(sys.executable, None).ask
     inventory, notes = draft(tmp_path, f"masters: {{hosts: {{elm: {host}}}}}\n", ask=ask)
-    assert inventory.host("elm").routes[0].address == "192.0.2.7"
+    assert inventory.get_host("elm").routes[0].address == "192.0.2.7"
     assert f"left out: `{password}` of elm" in notes
 
 
 def test_a_word_after_a_leading_address_is_reported_as_the_user(tmp_path):
     text = "192.0.2.11 cp1 group=control_plane\nw1 192.0.2.21 ops group=workers\n"
     inventory, notes = draft(tmp_path, text, "hosts")
-    assert inventory.host("192.0.2.11").routes[0].user == "cp1"
+    assert inventory.get_host("192.0.2.11").routes[0].user == "cp1"
     assert "read as the SSH user, not the host name: cp1;" in notes
 
 
@@ -118,10 +118,10 @@ def test_a_certificate_authority_is_reported_and_not_trusted(tmp_path):
     known_hosts.parent.mkdir()
     known_hosts.write_text(AUTHORITY)
     inventory, notes = draft(tmp_path, MASTERS + "workers: {hosts: {198.51.100.1: }}\n")
-    assert inventory.host("cp1").routes[0].known_hosts_path is None
+    assert inventory.get_host("cp1").routes[0].known_hosts_path is None
     assert "has a @cert-authority line for cp1, but host certificates are not supported" in notes
-    with pytest.raises(Fault, match="@cert-authority"):
-        required_trust(Route("192.0.2.11", known_hosts_path=str(known_hosts)))
+    with pytest.raises(SshError, match="@cert-authority"):
+        require_trusted_keys(Route("192.0.2.11", known_hosts_path=str(known_hosts)))
 
 
 @pytest.mark.parametrize("newline", ["\r", "\r\n"])

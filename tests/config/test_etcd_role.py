@@ -106,7 +106,7 @@ def test_a_data_directory_for_all_hosts_does_not_make_api_servers_members(tmp_pa
 def test_stacked_members_and_bystanders_get_no_role_from_the_etcd_group(tmp_path):
     text = NATIVE.replace("e1: , e2: ", "cp1: , e1: ") + "bystanders: {hosts: {e1: }}\netcd1: {}\n"
     inventory = load(tmp_path, text)
-    assert inventory.with_role(Role.ETCD) == ()
+    assert inventory.list_hosts_with_role(Role.ETCD) == ()
     assert list_members(inventory) == ["cp1"]
 
 
@@ -117,8 +117,8 @@ def test_an_etcd_host_cannot_be_declared_to_have_no_etcd(tmp_path):
 
 def test_the_lifeline_file_keeps_the_role_in_a_form_that_version_1_readers_accept(tmp_path):
     hosts = load(tmp_path, NATIVE).hosts
-    path = lifeline.write(tmp_path, lifeline.Lifeline("c", 1.0, hosts))
-    assert lifeline.read(path).hosts == hosts
+    path = lifeline.write_lifeline(tmp_path, lifeline.Lifeline("c", 1.0, hosts))
+    assert lifeline.read_lifeline(path).hosts == hosts
     stored = json.loads(path.read_text())
     assert stored["schema"] == 1
     assert {role for host in stored["hosts"] for role in host["roles"]} == {
@@ -154,7 +154,7 @@ def test_the_node_os_decides_where_the_kubelet_version_has_no_suffix(changes, di
 
 def test_an_openshift_draft_has_its_real_metrics_url_and_says_that_run_is_refused(tmp_path):
     inventory, drafted = draft(tmp_path, "m 192.0.2.1 group=control_plane", "hosts", distro="openshift")
-    assert inventory.host("m").etcd_metrics_url == "https://127.0.0.1:9978/metrics"
+    assert inventory.get_host("m").etcd_metrics_url == "https://127.0.0.1:9978/metrics"
     assert any("`run` will be refused" in note for note in drafted.notes)
 
 

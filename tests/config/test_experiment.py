@@ -21,7 +21,7 @@ GOOD = f"{HEAD}\na,1,psi=0,5.2\na,2,psi=1,5.6\nb,1,psi=1,5.5\nb,2,psi=0,5.1\n"
 def wrong(text: str, baseline: str | None = None) -> list[str]:
     with pytest.raises(ConfigError) as error:
         parse_experiment("m.csv", text, baseline)
-    return list(error.value.mistakes)
+    return list(error.value.problems)
 
 
 def test_the_treatment_named_first_is_the_baseline() -> None:

@@ -73,7 +73,7 @@ def test_invalid_limit_is_rejected(limits: object, expected: str) -> None:
 def test_mistakes_stand_with_their_line(tmp_path: Path) -> None:
     with pytest.raises(ConfigError) as error:
         suite(tmp_path, "guard: {beat: 1s, limits: {nope: off, flush: {above: 5}}, x: 1}")
-    told = "\n".join(error.value.mistakes)
+    told = "\n".join(error.value.problems)
     assert told.count("phase.yaml:2:") == 3
     assert "`beat`: 1s is not between 2s and 30s" in told
     assert "unknown limit `nope`" in told

@@ -19,7 +19,7 @@ def one(line: str) -> Described:
 def wrong(text: str) -> tuple[str, ...]:
     with pytest.raises(ConfigError) as error:
         parse_hosts("hosts.txt", text)
-    return error.value.mistakes
+    return error.value.problems
 
 
 @pytest.mark.parametrize(
@@ -153,4 +153,4 @@ def told_of(text: str) -> tuple[tuple[Described, ...], tuple[str, ...]]:
     try:
         return parse_hosts("h", text), ()
     except ConfigError as error:
-        return (), error.mistakes
+        return (), error.problems

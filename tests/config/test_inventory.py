@@ -55,7 +55,7 @@ def load(folder: Path, text: str) -> Inventory:
 def mistakes(folder: Path, text: str) -> list[str]:
     with pytest.raises(ConfigError) as told:
         load(folder, text)
-    return [line.removeprefix(f"{folder}/") for line in told.value.mistakes]
+    return [line.removeprefix(f"{folder}/") for line in told.value.problems]
 
 
 def test_a_good_file_becomes_the_hosts_it_describes(tmp_path: Path) -> None:
@@ -111,7 +111,7 @@ def test_a_good_file_becomes_the_hosts_it_describes(tmp_path: Path) -> None:
 def test_a_group_named_twice_is_merged_and_no_host_is_lost(tmp_path: Path) -> None:
     more = GOOD + "workers:\n  hosts:\n    node9: {ansible_host: 10.0.0.9}\n"
     inventory = load(tmp_path, more)
-    assert [h.name for h in inventory.with_role(Role.WORKER)] == ["node2", "10.0.0.3", "node9"]
+    assert [h.name for h in inventory.list_hosts_with_role(Role.WORKER)] == ["node2", "10.0.0.3", "node9"]
 
 
 def test_defaults_are_root_port_22_and_paramiko(tmp_path: Path) -> None:

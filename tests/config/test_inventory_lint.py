@@ -46,7 +46,7 @@ def load(folder, files, **listed):
 def test_i11_misspelled_protection_is_refused_at_every_level(tmp_path, level, name):
     with pytest.raises(ConfigError) as error:
         load(tmp_path, {"inv.yaml": format_yaml(**{level: f"{name}: true"})})
-    (message,) = error.value.mistakes
+    (message,) = error.value.problems
     assert message.endswith(f"unknown variable `{name}` (did you mean `protected`?)")
 
 

@@ -56,7 +56,7 @@ def load_text(folder: Path, text: str, context: str | None = None) -> Kubeconfig
 def list_errors(path: str | None, env: dict[str, str] | None = None, context: str | None = None) -> list[str]:
     with pytest.raises(ConfigError) as raised:
         load_kubeconfig(path, env or {}, context=context)
-    return list(raised.value.mistakes)
+    return list(raised.value.problems)
 
 
 def make_jwt(claims: object) -> str:

@@ -89,7 +89,7 @@ def test_a_step_below_a_second_is_refused(tmp_path: Path) -> None:
 def test_every_mistake_is_told_at_once_with_its_line(tmp_path: Path) -> None:
     with pytest.raises(ConfigError) as caught:
         load(tmp_path, WRONG)
-    told = [line.removeprefix(f"{tmp_path}/p.yaml:") for line in caught.value.mistakes]
+    told = [line.removeprefix(f"{tmp_path}/p.yaml:") for line in caught.value.problems]
     expected = [
         "1: `profile` must be lower-case letters, digits and dashes",
         "2: `step`: `30` is not a duration",

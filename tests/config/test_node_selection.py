@@ -69,7 +69,7 @@ def test_invalid_placement_is_refused_with_its_line(tmp_path, placement, message
     path = write_suite(tmp_path, a=placement)
     with pytest.raises(ConfigError) as raised:
         load_suite(path, inventory=Inventory("c", (W1,)))
-    (error,) = raised.value.mistakes
+    (error,) = raised.value.problems
     assert error.startswith(f"{path}:3: ")
     assert error.endswith(message)
 
@@ -79,7 +79,7 @@ def test_remedy_for_too_few_hosts_names_the_phases_that_can_run(tmp_path):
     path = write_suite(tmp_path, a=one_worker, b=two_workers, c=two_workers, d=one_worker)
     with pytest.raises(ConfigError) as raised:
         load_suite(path, inventory=Inventory("c", (W1,)))
-    assert [error.rpartition(", or ")[2] for error in raised.value.mistakes] == [
+    assert [error.rpartition(", or ")[2] for error in raised.value.problems] == [
         "leave the phase out with --phases a,d"
     ] * 2
 

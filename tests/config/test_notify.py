@@ -106,7 +106,7 @@ annotations:
 """
     with pytest.raises(ConfigError) as caught:
         loaded(folder, text)
-    said = [one.partition("notify.yaml:")[2] for one in caught.value.mistakes]
+    said = [one.partition("notify.yaml:")[2] for one in caught.value.problems]
     expected = [
         "3: `format`: must be slack or json",
         "4: `url`: is a secret: write {file: PATH} or {variable: NAME} instead",
@@ -143,7 +143,7 @@ annotations:
 def test_what_does_not_fit_together_is_told(folder: Path, old: str, new: str, said: str) -> None:
     with pytest.raises(ConfigError) as caught:
         loaded(folder, GOOD.replace(old, new))
-    (mistake,) = caught.value.mistakes
+    (mistake,) = caught.value.problems
     assert mistake.partition("notify.yaml:")[2].startswith(said)
 
 

@@ -18,7 +18,7 @@ from stressor.model import (
     Role,
     Route,
     SignalSpec,
-    Subject,
+    SignalSubject,
     Suite,
 )
 
@@ -37,9 +37,9 @@ class FakeWorkload:
 
 
 SIGNALS = (
-    SignalSpec("etcd_wal_fsync_slow_count", Subject.ETCD, 1.0, "slow fsyncs"),
-    SignalSpec("psi_cpu_some_ratio", Subject.HOST, 1.0, "cpu pressure"),
-    SignalSpec("etcd_wal_fsync_p99_s", Subject.ETCD, 1.0, "fsync"),
+    SignalSpec("etcd_wal_fsync_slow_count", SignalSubject.ETCD, 1.0, "slow fsyncs"),
+    SignalSpec("psi_cpu_some_ratio", SignalSubject.HOST, 1.0, "cpu pressure"),
+    SignalSpec("etcd_wal_fsync_p99_s", SignalSubject.ETCD, 1.0, "fsync"),
 )
 
 
@@ -85,7 +85,7 @@ def load_text(path: Path, text: str, inventory: Inventory | None = INVENTORY) ->
 def list_errors(path: Path, text: str, inventory: Inventory | None = INVENTORY) -> list[str]:
     with pytest.raises(ConfigError) as raised:
         load_text(path, text, inventory)
-    return [line.removeprefix(f"{path}/") for line in raised.value.mistakes]
+    return [line.removeprefix(f"{path}/") for line in raised.value.problems]
 
 
 def test_valid_file_is_loaded_into_a_suite(tmp_path: Path) -> None:

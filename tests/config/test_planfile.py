@@ -20,7 +20,7 @@ from stressor.config.planfile import (
 )
 from stressor.core.drift import detect_drift
 from stressor.errors import ConfigError
-from stressor.model import Host, Role, Route, Turns
+from stressor.model import BlockDesign, Host, Role, Route
 from tests.footings import GATE, INVENTORY, PHASE, PLAN_INPUTS, generate_changes
 
 PLAN = PlanFile(1_800_000_000.25, "/phases.yaml", "/inventory.yaml", ("warm",), 7200.0, PLAN_INPUTS)
@@ -43,7 +43,7 @@ def write_edited(tmp_path: Path, change: Mapping[str, Any], *, sign: bool = True
 def read_error(path: Path) -> str:
     with pytest.raises(ConfigError) as error:
         read_plan(path)
-    (line,) = error.value.mistakes
+    (line,) = error.value.problems
     assert line.startswith(f"{path}: ")
     assert line.endswith("stressor plan PHASEFILE --out FILE")
     return line
@@ -98,7 +98,7 @@ def test_read_only_mappings_of_a_phase_file_are_written(tmp_path: Path) -> None:
 
 
 def test_turns_round_trip(tmp_path: Path) -> None:
-    turns = Turns(2, 9, {"workers": 1})
+    turns = BlockDesign(2, 9, {"workers": 1})
     phase = replace(PHASE, nodes=("node3", "node4"), steps=({},), params={"workers": 2}, turns=turns)
     suite = replace(PLAN_INPUTS.suite, phases=(phase,))
     path = write_example(tmp_path, replace(PLAN, inputs=replace(PLAN_INPUTS, suite=suite)))
@@ -188,24 +188,24 @@ def test_missing_nested_key_is_refused(tmp_path: Path) -> None:
         ({"cool_down_s": -1.0}, "below 0"),
         ({"kind": "quake"}, "unknown kind `quake`"),
         ({"params": {"workers": 5000}}, "`workers` must be 1 to 1024"),
-        ({"turns": Turns(2, 0, {"workers": 1})}, "it needs at least 2, but the phase has 1"),
+        ({"turns": BlockDesign(2, 0, {"workers": 1})}, "it needs at least 2, but the phase has 1"),
         (
-            {"nodes": ("node3", "node4"), "turns": Turns(2, 0, {"workers": 2})},
+            {"nodes": ("node3", "node4"), "turns": BlockDesign(2, 0, {"workers": 2})},
             "`workers`: 1 cannot be shared equally by 2 nodes: write 2",
         ),
         (
             {
                 "nodes": ("node3", "node4"),
                 "params": {"workers": 4},
-                "turns": Turns(2, 0, {"workers": 4}),
+                "turns": BlockDesign(2, 0, {"workers": 4}),
             },
             "its nodes do not share the load equally",
         ),
         (
-            {"nodes": ("node3", "node4"), "turns": Turns(2, 0, {}, move_leader=True)},
+            {"nodes": ("node3", "node4"), "turns": BlockDesign(2, 0, {}, move_leader=True)},
             "`move_leader` needs exactly 1 node, but the phase has 2",
         ),
-        ({"turns": Turns(2, 0, {}, move_leader=True)}, "`move_leader`: node4 has no etcd member"),
+        ({"turns": BlockDesign(2, 0, {}, move_leader=True)}, "`move_leader`: node4 has no etcd member"),
         ({"gates": (replace(GATE, signal="nobody_s"),)}, "unknown signal `nobody_s`"),
     ],
 )

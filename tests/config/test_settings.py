@@ -40,7 +40,7 @@ class Desk:
     def mistakes(self, env: dict[str, str] | None = None, **flags: object) -> tuple[str, ...]:
         with pytest.raises(ConfigError) as raised:
             self.resolve(env, **flags)
-        return raised.value.mistakes
+        return raised.value.problems
 
 
 @pytest.fixture

@@ -81,7 +81,7 @@ def test_no_phase_file_is_left_untested() -> None:
 
 def test_the_example_inventory_is_one() -> None:
     inventory = load_inventory(ROOT / "inventories" / "example.yaml")
-    assert [len(inventory.with_role(role)) for role in Role] == [3, 2, 1, 0]
+    assert [len(inventory.list_hosts_with_role(role)) for role in Role] == [3, 2, 1, 0]
     assert not inventory.disposable
 
 

@@ -36,7 +36,7 @@ def load_files(folder: Path, phases: str, cpu: str = CPU, inventory: Inventory |
 def list_errors(folder: Path, phases: str, cpu: str = CPU, inventory: Inventory | None = None) -> list[str]:
     with pytest.raises(ConfigError) as raised:
         load_files(folder, phases, cpu, inventory)
-    return [line.replace(f"{folder}/", "") for line in raised.value.mistakes]
+    return [line.replace(f"{folder}/", "") for line in raised.value.problems]
 
 
 def test_include_expands_to_all_phases_in_position(tmp_path: Path) -> None:

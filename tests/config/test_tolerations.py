@@ -68,7 +68,7 @@ def test_invalid_toleration_is_refused_with_file_and_line(tmp_path, toleration, 
     path = write_suite(tmp_path, toleration)
     with pytest.raises(ConfigError) as raised:
         load_suite(path, inventory=None)
-    (error,) = raised.value.mistakes
+    (error,) = raised.value.problems
     assert error.startswith(f"{path}:9: ")
     assert message in error
 

@@ -7,7 +7,7 @@ import pytest
 
 from stressor.config.phases import load_suite
 from stressor.errors import ConfigError
-from stressor.model import Host, Inventory, Phase, Role, Turns
+from stressor.model import BlockDesign, Host, Inventory, Phase, Role
 
 INVENTORY = Inventory(
     "c",
@@ -33,11 +33,11 @@ def load_phase(path: Path, text: str, inventory: Inventory | None = INVENTORY) -
 
 
 def test_load_is_split_equally_across_nodes(tmp_path: Path) -> None:
-    assert load_phase(tmp_path, GOOD).turns == Turns(6, 0, {"workers": 2})
+    assert load_phase(tmp_path, GOOD).turns == BlockDesign(6, 0, {"workers": 2})
     seeded = load_phase(tmp_path, GOOD.replace("turns: 6", "turns: 6, seed: 12, count: 2"))
-    assert seeded.turns == Turns(6, 12, {"workers": 3})
+    assert seeded.turns == BlockDesign(6, 12, {"workers": 3})
     named = load_phase(tmp_path, GOOD.replace("role: control_plane", "nodes: [cp1, w1]"))
-    assert named.turns == Turns(6, 0, {"workers": 3})
+    assert named.turns == BlockDesign(6, 0, {"workers": 3})
     assert load_phase(tmp_path, GOOD.replace(", turns: 6", "")).turns is None
 
 
@@ -46,9 +46,9 @@ MOVED = GOOD.replace("turns: 6", "count: 1, turns: 6, move_leader: true")
 
 def test_move_leader_keeps_the_load_on_one_node(tmp_path: Path) -> None:
     phase = load_phase(tmp_path, MOVED.replace("workers: 6", "workers: 5"))
-    assert (phase.nodes, phase.turns) == (("cp1",), Turns(6, 0, {}, move_leader=True))
-    assert load_phase(tmp_path, MOVED, None).turns == Turns(6, 0, {}, move_leader=True)
-    assert load_phase(tmp_path, GOOD.replace("turns: 6", "turns: 6, move_leader: false")).turns == Turns(
+    assert (phase.nodes, phase.turns) == (("cp1",), BlockDesign(6, 0, {}, move_leader=True))
+    assert load_phase(tmp_path, MOVED, None).turns == BlockDesign(6, 0, {}, move_leader=True)
+    assert load_phase(tmp_path, GOOD.replace("turns: 6", "turns: 6, move_leader: false")).turns == BlockDesign(
         6, 0, {"workers": 2}
     )
 
@@ -72,12 +72,12 @@ def test_invalid_move_leader_is_reported_with_its_line(
 ) -> None:
     with pytest.raises(ConfigError) as error:
         load_phase(tmp_path, MOVED.replace(old, new, 1), inventory)
-    (message,) = error.value.mistakes
+    (message,) = error.value.problems
     assert message.startswith(f"{tmp_path}/p.yaml:5: {expected}")
 
 
 def test_load_is_not_split_without_an_inventory(tmp_path: Path) -> None:
-    assert load_phase(tmp_path, GOOD, None).turns == Turns(6, 0, {})
+    assert load_phase(tmp_path, GOOD, None).turns == BlockDesign(6, 0, {})
 
 
 @pytest.mark.parametrize(
@@ -129,5 +129,5 @@ def test_each_error_is_reported_once_with_its_line(tmp_path: Path, old: str, new
         text = text.replace("workers: 6", "workers: 30")
     with pytest.raises(ConfigError) as error:
         load_phase(tmp_path, text)
-    errors = [line.removeprefix(f"{tmp_path}/p.yaml:") for line in error.value.mistakes]
+    errors = [line.removeprefix(f"{tmp_path}/p.yaml:") for line in error.value.problems]
     assert [line.startswith(expected) for line in errors] == [True], errors

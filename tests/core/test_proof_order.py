@@ -4,10 +4,10 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.cli.abort_race import Race
+from stressor.cli.abort_race import AbortRace
 from stressor.core import events as ev
-from stressor.engine.control import Gone, Proven
-from stressor.engine.sweep import Line
+from stressor.engine.control import ControlClosed, RelayedProof
+from stressor.engine.sweep import KillProgress
 from stressor.errors import ExitCode
 from stressor.journal import Record, encode
 from stressor.model import Host, HostProof, HostState, Survivor
@@ -48,12 +48,12 @@ def fold_reports(*proofs):
 
 def abort_with_reports(passed_on, own, counts=True):
     def ask(hear):
-        for word in (*map(Proven, passed_on), Gone("ended")):
+        for word in (*map(RelayedProof, passed_on), ControlClosed("ended")):
             hear(word)
 
-    race = Race(lambda _hosts: own, (ask,), lambda: 0.0, 20.0, counts=counts)
+    race = AbortRace(lambda _hosts: own, (ask,), lambda: 0.0, 20.0, trust_relayed=counts)
     list(race.run((Host("n1", ()),)))
-    return race.proofs({"n1": UNREACHABLE})["n1"].state
+    return race.collect_proofs({"n1": UNREACHABLE})["n1"].state
 
 
 @pytest.mark.parametrize(("uptime_s", "took_s", "counts"), CASES)
@@ -83,11 +83,11 @@ def test_journal_without_uptimes_keeps_the_released_order():
 @pytest.mark.parametrize("counts", [True, False], ids=["one-run", "all-runs"])
 @pytest.mark.parametrize(("uptime_s", "state"), [(903.0, "SURVIVORS"), (904.5, "CLEAN")])
 def test_i11_abort_orders_its_own_proof_and_the_guards_survivors(uptime_s, state, counts):
-    own = Line(1.0, replace(CLEAN, uptime_s=uptime_s), 1, last=True)
+    own = KillProgress(1.0, replace(CLEAN, uptime_s=uptime_s), 1, last=True)
     assert abort_with_reports([SURVIVORS], [own], counts) == state
 
 
 @pytest.mark.parametrize(("uptime_s", "state"), [(903.0, "SURVIVORS"), (904.5, "CLEAN")])
 def test_i11_abort_keeps_survivors_when_its_next_login_fails(uptime_s, state):
-    own = [Line(1.0, SURVIVORS, 1, last=False), Line(3.0, UNREACHABLE, 2, last=True)]
+    own = [KillProgress(1.0, SURVIVORS, 1, last=False), KillProgress(3.0, UNREACHABLE, 2, last=True)]
     assert abort_with_reports([replace(CLEAN, uptime_s=uptime_s)], own) == state

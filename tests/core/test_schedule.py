@@ -5,6 +5,7 @@ from dataclasses import replace
 from stressor.core.schedule import flaws, plan, worst_case_end_s
 from stressor.core.stopping import BUDGET_S
 from stressor.model import (
+    BlockDesign,
     Comparison,
     Gate,
     GateAction,
@@ -14,9 +15,8 @@ from stressor.model import (
     Plan,
     Role,
     SignalSpec,
-    Subject,
+    SignalSubject,
     Suite,
-    Turns,
 )
 
 
@@ -41,9 +41,9 @@ INVENTORY = Inventory(
     ),
 )
 SIGNALS = (
-    SignalSpec("fsync_s", Subject.ETCD, 1.0, ""),
-    SignalSpec("ready", Subject.APISERVER, 2.0, ""),
-    SignalSpec("psi", Subject.HOST, 1.0, ""),
+    SignalSpec("fsync_s", SignalSubject.ETCD, 1.0, ""),
+    SignalSpec("ready", SignalSubject.APISERVER, 2.0, ""),
+    SignalSpec("psi", SignalSubject.HOST, 1.0, ""),
 )
 SAFETY = (Gate("fsync_s", Comparison.ABOVE, 0.5), Gate("psi", Comparison.ABOVE, 50.0))
 OWN = Gate("fsync_s", Comparison.ABOVE, 0.1)
@@ -80,7 +80,7 @@ def test_steps_override_parameters_and_count_over_the_suite() -> None:
 
 
 def test_turns_place_the_same_load_on_each_node_and_on_all_in_an_order_and_backwards() -> None:
-    asked = Turns(3, 7, {"jobs": 1})
+    asked = BlockDesign(3, 7, {"jobs": 1})
     one = Phase("p", "cpu", ("w1", "cp"), 5.0, 60.0, params={"jobs": 2, "bs": "4k"}, turns=asked)
     steps = planned(PHASE, one).steps[2:]
     assert [step.index for step in steps] == list(range(2, 2 + 18))

@@ -26,7 +26,7 @@ def merge(stored, wanted, working=(), runs=NO_RUNS):
     works = {login for host in working for login in list_logins(host)}
     tried = works & set(list_logins_to_verify(stored, wanted, runs))
     merged = merge_hosts(stored, wanted, runs, tried)
-    return merged.hosts, merged.kept
+    return merged.hosts, merged.keep_reasons
 
 
 def test_i11_a_changed_route_is_stored_only_if_it_works():
@@ -46,9 +46,9 @@ def test_an_unchanged_inventory_needs_no_login_and_updates_the_other_fields():
 
 def test_i11_the_old_route_stays_as_a_fallback_until_every_new_one_works():
     wanted = replace(NEW, routes=(Route("10.9.9.9"), *NEW.routes))
-    hosts, kept = merge([OLD], [wanted], [NEW])
+    hosts, keep_reasons = merge([OLD], [wanted], [NEW])
     assert hosts[0].routes == (*NEW.routes, *OLD.routes)
-    assert kept == {"cp1": KeepReason.LOGIN_FAILED}
+    assert keep_reasons == {"cp1": KeepReason.LOGIN_FAILED}
     assert merge(hosts, [wanted], [wanted]) == ((wanted,), {})
 
 

@@ -18,10 +18,10 @@ import pytest
 from syrupy.assertion import SnapshotAssertion
 
 from stressor.config.inventory import load_inventory
-from stressor.engine.lifeline_update import publish
+from stressor.engine.lifeline_update import publish_lifeline
 from stressor.engine.profile_folder import root_of, store
-from stressor.lifeline import RunEntry, journal_path, record_run
-from stressor.main import VERBS
+from stressor.lifeline import RunEntry, get_journal_path, record_run
+from stressor.main import COMMANDS
 from stressor.profiles.collection import Collection, Recording, State
 from stressor.profiles.components import Component
 from tests.docs.commands import ELSEWHERE
@@ -75,7 +75,7 @@ def typed() -> list[str]:
     )
     lines = re.findall(r"(?m)^(?: {4})?(?:\$ )?(?:\.venv/bin/)?stressor (\S.*)", text)
     bare = {re.split(r"  | [#>|&\[]| \.\.\.", line)[0] for line in (*lines, *MORE)}
-    ours = (one for one in bare if one.split()[0] in (*VERBS, "-v", "-c"))
+    ours = (one for one in bare if one.split()[0] in (*COMMANDS, "-v", "-c"))
     return sorted(one for one in ours if not ELSEWHERE.match(f"stressor {one}"))
 
 
@@ -88,9 +88,9 @@ def desk(tmp_path: Path) -> Path:
     (key := tmp_path / ".ssh" / "id_ed25519").parent.mkdir()
     subprocess.run(("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", key), check=True)
     shutil.copy(key, key.with_name("staging"))
-    publish(tmp_path / "state", "lab", load_inventory(tmp_path / "inventory.yaml").hosts, 1.0)
+    publish_lifeline(tmp_path / "state", "lab", load_inventory(tmp_path / "inventory.yaml").hosts, 1.0)
     for run, story in (("r4f09c2", journals.clean()), ("r81d3aa", journals.aborted())):
-        (path := journal_path(tmp_path / "state", run)).parent.mkdir(parents=True)
+        (path := get_journal_path(tmp_path / "state", run)).parent.mkdir(parents=True)
         path.write_bytes(journals.raw(story).replace(journals.HEADER.run.encode(), run.encode()))
         record_run(
             tmp_path / "state",
@@ -146,13 +146,13 @@ def with_a_suite_half_done(desk: Path) -> None:
     plan = replace(journals.PLAN, suite="staging-full", steps=(journals.STEP, left))
     raw = journals.raw([(0.0, "note.Plan", plan), *journals.aborted()[1:]])
     raw = raw.replace(b'"demo"', b'"staging-full"').replace(b"7f3a", b"r4f09c2")
-    journal_path(desk / "state", "r4f09c2").write_bytes(raw)
+    get_journal_path(desk / "state", "r4f09c2").write_bytes(raw)
 
 
 def prepare(line: str, desk: Path) -> None:
     """Create what the docs assume to exist for this command."""
     if "sync_p99_s" in line:
-        path = journal_path(desk / "state", "r4f09c2")
+        path = get_journal_path(desk / "state", "r4f09c2")
         more = '"write_p99_s": 0.01, "write_iops"'
         path.write_text(path.read_text().replace('"write_iops"', more))
     if line.startswith("diagnose --host"):
@@ -190,4 +190,4 @@ def test_it_says(line: str, desk: Path, snapshot: SnapshotAssertion) -> None:
 
 
 def test_no_verb_is_left_out() -> None:
-    assert set(VERBS) - {line.split()[0] for line in typed()} == {"demo", "lab"}
+    assert set(COMMANDS) - {line.split()[0] for line in typed()} == {"demo", "lab"}

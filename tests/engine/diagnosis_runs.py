@@ -103,7 +103,7 @@ def hosts(etcds: Etcds, sshd: Sshd) -> tuple[Host, ...]:
 
 def play(whole: Ground, sshd: Sshd, state: Path, case: Case) -> dict[str, Any]:
     """Run one case and return its result. Raises RuntimeError if a member does not serve by itself afterwards."""
-    lifeline.write(state, Lifeline("loop", 1.0, hosts(whole.etcds, sshd)))
+    lifeline.write_lifeline(state, Lifeline("loop", 1.0, hosts(whole.etcds, sshd)))
     began_s = time.monotonic()
     with wedged(whole, case.wedge), under(whole, case.loads):
         time.sleep(_BITE_S)

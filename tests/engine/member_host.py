@@ -8,11 +8,11 @@ from pathlib import Path
 from stressor.remote.base import Completed
 from stressor.testing.remote import Command
 
-OTHER_WORDS = 'while :; do case $1 in -*) shift ;; *) break ;; esac; done; exec "$@"'
+EXEC_AFTER_OPTIONS = 'while :; do case $1 in -*) shift ;; *) break ;; esac; done; exec "$@"'
 """Skips its options and execs the rest, like systemd-run."""
 
 
-def program(folder: Path, name: str, body: str) -> Path:
+def write_fake_program(folder: Path, name: str, body: str) -> Path:
     """Write a shell script that logs its arguments to NAME.words and then runs `body`."""
     path = folder / name
     path.write_text(f'#!/bin/sh\necho "$@" >>{folder}/{name}.words\n{body}\n')
@@ -20,15 +20,15 @@ def program(folder: Path, name: str, body: str) -> Path:
     return path
 
 
-def locally(folder: Path, took_s: float | None = None) -> Command:
+def make_local_runner(folder: Path, took_s: float | None = None) -> Command:
     """Return a Command that runs locally. `took_s` overrides the reported duration."""
     path = f"{folder}:{os.environ['PATH']}"
 
     def run(argv: tuple[str, ...], stdin: bytes) -> Completed:
         # Framed scripts set PATH themselves.
-        words = [word.replace(" PATH=", f" PATH={folder}:", 1) for word in argv]
+        args = [arg.replace(" PATH=", f" PATH={folder}:", 1) for arg in argv]
         env, began_s = {"PATH": path, "ETCDCTL_ENDPOINTS": "other"}, time.monotonic()
-        done = subprocess.run(words, input=stdin, capture_output=True, env=env, timeout=100, check=False)
+        done = subprocess.run(args, input=stdin, capture_output=True, env=env, timeout=100, check=False)
         span_s = time.monotonic() - began_s if took_s is None else took_s
         return Completed(done.returncode, done.stdout, done.stderr, span_s)
 

@@ -19,7 +19,7 @@ from typing import Any
 from stressor.core.ladder import SCRIPT_PATH
 from stressor.core.member import Distro, Executable, Listener, MemberFacts
 from stressor.model import Host, Transport
-from stressor.remote.base import Outcome
+from stressor.remote.base import CommandOutcome
 from stressor.remote.local import LocalRemote
 from tests.recovery import clusters as c
 from tests.sshd import free_port
@@ -232,7 +232,7 @@ class SiteRemote(LocalRemote):
         super().__init__(site.host)
         self._site = site
 
-    def run(self, argv: Sequence[str], *, deadline_s: float, stdin: bytes = b"") -> Outcome:
+    def run(self, argv: Sequence[str], *, deadline_s: float, stdin: bytes = b"") -> CommandOutcome:
         site = self._site
         words = [f"{site.folder}{word}" if word.startswith(OWN) else word for word in argv]
         if argv[:2] == ("sh", SCRIPT_PATH):

@@ -18,8 +18,8 @@ from stressor.model import Host, Role, Route
 from stressor.probes.member_facts import Answers
 from stressor.remote.base import (
     LOOPBACK,
+    CommandOutcome,
     Completed,
-    Outcome,
     Remote,
     Stream,
     TimedOut,
@@ -63,7 +63,7 @@ def etcd(number: int) -> Mapping[str, bytes]:
 def machine(number: int, lacking: Sequence[str] = (), frames: Mapping[str, str] = FRAMES, **changes: Any) -> FakeHost:
     """Return a kubeadm node with a healthy member without TLS. Scripts in `lacking` time out."""
 
-    def script(argv: tuple[str, ...], stdin: bytes) -> Outcome:
+    def script(argv: tuple[str, ...], stdin: bytes) -> CommandOutcome:
         del stdin
         asked = re.findall(r"stressor-facts (\w+)", " ".join(argv))
         if not asked or asked[0] in lacking:

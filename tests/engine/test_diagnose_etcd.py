@@ -31,7 +31,7 @@ from stressor.model import Host, Role, Transport
 from stressor.probes.played import Question, command
 from stressor.probes.played import member as played
 from stressor.remote.base import Completed
-from stressor.remote.connect import connect_any
+from stressor.remote.connect import connect_with_fallback
 from tests.cli.child import run
 from tests.disks import frozen_disk, in_memory, slow_disk
 from tests.etcds import Etcds, Member, binary, issued, running_etcds
@@ -73,7 +73,7 @@ def hosts(etcds: Etcds, sshd: Sshd) -> tuple[Host, ...]:
 
 
 def diagnosed(etcds: Etcds, sshd: Sshd, *, prove: bool = False) -> Diagnosis:
-    asks = Diagnoser(lambda host, n: connect_any(host, route=n), prove, budget_s=BUDGET_S)
+    asks = Diagnoser(lambda host, n: connect_with_fallback(host, route=n), prove, budget_s=BUDGET_S)
     return asks.diagnose(hosts(etcds, sshd))[0]
 
 
@@ -89,7 +89,7 @@ def test_healthy_members_are_healthy_and_nothing_heavy_is_imported(
     start: Callable[..., Etcds], sshd: Sshd, tmp_path: Path
 ) -> None:
     etcds = start()
-    lifeline.write(tmp_path, Lifeline("loop", 1.0, hosts(etcds, sshd)))
+    lifeline.write_lifeline(tmp_path, Lifeline("loop", 1.0, hosts(etcds, sshd)))
     script = (
         "import json, sys\nfrom stressor.main import main\n"
         "try:\n    main(['diagnose', '-o', 'json'])\n"
@@ -133,7 +133,7 @@ def test_a_wrong_data_folder_in_the_file_is_named_and_nobody_is_called_down(
     start: Callable[..., Etcds], sshd: Sshd
 ) -> None:
     etcds = start()
-    asks = Diagnoser(lambda host, n: connect_any(host, route=n), budget_s=BUDGET_S)
+    asks = Diagnoser(lambda host, n: connect_with_fallback(host, route=n), budget_s=BUDGET_S)
     moved = [replace(host, etcd_data_dir="/var/lib/elsewhere") for host in hosts(etcds, sshd)]
     found, facts = asks.diagnose(moved)
     assert states(found) == [MemberState.UNKNOWN] * 3
@@ -272,13 +272,13 @@ def test_a_user_with_sudo_on_a_host_that_has_next_to_nothing(start: Callable[...
     door.chmod(0o755)
     etcds = start()
     with running_sshd(tmp_path / "bare", f"ForceCommand {door}") as bare:
-        remote = connect_any(bare.host(Transport.PARAMIKO))
+        remote = connect_with_fallback(bare.host(Transport.PARAMIKO))
         tools = remote.run(("sh", "-c", "id -u; curl --version"), deadline_s=20)
         remote.close()
         assert isinstance(tools, Completed)
         assert tools.stdout == b"65534\n"
         assert tools.returncode in (126, 127), tools
-        asks = Diagnoser(lambda host, n: connect_any(host, route=n), budget_s=BUDGET_S)
+        asks = Diagnoser(lambda host, n: connect_with_fallback(host, route=n), budget_s=BUDGET_S)
         found, (own,) = asks.diagnose([replace(hosts(etcds, bare)[0], become=True)])
     assert states(found) == [MemberState.HEALTHY], own.problem
     assert etcds.members[0].process is not None

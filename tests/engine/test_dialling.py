@@ -10,18 +10,18 @@ import pytest
 from stressor.engine.dialling import (
     ARMING_TRIES,
     AUTH_RETRY_S,
-    HANDSHAKES,
     JITTER,
-    JUMP_HANDSHAKES,
-    LOST_RETRY_MOST_S,
+    MAX_HANDSHAKES,
+    MAX_JUMP_HANDSHAKES,
+    MAX_LOST_RETRY_S,
     RETRY_S,
-    Handshakes,
-    Lane,
-    Race,
-    retry_after_s,
-    worth_another_try,
+    HandshakeLimiter,
+    RouteProgress,
+    RouteRace,
+    can_retry_arming,
+    compute_retry_delay_s,
 )
-from stressor.engine.reach import Way, own_ways
+from stressor.engine.reach import RouteCandidate, list_direct_routes
 from stressor.model import Host, Route
 from stressor.remote.base import UnreachableReason as Why
 
@@ -38,27 +38,27 @@ PENALTY_S, SHUT_OUT_S = 5.0, 15.0
         ([Why.REFUSED], 1, RETRY_S),
         ([Why.LOST], 1, RETRY_S),
         ([Why.LOST], 2, 2 * RETRY_S),
-        ([Why.LOST], 9, LOST_RETRY_MOST_S),
+        ([Why.LOST], 9, MAX_LOST_RETRY_S),
         ([Why.AUTH], 1, 2 * AUTH_RETRY_S),
         ([Why.AUTH, Why.LOST, Why.AUTH], 1, 2 * AUTH_RETRY_S),
         ([Why.AUTH] * 4, 1, 4 * AUTH_RETRY_S),
     ],
 )
-def test_the_next_try_waits_as_its_reason_asks(reasons: list[Why], attempt: int, base_s: float) -> None:
-    assert retry_after_s(reasons, attempt, 0.0) == pytest.approx(base_s)
-    assert base_s < retry_after_s(reasons, attempt, 0.999) < base_s * (1.0 + JITTER)
+def test_retry_delay_depends_on_failure_reason(reasons: list[Why], attempt: int, base_s: float) -> None:
+    assert compute_retry_delay_s(reasons, attempt, 0.0) == pytest.approx(base_s)
+    assert base_s < compute_retry_delay_s(reasons, attempt, 0.999) < base_s * (1.0 + JITTER)
 
 
 @pytest.mark.parametrize("refused", range(1, 7))
-def test_refused_logins_are_forgotten_before_the_next_try(refused: int) -> None:
+def test_auth_penalties_expire_before_retry(refused: int) -> None:
     """sshd's penalty decays by one second per second. One route over both transports stays below the block limit."""
-    left_s = refused * PENALTY_S - retry_after_s([Why.AUTH] * refused, 1, 0.0)
+    left_s = refused * PENALTY_S - compute_retry_delay_s([Why.AUTH] * refused, 1, 0.0)
     assert left_s <= 0.0
     assert 2 * PENALTY_S < SHUT_OUT_S
 
 
 @pytest.mark.parametrize(
-    ("reasons", "attempt", "again"),
+    ("reasons", "attempt", "expected"),
     [
         ({Why.LOST}, 1, True),
         ({Why.LOST}, ARMING_TRIES - 1, True),
@@ -69,237 +69,237 @@ def test_refused_logins_are_forgotten_before_the_next_try(refused: int) -> None:
         (set(), 1, False),
     ],
 )
-def test_arming_tries_again_what_was_only_lost(reasons: set[Why], attempt: int, again: bool) -> None:
-    assert worth_another_try(reasons, attempt) is again
+def test_arming_retries_only_lost_connections(reasons: set[Why], attempt: int, expected: bool) -> None:
+    assert can_retry_arming(reasons, attempt) is expected
 
 
 def frozen_clock() -> float:
     return 0.0
 
 
-def held(stack: ExitStack, turns: Handshakes, routes: Iterator[Route]) -> int:
+def count_granted_slots(stack: ExitStack, limiter: HandshakeLimiter, routes: Iterator[Route]) -> int:
     """Count how many of `routes` get a slot while none is released."""
     count = 0
     for route in routes:
         try:
-            stack.enter_context(turns.turn(route, 0.0))
+            stack.enter_context(limiter.hold_slot(route, 0.0))
         except TimeoutError:
             return count
         count += 1
     return count
 
 
-def behind(*jumps: Route) -> Iterator[Route]:
-    return (Route(f"10.0.0.{at}", jumps=jumps) for at in range(200))
+def make_routes(*jumps: Route) -> Iterator[Route]:
+    return (Route(f"10.0.0.{index}", jumps=jumps) for index in range(200))
 
 
 @pytest.mark.parametrize(
     ("jumps", "limit"),
-    [((), HANDSHAKES), ((GATE,), JUMP_HANDSHAKES), ((GATE, OTHER), JUMP_HANDSHAKES)],
+    [((), MAX_HANDSHAKES), ((GATE,), MAX_JUMP_HANDSHAKES), ((GATE, OTHER), MAX_JUMP_HANDSHAKES)],
 )
-def test_so_many_handshakes_at_once_and_no_more(jumps: tuple[Route, ...], limit: int) -> None:
-    turns = Handshakes(frozen_clock)
+def test_concurrent_handshakes_are_limited(jumps: tuple[Route, ...], limit: int) -> None:
+    limiter = HandshakeLimiter(frozen_clock)
     with ExitStack() as stack:
-        assert held(stack, turns, behind(*jumps)) == limit
+        assert count_granted_slots(stack, limiter, make_routes(*jumps)) == limit
     with ExitStack() as stack:
-        assert held(stack, turns, behind(*jumps)) == limit
+        assert count_granted_slots(stack, limiter, make_routes(*jumps)) == limit
 
 
-def test_each_jump_host_has_turns_of_its_own_and_those_without_have_theirs() -> None:
-    turns = Handshakes(frozen_clock)
+def test_each_jump_host_has_separate_limit() -> None:
+    limiter = HandshakeLimiter(frozen_clock)
     with ExitStack() as stack:
-        assert held(stack, turns, behind(GATE)) == JUMP_HANDSHAKES
-        assert held(stack, turns, behind(OTHER)) == JUMP_HANDSHAKES
-        assert held(stack, turns, behind()) == HANDSHAKES
+        assert count_granted_slots(stack, limiter, make_routes(GATE)) == MAX_JUMP_HANDSHAKES
+        assert count_granted_slots(stack, limiter, make_routes(OTHER)) == MAX_JUMP_HANDSHAKES
+        assert count_granted_slots(stack, limiter, make_routes()) == MAX_HANDSHAKES
 
 
-def test_a_chain_takes_a_turn_at_each_of_its_jump_hosts() -> None:
-    turns = Handshakes(frozen_clock)
+def test_jump_chain_takes_a_slot_at_each_hop() -> None:
+    limiter = HandshakeLimiter(frozen_clock)
     with ExitStack() as stack:
-        assert held(stack, turns, behind(OTHER, GATE)) == JUMP_HANDSHAKES
-        assert held(stack, turns, behind(GATE)) == 0
-        assert held(stack, turns, behind(OTHER)) == 0
+        assert count_granted_slots(stack, limiter, make_routes(OTHER, GATE)) == MAX_JUMP_HANDSHAKES
+        assert count_granted_slots(stack, limiter, make_routes(GATE)) == 0
+        assert count_granted_slots(stack, limiter, make_routes(OTHER)) == 0
 
 
-def test_frozen_handshakes_keep_nobody_out_for_long() -> None:
+def test_stalled_handshakes_lose_their_slots() -> None:
     at_s = [0.0]
-    turns = Handshakes(lambda: at_s[0])
+    limiter = HandshakeLimiter(lambda: at_s[0])
     with ExitStack() as stack:
-        assert held(stack, turns, behind(GATE)) == JUMP_HANDSHAKES
+        assert count_granted_slots(stack, limiter, make_routes(GATE)) == MAX_JUMP_HANDSHAKES
         at_s[0] += 2.0
-        assert held(stack, turns, behind(GATE)) == JUMP_HANDSHAKES
+        assert count_granted_slots(stack, limiter, make_routes(GATE)) == MAX_JUMP_HANDSHAKES
 
 
 HOST = Host("n1", tuple(Route(f"10.{net}.0.1") for net in range(3)))
-WAYS = own_ways(HOST)
+CANDIDATES = list_direct_routes(HOST)
 WAIT_S = 60.0
 
 
-class Ways:
+class FakeRoutes:
     """Three routes whose results the test supplies."""
 
     def __init__(self) -> None:
         self.begun: queue.SimpleQueue[int] = queue.SimpleQueue()
-        self.answers = [queue.SimpleQueue[str]() for _ in WAYS]
-        self.heard: list[tuple[int, str]] = []
-        self.left = list(WAYS)
+        self.answers = [queue.SimpleQueue[str]() for _ in CANDIDATES]
+        self.results: list[tuple[int, str]] = []
+        self.pending = list(CANDIDATES)
 
-    def supply(self) -> Way | None:
-        return self.left.pop(0) if self.left else None
+    def next_route(self) -> RouteCandidate | None:
+        return self.pending.pop(0) if self.pending else None
 
-    def attempt(self, way: Way, _lane: Lane) -> str:
-        self.begun.put(way.route)
+    def attempt(self, candidate: RouteCandidate, _lane: RouteProgress) -> str:
+        self.begun.put(candidate.route)
         try:
-            return self.answers[way.route].get(timeout=WAIT_S)
+            return self.answers[candidate.route].get(timeout=WAIT_S)
         except queue.Empty:
             # The race, and possibly the test, has already ended.
             return "silence"
 
-    def decides(self, way: Way, answer: str) -> bool:
-        self.heard.append((way.route, answer))
+    def is_decisive(self, candidate: RouteCandidate, answer: str) -> bool:
+        self.results.append((candidate.route, answer))
         return answer == "proof"
 
-    def race(
+    def start_race(
         self,
         stagger_s: float,
-        attempt: Callable[[Way, Lane], str] | None = None,
+        attempt: Callable[[RouteCandidate, RouteProgress], str] | None = None,
         limit_s: float = WAIT_S,
-        handshakes: Handshakes | None = None,
+        handshakes: HandshakeLimiter | None = None,
     ) -> threading.Thread:
-        race = Race[str](self.supply, attempt or self.attempt, self.decides, lambda _: "late")
-        work = (handshakes or Handshakes(), stagger_s, limit_s)
+        race = RouteRace[str](self.next_route, attempt or self.attempt, self.is_decisive, lambda _: "late")
+        work = (handshakes or HandshakeLimiter(), stagger_s, limit_s)
         thread = threading.Thread(target=race.run, args=work, daemon=True)
         thread.start()
         return thread
 
 
-def ended(thread: threading.Thread) -> bool:
+def has_ended(thread: threading.Thread) -> bool:
     thread.join(WAIT_S)
     return not thread.is_alive()
 
 
-def test_the_next_way_begins_beside_a_silent_one_and_the_first_proof_wins() -> None:
-    ways = Ways()
-    race = ways.race(0.01)
+def test_stalled_route_starts_next_and_first_proof_wins() -> None:
+    routes = FakeRoutes()
+    race = routes.start_race(0.01)
     # A hundredth of a second apart: a thread that is late on a busy machine may be overtaken.
-    assert sorted(ways.begun.get(timeout=WAIT_S) for _ in WAYS) == [0, 1, 2]
-    ways.answers[1].put("proof")
-    assert ended(race)
-    assert ways.heard == [(1, "proof")]
+    assert sorted(routes.begun.get(timeout=WAIT_S) for _ in CANDIDATES) == [0, 1, 2]
+    routes.answers[1].put("proof")
+    assert has_ended(race)
+    assert routes.results == [(1, "proof")]
 
 
-def test_the_first_way_goes_on_beside_the_next() -> None:
-    ways = Ways()
-    race = ways.race(0.01)
+def test_first_route_continues_after_next_starts() -> None:
+    routes = FakeRoutes()
+    race = routes.start_race(0.01)
     # A hundredth of a second apart: a thread that is late on a busy machine may be overtaken.
-    assert sorted(ways.begun.get(timeout=WAIT_S) for _ in WAYS) == [0, 1, 2]
-    ways.answers[0].put("proof")
-    assert ended(race)
-    assert ways.heard == [(0, "proof")]
+    assert sorted(routes.begun.get(timeout=WAIT_S) for _ in CANDIDATES) == [0, 1, 2]
+    routes.answers[0].put("proof")
+    assert has_ended(race)
+    assert routes.results == [(0, "proof")]
 
 
-def test_the_next_way_begins_at_once_after_one_that_failed() -> None:
-    ways = Ways()
-    race = ways.race(WAIT_S)
+def test_failed_route_starts_next_immediately() -> None:
+    routes = FakeRoutes()
+    race = routes.start_race(WAIT_S)
     for route in range(3):
-        assert ways.begun.get(timeout=WAIT_S) == route
-        ways.answers[route].put("no")
-    assert ended(race)
-    assert ways.heard == [(0, "no"), (1, "no"), (2, "no")]
+        assert routes.begun.get(timeout=WAIT_S) == route
+        routes.answers[route].put("no")
+    assert has_ended(race)
+    assert routes.results == [(0, "no"), (1, "no"), (2, "no")]
 
 
-def test_no_further_way_begins_after_a_proof() -> None:
-    ways = Ways()
-    race = ways.race(WAIT_S)
-    assert ways.begun.get(timeout=WAIT_S) == 0
-    ways.answers[0].put("proof")
-    assert ended(race)
-    assert ways.left == list(WAYS[1:])
+def test_no_route_starts_after_proof() -> None:
+    routes = FakeRoutes()
+    race = routes.start_race(WAIT_S)
+    assert routes.begun.get(timeout=WAIT_S) == 0
+    routes.answers[0].put("proof")
+    assert has_ended(race)
+    assert routes.pending == list(CANDIDATES[1:])
 
 
-def test_an_attempt_that_never_comes_back_does_not_keep_the_others_answers() -> None:
-    ways = Ways()
-    race = ways.race(0.01, limit_s=0.2)
-    assert ended(race)
-    assert sorted(ways.heard) == [(0, "late"), (1, "late"), (2, "late")]
+def test_attempts_that_never_return_time_out() -> None:
+    routes = FakeRoutes()
+    race = routes.start_race(0.01, limit_s=0.2)
+    assert has_ended(race)
+    assert sorted(routes.results) == [(0, "late"), (1, "late"), (2, "late")]
 
 
-def test_waiting_for_a_turn_is_no_silence() -> None:
-    turns = Handshakes(frozen_clock)
+def test_waiting_for_slot_is_not_a_stall() -> None:
+    limiter = HandshakeLimiter(frozen_clock)
     with ExitStack() as stack:
-        held(stack, turns, behind())
-        lane, entered = Lane(turns, lambda: True), threading.Event()
+        count_granted_slots(stack, limiter, make_routes())
+        progress, entered = RouteProgress(limiter, lambda: True), threading.Event()
 
         def dial() -> None:
-            with lane.turn(Route("10.0.0.1"), WAIT_S):
+            with progress.hold_slot(Route("10.0.0.1"), WAIT_S):
                 entered.set()
 
         thread = threading.Thread(target=dial, daemon=True)
         thread.start()
-        while not lane.waiting:
+        while not progress.waiting:
             thread.join(0.001)
-        assert not lane.silent(0.0)
+        assert not progress.is_stalled(0.0)
     assert entered.wait(WAIT_S)
-    assert ended(thread)
-    assert lane.inside
+    assert has_ended(thread)
+    assert progress.logged_in
 
 
-def test_who_has_queued_has_a_turn_when_the_host_s_time_begins() -> None:
-    turns, at = Handshakes(frozen_clock), Route("10.0.0.1")
-    lane = Lane(turns, lambda: True)
+def test_reserved_slot_is_used_once() -> None:
+    limiter, route = HandshakeLimiter(frozen_clock), Route("10.0.0.1")
+    progress = RouteProgress(limiter, lambda: True)
     with ExitStack() as stack:
-        with lane.queue(at):
-            assert held(stack, turns, behind()) == HANDSHAKES - 1
-            with lane.turn(at, 0.0):
-                assert held(stack, turns, behind()) == 0
-            assert held(stack, turns, behind()) == 1
-        with pytest.raises(TimeoutError), lane.turn(at, 0.0):
+        with progress.reserve_slot(route):
+            assert count_granted_slots(stack, limiter, make_routes()) == MAX_HANDSHAKES - 1
+            with progress.hold_slot(route, 0.0):
+                assert count_granted_slots(stack, limiter, make_routes()) == 0
+            assert count_granted_slots(stack, limiter, make_routes()) == 1
+        with pytest.raises(TimeoutError), progress.hold_slot(route, 0.0):
             pytest.fail("the reserved slot was already used")
 
 
-def test_a_turn_that_no_handshake_used_is_given_back() -> None:
-    turns = Handshakes(frozen_clock)
-    lane = Lane(turns, lambda: True)
+def test_unused_reserved_slot_is_released() -> None:
+    limiter = HandshakeLimiter(frozen_clock)
+    progress = RouteProgress(limiter, lambda: True)
     with ExitStack() as stack:
-        with lane.queue(Route("10.0.0.1")):
-            assert held(stack, turns, behind()) == HANDSHAKES - 1
-        assert held(stack, turns, behind()) == 1
+        with progress.reserve_slot(Route("10.0.0.1")):
+            assert count_granted_slots(stack, limiter, make_routes()) == MAX_HANDSHAKES - 1
+        assert count_granted_slots(stack, limiter, make_routes()) == 1
 
 
-def test_who_waits_for_a_turn_is_not_given_up() -> None:
-    ways, turns = Ways(), Handshakes(frozen_clock)
+def test_route_waiting_for_slot_is_not_abandoned() -> None:
+    routes, limiter = FakeRoutes(), HandshakeLimiter(frozen_clock)
 
-    def attempt(_way: Way, lane: Lane) -> str:
-        with lane.queue(Route("10.0.0.1")):
+    def attempt(_way: RouteCandidate, progress: RouteProgress) -> str:
+        with progress.reserve_slot(Route("10.0.0.1")):
             return "proof"
 
     with ExitStack() as stack:
-        held(stack, turns, behind())
-        race = ways.race(0.01, attempt, limit_s=0.05, handshakes=turns)
+        count_granted_slots(stack, limiter, make_routes())
+        race = routes.start_race(0.01, attempt, limit_s=0.05, handshakes=limiter)
         race.join(0.3)
         assert race.is_alive()
-        assert ways.heard == []
-    assert ended(race)
-    assert ways.heard == [(0, "proof")]
+        assert routes.results == []
+    assert has_ended(race)
+    assert routes.results == [(0, "proof")]
 
 
-def test_a_turn_that_comes_after_the_answer_is_given_back() -> None:
-    turns = Handshakes(frozen_clock)
-    lane = Lane(turns, lambda: False)
-    with pytest.raises(TimeoutError, match="another route"), lane.turn(Route("10.0.0.1"), 1.0):
+def test_slot_granted_after_decision_is_released() -> None:
+    limiter = HandshakeLimiter(frozen_clock)
+    progress = RouteProgress(limiter, lambda: False)
+    with pytest.raises(TimeoutError, match="another route"), progress.hold_slot(Route("10.0.0.1"), 1.0):
         pytest.fail("the handshake is no longer needed")
     with ExitStack() as stack:
-        assert held(stack, turns, behind()) == HANDSHAKES
+        assert count_granted_slots(stack, limiter, make_routes()) == MAX_HANDSHAKES
 
 
-def test_where_logins_are_slow_a_way_is_not_silent_so_soon() -> None:
-    turns = Handshakes(frozen_clock)
-    lane = Lane(turns, lambda: True)
-    assert lane.silent(0.0)
+def test_slow_logins_raise_stall_threshold() -> None:
+    limiter = HandshakeLimiter(frozen_clock)
+    progress = RouteProgress(limiter, lambda: True)
+    assert progress.is_stalled(0.0)
     for span_s in (1000.0, 0.0, 0.0):
-        turns.took(span_s)
-    assert not lane.silent(0.0)
+        limiter.record_login(span_s)
+    assert not progress.is_stalled(0.0)
     for _ in range(100_000):
-        turns.took(0.0)
-    lane.since_s -= 1.0
-    assert lane.silent(0.0)
+        limiter.record_login(0.0)
+    progress.since_s -= 1.0
+    assert progress.is_stalled(0.0)

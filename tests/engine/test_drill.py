@@ -8,19 +8,19 @@ from pathlib import Path
 
 import pytest
 
-from stressor.engine.abort import ColdKiller
-from stressor.engine.abort_script import script_path
+from stressor.engine.abort import SshKiller
+from stressor.engine.abort_script import get_abort_script_path
 from stressor.engine.clock import BootClock
 from stressor.engine.drill import Drill
 from stressor.engine.drill_script import script_lines, script_proof
 from stressor.engine.drill_trial import Kill, Trial, Way, judge
-from stressor.engine.lifeline_update import publish
+from stressor.engine.lifeline_update import publish_lifeline
 from stressor.engine.sleeper import Place, Sleeper
 from stressor.model import Host, HostProof, HostState, Role, Route, Transport
-from stressor.remote.base import Completed, Outcome, Remote
+from stressor.remote.base import CommandOutcome, Completed, Remote
 from stressor.remote.connect import connect
 from stressor.testing.remote import Command, FakeFault, FakeHost, FakeRemote
-from tests.guard.trees import alive, eventually, fresh_run
+from tests.guard.trees import eventually, is_alive, new_run_id
 from tests.sshd import running_sshd
 
 STOPPED = HostProof("n1", HostState.STOPPED, 2)
@@ -85,7 +85,7 @@ def test_a_host_that_is_down_or_lies_is_proven_in_no_way(tmp_path: Path, fault: 
 
     script = tmp_path / "abort.sh"
     script.write_text("echo '  n1  STOPPED  2 processes killed'\n")
-    drill = Drill("d0", fake, ColdKiller(fake), BootClock.start(), "me", script)
+    drill = Drill("d0", fake, SshKiller(fake), BootClock.start(), "me", script)
     trials = list(drill.run((machine.host,)))
     assert [trial.way for trial in trials] == [Way.GUARD, Way.COLD, Way.SCRIPT]
     assert not any(trial.proven for trial in trials)
@@ -111,7 +111,7 @@ class Site:
     def connect(self, host: Host, route: int = 0) -> Remote:
         del route
         identity = Completed(0, b"0\n", b"", 0.0)
-        command: dict[tuple[str, ...], Outcome | Command] = {
+        command: dict[tuple[str, ...], CommandOutcome | Command] = {
             ("id", "-u"): identity,
             ("sh",): self._command(host),
         }
@@ -121,7 +121,7 @@ class Site:
         path = self.folder / "abort.sh"
         lines = (f"  {name:<14} STOPPED      2 processes killed" for name in self.names)
         path.write_text(script or "".join(f"echo '{line}'\n" for line in lines))
-        killer, clock = ColdKiller(self.connect), BootClock.start()
+        killer, clock = SshKiller(self.connect), BootClock.start()
         drill = Drill("d0", self.connect, killer, clock, "me@here:1", path, see_wait_s=0.2)
         return drill.run(self.hosts)
 
@@ -215,7 +215,7 @@ def test_a_script_that_does_not_end_is_ended_with_all_that_it_started() -> None:
     for line in script_lines(("sh", "-c", body), lambda: 20.0 if len(lines) < 2 else 0.0):
         lines.append(line)
     assert lines[0] == "first"
-    assert eventually(lambda: not alive(int(lines[1])))
+    assert eventually(lambda: not is_alive(int(lines[1])))
 
 
 @pytest.mark.ssh
@@ -223,10 +223,10 @@ def test_a_script_that_does_not_end_is_ended_with_all_that_it_started() -> None:
 def test_every_way_is_proven_on_a_real_host(tmp_path: Path) -> None:
     with running_sshd(tmp_path / "sshd") as sshd:
         host = Host("loop", (sshd.route(),), frozenset({Role.WORKER}), transport=Transport.PARAMIKO)
-        publish(tmp_path, "c", (host,), time.time())
-        killer = ColdKiller(lambda host, route: connect(host, route=route))
-        script = script_path(tmp_path, "c")
-        name = fresh_run()
+        publish_lifeline(tmp_path, "c", (host,), time.time())
+        killer = SshKiller(lambda host, route: connect(host, route=route))
+        script = get_abort_script_path(tmp_path, "c")
+        name = new_run_id()
         drill = Drill(name, connect, killer, BootClock.start(), "me@here:1", script)
         trials = list(drill.run((host,)))
     assert [(trial.way, trial.proven, trial.detail) for trial in trials] == [

@@ -7,7 +7,7 @@ from stressor import lifeline
 from stressor.engine.drill_dates import entries, expected, failed
 from stressor.engine.drill_routes import label
 from stressor.engine.drill_trial import Backstop, Evidence, Rehearsal, Trial, Way
-from stressor.lifeline import Lifeline, access_of, record_drills, route_access
+from stressor.lifeline import Lifeline, compute_access_digest, compute_route_digest, record_drills
 from stressor.model import Host, HostState, Role, Route, Transport
 
 TWO = (Route("10.0.0.1"), Route("fd00::1", user="ops", jumps=(Route("10.9.9.9", port=2222),)))
@@ -39,19 +39,19 @@ LOCAL = Transport.LOCAL
 def test_a_routes_date_is_bound_to_that_route_and_a_backstops_to_all_of_them() -> None:
     second = rehearsed(Backstop.ROUTE, of=label(TWO[1]))
     (entry,) = entries((HOST,), WHOLE, (second, rehearsed(Backstop.TIMER)), 7.0)
-    assert [(one.way, one.at_unix_s) for one in entry.rehearsed] == [
+    assert [(one.mechanism, one.at_unix_s) for one in entry.verified] == [
         (f"route {label(TWO[1])}", 7.0),
         ("timer", 7.0),
     ]
-    assert [one.access for one in entry.rehearsed] == [route_access(HOST, 1), access_of(HOST)]
+    assert [one.access for one in entry.verified] == [compute_route_digest(HOST, 1), compute_access_digest(HOST)]
     moved = replace(HOST, routes=(replace(TWO[0], port=2200), TWO[1]))
-    assert route_access(moved, 1) == route_access(HOST, 1)
-    assert access_of(moved) != access_of(HOST)
+    assert compute_route_digest(moved, 1) == compute_route_digest(HOST, 1)
+    assert compute_access_digest(moved) != compute_access_digest(HOST)
 
 
 def test_i4_what_could_not_be_tried_gets_no_date() -> None:
     (entry,) = entries((HOST,), WHOLE, (rehearsed(Backstop.JOB, Evidence.UNKNOWN),), 7.0)
-    assert entry.rehearsed == ()
+    assert entry.verified == ()
     assert failed((rehearsed(Backstop.JOB, Evidence.UNKNOWN),)) == {}
 
 
@@ -62,29 +62,29 @@ def record(state: Path, trials: tuple[Trial, ...], *found: Rehearsal, at_unix_s:
 def test_a_drill_without_backstops_keeps_their_dates_and_a_failure_takes_its_own(
     tmp_path: Path,
 ) -> None:
-    lifeline.write(tmp_path, Lifeline("c", 1.0, (HOST,)))
-    path = lifeline.path_of(tmp_path, "c")
+    lifeline.write_lifeline(tmp_path, Lifeline("c", 1.0, (HOST,)))
+    path = lifeline.get_lifeline_path(tmp_path, "c")
     both = (rehearsed(Backstop.TIMER), rehearsed(Backstop.LATE))
     record(tmp_path, WHOLE, *both, at_unix_s=10.0)
     record(tmp_path, WHOLE, at_unix_s=20.0)
-    (known,) = lifeline.read(path).drills
+    (known,) = lifeline.read_lifeline(path).drills
     assert known.at_unix_s == 20.0
-    assert [(one.way, one.at_unix_s) for one in known.rehearsed] == [
+    assert [(one.mechanism, one.at_unix_s) for one in known.verified] == [
         ("timer", 10.0),
         ("late", 10.0),
     ]
     # A partial drill keeps the complete one's date, and revokes the failed timer's.
     record(tmp_path, (), rehearsed(Backstop.TIMER, Evidence.FAILED), at_unix_s=30.0)
-    (known,) = lifeline.read(path).drills
-    assert (known.at_unix_s, known.ways) == (20.0, tuple(sorted(Way)))
-    assert [one.way for one in known.rehearsed] == ["late"]
+    (known,) = lifeline.read_lifeline(path).drills
+    assert (known.at_unix_s, known.mechanisms) == (20.0, tuple(sorted(Way)))
+    assert [one.mechanism for one in known.verified] == ["late"]
 
 
 def test_the_backstops_of_a_host_whose_ways_were_never_proven_are_no_whole_drill(
     tmp_path: Path,
 ) -> None:
-    lifeline.write(tmp_path, Lifeline("c", 1.0, (HOST,)))
+    lifeline.write_lifeline(tmp_path, Lifeline("c", 1.0, (HOST,)))
     record(tmp_path, WHOLE[:2], rehearsed(Backstop.TIMER), at_unix_s=10.0)
-    (known,) = lifeline.read(lifeline.path_of(tmp_path, "c")).drills
-    assert (known.ways, known.at_unix_s) == ((), 0.0)
-    assert [one.way for one in known.rehearsed] == ["timer"]
+    (known,) = lifeline.read_lifeline(lifeline.get_lifeline_path(tmp_path, "c")).drills
+    assert (known.mechanisms, known.at_unix_s) == ((), 0.0)
+    assert [one.mechanism for one in known.verified] == ["timer"]

@@ -12,7 +12,7 @@ from stressor.kube.base import Kube
 from stressor.model import Host, Route
 from stressor.testing.kube import FakeKube, Fault
 from stressor.workloads.job import build_job_name
-from tests.engine.drill_site import HOST, DrillSite, InOrder
+from tests.engine.drill_site import HOST, FakeDrillHost, SequentialPool
 from tests.tolerations import list_posted_tolerations
 
 QUICK = JobBounds(arm_s=0.2, pod_s=0.2, proof_s=0.3)
@@ -24,7 +24,7 @@ class Cluster:
     """A node whose pods run on the drill's host. `exit_code` is the entry point's at its timeout, or None if it never
     exits. With `starts` False no pod runs."""
 
-    site: DrillSite
+    site: FakeDrillHost
     kube: FakeKube
     exit_code: int | None = 124
     starts: bool = True
@@ -54,7 +54,7 @@ class Cluster:
             self.site.killer,
             self.site.clock,
             "me@here:1",
-            InOrder(),
+            SequentialPool(),
             QUICK,
             self.pause,
         )
@@ -68,7 +68,7 @@ class Cluster:
 def cluster() -> Cluster:
     kube = FakeKube()
     kube.api.add_node("node-1")
-    return Cluster(DrillSite(), kube)
+    return Cluster(FakeDrillHost(), kube)
 
 
 def nothing_left(kube: Kube) -> bool:
@@ -89,7 +89,7 @@ def test_a_jobs_pod_is_killed_by_the_guard_and_the_other_one_ends_itself(cluster
         assert found[what].took_s is not None
     assert nothing_left(cluster.kube)
     assert cluster.kube.read_lease(deadline_s=1.0) is None
-    assert cluster.site.tidied == [RUN]
+    assert cluster.site.cleaned_runs == [RUN]
     assert cluster.site.orders.index("arm") < cluster.site.orders.index("kill")
     assert cluster.site.orders[-1] == "quit"
 
@@ -175,7 +175,7 @@ def test_a_kill_that_proves_nothing_is_a_failure(cluster: Cluster) -> None:
     cluster.site.broken = frozenset({"guard"})
     found = cluster.found()[Backstop.JOB]
     assert (found.evidence, found.detail) == (Evidence.FAILED, "no proof arrived")
-    assert not cluster.site.alive(RUN), "what a guard did not kill is killed at the end"
+    assert not cluster.site.count_alive(RUN), "what a guard did not kill is killed at the end"
 
 
 def test_a_namespace_that_stays_is_a_failure_whatever_was_proven(cluster: Cluster) -> None:

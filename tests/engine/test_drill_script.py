@@ -6,9 +6,9 @@ from pathlib import Path
 import pytest
 
 from stressor.engine.abort_script import export_script
-from stressor.engine.lifeline_update import publish
+from stressor.engine.lifeline_update import publish_lifeline
 from stressor.errors import ConfigError
-from stressor.lifeline import exclusive
+from stressor.lifeline import lock_lifeline
 from stressor.model import Host, Route
 
 PLAIN = Host("node1", (Route("10.0.0.1", 22, "root", "/keys/id", "ssh-ed25519 AAAA"),))
@@ -19,13 +19,13 @@ def test_who_writes_the_script_holds_the_lock_of_the_file_that_it_is_made_from(
     tmp_path: Path,
 ) -> None:
     """A drill that ends while another publishes must not overwrite the script with an older one."""
-    publish(tmp_path, "lab", (PLAIN,), 1.0)
-    with exclusive(tmp_path, "lab"), pytest.raises(ConfigError, match="another process holds"):
-        publish(tmp_path, "lab", (PLAIN,), 2.0)
+    publish_lifeline(tmp_path, "lab", (PLAIN,), 1.0)
+    with lock_lifeline(tmp_path, "lab"), pytest.raises(ConfigError, match="another process holds"):
+        publish_lifeline(tmp_path, "lab", (PLAIN,), 2.0)
 
 
 def test_the_script_can_be_exported_to_a_file_or_into_a_folder(tmp_path: Path) -> None:
-    path = publish(tmp_path, "lab", (PLAIN,), 1.0).path
+    path = publish_lifeline(tmp_path, "lab", (PLAIN,), 1.0).path
     beside = path.with_name("abort-lab.sh").read_bytes()
     for target in (tmp_path / "mine.sh", tmp_path):
         written = export_script(tmp_path, "lab", target)

@@ -32,7 +32,7 @@ from stressor.journal import Header
 from stressor.lab.places import places
 from stressor.lifeline import Lifeline
 from stressor.model import Host, Role
-from stressor.remote.connect import connect, connect_any
+from stressor.remote.connect import connect, connect_with_fallback
 from stressor.report.etcd import status_json
 from tests.cli.child import run
 from tests.engine.recover_site import SiteRemote
@@ -109,7 +109,7 @@ def test_a_snapshot_over_ssh_is_proven_and_brings_the_acknowledged_keys_back(etc
     state, role = tmp_path / "state", frozenset({Role.CONTROL_PLANE})
     with running_sshd(tmp_path / "sshd") as sshd:
         hosts = tuple(Host(one.name, (sshd.route(),), role, etcd_data_dir=str(one.data)) for one in etcds.members)
-        lifeline.write(state, Lifeline("loop", 1.0, hosts))
+        lifeline.write_lifeline(state, Lifeline("loop", 1.0, hosts))
         path = f"{etcds.program.parent}:{os.environ['PATH']}"
         words = (sys.executable, "-m", "stressor", "etcd", "snapshot", "-o", "json")
         done = run(*words, state=state, PATH=path)
@@ -148,7 +148,7 @@ def local(etcds: Etcds, number: int) -> tuple[Host, MemberFacts]:
 
 
 def taker(tell: Tell = lambda done, total: None) -> Taker:
-    return Taker(lambda host, route: connect_any(host, route=route), tell)
+    return Taker(lambda host, route: connect_with_fallback(host, route=route), tell)
 
 
 def test_what_is_cut_half_way_gets_no_name(etcds: Etcds, tmp_path: Path) -> None:

@@ -22,7 +22,7 @@ from stressor.remote.connect import connect
 from stressor.testing.clock import ManualClock
 from stressor.testing.remote import FakeHost, FakeRemote
 from stressor.testing.story import a_plan
-from tests.engine.member_host import OTHER_WORDS, locally, program
+from tests.engine.member_host import EXEC_AFTER_OPTIONS, make_local_runner, write_fake_program
 from tests.engine.test_host_load import STEP
 from tests.engine.ward import Ward
 from tests.etcds import Etcds, binary, running_etcds
@@ -42,8 +42,8 @@ def machine(etcds: Etcds, tmp_path: Path) -> FakeHost:
     (tmp_path / "r1").mkdir()
     (tmp_path / "r1" / "guard.pid").write_text("1 1\n")
     (tmp_path / "etcdctl").symlink_to(etcds.program.with_name("etcdctl"))
-    program(tmp_path, "systemd-run", OTHER_WORDS)
-    run = locally(tmp_path)
+    write_fake_program(tmp_path, "systemd-run", EXEC_AFTER_OPTIONS)
+    run = make_local_runner(tmp_path)
     return FakeHost(Ward.host(etcds.members[0]), {("sh",): run, ("env",): run, ("systemd-run",): run})
 
 

@@ -12,7 +12,7 @@ from stressor.model import Host
 from stressor.remote.base import Completed
 from stressor.testing.remote import FakeFault, FakeHost, FakeRemote
 from tests.core.members import member
-from tests.engine.member_host import OTHER_WORDS, locally, program
+from tests.engine.member_host import EXEC_AFTER_OPTIONS, make_local_runner, write_fake_program
 from tests.probes.test_etcdctl import build_status_output
 
 FILES = ClientFiles("/pki/ca.crt", "/pki/client.crt", "/pki/client.key")
@@ -22,9 +22,9 @@ MEMBER = member("n1", client_files=FILES)
 @pytest.fixture
 def host(tmp_path: Path) -> FakeHost:
     """A host with a working etcdctl and systemd-run."""
-    program(tmp_path, "systemd-run", OTHER_WORDS)
-    program(tmp_path, "etcdctl", f"cat <<'END'\n{build_status_output('10.0.0.1')}\nEND")
-    run = locally(tmp_path)
+    write_fake_program(tmp_path, "systemd-run", EXEC_AFTER_OPTIONS)
+    write_fake_program(tmp_path, "etcdctl", f"cat <<'END'\n{build_status_output('10.0.0.1')}\nEND")
+    run = make_local_runner(tmp_path)
     return FakeHost(Host("n1", ()), {("sh",): run, ("env",): run})
 
 
@@ -56,7 +56,7 @@ def test_etcdctl_uses_the_members_client_certificate(host: FakeHost, tmp_path: P
 def test_missing_prerequisite_has_reason_and_remedy(
     host: FakeHost, tmp_path: Path, name: str, body: str, reason: str
 ) -> None:
-    program(tmp_path, name, body)
+    write_fake_program(tmp_path, name, body)
     result = locate_etcdctl(FakeRemote(host), MEMBER)
     assert isinstance(result, EtcdAccessProblem)
     assert reason in result.reason
@@ -64,7 +64,7 @@ def test_missing_prerequisite_has_reason_and_remedy(
 
 
 def test_scope_is_not_required_without_load(host: FakeHost, tmp_path: Path) -> None:
-    program(tmp_path, "systemd-run", "exit 1")
+    write_fake_program(tmp_path, "systemd-run", "exit 1")
     assert isinstance(locate_etcdctl(FakeRemote(host), MEMBER, for_load=False), Etcdctl)
 
 

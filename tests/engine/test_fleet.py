@@ -10,15 +10,15 @@ from typing import Any
 import pytest
 
 from stressor.core import events as ev
-from stressor.engine.abort import ColdKiller
-from stressor.engine.dialling import Dialling
-from stressor.engine.fleet import Fleet, Member
+from stressor.engine.abort import SshKiller
+from stressor.engine.dialling import Dialer
+from stressor.engine.fleet import GuardConnection, GuardPool
 from stressor.engine.loop import EventQueue
-from stressor.engine.opening import Opened, Opener
-from stressor.engine.reach import Way
-from stressor.engine.reports import Reports
+from stressor.engine.opening import ChannelOpener, OpenChannel
+from stressor.engine.reach import RouteCandidate
+from stressor.engine.reports import GuardTranslator
 from stressor.model import Host, Route, Transport, Trip, TripLimit
-from stressor.remote.base import Channel, Completed, Outcome, Remote, TimedOut, Unreachable
+from stressor.remote.base import Channel, CommandOutcome, Completed, Remote, TimedOut, Unreachable
 from stressor.remote.base import UnreachableReason as Why
 from stressor.testing.clock import ManualClock
 from stressor.testing.remote import FakeChannel, FakeFault, FakeHost, FakeRemote
@@ -27,51 +27,51 @@ from tests.threads import no_threads
 HOST = Host("n1", (Route("127.0.0.1"),))
 
 
-def armed(rehearsal: str | None) -> tuple[ev.Event, FakeHost]:
+def arm_host(route_error: str | None) -> tuple[ev.Event, FakeHost]:
     """Arm a host whose guard never replies. Return the first event and the host."""
     events: EventQueue = queue.SimpleQueue()
     machine = FakeHost(HOST)
-    fleet = Fleet(
+    pool = GuardPool(
         "r1",
         ManualClock(),
         events,
         lambda _host: FakeRemote(machine),
-        lambda _host: rehearsal,
+        lambda _host: route_error,
         ("guard",),
     )
-    fleet.arm((HOST,), left_s=60.0, beat_s=5.0)
+    pool.arm((HOST,), left_s=60.0, heartbeat_timeout_s=5.0)
     return events.get(timeout=10.0), machine
 
 
-def test_i1_no_guard_is_armed_where_the_abort_route_failed_its_rehearsal() -> None:
-    event, machine = armed("auth: no key fits")
+def test_i1_failed_route_check_prevents_arming() -> None:
+    event, machine = arm_host("auth: no key fits")
     assert isinstance(event, ev.GuardRefused)
     assert event.reason == "abort route check failed: auth: no key fits"
     assert machine.calls == []
 
 
-def test_i1_the_guard_is_opened_after_the_rehearsal() -> None:
-    event, machine = armed(None)
+def test_i1_guard_is_opened_after_route_check() -> None:
+    event, machine = arm_host(None)
     assert isinstance(event, ev.GuardRefused)
     assert event.reason.startswith("protocol: ")
     assert machine.calls == [("guard",)]
 
 
-TWO_WAYS = Host("n1", (Route("127.0.0.1"), Route("127.0.0.2")))
+TWO_ROUTES = Host("n1", (Route("127.0.0.1"), Route("127.0.0.2")))
 
 
-def guard(line: str) -> tuple[str, ...]:
+def acknowledge_all(line: str) -> tuple[str, ...]:
     """A guard that acknowledges every command."""
-    number, verb, *_ = line.split()
-    return (f"{number} ok {verb} timer=ok",)
+    number, command, *_ = line.split()
+    return (f"{number} ok {command} timer=ok",)
 
 
-def answering(one: Host, outcome: Outcome) -> FakeHost:
+def make_guarded_host(host: Host, outcome: CommandOutcome) -> FakeHost:
     """A host that answers `id -u` with `outcome` and can start a guard."""
-    return FakeHost(one, commands={("id", "-u"): outcome}, channels={("guard",): guard})
+    return FakeHost(host, commands={("id", "-u"): outcome}, channels={("guard",): acknowledge_all})
 
 
-class Machine:
+class FakeNetwork:
     """A host that accepts only certain transports and addresses."""
 
     def __init__(self, *works: tuple[Transport, str]) -> None:
@@ -79,35 +79,35 @@ class Machine:
         self.dialled: list[tuple[Transport, str]] = []
 
     def connect(self, host: Host, route: int = 0) -> Remote:
-        way = host.transport, host.routes[route].address
-        self.dialled.append(way)
-        if way in self.works:
-            return FakeRemote(answering(host, Completed(0, b"0\n", b"", 0.1)))
-        refused = any(address == way[1] for _, address in self.works)
+        target = host.transport, host.routes[route].address
+        self.dialled.append(target)
+        if target in self.works:
+            return FakeRemote(make_guarded_host(host, Completed(0, b"0\n", b"", 0.1)))
+        refused = any(address == target[1] for _, address in self.works)
         if refused:
-            return FakeRemote(answering(host, Unreachable(host.name, Why.AUTH, "no key fits")))
+            return FakeRemote(make_guarded_host(host, Unreachable(host.name, Why.AUTH, "no key fits")))
         return FakeRemote(FakeHost(host, fault=FakeFault.UNREACHABLE))
 
 
 @contextmanager
-def started(machine: Machine) -> Iterator[tuple[Fleet, ColdKiller, EventQueue]]:
+def start_pool(machine: FakeNetwork) -> Iterator[tuple[GuardPool, SshKiller, EventQueue]]:
     """Start a pool and its killer, wired as in a run."""
     events: EventQueue = queue.SimpleQueue()
-    killer = ColdKiller(machine.connect)
-    fleet = Fleet(
+    killer = SshKiller(machine.connect)
+    pool = GuardPool(
         "r1",
         ManualClock(),
         events,
         machine.connect,
-        killer.rehearse,
+        killer.verify_abort_route,
         ("guard",),
-        dialling=killer.dialling,
+        dialer=killer.dialer,
     )
-    fleet.start()
+    pool.start()
     try:
-        yield fleet, killer, events
+        yield pool, killer, events
     finally:
-        fleet.close()
+        pool.close()
 
 
 @pytest.mark.parametrize(
@@ -119,117 +119,115 @@ def started(machine: Machine) -> Iterator[tuple[Fleet, ColdKiller, EventQueue]]:
         ((Transport.OPENSSH, "127.0.0.2"), ("transport=openssh", "route=2", "fell-back=auth")),
     ],
 )
-def test_a_host_is_armed_by_the_first_way_that_works_and_says_which(
-    works: tuple[Transport, str], facts: tuple[str, ...]
-) -> None:
-    machine = Machine(works)
-    with started(machine) as (fleet, _, events):
-        fleet.arm((TWO_WAYS,), left_s=60.0, beat_s=5.0)
+def test_host_is_armed_over_first_working_route(works: tuple[Transport, str], facts: tuple[str, ...]) -> None:
+    machine = FakeNetwork(works)
+    with start_pool(machine) as (pool, _, events):
+        pool.arm((TWO_ROUTES,), left_s=60.0, heartbeat_timeout_s=5.0)
         event = events.get(timeout=30.0)
     assert event == ev.GuardArmed(0.0, "n1", ("timer=ok", *facts))
     assert machine.dialled[-1] == works
 
 
-def test_no_order_overtakes_the_arming() -> None:
+def test_arm_is_sent_before_any_broadcast() -> None:
     """A guard rejects a heartbeat before `arm`, which ends the run. This happened with 200 hosts."""
-    beats = list[Thread]()
+    heartbeats = list[Thread]()
 
-    class Beaten(dict[str, Member]):
-        def __setitem__(self, name: str, member: Member) -> None:
+    class HeartbeatOnInsert(dict[str, GuardConnection]):
+        def __setitem__(self, name: str, member: GuardConnection) -> None:
             super().__setitem__(name, member)
-            beats.append(Thread(target=fleet.order, args=("beat",)))
-            beats[0].start()
-            beats[0].join(0.2)
+            heartbeats.append(Thread(target=pool.send_command, args=("beat",)))
+            heartbeats[0].start()
+            heartbeats[0].join(0.2)
 
-    with started(Machine((Transport.PARAMIKO, "127.0.0.1"))) as (fleet, _, events):
-        fleet.members = Beaten()
-        fleet.arm((HOST,), left_s=60.0, beat_s=5.0)
+    with start_pool(FakeNetwork((Transport.PARAMIKO, "127.0.0.1"))) as (pool, _, events):
+        pool.connections = HeartbeatOnInsert()
+        pool.arm((HOST,), left_s=60.0, heartbeat_timeout_s=5.0)
         seen = [type(events.get(timeout=30.0)) for _ in range(2)]
-        beats[0].join(30.0)
+        heartbeats[0].join(30.0)
     assert seen == [ev.GuardArmed, ev.GuardAcknowledged]
 
 
-def test_a_host_that_is_reached_after_the_others_were_told_to_quit_is_not_armed() -> None:
-    with started(Machine((Transport.PARAMIKO, "127.0.0.1"))) as (fleet, _, events):
-        fleet.quit()
-        fleet.arm((HOST,), left_s=60.0, beat_s=5.0)
+def test_host_reached_after_quit_is_not_armed() -> None:
+    with start_pool(FakeNetwork((Transport.PARAMIKO, "127.0.0.1"))) as (pool, _, events):
+        pool.quit()
+        pool.arm((HOST,), left_s=60.0, heartbeat_timeout_s=5.0)
         assert events.get(timeout=30.0) == ev.GuardRefused(0.0, "n1", "the run ended during arming")
 
 
-def boasting(line: str) -> tuple[str, ...]:
+def send_premature_proof(line: str) -> tuple[str, ...]:
     """A guard that also sends a proof for the next, unsent command."""
     number = int(line.split()[0])
     proof = "state=CLEAN stopped=0 scans=2 took_ms=1 detail=grep"
-    return (*guard(line), f"! proof {number + 1} {proof}", f"! proof {number} {proof}")
+    return (*acknowledge_all(line), f"! proof {number + 1} {proof}", f"! proof {number} {proof}")
 
 
-def test_i5_a_proof_of_an_order_that_nobody_gave_is_no_evidence() -> None:
-    one = Host("n1", (Route("127.0.0.1"),))
+def test_i5_proof_for_unsent_command_is_ignored() -> None:
+    host = Host("n1", (Route("127.0.0.1"),))
     machine = FakeHost(
-        one,
+        host,
         commands={("id", "-u"): Completed(0, b"0\n", b"", 0.1)},
-        channels={("guard",): boasting},
+        channels={("guard",): send_premature_proof},
     )
     events: EventQueue = queue.SimpleQueue()
-    killer = ColdKiller(lambda _host, _route: FakeRemote(machine))
-    fleet = Fleet(
+    killer = SshKiller(lambda _host, _route: FakeRemote(machine))
+    pool = GuardPool(
         "r1",
         ManualClock(),
         events,
         lambda _host: FakeRemote(machine),
-        killer.rehearse,
+        killer.verify_abort_route,
         ("guard",),
-        dialling=killer.dialling,
+        dialer=killer.dialer,
     )
-    fleet.start()
+    pool.start()
     try:
-        fleet.arm((one,), left_s=60.0, beat_s=5.0)
+        pool.arm((host,), left_s=60.0, heartbeat_timeout_s=5.0)
         seen = [events.get(timeout=30.0), events.get(timeout=30.0)]
         with pytest.raises(queue.Empty):
             events.get(timeout=0.2)
     finally:
-        fleet.close()
+        pool.close()
     assert [type(event) for event in seen] == [ev.GuardArmed, ev.HostProven]
 
 
-def test_i1_the_guard_goes_by_the_way_that_its_abort_was_rehearsed_by() -> None:
+def test_i1_guard_uses_verified_route() -> None:
     """Both routes work for the guard, but verification succeeded over the second one with OpenSSH."""
-    machine = Machine((Transport.OPENSSH, "127.0.0.2"))
-    with started(machine) as (fleet, killer, events):
-        assert killer.rehearse(TWO_WAYS) is None
-        machine.works = tuple((t, r.address) for t in Transport for r in TWO_WAYS.routes)
+    machine = FakeNetwork((Transport.OPENSSH, "127.0.0.2"))
+    with start_pool(machine) as (pool, killer, events):
+        assert killer.verify_abort_route(TWO_ROUTES) is None
+        machine.works = tuple((t, r.address) for t in Transport for r in TWO_ROUTES.routes)
         machine.dialled.clear()
-        fleet.arm((TWO_WAYS,), left_s=60.0, beat_s=5.0)
+        pool.arm((TWO_ROUTES,), left_s=60.0, heartbeat_timeout_s=5.0)
         assert isinstance(events.get(timeout=30.0), ev.GuardArmed)
     assert set(machine.dialled) == {(Transport.OPENSSH, "127.0.0.2")}
 
 
-def opened(machine: FakeHost, dialling: Dialling) -> str:
+def get_open_error(machine: FakeHost, dialer: Dialer) -> str:
     """Return why the channel could not be opened."""
-    found = Opener(lambda _: FakeRemote(machine), dialling, ("guard",)).open(machine.host, 60.0)
-    assert isinstance(found, str)
-    return found
+    result = ChannelOpener(lambda _: FakeRemote(machine), dialer, ("guard",)).open(machine.host, 60.0)
+    assert isinstance(result, str)
+    return result
 
 
-def test_a_lost_connection_is_opened_again_with_jitter_and_not_for_ever() -> None:
+def test_lost_connection_is_retried_with_bounded_backoff() -> None:
     pauses = list[float]()
 
     class Dropping(FakeRemote):
         def open_channel(self, argv: object, *, deadline_s: float) -> Unreachable:
             return Unreachable("n1", Why.LOST, "hung up")
 
-    dialling = Dialling(pause=pauses.append, chance=lambda: 0.5)
-    opener = Opener(lambda _: Dropping(FakeHost(HOST)), dialling, ("guard",))
+    dialer = Dialer(sleep=pauses.append, jitter=lambda: 0.5)
+    opener = ChannelOpener(lambda _: Dropping(FakeHost(HOST)), dialer, ("guard",))
     assert opener.open(HOST, 60.0) == "lost: hung up"
     assert len(pauses) == 2
     assert 1.5 < pauses[0] < pauses[1]
 
 
-def test_what_another_try_cannot_better_is_told_at_once() -> None:
-    dialling = Dialling(pause=lambda _: pytest.fail("there was a second try"))
-    assert opened(FakeHost(HOST), dialling).startswith("protocol: ")
-    assert opened(FakeHost(HOST, fault=FakeFault.FROZEN), dialling).startswith("the guard did not start")
-    assert opened(FakeHost(replace(HOST, routes=())), dialling) == "no route"
+def test_permanent_failure_is_not_retried() -> None:
+    dialer = Dialer(sleep=lambda _: pytest.fail("there was a second try"))
+    assert get_open_error(FakeHost(HOST), dialer).startswith("protocol: ")
+    assert get_open_error(FakeHost(HOST, fault=FakeFault.FROZEN), dialer).startswith("the guard did not start")
+    assert get_open_error(FakeHost(replace(HOST, routes=())), dialer) == "no route"
 
 
 def test_a_silent_route_leaves_half_of_the_time_to_the_next() -> None:
@@ -245,31 +243,31 @@ def test_a_silent_route_leaves_half_of_the_time_to_the_next() -> None:
         silent = host.routes[0].address == "127.0.0.1"
         if silent:
             return Timed(FakeHost(host, fault=FakeFault.FROZEN))
-        return Timed(answering(host, Completed(0, b"", b"", 0.0)))
+        return Timed(make_guarded_host(host, Completed(0, b"", b"", 0.0)))
 
-    found = Opener(connect, Dialling(), ("guard",)).open(TWO_WAYS, 60.0)
-    assert isinstance(found, Opened)
-    assert found.way.route == 1
+    result = ChannelOpener(connect, Dialer(), ("guard",)).open(TWO_ROUTES, 60.0)
+    assert isinstance(result, OpenChannel)
+    assert result.candidate.route == 1
     assert [address for address, _ in given] == ["127.0.0.1", "127.0.0.2"]
     assert given[0][1] <= 30.0 < given[1][1]
 
 
-def test_a_host_that_no_thread_is_left_for_is_refused() -> None:
+def test_host_is_refused_when_no_thread_is_available() -> None:
     with no_threads():
-        event, _ = armed(None)
+        event, _ = arm_host(None)
     assert isinstance(event, ev.GuardRefused)
     assert event.reason == "cannot start a thread on this machine"
 
 
-class Watched(FakeRemote):
+class ObservedRemote(FakeRemote):
     """Records `close`, and opens its channel only when `may_open` is set."""
 
     def __init__(self, machine: FakeHost) -> None:
         super().__init__(machine)
-        self.asked, self.may_open, self.closed = Event(), Event(), Event()
+        self.open_requested, self.may_open, self.closed = Event(), Event(), Event()
 
     def open_channel(self, argv: Sequence[str], *, deadline_s: float) -> Channel | Unreachable | TimedOut:
-        self.asked.set()
+        self.open_requested.set()
         assert self.may_open.wait(30.0)
         return super().open_channel(argv, deadline_s=deadline_s)
 
@@ -278,98 +276,98 @@ class Watched(FakeRemote):
 
 
 @contextmanager
-def watched() -> Iterator[tuple[Fleet, Watched, FakeHost]]:
+def start_arming() -> Iterator[tuple[GuardPool, ObservedRemote, FakeHost]]:
     """Yield a pool that is in the middle of arming its host."""
-    machine = answering(HOST, Completed(0, b"", b"", 0.0))
-    remote, events = Watched(machine), EventQueue()
-    fleet = Fleet("r1", ManualClock(), events, lambda _: remote, lambda _: None, ("guard",))
-    fleet.start()
+    machine = make_guarded_host(HOST, Completed(0, b"", b"", 0.0))
+    remote, events = ObservedRemote(machine), EventQueue()
+    pool = GuardPool("r1", ManualClock(), events, lambda _: remote, lambda _: None, ("guard",))
+    pool.start()
     try:
-        fleet.arm((HOST,), left_s=60.0, beat_s=5.0)
-        assert remote.asked.wait(30.0)
-        yield fleet, remote, machine
+        pool.arm((HOST,), left_s=60.0, heartbeat_timeout_s=5.0)
+        assert remote.open_requested.wait(30.0)
+        yield pool, remote, machine
     finally:
-        fleet.close()
+        pool.close()
 
 
-def test_a_closed_fleet_leaves_no_connection_behind() -> None:
-    with watched() as (fleet, remote, _):
+def test_close_closes_all_connections() -> None:
+    with start_arming() as (pool, remote, _):
         remote.may_open.set()
-        assert isinstance(fleet.events.get(timeout=30.0), ev.GuardArmed)
+        assert isinstance(pool.events.get(timeout=30.0), ev.GuardArmed)
         assert not remote.closed.is_set()
-        fleet.close()
+        pool.close()
         assert remote.closed.is_set()
 
 
-def test_a_guard_that_was_lost_leaves_no_connection_either() -> None:
-    with watched() as (fleet, remote, machine):
+def test_close_closes_connection_of_lost_guard() -> None:
+    with start_arming() as (pool, remote, machine):
         remote.may_open.set()
-        assert isinstance(fleet.events.get(timeout=30.0), ev.GuardArmed)
+        assert isinstance(pool.events.get(timeout=30.0), ev.GuardArmed)
         machine.drop_channels()
-        assert isinstance(fleet.events.get(timeout=30.0), ev.GuardLost)
-        fleet.close()
+        assert isinstance(pool.events.get(timeout=30.0), ev.GuardLost)
+        pool.close()
         assert remote.closed.is_set()
 
 
-def test_i1_a_reader_that_fails_is_a_guard_lost_and_not_silence(
+def test_i1_reader_failure_reports_guard_lost(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    with watched() as (fleet, remote, machine):
+    with start_arming() as (pool, remote, machine):
         remote.may_open.set()
-        assert isinstance(fleet.events.get(timeout=30.0), ev.GuardArmed)
+        assert isinstance(pool.events.get(timeout=30.0), ev.GuardArmed)
         monkeypatch.setattr(machine.opened[0], "receive", lambda: 1 / 0)
         machine.opened[0].say("2 ok beat")
-        event = fleet.events.get(timeout=30.0)
+        event = pool.events.get(timeout=30.0)
     assert isinstance(event, ev.GuardLost)
     assert event.reason == "guard reader thread failed: ZeroDivisionError: division by zero"
 
 
-def test_no_guard_is_armed_for_a_run_that_has_ended_meanwhile() -> None:
+def test_guard_is_not_armed_after_close() -> None:
     """Another host refused while this login was in progress."""
-    with watched() as (fleet, remote, machine):
-        fleet.close()
+    with start_arming() as (pool, remote, machine):
+        pool.close()
         remote.may_open.set()
         assert remote.closed.wait(30.0)
         assert machine.opened[0].sent == []
 
 
-def test_i1_an_answer_to_an_earlier_beat_is_no_round_trip() -> None:
+def test_i1_reply_to_earlier_heartbeat_does_not_count() -> None:
     """The reply was in transit when the host froze."""
-    with watched() as (fleet, remote, machine):
+    with start_arming() as (pool, remote, machine):
         remote.may_open.set()
-        assert isinstance(fleet.events.get(timeout=30.0), ev.GuardArmed)
+        assert isinstance(pool.events.get(timeout=30.0), ev.GuardArmed)
         machine.fault = FakeFault.FROZEN
-        fleet.order("beat")
-        advance(fleet, 1.0)
+        pool.send_command("beat")
+        advance_clock(pool, 1.0)
         machine.opened[0].say("2 ok beat")
-        assert isinstance(fleet.events.get(timeout=30.0), ev.GuardAcknowledged)
-        assert fleet.round_trip(("n1",), 0.1) == ("n1",)
+        assert isinstance(pool.events.get(timeout=30.0), ev.GuardAcknowledged)
+        assert pool.find_unresponsive_hosts(("n1",), 0.1) == ("n1",)
         machine.fault = FakeFault.NONE
-        assert fleet.round_trip(("n1",), 30.0) == ()
+        assert pool.find_unresponsive_hosts(("n1",), 30.0) == ()
 
 
-def test_i5_a_proof_that_was_held_up_is_as_old_as_its_order() -> None:
-    with watched() as (fleet, remote, machine):
+def test_i5_delayed_proof_is_dated_to_its_command() -> None:
+    with start_arming() as (pool, remote, machine):
         remote.may_open.set()
-        assert isinstance(fleet.events.get(timeout=30.0), ev.GuardArmed)
+        assert isinstance(pool.events.get(timeout=30.0), ev.GuardArmed)
         machine.fault = FakeFault.FROZEN
-        fleet.order("prove")
-        advance(fleet, 7.0)
+        pool.send_command("prove")
+        advance_clock(pool, 7.0)
         machine.opened[0].say("! proof 2 state=CLEAN stopped=0 scans=2 took_ms=400 detail=grep")
-        event = fleet.events.get(timeout=30.0)
+        event = pool.events.get(timeout=30.0)
     assert isinstance(event, ev.HostProven)
     assert event.proof.took_s == 7.0
 
 
-def advance(fleet: Fleet, span_s: float) -> None:
-    assert isinstance(fleet.clock, ManualClock)
-    fleet.clock.advance(span_s)
+def advance_clock(pool: GuardPool, span_s: float) -> None:
+    assert isinstance(pool.clock, ManualClock)
+    pool.clock.advance(span_s)
 
 
-class Leaving(dict[int, tuple[str, float]]):
+class RemovingOnRead(dict[int, tuple[str, float]]):
     """Removes another guard from the pool while these commands are being read."""
 
-    def __init__(self, members: dict[str, Member]) -> None:
+    def __init__(self, members: dict[str, GuardConnection]) -> None:
         super().__init__()
         self.members = members
 
@@ -378,26 +376,28 @@ class Leaving(dict[int, tuple[str, float]]):
         return super().values()
 
 
-def test_guards_that_quit_while_others_are_waited_for_do_no_harm() -> None:
+def test_wait_for_quit_tolerates_concurrent_removal() -> None:
     events = EventQueue()
-    fleet = Fleet("r1", ManualClock(), events, lambda _: FakeRemote(FakeHost(HOST)), lambda _: None, ())
+    pool = GuardPool("r1", ManualClock(), events, lambda _: FakeRemote(FakeHost(HOST)), lambda _: None, ())
     for name in ("n1", "n2"):
         remote = FakeRemote(FakeHost(HOST))
-        way, channel = Way(HOST, HOST, 0), FakeChannel(FakeHost(HOST), guard)
-        fleet.members[name] = Member(name, way, remote, channel, channel.fileno(), Reports(name))
-    fleet.members["n1"].pending = Leaving(fleet.members)
-    fleet.wait_quit(1.0)
-    assert list(fleet.members) == ["n1"]
+        candidate, channel = RouteCandidate(HOST, HOST, 0), FakeChannel(FakeHost(HOST), acknowledge_all)
+        pool.connections[name] = GuardConnection(
+            name, candidate, remote, channel, channel.fileno(), GuardTranslator(name)
+        )
+    pool.connections["n1"].pending = RemovingOnRead(pool.connections)
+    pool.wait_for_quit(1.0)
+    assert list(pool.connections) == ["n1"]
 
 
-def test_limits_go_out_with_the_order_to_arm() -> None:
+def test_arm_command_includes_limits() -> None:
     """The etcd limit goes only to hosts with a metrics URL. The reply lists what each host can enforce."""
     events: EventQueue = queue.SimpleQueue()
-    way = (Route("127.0.0.1"),)
-    hosts = (Host("n1", way, etcd_metrics_url="http://127.0.0.1:2381/metrics"), Host("n2", way))
+    routes = (Route("127.0.0.1"),)
+    hosts = (Host("n1", routes, etcd_metrics_url="http://127.0.0.1:2381/metrics"), Host("n2", routes))
     answer = "1 ok arm cgroup=v2 limit_flush=refused:old-diskstats"
     machines = {host.name: FakeHost(host, channels={("guard",): lambda _: (answer,)}) for host in hosts}
-    fleet = Fleet(
+    pool = GuardPool(
         "r1",
         ManualClock(),
         events,
@@ -406,13 +406,13 @@ def test_limits_go_out_with_the_order_to_arm() -> None:
         ("guard",),
         "ann@ops:7",
     )
-    fleet.start()
+    pool.start()
     limits = (TripLimit(Trip.FLUSH, 0.5, 5.0), TripLimit(Trip.ETCD_FSYNC, 2.5, 10.0))
-    fleet.arm(hosts, left_s=60.0, beat_s=5.0, limits=limits)
-    said = (events.get(timeout=10.0), events.get(timeout=10.0))
-    fleet.close()
+    pool.arm(hosts, left_s=60.0, heartbeat_timeout_s=5.0, limits=limits)
+    replies = (events.get(timeout=10.0), events.get(timeout=10.0))
+    pool.close()
     facts = ("cgroup=v2", "limit_flush=refused:old-diskstats")
-    assert [one.facts[:2] for one in said if isinstance(one, ev.GuardArmed)] == [facts, facts]
+    assert [event.facts[:2] for event in replies if isinstance(event, ev.GuardArmed)] == [facts, facts]
     fsync = "etcd_fsync=4.096:10:http://127.0.0.1:2381/metrics"
     sent = [machine.opened[0].sent for machine in machines.values()]
     assert sent == [
@@ -421,21 +421,21 @@ def test_limits_go_out_with_the_order_to_arm() -> None:
     ]
 
 
-@pytest.mark.parametrize(("said", "late_s"), [("late_s=598", {"n1": 598.0}), ("late_s=none", {"n1": 0.0}), ("", {})])
-def test_what_a_guard_leaves_when_it_quits_is_kept(said: str, late_s: dict[str, float]) -> None:
-    def leaving(line: str) -> tuple[str, ...]:
-        number, verb, *_ = line.split()
-        return (f"{number} ok {verb} {said if verb == 'quit' else ''}".rstrip(),)
+@pytest.mark.parametrize(("output", "late_s"), [("late_s=598", {"n1": 598.0}), ("late_s=none", {"n1": 0.0}), ("", {})])
+def test_late_kill_duration_is_recorded_on_quit(output: str, late_s: dict[str, float]) -> None:
+    def answer_quit(line: str) -> tuple[str, ...]:
+        number, command, *_ = line.split()
+        return (f"{number} ok {command} {output if command == 'quit' else ''}".rstrip(),)
 
-    class Leaving(Machine):
+    class QuittingNetwork(FakeNetwork):
         def connect(self, host: Host, route: int = 0) -> Remote:
             root = Completed(0, b"0\n", b"", 0.1)
-            one = FakeHost(host, commands={("id", "-u"): root}, channels={("guard",): leaving})
-            return FakeRemote(one)
+            machine = FakeHost(host, commands={("id", "-u"): root}, channels={("guard",): answer_quit})
+            return FakeRemote(machine)
 
-    with started(Leaving()) as (fleet, _, events):
-        fleet.arm((HOST,), left_s=60.0, beat_s=5.0)
+    with start_pool(QuittingNetwork()) as (pool, _, events):
+        pool.arm((HOST,), left_s=60.0, heartbeat_timeout_s=5.0)
         assert isinstance(events.get(timeout=30.0), ev.GuardArmed)
-        fleet.quit()
-        fleet.wait_quit(10.0)
-        assert fleet.late_s == late_s
+        pool.quit()
+        pool.wait_for_quit(10.0)
+        assert pool.late_s == late_s

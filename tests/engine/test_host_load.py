@@ -18,12 +18,12 @@ from stressor.engine.etcdctl import Etcdctl
 from stressor.engine.host_load import EtcdctlLoadDriver, build_key_prefix, validate_etcd_write_plan
 from stressor.findings import evaluate_phase
 from stressor.model import Host, Inventory, LoadResult, Role, Route, Step, Verdict
-from stressor.remote.base import Completed, Outcome, Remote, Unreachable, UnreachableReason
+from stressor.remote.base import CommandOutcome, Completed, Remote, Unreachable, UnreachableReason
 from stressor.report.evidence import evidence
 from stressor.testing.clock import ManualClock
 from stressor.testing.remote import FakeHost, FakeRemote
 from stressor.testing.story import a_plan, one_step
-from tests.engine.member_host import OTHER_WORDS, locally, program
+from tests.engine.member_host import EXEC_AFTER_OPTIONS, make_local_runner, write_fake_program
 from tests.engine.test_start_peer import Waiting
 from tests.probes.test_etcdctl import build_status_output
 from tests.report.journals import effect, event, journal
@@ -53,8 +53,8 @@ class Harness:
     def __post_init__(self) -> None:
         (self.folder / "r1").mkdir()
         (self.folder / "r1" / "guard.pid").write_text("1 1\n")
-        program(self.folder, "systemd-run", OTHER_WORDS)
-        program(
+        write_fake_program(self.folder, "systemd-run", EXEC_AFTER_OPTIONS)
+        write_fake_program(
             self.folder,
             "etcdctl",
             f"""cd {self.folder} || exit 9
@@ -72,7 +72,7 @@ class Harness:
             ("get", NONE),
         ):
             (self.folder / name).write_text(text)
-        run = locally(self.folder, 60.2)
+        run = make_local_runner(self.folder, 60.2)
         self.machine = FakeHost(HOST, {("systemd-run",): run, ("env",): run, ("sh",): run})
 
     def read_arguments(self, name: str) -> str:
@@ -169,7 +169,7 @@ def test_i2_guard_matches_scope_only_for_the_same_run(harness: Harness, run: str
 @pytest.mark.ci
 def test_i2_load_is_killed_by_its_timeout(harness: Harness) -> None:
     """The program would take a minute, but the step's deadline is in 6 s."""
-    program(harness.folder, "etcdctl", 'case "$*" in *" check perf "*) exec sleep 60 ;; esac')
+    write_fake_program(harness.folder, "etcdctl", 'case "$*" in *" check perf "*) exec sleep 60 ;; esac')
     driver = harness.build_driver()
     driver.start(replace(STEP, deadline_s=6.0), "n1", harness.halted, harness.clock.unix_s())
     event = harness.events.get(timeout=50.0)
@@ -245,7 +245,7 @@ def test_keys_are_not_deleted_after_kill_or_stop(harness: Harness, ended: Comple
     """etcd may be in trouble, so the keys are left for `stressor cleanup`. A guard kills before its report arrives."""
     (harness.folder / "get").write_text(SOME)
 
-    def load(argv: tuple[str, ...], stdin: bytes) -> Outcome:
+    def load(argv: tuple[str, ...], stdin: bytes) -> CommandOutcome:
         if halted:
             harness.halted.set()
         return ended
@@ -260,9 +260,9 @@ def test_keys_are_not_deleted_after_kill_or_stop(harness: Harness, ended: Comple
 def test_i3_stop_during_key_count_skips_deletion(harness: Harness) -> None:
     """The last write may have overloaded etcd."""
     (harness.folder / "get").write_text(SOME)
-    here = locally(harness.folder, 0.1)
+    here = make_local_runner(harness.folder, 0.1)
 
-    def ask(argv: tuple[str, ...], stdin: bytes) -> Outcome:
+    def ask(argv: tuple[str, ...], stdin: bytes) -> CommandOutcome:
         if "get" in argv:
             harness.halted.set()
         return here(argv, stdin)
@@ -299,7 +299,7 @@ def test_leftover_keys_are_deleted_under_run_prefix(harness: Harness) -> None:
 
 def test_i4_complete_output_after_short_run_is_unknown(harness: Harness) -> None:
     """An interrupt makes `check perf` print its partial results."""
-    short = locally(harness.folder, 20.0)
+    short = make_local_runner(harness.folder, 20.0)
     harness.machine.commands = {**harness.machine.commands, ("systemd-run",): short}
     result = harness.run_step()
     assert result.problems == ("ended early: ran 20.0 s of 60.0 s",)

@@ -13,7 +13,7 @@ from stressor.core.leadership import ORDER_S
 from stressor.engine.etcdctl import Etcdctl
 from stressor.engine.leadership import LOOKING_S, Leadership
 from stressor.model import Host
-from stressor.remote.base import Completed, Outcome, Remote, TimedOut
+from stressor.remote.base import CommandOutcome, Completed, Remote, TimedOut
 from stressor.testing.clock import ManualClock
 from stressor.testing.remote import Command, FakeFault, FakeHost, FakeRemote
 
@@ -55,13 +55,13 @@ class Etcd:
         self.hosts = {name: FakeHost(Host(name, ()), {("env",): self._command(name)}) for name in MEMBERS}
 
     def _command(self, name: str) -> Command:
-        def run(argv: tuple[str, ...], _: bytes) -> Outcome:
+        def run(argv: tuple[str, ...], _: bytes) -> CommandOutcome:
             self.clock.advance(1.0)
             return self._move(name, argv[-1]) if "move-leader" in argv else self._status(name)
 
         return run
 
-    def _status(self, name: str) -> Outcome:
+    def _status(self, name: str) -> CommandOutcome:
         status = {
             "header": {"member_id": ID[name]},
             "leader": self.astray.get(name, ID[self.leader]),
@@ -70,7 +70,7 @@ class Etcd:
         rows = [{"Endpoint": "https://127.0.0.1:2379", "Status": status}]
         return Completed(0, json.dumps(rows).encode(), b"", 0.1)
 
-    def _move(self, name: str, target: str) -> Outcome:
+    def _move(self, name: str, target: str) -> CommandOutcome:
         self.asked.append((name, target))
         if self.refusal:
             return Completed(1, b"", f"warning\nError: {self.refusal}\n".encode(), 0.1)
@@ -186,7 +186,7 @@ def test_a_request_without_an_answer_may_have_moved_it() -> None:
     answered = etcd.hosts["n2"].commands[("env",)]
     assert callable(answered)
 
-    def hangs(argv: tuple[str, ...], stdin: bytes) -> Outcome:
+    def hangs(argv: tuple[str, ...], stdin: bytes) -> CommandOutcome:
         outcome = answered(argv, stdin)
         return TimedOut("n2", 8.0) if "move-leader" in argv else outcome
 

@@ -23,6 +23,7 @@ from stressor.engine.sampler import EtcdReader, Sampler
 from stressor.errors import ExitCode
 from stressor.lab.places import places
 from stressor.model import (
+    BlockDesign,
     Host,
     HostProof,
     HostState,
@@ -32,7 +33,6 @@ from stressor.model import (
     Role,
     Step,
     Suite,
-    Turns,
     Verdict,
 )
 from stressor.probes.etcd import SIGNALS, parse
@@ -41,7 +41,7 @@ from stressor.report.evidence import evidence
 from stressor.testing.clock import ManualClock
 from stressor.testing.remote import FakeHost, FakeRemote
 from stressor.workloads.gates import build_safety_gates
-from tests.engine.member_host import locally
+from tests.engine.member_host import make_local_runner
 from tests.engine.test_leadership import Written
 from tests.etcds import Etcds, Member, binary, running_etcds
 from tests.report.journals import Item, journal
@@ -70,7 +70,7 @@ class Scene:
 
     def leadership(self, clock: Clock, events: EventQueue) -> Leadership:
         ctls = {one.name: self.ctl(one) for one in self.etcds.members}
-        run = locally(self.folder)
+        run = make_local_runner(self.folder)
 
         def connect(host: Host) -> Remote:
             return FakeRemote(FakeHost(host, {("env",): run}))
@@ -188,7 +188,7 @@ def test_a_whole_phase_moves_it_and_no_gate_and_no_turn_suffers(scene: Scene) ->
         Host(one.name, (), frozenset({Role.CONTROL_PLANE}), etcd_metrics_url=one.metrics_url)
         for one in scene.etcds.members
     )
-    asked = Turns(1, 0, {}, move_leader=True)
+    asked = BlockDesign(1, 0, {}, move_leader=True)
     phase = Phase("p", "cpu", ("n1",), 2.5, 60.0, cool_down_s=0.5, turns=asked)
     suite, inventory = Suite("s", 1.0, (phase,)), Inventory("c", hosts)
     known = {"run": "r1", "image": "i", "signals": SIGNALS, "safety_gates": gates}

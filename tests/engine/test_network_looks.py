@@ -18,7 +18,7 @@ from stressor.findings.network_facts import read_node_facts as facts_of
 from stressor.journal import encode
 from stressor.kube import calico
 from stressor.model import Host, Route, Step
-from stressor.remote.base import Completed, Outcome
+from stressor.remote.base import CommandOutcome, Completed
 from stressor.testing.kube import FakeKube, Fault
 from stressor.testing.remote import FakeFault, FakeHost, FakeRemote
 from stressor.testing.story import NODES, Story, a_plan, one_step
@@ -50,7 +50,7 @@ class Harness:
     def _build_host(self, name: str) -> FakeHost:
         texts = [read_fixture("limited-after"), read_fixture("limited-before")]
 
-        def answer(_argv: tuple[str, ...], _stdin: bytes) -> Outcome:
+        def answer(_argv: tuple[str, ...], _stdin: bytes) -> CommandOutcome:
             return Completed(0, texts.pop(), b"", 0.1)
 
         return FakeHost(Host(name, (Route("192.0.2.1"),)), commands={("sh",): answer})

@@ -5,11 +5,11 @@ from typing import Any, cast
 
 from stressor.core import effects as fx
 from stressor.core import events as ev
-from stressor.engine.abort import ColdKiller
+from stressor.engine.abort import SshKiller
 from stressor.engine.loop import EventQueue
 from stressor.engine.perform import Performer
 from stressor.model import Host, HostState, Route
-from stressor.remote.base import Completed, Outcome
+from stressor.remote.base import CommandOutcome, Completed
 from stressor.testing.clock import ManualClock
 from stressor.testing.remote import FakeHost, FakeRemote
 from stressor.testing.story import a_plan
@@ -19,7 +19,7 @@ HOST = Host("n1", (Route("127.0.0.1"),))
 CLEAN = b"! proof 0 state=CLEAN stopped=0 scans=2 took_ms=400 detail=grep\n"
 
 
-def performer(clock: ManualClock, killer: ColdKiller, events: EventQueue) -> Performer:
+def performer(clock: ManualClock, killer: SshKiller, events: EventQueue) -> Performer:
     """Return an executor that can only kill over SSH."""
     none = cast(Any, None)
     hosts = {HOST.name: HOST}
@@ -30,12 +30,12 @@ def test_i5_a_cold_proof_is_as_old_as_its_order() -> None:
     """The session ends seconds after the script's scan, and load may have started in between."""
     clock, events = ManualClock(), cast(EventQueue, queue.SimpleQueue())
 
-    def slow(_argv: tuple[str, ...], _stdin: bytes) -> Outcome:
+    def slow(_argv: tuple[str, ...], _stdin: bytes) -> CommandOutcome:
         clock.advance(3.5)
         return Completed(0, CLEAN, b"", 3.5)
 
     machine = FakeHost(HOST, commands={("sh",): slow})
-    killer = ColdKiller(lambda _host, _route: FakeRemote(machine))
+    killer = SshKiller(lambda _host, _route: FakeRemote(machine))
     performer(clock, killer, events).perform(fx.ColdKill("n1"))
     event = events.get(timeout=30.0)
     assert isinstance(event, ev.HostProven)
@@ -43,7 +43,7 @@ def test_i5_a_cold_proof_is_as_old_as_its_order() -> None:
 
 
 def test_without_a_thread_left_the_decider_goes_on_and_asks_again() -> None:
-    killer = ColdKiller(lambda _host, _route: FakeRemote(FakeHost(HOST)))
+    killer = SshKiller(lambda _host, _route: FakeRemote(FakeHost(HOST)))
     carrier = performer(ManualClock(), killer, cast(EventQueue, queue.SimpleQueue()))
     with no_threads():
         carrier.perform(fx.ColdKill("n1"))

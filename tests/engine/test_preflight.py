@@ -13,8 +13,8 @@ from stressor.engine.preflight import HOST_DEADLINE_S, MAX_CONCURRENT_LOGINS, Ho
 from stressor.engine.turns import Turns
 from stressor.model import Host, Route, Transport
 from stressor.remote.base import (
+    CommandOutcome,
     Completed,
-    Outcome,
     Remote,
     TimedOut,
     Unreachable,
@@ -27,7 +27,7 @@ from tests.checks.test_key_life import run_keygen
 HOST = Host("n1", (Route("127.0.0.1"),))
 LOCAL = LocalMachine("boot-here", "ext4", "/dev/vda")
 DONE = Completed(0, b"", b"", 0.0)
-EMPTY: dict[tuple[str, ...], Outcome] = {("true",): DONE, ("sudo", "-n", "--", "true"): DONE}
+EMPTY: dict[tuple[str, ...], CommandOutcome] = {("true",): DONE, ("sudo", "-n", "--", "true"): DONE}
 
 
 def probe_ok(_route: Route, _deadline_s: float) -> None:
@@ -171,7 +171,7 @@ def test_jump_host_must_allow_forwarding(setting: str, level: CheckLevel) -> Non
 MANY = [replace(HOST, name=f"n{index}", routes=(Route(f"10.0.0.{index}", jumps=(JUMP,)),)) for index in range(64)]
 
 
-def inspect_busy_jump_host(commands: dict[tuple[str, ...], Outcome]) -> list[CheckFinding]:
+def inspect_busy_jump_host(commands: dict[tuple[str, ...], CommandOutcome]) -> list[CheckFinding]:
     """Return the findings of a jump host with 64 hosts behind it, each with two routes."""
     hosts = [replace(host, routes=(*host.routes, *host.routes)) for host in MANY]
     jump_host = FakeHost(Host("jump 192.0.2.1", (JUMP,)), commands=commands)
@@ -212,7 +212,7 @@ def test_jump_host_without_a_shell_only_warns(reason: UnreachableReason) -> None
     assert "MaxStartups 128:30:256" in finding.remedy
 
 
-def with_boot_id(boot: str) -> dict[tuple[str, ...], Outcome]:
+def with_boot_id(boot: str) -> dict[tuple[str, ...], CommandOutcome]:
     lines = ("stressor-facts orchestrator", f"boot={boot}", "end orchestrator", "")
     return {**EMPTY, ("sh",): Completed(0, "\n".join(lines).encode(), b"", 0.0)}
 
@@ -326,7 +326,7 @@ def test_hung_logins_do_not_delay_live_hosts() -> None:
     hosts = [replace(HOST, name=f"n{index}") for index in range(hung + 1)]
     living = FakeHost(hosts[-1], commands=EMPTY)
 
-    def hang(_argv: tuple[str, ...], _stdin: bytes) -> Outcome:
+    def hang(_argv: tuple[str, ...], _stdin: bytes) -> CommandOutcome:
         assert reported.wait(30), "the living host was never reported"
         return TimedOut("n", 8.0)
 
@@ -357,7 +357,7 @@ def test_host_checks_stop_at_the_host_deadline() -> None:
         clock.advance(remaining_s)
         return UnreachableReason.SILENT
 
-    def slow(_argv: tuple[str, ...], _stdin: bytes) -> Outcome:
+    def slow(_argv: tuple[str, ...], _stdin: bytes) -> CommandOutcome:
         clock.advance(13.0)
         return TimedOut("n1", 13.0)
 
@@ -375,7 +375,7 @@ def test_host_checks_stop_at_the_host_deadline() -> None:
 def test_i4_checks_past_the_host_deadline_are_unknown() -> None:
     clock = ManualClock()
 
-    def slow(argv: tuple[str, ...], _stdin: bytes) -> Outcome:
+    def slow(argv: tuple[str, ...], _stdin: bytes) -> CommandOutcome:
         clock.advance(HOST_DEADLINE_S)
         return DONE
 

@@ -14,7 +14,7 @@ from stressor.engine.api_page import Api, api_of
 from stressor.engine.profiling import Profiled, Recorder, Target, targets
 from stressor.model import Host, Role, Route, Transport
 from stressor.profiles.components import ROLE, Component, Problem
-from stressor.remote.base import Completed, Outcome
+from stressor.remote.base import CommandOutcome, Completed
 from stressor.remote.local import LocalRemote
 from stressor.testing.kube import FakeKube, MemoryApi
 from tests.contract.kube.test_kube_client import read_request
@@ -64,7 +64,7 @@ class Here(LocalRemote):
         super().__init__(host)
         self._uids = list(uids)
 
-    def run(self, argv: Sequence[str], *, deadline_s: float, stdin: bytes = b"") -> Outcome:
+    def run(self, argv: Sequence[str], *, deadline_s: float, stdin: bytes = b"") -> CommandOutcome:
         outcome = super().run(argv, deadline_s=deadline_s, stdin=stdin)
         assert isinstance(outcome, Completed)
         uid = self._uids.pop(0) if len(self._uids) > 1 else self._uids[0]
@@ -163,7 +163,7 @@ def swapped(host: Host, _: int) -> Here:
 
 def test_nobody_is_waited_for_without_an_end() -> None:
     class Hung(LocalRemote):
-        def run(self, argv: Sequence[str], *, deadline_s: float, stdin: bytes = b"") -> Outcome:
+        def run(self, argv: Sequence[str], *, deadline_s: float, stdin: bytes = b"") -> CommandOutcome:
             threading.Event().wait(5.0)
             raise AssertionError("must not be waited for")
 

@@ -9,7 +9,7 @@ from stressor.lab.places import places
 from stressor.model import Host, Role, Route, Transport
 from stressor.profiles.components import Component, Problem
 from stressor.profiles.decode import decode
-from stressor.remote.connect import connect_any
+from stressor.remote.connect import connect_with_fallback
 from tests.etcds import binary, running_etcds
 
 pytestmark = [pytest.mark.lab, pytest.mark.no_cluster, pytest.mark.timeout(90)]
@@ -26,7 +26,7 @@ def recorded(folder: Path, *options: str) -> Profiled | Problem:
             transport=Transport.LOCAL,
             etcd_data_dir=str(member.data),
         )
-        record = Recorder("no API", lambda host, route: connect_any(host, route=route), 2)
+        record = Recorder("no API", lambda host, route: connect_with_fallback(host, route=route), 2)
         with etcds.written_to(member):
             return record.one(Target(Component.ETCD, host))
 

@@ -9,7 +9,7 @@ from stressor.engine.cadvisor import NO_TIME
 from stressor.engine.psi import statuses
 from stressor.model import Host, Route
 from stressor.remote.base import Completed
-from stressor.remote.gate import Gated, at_once
+from stressor.remote.gate import HandshakeLimited, grant_slot_immediately
 from stressor.testing.kube import FakeKube, MemoryApi
 from stressor.testing.remote import FakeFault, FakeHost, FakeRemote
 from tests.cadvisors import page
@@ -90,10 +90,10 @@ def test_i4_who_had_no_turn_in_time_is_unknown() -> None:
     assert (found.says, found.facts[0].text, made) == (Says.UNKNOWN, NO_TIME, [])
 
 
-class Taking(FakeRemote, Gated):
+class Taking(FakeRemote, HandshakeLimited):
     """Accepts a handshake limiter, as the real backends do."""
 
-    turn = staticmethod(at_once)
+    handshake_slot = staticmethod(grant_slot_immediately)
 
 
 def test_many_hosts_behind_one_jump_host_take_turns() -> None:
@@ -101,9 +101,9 @@ def test_many_hosts_behind_one_jump_host_take_turns() -> None:
     hosts = [Host(f"w-{at}", (Route("192.0.2.1"),)) for at in range(3)]
     made = [Taking(FakeHost(host, {("sh", "-c"): Completed(0, b"", b"", 0.1)})) for host in hosts]
     statuses(hosts, lambda host, _: made[hosts.index(host)], "no API", 5.0)
-    turns = {one.turn for one in made}
+    turns = {one.handshake_slot for one in made}
     assert len(turns) == 1
-    assert turns != {at_once}
+    assert turns != {grant_slot_immediately}
 
 
 @pytest.mark.parametrize("fault", [FakeFault.UNREACHABLE, FakeFault.FROZEN, FakeFault.LYING])

@@ -5,161 +5,161 @@ from dataclasses import replace
 import pytest
 
 from stressor.engine.reach import (
-    AROUND,
-    DETOURS,
-    Reach,
-    Way,
-    detours,
-    own_ways,
-    twin,
+    DETOUR_REASONS,
+    MAX_DETOURS,
+    RouteCache,
+    RouteCandidate,
+    get_openssh_fallback,
+    list_detours,
+    list_direct_routes,
 )
 from stressor.model import Host, Route, Transport
 from stressor.remote.base import UnreachableReason as Why
-from stressor.remote.fallback import FALLS_BACK
+from stressor.remote.fallback import FALLBACK_REASONS
 
 GATE = Route("192.0.2.1", user="ops", key_path="/k/gate", host_key="ssh-ed25519 GATE")
 
 
-def host(name: str, *addresses: str, jumps: tuple[Route, ...] = ()) -> Host:
+def make_host(name: str, *addresses: str, jumps: tuple[Route, ...] = ()) -> Host:
     routes = (Route(a, host_key=f"ssh-ed25519 {name}", jumps=jumps) for a in addresses)
     return Host(name, tuple(routes))
 
 
-def plain(one: Host, route: int = 0) -> Way:
-    return Way(one, one, route)
+def make_direct(target: Host, route: int = 0) -> RouteCandidate:
+    return RouteCandidate(target, target, route)
 
 
-TWO = host("n1", "10.0.0.1", "10.9.0.1")
-NEAR = host("n2", "10.0.0.2", jumps=(GATE,))
+TWO = make_host("n1", "10.0.0.1", "10.9.0.1")
+NEAR = make_host("n2", "10.0.0.2", jumps=(GATE,))
 
 
-def by_openssh(way: Way) -> Way:
-    found = twin(way, Why.AUTH)
-    assert found is not None
-    return found
+def make_openssh_fallback(candidate: RouteCandidate) -> RouteCandidate:
+    result = get_openssh_fallback(candidate, Why.AUTH)
+    assert result is not None
+    return result
 
 
 def test_routes_are_tried_in_their_order_by_the_hosts_transport() -> None:
-    assert own_ways(TWO) == (plain(TWO), plain(TWO, 1))
+    assert list_direct_routes(TWO) == (make_direct(TWO), make_direct(TWO, 1))
 
 
-def test_the_way_that_is_known_to_work_comes_first_and_once() -> None:
-    assert own_ways(TWO, plain(TWO, 1)) == (plain(TWO, 1), plain(TWO))
-    fallen = by_openssh(plain(TWO, 1))
-    assert own_ways(TWO, fallen) == (fallen, plain(TWO))
+def test_working_route_comes_first_without_duplicate() -> None:
+    assert list_direct_routes(TWO, make_direct(TWO, 1)) == (make_direct(TWO, 1), make_direct(TWO))
+    fallback = make_openssh_fallback(make_direct(TWO, 1))
+    assert list_direct_routes(TWO, fallback) == (fallback, make_direct(TWO))
 
 
-def test_what_worked_for_the_host_as_it_was_says_nothing_of_it_now() -> None:
-    assert own_ways(TWO, plain(replace(TWO, become=True), 1)) == (plain(TWO), plain(TWO, 1))
+def test_cached_route_is_ignored_after_host_changes() -> None:
+    assert list_direct_routes(TWO, make_direct(replace(TWO, become=True), 1)) == (make_direct(TWO), make_direct(TWO, 1))
 
 
-def test_a_detour_that_worked_does_not_replace_the_hosts_own_routes() -> None:
-    (detour,) = detours(TWO, (plain(NEAR),), 1)[:1]
-    assert own_ways(TWO, detour) == (plain(TWO), plain(TWO, 1), detour)
+def test_working_detour_does_not_replace_direct_routes() -> None:
+    (detour,) = list_detours(TWO, (make_direct(NEAR),), 1)[:1]
+    assert list_direct_routes(TWO, detour) == (make_direct(TWO), make_direct(TWO, 1), detour)
 
 
-@pytest.mark.parametrize("why", list(Why))
-def test_openssh_is_tried_where_it_may_do_better(why: Why) -> None:
-    other = twin(plain(TWO, 1), why)
-    if why not in {Why.AUTH, Why.PROTOCOL, Why.LOST}:
+@pytest.mark.parametrize("reason", list(Why))
+def test_openssh_fallback_only_for_fallback_reasons(reason: Why) -> None:
+    other = get_openssh_fallback(make_direct(TWO, 1), reason)
+    if reason not in {Why.AUTH, Why.PROTOCOL, Why.LOST}:
         assert other is None
         return
     assert other is not None
-    assert (other.host.transport, other.route, other.of) == (Transport.OPENSSH, 1, TWO)
-    assert other.fell_back == why.value
+    assert (other.host.transport, other.route, other.inventory_host) == (Transport.OPENSSH, 1, TWO)
+    assert other.fallback_reason == reason.value
 
 
-def test_openssh_has_no_fall_back_and_neither_has_a_detour() -> None:
-    (detour,) = detours(TWO, (plain(NEAR),), 1)[:1]
-    for why in FALLS_BACK:
-        assert twin(by_openssh(plain(TWO)), why) is None
-        assert twin(plain(replace(TWO, transport=Transport.LOCAL)), why) is None
-        assert twin(detour, why) is None
+def test_no_fallback_for_openssh_local_or_detour() -> None:
+    (detour,) = list_detours(TWO, (make_direct(NEAR),), 1)[:1]
+    for reason in FALLBACK_REASONS:
+        assert get_openssh_fallback(make_openssh_fallback(make_direct(TWO)), reason) is None
+        assert get_openssh_fallback(make_direct(replace(TWO, transport=Transport.LOCAL)), reason) is None
+        assert get_openssh_fallback(detour, reason) is None
 
 
-def test_a_changed_key_and_a_refused_login_are_no_reason_to_go_around() -> None:
-    assert not {Why.KEY_CHANGED, Why.KEY_UNKNOWN, Why.AUTH, Why.SUDO} & AROUND
+def test_key_and_login_failures_do_not_cause_detours() -> None:
+    assert not {Why.KEY_CHANGED, Why.KEY_UNKNOWN, Why.AUTH, Why.SUDO} & DETOUR_REASONS
 
 
-def test_a_detour_leads_over_the_whole_way_of_another_host_and_keeps_the_pin() -> None:
-    target = host("far", "10.0.0.9", jumps=(Route("192.0.2.7"),))
-    (way,) = detours(target, (plain(NEAR),), 1)
-    end = way.host.routes[way.route]
+def test_detour_uses_full_jump_chain_and_keeps_pinned_key() -> None:
+    target = make_host("far", "10.0.0.9", jumps=(Route("192.0.2.7"),))
+    (candidate,) = list_detours(target, (make_direct(NEAR),), 1)
+    end = candidate.host.routes[candidate.route]
     assert end == replace(target.routes[0], jumps=end.jumps)
     assert end.host_key == "ssh-ed25519 far"
     assert end.jumps == (GATE, replace(NEAR.routes[0], jumps=()))
-    assert way.host.routes[:-1] == target.routes
-    assert (way.over, way.note()) == ("n2", "via jump host n2")
+    assert candidate.host.routes[:-1] == target.routes
+    assert (candidate.via, candidate.describe_route()) == ("n2", "via jump host n2")
 
 
 @pytest.mark.parametrize(
-    "answered",
+    "responsive",
     [
         (),
-        (plain(TWO),),
-        (plain(replace(NEAR, transport=Transport.LOCAL)),),
-        (Way(NEAR, NEAR, 0, over="n7"),),
+        (make_direct(TWO),),
+        (make_direct(replace(NEAR, transport=Transport.LOCAL)),),
+        (RouteCandidate(NEAR, NEAR, 0, via="n7"),),
     ],
 )
-def test_who_leads_nowhere_is_no_detour(answered: tuple[Way, ...]) -> None:
-    assert detours(TWO, answered, 1) == ()
+def test_unusable_jump_hosts_give_no_detour(responsive: tuple[RouteCandidate, ...]) -> None:
+    assert list_detours(TWO, responsive, 1) == ()
 
 
-def test_this_machine_needs_no_detour() -> None:
-    assert detours(replace(TWO, transport=Transport.LOCAL), (plain(NEAR),), 1) == ()
+def test_local_host_gets_no_detour() -> None:
+    assert list_detours(replace(TWO, transport=Transport.LOCAL), (make_direct(NEAR),), 1) == ()
 
 
-def test_detours_are_few_and_turn_until_all_were_tried() -> None:
-    others = tuple(plain(host(f"o{at}", f"10.0.1.{at}")) for at in range(5))
+def test_detours_are_limited_and_rotate() -> None:
+    others = tuple(make_direct(make_host(f"o{index}", f"10.0.1.{index}")) for index in range(5))
     seen = set()
     for attempt in range(1, 6):
-        found = detours(TWO, others, attempt)
-        assert len(found) == DETOURS
-        seen |= {(way.over, way.host.routes[way.route].address) for way in found}
-    assert seen == {(way.of.name, route.address) for way in others for route in TWO.routes}
+        result = list_detours(TWO, others, attempt)
+        assert len(result) == MAX_DETOURS
+        seen |= {(candidate.via, candidate.host.routes[candidate.route].address) for candidate in result}
+    assert seen == {(candidate.inventory_host.name, route.address) for candidate in others for route in TWO.routes}
 
 
-def test_silent_hosts_do_not_all_go_over_the_same_one() -> None:
-    others = tuple(plain(host(f"o{at}", f"10.0.1.{at}")) for at in range(8))
-    silent = [host(f"silent{at}", f"10.0.2.{at}") for at in range(16)]
-    over = {way.over for one in silent for way in detours(one, others, 1)}
-    assert len(over) > len(others) / 2
+def test_detours_spread_across_jump_hosts() -> None:
+    others = tuple(make_direct(make_host(f"o{index}", f"10.0.1.{index}")) for index in range(8))
+    silent = [make_host(f"silent{index}", f"10.0.2.{index}") for index in range(16)]
+    jump_hosts = {candidate.via for target in silent for candidate in list_detours(target, others, 1)}
+    assert len(jump_hosts) > len(others) / 2
 
 
-def test_a_host_that_only_openssh_reached_is_passed_by_openssh() -> None:
-    (way, *_) = detours(TWO, (by_openssh(plain(NEAR)),), 1)
-    assert way.host.transport is Transport.OPENSSH
+def test_detour_keeps_openssh_of_jump_host() -> None:
+    (candidate, *_) = list_detours(TWO, (make_openssh_fallback(make_direct(NEAR)),), 1)
+    assert candidate.host.transport is Transport.OPENSSH
 
 
 @pytest.mark.parametrize(
-    ("way", "note", "facts"),
+    ("candidate", "note", "facts"),
     [
-        (plain(TWO), "", ("transport=paramiko", "route=1")),
-        (plain(TWO, 1), "via route 2, 10.9.0.1", ("transport=paramiko", "route=2")),
+        (make_direct(TWO), "", ("transport=paramiko", "route=1")),
+        (make_direct(TWO, 1), "via route 2, 10.9.0.1", ("transport=paramiko", "route=2")),
         (
-            by_openssh(plain(TWO)),
+            make_openssh_fallback(make_direct(TWO)),
             "using openssh",
             ("transport=openssh", "route=1", "fell-back=auth"),
         ),
         (
-            by_openssh(plain(TWO, 1)),
+            make_openssh_fallback(make_direct(TWO, 1)),
             "via route 2, 10.9.0.1, using openssh",
             ("transport=openssh", "route=2", "fell-back=auth"),
         ),
     ],
 )
-def test_a_way_says_how_it_differs(way: Way, note: str, facts: tuple[str, ...]) -> None:
-    assert (way.note(), way.facts()) == (note, facts)
+def test_candidate_describes_its_route(candidate: RouteCandidate, note: str, facts: tuple[str, ...]) -> None:
+    assert (candidate.describe_route(), candidate.list_facts()) == (note, facts)
 
 
-def test_reach_remembers_what_worked_until_it_fails() -> None:
-    reach = Reach()
-    assert reach.proven(TWO) is None
-    reach.worked(plain(TWO, 1))
-    reach.worked(plain(NEAR))
-    assert reach.proven(TWO) == plain(TWO, 1)
-    assert reach.proven(replace(TWO, become=True)) is None
-    assert reach.answered() == (plain(TWO, 1), plain(NEAR))
-    reach.failed(TWO)
-    assert reach.proven(TWO) is None
-    assert reach.answered() == (plain(NEAR),)
+def test_cache_keeps_route_until_failure() -> None:
+    cache = RouteCache()
+    assert cache.get_working_route(TWO) is None
+    cache.record_success(make_direct(TWO, 1))
+    cache.record_success(make_direct(NEAR))
+    assert cache.get_working_route(TWO) == make_direct(TWO, 1)
+    assert cache.get_working_route(replace(TWO, become=True)) is None
+    assert cache.list_working_routes() == (make_direct(TWO, 1), make_direct(NEAR))
+    cache.record_failure(TWO)
+    assert cache.get_working_route(TWO) is None
+    assert cache.list_working_routes() == (make_direct(NEAR),)

@@ -17,14 +17,14 @@ from pathlib import Path
 import pytest
 
 from stressor.core import events as ev
-from stressor.engine.abort import KILL_DEADLINE_S, ColdKiller
+from stressor.engine.abort import KILL_DEADLINE_S, SshKiller
 from stressor.engine.clock import BootClock
-from stressor.engine.dialling import Dialling
-from stressor.engine.fleet import Fleet
+from stressor.engine.dialling import Dialer
+from stressor.engine.fleet import GuardPool
 from stressor.engine.loop import EventQueue
-from stressor.engine.sweep import Line, Sweep
+from stressor.engine.sweep import ClusterKiller, KillProgress
 from stressor.model import PROVEN, Host, HostState, Role, Route, Transport
-from stressor.remote.base import Outcome, Remote
+from stressor.remote.base import CommandOutcome, Remote
 from stressor.remote.connect import connect
 from stressor.remote.openssh import OpenSshRemote
 from stressor.remote.paramiko_backend import ParamikoRemote
@@ -46,23 +46,23 @@ done
 GUARD = ("sh", "-c", GUARD_SCRIPT)
 
 
-def stand_in(argv: Sequence[str]) -> tuple[str, ...]:
+def stub_command(argv: Sequence[str]) -> tuple[str, ...]:
     """Replace the kill script with a stub, and leave `id -u` unchanged."""
     return tuple(argv) if argv[0] == "id" else KILL
 
 
-class ByParamiko(ParamikoRemote):
-    def run(self, argv: Sequence[str], *, deadline_s: float, stdin: bytes = b"") -> Outcome:
-        return super().run(stand_in(argv), deadline_s=deadline_s, stdin=stdin)
+class StubbedParamiko(ParamikoRemote):
+    def run(self, argv: Sequence[str], *, deadline_s: float, stdin: bytes = b"") -> CommandOutcome:
+        return super().run(stub_command(argv), deadline_s=deadline_s, stdin=stdin)
 
 
-class ByOpenSsh(OpenSshRemote):
-    def run(self, argv: Sequence[str], *, deadline_s: float, stdin: bytes = b"") -> Outcome:
-        return super().run(stand_in(argv), deadline_s=deadline_s, stdin=stdin)
+class StubbedOpenSsh(OpenSshRemote):
+    def run(self, argv: Sequence[str], *, deadline_s: float, stdin: bytes = b"") -> CommandOutcome:
+        return super().run(stub_command(argv), deadline_s=deadline_s, stdin=stdin)
 
 
-def reached(host: Host, route: int = 0) -> Remote:
-    backend = ByParamiko if host.transport is Transport.PARAMIKO else ByOpenSsh
+def connect_stubbed(host: Host, route: int = 0) -> Remote:
+    backend = StubbedParamiko if host.transport is Transport.PARAMIKO else StubbedOpenSsh
     return backend(host, host.routes[route])
 
 
@@ -73,86 +73,86 @@ def transport(request: pytest.FixtureRequest) -> Transport:
 
 
 @contextlib.contextmanager
-def fleet_of(folder: Path, transport: Transport) -> Iterator[tuple[list[Host], list[Sshd]]]:
+def start_hosts(folder: Path, transport: Transport) -> Iterator[tuple[list[Host], list[Sshd]]]:
     """Start healthy hosts that share one sshd, and hosts to be frozen with one sshd each."""
-    addresses = [f"127.0.7.{at + 1}" for at in range(HEALTHY)]
+    addresses = [f"127.0.7.{index + 1}" for index in range(HEALTHY)]
     with ExitStack() as stack:
-        options = (*(f"ListenAddress {one}" for one in addresses), "SetEnv SHLVL=1")
-        well = stack.enter_context(running_sshd(folder / "well", *options))
-        ill = [stack.enter_context(running_sshd(folder / f"ill{at}")) for at in range(FROZEN)]
-        routes = [well.route(address=one) for one in addresses]
-        names = [f"well{at}" for at in range(HEALTHY)] + [f"ill{at}" for at in range(FROZEN)]
-        ways = [*routes, *(one.route() for one in ill)]
+        options = (*(f"ListenAddress {item}" for item in addresses), "SetEnv SHLVL=1")
+        healthy_sshd = stack.enter_context(running_sshd(folder / "well", *options))
+        frozen_sshds = [stack.enter_context(running_sshd(folder / f"ill{index}")) for index in range(FROZEN)]
+        routes = [healthy_sshd.route(address=item) for item in addresses]
+        names = [f"well{index}" for index in range(HEALTHY)] + [f"ill{index}" for index in range(FROZEN)]
+        all_routes = [*routes, *(item.route() for item in frozen_sshds)]
         role = frozenset({Role.WORKER})
-        hosts = [Host(n, (way,), role, transport=transport) for n, way in zip(names, ways, strict=True)]
+        hosts = [Host(n, (route,), role, transport=transport) for n, route in zip(names, all_routes, strict=True)]
         # Frozen hosts come first, so that any waiting behind them shows.
-        yield [*hosts[HEALTHY:], *hosts[:HEALTHY]], ill
+        yield [*hosts[HEALTHY:], *hosts[:HEALTHY]], frozen_sshds
 
 
-def sweep(hosts: Sequence[Host], budget_s: float) -> Iterator[Line]:
+def kill_on_all(hosts: Sequence[Host], budget_s: float) -> Iterator[KillProgress]:
     began_s = time.monotonic()
-    swept = Sweep(ColdKiller(reached), lambda: time.monotonic() - began_s, time.sleep, budget_s)
-    return swept.run(tuple(hosts), "rtest", "test", 0.0)
+    killer = ClusterKiller(SshKiller(connect_stubbed), lambda: time.monotonic() - began_s, time.sleep, budget_s)
+    return killer.run(tuple(hosts), "rtest", "test", 0.0)
 
 
 @pytest.mark.serial
-def test_two_frozen_hosts_add_nothing_to_a_cold_sweep(tmp_path: Path, transport: Transport) -> None:
+def test_frozen_hosts_do_not_delay_ssh_kill(tmp_path: Path, transport: Transport) -> None:
     """All healthy hosts are proven before any frozen one reports, and about as fast as without them."""
-    with fleet_of(tmp_path, transport) as (hosts, ill), ExitStack() as stack:
-        alone_s = max(line.at_s for line in sweep(hosts[FROZEN:], WAIT_S))
-        for sshd in ill:
+    with start_hosts(tmp_path, transport) as (hosts, frozen_sshds), ExitStack() as stack:
+        alone_s = max(line.at_s for line in kill_on_all(hosts[FROZEN:], WAIT_S))
+        for sshd in frozen_sshds:
             stack.enter_context(sshd.frozen(whole=True))
         # Frozen hosts report only at the kill deadline.
-        lines = list(islice(sweep(hosts, WAIT_S), HEALTHY))
-    assert {line.proof.host for line in lines} == {f"well{at}" for at in range(HEALTHY)}
+        lines = list(islice(kill_on_all(hosts, WAIT_S), HEALTHY))
+    assert {line.proof.host for line in lines} == {f"well{index}" for index in range(HEALTHY)}
     assert {line.proof.state for line in lines} <= PROVEN
     assert max(line.at_s for line in lines) < 3.0 * alone_s + 2.0
 
 
 @contextlib.contextmanager
-def armed(hosts: Sequence[Host]) -> Iterator[tuple[Fleet, EventQueue]]:
+def arm_pool(hosts: Sequence[Host]) -> Iterator[tuple[GuardPool, EventQueue]]:
     events: EventQueue = queue.SimpleQueue()
-    killer = ColdKiller(lambda host, route: connect(host, route=route))
-    fleet = Fleet(
+    killer = SshKiller(lambda host, route: connect(host, route=route))
+    pool = GuardPool(
         "rtest",
         BootClock.start(),
         events,
         connect,
-        killer.rehearse,
+        killer.verify_abort_route,
         GUARD,
-        dialling=killer.dialling,
+        dialer=killer.dialer,
     )
-    fleet.start()
+    pool.start()
     try:
-        fleet.arm(hosts, left_s=60.0, beat_s=5.0)
+        pool.arm(hosts, left_s=60.0, heartbeat_timeout_s=5.0)
         for _ in hosts:
             event = events.get(timeout=WAIT_S)
             assert isinstance(event, ev.GuardArmed), event
-        yield fleet, events
+        yield pool, events
     finally:
-        fleet.close()
+        pool.close()
 
 
-def proofs(fleet: Fleet, events: EventQueue, count: int) -> tuple[list[str], float]:
+def collect_proofs(pool: GuardPool, events: EventQueue, count: int) -> tuple[list[str], float]:
     """Send a kill. Return the first `count` hosts with a proof, and the time taken."""
-    began_s, found = time.monotonic(), list[str]()
-    fleet.order("kill test")
-    while len(found) < count:
+    began_s, proven = time.monotonic(), list[str]()
+    pool.send_command("kill test")
+    while len(proven) < count:
         event = events.get(timeout=WAIT_S)
-        found += [event.proof.host] if isinstance(event, ev.HostProven) else []
-    return found, time.monotonic() - began_s
+        proven += [event.proof.host] if isinstance(event, ev.HostProven) else []
+    return proven, time.monotonic() - began_s
 
 
 @pytest.mark.serial
-def test_two_frozen_hosts_add_nothing_to_an_armed_kill(tmp_path: Path, transport: Transport) -> None:
-    with fleet_of(tmp_path, transport) as (hosts, ill), armed(hosts) as (fleet, events):
-        everybody, all_s = proofs(fleet, events, len(hosts))
-        assert len(set(everybody)) == len(hosts)
+def test_frozen_hosts_do_not_delay_guard_kill(tmp_path: Path, transport: Transport) -> None:
+    with start_hosts(tmp_path, transport) as (hosts, frozen_sshds), arm_pool(hosts) as (pool, events):
+        all_proven, all_s = collect_proofs(pool, events, len(hosts))
+        assert len(set(all_proven)) == len(hosts)
         with ExitStack() as stack:
-            for sshd in ill:
+            for sshd in frozen_sshds:
                 stack.enter_context(sshd.frozen(whole=True))
-            healthy, healthy_s = proofs(fleet, events, HEALTHY)
-        assert set(healthy) == {f"well{at}" for at in range(HEALTHY)}
+            healthy, healthy_s = collect_proofs(pool, events, HEALTHY)
+        assert set(healthy) == {f"well{index}" for index in range(HEALTHY)}
         assert healthy_s < 3.0 * all_s + 1.0
 
 
@@ -163,40 +163,40 @@ def test_a_frozen_first_route_costs_less_than_its_deadline(tmp_path: Path, trans
         host = Host("n1", routes, transport=transport)
         with gate.frozen(whole=True):
             began_s = time.monotonic()
-            proof = ColdKiller(reached).kill(host, "rtest", "test", 0.0)
+            proof = SshKiller(connect_stubbed).kill(host, "rtest", "test", 0.0)
             took_s = time.monotonic() - began_s
     assert proof.state is HostState.CLEAN
     assert proof.detail.endswith("via route 2, 127.0.0.1")
     assert took_s < KILL_DEADLINE_S
 
 
-def odd_sshd(folder: Path) -> contextlib.AbstractContextManager[Sshd]:
+def start_chacha_only_sshd(folder: Path) -> contextlib.AbstractContextManager[Sshd]:
     """An sshd whose only cipher paramiko does not know."""
     return running_sshd(folder, "Ciphers chacha20-poly1305@openssh.com")
 
 
-def test_what_paramiko_cannot_reach_is_armed_and_killed_by_openssh(tmp_path: Path) -> None:
+def test_host_paramiko_cannot_reach_is_armed_and_killed_by_openssh(tmp_path: Path) -> None:
     dialled = list[Transport]()
 
     def dial(host: Host, route: int = 0) -> Remote:
         dialled.append(host.transport)
-        return reached(host, route)
+        return connect_stubbed(host, route)
 
-    with odd_sshd(tmp_path / "odd") as sshd:
+    with start_chacha_only_sshd(tmp_path / "odd") as sshd:
         host, events = sshd.host(Transport.PARAMIKO), EventQueue()
-        killer = ColdKiller(dial)
-        fleet = Fleet(
+        killer = SshKiller(dial)
+        pool = GuardPool(
             "rtest",
             BootClock.start(),
             events,
             dial,
-            killer.rehearse,
+            killer.verify_abort_route,
             GUARD,
-            dialling=killer.dialling,
+            dialer=killer.dialer,
         )
-        fleet.start()
+        pool.start()
         try:
-            fleet.arm((host,), left_s=60.0, beat_s=5.0)
+            pool.arm((host,), left_s=60.0, heartbeat_timeout_s=5.0)
             event = events.get(timeout=WAIT_S)
             assert isinstance(event, ev.GuardArmed), event
             assert event.facts[-3:] == ("transport=openssh", "route=1", "fell-back=protocol")
@@ -204,23 +204,23 @@ def test_what_paramiko_cannot_reach_is_armed_and_killed_by_openssh(tmp_path: Pat
             assert killer.kill(host, "rtest", "test", 0.0).state is HostState.CLEAN
             assert dialled == [Transport.OPENSSH]
         finally:
-            fleet.close()
+            pool.close()
 
 
-def cut_off(sshd: Sshd, transport: Transport) -> Host:
+def make_cut_off_host(sshd: Sshd, transport: Transport) -> Host:
     """A host whose only route leads over a jump host that is gone."""
     gone = replace(sshd.route(), port=free_port())
     return Host("far", (sshd.route(jumps=(gone,)),), transport=transport)
 
 
-def last_words(lines: Iterator[Line]) -> dict[str, Line]:
+def index_final_results(lines: Iterator[KillProgress]) -> dict[str, KillProgress]:
     return {line.proof.host: line for line in lines if line.last}
 
 
-def test_a_host_that_is_cut_off_is_reached_over_one_that_answered(tmp_path: Path, transport: Transport) -> None:
+def test_cut_off_host_is_reached_by_detour(tmp_path: Path, transport: Transport) -> None:
     with running_sshd(tmp_path / "near") as near, running_sshd(tmp_path / "far") as far:
-        hosts = (Host("near", (near.route(),), transport=transport), cut_off(far, transport))
-        line = last_words(sweep(hosts, 30.0))["far"]
+        hosts = (Host("near", (near.route(),), transport=transport), make_cut_off_host(far, transport))
+        line = index_final_results(kill_on_all(hosts, 30.0))["far"]
     assert line.proof.state is HostState.CLEAN
     assert line.proof.detail.endswith("via jump host near")
 
@@ -230,46 +230,46 @@ def test_a_host_that_is_cut_off_is_reached_over_one_that_answered(tmp_path: Path
     [("other", ()), ("own", ("AllowTcpForwarding no",))],
     ids=["the key is not the pinned one", "near forwards nothing"],
 )
-def test_a_detour_proves_nothing_where_it_does_not_lead_to_the_pinned_host(
+def test_detour_to_wrong_key_or_without_forwarding_fails(
     tmp_path: Path, transport: Transport, pinned: str, options: tuple[str, ...]
 ) -> None:
     with running_sshd(tmp_path / "near", *options) as near, running_sshd(tmp_path / "far") as far:
-        host = cut_off(far, transport)
+        host = make_cut_off_host(far, transport)
         if pinned == "other":
             (route,) = host.routes
             host = replace(host, routes=(replace(route, host_key=near.host_key),))
         hosts = (Host("near", (near.route(),), transport=transport), host)
-        lines = sweep(hosts, WAIT_S)
-        said = [next(lines)]
-        while said[-1].proof.host != "near":
-            said.append(next(lines))
-        assert said[-1].proof.state is HostState.CLEAN
+        lines = kill_on_all(hosts, WAIT_S)
+        progress = [next(lines)]
+        while progress[-1].proof.host != "near":
+            progress.append(next(lines))
+        assert progress[-1].proof.state is HostState.CLEAN
         # Now there is a detour. A try may have been under way before.
-        said += islice(lines, 2)
-    states = [line.proof.state for line in said if line.proof.host == "far"]
-    assert states == [HostState.UNREACHABLE] * (len(said) - 1)
+        progress += islice(lines, 2)
+    states = [line.proof.state for line in progress if line.proof.host == "far"]
+    assert states == [HostState.UNREACHABLE] * (len(progress) - 1)
 
 
-def test_many_hosts_behind_one_jump_host_with_defaults_are_all_reached(tmp_path: Path, transport: Transport) -> None:
+def test_many_hosts_behind_default_jump_host_are_all_reached(tmp_path: Path, transport: Transport) -> None:
     """The jump host has the default MaxStartups, which drops connections above 10."""
     count = 24
-    addresses = [f"127.0.8.{at + 1}" for at in range(14)]
-    options = (*(f"ListenAddress {one}" for one in addresses), "SetEnv SHLVL=1")
+    addresses = [f"127.0.8.{index + 1}" for index in range(14)]
+    options = (*(f"ListenAddress {item}" for item in addresses), "SetEnv SHLVL=1")
     with (
         running_sshd(tmp_path / "gate", "MaxStartups 10:30:100") as gate,
         running_sshd(tmp_path / "hosts", *options) as sshd,
     ):
 
-        def route(at: int) -> Route:
-            return sshd.route(address=addresses[at % len(addresses)], jumps=(gate.route(),))
+        def route(index: int) -> Route:
+            return sshd.route(address=addresses[index % len(addresses)], jumps=(gate.route(),))
 
-        hosts = [Host(f"n{at}", (route(at),), transport=transport) for at in range(count)]
-        lines = last_words(sweep(hosts, WAIT_S))
+        hosts = [Host(f"n{index}", (route(index),), transport=transport) for index in range(count)]
+        lines = index_final_results(kill_on_all(hosts, WAIT_S))
     assert {line.proof.state for line in lines.values()} == {HostState.CLEAN}
     assert len(lines) == count
 
 
-def squatting(sshd: Sshd) -> socket.socket:
+def occupy_startup_slot(sshd: Sshd) -> socket.socket:
     """Open a connection that sshd accepts, and never log in."""
     while True:
         squatter = socket.create_connection(("127.0.0.1", sshd.port))
@@ -278,23 +278,23 @@ def squatting(sshd: Sshd) -> socket.socket:
         squatter.close()
 
 
-def test_arming_tries_again_when_sshd_drops_newcomers(tmp_path: Path, transport: Transport) -> None:
+def test_verification_retries_when_sshd_drops_connections(tmp_path: Path, transport: Transport) -> None:
     """An idle connection holds sshd's only startup slot until the first retry delay."""
     with (
         running_sshd(tmp_path / "full", "MaxStartups 1:100:1") as sshd,
-        squatting(sshd) as squatter,
+        occupy_startup_slot(sshd) as squatter,
     ):
         pauses = list[float]()
 
         def pause(span_s: float) -> None:
             pauses.append(span_s)
             squatter.close()
-            for left in sshd.sessions():
-                left.signal(signal.SIGKILL)
-            while sshd.sessions():
+            for session in sshd.list_sessions():
+                session.signal(signal.SIGKILL)
+            while sshd.list_sessions():
                 time.sleep(0.01)
 
-        dialling = Dialling(pause=pause, chance=lambda: 0.0)
-        killer = ColdKiller(lambda host, route: connect(host, route=route), dialling)
-        assert killer.rehearse(sshd.host(transport)) is None
+        dialer = Dialer(sleep=pause, jitter=lambda: 0.0)
+        killer = SshKiller(lambda host, route: connect(host, route=route), dialer)
+        assert killer.verify_abort_route(sshd.host(transport)) is None
     assert len(pauses) == 1

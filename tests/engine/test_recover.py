@@ -14,7 +14,7 @@ from stressor.engine.recover_trail import Left, Trail, hold_alone, left_behind, 
 from stressor.errors import LockHeld
 from stressor.journal import Header, JournalWriter
 from stressor.model import Host, Route
-from stressor.remote.base import Completed, Outcome, Remote, Unreachable, UnreachableReason
+from stressor.remote.base import CommandOutcome, Completed, Remote, Unreachable, UnreachableReason
 from stressor.testing.remote import FakeFault, FakeHost, FakeRemote
 from tests.recovery import clusters as c
 
@@ -39,7 +39,7 @@ class Cluster:
     """Three fake hosts. The script replies with `replies[host, action]`, or else with success."""
 
     folder: Path
-    words: dict[tuple[str, str], str | Outcome] = field(default_factory=dict)
+    words: dict[tuple[str, str], str | CommandOutcome] = field(default_factory=dict)
     now_s: float = 0.0
     machines: dict[str, FakeHost] = field(default_factory=dict)
     last: Facts = ()
@@ -47,13 +47,13 @@ class Cluster:
 
     def __post_init__(self) -> None:
         for name in c.HOSTS:
-            commands: Mapping[tuple[str, ...], Outcome | Callable[..., Outcome]] = {
+            commands: Mapping[tuple[str, ...], CommandOutcome | Callable[..., CommandOutcome]] = {
                 ("mkdir",): Completed(0, b"", b"", 0.0),
                 ("sh", SCRIPT_PATH): lambda argv, _, name=name: self._said(name, argv),
             }
             self.machines[name] = FakeHost(Host(name, (Route("10.0.0.1"),)), commands)
 
-    def _said(self, host: str, argv: Sequence[str]) -> Outcome:
+    def _said(self, host: str, argv: Sequence[str]) -> CommandOutcome:
         verb, ident = argv[2:4]
         word = self.words.get((host, verb), f"done {EXPECTED[verb]}")
         if not isinstance(word, str):
@@ -165,7 +165,7 @@ def test_a_rung_that_another_recovery_keeps_us_from_is_not_used_up(cluster: Clus
     machine = cluster.machines["n2"]
     answers = iter(["held by recovery r2, for 90 s more"])
 
-    def hold(argv: tuple[str, ...], _: bytes) -> Outcome:
+    def hold(argv: tuple[str, ...], _: bytes) -> CommandOutcome:
         word = next(answers, "done held")
         return Completed(0, f"stressor-recover {argv[3]} hold {word}\n".encode(), b"", 0.1)
 
@@ -237,7 +237,7 @@ def test_i7_what_was_stopped_is_started_whatever_fails(cluster: Cluster) -> None
         (Unreachable("n1", UnreachableReason.LOST, "gone"), StepState.UNREACHABLE),
     ],
 )
-def test_i4_only_the_hosts_own_word_counts(cluster: Cluster, word: str | Outcome, state: StepState) -> None:
+def test_i4_only_the_hosts_own_word_counts(cluster: Cluster, word: str | CommandOutcome, state: StepState) -> None:
     cluster.words["n1", "end"] = word
     performed = cluster.climber(ILL).perform(the_plan(Rung.RESTART_ALL))
     (ended,) = (one for one in performed.ended if (one.host, one.action) == ("n1", Action.END))
@@ -266,7 +266,7 @@ def test_time_is_up_for_everything_but_for_what_brings_units_back(cluster: Clust
     climber = cluster.climber(ILL, budget_s=50.0)
     stop = Completed(0, b"stressor-recover r1 stop done stopped\n", b"", 0.1)
 
-    def slowly(argv: tuple[str, ...], _: bytes) -> Outcome:
+    def slowly(argv: tuple[str, ...], _: bytes) -> CommandOutcome:
         cluster.now_s = 60.0
         return stop
 
@@ -306,7 +306,7 @@ def test_i7_a_quorum_that_came_back_meanwhile_is_not_taken_away_again(cluster: C
 def test_a_step_whose_time_is_over_is_not_tried_again(cluster: Cluster) -> None:
     """The connection breaks late in a stop step. A retry would stop the unit after its timer restarted it."""
 
-    def late(argv: tuple[str, ...], _: bytes) -> Outcome:
+    def late(argv: tuple[str, ...], _: bytes) -> CommandOutcome:
         cluster.now_s += 140.0
         return Unreachable("n1", UnreachableReason.LOST, "gone")
 

@@ -16,10 +16,10 @@ from stressor.engine.recover_crew import Crew
 from stressor.engine.recover_trail import left_behind, open_trail
 from stressor.journal import Header
 from stressor.model import Host
-from stressor.remote.base import Outcome
+from stressor.remote.base import CommandOutcome
 from tests.engine.recover_site import CURL, Site, SiteRemote, identity, until
 from tests.recovery import clusters as c
-from tests.sshd import alive
+from tests.sshd import is_alive
 
 VERBS = ("probe", "hold", "stop", "end", "end-api", "socket", "start", "read", "release")
 """All steps of R4, in order."""
@@ -35,7 +35,7 @@ class Fatal(SiteRemote):
         super().__init__(site)
         self._verb = verb
 
-    def run(self, argv: Sequence[str], *, deadline_s: float, stdin: bytes = b"") -> Outcome:
+    def run(self, argv: Sequence[str], *, deadline_s: float, stdin: bytes = b"") -> CommandOutcome:
         outcome = super().run(argv, deadline_s=deadline_s, stdin=stdin)
         if argv[2:3] == [self._verb] or argv[2:3] == (self._verb,):
             os.kill(os.getpid(), signal.SIGKILL)
@@ -54,16 +54,16 @@ def sites(tmp_path: Path) -> Iterator[list[Site]]:
 
 def seen(site: Site, stale: Executable) -> MemberFacts:
     """Build the facts that a diagnosis would collect: the stale etcd is stopped, and any new one is healthy."""
-    if alive(stale.pid):
+    if is_alive(stale.pid):
         server = int((site.folder / "apiserver.pid").read_text())
-        beside = identity(server) if alive(server) else None
+        beside = identity(server) if is_alive(server) else None
         socket = RuntimeSocket(str(site.folder / "c.sock"), served=False)
         papers = {"apiserver": beside, "client_files": PAPERS, "runtime_socket": socket}
         return site.facts(stale.pid, **papers)
     now = site.folder / "etcd.pid"
     # A kubelet may be about to write it.
     pid = now.read_text().strip() if now.exists() else ""
-    lives = pid != "" and alive(int(pid))
+    lives = pid != "" and is_alive(int(pid))
     unit = {"unit": "rke2-server.service", "unit_state": site.unit()}
     maker = c.healthy if lives else c.down
     return maker(site.name, Distro.RKE2, data_dir=str(site.folder / "db"), **unit)
@@ -128,7 +128,7 @@ def test_i7_killed_after_any_step_and_run_again(sites: list[Site], tmp_path: Pat
     assert isinstance(again.decision, NotNeeded)
     for site, old in zip(sites, stale, strict=True):
         assert site.unit() == "active"
-        assert not alive(old.pid)
+        assert not is_alive(old.pid)
         # A unit that was started again is not stopped again: that would undo what was done.
         log = [line for line in site.systemctl() if "rke2-server.service" in line]
         started = next(n for n, line in enumerate(log) if line.startswith("start"))

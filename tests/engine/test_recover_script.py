@@ -25,7 +25,7 @@ from stressor.engine.recover_crew import Crew, StepEnded, StepState, script
 from tests.disks import frozen_disk
 from tests.engine.recover_site import Site, SiteRemote, free_ports, identity, parent, until
 from tests.etcds import authority, issued
-from tests.sshd import alive
+from tests.sshd import is_alive
 
 SHELLS = {"dash": ("dash",), "busybox": ("busybox", "sh"), "bash": ("bash", "--posix")}
 HERE = [name for name in SHELLS if shutil.which(name)]
@@ -61,7 +61,7 @@ def ending(own: MemberFacts) -> Step:
 
 
 def timers(site: Site) -> list[Path]:
-    return [one for one in site.folder.glob("*.timer") if alive(int(one.read_text()))]
+    return [one for one in site.folder.glob("*.timer") if is_alive(int(one.read_text()))]
 
 
 Do = Callable[[Step], StepEnded]
@@ -77,9 +77,9 @@ def test_i7_only_the_proven_etcd_and_its_own_shim_are_ended(site: Site, do: Do) 
     assert do(HAND.hold(own)).state is StepState.DONE
     ended = do(ending(own))
     assert (ended.state, ended.detail) == (StepState.DONE, f"ended pid {stale} and its shim {shim}")
-    assert not alive(stale)
-    assert not alive(shim)
-    assert all(map(alive, (twin, parent(twin), named.pid)))
+    assert not is_alive(stale)
+    assert not is_alive(shim)
+    assert all(map(is_alive, (twin, parent(twin), named.pid)))
 
 
 @pytest.mark.ci
@@ -88,7 +88,7 @@ def test_i7_a_shim_that_is_not_its_own_is_left_alone(site: Site, do: Do) -> None
     own = site.facts(stale, shim=identity(parent(twin)))
     do(HAND.hold(own))
     assert do(ending(own)).detail == f"ended pid {stale}"
-    assert alive(parent(twin))
+    assert is_alive(parent(twin))
 
 
 @pytest.mark.ci
@@ -99,7 +99,7 @@ def test_i7_a_recycled_pid_is_refused(site: Site, do: Do) -> None:
     do(HAND.hold(own))
     ended = do(ending(own))
     assert (ended.state, ended.detail) == (StepState.REFUSED, f"pid {pid} is another process now")
-    assert alive(pid)
+    assert is_alive(pid)
 
 
 @pytest.mark.parametrize("lie", ["exe", "lock", "ports", "not held"])
@@ -119,7 +119,7 @@ def test_i7_what_is_not_proven_on_the_host_is_refused(site: Site, do: Do, lie: s
         words[5:7] = map(str, free_ports(2))
     ended = do(replace(ending(own), argv=tuple(words)))
     assert ended.state is StepState.REFUSED
-    assert alive(pid)
+    assert is_alive(pid)
 
 
 @pytest.mark.parametrize("sign", [Sign.STOPPED, Sign.DISK_WAIT, Sign.PIPE_WRITE, Sign.QUEUE_GROWS])
@@ -133,7 +133,7 @@ def test_i7_an_etcd_that_goes_on_meanwhile_is_left_alone(site: Site, do: Do, sig
     assert not isinstance(found, str), found
     ended = do(HAND.end(own, found, (sign,), with_shim=True))
     assert (ended.state, ended.detail) == (StepState.REFUSED, f"pid {pid} is not stuck any more")
-    assert alive(pid)
+    assert is_alive(pid)
 
 
 def test_a_write_to_a_full_pipe_is_seen_on_the_host(site: Site, do: Do) -> None:

@@ -27,7 +27,7 @@ from tests.engine.test_recover_etcd import KEY, kept
 from tests.engine.ward import Ward
 from tests.etcd_loads import hand_over
 from tests.etcds import Etcds, Member, binary, running_etcds
-from tests.sshd import alive
+from tests.sshd import is_alive
 
 pytestmark = [pytest.mark.lab, pytest.mark.no_cluster, pytest.mark.timeout(170)]
 
@@ -85,7 +85,7 @@ class Sickbed(Ward):
         for _ in range(3):
             pid = self._set_back(pid)
             with contextlib.suppress(AssertionError):
-                until(lambda one=pid: not alive(one), 10.0)
+                until(lambda one=pid: not is_alive(one), 10.0)
                 break
         assert "tocommit" in self.sick.log.read_text()
 
@@ -109,7 +109,7 @@ class Sickbed(Ward):
     def _stop(member: Member, pid: int | None = None) -> None:
         known = pid or (member.process.pid if member.process else 0)
         os.kill(known, signal.SIGKILL)
-        until(lambda: not alive(known))
+        until(lambda: not is_alive(known))
 
 
 @pytest.fixture(params=[Distro.KUBEADM, Distro.SYSTEMD])

@@ -15,8 +15,8 @@ from stressor.engine.sleeper import Place, Sleeper, begin, gone
 from stressor.model import Host
 from stressor.remote.base import Completed, TimedOut, Unreachable, UnreachableReason
 from stressor.testing.remote import Command, FakeFault, FakeHost, FakeRemote
-from tests.guard.trees import alive, eventually
-from tests.sshd import children
+from tests.guard.trees import eventually, is_alive
+from tests.sshd import list_descendants
 
 BUSYBOX = shutil.which("busybox")
 SECONDS = 20
@@ -105,10 +105,10 @@ def test_a_sleep_is_ended_by_its_pid_with_all_that_it_started(programs: Path) ->
     remote = host(programs)
     sleeper = started(remote)
     try:
-        assert eventually(lambda: len(children(sleeper.pid)) == 1)
-        (child,) = children(sleeper.pid)
+        assert eventually(lambda: len(list_descendants(sleeper.pid)) == 1)
+        (child,) = list_descendants(sleeper.pid)
         assert sleeping.end(remote, sleeper) is True
-        assert eventually(lambda: not alive(child)), "timeout is gone, and its sleep is not"
+        assert eventually(lambda: not is_alive(child)), "timeout is gone, and its sleep is not"
     finally:
         with contextlib.suppress(ProcessLookupError):
             end(sleeper)

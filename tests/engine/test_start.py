@@ -53,7 +53,7 @@ class Bench:
     def sync(self, timeout_s: float) -> bool:
         return self.synced
 
-    def round_trip(self, hosts: tuple[str, ...], deadline_s: float) -> tuple[str, ...]:
+    def find_unresponsive_hosts(self, hosts: tuple[str, ...], deadline_s: float) -> tuple[str, ...]:
         assert hosts == self.plan.guarded
         self.clock.advance(self.slow_s)
         return self.silent

@@ -27,14 +27,14 @@ from stressor.core.recovery import plan
 from stressor.engine.diagnose import Diagnoser
 from stressor.lab.places import places
 from stressor.model import Host
-from stressor.remote.base import Outcome, Remote
+from stressor.remote.base import CommandOutcome, Remote
 from stressor.remote.connect import connect
 from stressor.remote.local import LocalRemote
 from tests.disks import slow_disk
 from tests.engine.ward import Ward
 from tests.etcd_loads import hand_over
 from tests.etcds import Etcds, Member, binary, issued, running_etcds
-from tests.sshd import alive, free_port
+from tests.sshd import free_port, is_alive
 
 pytestmark = [pytest.mark.lab, pytest.mark.no_cluster, pytest.mark.timeout(170)]
 BUDGET_S = 40.0
@@ -82,7 +82,7 @@ def end(member: Member, number: signal.Signals = signal.SIGTERM) -> None:
     assert member.process is not None
     member.signal(number)
     end_s = time.monotonic() + 30.0
-    while alive(member.process.pid):
+    while is_alive(member.process.pid):
         assert time.monotonic() < end_s, f"{member.name} does not end"
         time.sleep(0.02)
 
@@ -114,7 +114,7 @@ class InPod(LocalRemote):
         super().__init__(host)
         self._folder = folder
 
-    def run(self, argv: Sequence[str], *, deadline_s: float, stdin: bytes = b"") -> Outcome:
+    def run(self, argv: Sequence[str], *, deadline_s: float, stdin: bytes = b"") -> CommandOutcome:
         mounts = 'mount --bind "$0" /var/log && exec "$@"'
         words = ("unshare", "--mount", "sh", "-c", mounts, str(self._folder), *argv)
         return super().run(words, deadline_s=deadline_s, stdin=stdin)
@@ -158,7 +158,7 @@ def panics(etcds: Etcds, member: Member, log: Path) -> None:
 class Ahead(LocalRemote):
     """A host whose `date` is 3 s ahead."""
 
-    def run(self, argv: Sequence[str], *, deadline_s: float, stdin: bytes = b"") -> Outcome:
+    def run(self, argv: Sequence[str], *, deadline_s: float, stdin: bytes = b"") -> CommandOutcome:
         ahead = ("date", "-d", "3 seconds", *argv[1:]) if argv[0] == "date" else argv
         return super().run(ahead, deadline_s=deadline_s, stdin=stdin)
 

@@ -7,7 +7,7 @@ import pytest
 from stressor.core.placement import Mount, StorageLocation
 from stressor.engine.storage import read_load_mounts
 from stressor.model import Host, Transport
-from stressor.remote.connect import connect_any
+from stressor.remote.connect import connect_with_fallback
 from tests.engine.clients import install
 
 HERE = Host("cp1", (), transport=Transport.LOCAL)
@@ -15,7 +15,7 @@ HERE = Host("cp1", (), transport=Transport.LOCAL)
 
 def read_mount(path: str = "/var/lib/etcd") -> Mount | None:
     location = StorageLocation("cp1", path)
-    return read_load_mounts([location], [HERE], connect_any)[location]
+    return read_load_mounts([location], [HERE], connect_with_fallback)[location]
 
 
 def test_mount_lists_all_underlying_devices(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

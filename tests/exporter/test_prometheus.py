@@ -21,7 +21,7 @@ from stressor.cli.night_run import Ran
 from stressor.cli.nightly import night_of, tell
 from stressor.core import events as ev
 from stressor.journal import encode
-from stressor.lifeline import journal_path
+from stressor.lifeline import get_journal_path
 from stressor.model import Sample
 from stressor.report.night import Night
 from tests.exporter.test_verbs import served
@@ -60,7 +60,7 @@ def test_promtool_finds_no_fault_with_the_alert_rules(tmp_path: Path) -> None:
 def journal_of(state: Path, run: str, began_unix_s: float, items: list[Item], suite: str) -> Path:
     boot_s = time.clock_gettime(time.CLOCK_BOOTTIME) - (time.time() - began_unix_s)
     own = replace(HEADER, run=run, suite=suite, anchor_unix_s=began_unix_s, anchor_boot_s=boot_s)
-    path = journal_path(state, run)
+    path = get_journal_path(state, run)
     path.parent.mkdir(parents=True)
     head = {"kind": "header", **encode(own)}  # type: ignore[dict-item]
     _, _, records = raw(items).partition(b"\n")

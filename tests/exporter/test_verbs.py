@@ -30,7 +30,7 @@ from stressor.cli.served_runs import ServedRuns
 from stressor.core import effects as fx
 from stressor.errors import ConfigError, JournalError
 from stressor.journal import encode
-from stressor.lifeline import Lifeline, RunEntry, journal_path
+from stressor.lifeline import Lifeline, RunEntry, get_journal_path
 from stressor.model import Host, Route
 from stressor.report.exposition import Families
 from stressor.report.night import Night
@@ -59,7 +59,7 @@ def state(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 
 def put(state: Path, items: list[Item], run: str = HEADER.run) -> Path:
-    path = journal_path(state, run)
+    path = get_journal_path(state, run)
     path.parent.mkdir(parents=True, exist_ok=True)
     path.write_bytes(raw(items).replace(f'"{HEADER.run}"'.encode(), f'"{run}"'.encode()))
     return path
@@ -121,7 +121,7 @@ def entry(path: Path, **changes: object) -> RunEntry:
 
 def know(state: Path, *runs: RunEntry) -> None:
     host = Host("node1", (Route("127.0.0.1", 1),))
-    lifeline.write(state, Lifeline("lab", 1.0, (host,), runs))
+    lifeline.write_lifeline(state, Lifeline("lab", 1.0, (host,), runs))
 
 
 def test_load_counts_as_dead_once_an_abort_has_proven_it(state: Path) -> None:
@@ -154,7 +154,7 @@ def test_a_night_whose_load_may_be_alive_says_so_without_a_judgement(state: Path
 def test_a_run_that_was_killed_is_known_by_its_process(state: Path) -> None:
     know(state, entry(put(state, loading())))
     put(state, clean(), "earlier")
-    os.utime(journal_path(state, "earlier"), (1.0, 1.0))
+    os.utime(get_journal_path(state, "earlier"), (1.0, 1.0))
     found = night(state, Ran(137, "", 60.0, HEADER.pid))
     assert found is not None
     assert value(found, "stressor_run_info", run="7f3a") == 1
@@ -213,7 +213,7 @@ def test_a_newer_run_hides_none_whose_load_may_be_alive(state: Path, items: list
     refused = put(state, [], "later")
     old, new = (str(HEADER.anchor_unix_s + more).encode() for more in (0.0, 60.0))
     refused.write_bytes(refused.read_bytes().replace(old, new))
-    os.utime(journal_path(state, HEADER.run), (1.0, 1.0))
+    os.utime(get_journal_path(state, HEADER.run), (1.0, 1.0))
     found = shown()
     assert value(found, "stressor_run_info", run=name) == 1
     assert value(found, "stressor_run_load_unproven") == (1 if name == HEADER.run else None)
@@ -224,7 +224,7 @@ def test_i4_where_the_lifeline_file_is_damaged_nobody_has_proven_a_killed_run_ov
 ) -> None:
     know(state, entry(put(state, loading()), closed_unix_s=5.0))
     assert value(shown(), "stressor_run_load_unproven") == 0
-    lifeline.path_of(state, "lab").write_text("{")
+    lifeline.get_lifeline_path(state, "lab").write_text("{")
     assert value(shown(), "stressor_run_load_unproven") == 1
 
 
@@ -239,8 +239,8 @@ def test_a_journal_elsewhere_keeps_nobody_from_the_others(state: Path) -> None:
     path = put(state, loading())
     gone, barred = (entry(path, run=one, journal_path=one) for one in ("/gone", f"/{'x' * 300}"))
     know(state, entry(path))
-    lifeline.write(state, Lifeline("other", 1.0, (), (gone,)))
-    lifeline.write(state, Lifeline("third", 1.0, (), (barred,)))
+    lifeline.write_lifeline(state, Lifeline("other", 1.0, (), (gone,)))
+    lifeline.write_lifeline(state, Lifeline("third", 1.0, (), (barred,)))
     found = shown()
     assert value(found, "stressor_run_info", run=HEADER.run) == 1
     assert value(found, "stressor_unreadable_journals") == 1

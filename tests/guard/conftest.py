@@ -6,12 +6,12 @@ from pathlib import Path
 
 import pytest
 
-from stressor.guard.script import Shell
+from stressor.guard.script import GuardShell
 
 
-@pytest.fixture(params=[Shell.DASH, Shell.BUSYBOX, Shell.BASH], ids=str)
-def shell(request: pytest.FixtureRequest) -> Shell:
-    chosen: Shell = request.param
+@pytest.fixture(params=[GuardShell.DASH, GuardShell.BUSYBOX, GuardShell.BASH], ids=str)
+def shell(request: pytest.FixtureRequest) -> GuardShell:
+    chosen: GuardShell = request.param
     return chosen
 
 
@@ -22,7 +22,7 @@ def state(tmp_path: Path) -> Path:
 
 
 @pytest.fixture(autouse=True)
-def no_cgroup_stays() -> Iterator[None]:
+def remove_guard_cgroup() -> Iterator[None]:
     """A guard that a test ends with SIGKILL leaves its cgroup, empty."""
     yield
     for mount in ("/sys/fs/cgroup/cpu", "/sys/fs/cgroup/cpu,cpuacct", "/sys/fs/cgroup"):

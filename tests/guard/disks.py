@@ -6,14 +6,14 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from tests.guard.trees import eventually, fresh_run
+from tests.guard.trees import eventually, new_run_id
 
 
 @contextmanager
-def small_disk() -> Iterator[tuple[Path, Path]]:
+def mount_small_disk() -> Iterator[tuple[Path, Path]]:
     """An ext4 file system on a loop device, and a folder beside it: writers go into state D when
     it is frozen (fsfreeze -f). Always thawed and unmounted."""
-    base = Path("/run") / f"guardtest-disk-{fresh_run()}"
+    base = Path("/run") / f"guardtest-disk-{new_run_id()}"
     mount, image = base / "mnt", base / "img"
     mount.mkdir(parents=True)
     with image.open("wb") as file:

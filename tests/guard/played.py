@@ -15,17 +15,26 @@ from enum import StrEnum
 from pathlib import Path
 from typing import TypeVar
 
-from stressor.guard.protocol import ProofLine, WatchReport, parse
-from stressor.guard.script import Shell, guard_argv, kill_argv
+from stressor.guard.protocol import ProofLine, WatchReport, parse_guard_line
+from stressor.guard.script import GuardShell, build_guard_command, build_kill_command
 from stressor.model import PROVEN, HostState
-from tests.guard.client import BOUND, GuardClient
-from tests.guard.trees import UNIFIED, cgroup, cmdline, end, eventually, fresh_run, state_of, tree
+from tests.guard.client import TIME_LIMIT, GuardClient
+from tests.guard.trees import (
+    UNIFIED,
+    eventually,
+    kill_pid,
+    new_run_id,
+    read_cmdline,
+    read_process_state,
+    start_process_tree,
+    temporary_cgroup,
+)
 
 T = TypeVar("T")
 BASES = Path("/sys/fs/cgroup")
 
 
-class View(StrEnum):
+class CgroupView(StrEnum):
     """The cgroup hierarchies that the sandbox mounts."""
 
     V1 = "v1"
@@ -36,10 +45,10 @@ class View(StrEnum):
 
 V1 = ("freezer", "blkio", "pids")
 HIERARCHIES = {
-    View.V1: V1,
-    View.V2: ("unified",),
-    View.HYBRID: (*V1, "unified"),
-    View.NONE: (*V1, "unified"),
+    CgroupView.V1: V1,
+    CgroupView.V2: ("unified",),
+    CgroupView.HYBRID: (*V1, "unified"),
+    CgroupView.NONE: (*V1, "unified"),
 }
 """The hierarchies in which layout directories exist. With NONE they exist but are not mounted."""
 
@@ -80,26 +89,26 @@ wait
 
 
 @dataclass(frozen=True, slots=True)
-class LastWord:
+class FinalReport:
     """The first clean report of a command, or else its last. A starved machine may need more than one."""
 
     proof: ProofLine
-    at_once: bool
+    is_first: bool
 
 
-def last_word(client: GuardClient, sequence: int, until: frozenset[HostState] = PROVEN) -> LastWord:
+def wait_for_final_report(client: GuardClient, sequence: int, until: frozenset[HostState] = PROVEN) -> FinalReport:
     """There are reports after a quarter of a second, after 1 s and after 5 s."""
-    first = proof = client.proof(sequence, within_s=20)
+    first = proof = client.wait_for_proof(sequence, within_s=20)
     while proof.state not in until and proof.took_s < 5:
-        proof = client.proof(sequence, within_s=20)
-    return LastWord(proof, proof is first)
+        proof = client.wait_for_proof(sequence, within_s=20)
+    return FinalReport(proof, proof is first)
 
 
-def looked(client: GuardClient) -> WatchReport:
+def watch_load(client: GuardClient) -> WatchReport:
     """Request a watch report, and retry while a starved machine's scan times out."""
     for sequence in range(20, 28):
-        client.ask(f"{sequence} watch")
-        report = parse(client.wait_for(f"! watch {sequence} "))
+        client.request(f"{sequence} watch")
+        report = parse_guard_line(client.wait_for(f"! watch {sequence} "))
         assert isinstance(report, WatchReport)
         if report.processes is not None:
             return report
@@ -107,14 +116,14 @@ def looked(client: GuardClient) -> WatchReport:
 
 
 @dataclass(slots=True)
-class Process:
+class SandboxProcess:
     """A process in the sandbox. `pid` is its PID outside."""
 
-    door: subprocess.Popen[bytes]
+    launcher: subprocess.Popen[bytes]
     pid: int
 
     @property
-    def inner(self) -> int:
+    def inner_pid(self) -> int:
         """Its PID inside the sandbox, or 0 if it is gone."""
         try:
             text = Path(f"/proc/{self.pid}/status").read_text()
@@ -123,8 +132,8 @@ class Process:
         return int(next(x for x in text.splitlines() if x.startswith("NSpid:")).split()[-1])
 
     @property
-    def lives(self) -> bool:
-        return state_of(self.pid) not in ("", "Z", "X")
+    def is_alive(self) -> bool:
+        return read_process_state(self.pid) not in ("", "Z", "X")
 
     @property
     def start_ticks(self) -> int:
@@ -133,100 +142,102 @@ class Process:
 
     def end(self) -> None:
         """SIGKILL, and wait until its number is free."""
-        end(self.pid)
-        self.door.wait(timeout=10)
+        kill_pid(self.pid)
+        self.launcher.wait(timeout=10)
 
 
 @dataclass(slots=True)
-class PlayedHost:
+class SandboxHost:
     """A running sandbox. `roots` are its root cgroups, as seen from outside."""
 
-    view: View
+    view: CgroupView
     init: int
     scratch: Path
     roots: Mapping[str, Path]
-    doors: list[subprocess.Popen[bytes]] = field(default_factory=list)
+    launchers: list[subprocess.Popen[bytes]] = field(default_factory=list)
 
-    def directory(self, hierarchy: str, path: str) -> Path:
+    def make_cgroup(self, hierarchy: str, path: str) -> Path:
         """The cgroup at `path`, made when missing, as this process sees it."""
         made = self.roots[hierarchy] / path
         made.mkdir(parents=True, exist_ok=True)
         return made
 
-    def inside(self, hierarchy: str, path: str) -> str:
+    def get_inner_path(self, hierarchy: str, path: str) -> str:
         """Return the cgroup's path inside the sandbox."""
-        mount = BASES if self.view is View.V2 else BASES / hierarchy
+        mount = BASES if self.view is CgroupView.V2 else BASES / hierarchy
         return str(mount / path)
 
-    def argv(self, command: Sequence[str], *, at: int = 0) -> list[str]:
+    def wrap_command(self, command: Sequence[str], *, target_pid: int = 0) -> list[str]:
         """Wrap `command` to run in the namespaces of the sandbox, or of `target_pid`."""
-        into = ["nsenter", f"--target={at or self.init}", "--mount", "--pid", "--cgroup"]
+        into = ["nsenter", f"--target={target_pid or self.init}", "--mount", "--pid", "--cgroup"]
         return [*into, *command]
 
-    def inside_run(self, command: Sequence[str]) -> None:
+    def run_inside(self, command: Sequence[str]) -> None:
         """Run `command` on the host, to its end."""
-        subprocess.run(self.argv(command), check=True, timeout=20)
+        subprocess.run(self.wrap_command(command), check=True, timeout=20)
 
     def start(
         self,
         comm: str,
-        at: Mapping[str, str],
+        cgroup_paths: Mapping[str, str],
         *,
         env: Mapping[str, str] | None = None,
         volume: Path | None = None,
         own_namespace: bool = True,
         join: int = 0,
         as_pid: int = 0,
-    ) -> Process:
+    ) -> SandboxProcess:
         """Start a process called `comm` in the given cgroups, with the given marks.
 
         `join` shares that process's mount namespace. `as_pid` requests that PID, if it is free.
         """
-        command = ["sh", "-c", PROCESS, "sh", str(volume or ""), self._binary(comm)]
+        command = ["sh", "-c", PROCESS, "sh", str(volume or ""), self._link_binary(comm)]
         if own_namespace and not join:
             command = ["unshare", "--mount", "--propagation", "private", *command]
         if as_pid:
             command = ["sh", "-c", NUMBERED, "sh", str(as_pid - 1), *command]
         variables = {"PATH": os.environ["PATH"], **(env or {})}
-        door = subprocess.Popen(self.argv(command, at=join), env=variables, start_new_session=True, cwd="/")
-        self.doors.append(door)
-        assert _soon(lambda: bool(_children(door.pid))), f"could not start {comm}"
-        started = Process(door, self._behind(door, deep=bool(as_pid)))
-        wanted = f"{self._binary(comm)}\x0050\x00"
-        assert _soon(lambda: cmdline(started.pid) == wanted), f"no {comm}"
-        self.move(started, at)
+        launcher = subprocess.Popen(
+            self.wrap_command(command, target_pid=join), env=variables, start_new_session=True, cwd="/"
+        )
+        self.launchers.append(launcher)
+        assert _wait_until(lambda: bool(_list_children(launcher.pid))), f"could not start {comm}"
+        started = SandboxProcess(launcher, self._find_inner_child(launcher, deep=bool(as_pid)))
+        wanted = f"{self._link_binary(comm)}\x0050\x00"
+        assert _wait_until(lambda: read_cmdline(started.pid) == wanted), f"no {comm}"
+        self.move(started, cgroup_paths)
         return started
 
-    def start_as(self, number: int, comm: str, at: Mapping[str, str]) -> Process:
+    def start_as(self, number: int, comm: str, cgroup_paths: Mapping[str, str]) -> SandboxProcess:
         """Start a process with PID `number` in the sandbox, and retry if another process takes it."""
         for _ in range(20):
-            started = self.start(comm, at, as_pid=number)
-            if started.inner == number:
+            started = self.start(comm, cgroup_paths, as_pid=number)
+            if started.inner_pid == number:
                 return started
-            end(started.pid)
+            kill_pid(started.pid)
         raise AssertionError(f"pid {number} was not to be had")
 
-    def start_outside(self, at: Mapping[str, str]) -> Process:
+    def start_outside(self, cgroup_paths: Mapping[str, str]) -> SandboxProcess:
         """Start a process in the sandbox's cgroups but outside its PID namespace."""
-        door = subprocess.Popen(["sleep", "50"], start_new_session=True)
-        self.doors.append(door)
-        outsider = Process(door, door.pid)
-        self.move(outsider, at)
+        launcher = subprocess.Popen(["sleep", "50"], start_new_session=True)
+        self.launchers.append(launcher)
+        outsider = SandboxProcess(launcher, launcher.pid)
+        self.move(outsider, cgroup_paths)
         return outsider
 
-    def _behind(self, door: subprocess.Popen[bytes], *, deep: bool) -> int:
-        (pid,) = _children(door.pid)
+    def _find_inner_child(self, launcher: subprocess.Popen[bytes], *, deep: bool) -> int:
+        (pid,) = _list_children(launcher.pid)
         if not deep:
             return pid
-        assert _soon(lambda: bool(_children(pid))), "no numbered process"
-        return _children(pid)[0]
+        assert _wait_until(lambda: bool(_list_children(pid))), "no numbered process"
+        return _list_children(pid)[0]
 
-    def move(self, process: Process, at: Mapping[str, str]) -> None:
+    def move(self, process: SandboxProcess, cgroup_paths: Mapping[str, str]) -> None:
         """Move only `process`, not its launcher."""
-        for hierarchy, path in at.items():
-            (self.directory(hierarchy, path) / "cgroup.procs").write_text(str(process.pid))
+        for hierarchy, path in cgroup_paths.items():
+            (self.make_cgroup(hierarchy, path) / "cgroup.procs").write_text(str(process.pid))
 
-    def _binary(self, comm: str) -> str:
+    def _link_binary(self, comm: str) -> str:
         # A copy could be "text busy" if another thread forks while it is being written.
         binary = self.scratch / "bin" / comm
         if not binary.exists():
@@ -234,63 +245,63 @@ class PlayedHost:
         return str(binary)
 
     @contextmanager
-    def guard(self, state: Path, shell: Shell, login: str) -> Iterator[GuardClient]:
+    def start_guard(self, state: Path, shell: GuardShell, login: str) -> Iterator[GuardClient]:
         """The real guard as a session of the host's sshd, in the cgroup `login`."""
-        argv = self._login(login, guard_argv(shell, state_dir=str(state)))
-        client = PlayedGuard(state, argv)
+        argv = self._wrap_login(login, build_guard_command(shell, state_dir=str(state)))
+        client = SandboxGuard(state, argv)
         try:
             yield client
         finally:
-            client.end()
+            client.terminate()
 
     @contextmanager
-    def cold(self, state: Path, run: str, shell: Shell, login: str) -> Iterator[GuardClient]:
+    def start_one_shot_kill(self, state: Path, run: str, shell: GuardShell, login: str) -> Iterator[GuardClient]:
         """Start the real one-shot kill without waiting for it."""
-        argv = kill_argv(run, "test", 0, shell=shell, state_dir=str(state))
-        client = PlayedGuard(state, self._login(login, argv))
+        argv = build_kill_command(run, "test", 0, shell=shell, state_dir=str(state))
+        client = SandboxGuard(state, self._wrap_login(login, argv))
         try:
             yield client
         finally:
-            client.end()
+            client.terminate()
 
-    def cold_kill(self, state: Path, run: str, shell: Shell, login: str) -> tuple[int, LastWord]:
+    def run_one_shot_kill(self, state: Path, run: str, shell: GuardShell, login: str) -> tuple[int, FinalReport]:
         """The real one-shot kill to its end: exit code and last proof."""
-        with self.cold(state, run, shell, login) as client:
-            word = last_word(client, 0)
-            return client.process.wait(timeout=20), word
+        with self.start_one_shot_kill(state, run, shell, login) as client:
+            report = wait_for_final_report(client, 0)
+            return client.process.wait(timeout=20), report
 
-    def _login(self, login: str, argv: Sequence[str]) -> list[str]:
-        names = () if self.view is View.NONE else tuple(self.roots)
-        procs = [self.inside(name, login) + "/cgroup.procs" for name in names]
+    def _wrap_login(self, login: str, argv: Sequence[str]) -> list[str]:
+        names = () if self.view is CgroupView.NONE else tuple(self.roots)
+        procs = [self.get_inner_path(name, login) + "/cgroup.procs" for name in names]
         for name in names:
-            self.directory(name, login)
-        return [*BOUND, *self.argv(["sh", "-c", INTO_ROOT, "sh", *procs, "--", *argv])]
+            self.make_cgroup(name, login)
+        return [*TIME_LIMIT, *self.wrap_command(["sh", "-c", INTO_ROOT, "sh", *procs, "--", *argv])]
 
 
-class PlayedGuard(GuardClient):
+class SandboxGuard(GuardClient):
     """A guard started with an arbitrary command line."""
 
     def __init__(self, state: Path, argv: Sequence[str]) -> None:
         self.state = state
-        self.said = []
+        self.lines = []
         self._rest = b""
         self.process = subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE, start_new_session=True)
 
 
-def undisturbed(play: Callable[[], T]) -> T:
+def retry_if_disturbed(scenario: Callable[[], T]) -> T:
     """Run `scenario`, and repeat it if another test's kill of all runs disturbed it.
 
     A kill outside reaches into sandboxes but not the reverse, so a dead canary outside shows a disturbance.
     """
     for _ in range(5):
-        run = fresh_run()
-        with tree(env_run=run, volume_run=run, count=1) as witness:
-            before = witness.pids
+        run = new_run_id()
+        with start_process_tree(env_run=run, volume_run=run, count=1) as canary:
+            before = canary.pids
             try:
-                return_value, problem = play(), None
+                return_value, problem = scenario(), None
             except AssertionError as error:
                 return_value, problem = None, error
-            if witness.pids == before:
+            if canary.pids == before:
                 break
     else:
         raise AssertionError("another process on this machine keeps killing all runs")
@@ -299,54 +310,54 @@ def undisturbed(play: Callable[[], T]) -> T:
     return return_value
 
 
-def _soon(true: Callable[[], bool]) -> bool:
-    return eventually(true, within_s=20, every_s=0.005)
+def _wait_until(condition: Callable[[], bool]) -> bool:
+    return eventually(condition, within_s=20, every_s=0.005)
 
 
-def _children(pid: int) -> list[int]:
+def _list_children(pid: int) -> list[int]:
     try:
         text = Path(f"/proc/{pid}/task/{pid}/children").read_text()
     except (FileNotFoundError, ProcessLookupError):
         return []
-    return [int(one) for one in text.split()]
+    return [int(item) for item in text.split()]
 
 
 @contextmanager
-def played_host(view: View) -> Iterator[PlayedHost]:
+def start_sandbox_host(view: CgroupView) -> Iterator[SandboxHost]:
     """Start a sandbox host. It is killed with all its processes afterwards, or after a minute."""
     with ExitStack() as stack:
         scratch = Path(tempfile.mkdtemp(prefix="guardtest-"))
         stack.callback(shutil.rmtree, scratch, ignore_errors=True)
         (scratch / "bin").mkdir()
         roots = {
-            name: stack.enter_context(cgroup(UNIFIED if name == "unified" else BASES / name))
+            name: stack.enter_context(temporary_cgroup(UNIFIED if name == "unified" else BASES / name))
             for name in HIERARCHIES[view]
         }
-        own = ["unshare", "--mount", "--pid", "--cgroup", "--fork", "--kill-child"]
-        host = [*own, "--propagation", "private", "sh", "-c", HOST, "init", view, f"{scratch}/up"]
+        unshare_command = ["unshare", "--mount", "--pid", "--cgroup", "--fork", "--kill-child"]
+        host = [*unshare_command, "--propagation", "private", "sh", "-c", HOST, "init", view, f"{scratch}/up"]
         procs = [str(root / "cgroup.procs") for root in roots.values()]
-        door = subprocess.Popen(
+        launcher = subprocess.Popen(
             ["timeout", "-s", "KILL", "60", "sh", "-c", INTO_ROOT, "sh", *procs, "--", *host],
             start_new_session=True,
         )
-        stack.callback(_close, door)
-        assert _soon((scratch / "up").exists), "the sandbox host did not start"
-        (unshare,) = _children(door.pid)
-        (init,) = _children(unshare)
-        played = PlayedHost(view, init, scratch, roots)
-        stack.callback(_close_all, played.doors)
-        yield played
+        stack.callback(_kill_launcher, launcher)
+        assert _wait_until((scratch / "up").exists), "the sandbox host did not start"
+        (unshare,) = _list_children(launcher.pid)
+        (init,) = _list_children(unshare)
+        sandbox = SandboxHost(view, init, scratch, roots)
+        stack.callback(_kill_launchers, sandbox.launchers)
+        yield sandbox
 
 
-def _close_all(doors: Sequence[subprocess.Popen[bytes]]) -> None:
-    for door in doors:
-        _close(door)
+def _kill_launchers(launchers: Sequence[subprocess.Popen[bytes]]) -> None:
+    for launcher in launchers:
+        _kill_launcher(launcher)
 
 
-def _close(door: subprocess.Popen[bytes]) -> None:
-    for pid in _children(door.pid):
-        for grandchild in _children(pid):
-            end(grandchild)
-        end(pid)
-    door.kill()
-    door.wait(timeout=10)
+def _kill_launcher(launcher: subprocess.Popen[bytes]) -> None:
+    for pid in _list_children(launcher.pid):
+        for grandchild in _list_children(pid):
+            kill_pid(grandchild)
+        kill_pid(pid)
+    launcher.kill()
+    launcher.wait(timeout=10)

@@ -8,42 +8,42 @@ from pathlib import Path
 
 import pytest
 
-from stressor.guard.script import Shell
-from tests.guard.client import guard
-from tests.guard.trees import fresh_run
+from stressor.guard.script import GuardShell
+from tests.guard.client import start_guard
+from tests.guard.trees import new_run_id
 
 pytestmark = pytest.mark.slow
 NOBODY = 65534
 
 
-def session(leader: int) -> list[int]:
-    found = []
+def list_session_pids(leader: int) -> list[int]:
+    result = []
     for path in Path("/proc").glob("[0-9]*"):
         with suppress(ProcessLookupError):
-            found += [int(path.name)] if os.getsid(int(path.name)) == leader else []
-    return found
+            result += [int(path.name)] if os.getsid(int(path.name)) == leader else []
+    return result
 
 
-def descriptors(pids: list[int]) -> dict[str, str]:
+def read_descriptors(pids: list[int]) -> dict[str, str]:
     """Map each descriptor's /proc path to its target."""
-    found = {}
+    result = {}
     for pid in pids:
         with suppress(FileNotFoundError, ProcessLookupError):
             for path in Path(f"/proc/{pid}/fd").iterdir():
                 with suppress(FileNotFoundError, ProcessLookupError):
-                    found[str(path)] = str(path.readlink())
-    return found
+                    result[str(path)] = str(path.readlink())
+    return result
 
 
-def test_another_user_of_the_host_has_no_way_to_it(state: Path, shell: Shell) -> None:
-    with guard(state, shell) as client:
-        client.arm(fresh_run())
-        held = descriptors(session(client.process.pid))
+def test_other_user_cannot_reach_guard(state: Path, shell: GuardShell) -> None:
+    with start_guard(state, shell) as client:
+        client.arm(new_run_id())
+        held = read_descriptors(list_session_pids(client.process.pid))
         pipes = [path for path, to in held.items() if to.startswith(("pipe:", str(state)))]
         assert any(held[path].endswith("/events") for path in pipes), held
         # The guard inherits the test's stderr, which may be a socket.
-        told = os.readlink("/proc/self/fd/2")
-        assert [to for to in held.values() if to.startswith("socket:") and to != told] == []
+        test_stderr = os.readlink("/proc/self/fd/2")
+        assert [to for to in held.values() if to.startswith("socket:") and to != test_stderr] == []
         modes = {}
         for path in (state, *state.rglob("*")):
             with suppress(FileNotFoundError):
@@ -59,4 +59,4 @@ def test_another_user_of_the_host_has_no_way_to_it(state: Path, shell: Shell) ->
             check=False,
         )
         assert tried.stdout == b"tried\n"
-        assert client.ask("2 beat") == "2 ok beat"
+        assert client.request("2 beat") == "2 ok beat"

@@ -6,49 +6,47 @@ from pathlib import Path
 import pytest
 
 from stressor.guard.protocol import SurvivorLine
-from stressor.guard.script import Shell
+from stressor.guard.script import GuardShell
 from stressor.model import PROVEN, HostState
-from tests.guard.client import cold_kill, guard
-from tests.guard.disks import small_disk
-from tests.guard.trees import cmdline, eventually, fresh_run, state_of, tree
-from tests.sshd import children
+from tests.guard.client import run_one_shot_kill, start_guard
+from tests.guard.disks import mount_small_disk
+from tests.guard.trees import eventually, new_run_id, read_cmdline, read_process_state, start_process_tree
+from tests.sshd import list_descendants
 
 pytestmark = pytest.mark.slow
 
 
 @pytest.mark.serial
-def test_i5_what_waits_for_a_dead_disk_is_a_survivor_until_the_disk_answers_complaint_19(
-    state: Path, shell: Shell
-) -> None:
+def test_i5_load_on_hung_disk_survives_until_thaw_complaint_19(state: Path, shell: GuardShell) -> None:
     """stress-ng's disk workers overwrite their environment, so only the mount mark identifies them.
 
     Under busybox the report at 5 s is checked too.
     """
-    run = fresh_run()
-    with small_disk() as (mount, base):
+    run = new_run_id()
+    with mount_small_disk() as (mount, base):
         script = f"exec stress-ng --hdd 2 --hdd-bytes 4m --temp-path {mount} --timeout 50 >{base}/log 2>&1"
         with (
-            tree(env_run=run, volume_run=run, script=script) as load,
-            guard(state, shell) as client,
+            start_process_tree(env_run=run, volume_run=run, script=script) as load,
+            start_guard(state, shell) as client,
         ):
             client.arm(run)
-            assert eventually(lambda: len(writers(load.pids)) == 2, within_s=15)
+            assert eventually(lambda: len(list_writers(load.pids)) == 2, within_s=15)
             subprocess.run(["fsfreeze", "-f", str(mount)], check=True, timeout=30)
-            stuck = writers(load.pids)
-            assert eventually(lambda: [state_of(pid) for pid in stuck] == ["D", "D"], within_s=15)
+            stuck = list_writers(load.pids)
+            assert eventually(lambda: [read_process_state(pid) for pid in stuck] == ["D", "D"], within_s=15)
             mark = f"STRESSOR_RUN={run}".encode()
             assert not any(mark in Path(f"/proc/{p}/environ").read_bytes() for p in stuck)
-            client.ask("2 kill test")
-            spans_s = ((0, 1.6), (1, 3), *([(5, 7.5)] if shell is Shell.BUSYBOX else []))
+            client.request("2 kill test")
+            spans_s = ((0, 1.6), (1, 3), *([(5, 7.5)] if shell is GuardShell.BUSYBOX else []))
             for least_s, most_s in spans_s:
-                proof = client.proof(2)
+                proof = client.wait_for_proof(2)
                 assert proof.state is HostState.SURVIVORS
                 assert least_s <= proof.took_s < most_s
-            code, lines, _ = cold_kill(state, run, shell)
+            code, lines, _ = run_one_shot_kill(state, run, shell)
             assert code == 4
             assert any("comm=stress-ng-hdd state=D" in line for line in lines)
             assert "state=SURVIVORS" in lines[-1]
-            named = {line.survivor.pid: line.survivor for line in client.survivors(2)}
+            named = {line.survivor.pid: line.survivor for line in client.list_survivors(2)}
             assert set(named) == set(stuck)
             for survivor in named.values():
                 assert (survivor.comm, survivor.state) == ("stress-ng-hdd", "D")
@@ -58,8 +56,8 @@ def test_i5_what_waits_for_a_dead_disk_is_a_survivor_until_the_disk_answers_comp
             assert client.kill(3).state in PROVEN
 
 
-def writers(pids: list[int]) -> list[int]:
-    return [pid for pid in pids if cmdline(pid).startswith("stress-ng-hdd")]
+def list_writers(pids: list[int]) -> list[int]:
+    return [pid for pid in pids if read_cmdline(pid).startswith("stress-ng-hdd")]
 
 
 THREAD = """
@@ -74,41 +72,41 @@ ctypes.CDLL(None).syscall(60, 0)
 """
 
 
-@pytest.mark.parametrize("shell", [Shell.DASH, Shell.BUSYBOX])
+@pytest.mark.parametrize("shell", [GuardShell.DASH, GuardShell.BUSYBOX])
 @pytest.mark.ci
-def test_i5_a_thread_that_outlives_its_leader_is_no_zombie(state: Path, shell: Shell) -> None:
+def test_i5_a_thread_that_outlives_its_leader_is_no_zombie(state: Path, shell: GuardShell) -> None:
     """The leader has exited: ps shows a zombie, while another thread is stuck in a write."""
-    run = fresh_run()
-    with small_disk() as (mount, base):
+    run = new_run_id()
+    with mount_small_disk() as (mount, base):
         (base / "t.py").write_text(THREAD)
         script = f"exec timeout 60 python3 {base}/t.py {base} {mount}"
         with (
-            tree(env_run=run, volume_run=run, script=script) as load,
-            guard(state, shell) as client,
+            start_process_tree(env_run=run, volume_run=run, script=script) as load,
+            start_guard(state, shell) as client,
         ):
             client.arm(run)
 
-            def leaders() -> list[int]:
+            def list_zombie_leaders() -> list[int]:
                 # Of the load alone: any program with threads looks so while it ends.
-                below = children(load.leader.pid)
-                return [pid for pid in below if state_of(pid) == "Z" and _tasks(pid) > 1]
+                below = list_descendants(load.leader.pid)
+                return [pid for pid in below if read_process_state(pid) == "Z" and _count_tasks(pid) > 1]
 
-            assert eventually(lambda: leaders() != [])
+            assert eventually(lambda: list_zombie_leaders() != [])
             subprocess.run(["fsfreeze", "-f", str(mount)], check=True, timeout=30)
             (base / "go").touch()
-            pid = leaders()[0]
+            pid = list_zombie_leaders()[0]
             load.extra.append(pid)
             assert eventually(lambda: "D" in _task_states(pid))
-            client.ask("2 kill test")
-            assert client.proof(2).state is HostState.SURVIVORS
-            named = [m for m in client.messages() if isinstance(m, SurvivorLine)]
+            client.request("2 kill test")
+            assert client.wait_for_proof(2).state is HostState.SURVIVORS
+            named = [m for m in client.parse_messages() if isinstance(m, SurvivorLine)]
             assert (named[0].survivor.pid, named[0].survivor.state) == (pid, "D")
             subprocess.run(["fsfreeze", "-u", str(mount)], check=True, timeout=30)
-            assert eventually(lambda: _tasks(pid) < 2)
+            assert eventually(lambda: _count_tasks(pid) < 2)
             assert client.kill(3).state in PROVEN
 
 
-def _tasks(pid: int) -> int:
+def _count_tasks(pid: int) -> int:
     try:
         return len(list(Path(f"/proc/{pid}/task").iterdir()))
     except (FileNotFoundError, ProcessLookupError):

@@ -11,7 +11,7 @@ ENTRY = Path(__file__).parents[2] / "image" / "entrypoint.sh"
 SHELLS = (("dash",), ("bash",), ("busybox", "ash"))
 
 
-def run(
+def run_entrypoint(
     shell: tuple[str, ...],
     *argv: str,
     start_by: str | None = None,
@@ -35,8 +35,8 @@ def run(
 
 
 @pytest.mark.parametrize("shell", SHELLS, ids=" ".join)
-def test_the_tool_has_stdout_for_itself(shell: tuple[str, ...]) -> None:
-    done = run(shell, "sh", "-c", 'echo "[$STRESSOR_RUN] $1"; exit 7', "x", "two words")
+def test_tool_output_and_exit_code_pass_through(shell: tuple[str, ...]) -> None:
+    done = run_entrypoint(shell, "sh", "-c", 'echo "[$STRESSOR_RUN] $1"; exit 7', "x", "two words")
     assert (done.returncode, done.stdout, done.stderr) == (7, "[abc] two words\n", "")
 
 
@@ -55,8 +55,8 @@ def test_the_tool_has_stdout_for_itself(shell: tuple[str, ...]) -> None:
     ],
     ids=str,
 )
-def test_i2_refuses_late_or_without_an_end(shell: tuple[str, ...], wrong: dict[str, str]) -> None:
-    done = run(shell, "echo", "load", **wrong)
+def test_i2_late_start_or_missing_deadline_is_refused(shell: tuple[str, ...], wrong: dict[str, str]) -> None:
+    done = run_entrypoint(shell, "echo", "load", **wrong)
     assert (done.returncode, done.stdout) == (78, "")
     assert done.stderr.startswith("stressor-entry: not started: ")
     assert done.stderr.count("\n") == 1
@@ -64,19 +64,19 @@ def test_i2_refuses_late_or_without_an_end(shell: tuple[str, ...], wrong: dict[s
 
 @pytest.mark.parametrize("shell", SHELLS, ids=" ".join)
 def test_no_command_is_refused(shell: tuple[str, ...]) -> None:
-    assert run(shell).returncode == 78
+    assert run_entrypoint(shell).returncode == 78
 
 
 @pytest.mark.slow
 @pytest.mark.ci
-def test_i2_ends_at_the_absolute_deadline_even_what_ignores_sigterm_complaint_17() -> None:
-    def ended(shell: tuple[str, ...]) -> tuple[int, float]:
+def test_i2_deadline_kills_tool_that_ignores_sigterm_complaint_17() -> None:
+    def run_until_deadline(shell: tuple[str, ...]) -> tuple[int, float]:
         start = time.monotonic()
-        done = run(shell, "sh", "-c", "trap '' TERM; while :; do sleep 0.2; done",
+        done = run_entrypoint(shell, "sh", "-c", "trap '' TERM; while :; do sleep 0.2; done",
                    end_by=str(int(time.time()) + 2))  # fmt: skip
         return done.returncode, time.monotonic() - start
 
     with ThreadPoolExecutor(len(SHELLS)) as pool:
-        for code, took_s in pool.map(ended, SHELLS):
+        for code, took_s in pool.map(run_until_deadline, SHELLS):
             assert code in (137, -9)
             assert took_s < 6

@@ -14,36 +14,36 @@ import pytest
 from stressor.core import events as ev
 from stressor.engine.etcdctl import Etcdctl
 from stressor.engine.host_load import EtcdctlLoadDriver
-from stressor.guard.protocol import WatchReport, parse
-from stressor.guard.script import Shell
+from stressor.guard.protocol import WatchReport, parse_guard_line
+from stressor.guard.script import GuardShell
 from stressor.model import Host, HostState, LoadResult, Verdict
 from stressor.testing.clock import ManualClock
 from stressor.testing.remote import FakeHost, FakeRemote
 from stressor.testing.story import a_plan, one_step
-from tests.engine.member_host import OTHER_WORDS, locally, program
-from tests.guard.client import GuardClient, guard
-from tests.guard.trees import eventually, fresh_run
+from tests.engine.member_host import EXEC_AFTER_OPTIONS, make_local_runner, write_fake_program
+from tests.guard.client import GuardClient, start_guard
+from tests.guard.trees import eventually, new_run_id
 
 pytestmark = pytest.mark.slow
 HOST = Host("n1", ())
 STEP = one_step(kind="control_plane", nodes=("n1",), hold_s=60.0, deadline_s=50.0)
 
 
-def processes(client: GuardClient, number: int) -> int:
-    client.ask(f"{number} watch")
-    report = parse(client.wait_for(f"! watch {number} "))
+def count_load_processes(client: GuardClient, number: int) -> int:
+    client.request(f"{number} watch")
+    report = parse_guard_line(client.wait_for(f"! watch {number} "))
     assert isinstance(report, WatchReport)
     return report.processes or 0
 
 
 @pytest.mark.ci
-def test_i3_a_guard_ends_it_and_its_tombstone_keeps_the_next_one_out(state: Path, tmp_path: Path) -> None:
-    run = fresh_run()
-    apart = OTHER_WORDS.replace("exec", "exec unshare --mount --propagation private")
-    program(tmp_path, "systemd-run", apart)
+def test_i3_guard_kills_host_load_and_tombstone_blocks_restart(state: Path, tmp_path: Path) -> None:
+    run = new_run_id()
+    apart = EXEC_AFTER_OPTIONS.replace("exec", "exec unshare --mount --propagation private")
+    write_fake_program(tmp_path, "systemd-run", apart)
     script = 'case "$*" in *" check perf "*) : >"$0.started"; exec sleep 45 ;; esac'
-    etcdctl = program(tmp_path, "etcdctl", script)
-    here = locally(tmp_path)
+    etcdctl = write_fake_program(tmp_path, "etcdctl", script)
+    here = make_local_runner(tmp_path)
     machine = FakeHost(HOST, {("sh",): here, ("env",): here, ("systemd-run",): here})
     events = queue.SimpleQueue[ev.Event]()
     loads = EtcdctlLoadDriver(
@@ -57,22 +57,22 @@ def test_i3_a_guard_ends_it_and_its_tombstone_keeps_the_next_one_out(state: Path
         str(state),
     )
 
-    def ended() -> LoadResult:
+    def wait_for_result() -> LoadResult:
         event = events.get(timeout=40.0)
         assert isinstance(event, ev.LoadFinished)
         return event.result
 
-    with guard(state, Shell.AUTO) as client:
+    with start_guard(state, GuardShell.AUTO) as client:
         client.arm(run)
         numbers = itertools.count(2)
         loads.start(STEP, "n1", threading.Event(), time.time())
         # Until then the entry point's short-lived children are counted too.
         assert eventually((tmp_path / "etcdctl.started").exists, within_s=30)
-        assert eventually(lambda: processes(client, next(numbers)) > 1, within_s=30)
+        assert eventually(lambda: count_load_processes(client, next(numbers)) > 1, within_s=30)
         proof = client.kill(next(numbers))
         assert (proof.state, proof.stopped > 1) == (HostState.STOPPED, True)
-        assert "killed (SIGKILL)" in ended().problems[0]
+        assert "killed (SIGKILL)" in wait_for_result().problems[0]
         loads.start(STEP, "n1", threading.Event(), time.time())
-        again = ended()
+        again = wait_for_result()
     assert again.verdict is Verdict.UNKNOWN
     assert again.problems[0].endswith("the run was stopped here")

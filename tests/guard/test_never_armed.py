@@ -4,10 +4,10 @@ from pathlib import Path
 
 import pytest
 
-from stressor.guard.protocol import never_armed
-from stressor.guard.script import Shell
-from tests.guard.client import cold_kill, guard
-from tests.guard.trees import fresh_run, tree
+from stressor.guard.protocol import parse_never_armed
+from stressor.guard.script import GuardShell
+from tests.guard.client import run_one_shot_kill, start_guard
+from tests.guard.trees import new_run_id, start_process_tree
 
 pytestmark = pytest.mark.slow
 
@@ -23,28 +23,28 @@ pytestmark = pytest.mark.slow
     ],
 )
 @pytest.mark.ci
-def test_i4_only_the_whole_line_says_it(line: str, runs: tuple[str, ...] | None) -> None:
-    assert never_armed(("motd", line)) == runs
+def test_i4_only_a_valid_never_armed_line_counts(line: str, runs: tuple[str, ...] | None) -> None:
+    assert parse_never_armed(("motd", line)) == runs
 
 
-def test_a_name_that_was_never_armed_is_told_from_a_run(state: Path, shell: Shell) -> None:
+def test_unknown_run_is_reported_as_never_armed(state: Path, shell: GuardShell) -> None:
     """Repeated kills must not make a misspelt run look like a finished one."""
-    run = fresh_run()
-    with guard(state, shell) as client:
+    run = new_run_id()
+    with start_guard(state, shell) as client:
         client.arm(run)
         for _ in range(2):
-            assert never_armed(cold_kill(state, f"{run}x", shell)[1]) == (run,)
-        assert client.ask("2 beat") == "2 ok beat"
-        assert never_armed(cold_kill(state, run, shell)[1]) is None
+            assert parse_never_armed(run_one_shot_kill(state, f"{run}x", shell)[1]) == (run,)
+        assert client.request("2 beat") == "2 ok beat"
+        assert parse_never_armed(run_one_shot_kill(state, run, shell)[1]) is None
         client.wait_for("! tripped tombstone")
-    assert never_armed(cold_kill(state, f"{run}y", shell)[1]) == ()
+    assert parse_never_armed(run_one_shot_kill(state, f"{run}y", shell)[1]) == ()
 
 
-def test_a_run_whose_load_was_killed_here_is_no_misspelt_one(state: Path, shell: Shell) -> None:
+def test_run_with_killed_load_is_not_never_armed(state: Path, shell: GuardShell) -> None:
     """This holds even if no guard was ever armed and the earlier caller timed out."""
-    run = fresh_run()
-    with tree(env_run=run, count=1):
-        assert cold_kill(state, run, shell)[0] == 0
-    code, said, _ = cold_kill(state, run, shell)
-    assert (code, never_armed(said)) == (0, None), said
-    assert any(" state=CLEAN " in line for line in said), said
+    run = new_run_id()
+    with start_process_tree(env_run=run, count=1):
+        assert run_one_shot_kill(state, run, shell)[0] == 0
+    code, output, _ = run_one_shot_kill(state, run, shell)
+    assert (code, parse_never_armed(output)) == (0, None), output
+    assert any(" state=CLEAN " in line for line in output), output

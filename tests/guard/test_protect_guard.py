@@ -11,13 +11,13 @@ from pathlib import Path
 
 import pytest
 
-from stressor.guard.script import Shell, guard_argv, kill_argv, script_text
+from stressor.guard.script import GuardShell, build_guard_command, build_guard_script, build_kill_command
 from stressor.model import Transport
 from stressor.remote.base import Channel, TimedOut, Unreachable
 from stressor.remote.connect import connect
-from tests.guard.client import BOUND, guard
-from tests.guard.test_reading import SHELLS, functions
-from tests.guard.trees import cgroup, eventually, fresh_run, tree
+from tests.guard.client import TIME_LIMIT, start_guard
+from tests.guard.test_reading import SHELLS, run_guard_functions
+from tests.guard.trees import eventually, new_run_id, start_process_tree, temporary_cgroup
 from tests.sshd import running_sshd
 
 pytestmark = [pytest.mark.slow, pytest.mark.serial]
@@ -28,14 +28,14 @@ needs_v1 = pytest.mark.skipif(not (CPU_V1 / "cpu.shares").exists(), reason="no c
 
 
 @pytest.fixture(autouse=True)
-def nothing_stays() -> Iterator[None]:
+def remove_weight_cgroup() -> Iterator[None]:
     """A guard that a test ends with SIGKILL leaves its cgroup, empty."""
     yield
     if WEIGHT.exists():
-        assert eventually(lambda: gone(WEIGHT), within_s=5)
+        assert eventually(lambda: try_remove(WEIGHT), within_s=5)
 
 
-def gone(path: Path) -> bool:
+def try_remove(path: Path) -> bool:
     try:
         path.rmdir()
     except OSError:
@@ -43,24 +43,24 @@ def gone(path: Path) -> bool:
     return True
 
 
-def fact(answer: str, name: str) -> str:
-    return dict(word.split("=", 1) for word in answer.split()[3:])[name]
+def get_fact(answer: str, name: str) -> str:
+    return dict(arg.split("=", 1) for arg in answer.split()[3:])[name]
 
 
 @needs_v1
-def test_where_the_kill_is_a_busy_loop_the_guard_gets_a_weight_and_gives_it_back(state: Path, shell: Shell) -> None:
-    run = fresh_run()
-    with guard(state, shell) as client:
+def test_freezer_kill_uses_cpu_weight_and_restores_it(state: Path, shell: GuardShell) -> None:
+    run = new_run_id()
+    with start_guard(state, shell) as client:
         answer = client.arm(run)
-        assert fact(answer, "kill") == "freezer"
-        assert fact(answer, "sched") == "weight"
+        assert get_fact(answer, "kill") == "freezer"
+        assert get_fact(answer, "sched") == "weight"
         main = int((state / run / "guard.pid").read_text().split()[0])
         inside = set(map(int, (WEIGHT / "cgroup.procs").read_text().split()))
         helpers = set(map(int, Path(f"/proc/{main}/task/{main}/children").read_text().split()))
         assert main in inside
         assert len(helpers & inside) == 5
         assert (WEIGHT / "cpu.shares").read_text() == "262144\n"
-        assert client.ask("2 quit") == "2 ok quit"
+        assert client.request("2 quit") == "2 ok quit"
         client.process.wait(timeout=8)
         assert not WEIGHT.exists()
 
@@ -70,19 +70,19 @@ JOINED = 'echo $$ >"$0"/cgroup.procs; exec "$@"'
 
 
 @needs_v1
-def test_a_cold_kill_is_not_starved_by_the_load_that_it_ends(state: Path, shell: Shell) -> None:
+def test_one_shot_kill_is_not_starved_by_load(state: Path, shell: GuardShell) -> None:
     """With load that outweighs the login 64 to 1, an unboosted kill's scans time out for a minute."""
-    run = fresh_run()
-    argv = kill_argv(run, "test", 0, shell=shell, state_dir=str(state))
+    run = new_run_id()
+    argv = build_kill_command(run, "test", 0, shell=shell, state_dir=str(state))
     with (
-        cgroup(CPU_V1, "login") as login,
-        cgroup(CPU_V1, "pods") as pods,
-        tree(env_run=run, cgroups=[pods], script=BUSY) as load,
+        temporary_cgroup(CPU_V1, "login") as login,
+        temporary_cgroup(CPU_V1, "pods") as pods,
+        start_process_tree(env_run=run, cgroups=[pods], script=BUSY) as load,
     ):
         assert eventually(lambda: len(load.pids) >= 48, within_s=15)
         (login / "cpu.shares").write_text("64")
         (pods / "cpu.shares").write_text("4096")
-        argv = ("sh", "-c", JOINED, str(login), *BOUND, *argv)
+        argv = ("sh", "-c", JOINED, str(login), *TIME_LIMIT, *argv)
         done = subprocess.run(argv, capture_output=True, text=True, timeout=50, check=False)
         assert load.pids == []
         assert (done.returncode, " state=STOPPED " in done.stdout) == (0, True), done.stdout
@@ -99,7 +99,7 @@ echo "$SCHED"
 
 
 @contextmanager
-def sleeping() -> Iterator[str]:
+def start_sleeper() -> Iterator[str]:
     """Start a process in the root CPU cgroup. With RT group scheduling, SCHED_FIFO is refused in child cgroups."""
     with subprocess.Popen(["sleep", "30"]) as process:
         try:
@@ -110,54 +110,54 @@ def sleeping() -> Iterator[str]:
             process.kill()
 
 
-def policy(pid: str) -> tuple[int, bool]:
+def get_policy(pid: str) -> tuple[int, bool]:
     """The scheduling policy, and whether it ends with a fork."""
-    word = os.sched_getscheduler(int(pid))
-    return word & ~os.SCHED_RESET_ON_FORK, bool(word & os.SCHED_RESET_ON_FORK)
+    policy_flags = os.sched_getscheduler(int(pid))
+    return policy_flags & ~os.SCHED_RESET_ON_FORK, bool(policy_flags & os.SCHED_RESET_ON_FORK)
 
 
 @pytest.mark.parametrize("shell", SHELLS, ids=" ".join)
-def test_where_the_kill_is_one_write_the_guard_is_fifo_and_no_child_of_it(
+def test_cgroup_kill_uses_fifo_with_reset_on_fork(
     shell: tuple[str, ...],
 ) -> None:
-    with sleeping() as main, sleeping() as ticker:
-        assert functions(PRIORITY, shell, "cgroup.kill", main, ticker) == "fifo\n"
-        assert policy(main) == policy(ticker) == (os.SCHED_FIFO, True)
+    with start_sleeper() as main, start_sleeper() as ticker:
+        assert run_guard_functions(PRIORITY, shell, "cgroup.kill", main, ticker) == "fifo\n"
+        assert get_policy(main) == get_policy(ticker) == (os.SCHED_FIFO, True)
 
 
 @pytest.mark.parametrize("shell", SHELLS, ids=" ".join)
 @pytest.mark.parametrize("how", ["freezer", "process"])
-def test_a_busy_kill_is_never_fifo(shell: tuple[str, ...], how: str) -> None:
+def test_busy_loop_kill_never_uses_fifo(shell: tuple[str, ...], how: str) -> None:
     """It would starve the dying processes."""
-    with sleeping() as main:
-        said = functions(PRIORITY, shell, how, main, main)
-        assert said == "refused:busy-kill,no-cpu-cgroup\n"
-        assert policy(main) == (os.SCHED_OTHER, False)
+    with start_sleeper() as main:
+        output = run_guard_functions(PRIORITY, shell, how, main, main)
+        assert output == "refused:busy-kill,no-cpu-cgroup\n"
+        assert get_policy(main) == (os.SCHED_OTHER, False)
 
 
 @pytest.mark.parametrize("shell", SHELLS, ids=" ".join)
 @pytest.mark.parametrize(
-    ("before", "why"),
+    ("before", "reason"),
     [("command() { return 1; }", "no-chrt"), ("chrt() { return 1; }; LIMIT=''", "fifo-eperm")],
 )
-def test_a_refusal_is_a_fact(shell: tuple[str, ...], before: str, why: str) -> None:
-    words = PRIORITY.replace("\npriority\n", f"\n{before}\npriority\n")
-    with sleeping() as main:
-        said = functions(words, shell, "cgroup.kill", main, main)
-    assert said == f"refused:{why},no-cpu-cgroup\n"
+def test_priority_refusal_is_reported(shell: tuple[str, ...], before: str, reason: str) -> None:
+    script = PRIORITY.replace("\npriority\n", f"\n{before}\npriority\n")
+    with start_sleeper() as main:
+        output = run_guard_functions(script, shell, "cgroup.kill", main, main)
+    assert output == f"refused:{reason},no-cpu-cgroup\n"
 
 
 @pytest.mark.parametrize("shell", SHELLS, ids=" ".join)
-@pytest.mark.parametrize(("depth", "kept"), [(0, 0), (1, 1), (2, 1), (3, 2)])
-def test_the_session_is_protected_and_the_listener_left_alone(
-    tmp_path: Path, shell: tuple[str, ...], depth: int, kept: int
+@pytest.mark.parametrize(("depth", "protected_count"), [(0, 0), (1, 1), (2, 1), (3, 2)])
+def test_sshd_session_is_protected_but_not_listener(
+    tmp_path: Path, shell: tuple[str, ...], depth: int, protected_count: int
 ) -> None:
     """Processes called sshd above a shell: the outermost is the listener, if there is one more."""
-    sshd, words = tmp_path / "sshd", tmp_path / "words"
+    sshd, script_path = tmp_path / "sshd", tmp_path / "words"
     shutil.copy("/bin/dash", sshd)
-    body, _, _ = script_text("/nowhere").rpartition("case $0 in")
-    words.write_text(f'{body}\nwhoami; sshd_parents; for s in $SSHDS; do echo "${{s%%:*}}"; done\n')
-    script = f"{' '.join(shell)} {words}; :"
+    body, _, _ = build_guard_script("/nowhere").rpartition("case $0 in")
+    script_path.write_text(f'{body}\nwhoami; sshd_parents; for s in $SSHDS; do echo "${{s%%:*}}"; done\n')
+    script = f"{' '.join(shell)} {script_path}; :"
     for level in range(depth):
         file = tmp_path / f"level{level}"
         file.write_text(f"echo level $$\n{script}\n")
@@ -166,32 +166,32 @@ def test_the_session_is_protected_and_the_listener_left_alone(
     lines = done.stdout.splitlines()
     levels = [line.split()[1] for line in lines if line.startswith("level ")]
     assert len(levels) == depth
-    assert [line for line in lines if line.isdigit()] == levels[::-1][:kept]
+    assert [line for line in lines if line.isdigit()] == levels[::-1][:protected_count]
 
 
 @pytest.mark.ssh
 @needs_v1
-def test_the_session_that_carries_the_channel_is_protected_too(state: Path, shell: Shell, tmp_path: Path) -> None:
+def test_real_sshd_session_gets_cpu_weight(state: Path, shell: GuardShell, tmp_path: Path) -> None:
     with running_sshd(tmp_path / "sshd") as sshd:
         remote = connect(sshd.host(Transport.PARAMIKO))
-        channel = remote.open_channel(guard_argv(shell, state_dir=str(state)), deadline_s=20)
+        channel = remote.open_channel(build_guard_command(shell, state_dir=str(state)), deadline_s=20)
         assert not isinstance(channel, Unreachable | TimedOut)
-        channel.send(f"1 arm {fresh_run()} 40 30")
+        channel.send(f"1 arm {new_run_id()} 40 30")
         answer = next_line(channel, "1 ")
-        assert fact(answer, "sched") == "weight"
-        assert fact(answer, "sshd") in ("ok", "refused")
+        assert get_fact(answer, "sched") == "weight"
+        assert get_fact(answer, "sshd") in ("ok", "refused")
         inside = (WEIGHT / "cgroup.procs").read_text().split()
-        sessions = [pid for pid in inside if comm(pid).startswith("sshd")]
+        sessions = [pid for pid in inside if read_comm(pid).startswith("sshd")]
         assert len(sessions) == 1
         channel.send("2 quit")
         next_line(channel, "2 ok quit")
         assert eventually(lambda: not WEIGHT.exists(), within_s=8)
-        assert comm(sessions[0]).startswith("sshd")
+        assert read_comm(sessions[0]).startswith("sshd")
         channel.close()
         remote.close()
 
 
-def comm(pid: str) -> str:
+def read_comm(pid: str) -> str:
     return Path(f"/proc/{pid}/comm").read_text()
 
 

@@ -6,7 +6,7 @@ import pytest
 
 from tests.paths import ROOT
 
-_ASKED = """
+_PULSE_AGE_SCRIPT = """
 . "$0"
 NOW=4173010 FIRST=$1 THEN=$2
 line() { LINE=$FIRST FIRST=$THEN; }
@@ -25,6 +25,6 @@ echo $((NOW - LINE))
         ("4172960 .", "4172960 .", 50),
     ],
 )
-def test_only_a_pulse_that_stands_still_is_old(first: str, then: str, age_cs: int) -> None:
-    argv = ("sh", "-c", _ASKED, str(ROOT / "stressor/guard/worker.sh"), first, then)
+def test_pulse_is_old_only_if_read_twice(first: str, then: str, age_cs: int) -> None:
+    argv = ("sh", "-c", _PULSE_AGE_SCRIPT, str(ROOT / "stressor/guard/worker.sh"), first, then)
     assert int(subprocess.check_output(argv, timeout=10)) == age_cs

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.guard.test_reading import SHELLS, functions
+from tests.guard.test_reading import SHELLS, run_guard_functions
 
 pytestmark = pytest.mark.slow
 
@@ -28,7 +28,7 @@ DIR=$1
         (30, 70, "CLEAN", 900, 1200),
     ],
 )
-def test_what_still_lives_is_said_at_250_ms_and_at_1_s(
+def test_survivors_are_reported_at_250_ms_and_1_s(
     shell: tuple[str, ...],
     tmp_path: Path,
     began: int,
@@ -38,34 +38,34 @@ def test_what_still_lives_is_said_at_250_ms_and_at_1_s(
     most_ms: int,
 ) -> None:
     """`began` and `dies` are the centiseconds after the command at which the scan starts and the load exits."""
-    said = functions(f"{CLOCK}\nDIES={dies}; job kill 0", shell, str(tmp_path), str(began))
-    facts = dict(word.split("=") for word in said.splitlines()[-2].split()[1:])
+    output = run_guard_functions(f"{CLOCK}\nDIES={dies}; job kill 0", shell, str(tmp_path), str(began))
+    facts = dict(arg.split("=") for arg in output.splitlines()[-2].split()[1:])
     assert facts["state"] == state
     assert least_ms <= int(facts["took_ms"]) <= most_ms
 
 
 @pytest.mark.parametrize("shell", SHELLS, ids=" ".join)
 @pytest.mark.parametrize(
-    ("now", "then"),
+    ("now", "expected"),
     [(30, ["order kill 9 0", "REPORT_AT="]), (110, ["REPORT_AT=500"]), (560, ["REPORT_AT="])],
 )
-def test_after_the_first_word_the_kill_goes_on_at_once(
-    shell: tuple[str, ...], tmp_path: Path, now: int, then: list[str]
+def test_kill_continues_immediately_after_first_report(
+    shell: tuple[str, ...], tmp_path: Path, now: int, expected: list[str]
 ) -> None:
     """Otherwise load that dies at 300 ms would be proven dead only a second later."""
     (tmp_path / "answer.1").write_text("proof state=SURVIVORS stopped=0\nend 1\n")
-    words = (
+    script = (
         f"order() {{ echo order $*; }}; DIR=$1 QUEUE=1:kill:9:0:0 NOW={now} TRIPPED=x KILLED_AT=0; "
         "answered 1; echo REPORT_AT=$REPORT_AT"
     )
-    assert functions(words, shell, str(tmp_path)).splitlines()[1:] == then
+    assert run_guard_functions(script, shell, str(tmp_path)).splitlines()[1:] == expected
 
 
 @pytest.mark.parametrize("shell", SHELLS, ids=" ".join)
-def test_answers_that_cannot_be_written_make_no_busy_loop(shell: tuple[str, ...], tmp_path: Path) -> None:
-    words = (
+def test_unwritable_results_cause_no_busy_loop(shell: tuple[str, ...], tmp_path: Path) -> None:
+    script = (
         "order() { JOBS=$((JOBS + 1)) QUEUE=$JOBS:$1:$2:$3:$NOW; }; "
         "DIR=$1/none JOBS=0 TRIPPED=x NOW=0; "
         "order kill 9 0; NOW=30; answered 1; answered 2; answered 3; echo $JOBS $REPORT_AT"
     )
-    assert functions(words, shell, str(tmp_path)).splitlines()[2:] == ["2 100"]
+    assert run_guard_functions(script, shell, str(tmp_path)).splitlines()[2:] == ["2 100"]

@@ -7,12 +7,12 @@ from pathlib import Path
 
 import pytest
 
-from stressor.guard.script import Shell
+from stressor.guard.script import GuardShell
 from stressor.model import HostState
-from tests.guard.client import cold_kill, guard
-from tests.guard.disks import small_disk
-from tests.guard.test_reading import SHELLS, functions
-from tests.guard.trees import FREEZER, cgroup, eventually, fresh_run, state_of, tree
+from tests.guard.client import run_one_shot_kill, start_guard
+from tests.guard.disks import mount_small_disk
+from tests.guard.test_reading import SHELLS, run_guard_functions
+from tests.guard.trees import FREEZER, eventually, new_run_id, read_process_state, start_process_tree, temporary_cgroup
 
 pytestmark = pytest.mark.slow
 
@@ -23,11 +23,11 @@ OUTSTANDING_S = 64
 
 
 @contextmanager
-def throttled(mount: Path) -> Iterator[tuple[Path, Path]]:
+def throttle_writes(mount: Path) -> Iterator[tuple[Path, Path]]:
     """A blkio cgroup that writes slowly to the disk below `mount`, and the file that says so."""
     device = os.stat(mount).st_dev
     name = f"{os.major(device)}:{os.minor(device)}"
-    with cgroup(BLKIO) as limited:
+    with temporary_cgroup(BLKIO) as limited:
         limit = limited / "blkio.throttle.write_bps_device"
         limit.write_text(f"{name} {LIMIT_BPS}")
         try:
@@ -38,25 +38,25 @@ def throttled(mount: Path) -> Iterator[tuple[Path, Path]]:
 
 @pytest.mark.parametrize("by_guard", [True, False], ids=["guard", "cold"])
 @pytest.mark.serial
-def test_load_behind_an_io_limit_dies_at_once(state: Path, shell: Shell, by_guard: bool) -> None:
-    run, size = fresh_run(), LIMIT_BPS * OUTSTANDING_S
+def test_load_behind_an_io_limit_dies_at_once(state: Path, shell: GuardShell, by_guard: bool) -> None:
+    run, size = new_run_id(), LIMIT_BPS * OUTSTANDING_S
     with (
-        small_disk() as (mount, _),
-        throttled(mount) as (limited, limit),
-        cgroup(FREEZER) as frozen,
+        mount_small_disk() as (mount, _),
+        throttle_writes(mount) as (limited, limit),
+        temporary_cgroup(FREEZER) as frozen,
     ):
         script = f"exec dd if=/dev/zero of={mount}/load bs={size} count=1 oflag=direct 2>/dev/null"
-        with tree(env_run=run, volume_run=run, cgroups=[limited, frozen], script=script) as load:
-            assert eventually(lambda: "D" in [state_of(pid) for pid in load.pids])
+        with start_process_tree(env_run=run, volume_run=run, cgroups=[limited, frozen], script=script) as load:
+            assert eventually(lambda: "D" in [read_process_state(pid) for pid in load.pids])
             if by_guard:
-                with guard(state, shell) as client:
+                with start_guard(state, shell) as client:
                     client.arm(run)
-                    client.ask("2 watch")
+                    client.request("2 watch")
                     client.wait_for("! watch 2 ")
                     proof = client.kill(3)
                     assert proof.state is HostState.STOPPED
             else:
-                code, lines, _ = cold_kill(state, run, shell)
+                code, lines, _ = run_one_shot_kill(state, run, shell)
                 assert (code, "state=STOPPED" in lines[-1]) == (0, True)
             assert load.pids == []
             assert limit.read_text() == ""
@@ -74,8 +74,8 @@ def test_every_limit_of_io_max_is_lifted(shell: tuple[str, ...], tmp_path: Path)
     for name in ("pod", "pod/container"):
         (tmp_path / name).mkdir()
         (tmp_path / name / "io.max").write_text(IO_MAX)
-    words = 'put() { printf "%s %s\\n" "${1#"$BASE"/}" "$2"; }; BASE=$1; lift_v2 "$1/pod" "$1/none" "$1/pod/container"'
+    script = 'put() { printf "%s %s\\n" "${1#"$BASE"/}" "$2"; }; BASE=$1; lift_v2 "$1/pod" "$1/none" "$1/pod/container"'
     free = "rbps=max wbps=max riops=max wiops=max"
-    assert functions(words, shell, str(tmp_path)).splitlines() == [
+    assert run_guard_functions(script, shell, str(tmp_path)).splitlines() == [
         f"{name}/io.max {device} {free}" for name in ("pod", "pod/container") for device in ("8:0", "259:3")
     ]

@@ -7,46 +7,46 @@ from pathlib import Path
 
 import pytest
 
-from stressor.guard.script import Shell
-from tests.guard.client import at_once, guard
-from tests.guard.test_trip_limits import etcd
-from tests.guard.test_trips import no_forks
-from tests.guard.trees import PIDS, alive, cgroup, eventually, fresh_run, tree
+from stressor.guard.script import GuardShell
+from tests.guard.client import for_all_shells, start_guard
+from tests.guard.test_trip_limits import serve_etcd_metrics
+from tests.guard.test_trips import forbid_forks
+from tests.guard.trees import PIDS, eventually, is_alive, new_run_id, start_process_tree, temporary_cgroup
 
 pytestmark = pytest.mark.slow
 
 HARDENED = 'export TMOUT=1 BASH_ENV=$0 ENV=$0; readonly TMOUT; exec "$@"'
 
 
-@at_once()
-def test_a_login_that_exports_tmout_read_only_is_no_end_of_the_channel(state: Path, shell: Shell) -> None:
+@for_all_shells()
+def test_readonly_tmout_does_not_close_channel(state: Path, shell: GuardShell) -> None:
     """bash's read would treat TMOUT as a timeout and report EOF. The readonly flag does not survive exec."""
     profile = state / "profile"
     state.mkdir(parents=True)
     profile.write_text("readonly TMOUT=1\nexport TMOUT\n")
     login = ("bash", "-c", HARDENED, str(profile))
-    with guard(state, shell, login=login) as client:
-        client.arm(fresh_run())
+    with start_guard(state, shell, login=login) as client:
+        client.arm(new_run_id())
         time.sleep(2.5)
-        assert client.ask("2 beat") == "2 ok beat"
+        assert client.request("2 beat") == "2 ok beat"
 
 
-def test_what_a_dead_guard_left_does_not_touch_the_next_run(state: Path, shell: Shell) -> None:
+def test_dead_guards_worker_does_not_affect_next_run(state: Path, shell: GuardShell) -> None:
     """Its worker goes on alone, for its own load, while the next guard is armed on the host."""
-    old_run, new_run = fresh_run(), fresh_run()
-    with guard(state, shell) as old, tree(env_run=old_run, count=1) as old_load:
+    old_run, new_run = new_run_id(), new_run_id()
+    with start_guard(state, shell) as old, start_process_tree(env_run=old_run, count=1) as old_load:
         old.arm(old_run)
         main = int((state / old_run / "guard.pid").read_text().split()[0])
         worker = int(Path(f"/proc/{main}/task/{main}/children").read_text().split()[0])
         os.kill(main, signal.SIGKILL)
-        with guard(state, shell) as new, tree(env_run=new_run, count=1) as new_load:
+        with start_guard(state, shell) as new, start_process_tree(env_run=new_run, count=1) as new_load:
             new.arm(new_run)
             assert eventually(lambda: old_load.pids == [], within_s=15)
-            assert alive(worker)
+            assert is_alive(worker)
             assert len(new_load.pids) > 0
             assert (state / old_run / "tombstone").read_text() == "watcher\n"
             assert not (state / new_run / "tombstone").exists()
-            assert new.ask("2 beat") == "2 ok beat"
+            assert new.request("2 beat") == "2 ok beat"
 
 
 SLOW = """
@@ -56,22 +56,26 @@ os.execvp(words[0], words)
 """
 
 
-@at_once()
-def test_a_host_may_take_its_time_to_arm(state: Path, shell: Shell) -> None:
+@for_all_shells()
+def test_slow_arming_does_not_trip(state: Path, shell: GuardShell) -> None:
     """The worker is already running, and must not mistake a slow main for a hung one."""
-    with guard(state, shell, login=("python3", "-c", SLOW)) as client:
-        client.ask(f"1 arm {fresh_run()} 40 30", within_s=20)
-        assert client.said[-1].startswith("1 ok arm ")
+    with start_guard(state, shell, login=("python3", "-c", SLOW)) as client:
+        client.request(f"1 arm {new_run_id()} 40 30", within_s=20)
+        assert client.lines[-1].startswith("1 ok arm ")
         time.sleep(1.5)
-        assert client.ask("2 beat") == "2 ok beat"
+        assert client.request("2 beat") == "2 ok beat"
 
 
-@at_once(Shell.BUSYBOX, Shell.BASH)
+@for_all_shells(GuardShell.BUSYBOX, GuardShell.BASH)
 @pytest.mark.ci
-def test_i4_a_promised_reader_that_can_no_longer_fork_trips(state: Path, shell: Shell) -> None:
+def test_i4_etcd_reader_that_cannot_fork_trips(state: Path, shell: GuardShell) -> None:
     """Under dash, the tickers would trip first."""
-    with cgroup(PIDS) as group, etcd() as server, guard(state, shell, into=group) as client:
+    with (
+        temporary_cgroup(PIDS) as group,
+        serve_etcd_metrics() as server,
+        start_guard(state, shell, into=group) as client,
+    ):
         limit = f"etcd_fsync=0.512:4:{server.url}"
-        client.ask(f"1 arm {fresh_run()} 60 50 me {limit}", within_s=15)
-        with no_forks(group):
+        client.request(f"1 arm {new_run_id()} 60 50 me {limit}", within_s=15)
+        with forbid_forks(group):
             assert client.wait_for("! tripped ", within_s=20) == "! tripped etcd_silent"

@@ -3,16 +3,16 @@
 import pytest
 
 from stressor.core.trips import described
-from stressor.guard.limits import limit_words
-from stressor.guard.protocol import Tripped, parse
+from stressor.guard.limits import format_limit_args
+from stressor.guard.protocol import Tripped, parse_guard_line
 from stressor.model import TRIP_LIMITS, Trip, TripLimit
 
 URL = "http://127.0.0.1:2381/metrics"
 
 
-def test_each_limit_has_its_word() -> None:
+def test_limits_are_formatted_as_arm_arguments() -> None:
     fsync = TripLimit(Trip.ETCD_FSYNC, 0.5, 10.0)
-    assert limit_words((*TRIP_LIMITS[:-1], fsync), URL) == (
+    assert format_limit_args((*TRIP_LIMITS[:-1], fsync), URL) == (
         "psi_io_full=95:30",
         "psi_memory_full=60:30",
         "flush=500:5",
@@ -21,18 +21,18 @@ def test_each_limit_has_its_word() -> None:
 
 
 @pytest.mark.parametrize(("above", "url"), [(0.5, None), (0.5, "https://x:1/"), (9.0, URL)])
-def test_no_word_for_what_no_guard_could_read(above: float, url: str | None) -> None:
-    assert limit_words((TripLimit(Trip.ETCD_FSYNC, above, 10.0),), url) == ()
+def test_unusable_etcd_limit_is_omitted(above: float, url: str | None) -> None:
+    assert format_limit_args((TripLimit(Trip.ETCD_FSYNC, above, 10.0),), url) == ()
 
 
 @pytest.mark.parametrize(("above", "bound"), [(0.512, "0.512"), (2.5, "4.096"), (0.0005, "0.001")])
-def test_an_fsync_is_judged_at_a_bucket_that_is_certainly_slow(above: float, bound: str) -> None:
-    (word,) = limit_words((TripLimit(Trip.ETCD_FSYNC, above, 10.0),), URL)
-    assert word.startswith(f"etcd_fsync={bound}:10:")
+def test_fsync_limit_is_rounded_up_to_bucket(above: float, bound: str) -> None:
+    (arg,) = format_limit_args((TripLimit(Trip.ETCD_FSYNC, above, 10.0),), URL)
+    assert arg.startswith(f"etcd_fsync={bound}:10:")
 
 
 @pytest.mark.parametrize(
-    ("reason", "words"),
+    ("reason", "expected"),
     [
         ("psi_io_full:97", "all tasks waited for I/O for 97 % of the time"),
         ("psi_io_full:unread", "became unreadable"),
@@ -42,12 +42,12 @@ def test_an_fsync_is_judged_at_a_bucket_that_is_certainly_slow(above: float, bou
         ("beat", "heartbeat timed out"),
     ],
 )
-def test_a_reason_says_what_it_means(reason: str, words: str) -> None:
-    assert parse(f"! tripped {reason}") == Tripped(reason)
+def test_known_reason_is_explained(reason: str, expected: str) -> None:
+    assert parse_guard_line(f"! tripped {reason}") == Tripped(reason)
     assert described(reason).startswith(f"{reason} (")
-    assert words in described(reason)
+    assert expected in described(reason)
 
 
 @pytest.mark.parametrize("reason", ["", "flush", "flush:1", "psi_io_full:1:2", "{}:{}", "odd"])
-def test_a_reason_that_is_not_known_stands_for_itself(reason: str) -> None:
+def test_unknown_reason_is_returned_unchanged(reason: str) -> None:
     assert described(reason) == reason

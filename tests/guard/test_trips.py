@@ -9,20 +9,20 @@ from pathlib import Path
 
 import pytest
 
-from stressor.guard.protocol import GuardSample, LateComers, ProofLine, parse
-from stressor.guard.script import Shell
+from stressor.guard.protocol import GuardSample, LateLoadKilled, ProofLine, parse_guard_line
+from stressor.guard.script import GuardShell
 from stressor.model import PROVEN, HostState
-from tests.guard.client import GuardClient, at_once, cold_kill, guard
+from tests.guard.client import GuardClient, for_all_shells, run_one_shot_kill, start_guard
 from tests.guard.trees import (
     FREEZER,
     PIDS,
-    alive,
-    cgroup,
-    cmdline,
-    end,
     eventually,
-    fresh_run,
-    tree,
+    is_alive,
+    kill_pid,
+    new_run_id,
+    read_cmdline,
+    start_process_tree,
+    temporary_cgroup,
 )
 
 pytestmark = pytest.mark.slow
@@ -41,180 +41,180 @@ pytestmark = pytest.mark.slow
         ("1 $(reboot)", "1 err __reboot_ not-armed"),
     ],
 )
-def test_misuse_is_refused_in_words(state: Path, order: str, answer: str) -> None:
-    with guard(state, Shell.AUTO) as client:
+def test_invalid_command_is_refused(state: Path, order: str, answer: str) -> None:
+    with start_guard(state, GuardShell.AUTO) as client:
         client.send("Welcome to this host!")
-        assert client.ask(order) == answer
+        assert client.request(order) == answer
 
 
-@at_once()
-def test_arming_says_the_facts_and_leaves_the_way_back(state: Path, shell: Shell) -> None:
-    run = fresh_run()
-    with guard(state, shell) as client:
-        facts = dict(word.split("=", 1) for word in client.arm(run).split()[3:])
+@for_all_shells()
+def test_arm_reports_facts_and_installs_kill_script(state: Path, shell: GuardShell) -> None:
+    run = new_run_id()
+    with start_guard(state, shell) as client:
+        facts = dict(arg.split("=", 1) for arg in client.arm(run).split()[3:])
         names = {"cgroup", "kill", "shell", "deadman", "timer", "oom", "boot", "sched", "sshd"}
         assert set(facts) == names
         assert facts["shell"] == shell
-        assert facts["deadman"] == ("watcher" if shell is Shell.DASH else "read-t")
+        assert facts["deadman"] == ("watcher" if shell is GuardShell.DASH else "read-t")
         pid, start = (state / run / "guard.pid").read_text().split()
         assert Path(f"/proc/{pid}/stat").read_text().rpartition(") ")[2].split()[19] == start
         assert (state / run / "kill.sh").stat().st_mode & 0o777 == 0o700
-        sample = parse(client.ask("2 sample"))
+        sample = parse_guard_line(client.request("2 sample"))
         assert isinstance(sample, GuardSample)
         assert sample.cpu_some_us is not None
-        assert client.ask("3 nonsense") == "3 err nonsense usage"
-        assert client.ask("4 quit") == "4 ok quit"
+        assert client.request("3 nonsense") == "3 err nonsense usage"
+        assert client.request("4 quit") == "4 ok quit"
         assert client.process.wait(timeout=5) == 0
         assert not (state / run).exists()
-        assert eventually(lambda: client.children() == [], within_s=3)
+        assert eventually(lambda: client.list_pids() == [], within_s=3)
 
 
-def test_one_guard_a_host_and_a_dead_one_does_not_block(state: Path, shell: Shell) -> None:
-    run, other = fresh_run(), fresh_run()
-    with guard(state, shell) as first:
-        first.arm(run, who="ann@ops$1:7")
-        with guard(state, shell) as second:
-            assert second.ask(f"1 arm {other} 20 5") == f"1 err arm held {run} ann@ops_1:7"
-            assert second.ask(f"2 arm {run} 20 5 bob") == f"2 err arm held {run} ann@ops_1:7"
+def test_second_guard_is_refused_unless_first_is_dead(state: Path, shell: GuardShell) -> None:
+    run, other = new_run_id(), new_run_id()
+    with start_guard(state, shell) as first:
+        first.arm(run, holder="ann@ops$1:7")
+        with start_guard(state, shell) as second:
+            assert second.request(f"1 arm {other} 20 5") == f"1 err arm held {run} ann@ops_1:7"
+            assert second.request(f"2 arm {run} 20 5 bob") == f"2 err arm held {run} ann@ops_1:7"
             assert not (state / other).exists()
-        assert first.ask("2 beat") == "2 ok beat"
-    with guard(state, shell) as third:
+        assert first.request("2 beat") == "2 ok beat"
+    with start_guard(state, shell) as third:
         third.arm(run)
-    with guard(state, shell) as fourth:
+    with start_guard(state, shell) as fourth:
         fourth.arm(other)
 
 
 @contextmanager
-def armed_load(
-    state: Path, shell: Shell, *, left_s: float = 40, beat_s: float = 30
+def arm_with_load(
+    state: Path, shell: GuardShell, *, left_s: float = 40, beat_s: float = 30
 ) -> Iterator[tuple[GuardClient, str, list[int]]]:
     """Yield an armed guard that has seen marked load, the run ID and the load's PIDs."""
-    run = fresh_run()
+    run = new_run_id()
     with (
-        cgroup(FREEZER) as group,
-        tree(env_run=run, volume_run=run, cgroups=[group]) as load,
-        guard(state, shell) as client,
+        temporary_cgroup(FREEZER) as group,
+        start_process_tree(env_run=run, volume_run=run, cgroups=[group]) as load,
+        start_guard(state, shell) as client,
     ):
         client.arm(run, left_s=left_s, beat_s=beat_s)
-        client.ask("2 watch")
+        client.request("2 watch")
         client.wait_for("! watch 2 processes=8")
         yield client, run, load.pids
 
 
-def dead(pids: list[int]) -> bool:
-    return not any(alive(pid) for pid in pids)
+def are_dead(pids: list[int]) -> bool:
+    return not any(is_alive(pid) for pid in pids)
 
 
 @pytest.mark.ci
-def test_i2_the_deadline_kills_whatever_beats_complaint_21(state: Path, shell: Shell) -> None:
-    with armed_load(state, shell, left_s=2) as (client, _, pids):
+def test_i2_deadline_kills_despite_heartbeats_complaint_21(state: Path, shell: GuardShell) -> None:
+    with arm_with_load(state, shell, left_s=2) as (client, _, pids):
         for _ in range(3):
-            client.ask("3 beat")
+            client.request("3 beat")
         assert client.wait_for("! tripped ", within_s=5) == "! tripped deadline"
-        assert client.verdict(0).state is HostState.STOPPED
-        assert dead(pids)
-        assert client.ask("4 beat") == "4 err beat tripped deadline"
+        assert client.wait_for_verdict(0).state is HostState.STOPPED
+        assert are_dead(pids)
+        assert client.request("4 beat") == "4 err beat tripped deadline"
 
 
 @pytest.mark.serial
 @pytest.mark.ci
-def test_i2_lost_beats_kill_complaint_05(state: Path, shell: Shell) -> None:
-    with armed_load(state, shell, beat_s=1.5) as (client, run, pids):
+def test_i2_missing_heartbeats_kill_complaint_05(state: Path, shell: GuardShell) -> None:
+    with arm_with_load(state, shell, beat_s=1.5) as (client, run, pids):
         start = time.monotonic()
         assert client.wait_for("! tripped ", within_s=5) == "! tripped beat"
         assert time.monotonic() - start < 3
-        assert client.verdict(0).state is HostState.STOPPED
-        assert dead(pids)
+        assert client.wait_for_verdict(0).state is HostState.STOPPED
+        assert are_dead(pids)
         assert (state / run / "tombstone").read_text() == "beat\n"
         assert client.kill(9).state is HostState.CLEAN
-        assert client.ask("10 quit").startswith("10 ok quit late_s=")
+        assert client.request("10 quit").startswith("10 ok quit late_s=")
 
 
 @pytest.mark.ci
-def test_i2_the_end_of_the_channel_kills_complaint_42(state: Path, shell: Shell) -> None:
-    with armed_load(state, shell) as (client, run, pids):
+def test_i2_the_end_of_the_channel_kills_complaint_42(state: Path, shell: GuardShell) -> None:
+    with arm_with_load(state, shell) as (client, run, pids):
         client.hang_up()
-        assert eventually(lambda: dead(pids), within_s=2)
+        assert eventually(lambda: are_dead(pids), within_s=2)
         assert eventually((state / run / "tombstone").exists, within_s=2)
         assert (state / run / "tombstone").read_text() == "eof\n"
         assert client.process.poll() is None
 
 
-def test_complaint_15_late_comers_die_whoever_looks_for_them(state: Path) -> None:
+def test_complaint_15_late_load_is_killed_by_every_mechanism(state: Path) -> None:
     """Covers a guard after a kill, a guard without a channel, and the loop of a one-shot kill."""
-    run = fresh_run()
+    run = new_run_id()
     with (
-        armed_load(state / "killed", Shell.AUTO) as (told, told_run, _),
-        armed_load(state / "gone", Shell.BUSYBOX, left_s=9) as (gone, gone_run, _),
+        arm_with_load(state / "killed", GuardShell.AUTO) as (killed, killed_run, _),
+        arm_with_load(state / "gone", GuardShell.BUSYBOX, left_s=9) as (disconnected, disconnected_run, _),
     ):
-        told.kill(3)
-        gone.hang_up()
-        assert cold_kill(state / "cold", run, Shell.AUTO, left_s=15)[0] == 0
+        killed.kill(3)
+        disconnected.hang_up()
+        assert run_one_shot_kill(state / "cold", run, GuardShell.AUTO, left_s=15)[0] == 0
         with (
-            tree(env_run=told_run) as late,
-            tree(env_run=gone_run) as late_for_gone,
-            tree(env_run=run) as late_for_loop,
+            start_process_tree(env_run=killed_run) as late,
+            start_process_tree(env_run=disconnected_run) as late_for_gone,
+            start_process_tree(env_run=run) as late_for_loop,
         ):
-            message = parse(told.wait_for("! late n="))
-            assert isinstance(message, LateComers)
+            message = parse_guard_line(killed.wait_for("! late n="))
+            assert isinstance(message, LateLoadKilled)
             assert message.processes >= 1
             assert eventually(lambda: late.pids == [], within_s=2)
             assert eventually(lambda: late_for_gone.pids == [], within_s=9)
             assert eventually(lambda: late_for_loop.pids == [], within_s=9)
-        end(int((state / "cold" / run / "late.pid").read_text().split()[0]))
-        gone.process.wait(timeout=14)
-        assert eventually(lambda: gone.children() == [], within_s=3)
+        kill_pid(int((state / "cold" / run / "late.pid").read_text().split()[0]))
+        disconnected.process.wait(timeout=14)
+        assert eventually(lambda: disconnected.list_pids() == [], within_s=3)
 
 
 @pytest.mark.ci
-def test_i3_a_tombstone_from_elsewhere_trips(state: Path, shell: Shell) -> None:
-    with armed_load(state, shell) as (client, run, pids):
-        code, _, _ = cold_kill(state, run, shell)
+def test_i3_tombstone_from_other_kill_trips(state: Path, shell: GuardShell) -> None:
+    with arm_with_load(state, shell) as (client, run, pids):
+        code, _, _ = run_one_shot_kill(state, run, shell)
         assert code == 0
         assert client.wait_for("! tripped ", within_s=2) == "! tripped tombstone"
-        assert client.verdict(0).state in PROVEN
-        assert dead(pids)
+        assert client.wait_for_verdict(0).state in PROVEN
+        assert are_dead(pids)
 
 
-def helpers(run: str, state: Path) -> tuple[int, list[int]]:
+def list_guard_processes(run: str, state: Path) -> tuple[int, list[int]]:
     """Return main's PID and those of its helper shells."""
     main = int((state / run / "guard.pid").read_text().split()[0])
     others = Path(f"/proc/{main}/task/{main}/children").read_text().split()
-    return main, [int(pid) for pid in others if "stressor-guard" in cmdline(int(pid))]
+    return main, [int(pid) for pid in others if "stressor-guard" in read_cmdline(int(pid))]
 
 
-@pytest.mark.parametrize("shell", [Shell.DASH, Shell.BUSYBOX])
+@pytest.mark.parametrize("shell", [GuardShell.DASH, GuardShell.BUSYBOX])
 @pytest.mark.ci
-def test_i2_a_helper_that_dies_is_a_trip(state: Path, shell: Shell) -> None:
+def test_i2_death_of_any_helper_trips(state: Path, shell: GuardShell) -> None:
     """Kills the worker, each ticker and the reader, in five concurrent guards."""
     with ExitStack() as stack:
-        armed = [stack.enter_context(armed_load(state / str(which), shell)) for which in range(5)]
+        armed = [stack.enter_context(arm_with_load(state / str(which), shell)) for which in range(5)]
         for which, (_, run, _) in enumerate(armed):
-            _, others = helpers(run, state / str(which))
+            _, others = list_guard_processes(run, state / str(which))
             assert len(others) == 5
             os.kill(others[which], signal.SIGKILL)
         for client, _, pids in armed:
             tripped = client.wait_for("! tripped ")
             assert tripped in ("! tripped watcher", "! tripped eof")
-            assert client.verdict(0).state is HostState.STOPPED
-            assert dead(pids)
+            assert client.wait_for_verdict(0).state is HostState.STOPPED
+            assert are_dead(pids)
 
 
 @pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGTERM], ids=str)
-@at_once()
+@for_all_shells()
 @pytest.mark.ci
-def test_i2_load_dies_without_main(state: Path, shell: Shell, number: signal.Signals) -> None:
-    with armed_load(state, shell) as (_, run, pids):
-        main, _ = helpers(run, state)
+def test_i2_load_dies_without_main(state: Path, shell: GuardShell, number: signal.Signals) -> None:
+    with arm_with_load(state, shell) as (_, run, pids):
+        main, _ = list_guard_processes(run, state)
         os.kill(main, number)
-        assert eventually(lambda: dead(pids), within_s=8)
+        assert eventually(lambda: are_dead(pids), within_s=8)
         assert eventually((state / run / "tombstone").exists)  # the kill goes first
 
 
-@pytest.mark.parametrize("shell", [Shell.BUSYBOX])
-def test_a_frozen_client_does_not_keep_the_load_alive(state: Path, shell: Shell) -> None:
+@pytest.mark.parametrize("shell", [GuardShell.BUSYBOX])
+def test_a_frozen_client_does_not_keep_the_load_alive(state: Path, shell: GuardShell) -> None:
     """The client stops reading, so main blocks on a full pipe and cannot check its timeouts."""
-    with armed_load(state, shell, beat_s=5) as (client, _, pids):
+    with arm_with_load(state, shell, beat_s=5) as (client, _, pids):
         assert client.process.stdin is not None
         os.set_blocking(client.process.stdin.fileno(), False)
         for _ in range(40):
@@ -223,11 +223,11 @@ def test_a_frozen_client_does_not_keep_the_load_alive(state: Path, shell: Shell)
                 client.process.stdin.flush()
             except BlockingIOError:
                 break
-        assert eventually(lambda: dead(pids), within_s=15)
+        assert eventually(lambda: are_dead(pids), within_s=15)
 
 
 @contextmanager
-def no_forks(group: Path) -> Iterator[None]:
+def forbid_forks(group: Path) -> Iterator[None]:
     (group / "pids.max").write_text("1")
     try:
         yield
@@ -236,19 +236,19 @@ def no_forks(group: Path) -> Iterator[None]:
 
 
 @pytest.mark.ci
-def test_i2_a_host_that_cannot_fork_still_kills_what_is_known_complaint_30(state: Path, shell: Shell) -> None:
-    run = fresh_run()
+def test_i2_a_host_that_cannot_fork_still_kills_what_is_known_complaint_30(state: Path, shell: GuardShell) -> None:
+    run = new_run_id()
     with (
-        cgroup(PIDS) as group,
-        cgroup(FREEZER) as frozen,
-        tree(env_run=run, volume_run=run, cgroups=[frozen]) as load,
-        guard(state, shell, into=group) as client,
+        temporary_cgroup(PIDS) as group,
+        temporary_cgroup(FREEZER) as frozen,
+        start_process_tree(env_run=run, volume_run=run, cgroups=[frozen]) as load,
+        start_guard(state, shell, into=group) as client,
     ):
         client.arm(run)
-        client.ask("2 watch")
+        client.request("2 watch")
         client.wait_for("! watch 2 processes=8")
-        with no_forks(group):
-            if shell is Shell.DASH:  # its tickers need forks: that alone is a trip
+        with forbid_forks(group):
+            if shell is GuardShell.DASH:  # its tickers need forks: that alone is a trip
                 client.wait_for("! tripped watcher", within_s=4)
             else:
                 client.send("3 kill test")
@@ -256,34 +256,38 @@ def test_i2_a_host_that_cannot_fork_still_kills_what_is_known_complaint_30(state
             # The `abort-latency` experiment measures how soon. This test may itself be starved of
             # CPU, and would see it late.
             assert eventually(lambda: load.pids == [])
-            proof = parse(client.wait_for("! proof ", within_s=9))
+            proof = parse_guard_line(client.wait_for("! proof ", within_s=9))
             assert isinstance(proof, ProofLine)
             assert proof.state in (HostState.STOPPED, HostState.UNVERIFIED)
             if proof.state is HostState.STOPPED:
                 assert proof.detail.startswith("builtin")
 
 
-def test_a_host_that_cannot_fork_is_scanned_without(state: Path, shell: Shell) -> None:
-    run = fresh_run()
-    with cgroup(PIDS) as group, tree(env_run=run, volume_run=run) as load, tree() as other:
-        with guard(state, shell, into=group) as client:
+def test_scan_works_without_forks(state: Path, shell: GuardShell) -> None:
+    run = new_run_id()
+    with (
+        temporary_cgroup(PIDS) as group,
+        start_process_tree(env_run=run, volume_run=run) as load,
+        start_process_tree() as other,
+    ):
+        with start_guard(state, shell, into=group) as client:
             client.arm(run)
-            with no_forks(group):
-                if shell is not Shell.DASH:
+            with forbid_forks(group):
+                if shell is not GuardShell.DASH:
                     client.send("3 kill test")
                 assert eventually(lambda: load.pids == [], within_s=6)
         assert len(other.pids) == 8
 
 
 @pytest.mark.serial
-def test_i4_a_scan_that_hangs_is_unverified_and_does_not_stop_the_kill(state: Path, shell: Shell) -> None:
-    with armed_load(state, shell) as (client, run, pids):
-        _, others = helpers(run, state)
+def test_i4_a_scan_that_hangs_is_unverified_and_does_not_stop_the_kill(state: Path, shell: GuardShell) -> None:
+    with arm_with_load(state, shell) as (client, run, pids):
+        _, others = list_guard_processes(run, state)
         worker = others[0]  # the first that main starts
         os.kill(worker, signal.SIGSTOP)
-        assert client.ask("3 kill test") == "3 ok kill"
-        assert eventually(lambda: dead(pids), within_s=1)
-        proof = client.proof(3, within_s=4)
+        assert client.request("3 kill test") == "3 ok kill"
+        assert eventually(lambda: are_dead(pids), within_s=1)
+        proof = client.wait_for_proof(3, within_s=4)
         assert (proof.state, proof.detail) == (HostState.UNVERIFIED, "no-scan-answer")
         assert 2 <= proof.took_s < 3.2
-        assert client.proof(3).state in PROVEN  # a new worker took over for the 5 s report
+        assert client.wait_for_proof(3).state in PROVEN  # a new worker took over for the 5 s report

@@ -5,25 +5,25 @@ import uuid
 
 import pytest
 
-from stressor.guard.protocol import proof_of
-from stressor.guard.script import Shell, build_unseen_args, kill_argv, script_text
+from stressor.guard.protocol import parse_kill_output
+from stressor.guard.script import GuardShell, build_guard_script, build_kill_command, build_unseen_args
 from stressor.model import HostState
-from tests.guard.client import BOUND, cold_kill, guard
-from tests.guard.trees import FREEZER, cgroup, fresh_run, tree
+from tests.guard.client import TIME_LIMIT, run_one_shot_kill, start_guard
+from tests.guard.trees import FREEZER, new_run_id, start_process_tree, temporary_cgroup
 
 pytestmark = pytest.mark.slow
 
 
-def kill(state, run, shell, unseen=()):
-    return proof_of("host", cold_kill(state, run, shell, unseen=unseen)[1])
+def kill_run(state, run, shell, unseen=()):
+    return parse_kill_output("host", run_one_shot_kill(state, run, shell, unseen=unseen)[1])
 
 
 def kill_all_runs(state, shell):
     """In a PID namespace, because `all` would also kill the load of other tests."""
     unshare = ("unshare", "--pid", "--fork", "--kill-child", "--mount-proc")
-    argv = (*BOUND, *unshare, *kill_argv("all", "test", 0, shell=shell, state_dir=str(state)))
+    argv = (*TIME_LIMIT, *unshare, *build_kill_command("all", "test", 0, shell=shell, state_dir=str(state)))
     done = subprocess.run(argv, capture_output=True, text=True, timeout=30, check=False)
-    return proof_of("host", done.stdout.splitlines())
+    return parse_kill_output("host", done.stdout.splitlines())
 
 
 @pytest.mark.parametrize("driver", ["cgroupfs", "systemd"])
@@ -32,47 +32,47 @@ def test_i11_unmarked_pod_is_killed_by_uid_and_its_neighbour_is_not(state, shell
         slice_name = f"node-podman-kubepods-burstable-pod{uid.replace('-', '_')}.slice"
         return slice_name if driver == "systemd" else f"pod{uid}"
 
-    run, uid = fresh_run(), str(uuid.uuid4())
+    run, uid = new_run_id(), str(uuid.uuid4())
     with (
-        cgroup(FREEZER, name_cgroup(uid)) as ours,
-        cgroup(FREEZER, name_cgroup(str(uuid.uuid4()))) as theirs,
-        tree(cgroups=[theirs], count=1) as neighbour,
+        temporary_cgroup(FREEZER, name_cgroup(uid)) as ours,
+        temporary_cgroup(FREEZER, name_cgroup(str(uuid.uuid4()))) as theirs,
+        start_process_tree(cgroups=[theirs], count=1) as neighbour,
     ):
-        with tree(cgroups=[ours], count=1) as load:
-            assert kill(state, run, shell, build_unseen_args([uid], 0)).state is HostState.STOPPED
+        with start_process_tree(cgroups=[ours], count=1) as load:
+            assert kill_run(state, run, shell, build_unseen_args([uid], 0)).state is HostState.STOPPED
             assert load.pids == []
-        with tree(cgroups=[ours], count=1) as late:
-            assert kill(state, run, shell).state is HostState.STOPPED, "the host keeps the UID"
+        with start_process_tree(cgroups=[ours], count=1) as late:
+            assert kill_run(state, run, shell).state is HostState.STOPPED, "the host keeps the UID"
             assert late.pids == []
         assert len(neighbour.pids) == 4
 
 
 def test_i11_host_stays_unverified_for_later_kills_until_the_pods_deadline(state, shell):
-    run = fresh_run()
-    with guard(state, shell) as client:
+    run = new_run_id()
+    with start_guard(state, shell) as client:
         client.arm(run)
-        first = kill(state, run, shell, build_unseen_args([], 600.0))
-        client.ask("2 prove")
-        for proof in (first, client.proof(2), kill_all_runs(state, shell)):
+        first = kill_run(state, run, shell, build_unseen_args([], 600.0))
+        client.request("2 prove")
+        for proof in (first, client.wait_for_proof(2), kill_all_runs(state, shell)):
             assert proof.state is HostState.UNVERIFIED
             assert proof.detail.endswith(",unseen-load")
     assert (state / run / "proof").read_text() == "UNVERIFIED\n"
-    assert kill(state, run, shell, build_unseen_args([], 0.01)).state is HostState.CLEAN
+    assert kill_run(state, run, shell, build_unseen_args([], 0.01)).state is HostState.CLEAN
 
 
 def test_i11_invalid_uid_stops_no_kill_and_allows_no_proof(state):
-    run = fresh_run()
-    with tree(env_run=run, count=1) as load:
-        assert kill(state, run, Shell.BASH, ("pod=*",)).state is HostState.UNVERIFIED
+    run = new_run_id()
+    with start_process_tree(env_run=run, count=1) as load:
+        assert kill_run(state, run, GuardShell.BASH, ("pod=*",)).state is HostState.UNVERIFIED
         assert load.pids == []
 
 
 def test_i11_kill_from_a_file_keeps_its_arguments_when_it_changes_the_shell(state):
-    run, uid = fresh_run(), str(uuid.uuid4())
+    run, uid = new_run_id(), str(uuid.uuid4())
     script = state / run / "kill.sh"
     script.parent.mkdir(parents=True)
-    script.write_text(script_text(str(state)))
-    argv = (*BOUND, "dash", script, run, "console", "0", *build_unseen_args([uid], 600.0))
+    script.write_text(build_guard_script(str(state)))
+    argv = (*TIME_LIMIT, "dash", script, run, "console", "0", *build_unseen_args([uid], 600.0))
     subprocess.run(argv, capture_output=True, timeout=30, check=False)
     assert (state / run / "pods").read_text() == f"{uid}\n"
     assert (state / run / "proof").read_text() == "UNVERIFIED\n"

@@ -21,12 +21,12 @@ PIDS = Path("/sys/fs/cgroup/pids")
 BOUND_S = "60"
 
 
-def fresh_run() -> str:
+def new_run_id() -> str:
     """A run identity that no other test has."""
     return f"t{uuid.uuid4().hex[:10]}"
 
 
-def state_of(pid: int) -> str:
+def read_process_state(pid: int) -> str:
     """The state letter of a process, "" when there is none."""
     try:
         text = Path(f"/proc/{pid}/stat").read_text(errors="replace")
@@ -35,12 +35,12 @@ def state_of(pid: int) -> str:
     return text.rpartition(") ")[2].split()[0]
 
 
-def alive(pid: int) -> bool:
+def is_alive(pid: int) -> bool:
     """Return whether the process exists and is not a zombie."""
-    return state_of(pid) not in ("", "Z", "X")
+    return read_process_state(pid) not in ("", "Z", "X")
 
 
-def cmdline(pid: int) -> str:
+def read_cmdline(pid: int) -> str:
     """Return the command line, or "" for a zombie or a missing process."""
     try:
         return Path(f"/proc/{pid}/cmdline").read_text(errors="replace")
@@ -48,25 +48,25 @@ def cmdline(pid: int) -> str:
         return ""
 
 
-def eventually(true: object, *, within_s: float = 5.0, every_s: float = 0.02) -> bool:
+def eventually(condition: object, *, within_s: float = 5.0, every_s: float = 0.02) -> bool:
     """Return whether `condition()` becomes true in time."""
-    assert callable(true)
+    assert callable(condition)
     until = time.monotonic() + within_s
     while time.monotonic() < until:
-        if true():
+        if condition():
             return True
         time.sleep(every_s)
-    return bool(true())
+    return bool(condition())
 
 
-def end(pid: int) -> None:
+def kill_pid(pid: int) -> None:
     """SIGKILL to one pid, gone or not."""
     with suppress(ProcessLookupError):
         os.kill(pid, signal.SIGKILL)
 
 
 @contextmanager
-def cgroup(hierarchy: Path, name: str = "") -> Iterator[Path]:
+def temporary_cgroup(hierarchy: Path, name: str = "") -> Iterator[Path]:
     """A cgroup below the one that this process is in, removed with everything in it afterwards."""
     lines = Path("/proc/self/cgroup").read_text().splitlines()
     here = "/"
@@ -80,24 +80,24 @@ def cgroup(hierarchy: Path, name: str = "") -> Iterator[Path]:
     try:
         yield directory
     finally:
-        _empty(directory)
+        _remove_cgroup_tree(directory)
 
 
-def _empty(directory: Path) -> None:
-    def gone() -> bool:
+def _remove_cgroup_tree(directory: Path) -> None:
+    def try_remove() -> bool:
         for sub in sorted(directory.rglob("*/"), reverse=True) if directory.exists() else []:
-            _remove(sub)
-        return _remove(directory)
+            _remove_cgroup(sub)
+        return _remove_cgroup(directory)
 
-    eventually(gone, within_s=5)
+    eventually(try_remove, within_s=5)
 
 
-def _remove(directory: Path) -> bool:
+def _remove_cgroup(directory: Path) -> bool:
     state = directory / "freezer.state"
     if state.exists():
         state.write_text("THAWED")
-    for pid in _members(directory):
-        end(pid)
+    for pid in _list_members(directory):
+        kill_pid(pid)
     try:
         directory.rmdir()
     except FileNotFoundError:
@@ -107,7 +107,7 @@ def _remove(directory: Path) -> bool:
     return True
 
 
-def _members(directory: Path) -> list[int]:
+def _list_members(directory: Path) -> list[int]:
     """The processes of a cgroup; none of a threaded one, which names them in its domain alone."""
     try:
         return [int(pid) for pid in (directory / "cgroup.procs").read_text().split()]
@@ -116,7 +116,7 @@ def _members(directory: Path) -> list[int]:
 
 
 @dataclass
-class Tree:
+class ProcessTree:
     """A started tree: `leader` is our child; `pids` everything in its session."""
 
     leader: subprocess.Popen[bytes]
@@ -126,7 +126,7 @@ class Tree:
     @property
     def pids(self) -> list[int]:
         """The living processes of the tree's session."""
-        found = []
+        pids = []
         for entry in Path("/proc").iterdir():
             if not entry.name.isdigit():
                 continue
@@ -136,8 +136,8 @@ class Tree:
                 continue
             fields = text.rpartition(") ")[2].split()
             if int(fields[3]) == self.leader.pid and fields[0] not in ("Z", "X"):
-                found.append(int(entry.name))
-        return found
+                pids.append(int(entry.name))
+        return pids
 
 
 SLEEPERS = "for i in $(seq {n}); do timeout 60 sleep 50 & done; wait"
@@ -145,18 +145,18 @@ START_S = 20.0
 """Startup allowance for a busy machine."""
 
 
-def _sleeping(tree: Tree) -> int:
+def _count_sleepers(tree: ProcessTree) -> int:
     """Once all sleepers run, the tree's PIDs are stable."""
-    return sum(cmdline(pid).startswith("sleep\0") for pid in tree.pids)
+    return sum(read_cmdline(pid).startswith("sleep\0") for pid in tree.pids)
 
 
-def volume_under(root: Path, run: str) -> Path:
+def get_volume_path(root: Path, run: str) -> Path:
     """A folder with the path shape of an emptyDir volume of `run`."""
     return root / f"pods/0-1-2/volumes/kubernetes.io~empty-dir/stressor-{run}"
 
 
 @contextmanager
-def tree(
+def start_process_tree(
     *,
     env_run: str | None = None,
     volume_run: str | None = None,
@@ -165,7 +165,7 @@ def tree(
     script: str = "",
     count: int = 3,
     env: Mapping[str, str] | None = None,
-) -> Iterator[Tree]:
+) -> Iterator[ProcessTree]:
     """Start sleepers (or `script`, in sh; $SCRATCH is the volume) with the marks asked for."""
     scratch = Path(tempfile.mkdtemp(prefix="guardtest-"))
     variables = {"PATH": os.environ["PATH"], "SCRATCH": str(scratch / "scratch"), **(env or {})}
@@ -174,7 +174,7 @@ def tree(
     (scratch / "scratch").mkdir()
     lines = []
     if volume_run is not None:
-        volume = volume_under(scratch, volume_run)
+        volume = get_volume_path(scratch, volume_run)
         volume.mkdir(parents=True)
         lines.append(f"mount --bind {volume} {scratch}/scratch")
     lines += [f"touch {scratch}/ready", script or SLEEPERS.format(n=count)]
@@ -185,16 +185,16 @@ def tree(
     joins = "".join(f"echo $$ > {group}/cgroup.procs; " for group in cgroups)
     argv = ["sh", "-ec", f'{joins}exec "$@"', "sh", *argv]
     process = subprocess.Popen(argv, env=variables, start_new_session=True, cwd="/")
-    started = Tree(process, scratch)
+    started = ProcessTree(process, scratch)
     try:
         assert eventually((scratch / "ready").exists, within_s=START_S), "the tree did not start"
         if not script:
-            assert eventually(lambda: _sleeping(started) == count, within_s=START_S)
+            assert eventually(lambda: _count_sleepers(started) == count, within_s=START_S)
         yield started
     finally:
         for _ in range(3):
             for pid in [*started.pids, *started.extra]:
-                end(pid)
+                kill_pid(pid)
         process.kill()
         process.wait(timeout=10)
         shutil.rmtree(scratch, ignore_errors=True)

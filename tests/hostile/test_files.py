@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from stressor.cli import queried_file
-from stressor.engine.lifeline_update import publish
+from stressor.engine.lifeline_update import publish_lifeline
 from stressor.errors import ConfigError, JournalError
 from stressor.journal import JournalWriter
 from tests.report.journals import HEADER
@@ -28,7 +28,7 @@ def test_no_lifeline_file_is_written_through_a_link(tmp_path: Path, link: str) -
     (tmp_path / "lifeline").mkdir()
     (tmp_path / "lifeline" / link.replace("PID", str(os.getpid()))).symlink_to(tmp_path / "theirs")
     with pytest.raises(ConfigError, match="cannot be written"):
-        publish(tmp_path, "c", (), 0.0)
+        publish_lifeline(tmp_path, "c", (), 0.0)
     assert not (tmp_path / "theirs").exists()
 
 

@@ -41,7 +41,7 @@ KNOWN_HOSTS = """\
 def a_lifeline(folder: Path) -> str:
     hosts = load_inventory(ROOT / "inventories" / "example.yaml").hosts[:2]
     entry = RunEntry("r1", 1.0, 2.0, "journal.jsonl", "stressor-r1", "k", hosts=(hosts[0].name,))
-    return lifeline.write(folder, Lifeline("c", 1.0, hosts, (entry,))).read_text()
+    return lifeline.write_lifeline(folder, Lifeline("c", 1.0, hosts, (entry,))).read_text()
 
 
 def a_plan(folder: Path) -> str:
@@ -56,8 +56,10 @@ def a_note(folder: Path) -> str:
 
 def for_an_abort(path: Path) -> object:
     """A lifeline file that can be read must also be usable for an abort."""
-    found = lifeline.read(path)
-    return [[*abort_script.by_hand(host)] for host in found.hosts], abort_script.script_text(found)
+    found = lifeline.read_lifeline(path)
+    return [[*abort_script.list_manual_abort_commands(host)] for host in found.hosts], abort_script.build_abort_script(
+        found
+    )
 
 
 def text_of(pattern: str) -> Callable[[Path], str]:

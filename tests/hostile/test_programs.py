@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from stressor.cli.abort_lines import survived
+from stressor.cli.abort_lines import format_survivor
 from stressor.config.credentials import parse_certificate_expiry
 from stressor.engine import control
 from stressor.errors import ConfigError
@@ -62,36 +62,36 @@ def test_a_damaged_certificate_is_read_or_is_none(tmp_path: Path) -> None:
 @pytest.mark.ci
 def test_i6_a_damaged_word_of_the_run_costs_an_abort_nothing(tmp_path: Path) -> None:
     proof = HostProof("n1", HostState.SURVIVORS, 1, (Survivor(7, "fio", "D", "-", 1.5),), 0.5)
-    sound = control.encoded({"proof": asdict(proof)}).decode()
+    sound = control.encode_message({"proof": asdict(proof)}).decode()
     with socket.socket(socket.AF_UNIX) as server:
-        with control.short(path := tmp_path / control.NAME) as name:
+        with control.shorten_socket_path(path := tmp_path / control.SOCKET_NAME) as name:
             server.bind(name)
         server.listen()
-        assert control.Proven(proof) in _heard(server, path, sound)
+        assert control.RelayedProof(proof) in _heard(server, path, sound)
 
         def trial(rng: random.Random) -> None:
             *words, last = _heard(server, path, damaged(sound, rng))
-            assert isinstance(last, control.Gone)
-            for word in (one.proof for one in words if isinstance(one, control.Proven)):
+            assert isinstance(last, control.ControlClosed)
+            for word in (one.proof for one in words if isinstance(one, control.RelayedProof)):
                 assert word.took_s is not None
                 assert 0 <= word.took_s < float("inf")
                 assert word.stopped >= 0
                 for one in word.survivors:
-                    assert survived(one)
+                    assert format_survivor(one)
                     assert [type(v) for v in asdict(one).values()] == [int, str, str, str, float]
 
         each_seed(trial)
 
 
-def _heard(server: socket.socket, path: Path, line: str) -> list[control.Word]:
+def _heard(server: socket.socket, path: Path, line: str) -> list[control.ControlMessage]:
     """Return the messages that an abort parses from a run that accepts it, sends `line` and exits."""
-    words = list[control.Word]()
-    request = control.Request("ann", "here", "why")
-    asking = threading.Thread(target=control.ask, args=(path, "r1", request, 30.0, words.append))
+    words = list[control.ControlMessage]()
+    request = control.AbortRequest("ann", "here", "why")
+    asking = threading.Thread(target=control.request_abort, args=(path, "r1", request, 30.0, words.append))
     asking.start()
     connection, _ = server.accept()
     with connection:
-        next(control.lines_of(connection, 4096))
-        connection.sendall(control.encoded({"run": "r1"}) + line.encode() + b"\n")
+        next(control.read_lines(connection, 4096))
+        connection.sendall(control.encode_message({"run": "r1"}) + line.encode() + b"\n")
     asking.join(30.0)
     return words

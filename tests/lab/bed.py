@@ -15,7 +15,7 @@ from typing import TypeVar
 
 from stressor.config.inventory import load_inventory
 from stressor.lab.places import IMAGE_REPOSITORY, PAUSE_TAG, places
-from stressor.lifeline import journal_path, state_dir
+from stressor.lifeline import get_journal_path, get_state_dir
 from stressor.model import Inventory, Role
 from stressor.remote.base import Completed
 from stressor.remote.connect import connect
@@ -48,31 +48,31 @@ print(" ".join(found))
 
 
 @dataclass(slots=True)
-class Bed:
+class LabHarness:
     """A running lab. `state` overrides the state directory, and `wrapper` prefixes every stressor command."""
 
     inventory_path: Path
     inventory: Inventory
     state: Path | None = None
-    under: tuple[str, ...] = ()
+    wrapper: tuple[str, ...] = ()
 
     @classmethod
-    def of_lab(cls) -> "Bed":
-        path = state_dir(os.environ) / "lab" / "inventory.yaml"
+    def from_lab(cls) -> "LabHarness":
+        path = get_state_dir(os.environ) / "lab" / "inventory.yaml"
         return cls(path, load_inventory(path))
 
     @property
     def load_hosts(self) -> tuple[str, ...]:
-        return tuple(host.name for host in self.inventory.with_role(Role.WORKER))
+        return tuple(host.name for host in self.inventory.list_hosts_with_role(Role.WORKER))
 
-    def env(self, **more: str) -> dict[str, str]:
-        kept = {} if self.state is None else {"STRESSOR_STATE": str(self.state)}
-        known = {"STRESSOR_INVENTORY": str(self.inventory_path)}
-        return {**os.environ, **known, **kept, **more}
+    def make_env(self, **more: str) -> dict[str, str]:
+        state_env = {} if self.state is None else {"STRESSOR_STATE": str(self.state)}
+        inventory_env = {"STRESSOR_INVENTORY": str(self.inventory_path)}
+        return {**os.environ, **inventory_env, **state_env, **more}
 
     def ssh(self, host: str, *argv: str, deadline_s: float = 15.0) -> str:
         """Run `argv` on `host`; its stdout. Fails the test when it could not run."""
-        remote = connect(self.inventory.host(host))
+        remote = connect(self.inventory.get_host(host))
         try:
             outcome = remote.run(argv, deadline_s=deadline_s)
         finally:
@@ -80,17 +80,17 @@ class Bed:
         assert isinstance(outcome, Completed), f"{host}: {outcome}"
         return outcome.stdout.decode()
 
-    def marked(self, host: str, run: str) -> tuple[str, ...]:
+    def list_marked_processes(self, host: str, run: str) -> tuple[str, ...]:
         """The live marked processes of `run` on `host`, as pid:comm."""
         return tuple(self.ssh(host, "python3", "-c", SCAN, run).split())
 
     def stressor(
-        self, *words: str, timeout_s: float = 120.0, env: dict[str, str] | None = None
+        self, *args: str, timeout_s: float = 120.0, env: dict[str, str] | None = None
     ) -> subprocess.CompletedProcess[str]:
         """One stressor command, to its end."""
         return subprocess.run(
-            (*self.under, sys.executable, "-m", "stressor", *words),
-            env=self.env() if env is None else env,
+            (*self.wrapper, sys.executable, "-m", "stressor", *args),
+            env=self.make_env() if env is None else env,
             capture_output=True,
             text=True,
             timeout=timeout_s,
@@ -105,9 +105,9 @@ class Bed:
         up = self.stressor("lab", "up", timeout_s=300)
         assert up.returncode == 0, up.stderr
         if any(fault in healed for fault in PODLESS):
-            self.settle()
+            self.wait_until_ready()
 
-    def settle(self) -> None:
+    def wait_until_ready(self) -> None:
         """Wait until controllers and kubelets work again, after the API was away."""
         self._await_controllers()
         for host in self.load_hosts:
@@ -131,27 +131,27 @@ class Bed:
             check=False,
         )
 
-    def _in_time(self, *argv: str, stdin: str | None = None) -> str:
+    def _kubectl_with_retry(self, *argv: str, stdin: str | None = None) -> str:
         """Run an idempotent kubectl command with retries, because a recovering API may refuse requests."""
-        told: list[str] = []
+        errors: list[str] = []
 
-        def ask() -> str | None:
+        def try_once() -> str | None:
             done = self._kubectl(("--request-timeout=10s", *argv), stdin)
-            told.append(done.stderr)
+            errors.append(done.stderr)
             return done.stdout if done.returncode == 0 else None
 
-        return wait_for(ask, 60.0, lambda: told[-1])
+        return wait_for(try_once, 60.0, lambda: errors[-1])
 
     def _await_controllers(self) -> None:
         """A new namespace gets its service account from one of them."""
         name = f"settled-{time.time_ns()}"
         namespace = {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": name}}
-        self._in_time("apply", "-f", "-", stdin=json.dumps(namespace))
-        ask = ("get", "serviceaccount", "default", "-n", name, "--ignore-not-found", "-o", "name")
+        self._kubectl_with_retry("apply", "-f", "-", stdin=json.dumps(namespace))
+        query = ("get", "serviceaccount", "default", "-n", name, "--ignore-not-found", "-o", "name")
         try:
-            wait_for(lambda: self._in_time(*ask) or None, 120.0, lambda: name)
+            wait_for(lambda: self._kubectl_with_retry(*query) or None, 120.0, lambda: name)
         finally:
-            self._in_time("delete", "namespace", name, "--ignore-not-found", "--wait=false")
+            self._kubectl_with_retry("delete", "namespace", name, "--ignore-not-found", "--wait=false")
 
     def _await_pod(self, node: str) -> None:
         name = f"settled-{node}"
@@ -165,121 +165,121 @@ class Bed:
                 "containers": [{"name": "pause", "image": f"{IMAGE_REPOSITORY}/pause:{PAUSE_TAG}"}],
             },
         }
-        self._in_time("apply", "-n", "default", "-f", "-", stdin=json.dumps(pod))
-        ask = ("get", "pod", name, "-n", "default", "-o", "jsonpath={.status.phase}")
+        self._kubectl_with_retry("apply", "-n", "default", "-f", "-", stdin=json.dumps(pod))
+        query = ("get", "pod", name, "-n", "default", "-o", "jsonpath={.status.phase}")
         try:
-            wait_for(lambda: self._in_time(*ask) == "Running" or None, 120.0, lambda: node)
+            wait_for(lambda: self._kubectl_with_retry(*query) == "Running" or None, 120.0, lambda: node)
         finally:
-            gone = ("--ignore-not-found", "--grace-period=0", "--force", "--wait=false")
-            self._in_time("delete", "pod", name, "-n", "default", *gone)
+            flags = ("--ignore-not-found", "--grace-period=0", "--force", "--wait=false")
+            self._kubectl_with_retry("delete", "pod", name, "-n", "default", *flags)
 
-    def start(self, phases: Path, *options: str, log: Path, nodes: tuple[str, ...] = ()) -> "Run":
+    def start(self, phases: Path, *options: str, log: Path, nodes: tuple[str, ...] = ()) -> "RunProcess":
         """Start `stressor run` and wait until it has named its run."""
         with log.open("wb") as file:
             process = subprocess.Popen(
-                (*self.under, sys.executable, "-m", "stressor", "run", str(phases), *options),
-                env=self.env(),
+                (*self.wrapper, sys.executable, "-m", "stressor", "run", str(phases), *options),
+                env=self.make_env(),
                 stdin=subprocess.DEVNULL,
                 stdout=file,
                 stderr=file,
                 start_new_session=True,
             )
-        run = Run(self, process, log, nodes)
-        run.name = wait_for(run.named, 60.0, run.said)
+        run = RunProcess(self, process, log, nodes)
+        run.name = wait_for(run.find_name, 60.0, run.read_output)
         return run
 
 
 @dataclass(slots=True)
-class Run:
+class RunProcess:
     """A `stressor run` that was started."""
 
-    bed: Bed
+    bed: LabHarness
     process: subprocess.Popen[bytes]
     log: Path
     nodes: tuple[str, ...] = ()
     name: str = field(default="", init=False)
 
-    def said(self) -> str:
+    def read_output(self) -> str:
         return self.log.read_text(errors="replace")
 
-    def named(self) -> str | None:
+    def find_name(self) -> str | None:
         """Return the run ID once it is printed. Fail if the run exits first."""
         ended = self.process.poll() is not None
-        found = self._spoken_name()
-        assert found is not None or not ended, f"the run never began:\n{self.said()}"
-        return found
+        result = self._parse_name()
+        assert result is not None or not ended, f"the run never began:\n{self.read_output()}"
+        return result
 
-    def _spoken_name(self) -> str | None:
-        found = re.search(r"^RUN (\S+)", self.said(), re.MULTILINE)
-        return None if found is None else found.group(1)
+    def _parse_name(self) -> str | None:
+        result = re.search(r"^RUN (\S+)", self.read_output(), re.MULTILINE)
+        return None if result is None else result.group(1)
 
-    def records(self) -> Iterator[dict[str, object]]:
+    def read_records(self) -> Iterator[dict[str, object]]:
         """The journal's complete lines so far."""
-        path = journal_path(state_dir(self.bed.env()), self.name)
+        path = get_journal_path(get_state_dir(self.bed.make_env()), self.name)
         for line in path.read_text().splitlines(keepends=True) if path.exists() else ():
             if line.endswith("\n"):
                 yield json.loads(line)
 
-    def kinds(self) -> tuple[str, ...]:
-        return tuple(str(record["kind"]) for record in self.records())
+    def list_kinds(self) -> tuple[str, ...]:
+        return tuple(str(record["kind"]) for record in self.read_records())
 
     def wait_kind(self, kind: str, limit_s: float) -> None:
         """Wait for a journal record of `kind`."""
-        wait_for(lambda: kind in self.kinds() or None, limit_s, self.said)
+        wait_for(lambda: kind in self.list_kinds() or None, limit_s, self.read_output)
 
     def wait_load(self, hosts: Sequence[str], limit_s: float = 60.0) -> None:
         """Wait until the independent scan sees the load on each of `hosts`."""
         for host in hosts:
-            wait_for(partial(self._present, host), limit_s, self.said)
+            wait_for(partial(self._check_load_present, host), limit_s, self.read_output)
 
     def wait_loading(self, limit_s: float = 60.0) -> None:
         """Wait until both the run and the independent scan see load on every node."""
-        wait_for(self._loading, limit_s, self.said)
+        wait_for(self._check_loading, limit_s, self.read_output)
         for host in self.nodes:
-            assert self._present(host), f"the run saw load on {host}, and we do not"
+            assert self._check_load_present(host), f"the run saw load on {host}, and we do not"
 
     def wait_gone(self, hosts: Sequence[str], limit_s: float) -> float:
         """Wait until no marked process is left on any of `hosts`; how long that took."""
         began_s = time.monotonic()
         for host in hosts:
             left_s = limit_s - (time.monotonic() - began_s)
-            wait_for(partial(self._absent, host), left_s, self.said)
+            wait_for(partial(self._check_load_absent, host), left_s, self.read_output)
         return time.monotonic() - began_s
 
-    def _present(self, host: str) -> bool | None:
-        assert self.process.poll() is None, f"the run has ended:\n{self.said()[-3000:]}"
-        return True if self.bed.marked(host, self.name) else None
+    def _check_load_present(self, host: str) -> bool | None:
+        assert self.process.poll() is None, f"the run has ended:\n{self.read_output()[-3000:]}"
+        return True if self.bed.list_marked_processes(host, self.name) else None
 
-    def _loading(self) -> bool | None:
-        assert self.process.poll() is None, f"the run has ended:\n{self.said()[-3000:]}"
-        return True if " LOAD   phase " in self.said() else None
+    def _check_loading(self) -> bool | None:
+        assert self.process.poll() is None, f"the run has ended:\n{self.read_output()[-3000:]}"
+        return True if " LOAD   phase " in self.read_output() else None
 
-    def _absent(self, host: str) -> bool | None:
-        return None if self.bed.marked(host, self.name) else True
+    def _check_load_absent(self, host: str) -> bool | None:
+        return None if self.bed.list_marked_processes(host, self.name) else True
 
     def signal(self, number: int) -> None:
         self.process.send_signal(number)
 
-    def end(self, limit_s: float = 90.0) -> int:
+    def wait_for_exit(self, limit_s: float = 90.0) -> int:
         """Wait for its end; the exit code."""
         return self.process.wait(limit_s)
 
-    def make_sure(self) -> None:
+    def clean_up(self) -> None:
         """Kill the run if it is still running, and clean up after it."""
         if self.process.poll() is None:
             self.signal(signal.SIGCONT)
             self.signal(signal.SIGKILL)
             self.process.wait(10)
-        if name := self.name or self._spoken_name():
+        if name := self.name or self._parse_name():
             self.bed.stressor("cleanup", "--run", name)
 
 
-def wait_for(check: Callable[[], T | None], limit_s: float, said: Callable[[], str]) -> T:
+def wait_for(check: Callable[[], T | None], limit_s: float, describe: Callable[[], str]) -> T:
     """The first answer of `check` that is not None. Fails the test at `limit_s`."""
     end_s = time.monotonic() + limit_s
     while True:
-        found = check()
-        if found is not None:
-            return found
-        assert time.monotonic() < end_s, f"not within {limit_s:.1f} s; so far:\n{said()[-3000:]}"
+        result = check()
+        if result is not None:
+            return result
+        assert time.monotonic() < end_s, f"not within {limit_s:.1f} s; so far:\n{describe()[-3000:]}"
         time.sleep(0.1)

@@ -15,7 +15,7 @@ from typing import Any
 import yaml
 
 from stressor.lab.places import OPERATOR, places
-from tests.lab.bed import Bed, wait_for
+from tests.lab.bed import LabHarness, wait_for
 
 FAULTY = "bystander"
 
@@ -24,14 +24,14 @@ FAULTY = "bystander"
 class Site:
     """The lab with a copy of its inventory, which a fault may edit before it is written."""
 
-    bed: Bed
+    bed: LabHarness
     folder: Path
     document: dict[str, Any]
     words: tuple[str, ...] = ()
     undo: contextlib.ExitStack = field(default_factory=contextlib.ExitStack)
 
     @classmethod
-    def of(cls, bed: Bed, folder: Path) -> "Site":
+    def of(cls, bed: LabHarness, folder: Path) -> "Site":
         document = yaml.safe_load(bed.inventory_path.read_text())
         document["all"]["vars"] |= {"ansible_user": OPERATOR, "ansible_become": True}
         return cls(bed, folder, document)

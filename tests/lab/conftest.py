@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from stressor.lab.places import SCRATCH
-from tests.lab.bed import Bed, Run
+from tests.lab.bed import LabHarness, RunProcess
 
 PATIENT = "    gates: [{signal: etcd_wal_fsync_slow_count, above: 20, action: stop}]\n"
 """Three nodes share two CPUs, so one slow fsync of an idle etcd must not stop an unrelated test."""
@@ -66,14 +66,14 @@ def _filled(text: str, *, baseline: str, hold: str, deadline: str) -> str:
 
 
 @pytest.fixture
-def bed(lab: Bed) -> Iterator[Bed]:
+def bed(lab: LabHarness) -> Iterator[LabHarness]:
     """The lab, healed after the test."""
     yield lab
     lab.heal()
 
 
 @pytest.fixture
-def launch(bed: Bed, tmp_path: Path) -> Iterator[Callable[..., Run]]:
+def launch(bed: LabHarness, tmp_path: Path) -> Iterator[Callable[..., RunProcess]]:
     """Start runs with `launch("cpu" | "disk" | "api", hold=…)`, and clean them up afterwards.
 
     With `patient=False`, the first slow fsync stops the run, as it does by default.
@@ -83,9 +83,9 @@ def launch(bed: Bed, tmp_path: Path) -> Iterator[Callable[..., Run]]:
 
 
 @contextmanager
-def launching(bed: Bed, folder: Path) -> Iterator[Callable[..., Run]]:
+def launching(bed: LabHarness, folder: Path) -> Iterator[Callable[..., RunProcess]]:
     """Like `launch`, for part of a test. Heals the lab and releases it on exit."""
-    runs: list[Run] = []
+    runs: list[RunProcess] = []
 
     def start(
         kind: str,
@@ -99,7 +99,7 @@ def launching(bed: Bed, folder: Path) -> Iterator[Callable[..., Run]]:
         patient: bool = True,
         host_path: str = SCRATCH,
         more: str = "",
-    ) -> Run:
+    ) -> RunProcess:
         text = {"cpu": CPU, "disk": DISK, "api": API}[kind] + ("" if own_limits else NO_LIMITS) + more
         text = text if patient else text.replace(PATIENT, "")
         text = _filled(text, baseline=baseline, hold=hold, deadline=deadline)
@@ -115,4 +115,4 @@ def launching(bed: Bed, folder: Path) -> Iterator[Callable[..., Run]]:
     finally:
         bed.heal()
         for run in runs:
-            run.make_sure()
+            run.clean_up()

@@ -17,9 +17,9 @@ from stressor.lab import places as p
 from stressor.lab.components import Component
 from stressor.lab.ledger import Ledger
 from stressor.model import StopReason
-from tests.lab.bed import SCAN, Bed, Run
+from tests.lab.bed import SCAN, LabHarness, RunProcess
 
-Launch = Callable[..., Run]
+Launch = Callable[..., RunProcess]
 SEED = 20261201
 LOADED = ("node1", "node2")
 CUT_OFF = "node2"
@@ -161,7 +161,7 @@ class Inside:
         return hosting.inside(self.ledger, self.hosts[name], argv, timeout_s=15)
 
 
-def play(bed: Bed, launch: Launch, case: Case) -> Seen:
+def play(bed: LabHarness, launch: Launch, case: Case) -> Seen:
     """Start a run, inject the fault and fire the trigger. Fails if load outlives its bound or the verdict is wrong."""
     began_s, inside = time.monotonic(), Inside.of_lab()
     run = launch(
@@ -177,15 +177,15 @@ def play(bed: Bed, launch: Launch, case: Case) -> Seen:
         _disable(bed, inside, run, case.trigger)
     _break(bed, str(case.component), "all", *(["--frozen"] if case.frozen else []))
     alive = {host: inside.marked(host, run.name) for host in LOADED}
-    assert all(_program(found, case.load) for found in alive.values()), f"{alive}\n{run.said()}"
+    assert all(_program(found, case.load) for found in alive.values()), f"{alive}\n{run.read_output()}"
     trigger_s, bound_s = time.monotonic(), BOUND_S[case.trigger]
     deaths = [Death(inside, host, run.name, bound_s + 1.0) for host in LOADED]
     ended = TRIGGERS[case.trigger](bed, run)
     dead_s = _dead_s(deaths, trigger_s)
-    assert dead_s <= bound_s, f"load lived for {dead_s:.1f} s, {bound_s:g} s allowed\n{run.said()}"
+    assert dead_s <= bound_s, f"load lived for {dead_s:.1f} s, {bound_s:g} s allowed\n{run.read_output()}"
     code, verdict = ended()
     if case.alone and case.trigger is Trigger.THRESHOLD:
-        assert _by_a_gate(run), run.said()
+        assert _by_a_gate(run), run.read_output()
     for host in bed.inventory.hosts:
         assert inside.marked(host.name, run.name) == ()
     alive_count, took_s = sum(map(len, alive.values())), time.monotonic() - began_s
@@ -196,12 +196,12 @@ def _program(found: tuple[str, ...], load: Load) -> bool:
     return any(PROGRAM[load] in name for name in found)
 
 
-def _break(bed: Bed, *words: str) -> None:
+def _break(bed: LabHarness, *words: str) -> None:
     broken = bed.stressor("lab", "break", *words)
     assert broken.returncode == 0, broken.stderr
 
 
-def _disable(bed: Bed, inside: Inside, run: Run, trigger: Trigger) -> None:
+def _disable(bed: LabHarness, inside: Inside, run: RunProcess, trigger: Trigger) -> None:
     """Disable the host timer; all deadlines are minutes away anyway.
 
     For a manual abort, also suspend and then kill the run and its guards, so that none notices the others' exit.
@@ -234,19 +234,19 @@ Ended = Callable[[], tuple[int, str]]
 """Waits for the triggered stop, and returns the exit code and the verdict line."""
 
 
-def _threshold(bed: Bed, run: Run) -> Ended:
+def _threshold(bed: LabHarness, run: RunProcess) -> Ended:
     """Slow the flushes. A gate on the broken component may fire first."""
     _break(bed, "spindle", "--ms", "250")
     return lambda: _ended(run, 99)
 
 
-def _by_a_gate(run: Run) -> bool:
+def _by_a_gate(run: RunProcess) -> bool:
     """Return whether one of the run's gates stopped it before any guard did."""
-    (stop,) = (record["data"] for record in run.records() if record["kind"] == "effect.StopLoad")
+    (stop,) = (record["data"] for record in run.read_records() if record["kind"] == "effect.StopLoad")
     return isinstance(stop, dict) and stop["reason"] in (StopReason.THRESHOLD, StopReason.STALE)
 
 
-def _hand(bed: Bed, run: Run) -> Ended:
+def _hand(bed: LabHarness, run: RunProcess) -> Ended:
     alive = run.process.poll() is None
     aborted = bed.stressor("abort", "--run", run.name)
 
@@ -262,13 +262,13 @@ def _hand(bed: Bed, run: Run) -> Ended:
     return ended
 
 
-def _sigkilled(bed: Bed, run: Run) -> Ended:
+def _sigkilled(bed: LabHarness, run: RunProcess) -> Ended:
     run.signal(signal.SIGKILL)
     run.process.wait(10)
     return lambda: _aborted(bed, run)
 
 
-def _suspended(bed: Bed, run: Run) -> Ended:
+def _suspended(bed: LabHarness, run: RunProcess) -> Ended:
     run.signal(signal.SIGSTOP)
 
     def ended() -> tuple[int, str]:
@@ -278,7 +278,7 @@ def _suspended(bed: Bed, run: Run) -> Ended:
     return ended
 
 
-def _cut(bed: Bed, run: Run) -> Ended:
+def _cut(bed: LabHarness, run: RunProcess) -> Ended:
     """The run must report the unreachable host as not proven."""
     _break(bed, "cut", CUT_OFF)
 
@@ -292,7 +292,7 @@ def _cut(bed: Bed, run: Run) -> Ended:
     return ended
 
 
-TRIGGERS: Mapping[Trigger, Callable[[Bed, Run], Ended]] = MappingProxyType(
+TRIGGERS: Mapping[Trigger, Callable[[LabHarness, RunProcess], Ended]] = MappingProxyType(
     {
         Trigger.THRESHOLD: _threshold,
         Trigger.HAND: _hand,
@@ -303,12 +303,12 @@ TRIGGERS: Mapping[Trigger, Callable[[Bed, Run], Ended]] = MappingProxyType(
 )
 
 
-def _ended(run: Run, code: int) -> tuple[int, str]:
-    assert run.end(120) == code, run.said()[-3000:]
-    return code, _last(run.said())
+def _ended(run: RunProcess, code: int) -> tuple[int, str]:
+    assert run.wait_for_exit(120) == code, run.read_output()[-3000:]
+    return code, _last(run.read_output())
 
 
-def _aborted(bed: Bed, run: Run) -> tuple[int, str]:
+def _aborted(bed: LabHarness, run: RunProcess) -> tuple[int, str]:
     """A later abort finds every host clean."""
     aborted = bed.stressor("abort", "--run", run.name)
     assert aborted.returncode == 0, aborted.stdout + aborted.stderr

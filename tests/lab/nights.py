@@ -11,7 +11,7 @@ from stressor.cli import nights_store
 from stressor.core.changepoint import Rules
 from stressor.core.past import PastRun
 from stressor.history.store import open_store
-from tests.lab.bed import Bed
+from tests.lab.bed import LabHarness
 from tests.paths import ROOT
 
 SUITE = ROOT / "phases" / "smoke.yaml"
@@ -122,7 +122,7 @@ def figures(nights: Sequence[Night], store: Path) -> dict[str, Any]:
     }
 
 
-def play(bed: Bed, store: Path, plan: Plan) -> Night:
+def play(bed: LabHarness, store: Path, plan: Plan) -> Night:
     """Run `nightly` once. Fails the test on a usage error, or if load may be alive."""
     words = ("nightly", str(SUITE), "--store", str(store), "-o", "json")
     done = bed.stressor(*words, timeout_s=TAKES_S)
@@ -136,7 +136,7 @@ def play(bed: Bed, store: Path, plan: Plan) -> Night:
 
 
 @contextmanager
-def kubelets(bed: Bed) -> Iterator[Callable[[float | None], None]]:
+def kubelets(bed: LabHarness) -> Iterator[Callable[[float | None], None]]:
     """Yield a function that sets each kubelet's cores; None is unlimited.
 
     The limit is removed at both ends, because a killed test may have left it in place.

@@ -16,7 +16,7 @@ from stressor.lab import places as p
 from stressor.lab.components import Component, Site
 from stressor.lab.launch import signal_process
 from stressor.lab.ledger import Ledger
-from tests.lab.bed import Bed
+from tests.lab.bed import LabHarness
 
 KEY = "stressor-evidence"
 RECOVER_LIMIT_S = 240.0
@@ -24,7 +24,7 @@ PATIENCE_S = 60.0
 """How long the playbook's `systemctl start` is waited for on one host."""
 SETTLING_S = 60.0
 """How long its quorum is waited for after the last host."""
-End = Callable[[Bed], tuple[str, ...]]
+End = Callable[[LabHarness], tuple[str, ...]]
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,7 +84,7 @@ def sites() -> tuple[Site, ...]:
     return tuple(Site(ledger, places, node) for node in nodes)
 
 
-def lab(bed: Bed, *words: str) -> None:
+def lab(bed: LabHarness, *words: str) -> None:
     """Run a `stressor lab` subcommand and assert that it succeeds."""
     done = bed.stressor("lab", *words, timeout_s=600)
     assert done.returncode == 0, done.stderr
@@ -113,12 +113,12 @@ def units(site: Site) -> list[str]:
     return sorted({unit for one in Component if (unit := site.unit(one))})
 
 
-def incident(bed: Bed) -> None:
+def incident(bed: LabHarness) -> None:
     """Stall the members and stop the units that manage them."""
     lab(bed, "break", "incident-003")
 
 
-def all_dead(_: Bed) -> None:
+def all_dead(_: LabHarness) -> None:
     """Stop the units and kill every etcd."""
     nodes = sites()
     for site in nodes:
@@ -127,7 +127,7 @@ def all_dead(_: Bed) -> None:
         signal_process(process, signal.SIGKILL)
 
 
-def played(bed: Bed, lose: Callable[[Bed], None], end: End, word: str) -> Recovered:
+def played(bed: LabHarness, lose: Callable[[LabHarness], None], end: End, word: str) -> Recovered:
     """Lose the quorum, recover it with `end`, heal the lab, and assert that no data was lost."""
     nodes = sites()
     etcdctl(nodes[0], "put", KEY, word)
@@ -166,7 +166,7 @@ def unread(nodes: Sequence[Site]) -> None:
         hosting.inside(site.ledger, site.host, argv)
 
 
-def by_recover(bed: Bed) -> tuple[str, ...]:
+def by_recover(bed: LabHarness) -> tuple[str, ...]:
     """Run `stressor recover` and return the levels that it applied."""
     words = ("recover", "--cluster", "lab", "--confirm", "lab", "--hold", "5", "-o", "json")
     done = bed.stressor(*words, timeout_s=RECOVER_LIMIT_S)
@@ -174,7 +174,7 @@ def by_recover(bed: Bed) -> tuple[str, ...]:
     return tuple(one["plan"]["rung"] for one in json.loads(done.stdout)["performed"])
 
 
-def by_playbook(bed: Bed) -> tuple[str, ...]:
+def by_playbook(bed: LabHarness) -> tuple[str, ...]:
     """Stop, kill and start one host at a time, like a play with `serial: 1`."""
     nodes = sites()
     for site in nodes:

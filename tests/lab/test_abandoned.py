@@ -6,11 +6,11 @@ from collections.abc import Callable
 
 import pytest
 
-from tests.lab.bed import Bed, Run
+from tests.lab.bed import LabHarness, RunProcess
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
 
-Launch = Callable[..., Run]
+Launch = Callable[..., RunProcess]
 
 BEAT_TIMEOUT_S = 5.0
 RECORDS_S = 1.0
@@ -20,14 +20,14 @@ LOOK_S = 1.5
 
 
 @pytest.mark.ci
-def test_i2_sigkill_of_the_run_ends_the_load_within_the_beat_time_out(bed: Bed, launch: Launch) -> None:
+def test_i2_sigkill_of_the_run_ends_the_load_within_the_beat_time_out(bed: LabHarness, launch: Launch) -> None:
     run = launch("disk", jobs=2)
     run.wait_loading()
     run.signal(signal.SIGKILL)
     run.wait_gone(("node1", "node2"), BEAT_TIMEOUT_S + 1.0 + LOOK_S)
 
 
-def test_i2_a_hung_decider_stops_beating_and_the_load_ends(bed: Bed, launch: Launch) -> None:
+def test_i2_a_hung_decider_stops_beating_and_the_load_ends(bed: LabHarness, launch: Launch) -> None:
     run = launch("disk", "--debug-hang-after", "25", jobs=2)
     run.wait_loading()
     last_s = wait_until_hung(run)
@@ -36,12 +36,12 @@ def test_i2_a_hung_decider_stops_beating_and_the_load_ends(bed: Bed, launch: Lau
     assert run.process.poll() is None, "the controller should hang, not exit"
 
 
-def wait_until_hung(run: Run) -> float:
+def wait_until_hung(run: RunProcess) -> float:
     """Wait until the debug hook silences the journal, and return the monotonic time of its last record."""
     count, last_s = 0, time.monotonic()
     end_s = last_s + 60
     while time.monotonic() < end_s:
-        found = len(run.kinds())
+        found = len(run.list_kinds())
         if found != count:
             count, last_s = found, time.monotonic()
         elif time.monotonic() - last_s > 3 * RECORDS_S:
@@ -51,14 +51,14 @@ def wait_until_hung(run: Run) -> float:
 
 
 @pytest.mark.ci
-def test_i3_a_stopped_and_continued_run_starts_nothing(bed: Bed, launch: Launch) -> None:
+def test_i3_a_stopped_and_continued_run_starts_nothing(bed: LabHarness, launch: Launch) -> None:
     run = launch("cpu")
     run.wait_loading()
     run.signal(signal.SIGSTOP)
     run.wait_gone(("node1", "node2"), 10.0)
     time.sleep(2.0)
     run.signal(signal.SIGCONT)
-    assert run.end() in (98, 99), run.said()
+    assert run.wait_for_exit() in (98, 99), run.read_output()
     for _ in range(4):
-        assert all(not bed.marked(host, run.name) for host in bed.load_hosts)
+        assert all(not bed.list_marked_processes(host, run.name) for host in bed.load_hosts)
         time.sleep(0.5)

@@ -8,14 +8,14 @@ from pathlib import Path
 
 import pytest
 
-from tests.lab.bed import Bed, Run
+from tests.lab.bed import LabHarness, RunProcess
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(400)]
 
-Launch = Callable[..., Run]
+Launch = Callable[..., RunProcess]
 
 
-def disable_guards(bed: Bed, run: str) -> None:
+def disable_guards(bed: LabHarness, run: str) -> None:
     """Remove everything that would stop the load by itself. Guards are suspended first, so that none reacts."""
     for host in bed.inventory.hosts:
         script = (
@@ -31,7 +31,7 @@ def disable_guards(bed: Bed, run: str) -> None:
 
 
 @pytest.mark.ci
-def test_the_minimum_acceptance(bed: Bed, launch: Launch) -> None:
+def test_the_minimum_acceptance(bed: LabHarness, launch: Launch) -> None:
     """The run is SIGKILLed during fio and all backstops are disabled, so abort must kill and prove by itself."""
     run = launch("disk", jobs=2)
     run.wait_loading()
@@ -41,7 +41,7 @@ def test_the_minimum_acceptance(bed: Bed, launch: Launch) -> None:
     for fault in ("apiserver", "kubelet"):
         broken = bed.stressor("lab", "break", fault, "all")
         assert broken.returncode == 0, broken.stderr
-    alive = {host: bed.marked(host, run.name) for host in ("node1", "node2")}
+    alive = {host: bed.list_marked_processes(host, run.name) for host in ("node1", "node2")}
     assert all(any("fio" in name for name in found) for found in alive.values()), alive
     env = {k: v for k, v in os.environ.items() if k not in ("KUBECONFIG", "STRESSOR_INVENTORY")}
     first = bed.stressor("abort", env=env)
@@ -49,7 +49,7 @@ def test_the_minimum_acceptance(bed: Bed, launch: Launch) -> None:
     for host in ("node1", "node2"):
         line = next(line for line in first.stdout.splitlines() if f" {host} " in line)
         assert "STOPPED" in line, first.stdout
-    assert all(not bed.marked(host, run.name) for host in bed.load_hosts)
+    assert all(not bed.list_marked_processes(host, run.name) for host in bed.load_hosts)
     assert all(len(line) <= 64 for line in first.stdout.splitlines())
     again = bed.stressor("abort", "--run", run.name, env=env)
     assert again.returncode == 0
@@ -57,27 +57,27 @@ def test_the_minimum_acceptance(bed: Bed, launch: Launch) -> None:
     assert "STOPPED" not in again.stdout
 
 
-def test_abort_while_the_run_lives_is_seen_by_the_run(bed: Bed, launch: Launch) -> None:
+def test_abort_while_the_run_lives_is_seen_by_the_run(bed: LabHarness, launch: Launch) -> None:
     run = launch("cpu")
     run.wait_loading()
     aborted = bed.stressor("abort")
     assert aborted.returncode == 0, aborted.stdout
-    assert run.end() == 99, run.said()
-    assert "aborted_elsewhere" in run.said() or "tombstone" in run.said()
+    assert run.wait_for_exit() == 99, run.read_output()
+    assert "aborted_elsewhere" in run.read_output() or "tombstone" in run.read_output()
 
 
-def test_abort_while_the_run_is_stopped(bed: Bed, launch: Launch) -> None:
+def test_abort_while_the_run_is_stopped(bed: LabHarness, launch: Launch) -> None:
     run = launch("cpu")
     run.wait_loading()
     run.signal(signal.SIGSTOP)
     aborted = bed.stressor("abort")
     assert aborted.returncode == 0, aborted.stdout
-    assert all(not bed.marked(host, run.name) for host in bed.load_hosts)
+    assert all(not bed.list_marked_processes(host, run.name) for host in bed.load_hosts)
     run.signal(signal.SIGCONT)
-    assert run.end() in (98, 99), run.said()
+    assert run.wait_for_exit() in (98, 99), run.read_output()
 
 
-def test_i3_a_kubelet_that_comes_back_starts_nothing(bed: Bed, launch: Launch) -> None:
+def test_i3_a_kubelet_that_comes_back_starts_nothing(bed: LabHarness, launch: Launch) -> None:
     """A pod is bound to a node whose kubelet is stopped; abort; the kubelet comes back."""
     bed.stressor("lab", "break", "kubelet", "node2")
     run = launch("cpu", nodes="node1, node2")
@@ -87,12 +87,12 @@ def test_i3_a_kubelet_that_comes_back_starts_nothing(bed: Bed, launch: Launch) -
     bed.stressor("lab", "heal")
     end_s = time.monotonic() + 20
     while time.monotonic() < end_s:
-        assert not bed.marked("node2", run.name)
+        assert not bed.list_marked_processes("node2", run.name)
         time.sleep(0.3)
-    assert run.end() == 99, run.said()
+    assert run.wait_for_exit() == 99, run.read_output()
 
 
-def test_an_unreachable_host_is_said_as_such(bed: Bed, launch: Launch) -> None:
+def test_an_unreachable_host_is_said_as_such(bed: LabHarness, launch: Launch) -> None:
     """One node's network is cut: exit 4, that host UNREACHABLE, the others proven."""
     run = launch("cpu")
     run.wait_loading()
@@ -108,20 +108,20 @@ def test_an_unreachable_host_is_said_as_such(bed: Bed, launch: Launch) -> None:
     assert bed.stressor("abort", "--run", run.name).returncode == 0
 
 
-def test_another_tenant_and_another_run_are_untouched(bed: Bed, launch: Launch) -> None:
+def test_another_tenant_and_another_run_are_untouched(bed: LabHarness, launch: Launch) -> None:
     """The same image and program in a pod without marks, and with another run's marks."""
     tenant = start_sleepers(bed, "node1")
     try:
         run = launch("cpu", nodes="node1")
         run.wait_loading()
         assert bed.stressor("abort", "--run", run.name).returncode == 0
-        assert bed.marked("node1", "rother") != ()
+        assert bed.list_marked_processes("node1", "rother") != ()
         assert bed.ssh("node1", "sh", "-c", 'kill -0 "$1" && echo alive', "sh", tenant).strip()
     finally:
         bed.ssh("node1", "systemctl", "stop", "tenant-other.service", "tenant-plain.service")
 
 
-def start_sleepers(bed: Bed, host: str) -> str:
+def start_sleepers(bed: LabHarness, host: str) -> str:
     """Two namespaced processes: one with another run's mark, one with none; the latter's pid."""
     for name, mark in (("other", "STRESSOR_RUN=rother"), ("plain", "TENANT=1")):
         bed.ssh(
@@ -143,8 +143,8 @@ def start_sleepers(bed: Bed, host: str) -> str:
     return bed.ssh(host, "systemctl", "show", "-p", "MainPID", "--value", "tenant-plain.service").strip()
 
 
-def test_abort_help_needs_nothing(tmp_path: Path, lab: Bed) -> None:
-    env = lab.env(STRESSOR_STATE=str(tmp_path))
+def test_abort_help_needs_nothing(tmp_path: Path, lab: LabHarness) -> None:
+    env = lab.make_env(STRESSOR_STATE=str(tmp_path))
     empty = lab.stressor("abort", env=env)
     assert empty.returncode == 2
     assert "no lifeline file" in empty.stderr

@@ -10,26 +10,26 @@ import pytest
 
 from stressor.lab.places import places
 from tests.checkpoints import load_checkpoint, save_checkpoint
-from tests.lab.bed import Bed, Run
+from tests.lab.bed import LabHarness, RunProcess
 from tests.lab.conftest import launching
 from tests.lab.matrix import SEED, Case, cases, play, sample
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(400)]
 
-Launch = Callable[..., Run]
+Launch = Callable[..., RunProcess]
 SAMPLED = 2
 LIMIT_S = 60.0 * float(os.environ.get("STRESSOR_EVIDENCE_MIN", "55"))
 """No new case starts after this long."""
 
 
 @pytest.mark.parametrize("case", sample(SAMPLED), ids=str)
-def test_a_sampled_case(bed: Bed, launch: Launch, case: Case) -> None:
+def test_a_sampled_case(bed: LabHarness, launch: Launch, case: Case) -> None:
     play(bed, launch, case)
 
 
 @pytest.mark.evidence
 @pytest.mark.timeout(LIMIT_S + 400)
-def test_evidence_abort(bed: Bed, tmp_path: Path, record: Callable[[object], None]) -> None:
+def test_evidence_abort(bed: LabHarness, tmp_path: Path, record: Callable[[object], None]) -> None:
     """Runs for up to an hour, and resumes at the same commit. A failing case is recorded and the rest continue."""
     folder, end_s = places().state / "evidence", time.monotonic() + LIMIT_S
     done = load_checkpoint(folder, "abort")
@@ -44,7 +44,7 @@ def test_evidence_abort(bed: Bed, tmp_path: Path, record: Callable[[object], Non
     assert [one["case"] for one in done.values() if one["problem"]] == []
 
 
-def tried(bed: Bed, logs: Path, case: Case) -> dict[str, object]:
+def tried(bed: LabHarness, logs: Path, case: Case) -> dict[str, object]:
     """Run a case and return its result or its failure. Heals the lab afterwards."""
     told = {"case": str(case), **asdict(case), "problem": None}
     try:

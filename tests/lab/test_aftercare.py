@@ -5,25 +5,27 @@ from collections.abc import Callable
 
 import pytest
 
-from tests.lab.bed import Bed, Run
+from tests.lab.bed import LabHarness, RunProcess
 
 pytestmark = [pytest.mark.lab, pytest.mark.evidence, pytest.mark.timeout(600)]
 
 
-def test_a_breach_without_a_quorum_is_recovered_while_nobody_looks(bed: Bed, launch: Callable[..., Run]) -> None:
+def test_a_breach_without_a_quorum_is_recovered_while_nobody_looks(
+    bed: LabHarness, launch: Callable[..., RunProcess]
+) -> None:
     run = launch("cpu", hold="120s", deadline="180s", nodes="node1", more="recover: {auto: 3m}\n")
     run.wait_loading()
     for node in ("node2", "node3"):
         broken = bed.stressor("lab", "break", "etcd", node, "--frozen")
         assert broken.returncode == 0, broken.stderr
-    assert run.end(420.0) == 99, run.said()
-    kinds = run.kinds()
+    assert run.wait_for_exit(420.0) == 99, run.read_output()
+    kinds = run.list_kinds()
     begun = kinds.index("note.RecoveryBegun")
     assert "effect.Finish" in kinds[:begun], "it began before the run was over"
     report = json.loads(bed.stressor("report", run.name, "-o", "json").stdout)
     assert all(proof["state"] in ("CLEAN", "STOPPED") for proof in report["proofs"])
     recovery = report["recovery"]
     # 4: the quorum is back, and a member is slow, as one may be on two processors.
-    assert recovery["exit_code"] in (0, 4), run.said()
+    assert recovery["exit_code"] in (0, 4), run.read_output()
     assert any(rung.startswith("R2 ") and rung.endswith(": done") for rung in recovery["rungs"])
     assert bed.kubectl("get", "nodes", "-o", "name").split()

@@ -6,17 +6,17 @@ from collections.abc import Callable
 
 import pytest
 
-from tests.lab.bed import Bed, Run
+from tests.lab.bed import LabHarness, RunProcess
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(180)]
 
-Launch = Callable[..., Run]
+Launch = Callable[..., RunProcess]
 MARK = "app.kubernetes.io/name=stressor"
 
 
-def test_each_api_server_gets_what_was_asked_for(bed: Bed, launch: Launch) -> None:
+def test_each_api_server_gets_what_was_asked_for(bed: LabHarness, launch: Launch) -> None:
     run = launch("api", hold="8s")
-    assert run.end() == 0, run.said()
+    assert run.wait_for_exit() == 0, run.read_output()
     report = json.loads(bed.stressor("report", run.name, "-o", "json").stdout)
     (step,) = report["steps"]
     values = {one["node"]: one["metrics"] for one in step["results"]}
@@ -26,14 +26,14 @@ def test_each_api_server_gets_what_was_asked_for(bed: Bed, launch: Launch) -> No
     assert left(bed, run) == ""
 
 
-def test_a_stop_in_its_middle_leaves_nothing(bed: Bed, launch: Launch) -> None:
+def test_a_stop_in_its_middle_leaves_nothing(bed: LabHarness, launch: Launch) -> None:
     run = launch("api")
     run.wait_kind("event.LoadCreated", 60.0)
     run.signal(signal.SIGTERM)
-    assert run.end() == 143, run.said()
+    assert run.wait_for_exit() == 143, run.read_output()
     bed.stressor("cleanup", "--run", run.name)
     assert left(bed, run) == ""
 
 
-def left(bed: Bed, run: Run) -> str:
+def left(bed: LabHarness, run: RunProcess) -> str:
     return bed.kubectl("get", "configmaps", "-n", f"stressor-{run.name}", "-l", MARK, "-o", "name")

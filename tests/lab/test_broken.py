@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.lab import broken
-from tests.lab.bed import Bed
+from tests.lab.bed import LabHarness
 from tests.lab.broken import FAULTY, Fault, Site
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(180)]
@@ -80,7 +80,7 @@ CASES = {
 
 
 @pytest.mark.parametrize("name", CASES)
-def test_what_is_broken_is_named(lab: Bed, tmp_path: Path, name: str) -> None:
+def test_what_is_broken_is_named(lab: LabHarness, tmp_path: Path, name: str) -> None:
     wanted = CASES[name]
     site = Site.of(lab, tmp_path)
     with site.undo:
@@ -94,7 +94,7 @@ def test_what_is_broken_is_named(lab: Bed, tmp_path: Path, name: str) -> None:
     assert done.returncode == document["exit_code"]
 
 
-def test_preflight_of_the_lab_takes_less_than_ten_seconds(bed: Bed) -> None:
+def test_preflight_of_the_lab_takes_less_than_ten_seconds(bed: LabHarness) -> None:
     """The target is for three hosts; the lab has four."""
     began_s = time.monotonic()
     done = bed.stressor("preflight")

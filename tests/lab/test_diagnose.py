@@ -5,14 +5,14 @@ import random
 
 import pytest
 
-from tests.lab.bed import Bed
+from tests.lab.bed import LabHarness
 from tests.paths import ROOT
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
 
 
 @pytest.mark.ci
-def test_kubeadm_members_are_healthy_and_known_for_what_they_are(bed: Bed) -> None:
+def test_kubeadm_members_are_healthy_and_known_for_what_they_are(bed: LabHarness) -> None:
     done = bed.stressor("diagnose", "--cluster", bed.inventory.cluster, "-o", "json")
     said = json.loads(done.stdout)
     assert (done.returncode, said["verdict"]) == (0, "pass"), done.stdout
@@ -48,7 +48,7 @@ SAMPLED = random.Random(20261217).sample(sorted(NAMED), 1)
     "fault",
     [pytest.param(one, marks=() if one in SAMPLED else pytest.mark.evidence) for one in sorted(NAMED)],
 )
-def test_a_broken_member_is_named_and_its_peers_are_not(bed: Bed, fault: str) -> None:
+def test_a_broken_member_is_named_and_its_peers_are_not(bed: LabHarness, fault: str) -> None:
     bed.stressor("preflight", str(ROOT / "phases" / "demo-cpu.yaml"))
     broken = bed.stressor("lab", "break", fault, "node2")
     assert broken.returncode == 0, broken.stderr

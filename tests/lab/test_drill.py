@@ -4,14 +4,14 @@ import json
 
 import pytest
 
-from tests.lab.bed import Bed
+from tests.lab.bed import LabHarness
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(400)]
 
 OF_ANY_HOST = frozenset({"dead-man", "deadline", "timer", "console", "late"})
 
 
-def drilled(bed: Bed) -> tuple[int, dict[tuple[str, str], dict[str, object]], str]:
+def drilled(bed: LabHarness) -> tuple[int, dict[tuple[str, str], dict[str, object]], str]:
     """Return the exit code, the results by host and method, and the output."""
     done = bed.stressor("drill", "abort", "--backstops", "-o", "json", timeout_s=240)
     document = json.loads(done.stdout)
@@ -20,12 +20,12 @@ def drilled(bed: Bed) -> tuple[int, dict[tuple[str, str], dict[str, object]], st
     return done.returncode, found, done.stdout
 
 
-def drill_objects(bed: Bed) -> str:
+def drill_objects(bed: LabHarness) -> str:
     names = bed.kubectl("get", "namespaces", "-o", "name").split()
     return " ".join(name for name in names if name.startswith("namespace/stressor-d"))
 
 
-def test_every_backstop_is_proven_and_a_real_job_is_killed(bed: Bed) -> None:
+def test_every_backstop_is_proven_and_a_real_job_is_killed(bed: LabHarness) -> None:
     code, found, said = drilled(bed)
     assert code == 0, said
     for host in bed.inventory.hosts:
@@ -39,7 +39,7 @@ def test_every_backstop_is_proven_and_a_real_job_is_killed(bed: Bed) -> None:
     assert levels == {"pass"}, checked.stdout
 
 
-def test_i4_with_the_api_down_the_hosts_are_proven_and_the_job_is_unknown(bed: Bed) -> None:
+def test_i4_with_the_api_down_the_hosts_are_proven_and_the_job_is_unknown(bed: LabHarness) -> None:
     assert bed.stressor("lab", "break", "apiserver", "all").returncode == 0
     code, found, said = drilled(bed)
     assert code == 6, said
@@ -49,7 +49,7 @@ def test_i4_with_the_api_down_the_hosts_are_proven_and_the_job_is_unknown(bed: B
         assert not unknown or str(one["detail"]).startswith("not tested: API"), one
 
 
-def test_the_lifeline_is_dialled_without_the_api_and_a_cut_host_is_named(bed: Bed) -> None:
+def test_the_lifeline_is_dialled_without_the_api_and_a_cut_host_is_named(bed: LabHarness) -> None:
     assert bed.stressor("drill", "lifeline").returncode == 0
     assert bed.stressor("lab", "break", "cut", "node3").returncode == 0
     done = bed.stressor("drill", "lifeline", "-o", "json")

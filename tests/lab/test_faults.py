@@ -25,7 +25,7 @@ from stressor.lab import host as hosting
 from stressor.lab.ledger import Ledger
 from stressor.lab.places import hosts, places
 from tests.certificates import certificate, expiring
-from tests.lab.bed import Bed, Run, wait_for
+from tests.lab.bed import LabHarness, RunProcess, wait_for
 from tests.lab.broken import Site
 from tests.lab.conftest import cpu_phases
 from tests.lab.test_own_troubles import NODES, moved
@@ -47,7 +47,7 @@ int clock_nanosleep(int clock, int flags, const void *until, void *left) {
 
 
 @pytest.fixture
-def site(bed: Bed, tmp_path: Path) -> Site:
+def site(bed: LabHarness, tmp_path: Path) -> Site:
     """The lab with a private inventory and state directory."""
     (tmp_path / "state").mkdir()
     document = yaml.safe_load(bed.inventory_path.read_text())
@@ -55,23 +55,23 @@ def site(bed: Bed, tmp_path: Path) -> Site:
 
 
 @contextmanager
-def loading(site: Site, phases: str = SHORT) -> Iterator[Run]:
+def loading(site: Site, phases: str = SHORT) -> Iterator[RunProcess]:
     (path := site.folder / "phases.yaml").write_text(phases)
     log, bed = site.folder / "run.log", site.bed
     run = bed.start(path, "--inventory", str(site.write()), log=log, nodes=NODES)
     try:
         run.wait_loading()
         yield run
-        assert "Traceback" not in run.said()
+        assert "Traceback" not in run.read_output()
         report = json.loads(bed.stressor("report", run.name, "-o", "json").stdout)
         print(f"\nexit {report['exit_code']}: {report['summary']}")
-        assert report["exit_code"] == run.end()
-        assert not any(bed.marked(host, run.name) for host in NODES)
+        assert report["exit_code"] == run.wait_for_exit()
+        assert not any(bed.list_marked_processes(host, run.name) for host in NODES)
         cleaned = bed.stressor("cleanup", "--run", run.name)
         assert cleaned.returncode == 0, cleaned.stdout + cleaned.stderr
         assert run.name not in bed.kubectl("get", "namespaces")
     finally:
-        run.make_sure()
+        run.clean_up()
 
 
 @pytest.mark.parametrize("fault", ["slow", "reset", "half-open", "cut"])
@@ -83,8 +83,8 @@ def test_the_way_to_the_api(site: Site, fault: str) -> None:
         cluster |= {"server": f"https://127.0.0.1:{way.port}", "tls-server-name": "kubernetes"}
         site.use_kubeconfig(kubeconfig)
         with loading(site) as run, way.being(fault):
-            assert run.end(120.0) == (0 if fault == "slow" else 99), run.said()
-            assert fault == "slow" or "results cannot be read" in run.said(), run.said()
+            assert run.wait_for_exit(120.0) == (0 if fault == "slow" else 99), run.read_output()
+            assert fault == "slow" or "results cannot be read" in run.read_output(), run.read_output()
 
 
 @pytest.mark.parametrize("fault", ["reset", "half-open"])
@@ -97,8 +97,8 @@ def test_i5_the_way_to_a_host(site: Site, fault: str) -> None:
         assert drilled.returncode == 0, drilled.stdout
         with loading(site, cpu_phases(hold="90s", deadline="120s")) as run, way.being(fault):
             run.wait_gone(NODES, 15.0)
-            assert run.end(120.0) == 98, run.said()
-            assert "NOT PROVEN DEAD on node1:" in run.said()
+            assert run.wait_for_exit(120.0) == 98, run.read_output()
+            assert "NOT PROVEN DEAD on node1:" in run.read_output()
 
 
 @pytest.mark.parametrize("jump_s", [3600, -3600])
@@ -121,16 +121,16 @@ def test_the_clock_jumps(site: Site, monkeypatch: pytest.MonkeyPatch, jump_s: in
         monkeypatch.undo()
         # An hour ago the certificates of a young lab were not valid yet, which stops a run.
         too_early = told_s < valid_from.timestamp()
-        assert run.end() == (99 if too_early else 0), run.said()
-        assert ("certificate is not yet valid" in run.said()) == too_early
+        assert run.wait_for_exit() == (99 if too_early else 0), run.read_output()
+        assert ("certificate is not yet valid" in run.read_output()) == too_early
 
 
 def test_a_quota_refuses_the_second_step(site: Site) -> None:
     with loading(site, SHORT + "    steps: [{}, {}]\n") as run:
         quota = ("create", "quota", "two", "--hard=count/jobs.batch=2")
         site.kubectl(*quota, "-n", f"stressor-{run.name}")
-        assert run.end(150.0) == 99, run.said()
-        assert "exceeded quota" in run.said()
+        assert run.wait_for_exit(150.0) == 99, run.read_output()
+        assert "exceeded quota" in run.read_output()
 
 
 def test_the_image_is_gone_from_one_node_before_the_second_step(site: Site) -> None:
@@ -140,21 +140,21 @@ def test_the_image_is_gone_from_one_node_before_the_second_step(site: Site) -> N
     with site.undo, loading(site, SHORT + "    steps: [{}, {}]\n") as run:
         site.change("node2", f"{images} tag --force {image} {spare}", f"{images} rm {spare}")
         site.change("node2", f"{images} rm {image}", f"{images} tag --force {spare} {image}")
-        assert run.end(200.0) == 99, run.said()
-        assert "pod is not starting on node2: ErrImagePull" in run.said(), run.said()
+        assert run.wait_for_exit(200.0) == 99, run.read_output()
+        assert "pod is not starting on node2: ErrImagePull" in run.read_output(), run.read_output()
 
 
 def test_i2_admission_rewrites_the_second_step(site: Site) -> None:
     with loading(site, SHORT + "    steps: [{}, {}]\n") as run, rewriting(site):
-        assert run.end() == 99, run.said()
-        assert "rewrites the Job's activeDeadlineSeconds, restartPolicy" in run.said()
+        assert run.wait_for_exit() == 99, run.read_output()
+        assert "rewrites the Job's activeDeadlineSeconds, restartPolicy" in run.read_output()
         assert site.kubectl("get", "jobs", "-A", "-l", "stressor.dev/step=1", "-o", "name") == ""
 
 
 def test_i11_admission_removes_both_marks_from_the_pods_of_the_second_step(site: Site) -> None:
     with loading(site, SHORT + "    steps: [{}, {}]\n") as run, rewriting(site, "pods"):
-        assert run.end(200.0) == 98, run.said()
-        assert "admission removed STRESSOR_RUN" in run.said()
+        assert run.wait_for_exit(200.0) == 98, run.read_output()
+        assert "admission removed STRESSOR_RUN" in run.read_output()
         for node in NODES:
             commands = site.bed.ssh(node, "sh", "-c", "cat /proc/[0-9]*/cmdline 2>/dev/null; :")
             assert "sleep\x00171" not in commands
@@ -175,22 +175,22 @@ def test_the_login_expires(site: Site, what: str) -> None:
         site.use_kubeconfig(kubeconfig)
     with site.undo, loading(site, LONG) as run:
         try:
-            assert run.end() == 99, run.said()
+            assert run.wait_for_exit() == 99, run.read_output()
         finally:
             site.use_kubeconfig(site.kubeconfig())
-        assert "401 Unauthorized" in run.said(), run.said()
+        assert "401 Unauthorized" in run.read_output(), run.read_output()
 
 
 def test_i6_the_name_server_is_silent(site: Site) -> None:
     (resolver := site.folder / "resolv.conf").write_text("nameserver 127.0.53.53\n")
     script = 'mount --bind "$0" /etc/resolv.conf && exec "$@"'
-    site.bed.under = ("unshare", "--mount", "sh", "-c", script, str(resolver))
+    site.bed.wrapper = ("unshare", "--mount", "sh", "-c", script, str(resolver))
     with socket.socket(type=socket.SOCK_DGRAM) as server:
         server.bind(("127.0.53.53", 53))
         with loading(site, LONG) as run:
-            assert (site.bed.stressor("abort").returncode, run.end()) == (0, 99), run.said()
+            assert (site.bed.stressor("abort").returncode, run.wait_for_exit()) == (0, 99), run.read_output()
         assert not select.select([server], [], [], 0)[0], server.recv(512)
-        subprocess.run((*site.bed.under, "timeout", "1", "getent", "hosts", "a.test"), check=False)
+        subprocess.run((*site.bed.wrapper, "timeout", "1", "getent", "hosts", "a.test"), check=False)
         assert select.select([server], [], [], 0)[0], "a DNS query would not have been noticed"
 
 
@@ -203,12 +203,12 @@ def test_its_disk_turns_read_only(site: Site) -> None:
         site.undo.callback(subprocess.run, ("umount", "--lazy", state), check=True)
         (phases := site.folder / "phases.yaml").write_text(LONG)
         run = site.bed.start(phases, log=site.folder / "run.log", nodes=NODES)
-        site.undo.callback(run.make_sure)
+        site.undo.callback(run.clean_up)
         run.wait_loading()
         subprocess.run(("mount", "-o", "remount,abort", state), check=True)
-        assert run.end() == 99, run.said()
+        assert run.wait_for_exit() == 99, run.read_output()
         run.wait_gone(NODES, 0.0)
-        assert "the journal could not be written" in run.said()
+        assert "the journal could not be written" in run.read_output()
         assert site.bed.stressor("abort").returncode == 0
         assert json.loads(site.bed.stressor("report", "-o", "json").stdout)["verdict"] == "unknown"
         for words in (("run", str(phases)), ("history", "import")):
@@ -233,14 +233,14 @@ def test_no_secret_is_written_or_shown(site: Site, monkeypatch: pytest.MonkeyPat
     with loading(site, cpu_phases(hold="60s", deadline="120s")) as run:
         shown = [*_command_lines(), site.kubectl("get", "jobs,pods,leases", "-A", "-o", "json")]
         shown.append(site.bed.stressor("abort", "--run", run.name).stdout)
-        assert run.end() == 99
+        assert run.wait_for_exit() == 99
     shown += [site.bed.stressor("report", "-o", form).stdout for form in ("text", "html")]
     state = site.folder / "state"
     files = [
         log,
         *(p for name in ("runs", "lifeline", "aborts") for p in (state / name).rglob("*")),
     ]
-    shown += [run.said(), *(path.read_text() for path in files if path.is_file())]
+    shown += [run.read_output(), *(path.read_text() for path in files if path.is_file())]
     assert sum(run.name in text for text in shown) > 6
     assert [n for n, secret in enumerate(secrets) if any(secret in text for text in shown)] == []
     assert [path for path in files if stat.S_IMODE(path.stat().st_mode) & 0o077] == []
@@ -261,20 +261,20 @@ def test_a_node_loses_power_and_comes_back(site: Site) -> None:
     kit = build.build(places(), print)
     with loading(site, LONG) as run:
         Started.of(hosting.init_pid(ledger, node)).signal(signal.SIGKILL)
-        assert run.end() == 98, run.said()
-        assert "NOT PROVEN DEAD on node2:" in run.said()
+        assert run.wait_for_exit() == 98, run.read_output()
+        assert "NOT PROVEN DEAD on node2:" in run.read_output()
         assert all(map(cgroups.remove, hosting.trees(ledger, node)))
         hosting.boot(ledger, places(), node, kit, 2**32)
         hosting.wait_booted(places(), node)
         pods = ("get", "pods", "-n", f"stressor-{run.name}", "-o", "jsonpath={..status.phase}")
         alive = ("pgrep", "-x", "kube-apiserver")
-        wait_for(lambda: site.bed.ssh(node.name, *alive) or None, 90.0, run.said)
-        wait_for(lambda: "Running" not in site.kubectl(*pods) or None, 90.0, run.said)
+        wait_for(lambda: site.bed.ssh(node.name, *alive) or None, 90.0, run.read_output)
+        wait_for(lambda: "Running" not in site.kubectl(*pods) or None, 90.0, run.read_output)
         aborted = site.bed.stressor("abort", "--run", run.name)
         assert (aborted.returncode, "nothing to stop" in aborted.stdout) == (0, True), aborted.stdout
 
 
-def test_the_holder_of_the_lock_is_dead(bed: Bed, launch: Callable[..., Run], tmp_path: Path) -> None:
+def test_the_holder_of_the_lock_is_dead(bed: LabHarness, launch: Callable[..., RunProcess], tmp_path: Path) -> None:
     """The guards still watch for late pods, and the Lease has most of a minute left."""
     first = launch("cpu")
     first.wait_loading()
@@ -285,4 +285,4 @@ def test_the_holder_of_the_lock_is_dead(bed: Bed, launch: Callable[..., Run], tm
     assert f"stressor abort --run {first.name}" in refused.stderr
     assert f"cleanup --run {first.name}" in bed.stressor("abort", "--run", first.name).stdout
     assert bed.stressor("cleanup", "--run", first.name).returncode == 0
-    assert launch("cpu", hold="4s").end() == 0
+    assert launch("cpu", hold="4s").wait_for_exit() == 0

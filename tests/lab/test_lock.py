@@ -8,12 +8,12 @@ import pytest
 import yaml
 
 from stressor.errors import ExitCode
-from tests.lab.bed import Bed, Run
+from tests.lab.bed import LabHarness, RunProcess
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
 
 
-def dead_api(bed: Bed, folder: Path) -> Path:
+def write_inventory_with_dead_api(bed: LabHarness, folder: Path) -> Path:
     kubeconfig = folder / "kubeconfig"
     assert bed.inventory.kubeconfig_path is not None
     text = Path(bed.inventory.kubeconfig_path).read_text()
@@ -26,14 +26,14 @@ def dead_api(bed: Bed, folder: Path) -> Path:
 
 
 @pytest.mark.parametrize("api", ["up", "down"])
-def test_the_second_of_two_runs_is_told_who_holds_the_cluster(
-    bed: Bed, launch: Callable[..., Run], tmp_path: Path, api: str
+def test_second_run_is_refused_with_lock_holder(
+    bed: LabHarness, launch: Callable[..., RunProcess], tmp_path: Path, api: str
 ) -> None:
     first = launch("cpu")
     first.wait_loading()
-    other = bed.env(STRESSOR_STATE=str(tmp_path / "other"))
+    other = bed.make_env(STRESSOR_STATE=str(tmp_path / "other"))
     if api == "down":
-        other["STRESSOR_INVENTORY"] = str(dead_api(bed, tmp_path))
+        other["STRESSOR_INVENTORY"] = str(write_inventory_with_dead_api(bed, tmp_path))
     phases = tmp_path / "cpu-0.yaml"
     second = bed.stressor("run", str(phases), env=other)
     assert second.returncode == ExitCode.LOCK_HELD, second.stderr
@@ -45,4 +45,4 @@ def test_the_second_of_two_runs_is_told_who_holds_the_cluster(
     assert first.process.poll() is None
     stopped = bed.stressor("abort", "--run", first.name, env=other)
     assert stopped.returncode == 0, stopped.stdout
-    assert first.end() == ExitCode.BREACH
+    assert first.wait_for_exit() == ExitCode.BREACH

@@ -12,7 +12,7 @@ from stressor.kube.base import Kube
 from stressor.kube.client import connect_cluster
 from stressor.manifests.rbac import Extras, Profile
 from tests.checks.test_rbac import make_job, make_namespace
-from tests.lab.bed import Bed, wait_for
+from tests.lab.bed import LabHarness, wait_for
 from tests.manifests.access import questions, wrong_answers
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
@@ -29,7 +29,7 @@ class Account:
     def name(self) -> str:
         return f"stressor-{self.profile}"
 
-    def login(self, lab: Bed) -> Kube:
+    def login(self, lab: LabHarness) -> Kube:
         """Connect to the lab with only this account's token."""
         token = lab.kubectl("create", "token", self.name, "--namespace", self.namespace).strip()
         kube_login = build_login(load_kubeconfig(lab.inventory.kubeconfig_path, {}))
@@ -41,7 +41,7 @@ class Account:
 
 
 @pytest.fixture(params=Profile)
-def account(request: pytest.FixtureRequest, lab: Bed) -> Iterator[Account]:
+def account(request: pytest.FixtureRequest, lab: LabHarness) -> Iterator[Account]:
     """An account for each profile, applied with kubectl."""
     created = Account(request.param, f"manifests-{uuid.uuid4().hex[:8]}")
     args = ("--profile", str(created.profile), "--namespace", created.namespace)
@@ -54,7 +54,7 @@ def account(request: pytest.FixtureRequest, lab: Bed) -> Iterator[Account]:
         lab.kubectl("delete", "--ignore-not-found", "--wait=false", "-f", "-", stdin=printed.stdout)
 
 
-def test_a_login_may_do_what_it_needs_and_nothing_else(lab: Bed, account: Account) -> None:
+def test_a_login_may_do_what_it_needs_and_nothing_else(lab: LabHarness, account: Account) -> None:
     kube, may_run = account.login(lab), account.profile is Profile.RUN
     queries = questions(account.profile, Extras())
     # The API server picks up new roles asynchronously.
@@ -70,7 +70,7 @@ def test_a_login_may_do_what_it_needs_and_nothing_else(lab: Bed, account: Accoun
         assert result.accepted is (None if may_run else False), result.message
 
 
-def test_cronjob_passes_server_side_dry_run(lab: Bed) -> None:
+def test_cronjob_passes_server_side_dry_run(lab: LabHarness) -> None:
     """A server-side dry run applies validation rules that the schema lacks."""
     args = ("--image", "i", "--schedule", "0 2 * * *", "--max-duration", "2h")
     reason_args = ("--why-in-pod", "nothing is run", "--namespace", "default")

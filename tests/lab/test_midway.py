@@ -11,7 +11,7 @@ import pytest
 from stressor.lab.ledger import Ledger
 from stressor.lab.places import SCRATCH, places
 from stressor.workloads import WORKLOADS
-from tests.lab.bed import Bed, Run, wait_for
+from tests.lab.bed import LabHarness, RunProcess, wait_for
 
 pytestmark = [pytest.mark.lab, pytest.mark.evidence, pytest.mark.timeout(400)]
 LIGHT = {"workers": 1, "load": "20%"}
@@ -38,22 +38,22 @@ def build_suite(kind: str) -> str:
 
 
 @contextmanager
-def run_and_abort(bed: Bed, path: Path, step: int) -> Iterator[Run]:
+def run_and_abort(bed: LabHarness, path: Path, step: int) -> Iterator[RunProcess]:
     """Start a run, abort it a second after the load of `step` is seen, and clean up afterwards."""
     run = bed.start(path, log=path.with_suffix(".log"))
     try:
-        wait_for(lambda: run.said().count(" LOAD ") > step or run.process.poll(), 120.0, run.said)
+        wait_for(lambda: run.read_output().count(" LOAD ") > step or run.process.poll(), 120.0, run.read_output)
         time.sleep(1.0)
         assert bed.stressor("abort", "--run", run.name).returncode == 0
-        assert (run.end(120.0), "aborted_elsewhere" in run.said()) == (99, True), run.said()
-        assert not bed.marked("node1", run.name) + bed.marked("node2", run.name)
+        assert (run.wait_for_exit(120.0), "aborted_elsewhere" in run.read_output()) == (99, True), run.read_output()
+        assert not bed.list_marked_processes("node1", run.name) + bed.list_marked_processes("node2", run.name)
         yield run
     finally:
-        run.make_sure()
+        run.clean_up()
 
 
 @pytest.mark.parametrize("kind", [entry.KIND for entry in WORKLOADS])
-def test_aborted_run_keeps_results_leaves_nothing_and_can_rerun(bed: Bed, tmp_path: Path, kind: str) -> None:
+def test_aborted_run_keeps_results_leaves_nothing_and_can_rerun(bed: LabHarness, tmp_path: Path, kind: str) -> None:
     (path := tmp_path / "phases.yaml").write_text(build_suite(kind))
     before, last = _list_leftovers(bed), 0 if kind == "control_plane" else 1
     with run_and_abort(bed, path, last) as run:
@@ -67,7 +67,7 @@ def test_aborted_run_keeps_results_leaves_nothing_and_can_rerun(bed: Bed, tmp_pa
         pass
 
 
-def _list_leftovers(bed: Bed) -> tuple[str, ...]:
+def _list_leftovers(bed: LabHarness) -> tuple[str, ...]:
     """List run objects, load files, and etcd keys that are not Kubernetes'."""
     ledger = Ledger.load(places().ledger)
     assert ledger is not None

@@ -9,7 +9,7 @@ import pytest
 from scripts.pages import nightly as page
 from stressor.lab.places import places
 from tests.checkpoints import load_checkpoint, locate_checkpoint, save_checkpoint
-from tests.lab.bed import Bed
+from tests.lab.bed import LabHarness
 from tests.lab.nights import CORES, TAKES_S, figures, kubelets, planned, play, trouble
 
 pytestmark = [pytest.mark.lab, pytest.mark.evidence]
@@ -19,7 +19,7 @@ LIMIT_S = 60.0 * float(os.environ.get("STRESSOR_EVIDENCE_MIN", "55"))
 
 
 @pytest.mark.timeout(LIMIT_S + TAKES_S + 60)
-def test_evidence_nightly(bed: Bed, record: Callable[[object], None]) -> None:
+def test_evidence_nightly(bed: LabHarness, record: Callable[[object], None]) -> None:
     """Runs for up to an hour; a second call at the same commit resumes. The kubelets are throttled
     once at the start and the page is rendered after each night, so that faults show up early."""
     folder, end_s = places().state / "evidence", time.monotonic() + LIMIT_S

@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 from stressor.lab.spindle import set_delay_ms
-from tests.lab.bed import Bed, Run, wait_for
+from tests.lab.bed import LabHarness, RunProcess, wait_for
 from tests.lab.conftest import cpu_phases
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(240)]
@@ -24,15 +24,15 @@ HANGS_MS = 60_000.0
 STATE_BYTES = 24 * 2**20
 
 
-def moved(bed: Bed, state: Path) -> Bed:
+def moved(bed: LabHarness, state: Path) -> LabHarness:
     """Return the same lab with its runs in `state`, and with the existing drills and lifeline."""
-    known = Path(bed.env()["STRESSOR_INVENTORY"]).parent
+    known = Path(bed.make_env()["STRESSOR_INVENTORY"]).parent
     (state / "lab").symlink_to(known)
     shutil.copytree(known.parent / "lifeline", state / "lifeline")
-    return Bed(bed.inventory_path, bed.inventory, state)
+    return LabHarness(bed.inventory_path, bed.inventory, state)
 
 
-def loading(bed: Bed, tmp_path: Path) -> Run:
+def loading(bed: LabHarness, tmp_path: Path) -> RunProcess:
     phases = tmp_path / "cpu.yaml"
     phases.write_text(cpu_phases(hold="60s", deadline="120s"))
     run = bed.start(phases, log=tmp_path / "run.log", nodes=NODES)
@@ -76,29 +76,29 @@ def write_for_ever(file: RawIOBase) -> None:
         file.write(bytes(2**16))
 
 
-def ended(run: Run, inside_s: float) -> int:
+def ended(run: RunProcess, inside_s: float) -> int:
     """Return the run's exit code, and assert that no load is left."""
-    code = run.end(inside_s)
-    assert all(not run.bed.marked(host, run.name) for host in NODES)
+    code = run.wait_for_exit(inside_s)
+    assert all(not run.bed.list_marked_processes(host, run.name) for host in NODES)
     return code
 
 
-def test_a_full_disk_stops_the_run_and_is_named(bed: Bed, small_disk: Path, tmp_path: Path) -> None:
+def test_a_full_disk_stops_the_run_and_is_named(bed: LabHarness, small_disk: Path, tmp_path: Path) -> None:
     own = moved(bed, small_disk)
     run = loading(own, tmp_path)
     try:
         fill(small_disk / "fill")
-        assert ended(run, 60.0) == 99, run.said()
-        assert "journal" in run.said(), run.said()
+        assert ended(run, 60.0) == 99, run.read_output()
+        assert "journal" in run.read_output(), run.read_output()
         aborted = own.stressor("abort", "--run", run.name)
         assert aborted.returncode == 0, aborted.stdout + aborted.stderr
     finally:
         (small_disk / "fill").unlink(missing_ok=True)
-        run.make_sure()
+        run.clean_up()
 
 
 def test_a_hanging_disk_stops_the_run_and_abort_does_not_wait_for_it(
-    bed: Bed, slow_disk: tuple[Path, Path], tmp_path: Path
+    bed: LabHarness, slow_disk: tuple[Path, Path], tmp_path: Path
 ) -> None:
     folder, delay = slow_disk
     own = moved(bed, folder)
@@ -113,50 +113,50 @@ def test_a_hanging_disk_stops_the_run_and_abort_does_not_wait_for_it(
         assert time.monotonic() - began_s < 20.0
         set_delay_ms(delay, 0.0)
         # A flush that has started sleeps for its full minute.
-        assert ended(run, 100.0) == 99, run.said()
-        assert "journal" in run.said()
+        assert ended(run, 100.0) == 99, run.read_output()
+        assert "journal" in run.read_output()
     finally:
         set_delay_ms(delay, 0.0)
-        run.make_sure()
+        run.clean_up()
 
 
-def test_a_run_whose_terminal_is_gone_is_stopped_from_another(bed: Bed, tmp_path: Path) -> None:
+def test_a_run_whose_terminal_is_gone_is_stopped_from_another(bed: LabHarness, tmp_path: Path) -> None:
     """The terminal closes during load (SIGHUP). The run continues, and abort can still stop it."""
     phases = tmp_path / "cpu.yaml"
     phases.write_text(cpu_phases(hold="60s", deadline="120s"))
     ours, theirs = pty.openpty()
     process = subprocess.Popen(
         ("setsid", "--ctty", sys.executable, "-m", "stressor", "run", str(phases)),
-        env=bed.env(TERM="xterm", CI=""),
+        env=bed.make_env(TERM="xterm", CI=""),
         stdin=theirs,
         stdout=theirs,
         stderr=theirs,
     )
     os.close(theirs)
-    run = Run(bed, process, tmp_path / "screen.log", NODES)
+    run = RunProcess(bed, process, tmp_path / "screen.log", NODES)
     said = run.log.open("ab")
     try:
         deadline_s = time.monotonic() + 60.0
-        while "step 1/1  loading" not in run.said():
-            assert time.monotonic() < deadline_s, run.said()
-            assert process.poll() is None, f"the run has ended:\n{run.said()}"
+        while "step 1/1  loading" not in run.read_output():
+            assert time.monotonic() < deadline_s, run.read_output()
+            assert process.poll() is None, f"the run has ended:\n{run.read_output()}"
             said.write(os.read(ours, 4096).replace(b"\r\n", b"\n"))
             said.flush()
-        run.name = run.named() or ""
+        run.name = run.find_name() or ""
         assert run.name
         run.wait_load(NODES)
         os.close(ours)
         aborted = bed.stressor("abort", "--run", run.name)
         assert aborted.returncode == 0, aborted.stdout + aborted.stderr
-        assert run.end(60.0) == 99, run.kinds()[-5:]
+        assert run.wait_for_exit(60.0) == 99, run.list_kinds()[-5:]
     finally:
         said.close()
         if process.poll() is None:
             process.send_signal(signal.SIGKILL)
-        run.make_sure()
+        run.clean_up()
 
 
-def test_out_of_memory_is_a_killed_run_and_the_guards_end_its_load(bed: Bed, tmp_path: Path) -> None:
+def test_out_of_memory_is_a_killed_run_and_the_guards_end_its_load(bed: LabHarness, tmp_path: Path) -> None:
     """The OOM killer sends SIGKILL, which closes the guards' channels."""
     run = loading(bed, tmp_path)
     try:
@@ -166,4 +166,4 @@ def test_out_of_memory_is_a_killed_run_and_the_guards_end_its_load(bed: Bed, tmp
         aborted = bed.stressor("abort", "--run", run.name)
         assert "nothing to stop" in aborted.stdout, aborted.stdout
     finally:
-        run.make_sure()
+        run.clean_up()

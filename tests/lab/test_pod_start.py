@@ -16,22 +16,22 @@ BASELINE = "8s"
 def wait_for_stop(run, *expected):
     """The stop must come within 15 s of the Jobs' creation, which precedes any failure."""
     run.wait_kind("effect.StopLoad", 60.0)
-    records = {record["kind"]: record for record in run.records()}
+    records = {record["kind"]: record for record in run.read_records()}
     stop = records["effect.StopLoad"]
-    assert stop["data"]["reason"] == "start_failed", run.said()
-    assert stop["t"] - records["event.LoadCreated"]["t"] < 15.0, run.said()
+    assert stop["data"]["reason"] == "start_failed", run.read_output()
+    assert stop["t"] - records["event.LoadCreated"]["t"] < 15.0, run.read_output()
     for text in expected:
         assert text in stop["data"]["detail"]
     return stop["data"]["detail"]
 
 
 def check_output(bed, run, detail):
-    assert run.wait_for_exit(120.0) == 99, run.said()
-    assert detail in run.said()
+    assert run.wait_for_exit(120.0) == 99, run.read_output()
+    assert detail in run.read_output()
     report = json.loads(bed.stressor("report", run.name, "-o", "json").stdout)
     assert (report["verdict"], report["exit_code"]) == ("fail", 99)
     assert detail in report["summary"]
-    assert [bed.marked(node, run.name) for node in run.nodes] == [(), ()]
+    assert [bed.list_marked_processes(node, run.name) for node in run.nodes] == [(), ()]
 
 
 def test_taint_added_after_preflight(bed, launch):
@@ -66,7 +66,7 @@ def test_failed_create(bed, launch):
         return bed.kubectl("get", "jobs", "-n", namespace, "-o", path).strip() or None
 
     # Where events are forbidden, a start time without pods is the only sign of the refusal.
-    wait_for(get_start_time, 30.0, run.said)
-    assert "effect.StopLoad" not in run.kinds()
+    wait_for(get_start_time, 30.0, run.read_output)
+    assert "effect.StopLoad" not in run.list_kinds()
     detail = wait_for_stop(run, "FailedCreate", "exceeded quota: no-pods", "raise the ResourceQuota")
     check_output(bed, run, detail)

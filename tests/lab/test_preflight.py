@@ -5,12 +5,12 @@ import re
 
 import pytest
 
-from tests.lab.bed import Bed
+from tests.lab.bed import LabHarness
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
 
 
-def findings(bed: Bed) -> tuple[int, dict[tuple[str, str], str]]:
+def findings(bed: LabHarness) -> tuple[int, dict[tuple[str, str], str]]:
     """The exit code, and the worst level of each check on each host."""
     done = bed.stressor("preflight", "-o", "json")
     document = json.loads(done.stdout)
@@ -23,7 +23,7 @@ def findings(bed: Bed) -> tuple[int, dict[tuple[str, str], str]]:
     return done.returncode, worst
 
 
-def test_a_healthy_lab_may_be_loaded(bed: Bed) -> None:
+def test_a_healthy_lab_may_be_loaded(bed: LabHarness) -> None:
     code, found = findings(bed)
     assert code == 0, found
     assert found["", "nodes"] == "pass"
@@ -33,14 +33,14 @@ def test_a_healthy_lab_may_be_loaded(bed: Bed) -> None:
     assert [found[f"node{n}", "api"] for n in (1, 2, 3)] == ["pass"] * 3
 
 
-def test_an_api_server_that_is_down_fails_on_its_host_alone(bed: Bed) -> None:
+def test_an_api_server_that_is_down_fails_on_its_host_alone(bed: LabHarness) -> None:
     assert bed.stressor("lab", "break", "apiserver", "node2").returncode == 0
     code, found = findings(bed)
     assert code == 3
     assert [found[f"node{n}", "api"] for n in (1, 2, 3)] == ["pass", "fail", "pass"]
 
 
-def test_a_host_whose_sshd_is_silent_delays_no_other(bed: Bed) -> None:
+def test_a_host_whose_sshd_is_silent_delays_no_other(bed: LabHarness) -> None:
     assert bed.stressor("lab", "break", "sshd", "node3").returncode == 0
     done = bed.stressor("preflight")
     assert done.returncode == 3

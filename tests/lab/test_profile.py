@@ -7,12 +7,12 @@ from typing import Any
 
 import pytest
 
-from tests.lab.bed import Bed
+from tests.lab.bed import LabHarness
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(120)]
 
 
-def night(lab: Bed) -> dict[str, Any]:
+def night(lab: LabHarness) -> dict[str, Any]:
     done = lab.stressor("profile", "collect", "--seconds", "2", "-o", "json")
     # The lab's etcd runs without --enable-pprof.
     assert done.returncode == 6, done.stderr
@@ -20,7 +20,7 @@ def night(lab: Bed) -> dict[str, Any]:
     return found
 
 
-def test_each_component_is_recorded_where_it_runs(lab: Bed, tmp_path: Path) -> None:
+def test_each_component_is_recorded_where_it_runs(lab: LabHarness, tmp_path: Path) -> None:
     found = night(replace(lab, state=tmp_path))
     states: dict[str, dict[str, str]] = {}
     for one in found["recordings"]:

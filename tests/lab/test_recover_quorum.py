@@ -11,7 +11,7 @@ import pytest
 
 from stressor.lab.components import Component
 from stressor.lab.flavours import Flavour
-from tests.lab.bed import Bed
+from tests.lab.bed import LabHarness
 from tests.lab.recovery import (
     RECOVER_LIMIT_S,
     all_dead,
@@ -30,18 +30,18 @@ LOSSES = {"incident-003": incident, "every etcd dead, units stopped": all_dead}
 
 
 @pytest.fixture
-def known(bed: Bed) -> Iterator[Bed]:
+def known(bed: LabHarness) -> Iterator[LabHarness]:
     """The lab with a lifeline file, which preflight writes whatever its verdict.
 
     Teardown waits for the controllers, which recover later than the quorum.
     """
     bed.stressor("preflight", str(ROOT / "phases" / "demo-cpu.yaml"))
     yield bed
-    bed.settle()
+    bed.wait_until_ready()
 
 
 @pytest.mark.ci
-def test_a_quorum_of_dead_members_comes_back(known: Bed) -> None:
+def test_a_quorum_of_dead_members_comes_back(known: LabHarness) -> None:
     """The other fault is fixed by R2, which the post-run recovery tests cover."""
     seen = played(known, all_dead, by_recover, "kept")
     assert seen.quorum_s is not None
@@ -49,21 +49,21 @@ def test_a_quorum_of_dead_members_comes_back(known: Bed) -> None:
 
 
 @pytest.fixture
-def any_lab(bed: Bed) -> Iterator[Bed]:
+def any_lab(bed: LabHarness) -> Iterator[LabHarness]:
     """A lab that may be replaced by one of another flavour."""
     yield bed
     _become(bed, Flavour.KUBEADM)
 
 
-def _become(before: Bed, flavour: Flavour) -> Bed:
+def _become(before: LabHarness, flavour: Flavour) -> LabHarness:
     """Switch the lab's flavour and rewrite the lifeline file, because etcd's data directory differs."""
     lab(before, "up", "--flavour", flavour)
-    bed = Bed.of_lab()
+    bed = LabHarness.from_lab()
     bed.stressor("preflight", str(ROOT / "phases" / "demo-cpu.yaml"))
     return bed
 
 
-def test_rke2_imitation_is_recovered_only_when_its_api_servers_answer(any_lab: Bed) -> None:
+def test_rke2_imitation_is_recovered_only_when_its_api_servers_answer(any_lab: LabHarness) -> None:
     bed = _become(any_lab, Flavour.RKE2)
     nodes = sites()
     (etcd,) = nodes[0].processes(Component.ETCD)
@@ -88,7 +88,7 @@ def test_rke2_imitation_is_recovered_only_when_its_api_servers_answer(any_lab: B
 
 @pytest.mark.evidence
 @pytest.mark.timeout(3600)
-def test_evidence_recovery(any_lab: Bed, record: Callable[[object], None]) -> None:
+def test_evidence_recovery(any_lab: LabHarness, record: Callable[[object], None]) -> None:
     """Each flavour and fault, the incident several times, and once with a rolling playbook."""
     seen = [one for flavour in FLAVOURS for one in _flavour(any_lab, flavour)]
     record({"recoveries": seen})
@@ -101,7 +101,7 @@ TARGET_S = 60.0
 """Both flavours set InitialCorruptCheck: a starting member waits 15 s for each unresponsive peer."""
 
 
-def _flavour(before: Bed, flavour: Flavour) -> Iterator[dict[str, Any]]:
+def _flavour(before: LabHarness, flavour: Flavour) -> Iterator[dict[str, Any]]:
     bed = _become(before, flavour)
     for name, lose in LOSSES.items():
         ways = [by_recover] * (TIMES if lose is incident else 1)

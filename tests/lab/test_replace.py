@@ -4,32 +4,32 @@ import json
 
 import pytest
 
-from tests.lab.bed import Bed, wait_for
+from tests.lab.bed import LabHarness, wait_for
 
 pytestmark = [pytest.mark.lab, pytest.mark.evidence, pytest.mark.timeout(900)]
 
 NODE, DATA, OLD = "node3", "/var/lib/etcd/member", "/var/lib/etcd/member.test"
 
 
-def voters(bed: Bed) -> dict[str, str]:
+def voters(bed: LabHarness) -> dict[str, str]:
     """Return the voters' ids by name, from a healthy member."""
     done = bed.stressor("diagnose", "--cluster", bed.inventory.cluster, "-o", "json")
     facts = json.loads(done.stdout)["members"][0]["facts"]
     return {one["name"]: one["member_id"] for one in facts["members"] if not one["is_learner"]}
 
 
-def break_etcd(bed: Bed) -> None:
+def break_etcd(bed: LabHarness) -> None:
     assert bed.stressor("lab", "break", "etcd", NODE).returncode == 0
 
 
-def says(bed: Bed) -> str | None:
+def says(bed: LabHarness) -> str | None:
     """Return "damaged" once the diagnosis reports a bad raft log."""
     done = bed.stressor("diagnose", "--cluster", bed.inventory.cluster, "-o", "json")
     states = [one["state"] for one in json.loads(done.stdout)["members"]]
     return "damaged" if "bad raft log" in states else None
 
 
-def test_a_member_with_a_damaged_log_makes_way_for_a_new_one(bed: Bed) -> None:
+def test_a_member_with_a_damaged_log_makes_way_for_a_new_one(bed: LabHarness) -> None:
     """The member gets an older copy of its data, behind what the leader has recorded."""
     before = voters(bed)
     break_etcd(bed)

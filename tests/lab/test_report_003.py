@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from stressor.lab.places import SCRATCH
-from tests.lab.bed import Bed, Run, wait_for
+from tests.lab.bed import LabHarness, RunProcess, wait_for
 from tests.lab.recovery import lab as verb
 from tests.paths import ROOT
 
@@ -23,11 +23,11 @@ etcdctl reports."""
 
 
 @pytest.fixture(scope="module")
-def replica(lab: Bed) -> Iterator[Bed]:
+def replica(lab: LabHarness) -> Iterator[LabHarness]:
     """Switch the lab to the `report-003` profile, and back afterwards."""
     try:
         verb(lab, "profile", "report-003")
-        bed = Bed.of_lab()
+        bed = LabHarness.from_lab()
         drilled = bed.stressor("drill")
         assert drilled.returncode == 0, drilled.stdout
         yield bed
@@ -36,20 +36,20 @@ def replica(lab: Bed) -> Iterator[Bed]:
 
 
 def judged(
-    bed: Bed,
+    bed: LabHarness,
     folder: Path,
     phase: str,
-    meanwhile: Callable[[Run], None] = lambda _: None,
+    meanwhile: Callable[[RunProcess], None] = lambda _: None,
     series: Path = SERIES,
 ) -> dict[str, Any]:
     """Run one phase of the suite and return its result."""
     run = bed.start(series, "--phases", phase, *OPTIONS, log=folder / f"{phase}.log")
     try:
         meanwhile(run)
-        run.end(600)
+        run.wait_for_exit(600)
     finally:
         bed.heal()
-        run.make_sure()
+        run.clean_up()
     report = json.loads(bed.stressor("report", run.name, "-o", "json").stdout)
     print(phase, json.dumps(report["phases"], indent=1), flush=True)
     (found,) = (one for one in report["phases"] if one["phase"] == phase)
@@ -65,7 +65,7 @@ def findings(found: Mapping[str, Any], severity: str) -> str:
     return "\n".join(one["text"] for one in found["findings"] if one["severity"] == severity)
 
 
-def test_what_is_wrong_at_rest_is_said_before_any_load(replica: Bed) -> None:
+def test_what_is_wrong_at_rest_is_said_before_any_load(replica: LabHarness) -> None:
     done = replica.stressor("preflight", "-o", "json")
     said: dict[str, list[str]] = {}
     for one in json.loads(done.stdout)["findings"]:
@@ -75,7 +75,7 @@ def test_what_is_wrong_at_rest_is_said_before_any_load(replica: Bed) -> None:
     assert any("no memory.available" in one for one in said["node-config"]), said
 
 
-def test_a_phase_that_wants_a_volume_is_refused_and_does_not_hang(replica: Bed, tmp_path: Path) -> None:
+def test_a_phase_that_wants_a_volume_is_refused_and_does_not_hang(replica: LabHarness, tmp_path: Path) -> None:
     path = tmp_path / "volume.yaml"
     path.write_text(
         "suite: volume\nphases:\n  - {name: volume, kind: disk, placement: {nodes: [node1]},"
@@ -87,7 +87,7 @@ def test_a_phase_that_wants_a_volume_is_refused_and_does_not_hang(replica: Bed, 
     assert "no StorageClass standard" in done.stdout + done.stderr
 
 
-def test_the_disk_part_of_a_soak_is_refused(replica: Bed, tmp_path: Path) -> None:
+def test_the_disk_part_of_a_soak_is_refused(replica: LabHarness, tmp_path: Path) -> None:
     """The cluster is not disposable, and no accepted reason overrides that."""
     inventory, path = tmp_path / "inventory.yaml", tmp_path / "soak.yaml"
     written = replica.inventory_path.read_text()
@@ -101,10 +101,10 @@ def test_the_disk_part_of_a_soak_is_refused(replica: Bed, tmp_path: Path) -> Non
     assert "shared" in done.stdout + done.stderr
 
 
-def test_an_api_server_that_flaps_under_the_burst_is_named(replica: Bed, tmp_path: Path) -> None:
+def test_an_api_server_that_flaps_under_the_burst_is_named(replica: LabHarness, tmp_path: Path) -> None:
     """Two dozen pods do not stall this etcd's disk, so the test holds it for a few seconds while they start."""
 
-    def stall(run: Run) -> None:
+    def stall(run: RunProcess) -> None:
         run.wait_loading(120.0)
         verb(replica, "break", "diskhang", "node3")
         time.sleep(3.0)
@@ -116,7 +116,7 @@ def test_an_api_server_that_flaps_under_the_burst_is_named(replica: Bed, tmp_pat
     assert any("node3" in text for text in flaps), found
 
 
-def test_load_beside_the_leader_is_compared_with_its_interval(replica: Bed, tmp_path: Path) -> None:
+def test_load_beside_the_leader_is_compared_with_its_interval(replica: LabHarness, tmp_path: Path) -> None:
     """Nodes that share cores, and only three blocks, cannot show a difference."""
     path = tmp_path / "placement.yaml"
     written = SERIES.with_name("cpu-placement.yaml").read_text().replace("turns: 6", "turns: 3")
@@ -128,7 +128,7 @@ def test_load_beside_the_leader_is_compared_with_its_interval(replica: Bed, tmp_
     assert "6 are needed" in " ".join(found["reasons"])
 
 
-def test_the_control_plane_is_storage_bound(replica: Bed, tmp_path: Path) -> None:
+def test_the_control_plane_is_storage_bound(replica: LabHarness, tmp_path: Path) -> None:
     found = judged(replica, tmp_path, "fsync")
     assert found["verdict"] == "fail"
     assert "the control plane is storage-bound" in findings(found, "fail")
@@ -136,24 +136,26 @@ def test_the_control_plane_is_storage_bound(replica: Bed, tmp_path: Path) -> Non
     assert 10 < figures(found)["fsyncs_per_s"] < 50
 
 
-def test_a_node_without_memory_is_left_to_the_kernel(replica: Bed, tmp_path: Path) -> None:
+def test_a_node_without_memory_is_left_to_the_kernel(replica: LabHarness, tmp_path: Path) -> None:
     found = judged(replica, tmp_path, "memory")
     assert "no memory.available" in findings(found, "fail")
 
 
-def test_the_tunnel_costs_most_of_the_network_and_the_fabric_was_not_measured(replica: Bed, tmp_path: Path) -> None:
+def test_the_tunnel_costs_most_of_the_network_and_the_fabric_was_not_measured(
+    replica: LabHarness, tmp_path: Path
+) -> None:
     found = judged(replica, tmp_path, "network")
     assert (found["verdict"], found["binds"]) == ("fail", "offload")
     assert figures(found)["pod_of_host_tcp_1_ratio"] < 0.45
     assert "fabric not measured" in findings(found, "unknown")
 
 
-def test_etcd_takes_less_than_the_least_and_gives_its_room_back(replica: Bed, tmp_path: Path) -> None:
-    def busy(run: Run) -> None:
+def test_etcd_takes_less_than_the_least_and_gives_its_room_back(replica: LabHarness, tmp_path: Path) -> None:
+    def busy(run: RunProcess) -> None:
         """Slow the disk only during load, because a slow etcd is not defragmented."""
         verb(replica, "break", "spindle", "--ms", BUSY_FLUSH_MS)
         ends = {"event.LoadFinished", "effect.StopLoad"}
-        wait_for(lambda: ends & {*run.kinds()} or None, 400.0, run.said)
+        wait_for(lambda: ends & {*run.list_kinds()} or None, 400.0, run.read_output)
         verb(replica, "heal")
 
     found = judged(replica, tmp_path, "etcd-writes", busy)
@@ -163,7 +165,7 @@ def test_etcd_takes_less_than_the_least_and_gives_its_room_back(replica: Bed, tm
     assert figures(found)["etcd_db_given_back_bytes"] > 0
 
 
-def test_pods_wait_for_the_kubelet_not_for_the_scheduler(replica: Bed, tmp_path: Path) -> None:
+def test_pods_wait_for_the_kubelet_not_for_the_scheduler(replica: LabHarness, tmp_path: Path) -> None:
     found = judged(replica, tmp_path, "density")
     assert found["verdict"] == "fail"
     assert "kubelet, runtime and network: p50" in findings(found, "fail")

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from stressor.cli.live.terminal import LEAVE
-from tests.lab.bed import Bed, wait_for
+from tests.lab.bed import LabHarness, wait_for
 from tests.lab.conftest import cpu_phases
 from tests.lab.tutorial import Operator, difference, exchanges
 from tests.live.test_verbs import STRESSOR, terminal
@@ -17,9 +17,9 @@ from tests.paths import ROOT
 pytestmark = [pytest.mark.lab, pytest.mark.evidence, pytest.mark.timeout(600)]
 
 
-def follow(bed: Bed, name: str, **env: str) -> None:
+def follow(bed: LabHarness, name: str, **env: str) -> None:
     path = f"{Path(sys.executable).parent}:/usr/bin:/bin"
-    operator = Operator(0, ROOT, bed.env(PATH=path, **env))
+    operator = Operator(0, ROOT, bed.make_env(PATH=path, **env))
     steps = list(exchanges((ROOT / "docs" / "runbooks" / f"{name}.md").read_text()))
     assert steps
     for step in steps:
@@ -34,7 +34,7 @@ def phases(tmp_path: Path) -> str:
     return str(tmp_path / "cpu.yaml")
 
 
-def test_a_detached_run_is_stopped(bed: Bed, phases: str) -> None:
+def test_a_detached_run_is_stopped(bed: LabHarness, phases: str) -> None:
     started = bed.stressor("run", "-d", phases, "-o", "json")
     assert started.returncode == 0, started.stderr
     run = json.loads(started.stdout)["run"]
@@ -49,7 +49,7 @@ def test_a_detached_run_is_stopped(bed: Bed, phases: str) -> None:
         bed.stressor("cleanup", "--run", run)
 
 
-def test_ctrl_c_on_the_screen_of_a_run(bed: Bed, phases: str) -> None:
+def test_ctrl_c_on_the_screen_of_a_run(bed: LabHarness, phases: str) -> None:
     with terminal(*STRESSOR, "run", phases, "--inventory", str(bed.inventory_path)) as shown:
         shown.until("stressor abort --run ")
         run = shown.until("\r")
@@ -63,12 +63,12 @@ def test_ctrl_c_on_the_screen_of_a_run(bed: Bed, phases: str) -> None:
             bed.stressor("cleanup", "--run", run)
 
 
-def test_the_demo_comes_to_its_end(bed: Bed) -> None:
+def test_the_demo_comes_to_its_end(bed: LabHarness) -> None:
     """This is what `make demo` runs. It checks each command's exit code itself."""
     done = bed.stressor("demo", timeout_s=540)
     assert (done.returncode, "Try next" in done.stderr) == (0, True), done.stdout + done.stderr
 
 
-def test_a_lost_quorum_comes_back(bed: Bed) -> None:
+def test_a_lost_quorum_comes_back(bed: LabHarness) -> None:
     assert bed.stressor("lab", "break", "incident-003").returncode == 0
     follow(bed, "lost-quorum", CLUSTER="lab")

@@ -12,7 +12,7 @@ import pytest
 
 from stressor.lab.places import SCRATCH, places
 from stressor.workloads import WORKLOADS
-from tests.lab.bed import Bed
+from tests.lab.bed import LabHarness
 
 pytestmark = [
     pytest.mark.lab(profile="stock"),
@@ -42,7 +42,7 @@ class User:
     """Runs commands in a directory and with a state that `init` started from nothing."""
 
     home: Path
-    lab: Bed
+    lab: LabHarness
 
     def run(self, *argv, image=None):
         env = {name: value for name, value in os.environ.items() if "STRESSOR" not in name}
@@ -80,7 +80,7 @@ def user(tmp_path_factory):
     home = tmp_path_factory.mktemp("home")
     (home / ".ssh").mkdir(mode=0o700)
     shutil.copy(places().known_hosts, home / ".ssh")
-    user = User(home, Bed.of_lab())
+    user = User(home, LabHarness.from_lab())
     login = ("--user", "oncall", "--key", str(places().client_key), "--become")
     user.succeed("init", "--kubeconfig", str(places().kubeconfig), *login)
     user.succeed("drill")

@@ -12,7 +12,7 @@ from stressor.config.phases import load_suite
 from stressor.core.needs import go_on
 from stressor.model import Verdict
 from stressor.report.phases import NOT_RUN
-from tests.lab.bed import Bed
+from tests.lab.bed import LabHarness
 from tests.paths import ROOT
 from tests.provenance import collect_provenance
 
@@ -27,22 +27,22 @@ ENDED = (0, 6, 7, 99)
 
 
 @pytest.mark.timeout(LIMIT_S)
-def test_evidence_suite(bed: Bed, tmp_path: Path) -> None:
+def test_evidence_suite(bed: LabHarness, tmp_path: Path) -> None:
     """Resume after each breach and before the soak, until every phase has a verdict or a reason."""
     options: tuple[str, ...] = ()
     for number in count():
         run = bed.start(SUITE, *options, log=tmp_path / f"{number}.log")
         try:
-            code = run.end(LIMIT_S)
+            code = run.wait_for_exit(LIMIT_S)
             report = json.loads(bed.stressor("report", run.name, "-o", "json").stdout)
             page = bed.stressor("report", run.name, "-o", "markdown").stdout
         finally:
-            run.make_sure()
+            run.clean_up()
         print(run.name, code, flush=True)
         # Write after each run, so that a later failure does not lose an hour of measurements.
         provenance = format_provenance("suite", collect_provenance())
         PAGE.write_text(f"{page}\n{provenance}\nGenerated on the [lab](lab.md); do not edit.\n")
-        assert code in ENDED, run.said()
+        assert code in ENDED, run.read_output()
         if not still_wanted(report):
             break
         options = ("--resume", run.name)

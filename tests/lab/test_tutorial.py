@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from stressor.lab.places import places
-from tests.lab.bed import Bed
+from tests.lab.bed import LabHarness
 from tests.lab.tutorial import Exchange, Operator, difference, exchanges
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(900)]
@@ -31,7 +31,7 @@ def test_a_page_is_read_as_commands_and_their_output() -> None:
 
 
 @pytest.fixture
-def operator(lab: Bed) -> Iterator[Operator]:
+def operator(lab: LabHarness) -> Iterator[Operator]:
     """A home directory for uid 65534, with the wheel installed and the lab's kubeconfig and key."""
     with tempfile.TemporaryDirectory(dir="/var/tmp", prefix="stressor-tutorial-") as name:
         folder = Path(name)

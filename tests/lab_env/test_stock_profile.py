@@ -34,7 +34,7 @@ def test_workers_have_neither_etcd_nor_an_api_server_in_the_inventory(places):
     keys.make(places, RECORD.hosts)
     places.inventory.write_text(inventory.text(places, RECORD.hosts, "i:1", layout("kubeadm")))
     loaded = load_inventory(places.inventory)
-    assert [host.name for host in loaded.with_role(Role.WORKER)] == WORKERS
+    assert [host.name for host in loaded.list_hosts_with_role(Role.WORKER)] == WORKERS
     assert [host.name for host in loaded.hosts if host.etcd_metrics_url] == CONTROL_PLANE
     assert [host.name for host in loaded.hosts if host.apiserver_url] == CONTROL_PLANE
     assert loaded.bystanders_none_reason

@@ -16,7 +16,7 @@ from stressor.engine.maintenance.crossover import Crossing
 from stressor.errors import ConfigError
 from stressor.model import Host
 from stressor.probes.outcomes import cpu_busy_ratio, sched_pipe
-from stressor.remote.base import Completed, Outcome
+from stressor.remote.base import CommandOutcome, Completed
 from stressor.report.maintenance import crossed, lot
 from tests.maintenance.world import W1, W2, World, printed
 
@@ -26,14 +26,14 @@ ASKED = Crossed(None, None, washout_s=60.0, hold_s=60.0, loops=10**6, probes=(),
 def crossing(world: World, folder: Path, blocks: int | None = None) -> Crossing:
     """PSI costs 0.35 µs, w2 is a slower machine, and both slow down over time."""
 
-    def perf(host: Host) -> Outcome:
+    def perf(host: Host) -> CommandOutcome:
         if "perf" in world.failing:
             return Completed(127, b"", b"perf: not found", 0.0)
         world.after.get("perf", tuple)()
         own = 0.35 * bool(world.boots[host.name].psi) + 2 * (host is W2)
         return printed(f"{5 + own + world.at_s / 1000}\n")
 
-    def run(hosts: Sequence[Host], commands: Sequence[object]) -> list[dict[Host, Outcome]]:
+    def run(hosts: Sequence[Host], commands: Sequence[object]) -> list[dict[Host, CommandOutcome]]:
         return [{host: perf(host) for host in hosts} for _ in commands]
 
     design = design_of(["w1", "w2"], replace(ASKED, blocks=blocks), 1)

@@ -21,7 +21,7 @@ from stressor.cli.psi import psi
 from stressor.cli.psi_experiment import Witness, conduct
 from stressor.cli.psi_options import Source
 from stressor.core.over_time import Span
-from tests.guard.trees import UNIFIED, cgroup
+from tests.guard.trees import UNIFIED, temporary_cgroup
 from tests.maintenance.scraping import scraping, serving
 
 pytestmark = [pytest.mark.evidence, pytest.mark.timeout(900)]
@@ -71,7 +71,7 @@ def cgroups_of(root: Path, pod: str) -> Iterator[tuple[Path, str]]:
 def cadvisor() -> Iterator[Cadvisor]:
     """Every container's cgroup has some CPU stall time."""
     with ExitStack() as stack:
-        root = stack.enter_context(cgroup(UNIFIED))
+        root = stack.enter_context(temporary_cgroup(UNIFIED))
         found = dict(one for pod in range(PODS) for one in cgroups_of(root, f"app-{pod}"))
         for folder, labels in found.items():
             folder.mkdir()

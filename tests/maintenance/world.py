@@ -13,7 +13,7 @@ from stressor.engine.maintenance.rolling import Rolling
 from stressor.errors import ExitCode, KubeError
 from stressor.model import Host, Role, Route
 from stressor.probes.boot import reboot_argv, set_argv
-from stressor.remote.base import Completed, Outcome, Unreachable, UnreachableReason
+from stressor.remote.base import CommandOutcome, Completed, Unreachable, UnreachableReason
 
 HOSTS = tuple(
     Host(name, (Route(f"10.0.0.{at}"),), frozenset({Role.CONTROL_PLANE if at < 3 else Role.WORKER}))
@@ -94,10 +94,10 @@ class World:
         etcd = Diagnosis(state, (), 3, (), "", pause_checks=pauses)
         return Cluster(HOSTS, tuple(map(self._node, HOSTS)), etcd, "here")
 
-    def run(self, host: Host, argv: Sequence[str], deadline_s: float) -> Outcome:
+    def run(self, host: Host, argv: Sequence[str], deadline_s: float) -> CommandOutcome:
         return printed(f"cpu {self.at_s:.0f} 0 0 {3 * self.at_s:.0f} 0 0 0 0")
 
-    def change(self, host: Host, argv: Sequence[str], deadline_s: float) -> Outcome:
+    def change(self, host: Host, argv: Sequence[str], deadline_s: float) -> CommandOutcome:
         name, boot = host.name, self.boots[host.name]
         if argv != reboot_argv(boot):
             self.told[name] = argv == set_argv(boot, Loader.GRUB, on=True)

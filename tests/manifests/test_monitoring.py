@@ -10,7 +10,7 @@ from click.testing import CliRunner
 
 from stressor.cli.manifests import manifests
 from stressor.errors import ExitCode
-from stressor.main import VERBS
+from stressor.main import COMMANDS
 from stressor.report.exposition import FIGURE, HELP, SIGNAL, load_unproven
 from stressor.report.regions import MARK
 
@@ -54,7 +54,7 @@ def test_each_alert_says_how_bad_it_is_and_what_to_type() -> None:
         told = " ".join(rule["annotations"].values())
         typed = re.findall(r"`?stressor ([a-z]+)", told)
         assert typed, rule["alert"]
-        assert set(typed) <= VERBS.keys()
+        assert set(typed) <= COMMANDS.keys()
 
 
 def test_nights_may_be_further_apart() -> None:

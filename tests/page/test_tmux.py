@@ -17,7 +17,7 @@ import pytest
 from stressor.cli import watch
 from stressor.cli.live import relay
 from stressor.cli.live.watched import Watched
-from stressor.cli.runs import journal_of
+from stressor.cli.runs import find_journal
 from stressor.core import events as ev
 from stressor.errors import ConfigError
 from stressor.report.screen.frame import View
@@ -101,7 +101,7 @@ def test_root_follows_the_run_of_another_user_and_a_third_is_told_how(tmp_path: 
     os.seteuid(4712)
     try:
         with pytest.raises(ConfigError, match="sudo, or their `stressor watch --serve`"):
-            journal_of(str(path))
+            find_journal(str(path))
     finally:
         os.seteuid(0)
 

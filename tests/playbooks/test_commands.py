@@ -20,7 +20,7 @@ from stressor.engine.played import VALID_S, plan_file
 from stressor.engine.recover_crew import Crew
 from stressor.model import Host, Route
 from stressor.probes.played import Question, command
-from stressor.remote.base import Completed, Outcome
+from stressor.remote.base import CommandOutcome, Completed
 from stressor.testing.remote import Command, FakeHost, FakeRemote
 from tests.engine.test_diagnose import FRAMES, machine
 from tests.playbooks.hosts import ROOT
@@ -43,11 +43,11 @@ def plans(facts: list[MemberFacts]) -> Iterator[Plan]:
 def over_ssh(plan: Plan) -> dict[str, list[list[str]]]:
     """Return what the step runner executes on each host for `plan`, except the script upload."""
 
-    def said(argv: tuple[str, ...], _: bytes) -> Outcome:
+    def said(argv: tuple[str, ...], _: bytes) -> CommandOutcome:
         del argv
         return Completed(0, b"", b"", 0.0)
 
-    commands: Mapping[tuple[str, ...], Outcome | Command] = {
+    commands: Mapping[tuple[str, ...], CommandOutcome | Command] = {
         ("mkdir",): Completed(0, b"", b"", 0.0),
         ("sh", SCRIPT_PATH): said,
     }

@@ -24,7 +24,7 @@ from stressor.remote.base import Remote
 from tests.engine.recover_site import Site, SiteRemote, free_ports, identity, parent, until
 from tests.playbooks.hosts import as_host, inventory, play, reached
 from tests.recovery import clusters as c
-from tests.sshd import alive, running_sshd
+from tests.sshd import is_alive, running_sshd
 
 pytestmark = [pytest.mark.ssh, pytest.mark.timeout(240)]
 NOW_S = 4e9
@@ -96,8 +96,8 @@ def test_i7_a_played_plan_ends_only_the_proven_etcds(tmp_path: Path) -> None:
         with behind_sshd(tmp_path, sites) as path:
             code, _ = played(tmp_path, path, restart_all(sites, stale))
         assert code == 0
-        assert not any(map(alive, stale.values()))
-        assert all(map(alive, (*twins, *map(parent, twins), *named)))
+        assert not any(map(is_alive, stale.values()))
+        assert all(map(is_alive, (*twins, *map(parent, twins), *named)))
         assert [site.unit() for site in sites.values()] == ["active", "active"]
 
 
@@ -118,12 +118,12 @@ def test_i7_both_routes_stop_at_the_same_barrier(tmp_path: Path) -> None:
     with made(tmp_path / "ssh") as sites:
         stale = {name: site.etcd("deaf") for name, site in sites.items()}
         direct = over_ssh(tmp_path / "state", sites, restart_all(sites, stale, n2=1))
-        assert alive(stale["n2"])
+        assert is_alive(stale["n2"])
     with made(tmp_path / "ansible") as sites:
         stale = {name: site.etcd("deaf") for name, site in sites.items()}
         with behind_sshd(tmp_path, sites) as path:
             code, steps = played(tmp_path, path, restart_all(sites, stale, n2=1))
-        assert alive(stale["n2"])
+        assert is_alive(stale["n2"])
         assert [site.unit() for site in sites.values()] == ["active", "active"]
     assert code != 0
     assert steps == direct
@@ -139,7 +139,7 @@ def test_a_host_that_cannot_be_reached_stops_the_plan_before_anything_is_touched
             hosts = json.loads(path.read_text())["control_plane"]["hosts"]
             hosts["n2"] = {**hosts["n1"], "ansible_port": free_ports(1)[0]}
             code, steps = played(tmp_path, inventory(tmp_path, hosts), restart_all(sites, stale))
-        assert all(map(alive, stale.values()))
+        assert all(map(is_alive, stale.values()))
     assert code != 0
     assert steps == {"n1": ["probe"], "n2": []}
 

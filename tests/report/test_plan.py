@@ -10,7 +10,7 @@ from syrupy.assertion import SnapshotAssertion
 from stressor.checks.base import CheckFinding, CheckLevel, make_unknown_finding
 from stressor.core import schedule
 from stressor.core.drift import PlannedCluster
-from stressor.model import Host, Inventory, Phase, Plan, Role, Route, Suite, Transport, Turns
+from stressor.model import BlockDesign, Host, Inventory, Phase, Plan, Role, Route, Suite, Transport
 from stressor.probes import SIGNALS
 from stressor.report.lines import WIDTH
 from stressor.report.plan import PlanPreview, render_plan_json, render_plan_text
@@ -98,7 +98,7 @@ def test_json(name: str, snapshot: SnapshotAssertion) -> None:
 
 
 def test_repeated_step_takes_one_line() -> None:
-    phase = replace(CPU, steps=({},), params={"workers": 2}, turns=Turns(2, 0, {"workers": 1}))
+    phase = replace(CPU, steps=({},), params={"workers": 2}, turns=BlockDesign(2, 0, {"workers": 1}))
     output = render_plan_text(make_preview(phase))
     assert output.count("  runs: stress-ng") == 3
     repeats = re.findall(r"^STEP      (\d+) same as step (\d+); ends by \d+ s \(", output, re.MULTILINE)
@@ -111,8 +111,8 @@ def test_repeated_step_takes_one_line() -> None:
 
 
 def test_leader_transfer_is_shown_with_its_undo() -> None:
-    phase = replace(CPU, nodes=("cp1",), steps=({},), params={}, turns=Turns(1, 0, {}, move_leader=True))
-    first = INVENTORY.host("cp1")
+    phase = replace(CPU, nodes=("cp1",), steps=({},), params={}, turns=BlockDesign(1, 0, {}, move_leader=True))
+    first = INVENTORY.get_host("cp1")
     plane = replace(INVENTORY, hosts=(first, replace(first, name="cp2")))
     preview = PlanPreview(build_plan(phase, inventory=plane), plane, "p.yaml", (), storage=False)
     output = " ".join(render_plan_text(preview).split())

@@ -25,9 +25,9 @@ from bench.abort.processes import cpu_s, down, on_its_own_machine
 from bench.abort.trees import planted, population
 from stressor.checks.journal_room import estimate_journal_bytes
 from stressor.cli.planning import make_plan
-from stressor.engine.lifeline_update import publish
+from stressor.engine.lifeline_update import publish_lifeline
 from stressor.journal import Journal, read
-from stressor.lifeline import journal_path
+from stressor.lifeline import get_journal_path
 from stressor.model import Inventory, Phase, Plan, Role, StopReason, Suite, Transport
 from stressor.report.fold import fold
 from stressor.report.read import part
@@ -85,7 +85,7 @@ def trial(api: Plane, state: Path, count: int, length_s: int) -> dict[str, Any]:
         run.send_signal(signal.SIGINT)
         assert run.wait(120.0) in ((130,) if count <= PROVABLE else (130, 98)), log.read_text()[-2000:]
         assert not any(population(host.tree) for host in bed.hosts)
-    path = journal_path(state, plan.run)
+    path = get_journal_path(state, plan.run)
     sizes = {"journal_bytes": path.stat().st_size, "foretold_bytes": estimate_journal_bytes(plan)}
     seen = {
         "hosts": count,
@@ -110,7 +110,7 @@ def _planned(api: Plane, bed: Bed, state: Path, length_s: int) -> Plan:
     site = Inventory("c", hosts, kubeconfig_path=str(api.kubeconfig))
     phase = Phase("p", "cpu", tuple(one.name for one in hosts[:LOADED]), length_s, length_s + 120)
     plan = make_plan(Suite("s", 3.0, (phase,)), site, run=state.name, image="i", election_timeout_s=1.0)
-    publish(state, "c", hosts, time.time())
+    publish_lifeline(state, "c", hosts, time.time())
     (state / "request").write_bytes(pickle.dumps((replace(plan, limits=()), site)))
     return plan
 

@@ -14,6 +14,7 @@ from stressor.core.leadership import CHANGES, MOST_S, SETTLE_S
 from stressor.errors import ExitCode
 from stressor.journal import kind_of
 from stressor.model import (
+    BlockDesign,
     Comparison,
     Gate,
     Host,
@@ -23,9 +24,8 @@ from stressor.model import (
     Role,
     Sample,
     SignalSpec,
-    Subject,
+    SignalSubject,
     Suite,
-    Turns,
     Verdict,
 )
 from stressor.report.evidence import evidence
@@ -40,14 +40,14 @@ CHANGE = Gate(CHANGES, Comparison.ABOVE, 1.0, window_s=300.0)
 
 def led(blocks: int = 2) -> Plan:
     hosts = tuple(Host(name, (), frozenset({Role.CONTROL_PLANE}), etcd_metrics_url="u") for name in HOSTS)
-    asked = Turns(blocks, 5, {}, move_leader=True)
+    asked = BlockDesign(blocks, 5, {}, move_leader=True)
     one = Phase("p", "cpu", HOSTS[:1], 3.0, 20.0, cool_down_s=1.0, turns=asked)
     return schedule.plan(
         Suite("s", 2.0, (one,)),
         Inventory("c", hosts),
         run="r1",
         image="load:1",
-        signals=[SignalSpec(name, Subject.ETCD, 1.0, "") for name in ("fsync_p99_s", CHANGES)],
+        signals=[SignalSpec(name, SignalSubject.ETCD, 1.0, "") for name in ("fsync_p99_s", CHANGES)],
         safety_gates=(FSYNC, CHANGE),
     )
 

@@ -14,13 +14,13 @@ from stressor.core import schedule
 from stressor.errors import ExitCode
 from stressor.findings import evaluate_phase
 from stressor.journal import kind_of
-from stressor.model import Host, Inventory, Phase, Role, SignalSpec, Subject, Suite, Turns, Verdict
+from stressor.model import BlockDesign, Host, Inventory, Phase, Role, SignalSpec, SignalSubject, Suite, Verdict
 from stressor.report.evidence import evidence
 from stressor.testing.sim import SimCluster, Violation
 from stressor.testing.simhost import Fault
 from stressor.testing.story import FSYNC, HOSTS, a_plan
 from tests.report.journals import journal
-from tests.sim_aborts import aborted
+from tests.sim_aborts import simulate_abort
 from tests.simulations import restarted, trial
 
 FIRST, LAST = (int(n) for n in os.environ.get("STRESSOR_SIM_SEEDS", "0:500").split(":"))
@@ -130,7 +130,7 @@ def test_same_seed_same_run() -> None:
 def test_seeds_reach_every_kind_of_end() -> None:
     codes = Counter(SimCluster.seeded(seed).run() for seed in range(150))
     assert {None, 0, 3, 6, 98, 99, 130} <= set(codes)
-    assert {aborted(seed) for seed in range(20)} == {0, 4}
+    assert {simulate_abort(seed) for seed in range(20)} == {0, 4}
 
 
 def test_a_run_without_faults_passes() -> None:
@@ -181,13 +181,13 @@ def test_complaint_12_an_api_that_refuses_everything_keeps_no_load_alive(seed: i
 def test_turns_run_as_they_were_planned(fault: Fault | None) -> None:
     """Each host alone and all together: two blocks of eight steps."""
     hosts = tuple(Host(name, (), frozenset({Role.CONTROL_PLANE}), etcd_metrics_url="u") for name in HOSTS)
-    one = Phase("p", "cpu", HOSTS, 3.0, 20.0, cool_down_s=1.0, turns=Turns(2, 5, {}))
+    one = Phase("p", "cpu", HOSTS, 3.0, 20.0, cool_down_s=1.0, turns=BlockDesign(2, 5, {}))
     plan = schedule.plan(
         Suite("s", 2.0, (one,)),
         Inventory("c", hosts),
         run="r1",
         image="load:1",
-        signals=[SignalSpec("fsync_p99_s", Subject.ETCD, 1.0, "")],
+        signals=[SignalSpec("fsync_p99_s", SignalSubject.ETCD, 1.0, "")],
         safety_gates=(FSYNC,),
     )
     for seed in range(4):

@@ -6,12 +6,12 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 
-from stressor.guard.protocol import ProofLine, parse
-from stressor.guard.script import Shell, guard_argv
+from stressor.guard.protocol import ProofLine, parse_guard_line
+from stressor.guard.script import GuardShell, build_guard_command
 from stressor.model import PROVEN, Host
 from stressor.remote.base import Channel, Completed, Remote, TimedOut, Unreachable
 from stressor.remote.connect import connect
-from tests.guard.trees import fresh_run
+from tests.guard.trees import new_run_id
 
 LOADS = "/sys/fs/cgroup/kubepods"
 ANSWER_S = 40.0
@@ -103,7 +103,7 @@ class Line:
     def verdict(self, sequence: int) -> ProofLine:
         """Wait for the proof that the load is dead. Earlier lines may report dying processes or a slow scan."""
         for again in range(200, 210):
-            line = parse(self.wait_for(f"! proof {sequence} "))
+            line = parse_guard_line(self.wait_for(f"! proof {sequence} "))
             assert isinstance(line, ProofLine)
             if line.state in PROVEN:
                 return line
@@ -145,16 +145,16 @@ class Guest:
             channel.close()
 
     @contextmanager
-    def guard(self, shell: Shell = Shell.AUTO) -> Iterator[Line]:
+    def guard(self, shell: GuardShell = GuardShell.AUTO) -> Iterator[Line]:
         """Start a guard, and tell it to quit afterwards; otherwise it watches for late starters until its deadline."""
-        with self.line(guard_argv(shell)) as line:
+        with self.line(build_guard_command(shell)) as line:
             yield line
             assert line.ask("99 quit").startswith("99 ok quit")
 
     @contextmanager
     def load(self, script: str, *, run: str = "") -> Iterator[Load]:
         """Run `script` as marked load in a separate cgroup, and remove all of it afterwards."""
-        load = Load(run or fresh_run(), f"{LOADS}/{fresh_run()}")
+        load = Load(run or new_run_id(), f"{LOADS}/{new_run_id()}")
         self.run(_START, load.run, load.cgroup, script)
         try:
             yield load

@@ -5,10 +5,10 @@ from collections.abc import Callable
 
 import pytest
 
-from stressor.guard.protocol import ProofLine, proof_of
-from stressor.guard.script import Shell, guard_argv, kill_argv
+from stressor.guard.protocol import ProofLine, parse_kill_output
+from stressor.guard.script import GuardShell, build_guard_command, build_kill_command
 from stressor.model import HostState
-from tests.guard.trees import fresh_run
+from tests.guard.trees import new_run_id
 from tests.vm.guest import Guest, Line, Load
 
 pytestmark = [
@@ -82,8 +82,8 @@ def killed(guest: Guest, guard: Line, load: Load) -> tuple[float, ProofLine]:
     return took_s, guard.verdict(2)
 
 
-@pytest.mark.parametrize("shell", [Shell.DASH, Shell.BUSYBOX, Shell.BASH], ids=str)
-def test_a_container_dies_by_one_write(guest: Guest, figures: dict[str, object], shell: Shell) -> None:
+@pytest.mark.parametrize("shell", [GuardShell.DASH, GuardShell.BUSYBOX, GuardShell.BASH], ids=str)
+def test_a_container_dies_by_one_write(guest: Guest, figures: dict[str, object], shell: GuardShell) -> None:
     with guest.load(TREE) as plain:
         floor_s = guest.kill_plainly(plain)
     with guest.load(TREE) as load, guest.guard(shell) as guard:
@@ -134,7 +134,7 @@ def processes(guest: Guest, run: str) -> tuple[str, ...]:
 
 
 def test_the_guard_has_a_real_time_priority_and_does_not_spin(guest: Guest, figures: dict[str, object]) -> None:
-    run = fresh_run()
+    run = new_run_id()
     with guest.guard() as guard:
         facts = arm(guard, run)
         pids = processes(guest, run)
@@ -165,7 +165,7 @@ def ticks(guest: Guest, pids: tuple[str, ...]) -> list[int]:
 @pytest.mark.usefixtures("slow_disk")
 @pytest.mark.parametrize("limit", ["psi_io_full=50:1", f"flush={FLUSH_MS // 2}:2"])
 def test_a_slow_disk_trips_within_a_short_window(guest: Guest, figures: dict[str, object], limit: str) -> None:
-    run = fresh_run()
+    run = new_run_id()
     guest.run("dd if=/dev/zero of=/dev/slow bs=4k count=1 conv=fdatasync 2>/dev/null")
     with guest.guard() as guard:
         facts = arm(guard, run, limit)
@@ -203,9 +203,9 @@ def test_the_kernel_takes_stall_triggers_of_half_a_second(guest: Guest, figures:
 def test_a_cold_kill_needs_no_guard(guest: Guest, figures: dict[str, object]) -> None:
     with guest.load(TREE) as load:
         began_s = time.monotonic()
-        done = guest.outcome(kill_argv(load.run, "trial", 0))
+        done = guest.outcome(build_kill_command(load.run, "trial", 0))
         took_s = time.monotonic() - began_s
-        proof = proof_of("vm", done.stdout.decode().splitlines(), load.run)
+        proof = parse_kill_output("vm", done.stdout.decode().splitlines(), load.run)
         assert "populated 0" in guest.run('cat "$1/cgroup.events"', load.cgroup)
     assert done.returncode == 0
     assert proof is not None
@@ -216,7 +216,7 @@ def test_a_cold_kill_needs_no_guard(guest: Guest, figures: dict[str, object]) ->
 def test_i2_the_host_timer_alone_ends_the_load_at_the_deadline(guest: Guest, figures: dict[str, object]) -> None:
     """Every process of the guard is killed at once; nothing else would end the load by then."""
     left_s = 20
-    with guest.load(TREE) as load, guest.line(guard_argv()) as guard:
+    with guest.load(TREE) as load, guest.line(build_guard_command()) as guard:
         began_s = time.monotonic()
         assert arm(guard, load.run, left_s=left_s)["timer"] == "ok"
         guest.run(_END, *processes(guest, load.run))

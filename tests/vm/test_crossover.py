@@ -9,7 +9,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from stressor.lab import vm
-from tests.lab.bed import Bed
+from tests.lab.bed import LabHarness
 from tests.vm.workers import LIFE_S, MARKS, beside, drill, ended, psi
 
 pytestmark = MARKS
@@ -20,7 +20,7 @@ BLOCKS = ("--blocks", "3")
 """Twelve reboots: enough for an interval, too few for a p below 0.25."""
 
 
-def test_evidence_crossover(lab: Bed, tmp_path: Path, record: Callable[[object], None]) -> None:
+def test_evidence_crossover(lab: LabHarness, tmp_path: Path, record: Callable[[object], None]) -> None:
     machines = [vm.Machine(f"vm{on}", psi=bool(on), cpus=1, life_s=LIFE_S) for on in (0, 1)]
     with beside(lab, tmp_path, *machines) as bed:
         words = ("crossover", "--for", "grub", *SHORT, "--probe", KNOWN, "--seed", "1")

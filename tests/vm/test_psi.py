@@ -13,7 +13,7 @@ import pytest
 
 from stressor.lab import places as p
 from tests.exporter.test_prometheus import page
-from tests.lab.bed import Bed, wait_for
+from tests.lab.bed import LabHarness, wait_for
 from tests.maintenance.scraping import scraping, serving
 from tests.vm.workers import (
     EXPORTER_PORT,
@@ -58,7 +58,7 @@ phases:
 
 
 @pytest.fixture(scope="module")
-def bed(lab: Bed, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Bed]:
+def bed(lab: LabHarness, tmp_path_factory: pytest.TempPathFactory) -> Iterator[LabHarness]:
     """The lab plus a VM node that runs another tenant's pod."""
     with beside(lab, tmp_path_factory.mktemp("vm"), node(lab, "vm")) as both:
         lab.kubectl("apply", "-f", "-", stdin=TENANT)
@@ -70,23 +70,23 @@ def bed(lab: Bed, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Bed]:
             lab.kubectl("delete", "replicaset", "tenant", "--ignore-not-found")
 
 
-def tenant(bed: Bed) -> str:
+def tenant(bed: LabHarness) -> str:
     """Return the tenant pod's name once it is running."""
     words = ("get", "pods", "-l", "app=tenant", "--field-selector=status.phase=Running", "-oname")
     log = partial(bed.ssh, "vm", "journalctl", "-n", "40")
     return wait_for(lambda: bed.kubectl(*words) or None, 300, log)
 
 
-def boot_id(bed: Bed) -> str:
+def boot_id(bed: LabHarness) -> str:
     return bed.ssh("vm", "cat", "/proc/sys/kernel/random/boot_id")
 
 
-def cordoned(bed: Bed) -> bool:
+def cordoned(bed: LabHarness) -> bool:
     return bed.kubectl("get", "node", "vm", "-ojsonpath={.spec.unschedulable}") == "true"
 
 
 @contextmanager
-def untouched(bed: Bed) -> Iterator[None]:
+def untouched(bed: LabHarness) -> Iterator[None]:
     """Protect the tenant with a disruption budget, and check afterwards that nothing changed."""
     before = tenant(bed), boot_id(bed)
     bed.kubectl("create", "pdb", "tenant", "--selector=app=tenant", "--min-available=1")
@@ -97,14 +97,14 @@ def untouched(bed: Bed) -> Iterator[None]:
     assert (tenant(bed), boot_id(bed), cordoned(bed)) == (*before, False)
 
 
-def test_a_disruption_budget_keeps_a_node_from_its_reboot(bed: Bed) -> None:
+def test_a_disruption_budget_keeps_a_node_from_its_reboot(bed: LabHarness) -> None:
     with untouched(bed):
         code, said = ended(psi(bed, "enable", *AIM, "--timeout", "10s"))
     assert (code, json.loads(said)["left"]) == (7, {})
     assert "disruption budget" in said
 
 
-def test_an_abort_ends_it_in_a_drain(bed: Bed) -> None:
+def test_an_abort_ends_it_in_a_drain(bed: LabHarness) -> None:
     with untouched(bed):
         child = psi(bed, "enable", *AIM, "--timeout", "2m")
         try:
@@ -117,7 +117,7 @@ def test_an_abort_ends_it_in_a_drain(bed: Bed) -> None:
     assert json.loads(said)["result"].startswith("stressor abort by")
 
 
-def state_metrics(bed: Bed) -> str:
+def state_metrics(bed: LabHarness) -> str:
     """Render the two kube-state-metrics series that count pods and containers."""
     lines = []
     for pod in json.loads(bed.kubectl("get", "pods", "-A", "-ojson"))["items"]:
@@ -128,7 +128,7 @@ def state_metrics(bed: Bed) -> str:
     return "".join(lines)
 
 
-def test_evidence_psi(bed: Bed, tmp_path: Path, record: Callable[[object], None]) -> None:
+def test_evidence_psi(bed: LabHarness, tmp_path: Path, record: Callable[[object], None]) -> None:
     (tmp_path / "load.yaml").write_text(LOAD)
     kubelet = f"{p.CONTROL_ADDRESS}:{METRICS_PORT}/metrics"
     jobs = {

@@ -18,7 +18,7 @@ from stressor.lab import cpio, hostfiles, vm, vm_image
 from stressor.lab import places as p
 from stressor.lab.flavours import layout
 from stressor.lab.profiles import profile
-from tests.lab.bed import Bed
+from tests.lab.bed import LabHarness
 
 KUBELET_PORT, METRICS_PORT, EXPORTER_PORT = 20250, 20255, 29100
 LIFE_S = 3000
@@ -66,7 +66,7 @@ def program(name: str) -> Path:
     return Path(json.loads((p.places().state / "lab.json").read_text())["facts"]["programs"][name])
 
 
-def node(lab: Bed, name: str) -> vm.Machine:
+def node(lab: LabHarness, name: str) -> vm.Machine:
     """Define a machine without PSI whose kubelet joins the lab, and that runs node_exporter."""
     return vm.Machine(
         name,
@@ -74,7 +74,7 @@ def node(lab: Bed, name: str) -> vm.Machine:
         life_s=LIFE_S,
         files=(*_programs(), *_settings(name)),
         serves=(KUBELET_PORT, METRICS_PORT, EXPORTER_PORT),
-        reaches=((lab.inventory.host("node1").routes[0].address, p.API_PORT),),
+        reaches=((lab.inventory.get_host("node1").routes[0].address, p.API_PORT),),
     )
 
 
@@ -107,7 +107,7 @@ def _settings(name: str) -> Iterator[cpio.Entry]:
 
 
 @contextmanager
-def beside(lab: Bed, folder: Path, *machines: vm.Machine) -> Iterator[Bed]:
+def beside(lab: LabHarness, folder: Path, *machines: vm.Machine) -> Iterator[LabHarness]:
     """Yield the lab with these machines as workers in its inventory, and a separate state directory."""
     inventory = yaml.safe_load(lab.inventory_path.read_text())
     with ExitStack() as stack:
@@ -124,19 +124,19 @@ def beside(lab: Bed, folder: Path, *machines: vm.Machine) -> Iterator[Bed]:
                 known.write(f"[{route.address}]:{route.port} {route.host_key}\n")
         path = folder / "inventory.yaml"
         path.write_text(yaml.safe_dump(inventory))
-        yield Bed(path, load_inventory(path), folder / "state")
+        yield LabHarness(path, load_inventory(path), folder / "state")
 
 
-def environment(bed: Bed) -> dict[str, str]:
+def environment(bed: LabHarness) -> dict[str, str]:
     """Put kubectl on PATH, and make the machines' host keys known to Ansible."""
     known = bed.inventory_path.with_name("known_hosts")
-    return bed.env(
+    return bed.make_env(
         PATH=f"{program('kubectl').parent}:{os.environ['PATH']}",
         ANSIBLE_SSH_ARGS=f"-o ControlMaster=no -o UserKnownHostsFile={known}",
     )
 
 
-def psi(bed: Bed, *words: str) -> subprocess.Popen[str]:
+def psi(bed: LabHarness, *words: str) -> subprocess.Popen[str]:
     """Start `stressor psi`. Its progress goes to stderr."""
     argv = (sys.executable, "-m", "stressor", "psi", *words)
     return subprocess.Popen(argv, env=environment(bed), stdout=subprocess.PIPE, text=True)
@@ -153,7 +153,7 @@ def ended(child: subprocess.Popen[str]) -> tuple[int, str]:
     return child.returncode, said
 
 
-def drill(bed: Bed) -> None:
+def drill(bed: LabHarness) -> None:
     """Retry this setup step: the first scan of an emulated host may time out."""
     for _ in range(3):
         done = bed.stressor("drill", timeout_s=600)

@@ -19,11 +19,11 @@ from bench.abort.hosts import PORT
 from bench.abort.processes import children, pss_mib
 from bench.abort.processes import cpu_s as process_cpu_s
 from stressor.core import events as ev
-from stressor.engine.fleet import Fleet
+from stressor.engine.fleet import GuardPool
 from stressor.engine.loop import EventQueue
-from stressor.guard.script import guard_argv
+from stressor.guard.script import build_guard_command
 from stressor.model import PROVEN, Host, Route, Transport
-from stressor.remote.connect import connect, preload
+from stressor.remote.connect import connect, preload_abort_modules
 
 AT_ONCE = 32
 """Hosts that are armed at the same time: a run refuses slow logins, and all share two cores."""
@@ -79,7 +79,7 @@ class Armed:
     """The job's guard pool and its events."""
 
     job: Answer
-    fleet: Fleet
+    fleet: GuardPool
     events: EventQueue
     unarmed_mib: float = 0.0
     lost: dict[str, str] = field(default_factory=dict)
@@ -87,19 +87,19 @@ class Armed:
     @classmethod
     def of(cls, job: Answer) -> "Armed":
         events: EventQueue = queue.SimpleQueue()
-        argv = guard_argv()
-        fleet = Fleet(job["run"], Monotonic(), events, connect, lambda _: None, argv, "bench")
+        argv = build_guard_command()
+        fleet = GuardPool(job["run"], Monotonic(), events, connect, lambda _: None, argv, "bench")
         return cls(job, fleet, events)
 
     def arm(self) -> None:
         """Arm all guards in batches, then wait until each sees its load."""
-        preload()
+        preload_abort_modules()
         self.unarmed_mib = round(pss_mib(os.getpid()), 1)
         self.fleet.start()
         hosts = _hosts(self.job)
         for start in range(0, len(hosts), AT_ONCE):
             some = hosts[start : start + AT_ONCE]
-            self.fleet.arm(some, left_s=LEFT_S, beat_s=self.job["beat_s"])
+            self.fleet.arm(some, left_s=LEFT_S, heartbeat_timeout_s=self.job["beat_s"])
             armed = self._gather({host.name for host in some}, ARM_S, _armed)
             if len(armed) < len(some):
                 raise RuntimeError(f"armed {len(armed)} of {len(some)}: {self.lost}")
@@ -111,7 +111,7 @@ class Armed:
             names = {host.name for host in hosts[start : start + LOOK_AT_ONCE]}
             for _ in range(LOOKS):
                 # As in a run, a guard whose scan takes over 2 s reports that and is asked again.
-                self.fleet.order("watch", names)
+                self.fleet.send_command("watch", names)
                 names -= set(self._gather(names, LOOK_S, self._seen))
                 if not names:
                     break
@@ -120,10 +120,10 @@ class Armed:
 
     def fire(self) -> Answer:
         """Kill the load and time the responses. CPU is counted until the last acknowledgement."""
-        names = set(self.job["awaited"] or self.fleet.members)
+        names = set(self.job["awaited"] or self.fleet.connections)
         beaten_ms = self._beaten_ms(names)
         before_s, started_s = cpu_s(), time.monotonic()
-        self.fleet.order("kill bench")
+        self.fleet.send_command("kill bench")
         proven: dict[str, float] = {}
 
         def word(event: ev.Event) -> str | None:
@@ -139,7 +139,7 @@ class Armed:
 
     def _beaten_ms(self, names: set[str]) -> dict[str, float]:
         started_s = time.monotonic()
-        self.fleet.order("beat", names)
+        self.fleet.send_command("beat", names)
         moments = self._gather(names, ACK_S, _beating)
         return {name: (at_s - started_s) * 1000 for name, at_s in moments.items()}
 
@@ -149,7 +149,7 @@ class Armed:
         slowest_s = 0.0
         while (at := started_s + sent) < started_s + seconds:
             time.sleep(max(0.0, at - time.monotonic()))
-            self.fleet.order("beat")
+            self.fleet.send_command("beat")
             sent += 1
         time.sleep(max(0.0, at + 1.0 - time.monotonic()))
         took_s = time.monotonic() - started_s
@@ -165,15 +165,15 @@ class Armed:
             "pss_mib": round(pss_mib(os.getpid()) + sum(map(pss_mib, children(os.getpid()))), 1),
             "pss_before_arming_mib": self.unarmed_mib,
             "child_processes": len(children(os.getpid())),
-            "sent": sent * len(self.fleet.members),
+            "sent": sent * len(self.fleet.connections),
             "answered": answered,
             "slowest_ms": round(slowest_s * 1000, 1),
         }
 
     def end(self) -> Answer:
-        members = tuple(self.fleet.members.values())
-        self.fleet.order("quit")
-        self.fleet.wait_quit(60)
+        members = tuple(self.fleet.connections.values())
+        self.fleet.send_command("quit")
+        self.fleet.wait_for_quit(60)
         self.fleet.close()
         for member in members:
             member.remote.close()

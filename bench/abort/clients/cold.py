@@ -12,7 +12,7 @@ from dataclasses import replace
 from bench.abort.clients.base import Fire, Task, run_commands
 from bench.abort.clocks import Shot
 from bench.abort.hosts import PORT
-from stressor.remote.trust import pinned
+from stressor.remote.trust import parse_pin
 
 _PROVEN = re.compile(r" *[\d.]+s (\S+) +(?:CLEAN|STOPPED) ")
 BUDGET_S = 120
@@ -30,7 +30,7 @@ def ready(task: Task) -> Iterator[Fire]:
     names = {host.address: host.name for host in bed.hosts}
     words = [
         *(word for at in names for word in ("--host", at)),
-        *(word for h in bed.hosts for word in ("--host-key", pinned(h.host_key).fingerprints[0])),
+        *(word for h in bed.hosts for word in ("--host-key", parse_pin(h.host_key).fingerprints[0])),
         *("--port", str(PORT), "--key", str(bed.key_path), "--run", task.run),
         *("--budget", str(BUDGET_S), "--reason", "bench"),
     ]

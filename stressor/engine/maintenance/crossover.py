@@ -10,9 +10,9 @@ from stressor.engine.maintenance.rolling import Rolling
 from stressor.engine.maintenance.site import LOOK_S, each, failure, output
 from stressor.model import Host
 from stressor.probes.outcomes import CPU, CPU_ARGV, Benchmark, cpu_busy_ratio
-from stressor.remote.base import Outcome
+from stressor.remote.base import CommandOutcome
 
-RunAll = Callable[[Sequence[Host], Sequence[Sequence[str]]], Sequence[Mapping[Host, Outcome]]]
+RunAll = Callable[[Sequence[Host], Sequence[Sequence[str]]], Sequence[Mapping[Host, CommandOutcome]]]
 """See `GuardedBenchmarks.run`."""
 
 
@@ -92,7 +92,7 @@ class Crossing:
         return values
 
     def _cpu(self) -> Iterator[Value]:
-        def read(host: Host) -> Outcome:
+        def read(host: Host) -> CommandOutcome:
             return self.rolling.site.run(host, CPU_ARGV, LOOK_S)
 
         before = each(read, [*self.found])

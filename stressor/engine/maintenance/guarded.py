@@ -10,18 +10,18 @@ from functools import partial
 
 from stressor.core import events as ev
 from stressor.core.schedule import START_MARGIN_S
-from stressor.engine.abort import ColdKiller
-from stressor.engine.dialling import NO_THREAD, in_thread
+from stressor.engine.abort import SshKiller
+from stressor.engine.dialling import NO_THREAD, try_start_thread
 from stressor.engine.drill import ARM_WAIT_S, PROOF_WAIT_S, QUIT_WAIT_S
-from stressor.engine.fleet import Fleet
+from stressor.engine.fleet import GuardPool
 from stressor.engine.host_load import ENTRY_SCRIPT
 from stressor.engine.maintenance.course import Course, Halted
 from stressor.engine.maintenance.site import LOOK_S, RealSite, each
-from stressor.engine.tidy import tidy
+from stressor.engine.tidy import clean_up_host
 from stressor.errors import ExitCode
 from stressor.guard.script import STATE_DIR
 from stressor.model import PROVEN, Host, TripLimit
-from stressor.remote.base import Outcome
+from stressor.remote.base import CommandOutcome
 
 COMMAND_S = 60
 """A benchmark is killed after this time."""
@@ -40,15 +40,15 @@ def most_s(commands: int) -> float:
 class Guarded:
     """Runs benchmarks during one arming of the guards on `hosts`. `guard_pool` must be unused."""
 
-    fleet: Fleet
-    killer: ColdKiller
+    fleet: GuardPool
+    killer: SshKiller
     site: RealSite
     course: Course
     hosts: tuple[Host, ...]
     limits: tuple[TripLimit, ...]
     _loaded: bool = field(default=False, init=False)
 
-    def run(self, hosts: Sequence[Host], commands: Sequence[Sequence[str]]) -> list[dict[Host, Outcome]]:
+    def run(self, hosts: Sequence[Host], commands: Sequence[Sequence[str]]) -> list[dict[Host, CommandOutcome]]:
         """Run the commands in order, each on all `hosts` at once, and return their outcomes.
 
         All load is always killed and verified afterwards. Raises MaintenanceHalted with exit code 98 if it is not
@@ -68,16 +68,16 @@ class Guarded:
     def _arm(self, left_s: float) -> None:
         waiting = {host.name for host in self.hosts}
         until_s = self.course.now_s() + ARM_WAIT_S
-        self.fleet.arm(self.hosts, left_s=left_s, beat_s=BEAT_S, limits=self.limits)
+        self.fleet.arm(self.hosts, left_s=left_s, heartbeat_timeout_s=BEAT_S, limits=self.limits)
         while waiting:
             if self.course.now_s() > until_s:
                 raise Halted(f"guards did not arm within {ARM_WAIT_S:g} s on {', '.join(sorted(waiting))}")
-            self.fleet.order("beat", {host.name for host in self.hosts} - waiting)
+            self.fleet.send_command("beat", {host.name for host in self.hosts} - waiting)
             self.course.wait(_TICK_S)
             waiting -= {one.host for one in self._heard() if isinstance(one, ev.GuardArmed)}
 
-    def _round(self, hosts: Sequence[Host], argv: Sequence[str]) -> dict[Host, Outcome]:
-        ended: dict[Host, Outcome] = {}
+    def _round(self, hosts: Sequence[Host], argv: Sequence[str]) -> dict[Host, CommandOutcome]:
+        ended: dict[Host, CommandOutcome] = {}
         self._beat()
         scoped, until_s = self._scoped(argv), self.course.now_s() + _ROUND_S
 
@@ -85,7 +85,7 @@ class Guarded:
             ended[host] = self.site.run(host, scoped, COMMAND_S + LOOK_S)
 
         self._loaded = True
-        if not all(in_thread(partial(work, host), "benchmark") for host in hosts):
+        if not all(try_start_thread(partial(work, host), "benchmark") for host in hosts):
             raise Halted(NO_THREAD)
         while len(ended) < len(hosts):
             if self.course.now_s() > until_s:
@@ -99,7 +99,7 @@ class Guarded:
 
         Waiting for one guard must not starve the others.
         """
-        silent = self.fleet.round_trip(tuple(host.name for host in self.hosts), BEAT_S - 1.0)
+        silent = self.fleet.find_unresponsive_hosts(tuple(host.name for host in self.hosts), BEAT_S - 1.0)
         self.course.wait()
         self._heard()
         if silent:
@@ -140,12 +140,12 @@ class Guarded:
         """
         loaded = {host.name: host for host in hosts if self._loaded}
         try:
-            self.fleet.order("kill over", loaded)
+            self.fleet.send_command("kill over", loaded)
             self.fleet.quit({host.name for host in self.hosts} - {*loaded})
             unproven = self._unproven(loaded)
             self.fleet.quit(loaded)
             proofs = each(lambda one: self.killer.kill(one, self.fleet.run, "over", None), unproven)
-            self.fleet.wait_quit(QUIT_WAIT_S)
+            self.fleet.wait_for_quit(QUIT_WAIT_S)
         finally:
             self.fleet.close()
         alive = [f"{one.host} {one.state}" for one in proofs.values() if one.state not in PROVEN]
@@ -162,5 +162,5 @@ class Guarded:
 
     def _tidy(self, host: Host) -> None:
         with closing(self.site.remote(host)) as remote:
-            if why := tidy(remote, host, self.fleet.run):
+            if why := clean_up_host(remote, host, self.fleet.run):
                 raise Halted(f"{why}: a guard cannot be armed there until this is fixed")

@@ -17,14 +17,14 @@ from stressor.kube.base import Kube, NodeFacts
 from stressor.model import Host
 from stressor.probes import boot
 from stressor.remote.base import (
+    CommandOutcome,
     Completed,
-    Outcome,
     Remote,
     TimedOut,
     Unreachable,
     UnreachableReason,
 )
-from stressor.remote.command import last_line
+from stressor.remote.command import get_last_line
 
 LOOK_S = 20.0
 """For a login and a few reads, as in `diagnose`."""
@@ -44,11 +44,11 @@ class Site(Protocol):
         """Take a new snapshot of the nodes and etcd."""
         ...
 
-    def run(self, host: Host, argv: Sequence[str], deadline_s: float) -> Outcome:
+    def run(self, host: Host, argv: Sequence[str], deadline_s: float) -> CommandOutcome:
         """Run `argv` over SSH, at most once."""
         ...
 
-    def change(self, host: Host, argv: Sequence[str], deadline_s: float) -> Outcome:
+    def change(self, host: Host, argv: Sequence[str], deadline_s: float) -> CommandOutcome:
         """Like `run`, for a command that changes the host. It may go through Ansible."""
         ...
 
@@ -59,7 +59,7 @@ def each(ask: Callable[[Host], _T], hosts: Sequence[Host]) -> dict[Host, _T]:
         return dict(zip(hosts, pool.map(ask, hosts), strict=True))
 
 
-def failure(outcome: Outcome) -> str:
+def failure(outcome: CommandOutcome) -> str:
     """Return why a command is not known to have succeeded, or empty if it has."""
     match outcome:
         case Unreachable():
@@ -67,11 +67,11 @@ def failure(outcome: Outcome) -> str:
         case TimedOut():
             return f"no response within {outcome.after_s:.0f} s"
         case Completed():
-            said = last_line(outcome.stderr) or last_line(outcome.stdout)
+            said = get_last_line(outcome.stderr) or get_last_line(outcome.stdout)
             return f"exit {outcome.returncode}: {said[:200]}" if outcome.returncode else ""
 
 
-def output(outcome: Outcome) -> str:
+def output(outcome: CommandOutcome) -> str:
     """Return the stdout of a successful command, else empty."""
     if isinstance(outcome, Completed) and outcome.returncode == 0:
         return outcome.stdout.decode("utf-8", "replace")
@@ -102,7 +102,7 @@ class RealSite:
         etcd, _ = self.diagnose(etcd_hosts(self.hosts))
         return Cluster(self.hosts, nodes, etcd, self.here)
 
-    def run(self, host: Host, argv: Sequence[str], deadline_s: float) -> Outcome:
+    def run(self, host: Host, argv: Sequence[str], deadline_s: float) -> CommandOutcome:
         with closing(self.remote(host)) as remote:
             return remote.run(argv, deadline_s=deadline_s)
 
@@ -119,7 +119,7 @@ class RealSite:
             remote.close()
         return self.connect(host, last)
 
-    def change(self, host: Host, argv: Sequence[str], deadline_s: float) -> Outcome:
+    def change(self, host: Host, argv: Sequence[str], deadline_s: float) -> CommandOutcome:
         if self.hand is None:
             return self.run(host, argv, deadline_s)
         order = json.dumps({"host": host.name, "command": shlex.join(argv)})

@@ -19,7 +19,7 @@ from stressor.kube.client import connect_cluster
 from stressor.kube.login import KubeLogin
 from stressor.kube.transport import KubeRequest
 from stressor.testing.kube import FakeKube, MemoryApi
-from tests.lab.bed import Bed
+from tests.lab.bed import LabHarness
 
 
 @dataclass(frozen=True)
@@ -119,7 +119,7 @@ def cluster(request: pytest.FixtureRequest) -> Iterator[Cluster]:
         kube_login = login(request.getfixturevalue("http_url"))
         yield Cluster(connect_cluster(kube_login), connect_cluster(kube_login), run, "w-1")
         return
-    lab: Bed = request.getfixturevalue("lab")
+    lab: LabHarness = request.getfixturevalue("lab")
     kube_login = build_login(load_kubeconfig(lab.inventory.kubeconfig_path, {}))
     kube = connect_cluster(kube_login)
     node = next(n.hostname for n in kube.list_nodes(deadline_s=10.0) if not n.taints)

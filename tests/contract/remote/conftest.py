@@ -24,14 +24,14 @@ def sshd(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Sshd]:
 
 
 @pytest.fixture(scope="session")
-def forbidding(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Sshd]:
+def no_forwarding_sshd(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Sshd]:
     """An sshd that forwards nothing."""
     with running_sshd(tmp_path_factory.mktemp("forbidding"), "AllowTcpForwarding no") as server:
         yield server
 
 
 @pytest.fixture
-def opened() -> Iterator[Callable[[Host], Remote]]:
+def open_remote() -> Iterator[Callable[[Host], Remote]]:
     """Return a connect function whose connections are closed after the test."""
     with contextlib.ExitStack() as stack:
 
@@ -51,28 +51,28 @@ def transport(request: pytest.FixtureRequest) -> Transport:
 
 
 @pytest.fixture(params=[*(pytest.param(each, marks=pytest.mark.ssh) for each in SSH), "local"])
-def remote(request: pytest.FixtureRequest, opened: Callable[[Host], Remote]) -> Remote:
+def remote(request: pytest.FixtureRequest, open_remote: Callable[[Host], Remote]) -> Remote:
     """This machine behind each backend."""
     if request.param == "local":
-        return opened(Host("loop", (), transport=Transport.LOCAL))
+        return open_remote(Host("loop", (), transport=Transport.LOCAL))
     server: Sshd = request.getfixturevalue("sshd")
-    return opened(server.host(request.param))
+    return open_remote(server.host(request.param))
 
 
 @pytest.fixture(params=SSH)
-def ssh_remote(request: pytest.FixtureRequest, sshd: Sshd, opened: Callable[[Host], Remote]) -> Remote:
+def ssh_remote(request: pytest.FixtureRequest, sshd: Sshd, open_remote: Callable[[Host], Remote]) -> Remote:
     """This machine behind each backend that uses ssh."""
-    return opened(sshd.host(request.param))
+    return open_remote(sshd.host(request.param))
 
 
 @pytest.fixture
-def own_sshd(tmp_path: Path) -> Iterator[Sshd]:
+def private_sshd(tmp_path: Path) -> Iterator[Sshd]:
     """An sshd whose sessions a test may freeze or kill."""
     with running_sshd(tmp_path / "own") as server:
         yield server
 
 
-class _Page(BaseHTTPRequestHandler):
+class _PageHandler(BaseHTTPRequestHandler):
     protocol_version = "HTTP/1.1"
 
     def do_GET(self) -> None:
@@ -107,7 +107,7 @@ class CountingServer(ThreadingHTTPServer):
 @pytest.fixture
 def web() -> Iterator[CountingServer]:
     """A tiny HTTP server on loopback."""
-    with CountingServer(("127.0.0.1", 0), _Page) as server:
+    with CountingServer(("127.0.0.1", 0), _PageHandler) as server:
         thread = threading.Thread(target=server.serve_forever, args=(0.05,), daemon=True)
         thread.start()
         yield server

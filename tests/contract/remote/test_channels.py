@@ -18,13 +18,13 @@ DEADLINE_S = 15.0
 ECHO = ["sh", "-c", 'echo ready; while read -r line; do echo "got $line"; done; echo bye']
 
 
-def channel(remote: Remote, argv: list[str]) -> Channel:
+def open_channel(remote: Remote, argv: list[str]) -> Channel:
     opened = remote.open_channel(argv, deadline_s=DEADLINE_S)
     assert not isinstance(opened, Unreachable | TimedOut), opened
     return opened
 
 
-def lines(peer: Channel, count: int, within_s: float = DEADLINE_S) -> list[str]:
+def read_lines(peer: Channel, count: int, within_s: float = DEADLINE_S) -> list[str]:
     """The next `count` lines, waiting on the descriptor alone."""
     got: list[str] = []
     end_s = time.monotonic() + within_s
@@ -34,13 +34,13 @@ def lines(peer: Channel, count: int, within_s: float = DEADLINE_S) -> list[str]:
     return got
 
 
-def talk_on(peer: Channel) -> None:
+def keep_sending(peer: Channel) -> None:
     for _ in range(50):
         peer.send("anybody there")
         time.sleep(0.02)
 
 
-def flood(peer: Channel) -> None:
+def flood_peer(peer: Channel) -> None:
     """Send 64 MiB to a peer that does not read, and check that no send blocks."""
     for _ in range(8192):
         before_s = time.monotonic()
@@ -48,44 +48,44 @@ def flood(peer: Channel) -> None:
         assert time.monotonic() - before_s < 0.5
 
 
-def test_a_channel_speaks_in_lines(remote: Remote) -> None:
-    peer = channel(remote, ECHO)
+def test_channel_exchanges_lines(remote: Remote) -> None:
+    peer = open_channel(remote, ECHO)
     try:
-        assert lines(peer, 1) == ["ready"]
+        assert read_lines(peer, 1) == ["ready"]
         peer.send("one")
-        assert lines(peer, 1) == ["got one"]
+        assert read_lines(peer, 1) == ["got one"]
         peer.send("zwei 'ü' $HOME")
-        assert lines(peer, 1) == ["got zwei 'ü' $HOME"]
+        assert read_lines(peer, 1) == ["got zwei 'ü' $HOME"]
         assert peer.receive() == ()
     finally:
         peer.close()
 
 
 def test_many_lines_arrive_whole_and_in_order(remote: Remote) -> None:
-    peer = channel(remote, ECHO)
+    peer = open_channel(remote, ECHO)
     try:
-        lines(peer, 1)
+        read_lines(peer, 1)
         for number in range(500):
             peer.send(f"{number} {'x' * 60}")
-        assert lines(peer, 500) == [f"got {n} {'x' * 60}" for n in range(500)]
+        assert read_lines(peer, 500) == [f"got {n} {'x' * 60}" for n in range(500)]
     finally:
         peer.close()
 
 
-def test_the_end_comes_after_the_last_line(remote: Remote) -> None:
-    peer = channel(remote, ["sh", "-c", "echo last words; echo why >&2"])
+def test_eof_is_raised_after_last_line(remote: Remote) -> None:
+    peer = open_channel(remote, ["sh", "-c", "echo last words; echo why >&2"])
     try:
-        assert lines(peer, 1) == ["last words"]
+        assert read_lines(peer, 1) == ["last words"]
         with pytest.raises(ChannelClosed):
-            lines(peer, 1)
+            read_lines(peer, 1)
         with pytest.raises(ChannelClosed):
-            talk_on(peer)
+            keep_sending(peer)
     finally:
         peer.close()
 
 
-def test_nothing_goes_through_a_channel_that_was_closed_here(remote: Remote) -> None:
-    peer = channel(remote, ECHO)
+def test_closed_channel_rejects_send_and_receive(remote: Remote) -> None:
+    peer = open_channel(remote, ECHO)
     peer.close()
     peer.close()
     with pytest.raises(ChannelClosed):
@@ -94,13 +94,13 @@ def test_nothing_goes_through_a_channel_that_was_closed_here(remote: Remote) -> 
         peer.receive()
 
 
-def test_the_process_sees_the_end_of_its_input_when_the_channel_closes(remote: Remote, tmp_path: Path) -> None:
+def test_closing_channel_ends_remote_stdin(remote: Remote, tmp_path: Path) -> None:
     """It must happen at once, not when the idle transport thread next polls."""
     seen = tmp_path / "eof"
-    peer = channel(remote, ["sh", "-c", 'echo ready; cat; echo eof > "$1"', "sh", str(seen)])
-    lines(peer, 1)
+    peer = open_channel(remote, ["sh", "-c", 'echo ready; cat; echo eof > "$1"', "sh", str(seen)])
+    read_lines(peer, 1)
     peer.send("one")
-    assert lines(peer, 1) == ["one"]
+    assert read_lines(peer, 1) == ["one"]
     peer.close()
     end_s = time.monotonic() + 3.0
     while not seen.exists() and time.monotonic() < end_s:
@@ -108,8 +108,8 @@ def test_the_process_sees_the_end_of_its_input_when_the_channel_closes(remote: R
     assert seen.exists()
 
 
-def test_a_line_end_inside_a_line_is_a_mistake_of_the_caller(remote: Remote) -> None:
-    peer = channel(remote, ECHO)
+def test_embedded_newline_raises_value_error(remote: Remote) -> None:
+    peer = open_channel(remote, ECHO)
     try:
         with pytest.raises(ValueError, match="line break"):
             peer.send("one\ntwo")
@@ -118,12 +118,12 @@ def test_a_line_end_inside_a_line_is_a_mistake_of_the_caller(remote: Remote) -> 
 
 
 @pytest.mark.serial
-def test_a_peer_that_does_not_read_blocks_nobody_and_is_gone_at_the_limit(remote: Remote) -> None:
-    peer = channel(remote, ["sh", "-c", "echo $$; exec sleep 60"])
-    pid = int(lines(peer, 1)[0])
+def test_full_send_buffer_closes_channel_without_blocking(remote: Remote) -> None:
+    peer = open_channel(remote, ["sh", "-c", "echo $$; exec sleep 60"])
+    pid = int(read_lines(peer, 1)[0])
     try:
         with pytest.raises(ChannelClosed, match="send buffer full"):
-            flood(peer)
+            flood_peer(peer)
     finally:
         peer.close()
         os.kill(pid, signal.SIGKILL)
@@ -132,12 +132,12 @@ def test_a_peer_that_does_not_read_blocks_nobody_and_is_gone_at_the_limit(remote
 @pytest.mark.ssh
 @pytest.mark.serial
 def test_sends_to_a_frozen_session_return_at_once(
-    own_sshd: Sshd, transport: Transport, opened: Callable[[Host], Remote]
+    private_sshd: Sshd, transport: Transport, open_remote: Callable[[Host], Remote]
 ) -> None:
-    peer = channel(opened(own_sshd.host(transport)), ECHO)
+    peer = open_channel(open_remote(private_sshd.host(transport)), ECHO)
     try:
-        lines(peer, 1)
-        with own_sshd.frozen():
+        read_lines(peer, 1)
+        with private_sshd.frozen():
             start_s = time.monotonic()
             for _ in range(1000):
                 peer.send("x" * 50)
@@ -150,10 +150,10 @@ def test_sends_to_a_frozen_session_return_at_once(
 @pytest.mark.ssh
 @pytest.mark.serial
 def test_closing_a_channel_to_a_frozen_session_does_not_wait(
-    own_sshd: Sshd, transport: Transport, opened: Callable[[Host], Remote]
+    private_sshd: Sshd, transport: Transport, open_remote: Callable[[Host], Remote]
 ) -> None:
-    peer = channel(opened(own_sshd.host(transport)), ECHO)
-    with own_sshd.frozen():
+    peer = open_channel(open_remote(private_sshd.host(transport)), ECHO)
+    with private_sshd.frozen():
         start_s = time.monotonic()
         peer.close()
         assert time.monotonic() - start_s < 0.5
@@ -161,39 +161,39 @@ def test_closing_a_channel_to_a_frozen_session_does_not_wait(
 
 @pytest.mark.ssh
 def test_a_killed_session_closes_the_channel(
-    own_sshd: Sshd, transport: Transport, opened: Callable[[Host], Remote]
+    private_sshd: Sshd, transport: Transport, open_remote: Callable[[Host], Remote]
 ) -> None:
-    peer = channel(opened(own_sshd.host(transport)), ECHO)
+    peer = open_channel(open_remote(private_sshd.host(transport)), ECHO)
     try:
-        assert lines(peer, 1) == ["ready"]
-        for process in own_sshd.sessions():
+        assert read_lines(peer, 1) == ["ready"]
+        for process in private_sshd.list_sessions():
             process.signal(signal.SIGKILL)
         with pytest.raises(ChannelClosed):
-            lines(peer, 1)
+            read_lines(peer, 1)
     finally:
         peer.close()
 
 
 @pytest.mark.ssh
 def test_a_channel_does_not_share_the_connection_of_commands(
-    own_sshd: Sshd, transport: Transport, opened: Callable[[Host], Remote]
+    private_sshd: Sshd, transport: Transport, open_remote: Callable[[Host], Remote]
 ) -> None:
-    remote = opened(own_sshd.host(transport))
+    remote = open_remote(private_sshd.host(transport))
     remote.run(["true"], deadline_s=DEADLINE_S)
-    before = {process.pid for process in own_sshd.sessions()}
-    peer = channel(remote, ECHO)
+    before = {process.pid for process in private_sshd.list_sessions()}
+    peer = open_channel(remote, ECHO)
     try:
-        lines(peer, 1)
-        for process in own_sshd.sessions():
+        read_lines(peer, 1)
+        for process in private_sshd.list_sessions():
             if process.pid in before:
                 process.signal(signal.SIGKILL)
         peer.send("still here")
-        assert lines(peer, 1) == ["got still here"]
+        assert read_lines(peer, 1) == ["got still here"]
     finally:
         peer.close()
 
 
-def test_a_process_that_says_nothing_has_begun_at_once(remote: Remote) -> None:
+def test_channel_to_silent_process_opens_promptly(remote: Remote) -> None:
     start_s = time.monotonic()
-    channel(remote, ["cat"]).close()
+    open_channel(remote, ["cat"]).close()
     assert time.monotonic() - start_s < 3.0

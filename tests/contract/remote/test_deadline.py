@@ -8,7 +8,7 @@ import pytest
 from stressor.remote.deadline import Attempt, Deadline, Overrun
 
 
-def test_stuck_work_is_left_at_the_deadline_and_its_late_result_discarded() -> None:
+def test_stuck_work_is_abandoned_and_late_result_discarded() -> None:
     release, discarded = threading.Event(), threading.Event()
     late: list[str] = []
 
@@ -29,7 +29,7 @@ def test_stuck_work_is_left_at_the_deadline_and_its_late_result_discarded() -> N
     assert late == ["connection"]
 
 
-def test_work_in_time_hands_over_its_value_or_its_error() -> None:
+def test_timely_work_returns_value_or_raises() -> None:
     late: list[int] = []
     assert Attempt(lambda: 3, late.append).wait(Deadline.after(5)) == 3
 

@@ -13,7 +13,7 @@ from stressor.testing.remote import FakeChannel, FakeFault, FakeHost, FakeRemote
 ANSWER = b"HTTP/1.1 200 OK\r\nContent-Length: 3\r\n\r\nup\n"
 
 
-def machine() -> FakeHost:
+def make_fake_host() -> FakeHost:
     return FakeHost(
         Host("fake", ()),
         commands={
@@ -25,18 +25,18 @@ def machine() -> FakeHost:
     )
 
 
-def opened(host: FakeHost) -> FakeChannel:
+def open_guard_channel(host: FakeHost) -> FakeChannel:
     channel = FakeRemote(host).open_channel(["guard"], deadline_s=1)
     assert isinstance(channel, FakeChannel)
     return channel
 
 
-def readable(channel: FakeChannel) -> bool:
+def is_readable(channel: FakeChannel) -> bool:
     return bool(select.select([channel.fileno()], [], [], 0)[0])
 
 
-def test_the_longest_beginning_of_a_command_wins_and_calls_are_recorded() -> None:
-    host = machine()
+def test_longest_command_prefix_wins_and_calls_are_recorded() -> None:
+    host = make_fake_host()
     remote: Remote = FakeRemote(host)
     assert remote.run(["echo", "a", "b"], deadline_s=1, stdin=b"in") == Completed(0, b"a b", b"in", 0.0)
     odd = remote.run(["echo", "odd", "more"], deadline_s=1)
@@ -49,7 +49,7 @@ def test_the_longest_beginning_of_a_command_wins_and_calls_are_recorded() -> Non
 
 
 def test_files_are_kept_with_their_modes() -> None:
-    host = machine()
+    host = make_fake_host()
     remote = FakeRemote(host)
     remote.put(b"data", "/run/x", mode=0o600, deadline_s=1)
     assert (host.files, host.modes) == ({"/run/x": b"data"}, {"/run/x": 0o600})
@@ -61,17 +61,17 @@ def test_files_are_kept_with_their_modes() -> None:
 
 
 def test_a_channel_answers_is_readable_and_ends_after_its_last_line() -> None:
-    host = machine()
-    channel = opened(host)
-    assert not readable(channel)
+    host = make_fake_host()
+    channel = open_guard_channel(host)
+    assert not is_readable(channel)
     channel.send("beat 1")
-    assert readable(channel)
+    assert is_readable(channel)
     assert channel.receive() == ("ack beat 1",)
-    assert not readable(channel)
+    assert not is_readable(channel)
     channel.send("beat 2")
     host.drop_channels()
     assert channel.receive() == ("ack beat 2",)
-    assert readable(channel)
+    assert is_readable(channel)
     with pytest.raises(ChannelClosed):
         channel.receive()
     with pytest.raises(ChannelClosed):
@@ -81,9 +81,9 @@ def test_a_channel_answers_is_readable_and_ends_after_its_last_line() -> None:
     channel.close()
 
 
-def test_a_frozen_host_takes_lines_and_answers_nothing() -> None:
-    host = machine()
-    channel = opened(host)
+def test_frozen_host_accepts_lines_and_never_replies() -> None:
+    host = make_fake_host()
+    channel = open_guard_channel(host)
     host.fault = FakeFault.FROZEN
     channel.send("kill 1")
     assert channel.receive() == ()
@@ -98,8 +98,8 @@ def test_a_frozen_host_takes_lines_and_answers_nothing() -> None:
         (FakeFault.KEY_CHANGED, UnreachableReason.KEY_CHANGED),
     ],
 )
-def test_a_host_that_cannot_be_talked_to_says_so_on_every_verb(fault: FakeFault, reason: UnreachableReason) -> None:
-    host = machine()
+def test_unreachable_host_fails_every_method(fault: FakeFault, reason: UnreachableReason) -> None:
+    host = make_fake_host()
     host.fault = fault
     remote = FakeRemote(host)
     outcomes = (
@@ -114,8 +114,8 @@ def test_a_host_that_cannot_be_talked_to_says_so_on_every_verb(fault: FakeFault,
     assert host.files == {}
 
 
-def test_a_lying_host_ends_with_0_and_does_nothing() -> None:
-    host = machine()
+def test_lying_host_exits_0_and_does_nothing() -> None:
+    host = make_fake_host()
     host.fault = FakeFault.LYING
     remote = FakeRemote(host)
     assert remote.run(["echo", "odd"], deadline_s=1) == Completed(0, b"", b"", 0.0)
@@ -124,7 +124,7 @@ def test_a_lying_host_ends_with_0_and_does_nothing() -> None:
 
 
 def test_ports_are_scraped_unless_forwarding_is_forbidden() -> None:
-    host = machine()
+    host = make_fake_host()
     page = Scraper(FakeRemote(host), "http://127.0.0.1:2381/metrics").fetch(deadline_s=5)
     assert isinstance(page, Page)
     assert (page.status, page.body, page.way) == (200, b"up\n", Way.FORWARD)

@@ -5,10 +5,10 @@ from pathlib import Path
 import pytest
 
 from stressor.model import Host, Route, Transport
-from stressor.remote.base import Completed, Outcome, TimedOut, Unreachable
+from stressor.remote.base import CommandOutcome, Completed, TimedOut, Unreachable
 from stressor.remote.base import UnreachableReason as Why
-from stressor.remote.connect import connect_any
-from stressor.remote.fallback import FALLS_BACK, FallbackRemote
+from stressor.remote.connect import connect_with_fallback
+from stressor.remote.fallback import FALLBACK_REASONS, FallbackRemote
 from stressor.testing.remote import FakeHost, FakeRemote
 from tests.contract.remote.conftest import CountingServer
 from tests.sshd import running_sshd
@@ -18,76 +18,76 @@ DEADLINE_S = 30.0
 OK = Completed(0, b"", b"", 0.0)
 
 
-def fake(answer: Outcome) -> FakeHost:
+def make_fake(answer: CommandOutcome) -> FakeHost:
     return FakeHost(HOST, commands={("true",): answer, ("work",): answer})
 
 
-def pair(first: FakeHost, second: FakeHost) -> FallbackRemote:
+def make_fallback(first: FakeHost, second: FakeHost) -> FallbackRemote:
     return FallbackRemote(HOST, FakeRemote(first), lambda: FakeRemote(second))
 
 
-def failing(why: Why) -> FakeHost:
-    return fake(Unreachable("n1", why, f"it is {why}"))
+def make_failing(reason: Why) -> FakeHost:
+    return make_fake(Unreachable("n1", reason, f"it is {reason}"))
 
 
-def work(remote: FallbackRemote) -> Outcome:
+def run_work(remote: FallbackRemote) -> CommandOutcome:
     return remote.run(["work"], deadline_s=DEADLINE_S)
 
 
-@pytest.mark.parametrize("why", list(Why))
-def test_the_second_is_asked_only_where_it_may_do_better(why: Why) -> None:
-    first, second = failing(why), fake(OK)
-    remote = pair(first, second)
-    outcomes = [work(remote), work(remote)]
-    if why in FALLS_BACK:
+@pytest.mark.parametrize("reason", list(Why))
+def test_fallback_is_tried_only_for_fallback_reasons(reason: Why) -> None:
+    first, second = make_failing(reason), make_fake(OK)
+    remote = make_fallback(first, second)
+    outcomes = [run_work(remote), run_work(remote)]
+    if reason in FALLBACK_REASONS:
         assert outcomes == [OK, OK]
         assert (first.calls, second.calls) == ([("true",)], [("true",), ("work",), ("work",)])
     else:
         assert second.calls == []
-        assert all(isinstance(o, Unreachable) and o.reason is why for o in outcomes)
+        assert all(isinstance(o, Unreachable) and o.reason is reason for o in outcomes)
 
 
-def test_what_works_is_asked_once_whether_it_does() -> None:
-    first, second = fake(OK), fake(OK)
-    remote = pair(first, second)
-    assert [work(remote), work(remote)] == [OK, OK]
+def test_working_backend_is_probed_once() -> None:
+    first, second = make_fake(OK), make_fake(OK)
+    remote = make_fallback(first, second)
+    assert [run_work(remote), run_work(remote)] == [OK, OK]
     assert first.calls == [("true",), ("work",), ("work",)]
     # A later connection loss must not repeat the command on the other backend.
     first.commands = {("work",): Unreachable("n1", Why.LOST, "gone")}
-    assert isinstance(work(remote), Unreachable)
+    assert isinstance(run_work(remote), Unreachable)
     assert second.calls == []
 
 
-@pytest.mark.parametrize("why", [Why.AUTH, Why.PROTOCOL])
-def test_where_both_fail_the_first_one_says_why_and_the_second_is_left_alone(why: Why) -> None:
-    first, second = failing(why), failing(Why.AUTH)
-    remote = pair(first, second)
+@pytest.mark.parametrize("reason", [Why.AUTH, Why.PROTOCOL])
+def test_both_failing_returns_first_error_without_more_logins(reason: Why) -> None:
+    first, second = make_failing(reason), make_failing(Why.AUTH)
+    remote = make_fallback(first, second)
     for _ in range(3):
-        outcome = work(remote)
+        outcome = run_work(remote)
         assert isinstance(outcome, Unreachable)
-        assert outcome.reason is why
+        assert outcome.reason is reason
     assert second.calls == [("true",)]
 
 
-def test_a_first_true_is_run_once() -> None:
+def test_first_true_reuses_probe_result() -> None:
     """Preflight times a login with `true`. Running it twice would look like a slow login."""
-    first = fake(OK)
-    remote = pair(first, fake(OK))
+    first = make_fake(OK)
+    remote = make_fallback(first, make_fake(OK))
     outcomes = [remote.run(["true"], deadline_s=DEADLINE_S) for _ in range(2)]
     assert outcomes == [OK, OK]
     assert first.calls == [("true",), ("true",)]
 
 
-def test_a_host_that_lets_in_and_is_silent_is_no_reason_to_fall_back() -> None:
-    first, second = fake(TimedOut("n1", 1.0)), fake(OK)
-    assert isinstance(work(pair(first, second)), TimedOut)
+def test_command_timeout_does_not_trigger_fallback() -> None:
+    first, second = make_fake(TimedOut("n1", 1.0)), make_fake(OK)
+    assert isinstance(run_work(make_fallback(first, second)), TimedOut)
     assert second.calls == []
 
 
 @pytest.mark.ssh
-def test_everything_works_on_a_host_whose_cipher_paramiko_does_not_know(tmp_path: Path, web: CountingServer) -> None:
+def test_all_methods_work_with_cipher_unknown_to_paramiko(tmp_path: Path, web: CountingServer) -> None:
     with running_sshd(tmp_path / "odd", "Ciphers chacha20-poly1305@openssh.com") as sshd:
-        remote = connect_any(sshd.host(Transport.PARAMIKO))
+        remote = connect_with_fallback(sshd.host(Transport.PARAMIKO))
         try:
             ran = remote.run(["echo", "in"], deadline_s=DEADLINE_S)
             assert isinstance(ran, Completed), ran

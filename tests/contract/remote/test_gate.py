@@ -8,8 +8,8 @@ import pytest
 
 from stressor.model import Host, Route, Transport
 from stressor.remote.base import Completed, Remote, TimedOut, Unreachable, UnreachableReason
-from stressor.remote.connect import connect_any
-from stressor.remote.gate import Gated
+from stressor.remote.connect import connect_with_fallback
+from stressor.remote.gate import HandshakeLimited
 from tests.sshd import Sshd, free_port
 
 pytestmark = pytest.mark.ssh
@@ -22,79 +22,77 @@ class Recorder:
     """Grants every slot, or none if `full`, and records what happens."""
 
     full: bool = False
-    said: list[str] = field(default_factory=list)
+    events: list[str] = field(default_factory=list)
     routes: list[Route] = field(default_factory=list)
     waits_s: list[float] = field(default_factory=list)
 
     @contextmanager
-    def turn(self, route: Route, wait_s: float) -> Iterator[None]:
+    def hold_slot(self, route: Route, wait_s: float) -> Iterator[None]:
         self.routes.append(route)
         self.waits_s.append(wait_s)
         if self.full:
             raise TimeoutError("32 are at it")
-        self.said.append("in")
+        self.events.append("in")
         try:
             yield
         except BaseException:
-            self.said.append("failed")
+            self.events.append("failed")
             raise
-        self.said.append("logged in")
+        self.events.append("logged in")
 
 
-def gated(remote: Remote, recorder: Recorder) -> Remote:
-    assert isinstance(remote, Gated)
-    remote.turn = recorder.turn
+def attach_recorder(remote: Remote, recorder: Recorder) -> Remote:
+    assert isinstance(remote, HandshakeLimited)
+    remote.handshake_slot = recorder.hold_slot
     return remote
 
 
-def test_one_connection_takes_one_turn_however_much_is_asked_over_it(
-    transport: Transport, sshd: Sshd, opened: Open
-) -> None:
+def test_shared_connection_takes_one_slot(transport: Transport, sshd: Sshd, open_remote: Open) -> None:
     recorder = Recorder()
-    remote = gated(opened(sshd.host(transport)), recorder)
+    remote = attach_recorder(open_remote(sshd.host(transport)), recorder)
     seen = list[list[str]]()
     for _ in range(3):
         assert isinstance(remote.run(["true"], deadline_s=DEADLINE_S), Completed)
-        seen.append(list(recorder.said))
+        seen.append(list(recorder.events))
     assert seen == [["in", "logged in"]] * 3
     assert 0 < recorder.waits_s[0] <= DEADLINE_S
 
 
-def test_a_channel_takes_a_turn_of_its_own(transport: Transport, sshd: Sshd, opened: Open) -> None:
+def test_channel_takes_separate_slot(transport: Transport, sshd: Sshd, open_remote: Open) -> None:
     recorder = Recorder()
-    remote = gated(opened(sshd.host(transport)), recorder)
+    remote = attach_recorder(open_remote(sshd.host(transport)), recorder)
     channel = remote.open_channel(["cat"], deadline_s=DEADLINE_S)
     assert not isinstance(channel, Unreachable | TimedOut)
     channel.close()
-    assert recorder.said == ["in", "logged in"]
+    assert recorder.events == ["in", "logged in"]
 
 
-def test_a_turn_is_asked_for_with_the_whole_route(transport: Transport, sshd: Sshd, opened: Open) -> None:
+def test_slot_request_includes_jump_hosts(transport: Transport, sshd: Sshd, open_remote: Open) -> None:
     recorder, jump = Recorder(), sshd.route()
-    remote = gated(opened(sshd.host(transport, jumps=(jump,))), recorder)
+    remote = attach_recorder(open_remote(sshd.host(transport, jumps=(jump,))), recorder)
     assert isinstance(remote.run(["true"], deadline_s=DEADLINE_S), Completed)
     assert [route.jumps for route in recorder.routes] == [(jump,)]
 
 
-def test_a_fall_back_takes_its_turns_too(sshd: Sshd) -> None:
-    recorder, remote = Recorder(), connect_any(sshd.host(Transport.PARAMIKO))
+def test_fallback_remote_uses_slots(sshd: Sshd) -> None:
+    recorder, remote = Recorder(), connect_with_fallback(sshd.host(Transport.PARAMIKO))
     try:
-        ran = gated(remote, recorder).run(["true"], deadline_s=DEADLINE_S)
+        ran = attach_recorder(remote, recorder).run(["true"], deadline_s=DEADLINE_S)
         assert isinstance(ran, Completed)
     finally:
         remote.close()
-    assert recorder.said == ["in", "logged in"]
+    assert recorder.events == ["in", "logged in"]
 
 
-def test_a_failed_handshake_gives_its_turn_back_and_is_no_login(transport: Transport, sshd: Sshd, opened: Open) -> None:
+def test_failed_handshake_releases_slot_without_login(transport: Transport, sshd: Sshd, open_remote: Open) -> None:
     recorder = Recorder()
-    remote = gated(opened(sshd.host(transport, port=free_port())), recorder)
+    remote = attach_recorder(open_remote(sshd.host(transport, port=free_port())), recorder)
     assert isinstance(remote.run(["true"], deadline_s=DEADLINE_S), Unreachable)
-    assert recorder.said == ["in", "failed"]
+    assert recorder.events == ["in", "failed"]
 
 
-def test_without_a_turn_nothing_is_dialled(transport: Transport, sshd: Sshd, opened: Open) -> None:
-    remote = gated(opened(sshd.host(transport)), Recorder(full=True))
+def test_no_connection_is_made_without_slot(transport: Transport, sshd: Sshd, open_remote: Open) -> None:
+    remote = attach_recorder(open_remote(sshd.host(transport)), Recorder(full=True))
     for outcome in (
         remote.run(["true"], deadline_s=DEADLINE_S),
         remote.open_channel(["cat"], deadline_s=DEADLINE_S),

@@ -9,15 +9,15 @@ import pytest
 
 from stressor.model import Route
 from stressor.remote.base import UnreachableReason
-from stressor.remote.knock import knock
+from stressor.remote.knock import probe_ssh_banner
 from tests.sshd import free_port
 
 
 @contextmanager
-def speaker(*pieces: bytes, hold: bool = False) -> Iterator[int]:
+def serve_bytes(*pieces: bytes, hold: bool = False) -> Iterator[int]:
     """Send `pieces` to the first client, then close unless `hold` is set."""
     with socket.create_server(("127.0.0.1", 0)) as listener:
-        over = threading.Event()
+        finished = threading.Event()
 
         def serve() -> None:
             client, _ = listener.accept()
@@ -25,17 +25,17 @@ def speaker(*pieces: bytes, hold: bool = False) -> Iterator[int]:
                 for piece in pieces:
                     client.sendall(piece)
                 if hold:
-                    over.wait(10)
+                    finished.wait(10)
 
         thread = threading.Thread(target=serve, daemon=True)
         thread.start()
         yield listener.getsockname()[1]
-        over.set()
+        finished.set()
         thread.join(10)
 
 
 @pytest.mark.parametrize(
-    ("pieces", "hold", "found"),
+    ("pieces", "hold", "expected"),
     [
         ((b"SSH-2.0-x\r\n",), False, None),
         ((b"welcome\r\nSSH", b"-2.0-x\r\n"), False, None),
@@ -45,16 +45,16 @@ def speaker(*pieces: bytes, hold: bool = False) -> Iterator[int]:
         ((b"SS",), True, UnreachableReason.SILENT),
     ],
 )
-def test_what_is_heard(pieces: tuple[bytes, ...], hold: bool, found: UnreachableReason | None) -> None:
-    with speaker(*pieces, hold=hold) as port:
-        assert knock(Route("127.0.0.1", port), 0.5) is found
+def test_banner_is_classified(pieces: tuple[bytes, ...], hold: bool, expected: UnreachableReason | None) -> None:
+    with serve_bytes(*pieces, hold=hold) as port:
+        assert probe_ssh_banner(Route("127.0.0.1", port), 0.5) is expected
 
 
 def test_a_closed_port_refuses() -> None:
-    assert knock(Route("127.0.0.1", free_port()), 1.0) is UnreachableReason.REFUSED
+    assert probe_ssh_banner(Route("127.0.0.1", free_port()), 1.0) is UnreachableReason.REFUSED
 
 
-def test_behind_a_jump_host_the_jump_host_is_asked() -> None:
-    with speaker(b"SSH-2.0-x\r\n") as port:
+def test_probe_targets_first_jump_host() -> None:
+    with serve_bytes(b"SSH-2.0-x\r\n") as port:
         behind = Route("192.0.2.1", jumps=(Route("127.0.0.1", port),))
-        assert knock(behind, 1.0) is None
+        assert probe_ssh_banner(behind, 1.0) is None

@@ -10,7 +10,7 @@ def test_no_port_is_given_twice() -> None:
     assert len(set(given)) == len(given)
 
 
-def test_whoever_is_given_a_port_can_listen_there() -> None:
+def test_returned_port_can_be_bound() -> None:
     port = free_port()
     with socket.create_server(("127.0.0.1", port)) as server:
         assert server.getsockname() == ("127.0.0.1", port)

@@ -20,38 +20,38 @@ QUERY = {"query": 'up{a="ä & b"}'}
 OK = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
 
 
-def written(path: Path, text: bytes) -> Path:
+def write_file(path: Path, text: bytes) -> Path:
     path.write_bytes(text)
     return path
 
 
-def test_a_query_arrives_as_it_is_with_the_token(tmp_path: Path) -> None:
-    token = written(tmp_path / "token", b"s3cret\n")
-    with playing(Played({QUERY["query"]: (200, recorded("scalar"))})) as played:
-        server = prometheus(f"{played.url}/proxy/", token)
+def test_query_and_token_arrive_unchanged(tmp_path: Path) -> None:
+    token = write_file(tmp_path / "token", b"s3cret\n")
+    with playing(Played({QUERY["query"]: (200, recorded("scalar"))})) as fake:
+        server = prometheus(f"{fake.url}/proxy/", token)
         answer = server.ask("/api/v1/query", QUERY, ANSWER_S)
     assert (answer.status, answer.body) == (200, recorded("scalar"))
-    assert played.asked == [("/proxy/api/v1/query", QUERY)]
-    assert played.logins == ["Bearer s3cret"]
+    assert fake.asked == [("/proxy/api/v1/query", QUERY)]
+    assert fake.logins == ["Bearer s3cret"]
     assert "s3cret" not in repr(server)
 
 
 def test_a_redirect_is_not_followed_with_the_token(tmp_path: Path) -> None:
-    token = written(tmp_path / "token", b"s3cret")
-    with playing(Played({QUERY["query"]: (302, b"")})) as played:
-        assert prometheus(played.url, token).ask("/x", QUERY, ANSWER_S).status == 302
-    assert len(played.asked) == 1
+    token = write_file(tmp_path / "token", b"s3cret")
+    with playing(Played({QUERY["query"]: (302, b"")})) as fake:
+        assert prometheus(fake.url, token).ask("/x", QUERY, ANSWER_S).status == 302
+    assert len(fake.asked) == 1
 
 
-def test_an_answer_that_is_too_long_is_none() -> None:
+def test_oversized_response_raises() -> None:
     with (
-        playing(Played({QUERY["query"]: (200, b" " * (LIMIT_BYTES + 1))})) as played,
+        playing(Played({QUERY["query"]: (200, b" " * (LIMIT_BYTES + 1))})) as fake,
         pytest.raises(RemoteError, match="longer than"),
     ):
-        prometheus(played.url).ask("/x", QUERY, 5.0)
+        prometheus(fake.url).ask("/x", QUERY, 5.0)
 
 
-def test_who_trickles_is_given_up_on() -> None:
+def test_trickling_server_times_out() -> None:
     """Each byte arrives in time, but the response never completes."""
     listener = socket.create_server(("127.0.0.1", 0))
 
@@ -68,16 +68,16 @@ def test_who_trickles_is_given_up_on() -> None:
     listener.close()
 
 
-def test_nobody_there_is_said_with_the_address() -> None:
+def test_refused_connection_error_names_address() -> None:
     with socket.create_server(("127.0.0.1", 0)) as taken:
         port = taken.getsockname()[1]
     with pytest.raises(RemoteError, match=f"127.0.0.1:{port}: Connection refused"):
         prometheus(f"http://127.0.0.1:{port}").ask("/x", QUERY, 1.0)
 
 
-def test_only_who_is_vouched_for_gets_the_token(tmp_path: Path) -> None:
-    token = written(tmp_path / "token", b"s3cret")
-    authority = written(tmp_path / "ca.pem", GOOD.certificate)
+def test_token_is_sent_only_to_trusted_server(tmp_path: Path) -> None:
+    token = write_file(tmp_path / "token", b"s3cret")
+    authority = write_file(tmp_path / "ca.pem", GOOD.certificate)
     seen: list[bytes] = []
 
     def answer(stream: ssl.SSLSocket) -> None:
@@ -92,14 +92,14 @@ def test_only_who_is_vouched_for_gets_the_token(tmp_path: Path) -> None:
     assert b"\r\nAuthorization: Bearer s3cret\r\n" in seen[0]
 
 
-def test_another_name_than_that_of_the_address_is_not_trusted(tmp_path: Path) -> None:
-    authority = written(tmp_path / "ca.pem", OTHER_NAME.certificate)
+def test_certificate_for_other_name_is_rejected(tmp_path: Path) -> None:
+    authority = write_file(tmp_path / "ca.pem", OTHER_NAME.certificate)
     with serve_tls(OTHER_NAME, tmp_path, respond_with(OK)) as url, pytest.raises(RemoteError, match="mismatch"):
         prometheus(url, None, authority).ask("/x", QUERY, ANSWER_S)
 
 
 @pytest.mark.parametrize(
-    ("url", "why"),
+    ("url", "reason"),
     [
         ("prometheus:9090", "write it like https://"),
         ("ftp://a", "write it like https://"),
@@ -111,20 +111,20 @@ def test_another_name_than_that_of_the_address_is_not_trusted(tmp_path: Path) ->
         ("http://192.0.2.1:9090", "use https://"),
     ],
 )
-def test_an_address_that_does_not_do_is_refused(tmp_path: Path, url: str, why: str) -> None:
-    with pytest.raises(ConfigError, match=why) as caught:
-        prometheus(url, written(tmp_path / "token", b"t"))
+def test_invalid_url_is_refused(tmp_path: Path, url: str, reason: str) -> None:
+    with pytest.raises(ConfigError, match=reason) as caught:
+        prometheus(url, write_file(tmp_path / "token", b"t"))
     assert "s3cret" not in str(caught.value)
 
 
 @pytest.mark.parametrize("text", [b"", b"two s3crets", b"s3cret\xff", b"a\r\nX: s3cret"])
-def test_a_file_without_a_token_is_refused_and_not_shown(tmp_path: Path, text: bytes) -> None:
+def test_invalid_token_is_refused_and_not_printed(tmp_path: Path, text: bytes) -> None:
     with pytest.raises(ConfigError, match="is no token") as caught:
-        prometheus("http://127.0.0.1", written(tmp_path / "token", text))
+        prometheus("http://127.0.0.1", write_file(tmp_path / "token", text))
     assert "s3cret" not in str(caught.value)
 
 
-def test_files_that_are_not_there_are_named(tmp_path: Path) -> None:
+def test_missing_files_are_named_in_error(tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match=r"--token-file .*token: No such file"):
         prometheus("http://127.0.0.1", tmp_path / "token")
     with pytest.raises(ConfigError, match=r"--ca-file .*ca.pem: no certificates"):

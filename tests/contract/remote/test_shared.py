@@ -26,7 +26,7 @@ def bare_sshd(tmp_path: Path) -> Iterator[Sshd]:
         yield server
 
 
-class Waiting:
+class BlockingCommand:
     """A command that runs until the test releases it."""
 
     def __init__(self, folder: Path) -> None:
@@ -34,23 +34,23 @@ class Waiting:
         script = 'echo > "$1"; until [ -e "$2" ]; do sleep 0.1; done; echo whole'
         self.argv = ("sh", "-c", script, "sh", str(self._began), str(self._end))
 
-    def begins(self) -> None:
+    def wait_until_started(self) -> None:
         end_s = time.monotonic() + DEADLINE_S
         while not self._began.exists() and time.monotonic() < end_s:
             time.sleep(0.02)
 
-    def ends(self) -> None:
+    def release(self) -> None:
         self._end.touch()
 
 
-def test_an_end_of_input_behind_the_end_of_its_command_ends_no_other_session(
-    bare_sshd: Sshd, opened: Open, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+def test_eof_after_channel_close_does_not_break_other_sessions(
+    bare_sshd: Sshd, open_remote: Open, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Simulates a busy machine, on which the command exits before its EOF is sent."""
     send: Callable[..., None] = paramiko.Transport._send_user_message  # type: ignore[attr-defined]
     closed = threading.Event()
 
-    def late(transport: paramiko.Transport, message: paramiko.Message) -> None:
+    def send_eof_late(transport: paramiko.Transport, message: paramiko.Message) -> None:
         kind = message.asbytes()[0]
         if kind == EOF and threading.current_thread() is not transport:
             closed.wait(1.0)
@@ -58,26 +58,24 @@ def test_an_end_of_input_behind_the_end_of_its_command_ends_no_other_session(
         if kind == CLOSE:
             closed.set()
 
-    remote, long = opened(bare_sshd.host(Transport.PARAMIKO)), Waiting(tmp_path)
+    remote, long = open_remote(bare_sshd.host(Transport.PARAMIKO)), BlockingCommand(tmp_path)
     with ThreadPoolExecutor() as pool:
         other = pool.submit(remote.run, long.argv, deadline_s=DEADLINE_S)
-        long.begins()
-        monkeypatch.setattr(paramiko.Transport, "_send_user_message", late)
+        long.wait_until_started()
+        monkeypatch.setattr(paramiko.Transport, "_send_user_message", send_eof_late)
         assert isinstance(remote.run(("true",), deadline_s=DEADLINE_S), Completed)
         assert isinstance(remote.run(("true",), deadline_s=DEADLINE_S), Completed)
-        long.ends()
-        said = other.result()
-    assert isinstance(said, Completed), said
-    assert said.stdout == b"whole\n"
+        long.release()
+        output = other.result()
+    assert isinstance(output, Completed), output
+    assert output.stdout == b"whole\n"
 
 
-def test_a_host_that_stands_still_for_a_moment_loses_only_who_has_no_time(
-    bare_sshd: Sshd, opened: Open, tmp_path: Path
-) -> None:
-    remote, long = opened(bare_sshd.host(Transport.PARAMIKO)), Waiting(tmp_path)
+def test_brief_freeze_fails_only_the_call_that_times_out(bare_sshd: Sshd, open_remote: Open, tmp_path: Path) -> None:
+    remote, long = open_remote(bare_sshd.host(Transport.PARAMIKO)), BlockingCommand(tmp_path)
     with ThreadPoolExecutor() as pool:
         other = pool.submit(remote.run, long.argv, deadline_s=DEADLINE_S)
-        long.begins()
+        long.wait_until_started()
         stream = remote.forward(bare_sshd.port, deadline_s=DEADLINE_S)
         assert not isinstance(stream, Unreachable | TimedOut)
         with bare_sshd.frozen(whole=True):
@@ -85,16 +83,16 @@ def test_a_host_that_stands_still_for_a_moment_loses_only_who_has_no_time(
         assert isinstance(remote.run(("true",), deadline_s=DEADLINE_S), Completed)
         assert stream.recv(4) == b"SSH-"
         stream.close()
-        long.ends()
-        said = other.result()
-    assert isinstance(said, Completed), said
-    assert said.stdout == b"whole\n"
-    assert connections(bare_sshd, 1) == 1, "the old connection is closed after its last call"
+        long.release()
+        output = other.result()
+    assert isinstance(output, Completed), output
+    assert output.stdout == b"whole\n"
+    assert wait_for_connections(bare_sshd, 1) == 1, "the old connection is closed after its last call"
 
 
-def connections(sshd: Sshd, wanted: int) -> int:
+def wait_for_connections(sshd: Sshd, wanted: int) -> int:
     """Wait for `wanted` connections and return the actual number."""
     end_s = time.monotonic() + DEADLINE_S
-    while (count := len(sshd.sessions())) != wanted and time.monotonic() < end_s:
+    while (count := len(sshd.list_sessions())) != wanted and time.monotonic() < end_s:
         time.sleep(0.05)
     return count
