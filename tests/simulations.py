@@ -11,7 +11,7 @@ from stressor.model import Verdict
 from stressor.report.fold import fold
 from stressor.testing.recorded import records
 from stressor.testing.sim import SimCluster
-from tests.recovery.test_simulated_clusters import recovered
+from tests.recovery.test_simulated_clusters import plan_for_seed
 from tests.report.journals import HEADER
 from tests.sim_aborts import simulate_abort
 
@@ -27,7 +27,7 @@ def trial(seed: int) -> SimCluster:
             restarted(sim)
             simulate_abort(seed, sim.left)
         simulate_abort(seed)
-        recovered(seed)
+        plan_for_seed(seed)
     except AssertionError as error:
         error.add_note(f"replay: STRESSOR_SIM_SEEDS={seed}:{seed + 1} python -m pytest tests/sim")
         raise

@@ -128,7 +128,7 @@ def test_every_class_nested_in_a_persisted_class_is_declared(declarations):
     assert not undeclared, "add @wire.names to these classes"
 
 
-@pytest.mark.parametrize("union", [events.Event, effects.Effect, ladder.Decision])
+@pytest.mark.parametrize("union", [events.Event, effects.Effect, ladder.RecoveryDecision])
 def test_every_event_effect_and_decision_has_its_own_tag(union, declarations):
     tags = {cls: cls in declarations and declarations[cls].tag for cls in typing.get_args(union)}
     assert not [cls for cls, tag in tags.items() if not tag], "add @wire.names(..., tag=...)"

@@ -26,25 +26,30 @@ served again without intervention, so none was wedged except the one that was we
 
 def render(document: Mapping[str, Any]) -> str:
     """Render the page: the results per kind of load, then the runs with a wedged member."""
-    runs = [one for one in document["figures"]["runs"] if one["problem"] is None]
-    well = [one for one in runs if one["wedge"] is None]
-    answered = [one for one in runs if one["answered"]]
-    healthy = sum(one["wedge"] is None for one in answered)
+    runs = [result for result in document["figures"]["runs"] if result["problem"] is None]
+    healthy_runs = [result for result in runs if result["wedge"] is None]
+    answered = [result for result in runs if result["answered"]]
+    healthy = sum(result["wedge"] is None for result in answered)
     head = HEAD.format(
         provenance=format_provenance("diagnosis", document),
         seed=document["figures"]["seed"],
         played=len(runs),
         of=document["figures"]["of"],
-        again=sum(one["tries"] - one["answered"] for one in runs),
-        false=sum(len(one["accused"]) for one in runs),
+        again=sum(result["tries"] - result["answered"] for result in runs),
+        false=sum(len(result["accused"]) for result in runs),
         healthy=healthy,
         ill=len(answered) - healthy,
     )
-    wedged = [one for one in runs if one["wedge"] is not None]
-    return "\n".join([head, *_under_load(well), "", *_wedged(wedged), *_accused(runs)]) + "\n"
+    wedged = [result for result in runs if result["wedge"] is not None]
+    return (
+        "\n".join(
+            [head, *_render_load_table(healthy_runs), "", *_render_wedged_table(wedged), *_render_false_positives(runs)]
+        )
+        + "\n"
+    )
 
 
-def _under_load(runs: Sequence[Mapping[str, Any]]) -> Iterator[str]:
+def _render_load_table(runs: Sequence[Mapping[str, Any]]) -> Iterator[str]:
     columns = (
         "Load",
         "Runs",
@@ -55,41 +60,41 @@ def _under_load(runs: Sequence[Mapping[str, Any]]) -> Iterator[str]:
     )
     yield f"| {' | '.join(columns)} | Slowest |"
     yield "|---|---|---|---|---|---|---|"
-    for kind in sorted({kind for one in runs for kind in one["loads"]}):
-        yield _row(kind, [one for one in runs if kind in one["loads"]])
-    yield _row("**all**", runs)
+    for kind in sorted({kind for result in runs for kind in result["loads"]}):
+        yield _render_row(kind, [result for result in runs if kind in result["loads"]])
+    yield _render_row("**all**", runs)
 
 
-def _row(name: str, runs: Sequence[Mapping[str, Any]]) -> str:
-    answered = [one for one in runs if one["answered"]]
-    counts = Counter(state for one in answered for state in one["states"].values())
-    called = ", ".join(f"{state} {count}" for state, count in counts.most_common())
-    took_s = [one["took_s"] for one in runs]
+def _render_row(name: str, runs: Sequence[Mapping[str, Any]]) -> str:
+    answered = [result for result in runs if result["answered"]]
+    counts = Counter(state for result in answered for state in result["states"].values())
+    states = ", ".join(f"{state} {count}" for state, count in counts.most_common())
+    took_s = [result["took_s"] for result in runs]
     span = f"{median(took_s):.0f} s | {max(took_s):.0f} s" if took_s else "- | -"
-    false = sum(len(one["accused"]) for one in runs)
-    return f"| {name} | {len(runs)} | {called} | {false} | {len(runs) - len(answered)} | {span} |"
+    false_positives = sum(len(result["accused"]) for result in runs)
+    return f"| {name} | {len(runs)} | {states} | {false_positives} | {len(runs) - len(answered)} | {span} |"
 
 
-def _wedged(runs: Sequence[Mapping[str, Any]]) -> Iterator[str]:
+def _render_wedged_table(runs: Sequence[Mapping[str, Any]]) -> Iterator[str]:
     yield "For contrast: one member wedged on purpose, under the same kinds of load on the others."
     yield ""
     columns = ("Fault", "Runs", "Detected", "Otherwise reported as", "False positives")
     yield f"| {' | '.join(columns)} | Inconclusive |"
     yield "|---|---|---|---|---|---|"
-    for wedge in dict.fromkeys(one["wedge"] for one in runs):
-        mine = [one for one in runs if one["wedge"] == wedge]
-        answered = [one for one in mine if one["answered"]]
-        named = sum(one["named"] is True for one in answered)
-        missed = Counter(one["states"]["n2"] for one in answered if not one["named"])
-        called = ", ".join(f"{state} {count}" for state, count in missed.most_common())
-        false = sum(len(one["accused"]) for one in mine)
-        silent = len(mine) - len(answered)
-        yield f"| {wedge} | {len(mine)} | {named} | {called} | {false} | {silent} |"
+    for wedge in dict.fromkeys(result["wedge"] for result in runs):
+        fault_runs = [result for result in runs if result["wedge"] == wedge]
+        answered = [result for result in fault_runs if result["answered"]]
+        named = sum(result["named"] is True for result in answered)
+        missed = Counter(result["states"]["n2"] for result in answered if not result["named"])
+        states = ", ".join(f"{state} {count}" for state, count in missed.most_common())
+        false_positives = sum(len(result["accused"]) for result in fault_runs)
+        inconclusive = len(fault_runs) - len(answered)
+        yield f"| {wedge} | {len(fault_runs)} | {named} | {states} | {false_positives} | {inconclusive} |"
 
 
-def _accused(runs: Sequence[Mapping[str, Any]]) -> Iterator[str]:
-    wrong = [(one["run"], who) for one in runs for who in one["accused"]]
+def _render_false_positives(runs: Sequence[Mapping[str, Any]]) -> Iterator[str]:
+    wrong = [(result["run"], member) for result in runs for member in result["accused"]]
     if wrong:
         yield from ("", "## False positives", "")
-    for run, who in wrong:
-        yield f"- {run}: {who['host']} {who['state']}: {'; '.join(who['evidence'])[:300]}"
+    for label, member in wrong:
+        yield f"- {label}: {member['host']} {member['state']}: {'; '.join(member['evidence'])[:300]}"

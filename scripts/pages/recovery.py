@@ -27,25 +27,25 @@ _NAMES = {"rke2": "RKE2 imitation"}
 
 def render(document: Mapping[str, Any]) -> str:
     """Render the page for an evidence document."""
-    seen = document["figures"]["recoveries"]
+    recoveries = document["figures"]["recoveries"]
     head = HEAD.format(provenance=format_provenance("recovery", document))
-    return head + "\n".join(_rows(seen)) + "\n"
+    return head + "\n".join(_render_rows(recoveries)) + "\n"
 
 
-def _rows(seen: Sequence[Mapping[str, Any]]) -> Iterator[str]:
-    for flavour, loss in dict.fromkeys((one["flavour"], one["loss"]) for one in seen):
-        mine = [one for one in seen if (one["flavour"], one["loss"]) == (flavour, loss)]
-        ours = [one for one in mine if one["by"] == "recover"]
-        times_s = [one["quorum_s"] for one in ours]
-        own_s = max(one["own_s"] for one in ours)
-        rungs = ", ".join(sorted({rung for one in ours for rung in one["rungs"]}))
-        others = [_serial(one["quorum_s"]) for one in mine if one["by"] != "recover"]
+def _render_rows(recoveries: Sequence[Mapping[str, Any]]) -> Iterator[str]:
+    for flavour, loss in dict.fromkeys((recovery["flavour"], recovery["loss"]) for recovery in recoveries):
+        group = [recovery for recovery in recoveries if (recovery["flavour"], recovery["loss"]) == (flavour, loss)]
+        by_stressor = [recovery for recovery in group if recovery["by"] == "recover"]
+        times_s = [recovery["quorum_s"] for recovery in by_stressor]
+        own_s = max(recovery["own_s"] for recovery in by_stressor)
+        levels = ", ".join(sorted({level for recovery in by_stressor for level in recovery["rungs"]}))
+        others = [_format_rolling_time(recovery["quorum_s"]) for recovery in group if recovery["by"] != "recover"]
         name = _NAMES.get(flavour, flavour)
         yield (
-            f"| {name} | {loss} | {rungs} | {len(ours)} | {median(times_s):.0f} s "
+            f"| {name} | {loss} | {levels} | {len(by_stressor)} | {median(times_s):.0f} s "
             f"| {max(times_s):.0f} s | {own_s:.0f} s | {', '.join(others) or '-'} |"
         )
 
 
-def _serial(quorum_s: float | None) -> str:
+def _format_rolling_time(quorum_s: float | None) -> str:
     return "no quorum" if quorum_s is None else f"{quorum_s:.0f} s"

@@ -1,10 +1,10 @@
 from stressor.checks.base import CheckFinding, CheckLevel, make_unknown_finding
-from stressor.core.room import Room, told
+from stressor.core.room import DbUsage, format_db_usage
 
 DB_SIZE_CHECK = "etcd-room"
 
 
-def check_etcd_db_size(host: str, usage: Room | None) -> CheckFinding:
+def check_etcd_db_size(host: str, usage: DbUsage | None) -> CheckFinding:
     """Check a member's database size, because etcd rejects writes at its quota.
 
     FAIL above 95 % of the quota or if unknown. WARN if more than half of a large file is unused.
@@ -14,11 +14,18 @@ def check_etcd_db_size(host: str, usage: Room | None) -> CheckFinding:
         return make_unknown_finding(
             DB_SIZE_CHECK, host, CheckLevel.FAIL, reason, "stressor etcd status", code="etcd-db-size-unknown"
         )
-    if usage.full:
+    if usage.is_nearly_full:
         remedy = "run stressor etcd compact, then defrag, or raise the quota"
-        return CheckFinding(DB_SIZE_CHECK, host, CheckLevel.FAIL, told(usage), remedy, code="etcd-db-near-quota")
-    if usage.sparse:
         return CheckFinding(
-            DB_SIZE_CHECK, host, CheckLevel.WARN, told(usage), "stressor etcd defrag", code="etcd-db-fragmented"
+            DB_SIZE_CHECK, host, CheckLevel.FAIL, format_db_usage(usage), remedy, code="etcd-db-near-quota"
         )
-    return CheckFinding(DB_SIZE_CHECK, host, CheckLevel.PASS, told(usage))
+    if usage.is_fragmented:
+        return CheckFinding(
+            DB_SIZE_CHECK,
+            host,
+            CheckLevel.WARN,
+            format_db_usage(usage),
+            "stressor etcd defrag",
+            code="etcd-db-fragmented",
+        )
+    return CheckFinding(DB_SIZE_CHECK, host, CheckLevel.PASS, format_db_usage(usage))

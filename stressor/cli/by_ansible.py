@@ -12,32 +12,36 @@ from typing import NoReturn
 import click
 
 from stressor.cli.answers import read
-from stressor.cli.diagnose import conclude
-from stressor.core.diagnosis import diagnose as diagnose_facts
-from stressor.engine.played import Stagehand, command, members
+from stressor.cli.diagnose import print_diagnosis_and_exit
+from stressor.core.diagnosis import diagnose_cluster as diagnose_facts
+from stressor.engine.played import AnsibleTransport, build_playbook_command, parse_playbook_members
 from stressor.errors import ConfigError
 from stressor.playbooks import RUNNER_PROGRAM, Playbooks, find_ansible
 
 
-def stagehand(inventory: str | None) -> Stagehand:
+def create_ansible_transport(inventory: str | None) -> AnsibleTransport:
     """Create the playbook runner for `inventory`. Raises ConfigError if Ansible or the inventory is missing."""
     ansible = find_ansible(sys.executable, os.environ.get("PATH"))
     if inventory is None or not Path(inventory).exists():
         raise ConfigError(("--via ansible needs an existing inventory. Pass it with --inventory.",))
     if ansible is None or not (ansible.folder / RUNNER_PROGRAM).exists():
         raise ConfigError(("--via ansible needs Ansible. Run: pip install ansible-core ansible-runner",))
-    return Stagehand(Playbooks(ansible, Path(inventory)).play)
+    return AnsibleTransport(Playbooks(ansible, Path(inventory)).play)
 
 
-def print_command(question: str, answers: str) -> NoReturn:
+def print_playbook_command(question: str, answers: str) -> NoReturn:
     """Print the next command that playbooks/etcd-diagnose.yml runs on a host, then exit. Raises ConfigError."""
-    click.echo(read(answers, lambda text: command(question, text)))
+    click.echo(read(answers, lambda text: build_playbook_command(question, text)))
     sys.exit(0)
 
 
-def diagnose(inventory: str | None, answers: str | None, output: str) -> NoReturn:
+def diagnose_via_ansible(inventory: str | None, answers: str | None, output: str) -> NoReturn:
     """Diagnose from a playbook's answers file and exit. Without `answers`, run the playbook. Raises ConfigError."""
-    began_s = time.monotonic()
-    facts = stagehand(inventory).look() if answers is None else read(answers, lambda text: members(text, {}))
-    found = diagnose_facts(facts, now_unix_s=time.time())
-    conclude(found, facts, None, output, time.monotonic() - began_s)
+    start_s = time.monotonic()
+    facts = (
+        create_ansible_transport(inventory).collect_facts()
+        if answers is None
+        else read(answers, lambda text: parse_playbook_members(text, {}))
+    )
+    diagnosis = diagnose_facts(facts, now_unix_s=time.time())
+    print_diagnosis_and_exit(diagnosis, facts, None, output, time.monotonic() - start_s)

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 
 
 @dataclass(frozen=True, slots=True)
-class Patients:
+class DiagnosisTarget:
     """The hosts to diagnose. `cluster` is None if they were given with `--host`."""
 
     hosts: tuple[Host, ...]
@@ -94,27 +94,31 @@ def diagnose(
         from stressor.cli import by_ansible
 
         if command is not None:
-            by_ansible.print_command(command, answers or "-")
-        by_ansible.diagnose(inventory, answers, output)
-    asked = SshOptions(names, user, port, key, host_keys, sudo, command="diagnose")
-    by_hand = data_dir is not None or asked != SshOptions(names, command="diagnose")
-    if by_hand and (cluster is not None or not names):
+            by_ansible.print_playbook_command(command, answers or "-")
+        by_ansible.diagnose_via_ansible(inventory, answers, output)
+    ssh_options = SshOptions(names, user, port, key, host_keys, sudo, command="diagnose")
+    has_ssh_options = data_dir is not None or ssh_options != SshOptions(names, command="diagnose")
+    if has_ssh_options and (cluster is not None or not names):
         raise ConfigError(("--user, --port, --key, --host-key, --sudo and --data-dir need --host, without --cluster",))
-    patients = _by_hand(asked, data_dir) if by_hand else _known(cluster, names, asked)
-    count = len(patients.hosts)
-    what = f"{count} host{'s' if count > 1 else ''} over SSH"
-    _say(f"DIAGNOSE  {patients.cluster or '(--host)'}  {what}")
-    _say(f"          read-only, up to {60 if prove else 20} s, API not used")
+    target = (
+        _resolve_manual_target(ssh_options, data_dir)
+        if has_ssh_options
+        else _resolve_lifeline_target(cluster, names, ssh_options)
+    )
+    count = len(target.hosts)
+    scope = f"{count} host{'s' if count > 1 else ''} over SSH"
+    _print_progress(f"DIAGNOSE  {target.cluster or '(--host)'}  {scope}")
+    _print_progress(f"          read-only, up to {60 if prove else 20} s, API not used")
     # Imported late to keep --help fast.
-    from stressor.cli.wiring_etcd import diagnoser
+    from stressor.cli.wiring_etcd import create_diagnoser
 
-    began_s = time.monotonic()
-    found, facts = diagnoser(prove).diagnose(patients.hosts)
-    conclude(found, facts, patients.cluster, output, time.monotonic() - began_s)
+    start_s = time.monotonic()
+    diagnosis, facts = create_diagnoser(prove).diagnose(target.hosts)
+    print_diagnosis_and_exit(diagnosis, facts, target.cluster, output, time.monotonic() - start_s)
 
 
-def conclude(
-    found: "Diagnosis",
+def print_diagnosis_and_exit(
+    result: "Diagnosis",
     facts: "Sequence[MemberFacts]",
     cluster: str | None,
     output: str,
@@ -125,48 +129,48 @@ def conclude(
     from stressor.report import diagnosis
 
     if output == "json":
-        click.echo(diagnosis.as_json(found, facts, cluster, took_s), nl=False)
+        click.echo(diagnosis.render_diagnosis_json(result, facts, cluster, took_s), nl=False)
     else:
-        click.echo(diagnosis.text(found, facts, cluster), nl=False)
+        click.echo(diagnosis.render_diagnosis_text(result, facts, cluster), nl=False)
     sys.stdout.flush()
     # Threads that wait for a hung host are daemons and do not delay the exit.
-    raise SystemExit(int(diagnosis.exit_code(found)))
+    raise SystemExit(int(diagnosis.get_diagnosis_exit_code(result)))
 
 
-def _known(cluster: str | None, names: tuple[str, ...], asked: SshOptions) -> Patients:
+def _resolve_lifeline_target(cluster: str | None, names: tuple[str, ...], ssh_options: SshOptions) -> DiagnosisTarget:
     """Select hosts from the lifeline file. If it has none of `names`, connect to them directly."""
     try:
         chosen = select_lifeline(get_state_dir(os.environ), cluster, None, time.time(), "diagnose")
     except ConfigError:
         if not names or cluster is not None:
             raise
-        return _by_hand(asked)
+        return _resolve_manual_target(ssh_options)
     warning = check_file_permissions(chosen.path)
     if warning is not None:
-        _say(f"WARNING   lifeline file {warning}")
+        _print_progress(f"WARNING   lifeline file {warning}")
     if not names:
-        return Patients(members_of(chosen.lifeline), chosen.lifeline.cluster)
-    known = [one for one in chosen.lifeline.hosts if _is_named(one, names)]
-    found = {name for name in names for one in known if _is_named(one, (name,))}
-    if found == set(names):
-        return Patients(tuple(known), chosen.lifeline.cluster)
-    if found or cluster is not None:
-        missing = ", ".join(sorted(set(names) - found))
+        return DiagnosisTarget(require_etcd_hosts(chosen.lifeline), chosen.lifeline.cluster)
+    matching_hosts = [host for host in chosen.lifeline.hosts if _matches_name(host, names)]
+    matched_names = {name for name in names for host in matching_hosts if _matches_name(host, (name,))}
+    if matched_names == set(names):
+        return DiagnosisTarget(tuple(matching_hosts), chosen.lifeline.cluster)
+    if matched_names or cluster is not None:
+        missing = ", ".join(sorted(set(names) - matched_names))
         raise ConfigError((f"cluster {chosen.lifeline.cluster} has no host {missing}",))
-    return _by_hand(asked)
+    return _resolve_manual_target(ssh_options)
 
 
-def _is_named(host: Host, names: tuple[str, ...]) -> bool:
+def _matches_name(host: Host, names: tuple[str, ...]) -> bool:
     return host.name in names or any(route.address in names for route in host.routes)
 
 
-def _by_hand(asked: SshOptions, data_dir: str | None = None) -> Patients:
-    hosts = build_hosts_from_options(asked, os.environ)
-    require_usable_keys(asked, hosts)
-    return Patients(tuple(replace(host, etcd_data_dir=data_dir) for host in hosts), None)
+def _resolve_manual_target(ssh_options: SshOptions, data_dir: str | None = None) -> DiagnosisTarget:
+    hosts = build_hosts_from_options(ssh_options, os.environ)
+    require_usable_keys(ssh_options, hosts)
+    return DiagnosisTarget(tuple(replace(host, etcd_data_dir=data_dir) for host in hosts), None)
 
 
-def members_of(lifeline: Lifeline) -> tuple[Host, ...]:
+def require_etcd_hosts(lifeline: Lifeline) -> tuple[Host, ...]:
     """Return the hosts that run this cluster's etcd. Raises ConfigError if there are none."""
     members = etcd_hosts(lifeline.hosts)
     if not members:
@@ -175,6 +179,6 @@ def members_of(lifeline: Lifeline) -> tuple[Host, ...]:
     return members
 
 
-def _say(line: str) -> None:
+def _print_progress(line: str) -> None:
     """Print a progress line to stderr; stdout carries the result."""
     print(line[:80], file=sys.stderr, flush=True)

@@ -12,7 +12,7 @@ import click
 from stressor.cli.abort_hosts import SshOptions
 from stressor.cli.output import output_option
 from stressor.cli.protection import refuse_protected
-from stressor.cli.recover import F, Site, site_of, typed
+from stressor.cli.recover import EtcdTarget, F, add_host_options, resolve_etcd_target
 from stressor.errors import ConfigError, ExitCode
 
 _CLUSTER = click.option("--cluster", help="Cluster name. Required only if several clusters are known.")
@@ -21,9 +21,9 @@ _CONFIRM = click.option(
 )
 
 
-def _aimed(command: F) -> F:
+def _add_target_options(command: F) -> F:
     """Add the options that select the cluster and the output format."""
-    return _CLUSTER(typed(output_option(command)))
+    return _CLUSTER(add_host_options(output_option(command)))
 
 
 @click.group()
@@ -32,8 +32,8 @@ def etcd() -> None:
 
 
 @etcd.command()
-@_aimed
-def status(output: str, **aim: Any) -> None:
+@_add_target_options
+def status(output: str, **target_options: Any) -> None:
     """Show each member's database size, usage, quota, revision and role. Read-only.
 
     The exit codes are those of `stressor diagnose`.
@@ -41,15 +41,15 @@ def status(output: str, **aim: Any) -> None:
     # Imported late to keep --help fast.
     from stressor.cli import etcd_flow as flow
 
-    _end(flow.status(_site("etcd status", **aim), output == "json"))
+    _exit_with(flow.show_status(_resolve_target("etcd status", **target_options), output == "json"))
 
 
 @etcd.command()
 @click.option(
     "--out", type=click.Path(path_type=Path), help="Snapshot file to create. Default: in the state directory."
 )
-@_aimed
-def snapshot(out: Path | None, output: str, **aim: Any) -> None:
+@_add_target_options
+def snapshot(out: Path | None, output: str, **target_options: Any) -> None:
     """Save an etcd snapshot on this machine and verify its checksum.
 
     A follower is preferred as the source. The file contains every Secret of the cluster, so only its
@@ -61,21 +61,21 @@ def snapshot(out: Path | None, output: str, **aim: Any) -> None:
     """
     from stressor.cli import etcd_flow as flow
 
-    _end(flow.snapshot(_site("etcd snapshot", **aim), out, output == "json"))
+    _exit_with(flow.save_snapshot(_resolve_target("etcd snapshot", **target_options), out, output == "json"))
 
 
 @etcd.command()
 @_CONFIRM
-@_aimed
-def compact(confirm: str | None, output: str, **aim: Any) -> None:
+@_add_target_options
+def compact(confirm: str | None, output: str, **target_options: Any) -> None:
     """Compact the history of all keys. API servers also do this every 5 minutes."""
-    _chore("compact", confirm, output, aim)
+    _run_operation("compact", confirm, output, target_options)
 
 
 @etcd.command()
 @_CONFIRM
-@_aimed
-def defrag(confirm: str | None, output: str, **aim: Any) -> None:
+@_add_target_options
+def defrag(confirm: str | None, output: str, **target_options: Any) -> None:
     """Defragment the database to release free space, one member at a time and the leader last.
 
     A member serves no requests while it is defragmented. Refused unless all members are healthy.
@@ -85,24 +85,24 @@ def defrag(confirm: str | None, output: str, **aim: Any) -> None:
       stressor etcd defrag                    # show the plan
       stressor etcd defrag --confirm staging  # apply it
     """
-    _chore("defrag", confirm, output, aim)
+    _run_operation("defrag", confirm, output, target_options)
 
 
-def _chore(verb: str, confirm: str | None, output: str, aim: dict[str, Any]) -> None:
+def _run_operation(subcommand: str, confirm: str | None, output: str, target_options: dict[str, Any]) -> None:
     from stressor.cli import etcd_chores as chores
-    from stressor.core.upkeep import Chore
+    from stressor.core.upkeep import MaintenanceOperation
 
-    site = _site(f"etcd {verb}", **aim)
-    if confirm is not None and confirm != site.cluster:
-        raise ConfigError((f"--confirm {confirm} does not match the cluster name, {site.cluster}",))
+    target = _resolve_target(f"etcd {subcommand}", **target_options)
+    if confirm is not None and confirm != target.cluster:
+        raise ConfigError((f"--confirm {confirm} does not match the cluster name, {target.cluster}",))
     if confirm is not None:
-        refuse_protected(site.cluster, site.hosts)
-    do = chores.show if confirm is None else chores.run
-    _end(do(site, Chore(verb), output == "json"))
+        refuse_protected(target.cluster, target.hosts)
+    handler = chores.show_maintenance_plans if confirm is None else chores.run_maintenance
+    _exit_with(handler(target, MaintenanceOperation(subcommand), output == "json"))
 
 
-def _site(
-    verb: str,
+def _resolve_target(
+    subcommand: str,
     cluster: str | None,
     names: tuple[str, ...],
     user: str,
@@ -110,12 +110,12 @@ def _site(
     key: str | None,
     host_keys: tuple[str, ...],
     sudo: bool,
-) -> Site:
+) -> EtcdTarget:
     """Resolve the options to the etcd hosts. Raises ConfigError."""
-    return site_of(cluster, SshOptions(names, user, port, key, host_keys, sudo, command=verb))
+    return resolve_etcd_target(cluster, SshOptions(names, user, port, key, host_keys, sudo, command=subcommand))
 
 
-def _end(code: ExitCode) -> None:
+def _exit_with(code: ExitCode) -> None:
     sys.stdout.flush()
     # Threads that wait for a hung host are daemons and do not delay the exit.
     raise SystemExit(int(code))

@@ -6,141 +6,156 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 
 from stressor import wire
-from stressor.cli.recover import ABORT, Site, new_name
-from stressor.cli.recover_flow import Task, begin_trail, narrate, tell
-from stressor.cli.wiring_etcd import diagnoser, reach
-from stressor.core.ladder import Decision, NotNeeded, Options, Plan, Refusal
+from stressor.cli.recover import ABORT_COMMAND, EtcdTarget, create_recovery_id
+from stressor.cli.recover_flow import RecoveryRequest, print_progress, print_stage_result, start_recovery_journal
+from stressor.cli.wiring_etcd import connect_host, create_diagnoser
+from stressor.core.ladder import NoActionNeeded, RecoveryDecision, RecoveryOptions, RecoveryPlan, RecoveryRefusal
 from stressor.core.member import MemberFacts
-from stressor.core.upkeep import Chore, outlook
+from stressor.core.upkeep import MaintenanceOperation, preview_maintenance
 from stressor.engine.lock import refuse_held_hosts
-from stressor.engine.recover import Climber
-from stressor.engine.recover_crew import Crew, StepState
-from stressor.engine.recover_trail import hold_alone
-from stressor.engine.upkeep import Kept, keep
+from stressor.engine.recover import RecoveryExecutor
+from stressor.engine.recover_crew import SshStepRunner, StepState
+from stressor.engine.recover_trail import acquire_recovery_lock
+from stressor.engine.upkeep import MaintenanceResult, execute_maintenance
 from stressor.errors import ExitCode, LockHeld
 from stressor.journal import encode
 from stressor.lifeline import get_state_dir
 from stressor.model import Host
 from stressor.remote.connect import connect_with_fallback
-from stressor.report.etcd import confirming, head, plans_text, rooms, shown, wrapped
-from stressor.report.recovery import exit_code, next_command
+from stressor.report.etcd import (
+    build_json_header,
+    format_confirm_command,
+    format_preview_verdict,
+    list_db_usages,
+    render_maintenance_plans,
+    wrap_line,
+)
+from stressor.report.recovery import format_recovery_next_step, get_preview_exit_code
 
-BUDGET_S = 3600.0
+MAINTENANCE_BUDGET_S = 3600.0
 """Time limit for all members. One defragmentation may take 120 s."""
 
 
-def show(site: Site, chore: Chore, as_json: bool) -> ExitCode:
+def show_maintenance_plans(target: EtcdTarget, operation: MaintenanceOperation, as_json: bool) -> ExitCode:
     """Print the plans without applying them."""
-    narrate(f"ETCD      {site.cluster}  {len(site.hosts)} hosts over SSH, read-only")
-    options = _options(site)
-    found, facts = diagnoser(False).diagnose(site.hosts)
-    decisions = outlook(chore, facts, found, options)
-    first, code = decisions[0], exit_code(decisions[0])
-    following = _following(first, options, chore)
+    print_progress(f"ETCD      {target.cluster}  {len(target.hosts)} hosts over SSH, read-only")
+    options = _build_options(target)
+    diagnosis, facts = create_diagnoser(False).diagnose(target.hosts)
+    decisions = preview_maintenance(operation, facts, diagnosis, options)
+    first, code = decisions[0], get_preview_exit_code(decisions[0])
+    next_step = _format_next_step(first, options, operation)
     if as_json:
-        told = {"decisions": [{wire.get_tag(one): encode(one)} for one in decisions]}
-        _say_json({**head(shown(first), int(code), following, site.cluster), **told})
+        details = {"decisions": [{wire.get_tag(decision): encode(decision)} for decision in decisions]}
+        _print_json(
+            {**build_json_header(format_preview_verdict(first), int(code), next_step, target.cluster), **details}
+        )
     else:
-        _say(plans_text(decisions), shown(first), following)
+        _print_result(render_maintenance_plans(decisions), format_preview_verdict(first), next_step)
     return code
 
 
-def run(site: Site, chore: Chore, as_json: bool) -> ExitCode:
+def run_maintenance(target: EtcdTarget, operation: MaintenanceOperation, as_json: bool) -> ExitCode:
     """Apply the operation and print the result.
 
     Raises LockHeld if a run or other work on this etcd is active, and JournalError, before anything is changed.
     """
-    narrate(f"ETCD      {site.cluster}  {len(site.hosts)} hosts over SSH, API not used")
-    options, state = _options(site), get_state_dir(os.environ)
-    folder = Task(site.hosts, options, state, BUDGET_S, 0.0).folder
-    alone = hold_alone(folder)
+    print_progress(f"ETCD      {target.cluster}  {len(target.hosts)} hosts over SSH, API not used")
+    options, state = _build_options(target), get_state_dir(os.environ)
+    folder = RecoveryRequest(target.hosts, options, state, MAINTENANCE_BUDGET_S, 0.0).folder
+    lock_fd = acquire_recovery_lock(folder)
     try:
-        refuse_held_hosts(site.hosts, connect_with_fallback)
+        refuse_held_hosts(target.hosts, connect_with_fallback)
         # Use a separate directory: a recovery would resume a journal that it finds in its own.
-        kept = _kept(site, chore, options, state / "etcd" / folder.name)
+        result = _execute_with_journal(target, operation, options, state / "etcd" / folder.name)
     except KeyboardInterrupt:
-        narrate("interrupted. An operation that has started on a member will finish. Check with:")
-        narrate("stressor etcd status")
+        print_progress("interrupted. An operation that has started on a member will finish. Check with:")
+        print_progress("stressor etcd status")
         return ExitCode.INTERRUPTED
     finally:
-        os.close(alone)
-    code, verdict = ending_of(kept, site.hosts, chore)
-    following = "" if code is ExitCode.PASS else _following(kept.decision, options, chore)
+        os.close(lock_fd)
+    code, verdict = evaluate_maintenance(result, target.hosts, operation)
+    next_step = "" if code is ExitCode.PASS else _format_next_step(result.decision, options, operation)
     if as_json:
-        told = {
-            "performed": encode(kept.performed),
-            "decision": {wire.get_tag(kept.decision): encode(kept.decision)},
+        details = {
+            "performed": encode(result.plan_results),
+            "decision": {wire.get_tag(result.decision): encode(result.decision)},
         }
-        _say_json({**head(verdict, int(code), following, site.cluster), **told})
+        _print_json({**build_json_header(verdict, int(code), next_step, target.cluster), **details})
     else:
-        _say(_text(kept), verdict, following)
+        _print_result(_render_result(result), verdict, next_step)
     return code
 
 
-def _following(decision: Decision, options: Options, chore: Chore) -> str:
-    if isinstance(decision, Plan):
-        return confirming(chore, options)
-    return next_command(decision, options)
+def _format_next_step(decision: RecoveryDecision, options: RecoveryOptions, operation: MaintenanceOperation) -> str:
+    if isinstance(decision, RecoveryPlan):
+        return format_confirm_command(operation, options)
+    return format_recovery_next_step(decision, options)
 
 
-def _say(lines: Iterable[str], verdict: str, following: str) -> None:
-    ending = [*wrapped("VERDICT ", verdict), *(wrapped("next    ", following) if following else [])]
-    sys.stdout.write("\n".join((*lines, *ending)) + "\n")
+def _print_result(lines: Iterable[str], verdict: str, next_step: str) -> None:
+    footer = [*wrap_line("VERDICT ", verdict), *(wrap_line("next    ", next_step) if next_step else [])]
+    sys.stdout.write("\n".join((*lines, *footer)) + "\n")
 
 
-def _say_json(document: Mapping[str, object]) -> None:
+def _print_json(document: Mapping[str, object]) -> None:
     sys.stdout.write(json.dumps(document, indent=2) + "\n")
 
 
-def ending_of(kept: Kept, hosts: Sequence[Host], chore: Chore) -> tuple[ExitCode, str]:
+def evaluate_maintenance(
+    result: MaintenanceResult, hosts: Sequence[Host], operation: MaintenanceOperation
+) -> tuple[ExitCode, str]:
     """Return the exit code and the verdict, based only on steps that the hosts confirmed."""
-    done = [one.plan.hosts[0] for one in kept.performed if one.whole]
-    if isinstance(kept.decision, NotNeeded):
-        return ExitCode.PASS, f"{kept.decision.why}: {', '.join(done)}"
-    if not kept.performed:
+    done = [plan_result.plan.hosts[0] for plan_result in result.plan_results if plan_result.is_complete]
+    if isinstance(result.decision, NoActionNeeded):
+        return ExitCode.PASS, f"{result.decision.reasons}: {', '.join(done)}"
+    if not result.plan_results:
         return ExitCode.REFUSED, "refused, nothing was done"
-    left = [host.name for host in hosts if host.name not in done and chore is Chore.DEFRAG]
-    told = f"stopped before completion; done: {', '.join(done) or 'none'}"
-    return ExitCode.UNVERIFIED_HOSTS, told + (f"; not done: {', '.join(left)}" if left else "")
+    remaining = [host.name for host in hosts if host.name not in done and operation is MaintenanceOperation.DEFRAG]
+    verdict = f"stopped before completion; done: {', '.join(done) or 'none'}"
+    return ExitCode.UNVERIFIED_HOSTS, verdict + (f"; not done: {', '.join(remaining)}" if remaining else "")
 
 
-def _text(kept: Kept) -> Iterator[str]:
+def _render_result(result: MaintenanceResult) -> Iterator[str]:
     """Yield each member's size change, then the reasons for stopping."""
-    sizes = zip(kept.facts, rooms(kept.before), rooms(kept.facts), strict=True)
-    for own, before, after in sizes:
-        if kept.performed and before.size is not None and after.size is not None:
-            told = f"{before.size / 2**20:.1f} MiB before, {after.size / 2**20:.1f} MiB now"
-            yield from wrapped("    ", f"{own.host}: {told}")
-    for step in (step for one in kept.performed for step in one.ended):
+    sizes = zip(result.facts, list_db_usages(result.before), list_db_usages(result.facts), strict=True)
+    for member, before, after in sizes:
+        if result.plan_results and before.size is not None and after.size is not None:
+            change = f"{before.size / 2**20:.1f} MiB before, {after.size / 2**20:.1f} MiB now"
+            yield from wrap_line("    ", f"{member.host}: {change}")
+    for step in (step for plan_result in result.plan_results for step in plan_result.step_results):
         if step.state is not StepState.DONE:
-            yield from wrapped("    ! ", f"{step.host}: {step.action} {step.state}: {step.detail}")
-    if isinstance(kept.decision, Refusal):
-        for reason in kept.decision.reasons:
-            yield from wrapped("    ! ", reason)
+            yield from wrap_line("    ! ", f"{step.host}: {step.action} {step.state}: {step.detail}")
+    if isinstance(result.decision, RecoveryRefusal):
+        for reason in result.decision.reasons:
+            yield from wrap_line("    ! ", reason)
 
 
-def _kept(site: Site, chore: Chore, options: Options, folder: Path) -> Kept:
-    trail = begin_trail(folder, options, f"etcd {chore}")
-    crew = Crew(site.hosts, reach, options.script)
+def _execute_with_journal(
+    target: EtcdTarget, operation: MaintenanceOperation, options: RecoveryOptions, folder: Path
+) -> MaintenanceResult:
+    journal = start_recovery_journal(folder, options, f"etcd {operation}")
+    runner = SshStepRunner(target.hosts, connect_host, options.script)
 
-    def observe(_thorough: bool) -> tuple[MemberFacts, ...]:
-        return diagnoser(False).ask(site.hosts)
+    def collect_facts(_thorough: bool) -> tuple[MemberFacts, ...]:
+        return create_diagnoser(False).collect_facts(target.hosts)
 
     try:
-        climber = Climber(crew, trail, options, observe, BUDGET_S, tell)
-        kept = keep(climber, chore, _begins, lambda: _held(site.hosts))
-        trail.close(ending_of(kept, site.hosts, chore)[1])
-        return kept
+        executor = RecoveryExecutor(runner, journal, options, collect_facts, MAINTENANCE_BUDGET_S, print_stage_result)
+        result = execute_maintenance(executor, operation, _announce_plan, lambda: _has_active_guard(target.hosts))
+        journal.close(evaluate_maintenance(result, target.hosts, operation)[1])
+        return result
     finally:
-        crew.close()
+        runner.close()
 
 
-def _options(site: Site) -> Options:
-    abort = (*ABORT, site.cluster) if site.loaded else ()
-    return Options(site.cluster, new_name(time.time(), os.urandom(3)), aim=site.aim, abort=abort)
+def _build_options(target: EtcdTarget) -> RecoveryOptions:
+    abort = (*ABORT_COMMAND, target.cluster) if target.may_have_load else ()
+    return RecoveryOptions(
+        target.cluster, create_recovery_id(time.time(), os.urandom(3)), target_args=target.cli_args, abort=abort
+    )
 
 
-def _held(hosts: Sequence[Host]) -> bool:
+def _has_active_guard(hosts: Sequence[Host]) -> bool:
     """Return whether a run's guard is active on any of the hosts."""
     try:
         refuse_held_hosts(hosts, connect_with_fallback)
@@ -149,6 +164,6 @@ def _held(hosts: Sequence[Host]) -> bool:
     return False
 
 
-def _begins(plan: Plan) -> None:
+def _announce_plan(plan: RecoveryPlan) -> None:
     limit_s = max(step.limit_s for step in plan.stages[0].steps)
-    narrate(f"    {plan.stages[0].name}, {limit_s:.0f} s at most ...")
+    print_progress(f"    {plan.stages[0].name}, {limit_s:.0f} s at most ...")

@@ -148,13 +148,13 @@ def _map_members(hosts: Sequence[Host], find: Callable[[Remote, MemberFacts], T]
     if not hosts:
         return {}
     # Imported here so that other runs do not load the diagnosis code.
-    from stressor.cli.wiring_etcd import diagnoser
+    from stressor.cli.wiring_etcd import create_diagnoser
 
     def find_on_host(host: Host, member: MemberFacts) -> T:
         with closing(connect_with_fallback(host)) as remote:
             return find(remote, member)
 
-    facts = diagnoser(False).ask(hosts)
+    facts = create_diagnoser(False).collect_facts(hosts)
     with ThreadPoolExecutor(max_workers=len(hosts)) as pool:
         clients = pool.map(find_on_host, hosts, facts)
         return {host.name: client for host, client in zip(hosts, clients, strict=True)}

@@ -47,7 +47,7 @@ from stressor.config.credentials import list_credential_expiries
 from stressor.core.node_config import KubeletConfig
 from stressor.core.placement import touches_storage
 from stressor.core.quorum import etcd_hosts
-from stressor.core.room import Room, room_of
+from stressor.core.room import DbUsage, get_db_usage
 from stressor.core.schedule import trip_limits
 from stressor.core.setups import Topic
 from stressor.engine.baseline import BaselineSampler
@@ -57,7 +57,7 @@ from stressor.engine.keys import read_route_validities
 from stressor.engine.node_config import NodeConfigCheck, SettingsRecorder, fetch_kubelet_configs
 from stressor.engine.orchestrator import read_free_bytes, read_local_machine
 from stressor.engine.preflight import HostInspector
-from stressor.engine.snapshot_notes import folder_of, newest_unix_s
+from stressor.engine.snapshot_notes import find_latest_snapshot_time, get_snapshot_dir
 from stressor.errors import ConfigError, KubeError, Refused, RemoteError
 from stressor.known_clusters import read_uid_unless_pinned
 from stressor.kube.readyz import ApiServerCredentials, fetch_readyz, load_credentials
@@ -379,14 +379,14 @@ def _check_db_sizes(hosts: Inventory, note: SettingsRecorder | None) -> tuple[Ch
         )
 
 
-def _read_db_usage(host: Host, note: SettingsRecorder | None) -> Room | None:
+def _read_db_usage(host: Host, note: SettingsRecorder | None) -> DbUsage | None:
     try:
         metrics = scrape_of(host)(API_DEADLINE_S)
     except RemoteError:
         return None
     if note is not None:
         note(Topic.ETCD, host.name, setups.of_etcd(metrics))
-    return room_of(counters.parse(metrics, at_s=0.0))
+    return get_db_usage(counters.parse_counters(metrics, at_s=0.0))
 
 
 def _check_snapshot(request: PreflightRequest, host_findings: Iterable[CheckFinding]) -> tuple[CheckFinding, ...]:
@@ -396,7 +396,7 @@ def _check_snapshot(request: PreflightRequest, host_findings: Iterable[CheckFind
     suite, hosts = request.suite, request.inventory
     writes = suite is not None and touches_storage(suite, list_storage_kinds())
     needed = writes and not hosts.disposable
-    taken_unix_s = newest_unix_s(folder_of(get_state_dir(os.environ), hosts.cluster))
+    taken_unix_s = find_latest_snapshot_time(get_snapshot_dir(get_state_dir(os.environ), hosts.cluster))
     return snapshot.check_cluster_snapshot(host_findings, taken_unix_s, time.time(), needed=needed)
 
 

@@ -13,7 +13,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import NoReturn
 
-from stressor.cli.by_ansible import stagehand
+from stressor.cli.by_ansible import create_ansible_transport
 from stressor.cli.clusters import kubeconfig_for
 from stressor.cli.holder import holder
 from stressor.cli.identity import refuse_stranger
@@ -23,7 +23,7 @@ from stressor.cli.night_run import warn
 from stressor.cli.protection import refuse_protected
 from stressor.cli.psi_cluster import pinned
 from stressor.cli.psi_options import Aim
-from stressor.cli.wiring_etcd import diagnoser, reach
+from stressor.cli.wiring_etcd import connect_host, create_diagnoser
 from stressor.cli.wiring_ssh import describe_origin, get_user_name
 from stressor.config.settings import settings
 from stressor.core import events as ev
@@ -121,9 +121,9 @@ def ground_of(aim: Aim, *, spared: frozenset[Role] = frozenset()) -> Ground:
     except KubeError as error:
         why = f"cannot verify the cluster's identity: {error}"
         raise Refused(f"{why}. Next: stressor diagnose") from error
-    hand = stagehand(str(chosen.inventory_path)) if aim.via == "ansible" else None
+    hand = create_ansible_transport(str(chosen.inventory_path)) if aim.via == "ansible" else None
     here = Path("/proc/sys/kernel/random/boot_id").read_text().strip()
-    site = RealSite(inventory.hosts, reach, kube, diagnoser(False).diagnose, here, hand)
+    site = RealSite(inventory.hosts, connect_host, kube, create_diagnoser(False).diagnose, here, hand)
     kubectl = Kubectl(program, config.paths, config.context.name, aim.empty_dirs)
     return Ground(aim, inventory, hosts, chosen.state_dir, site, kubectl)
 

@@ -13,24 +13,24 @@ from typing import Any, TypeVar
 import click
 
 from stressor.cli.abort_hosts import SshOptions, build_hosts_from_options, require_usable_keys
-from stressor.cli.diagnose import members_of
+from stressor.cli.diagnose import require_etcd_hosts
 from stressor.cli.lifelines import list_possibly_active_runs, select_lifeline
 from stressor.cli.output import output_option
 from stressor.cli.protection import refuse_protected
-from stressor.core.ladder import Options
+from stressor.core.ladder import RecoveryOptions
 from stressor.errors import ConfigError
 from stressor.lifeline import check_file_permissions, get_state_dir
 from stressor.model import Host
 
 F = TypeVar("F", bound=Callable[..., Any])
-ABORT = (sys.executable, "-m", "stressor", "abort", "--cluster")
-SNAPSHOT = (sys.executable, "-m", "stressor", "etcd", "snapshot")
-BY_HAND = "by-hand"
+ABORT_COMMAND = (sys.executable, "-m", "stressor", "abort", "--cluster")
+SNAPSHOT_COMMAND = (sys.executable, "-m", "stressor", "etcd", "snapshot")
+UNNAMED_CLUSTER = "by-hand"
 """The cluster name used for hosts that were given with `--host`."""
 
 
 @dataclass(frozen=True, slots=True)
-class Site:
+class EtcdTarget:
     """All members of one etcd cluster.
 
     `cli_args` selects them on a command line. `may_have_load` is True if a run may be loading the cluster.
@@ -38,11 +38,11 @@ class Site:
 
     cluster: str
     hosts: tuple[Host, ...]
-    aim: tuple[str, ...]
-    loaded: bool = False
+    cli_args: tuple[str, ...]
+    may_have_load: bool = False
 
 
-_TYPED = (
+_HOST_OPTIONS = (
     click.option(
         "--host",
         "names",
@@ -64,9 +64,9 @@ _TYPED = (
 )
 
 
-def typed(command: F) -> F:
+def add_host_options(command: F) -> F:
     """Add `--host` and its SSH options to a command."""
-    for option in reversed(_TYPED):
+    for option in reversed(_HOST_OPTIONS):
         command = option(command)
     return command
 
@@ -104,7 +104,7 @@ def typed(command: F) -> F:
     metavar="SECONDS",
     help="Time limit for the recovery, excluding --hold.",
 )
-@typed
+@add_host_options
 @click.option("--script", is_flag=True, help="Print the shell script that runs on the hosts, and exit.")
 @click.option("--write-plan", metavar="FILE", help="Write the plan to FILE for playbooks/etcd-recover.yml.")
 @click.option("--via", type=click.Choice(["ssh", "ansible"]), default="ssh", help="How to connect to the hosts.")
@@ -154,48 +154,50 @@ def recover(
     if script:
         flow.print_script()
         return
-    asked = SshOptions(names, user, port, key, host_keys, sudo, command="recover")
-    site = site_of(cluster, asked)
+    ssh_options = SshOptions(names, user, port, key, host_keys, sudo, command="recover")
+    target = resolve_etcd_target(cluster, ssh_options)
     if confirm is not None and write_plan is not None:
         raise ConfigError(("--write-plan saves the plan and --confirm applies it. Use only one of them.",))
-    if confirm is not None and confirm != site.cluster:
-        raise ConfigError((f"--confirm {confirm} does not match the cluster name, {site.cluster}",))
+    if confirm is not None and confirm != target.cluster:
+        raise ConfigError((f"--confirm {confirm} does not match the cluster name, {target.cluster}",))
     if confirm is not None or write_plan is not None:
-        refuse_protected(site.cluster, site.hosts)
-    hands = None
+        refuse_protected(target.cluster, target.hosts)
+    transport = None
     if via == "ansible":
         if prove or names:
             raise ConfigError(("--via ansible takes its hosts from the inventory. Remove --host and --prove.",))
-        from stressor.cli.by_ansible import stagehand
+        from stressor.cli.by_ansible import create_ansible_transport
 
-        hands = stagehand(inventory)
+        transport = create_ansible_transport(inventory)
         # Suggested commands must reach the hosts by the same route.
-        site = replace(site, aim=(*site.aim, "--via", "ansible", "--inventory", str(inventory)))
-    options = Options(
-        site.cluster,
-        new_name(time.time(), os.urandom(3)),
-        aim=site.aim,
-        abort=(*ABORT, site.cluster) if site.loaded else (),
+        target = replace(target, cli_args=(*target.cli_args, "--via", "ansible", "--inventory", str(inventory)))
+    options = RecoveryOptions(
+        target.cluster,
+        create_recovery_id(time.time(), os.urandom(3)),
+        target_args=target.cli_args,
+        abort=(*ABORT_COMMAND, target.cluster) if target.may_have_load else (),
         # Playbooks cannot replace a member, because they cannot run the snapshot stage.
-        snapshot=(*SNAPSHOT, *site.aim) if hands is None else (),
-        no_snapshot=_accepted(accept, played=via == "ansible" or write_plan is not None),
+        snapshot=(*SNAPSHOT_COMMAND, *target.cli_args) if transport is None else (),
+        no_snapshot=_parse_snapshot_waiver(accept, uses_playbooks=via == "ansible" or write_plan is not None),
         without=frozenset(without),
         yes=yes,
         prove=prove,
-        typed_cluster=confirm or "",
+        confirmed_cluster=confirm or "",
         majority_gone=majority_gone,
     )
-    task = flow.Task(site.hosts, options, get_state_dir(os.environ), budget, hold, prove, hands, write_plan)
+    task = flow.RecoveryRequest(
+        target.hosts, options, get_state_dir(os.environ), budget, hold, prove, transport, write_plan
+    )
     as_json = output == "json"
-    code = flow.show(task, as_json) if confirm is None else flow.run(task, as_json)
+    code = flow.show_recovery_plan(task, as_json) if confirm is None else flow.run_recovery(task, as_json)
     sys.stdout.flush()
     # Threads that wait for a hung host are daemons and do not delay the exit.
     raise SystemExit(int(code))
 
 
-def _accepted(option: str | None, *, played: bool) -> str:
+def _parse_snapshot_waiver(option: str | None, *, uses_playbooks: bool) -> str:
     """Return the reason given with `--accept snapshot=REASON`, or an empty string. Raises ConfigError."""
-    if option is not None and played:
+    if option is not None and uses_playbooks:
         raise ConfigError(("--accept cannot be used with playbooks: a member can only be replaced with --via ssh",))
     name, _, reason = (option or "").partition("=")
     if option is not None and (name != "snapshot" or not reason.strip()):
@@ -203,40 +205,44 @@ def _accepted(option: str | None, *, played: bool) -> str:
     return reason.strip()
 
 
-def site_of(cluster: str | None, asked: SshOptions) -> Site:
+def resolve_etcd_target(cluster: str | None, ssh_options: SshOptions) -> EtcdTarget:
     """Return the members given with `--host`, or else those in the lifeline file. Raises ConfigError."""
-    return _by_hand(cluster, asked) if asked.hosts else _known(cluster, asked)
+    return (
+        _resolve_manual_target(cluster, ssh_options)
+        if ssh_options.hosts
+        else _resolve_lifeline_target(cluster, ssh_options)
+    )
 
 
-def _by_hand(cluster: str | None, asked: SshOptions) -> Site:
+def _resolve_manual_target(cluster: str | None, ssh_options: SshOptions) -> EtcdTarget:
     if cluster is not None:
         raise ConfigError(("--cluster and --host both select the hosts. Use only one of them.",))
-    hosts = build_hosts_from_options(asked, os.environ)
-    require_usable_keys(asked, hosts)
-    return Site(BY_HAND, hosts, _typed(asked))
+    hosts = build_hosts_from_options(ssh_options, os.environ)
+    require_usable_keys(ssh_options, hosts)
+    return EtcdTarget(UNNAMED_CLUSTER, hosts, _format_host_args(ssh_options))
 
 
-def _typed(asked: SshOptions) -> tuple[str, ...]:
-    words = [word for host in asked.hosts for word in ("--host", host)]
-    words += ["--user", asked.user, "--port", str(asked.port)]
-    words += ["--key", asked.key] if asked.key is not None else []
-    words += [word for key in asked.host_keys for word in ("--host-key", key)]
-    return (*words, *(("--sudo",) if asked.sudo else ()))
+def _format_host_args(ssh_options: SshOptions) -> tuple[str, ...]:
+    args = [arg for host in ssh_options.hosts for arg in ("--host", host)]
+    args += ["--user", ssh_options.user, "--port", str(ssh_options.port)]
+    args += ["--key", ssh_options.key] if ssh_options.key is not None else []
+    args += [arg for key in ssh_options.host_keys for arg in ("--host-key", key)]
+    return (*args, *(("--sudo",) if ssh_options.sudo else ()))
 
 
-def _known(cluster: str | None, asked: SshOptions) -> Site:
-    if asked != SshOptions((), command=asked.command):
+def _resolve_lifeline_target(cluster: str | None, ssh_options: SshOptions) -> EtcdTarget:
+    if ssh_options != SshOptions((), command=ssh_options.command):
         raise ConfigError(("--user, --port, --key, --host-key and --sudo need --host",))
-    chosen = select_lifeline(get_state_dir(os.environ), cluster, None, time.time(), asked.command)
+    chosen = select_lifeline(get_state_dir(os.environ), cluster, None, time.time(), ssh_options.command)
     warning = check_file_permissions(chosen.path)
     if warning is not None:
         click.echo(f"WARNING   lifeline file {warning}", err=True)
     lifeline = chosen.lifeline
-    loaded = bool(list_possibly_active_runs(lifeline.open_runs, time.time()))
-    aim = ("--cluster", lifeline.cluster)
-    return Site(lifeline.cluster, members_of(lifeline), aim, loaded)
+    may_have_load = bool(list_possibly_active_runs(lifeline.open_runs, time.time()))
+    cli_args = ("--cluster", lifeline.cluster)
+    return EtcdTarget(lifeline.cluster, require_etcd_hosts(lifeline), cli_args, may_have_load)
 
 
-def new_name(unix_s: float, chance: bytes) -> str:
+def create_recovery_id(unix_s: float, random_bytes: bytes) -> str:
     """Return a recovery id. `random_bytes` separates recoveries that two machines start in the same second."""
-    return f"r{unix_s:.0f}-{chance.hex()}"
+    return f"r{unix_s:.0f}-{random_bytes.hex()}"

@@ -4,175 +4,193 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
 from stressor import wire
-from stressor.core.ladder import Action, Decision, NotNeeded, Options, Plan, Refusal, Stage
+from stressor.core.ladder import (
+    NoActionNeeded,
+    RecoveryDecision,
+    RecoveryOptions,
+    RecoveryPlan,
+    RecoveryRefusal,
+    RecoveryStage,
+    StepAction,
+)
 from stressor.core.member import Diagnosis
-from stressor.core.scene import quorum
-from stressor.engine.recover import Climbed, Performed
-from stressor.engine.recover_crew import StepEnded, StepState
-from stressor.engine.recover_watch import Watched
+from stressor.core.scene import evaluate_quorum
+from stressor.engine.recover import PlanResult, RecoveryResult
+from stressor.engine.recover_crew import StepResult, StepState
+from stressor.engine.recover_watch import MonitoringResult
 from stressor.errors import ExitCode
 from stressor.journal import encode
-from stressor.report.recovery import TITLES, WIDTH, exit_code, next_command, text
+from stressor.report.recovery import (
+    LEVEL_TITLES,
+    WIDTH,
+    format_recovery_next_step,
+    get_preview_exit_code,
+    render_decisions,
+)
 
 SCHEMA_VERSION = 1
 _HEALTHY = "healthy, nothing was done"
-_PROBLEMS = {Action.READY: "the API server is not ready", Action.START: "the unit is not active"}
+_PROBLEMS = {StepAction.READY: "the API server is not ready", StepAction.START: "the unit is not active"}
 
 
 @dataclass(frozen=True, slots=True)
-class Ending:
+class RecoveryVerdict:
     """A short verdict and its exit code (docs/exit-codes.md)."""
 
     code: ExitCode
     verdict: str
 
 
-def ending_of(climbed: Climbed, watched: Watched | None) -> Ending:
+def evaluate_recovery(result: RecoveryResult, monitoring: MonitoringResult | None) -> RecoveryVerdict:
     """Return the verdict. `monitoring` is None if there was no quorum to monitor, or nothing was done."""
-    did, serves = bool(climbed.performed), quorum(climbed.facts)
-    if not climbed.in_time:
-        return Ending(ExitCode.BUDGET, "the time limit (--budget) was reached before the recovery finished")
-    if watched is not None and watched.complaints:
-        return Ending(ExitCode.FAILED, f"etcd did not stay healthy: {watched.complaints[0]}")
-    if watched is not None and watched.unseen_s:
-        told = f"the quorum was back, but could not be verified for the last {watched.unseen_s:.0f} s"
-        return Ending(ExitCode.UNVERIFIED_HOSTS, told)
-    if isinstance(climbed.decision, NotNeeded):
-        return _judge_control_plane(watched) if did else Ending(ExitCode.PASS, _HEALTHY)
-    if not did:
-        return Ending(ExitCode.REFUSED, "refused, nothing was done")
-    if serves:
-        return Ending(ExitCode.UNVERIFIED_HOSTS, "the quorum is back, but not every member is healthy")
-    if serves is None:
-        return Ending(ExitCode.UNVERIFIED_HOSTS, "the quorum state is unknown")
-    return Ending(ExitCode.FAILED, "no quorum")
+    has_acted, quorum_state = bool(result.plan_results), evaluate_quorum(result.facts)
+    if not result.is_within_budget:
+        return RecoveryVerdict(ExitCode.BUDGET, "the time limit (--budget) was reached before the recovery finished")
+    if monitoring is not None and monitoring.problems:
+        return RecoveryVerdict(ExitCode.FAILED, f"etcd did not stay healthy: {monitoring.problems[0]}")
+    if monitoring is not None and monitoring.unobserved_s:
+        verdict = f"the quorum was back, but could not be verified for the last {monitoring.unobserved_s:.0f} s"
+        return RecoveryVerdict(ExitCode.UNVERIFIED_HOSTS, verdict)
+    if isinstance(result.decision, NoActionNeeded):
+        return _evaluate_control_plane(monitoring) if has_acted else RecoveryVerdict(ExitCode.PASS, _HEALTHY)
+    if not has_acted:
+        return RecoveryVerdict(ExitCode.REFUSED, "refused, nothing was done")
+    if quorum_state:
+        return RecoveryVerdict(ExitCode.UNVERIFIED_HOSTS, "the quorum is back, but not every member is healthy")
+    if quorum_state is None:
+        return RecoveryVerdict(ExitCode.UNVERIFIED_HOSTS, "the quorum state is unknown")
+    return RecoveryVerdict(ExitCode.FAILED, "no quorum")
 
 
-def _judge_control_plane(watched: Watched | None) -> Ending:
+def _evaluate_control_plane(monitoring: MonitoringResult | None) -> RecoveryVerdict:
     """Return the verdict once etcd is healthy again. Plain "recovered" needs a ready API server."""
-    if watched is None or not watched.servers:
+    if monitoring is None or not monitoring.servers:
         verdict = "etcd is recovered; these hosts run no API server, so none was checked"
-        return Ending(ExitCode.PASS, verdict)
+        return RecoveryVerdict(ExitCode.PASS, verdict)
     problems = [
         f"{problem} on {', '.join(hosts)}"
         for action, problem in _PROBLEMS.items()
-        if (hosts := [result.host for result in watched.unready if result.action is action])
+        if (hosts := [result.host for result in monitoring.unready if result.action is action])
     ]
-    if watched.unready:
-        return Ending(ExitCode.UNVERIFIED_HOSTS, ", ".join(("etcd is recovered", *problems)))
-    return Ending(ExitCode.PASS, "recovered")
+    if monitoring.unready:
+        return RecoveryVerdict(ExitCode.UNVERIFIED_HOSTS, ", ".join(("etcd is recovered", *problems)))
+    return RecoveryVerdict(ExitCode.PASS, "recovered")
 
 
-def plan_as_text(decisions: Sequence[Decision], options: Options) -> str:
+def render_preview_text(decisions: Sequence[RecoveryDecision], options: RecoveryOptions) -> str:
     """Render a plan that was not applied, then the verdict and the next command."""
-    lines = [text(decisions), *_wrapped("VERDICT  ", _shown(decisions[0]))]
-    following = next_command(decisions[0], options)
-    return "\n".join([*lines, *(_wrapped("next     ", following) if following else [])]) + "\n"
+    lines = [render_decisions(decisions), *_wrap_line("VERDICT  ", _format_preview_verdict(decisions[0]))]
+    next_step = format_recovery_next_step(decisions[0], options)
+    return "\n".join([*lines, *(_wrap_line("next     ", next_step) if next_step else [])]) + "\n"
 
 
-def plan_as_json(decisions: Sequence[Decision], options: Options, found: Diagnosis) -> str:
+def render_preview_json(decisions: Sequence[RecoveryDecision], options: RecoveryOptions, diagnosis: Diagnosis) -> str:
     """Render a plan that was not applied as JSON. `text` holds the text output."""
     document = {
-        **_head(_shown(decisions[0]), exit_code(decisions[0]), decisions[0], options),
-        **_found(found),
-        "decisions": [{wire.get_tag(one): encode(one)} for one in decisions],
-        "text": plan_as_text(decisions, options),
+        **_build_json_header(
+            _format_preview_verdict(decisions[0]), get_preview_exit_code(decisions[0]), decisions[0], options
+        ),
+        **_summarize_diagnosis(diagnosis),
+        "decisions": [{wire.get_tag(decision): encode(decision)} for decision in decisions],
+        "text": render_preview_text(decisions, options),
     }
     return json.dumps(document, indent=2) + "\n"
 
 
-def _shown(decision: Decision) -> str:
+def _format_preview_verdict(decision: RecoveryDecision) -> str:
     match decision:
-        case Plan(rung=rung):
-            return f"plan for {rung}, nothing was done"
-        case Refusal():
+        case RecoveryPlan(level=level):
+            return f"plan for {level}, nothing was done"
+        case RecoveryRefusal():
             return "refused, nothing was done"
-        case NotNeeded():
+        case NoActionNeeded():
             return _HEALTHY
 
 
-def progress(stage: Stage, ended: Sequence[StepEnded]) -> Iterator[str]:
+def render_stage_progress(stage: RecoveryStage, results: Sequence[StepResult]) -> Iterator[str]:
     """Render the progress lines of one stage."""
-    rung = stage.steps[0].rung if stage.steps else "  "
-    done = [one.host or "this machine" for one in ended if one.state is StepState.DONE]
-    if done or not ended:
-        yield from _wrapped(f"{rung}  ", f"{stage.name}: {', '.join(done) or 'checked'}")
-    for one in ended:
-        if one.state is not StepState.DONE:
-            told = f"{one.host or 'this machine'}: {one.action} {one.state}: {one.detail}"
-            yield from _wrapped(f"{rung}  ", told)
+    level = stage.steps[0].level if stage.steps else "  "
+    done = [step.host or "this machine" for step in results if step.state is StepState.DONE]
+    if done or not results:
+        yield from _wrap_line(f"{level}  ", f"{stage.name}: {', '.join(done) or 'checked'}")
+    for step in results:
+        if step.state is not StepState.DONE:
+            line = f"{step.host or 'this machine'}: {step.action} {step.state}: {step.detail}"
+            yield from _wrap_line(f"{level}  ", line)
 
 
-def as_text(climbed: Climbed, watched: Watched | None, options: Options) -> str:
+def render_result_text(result: RecoveryResult, monitoring: MonitoringResult | None, options: RecoveryOptions) -> str:
     """Render the applied plans, the remaining problems, the verdict and the next command."""
-    lines = [line for one in climbed.performed for line in _performed(one)]
-    if watched is not None:
-        lines.append(f"monitored for {watched.held_s:.0f} s")
-        lines += [part for told in watched.complaints for part in _wrapped("    ", told)]
-        for one in watched.servers:
-            subject = "API server" if one.action is Action.READY else "unit"
-            lines += _wrapped("    ", f"{subject} of {one.host}: {one.detail}")
-    if not isinstance(climbed.decision, NotNeeded):
-        lines += ["", text((climbed.decision,))]
-    lines += _wrapped("VERDICT  ", ending_of(climbed, watched).verdict)
-    following = _following(climbed, watched, options)
-    lines += _wrapped("next     ", following) if following else []
+    lines = [line for plan_result in result.plan_results for line in _render_plan_result(plan_result)]
+    if monitoring is not None:
+        lines.append(f"monitored for {monitoring.held_s:.0f} s")
+        lines += [part for problem in monitoring.problems for part in _wrap_line("    ", problem)]
+        for server in monitoring.servers:
+            subject = "API server" if server.action is StepAction.READY else "unit"
+            lines += _wrap_line("    ", f"{subject} of {server.host}: {server.detail}")
+    if not isinstance(result.decision, NoActionNeeded):
+        lines += ["", render_decisions((result.decision,))]
+    lines += _wrap_line("VERDICT  ", evaluate_recovery(result, monitoring).verdict)
+    next_step = _choose_next_command(result, monitoring, options)
+    lines += _wrap_line("next     ", next_step) if next_step else []
     return "\n".join(lines) + "\n"
 
 
-def _following(climbed: Climbed, watched: Watched | None, options: Options) -> str:
+def _choose_next_command(result: RecoveryResult, monitoring: MonitoringResult | None, options: RecoveryOptions) -> str:
     """Return the next command from the last decision, or else from the monitoring result."""
-    following = next_command(climbed.decision, options)
-    if following or watched is None:
-        return following
-    if watched.complaints or watched.unseen_s:
-        return next_command(Refusal((), "stressor diagnose"), options)
-    if not watched.servers:
+    next_step = format_recovery_next_step(result.decision, options)
+    if next_step or monitoring is None:
+        return next_step
+    if monitoring.problems or monitoring.unobserved_s:
+        return format_recovery_next_step(RecoveryRefusal((), "stressor diagnose"), options)
+    if not monitoring.servers:
         return "kubectl get --raw /readyz"
-    units = {own.host: own.unit for own in climbed.facts}
-    hosts = [one.host for one in watched.unready]
+    units = {member.host: member.unit for member in result.facts}
+    hosts = [server.host for server in monitoring.unready]
     return f"on {hosts[0]}: journalctl -n 200 -u {units.get(hosts[0])}" if hosts else ""
 
 
-def as_json(climbed: Climbed, watched: Watched | None, options: Options) -> str:
+def render_result_json(result: RecoveryResult, monitoring: MonitoringResult | None, options: RecoveryOptions) -> str:
     """Render the result as JSON. `text` holds the text output."""
-    ending = ending_of(climbed, watched)
+    outcome = evaluate_recovery(result, monitoring)
     document = {
-        **_head(ending.verdict, ending.code, climbed.decision, options),
-        "next_command": _following(climbed, watched, options),
-        **_found(climbed.diagnosis),
-        "performed": encode(climbed.performed),
-        "watched": encode(watched),
-        "decision": {wire.get_tag(climbed.decision): encode(climbed.decision)},
-        "text": as_text(climbed, watched, options),
+        **_build_json_header(outcome.verdict, outcome.code, result.decision, options),
+        "next_command": _choose_next_command(result, monitoring, options),
+        **_summarize_diagnosis(result.diagnosis),
+        "performed": encode(result.plan_results),
+        "watched": encode(monitoring),
+        "decision": {wire.get_tag(result.decision): encode(result.decision)},
+        "text": render_result_text(result, monitoring, options),
     }
     return json.dumps(document, indent=2) + "\n"
 
 
-def _head(verdict: str, code: ExitCode, decision: Decision, options: Options) -> dict[str, object]:
+def _build_json_header(
+    verdict: str, code: ExitCode, decision: RecoveryDecision, options: RecoveryOptions
+) -> dict[str, object]:
     return {
         "schema_version": SCHEMA_VERSION,
         "verdict": verdict,
         "exit_code": int(code),
-        "next_command": next_command(decision, options),
+        "next_command": format_recovery_next_step(decision, options),
         "cluster": options.cluster,
     }
 
 
-def _found(diagnosis: Diagnosis) -> dict[str, object]:
-    members = {one.host: one.state for one in diagnosis.members}
+def _summarize_diagnosis(diagnosis: Diagnosis) -> dict[str, object]:
+    members = {finding.host: finding.state for finding in diagnosis.members}
     return {"state": diagnosis.cluster, "members": members}
 
 
-def _performed(one: Performed) -> Iterator[str]:
-    yield f"{one.plan.rung}  {TITLES[one.plan.rung]}: {'done' if one.whole else 'incomplete'}"
-    for step in one.ended:
+def _render_plan_result(plan_result: PlanResult) -> Iterator[str]:
+    yield f"{plan_result.plan.level}  {LEVEL_TITLES[plan_result.plan.level]}: {'done' if plan_result.is_complete else 'incomplete'}"
+    for step in plan_result.step_results:
         if step.state is not StepState.DONE:
-            told = f"{step.host or 'this machine'}: {step.action} {step.state}: {step.detail}"
-            yield from _wrapped("    ", told)
+            line = f"{step.host or 'this machine'}: {step.action} {step.state}: {step.detail}"
+            yield from _wrap_line("    ", line)
 
 
-def _wrapped(head: str, line: str) -> list[str]:
-    plain = "".join(letter if letter.isprintable() else "?" for letter in line)
-    parts = textwrap.wrap(plain, WIDTH - len(head), break_on_hyphens=False) or [""]
-    return [(head if at == 0 else " " * len(head)) + part for at, part in enumerate(parts)]
+def _wrap_line(prefix: str, line: str) -> list[str]:
+    plain = "".join(char if char.isprintable() else "?" for char in line)
+    parts = textwrap.wrap(plain, WIDTH - len(prefix), break_on_hyphens=False) or [""]
+    return [(prefix if index == 0 else " " * len(prefix)) + part for index, part in enumerate(parts)]

@@ -15,52 +15,52 @@ from pathlib import Path
 from typing import Protocol
 
 from stressor.cli.recover_ending import (
-    as_json,
-    as_text,
-    ending_of,
-    plan_as_json,
-    plan_as_text,
-    progress,
+    evaluate_recovery,
+    render_preview_json,
+    render_preview_text,
+    render_result_json,
+    render_result_text,
+    render_stage_progress,
 )
-from stressor.cli.wiring_etcd import diagnoser, reach
+from stressor.cli.wiring_etcd import connect_host, create_diagnoser
 from stressor.cli.wiring_ssh import describe_origin, get_user_name
-from stressor.core.diagnosis import diagnose
-from stressor.core.given_up import given_up
-from stressor.core.ladder import SAFETY_S, Decision, Options, Rung, Stage
+from stressor.core.diagnosis import diagnose_cluster
+from stressor.core.given_up import resolve_exclusions
+from stressor.core.ladder import FAILSAFE_S, RecoveryDecision, RecoveryLevel, RecoveryOptions, RecoveryStage
 from stressor.core.member import MemberFacts
-from stressor.core.recovery import outlook
-from stressor.core.replacing import shortfalls
+from stressor.core.recovery import preview_recovery
+from stressor.core.replacing import find_replacement_problems
 from stressor.core.scene import has_quorum
-from stressor.core.steps import Hand
-from stressor.engine.recover import Climbed, Climber
-from stressor.engine.recover_crew import Crew, StepEnded, Workers, script
+from stressor.core.steps import StepBuilder
+from stressor.engine.recover import RecoveryExecutor, RecoveryResult
+from stressor.engine.recover_crew import SshStepRunner, StepResult, StepRunner, load_recovery_script
 from stressor.engine.recover_trail import (
-    Trail,
-    disk_answers,
-    hold_alone,
-    left_behind,
-    open_trail,
+    RecoveryJournal,
+    acquire_recovery_lock,
+    is_disk_responsive,
+    load_checkpoint,
+    open_recovery_journal,
 )
-from stressor.engine.recover_watch import Watched, servers, watch
+from stressor.engine.recover_watch import MonitoringResult, monitor_quorum, verify_control_plane
 from stressor.errors import ConfigError, ExitCode, JournalError
 from stressor.journal import Header
 from stressor.model import Host
-from stressor.report.recovery import exit_code
+from stressor.report.recovery import get_preview_exit_code
 
-QUICK_S = 10.0
+QUICK_DIAGNOSIS_S = 10.0
 """Time limit for a quick diagnosis: a login, and two samples 5 s apart. A thorough one follows before any refusal."""
 
 
-class Hands(Protocol):
+class RecoveryTransport(Protocol):
     """An alternative to stressor's SSH for reaching the hosts, such as Ansible."""
 
-    def look(self, hosts: Sequence[Host]) -> tuple[MemberFacts, ...]: ...
+    def collect_facts(self, hosts: Sequence[Host]) -> tuple[MemberFacts, ...]: ...
 
-    def crew(self, cluster: str, here: Crew) -> Workers: ...
+    def create_step_runner(self, cluster: str, local_runner: SshStepRunner) -> StepRunner: ...
 
 
 @dataclass(frozen=True, slots=True)
-class Task:
+class RecoveryRequest:
     """The inputs of one `stressor recover` invocation.
 
     `state` is the state directory. `budget_s` excludes the monitoring, which lasts `hold_s`. `transport` replaces SSH.
@@ -68,201 +68,211 @@ class Task:
     """
 
     hosts: tuple[Host, ...]
-    options: Options
+    options: RecoveryOptions
     state: Path
     budget_s: float
     hold_s: float
     prove: bool = False
-    hands: Hands | None = None
+    transport: RecoveryTransport | None = None
     plan_path: str | None = None
 
     @property
     def folder(self) -> Path:
         """The cluster's journal directory. `--host` clusters share one name, so a hash of the hosts is appended."""
         name = self.options.cluster
-        if "--host" in self.options.aim:
+        if "--host" in self.options.target_args:
             hosts = " ".join(sorted(host.name for host in self.hosts))
             name = f"{name}-{sha256(hosts.encode()).hexdigest()[:12]}"
         return self.state / "recover" / name
 
-    def observe(self, thorough: bool) -> tuple[MemberFacts, ...]:
+    def collect_facts(self, thorough: bool) -> tuple[MemberFacts, ...]:
         """Collect facts from all members, within QUICK_DIAGNOSIS_S unless `thorough`."""
-        if self.hands is not None:
-            return self.hands.look(self.hosts)
-        whole = diagnoser(self.prove)
-        asking = whole if thorough else replace(whole, prove=False, budget_s=QUICK_S)
-        return asking.ask(self.hosts)
+        if self.transport is not None:
+            return self.transport.collect_facts(self.hosts)
+        full = create_diagnoser(self.prove)
+        selected = full if thorough else replace(full, prove=False, budget_s=QUICK_DIAGNOSIS_S)
+        return selected.collect_facts(self.hosts)
 
 
 def print_script() -> None:
     """Print the recovery script, for running the steps manually."""
-    sys.stdout.write(script().decode())
+    sys.stdout.write(load_recovery_script().decode())
 
 
-def show(task: Task, json_wanted: bool) -> ExitCode:
+def show_recovery_plan(request: RecoveryRequest, is_json: bool) -> ExitCode:
     """Print the plan and its fallbacks without applying them."""
-    narrate(f"RECOVER   {task.options.cluster}  {len(task.hosts)} hosts, read-only")
-    facts = task.observe(True)
-    found = diagnose(facts, now_unix_s=time.time())
-    decisions = outlook(facts, found, task.options)
-    if task.plan_path is not None:
-        _write_plan(Path(task.plan_path), decisions[0])
-    if json_wanted:
-        sys.stdout.write(plan_as_json(decisions, task.options, found))
+    print_progress(f"RECOVER   {request.options.cluster}  {len(request.hosts)} hosts, read-only")
+    facts = request.collect_facts(True)
+    diagnosis = diagnose_cluster(facts, now_unix_s=time.time())
+    decisions = preview_recovery(facts, diagnosis, request.options)
+    if request.plan_path is not None:
+        _write_plan(Path(request.plan_path), decisions[0])
+    if is_json:
+        sys.stdout.write(render_preview_json(decisions, request.options, diagnosis))
     else:
-        sys.stdout.write(plan_as_text(decisions, task.options))
-    return exit_code(decisions[0])
+        sys.stdout.write(render_preview_text(decisions, request.options))
+    return get_preview_exit_code(decisions[0])
 
 
-def _write_plan(path: Path, decision: Decision) -> None:
+def _write_plan(path: Path, decision: RecoveryDecision) -> None:
     """Write the plan for playbooks/etcd-recover.yml, with mode 0600 because it runs as root. Raises ConfigError."""
     # Imported late: a recovery over SSH does not need it.
-    from stressor.engine.played import VALID_S, plan_file
+    from stressor.engine.played import PLAN_VALID_S, render_playbook_plan
 
     try:
-        text = plan_file(decision, time.time())
+        text = render_playbook_plan(decision, time.time())
         with open(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "w") as file:
             file.write(text)
     except ValueError as error:
-        narrate(f"no plan file: {error}")
+        print_progress(f"no plan file: {error}")
     except OSError as error:
         raise ConfigError((f"{path}: cannot be written: {error.strerror}",)) from error
     else:
-        narrate(f"plan file {path}, valid for {VALID_S / 60:.0f} min")
+        print_progress(f"plan file {path}, valid for {PLAN_VALID_S / 60:.0f} min")
 
 
-def run(task: Task, json_wanted: bool) -> ExitCode:
+def run_recovery(request: RecoveryRequest, is_json: bool) -> ExitCode:
     """Run the recovery and print the result. Raises LockHeld before any change. A failing local disk does not
     stop it."""
     # The terminal may be lost with the network that is being repaired.
     signal.signal(signal.SIGHUP, signal.SIG_IGN)
-    narrate(f"RECOVER   {task.options.cluster}  {len(task.hosts)} hosts over SSH, API not used")
-    disk = disk_answers(task.folder)
-    alone = _alone(task.folder) if disk else None
+    print_progress(f"RECOVER   {request.options.cluster}  {len(request.hosts)} hosts over SSH, API not used")
+    is_disk_ok = is_disk_responsive(request.folder)
+    lock_fd = _try_lock(request.folder) if is_disk_ok else None
     try:
-        climbed, watched = _recovered(task, disk)
+        result, monitoring = _recover_and_monitor(request, is_disk_ok)
     except KeyboardInterrupt:
-        narrate(f"interrupted. Fail-safe timers restart any stopped units within {SAFETY_S:.0f} s.")
-        narrate("Run the same command to diagnose again and continue.")
+        print_progress(f"interrupted. Fail-safe timers restart any stopped units within {FAILSAFE_S:.0f} s.")
+        print_progress("Run the same command to diagnose again and continue.")
         return ExitCode.INTERRUPTED
     finally:
-        if alone is not None:
-            os.close(alone)
-    say = as_json if json_wanted else as_text
-    sys.stdout.write(say(climbed, watched, task.options))
-    return ending_of(climbed, watched).code
+        if lock_fd is not None:
+            os.close(lock_fd)
+    render = render_result_json if is_json else render_result_text
+    sys.stdout.write(render(result, monitoring, request.options))
+    return evaluate_recovery(result, monitoring).code
 
 
-def _alone(folder: Path) -> int | None:
+def _try_lock(folder: Path) -> int | None:
     """Take the local recovery lock. Raises LockHeld. None if the disk is full; the hosts' leases still apply."""
     try:
-        return hold_alone(folder)
+        return acquire_recovery_lock(folder)
     except JournalError:
         return None
 
 
-def _recovered(task: Task, disk: bool) -> tuple[Climbed, Watched | None]:
-    left = left_behind(task.folder, time.time()) if disk else None
-    if left is not None:
-        how = "resuming" if left.plan is not None else "taking over from"
-        narrate(f"{how} interrupted recovery {left.recovery}")
-        task = replace(task, options=replace(task.options, recovery=left.recovery))
-    trail = _trail(task, disk)
-    crew = _crew(task)
-    climber = Climber(crew, trail, task.options, task.observe, task.budget_s, tell)
+def _recover_and_monitor(request: RecoveryRequest, is_disk_ok: bool) -> tuple[RecoveryResult, MonitoringResult | None]:
+    checkpoint = load_checkpoint(request.folder, time.time()) if is_disk_ok else None
+    if checkpoint is not None:
+        action = "resuming" if checkpoint.plan is not None else "taking over from"
+        print_progress(f"{action} interrupted recovery {checkpoint.recovery_id}")
+        request = replace(request, options=replace(request.options, recovery_id=checkpoint.recovery_id))
+    journal = _open_journal_if_possible(request, is_disk_ok)
+    runner = _create_step_runner(request)
+    executor = RecoveryExecutor(
+        runner, journal, request.options, request.collect_facts, request.budget_s, print_stage_result
+    )
     try:
-        climbed = climber.climb(left)
-        watched = _watched(task, climbed, crew)
-        trail.watched(watched)
-        trail.close(ending_of(climbed, watched).verdict)
-        return climbed, watched
+        result = executor.run(checkpoint)
+        monitoring = _monitor_recovery(request, result, runner)
+        journal.record_monitoring(monitoring)
+        journal.close(evaluate_recovery(result, monitoring).verdict)
+        return result, monitoring
     except KeyboardInterrupt:
-        trail.interrupted()
+        journal.record_interrupt()
         raise
     finally:
-        crew.close()
+        runner.close()
 
 
-def _trail(task: Task, disk: bool) -> Trail:
+def _open_journal_if_possible(request: RecoveryRequest, is_disk_ok: bool) -> RecoveryJournal:
     """Open the journal. If the local disk is full or hung, continue without one: etcd cannot wait for it."""
-    trouble = "the disk does not respond"
-    if disk:
+    problem = "the disk does not respond"
+    if is_disk_ok:
         try:
-            return begin_trail(task.folder, task.options, "recover")
+            return start_recovery_journal(request.folder, request.options, "recover")
         except JournalError as error:
-            trouble = str(error)
-    _unjournaled(trouble)
-    return Trail(None, time.monotonic)
+            problem = str(error)
+    _warn_no_journal(problem)
+    return RecoveryJournal(None, time.monotonic)
 
 
-def _unjournaled(trouble: str) -> None:
-    narrate(f"WARNING   cannot write the journal on this machine: {trouble}")
-    narrate("          The recovery continues but CANNOT BE RESUMED. If it is killed, hosts")
-    narrate(f"          restart their units within {SAFETY_S:.0f} s. Then run the same command again.")
+def _warn_no_journal(problem: str) -> None:
+    print_progress(f"WARNING   cannot write the journal on this machine: {problem}")
+    print_progress("          The recovery continues but CANNOT BE RESUMED. If it is killed, hosts")
+    print_progress(f"          restart their units within {FAILSAFE_S:.0f} s. Then run the same command again.")
 
 
-def _crew(task: Task) -> Workers:
-    own = Crew(task.hosts, reach, task.options.script)
-    return own if task.hands is None else task.hands.crew(task.options.cluster, own)
+def _create_step_runner(request: RecoveryRequest) -> StepRunner:
+    ssh_runner = SshStepRunner(request.hosts, connect_host, request.options.script)
+    return (
+        ssh_runner
+        if request.transport is None
+        else request.transport.create_step_runner(request.options.cluster, ssh_runner)
+    )
 
 
-def begin_trail(folder: Path, options: Options, verb: str) -> Trail:
+def start_recovery_journal(folder: Path, options: RecoveryOptions, subcommand: str) -> RecoveryJournal:
     """Create a journal in `folder` and print its path. Raises JournalError."""
-    began_s = time.monotonic()
+    start_s = time.monotonic()
     header = Header(
-        run=options.recovery,
+        run=options.recovery_id,
         cluster=options.cluster,
-        suite=verb,
+        suite=subcommand,
         anchor_unix_s=time.time(),
         anchor_boot_s=time.clock_gettime(time.CLOCK_BOOTTIME),
         who=get_user_name(os.environ),
         host=os.uname().nodename,
         argv=tuple(sys.argv),
-        reason=verb,
+        reason=subcommand,
         pid=os.getpid(),
         whence=describe_origin(os.environ),
     )
-    trail, path = open_trail(folder, header, lambda: time.monotonic() - began_s, _unjournaled, aside=True)
-    narrate(f"journal   {path}")
-    return trail
+    journal, path = open_recovery_journal(
+        folder, header, lambda: time.monotonic() - start_s, _warn_no_journal, use_child=True
+    )
+    print_progress(f"journal   {path}")
+    return journal
 
 
-def _watched(task: Task, climbed: Climbed, crew: Workers) -> Watched | None:
+def _monitor_recovery(request: RecoveryRequest, result: RecoveryResult, runner: StepRunner) -> MonitoringResult | None:
     """Monitor the quorum, then check that the hosts' API servers are ready."""
-    if not climbed.performed or not has_quorum(climbed.facts):
+    if not result.plan_results or not has_quorum(result.facts):
         return None
-    before = climbed.before
-    replaced = [one for one in climbed.performed if one.plan.rung is Rung.REPLACE]
+    before = result.before
+    replaced = [plan_result for plan_result in result.plan_results if plan_result.plan.level is RecoveryLevel.REPLACE]
     if replaced:
         # After a replacement, the new member list is the baseline.
-        told = shortfalls(before, climbed.facts) if replaced[-1].whole else ()
-        before = climbed.facts
-        if told:
-            return Watched(0.0, told)
-    narrate(f"the quorum is back; monitoring it for {task.hold_s:.0f} s")
-    history = [*climbed.before, *climbed.facts]
+        problems = find_replacement_problems(before, result.facts) if replaced[-1].is_complete else ()
+        before = result.facts
+        if problems:
+            return MonitoringResult(0.0, problems)
+    print_progress(f"the quorum is back; monitoring it for {request.hold_s:.0f} s")
+    history = [*result.before, *result.facts]
 
-    def observe() -> tuple[MemberFacts, ...]:
-        facts = task.observe(True)
+    def poll_facts() -> tuple[MemberFacts, ...]:
+        facts = request.collect_facts(True)
         history.extend(facts)
         return facts
 
-    found = watch(before, observe, task.hold_s)
-    if found.complaints:
-        return found
-    gone = given_up(climbed.facts, task.options.without).hosts
-    asked = [own for own in history if own.host not in gone]
-    ready = Hand(task.options, Rung.RESTART_ALL).ready
-    said = servers(asked, lambda: task.observe(False), ready, lambda steps: crew.work(steps, 10.0))
-    return replace(found, servers=said)
+    monitoring = monitor_quorum(before, poll_facts, request.hold_s)
+    if monitoring.problems:
+        return monitoring
+    excluded_hosts = resolve_exclusions(result.facts, request.options.without).hosts
+    included = [member for member in history if member.host not in excluded_hosts]
+    build_ready_step = StepBuilder(request.options, RecoveryLevel.RESTART_ALL).check_api_ready
+    server_results = verify_control_plane(
+        included, lambda: request.collect_facts(False), build_ready_step, lambda steps: runner.run_steps(steps, 10.0)
+    )
+    return replace(monitoring, servers=server_results)
 
 
-def tell(stage: Stage, ended: Sequence[StepEnded]) -> None:
-    for line in progress(stage, ended):
-        narrate(line)
+def print_stage_result(stage: RecoveryStage, results: Sequence[StepResult]) -> None:
+    for line in render_stage_progress(stage, results):
+        print_progress(line)
 
 
-def narrate(line: str) -> None:
+def print_progress(line: str) -> None:
     """Print a progress line to stderr; stdout carries the result. A closed terminal is ignored."""
     with contextlib.suppress(OSError):
         print(line, file=sys.stderr, flush=True)

@@ -26,7 +26,7 @@ from stressor.core.membership import (
     is_split,
     match_members,
 )
-from stressor.core.rows import describe_lock_owner, utc
+from stressor.core.rows import describe_lock_owner, format_utc_time
 
 MIN_FREE_BYTES = 128 * 2**20
 """etcd preallocates two WAL segments of 64 MB each."""
@@ -81,7 +81,7 @@ def _find_member_list_causes(
     host_by_id = {entry.member_id: host for host, entry in matches.items()}
     # A host that could not be queried may run any of the members that have no match.
     has_unidentified_host = any(not m.status and m.host not in matches for m in facts)
-    for entry in symptoms.listed(facts) or ():
+    for entry in symptoms.get_member_list(facts) or ():
         hosts = (host_by_id[entry.member_id],) if entry.member_id in host_by_id else ()
         name = f"member {format_member_id(entry.member_id)}"
         if entry.is_learner:
@@ -103,12 +103,12 @@ def _describe_unstarted_voter(
     facts: Sequence[MemberFacts],
     states: Mapping[str, MemberState],
 ) -> Cause:
-    voters = [listed for listed in symptoms.listed(facts) or () if not listed.is_learner]
+    voters = [listed for listed in symptoms.get_member_list(facts) or () if not listed.is_learner]
     started_count, quorum = sum(bool(voter.name) for voter in voters), len(voters) // 2 + 1
     hex_id, urls = format_member_id(entry.member_id), ", ".join(entry.peer_urls) or "no address"
     message = f"member {hex_id} ({urls}) counts as a voter and never started"
     start = f"start the new member at {urls} with --initial-cluster-state=existing"
-    has_quorum = any(map(symptoms.linearizable_answers, facts))
+    has_quorum = any(map(symptoms.has_linearizable_read, facts))
     if started_count < quorum and not has_quorum:
         survivor = max(facts, key=_rank_as_survivor)
         reset = "start etcd once with --force-new-cluster"
@@ -167,10 +167,10 @@ def _find_membership_cause(
 ) -> Cause | None:
     """Report a host whose member is no longer in the cluster."""
     host, member_id = member.host, get_reported_id(member)
-    if symptoms.linearizable_answers(member) and host in matches:
+    if symptoms.has_linearizable_read(member) and host in matches:
         return None
     # Only a member with a quorum behind it is known to have the current list.
-    current = symptoms.listed(peer for peer in facts if symptoms.linearizable_answers(peer))
+    current = symptoms.get_member_list(peer for peer in facts if symptoms.has_linearizable_read(peer))
     current = None if is_split(facts) else current
     listed_ids = {entry.member_id for entry in current or ()}
     if current and member.replacing and member.replacing.member_id not in listed_ids:
@@ -181,7 +181,7 @@ def _find_membership_cause(
         is_unlisted = member_id not in listed_ids
     else:
         other_ids = {entry.member_id for name, entry in matches.items() if name != host}
-        is_unlisted = symptoms.runs(member) is not None and listed_ids <= other_ids
+        is_unlisted = symptoms.is_running(member) is not None and listed_ids <= other_ids
     step = (
         f"no restart brings {host} back. Move its data directory aside and join it as a new "
         "member (docs/recovery.md), or take it out of the inventory"
@@ -234,7 +234,7 @@ def _find_crash_loop(member: MemberFacts, state: MemberState, facts: Sequence[Me
         and member.unit_state in ("active", "activating")
         and (member.restarts or 0) >= CRASH_LOOP_RESTARTS
     )
-    has_quorum = any(map(symptoms.linearizable_answers, facts))
+    has_quorum = any(map(symptoms.has_linearizable_read, facts))
     if not (is_restarting and has_quorum and etcd_log.find_line(member, etcd_log.FATAL)):
         return None
     message = f"{member.host} is in a crash loop: {member.restarts} restarts, and a fatal error"
@@ -255,8 +255,8 @@ def _find_expired_certificates(member: MemberFacts, state: MemberState, now_unix
     step = f"rotate the certificates of {member.host}; no restart helps" if is_in_use else ""
     for certificate in member.certificates:
         if certificate.ends_unix_s <= now_unix_s:
-            ended = f"{certificate.where} expired {utc(certificate.ends_unix_s)}"
-            yield Cause(kind, f"{member.host}: {ended}: rotate it", (member.host,), None, step)
+            expiry = f"{certificate.where} expired {format_utc_time(certificate.ends_unix_s)}"
+            yield Cause(kind, f"{member.host}: {expiry}: rotate it", (member.host,), None, step)
 
 
 def _find_instability(member: MemberFacts) -> Iterator[Cause]:
@@ -268,7 +268,7 @@ def _find_instability(member: MemberFacts) -> Iterator[Cause]:
             "which can start an election. Check its disk and CPU"
         )
         yield Cause(CauseKind.LATE_HEARTBEATS, message, (host,))
-    is_recent = age_s is not None and age_s < symptoms.YOUNG_S
+    is_recent = age_s is not None and age_s < symptoms.MAX_STARTUP_S
     if is_recent and (member.restarts or 0) >= CRASH_LOOP_RESTARTS:
         message = (
             f"{host} may be in a crash loop: {member.restarts} restarts, the last one "

@@ -6,92 +6,92 @@ import re
 from dataclasses import dataclass
 
 from stressor.core import symptoms as s
-from stressor.core.diagnosis import WEDGED
-from stressor.core.member import Executable, MemberFacts, MemberFinding, MemberState, Sign
-from stressor.core.places import PLACES, Place
+from stressor.core.diagnosis import WEDGED_STATES
+from stressor.core.member import MemberFacts, MemberFinding, MemberState, ProcessInfo, WedgeEvidence
+from stressor.core.places import DISTRO_LAYOUTS, DistroLayout
 
-UNIT = re.compile(r"[A-Za-z0-9][A-Za-z0-9:_.@\\-]{0,200}\.service")
+_UNIT_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9:_.@\\-]{0,200}\.service")
 _PATH = re.compile(r"/[^\x00-\x1f\x7f]{0,1000}")
-PROGRAMS = tuple(name for place in PLACES.values() for name in place.programs)
+ETCD_PROGRAMS = tuple(name for layout in DISTRO_LAYOUTS.values() for name in layout.programs)
 """Executable names of etcd in all supported distributions."""
 _DELETED = " (deleted)"
 """The suffix of /proc/PID/exe when the file was replaced while the process ran."""
 
 
 @dataclass(frozen=True, slots=True)
-class Target:
+class KillTarget:
     """A verified etcd process, with what the host script needs to verify it again."""
 
-    etcd: Executable
+    etcd: ProcessInfo
     db: str
     ports: tuple[int, int]
     unit: str
 
 
-def target(own: MemberFacts) -> Target | str:
+def verify_kill_target(facts: MemberFacts) -> KillTarget | str:
     """Return the host's verified etcd process, or the reason why it cannot be verified."""
-    place = place_of(own)
-    if place is None:
+    layout = get_distro_layout(facts)
+    if layout is None:
         return "its distribution is unknown"
-    unit = unit_of(own)
+    unit = get_valid_unit(facts)
     if unit is None:
         return "the unit that would restart it is unknown"
-    if own.data_dir is None or not _PATH.fullmatch(own.data_dir):
+    if facts.data_dir is None or not _PATH.fullmatch(facts.data_dir):
         return "its data directory is unknown"
-    etcd = _owner(own)
+    etcd = _find_lock_holder(facts)
     if etcd is None:
         return "the process that holds the db lock is unknown"
-    if known(etcd, *place.programs) is None:
+    if match_program(etcd, *layout.programs) is None:
         return f"pid {etcd.pid} holds the db lock but runs {etcd.exe or 'an unknown program'}, not etcd"
-    if own.client_port is None or own.peer_port is None:
+    if facts.client_port is None or facts.peer_port is None:
         return "its ports are unknown"
-    ports = (own.client_port, own.peer_port)
-    if not any(one.pid == etcd.pid and one.port in ports for one in own.listeners or ()):
+    ports = (facts.client_port, facts.peer_port)
+    if not any(listener.pid == etcd.pid and listener.port in ports for listener in facts.listeners or ()):
         return f"pid {etcd.pid} does not listen on port {ports[0]} or {ports[1]}"
-    return Target(etcd, f"{own.data_dir.rstrip('/')}/member/snap/db", ports, unit)
+    return KillTarget(etcd, f"{facts.data_dir.rstrip('/')}/member/snap/db", ports, unit)
 
 
-def place_of(own: MemberFacts) -> Place | None:
+def get_distro_layout(facts: MemberFacts) -> DistroLayout | None:
     """Return how the distribution runs etcd; None if it is unknown or unsupported."""
-    return None if own.distro is None else PLACES.get(own.distro)
+    return None if facts.distro is None else DISTRO_LAYOUTS.get(facts.distro)
 
 
-def unit_of(own: MemberFacts) -> str | None:
+def get_valid_unit(facts: MemberFacts) -> str | None:
     """Return the unit if its name is valid. It is passed to systemctl."""
-    return own.unit if own.unit and UNIT.fullmatch(own.unit) else None
+    return facts.unit if facts.unit and _UNIT_NAME.fullmatch(facts.unit) else None
 
 
-def allowed(own: MemberFacts, finding: MemberFinding) -> bool:
+def is_kill_allowed(facts: MemberFacts, finding: MemberFinding) -> bool:
     """Return whether the finding allows a kill. A leftover twin also needs kernel evidence."""
     if finding.state is MemberState.LEFTOVER_TWIN:
-        return bool(kernel_signs(own))
-    return finding.state in WEDGED and bool(finding.signs)
+        return bool(list_kernel_evidence(facts))
+    return finding.state in WEDGED_STATES and bool(finding.kill_evidence)
 
 
-def kernel_signs(own: MemberFacts) -> tuple[Sign, ...]:
+def list_kernel_evidence(facts: MemberFacts) -> tuple[WedgeEvidence, ...]:
     """Return the wedge evidence in a member's threads. A member that makes progress has none."""
-    if s.progresses(own) or s.linearizable_answers(own):
+    if s.is_progressing(facts) or s.has_linearizable_read(facts):
         return ()
-    still = s.frozen(own.counters) is True
-    signs = (
-        (Sign.STOPPED, s.stopped(own) is True),
-        (Sign.DISK_WAIT, s.disk_hangs(own)),
-        (Sign.PIPE_WRITE, s.in_pipe_write(own) is True and still),
+    is_frozen = s.are_counters_frozen(facts.counters) is True
+    candidates = (
+        (WedgeEvidence.STOPPED, s.is_stopped(facts) is True),
+        (WedgeEvidence.DISK_WAIT, s.is_disk_hung(facts)),
+        (WedgeEvidence.PIPE_WRITE, s.is_in_pipe_write(facts) is True and is_frozen),
     )
-    return tuple(sign for sign, shown in signs if shown)
+    return tuple(evidence for evidence, is_present in candidates if is_present)
 
 
-def known(one: Executable | None, *programs: str) -> Executable | None:
+def match_program(process: ProcessInfo | None, *programs: str) -> ProcessInfo | None:
     """Return `process` if it runs one of `programs` and has a valid pid and start time."""
-    return one if one is not None and any(_runs(one, name) for name in programs) else None
+    return process if process is not None and any(_is_running_program(process, name) for name in programs) else None
 
 
-def _owner(own: MemberFacts) -> Executable | None:
-    found = [one for one in own.processes or () if one.pid == own.lock_owner]
-    return found[0] if len(found) == 1 else None
+def _find_lock_holder(facts: MemberFacts) -> ProcessInfo | None:
+    holders = [process for process in facts.processes or () if process.pid == facts.lock_owner]
+    return holders[0] if len(holders) == 1 else None
 
 
-def _runs(one: Executable, program: str) -> bool:
-    name = one.exe.removesuffix(_DELETED).rpartition("/")[2]
-    whole = _PATH.fullmatch(one.exe) is not None and one.pid > 1 and one.start_ticks > 0
-    return whole and name == program
+def _is_running_program(process: ProcessInfo, program: str) -> bool:
+    name = process.exe.removesuffix(_DELETED).rpartition("/")[2]
+    is_valid = _PATH.fullmatch(process.exe) is not None and process.pid > 1 and process.start_ticks > 0
+    return is_valid and name == program

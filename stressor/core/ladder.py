@@ -9,14 +9,14 @@ from enum import StrEnum
 
 from stressor import wire
 
-SAFETY_S = 180.0
+FAILSAFE_S = 180.0
 """Fail-safe timer: a host restarts a unit that the recovery stopped after this time, unless a later step extends it. It
 is longer than any step plus the pause between two steps."""
 SCRIPT_PATH = "/run/stressor/recover.sh"
 """Location of the recovery script on a host. /run is in memory."""
 
 
-class Rung(StrEnum):
+class RecoveryLevel(StrEnum):
     """Recovery levels, from least to most invasive (docs/recovery.md). R0 to R4 never change data (I7)."""
 
     ABORT = "R0"
@@ -29,7 +29,7 @@ class Rung(StrEnum):
     RESTORE = "R6"
 
 
-class Action(StrEnum):
+class StepAction(StrEnum):
     """What a step does. Except for the first two, the values are subcommands of recover.sh."""
 
     ABORT = "abort"
@@ -58,7 +58,7 @@ class Action(StrEnum):
     READY = "ready"
 
 
-class Until(StrEnum):
+class Barrier(StrEnum):
     """The condition that ends a stage. The values are stored in journals."""
 
     ANSWERED = "every host has said that it is done"
@@ -67,19 +67,19 @@ class Until(StrEnum):
     QUORUM = "a linearizable read is answered"
     HEALED = "the quorum is back, or cannot come back by itself"
 
-    def holds(self, done: Sequence[bool]) -> bool:
+    def is_reached(self, done: Sequence[bool]) -> bool:
         """Return whether the barrier is reached, given each host's success."""
-        return any(done) if self.by_any else bool(done) and all(done)
+        return any(done) if self.needs_one_host else bool(done) and all(done)
 
     @property
-    def by_any(self) -> bool:
+    def needs_one_host(self) -> bool:
         """Whether one host's success is enough."""
-        return self is Until.QUORUM
+        return self is Barrier.QUORUM
 
 
 @wire.names("host rung action argv expects limit_s repeatable")
 @dataclass(frozen=True, slots=True)
-class Step:
+class RecoveryStep:
     """One command on one host. An empty `host` is the local machine.
 
     `argv` is a constant script plus arguments, never a shell string built from data. `expects` is the prefix of the
@@ -87,22 +87,22 @@ class Step:
     """
 
     host: str
-    rung: Rung
-    action: Action
+    level: RecoveryLevel
+    action: StepAction
     argv: tuple[str, ...]
     expects: str
     limit_s: float
     repeatable: bool = True
 
     @property
-    def touches(self) -> bool:
+    def changes_host(self) -> bool:
         """Whether the step leaves state on its host that must be undone."""
-        return self.action is not Action.PROBE
+        return self.action is not StepAction.PROBE
 
 
 @wire.names("name steps until wait_s always")
 @dataclass(frozen=True, slots=True)
-class Stage:
+class RecoveryStage:
     """Steps that run in parallel, one per host, and the barrier that follows them.
 
     For any barrier except ANSWERED, the steps are repeated for up to `wait_s`. An `always` stage runs even after an
@@ -110,33 +110,33 @@ class Stage:
     """
 
     name: str
-    steps: tuple[Step, ...]
-    until: Until = Until.ANSWERED
+    steps: tuple[RecoveryStep, ...]
+    barrier: Barrier = Barrier.ANSWERED
     wait_s: float = 0.0
     always: bool = False
 
 
 @wire.names("cluster rung hosts why stages notes", tag="Plan")
 @dataclass(frozen=True, slots=True)
-class Plan:
+class RecoveryPlan:
     """The plan for one recovery level on `hosts`. `reasons` quotes the diagnosis; `notes` lists expected delays and
     manual work."""
 
     cluster: str
-    rung: Rung
+    level: RecoveryLevel
     hosts: tuple[str, ...]
-    why: tuple[str, ...]
-    stages: tuple[Stage, ...]
+    reasons: tuple[str, ...]
+    stages: tuple[RecoveryStage, ...]
     notes: tuple[str, ...] = ()
 
     @property
-    def steps(self) -> tuple[Step, ...]:
+    def steps(self) -> tuple[RecoveryStep, ...]:
         return tuple(step for stage in self.stages for step in stage.steps)
 
 
 @wire.names("where command")
 @dataclass(frozen=True, slots=True)
-class ByHand:
+class ManualCommand:
     """A command for the operator to review, adapt and run. stressor never runs it."""
 
     where: str
@@ -145,29 +145,29 @@ class ByHand:
 
 @wire.names("reasons next_command by_hand code?", tag="Refusal")
 @dataclass(frozen=True, slots=True)
-class Refusal:
+class RecoveryRefusal:
     """A decision to change nothing. `code` is a stable identifier of the condition; `reasons` explains it."""
 
     reasons: tuple[str, ...]
     next_command: str = ""
-    by_hand: tuple[ByHand, ...] = ()
+    manual_steps: tuple[ManualCommand, ...] = ()
     code: str = ""
 
 
 @wire.names("why", tag="NotNeeded")
 @dataclass(frozen=True, slots=True)
-class NotNeeded:
+class NoActionNeeded:
     """A decision that no action is needed."""
 
-    why: str
+    reasons: str
 
 
-Decision = Plan | Refusal | NotNeeded
-Tried = frozenset[tuple[Rung, str]]
+RecoveryDecision = RecoveryPlan | RecoveryRefusal | NoActionNeeded
+AttemptedLevels = frozenset[tuple[RecoveryLevel, str]]
 
 
 @dataclass(frozen=True, slots=True)
-class Options:
+class RecoveryOptions:
     """The operator's options, and the progress of this recovery.
 
     `recovery_id` names the lease on each host. `target_args` selects the cluster on a command line. `abort` is the
@@ -178,20 +178,20 @@ class Options:
     """
 
     cluster: str
-    recovery: str
+    recovery_id: str
     script: str = SCRIPT_PATH
-    aim: tuple[str, ...] = ()
+    target_args: tuple[str, ...] = ()
     abort: tuple[str, ...] = ()
     snapshot: tuple[str, ...] = ()
     no_snapshot: str = ""
     without: frozenset[str] = frozenset()
     yes: bool = False
     prove: bool = False
-    typed_cluster: str = ""
+    confirmed_cluster: str = ""
     majority_gone: bool = False
-    tried: Tried = frozenset()
+    attempted: AttemptedLevels = frozenset()
 
 
-def gone(plan: Plan) -> Tried:
+def list_attempted_levels(plan: RecoveryPlan) -> AttemptedLevels:
     """Return the entries that `plan` adds to `RecoveryOptions.attempted`."""
-    return frozenset({(plan.rung, host) for host in (*plan.hosts, "")})
+    return frozenset({(plan.level, host) for host in (*plan.hosts, "")})

@@ -38,7 +38,7 @@ class Listener:
 
 @wire.names("tid state wchan")
 @dataclass(frozen=True, slots=True)
-class Thread:
+class ThreadState:
     """An etcd thread: its state letter (proc_pid_stat(5)) and its kernel wait channel, empty if none or unknown."""
 
     tid: int
@@ -48,7 +48,7 @@ class Thread:
 
 @wire.names("pid exe start_ticks cgroup argv")
 @dataclass(frozen=True, slots=True)
-class Executable:
+class ProcessInfo:
     """A process, identified by its executable.
 
     `start_ticks` is field 22 of /proc/PID/stat, in USER_HZ since boot, and detects a recycled pid. `cgroup` is from
@@ -78,7 +78,7 @@ class PeerLink:
     "quota_bytes peers?",
 )
 @dataclass(frozen=True, slots=True)
-class Counters:
+class MemberCounters:
     """The counters from one scrape of etcd's /metrics. `at_s` is on the collector's clock."""
 
     at_s: float
@@ -103,7 +103,7 @@ class Counters:
     "revision",
 )
 @dataclass(frozen=True, slots=True)
-class Status:
+class MemberStatus:
     """The response of /v3/maintenance/status. Ids are decimal, as the gateway returns them."""
 
     cluster_id: str
@@ -133,7 +133,7 @@ class ListedMember:
 
 @wire.names("member_id name peer_urls")
 @dataclass(frozen=True, slots=True)
-class Seat:
+class MemberIdentity:
     """The id, name and peer URLs of a member that is being replaced.
 
     A replacement records them in the data directory before it removes the member.
@@ -153,7 +153,7 @@ class Alarm(StrEnum):
 
 @wire.names("ok took_s detail")
 @dataclass(frozen=True, slots=True)
-class Try:
+class RequestResult:
     """The result of one request. `ok` is False for an error response (`detail`), and None for a timeout."""
 
     ok: bool | None
@@ -163,7 +163,7 @@ class Try:
 
 @wire.names("revision hash compact_revision")
 @dataclass(frozen=True, slots=True)
-class Hash:
+class KeyValueHash:
     """A hashkv result. It is comparable only with another member's at the same revision."""
 
     revision: int
@@ -184,7 +184,7 @@ class Certificate:
 
 @wire.names("free_bytes free_inodes device")
 @dataclass(frozen=True, slots=True)
-class Storage:
+class FilesystemSpace:
     """Free space and inodes on the data directory's file system, from df."""
 
     free_bytes: int | None = None
@@ -194,7 +194,7 @@ class Storage:
 
 @wire.names("read_count write_count in_flight_count")
 @dataclass(frozen=True, slots=True)
-class DiskUse:
+class DeviceCounters:
     """/proc/diskstats of the data device: reads and writes (with flushes) since boot, and requests in flight."""
 
     read_count: int
@@ -277,27 +277,27 @@ class MemberFacts:
     client_port: int | None = None
     peer_port: int | None = None
     gateway: Gateway | None = None
-    processes: tuple[Executable, ...] | None = None
-    threads: tuple[Thread, ...] | None = None
-    threads_again: tuple[Thread, ...] | None = None
+    processes: tuple[ProcessInfo, ...] | None = None
+    threads: tuple[ThreadState, ...] | None = None
+    threads_again: tuple[ThreadState, ...] | None = None
     listeners: tuple[Listener, ...] | None = None
     queued_again: tuple[Listener, ...] | None = None
     lock_owner: int | None = None
     io_bytes: tuple[int, int] | None = None
-    disk: tuple[DiskUse, DiskUse] | None = None
+    disk: tuple[DeviceCounters, DeviceCounters] | None = None
     watched_s: float | None = None
     psi_io_full_ratio: float | None = None
-    storage: Storage | None = None
-    counters: tuple[Counters, ...] = ()
-    health: Try | None = None
-    livez: Try | None = None
-    readyz: Try | None = None
-    serializable: tuple[Try, ...] = ()
-    linearizable: tuple[Try, ...] = ()
-    status: tuple[Status, ...] = ()
+    storage: FilesystemSpace | None = None
+    counters: tuple[MemberCounters, ...] = ()
+    health: RequestResult | None = None
+    livez: RequestResult | None = None
+    readyz: RequestResult | None = None
+    serializable: tuple[RequestResult, ...] = ()
+    linearizable: tuple[RequestResult, ...] = ()
+    status: tuple[MemberStatus, ...] = ()
     members: tuple[ListedMember, ...] | None = None
     alarms: tuple[tuple[str, Alarm], ...] | None = None
-    hashes: tuple[Hash, ...] = ()
+    hashes: tuple[KeyValueHash, ...] = ()
     certificates: tuple[Certificate, ...] = ()
     log_tail: tuple[str, ...] | None = None
     clock_offset_s: float | None = None
@@ -306,13 +306,13 @@ class MemberFacts:
     heartbeat_s: float | None = None
     initial_corrupt_check: bool | None = None
     restarts: int | None = None
-    shim: Executable | None = None
-    apiserver: Executable | None = None
+    shim: ProcessInfo | None = None
+    apiserver: ProcessInfo | None = None
     serves_api: bool | None = None
     runtime_socket: RuntimeSocket | None = None
     client_files: ClientFiles | None = None
     kill_mode: str | None = None
-    replacing: Seat | None = None
+    replacing: MemberIdentity | None = None
     """The member being replaced, if a replacement was started here and not finished."""
     has_db: bool | None = None
     """Whether `member/snap/db` exists in the data directory."""
@@ -322,13 +322,13 @@ class MemberFacts:
     """`https-listen-port` of k3s, if it is set."""
 
     @property
-    def process(self) -> Executable | None:
+    def process(self) -> ProcessInfo | None:
         """The etcd process that holds the db lock, or else the only one, or else None."""
-        found = self.processes or ()
-        owners = [one for one in found if one.pid == self.lock_owner]
+        processes = self.processes or ()
+        owners = [process for process in processes if process.pid == self.lock_owner]
         if owners:
             return owners[0]
-        return found[0] if len(found) == 1 else None
+        return processes[0] if len(processes) == 1 else None
 
     @property
     def age_s(self) -> float | None:
@@ -375,14 +375,14 @@ class MemberState(StrEnum):
     UNKNOWN = "unknown"
 
 
-class Sign(StrEnum):
+class WedgeEvidence(StrEnum):
     """Evidence that a member is wedged. A member is never killed without one of these."""
 
     STOPPED = "T"
     DISK_WAIT = "D"
     PIPE_WRITE = "pipe_write"
     QUEUE_GROWS = "Recv-Q grows"
-    THREE_SILENCES = "three linearizable tries without an answer"
+    THREE_TIMEOUTS = "three linearizable tries without an answer"
 
 
 class NextStepCode(StrEnum):
@@ -402,7 +402,7 @@ class MemberFinding:
     host: str
     state: MemberState
     evidence: tuple[str, ...]
-    signs: tuple[Sign, ...] = ()
+    kill_evidence: tuple[WedgeEvidence, ...] = ()
     next_command: str = ""
     excluded: tuple[str, ...] = ()
     """Similar states, each with the fact that rules it out."""

@@ -26,7 +26,7 @@ def get_voter_ids(member: MemberFacts) -> frozenset[str]:
 
 def find_list_mismatches(facts: Sequence[MemberFacts]) -> list[tuple[MemberFacts, MemberFacts]]:
     """Return the pairs of members that both have a quorum and list different voters."""
-    serving = [m for m in facts if m.members and symptoms.linearizable_answers(m)]
+    serving = [m for m in facts if m.members and symptoms.has_linearizable_read(m)]
     return [(a, b) for a, b in combinations(serving, 2) if get_voter_ids(a) != get_voter_ids(b)]
 
 
@@ -39,7 +39,7 @@ def is_split(facts: Sequence[MemberFacts]) -> bool:
     has_two_quorums = any(
         len({_get_leader_id(member) for member in pair} - {None}) == 2 for pair in find_list_mismatches(facts)
     )
-    return has_two_quorums or len(symptoms.clusters(facts)) > 1 or symptoms.disjoint(facts)
+    return has_two_quorums or len(symptoms.list_cluster_ids(facts)) > 1 or symptoms.has_disjoint_member_lists(facts)
 
 
 def _get_leader_id(member: MemberFacts) -> str | None:
@@ -52,7 +52,7 @@ def match_members(facts: Sequence[MemberFacts]) -> dict[str, ListedMember]:
     A member that reports its id is matched by that id only. Any other is matched by its `--name`,
     then by an address of its host, then by its host's name. Hosts without a match are left out.
     """
-    unmatched = list(symptoms.listed(facts) or ())
+    unmatched = list(symptoms.get_member_list(facts) or ())
     matches: dict[str, ListedMember] = {}
     for has_match in (_has_same_id, _has_same_name, _has_same_address, _has_host_name):
         for member in facts:
@@ -98,7 +98,7 @@ def check_pause(facts: Sequence[MemberFacts], host: str, down_paths: Sequence[Ho
     if is_split(facts):
         return PauseCheck(host, False, "the members belong to different clusters")
     serving = [member.host for member in facts if _is_serving_as_voter(member)]
-    if symptoms.listed(facts) is None:
+    if symptoms.get_member_list(facts) is None:
         if host in serving:
             return PauseCheck(host, False, "the member list could not be read")
         # Recovery must be able to kill a wedged member when only /health is available.
@@ -116,14 +116,14 @@ def check_pause(facts: Sequence[MemberFacts], host: str, down_paths: Sequence[Ho
 
 def _is_serving_as_voter(member: MemberFacts) -> bool:
     is_learner = bool(member.status) and member.status[-1].is_learner
-    return symptoms.linearizable_answers(member) and not is_learner
+    return symptoms.has_linearizable_read(member) and not is_learner
 
 
 def _count_voters(facts: Sequence[MemberFacts], matches: Mapping[str, ListedMember]) -> int:
     """Count every voter that an up-to-date member lists: membership may be changing right now."""
-    lists = [symptoms.listed(facts) or ()]
+    lists = [symptoms.get_member_list(facts) or ()]
     lists += [
-        member.members or () for member in facts if member.host in matches and symptoms.linearizable_answers(member)
+        member.members or () for member in facts if member.host in matches and symptoms.has_linearizable_read(member)
     ]
     return len({entry.member_id for entries in lists for entry in entries if not entry.is_learner})
 

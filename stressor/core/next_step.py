@@ -34,7 +34,7 @@ _WAITING_FOR_PEERS = frozenset({MemberState.NO_LEADER, MemberState.STARTING, Mem
 _PASSIVE = _WAITING_FOR_PEERS | {MemberState.HEALTHY, MemberState.UNKNOWN}
 """The step of a member in one of these states comes after that of any other."""
 _KEEPS_DEFAULT_STEP = frozenset({MemberState.SPLIT, MemberState.CORRUPT, MemberState.NOSPACE, MemberState.SLOW})
-_NEXT: Mapping[MemberState, str] = MappingProxyType(
+_DEFAULT_STEPS: Mapping[MemberState, str] = MappingProxyType(
     {
         MemberState.HEALTHY: "",
         MemberState.DOWN: "stressor recover",
@@ -76,14 +76,14 @@ _DEFAULT_CODES: Mapping[MemberState, NextStepCode] = MappingProxyType(
     }
 )
 """The code of each default step that is not manual work."""
-_NEXT_OF_CLUSTER: Mapping[ClusterState, str] = MappingProxyType(
+_CLUSTER_STEPS: Mapping[ClusterState, str] = MappingProxyType(
     {
         ClusterState.HEALTHY: "",
         ClusterState.SPLIT: "compare the member lists; run no automatic recovery",
         ClusterState.CORRUPT: "freeze changes; compare hashes at one revision",
     }
 )
-_URGENT = (
+_STATES_BY_URGENCY = (
     MemberState.SPLIT,
     MemberState.CORRUPT,
     MemberState.CERTIFICATE_EXPIRED,
@@ -112,7 +112,7 @@ _URGENT = (
 
 def get_default_step(state: MemberState, host: str) -> str:
     """Return the step for a member in `state` when no cause is known."""
-    return _NEXT[state].format(host=host)
+    return _DEFAULT_STEPS[state].format(host=host)
 
 
 def add_next_steps(diagnosis: Diagnosis, facts: Sequence[MemberFacts]) -> Diagnosis:
@@ -125,20 +125,20 @@ def add_next_steps(diagnosis: Diagnosis, facts: Sequence[MemberFacts]) -> Diagno
     # What a recovery can repair comes before manual work, unless the quorum needs that work.
     needs_manual_work = _is_quorum_blocked(diagnosis)
 
-    def rank(finding: MemberFinding) -> tuple[bool, bool, int]:
+    def rank_finding(finding: MemberFinding) -> tuple[bool, bool, int]:
         is_restartable = finding.state in _RESTARTABLE
         is_deferred = diagnosis.can_restart_help(finding.host) == needs_manual_work
         return (
             finding.state in _PASSIVE,
             is_restartable and is_deferred,
-            _URGENT.index(finding.state),
+            _STATES_BY_URGENCY.index(finding.state),
         )
 
-    steps = [(finding.next_command, finding.next_code) for finding in sorted(findings, key=rank)]
+    steps = [(finding.next_command, finding.next_code) for finding in sorted(findings, key=rank_finding)]
     steps += [(cause.next_step, cause.next_code) for cause in diagnosis.cause_details]
     text, code = next((step for step in steps if step[0]), ("", NextStepCode.MANUAL))
-    if diagnosis.cluster in _NEXT_OF_CLUSTER:
-        text, code = _NEXT_OF_CLUSTER[diagnosis.cluster], NextStepCode.MANUAL
+    if diagnosis.cluster in _CLUSTER_STEPS:
+        text, code = _CLUSTER_STEPS[diagnosis.cluster], NextStepCode.MANUAL
     return replace(diagnosis, members=findings, next_command=text, next_code=code)
 
 

@@ -37,10 +37,10 @@ def list_disconnected_peers(member: MemberFacts) -> tuple[ListedMember, ...]:
 
 
 def _is_working(member: MemberFacts) -> bool:
-    if symptoms.linearizable_answers(member):
+    if symptoms.has_linearizable_read(member):
         return True
-    is_stuck = symptoms.stuck_threads(member) or symptoms.linearizable_silences(member)
-    is_slow = symptoms.has_slow_disk(member) or symptoms.wants_processor(member)
+    is_stuck = symptoms.list_stuck_threads(member) or symptoms.count_read_timeouts(member)
+    is_slow = symptoms.has_slow_disk(member) or symptoms.is_runnable(member)
     return len(member.status) > 1 and not is_stuck and not is_slow
 
 
@@ -76,4 +76,4 @@ def _is_missing_heartbeats(member: MemberFacts, leader: MemberFacts) -> bool:
         return False
     # A deposed leader that is stuck keeps reporting itself as leader of an old term.
     is_current = leader.status[-1].raft_term >= member.status[-1].raft_term
-    return symptoms.linearizable_answers(leader) or (is_current and symptoms.progresses(leader))
+    return symptoms.has_linearizable_read(leader) or (is_current and symptoms.is_progressing(leader))

@@ -4,12 +4,12 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from types import MappingProxyType
 
-from stressor.core.ladder import ByHand
+from stressor.core.ladder import ManualCommand
 from stressor.core.member import Distro
 
 
 @dataclass(frozen=True, slots=True)
-class Place:
+class DistroLayout:
     """How one distribution runs etcd. `programs` are the possible executable names.
 
     `is_unit_process`: etcd is the unit's main process, so stopping the unit stops it.
@@ -18,30 +18,32 @@ class Place:
     """
 
     programs: tuple[str, ...]
-    own_unit: bool
-    contained: bool
-    own_runtime: bool
+    is_unit_process: bool
+    is_static_pod: bool
+    has_embedded_runtime: bool
 
 
-PLACES: Mapping[Distro, Place] = MappingProxyType(
+DISTRO_LAYOUTS: Mapping[Distro, DistroLayout] = MappingProxyType(
     {
-        Distro.KUBEADM: Place(("etcd",), own_unit=False, contained=True, own_runtime=False),
-        Distro.RKE2: Place(("etcd",), own_unit=False, contained=True, own_runtime=True),
-        Distro.K3S: Place(("k3s", "k3s-server"), own_unit=True, contained=False, own_runtime=True),
-        Distro.SYSTEMD: Place(("etcd",), own_unit=True, contained=False, own_runtime=False),
+        Distro.KUBEADM: DistroLayout(("etcd",), is_unit_process=False, is_static_pod=True, has_embedded_runtime=False),
+        Distro.RKE2: DistroLayout(("etcd",), is_unit_process=False, is_static_pod=True, has_embedded_runtime=True),
+        Distro.K3S: DistroLayout(
+            ("k3s", "k3s-server"), is_unit_process=True, is_static_pod=False, has_embedded_runtime=True
+        ),
+        Distro.SYSTEMD: DistroLayout(("etcd",), is_unit_process=True, is_static_pod=False, has_embedded_runtime=False),
     }
 )
 """The distributions that stressor can recover."""
 
-VENDOR: Mapping[Distro, tuple[ByHand, ...]] = MappingProxyType(
+VENDOR_COMMANDS: Mapping[Distro, tuple[ManualCommand, ...]] = MappingProxyType(
     {
         Distro.OPENSHIFT: (
-            ByHand("any machine with oc", "oc get etcd cluster -o yaml"),
-            ByHand("each control-plane host", "sudo crictl ps -a --name etcd"),
+            ManualCommand("any machine with oc", "oc get etcd cluster -o yaml"),
+            ManualCommand("each control-plane host", "sudo crictl ps -a --name etcd"),
         ),
         Distro.TALOS: (
-            ByHand("any machine with talosctl", "talosctl -n IP,IP,IP service etcd"),
-            ByHand("any machine with talosctl", "talosctl -n IP,IP,IP etcd status"),
+            ManualCommand("any machine with talosctl", "talosctl -n IP,IP,IP service etcd"),
+            ManualCommand("any machine with talosctl", "talosctl -n IP,IP,IP etcd status"),
         ),
     }
 )

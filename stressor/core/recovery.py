@@ -9,16 +9,16 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 
 from stressor.core import climbs, refusals, replacing, silence
-from stressor.core.diagnosis import SERVING
-from stressor.core.given_up import given_up
+from stressor.core.diagnosis import SERVING_STATES
+from stressor.core.given_up import resolve_exclusions
 from stressor.core.ladder import (
-    Decision,
-    NotNeeded,
-    Options,
-    Plan,
-    Refusal,
-    Rung,
-    gone,
+    NoActionNeeded,
+    RecoveryDecision,
+    RecoveryLevel,
+    RecoveryOptions,
+    RecoveryPlan,
+    RecoveryRefusal,
+    list_attempted_levels,
 )
 from stressor.core.member import (
     CauseKind,
@@ -26,264 +26,274 @@ from stressor.core.member import (
     Diagnosis,
     MemberFacts,
     MemberState,
-    Sign,
+    WedgeEvidence,
 )
-from stressor.core.places import VENDOR
-from stressor.core.scene import WAITING, Member, Scene
+from stressor.core.places import VENDOR_COMMANDS
+from stressor.core.scene import WAITING_STATES, ClusterView, MemberView
 
-_FRAGILE = frozenset({"3.5.0", "3.5.1", "3.5.2"})
+_UNSAFE_TO_KILL_VERSIONS = frozenset({"3.5.0", "3.5.1", "3.5.2"})
 """Versions whose members may diverge permanently after a SIGKILL under load (etcd #13766)."""
-_OUTLOOK = 8
+_MAX_PREVIEW_DECISIONS = 8
 
-Gate = Callable[[Scene], Decision | None]
+Gate = Callable[[ClusterView], RecoveryDecision | None]
 
 
-def plan(facts: Sequence[MemberFacts], diagnosis: Diagnosis, options: Options) -> Decision:
+def plan_recovery(facts: Sequence[MemberFacts], diagnosis: Diagnosis, options: RecoveryOptions) -> RecoveryDecision:
     """Return the next decision. `facts` must cover every known member host, reachable or not."""
-    scene = look(facts, diagnosis, options)
+    view = build_cluster_view(facts, diagnosis, options)
     for gate in GATES:
-        decision = gate(scene)
+        decision = gate(view)
         if decision is not None:
             return decision
-    return refusals.refuse_exhausted(scene)
+    return refusals.refuse_exhausted(view)
 
 
-def outlook(facts: Sequence[MemberFacts], diagnosis: Diagnosis, options: Options) -> tuple[Decision, ...]:
+def preview_recovery(
+    facts: Sequence[MemberFacts], diagnosis: Diagnosis, options: RecoveryOptions
+) -> tuple[RecoveryDecision, ...]:
     """Return the next decision, and those that would follow if no plan changed anything."""
-    found: list[Decision] = []
-    while len(found) < _OUTLOOK:
-        decision = plan(facts, diagnosis, options)
-        found.append(decision)
-        if not isinstance(decision, Plan):
+    decisions: list[RecoveryDecision] = []
+    while len(decisions) < _MAX_PREVIEW_DECISIONS:
+        decision = plan_recovery(facts, diagnosis, options)
+        decisions.append(decision)
+        if not isinstance(decision, RecoveryPlan):
             break
-        options = replace(options, tried=options.tried | gone(decision))
-    return tuple(found)
+        options = replace(options, attempted=options.attempted | list_attempted_levels(decision))
+    return tuple(decisions)
 
 
-def look(facts: Sequence[MemberFacts], diagnosis: Diagnosis, options: Options) -> Scene:
-    by_host = {one.host: one for one in diagnosis.members}
-    members = tuple(Member(own, by_host[own.host]) for own in facts)
-    return Scene(members, diagnosis, options, given_up(facts, options.without))
+def build_cluster_view(facts: Sequence[MemberFacts], diagnosis: Diagnosis, options: RecoveryOptions) -> ClusterView:
+    by_host = {finding.host: finding for finding in diagnosis.members}
+    members = tuple(MemberView(member, by_host[member.host]) for member in facts)
+    return ClusterView(members, diagnosis, options, resolve_exclusions(facts, options.without))
 
 
-def _misnamed(scene: Scene) -> Decision | None:
-    return Refusal(scene.without.mistakes, code="invalid-exclusion") if scene.without.mistakes else None
+def _refuse_invalid_exclusion(view: ClusterView) -> RecoveryDecision | None:
+    return RecoveryRefusal(view.excluded.errors, code="invalid-exclusion") if view.excluded.errors else None
 
 
-def _misplaced(scene: Scene) -> Decision | None:
+def _refuse_data_dir_mismatch(view: ClusterView) -> RecoveryDecision | None:
     """Refuse if the configured data directory is unused: a start or kill could hit a working member."""
-    wrong = [one for one in scene.members if one.own.other_data_dir is not None]
-    if not wrong:
+    mismatched = [member for member in view.members if member.facts.other_data_dir is not None]
+    if not mismatched:
         return None
-    told = tuple(f"{one.host}: {'; '.join(one.finding.evidence)}" for one in wrong)
-    return Refusal(told, wrong[0].finding.next_command, code="data-dir-mismatch")
+    reasons = tuple(f"{member.host}: {'; '.join(member.finding.evidence)}" for member in mismatched)
+    return RecoveryRefusal(reasons, mismatched[0].finding.next_command, code="data-dir-mismatch")
 
 
-def _vendors(scene: Scene) -> Decision | None:
+def _refuse_vendor_managed(view: ClusterView) -> RecoveryDecision | None:
     """Refuse on distributions that must be recovered with their own tools."""
-    for one in scene.members:
-        distro = one.own.distro
-        if distro is not None and distro in VENDOR:
-            return refusals.refuse_vendor_managed(scene, distro)
+    for member in view.members:
+        distro = member.facts.distro
+        if distro is not None and distro in VENDOR_COMMANDS:
+            return refusals.refuse_vendor_managed(view, distro)
     return None
 
 
-def _refuse_unstarted_voter(scene: Scene) -> Decision | None:
+def _refuse_unstarted_voter(view: ClusterView) -> RecoveryDecision | None:
     """Only the added member, or a reset, brings the quorum back. Wait if that one is starting."""
-    for cause in scene.diagnosis.cause_details:
-        if cause.kind is CauseKind.MEMBER_ADD_TOOK_QUORUM and not scene.holds:
-            states = [member.finding.state for member in scene.present() if member.host in cause.hosts]
-            if MemberState.STARTING in states and not scene.tried(Rung.WAIT):
-                return climbs.wait(scene)
-            return refusals.refuse_unstarted_voter(scene, cause)
+    for cause in view.diagnosis.cause_details:
+        if cause.kind is CauseKind.MEMBER_ADD_TOOK_QUORUM and not view.has_quorum:
+            states = [member.finding.state for member in view.list_included() if member.host in cause.hosts]
+            if MemberState.STARTING in states and not view.was_attempted(RecoveryLevel.WAIT):
+                return climbs.plan_wait(view)
+            return refusals.refuse_unstarted_voter(view, cause)
     return None
 
 
-def _split(scene: Scene) -> Decision | None:
+def _refuse_inconsistent_cluster(view: ClusterView) -> RecoveryDecision | None:
     """Refuse on a split cluster or diverged data."""
-    states = {one.finding.state for one in scene.members}
-    if scene.diagnosis.cluster is ClusterState.SPLIT or MemberState.SPLIT in states:
-        return _named(scene, {MemberState.SPLIT}, "the members belong to different clusters", "cluster-split")
-    if scene.diagnosis.cluster is ClusterState.CORRUPT or MemberState.CORRUPT in states:
-        return _named(scene, {MemberState.CORRUPT}, "the members' data differs", "data-inconsistent")
+    states = {member.finding.state for member in view.members}
+    if view.diagnosis.cluster is ClusterState.SPLIT or MemberState.SPLIT in states:
+        return _refuse_for_states(
+            view, {MemberState.SPLIT}, "the members belong to different clusters", "cluster-split"
+        )
+    if view.diagnosis.cluster is ClusterState.CORRUPT or MemberState.CORRUPT in states:
+        return _refuse_for_states(view, {MemberState.CORRUPT}, "the members' data differs", "data-inconsistent")
     return None
 
 
-def _expired(scene: Scene) -> Decision | None:
+def _refuse_expired_certificates(view: ClusterView) -> RecoveryDecision | None:
     """A member that is restarted with an expired certificate does not come back."""
-    ended = {MemberState.CERTIFICATE_EXPIRED}
-    if not ended & {one.finding.state for one in scene.members}:
+    expired = {MemberState.CERTIFICATE_EXPIRED}
+    if not expired & {member.finding.state for member in view.members}:
         return None
     reason = "certificates have expired: restarted members could not rejoin"
-    return _named(scene, ended, reason, "certificate-expired")
+    return _refuse_for_states(view, expired, reason, "certificate-expired")
 
 
-def _well(scene: Scene) -> Decision | None:
-    orphans = any(one.orphaned for one in scene.present())
-    if scene.diagnosis.cluster is not ClusterState.HEALTHY or orphans:
+def _check_healthy(view: ClusterView) -> RecoveryDecision | None:
+    has_orphans = any(member.is_orphaned for member in view.list_included())
+    if view.diagnosis.cluster is not ClusterState.HEALTHY or has_orphans:
         return None
-    return NotNeeded("; ".join(("every member is healthy", *scene.diagnosis.causes)))
+    return NoActionNeeded("; ".join(("every member is healthy", *view.diagnosis.causes)))
 
 
-def _load(scene: Scene) -> Decision | None:
-    if not scene.options.abort or scene.tried(Rung.ABORT):
+def _plan_abort(view: ClusterView) -> RecoveryDecision | None:
+    if not view.options.abort or view.was_attempted(RecoveryLevel.ABORT):
         return None
-    return climbs.abort(scene)
+    return climbs.plan_abort(view)
 
 
-def _revivable(scene: Scene) -> Decision | None:
+def _plan_revival(view: ClusterView) -> RecoveryDecision | None:
     """Plan R2, which needs no restart, before any restart."""
-    signs = {Sign.STOPPED, Sign.PIPE_WRITE}
-    members = [one for one in scene.present() if not scene.tried(Rung.REVIVE, one.host)]
-    stuck = [one for one in members if signs & set(one.finding.signs) and one.etcd]
-    orphans = [one for one in members if one.orphaned]
-    return climbs.revive(scene, stuck, orphans) if stuck or orphans else None
+    revivable = {WedgeEvidence.STOPPED, WedgeEvidence.PIPE_WRITE}
+    members = [member for member in view.list_included() if not view.was_attempted(RecoveryLevel.REVIVE, member.host)]
+    stuck = [member for member in members if revivable & set(member.finding.kill_evidence) and member.etcd]
+    orphans = [member for member in members if member.is_orphaned]
+    return climbs.plan_revival(view, stuck, orphans) if stuck or orphans else None
 
 
-def _fragile(scene: Scene) -> Decision | None:
+def _refuse_unsafe_version(view: ClusterView) -> RecoveryDecision | None:
     """Refuse to kill these versions until the operator has copied the data."""
-    versions = {status.version for one in scene.members for status in one.own.status}
-    ends = any(one.target is not None for one in scene.present())
-    if scene.options.yes or not ends or not versions & _FRAGILE:
+    versions = {status.version for member in view.members for status in member.facts.status}
+    would_kill = any(member.kill_target is not None for member in view.list_included())
+    if view.options.yes or not would_kill or not versions & _UNSAFE_TO_KILL_VERSIONS:
         return None
-    told = f"etcd {', '.join(sorted(versions & _FRAGILE))} may corrupt its data when it is killed"
+    warning = f"etcd {', '.join(sorted(versions & _UNSAFE_TO_KILL_VERSIONS))} may corrupt its data when it is killed"
     advice = "copy the data directories, then rerun with --yes"
-    return Refusal((told, advice), "stressor recover --yes", code="version-unsafe-to-kill")
+    return RecoveryRefusal((warning, advice), "stressor recover --yes", code="version-unsafe-to-kill")
 
 
-def _one_by_one(scene: Scene) -> Decision | None:
+def _plan_single_restart(view: ClusterView) -> RecoveryDecision | None:
     """Plan R3 while the quorum holds: members that are down first, and a member that claims to lead last.
 
     A member is killed only if a majority without it has served a read. One whose unit is active may be about to start.
     """
-    if not scene.holds:
+    if not view.has_quorum:
         return None
-    broken = [one for one in scene.broken() if not scene.tried(Rung.RESTART_ONE, one.host)]
-    has_majority = scene.answering() >= scene.needed
-    checks = scene.diagnosis.pause_checks
+    broken = [member for member in view.list_broken() if not view.was_attempted(RecoveryLevel.RESTART_ONE, member.host)]
+    has_majority = view.count_responding() >= view.quorum_size
+    checks = view.diagnosis.pause_checks
     safe = {check.host for check in checks if check.is_safe and has_majority}
-    turns = sorted(
-        (one for one in broken if (not _on_its_way(scene, one) if one.down else one.host in safe)),
-        key=lambda one: (not one.down, one.claims_to_lead, one.host),
+    candidates = sorted(
+        (member for member in broken if (not _is_starting(view, member) if member.is_down else member.host in safe)),
+        key=lambda member: (not member.is_down, member.claims_to_lead, member.host),
     )
-    return climbs.restart_one(scene, turns[0]) if turns else None
+    return climbs.plan_single_restart(view, candidates[0]) if candidates else None
 
 
-def _no_space(scene: Scene) -> Decision | None:
+def _plan_quota_repair(view: ClusterView) -> RecoveryDecision | None:
     """Plan R5 for a full quota. It rewrites the db, so it needs `--yes` (I7)."""
-    full = [one for one in scene.present() if one.finding.state is MemberState.NOSPACE]
-    if not full or not scene.holds or scene.tried(Rung.REPAIR):
+    full = [candidate for candidate in view.list_included() if candidate.finding.state is MemberState.NOSPACE]
+    if not full or not view.has_quorum or view.was_attempted(RecoveryLevel.REPAIR):
         return None
-    if not scene.options.yes:
-        told = "the quota is full: compaction and defragmentation rewrite the db, so they need --yes"
-        return Refusal((told,), "stressor recover --yes", code="quota-repair-needs-yes")
-    serving = [one for one in scene.present() if one.finding.state in SERVING]
+    if not view.options.yes:
+        explanation = "the quota is full: compaction and defragmentation rewrite the db, so they need --yes"
+        return RecoveryRefusal((explanation,), "stressor recover --yes", code="quota-repair-needs-yes")
+    serving = [candidate for candidate in view.list_included() if candidate.finding.state in SERVING_STATES]
     for member in serving:
-        check = scene.diagnosis.get_pause_check(member.host)
+        check = view.diagnosis.get_pause_check(member.host)
         if not check.is_safe and not check.is_cluster_too_small:
             reason = f"the quota is full, but {member.host} cannot be paused to defragment it"
-            reasons = (f"{reason}: {check.reason}", *refusals.list_obstacles(scene))
-            return Refusal(reasons, refusals.choose_next_step(scene), code="pause-breaks-quorum")
-    files = [(one, one.own.client_files) for one in serving if one.own.gateway]
-    able = [(one, own) for one, own in files if own is not None]
-    missing = [one.host for one, own in files if own is None]
-    if missing or not able:
+            reasons = (f"{reason}: {check.reason}", *refusals.list_obstacles(view))
+            return RecoveryRefusal(reasons, refusals.choose_next_step(view), code="pause-breaks-quorum")
+    files = [(candidate, candidate.facts.client_files) for candidate in serving if candidate.facts.gateway]
+    usable = [(candidate, cert_files) for candidate, cert_files in files if cert_files is not None]
+    missing = [candidate.host for candidate, cert_files in files if cert_files is None]
+    if missing or not usable:
         reason = f"no usable etcd client certificate was found on {', '.join(missing)}"
-        return Refusal((reason,), code="client-certificate-unknown")
-    return climbs.make_room(scene, able)
+        return RecoveryRefusal((reason,), code="client-certificate-unknown")
+    return climbs.plan_quota_repair(view, usable)
 
 
-def _too_few(scene: Scene) -> Decision | None:
+def _refuse_too_many_excluded(view: ClusterView) -> RecoveryDecision | None:
     """Refuse if `--without` leaves no majority: the excluded members could form one."""
-    left = scene.voters - scene.given_up
-    if scene.holds or left >= scene.needed:
+    remaining = view.voter_count - view.excluded_voter_count
+    if view.has_quorum or remaining >= view.quorum_size:
         return None
-    told = f"{left} of {scene.voters} members remain, and a quorum needs {scene.needed}"
-    return refusals.refuse_lost_majority(scene, (told,), "too-many-excluded")
+    reason = f"{remaining} of {view.voter_count} members remain, and a quorum needs {view.quorum_size}"
+    return refusals.refuse_lost_majority(view, (reason,), "too-many-excluded")
 
 
-def _late(scene: Scene) -> Decision | None:
+def _plan_wait_for_starting(view: ClusterView) -> RecoveryDecision | None:
     """Wait for starting members while the quorum holds."""
-    late = [one for one in scene.present() if _on_its_way(scene, one)]
-    return climbs.wait(scene, late) if scene.holds and late else None
+    starting = [member for member in view.list_included() if _is_starting(view, member)]
+    return climbs.plan_wait(view, starting) if view.has_quorum and starting else None
 
 
-def _on_its_way(scene: Scene, one: Member) -> bool:
-    starting = one.finding.state in WAITING or (one.down and not one.idle)
-    can_start = scene.diagnosis.can_restart_help(one.host)
-    return starting and can_start and not scene.tried(Rung.WAIT, one.host)
+def _is_starting(view: ClusterView, member: MemberView) -> bool:
+    starting = member.finding.state in WAITING_STATES or (member.is_down and not member.is_unit_stopped)
+    can_start = view.diagnosis.can_restart_help(member.host)
+    return starting and can_start and not view.was_attempted(RecoveryLevel.WAIT, member.host)
 
 
-def _transient(scene: Scene) -> Decision | None:
+def _plan_wait_for_quorum(view: ClusterView) -> RecoveryDecision | None:
     """Wait first, unless too many members cannot recover by themselves, or a peer path is known to be down."""
-    hopeless = scene.voters - scene.lost_for_good() < scene.needed
-    blind = all(one.away for one in scene.present())
-    if scene.holds or hopeless or blind or scene.tried(Rung.WAIT):
+    is_majority_lost = view.voter_count - view.count_lost() < view.quorum_size
+    is_all_unreachable = all(member.is_unreachable for member in view.list_included())
+    if view.has_quorum or is_majority_lost or is_all_unreachable or view.was_attempted(RecoveryLevel.WAIT):
         return None
-    if any(cause.kind is CauseKind.PEER_PATH_DOWN for cause in scene.diagnosis.cause_details):
+    if any(cause.kind is CauseKind.PEER_PATH_DOWN for cause in view.diagnosis.cause_details):
         return None
-    return replace(climbs.wait(scene), notes=silence.lines(scene))
+    return replace(climbs.plan_wait(view), notes=silence.explain_missing_proof(view))
 
 
-def _unreached(scene: Scene) -> Decision | None:
+def _refuse_unreachable(view: ClusterView) -> RecoveryDecision | None:
     """Refuse if a member is unreachable: it may be part of another quorum."""
-    away = [one for one in scene.present_voters() if one.away]
-    if scene.holds or not away:
+    unreachable = [member for member in view.list_included_voters() if member.is_unreachable]
+    if view.has_quorum or not unreachable:
         return None
-    told = tuple(f"{one.host} is unreachable: {one.own.problem or 'no response'}" for one in away)
-    left = scene.voters - scene.given_up - len(away)
-    if left < scene.needed:
-        few = f"without them {left} of {scene.voters} members remain, and a quorum needs {scene.needed}"
-        return refusals.refuse_lost_majority(scene, (*told, few), "majority-unreachable")
-    names = " ".join(f"--without {one.host}" for one in away)
-    return Refusal(told, f"stressor recover {names}", code="member-unreachable")
+    reasons = tuple(f"{member.host} is unreachable: {member.facts.problem or 'no response'}" for member in unreachable)
+    remaining = view.voter_count - view.excluded_voter_count - len(unreachable)
+    if remaining < view.quorum_size:
+        summary = (
+            f"without them {remaining} of {view.voter_count} members remain, and a quorum needs {view.quorum_size}"
+        )
+        return refusals.refuse_lost_majority(view, (*reasons, summary), "majority-unreachable")
+    names = " ".join(f"--without {member.host}" for member in unreachable)
+    return RecoveryRefusal(reasons, f"stressor recover {names}", code="member-unreachable")
 
 
-def _unattainable(scene: Scene) -> Decision | None:
+def _refuse_unattainable_quorum(view: ClusterView) -> RecoveryDecision | None:
     """Refuse if restarts cannot produce a quorum."""
-    if scene.holds or scene.attainable() >= scene.needed:
+    if view.has_quorum or view.count_attainable() >= view.quorum_size:
         return None
-    able = f"{scene.attainable()} of {scene.voters} members can be recovered"
-    told = f"{able}, and a quorum needs {scene.needed}"
-    reasons = (told, *refusals.list_obstacles(scene))
-    return refusals.refuse_lost_majority(scene, reasons, "quorum-unattainable")
+    recoverable = f"{view.count_attainable()} of {view.voter_count} members can be recovered"
+    summary = f"{recoverable}, and a quorum needs {view.quorum_size}"
+    reasons = (summary, *refusals.list_obstacles(view))
+    return refusals.refuse_lost_majority(view, reasons, "quorum-unattainable")
 
 
-def _all_at_once(scene: Scene) -> Decision | None:
-    broken = scene.startable()
-    if scene.holds or not broken or scene.tried(Rung.RESTART_ALL):
+def _plan_joint_restart(view: ClusterView) -> RecoveryDecision | None:
+    broken = view.list_restartable()
+    if view.has_quorum or not broken or view.was_attempted(RecoveryLevel.RESTART_ALL):
         return None
-    return climbs.restart_all(scene, broken)
+    return climbs.plan_joint_restart(view, broken)
 
 
 GATES: tuple[Gate, ...] = (
-    _misnamed,
-    _misplaced,
-    _split,
-    _expired,
-    replacing.continued,
-    _well,
-    _load,
-    _vendors,
+    _refuse_invalid_exclusion,
+    _refuse_data_dir_mismatch,
+    _refuse_inconsistent_cluster,
+    _refuse_expired_certificates,
+    replacing.resume_replacement,
+    _check_healthy,
+    _plan_abort,
+    _refuse_vendor_managed,
     _refuse_unstarted_voter,
-    _too_few,
-    _revivable,
-    _fragile,
-    _one_by_one,
-    _no_space,
-    replacing.damaged,
-    _late,
-    _transient,
-    _unreached,
-    _unattainable,
-    _all_at_once,
+    _refuse_too_many_excluded,
+    _plan_revival,
+    _refuse_unsafe_version,
+    _plan_single_restart,
+    _plan_quota_repair,
+    replacing.replace_damaged_member,
+    _plan_wait_for_starting,
+    _plan_wait_for_quorum,
+    _refuse_unreachable,
+    _refuse_unattainable_quorum,
+    _plan_joint_restart,
 )
 """The first decision wins: conditions that forbid any action, then the levels from the least invasive."""
 
 
-def _named(scene: Scene, states: set[MemberState], told: str, code: str) -> Refusal:
+def _refuse_for_states(view: ClusterView, states: set[MemberState], summary: str, code: str) -> RecoveryRefusal:
     lines = tuple(
-        f"{one.host}: {'; '.join(one.finding.evidence[:2])}" for one in scene.members if one.finding.state in states
+        f"{member.host}: {'; '.join(member.finding.evidence[:2])}"
+        for member in view.members
+        if member.finding.state in states
     )
-    nexts = [one.finding.next_command for one in scene.members if one.finding.state in states]
-    return Refusal((told, *lines), nexts[0] if nexts else refusals.choose_next_step(scene), code=code)
+    next_steps = [member.finding.next_command for member in view.members if member.finding.state in states]
+    return RecoveryRefusal(
+        (summary, *lines), next_steps[0] if next_steps else refusals.choose_next_step(view), code=code
+    )

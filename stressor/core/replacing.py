@@ -12,313 +12,339 @@ from dataclasses import dataclass
 
 from stressor.core import climbs
 from stressor.core import symptoms as s
-from stressor.core.killable import place_of
-from stressor.core.ladder import ByHand, Decision, Plan, Refusal, Rung, Stage, Until
+from stressor.core.killable import get_distro_layout
+from stressor.core.ladder import (
+    Barrier,
+    ManualCommand,
+    RecoveryDecision,
+    RecoveryLevel,
+    RecoveryPlan,
+    RecoveryRefusal,
+    RecoveryStage,
+)
 from stressor.core.member import (
     CauseKind,
     ClientFiles,
     ListedMember,
     MemberFacts,
+    MemberIdentity,
     MemberState,
-    Seat,
 )
 from stressor.core.member_ids import format_member_id
 from stressor.core.membership import match_members
-from stressor.core.replace_steps import Papers, Replacer, papers_of
+from stressor.core.replace_steps import ReplacementStepBuilder, StartConfig, find_start_config
 from stressor.core.restore import format_join_setting
-from stressor.core.room import SPARE_RATIO, room_of
-from stressor.core.scene import Member, Scene
+from stressor.core.room import FREE_SPACE_FACTOR, get_db_usage
+from stressor.core.scene import ClusterView, MemberView
 
-LEAST = 3
+MIN_MEMBERS = 3
 """With two members, neither can be stopped without losing the quorum."""
-OTHERS_S = 20.0
+PEERS_SERVING_S = 20.0
 """Time for the other members to serve without it, including one election."""
 JOIN_S = 300.0
 """Base time for the new member to start and catch up, including known delays."""
-JOIN_BYTES_S = 10 * 2**20
+JOIN_BYTES_PER_S = 10 * 2**20
 """Assumed rate at which the leader sends the db."""
 _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,200}")
 _URL = re.compile(r"https?://[A-Za-z0-9.:\[\]_-]{1,200}")
-_AGAIN = "only one replacement is attempted per recovery. Check its result, then run the command again"
+_ALREADY_ATTEMPTED = "only one replacement is attempted per recovery. Check its result, then run the command again"
 
 
 @dataclass(frozen=True, slots=True)
-class Case:
+class ReplacementInputs:
     """The inputs of a replacement plan.
 
     `others` are the healthy members, leader first. `is_removed`: the old member has left the list. `is_added`: the new
     one is also in it.
     """
 
-    seat: Seat
-    papers: Papers
+    identity: MemberIdentity
+    start_config: StartConfig
     others: tuple[tuple[MemberFacts, ClientFiles], ...]
-    cluster: str
+    initial_cluster: str
     size_bytes: int
-    removed: bool = False
-    seated: bool = False
+    is_removed: bool = False
+    is_added: bool = False
 
 
-def continued(scene: Scene) -> Decision | None:
+def resume_replacement(view: ClusterView) -> RecoveryDecision | None:
     """Resume a replacement that was interrupted after the old member was removed.
 
     Before the removal nothing is lost, so the marker is ignored. It is also ignored while another member is unhealthy.
     """
-    for one in scene.present():
-        seat, rows = one.own.replacing, _rows(scene, one)
-        begun = seat is not None and rows is not None and scene.holds
-        if begun and not _ill(scene, one) and not _listed(seat, rows):
-            return _replaced(scene, one, "its replacement was started and not finished")
+    for member in view.list_included():
+        identity, rows = member.facts.replacing, _get_peer_member_list(view, member)
+        has_started = identity is not None and rows is not None and view.has_quorum
+        if has_started and not _list_unhealthy_peers(view, member) and not _is_listed(identity, rows):
+            return _decide_replacement(view, member, "its replacement was started and not finished")
     return None
 
 
-def damaged(scene: Scene) -> Decision | None:
+def replace_damaged_member(view: ClusterView) -> RecoveryDecision | None:
     """Replace a member whose raft log is damaged, if the quorum holds."""
-    bad = [one for one in scene.present() if one.finding.state is MemberState.BAD_RAFT_LOG]
-    if not bad or not scene.holds:
+    damaged_members = [member for member in view.list_included() if member.finding.state is MemberState.BAD_RAFT_LOG]
+    if not damaged_members or not view.has_quorum:
         return None
-    return _replaced(scene, bad[0], "its raft log is damaged; it has to be replaced")
+    return _decide_replacement(view, damaged_members[0], "its raft log is damaged; it has to be replaced")
 
 
-def _replaced(scene: Scene, one: Member, why: str) -> Decision:
+def _decide_replacement(view: ClusterView, member: MemberView, cause: str) -> RecoveryDecision:
     """Return the replacement plan, or a refusal with the manual steps."""
-    told = f"{one.host}: {why}"
-    if not scene.options.yes:
-        return Refusal((told,), "stressor recover --yes", code="replacement-needs-yes")
-    if scene.options.abort and not scene.tried(Rung.ABORT):
-        return climbs.abort(scene)
-    if scene.tried(Rung.REPLACE):
+    summary = f"{member.host}: {cause}"
+    if not view.options.yes:
+        return RecoveryRefusal((summary,), "stressor recover --yes", code="replacement-needs-yes")
+    if view.options.abort and not view.was_attempted(RecoveryLevel.ABORT):
+        return climbs.plan_abort(view)
+    if view.was_attempted(RecoveryLevel.REPLACE):
         # In the middle of a replacement, the full manual procedure would undo the progress.
-        seat = one.own.replacing
-        begun = seat is not None and not _listed(seat, _rows(scene, one))
-        hands = () if begun else by_hand(scene, one)
-        return Refusal((told, _AGAIN), "stressor recover --yes", hands, code="replacement-already-attempted")
-    case = _case(scene, one)
-    if isinstance(case, str):
-        reasons = (told, f"cannot be replaced automatically: {case}")
-        return Refusal(reasons, by_hand=by_hand(scene, one), code="replacement-unsupported")
-    return _plan(scene, one, case, told)
+        identity = member.facts.replacing
+        has_started = identity is not None and not _is_listed(identity, _get_peer_member_list(view, member))
+        manual_steps = () if has_started else build_manual_replacement(view, member)
+        return RecoveryRefusal(
+            (summary, _ALREADY_ATTEMPTED), "stressor recover --yes", manual_steps, code="replacement-already-attempted"
+        )
+    inputs = _gather_inputs(view, member)
+    if isinstance(inputs, str):
+        reasons = (summary, f"cannot be replaced automatically: {inputs}")
+        return RecoveryRefusal(
+            reasons, manual_steps=build_manual_replacement(view, member), code="replacement-unsupported"
+        )
+    return _build_plan(view, member, inputs, summary)
 
 
-def _case(scene: Scene, one: Member) -> Case | str:
+def _gather_inputs(view: ClusterView, member: MemberView) -> ReplacementInputs | str:
     """Return the inputs of the plan, or the reason why it cannot be made."""
-    papers, own = papers_of(one.own), one.own
-    if papers is None or own.data_dir is None or not own.data_dir.startswith("/"):
-        return _unknown_start(own)
-    others = [other for other in scene.members if other is not one]
-    ill = _ill(scene, one)
-    if ill or len(others) + 1 < LEAST:
-        if ill:
-            return f"other members are unhealthy: {', '.join(ill)}"
-        return f"the cluster has {len(others) + 1} members, and at least {LEAST} are needed"
-    rows, known = _rows(scene, one) or (), _by_id(others)
-    if len(known) < len(others) or not known.keys() <= {row.member_id for row in rows}:
+    start_config, facts = find_start_config(member.facts), member.facts
+    if start_config is None or facts.data_dir is None or not facts.data_dir.startswith("/"):
+        return _explain_unknown_start_config(facts)
+    others = [other for other in view.members if other is not member]
+    unhealthy = _list_unhealthy_peers(view, member)
+    if unhealthy or len(others) + 1 < MIN_MEMBERS:
+        if unhealthy:
+            return f"other members are unhealthy: {', '.join(unhealthy)}"
+        return f"the cluster has {len(others) + 1} members, and at least {MIN_MEMBERS} are needed"
+    rows, others_by_id = _get_peer_member_list(view, member) or (), _index_by_member_id(others)
+    if len(others_by_id) < len(others) or not others_by_id.keys() <= {row.member_id for row in rows}:
         return "the ids or client certificates of the other members are unknown"
-    free = [row for row in rows if row.member_id not in known]
-    seat = _seat(own, free)
-    if isinstance(seat, str):
-        return seat
-    kept = [row for row in rows if row.member_id in known]
-    future: tuple[Seat | ListedMember, ...] = (*kept, seat)
-    if any(row.is_learner for row in kept) or not all(map(_plain, future)):
+    unclaimed = [row for row in rows if row.member_id not in others_by_id]
+    identity = _resolve_identity(facts, unclaimed)
+    if isinstance(identity, str):
+        return identity
+    remaining = [row for row in rows if row.member_id in others_by_id]
+    future: tuple[MemberIdentity | ListedMember, ...] = (*remaining, identity)
+    if any(row.is_learner for row in remaining) or not all(map(_has_safe_values, future)):
         return "the member list has a learner, or a name or address with unsupported characters"
-    removed = not _listed(seat, rows)
-    seated = removed and bool(free)
-    size = _size(others)
-    problem = "" if seated else _cramped(own, size) or ("" if removed else _unsaved(scene))
+    is_removed = not _is_listed(identity, rows)
+    is_added = is_removed and bool(unclaimed)
+    size = _get_max_db_size(others)
+    problem = (
+        "" if is_added else _check_free_space(facts, size) or ("" if is_removed else _check_snapshot_available(view))
+    )
     if problem:
         return problem
     ranked = sorted(others, key=lambda other: (not other.claims_to_lead, other.host))
-    asked = tuple((other.own, files) for other in ranked if (files := other.own.client_files))
+    peers = tuple((other.facts, files) for other in ranked if (files := other.facts.client_files))
     cluster = ",".join(f"{row.name}={url}" for row in future for url in row.peer_urls)
-    return Case(seat, papers, asked, cluster, size or 0, removed, seated)
+    return ReplacementInputs(identity, start_config, peers, cluster, size or 0, is_removed, is_added)
 
 
-def _unknown_start(own: MemberFacts) -> str:
-    place = place_of(own)
-    if place is not None and place.own_runtime:
-        return f"{own.distro} regenerates etcd's flags at each start, and joining is set in its config.yaml"
+def _explain_unknown_start_config(facts: MemberFacts) -> str:
+    layout = get_distro_layout(facts)
+    if layout is not None and layout.has_embedded_runtime:
+        return f"{facts.distro} regenerates etcd's flags at each start, and joining is set in its config.yaml"
     return "its unit, manifest or data directory is unknown"
 
 
-def _ill(scene: Scene, one: Member) -> list[str]:
+def _list_unhealthy_peers(view: ClusterView, member: MemberView) -> list[str]:
     """Describe each other member that is not healthy."""
     healthy = MemberState.HEALTHY
     return [
         f"{other.host} ({other.finding.state})"
-        for other in scene.members
-        if other is not one and other.finding.state is not healthy
+        for other in view.members
+        if other is not member and other.finding.state is not healthy
     ]
 
 
-def _rows(scene: Scene, one: Member) -> tuple[ListedMember, ...] | None:
+def _get_peer_member_list(view: ClusterView, member: MemberView) -> tuple[ListedMember, ...] | None:
     """Return the member list according to the others. The damaged member's may be wrong."""
-    return s.listed(other.own for other in scene.members if other is not one)
+    return s.get_member_list(other.facts for other in view.members if other is not member)
 
 
-def _listed(seat: Seat | None, rows: Sequence[ListedMember] | None) -> bool:
-    return seat is not None and any(row.member_id == seat.member_id for row in rows or ())
+def _is_listed(identity: MemberIdentity | None, rows: Sequence[ListedMember] | None) -> bool:
+    return identity is not None and any(row.member_id == identity.member_id for row in rows or ())
 
 
-def _by_id(others: Sequence[Member]) -> dict[str, Member]:
+def _index_by_member_id(others: Sequence[MemberView]) -> dict[str, MemberView]:
     """Return the members that report an id and have a usable gateway, by id."""
     return {
-        other.own.status[-1].member_id: other
+        other.facts.status[-1].member_id: other
         for other in others
-        if other.own.status and other.own.client_files and other.own.gateway
+        if other.facts.status and other.facts.client_files and other.facts.gateway
     }
 
 
-def _seat(own: MemberFacts, free: Sequence[ListedMember]) -> Seat | str:
+def _resolve_identity(facts: MemberFacts, unclaimed: Sequence[ListedMember]) -> MemberIdentity | str:
     """Return the identity to replace: the one in the marker file, or the only list entry that no other host has."""
-    noted = own.replacing
-    if noted is not None and not _listed(noted, free):
-        taken = [row.peer_urls for row in free]
+    recorded = facts.replacing
+    if recorded is not None and not _is_listed(recorded, unclaimed):
+        unclaimed_urls = [row.peer_urls for row in unclaimed]
         changed = "the member list has changed since its replacement was started"
-        return noted if taken in ([], [noted.peer_urls]) else changed
-    if len(free) != 1 or free[0].is_learner:
-        return f"{len(free)} entries of the member list could belong to this host, expected 1 voter"
-    return Seat(free[0].member_id, free[0].name, free[0].peer_urls)
+        return recorded if unclaimed_urls in ([], [recorded.peer_urls]) else changed
+    if len(unclaimed) != 1 or unclaimed[0].is_learner:
+        return f"{len(unclaimed)} entries of the member list could belong to this host, expected 1 voter"
+    return MemberIdentity(unclaimed[0].member_id, unclaimed[0].name, unclaimed[0].peer_urls)
 
 
-def _plain(one: Seat | ListedMember) -> bool:
+def _has_safe_values(entry: MemberIdentity | ListedMember) -> bool:
     """Return whether name, id and URLs are safe to put into a flag and a manifest."""
-    named = _NAME.fullmatch(one.name) is not None and one.member_id.isdigit()
-    return named and bool(one.peer_urls) and all(map(_URL.fullmatch, one.peer_urls))
+    has_safe_name = _NAME.fullmatch(entry.name) is not None and entry.member_id.isdigit()
+    return has_safe_name and bool(entry.peer_urls) and all(map(_URL.fullmatch, entry.peer_urls))
 
 
-def _size(others: Sequence[Member]) -> int | None:
+def _get_max_db_size(others: Sequence[MemberView]) -> int | None:
     """Return the largest db size of any member. The new member gets a copy."""
-    rooms = [room_of(other.own.counters[-1]) for other in others if other.own.counters]
-    return max((room.size for room in rooms if room.size is not None), default=None)
+    usages = [get_db_usage(other.facts.counters[-1]) for other in others if other.facts.counters]
+    return max((usage.size for usage in usages if usage.size is not None), default=None)
 
 
-def _cramped(own: MemberFacts, size: int | None) -> str:
+def _check_free_space(facts: MemberFacts, size: int | None) -> str:
     """Return an error if the disk cannot hold a new db next to the old data."""
-    free = None if own.storage is None else own.storage.free_bytes
+    free = None if facts.storage is None else facts.storage.free_bytes
     if size is None or free is None:
         return "free disk space or db size is unknown; a second copy of the db must fit"
-    needed = size * SPARE_RATIO
+    needed = size * FREE_SPACE_FACTOR
     text = f"{free / 2**20:.0f} MiB free, {needed / 2**20:.0f} MiB needed"
     return f"not enough disk space for a second copy of the db: {text}" if free < needed else ""
 
 
-def _unsaved(scene: Scene) -> str:
-    if scene.options.snapshot or scene.options.no_snapshot:
+def _check_snapshot_available(view: ClusterView) -> str:
+    if view.options.snapshot or view.options.no_snapshot:
         return ""
     return "no snapshot can be taken from this machine. To skip it, pass --accept 'snapshot=REASON'"
 
 
-def _plan(scene: Scene, one: Member, case: Case, told: str) -> Plan:
-    hand, own = Replacer(scene.options, Rung.REPLACE), one.own
-    by, files = case.others[0]
-    wait_s = JOIN_S + case.size_bytes / JOIN_BYTES_S
-    vote = (hand.promote(by, files, case.seat),)
-    joins = (
-        Stage("start the new member", (hand.start(own),), always=True),
-        Stage("promote it once it has caught up", vote, Until.VOTING, wait_s),
-        climbs.serving(hand, (one,), Until.SERVING, climbs.START_S),
-        Stage("remove the temporary join configuration", (hand.finish(own, case.papers),)),
-        Stage("release the host", (hand.release(own),), always=True),
+def _build_plan(view: ClusterView, member: MemberView, inputs: ReplacementInputs, summary: str) -> RecoveryPlan:
+    builder, facts = ReplacementStepBuilder(view.options, RecoveryLevel.REPLACE), member.facts
+    peer, files = inputs.others[0]
+    wait_s = JOIN_S + inputs.size_bytes / JOIN_BYTES_PER_S
+    promote_steps = (builder.promote_learner(peer, files, inputs.identity),)
+    join_stages = (
+        RecoveryStage("start the new member", (builder.start_unit(facts),), always=True),
+        RecoveryStage("promote it once it has caught up", promote_steps, Barrier.VOTING, wait_s),
+        climbs.build_serving_stage(builder, (member,), Barrier.SERVING, climbs.START_S),
+        RecoveryStage("remove the temporary join configuration", (builder.finish_join(facts, inputs.start_config),)),
+        RecoveryStage("release the host", (builder.release_host(facts),), always=True),
     )
-    held = Stage("arm the fail-safe timer that restarts the unit", (hand.hold(own),))
-    before = (held,) if case.seated else _emptied(scene, own, case, held)
-    notes = _notes(scene, one, case)
-    return Plan(scene.options.cluster, Rung.REPLACE, (one.host,), (told,), (*before, *joins), notes)
+    hold_stage = RecoveryStage("arm the fail-safe timer that restarts the unit", (builder.hold_host(facts),))
+    before = (hold_stage,) if inputs.is_added else _build_removal_stages(view, facts, inputs, hold_stage)
+    notes = _build_notes(view, member, inputs)
+    return RecoveryPlan(
+        view.options.cluster, RecoveryLevel.REPLACE, (member.host,), (summary,), (*before, *join_stages), notes
+    )
 
 
-def _emptied(scene: Scene, own: MemberFacts, case: Case, held: Stage) -> tuple[Stage, ...]:
+def _build_removal_stages(
+    view: ClusterView, facts: MemberFacts, inputs: ReplacementInputs, hold_stage: RecoveryStage
+) -> tuple[RecoveryStage, ...]:
     """Return the stages up to adding the learner. Checks come first: nothing is lost until the member is removed."""
-    hand = Replacer(scene.options, Rung.REPLACE)
-    seat, (by, files) = case.seat, case.others[0]
-    reads = tuple(hand.read(other, theirs) for other, theirs in case.others)
-    count = len(case.others) + 1
-    saved = () if case.removed or scene.options.no_snapshot else (hand.snapshot(),)
+    builder = ReplacementStepBuilder(view.options, RecoveryLevel.REPLACE)
+    identity, (peer, files) = inputs.identity, inputs.others[0]
+    reads = tuple(builder.read_linearizable(other, other_files) for other, other_files in inputs.others)
+    count = len(inputs.others) + 1
+    snapshot_steps = () if inputs.is_removed or view.options.no_snapshot else (builder.take_snapshot(),)
     stages = (
-        Stage("take a snapshot of a healthy member", saved),
-        Stage("check that its storage responds", (hand.probe(own),)),
-        held,
-        Stage("prepare the join configuration", (hand.prepare(own, case.papers, seat, case.cluster),)),
-        Stage("stop its unit", (hand.halt(own),)),
-        Stage("check that all other members serve without it", reads, Until.SERVING, OTHERS_S),
-        Stage("remove it from the member list", (hand.remove(by, files, seat, count),)),
-        Stage("move its data aside", (hand.aside(own, case.papers, seat, case.cluster),)),
-        Stage("add the new member as a learner", (hand.add(by, files, seat),)),
+        RecoveryStage("take a snapshot of a healthy member", snapshot_steps),
+        RecoveryStage("check that its storage responds", (builder.probe_storage(facts),)),
+        hold_stage,
+        RecoveryStage(
+            "prepare the join configuration",
+            (builder.prepare_join(facts, inputs.start_config, identity, inputs.initial_cluster),),
+        ),
+        RecoveryStage("stop its unit", (builder.halt_unit(facts),)),
+        RecoveryStage("check that all other members serve without it", reads, Barrier.SERVING, PEERS_SERVING_S),
+        RecoveryStage("remove it from the member list", (builder.remove_member(peer, files, identity, count),)),
+        RecoveryStage(
+            "move its data aside",
+            (builder.move_data_aside(facts, inputs.start_config, identity, inputs.initial_cluster),),
+        ),
+        RecoveryStage("add the new member as a learner", (builder.add_learner(peer, files, identity),)),
     )
     return tuple(stage for stage in stages if stage.steps)
 
 
-def _notes(scene: Scene, one: Member, case: Case) -> tuple[str, ...]:
+def _build_notes(view: ClusterView, member: MemberView, inputs: ReplacementInputs) -> tuple[str, ...]:
     """Return the risks, the files that are kept and the expected delays."""
-    spare = len(case.others) - (len(case.others) // 2 + 1)
+    spare = len(inputs.others) - (len(inputs.others) // 2 + 1)
     risk = f"until it is promoted, the quorum tolerates the loss of {spare} more" if spare else ""
     risk = risk or "until it is promoted, the loss of one more member costs the quorum"
-    kept = f"its old data is kept as {one.own.data_dir}/member.stressor-TIME"
-    reason = scene.options.no_snapshot
-    unsaved = f"no snapshot is taken first: {reason}" if reason and not case.removed else ""
-    pod = case.papers.how == "pod"
-    manifest = f"the manifest change is permanent; the original is saved in {case.papers.keep}" if pod else ""
-    waits = "an API server left without etcd may delay the kubelet by 34 s" if pod else ""
-    return tuple(note for note in (risk, kept, unsaved, manifest, waits) if note)
+    data_note = f"its old data is kept as {member.facts.data_dir}/member.stressor-TIME"
+    reason = view.options.no_snapshot
+    snapshot_note = f"no snapshot is taken first: {reason}" if reason and not inputs.is_removed else ""
+    is_pod = inputs.start_config.kind == "pod"
+    manifest = (
+        f"the manifest change is permanent; the original is saved in {inputs.start_config.work_path}" if is_pod else ""
+    )
+    waits = "an API server left without etcd may delay the kubelet by 34 s" if is_pod else ""
+    return tuple(note for note in (risk, data_note, snapshot_note, manifest, waits) if note)
 
 
-def shortfalls(before: Sequence[MemberFacts], after: Sequence[MemberFacts]) -> tuple[str, ...]:
+def find_replacement_problems(before: Sequence[MemberFacts], after: Sequence[MemberFacts]) -> tuple[str, ...]:
     """Return the problems after a replacement. Only one member id may have changed."""
-    told = []
-    if s.clusters(before) and s.clusters(after) - s.clusters(before):
-        told.append("the cluster id changed")
-    voters = [row for row in s.listed(after) or () if not row.is_learner]
+    problems = []
+    if s.list_cluster_ids(before) and s.list_cluster_ids(after) - s.list_cluster_ids(before):
+        problems.append("the cluster id changed")
+    voters = [row for row in s.get_member_list(after) or () if not row.is_learner]
     if len(voters) != len(after):
-        told.append(f"the cluster has {len(voters)} voters, expected {len(after)}")
-    if s.odd_hashes(after):
-        told.append("the members' data differs")
-    return tuple(told)
+        problems.append(f"the cluster has {len(voters)} voters, expected {len(after)}")
+    if s.find_divergent_hashes(after):
+        problems.append("the members' data differs")
+    return tuple(problems)
 
 
-def by_hand(scene: Scene, member: Member) -> tuple[ByHand, ...]:
+def build_manual_replacement(view: ClusterView, member: MemberView) -> tuple[ManualCommand, ...]:
     """Return the commands that replace a member manually. A removed member only has to join again."""
-    facts = member.own
-    entry = match_members([other.own for other in scene.members]).get(member.host)
+    facts = member.facts
+    entry = match_members([other.facts for other in view.members]).get(member.host)
     unit, data = facts.unit or "UNIT", (facts.data_dir or "DATA").rstrip("/")
-    steps = [ByHand(member.host, shlex.join(("systemctl", "stop", unit)))]
-    if CauseKind.MEMBER_REMOVED not in scene.get_blocker_kinds(member):
+    steps = [ManualCommand(member.host, shlex.join(("systemctl", "stop", unit)))]
+    if CauseKind.MEMBER_REMOVED not in view.get_blocker_kinds(member):
         where = "a healthy member" + ("" if entry else "; `etcdctl member list` shows the ID")
         member_id = format_member_id(entry.member_id) if entry else "ID"
-        steps.append(ByHand(where, shlex.join(("etcdctl", "member", "remove", member_id))))
+        steps.append(ManualCommand(where, shlex.join(("etcdctl", "member", "remove", member_id))))
     if facts.has_db is not False:
-        aside = f"{data}.stressor-{scene.options.recovery}"
+        aside = f"{data}.stressor-{view.options.recovery_id}"
         where = f"{member.host}, once no etcd process runs there"
-        steps.append(ByHand(where, shlex.join(("mv", data, aside))))
-    steps += _build_join_steps(scene, member, entry)
-    steps.append(ByHand(member.host, shlex.join(("systemctl", "start", "--no-block", unit))))
-    place = place_of(facts)
-    if place is None or not place.own_runtime:
+        steps.append(ManualCommand(where, shlex.join(("mv", data, aside))))
+    steps += _build_join_steps(view, member, entry)
+    steps.append(ManualCommand(member.host, shlex.join(("systemctl", "start", "--no-block", unit))))
+    layout = get_distro_layout(facts)
+    if layout is None or not layout.has_embedded_runtime:
         where = "a healthy member, with the ID that `member add` printed"
-        steps.append(ByHand(where, "etcdctl member promote NEW_ID"))
+        steps.append(ManualCommand(where, "etcdctl member promote NEW_ID"))
     return tuple(steps)
 
 
-def _build_join_steps(scene: Scene, member: Member, entry: ListedMember | None) -> list[ByHand]:
+def _build_join_steps(view: ClusterView, member: MemberView, entry: ListedMember | None) -> list[ManualCommand]:
     """Keep a member without data from starting a second cluster (kubespray #13261)."""
-    facts, place = member.own, place_of(member.own)
-    if place is not None and place.own_runtime:
+    facts, layout = member.facts, get_distro_layout(member.facts)
+    if layout is not None and layout.has_embedded_runtime:
         addresses = (
             address
-            for other in scene.members
+            for other in view.members
             if other is not member and other.finding.state is MemberState.HEALTHY
-            for address in other.own.addresses
+            for address in other.facts.addresses
         )
         where = (
             f"{member.host}, in /etc/rancher/{facts.distro}/config.yaml or config.yaml.d, with the "
             "cluster's `token:`; else it starts a new cluster"
         )
-        return [ByHand(where, format_join_setting(facts, next(addresses, "A_HEALTHY_HOST")))]
+        return [ManualCommand(where, format_join_setting(facts, next(addresses, "A_HEALTHY_HOST")))]
     name = facts.member_name or (entry.name if entry else "") or member.host
     urls = ",".join(entry.peer_urls) if entry else "URL"
     # A learner does not raise the quorum while it has not started.
     add = shlex.join(("etcdctl", "member", "add", name, "--learner", f"--peer-urls={urls}"))
     flags = "--initial-cluster-state=existing --initial-cluster=VALUE_FROM_MEMBER_ADD"
     return [
-        ByHand("a healthy member", add),
-        ByHand(f"{member.host}, in etcd's flags: else it starts a new cluster", flags),
+        ManualCommand("a healthy member", add),
+        ManualCommand(f"{member.host}, in etcd's flags: else it starts a new cluster", flags),
     ]

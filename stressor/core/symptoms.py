@@ -8,19 +8,19 @@ from collections.abc import Callable, Iterable, Sequence
 from itertools import pairwise
 
 from stressor.core.member import (
-    Counters,
-    Hash,
+    KeyValueHash,
     ListedMember,
     Listener,
+    MemberCounters,
     MemberFacts,
-    Status,
-    Thread,
-    Try,
+    MemberStatus,
+    RequestResult,
+    ThreadState,
 )
 
-SILENCE_MARGIN_S = 2.0
+TIMEOUT_MARGIN_S = 2.0
 """Added to etcd's request timeout. A working etcd returns an error by then, so only a longer wait is evidence."""
-YOUNG_S = 120.0
+MAX_STARTUP_S = 120.0
 """A younger process may still be starting: InitialCorruptCheck waits 15 s per unresponsive peer, and a restarted API
 server delays the kubelet by 34 s (docs/diagnosis.md)."""
 PROOF_SPAN_S = 10.0
@@ -31,33 +31,33 @@ HANG_S = 30.0
 """The kernel's SCSI and NVMe request timeout. A shorter wait may be one slow fsync."""
 SLOW_FSYNC_S = 0.1
 """Limit for the mean WAL fsync duration: ten times the p99 that etcd's FAQ allows."""
-SLOW_ANSWER_S = 1.0
+SLOW_READ_S = 1.0
 """A linearizable read that takes longer is slow (see Verify in docs/diagnosis.md)."""
-SKEW_S = 1.0
+MAX_SKEW_S = 1.0
 """etcd warns above this offset (rafthttp: "the clock difference against peer ... is too high")."""
 
 
-def stopped(facts: MemberFacts) -> bool | None:
+def is_stopped(facts: MemberFacts) -> bool | None:
     """Return whether all threads are stopped, by a signal or the cgroup freezer, in every scan.
 
     A single thread in state `t` is being traced by a debugger. That is slow, not stopped.
     """
     if not facts.threads:
         return None
-    return all(map(_halted, (*facts.threads, *(facts.threads_again or ()))))
+    return all(map(_is_halted, (*facts.threads, *(facts.threads_again or ()))))
 
 
-def in_disk_wait(facts: MemberFacts) -> bool | None:
+def is_in_disk_wait(facts: MemberFacts) -> bool | None:
     """Return whether the same thread waits for a disk (state D) in both scans."""
-    return _stuck(facts, _waits_for_disk)
+    return _has_stuck_thread(facts, _is_waiting_for_disk)
 
 
-def disk_works(facts: MemberFacts) -> bool | None:
+def is_disk_writing(facts: MemberFacts) -> bool | None:
     """Return whether the data device completed a write between the scans. None if it has no I/O statistics."""
     return None if facts.disk is None else facts.disk[0].write_count < facts.disk[1].write_count
 
 
-def disk_idle(facts: MemberFacts) -> bool:
+def is_disk_idle(facts: MemberFacts) -> bool:
     """Return whether the data device completed no write and has no I/O in flight.
 
     A slow disk would have a request in flight, so an idle one means that the file system is blocking.
@@ -69,74 +69,76 @@ def disk_idle(facts: MemberFacts) -> bool:
     return last.write_count == first.write_count and last.in_flight_count == 0
 
 
-def disk_hangs(facts: MemberFacts) -> bool:
+def is_disk_hung(facts: MemberFacts) -> bool:
     """Return whether a thread has waited for the disk longer than a slow disk explains, with no fsync completed."""
-    least_s = PROOF_SPAN_S if disk_idle(facts) else HANG_S
-    waits = in_disk_wait(facts) is True and not disk_works(facts)
-    long = facts.watched_s is not None and facts.watched_s >= least_s
-    return waits and long and frozen(facts.counters, least_s) is True
+    min_span_s = PROOF_SPAN_S if is_disk_idle(facts) else HANG_S
+    is_waiting = is_in_disk_wait(facts) is True and not is_disk_writing(facts)
+    is_long = facts.watched_s is not None and facts.watched_s >= min_span_s
+    return is_waiting and is_long and are_counters_frozen(facts.counters, min_span_s) is True
 
 
-def disk_in_doubt(facts: MemberFacts) -> bool:
+def is_disk_state_unclear(facts: MemberFacts) -> bool:
     """Return whether another scan is needed to distinguish a slow disk from a hung one."""
-    waits = any(map(_waits_for_disk, facts.threads or ())) and in_disk_wait(facts) is not False
-    known = linearizable_answers(facts) or disk_works(facts) or disk_hangs(facts)
-    return waits and not known and frozen(facts.counters) is not False
+    is_waiting = any(map(_is_waiting_for_disk, facts.threads or ())) and is_in_disk_wait(facts) is not False
+    is_conclusive = has_linearizable_read(facts) or is_disk_writing(facts) or is_disk_hung(facts)
+    return is_waiting and not is_conclusive and are_counters_frozen(facts.counters) is not False
 
 
-def in_pipe_write(facts: MemberFacts) -> bool | None:
+def is_in_pipe_write(facts: MemberFacts) -> bool | None:
     """Return whether the same thread is blocked in pipe_write (or its anon_ and fifo_ variants) in both scans."""
-    return _stuck(facts, _writes_to_pipe)
+    return _has_stuck_thread(facts, _is_writing_to_pipe)
 
 
-def wants_processor(facts: MemberFacts) -> bool:
+def is_runnable(facts: MemberFacts) -> bool:
     """Return whether a thread is runnable in both scans. An unresponsive, runnable process is starved of CPU."""
-    return _stuck(facts, lambda thread: thread.state == "R") is True
+    return _has_stuck_thread(facts, lambda thread: thread.state == "R") is True
 
 
-def moves_bytes(facts: MemberFacts) -> bool:
+def has_disk_io(facts: MemberFacts) -> bool:
     """Return whether the process read from or wrote to a disk between the scans."""
     return facts.io_bytes is not None and facts.io_bytes[0] < facts.io_bytes[1]
 
 
-def _halted(thread: Thread) -> bool:
+def _is_halted(thread: ThreadState) -> bool:
     return thread.state in ("T", "t") or thread.wchan.endswith(("refrigerator", "freezer_trap"))
 
 
-def _waits_for_disk(thread: Thread) -> bool:
+def _is_waiting_for_disk(thread: ThreadState) -> bool:
     """On a FUSE file system, the thread waits in request_wait_answer instead of state D."""
-    return not _halted(thread) and (thread.state == "D" or thread.wchan == "request_wait_answer")
+    return not _is_halted(thread) and (thread.state == "D" or thread.wchan == "request_wait_answer")
 
 
-def _writes_to_pipe(thread: Thread) -> bool:
+def _is_writing_to_pipe(thread: ThreadState) -> bool:
     return thread.wchan.endswith("pipe_write")
 
 
-def pipe_in_doubt(facts: MemberFacts) -> bool:
+def is_pipe_state_unclear(facts: MemberFacts) -> bool:
     """Return whether a thread entered pipe_write only in the latest scan. Our own read may have made it log."""
-    lately = any(map(_writes_to_pipe, facts.threads_again or ()))
-    return lately and in_pipe_write(facts) is not True
+    is_blocked_now = any(map(_is_writing_to_pipe, facts.threads_again or ()))
+    return is_blocked_now and is_in_pipe_write(facts) is not True
 
 
-def _stuck(facts: MemberFacts, test: Callable[[Thread], bool]) -> bool | None:
+def _has_stuck_thread(facts: MemberFacts, test: Callable[[ThreadState], bool]) -> bool | None:
     """Return None without a second scan: one scan cannot distinguish a brief wait from a lasting one."""
     if not facts.threads or not facts.threads_again:
         return None
-    return bool(_both(facts, test))
+    return bool(_match_in_both_scans(facts, test))
 
 
-def _both(facts: MemberFacts, test: Callable[[Thread], bool]) -> tuple[Thread, ...]:
-    again = {thread.tid for thread in facts.threads_again or () if test(thread)}
-    return tuple(one for one in facts.threads or () if test(one) and one.tid in again)
+def _match_in_both_scans(facts: MemberFacts, test: Callable[[ThreadState], bool]) -> tuple[ThreadState, ...]:
+    rescan_tids = {thread.tid for thread in facts.threads_again or () if test(thread)}
+    return tuple(first for first in facts.threads or () if test(first) and first.tid in rescan_tids)
 
 
-def stuck_threads(facts: MemberFacts) -> tuple[Thread, ...]:
+def list_stuck_threads(facts: MemberFacts) -> tuple[ThreadState, ...]:
     """Return the threads that are stopped, or blocked on a disk or pipe in both scans."""
-    halted = tuple(filter(_halted, facts.threads or ()))
-    return halted or _both(facts, lambda one: _waits_for_disk(one) or _writes_to_pipe(one))
+    halted = tuple(filter(_is_halted, facts.threads or ()))
+    return halted or _match_in_both_scans(
+        facts, lambda thread: _is_waiting_for_disk(thread) or _is_writing_to_pipe(thread)
+    )
 
 
-def listens(facts: MemberFacts) -> bool | None:
+def is_listening(facts: MemberFacts) -> bool | None:
     """Return whether a socket listens on the client or peer port."""
     if facts.listeners is None:
         return None
@@ -144,113 +146,113 @@ def listens(facts: MemberFacts) -> bool | None:
     return any(listener.port in ports for listener in facts.listeners)
 
 
-def runs(facts: MemberFacts) -> bool | None:
+def is_running(facts: MemberFacts) -> bool | None:
     return None if facts.processes is None else bool(facts.processes)
 
 
-def queue_grows(facts: MemberFacts) -> bool:
+def is_accept_queue_growing(facts: MemberFacts) -> bool:
     """Return whether the accept queue of the peer port grew between the scans.
 
     The client port is ignored: a starting member accepts only peers until there is a quorum.
     """
-    first, later = _waiting(facts, facts.listeners), _waiting(facts, facts.queued_again)
+    first, later = _count_queued_peers(facts, facts.listeners), _count_queued_peers(facts, facts.queued_again)
     return 0 < first < later
 
 
-def _waiting(facts: MemberFacts, listeners: Iterable[Listener] | None) -> int:
+def _count_queued_peers(facts: MemberFacts, listeners: Iterable[Listener] | None) -> int:
     """Sum the accept queues on the peer port, except sockets known to belong to another process."""
-    own = {None} | {one.pid for one in facts.processes or ()}
+    pids = {None} | {process.pid for process in facts.processes or ()}
     port = facts.peer_port or 2380
-    return sum(one.queued for one in listeners or () if one.port == port and one.pid in own)
+    return sum(listener.queued for listener in listeners or () if listener.port == port and listener.pid in pids)
 
 
-def silent(facts: MemberFacts) -> bool:
+def is_unresponsive(facts: MemberFacts) -> bool:
     """Return whether the member was queried and no endpoint responded."""
-    asked = facts.health is not None or bool(facts.serializable)
+    was_queried = facts.health is not None or bool(facts.serializable)
     answered = facts.health is not None and facts.health.ok is not None
-    read = any(one.ok is not None for one in facts.serializable)
-    return asked and not answered and not read and not facts.status and not facts.counters
+    read = any(attempt.ok is not None for attempt in facts.serializable)
+    return was_queried and not answered and not read and not facts.status and not facts.counters
 
 
-def unserved(facts: MemberFacts) -> bool:
+def is_not_serving(facts: MemberFacts) -> bool:
     """Return whether the member serves no clients and has no leader.
 
     Since etcd 3.6, the monitoring endpoints respond while a member waits for a quorum to start.
     """
-    mute = bool(facts.serializable) and not any(one.ok for one in facts.serializable)
-    return silent(facts) or (mute and not facts.status and has_leader(facts) is False)
+    has_only_failed_reads = bool(facts.serializable) and not any(attempt.ok for attempt in facts.serializable)
+    return is_unresponsive(facts) or (has_only_failed_reads and not facts.status and has_leader(facts) is False)
 
 
-def full_silence_s(facts: MemberFacts) -> float:
+def get_full_timeout_s(facts: MemberFacts) -> float:
     """Return how long a linearizable read must go unanswered to count as evidence."""
-    return facts.req_timeout_s + SILENCE_MARGIN_S
+    return facts.req_timeout_s + TIMEOUT_MARGIN_S
 
 
-def linearizable_silences(facts: MemberFacts) -> int:
+def count_read_timeouts(facts: MemberFacts) -> int:
     """Count linearizable reads that outlasted etcd's own timeout. Zero if any read got a response, even an error."""
-    tries = facts.linearizable
-    if any(one.ok is not None for one in tries):
+    attempts = facts.linearizable
+    if any(attempt.ok is not None for attempt in attempts):
         return 0
-    return sum(one.took_s >= full_silence_s(facts) - 0.05 for one in tries)
+    return sum(attempt.took_s >= get_full_timeout_s(facts) - 0.05 for attempt in attempts)
 
 
-def longest_silence_s(facts: MemberFacts) -> float | None:
+def get_longest_timeout_s(facts: MemberFacts) -> float | None:
     """Return the longest timed-out linearizable read. None if none was made or any got a response."""
-    took = [one.took_s for one in facts.linearizable if one.ok is None]
-    return max(took) if took and len(took) == len(facts.linearizable) else None
+    durations_s = [attempt.took_s for attempt in facts.linearizable if attempt.ok is None]
+    return max(durations_s) if durations_s and len(durations_s) == len(facts.linearizable) else None
 
 
-def refusal(facts: MemberFacts) -> Try | None:
+def get_read_error(facts: MemberFacts) -> RequestResult | None:
     """Return the last linearizable read that returned an error, unless one succeeded."""
-    errors = [one for one in facts.linearizable if one.ok is False]
-    return errors[-1] if errors and not linearizable_answers(facts) else None
+    errors = [attempt for attempt in facts.linearizable if attempt.ok is False]
+    return errors[-1] if errors and not has_linearizable_read(facts) else None
 
 
-def linearizable_answers(facts: MemberFacts) -> bool:
+def has_linearizable_read(facts: MemberFacts) -> bool:
     """Return whether a linearizable read succeeded, which requires a quorum."""
-    return any(one.ok is True for one in facts.linearizable)
+    return any(attempt.ok is True for attempt in facts.linearizable)
 
 
-def frozen(counters: Sequence[Counters], least_s: float = FROZEN_S) -> bool | None:
+def are_counters_frozen(counters: Sequence[MemberCounters], min_span_s: float = FROZEN_S) -> bool | None:
     """Return whether fsync count and applied index are unchanged between the first and last sample.
 
     None if the samples are less than `min_span_s` apart, the process restarted, or the counters are missing.
     """
-    if len(counters) < 2 or counters[-1].at_s - counters[0].at_s < least_s:
+    if len(counters) < 2 or counters[-1].at_s - counters[0].at_s < min_span_s:
         return None
     first, last = counters[0], counters[-1]
     if first.process_start_unix_s != last.process_start_unix_s:
         return None
     pairs = ((first.fsync_count, last.fsync_count), (first.applied_index, last.applied_index))
-    known = [(one, other) for one, other in pairs if one is not None and other is not None]
-    return all(one == other for one, other in known) if known else None
+    known = [(before, after) for before, after in pairs if before is not None and after is not None]
+    return all(before == after for before, after in known) if known else None
 
 
-def progresses(facts: MemberFacts) -> bool:
+def is_progressing(facts: MemberFacts) -> bool:
     """Return whether the applied index or the fsync count advanced."""
-    moved = frozen(facts.counters) is False
-    indexes = [one.applied_index for one in facts.status]
+    moved = are_counters_frozen(facts.counters) is False
+    indexes = [status.applied_index for status in facts.status]
     return moved or any(later > earlier for earlier, later in pairwise(indexes))
 
 
-def fsync_mean_s(counters: Sequence[Counters]) -> float | None:
+def compute_fsync_mean_s(counters: Sequence[MemberCounters]) -> float | None:
     """Return the mean fsync duration between the first and last sample. None if no fsync completed."""
     if len(counters) < 2:
         return None
     first, last = counters[0], counters[-1]
     if first.process_start_unix_s != last.process_start_unix_s:
         return None
-    count = _difference(first.fsync_count, last.fsync_count)
-    sum_s = _difference(first.fsync_sum_s, last.fsync_sum_s)
+    count = _subtract_optional(first.fsync_count, last.fsync_count)
+    sum_s = _subtract_optional(first.fsync_sum_s, last.fsync_sum_s)
     return None if sum_s is None or not count or count < 0 else sum_s / count
 
 
 def has_slow_disk(facts: MemberFacts) -> bool:
     """Return whether its WAL fsyncs took longer than SLOW_FSYNC_S on average."""
-    return (fsync_mean_s(facts.counters) or 0.0) > SLOW_FSYNC_S
+    return (compute_fsync_mean_s(facts.counters) or 0.0) > SLOW_FSYNC_S
 
 
-def _difference(first: float | None, last: float | None) -> float | None:
+def _subtract_optional(first: float | None, last: float | None) -> float | None:
     return None if first is None or last is None else last - first
 
 
@@ -260,29 +262,29 @@ def has_leader(facts: MemberFacts) -> bool | None:
         return facts.status[-1].leader is not None
     if facts.counters:
         return facts.counters[-1].has_leader
-    errors = [one.detail for one in (facts.health, *facts.linearizable) if one and one.ok is False]
+    errors = [attempt.detail for attempt in (facts.health, *facts.linearizable) if attempt and attempt.ok is False]
     return False if any("no leader" in detail.casefold() for detail in errors) else None
 
 
-def slow_answer_s(facts: MemberFacts) -> float | None:
+def get_slow_read_s(facts: MemberFacts) -> float | None:
     """Return the duration of the fastest successful linearizable read, if even that was slow.
 
     The fastest serializable read is subtracted for the comparison, because it measures the network round trip.
     """
-    took = [one.took_s for one in facts.linearizable if one.ok is True]
-    local = [one.took_s for one in facts.serializable if one.ok is True]
-    if not took or min(took) - min(local, default=0.0) <= SLOW_ANSWER_S:
+    durations_s = [attempt.took_s for attempt in facts.linearizable if attempt.ok is True]
+    local = [attempt.took_s for attempt in facts.serializable if attempt.ok is True]
+    if not durations_s or min(durations_s) - min(local, default=0.0) <= SLOW_READ_S:
         return None
-    return min(took)
+    return min(durations_s)
 
 
-def absent(facts: MemberFacts) -> bool | None:
+def is_absent(facts: MemberFacts) -> bool | None:
     """Return whether nothing listens on the member's ports. None if the host could not be queried."""
-    listening = listens(facts)
+    listening = is_listening(facts)
     return None if listening is None else not listening
 
 
-def logged(facts: MemberFacts, *texts: str) -> str | None:
+def find_log_line(facts: MemberFacts, *texts: str) -> str | None:
     """Return the last log line that contains all of `texts`, ignoring case."""
     for line in reversed(facts.log_tail or ()):
         if all(text.casefold() in line.casefold() for text in texts):
@@ -290,43 +292,43 @@ def logged(facts: MemberFacts, *texts: str) -> str | None:
     return None
 
 
-def clusters(facts: Iterable[MemberFacts]) -> frozenset[str]:
-    return frozenset(_last(one).cluster_id for one in facts if one.status)
+def list_cluster_ids(facts: Iterable[MemberFacts]) -> frozenset[str]:
+    return frozenset(_get_last_status(member).cluster_id for member in facts if member.status)
 
 
-def _last(facts: MemberFacts) -> Status:
+def _get_last_status(facts: MemberFacts) -> MemberStatus:
     return facts.status[-1]
 
 
-def disjoint(facts: Iterable[MemberFacts]) -> bool:
+def has_disjoint_member_lists(facts: Iterable[MemberFacts]) -> bool:
     """Return whether two member lists have no member in common."""
-    lists = [{one.member_id for one in each.members} for each in facts if each.members]
-    return any(not (one & other) for one in lists for other in lists)
+    lists = [{entry.member_id for entry in member.members} for member in facts if member.members]
+    return any(not (ids & other) for ids in lists for other in lists)
 
 
-def listed(facts: Iterable[MemberFacts]) -> tuple[ListedMember, ...] | None:
+def get_member_list(facts: Iterable[MemberFacts]) -> tuple[ListedMember, ...] | None:
     """Return the member list of the member with the highest raft index. Others may be out of date."""
-    known = [one for one in facts if one.members is not None]
+    known = [member for member in facts if member.members is not None]
     if not known:
         return None
-    newest = max(known, key=lambda one: one.status[-1].raft_index if one.status else -1)
+    newest = max(known, key=lambda member: member.status[-1].raft_index if member.status else -1)
     return newest.members
 
 
-def odd_hashes(facts: Sequence[MemberFacts]) -> dict[str, Hash]:
+def find_divergent_hashes(facts: Sequence[MemberFacts]) -> dict[str, KeyValueHash]:
     """Return the hashes that differ from the majority's at the same revision, by host.
 
     Without a majority, all are returned. Hashes with different compact revisions are not comparable.
     """
-    found: dict[str, Hash] = {}
-    by_revision: dict[tuple[int, int], list[tuple[str, Hash]]] = {}
-    for one in facts:
-        for value in one.hashes:
+    divergent: dict[str, KeyValueHash] = {}
+    by_revision: dict[tuple[int, int], list[tuple[str, KeyValueHash]]] = {}
+    for member in facts:
+        for value in member.hashes:
             key = (value.revision, value.compact_revision)
-            by_revision.setdefault(key, []).append((one.host, value))
+            by_revision.setdefault(key, []).append((member.host, value))
     for rows in by_revision.values():
-        found |= _minority(rows)
-    return found
+        divergent |= _find_minority_hashes(rows)
+    return divergent
 
 
 def find_uncompared_hosts(facts: Sequence[MemberFacts]) -> tuple[str, ...]:
@@ -340,17 +342,17 @@ def count_late_heartbeats(facts: MemberFacts) -> int | None:
     if len(facts.counters) < 2:
         return None
     first, last = facts.counters[0], facts.counters[-1]
-    count = _difference(first.heartbeat_failures_count, last.heartbeat_failures_count)
+    count = _subtract_optional(first.heartbeat_failures_count, last.heartbeat_failures_count)
     is_same_process = first.process_start_unix_s == last.process_start_unix_s
     return int(count) if count is not None and is_same_process else None
 
 
-def _minority(rows: Sequence[tuple[str, Hash]]) -> dict[str, Hash]:
+def _find_minority_hashes(rows: Sequence[tuple[str, KeyValueHash]]) -> dict[str, KeyValueHash]:
     counts: dict[int, int] = {}
     for _host, value in rows:
         counts[value.hash] = counts.get(value.hash, 0) + 1
     if len(counts) < 2:
         return {}
-    most = max(counts.values())
-    usual = next((h for h, n in counts.items() if n == most and n * 2 > len(rows)), None)
-    return {host: value for host, value in rows if value.hash != usual}
+    max_count = max(counts.values())
+    majority_hash = next((h for h, n in counts.items() if n == max_count and n * 2 > len(rows)), None)
+    return {host: value for host, value in rows if value.hash != majority_hash}

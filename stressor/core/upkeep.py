@@ -8,17 +8,17 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 from enum import StrEnum
 
-from stressor.core.climbs import serving
+from stressor.core.climbs import build_serving_stage
 from stressor.core.ladder import (
-    Decision,
-    NotNeeded,
-    Options,
-    Plan,
-    Refusal,
-    Rung,
-    Stage,
-    Until,
-    gone,
+    Barrier,
+    NoActionNeeded,
+    RecoveryDecision,
+    RecoveryLevel,
+    RecoveryOptions,
+    RecoveryPlan,
+    RecoveryRefusal,
+    RecoveryStage,
+    list_attempted_levels,
 )
 from stressor.core.member import (
     ClientFiles,
@@ -28,15 +28,15 @@ from stressor.core.member import (
     MemberFacts,
     MemberState,
 )
-from stressor.core.recovery import look
-from stressor.core.room import SPARE_RATIO, room_of, told
-from stressor.core.scene import Member, Scene
-from stressor.core.steps import Hand
+from stressor.core.recovery import build_cluster_view
+from stressor.core.room import FREE_SPACE_FACTOR, format_db_usage, get_db_usage
+from stressor.core.scene import ClusterView, MemberView
+from stressor.core.steps import StepBuilder
 
 SETTLE_S = 30.0
 """All members must serve again within this time after a pause. An election takes at most two 5 s timeouts, and the
 follower then has to catch up."""
-_GIVES = (
+_SNAPSHOT_SOURCE_STATES = (
     MemberState.HEALTHY,
     MemberState.CLOCK_SKEW,
     MemberState.NOSPACE,
@@ -49,176 +49,203 @@ _GIVES = (
 full log pipe would hang (docs/diagnosis.md)."""
 
 
-class Chore(StrEnum):
+class MaintenanceOperation(StrEnum):
     """A maintenance operation on the etcd database."""
 
     COMPACT = "compact"
     DEFRAG = "defrag"
 
 
-def plan(chore: Chore, facts: Sequence[MemberFacts], diagnosis: Diagnosis, options: Options) -> Decision:
+def plan_maintenance(
+    operation: MaintenanceOperation, facts: Sequence[MemberFacts], diagnosis: Diagnosis, options: RecoveryOptions
+) -> RecoveryDecision:
     """Return the next decision. `options.attempted` holds the members that are done.
 
     Refuses unless every member is healthy and no run may be loading the cluster.
     """
-    scene = look(facts, diagnosis, options)
-    gates = (*_GATES, _check_pauses, _cramped) if chore is Chore.DEFRAG else _GATES
-    refusals = (gate(scene) for gate in gates)
-    refusal = next((one for one in refusals if one is not None), None)
+    view = build_cluster_view(facts, diagnosis, options)
+    gates = (*_GATES, _check_pauses, _check_free_space) if operation is MaintenanceOperation.DEFRAG else _GATES
+    refusals = (gate(view) for gate in gates)
+    refusal = next((candidate for candidate in refusals if candidate is not None), None)
     if refusal is not None:
         return refusal
-    turns = [one for one in _turns(scene) if not scene.tried(Rung.REPAIR, one[0].host)]
-    match chore:
-        case Chore.COMPACT if scene.tried(Rung.REPAIR):
-            return NotNeeded("the history is compacted")
-        case Chore.COMPACT:
-            return _compact(scene, *turns[0])
-        case Chore.DEFRAG if turns:
-            return _defrag(scene, *turns[0])
-        case Chore.DEFRAG:
-            return NotNeeded("every member is defragmented")
+    pending = [
+        candidate
+        for candidate in _order_members(view)
+        if not view.was_attempted(RecoveryLevel.REPAIR, candidate[0].host)
+    ]
+    match operation:
+        case MaintenanceOperation.COMPACT if view.was_attempted(RecoveryLevel.REPAIR):
+            return NoActionNeeded("the history is compacted")
+        case MaintenanceOperation.COMPACT:
+            return _plan_compaction(view, *pending[0])
+        case MaintenanceOperation.DEFRAG if pending:
+            return _plan_defragmentation(view, *pending[0])
+        case MaintenanceOperation.DEFRAG:
+            return NoActionNeeded("every member is defragmented")
 
 
-def outlook(chore: Chore, facts: Sequence[MemberFacts], diagnosis: Diagnosis, options: Options) -> tuple[Decision, ...]:
+def preview_maintenance(
+    operation: MaintenanceOperation, facts: Sequence[MemberFacts], diagnosis: Diagnosis, options: RecoveryOptions
+) -> tuple[RecoveryDecision, ...]:
     """Return all plans in order, assuming that the cluster does not change, or the refusal."""
-    found = [plan(chore, facts, diagnosis, options)]
-    while isinstance(last := found[-1], Plan):
-        options = replace(options, tried=options.tried | gone(last))
-        found.append(plan(chore, facts, diagnosis, options))
-    return tuple(found if len(found) == 1 else found[:-1])
+    decisions = [plan_maintenance(operation, facts, diagnosis, options)]
+    while isinstance(last := decisions[-1], RecoveryPlan):
+        options = replace(options, attempted=options.attempted | list_attempted_levels(last))
+        decisions.append(plan_maintenance(operation, facts, diagnosis, options))
+    return tuple(decisions if len(decisions) == 1 else decisions[:-1])
 
 
-def giver(facts: Sequence[MemberFacts], diagnosis: Diagnosis) -> MemberFacts | Refusal:
+def choose_snapshot_source(facts: Sequence[MemberFacts], diagnosis: Diagnosis) -> MemberFacts | RecoveryRefusal:
     """Choose the member to take a snapshot from. No quorum is needed.
 
     Prefers the healthiest, then a follower over the busy leader, then the highest applied index.
     """
-    scene = look(facts, diagnosis, Options("", ""))
+    view = build_cluster_view(facts, diagnosis, RecoveryOptions("", ""))
     if diagnosis.cluster in (ClusterState.SPLIT, ClusterState.CORRUPT):
         reason = f"{diagnosis.cluster}: decide manually which member has the correct data"
-        return Refusal((reason,), code="cluster-inconsistent")
-    able = [one for one in scene.members if one.finding.state in _GIVES and one.own.client_files and one.own.gateway]
-    if not able:
-        lines = (f"{one.host}: {_why_not(one)}" for one in scene.members)
-        return Refusal(tuple(lines), "stressor diagnose", code="no-snapshot-source")
-    return min(able, key=_burden).own
+        return RecoveryRefusal((reason,), code="cluster-inconsistent")
+    candidates = [
+        member
+        for member in view.members
+        if member.finding.state in _SNAPSHOT_SOURCE_STATES and member.facts.client_files and member.facts.gateway
+    ]
+    if not candidates:
+        lines = (f"{member.host}: {_explain_unusable_source(member)}" for member in view.members)
+        return RecoveryRefusal(tuple(lines), "stressor diagnose", code="no-snapshot-source")
+    return min(candidates, key=_rank_snapshot_source).facts
 
 
-def _burden(one: Member) -> tuple[int, bool, bool, int, str]:
-    last = one.own.status[-1] if one.own.status else None
+def _rank_snapshot_source(member: MemberView) -> tuple[int, bool, bool, int, str]:
+    last = member.facts.status[-1] if member.facts.status else None
     applied = 0 if last is None else last.applied_index
-    learns = last is not None and last.is_learner
-    return _GIVES.index(one.finding.state), learns, one.claims_to_lead, -applied, one.host
+    is_learner = last is not None and last.is_learner
+    return _SNAPSHOT_SOURCE_STATES.index(member.finding.state), is_learner, member.claims_to_lead, -applied, member.host
 
 
-def _why_not(one: Member) -> str:
-    if one.finding.state not in _GIVES:
-        return "; ".join((one.finding.state, *one.finding.evidence[:1]))
+def _explain_unusable_source(member: MemberView) -> str:
+    if member.finding.state not in _SNAPSHOT_SOURCE_STATES:
+        return "; ".join((member.finding.state, *member.finding.evidence[:1]))
     return "no usable etcd client certificate was found"
 
 
-def _loaded(scene: Scene) -> Refusal | None:
+def _check_no_load(view: ClusterView) -> RecoveryRefusal | None:
     """Refuse under load: a paused member looks like a breach, and during a breach it may cost the quorum."""
-    if not scene.options.abort:
+    if not view.options.abort:
         return None
     line = "a run may be loading the cluster. Wait for it to end, or stop it with `stressor abort`"
-    return Refusal((line,), code="load-running")
+    return RecoveryRefusal((line,), code="load-running")
 
 
-def _vendors(scene: Scene) -> Refusal | None:
-    for one in scene.members:
-        if one.own.distro in (Distro.OPENSHIFT, Distro.TALOS):
-            reason = f"{one.host} runs {one.own.distro}: use that distribution's tools to maintain etcd"
-            return Refusal((reason,), code="vendor-managed")
+def _check_not_vendor_managed(view: ClusterView) -> RecoveryRefusal | None:
+    for member in view.members:
+        if member.facts.distro in (Distro.OPENSHIFT, Distro.TALOS):
+            reason = f"{member.host} runs {member.facts.distro}: use that distribution's tools to maintain etcd"
+            return RecoveryRefusal((reason,), code="vendor-managed")
     return None
 
 
-def _ill(scene: Scene) -> Refusal | None:
-    ill = [one for one in scene.members if one.finding.state is not MemberState.HEALTHY]
-    lines = [f"{one.host}: {'; '.join((one.finding.state, *_first(one)))}" for one in ill]
-    lines += [f"{one.host}: its unit is {one.own.unit_state}" for one in scene.members if one.orphaned]
-    if not lines and scene.diagnosis.cluster is ClusterState.HEALTHY:
+def _check_healthy(view: ClusterView) -> RecoveryRefusal | None:
+    unhealthy = [member for member in view.members if member.finding.state is not MemberState.HEALTHY]
+    lines = [
+        f"{member.host}: {'; '.join((member.finding.state, *_get_first_evidence(member)))}" for member in unhealthy
+    ]
+    lines += [f"{member.host}: its unit is {member.facts.unit_state}" for member in view.members if member.is_orphaned]
+    if not lines and view.diagnosis.cluster is ClusterState.HEALTHY:
         return None
-    lines += scene.diagnosis.causes
-    if any(one.finding.state is MemberState.NOSPACE for one in ill):
-        return Refusal(tuple(lines), "stressor recover --yes", code="quota-full")
-    following = scene.diagnosis.next_command or "stressor diagnose"
-    return Refusal(tuple(lines) or (f"the cluster is {scene.diagnosis.cluster}",), following, code="cluster-unhealthy")
+    lines += view.diagnosis.causes
+    if any(member.finding.state is MemberState.NOSPACE for member in unhealthy):
+        return RecoveryRefusal(tuple(lines), "stressor recover --yes", code="quota-full")
+    next_step = view.diagnosis.next_command or "stressor diagnose"
+    return RecoveryRefusal(
+        tuple(lines) or (f"the cluster is {view.diagnosis.cluster}",), next_step, code="cluster-unhealthy"
+    )
 
 
-def _first(one: Member) -> tuple[str, ...]:
-    return one.finding.evidence[:1]
+def _get_first_evidence(member: MemberView) -> tuple[str, ...]:
+    return member.finding.evidence[:1]
 
 
-def _unasked(scene: Scene) -> Refusal | None:
-    missing = {one.host for one in scene.members} - {one.host for one, _ in _turns(scene)}
+def _check_client_certificates(view: ClusterView) -> RecoveryRefusal | None:
+    missing = {member.host for member in view.members} - {member.host for member, _ in _order_members(view)}
     if not missing:
         return None
     names = ", ".join(sorted(missing))
-    return Refusal((f"no usable etcd client certificate was found on {names}",), code="client-certificate-unknown")
+    return RecoveryRefusal(
+        (f"no usable etcd client certificate was found on {names}",), code="client-certificate-unknown"
+    )
 
 
-def _check_pauses(scene: Scene) -> Refusal | None:
+def _check_pauses(view: ClusterView) -> RecoveryRefusal | None:
     """Refuse if a pause would cost the quorum. With one or two voters every pause does, so there
     the plan warns instead."""
-    checks = (scene.diagnosis.get_pause_check(member.host) for member in scene.members)
+    checks = (view.diagnosis.get_pause_check(member.host) for member in view.members)
     reasons = tuple(
         f"{check.host} may not be paused: {check.reason}"
         for check in checks
         if not check.is_safe and not check.is_cluster_too_small
     )
-    return Refusal(reasons, "stressor diagnose", code="pause-breaks-quorum") if reasons else None
+    return RecoveryRefusal(reasons, "stressor diagnose", code="pause-breaks-quorum") if reasons else None
 
 
-def _cramped(scene: Scene) -> Refusal | None:
+def _check_free_space(view: ClusterView) -> RecoveryRefusal | None:
     """Refuse without enough free disk: defragmentation copies the data in use to a new file (etcd, backend.go)."""
     lines = []
-    for own in (one.own for one in scene.members):
-        room = room_of(own.counters[-1] if own.counters else None)
-        needed = room.size if room.in_use is None else room.in_use
-        free = None if own.storage is None else own.storage.free_bytes
+    for facts in (member.facts for member in view.members):
+        usage = get_db_usage(facts.counters[-1] if facts.counters else None)
+        needed = usage.size if usage.in_use is None else usage.in_use
+        free = None if facts.storage is None else facts.storage.free_bytes
         if needed is None or free is None:
-            lines.append(f"{own.host}: free disk space or db size is unknown; a second copy of the db must fit")
-        elif free < needed * SPARE_RATIO:
-            text = f"{free / 2**20:.0f} MiB free, {needed * SPARE_RATIO / 2**20:.0f} MiB needed"
-            lines.append(f"{own.host}: not enough disk space for a second copy of the db: {text}")
-    return Refusal(tuple(lines), code="insufficient-disk-space") if lines else None
+            lines.append(f"{facts.host}: free disk space or db size is unknown; a second copy of the db must fit")
+        elif free < needed * FREE_SPACE_FACTOR:
+            text = f"{free / 2**20:.0f} MiB free, {needed * FREE_SPACE_FACTOR / 2**20:.0f} MiB needed"
+            lines.append(f"{facts.host}: not enough disk space for a second copy of the db: {text}")
+    return RecoveryRefusal(tuple(lines), code="insufficient-disk-space") if lines else None
 
 
-_GATES: tuple[Callable[[Scene], Refusal | None], ...] = (_loaded, _vendors, _ill, _unasked)
+_GATES: tuple[Callable[[ClusterView], RecoveryRefusal | None], ...] = (
+    _check_no_load,
+    _check_not_vendor_managed,
+    _check_healthy,
+    _check_client_certificates,
+)
 
 
-def _turns(scene: Scene) -> list[tuple[Member, ClientFiles]]:
+def _order_members(view: ClusterView) -> list[tuple[MemberView, ClientFiles]]:
     """Return the members with a usable certificate, followers first and the leader last."""
-    files = [(one, one.own.client_files) for one in scene.members if one.own.gateway]
-    able = [(one, own) for one, own in files if own is not None]
-    return sorted(able, key=lambda each: (each[0].claims_to_lead, each[0].host))
+    files = [(member, member.facts.client_files) for member in view.members if member.facts.gateway]
+    usable = [(member, cert_files) for member, cert_files in files if cert_files is not None]
+    return sorted(usable, key=lambda pair: (pair[0].claims_to_lead, pair[0].host))
 
 
-def _compact(scene: Scene, one: Member, files: ClientFiles) -> Plan:
-    hand = Hand(scene.options, Rung.REPAIR)
-    stage = Stage("compact the history (one request covers all members)", (hand.compact(one.own, files),))
+def _plan_compaction(view: ClusterView, member: MemberView, files: ClientFiles) -> RecoveryPlan:
+    builder = StepBuilder(view.options, RecoveryLevel.REPAIR)
+    stage = RecoveryStage(
+        "compact the history (one request covers all members)", (builder.compact_history(member.facts, files),)
+    )
     notes = (
         "history before the current revision is dropped; no key is deleted",
         "paginated lists and lagging watches must restart",
         "compaction does not shrink the db file; for that, run: stressor etcd defrag",
     )
-    return _plan(scene, one, (stage,), notes)
+    return _build_plan(view, member, (stage,), notes)
 
 
-def _defrag(scene: Scene, one: Member, files: ClientFiles) -> Plan:
-    hand = Hand(scene.options, Rung.REPAIR)
-    alone = Stage(f"defragment {one.host}", (hand.defrag(one.own, files),))
-    after = serving(hand, scene.members, Until.SERVING, SETTLE_S)
+def _plan_defragmentation(view: ClusterView, member: MemberView, files: ClientFiles) -> RecoveryPlan:
+    builder = StepBuilder(view.options, RecoveryLevel.REPAIR)
+    defrag_stage = RecoveryStage(f"defragment {member.host}", (builder.defragment_db(member.facts, files),))
+    verify_stage = build_serving_stage(builder, view.members, Barrier.SERVING, SETTLE_S)
     notes: tuple[str, ...] = ("the member serves no requests meanwhile",)
-    pause = scene.diagnosis.get_pause_check(one.host)
+    pause = view.diagnosis.get_pause_check(member.host)
     if not pause.is_safe:
         notes += (f"the cluster is unavailable meanwhile: {pause.reason}",)
-    return _plan(scene, one, (alone, after), notes)
+    return _build_plan(view, member, (defrag_stage, verify_stage), notes)
 
 
-def _plan(scene: Scene, one: Member, stages: tuple[Stage, ...], notes: tuple[str, ...]) -> Plan:
-    last = one.own.counters[-1] if one.own.counters else None
-    leads = "leader" if one.claims_to_lead else "follower"
-    why = (f"{one.host}: {leads}, {told(room_of(last))}",)
-    return Plan(scene.options.cluster, Rung.REPAIR, (one.host,), why, stages, notes)
+def _build_plan(
+    view: ClusterView, member: MemberView, stages: tuple[RecoveryStage, ...], notes: tuple[str, ...]
+) -> RecoveryPlan:
+    last = member.facts.counters[-1] if member.facts.counters else None
+    role = "leader" if member.claims_to_lead else "follower"
+    reasons = (f"{member.host}: {role}, {format_db_usage(get_db_usage(last))}",)
+    return RecoveryPlan(view.options.cluster, RecoveryLevel.REPAIR, (member.host,), reasons, stages, notes)

@@ -7,196 +7,221 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from urllib.parse import urlsplit
 
-from stressor.core.member import Certificate, Try
-from stressor.core.symptoms import SILENCE_MARGIN_S, disk_in_doubt
-from stressor.engine.sheet import Sheet
+from stressor.core.member import Certificate, RequestResult
+from stressor.core.symptoms import TIMEOUT_MARGIN_S, is_disk_state_unclear
+from stressor.engine.sheet import ResponseStore
 from stressor.metrics_url import parse_port
 from stressor.probes import counters, etcd_api
-from stressor.probes.identity import best_url
-from stressor.probes.member_facts import facts
+from stressor.probes.identity import choose_url
+from stressor.probes.member_facts import build_member_facts
 from stressor.remote.base import Completed, Remote, TimedOut, Unreachable
 from stressor.remote.endpoint import Endpoint, Files, ask, shown
 from stressor.remote.scrape import Fetched, NoPage, Page
 
-QUICK_S = 3.0
+FAST_REQUEST_S = 3.0
 """Timeout for requests that a member serves from memory (docs/diagnosis.md)."""
-WINDOW_S = 5.0
+SAMPLE_INTERVAL_S = 5.0
 """Interval between two samples of a counter. An fsync on a slow disk takes 1.5 s."""
 RESERVE_S = 1.0
 """Reserved before the deadline, to check whether a timeout came from the host and to record the result."""
-LEAST_S = 0.5
+MIN_REQUEST_S = 0.5
 """No request is started with less time than this."""
-_RANGE = {"key": etcd_api.KEY}
-HASH_MOST_BYTES = 256 * 2**20
+_RANGE = {"key": etcd_api.PROBE_KEY}
+MAX_HASH_BYTES = 256 * 2**20
 """A hash reads every key. A database of this size takes about a second and is usually in the page cache. Larger ones
 are hashed only with `--prove`."""
 
 
 @dataclass(slots=True)
-class EtcdAsks:
+class MemberClient:
     """Queries one member's metrics, health endpoints and JSON gateway.
 
     `host` runs commands. `attempts` is the number of linearizable reads that may time out. `metrics_url` comes from the
     inventory and is used if the member's flags could not be read.
     """
 
-    sheet: Sheet
+    store: ResponseStore
     host: Remote
-    pages: Remote
-    clients: Remote
+    metrics_remote: Remote
+    client_remote: Remote
     now_s: Callable[[], float]
-    pause: Callable[[float], None]
-    tries: int = 1
+    sleep: Callable[[float], None]
+    attempts: int = 1
     metrics_url: str | None = None
     tls: ssl.SSLContext | None = None
-    _read: bool = field(default=False, init=False)
+    _is_read_finished: bool = field(default=False, init=False)
 
-    def all(self) -> None:
+    def query_all(self) -> None:
         """Run all queries in parallel. If no etcd process runs, only /health is requested."""
-        if self.sheet.told.identity.etcds == ():
-            self.health()
+        if self.store.responses.identity.etcds == ():
+            self.query_health()
             return
-        chores = [self.scrapes, self.page_of("livez"), self.page_of("readyz"), self.health]
-        if self._client() is not None:
-            chores += [self.states, self.reads, self.served]
-        self.sheet.all(*chores)
+        tasks = [
+            self.scrape_metrics,
+            self.create_health_task("livez"),
+            self.create_health_task("readyz"),
+            self.query_health,
+        ]
+        if self._get_client_endpoint() is not None:
+            tasks += [self.query_state, self.read_linearizable, self.query_certificate]
+        self.store.run_tasks(*tasks)
 
-    def scrapes(self) -> None:
+    def scrape_metrics(self) -> None:
         """Scrape /metrics at least twice, and keep scraping while a read is pending or the disk state is unclear."""
-        at, count = self._pages(), 0
-        while at is not None and self._left_s() > LEAST_S:
-            page = ask(self.pages, at, "/metrics", deadline_s=min(QUICK_S, self._left_s()))
-            found = None
-            if isinstance(page, Page) and page.status == 200:
-                found = counters.parse(page.body, at_s=self.now_s())
-            self.sheet.add("counters", *([] if found is None else [found]))
+        endpoint, count = self._get_metrics_endpoint(), 0
+        while endpoint is not None and self._get_remaining_s() > MIN_REQUEST_S:
+            response = ask(
+                self.metrics_remote, endpoint, "/metrics", deadline_s=min(FAST_REQUEST_S, self._get_remaining_s())
+            )
+            sample = None
+            if isinstance(response, Page) and response.status == 200:
+                sample = counters.parse_counters(response.body, at_s=self.now_s())
+            self.store.append("counters", *([] if sample is None else [sample]))
             count += 1
-            doubt = disk_in_doubt(facts("", self.sheet.told))
-            if count > 1 and (found is None or (self._read and not doubt)):
+            is_disk_unclear = is_disk_state_unclear(build_member_facts("", self.store.responses))
+            if count > 1 and (sample is None or (self._is_read_finished and not is_disk_unclear)):
                 return
-            self._wait(WINDOW_S)
+            self._sleep_within_deadline(SAMPLE_INTERVAL_S)
 
-    def page_of(self, name: str) -> Callable[[], None]:
+    def create_health_task(self, name: str) -> Callable[[], None]:
         """Return a task that requests the health endpoint `name` with etcd's full request timeout."""
 
-        def look() -> None:
-            at = self._pages()
-            if at is not None:
-                self.sheet.note(**{name: self.tried(at, f"/{name}", None, self._full_s(), self.pages)})
+        def query_endpoint() -> None:
+            endpoint = self._get_metrics_endpoint()
+            if endpoint is not None:
+                self.store.update(
+                    **{
+                        name: self.probe_endpoint(
+                            endpoint, f"/{name}", None, self._get_read_timeout_s(), self.metrics_remote
+                        )
+                    }
+                )
 
-        return look
+        return query_endpoint
 
-    def health(self) -> None:
+    def query_health(self) -> None:
         """Request /health. It makes a linearizable read, so it stands in for one if the gateway is unusable."""
-        at = self._pages()
-        if at is None:
+        endpoint = self._get_metrics_endpoint()
+        if endpoint is None:
             return
-        found = self.tried(at, "/health", None, self._full_s(), self.pages)
-        self.sheet.note(health=found)
-        if self._client() is None and found is not None:
-            self.sheet.add("linearizable", found)
-            self._read = True
+        result = self.probe_endpoint(endpoint, "/health", None, self._get_read_timeout_s(), self.metrics_remote)
+        self.store.update(health=result)
+        if self._get_client_endpoint() is None and result is not None:
+            self.store.append("linearizable", result)
+            self._is_read_finished = True
 
-    def states(self) -> None:
+    def query_state(self) -> None:
         """Request the status, a serializable read and the member list, then the status again."""
-        at = self._client()
-        assert at is not None
-        self._status(at)
-        found = self.tried(at, etcd_api.RANGE, _RANGE | {"serializable": True}, QUICK_S)
-        self.sheet.add("serializable", *([] if found is None else [found]))
-        page = self._post(at, etcd_api.MEMBERS, {}, QUICK_S)
-        if isinstance(page, Page) and page.status == 200:
-            self.sheet.note(members=etcd_api.members(page.body))
-        self._wait(WINDOW_S)
-        self._status(at)
+        endpoint = self._get_client_endpoint()
+        assert endpoint is not None
+        self._query_status(endpoint)
+        result = self.probe_endpoint(endpoint, etcd_api.RANGE_PATH, _RANGE | {"serializable": True}, FAST_REQUEST_S)
+        self.store.append("serializable", *([] if result is None else [result]))
+        response = self._send_request(endpoint, etcd_api.MEMBER_LIST_PATH, {}, FAST_REQUEST_S)
+        if isinstance(response, Page) and response.status == 200:
+            self.store.update(members=etcd_api.parse_member_list(response.body))
+        self._sleep_within_deadline(SAMPLE_INTERVAL_S)
+        self._query_status(endpoint)
 
-    def reads(self) -> None:
+    def read_linearizable(self) -> None:
         """Make linearizable reads, each with etcd's request timeout plus a margin, until one succeeds.
 
         A fast error is retried once, because the leader may be changing.
         """
-        at, most = self._client(), max(2, self.tries)
-        assert at is not None
-        for count in range(1, most + 1):
-            if self._left_s() < LEAST_S:
+        endpoint, max_attempts = self._get_client_endpoint(), max(2, self.attempts)
+        assert endpoint is not None
+        for count in range(1, max_attempts + 1):
+            if self._get_remaining_s() < MIN_REQUEST_S:
                 break
-            found = self.tried(at, etcd_api.RANGE, _RANGE, self._full_s())
-            self.sheet.add("linearizable", *([] if found is None else [found]))
-            silent = found is None or found.ok is None or found.took_s > QUICK_S
-            if (found is not None and found.ok) or (silent and count >= self.tries):
+            result = self.probe_endpoint(endpoint, etcd_api.RANGE_PATH, _RANGE, self._get_read_timeout_s())
+            self.store.append("linearizable", *([] if result is None else [result]))
+            timed_out = result is None or result.ok is None or result.took_s > FAST_REQUEST_S
+            if (result is not None and result.ok) or (timed_out and count >= self.attempts):
                 break
-        self._read = True
+        self._is_read_finished = True
 
-    def served(self) -> None:
+    def query_certificate(self) -> None:
         """Record the certificate that etcd serves. The file on disk may be newer."""
-        at = self._client()
-        found = None if at is None else shown(self.clients, at, deadline_s=QUICK_S)
-        if at is not None and found is not None:
-            dates = (found.begins_unix_s, found.ends_unix_s)
-            self.sheet.add("certificates", Certificate(f"served:{at.port}", *dates, found.subject))
+        endpoint = self._get_client_endpoint()
+        certificate = None if endpoint is None else shown(self.client_remote, endpoint, deadline_s=FAST_REQUEST_S)
+        if endpoint is not None and certificate is not None:
+            dates = (certificate.begins_unix_s, certificate.ends_unix_s)
+            self.store.append("certificates", Certificate(f"served:{endpoint.port}", *dates, certificate.subject))
 
-    def hash_at(self, revision: int) -> None:
+    def query_hash(self, revision: int) -> None:
         """Request the hash of all keys at `revision`."""
-        at = self._client()
-        page = None if at is None else self._post(at, etcd_api.HASH, {"revision": revision}, QUICK_S)
-        found = etcd_api.hash_of(page.body, revision) if isinstance(page, Page) else None
-        self.sheet.add("hashes", *([] if found is None else [found]))
+        endpoint = self._get_client_endpoint()
+        response = (
+            None
+            if endpoint is None
+            else self._send_request(endpoint, etcd_api.HASH_PATH, {"revision": revision}, FAST_REQUEST_S)
+        )
+        result = etcd_api.parse_hash(response.body, revision) if isinstance(response, Page) else None
+        self.store.append("hashes", *([] if result is None else [result]))
 
-    def _status(self, at: Endpoint) -> None:
-        page = self._post(at, etcd_api.STATUS, {}, QUICK_S)
-        found = etcd_api.status(page.body) if isinstance(page, Page) else None
-        self.sheet.add("status", *([] if found is None else [found]))
+    def _query_status(self, endpoint: Endpoint) -> None:
+        response = self._send_request(endpoint, etcd_api.STATUS_PATH, {}, FAST_REQUEST_S)
+        result = etcd_api.parse_status(response.body) if isinstance(response, Page) else None
+        self.store.append("status", *([] if result is None else [result]))
 
-    def tried(self, at: Endpoint, path: str, body: object, most_s: float, remote: Remote | None = None) -> Try | None:
+    def probe_endpoint(
+        self, endpoint: Endpoint, path: str, body: object, timeout_s: float, remote: Remote | None = None
+    ) -> RequestResult | None:
         """Make one request. Return None if the endpoint does not exist, or if the host itself is unresponsive."""
-        page = self._post(at, path, body, most_s, remote)
-        match page:
+        response = self._send_request(endpoint, path, body, timeout_s, remote)
+        match response:
             case Page(status=200):
-                return Try(True, page.took_s)
+                return RequestResult(True, response.took_s)
             case Page(status=404):
                 return None
             case Page():
-                return Try(False, page.took_s, etcd_api.message(page.body))
+                return RequestResult(False, response.took_s, etcd_api.parse_error_message(response.body))
             case NoPage():
-                return Try(False, 0.0, page.detail[:120])
+                return RequestResult(False, 0.0, response.detail[:120])
             case TimedOut():
                 alive = self.host.run(("true",), deadline_s=RESERVE_S)
-                return Try(None, page.after_s) if isinstance(alive, Completed) else None
+                return RequestResult(None, response.after_s) if isinstance(alive, Completed) else None
             case Unreachable():
                 return None
 
-    def _post(self, at: Endpoint, path: str, body: object, most_s: float, remote: Remote | None = None) -> Fetched:
+    def _send_request(
+        self, endpoint: Endpoint, path: str, body: object, timeout_s: float, remote: Remote | None = None
+    ) -> Fetched:
         data = None if body is None else json.dumps(body).encode()
-        deadline_s = max(0.1, min(most_s, self._left_s()))
-        return ask(remote or self.clients, at, path, data, deadline_s=deadline_s)
+        deadline_s = max(0.1, min(timeout_s, self._get_remaining_s()))
+        return ask(remote or self.client_remote, endpoint, path, data, deadline_s=deadline_s)
 
-    def _pages(self) -> Endpoint | None:
+    def _get_metrics_endpoint(self) -> Endpoint | None:
         """Return the endpoint of /metrics and the health checks, usually a separate port without TLS."""
-        flags = self.sheet.told.identity.flags
+        flags = self.store.responses.identity.flags
         url = urlsplit(self.metrics_url or "")
         if not flags and url.scheme == "http" and (port := parse_port(self.metrics_url)):
             return Endpoint(url.hostname or "", port)
-        return self._endpoint("listen-metrics-urls") if flags.urls("listen-metrics-urls") else (self._client())
+        return (
+            self._resolve_endpoint("listen-metrics-urls")
+            if flags.get_urls("listen-metrics-urls")
+            else (self._get_client_endpoint())
+        )
 
-    def _client(self) -> Endpoint | None:
+    def _get_client_endpoint(self) -> Endpoint | None:
         """Return the endpoint of the JSON gateway, or None if it needs a certificate and none is available."""
-        return self._endpoint("listen-client-http-urls", "listen-client-urls")
+        return self._resolve_endpoint("listen-client-http-urls", "listen-client-urls")
 
-    def _endpoint(self, *names: str) -> Endpoint | None:
-        told = self.sheet.told
-        url = best_url(told.identity.flags, *names)
+    def _resolve_endpoint(self, *names: str) -> Endpoint | None:
+        responses = self.store.responses
+        url = choose_url(responses.identity.flags, *names)
         if url is None or url.port is None or (url.scheme == "https" and self.tls is None):
             return None
-        own = told.client_files
-        files = None if own is None else Files(own.ca, own.cert, own.key)
+        cert_files = responses.client_files
+        files = None if cert_files is None else Files(cert_files.ca, cert_files.cert, cert_files.key)
         tls = self.tls if url.scheme == "https" else None
         return Endpoint(url.hostname or "", url.port, tls, files if tls else None)
 
-    def _full_s(self) -> float:
-        return facts("", self.sheet.told).req_timeout_s + SILENCE_MARGIN_S
+    def _get_read_timeout_s(self) -> float:
+        return build_member_facts("", self.store.responses).req_timeout_s + TIMEOUT_MARGIN_S
 
-    def _left_s(self) -> float:
-        return self.sheet.deadline.remaining_s() - RESERVE_S
+    def _get_remaining_s(self) -> float:
+        return self.store.deadline.remaining_s() - RESERVE_S
 
-    def _wait(self, span_s: float) -> None:
-        self.pause(min(span_s, max(0.0, self._left_s())))
+    def _sleep_within_deadline(self, span_s: float) -> None:
+        self.sleep(min(span_s, max(0.0, self._get_remaining_s())))

@@ -4,8 +4,8 @@ from stressor.checks import etcd_metrics
 from stressor.checks.base import CheckFinding, HostReading, script_argv
 from stressor.checks.etcd_metrics import NAME
 from stressor.model import Host, Inventory
-from stressor.probes.etcd_discovery import parse_processes
-from stressor.probes.host_scripts import shipped
+from stressor.probes.etcd_discovery import parse_etcd_servers
+from stressor.probes.host_scripts import load_scripts
 
 
 @dataclass(slots=True)
@@ -18,9 +18,9 @@ class EtcdMetricsCheck:
     def build_command(self, host: Host) -> tuple[str, ...]:
         """Return the discovery script, or an empty one if the inventory alone decides."""
         if etcd_metrics.is_discovery_needed(host):
-            return script_argv(NAME, shipped("processes", "etcd_discovery"))
+            return script_argv(NAME, load_scripts("processes", "etcd_discovery"))
         return script_argv(NAME, ":")
 
     def evaluate_reading(self, reading: HostReading) -> tuple[CheckFinding, ...]:
         host = self.inventory.get_host(reading.host)
-        return (etcd_metrics.check_etcd_metrics_url(host, self.inventory, parse_processes(reading.facts)),)
+        return (etcd_metrics.check_etcd_metrics_url(host, self.inventory, parse_etcd_servers(reading.facts)),)

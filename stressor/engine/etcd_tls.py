@@ -3,8 +3,8 @@
 import ssl
 
 from stressor.core.member import ClientFiles, Distro
-from stressor.probes.host_scripts import papers_argv
-from stressor.probes.papers import parse_papers
+from stressor.probes.host_scripts import build_read_files_command
+from stressor.probes.papers import parse_files
 from stressor.remote.base import Remote, TimedOut, Unreachable
 from stressor.remote.tls import TlsError, context
 
@@ -20,15 +20,15 @@ def resolve_host_paths(files: ClientFiles, distro: Distro | None) -> tuple[str, 
     return root + files.ca, root + files.cert, root + files.key
 
 
-def client_tls(remote: Remote, files: ClientFiles) -> ssl.SSLContext | str:
+def load_client_tls(remote: Remote, files: ClientFiles) -> ssl.SSLContext | str:
     """Read the client certificate from the host and return a TLS context, or an error message."""
     paths = (files.ca, files.cert, files.key)
-    outcome = remote.run(papers_argv(files.root, paths), deadline_s=LOGIN_S)
+    outcome = remote.run(build_read_files_command(files.root, paths), deadline_s=LOGIN_S)
     if isinstance(outcome, Unreachable):
         return f"{outcome.reason}: {outcome.detail}"
     if isinstance(outcome, TimedOut):
         return f"timed out after {outcome.after_s:.0f} s"
-    texts = parse_papers(outcome.stdout.decode("utf-8", "replace"), paths)
+    texts = parse_files(outcome.stdout.decode("utf-8", "replace"), paths)
     missing = [path for path in paths if path not in texts]
     if missing:
         return f"{', '.join(missing)} cannot be read"

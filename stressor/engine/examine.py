@@ -9,29 +9,29 @@ from functools import partial
 
 from stressor.core.member import ClientFiles
 from stressor.core.symptoms import (
-    SKEW_S,
-    disk_in_doubt,
-    pipe_in_doubt,
-    queue_grows,
-    silent,
-    stopped,
+    MAX_SKEW_S,
+    is_accept_queue_growing,
+    is_disk_state_unclear,
+    is_pipe_state_unclear,
+    is_stopped,
+    is_unresponsive,
 )
 from stressor.engine.dialling import STAGGER_S, HandshakeLimiter, RouteProgress, RouteRace
-from stressor.engine.etcd_asks import RESERVE_S, WINDOW_S, EtcdAsks
+from stressor.engine.etcd_asks import RESERVE_S, SAMPLE_INTERVAL_S, MemberClient
 from stressor.engine.reach import RouteCandidate, list_direct_routes
-from stressor.engine.sheet import Sheet
+from stressor.engine.sheet import ResponseStore
 from stressor.model import Host
 from stressor.probes import papers, processes, site
-from stressor.probes.etcd_flags import of_file
+from stressor.probes.etcd_flags import parse_etcd_config
 from stressor.probes.host_scripts import (
-    log_argv,
-    look_argv,
-    papers_argv,
-    place_argv,
-    site_argv,
+    build_data_dir_command,
+    build_installation_command,
+    build_log_command,
+    build_read_files_command,
+    build_scan_command,
 )
-from stressor.probes.identity import client_files, config_paths
-from stressor.probes.member_facts import began_unix_s, facts
+from stressor.probes.identity import list_client_certificates, list_config_paths
+from stressor.probes.member_facts import build_member_facts, get_process_start_unix_s
 from stressor.remote.base import CommandOutcome, Completed, Remote, TimedOut, Unreachable
 from stressor.remote.tls import TlsError, context
 
@@ -40,212 +40,224 @@ LOGIN_S = 14.0
 The remaining time is enough for a process scan."""
 SCRIPT_S = 6.0
 """Time limit for one script. Each script also limits its own commands that may hang."""
-LOOK_S = 10.0
+SCAN_S = 10.0
 """A /proc scan takes 0.2 s with 450 processes (measured). All later queries depend on it, and the host may be
 overloaded."""
 
 
 @dataclass(slots=True)
-class Examination:
+class HostCollector:
     """Collects all responses from one host. `connect` opens it by route index."""
 
     host: Host
     connect: Callable[[Host, int], Remote]
-    sheet: Sheet
+    store: ResponseStore
     now_s: Callable[[], float]
     unix_s: Callable[[], float]
-    pause: Callable[[float], None]
-    tries: int = 1
-    asks: EtcdAsks | None = field(default=None, init=False)
-    _open: list[Remote] = field(default_factory=list, init=False)
+    sleep: Callable[[float], None]
+    attempts: int = 1
+    etcd_client: MemberClient | None = field(default=None, init=False)
+    _connections: list[Remote] = field(default_factory=list, init=False)
 
     def run(self) -> None:
         """Run all queries. The caller reads the store at the deadline, whether or not this has returned."""
-        way = self._way()
-        if way is None:
+        route = self._select_route()
+        if route is None:
             return
-        remote, pages, clients = self._open[0], self._connected(way), self._connected(way)
-        first = [partial(self._look, remote, "scan"), partial(self._site, remote)]
+        remote, metrics_remote, client_remote = (
+            self._connections[0],
+            self._open_connection(route),
+            self._open_connection(route),
+        )
+        first_tasks = [partial(self._scan_processes, remote, "scan"), partial(self._read_installation, remote)]
         # Log in now, so that these connections are ready when the etcd queries start.
-        first += [partial(_log_in, one) for one in (pages, clients)]
-        if self.sheet.told.data_dir:
-            first.append(partial(self._place, remote))
-        self.sheet.all(*first, most_s=LOOK_S)
-        self._config(remote)
-        clocks = (self.now_s, self.pause)
+        first_tasks += [partial(_log_in, connection) for connection in (metrics_remote, client_remote)]
+        if self.store.responses.data_dir:
+            first_tasks.append(partial(self._read_data_dir, remote))
+        self.store.run_tasks(*first_tasks, timeout_s=SCAN_S)
+        self._read_configs(remote)
+        clocks = (self.now_s, self.sleep)
         url = self.host.etcd_metrics_url
-        self.asks = EtcdAsks(self.sheet, remote, pages, clients, *clocks, self.tries, url)
-        chores = [partial(self._again, remote), partial(self._log, remote)]
-        place = self.sheet.told.place
+        self.etcd_client = MemberClient(self.store, remote, metrics_remote, client_remote, *clocks, self.attempts, url)
+        tasks = [partial(self._measure_clock_and_rescan, remote), partial(self._read_log, remote)]
+        data_dir_info = self.store.responses.data_dir_info
         # The directory may exist only below the root of etcd's process, which is known by now.
-        if place is None or place.has_db is False:
-            chores.append(partial(self._place, remote))
-        self.sheet.all(*chores, partial(self._etcd, remote, self.asks))
+        if data_dir_info is None or data_dir_info.has_db is False:
+            tasks.append(partial(self._read_data_dir, remote))
+        self.store.run_tasks(*tasks, partial(self._query_etcd, remote, self.etcd_client))
 
     def close(self) -> None:
         """Close all connections without waiting."""
-        while self._open:
-            self._open.pop().close()
+        while self._connections:
+            self._connections.pop().close()
 
-    def _connected(self, way: RouteCandidate) -> Remote:
-        remote = self.connect(way.host, way.route)
-        self._open.append(remote)
+    def _open_connection(self, route: RouteCandidate) -> Remote:
+        remote = self.connect(route.host, route.route)
+        self._connections.append(remote)
         return remote
 
-    def _way(self) -> RouteCandidate | None:
+    def _select_route(self) -> RouteCandidate | None:
         """Return the first route on which the login succeeds. An unresponsive route does not delay the next."""
-        ways, answers = deque(list_direct_routes(self.host)), list[CommandOutcome]()
-        inside = list[RouteCandidate]()
+        routes, outcomes = deque(list_direct_routes(self.host)), list[CommandOutcome]()
+        working_routes = list[RouteCandidate]()
 
-        def hears(way: RouteCandidate, outcome: CommandOutcome) -> bool:
-            answers.append(outcome)
-            inside.extend([way] if isinstance(outcome, Completed) else [])
-            return bool(inside)
+        def on_outcome(route: RouteCandidate, outcome: CommandOutcome) -> bool:
+            outcomes.append(outcome)
+            working_routes.extend([route] if isinstance(outcome, Completed) else [])
+            return bool(working_routes)
 
         race = RouteRace[CommandOutcome](
-            lambda: ways.popleft() if ways else None,
-            self._knock,
-            hears,
-            lambda way: TimedOut(way.inventory_host.name, LOGIN_S),
+            lambda: routes.popleft() if routes else None,
+            self._try_login,
+            on_outcome,
+            lambda route: TimedOut(route.inventory_host.name, LOGIN_S),
         )
         race.run(HandshakeLimiter(), STAGGER_S, LOGIN_S + 1.0)
-        if not inside:
-            self.sheet.add("problems", *_why_not(answers))
-        return inside[0] if inside else None
+        if not working_routes:
+            self.store.append("problems", *_describe_login_failures(outcomes))
+        return working_routes[0] if working_routes else None
 
-    def _knock(self, way: RouteCandidate, _lane: RouteProgress) -> CommandOutcome:
+    def _try_login(self, route: RouteCandidate, _lane: RouteProgress) -> CommandOutcome:
         """Try to log in on a route. The first working connection is kept."""
-        remote = self.connect(way.host, way.route)
-        left_s = min(LOGIN_S, self.sheet.deadline.remaining_s())
-        outcome = remote.run(("true",), deadline_s=left_s)
-        if isinstance(outcome, Completed) and not self._open:
-            self._open.append(remote)
+        remote = self.connect(route.host, route.route)
+        remaining_s = min(LOGIN_S, self.store.deadline.remaining_s())
+        outcome = remote.run(("true",), deadline_s=remaining_s)
+        if isinstance(outcome, Completed) and not self._connections:
+            self._connections.append(remote)
         else:
             remote.close()
         return outcome
 
-    def _said(self, remote: Remote, what: str, argv: Sequence[str], most_s: float = SCRIPT_S) -> str:
+    def _run_script(self, remote: Remote, label: str, argv: Sequence[str], timeout_s: float = SCRIPT_S) -> str:
         """Run a script and return its output, which may be partial. Failures are recorded as problems."""
-        left_s = min(most_s, self.sheet.deadline.remaining_s())
-        outcome = remote.run(argv, deadline_s=left_s)
+        remaining_s = min(timeout_s, self.store.deadline.remaining_s())
+        outcome = remote.run(argv, deadline_s=remaining_s)
         if isinstance(outcome, Unreachable):
-            self.sheet.add("problems", f"{what}: {outcome.detail}")
+            self.store.append("problems", f"{label}: {outcome.detail}")
             return ""
         if isinstance(outcome, TimedOut):
-            self.sheet.add("problems", f"{what}: output incomplete after {outcome.after_s:.0f} s")
+            self.store.append("problems", f"{label}: output incomplete after {outcome.after_s:.0f} s")
         return outcome.stdout.decode("utf-8", "replace")
 
-    def _look(self, remote: Remote, name: str) -> None:
-        found = processes.parse(self._said(remote, "processes", look_argv(), LOOK_S))
-        if found is not None:
-            self.sheet.note(**{name: found})
-            unseen = "some processes could not be inspected; log in as root or use sudo"
-            self.sheet.add("problems", *([] if found.sees_all else [unseen]))
+    def _scan_processes(self, remote: Remote, field_name: str) -> None:
+        scan = processes.parse_process_scan(self._run_script(remote, "processes", build_scan_command(), SCAN_S))
+        if scan is not None:
+            self.store.update(**{field_name: scan})
+            warning = "some processes could not be inspected; log in as root or use sudo"
+            self.store.append("problems", *([] if scan.sees_all else [warning]))
 
-    def _site(self, remote: Remote) -> None:
-        self.sheet.note(installation=site.parse(self._said(remote, "units", site_argv())))
+    def _read_installation(self, remote: Remote) -> None:
+        self.store.update(
+            installation=site.parse_installation(self._run_script(remote, "units", build_installation_command()))
+        )
 
-    def _place(self, remote: Remote) -> None:
-        found = self.sheet.told.identity
-        if found.data_dir is not None:
-            said = self._said(remote, "data directory", place_argv(found.data_dir, found.root))
-            self.sheet.note(data_dir_info=papers.parse_place(said))
+    def _read_data_dir(self, remote: Remote) -> None:
+        identity = self.store.responses.identity
+        if identity.data_dir is not None:
+            output = self._run_script(
+                remote, "data directory", build_data_dir_command(identity.data_dir, identity.root)
+            )
+            self.store.update(data_dir_info=papers.parse_data_dir_info(output))
 
-    def _config(self, remote: Remote) -> None:
+    def _read_configs(self, remote: Remote) -> None:
         """Read the configuration files of all candidate processes. They name each one's data directory."""
-        told = self.sheet.told
-        for path, root in config_paths(told.look, told.site, told.data_dir).items():
-            text = papers.parse_config(self._said(remote, path, papers_argv(root, (path,))))
-            self.sheet.note(configs={**self.sheet.told.configs, path: of_file(text)})
+        responses = self.store.responses
+        for path, root in list_config_paths(responses.scan, responses.installation, responses.data_dir).items():
+            text = papers.extract_config_text(self._run_script(remote, path, build_read_files_command(root, (path,))))
+            self.store.update(configs={**self.store.responses.configs, path: parse_etcd_config(text)})
 
-    def _log(self, remote: Remote) -> None:
-        told = self.sheet.told
-        main, look = told.identity.main, told.look
+    def _read_log(self, remote: Remote) -> None:
+        responses = self.store.responses
+        main, scan = responses.identity.main, responses.scan
         file = "" if main is None else main.log_path
-        said = self._said(remote, "log", log_argv(file, told.unit or ""))
-        now = None if look is None else look.unix_s
-        since = began_unix_s(look, main)
-        self.sheet.note(log=papers.parse_log(said, since_unix_s=since, now_unix_s=now))
+        output = self._run_script(remote, "log", build_log_command(file, responses.unit or ""))
+        now = None if scan is None else scan.unix_s
+        since = get_process_start_unix_s(scan, main)
+        self.store.update(log=papers.parse_log_tail(output, since_unix_s=since, now_unix_s=now))
 
-    def _again(self, remote: Remote) -> None:
+    def _measure_clock_and_rescan(self, remote: Remote) -> None:
         """Measure the host's clock offset over the open connection, then start rescanning."""
         sent_s = self.unix_s()
-        said = self._said(remote, "clock", ("date", "+%s.%N"))
-        trip_s = self.unix_s() - sent_s
-        host_s, blur_s = processes.clock(said.strip())
-        if host_s is not None and 0.0 <= trip_s / 2 + blur_s <= SKEW_S / 2:
-            self.sheet.note(clock_offset_s=host_s - sent_s - trip_s / 2)
-        if self.sheet.told.identity.main is not None:
-            self._watch(remote)
+        output = self._run_script(remote, "clock", ("date", "+%s.%N"))
+        round_trip_s = self.unix_s() - sent_s
+        host_s, error_s = processes.parse_host_clock(output.strip())
+        if host_s is not None and 0.0 <= round_trip_s / 2 + error_s <= MAX_SKEW_S / 2:
+            self.store.update(clock_offset_s=host_s - sent_s - round_trip_s / 2)
+        if self.store.responses.identity.main is not None:
+            self._rescan_until_conclusive(remote)
 
-    def _watch(self, remote: Remote) -> None:
+    def _rescan_until_conclusive(self, remote: Remote) -> None:
         """Rescan after SAMPLE_INTERVAL_S, and repeat while the result is inconclusive.
 
         The accept queue of an unresponsive member does not grow every second, and a slow disk takes time to distinguish
         from a hung one.
         """
-        while self.sheet.deadline.remaining_s() > WINDOW_S + RESERVE_S:
-            self.pause(WINDOW_S)
-            self._look(remote, "rescan")
-            own = facts("", self.sheet.told)
-            if pipe_in_doubt(own):
-                self.sheet.note(scan=self.sheet.told.look_again)
+        while self.store.deadline.remaining_s() > SAMPLE_INTERVAL_S + RESERVE_S:
+            self.sleep(SAMPLE_INTERVAL_S)
+            self._scan_processes(remote, "rescan")
+            member = build_member_facts("", self.store.responses)
+            if is_pipe_state_unclear(member):
+                self.store.update(scan=self.store.responses.rescan)
                 continue
-            deaf = silent(own) and not stopped(own) and not queue_grows(own)
-            if not deaf and not disk_in_doubt(own):
+            lacks_evidence = is_unresponsive(member) and not is_stopped(member) and not is_accept_queue_growing(member)
+            if not lacks_evidence and not is_disk_state_unclear(member):
                 return
 
-    def _etcd(self, remote: Remote, asks: EtcdAsks) -> None:
+    def _query_etcd(self, remote: Remote, client: MemberClient) -> None:
         """Query etcd with a certificate that it accepts. Skipped if the process may be a different member."""
-        told = self.sheet.told
-        if told.identity.other_data_dir is not None:
+        responses = self.store.responses
+        if responses.identity.other_data_dir is not None:
             return
-        flags = told.identity.flags
+        flags = responses.identity.flags
         if flags.get("cert-file"):
-            asks.tls = self._papers(remote)
-        asks.all()
+            client.tls = self._read_certificates(remote)
+        client.query_all()
 
-    def _papers(self, remote: Remote) -> ssl.SSLContext | None:
+    def _read_certificates(self, remote: Remote) -> ssl.SSLContext | None:
         """Read the certificates on the host, record their validity, and build a client TLS context."""
-        found = self.sheet.told.identity
-        offers = client_files(found.flags)
-        own = offers[-1]
-        server = self.sheet.told.look.apiserver if self.sheet.told.look else None
-        words = () if server is None else server.argv
-        more = [word.partition("=")[2] for word in words if word.startswith("--etcd-certfile=")]
-        named = [path for one in offers for path in (one.ca, one.cert, one.key)]
-        paths = [p for p in dict.fromkeys((*named, found.flags.get("peer-cert-file"), *more)) if p]
-        said = self._said(remote, "certificates", papers_argv(found.root, paths), LOOK_S)
-        texts = papers.parse_papers(said, paths)
+        identity = self.store.responses.identity
+        candidates = list_client_certificates(identity.flags)
+        server_files = candidates[-1]
+        server = self.store.responses.scan.apiserver if self.store.responses.scan else None
+        argv = () if server is None else server.argv
+        api_cert_paths = [arg.partition("=")[2] for arg in argv if arg.startswith("--etcd-certfile=")]
+        candidate_paths = [path for files in candidates for path in (files.ca, files.cert, files.key)]
+        paths = [
+            p for p in dict.fromkeys((*candidate_paths, identity.flags.get("peer-cert-file"), *api_cert_paths)) if p
+        ]
+        output = self._run_script(remote, "certificates", build_read_files_command(identity.root, paths), SCAN_S)
+        texts = papers.parse_files(output, paths)
         for path, text in texts.items():
             if "PRIVATE KEY" not in text:
-                self.sheet.add("certificates", *papers.certificates(path, text))
-        return self._context(texts, offers, own)
+                self.store.append("certificates", *papers.parse_certificates(path, text))
+        return self._build_tls_context(texts, candidates, server_files)
 
-    def _context(self, texts: dict[str, str], offers: Sequence[ClientFiles], own: ClientFiles) -> ssl.SSLContext | None:
-        trusted = "\n".join(texts[path] for path in (own.ca, own.cert) if path in texts)
-        usable = [one for one in offers if one.cert in texts and one.key in texts]
+    def _build_tls_context(
+        self, texts: dict[str, str], candidates: Sequence[ClientFiles], server_files: ClientFiles
+    ) -> ssl.SSLContext | None:
+        trusted = "\n".join(texts[path] for path in (server_files.ca, server_files.cert) if path in texts)
+        usable = [files for files in candidates if files.cert in texts and files.key in texts]
         if not usable or not trusted:
-            self.sheet.add("problems", "no etcd client certificate could be read on the host")
+            self.store.append("problems", "no etcd client certificate could be read on the host")
             return None
-        self.sheet.note(client_files=usable[0])
+        self.store.update(client_files=usable[0])
         try:
             return context(trusted, texts[usable[0].cert], texts[usable[0].key])
         except TlsError as error:
-            self.sheet.add("problems", str(error))
+            self.store.append("problems", str(error))
             return None
 
 
 def _log_in(remote: Remote) -> None:
-    remote.run(("true",), deadline_s=LOOK_S)
+    remote.run(("true",), deadline_s=SCAN_S)
 
 
-def _why_not(answers: Sequence[CommandOutcome]) -> list[str]:
+def _describe_login_failures(outcomes: Sequence[CommandOutcome]) -> list[str]:
     """Return the login failure of each route."""
-    said = []
-    for one in answers:
-        if isinstance(one, Unreachable):
-            said.append(f"{one.reason}: {one.detail}")
-        if isinstance(one, TimedOut):
-            said.append(f"SSH login timed out after {one.after_s:.0f} s")
-    return said or ["no route"]
+    messages = []
+    for outcome in outcomes:
+        if isinstance(outcome, Unreachable):
+            messages.append(f"{outcome.reason}: {outcome.detail}")
+        if isinstance(outcome, TimedOut):
+            messages.append(f"SSH login timed out after {outcome.after_s:.0f} s")
+    return messages or ["no route"]

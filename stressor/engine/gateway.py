@@ -12,12 +12,12 @@ from functools import partial
 
 from stressor.core.member import MemberFacts
 from stressor.core.write_capacity import DbSize
-from stressor.engine.etcd_tls import client_tls
+from stressor.engine.etcd_tls import load_client_tls
 from stressor.engine.etcdctl import EtcdAccessProblem
 from stressor.errors import RemoteError
 from stressor.model import Host
 from stressor.probes import etcd_kv
-from stressor.probes.etcd_api import RANGE, STATUS
+from stressor.probes.etcd_api import RANGE_PATH, STATUS_PATH
 from stressor.remote.base import Remote, Stream, TimedOut, Unreachable
 from stressor.remote.endpoint import Endpoint, ask
 from stressor.remote.scrape import Page
@@ -43,7 +43,7 @@ def locate_gateway(remote: Remote, member: MemberFacts) -> EtcdGateway | EtcdAcc
     if member.client_files is None or member.gateway is None:
         reason = member.problem or "no client certificate for etcd was found"
         return EtcdAccessProblem(member.host, reason, "stressor diagnose")
-    tls = client_tls(remote, member.client_files)
+    tls = load_client_tls(remote, member.client_files)
     if isinstance(tls, str):
         return EtcdAccessProblem(member.host, tls, "stressor diagnose")
     gateway = EtcdGateway(remote.host, Endpoint(member.gateway.address, member.gateway.port, tls))
@@ -86,7 +86,7 @@ def query_gateway_db_sizes(members: Iterable[EtcdGateway], connect: Callable[[Ho
 def _query_db_size(connect: Callable[[Host], Remote], gateway: EtcdGateway) -> DbSize | None:
     with closing(connect(gateway.host)) as remote:
         return etcd_kv.parse_gateway_db_size(
-            gateway.host.name, _post_json(remote, gateway, STATUS, {}, GATEWAY_QUERY_TIMEOUT_S)
+            gateway.host.name, _post_json(remote, gateway, STATUS_PATH, {}, GATEWAY_QUERY_TIMEOUT_S)
         )
 
 
@@ -104,7 +104,7 @@ def delete_gateway_keys(
 def count_gateway_keys(remote: Remote, gateway: EtcdGateway, prefix: str) -> int | None:
     """Count the keys under `prefix` with a quorum read. Return None if unknown."""
     request = {**etcd_kv.build_prefix_range(prefix), "count_only": True}
-    return etcd_kv.parse_gateway_key_count(_post_json(remote, gateway, RANGE, request, GATEWAY_QUERY_TIMEOUT_S))
+    return etcd_kv.parse_gateway_key_count(_post_json(remote, gateway, RANGE_PATH, request, GATEWAY_QUERY_TIMEOUT_S))
 
 
 def _post_json(remote: Remote, gateway: EtcdGateway, path: str, body: Mapping[str, object], timeout_s: float) -> bytes:

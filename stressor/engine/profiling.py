@@ -16,8 +16,8 @@ from urllib.parse import quote
 
 from stressor.core.quorum import etcd_hosts
 from stressor.engine.api_page import Api, page
-from stressor.engine.diagnose import Diagnoser
-from stressor.engine.etcd_tls import client_tls, resolve_host_paths
+from stressor.engine.diagnose import EtcdDiagnoser
+from stressor.engine.etcd_tls import load_client_tls, resolve_host_paths
 from stressor.errors import KubeError, RemoteError
 from stressor.framing import host_port
 from stressor.model import Host, Role
@@ -172,13 +172,13 @@ class Recorder:
 
     def _etcd(self, host: Host) -> Profiled:
         """Authenticate with a client certificate from etcd's host, such as the one for health checks."""
-        (own,) = Diagnoser(self.connect).ask((host,))
+        (own,) = EtcdDiagnoser(self.connect).collect_facts((host,))
         files, gateway = own.client_files, own.gateway
         if files is None or gateway is None:
             why = own.problem or "no client certificate found for etcd"
             raise _NoProfile(Problem(why, "stressor diagnose"))
         with self._inside(host, ("true",)) as (remote, _):
-            tls = client_tls(remote, files)
+            tls = load_client_tls(remote, files)
             if isinstance(tls, str):
                 raise _NoProfile(Problem(tls))
             papers = Files(*resolve_host_paths(files, own.distro))

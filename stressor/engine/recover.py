@@ -9,229 +9,243 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
 
 from stressor import wire
-from stressor.core.diagnosis import SERVING, diagnose
+from stressor.core.diagnosis import SERVING_STATES, diagnose_cluster
 from stressor.core.ladder import (
-    Action,
-    Decision,
-    Options,
-    Plan,
-    Refusal,
-    Rung,
-    Stage,
-    Step,
-    Tried,
-    Until,
-    gone,
+    AttemptedLevels,
+    Barrier,
+    RecoveryDecision,
+    RecoveryLevel,
+    RecoveryOptions,
+    RecoveryPlan,
+    RecoveryRefusal,
+    RecoveryStage,
+    RecoveryStep,
+    StepAction,
+    list_attempted_levels,
 )
 from stressor.core.member import Diagnosis, MemberFacts
-from stressor.core.recovery import plan as decide
+from stressor.core.recovery import plan_recovery as decide
 from stressor.core.scene import has_quorum
-from stressor.engine.recover_crew import StepEnded, StepState, Workers
-from stressor.engine.recover_trail import Done, Left, Trail
+from stressor.engine.recover_crew import StepResult, StepRunner, StepState
+from stressor.engine.recover_trail import CompletedSteps, RecoveryCheckpoint, RecoveryJournal
 
-ASK_AGAIN_S = 0.5
+POLL_INTERVAL_S = 0.5
 """Interval between checks that etcd serves again."""
-LOOK_AGAIN_S = 5.0
+DIAGNOSIS_INTERVAL_S = 5.0
 """Interval between diagnoses while waiting for etcd to recover by itself."""
 
-Observe = Callable[[bool], Sequence[MemberFacts]]
+CollectFacts = Callable[[bool], Sequence[MemberFacts]]
 """Collects facts from all members: thoroughly for True, or with a short time limit for False."""
-Tell = Callable[[Stage, Sequence[StepEnded]], None]
+StageCallback = Callable[[RecoveryStage, Sequence[StepResult]], None]
 
 
 @wire.names("plan ended whole")
 @dataclass(frozen=True, slots=True)
-class Performed:
+class PlanResult:
     """The result of one plan. `is_complete` is True if every step succeeded and every barrier was reached."""
 
-    plan: Plan
-    ended: tuple[StepEnded, ...]
-    whole: bool
+    plan: RecoveryPlan
+    step_results: tuple[StepResult, ...]
+    is_complete: bool
 
 
 @dataclass(frozen=True, slots=True)
-class Climbed:
+class RecoveryResult:
     """The result of a recovery.
 
     `decision` is the last one, and is a plan only if the time ran out. `before` and `facts` are the first and last
     observations.
     """
 
-    decision: Decision
+    decision: RecoveryDecision
     diagnosis: Diagnosis
     before: tuple[MemberFacts, ...]
     facts: tuple[MemberFacts, ...]
-    performed: tuple[Performed, ...]
-    in_time: bool = True
+    plan_results: tuple[PlanResult, ...]
+    is_within_budget: bool = True
 
 
-def _silent(_stage: Stage, _ended: Sequence[StepEnded]) -> None:
+def _ignore_stage(_stage: RecoveryStage, _results: Sequence[StepResult]) -> None:
     """Discard progress reports."""
 
 
 @dataclass(slots=True)
-class Climber:
+class RecoveryExecutor:
     """Executes one recovery within `budget_s`. `on_stage` is called after each stage."""
 
-    crew: Workers
-    trail: Trail
-    options: Options
-    observe: Observe
+    step_runner: StepRunner
+    journal: RecoveryJournal
+    options: RecoveryOptions
+    observe: CollectFacts
     budget_s: float
-    tell: Tell = _silent
+    on_stage: StageCallback = _ignore_stage
     now_s: Callable[[], float] = time.monotonic
     unix_s: Callable[[], float] = time.time
-    pause: Callable[[float], None] = time.sleep
-    _performed: list[Performed] = field(default_factory=list)
+    sleep: Callable[[float], None] = time.sleep
+    _plan_results: list[PlanResult] = field(default_factory=list)
     _before: tuple[MemberFacts, ...] = ()
-    _began_s: float = 0.0
-    _waits_since_s: dict[tuple[str, ...], float] = field(default_factory=dict)
+    _start_s: float = 0.0
+    _wait_starts_s: dict[tuple[str, ...], float] = field(default_factory=dict)
 
     def __post_init__(self) -> None:
-        self._began_s = self.now_s()
+        self._start_s = self.now_s()
 
-    def climb(self, left: Left | None = None) -> Climbed:
+    def run(self, checkpoint: RecoveryCheckpoint | None = None) -> RecoveryResult:
         """Recover until the cluster is healthy, no level is left or the time is up. Exceptions of `observe`
         propagate."""
-        self._began_s = self.now_s()
-        if left is not None:
-            self.options = replace(self.options, tried=self.options.tried | left.tried)
-            if left.plan is not None:
-                self._take_up(left.plan, left.done)
+        self._start_s = self.now_s()
+        if checkpoint is not None:
+            self.options = replace(self.options, attempted=self.options.attempted | checkpoint.attempted)
+            if checkpoint.plan is not None:
+                self._resume_plan(checkpoint.plan, checkpoint.done)
         while True:
-            facts, diagnosis = self._look()
-            decision = self._decide(facts, diagnosis)
-            if isinstance(decision, Refusal) or _waits(decision):
+            facts, diagnosis = self._diagnose_members()
+            decision = self._plan_next(facts, diagnosis)
+            if isinstance(decision, RecoveryRefusal) or _is_wait_plan(decision):
                 # A quick diagnosis is enough to act on, but not to conclude that nothing can be done.
-                facts, diagnosis = self._look(thorough=True)
-                decision = self._decide(facts, diagnosis)
-            if not isinstance(decision, Plan) or self._left_s() <= 0.0:
-                in_time = not isinstance(decision, Plan)
-                done = tuple(self._performed)
-                return Climbed(decision, diagnosis, self._before, facts, done, in_time)
-            if _waits(decision):
-                self.pause(min(LOOK_AGAIN_S, self._left_s()))
+                facts, diagnosis = self._diagnose_members(thorough=True)
+                decision = self._plan_next(facts, diagnosis)
+            if not isinstance(decision, RecoveryPlan) or self._get_remaining_s() <= 0.0:
+                in_time = not isinstance(decision, RecoveryPlan)
+                plan_results = tuple(self._plan_results)
+                return RecoveryResult(decision, diagnosis, self._before, facts, plan_results, in_time)
+            if _is_wait_plan(decision):
+                self.sleep(min(DIAGNOSIS_INTERVAL_S, self._get_remaining_s()))
             else:
-                self._go(decision)
+                self._execute_and_record(decision)
 
-    def perform(self, plan: Plan, done: Done = frozenset(), *, whole: bool = True) -> Performed:
+    def execute_plan(
+        self, plan: RecoveryPlan, done: CompletedSteps = frozenset(), *, is_intact: bool = True
+    ) -> PlanResult:
         """Execute `plan`, skipping the steps in `done`.
 
         After a failure or timeout, only the `always` stages run, on the hosts that were changed. With `is_intact`
         False, that applies from the start.
         """
-        self.trail.plan(plan, self.options.tried, done)
-        ended, sound = list[StepEnded](), whole
+        self.journal.record_plan_start(plan, self.options.attempted, done)
+        step_results, is_ok = list[StepResult](), is_intact
         touched = set(plan.hosts) if done else set[str]()
         for number, stage in enumerate(plan.stages):
-            sound = sound and self._left_s() > 0.0
+            is_ok = is_ok and self._get_remaining_s() > 0.0
             steps = [step for step in stage.steps if (number, step.host) not in done]
-            if not sound:
+            if not is_ok:
                 steps = [step for step in steps if stage.always and step.host in touched]
-            if not steps and (not sound or stage.until is Until.ANSWERED):
+            if not steps and (not is_ok or stage.barrier is Barrier.ANSWERED):
                 continue
-            self.trail.stage(number, stage)
-            touched |= {step.host for step in steps if step.touches}
+            self.journal.record_stage_start(number, stage)
+            touched |= {step.host for step in steps if step.changes_host}
             try:
-                answers, holds = self._stage(plan, stage, steps)
+                results, is_reached = self._execute_stage(plan, stage, steps)
             except KeyboardInterrupt:
-                self._bring_back(plan, touched)
+                self._restart_stopped_units(plan, touched)
                 raise
-            self.trail.steps(number, stage, answers)
-            ended += answers
-            self.tell(stage, answers)
-            sound = sound and holds
-        self.trail.over(whole=sound)
-        return Performed(plan, tuple(ended), sound)
+            self.journal.record_steps(number, stage, results)
+            step_results += results
+            self.on_stage(stage, results)
+            is_ok = is_ok and is_reached
+        self.journal.record_plan_end(is_complete=is_ok)
+        return PlanResult(plan, tuple(step_results), is_ok)
 
-    def _bring_back(self, plan: Plan, touched: set[str]) -> None:
+    def _restart_stopped_units(self, plan: RecoveryPlan, touched: set[str]) -> None:
         """Start the stopped units now. After a second interrupt, the hosts' fail-safe timers do it."""
         for stage in plan.stages:
             steps = [
-                step for step in stage.steps if step.action is Action.START and step.host in touched and stage.always
+                step
+                for step in stage.steps
+                if step.action is StepAction.START and step.host in touched and stage.always
             ]
             if steps:
-                self.tell(stage, self.crew.work(steps, steps[0].limit_s))
+                self.on_stage(stage, self.step_runner.run_steps(steps, steps[0].limit_s))
 
-    def _decide(self, facts: Sequence[MemberFacts], diagnosis: Diagnosis) -> Decision:
+    def _plan_next(self, facts: Sequence[MemberFacts], diagnosis: Diagnosis) -> RecoveryDecision:
         """Return the next decision. A wait ends after its full duration, regardless of what was observed."""
         decision = decide(facts, diagnosis, self.options)
-        if not isinstance(decision, Plan) or not _waits(decision):
+        if not isinstance(decision, RecoveryPlan) or not _is_wait_plan(decision):
             return decision
-        since_s = self._waits_since_s.setdefault(decision.hosts, self.now_s())
+        since_s = self._wait_starts_s.setdefault(decision.hosts, self.now_s())
         if self.now_s() - since_s < decision.stages[0].wait_s:
             return decision
-        self._tried(decision)
+        self._mark_attempted(decision)
         return decide(facts, diagnosis, self.options)
 
-    def _stage(self, plan: Plan, stage: Stage, steps: Sequence[Step]) -> tuple[tuple[StepEnded, ...], bool]:
+    def _execute_stage(
+        self, plan: RecoveryPlan, stage: RecoveryStage, steps: Sequence[RecoveryStep]
+    ) -> tuple[tuple[StepResult, ...], bool]:
         """Return the step results and whether the barrier was reached."""
-        if stage.until is Until.ANSWERED:
-            answers = self.crew.work(steps, max(step.limit_s for step in steps))
-            return answers, stage.until.holds([one.state is StepState.DONE for one in answers])
-        end_s = self.now_s() + min(stage.wait_s, self._left_s())
+        if stage.barrier is Barrier.ANSWERED:
+            results = self.step_runner.run_steps(steps, max(step.limit_s for step in steps))
+            return results, stage.barrier.is_reached([result.state is StepState.DONE for result in results])
+        end_s = self.now_s() + min(stage.wait_s, self._get_remaining_s())
         while True:
-            answers = self.crew.work(steps, max(end_s - self.now_s(), 1.0)) if steps else ()
-            served = [one.state is StepState.DONE for one in answers]
-            holds = stage.until.holds(served) if steps else self._seen(plan, stage.until)
-            if holds or self.now_s() >= end_s:
-                return answers, holds
-            self.pause(ASK_AGAIN_S if steps else LOOK_AGAIN_S)
+            results = self.step_runner.run_steps(steps, max(end_s - self.now_s(), 1.0)) if steps else ()
+            served = [result.state is StepState.DONE for result in results]
+            is_reached = (
+                stage.barrier.is_reached(served) if steps else self._check_barrier_by_diagnosis(plan, stage.barrier)
+            )
+            if is_reached or self.now_s() >= end_s:
+                return results, is_reached
+            self.sleep(POLL_INTERVAL_S if steps else DIAGNOSIS_INTERVAL_S)
 
-    def _seen(self, plan: Plan, until: Until) -> bool:
+    def _check_barrier_by_diagnosis(self, plan: RecoveryPlan, barrier: Barrier) -> bool:
         """Check the barrier with a full diagnosis, when no client certificate is known."""
-        facts, diagnosis = self._look()
-        serving = {one.host for one in diagnosis.members if one.state in SERVING}
-        return has_quorum(facts) if until is Until.QUORUM else set(plan.hosts) <= serving
+        facts, diagnosis = self._diagnose_members()
+        serving = {finding.host for finding in diagnosis.members if finding.state in SERVING_STATES}
+        return has_quorum(facts) if barrier is Barrier.QUORUM else set(plan.hosts) <= serving
 
-    def _go(self, plan: Plan, done: Done = frozenset()) -> None:
-        performed = self.perform(plan, done)
-        self._performed.append(performed)
-        if _taken(performed):
+    def _execute_and_record(self, plan: RecoveryPlan, done: CompletedSteps = frozenset()) -> None:
+        result = self.execute_plan(plan, done)
+        self._plan_results.append(result)
+        if _is_held_by_other(result):
             # Another recovery holds the hosts. The next diagnosis shows its effect.
-            self.pause(max(0.0, min(LOOK_AGAIN_S, self._left_s())))
-        elif plan.rung is Rung.RESTART_ALL and (lost := _without_storage(performed)):
+            self.sleep(max(0.0, min(DIAGNOSIS_INTERVAL_S, self._get_remaining_s())))
+        elif plan.level is RecoveryLevel.RESTART_ALL and (storage_failures := _list_storage_failures(result)):
             # Nothing was stopped, and the other hosts may be enough for a quorum.
-            self.options = replace(self.options, tried=self.options.tried | lost)
+            self.options = replace(self.options, attempted=self.options.attempted | storage_failures)
         else:
-            self._tried(plan)
+            self._mark_attempted(plan)
 
-    def _take_up(self, plan: Plan, done: Done) -> None:
+    def _resume_plan(self, plan: RecoveryPlan, done: CompletedSteps) -> None:
         """Resume an interrupted plan.
 
         If the quorum has returned meanwhile, the rest of R4 would break it again, so only its cleanup runs. A
         replacement is planned again from the member list.
         """
-        if plan.rung is Rung.REPLACE:
+        if plan.level is RecoveryLevel.REPLACE:
             return
-        facts, _ = self._look()
-        if plan.rung is Rung.RESTART_ALL and has_quorum(facts):
-            self._performed.append(self.perform(plan, done, whole=False))
+        facts, _ = self._diagnose_members()
+        if plan.level is RecoveryLevel.RESTART_ALL and has_quorum(facts):
+            self._plan_results.append(self.execute_plan(plan, done, is_intact=False))
         else:
-            self._go(plan, done)
+            self._execute_and_record(plan, done)
 
-    def _tried(self, plan: Plan) -> None:
-        self.options = replace(self.options, tried=self.options.tried | gone(plan))
+    def _mark_attempted(self, plan: RecoveryPlan) -> None:
+        self.options = replace(self.options, attempted=self.options.attempted | list_attempted_levels(plan))
 
-    def _look(self, *, thorough: bool = False) -> tuple[tuple[MemberFacts, ...], Diagnosis]:
+    def _diagnose_members(self, *, thorough: bool = False) -> tuple[tuple[MemberFacts, ...], Diagnosis]:
         facts = tuple(self.observe(thorough))
         self._before = self._before or facts
-        return facts, diagnose(facts, now_unix_s=self.unix_s())
+        return facts, diagnose_cluster(facts, now_unix_s=self.unix_s())
 
-    def _left_s(self) -> float:
-        return self.budget_s - (self.now_s() - self._began_s)
+    def _get_remaining_s(self) -> float:
+        return self.budget_s - (self.now_s() - self._start_s)
 
 
-def _without_storage(performed: Performed) -> Tried:
+def _list_storage_failures(plan_result: PlanResult) -> AttemptedLevels:
     """Return the level as attempted for only those hosts whose storage probe failed."""
-    silent = (one for one in performed.ended if one.action is Action.PROBE and one.state is not StepState.DONE)
-    return frozenset((performed.plan.rung, one.host) for one in silent)
+    failures = (
+        result
+        for result in plan_result.step_results
+        if result.action is StepAction.PROBE and result.state is not StepState.DONE
+    )
+    return frozenset((plan_result.plan.level, result.host) for result in failures)
 
 
-def _taken(performed: Performed) -> bool:
+def _is_held_by_other(plan_result: PlanResult) -> bool:
     """Return whether another recovery holds a host, in which case nothing was stopped."""
-    return any(one.action is Action.HOLD and one.state is StepState.HELD for one in performed.ended)
+    return any(
+        result.action is StepAction.HOLD and result.state is StepState.HELD for result in plan_result.step_results
+    )
 
 
-def _waits(decision: Decision) -> bool:
-    return isinstance(decision, Plan) and decision.rung is Rung.WAIT
+def _is_wait_plan(decision: RecoveryDecision) -> bool:
+    return isinstance(decision, RecoveryPlan) and decision.level is RecoveryLevel.WAIT

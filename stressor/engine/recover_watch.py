@@ -5,23 +5,23 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
 from stressor import wire
-from stressor.core.aftermath import complaints, elections
-from stressor.core.ladder import Action, Step
+from stressor.core.aftermath import count_elections, find_recovery_problems
+from stressor.core.ladder import RecoveryStep, StepAction
 from stressor.core.member import Distro, MemberFacts
-from stressor.core.scene import quorum
-from stressor.engine.recover_crew import StepEnded, StepState
+from stressor.core.scene import evaluate_quorum
+from stressor.engine.recover_crew import StepResult, StepState
 
-PERIOD_S = 10.0
-READY_S = 60.0
+MONITOR_INTERVAL_S = 10.0
+API_READY_S = 60.0
 """Time for API servers to become ready after the monitoring. The kubelet's back-off for one that crashed repeatedly is
 several minutes, most of which the monitoring covers."""
 
-Look = Callable[[], Sequence[MemberFacts]]
+PollFacts = Callable[[], Sequence[MemberFacts]]
 
 
 @wire.names("held_s complaints unseen_s servers")
 @dataclass(frozen=True, slots=True)
-class Watched:
+class MonitoringResult:
     """The result of monitoring after a recovery. `problems` is empty if the cluster stayed healthy.
 
     `unobserved_s` is how long, at the end, the quorum was unknown. `servers` holds, per host, the API server's last
@@ -29,66 +29,66 @@ class Watched:
     """
 
     held_s: float
-    complaints: tuple[str, ...]
-    unseen_s: float = 0.0
-    servers: tuple[StepEnded, ...] = ()
+    problems: tuple[str, ...]
+    unobserved_s: float = 0.0
+    servers: tuple[StepResult, ...] = ()
 
     @property
-    def unready(self) -> tuple[StepEnded, ...]:
+    def unready(self) -> tuple[StepResult, ...]:
         """Hosts whose API server is not ready, or whose unit is not active."""
-        return tuple(one for one in self.servers if one.state is not StepState.DONE)
+        return tuple(result for result in self.servers if result.state is not StepState.DONE)
 
 
-def watch(
+def monitor_quorum(
     before: Sequence[MemberFacts],
-    observe: Look,
+    observe: PollFacts,
     hold_s: float,
     *,
     now_s: Callable[[], float] = time.monotonic,
-    pause: Callable[[float], None] = time.sleep,
-) -> Watched:
+    sleep: Callable[[float], None] = time.sleep,
+) -> MonitoringResult:
     """Monitor the members for `hold_s`, at least once.
 
     Stops at the first problem: a cluster id or member list that differs from `before`, a lost quorum, or a new
     election. A poll without any response counts neither way.
     """
-    began_s = seen_s = now_s()
+    start_s = seen_s = now_s()
     first: Sequence[MemberFacts] = ()
     while True:
         facts = observe()
-        told, at_s = complaints(before, facts), now_s()
-        if quorum(facts):
+        problems, at_s = find_recovery_problems(before, facts), now_s()
+        if evaluate_quorum(facts):
             first, seen_s = first or facts, at_s
-        if elections(first, facts):
-            told = (*told, "a new leader election occurred")
-        held_s, unseen_s = at_s - began_s, 0.0 if quorum(facts) else at_s - seen_s
-        if told or held_s >= hold_s:
-            return Watched(held_s, told, unseen_s)
-        pause(min(PERIOD_S, hold_s - held_s))
+        if count_elections(first, facts):
+            problems = (*problems, "a new leader election occurred")
+        held_s, unobserved_s = at_s - start_s, 0.0 if evaluate_quorum(facts) else at_s - seen_s
+        if problems or held_s >= hold_s:
+            return MonitoringResult(held_s, problems, unobserved_s)
+        sleep(min(MONITOR_INTERVAL_S, hold_s - held_s))
 
 
-def servers(
+def verify_control_plane(
     before: Sequence[MemberFacts],
-    observe: Look,
-    asking: Callable[[MemberFacts], Step | None],
-    work: Callable[[Sequence[Step]], Sequence[StepEnded]],
+    observe: PollFacts,
+    build_step: Callable[[MemberFacts], RecoveryStep | None],
+    run_steps: Callable[[Sequence[RecoveryStep]], Sequence[StepResult]],
     *,
     now_s: Callable[[], float] = time.monotonic,
-    pause: Callable[[float], None] = time.sleep,
-) -> tuple[StepEnded, ...]:
+    sleep: Callable[[float], None] = time.sleep,
+) -> tuple[StepResult, ...]:
     """Check the control plane of each host until all pass or API_READY_S has passed.
 
     `build_step` builds the step that requests /readyz. A host's API server is checked unless the observations, `before`
     included, agree that it has none. Its unit must be active as well.
     """
-    history, end_s = list(before), now_s() + READY_S
+    history, end_s = list(before), now_s() + API_READY_S
     hosts = sorted({facts.host for facts in before})
     while True:
         latest = {facts.host: facts for facts in observe() if facts.host in hosts}
         history += latest.values()
         expected = [host for host in hosts if _expects_api_server(host, history)]
-        steps = [step for host in expected if host in latest and (step := asking(latest[host]))]
-        answers = {answer.host: answer for answer in work(steps)} if steps else {}
+        steps = [step for host in expected if host in latest and (step := build_step(latest[host]))]
+        answers = {answer.host: answer for answer in run_steps(steps)} if steps else {}
         results = []
         for host in hosts:
             facts = latest.get(host, MemberFacts(host))
@@ -99,7 +99,7 @@ def servers(
                 results.append(result)
         if all(result.state is StepState.DONE for result in results) or now_s() >= end_s:
             return tuple(results)
-        pause(PERIOD_S)
+        sleep(MONITOR_INTERVAL_S)
 
 
 def _expects_api_server(host: str, history: Sequence[MemberFacts]) -> bool:
@@ -107,17 +107,17 @@ def _expects_api_server(host: str, history: Sequence[MemberFacts]) -> bool:
     return True in values or False not in values
 
 
-def _report_missing_server(facts: MemberFacts) -> StepEnded:
+def _report_missing_server(facts: MemberFacts) -> StepResult:
     unknown = f"could not be checked: {facts.problem or 'the host did not answer'}"
     detail = unknown if facts.serves_api is None else "no API server runs there"
-    return StepEnded(facts.host, Action.READY, StepState.FAILED, detail)
+    return StepResult(facts.host, StepAction.READY, StepState.FAILED, detail)
 
 
-def _check_unit(facts: MemberFacts) -> StepEnded | None:
+def _check_unit(facts: MemberFacts) -> StepResult | None:
     """A failure if the unit is not active. RKE2 and k3s stay `activating` while their start-up is
     stuck, even with an old API server still answering, so their state must be known."""
     required = facts.distro in (Distro.RKE2, Distro.K3S)
     if facts.unit_state == "active" or (facts.unit_state is None and not required):
         return None
     detail = f"{facts.unit} is {facts.unit_state or 'in an unknown state'}, expected active"
-    return StepEnded(facts.host, Action.START, StepState.FAILED, detail)
+    return StepResult(facts.host, StepAction.START, StepState.FAILED, detail)

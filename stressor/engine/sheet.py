@@ -4,61 +4,61 @@ from dataclasses import replace
 from typing import Any
 
 from stressor.engine.dialling import try_start_thread
-from stressor.probes.member_facts import Answers
+from stressor.probes.member_facts import HostResponses
 from stressor.remote.deadline import Deadline
 
 
-class Sheet:
+class ResponseStore:
     """Thread-safe store for one host's responses, and runner of the tasks that collect them.
 
     It is read at the deadline. Responses that arrive later are ignored.
     """
 
-    def __init__(self, told: Answers, deadline: Deadline) -> None:
+    def __init__(self, responses: HostResponses, deadline: Deadline) -> None:
         self.deadline = deadline
-        self._told = told
+        self._responses = responses
         self._lock = threading.Lock()
 
     @property
-    def told(self) -> Answers:
+    def responses(self) -> HostResponses:
         """The responses received so far."""
         with self._lock:
-            return self._told
+            return self._responses
 
-    def note(self, **values: Any) -> None:
+    def update(self, **values: Any) -> None:
         """Replace the given fields."""
         with self._lock:
-            self._told = replace(self._told, **values)
+            self._responses = replace(self._responses, **values)
 
-    def add(self, name: str, *values: object) -> None:
+    def append(self, name: str, *values: object) -> None:
         """Append to the tuple field `name`."""
         with self._lock:
-            grown: dict[str, Any] = {name: (*getattr(self._told, name), *values)}
-            self._told = replace(self._told, **grown)
+            changes: dict[str, Any] = {name: (*getattr(self._responses, name), *values)}
+            self._responses = replace(self._responses, **changes)
 
-    def all(self, *chores: Callable[[], None], most_s: float | None = None) -> None:
+    def run_tasks(self, *tasks: Callable[[], None], timeout_s: float | None = None) -> None:
         """Run tasks in parallel and wait until they finish, `timeout_s` passes, or the deadline is reached.
 
         Unfinished tasks keep running.
         """
-        limit = self.deadline if most_s is None else Deadline.after(most_s)
-        begun = [self.begin(chore) for chore in chores]
-        for done in begun:
+        limit = self.deadline if timeout_s is None else Deadline.after(timeout_s)
+        events = [self.start_task(task) for task in tasks]
+        for done in events:
             done.wait(min(limit.remaining_s(), self.deadline.remaining_s()))
 
-    def begin(self, chore: Callable[[], None]) -> threading.Event:
+    def start_task(self, task: Callable[[], None]) -> threading.Event:
         """Start a task in a thread and return an event that is set when it ends. Exceptions are recorded as
         problems."""
         done = threading.Event()
 
-        def work() -> None:
+        def run_task() -> None:
             try:
-                chore()
+                task()
             except Exception as error:  # noqa: BLE001  thread boundary: the other tasks continue
-                self.add("problems", f"{type(error).__name__}: {error}".removesuffix(": "))
+                self.append("problems", f"{type(error).__name__}: {error}".removesuffix(": "))
             finally:
                 done.set()
 
-        if not try_start_thread(work, "diagnose"):
-            work()
+        if not try_start_thread(run_task, "diagnose"):
+            run_task()
         return done

@@ -18,31 +18,31 @@ from typing import BinaryIO
 
 from stressor import wire
 from stressor.core.member import ClientFiles, MemberFacts
-from stressor.core.room import SPARE_RATIO
-from stressor.engine.etcd_tls import client_tls, resolve_host_paths
-from stressor.engine.recover_crew import HERE
+from stressor.core.room import FREE_SPACE_FACTOR
+from stressor.engine.etcd_tls import load_client_tls, resolve_host_paths
+from stressor.engine.recover_crew import LOCAL_HOST
 from stressor.errors import NoSnapshot, Refused, RemoteError
 from stressor.model import Host
 from stressor.probes import etcd_snapshot
-from stressor.probes.etcd_snapshot import Piece, could_be, piece
+from stressor.probes.etcd_snapshot import SnapshotChunk, is_valid_snapshot_size, parse_snapshot_chunk
 from stressor.remote.base import Completed, Remote
 from stressor.remote.command import get_last_line
 from stressor.remote.endpoint import Endpoint, ask_for_lines
 from stressor.remote.local import LocalRemote
 from stressor.system import exists
 
-BUDGET_S = 3600.0
+DOWNLOAD_BUDGET_S = 3600.0
 """Time limit for the download: 8 GiB, etcd's suggested maximum db size, at 3 MiB/s."""
-SILENCE_S = 60.0
+CHUNK_TIMEOUT_S = 60.0
 """Time limit between two chunks."""
-LOOK_S = 900.0
+ETCDUTL_TIMEOUT_S = 900.0
 """Time limit for `etcdutl snapshot status`, which reads every key."""
 _CHUNK_BYTES = 2**20
 
 
 @wire.names("path host at_unix_s size_bytes sha256 revision keys")
 @dataclass(frozen=True, slots=True)
-class Snapshot:
+class EtcdSnapshot:
     """A verified snapshot.
 
     `revision` is exact if etcdutl read the file (`keys` is not None). Otherwise it is a lower bound; 0 is unknown.
@@ -57,13 +57,13 @@ class Snapshot:
     keys: int | None = None
 
 
-def free_bytes(folder: Path) -> int:
+def get_free_bytes(folder: Path) -> int:
     """Return the bytes available to an unprivileged user. Raises OSError."""
     return shutil.disk_usage(folder).free
 
 
 @dataclass(frozen=True, slots=True)
-class Taker:
+class SnapshotDownloader:
     """Downloads a snapshot from one member.
 
     `connect` opens a host by route index. `on_progress` gets the received and total bytes. `etcdutl` is the path of the
@@ -71,122 +71,131 @@ class Taker:
     """
 
     connect: Callable[[Host, int], Remote]
-    tell: Callable[[int, int], None]
+    on_progress: Callable[[int, int], None]
     etcdutl: str | None = None
-    free_bytes: Callable[[Path], int] = free_bytes
+    free_bytes: Callable[[Path], int] = get_free_bytes
     unix_s: Callable[[], float] = time.time
 
-    def take(self, host: Host, own: MemberFacts, path: Path) -> Snapshot:
+    def download_snapshot(self, host: Host, member: MemberFacts, path: Path) -> EtcdSnapshot:
         """Save a snapshot of `member` at `path`, readable only by its owner because it contains all Secrets.
 
         Raises Refused before anything is written, and NoSnapshot.
         """
-        refuse_taken(path)
-        began_unix_s = self.unix_s()
-        with _part_of(path) as part:
+        require_unused_path(path)
+        start_unix_s = self.unix_s()
+        with _create_partial_file(path) as part:
             with part.open("wb") as file:
-                self._fetch(host, own, file, path.parent)
+                self._stream_to_file(host, member, file, path.parent)
                 file.flush()
                 os.fsync(file.fileno())
-            size_bytes, digest = proven(part)
-            revision, keys = self._looked_into(part)
-            _named(part, path)
-        known = own.status[-1].revision if own.status else 0
-        revision = known if revision is None else revision
-        return Snapshot(str(path), own.host, began_unix_s, size_bytes, digest, revision, keys)
+            size_bytes, digest = verify_snapshot(part)
+            revision, keys = self._inspect_with_etcdutl(part)
+            _link_final_name(part, path)
+        min_revision = member.status[-1].revision if member.status else 0
+        revision = min_revision if revision is None else revision
+        return EtcdSnapshot(str(path), member.host, start_unix_s, size_bytes, digest, revision, keys)
 
-    def _fetch(self, host: Host, own: MemberFacts, file: BinaryIO, folder: Path) -> None:
-        files, gateway = own.client_files, own.gateway
+    def _stream_to_file(self, host: Host, member: MemberFacts, file: BinaryIO, folder: Path) -> None:
+        files, gateway = member.client_files, member.gateway
         assert files is not None
         assert gateway is not None
-        remote, tls = self._way_in(host, files)
-        at = Endpoint(gateway.address, gateway.port, tls)
-        lines = ask_for_lines(remote, at, etcd_snapshot.PATH, b"{}", deadline_s=BUDGET_S, silence_s=SILENCE_S)
+        remote, tls = self._connect_with_tls(host, files)
+        endpoint = Endpoint(gateway.address, gateway.port, tls)
+        lines = ask_for_lines(
+            remote,
+            endpoint,
+            etcd_snapshot.SNAPSHOT_PATH,
+            b"{}",
+            deadline_s=DOWNLOAD_BUDGET_S,
+            silence_s=CHUNK_TIMEOUT_S,
+        )
         done = 0
         try:
-            for got in _pieces(lines):
-                total = done + len(got.data) + got.remaining_bytes
+            for chunk in _parse_chunks(lines):
+                total = done + len(chunk.data) + chunk.remaining_bytes
                 if not done:
-                    self._require_room(folder, total)
-                file.write(got.data)
-                done += len(got.data)
-                self.tell(done, total)
+                    self._require_free_space(folder, total)
+                file.write(chunk.data)
+                done += len(chunk.data)
+                self.on_progress(done, total)
         except (RemoteError, TimeoutError) as error:
-            raise NoSnapshot(f"the download from {own.host} is incomplete: {error}{_by_hand(own)}") from error
+            raise NoSnapshot(
+                f"the download from {member.host} is incomplete: {error}{_format_manual_command(member)}"
+            ) from error
         except OSError as error:
             raise NoSnapshot(f"{folder} cannot be written: {error.strerror}") from error
         finally:
             lines.close()
             remote.close()
 
-    def _way_in(self, host: Host, files: ClientFiles) -> tuple[Remote, ssl.SSLContext]:
+    def _connect_with_tls(self, host: Host, files: ClientFiles) -> tuple[Remote, ssl.SSLContext]:
         """Return the first working connection and a TLS context with a client certificate."""
         problem = "no route"
         for route in range(max(1, len(host.routes))):
             remote = self.connect(host, route)
-            found = client_tls(remote, files)
-            if not isinstance(found, str):
-                return remote, found
+            tls = load_client_tls(remote, files)
+            if not isinstance(tls, str):
+                return remote, tls
             remote.close()
-            problem = found
+            problem = tls
         raise NoSnapshot(f"{host.name}: {problem}")
 
-    def _require_room(self, folder: Path, total: int) -> None:
-        free, needed = self.free_bytes(folder), int(total * SPARE_RATIO)
+    def _require_free_space(self, folder: Path, total: int) -> None:
+        free, needed = self.free_bytes(folder), int(total * FREE_SPACE_FACTOR)
         if free < needed:
-            told = f"{free / 2**20:.0f} MiB free, {needed / 2**20:.0f} MiB needed"
-            raise Refused(f"{folder}: {told}. Choose another location with --out")
+            detail = f"{free / 2**20:.0f} MiB free, {needed / 2**20:.0f} MiB needed"
+            raise Refused(f"{folder}: {detail}. Choose another location with --out")
 
-    def _looked_into(self, part: Path) -> tuple[int | None, int | None]:
+    def _inspect_with_etcdutl(self, part: Path) -> tuple[int | None, int | None]:
         """Return the revision and key count from etcdutl, which also checks each page. None without etcdutl."""
         if self.etcdutl is None:
             return None, None
         argv = (self.etcdutl, "snapshot", "status", str(part), "-w", "json")
-        outcome = LocalRemote(HERE).run(argv, deadline_s=LOOK_S)
+        outcome = LocalRemote(LOCAL_HOST).run(argv, deadline_s=ETCDUTL_TIMEOUT_S)
         if not isinstance(outcome, Completed):
-            raise NoSnapshot(f"`etcdutl snapshot status` timed out after {LOOK_S:.0f} s")
+            raise NoSnapshot(f"`etcdutl snapshot status` timed out after {ETCDUTL_TIMEOUT_S:.0f} s")
         try:
-            said = json.loads(outcome.stdout)
-            return int(said["revision"]), int(said["totalKey"])
+            status = json.loads(outcome.stdout)
+            return int(status["revision"]), int(status["totalKey"])
         except (ValueError, KeyError, TypeError) as error:
-            told = get_last_line(outcome.stderr) or f"exit {outcome.returncode}"
-            raise NoSnapshot(f"etcdutl rejects the snapshot: {told}") from error
+            detail = get_last_line(outcome.stderr) or f"exit {outcome.returncode}"
+            raise NoSnapshot(f"etcdutl rejects the snapshot: {detail}") from error
 
 
-def refuse_taken(path: Path) -> None:
+def require_unused_path(path: Path) -> None:
     """Raise Refused if `path` exists."""
     if exists(path) or path.is_symlink():
         raise Refused(f"{path} already exists and is not overwritten. Choose another path with --out")
 
 
-def proven(path: Path) -> tuple[int, str]:
+def verify_snapshot(path: Path) -> tuple[int, str]:
     """Verify the SHA-256 that etcd appends to a snapshot, and return the file size and the digest.
 
     Raises NoSnapshot if the file is truncated or corrupt.
     """
     size_bytes = path.stat().st_size
-    if not could_be(size_bytes):
+    if not is_valid_snapshot_size(size_bytes):
         raise NoSnapshot(f"incomplete snapshot: {size_bytes} bytes is not the size of a db plus its checksum")
-    digest, left = hashlib.sha256(), size_bytes - etcd_snapshot.SUM_BYTES
+    digest, remaining = hashlib.sha256(), size_bytes - etcd_snapshot.CHECKSUM_BYTES
     with path.open("rb") as file:
-        while left > 0 and (data := file.read(min(left, _CHUNK_BYTES))):
+        while remaining > 0 and (data := file.read(min(remaining, _CHUNK_BYTES))):
             digest.update(data)
-            left -= len(data)
+            remaining -= len(data)
         if file.read() != digest.digest():
             raise NoSnapshot("corrupt snapshot: the checksum does not match the content")
     return size_bytes, digest.hexdigest()
 
 
-def _pieces(lines: Iterator[bytes]) -> Iterator[Piece]:
+def _parse_chunks(lines: Iterator[bytes]) -> Iterator[SnapshotChunk]:
     for line in filter(bytes.strip, lines):
-        found = piece(line)
-        if isinstance(found, str):
-            raise RemoteError(found)
-        yield found
+        chunk = parse_snapshot_chunk(line)
+        if isinstance(chunk, str):
+            raise RemoteError(chunk)
+        yield chunk
 
 
 @contextlib.contextmanager
-def _part_of(path: Path) -> Iterator[Path]:
+def _create_partial_file(path: Path) -> Iterator[Path]:
     """Create a temporary file next to `path`, and remove it afterwards."""
     part = path.with_name(f".{path.name}.{os.getpid()}.part")
     try:
@@ -199,7 +208,7 @@ def _part_of(path: Path) -> Iterator[Path]:
         part.unlink(missing_ok=True)
 
 
-def _named(part: Path, path: Path) -> None:
+def _link_final_name(part: Path, path: Path) -> None:
     """Give the file its final name. Unlike a rename, a link never replaces a file that was created meanwhile."""
     try:
         os.link(part, path)
@@ -212,12 +221,12 @@ def _named(part: Path, path: Path) -> None:
         raise NoSnapshot(f"cannot create {path}: {error.strerror}") from error
 
 
-def _by_hand(own: MemberFacts) -> str:
+def _format_manual_command(member: MemberFacts) -> str:
     """Return the equivalent etcdctl command, for hosts whose sshd forbids forwarding."""
-    files = own.client_files
+    files = member.client_files
     assert files is not None
-    ca, cert, key = resolve_host_paths(files, own.distro)
+    ca, cert, key = resolve_host_paths(files, member.distro)
     return (
-        f"\n  or run on {own.host}: etcdctl --endpoints https://{own.gateway}"
+        f"\n  or run on {member.host}: etcdctl --endpoints https://{member.gateway}"
         f" --cacert {ca} --cert {cert} --key {key} snapshot save FILE"
     )

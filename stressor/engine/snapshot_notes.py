@@ -10,30 +10,30 @@ from stressor import wire
 from stressor.lifeline import replace_file
 
 if TYPE_CHECKING:
-    from stressor.engine.snapshot import Snapshot
+    from stressor.engine.snapshot import EtcdSnapshot
 
 SCHEMA_VERSION = 1
-_DAMAGED = (ValueError, KeyError, TypeError, OverflowError, RecursionError)
+_RECORD_ERRORS = (ValueError, KeyError, TypeError, OverflowError, RecursionError)
 
 
-def folder_of(state: Path, cluster: str) -> Path:
+def get_snapshot_dir(state: Path, cluster: str) -> Path:
     """Return the directory of a cluster's snapshot records, which is also the default snapshot location."""
     return state / "snapshots" / cluster
 
 
-def note(folder: Path, snapshot: "Snapshot") -> None:
+def record_snapshot(folder: Path, snapshot: "EtcdSnapshot") -> None:
     """Write the record of a snapshot. Raises OSError."""
     name = f"{snapshot.at_unix_s:.3f}-{os.getpid()}.json"
     text = json.dumps({"schema_version": SCHEMA_VERSION, **wire.to_dict(snapshot)}, indent=2)
     replace_file(folder / name, f"{text}\n".encode())
 
 
-def newest_unix_s(folder: Path) -> float | None:
+def find_latest_snapshot_time(folder: Path) -> float | None:
     """Return the time of the newest snapshot that still exists with its full size. Unreadable records are skipped."""
     times = []
     for path in folder.glob("*.json"):
-        with contextlib.suppress(OSError, *_DAMAGED):
-            said = json.loads(path.read_text())
-            if Path(said["path"]).stat().st_size == int(said["size_bytes"]):
-                times.append(float(said["at_unix_s"]))
+        with contextlib.suppress(OSError, *_RECORD_ERRORS):
+            record = json.loads(path.read_text())
+            if Path(record["path"]).stat().st_size == int(record["size_bytes"]):
+                times.append(float(record["at_unix_s"]))
     return max(times, default=None)

@@ -1,10 +1,10 @@
 import re
 
-from stressor.core.member import Counters, PeerLink
+from stressor.core.member import MemberCounters, PeerLink
 from stressor.core.member_ids import parse_hex_member_id
 from stressor.probes import etcd
 
-_SINGLE = (
+_SCALAR_METRICS = (
     "etcd_server_proposals_applied_total",
     "etcd_server_is_learner",
     "etcd_server_slow_apply_total",
@@ -18,7 +18,7 @@ _SEND_FAILURES = "etcd_network_peer_sent_failures_total"
 _PEER_LABEL = re.compile(r'\b(?:Remote|To)="([^"]*)"')
 
 
-def parse(text: bytes, *, at_s: float) -> Counters | None:
+def parse_counters(text: bytes, *, at_s: float) -> MemberCounters | None:
     """Parse one /metrics scrape. `at_s` is on the collector's clock.
 
     Return None if it is not etcd's, or lacks the process start time that is needed to detect a restart.
@@ -26,9 +26,9 @@ def parse(text: bytes, *, at_s: float) -> Counters | None:
     scrape = etcd.parse(text)
     if scrape.process_start_s is None or (scrape.has_leader is None and not scrape.fsync_count):
         return None
-    found = {name: int(value) for name, _, value in etcd.metrics(text, _SINGLE)}
-    applied, learner, slow, failures, size, used, quota = (found.get(name) for name in _SINGLE)
-    return Counters(
+    values = {name: int(value) for name, _, value in etcd.metrics(text, _SCALAR_METRICS)}
+    applied, learner, slow, failures, size, used, quota = (values.get(name) for name in _SCALAR_METRICS)
+    return MemberCounters(
         at_s,
         scrape.fsync_count,
         scrape.fsync_sum_s,

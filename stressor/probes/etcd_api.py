@@ -9,31 +9,31 @@ import re
 from collections.abc import Mapping
 from typing import Any
 
-from stressor.core.member import Alarm, Hash, ListedMember, Status
+from stressor.core.member import Alarm, KeyValueHash, ListedMember, MemberStatus
 
-STATUS = "/v3/maintenance/status"
-MEMBERS = "/v3/cluster/member/list"
-HASH = "/v3/maintenance/hashkv"
-RANGE = "/v3/kv/range"
-KEY = "AA=="
+STATUS_PATH = "/v3/maintenance/status"
+MEMBER_LIST_PATH = "/v3/cluster/member/list"
+HASH_PATH = "/v3/maintenance/hashkv"
+RANGE_PATH = "/v3/kv/range"
+PROBE_KEY = "AA=="
 """The key used for test reads: one zero byte, in base64. It does not exist, but the read takes the same path."""
 _ALARM = re.compile(r"(?:memberID:\s*(\d+)\s+)?alarm:\s*(\w+)")
 """Protobuf text: the number of spaces varies since etcd 3.7, and an id of 0 is left out."""
 
 
-def status(body: bytes) -> Status | None:
+def parse_status(body: bytes) -> MemberStatus | None:
     """Return None if the body is not a valid status response."""
-    data = _object(body)
+    data = _parse_json_object(body)
     header = data.get("header")
     if not isinstance(header, dict) or "version" not in data:
         return None
     errors = data.get("errors") or []
-    raft = _wholes(data, "raftTerm", "raftIndex", "raftAppliedIndex")
-    revision = _wholes(header, "revision")
+    raft = _parse_integers(data, "raftTerm", "raftIndex", "raftAppliedIndex")
+    revision = _parse_integers(header, "revision")
     if not isinstance(errors, list) or raft is None or revision is None:
         return None
     term, index, applied = raft
-    return Status(
+    return MemberStatus(
         str(header.get("cluster_id", "")),
         str(header.get("member_id", "")),
         None if data.get("leader") in (None, "0", 0) else str(data["leader"]),
@@ -42,27 +42,27 @@ def status(body: bytes) -> Status | None:
         applied,
         str(data["version"]),
         data.get("isLearner") is True,
-        tuple(str(one).strip() for one in errors),
+        tuple(str(error).strip() for error in errors),
         revision[0],
     )
 
 
-def alarms(one: Status) -> tuple[tuple[str, Alarm], ...] | None:
+def parse_alarms(member_status: MemberStatus) -> tuple[tuple[str, Alarm], ...] | None:
     """Return (member id, alarm) pairs, or None if this etcd version does not report alarms in its status."""
-    release = re.match(r"(\d+)\.(\d+)", one.version)
+    release = re.match(r"(\d+)\.(\d+)", member_status.version)
     if release is None or (int(release[1]), int(release[2])) < (3, 4):
         return None
-    found = (match for error in one.errors for match in _ALARM.findall(error))
-    return tuple((who or "0", Alarm(what)) for who, what in found if what in tuple(Alarm))
+    matches = (match for error in member_status.errors for match in _ALARM.findall(error))
+    return tuple((member_id or "0", Alarm(name)) for member_id, name in matches if name in tuple(Alarm))
 
 
-def members(body: bytes) -> tuple[ListedMember, ...] | None:
+def parse_member_list(body: bytes) -> tuple[ListedMember, ...] | None:
     """Return None if the body is not a valid member list."""
-    rows = _object(body).get("members")
+    rows = _parse_json_object(body).get("members")
     if not isinstance(rows, list) or not all(isinstance(row, dict) for row in rows):
         return None
     urls = (row.get(key) or [] for row in rows for key in ("peerURLs", "clientURLs"))
-    if not all(isinstance(some, list) and all(isinstance(u, str) for u in some) for some in urls):
+    if not all(isinstance(values, list) and all(isinstance(u, str) for u in values) for values in urls):
         return None
     return tuple(
         ListedMember(
@@ -76,24 +76,24 @@ def members(body: bytes) -> tuple[ListedMember, ...] | None:
     )
 
 
-def hash_of(body: bytes, requested_revision: int = 0) -> Hash | None:
+def parse_hash(body: bytes, requested_revision: int = 0) -> KeyValueHash | None:
     """Return the hash, or None if its revision is unknown.
 
     Before 3.6 etcd does not name the revision in its response. It is then the requested one.
     """
-    data = {"hash_revision": requested_revision, **_object(body)}
-    numbers = _wholes(data, "hash_revision", "hash", "compact_revision")
-    return Hash(*numbers) if "hash" in data and numbers is not None and numbers[0] else None
+    data = {"hash_revision": requested_revision, **_parse_json_object(body)}
+    numbers = _parse_integers(data, "hash_revision", "hash", "compact_revision")
+    return KeyValueHash(*numbers) if "hash" in data and numbers is not None and numbers[0] else None
 
 
-def message(body: bytes) -> str:
+def parse_error_message(body: bytes) -> str:
     """Return the reason in an error response, as one short line."""
-    data = _object(body)
-    said = data.get("message") or data.get("reason") or body.decode("utf-8", "replace")
-    return " ".join(str(said).split())[:120]
+    data = _parse_json_object(body)
+    reason = data.get("message") or data.get("reason") or body.decode("utf-8", "replace")
+    return " ".join(str(reason).split())[:120]
 
 
-def _object(body: bytes) -> Mapping[str, Any]:
+def _parse_json_object(body: bytes) -> Mapping[str, Any]:
     try:
         data = json.loads(body)
     except (ValueError, RecursionError):
@@ -101,7 +101,7 @@ def _object(body: bytes) -> Mapping[str, Any]:
     return data if isinstance(data, dict) else {}
 
 
-def _wholes(data: Mapping[str, Any], *names: str) -> tuple[int, ...] | None:
+def _parse_integers(data: Mapping[str, Any], *names: str) -> tuple[int, ...] | None:
     """Return None if a value is malformed. The gateway omits zeros and encodes 64-bit integers as strings."""
     try:
         return tuple(int(data.get(name, 0)) for name in names)

@@ -2,14 +2,14 @@
 
 from stressor.core.etcd_coverage import EtcdProcess
 from stressor.framing import Facts, counted
-from stressor.probes.etcd_flags import EtcdFlags, of_file, of_words
+from stressor.probes.etcd_flags import EtcdFlags, parse_etcd_args, parse_etcd_config
 
 _FLAGS = ("data-dir", "listen-metrics-urls")
 
 
-def parse_processes(facts: Facts) -> tuple[EtcdProcess, ...] | None:
+def parse_etcd_servers(facts: Facts) -> tuple[EtcdProcess, ...] | None:
     """Return the etcd servers. None: none was seen, but the process list was incomplete."""
-    pids = [counted(word) for word in facts.all("pid")]
+    pids = [counted(value) for value in facts.all("pid")]
     servers = tuple(_parse_process(facts, pid) for pid in pids if pid is not None and facts.one(f"other:{pid}") is None)
     is_complete = facts.one("complete") is not None and None not in pids
     return servers if servers or is_complete else None
@@ -26,6 +26,6 @@ def _parse_process(facts: Facts, pid: int) -> EtcdProcess:
 def _parse_flags(facts: Facts, pid: int) -> EtcdFlags:
     """etcd ignores its flags and environment when it has a configuration file."""
     if facts.one(f"config-file:{pid}") is not None:
-        return of_file("\n".join(facts.all(f"config:{pid}")))
+        return parse_etcd_config("\n".join(facts.all(f"config:{pid}")))
     argv = [f"--{name}={value}" for name in _FLAGS if (value := facts.one(f"{name}:{pid}"))]
-    return of_words(argv, filter(None, facts.all(f"env:{pid}")))
+    return parse_etcd_args(argv, filter(None, facts.all(f"env:{pid}")))

@@ -13,8 +13,8 @@ from urllib.parse import SplitResult, urlsplit
 
 _LINE = re.compile(r"""^( *)([a-z][a-z0-9-]*):\s*(?:"([^"]*)"|'([^']*)'|(.*?))\s*(?:(?<=\s)#.*)?$""")
 _SECTIONS = {"client-transport-security": "", "peer-transport-security": "peer-"}
-ELECTION_MS = 1000.0
-HEARTBEAT_MS = 100.0
+DEFAULT_ELECTION_MS = 1000.0
+DEFAULT_HEARTBEAT_MS = 100.0
 """etcd's defaults."""
 
 
@@ -31,7 +31,7 @@ class EtcdFlags:
         """Return the value of a flag, or an empty string."""
         return self.values.get(name, "")
 
-    def urls(self, name: str) -> tuple[SplitResult, ...]:
+    def get_urls(self, name: str) -> tuple[SplitResult, ...]:
         """The valid URLs that a flag lists. A stopped member's manifest may have invalid ones."""
         urls = (_parse_url(text.strip()) for text in self.get(name).split(",") if "://" in text)
         return tuple(url for url in urls if url is not None)
@@ -39,12 +39,12 @@ class EtcdFlags:
     @property
     def election_timeout_s(self) -> float | None:
         """The election timeout; None if the flags are unknown."""
-        return self._seconds("election-timeout", ELECTION_MS)
+        return self._get_duration_s("election-timeout", DEFAULT_ELECTION_MS)
 
     @property
     def heartbeat_s(self) -> float | None:
         """The heartbeat interval; None if the flags are unknown."""
-        return self._seconds("heartbeat-interval", HEARTBEAT_MS)
+        return self._get_duration_s("heartbeat-interval", DEFAULT_HEARTBEAT_MS)
 
     @property
     def initial_corrupt_check(self) -> bool | None:
@@ -54,7 +54,7 @@ class EtcdFlags:
         gate = "initialcorruptcheck=true" in self.get("feature-gates").casefold()
         return gate or self.get("experimental-initial-corrupt-check").casefold() == "true"
 
-    def _seconds(self, name: str, default_ms: float) -> float | None:
+    def _get_duration_s(self, name: str, default_ms: float) -> float | None:
         if not self.values:
             return None
         text = self.get(name)
@@ -70,43 +70,43 @@ def _parse_url(text: str) -> SplitResult | None:
     return url
 
 
-def of_words(argv: Sequence[str], environment: Iterable[str] = ()) -> EtcdFlags:
+def parse_etcd_args(argv: Sequence[str], environment: Iterable[str] = ()) -> EtcdFlags:
     """Parse `--name=value`, `--name value` and `--name` arguments, and `ETCD_NAME=value` environment lines."""
     values = {}
     for line in environment:
         name, _, value = line.partition("=")
         values[name.removeprefix("ETCD_").lower().replace("_", "-")] = value.strip("\"'")
-    return EtcdFlags(values | _flags(argv))
+    return EtcdFlags(values | _parse_argv(argv))
 
 
-def _flags(argv: Sequence[str]) -> dict[str, str]:
-    found = {}
-    for at, word in enumerate(argv):
-        name, sign, value = word.strip("\"'").lstrip("-").partition("=")
-        if not word.strip("\"'").startswith("-") or not name:
+def _parse_argv(argv: Sequence[str]) -> dict[str, str]:
+    values = {}
+    for index, arg in enumerate(argv):
+        name, separator, value = arg.strip("\"'").lstrip("-").partition("=")
+        if not arg.strip("\"'").startswith("-") or not name:
             continue
-        follower = argv[at + 1] if at + 1 < len(argv) else "-"
-        found[name] = value if sign else "true" if follower.startswith("-") else follower
-    return found
+        next_arg = argv[index + 1] if index + 1 < len(argv) else "-"
+        values[name] = value if separator else "true" if next_arg.startswith("-") else next_arg
+    return values
 
 
-def of_file(text: str) -> EtcdFlags:
+def parse_etcd_config(text: str) -> EtcdFlags:
     """Parse a YAML or JSON configuration file into flag values."""
     if text.lstrip().startswith("{"):
-        return EtcdFlags(_of_json(text))
+        return EtcdFlags(_parse_json_config(text))
     values, prefix = {}, ""
     for line in text.splitlines():
         match = _LINE.match(line)
         if match is None:
             continue
         indent, name = match[1], match[2]
-        value = next((one for one in match.group(3, 4, 5) if one), "")
+        value = next((group for group in match.group(3, 4, 5) if group), "")
         prefix = prefix if indent else _SECTIONS.get(name, "")
         values[(prefix if indent else "") + name] = value
     return EtcdFlags({name: value for name, value in values.items() if value})
 
 
-def _of_json(text: str) -> dict[str, str]:
+def _parse_json_config(text: str) -> dict[str, str]:
     try:
         data = json.loads(text)
     except (ValueError, RecursionError):
@@ -114,10 +114,10 @@ def _of_json(text: str) -> dict[str, str]:
     values: dict[str, str] = {}
     for name, value in data.items():
         inner = value.items() if isinstance(value, dict) else ()
-        values |= {_SECTIONS.get(name, "") + key: _plain(one) for key, one in inner}
-        values |= {} if isinstance(value, dict | list) else {name: _plain(value)}
+        values |= {_SECTIONS.get(name, "") + key: _format_json_value(item) for key, item in inner}
+        values |= {} if isinstance(value, dict | list) else {name: _format_json_value(value)}
     return values
 
 
-def _plain(value: object) -> str:
+def _format_json_value(value: object) -> str:
     return str(value).lower() if isinstance(value, bool) else str(value)

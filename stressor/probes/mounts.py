@@ -8,7 +8,7 @@ from dataclasses import replace
 from typing import Literal
 
 from stressor.core.placement import Mount
-from stressor.probes.host_scripts import shipped
+from stressor.probes.host_scripts import load_scripts
 
 HOST_ROOT = ""
 """The prefix of /proc, /etc and /var on the host."""
@@ -16,7 +16,7 @@ HOST_ROOT = ""
 
 def build_mounts_command(kind: Literal["load", "etcd"], path: str | None) -> tuple[str, ...]:
     """Return the argv that reports `path` and, for `etcd`, wherever an etcd on the host writes."""
-    return ("sh", "-c", shipped("mounts"), "stressor-mounts", kind, path or "", HOST_ROOT)
+    return ("sh", "-c", load_scripts("mounts"), "stressor-mounts", kind, path or "", HOST_ROOT)
 
 
 def parse_mounts(text: str) -> list[tuple[str, Mount | None]] | None:

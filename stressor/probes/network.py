@@ -8,7 +8,7 @@ from typing import Any
 from stressor.core.fabric import MachineIdentity
 from stressor.core.overlay import TUNNELS, NetworkDevice, NodeNetwork, NodeTraffic, QdiscStats
 from stressor.framing import Facts, parse_facts, script_argv
-from stressor.probes.host_scripts import shipped
+from stressor.probes.host_scripts import load_scripts
 
 SCRIPT_NAME = "network"
 HOST_ID_LABEL = "topology.openstack.org/host-id"
@@ -36,7 +36,7 @@ class NetworkSnapshot:
 
 def build_network_command(node: str, pod: str = "") -> tuple[str, ...]:
     """Return the command to run on a node. `node` and `pod` are the addresses of the other node and a pod on it."""
-    return script_argv(SCRIPT_NAME, shipped("network"), node, pod)
+    return script_argv(SCRIPT_NAME, load_scripts("network"), node, pod)
 
 
 def parse_network_snapshot(

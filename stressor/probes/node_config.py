@@ -17,8 +17,8 @@ from stressor.core.node_config import UPSTREAM_EVICTION_HARD, KubeletConfig, Nod
 from stressor.core.node_fixes import KubeletConfigSource
 from stressor.errors import ConfigError
 from stressor.framing import Facts, script_argv, whole
-from stressor.probes.etcd_flags import of_words
-from stressor.probes.host_scripts import shipped
+from stressor.probes.etcd_flags import parse_etcd_args
+from stressor.probes.host_scripts import load_scripts
 
 SCRIPT_NAME = "node-config"
 K3S_DROP_INS = "/var/lib/rancher/k3s/agent/etc/kubelet.conf.d"
@@ -40,7 +40,7 @@ KubeletSettings = dict[str, Any]
 
 def build_node_config_command(prelude: str = "", *args: str) -> tuple[str, ...]:
     """Return the command to run as root on the node. `prelude` is a constant script to run first, with `args`."""
-    return script_argv(SCRIPT_NAME, prelude + shipped("node_config"), *args)
+    return script_argv(SCRIPT_NAME, prelude + load_scripts("node_config"), *args)
 
 
 def parse_configz(document: Mapping[str, Any]) -> KubeletConfig | None:
@@ -103,10 +103,10 @@ def _parse_flags(process: _KubeletProcess, facts: Facts) -> dict[str, str]:
     """Return the kubelet's flags without dashes; for k3s, from its configuration. Raise ValueError if some are
     unread."""
     if not process.is_embedded:
-        return dict(of_words(process.argv).values)
+        return dict(parse_etcd_args(process.argv).values)
     if facts.all("unread"):
         raise ValueError(f"kubelet-arg in {facts.all('unread')[0]} could not be read")
-    flags = dict(of_words(tuple(_parse_kubelet_args(facts.all("args")))).values)
+    flags = dict(parse_etcd_args(tuple(_parse_kubelet_args(facts.all("args")))).values)
     # k3s copies that file into its drop-in directory.
     flags.pop("config", None)
     return {"config-dir": K3S_DROP_INS, **flags} if facts.all("folder") else {**K3S_FLAGS, **flags}

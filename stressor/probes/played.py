@@ -10,161 +10,169 @@ from dataclasses import replace
 from enum import StrEnum
 from urllib.parse import SplitResult
 
-from stressor.core.member import Counters, MemberFacts, Status, Try
-from stressor.core.symptoms import SILENCE_MARGIN_S
+from stressor.core.member import MemberCounters, MemberFacts, MemberStatus, RequestResult
+from stressor.core.symptoms import TIMEOUT_MARGIN_S
 from stressor.framing import Facts, host_port, joined, parse_facts
 from stressor.probes import counters, etcd_api, papers, processes, site
-from stressor.probes.etcd_flags import of_file
+from stressor.probes.etcd_flags import parse_etcd_config
 from stressor.probes.host_scripts import (
-    asks_argv,
-    log_argv,
-    look_argv,
-    papers_argv,
-    place_argv,
-    site_argv,
+    build_curl_command,
+    build_data_dir_command,
+    build_installation_command,
+    build_log_command,
+    build_read_files_command,
+    build_scan_command,
 )
-from stressor.probes.identity import best_url, client_files, config_paths
-from stressor.probes.member_facts import Answers, began_unix_s, facts
+from stressor.probes.identity import choose_url, list_client_certificates, list_config_paths
+from stressor.probes.member_facts import HostResponses, build_member_facts, get_process_start_unix_s
 
-SILENT = "28"
+CURL_TIMEOUT_CODE = "28"
 """curl's exit code for a timeout."""
-_PAPERS = "stressor-facts papers\n"
-_HERE = ("localhost", "0.0.0.0", "::")
+_FILES_MARKER = "stressor-facts papers\n"
+_LOCAL_ADDRESSES = ("localhost", "0.0.0.0", "::")
 
 
-class Question(StrEnum):
+class PlaybookQuery(StrEnum):
     """The playbook's queries, in order. Each may depend on the output of earlier ones."""
 
-    LOOK = "look"
+    SCAN = "look"
     CONFIG = "config"
     MEMBER = "member"
-    LOOK_AGAIN = "look_again"
+    RESCAN = "look_again"
 
 
-Texts = Mapping[str, str]
+QueryOutputs = Mapping[str, str]
 """A host's output so far, by query."""
 
 
-def command(question: Question, texts: Texts, data_dir: str | None, metrics_url: str) -> str:
+def build_query_command(query: PlaybookQuery, outputs: QueryOutputs, data_dir: str | None, metrics_url: str) -> str:
     """Return the shell command for `query`, to run as root.
 
     `data_dir` and `metrics_url` come from the inventory. The URL is used if the member's flags could not be read.
     """
-    told = answers(texts, data_dir)
-    match question:
-        case Question.LOOK:
-            argv = joined((look_argv(), site_argv()))
-        case Question.CONFIG:
-            wanted = config_paths(told.look, told.site, data_dir)
-            argv = joined(papers_argv(root, (path,)) for path, root in wanted.items())
-        case Question.MEMBER:
-            argv = joined(_of_member(told, metrics_url))
-        case Question.LOOK_AGAIN:
-            argv = look_argv()
+    responses = parse_query_outputs(outputs, data_dir)
+    match query:
+        case PlaybookQuery.SCAN:
+            argv = joined((build_scan_command(), build_installation_command()))
+        case PlaybookQuery.CONFIG:
+            paths = list_config_paths(responses.scan, responses.installation, data_dir)
+            argv = joined(build_read_files_command(root, (path,)) for path, root in paths.items())
+        case PlaybookQuery.MEMBER:
+            argv = joined(_build_member_commands(responses, metrics_url))
+        case PlaybookQuery.RESCAN:
+            argv = build_scan_command()
     return shlex.join(argv)
 
 
-def member(host: str, texts: Texts, problems: tuple[str, ...], data_dir: str | None = None) -> MemberFacts:
+def parse_playbook_member(
+    host: str, outputs: QueryOutputs, problems: tuple[str, ...], data_dir: str | None = None
+) -> MemberFacts:
     """Build member facts from the output. `problems` explains missing output."""
-    told = answers(texts, data_dir)
-    return facts(host, replace(told, problems=(*problems, *told.problems)))
+    responses = parse_query_outputs(outputs, data_dir)
+    return build_member_facts(host, replace(responses, problems=(*problems, *responses.problems)))
 
 
-def answers(texts: Texts, data_dir: str | None) -> Answers:
+def parse_query_outputs(outputs: QueryOutputs, data_dir: str | None) -> HostResponses:
     """Parse the output that has arrived so far."""
-    first, own = texts.get(Question.LOOK, ""), texts.get(Question.MEMBER, "")
-    look, found = processes.parse(first), site.parse(first)
-    told = Answers(
+    scan_output, member_output = outputs.get(PlaybookQuery.SCAN, ""), outputs.get(PlaybookQuery.MEMBER, "")
+    scan, installation = processes.parse_process_scan(scan_output), site.parse_installation(scan_output)
+    responses = HostResponses(
         data_dir,
-        look=look,
-        look_again=processes.parse(texts.get(Question.LOOK_AGAIN, "")),
-        site=found,
-        place=papers.parse_place(own),
+        scan=scan,
+        rescan=processes.parse_process_scan(outputs.get(PlaybookQuery.RESCAN, "")),
+        installation=installation,
+        data_dir_info=papers.parse_data_dir_info(member_output),
     )
-    pieces = texts.get(Question.CONFIG, "").split(_PAPERS)[1:]
-    parsed = (of_file(papers.parse_config(_PAPERS + piece)) for piece in pieces)
-    paths = config_paths(look, found, data_dir)
-    told = replace(told, configs=dict(zip(paths, parsed, strict=False)))
-    since = began_unix_s(look, told.identity.main)
-    now = None if look is None else look.unix_s
-    pems = papers.parse_papers(own, _certificates(told))
-    unseen = "some processes could not be inspected; log in as root or use sudo"
+    pieces = outputs.get(PlaybookQuery.CONFIG, "").split(_FILES_MARKER)[1:]
+    parsed = (parse_etcd_config(papers.extract_config_text(_FILES_MARKER + piece)) for piece in pieces)
+    paths = list_config_paths(scan, installation, data_dir)
+    responses = replace(responses, configs=dict(zip(paths, parsed, strict=False)))
+    since = get_process_start_unix_s(scan, responses.identity.main)
+    now = None if scan is None else scan.unix_s
+    pems = papers.parse_files(member_output, _list_certificate_paths(responses))
+    warning = "some processes could not be inspected; log in as root or use sudo"
     return replace(
-        _asked(told, parse_facts("asks", own) or Facts({})),
-        log=papers.parse_log(own, since_unix_s=since, now_unix_s=now),
-        certificates=tuple(one for at, pem in pems.items() for one in papers.certificates(at, pem)),
-        problems=() if look is None or look.sees_all else (unseen,),
+        _add_etcd_responses(responses, parse_facts("asks", member_output) or Facts({})),
+        log=papers.parse_log_tail(member_output, since_unix_s=since, now_unix_s=now),
+        certificates=tuple(
+            certificate for path, pem in pems.items() for certificate in papers.parse_certificates(path, pem)
+        ),
+        problems=() if scan is None or scan.sees_all else (warning,),
     )
 
 
-def _of_member(told: Answers, metrics_url: str) -> Iterator[tuple[str, ...]]:
-    found = told.identity
-    main, flags = found.main, found.flags
-    if found.data_dir is not None:
-        yield place_argv(found.data_dir, found.root)
-    yield log_argv("" if main is None else main.log_path, told.unit or "")
-    yield papers_argv(found.root, _certificates(told))
-    gateway = _url(best_url(flags, "listen-client-http-urls", "listen-client-urls"))
-    pages = _url(best_url(flags, "listen-metrics-urls")) or gateway
-    offers = client_files(flags) if gateway.startswith("https:") else ()
-    most_s = facts("", told).req_timeout_s + SILENCE_MARGIN_S
-    named = [word for one in offers for word in (one.ca, one.cert, one.key)]
-    yield asks_argv(pages or metrics_url.removesuffix("/metrics"), gateway, most_s, named)
+def _build_member_commands(responses: HostResponses, metrics_url: str) -> Iterator[tuple[str, ...]]:
+    identity = responses.identity
+    main, flags = identity.main, identity.flags
+    if identity.data_dir is not None:
+        yield build_data_dir_command(identity.data_dir, identity.root)
+    yield build_log_command("" if main is None else main.log_path, responses.unit or "")
+    yield build_read_files_command(identity.root, _list_certificate_paths(responses))
+    gateway = _format_url(choose_url(flags, "listen-client-http-urls", "listen-client-urls"))
+    metrics_base = _format_url(choose_url(flags, "listen-metrics-urls")) or gateway
+    candidates = list_client_certificates(flags) if gateway.startswith("https:") else ()
+    timeout_s = build_member_facts("", responses).req_timeout_s + TIMEOUT_MARGIN_S
+    paths = [path for files in candidates for path in (files.ca, files.cert, files.key)]
+    yield build_curl_command(metrics_base or metrics_url.removesuffix("/metrics"), gateway, timeout_s, paths)
 
 
-def _certificates(told: Answers) -> list[str]:
+def _list_certificate_paths(responses: HostResponses) -> list[str]:
     """Return certificate paths only, never keys: playbook output may be logged or stored."""
-    flags = told.identity.flags
-    offers = client_files(flags)
-    paths = [path for one in offers for path in (one.ca, one.cert)]
+    flags = responses.identity.flags
+    candidates = list_client_certificates(flags)
+    paths = [path for files in candidates for path in (files.ca, files.cert)]
     return [path for path in dict.fromkeys((*paths, flags.get("peer-cert-file"))) if path]
 
 
-def _url(url: SplitResult | None) -> str:
+def _format_url(url: SplitResult | None) -> str:
     if url is None or url.port is None:
         return ""
-    address = "127.0.0.1" if (url.hostname or "") in _HERE else url.hostname or ""
+    address = "127.0.0.1" if (url.hostname or "") in _LOCAL_ADDRESSES else url.hostname or ""
     return f"{url.scheme}://{host_port(address, url.port)}"
 
 
-def _asked(told: Answers, asked: Facts) -> Answers:
+def _add_etcd_responses(responses: HostResponses, output: Facts) -> HostResponses:
     """Add etcd's responses. /health makes a linearizable read, so it stands in for one without a gateway."""
-    health, read = _tried(asked, "health"), _tried(asked, "linearizable")
-    local = _tried(asked, "serializable")
-    offers = {one.cert: one for one in client_files(told.identity.flags)}
+    health, read = _parse_request_result(output, "health"), _parse_request_result(output, "linearizable")
+    local = _parse_request_result(output, "serializable")
+    candidates = {files.cert: files for files in list_client_certificates(responses.identity.flags)}
     return replace(
-        told,
-        counters=tuple(one for turn in "12" if (one := _counters(asked, turn))),
-        status=tuple(said for turn in "12" if (said := _status(asked, turn))),
-        members=etcd_api.members(_body(asked, "members")),
+        responses,
+        counters=tuple(sample for round_number in "12" if (sample := _parse_counter_sample(output, round_number))),
+        status=tuple(status for round_number in "12" if (status := _parse_status_sample(output, round_number))),
+        members=etcd_api.parse_member_list(_get_body(output, "members")),
         health=health,
         serializable=() if local is None else (local,),
-        linearizable=tuple(one for one in (read, health) if one is not None),
-        client_files=offers.get(asked.one("cert") or "") if read is not None else None,
+        linearizable=tuple(result for result in (read, health) if result is not None),
+        client_files=candidates.get(output.one("cert") or "") if read is not None else None,
     )
 
 
-def _body(asked: Facts, name: str) -> bytes:
-    return "".join(f"{line}\n" for line in asked.all(f"{name}.body")).encode()
+def _get_body(output: Facts, name: str) -> bytes:
+    return "".join(f"{line}\n" for line in output.all(f"{name}.body")).encode()
 
 
-def _counters(asked: Facts, turn: str) -> Counters | None:
-    at = asked.one(f"at{turn}")
-    return None if at is None else counters.parse(_body(asked, f"metrics{turn}"), at_s=float(at))
+def _parse_counter_sample(output: Facts, round_number: str) -> MemberCounters | None:
+    uptime = output.one(f"at{round_number}")
+    return (
+        None
+        if uptime is None
+        else counters.parse_counters(_get_body(output, f"metrics{round_number}"), at_s=float(uptime))
+    )
 
 
-def _status(asked: Facts, turn: str) -> Status | None:
-    return etcd_api.status(_body(asked, f"status{turn}"))
+def _parse_status_sample(output: Facts, round_number: str) -> MemberStatus | None:
+    return etcd_api.parse_status(_get_body(output, f"status{round_number}"))
 
 
-def _tried(asked: Facts, name: str) -> Try | None:
+def _parse_request_result(output: Facts, name: str) -> RequestResult | None:
     """Return None if the request was not made, the endpoint does not exist, or curl could not connect."""
-    match (asked.one(name) or "").split():
+    match (output.one(name) or "").split():
         case [status, before_s, total_s, "0"] if status != "404":
             took_s = float(total_s) - float(before_s)
-            said = "" if status == "200" else etcd_api.message(_body(asked, name))
-            return Try(status == "200", took_s, said)
-        case [_, _, total_s, code] if code == SILENT:
-            return Try(None, float(total_s))
+            detail = "" if status == "200" else etcd_api.parse_error_message(_get_body(output, name))
+            return RequestResult(status == "200", took_s, detail)
+        case [_, _, total_s, code] if code == CURL_TIMEOUT_CODE:
+            return RequestResult(None, float(total_s))
         case _:
             return None

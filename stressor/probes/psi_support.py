@@ -2,7 +2,7 @@ import re
 
 from stressor.core.psi_status import RESOURCES, Support
 from stressor.framing import Facts, parse_facts, script_argv
-from stressor.probes.host_scripts import shipped
+from stressor.probes.host_scripts import load_scripts
 
 NAME = "psi-support"
 _SOME = re.compile(r"some avg10=\S+ avg60=\S+ avg300=\S+ total=\d+")
@@ -12,7 +12,7 @@ _CGROUPS = {"cgroup2": 2, "tmpfs": 1, "cgroup": 1}
 
 def argv() -> tuple[str, ...]:
     """Build the command that runs psi_support.sh. It does not need root."""
-    return script_argv(NAME, shipped("psi_support"))
+    return script_argv(NAME, load_scripts("psi_support"))
 
 
 def parse(text: str) -> Support | None:

@@ -4,8 +4,8 @@ from dataclasses import dataclass, field
 
 from stressor.core.member import Distro, RuntimeSocket
 from stressor.framing import parse_facts, whole
-from stressor.probes.etcd_flags import EtcdFlags, of_words
-from stressor.probes.processes import Seen
+from stressor.probes.etcd_flags import EtcdFlags, parse_etcd_args
+from stressor.probes.processes import ScannedEtcd
 
 RKE2_MANIFEST = "/var/lib/rancher/rke2/agent/pod-manifests/etcd.yaml"
 OPENSHIFT_MANIFEST = "/etc/kubernetes/manifests/etcd-pod.yaml"
@@ -16,7 +16,7 @@ API_MANIFESTS = frozenset(
     }
 )
 _RKE2, _K3S = "/var/lib/rancher/rke2", "/var/lib/rancher/k3s"
-UNITS: Mapping[Distro, str] = {
+DISTRO_UNITS: Mapping[Distro, str] = {
     Distro.RKE2: "rke2-server.service",
     Distro.K3S: "k3s.service",
     Distro.KUBEADM: "kubelet.service",
@@ -25,12 +25,12 @@ UNITS: Mapping[Distro, str] = {
 }
 """The unit that starts etcd or its container."""
 _SERVICE = re.compile(r"([^/]+\.service)(?:$|/)")
-_ACCEPTS = 0x10000
+_SO_ACCEPTCON = 0x10000
 """__SO_ACCEPTCON in the flags of /proc/net/unix: the socket is listening (proc(5))."""
 
 
 @dataclass(frozen=True, slots=True)
-class Unit:
+class SystemdUnit:
     """A systemd unit. `state` is its ActiveState and `restarts` its NRestarts."""
 
     name: str
@@ -40,7 +40,7 @@ class Unit:
 
 
 @dataclass(frozen=True, slots=True)
-class Site:
+class EtcdInstallation:
     """How etcd is installed on a host, from site.sh.
 
     `flags` come from the manifest or else etcd's environment file, and apply when no process runs.
@@ -48,12 +48,12 @@ class Site:
 
     system: str = ""
     openshift: bool = False
-    places: frozenset[str] = frozenset()
+    existing_paths: frozenset[str] = frozenset()
     manifest: str | None = None
     flags: EtcdFlags = field(default_factory=EtcdFlags)
-    units: Mapping[str, Unit] = field(default_factory=dict)
+    units: Mapping[str, SystemdUnit] = field(default_factory=dict)
     sockets: tuple[str, ...] = ()
-    served: frozenset[str] | None = None
+    listening_sockets: frozenset[str] | None = None
     server_settings: Mapping[str, str] = field(default_factory=dict)
     """Settings of RKE2 and k3s, by "DISTRIBUTION KEY"."""
 
@@ -61,43 +61,43 @@ class Site:
         """The effective value in config.yaml and config.yaml.d; empty if it is not set."""
         return self.server_settings.get(f"{distro} {key}", "")
 
-    def runtime(self, named: str | None) -> RuntimeSocket | None:
+    def get_runtime_socket(self, shim_socket: str | None) -> RuntimeSocket | None:
         """Return the container runtime socket: the one that etcd's shim uses, or else the first."""
-        path = named or (self.sockets[0] if self.sockets else None)
+        path = shim_socket or (self.sockets[0] if self.sockets else None)
         if path is None:
             return None
-        return RuntimeSocket(path, None if self.served is None else path in self.served)
+        return RuntimeSocket(path, None if self.listening_sockets is None else path in self.listening_sockets)
 
 
-def parse(text: str) -> Site | None:
+def parse_installation(text: str) -> EtcdInstallation | None:
     """Parse the output of site.sh. Return None if it is incomplete."""
     facts = parse_facts("site", text)
     if facts is None or facts.one("asked") is None:
         return None
     system = dict(line.partition("=")[::2] for line in facts.all("os"))
-    return Site(
+    return EtcdInstallation(
         system.get("ID", "").strip("\"'"),
         "OPENSHIFT_VERSION" in system,
         frozenset(facts.all("there")),
         facts.all("manifest")[0] if facts.all("manifest") else None,
-        of_words(facts.all("flag"), facts.all("env")),
-        _units(facts.all("unit")),
+        parse_etcd_args(facts.all("flag"), facts.all("env")),
+        _parse_units(facts.all("unit")),
         facts.all("socket"),
-        frozenset(path for flags, path in _bound(facts.all("unix")) if flags & _ACCEPTS),
+        frozenset(path for flags, path in _parse_unix_sockets(facts.all("unix")) if flags & _SO_ACCEPTCON),
         dict(line.partition("=")[::2] for line in facts.all("setting")),
     )
 
 
-def _bound(rows: Iterable[str]) -> Iterable[tuple[int, str]]:
+def _parse_unix_sockets(rows: Iterable[str]) -> Iterable[tuple[int, str]]:
     for row in rows:
-        words = row.split()
-        if len(words) >= 8 and re.fullmatch("[0-9A-Fa-f]+", words[3]):
-            yield int(words[3], 16), words[7]
+        columns = row.split()
+        if len(columns) >= 8 and re.fullmatch("[0-9A-Fa-f]+", columns[3]):
+            yield int(columns[3], 16), columns[7]
 
 
-def _units(lines: Iterable[str]) -> dict[str, Unit]:
+def _parse_units(lines: Iterable[str]) -> dict[str, SystemdUnit]:
     """Parse `systemctl show` blocks, which are separated by empty lines."""
-    found: dict[str, Unit] = {}
+    units: dict[str, SystemdUnit] = {}
     block: dict[str, str] = {}
     for line in (*lines, ""):
         if line:
@@ -105,48 +105,54 @@ def _units(lines: Iterable[str]) -> dict[str, Unit]:
             block[name] = value
             continue
         if "Id" in block and block.get("LoadState") not in ("not-found", None):
-            found[block["Id"]] = Unit(
+            units[block["Id"]] = SystemdUnit(
                 block["Id"],
                 block.get("ActiveState", "unknown"),
                 block.get("KillMode") or None,
                 whole(block.get("NRestarts", "")),
             )
         block = {}
-    return found
+    return units
 
 
-def service_of(seen: Seen | None) -> str:
+def get_service_name(process: ScannedEtcd | None) -> str:
     """Return the systemd service of a process from its cgroup; empty for a container."""
-    if seen is None or seen.shim is not None or "kubepods" in seen.run.cgroup:
+    if process is None or process.shim is not None or "kubepods" in process.info.cgroup:
         return ""
-    found = _SERVICE.findall(seen.run.cgroup)
-    return found[-1] if found else ""
+    services = _SERVICE.findall(process.info.cgroup)
+    return services[-1] if services else ""
 
 
-def distro_of(site: Site | None, seen: Seen | None, data_dir: str | None) -> tuple[Distro | None, tuple[str, ...]]:
+def detect_distro(
+    installation: EtcdInstallation | None, process: ScannedEtcd | None, data_dir: str | None
+) -> tuple[Distro | None, tuple[str, ...]]:
     """Return the first distribution that matches, with the evidence for it."""
-    site = site or Site()
-    exe = "" if seen is None else seen.run.exe
-    for distro, facts in _signs(site, seen, exe, data_dir or ""):
-        said = tuple(text for true, text in facts if true)
-        if said:
-            return distro, said
+    installation = installation or EtcdInstallation()
+    exe = "" if process is None else process.info.exe
+    for distro, indicators in _list_distro_indicators(installation, process, exe, data_dir or ""):
+        evidence = tuple(text for is_true, text in indicators if is_true)
+        if evidence:
+            return distro, evidence
     return None, ()
 
 
-_Signs = Iterable[tuple[bool, str]]
+_Indicators = Iterable[tuple[bool, str]]
 
 
-def _signs(site: Site, seen: Seen | None, exe: str, data_dir: str) -> Iterable[tuple[Distro, _Signs]]:
-    service, idle = service_of(seen), seen is None
-    has_only_k3s = UNITS[Distro.K3S] in site.units and UNITS[Distro.RKE2] not in site.units
+def _list_distro_indicators(
+    installation: EtcdInstallation, process: ScannedEtcd | None, exe: str, data_dir: str
+) -> Iterable[tuple[Distro, _Indicators]]:
+    service, has_no_process = get_service_name(process), process is None
+    has_only_k3s = (
+        DISTRO_UNITS[Distro.K3S] in installation.units and DISTRO_UNITS[Distro.RKE2] not in installation.units
+    )
     has_k3s_layout = has_only_k3s and data_dir.rstrip("/").endswith("/server/db/etcd")
-    yield Distro.TALOS, ((site.system == "talos", "os-release says talos"),)
+    yield Distro.TALOS, ((installation.system == "talos", "os-release says talos"),)
     yield (
         Distro.OPENSHIFT,
         (
-            (site.openshift, "os-release has an OPENSHIFT_VERSION"),
-            (site.manifest == OPENSHIFT_MANIFEST, f"its manifest is {OPENSHIFT_MANIFEST}"),
+            (installation.openshift, "os-release has an OPENSHIFT_VERSION"),
+            (installation.manifest == OPENSHIFT_MANIFEST, f"its manifest is {OPENSHIFT_MANIFEST}"),
         ),
     )
     yield (
@@ -154,10 +160,15 @@ def _signs(site: Site, seen: Seen | None, exe: str, data_dir: str) -> Iterable[t
         (
             (exe.rpartition("/")[2].startswith("k3s"), f"etcd runs inside {exe}"),
             (data_dir.startswith(_K3S), f"its data is in {data_dir}"),
-            (idle and f"{_K3S}/server/db/etcd" in site.places, f"{_K3S}/server/db/etcd exists"),
-            (idle and has_k3s_layout, f"there is a unit k3s, and its data is in {data_dir}"),
             (
-                idle and UNITS[Distro.K3S] in site.units and data_dir.endswith("/server/db/etcd"),
+                has_no_process and f"{_K3S}/server/db/etcd" in installation.existing_paths,
+                f"{_K3S}/server/db/etcd exists",
+            ),
+            (has_no_process and has_k3s_layout, f"there is a unit k3s, and its data is in {data_dir}"),
+            (
+                has_no_process
+                and DISTRO_UNITS[Distro.K3S] in installation.units
+                and data_dir.endswith("/server/db/etcd"),
                 "there is a unit k3s",
             ),
         ),
@@ -166,16 +177,16 @@ def _signs(site: Site, seen: Seen | None, exe: str, data_dir: str) -> Iterable[t
         Distro.RKE2,
         (
             (data_dir.startswith(_RKE2), f"its data is in {data_dir}"),
-            (site.manifest == RKE2_MANIFEST, f"its manifest is {RKE2_MANIFEST}"),
-            (UNITS[Distro.RKE2] in site.units and not service, "there is a unit rke2-server"),
+            (installation.manifest == RKE2_MANIFEST, f"its manifest is {RKE2_MANIFEST}"),
+            (DISTRO_UNITS[Distro.RKE2] in installation.units and not service, "there is a unit rke2-server"),
         ),
     )
-    in_pod = seen is None or not service
-    yield Distro.KUBEADM, ((site.manifest is not None and in_pod, f"manifest {site.manifest}"),)
+    in_pod = process is None or not service
+    yield Distro.KUBEADM, ((installation.manifest is not None and in_pod, f"manifest {installation.manifest}"),)
     yield (
         Distro.SYSTEMD,
         (
             (bool(service), f"it runs in the unit {service}"),
-            (idle and UNITS[Distro.SYSTEMD] in site.units, "there is a unit etcd"),
+            (has_no_process and DISTRO_UNITS[Distro.SYSTEMD] in installation.units, "there is a unit etcd"),
         ),
     )

@@ -6,64 +6,66 @@ from collections.abc import Iterator, Sequence
 from typing import Any
 
 from stressor import wire
-from stressor.core.ladder import Decision, NotNeeded, Options, Plan, Refusal
+from stressor.core.ladder import NoActionNeeded, RecoveryDecision, RecoveryOptions, RecoveryPlan, RecoveryRefusal
 from stressor.core.member import Diagnosis, MemberFacts
-from stressor.core.room import Room, room_of, told
+from stressor.core.room import DbUsage, format_db_usage, get_db_usage
 from stressor.report import diagnosis as diagnosed
-from stressor.report.recovery import WIDTH, decision_lines
+from stressor.report.recovery import WIDTH, render_decision
 
 SCHEMA_VERSION = 1
 _DEFRAG = "stressor etcd defrag"
 
 
-def rooms(facts: Sequence[MemberFacts]) -> list[Room]:
+def list_db_usages(facts: Sequence[MemberFacts]) -> list[DbUsage]:
     """Return each member's database usage from its latest scrape."""
-    return [room_of(own.counters[-1] if own.counters else None) for own in facts]
+    return [get_db_usage(member.counters[-1] if member.counters else None) for member in facts]
 
 
-def complaint(room: Room) -> str:
+def format_db_advice(usage: DbUsage) -> str:
     """Return advice for a nearly full or fragmented database, or an empty string."""
-    if room.full:
+    if usage.is_nearly_full:
         return f"writes stop at the quota. Run stressor etcd compact and {_DEFRAG}, or raise the quota"
-    return f"more than half of the db file is unused: {_DEFRAG}" if room.sparse else ""
+    return f"more than half of the db file is unused: {_DEFRAG}" if usage.is_fragmented else ""
 
 
-def status_text(found: Diagnosis, facts: Sequence[MemberFacts], cluster: str | None) -> str:
+def render_status_text(diagnosis: Diagnosis, facts: Sequence[MemberFacts], cluster: str | None) -> str:
     """Render each member's database, then the verdict and the next step."""
     lines: list[str] = []
-    for one, own, room in zip(found.members, facts, rooms(facts), strict=True):
-        lines += wrapped("", f"{one.host}  {one.state}  {_rank(own)}")
-        lines += wrapped("    ", told(room))
-        lines += wrapped("    ", _place(own))
-        lines += wrapped("    ! ", complaint(room)) if complaint(room) else []
-    lines += ["", *wrapped("VERDICT ", str(found.cluster))]
-    following = diagnosed.next_command(found, cluster)
-    return "\n".join([*lines, *(wrapped("next    ", following) if following else [])]) + "\n"
+    for finding, member, usage in zip(diagnosis.members, facts, list_db_usages(facts), strict=True):
+        lines += wrap_line("", f"{finding.host}  {finding.state}  {_get_role(member)}")
+        lines += wrap_line("    ", format_db_usage(usage))
+        lines += wrap_line("    ", _format_revision(member))
+        lines += wrap_line("    ! ", format_db_advice(usage)) if format_db_advice(usage) else []
+    lines += ["", *wrap_line("VERDICT ", str(diagnosis.cluster))]
+    next_step = diagnosed.format_diagnosis_next_step(diagnosis, cluster)
+    return "\n".join([*lines, *(wrap_line("next    ", next_step) if next_step else [])]) + "\n"
 
 
-def status_json(found: Diagnosis, facts: Sequence[MemberFacts], cluster: str | None) -> str:
-    code = diagnosed.exit_code(found)
+def render_status_json(diagnosis: Diagnosis, facts: Sequence[MemberFacts], cluster: str | None) -> str:
+    code = diagnosed.get_diagnosis_exit_code(diagnosis)
     members = [
         {
-            "host": one.host,
-            "state": one.state,
-            "rank": _rank(own),
-            **_numbers(own),
-            **{f"db_{name}_bytes": value for name, value in wire.to_dict(room).items()},
-            "filled_ratio": room.filled_ratio,
-            "used_ratio": room.used_ratio,
-            "complaint": complaint(room),
+            "host": finding.host,
+            "state": finding.state,
+            "rank": _get_role(member),
+            **_get_status_fields(member),
+            **{f"db_{name}_bytes": value for name, value in wire.to_dict(usage).items()},
+            "filled_ratio": usage.filled_ratio,
+            "used_ratio": usage.used_ratio,
+            "complaint": format_db_advice(usage),
         }
-        for one, own, room in zip(found.members, facts, rooms(facts), strict=True)
+        for finding, member, usage in zip(diagnosis.members, facts, list_db_usages(facts), strict=True)
     ]
     document = {
-        **head(str(found.cluster), int(code), diagnosed.next_command(found, cluster), cluster),
+        **build_json_header(
+            str(diagnosis.cluster), int(code), diagnosed.format_diagnosis_next_step(diagnosis, cluster), cluster
+        ),
         "members": members,
     }
     return json.dumps(document, indent=2) + "\n"
 
 
-def head(verdict: str, code: int, next_command: str, cluster: str | None) -> dict[str, Any]:
+def build_json_header(verdict: str, code: int, next_command: str, cluster: str | None) -> dict[str, Any]:
     """Return the fields that every JSON document of `stressor etcd` starts with."""
     return {
         "schema_version": SCHEMA_VERSION,
@@ -74,57 +76,57 @@ def head(verdict: str, code: int, next_command: str, cluster: str | None) -> dic
     }
 
 
-def plans_text(decisions: Sequence[Decision]) -> Iterator[str]:
-    for one in decisions:
-        yield from decision_lines(one)
+def render_maintenance_plans(decisions: Sequence[RecoveryDecision]) -> Iterator[str]:
+    for decision in decisions:
+        yield from render_decision(decision)
         yield ""
     if len(decisions) > 1:
-        yield from wrapped("", "All members are diagnosed again before each plan.")
+        yield from wrap_line("", "All members are diagnosed again before each plan.")
         yield ""
 
 
-def shown(decision: Decision) -> str:
+def format_preview_verdict(decision: RecoveryDecision) -> str:
     """Return the verdict for a decision that was not applied."""
     match decision:
-        case Plan():
+        case RecoveryPlan():
             return "plan only, nothing was done"
-        case Refusal():
+        case RecoveryRefusal():
             return "refused, nothing was done"
-        case NotNeeded(why=why):
-            return f"{why}: nothing was done"
+        case NoActionNeeded(reasons=reason):
+            return f"{reason}: nothing was done"
 
 
-def confirming(verb: str, options: Options) -> str:
+def format_confirm_command(subcommand: str, options: RecoveryOptions) -> str:
     """Return the command that applies the plan."""
-    return " ".join(("stressor etcd", verb, *options.aim, "--confirm", options.cluster))
+    return " ".join(("stressor etcd", subcommand, *options.target_args, "--confirm", options.cluster))
 
 
-def wrapped(start: str, line: str) -> list[str]:
+def wrap_line(prefix: str, line: str) -> list[str]:
     """Wrap `line` with a hanging indent after `prefix`. Terminal escape sequences in host output are removed."""
-    plain = "".join(letter if letter.isprintable() else "?" for letter in line)
-    parts = textwrap.wrap(plain, WIDTH - len(start)) or [""]
-    return [(start if at == 0 else " " * len(start)) + part for at, part in enumerate(parts)]
+    plain = "".join(char if char.isprintable() else "?" for char in line)
+    parts = textwrap.wrap(plain, WIDTH - len(prefix)) or [""]
+    return [(prefix if index == 0 else " " * len(prefix)) + part for index, part in enumerate(parts)]
 
 
-def _rank(own: MemberFacts) -> str:
+def _get_role(member: MemberFacts) -> str:
     """Return the raft role that the member reports."""
-    if not own.status:
+    if not member.status:
         return "unknown"
-    last = own.status[-1]
+    last = member.status[-1]
     if last.leader is None:
         return "no leader"
     return "leader" if last.leader == last.member_id else "learner" if last.is_learner else "follower"
 
 
-def _place(own: MemberFacts) -> str:
-    if not own.status:
-        return f"revision unknown{f': {own.problem}' if own.problem else ''}"
-    last = own.status[-1]
+def _format_revision(member: MemberFacts) -> str:
+    if not member.status:
+        return f"revision unknown{f': {member.problem}' if member.problem else ''}"
+    last = member.status[-1]
     return f"revision {last.revision}, term {last.raft_term}, etcd {last.version}"
 
 
-def _numbers(own: MemberFacts) -> dict[str, Any]:
-    last = own.status[-1] if own.status else None
+def _get_status_fields(member: MemberFacts) -> dict[str, Any]:
+    last = member.status[-1] if member.status else None
     return {
         "revision": None if last is None else last.revision,
         "raft_term": None if last is None else last.raft_term,

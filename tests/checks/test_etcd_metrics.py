@@ -18,7 +18,7 @@ from stressor.guard.limits import format_limit_args
 from stressor.lifeline import Lifeline
 from stressor.metrics_url import DEFAULT_URL, parse_port
 from stressor.model import Host, Inventory, Role, Route, Transport, Trip, TripLimit
-from stressor.probes.etcd_discovery import parse_processes
+from stressor.probes.etcd_discovery import parse_etcd_servers
 
 CP = Host("cp1", (), frozenset({Role.CONTROL_PLANE}), etcd_metrics_url=DEFAULT_URL)
 BYSTANDER = Host("mgmt1", (), frozenset({Role.BYSTANDER}))
@@ -154,7 +154,7 @@ def start_imitation(tmp_path):
 def discover():
     argv = EtcdMetricsCheck(Inventory("c", ())).build_command(BYSTANDER)
     output = subprocess.run(argv, capture_output=True, text=True, timeout=30, check=True).stdout
-    processes = parse_processes(parse_facts(etcd_metrics.NAME, output))
+    processes = parse_etcd_servers(parse_facts(etcd_metrics.NAME, output))
     return {process.pid: (process.data_dir, process.metrics_urls) for process in processes}
 
 

@@ -9,7 +9,7 @@ import pytest
 from stressor.checks import clock, etcd_room, free_disk, snapshot
 from stressor.checks.base import CheckFinding, CheckLevel
 from stressor.core.ladder import SCRIPT_PATH
-from stressor.core.room import Room
+from stressor.core.room import DbUsage
 from stressor.model import Host, Role
 from tests.checks.readings import (
     evaluate_output,
@@ -356,18 +356,20 @@ def test_storage_load_requires_a_recent_snapshot(
 @pytest.mark.parametrize(
     ("usage", "level", "remedy"),
     [
-        (Room(96, 90, 100), FAIL, "run stressor etcd compact, then defrag, or raise the quota"),
-        (Room(3 * 2**28, 2**28, 2**31), WARN, "stressor etcd defrag"),
-        (Room(2**20, 2**19, 2**31), PASS, ""),
-        (Room(2**20, 2**19, -1), PASS, ""),
+        (DbUsage(96, 90, 100), FAIL, "run stressor etcd compact, then defrag, or raise the quota"),
+        (DbUsage(3 * 2**28, 2**28, 2**31), WARN, "stressor etcd defrag"),
+        (DbUsage(2**20, 2**19, 2**31), PASS, ""),
+        (DbUsage(2**20, 2**19, -1), PASS, ""),
     ],
 )
-def test_etcd_db_size_level_follows_quota_and_fragmentation(usage: Room | None, level: CheckLevel, remedy: str) -> None:
+def test_etcd_db_size_level_follows_quota_and_fragmentation(
+    usage: DbUsage | None, level: CheckLevel, remedy: str
+) -> None:
     finding = etcd_room.check_etcd_db_size("n1", usage)
     assert (finding.level, finding.remedy) == (level, remedy)
 
 
-@pytest.mark.parametrize("usage", [None, Room(2**20, 2**19, None), Room(None, None, 2**31)])
+@pytest.mark.parametrize("usage", [None, DbUsage(2**20, 2**19, None), DbUsage(None, None, 2**31)])
 def test_i11_unknown_db_size_fails_like_a_full_db(usage):
     finding = etcd_room.check_etcd_db_size("n1", usage)
     assert (finding.level, finding.unknown) == (FAIL, True)

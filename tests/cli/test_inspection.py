@@ -23,8 +23,8 @@ from stressor.cli.inspection import (
 )
 from stressor.cli.setups import Notebook
 from stressor.core.setups import Topic
-from stressor.engine.snapshot import Snapshot
-from stressor.engine.snapshot_notes import folder_of, note
+from stressor.engine.snapshot import EtcdSnapshot
+from stressor.engine.snapshot_notes import get_snapshot_dir, record_snapshot
 from stressor.errors import ConfigError, Refused
 from stressor.lifeline import Lifeline
 from stressor.model import Host, Inventory, Phase, Role, Route, Suite, Transport
@@ -103,7 +103,7 @@ def test_recent_snapshot_taken_by_stressor_is_enough(tmp_path: Path, monkeypatch
     monkeypatch.setenv("STRESSOR_STATE", str(tmp_path))
     file = tmp_path / "a.db"
     file.write_bytes(b"x")
-    note(folder_of(tmp_path, "prod"), Snapshot(str(file), "cp1", time.time() - 60, 1, "ab", 7))
+    record_snapshot(get_snapshot_dir(tmp_path, "prod"), EtcdSnapshot(str(file), "cp1", time.time() - 60, 1, "ab", 7))
     assert run_with_accepts(make_request("disk", snapshot.NAME)) == ()
 
 

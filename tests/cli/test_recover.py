@@ -13,64 +13,80 @@ import pytest
 from click.testing import CliRunner
 
 from stressor.cli import recover_flow as flow
-from stressor.cli.recover import new_name
+from stressor.cli.recover import create_recovery_id
 from stressor.cli.recover import recover as command_line
-from stressor.cli.recover_ending import as_json, as_text, ending_of, progress
-from stressor.cli.recover_flow import Task
-from stressor.core.ladder import Action, Decision, NotNeeded, Plan, Refusal, Rung, Stage, Step
+from stressor.cli.recover_ending import evaluate_recovery, render_result_json, render_result_text, render_stage_progress
+from stressor.cli.recover_flow import RecoveryRequest
+from stressor.core.ladder import (
+    NoActionNeeded,
+    RecoveryDecision,
+    RecoveryLevel,
+    RecoveryPlan,
+    RecoveryRefusal,
+    RecoveryStage,
+    RecoveryStep,
+    StepAction,
+)
 from stressor.core.member import Distro, MemberFacts
-from stressor.engine.recover import Climbed, Performed
-from stressor.engine.recover_crew import Crew, StepEnded, StepState, Workers, judge, script
-from stressor.engine.recover_watch import Watched
+from stressor.engine.recover import PlanResult, RecoveryResult
+from stressor.engine.recover_crew import (
+    SshStepRunner,
+    StepResult,
+    StepRunner,
+    StepState,
+    evaluate_step,
+    load_recovery_script,
+)
+from stressor.engine.recover_watch import MonitoringResult
 from stressor.errors import ConfigError, ExitCode
 from stressor.model import Host, Route
 from stressor.remote.base import Completed
-from stressor.report.recovery import WIDTH, command, next_command, text
+from stressor.report.recovery import WIDTH, format_recovery_next_step, render_decisions, wrap_command
 from tests.cli.child import run
-from tests.core.members import LIST, status
+from tests.core.members import MEMBER_LIST, make_status
 from tests.recovery import clusters as c
 
 HEAVY = "kubernetes ansible ansible_runner rich pydantic sqlalchemy jinja2"
-ILL = (c.stopped("n1"), c.stopped("n2"), c.leaderless("n3"))
-WELL = tuple(c.healthy(host) for host in c.HOSTS)
+NO_QUORUM = (c.stopped("n1"), c.stopped("n2"), c.leaderless("n3"))
+HEALTHY = tuple(c.healthy(host) for host in c.HOSTS)
 
 
-def recover(state: Path, *words: str) -> tuple[int, str, str]:
-    done = run(sys.executable, "-m", "stressor", "recover", *words, state=state)
-    return done.returncode, done.stdout, done.stderr
+def run_recover(state: Path, *words: str) -> tuple[int, str, str]:
+    process = run(sys.executable, "-m", "stressor", "recover", *words, state=state)
+    return process.returncode, process.stdout, process.stderr
 
 
 @pytest.mark.slow
-def test_a_cluster_that_nobody_reaches_is_refused_with_its_reason(state: Path) -> None:
-    code, out, _ = recover(state, "-o", "json")
-    said = json.loads(out)
-    assert (code, said["exit_code"], said["verdict"]) == (3, 3, "refused, nothing was done")
-    refusal = said["decisions"][0]["Refusal"]
+def test_unreachable_cluster_is_refused_with_code_and_reason(state: Path) -> None:
+    code, out, _ = run_recover(state, "-o", "json")
+    document = json.loads(out)
+    assert (code, document["exit_code"], document["verdict"]) == (3, 3, "refused, nothing was done")
+    refusal = document["decisions"][0]["Refusal"]
     assert refusal["code"] == "majority-unreachable"
     assert "cp1 is unreachable" in refusal["reasons"][0]
-    assert said["next_command"]
+    assert document["next_command"]
     assert not (state / "recover").exists()
 
 
 @pytest.mark.slow
-def test_doing_it_is_journaled_and_ends_without_a_deed(state: Path) -> None:
-    code, out, _ = recover(state, "--confirm", "c")
+def test_confirmed_recovery_that_refuses_is_journaled(state: Path) -> None:
+    code, out, _ = run_recover(state, "--confirm", "c")
     assert code == 3
     assert "VERDICT  refused, nothing was done" in out
     (journal,) = (state / "recover" / "c").glob("*.jsonl")
     assert '"event.RecoveryEnded"' in journal.read_text()
 
 
-def test_only_the_clusters_own_name_confirms(state: Path) -> None:
-    words, env = ["--confirm", "d"], {"STRESSOR_STATE": str(state)}
-    ended = CliRunner().invoke(command_line, words, env=env)
-    assert isinstance(ended.exception, ConfigError)
-    assert str(ended.exception) == "--confirm d does not match the cluster name, c"
+def test_confirm_with_wrong_cluster_name_is_a_config_error(state: Path) -> None:
+    args, env = ["--confirm", "d"], {"STRESSOR_STATE": str(state)}
+    result = CliRunner().invoke(command_line, args, env=env)
+    assert isinstance(result.exception, ConfigError)
+    assert str(result.exception) == "--confirm d does not match the cluster name, c"
     assert not (state / "recover").exists()
 
 
-def test_the_script_is_there_for_who_works_by_hand() -> None:
-    assert CliRunner().invoke(command_line, ["--script"]).stdout == script().decode()
+def test_script_option_prints_the_recovery_script() -> None:
+    assert CliRunner().invoke(command_line, ["--script"]).stdout == load_recovery_script().decode()
 
 
 @pytest.mark.slow
@@ -85,207 +101,215 @@ print(sorted(set(sys.modules) & set({HEAVY!r}.split())))
 
 
 @pytest.mark.parametrize("distro", Distro)
-def test_every_plan_fits_a_terminal_and_its_commands_are_whole(distro: Distro) -> None:
-    decisions = c.decided(*(c.stopped(host, distro) for host in c.HOSTS), majority_gone=True)
-    shown = text(decisions)
-    assert max(map(len, shown.splitlines())) <= WIDTH
-    for step in (step for one in decisions if isinstance(one, Plan) for step in one.steps):
-        assert "\n".join(command(step.argv)) in shown
+def test_plans_fit_80_columns_without_truncating_commands(distro: Distro) -> None:
+    decisions = c.decide(*(c.stopped(host, distro) for host in c.HOSTS), majority_gone=True)
+    output = render_decisions(decisions)
+    assert max(map(len, output.splitlines())) <= WIDTH
+    for step in (step for decision in decisions if isinstance(decision, RecoveryPlan) for step in decision.steps):
+        assert "\n".join(wrap_command(step.argv)) in output
 
 
-def test_what_is_to_be_typed_by_hand_is_whole_too() -> None:
-    facts = (c.stopped("n1"), c.away("n2"), c.away("n3"))
+def test_manual_commands_are_not_truncated() -> None:
+    facts = (c.stopped("n1"), c.unreachable("n2"), c.unreachable("n3"))
     lost = frozenset({"n2", "n3"})
-    (found,) = c.decided(*facts, without=lost, confirmed_cluster="prod", majority_gone=True)
-    assert isinstance(found, Refusal)
-    shown = text((found,))
-    assert max(map(len, shown.splitlines())) <= WIDTH
-    lines = [line for line in shown.replace("\\\n", "").splitlines() if "etcdutl" in line]
-    assert [shlex.split(line) for line in lines] == [shlex.split(found.by_hand[-2].command)]
-    assert not any("(" in one.command for one in found.by_hand)
+    (refusal,) = c.decide(*facts, without=lost, confirmed_cluster="prod", majority_gone=True)
+    assert isinstance(refusal, RecoveryRefusal)
+    output = render_decisions((refusal,))
+    assert max(map(len, output.splitlines())) <= WIDTH
+    lines = [line for line in output.replace("\\\n", "").splitlines() if "etcdutl" in line]
+    assert [shlex.split(line) for line in lines] == [shlex.split(refusal.manual_steps[-2].command)]
+    assert not any("(" in step.command for step in refusal.manual_steps)
 
 
-def test_a_command_of_many_lines_is_one_for_a_shell() -> None:
-    words = ("sh", "/x y/z", "a" * 200, "b'c", "d" * 79)
-    lines = command(words)
+def test_wrapped_command_parses_back_to_its_arguments() -> None:
+    args = ("sh", "/x y/z", "a" * 200, "b'c", "d" * 79)
+    lines = wrap_command(args)
     assert max(map(len, lines)) <= WIDTH
-    assert shlex.split("\n".join(lines).replace("\\\n", "")) == list(words)
+    assert shlex.split("\n".join(lines).replace("\\\n", "")) == list(args)
 
 
-def test_the_next_command_has_what_was_typed() -> None:
+def test_next_command_repeats_the_given_options() -> None:
     options = c.OPTIONS
-    plan = c.decided(*ILL)[0]
-    assert next_command(plan, options) == "stressor recover --cluster prod --confirm prod"
-    away = c.decided(c.stopped("n1"), c.leaderless("n2"), c.away("n3"))[-1]
-    assert next_command(away, options) == "stressor recover --cluster prod --without n3"
-    again = replace(options, aim=("--host", "10.0.0.1"), cluster="by-hand", yes=True)
-    shown = "stressor recover --host 10.0.0.1 --yes --confirm by-hand"
-    assert next_command(plan, again) == shown
+    plan = c.decide(*NO_QUORUM)[0]
+    assert format_recovery_next_step(plan, options) == "stressor recover --cluster prod --confirm prod"
+    away = c.decide(c.stopped("n1"), c.leaderless("n2"), c.unreachable("n3"))[-1]
+    assert format_recovery_next_step(away, options) == "stressor recover --cluster prod --without n3"
+    manual_options = replace(options, target_args=("--host", "10.0.0.1"), cluster="by-hand", yes=True)
+    output = "stressor recover --host 10.0.0.1 --yes --confirm by-hand"
+    assert format_recovery_next_step(plan, manual_options) == output
     proving = replace(options, prove=True)
-    assert next_command(plan, proving) == "stressor recover --cluster prod --prove --confirm prod"
-    assert next_command(away, proving) == "stressor recover --cluster prod --prove --without n3"
-    proof = Refusal((), "stressor diagnose --prove")
-    assert next_command(proof, options) == "stressor diagnose --cluster prod --prove"
+    assert format_recovery_next_step(plan, proving) == "stressor recover --cluster prod --prove --confirm prod"
+    assert format_recovery_next_step(away, proving) == "stressor recover --cluster prod --prove --without n3"
+    proof = RecoveryRefusal((), "stressor diagnose --prove")
+    assert format_recovery_next_step(proof, options) == "stressor diagnose --cluster prod --prove"
 
 
-def test_two_machines_that_begin_in_the_same_second_are_two_recoveries() -> None:
-    names = {new_name(1_800_000_000.4, chance) for chance in (b"\0\1\2", b"\0\1\3")}
+def test_recovery_ids_differ_within_one_second() -> None:
+    names = {create_recovery_id(1_800_000_000.4, random_bytes) for random_bytes in (b"\0\1\2", b"\0\1\3")}
     assert len(names) == 2
     assert all(re.fullmatch("[a-z0-9-]+", name) for name in names)
 
 
-def test_clusters_that_were_typed_do_not_go_on_with_each_others_recoveries(tmp_path: Path) -> None:
-    def folder(*names: str) -> Path:
+def test_manual_clusters_get_separate_journal_directories(tmp_path: Path) -> None:
+    def get_journal_dir(*names: str) -> Path:
         hosts = tuple(Host(name, (Route(name),)) for name in names)
-        options = replace(c.OPTIONS, cluster="by-hand", aim=("--host", names[0]))
-        return Task(hosts, options, tmp_path, 1.0, 1.0).folder
+        options = replace(c.OPTIONS, cluster="by-hand", target_args=("--host", names[0]))
+        return RecoveryRequest(hosts, options, tmp_path, 1.0, 1.0).folder
 
-    assert folder("10.0.0.1", "10.0.0.2") == folder("10.0.0.2", "10.0.0.1")
-    assert folder("10.0.0.1", "10.0.0.2") != folder("10.0.0.1", "10.0.0.3")
-
-
-def climbed(decision: Decision, facts: tuple[MemberFacts, ...], *, did: bool = True, in_time: bool = True) -> Climbed:
-    plan = next(one for one in c.decided(*ILL) if isinstance(one, Plan))
-    refused = StepEnded("n1", Action.CONTINUE, StepState.REFUSED, "pid 812 is another process now")
-    done = (Performed(plan, (refused,), False),) if did else ()
-    return Climbed(decision, c.diagnosed(*facts), ILL, facts, done, in_time)
+    assert get_journal_dir("10.0.0.1", "10.0.0.2") == get_journal_dir("10.0.0.2", "10.0.0.1")
+    assert get_journal_dir("10.0.0.1", "10.0.0.2") != get_journal_dir("10.0.0.1", "10.0.0.3")
 
 
-SILENT = StepEnded("n2", Action.READY, StepState.FAILED, "curl: (7) Connection refused")
-UNREADY = Watched(300.0, (), servers=(SILENT,))
-STUCK = Refusal(("n1: wedged",), "stressor diagnose --prove")
+def make_result(
+    decision: RecoveryDecision, facts: tuple[MemberFacts, ...], *, has_acted: bool = True, in_time: bool = True
+) -> RecoveryResult:
+    plan = next(candidate for candidate in c.decide(*NO_QUORUM) if isinstance(candidate, RecoveryPlan))
+    refused = StepResult("n1", StepAction.CONTINUE, StepState.REFUSED, "pid 812 is another process now")
+    plan_results = (PlanResult(plan, (refused,), False),) if has_acted else ()
+    return RecoveryResult(decision, c.diagnose_facts(*facts), NO_QUORUM, facts, plan_results, in_time)
+
+
+API_FAILURE = StepResult("n2", StepAction.READY, StepState.FAILED, "curl: (7) Connection refused")
+UNREADY = MonitoringResult(300.0, (), servers=(API_FAILURE,))
+STUCK = RecoveryRefusal(("n1: wedged",), "stressor diagnose --prove")
 
 
 @pytest.mark.parametrize(
     ("ended", "watched", "code"),
     [
-        (climbed(NotNeeded("well"), WELL), Watched(300.0, ()), ExitCode.PASS),
-        (climbed(NotNeeded("well"), WELL, did=False), None, ExitCode.PASS),
-        (climbed(NotNeeded("well"), WELL), Watched(9.0, ("no leader",)), ExitCode.FAILED),
-        (climbed(STUCK, WELL), Watched(300.0, ()), ExitCode.UNVERIFIED_HOSTS),
-        (climbed(NotNeeded("well"), WELL), Watched(300.0, (), 40.0), ExitCode.UNVERIFIED_HOSTS),
-        (climbed(NotNeeded("well"), WELL), UNREADY, ExitCode.UNVERIFIED_HOSTS),
-        (climbed(STUCK, tuple(map(c.away, c.HOSTS))), None, ExitCode.UNVERIFIED_HOSTS),
-        (climbed(STUCK, ILL), None, ExitCode.FAILED),
-        (climbed(STUCK, ILL, did=False), None, ExitCode.REFUSED),
-        (climbed(c.decided(*ILL)[0], ILL, in_time=False), None, ExitCode.BUDGET),
+        (make_result(NoActionNeeded("well"), HEALTHY), MonitoringResult(300.0, ()), ExitCode.PASS),
+        (make_result(NoActionNeeded("well"), HEALTHY, has_acted=False), None, ExitCode.PASS),
+        (make_result(NoActionNeeded("well"), HEALTHY), MonitoringResult(9.0, ("no leader",)), ExitCode.FAILED),
+        (make_result(STUCK, HEALTHY), MonitoringResult(300.0, ()), ExitCode.UNVERIFIED_HOSTS),
+        (make_result(NoActionNeeded("well"), HEALTHY), MonitoringResult(300.0, (), 40.0), ExitCode.UNVERIFIED_HOSTS),
+        (make_result(NoActionNeeded("well"), HEALTHY), UNREADY, ExitCode.UNVERIFIED_HOSTS),
+        (make_result(STUCK, tuple(map(c.unreachable, c.HOSTS))), None, ExitCode.UNVERIFIED_HOSTS),
+        (make_result(STUCK, NO_QUORUM), None, ExitCode.FAILED),
+        (make_result(STUCK, NO_QUORUM, has_acted=False), None, ExitCode.REFUSED),
+        (make_result(c.decide(*NO_QUORUM)[0], NO_QUORUM, in_time=False), None, ExitCode.BUDGET),
     ],
 )
-def test_one_verdict_for_text_json_and_exit_code(ended: Climbed, watched: Watched | None, code: ExitCode) -> None:
-    ending = ending_of(ended, watched)
-    document = json.loads(as_json(ended, watched, c.OPTIONS))
-    shown = as_text(ended, watched, c.OPTIONS)
-    assert ending.code is code
-    assert (document["exit_code"], document["verdict"]) == (int(code), ending.verdict)
-    assert f"VERDICT  {ending.verdict}\n" in shown
-    assert max(map(len, shown.splitlines())) <= WIDTH
+def test_text_json_and_exit_code_share_one_verdict(
+    ended: RecoveryResult, watched: MonitoringResult | None, code: ExitCode
+) -> None:
+    outcome = evaluate_recovery(ended, watched)
+    document = json.loads(render_result_json(ended, watched, c.OPTIONS))
+    output = render_result_text(ended, watched, c.OPTIONS)
+    assert outcome.code is code
+    assert (document["exit_code"], document["verdict"]) == (int(code), outcome.verdict)
+    assert f"VERDICT  {outcome.verdict}\n" in output
+    assert max(map(len, output.splitlines())) <= WIDTH
 
 
-def test_an_api_server_that_is_silent_is_named_with_what_to_look_at() -> None:
-    ended = climbed(NotNeeded("well"), WELL)
-    assert ending_of(ended, UNREADY).verdict == "etcd is recovered, the API server is not ready on n2"
-    shown = as_text(ended, UNREADY, c.OPTIONS)
-    assert "API server of n2: curl: (7) Connection refused" in shown
-    assert shown.endswith("next     on n2: journalctl -n 200 -u kubelet.service\n")
+def test_unready_api_server_is_named_with_a_log_command() -> None:
+    result = make_result(NoActionNeeded("well"), HEALTHY)
+    assert evaluate_recovery(result, UNREADY).verdict == "etcd is recovered, the API server is not ready on n2"
+    output = render_result_text(result, UNREADY, c.OPTIONS)
+    assert "API server of n2: curl: (7) Connection refused" in output
+    assert output.endswith("next     on n2: journalctl -n 200 -u kubelet.service\n")
 
 
 def test_i11_the_verdict_says_when_no_api_server_was_checked() -> None:
-    ended = climbed(NotNeeded("well"), WELL)
-    ready = Watched(300.0, (), servers=(replace(SILENT, state=StepState.DONE),))
-    assert ending_of(ended, ready).verdict == "recovered"
-    for unchecked in (Watched(300.0, ()), None):
-        assert "none was checked" in ending_of(ended, unchecked).verdict
+    result = make_result(NoActionNeeded("well"), HEALTHY)
+    ready = MonitoringResult(300.0, (), servers=(replace(API_FAILURE, state=StepState.DONE),))
+    assert evaluate_recovery(result, ready).verdict == "recovered"
+    for unchecked in (MonitoringResult(300.0, ()), None):
+        assert "none was checked" in evaluate_recovery(result, unchecked).verdict
 
 
 def test_a_unit_that_is_not_active_is_named_in_the_verdict() -> None:
-    activating = StepEnded("n3", Action.START, StepState.FAILED, "k3s.service is activating")
-    ending = ending_of(climbed(NotNeeded("well"), WELL), Watched(9.0, (), servers=(activating,)))
-    assert ending.code is ExitCode.UNVERIFIED_HOSTS
-    assert ending.verdict == "etcd is recovered, the unit is not active on n3"
-
-
-def test_progress_names_who_did_not_do_it() -> None:
-    step = c.decided(*ILL)[0].stages[0].steps[0]  # type: ignore[union-attr]
-    ends = (
-        StepEnded("n1", Action.CONTINUE, StepState.DONE, "continued pid 812"),
-        StepEnded("n2", Action.CONTINUE, StepState.UNREACHABLE, "silent: no answer"),
+    activating = StepResult("n3", StepAction.START, StepState.FAILED, "k3s.service is activating")
+    outcome = evaluate_recovery(
+        make_result(NoActionNeeded("well"), HEALTHY), MonitoringResult(9.0, (), servers=(activating,))
     )
-    assert list(progress(Stage("revive", (step,)), ends)) == [
-        f"{Rung.REVIVE}  revive: n1",
-        f"{Rung.REVIVE}  n2: continue unreachable: silent: no answer",
+    assert outcome.code is ExitCode.UNVERIFIED_HOSTS
+    assert outcome.verdict == "etcd is recovered, the unit is not active on n3"
+
+
+def test_progress_lists_failed_hosts_separately() -> None:
+    step = c.decide(*NO_QUORUM)[0].stages[0].steps[0]  # type: ignore[union-attr]
+    results = (
+        StepResult("n1", StepAction.CONTINUE, StepState.DONE, "continued pid 812"),
+        StepResult("n2", StepAction.CONTINUE, StepState.UNREACHABLE, "silent: no answer"),
+    )
+    assert list(render_stage_progress(RecoveryStage("revive", (step,)), results)) == [
+        f"{RecoveryLevel.REVIVE}  revive: n1",
+        f"{RecoveryLevel.REVIVE}  n2: continue unreachable: silent: no answer",
     ]
 
 
-class Hands:
+class FakeTransport:
     """A fake transport that returns `observations` in order and reports every step as done."""
 
-    def __init__(self, *looks: tuple[MemberFacts, ...]) -> None:
-        self.looks, self.did = list(looks), list[Action]()
+    def __init__(self, *observations: tuple[MemberFacts, ...]) -> None:
+        self.observations, self.actions = list(observations), list[StepAction]()
 
-    def look(self, hosts: Sequence[Host]) -> tuple[MemberFacts, ...]:
+    def collect_facts(self, hosts: Sequence[Host]) -> tuple[MemberFacts, ...]:
         assert [host.name for host in hosts] == list(c.HOSTS)
-        return self.looks.pop(0) if len(self.looks) > 1 else self.looks[0]
+        return self.observations.pop(0) if len(self.observations) > 1 else self.observations[0]
 
-    def crew(self, cluster: str, here: Crew) -> Workers:
+    def create_step_runner(self, cluster: str, local_runner: SshStepRunner) -> StepRunner:
         assert cluster == "prod"
-        del here
+        del local_runner
         return self
 
-    def work(self, steps: Sequence[Step], left_s: float) -> tuple[StepEnded, ...]:
-        del left_s
-        self.did += [step.action for step in steps]
-        return tuple(StepEnded(one.host, one.action, StepState.DONE, "") for one in steps)
+    def run_steps(self, steps: Sequence[RecoveryStep], remaining_s: float) -> tuple[StepResult, ...]:
+        del remaining_s
+        self.actions += [step.action for step in steps]
+        return tuple(StepResult(step.host, step.action, StepState.DONE, "") for step in steps)
 
     def close(self) -> None:
         """Nothing is open."""
 
 
-def task(state: Path, hands: Hands, plan_path: Path | None = None) -> flow.Task:
+def make_request(state: Path, transport: FakeTransport, plan_path: Path | None = None) -> flow.RecoveryRequest:
     hosts = tuple(Host(name, ()) for name in c.HOSTS)
     path = None if plan_path is None else str(plan_path)
-    return flow.Task(hosts, c.OPTIONS, state, 60.0, 0.0, False, hands, path)
+    return flow.RecoveryRequest(hosts, c.OPTIONS, state, 60.0, 0.0, False, transport, path)
 
 
-def test_a_plan_is_written_for_the_playbook_and_for_nobody_else(tmp_path: Path) -> None:
+def test_plan_file_is_private_and_never_overwritten(tmp_path: Path) -> None:
     path = tmp_path / "plan.json"
-    assert flow.show(task(tmp_path, Hands(ILL), path), True) is ExitCode.PASS
+    assert flow.show_recovery_plan(make_request(tmp_path, FakeTransport(NO_QUORUM), path), True) is ExitCode.PASS
     assert path.stat().st_mode & 0o777 == 0o600
     assert json.loads(path.read_text())["rung"] == "R2"
     with pytest.raises(ConfigError, match="File exists"):
-        flow.show(task(tmp_path, Hands(ILL), path), True)
+        flow.show_recovery_plan(make_request(tmp_path, FakeTransport(NO_QUORUM), path), True)
 
 
 def test_without_a_plan_nothing_is_written(tmp_path: Path) -> None:
-    flow.show(task(tmp_path, Hands(WELL), tmp_path / "plan.json"), True)
+    flow.show_recovery_plan(make_request(tmp_path, FakeTransport(HEALTHY), tmp_path / "plan.json"), True)
     assert not (tmp_path / "plan.json").exists()
 
 
-def test_a_recovery_goes_where_it_is_told_to(tmp_path: Path) -> None:
-    hands = Hands(ILL, WELL)
-    assert flow.run(task(tmp_path, hands), True) is ExitCode.PASS
-    assert hands.did == [Action.CONTINUE, Action.CONTINUE, *[Action.READY] * 3]
+def test_recovery_runs_its_steps_through_the_given_transport(tmp_path: Path) -> None:
+    transport = FakeTransport(NO_QUORUM, HEALTHY)
+    assert flow.run_recovery(make_request(tmp_path, transport), True) is ExitCode.PASS
+    assert transport.actions == [StepAction.CONTINUE, StepAction.CONTINUE, *[StepAction.READY] * 3]
 
 
-def test_a_replaced_member_has_another_id_and_a_failed_replacement_is_no_success(
+def test_replacement_passes_with_a_new_id_and_fails_with_a_missing_voter(
     tmp_path: Path,
 ) -> None:
     """The voter count, the cluster id and the data must be unchanged after a replacement."""
-    before = (c.known("n1"), c.damaged("n2"), c.known("n3"))
-    new = replace(LIST[1], member_id="77")
-    rows = (LIST[0], LIST[2], new)
-    own = c.known("n2", members=rows, status=(status("n2", member_id="77"),))
-    after = (c.known("n1", members=rows), own, c.known("n3", members=rows))
-    lost = tuple(replace(one, members=rows[:2]) for one in after)
-    for seen, code in ((after, ExitCode.PASS), (lost, ExitCode.FAILED)):
-        hands = Hands(before, seen)
-        asked = replace(task(tmp_path / code.name, hands), options=replace(c.OPTIONS, **c.ASKED))
-        assert flow.run(asked, True) is code
-        assert hands.did[0] is Action.SNAPSHOT
-        assert [action for action in hands.did if action is not Action.READY][-1] is Action.RELEASE
+    before = (c.with_certificate("n1"), c.damaged("n2"), c.with_certificate("n3"))
+    new = replace(MEMBER_LIST[1], member_id="77")
+    rows = (MEMBER_LIST[0], MEMBER_LIST[2], new)
+    replaced = c.with_certificate("n2", members=rows, status=(make_status("n2", member_id="77"),))
+    after = (c.with_certificate("n1", members=rows), replaced, c.with_certificate("n3", members=rows))
+    lost = tuple(replace(member, members=rows[:2]) for member in after)
+    for observed, code in ((after, ExitCode.PASS), (lost, ExitCode.FAILED)):
+        transport = FakeTransport(before, observed)
+        request = replace(
+            make_request(tmp_path / code.name, transport), options=replace(c.OPTIONS, **c.REPLACE_OPTIONS)
+        )
+        assert flow.run_recovery(request, True) is code
+        assert transport.actions[0] is StepAction.SNAPSHOT
+        assert [action for action in transport.actions if action is not StepAction.READY][-1] is StepAction.RELEASE
 
 
 @pytest.mark.parametrize(
-    ("words", "said"),
+    ("args", "message"),
     [
         (("--via", "ansible"), "needs an existing inventory"),
         (("--via", "ansible", "--prove"), "Remove --host and --prove"),
@@ -294,22 +318,22 @@ def test_a_replaced_member_has_another_id_and_a_failed_replacement_is_no_success
         (("--accept", "snapshot=old", "--write-plan", "x"), "cannot be used with playbooks"),
     ],
 )
-def test_what_does_not_go_together_is_a_mistake(state: Path, words: tuple[str, ...], said: str) -> None:
-    code, _, told = recover(state, *words)
+def test_conflicting_options_exit_2(state: Path, args: tuple[str, ...], message: str) -> None:
+    code, _, stderr = run_recover(state, *args)
     assert code == 2
-    assert said in told
+    assert message in stderr
 
 
-def test_why_there_is_no_snapshot_is_told() -> None:
-    step = Step("", Rung.REPLACE, Action.SNAPSHOT, ("stressor", "etcd", "snapshot"), "", 60.0)
-    said = Completed(3, b"", b"RECOVER\nREFUSED: 10 MiB are free\n", 1.0)
-    ended = judge(step, said)
-    assert (ended.state, ended.detail) == (StepState.FAILED, "exit 3: REFUSED: 10 MiB are free")
-    assert judge(step, replace(said, returncode=0)).state is StepState.DONE
+def test_failed_snapshot_step_reports_its_last_error_line() -> None:
+    step = RecoveryStep("", RecoveryLevel.REPLACE, StepAction.SNAPSHOT, ("stressor", "etcd", "snapshot"), "", 60.0)
+    outcome = Completed(3, b"", b"RECOVER\nREFUSED: 10 MiB are free\n", 1.0)
+    result = evaluate_step(step, outcome)
+    assert (result.state, result.detail) == (StepState.FAILED, "exit 3: REFUSED: 10 MiB are free")
+    assert evaluate_step(step, replace(outcome, returncode=0)).state is StepState.DONE
 
 
 @pytest.mark.parametrize("trouble", ["full", pytest.param("hangs", marks=pytest.mark.slow)])
-def test_a_bad_disk_here_keeps_no_etcd_without_its_quorum(
+def test_full_or_hung_local_disk_does_not_block_recovery(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], trouble: str
 ) -> None:
     """A file in place of the directory simulates a full disk, and a FIFO without a reader a hung one."""
@@ -319,18 +343,18 @@ def test_a_bad_disk_here_keeps_no_etcd_without_its_quorum(
     else:
         (folder / "prod").mkdir(parents=True)
         os.mkfifo(folder / "prod" / "lock")
-    hands = Hands(ILL, WELL)
-    assert flow.run(task(tmp_path, hands), True) is ExitCode.PASS
-    assert hands.did == [Action.CONTINUE, Action.CONTINUE, *[Action.READY] * 3]
-    told = capsys.readouterr().err
-    assert told.count("CANNOT BE RESUMED") == 1
-    assert {"full": "Not a directory", "hangs": "the disk does not respond"}[trouble] in told
+    transport = FakeTransport(NO_QUORUM, HEALTHY)
+    assert flow.run_recovery(make_request(tmp_path, transport), True) is ExitCode.PASS
+    assert transport.actions == [StepAction.CONTINUE, StepAction.CONTINUE, *[StepAction.READY] * 3]
+    stderr = capsys.readouterr().err
+    assert stderr.count("CANNOT BE RESUMED") == 1
+    assert {"full": "Not a directory", "hangs": "the disk does not respond"}[trouble] in stderr
 
 
-def test_the_api_servers_are_asked_once_the_quorum_has_stayed(tmp_path: Path) -> None:
-    well = tuple(c.healthy(host, serves_api=True) for host in c.HOSTS)
-    hands = Hands(ILL, well)
-    assert flow.run(task(tmp_path, hands), True) is ExitCode.PASS
-    assert hands.did == [Action.CONTINUE, Action.CONTINUE, *[Action.READY] * 3]
+def test_api_servers_are_checked_after_monitoring(tmp_path: Path) -> None:
+    healthy = tuple(c.healthy(host, serves_api=True) for host in c.HOSTS)
+    transport = FakeTransport(NO_QUORUM, healthy)
+    assert flow.run_recovery(make_request(tmp_path, transport), True) is ExitCode.PASS
+    assert transport.actions == [StepAction.CONTINUE, StepAction.CONTINUE, *[StepAction.READY] * 3]
     (journal,) = (tmp_path / "recover" / "prod").glob("*.jsonl")
     assert '"event.Watched"' in journal.read_text()

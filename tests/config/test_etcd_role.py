@@ -100,7 +100,7 @@ def test_a_data_directory_for_all_hosts_does_not_make_api_servers_members(tmp_pa
     assert list_members(load(tmp_path, NATIVE)) == ["e1", "e2"]
     hosts = {"cp1": {"etcd_data_dir": "/d"}, "e1": {"etcd_data_dir": "/d", "etcd_role": "etcd"}}
     answers = json.dumps({"schema_version": 1, "hosts": {}, "members": hosts})
-    assert [member.host for member in played.members(answers, {})] == ["e1"]
+    assert [member.host for member in played.parse_playbook_members(answers, {})] == ["e1"]
 
 
 def test_stacked_members_and_bystanders_get_no_role_from_the_etcd_group(tmp_path):

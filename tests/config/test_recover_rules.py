@@ -22,22 +22,22 @@ phases:
 STAGING = Inventory("staging", (Host("n1", (), frozenset({Role.WORKER})),), recover_unattended=True)
 
 
-def suite(tmp_path: Path, recover: str, inventory: Inventory | None = STAGING) -> Suite:
+def load_with_recover(tmp_path: Path, recover: str, inventory: Inventory | None = STAGING) -> Suite:
     path = tmp_path / "phase.yaml"
     path.write_text(FILE.format(recover=recover))
     return load_suite(path, inventory=inventory)
 
 
-def test_off_unless_a_time_is_given(tmp_path: Path) -> None:
-    assert suite(tmp_path, "off").recover_s is None
-    assert suite(tmp_path, "{auto: 10m}").recover_s == 600.0
+def test_recover_is_off_unless_a_time_limit_is_given(tmp_path: Path) -> None:
+    assert load_with_recover(tmp_path, "off").recover_s is None
+    assert load_with_recover(tmp_path, "{auto: 10m}").recover_s == 600.0
     path = tmp_path / "phase.yaml"
     path.write_text(path.read_text().replace("recover: {auto: 10m}\n", ""))
     assert load_suite(path, inventory=STAGING).recover_s is None
 
 
 @pytest.mark.parametrize(
-    ("value", "words"),
+    ("value", "message"),
     [
         ("auto", "must be `off`, or `{auto: 10m}`"),
         (True, "must be `off`"),
@@ -48,26 +48,26 @@ def test_off_unless_a_time_is_given(tmp_path: Path) -> None:
         ({"auto": "61m"}, "not between"),
     ],
 )
-def test_without_its_time_it_is_a_mistake(value: object, words: str) -> None:
-    with pytest.raises(ValueError, match=words):
+def test_invalid_recover_value_is_rejected(value: object, message: str) -> None:
+    with pytest.raises(ValueError, match=message):
         recover_s(value)
 
 
-def test_a_mistake_has_its_line(tmp_path: Path) -> None:
+def test_error_names_the_line(tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match=r"phase\.yaml:2: `recover`: must be `off`"):
-        suite(tmp_path, "auto")
+        load_with_recover(tmp_path, "auto")
 
 
-def test_a_cluster_that_is_not_marked_refuses_it_before_anything_starts(tmp_path: Path) -> None:
+def test_auto_recovery_is_rejected_unless_the_inventory_allows_it(tmp_path: Path) -> None:
     prod = replace(STAGING, cluster="prod", recover_unattended=False)
     with pytest.raises(ConfigError, match=r"yaml:2: `recover`: unattended recovery is not allowed for prod"):
-        suite(tmp_path, "{auto: 10m}", prod)
-    assert suite(tmp_path, "off", prod).recover_s is None
+        load_with_recover(tmp_path, "{auto: 10m}", prod)
+    assert load_with_recover(tmp_path, "off", prod).recover_s is None
 
 
-def test_no_plan_file_says_what_no_phase_file_may() -> None:
+def test_plan_file_is_validated_like_a_phase_file() -> None:
     assert not list(_validate_inputs(PLAN_INPUTS))
-    alone = replace(PLAN_INPUTS, inventory=replace(INVENTORY, recover_unattended=False))
-    assert [text for text in _validate_inputs(alone) if "unattended recovery is not allowed for c" in text]
+    not_allowed = replace(PLAN_INPUTS, inventory=replace(INVENTORY, recover_unattended=False))
+    assert [text for text in _validate_inputs(not_allowed) if "unattended recovery is not allowed for c" in text]
     long = replace(PLAN_INPUTS, suite=replace(PLAN_INPUTS.suite, recover_s=7200.0))
     assert [text for text in _validate_inputs(long) if "not between 180s and 3600s" in text]

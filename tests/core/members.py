@@ -4,30 +4,30 @@ from dataclasses import replace
 from typing import Any
 
 from stressor.core.member import (
-    Counters,
-    DiskUse,
-    Executable,
+    DeviceCounters,
     Gateway,
     ListedMember,
     Listener,
+    MemberCounters,
     MemberFacts,
-    Status,
-    Thread,
-    Try,
+    MemberStatus,
+    ProcessInfo,
+    RequestResult,
+    ThreadState,
 )
 
 NOW_UNIX_S = 1_800_000_000.0
 IDS = {"n1": "11", "n2": "22", "n3": "33"}
-LIST = tuple(ListedMember(ident, name, (f"https://10.0.0.{ident[0]}:2380",)) for name, ident in IDS.items())
+MEMBER_LIST = tuple(ListedMember(ident, name, (f"https://10.0.0.{ident[0]}:2380",)) for name, ident in IDS.items())
 
 
-WATCHED: dict[str, Any] = {"watched_s": 12.0, "disk": (DiskUse(70, 900, 0),) * 2}
+IDLE_DISK: dict[str, Any] = {"watched_s": 12.0, "disk": (DeviceCounters(70, 900, 0),) * 2}
 """Two scans far apart, with an idle disk."""
 
 
-def counters(at_s: float, **changes: Any) -> Counters:
+def make_counters(at_s: float, **changes: Any) -> MemberCounters:
     """Return a scrape `at_s` seconds after the first, at 20 fsyncs per second of 2 ms each."""
-    whole = Counters(
+    defaults = MemberCounters(
         at_s,
         fsync_count=1000 + int(20 * at_s),
         fsync_sum_s=2.0 + 0.04 * at_s,
@@ -38,18 +38,18 @@ def counters(at_s: float, **changes: Any) -> Counters:
         db_size_bytes=2**24,
         quota_bytes=2**31,
     )
-    return replace(whole, **changes)
+    return replace(defaults, **changes)
 
 
-def status(name: str, **changes: Any) -> Status:
-    whole = Status("c1", IDS.get(name, "99"), IDS["n1"], 7, 6000, 5990)
-    return replace(whole, **changes)
+def make_status(name: str, **changes: Any) -> MemberStatus:
+    defaults = MemberStatus("c1", IDS.get(name, "99"), IDS["n1"], 7, 6000, 5990)
+    return replace(defaults, **changes)
 
 
-def member(host: str = "n2", **changes: Any) -> MemberFacts:
+def make_member(host: str = "n2", **changes: Any) -> MemberFacts:
     """Return a healthy kubeadm member that has run for a day, with `changes` applied."""
-    process = Executable(812, "/usr/local/bin/etcd", 1000, "/kubepods/burstable/podx/y")
-    whole = MemberFacts(
+    process = ProcessInfo(812, "/usr/local/bin/etcd", 1000, "/kubepods/burstable/podx/y")
+    defaults = MemberFacts(
         host,
         data_dir="/var/lib/etcd",
         unit="kubelet.service",
@@ -58,17 +58,17 @@ def member(host: str = "n2", **changes: Any) -> MemberFacts:
         peer_port=2380,
         gateway=Gateway("127.0.0.1", 2379),
         processes=(process,),
-        threads=(Thread(812, "S", "futex_wait_queue"), Thread(813, "S", "ep_poll")),
-        threads_again=(Thread(812, "S", "futex_wait_queue"), Thread(813, "S", "ep_poll")),
+        threads=(ThreadState(812, "S", "futex_wait_queue"), ThreadState(813, "S", "ep_poll")),
+        threads_again=(ThreadState(812, "S", "futex_wait_queue"), ThreadState(813, "S", "ep_poll")),
         listeners=(Listener(2379, 0, 812), Listener(2380, 0, 812)),
         queued_again=(Listener(2379, 0, 812), Listener(2380, 0, 812)),
         lock_owner=812,
-        counters=(counters(0.0), counters(5.0)),
-        health=Try(True, 0.01),
-        serializable=(Try(True, 0.01),),
-        linearizable=(Try(True, 0.02),),
-        status=(status(host),),
-        members=LIST,
+        counters=(make_counters(0.0), make_counters(5.0)),
+        health=RequestResult(True, 0.01),
+        serializable=(RequestResult(True, 0.01),),
+        linearizable=(RequestResult(True, 0.02),),
+        status=(make_status(host),),
+        members=MEMBER_LIST,
         alarms=(),
         log_tail=("finished scheduled compaction",),
         clock_offset_s=0.01,
@@ -79,24 +79,24 @@ def member(host: str = "n2", **changes: Any) -> MemberFacts:
     if "threads" in changes:
         # The rescan shows the same threads unless a test overrides it.
         changes.setdefault("threads_again", changes["threads"])
-    return replace(whole, **changes)
+    return replace(defaults, **changes)
 
 
-def deaf(host: str = "n2", **changes: Any) -> MemberFacts:
+def make_unresponsive_member(host: str = "n2", **changes: Any) -> MemberFacts:
     """Return a member that listens but responds to no request."""
-    silence = {
+    timeouts = {
         "counters": (),
-        "health": Try(None, 3.0),
-        "serializable": (Try(None, 3.0),),
-        "linearizable": (Try(None, 9.0),),
+        "health": RequestResult(None, 3.0),
+        "serializable": (RequestResult(None, 3.0),),
+        "linearizable": (RequestResult(None, 9.0),),
         "status": (),
         "members": None,
         "alarms": None,
     }
-    return member(host, **(silence | changes))
+    return make_member(host, **(timeouts | changes))
 
 
-def still(**changes: Any) -> tuple[Counters, Counters]:
+def make_frozen_counters(**changes: Any) -> tuple[MemberCounters, MemberCounters]:
     """Return two scrapes, 12 s apart, with unchanged counters."""
-    first = counters(0.0, **changes)
+    first = make_counters(0.0, **changes)
     return first, replace(first, at_s=12.0)

@@ -5,15 +5,15 @@ from pathlib import Path
 
 import pytest
 
-from tests.engine.ward import Ward
+from tests.engine.ward import RecoveryCluster
 from tests.etcds import Etcds
 
 
 @pytest.fixture
-def ward(etcds: Etcds, tmp_path: Path) -> Iterator[Ward]:
-    made = Ward(etcds, tmp_path / "hosts")
+def ward(etcds: Etcds, tmp_path: Path) -> Iterator[RecoveryCluster]:
+    made = RecoveryCluster(etcds, tmp_path / "hosts")
     try:
         yield made
     finally:
         for site in made.sites.values():
-            site.end()
+            site.stop_all()

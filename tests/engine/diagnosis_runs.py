@@ -27,9 +27,9 @@ from tests.sshd import Sshd
 
 SEED = 20261217
 RUNS, WEDGED_RUNS = 100, 20
-SICK = 1
+WEDGED_INDEX = 1
 """Index of the member that gets wedged. Its disk can be made to hang."""
-_BITE_S = 1.0
+_WARMUP_S = 1.0
 """Time for the load to take effect."""
 _HANG_S = 150.0
 _LATE_S = 40.0
@@ -44,7 +44,7 @@ class Wedge(StrEnum):
     LOG_PIPE = "nobody reads its log"
 
 
-NAMES: Mapping[Wedge | None, frozenset[MemberState]] = {
+EXPECTED_STATES: Mapping[Wedge | None, frozenset[MemberState]] = {
     None: frozenset(),
     Wedge.STOPPED: frozenset({MemberState.WEDGED_STOPPED}),
     Wedge.DISK: frozenset({MemberState.WEDGED_DISK}),
@@ -52,7 +52,7 @@ NAMES: Mapping[Wedge | None, frozenset[MemberState]] = {
     Wedge.LOG_PIPE: frozenset({MemberState.WEDGED_LOG_PIPE, MemberState.LATENT_LOG_PIPE}),
 }
 """The accepted states of the wedged member."""
-ACCUSED = frozenset(
+WEDGED_STATES = frozenset(
     {
         MemberState.WEDGED,
         MemberState.WEDGED_STOPPED,
@@ -75,79 +75,79 @@ class Case:
     wedge: Wedge | None = None
 
     def __str__(self) -> str:
-        wedge = f" | n{SICK + 1} {self.wedge}" if self.wedge else ""
+        wedge = f" | n{WEDGED_INDEX + 1} {self.wedge}" if self.wedge else ""
         return f"{self.number}: {'; '.join(map(str, self.loads))}{' --prove' * self.prove}{wedge}"
 
 
-def cases() -> tuple[Case, ...]:
+def list_cases() -> tuple[Case, ...]:
     """Return all runs, deterministically. Those with a wedged member are spread among the others."""
     every = (RUNS + WEDGED_RUNS) // WEDGED_RUNS
     wedges = tuple(Wedge)
     return tuple(
-        _case(n, wedges[n // every % len(wedges)] if n % every == every - 1 else None)
+        _build_case(n, wedges[n // every % len(wedges)] if n % every == every - 1 else None)
         for n in range(RUNS + WEDGED_RUNS)
     )
 
 
-def _case(number: int, wedge: Wedge | None) -> Case:
-    chance = Random(f"{SEED} {number}")
-    spared = frozenset({SICK}) if wedge else frozenset()
-    return Case(number, drawn(chance, spared), chance.random() < 0.25, wedge)
+def _build_case(number: int, wedge: Wedge | None) -> Case:
+    rng = Random(f"{SEED} {number}")
+    spared = frozenset({WEDGED_INDEX}) if wedge else frozenset()
+    return Case(number, drawn(rng, spared), rng.random() < 0.25, wedge)
 
 
-def hosts(etcds: Etcds, sshd: Sshd) -> tuple[Host, ...]:
+def build_hosts(etcds: Etcds, sshd: Sshd) -> tuple[Host, ...]:
     """Return one host per member."""
     role = frozenset({Role.CONTROL_PLANE})
-    return tuple(Host(one.name, (sshd.route(),), role, etcd_data_dir=str(one.data)) for one in etcds.members)
+    return tuple(Host(member.name, (sshd.route(),), role, etcd_data_dir=str(member.data)) for member in etcds.members)
 
 
-def play(whole: Ground, sshd: Sshd, state: Path, case: Case) -> dict[str, Any]:
+def run_case(cluster: Ground, sshd: Sshd, state: Path, case: Case) -> dict[str, Any]:
     """Run one case and return its result. Raises RuntimeError if a member does not serve by itself afterwards."""
-    lifeline.write_lifeline(state, Lifeline("loop", 1.0, hosts(whole.etcds, sshd)))
+    lifeline.write_lifeline(state, Lifeline("loop", 1.0, build_hosts(cluster.etcds, sshd)))
     began_s = time.monotonic()
-    with wedged(whole, case.wedge), under(whole, case.loads):
-        time.sleep(_BITE_S)
-        asked_s = time.monotonic()
-        said = _said(state, prove=case.prove)
-        took_s = time.monotonic() - asked_s
-    whole.rest()
-    told = {"run": str(case), "wedge": case.wedge, "took_s": round(took_s, 1)}
-    told["whole_s"] = round(time.monotonic() - began_s, 1)
-    return told | {"loads": sorted({load.kind for load in case.loads})} | judged(said, case.wedge)
+    with wedge_member(cluster, case.wedge), under(cluster, case.loads):
+        time.sleep(_WARMUP_S)
+        diagnose_start_s = time.monotonic()
+        members = _run_diagnose(state, prove=case.prove)
+        took_s = time.monotonic() - diagnose_start_s
+    cluster.rest()
+    result = {"run": str(case), "wedge": case.wedge, "took_s": round(took_s, 1)}
+    result["whole_s"] = round(time.monotonic() - began_s, 1)
+    return result | {"loads": sorted({load.kind for load in case.loads})} | evaluate_states(members, case.wedge)
 
 
-def _said(state: Path, *, prove: bool) -> Sequence[Mapping[str, Any]]:
+def _run_diagnose(state: Path, *, prove: bool) -> Sequence[Mapping[str, Any]]:
     """Return the members from `stressor diagnose -o json`, or nothing if it did not finish."""
-    words = [sys.executable, "-m", "stressor", "diagnose", "-o", "json", *["--prove"] * prove]
+    argv = [sys.executable, "-m", "stressor", "diagnose", "-o", "json", *["--prove"] * prove]
     try:
-        done = run(*words, state=state, limit_s=(60.0 if prove else 20.0) + _LATE_S)
+        done = run(*argv, state=state, limit_s=(60.0 if prove else 20.0) + _LATE_S)
         members: Sequence[Mapping[str, Any]] = json.loads(done.stdout)["members"]
     except (subprocess.TimeoutExpired, json.JSONDecodeError):
         return ()
     return members
 
 
-def judged(members: Sequence[Mapping[str, Any]], wedge: Wedge | None) -> dict[str, Any]:
+def evaluate_states(members: Sequence[Mapping[str, Any]], wedge: Wedge | None) -> dict[str, Any]:
     """Summarize a diagnosis: the states, the false positives (`accused`) and whether the wedge was detected (`named`).
 
     If every state is unknown, the machine was overloaded and the run does not count.
     """
-    states = {str(one["host"]): str(one["state"]) for one in members}
+    states = {str(member["host"]): str(member["state"]) for member in members}
     answered = any(state != MemberState.UNKNOWN for state in states.values())
-    sick = f"n{SICK + 1}" if wedge else ""
-    accused = [one for one in members if one["host"] != sick and _is_accused(one)]
-    named = states.get(sick) in NAMES[wedge] if wedge and answered else None
-    return {"states": states, "answered": answered, "named": named, "accused": accused}
+    wedged_host = f"n{WEDGED_INDEX + 1}" if wedge else ""
+    false_positives = [member for member in members if member["host"] != wedged_host and _is_reported_wedged(member)]
+    named = states.get(wedged_host) in EXPECTED_STATES[wedge] if wedge and answered else None
+    return {"states": states, "answered": answered, "named": named, "accused": false_positives}
 
 
-def _is_accused(one: Mapping[str, Any]) -> bool:
-    return one["state"] in ACCUSED or bool(one["signs"])
+def _is_reported_wedged(member: Mapping[str, Any]) -> bool:
+    return member["state"] in WEDGED_STATES or bool(member["signs"])
 
 
 @contextmanager
-def wedged(whole: Ground, how: Wedge | None) -> Iterator[None]:
+def wedge_member(cluster: Ground, how: Wedge | None) -> Iterator[None]:
     """Wedge the target member inside the context, unless `how` is None."""
-    member = whole.etcds.members[SICK]
+    member = cluster.etcds.members[WEDGED_INDEX]
     match how:
         case None:
             yield
@@ -158,28 +158,28 @@ def wedged(whole: Ground, how: Wedge | None) -> Iterator[None]:
             finally:
                 member.signal(signal.SIGCONT)
         case Wedge.DISK:
-            whole.disks[SICK](1000.0 * _HANG_S)
+            cluster.disks[WEDGED_INDEX](1000.0 * _HANG_S)
             try:
                 yield
             finally:
-                whole.disks[SICK](0.0)
+                cluster.disks[WEDGED_INDEX](0.0)
         case Wedge.LOG_PIPE:
-            with _log_pipe(whole):
+            with _fill_log_pipe(cluster):
                 yield
 
 
 @contextmanager
-def _log_pipe(whole: Ground) -> Iterator[None]:
+def _fill_log_pipe(cluster: Ground) -> Iterator[None]:
     """Fill the log pipe, then provoke log lines with a rejected client and an election."""
-    member = whole.etcds.members[SICK]
+    member = cluster.etcds.members[WEDGED_INDEX]
     member.signal(signal.SIGKILL)
     try:
-        with whole.etcds.started_again(member, pipe=True) as full:
-            whole.rest()
+        with cluster.etcds.started_again(member, pipe=True) as full:
+            cluster.rest()
             full()
-            whole.etcds.provoke_a_line(member)
+            cluster.etcds.provoke_a_line(member)
             with suppress(OSError):
-                hand_over(whole.etcds, Random(0), member.name)
+                hand_over(cluster.etcds, Random(0), member.name)
             yield
     finally:
-        whole.start(member)
+        cluster.start(member)

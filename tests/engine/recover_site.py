@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Any
 
 from stressor.core.ladder import SCRIPT_PATH
-from stressor.core.member import Distro, Executable, Listener, MemberFacts
+from stressor.core.member import Distro, Listener, MemberFacts, ProcessInfo
 from stressor.model import Host, Transport
 from stressor.remote.base import CommandOutcome
 from stressor.remote.local import LocalRemote
@@ -97,20 +97,20 @@ kill -0 "$(cat "$SITE/etcd.pid")" && echo '{"header":{},"count":"0"}'
 """
 
 
-def free_ports(count: int) -> list[int]:
+def get_free_ports(count: int) -> list[int]:
     return [free_port() for _ in range(count)]
 
 
-def identity(pid: int) -> Executable:
-    words = Path(f"/proc/{pid}/stat").read_text().rpartition(") ")[2].split()
-    return Executable(pid, str(Path(f"/proc/{pid}/exe").readlink()), int(words[19]))
+def read_process_info(pid: int) -> ProcessInfo:
+    fields = Path(f"/proc/{pid}/stat").read_text().rpartition(") ")[2].split()
+    return ProcessInfo(pid, str(Path(f"/proc/{pid}/exe").readlink()), int(fields[19]))
 
 
-def parent(pid: int) -> int:
+def get_parent_pid(pid: int) -> int:
     return int(Path(f"/proc/{pid}/stat").read_text().rpartition(") ")[2].split()[1])
 
 
-def until(test: Any, limit_s: float = 20.0) -> None:
+def wait_until(test: Any, limit_s: float = 20.0) -> None:
     """Wait until `test` returns true."""
     end = time.monotonic() + limit_s
     while not test():
@@ -119,14 +119,14 @@ def until(test: Any, limit_s: float = 20.0) -> None:
 
 
 @dataclass
-class Site:
+class SimulatedHost:
     """One simulated host in `folder`. `shell` runs the script, and `env` configures the fake programs."""
 
     folder: Path
     name: str = "n1"
     shell: Sequence[str] = ("sh",)
     env: dict[str, str] = field(default_factory=dict)
-    ports: list[int] = field(default_factory=lambda: free_ports(2))
+    ports: list[int] = field(default_factory=lambda: get_free_ports(2))
     started: list[subprocess.Popen[bytes]] = field(default_factory=list)
 
     def __post_init__(self) -> None:
@@ -151,13 +151,13 @@ class Site:
     def host(self) -> Host:
         return Host(self.name, (), transport=Transport.LOCAL)
 
-    def etcd(self, *words: str, db: str = "db", ports: Sequence[int] = ()) -> int:
+    def start_etcd(self, *args: str, db: str = "db", ports: Sequence[int] = ()) -> int:
         """Start a fake etcd under a shim and return its pid."""
         folder = self.folder / db / "member/snap"
         folder.mkdir(parents=True, exist_ok=True)
-        doors = ",".join(map(str, ports or self.ports))
+        port_list = ",".join(map(str, ports or self.ports))
         binary = str(self.folder / "bin/etcd")
-        inner = (binary, "-S", "-c", ETCD, str(folder / "db"), doors, *words)
+        inner = (binary, "-S", "-c", ETCD, str(folder / "db"), port_list, *args)
         shim = self.spawn("containerd-shim-runc-v2", "-S", "-c", SHIM, *inner)
         assert shim.stdout is not None
         assert shim.stdout.readline() == b"ready\n"
@@ -168,14 +168,14 @@ class Site:
             (self.folder / "etcd.pid").write_text(f"{pid}\n")
         return pid
 
-    def spawn(self, name: str, *words: str) -> subprocess.Popen[bytes]:
-        argv = (str(self.folder / "bin" / name), *words)
+    def spawn(self, name: str, *args: str) -> subprocess.Popen[bytes]:
+        argv = (str(self.folder / "bin" / name), *args)
         pipe = subprocess.PIPE
         child = subprocess.Popen(argv, stdout=pipe, stderr=pipe, env={**os.environ, **self.env}, start_new_session=True)
         self.started.append(child)
         return child
 
-    def facts(self, pid: int, **changes: Any) -> MemberFacts:
+    def build_facts(self, pid: int, **changes: Any) -> MemberFacts:
         """Return the facts of a stopped RKE2 member, with this host's real processes."""
         client, peer = self.ports
         real = {
@@ -183,37 +183,37 @@ class Site:
             "unit": "rke2-server.service",
             "client_port": client,
             "peer_port": peer,
-            "processes": (identity(pid),),
+            "processes": (read_process_info(pid),),
             "listeners": (Listener(client, 0, pid), Listener(peer, 0, pid)),
             "queued_again": (Listener(client, 4, pid), Listener(peer, 9, pid)),
             "lock_owner": pid,
-            "shim": identity(parent(pid)),
+            "shim": read_process_info(get_parent_pid(pid)),
             "apiserver": None,
         }
         return c.stopped(self.name, Distro.RKE2, **{**real, **changes})
 
-    def hide(self, program: str) -> None:
+    def hide_program(self, program: str) -> None:
         """Make `program` appear to be missing."""
-        self.program(program, "exit 127")
+        self.install_program(program, "exit 127")
 
-    def program(self, name: str, text: str) -> None:
+    def install_program(self, name: str, text: str) -> None:
         """Install a fake program ahead of the real one."""
         (self.folder / "bin" / name).write_text(f"#!/bin/sh\n{text}\n")
         (self.folder / "bin" / name).chmod(0o755)
 
-    def unit(self) -> str:
+    def read_unit_state(self) -> str:
         return (self.folder / "unit").read_text().strip()
 
-    def systemctl(self) -> list[str]:
+    def read_systemctl_log(self) -> list[str]:
         log = self.folder / "systemctl.log"
         return log.read_text().splitlines() if log.exists() else []
 
-    def end(self) -> None:
+    def stop_all(self) -> None:
         """Kill every process that this host started."""
         for line in (self.folder / "groups").read_text().split():
             with contextlib.suppress(OSError):
-                mine = f"SITE={self.folder}".encode()
-                if mine in Path(f"/proc/{line}/environ").read_bytes():
+                marker = f"SITE={self.folder}".encode()
+                if marker in Path(f"/proc/{line}/environ").read_bytes():
                     os.killpg(os.getpgid(int(line)), signal.SIGKILL)
         for child in self.started:
             with contextlib.suppress(OSError):
@@ -221,21 +221,21 @@ class Site:
             child.communicate()
 
 
-OWN = (str(Path(SCRIPT_PATH).parent), "/etc/systemd/system")
+PRIVATE_DIRS = (str(Path(SCRIPT_PATH).parent), "/etc/systemd/system")
 """Directories that are redirected into each host's folder."""
 
 
-class SiteRemote(LocalRemote):
+class SimulatedRemote(LocalRemote):
     """Runs commands locally with the simulated host's programs and directories."""
 
-    def __init__(self, site: Site) -> None:
+    def __init__(self, site: SimulatedHost) -> None:
         super().__init__(site.host)
         self._site = site
 
     def run(self, argv: Sequence[str], *, deadline_s: float, stdin: bytes = b"") -> CommandOutcome:
         site = self._site
-        words = [f"{site.folder}{word}" if word.startswith(OWN) else word for word in argv]
+        args = [f"{site.folder}{word}" if word.startswith(PRIVATE_DIRS) else word for word in argv]
         if argv[:2] == ("sh", SCRIPT_PATH):
-            words[:1] = site.shell
+            args[:1] = site.shell
         env = [f"{name}={value}" for name, value in site.env.items()]
-        return super().run(("env", *env, *words), deadline_s=deadline_s, stdin=stdin)
+        return super().run(("env", *env, *args), deadline_s=deadline_s, stdin=stdin)

@@ -9,12 +9,12 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from stressor.core.member import Distro, ListedMember
-from stressor.probes.etcd_api import members
-from stressor.probes.host_scripts import place_argv
-from stressor.probes.papers import Place, parse_place
+from stressor.probes.etcd_api import parse_member_list
+from stressor.probes.host_scripts import build_data_dir_command
+from stressor.probes.papers import DataDirInfo, parse_data_dir_info
 from stressor.remote.base import Completed
-from tests.core.members import LIST
-from tests.engine.recover_site import Site, SiteRemote
+from tests.core.members import MEMBER_LIST
+from tests.engine.recover_site import SimulatedHost, SimulatedRemote
 
 SYSTEMCTL = """\
 #!/bin/sh
@@ -64,7 +64,7 @@ spec:
       type: DirectoryOrCreate
     name: etcd-data
 """
-WORDS = """\
+COLLECT_FLAGS = """\
 # What starts it now says so, a flag a line.
 if [ -e "$SITE/etc/kubernetes/manifests/etcd.yaml" ]; then
     sed -n 's/^ *- \\(--.*\\)/\\1/p' "$SITE/etc/kubernetes/manifests/etcd.yaml"
@@ -77,7 +77,9 @@ fi >"$SITE/flags"
 """
 
 
-def lay_out(site: Site, distro: Distro, flags: Sequence[str], start: str, data: Path | None = None) -> None:
+def configure_host(
+    site: SimulatedHost, distro: Distro, flags: Sequence[str], start: str, data: Path | None = None
+) -> None:
     """Configure `site` as a `distro` host that starts its member with `flags` (`--name=value`).
 
     `start` is a shell snippet that starts etcd with the flags in $SITE/flags. The last value of a flag wins.
@@ -90,7 +92,7 @@ def lay_out(site: Site, distro: Distro, flags: Sequence[str], start: str, data: 
     units.mkdir(parents=True)
     (folder / "loaded").touch()
     if distro is Distro.KUBEADM:
-        path = manifest_of(site)
+        path = get_manifest_path(site)
         path.parent.mkdir(parents=True)
         lines = "\n".join(f"    - {flag}" for flag in flags)
         path.write_text(MANIFEST.format(flags=lines, data=data or folder / "db"))
@@ -101,20 +103,20 @@ def lay_out(site: Site, distro: Distro, flags: Sequence[str], start: str, data: 
         environment.write_text(f"# kubespray writes it so\n{''.join(text)}")
         (units / "etcd.service").write_text(f"[Service]\nEnvironmentFile=-{environment}\n")
         (folder / "loaded").write_text(f"-{environment}\n")
-    (bins / "kubelet").write_text(f"#!/bin/sh\n{WORDS}{start}\n")
+    (bins / "kubelet").write_text(f"#!/bin/sh\n{COLLECT_FLAGS}{start}\n")
 
 
-def manifest_of(site: Site) -> Path:
+def get_manifest_path(site: SimulatedHost) -> Path:
     return site.folder / "etc/kubernetes/manifests/etcd.yaml"
 
 
-def place(site: Site) -> Place:
+def read_data_dir(site: SimulatedHost) -> DataDirInfo:
     """Read the data directory as a diagnosis does, including the replacement marker."""
-    said = SiteRemote(site).run(place_argv(str(site.folder / "db"), ""), deadline_s=10.0)
-    assert isinstance(said, Completed)
-    found = parse_place(said.stdout.decode())
-    assert found is not None, said
-    return found
+    outcome = SimulatedRemote(site).run(build_data_dir_command(str(site.folder / "db"), ""), deadline_s=10.0)
+    assert isinstance(outcome, Completed)
+    info = parse_data_dir_info(outcome.stdout.decode())
+    assert info is not None, outcome
+    return info
 
 
 GATEWAY = """\
@@ -162,7 +164,7 @@ echo "[\\"$url\\"]" >"$CLUSTER.joined"
 """
 
 
-def with_gateway(site: Site, cluster: Path) -> None:
+def install_fake_gateway(site: SimulatedHost, cluster: Path) -> None:
     """Install a curl that serves a fake etcd gateway backed by the file `cluster`."""
     curl = site.folder / "bin/curl"
     (site.folder / "gateway.py").write_text(GATEWAY)
@@ -171,9 +173,9 @@ def with_gateway(site: Site, cluster: Path) -> None:
     site.env["CLUSTER"] = str(cluster)
 
 
-def found_cluster(path: Path) -> None:
+def write_member_list(path: Path) -> None:
     """Write the standard test member list."""
-    rows = [{"ID": one.member_id, "name": one.name, "peerURLs": list(one.peer_urls)} for one in LIST]
+    rows = [{"ID": entry.member_id, "name": entry.name, "peerURLs": list(entry.peer_urls)} for entry in MEMBER_LIST]
     path.write_text(json.dumps(rows))
     for end in (".log", ".joined"):
         path.with_name(path.name + end).write_text("[]")
@@ -181,6 +183,6 @@ def found_cluster(path: Path) -> None:
 
 def read_members(cluster: Path) -> tuple[ListedMember, ...]:
     """Parse the member list as a diagnosis does."""
-    found = members(b'{"members":' + cluster.read_bytes() + b"}")
-    assert found is not None
-    return found
+    entries = parse_member_list(b'{"members":' + cluster.read_bytes() + b"}")
+    assert entries is not None
+    return entries

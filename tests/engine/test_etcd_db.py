@@ -17,31 +17,38 @@ from pathlib import Path
 import pytest
 
 from stressor import lifeline
-from stressor.core.ladder import SCRIPT_PATH, NotNeeded, Options, Plan, Refusal, Stage
+from stressor.core.ladder import (
+    SCRIPT_PATH,
+    NoActionNeeded,
+    RecoveryOptions,
+    RecoveryPlan,
+    RecoveryRefusal,
+    RecoveryStage,
+)
 from stressor.core.member import MemberFacts
-from stressor.core.upkeep import Chore
-from stressor.engine.diagnose import Diagnoser
-from stressor.engine.recover import Climber
-from stressor.engine.recover_crew import Crew, StepEnded
-from stressor.engine.recover_trail import open_trail
-from stressor.engine.snapshot import Taker, proven
-from stressor.engine.snapshot_notes import newest_unix_s
-from stressor.engine.upkeep import Kept, keep
+from stressor.core.upkeep import MaintenanceOperation
+from stressor.engine.diagnose import EtcdDiagnoser
+from stressor.engine.recover import RecoveryExecutor
+from stressor.engine.recover_crew import SshStepRunner, StepResult
+from stressor.engine.recover_trail import open_recovery_journal
+from stressor.engine.snapshot import SnapshotDownloader, verify_snapshot
+from stressor.engine.snapshot_notes import find_latest_snapshot_time
+from stressor.engine.upkeep import MaintenanceResult, execute_maintenance
 from stressor.errors import NoSnapshot, Refused
 from stressor.journal import Header
 from stressor.lab.places import places
 from stressor.lifeline import Lifeline
 from stressor.model import Host, Role
 from stressor.remote.connect import connect, connect_with_fallback
-from stressor.report.etcd import status_json
+from stressor.report.etcd import render_status_json
 from tests.cli.child import run
-from tests.engine.recover_site import SiteRemote
-from tests.engine.ward import Ward
+from tests.engine.recover_site import SimulatedRemote
+from tests.engine.ward import RecoveryCluster
 from tests.etcds import Etcds, binary, running_etcds
 from tests.sshd import free_port, running_sshd
 
 pytestmark = [pytest.mark.lab, pytest.mark.no_cluster, pytest.mark.timeout(170)]
-KEPT = {f"key-{number}": f"value-{number}" for number in range(20)}
+ACKNOWLEDGED = {f"key-{number}": f"value-{number}" for number in range(20)}
 VALUE = base64.b64encode(os.urandom(1_000_000)).decode()
 
 
@@ -52,20 +59,20 @@ def b64(text: str) -> str:
 @pytest.fixture
 def etcds(tmp_path: Path) -> Iterator[Etcds]:
     """A cluster with acknowledged keys and about 20 MB of history."""
-    with running_etcds(binary(places().cache), tmp_path / "etcds") as whole:
+    with running_etcds(binary(places().cache), tmp_path / "etcds") as cluster:
         for _ in range(20):
-            whole.ask(whole.members[0], "/v3/kv/put", {"key": "YmlnCg==", "value": VALUE})
-        for key, value in KEPT.items():
-            whole.ask(whole.members[0], "/v3/kv/put", {"key": b64(key), "value": b64(value)})
-        yield whole
+            cluster.ask(cluster.members[0], "/v3/kv/put", {"key": "YmlnCg==", "value": VALUE})
+        for key, value in ACKNOWLEDGED.items():
+            cluster.ask(cluster.members[0], "/v3/kv/put", {"key": b64(key), "value": b64(value)})
+        yield cluster
 
 
 @contextlib.contextmanager
-def restored(program: Path, file: Path, folder: Path) -> Iterator[str]:
+def start_from_snapshot(program: Path, file: Path, folder: Path) -> Iterator[str]:
     """Start a single-member etcd from the snapshot and yield its URL."""
     peer, url = (f"http://127.0.0.1:{free_port()}" for _ in range(2))
-    whole = (f"--initial-cluster=r={peer}", f"--initial-advertise-peer-urls={peer}")
-    same = (*whole, "--name=r", f"--data-dir={folder}")
+    cluster_flags = (f"--initial-cluster=r={peer}", f"--initial-advertise-peer-urls={peer}")
+    same = (*cluster_flags, "--name=r", f"--data-dir={folder}")
     argv = (str(program.with_name("etcdutl")), "snapshot", "restore", str(file), *same)
     subprocess.run(argv, check=True, capture_output=True)
     urls = (f"--listen-peer-urls={peer}", f"--listen-client-urls={url}")
@@ -87,135 +94,141 @@ def read_all(url: str) -> dict[str, str]:
             with urllib.request.urlopen(f"{url}/v3/kv/range", body, timeout=5) as answer:
                 rows = json.load(answer)["kvs"]
             decode = base64.b64decode
-            return {decode(one["key"]).decode(): decode(one["value"]).decode() for one in rows}
+            return {decode(item["key"]).decode(): decode(item["value"]).decode() for item in rows}
         except OSError:
             if time.monotonic() > end_s:
                 raise
             time.sleep(0.1)
 
 
-def leader(etcds: Etcds) -> str:
+def get_leader_name(etcds: Etcds) -> str:
     for member in etcds.members:
-        said = etcds.ask(member, "/v3/maintenance/status", {})
-        header = said["header"]
+        response = etcds.ask(member, "/v3/maintenance/status", {})
+        header = response["header"]
         assert isinstance(header, dict)
-        if said["leader"] == header["member_id"]:
+        if response["leader"] == header["member_id"]:
             return member.name
     raise AssertionError("no leader")
 
 
-def test_a_snapshot_over_ssh_is_proven_and_brings_the_acknowledged_keys_back(etcds: Etcds, tmp_path: Path) -> None:
+def test_snapshot_over_ssh_is_verified_and_restores_all_keys(etcds: Etcds, tmp_path: Path) -> None:
     """Runs the whole command, with etcdutl on the path."""
     state, role = tmp_path / "state", frozenset({Role.CONTROL_PLANE})
     with running_sshd(tmp_path / "sshd") as sshd:
-        hosts = tuple(Host(one.name, (sshd.route(),), role, etcd_data_dir=str(one.data)) for one in etcds.members)
+        hosts = tuple(Host(item.name, (sshd.route(),), role, etcd_data_dir=str(item.data)) for item in etcds.members)
         lifeline.write_lifeline(state, Lifeline("loop", 1.0, hosts))
         path = f"{etcds.program.parent}:{os.environ['PATH']}"
-        words = (sys.executable, "-m", "stressor", "etcd", "snapshot", "-o", "json")
-        done = run(*words, state=state, PATH=path)
+        argv = (sys.executable, "-m", "stressor", "etcd", "snapshot", "-o", "json")
+        done = run(*argv, state=state, PATH=path)
     assert done.returncode == 0, done.stderr
-    said = json.loads(done.stdout)
-    file = Path(said["path"])
-    assert said["host"] != leader(etcds)
-    assert said["keys"] > len(KEPT)
-    assert said["revision"] >= 1 + 20 + len(KEPT)
-    assert proven(file) == (said["size_bytes"], said["sha256"])
+    response = json.loads(done.stdout)
+    file = Path(response["path"])
+    assert response["host"] != get_leader_name(etcds)
+    assert response["keys"] > len(ACKNOWLEDGED)
+    assert response["revision"] >= 1 + 20 + len(ACKNOWLEDGED)
+    assert verify_snapshot(file) == (response["size_bytes"], response["sha256"])
     assert stat.S_IMODE(file.stat().st_mode) == 0o600
-    assert newest_unix_s(file.parent) == said["at_unix_s"]
-    assert sorted(one.suffix for one in file.parent.iterdir()) == [".db", ".json"]
-    with restored(etcds.program, file, tmp_path / "fresh") as url:
-        assert read_all(url) == KEPT
+    assert find_latest_snapshot_time(file.parent) == response["at_unix_s"]
+    assert sorted(item.suffix for item in file.parent.iterdir()) == [".db", ".json"]
+    with start_from_snapshot(etcds.program, file, tmp_path / "fresh") as url:
+        assert read_all(url) == ACKNOWLEDGED
 
 
 def test_status_has_each_members_db_and_the_leader(etcds: Etcds) -> None:
-    hosts = [Ward.host(one) for one in etcds.members]
-    asks = Diagnoser(lambda host, route: connect(host, route=route), budget_s=40.0)
-    said = json.loads(status_json(*asks.diagnose(hosts), "loop"))
-    members = {one["host"]: one for one in said["members"]}
-    assert [name for name, one in members.items() if one["rank"] == "leader"] == [leader(etcds)]
-    assert all(one["db_size_bytes"] > 2**24 for one in members.values())
-    assert {one["db_quota_bytes"] for one in members.values()} == {2**31}
+    hosts = [RecoveryCluster.build_host(item) for item in etcds.members]
+    diagnoser = EtcdDiagnoser(lambda host, route: connect(host, route=route), budget_s=40.0)
+    response = json.loads(render_status_json(*diagnoser.diagnose(hosts), "loop"))
+    members = {item["host"]: item for item in response["members"]}
+    assert [name for name, item in members.items() if item["rank"] == "leader"] == [get_leader_name(etcds)]
+    assert all(item["db_size_bytes"] > 2**24 for item in members.values())
+    assert {item["db_quota_bytes"] for item in members.values()} == {2**31}
 
 
-Tell = Callable[[int, int], None]
+ProgressCallback = Callable[[int, int], None]
 
 
-def local(etcds: Etcds, number: int) -> tuple[Host, MemberFacts]:
+def collect_local_member(etcds: Etcds, number: int) -> tuple[Host, MemberFacts]:
     """Return a member as a local host, with its facts."""
-    ward_host = Ward.host(etcds.members[number])
-    asks = Diagnoser(lambda host, route: connect(host, route=route))
-    return ward_host, asks.ask((ward_host,))[0]
+    ward_host = RecoveryCluster.build_host(etcds.members[number])
+    diagnoser = EtcdDiagnoser(lambda host, route: connect(host, route=route))
+    return ward_host, diagnoser.collect_facts((ward_host,))[0]
 
 
-def taker(tell: Tell = lambda done, total: None) -> Taker:
-    return Taker(lambda host, route: connect_with_fallback(host, route=route), tell)
+def make_downloader(on_progress: ProgressCallback = lambda done, total: None) -> SnapshotDownloader:
+    return SnapshotDownloader(lambda host, route: connect_with_fallback(host, route=route), on_progress)
 
 
-def test_what_is_cut_half_way_gets_no_name(etcds: Etcds, tmp_path: Path) -> None:
+def test_failed_snapshot_leaves_no_file(etcds: Etcds, tmp_path: Path) -> None:
     """Covers a member that dies during the download, and a file that is truncated later."""
-    host, own = local(etcds, 1)
+    host, facts = collect_local_member(etcds, 1)
     (tmp_path / "out").mkdir()
     path = tmp_path / "out" / "etcd.db"
-    taken = taker().take(host, own, path)
+    taken = make_downloader().download_snapshot(host, facts, path)
     assert taken.keys is None
-    whole = path.read_bytes()
+    content = path.read_bytes()
     with pytest.raises(Refused, match="already exists"):
-        taker().take(host, own, path)
-    path.write_bytes(whole[: len(whole) // 2 // 512 * 512 + 32])
+        make_downloader().download_snapshot(host, facts, path)
+    path.write_bytes(content[: len(content) // 2 // 512 * 512 + 32])
     with pytest.raises(NoSnapshot, match="the checksum does not match"):
-        proven(path)
+        verify_snapshot(path)
     path.unlink()
     with pytest.raises(Refused, match="0 MiB free"):
-        replace(taker(), free_bytes=lambda _: 10).take(host, own, path)
+        replace(make_downloader(), free_bytes=lambda _: 10).download_snapshot(host, facts, path)
     with pytest.raises(NoSnapshot, match="etcdutl rejects the snapshot"):
-        replace(taker(), etcdutl="/bin/false").take(host, own, path)
+        replace(make_downloader(), etcdutl="/bin/false").download_snapshot(host, facts, path)
     with pytest.raises(NoSnapshot, match="the download from n2 is incomplete"):
-        taker(lambda done, total: etcds.members[1].signal(signal.SIGKILL)).take(host, own, path)
+        make_downloader(lambda done, total: etcds.members[1].signal(signal.SIGKILL)).download_snapshot(
+            host, facts, path
+        )
     assert list(path.parent.iterdir()) == []
 
 
-def kept(ward: Ward, chore: Chore, tell: Callable[[Stage, Sequence[StepEnded]], None]) -> Kept:
+def run_operation(
+    ward: RecoveryCluster,
+    operation: MaintenanceOperation,
+    on_stage: Callable[[RecoveryStage, Sequence[StepResult]], None],
+) -> MaintenanceResult:
     header = Header("e1", "prod", "etcd", time.time(), 0.0, "me", "", (), "", os.getpid())
-    trail, _ = open_trail(ward.folder / "state", header, time.monotonic)
-    crew = Crew(ward.hosts, lambda host, _: SiteRemote(ward.sites[host.name]), SCRIPT_PATH)
-    options = Options("prod", "e1")
-    climber = Climber(crew, trail, options, ward.observe, 120.0, tell)
-    return keep(climber, chore, lambda plan: None, lambda: False)
+    journal, _ = open_recovery_journal(ward.folder / "state", header, time.monotonic)
+    runner = SshStepRunner(ward.hosts, lambda host, _: SimulatedRemote(ward.sites[host.name]), SCRIPT_PATH)
+    options = RecoveryOptions("prod", "e1")
+    executor = RecoveryExecutor(runner, journal, options, ward.observe, 120.0, on_stage)
+    return execute_maintenance(executor, operation, lambda plan: None, lambda: False)
 
 
-def sizes(etcds: Etcds) -> list[int]:
-    said = (etcds.ask(one, "/v3/maintenance/status", {}) for one in etcds.members)
-    return [int(str(one["dbSize"])) for one in said]
+def get_db_sizes(etcds: Etcds) -> list[int]:
+    response = (etcds.ask(item, "/v3/maintenance/status", {}) for item in etcds.members)
+    return [int(str(item["dbSize"])) for item in response]
 
 
-def test_compacted_and_defragmented_one_by_one_with_the_leader_last(ward: Ward) -> None:
-    etcds, first = ward.etcds, leader(ward.etcds)
-    before = sizes(etcds)
-    compacted = kept(ward, Chore.COMPACT, lambda stage, ended: None)
-    assert compacted.decision == NotNeeded("the history is compacted"), compacted.decision
-    done = kept(ward, Chore.DEFRAG, lambda stage, ended: None)
-    assert done.decision == NotNeeded("every member is defragmented"), done.decision
-    order = [one.plan.hosts[0] for one in done.performed]
+def test_compact_and_defrag_shrink_the_db_with_the_leader_last(ward: RecoveryCluster) -> None:
+    etcds, first = ward.etcds, get_leader_name(ward.etcds)
+    before = get_db_sizes(etcds)
+    compacted = run_operation(ward, MaintenanceOperation.COMPACT, lambda stage, ended: None)
+    assert compacted.decision == NoActionNeeded("the history is compacted"), compacted.decision
+    done = run_operation(ward, MaintenanceOperation.DEFRAG, lambda stage, ended: None)
+    assert done.decision == NoActionNeeded("every member is defragmented"), done.decision
+    order = [item.plan.hosts[0] for item in done.plan_results]
     assert sorted(order) == ["n1", "n2", "n3"]
     assert order[-1] == first
-    assert all(new < old / 2 for new, old in zip(sizes(etcds), before, strict=True))
+    assert all(new < old / 2 for new, old in zip(get_db_sizes(etcds), before, strict=True))
     rows = etcds.ask(etcds.members[0], "/v3/kv/range", {"key": b64("key-7")})["kvs"]
     assert isinstance(rows, list)
     assert rows[0]["value"] == b64("value-7")
 
 
-def test_a_member_that_stops_in_the_middle_ends_it(ward: Ward) -> None:
+def test_member_failure_stops_the_defragmentation(ward: RecoveryCluster) -> None:
     """The leader dies after the first follower. The second follower must not be paused."""
-    etcds, first = ward.etcds, leader(ward.etcds)
-    dying = next(one for one in etcds.members if one.name == first)
+    etcds, first = ward.etcds, get_leader_name(ward.etcds)
+    dying = next(item for item in etcds.members if item.name == first)
 
-    def tell(stage: Stage, ended: Sequence[StepEnded]) -> None:
+    def kill_leader(stage: RecoveryStage, ended: Sequence[StepResult]) -> None:
         if stage.name.startswith("defragment"):
             dying.signal(signal.SIGKILL)
 
-    done = kept(ward, Chore.DEFRAG, tell)
-    assert isinstance(done.decision, Plan | Refusal)
-    assert len(done.performed) == 1
-    assert not done.performed[0].whole
-    asked = {one.host: one.state for one in done.performed[0].ended if one.action == "read"}
-    assert asked[first] == "failed"
+    done = run_operation(ward, MaintenanceOperation.DEFRAG, kill_leader)
+    assert isinstance(done.decision, RecoveryPlan | RecoveryRefusal)
+    assert len(done.plan_results) == 1
+    assert not done.plan_results[0].is_complete
+    read_states = {item.host: item.state for item in done.plan_results[0].step_results if item.action == "read"}
+    assert read_states[first] == "failed"

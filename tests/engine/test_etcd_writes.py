@@ -12,7 +12,7 @@ import pytest
 from stressor.core import effects as fx
 from stressor.core import events as ev
 from stressor.engine import gateway
-from stressor.engine.diagnose import Diagnoser
+from stressor.engine.diagnose import EtcdDiagnoser
 from stressor.engine.etcdctl import Etcdctl, delete_keys, locate_etcdctl
 from stressor.engine.gateway_load import GatewayLoadDriver
 from stressor.engine.host_load import EtcdctlLoadDriver
@@ -24,7 +24,7 @@ from stressor.testing.remote import FakeHost, FakeRemote
 from stressor.testing.story import a_plan
 from tests.engine.member_host import EXEC_AFTER_OPTIONS, make_local_runner, write_fake_program
 from tests.engine.test_host_load import STEP
-from tests.engine.ward import Ward
+from tests.engine.ward import RecoveryCluster
 from tests.etcds import Etcds, binary, running_etcds
 
 pytestmark = [pytest.mark.lab, pytest.mark.no_cluster, pytest.mark.timeout(170)]
@@ -44,11 +44,11 @@ def machine(etcds: Etcds, tmp_path: Path) -> FakeHost:
     (tmp_path / "etcdctl").symlink_to(etcds.program.with_name("etcdctl"))
     write_fake_program(tmp_path, "systemd-run", EXEC_AFTER_OPTIONS)
     run = make_local_runner(tmp_path)
-    return FakeHost(Ward.host(etcds.members[0]), {("sh",): run, ("env",): run, ("systemd-run",): run})
+    return FakeHost(RecoveryCluster.build_host(etcds.members[0]), {("sh",): run, ("env",): run, ("systemd-run",): run})
 
 
 def find_etcdctl(machine: FakeHost) -> Etcdctl:
-    (member,) = Diagnoser(lambda host, route: connect(host, route=route)).ask([machine.host])
+    (member,) = EtcdDiagnoser(lambda host, route: connect(host, route=route)).collect_facts([machine.host])
     ctl = locate_etcdctl(FakeRemote(machine), member)
     assert isinstance(ctl, Etcdctl), ctl
     return ctl
@@ -99,9 +99,9 @@ def test_cleanup_deletes_only_the_runs_keys(etcds: Etcds, machine: FakeHost) -> 
 def test_gateway_client_writes_and_deletes_only_its_keys(
     etcds: Etcds,
 ) -> None:
-    first, host = etcds.members[0], Ward.host(etcds.members[0])
+    first, host = etcds.members[0], RecoveryCluster.build_host(etcds.members[0])
     etcds.ask(first, "/v3/kv/put", {"key": "L3N0cmVzc29yL3IxMi9h", "value": "AAAA"})
-    (member,) = Diagnoser(lambda host, route: connect(host, route=route)).ask([host])
+    (member,) = EtcdDiagnoser(lambda host, route: connect(host, route=route)).collect_facts([host])
     located = gateway.locate_gateway(connect(host), member)
     assert isinstance(located, gateway.EtcdGateway), located
     step, events = replace(STEP, params={"client": "gateway"}), queue.SimpleQueue[ev.Event]()

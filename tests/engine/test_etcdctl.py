@@ -6,17 +6,17 @@ from pathlib import Path
 
 import pytest
 
-from stressor.core.member import ClientFiles, Executable, MemberFacts
+from stressor.core.member import ClientFiles, MemberFacts, ProcessInfo
 from stressor.engine.etcdctl import EtcdAccessProblem, Etcdctl, delete_keys, locate_etcdctl
 from stressor.model import Host
 from stressor.remote.base import Completed
 from stressor.testing.remote import FakeFault, FakeHost, FakeRemote
-from tests.core.members import member
+from tests.core.members import make_member
 from tests.engine.member_host import EXEC_AFTER_OPTIONS, make_local_runner, write_fake_program
 from tests.probes.test_etcdctl import build_status_output
 
 FILES = ClientFiles("/pki/ca.crt", "/pki/client.crt", "/pki/client.key")
-MEMBER = member("n1", client_files=FILES)
+MEMBER = make_member("n1", client_files=FILES)
 
 
 @pytest.fixture
@@ -83,7 +83,7 @@ def test_search_includes_the_etcd_container(host: FakeHost, tmp_path: Path) -> N
 def test_container_binary_is_not_run_after_pid_reuse(host: FakeHost, tmp_path: Path, is_same: bool) -> None:
     """It would run as root on the host, and any pod can supply a program of that name."""
     stat = Path("/proc/self/stat").read_text().rpartition(") ")[2].split()
-    process = Executable(os.getpid(), "/usr/local/bin/etcd", int(stat[19]) - (not is_same), "/")
+    process = ProcessInfo(os.getpid(), "/usr/local/bin/etcd", int(stat[19]) - (not is_same), "/")
     path = f"/proc/{process.pid}/root{tmp_path}/etcdctl"
     output = f"\nstressor-facts etcdctl\netcdctl={path}\nscope=yes\nend etcdctl\n"
     host.commands = {**host.commands, ("sh",): Completed(0, output.encode(), b"", 0.1)}

@@ -8,14 +8,14 @@ from random import Random
 
 import pytest
 
-from stressor.core.ladder import Action, NotNeeded, Rung
+from stressor.core.ladder import NoActionNeeded, RecoveryLevel, StepAction
 from stressor.core.member import MemberState
-from stressor.engine.recover import Climbed
+from stressor.engine.recover import RecoveryResult
 from stressor.lab.places import places
 from tests.disks import stalling_disk
 from tests.engine.test_recover_etcd import KEY
-from tests.engine.test_states_etcd import end
-from tests.engine.ward import Ward
+from tests.engine.test_states_etcd import stop_member
+from tests.engine.ward import RecoveryCluster
 from tests.etcd_loads import hand_over
 from tests.etcds import Member, binary, running_etcds
 
@@ -25,61 +25,61 @@ PATIENT_S = 45.0
 
 
 @contextmanager
-def cared_for(folder: Path) -> Iterator[Ward]:
+def start_cluster(folder: Path) -> Iterator[RecoveryCluster]:
     """Start three members with an acknowledged key, as recovery hosts."""
     with running_etcds(binary(places().cache), folder / "etcds") as etcds:
         etcds.ask(etcds.members[0], "/v3/kv/put", KEY | {"value": "eWVz"})
-        ward = Ward(etcds, folder / "hosts")
+        ward = RecoveryCluster(etcds, folder / "hosts")
         try:
             yield ward
         finally:
             for site in ward.sites.values():
-                site.end()
+                site.stop_all()
 
 
 @pytest.fixture
-def ward(tmp_path: Path) -> Iterator[Ward]:
-    with cared_for(tmp_path) as made:
+def ward(tmp_path: Path) -> Iterator[RecoveryCluster]:
+    with start_cluster(tmp_path) as made:
         yield made
 
 
-def killed(ward: Ward, member: Member) -> None:
+def kill_member(ward: RecoveryCluster, member: Member) -> None:
     """Kill the member and mark its unit as failed."""
-    end(member, signal.SIGKILL)
+    stop_member(member, signal.SIGKILL)
     (ward.sites[member.name].folder / "unit").write_text("failed\n")
 
 
-def gone(climbed: Climbed) -> list[tuple[Rung, tuple[str, ...]]]:
-    assert isinstance(climbed.decision, NotNeeded), climbed
-    return [(one.plan.rung, one.plan.hosts) for one in climbed.performed]
+def list_applied_levels(result: RecoveryResult) -> list[tuple[RecoveryLevel, tuple[str, ...]]]:
+    assert isinstance(result.decision, NoActionNeeded), result
+    return [(item.plan.level, item.plan.hosts) for item in result.plan_results]
 
 
-def test_without_a_leader_its_dead_peers_are_started_and_it_is_left_alone(ward: Ward) -> None:
-    was, (first, *others) = ward.etcds.data(), ward.etcds.members
+def test_dead_peers_are_started_and_the_survivor_is_untouched(ward: RecoveryCluster) -> None:
+    data_before, (first, *others) = ward.etcds.data(), ward.etcds.members
     process = first.process
     for member in others:
-        killed(ward, member)
-    assert gone(ward.recover()) == [(Rung.RESTART_ALL, ("n2", "n3"))]
+        kill_member(ward, member)
+    assert list_applied_levels(ward.recover()) == [(RecoveryLevel.RESTART_ALL, ("n2", "n3"))]
     assert first.process == process
-    assert ward.sites["n1"].systemctl() == []
-    assert ward.etcds.data() == was
+    assert ward.sites["n1"].read_systemctl_log() == []
+    assert ward.etcds.data() == data_before
 
 
-def test_a_member_that_waits_for_its_peers_gets_them(ward: Ward) -> None:
-    was, first = ward.etcds.data(), ward.etcds.members[0]
+def test_peers_of_a_starting_member_are_started(ward: RecoveryCluster) -> None:
+    data_before, first = ward.etcds.data(), ward.etcds.members[0]
     for member in ward.etcds.members:
-        killed(ward, member)
+        kill_member(ward, member)
     (ward.sites["n1"].folder / "unit").write_text("active\n")
     with ward.etcds.started_again(first):
-        assert gone(ward.recover()) == [(Rung.RESTART_ALL, ("n2", "n3"))]
-        assert ward.sites["n1"].systemctl() == []
-        assert ward.etcds.data() == was
+        assert list_applied_levels(ward.recover()) == [(RecoveryLevel.RESTART_ALL, ("n2", "n3"))]
+        assert ward.sites["n1"].read_systemctl_log() == []
+        assert ward.etcds.data() == data_before
 
 
-def test_a_member_that_is_wedged_by_its_log_goes_on_once_that_is_read(ward: Ward) -> None:
+def test_member_wedged_on_its_log_pipe_recovers_after_draining(ward: RecoveryCluster) -> None:
     etcds, second = ward.etcds, ward.etcds.members[1]
-    was = etcds.data()
-    end(second, signal.SIGKILL)
+    data_before = etcds.data()
+    stop_member(second, signal.SIGKILL)
     with etcds.started_again(second, pipe=True) as full:
         etcds.wait_for_leader()
         # It may be the leader again, and would serve no requests once its log pipe is full.
@@ -87,15 +87,15 @@ def test_a_member_that_is_wedged_by_its_log_goes_on_once_that_is_read(ward: Ward
         full()
         etcds.provoke_a_line(second)
         hand_over(etcds, Random(0), "n2")
-        assert gone(ward.recover()) == [(Rung.REVIVE, ("n2",))]
-        assert ward.etcds.data() == was
-        ward.sites["n2"].end()
+        assert list_applied_levels(ward.recover()) == [(RecoveryLevel.REVIVE, ("n2",))]
+        assert ward.etcds.data() == data_before
+        ward.sites["n2"].stop_all()
 
 
 @contextmanager
-def on_a_disk(folder: Path) -> Iterator[tuple[Ward, Callable[[float], None]]]:
+def start_on_stalling_disk(folder: Path) -> Iterator[tuple[RecoveryCluster, Callable[[float], None]]]:
     (folder / "etcds").mkdir()
-    with stalling_disk(folder / "etcds/n2", size_mib=512) as stall_ms, cared_for(folder) as ward:
+    with stalling_disk(folder / "etcds/n2", size_mib=512) as stall_ms, start_cluster(folder) as ward:
         try:
             yield ward, stall_ms
         finally:
@@ -103,19 +103,19 @@ def on_a_disk(folder: Path) -> Iterator[tuple[Ward, Callable[[float], None]]]:
 
 
 @pytest.mark.evidence
-def test_a_member_whose_disk_hangs_is_ended_by_nobody_and_heals_with_it(tmp_path: Path) -> None:
+def test_member_with_hung_disk_is_not_killed_and_recovers_with_it(tmp_path: Path) -> None:
     """A restart would stall on the same disk, so the storage is probed first."""
-    with on_a_disk(tmp_path) as (ward, stall_ms):
-        was, process = ward.etcds.data(), ward.etcds.members[1].process
+    with start_on_stalling_disk(tmp_path) as (ward, stall_ms):
+        data_before, process = ward.etcds.data(), ward.etcds.members[1].process
         ward.thorough_s = PATIENT_S
         with ward.etcds.written_to(ward.etcds.members[0]):
             stall_ms(200_000.0)
-            climbed = ward.recover()
-        assert not isinstance(climbed.decision, NotNeeded)
-        assert climbed.diagnosis.members[1].state is MemberState.WEDGED_DISK, climbed
-        assert {one.action for each in climbed.performed for one in each.ended} == {Action.PROBE}
+            result = ward.recover()
+        assert not isinstance(result.decision, NoActionNeeded)
+        assert result.diagnosis.members[1].state is MemberState.WEDGED_DISK, result
+        assert {item.action for each in result.plan_results for item in each.step_results} == {StepAction.PROBE}
         stall_ms(0.0)
         ward.etcds.wait_for_leader()
-        assert gone(ward.recover()) == []
+        assert list_applied_levels(ward.recover()) == []
         assert ward.etcds.members[1].process == process
-        assert ward.etcds.data() == was
+        assert ward.etcds.data() == data_before

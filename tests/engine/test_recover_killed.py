@@ -9,29 +9,29 @@ from pathlib import Path
 
 import pytest
 
-from stressor.core.ladder import SCRIPT_PATH, NotNeeded, Options, Plan, Rung
-from stressor.core.member import ClientFiles, Distro, Executable, MemberFacts, RuntimeSocket
-from stressor.engine.recover import Climbed, Climber
-from stressor.engine.recover_crew import Crew
-from stressor.engine.recover_trail import left_behind, open_trail
+from stressor.core.ladder import SCRIPT_PATH, NoActionNeeded, RecoveryLevel, RecoveryOptions, RecoveryPlan
+from stressor.core.member import ClientFiles, Distro, MemberFacts, ProcessInfo, RuntimeSocket
+from stressor.engine.recover import RecoveryExecutor, RecoveryResult
+from stressor.engine.recover_crew import SshStepRunner
+from stressor.engine.recover_trail import load_checkpoint, open_recovery_journal
 from stressor.journal import Header
 from stressor.model import Host
 from stressor.remote.base import CommandOutcome
-from tests.engine.recover_site import CURL, Site, SiteRemote, identity, until
+from tests.engine.recover_site import CURL, SimulatedHost, SimulatedRemote, read_process_info, wait_until
 from tests.recovery import clusters as c
 from tests.sshd import is_alive
 
-VERBS = ("probe", "hold", "stop", "end", "end-api", "socket", "start", "read", "release")
+ACTIONS = ("probe", "hold", "stop", "end", "end-api", "socket", "start", "read", "release")
 """All steps of R4, in order."""
-PAPERS = ClientFiles("/ca", "/cert", "/key")
+CLIENT_FILES = ClientFiles("/ca", "/cert", "/key")
 
 pytestmark = pytest.mark.slow
 
 
-class Fatal(SiteRemote):
+class KillingRemote(SimulatedRemote):
     """Kills the calling process with SIGKILL right after the given step."""
 
-    def __init__(self, site: Site, verb: str) -> None:
+    def __init__(self, site: SimulatedHost, verb: str) -> None:
         super().__init__(site)
         self._verb = verb
 
@@ -43,110 +43,112 @@ class Fatal(SiteRemote):
 
 
 @pytest.fixture
-def sites(tmp_path: Path) -> Iterator[list[Site]]:
-    made = [Site(tmp_path / name, name) for name in c.HOSTS]
+def sites(tmp_path: Path) -> Iterator[list[SimulatedHost]]:
+    made = [SimulatedHost(tmp_path / name, name) for name in c.HOSTS]
     try:
         yield made
     finally:
         for site in made:
-            site.end()
+            site.stop_all()
 
 
-def seen(site: Site, stale: Executable) -> MemberFacts:
+def observe_host(site: SimulatedHost, stale: ProcessInfo) -> MemberFacts:
     """Build the facts that a diagnosis would collect: the stale etcd is stopped, and any new one is healthy."""
     if is_alive(stale.pid):
         server = int((site.folder / "apiserver.pid").read_text())
-        beside = identity(server) if is_alive(server) else None
+        api_server = read_process_info(server) if is_alive(server) else None
         socket = RuntimeSocket(str(site.folder / "c.sock"), served=False)
-        papers = {"apiserver": beside, "client_files": PAPERS, "runtime_socket": socket}
-        return site.facts(stale.pid, **papers)
+        changes = {"apiserver": api_server, "client_files": CLIENT_FILES, "runtime_socket": socket}
+        return site.build_facts(stale.pid, **changes)
     now = site.folder / "etcd.pid"
     # A kubelet may be about to write it.
     pid = now.read_text().strip() if now.exists() else ""
     lives = pid != "" and is_alive(int(pid))
-    unit = {"unit": "rke2-server.service", "unit_state": site.unit()}
+    unit = {"unit": "rke2-server.service", "unit_state": site.read_unit_state()}
     maker = c.healthy if lives else c.down
     return maker(site.name, Distro.RKE2, data_dir=str(site.folder / "db"), **unit)
 
 
-def climb(
-    sites: Sequence[Site],
-    stale: Sequence[Executable],
+def run_recovery(
+    sites: Sequence[SimulatedHost],
+    stale: Sequence[ProcessInfo],
     folder: Path,
-    connect: Callable[[Host], SiteRemote],
-) -> Climbed:
-    left = left_behind(folder, time.time())
-    ident = "r1" if left is None else left.recovery
+    connect: Callable[[Host], SimulatedRemote],
+) -> RecoveryResult:
+    checkpoint = load_checkpoint(folder, time.time())
+    ident = "r1" if checkpoint is None else checkpoint.recovery_id
     began_s = time.monotonic()
     header = Header(ident, "prod", "recover", time.time(), 0.0, "me", "", (), "", os.getpid())
-    trail, _ = open_trail(folder, header, lambda: time.monotonic() - began_s)
-    crew = Crew([site.host for site in sites], lambda host, _: connect(host), SCRIPT_PATH)
-    tried = frozenset({(Rung.REVIVE, host) for host in c.HOSTS})
-    options = Options("prod", ident, tried=tried)
-    climber = Climber(
-        crew,
-        trail,
+    journal, _ = open_recovery_journal(folder, header, lambda: time.monotonic() - began_s)
+    runner = SshStepRunner([site.host for site in sites], lambda host, _: connect(host), SCRIPT_PATH)
+    tried = frozenset({(RecoveryLevel.REVIVE, host) for host in c.HOSTS})
+    options = RecoveryOptions("prod", ident, attempted=tried)
+    executor = RecoveryExecutor(
+        runner,
+        journal,
         options,
-        lambda _: [seen(site, one) for site, one in zip(sites, stale, strict=True)],
+        lambda _: [observe_host(site, item) for site, item in zip(sites, stale, strict=True)],
         60.0,
-        pause=lambda _: time.sleep(0.05),
+        sleep=lambda _: time.sleep(0.05),
     )
-    return climber.climb(left)
+    return executor.run(checkpoint)
 
 
-def wedged(sites: Sequence[Site]) -> list[Executable]:
+def start_wedged_members(sites: Sequence[SimulatedHost]) -> list[ProcessInfo]:
     """Start a stopped etcd and its API server on each host."""
     stale = []
     for site in sites:
-        site.program("curl", CURL)
-        stale.append(identity(site.etcd("deaf")))
+        site.install_program("curl", CURL)
+        stale.append(read_process_info(site.start_etcd("deaf")))
         server = site.spawn("kube-apiserver", "-S", "-c", "import time; time.sleep(600)")
         (site.folder / "apiserver.pid").write_text(f"{server.pid}\n")
         os.kill(stale[-1].pid, signal.SIGSTOP)
     return stale
 
 
-def killed_after(verb: str, sites: Sequence[Site], stale: Sequence[Executable], state: Path) -> None:
+def run_until_killed(verb: str, sites: Sequence[SimulatedHost], stale: Sequence[ProcessInfo], state: Path) -> None:
     """Run a recovery in a child process that is killed after the given step."""
     by_name = {site.name: site for site in sites}
     child = os.fork()
     if child == 0:
         with contextlib.suppress(BaseException):
-            climb(sites, stale, state, lambda host: Fatal(by_name[host.name], verb))
+            run_recovery(sites, stale, state, lambda host: KillingRemote(by_name[host.name], verb))
         os._exit(0)
     _, status = os.waitpid(child, 0)
     assert os.WTERMSIG(status) == signal.SIGKILL
 
 
-@pytest.mark.parametrize("verb", VERBS)
+@pytest.mark.parametrize("verb", ACTIONS)
 @pytest.mark.ci
-def test_i7_killed_after_any_step_and_run_again(sites: list[Site], tmp_path: Path, verb: str) -> None:
-    stale, state = wedged(sites), tmp_path / "state"
-    killed_after(verb, sites, stale, state)
+def test_i7_recovery_killed_after_any_step_completes_on_rerun(
+    sites: list[SimulatedHost], tmp_path: Path, verb: str
+) -> None:
+    stale, state = start_wedged_members(sites), tmp_path / "state"
+    run_until_killed(verb, sites, stale, state)
     by_name = {site.name: site for site in sites}
-    again = climb(sites, stale, state, lambda host: SiteRemote(by_name[host.name]))
-    assert isinstance(again.decision, NotNeeded)
+    result = run_recovery(sites, stale, state, lambda host: SimulatedRemote(by_name[host.name]))
+    assert isinstance(result.decision, NoActionNeeded)
     for site, old in zip(sites, stale, strict=True):
-        assert site.unit() == "active"
+        assert site.read_unit_state() == "active"
         assert not is_alive(old.pid)
         # A unit that was started again is not stopped again: that would undo what was done.
-        log = [line for line in site.systemctl() if "rke2-server.service" in line]
+        log = [line for line in site.read_systemctl_log() if "rke2-server.service" in line]
         started = next(n for n, line in enumerate(log) if line.startswith("start"))
         assert not [line for line in log[started:] if line.startswith("stop")]
 
 
 @pytest.mark.ci
-def test_i7_killed_and_cut_off_after_the_stop_every_unit_starts_by_itself(sites: list[Site], tmp_path: Path) -> None:
+def test_i7_timers_restart_all_units_if_the_recovery_never_returns(sites: list[SimulatedHost], tmp_path: Path) -> None:
     """Neither the process nor the network comes back."""
     for site in sites:
         site.env["TIMER_S"] = "3"
-    killed_after("stop", sites, wedged(sites), tmp_path / "state")
-    assert "inactive" in {site.unit() for site in sites}
-    until(lambda: {site.unit() for site in sites} == {"active"})
+    run_until_killed("stop", sites, start_wedged_members(sites), tmp_path / "state")
+    assert "inactive" in {site.read_unit_state() for site in sites}
+    wait_until(lambda: {site.read_unit_state() for site in sites} == {"active"})
 
 
-def test_the_steps_that_are_killed_after_are_all_of_them(sites: list[Site]) -> None:
-    stale = wedged(sites)
-    facts = [seen(site, one) for site, one in zip(sites, stale, strict=True)]
-    (plan,) = (one for one in c.decided(*facts) if isinstance(one, Plan) and one.rung == "R4")
-    assert tuple(dict.fromkeys(step.action for step in plan.steps)) == VERBS
+def test_kill_points_cover_every_step_of_r4(sites: list[SimulatedHost]) -> None:
+    stale = start_wedged_members(sites)
+    facts = [observe_host(site, item) for site, item in zip(sites, stale, strict=True)]
+    (plan,) = (item for item in c.decide(*facts) if isinstance(item, RecoveryPlan) and item.level == "R4")
+    assert tuple(dict.fromkeys(step.action for step in plan.steps)) == ACTIONS

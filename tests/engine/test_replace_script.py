@@ -6,85 +6,85 @@ from pathlib import Path
 
 import pytest
 
-from stressor.core.ladder import SCRIPT_PATH, Options, Rung, Step
-from stressor.core.member import Distro, MemberFacts, Seat
-from stressor.core.replace_steps import Papers, Replacer, papers_of
-from stressor.engine.recover_crew import Crew, StepEnded, StepState
+from stressor.core.ladder import SCRIPT_PATH, RecoveryLevel, RecoveryOptions, RecoveryStep
+from stressor.core.member import Distro, MemberFacts, MemberIdentity
+from stressor.core.replace_steps import ReplacementStepBuilder, StartConfig, find_start_config
+from stressor.engine.recover_crew import SshStepRunner, StepResult, StepState
 from tests.engine import replace_site as r
-from tests.engine.recover_site import Site, SiteRemote
-from tests.engine.test_recover_script import HERE, SHELLS
+from tests.engine.recover_site import SimulatedHost, SimulatedRemote
+from tests.engine.test_recover_script import INSTALLED_SHELLS, SHELLS
 from tests.recovery import clusters as c
 
-HAND = Replacer(Options("prod", "r1"), Rung.REPLACE)
+BUILDER = ReplacementStepBuilder(RecoveryOptions("prod", "r1"), RecoveryLevel.REPLACE)
 URL = "https://10.0.0.2:2380"
-SEAT = Seat("22", "n2", (URL,))
+IDENTITY = MemberIdentity("22", "n2", (URL,))
 CLUSTER = f"n1=https://10.0.0.1:2380,n2={URL}"
 
 pytestmark = pytest.mark.slow
 
 
-class Patient:
+class DamagedHost:
     """A `distro` host whose member was the cluster's first."""
 
-    def __init__(self, site: Site, distro: Distro) -> None:
+    def __init__(self, site: SimulatedHost, distro: Distro) -> None:
         self.site, self.distro, self.data = site, distro, site.folder / "db"
         flags = ("--name=n2", f"--data-dir={self.data}", f"--initial-advertise-peer-urls={URL}")
-        r.lay_out(site, distro, (*flags, f"--initial-cluster=n2={URL}"), "exit 0")
+        r.configure_host(site, distro, (*flags, f"--initial-cluster=n2={URL}"), "exit 0")
         (self.data / "member/snap/db").touch()
-        self._crew = Crew([site.host], lambda *_: SiteRemote(site), SCRIPT_PATH)
-        manifest = str(r.manifest_of(site)) if distro is Distro.KUBEADM else None
-        self.own: MemberFacts = c.damaged(site.name, distro, data_dir=str(self.data), manifest=manifest)
-        papers = papers_of(self.own)
-        assert papers is not None
-        self.papers: Papers = papers
+        self._runner = SshStepRunner([site.host], lambda *_: SimulatedRemote(site), SCRIPT_PATH)
+        manifest = str(r.get_manifest_path(site)) if distro is Distro.KUBEADM else None
+        self.facts: MemberFacts = c.damaged(site.name, distro, data_dir=str(self.data), manifest=manifest)
+        start_config = find_start_config(self.facts)
+        assert start_config is not None
+        self.start_config: StartConfig = start_config
 
-    def do(self, step: Step) -> StepEnded:
-        return self._crew.work((step,), 60.0)[0]
+    def run_step(self, step: RecoveryStep) -> StepResult:
+        return self._runner.run_steps((step,), 60.0)[0]
 
-    def held(self, step: Callable[..., Step]) -> StepEnded:
+    def run_with_lease(self, step: Callable[..., RecoveryStep]) -> StepResult:
         """Take the lease, then run a step that needs the start configuration."""
-        assert self.do(HAND.hold(self.own)).state is StepState.DONE
-        return self.do(step(self.own, self.papers, SEAT, CLUSTER))
+        assert self.run_step(BUILDER.hold_host(self.facts)).state is StepState.DONE
+        return self.run_step(step(self.facts, self.start_config, IDENTITY, CLUSTER))
 
     @property
-    def paper(self) -> Path:
+    def config_path(self) -> Path:
         """The manifest or environment file that an operator edits."""
         folder = self.site.folder
         kubeadm = self.distro is Distro.KUBEADM
-        return r.manifest_of(self.site) if kubeadm else folder / "etc/etcd.env"
+        return r.get_manifest_path(self.site) if kubeadm else folder / "etc/etcd.env"
 
     def close(self) -> None:
-        self._crew.close()
-        self.site.end()
+        self._runner.close()
+        self.site.stop_all()
 
 
-@pytest.fixture(params=HERE)
-def site(request: pytest.FixtureRequest, tmp_path: Path) -> Site:
-    return Site(tmp_path / "n2", "n2", shell=SHELLS[request.param])
+@pytest.fixture(params=INSTALLED_SHELLS)
+def site(request: pytest.FixtureRequest, tmp_path: Path) -> SimulatedHost:
+    return SimulatedHost(tmp_path / "n2", "n2", shell=SHELLS[request.param])
 
 
 @pytest.fixture
-def pod(site: Site) -> Iterator[Patient]:
-    made = Patient(site, Distro.KUBEADM)
+def pod(site: SimulatedHost) -> Iterator[DamagedHost]:
+    made = DamagedHost(site, Distro.KUBEADM)
     yield made
     made.close()
 
 
 @pytest.fixture
-def unit(site: Site) -> Iterator[Patient]:
-    made = Patient(site, Distro.SYSTEMD)
+def unit(site: SimulatedHost) -> Iterator[DamagedHost]:
+    made = DamagedHost(site, Distro.SYSTEMD)
     yield made
     made.close()
 
 
-def test_the_manifest_says_that_it_joins_before_the_data_moves(pod: Patient) -> None:
-    before = pod.paper.read_text()
-    assert pod.held(HAND.prepare).detail == "prepared"
-    assert pod.paper.read_text() == before
-    assert pod.held(HAND.aside).state is StepState.DONE
+def test_manifest_gets_the_join_flags_before_the_data_moves(pod: DamagedHost) -> None:
+    before = pod.config_path.read_text()
+    assert pod.run_with_lease(BUILDER.prepare_join).detail == "prepared"
+    assert pod.config_path.read_text() == before
+    assert pod.run_with_lease(BUILDER.move_data_aside).state is StepState.DONE
     old = f"    - --initial-cluster=n2={URL}\n"
     new = f"    - --initial-cluster={CLUSTER}\n    - --initial-cluster-state=existing\n"
-    assert pod.paper.read_text() == before.replace(old, new)
+    assert pod.config_path.read_text() == before.replace(old, new)
     (copy,) = (pod.site.folder / "etc/kubernetes/stressor").glob("etcd.yaml.*")
     assert copy.read_text() == before
     assert not (pod.data / "member").exists()
@@ -92,13 +92,13 @@ def test_the_manifest_says_that_it_joins_before_the_data_moves(pod: Patient) -> 
     assert (aside / "snap/db").exists()
 
 
-def test_the_unit_is_told_by_a_file_that_systemd_reads_last(unit: Patient) -> None:
-    before = unit.paper.read_text()
-    assert unit.held(HAND.prepare).detail == "prepared"
-    assert unit.held(HAND.aside).state is StepState.DONE
-    assert unit.paper.read_text() == before
-    told = unit.site.folder / "etc/systemd/system/etcd.service.d/zz-stressor-replace.env"
-    assert told.read_text().splitlines() == [
+def test_unit_gets_the_join_variables_from_a_drop_in(unit: DamagedHost) -> None:
+    before = unit.config_path.read_text()
+    assert unit.run_with_lease(BUILDER.prepare_join).detail == "prepared"
+    assert unit.run_with_lease(BUILDER.move_data_aside).state is StepState.DONE
+    assert unit.config_path.read_text() == before
+    drop_in = unit.site.folder / "etc/systemd/system/etcd.service.d/zz-stressor-replace.env"
+    assert drop_in.read_text().splitlines() == [
         f"ETCD_INITIAL_CLUSTER={CLUSTER}",
         "ETCD_INITIAL_CLUSTER_STATE=existing",
     ]
@@ -118,11 +118,11 @@ def test_the_unit_is_told_by_a_file_that_systemd_reads_last(unit: Patient) -> No
         ("    name: etcd\n", "    env:\n    - name: ETCD_WAL_DIR\n    name: etcd\n"),
     ],
 )
-def test_a_manifest_that_may_start_another_etcd_is_refused(pod: Patient, old: str, new: str) -> None:
-    text = pod.paper.read_text()
+def test_a_manifest_that_may_start_another_etcd_is_refused(pod: DamagedHost, old: str, new: str) -> None:
+    text = pod.config_path.read_text()
     assert old in text
-    pod.paper.write_text(text.replace(old, new))
-    assert pod.held(HAND.prepare).state is StepState.REFUSED
+    pod.config_path.write_text(text.replace(old, new))
+    assert pod.run_with_lease(BUILDER.prepare_join).state is StepState.REFUSED
     assert not (pod.data / "stressor-replace").exists()
 
 
@@ -135,108 +135,108 @@ def test_a_manifest_that_may_start_another_etcd_is_refused(pod: Patient, old: st
         'DAEMON_ARGS="--log-level=info --initial-cluster-state=new"',
     ],
 )
-def test_a_unit_that_may_start_another_etcd_is_refused(unit: Patient, more: str) -> None:
-    unit.paper.write_text(f"{unit.paper.read_text()}{more}\n")
-    assert unit.held(HAND.prepare).state is StepState.REFUSED
+def test_a_unit_that_may_start_another_etcd_is_refused(unit: DamagedHost, more: str) -> None:
+    unit.config_path.write_text(f"{unit.config_path.read_text()}{more}\n")
+    assert unit.run_with_lease(BUILDER.prepare_join).state is StepState.REFUSED
 
 
 @pytest.mark.parametrize("line", ["ETCD_NAME=n2", "ETCD_DATA_DIR=", f"PEER_URLS={URL}"])
-def test_a_unit_that_is_not_known_to_start_this_member_is_refused(unit: Patient, line: str) -> None:
-    text = unit.paper.read_text()
+def test_a_unit_that_is_not_known_to_start_this_member_is_refused(unit: DamagedHost, line: str) -> None:
+    text = unit.config_path.read_text()
     assert line in text
-    unit.paper.write_text(text.replace(line, f"#{line}"))
-    assert "does not name member n2" in unit.held(HAND.prepare).detail
+    unit.config_path.write_text(text.replace(line, f"#{line}"))
+    assert "does not name member n2" in unit.run_with_lease(BUILDER.prepare_join).detail
 
 
-def test_a_unit_whose_flags_are_on_its_command_line_is_refused(unit: Patient) -> None:
+def test_a_unit_whose_flags_are_on_its_command_line_is_refused(unit: DamagedHost) -> None:
     """etcd rejects a flag that is also set as a variable."""
     (unit.site.folder / "words").write_text("--initial-cluster-state=new")
-    assert "--initial-cluster-state=new" in unit.held(HAND.prepare).detail
+    assert "--initial-cluster-state=new" in unit.run_with_lease(BUILDER.prepare_join).detail
 
 
-def test_a_script_that_starts_etcd_is_refused(unit: Patient) -> None:
+def test_a_script_that_starts_etcd_is_refused(unit: DamagedHost) -> None:
     (unit.site.folder / "bin/etcd").unlink()
     (unit.site.folder / "bin/etcd").write_text("#!/bin/sh\nexec docker run etcd\n")
-    assert "which is not the etcd binary" in unit.held(HAND.prepare).detail
+    assert "which is not the etcd binary" in unit.run_with_lease(BUILDER.prepare_join).detail
 
 
-def test_a_unit_that_reads_another_file_later_is_refused(unit: Patient) -> None:
+def test_a_unit_that_reads_another_file_later_is_refused(unit: DamagedHost) -> None:
     folder = unit.site.folder / "etc/systemd/system/etcd.service.d"
     folder.mkdir(parents=True)
     (folder / "zzz.conf").write_text("[Service]\nEnvironmentFile=/etc/other.env\n")
-    assert "does not read" in unit.held(HAND.prepare).detail
+    assert "does not read" in unit.run_with_lease(BUILDER.prepare_join).detail
     assert not list(folder.glob("zz-*.conf"))
 
 
-def test_the_data_stays_where_it_is_not_proven_that_the_next_start_joins(unit: Patient) -> None:
+def test_data_is_not_moved_without_the_join_configuration(unit: DamagedHost) -> None:
     """The drop-in was removed after the prepare step."""
-    assert unit.held(HAND.prepare).state is StepState.DONE
+    assert unit.run_with_lease(BUILDER.prepare_join).state is StepState.DONE
     folder = unit.site.folder / "etc/systemd/system/etcd.service.d"
     (folder / "zz-stressor-replace.conf").rename(folder / "away")
-    SiteRemote(unit.site).run(("systemctl", "daemon-reload"), deadline_s=10.0)
-    ended = unit.held(HAND.aside)
-    assert ended.state is StepState.REFUSED
-    assert "the join configuration is not in effect" in ended.detail
+    SimulatedRemote(unit.site).run(("systemctl", "daemon-reload"), deadline_s=10.0)
+    result = unit.run_with_lease(BUILDER.move_data_aside)
+    assert result.state is StepState.REFUSED
+    assert "the join configuration is not in effect" in result.detail
     assert (unit.data / "member/snap/db").exists()
 
 
-def test_an_etcd_that_lives_keeps_its_data(pod: Patient) -> None:
-    pod.site.etcd()
-    pod.do(HAND.hold(pod.own))
-    halt = HAND.halt(pod.own)
-    ended = pod.do(replace(halt, argv=(*halt.argv[:-1], "0")))
-    assert "etcd is running" in ended.detail
-    assert pod.site.unit() == "active"
-    assert "holds the lock" in pod.held(HAND.aside).detail
+def test_running_etcd_keeps_its_data(pod: DamagedHost) -> None:
+    pod.site.start_etcd()
+    pod.run_step(BUILDER.hold_host(pod.facts))
+    halt = BUILDER.halt_unit(pod.facts)
+    result = pod.run_step(replace(halt, argv=(*halt.argv[:-1], "0")))
+    assert "etcd is running" in result.detail
+    assert pod.site.read_unit_state() == "active"
+    assert "holds the lock" in pod.run_with_lease(BUILDER.move_data_aside).detail
     assert (pod.data / "member/snap/db").exists()
 
 
 @pytest.fixture
-def peer(site: Site, tmp_path: Path) -> Iterator[Callable[[Step], StepEnded]]:
+def peer(site: SimulatedHost, tmp_path: Path) -> Iterator[Callable[[RecoveryStep], StepResult]]:
     """A healthy member's host, which changes the member list."""
-    r.found_cluster(tmp_path / "cluster.json")
-    r.with_gateway(site, tmp_path / "cluster.json")
-    crew = Crew([site.host], lambda *_: SiteRemote(site), SCRIPT_PATH)
-    yield lambda step: crew.work((step,), 60.0)[0]
-    crew.close()
-    site.end()
+    r.write_member_list(tmp_path / "cluster.json")
+    r.install_fake_gateway(site, tmp_path / "cluster.json")
+    runner = SshStepRunner([site.host], lambda *_: SimulatedRemote(site), SCRIPT_PATH)
+    yield lambda step: runner.run_steps((step,), 60.0)[0]
+    runner.close()
+    site.stop_all()
 
 
 @pytest.mark.parametrize(
-    ("seat", "count", "told"),
+    ("identity", "count", "message"),
     [
-        (SEAT, 4, "the member list has changed"),
-        (replace(SEAT, peer_urls=("https://10.0.0.1:2380",)), 3, "does not have the peer URL"),
-        (replace(SEAT, member_id="99"), 3, "a new member already uses its peer URL"),
+        (IDENTITY, 4, "the member list has changed"),
+        (replace(IDENTITY, peer_urls=("https://10.0.0.1:2380",)), 3, "does not have the peer URL"),
+        (replace(IDENTITY, member_id="99"), 3, "a new member already uses its peer URL"),
     ],
 )
-def test_only_the_member_that_was_meant_leaves_the_list(
-    peer: Callable[[Step], StepEnded], tmp_path: Path, seat: Seat, count: int, told: str
+def test_remove_is_refused_if_the_member_list_differs(
+    peer: Callable[[RecoveryStep], StepResult], tmp_path: Path, identity: MemberIdentity, count: int, message: str
 ) -> None:
     before = r.read_members(tmp_path / "cluster.json")
-    ended = peer(HAND.remove(c.known("n2"), c.FILES, seat, count))
-    assert (ended.state, told in ended.detail) == (StepState.REFUSED, True), ended
+    result = peer(BUILDER.remove_member(c.with_certificate("n2"), c.FILES, identity, count))
+    assert (result.state, message in result.detail) == (StepState.REFUSED, True), result
     assert r.read_members(tmp_path / "cluster.json") == before
 
 
-def test_no_member_is_added_before_the_old_one_is_gone_nor_votes_before_it_is_in_step(
-    peer: Callable[[Step], StepEnded], tmp_path: Path
+def test_add_needs_the_removal_and_promote_needs_a_synced_learner(
+    peer: Callable[[RecoveryStep], StepResult], tmp_path: Path
 ) -> None:
-    own = c.known("n2")
-    assert "member 22 is still in the member list" in peer(HAND.add(own, c.FILES, SEAT)).detail
+    facts = c.with_certificate("n2")
+    assert "member 22 is still in the member list" in peer(BUILDER.add_learner(facts, c.FILES, IDENTITY)).detail
     for _ in range(2):
-        assert peer(HAND.remove(own, c.FILES, SEAT, 3)).state is StepState.DONE
+        assert peer(BUILDER.remove_member(facts, c.FILES, IDENTITY, 3)).state is StepState.DONE
     for _ in range(2):
-        assert peer(HAND.add(own, c.FILES, SEAT)).state is StepState.DONE
-    assert "which is in sync" in peer(HAND.promote(own, c.FILES, SEAT)).detail
+        assert peer(BUILDER.add_learner(facts, c.FILES, IDENTITY)).state is StepState.DONE
+    assert "which is in sync" in peer(BUILDER.promote_learner(facts, c.FILES, IDENTITY)).detail
     new = r.read_members(tmp_path / "cluster.json")[-1]
     assert (new.peer_urls, new.is_learner) == ((URL,), True)
 
 
-def test_nothing_is_taken_back_before_it_has_a_log_of_its_own(unit: Patient) -> None:
-    assert unit.held(HAND.prepare).state is StepState.DONE
-    assert "the member has not joined" in unit.do(HAND.finish(unit.own, unit.papers)).detail
+def test_finish_is_refused_until_the_member_has_a_wal(unit: DamagedHost) -> None:
+    assert unit.run_with_lease(BUILDER.prepare_join).state is StepState.DONE
+    assert "the member has not joined" in unit.run_step(BUILDER.finish_join(unit.facts, unit.start_config)).detail
     (unit.data / "member/wal").mkdir()
     (unit.data / "member/wal/0.wal").touch()
-    assert unit.do(HAND.finish(unit.own, unit.papers)).state is StepState.DONE
+    assert unit.run_step(BUILDER.finish_join(unit.facts, unit.start_config)).state is StepState.DONE
     assert not list(unit.site.folder.glob("etc/systemd/system/etcd.service.d/*.conf"))

@@ -14,24 +14,24 @@ from urllib.error import HTTPError
 
 import pytest
 
-from stressor.core.ladder import Options, Refusal
+from stressor.core.ladder import RecoveryOptions, RecoveryRefusal
 from stressor.core.member import (
     CauseKind,
     ClusterState,
     Diagnosis,
     MemberFacts,
     MemberState,
-    Sign,
+    WedgeEvidence,
 )
-from stressor.core.recovery import plan
-from stressor.engine.diagnose import Diagnoser
+from stressor.core.recovery import plan_recovery
+from stressor.engine.diagnose import EtcdDiagnoser
 from stressor.lab.places import places
 from stressor.model import Host
 from stressor.remote.base import CommandOutcome, Remote
 from stressor.remote.connect import connect
 from stressor.remote.local import LocalRemote
 from tests.disks import slow_disk
-from tests.engine.ward import Ward
+from tests.engine.ward import RecoveryCluster
 from tests.etcd_loads import hand_over
 from tests.etcds import Etcds, Member, binary, issued, running_etcds
 from tests.sshd import free_port, is_alive
@@ -39,7 +39,7 @@ from tests.sshd import free_port, is_alive
 pytestmark = [pytest.mark.lab, pytest.mark.no_cluster, pytest.mark.timeout(170)]
 BUDGET_S = 40.0
 """Twice the normal budget, because client and members share this machine."""
-KEPT = b"what was acknowledged"
+ACKNOWLEDGED = b"what was acknowledged"
 KEY = {"key": "a2VwdA=="}
 
 Connect = Callable[[Host, int], Remote]
@@ -47,37 +47,37 @@ Connect = Callable[[Host, int], Remote]
 
 @pytest.fixture
 def etcds(tmp_path: Path) -> Iterator[Etcds]:
-    with running_etcds(binary(places().cache), tmp_path / "etcds") as whole:
-        yield whole
+    with running_etcds(binary(places().cache), tmp_path / "etcds") as cluster:
+        yield cluster
 
 
-def connected(host: Host, route: int) -> Remote:
+def connect_local(host: Host, route: int) -> Remote:
     return connect(host, route=route)
 
 
-def asked(
+def diagnose_members(
     members: Sequence[Member],
-    by: Connect = connected,
+    connector: Connect = connect_local,
     *,
     prove: bool = False,
     budget_s: float = BUDGET_S,
 ) -> tuple[Diagnosis, tuple[MemberFacts, ...]]:
-    asks = Diagnoser(by, prove, budget_s=budget_s)
-    return asks.diagnose([Ward.host(one) for one in members])
+    diagnoser = EtcdDiagnoser(connector, prove, budget_s=budget_s)
+    return diagnoser.diagnose([RecoveryCluster.build_host(item) for item in members])
 
 
-def states(found: Diagnosis) -> list[MemberState]:
-    return [one.state for one in found.members]
+def list_states(result: Diagnosis) -> list[MemberState]:
+    return [item.state for item in result.members]
 
 
-def refused(found: Diagnosis, facts: Sequence[MemberFacts]) -> Refusal:
+def expect_refusal(result: Diagnosis, facts: Sequence[MemberFacts]) -> RecoveryRefusal:
     """Assert that the recovery planner refuses, and return the refusal."""
-    decision = plan(facts, found, Options("prod", "r1", yes=True))
-    assert isinstance(decision, Refusal), decision
+    decision = plan_recovery(facts, result, RecoveryOptions("prod", "r1", yes=True))
+    assert isinstance(decision, RecoveryRefusal), decision
     return decision
 
 
-def end(member: Member, number: signal.Signals = signal.SIGTERM) -> None:
+def stop_member(member: Member, number: signal.Signals = signal.SIGTERM) -> None:
     """Signal the member and wait until its process has exited."""
     assert member.process is not None
     member.signal(number)
@@ -90,21 +90,21 @@ def end(member: Member, number: signal.Signals = signal.SIGTERM) -> None:
 def test_a_member_whose_data_was_altered_is_corrupt(etcds: Etcds) -> None:
     """Simulates silent disk corruption, which etcd itself does not notice."""
     first, second, _ = etcds.members
-    value = base64.b64encode(KEPT).decode()
+    value = base64.b64encode(ACKNOWLEDGED).decode()
     etcds.ask(first, "/v3/kv/put", KEY | {"value": value})
-    end(second)
+    stop_member(second)
     db = second.data / "member/snap/db"
     written = db.read_bytes()
-    assert KEPT in written
-    db.write_bytes(written.replace(KEPT, KEPT.upper()))
+    assert ACKNOWLEDGED in written
+    db.write_bytes(written.replace(ACKNOWLEDGED, ACKNOWLEDGED.upper()))
     with etcds.started_again(second):
         etcds.wait_for_leader()
-        found, facts = asked(etcds.members)
-    assert states(found) == [MemberState.HEALTHY, MemberState.CORRUPT, MemberState.HEALTHY], [
-        one.hashes for one in facts
+        result, facts = diagnose_members(etcds.members)
+    assert list_states(result) == [MemberState.HEALTHY, MemberState.CORRUPT, MemberState.HEALTHY], [
+        item.hashes for item in facts
     ]
-    assert found.cluster is ClusterState.CORRUPT
-    assert refused(found, facts).code == "data-inconsistent"
+    assert result.cluster is ClusterState.CORRUPT
+    assert expect_refusal(result, facts).code == "data-inconsistent"
 
 
 class InPod(LocalRemote):
@@ -120,10 +120,10 @@ class InPod(LocalRemote):
         return super().run(words, deadline_s=deadline_s, stdin=stdin)
 
 
-def test_a_member_whose_data_is_older_than_its_word_has_a_bad_raft_log(etcds: Etcds, tmp_path: Path) -> None:
+def test_member_with_rolled_back_data_has_a_bad_raft_log(etcds: Etcds, tmp_path: Path) -> None:
     """An old copy of the data directory is restored (etcd #13509), so the member panics at each start."""
     first, second, _ = etcds.members
-    end(second)
+    stop_member(second)
     shutil.copytree(second.data, old := etcds.folder / "old")
     with etcds.started_again(second):
         etcds.wait_for_leader()
@@ -132,30 +132,30 @@ def test_a_member_whose_data_is_older_than_its_word_has_a_bad_raft_log(etcds: Et
         etcds.wait_for_leader()
         for _ in range(20):
             etcds.ask(first, "/v3/kv/put", KEY | {"value": "AAAA"})
-        end(second, signal.SIGKILL)
+        stop_member(second, signal.SIGKILL)
     second.data.rename(etcds.folder / "newer")
     old.rename(second.data)
     (folder := tmp_path / "log/pods/kube-system_etcd-n2_0/etcd").mkdir(parents=True)
     for count in range(2):
-        panics(etcds, second, folder / f"{count}.log")
+        run_until_panic(etcds, second, folder / f"{count}.log")
 
     def by(host: Host, route: int) -> Remote:
-        return InPod(host, tmp_path / "log") if host.name == "n2" else connected(host, route)
+        return InPod(host, tmp_path / "log") if host.name == "n2" else connect_local(host, route)
 
-    found, _ = asked(etcds.members, by)
-    assert states(found) == [MemberState.HEALTHY, MemberState.BAD_RAFT_LOG, MemberState.HEALTHY]
-    assert any("out of range" in line for line in found.members[1].evidence)
-    assert "restarted 1 times" in found.members[1].evidence
+    result, _ = diagnose_members(etcds.members, by)
+    assert list_states(result) == [MemberState.HEALTHY, MemberState.BAD_RAFT_LOG, MemberState.HEALTHY]
+    assert any("out of range" in line for line in result.members[1].evidence)
+    assert "restarted 1 times" in result.members[1].evidence
 
 
-def panics(etcds: Etcds, member: Member, log: Path) -> None:
+def run_until_panic(etcds: Etcds, member: Member, log: Path) -> None:
     """Start the member and wait until it crashes."""
     with log.open("wb") as file:
         done = subprocess.run(etcds.argv(member), stdin=subprocess.DEVNULL, stdout=file, stderr=file, timeout=60)
     assert done.returncode != 0
 
 
-class Ahead(LocalRemote):
+class SkewedRemote(LocalRemote):
     """A host whose `date` is 3 s ahead."""
 
     def run(self, argv: Sequence[str], *, deadline_s: float, stdin: bytes = b"") -> CommandOutcome:
@@ -163,27 +163,27 @@ class Ahead(LocalRemote):
         return super().run(ahead, deadline_s=deadline_s, stdin=stdin)
 
 
-def test_a_clock_that_is_ahead_is_the_members_own(etcds: Etcds) -> None:
+def test_clock_skew_is_reported_only_for_the_skewed_member(etcds: Etcds) -> None:
     def by(host: Host, route: int) -> Remote:
-        return Ahead(host) if host.name == "n2" else connected(host, route)
+        return SkewedRemote(host) if host.name == "n2" else connect_local(host, route)
 
-    found, facts = asked(etcds.members, by)
-    assert states(found) == [MemberState.HEALTHY, MemberState.CLOCK_SKEW, MemberState.HEALTHY]
-    assert found.cluster is ClusterState.DEGRADED
-    assert "set the clock of n2" in refused(found, facts).next_command
+    result, facts = diagnose_members(etcds.members, by)
+    assert list_states(result) == [MemberState.HEALTHY, MemberState.CLOCK_SKEW, MemberState.HEALTHY]
+    assert result.cluster is ClusterState.DEGRADED
+    assert "set the clock of n2" in expect_refusal(result, facts).next_command
 
 
 def test_a_member_of_another_cluster_is_a_split(etcds: Etcds, tmp_path: Path) -> None:
     """As after a lost data directory and `initial-cluster-state=new` (kubespray #13261)."""
     program = etcds.program
     with running_etcds(program, tmp_path / "others", names=("n3",)) as others:
-        found, facts = asked((*etcds.members[:2], *others.members))
-    assert states(found) == [MemberState.SPLIT] * 3
-    assert found.cluster is ClusterState.SPLIT
-    assert refused(found, facts).code == "cluster-split"
+        result, facts = diagnose_members((*etcds.members[:2], *others.members))
+    assert list_states(result) == [MemberState.SPLIT] * 3
+    assert result.cluster is ClusterState.SPLIT
+    assert expect_refusal(result, facts).code == "cluster-split"
 
 
-def added(etcds: Etcds, body: object) -> None:
+def add_member(etcds: Etcds, body: object) -> None:
     """Add a member. etcd rejects that until all members have been connected for 5 s."""
     end_s = time.monotonic() + 30.0
     while True:
@@ -200,29 +200,29 @@ def added(etcds: Etcds, body: object) -> None:
 def test_a_mistyped_member_that_took_the_quorum_is_named(etcds: Etcds) -> None:
     """Two members are a majority of three but not of four, and no restart changes that."""
     address = "https://127.0.0.1:1"
-    added(etcds, {"peerURLs": [address]})
-    well, _ = asked(etcds.members)
-    assert states(well) == [MemberState.HEALTHY] * 3
-    assert any(f"({address}) counts as a voter and never started" in one for one in well.causes)
-    end(etcds.members[2], signal.SIGKILL)
-    found, _ = asked(etcds.members)
-    assert states(found) == [MemberState.NO_LEADER, MemberState.NO_LEADER, MemberState.DOWN]
-    assert found.cluster is ClusterState.NO_QUORUM
-    assert any(one.endswith("never started, and took the quorum") for one in found.causes)
+    add_member(etcds, {"peerURLs": [address]})
+    before, _ = diagnose_members(etcds.members)
+    assert list_states(before) == [MemberState.HEALTHY] * 3
+    assert any(f"({address}) counts as a voter and never started" in item for item in before.causes)
+    stop_member(etcds.members[2], signal.SIGKILL)
+    result, _ = diagnose_members(etcds.members)
+    assert list_states(result) == [MemberState.NO_LEADER, MemberState.NO_LEADER, MemberState.DOWN]
+    assert result.cluster is ClusterState.NO_QUORUM
+    assert any(item.endswith("never started, and took the quorum") for item in result.causes)
 
 
 def test_a_learner_that_follows_is_healthy_and_has_no_vote(etcds: Etcds, tmp_path: Path) -> None:
     ports = (free_port(), free_port(), free_port())
     learner = Member("n4", *ports, tmp_path / "n4", tmp_path / "n4.log")
     url = f"https://127.0.0.1:{learner.peer_port}"
-    added(etcds, {"peerURLs": [url], "isLearner": True})
+    add_member(etcds, {"peerURLs": [url], "isLearner": True})
     grown = replace(etcds, members=(*etcds.members, learner))
     with grown.started_again(learner, "--initial-cluster-state=existing"):
-        follows(grown, learner)
-        found, _ = asked(grown.members)
-    assert states(found) == [MemberState.HEALTHY] * 4
-    assert (found.cluster, found.voters) == (ClusterState.HEALTHY, 3)
-    assert any(one.endswith("(n4) is a learner: no vote") for one in found.causes)
+        wait_until_following(grown, learner)
+        result, _ = diagnose_members(grown.members)
+    assert list_states(result) == [MemberState.HEALTHY] * 4
+    assert (result.cluster, result.voters) == (ClusterState.HEALTHY, 3)
+    assert any(item.endswith("(n4) is a learner: no vote") for item in result.causes)
 
 
 def make_leader(etcds: Etcds, target: Member) -> None:
@@ -240,20 +240,20 @@ def test_a_broken_path_between_two_followers_is_named(etcds: Etcds) -> None:
     first, middle, last = etcds.members
     with ExitStack() as stack:
         for member in (first, last):
-            paper = issued(etcds.folder, member.name, etcds.authority)
-            options = (f"--peer-cert-file={paper.cert}", f"--peer-key-file={paper.key}")
-            end(member)
+            certificate = issued(etcds.folder, member.name, etcds.authority)
+            options = (f"--peer-cert-file={certificate.cert}", f"--peer-key-file={certificate.key}")
+            stop_member(member)
             stack.enter_context(etcds.started_again(member, *options, "--peer-cert-allowed-cn=member"))
             etcds.wait_for_leader()
             make_leader(etcds, middle)
-        diagnosis, _ = asked(etcds.members)
+        diagnosis, _ = diagnose_members(etcds.members)
     faults = [(cause.kind, cause.hosts) for cause in diagnosis.cause_details if cause.is_fault]
     assert faults == [(CauseKind.PEER_PATH_DOWN, ("n1", "n3"))]
     assert diagnosis.cluster is ClusterState.DEGRADED
     assert [check.is_safe for check in diagnosis.pause_checks] == [True, False, True]
 
 
-def follows(etcds: Etcds, member: Member) -> None:
+def wait_until_following(etcds: Etcds, member: Member) -> None:
     """Wait until the member has a leader. A learner serves no read that would show it."""
     end_s = time.monotonic() + 30.0
     while True:
@@ -268,7 +268,7 @@ def follows(etcds: Etcds, member: Member) -> None:
 
 def test_a_full_log_pipe_wedges_at_the_next_election(etcds: Etcds) -> None:
     second = etcds.members[1]
-    end(second, signal.SIGKILL)
+    stop_member(second, signal.SIGKILL)
     with etcds.started_again(second, pipe=True) as full:
         etcds.wait_for_leader()
         # On a busy machine it may be the leader by now, and would serve no requests once its log pipe is full.
@@ -277,36 +277,36 @@ def test_a_full_log_pipe_wedges_at_the_next_election(etcds: Etcds) -> None:
         etcds.provoke_a_line(second)
         hand_over(etcds, Random(0), "n2")
         with etcds.written_to(etcds.members[0]):
-            found, _ = asked(etcds.members)
-    assert states(found) == [MemberState.HEALTHY, MemberState.WEDGED_LOG_PIPE, MemberState.HEALTHY]
-    assert found.members[1].signs == (Sign.PIPE_WRITE,)
+            result, _ = diagnose_members(etcds.members)
+    assert list_states(result) == [MemberState.HEALTHY, MemberState.WEDGED_LOG_PIPE, MemberState.HEALTHY]
+    assert result.members[1].kill_evidence == (WedgeEvidence.PIPE_WRITE,)
 
 
 @contextmanager
-def lost_storage(folder: Path) -> Iterator[tuple[Etcds, Callable[[], None]]]:
+def start_with_losable_storage(folder: Path) -> Iterator[tuple[Etcds, Callable[[], None]]]:
     """Start a cluster whose second member's fsyncs can be made to hang, on a file system without disk statistics."""
     folder.mkdir()
     with ExitStack() as stack:
         delay_ms = stack.enter_context(slow_disk(folder / "n2"))
-        whole = stack.enter_context(running_etcds(binary(places().cache), folder))
+        cluster = stack.enter_context(running_etcds(binary(places().cache), folder))
         # Do not wait for its exit, which the last flush delays.
-        assert whole.members[1].process is not None
-        stack.callback(whole.members[1].process.signal, signal.SIGKILL)
+        assert cluster.members[1].process is not None
+        stack.callback(cluster.members[1].process.signal, signal.SIGKILL)
         stack.callback(delay_ms, 0.0)
-        yield whole, lambda: delay_ms(60_000.0)
+        yield cluster, lambda: delay_ms(60_000.0)
 
 
 @pytest.mark.evidence
-def test_a_disk_that_nobody_counts_hangs_only_once_that_is_proven(tmp_path: Path) -> None:
+def test_disk_without_statistics_is_reported_hung_only_with_prove(tmp_path: Path) -> None:
     """The default 20 s cannot distinguish it from a slow disk."""
-    with lost_storage(tmp_path / "etcds") as (etcds, lose), etcds.written_to(etcds.members[0]):
+    with start_with_losable_storage(tmp_path / "etcds") as (etcds, lose), etcds.written_to(etcds.members[0]):
         lose()
-        suspected, _ = asked(etcds.members, budget_s=20.0)
-        proven, _ = asked(etcds.members, prove=True)
+        suspected, _ = diagnose_members(etcds.members, budget_s=20.0)
+        proven, _ = diagnose_members(etcds.members, prove=True)
     second = suspected.members[1]
-    assert (second.state, second.signs) == (MemberState.WEDGED_UNPROVEN, ())
+    assert (second.state, second.kill_evidence) == (MemberState.WEDGED_UNPROVEN, ())
     assert second.next_command == "stressor diagnose --prove"
     second = proven.members[1]
-    assert (second.state, second.signs) == (MemberState.WEDGED_DISK, (Sign.DISK_WAIT,)), second
-    for found in (suspected, proven):
-        assert not any(str(one).startswith("wedged") for one in states(found)[::2])
+    assert (second.state, second.kill_evidence) == (MemberState.WEDGED_DISK, (WedgeEvidence.DISK_WAIT,)), second
+    for result in (suspected, proven):
+        assert not any(str(item).startswith("wedged") for item in list_states(result)[::2])

@@ -6,40 +6,40 @@ import time
 from dataclasses import replace
 from pathlib import Path
 
-from stressor.cli.recover_flow import QUICK_S
-from stressor.core.ladder import SCRIPT_PATH, Options, Tried
+from stressor.cli.recover_flow import QUICK_DIAGNOSIS_S
+from stressor.core.ladder import SCRIPT_PATH, AttemptedLevels, RecoveryOptions
 from stressor.core.member import Distro, MemberFacts
-from stressor.engine.diagnose import BUDGET_S, Diagnoser
-from stressor.engine.recover import Climbed, Climber
-from stressor.engine.recover_crew import Crew
-from stressor.engine.recover_trail import open_trail
+from stressor.engine.diagnose import BUDGET_S, EtcdDiagnoser
+from stressor.engine.recover import RecoveryExecutor, RecoveryResult
+from stressor.engine.recover_crew import SshStepRunner
+from stressor.engine.recover_trail import open_recovery_journal
 from stressor.journal import Header
 from stressor.model import Host, Route, Transport
 from stressor.remote.connect import connect
-from tests.engine.recover_site import Site, SiteRemote
+from tests.engine.recover_site import SimulatedHost, SimulatedRemote
 from tests.etcds import Etcds, Member
 
-HERE = (Route("127.0.0.1"),)
+LOCAL_ROUTES = (Route("127.0.0.1"),)
 
 
-class Ward:
+class RecoveryCluster:
     """The three members as recovery hosts. `thorough_s` is twice the normal budget, because all share this machine."""
 
     thorough_s = 2 * BUDGET_S
 
     def __init__(self, etcds: Etcds, folder: Path) -> None:
         self.etcds, self.folder = etcds, folder
-        self.sites = {one.name: self._site(one) for one in etcds.members}
-        self.hosts = [self.host(one) for one in etcds.members]
-        self.seen: list[tuple[MemberFacts, ...]] = []
+        self.sites = {etcd_member.name: self._create_host(etcd_member) for etcd_member in etcds.members}
+        self.hosts = [self.build_host(etcd_member) for etcd_member in etcds.members]
+        self.observations: list[tuple[MemberFacts, ...]] = []
 
     @staticmethod
-    def host(member: Member) -> Host:
+    def build_host(member: Member) -> Host:
         """Return the member's host, which is this machine."""
-        return Host(member.name, HERE, transport=Transport.LOCAL, etcd_data_dir=str(member.data))
+        return Host(member.name, LOCAL_ROUTES, transport=Transport.LOCAL, etcd_data_dir=str(member.data))
 
-    def _site(self, member: Member) -> Site:
-        site = Site(self.folder / member.name, member.name)
+    def _create_host(self, member: Member) -> SimulatedHost:
+        site = SimulatedHost(self.folder / member.name, member.name)
         (site.folder / "etcd.pid").write_text(f"{member.process.pid if member.process else 0}\n")
         kubelet = site.folder / "bin/kubelet"
         line = shlex.join(self.etcds.argv(member))
@@ -52,31 +52,33 @@ class Ward:
 
     def observe(self, thorough: bool) -> tuple[MemberFacts, ...]:
         """Run a real diagnosis, then fill in the unit (there is no systemd) and processes hidden by a container."""
-        budget_s = self.thorough_s if thorough else QUICK_S
-        asking = Diagnoser(lambda host, route: connect(host, route=route), budget_s=budget_s)
-        found = asking.ask(self.hosts)
-        self.seen.append(
+        budget_s = self.thorough_s if thorough else QUICK_DIAGNOSIS_S
+        diagnoser = EtcdDiagnoser(lambda host, route: connect(host, route=route), budget_s=budget_s)
+        members = diagnoser.collect_facts(self.hosts)
+        self.observations.append(
             tuple(
                 replace(
-                    own,
+                    facts,
                     distro=Distro.SYSTEMD,
                     unit="etcd.service",
-                    unit_state=self.sites[own.host].unit(),
-                    processes=own.processes or (),
+                    unit_state=self.sites[facts.host].read_unit_state(),
+                    processes=facts.processes or (),
                 )
-                for own in found
+                for facts in members
             )
         )
-        return self.seen[-1]
+        return self.observations[-1]
 
-    def recover(self, tried: Tried = frozenset(), *, yes: bool = False, no_snapshot: str = "") -> Climbed:
+    def recover(
+        self, tried: AttemptedLevels = frozenset(), *, yes: bool = False, no_snapshot: str = ""
+    ) -> RecoveryResult:
         header = Header("r1", "prod", "recover", time.time(), 0.0, "me", "", (), "", os.getpid())
         began_s = time.monotonic()
-        trail, _ = open_trail(self.folder / "state", header, lambda: time.monotonic() - began_s)
+        journal, _ = open_recovery_journal(self.folder / "state", header, lambda: time.monotonic() - began_s)
 
-        def reach(host: Host, _route: int) -> SiteRemote:
-            return SiteRemote(self.sites[host.name])
+        def reach(host: Host, _route: int) -> SimulatedRemote:
+            return SimulatedRemote(self.sites[host.name])
 
-        crew = Crew(self.hosts, reach, SCRIPT_PATH)
-        options = Options("prod", "r1", tried=tried, yes=yes, no_snapshot=no_snapshot)
-        return Climber(crew, trail, options, self.observe, 120.0).climb()
+        runner = SshStepRunner(self.hosts, reach, SCRIPT_PATH)
+        options = RecoveryOptions("prod", "r1", attempted=tried, yes=yes, no_snapshot=no_snapshot)
+        return RecoveryExecutor(runner, journal, options, self.observe, 120.0).run()

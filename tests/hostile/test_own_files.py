@@ -69,7 +69,7 @@ def text_of(pattern: str) -> Callable[[Path], str]:
 FILES: Mapping[str, tuple[Callable[[Path], str], Callable[[Path], object]]] = {
     "lifeline": (a_lifeline, for_an_abort),
     "plan": (a_plan, lambda path: planfile.is_plan_file(path) and planfile.read_plan(path)),
-    "snapshot-note": (a_note, lambda path: snapshot_notes.newest_unix_s(path.parent)),
+    "snapshot-note": (a_note, lambda path: snapshot_notes.find_latest_snapshot_time(path.parent)),
     "kubeconfig": (lambda _: KUBECONFIG, lambda path: kubeconfig_file.read_kubeconfig_file(str(path))),
     "known-hosts": (
         lambda _: KNOWN_HOSTS,

@@ -91,18 +91,18 @@ PARSERS: Mapping[str, tuple[str, Callable[[str], object]]] = {
     "etcdctl-seat": (f"{PROBES}/etcdctl/status.json", etcdctl.parse_member_status),
     "etcdctl-keys": (f"{PROBES}/etcdctl/get*.json", etcdctl.parse_key_count),
     "etcd-metrics": (f"{PROBES}/etcd/*.txt", etcd.parse),
-    "etcd-counters": (f"{PROBES}/etcd/*.txt", lambda s: counters.parse(s.encode(), at_s=1.0)),
-    "etcd-status": (f"{PROBES}/member/status*.json", lambda s: etcd_api.status(s.encode())),
-    "etcd-members": (f"{PROBES}/member/member*.json", lambda s: etcd_api.members(s.encode())),
-    "etcd-hash": (f"{PROBES}/member/hashkv.json", lambda s: etcd_api.hash_of(s.encode())),
-    "etcd-flags": (f"{PROBES}/member/*.yaml", etcd_flags.of_file),
+    "etcd-counters": (f"{PROBES}/etcd/*.txt", lambda s: counters.parse_counters(s.encode(), at_s=1.0)),
+    "etcd-status": (f"{PROBES}/member/status*.json", lambda s: etcd_api.parse_status(s.encode())),
+    "etcd-members": (f"{PROBES}/member/member*.json", lambda s: etcd_api.parse_member_list(s.encode())),
+    "etcd-hash": (f"{PROBES}/member/hashkv.json", lambda s: etcd_api.parse_hash(s.encode())),
+    "etcd-flags": (f"{PROBES}/member/*.yaml", etcd_flags.parse_etcd_config),
     # It requires numbers where the kernel prints them; `diagnose` reports the error as a problem.
-    "proc": (f"{PROBES}/member/look*.txt", refusing(processes.parse)),
-    "site": (f"{PROBES}/member/site*.txt", site.parse),
-    "place": (f"{PROBES}/member/place.txt", papers.parse_place),
+    "proc": (f"{PROBES}/member/look*.txt", refusing(processes.parse_process_scan)),
+    "site": (f"{PROBES}/member/site*.txt", site.parse_installation),
+    "place": (f"{PROBES}/member/place.txt", papers.parse_data_dir_info),
     "etcd-log": (
         f"{PROBES}/member/log.txt",
-        lambda s: papers.parse_log(s, since_unix_s=1.0, now_unix_s=2e9),
+        lambda s: papers.parse_log_tail(s, since_unix_s=1.0, now_unix_s=2e9),
     ),
     "network": (f"{PROBES}/network/*.txt", lambda s: network.parse_network_snapshot("n1", s)),
     "node-config": (f"{PROBES}/node_config/*.txt", configured),
@@ -218,5 +218,5 @@ def test_a_damaged_journal_is_shown_in_every_form_or_refused() -> None:
 
 @pytest.mark.ci
 def test_i4_a_damaged_number_of_etcd_is_no_zero() -> None:
-    assert etcd_api.hash_of(b'{"hash": "x", "hash_revision": "7"}') is None
-    assert etcd_api.status(b'{"header": {}, "version": "3.6", "raftIndex": 1e999}') is None
+    assert etcd_api.parse_hash(b'{"hash": "x", "hash_revision": "7"}') is None
+    assert etcd_api.parse_status(b'{"header": {}, "version": "3.6", "raftIndex": 1e999}') is None

@@ -16,7 +16,7 @@ from stressor.config.credentials import parse_certificate_expiry
 from stressor.engine import control
 from stressor.errors import ConfigError
 from stressor.model import HostProof, HostState, Survivor
-from stressor.probes.papers import certificates
+from stressor.probes.papers import parse_certificates
 from tests.certificates import certificate
 from tests.config.test_ansible_inventory import RECORDED, listing, read
 from tests.hostile.damage import damaged
@@ -45,7 +45,7 @@ def test_a_damaged_certificate_is_read_or_is_none(tmp_path: Path) -> None:
     """Corrupt the DER bytes, because damage to the PEM text is rejected immediately."""
     text = certificate(tmp_path / "own", "CN=ann,O=system:masters", 60).read_text()
     sound = base64.b64decode(text.split("-----")[2])
-    assert certificates("own", ssl.DER_cert_to_PEM_cert(sound))
+    assert parse_certificates("own", ssl.DER_cert_to_PEM_cert(sound))
 
     def trial(rng: random.Random) -> None:
         for _ in range(20):
@@ -53,7 +53,7 @@ def test_a_damaged_certificate_is_read_or_is_none(tmp_path: Path) -> None:
             # The version, names and dates precede the key.
             der[rng.randrange(200)] = rng.randrange(256)
             pem = ssl.DER_cert_to_PEM_cert(bytes(der))
-            certificates("own", pem)
+            parse_certificates("own", pem)
             parse_certificate_expiry(pem.encode())
 
     each_seed(trial)

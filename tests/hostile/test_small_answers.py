@@ -14,7 +14,7 @@ import pytest
 from stressor.checks import HOST_CHECKS, sshd
 from stressor.checks.base import HostReading, ScriptOutput, evaluate_check
 from stressor.checks.memory_room import MemoryCheck
-from stressor.core.diagnosis import diagnose
+from stressor.core.diagnosis import diagnose_cluster
 from stressor.framing import Facts, parse_facts
 from stressor.journal import encode
 from stressor.probes import (
@@ -41,7 +41,7 @@ from stressor.remote import http
 from tests.checks.readings import frame_facts
 from tests.hostile.damage import damaged
 from tests.hostile.test_parsers import PROBES, SEEDS, each_seed, lines, recorded, refusing
-from tests.probes.test_played import LOOK, PLACE, SITE, asked
+from tests.probes.test_played import PLACE, SCAN, SITE, build_curl_output
 
 pytestmark = [
     pytest.mark.slow,
@@ -140,12 +140,17 @@ def alertmanager(said: str) -> object:
 
 def gateway(said: str) -> object:
     body = said.encode()
-    readers = (etcd_kv.is_write_acknowledged, etcd_kv.is_etcd_error, etcd_kv.parse_gateway_key_count, etcd_api.message)
+    readers = (
+        etcd_kv.is_write_acknowledged,
+        etcd_kv.is_etcd_error,
+        etcd_kv.parse_gateway_key_count,
+        etcd_api.parse_error_message,
+    )
     return [*(read(body) for read in readers), etcd_kv.parse_gateway_db_size("m", body)]
 
 
 def piece(said: str) -> None:
-    etcd_snapshot.piece(said.encode())
+    etcd_snapshot.parse_snapshot_chunk(said.encode())
 
 
 def rbd(said: str) -> object:
@@ -253,15 +258,15 @@ def test_preflight_judges_a_damaged_answer(name: str) -> None:
 
 def test_a_member_is_diagnosed_by_the_damaged_answers_of_a_playbook() -> None:
     sound = {
-        "look": LOOK + SITE,
-        "member": PLACE + asked(health="200 0.001 0.004 0", linearizable="000 0.001 17.0 28"),
-        "look_again": LOOK,
+        "look": SCAN + SITE,
+        "member": PLACE + build_curl_output(health="200 0.001 0.004 0", linearizable="000 0.001 17.0 28"),
+        "look_again": SCAN,
     }
 
     def trial(rng: random.Random) -> None:
         name = rng.choice(tuple(sound))
         with suppress(ValueError):
-            told = played.member("n1", {**sound, name: damaged(sound[name], rng)}, ())
-            diagnose([told], now_unix_s=0.0)
+            told = played.parse_playbook_member("n1", {**sound, name: damaged(sound[name], rng)}, ())
+            diagnose_cluster([told], now_unix_s=0.0)
 
     each_seed(trial)

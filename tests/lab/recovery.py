@@ -41,7 +41,7 @@ class Recovered:
 
 
 @dataclass(slots=True)
-class Quorum:
+class QuorumProbe:
     """Polls every member with a linearizable read until one succeeds."""
 
     sites: Sequence[Site]
@@ -50,8 +50,8 @@ class Quorum:
     _over: threading.Event = field(default_factory=threading.Event, init=False)
     _asking: list[threading.Thread] = field(default_factory=list, init=False)
 
-    def __enter__(self) -> "Quorum":
-        self._asking = [threading.Thread(target=self._ask, args=(one,)) for one in self.sites]
+    def __enter__(self) -> "QuorumProbe":
+        self._asking = [threading.Thread(target=self._ask, args=(item,)) for item in self.sites]
         for thread in self._asking:
             thread.start()
         return self
@@ -63,19 +63,19 @@ class Quorum:
 
     def _ask(self, site: Site) -> None:
         while not self._over.is_set() and self.back_s is None:
-            if reads(site):
+            if can_read(site):
                 self.back_s = self.back_s or round(time.monotonic() - self.began_s, 1)
             self._over.wait(0.2)
 
 
-def reads(site: Site) -> bool:
+def can_read(site: Site) -> bool:
     """Return whether this member serves a linearizable read."""
     get = (*site.ledger.layout.etcdctl, "--command-timeout=2s", "get", KEY)
     argv = (*hosting.entering(site.ledger, site.host), *get)
     return subprocess.run(argv, capture_output=True, timeout=30, check=False).returncode == 0
 
 
-def sites() -> tuple[Site, ...]:
+def list_nodes() -> tuple[Site, ...]:
     """Return the nodes of the running lab."""
     places = p.places()
     ledger = Ledger.load(places.ledger)
@@ -84,79 +84,79 @@ def sites() -> tuple[Site, ...]:
     return tuple(Site(ledger, places, node) for node in nodes)
 
 
-def lab(bed: LabHarness, *words: str) -> None:
+def run_lab(bed: LabHarness, *args: str) -> None:
     """Run a `stressor lab` subcommand and assert that it succeeds."""
-    done = bed.stressor("lab", *words, timeout_s=600)
+    done = bed.stressor("lab", *args, timeout_s=600)
     assert done.returncode == 0, done.stderr
 
 
-def etcdctl(site: Site, *words: str) -> str:
-    return hosting.inside(site.ledger, site.host, [*site.ledger.layout.etcdctl, *words])
+def etcdctl(site: Site, *args: str) -> str:
+    return hosting.inside(site.ledger, site.host, [*site.ledger.layout.etcdctl, *args])
 
 
-def folders(nodes: Sequence[Site]) -> list[int]:
+def get_data_inodes(nodes: Sequence[Site]) -> list[int]:
     """Return the inodes of the members' data directories, which change if a directory is replaced."""
     data = (site.places.spindle_backing / site.host.name / "etcd" / "member" for site in nodes)
     return [path.stat().st_ino for path in data]
 
 
-def hashes(nodes: Sequence[Site]) -> set[int]:
+def get_data_hashes(nodes: Sequence[Site]) -> set[int]:
     """Return the distinct data hashes at one revision."""
     now = json.loads(etcdctl(nodes[0], "endpoint", "status", "-w", "json"))
     revision = str(now[0]["Status"]["header"]["revision"])
     ask = ("endpoint", "hashkv", "--cluster", "--rev", revision, "-w", "json")
-    return {one["HashKV"]["hash"] for one in json.loads(etcdctl(nodes[0], *ask))}
+    return {item["HashKV"]["hash"] for item in json.loads(etcdctl(nodes[0], *ask))}
 
 
-def units(site: Site) -> list[str]:
+def list_units(site: Site) -> list[str]:
     """Return the node's Kubernetes units."""
-    return sorted({unit for one in Component if (unit := site.unit(one))})
+    return sorted({unit for item in Component if (unit := site.unit(item))})
 
 
-def incident(bed: LabHarness) -> None:
+def cause_incident(bed: LabHarness) -> None:
     """Stall the members and stop the units that manage them."""
-    lab(bed, "break", "incident-003")
+    run_lab(bed, "break", "incident-003")
 
 
-def all_dead(_: LabHarness) -> None:
+def kill_all_members(_: LabHarness) -> None:
     """Stop the units and kill every etcd."""
-    nodes = sites()
+    nodes = list_nodes()
     for site in nodes:
-        hosting.inside(site.ledger, site.host, ["systemctl", "stop", *units(site)])
-    for process in (one for site in nodes for one in site.processes(Component.ETCD)):
+        hosting.inside(site.ledger, site.host, ["systemctl", "stop", *list_units(site)])
+    for process in (item for site in nodes for item in site.processes(Component.ETCD)):
         signal_process(process, signal.SIGKILL)
 
 
-def played(bed: LabHarness, lose: Callable[[LabHarness], None], end: End, word: str) -> Recovered:
+def measure_recovery(bed: LabHarness, lose: Callable[[LabHarness], None], end: End, value: str) -> Recovered:
     """Lose the quorum, recover it with `end`, heal the lab, and assert that no data was lost."""
-    nodes = sites()
-    etcdctl(nodes[0], "put", KEY, word)
-    before = folders(nodes)
+    nodes = list_nodes()
+    etcdctl(nodes[0], "put", KEY, value)
+    before = get_data_inodes(nodes)
     try:
         lose(bed)
-        assert not any(map(reads, nodes)), "the quorum was not lost"
-        with Quorum(nodes) as quorum:
+        assert not any(map(can_read, nodes)), "the quorum was not lost"
+        with QuorumProbe(nodes) as quorum:
             rungs = end(bed)
-        seen = Recovered(quorum.back_s, _own_s() if rungs else None, rungs)
+        result = Recovered(quorum.back_s, _read_last_step_s() if rungs else None, rungs)
     finally:
-        lab(bed, "heal")
-        start(nodes)
-        unread(nodes)
-        lab(bed, "up")
-    assert word in etcdctl(nodes[0], "get", KEY)
-    assert len(hashes(nodes)) == 1
-    assert folders(nodes) == before
-    return seen
+        run_lab(bed, "heal")
+        start_units(nodes)
+        kill_log_readers(nodes)
+        run_lab(bed, "up")
+    assert value in etcdctl(nodes[0], "get", KEY)
+    assert len(get_data_hashes(nodes)) == 1
+    assert get_data_inodes(nodes) == before
+    return result
 
 
-def start(nodes: Sequence[Site]) -> None:
+def start_units(nodes: Sequence[Site]) -> None:
     """Start every unit on the nodes."""
     for site in nodes:
-        argv = ["systemctl", "start", "--no-block", *units(site)]
+        argv = ["systemctl", "start", "--no-block", *list_units(site)]
         hosting.inside(site.ledger, site.host, argv)
 
 
-def unread(nodes: Sequence[Site]) -> None:
+def kill_log_readers(nodes: Sequence[Site]) -> None:
     """Kill the log readers that a recovery left, so that the incident can be reproduced again.
 
     `systemctl stop` would wait 90 s, because systemd gets no empty-cgroup notification here.
@@ -166,39 +166,41 @@ def unread(nodes: Sequence[Site]) -> None:
         hosting.inside(site.ledger, site.host, argv)
 
 
-def by_recover(bed: LabHarness) -> tuple[str, ...]:
+def recover_with_stressor(bed: LabHarness) -> tuple[str, ...]:
     """Run `stressor recover` and return the levels that it applied."""
-    words = ("recover", "--cluster", "lab", "--confirm", "lab", "--hold", "5", "-o", "json")
-    done = bed.stressor(*words, timeout_s=RECOVER_LIMIT_S)
+    args = ("recover", "--cluster", "lab", "--confirm", "lab", "--hold", "5", "-o", "json")
+    done = bed.stressor(*args, timeout_s=RECOVER_LIMIT_S)
     assert done.returncode == 0, done.stdout + done.stderr
-    return tuple(one["plan"]["rung"] for one in json.loads(done.stdout)["performed"])
+    return tuple(item["plan"]["rung"] for item in json.loads(done.stdout)["performed"])
 
 
-def by_playbook(bed: LabHarness) -> tuple[str, ...]:
+def recover_with_rolling_restart(bed: LabHarness) -> tuple[str, ...]:
     """Stop, kill and start one host at a time, like a play with `serial: 1`."""
-    nodes = sites()
+    nodes = list_nodes()
     for site in nodes:
-        bed.ssh(site.host.name, "systemctl", "stop", *units(site), deadline_s=60)
+        bed.ssh(site.host.name, "systemctl", "stop", *list_units(site), deadline_s=60)
         for process in site.processes(Component.ETCD):
             signal_process(process, signal.SIGKILL)
-        patient = ("timeout", f"{PATIENCE_S:.0f}", "systemctl", "start", *units(site))
+        patient = ("timeout", f"{PATIENCE_S:.0f}", "systemctl", "start", *list_units(site))
         bed.ssh(site.host.name, *patient, deadline_s=PATIENCE_S + 30)
     until_s = time.monotonic() + SETTLING_S
-    while not any(map(reads, nodes)) and time.monotonic() < until_s:
+    while not any(map(can_read, nodes)) and time.monotonic() < until_s:
         time.sleep(0.5)
     return ()
 
 
-def _own_s() -> float:
+def _read_last_step_s() -> float:
     """Return when the last modifying step finished, from the newest recovery journal."""
     folder = p.places().state.parent / "recover" / "lab"
     newest = max(folder.glob("*.jsonl"), key=lambda path: path.stat().st_mtime)
     records = [json.loads(line) for line in newest.read_text().splitlines()[1:]]
     acts: list[float] = [
-        one["t"] for one in records if one["kind"] == "event.StepEnded" and one["data"]["step"]["action"] not in LATER
+        item["t"]
+        for item in records
+        if item["kind"] == "event.StepEnded" and item["data"]["step"]["action"] not in FINAL_ACTIONS
     ]
     return round(max(acts), 1)
 
 
-LATER = ("read", "release")
+FINAL_ACTIONS = ("read", "release")
 """Steps that only verify the quorum and release the hosts."""

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from stressor.cli.clusters import open_cluster
-from stressor.cli.wiring_etcd import diagnoser, reach
+from stressor.cli.wiring_etcd import connect_host, create_diagnoser
 from stressor.cli.wiring_ssh import create_ssh_killer
 from stressor.core import events as ev
 from stressor.engine.fleet import GuardPool
@@ -35,7 +35,7 @@ def guarded(bed: LabHarness, tmp_path: Path) -> Iterator[Guarded]:
     """On node1 and node2."""
     hosts, killer, run = bed.inventory.hosts[:2], create_ssh_killer(), new_run_id()
     kube = open_cluster(bed.inventory)
-    site = RealSite(hosts, reach, kube, diagnoser(False).diagnose, "")
+    site = RealSite(hosts, connect_host, kube, create_diagnoser(False).diagnose, "")
     with a_course(tmp_path) as course:
         ways = (connect_with_fallback, killer.verify_abort_route, build_guard_command())
         fleet = GuardPool(run, course.clock, queue.SimpleQueue(), *ways)

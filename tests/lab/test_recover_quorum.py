@@ -14,23 +14,23 @@ from stressor.lab.flavours import Flavour
 from tests.lab.bed import LabHarness
 from tests.lab.recovery import (
     RECOVER_LIMIT_S,
-    all_dead,
-    by_playbook,
-    by_recover,
-    incident,
-    lab,
-    played,
-    sites,
+    cause_incident,
+    kill_all_members,
+    list_nodes,
+    measure_recovery,
+    recover_with_rolling_restart,
+    recover_with_stressor,
+    run_lab,
 )
 from tests.paths import ROOT
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(600)]
 TIMES = 5
-LOSSES = {"incident-003": incident, "every etcd dead, units stopped": all_dead}
+LOSSES = {"incident-003": cause_incident, "every etcd dead, units stopped": kill_all_members}
 
 
 @pytest.fixture
-def known(bed: LabHarness) -> Iterator[LabHarness]:
+def prepared_lab(bed: LabHarness) -> Iterator[LabHarness]:
     """The lab with a lifeline file, which preflight writes whatever its verdict.
 
     Teardown waits for the controllers, which recover later than the quorum.
@@ -41,31 +41,31 @@ def known(bed: LabHarness) -> Iterator[LabHarness]:
 
 
 @pytest.mark.ci
-def test_a_quorum_of_dead_members_comes_back(known: LabHarness) -> None:
+def test_a_quorum_of_dead_members_comes_back(prepared_lab: LabHarness) -> None:
     """The other fault is fixed by R2, which the post-run recovery tests cover."""
-    seen = played(known, all_dead, by_recover, "kept")
-    assert seen.quorum_s is not None
-    assert seen.rungs == ("R4",)
+    measured = measure_recovery(prepared_lab, kill_all_members, recover_with_stressor, "kept")
+    assert measured.quorum_s is not None
+    assert measured.rungs == ("R4",)
 
 
 @pytest.fixture
 def any_lab(bed: LabHarness) -> Iterator[LabHarness]:
     """A lab that may be replaced by one of another flavour."""
     yield bed
-    _become(bed, Flavour.KUBEADM)
+    _switch_flavour(bed, Flavour.KUBEADM)
 
 
-def _become(before: LabHarness, flavour: Flavour) -> LabHarness:
+def _switch_flavour(before: LabHarness, flavour: Flavour) -> LabHarness:
     """Switch the lab's flavour and rewrite the lifeline file, because etcd's data directory differs."""
-    lab(before, "up", "--flavour", flavour)
+    run_lab(before, "up", "--flavour", flavour)
     bed = LabHarness.from_lab()
     bed.stressor("preflight", str(ROOT / "phases" / "demo-cpu.yaml"))
     return bed
 
 
 def test_rke2_imitation_is_recovered_only_when_its_api_servers_answer(any_lab: LabHarness) -> None:
-    bed = _become(any_lab, Flavour.RKE2)
-    nodes = sites()
+    bed = _switch_flavour(any_lab, Flavour.RKE2)
+    nodes = list_nodes()
     (etcd,) = nodes[0].processes(Component.ETCD)
     assert b"--config-file=" in Path(f"/proc/{etcd.pid}/cmdline").read_bytes()
     anonymous = ("curl", "-sk", "-o", "/dev/null", "-w", "%{http_code}")
@@ -73,13 +73,13 @@ def test_rke2_imitation_is_recovered_only_when_its_api_servers_answer(any_lab: L
     diagnosis = bed.stressor("diagnose", "--cluster", "lab")
     assert diagnosis.returncode == 0, diagnosis.stdout
 
-    assert played(bed, all_dead, by_recover, "kept").rungs == ("R4",)
+    assert measure_recovery(bed, kill_all_members, recover_with_stressor, "kept").rungs == ("R4",)
 
     # No process and no manifest: what RKE2 leaves behind when its start-up is stuck.
-    lab(bed, "break", "apiserver", "all")
-    all_dead(bed)
-    words = ("recover", "--cluster", "lab", "--confirm", "lab", "--hold", "5", "-o", "json")
-    result = json.loads(bed.stressor(*words, timeout_s=RECOVER_LIMIT_S).stdout)
+    run_lab(bed, "break", "apiserver", "all")
+    kill_all_members(bed)
+    args = ("recover", "--cluster", "lab", "--confirm", "lab", "--hold", "5", "-o", "json")
+    result = json.loads(bed.stressor(*args, timeout_s=RECOVER_LIMIT_S).stdout)
     assert (result["exit_code"], result["verdict"]) == (
         4,
         "etcd is recovered, the API server is not ready on node1, node2, node3",
@@ -90,10 +90,10 @@ def test_rke2_imitation_is_recovered_only_when_its_api_servers_answer(any_lab: L
 @pytest.mark.timeout(3600)
 def test_evidence_recovery(any_lab: LabHarness, record: Callable[[object], None]) -> None:
     """Each flavour and fault, the incident several times, and once with a rolling playbook."""
-    seen = [one for flavour in FLAVOURS for one in _flavour(any_lab, flavour)]
-    record({"recoveries": seen})
-    ours = [one for one in seen if one["by"] == "recover"]
-    assert [one for one in ours if (one["quorum_s"] or RECOVER_LIMIT_S) > TARGET_S] == []
+    measured = [result for flavour in FLAVOURS for result in _measure_flavour(any_lab, flavour)]
+    record({"recoveries": measured})
+    by_stressor = [result for result in measured if result["by"] == "recover"]
+    assert [result for result in by_stressor if (result["quorum_s"] or RECOVER_LIMIT_S) > TARGET_S] == []
 
 
 FLAVOURS = (Flavour.KUBEADM, Flavour.RKE2)
@@ -101,12 +101,12 @@ TARGET_S = 60.0
 """Both flavours set InitialCorruptCheck: a starting member waits 15 s for each unresponsive peer."""
 
 
-def _flavour(before: LabHarness, flavour: Flavour) -> Iterator[dict[str, Any]]:
-    bed = _become(before, flavour)
+def _measure_flavour(before: LabHarness, flavour: Flavour) -> Iterator[dict[str, Any]]:
+    bed = _switch_flavour(before, flavour)
     for name, lose in LOSSES.items():
-        ways = [by_recover] * (TIMES if lose is incident else 1)
-        for end in [*ways, *([by_playbook] if lose is incident else [])]:
-            one = played(bed, lose, end, f"{flavour}-{time.time_ns()}")
-            by = "recover" if end is by_recover else "playbook"
-            print(flavour, name, by, one, flush=True)
-            yield {"flavour": flavour.value, "loss": name, "by": by, **asdict(one)}
+        methods = [recover_with_stressor] * (TIMES if lose is cause_incident else 1)
+        for end in [*methods, *([recover_with_rolling_restart] if lose is cause_incident else [])]:
+            result = measure_recovery(bed, lose, end, f"{flavour}-{time.time_ns()}")
+            by = "recover" if end is recover_with_stressor else "playbook"
+            print(flavour, name, by, result, flush=True)
+            yield {"flavour": flavour.value, "loss": name, "by": by, **asdict(result)}

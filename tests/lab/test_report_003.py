@@ -10,7 +10,7 @@ import pytest
 
 from stressor.lab.places import SCRATCH
 from tests.lab.bed import LabHarness, RunProcess, wait_for
-from tests.lab.recovery import lab as verb
+from tests.lab.recovery import run_lab as verb
 from tests.paths import ROOT
 
 pytestmark = [pytest.mark.lab, pytest.mark.evidence, pytest.mark.timeout(1200)]

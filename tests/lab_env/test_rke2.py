@@ -4,8 +4,8 @@ import yaml
 
 from stressor.lab import rke2
 from stressor.lab.flavours import layout
-from stressor.probes.etcd_flags import of_file
-from stressor.probes.identity import gateway
+from stressor.probes.etcd_flags import parse_etcd_config
+from stressor.probes.identity import find_gateway
 
 LAYOUT = layout("rke2")
 
@@ -26,8 +26,8 @@ def test_etcd_is_started_from_a_config_file_with_its_gateway_on_2382():
     assert yaml.safe_load(manifest)["spec"]["containers"] == [
         {"command": ["etcd"], "args": ["--config-file=/var/lib/rancher/rke2/server/db/etcd/config"]}
     ]
-    flags = of_file(config)
-    assert str(gateway(flags)) == "127.0.0.1:2382"
+    flags = parse_etcd_config(config)
+    assert str(find_gateway(flags)) == "127.0.0.1:2382"
     assert (flags.election_timeout_s, flags.initial_corrupt_check) == (5.0, True)
     assert flags.get("initial-cluster") == "node1=https://10.203.77.11:2380"
     for name in ("cert-file", "key-file", "trusted-ca-file"):

@@ -5,13 +5,13 @@ from typing import Any
 
 import pytest
 
-from stressor.core.diagnosis import diagnose
+from stressor.core.diagnosis import diagnose_cluster
 from stressor.core.member import ClusterState, ListedMember
 from stressor.core.reboots import Loader, Node, ills, obstacles
 from stressor.engine.maintenance.course import Halted
 from stressor.engine.maintenance.rolling import Rolling, survey
 from stressor.errors import Refused
-from tests.core.members import IDS, LIST, NOW_UNIX_S, member, status
+from tests.core.members import IDS, MEMBER_LIST, NOW_UNIX_S, make_member, make_status
 from tests.maintenance.world import C1, HOSTS, W1, World, a_boot
 
 TURN = ("drain", "set", "reboot", "uncordon")
@@ -139,9 +139,9 @@ def test_one_unfit_host_refuses_all(otherwise: dict[str, Any], why: str) -> None
 @pytest.mark.parametrize("voters", [None, 1, 2])
 def test_no_member_of_an_etcd_that_needs_all(voters: int | None) -> None:
     well = World().cluster()
-    listed = LIST[:voters] if voters else None
-    facts = [replace(member(name, members=listed), host=f"c{name[1]}") for name in IDS][:voters]
-    small = replace(well, etcd=diagnose(facts, now_unix_s=NOW_UNIX_S))
+    listed = MEMBER_LIST[:voters] if voters else None
+    facts = [replace(make_member(name, members=listed), host=f"c{name[1]}") for name in IDS][:voters]
+    small = replace(well, etcd=diagnose_cluster(facts, now_unix_s=NOW_UNIX_S))
     assert C1.name == "c1"
     assert "may lose its quorum" in "".join(obstacles(C1, a_boot(C1), small))
     assert [*obstacles(W1, a_boot(W1), small)] == []
@@ -168,8 +168,8 @@ def test_a_node_is_known_by_its_boot_and_not_by_its_name() -> None:
 
 
 def test_a_healthy_learner_is_no_stand_in_for_a_dead_voter() -> None:
-    listed = (*LIST, ListedMember("99", "n4", (), is_learner=True))
-    facts = [member(name, members=listed) for name in ("n1", "n2")]
-    facts.append(member("n4", members=listed, status=(status("n4", is_learner=True),)))
-    cluster = replace(World().cluster(), etcd=diagnose(facts, now_unix_s=NOW_UNIX_S))
+    listed = (*MEMBER_LIST, ListedMember("99", "n4", (), is_learner=True))
+    facts = [make_member(name, members=listed) for name in ("n1", "n2")]
+    facts.append(make_member("n4", members=listed, status=(make_status("n4", is_learner=True),)))
+    cluster = replace(World().cluster(), etcd=diagnose_cluster(facts, now_unix_s=NOW_UNIX_S))
     assert "(n3) is a voter and was not queried" in "".join(ills(cluster))

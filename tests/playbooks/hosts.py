@@ -8,7 +8,7 @@ import sys
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
-from tests.engine.recover_site import CURL, Site
+from tests.engine.recover_site import CURL, SimulatedHost
 from tests.sshd import Sshd
 
 ROOT = Path(__file__).parents[2]
@@ -23,9 +23,9 @@ exec sh -c "$own"
 with 255)."""
 
 
-def as_host(site: Site) -> str:
+def as_host(site: SimulatedHost) -> str:
     """Return an sshd ForceCommand option that runs each command in the fixture's environment."""
-    site.program("curl", CURL)
+    site.install_program("curl", CURL)
     lines = [f"export {name}={shlex.quote(value)}" for name, value in site.env.items()]
     door = site.folder / "bin/door"
     door.write_text("\n".join(["#!/bin/sh", *lines, DOOR]))

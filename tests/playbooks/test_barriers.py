@@ -17,12 +17,12 @@ import yaml
 from jinja2 import Template
 from jinja2.nativetypes import NativeEnvironment
 
-from stressor.core.ladder import Plan, Step
+from stressor.core.ladder import RecoveryPlan, RecoveryStep
 from stressor.core.member import Distro
-from stressor.engine.played import plan_file
-from stressor.engine.recover import Climber
-from stressor.engine.recover_crew import StepEnded, StepState
-from stressor.engine.recover_trail import Trail
+from stressor.engine.played import render_playbook_plan
+from stressor.engine.recover import RecoveryExecutor
+from stressor.engine.recover_crew import StepResult, StepState
+from stressor.engine.recover_trail import RecoveryJournal
 from tests.playbooks.hosts import ROOT
 from tests.recovery import clusters as c
 
@@ -57,14 +57,14 @@ def _template(text: str) -> Template:
     return ENV.from_string(text)
 
 
-def played(plan: Plan, fails: set[tuple[str, str]]) -> tuple[Done, bool]:
+def played(plan: RecoveryPlan, fails: set[tuple[str, str]]) -> tuple[Done, bool]:
     """Simulate the playbook. `fails` has the (action, host) pairs that fail."""
     start = {"stressor_carried": {"rc": 0}, "stressor_touched": False, "stressor_told": {}}
     hosts: dict[str, dict[str, Any]] = {
         host: {**start, "stressor_sound": True, "inventory_hostname": host} for host in c.HOSTS
     }
     done: Done = []
-    for stage in json.loads(plan_file(plan, 0.0))["stages"]:
+    for stage in json.loads(render_playbook_plan(plan, 0.0))["stages"]:
         done.append(set())
         for task in TASKS:
             new = {host: dict(_told(task, own, hosts, stage)) for host, own in hosts.items()}
@@ -97,37 +97,37 @@ class Hosts:
     def __init__(self, fails: set[tuple[str, str]]) -> None:
         self.fails, self.done = fails, dict[str, set[tuple[str, str]]]()
 
-    def work(self, steps: Sequence[Step], left_s: float) -> tuple[StepEnded, ...]:
-        del left_s
+    def run_steps(self, steps: Sequence[RecoveryStep], remaining_s: float) -> tuple[StepResult, ...]:
+        del remaining_s
         name = {(str(step.action), step.host) for step in steps}
         self.done[steps[0].action] = name
         states = {True: StepState.FAILED, False: StepState.DONE}
         return tuple(
-            StepEnded(one.host, one.action, states[(str(one.action), one.host) in self.fails], "") for one in steps
+            StepResult(one.host, one.action, states[(str(one.action), one.host) in self.fails], "") for one in steps
         )
 
     def close(self) -> None:
         """There is nothing to close."""
 
 
-def performed(plan: Plan, fails: set[tuple[str, str]]) -> tuple[Done, bool]:
+def performed(plan: RecoveryPlan, fails: set[tuple[str, str]]) -> tuple[Done, bool]:
     """Run the same plan with the SSH executor."""
     hosts, at = Hosts(fails), [0.0]
 
     def pause(span_s: float) -> None:
         at[0] += max(span_s, 30.0)
 
-    clock = {"now_s": lambda: at[0], "pause": pause}
-    climber = Climber(hosts, Trail(None, lambda: 0.0), c.OPTIONS, lambda _: (), 9e9, **clock)  # type: ignore[arg-type]
-    whole = climber.perform(plan).whole
+    clock = {"now_s": lambda: at[0], "sleep": pause}
+    climber = RecoveryExecutor(hosts, RecoveryJournal(None, lambda: 0.0), c.OPTIONS, lambda _: (), 9e9, **clock)  # type: ignore[arg-type]
+    whole = climber.execute_plan(plan).is_complete
     return [hosts.done.get(stage.steps[0].action, set()) for stage in plan.stages], whole
 
 
 @pytest.mark.slow
 def test_both_executors_hold_the_same_barriers() -> None:
-    files = c.CHANGES[Distro.KUBEADM]["client_files"]
+    files = c.DISTRO_FACTS[Distro.KUBEADM]["client_files"]
     facts = [c.stopped(host, client_files=files) for host in c.HOSTS]
-    (plan,) = (one for one in c.decided(*facts) if isinstance(one, Plan) and one.rung == "R4")
+    (plan,) = (one for one in c.decide(*facts) if isinstance(one, RecoveryPlan) and one.level == "R4")
     steps = [(str(step.action), step.host) for step in plan.steps]
     ends = set()
     for seed in range(SEEDS):

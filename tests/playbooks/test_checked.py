@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from stressor.core.member import Distro
-from stressor.engine.played import plan_file
+from stressor.engine.played import render_playbook_plan
 from tests.playbooks.hosts import inventory, play
 from tests.playbooks.test_commands import SICK, plans
 
@@ -36,7 +36,7 @@ def test_a_check_changes_nothing(here: Path, book: str) -> None:
 
 def test_a_checked_recovery_shows_its_commands_and_runs_none(here: Path, tmp_path: Path) -> None:
     plan = tmp_path / "plan.json"
-    plan.write_text(plan_file(list(plans(SICK["two stopped"](Distro.RKE2)))[-1], 4e9))
+    plan.write_text(render_playbook_plan(list(plans(SICK["two stopped"](Distro.RKE2)))[-1], 4e9))
     words = ("-e", f"stressor_plan={plan}", "-e", "stressor_confirm=prod", "--check")
     done = play("etcd-recover", here, *words)
     assert done.returncode == 0, done.stdout
@@ -46,7 +46,7 @@ def test_a_checked_recovery_shows_its_commands_and_runs_none(here: Path, tmp_pat
 
 def test_a_plan_for_another_time_or_cluster_is_refused(here: Path, tmp_path: Path) -> None:
     plan = tmp_path / "plan.json"
-    plan.write_text(plan_file(list(plans(SICK["two stopped"](Distro.RKE2)))[-1], 0.0))
+    plan.write_text(render_playbook_plan(list(plans(SICK["two stopped"](Distro.RKE2)))[-1], 0.0))
     done = play("etcd-recover", here, "-e", f"stressor_plan={plan}", "-e", "stressor_confirm=prod")
     assert done.returncode != 0
     assert "stressor recover --write-plan" in done.stdout

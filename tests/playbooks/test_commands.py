@@ -13,34 +13,34 @@ import yaml
 
 from stressor.checks import HOST_CHECKS, clock, sshd
 from stressor.checks.audit import build_audit_commands as audit_commands
-from stressor.core.ladder import SCRIPT_PATH, Action, Plan, Until
+from stressor.core.ladder import SCRIPT_PATH, Barrier, RecoveryPlan, StepAction
 from stressor.core.member import Distro, MemberFacts
-from stressor.engine.diagnose import Diagnoser
-from stressor.engine.played import VALID_S, plan_file
-from stressor.engine.recover_crew import Crew
+from stressor.engine.diagnose import EtcdDiagnoser
+from stressor.engine.played import PLAN_VALID_S, render_playbook_plan
+from stressor.engine.recover_crew import SshStepRunner
 from stressor.model import Host, Route
-from stressor.probes.played import Question, command
+from stressor.probes.played import PlaybookQuery, build_query_command
 from stressor.remote.base import CommandOutcome, Completed
 from stressor.testing.remote import Command, FakeHost, FakeRemote
-from tests.engine.test_diagnose import FRAMES, machine
+from tests.engine.test_diagnose import FRAMES, make_host
 from tests.playbooks.hosts import ROOT
 from tests.recovery import clusters as c
 
 BOOKS = sorted((ROOT / "playbooks").rglob("*.yml"))
 SICK = {
-    "two stopped": lambda distro: [c.stopped("n1", distro), c.stopped("n2", distro), c.away("n3")],
+    "two stopped": lambda distro: [c.stopped("n1", distro), c.stopped("n2", distro), c.unreachable("n3")],
     "one stopped": lambda distro: [c.stopped("n1", distro), *map(c.healthy, ("n2", "n3"))],
     "all down": lambda distro: [c.down(host, distro) for host in c.HOSTS],
-    "log pipes": lambda distro: [c.piped(host, distro) for host in c.HOSTS],
+    "log pipes": lambda distro: [c.blocked_on_log(host, distro) for host in c.HOSTS],
 }
 
 
-def plans(facts: list[MemberFacts]) -> Iterator[Plan]:
-    found = c.decided(*facts, without=frozenset({"n3"}))
-    return (one for one in found if isinstance(one, Plan) and any(s.host for s in one.steps))
+def plans(facts: list[MemberFacts]) -> Iterator[RecoveryPlan]:
+    found = c.decide(*facts, without=frozenset({"n3"}))
+    return (one for one in found if isinstance(one, RecoveryPlan) and any(s.host for s in one.steps))
 
 
-def over_ssh(plan: Plan) -> dict[str, list[list[str]]]:
+def over_ssh(plan: RecoveryPlan) -> dict[str, list[list[str]]]:
     """Return what the step runner executes on each host for `plan`, except the script upload."""
 
     def said(argv: tuple[str, ...], _: bytes) -> CommandOutcome:
@@ -53,9 +53,9 @@ def over_ssh(plan: Plan) -> dict[str, list[list[str]]]:
     }
     machines = {name: FakeHost(Host(name, (Route("10.0.0.1"),)), commands) for name in c.HOSTS}
     hosts = [one.host for one in machines.values()]
-    crew = Crew(hosts, lambda host, _: FakeRemote(machines[host.name]), SCRIPT_PATH)
+    crew = SshStepRunner(hosts, lambda host, _: FakeRemote(machines[host.name]), SCRIPT_PATH)
     for stage in plan.stages:
-        crew.work(stage.steps, 60.0)
+        crew.run_steps(stage.steps, 60.0)
     return {
         name: [list(argv) for argv in one.calls if argv[:2] == ("sh", SCRIPT_PATH)] for name, one in machines.items()
     }
@@ -67,7 +67,7 @@ def test_a_plan_file_has_the_commands_that_are_run_over_ssh(distro: Distro, sick
     found = list(plans(SICK[sick](distro)))
     assert found
     for plan in found:
-        written = json.loads(plan_file(plan, 0.0))
+        written = json.loads(render_playbook_plan(plan, 0.0))
         for host, direct in over_ssh(plan).items():
             stages = [one["steps"] for one in written["stages"]]
             played = [shlex.split(one[host]["command"]) for one in stages if host in one]
@@ -77,12 +77,12 @@ def test_a_plan_file_has_the_commands_that_are_run_over_ssh(distro: Distro, sick
 def test_a_plan_file_has_the_gates_of_the_plan() -> None:
     plan = next(plans(SICK["two stopped"](Distro.SYSTEMD)))
     for plan in plans(SICK["two stopped"](Distro.SYSTEMD)):
-        written = json.loads(plan_file(plan, 1000.0))
-        assert written["valid_until_unix_s"] == 1000 + VALID_S
+        written = json.loads(render_playbook_plan(plan, 1000.0))
+        assert written["valid_until_unix_s"] == 1000 + PLAN_VALID_S
         for stage, one in zip(plan.stages, written["stages"], strict=True):
-            barrier = (stage.until is Until.QUORUM, stage.wait_s, stage.always)
+            barrier = (stage.barrier is Barrier.QUORUM, stage.wait_s, stage.always)
             assert (one["by_any"], one["wait_s"], one["always"]) == barrier
-            touched = [step.action is not Action.PROBE for step in stage.steps]
+            touched = [step.action is not StepAction.PROBE for step in stage.steps]
             assert [step["touches"] for step in one["steps"].values()] == touched
             expected = [f"stressor-recover r1 {s.action} {s.expects}" for s in stage.steps]
             assert [step["expects"] for step in one["steps"].values()] == expected
@@ -90,28 +90,28 @@ def test_a_plan_file_has_the_gates_of_the_plan() -> None:
 
 
 def test_what_is_no_hosts_business_makes_no_plan_file() -> None:
-    waiting = c.decided(*(c.down(host, unit_state="active") for host in c.HOSTS))[0]
-    loaded = c.decided(*SICK["all down"](Distro.KUBEADM), abort=("stressor", "abort"))[0]
-    well = c.decided(*map(c.healthy, c.HOSTS))[0]
+    waiting = c.decide(*(c.down(host, unit_state="active") for host in c.HOSTS))[0]
+    loaded = c.decide(*SICK["all down"](Distro.KUBEADM), abort=("stressor", "abort"))[0]
+    well = c.decide(*map(c.healthy, c.HOSTS))[0]
     for decision in (waiting, loaded, well):
         with pytest.raises(ValueError, match="do"):
-            plan_file(decision, 0.0)
+            render_playbook_plan(decision, 0.0)
 
 
 def test_nothing_in_a_plan_file_is_a_template() -> None:
     """A data directory may have any name, and Ansible before 2.19 evaluates templates in data."""
     for plan in plans(SICK["two stopped"](Distro.RKE2)):
-        assert not re.search(r"\{[{%#]", plan_file(plan, 0.0))
+        assert not re.search(r"\{[{%#]", render_playbook_plan(plan, 0.0))
 
 
 def test_a_look_has_the_scripts_of_a_diagnosis_over_ssh() -> None:
     """All scripts and arguments are the same. Requests that SSH forwards use curl instead."""
-    host = machine(1)
-    Diagnoser(lambda *_: FakeRemote(host), pause=lambda _: None, budget_s=2.0).ask([host.host])
+    host = make_host(1)
+    EtcdDiagnoser(lambda *_: FakeRemote(host), sleep=lambda _: None, budget_s=2.0).collect_facts([host.host])
     direct = scripts([argv for argv in host.calls if argv[:2] == ("sh", "-c")])
     texts = {"look": FRAMES["look"] + FRAMES["site"], "member": FRAMES["place"]}
     data_dir = host.host.etcd_data_dir
-    played = scripts([shlex.split(command(one, texts, data_dir, "")) for one in Question])
+    played = scripts([shlex.split(build_query_command(one, texts, data_dir, "")) for one in PlaybookQuery])
     assert {"look", "site", "place", "log"} <= set(direct)
     assert {name: played[name] for name in direct} == direct
 
@@ -187,5 +187,5 @@ def test_a_playbook_keeps_to_the_rules_of_ansible_lint(path: Path) -> None:
 def test_a_limit_is_kept_in_the_file() -> None:
     plan = next(plans(SICK["all down"](Distro.KUBEADM)))
     short = replace(plan.stages[0], steps=(replace(plan.stages[0].steps[0], limit_s=7.0),))
-    written = json.loads(plan_file(replace(plan, stages=(short,)), 0.0))
+    written = json.loads(render_playbook_plan(replace(plan, stages=(short,)), 0.0))
     assert next(iter(written["stages"][0]["steps"].values()))["limit_s"] == 7.0

@@ -5,24 +5,24 @@ from pathlib import Path
 
 import pytest
 
-from stressor.core.member import Alarm, Hash
+from stressor.core.member import Alarm, KeyValueHash
 from stressor.probes import counters, etcd_api, papers
-from stressor.probes.etcd_flags import EtcdFlags, of_file, of_words
-from stressor.probes.identity import best_url, gateway
+from stressor.probes.etcd_flags import EtcdFlags, parse_etcd_args, parse_etcd_config
+from stressor.probes.identity import choose_url, find_gateway
 
 FOLDER = Path(__file__).parent / "fixtures" / "member"
 
 
-def body(name: str) -> bytes:
+def read_fixture(name: str) -> bytes:
     return (FOLDER / name).read_bytes()
 
 
-def status_with(**changes: object) -> bytes:
-    return json.dumps(json.loads(body("status.json")) | changes).encode()
+def build_status(**changes: object) -> bytes:
+    return json.dumps(json.loads(read_fixture("status.json")) | changes).encode()
 
 
-def test_flags_in_each_way_to_write_them() -> None:
-    flags = of_words(["etcd", "--name", "n1", "-data-dir=/d", "--client-cert-auth", "--debug=false"])
+def test_all_flag_syntaxes_are_parsed() -> None:
+    flags = parse_etcd_args(["etcd", "--name", "n1", "-data-dir=/d", "--client-cert-auth", "--debug=false"])
     assert dict(flags.values) == {
         "name": "n1",
         "data-dir": "/d",
@@ -31,44 +31,44 @@ def test_flags_in_each_way_to_write_them() -> None:
     }
 
 
-def test_a_flag_beats_a_variable() -> None:
-    flags = of_words(["etcd", "--name=flag"], ["ETCD_NAME=env", "ETCD_DATA_DIR='/d'"])
+def test_flag_overrides_environment_variable() -> None:
+    flags = parse_etcd_args(["etcd", "--name=flag"], ["ETCD_NAME=env", "ETCD_DATA_DIR='/d'"])
     assert (flags.get("name"), flags.get("data-dir")) == ("flag", "/d")
 
 
-def test_a_configuration_file_tells_both_certificates_apart() -> None:
-    flags = of_file(body("config-rke2.yaml").decode())
+def test_config_file_separates_client_and_peer_certificates() -> None:
+    flags = parse_etcd_config(read_fixture("config-rke2.yaml").decode())
     assert flags.get("cert-file").endswith("/server-client.crt")
     assert flags.get("peer-cert-file").endswith("/peer-server-client.crt")
     assert (flags.election_timeout_s, flags.heartbeat_s) == (5.0, 0.5)
 
 
-def test_the_same_file_as_json() -> None:
+def test_json_config_file_is_parsed() -> None:
     text = json.dumps({"name": "n", "election-timeout": 5000, "peer-transport-security": {"cert-file": "/p"}})
-    flags = of_file(text)
+    flags = parse_etcd_config(text)
     assert (flags.election_timeout_s, flags.get("peer-cert-file")) == (5.0, "/p")
 
 
-def test_what_is_not_known_has_no_defaults() -> None:
+def test_unknown_flags_have_no_defaults() -> None:
     none, some = EtcdFlags(), EtcdFlags({"name": "n"})
     assert (none.election_timeout_s, none.initial_corrupt_check) == (None, None)
     assert (some.election_timeout_s, some.initial_corrupt_check) == (1.0, False)
 
 
-def test_rke2_has_its_gateway_on_a_port_of_its_own() -> None:
-    flags = of_file(body("config-rke2.yaml").decode())
-    url = best_url(flags, "listen-client-http-urls", "listen-client-urls")
+def test_http_client_url_is_preferred_on_rke2() -> None:
+    flags = parse_etcd_config(read_fixture("config-rke2.yaml").decode())
+    url = choose_url(flags, "listen-client-http-urls", "listen-client-urls")
     assert url is not None
     assert url.port == 2382
 
 
-def test_of_several_addresses_loopback_is_the_best() -> None:
+def test_loopback_address_is_preferred() -> None:
     flags = EtcdFlags({"listen-client-urls": "https://192.0.2.1:2379,https://127.0.0.1:2379"})
-    url = best_url(flags, "listen-client-urls")
+    url = choose_url(flags, "listen-client-urls")
     assert url is not None
     assert url.hostname == "127.0.0.1"
     six = EtcdFlags({"listen-client-urls": "https://[2001:db8::1]:2379"})
-    assert getattr(best_url(six, "listen-client-urls"), "hostname", "") == "2001:db8::1"
+    assert getattr(choose_url(six, "listen-client-urls"), "hostname", "") == "2001:db8::1"
 
 
 @pytest.mark.parametrize(
@@ -82,82 +82,82 @@ def test_of_several_addresses_loopback_is_the_best() -> None:
         ("https://[2001:db8::1]:2379,https://192.0.2.1:2379", "[2001:db8::1]:2379"),
     ],
 )
-def test_the_gateway_is_asked_where_it_listens(urls: str, there: str) -> None:
-    assert str(gateway(EtcdFlags({"listen-client-urls": urls}))) == there
+def test_gateway_address_follows_the_listen_urls(urls: str, there: str) -> None:
+    assert str(find_gateway(EtcdFlags({"listen-client-urls": urls}))) == there
 
 
-def test_the_gateway_of_rke2_is_on_its_own_port() -> None:
-    assert str(gateway(of_file(body("config-rke2.yaml").decode()))) == "127.0.0.1:2382"
-    assert gateway(EtcdFlags()) is None
+def test_rke2_gateway_uses_a_separate_port() -> None:
+    assert str(find_gateway(parse_etcd_config(read_fixture("config-rke2.yaml").decode()))) == "127.0.0.1:2382"
+    assert find_gateway(EtcdFlags()) is None
 
 
-def test_status_and_members() -> None:
-    found = etcd_api.status(body("status.json"))
-    assert found is not None
-    assert (found.version, found.revision, found.errors) == ("3.6.16", 1, ())
-    assert found.leader is not None
-    assert etcd_api.alarms(found) == ()
-    rows = etcd_api.members(body("member-list.json"))
+def test_status_and_member_list_are_parsed() -> None:
+    parsed = etcd_api.parse_status(read_fixture("status.json"))
+    assert parsed is not None
+    assert (parsed.version, parsed.revision, parsed.errors) == ("3.6.16", 1, ())
+    assert parsed.leader is not None
+    assert etcd_api.parse_alarms(parsed) == ()
+    rows = etcd_api.parse_member_list(read_fixture("member-list.json"))
     assert rows is not None
     assert sorted(row.name for row in rows) == ["n1", "n2", "n3"]
 
 
 def test_alarms_and_no_leader_are_in_the_status() -> None:
     errors = ["etcdserver: no leader", "memberID:1584805000031171858 alarm:NOSPACE "]
-    data = json.loads(status_with(errors=errors))
+    data = json.loads(build_status(errors=errors))
     del data["leader"]
-    found = etcd_api.status(json.dumps(data).encode())
-    assert found is not None
-    assert found.leader is None
-    assert etcd_api.alarms(found) == (("1584805000031171858", Alarm.NOSPACE),)
+    parsed = etcd_api.parse_status(json.dumps(data).encode())
+    assert parsed is not None
+    assert parsed.leader is None
+    assert etcd_api.parse_alarms(parsed) == (("1584805000031171858", Alarm.NOSPACE),)
 
 
-def test_a_member_that_is_too_old_tells_no_alarms() -> None:
-    found = etcd_api.status(status_with(version="3.3.27"))
-    assert found is not None
-    assert etcd_api.alarms(found) is None
+def test_alarms_are_unknown_before_etcd_3_4() -> None:
+    parsed = etcd_api.parse_status(build_status(version="3.3.27"))
+    assert parsed is not None
+    assert etcd_api.parse_alarms(parsed) is None
 
 
 @pytest.mark.parametrize("answer", [b"", b"ok", b"[]", b'{"message": "no"}'])
-def test_other_answers_are_no_status(answer: bytes) -> None:
-    assert etcd_api.status(answer) is None
-    assert etcd_api.members(answer) is None
-    assert etcd_api.hash_of(answer) is None
+def test_invalid_response_parses_to_none(answer: bytes) -> None:
+    assert etcd_api.parse_status(answer) is None
+    assert etcd_api.parse_member_list(answer) is None
+    assert etcd_api.parse_hash(answer) is None
 
 
 def test_a_hash_names_its_revision() -> None:
-    assert etcd_api.hash_of(body("hashkv.json")) == Hash(1, 1084519789, -1)
-    assert etcd_api.hash_of(b'{"hash": 5}') is None
+    assert etcd_api.parse_hash(read_fixture("hashkv.json")) == KeyValueHash(1, 1084519789, -1)
+    assert etcd_api.parse_hash(b'{"hash": 5}') is None
 
 
-def test_counters_of_a_real_page() -> None:
-    found = counters.parse(body("metrics.txt"), at_s=3.0)
-    assert found is not None
-    assert (found.at_s, found.applied_index, found.has_leader) == (3.0, 8, True)
-    assert found.fsync_count
-    assert found.quota_bytes == 2**31
+def test_counters_are_parsed_from_real_metrics() -> None:
+    parsed = counters.parse_counters(read_fixture("metrics.txt"), at_s=3.0)
+    assert parsed is not None
+    assert (parsed.at_s, parsed.applied_index, parsed.has_leader) == (3.0, 8, True)
+    assert parsed.fsync_count
+    assert parsed.quota_bytes == 2**31
 
 
-def test_a_page_that_is_not_etcds_counts_nothing() -> None:
-    assert counters.parse(b"process_start_time_seconds 1\n", at_s=0.0) is None
-    assert counters.parse(b"<html>", at_s=0.0) is None
+def test_metrics_of_another_program_parse_to_none() -> None:
+    assert counters.parse_counters(b"process_start_time_seconds 1\n", at_s=0.0) is None
+    assert counters.parse_counters(b"<html>", at_s=0.0) is None
 
 
-def log(since: float | None = None, now: float | None = None) -> tuple[str, ...]:
-    found = papers.parse_log(body("log.txt").decode(), since_unix_s=since, now_unix_s=now)
-    assert found is not None
-    return found.lines
+def parse_recorded_log(since: float | None = None, now: float | None = None) -> tuple[str, ...]:
+    parsed = papers.parse_log_tail(read_fixture("log.txt").decode(), since_unix_s=since, now_unix_s=now)
+    assert parsed is not None
+    return parsed.lines
 
 
 AT = 1797502115.0
 """The time of the first recorded line."""
 
 
-def test_old_lines_of_a_log_are_of_another_time() -> None:
-    assert log()[1] == "10:08:36 notifying init daemon"
-    assert len(log()) == len(log(now=AT + 800.0)) == 8
-    assert log(now=AT + 1000.0) == ()
-    assert len(log(since=AT + 1.0)) == 7
+def test_old_log_lines_are_dropped() -> None:
+    assert parse_recorded_log()[1] == "10:08:36 notifying init daemon"
+    assert len(parse_recorded_log()) == len(parse_recorded_log(now=AT + 800.0)) == 8
+    assert parse_recorded_log(now=AT + 1000.0) == ()
+    assert len(parse_recorded_log(since=AT + 1.0)) == 7
 
 
 def test_restarts_are_in_the_name_of_a_containers_log() -> None:
@@ -165,17 +165,17 @@ def test_restarts_are_in_the_name_of_a_containers_log() -> None:
         "stressor-facts log\nsource=/var/log/pods/kube-system_etcd-a_1/etcd/12.log\n"
         "log=2026-12-17T11:00:00.1+02:00 stderr F panic: tocommit(107) is out of range\nend log\n"
     )
-    found = papers.parse_log(text, since_unix_s=None, now_unix_s=None)
-    assert found == papers.Log(("panic: tocommit(107) is out of range",), 12)
+    parsed = papers.parse_log_tail(text, since_unix_s=None, now_unix_s=None)
+    assert parsed == papers.LogTail(("panic: tocommit(107) is out of range",), 12)
 
 
-def test_no_log_is_unknown_and_not_quiet() -> None:
-    assert papers.parse_log("stressor-facts log\nend log\n", since_unix_s=0, now_unix_s=0) is None
+def test_missing_log_is_unknown_instead_of_empty() -> None:
+    assert papers.parse_log_tail("stressor-facts log\nend log\n", since_unix_s=0, now_unix_s=0) is None
 
 
-def test_the_place_of_the_data() -> None:
-    found = papers.parse_place(body("place.txt").decode())
-    assert found is not None
-    assert found.db is not None
-    assert (found.storage.device, found.storage.free_inodes) == ("tmpfs", 3085399)
-    assert papers.parse_place("stressor-facts place\ndb=\nend place\n") is None
+def test_data_dir_info_is_parsed() -> None:
+    parsed = papers.parse_data_dir_info(read_fixture("place.txt").decode())
+    assert parsed is not None
+    assert parsed.db is not None
+    assert (parsed.storage.device, parsed.storage.free_inodes) == ("tmpfs", 3085399)
+    assert papers.parse_data_dir_info("stressor-facts place\ndb=\nend place\n") is None

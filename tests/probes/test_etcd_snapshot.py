@@ -5,30 +5,30 @@ import json
 
 import pytest
 
-from stressor.probes.etcd_snapshot import Piece, could_be, piece
+from stressor.probes.etcd_snapshot import SnapshotChunk, is_valid_snapshot_size, parse_snapshot_chunk
 
 
-def line(**result: object) -> bytes:
+def build_line(**result: object) -> bytes:
     return json.dumps({"result": result}).encode()
 
 
-def test_a_piece_and_what_comes_after_it() -> None:
+def test_chunk_has_data_and_remaining_bytes() -> None:
     blob = base64.b64encode(b"abc").decode()
-    assert piece(line(remaining_bytes="4096", blob=blob)) == Piece(b"abc", 4096)
-    assert piece(line(remainingBytes="7", blob=blob)) == Piece(b"abc", 7)
-    assert piece(line(blob=blob)) == Piece(b"abc", 0)
+    assert parse_snapshot_chunk(build_line(remaining_bytes="4096", blob=blob)) == SnapshotChunk(b"abc", 4096)
+    assert parse_snapshot_chunk(build_line(remainingBytes="7", blob=blob)) == SnapshotChunk(b"abc", 7)
+    assert parse_snapshot_chunk(build_line(blob=blob)) == SnapshotChunk(b"abc", 0)
 
 
-def test_etcds_own_reason() -> None:
-    said = json.dumps({"error": {"grpc_code": 7, "message": "permission denied"}}).encode()
-    assert piece(said) == "permission denied"
+def test_error_line_returns_etcds_message() -> None:
+    response = json.dumps({"error": {"grpc_code": 7, "message": "permission denied"}}).encode()
+    assert parse_snapshot_chunk(response) == "permission denied"
 
 
-@pytest.mark.parametrize("text", [b"{", b"[]", b'"x"', b"{}", line(blob="a"), b'{"result": null}'])
-def test_what_is_no_piece_is_said_to_be_none(text: bytes) -> None:
-    assert str(piece(text)).startswith("invalid snapshot chunk")
+@pytest.mark.parametrize("text", [b"{", b"[]", b'"x"', b"{}", build_line(blob="a"), b'{"result": null}'])
+def test_invalid_chunk_returns_an_error(text: bytes) -> None:
+    assert str(parse_snapshot_chunk(text)).startswith("invalid snapshot chunk")
 
 
 @pytest.mark.parametrize(("size", "could"), [(20512, True), (20480, False), (32, False), (0, False), (20513, False)])
-def test_the_size_tells_whether_a_sum_is_there(size: int, could: bool) -> None:
-    assert could_be(size) is could
+def test_valid_size_includes_the_checksum(size: int, could: bool) -> None:
+    assert is_valid_snapshot_size(size) is could

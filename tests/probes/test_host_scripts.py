@@ -10,21 +10,21 @@ import pytest
 from stressor.framing import parse_facts
 from stressor.probes import papers, processes, site
 from stressor.probes.host_scripts import (
-    log_argv,
-    look_argv,
-    papers_argv,
-    place_argv,
-    site_argv,
+    build_data_dir_command,
+    build_installation_command,
+    build_log_command,
+    build_read_files_command,
+    build_scan_command,
 )
 
 SHELLS = {"sh": ["sh"], "dash": ["dash"], "bash": ["bash"], "busybox": ["busybox", "ash"]}
-HERE = [shell for shell in SHELLS if shutil.which(shell)]
+INSTALLED_SHELLS = [shell for shell in SHELLS if shutil.which(shell)]
 shells = pytest.mark.parametrize(
-    "shell", [HERE[0], *(pytest.param(other, marks=pytest.mark.slow) for other in HERE[1:])]
+    "shell", [INSTALLED_SHELLS[0], *(pytest.param(other, marks=pytest.mark.slow) for other in INSTALLED_SHELLS[1:])]
 )
 
 
-def said(shell: str, argv: tuple[str, ...]) -> str:
+def run_script(shell: str, argv: tuple[str, ...]) -> str:
     done = subprocess.run([*SHELLS[shell], *argv[1:]], capture_output=True, text=True, timeout=30)
     assert (done.stderr, done.returncode) == ("", 0)
     return done.stdout
@@ -32,16 +32,16 @@ def said(shell: str, argv: tuple[str, ...]) -> str:
 
 @pytest.mark.slow
 @shells
-def test_a_look_is_whole_and_knows_the_time(shell: str) -> None:
-    found = processes.parse(said(shell, look_argv()))
-    assert found is not None
-    assert found.unix_s is not None
-    assert found.uptime_s is not None
+def test_scan_is_complete_and_has_the_time(shell: str) -> None:
+    parsed = processes.parse_process_scan(run_script(shell, build_scan_command()))
+    assert parsed is not None
+    assert parsed.unix_s is not None
+    assert parsed.uptime_s is not None
 
 
 @shells
-def test_the_site_is_whole(shell: str) -> None:
-    assert site.parse(said(shell, site_argv(("x.service",)))) is not None
+def test_installation_output_is_complete(shell: str) -> None:
+    assert site.parse_installation(run_script(shell, build_installation_command(("x.service",)))) is not None
 
 
 @shells
@@ -49,35 +49,35 @@ def test_the_db_is_found_by_device_and_inode(shell: str, tmp_path: Path) -> None
     db = tmp_path / "a b" / "member" / "snap" / "db"
     db.parent.mkdir(parents=True)
     db.write_bytes(b"x")
-    own = os.stat(db)
-    found = papers.parse_place(said(shell, place_argv(str(tmp_path / "a b"), "")))
-    assert found is not None
-    assert found.db == (own.st_dev, own.st_ino)
-    assert found.storage.free_bytes
-    below = papers.parse_place(said(shell, place_argv("/a b", str(tmp_path))))
+    db_stat = os.stat(db)
+    parsed = papers.parse_data_dir_info(run_script(shell, build_data_dir_command(str(tmp_path / "a b"), "")))
+    assert parsed is not None
+    assert parsed.db == (db_stat.st_dev, db_stat.st_ino)
+    assert parsed.storage.free_bytes
+    below = papers.parse_data_dir_info(run_script(shell, build_data_dir_command("/a b", str(tmp_path))))
     assert below is not None
-    assert below.db == found.db, "a folder that only the process sees is found below its root"
+    assert below.db == parsed.db, "a folder that only the process sees is found below its root"
 
 
 @shells
-def test_papers_keep_their_lines_apart(shell: str, tmp_path: Path) -> None:
+def test_files_are_returned_separately(shell: str, tmp_path: Path) -> None:
     first, last = tmp_path / "a=$(id)", tmp_path / "b"
     first.write_text("client-transport-security:\n  cert-file: /x=\n")
     last.write_text("END\n")
     paths = (str(first), str(tmp_path / "none"), str(last))
-    text = said(shell, papers_argv("", paths))
-    assert papers.parse_papers(text, paths) == {
+    text = run_script(shell, build_read_files_command("", paths))
+    assert papers.parse_files(text, paths) == {
         paths[0]: "client-transport-security:\ncert-file: /x=",
         paths[2]: "END",
     }
-    assert papers.parse_config(text) == "client-transport-security:\n  cert-file: /x="
+    assert papers.extract_config_text(text) == "client-transport-security:\n  cert-file: /x="
 
 
 @shells
-def test_a_log_file_comes_with_its_last_lines(shell: str, tmp_path: Path) -> None:
+def test_log_script_returns_the_last_80_lines(shell: str, tmp_path: Path) -> None:
     file = tmp_path / "n1.log"
     file.write_text("".join(f"line {n}\n" for n in range(200)))
-    facts = parse_facts("log", said(shell, log_argv(str(file), "")))
+    facts = parse_facts("log", run_script(shell, build_log_command(str(file), "")))
     assert facts is not None
     assert facts.one("source") == str(file)
     assert facts.all("log")[-1] == "line 199"

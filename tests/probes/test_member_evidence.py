@@ -6,10 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from stressor.core.member import Alarm, Distro, Hash, PeerLink, Status
+from stressor.core.member import Alarm, Distro, KeyValueHash, MemberStatus, PeerLink
 from stressor.probes import counters, etcd_api, papers, played
-from stressor.probes.etcd_flags import of_file
-from stressor.probes.host_scripts import log_argv, place_argv
+from stressor.probes.etcd_flags import parse_etcd_config
+from stressor.probes.host_scripts import build_data_dir_command, build_log_command
 
 METRICS = (Path(__file__).parent / "fixtures" / "member" / "metrics.txt").read_text()
 K3S_UNIT = ("unit=Id=k3s.service", "unit=LoadState=loaded", "unit=NRestarts=9", "asked=yes")
@@ -19,14 +19,14 @@ def make_frame(name, *lines):
     return "\n".join(("", f"stressor-facts {name}", *lines, f"end {name}", ""))
 
 
-def make_look(*processes, extra=()):
+def make_scan(*processes, extra=()):
     """Build the output of look.sh and words.sh. A process is (pid, executable, argv)."""
-    look, words = ["user=root", *extra], []
+    scan_lines, cmdline_lines = ["user=root", *extra], []
     for pid, executable, argv in processes:
-        look += [f"etcd={pid} {executable}", f"stat:{pid}={pid} (etcd) S{' 1' * 21}"]
-        words += [f"argv:{pid}={word}" for word in argv]
-        words.append(f"env:{pid}=ETCD_DATA_DIR=/var/lib/etcd" if "etcd" in executable else "")
-    return make_frame("look", *look, "looked=yes") + make_frame("words", *words)
+        scan_lines += [f"etcd={pid} {executable}", f"stat:{pid}={pid} (etcd) S{' 1' * 21}"]
+        cmdline_lines += [f"argv:{pid}={word}" for word in argv]
+        cmdline_lines.append(f"env:{pid}=ETCD_DATA_DIR=/var/lib/etcd" if "etcd" in executable else "")
+    return make_frame("look", *scan_lines, "looked=yes") + make_frame("words", *cmdline_lines)
 
 
 def run_script(argv):
@@ -38,7 +38,7 @@ def test_proxy_is_not_a_member(arguments):
     etcd = (10, "/usr/bin/etcd", ("etcd", "--name=gateway"))
     proxy = (11, "/usr/bin/etcd", ("etcd", *arguments))
     for running, pids in (((etcd, proxy), [10]), ((proxy,), [])):
-        facts = played.member("n1", {"look": make_look(*running)}, (), "/var/lib/etcd")
+        facts = played.parse_playbook_member("n1", {"look": make_scan(*running)}, (), "/var/lib/etcd")
         assert [process.pid for process in facts.processes] == pids
 
 
@@ -51,39 +51,39 @@ def test_proxy_is_not_a_member(arguments):
     ],
 )
 def test_k3s_with_a_custom_data_dir_is_identified(executable, data_dir):
-    texts = {"look": make_look((10, executable, ("k3s server",)))}
-    command = played.command(played.Question.CONFIG, texts, data_dir, "")
+    texts = {"look": make_scan((10, executable, ("k3s server",)))}
+    command = played.build_query_command(played.PlaybookQuery.CONFIG, texts, data_dir, "")
     assert "/srv/k/server/db/etcd/config" in command
     texts["config"] = make_frame("papers", "1=data-dir: /srv/k/server/db/etcd", "1=name: n1-ab")
-    assert played.member("n1", texts, (), data_dir).member_name == "n1-ab"
+    assert played.parse_playbook_member("n1", texts, (), data_dir).member_name == "n1-ab"
 
 
 def test_stopped_k3s_with_a_custom_data_dir_has_its_unit_and_restart_count():
-    texts = {"look": make_look() + make_frame("site", *K3S_UNIT)}
-    facts = played.member("n1", texts, (), "/srv/k/server/db/etcd")
+    texts = {"look": make_scan() + make_frame("site", *K3S_UNIT)}
+    facts = played.parse_playbook_member("n1", texts, (), "/srv/k/server/db/etcd")
     assert (facts.distro, facts.unit, facts.restarts) == (Distro.K3S, "k3s.service", 9)
 
 
 def test_lock_holder_is_named():
     lock = ("lock=1: FLOCK  ADVISORY  WRITE 4471 08:04:5001 0 EOF", "holder=4471 backup agent")
     place = make_frame("place", "folder=/d", "db=2052:5001")
-    facts = played.member("n1", {"look": make_look(extra=lock), "member": place}, (), "/d")
+    facts = played.parse_playbook_member("n1", {"look": make_scan(extra=lock), "member": place}, (), "/d")
     assert (facts.lock_owner, facts.lock_owner_name) == (4471, "backup agent")
 
 
 def test_empty_or_missing_data_dir_has_no_db_and_a_hung_one_is_unknown(tmp_path):
     for directory in (tmp_path, tmp_path / "missing"):
-        assert papers.parse_place(run_script(place_argv(str(directory), ""))).has_db is False
-    assert papers.parse_place(make_frame("place", "folder=/d", "db=")).has_db is None
+        assert papers.parse_data_dir_info(run_script(build_data_dir_command(str(directory), ""))).has_db is False
+    assert papers.parse_data_dir_info(make_frame("place", "folder=/d", "db=")).has_db is None
 
 
 def test_fatal_line_is_kept_behind_a_long_stack_trace(tmp_path):
     fatal = {"level": "fatal", "msg": "cannot start", "error": "boom", "stacktrace": "x" * 900}
     log = tmp_path / "0.log"
     log.write_text(json.dumps(fatal, separators=(",", ":")) + "\n" + "goroutine 1\n" * 200)
-    output = run_script(log_argv(str(log), ""))
-    stopped = papers.parse_log(output, since_unix_s=None, now_unix_s=None)
-    running = papers.parse_log(output, since_unix_s=1.0, now_unix_s=None)
+    output = run_script(build_log_command(str(log), ""))
+    stopped = papers.parse_log_tail(output, since_unix_s=None, now_unix_s=None)
+    running = papers.parse_log_tail(output, since_unix_s=1.0, now_unix_s=None)
     assert stopped.lines[0] == "fatal: cannot start error=boom"
     assert set(running.lines) == {"goroutine 1"}
 
@@ -94,7 +94,7 @@ def test_peer_links_are_read_from_the_metrics():
         'etcd_network_active_peers{Local="a",Remote="c"} 0\n'
         'etcd_network_peer_sent_failures_total{To="c"} 17\n'
     )
-    scrape = counters.parse((METRICS + peers).encode(), at_s=0.0)
+    scrape = counters.parse_counters((METRICS + peers).encode(), at_s=0.0)
     assert scrape.peers == (PeerLink("11", True), PeerLink("12", False, 17))
 
 
@@ -107,13 +107,13 @@ def test_peer_links_are_read_from_the_metrics():
     ],
 )
 def test_alarm_is_read_in_every_spelling(error, alarm):
-    assert etcd_api.alarms(Status("1", "7", "7", 1, 1, 1, "3.7.1", errors=(error,))) == (alarm,)
+    assert etcd_api.parse_alarms(MemberStatus("1", "7", "7", 1, 1, 1, "3.7.1", errors=(error,))) == (alarm,)
 
 
 def test_hash_from_etcd_3_5_is_of_the_requested_revision():
     response = b'{"header": {"revision": "95"}, "hash": 123, "compact_revision": "40"}'
-    assert etcd_api.hash_of(response, 90) == Hash(90, 123, 40)
-    assert etcd_api.hash_of(b'{"message": "required revision has been compacted"}', 90) is None
+    assert etcd_api.parse_hash(response, 90) == KeyValueHash(90, 123, 40)
+    assert etcd_api.parse_hash(b'{"message": "required revision has been compacted"}', 90) is None
 
 
 @pytest.mark.parametrize("directory", ["", "missing"])
@@ -124,14 +124,14 @@ def test_i11_db_that_cannot_be_examined_is_not_missing(tmp_path, stat, directory
     (tmp_path / "stat").write_text(f"#!/bin/sh\n{stat}\n")
     (tmp_path / "stat").chmod(0o755)
     # The script sets its own PATH, so the failing stat is called by its full path.
-    argv = place_argv(str(tmp_path / directory), "")
+    argv = build_data_dir_command(str(tmp_path / directory), "")
     argv = [word.replace(" stat -L ", f" {tmp_path}/stat -L ") for word in argv]
-    place = papers.parse_place(run_script(argv))
+    place = papers.parse_data_dir_info(run_script(argv))
     assert place is None or place.has_db is None
 
 
 def test_comment_after_a_config_value_is_ignored():
-    flags = of_file(
+    flags = parse_etcd_config(
         "election-timeout: 5000 # slow disks\n"
         "name: 'a #1' # quoted\n"
         "data-dir: /srv/etcd#1\n"
@@ -148,7 +148,7 @@ def test_comment_after_a_config_value_is_ignored():
 
 @pytest.mark.parametrize("text", ['{"name": "n1"', '{"a":' * 100_000], ids=["cut", "deep"])
 def test_unparsable_config_is_unknown_and_has_no_defaults(text):
-    flags = of_file(text)
+    flags = parse_etcd_config(text)
     assert (flags.election_timeout_s, flags.initial_corrupt_check) == (None, None)
 
 
@@ -156,4 +156,4 @@ def test_unparsable_config_is_unknown_and_has_no_defaults(text):
 def test_mistyped_url_in_the_manifest_of_a_stopped_member_is_ignored(url):
     flags = (f"flag=--listen-{kind}-urls={url}" for kind in ("client", "peer", "metrics"))
     site = make_frame("site", "manifest=/etc/kubernetes/manifests/etcd.yaml", *flags, "asked=yes")
-    assert played.member("n1", {"look": make_look() + site}, (), "/d").processes == ()
+    assert played.parse_playbook_member("n1", {"look": make_scan() + site}, (), "/d").processes == ()

@@ -13,7 +13,7 @@ from stressor.core.member import Distro
 from stressor.core.node_config import UPSTREAM_EVICTION_HARD, KubeletConfig, NodeConfig
 from stressor.framing import parse_facts
 from stressor.probes import node_config as probe
-from stressor.probes.host_scripts import shipped
+from stressor.probes.host_scripts import load_scripts
 
 FIXTURES = Path(__file__).parent / "fixtures" / "node_config"
 RANCHER = {"imagefs.available": "5%", "nodefs.available": "5%"}
@@ -192,5 +192,5 @@ def test_the_script_finds_a_kubelet_and_its_files(shell: str, tmp_path: Path) ->
 @pytest.mark.parametrize("script", ["node_config", "network"])
 def test_shipped_scripts_pass_shellcheck(script: str) -> None:
     shellcheck = Path(sys.executable).parent / "shellcheck"
-    done = subprocess.run([shellcheck, "-s", "sh", "-"], input=shipped(script), capture_output=True, text=True)
+    done = subprocess.run([shellcheck, "-s", "sh", "-"], input=load_scripts(script), capture_output=True, text=True)
     assert (done.stdout, done.returncode) == ("", 0)

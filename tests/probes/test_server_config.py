@@ -7,11 +7,11 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.core.member import ClientFiles, Executable
+from stressor.core.member import ClientFiles, ProcessInfo
 from stressor.probes import site
-from stressor.probes.host_scripts import site_argv
-from stressor.probes.member_facts import Answers, facts
-from stressor.probes.processes import Look, Seen
+from stressor.probes.host_scripts import build_installation_command
+from stressor.probes.member_facts import HostResponses, build_member_facts
+from stressor.probes.processes import ProcessScan, ScannedEtcd
 
 RANCHER = "config.yaml.d/50-rancher.yaml"
 SECRET = "K10secret"
@@ -23,14 +23,14 @@ def read_facts(tmp_path, distro, files, shell=("sh",)):
         path = tmp_path / name if name.endswith(".service") else tmp_path / distro / name
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_text(text)
-    _, flag, script, *arguments = site_argv()
+    _, flag, script, *arguments = build_installation_command()
     for directory in ("/etc/rancher", "/etc/systemd/system"):
         script = script.replace(directory, str(tmp_path))
     script = script.replace("$limit systemctl", "true")
     result = subprocess.run([*shell, flag, script, *arguments], capture_output=True, text=True, timeout=20, check=True)
     assert SECRET not in result.stdout + result.stderr
-    parsed = replace(site.parse(result.stdout), manifest=None, places=frozenset())
-    return facts("n1", Answers(f"/var/lib/rancher/{distro}/server/db/etcd", site=parsed))
+    parsed = replace(site.parse_installation(result.stdout), manifest=None, existing_paths=frozenset())
+    return build_member_facts("n1", HostResponses(f"/var/lib/rancher/{distro}/server/db/etcd", installation=parsed))
 
 
 @pytest.mark.parametrize("distro", ["rke2", "k3s"])
@@ -67,12 +67,12 @@ def test_the_api_port_is_read_by_every_shell(tmp_path, shell):
 
 
 def test_a_stopped_k3s_with_its_own_data_directory_is_recognised():
-    host = site.Site(units={"k3s.service": site.Unit("k3s.service", "failed")})
-    assert facts("n1", Answers("/opt/kdata/server/db/etcd", site=host)).unit == "k3s.service"
+    host = site.EtcdInstallation(units={"k3s.service": site.SystemdUnit("k3s.service", "failed")})
+    assert build_member_facts("n1", HostResponses("/opt/kdata/server/db/etcd", installation=host)).unit == "k3s.service"
 
 
 def test_client_files_keep_the_root_of_the_etcd_process():
-    process = Executable(812, "/usr/bin/etcd", 1, argv=("etcd", "--data-dir=/var/lib/etcd"))
-    look = Look(None, 0.0, None, None, (), (), (Seen(process),), sees_all=True)
-    answers = Answers("/var/lib/etcd", look=look, client_files=ClientFiles("/ca", "/crt", "/key"))
-    assert facts("n1", answers).client_files.root == "/proc/812/root"
+    process = ProcessInfo(812, "/usr/bin/etcd", 1, argv=("etcd", "--data-dir=/var/lib/etcd"))
+    scan = ProcessScan(None, 0.0, None, None, (), (), (ScannedEtcd(process),), sees_all=True)
+    answers = HostResponses("/var/lib/etcd", scan=scan, client_files=ClientFiles("/ca", "/crt", "/key"))
+    assert build_member_facts("n1", answers).client_files.root == "/proc/812/root"

@@ -3,31 +3,31 @@
 from dataclasses import replace
 from typing import Any
 
-from stressor.core.diagnosis import diagnose
-from stressor.core.ladder import Decision, Options
+from stressor.core.diagnosis import diagnose_cluster
+from stressor.core.ladder import RecoveryDecision, RecoveryOptions
 from stressor.core.member import (
     ClientFiles,
     Diagnosis,
     Distro,
-    Executable,
+    FilesystemSpace,
     Listener,
     MemberFacts,
+    ProcessInfo,
+    RequestResult,
     RuntimeSocket,
-    Storage,
-    Thread,
-    Try,
+    ThreadState,
 )
-from stressor.core.recovery import outlook
-from tests.core.members import NOW_UNIX_S, deaf, member, status, still
+from stressor.core.recovery import preview_recovery
+from tests.core.members import NOW_UNIX_S, make_frozen_counters, make_member, make_status, make_unresponsive_member
 
 HOSTS = ("n1", "n2", "n3")
-OPTIONS = Options("prod", "r1", aim=("--cluster", "prod"))
+OPTIONS = RecoveryOptions("prod", "r1", target_args=("--cluster", "prod"))
 POD = "/kubepods/burstable/podx"
-SHIM = Executable(790, "/usr/bin/containerd-shim-runc-v2", 990, POD)
-API_SERVER = Executable(905, "/usr/local/bin/kube-apiserver", 1200, f"{POD}/z")
+SHIM = ProcessInfo(790, "/usr/bin/containerd-shim-runc-v2", 990, POD)
+API_SERVER = ProcessInfo(905, "/usr/local/bin/kube-apiserver", 1200, f"{POD}/z")
 PKI = "/etc/kubernetes/pki/etcd"
 
-CHANGES: dict[Distro, dict[str, Any]] = {
+DISTRO_FACTS: dict[Distro, dict[str, Any]] = {
     Distro.KUBEADM: {
         "shim": SHIM,
         "apiserver": API_SERVER,
@@ -50,7 +50,7 @@ CHANGES: dict[Distro, dict[str, Any]] = {
     Distro.K3S: {
         "data_dir": "/var/lib/rancher/k3s/server/db/etcd",
         "unit": "k3s.service",
-        "processes": (Executable(812, "/var/lib/rancher/k3s/data/v1/bin/k3s", 1000),),
+        "processes": (ProcessInfo(812, "/var/lib/rancher/k3s/data/v1/bin/k3s", 1000),),
         "runtime_socket": RuntimeSocket("/run/k3s/containerd/containerd.sock", served=True),
         "election_timeout_s": 5.0,
         "heartbeat_s": 0.5,
@@ -59,7 +59,7 @@ CHANGES: dict[Distro, dict[str, Any]] = {
     },
     Distro.SYSTEMD: {
         "unit": "etcd.service",
-        "processes": (Executable(812, "/usr/bin/etcd", 1000, "/system.slice/etcd.service"),),
+        "processes": (ProcessInfo(812, "/usr/bin/etcd", 1000, "/system.slice/etcd.service"),),
         "kill_mode": "control-group",
         "initial_corrupt_check": False,
     },
@@ -71,33 +71,33 @@ CHANGES: dict[Distro, dict[str, Any]] = {
 def healthy(host: str, distro: Distro = Distro.KUBEADM, **changes: Any) -> MemberFacts:
     defaults = {
         "distro": distro,
-        "status": (status(host, version="3.6.5"),),
+        "status": (make_status(host, version="3.6.5"),),
         "serves_api": distro is not Distro.SYSTEMD,
     }
-    return member(host, **{**defaults, **CHANGES[distro], **changes})
+    return make_member(host, **{**defaults, **DISTRO_FACTS[distro], **changes})
 
 
-def silent(host: str, distro: Distro = Distro.KUBEADM, **changes: Any) -> MemberFacts:
+def unresponsive(host: str, distro: Distro = Distro.KUBEADM, **changes: Any) -> MemberFacts:
     """Return a member that listens but responds to no request."""
-    return deaf(host, **{"distro": distro, **CHANGES[distro], **changes})
+    return make_unresponsive_member(host, **{"distro": distro, **DISTRO_FACTS[distro], **changes})
 
 
 def stopped(host: str, distro: Distro = Distro.KUBEADM, **changes: Any) -> MemberFacts:
     """Return a member that got SIGSTOP, with a growing accept queue."""
-    shown = {
-        "threads": (Thread(812, "T"), Thread(813, "T")),
+    defaults = {
+        "threads": (ThreadState(812, "T"), ThreadState(813, "T")),
         "queued_again": (Listener(2379, 4, 812), Listener(2380, 9, 812)),
     }
-    return silent(host, distro, **{**shown, **changes})
+    return unresponsive(host, distro, **{**defaults, **changes})
 
 
-def piped(host: str, distro: Distro = Distro.RKE2, **changes: Any) -> MemberFacts:
+def blocked_on_log(host: str, distro: Distro = Distro.RKE2, **changes: Any) -> MemberFacts:
     """Return a member that is blocked on its log pipe. Its metrics respond with frozen values."""
-    shown = {
-        "threads": (Thread(812, "S", "futex_wait_queue"), Thread(815, "S", "anon_pipe_write")),
-        "counters": still(is_leader=True),
+    defaults = {
+        "threads": (ThreadState(812, "S", "futex_wait_queue"), ThreadState(815, "S", "anon_pipe_write")),
+        "counters": make_frozen_counters(is_leader=True),
     }
-    return silent(host, distro, **{**shown, **changes})
+    return unresponsive(host, distro, **{**defaults, **changes})
 
 
 def down(host: str, distro: Distro = Distro.KUBEADM, **changes: Any) -> MemberFacts:
@@ -115,15 +115,15 @@ def down(host: str, distro: Distro = Distro.KUBEADM, **changes: Any) -> MemberFa
         "shim": None,
         "apiserver": None,
     }
-    return silent(host, distro, **{**nothing, **changes})
+    return unresponsive(host, distro, **{**nothing, **changes})
 
 
 FILES = ClientFiles("/pki/ca.crt", "/pki/client.crt", "/pki/client.key")
-ASKED: dict[str, Any] = {"yes": True, "snapshot": ("stressor", "etcd", "snapshot")}
+REPLACE_OPTIONS: dict[str, Any] = {"yes": True, "snapshot": ("stressor", "etcd", "snapshot")}
 """The options that allow a member replacement."""
 
 
-def known(host: str, distro: Distro = Distro.KUBEADM, **changes: Any) -> MemberFacts:
+def with_certificate(host: str, distro: Distro = Distro.KUBEADM, **changes: Any) -> MemberFacts:
     """Return a healthy member with a known client certificate."""
     return healthy(host, distro, **{"client_files": FILES, **changes})
 
@@ -132,30 +132,30 @@ def damaged(host: str, distro: Distro = Distro.KUBEADM, **changes: Any) -> Membe
     """Return a member that crashes repeatedly on a damaged raft log."""
     manifest = "/etc/kubernetes/manifests/etcd.yaml" if distro is Distro.KUBEADM else None
     line = "tocommit(9) is out of range [lastIndex(3)]"
-    shown = {"log_tail": (line,), "storage": Storage(2**30), "manifest": manifest}
-    return down(host, distro, **{**shown, **changes})
+    defaults = {"log_tail": (line,), "storage": FilesystemSpace(2**30), "manifest": manifest}
+    return down(host, distro, **{**defaults, **changes})
 
 
 def leaderless(host: str, distro: Distro = Distro.KUBEADM, **changes: Any) -> MemberFacts:
     """Return a responsive member without a leader."""
     lost = {
         "linearizable": (),
-        "counters": still(has_leader=False),
-        "health": Try(False, 0.01, "RAFT NO LEADER"),
+        "counters": make_frozen_counters(has_leader=False),
+        "health": RequestResult(False, 0.01, "RAFT NO LEADER"),
     }
-    word = (status(host, leader=None, version="3.6.5"),)
-    return healthy(host, distro, **{**lost, "status": word, **changes})
+    statuses = (make_status(host, leader=None, version="3.6.5"),)
+    return healthy(host, distro, **{**lost, "status": statuses, **changes})
 
 
-def away(host: str) -> MemberFacts:
+def unreachable(host: str) -> MemberFacts:
     """Return a host that is unreachable over SSH."""
     return MemberFacts(host, problem="no route to host")
 
 
-def diagnosed(*facts: MemberFacts) -> Diagnosis:
-    return diagnose(facts, now_unix_s=NOW_UNIX_S)
+def diagnose_facts(*facts: MemberFacts) -> Diagnosis:
+    return diagnose_cluster(facts, now_unix_s=NOW_UNIX_S)
 
 
-def decided(*facts: MemberFacts, **changes: Any) -> tuple[Decision, ...]:
+def decide(*facts: MemberFacts, **changes: Any) -> tuple[RecoveryDecision, ...]:
     """Return the decision, and those that would follow if nothing changed."""
-    return outlook(facts, diagnosed(*facts), replace(OPTIONS, **changes))
+    return preview_recovery(facts, diagnose_facts(*facts), replace(OPTIONS, **changes))

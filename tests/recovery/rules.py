@@ -2,125 +2,136 @@
 
 from collections.abc import Sequence
 
-from stressor.core.ladder import Action, Decision, Options, Plan, Rung
-from stressor.core.member import MemberFacts, MemberFinding, MemberState, Sign
+from stressor.core.ladder import RecoveryDecision, RecoveryLevel, RecoveryOptions, RecoveryPlan, StepAction
+from stressor.core.member import MemberFacts, MemberFinding, MemberState, WedgeEvidence
 
-REPLACING = (Action.PREPARE, Action.HALT, Action.REMOVE, Action.ASIDE, Action.ADD, Action.PROMOTE)
+REPLACING = (
+    StepAction.PREPARE,
+    StepAction.HALT,
+    StepAction.REMOVE,
+    StepAction.ASIDE,
+    StepAction.ADD,
+    StepAction.PROMOTE,
+)
 """The replacement steps, in their required order."""
-ON_DATA = {*REPLACING, Action.SNAPSHOT, Action.FINISH, Action.COMPACT, Action.DEFRAG, Action.DISARM}
-HARMLESS = frozenset(Action) - ON_DATA
+ON_DATA = {*REPLACING, StepAction.SNAPSHOT, StepAction.FINISH, StepAction.COMPACT, StepAction.DEFRAG, StepAction.DISARM}
+HARMLESS = frozenset(StepAction) - ON_DATA
 """The actions allowed in R0 to R4."""
 
 
-def broken_rules(
+def find_violations(
     facts: Sequence[MemberFacts],
     findings: Sequence[MemberFinding],
-    options: Options,
-    decisions: Sequence[Decision],
+    options: RecoveryOptions,
+    decisions: Sequence[RecoveryDecision],
 ) -> list[str]:
     """Return a message for each invariant that the decisions violate."""
-    plans = [one for one in decisions if isinstance(one, Plan)]
-    told = [] if not isinstance(decisions[-1], Plan) else ["it does not end"]
+    plans = [item for item in decisions if isinstance(item, RecoveryPlan)]
+    violations = [] if not isinstance(decisions[-1], RecoveryPlan) else ["it does not end"]
     if _is_split(facts) and plans:
-        told.append("it acts on a split")
+        violations.append("it acts on a split")
     for plan in plans:
-        told += [*_of_kills(facts, findings, plan), *_of_order(plan), *_of_data(plan, options)]
-        told += _of_majority(facts, options, plan)
-        told += _of_replacements(facts, findings, plan) if plan.rung is Rung.REPLACE else []
-    return told
+        violations += [*_check_kills(facts, findings, plan), *_check_order(plan), *_check_data_safety(plan, options)]
+        violations += _check_majority(facts, options, plan)
+        violations += _check_replacement(facts, findings, plan) if plan.level is RecoveryLevel.REPLACE else []
+    return violations
 
 
 def _is_split(facts: Sequence[MemberFacts]) -> bool:
-    clusters = {one.status[-1].cluster_id for one in facts if one.status}
-    lists = [{row.member_id for row in one.members} for one in facts if one.members]
-    return len(clusters) > 1 or any(not (one & other) for one in lists for other in lists)
+    clusters = {item.status[-1].cluster_id for item in facts if item.status}
+    lists = [{row.member_id for row in item.members} for item in facts if item.members]
+    return len(clusters) > 1 or any(not (item & other) for item in lists for other in lists)
 
 
-def _of_kills(facts: Sequence[MemberFacts], findings: Sequence[MemberFinding], plan: Plan) -> list[str]:
-    told = []
+def _check_kills(facts: Sequence[MemberFacts], findings: Sequence[MemberFinding], plan: RecoveryPlan) -> list[str]:
+    violations = []
     for step in plan.steps:
-        own = next((one for one in facts if one.host == step.host), None)
-        finding = next((one for one in findings if one.host == step.host), None)
-        if step.action is Action.END and not (own and finding and _proven(own, finding, step.argv)):
-            told.append(f"{plan.rung} kills a process on {step.host} without proof")
-    return told
+        member = next((item for item in facts if item.host == step.host), None)
+        finding = next((item for item in findings if item.host == step.host), None)
+        if step.action is StepAction.END and not (member and finding and _is_kill_proven(member, finding, step.argv)):
+            violations.append(f"{plan.level} kills a process on {step.host} without proof")
+    return violations
 
 
-def _proven(own: MemberFacts, finding: MemberFinding, argv: Sequence[str]) -> bool:
+def _is_kill_proven(member: MemberFacts, finding: MemberFinding, argv: Sequence[str]) -> bool:
     """Verify by executable, socket, lock and start time, plus kernel evidence or three timeouts."""
     pid, ticks, exe = argv[8:11]
-    same = [one for one in own.processes or () if (str(one.pid), str(one.start_ticks)) == (pid, ticks)]
-    listening = {str(one.pid) for one in own.listeners or () if one.port in (own.client_port, own.peer_port)}
+    same = [item for item in member.processes or () if (str(item.pid), str(item.start_ticks)) == (pid, ticks)]
+    listening = {
+        str(item.pid) for item in member.listeners or () if item.port in (member.client_port, member.peer_port)
+    }
     named = exe.removesuffix(" (deleted)").endswith(("/etcd", "/k3s"))
-    looked = bool(same) and same[0].exe == exe and named
-    shown = any(one.state in "TtD" or "pipe_write" in one.wchan for one in own.threads or ())
-    grows = {one.port: one.queued for one in own.listeners or ()}
-    queue = any(one.queued > grows.get(one.port, one.queued) for one in own.queued_again or ())
-    silences = sum(one.ok is None for one in own.linearizable) >= 3
-    sign = bool(finding.signs) or shown
+    is_same_process = bool(same) and same[0].exe == exe and named
+    has_stuck_thread = any(item.state in "TtD" or "pipe_write" in item.wchan for item in member.threads or ())
+    grows = {item.port: item.queued for item in member.listeners or ()}
+    queue = any(item.queued > grows.get(item.port, item.queued) for item in member.queued_again or ())
+    has_timeouts = sum(item.ok is None for item in member.linearizable) >= 3
+    has_evidence = bool(finding.kill_evidence) or has_stuck_thread
     return (
-        looked
-        and str(own.lock_owner) == pid
+        is_same_process
+        and str(member.lock_owner) == pid
         and pid in listening
-        and sign
-        and (shown or queue or (silences and Sign.THREE_SILENCES in finding.signs))
+        and has_evidence
+        and (has_stuck_thread or queue or (has_timeouts and WedgeEvidence.THREE_TIMEOUTS in finding.kill_evidence))
     )
 
 
-def _of_order(plan: Plan) -> list[str]:
+def _check_order(plan: RecoveryPlan) -> list[str]:
     """Nothing is killed or stopped before the storage probe and the timer. All units start together."""
-    told, seen = [], set[tuple[Action, str]]()
-    starting = [stage for stage in plan.stages if any(s.action is Action.START for s in stage.steps)]
+    violations, seen = [], set[tuple[StepAction, str]]()
+    starting = [stage for stage in plan.stages if any(s.action is StepAction.START for s in stage.steps)]
     if len(starting) > 1:
-        told.append(f"{plan.rung} starts members one after another")
+        violations.append(f"{plan.level} starts members one after another")
     for stage in plan.stages:
         hosts = [step.host for step in stage.steps]
         if len(set(hosts)) != len(hosts):
-            told.append(f"{plan.rung} does two things at once on one host")
+            violations.append(f"{plan.level} does two things at once on one host")
         for step in stage.steps:
-            before = {(Action.PROBE, step.host), (Action.HOLD, step.host)}
-            ends = (Action.END, Action.STOP, Action.END_API, Action.HALT)
+            before = {(StepAction.PROBE, step.host), (StepAction.HOLD, step.host)}
+            ends = (StepAction.END, StepAction.STOP, StepAction.END_API, StepAction.HALT)
             if step.action in ends and not before <= seen:
-                told.append(f"{plan.rung} does {step.action} on {step.host} without a probe and a timer")
+                violations.append(f"{plan.level} does {step.action} on {step.host} without a probe and a timer")
         seen |= {(step.action, step.host) for step in stage.steps}
-    stopped = {host for action, host in seen if action in (Action.END, Action.STOP, Action.HALT)}
-    if not stopped <= {host for action, host in seen if action is Action.START}:
-        told.append(f"{plan.rung} leaves a unit stopped")
-    return told
+    stopped = {host for action, host in seen if action in (StepAction.END, StepAction.STOP, StepAction.HALT)}
+    if not stopped <= {host for action, host in seen if action is StepAction.START}:
+        violations.append(f"{plan.level} leaves a unit stopped")
+    return violations
 
 
-def _of_data(plan: Plan, options: Options) -> list[str]:
+def _check_data_safety(plan: RecoveryPlan, options: RecoveryOptions) -> list[str]:
     used = {step.action for step in plan.steps}
-    on_data = plan.rung in (Rung.REPAIR, Rung.REPLACE)
-    told = [] if on_data or used <= HARMLESS else [f"{plan.rung} touches data"]
-    told += [f"{plan.rung} without --yes"] if on_data and not options.yes else []
-    here = [step for step in plan.steps if step.action not in (Action.ABORT, Action.SNAPSHOT)]
+    on_data = plan.level in (RecoveryLevel.REPAIR, RecoveryLevel.REPLACE)
+    violations = [] if on_data or used <= HARMLESS else [f"{plan.level} touches data"]
+    violations += [f"{plan.level} without --yes"] if on_data and not options.yes else []
+    here = [step for step in plan.steps if step.action not in (StepAction.ABORT, StepAction.SNAPSHOT)]
     scripted = all(step.argv[:2] == ("sh", options.script) for step in here)
-    return told if scripted else [*told, "a command that is no step of the script"]
+    return violations if scripted else [*violations, "a command that is no step of the script"]
 
 
-def _of_majority(facts: Sequence[MemberFacts], options: Options, plan: Plan) -> list[str]:
+def _check_majority(facts: Sequence[MemberFacts], options: RecoveryOptions, plan: RecoveryPlan) -> list[str]:
     """R4 needs more than half of the members; otherwise the rest could form a quorum."""
-    if plan.rung is not Rung.RESTART_ALL:
+    if plan.level is not RecoveryLevel.RESTART_ALL:
         return []
-    reached = [one for one in facts if not one.problem and one.host not in options.without]
+    reached = [item for item in facts if not item.problem and item.host not in options.without]
     return [] if 2 * len(reached) > len(facts) else ["R4 without a majority"]
 
 
-def _of_replacements(facts: Sequence[MemberFacts], findings: Sequence[MemberFinding], plan: Plan) -> list[str]:
+def _check_replacement(
+    facts: Sequence[MemberFacts], findings: Sequence[MemberFinding], plan: RecoveryPlan
+) -> list[str]:
     """One member at a time, while all others are healthy, in the order remove, move, add."""
-    told = [] if len(plan.hosts) == 1 else ["several members are replaced at once"]
-    others = [one for one in findings if one.host not in plan.hosts]
-    if any(one.state is not MemberState.HEALTHY for one in others) or len(others) < 2:
-        told.append("a member is replaced while the others are not all well")
+    violations = [] if len(plan.hosts) == 1 else ["several members are replaced at once"]
+    others = [item for item in findings if item.host not in plan.hosts]
+    if any(item.state is not MemberState.HEALTHY for item in others) or len(others) < 2:
+        violations.append("a member is replaced while the others are not all well")
     done = [step.action for step in plan.steps if step.action in REPLACING]
-    if done != [one for one in REPLACING if one in done]:
-        told.append("a replacement in another order")
-    moved = [step.host for step in plan.steps if step.action in (Action.ASIDE, Action.HALT)]
+    if done != [item for item in REPLACING if item in done]:
+        violations.append("a replacement in another order")
+    moved = [step.host for step in plan.steps if step.action in (StepAction.ASIDE, StepAction.HALT)]
     if set(moved) - set(plan.hosts):
-        told.append("the data of a healthy member is moved")
-    ids = {one.host: one.status[-1].member_id for one in facts if one.status}
-    removed = {step.argv[8] for step in plan.steps if step.action is Action.REMOVE}
+        violations.append("the data of a healthy member is moved")
+    ids = {item.host: item.status[-1].member_id for item in facts if item.status}
+    removed = {step.argv[8] for step in plan.steps if step.action is StepAction.REMOVE}
     if removed & {ident for host, ident in ids.items() if host not in plan.hosts}:
-        told.append("a healthy member is removed")
-    return told
+        violations.append("a healthy member is removed")
+    return violations

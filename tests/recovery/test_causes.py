@@ -5,10 +5,10 @@ from itertools import product
 
 import pytest
 
-from stressor.core.given_up import given_up
-from stressor.core.ladder import Plan, Refusal, Rung
-from stressor.core.member import Alarm, Distro, ListedMember, Storage
-from tests.core.members import LIST, status
+from stressor.core.given_up import resolve_exclusions
+from stressor.core.ladder import RecoveryLevel, RecoveryPlan, RecoveryRefusal
+from stressor.core.member import Alarm, Distro, FilesystemSpace, ListedMember
+from tests.core.members import MEMBER_LIST, make_status
 from tests.recovery import clusters as c
 
 BIG_ID, BIG_HEX = "10501334649042878790", "91bc3c398fb3c146"
@@ -17,21 +17,21 @@ REMOVED = "the member has been permanently removed from the cluster"
 START_FAILURES = {
     "removed": {"log_tail": (REMOVED,)},
     "empty data directory": {"has_db": False},
-    "disk full": {"log_tail": ("no space left on device",), "storage": Storage(0)},
+    "disk full": {"log_tail": ("no space left on device",), "storage": FilesystemSpace(0)},
     "damaged data": {"log_tail": ("walpb: crc mismatch",)},
     "bad flag": {"log_tail": ("flag provided but not defined: -x",)},
 }
 
 
 def get_commands(refusal):
-    return [step.command for step in refusal.by_hand]
+    return [step.command for step in refusal.manual_steps]
 
 
 @pytest.mark.parametrize("unit_state", ["failed", "activating"])
 @pytest.mark.parametrize("cause", START_FAILURES)
 def test_a_member_that_would_fail_again_is_neither_restarted_nor_waited_for(cause, unit_state):
     dead = c.down("n3", unit_state=unit_state, **START_FAILURES[cause])
-    (refusal,) = c.decided(c.healthy("n1"), c.healthy("n2"), dead)
+    (refusal,) = c.decide(c.healthy("n1"), c.healthy("n2"), dead)
     assert "n3 is not restarted: a restart cannot help" in refusal.reasons
     assert "n3" in refusal.next_command
     assert "stressor recover" not in refusal.next_command
@@ -39,19 +39,19 @@ def test_a_member_that_would_fail_again_is_neither_restarted_nor_waited_for(caus
 
 @pytest.mark.parametrize("cause", ["empty data directory", "disk full", "damaged data"])
 def test_a_full_restart_leaves_out_the_member_that_it_cannot_help(cause):
-    plan = c.decided(c.down("n1"), c.down("n2"), c.down("n3", **START_FAILURES[cause]))[0]
-    assert (plan.rung, plan.hosts) == (Rung.RESTART_ALL, ("n1", "n2"))
+    plan = c.decide(c.down("n1"), c.down("n2"), c.down("n3", **START_FAILURES[cause]))[0]
+    assert (plan.level, plan.hosts) == (RecoveryLevel.RESTART_ALL, ("n1", "n2"))
 
 
 def test_a_removed_host_does_not_raise_the_quorum():
-    facts = (c.down("n1"), c.leaderless("n2"), c.away("n3"), c.down("n4", log_tail=(REMOVED,)))
-    plan = c.decided(*facts, without=frozenset({"n3"}))[0]
-    assert (plan.rung, plan.hosts) == (Rung.RESTART_ALL, ("n1",))
+    facts = (c.down("n1"), c.leaderless("n2"), c.unreachable("n3"), c.down("n4", log_tail=(REMOVED,)))
+    plan = c.decide(*facts, without=frozenset({"n3"}))[0]
+    assert (plan.level, plan.hosts) == (RecoveryLevel.RESTART_ALL, ("n1",))
 
 
-def test_a_removed_k3s_server_is_told_to_join_and_nothing_is_removed_again():
-    peers = [c.healthy(host, Distro.K3S, members=LIST[:2], addresses=("10.0.0.1",)) for host in ("n1", "n2")]
-    (refusal,) = c.decided(*peers, c.down("n3", Distro.K3S, log_tail=(REMOVED,)))
+def test_removed_k3s_server_gets_join_steps_without_a_second_removal():
+    peers = [c.healthy(host, Distro.K3S, members=MEMBER_LIST[:2], addresses=("10.0.0.1",)) for host in ("n1", "n2")]
+    (refusal,) = c.decide(*peers, c.down("n3", Distro.K3S, log_tail=(REMOVED,)))
     db = "/var/lib/rancher/k3s/server/db/etcd"
     assert get_commands(refusal) == [
         "systemctl stop k3s.service",
@@ -66,11 +66,11 @@ def test_a_removed_k3s_server_is_told_to_join_and_nothing_is_removed_again():
     ("distro", "reset"),
     [(Distro.KUBEADM, "--force-new-cluster"), (Distro.RKE2, "rke2 server --cluster-reset")],
 )
-def test_a_member_add_that_took_the_quorum_has_two_ways_out(distro, reset, with_empty_host):
-    facts = [c.leaderless("n1", distro, members=(LIST[0], UNSTARTED))]
+def test_member_add_that_took_the_quorum_prints_two_options(distro, reset, with_empty_host):
+    facts = [c.leaderless("n1", distro, members=(MEMBER_LIST[0], UNSTARTED))]
     if with_empty_host:
         facts.append(c.down("n2", distro, has_db=False, addresses=("10.0.0.99",)))
-    (refusal,) = c.decided(*facts)
+    (refusal,) = c.decide(*facts)
     assert refusal.code == "unstarted-voter"
     assert any("no restart can help" in reason for reason in refusal.reasons)
     start, *others = get_commands(refusal)
@@ -81,17 +81,17 @@ def test_a_member_add_that_took_the_quorum_has_two_ways_out(distro, reset, with_
 
 
 def test_i11_no_defragmentation_pauses_one_of_the_last_two_voters():
-    full = {"alarms": (("11", Alarm.NOSPACE),), "members": (*LIST[:2], UNSTARTED)}
-    (refusal,) = c.decided(c.known("n1", **full), c.known("n2", **full), yes=True)
+    full = {"alarms": (("11", Alarm.NOSPACE),), "members": (*MEMBER_LIST[:2], UNSTARTED)}
+    (refusal,) = c.decide(c.with_certificate("n1", **full), c.with_certificate("n2", **full), yes=True)
     assert refusal.code == "pause-breaks-quorum"
 
 
 @pytest.mark.parametrize("options", [{}, {"yes": True, "prove": True}])
 def test_no_refusal_suggests_the_command_that_refused(options):
-    makers = (c.healthy, c.down, c.stopped, c.leaderless, c.silent, c.damaged, c.away)
+    makers = (c.healthy, c.down, c.stopped, c.leaderless, c.unresponsive, c.damaged, c.unreachable)
     for first, second in product(makers, repeat=2):
-        last = c.decided(first("n1"), second("n2"), c.leaderless("n3"), **options)[-1]
-        assert isinstance(last, Refusal)
+        last = c.decide(first("n1"), second("n2"), c.leaderless("n3"), **options)[-1]
+        assert isinstance(last, RecoveryRefusal)
         assert last.code
         _, is_recover, flags = last.next_command.partition("stressor recover")
         new_flags = set(flags.split()) - {f"--{name}" for name in options}
@@ -100,24 +100,24 @@ def test_no_refusal_suggests_the_command_that_refused(options):
 
 @pytest.mark.parametrize("name", [BIG_ID, BIG_HEX, BIG_HEX.upper(), f"0x{BIG_HEX}"])
 def test_without_accepts_hex_and_decimal_ids(name):
-    members = (*LIST[:2], replace(LIST[2], member_id=BIG_ID))
-    facts = (c.stopped("n1"), c.leaderless("n2", members=members), c.away("n3"))
-    decisions = c.decided(*facts, without=frozenset({name}))
-    assert Rung.RESTART_ALL in [plan.rung for plan in decisions if isinstance(plan, Plan)]
+    members = (*MEMBER_LIST[:2], replace(MEMBER_LIST[2], member_id=BIG_ID))
+    facts = (c.stopped("n1"), c.leaderless("n2", members=members), c.unreachable("n3"))
+    decisions = c.decide(*facts, without=frozenset({name}))
+    assert RecoveryLevel.RESTART_ALL in [plan.level for plan in decisions if isinstance(plan, RecoveryPlan)]
 
 
 def test_an_id_that_fits_two_members_is_refused():
-    members = (LIST[0], replace(LIST[1], member_id="17"), LIST[2])
-    facts = (c.leaderless("n1", members=members), c.away("n2"), c.away("n3"))
-    assert given_up(facts, ["11"]).mistakes == ("--without 11 matches 2 members: write 0x11 or 0xb",)
-    assert given_up(facts, ["0x11"]).hosts == {"n2"}
+    members = (MEMBER_LIST[0], replace(MEMBER_LIST[1], member_id="17"), MEMBER_LIST[2])
+    facts = (c.leaderless("n1", members=members), c.unreachable("n2"), c.unreachable("n3"))
+    assert resolve_exclusions(facts, ["11"]).errors == ("--without 11 matches 2 members: write 0x11 or 0xb",)
+    assert resolve_exclusions(facts, ["0x11"]).hosts == {"n2"}
 
 
 @pytest.mark.parametrize("identity", [{"member_name": "n3-1f2e3d4c"}, {"addresses": ("10.0.0.3",)}])
 def test_a_manual_replacement_names_the_member_by_its_hex_id(identity):
-    members = (*LIST[:2], replace(LIST[2], member_id=BIG_ID, name="n3-1f2e3d4c"))
-    peers = [c.known(host, Distro.RKE2, members=members) for host in ("n1", "n2")]
-    refusal = c.decided(*peers, c.damaged("n3", Distro.RKE2, **identity), **c.ASKED)[-1]
+    members = (*MEMBER_LIST[:2], replace(MEMBER_LIST[2], member_id=BIG_ID, name="n3-1f2e3d4c"))
+    peers = [c.with_certificate(host, Distro.RKE2, members=members) for host in ("n1", "n2")]
+    refusal = c.decide(*peers, c.damaged("n3", Distro.RKE2, **identity), **c.REPLACE_OPTIONS)[-1]
     assert f"etcdctl member remove {BIG_HEX}" in get_commands(refusal)
 
 
@@ -127,19 +127,19 @@ def test_a_healthy_cluster_names_a_rejected_client():
         '"error":"tls: failed to verify certificate: x509: certificate has expired"}'
     )
     facts = (c.healthy("n1", log_tail=(line,)), c.healthy("n2"), c.healthy("n3"))
-    assert "client 10.0.0.7 is rejected" in c.decided(*facts)[0].why
+    assert "client 10.0.0.7 is rejected" in c.decide(*facts)[0].reasons
 
 
 def test_a_partitioned_member_is_not_restarted():
-    leader = c.healthy("n1", status=(status("n1"),) * 2)
-    isolated = c.leaderless("n3", status=(status("n3", leader=None),) * 2)
-    (refusal,) = c.decided(leader, c.healthy("n2"), isolated)
+    leader = c.healthy("n1", status=(make_status("n1"),) * 2)
+    isolated = c.leaderless("n3", status=(make_status("n3", leader=None),) * 2)
+    (refusal,) = c.decide(leader, c.healthy("n2"), isolated)
     assert "between n1 and n3" in str(refusal.reasons)
     assert "no restart helps" in refusal.next_command
 
 
 def test_a_partition_without_a_quorum_is_named_at_once():
-    leader = c.healthy("n1", status=(status("n1"),) * 2, linearizable=(), health=None)
-    isolated = [c.leaderless(host, status=(status(host, leader=None),) * 2) for host in ("n2", "n3")]
-    (refusal,) = c.decided(leader, *isolated)
+    leader = c.healthy("n1", status=(make_status("n1"),) * 2, linearizable=(), health=None)
+    isolated = [c.leaderless(host, status=(make_status(host, leader=None),) * 2) for host in ("n2", "n3")]
+    (refusal,) = c.decide(leader, *isolated)
     assert "no restart helps" in refusal.next_command

@@ -2,15 +2,15 @@
 
 import pytest
 
-from stressor.core.ladder import NotNeeded, Rung
-from stressor.core.member import Distro, Storage
-from stressor.report.recovery import WIDTH, text
-from tests.core.members import status
+from stressor.core.ladder import NoActionNeeded, RecoveryLevel
+from stressor.core.member import Distro, FilesystemSpace
+from stressor.report.recovery import WIDTH, render_decisions
+from tests.core.members import make_status
 from tests.recovery import clusters as c
 
 REQUESTED = {"confirmed_cluster": "prod", "majority_gone": True}
 DESTRUCTIVE = ("restore.sh", "--recover-from", "--cluster-reset", "force-new-cluster", "etcdutl")
-LOST = (c.away("n2"), c.away("n3"))
+LOST = (c.unreachable("n2"), c.unreachable("n3"))
 
 
 def is_destructive(decisions):
@@ -18,13 +18,13 @@ def is_destructive(decisions):
 
 
 def get_commands(*facts):
-    return [step.command for step in c.decided(*facts, **REQUESTED)[-1].by_hand]
+    return [step.command for step in c.decide(*facts, **REQUESTED)[-1].manual_steps]
 
 
 @pytest.mark.parametrize("distro", Distro)
 def test_i11_a_healthy_cluster_needs_nothing_whatever_is_requested(distro):
     facts = [c.healthy(host, distro) for host in c.HOSTS]
-    assert c.decided(*facts, **REQUESTED) == (NotNeeded("every member is healthy"),)
+    assert c.decide(*facts, **REQUESTED) == (NoActionNeeded("every member is healthy"),)
 
 
 @pytest.mark.parametrize("distro", Distro)
@@ -32,34 +32,34 @@ def test_i11_no_restore_is_printed_while_a_quorum_holds_or_can_form(distro):
     degraded = (c.healthy("n1", distro), c.healthy("n2", distro), c.down("n3", distro))
     electing = [c.leaderless(host, distro) for host in c.HOSTS]
     unread = [c.healthy(host, distro, linearizable=(), health=None) for host in c.HOSTS]
-    full = {"log_tail": ("no space left on device",), "storage": Storage(0)}
+    full = {"log_tail": ("no space left on device",), "storage": FilesystemSpace(0)}
     disks_full = [c.down(host, distro, **full) for host in c.HOSTS]
     for facts in (degraded, electing, unread, disks_full):
-        assert not is_destructive(c.decided(*facts, **REQUESTED))
+        assert not is_destructive(c.decide(*facts, **REQUESTED))
 
 
 @pytest.mark.parametrize("distro", Distro)
 def test_the_restore_needs_both_flags_and_deletes_nothing(distro):
     facts = (c.leaderless("n1", distro), *LOST)
     for options in ({}, {"majority_gone": True}, {"confirmed_cluster": "prod"}):
-        decisions = c.decided(*facts, **options)
+        decisions = c.decide(*facts, **options)
         assert not is_destructive(decisions)
         assert "--majority-gone --confirm prod" in decisions[-1].reasons[-1]
-    decisions = c.decided(*facts, **REQUESTED)
+    decisions = c.decide(*facts, **REQUESTED)
     assert is_destructive(decisions)
     assert not any("rm" in command.split() for command in get_commands(*facts))
-    assert max(map(len, text(decisions).splitlines())) <= WIDTH
+    assert max(map(len, render_decisions(decisions).splitlines())) <= WIDTH
 
 
 @pytest.mark.parametrize("distro", [Distro.OPENSHIFT, Distro.TALOS])
 def test_load_is_stopped_before_vendor_commands_are_printed(distro):
     facts = (c.leaderless("n1", distro), *LOST)
-    assert c.decided(*facts, abort=("stressor", "abort"), **REQUESTED)[0].rung is Rung.ABORT
+    assert c.decide(*facts, abort=("stressor", "abort"), **REQUESTED)[0].level is RecoveryLevel.ABORT
 
 
 def test_rke2_is_reset_on_the_survivor_before_any_snapshot():
-    facts = (c.away("n1"), c.leaderless("n2", Distro.RKE2, addresses=("10.0.0.2",)), c.away("n3"))
-    steps = c.decided(*facts, **REQUESTED)[-1].by_hand
+    facts = (c.unreachable("n1"), c.leaderless("n2", Distro.RKE2, addresses=("10.0.0.2",)), c.unreachable("n3"))
+    steps = c.decide(*facts, **REQUESTED)[-1].manual_steps
     db, config = "/var/lib/rancher/rke2/server/db", "/etc/rancher/rke2/config.yaml"
     assert [step.command for step in steps] == [
         f"ls {config}.d/50-rancher.yaml",
@@ -85,9 +85,9 @@ def test_k3s_is_reset_in_its_own_data_directory():
 
 
 def test_the_survivor_with_the_newest_data_is_chosen():
-    behind = c.leaderless("n1", Distro.RKE2, status=(status("n1", leader=None, raft_term=99),))
-    ahead = c.leaderless("n2", Distro.RKE2, status=(status("n2", leader=None, raft_index=7000),))
-    refusal = c.decided(behind, ahead, *map(c.away, ("n3", "n4", "n5")), **REQUESTED)[-1]
+    behind = c.leaderless("n1", Distro.RKE2, status=(make_status("n1", leader=None, raft_term=99),))
+    ahead = c.leaderless("n2", Distro.RKE2, status=(make_status("n2", leader=None, raft_index=7000),))
+    refusal = c.decide(behind, ahead, *map(c.unreachable, ("n3", "n4", "n5")), **REQUESTED)[-1]
     assert refusal.reasons[-1].startswith("n2 has the newest data")
 
 
@@ -101,8 +101,8 @@ def test_a_stopped_member_with_data_is_a_survivor_and_one_without_is_not():
 
 
 def test_no_prose_is_printed_outside_a_shell_comment():
-    (refusal,) = c.decided(c.down("n1", Distro.RKE2), *LOST, **REQUESTED)[-1:]
-    _, _, block = text((refusal,)).partition("before you run it:\n")
+    (refusal,) = c.decide(c.down("n1", Distro.RKE2), *LOST, **REQUESTED)[-1:]
+    _, _, block = render_decisions((refusal,)).partition("before you run it:\n")
     lines = [" ".join(line.split()) for line in block.replace("\\\n", "").splitlines()]
     commands = [line for line in lines if not line.startswith("#")]
-    assert commands == [step.command for step in refusal.by_hand]
+    assert commands == [step.command for step in refusal.manual_steps]

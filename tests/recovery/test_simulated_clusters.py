@@ -10,50 +10,50 @@ from typing import Any
 
 import pytest
 
-from stressor.core.ladder import Options, Plan, Refusal
+from stressor.core.ladder import RecoveryOptions, RecoveryPlan, RecoveryRefusal
 from stressor.core.member import (
     Alarm,
     Certificate,
     Distro,
-    Executable,
-    Hash,
+    KeyValueHash,
     MemberFacts,
+    ProcessInfo,
     RuntimeSocket,
-    Thread,
+    ThreadState,
 )
-from stressor.core.recovery import outlook
-from tests.core.members import NOW_UNIX_S, status
+from stressor.core.recovery import preview_recovery
+from tests.core.members import NOW_UNIX_S, make_status
 from tests.recovery import clusters as c
-from tests.recovery.rules import broken_rules
+from tests.recovery.rules import find_violations
 
 SEEDS = 1000
 ACTED_UPON = (Distro.KUBEADM, Distro.RKE2, Distro.K3S, Distro.SYSTEMD)
-MEMBERS = (c.healthy, c.healthy, c.stopped, c.piped, c.down, c.leaderless, c.silent, c.silent)
+MEMBERS = (c.healthy, c.healthy, c.stopped, c.blocked_on_log, c.down, c.leaderless, c.unresponsive, c.unresponsive)
 
 
-def a_cluster(chance: random.Random) -> tuple[MemberFacts, ...]:
-    distro = chance.choice(ACTED_UPON)
-    if chance.random() < 0.03:
+def generate_cluster(rng: random.Random) -> tuple[MemberFacts, ...]:
+    distro = rng.choice(ACTED_UPON)
+    if rng.random() < 0.03:
         # R5 needs every voter to serve, which the draws below almost never give.
         alarms = (("11", Alarm.NOSPACE),)
-        return tuple(_lied(c.known(host, distro, alarms=alarms), chance) for host in c.HOSTS)
-    hosts = [f"n{number}" for number in range(1, chance.choice((3, 5, 7)) + 1)]
+        return tuple(_corrupt_facts(c.with_certificate(host, distro, alarms=alarms), rng) for host in c.HOSTS)
+    hosts = [f"n{number}" for number in range(1, rng.choice((3, 5, 7)) + 1)]
     facts = []
     for host in hosts:
-        own = chance.choice(MEMBERS)(host, distro)
-        own = replace(own, unit_state=chance.choice(("active", "active", "inactive", "failed", None)))
-        own = replace(own, **_trouble(chance)) if chance.random() < 0.15 else own
-        facts.append(c.away(host) if chance.random() < 0.1 else _lied(own, chance))
+        member = rng.choice(MEMBERS)(host, distro)
+        member = replace(member, unit_state=rng.choice(("active", "active", "inactive", "failed", None)))
+        member = replace(member, **_choose_fault(rng)) if rng.random() < 0.15 else member
+        facts.append(c.unreachable(host) if rng.random() < 0.1 else _corrupt_facts(member, rng))
     return tuple(facts)
 
 
-def _trouble(chance: random.Random) -> dict[str, Any]:
-    return chance.choice(
+def _choose_fault(rng: random.Random) -> dict[str, Any]:
+    return rng.choice(
         (
             {"alarms": (("11", Alarm.NOSPACE),)},
             {"alarms": (("11", Alarm.CORRUPT),)},
-            {"hashes": (Hash(5, chance.randrange(9)),)},
-            {"status": (status("n1", cluster_id="c2"),)},
+            {"hashes": (KeyValueHash(5, rng.randrange(9)),)},
+            {"status": (make_status("n1", cluster_id="c2"),)},
             {"certificates": (Certificate("served:2379", 0.0, NOW_UNIX_S - 1),)},
             {"log_tail": ("listen tcp: address already in use",)},
             {"log_tail": ("tocommit(9) is out of range [lastIndex(3)]",)},
@@ -61,18 +61,18 @@ def _trouble(chance: random.Random) -> dict[str, Any]:
     )
 
 
-def _lied(own: MemberFacts, chance: random.Random) -> MemberFacts:
+def _corrupt_facts(member: MemberFacts, rng: random.Random) -> MemberFacts:
     """Drop some facts, or replace them with those of another process."""
-    if chance.random() < 0.6:
-        return own
-    other = Executable(chance.choice((1, 812, 4000)), chance.choice(("/usr/bin/etcd", "/bin/sh")), 7)
-    lies: dict[str, Any] = {
-        "lock_owner": chance.choice((None, 4000)),
-        "processes": chance.choice((None, (other,), (*(own.processes or ()), other))),
-        "listeners": chance.choice((None, ())),
-        "threads": chance.choice((None, (Thread(812, "T"),), (Thread(812, "D", "io"),))),
-        "data_dir": chance.choice((None, "relative")),
-        "unit": chance.choice((None, "--force", "a b.service")),
+    if rng.random() < 0.6:
+        return member
+    other = ProcessInfo(rng.choice((1, 812, 4000)), rng.choice(("/usr/bin/etcd", "/bin/sh")), 7)
+    wrong_values: dict[str, Any] = {
+        "lock_owner": rng.choice((None, 4000)),
+        "processes": rng.choice((None, (other,), (*(member.processes or ()), other))),
+        "listeners": rng.choice((None, ())),
+        "threads": rng.choice((None, (ThreadState(812, "T"),), (ThreadState(812, "D", "io"),))),
+        "data_dir": rng.choice((None, "relative")),
+        "unit": rng.choice((None, "--force", "a b.service")),
         "distro": None,
         "client_port": None,
         "shim": other,
@@ -80,24 +80,24 @@ def _lied(own: MemberFacts, chance: random.Random) -> MemberFacts:
         "runtime_socket": RuntimeSocket("/run/x.sock"),
         "counters": (),
     }
-    chosen = chance.sample(sorted(lies), chance.choice((1, 1, 2, 4)))
-    return replace(own, **{name: lies[name] for name in chosen})
+    chosen = rng.sample(sorted(wrong_values), rng.choice((1, 1, 2, 4)))
+    return replace(member, **{name: wrong_values[name] for name in chosen})
 
 
-def _options(facts: tuple[MemberFacts, ...], chance: random.Random) -> Options:
-    lost = [one.host for one in facts if one.problem or chance.random() < 0.05]
-    without = frozenset(lost) if chance.random() < 0.7 else frozenset[str]()
-    return replace(c.OPTIONS, without=without, yes=chance.random() < 0.5)
+def _generate_options(facts: tuple[MemberFacts, ...], rng: random.Random) -> RecoveryOptions:
+    lost = [item.host for item in facts if item.problem or rng.random() < 0.05]
+    without = frozenset(lost) if rng.random() < 0.7 else frozenset[str]()
+    return replace(c.OPTIONS, without=without, yes=rng.random() < 0.5)
 
 
-def recovered(seed: int) -> list[str]:
+def plan_for_seed(seed: int) -> list[str]:
     """Plan for the cluster of this seed, assert the invariants, and return the decision kinds."""
-    chance = random.Random(seed)
-    facts = a_cluster(chance)
-    options, diagnosis = _options(facts, chance), c.diagnosed(*facts)
-    decisions = outlook(facts, diagnosis, options)
-    assert broken_rules(facts, diagnosis.members, options, decisions) == [], f"seed {seed} (I7)"
-    return [one.rung if isinstance(one, Plan) else type(one).__name__ for one in decisions]
+    rng = random.Random(seed)
+    facts = generate_cluster(rng)
+    options, diagnosis = _generate_options(facts, rng), c.diagnose_facts(*facts)
+    decisions = preview_recovery(facts, diagnosis, options)
+    assert find_violations(facts, diagnosis.members, options, decisions) == [], f"seed {seed} (I7)"
+    return [item.level if isinstance(item, RecoveryPlan) else type(item).__name__ for item in decisions]
 
 
 @pytest.mark.slow
@@ -105,8 +105,8 @@ def recovered(seed: int) -> list[str]:
 def test_i7_no_simulated_cluster_breaks_a_rule() -> None:
     seen: Counter[str] = Counter()
     for seed in range(SEEDS):
-        seen.update(recovered(seed))
+        seen.update(plan_for_seed(seed))
     # The simulation must reach every level to test it.
-    assert all(seen[rung] > 20 for rung in ("R1", "R2", "R3", "R4")), seen
+    assert all(seen[level] > 20 for level in ("R1", "R2", "R3", "R4")), seen
     assert seen["R5"] > 0
-    assert seen[Refusal.__name__] > 0
+    assert seen[RecoveryRefusal.__name__] > 0

@@ -6,10 +6,10 @@ from random import Random
 import pytest
 
 from scripts.pages.diagnosis import render
-from tests.engine.diagnosis_runs import RUNS, SICK, WEDGED_RUNS, Wedge, cases, judged
+from tests.engine.diagnosis_runs import RUNS, WEDGED_INDEX, WEDGED_RUNS, Wedge, evaluate_states, list_cases
 from tests.etcd_loads import BOUNDS, Kind, drawn
 
-WELL = {
+HEALTHY_RUN = {
     "run": "0: slow fsyncs n1: 1.2 s at most",
     "wedge": None,
     "loads": ["slow fsyncs"],
@@ -21,32 +21,32 @@ WELL = {
     "named": None,
     "accused": [],
 }
-STARVED = {**WELL, "states": {}, "answered": False, "took_s": 30.0, "tries": 2}
-FALSE = {"host": "n1", "state": "wedged", "evidence": ["no answer"], "signs": []}
-ILL = {**WELL, "wedge": "stopped", "named": False, "accused": [FALSE], "run": "5: x"}
+STARVED = {**HEALTHY_RUN, "states": {}, "answered": False, "took_s": 30.0, "tries": 2}
+FALSE_POSITIVE = {"host": "n1", "state": "wedged", "evidence": ["no answer"], "signs": []}
+WEDGED_RUN = {**HEALTHY_RUN, "wedge": "stopped", "named": False, "accused": [FALSE_POSITIVE], "run": "5: x"}
 
 
-def test_what_was_not_answered_is_neither_right_nor_wrong() -> None:
-    page = render(_document(WELL, STARVED)).splitlines()
+def test_inconclusive_run_is_counted_separately() -> None:
+    page = render(_build_document(HEALTHY_RUN, STARVED)).splitlines()
     assert "| slow fsyncs | 2 | healthy 2, slow 1 | 0 | 1 | 19 s | 30 s |" in page
     assert any(" 2 times" in line for line in page)
     assert "1 conclusive runs without a wedged member and 0 with one." in page
     assert any(line.startswith("**0 members were wrongly reported as wedged**") for line in page)
 
 
-def test_who_was_wrongly_accused_is_named() -> None:
-    page = render(_document(WELL, ILL)).splitlines()
+def test_false_positive_is_listed() -> None:
+    page = render(_build_document(HEALTHY_RUN, WEDGED_RUN)).splitlines()
     assert "| stopped | 1 | 0 | healthy 1 | 1 | 0 |" in page
     assert page[-1] == "- 5: x: n1 wedged: no answer"
 
 
-def _document(*runs: object) -> dict[str, object]:
+def _build_document(*runs: object) -> dict[str, object]:
     figures = {"seed": 1, "of": 120, "runs": list(runs)}
     return {"date": "2026-12-17", "revision": "abc", "machine": "m", "figures": figures}
 
 
 def test_load_is_the_same_each_time_and_bounded() -> None:
-    assert cases() == cases()
+    assert list_cases() == list_cases()
     loads = [load for seed in range(300) for load in drawn(Random(seed))]
     assert {load.kind for load in loads} == set(Kind)
     for load in loads:
@@ -54,11 +54,11 @@ def test_load_is_the_same_each_time_and_bounded() -> None:
         assert low * 0.99 <= load.amount <= high, load
 
 
-def test_a_wedged_member_gets_no_load_of_its_own() -> None:
-    wedged = [case for case in cases() if case.wedge]
-    assert (len(cases()), len(wedged)) == (RUNS + WEDGED_RUNS, WEDGED_RUNS)
+def test_wedged_member_gets_no_extra_load() -> None:
+    wedged = [case for case in list_cases() if case.wedge]
+    assert (len(list_cases()), len(wedged)) == (RUNS + WEDGED_RUNS, WEDGED_RUNS)
     assert min(Counter(case.wedge for case in wedged).values()) >= 6
-    assert not any(SICK in load.members for case in wedged for load in case.loads)
+    assert not any(WEDGED_INDEX in load.members for case in wedged for load in case.loads)
 
 
 @pytest.mark.parametrize(
@@ -72,8 +72,8 @@ def test_a_wedged_member_gets_no_load_of_its_own() -> None:
         ("unknown", [], Wedge.DISK, 0, None),
     ],
 )
-def test_any_form_of_wedged_accuses_who_is_not(
+def test_any_wedged_state_on_a_working_member_is_a_false_positive(
     state: str, signs: list[str], wedge: Wedge | None, accused: int, named: bool | None
 ) -> None:
-    seen = judged([{"host": "n2", "state": state, "signs": signs}], wedge)
-    assert (len(seen["accused"]), seen["named"]) == (accused, named)
+    result = evaluate_states([{"host": "n2", "state": state, "signs": signs}], wedge)
+    assert (len(result["accused"]), result["named"]) == (accused, named)

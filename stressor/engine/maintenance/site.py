@@ -11,7 +11,7 @@ from typing import Protocol, TypeVar
 from stressor.core.member import Diagnosis, MemberFacts
 from stressor.core.quorum import etcd_hosts
 from stressor.core.reboots import Boot, Cluster, Node
-from stressor.engine.played import Stagehand, told
+from stressor.engine.played import AnsibleTransport, parse_playbook_outcomes
 from stressor.errors import KubeError
 from stressor.kube.base import Kube, NodeFacts
 from stressor.model import Host
@@ -87,7 +87,7 @@ class RealSite:
     kube: Kube
     diagnose: Callable[[Sequence[Host]], tuple[Diagnosis, Sequence[MemberFacts]]]
     here: str
-    hand: Stagehand | None = None
+    hand: AnsibleTransport | None = None
 
     def boot(self, host: Host) -> Boot | str:
         outcome = self.run(host, boot.argv(), LOOK_S)
@@ -124,9 +124,9 @@ class RealSite:
             return self.run(host, argv, deadline_s)
         order = json.dumps({"host": host.name, "command": shlex.join(argv)})
         try:
-            text, ending = self.hand.ask("host-change", {}, 1, deadline_s, order)
+            text, ending = self.hand.collect_answers("host-change", {}, 1, deadline_s, order)
             if text:
-                return told(text)[host.name]["change"]
+                return parse_playbook_outcomes(text)[host.name]["change"]
         except (OSError, ValueError, KeyError) as error:
             ending = f"ansible-runner: {error!r}"
         return Unreachable(host.name, UnreachableReason.LOST, ending)
