@@ -4,7 +4,7 @@ import random
 
 from stressor.core import effects as fx
 from stressor.core import events as ev
-from stressor.core.run import begin, step
+from stressor.core.run import handle_event, start_run
 from stressor.errors import ExitCode
 from stressor.journal import Journal
 from stressor.model import Verdict
@@ -16,15 +16,15 @@ from tests.report.journals import HEADER
 from tests.sim_aborts import simulate_abort
 
 
-def trial(seed: int) -> SimCluster:
+def run_seed(seed: int) -> SimCluster:
     """Raises AssertionError with the command that replays the seed."""
     sim = SimCluster.seeded(seed)
     sim.run()
     try:
-        assert _is_decided_alike(sim), "replaying the events gave different effects (I9)"
+        assert _is_replay_identical(sim), "replaying the events gave different effects (I9)"
         assert _is_reported(sim), "the report is better than the run (I8)"
         if sim.left:
-            restarted(sim)
+            restart_run(sim)
             simulate_abort(seed, sim.left)
         simulate_abort(seed)
         plan_for_seed(seed)
@@ -34,29 +34,29 @@ def trial(seed: int) -> SimCluster:
     return sim
 
 
-def restarted(sim: SimCluster) -> SimCluster:
+def restart_run(sim: SimCluster) -> SimCluster:
     """Start the same run again, as a supervisor would after its death. Raises AssertionError."""
-    again = SimCluster(sim.seed, random.Random(sim.seed), sim.plan, found=sim.left)
-    code = again.run()
+    second = SimCluster(sim.seed, random.Random(sim.seed), sim.plan, found=sim.left)
+    code = second.run()
     if any(isinstance(item, fx.StartLoad) for _, item in sim.history):
-        started = any(isinstance(item, fx.StartLoad) for _, item in again.history)
+        started = any(isinstance(item, fx.StartLoad) for _, item in second.history)
         assert not started, "a restarted process started load again (I3)"
         assert code in (ExitCode.REFUSED, ExitCode.LOCK_HELD), f"exit {code} of a refusal"
-    return again
+    return second
 
 
-def _is_decided_alike(sim: SimCluster) -> bool:
-    state, first = begin(sim.plan)
-    said = list(first)
+def _is_replay_identical(sim: SimCluster) -> bool:
+    state, first = start_run(sim.plan)
+    replayed = list(first)
     for event in (item for _, item in sim.history if isinstance(item, ev.Event)):
-        state, effects = step(state, event)
-        said += effects
-    done = [item for kind, item in sim.history if kind == "effect" and item != fx.Beat()]
-    return done == [effect for effect in said if effect != fx.Beat()]
+        state, effects = handle_event(state, event)
+        replayed += effects
+    done = [item for kind, item in sim.history if kind == "effect" and item != fx.SendHeartbeat()]
+    return done == [effect for effect in replayed if effect != fx.SendHeartbeat()]
 
 
 def _is_reported(sim: SimCluster) -> bool:
-    report = fold(Journal(HEADER, tuple(records(sim)), cut=False))
+    report = fold(Journal(HEADER, tuple(records(sim)), is_truncated=False))
     if sim.exit_code == ExitCode.NOT_PROVEN_DEAD:
         all_clean = bool(report.proofs) and all(proof.proven for proof in report.proofs)
         return not all_clean and (report.exit_code, report.next_command) == (98, "stressor abort")

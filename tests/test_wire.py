@@ -15,7 +15,7 @@ from pydantic import TypeAdapter
 import stressor
 from stressor import lifeline, wire
 from stressor.core import effects, events, ladder
-from stressor.journal import encode, kind_of
+from stressor.journal import encode_value, get_record_kind
 from tests.compat.workspace import RELEASE
 
 PACKAGE = Path(stressor.__file__).parent
@@ -42,8 +42,8 @@ EVENT_JSON = '{"peers": [{"host": "node1", "at_s": 1.5}], "retries": 2}'
 
 def test_writers_use_wire_names():
     assert json.dumps(wire.to_dict(EVENT)) == EVENT_JSON
-    assert json.dumps(encode(EVENT)) == EVENT_JSON
-    assert kind_of("event", EVENT) == "event.GuardLost"
+    assert json.dumps(encode_value(EVENT)) == EVENT_JSON
+    assert get_record_kind("event", EVENT) == "event.GuardLost"
 
 
 def test_readers_use_wire_names():
@@ -68,7 +68,7 @@ def test_undeclared_class_fails_in_a_test():
         count: int
 
     with pytest.raises(wire.MissingNameWarning, match="Undeclared has 1 fields and 0 wire names"):
-        encode(Undeclared(1))
+        encode_value(Undeclared(1))
     with pytest.raises(wire.MissingNameWarning, match="Endpoint has no wire tag"):
         wire.get_tag(EVENT.endpoints[0])
 

@@ -6,13 +6,13 @@ from stressor.core.etcd_coverage import is_watched, suggest_variables
 from stressor.core.nodes import is_same_node
 from stressor.model import Host, Inventory, Role
 
-NODES = "nodes"
-API = "api"
-BYSTANDERS = "bystanders"
+NODES_CHECK = "nodes"
+API_CHECK = "api"
+BYSTANDERS_CHECK = "bystanders"
 
 
 @dataclass(frozen=True, slots=True)
-class Member:
+class ClusterNode:
     """A Kubernetes node. `control_plane` includes etcd-only nodes. `ready` is None if unknown."""
 
     name: str
@@ -22,7 +22,7 @@ class Member:
 
 
 @dataclass(frozen=True, slots=True)
-class Endpoint:
+class ReadyzResult:
     """An API server's /readyz response. `status` is None if there was none; `problem` gives the reason."""
 
     host: str
@@ -31,107 +31,123 @@ class Endpoint:
     problem: str = ""
 
 
-def judge_nodes(inventory: Inventory, members: Sequence[Member]) -> tuple[CheckFinding, ...]:
+def check_nodes(inventory: Inventory, nodes: Sequence[ClusterNode]) -> tuple[CheckFinding, ...]:
     """Compare the cluster's nodes with the inventory.
 
     An unlisted control-plane node fails, because it is not monitored and abort cannot reach it. A listed node that is
     not in the cluster fails, because load would never start on it. An unlisted worker only warns.
     """
-    if not members:
+    if not nodes:
         return (
             make_unknown_finding(
-                NODES, "", CheckLevel.FAIL, "the API lists no nodes", "kubectl get nodes", code="no-nodes"
+                NODES_CHECK, "", CheckLevel.FAIL, "the API lists no nodes", "kubectl get nodes", code="no-nodes"
             ),
         )
-    found = (*_missing(inventory, members), *_strangers(inventory, members), *_unready(members))
-    text = f"all {len(members)} nodes are in the inventory and Ready"
-    return found or (CheckFinding(NODES, "", CheckLevel.PASS, text),)
+    findings = (
+        *_find_unlisted_nodes(inventory, nodes),
+        *_find_hosts_not_in_cluster(inventory, nodes),
+        *_find_unready_nodes(nodes),
+    )
+    text = f"all {len(nodes)} nodes are in the inventory and Ready"
+    return findings or (CheckFinding(NODES_CHECK, "", CheckLevel.PASS, text),)
 
 
-def _missing(inventory: Inventory, members: Sequence[Member]) -> Iterator[CheckFinding]:
-    for member in members:
-        hosts = [host for host in inventory.hosts if is_same_node(host, member.name, member.addresses)]
-        if member.control_plane and not any(Role.CONTROL_PLANE in h.roles for h in hosts):
+def _find_unlisted_nodes(inventory: Inventory, nodes: Sequence[ClusterNode]) -> Iterator[CheckFinding]:
+    for node in nodes:
+        hosts = [host for host in inventory.hosts if is_same_node(host, node.name, node.addresses)]
+        if node.control_plane and not any(Role.CONTROL_PLANE in h.roles for h in hosts):
             where = "the group control_plane" if hosts else "the inventory"
-            text = f"control-plane node {member.name} is not in {where}"
-            remedy = f"add {member.name} to the group control_plane"
-            yield CheckFinding(NODES, "", CheckLevel.FAIL, text, remedy, code="control-plane-node-not-listed")
+            text = f"control-plane node {node.name} is not in {where}"
+            remedy = f"add {node.name} to the group control_plane"
+            yield CheckFinding(NODES_CHECK, "", CheckLevel.FAIL, text, remedy, code="control-plane-node-not-listed")
         elif not hosts:
-            text = f"node {member.name} is not in the inventory"
+            text = f"node {node.name} is not in the inventory"
             yield CheckFinding(
-                NODES, "", CheckLevel.WARN, text, f"add {member.name} to the group workers", code="node-not-listed"
+                NODES_CHECK, "", CheckLevel.WARN, text, f"add {node.name} to the group workers", code="node-not-listed"
             )
 
 
-def _strangers(inventory: Inventory, members: Sequence[Member]) -> Iterator[CheckFinding]:
+def _find_hosts_not_in_cluster(inventory: Inventory, nodes: Sequence[ClusterNode]) -> Iterator[CheckFinding]:
     for host in inventory.hosts:
-        claims = host.roles & {Role.CONTROL_PLANE, Role.WORKER}
-        if claims and not any(is_same_node(host, m.name, m.addresses) for m in members):
+        node_roles = host.roles & {Role.CONTROL_PLANE, Role.WORKER}
+        if node_roles and not any(is_same_node(host, m.name, m.addresses) for m in nodes):
             text = "no node in this cluster has this host's name or address"
             remedy = "move it to the group bystanders (another cluster's host) or etcd (not a node)"
-            yield CheckFinding(NODES, host.name, CheckLevel.FAIL, text, remedy, code="host-not-a-node")
+            yield CheckFinding(NODES_CHECK, host.name, CheckLevel.FAIL, text, remedy, code="host-not-a-node")
 
 
-def _unready(members: Sequence[Member]) -> Iterator[CheckFinding]:
-    for member in members:
-        remedy = f"kubectl describe node {member.name}"
-        if member.ready is None:
+def _find_unready_nodes(nodes: Sequence[ClusterNode]) -> Iterator[CheckFinding]:
+    for node in nodes:
+        remedy = f"kubectl describe node {node.name}"
+        if node.ready is None:
             yield make_unknown_finding(
-                NODES, "", CheckLevel.FAIL, f"readiness of node {member.name}", remedy, code="node-readiness-unknown"
+                NODES_CHECK,
+                "",
+                CheckLevel.FAIL,
+                f"readiness of node {node.name}",
+                remedy,
+                code="node-readiness-unknown",
             )
-        elif not member.ready:
+        elif not node.ready:
             yield CheckFinding(
-                NODES, "", CheckLevel.FAIL, f"node {member.name} is not ready", remedy, code="node-not-ready"
+                NODES_CHECK, "", CheckLevel.FAIL, f"node {node.name} is not ready", remedy, code="node-not-ready"
             )
 
 
-def judge_endpoints(endpoints: Iterable[Endpoint]) -> tuple[CheckFinding, ...]:
+def check_api_servers(endpoints: Iterable[ReadyzResult]) -> tuple[CheckFinding, ...]:
     """Check that every API server that a gate monitors is ready before load starts."""
-    found = tuple(map(_endpoint, endpoints))
-    why, remedy = "no inventory host has an apiserver_url", "set apiserver_url: https://ADDRESS:6443"
-    return found or (make_unknown_finding(API, "", CheckLevel.FAIL, why, remedy, code="apiserver-url-missing"),)
+    findings = tuple(map(_check_api_server, endpoints))
+    reason, remedy = "no inventory host has an apiserver_url", "set apiserver_url: https://ADDRESS:6443"
+    return findings or (
+        make_unknown_finding(API_CHECK, "", CheckLevel.FAIL, reason, remedy, code="apiserver-url-missing"),
+    )
 
 
-def _endpoint(endpoint: Endpoint) -> CheckFinding:
+def _check_api_server(endpoint: ReadyzResult) -> CheckFinding:
     remedy = "run crictl ps -a | grep kube-apiserver on the host and read the container's log"
     if endpoint.status is None:
         return make_unknown_finding(
-            API, endpoint.host, CheckLevel.FAIL, f"/readyz: {endpoint.problem}", remedy, code="apiserver-unreachable"
+            API_CHECK,
+            endpoint.host,
+            CheckLevel.FAIL,
+            f"/readyz: {endpoint.problem}",
+            remedy,
+            code="apiserver-unreachable",
         )
     if endpoint.status != 200:
         text = f"/readyz returned HTTP {endpoint.status}"
-        return CheckFinding(API, endpoint.host, CheckLevel.FAIL, text, remedy, code="apiserver-not-ready")
-    return CheckFinding(API, endpoint.host, CheckLevel.PASS, f"ready in {endpoint.took_s or 0.0:.2f} s")
+        return CheckFinding(API_CHECK, endpoint.host, CheckLevel.FAIL, text, remedy, code="apiserver-not-ready")
+    return CheckFinding(API_CHECK, endpoint.host, CheckLevel.PASS, f"ready in {endpoint.took_s or 0.0:.2f} s")
 
 
-def judge_bystanders(inventory: Inventory, *, needed: bool = False) -> tuple[CheckFinding, ...]:
+def check_bystanders(inventory: Inventory, *, required: bool = False) -> tuple[CheckFinding, ...]:
     """Check that the inventory declares which other clusters' hosts may share disks or hypervisors with this one.
 
     With `required` (load that runs for hours), a missing declaration fails instead of warning.
     """
-    named = inventory.list_hosts_with_role(Role.BYSTANDER)
-    if named:
-        return tuple(_evaluate_listed_bystanders(named))
+    bystanders = inventory.list_hosts_with_role(Role.BYSTANDER)
+    if bystanders:
+        return tuple(_evaluate_listed_bystanders(bystanders))
     if inventory.bystanders_none_reason:
         text = f"none: {inventory.bystanders_none_reason}"
-        return (CheckFinding(BYSTANDERS, "", CheckLevel.PASS, text),)
+        return (CheckFinding(BYSTANDERS_CHECK, "", CheckLevel.PASS, text),)
     text = "no bystanders are configured (hosts of other clusters that may share storage)"
     remedy = "list them in the group bystanders, or set stressor_bystanders_none: REASON"
-    level = CheckLevel.FAIL if needed else CheckLevel.WARN
-    return (CheckFinding(BYSTANDERS, "", level, text, remedy, code="bystanders-not-configured"),)
+    level = CheckLevel.FAIL if required else CheckLevel.WARN
+    return (CheckFinding(BYSTANDERS_CHECK, "", level, text, remedy, code="bystanders-not-configured"),)
 
 
 def _evaluate_listed_bystanders(bystanders: Sequence[Host]) -> Iterator[CheckFinding]:
     """Report the inventory's view. The `etcd-metrics` check compares it with each host."""
     watched = [host.name for host in bystanders if is_watched(host)]
     if watched:
-        yield CheckFinding(BYSTANDERS, "", CheckLevel.PASS, f"watched: {', '.join(watched)}")
+        yield CheckFinding(BYSTANDERS_CHECK, "", CheckLevel.PASS, f"watched: {', '.join(watched)}")
     for host in bystanders:
         if host.no_etcd_reason is not None:
             text = f"{host.name} is declared to have no etcd: {host.no_etcd_reason}"
-            yield CheckFinding(BYSTANDERS, "", CheckLevel.PASS, text)
+            yield CheckFinding(BYSTANDERS_CHECK, "", CheckLevel.PASS, text)
         elif not is_watched(host):
             text = f"no gate reads the etcd of {host.name}: it has no usable etcd_metrics_url"
             yield CheckFinding(
-                BYSTANDERS, "", CheckLevel.FAIL, text, suggest_variables(host), code="bystander-etcd-not-watched"
+                BYSTANDERS_CHECK, "", CheckLevel.FAIL, text, suggest_variables(host), code="bystander-etcd-not-watched"
             )

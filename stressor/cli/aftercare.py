@@ -10,49 +10,49 @@ import sys
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 
-from stressor.cli.errand import Said, follow
+from stressor.cli.errand import SubcommandResult, run_subcommand
 from stressor.core import effects as fx
 from stressor.core import events as ev
 from stressor.core.effects import Finish
-from stressor.core.quorum import Quorum, Sight, etcd_hosts, may_recover, sight
+from stressor.core.quorum import QuorumAssessment, QuorumStatus, assess_quorum, can_recover_unattended, list_etcd_hosts
 from stressor.core.state import RunState
 from stressor.errors import ExitCode
 from stressor.model import Inventory, Plan, Sample, StopReason
 from stressor.report import read
 from stressor.report.facts import RecoveryFact
 
-LOOK_S = 60.0
+DIAGNOSE_LIMIT_S = 60.0
 """A 20 s diagnosis, plus process startup and exit on a busy machine."""
-HOLD_S = 300.0
+RECOVERY_HOLD_S = 300.0
 """The longest time that a recovery watches the quorum, as in a manual one."""
-OVERRUN_S = 180.0
+RECOVERY_OVERRUN_S = 180.0
 """A recovery starts no step after its budget. Its longest step takes 125 s, and stopped units are then restarted."""
-_BY_HAND = frozenset({StopReason.OPERATOR, StopReason.TERMINATED, StopReason.ABORTED_ELSEWHERE})
+_OPERATOR_STOPS = frozenset({StopReason.OPERATOR, StopReason.TERMINATED, StopReason.ABORTED_ELSEWHERE})
 
 Watch = Callable[[RunState, ev.Event, tuple[fx.Effect, ...]], None]
-Follow = Callable[[tuple[str, ...], float, Callable[[str], None]], Said]
+SubcommandRunner = Callable[[tuple[str, ...], float, Callable[[str], None]], SubcommandResult]
 
 
 @dataclass(slots=True)
-class Witness:
+class EtcdHealthObserver:
     """Records each signal's latest value and the reasons for which the load was stopped."""
 
-    newest: dict[tuple[str, str], Sample] = field(default_factory=dict)
+    latest: dict[tuple[str, str], Sample] = field(default_factory=dict)
     stopped: bool = False
     reasons: set[StopReason] = field(default_factory=set)
 
-    def watched(self, watch: Watch) -> Watch:
+    def wrap_observer(self, observer: Watch) -> Watch:
         """Wrap `observer` to record each event after it."""
 
-        def both(state: RunState, event: ev.Event, effects: tuple[fx.Effect, ...]) -> None:
-            watch(state, event, effects)
-            self.see(event, effects)
+        def observe_both(state: RunState, event: ev.Event, effects: tuple[fx.Effect, ...]) -> None:
+            observer(state, event, effects)
+            self.record_event(event, effects)
 
-        return both
+        return observe_both
 
-    def see(self, event: ev.Event, effects: tuple[fx.Effect, ...]) -> None:
+    def record_event(self, event: ev.Event, effects: tuple[fx.Effect, ...]) -> None:
         if isinstance(event, ev.SampleTaken) and event.sample.value is not None:
-            self.newest[event.sample.signal, event.sample.source] = event.sample
+            self.latest[event.sample.signal, event.sample.source] = event.sample
         if isinstance(event, ev.StopRequested):
             self.reasons.add(event.reason)
         for effect in effects:
@@ -62,114 +62,114 @@ class Witness:
 
 
 @dataclass(frozen=True, slots=True)
-class Aftercare:
+class PostRunRecovery:
     """Diagnoses or recovers etcd after a stopped run. `disk_hangs`: the local disk accepted no write at the
     run's end."""
 
     plan: Plan
     inventory: Inventory
     now_s: Callable[[], float]
-    note: Callable[[str, Mapping[str, object]], None]
-    say: Callable[[str], None]
-    show: Callable[[str], object]
+    append_record: Callable[[str, Mapping[str, object]], None]
+    print_line: Callable[[str], None]
+    print_text: Callable[[str], object]
     disk_hangs: bool = False
-    follow: Follow = follow
+    run_child: SubcommandRunner = run_subcommand
 
-    def attend(self, finish: Finish, witness: Witness) -> RecoveryFact | None:
+    def check_quorum(self, finish: Finish, observer: EtcdHealthObserver) -> RecoveryFact | None:
         """Run `stressor recover` if a stopped run could not confirm quorum. Return None if that is not needed."""
-        members = [host.name for host in etcd_hosts(self.inventory.hosts)]
-        seen = sight(members, witness.newest, self.plan.periods_s, self.now_s())
-        if not witness.stopped or seen.quorum is Quorum.HOLDS:
+        members = [host.name for host in list_etcd_hosts(self.inventory.hosts)]
+        assessment = assess_quorum(members, observer.latest, self.plan.periods_s, self.now_s())
+        if not observer.stopped or assessment.quorum is QuorumStatus.HOLDS:
             return None
-        left = self._left_to_people(finish, witness)
-        fact = self._begin(seen, left)
-        if left:
-            return self._end(fact, {"verdict": f"not checked: {left}"})
+        skip_reason = self._find_skip_reason(finish, observer)
+        fact = self._record_start(assessment, skip_reason)
+        if skip_reason:
+            return self._record_end(fact, {"verdict": f"not checked: {skip_reason}"})
         try:
-            return self._end(fact, self._recover(fact))
+            return self._record_end(fact, self._run_recover(fact))
         except Exception as error:  # noqa: BLE001  the abort's exit code must survive any failure
-            told = f"not checked: {type(error).__name__} {error}".rstrip()
-            return self._end(fact, {"verdict": told})
+            verdict = f"not checked: {type(error).__name__} {error}".rstrip()
+            return self._record_end(fact, {"verdict": verdict})
 
-    def _left_to_people(self, finish: Finish, witness: Witness) -> str:
+    def _find_skip_reason(self, finish: Finish, observer: EtcdHealthObserver) -> str:
         """Return why nothing is done automatically, or ""."""
         if finish.exit_code == ExitCode.NOT_PROVEN_DEAD:
             # This exit code pages an operator and must not be delayed.
             return "load may still be running, abort first"
-        if witness.reasons & _BY_HAND:
+        if observer.reasons & _OPERATOR_STOPS:
             return "an operator stopped the run"
-        if self.disk_hangs or StopReason.LATE_JOURNAL in witness.reasons:
+        if self.disk_hangs or StopReason.LATE_JOURNAL in observer.reasons:
             return "the local disk is not responding"
         return ""
 
-    def _begin(self, seen: Sight, left: str) -> RecoveryFact:
+    def _record_start(self, assessment: QuorumAssessment, skip_reason: str) -> RecoveryFact:
         """Journal the decision before acting on it."""
-        allowed = not left and may_recover(self.inventory)
-        verb = "diagnose" if left else "recover"
+        allowed = not skip_reason and can_recover_unattended(self.inventory)
+        command = "diagnose" if skip_reason else "recover"
         data: dict[str, object] = {
-            "quorum": seen.quorum.value,
-            "why": seen.why,
+            "quorum": assessment.quorum.value,
+            "why": assessment.reason,
             "budget_s": self.plan.recover_s if allowed else None,
-            "next_command": f"stressor {verb} --cluster {self.plan.cluster}",
+            "next_command": f"stressor {command} --cluster {self.plan.cluster}",
         }
-        self.note("note.RecoveryBegun", data)
+        self.append_record("note.RecoveryBegun", data)
         return read.recovery(data)
 
-    def _end(self, fact: RecoveryFact, data: Mapping[str, object]) -> RecoveryFact:
-        self.note("note.RecoveryEnded", data)
+    def _record_end(self, fact: RecoveryFact, data: Mapping[str, object]) -> RecoveryFact:
+        self.append_record("note.RecoveryEnded", data)
         return read.recovered(fact, data)
 
-    def _recover(self, fact: RecoveryFact) -> Mapping[str, object]:
+    def _run_recover(self, fact: RecoveryFact) -> Mapping[str, object]:
         budget_s = fact.budget_s
-        what = "diagnosing etcd" if budget_s is None else f"recovering etcd (limit {budget_s:.0f} s)"
-        self.say(f"quorum {fact.quorum}: {fact.why}")
-        self.say(f"{what}; the load has stopped, Ctrl-C cancels this step")
-        limit_s = LOOK_S if budget_s is None else budget_s + OVERRUN_S
-        said = self.follow(argv_of(self.plan.cluster, budget_s), limit_s, self._hear)
-        answer = _answer(said.stdout)
-        self.show(f"\n{read.text(answer, 'text')}\n" if "text" in answer else "")
-        return outcome(said, answer)
+        action = "diagnosing etcd" if budget_s is None else f"recovering etcd (limit {budget_s:.0f} s)"
+        self.print_line(f"quorum {fact.quorum}: {fact.why}")
+        self.print_line(f"{action}; the load has stopped, Ctrl-C cancels this step")
+        limit_s = DIAGNOSE_LIMIT_S if budget_s is None else budget_s + RECOVERY_OVERRUN_S
+        result = self.run_child(build_recover_command(self.plan.cluster, budget_s), limit_s, self._relay_line)
+        document = _parse_json_object(result.stdout)
+        self.print_text(f"\n{read.text(document, 'text')}\n" if "text" in document else "")
+        return summarize_recovery(result, document)
 
-    def _hear(self, line: str) -> None:
-        self.note("note.RecoveryTold", {"text": line})
-        self.say(line)
+    def _relay_line(self, line: str) -> None:
+        self.append_record("note.RecoveryTold", {"text": line})
+        self.print_line(line)
 
 
-def argv_of(cluster: str, budget_s: float | None) -> tuple[str, ...]:
+def build_recover_command(cluster: str, budget_s: float | None) -> tuple[str, ...]:
     """Never passes --yes or --majority-gone, so recovery stops at level R4. A third of the budget watches the
     quorum."""
     argv = (sys.executable, "-m", "stressor", "recover", "--cluster", cluster, "--output", "json")
     if budget_s is None:
         return argv
-    hold_s = min(HOLD_S, budget_s / 3)
-    spans = ("--budget", f"{budget_s - hold_s:.0f}", "--hold", f"{hold_s:.0f}")
-    return (*argv, "--confirm", cluster, *spans)
+    hold_s = min(RECOVERY_HOLD_S, budget_s / 3)
+    limits = ("--budget", f"{budget_s - hold_s:.0f}", "--hold", f"{hold_s:.0f}")
+    return (*argv, "--confirm", cluster, *limits)
 
 
-def outcome(said: Said, answer: Mapping[str, object]) -> dict[str, object]:
+def summarize_recovery(result: SubcommandResult, document: Mapping[str, object]) -> dict[str, object]:
     """Return the journal record. Without JSON output, the child's last line serves as the verdict."""
-    members = read.part(answer, "members")
-    silence = "interrupted" if said.interrupted else said.last or "no output"
+    members = read.part(document, "members")
+    fallback = "interrupted" if result.interrupted else result.last_line or "no output"
     data: dict[str, object] = {
-        "exit_code": said.exit_code,
-        "verdict": read.text(answer, "verdict") or silence,
+        "exit_code": result.exit_code,
+        "verdict": read.text(document, "verdict") or fallback,
         "members": [f"{host}: {state}" for host, state in members.items()],
-        "rungs": [_rung(one) for one in read.parts(answer, "performed")],
+        "rungs": [_describe_recovery_step(step) for step in read.parts(document, "performed")],
     }
     # If the recovery did not finish, the command suggested at its start still applies.
-    return {**data, "next_command": answer["next_command"]} if "next_command" in answer else data
+    return {**data, "next_command": document["next_command"]} if "next_command" in document else data
 
 
-def _rung(performed: Mapping[str, object]) -> str:
+def _describe_recovery_step(performed: Mapping[str, object]) -> str:
     plan = read.part(performed, "plan")
     hosts = ", ".join(read.texts(plan, "hosts"))
-    ended = "done" if performed.get("whole") is True else "incomplete"
-    return f"{read.text(plan, 'rung')} {hosts}: {ended}"
+    status = "done" if performed.get("whole") is True else "incomplete"
+    return f"{read.text(plan, 'rung')} {hosts}: {status}"
 
 
-def _answer(stdout: bytes) -> Mapping[str, object]:
+def _parse_json_object(stdout: bytes) -> Mapping[str, object]:
     try:
-        found = json.loads(stdout)
+        document = json.loads(stdout)
     except ValueError:
         return {}
-    return found if isinstance(found, dict) else {}
+    return document if isinstance(document, dict) else {}

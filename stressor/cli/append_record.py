@@ -10,7 +10,7 @@ import time
 from pathlib import Path
 
 from stressor.errors import JournalError
-from stressor.journal.reading import parse
+from stressor.journal.reading import parse_journal
 from stressor.journal.writing import format_record
 
 
@@ -18,7 +18,7 @@ def append_record(path: Path, kind: str, data: object) -> None:
     """Raises OSError, and JournalError if the last line is incomplete: readers drop such a line
     only while it is the last."""
     with open(os.open(path, os.O_RDWR | os.O_APPEND | os.O_NOFOLLOW), "r+b") as file:
-        header = parse(file.readline(), str(path)).header
+        header = parse_journal(file.readline(), str(path)).header
         size = os.fstat(file.fileno()).st_size
         if header is None or os.pread(file.fileno(), 1, size - 1) != b"\n":
             raise JournalError(f"{path}: the last line is incomplete")

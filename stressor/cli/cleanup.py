@@ -11,7 +11,7 @@ from pathlib import Path
 import click
 
 from stressor.cli import wiring_ssh
-from stressor.cli.clusters import open_cluster_of
+from stressor.cli.clusters import open_run_cluster
 from stressor.cli.logs import start_anyway
 from stressor.cli.output import output_option
 from stressor.cli.runs import find_run_entry
@@ -30,29 +30,29 @@ SCHEMA_VERSION = 1
 
 
 @dataclass(frozen=True, slots=True)
-class Outcome:
+class CleanupResult:
     """The result of a cleanup. `host_problems` is None for a cleaned host. `deleted` counts API objects, or is None if
     the API did not answer. `leftovers` are remaining API objects and etcd keys."""
 
     cluster: str
     run: str
-    troubles: Mapping[str, str | None]
+    host_problems: Mapping[str, str | None]
     deleted: int | None
-    left: tuple[str, ...]
+    leftovers: tuple[str, ...]
 
     @property
-    def remains(self) -> tuple[str, ...]:
+    def problems(self) -> tuple[str, ...]:
         """One line for each thing that remains or may remain."""
-        return (*(text for text in self.troubles.values() if text is not None), *self.left)
+        return (*(text for text in self.host_problems.values() if text is not None), *self.leftovers)
 
     @property
     def exit_code(self) -> ExitCode:
-        return ExitCode.UNVERIFIED_HOSTS if self.remains else ExitCode.PASS
+        return ExitCode.UNVERIFIED_HOSTS if self.problems else ExitCode.PASS
 
     @property
     def next_command(self) -> str:
-        verb = "cleanup --run" if self.remains else "report"
-        return f"stressor {verb} {self.run}"
+        command = "cleanup --run" if self.problems else "report"
+        return f"stressor {command} {self.run}"
 
 
 @click.command()
@@ -76,31 +76,31 @@ def cleanup(run_name: str, suspend: bool, dry_run: bool, keep_lock: bool, timeou
         raise click.UsageError("--dry-run cannot be combined with --suspend")
     cluster, entry = find_run_entry(run_name)
     if dry_run:
-        _preview(cluster, entry, timeout, output)
+        _preview_cleanup(cluster, entry, timeout, output)
         return
     if suspend:
-        _suspend(cluster, entry, timeout, output)
+        _suspend_run(cluster, entry, timeout, output)
         return
     with start_anyway() as log:
-        outcome = _clean(cluster, entry, timeout, log.bind(run=run_name), keep_lock)
-    if not outcome.remains:
+        outcome = _clean_up_run(cluster, entry, timeout, log.bind(run=run_name), keep_lock)
+    if not outcome.problems:
         close_run(get_state_dir(os.environ), cluster, run_name, time.time())
-    click.echo(as_json(outcome) if output == "json" else as_text(outcome), nl=False)
+    click.echo(format_cleanup_json(outcome) if output == "json" else format_cleanup_text(outcome), nl=False)
     raise SystemExit(int(outcome.exit_code))
 
 
-def _preview(cluster: str, entry: RunEntry, timeout: float, output: str) -> None:
+def _preview_cleanup(cluster: str, entry: RunEntry, timeout: float, output: str) -> None:
     """List what would be removed. API errors propagate, because an empty list would read as clean."""
-    found = open_cluster_of(entry).list_leftovers(entry.run, deadline_s=timeout)
-    objects = [f"{one.kind} {one.namespace}/{one.name}".replace(" /", " ") for one in found]
+    resources = open_run_cluster(entry).list_leftovers(entry.run, deadline_s=timeout)
+    objects = [f"{resource.kind} {resource.namespace}/{resource.name}".replace(" /", " ") for resource in resources]
     next_command = f"stressor cleanup --run {entry.run}"
     if output == "json":
         data = {"cluster": cluster, "run": entry.run, "hosts": entry.hosts, "objects": objects}
-        click.echo(_document("unknown", ExitCode.PASS, next_command, data), nl=False)
+        click.echo(_format_document("unknown", ExitCode.PASS, next_command, data), nl=False)
         return
     lines = (
         *(f"host   {name}: its load, units, folder and scratch files" for name in entry.hosts),
-        *(f"api    {one}" for one in objects or ("nothing found",)),
+        *(f"api    {resource}" for resource in objects or ("nothing found",)),
         "also   the run's lock and etcd keys, if any",
         "DRY    nothing was changed",
         f"NEXT   {next_command}",
@@ -108,14 +108,14 @@ def _preview(cluster: str, entry: RunEntry, timeout: float, output: str) -> None
     click.echo("\n".join(map(ascii_only, lines)))
 
 
-def _suspend(cluster: str, entry: RunEntry, timeout: float, output: str) -> None:
+def _suspend_run(cluster: str, entry: RunEntry, timeout: float, output: str) -> None:
     """Suspend the run's Jobs and delete their pods, so that waiting pods never start even if the Job controller is
     down.
 
     This is not proof that load has stopped, so the verdict is unknown. Abort calls this, so it reads no config file and
     opens no log.
     """
-    kube, end_s = open_cluster_of(entry), time.monotonic() + timeout
+    kube, end_s = open_run_cluster(entry), time.monotonic() + timeout
     names = kube.suspend_jobs(entry.run, deadline_s=timeout)
     pods = kube.delete_pods(entry.run, deadline_s=max(0.1, end_s - time.monotonic()))
     if output == "text":
@@ -128,106 +128,110 @@ def _suspend(cluster: str, entry: RunEntry, timeout: float, output: str) -> None
         "suspended": list(names),
         "pods_deleted": list(pods),
     }
-    click.echo(_document("unknown", ExitCode.PASS, next_command, data), nl=False)
+    click.echo(_format_document("unknown", ExitCode.PASS, next_command, data), nl=False)
 
 
-def _clean(cluster: str, entry: RunEntry, timeout: float, log: Log, keep_lock: bool) -> Outcome:
-    troubles = _tidy_hosts(cluster, entry, log)
+def _clean_up_run(cluster: str, entry: RunEntry, timeout: float, log: Log, keep_lock: bool) -> CleanupResult:
+    host_problems = _clean_up_hosts(cluster, entry, log)
     # As in `unlock`, keep the lock while load may be alive. It expires on its own.
-    keep_lock = keep_lock or any(troubles.values())
-    deleted, left = _delete(cluster, entry, timeout, keep_lock)
-    log.info("api cleaned", deleted=deleted, left=left)
+    keep_lock = keep_lock or any(host_problems.values())
+    deleted, leftovers = _delete_api_objects(cluster, entry, timeout, keep_lock)
+    log.info("api cleaned", deleted=deleted, left=leftovers)
     hosts = read_lifeline(get_lifeline_path(get_state_dir(os.environ), cluster)).hosts
     # Imported late to keep `cleanup --suspend`, which abort calls, fast.
     from stressor.cli.hosted import remove_leftover_keys
 
     keys = remove_leftover_keys(entry.run, Path(entry.journal_path), hosts)
-    return Outcome(cluster, entry.run, troubles, deleted, (*left, *keys))
+    return CleanupResult(cluster, entry.run, host_problems, deleted, (*leftovers, *keys))
 
 
-def _tidy_hosts(cluster: str, entry: RunEntry, log: Log) -> dict[str, str | None]:
+def _clean_up_hosts(cluster: str, entry: RunEntry, log: Log) -> dict[str, str | None]:
     """Return each host's problem, or None if it was proven clean and its files were removed."""
     lifeline = read_lifeline(get_lifeline_path(get_state_dir(os.environ), cluster))
     hosts = tuple(host for host in lifeline.hosts if host.name in entry.hosts)
-    lost = sorted(set(entry.hosts) - {host.name for host in hosts})
+    unrouted = sorted(set(entry.hosts) - {host.name for host in hosts})
     with ThreadPoolExecutor(max_workers=max(1, min(len(hosts), 32))) as pool:
-        said = tuple(pool.map(lambda host: _tidy_host(host, entry.run, log), hosts))
-    told = {host.name: text for host, text in zip(hosts, said, strict=True)}
-    return told | {name: f"{name}: no route in the lifeline file; not cleaned up" for name in lost}
+        problems = tuple(pool.map(lambda host: _clean_up_host(host, entry.run, log), hosts))
+    by_host = {host.name: text for host, text in zip(hosts, problems, strict=True)}
+    return by_host | {name: f"{name}: no route in the lifeline file; not cleaned up" for name in unrouted}
 
 
-def _tidy_host(host: Host, run: str, log: Log) -> str | None:
-    here = log.bind(node=host.name)
+def _clean_up_host(host: Host, run: str, log: Log) -> str | None:
+    host_log = log.bind(node=host.name)
     proof = wiring_ssh.create_ssh_killer().kill(host, run, "cleanup", 0.0)
-    here.info("host scanned", state=proof.state, stopped=proof.stopped, took_s=proof.took_s)
+    host_log.info("host scanned", state=proof.state, stopped=proof.stopped, took_s=proof.took_s)
     if proof.state not in PROVEN:
         return f"{host.name} {proof.state}: {proof.detail}; not cleaned up"
     remote = connect(host)
     try:
-        trouble = clean_up_host(remote, host, run)
+        problem = clean_up_host(remote, host, run)
     finally:
         remote.close()
-    here.info("host cleaned up" if trouble is None else "host not cleaned up", detail=trouble or "")
-    return trouble
+    host_log.info("host cleaned up" if problem is None else "host not cleaned up", detail=problem or "")
+    return problem
 
 
-def _require_same(cluster: str, kube: Kube) -> None:
+def _verify_same_cluster(cluster: str, kube: Kube) -> None:
     """Raise KubeError for a different cluster, which would look clean because it never had the run."""
-    state = get_state_dir(os.environ)
-    if (known := read_known_uid(state, cluster)) is None:
+    state_path = get_state_dir(os.environ)
+    if (expected := read_known_uid(state_path, cluster)) is None:
         return
-    if (uid := kube.get_cluster_uid(deadline_s=API_DEADLINE_S)) != known:
-        gone = f"if that cluster no longer exists, remove {get_uid_path(state, cluster)}"
-        raise KubeError(f"wrong cluster: UID is {uid}, but {cluster} had {known}; {gone}")
+    if (uid := kube.get_cluster_uid(deadline_s=API_DEADLINE_S)) != expected:
+        hint = f"if that cluster no longer exists, remove {get_uid_path(state_path, cluster)}"
+        raise KubeError(f"wrong cluster: UID is {uid}, but {cluster} had {expected}; {hint}")
 
 
-def _unlock(kube: Kube, run: str) -> None:
+def _release_stale_lease(kube: Kube, run: str) -> None:
     """Release the cluster lock if a killed process of this run still holds it."""
     lease = kube.read_lease(deadline_s=API_DEADLINE_S)
     if lease is not None and lease.run == run:
         kube.release_lease(lease, deadline_s=API_DEADLINE_S)
 
 
-def _delete(cluster: str, entry: RunEntry, timeout: float, keep_lock: bool) -> tuple[int | None, tuple[str, ...]]:
+def _delete_api_objects(
+    cluster: str, entry: RunEntry, timeout: float, keep_lock: bool
+) -> tuple[int | None, tuple[str, ...]]:
     """Return the number of objects found, and descriptions of those that remain."""
     try:
-        kube = open_cluster_of(entry)
+        kube = open_run_cluster(entry)
         deletion = kube.delete_run(entry.run, deadline_s=timeout)
         if not deletion.object_count:
-            _require_same(cluster, kube)
+            _verify_same_cluster(cluster, kube)
         if not keep_lock:
-            _unlock(kube, entry.run)
+            _release_stale_lease(kube, entry.run)
     except (ConfigError, KubeError) as error:
         return None, (f"API objects: {error}",)
-    left = tuple(f"{o.kind} {o.namespace}/{o.name} {o.detail}" for o in deletion.remaining)
-    return deletion.object_count, left
+    leftovers = tuple(f"{o.kind} {o.namespace}/{o.name} {o.detail}" for o in deletion.remaining)
+    return deletion.object_count, leftovers
 
 
-def as_text(outcome: Outcome) -> str:
+def format_cleanup_text(outcome: CleanupResult) -> str:
     """A run that calls cleanup itself keeps the first LEFT line and the last line."""
     lines = []
     if outcome.deleted is not None:
-        found = f"{outcome.deleted} objects deleted" if outcome.deleted else "nothing found"
-        lines.append(f"api    {found}")
-    lines += [f"LEFT   {ascii_only(trouble)}" for trouble in outcome.remains]
-    ending = f"CLEAN  nothing of run {outcome.run} is left"
-    lines.append(f"NEXT   {outcome.next_command}" if outcome.remains else ending)
+        summary = f"{outcome.deleted} objects deleted" if outcome.deleted else "nothing found"
+        lines.append(f"api    {summary}")
+    lines += [f"LEFT   {ascii_only(problem)}" for problem in outcome.problems]
+    clean_line = f"CLEAN  nothing of run {outcome.run} is left"
+    lines.append(f"NEXT   {outcome.next_command}" if outcome.problems else clean_line)
     return "\n".join(lines) + "\n"
 
 
-def as_json(outcome: Outcome) -> str:
+def format_cleanup_json(outcome: CleanupResult) -> str:
     data = {
         "cluster": outcome.cluster,
         "run": outcome.run,
-        "hosts": [{"host": host, "tidied": text is None, "detail": text} for host, text in outcome.troubles.items()],
+        "hosts": [
+            {"host": host, "tidied": text is None, "detail": text} for host, text in outcome.host_problems.items()
+        ],
         "objects_deleted": outcome.deleted,
-        "objects_left": list(outcome.left),
+        "objects_left": list(outcome.leftovers),
     }
-    verdict = "fail" if outcome.remains else "pass"
-    return _document(verdict, outcome.exit_code, outcome.next_command, data)
+    verdict = "fail" if outcome.problems else "pass"
+    return _format_document(verdict, outcome.exit_code, outcome.next_command, data)
 
 
-def _document(verdict: str, code: ExitCode, next_command: str, data: Mapping[str, object]) -> str:
+def _format_document(verdict: str, code: ExitCode, next_command: str, data: Mapping[str, object]) -> str:
     head = {
         "schema_version": SCHEMA_VERSION,
         "verdict": verdict,

@@ -24,12 +24,12 @@ from stressor.checks import (
 )
 from stressor.checks.base import CheckFinding, CheckLevel, make_unknown_finding
 from stressor.cli import demand
-from stressor.cli.clusters import login_for
+from stressor.cli.clusters import load_inventory_credentials
 from stressor.cli.server_checks import list_pod_placements
-from stressor.cli.setups import Notebook
-from stressor.core.api_load import asks_api_servers
+from stressor.cli.setups import ConfigCollector
+from stressor.core.api_load import is_apiserver_load
 from stressor.core.nodes import match_nodes
-from stressor.core.quorum import etcd_hosts
+from stressor.core.quorum import list_etcd_hosts
 from stressor.engine.startups import compute_free_capacity
 from stressor.errors import ConfigError, KubeError
 from stressor.kube import calico
@@ -48,8 +48,8 @@ NODE_CAPACITY_QUERY = f"{quotas.QUOTA_CHECK}: room"
 OPENSHIFT_QUOTAS = "quota.openshift.io"
 API_CHECK_NAMES = (
     access_path.ACCESS_PATH_CHECK,
-    pin.NAME,
-    cluster.NODES,
+    pin.PIN_CHECK,
+    cluster.NODES_CHECK,
     scheduling.SCHEDULING_CHECK,
     rbac.RBAC_CHECK,
     failure_domain.FAILURE_DOMAIN_CHECK,
@@ -72,19 +72,19 @@ class ClusterChecker:
     inventory: Inventory
     plan: Plan | None
     is_selected: Callable[[str], bool]
-    notebook: Notebook | None = None
+    notebook: ConfigCollector | None = None
     known_uid: str | None = None
 
     def run(self) -> tuple[CheckFinding, ...]:
         """Connect and run the selected checks. API errors become findings."""
         try:
-            login = login_for(self.inventory)
+            login = load_inventory_credentials(self.inventory)
             server = str(login.cluster.get("server", ""))
             kube = connect_cluster(login)
         except (ConfigError, KubeError) as error:
             return (
                 make_unknown_finding(
-                    pin.NAME, "", CheckLevel.FAIL, str(error), _KUBECONFIG_REMEDY, code="kubeconfig-unusable"
+                    pin.PIN_CHECK, "", CheckLevel.FAIL, str(error), _KUBECONFIG_REMEDY, code="kubeconfig-unusable"
                 ),
             )
         return (*self._check_access_path(access_path.ACCESS_PATH_CHECK, server), *self.check_cluster(kube))
@@ -95,22 +95,22 @@ class ClusterChecker:
             uid = kube.get_cluster_uid(deadline_s=API_DEADLINE_S)
         except KubeError as error:
             return (_report_unreadable_uid(error), *self._report_skipped())
-        pinned = pin.judge(uid, self.inventory.cluster_uid, known=self.known_uid)
+        pinned = pin.check_cluster_uid(uid, self.inventory.cluster_uid, remembered=self.known_uid)
         if pinned[0].level is CheckLevel.FAIL:
             return (*pinned, *self._report_skipped())
-        return (*(pinned if self.is_selected(pin.NAME) else ()), *self._run_remaining_checks(kube))
+        return (*(pinned if self.is_selected(pin.PIN_CHECK) else ()), *self._run_remaining_checks(kube))
 
     def _check_access_path(self, name: str, server: str) -> tuple[CheckFinding, ...]:
         return access_path.check_api_access_path(server) if self.is_selected(name) else ()
 
     def _report_skipped(self) -> tuple[CheckFinding, ...]:
-        text = f"the other API checks were skipped: see {pin.NAME}"
+        text = f"the other API checks were skipped: see {pin.PIN_CHECK}"
         return (CheckFinding("api", "", CheckLevel.SKIP, text),)
 
     def _run_remaining_checks(self, kube: Kube) -> tuple[CheckFinding, ...]:
         """Run the remaining checks concurrently."""
         checks: Mapping[str, Callable[[Kube], tuple[CheckFinding, ...]]] = {
-            cluster.NODES: self._check_nodes,
+            cluster.NODES_CHECK: self._check_nodes,
             scheduling.SCHEDULING_CHECK: self._check_scheduling,
             rbac.RBAC_CHECK: self._check_rbac,
             failure_domain.FAILURE_DOMAIN_CHECK: self._check_failure_domains,
@@ -130,8 +130,8 @@ class ClusterChecker:
 
     def _check_nodes(self, kube: Kube) -> tuple[CheckFinding, ...]:
         nodes = kube.list_nodes(deadline_s=API_DEADLINE_S)
-        members = (cluster.Member(n.name, n.addresses, n.is_control_plane_or_etcd, n.ready) for n in nodes)
-        return cluster.judge_nodes(self.inventory, tuple(members))
+        members = (cluster.ClusterNode(n.name, n.addresses, n.is_control_plane_or_etcd, n.ready) for n in nodes)
+        return cluster.check_nodes(self.inventory, tuple(members))
 
     def _check_scheduling(self, kube: Kube) -> tuple[CheckFinding, ...]:
         """Check the plan's nodes or, without a plan, the workers."""
@@ -157,7 +157,7 @@ class ClusterChecker:
             storage_class=plan is not None and bool(demand.list_required_storage_classes(plan)),
             cluster_quotas=OPENSHIFT_QUOTAS in groups,
             calico=calico.CALICO_GROUP in groups and network.KIND in kinds,
-            api_load=plan is not None and any(map(asks_api_servers, plan.steps)),
+            api_load=plan is not None and any(map(is_apiserver_load, plan.steps)),
             ceph=self.inventory.ceph_conf_path is not None,
         )
         results = kube.review_access(tuple(map(_to_access_query, permissions)), deadline_s=API_DEADLINE_S)
@@ -179,7 +179,7 @@ class ClusterChecker:
         )
         is_external = bool(self.inventory.list_hosts_with_role(Role.ETCD))
         control_plane = self.inventory.list_hosts_with_role(Role.CONTROL_PLANE)
-        voters = etcd_hosts(self.inventory.hosts) if is_external else control_plane
+        voters = list_etcd_hosts(self.inventory.hosts) if is_external else control_plane
         return failure_domain.check_failure_domains(voters, nodes)
 
     def _check_images(self, kube: Kube) -> tuple[CheckFinding, ...]:
@@ -270,7 +270,7 @@ class ClusterChecker:
     def _read_node_capacities(self, kube: Kube) -> tuple[quotas.NodeCapacity, ...]:
         requests = {entry.node: entry for entry in kube.list_node_requests(deadline_s=API_DEADLINE_S)}
         if self.notebook is not None:
-            self.notebook.note_images(requests.values())
+            self.notebook.record_images(requests.values())
         return tuple(
             quotas.NodeCapacity(
                 host,
@@ -312,7 +312,7 @@ def _report_unreadable_uid(error: KubeError) -> CheckFinding:
     remedy = "the token or certificate is expired or invalid: log in again" if refused else _KUBECONFIG_REMEDY
     code = "api-unauthorized" if refused else "api-unreachable"
     return make_unknown_finding(
-        pin.NAME, "", CheckLevel.FAIL, f"cannot read the cluster UID: {error}", remedy, code=code
+        pin.PIN_CHECK, "", CheckLevel.FAIL, f"cannot read the cluster UID: {error}", remedy, code=code
     )
 
 

@@ -11,22 +11,22 @@ from stressor.lifeline import RunEntry
 from stressor.model import Inventory
 
 
-def kubeconfig_for(inventory: Inventory) -> Kubeconfig:
+def load_inventory_kubeconfig(inventory: Inventory) -> Kubeconfig:
     """Load the kubeconfig that kubectl would use for this inventory. Raises ConfigError."""
     return load_kubeconfig(inventory.kubeconfig_path, os.environ, context=inventory.context)
 
 
-def login_for(inventory: Inventory) -> KubeLogin:
+def load_inventory_credentials(inventory: Inventory) -> KubeLogin:
     """Raises ConfigError."""
-    return build_login(kubeconfig_for(inventory))
+    return build_login(load_inventory_kubeconfig(inventory))
 
 
 def open_cluster(inventory: Inventory) -> Kube:
     """Create an API client without sending a request. Raises ConfigError or KubeError."""
-    return connect_cluster(login_for(inventory))
+    return connect_cluster(load_inventory_credentials(inventory))
 
 
-def open_cluster_of(entry: RunEntry) -> Kube:
+def open_run_cluster(entry: RunEntry) -> Kube:
     """Create a client for the cluster that a run used, whatever the current context. Raises as `open_cluster`."""
     env = {**os.environ, "KUBECONFIG": entry.kubeconfig_path or os.environ.get("KUBECONFIG", "")}
     return connect_cluster(build_login(load_kubeconfig(None, env, context=entry.context)))

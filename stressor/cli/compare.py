@@ -36,7 +36,7 @@ def compare(ctx: click.Context, a: str, b: str, store: str | None, output: str) 
             "a": before.run,
             "b": after.run,
             "upgrades": [as_dict(one) for one in moved],
-            "setup": as_dict(setups.differences(before.setup, after.setup)),
+            "setup": as_dict(setups.diff_snapshots(before.setup, after.setup)),
             "figures": [{**as_dict(one), "ratio": one.ratio} for one in found],
         }
         click.echo(document(of_exit_code(code), code, "stressor history show", facts), nl=False)

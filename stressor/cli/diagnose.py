@@ -15,7 +15,7 @@ import click
 from stressor.cli.abort_hosts import SshOptions, build_hosts_from_options, require_usable_keys
 from stressor.cli.lifelines import select_lifeline
 from stressor.cli.output import output_option
-from stressor.core.quorum import etcd_hosts
+from stressor.core.quorum import list_etcd_hosts
 from stressor.errors import ConfigError
 from stressor.lifeline import Lifeline, check_file_permissions, get_state_dir
 from stressor.model import Host
@@ -172,7 +172,7 @@ def _resolve_manual_target(ssh_options: SshOptions, data_dir: str | None = None)
 
 def require_etcd_hosts(lifeline: Lifeline) -> tuple[Host, ...]:
     """Return the hosts that run this cluster's etcd. Raises ConfigError if there are none."""
-    members = etcd_hosts(lifeline.hosts)
+    members = list_etcd_hosts(lifeline.hosts)
     if not members:
         line = f"the lifeline file of {lifeline.cluster} lists no control-plane host. Name the hosts:"
         raise ConfigError((line, "  stressor diagnose --host IP"))

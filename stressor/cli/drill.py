@@ -18,8 +18,8 @@ import click
 
 from stressor.checks.stored_routes import check_stored_routes
 from stressor.cli import drill_text, wiring_ssh
-from stressor.cli.drill_lifeline import lifeline
-from stressor.cli.holder import holder
+from stressor.cli.drill_lifeline import drill_lifeline
+from stressor.cli.holder import get_lock_holder_id
 from stressor.cli.inventories import open_inventory
 from stressor.cli.lifeline_update import refuse_outdated_routes, update_lifeline
 from stressor.cli.output import output_option
@@ -30,15 +30,15 @@ from stressor.engine import drill_fence, fence
 from stressor.engine import sleeper as sleeping
 from stressor.engine.abort_script import export_script, get_abort_script_path
 from stressor.engine.clock import BootClock
-from stressor.engine.drill import Drill
-from stressor.engine.drill_backstops import Backstops
-from stressor.engine.drill_crew import Crew
-from stressor.engine.drill_dates import entries, failed
+from stressor.engine.drill import AbortDrill
+from stressor.engine.drill_backstops import BackstopDrill
+from stressor.engine.drill_crew import DrillWorkers
+from stressor.engine.drill_dates import build_drill_entries, collect_failed_backstops
 from stressor.engine.drill_routes import RouteDrill
-from stressor.engine.drill_trial import Rehearsal, Trial
+from stressor.engine.drill_trial import BackstopResult, KillResult
 from stressor.engine.lifeline_update import publish_lifeline
-from stressor.engine.lock import refuse_held_hosts
-from stressor.engine.sleeper import SLEEP_S, Sleeper
+from stressor.engine.lock import verify_hosts_unlocked
+from stressor.engine.sleeper import CANARY_LIFETIME_S, Canary
 from stressor.errors import ConfigError, ExitCode
 from stressor.lifeline import record_drills
 from stressor.model import PROVEN, Host, HostProof, Inventory
@@ -48,7 +48,7 @@ from stressor.report.lines import ascii_only, row
 
 
 @dataclass(frozen=True, slots=True)
-class Asked:
+class DrillOptions:
     inventory: str | None
     names: tuple[str, ...]
     backstops: bool
@@ -56,21 +56,21 @@ class Asked:
     output: str
 
 
-def _export_path(_ctx: click.Context, _param: click.Parameter, typed: str | None) -> Path | None:
+def _parse_export_path(_ctx: click.Context, _param: click.Parameter, value: str | None) -> Path | None:
     """Reject a missing directory, so that an unmounted USB stick does not become a file."""
-    if typed is not None and typed.endswith("/") and not Path(typed).is_dir():
-        raise click.BadParameter(f"{typed} is not a directory")
-    return None if typed is None else Path(typed)
+    if value is not None and value.endswith("/") and not Path(value).is_dir():
+        raise click.BadParameter(f"{value} is not a directory")
+    return None if value is None else Path(value)
 
 
-def _options(command: Any) -> Any:
+def _add_drill_options(command: Any) -> Any:
     """Add the options shared by `drill` and its alias `drill abort`."""
     for option in (
         output_option,
         click.option(
             "--export-sh",
             type=click.Path(),
-            callback=_export_path,
+            callback=_parse_export_path,
             metavar="PATH",
             help="Also write abort-CLUSTER.sh to PATH, for use on another machine.",
         ),
@@ -89,9 +89,9 @@ def _options(command: Any) -> Any:
 
 
 @click.group(invoke_without_command=True)
-@_options
+@_add_drill_options
 @click.pass_context
-def drill(ctx: click.Context, /, **words: Any) -> None:
+def drill(ctx: click.Context, /, **options: Any) -> None:
     """Test that load can be killed on every host.
 
     Starts a harmless canary process on each host and kills it in three ways: by the guard, over a new
@@ -105,171 +105,173 @@ def drill(ctx: click.Context, /, **words: Any) -> None:
       stressor drill --backstops
     """
     if ctx.invoked_subcommand is None:
-        _rehearse(Asked(**words))
-    elif any(words[name] for name in ("inventory", "names", "backstops", "export_sh")):
+        _run_drill(DrillOptions(**options))
+    elif any(options[name] for name in ("inventory", "names", "backstops", "export_sh")):
         raise click.UsageError(f"put options after the subcommand: drill {ctx.invoked_subcommand} ...")
 
 
 @drill.command("abort")
-@_options
-def abort(**words: Any) -> None:
+@_add_drill_options
+def drill_abort(**options: Any) -> None:
     """Same as `stressor drill`."""
-    _rehearse(Asked(**words))
+    _run_drill(DrillOptions(**options))
 
 
-drill.add_command(lifeline)
+drill.add_command(drill_lifeline)
 
 
 @dataclass(slots=True)
-class Results:
+class DrillProgress:
     """Collects results and prints each as it arrives."""
 
     output: str
-    trials: list[Trial] = field(default_factory=list)
-    rehearsals: list[Rehearsal] = field(default_factory=list)
+    kills: list[KillResult] = field(default_factory=list)
+    backstops: list[BackstopResult] = field(default_factory=list)
 
-    def trial(self, one: Trial) -> None:
-        self.trials.append(one)
-        self._show(drill_text.trial_line(one))
+    def add_kill(self, result: KillResult) -> None:
+        self.kills.append(result)
+        self._print_line(drill_text.format_kill_result(result))
 
-    def rehearsal(self, one: Rehearsal) -> None:
-        self.rehearsals.append(one)
-        self._show(drill_text.rehearsal_line(one))
+    def add_backstop(self, result: BackstopResult) -> None:
+        self.backstops.append(result)
+        self._print_line(drill_text.format_backstop_result(result))
 
-    def _show(self, line: str) -> None:
+    def _print_line(self, line: str) -> None:
         click.echo(line, err=self.output != "text")
 
 
-def _rehearse(asked: Asked) -> None:
-    chosen = settings(os.environ, inventory_flag=asked.inventory)
-    site = open_inventory(chosen.inventory_path)
-    hosts, state = _hosts(site, asked.names), chosen.state_dir
-    publish_lifeline(state, site.cluster, site.hosts, time.time())
-    refuse_protected(site.cluster, site.hosts)
-    refuse_held_hosts(hosts, connect)
+def _run_drill(options: DrillOptions) -> None:
+    config = settings(os.environ, inventory_flag=options.inventory)
+    inventory = open_inventory(config.inventory_path)
+    hosts, state_dir = _select_hosts(inventory, options.names), config.state_dir
+    publish_lifeline(state_dir, inventory.cluster, inventory.hosts, time.time())
+    refuse_protected(inventory.cluster, inventory.hosts)
+    verify_hosts_unlocked(hosts, connect)
     preload_abort_modules()
-    _store_routes(state, site, hosts)
-    results, crew = Results(asked.output), Crew()
-    with _terminated():
+    _store_routes(state_dir, inventory, hosts)
+    results, workers = DrillProgress(options.output), DrillWorkers()
+    with _interrupt_on_termination():
         try:
-            _drill(site, hosts, results, crew, state, backstops=asked.backstops)
-        except KeyboardInterrupt as how:
-            _interrupted(crew)
-            sys.exit(int(_code_of(how)))
-    found = entries(hosts, results.trials, results.rehearsals, time.time())
-    record_drills(state, site.cluster, found, failed(results.rehearsals))
-    if asked.export_sh is not None:
-        written = export_script(state, site.cluster, asked.export_sh)
+            _run_tests(inventory, hosts, results, workers, state_dir, backstops=options.backstops)
+        except KeyboardInterrupt as interrupt:
+            _handle_interrupt(workers)
+            sys.exit(int(_get_interrupt_exit_code(interrupt)))
+    records = build_drill_entries(hosts, results.kills, results.backstops, time.time())
+    record_drills(state_dir, inventory.cluster, records, collect_failed_backstops(results.backstops))
+    if options.export_sh is not None:
+        written = export_script(state_dir, inventory.cluster, options.export_sh)
         click.echo("\n".join(row("WRITTEN", str(written))), err=True)
-    _end(site, hosts, results)
+    _print_summary_and_exit(inventory, hosts, results)
 
 
-def _store_routes(state: Path, site: Inventory, drilled: Sequence[Host]) -> None:
+def _store_routes(state_dir: Path, inventory: Inventory, drilled: Sequence[Host]) -> None:
     """Store changed routes, so that the script is drilled with them. A route that does not work is
     left to the drill to report. Raises Refused if an open run holds other routes."""
-    kept = update_lifeline(state, site).keep_reasons
-    held = {h.name: KeepReason.OPEN_RUN for h in drilled if kept.get(h.name) is KeepReason.OPEN_RUN}
+    unchanged = update_lifeline(state_dir, inventory).keep_reasons
+    held = {h.name: KeepReason.OPEN_RUN for h in drilled if unchanged.get(h.name) is KeepReason.OPEN_RUN}
     refuse_outdated_routes(check_stored_routes(held, ()))
 
 
-def _drill(
-    site: Inventory,
+def _run_tests(
+    inventory: Inventory,
     hosts: Sequence[Host],
-    results: Results,
-    crew: Crew,
-    state: Path,
+    results: DrillProgress,
+    workers: DrillWorkers,
+    state_dir: Path,
     *,
     backstops: bool,
 ) -> None:
     name = f"d{secrets.token_hex(3)}"
     killer, clock, script = wiring_ssh.create_ssh_killer(), BootClock.start(), get_abort_script_path
-    ways = Drill(name, connect, killer, clock, holder(), script(state, site.cluster), crew=crew)
-    for trial in ways.run(hosts):
-        results.trial(trial)
-    for one in RouteDrill(name, killer, clock, crew).run(hosts):
-        results.rehearsal(one)
+    abort_drill = AbortDrill(
+        name, connect, killer, clock, get_lock_holder_id(), script(state_dir, inventory.cluster), workers=workers
+    )
+    for kill_result in abort_drill.run(hosts):
+        results.add_kill(kill_result)
+    for result in RouteDrill(name, killer, clock, workers).run(hosts):
+        results.add_backstop(result)
     if not backstops:
         return
-    for one in Backstops(name, connect, killer, clock, holder(), crew).run(hosts):
-        results.rehearsal(one)
-    for one in drill_fence.rehearse(hosts, fence.check_fence_command, crew):
-        results.rehearsal(one)
+    for result in BackstopDrill(name, connect, killer, clock, get_lock_holder_id(), workers).run(hosts):
+        results.add_backstop(result)
+    for result in drill_fence.run_fence_drill(hosts, fence.check_fence_command, workers):
+        results.add_backstop(result)
     # Imported late because it loads the Kubernetes client.
-    from stressor.cli.drill_job import rehearse_job
+    from stressor.cli.drill_job import run_job_drill
 
-    for one in rehearse_job(site, hosts, name, crew, state):
-        results.rehearsal(one)
+    for result in run_job_drill(inventory, hosts, name, workers, state_dir):
+        results.add_backstop(result)
 
 
-def _hosts(site: Inventory, names: tuple[str, ...]) -> tuple[Host, ...]:
-    unknown = sorted(set(names) - {host.name for host in site.hosts})
+def _select_hosts(inventory: Inventory, names: tuple[str, ...]) -> tuple[Host, ...]:
+    unknown = sorted(set(names) - {host.name for host in inventory.hosts})
     if unknown:
         raise ConfigError((f"not in the inventory: {', '.join(unknown)}",))
-    chosen = tuple(host for host in site.hosts if not names or host.name in names)
-    if not chosen:
+    selected = tuple(host for host in inventory.hosts if not names or host.name in names)
+    if not selected:
         raise ConfigError(("the inventory has no hosts to drill",))
-    return chosen
+    return selected
 
 
-def _end(site: Inventory, hosts: Sequence[Host], results: Results) -> None:
-    trials, rehearsals = results.trials, results.rehearsals
-    code = drill_text.code_of(hosts, trials, rehearsals)
-    text = drill_text.ending(site, trials, rehearsals, code)
-    document = drill_text.document(site, trials, code, rehearsals)
+def _print_summary_and_exit(inventory: Inventory, hosts: Sequence[Host], results: DrillProgress) -> None:
+    kills, backstops = results.kills, results.backstops
+    code = drill_text.decide_drill_exit_code(hosts, kills, backstops)
+    text = drill_text.format_drill_summary(inventory, kills, backstops, code)
+    document = drill_text.format_drill_json(inventory, kills, code, backstops)
     click.echo(document if results.output == "json" else text)
     sys.exit(int(code))
 
 
-class Terminated(KeyboardInterrupt):
+class TerminationSignal(KeyboardInterrupt):
     """SIGTERM or SIGHUP, handled like Ctrl-C."""
 
 
 @contextlib.contextmanager
-def _terminated() -> Iterator[None]:
+def _interrupt_on_termination() -> Iterator[None]:
     """Turn SIGTERM and SIGHUP into an interrupt, so that the drill kills what it started."""
 
-    def interrupt(_signal: int, _frame: object) -> None:
-        raise Terminated
+    def raise_interrupt(_signal: int, _frame: object) -> None:
+        raise TerminationSignal
 
-    before = {one: signal.signal(one, interrupt) for one in (signal.SIGTERM, signal.SIGHUP)}
+    previous = {signum: signal.signal(signum, raise_interrupt) for signum in (signal.SIGTERM, signal.SIGHUP)}
     try:
         yield
     finally:
-        for one, handler in before.items():
-            signal.signal(one, handler)
+        for signum, handler in previous.items():
+            signal.signal(signum, handler)
 
 
-def _code_of(how: KeyboardInterrupt) -> ExitCode:
-    return ExitCode.TERMINATED if isinstance(how, Terminated) else ExitCode.INTERRUPTED
+def _get_interrupt_exit_code(interrupt: KeyboardInterrupt) -> ExitCode:
+    return ExitCode.TERMINATED if isinstance(interrupt, TerminationSignal) else ExitCode.INTERRUPTED
 
 
-def _interrupted(crew: Crew) -> None:
+def _handle_interrupt(workers: DrillWorkers) -> None:
     """Kill the canaries and report any that may remain. A second interrupt exits immediately."""
     try:
-        _say("INTERRUPTED: killing the canaries; interrupt again to exit immediately")
-        for host, proof in crew.stop(wiring_ssh.create_ssh_killer().kill, _end_sleep):
-            _say(_left(host, proof))
+        _print_stderr("INTERRUPTED: killing the canaries; interrupt again to exit immediately")
+        for host, proof in workers.interrupt_all(wiring_ssh.create_ssh_killer().kill, _kill_over_new_connection):
+            _print_stderr(_format_interrupt_result(host, proof))
     except KeyboardInterrupt:
-        _say(f"exiting: remaining canaries expire within {SLEEP_S} s")
+        _print_stderr(f"exiting: remaining canaries expire within {CANARY_LIFETIME_S} s")
 
 
-def _end_sleep(sleeper: Sleeper) -> bool | None:
+def _kill_over_new_connection(canary: Canary) -> bool | None:
     """Use a new connection, because the drill's own may be hung."""
-    remote = connect(sleeper.host)
+    remote = connect(canary.host)
     try:
-        return sleeping.end(remote, sleeper)
+        return sleeping.kill_canary(remote, canary)
     finally:
         remote.close()
 
 
-def _left(host: str, proof: HostProof | None) -> str:
+def _format_interrupt_result(host: str, proof: HostProof | None) -> str:
     if proof is not None and proof.state in PROVEN:
         return f"  {ascii_only(host):<14} {proof.state:<12} no canary left"
-    state = "UNVERIFIED" if proof is None else str(proof.state)
-    return f"  {ascii_only(host):<14} {state:<12} its canary expires within {SLEEP_S} s"
+    status = "UNVERIFIED" if proof is None else str(proof.state)
+    return f"  {ascii_only(host):<14} {status:<12} its canary expires within {CANARY_LIFETIME_S} s"
 
 
-def _say(line: str) -> None:
+def _print_stderr(line: str) -> None:
     """Ignore a closed terminal, which must not stop the kill."""
     with contextlib.suppress(OSError):
         click.echo(line, err=True)

@@ -3,100 +3,108 @@
 import json
 from collections.abc import Sequence
 
-from stressor.engine.drill_dates import called
-from stressor.engine.drill_trial import Evidence, Rehearsal, Trial, Way
-from stressor.engine.sleeper import Place
+from stressor.engine.drill_dates import get_backstop_key
+from stressor.engine.drill_trial import BackstopResult, DrillVerdict, KillMethod, KillResult
+from stressor.engine.sleeper import CanaryIsolation
 from stressor.errors import ExitCode
-from stressor.journal import encode
+from stressor.journal import encode_value
 from stressor.model import Host, Inventory
 from stressor.report.lines import RULE, ascii_only, row
 
 SCHEMA_VERSION = 1
-_WORDS = {
+_VERDICT_LABELS = {
     ExitCode.PASS: ("PASS", "pass"),
     ExitCode.INCONCLUSIVE: ("UNKNOWN", "unknown"),
     ExitCode.UNVERIFIED_HOSTS: ("FAIL", "fail"),
 }
 
 
-def code_of(hosts: Sequence[Host], trials: Sequence[Trial], rehearsals: Sequence[Rehearsal]) -> ExitCode:
+def decide_drill_exit_code(
+    hosts: Sequence[Host], kills: Sequence[KillResult], backstops: Sequence[BackstopResult]
+) -> ExitCode:
     """A failure takes precedence over an unknown result, and that over a pass."""
-    proven = {(trial.host, trial.way) for trial in trials if trial.proven}
-    whole = all((host.name, way) in proven for host in hosts for way in Way)
-    found = {one.evidence for one in rehearsals}
-    if not whole or Evidence.FAILED in found:
+    proven = {(kill.host, kill.method) for kill in kills if kill.proven}
+    all_proven = all((host.name, method) in proven for host in hosts for method in KillMethod)
+    verdicts = {result.verdict for result in backstops}
+    if not all_proven or DrillVerdict.FAILED in verdicts:
         return ExitCode.UNVERIFIED_HOSTS
-    return ExitCode.INCONCLUSIVE if Evidence.UNKNOWN in found else ExitCode.PASS
+    return ExitCode.INCONCLUSIVE if DrillVerdict.UNKNOWN in verdicts else ExitCode.PASS
 
 
-def trial_line(trial: Trial) -> str:
-    state = "PROVEN" if trial.proven else "FAILED"
-    text = _killed(trial) if trial.proven else trial.detail
-    return f"{_took(trial.took_s)}  {ascii_only(trial.host):<14} {trial.way:<7} {state:<7} {ascii_only(text)}"
+def format_kill_result(kill: KillResult) -> str:
+    state = "PROVEN" if kill.proven else "FAILED"
+    text = _describe_kill(kill) if kill.proven else kill.detail
+    return (
+        f"{_format_duration(kill.took_s)}  {ascii_only(kill.host):<14} {kill.method:<7} {state:<7} {ascii_only(text)}"
+    )
 
 
-def rehearsal_line(one: Rehearsal) -> str:
-    text = ", ".join(ascii_only(text) for text in (one.of, one.detail) if text)
-    line = f"{_took(one.took_s)}  {ascii_only(one.host):<14} {one.what:<8} "
-    return f"{line}{one.evidence.upper():<7} {text}".rstrip()
+def format_backstop_result(result: BackstopResult) -> str:
+    text = ", ".join(ascii_only(text) for text in (result.route, result.detail) if text)
+    line = f"{_format_duration(result.took_s)}  {ascii_only(result.host):<14} {result.backstop:<8} "
+    return f"{line}{result.verdict.upper():<7} {text}".rstrip()
 
 
-def _took(took_s: float | None) -> str:
+def _format_duration(took_s: float | None) -> str:
     return "     " if took_s is None else f"{took_s:4.1f}s"
 
 
-def _killed(trial: Trial) -> str:
-    where = " (no systemd scope)" if trial.place is Place.NAMESPACE else ""
-    return f"{trial.stopped} processes killed, none left{where}"
+def _describe_kill(kill: KillResult) -> str:
+    note = " (no systemd scope)" if kill.isolation is CanaryIsolation.NAMESPACE else ""
+    return f"{kill.stopped} processes killed, none left{note}"
 
 
-def ending(site: Inventory, trials: Sequence[Trial], rehearsals: Sequence[Rehearsal], code: ExitCode) -> str:
+def format_drill_summary(
+    inventory: Inventory, kills: Sequence[KillResult], backstops: Sequence[BackstopResult], code: ExitCode
+) -> str:
     """List the failures, the verdict and the next command."""
-    bad = [trial for trial in trials if not trial.proven]
+    failures = [kill for kill in kills if not kill.proven]
     lines = [RULE]
-    for trial in bad:
-        lines += row("FAILED", f"{trial.host}: {trial.way}: {trial.detail}")
-    for one in rehearsals:
-        if one.evidence is not Evidence.PROVEN:
-            lines += row(one.evidence.upper(), f"{one.host}: {called(one)}: {one.detail}")
-    count = len(trials) + len(rehearsals)
-    good = len(trials) - len(bad) + sum(o.evidence is Evidence.PROVEN for o in rehearsals)
-    lines += row(_WORDS[code][0], f"cluster {site.cluster}: {good} of {count} proven")
-    return "\n".join([*lines, *row("NEXT", _next(code))])
+    for kill in failures:
+        lines += row("FAILED", f"{kill.host}: {kill.method}: {kill.detail}")
+    for result in backstops:
+        if result.verdict is not DrillVerdict.PROVEN:
+            lines += row(result.verdict.upper(), f"{result.host}: {get_backstop_key(result)}: {result.detail}")
+    count = len(kills) + len(backstops)
+    proven_count = len(kills) - len(failures) + sum(o.verdict is DrillVerdict.PROVEN for o in backstops)
+    lines += row(_VERDICT_LABELS[code][0], f"cluster {inventory.cluster}: {proven_count} of {count} proven")
+    return "\n".join([*lines, *row("NEXT", _suggest_next_command(code))])
 
 
-def _next(code: ExitCode) -> str:
-    return "stressor preflight --only login" if _failed(code) else "stressor preflight"
+def _suggest_next_command(code: ExitCode) -> str:
+    return "stressor preflight --only login" if _is_failure(code) else "stressor preflight"
 
 
-def _failed(code: ExitCode) -> bool:
+def _is_failure(code: ExitCode) -> bool:
     return code is ExitCode.UNVERIFIED_HOSTS
 
 
-def document(
-    site: Inventory,
-    trials: Sequence[Trial],
+def format_drill_json(
+    inventory: Inventory,
+    kills: Sequence[KillResult],
     code: ExitCode,
-    rehearsals: Sequence[Rehearsal] = (),
+    backstops: Sequence[BackstopResult] = (),
 ) -> str:
     """`hosts` holds the duration in seconds of every test on each host."""
     data = {
         "schema_version": SCHEMA_VERSION,
-        "verdict": _WORDS[code][1],
+        "verdict": _VERDICT_LABELS[code][1],
         "exit_code": int(code),
-        "next_command": _next(code),
-        "cluster": site.cluster,
-        "trials": [encode(trial) for trial in trials],
-        "rehearsals": [encode(one) for one in rehearsals],
-        "hosts": _times(trials, rehearsals),
+        "next_command": _suggest_next_command(code),
+        "cluster": inventory.cluster,
+        "trials": [encode_value(kill) for kill in kills],
+        "rehearsals": [encode_value(result) for result in backstops],
+        "hosts": _collect_durations(kills, backstops),
     }
     return json.dumps(data, indent=2, allow_nan=False)
 
 
-def _times(trials: Sequence[Trial], rehearsals: Sequence[Rehearsal]) -> dict[str, dict[str, float | None]]:
-    found: dict[str, dict[str, float | None]] = {}
-    for trial in trials:
-        found.setdefault(trial.host, {})[trial.way] = trial.took_s
-    for one in rehearsals:
-        found.setdefault(one.host, {})[called(one)] = one.took_s
-    return found
+def _collect_durations(
+    kills: Sequence[KillResult], backstops: Sequence[BackstopResult]
+) -> dict[str, dict[str, float | None]]:
+    durations: dict[str, dict[str, float | None]] = {}
+    for kill in kills:
+        durations.setdefault(kill.host, {})[kill.method] = kill.took_s
+    for result in backstops:
+        durations.setdefault(result.host, {})[get_backstop_key(result)] = result.took_s
+    return durations

@@ -12,109 +12,109 @@ from stressor.remote.child import ChildProcess, kill_child, read_available, star
 from stressor.remote.deadline import Attempt, Deadline
 from stressor.remote.lines import LineBuffer
 
-START_S = 5.0
+SPAWN_LIMIT_S = 5.0
 """A healthy disk starts an interpreter in a hundredth of this."""
-BACK_S = 45.0
+INTERRUPT_GRACE_S = 45.0
 """Time for an interrupted recovery to restart the units that it stopped (a login plus 15 s). After that it is killed,
 and the hosts' timers restart the units."""
-_TURN_S = 0.5
+_POLL_S = 0.5
 """The longest delay in noticing an interrupt or the child's exit."""
 
 
 @dataclass(frozen=True, slots=True)
-class Said:
+class SubcommandResult:
     """`exit_code` is None if the child was killed. `last_line` is from stderr."""
 
     exit_code: int | None
     stdout: bytes
-    last: str = ""
+    last_line: str = ""
     interrupted: bool = False
 
 
-def follow(argv: Sequence[str], limit_s: float, hear: Callable[[str], None]) -> Said:
+def run_subcommand(argv: Sequence[str], limit_s: float, on_line: Callable[[str], None]) -> SubcommandResult:
     """Run `argv`, passing each stderr line to `on_line`. Main thread only.
 
     SIGINT, SIGTERM and the expiry of `limit_s` all send the child SIGINT. Raises Overrun, OSError or RuntimeError if it
     cannot be started, and ChannelClosed for an overlong line.
     """
-    errand = _Errand(hear, Deadline.after(limit_s))
-    with _taking_signals(errand.interrupt):
-        child = Attempt(partial(start_child, argv), discard=kill_child).wait(Deadline.after(START_S))
+    supervisor = _ChildSupervisor(on_line, Deadline.after(limit_s))
+    with _handle_interrupts(supervisor.interrupt_child):
+        child = Attempt(partial(start_child, argv), discard=kill_child).wait(Deadline.after(SPAWN_LIMIT_S))
         try:
-            return errand.run(child)
+            return supervisor.run(child)
         finally:
             kill_child(child)
 
 
 @contextlib.contextmanager
-def _taking_signals(interrupt: Callable[[], None]) -> Iterator[None]:
-    kept = {
+def _handle_interrupts(interrupt: Callable[[], None]) -> Iterator[None]:
+    previous = {
         number: signal.signal(number, lambda _signal, _frame: interrupt()) for number in (signal.SIGINT, signal.SIGTERM)
     }
     try:
         yield
     finally:
-        for number, handler in kept.items():
+        for number, handler in previous.items():
             signal.signal(number, handler)
 
 
 @dataclass(slots=True)
-class _Errand:
-    hear: Callable[[str], None]
+class _ChildSupervisor:
+    on_line: Callable[[str], None]
     deadline: Deadline
     interrupted: bool = False
     _child: ChildProcess | None = field(default=None, init=False)
     _out: bytearray = field(default_factory=bytearray, init=False)
     _lines: LineBuffer = field(default_factory=LineBuffer, init=False)
-    _last: str = field(default="", init=False)
+    _last_line: str = field(default="", init=False)
 
-    def interrupt(self) -> None:
+    def interrupt_child(self) -> None:
         """Send the child SIGINT. Safe in a signal handler and before the child exists."""
         if not self.interrupted:
-            self.deadline = Deadline.after(BACK_S)
+            self.deadline = Deadline.after(INTERRUPT_GRACE_S)
         self.interrupted = True
         if self._child is not None:
             self._child.send_signal(signal.SIGINT)
 
-    def run(self, child: ChildProcess) -> Said:
+    def run(self, child: ChildProcess) -> SubcommandResult:
         """Read the child's output until it exits."""
         assert child.stdout is not None
         assert child.stderr is not None
         self._child = child
         if self.interrupted:
-            self.interrupt()
+            self.interrupt_child()
         with selectors.DefaultSelector() as selector:
             selector.register(child.stdout, selectors.EVENT_READ, self._out.extend)
-            selector.register(child.stderr, selectors.EVENT_READ, self._heard)
-            while selector.get_map() and not self._over():
-                ready = selector.select(_TURN_S)
+            selector.register(child.stderr, selectors.EVENT_READ, self._handle_stderr)
+            while selector.get_map() and not self._check_deadline():
+                ready = selector.select(_POLL_S)
                 for key, _ in ready:
-                    _take(selector, key)
+                    _read_ready_pipe(selector, key)
                 if not ready and child.poll() is not None:
                     break  # A descendant still holds the pipes.
         with contextlib.suppress(subprocess.TimeoutExpired):
-            child.wait(_TURN_S)
+            child.wait(_POLL_S)
         # A negative code means death by signal.
         code = None if child.returncode is None or child.returncode < 0 else child.returncode
-        return Said(code, bytes(self._out), self._last, self.interrupted)
+        return SubcommandResult(code, bytes(self._out), self._last_line, self.interrupted)
 
-    def _over(self) -> bool:
+    def _check_deadline(self) -> bool:
         """Interrupt the child at its deadline. Return True once the grace period has also passed."""
         if not self.deadline.passed():
             return False
         if not self.interrupted:
-            self.interrupt()
+            self.interrupt_child()
             return False
         return True
 
-    def _heard(self, data: bytes) -> None:
+    def _handle_stderr(self, data: bytes) -> None:
         for line in self._lines.feed(data):
             if line.strip():
-                self._last = line
-                self.hear(line)
+                self._last_line = line
+                self.on_line(line)
 
 
-def _take(selector: selectors.BaseSelector, key: selectors.SelectorKey) -> None:
+def _read_ready_pipe(selector: selectors.BaseSelector, key: selectors.SelectorKey) -> None:
     data = read_available(key.fd)
     if data:
         key.data(data)

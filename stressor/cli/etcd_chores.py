@@ -12,13 +12,13 @@ from stressor.cli.wiring_etcd import connect_host, create_diagnoser
 from stressor.core.ladder import NoActionNeeded, RecoveryDecision, RecoveryOptions, RecoveryPlan, RecoveryRefusal
 from stressor.core.member import MemberFacts
 from stressor.core.upkeep import MaintenanceOperation, preview_maintenance
-from stressor.engine.lock import refuse_held_hosts
+from stressor.engine.lock import verify_hosts_unlocked
 from stressor.engine.recover import RecoveryExecutor
 from stressor.engine.recover_crew import SshStepRunner, StepState
 from stressor.engine.recover_trail import acquire_recovery_lock
 from stressor.engine.upkeep import MaintenanceResult, execute_maintenance
 from stressor.errors import ExitCode, LockHeld
-from stressor.journal import encode
+from stressor.journal import encode_value
 from stressor.lifeline import get_state_dir
 from stressor.model import Host
 from stressor.remote.connect import connect_with_fallback
@@ -45,7 +45,7 @@ def show_maintenance_plans(target: EtcdTarget, operation: MaintenanceOperation, 
     first, code = decisions[0], get_preview_exit_code(decisions[0])
     next_step = _format_next_step(first, options, operation)
     if as_json:
-        details = {"decisions": [{wire.get_tag(decision): encode(decision)} for decision in decisions]}
+        details = {"decisions": [{wire.get_tag(decision): encode_value(decision)} for decision in decisions]}
         _print_json(
             {**build_json_header(format_preview_verdict(first), int(code), next_step, target.cluster), **details}
         )
@@ -64,7 +64,7 @@ def run_maintenance(target: EtcdTarget, operation: MaintenanceOperation, as_json
     folder = RecoveryRequest(target.hosts, options, state, MAINTENANCE_BUDGET_S, 0.0).folder
     lock_fd = acquire_recovery_lock(folder)
     try:
-        refuse_held_hosts(target.hosts, connect_with_fallback)
+        verify_hosts_unlocked(target.hosts, connect_with_fallback)
         # Use a separate directory: a recovery would resume a journal that it finds in its own.
         result = _execute_with_journal(target, operation, options, state / "etcd" / folder.name)
     except KeyboardInterrupt:
@@ -77,8 +77,8 @@ def run_maintenance(target: EtcdTarget, operation: MaintenanceOperation, as_json
     next_step = "" if code is ExitCode.PASS else _format_next_step(result.decision, options, operation)
     if as_json:
         details = {
-            "performed": encode(result.plan_results),
-            "decision": {wire.get_tag(result.decision): encode(result.decision)},
+            "performed": encode_value(result.plan_results),
+            "decision": {wire.get_tag(result.decision): encode_value(result.decision)},
         }
         _print_json({**build_json_header(verdict, int(code), next_step, target.cluster), **details})
     else:
@@ -158,7 +158,7 @@ def _build_options(target: EtcdTarget) -> RecoveryOptions:
 def _has_active_guard(hosts: Sequence[Host]) -> bool:
     """Return whether a run's guard is active on any of the hosts."""
     try:
-        refuse_held_hosts(hosts, connect_with_fallback)
+        verify_hosts_unlocked(hosts, connect_with_fallback)
     except LockHeld:
         return True
     return False

@@ -18,7 +18,7 @@ from stressor.core.past import PastRun
 from stressor.core.tonight import Ack, Tonight, tonight
 from stressor.errors import ConfigError
 from stressor.history.store import open_store
-from stressor.journal import Journal, read
+from stressor.journal import Journal, read_journal
 from stressor.remote.web import is_here
 from stressor.report.night import UNSTARTED
 from stressor.report.past import past
@@ -94,7 +94,7 @@ def textfile(
     """
     path, rules = prom_file.checked(out), Ruling.of(directions, precisions, max_p)
     acks = accepted(ack)
-    journal = read(find_journal(run))
+    journal = read_journal(find_journal(run))
     found = past(journal)
     if found.exit_code in UNSTARTED:
         raise ConfigError((f"run {found.run} was refused before any load started. Choose another run.",))

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import BinaryIO
 
 from stressor.errors import JournalError
-from stressor.journal import Header, Record, parse
+from stressor.journal import JournalHeader, JournalRecord, parse_journal
 from stressor.report.live import Present, Stand
 
 CHUNK = 2**20
@@ -36,14 +36,14 @@ class Tail:
     """Yields each record of a journal once. `header` is None until it has been written."""
 
     path: Path
-    header: Header | None = None
+    header: JournalHeader | None = None
     _head: bytes = b""
     _growing: Growing = field(init=False)
 
     def __post_init__(self) -> None:
         self._growing = Growing(self.path)
 
-    def go_on(self, take: Callable[[tuple[Record, ...]], None]) -> bool:
+    def go_on(self, take: Callable[[tuple[JournalRecord, ...]], None]) -> bool:
         """Pass new records to `on_records`, and return whether there were any. Raises JournalError."""
         has_grown = False
         try:
@@ -57,9 +57,9 @@ class Tail:
             raise JournalError(f"{self.path}: cannot be read: {error.strerror}") from error
         return has_grown
 
-    def _records(self, lines: bytes) -> tuple[Record, ...]:
+    def _records(self, lines: bytes) -> tuple[JournalRecord, ...]:
         head = self._head or lines[: lines.index(b"\n") + 1]
-        journal = parse(self._head + lines, str(self.path))
+        journal = parse_journal(self._head + lines, str(self.path))
         self.header, self._head = journal.header, head
         return tuple(journal.records)
 

@@ -3,6 +3,6 @@ import os
 import socket
 
 
-def holder() -> str:
+def get_lock_holder_id() -> str:
     """Return USER@HOST:PID, which is shown to anyone whom this process's locks block."""
     return f"{getpass.getuser()}@{socket.gethostname()}:{os.getpid()}"

@@ -8,7 +8,7 @@ from typing import TypeVar
 
 from stressor.checks.base import CheckFinding, CheckLevel
 from stressor.core.member import MemberFacts
-from stressor.core.quorum import etcd_hosts
+from stressor.core.quorum import list_etcd_hosts
 from stressor.core.write_capacity import is_gateway_client
 from stressor.engine import api_load, gateway
 from stressor.engine.etcdctl import EtcdAccessProblem, Etcdctl, delete_keys, locate_etcdctl
@@ -16,7 +16,7 @@ from stressor.engine.gateway import EtcdGateway
 from stressor.engine.host_load import build_key_prefix, list_etcd_write_steps, list_host_steps, validate_etcd_write_plan
 from stressor.errors import JournalError, Refused
 from stressor.findings.etcd_room import count_leftover_keys
-from stressor.journal import parse
+from stressor.journal import parse_journal
 from stressor.model import Host, Inventory, Plan
 from stressor.remote.base import Remote
 from stressor.remote.connect import connect_with_fallback
@@ -50,7 +50,7 @@ def require_gateways(plan: Plan, inventory: Inventory) -> Mapping[str, EtcdGatew
     if not nodes:
         return {}
     _refuse_if_any(validate_etcd_write_plan(plan, inventory))
-    clients = _map_members(etcd_hosts(inventory.hosts), gateway.locate_gateway)
+    clients = _map_members(list_etcd_hosts(inventory.hosts), gateway.locate_gateway)
     _refuse_if_any(str(clients[node]) for node in nodes if isinstance(clients[node], EtcdAccessProblem))
     return {name: client for name, client in clients.items() if isinstance(client, EtcdGateway)}
 
@@ -118,7 +118,7 @@ def _find_nodes_with_keys(journal: Path) -> Mapping[str, bool]:
         # Skip the samples, which make up most of a journal.
         header, *lines = journal.read_bytes().splitlines(keepends=True)
         relevant = (line for line in lines if any(kind in line for kind in _RELEVANT_RECORDS))
-        phases = evidence(parse(b"".join((header, *relevant)), str(journal)))
+        phases = evidence(parse_journal(b"".join((header, *relevant)), str(journal)))
     except (JournalError, OSError, ValueError):
         return {}
     steps = (step for phase in phases if phase.kind == control_plane.KIND for step in phase.steps)

@@ -13,21 +13,21 @@ from stressor.model import Inventory
 API_DEADLINE_S = 5.0
 
 
-def refuse_stranger(state: Path, site: Inventory, kube: Kube) -> None:
+def verify_cluster_identity(state_dir: Path, inventory: Inventory, kube: Kube) -> None:
     """Raise Refused unless `kube` is the inventory's cluster, then remember its UID.
 
     On first contact without a pin, the cluster must contain an inventory node, so that a wrong context is never
     remembered. Also raises KubeError and ConfigError.
     """
-    uid, known = kube.get_cluster_uid(deadline_s=API_DEADLINE_S), read_uid_unless_pinned(state, site)
-    (found,) = pin.judge(uid, site.cluster_uid, known=known)
-    if found.level is CheckLevel.FAIL:
-        memory = "" if site.cluster_uid else f"\n  Remembered in {get_uid_path(state, site.cluster)}"
-        raise Refused(f"REFUSED: {found.text}\n  {found.remedy}{memory}")
-    first = site.cluster_uid is None and known is None
-    if first and not match_nodes(site.hosts, kube.list_nodes(deadline_s=API_DEADLINE_S)):
+    uid, remembered = kube.get_cluster_uid(deadline_s=API_DEADLINE_S), read_uid_unless_pinned(state_dir, inventory)
+    (finding,) = pin.check_cluster_uid(uid, inventory.cluster_uid, remembered=remembered)
+    if finding.level is CheckLevel.FAIL:
+        location = "" if inventory.cluster_uid else f"\n  Remembered in {get_uid_path(state_dir, inventory.cluster)}"
+        raise Refused(f"REFUSED: {finding.text}\n  {finding.remedy}{location}")
+    is_first_contact = inventory.cluster_uid is None and remembered is None
+    if is_first_contact and not match_nodes(inventory.hosts, kube.list_nodes(deadline_s=API_DEADLINE_S)):
         raise Refused(
-            f"REFUSED: unknown cluster {uid}: its UID is not pinned and it has no inventory node\n  {pin.REMEDY}"
+            f"REFUSED: unknown cluster {uid}: its UID is not pinned and it has no inventory node\n  {pin.PIN_REMEDY}"
         )
-    if uid != known:
-        write_known_uid(state, site.cluster, uid)
+    if uid != remembered:
+        write_known_uid(state_dir, inventory.cluster, uid)

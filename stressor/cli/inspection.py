@@ -37,21 +37,21 @@ from stressor.checks import (
 from stressor.checks.base import CheckFinding, CheckLevel, make_unknown_finding, sort_by_host
 from stressor.cli import cluster_asks, demand, hosted
 from stressor.cli.cluster_asks import ClusterChecker
-from stressor.cli.clusters import kubeconfig_for, login_for, open_cluster
+from stressor.cli.clusters import load_inventory_credentials, load_inventory_kubeconfig, open_cluster
 from stressor.cli.isolation import list_load_locations, list_possible_load_locations, query_storage_isolation
 from stressor.cli.lifeline_update import list_findings, update_lifeline
 from stressor.cli.planning import has_soak_phase, list_storage_kinds
-from stressor.cli.readers import scrape_of
-from stressor.cli.setups import Notebook
+from stressor.cli.readers import build_etcd_scraper
+from stressor.cli.setups import ConfigCollector
 from stressor.config.credentials import list_credential_expiries
 from stressor.core.node_config import KubeletConfig
 from stressor.core.placement import touches_storage
-from stressor.core.quorum import etcd_hosts
+from stressor.core.quorum import list_etcd_hosts
 from stressor.core.room import DbUsage, get_db_usage
-from stressor.core.schedule import trip_limits
-from stressor.core.setups import Topic
+from stressor.core.schedule import resolve_trip_limits
+from stressor.core.setups import ConfigTopic
 from stressor.engine.baseline import BaselineSampler
-from stressor.engine.drill_dates import expected
+from stressor.engine.drill_dates import list_expected_backstops
 from stressor.engine.etcd_discovery import EtcdMetricsCheck
 from stressor.engine.keys import read_route_validities
 from stressor.engine.node_config import NodeConfigCheck, SettingsRecorder, fetch_kubelet_configs
@@ -84,13 +84,13 @@ CLUSTER_CHECK_NAMES = (
     blast_radius.ORCHESTRATOR_CHECK,
     journal_room.JOURNAL_CHECK,
     drill.DRILL_CHECK,
-    cluster.BYSTANDERS,
+    cluster.BYSTANDERS_CHECK,
     isolation.ISOLATION_CHECK,
     baseline.BASELINE_CHECK,
     probe_pace.PROBE_RATE_CHECK,
     etcd_room.DB_SIZE_CHECK,
     hosted.ETCDCTL_CHECK,
-    cluster.API,
+    cluster.API_CHECK,
     api_credentials.NAME,
     stored_routes.LIFELINE_CHECK,
     *cluster_asks.API_CHECK_NAMES,
@@ -116,13 +116,13 @@ class PreflightRequest:
     only: frozenset[str] = frozenset()
     suite: Suite | None = None
     plan: Plan | None = None
-    notebook: Notebook | None = None
+    notebook: ConfigCollector | None = None
     updates_lifeline: bool = False
 
     @property
     def note(self) -> SettingsRecorder | None:
         """The callback that records configuration, if any."""
-        return None if self.notebook is None else self.notebook.note
+        return None if self.notebook is None else self.notebook.record_settings
 
     def is_selected(self, name: str) -> bool:
         return not self.only or name in self.only
@@ -131,14 +131,14 @@ class PreflightRequest:
         """Return the plan's guard limits, or the defaults."""
         if self.plan is not None:
             return self.plan.limits
-        return trip_limits(TRIP_LIMITS, self.slow_fsync_s)
+        return resolve_trip_limits(TRIP_LIMITS, self.slow_fsync_s)
 
 
 def run_preflight(request: PreflightRequest) -> Iterator[tuple[str, tuple[CheckFinding, ...]]]:
     """Yield each host's name and findings as they arrive, then the cluster's under an empty name."""
     machine = read_local_machine(get_state_dir(os.environ), os.environ)
     if request.notebook is not None:
-        request.notebook.ask_api_servers(request.inventory)
+        request.notebook.query_api_servers(request.inventory)
     with ThreadPoolExecutor(max_workers=MAX_CONCURRENT_CHECKS, thread_name_prefix="cluster") as pool:
         is_enabled = request.is_selected(node_config.NODE_CONFIG_CHECK)
         kubelets = pool.submit(_read_live_kubelets, request.inventory, request.note, is_enabled=is_enabled)
@@ -177,12 +177,12 @@ def run_preflight(request: PreflightRequest) -> Iterator[tuple[str, tuple[CheckF
 
 def _is_other_cluster(findings: Iterable[CheckFinding]) -> bool:
     """Return whether the inventory points at another cluster of the same name. Its routes must not be stored."""
-    return any(f.check == pin.NAME and f.level is CheckLevel.FAIL and not f.unknown for f in findings)
+    return any(f.check == pin.PIN_CHECK and f.level is CheckLevel.FAIL and not f.unknown for f in findings)
 
 
 def _select_host_checks(request: PreflightRequest) -> frozenset[str]:
     """`--only bystanders` includes the host check that verifies `stressor_etcd_none`."""
-    if cluster.BYSTANDERS in request.only and request.inventory.list_hosts_with_role(Role.BYSTANDER):
+    if cluster.BYSTANDERS_CHECK in request.only and request.inventory.list_hosts_with_role(Role.BYSTANDER):
         return request.only | {etcd_metrics.NAME}
     return request.only
 
@@ -261,20 +261,20 @@ def _build_cluster_checks(request: PreflightRequest) -> Mapping[str, ClusterChec
         blast_radius.ORCHESTRATOR_CHECK: lambda: _check_orchestrator(hosts),
         journal_room.JOURNAL_CHECK: lambda: journal_room.check_journal_space(request.plan, read_free_bytes(state)),
         drill.DRILL_CHECK: lambda: _check_drills(request),
-        cluster.BYSTANDERS: lambda: cluster.judge_bystanders(hosts, needed=has_soak_phase(request.suite)),
+        cluster.BYSTANDERS_CHECK: lambda: cluster.check_bystanders(hosts, required=has_soak_phase(request.suite)),
         isolation.ISOLATION_CHECK: lambda: _check_storage(request),
         baseline.BASELINE_CHECK: lambda: _check_baseline(request),
         probe_pace.PROBE_RATE_CHECK: lambda: _check_probe_rate(request),
         etcd_room.DB_SIZE_CHECK: lambda: _check_db_sizes(hosts, request.note),
         hosted.ETCDCTL_CHECK: lambda: hosted.check_etcd_access(request.plan, hosts),
-        cluster.API: lambda: cluster.judge_endpoints(_probe_api_servers(hosts)),
+        cluster.API_CHECK: lambda: cluster.check_api_servers(_probe_api_servers(hosts)),
         api_credentials.NAME: lambda: _check_api_credentials(request),
     }
 
 
 def _check_api_credentials(request: PreflightRequest) -> tuple[CheckFinding, ...]:
     try:
-        kubeconfig = kubeconfig_for(request.inventory)
+        kubeconfig = load_inventory_kubeconfig(request.inventory)
     except ConfigError as error:
         remedy = "check stressor_kubeconfig and stressor_context"
         return (
@@ -318,7 +318,8 @@ def _check_orchestrator(hosts: Inventory) -> tuple[CheckFinding, ...]:
 
 def _check_drills(request: PreflightRequest) -> tuple[CheckFinding, ...]:
     current = tuple(
-        drill.CurrentAccess(host.name, compute_access_digest(host), expected(host)) for host in request.inventory.hosts
+        drill.CurrentAccess(host.name, compute_access_digest(host), list_expected_backstops(host))
+        for host in request.inventory.hosts
     )
     last_drills = tuple(
         drill.LastDrill(
@@ -347,7 +348,7 @@ def _sample_idle_etcd(request: PreflightRequest) -> Mapping[str, probe_pace.Samp
     """Sample every etcd with a metrics URL, including bystanders."""
     members = [host for host in request.inventory.hosts if host.etcd_metrics_url]
     sampler = BaselineSampler(request.slow_fsync_s)
-    return sampler.read({host.name: scrape_of(host) for host in members})
+    return sampler.read({host.name: build_etcd_scraper(host) for host in members})
 
 
 def _check_probe_rate(request: PreflightRequest) -> tuple[CheckFinding, ...]:
@@ -370,7 +371,7 @@ def _check_baseline(request: PreflightRequest) -> tuple[CheckFinding, ...]:
 
 def _check_db_sizes(hosts: Inventory, note: SettingsRecorder | None) -> tuple[CheckFinding, ...]:
     """Check the database size of all members that have a metrics URL, concurrently."""
-    members = [host for host in etcd_hosts(hosts.hosts) if host.etcd_metrics_url]
+    members = [host for host in list_etcd_hosts(hosts.hosts) if host.etcd_metrics_url]
     if not members:
         return (CheckFinding(etcd_room.DB_SIZE_CHECK, "", CheckLevel.SKIP, "no host has an etcd_metrics_url"),)
     with ThreadPoolExecutor(max_workers=MAX_CONCURRENT_CHECKS) as pool:
@@ -381,11 +382,11 @@ def _check_db_sizes(hosts: Inventory, note: SettingsRecorder | None) -> tuple[Ch
 
 def _read_db_usage(host: Host, note: SettingsRecorder | None) -> DbUsage | None:
     try:
-        metrics = scrape_of(host)(API_DEADLINE_S)
+        metrics = build_etcd_scraper(host)(API_DEADLINE_S)
     except RemoteError:
         return None
     if note is not None:
-        note(Topic.ETCD, host.name, setups.of_etcd(metrics))
+        note(ConfigTopic.ETCD, host.name, setups.parse_etcd_settings(metrics))
     return get_db_usage(counters.parse_counters(metrics, at_s=0.0))
 
 
@@ -400,20 +401,20 @@ def _check_snapshot(request: PreflightRequest, host_findings: Iterable[CheckFind
     return snapshot.check_cluster_snapshot(host_findings, taken_unix_s, time.time(), needed=needed)
 
 
-def _probe_api_servers(hosts: Inventory) -> tuple[cluster.Endpoint, ...]:
+def _probe_api_servers(hosts: Inventory) -> tuple[cluster.ReadyzResult, ...]:
     """Probe all API servers concurrently."""
     urls = {host.name: host.apiserver_url for host in hosts.hosts if host.apiserver_url}
     try:
-        login = load_credentials(login_for(hosts))
+        login = load_credentials(load_inventory_credentials(hosts))
     except (ConfigError, KubeError) as error:
-        return tuple(cluster.Endpoint(name, None, problem=str(error)) for name in urls)
+        return tuple(cluster.ReadyzResult(name, None, problem=str(error)) for name in urls)
     with ThreadPoolExecutor(max_workers=MAX_CONCURRENT_CHECKS) as pool:
         return tuple(pool.map(lambda name: _probe_api_server(name, urls[name], login), urls))
 
 
-def _probe_api_server(name: str, url: str, login: ApiServerCredentials) -> cluster.Endpoint:
+def _probe_api_server(name: str, url: str, login: ApiServerCredentials) -> cluster.ReadyzResult:
     try:
         response = fetch_readyz(url, login, API_DEADLINE_S)
     except KubeError as error:
-        return cluster.Endpoint(name, None, problem=str(error))
-    return cluster.Endpoint(name, response.status, response.took_s)
+        return cluster.ReadyzResult(name, None, problem=str(error))
+    return cluster.ReadyzResult(name, response.status, response.took_s)

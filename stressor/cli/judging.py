@@ -9,7 +9,7 @@ from pathlib import Path
 
 from stressor import wire
 from stressor.cli.closing import run_detached_write
-from stressor.cli.errand import Said, follow
+from stressor.cli.errand import SubcommandResult, run_subcommand
 from stressor.core.effects import Finish
 from stressor.core.findings import PhaseResult
 from stressor.core.verdict import of_exit_code
@@ -20,16 +20,16 @@ from stressor.report.json import SCHEMA_VERSION
 from stressor.report.verdict import COMPLETED, VERDICT_KIND, RunVerdict
 
 RECORD_LIMIT_S = 5.0
-_SILENT = (StressorError, Overrun, OSError, RuntimeError, ValueError, LookupError, TypeError)
+_REPORT_ERRORS = (StressorError, Overrun, OSError, RuntimeError, ValueError, LookupError, TypeError)
 """Errors that mean that the report is missing or incomplete."""
-LIMIT_S = 60.0
-SHARE = 0.1
+REPORT_LIMIT_S = 60.0
+REPORT_LIMIT_SHARE = 0.1
 """The report may take REPORT_LIMIT_S plus this share of the run's length. Extrapolating from ten hosts, a journal of
 200 needs about half of that."""
 
 
-def judged(
-    run: str, finish: Finish, follow: Callable[..., Said] = follow, length_s: float = 0.0
+def evaluate_run(
+    run: str, finish: Finish, run_child: Callable[..., SubcommandResult] = run_subcommand, length_s: float = 0.0
 ) -> tuple[Finish, tuple[PhaseResult, ...]]:
     """Return `finish` with the exit code that the phase results imply, and those results.
 
@@ -38,15 +38,17 @@ def judged(
     if finish.exit_code not in COMPLETED:
         return finish, ()
     try:
-        report = json.loads(follow(_argv(run), LIMIT_S + SHARE * length_s, _unheard).stdout)
+        report = json.loads(
+            run_child(_build_report_command(run), REPORT_LIMIT_S + REPORT_LIMIT_SHARE * length_s, _discard_line).stdout
+        )
         code, phases = int(report["exit_code"]), tuple(map(read.phase, report["phases"]))
         summary = read.text(report, "summary") or finish.summary
         return replace(finish, exit_code=code, summary=summary), phases
-    except _SILENT as error:
-        why = f"{finish.summary}; not evaluated: {type(error).__name__} {error}"
+    except _REPORT_ERRORS as error:
+        detail = f"{finish.summary}; not evaluated: {type(error).__name__} {error}"
         failed = finish.exit_code == ExitCode.FAILED
         code = ExitCode.FAILED if failed else ExitCode.INCONCLUSIVE
-        return replace(finish, exit_code=code, summary=why), ()
+        return replace(finish, exit_code=code, summary=detail), ()
 
 
 def record_verdict(journal: Path, finish: Finish) -> bool:
@@ -59,13 +61,15 @@ def record_verdict(journal: Path, finish: Finish) -> bool:
     return run_detached_write(argv, RECORD_LIMIT_S) is True
 
 
-def reported(run: str, finish: Finish, follow: Callable[..., Said] = follow, length_s: float = 0.0) -> bytes:
+def fetch_json_report(
+    run: str, finish: Finish, run_child: Callable[..., SubcommandResult] = run_subcommand, length_s: float = 0.0
+) -> bytes:
     """Return the JSON report, or only the verdict if it is unavailable. A child process builds it, so that a hung disk
     or a damaged journal cannot delay the exit code."""
-    with contextlib.suppress(*_SILENT):
-        said = follow(_argv(run), LIMIT_S + SHARE * length_s, _unheard)
-        if json.loads(said.stdout)["exit_code"] == finish.exit_code:
-            return said.stdout
+    with contextlib.suppress(*_REPORT_ERRORS):
+        result = run_child(_build_report_command(run), REPORT_LIMIT_S + REPORT_LIMIT_SHARE * length_s, _discard_line)
+        if json.loads(result.stdout)["exit_code"] == finish.exit_code:
+            return result.stdout
     unproven = finish.exit_code == ExitCode.NOT_PROVEN_DEAD
     verdict = {
         "schema_version": SCHEMA_VERSION,
@@ -78,9 +82,9 @@ def reported(run: str, finish: Finish, follow: Callable[..., Said] = follow, len
     return json.dumps(verdict, indent=2).encode() + b"\n"
 
 
-def _argv(run: str) -> tuple[str, ...]:
+def _build_report_command(run: str) -> tuple[str, ...]:
     return (sys.executable, "-m", "stressor", "report", run, "--output", "json")
 
 
-def _unheard(_: str) -> None:
+def _discard_line(_: str) -> None:
     """Ignore the child's progress output."""

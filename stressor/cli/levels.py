@@ -2,10 +2,10 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from stressor.cli.runs import find_journal
-from stressor.core.levels import levelled, sources
-from stressor.core.needs import held_back
+from stressor.core.levels import apply_sustained_levels, select_level_sources
+from stressor.core.needs import find_skip_reason
 from stressor.errors import ConfigError, Refused
-from stressor.journal import read
+from stressor.journal import read_journal
 from stressor.model import Suite
 from stressor.report.borne import borne
 from stressor.report.facts import RunReport
@@ -16,7 +16,7 @@ from stressor.workloads import SOAK_KINDS
 
 def apply_levels_from_runs(runs: Sequence[str], suite: Suite, cluster: str) -> Suite:
     """Set soak levels from the journals of `runs` (--levels-from). Without runs, return the suite unchanged."""
-    reports = [fold(read(find_journal(run))) for run in runs]
+    reports = [fold(read_journal(find_journal(run))) for run in runs]
     return apply_levels_from_reports(reports, suite, cluster) if reports else suite
 
 
@@ -32,8 +32,8 @@ def apply_levels_from_reports(reports: Sequence[RunReport], suite: Suite, cluste
     sustained = tuple(dict.fromkeys(entry for report in reports for entry in borne(report)))
     verdicts = {entry.phase: entry.verdict for report in reports for entry in all_phases(report)}
     for soak in (phase for phase in suite.phases if phase.kind in SOAK_KINDS):
-        phase_names = soak.depends_on or tuple(dict.fromkeys(o.phase for o in sources(soak, sustained)))
-        if reason := held_back(replace(soak, depends_on=phase_names), verdicts):
+        phase_names = soak.depends_on or tuple(dict.fromkeys(o.phase for o in select_level_sources(soak, sustained)))
+        if reason := find_skip_reason(replace(soak, depends_on=phase_names), verdicts):
             raise Refused(f"REFUSED: --levels-from: cannot run {soak.name} because {reason}. Nothing was started.")
-    phases = (levelled(entry, sustained) if entry.kind in SOAK_KINDS else entry for entry in suite.phases)
+    phases = (apply_sustained_levels(entry, sustained) if entry.kind in SOAK_KINDS else entry for entry in suite.phases)
     return replace(suite, phases=tuple(phases))

@@ -14,12 +14,12 @@ from pathlib import Path
 from typing import NoReturn
 
 from stressor.cli.by_ansible import create_ansible_transport
-from stressor.cli.clusters import kubeconfig_for
-from stressor.cli.holder import holder
-from stressor.cli.identity import refuse_stranger
+from stressor.cli.clusters import load_inventory_kubeconfig
+from stressor.cli.holder import get_lock_holder_id
+from stressor.cli.identity import verify_cluster_identity
 from stressor.cli.inventories import open_inventory
 from stressor.cli.lifeline_update import list_findings, refuse_outdated_routes, update_lifeline
-from stressor.cli.night_run import warn
+from stressor.cli.night_run import print_warning
 from stressor.cli.protection import refuse_protected
 from stressor.cli.psi_cluster import pinned
 from stressor.cli.psi_options import Aim
@@ -30,14 +30,14 @@ from stressor.core import events as ev
 from stressor.core.reboots import Boot, Loader
 from stressor.engine.clock import BootClock
 from stressor.engine.control import get_socket_path
-from stressor.engine.control_server import Control
-from stressor.engine.lock import refuse_held_hosts
+from stressor.engine.control_server import ControlServer
+from stressor.engine.lock import verify_hosts_unlocked
 from stressor.engine.maintenance.course import RealCourse
 from stressor.engine.maintenance.mandate import Mandate
 from stressor.engine.maintenance.rolling import Rolling, survey
 from stressor.engine.maintenance.site import RealSite
 from stressor.errors import ConfigError, ExitCode, KubeError, Refused, StressorError
-from stressor.journal import Header, JournalWriter
+from stressor.journal import JournalHeader, JournalWriter
 from stressor.kube.kubectl import Kubectl
 from stressor.lifeline import RunEntry, close_run, record_run
 from stressor.model import Host, Inventory, Role, StopReason
@@ -62,8 +62,8 @@ class Ground:
 
     def survey(self, *, on: bool | None) -> dict[Host, Boot]:
         """See `survey_hosts`. Raises Refused, or LockHeld if a run is active."""
-        warn(f"PSI       {self.inventory.cluster}: checking hosts, nodes and etcd")
-        refuse_held_hosts(self.inventory.hosts, connect_with_fallback)
+        print_warning(f"PSI       {self.inventory.cluster}: checking hosts, nodes and etcd")
+        verify_hosts_unlocked(self.inventory.hosts, connect_with_fallback)
         return survey(self.site, self.hosts, Loader(self.aim.platform), on=on)
 
     def planned(self, lines: Sequence[str], *more: str) -> Ending:
@@ -111,13 +111,13 @@ def ground_of(aim: Aim, *, spared: frozenset[Role] = frozenset()) -> Ground:
     if aim.confirm is not None:
         refuse_protected(inventory.cluster, inventory.hosts)
     hosts = select_hosts(inventory, aim.names, spared | {Role.BYSTANDER})
-    program, config = shutil.which("kubectl"), kubeconfig_for(inventory)
+    program, config = shutil.which("kubectl"), load_inventory_kubeconfig(inventory)
     if program is None:
         raise ConfigError(("kubectl is not on PATH. Install it: it is needed to drain nodes",))
     try:
         kube = pinned(inventory)
         if aim.confirm is not None:
-            refuse_stranger(chosen.state_dir, inventory, kube)
+            verify_cluster_identity(chosen.state_dir, inventory, kube)
     except KubeError as error:
         why = f"cannot verify the cluster's identity: {error}"
         raise Refused(f"{why}. Next: stressor diagnose") from error
@@ -185,7 +185,7 @@ def _close(one: Maintenance) -> None:
     try:
         close_run(ground.state, ground.inventory.cluster, one.name, one.course.clock.unix_s())
     except ConfigError as error:
-        warn(f"stressor: {error}")
+        print_warning(f"stressor: {error}")
 
 
 def conclude(verb: Callable[[], Ending], output: str) -> NoReturn:
@@ -206,18 +206,18 @@ def _begun(ground: Ground) -> Iterator[Maintenance]:
     preload_abort_modules()
     refuse_outdated_routes(list_findings(update_lifeline(ground.state, inventory)))
     with ExitStack() as stack:
-        journal = JournalWriter(path, _header(name, ground, clock), clock=clock.now_s, aside=True)
+        journal = JournalWriter(path, _header(name, ground, clock), clock=clock.now_s, use_subprocess=True)
         stack.callback(journal.close, _CLOSE_S)
-        control = Control(name, clock, stops)
+        control = ControlServer(name, clock, stops)
         if (why := control.listen(get_socket_path(path))) is not None:
             raise ConfigError((f"{path.parent}: cannot listen for `stressor abort`: {why}",))
         stack.callback(control.close, _CLOSE_S)
-        course = RealCourse(clock, stops, journal, lambda line: warn("\n".join(folded(line, 22))))
+        course = RealCourse(clock, stops, journal, lambda line: print_warning("\n".join(folded(line, 22))))
         stack.enter_context(_signals(course))
-        warn(f"journal   {path}\nto stop   Ctrl-C, or on this machine: stressor abort")
+        print_warning(f"journal   {path}\nto stop   Ctrl-C, or on this machine: stressor abort")
         loader, limit_s = Loader(ground.aim.platform), ground.aim.timeout_s
         plane = inventory.list_hosts_with_role(Role.CONTROL_PLANE)
-        mandate = Mandate(name, holder(), ground.site.kube, ground.site, plane, course.note)
+        mandate = Mandate(name, get_lock_holder_id(), ground.site.kube, ground.site, plane, course.note)
         stack.callback(mandate.release)
         rolling = Rolling(ground.site, ground.kubectl, course, loader, limit_s, mandate.doubts)
         yield Maintenance(name, path.parent, ground, course, mandate, rolling)
@@ -240,19 +240,19 @@ def _signals(course: RealCourse) -> Iterator[None]:
             signal.signal(one, handler)
 
 
-def _header(name: str, ground: Ground, clock: BootClock) -> Header:
-    return Header(
+def _header(name: str, ground: Ground, clock: BootClock) -> JournalHeader:
+    return JournalHeader(
         run=name,
         cluster=ground.inventory.cluster,
         suite="maintenance",
         anchor_unix_s=clock.anchor_unix_s,
         anchor_boot_s=clock.anchor_s,
-        who=get_user_name(os.environ),
+        user=get_user_name(os.environ),
         host=os.uname().nodename,
         argv=tuple(sys.argv),
         reason="psi",
         pid=os.getpid(),
-        whence=describe_origin(os.environ),
+        origin=describe_origin(os.environ),
     )
 
 

@@ -105,11 +105,11 @@ def _spans(run: str | None, start: str | None, end: str | None) -> tuple[str, "t
 def phases_of(run: str | None) -> tuple[str, "tuple[Span, ...]"]:
     """Return the ID of `run` (default: the latest) and its phases' load times. Raises ConfigError."""
     from stressor.cli.runs import find_journal
-    from stressor.journal import read
+    from stressor.journal import read_journal
     from stressor.report.spans import spans
 
     path = find_journal(run)
-    found = spans(read(path))
+    found = spans(read_journal(path))
     if not found:
         raise ConfigError((f"{path}: this run has no planned phases. Give a time range with --start.",))
     return path.parent.name, found

@@ -9,7 +9,7 @@ import click
 from click.core import ParameterSource
 
 from stressor.cli.ci import job
-from stressor.cli.night_run import Ran, argv_of, followed, keeping, warn
+from stressor.cli.night_run import ChildRunResult, build_run_command, preserve_exit_code, print_warning, supervise_run
 from stressor.cli.private import private
 from stressor.cli.stores import past_of
 from stressor.config.again import only
@@ -75,7 +75,7 @@ def once_more(
     where: str,
     env: Mapping[str, str],
     silenced: Callable[[], AbstractContextManager[None]],
-    measure: Callable[[Ran], object] = lambda _ran: None,
+    measure: Callable[[ChildRunResult], object] = lambda _ran: None,
 ) -> Iterator[Night]:
     """Yield the result, extended by a rerun if the run completed and has suspected regressions.
 
@@ -92,20 +92,20 @@ def once_more(
         with open(path, "w", encoding="utf-8", opener=private) as file:
             file.write(text)
     except (StressorError, OSError) as error:
-        warn(f"WARNING  rerun skipped: {error}")
+        print_warning(f"WARNING  rerun skipped: {error}")
         yield night
         return
     own = ("--max-duration", how.within, "--reason", f"rerun of suspected phases of {night.name}")
     silence = ExitStack()
     silence.enter_context(silenced())
-    with followed(argv_of((str(path), *how.options, *own)), env) as ran:
+    with supervise_run(build_run_command((str(path), *how.options, *own)), env) as ran:
         stopped = replace(night, again=Night(ran.exit_code, ran.took_s)).stopped_code
-        with keeping(stopped), silence:
+        with preserve_exit_code(stopped), silence:
             measure(ran)
             yield heard(night, ran, where, env)
 
 
-def heard(night: Night, ran: Ran, where: str, env: Mapping[str, str]) -> Night:
+def heard(night: Night, ran: ChildRunResult, where: str, env: Mapping[str, str]) -> Night:
     """Store the rerun under its own suite name, and compare it with the first run."""
     again = Night(ran.exit_code, ran.took_s, ran.run)
     if ran.exit_code in ENDED and ran.run:

@@ -9,7 +9,7 @@ import click
 
 from stressor.cli import queried_file
 from stressor.cli.metrics import assigned
-from stressor.cli.night_run import Ran
+from stressor.cli.night_run import ChildRunResult
 from stressor.cli.options import together
 from stressor.config.metrics import load_profile
 from stressor.core.over_time import Measured, Span
@@ -17,7 +17,7 @@ from stressor.core.promql import Profile
 from stressor.core.queried import Queried, queried, unmeasured
 from stressor.engine.metrics import Server, collect
 from stressor.errors import StressorError
-from stressor.journal import read
+from stressor.journal import read_journal
 from stressor.lifeline import get_journal_path, get_state_dir
 from stressor.remote.prometheus import prometheus
 from stressor.report.night import ENDED
@@ -80,7 +80,7 @@ def asked(given: Mapping[str, Any]) -> Asked | None:
     )
 
 
-def measure(how: Asked | None, env: Mapping[str, str], ran: Ran) -> dict[str, str]:
+def measure(how: Asked | None, env: Mapping[str, str], ran: ChildRunResult) -> dict[str, str]:
     """Query Prometheus and save the results next to the journal. Return why each missing metric has no value.
 
     An incomplete run is not queried, so that its exit code is not delayed.
@@ -89,7 +89,7 @@ def measure(how: Asked | None, env: Mapping[str, str], ran: Ran) -> dict[str, st
         return {}
     path = get_journal_path(get_state_dir(env), ran.run)
     try:
-        found = _answers(how, _chosen(spans(read(path)), how.phases), ran)
+        found = _answers(how, _chosen(spans(read_journal(path)), how.phases), ran)
         queried_file.save(path, ran.run, found)
     except (StressorError, OSError) as error:
         return {query.name: f"not saved: {error}" for query in how.profile.queries}
@@ -102,9 +102,9 @@ def _chosen(planned: Sequence[Span], names: Sequence[str]) -> Sequence[Span]:
     return chosen or planned
 
 
-def _answers(how: Asked, chosen: Sequence[Span], ran: Ran) -> list[Queried]:
+def _answers(how: Asked, chosen: Sequence[Span], ran: ChildRunResult) -> list[Queried]:
     worse = {query.name: query.worse for query in how.profile.queries}
-    if ran.told_to_end:
+    if ran.was_signalled:
         why = ("not queried: the nightly run was interrupted",)
         found = tuple(Measured(name, s.name, "", problems=why) for s in chosen for name in worse)
     else:

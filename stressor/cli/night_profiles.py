@@ -19,7 +19,7 @@ from urllib.parse import quote
 import click
 
 from stressor.cli import profile_nights
-from stressor.cli.night_run import Ran, warn
+from stressor.cli.night_run import ChildRunResult, print_warning
 from stressor.cli.options import together
 from stressor.cli.private import private
 from stressor.cli.profile import MOST_S
@@ -115,7 +115,7 @@ def _inventory(words: Sequence[str]) -> tuple[str, ...]:
 
 
 @contextmanager
-def recording(how: Asked | None, env: Mapping[str, str]) -> Iterator[Callable[[Ran], None]]:
+def recording(how: Asked | None, env: Mapping[str, str]) -> Iterator[Callable[[ChildRunResult], None]]:
     """Start the collector, and yield a function that stops it and prints the outcome. Leaving the block kills it."""
     if how is None:
         yield lambda _ran: None
@@ -141,18 +141,18 @@ def recording(how: Asked | None, env: Mapping[str, str]) -> Iterator[Callable[[R
             threading.Thread(target=child.wait, daemon=True).start()
 
 
-def _end(child: subprocess.Popen[bytes], out: IO[bytes], ran: Ran) -> None:
+def _end(child: subprocess.Popen[bytes], out: IO[bytes], ran: ChildRunResult) -> None:
     if _has_time(ran):
         with suppress(subprocess.TimeoutExpired):
             child.wait(LAST_S)
         out.seek(0)
-        warn(f"PROFILES  {ascii_only(_outcome(child.poll(), out.read()))}")
+        print_warning(f"PROFILES  {ascii_only(_outcome(child.poll(), out.read()))}")
     # Safe: it holds no lock, and writes collections atomically.
     child.kill()
 
 
-def _has_time(ran: Ran) -> bool:
-    return ran.exit_code in ENDED and not ran.told_to_end
+def _has_time(ran: ChildRunResult) -> bool:
+    return ran.exit_code in ENDED and not ran.was_signalled
 
 
 def _outcome(code: int | None, said: bytes) -> str:
@@ -169,7 +169,7 @@ def _outcome(code: int | None, said: bytes) -> str:
     return f"none: {' '.join(text.split()) or 'the collector had not finished when the run ended'}"
 
 
-def attributed(night: Night, how: Asked | None, ran: Ran, env: Mapping[str, str]) -> Night:
+def attributed(night: Night, how: Asked | None, ran: ChildRunResult, env: Mapping[str, str]) -> Night:
     """Attach a profile comparison to each unresolved regression. The verdict is unchanged."""
     if how is None or not _has_time(ran):
         return night
@@ -207,6 +207,6 @@ def _drawn(one: Compared, folder: Path, good: str) -> str:
         with open(path, "w", encoding="utf-8", opener=private) as file:
             file.write(drawn)
     except OSError as error:
-        warn(f"WARNING  {path}: not written: {error.strerror}")
+        print_warning(f"WARNING  {path}: not written: {error.strerror}")
         return ""
     return str(path)

@@ -19,12 +19,12 @@ from stressor.report import read
 from stressor.report.night import ENDED, SIGNALLED
 from stressor.system import memory_file
 
-PASSED = (signal.SIGINT, signal.SIGTERM, signal.SIGQUIT)
-_ASK_S = 0.2
+FORWARDED_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGQUIT)
+_POLL_S = 0.2
 
 
 @dataclass(frozen=True, slots=True)
-class Ran:
+class ChildRunResult:
     """The outcome of a child run. `run` is empty and `pid` is 0 if unknown. `was_signalled`: a signal was forwarded;
     one that arrives after the load has ended does not change the exit code."""
 
@@ -32,33 +32,35 @@ class Ran:
     run: str
     took_s: float
     pid: int = 0
-    told_to_end: bool = False
+    was_signalled: bool = False
 
 
 @contextmanager
-def followed(argv: Sequence[str], env: Mapping[str, str], stopped: Callable[[], bool] = lambda: False) -> Iterator[Ran]:
+def supervise_run(
+    argv: Sequence[str], env: Mapping[str, str], should_stop: Callable[[], bool] = lambda: False
+) -> Iterator[ChildRunResult]:
     """Run `argv`, a `stressor run` with JSON output, to completion and yield its result. Main thread only.
 
     Termination signals go to the child while it runs, and raise SystemExit afterwards. `should_stop` is polled; True
     acts like SIGTERM.
     """
     began_s = time.monotonic()
-    with _Passing().taking_signals() as passing:
+    with _SignalForwarder().install_handlers() as forwarder:
         # Use memory: on a hung disk the run could not write its final report.
         with open(memory_file("stressor-run"), "r+b") as out:
             # Use a new session, or a terminal's Ctrl-C would arrive twice. A second one abandons a recovery and leaves
             # etcd units stopped.
             child = subprocess.Popen(argv, env=env, stdout=out, start_new_session=True)
-            code = passing.wait(child, stopped)
+            code = forwarder.wait(child, should_stop)
             out.seek(0)
-            name = _name(out.read())
+            name = _parse_run_name(out.read())
         code, took_s = SIGNALLED - code if code < 0 else code, time.monotonic() - began_s
-        passing.over = True
-        yield Ran(code, name, took_s, child.pid, passing.told)
+        forwarder.is_finished = True
+        yield ChildRunResult(code, name, took_s, child.pid, forwarder.has_forwarded)
 
 
 @contextmanager
-def keeping(code: int) -> Iterator[None]:
+def preserve_exit_code(code: int) -> Iterator[None]:
     """Make sure that a failed run's exit code reaches the caller, whatever fails or exits afterwards."""
     try:
         yield
@@ -67,68 +69,68 @@ def keeping(code: int) -> Iterator[None]:
     except Exception as error:
         if code in ENDED:
             raise
-        warn(f"stressor: after the run: {type(error).__name__}: {error}")
+        print_warning(f"stressor: after the run: {type(error).__name__}: {error}")
         raise SystemExit(code) from error
 
 
-def warn(text: str) -> None:
+def print_warning(text: str) -> None:
     """Print to stderr, ignoring a closed terminal."""
     with suppress(OSError):
         click.echo(text, err=True)
 
 
-def argv_of(words: Sequence[str]) -> tuple[str, ...]:
-    return (sys.executable, "-m", "stressor", "run", *words, "--output", "json")
+def build_run_command(args: Sequence[str]) -> tuple[str, ...]:
+    return (sys.executable, "-m", "stressor", "run", *args, "--output", "json")
 
 
-def _name(report: bytes) -> str:
+def _parse_run_name(report: bytes) -> str:
     try:
-        found = json.loads(report)
+        document = json.loads(report)
     except (ValueError, RecursionError):
         return ""
-    return read.text(found, "run") if isinstance(found, dict) else ""
+    return read.text(document, "run") if isinstance(document, dict) else ""
 
 
 @dataclass(slots=True)
-class _Passing:
+class _SignalForwarder:
     """Forwards signals to the run, including those that arrive before it starts."""
 
-    early: list[int] = field(default_factory=list)
+    pending: list[int] = field(default_factory=list)
     child: subprocess.Popen[bytes] | None = None
-    over: bool = False
-    told: bool = False
+    is_finished: bool = False
+    has_forwarded: bool = False
 
     @contextmanager
-    def taking_signals(self) -> Iterator["_Passing"]:
+    def install_handlers(self) -> Iterator["_SignalForwarder"]:
         """Install the handlers. SIGHUP ends neither the run nor the work after it."""
-        kept = {number: signal.signal(number, self._pass) for number in PASSED}
-        kept[signal.SIGHUP] = signal.signal(signal.SIGHUP, _go_on)
+        previous = {number: signal.signal(number, self._forward_signal) for number in FORWARDED_SIGNALS}
+        previous[signal.SIGHUP] = signal.signal(signal.SIGHUP, _ignore_signal)
         try:
             yield self
         finally:
-            for number, handler in kept.items():
+            for number, handler in previous.items():
                 signal.signal(number, handler)
 
-    def wait(self, child: subprocess.Popen[bytes], stopped: Callable[[], bool]) -> int:
+    def wait(self, child: subprocess.Popen[bytes], should_stop: Callable[[], bool]) -> int:
         """Return the child's exit code, which is negative after a signal."""
         self.child = child
-        while self.early:
-            child.send_signal(self.early.pop())
-        while not stopped():
+        while self.pending:
+            child.send_signal(self.pending.pop())
+        while not should_stop():
             with suppress(subprocess.TimeoutExpired):
-                return child.wait(_ASK_S)
-        self._pass(signal.SIGTERM, None)
+                return child.wait(_POLL_S)
+        self._forward_signal(signal.SIGTERM, None)
         return child.wait()
 
-    def _pass(self, number: int, _frame: object) -> None:
-        if self.over:
+    def _forward_signal(self, number: int, _frame: object) -> None:
+        if self.is_finished:
             raise SystemExit(SIGNALLED + number)
-        self.told = True
+        self.has_forwarded = True
         if self.child is None:
-            self.early.append(number)
+            self.pending.append(number)
         else:
             self.child.send_signal(number)
 
 
-def _go_on(_number: int, _frame: object) -> None:
+def _ignore_signal(_number: int, _frame: object) -> None:
     """Do nothing. Unlike SIG_IGN, a handler is not inherited by the child."""

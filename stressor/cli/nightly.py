@@ -22,7 +22,7 @@ from stressor.cli import (
 )
 from stressor.cli.changepoints import Ruling, accepted, ack_option, rule_options
 from stressor.cli.ci import job
-from stressor.cli.night_run import Ran, argv_of, followed, keeping, warn
+from stressor.cli.night_run import ChildRunResult, build_run_command, preserve_exit_code, print_warning, supervise_run
 from stressor.cli.output import output_option
 from stressor.cli.stores import past_of, place, store_option
 from stressor.cli.telling import Others, notify_option
@@ -108,8 +108,8 @@ def nightly(
     # Ending the silence can block. An interrupt during that wait still exits with the run's code.
     with (
         night_profiles.recording(profiles, env) as recorded,
-        followed(argv_of(words), env) as ran,
-        keeping(ran.exit_code),
+        supervise_run(build_run_command(words), env) as ran,
+        preserve_exit_code(ran.exit_code),
         silence,
     ):
         ended_unix_s = time.time()
@@ -117,7 +117,7 @@ def nightly(
         unmeasured = measure(ran)
         first = replace(night_of(ran, where, rules, acks, os.environ), unmeasured=unmeasured)
         first = night_profiles.attributed(first, profiles, ran, env)
-        once = None if ran.told_to_end else again
+        once = None if ran.was_signalled else again
         with night_again.once_more(first, once, where, env, others.silenced, measure) as night:
             _reports(night, junit, markdown)
             if textfile is not None:
@@ -144,17 +144,17 @@ def write(path: str, mode: str, text: str) -> None:
         with open(path, mode, encoding="utf-8") as file:
             file.write(text)
     except OSError as error:
-        warn(f"WARNING  {path}: not written: {error.strerror}")
+        print_warning(f"WARNING  {path}: not written: {error.strerror}")
 
 
-def tell(path: Path, ran: Ran, night: Night, ended_unix_s: float) -> None:
+def tell(path: Path, ran: ChildRunResult, night: Night, ended_unix_s: float) -> None:
     """Write the textfile collector file. A failure is only a warning."""
     try:
         told = prom_file.of_night(ran, night, ended_unix_s)
         if told is not None:
             prom_file.write(path, told)
     except (OSError, StressorError) as error:
-        warn(f"WARNING  {path}: not written: {error}")
+        print_warning(f"WARNING  {path}: not written: {error}")
 
 
 def _logged() -> dict[str, str]:
@@ -163,7 +163,7 @@ def _logged() -> dict[str, str]:
     return {f"STRESSOR_{key.upper()}": str(value) for key, value in given.items()}
 
 
-def night_of(ran: Ran, where: str, rules: Ruling, acks: Sequence[Ack], env: Mapping[str, str]) -> Night:
+def night_of(ran: ChildRunResult, where: str, rules: Ruling, acks: Sequence[Ack], env: Mapping[str, str]) -> Night:
     """Store the run and evaluate it against the history. Skipped if load may be alive, so that the exit is prompt."""
     night = Night(ran.exit_code, ran.took_s, ran.run)
     if ran.exit_code == ExitCode.NOT_PROVEN_DEAD:

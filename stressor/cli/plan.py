@@ -111,7 +111,7 @@ def _build_preview(
     gaps = list_coverage_gaps(source.inventory)
     errors = (
         *describe_protection(source.inventory.cluster, source.inventory.hosts),
-        *schedule.flaws(source.plan),
+        *schedule.validate_plan(source.plan),
         *gaps,
         *podless_errors,
         *source.duration_errors,

@@ -28,8 +28,8 @@ from stressor.core.drift import (
     detect_drift,
     detect_suite_drift,
 )
-from stressor.core.levels import with_levels
-from stressor.core.schedule import late_flaws
+from stressor.core.levels import override_levels
+from stressor.core.schedule import validate_plan_duration
 from stressor.errors import ConfigError, KubeError, Refused
 from stressor.formatting import format_number
 from stressor.kube.base import Kube
@@ -97,7 +97,7 @@ class PlanSource:
     @property
     def duration_errors(self) -> tuple[str, ...]:
         """Errors if the plan can exceed --max-duration."""
-        return late_flaws(self.plan, self.max_duration_s)
+        return validate_plan_duration(self.plan, self.max_duration_s)
 
 
 def load_plan_source(
@@ -237,7 +237,7 @@ def _describe_phase_file_changes(plan: PlanFile, inventory: Inventory) -> Iterab
         yield f"{path} is no longer valid ({error.problems[0]}); using the saved steps"
         return
     levels = {phase.name: phase.levels for phase in plan.inputs.suite.phases}
-    phases = tuple(with_levels(phase, levels.get(phase.name, ())) for phase in suite.phases)
+    phases = tuple(override_levels(phase, levels.get(phase.name, ())) for phase in suite.phases)
     if not any(phase.control_plane_nodes for phase in plan.inputs.suite.phases):
         # Version 1 of the plan file has no such field, which is no change in the phase file.
         phases = tuple(replace(phase, control_plane_nodes=()) for phase in phases)

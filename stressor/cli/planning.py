@@ -11,7 +11,7 @@ from stressor.config.units import duration_s
 from stressor.config.yamlfile import did_you_mean
 from stressor.core import schedule
 from stressor.core.drift import PlanInputs, PlannedCluster
-from stressor.core.needs import parted
+from stressor.core.needs import split_deferred_phases
 from stressor.errors import ConfigError
 from stressor.model import Inventory, Plan, Route, Suite
 from stressor.probes import SIGNALS
@@ -37,8 +37,8 @@ def make_plan(
     load_image = image or inventory.load_image
     if load_image is None:
         raise ConfigError(("no load image: use --image, or set stressor_load_image in the inventory",))
-    immediate, deferred = parted(suite.phases, SOAK_KINDS)
-    plan = schedule.plan(
+    immediate, deferred = split_deferred_phases(suite.phases, SOAK_KINDS)
+    plan = schedule.build_plan(
         replace(suite, phases=immediate),
         inventory,
         run=run,

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from urllib.parse import quote
 
-from stressor.cli.clusters import login_for
+from stressor.cli.clusters import load_inventory_credentials
 from stressor.cli.inventories import open_inventory
 from stressor.cli.profile_when import load_of, run_on
 from stressor.cli.psi_cluster import pinned
@@ -124,7 +124,7 @@ def _make(root: Path) -> None:
 def _api(hosts: Inventory) -> Api | str:
     """Return the API access, or the reason why it is unavailable. etcd can be profiled without it."""
     try:
-        return api_of(login_for(hosts), pinned(hosts), hosts.hosts)
+        return api_of(load_inventory_credentials(hosts), pinned(hosts), hosts.hosts)
     except (ConfigError, KubeError) as error:
         return str(error)
 

@@ -5,12 +5,12 @@ from tempfile import NamedTemporaryFile
 
 from prometheus_client import generate_latest
 
-from stressor.cli.night_run import Ran
+from stressor.cli.night_run import ChildRunResult
 from stressor.cli.served_runs import is_open
 from stressor.core.past import PastRun
 from stressor.core.verdict import of_exit_code
 from stressor.errors import ConfigError
-from stressor.journal import Header, parse
+from stressor.journal import JournalHeader, parse_journal
 from stressor.lifeline import get_journal_path, get_runs_dir, get_state_dir
 from stressor.report.exposition import Families
 from stressor.report.night import UNSTARTED, Night
@@ -46,7 +46,7 @@ def write(path: Path, families: Families) -> None:
             raise
 
 
-def of_night(ran: Ran, night: Night, ended_unix_s: float) -> Families | None:
+def of_night(ran: ChildRunResult, night: Night, ended_unix_s: float) -> Families | None:
     """Return the metrics of a nightly run, or None if no load started.
 
     In that case the previous file goes stale, which triggers an alert. If the run was not stored, only its end is
@@ -67,7 +67,7 @@ def of_night(ran: Ran, night: Night, ended_unix_s: float) -> Families | None:
     return ended(run, ended_unix_s, is_open(run.run, run.cluster), night.found, night.context.known)
 
 
-def _header(ran: Ran, ended_unix_s: float) -> Header | None:
+def _header(ran: ChildRunResult, ended_unix_s: float) -> JournalHeader | None:
     """Return the run's journal header. A killed run never printed its ID, so it is matched by PID."""
     state = get_state_dir(os.environ)
     if ran.run:
@@ -79,7 +79,7 @@ def _header(ran: Ran, ended_unix_s: float) -> Header | None:
     return None
 
 
-def head(path: Path) -> Header | None:
+def head(path: Path) -> JournalHeader | None:
     """Read only the first line of a journal. Raises JournalError or OSError."""
     with open(path, "rb") as file:
-        return parse(file.readline(), str(path)).header
+        return parse_journal(file.readline(), str(path)).header

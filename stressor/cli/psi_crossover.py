@@ -14,9 +14,9 @@ from pathlib import Path
 from stressor import userfile
 from stressor.checks import drill
 from stressor.checks.base import CheckLevel
-from stressor.cli.holder import holder
+from stressor.cli.holder import get_lock_holder_id
 from stressor.cli.maintenance import Ground, Maintenance, ground_of, has_psi, maintain
-from stressor.cli.night_run import warn
+from stressor.cli.night_run import print_warning
 from stressor.cli.private import private
 from stressor.cli.psi_options import Aim, Crossed
 from stressor.cli.wiring_ssh import create_ssh_killer
@@ -25,7 +25,7 @@ from stressor.core.crossover import Experiment
 from stressor.core.etcd_coverage import list_coverage_gaps
 from stressor.core.periods import Period, blocks_needed, dealt
 from stressor.core.reboots import Boot
-from stressor.core.schedule import guarded_hosts, trip_limits
+from stressor.core.schedule import list_guarded_hosts, resolve_trip_limits
 from stressor.engine.fleet import GuardPool
 from stressor.engine.maintenance.course import Halted, until
 from stressor.engine.maintenance.crossover import Crossing, Design, Value
@@ -62,7 +62,7 @@ def crossover(aim: Aim, asked: Crossed) -> Ending:
     ]
     if aim.confirm is None:
         return ground.planned(plan, *(("--seed", str(seed)) if asked.seed is None else ()))
-    warn("\n".join(plan))
+    print_warning("\n".join(plan))
     return maintain(ground, partial(_cross, design, boots))
 
 
@@ -90,7 +90,7 @@ def _probe(text: str) -> Benchmark:
 
 
 def _guarded(ground: Ground) -> tuple[Host, ...]:
-    names = guarded_hosts(ground.inventory, (host.name for host in ground.hosts))
+    names = list_guarded_hosts(ground.inventory, (host.name for host in ground.hosts))
     return tuple(map(ground.inventory.get_host, names))
 
 
@@ -130,9 +130,15 @@ def _run(
     killer, course, ground = create_ssh_killer(), work.course, work.ground
     until(course, lambda: work.mandate.doubts(hosts), ground.aim.timeout_s)
     work.announce(most_s(len(commands)))
-    ways = (connect_with_fallback, killer.verify_abort_route, build_guard_command(), holder(), killer.dialer)
+    ways = (
+        connect_with_fallback,
+        killer.verify_abort_route,
+        build_guard_command(),
+        get_lock_holder_id(),
+        killer.dialer,
+    )
     fleet = GuardPool(work.name, course.clock, queue.SimpleQueue(), *ways)
-    limits = trip_limits(TRIP_LIMITS, SLOW_FSYNC_S)
+    limits = resolve_trip_limits(TRIP_LIMITS, SLOW_FSYNC_S)
     return Guarded(fleet, killer, ground.site, course, _guarded(ground), limits).run(hosts, commands)
 
 

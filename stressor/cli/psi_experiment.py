@@ -11,7 +11,7 @@ from pathlib import Path
 
 from stressor.cli.maintenance import Maintenance, ground_of, has_psi, maintain
 from stressor.cli.metrics import assigned, phases_of, unix_s
-from stressor.cli.night_run import Ran, argv_of, followed, warn
+from stressor.cli.night_run import ChildRunResult, build_run_command, print_warning, supervise_run
 from stressor.cli.psi_options import Aim, Observed, Source
 from stressor.config.metrics import load_profile
 from stressor.config.phases import load_suite
@@ -93,7 +93,7 @@ def experiment(aim: Aim, source: Source, asked: Observed) -> Ending:
     plan += row("WARNING", f"Prometheus has no data for {', '.join(lacks)}") if lacks else ()
     if aim.confirm is None:
         return ground.planned(plan)
-    warn("\n".join(plan))
+    print_warning("\n".join(plan))
 
     def work(one: Maintenance) -> Ending:
         enable = partial(one.switch, [*boots], on=True)
@@ -141,15 +141,15 @@ def _run(work: Maintenance, load: Path) -> str:
     words = (str(load.absolute()), "--inventory", work.ground.inventory.source_path)
     until(work.course, lambda: work.mandate.doubts(()), work.ground.aim.timeout_s)
     work.mandate.release()
-    with followed(argv_of(words), os.environ, work.course.stopped) as ran:
-        if ran.exit_code != ExitCode.PASS or ran.told_to_end:
+    with supervise_run(build_run_command(words), os.environ, work.course.stopped) as ran:
+        if ran.exit_code != ExitCode.PASS or ran.was_signalled:
             report = f": stressor report {ran.run}" if ran.run else ""
             raise Halted(f"the load run exited with {ran.exit_code}{report}", code_after(ran))
     work.mandate.take(())
     return ran.run
 
 
-def code_after(ran: Ran) -> ExitCode:
+def code_after(ran: ChildRunResult) -> ExitCode:
     """Return the experiment's exit code after a run that did not pass.
 
     A killed run has not proven its load dead. A refused run is not REFUSED here: hosts may have been changed.
@@ -158,4 +158,4 @@ def code_after(ran: Ran) -> ExitCode:
         return ExitCode(ran.exit_code)
     if ran.exit_code >= ExitCode.NOT_PROVEN_DEAD:
         return ExitCode.NOT_PROVEN_DEAD
-    return ExitCode.INTERRUPTED if ran.told_to_end else ExitCode.FAILED
+    return ExitCode.INTERRUPTED if ran.was_signalled else ExitCode.FAILED

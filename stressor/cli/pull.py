@@ -9,8 +9,8 @@ import click
 
 from stressor import wire
 from stressor.cli.clusters import open_cluster
-from stressor.cli.holder import holder
-from stressor.cli.identity import refuse_stranger
+from stressor.cli.holder import get_lock_holder_id
+from stressor.cli.identity import verify_cluster_identity
 from stressor.cli.inventories import open_inventory
 from stressor.cli.output import output_option
 from stressor.cli.protection import refuse_protected
@@ -19,7 +19,7 @@ from stressor.core.nodes import match_nodes
 from stressor.core.pulls import ImageState
 from stressor.engine.clock import BootClock
 from stressor.engine.lock import ClusterLock
-from stressor.engine.pull import API_DEADLINE_S, Pull, Puller
+from stressor.engine.pull import API_DEADLINE_S, ImagePuller, PullResult
 from stressor.errors import ConfigError, ExitCode, Refused
 from stressor.kube.base import Kube
 from stressor.model import Inventory, Role
@@ -47,83 +47,83 @@ def pull(inventory: str | None, image: str | None, host: tuple[str, ...], timeou
     Example:
       stressor pull --host worker-1
     """
-    chosen = settings(os.environ, inventory_flag=inventory, flags={})
-    site = open_inventory(chosen.inventory_path)
-    refuse_protected(site.cluster, site.hosts)
-    image = image or site.load_image
+    config = settings(os.environ, inventory_flag=inventory, flags={})
+    cluster_inventory = open_inventory(config.inventory_path)
+    refuse_protected(cluster_inventory.cluster, cluster_inventory.hosts)
+    image = image or cluster_inventory.load_image
     if image is None:
         raise ConfigError(("no load image: pass --image, or set stressor_load_image in the inventory",))
-    kube = open_cluster(site)
-    refuse_stranger(chosen.state_dir, site, kube)
-    nodes = nodes_for(site, host, kube)
-    puller = Puller(f"p{secrets.token_hex(3)}", kube, image, timeout, BootClock.start())
+    kube = open_cluster(cluster_inventory)
+    verify_cluster_identity(config.state_dir, cluster_inventory, kube)
+    nodes = select_pull_nodes(cluster_inventory, host, kube)
+    puller = ImagePuller(f"p{secrets.token_hex(3)}", kube, image, timeout, BootClock.start())
     for number in (signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, signal.default_int_handler)
-    found, left = pulled(puller, nodes, lambda line: click.echo(line, err=output != "text"))
-    code = ExitCode.UNVERIFIED_HOSTS if left or any(p.problem for p in found) else ExitCode.PASS
+    results, leftovers = pull_under_lock(puller, nodes, lambda line: click.echo(line, err=output != "text"))
+    code = ExitCode.UNVERIFIED_HOSTS if leftovers or any(p.problem for p in results) else ExitCode.PASS
     if output == "json":
-        click.echo(_json(image, found, left, code))
+        click.echo(_format_json(image, results, leftovers, code))
     else:
-        have = sum(not one.problem for one in found)
-        click.echo("\n".join((RULE, *row("IMAGE", f"{image} started on {have} of {len(found)} nodes"))))
+        succeeded = sum(not result.problem for result in results)
+        click.echo("\n".join((RULE, *row("IMAGE", f"{image} started on {succeeded} of {len(results)} nodes"))))
     sys.exit(int(code))
 
 
-def nodes_for(site: Inventory, names: Sequence[str], kube: Kube) -> Mapping[str, str]:
+def select_pull_nodes(inventory: Inventory, names: Sequence[str], kube: Kube) -> Mapping[str, str]:
     """Return the hostname label of each selected host. Raises Refused for a host that is not a node."""
-    wanted = names or [host.name for host in site.list_hosts_with_role(Role.WORKER)]
-    nodes = match_nodes(site.hosts, kube.list_nodes(deadline_s=API_DEADLINE_S))
-    if not wanted:
+    selected = names or [host.name for host in inventory.list_hosts_with_role(Role.WORKER)]
+    nodes = match_nodes(inventory.hosts, kube.list_nodes(deadline_s=API_DEADLINE_S))
+    if not selected:
         raise Refused("REFUSED: the inventory has no worker; name nodes with --host")
-    if missing := [name for name in wanted if name not in nodes]:
+    if missing := [name for name in selected if name not in nodes]:
         raise Refused(f"REFUSED: not nodes of the cluster: {', '.join(missing)}")
-    return {name: nodes[name].hostname for name in wanted}
+    return {name: nodes[name].hostname for name in selected}
 
 
-def pulled(
-    puller: Puller, nodes: Mapping[str, str], say: Callable[[str], None]
-) -> tuple[tuple[Pull, ...], tuple[str, ...]]:
+def pull_under_lock(
+    puller: ImagePuller, nodes: Mapping[str, str], print_line: Callable[[str], None]
+) -> tuple[tuple[PullResult, ...], tuple[str, ...]]:
     """Pull while holding the cluster lock, because a pull would distort a run's measurements.
 
     Return each node's result and any leftover objects. Raises LockHeld or KubeError.
     """
-    lock = ClusterLock.take(puller.kube, holder(), puller.run, lambda _topic, _text: None)
-    found = list[Pull]()
+    lock = ClusterLock.acquire(puller.kube, get_lock_holder_id(), puller.run, lambda _topic, _text: None)
+    results = list[PullResult]()
     try:
-        for one in puller.pull(nodes):
-            found.append(one)
-            say("\n".join(row("FAIL" if one.problem else "PASS", f"{one.host}: {_words(one)}")))
+        for result in puller.pull_on_nodes(nodes):
+            results.append(result)
+            print_line("\n".join(row("FAIL" if result.problem else "PASS", f"{result.host}: {_describe_pull(result)}")))
     finally:
-        left = puller.remove()
+        leftovers = puller.delete_objects()
         lock.release()
-        for line in _left(puller.namespace, left):
-            say(line)
-    return tuple(found), left
+        for line in _format_leftovers(puller.namespace, leftovers):
+            print_line(line)
+    return tuple(results), leftovers
 
 
-def _words(one: Pull) -> str:
-    if one.problem:
-        return one.problem
-    if one.image is ImageState.PRESENT:
+def _describe_pull(result: PullResult) -> str:
+    if result.problem:
+        return result.problem
+    if result.image is ImageState.PRESENT:
         return "already present"
-    if one.image is ImageState.UNKNOWN:
+    if result.image is ImageState.UNKNOWN:
         return "present; no kubelet event shows whether it was pulled"
-    return "pulled, duration unknown" if one.pull_s is None else f"pulled in {one.pull_s:.1f} s"
+    return "pulled, duration unknown" if result.pull_s is None else f"pulled in {result.pull_s:.1f} s"
 
 
-def _left(namespace: str, left: Sequence[str]) -> Iterator[str]:
-    if left:
-        yield from row("LEFT", ", ".join(left))
+def _format_leftovers(namespace: str, leftovers: Sequence[str]) -> Iterator[str]:
+    if leftovers:
+        yield from row("LEFT", ", ".join(leftovers))
         yield from row("NEXT", f"kubectl delete namespace {namespace}")
 
 
-def _json(image: str, found: Sequence[Pull], left: Sequence[str], code: ExitCode) -> str:
+def _format_json(image: str, results: Sequence[PullResult], leftovers: Sequence[str], code: ExitCode) -> str:
     document = {
         "schema_version": SCHEMA_VERSION,
         "verdict": "pass" if code is ExitCode.PASS else "unknown",
         "exit_code": int(code),
         "image": image,
-        "nodes": [wire.to_dict(one) for one in found],
-        "left": left,
+        "nodes": [wire.to_dict(result) for result in results],
+        "left": leftovers,
     }
     return json.dumps(document, indent=2)

@@ -4,8 +4,8 @@ from collections.abc import Callable, Iterable, Mapping
 from contextlib import closing
 from functools import partial
 
-from stressor.engine.accounts import Accounts
-from stressor.engine.sampler import ApiMetricsReader, ApiReader, EtcdReader, Sampler, Turns
+from stressor.engine.accounts import ServerStatsRecorder
+from stressor.engine.sampler import ApiMetricsReader, EtcdReader, ReadyzReader, RequestSlots, Sampler
 from stressor.errors import RemoteError
 from stressor.kube.metrics import stream_metrics
 from stressor.kube.readyz import ApiServerCredentials, fetch_readyz
@@ -16,36 +16,38 @@ from stressor.remote import scrape
 from stressor.remote.connect import connect_with_fallback
 
 
-def start_readers(
+def start_monitors(
     hosts: Iterable[Host],
     login: ApiServerCredentials,
     slow_fsync_s: float,
     sampler: Sampler,
-    kept: Accounts,
-    see: Callable[[str, Mapping[str, int]], None],
+    recorder: ServerStatsRecorder,
+    on_queue_lengths: Callable[[str, Mapping[str, int]], None],
 ) -> None:
     """`on_queue_lengths` receives each API server's queued requests by priority level."""
     for host in hosts:
         if host.etcd_metrics_url is not None:
-            page = kept.of_etcd(host.name, scrape_of(host))
-            reader = EtcdReader(host.name, page, slow_fsync_s)
+            fetch_etcd = recorder.wrap_etcd_scraper(host.name, build_etcd_scraper(host))
+            reader = EtcdReader(host.name, fetch_etcd, slow_fsync_s)
             sampler.start(f"etcd-{host.name}", reader.read)
         if host.apiserver_url is not None:
-            turns = Turns()
-            api = ApiReader(host.name, _ask(host.apiserver_url, login), turns)
+            schedule = RequestSlots()
+            api = ReadyzReader(host.name, _build_readyz_probe(host.apiserver_url, login), schedule)
             sampler.start(f"api-{host.name}", api.read)
-            scrape_api = _scrape_api(host.apiserver_url, login, partial(see, host.name))
-            own = ApiMetricsReader(host.name, kept.of_api(host.name, scrape_api), turns)
-            sampler.start(f"api-metrics-{host.name}", own.read)
+            scrape_api = _build_apiserver_scraper(host.apiserver_url, login, partial(on_queue_lengths, host.name))
+            metrics_reader = ApiMetricsReader(
+                host.name, recorder.wrap_apiserver_scraper(host.name, scrape_api), schedule
+            )
+            sampler.start(f"api-metrics-{host.name}", metrics_reader.read)
 
 
-def scrape_of(host: Host) -> Callable[[float], bytes]:
+def build_etcd_scraper(host: Host) -> Callable[[float], bytes]:
     """Return a function that fetches this host's etcd metrics within a deadline, or raises RemoteError."""
     assert host.etcd_metrics_url is not None
     problem = find_url_problem(host.etcd_metrics_url)
     scraper = None if problem else scrape.Scraper(connect_with_fallback(host), host.etcd_metrics_url)
 
-    def fetch(deadline_s: float) -> bytes:
+    def fetch_metrics(deadline_s: float) -> bytes:
         if scraper is None:
             raise RemoteError(f"{host.etcd_metrics_url} cannot be read: {problem}")
         fetched = scraper.fetch(deadline_s=deadline_s)
@@ -55,25 +57,25 @@ def scrape_of(host: Host) -> Callable[[float], bytes]:
             raise RemoteError(f"{host.etcd_metrics_url} returned HTTP {fetched.status}")
         raise RemoteError(f"{host.name}: {fetched}")
 
-    return fetch
+    return fetch_metrics
 
 
-def _ask(url: str, login: ApiServerCredentials) -> Callable[[float], tuple[int, bytes, float]]:
-    def ask(deadline_s: float) -> tuple[int, bytes, float]:
-        answer = fetch_readyz(url, login, deadline_s)
-        return answer.status, answer.body, answer.took_s
+def _build_readyz_probe(url: str, login: ApiServerCredentials) -> Callable[[float], tuple[int, bytes, float]]:
+    def probe_readyz(deadline_s: float) -> tuple[int, bytes, float]:
+        response = fetch_readyz(url, login, deadline_s)
+        return response.status, response.body, response.took_s
 
-    return ask
+    return probe_readyz
 
 
-def _scrape_api(
-    url: str, login: ApiServerCredentials, see: Callable[[Mapping[str, int]], None]
+def _build_apiserver_scraper(
+    url: str, login: ApiServerCredentials, on_queue_lengths: Callable[[Mapping[str, int]], None]
 ) -> Callable[[float], apiserver_metrics.ApiScrape | str]:
     def scrape_api(deadline_s: float) -> apiserver_metrics.ApiScrape | str:
         queues = list[bytes]()
         with closing(stream_metrics(url, login, deadline_s)) as lines:
-            found = apiserver_metrics.parse(api_requests.tee_queue_lines(lines, queues))
-        see(api_requests.parse_queue_lengths(queues))
-        return found
+            parsed = apiserver_metrics.parse_apiserver_metrics(api_requests.tee_queue_lines(lines, queues))
+        on_queue_lengths(api_requests.parse_queue_lengths(queues))
+        return parsed
 
     return scrape_api

@@ -19,7 +19,7 @@ from stressor.engine.recover import PlanResult, RecoveryResult
 from stressor.engine.recover_crew import StepResult, StepState
 from stressor.engine.recover_watch import MonitoringResult
 from stressor.errors import ExitCode
-from stressor.journal import encode
+from stressor.journal import encode_value
 from stressor.report.recovery import (
     LEVEL_TITLES,
     WIDTH,
@@ -91,7 +91,7 @@ def render_preview_json(decisions: Sequence[RecoveryDecision], options: Recovery
             _format_preview_verdict(decisions[0]), get_preview_exit_code(decisions[0]), decisions[0], options
         ),
         **_summarize_diagnosis(diagnosis),
-        "decisions": [{wire.get_tag(decision): encode(decision)} for decision in decisions],
+        "decisions": [{wire.get_tag(decision): encode_value(decision)} for decision in decisions],
         "text": render_preview_text(decisions, options),
     }
     return json.dumps(document, indent=2) + "\n"
@@ -157,9 +157,9 @@ def render_result_json(result: RecoveryResult, monitoring: MonitoringResult | No
         **_build_json_header(outcome.verdict, outcome.code, result.decision, options),
         "next_command": _choose_next_command(result, monitoring, options),
         **_summarize_diagnosis(result.diagnosis),
-        "performed": encode(result.plan_results),
-        "watched": encode(monitoring),
-        "decision": {wire.get_tag(result.decision): encode(result.decision)},
+        "performed": encode_value(result.plan_results),
+        "watched": encode_value(monitoring),
+        "decision": {wire.get_tag(result.decision): encode_value(result.decision)},
         "text": render_result_text(result, monitoring, options),
     }
     return json.dumps(document, indent=2) + "\n"

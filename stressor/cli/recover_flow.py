@@ -43,7 +43,7 @@ from stressor.engine.recover_trail import (
 )
 from stressor.engine.recover_watch import MonitoringResult, monitor_quorum, verify_control_plane
 from stressor.errors import ConfigError, ExitCode, JournalError
-from stressor.journal import Header
+from stressor.journal import JournalHeader
 from stressor.model import Host
 from stressor.report.recovery import get_preview_exit_code
 
@@ -215,18 +215,18 @@ def _create_step_runner(request: RecoveryRequest) -> StepRunner:
 def start_recovery_journal(folder: Path, options: RecoveryOptions, subcommand: str) -> RecoveryJournal:
     """Create a journal in `folder` and print its path. Raises JournalError."""
     start_s = time.monotonic()
-    header = Header(
+    header = JournalHeader(
         run=options.recovery_id,
         cluster=options.cluster,
         suite=subcommand,
         anchor_unix_s=time.time(),
         anchor_boot_s=time.clock_gettime(time.CLOCK_BOOTTIME),
-        who=get_user_name(os.environ),
+        user=get_user_name(os.environ),
         host=os.uname().nodename,
         argv=tuple(sys.argv),
         reason=subcommand,
         pid=os.getpid(),
-        whence=describe_origin(os.environ),
+        origin=describe_origin(os.environ),
     )
     journal, path = open_recovery_journal(
         folder, header, lambda: time.monotonic() - start_s, _warn_no_journal, use_child=True

@@ -7,7 +7,7 @@ import click
 
 from stressor.cli.output import WIDE, outputs
 from stressor.cli.runs import find_journal
-from stressor.journal import read
+from stressor.journal import read_journal
 from stressor.report import json as as_json
 from stressor.report import junit as as_junit
 from stressor.report import markdown as as_markdown
@@ -34,7 +34,7 @@ def report(run: str | None, output: str) -> None:
     Example:
       stressor report -o html > report.html
     """
-    journal = read(find_journal(run))
+    journal = read_journal(find_journal(run))
     if output == "html":
         # Imported lazily, so that the JSON report at the end of a run starts quickly.
         from stressor.report.page.render import render

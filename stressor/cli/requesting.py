@@ -2,7 +2,7 @@ from collections.abc import Callable
 from contextlib import closing
 from functools import partial
 
-from stressor.cli.giving_back import Note
+from stressor.cli.giving_back import FactRecorder
 from stressor.engine.api_clients import ApiConnection as Client
 from stressor.engine.api_load import METRICS_TIMEOUT_S, ApiLoadDriver
 from stressor.engine.clock import Clock
@@ -18,7 +18,7 @@ from stressor.probes.api_requests import ApiMetricsScrape
 
 
 def build_api_driver(
-    plan: Plan, inventory: Inventory, login: KubeLogin, clock: Clock, events: EventQueue, record_fact: Note
+    plan: Plan, inventory: Inventory, login: KubeLogin, clock: Clock, events: EventQueue, record_fact: FactRecorder
 ) -> ApiLoadDriver:
     """Build the driver, which connects to each API server directly. Raise KubeError for unusable credentials."""
     tls_credentials = load_credentials(login)

@@ -9,10 +9,10 @@ from dataclasses import replace
 
 from stressor.cli.plan_source import PlanSource, build_plan_args, restrict_to_phases
 from stressor.cli.runs import find_journal
-from stressor.core.levels import Borne, levelled
-from stressor.core.needs import Continued, go_on, left
+from stressor.core.levels import SustainedLoad, apply_sustained_levels
+from stressor.core.needs import ResumedRun, list_remaining_phases, select_runnable_phases
 from stressor.errors import ConfigError, Refused
-from stressor.journal import read
+from stressor.journal import read_journal
 from stressor.report.borne import borne
 from stressor.report.facts import RunReport
 from stressor.report.fold import fold
@@ -20,32 +20,32 @@ from stressor.report.scorecard import all_phases
 from stressor.workloads import SOAK_KINDS
 
 
-def resume_run(run: str | None, source: PlanSource) -> tuple[PlanSource, Continued | None]:
+def resume_run(run: str | None, source: PlanSource) -> tuple[PlanSource, ResumedRun | None]:
     """Resume from the journal of `run`. If `run` is None, return the source unchanged."""
     if run is None:
         return source, None
-    return resume_from_report(fold(read(find_journal(run))), source)
+    return resume_from_report(fold(read_journal(find_journal(run))), source)
 
 
-def resume_from_report(report: RunReport, source: PlanSource) -> tuple[PlanSource, Continued]:
+def resume_from_report(report: RunReport, source: PlanSource) -> tuple[PlanSource, ResumedRun]:
     """Restrict `source` to the phases after the last one started, and carry over the earlier results.
 
     Soaks get their levels from the phases that they depend on. Raises ConfigError if the run used another suite,
     cluster or phase file, and Refused if no phases remain.
     """
-    names = left(report.phases, {step.phase for step in report.steps})
+    names = list_remaining_phases(report.phases, {step.phase for step in report.steps})
     _require_same_suite(report, source, names)
     results = tuple(phase for phase in all_phases(report) if phase.phase not in names)
     phases = (phase for phase in source.suite.phases if phase.name in names)
-    remaining, skipped = go_on(phases, {phase.phase: phase.verdict for phase in results})
+    remaining, skipped = select_runnable_phases(phases, {phase.phase: phase.verdict for phase in results})
     if not remaining:
-        skip_reasons = "; ".join(f"{skip.phase} is skipped: {skip.why}" for skip in skipped)
+        skip_reasons = "; ".join(f"{skip.phase} is skipped: {skip.reason}" for skip in skipped)
         reason = skip_reasons or "its last phase already started"
         raise Refused(f"REFUSED: run {report.run} has no phases left to resume: {reason}")
-    continued = Continued(report.run, results, skipped, borne(report))
+    continued = ResumedRun(report.run, results, skipped, borne(report))
     if source.is_saved_plan:
         return _restrict_to_saved_steps(report.run, source, remaining), continued
-    return restrict_to_phases(_apply_soak_levels(source, continued.borne), remaining), continued
+    return restrict_to_phases(_apply_soak_levels(source, continued.sustained), remaining), continued
 
 
 def build_resume_command(run: str, source: PlanSource) -> str:
@@ -61,9 +61,9 @@ def build_resume_command(run: str, source: PlanSource) -> str:
     return shlex.join(("stressor", "plan", source.phasefile, *args))
 
 
-def _apply_soak_levels(source: PlanSource, sustained: tuple[Borne, ...]) -> PlanSource:
+def _apply_soak_levels(source: PlanSource, sustained: tuple[SustainedLoad, ...]) -> PlanSource:
     phases = (
-        levelled(phase, sustained) if phase.kind in SOAK_KINDS and phase.depends_on else phase
+        apply_sustained_levels(phase, sustained) if phase.kind in SOAK_KINDS and phase.depends_on else phase
         for phase in source.suite.phases
     )
     return replace(source, suite=replace(source.suite, phases=tuple(phases)))

@@ -14,53 +14,53 @@ Watch = Callable[[RunState, ev.Event, tuple[fx.Effect, ...]], None]
 _BEFORE_LOAD = frozenset({Stage.ARMING, Stage.BASELINE})
 
 
-def logged(log: Log, run: str, watch: Watch) -> Watch:
+def wrap_with_logging(log: Log, run: str, observer: Watch) -> Watch:
     """Wrap `observer` to log each event and its effects after it."""
-    bound = log.bind(run=run)
+    run_log = log.bind(run=run)
 
-    def both(state: RunState, event: ev.Event, effects: tuple[fx.Effect, ...]) -> None:
-        watch(state, event, effects)
-        here = bound if state.stage in _BEFORE_LOAD else bound.bind(phase=state.step.phase)
-        say_event(here, event)
+    def observe_and_log(state: RunState, event: ev.Event, effects: tuple[fx.Effect, ...]) -> None:
+        observer(state, event, effects)
+        phase_log = run_log if state.stage in _BEFORE_LOAD else run_log.bind(phase=state.step.phase)
+        log_event(phase_log, event)
         for effect in effects:
-            say_effect(here, effect)
+            log_effect(phase_log, effect)
 
-    return both
+    return observe_and_log
 
 
-def say_event(log: Log, event: ev.Event) -> None:
+def log_event(log: Log, event: ev.Event) -> None:
     """Ticks and acknowledgements go only to the journal. Samples are logged at DEBUG."""
     match event:
         case ev.SampleTaken():
             sample = event.sample
             log.debug("sample", node=sample.source, signal=sample.signal, value=sample.value)
         case ev.GuardArmed() | ev.GuardRefused() | ev.GuardLost() | ev.GuardTripped():
-            _say_guard(log.bind(node=event.host), event)
+            _log_guard_event(log.bind(node=event.host), event)
         case ev.LoadCreated() | ev.LoadSeen() | ev.LoadFinished() | ev.StartDropped():
-            _say_load(log, event)
+            _log_load_event(log, event)
         case ev.PodsPending():
             for pod in event.pods:
                 log.debug("pod pending", node=pod.node, reason=pod.reason, blocked=pod.blocked)
         case ev.LeaderMoved():
-            say = log.warning if event.problem else log.info
-            seen = {"to": event.to, "was": event.was, "now": event.now}
-            say("etcd leader transfer", **seen, problem=event.problem)
+            write = log.warning if event.problem else log.info
+            fields = {"to": event.to, "was": event.previous, "now": event.current}
+            write("etcd leader transfer", **fields, problem=event.problem)
         case ev.HostProven():
-            _say_proof(log, event)
+            _log_proof(log, event)
         case ev.StopRequested():
             log.warning("stop requested", reason=event.reason, detail=event.detail)
         case ev.CleanupDone():
-            say = log.info if event.ok else log.warning
-            say("api cleaned" if event.ok else "api not cleaned", detail=event.detail)
+            write = log.info if event.ok else log.warning
+            write("api cleaned" if event.ok else "api not cleaned", detail=event.detail)
         case ev.Tick() | ev.GuardAcknowledged() | ev.PodsChecked():
             pass
 
 
-_Guard = ev.GuardArmed | ev.GuardRefused | ev.GuardLost | ev.GuardTripped
-_Load = ev.LoadCreated | ev.LoadSeen | ev.LoadFinished | ev.StartDropped
+_GuardEvent = ev.GuardArmed | ev.GuardRefused | ev.GuardLost | ev.GuardTripped
+_LoadEvent = ev.LoadCreated | ev.LoadSeen | ev.LoadFinished | ev.StartDropped
 
 
-def _say_guard(log: Log, event: _Guard) -> None:
+def _log_guard_event(log: Log, event: _GuardEvent) -> None:
     match event:
         case ev.GuardArmed():
             log.info("guard armed", facts=event.facts)
@@ -72,7 +72,7 @@ def _say_guard(log: Log, event: _Guard) -> None:
             log.error("guard tripped", reason=event.reason)
 
 
-def _say_load(log: Log, event: _Load) -> None:
+def _log_load_event(log: Log, event: _LoadEvent) -> None:
     match event:
         case ev.LoadCreated():
             log.info("jobs created", step=event.step)
@@ -82,26 +82,26 @@ def _say_load(log: Log, event: _Load) -> None:
             result = event.result
             log.info("load finished", node=result.node, step=event.step, verdict=result.verdict)
         case ev.StartDropped():
-            made = event.created
-            log.error("start dropped", step=event.step, created=made, reason=event.reason)
+            created = event.created
+            log.error("start dropped", step=event.step, created=created, reason=event.reason)
 
 
-def _say_proof(log: Log, event: ev.HostProven) -> None:
+def _log_proof(log: Log, event: ev.HostProven) -> None:
     proof = event.proof
     proven = proof.state in PROVEN
-    say = log.info if proven else log.error
-    say(
+    write = log.info if proven else log.error
+    write(
         "host proven" if proven else "host not proven",
         node=proof.host,
         state=proof.state,
         stopped=proof.stopped,
         took_s=proof.took_s,
-        cold=event.cold,
+        cold=event.over_new_connection,
         detail=proof.detail,
     )
 
 
-def say_effect(log: Log, effect: fx.Effect) -> None:
+def log_effect(log: Log, effect: fx.Effect) -> None:
     """Log the effects that change what is running. Heartbeats and scans are omitted."""
     match effect:
         case fx.StartLoad():
@@ -110,13 +110,13 @@ def say_effect(log: Log, effect: fx.Effect) -> None:
         case fx.MoveLeader():
             log.info("leader transfer requested", to=effect.to)
         case fx.SkipPhase():
-            log.warning("phase skipped", skipped=effect.phase, why=effect.why)
+            log.warning("phase skipped", skipped=effect.phase, why=effect.reason)
         case fx.WarnOperator():
-            log.warning("gate warning", **_breach(effect.breach))
+            log.warning("gate warning", **_get_breach_fields(effect.breach))
         case fx.StopLoad():
-            cause = {} if effect.breach is None else _breach(effect.breach)
+            cause = {} if effect.breach is None else _get_breach_fields(effect.breach)
             log.error("stopping load", reason=effect.reason, detail=effect.detail, **cause)
-        case fx.ColdKill():
+        case fx.KillOverSsh():
             log.warning("kill over new SSH connection", node=effect.host)
         case fx.Finish():
             log.info("run ended", exit_code=effect.exit_code, summary=effect.summary)
@@ -124,7 +124,7 @@ def say_effect(log: Log, effect: fx.Effect) -> None:
             pass
 
 
-def _breach(breach: Breach) -> dict[str, object]:
+def _get_breach_fields(breach: Breach) -> dict[str, object]:
     gate = breach.gate
     limit = f"{gate.comparison} {format_number(gate.limit)}"
     return {"node": breach.source, "signal": gate.signal, "value": breach.value, "limit": limit}

@@ -3,7 +3,7 @@ from dataclasses import replace
 
 from stressor.checks import pin, scheduling
 from stressor.checks.base import CheckFinding, CheckLevel, make_unknown_finding
-from stressor.checks.cluster import Member, judge_nodes
+from stressor.checks.cluster import ClusterNode, check_nodes
 from stressor.core.drift import PlannedCluster, PlannedNode
 from stressor.core.nodes import match_nodes
 from stressor.errors import KubeError
@@ -53,10 +53,10 @@ def _check_cluster_uid(inventory: Inventory, kube: Kube, known_uid: str | None) 
         uid = kube.get_cluster_uid(deadline_s=API_DEADLINE_S)
     except KubeError as error:
         yield make_unknown_finding(
-            CLUSTER_CHECK, "", CheckLevel.FAIL, str(error), pin.REMEDY, code="cluster-uid-unknown"
+            CLUSTER_CHECK, "", CheckLevel.FAIL, str(error), pin.PIN_REMEDY, code="cluster-uid-unknown"
         )
         return
-    yield replace(pin.judge(uid, inventory.cluster_uid, known=known_uid)[0], check=CLUSTER_CHECK)
+    yield replace(pin.check_cluster_uid(uid, inventory.cluster_uid, remembered=known_uid)[0], check=CLUSTER_CHECK)
 
 
 def _check_nodes(plan: Plan, inventory: Inventory, kube: Kube) -> Iterator[CheckFinding]:
@@ -67,8 +67,8 @@ def _check_nodes(plan: Plan, inventory: Inventory, kube: Kube) -> Iterator[Check
             PLACEMENT_CHECK, "", CheckLevel.FAIL, str(error), "kubectl get nodes", code="nodes-unknown"
         )
         return
-    members = (Member(n.name, n.addresses, n.is_control_plane_or_etcd, n.ready) for n in nodes)
-    yield from judge_nodes(inventory, tuple(members))
+    members = (ClusterNode(n.name, n.addresses, n.is_control_plane_or_etcd, n.ready) for n in nodes)
+    yield from check_nodes(inventory, tuple(members))
     for host, node, steps in list_pod_placements(plan, inventory, nodes):
         yield from _check_placement(host, node, steps)
 

@@ -9,9 +9,17 @@ from contextlib import closing, suppress
 from dataclasses import dataclass, field
 from http import HTTPStatus
 
-from stressor.cli.clusters import login_for
+from stressor.cli.clusters import load_inventory_credentials
 from stressor.core.nodes import match_nodes
-from stressor.core.setups import CLUSTER, Group, Settings, Setup, Topic, bounded, settings_of
+from stressor.core.setups import (
+    CLUSTER_SCOPE,
+    ConfigSnapshot,
+    ConfigTopic,
+    Settings,
+    SettingsGroup,
+    limit_snapshot_size,
+    normalize_settings,
+)
 from stressor.errors import ConfigError, KubeError
 from stressor.kube.base import NodeFacts
 from stressor.kube.metrics import stream_metrics
@@ -22,7 +30,7 @@ from stressor.probes import setups as probe
 from stressor.remote.deadline import Deadline
 
 API_DEADLINE_S = 5.0
-PATIENCE_S = 0.25
+COLLECTION_GRACE_S = 0.25
 """How long a run that is ready to start waits for outstanding API server responses."""
 _VERSION_BYTES = 64 * 1024
 _LABELS = {
@@ -33,73 +41,75 @@ _LABELS = {
 
 
 @dataclass(frozen=True, slots=True)
-class Notebook:
+class ConfigCollector:
     """Thread-safe collector of settings. Identical settings are stored once."""
 
-    _heard: dict[tuple[Topic, Settings], list[str]] = field(default_factory=dict)
-    _asking: list[threading.Thread] = field(default_factory=list)
+    _hosts_by_settings: dict[tuple[ConfigTopic, Settings], list[str]] = field(default_factory=dict)
+    _threads: list[threading.Thread] = field(default_factory=list)
     _lock: threading.Lock = field(default_factory=threading.Lock)
     _closed: threading.Event = field(default_factory=threading.Event)
 
-    def note(self, topic: Topic, host: str, values: Mapping[str, str] | None) -> None:
+    def record_settings(self, topic: ConfigTopic, host: str, values: Mapping[str, str] | None) -> None:
         """Record the settings of an inventory host. None means unknown."""
-        settings = None if values is None else settings_of(values)
+        settings = None if values is None else normalize_settings(values)
         if settings is not None:
             with self._lock:
-                self._heard.setdefault((topic, settings), []).append(host)
+                self._hosts_by_settings.setdefault((topic, settings), []).append(host)
 
-    def note_images(self, nodes: Iterable[NodeRequests]) -> None:
+    def record_images(self, nodes: Iterable[NodeRequests]) -> None:
         """Record system images for the whole cluster, because pod placement is arbitrary."""
-        found = dict[str, set[str]]()
+        images_by_name = dict[str, set[str]]()
         for name, image in (pair for node in nodes for pair in node.images):
-            found.setdefault(name, set()).add(image)
-        images = {name: " and ".join(sorted(some)) for name, some in found.items()}
-        self.note(Topic.IMAGES, CLUSTER, images)
+            images_by_name.setdefault(name, set()).add(image)
+        images = {name: " and ".join(sorted(versions)) for name, versions in images_by_name.items()}
+        self.record_settings(ConfigTopic.IMAGES, CLUSTER_SCOPE, images)
 
-    def ask_api_servers(self, inventory: Inventory) -> None:
+    def query_api_servers(self, inventory: Inventory) -> None:
         """Query the API servers in background threads, which finish within API_DEADLINE_S."""
         try:
-            login = load_credentials(login_for(inventory))
+            login = load_credentials(load_inventory_credentials(inventory))
         except (ConfigError, KubeError):
             return
         for host in inventory.hosts:
             if host.apiserver_url:
-                words = (host.name, host.apiserver_url, login)
-                thread = threading.Thread(target=self._ask, args=words, name="setup", daemon=True)
+                args = (host.name, host.apiserver_url, login)
+                thread = threading.Thread(target=self._query_api_server, args=args, name="setup", daemon=True)
                 with suppress(RuntimeError):
                     thread.start()
-                    self._asking.append(thread)
+                    self._threads.append(thread)
 
-    def close(self, inventory: Inventory, nodes: Sequence[NodeFacts]) -> Setup:
+    def close(self, inventory: Inventory, nodes: Sequence[NodeFacts]) -> ConfigSnapshot:
         """Return the snapshot collected so far. Hosts that are nodes appear under their node name."""
-        end = Deadline.after(PATIENCE_S)
-        for thread in self._asking:
-            thread.join(end.remaining_s())
+        deadline = Deadline.after(COLLECTION_GRACE_S)
+        for thread in self._threads:
+            thread.join(deadline.remaining_s())
         self._closed.set()
         names = {host: node.name for host, node in match_nodes(inventory.hosts, nodes).items()}
         for host in inventory.hosts:
-            self.note(Topic.HYPERVISOR, host.name, {"": host.hypervisor} if host.hypervisor else None)
-        self.note(Topic.CLUSTER, CLUSTER, {"nodes": str(len(nodes))})
+            self.record_settings(ConfigTopic.HYPERVISOR, host.name, {"": host.hypervisor} if host.hypervisor else None)
+        self.record_settings(ConfigTopic.CLUSTER, CLUSTER_SCOPE, {"nodes": str(len(nodes))})
         for node in nodes:
-            self.note(Topic.NODE, node.name, _of_node(node) or None)
+            self.record_settings(ConfigTopic.NODE, node.name, _extract_node_settings(node) or None)
         with self._lock:
-            return bounded(
-                Group(topic, _renamed(hosts, {} if topic is Topic.NODE else names), settings)
-                for (topic, settings), hosts in self._heard.items()
+            return limit_snapshot_size(
+                SettingsGroup(topic, _map_to_node_names(hosts, {} if topic is ConfigTopic.NODE else names), settings)
+                for (topic, settings), hosts in self._hosts_by_settings.items()
             )
 
-    def _ask(self, host: str, url: str, login: ApiServerCredentials) -> None:
+    def _query_api_server(self, host: str, url: str, login: ApiServerCredentials) -> None:
         """Read /version, which needs no permissions, and /metrics, which the run reads anyway."""
-        end = Deadline.after(API_DEADLINE_S)
+        deadline = Deadline.after(API_DEADLINE_S)
         with suppress(KubeError):
-            with open_response(url, "/version", login, end.remaining_s(), "application/json") as answer:
-                body = answer.read(_VERSION_BYTES) if answer.status == HTTPStatus.OK else b""
-            self.note(Topic.API_SERVER, host, probe.of_api_server(body))
+            with open_response(url, "/version", login, deadline.remaining_s(), "application/json") as response:
+                body = response.read(_VERSION_BYTES) if response.status == HTTPStatus.OK else b""
+            self.record_settings(ConfigTopic.API_SERVER, host, probe.parse_apiserver_version(body))
             if not self._closed.is_set():
-                with closing(stream_metrics(url, login, end.remaining_s())) as lines:
-                    self.note(Topic.API_GATES, host, probe.gates(self._while_open(lines)))
+                with closing(stream_metrics(url, login, deadline.remaining_s())) as lines:
+                    self.record_settings(
+                        ConfigTopic.API_GATES, host, probe.parse_feature_gates(self._read_until_closed(lines))
+                    )
 
-    def _while_open(self, lines: Iterable[bytes]) -> Iterator[bytes]:
+    def _read_until_closed(self, lines: Iterable[bytes]) -> Iterator[bytes]:
         """Stop reading a long response once the run has started to measure."""
         for line in lines:
             if self._closed.is_set():
@@ -107,16 +117,16 @@ class Notebook:
             yield line
 
 
-def _renamed(hosts: Iterable[str], names: Mapping[str, str]) -> tuple[str, ...]:
+def _map_to_node_names(hosts: Iterable[str], names: Mapping[str, str]) -> tuple[str, ...]:
     return tuple(sorted({names.get(host, host) for host in hosts}))
 
 
-def _of_node(node: NodeFacts) -> dict[str, str]:
-    memory = None if node.memory_bytes is None else probe.size(node.memory_bytes)
-    told = {
+def _extract_node_settings(node: NodeFacts) -> dict[str, str]:
+    memory = None if node.memory_bytes is None else probe.format_gib(node.memory_bytes)
+    settings = {
         "allocatable cpu": None if node.cpu_cores is None else f"{node.cpu_cores:g}",
         "allocatable memory": memory,
         "allocatable pods": node.pod_limit,
         **{name: node.labels.get(label) for label, name in _LABELS.items()},
     }
-    return {name: str(value) for name, value in told.items() if value is not None}
+    return {name: str(value) for name, value in settings.items() if value is not None}

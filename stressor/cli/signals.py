@@ -8,24 +8,24 @@ from stressor.engine.loop import EventQueue
 from stressor.model import StopReason
 
 
-def on_signals(clock: Clock, events: EventQueue, leave: Callable[[], None]) -> None:
+def install_signal_handlers(clock: Clock, events: EventQueue, leave_screen: Callable[[], None]) -> None:
     """Make Ctrl-C and SIGTERM stop the run and verify the kill. Ignore SIGHUP.
 
     A second Ctrl-C only calls `leave_screen`; the kill and its proof continue.
     """
-    asked = threading.Event()
+    interrupted = threading.Event()
 
-    def interrupt(_signal: int, _frame: object) -> None:
-        if asked.is_set():
-            leave()
+    def handle_interrupt(_signal: int, _frame: object) -> None:
+        if interrupted.is_set():
+            leave_screen()
             return
-        asked.set()
-        why = "Ctrl-C (a second Ctrl-C only closes the display)"
-        events.put(ev.StopRequested(clock.now_s(), StopReason.OPERATOR, why))
+        interrupted.set()
+        detail = "Ctrl-C (a second Ctrl-C only closes the display)"
+        events.put(ev.StopRequested(clock.now_s(), StopReason.OPERATOR, detail))
 
-    def terminate(_signal: int, _frame: object) -> None:
+    def handle_termination(_signal: int, _frame: object) -> None:
         events.put(ev.StopRequested(clock.now_s(), StopReason.TERMINATED, "SIGTERM"))
 
-    signal.signal(signal.SIGINT, interrupt)
-    signal.signal(signal.SIGTERM, terminate)
+    signal.signal(signal.SIGINT, handle_interrupt)
+    signal.signal(signal.SIGTERM, handle_termination)
     signal.signal(signal.SIGHUP, signal.SIG_IGN)

@@ -5,7 +5,7 @@ import click
 
 from stressor.cli.output import output_option
 from stressor.cli.runs import find_journal
-from stressor.journal import Journal, encode, read
+from stressor.journal import Journal, encode_value, read_journal
 from stressor.report import status as live
 from stressor.report.facts import RunReport
 from stressor.report.fold import fold
@@ -18,7 +18,7 @@ SCHEMA_VERSION = 1
 @output_option
 def status(run: str | None, output: str) -> None:
     """Show the current state of RUN (default: the latest run)."""
-    journal = read(find_journal(run))
+    journal = read_journal(find_journal(run))
     now_s = time.clock_gettime(time.CLOCK_BOOTTIME) - _anchor_s(journal)
     report = fold(journal)
     if output == "json":
@@ -52,9 +52,9 @@ def as_json(report: RunReport, now_s: float, *, known: bool = True) -> str:
         "elapsed_s": _since(now_s, known),
         "silent_s": None if ago_s is None else _since(ago_s, known),
         "steps_planned": None if report.plan is None else report.plan.steps,
-        "steps": [encode(step) for step in report.steps],
-        "signals": [encode(signal) for signal in report.signals],
-        "guards": [encode(guard) for guard in report.guards],
+        "steps": [encode_value(step) for step in report.steps],
+        "signals": [encode_value(signal) for signal in report.signals],
+        "guards": [encode_value(guard) for guard in report.guards],
     }
     return json.dumps(document, indent=2, allow_nan=False) + "\n"
 

@@ -13,7 +13,7 @@ from stressor.core.past import PastRun
 from stressor.core.queried import joined
 from stressor.errors import ConfigError, JournalError
 from stressor.history.store import Store, open_store
-from stressor.journal import encode, read
+from stressor.journal import encode_value, read_journal
 from stressor.lifeline import get_journal_path, get_state_dir
 from stressor.report.past import past
 from stressor.system import exists
@@ -58,7 +58,7 @@ def past_run(name: str, option: str | None) -> PastRun:
 
 def past_of(path: Path) -> PastRun:
     """Load a run with its saved Prometheus results. Raises JournalError with the path."""
-    journal = read(path)
+    journal = read_journal(path)
     try:
         run = past(journal)
         return joined(run, queried_file.load(path, run.run))
@@ -68,7 +68,7 @@ def past_of(path: Path) -> PastRun:
 
 def as_dict(record: object) -> dict[str, object]:
     """Convert a record to its JSON form."""
-    found = encode(record)
+    found = encode_value(record)
     assert isinstance(found, dict)
     return found
 

@@ -14,11 +14,11 @@ from pathlib import Path
 import click
 
 from stressor.cli.ci import job
-from stressor.cli.night_run import warn
+from stressor.cli.night_run import print_warning
 from stressor.config.notify import Format, Notify, load_notify
 from stressor.engine.posting import PAUSE_S, Letter, post_all
 from stressor.engine.silences import Alerts, silencing
-from stressor.journal import read
+from stressor.journal import read_journal
 from stressor.lifeline import get_journal_path, get_runs_dir, get_state_dir
 from stressor.report import notices
 from stressor.report.night import Night, may_be_alive
@@ -82,10 +82,10 @@ class Others:
 
 def _marks(path: Path) -> Sequence[bytes]:
     """Return the Grafana annotation bodies for a journal. Raises JournalError."""
-    journal = read(path)
+    journal = read_journal(path)
     cluster = journal.header.cluster if journal.header else ""
     return [annotation(one, cluster) for one in regions(journal)]
 
 
 def say(text: str) -> None:
-    warn(f"NOTIFY  {text}")
+    print_warning(f"NOTIFY  {text}")

@@ -17,11 +17,11 @@ from types import MappingProxyType
 import click
 
 from stressor.checks.leftovers import HostHold
-from stressor.cli.clusters import open_cluster, open_cluster_of
+from stressor.cli.clusters import open_cluster, open_run_cluster
 from stressor.cli.inventories import open_inventory
 from stressor.cli.output import output_option
 from stressor.cli.runs import find_run_entry
-from stressor.engine.lock import API_DEADLINE_S, EXPIRES_S, holds
+from stressor.engine.lock import API_DEADLINE_S, EXPIRES_S, query_host_locks
 from stressor.errors import ConfigError, ExitCode, KubeError
 from stressor.kube.base import Kube, Lease
 from stressor.lifeline import get_lifeline_path, get_state_dir, read_lifeline
@@ -30,12 +30,12 @@ from stressor.remote.connect import connect_with_fallback as connect
 from stressor.report.lines import RULE, ascii_only, moment, row
 
 SCHEMA_VERSION = 1
-CLOCKS_APART_S = 60.0
+CLOCK_SKEW_S = 60.0
 """A Lease expires by the API server's clock, and the local clock may be ahead by this much."""
 
 
 @dataclass(frozen=True, slots=True)
-class Outcome:
+class UnlockResult:
     """`lease` is the Lease as found, or None if it is absent or was not read."""
 
     code: ExitCode
@@ -45,11 +45,11 @@ class Outcome:
 
 
 @dataclass(frozen=True, slots=True)
-class Site:
+class UnlockTarget:
     """A run's hosts, the names of those without a known route, and its API client."""
 
     hosts: tuple[Host, ...]
-    lost: tuple[str, ...]
+    unrouted: tuple[str, ...]
     kube: Kube | KubeError
 
 
@@ -63,30 +63,30 @@ def unlock(run: str, inventory: str | None, output: str) -> None:
     Exit codes: 0 the lock is free; 4 a host or the API did not answer, or load is not proven dead;
     5 RUN is still active, or another run holds the lock.
     """
-    site = _site(run, inventory)
-    found = holds(site.hosts, run, connect) | dict.fromkeys(site.lost)
-    outcome = _hosts_say(run, found) or _lease(run, site.kube, time.time())
+    target = _resolve_target(run, inventory)
+    host_locks = query_host_locks(target.hosts, run, connect) | dict.fromkeys(target.unrouted)
+    outcome = _check_hosts(run, host_locks) or _release_lease(run, target.kube, time.time())
     if output == "json":
-        click.echo(_json(run, found, outcome))
+        click.echo(_format_json(run, host_locks, outcome))
     else:
-        click.echo("\n".join(_lines(run, found, outcome)))
+        click.echo("\n".join(_format_text(run, host_locks, outcome)))
     sys.exit(int(outcome.code))
 
 
-def _site(run: str, inventory: str | None) -> Site:
+def _resolve_target(run: str, inventory: str | None) -> UnlockTarget:
     """Find the run's hosts and API. An API error is returned as a value, because the hosts can be checked
     without it."""
     if inventory is not None:
-        site = open_inventory(Path(inventory))
-        return Site(site.hosts, (), _opened(lambda: open_cluster(site)))
+        loaded = open_inventory(Path(inventory))
+        return UnlockTarget(loaded.hosts, (), _try_connect(lambda: open_cluster(loaded)))
     cluster, entry = find_run_entry(run)
-    known = read_lifeline(get_lifeline_path(get_state_dir(os.environ), cluster)).hosts
-    hosts = tuple(host for host in known if host.name in entry.hosts)
-    lost = tuple(sorted(set(entry.hosts) - {host.name for host in hosts}))
-    return Site(hosts, lost, _opened(lambda: open_cluster_of(entry)))
+    stored_hosts = read_lifeline(get_lifeline_path(get_state_dir(os.environ), cluster)).hosts
+    hosts = tuple(host for host in stored_hosts if host.name in entry.hosts)
+    unrouted = tuple(sorted(set(entry.hosts) - {host.name for host in hosts}))
+    return UnlockTarget(hosts, unrouted, _try_connect(lambda: open_run_cluster(entry)))
 
 
-def _opened(open_: Callable[[], Kube]) -> Kube | KubeError:
+def _try_connect(open_: Callable[[], Kube]) -> Kube | KubeError:
     try:
         return open_()
     except KubeError as error:
@@ -95,7 +95,7 @@ def _opened(open_: Callable[[], Kube]) -> Kube | KubeError:
         return KubeError(str(error))
 
 
-def _hosts_say(run: str, found: Mapping[str, HostHold | None]) -> Outcome | None:
+def _check_hosts(run: str, host_locks: Mapping[str, HostHold | None]) -> UnlockResult | None:
     """Return why the lock must stay, or None if the hosts allow its release."""
     abort = f"stressor abort --run {run}"
     for hold, code, text in (
@@ -103,53 +103,53 @@ def _hosts_say(run: str, found: Mapping[str, HostHold | None]) -> Outcome | None
         (HostHold.UNPROVEN, ExitCode.UNVERIFIED_HOSTS, "its load is not proven dead on"),
         (None, ExitCode.UNVERIFIED_HOSTS, "unknown: no answer from"),
     ):
-        names = [name for name, one in found.items() if one is hold]
+        names = [name for name, status in host_locks.items() if status is hold]
         if names:
-            return Outcome(code, f"{text} {', '.join(names)}", abort)
-    if not found:
-        return Outcome(ExitCode.UNVERIFIED_HOSTS, "no hosts are known, so nothing can be proven", abort)
+            return UnlockResult(code, f"{text} {', '.join(names)}", abort)
+    if not host_locks:
+        return UnlockResult(ExitCode.UNVERIFIED_HOSTS, "no hosts are known, so nothing can be proven", abort)
     return None
 
 
-def _lease(run: str, kube: Kube | KubeError, now_unix_s: float) -> Outcome:
+def _release_lease(run: str, kube: Kube | KubeError, now_unix_s: float) -> UnlockResult:
     try:
         if isinstance(kube, KubeError):
             raise kube
         lease = kube.read_lease(deadline_s=API_DEADLINE_S)
         if lease is None:
-            return Outcome(ExitCode.PASS, "free: the cluster is not locked", "stressor preflight")
+            return UnlockResult(ExitCode.PASS, "free: the cluster is not locked", "stressor preflight")
         if lease.run != run:
-            return _of_another(lease, now_unix_s)
+            return _describe_other_lease(lease, now_unix_s)
         kube.release_lease(lease, deadline_s=API_DEADLINE_S)
         # A Lease that was renewed since it was read is not deleted, so confirm that it is gone.
-        left = kube.read_lease(deadline_s=API_DEADLINE_S)
+        remaining = kube.read_lease(deadline_s=API_DEADLINE_S)
     except KubeError as error:
-        end = f"it expires at {moment(now_unix_s + EXPIRES_S)} if its holder is gone"
-        text = f"the hosts are free, but the Lease could not be checked; {end}: {error}"
-        return Outcome(ExitCode.UNVERIFIED_HOSTS, text, f"stressor unlock {run}")
-    if left is not None and left.run == run:
-        text = f"{_holder(left)} is still active and has renewed the Lease"
-        return Outcome(ExitCode.LOCK_HELD, text, f"stressor unlock {run}", left)
-    return Outcome(ExitCode.PASS, f"unlocked: was held by {lease.holder}", "stressor preflight", lease)
+        expiry = f"it expires at {moment(now_unix_s + EXPIRES_S)} if its holder is gone"
+        text = f"the hosts are free, but the Lease could not be checked; {expiry}: {error}"
+        return UnlockResult(ExitCode.UNVERIFIED_HOSTS, text, f"stressor unlock {run}")
+    if remaining is not None and remaining.run == run:
+        text = f"{_format_holder(remaining)} is still active and has renewed the Lease"
+        return UnlockResult(ExitCode.LOCK_HELD, text, f"stressor unlock {run}", remaining)
+    return UnlockResult(ExitCode.PASS, f"unlocked: was held by {lease.holder}", "stressor preflight", lease)
 
 
-def _of_another(lease: Lease, now_unix_s: float) -> Outcome:
-    end = moment(lease.expires_unix_s)
-    if lease.expires_unix_s + CLOCKS_APART_S < now_unix_s:
-        text = f"free: the Lease of run {lease.run} expired at {end}; a new run takes it over"
-        return Outcome(ExitCode.PASS, text, "stressor preflight", lease)
+def _describe_other_lease(lease: Lease, now_unix_s: float) -> UnlockResult:
+    expiry = moment(lease.expires_unix_s)
+    if lease.expires_unix_s + CLOCK_SKEW_S < now_unix_s:
+        text = f"free: the Lease of run {lease.run} expired at {expiry}; a new run takes it over"
+        return UnlockResult(ExitCode.PASS, text, "stressor preflight", lease)
     since = moment(lease.acquired_unix_s)
-    text = f"{_holder(lease)} has held the lock since {since}; it expires at {end} unless renewed"
+    text = f"{_format_holder(lease)} has held the lock since {since}; it expires at {expiry} unless renewed"
     abort = lease.abort_command or shlex.join(("stressor", "unlock", lease.run))
-    return Outcome(ExitCode.LOCK_HELD, text, abort, lease)
+    return UnlockResult(ExitCode.LOCK_HELD, text, abort, lease)
 
 
-def _holder(lease: Lease) -> str:
+def _format_holder(lease: Lease) -> str:
     return f"run {lease.run or '(unnamed)'} of {lease.holder or 'an unknown user'}"
 
 
-def _lines(run: str, found: Mapping[str, HostHold | None], outcome: Outcome) -> Iterator[str]:
-    for name, hold in found.items():
+def _format_text(run: str, host_locks: Mapping[str, HostHold | None], outcome: UnlockResult) -> Iterator[str]:
+    for name, hold in host_locks.items():
         yield f"  {ascii_only(name):<16} {hold or 'unknown'}"
     yield RULE
     yield from row("UNLOCK" if outcome.code is ExitCode.PASS else "LOCKED", f"{run}: {outcome.text}")
@@ -161,7 +161,7 @@ _VERDICTS: Mapping[ExitCode, str] = MappingProxyType(
 )
 
 
-def _lease_json(lease: Lease) -> dict[str, str]:
+def _serialize_lease(lease: Lease) -> dict[str, str]:
     """Times are UTC, or `?` if unknown."""
     return {
         "holder": lease.holder,
@@ -171,15 +171,15 @@ def _lease_json(lease: Lease) -> dict[str, str]:
     }
 
 
-def _json(run: str, found: Mapping[str, HostHold | None], outcome: Outcome) -> str:
+def _format_json(run: str, host_locks: Mapping[str, HostHold | None], outcome: UnlockResult) -> str:
     document = {
         "schema_version": SCHEMA_VERSION,
         "verdict": _VERDICTS[outcome.code],
         "exit_code": int(outcome.code),
         "next_command": outcome.next_command,
         "run": run,
-        "hosts": {name: str(hold or "unknown") for name, hold in found.items()},
+        "hosts": {name: str(hold or "unknown") for name, hold in host_locks.items()},
         "detail": outcome.text,
-        "lease": None if outcome.lease is None else _lease_json(outcome.lease),
+        "lease": None if outcome.lease is None else _serialize_lease(outcome.lease),
     }
     return json.dumps(document, indent=2)

@@ -12,45 +12,45 @@ from functools import partial
 from pathlib import Path
 
 from stressor import __version__
-from stressor.cli.aftercare import Aftercare, Witness
+from stressor.cli.aftercare import EtcdHealthObserver, PostRunRecovery
 from stressor.cli.ci import job
 from stressor.cli.closing import mark_runs_ended
-from stressor.cli.giving_back import GivingBack, Note
-from stressor.cli.holder import holder
-from stressor.cli.narrate import Narrator, late_lines
-from stressor.cli.readers import start_readers
+from stressor.cli.giving_back import FactRecorder, SpaceReclaimer
+from stressor.cli.holder import get_lock_holder_id
+from stressor.cli.narrate import ProgressPrinter, describe_late_load_killers
+from stressor.cli.readers import start_monitors
 from stressor.cli.requesting import build_api_driver
-from stressor.cli.run_log import logged
-from stressor.cli.signals import on_signals
+from stressor.cli.run_log import wrap_with_logging
+from stressor.cli.signals import install_signal_handlers
 from stressor.cli.wiring_ssh import create_ssh_killer, describe_origin
 from stressor.core.effects import Finish
-from stressor.core.needs import Continued
+from stressor.core.needs import ResumedRun
 from stressor.core.nodes import match_nodes
-from stressor.core.quorum import etcd_hosts
-from stressor.core.setups import Setup, written
+from stressor.core.quorum import list_etcd_hosts
+from stressor.core.setups import ConfigSnapshot, serialize_snapshot
 from stressor.engine.abort_script import list_manual_abort_commands
-from stressor.engine.accounts import Accounts
+from stressor.engine.accounts import ServerStatsRecorder
 from stressor.engine.clock import BootClock
 from stressor.engine.control import get_socket_path
-from stressor.engine.control_server import Control
+from stressor.engine.control_server import ControlServer
 from stressor.engine.etcdctl import Etcdctl
 from stressor.engine.fleet import GuardPool
 from stressor.engine.gateway import EtcdGateway
 from stressor.engine.gateway_load import GatewayLoadDriver
 from stressor.engine.host_load import EtcdctlLoadDriver
 from stressor.engine.image_looks import ImagePullCollector
-from stressor.engine.leadership import Leadership
+from stressor.engine.leadership import EtcdLeaderMover
 from stressor.engine.lock import ClusterLock
 from stressor.engine.looks import MemoryCollector, RunObserver
-from stressor.engine.loop import EventQueue, Loop
+from stressor.engine.loop import EventLoop, EventQueue
 from stressor.engine.network_looks import NetworkCollector
-from stressor.engine.perform import Performer
-from stressor.engine.results import Results
+from stressor.engine.perform import EffectExecutor
+from stressor.engine.results import JobWatcher
 from stressor.engine.sampler import Sampler
-from stressor.engine.start import Starter
+from stressor.engine.start import LoadLauncher
 from stressor.errors import ExitCode, StressorError
 from stressor.guard.script import build_guard_command
-from stressor.journal import Header, JournalWriter
+from stressor.journal import JournalHeader, JournalWriter
 from stressor.kube.base import Kube
 from stressor.kube.login import KubeLogin
 from stressor.kube.readyz import load_credentials
@@ -66,7 +66,7 @@ CONTROL_CLOSE_S = 0.5
 
 
 @dataclass(frozen=True, slots=True)
-class Api:
+class ApiConnection:
     """The API client, its credentials, and the kubeconfig files and context that they came from."""
 
     kube: Kube
@@ -76,7 +76,7 @@ class Api:
 
 
 @dataclass(frozen=True, slots=True)
-class Request:
+class RunRequest:
     """Everything needed to execute a planned run.
 
     `hostnames` maps inventory names to kubernetes.io/hostname labels. `screen` must never block. `etcdctls` cover the
@@ -86,7 +86,7 @@ class Request:
 
     plan: Plan
     inventory: Inventory
-    api: Api
+    api: ApiConnection
     hostnames: Mapping[str, str]
     slow_fsync_s: float
     reason: str
@@ -95,47 +95,47 @@ class Request:
     log: Log = field(default_factory=Silent)
     etcdctls: Mapping[str, Etcdctl] = field(default_factory=dict)
     gateways: Mapping[str, EtcdGateway] = field(default_factory=dict)
-    continued: Continued | None = None
-    seats: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
+    resumed_from: ResumedRun | None = None
+    hypervisors: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
     versions: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
-    setup: Setup = ()
+    config_snapshot: ConfigSnapshot = ()
     taints: Mapping[str, tuple[Taint, ...]] = field(default_factory=dict)
     """By hostname label."""
 
 
-def new_run() -> str:
+def generate_run_name() -> str:
     """Return a random name that is short enough to type on a phone."""
     return f"r{secrets.token_hex(3)}"
 
 
-def execute(request: Request) -> tuple[Finish, RecoveryFact | None]:
+def execute_run(request: RunRequest) -> tuple[Finish, RecoveryFact | None]:
     """Run to completion. Return the final effect, and the etcd recovery outcome if quorum was in doubt."""
-    state = get_state_dir(os.environ)
+    state_path = get_state_dir(os.environ)
     clock = BootClock.start()
     started_unix_s = clock.unix_s()
     plan = request.plan
-    path = get_journal_path(state, plan.run)
+    path = get_journal_path(state_path, plan.run)
     path.parent.mkdir(parents=True, mode=0o700)
-    journal = JournalWriter(path, _header(request, clock), clock=clock.now_s, aside=True)
+    journal = JournalWriter(path, _build_journal_header(request, clock), clock=clock.now_s, use_subprocess=True)
 
-    def note(topic: str, text: str) -> None:
+    def record_note(topic: str, text: str) -> None:
         journal.append("note.Text", clock.now_s(), {"topic": topic, "text": text})
 
     _record_inputs(request, clock, journal)
-    control = Control(plan.run, clock, queue.SimpleQueue())
-    witness = Witness()
+    control = ControlServer(plan.run, clock, queue.SimpleQueue())
+    observer = EtcdHealthObserver()
     try:
-        lock = ClusterLock.take(request.api.kube, holder(), plan.run, note)
+        lock = ClusterLock.acquire(request.api.kube, get_lock_holder_id(), plan.run, record_note)
         try:
-            deaf = control.listen(get_socket_path(path))
-            if deaf is not None:
-                note("control", f"no control socket; abort will use new SSH connections: {deaf}")
-            record_run(state, plan.cluster, _entry(request, path, started_unix_s))
-            finish = _drive(request, clock, journal, note, control, witness)
+            listen_error = control.listen(get_socket_path(path))
+            if listen_error is not None:
+                record_note("control", f"no control socket; abort will use new SSH connections: {listen_error}")
+            record_run(state_path, plan.cluster, _build_run_entry(request, path, started_unix_s))
+            finish = _run_event_loop(request, clock, journal, record_note, control, observer)
             control.close(CONTROL_CLOSE_S)
             # Keep the lock, so that no other run loads an etcd that is being recovered.
-            recovery = _look_after(request, clock, journal, control.events, witness, finish)
-            _give_back(request, clock, journal, finish)
+            recovery = _check_etcd_after_run(request, clock, journal, control.events, observer, finish)
+            _reclaim_etcd_space(request, clock, journal, finish)
         finally:
             control.close(CONTROL_CLOSE_S)
             lock.release()
@@ -147,13 +147,13 @@ def execute(request: Request) -> tuple[Finish, RecoveryFact | None]:
     return finish, recovery
 
 
-def _record_inputs(request: Request, clock: BootClock, journal: JournalWriter) -> None:
+def _record_inputs(request: RunRequest, clock: BootClock, journal: JournalWriter) -> None:
     journal.append("note.Plan", clock.now_s(), request.plan)
     journal.append(RULES_KIND, clock.now_s(), {"version": RULES_VERSION})
     journal.append("note.Versions", clock.now_s(), {"nodes": request.versions})
-    journal.append("note.Setup", clock.now_s(), written(request.setup))
-    if request.continued is not None:
-        journal.append("note.Continued", clock.now_s(), request.continued)
+    journal.append("note.Setup", clock.now_s(), serialize_snapshot(request.config_snapshot))
+    if request.resumed_from is not None:
+        journal.append("note.Continued", clock.now_s(), request.resumed_from)
     commands = [line for host in request.inventory.hosts for line in list_manual_abort_commands(host)]
     journal.append("note.ByHand", clock.now_s(), {"commands": commands})
 
@@ -167,60 +167,60 @@ def _convert_error(error: BaseException) -> RunVerdict:
     return RunVerdict(int(ExitCode.INTERNAL), f"{type(error).__name__}: {error}")
 
 
-def _look_after(
-    request: Request,
+def _check_etcd_after_run(
+    request: RunRequest,
     clock: BootClock,
     journal: JournalWriter,
     events: EventQueue,
-    witness: Witness,
+    observer: EtcdHealthObserver,
     finish: Finish,
 ) -> RecoveryFact | None:
     """Mark the run as closed, so that a recovery has no load to stop, then check etcd quorum."""
-    plan, hangs = request.plan, False
+    plan, disk_hangs = request.plan, False
     if finish.exit_code != ExitCode.NOT_PROVEN_DEAD:
-        hangs = mark_runs_ended(get_state_dir(os.environ), plan.cluster, plan.run) is None
+        disk_hangs = mark_runs_ended(get_state_dir(os.environ), plan.cluster, plan.run) is None
     while not events.empty():
         # Events after the last decision, such as a Ctrl-C.
-        witness.see(events.get(), ())
+        observer.record_event(events.get(), ())
     anchor_unix_s = clock.unix_s() - clock.now_s()
-    narrator = Narrator(anchor_unix_s, sys.stderr.isatty(), request.screen)
-    aftercare = Aftercare(
+    printer = ProgressPrinter(anchor_unix_s, sys.stderr.isatty(), request.screen)
+    post_run = PostRunRecovery(
         plan,
         request.inventory,
         clock.now_s,
         lambda kind, data: journal.append(kind, clock.now_s(), data),
-        lambda line: narrator.say(clock.now_s(), f"etcd   {line}"),
+        lambda line: printer.print_line(clock.now_s(), f"etcd   {line}"),
         request.screen.write,
-        disk_hangs=hangs,
+        disk_hangs=disk_hangs,
     )
-    fact = aftercare.attend(finish, witness)
-    if fact is not None:
+    recovery = post_run.check_quorum(finish, observer)
+    if recovery is not None:
         log = request.log.bind(run=plan.run)
-        log.warning("etcd quorum checked after run", quorum=fact.quorum, verdict=fact.verdict)
-    return fact
+        log.warning("etcd quorum checked after run", quorum=recovery.quorum, verdict=recovery.verdict)
+    return recovery
 
 
-def _header(request: Request, clock: BootClock) -> Header:
-    made_by = job(os.environ)
-    return Header(
+def _build_journal_header(request: RunRequest, clock: BootClock) -> JournalHeader:
+    ci_job = job(os.environ)
+    return JournalHeader(
         run=request.plan.run,
         cluster=request.plan.cluster,
         suite=request.plan.suite,
         anchor_unix_s=clock.unix_s(),
         anchor_boot_s=clock.anchor_s,
-        who=getpass.getuser(),
+        user=getpass.getuser(),
         host=socket.gethostname(),
         argv=tuple(sys.argv),
         reason=request.reason,
         pid=os.getpid(),
-        whence=describe_origin(os.environ),
+        origin=describe_origin(os.environ),
         version=__version__,
-        revision=made_by.revision,
-        build_url=made_by.build_url,
+        revision=ci_job.revision,
+        build_url=ci_job.build_url,
     )
 
 
-def _entry(request: Request, journal: Path, started_unix_s: float) -> RunEntry:
+def _build_run_entry(request: RunRequest, journal: Path, started_unix_s: float) -> RunEntry:
     return RunEntry(
         run=request.plan.run,
         started_unix_s=started_unix_s,
@@ -235,140 +235,152 @@ def _entry(request: Request, journal: Path, started_unix_s: float) -> RunEntry:
     )
 
 
-def _drive(
-    request: Request,
+def _run_event_loop(
+    request: RunRequest,
     clock: BootClock,
     journal: JournalWriter,
     note: Callable[[str, str], None],
-    control: Control,
-    witness: Witness,
+    control: ControlServer,
+    observer: EtcdHealthObserver,
 ) -> Finish:
     preload_abort_modules()
     plan, events = request.plan, control.events
     anchor_unix_s = clock.unix_s() - clock.now_s()
-    narrator = Narrator(anchor_unix_s, sys.stderr.isatty(), request.screen)
+    printer = ProgressPrinter(anchor_unix_s, sys.stderr.isatty(), request.screen)
     killer = create_ssh_killer()
-    fleet = GuardPool(
+    guards = GuardPool(
         plan.run,
         clock,
         events,
         connect,
         killer.verify_abort_route,
         build_guard_command(),
-        holder(),
+        get_lock_holder_id(),
         killer.dialer,
     )
     hostname = request.hostnames.__getitem__
-    kube, on_hosts = request.api.kube, _on_hosts(request, clock, events, journal)
-    starter = Starter(
+    kube, on_hosts = request.api.kube, _build_host_loads(request, clock, events, journal)
+    launcher = LoadLauncher(
         plan,
         clock,
         events,
         journal,
-        fleet,
+        guards,
         kube,
         hostname,
-        holder(),
-        on_hosts=on_hosts,
+        get_lock_holder_id(),
+        host_load=on_hosts,
         taints=request.taints,
     )
-    fact = _fact_noter(clock, journal)
-    requesting = build_api_driver(plan, request.inventory, request.api.login, clock, events, fact)
-    starter.requesting = requesting
-    starter.writing = GatewayLoadDriver(plan, clock, events, request.gateways, connect_with_fallback, fact)
-    aloud = _aloud(note, lambda text: narrator.say(clock.now_s(), text))
-    results = Results(plan, clock, events, kube, hostname, aloud, fact)
+    record_fact = _build_fact_recorder(clock, journal)
+    requesting = build_api_driver(plan, request.inventory, request.api.login, clock, events, record_fact)
+    launcher.api_load = requesting
+    launcher.etcd_write_load = GatewayLoadDriver(
+        plan, clock, events, request.gateways, connect_with_fallback, record_fact
+    )
+    note_and_print = _wrap_note_with_output(note, lambda text: printer.print_line(clock.now_s(), text))
+    job_watcher = JobWatcher(plan, clock, events, kube, hostname, note_and_print, record_fact)
     hosts = {host.name: host for host in request.inventory.hosts}
-    ends = (fleet, starter, killer, partial(_cleanup_argv, plan.run), narrator.warn)
-    lead = _leadership(request, clock, events, journal, starter)
-    performer = Performer(plan, hosts, clock, events, *ends, lead)
-    watch = witness.watched(control.watched(logged(request.log, plan.run, narrator.watch)))
-    accounts = Accounts(clock.now_s, fact)
-    watch = accounts.watched(_looking(request, fact, starter, watch))
-    watch = results.monitor.wrap(watch)
-    loop = Loop(plan, clock, events, performer, journal, watch, request.hang_after_s)
+    components = (guards, launcher, killer, partial(_build_cleanup_command, plan.run), printer.print_warning)
+    leader_mover = _build_leader_mover(request, clock, events, journal, launcher)
+    executor = EffectExecutor(plan, hosts, clock, events, *components, leader_mover)
+    observe = observer.wrap_observer(
+        control.wrap_observer(wrap_with_logging(request.log, plan.run, printer.observe_event))
+    )
+    recorder = ServerStatsRecorder(clock.now_s, record_fact)
+    observe = recorder.wrap_observer(_add_node_collectors(request, record_fact, launcher, observe))
+    observe = job_watcher.monitor.wrap_observer(observe)
+    loop = EventLoop(plan, clock, events, executor, journal, observe, request.hang_after_s)
     sampler = Sampler(clock, events)
-    on_signals(clock, events, narrator.leave)
-    fleet.start()
-    asked = (host for host in hosts.values() if host.name in plan.guarded)
+    install_signal_handlers(clock, events, printer.leave_screen)
+    guards.start()
+    monitored = (host for host in hosts.values() if host.name in plan.guarded)
     login = load_credentials(request.api.login)
-    start_readers(asked, login, request.slow_fsync_s, sampler, accounts, requesting.observe_queues)
-    results.start()
+    start_monitors(monitored, login, request.slow_fsync_s, sampler, recorder, requesting.observe_queues)
+    job_watcher.start()
     try:
-        code = loop.run()
-        for text in late_lines(fleet.late_s, clock.unix_s()):
+        finish = loop.run()
+        for text in describe_late_load_killers(guards.late_s, clock.unix_s()):
             note("late", text)
-            narrator.say(clock.now_s(), f"late   {text}")
-        return code
+            printer.print_line(clock.now_s(), f"late   {text}")
+        return finish
     finally:
         sampler.stop()
-        results.stop()
-        fleet.close()
+        job_watcher.stop()
+        guards.close()
 
 
-def _looking(request: Request, fact: Note, by: Starter, watch: RunObserver) -> RunObserver:
+def _add_node_collectors(
+    request: RunRequest, record_fact: FactRecorder, launcher: LoadLauncher, observe: RunObserver
+) -> RunObserver:
     """Extend `observe` with the collectors of node data that some workloads need for their analysis."""
     plan, kube, hostname = request.plan, request.api.kube, request.hostnames.__getitem__
     hosts = {host.name: host for host in request.inventory.hosts}
-    watch = MemoryCollector(hosts, hostname, kube, connect_with_fallback, fact).wrap_observer(watch)
-    watch = ImagePullCollector(plan, hostname, kube, fact).wrap_observer(watch)
-    network = NetworkCollector(plan, hosts, hostname, kube, connect_with_fallback, fact, by.halted, request.seats)
-    return network.wrap_observer(watch)
+    observe = MemoryCollector(hosts, hostname, kube, connect_with_fallback, record_fact).wrap_observer(observe)
+    observe = ImagePullCollector(plan, hostname, kube, record_fact).wrap_observer(observe)
+    network = NetworkCollector(
+        plan, hosts, hostname, kube, connect_with_fallback, record_fact, launcher.halted, request.hypervisors
+    )
+    return network.wrap_observer(observe)
 
 
-def _aloud(note: Callable[[str, str], None], say: Callable[[str], None]) -> Callable[[str, str], None]:
+def _wrap_note_with_output(
+    note: Callable[[str, str], None], print_line: Callable[[str], None]
+) -> Callable[[str, str], None]:
     """Also print the notes that explain why a run stalls: unreadable results (once) and pods that do not start."""
-    unsaid = {"results"}
+    unreported = {"results"}
 
-    def both(topic: str, text: str) -> None:
+    def note_and_print(topic: str, text: str) -> None:
         note(topic, text)
-        if topic in unsaid:
-            unsaid.remove(topic)
-            say(f"api    cannot read results, retrying: {text}")
+        if topic in unreported:
+            unreported.remove(topic)
+            print_line(f"api    cannot read results, retrying: {text}")
         elif topic == "waiting":
-            say(f"api    pod is not starting on {text}")
+            print_line(f"api    pod is not starting on {text}")
 
-    return both
-
-
-def _on_hosts(request: Request, clock: BootClock, events: EventQueue, journal: JournalWriter) -> EtcdctlLoadDriver:
-    members = etcd_hosts(request.inventory.hosts)
-    known = (request.plan, clock, events, request.etcdctls, members)
-    return EtcdctlLoadDriver(*known, connect_with_fallback, _fact_noter(clock, journal))
+    return note_and_print
 
 
-def _leadership(
-    request: Request, clock: BootClock, events: EventQueue, journal: JournalWriter, by: Starter
-) -> Leadership:
+def _build_host_loads(
+    request: RunRequest, clock: BootClock, events: EventQueue, journal: JournalWriter
+) -> EtcdctlLoadDriver:
+    members = list_etcd_hosts(request.inventory.hosts)
+    args = (request.plan, clock, events, request.etcdctls, members)
+    return EtcdctlLoadDriver(*args, connect_with_fallback, _build_fact_recorder(clock, journal))
+
+
+def _build_leader_mover(
+    request: RunRequest, clock: BootClock, events: EventQueue, journal: JournalWriter, launcher: LoadLauncher
+) -> EtcdLeaderMover:
     members = {name: request.etcdctls[name] for name in request.plan.members}
-    return Leadership(clock, events, journal, members, connect_with_fallback, by.halted)
+    return EtcdLeaderMover(clock, events, journal, members, connect_with_fallback, launcher.halted)
 
 
-def _fact_noter(clock: BootClock, journal: JournalWriter) -> Note:
-    def note(step: int, topic: str, data: Mapping[str, object]) -> None:
+def _build_fact_recorder(clock: BootClock, journal: JournalWriter) -> FactRecorder:
+    def record_fact(step: int, topic: str, data: Mapping[str, object]) -> None:
         journal.append("note.Fact", clock.now_s(), {"step": step, "topic": topic, "data": data})
 
-    return note
+    return record_fact
 
 
-def _give_back(request: Request, clock: BootClock, journal: JournalWriter, finish: Finish) -> None:
+def _reclaim_etcd_space(request: RunRequest, clock: BootClock, journal: JournalWriter, finish: Finish) -> None:
     anchor_unix_s = clock.unix_s() - clock.now_s()
-    narrator = Narrator(anchor_unix_s, sys.stderr.isatty(), request.screen)
+    printer = ProgressPrinter(anchor_unix_s, sys.stderr.isatty(), request.screen)
 
-    def say(line: str) -> None:
-        narrator.say(clock.now_s(), f"etcd   {line}")
+    def print_line(line: str) -> None:
+        printer.print_line(clock.now_s(), f"etcd   {line}")
 
-    GivingBack(request.plan, _fact_noter(clock, journal), say).attend(finish)
+    SpaceReclaimer(request.plan, _build_fact_recorder(clock, journal), print_line).reclaim_space(finish)
 
 
-def _cleanup_argv(run: str, suspend_only: bool) -> tuple[str, ...]:
+def _build_cleanup_command(run: str, suspend_only: bool) -> tuple[str, ...]:
     argv = (sys.executable, "-m", "stressor", "cleanup", "--run", run)
-    how = ("--suspend", "--timeout", "20") if suspend_only else ("--keep-lock", "--timeout", "30")
-    return (*argv, *how)
+    flags = ("--suspend", "--timeout", "20") if suspend_only else ("--keep-lock", "--timeout", "30")
+    return (*argv, *flags)
 
 
-def hostnames(inventory: Inventory, kube: Kube, deadline_s: float) -> dict[str, str]:
+def fetch_hostname_labels(inventory: Inventory, kube: Kube, deadline_s: float) -> dict[str, str]:
     """Return the kubernetes.io/hostname label of each host that is a node, matched by address or name."""
     hosts = (host for host in inventory.hosts if host.roles & {Role.CONTROL_PLANE, Role.WORKER})
-    found = match_nodes(hosts, kube.list_nodes(deadline_s=deadline_s))
-    return {name: node.hostname for name, node in found.items()}
+    nodes = match_nodes(hosts, kube.list_nodes(deadline_s=deadline_s))
+    return {name: node.hostname for name, node in nodes.items()}

@@ -41,7 +41,7 @@ from stressor.config.yamlfile import (
     read_yaml,
     refuse,
 )
-from stressor.core.quorum import may_recover
+from stressor.core.quorum import can_recover_unattended
 from stressor.errors import ConfigError
 from stressor.formatting import format_number
 from stressor.model import (
@@ -213,7 +213,7 @@ class _SuiteValidator:
             is_enabled = recover_s(value) is not None
         except ValueError:
             return  # Reported by the schema.
-        if is_enabled and self.inventory is not None and not may_recover(self.inventory):
+        if is_enabled and self.inventory is not None and not can_recover_unattended(self.inventory):
             yield self._make_error(("recover",), not_allowed(self.inventory.cluster))
 
     def _iter_items(self, data: object, location: Place) -> Iterator[tuple[Place, dict[str, object]]]:

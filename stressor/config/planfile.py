@@ -25,7 +25,7 @@ from stressor.config.schema import DEADLINE_LIMIT_S
 from stressor.config.toleration_rules import validate_toleration
 from stressor.config.turn_rules import validate_phase_turns as turn_flaws
 from stressor.core.drift import PlanInputs
-from stressor.core.quorum import may_recover
+from stressor.core.quorum import can_recover_unattended
 from stressor.errors import ConfigError
 from stressor.model import Host, Inventory, Phase, Role
 from stressor.probes import SIGNALS
@@ -157,7 +157,7 @@ def _validate_inputs(inputs: PlanInputs) -> Iterator[str]:
 def _validate_recover(budget_s: float | None, inventory: Inventory) -> Iterator[str]:
     if budget_s is not None and not LEAST_S <= budget_s <= MOST_S:
         yield f"the `recover` time limit is not between {LEAST_S:g}s and {MOST_S:g}s"
-    if budget_s is not None and not may_recover(inventory):
+    if budget_s is not None and not can_recover_unattended(inventory):
         yield not_allowed(inventory.cluster)
 
 

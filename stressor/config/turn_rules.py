@@ -4,8 +4,8 @@ from collections.abc import Iterable, Iterator, Mapping
 
 from stressor.config.schema import DEADLINE_LIMIT_S
 from stressor.core import leadership
-from stressor.core.quorum import etcd_hosts
-from stressor.core.schedule import SETTLING_S
+from stressor.core.quorum import list_etcd_hosts
+from stressor.core.schedule import STEP_OVERHEAD_S
 from stressor.model import BlockDesign, Host, ParamValue, Phase
 from stressor.workloads import LOAD_DIVIDERS
 
@@ -49,8 +49,8 @@ def validate_turn_limits(
         yield f"`turns` is {blocks} (limit {MAX_TURN_BLOCKS}): more blocks add no precision"
     steps = 2 * blocks * (nodes + 1)
     summary = f"`turns`: {blocks} blocks on {nodes} node{'s' if nodes > 1 else ''} are {steps} steps"
-    transfer_s = leadership.MOST_S if move_leader else 0.0
-    worst_s = steps * (SETTLING_S + transfer_s + deadline_s + cool_down_s)
+    transfer_s = leadership.MAX_TRANSFER_S if move_leader else 0.0
+    worst_s = steps * (STEP_OVERHEAD_S + transfer_s + deadline_s + cool_down_s)
     if steps > MAX_TURN_STEPS:
         yield f"{summary} (limit {MAX_TURN_STEPS}): choose fewer nodes or blocks"
     elif worst_s > DEADLINE_LIMIT_S:
@@ -59,7 +59,7 @@ def validate_turn_limits(
 
 def validate_leader_nodes(nodes: Iterable[str], hosts: Iterable[Host]) -> Iterator[str]:
     """Yield errors for nodes to which etcd leadership cannot be moved."""
-    members = {host.name for host in etcd_hosts(hosts)}
+    members = {host.name for host in list_etcd_hosts(hosts)}
     for node in nodes:
         if node not in members:
             yield f"`move_leader`: {node} has no etcd member"

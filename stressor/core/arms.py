@@ -15,7 +15,7 @@ _T = TypeVar("_T")
 
 
 @dataclass(frozen=True, slots=True)
-class Turn:
+class ArmSample:
     """One arm's latency in one round. None if invalid, for example because the leader changed."""
 
     arm: str
@@ -23,62 +23,62 @@ class Turn:
 
 
 @dataclass(frozen=True, slots=True)
-class Contrast:
+class ArmComparison:
     """`arm` relative to `reference`. `ratio` is None if every block was invalid."""
 
     arm: str
-    against: str
+    reference: str
     ratio: Ratio | None
-    void: int
+    invalid_blocks: int
 
     @property
-    def shown(self) -> bool:
+    def is_significant(self) -> bool:
         return self.ratio is not None and self.ratio.p <= ALPHA
 
 
-def plan(arms: Sequence[_T], blocks: int, seed: int) -> tuple[tuple[_T, ...], ...]:
+def order_arms(arms: Sequence[_T], blocks: int, seed: int) -> tuple[tuple[_T, ...], ...]:
     """Return the order of arms in each block. The same seed gives the same order."""
     return tuple((*order, *reversed(order)) for order in orders(arms, blocks, seed))
 
 
-def contrast(blocks: Sequence[Sequence[Turn]], arm: str, against: str) -> Contrast:
+def compare_arms(blocks: Sequence[Sequence[ArmSample]], arm: str, reference: str) -> ArmComparison:
     """Estimate how many times slower `arm` is than `reference`, from the blocks in which both are valid.
 
     Use it for one planned comparison only: there is no correction for multiple comparisons.
     """
-    found = [_pair(block, arm, against) for block in blocks]
-    pairs = [pair for pair in found if pair is not None]
-    return Contrast(arm, against, compare(pairs), len(found) - len(pairs))
+    candidates = [_pair_latencies(block, arm, reference) for block in blocks]
+    pairs = [pair for pair in candidates if pair is not None]
+    return ArmComparison(arm, reference, compare(pairs), len(candidates) - len(pairs))
 
 
-def told(contrast: Contrast) -> str:
+def format_arm_comparison(comparison: ArmComparison) -> str:
     """Format the ratio, its confidence interval and its significance as one line."""
-    ratio, names = contrast.ratio, f"{contrast.arm} against {contrast.against}"
-    void = f"; {contrast.void} invalid" if contrast.void else ""
+    ratio, names = comparison.ratio, f"{comparison.arm} against {comparison.reference}"
+    invalid = f"; {comparison.invalid_blocks} invalid" if comparison.invalid_blocks else ""
     if ratio is None:
-        return f"{names}: unknown, no valid block{void}"
+        return f"{names}: unknown, no valid block{invalid}"
     text = f"{names}: {ratio.ratio:.2f} times, {ratio.low:.2f} to {ratio.high:.2f}"
-    sure = f"{ratio.confidence:.0%} confidence, p = {ratio.p:.2g} from {ratio.pairs} blocks{void}"
-    return f"{text} ({sure}); {_meaning(contrast, ratio)}"
+    statistics = f"{ratio.confidence:.0%} confidence, p = {ratio.p:.2g} from {ratio.pairs} blocks{invalid}"
+    return f"{text} ({statistics}); {_describe_significance(comparison, ratio)}"
 
 
-def _meaning(contrast: Contrast, ratio: Ratio) -> str:
-    least = least_p(ratio.pairs)
-    if least > ALPHA:
+def _describe_significance(comparison: ArmComparison, ratio: Ratio) -> str:
+    min_p = least_p(ratio.pairs)
+    if min_p > ALPHA:
         needed = pairs_needed()
-        return f"too few blocks for p below {least:.2g}: {needed} are needed"
-    return "significant" if contrast.shown else "not significant"
+        return f"too few blocks for p below {min_p:.2g}: {needed} are needed"
+    return "significant" if comparison.is_significant else "not significant"
 
 
-def _pair(block: Sequence[Turn], arm: str, against: str) -> tuple[float, float] | None:
-    one, other = _latency(block, arm), _latency(block, against)
-    return None if one is None or other is None else (one, other)
+def _pair_latencies(block: Sequence[ArmSample], arm: str, reference: str) -> tuple[float, float] | None:
+    arm_s, reference_s = _compute_arm_latency(block, arm), _compute_arm_latency(block, reference)
+    return None if arm_s is None or reference_s is None else (arm_s, reference_s)
 
 
-def _latency(block: Sequence[Turn], arm: str) -> float | None:
+def _compute_arm_latency(block: Sequence[ArmSample], arm: str) -> float | None:
     """Return the geometric mean of the arm's two samples, which cancels multiplicative drift."""
-    turns = [turn.latency_s for turn in block if turn.arm == arm]
-    if len(turns) != 2:
+    latencies = [sample.latency_s for sample in block if sample.arm == arm]
+    if len(latencies) != 2:
         return None
-    first, second = turns
+    first, second = latencies
     return None if first is None or second is None else (first * second) ** 0.5

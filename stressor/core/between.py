@@ -4,7 +4,7 @@ from dataclasses import dataclass
 from stressor import wire
 from stressor.core.comparison import Upgrade, upgrades
 from stressor.core.past import PastRun
-from stressor.core.setups import SAME, Differences, differences
+from stressor.core.setups import NO_CONFIG_CHANGES, ConfigDiff, diff_snapshots
 
 
 @wire.names("upgrades revision plan unknown setup")
@@ -20,7 +20,7 @@ class Between:
     revision: tuple[str, ...]
     plan: bool
     unknown: bool
-    setup: Differences = SAME
+    setup: ConfigDiff = NO_CONFIG_CHANGES
 
 
 def between(good: PastRun, bad: PastRun) -> Between:
@@ -31,7 +31,7 @@ def between(good: PastRun, bad: PastRun) -> Between:
         revisions if all(revisions) and len(set(revisions)) == 2 else (),
         bool(good.plan and bad.plan) and good.plan != bad.plan,
         not (good.versions and bad.versions),
-        differences(good.setup, bad.setup),
+        diff_snapshots(good.setup, bad.setup),
     )
 
 

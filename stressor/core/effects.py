@@ -16,7 +16,7 @@ class ArmGuards:
 
 @wire.names(tag="Beat")
 @dataclass(frozen=True, slots=True)
-class Beat:
+class SendHeartbeat:
     """Send a heartbeat to all guards. Emitted only after a tick was fully processed."""
 
 
@@ -67,7 +67,7 @@ class SkipPhase:
 
     phase: str
     kind: str
-    why: str
+    reason: str
 
 
 @wire.names("hosts", tag="ProveClean")
@@ -98,7 +98,7 @@ class StopLoad:
 
 @wire.names("host unseen_load? pod_uids? unverified_s?", tag="ColdKill")
 @dataclass(frozen=True, slots=True)
-class ColdKill:
+class KillOverSsh:
     """Kill on one host over a new SSH connection, because its guard gave no acknowledgement or no proof.
 
     `unseen_load` is the reason why scans of this host are not proof in this run, or empty. The host also kills the pods
@@ -137,7 +137,7 @@ class Finish:
 
 Effect = (
     ArmGuards
-    | Beat
+    | SendHeartbeat
     | WatchLoad
     | StartLoad
     | GrantRequests
@@ -146,7 +146,7 @@ Effect = (
     | ProveClean
     | WarnOperator
     | StopLoad
-    | ColdKill
+    | KillOverSsh
     | CleanUp
     | Disarm
     | Finish

@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-from stressor.core.quorum import etcd_hosts
+from stressor.core.quorum import list_etcd_hosts
 from stressor.metrics_url import DEFAULT_URL, find_url_problem
 from stressor.model import Host, Inventory, Role
 
@@ -50,7 +50,7 @@ def is_assumed_member(host: Host, inventory: Inventory) -> bool:
 def _is_member(host: Host, inventory: Inventory) -> bool:
     # The roles come first: listing the members once for each worker takes quadratic time.
     has_role = bool(host.roles & {Role.CONTROL_PLANE, Role.ETCD})
-    return has_role and host in etcd_hosts(inventory.hosts)
+    return has_role and host in list_etcd_hosts(inventory.hosts)
 
 
 def suggest_variables(host: Host) -> str:

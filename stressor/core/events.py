@@ -57,7 +57,7 @@ class GuardAcknowledged:
 
     at_s: float
     host: str
-    verb: str
+    command: str
     round_trip_s: float
 
 
@@ -180,8 +180,8 @@ class LeaderMoved:
 
     at_s: float
     to: str
-    was: str | None
-    now: str | None
+    previous: str | None
+    current: str | None
     problem: str = ""
 
 
@@ -192,7 +192,7 @@ class HostProven:
 
     at_s: float
     proof: HostProof
-    cold: bool = False
+    over_new_connection: bool = False
 
 
 @wire.names("at_s reason detail", tag="StopRequested")

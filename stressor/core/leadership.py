@@ -9,20 +9,20 @@ from dataclasses import dataclass, replace
 from stressor.core.events import LeaderMoved
 from stressor.model import Sample
 
-CHANGES = "etcd_leader_changes_count"
-ORDER_S = 10.0
+LEADER_CHANGES_SIGNAL = "etcd_leader_changes_count"
+TRANSFER_EXPIRY_S = 10.0
 """An older transfer request is dropped, because the state that it was based on may have changed."""
-ANSWER_S = 30.0
+TRANSFER_TIMEOUT_S = 30.0
 """Covers querying all members over new connections, the transfer (at most 5 s, as in etcdctl) and verification."""
-SETTLE_S = 8.0
+LEADER_SETTLE_S = 8.0
 """Idle time under the new leader before a step starts. Writes forwarded during a leader change are lost and time out
 after 7 s (ReqTimeout in etcd's config.go: 5 s plus two election timeouts). Signals are also fresh by then."""
-MOST_S = ANSWER_S + SETTLE_S
+MAX_TRANSFER_S = TRANSFER_TIMEOUT_S + LEADER_SETTLE_S
 """Worst-case delay before a step."""
 
 
 @dataclass(frozen=True, slots=True)
-class Lead:
+class LeaderState:
     """The run's view of etcd leadership.
 
     `original` led before the first transfer and `current` leads now; None means unknown. `target` is the requested
@@ -30,73 +30,75 @@ class Lead:
     was confirmed. `expecting_change` holds the members that have yet to report the requested change.
     """
 
-    first: str | None = None
-    now: str | None = None
-    wanted: str = ""
-    back: bool = False
+    original: str | None = None
+    current: str | None = None
+    target: str = ""
+    is_restoring: bool = False
     pending: bool = False
     since_s: float | None = None
-    excused: frozenset[str] = frozenset()
+    expecting_change: frozenset[str] = frozenset()
 
     @property
-    def owed(self) -> str:
+    def restore_target(self) -> str:
         """The host to return leadership to. Empty if there is none or it was already attempted."""
-        return "" if self.back or self.first is None or self.first == self.now else self.first
+        return "" if self.is_restoring or self.original is None or self.original == self.current else self.original
 
     @property
-    def whole(self) -> bool:
+    def is_original_leader(self) -> bool:
         """Whether etcd is known to have the same leader as before the run."""
-        known = self.first is not None and self.first == self.now and not self.pending
-        return known or not self.wanted
+        is_confirmed = self.original is not None and self.original == self.current and not self.pending
+        return is_confirmed or not self.target
 
-    def ordered(self, to: str, members: tuple[str, ...], *, back: bool = False) -> "Lead":
+    def begin_transfer(self, to: str, members: tuple[str, ...], *, is_restoring: bool = False) -> "LeaderState":
         """Expect one leader change on each member. After a restore the original leader is determined again, because it
         may have changed since."""
-        first = None if self.back and self.whole else self.first
-        known = (first, self.now, to, back)
-        return Lead(*known, pending=True, excused=frozenset(members))
+        original = None if self.is_restoring and self.is_original_leader else self.original
+        fields = (original, self.current, to, is_restoring)
+        return LeaderState(*fields, pending=True, expecting_change=frozenset(members))
 
-    def answered(self, event: LeaderMoved) -> "Lead":
+    def apply_result(self, event: LeaderMoved) -> "LeaderState":
         """Apply a transfer's result. If leadership did not move, no change is expected."""
-        known = (self.first or event.was, event.now, self.wanted, self.back)
+        fields = (self.original or event.previous, event.current, self.target, self.is_restoring)
         if event.problem:
-            return Lead(*known)
-        excused = self.excused if event.was != event.to else frozenset[str]()
-        return Lead(*known, since_s=event.at_s, excused=excused)
+            return LeaderState(*fields)
+        expecting_change = self.expecting_change if event.previous != event.to else frozenset[str]()
+        return LeaderState(*fields, since_s=event.at_s, expecting_change=expecting_change)
 
-    def unanswered(self) -> "Lead":
-        return Lead(self.first, None, self.wanted, self.back)
+    def apply_timeout(self) -> "LeaderState":
+        return LeaderState(self.original, None, self.target, self.is_restoring)
 
-    def settled(self) -> "Lead":
+    def finish_settling(self) -> "LeaderState":
         """Count every leader change from now on."""
-        return replace(self, excused=frozenset())
+        return replace(self, expecting_change=frozenset())
 
-    def told(self) -> str:
+    def describe_status(self) -> str:
         """Describe where the run leaves leadership. Empty if it requested no transfer."""
-        before = f" ({self.first} was leader before this run)" if self.first else ""
-        if not self.wanted:
+        before = f" ({self.original} was leader before this run)" if self.original else ""
+        if not self.target:
             return ""
-        if self.whole:
-            return f"etcd leader is {self.now}, as before"
+        if self.is_original_leader:
+            return f"etcd leader is {self.current}, as before"
         if self.pending:
-            return f"etcd leader may now be {self.wanted}{before}"
-        if self.now is None:
+            return f"etcd leader may now be {self.target}{before}"
+        if self.current is None:
             return f"etcd leader unknown{before}"
-        return f"etcd leader is now {self.now}{before}"
+        return f"etcd leader is now {self.current}{before}"
 
 
-def excuse(lead: Lead, sample: Sample) -> tuple[Lead, Sample]:
+def discount_requested_change(leader_state: LeaderState, sample: Sample) -> tuple[LeaderState, Sample]:
     """Subtract the requested leader change from the sample, if it contains it."""
-    ours = sample.signal == CHANGES and sample.source in lead.excused
-    if not ours or sample.value is None or sample.value < 1.0:
-        return lead, sample
-    excused = lead.excused - {sample.source}
-    return replace(lead, excused=excused), replace(sample, value=sample.value - 1.0)
+    is_expected = sample.signal == LEADER_CHANGES_SIGNAL and sample.source in leader_state.expecting_change
+    if not is_expected or sample.value is None or sample.value < 1.0:
+        return leader_state, sample
+    expecting_change = leader_state.expecting_change - {sample.source}
+    return replace(leader_state, expecting_change=expecting_change), replace(sample, value=sample.value - 1.0)
 
 
-def not_ordered(lead: Lead, members: tuple[str, ...], event: LeaderMoved) -> tuple[Sample, ...]:
+def list_unrequested_changes(
+    leader_state: LeaderState, members: tuple[str, ...], event: LeaderMoved
+) -> tuple[Sample, ...]:
     """Return the changes that were discounted while waiting for a transfer that, as `event` shows, moved nothing."""
-    if event.was != event.now:
+    if event.previous != event.current:
         return ()
-    spent = (member for member in members if member not in lead.excused)
-    return tuple(Sample(event.at_s, CHANGES, member, 1.0) for member in spent)
+    discounted = (member for member in members if member not in leader_state.expecting_change)
+    return tuple(Sample(event.at_s, LEADER_CHANGES_SIGNAL, member, 1.0) for member in discounted)

@@ -18,7 +18,7 @@ _PARAMS = {CPU: ("workers", "load"), MEMORY: ("bytes",)}
 
 @wire.names("run phase kind nodes amount why")
 @dataclass(frozen=True, slots=True)
-class Borne:
+class SustainedLoad:
     """The load per node that a phase of `run` allows a soak: busy cores for CPU, bytes for MEMORY.
 
     `amount` is None if the phase gives no level. `reason` explains the amount or its absence.
@@ -29,76 +29,76 @@ class Borne:
     kind: str
     nodes: tuple[str, ...]
     amount: float | None
-    why: str
+    reason: str
 
 
-def levelled(phase: Phase, known: Iterable[Borne]) -> Phase:
+def apply_sustained_levels(phase: Phase, loads: Iterable[SustainedLoad]) -> Phase:
     """Set the soak's levels from `loads`. Where they give none, keep its earlier levels or those in the phase file."""
-    own = sources(phase, known)
-    levels = [_level(phase, kind, [one for one in own if one.kind == kind]) for kind in _PARAMS]
+    relevant = select_level_sources(phase, loads)
+    levels = [_derive_level(phase, kind, [source for source in relevant if source.kind == kind]) for kind in _PARAMS]
     pairs = zip(levels, phase.levels or levels, strict=True)
-    return with_levels(phase, tuple(old if old.params and not new.params else new for new, old in pairs))
+    return override_levels(phase, tuple(old if old.params and not new.params else new for new, old in pairs))
 
 
-def sources(phase: Phase, known: Iterable[Borne]) -> tuple[Borne, ...]:
+def select_level_sources(phase: Phase, loads: Iterable[SustainedLoad]) -> tuple[SustainedLoad, ...]:
     """Return the loads of the phases that the soak names, or all loads if it names none."""
-    return tuple(one for one in known if not phase.depends_on or one.phase in phase.depends_on)
+    return tuple(source for source in loads if not phase.depends_on or source.phase in phase.depends_on)
 
 
-def with_levels(phase: Phase, levels: tuple[SoakLevel, ...]) -> Phase:
+def override_levels(phase: Phase, levels: tuple[SoakLevel, ...]) -> Phase:
     """Return the phase with its parameters overridden by `levels`."""
-    taken = {name: value for level in levels for name, value in level.params.items()}
-    return replace(phase, params={**phase.params, **taken}, levels=levels)
+    overrides = {name: value for level in levels for name, value in level.params.items()}
+    return replace(phase, params={**phase.params, **overrides}, levels=levels)
 
 
-def _level(phase: Phase, kind: str, found: Sequence[Borne]) -> SoakLevel:
+def _derive_level(phase: Phase, kind: str, loads: Sequence[SustainedLoad]) -> SoakLevel:
     """Use the lowest sustained load. If any source gives no level, keep the configured one, unless it is a CPU load
     above what another source sustained."""
-    doubts = "; ".join(_doubts(phase, kind, found))
-    least = min((one for one in found if one.amount), key=lambda o: o.amount or 0.0, default=None)
-    if least is None or (doubts and not _above(phase, least)):
-        return SoakLevel({}, f"{kind} level from the phase file: {doubts}")
-    params = (_cpu if kind == CPU else _memory)(least.amount or 0.0)
-    words = ", ".join(f"{name} {value}" for name, value in params.items())
-    others = "" if set(phase.nodes) <= set(least.nodes) else ", which ran on other nodes"
-    return SoakLevel(params, f"{kind} level ({words}) from {_named(least)}{others}: {least.why}")
+    problems = "; ".join(_list_level_problems(phase, kind, loads))
+    lowest = min((source for source in loads if source.amount), key=lambda o: o.amount or 0.0, default=None)
+    if lowest is None or (problems and not _exceeds_sustained_cpu(phase, lowest)):
+        return SoakLevel({}, f"{kind} level from the phase file: {problems}")
+    params = (_build_cpu_params if kind == CPU else _build_memory_params)(lowest.amount or 0.0)
+    summary = ", ".join(f"{name} {value}" for name, value in params.items())
+    caveat = "" if set(phase.nodes) <= set(lowest.nodes) else ", which ran on other nodes"
+    return SoakLevel(params, f"{kind} level ({summary}) from {_describe_source(lowest)}{caveat}: {lowest.reason}")
 
 
-def _above(phase: Phase, borne: Borne) -> bool:
+def _exceeds_sustained_cpu(phase: Phase, sustained: SustainedLoad) -> bool:
     """Whether the configured CPU load is higher. The default is one fully busy worker."""
     workers, load = phase.params.get("workers", 1), share(phase.params.get("load")) or 1.0
-    own = _in_steps(phase, CPU)
-    return borne.kind == CPU and not own and int(workers) * load > (borne.amount or 0.0)
+    is_set_by_steps = _has_step_levels(phase, CPU)
+    return sustained.kind == CPU and not is_set_by_steps and int(workers) * load > (sustained.amount or 0.0)
 
 
-def _in_steps(phase: Phase, kind: str) -> bool:
+def _has_step_levels(phase: Phase, kind: str) -> bool:
     return any(name in step for step in phase.steps for name in _PARAMS[kind])
 
 
-def _doubts(phase: Phase, kind: str, found: Sequence[Borne]) -> Iterator[str]:
-    if _in_steps(phase, kind):
+def _list_level_problems(phase: Phase, kind: str, loads: Sequence[SustainedLoad]) -> Iterator[str]:
+    if _has_step_levels(phase, kind):
         yield "its steps set their own levels"
-    if not found:
+    if not loads:
         yield f"no {'CPU ramp' if kind == CPU else 'memory phase'} result is available"
-    for one in found:
-        untried = [node for node in phase.nodes if node not in one.nodes]
-        if one.amount is None:
-            yield f"{_named(one)} gives no level: {one.why}"
-        elif kind == MEMORY and untried:
+    for source in loads:
+        untested = [node for node in phase.nodes if node not in source.nodes]
+        if source.amount is None:
+            yield f"{_describe_source(source)} gives no level: {source.reason}"
+        elif kind == MEMORY and untested:
             # Excess CPU load is only throttled, but excess memory causes OOM kills.
-            yield f"{_named(one)} did not test memory on {', '.join(untried)}"
+            yield f"{_describe_source(source)} did not test memory on {', '.join(untested)}"
 
 
-def _named(one: Borne) -> str:
-    return f"{one.phase} of run {one.run}"
+def _describe_source(source: SustainedLoad) -> str:
+    return f"{source.phase} of run {source.run}"
 
 
-def _cpu(cores: float) -> Mapping[str, ParamValue]:
+def _build_cpu_params(cores: float) -> Mapping[str, ParamValue]:
     """Use the fewest workers that reach `cores`, rounding down to a whole percent for stress-ng."""
     percent = math.floor(round(100 * cores, 6))
     workers = max(1, math.ceil(percent / 100))
     return {"workers": workers, "load": f"{max(1, percent // workers)}%"}
 
 
-def _memory(size_bytes: float) -> Mapping[str, ParamValue]:
+def _build_memory_params(size_bytes: float) -> Mapping[str, ParamValue]:
     return {"bytes": f"{max(1, int(size_bytes) >> 20)}MiB"}

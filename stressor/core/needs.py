@@ -10,94 +10,96 @@ from dataclasses import dataclass
 from stressor import wire
 from stressor.core.effects import SkipPhase
 from stressor.core.findings import PhaseResult
-from stressor.core.levels import Borne
+from stressor.core.levels import SustainedLoad
 from stressor.core.verdict import merge
 from stressor.model import DeferredPhase, Phase, Plan, Verdict
 
-_SAID = {Verdict.UNKNOWN: "was not valid", Verdict.FAIL: "failed"}
+_VERDICT_TEXT = {Verdict.UNKNOWN: "was not valid", Verdict.FAIL: "failed"}
 
 
 @wire.names("run phases skipped borne")
 @dataclass(frozen=True, slots=True)
-class Continued:
+class ResumedRun:
     """The earlier run that a run continues: its phase results, the remaining phases that those results rule out, and
     the loads that it sustained."""
 
     run: str
     phases: tuple[PhaseResult, ...]
     skipped: tuple[SkipPhase, ...] = ()
-    borne: tuple[Borne, ...] = ()
+    sustained: tuple[SustainedLoad, ...] = ()
 
 
-def unmet(needs: Iterable[str], came_to: Mapping[str, Verdict]) -> str:
+def describe_unmet_needs(needs: Iterable[str], verdicts_by_phase: Mapping[str, Verdict]) -> str:
     """Return the reason to skip a phase, or "". A needed phase without a verdict was deselected and is ignored."""
-    found = {name: came_to.get(name, Verdict.PASS) for name in needs}
-    return ", ".join(f"{name} {_SAID[v]}" for name, v in found.items() if v is not Verdict.PASS)
+    verdicts = {name: verdicts_by_phase.get(name, Verdict.PASS) for name in needs}
+    return ", ".join(f"{name} {_VERDICT_TEXT[v]}" for name, v in verdicts.items() if v is not Verdict.PASS)
 
 
-def held_back(phase: Phase | DeferredPhase, came_to: Mapping[str, Verdict]) -> str:
+def find_skip_reason(phase: Phase | DeferredPhase, verdicts_by_phase: Mapping[str, Verdict]) -> str:
     """Like `describe_unmet_needs`, but also skip a phase if the source of its load level failed."""
-    failed = (name for name in phase.depends_on if came_to.get(name) is Verdict.FAIL)
-    return unmet((*phase.needs, *failed), came_to)
+    failed = (name for name in phase.depends_on if verdicts_by_phase.get(name) is Verdict.FAIL)
+    return describe_unmet_needs((*phase.needs, *failed), verdicts_by_phase)
 
 
-def parted(phases: Sequence[Phase], soaks: Collection[str]) -> tuple[tuple[Phase, ...], tuple[DeferredPhase, ...]]:
+def split_deferred_phases(
+    phases: Sequence[Phase], soak_kinds: Collection[str]
+) -> tuple[tuple[Phase, ...], tuple[DeferredPhase, ...]]:
     """Split `phases` into this run's and the deferred ones.
 
     Deferral starts at the first phase that takes its level from a phase of this run, or is a soak that needs one.
     """
-    for at, phase in enumerate(phases):
-        judged = (*phase.depends_on, *(phase.needs if phase.kind in soaks else ()))
-        if any(one.name in judged for one in phases[:at]):
-            later = (DeferredPhase(one.name, one.kind, one.needs, one.depends_on) for one in phases[at:])
-            return tuple(phases[:at]), tuple(later)
+    for index, phase in enumerate(phases):
+        dependencies = (*phase.depends_on, *(phase.needs if phase.kind in soak_kinds else ()))
+        if any(other.name in dependencies for other in phases[:index]):
+            later = (DeferredPhase(other.name, other.kind, other.needs, other.depends_on) for other in phases[index:])
+            return tuple(phases[:index]), tuple(later)
     return tuple(phases), ()
 
 
-def pass_over(plan: Plan, verdicts: tuple[Verdict, ...]) -> tuple[tuple[Verdict, ...], tuple[SkipPhase, ...]]:
+def skip_blocked_phases(plan: Plan, verdicts: tuple[Verdict, ...]) -> tuple[tuple[Verdict, ...], tuple[SkipPhase, ...]]:
     """Append UNKNOWN to `verdicts` for each step skipped before the next runnable one; also return the skips."""
     skipped: list[SkipPhase] = []
     while len(verdicts) < len(plan.steps):
         step = plan.steps[len(verdicts)]
-        why = unmet(plan.needs.get(step.phase, ()), _came_to(plan, verdicts))
-        if not why:
+        reason = describe_unmet_needs(plan.needs.get(step.phase, ()), _merge_verdicts_by_phase(plan, verdicts))
+        if not reason:
             break
-        verdicts, one = give_up(plan, verdicts, why)
-        skipped.append(one)
+        verdicts, skip = skip_current_phase(plan, verdicts, reason)
+        skipped.append(skip)
     return verdicts, tuple(skipped)
 
 
-def give_up(plan: Plan, verdicts: tuple[Verdict, ...], why: str) -> tuple[tuple[Verdict, ...], SkipPhase]:
+def skip_current_phase(plan: Plan, verdicts: tuple[Verdict, ...], reason: str) -> tuple[tuple[Verdict, ...], SkipPhase]:
     """Append UNKNOWN to `verdicts` for each remaining step of the current phase."""
     first = plan.steps[len(verdicts)]
-    steps = sum(one.phase == first.phase for one in plan.steps[len(verdicts) :])
-    return (*verdicts, *(Verdict.UNKNOWN,) * steps), SkipPhase(first.phase, first.kind, why)
+    steps = sum(step.phase == first.phase for step in plan.steps[len(verdicts) :])
+    return (*verdicts, *(Verdict.UNKNOWN,) * steps), SkipPhase(first.phase, first.kind, reason)
 
 
-def left(phases: Sequence[PhaseResult], begun: Iterable[str]) -> tuple[str, ...]:
+def list_remaining_phases(phases: Sequence[PhaseResult], started: Iterable[str]) -> tuple[str, ...]:
     """Return the phases after the last one that started, in plan order."""
-    known = frozenset(begun)
-    last = max((at for at, one in enumerate(phases) if one.phase in known), default=-1)
-    return tuple(one.phase for one in phases[last + 1 :])
+    started_names = frozenset(started)
+    last = max((index for index, result in enumerate(phases) if result.phase in started_names), default=-1)
+    return tuple(result.phase for result in phases[last + 1 :])
 
 
-def go_on(
-    phases: Iterable[Phase | DeferredPhase], came_to: Mapping[str, Verdict]
+def select_runnable_phases(
+    phases: Iterable[Phase | DeferredPhase], verdicts_by_phase: Mapping[str, Verdict]
 ) -> tuple[tuple[str, ...], tuple[SkipPhase, ...]]:
     """Split the remaining phases into runnable and skipped ones, given the earlier verdicts."""
-    known, wanted, skipped = dict(came_to), list[str](), list[SkipPhase]()
+    verdicts, runnable, skipped = dict(verdicts_by_phase), list[str](), list[SkipPhase]()
     for phase in phases:
-        why = held_back(phase, known)
-        if why:
-            known[phase.name] = Verdict.UNKNOWN
-            skipped.append(SkipPhase(phase.name, phase.kind, why))
+        reason = find_skip_reason(phase, verdicts)
+        if reason:
+            verdicts[phase.name] = Verdict.UNKNOWN
+            skipped.append(SkipPhase(phase.name, phase.kind, reason))
         else:
-            wanted.append(phase.name)
-    return tuple(wanted), tuple(skipped)
+            runnable.append(phase.name)
+    return tuple(runnable), tuple(skipped)
 
 
-def _came_to(plan: Plan, verdicts: tuple[Verdict, ...]) -> Mapping[str, Verdict]:
-    found: dict[str, list[Verdict]] = {}
+def _merge_verdicts_by_phase(plan: Plan, verdicts: tuple[Verdict, ...]) -> Mapping[str, Verdict]:
+    by_phase: dict[str, list[Verdict]] = {}
     for step, verdict in zip(plan.steps, verdicts, strict=False):
-        found.setdefault(step.phase, []).append(verdict)
-    return {phase: merge(those) for phase, those in found.items()}
+        by_phase.setdefault(step.phase, []).append(verdict)
+    return {phase: merge(step_verdicts) for phase, step_verdicts in by_phase.items()}

@@ -6,7 +6,7 @@ from types import MappingProxyType
 
 from stressor import wire
 from stressor.core.findings import Measurement
-from stressor.core.setups import Setup
+from stressor.core.setups import ConfigSnapshot
 from stressor.model import Verdict
 
 NOT_MEASURED = "not measured"
@@ -92,7 +92,7 @@ class PastRun:
     job: Job = Job()
     versions: tuple[Version, ...] = ()
     phases: tuple[PastPhase, ...] = ()
-    setup: Setup = ()
+    setup: ConfigSnapshot = ()
 
 
 @wire.names("cluster suite phase name source")

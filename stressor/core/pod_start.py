@@ -9,7 +9,7 @@ from dataclasses import replace
 
 from stressor.core import events as ev
 from stressor.core.state import RunState, Stage
-from stressor.core.stopping import Decision, stop
+from stressor.core.stopping import Decision, stop_run
 from stressor.model import StopReason
 
 GRACE_S = 10.0
@@ -36,7 +36,7 @@ def handle_pending_pods(state: RunState, event: ev.PodsPending) -> Decision:
     blocked.sort(key=lambda pod: since_s[pod.node])
     if not blocked or event.at_s - since_s[blocked[0].node] < GRACE_S:
         return state, ()
-    return stop(state, event.at_s, StopReason.START_FAILED, describe_blocked_pods(blocked))
+    return stop_run(state, event.at_s, StopReason.START_FAILED, describe_blocked_pods(blocked))
 
 
 def describe_blocked_pods(pods: Sequence[ev.PendingPod]) -> str:

@@ -10,7 +10,7 @@ from enum import StrEnum
 
 from stressor.core.member import ClusterState, Diagnosis
 from stressor.core.nodes import is_same_node, match_nodes
-from stressor.core.quorum import etcd_hosts
+from stressor.core.quorum import list_etcd_hosts
 from stressor.model import Host, Role
 
 
@@ -161,7 +161,7 @@ def _as_node(host: Host, boot: Boot, cluster: Cluster) -> Iterator[str]:
 
 
 def _as_member(host: Host, boot: Boot, cluster: Cluster) -> Iterator[str]:
-    member = host in etcd_hosts(cluster.hosts)
+    member = host in list_etcd_hosts(cluster.hosts)
     if boot.etcds > member:
         yield "it runs an etcd whose quorum stressor cannot check; if that is a pod, drain it first"
     pause = cluster.etcd.get_pause_check(host.name)

@@ -9,8 +9,8 @@ from itertools import pairwise
 from types import MappingProxyType
 
 from stressor.core import arms, leadership
-from stressor.core.quorum import etcd_hosts
-from stressor.core.stopping import BUDGET_S
+from stressor.core.quorum import list_etcd_hosts
+from stressor.core.stopping import ABORT_BUDGET_S
 from stressor.formatting import format_number
 from stressor.model import (
     Gate,
@@ -30,11 +30,11 @@ from stressor.model import (
 
 START_MARGIN_S = 60.0
 """Time from the start request to the last moment at which the entry point may start load."""
-SETTLING_S = 60.0
+STEP_OVERHEAD_S = 60.0
 """Worst case per step for arming, appearing and proving (see the limits in `controller.machine`)."""
 
 
-def plan(
+def build_plan(
     suite: Suite,
     inventory: Inventory,
     *,
@@ -49,14 +49,14 @@ def plan(
     """Build the plan. `safety_gates` apply to every phase and `kind_gates` to phases of that kind, unless the phase has
     a gate with the same signal and action. `slow_fsync_s` is half of etcd's election timeout (default 1 s)."""
     specs = tuple(signals)
-    members = tuple(host.name for host in etcd_hosts(inventory.hosts))
-    loads = ((phase, load) for phase in suite.phases for load in _loads(phase, members))
+    members = tuple(host.name for host in list_etcd_hosts(inventory.hosts))
+    placements = ((phase, placement) for phase in suite.phases for placement in _list_placements(phase, members))
     steps = tuple(
-        _step(index, phase, load, (*safety_gates, *kind_gates.get(phase.kind, ())))
-        for index, (phase, load) in enumerate(loads)
+        _build_step(index, phase, load, (*safety_gates, *kind_gates.get(phase.kind, ())))
+        for index, (phase, load) in enumerate(placements)
     )
-    guarded = guarded_hosts(inventory, (n for step in steps for n in step.nodes))
-    steps = _rested(steps, suite.baseline_s)
+    guarded = list_guarded_hosts(inventory, (n for step in steps for n in step.nodes))
+    steps = _extend_phase_cooldowns(steps, suite.baseline_s)
     return Plan(
         run=run,
         cluster=inventory.cluster,
@@ -64,35 +64,35 @@ def plan(
         baseline_s=suite.baseline_s,
         steps=steps,
         guarded=guarded,
-        sources=sources(specs, inventory, guarded),
+        sources=map_signal_sources(specs, inventory, guarded),
         periods_s={spec.name: spec.period_s for spec in specs},
-        deadline_s=worst_case_end_s(suite.baseline_s, steps),
+        deadline_s=compute_run_deadline_s(suite.baseline_s, steps),
         namespace=f"stressor-{run}",
         image=image,
         storage_notes=storage_notes,
         beat_timeout_s=suite.guard.beat_timeout_s,
-        limits=trip_limits(suite.guard.limits, slow_fsync_s),
+        limits=resolve_trip_limits(suite.guard.limits, slow_fsync_s),
         recover_s=suite.recover_s,
         needs={phase.name: phase.needs for phase in suite.phases if phase.needs},
         members=members if any(step.leader for step in steps) else (),
     )
 
 
-def _rested(steps: tuple[Step, ...], baseline_s: float) -> tuple[Step, ...]:
+def _extend_phase_cooldowns(steps: tuple[Step, ...], baseline_s: float) -> tuple[Step, ...]:
     """Give every phase an idle period as long as the baseline, to compare its measurements with."""
-    rested = (
+    extended = (
         replace(step, cool_down_s=max(step.cool_down_s, baseline_s)) if step.phase != following.phase else step
         for step, following in pairwise(steps)
     )
-    return (*rested, *steps[-1:])
+    return (*extended, *steps[-1:])
 
 
-def trip_limits(limits: Iterable[TripLimit], slow_fsync_s: float) -> tuple[TripLimit, ...]:
+def resolve_trip_limits(limits: Iterable[TripLimit], slow_fsync_s: float) -> tuple[TripLimit, ...]:
     """Use `slow_fsync_s` for limits without a value."""
-    return tuple(replace(one, above=slow_fsync_s) if one.above is None else one for one in limits)
+    return tuple(replace(limit, above=slow_fsync_s) if limit.above is None else limit for limit in limits)
 
 
-def guarded_hosts(inventory: Inventory, load_nodes: Iterable[str]) -> tuple[str, ...]:
+def list_guarded_hosts(inventory: Inventory, load_nodes: Iterable[str]) -> tuple[str, ...]:
     """Control plane, etcd hosts, bystanders and load hosts, in inventory order (I1)."""
     wanted = set(load_nodes)
     for role in (Role.CONTROL_PLANE, Role.ETCD, Role.BYSTANDER):
@@ -100,52 +100,54 @@ def guarded_hosts(inventory: Inventory, load_nodes: Iterable[str]) -> tuple[str,
     return tuple(host.name for host in inventory.hosts if host.name in wanted)
 
 
-def sources(
+def map_signal_sources(
     signals: Iterable[SignalSpec], inventory: Inventory, guarded: tuple[str, ...]
 ) -> Mapping[str, tuple[str, ...]]:
     """Return the guarded hosts that must report each signal."""
     hosts = [host for host in inventory.hosts if host.name in guarded]
-    return {spec.name: tuple(h.name for h in hosts if _reports(h, spec.subject)) for spec in signals}
+    return {spec.name: tuple(h.name for h in hosts if _is_signal_source(h, spec.subject)) for spec in signals}
 
 
-def worst_case_end_s(baseline_s: float, steps: Iterable[Step]) -> float:
+def compute_run_deadline_s(baseline_s: float, steps: Iterable[Step]) -> float:
     """Return the latest time at which load can end. Guards and host timers are armed for it (I2)."""
-    known = tuple(steps)
-    spans = (step.deadline_s + step.cool_down_s for step in known)
-    back_s = leadership.MOST_S if known and known[-1].leader else 0.0
-    return SETTLING_S + baseline_s + sum(_before_s(known)) + sum(spans) + back_s + BUDGET_S
+    all_steps = tuple(steps)
+    spans = (step.deadline_s + step.cool_down_s for step in all_steps)
+    restore_s = leadership.MAX_TRANSFER_S if all_steps and all_steps[-1].leader else 0.0
+    return (
+        STEP_OVERHEAD_S + baseline_s + sum(_list_step_overheads_s(all_steps)) + sum(spans) + restore_s + ABORT_BUDGET_S
+    )
 
 
-def step_ends_s(baseline_s: float, steps: Sequence[Step]) -> tuple[float, ...]:
+def compute_step_deadlines_s(baseline_s: float, steps: Sequence[Step]) -> tuple[float, ...]:
     """Return the latest time at which each step's load ends. The run's deadline adds the abort budget to the last."""
     ends_s = []
-    at_s = SETTLING_S + baseline_s
-    for step, before_s in zip(steps, _before_s(steps), strict=True):
+    at_s = STEP_OVERHEAD_S + baseline_s
+    for step, before_s in zip(steps, _list_step_overheads_s(steps), strict=True):
         at_s += before_s + step.deadline_s
         ends_s.append(at_s)
         at_s += step.cool_down_s
     return tuple(ends_s)
 
 
-def _before_s(steps: Sequence[Step]) -> Iterator[float]:
+def _list_step_overheads_s(steps: Sequence[Step]) -> Iterator[float]:
     """Yield the worst-case overhead before each step, including a leader transfer or restore."""
-    led = False
+    previous_moved_leader = False
     for step in steps:
-        yield SETTLING_S + (leadership.MOST_S if step.leader or led else 0.0)
-        led = bool(step.leader)
+        yield STEP_OVERHEAD_S + (leadership.MAX_TRANSFER_S if step.leader or previous_moved_leader else 0.0)
+        previous_moved_leader = bool(step.leader)
 
 
-def load_bounds_unix_s(ordered_unix_s: float, deadline_s: float) -> tuple[int, int]:
+def compute_load_bounds_unix_s(requested_unix_s: float, deadline_s: float) -> tuple[int, int]:
     """Return the latest start and the end of a step's load.
 
     Both count from the controller's start request, because the controller treats clean scans as final
     `controller.stop.START_BY_S` after that request.
     """
-    end_by = int(ordered_unix_s + deadline_s)
-    return min(int(ordered_unix_s + START_MARGIN_S), end_by - 1), end_by
+    end_by = int(requested_unix_s + deadline_s)
+    return min(int(requested_unix_s + START_MARGIN_S), end_by - 1), end_by
 
 
-def late_flaws(plan: Plan, max_duration_s: float | None) -> tuple[str, ...]:
+def validate_plan_duration(plan: Plan, max_duration_s: float | None) -> tuple[str, ...]:
     """Return an error if the plan's worst-case duration exceeds `max_duration_s`."""
     if max_duration_s is None or plan.deadline_s <= max_duration_s:
         return ()
@@ -157,7 +159,7 @@ def late_flaws(plan: Plan, max_duration_s: float | None) -> tuple[str, ...]:
     )
 
 
-def flaws(plan: Plan) -> tuple[str, ...]:
+def validate_plan(plan: Plan) -> tuple[str, ...]:
     """Return the reasons why the plan's load could not be monitored or stopped (I1).
 
     Plans can come from files, so every run validates its plan again.
@@ -165,13 +167,13 @@ def flaws(plan: Plan) -> tuple[str, ...]:
     if not plan.steps:
         return ("the plan has no steps",)
     return tuple(
-        f"step {position} ({step.phase}): {flaw}"
+        f"step {position} ({step.phase}): {error}"
         for position, step in enumerate(plan.steps)
-        for flaw in (*_step_flaws(plan, position, step), *_gate_flaws(plan, step))
+        for error in (*_validate_step(plan, position, step), *_validate_gates(plan, step))
     )
 
 
-def _step_flaws(plan: Plan, position: int, step: Step) -> Iterable[str]:
+def _validate_step(plan: Plan, position: int, step: Step) -> Iterable[str]:
     if step.index != position:
         yield f"its index is {step.index}"
     if not step.nodes:
@@ -181,7 +183,7 @@ def _step_flaws(plan: Plan, position: int, step: Step) -> Iterable[str]:
             yield f"{node} would run load but has no guard"
 
 
-def _gate_flaws(plan: Plan, step: Step) -> Iterable[str]:
+def _validate_gates(plan: Plan, step: Step) -> Iterable[str]:
     stops = [gate for gate in step.gates if gate.action is GateAction.STOP]
     if not stops:
         yield "no gate can stop it"
@@ -193,7 +195,7 @@ def _gate_flaws(plan: Plan, step: Step) -> Iterable[str]:
             yield f"{gate.signal} has no sampling period"
 
 
-def _reports(host: Host, subject: SignalSubject) -> bool:
+def _is_signal_source(host: Host, subject: SignalSubject) -> bool:
     match subject:
         case SignalSubject.ETCD:
             return host.etcd_metrics_url is not None
@@ -204,7 +206,7 @@ def _reports(host: Host, subject: SignalSubject) -> bool:
 
 
 @dataclass(frozen=True, slots=True)
-class _Load:
+class _Placement:
     """A step's nodes, its parameter overrides and the etcd leader that it needs."""
 
     nodes: tuple[str, ...]
@@ -212,49 +214,51 @@ class _Load:
     leader: str = ""
 
 
-def _loads(phase: Phase, members: Sequence[str]) -> Iterator[_Load]:
+def _list_placements(phase: Phase, members: Sequence[str]) -> Iterator[_Placement]:
     """Yield one placement per step of the phase. `members` are the etcd hosts."""
     if phase.turns is None:
-        yield from (_Load(phase.nodes, step) for step in phase.steps)
+        yield from (_Placement(phase.nodes, step) for step in phase.steps)
         return
     if phase.turns.move_leader:
-        yield from _led(phase, members)
+        yield from _list_leader_placements(phase, members)
         return
-    alone = (_Load((node,), phase.steps[0]) for node in phase.nodes)
-    placements = (*alone, _Load(phase.nodes, phase.turns.share))
-    for block in arms.plan(placements, phase.turns.blocks, phase.turns.seed):
+    alone = (_Placement((node,), phase.steps[0]) for node in phase.nodes)
+    placements = (*alone, _Placement(phase.nodes, phase.turns.share))
+    for block in arms.order_arms(placements, phase.turns.blocks, phase.turns.seed):
         yield from block
 
 
-def _led(phase: Phase, members: Sequence[str]) -> Iterator[_Load]:
+def _list_leader_placements(phase: Phase, members: Sequence[str]) -> Iterator[_Placement]:
     """Alternate the leader between the load's node and another member.
 
     The other member rotates by block, so that no single member's speed biases the result. Phase validation guarantees
     that one exists.
     """
-    (own,), asked = phase.nodes, phase.turns
-    assert asked is not None
-    others = [member for member in members if member != own]
-    for number, block in enumerate(arms.plan((True, False), asked.blocks, asked.seed)):
+    (load_node,), rounds = phase.nodes, phase.turns
+    assert rounds is not None
+    others = [member for member in members if member != load_node]
+    for number, block in enumerate(arms.order_arms((True, False), rounds.blocks, rounds.seed)):
         other = others[number % len(others)]
-        yield from (_Load(phase.nodes, phase.steps[0], own if at else other) for at in block)
+        yield from (
+            _Placement(phase.nodes, phase.steps[0], load_node if is_colocated else other) for is_colocated in block
+        )
 
 
-def _step(index: int, phase: Phase, load: _Load, safety_gates: tuple[Gate, ...]) -> Step:
-    own = {(gate.signal, gate.action) for gate in phase.gates}
-    added = tuple(g for g in safety_gates if (g.signal, g.action) not in own)
+def _build_step(index: int, phase: Phase, placement: _Placement, safety_gates: tuple[Gate, ...]) -> Step:
+    overridden = {(gate.signal, gate.action) for gate in phase.gates}
+    added = tuple(g for g in safety_gates if (g.signal, g.action) not in overridden)
     return Step(
         index=index,
         phase=phase.name,
         kind=phase.kind,
-        nodes=load.nodes,
-        params={**phase.params, **load.params},
+        nodes=placement.nodes,
+        params={**phase.params, **placement.params},
         warm_up_s=phase.warm_up_s,
         hold_s=phase.hold_s,
         cool_down_s=phase.cool_down_s,
         deadline_s=phase.deadline_s,
         gates=(*phase.gates, *added),
-        leader=load.leader,
+        leader=placement.leader,
         tolerations=phase.tolerations,
-        control_plane_nodes=tuple(n for n in load.nodes if n in phase.control_plane_nodes),
+        control_plane_nodes=tuple(n for n in placement.nodes if n in phase.control_plane_nodes),
     )

@@ -5,9 +5,9 @@ from dataclasses import dataclass, field, replace
 from enum import StrEnum
 
 from stressor.core.events import PendingPod, PodsChecked
-from stressor.core.leadership import Lead
+from stressor.core.leadership import LeaderState
 from stressor.core.proof_order import ScanTime, has_survivors
-from stressor.core.thresholds import Watch, watches
+from stressor.core.thresholds import GateMonitor, build_monitors
 from stressor.model import (
     PROVEN,
     Gate,
@@ -36,14 +36,14 @@ class Stage(StrEnum):
     ENDED = "ended"
 
 
-ORDER_SLACK_S = 0.01
+PROOF_ROUNDING_S = 0.01
 """Rounding of `took_s` in reports. Far less than the interval between two requests to one host."""
 
-STOPPED = frozenset({Stage.ABORTING, Stage.CLEANING, Stage.ENDED})
+STOPPED_STAGES = frozenset({Stage.ABORTING, Stage.CLEANING, Stage.ENDED})
 
 
 @dataclass(frozen=True, slots=True)
-class Stop:
+class StopCause:
     """When and why the load was stopped."""
 
     at_s: float
@@ -86,10 +86,10 @@ class RunState:
     started: bool = False
     armed: frozenset[str] = frozenset()
     last_ack_s: Mapping[str, float] = field(default_factory=dict)
-    watches: tuple[Watch, ...] = ()
+    monitors: tuple[GateMonitor, ...] = ()
     warned: frozenset[tuple[str, str]] = frozenset()
     load_since_s: float | None = None
-    looked_s: float | None = None
+    last_scan_s: float | None = None
     seen: frozenset[str] = frozenset()
     finished: tuple[LoadResult, ...] = ()
     verdicts: tuple[Verdict, ...] = ()
@@ -105,11 +105,11 @@ class RunState:
     unseen_load: Mapping[str, UnseenLoad] = field(default_factory=dict)
     granted: int = 0
     kill_acked: frozenset[str] = frozenset()
-    cold_s: Mapping[str, float] = field(default_factory=dict)
-    cold_open: frozenset[str] = frozenset()
+    ssh_kill_sent_s: Mapping[str, float] = field(default_factory=dict)
+    ssh_kills_pending: frozenset[str] = frozenset()
     cleaned: bool = False
-    stop: Stop | None = None
-    lead: Lead = field(default_factory=Lead)
+    stop: StopCause | None = None
+    leader_state: LeaderState = field(default_factory=LeaderState)
 
     @property
     def step(self) -> Step:
@@ -117,35 +117,35 @@ class RunState:
         return self.plan.steps[min(self.step_index, len(self.plan.steps) - 1)]
 
     @property
-    def following(self) -> int:
+    def next_step_index(self) -> int:
         """Index of the next step without a verdict. No step runs twice."""
         return max(self.step_index + 1, len(self.verdicts))
 
     @property
-    def upcoming(self) -> tuple[Step, ...]:
+    def upcoming_steps(self) -> tuple[Step, ...]:
         """The next step, or an empty tuple after the last."""
-        return self.plan.steps[self.following : self.following + 1]
+        return self.plan.steps[self.next_step_index : self.next_step_index + 1]
 
-    def entering(self, stage: Stage, at_s: float) -> "RunState":
+    def enter_stage(self, stage: Stage, at_s: float) -> "RunState":
         return replace(self, stage=stage, stage_since_s=at_s)
 
-    def watching(self, gates: tuple[Gate, ...], at_s: float) -> "RunState":
+    def monitor_gates(self, gates: tuple[Gate, ...], at_s: float) -> "RunState":
         """Switch to these gates. Gates that were already monitored keep their history."""
         sources, periods_s = dict(self.plan.sources), dict(self.plan.periods_s)
-        return replace(self, watches=watches(gates, sources, periods_s, at_s, self.watches))
+        return replace(self, monitors=build_monitors(gates, sources, periods_s, at_s, self.monitors))
 
-    def silent(self, since_s: float) -> tuple[str, ...]:
+    def list_silent_hosts(self, since_s: float) -> tuple[str, ...]:
         """Return the hosts whose guards have not answered since `since_s`."""
         return tuple(h for h in self.plan.guarded if self.last_ack_s.get(h, 0.0) < since_s)
 
-    def counts(self, proof: HostProof, at_s: float) -> bool:
+    def is_valid_evidence(self, proof: HostProof, at_s: float) -> bool:
         """Whether a proof applies to the current load. A failure always does; a clean result only if it was requested
         late enough."""
         if proof.state not in PROVEN:
             return True
         if proof.took_s is None:
             return False
-        fresh = at_s - proof.took_s >= self.proofs_since_s - ORDER_SLACK_S
+        fresh = at_s - proof.took_s >= self.proofs_since_s - PROOF_ROUNDING_S
         return fresh and not self.is_outdated(proof, at_s)
 
     def is_outdated(self, proof: HostProof, at_s: float) -> bool:
@@ -153,7 +153,7 @@ class RunState:
         scan, survivors = ScanTime.from_proof(proof, at_s), self.survivor_scans.get(proof.host, ())
         return proof.state in PROVEN and not all(map(scan.is_after, survivors))
 
-    def noting(self, proof: HostProof, at_s: float) -> "RunState":
+    def record_proof(self, proof: HostProof, at_s: float) -> "RunState":
         """Store `proof`, received at `at_s`, as its host's current status."""
         scans = () if proof.state in PROVEN else self.survivor_scans.get(proof.host, ())
         if has_survivors(proof):
@@ -161,7 +161,7 @@ class RunState:
         proofs = {**self.proofs, proof.host: proof}
         return replace(self, proofs=proofs, survivor_scans={**self.survivor_scans, proof.host: scans})
 
-    def unproven(self, hosts: tuple[str, ...]) -> tuple[str, ...]:
+    def list_unproven(self, hosts: tuple[str, ...]) -> tuple[str, ...]:
         """Return those of `hosts` without proof that their load is dead (I5)."""
         return tuple(h for h in hosts if h in self.unseen_load or not self._has_clean_scan(h))
 

@@ -25,7 +25,7 @@ class GateState(StrEnum):
 
 
 @dataclass(frozen=True, slots=True)
-class Watch:
+class GateMonitor:
     """One gate at one source. Staleness counts from `since_s` until the first valid sample. `window` holds the (at_s,
     value) pairs of the last `gate.window_s`."""
 
@@ -39,83 +39,85 @@ class Watch:
     window: tuple[tuple[float, float], ...] = ()
 
 
-def watches(
+def build_monitors(
     gates: Iterable[Gate],
     sources: dict[str, tuple[str, ...]],
     periods_s: dict[str, float],
     at_s: float,
-    known: tuple[Watch, ...] = (),
-) -> tuple[Watch, ...]:
+    existing: tuple[GateMonitor, ...] = (),
+) -> tuple[GateMonitor, ...]:
     """Return a monitor for each gate and source, reusing those in `existing` with their history.
 
     A gate without sources gets no monitor; `validate_plan` rejects that for stopping gates.
     """
-    old = {(watch.gate, watch.source): watch for watch in known}
+    old = {(monitor.gate, monitor.source): monitor for monitor in existing}
     return tuple(
-        old.get((gate, source), Watch(gate, source, periods_s[gate.signal], at_s))
+        old.get((gate, source), GateMonitor(gate, source, periods_s[gate.signal], at_s))
         for gate in gates
         for source in sources.get(gate.signal, ())
     )
 
 
-def observe(watch: Watch, sample: Sample) -> Watch:
+def apply_sample(monitor: GateMonitor, sample: Sample) -> GateMonitor:
     """Update a monitor. A missing or NaN value changes nothing, so the signal goes stale."""
-    if sample.signal != watch.gate.signal or sample.source != watch.source:
-        return watch
+    if sample.signal != monitor.gate.signal or sample.source != monitor.source:
+        return monitor
     if sample.value is None or math.isnan(sample.value):
-        return watch
-    window = (*_within(watch, sample.at_s), (sample.at_s, sample.value))
-    value = sum(v for _, v in window) if watch.gate.window_s else sample.value
-    bad_since_s = _bad_since(watch, value, sample.at_s)
+        return monitor
+    window = (*_trim_window(monitor, sample.at_s), (sample.at_s, sample.value))
+    value = sum(v for _, v in window) if monitor.gate.window_s else sample.value
+    bad_since_s = _update_violation_start(monitor, value, sample.at_s)
     return replace(
-        watch,
+        monitor,
         last_good_s=sample.at_s,
         bad_since_s=bad_since_s,
         value=value,
-        window=window if watch.gate.window_s else (),
+        window=window if monitor.gate.window_s else (),
     )
 
 
-def observed(known: Iterable[Watch], sample: Sample) -> tuple[tuple[Watch, ...], list[Watch]]:
+def apply_sample_to_all(
+    monitors: Iterable[GateMonitor], sample: Sample
+) -> tuple[tuple[GateMonitor, ...], list[GateMonitor]]:
     """Return all monitors after `sample`, and those at its source."""
-    after, source = list(known), sample.source
-    own = [at for at, watch in enumerate(after) if watch.source == source]
-    for at in own:
-        after[at] = observe(after[at], sample)
-    return tuple(after), [after[at] for at in own]
+    updated, source = list(monitors), sample.source
+    indexes = [index for index, monitor in enumerate(updated) if monitor.source == source]
+    for index in indexes:
+        updated[index] = apply_sample(updated[index], sample)
+    return tuple(updated), [updated[index] for index in indexes]
 
 
-def judge(watch: Watch, at_s: float) -> GateState:
-    if at_s - _newest(watch) > STALE_PERIODS * watch.period_s:
+def evaluate_gate(monitor: GateMonitor, at_s: float) -> GateState:
+    if at_s - _get_last_valid_s(monitor) > STALE_PERIODS * monitor.period_s:
         return GateState.STALE
-    if watch.bad_since_s is None:
+    if monitor.bad_since_s is None:
         return GateState.INACTIVE
-    held = _newest(watch) - watch.bad_since_s
-    return GateState.FIRING if held >= watch.gate.hold_s else GateState.PENDING
+    held = _get_last_valid_s(monitor) - monitor.bad_since_s
+    return GateState.FIRING if held >= monitor.gate.hold_s else GateState.PENDING
 
 
-def breach(watch: Watch, at_s: float) -> Breach | None:
+def detect_breach(monitor: GateMonitor, at_s: float) -> Breach | None:
     """Return the breach if the gate is firing or stale at `at_s`."""
-    state = judge(watch, at_s)
+    state = evaluate_gate(monitor, at_s)
     if state is GateState.STALE:
-        return Breach(at_s, watch.gate, watch.source, None, _newest(watch), stale=True)
-    if state is GateState.FIRING and watch.bad_since_s is not None:
-        return Breach(at_s, watch.gate, watch.source, watch.value, watch.bad_since_s)
+        return Breach(at_s, monitor.gate, monitor.source, None, _get_last_valid_s(monitor), stale=True)
+    if state is GateState.FIRING and monitor.bad_since_s is not None:
+        return Breach(at_s, monitor.gate, monitor.source, monitor.value, monitor.bad_since_s)
     return None
 
 
-def _newest(watch: Watch) -> float:
-    return watch.since_s if watch.last_good_s is None else watch.last_good_s
+def _get_last_valid_s(monitor: GateMonitor) -> float:
+    return monitor.since_s if monitor.last_good_s is None else monitor.last_good_s
 
 
-def _within(watch: Watch, at_s: float) -> tuple[tuple[float, float], ...]:
-    return tuple(item for item in watch.window if at_s - item[0] < watch.gate.window_s)
+def _trim_window(monitor: GateMonitor, at_s: float) -> tuple[tuple[float, float], ...]:
+    return tuple(item for item in monitor.window if at_s - item[0] < monitor.gate.window_s)
 
 
-def _bad_since(watch: Watch, value: float, at_s: float) -> float | None:
-    beyond = value > watch.gate.limit
-    if watch.gate.comparison is Comparison.BELOW:
-        beyond = value < watch.gate.limit
-    if not beyond:
+def _update_violation_start(monitor: GateMonitor, value: float, at_s: float) -> float | None:
+    is_violated = value > monitor.gate.limit
+    if monitor.gate.comparison is Comparison.BELOW:
+        is_violated = value < monitor.gate.limit
+    if not is_violated:
         return None
-    return at_s if watch.bad_since_s is None else watch.bad_since_s
+    return at_s if monitor.bad_since_s is None else monitor.bad_since_s

@@ -2,7 +2,7 @@
 
 from types import MappingProxyType
 
-_LIMITS = MappingProxyType(
+_LIMIT_TRIP_TEXT = MappingProxyType(
     {
         "psi_cpu_some": "tasks waited for a CPU for {} % of the time",
         "psi_io_some": "tasks waited for I/O for {} % of the time",
@@ -13,7 +13,7 @@ _LIMITS = MappingProxyType(
         "etcd_fsync": "{} etcd fsyncs took longer than half the election timeout",
     }
 )
-_PLAIN = MappingProxyType(
+_TRIP_TEXT = MappingProxyType(
     {
         "beat": "heartbeat timed out",
         "eof": "its SSH channel closed",
@@ -26,12 +26,12 @@ _PLAIN = MappingProxyType(
 )
 
 
-def described(reason: str) -> str:
+def describe_trip_reason(reason: str) -> str:
     """Append an explanation to a guard's trip reason. Return unknown reasons unchanged."""
     name, *values = reason.split(":")
-    if values == ["unread"] and name in _LIMITS:
+    if values == ["unread"] and name in _LIMIT_TRIP_TEXT:
         return f"{reason} (the signal became unreadable)"
-    meaning = _LIMITS.get(name) if values else _PLAIN.get(name)
+    meaning = _LIMIT_TRIP_TEXT.get(name) if values else _TRIP_TEXT.get(name)
     if meaning is None or meaning.count("{}") != len(values):
         return reason
     return f"{reason} ({meaning.format(*values)})"

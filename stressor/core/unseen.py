@@ -19,7 +19,7 @@ _NOT_LISTED = (
 
 def has_pods(step: Step) -> bool:
     """Whether the step's load passes through admission. API requests and etcd writes do not."""
-    return not api_load.is_api(step) and step.kind != _ETCD_WRITES
+    return not api_load.is_request_load(step) and step.kind != _ETCD_WRITES
 
 
 def expect_pods(state: RunState) -> RunState:

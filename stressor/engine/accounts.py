@@ -19,94 +19,96 @@ from stressor.probes import apiserver_metrics, etcd
 from stressor.probes.apiserver_metrics import ApiScrape
 from stressor.workloads import SOAK_KINDS, api, cpu
 
-BY_VERB = frozenset({api.KIND, cpu.KIND})
-MOST_WAITING = 36
+VERB_STATISTICS_KINDS = frozenset({api.KIND, cpu.KIND})
+MAX_PENDING_WINDOWS = 36
 """Windows buffered for a step that has not started: two minutes of three servers."""
-MOST_RECORDS = 120
+MAX_MEMORY_RECORDS = 120
 """Per step, whatever its length."""
-LEAST_PERIOD_S = 10.0
+MIN_MEMORY_PERIOD_S = 10.0
 """API servers are not scraped more often than this."""
 
 
 @dataclass(slots=True)
-class Accounts:
+class ServerStatsRecorder:
     """Collects from the sampler threads, and writes to the journal only from the controller's thread."""
 
     now_s: Callable[[], float]
-    fact: FactRecorder
+    record_fact: FactRecorder
     _lock: threading.Lock = field(default_factory=threading.Lock, init=False)
-    _waiting: deque[tuple[float, Mapping[str, object]]] = field(
-        default_factory=lambda: deque(maxlen=MOST_WAITING), init=False
+    _pending: deque[tuple[float, Mapping[str, object]]] = field(
+        default_factory=lambda: deque(maxlen=MAX_PENDING_WINDOWS), init=False
     )
-    _least: dict[tuple[str, str], float] = field(default_factory=dict, init=False)
+    _min_memory: dict[tuple[str, str], float] = field(default_factory=dict, init=False)
     _since_s: float = field(default=0.0, init=False)
 
-    def of_etcd(self, host: str, scrape: Callable[[float], bytes]) -> Callable[[float], bytes]:
+    def wrap_etcd_scraper(self, host: str, scrape: Callable[[float], bytes]) -> Callable[[float], bytes]:
         """Wrap `scrape` to track etcd's memory."""
 
-        def read(deadline_s: float) -> bytes:
-            page = scrape(deadline_s)
-            self._holds(leaks.ETCD_PROGRAM, host, etcd.resident_bytes(page))
-            return page
+        def scrape_and_track(deadline_s: float) -> bytes:
+            response = scrape(deadline_s)
+            self._track_memory(leaks.ETCD_PROGRAM, host, etcd.parse_resident_bytes(response))
+            return response
 
-        return read
+        return scrape_and_track
 
-    def of_api(self, host: str, scrape: Callable[[float], ApiScrape | str]) -> Callable[[float], ApiScrape | str]:
+    def wrap_apiserver_scraper(
+        self, host: str, scrape: Callable[[float], ApiScrape | str]
+    ) -> Callable[[float], ApiScrape | str]:
         """Wrap `scrape` to track memory and requests. A scrape is timestamped when it is requested."""
         last: tuple[float, ApiScrape] | None = None
 
-        def read(deadline_s: float) -> ApiScrape | str:
+        def scrape_and_track(deadline_s: float) -> ApiScrape | str:
             nonlocal last
-            at_s, page = self.now_s(), scrape(deadline_s)
-            if isinstance(page, str):
-                return page
-            self._holds(leaks.APISERVER_PROGRAM, host, page.resident_bytes)
-            if last is not None and (found := apiserver_metrics.by_verb(last[1], page)):
+            at_s, response = self.now_s(), scrape(deadline_s)
+            if isinstance(response, str):
+                return response
+            self._track_memory(leaks.APISERVER_PROGRAM, host, response.resident_bytes)
+            if last is not None and (by_kind := apiserver_metrics.compute_windows_by_verb(last[1], response)):
                 with self._lock:
-                    self._waiting.append((last[0], by_verb.build_verbs_fact(host, last[0], at_s, found)))
-            last = at_s, page
-            return page
+                    self._pending.append((last[0], by_verb.build_verbs_fact(host, last[0], at_s, by_kind)))
+            last = at_s, response
+            return response
 
-        return read
+        return scrape_and_track
 
-    def watched(self, watch: RunObserver) -> RunObserver:
+    def wrap_observer(self, observer: RunObserver) -> RunObserver:
         """Wrap `observer` to record the facts that are due on each tick."""
 
-        def keep(state: RunState, event: ev.Event, effects: tuple[fx.Effect, ...]) -> None:
+        def record_and_observe(state: RunState, event: ev.Event, effects: tuple[fx.Effect, ...]) -> None:
             if isinstance(event, ev.Tick):
-                self._keep_verbs(state)
-                self._keep_memory(state, event.at_s)
-            watch(state, event, effects)
+                self._record_verbs(state)
+                self._record_memory(state, event.at_s)
+            observer(state, event, effects)
 
-        return keep
+        return record_and_observe
 
-    def _holds(self, program: str, host: str, size_bytes: float | None) -> None:
+    def _track_memory(self, program: str, host: str, size_bytes: float | None) -> None:
         """Keep the minimum, because memory that the garbage collector returns is not a leak."""
         if size_bytes:
             with self._lock:
                 key = program, host
-                self._least[key] = min(size_bytes, self._least.get(key, size_bytes))
+                self._min_memory[key] = min(size_bytes, self._min_memory.get(key, size_bytes))
 
-    def _keep_verbs(self, state: RunState) -> None:
+    def _record_verbs(self, state: RunState) -> None:
         """Windows that began during a cool-down are held back as the next step's baseline."""
-        begun = state.stage in (Stage.LOADING, Stage.PROVING, Stage.COOLING)
-        if not begun or state.step.kind not in BY_VERB:
+        has_started = state.stage in (Stage.LOADING, Stage.PROVING, Stage.COOLING)
+        if not has_started or state.step.kind not in VERB_STATISTICS_KINDS:
             return
         with self._lock:
-            found = list(self._waiting)
+            windows = list(self._pending)
             cooling = state.stage is Stage.COOLING
-            later = [one for one in found if cooling and one[0] > state.stage_since_s]
-            self._waiting = deque(later, MOST_WAITING)
-        for one in found:
-            if one not in later:
-                self.fact(state.step.index, by_verb.API_VERBS_TOPIC, one[1])
+            later = [window for window in windows if cooling and window[0] > state.stage_since_s]
+            self._pending = deque(later, MAX_PENDING_WINDOWS)
+        for window in windows:
+            if window not in later:
+                self.record_fact(state.step.index, by_verb.API_VERBS_TOPIC, window[1])
 
-    def _keep_memory(self, state: RunState, at_s: float) -> None:
-        on = state.stage is Stage.LOADING and state.step.kind in SOAK_KINDS
-        whole_s = state.step.warm_up_s + state.step.hold_s
-        if on and at_s - self._since_s < max(LEAST_PERIOD_S, whole_s / MOST_RECORDS):
+    def _record_memory(self, state: RunState, at_s: float) -> None:
+        is_soaking = state.stage is Stage.LOADING and state.step.kind in SOAK_KINDS
+        duration_s = state.step.warm_up_s + state.step.hold_s
+        if is_soaking and at_s - self._since_s < max(MIN_MEMORY_PERIOD_S, duration_s / MAX_MEMORY_RECORDS):
             return
         with self._lock:
-            least, self._least, self._since_s = self._least, {}, at_s
-        if on and least:
-            self.fact(state.step.index, leaks.RESIDENT_BYTES_TOPIC, leaks.build_resident_bytes_fact(least))
+            minimums, self._min_memory, self._since_s = self._min_memory, {}, at_s
+        if is_soaking and minimums:
+            self.record_fact(state.step.index, leaks.RESIDENT_BYTES_TOPIC, leaks.build_resident_bytes_fact(minimums))

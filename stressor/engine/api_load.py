@@ -13,7 +13,7 @@ from functools import partial
 from stressor.core import effects as fx
 from stressor.core import events as ev
 from stressor.core.api_answers import ServedRequests
-from stressor.core.api_load import asks_api_servers, total
+from stressor.core.api_load import count_step_requests, is_apiserver_load
 from stressor.core.placement import check_bystanders_declared
 from stressor.engine.api_clients import (
     STOP_POLL_PERIOD_S,
@@ -41,7 +41,7 @@ BUSY_RATIO = 0.8
 
 def list_api_steps(plan: Plan) -> tuple[Step, ...]:
     """Return the steps that make API load."""
-    return tuple(filter(asks_api_servers, plan.steps))
+    return tuple(filter(is_apiserver_load, plan.steps))
 
 
 def validate_api_plan(plan: Plan, inventory: Inventory) -> Iterator[str]:
@@ -88,7 +88,7 @@ class ApiLoadDriver:
     _grants: dict[tuple[int, str], RequestGrants] = field(default_factory=dict, init=False)
     _queues: dict[str, _QueuePeaks] = field(default_factory=dict, init=False)
 
-    def start(self, step: Step, node: str, halted: threading.Event, ordered_unix_s: float) -> str | None:
+    def start(self, step: Step, node: str, halted: threading.Event, requested_unix_s: float) -> str | None:
         """Start the clients for the server on `node`, or return an error message.
 
         They wait for grants, and LoadFinished follows the last one. No request starts after `halted` is set or the
@@ -99,7 +99,7 @@ class ApiLoadDriver:
         except KubeError as error:
             return str(error)
         before = self._read_metrics(node)
-        late_s = self.clock.unix_s() - ordered_unix_s
+        late_s = self.clock.unix_s() - requested_unix_s
         grants = RequestGrants(self.clock.now_s, halted, self.clock.now_s() + step.deadline_s - late_s)
         self._grants[step.index, node] = grants
         self._queues[node] = _QueuePeaks()
@@ -187,7 +187,7 @@ def build_api_result(step: Step, node: str, stats: ClientStats) -> LoadResult:
     problems = tuple(_find_problems(step, stats))
     metrics = {
         "requests_made_count": float(stats.request_count),
-        "requests_asked_count": float(total(step)),
+        "requests_asked_count": float(count_step_requests(step)),
         "requests_refused_count": float(stats.outcomes[RequestOutcome.REFUSED]),
         "requests_failed_count": float(stats.outcomes[RequestOutcome.FAILED]),
         "objects_left_count": float(stats.leftover_objects),
@@ -197,7 +197,7 @@ def build_api_result(step: Step, node: str, stats: ClientStats) -> LoadResult:
 
 
 def _find_problems(step: Step, stats: ClientStats) -> Iterator[str]:
-    planned, clients = total(step), api.get_client_count(step.params)
+    planned, clients = count_step_requests(step), api.get_client_count(step.params)
     if denied := stats.outcomes[RequestOutcome.DENIED]:
         yield f"{denied} of {stats.request_count} requests were denied (401 or 403): check the credentials' permissions"
     if stats.request_count < planned:

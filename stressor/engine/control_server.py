@@ -31,29 +31,29 @@ from stressor.remote.deadline import Attempt, Deadline, Overrun
 
 REQUEST_LIMIT_BYTES = 4096
 SEND_LIMIT_S = 2.0
-CALLERS_LIMIT = 8
+MAX_CLIENTS = 8
 BACKLOG = 16
-WORD_LIMIT = 200
+MAX_FIELD_LENGTH = 200
 
 Watch = Callable[[RunState, ev.Event, tuple[fx.Effect, ...]], None]
 
 
 @dataclass(slots=True)
-class Caller:
+class AbortClient:
     """A connected `stressor abort`. Events from before `requested_s` answer an earlier request."""
 
-    asked_s: float
+    requested_s: float
     events: "queue.SimpleQueue[ev.Event | None]" = field(default_factory=queue.SimpleQueue)
 
 
 @dataclass(slots=True)
-class Control:
+class ControlServer:
     """Accepts abort requests for one run. Created before arming, so it opens and imports nothing later (I6)."""
 
     run: str
     clock: Clock
     events: EventQueue
-    _callers: tuple[Caller, ...] = field(default=(), init=False)
+    _clients: tuple[AbortClient, ...] = field(default=(), init=False)
     _lock: threading.Lock = field(default_factory=threading.Lock, init=False)
     _server: socket.socket | None = field(default=None, init=False)
     _path: Path | None = field(default=None, init=False)
@@ -62,23 +62,23 @@ class Control:
     def listen(self, path: Path) -> str | None:
         """Start listening. Return the error, if any; abort then falls back to new SSH connections."""
         try:
-            server = _listening(path)
+            server = _create_socket(path)
         except OSError as error:
             return error.strerror or str(error)
         self._server, self._path = server, path
-        threading.Thread(target=self._serve, args=(server,), name="control", daemon=True).start()
+        threading.Thread(target=self._accept_clients, args=(server,), name="control", daemon=True).start()
         return None
 
-    def watched(self, watch: Watch) -> Watch:
+    def wrap_observer(self, observer: Watch) -> Watch:
         """Return an observer that also forwards acknowledgements and proofs to all clients, without blocking."""
 
-        def both(state: RunState, event: ev.Event, effects: tuple[fx.Effect, ...]) -> None:
-            watch(state, event, effects)
+        def observe_and_forward(state: RunState, event: ev.Event, effects: tuple[fx.Effect, ...]) -> None:
+            observer(state, event, effects)
             if isinstance(event, ev.GuardAcknowledged | ev.HostProven):
-                for caller in self._callers:
-                    caller.events.put(event)
+                for client in self._clients:
+                    client.events.put(event)
 
-        return both
+        return observe_and_forward
 
     def close(self, deadline_s: float) -> None:
         """Disconnect the clients, waiting at most `deadline_s`, and remove the socket."""
@@ -87,8 +87,8 @@ class Control:
             return
         with contextlib.suppress(OSError):
             server.shutdown(socket.SHUT_RDWR)
-        for caller in self._callers:
-            caller.events.put(None)
+        for client in self._clients:
+            client.events.put(None)
         end_s = self.clock.now_s() + deadline_s
         for thread in self._threads:
             thread.join(max(0.0, end_s - self.clock.now_s()))
@@ -97,10 +97,10 @@ class Control:
         remove = ("rm", "-f", "--", str(self._path))
         # Use a child process, because the state directory's disk may hang. A stale socket is harmless.
         with contextlib.suppress(Overrun, OSError, RuntimeError):
-            ended = Attempt(lambda: run_child(remove, b"", Deadline.after(deadline_s)))
-            ended.wait(Deadline.after(deadline_s))
+            removal = Attempt(lambda: run_child(remove, b"", Deadline.after(deadline_s)))
+            removal.wait(Deadline.after(deadline_s))
 
-    def _serve(self, server: socket.socket) -> None:
+    def _accept_clients(self, server: socket.socket) -> None:
         while self._server is not None:
             try:
                 connection, _ = server.accept()
@@ -109,10 +109,10 @@ class Control:
                 time.sleep(0.05)
                 continue
             self._threads = [thread for thread in self._threads if thread.is_alive()]
-            if len(self._threads) >= CALLERS_LIMIT:
+            if len(self._threads) >= MAX_CLIENTS:
                 connection.close()
                 continue
-            thread = threading.Thread(target=self._answer, args=(connection,), daemon=True)
+            thread = threading.Thread(target=self._handle_client, args=(connection,), daemon=True)
             try:
                 thread.start()
             except RuntimeError:
@@ -122,43 +122,43 @@ class Control:
             # Append only after the start: `close` cannot join an unstarted thread.
             self._threads.append(thread)
 
-    def _answer(self, connection: socket.socket) -> None:
+    def _handle_client(self, connection: socket.socket) -> None:
         with connection, contextlib.suppress(OSError):
             connection.settimeout(SEND_LIMIT_S)
             if not is_trusted_peer(connection):
                 return
-            request = _request(next(read_lines(connection, REQUEST_LIMIT_BYTES), b""))
+            request = _parse_request(next(read_lines(connection, REQUEST_LIMIT_BYTES), b""))
             if request is not None:
-                self._stop_for(request, connection)
+                self._stop_and_stream(request, connection)
 
-    def _stop_for(self, request: AbortRequest, connection: socket.socket) -> None:
+    def _stop_and_stream(self, request: AbortRequest, connection: socket.socket) -> None:
         """Stop the run and stream the results. The stop reason is the same as for a tombstone, which may arrive
         first."""
-        caller = Caller(self.clock.now_s())
+        client = AbortClient(self.clock.now_s())
         with self._lock:
-            self._callers = (*self._callers, caller)
+            self._clients = (*self._clients, client)
         try:
             detail = f"stressor abort by {request.user} from {request.origin}: {request.reason}"
-            self.events.put(ev.StopRequested(caller.asked_s, StopReason.ABORTED_ELSEWHERE, detail))
+            self.events.put(ev.StopRequested(client.requested_s, StopReason.ABORTED_ELSEWHERE, detail))
             connection.sendall(encode_message({"run": self.run}))
-            while (event := caller.events.get()) is not None:
-                data = _told(event, caller.asked_s)
+            while (event := client.events.get()) is not None:
+                data = _encode_event(event, client.requested_s)
                 if data is not None:
                     connection.sendall(encode_message(data))
         finally:
             with self._lock:
-                self._callers = tuple(one for one in self._callers if one is not caller)
+                self._clients = tuple(other for other in self._clients if other is not client)
 
 
-def _told(event: ev.Event, asked_s: float) -> Mapping[str, object] | None:
+def _encode_event(event: ev.Event, requested_s: float) -> Mapping[str, object] | None:
     """Return the message for a client, or None. Proofs requested before `requested_s` are withheld, unless they report
     survivors."""
     match event:
-        case ev.GuardAcknowledged(verb="kill"):
+        case ev.GuardAcknowledged(command="kill"):
             return {"acknowledged": event.host}
         case ev.HostProven():
             took_s = event.proof.took_s
-            fresh = took_s is not None and event.at_s - took_s >= asked_s
+            fresh = took_s is not None and event.at_s - took_s >= requested_s
             if fresh or (took_s is not None and has_survivors(event.proof)):
                 return {"proof": wire.to_dict(event.proof)}
             return None
@@ -166,7 +166,7 @@ def _told(event: ev.Event, asked_s: float) -> Mapping[str, object] | None:
             return None
 
 
-def _listening(path: Path) -> socket.socket:
+def _create_socket(path: Path) -> socket.socket:
     """Create a socket that only its owner can use; the mode is set before `listen`. Raises OSError."""
     server = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     try:
@@ -180,15 +180,15 @@ def _listening(path: Path) -> socket.socket:
     return server
 
 
-def _request(line: bytes) -> AbortRequest | None:
+def _parse_request(line: bytes) -> AbortRequest | None:
     data = decode_message(line).get("abort")
     if not isinstance(data, dict):
         return None
-    who, origin, reason = (_plain(data.get(name)) for name in ("who", "origin", "reason"))
-    return AbortRequest(who, origin, reason)
+    user, origin, reason = (_sanitize_field(data.get(name)) for name in ("who", "origin", "reason"))
+    return AbortRequest(user, origin, reason)
 
 
-def _plain(value: object) -> str:
+def _sanitize_field(value: object) -> str:
     """Reduce to one line of ASCII, for the journal and the screen."""
     text = value if isinstance(value, str) else "?"
-    return "".join(c if " " <= c <= "~" else "?" for c in text[:WORD_LIMIT]) or "?"
+    return "".join(c if " " <= c <= "~" else "?" for c in text[:MAX_FIELD_LENGTH]) or "?"

@@ -16,36 +16,43 @@ from stressor.core import events as ev
 from stressor.engine import sleeper as sleeping
 from stressor.engine.abort import SshKiller
 from stressor.engine.clock import Clock
-from stressor.engine.drill_crew import INTERRUPTED, Crew
-from stressor.engine.drill_script import proof_in, script_lines, script_proof
-from stressor.engine.drill_trial import Kill, Told, Trial, Way, judge, silent
+from stressor.engine.drill_crew import INTERRUPTED_DETAIL, DrillWorkers
+from stressor.engine.drill_script import parse_script_line, parse_script_output, stream_script_output
+from stressor.engine.drill_trial import (
+    KillCallback,
+    KillMethod,
+    KillReport,
+    KillResult,
+    build_unverified_proof,
+    evaluate_kill,
+)
 from stressor.engine.fleet import GuardPool
 from stressor.engine.loop import EventQueue
-from stressor.engine.sleeper import SLEEP_S, Sleeper
+from stressor.engine.sleeper import CANARY_LIFETIME_S, Canary
 from stressor.engine.tidy import clean_up_host
 from stressor.guard.script import build_guard_command
 from stressor.model import PROVEN, Host
 from stressor.remote.base import Remote
 
-BEAT_S = float(SLEEP_S)
+HEARTBEAT_TIMEOUT_S = float(CANARY_LIFETIME_S)
 """Drills send no heartbeats, so a guard trips if the drill takes longer than this."""
 ARM_WAIT_S = 25.0
-SEE_WAIT_S = 6.0
+DETECT_TIMEOUT_S = 6.0
 """Three scans. A guard answers each within 2 s."""
-LOOK_AGAIN_S = 2.0
+RESCAN_INTERVAL_S = 2.0
 PROOF_WAIT_S = 10.0
 """A guard reports survivors for the last time 5 s after its kill."""
 QUIT_WAIT_S = 12.0
-SCRIPT_WAIT_S = float(SLEEP_S)
+SCRIPT_WAIT_S = float(CANARY_LIFETIME_S)
 """All canaries have expired by then. The script gives each route at most 20 s."""
-WAY_WAIT_S = 180.0
+METHOD_TIMEOUT_S = 180.0
 """Longer than any method takes. Hosts that have not answered by then are reported as unverified."""
-HASTE_S = 1.0
+INTERRUPTED_QUIT_WAIT_S = 1.0
 """Time for guards to acknowledge a quit after an interrupt. A live guard needs milliseconds."""
 
 
 @dataclass(frozen=True, slots=True)
-class Drill:
+class AbortDrill:
     """Tests the kill methods under run IDs that begin with `name`. `script` is the abort script."""
 
     name: str
@@ -54,83 +61,89 @@ class Drill:
     clock: Clock
     holder: str
     script: Path
-    see_wait_s: float = SEE_WAIT_S
-    crew: Crew = field(default_factory=Crew)
+    detect_timeout_s: float = DETECT_TIMEOUT_S
+    workers: DrillWorkers = field(default_factory=DrillWorkers)
 
-    def run(self, hosts: Sequence[Host]) -> Iterator[Trial]:
+    def run(self, hosts: Sequence[Host]) -> Iterator[KillResult]:
         """Yield results as they arrive, method by method. Finally remove the drill's files from proven hosts."""
-        proven: list[Trial] = []
-        for trials in (
-            self._guarded(hosts),
-            self._way(hosts, Way.COLD, self._kill_cold),
-            self._way(hosts, Way.SCRIPT, self._call_script),
+        proven: list[KillResult] = []
+        for results in (
+            self._test_guard_method(hosts),
+            self._test_method(hosts, KillMethod.NEW_CONNECTION, self._kill_over_ssh),
+            self._test_method(hosts, KillMethod.SCRIPT, self._kill_by_script),
         ):
-            for trial in trials:
-                proven += [trial] if trial.proven else []
-                yield trial
-        self._tidy(hosts, proven)
+            for result in results:
+                proven += [result] if result.proven else []
+                yield result
+        self._clean_up_hosts(hosts, proven)
 
-    def _run_of(self, way: Way) -> str:
-        return f"{self.name}{way[0]}"
+    def _get_run_id(self, method: KillMethod) -> str:
+        return f"{self.name}{method[0]}"
 
-    def _way(self, hosts: Sequence[Host], way: Way, kill: Callable[[Sequence[Sleeper], Told], None]) -> Iterator[Trial]:
+    def _test_method(
+        self, hosts: Sequence[Host], method: KillMethod, kill: Callable[[Sequence[Canary], KillCallback], None]
+    ) -> Iterator[KillResult]:
         """Start a canary on each host, kill it and verify the kill."""
-        begun = self.crew.each(lambda host: self._sleep(host, self._run_of(way)), hosts)
-        for host, sleeper in zip(hosts, begun, strict=True):
-            if isinstance(sleeper, str):
-                yield Trial(host.name, way, False, None, detail=sleeper)
-        sleepers = tuple(sleeper for sleeper in begun if isinstance(sleeper, Sleeper))
-        if sleepers:
-            yield from self._killed(way, sleepers, kill)
+        started = self.workers.map_items(lambda host: self._start_canary(host, self._get_run_id(method)), hosts)
+        for host, canary in zip(hosts, started, strict=True):
+            if isinstance(canary, str):
+                yield KillResult(host.name, method, False, None, detail=canary)
+        canaries = tuple(canary for canary in started if isinstance(canary, Canary))
+        if canaries:
+            yield from self._kill_and_verify(method, canaries, kill)
 
-    def _killed(
+    def _kill_and_verify(
         self,
-        way: Way,
-        sleepers: Sequence[Sleeper],
-        kill: Callable[[Sequence[Sleeper], Told], None],
-    ) -> Iterator[Trial]:
+        method: KillMethod,
+        canaries: Sequence[Canary],
+        kill: Callable[[Sequence[Canary], KillCallback], None],
+    ) -> Iterator[KillResult]:
         """Yield one result per canary. A hung host does not delay the others."""
-        waiting = {sleeper.host.name: sleeper for sleeper in sleepers}
-        trials = queue.SimpleQueue[Trial]()
+        waiting = {canary.host.name: canary for canary in canaries}
+        results = queue.SimpleQueue[KillResult]()
 
-        def look(told: Kill, sleeper: Sleeper) -> None:
-            trials.put(judge(way, told, self._gone(sleeper), sleeper))
+        def verify_kill(report: KillReport, canary: Canary) -> None:
+            results.put(evaluate_kill(method, report, self._is_gone(canary), canary))
 
-        def tell(told: Kill) -> None:
-            sleeper = waiting.pop(told.proof.host, None)
-            if sleeper is not None:
-                self.crew.queue(lambda: look(told, sleeper))
+        def on_report(report: KillReport) -> None:
+            canary = waiting.pop(report.proof.host, None)
+            if canary is not None:
+                self.workers.submit_task(lambda: verify_kill(report, canary))
 
-        def work() -> None:
+        def kill_all() -> None:
             try:
-                kill(sleepers, tell)
+                kill(canaries, on_report)
             finally:
                 for host in tuple(waiting):
-                    tell(Kill(silent(host, "no proof arrived"), None))
+                    on_report(KillReport(build_unverified_proof(host, "no proof arrived"), None))
 
-        working = self.crew.start(work)
-        yield from self._collected(trials, way, sleepers)
-        if futures.wait((working,), HASTE_S).done:
+        working = self.workers.spawn_task(kill_all)
+        yield from self._collect_results(results, method, canaries)
+        if futures.wait((working,), INTERRUPTED_QUIT_WAIT_S).done:
             working.result()
 
-    def _collected(self, trials: "queue.SimpleQueue[Trial]", way: Way, sleepers: Sequence[Sleeper]) -> Iterator[Trial]:
-        missing = {sleeper.host.name: sleeper for sleeper in sleepers}
-        until_s = self.clock.now_s() + WAY_WAIT_S
+    def _collect_results(
+        self, results: "queue.SimpleQueue[KillResult]", method: KillMethod, canaries: Sequence[Canary]
+    ) -> Iterator[KillResult]:
+        missing = {canary.host.name: canary for canary in canaries}
+        until_s = self.clock.now_s() + METHOD_TIMEOUT_S
         while missing:
             try:
-                trial = trials.get(timeout=max(0.01, until_s - self.clock.now_s()))
+                result = results.get(timeout=max(0.01, until_s - self.clock.now_s()))
             except queue.Empty:
                 break
-            del missing[trial.host]
-            yield trial
-        for host, sleeper in missing.items():
-            yield judge(way, Kill(silent(host, "the host did not answer"), None), None, sleeper)
+            del missing[result.host]
+            yield result
+        for host, canary in missing.items():
+            yield evaluate_kill(
+                method, KillReport(build_unverified_proof(host, "the host did not answer"), None), None, canary
+            )
 
-    def _guarded(self, hosts: Sequence[Host]) -> Iterator[Trial]:
+    def _test_guard_method(self, hosts: Sequence[Host]) -> Iterator[KillResult]:
         """Arm all guards in one pool, as a run does, then have them kill their canaries."""
         events = queue.SimpleQueue[ev.Event]()
-        fleet = GuardPool(
-            self._run_of(Way.GUARD),
+        guards = GuardPool(
+            self._get_run_id(KillMethod.GUARD),
             self.clock,
             events,
             self.connect,
@@ -139,124 +152,130 @@ class Drill:
             self.holder,
             self.killer.dialer,
         )
-        fleet.start()
-        wait_s = HASTE_S
+        guards.start()
+        wait_s = INTERRUPTED_QUIT_WAIT_S
         try:
-            fleet.arm(hosts, left_s=SLEEP_S * 2.0, heartbeat_timeout_s=BEAT_S)
-            refused = self._arming(events, hosts)
+            guards.arm(hosts, left_s=CANARY_LIFETIME_S * 2.0, heartbeat_timeout_s=HEARTBEAT_TIMEOUT_S)
+            refused = self._wait_for_arming(events, hosts)
             yield from refused.values()
             armed = [host for host in hosts if host.name not in refused]
-            yield from self._way(armed, Way.GUARD, lambda found, tell: self._order(fleet, events, found, tell))
+            yield from self._test_method(
+                armed,
+                KillMethod.GUARD,
+                lambda canaries, on_report: self._kill_by_guards(guards, events, canaries, on_report),
+            )
             wait_s = QUIT_WAIT_S
         except BaseException:
-            fleet.send_command("kill interrupted")
+            guards.send_command("kill interrupted")
             raise
         finally:
-            fleet.quit()
-            fleet.wait_for_quit(wait_s)
-            fleet.close()
+            guards.quit()
+            guards.wait_for_quit(wait_s)
+            guards.close()
 
-    def _arming(self, events: EventQueue, hosts: Sequence[Host]) -> dict[str, Trial]:
+    def _wait_for_arming(self, events: EventQueue, hosts: Sequence[Host]) -> dict[str, KillResult]:
         """Wait until every host is armed or has refused. Return a failed result for each unarmed host."""
         waiting = {host.name for host in hosts}
-        refused: dict[str, Trial] = {}
+        refused: dict[str, KillResult] = {}
         until_s = self.clock.now_s() + ARM_WAIT_S
-        while waiting and (event := self._next(events, until_s)) is not None:
+        while waiting and (event := self._read_event(events, until_s)) is not None:
             if isinstance(event, ev.GuardArmed):
                 waiting.discard(event.host)
             elif isinstance(event, ev.GuardRefused | ev.GuardLost) and event.host in waiting:
                 waiting.discard(event.host)
-                refused[event.host] = _unarmed(event.host, event.reason)
-        return refused | {name: _unarmed(name, "the guard did not arm in time") for name in waiting}
+                refused[event.host] = _build_unarmed_result(event.host, event.reason)
+        return refused | {name: _build_unarmed_result(name, "the guard did not arm in time") for name in waiting}
 
-    def _order(self, fleet: GuardPool, events: EventQueue, sleepers: Sequence[Sleeper], tell: Told) -> None:
+    def _kill_by_guards(
+        self, guards: GuardPool, events: EventQueue, canaries: Sequence[Canary], on_report: KillCallback
+    ) -> None:
         """Send the kill once every guard has seen its canary. Report each proof on arrival, and the last status of
         unproven hosts at the end."""
-        hosts = tuple(sleeper.host.name for sleeper in sleepers)
-        seen = self._seen(fleet, events, hosts)
-        began_s, last = self.clock.now_s(), dict[str, Kill]()
-        fleet.send_command("kill drill", hosts)
-        open_hosts = set(hosts)
-        while open_hosts and (event := self._next(events, began_s + PROOF_WAIT_S)) is not None:
+        hosts = tuple(canary.host.name for canary in canaries)
+        seen = self._wait_for_detection(guards, events, hosts)
+        began_s, last = self.clock.now_s(), dict[str, KillReport]()
+        guards.send_command("kill drill", hosts)
+        pending = set(hosts)
+        while pending and (event := self._read_event(events, began_s + PROOF_WAIT_S)) is not None:
             if not isinstance(event, ev.HostProven):
                 continue
             host = event.proof.host
-            last[host] = Kill(event.proof, self.clock.now_s() - began_s, host in seen)
-            if event.proof.state in PROVEN and host in open_hosts:
-                open_hosts.discard(host)
-                tell(last[host])
-        for host in open_hosts & last.keys():
-            tell(last[host])
+            last[host] = KillReport(event.proof, self.clock.now_s() - began_s, host in seen)
+            if event.proof.state in PROVEN and host in pending:
+                pending.discard(host)
+                on_report(last[host])
+        for host in pending & last.keys():
+            on_report(last[host])
 
-    def _seen(self, fleet: GuardPool, events: EventQueue, hosts: Sequence[str]) -> frozenset[str]:
+    def _wait_for_detection(self, guards: GuardPool, events: EventQueue, hosts: Sequence[str]) -> frozenset[str]:
         """Return the hosts whose guard sees the canary. A kill proves nothing on the others."""
         unseen = set(hosts)
-        until_s = self.clock.now_s() + self.see_wait_s
+        until_s = self.clock.now_s() + self.detect_timeout_s
         while unseen and self.clock.now_s() < until_s:
-            fleet.send_command("watch", tuple(unseen))
-            again_s = min(until_s, self.clock.now_s() + LOOK_AGAIN_S)
-            while unseen and (event := self._next(events, again_s)) is not None:
+            guards.send_command("watch", tuple(unseen))
+            rescan_s = min(until_s, self.clock.now_s() + RESCAN_INTERVAL_S)
+            while unseen and (event := self._read_event(events, rescan_s)) is not None:
                 if isinstance(event, ev.LoadSeen) and event.processes > 0:
                     unseen.discard(event.host)
         return frozenset(hosts) - unseen
 
-    def _next(self, events: EventQueue, until_s: float) -> ev.Event | None:
+    def _read_event(self, events: EventQueue, until_s: float) -> ev.Event | None:
         """Return the next event, even after `until_s` if it is already queued, or None on timeout."""
         try:
             return events.get(timeout=max(0.01, until_s - self.clock.now_s()))
         except queue.Empty:
             return None
 
-    def _kill_cold(self, sleepers: Sequence[Sleeper], tell: Told) -> None:
-        def kill(sleeper: Sleeper) -> None:
+    def _kill_over_ssh(self, canaries: Sequence[Canary], on_report: KillCallback) -> None:
+        def kill_host(canary: Canary) -> None:
             began_s = self.clock.now_s()
-            proof = self.killer.kill(sleeper.host, sleeper.run, "drill", 0.0)
-            tell(Kill(proof, self.clock.now_s() - began_s))
+            proof = self.killer.kill(canary.host, canary.run, "drill", 0.0)
+            on_report(KillReport(proof, self.clock.now_s() - began_s))
 
-        self.crew.each(kill, sleepers)
+        self.workers.map_items(kill_host, canaries)
 
-    def _call_script(self, sleepers: Sequence[Sleeper], tell: Told) -> None:
+    def _kill_by_script(self, canaries: Sequence[Canary], on_report: KillCallback) -> None:
         """Call the script once. It kills on every host in the lifeline file, whether drilled or not."""
         began_s = self.clock.now_s()
         until_s = began_s + SCRIPT_WAIT_S
-        waiting = [sleeper.host.name for sleeper in sleepers]
-        argv = ("sh", str(self.script), self._run_of(Way.SCRIPT), "0")
+        waiting = [canary.host.name for canary in canaries]
+        argv = ("sh", str(self.script), self._get_run_id(KillMethod.SCRIPT), "0")
 
-        def left_s() -> float:
-            return 0.0 if self.crew.stopping else until_s - self.clock.now_s()
+        def get_remaining_s() -> float:
+            return 0.0 if self.workers.is_stopping else until_s - self.clock.now_s()
 
-        for line in script_lines(argv, left_s):
+        for line in stream_script_output(argv, get_remaining_s):
             took_s = self.clock.now_s() - began_s
-            for name in [name for name in waiting if proof_in(name, line) is not None]:
+            for name in [name for name in waiting if parse_script_line(name, line) is not None]:
                 waiting.remove(name)
-                tell(Kill(script_proof(name, line), took_s))
+                on_report(KillReport(parse_script_output(name, line), took_s))
 
-    def _sleep(self, host: Host, run: str) -> Sleeper | str:
-        if not self.crew.begin(host, run):
-            return INTERRUPTED
-        with self.crew.visit(self.connect(host)) as remote:
-            sleeper = sleeping.begin(remote, run)
-        if isinstance(sleeper, Sleeper):
-            self.crew.asleep(sleeper)
-        return sleeper
+    def _start_canary(self, host: Host, run: str) -> Canary | str:
+        if not self.workers.register_run(host, run):
+            return INTERRUPTED_DETAIL
+        with self.workers.track_remote(self.connect(host)) as remote:
+            canary = sleeping.start_canary(remote, run)
+        if isinstance(canary, Canary):
+            self.workers.register_canary(canary)
+        return canary
 
-    def _gone(self, sleeper: Sleeper) -> bool | None:
-        with self.crew.visit(self.connect(sleeper.host)) as remote:
-            gone = sleeping.gone(remote, sleeper)
+    def _is_gone(self, canary: Canary) -> bool | None:
+        with self.workers.track_remote(self.connect(canary.host)) as remote:
+            gone = sleeping.is_canary_gone(remote, canary)
         if gone:
-            self.crew.ended(sleeper.host, sleeper.run)
+            self.workers.unregister_run(canary.host, canary.run)
         return gone
 
-    def _tidy(self, hosts: Sequence[Host], proven: Sequence[Trial]) -> None:
+    def _clean_up_hosts(self, hosts: Sequence[Host], proven: Sequence[KillResult]) -> None:
         """Remove the drill's run directories. Any that remain are harmless tombstones, which preflight lists."""
         by_name = {host.name: host for host in hosts}
 
-        def one(trial: Trial) -> None:
-            with self.crew.visit(self.connect(by_name[trial.host])) as remote:
-                clean_up_host(remote, by_name[trial.host], self._run_of(trial.way))
+        def clean_up_one_host(result: KillResult) -> None:
+            with self.workers.track_remote(self.connect(by_name[result.host])) as remote:
+                clean_up_host(remote, by_name[result.host], self._get_run_id(result.method))
 
-        self.crew.each(one, proven)
+        self.workers.map_items(clean_up_one_host, proven)
 
 
-def _unarmed(host: str, reason: str) -> Trial:
-    return Trial(host, Way.GUARD, False, None, detail=reason)
+def _build_unarmed_result(host: str, reason: str) -> KillResult:
+    return KillResult(host, KillMethod.GUARD, False, None, detail=reason)

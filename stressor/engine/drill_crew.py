@@ -9,84 +9,84 @@ from contextlib import contextmanager, suppress
 from queue import Empty, SimpleQueue
 from typing import TypeVar
 
-from stressor.engine.sleeper import Sleeper
+from stressor.engine.sleeper import Canary
 from stressor.model import Host, HostProof, HostState
 from stressor.remote.base import Remote
 
-AT_ONCE = 32
+MAX_PARALLEL_LOGINS = 32
 """The same limit as an abort uses to protect a jump host."""
 STOP_WAIT_S = 10.0
 """A kill takes up to 8 s per route, and an operator who interrupts will not wait much longer."""
-LATE_S = 10.0
+LATE_KILL_WINDOW_S = 10.0
 """A canary that an in-flight login starts within this time after the kill is killed too."""
 
-INTERRUPTED = "the drill was interrupted"
+INTERRUPTED_DETAIL = "the drill was interrupted"
 
 T = TypeVar("T")
 A = TypeVar("A")
-Kills = Callable[[Host, str, str, float], HostProof]
-Ends = Callable[[Sleeper], bool | None]
+KillByMarks = Callable[[Host, str, str, float], HostProof]
+KillByPid = Callable[[Canary], bool | None]
 
 
-class Crew:
+class DrillWorkers:
     """Runs drill tasks in daemon threads and tracks what they start. Thread-safe."""
 
     def __init__(self) -> None:
-        self._turns = threading.Semaphore(AT_ONCE)
+        self._slots = threading.Semaphore(MAX_PARALLEL_LOGINS)
         self._stopping = threading.Event()
         self._lock = threading.Lock()
         self._remotes: set[Remote] = set()
-        self._begun: dict[tuple[str, str], Host] = {}
-        self._asleep: dict[tuple[str, str], Sleeper] = {}
+        self._active_runs: dict[tuple[str, str], Host] = {}
+        self._canaries: dict[tuple[str, str], Canary] = {}
 
     @property
-    def stopping(self) -> bool:
+    def is_stopping(self) -> bool:
         """Whether the drill was interrupted."""
         return self._stopping.is_set()
 
-    def start(self, work: Callable[[], T]) -> "Future[T]":
+    def spawn_task(self, work: Callable[[], T]) -> "Future[T]":
         """Run `work` in a new thread immediately."""
         future: Future[T] = Future()
-        thread = threading.Thread(target=_fulfil, args=(future, work), name="drill", daemon=True)
+        thread = threading.Thread(target=_run_into_future, args=(future, work), name="drill", daemon=True)
         thread.start()
         return future
 
-    def queue(self, work: Callable[[], T]) -> "Future[T]":
+    def submit_task(self, work: Callable[[], T]) -> "Future[T]":
         """Run `work` once fewer than MAX_PARALLEL_LOGINS submitted tasks are running."""
 
-        def in_turn() -> T:
-            with self._turns:
+        def run_in_slot() -> T:
+            with self._slots:
                 return work()
 
-        return self.start(in_turn)
+        return self.spawn_task(run_in_slot)
 
-    def each(self, work: Callable[[A], T], items: Iterable[A]) -> tuple[T, ...]:
+    def map_items(self, work: Callable[[A], T], items: Iterable[A]) -> tuple[T, ...]:
         """Apply `work` to all items concurrently and return the results in order."""
-        futures = [self.queue(_bound(work, item)) for item in items]
+        futures = [self.submit_task(_bind_item(work, item)) for item in items]
         return tuple(future.result() for future in futures)
 
-    def stream(self, work: Callable[[A], Iterable[T]], items: Sequence[A]) -> Iterator[T]:
+    def stream_results(self, work: Callable[[A], Iterable[T]], items: Sequence[A]) -> Iterator[T]:
         """Yield what `work` yields for any item, as it arrives. Exceptions propagate."""
-        said: SimpleQueue[T | Future[None]] = SimpleQueue()
+        results: SimpleQueue[T | Future[None]] = SimpleQueue()
 
-        def run(item: A) -> None:
-            for one in work(item):
-                said.put(one)
+        def forward_results(item: A) -> None:
+            for result in work(item):
+                results.put(result)
 
-        futures = [self.queue(_bound(run, item)) for item in items]
+        futures = [self.submit_task(_bind_item(forward_results, item)) for item in items]
         for future in futures:
-            future.add_done_callback(said.put)
-        left = len(futures)
-        while left:
-            one = said.get()
-            if isinstance(one, Future):
-                one.result()
-                left -= 1
+            future.add_done_callback(results.put)
+        pending = len(futures)
+        while pending:
+            result = results.get()
+            if isinstance(result, Future):
+                result.result()
+                pending -= 1
             else:
-                yield one
+                yield result
 
     @contextmanager
-    def visit(self, remote: Remote) -> Iterator[Remote]:
+    def track_remote(self, remote: Remote) -> Iterator[Remote]:
         """Close `remote` on exit, or when the drill is interrupted."""
         with self._lock:
             self._remotes.add(remote)
@@ -97,26 +97,28 @@ class Crew:
                 self._remotes.discard(remote)
             remote.close()
 
-    def begin(self, host: Host, run: str) -> bool:
+    def register_run(self, host: Host, run: str) -> bool:
         """Record that `run` may have processes on `host`. Return False after an interrupt: start nothing then."""
         with self._lock:
-            if self.stopping:
+            if self.is_stopping:
                 return False
-            self._begun[host.name, run] = host
+            self._active_runs[host.name, run] = host
             return True
 
-    def asleep(self, sleeper: Sleeper) -> None:
+    def register_canary(self, canary: Canary) -> None:
         """Record a started canary, so that it can be killed by pid."""
         with self._lock:
-            self._asleep[sleeper.host.name, sleeper.run] = sleeper
+            self._canaries[canary.host.name, canary.run] = canary
 
-    def ended(self, host: Host, run: str) -> None:
+    def unregister_run(self, host: Host, run: str) -> None:
         """Record that `host` has shown that nothing of `run` is left."""
         with self._lock:
-            self._begun.pop((host.name, run), None)
-            self._asleep.pop((host.name, run), None)
+            self._active_runs.pop((host.name, run), None)
+            self._canaries.pop((host.name, run), None)
 
-    def stop(self, kill: Kills, end: Ends, wait_s: float = STOP_WAIT_S) -> tuple[tuple[str, HostProof | None], ...]:
+    def interrupt_all(
+        self, kill: KillByMarks, end: KillByPid, wait_s: float = STOP_WAIT_S
+    ) -> tuple[tuple[str, HostProof | None], ...]:
         """Kill everything still registered, on all hosts at once, waiting at most `wait_s`.
 
         Canaries are killed by pid, with a kill by marks as the fallback. Return the host name and proof for each host
@@ -124,36 +126,36 @@ class Crew:
         """
         with self._lock:
             self._stopping.set()
-            remotes, begun, asleep = tuple(self._remotes), dict(self._begun), dict(self._asleep)
+            remotes, active_runs, canaries = tuple(self._remotes), dict(self._active_runs), dict(self._canaries)
         for remote in remotes:
             # Closing may wait for a lock that a hanging call holds.
-            self.start(remote.close)
-        said: SimpleQueue[tuple[tuple[str, str], HostProof]] = SimpleQueue()
+            self.spawn_task(remote.close)
+        results: SimpleQueue[tuple[tuple[str, str], HostProof]] = SimpleQueue()
 
-        def work(key: tuple[str, str]) -> None:
-            sleeper = asleep.get(key)
-            if sleeper is not None and end(sleeper):
-                said.put((key, HostProof(key[0], HostState.STOPPED, 1)))
+        def kill_run(key: tuple[str, str]) -> None:
+            canary = canaries.get(key)
+            if canary is not None and end(canary):
+                results.put((key, HostProof(key[0], HostState.STOPPED, 1)))
             else:
-                said.put((key, kill(begun[key], key[1], "interrupted", LATE_S)))
+                results.put((key, kill(active_runs[key], key[1], "interrupted", LATE_KILL_WINDOW_S)))
 
-        for key in begun:
+        for key in active_runs:
             # Bypass the slots: hung tasks may hold all of them.
-            self.start(_bound(work, key))
-        proofs: dict[tuple[str, str], HostProof | None] = dict.fromkeys(begun)
+            self.spawn_task(_bind_item(kill_run, key))
+        proofs: dict[tuple[str, str], HostProof | None] = dict.fromkeys(active_runs)
         until_s = time.monotonic() + wait_s
-        while None in proofs.values() and (left_s := until_s - time.monotonic()) > 0:
+        while None in proofs.values() and (remaining_s := until_s - time.monotonic()) > 0:
             with suppress(Empty):
-                key, proof = said.get(timeout=left_s)
+                key, proof = results.get(timeout=remaining_s)
                 proofs[key] = proof
         return tuple((host, proof) for (host, _), proof in proofs.items())
 
 
-def _bound(work: Callable[[A], T], item: A) -> Callable[[], T]:
+def _bind_item(work: Callable[[A], T], item: A) -> Callable[[], T]:
     return lambda: work(item)
 
 
-def _fulfil(future: "Future[T]", work: Callable[[], T]) -> None:
+def _run_into_future(future: "Future[T]", work: Callable[[], T]) -> None:
     try:
         future.set_result(work())
     except BaseException as error:  # noqa: BLE001 - re-raised by future.result()

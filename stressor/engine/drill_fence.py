@@ -3,15 +3,15 @@
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Protocol
 
-from stressor.engine.drill_crew import Crew
-from stressor.engine.drill_trial import Backstop, Evidence, Rehearsal
+from stressor.engine.drill_crew import DrillWorkers
+from stressor.engine.drill_trial import Backstop, BackstopResult, DrillVerdict
 from stressor.model import Host
 
-DEADLINE_S = 30.0
+FENCE_CHECK_TIMEOUT_S = 30.0
 """ipmitool makes 4 attempts of a few seconds each; a cloud client fetches a token first."""
 
 
-class FenceWord(Protocol):
+class FenceOutcome(Protocol):
     """The result of a fence check. `works` is None if there was nothing to test."""
 
     @property
@@ -24,21 +24,21 @@ class FenceWord(Protocol):
     def took_s(self) -> float | None: ...
 
 
-FenceCheck = Callable[[Host, float], FenceWord]
+FenceCheck = Callable[[Host, float], FenceOutcome]
 """Runs a host's fence check with a timeout in seconds. Never raises."""
 
 
-def rehearse(hosts: Sequence[Host], check: FenceCheck | None, crew: Crew) -> Iterator[Rehearsal]:
+def run_fence_drill(hosts: Sequence[Host], check: FenceCheck | None, workers: DrillWorkers) -> Iterator[BackstopResult]:
     """Yield a result for each host that has a fence command. All are unknown if `check` is None."""
 
-    def one(host: Host) -> Iterable[Rehearsal]:
+    def check_host(host: Host) -> Iterable[BackstopResult]:
         if check is None:
-            why = "not tested: no fence check is available"
-            return (Rehearsal(host.name, Backstop.FENCE, Evidence.UNKNOWN, detail=why),)
-        word = check(host, DEADLINE_S)
-        evidence = {True: Evidence.PROVEN, False: Evidence.FAILED, None: Evidence.UNKNOWN}
-        found = evidence[word.works]
-        why = "" if found is Evidence.PROVEN else word.detail
-        return (Rehearsal(host.name, Backstop.FENCE, found, word.took_s, why),)
+            detail = "not tested: no fence check is available"
+            return (BackstopResult(host.name, Backstop.FENCE, DrillVerdict.UNKNOWN, detail=detail),)
+        outcome = check(host, FENCE_CHECK_TIMEOUT_S)
+        verdicts = {True: DrillVerdict.PROVEN, False: DrillVerdict.FAILED, None: DrillVerdict.UNKNOWN}
+        verdict = verdicts[outcome.works]
+        detail = "" if verdict is DrillVerdict.PROVEN else outcome.detail
+        return (BackstopResult(host.name, Backstop.FENCE, verdict, outcome.took_s, detail),)
 
-    yield from crew.stream(one, [host for host in hosts if host.fence])
+    yield from workers.stream_results(check_host, [host for host in hosts if host.fence])

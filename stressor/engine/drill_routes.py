@@ -10,23 +10,23 @@ from stressor import wire
 from stressor.engine import sleeper as sleeping
 from stressor.engine.abort import SshKiller
 from stressor.engine.clock import Clock
-from stressor.engine.drill_crew import INTERRUPTED, Crew
-from stressor.engine.drill_trial import Backstop, Evidence, Kill, Rehearsal, flaw
+from stressor.engine.drill_crew import INTERRUPTED_DETAIL, DrillWorkers
+from stressor.engine.drill_trial import Backstop, BackstopResult, DrillVerdict, KillReport, find_kill_problem
 from stressor.engine.tidy import clean_up_host
 from stressor.model import Host, Route, Transport
 from stressor.remote.fault import list_hops
 
 
-def label(route: Route) -> str:
+def format_route(route: Route) -> str:
     """Format as USER@ADDRESS:PORT, preceded by any jump hosts."""
-    return " > ".join(f"{hop.user}@{_literal(hop.address)}:{hop.port}" for hop in list_hops(route))
+    return " > ".join(f"{hop.user}@{_bracket_ipv6(hop.address)}:{hop.port}" for hop in list_hops(route))
 
 
-def _literal(address: str) -> str:
+def _bracket_ipv6(address: str) -> str:
     return f"[{address}]" if ":" in address else address
 
 
-def by_routes(host: Host) -> tuple[Host, ...]:
+def split_by_route(host: Host) -> tuple[Host, ...]:
     """Return one copy of the host per route, or none for the local machine."""
     if host.transport is Transport.LOCAL:
         return ()
@@ -40,63 +40,65 @@ class RouteDrill:
     name: str
     killer: SshKiller
     clock: Clock
-    crew: Crew = field(default_factory=Crew)
+    workers: DrillWorkers = field(default_factory=DrillWorkers)
 
-    def run(self, hosts: Sequence[Host]) -> Iterator[Rehearsal]:
+    def run(self, hosts: Sequence[Host]) -> Iterator[BackstopResult]:
         """Test hosts in parallel, but a host's routes in sequence, because they may share an sshd."""
-        yield from self.crew.stream(self._host, [host for host in hosts if len(host.routes) > 1])
+        yield from self.workers.stream_results(self._test_host, [host for host in hosts if len(host.routes) > 1])
 
-    def _host(self, host: Host) -> Iterable[Rehearsal]:
-        for number, single in enumerate(by_routes(host), 1):
-            yield self._route(single, f"{self.name}r{number}")
+    def _test_host(self, host: Host) -> Iterable[BackstopResult]:
+        for number, single in enumerate(split_by_route(host), 1):
+            yield self._test_route(single, f"{self.name}r{number}")
 
-    def _route(self, single: Host, run: str) -> Rehearsal:
+    def _test_route(self, single: Host, run: str) -> BackstopResult:
         """Start, kill and check the canary over this route only."""
-        found = Rehearsal(single.name, Backstop.ROUTE, Evidence.FAILED, of=label(single.routes[0]))
-        if not self.crew.begin(single, run):
-            return replace(found, evidence=Evidence.UNKNOWN, detail=INTERRUPTED)
-        with self.crew.visit(self.killer.connect(single, 0)) as remote:
-            sleeper = sleeping.begin(remote, run)
-            if isinstance(sleeper, str):
-                return replace(found, detail=sleeper)
-            self.crew.asleep(sleeper)
+        result = BackstopResult(single.name, Backstop.ROUTE, DrillVerdict.FAILED, route=format_route(single.routes[0]))
+        if not self.workers.register_run(single, run):
+            return replace(result, verdict=DrillVerdict.UNKNOWN, detail=INTERRUPTED_DETAIL)
+        with self.workers.track_remote(self.killer.connect(single, 0)) as remote:
+            canary = sleeping.start_canary(remote, run)
+            if isinstance(canary, str):
+                return replace(result, detail=canary)
+            self.workers.register_canary(canary)
             began_s = self.clock.now_s()
             proof = self.killer.kill(single, run, "drill", 0.0)
             took_s = self.clock.now_s() - began_s
-            gone = sleeping.gone(remote, sleeper)
-            why = flaw(Kill(proof, took_s), gone)
+            gone = sleeping.is_canary_gone(remote, canary)
+            problem = find_kill_problem(KillReport(proof, took_s), gone)
             if gone:
-                self.crew.ended(single, run)
-            if why:
-                return replace(found, took_s=took_s, detail=why)
+                self.workers.unregister_run(single, run)
+            if problem:
+                return replace(result, took_s=took_s, detail=problem)
             clean_up_host(remote, single, run)
-        return replace(found, evidence=Evidence.PROVEN, took_s=took_s)
+        return replace(result, verdict=DrillVerdict.PROVEN, took_s=took_s)
 
 
 @wire.names("host number route why took_s pinned")
 @dataclass(frozen=True, slots=True)
-class Dialled:
+class RouteLogin:
     """The result of a login over one route. `problem` is None if it reached root. `pinned` means that all host keys are
     in the lifeline file, so no known_hosts file is needed."""
 
     host: str
     number: int
     route: str
-    why: str | None
+    problem: str | None
     took_s: float
     pinned: bool
 
 
-def dial(hosts: Sequence[Host], killer: SshKiller, clock: Clock, crew: Crew) -> Iterator[Dialled]:
+def check_route_logins(
+    hosts: Sequence[Host], killer: SshKiller, clock: Clock, workers: DrillWorkers
+) -> Iterator[RouteLogin]:
     """Log in over every route of every host. Nothing is started or killed."""
 
-    def routes(host: Host) -> Iterable[Dialled]:
-        for number, single in enumerate(by_routes(host), 1):
+    def check_host(host: Host) -> Iterable[RouteLogin]:
+        for number, single in enumerate(split_by_route(host), 1):
             began_s = clock.now_s()
-            why = killer.verify_abort_route(single)
+            problem = killer.verify_abort_route(single)
             took_s = clock.now_s() - began_s
             route = single.routes[0]
             pinned = all(hop.host_key is not None for hop in list_hops(route))
-            yield Dialled(host.name, number, label(route), why, took_s, pinned)
+            yield RouteLogin(host.name, number, format_route(route), problem, took_s, pinned)
 
-    yield from crew.stream(routes, list(hosts))
+    yield from workers.stream_results(check_host, list(hosts))

@@ -5,22 +5,22 @@ import selectors
 from collections.abc import Callable, Iterator, Sequence
 
 from stressor.engine.abort_script import sanitize_ascii
-from stressor.engine.drill_trial import silent
+from stressor.engine.drill_trial import build_unverified_proof
 from stressor.errors import ChannelClosed, RemoteError
 from stressor.model import HostProof, HostState
 from stressor.remote import child
 
-LOOK_S = 0.25
+SCRIPT_POLL_S = 0.25
 """How often the remaining time is checked. It drops to zero on an interrupt."""
 
 
-def script_proof(host: str, said: str) -> HostProof:
+def parse_script_output(host: str, output: str) -> HostProof:
     """Return the proof for `host`, or UNVERIFIED if the output has no line for it."""
-    proofs = (proof_in(host, line) for line in said.splitlines())
-    return next(filter(None, proofs), silent(host, "the abort script did not report on this host"))
+    proofs = (parse_script_line(host, line) for line in output.splitlines())
+    return next(filter(None, proofs), build_unverified_proof(host, "the abort script did not report on this host"))
 
 
-def proof_in(host: str, line: str) -> HostProof | None:
+def parse_script_line(host: str, line: str) -> HostProof | None:
     """Return None if the line is not about `host`."""
     start = f"  {sanitize_ascii(host):<14} "
     state, _, rest = line.removeprefix(start).partition(" ")
@@ -31,7 +31,7 @@ def proof_in(host: str, line: str) -> HostProof | None:
     return HostProof(host, HostState(state), int(count[1]) if count else 0, detail=detail)
 
 
-def script_lines(argv: Sequence[str], left_s: Callable[[], float]) -> Iterator[str]:
+def stream_script_output(argv: Sequence[str], get_remaining_s: Callable[[], float]) -> Iterator[str]:
     """Yield a child's output lines. On timeout, kill it and its descendants, which could hold the pipe open.
 
     Raises RemoteError if it cannot be started.
@@ -43,8 +43,8 @@ def script_lines(argv: Sequence[str], left_s: Callable[[], float]) -> Iterator[s
     try:
         with selectors.DefaultSelector() as selector:
             selector.register(channel.fileno(), selectors.EVENT_READ)
-            while (wait_s := left_s()) > 0:
-                if selector.select(min(wait_s, LOOK_S)):
+            while (wait_s := get_remaining_s()) > 0:
+                if selector.select(min(wait_s, SCRIPT_POLL_S)):
                     yield from channel.receive()
     except ChannelClosed:
         return

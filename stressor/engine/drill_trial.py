@@ -5,15 +5,15 @@ from dataclasses import dataclass
 from enum import StrEnum
 
 from stressor import wire
-from stressor.engine.sleeper import SLEEP_S, Place, Sleeper
+from stressor.engine.sleeper import CANARY_LIFETIME_S, Canary, CanaryIsolation
 from stressor.model import PROVEN, HostProof, HostState
 
 
-class Way(StrEnum):
+class KillMethod(StrEnum):
     """How the canary is killed. A host gets no load until every method is proven on it."""
 
     GUARD = "guard"
-    COLD = "cold"
+    NEW_CONNECTION = "cold"
     SCRIPT = "script"
 
 
@@ -31,7 +31,7 @@ class Backstop(StrEnum):
     FENCE = "fence"
 
 
-class Evidence(StrEnum):
+class DrillVerdict(StrEnum):
     """UNKNOWN means that the test could not be run, which is not a pass (I4)."""
 
     PROVEN = "proven"
@@ -41,20 +41,20 @@ class Evidence(StrEnum):
 
 @wire.names("host what evidence took_s detail of")
 @dataclass(frozen=True, slots=True)
-class Rehearsal:
+class BackstopResult:
     """The result of one route or backstop test on one host. `took_s` runs from the trigger until the canary was found
     dead. `detail` explains a failure."""
 
     host: str
-    what: Backstop
-    evidence: Evidence
+    backstop: Backstop
+    verdict: DrillVerdict
     took_s: float | None = None
     detail: str = ""
-    of: str = ""
+    route: str = ""
 
 
 @dataclass(frozen=True, slots=True)
-class Kill:
+class KillReport:
     """A host's proof, the seconds from the kill request to it (None if none arrived), and whether the canary was seen
     before the kill."""
 
@@ -65,7 +65,7 @@ class Kill:
 
 @wire.names("host way proven state stopped took_s detail place pid")
 @dataclass(frozen=True, slots=True)
-class Trial:
+class KillResult:
     """The result of one kill method on one host.
 
     `proven` requires the host's proof that something died and an independent check. `took_s` runs from the request to
@@ -74,40 +74,40 @@ class Trial:
     """
 
     host: str
-    way: Way
+    method: KillMethod
     proven: bool
     state: HostState | None
     stopped: int = 0
     took_s: float | None = None
     detail: str = ""
-    place: Place | None = None
+    isolation: CanaryIsolation | None = None
     pid: int | None = None
 
 
-Told = Callable[[Kill], None]
+KillCallback = Callable[[KillReport], None]
 """Receives each host's report as soon as it is available."""
 
 
-def judge(way: Way, kill: Kill, gone: bool | None, sleeper: Sleeper) -> Trial:
+def evaluate_kill(method: KillMethod, kill: KillReport, gone: bool | None, canary: Canary) -> KillResult:
     """Combine a kill report with the independent check. `gone` is None if that check got no answer."""
-    proof, pid = kill.proof, None if gone else sleeper.pid
-    why = flaw(kill, gone)
+    proof, pid = kill.proof, None if gone else canary.pid
+    problem = find_kill_problem(kill, gone)
     if pid is not None:
-        why += f"; pid {pid} expires within {SLEEP_S} s"
-    return Trial(
+        problem += f"; pid {pid} expires within {CANARY_LIFETIME_S} s"
+    return KillResult(
         proof.host,
-        way,
-        not why,
+        method,
+        not problem,
         proof.state,
         proof.stopped,
         kill.took_s,
-        why,
-        sleeper.place,
+        problem,
+        canary.isolation,
         pid,
     )
 
 
-def flaw(kill: Kill, gone: bool | None) -> str:
+def find_kill_problem(kill: KillReport, gone: bool | None) -> str:
     """Return why the kill is not proven, or ""."""
     proof = kill.proof
     if proof.state not in PROVEN:
@@ -121,5 +121,5 @@ def flaw(kill: Kill, gone: bool | None) -> str:
     return "" if gone else "the canary is still running, although the host reported it dead"
 
 
-def silent(host: str, why: str) -> HostProof:
-    return HostProof(host, HostState.UNVERIFIED, detail=why)
+def build_unverified_proof(host: str, reason: str) -> HostProof:
+    return HostProof(host, HostState.UNVERIFIED, detail=reason)

@@ -4,23 +4,25 @@ from stressor.core.verdict import merge
 from stressor.kube.base import PodFacts
 from stressor.model import LoadResult, Verdict
 
-_BY_ITSELF = frozenset({"", "Completed", "Error"})
+_NORMAL_EXIT_REASONS = frozenset({"", "Completed", "Error"})
 """Reasons of a container whose program exited, successfully or not."""
 
 
-def judged(result: LoadResult, pod: PodFacts) -> LoadResult:
+def apply_termination_causes(result: LoadResult, pod: PodFacts) -> LoadResult:
     """Make the result UNKNOWN at best if the pod was terminated externally, and list the cause first."""
-    why = causes(pod)
-    if not why:
+    reasons = list_termination_causes(pod)
+    if not reasons:
         return result
     verdict = merge((result.verdict, Verdict.UNKNOWN))
-    return replace(result, verdict=verdict, problems=(*why, *result.problems))
+    return replace(result, verdict=verdict, problems=(*reasons, *result.problems))
 
 
-def causes(pod: PodFacts) -> tuple[str, ...]:
+def list_termination_causes(pod: PodFacts) -> tuple[str, ...]:
     """Return the API's reasons for an external termination, such as OOMKilled or Evicted.
 
     containerd also reports OOMKilled for a container that outlived the killed process and exited with 0.
     """
-    own = () if pod.reason in _BY_ITSELF or pod.ended_by.startswith(pod.reason) else (pod.reason,)
-    return tuple(filter(None, (*own, pod.ended_by)))
+    container_reasons = (
+        () if pod.reason in _NORMAL_EXIT_REASONS or pod.ended_by.startswith(pod.reason) else (pod.reason,)
+    )
+    return tuple(filter(None, (*container_reasons, pod.ended_by)))

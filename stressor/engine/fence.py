@@ -12,7 +12,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 from queue import Empty, SimpleQueue
 
-from stressor.core.quorum import etcd_hosts
+from stressor.core.quorum import list_etcd_hosts
 from stressor.engine.dialling import try_start_thread
 from stressor.model import PROVEN, Host, HostProof, HostState, Role, Transport
 from stressor.remote.child import run_child
@@ -94,7 +94,7 @@ def find_quorum_critical_hosts(hosts: Sequence[Host], proofs: Mapping[str, HostP
     groups = (
         [host for host in hosts if Role.CONTROL_PLANE in host.roles],
         [host for host in hosts if host.etcd_data_dir or host.etcd_metrics_url],
-        list(etcd_hosts(hosts)),
+        list(list_etcd_hosts(hosts)),
     )
     critical: set[str] = set()
     for group in groups:

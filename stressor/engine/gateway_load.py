@@ -41,11 +41,11 @@ class GatewayLoadDriver:
     record_fact: Callable[[int, str, Mapping[str, object]], None]
     _grants: dict[int, RequestGrants] = field(default_factory=dict, init=False)
 
-    def start(self, step: Step, node: str, halted: threading.Event, ordered_unix_s: float) -> str | None:
+    def start(self, step: Step, node: str, halted: threading.Event, requested_unix_s: float) -> str | None:
         """Start the clients for the member on `node`, or return an error message. They wait for grants."""
         if node not in self.gateways:
             return f"no etcd endpoint is known for {node}"
-        end_s = self.clock.now_s() + step.deadline_s - (self.clock.unix_s() - ordered_unix_s)
+        end_s = self.clock.now_s() + step.deadline_s - (self.clock.unix_s() - requested_unix_s)
         self._record_state(step, "before")
         target, load = self.gateways[node], PERF_LOADS[get_load_name(step.params)]
         remote = self.connect(target.host)

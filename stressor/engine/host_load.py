@@ -14,8 +14,8 @@ from functools import partial
 from stressor import wire
 from stressor.core import events as ev
 from stressor.core.placement import check_bystanders_declared
-from stressor.core.quorum import etcd_hosts
-from stressor.core.schedule import load_bounds_unix_s
+from stressor.core.quorum import list_etcd_hosts
+from stressor.core.schedule import compute_load_bounds_unix_s
 from stressor.core.write_capacity import PERF_DURATION_S
 from stressor.engine.api_processes import identify_api_servers
 from stressor.engine.clock import Clock
@@ -84,7 +84,7 @@ def list_etcd_write_steps(plan: Plan) -> tuple[Step, ...]:
 
 def validate_etcd_write_plan(plan: Plan, inventory: Inventory) -> Iterator[str]:
     """Yield the reasons why the planned etcd writes cannot run, without contacting the cluster."""
-    members = {host.name for host in etcd_hosts(inventory.hosts)}
+    members = {host.name for host in list_etcd_hosts(inventory.hosts)}
     if list_etcd_write_steps(plan):
         # Every write is synced to a disk that another cluster's etcd may share.
         yield from check_bystanders_declared(inventory)
@@ -114,7 +114,7 @@ class EtcdctlLoadDriver:
     record_fact: Callable[[int, str, Mapping[str, object]], None]
     state_dir: str = STATE_DIR
 
-    def start(self, step: Step, node: str, halted: threading.Event, ordered_unix_s: float) -> str | None:
+    def start(self, step: Step, node: str, halted: threading.Event, requested_unix_s: float) -> str | None:
         """Start the load in a thread that ends with LoadFinished, or return an error message.
 
         Nothing is sent to the host after `halted` is set. The latest start and the end count from `ordered_unix_s`,
@@ -122,7 +122,7 @@ class EtcdctlLoadDriver:
         """
         if node not in self.etcdctls:
             return f"no etcd endpoint is known for {node}"
-        work = partial(self._run_step, step, node, halted, ordered_unix_s)
+        work = partial(self._run_step, step, node, halted, requested_unix_s)
         return None if try_start_thread(work, f"load-{node}") else NO_THREAD
 
     def _run_step(self, step: Step, node: str, halted: threading.Event, ordered_unix_s: float) -> None:
@@ -135,7 +135,7 @@ class EtcdctlLoadDriver:
             timeout_s = step.deadline_s + SSH_SLACK_S
             outcome = remote.run(self._build_command(step, ctl, ordered_unix_s), deadline_s=timeout_s)
             if isinstance(outcome, Unreachable) and outcome.reason in _MAY_HAVE_STARTED:
-                start_by, _ = load_bounds_unix_s(ordered_unix_s, step.deadline_s)
+                start_by, _ = compute_load_bounds_unix_s(ordered_unix_s, step.deadline_s)
                 halted.wait(max(0.0, start_by + 1.0 - self.clock.unix_s()))
             result = _build_result(step, node, outcome)
             # The load may have been killed to protect etcd, so delete keys only after a clean end.
@@ -148,7 +148,7 @@ class EtcdctlLoadDriver:
             remote.close()
 
     def _build_command(self, step: Step, ctl: Etcdctl, ordered_unix_s: float) -> tuple[str, ...]:
-        start_by, end_by = load_bounds_unix_s(ordered_unix_s, step.deadline_s)
+        start_by, end_by = compute_load_bounds_unix_s(ordered_unix_s, step.deadline_s)
         runtime_s = max(1, end_by - int(self.clock.unix_s()))
         run = self.plan.run
         scope = (

@@ -19,43 +19,45 @@ EXPIRES_S = 60
 RENEW_S = 15.0
 API_DEADLINE_S = 5.0
 HOST_DEADLINE_S = 8.0
-AT_ONCE = 32
+MAX_PARALLEL_HOSTS = 32
 
 
-def refuse_held_hosts(hosts: Iterable[Host], connect: Callable[[Host], Remote]) -> None:
+def verify_hosts_unlocked(hosts: Iterable[Host], connect: Callable[[Host], Remote]) -> None:
     """Raise LockHeld if another run's guard is alive on any of `hosts`.
 
     Uses SSH, so it works when the API is down. Unreachable hosts are skipped: arming repeats the check.
     """
-    with ThreadPoolExecutor(max_workers=AT_ONCE) as pool:
-        told = tuple(pool.map(lambda host: _owners(host, connect), hosts))
-    held: dict[str, list[str]] = {}
-    who: dict[str, str] = {}
-    for name, owners in told:
+    with ThreadPoolExecutor(max_workers=MAX_PARALLEL_HOSTS) as pool:
+        owners_by_host = tuple(pool.map(lambda host: _query_lock_owners(host, connect), hosts))
+    hosts_by_run: dict[str, list[str]] = {}
+    user_by_run: dict[str, str] = {}
+    for name, owners in owners_by_host:
         for owner in owners:
-            held.setdefault(owner.run, []).append(name)
-            who[owner.run] = owner.user
-    if held:
+            hosts_by_run.setdefault(owner.run, []).append(name)
+            user_by_run[owner.run] = owner.user
+    if hosts_by_run:
         lines = (
-            f"run {run} of {who[run]} holds {', '.join(names)}: {leftovers.format_abort_command(run)}"
-            for run, names in held.items()
+            f"run {run} of {user_by_run[run]} holds {', '.join(names)}: {leftovers.format_abort_command(run)}"
+            for run, names in hosts_by_run.items()
         )
         raise LockHeld("\n".join(("another run is in progress; nothing was started", *lines)))
 
 
-def holds(hosts: Iterable[Host], run: str, connect: Callable[[Host], Remote]) -> dict[str, leftovers.HostHold | None]:
+def query_host_locks(
+    hosts: Iterable[Host], run: str, connect: Callable[[Host], Remote]
+) -> dict[str, leftovers.HostHold | None]:
     """Return the status of `run` on each host, or None for a host that did not answer."""
-    with ThreadPoolExecutor(max_workers=AT_ONCE) as pool:
-        readings = tuple(pool.map(lambda host: _reading(host, connect), hosts))
+    with ThreadPoolExecutor(max_workers=MAX_PARALLEL_HOSTS) as pool:
+        readings = tuple(pool.map(lambda host: _scan_host(host, connect), hosts))
     return {name: None if reading is None else leftovers.get_host_hold(reading, run) for name, reading in readings}
 
 
-def _owners(host: Host, connect: Callable[[Host], Remote]) -> tuple[str, tuple[leftovers.HostOwner, ...]]:
-    name, reading = _reading(host, connect)
+def _query_lock_owners(host: Host, connect: Callable[[Host], Remote]) -> tuple[str, tuple[leftovers.HostOwner, ...]]:
+    name, reading = _scan_host(host, connect)
     return name, () if reading is None else leftovers.list_host_owners(reading)
 
 
-def _reading(host: Host, connect: Callable[[Host], Remote]) -> tuple[str, HostReading | None]:
+def _scan_host(host: Host, connect: Callable[[Host], Remote]) -> tuple[str, HostReading | None]:
     try:
         remote = connect(host)
     except IndexError:  # no route
@@ -81,7 +83,7 @@ class ClusterLock:
     _stopping: threading.Event = field(default_factory=threading.Event, init=False)
 
     @classmethod
-    def take(cls, kube: Kube, holder: str, run: str, note: Callable[[str, str], None]) -> "ClusterLock":
+    def acquire(cls, kube: Kube, holder: str, run: str, note: Callable[[str, str], None]) -> "ClusterLock":
         """Acquire the Lease and renew it in the background. Raises LockHeld or KubeError."""
         lease = kube.acquire_lease(
             holder=holder,
@@ -91,7 +93,7 @@ class ClusterLock:
             deadline_s=API_DEADLINE_S,
         )
         lock = cls(kube, lease, note)
-        threading.Thread(target=lock._renew, name="lease", daemon=True).start()
+        threading.Thread(target=lock._renew_periodically, name="lease", daemon=True).start()
         return lock
 
     def release(self) -> None:
@@ -102,7 +104,7 @@ class ClusterLock:
         except StressorError as error:
             self.note("lock", f"not released, expires in {EXPIRES_S} s: {error}")
 
-    def _renew(self) -> None:
+    def _renew_periodically(self) -> None:
         while not self._stopping.wait(RENEW_S):
             try:
                 self.lease = self.kube.renew_lease(self.lease, expires_s=EXPIRES_S, deadline_s=API_DEADLINE_S)

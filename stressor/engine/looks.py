@@ -18,7 +18,7 @@ from stressor.engine.api_processes import identify_api_servers
 from stressor.engine.dialling import try_start_thread
 from stressor.errors import KubeError
 from stressor.framing import joined, parse_facts
-from stressor.journal import encode
+from stressor.journal import encode_value
 from stressor.kube.base import Kube
 from stressor.kube.events import EventFacts
 from stressor.model import Host, Step
@@ -138,7 +138,7 @@ def _parse_kernel_facts(text: str) -> Mapping[str, object]:
     facts = parse_facts(probe.SCRIPT_NAME, text)
     if facts is None:
         return {"problem": "the host did not respond"}
-    record = encode(probe.parse_host_memory(facts))
+    record = encode_value(probe.parse_host_memory(facts))
     return record if isinstance(record, dict) else {}
 
 

@@ -15,7 +15,7 @@ from typing import Protocol
 from stressor import wire
 from stressor.core import effects as fx
 from stressor.core import events as ev
-from stressor.core.run import begin, step
+from stressor.core.run import handle_event, start_run
 from stressor.core.state import RunState
 from stressor.engine.clock import Clock
 from stressor.errors import NotProvenDead, StressorError
@@ -23,40 +23,40 @@ from stressor.model import Plan, StopReason
 
 TICK_S = 0.25
 """Half of SSH_KILL_AFTER_S, so that no limit is noticed later than that."""
-BEAT_S = 1.0
+HEARTBEAT_INTERVAL_S = 1.0
 JOURNAL_LIMIT_S = 2.0
 """The run stops if a journal write takes longer."""
 
 EventQueue = queue.SimpleQueue[ev.Event]
 
 
-class Performer(Protocol):
+class Executor(Protocol):
     """Executes effects without blocking."""
 
-    def perform(self, effect: fx.Effect) -> None: ...
+    def execute_effect(self, effect: fx.Effect) -> None: ...
 
 
-class Recorder(Protocol):
+class JournalSink(Protocol):
     def append(self, kind: str, t: float, data: object) -> None: ...
 
-    def oldest_unwritten_age_s(self, now_s: float) -> float: ...
+    def get_write_lag_s(self, now_s: float) -> float: ...
 
 
 @dataclass(slots=True)
-class Loop:
+class EventLoop:
     """Drives one run to its end. `observe` sees every state and event but cannot influence them. `hang_after_s` is a
     debug hook that simulates a hung controller."""
 
     plan: Plan
     clock: Clock
     events: EventQueue
-    performer: Performer
-    journal: Recorder
-    watch: Callable[[RunState, ev.Event, tuple[fx.Effect, ...]], None]
+    executor: Executor
+    journal: JournalSink
+    observe: Callable[[RunState, ev.Event, tuple[fx.Effect, ...]], None]
     hang_after_s: float | None = None
     sleep: Callable[[float], None] = time.sleep
     _due_s: float = field(default=0.0, init=False)
-    _beat_s: float = field(default=-BEAT_S, init=False)
+    _heartbeat_s: float = field(default=-HEARTBEAT_INTERVAL_S, init=False)
     _ticked: bool = field(default=False, init=False)
     _journal_late: bool = field(default=False, init=False)
     _started: bool = field(default=False, init=False)
@@ -65,35 +65,35 @@ class Loop:
         """Return the final effect. Any exception after load was requested becomes NotProvenDead: heartbeats stop and
         the guards kill the load."""
         try:
-            return self._run()
+            return self._process_events()
         except Exception as error:
             if not self._started:
                 raise
-            self._note_bug(error)
-            what = f"the run ended with {type(error).__name__}: {error}"
-            todo = f"NOT PROVEN DEAD: stressor abort --run {self.plan.run}"
-            raise NotProvenDead(f"{what}\n{todo}") from error
+            self._record_traceback(error)
+            cause = f"the run ended with {type(error).__name__}: {error}"
+            hint = f"NOT PROVEN DEAD: stressor abort --run {self.plan.run}"
+            raise NotProvenDead(f"{cause}\n{hint}") from error
 
-    def _run(self) -> fx.Finish:
+    def _process_events(self) -> fx.Finish:
         self._due_s = self.clock.now_s()
-        state, effects = begin(self.plan)
-        finish = self._carry_out(effects)
+        state, effects = start_run(self.plan)
+        finish = self._execute_effects(effects)
         while finish is None:
-            event = self._next_event()
-            state, effects = step(state, event)
+            event = self._take_event()
+            state, effects = handle_event(state, event)
             self._started = state.started
-            self._record(event)
-            finish = self._carry_out(effects)
-            self.watch(state, event, effects)
-            self._maybe_hang()
+            self._append_to_journal(event)
+            finish = self._execute_effects(effects)
+            self.observe(state, event, effects)
+            self._hang_if_requested()
         return finish
 
-    def _note_bug(self, error: Exception) -> None:
+    def _record_traceback(self, error: Exception) -> None:
         text = "".join(traceback.format_exception(error))
         with contextlib.suppress(StressorError):
             self.journal.append("note.Text", self.clock.now_s(), {"topic": "bug", "text": text})
 
-    def _next_event(self) -> ev.Event:
+    def _take_event(self) -> ev.Event:
         """Return a tick if one is due, else the next event. Take one queued event between ticks, so that slow
         iterations cannot starve the queue."""
         wait_s = self._due_s - self.clock.now_s()
@@ -104,45 +104,45 @@ class Loop:
             except queue.Empty:
                 pass
         self._ticked = True
-        return self._tick()
+        return self._build_tick()
 
-    def _tick(self) -> ev.Event:
+    def _build_tick(self) -> ev.Event:
         now_s = self.clock.now_s()
         lateness_s = max(0.0, now_s - self._due_s)
         self._due_s = (self._due_s if lateness_s < TICK_S else now_s) + TICK_S
-        late = self.journal.oldest_unwritten_age_s(now_s) > JOURNAL_LIMIT_S
+        late = self.journal.get_write_lag_s(now_s) > JOURNAL_LIMIT_S
         if late and not self._journal_late:
             self._journal_late = True
-            why = f"the journal could not be written for {JOURNAL_LIMIT_S:g} s"
-            return ev.StopRequested(now_s, StopReason.LATE_JOURNAL, why)
+            detail = f"the journal could not be written for {JOURNAL_LIMIT_S:g} s"
+            return ev.StopRequested(now_s, StopReason.LATE_JOURNAL, detail)
         return ev.Tick(now_s, lateness_s)
 
-    def _carry_out(self, effects: tuple[fx.Effect, ...]) -> fx.Finish | None:
+    def _execute_effects(self, effects: tuple[fx.Effect, ...]) -> fx.Finish | None:
         finish = None
         for effect in effects:
-            if isinstance(effect, fx.Beat) and not self._beat_due():
+            if isinstance(effect, fx.SendHeartbeat) and not self._claim_heartbeat():
                 continue
-            self._record(effect)
-            self.performer.perform(effect)
+            self._append_to_journal(effect)
+            self.executor.execute_effect(effect)
             if isinstance(effect, fx.Finish):
                 finish = effect
         return finish
 
-    def _beat_due(self) -> bool:
+    def _claim_heartbeat(self) -> bool:
         now_s = self.clock.now_s()
         # The fourth tick is as often early as late, so allow half a tick.
-        if now_s - self._beat_s < BEAT_S - TICK_S / 2:
+        if now_s - self._heartbeat_s < HEARTBEAT_INTERVAL_S - TICK_S / 2:
             return False
-        self._beat_s = now_s
+        self._heartbeat_s = now_s
         return True
 
-    def _record(self, item: ev.Event | fx.Effect) -> None:
-        if isinstance(item, fx.Beat) or (isinstance(item, ev.Tick) and item.lateness_s < TICK_S):
+    def _append_to_journal(self, item: ev.Event | fx.Effect) -> None:
+        if isinstance(item, fx.SendHeartbeat) or (isinstance(item, ev.Tick) and item.lateness_s < TICK_S):
             return
         at_s = item.at_s if not isinstance(item, fx.Effect) else self.clock.now_s()
         family = "effect" if isinstance(item, fx.Effect) else "event"
         self.journal.append(f"{family}.{wire.get_tag(item)}", at_s, item)
 
-    def _maybe_hang(self) -> None:
+    def _hang_if_requested(self) -> None:
         if self.hang_after_s is not None and self.clock.now_s() > self.hang_after_s:
             self.sleep(60.0)

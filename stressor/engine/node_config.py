@@ -8,7 +8,7 @@ from stressor.checks import node_config as check
 from stressor.checks.base import CheckFinding, HostReading
 from stressor.core.node_config import KubeletConfig
 from stressor.core.nodes import match_nodes
-from stressor.core.setups import Topic
+from stressor.core.setups import ConfigTopic
 from stressor.errors import KubeError
 from stressor.kube.base import AccessQuery, Kube
 from stressor.model import Host, Inventory
@@ -19,7 +19,7 @@ from stressor.remote.deadline import Deadline
 MAX_CONCURRENT_QUERIES = 8
 _NODE_PROXY_ACCESS = AccessQuery("get", "nodes", subresource="proxy")
 
-SettingsRecorder = Callable[[Topic, str, Mapping[str, str] | None], None]
+SettingsRecorder = Callable[[ConfigTopic, str, Mapping[str, str] | None], None]
 """Receives a host's settings for a topic, or None if they are unknown."""
 
 
@@ -39,13 +39,13 @@ class NodeConfigCheck:
         return (
             probe.build_node_config_command()
             if self.record is None
-            else probe.build_node_config_command(setups.SCRIPT, *setups.FILES)
+            else probe.build_node_config_command(setups.SETTINGS_SCRIPT, *setups.SETTINGS_FILES)
         )
 
     def evaluate_reading(self, reading: HostReading) -> tuple[CheckFinding, ...]:
         """Record and audit the settings in the command's output."""
         if self.record is not None:
-            for topic, values in setups.of_host(reading.facts).items():
+            for topic, values in setups.parse_host_settings(reading.facts).items():
                 self.record(topic, reading.host, values)
         return check.check_node_config(
             reading.host, probe.parse_node_config(reading.facts), self.get_live_config(reading.host)
@@ -84,5 +84,5 @@ def _fetch_kubelet_config(
     except KubeError:
         return None
     if record is not None:
-        record(Topic.KUBELET, host, setups.of_kubelet(document))
+        record(ConfigTopic.KUBELET, host, setups.parse_kubelet_settings(document))
     return probe.parse_configz(document)

@@ -18,7 +18,7 @@ from stressor.engine.dialling import NO_THREAD, try_start_thread
 from stressor.engine.fleet import GuardPool
 from stressor.engine.loop import EventQueue
 from stressor.engine.reports import backdate_proof
-from stressor.engine.start import Starter
+from stressor.engine.start import LoadLauncher
 from stressor.guard.script import build_unseen_args
 from stressor.model import Breach, Host, HostProof, HostState, Plan
 
@@ -29,109 +29,109 @@ SUSPEND_BUDGET_S = 10.0
 CLEANUP_BUDGET_S = 35.0
 
 
-class Leading(Protocol):
+class LeaderMover(Protocol):
     """Transfers etcd leadership without blocking."""
 
-    def move(self, effect: fx.MoveLeader) -> None: ...
+    def transfer_leader(self, effect: fx.MoveLeader) -> None: ...
 
 
 @dataclass(slots=True)
-class Performer:
+class EffectExecutor:
     """Executes the effects of one run. `leader_mover` is None if no step needs a specific etcd leader."""
 
     plan: Plan
     hosts: dict[str, Host]
     clock: Clock
     events: EventQueue
-    fleet: GuardPool
-    starter: Starter
+    guards: GuardPool
+    launcher: LoadLauncher
     killer: SshKiller
-    cleanup_argv: Callable[[bool], tuple[str, ...]]
+    build_cleanup_command: Callable[[bool], tuple[str, ...]]
     warn: Callable[[Breach], None]
-    leadership: Leading | None = None
+    leader_mover: LeaderMover | None = None
 
-    def perform(self, effect: fx.Effect) -> None:
+    def execute_effect(self, effect: fx.Effect) -> None:
         """Start one effect without waiting for its outcome."""
         match effect:
-            case fx.ArmGuards() | fx.Beat() | fx.WatchLoad() | fx.ProveClean():
-                self._tell_guards(effect)
+            case fx.ArmGuards() | fx.SendHeartbeat() | fx.WatchLoad() | fx.ProveClean():
+                self._command_guards(effect)
             case fx.StartLoad() | fx.GrantRequests():
-                self._load(effect)
+                self._dispatch_load(effect)
             case fx.MoveLeader():
-                assert self.leadership is not None
-                self.leadership.move(effect)
+                assert self.leader_mover is not None
+                self.leader_mover.transfer_leader(effect)
             case fx.WarnOperator():
                 self.warn(effect.breach)
             case fx.StopLoad():
-                self._stop(effect)
-            case fx.ColdKill():
-                self._go_cold(effect)
+                self._stop_load(effect)
+            case fx.KillOverSsh():
+                self._start_ssh_kill(effect)
             case fx.CleanUp():
                 # If no thread can be started, the controller's cleanup limit applies.
                 try_start_thread(partial(self._clean_up, effect.suspend_only), "clean-up")
             case fx.Disarm():
-                self._disarm()
+                self._disarm_guards()
             case fx.Finish() | fx.SkipPhase():
                 pass
             case _:
                 assert_never(effect)
 
-    def _tell_guards(self, effect: fx.ArmGuards | fx.Beat | fx.WatchLoad | fx.ProveClean) -> None:
+    def _command_guards(self, effect: fx.ArmGuards | fx.SendHeartbeat | fx.WatchLoad | fx.ProveClean) -> None:
         match effect:
             case fx.ArmGuards():
-                self._arm(effect.hosts)
-            case fx.Beat():
-                self.fleet.send_command("beat")
-                self.fleet.send_command("sample")
+                self._arm_guards(effect.hosts)
+            case fx.SendHeartbeat():
+                self.guards.send_command("beat")
+                self.guards.send_command("sample")
             case fx.WatchLoad():
-                self.fleet.send_command("watch", effect.hosts)
+                self.guards.send_command("watch", effect.hosts)
             case fx.ProveClean():
-                self.fleet.send_command("prove", effect.hosts)
+                self.guards.send_command("prove", effect.hosts)
 
-    def _arm(self, names: tuple[str, ...]) -> None:
+    def _arm_guards(self, names: tuple[str, ...]) -> None:
         hosts = tuple(self.hosts[name] for name in names)
-        left_s = self.plan.deadline_s - self.clock.now_s()
-        beat_s, limits = self.plan.beat_timeout_s, self.plan.limits
-        self.fleet.arm(hosts, left_s=left_s, heartbeat_timeout_s=beat_s, limits=limits)
+        remaining_s = self.plan.deadline_s - self.clock.now_s()
+        heartbeat_s, limits = self.plan.beat_timeout_s, self.plan.limits
+        self.guards.arm(hosts, left_s=remaining_s, heartbeat_timeout_s=heartbeat_s, limits=limits)
 
-    def _load(self, effect: fx.StartLoad | fx.GrantRequests) -> None:
+    def _dispatch_load(self, effect: fx.StartLoad | fx.GrantRequests) -> None:
         if isinstance(effect, fx.StartLoad):
-            self.starter.start(effect)
+            self.launcher.start(effect)
         else:
-            self.starter.grant(effect)
+            self.launcher.grant(effect)
 
-    def _stop(self, effect: fx.StopLoad) -> None:
-        self.starter.halted.set()
-        self.fleet.send_command(f"kill {effect.reason}")
+    def _stop_load(self, effect: fx.StopLoad) -> None:
+        self.launcher.halted.set()
+        self.guards.send_command(f"kill {effect.reason}")
 
-    def _go_cold(self, effect: fx.ColdKill) -> None:
+    def _start_ssh_kill(self, effect: fx.KillOverSsh) -> None:
         """Always produce a HostProven, because the controller counts pending kills."""
-        if not try_start_thread(partial(self._cold_kill, effect), "cold-kill"):
+        if not try_start_thread(partial(self._kill_over_ssh, effect), "cold-kill"):
             proof = HostProof(effect.host, HostState.UNREACHABLE, detail=NO_THREAD)
-            self.events.put(ev.HostProven(self.clock.now_s(), proof, cold=True))
+            self.events.put(ev.HostProven(self.clock.now_s(), proof, over_new_connection=True))
 
-    def _cold_kill(self, effect: fx.ColdKill) -> None:
-        left_s = max(0.0, self.plan.deadline_s - self.clock.now_s())
-        asked_s = self.clock.now_s()
+    def _kill_over_ssh(self, effect: fx.KillOverSsh) -> None:
+        remaining_s = max(0.0, self.plan.deadline_s - self.clock.now_s())
+        requested_s = self.clock.now_s()
         unseen = build_unseen_args(effect.pod_uids, effect.unverified_s)
-        proof = self.killer.kill(self.hosts[effect.host], self.plan.run, "cold", left_s, unseen)
+        proof = self.killer.kill(self.hosts[effect.host], self.plan.run, "cold", remaining_s, unseen)
         at_s = self.clock.now_s()
-        self.events.put(ev.HostProven(at_s, backdate_proof(proof, asked_s, at_s), cold=True))
+        self.events.put(ev.HostProven(at_s, backdate_proof(proof, requested_s, at_s), over_new_connection=True))
 
     def _clean_up(self, suspend_only: bool) -> None:
-        self.starter.idle.wait(SUSPEND_BUDGET_S)
+        self.launcher.idle.wait(SUSPEND_BUDGET_S)
         budget_s = SUSPEND_BUDGET_S if suspend_only else CLEANUP_BUDGET_S
-        ok, detail = run_child(self.cleanup_argv(suspend_only), budget_s)
+        ok, detail = run_cleanup_process(self.build_cleanup_command(suspend_only), budget_s)
         self.events.put(ev.CleanupDone(self.clock.now_s(), ok, detail))
 
-    def _disarm(self) -> None:
-        self.starter.halted.set()
-        self.fleet.quit()
-        self.fleet.wait_for_quit(DISARM_DEADLINE_S)
-        self.fleet.close()
+    def _disarm_guards(self) -> None:
+        self.launcher.halted.set()
+        self.guards.quit()
+        self.guards.wait_for_quit(DISARM_DEADLINE_S)
+        self.guards.close()
 
 
-def run_child(argv: tuple[str, ...], budget_s: float) -> tuple[bool, str]:
+def run_cleanup_process(argv: tuple[str, ...], budget_s: float) -> tuple[bool, str]:
     """Run a cleanup for at most `budget_s`. Return whether it succeeded, with its first LEFT line and its last line.
 
     A slower child is left to its own timeout, because killing it would leave the API objects behind.
@@ -149,5 +149,5 @@ def run_child(argv: tuple[str, ...], budget_s: float) -> tuple[bool, str]:
     except subprocess.TimeoutExpired:
         return False, f"still running after {budget_s:g} s"
     lines = output.decode("utf-8", "replace").strip().splitlines()
-    left = [line for line in lines[:-1] if line.startswith("LEFT")]
-    return child.returncode == 0, "; ".join((*left[:1], *lines[-1:]))
+    leftovers = [line for line in lines[:-1] if line.startswith("LEFT")]
+    return child.returncode == 0, "; ".join((*leftovers[:1], *lines[-1:]))

@@ -19,7 +19,7 @@ from stressor.guard.script import is_pod_uid
 from stressor.kube.base import Kube, PodFacts
 from stressor.workloads.job import RUN_LABEL, build_job_name
 
-DEADLINE_S = 2.0
+JOB_LIST_DEADLINE_S = 2.0
 INVISIBLE_AFTER_S = 10.0
 """How long a pod may run without its guard seeing it. Guards scan every second, and after a kill
 they end a late pod within 5 s."""
@@ -64,7 +64,7 @@ class PodChecker:
             if job in by_job:
                 self._check_job(state, job, node, by_job[job])
         for job in self._list_jobs_without_pods(state, nodes):
-            self._send(job, ev.PodsChecked(now_s, index, nodes[job], PodFinding.NO_POD))
+            self._send_if_changed(job, ev.PodsChecked(now_s, index, nodes[job], PodFinding.NO_POD))
 
     def _check_job(self, state: RunState, job: str, node: str, pods: Sequence[PodFacts]) -> None:
         """UNMARKED and INVISIBLE are final: a pod that ends or is deleted may leave processes."""
@@ -79,12 +79,12 @@ class PodChecker:
                 finding = PodFinding.INVISIBLE
         uids: tuple[str, ...] = ()
         if finding is not PodFinding.MARKED:
-            known = {*(previous.pod_uids if previous else ()), *(pod.uid for pod in pods)}
-            uids = tuple(sorted(filter(is_pod_uid, known)))[:UIDS_LIMIT]
+            all_uids = {*(previous.pod_uids if previous else ()), *(pod.uid for pod in pods)}
+            uids = tuple(sorted(filter(is_pod_uid, all_uids)))[:UIDS_LIMIT]
         elif not all(pod.marked for pod in pods):
             return
         now_s = self.clock.now_s()
-        self._send(job, ev.PodsChecked(now_s, state.step.index, node, finding, uids, detail))
+        self._send_if_changed(job, ev.PodsChecked(now_s, state.step.index, node, finding, uids, detail))
 
     def _explain_invisible(self, node: str, pods: Sequence[PodFacts]) -> str:
         """Why the node's guard cannot be relied on to see these pods; empty if it can."""
@@ -106,20 +106,20 @@ class PodChecker:
     def _list_jobs_without_pods(self, state: RunState, nodes: dict[str, str]) -> list[str]:
         """The Jobs that had no pod until it was too late for load to start. A Job that is missing
         from the list is not among them: it may have lost its label."""
-        ordered_s = state.load_since_s or 0.0
-        is_due = state.stage is Stage.ABORTING and self.clock.now_s() >= ordered_s + START_BY_S
+        requested_s = state.load_since_s or 0.0
+        is_due = state.stage is Stage.ABORTING and self.clock.now_s() >= requested_s + START_BY_S
         candidates = {job for job, node in nodes.items() if node in state.unseen}
         candidates -= self.jobs_with_pods | self._sent.keys()
-        if not is_due or not candidates or self._gap_ended_s > ordered_s:
+        if not is_due or not candidates or self._gap_ended_s > requested_s:
             return []
         try:
-            jobs = self.kube.list_jobs(state.plan.run, deadline_s=DEADLINE_S)
+            jobs = self.kube.list_jobs(state.plan.run, deadline_s=JOB_LIST_DEADLINE_S)
         except KubeError:
             return []
         self.jobs_with_pods.update(job.name for job in jobs if job.has_pods)
         return [job.name for job in jobs if job.name in candidates and not job.has_pods]
 
-    def _send(self, job: str, check: ev.PodsChecked) -> None:
+    def _send_if_changed(self, job: str, check: ev.PodsChecked) -> None:
         last = self._sent.get(job)
         if last is None or (last.finding, last.pod_uids) != (check.finding, check.pod_uids):
             self._sent[job] = check

@@ -46,7 +46,7 @@ class JobInspector:
     _looked_up: dict[str, ev.PendingPod] = field(default_factory=dict, init=False)
     _final: dict[str, ev.PendingPod] = field(default_factory=dict, init=False)
 
-    def diagnose(self, nodes: Mapping[str, str], pods: Sequence[PodFacts]) -> dict[str, ev.PendingPod]:
+    def diagnose_jobs(self, nodes: Mapping[str, str], pods: Sequence[PodFacts]) -> dict[str, ev.PendingPod]:
         """The cause for each Job in `nodes` (Job name to node) that has no started pod. A Job with
         several pods is blocked only if all of them are."""
         by_job: dict[str, list[PodFacts]] = {}
@@ -54,7 +54,7 @@ class JobInspector:
             by_job.setdefault(pod.job, []).append(pod)
         self._had_pods.update(by_job)
         podless = {job: nodes[job] for job in nodes if job not in by_job and job not in self._final}
-        self._refresh(podless)
+        self._refresh_lookups(podless)
         causes = {job: self._looked_up[job] for job in podless if job in self._looked_up}
         causes |= {job: self._final[job] for job in nodes if job in self._final}
         for job in nodes.keys() & by_job.keys():
@@ -67,7 +67,7 @@ class JobInspector:
         """The cause for one Job that has had its time to create a pod, for callers that do not
         poll."""
         self._podless, self._lookup_s = {job}, None
-        return self.diagnose({job: node}, pods).get(job)
+        return self.diagnose_jobs({job: node}, pods).get(job)
 
     def get_final_cause(self, job: str) -> ev.PendingPod | None:
         """Why Kubernetes ended the Job's pods before they ran; None if it did not."""
@@ -82,7 +82,7 @@ class JobInspector:
             self._final[job] = cause
         return cause
 
-    def _refresh(self, podless: Mapping[str, str]) -> None:
+    def _refresh_lookups(self, podless: Mapping[str, str]) -> None:
         """A new Job gets one poll's time to create its pod. A pod that vanished is looked up at
         once, because its step may end with this poll."""
         now_s, before, self._podless = self.clock.now_s(), self._podless, set(podless)
@@ -149,21 +149,21 @@ class PodMonitor:
         kube, jobs_with_pods = self.inspector.kube, self.inspector.jobs_with_pods
         self._checker = PodChecker(kube, self.clock, self.events, self.hostname, jobs_with_pods)
 
-    def observe(self, state: RunState) -> None:
+    def observe_state(self, state: RunState) -> None:
         """Store the current step, its nodes without load, and when it was ordered."""
         self._state, nodes = state, list_awaited_nodes(state)
         self._awaited = (state.step, nodes, state.load_since_s or 0.0) if nodes else None
 
-    def wrap(self, watch: RunObserver) -> RunObserver:
+    def wrap_observer(self, observer: RunObserver) -> RunObserver:
         """Wrap `observer` to call `observe_state` after it."""
 
-        def both(state: RunState, event: ev.Event, effects: tuple[fx.Effect, ...]) -> None:
-            watch(state, event, effects)
-            self.observe(state)
+        def observe_both(state: RunState, event: ev.Event, effects: tuple[fx.Effect, ...]) -> None:
+            observer(state, event, effects)
+            self.observe_state(state)
 
-        return both
+        return observe_both
 
-    def report(self, pods: Sequence[PodFacts]) -> None:
+    def report_pods(self, pods: Sequence[PodFacts]) -> None:
         """Evaluate a fresh list of all pods of the run. An empty report is sent once, to withdraw
         the one before it."""
         if (state := self._state) is not None:
@@ -171,11 +171,11 @@ class PodMonitor:
         awaited = self._awaited
         if awaited is None or is_podless_step(awaited[0]):
             return
-        step, nodes, ordered_s = awaited
+        step, nodes, requested_s = awaited
         jobs = {build_job_name(self.plan.run, step.index, self.hostname(node)): node for node in nodes}
-        causes = [self._allow_capacity_wait(c, step, pods) for c in self.inspector.diagnose(jobs, pods).values()]
+        causes = [self._allow_capacity_wait(c, step, pods) for c in self.inspector.diagnose_jobs(jobs, pods).values()]
         now_s = self.clock.now_s()
-        pending = tuple(c for c in causes if c.blocked or now_s - ordered_s >= SLOW_START_S)
+        pending = tuple(c for c in causes if c.blocked or now_s - requested_s >= SLOW_START_S)
         if pending or self._has_reported:
             self.events.put(ev.PodsPending(now_s, step.index, pending))
         self._has_reported = bool(pending)

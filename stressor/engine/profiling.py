@@ -14,7 +14,7 @@ from functools import partial
 from typing import assert_never
 from urllib.parse import quote
 
-from stressor.core.quorum import etcd_hosts
+from stressor.core.quorum import list_etcd_hosts
 from stressor.engine.api_page import Api, page
 from stressor.engine.diagnose import EtcdDiagnoser
 from stressor.engine.etcd_tls import load_client_tls, resolve_host_paths
@@ -78,7 +78,7 @@ def targets(hosts: Sequence[Host], components: Collection[Component], names: Col
     plane = [host for host in hosts if Role.CONTROL_PLANE in host.roles]
     places: Mapping[Component, Sequence[Host]] = {
         Component.KUBELET: [host for host in hosts if host.roles & _ANYWHERE],
-        Component.ETCD: etcd_hosts(hosts),
+        Component.ETCD: list_etcd_hosts(hosts),
     }
     return tuple(
         Target(component, host)

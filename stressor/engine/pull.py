@@ -25,15 +25,15 @@ from stressor.workloads.needs import LoadRequirements
 
 API_DEADLINE_S = 10.0
 DELETE_S = 60.0
-LOOK_S = 0.5
-EVENT_LOOKS = 6
+POLL_INTERVAL_S = 0.5
+EVENT_POLLS = 6
 """A kubelet's event may arrive after its pod has ended, or never."""
-_ENDING_S = 10
+_EXIT_MARGIN_S = 10
 
 
 @wire.names("host problem image pull_s")
 @dataclass(frozen=True, slots=True)
-class Pull:
+class PullResult:
     """One node's result. If `problem` is empty the image started, and `image` says whether it had to be pulled.
     `pull_s` is as the kubelet reports it."""
 
@@ -44,7 +44,7 @@ class Pull:
 
 
 @dataclass(frozen=True, slots=True)
-class Puller:
+class ImagePuller:
     """`run` names the objects in the cluster. `limit_s` applies per node."""
 
     run: str
@@ -58,7 +58,7 @@ class Puller:
     def namespace(self) -> str:
         return f"stressor-{self.run}"
 
-    def pull(self, nodes: Mapping[str, str]) -> Iterator[Pull]:
+    def pull_on_nodes(self, nodes: Mapping[str, str]) -> Iterator[PullResult]:
         """Pull on each of `nodes` (host to hostname label). Stop after a failure, because that pull may still be
         running.
 
@@ -70,21 +70,21 @@ class Puller:
         failed = ""
         for host, node in nodes.items():
             if failed:
-                yield Pull(host, f"not tried after {failed}")
+                yield PullResult(host, f"not tried after {failed}")
                 continue
-            result = self._one(host, node, tolerations.get(node, ()))
+            result = self._pull_on_node(host, node, tolerations.get(node, ()))
             failed = host if result.problem else ""
             yield result
 
-    def remove(self) -> tuple[str, ...]:
+    def delete_objects(self) -> tuple[str, ...]:
         """Delete the namespace and wait until it is gone. Return what remains or may remain."""
         try:
-            left = self.kube.delete_run(self.run, deadline_s=DELETE_S).remaining
+            leftovers = self.kube.delete_run(self.run, deadline_s=DELETE_S).remaining
         except KubeError as error:
             return (f"unknown: {error}",)
-        return tuple(f"{one.kind} {one.name}" for one in left)
+        return tuple(f"{resource.kind} {resource.name}" for resource in leftovers)
 
-    def _one(self, host: str, node: str, tolerations: tuple[Toleration, ...]) -> Pull:
+    def _pull_on_node(self, host: str, node: str, tolerations: tuple[Toleration, ...]) -> PullResult:
         start_by_unix_s = int(self.clock.unix_s() + self.limit_s)
         manifest = build_job_manifest(
             run=self.run,
@@ -94,8 +94,8 @@ class Puller:
             node=node,
             argv=("sleep", "0"),
             start_by_unix_s=start_by_unix_s,
-            end_by_unix_s=start_by_unix_s + _ENDING_S,
-            deadline_s=self.limit_s + _ENDING_S,
+            end_by_unix_s=start_by_unix_s + _EXIT_MARGIN_S,
+            deadline_s=self.limit_s + _EXIT_MARGIN_S,
             needs=LoadRequirements(),
             tolerations=tolerations,
         )
@@ -103,13 +103,13 @@ class Puller:
         pod, cause = self._await_pod(host, build_job_name(self.run, 0, node))
         if cause is not None:
             timeout = "" if cause.blocked else f"not started within {self.limit_s:g} s: "
-            return Pull(host, timeout + describe_cause(cause))
+            return PullResult(host, timeout + describe_cause(cause))
         if pod is None:
-            return Pull(host, f"no pod was created within {self.limit_s:g} s")
+            return PullResult(host, f"no pod was created within {self.limit_s:g} s")
         if pod.exit_code != 0:
-            return Pull(host, self._problem(pod))
-        message = self._message(pod)
-        return Pull(host, "", classify_pulled_event(message), parse_pull_duration_s(message))
+            return PullResult(host, self._describe_failure(pod))
+        message = self._fetch_pull_message(pod)
+        return PullResult(host, "", classify_pulled_event(message), parse_pull_duration_s(message))
 
     def _await_pod(self, host: str, job: str) -> tuple[PodFacts | None, PendingPod | None]:
         """Wait until the Job's pod has ended, cannot start, or times out. Return the pod, and the cause if it has not
@@ -118,10 +118,10 @@ class Puller:
         unblocked_s = self.clock.now_s()
         end_s, pod, cause = unblocked_s + self.limit_s, None, None
         while self.clock.now_s() < end_s:
-            self.pause(LOOK_S)
+            self.pause(POLL_INTERVAL_S)
             pods = self.kube.list_pods(self.run, deadline_s=API_DEADLINE_S)
-            pod = next((one for one in pods if one.job == job), pod)
-            cause = inspector.diagnose({job: host}, pods).get(job)
+            pod = next((candidate for candidate in pods if candidate.job == job), pod)
+            cause = inspector.diagnose_jobs({job: host}, pods).get(job)
             if pod is not None and pod.finished:
                 break
             if cause is None or not cause.blocked:
@@ -130,20 +130,20 @@ class Puller:
                 break
         return pod, cause
 
-    def _problem(self, pod: PodFacts) -> str:
-        said = ": ".join(filter(None, (pod.reason, pod.message))) or pod.phase
+    def _describe_failure(self, pod: PodFacts) -> str:
+        status = ": ".join(filter(None, (pod.reason, pod.message))) or pod.phase
         if pod.exit_code is not None:
-            return f"the image is present, but its container exited with {pod.exit_code}: {said}"
+            return f"the image is present, but its container exited with {pod.exit_code}: {status}"
         if pod.finished:
-            return said
-        return f"not started within {self.limit_s:g} s: {said}"
+            return status
+        return f"not started within {self.limit_s:g} s: {status}"
 
-    def _message(self, pod: PodFacts) -> str:
+    def _fetch_pull_message(self, pod: PodFacts) -> str:
         """Return the message of the pod's Pulled event, or "" if it is missing or unreadable."""
         with suppress(KubeError):
-            for _ in range(EVENT_LOOKS):
+            for _ in range(EVENT_POLLS):
                 for event in self.kube.list_events(self.namespace, PULLED, deadline_s=API_DEADLINE_S):
                     if event.name == pod.name:
                         return event.message
-                self.pause(LOOK_S)
+                self.pause(POLL_INTERVAL_S)
         return ""

@@ -18,7 +18,7 @@ from stressor.core.ladder import (
 )
 from stressor.engine.recover_crew import LOCAL_HOST, StepResult, StepState
 from stressor.errors import JournalError, LockHeld
-from stressor.journal import Header, Journal, JournalWriter, Record, encode, read
+from stressor.journal import Journal, JournalHeader, JournalRecord, JournalWriter, encode_value, read_journal
 from stressor.remote.base import Completed
 from stressor.remote.local import LocalRemote
 
@@ -69,7 +69,7 @@ class RecoveryJournal:
 
     def record_plan_start(self, plan: RecoveryPlan, attempted: AttemptedLevels, done: CompletedSteps) -> None:
         """Record the start of a plan, with the levels attempted and the steps completed before it."""
-        data = {"plan": encode(plan), "tried": encode(attempted), "done": encode(done)}
+        data = {"plan": encode_value(plan), "tried": encode_value(attempted), "done": encode_value(done)}
         self._append_record("effect.PlanBegun", data)
 
     def record_stage_start(self, number: int, stage: RecoveryStage) -> bool:
@@ -85,7 +85,7 @@ class RecoveryJournal:
         """Record step results. Polling steps are marked so that a resumed recovery repeats them."""
         once = stage.barrier is Barrier.ANSWERED
         for result in results:
-            self._append_record("event.StepEnded", {"number": number, "once": once, "step": encode(result)})
+            self._append_record("event.StepEnded", {"number": number, "once": once, "step": encode_value(result)})
 
     def record_plan_end(self, *, is_complete: bool) -> None:
         self._append_record("event.PlanEnded", {"whole": is_complete})
@@ -97,7 +97,7 @@ class RecoveryJournal:
             self._writer.sync(SYNC_S)
 
     def record_monitoring(self, result: object) -> None:
-        self._append_record("event.Watched", {"found": encode(result)})
+        self._append_record("event.Watched", {"found": encode_value(result)})
 
     def close(self, verdict: str) -> None:
         """Record the verdict, which marks the recovery as finished, and close the journal."""
@@ -112,7 +112,7 @@ class RecoveryJournal:
 
 def open_recovery_journal(
     folder: Path,
-    header: Header,
+    header: JournalHeader,
     now_s: Callable[[], float],
     warn: Callable[[str], None] = lambda _: None,
     *,
@@ -123,7 +123,7 @@ def open_recovery_journal(
     `use_child` writes through a child process, because a process that is blocked on a hung disk cannot exit.
     """
     path = folder / f"{header.anchor_unix_s:.0f}-{header.pid}.jsonl"
-    return RecoveryJournal(JournalWriter(path, header, clock=now_s, aside=use_child), now_s, warn), path
+    return RecoveryJournal(JournalWriter(path, header, clock=now_s, use_subprocess=use_child), now_s, warn), path
 
 
 def is_disk_responsive(folder: Path) -> bool:
@@ -161,7 +161,7 @@ def load_checkpoint(folder: Path, now_unix_s: float) -> RecoveryCheckpoint | Non
     if not paths:
         return None
     try:
-        journal = read(paths[-1])
+        journal = read_journal(paths[-1])
         return parse_checkpoint(journal, now_unix_s)
     except (JournalError, KeyError, TypeError, ValueError):
         return None
@@ -182,7 +182,7 @@ def parse_checkpoint(journal: Journal, now_unix_s: float) -> RecoveryCheckpoint 
     return checkpoint
 
 
-def _apply_record(checkpoint: RecoveryCheckpoint, record: Record) -> RecoveryCheckpoint:
+def _apply_record(checkpoint: RecoveryCheckpoint, record: JournalRecord) -> RecoveryCheckpoint:
     data = record.data
     if record.kind == "effect.PlanBegun":
         attempted = frozenset((RecoveryLevel(str(level)), str(host)) for level, host in _parse_pairs(data["tried"]))

@@ -85,7 +85,7 @@ class GuardTranslator:
         before, self._totals = self._totals, after
         if before is None:
             return ()
-        samples = psi.difference(before, after, source=self.host, at_s=at_s)
+        samples = psi.compute_psi_samples(before, after, source=self.host, at_s=at_s)
         return tuple(ev.SampleTaken(at_s, psi_sample) for psi_sample in samples)
 
     def _translate_proof(self, line: protocol.ProofLine, request: SentCommand, at_s: float) -> tuple[ev.Event, ...]:

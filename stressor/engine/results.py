@@ -13,7 +13,7 @@ from stressor.core import events as ev
 from stressor.core.pod_start import describe_blocked_pods
 from stressor.core.verdict import merge
 from stressor.engine.clock import Clock
-from stressor.engine.ends import judged
+from stressor.engine.ends import apply_termination_causes
 from stressor.engine.loop import EventQueue
 from stressor.engine.pod_monitor import JobInspector, PodMonitor
 from stressor.engine.startups import FactRecorder, PodStartupRecorder
@@ -26,11 +26,11 @@ from stressor.workloads.job import build_job_name
 POLL_S = 1.0
 POLL_DEADLINE_S = 2.0
 LOG_LIMIT_BYTES = 4 * 1024 * 1024
-_ON_ITS_WAY = frozenset({"", "ContainerCreating", "PodInitializing"})
+_NORMAL_WAITING_REASONS = frozenset({"", "ContainerCreating", "PodInitializing"})
 
 
 @dataclass(slots=True)
-class Load:
+class JobProgress:
     """The Job of one step on one node. `pods` is the expected count, `seen` their UIDs and `ended` their results."""
 
     step: Step
@@ -38,15 +38,15 @@ class Load:
     pods: int
     seen: set[str] = field(default_factory=set)
     ended: dict[str, LoadResult] = field(default_factory=dict)
-    held_up: bool = False
+    wait_reported: bool = False
 
     @property
-    def whole(self) -> bool:
+    def is_complete(self) -> bool:
         return len(self.ended) >= self.pods
 
 
 @dataclass(slots=True)
-class Results:
+class JobWatcher:
     """Polls the run's pods every second, and sends one LoadFinished when all pods of a Job have ended."""
 
     plan: Plan
@@ -55,7 +55,7 @@ class Results:
     kube: Kube
     hostname: Callable[[str], str]
     note: Callable[[str, str], None]
-    fact: FactRecorder
+    record_fact: FactRecorder
     _stopping: threading.Event = field(default_factory=threading.Event, init=False)
     monitor: PodMonitor = field(init=False)
 
@@ -64,80 +64,84 @@ class Results:
         self.monitor = PodMonitor(self.plan, self.clock, self.events, inspector, self.hostname)
 
     def start(self) -> None:
-        threading.Thread(target=self._run, name="results", daemon=True).start()
+        threading.Thread(target=self._poll_periodically, name="results", daemon=True).start()
 
     def stop(self) -> None:
         self._stopping.set()
 
-    def _run(self) -> None:
-        loads = self.loads()
-        startups = PodStartupRecorder(self.plan, self.kube, self.hostname, self.fact)
+    def _poll_periodically(self) -> None:
+        expected = self.list_expected_jobs()
+        startups = PodStartupRecorder(self.plan, self.kube, self.hostname, self.record_fact)
         try:
             startups.read_capacity()
         except KubeError as error:
             self.note("ceiling", str(error))
         while not self._stopping.wait(POLL_S):
             try:
-                self.look(loads, startups)
+                self.poll_pods(expected, startups)
             except KubeError as error:
                 self.note("results", str(error))
 
-    def loads(self) -> dict[str, Load]:
+    def list_expected_jobs(self) -> dict[str, JobProgress]:
         """Return all Jobs of the plan by name."""
         return {
-            build_job_name(self.plan.run, step.index, self.hostname(node)): Load(step, node, pods)
+            build_job_name(self.plan.run, step.index, self.hostname(node)): JobProgress(step, node, pods)
             for step in self.plan.steps
             for pods in (get_workload(step.kind).get_requirements(step.params).pods,)
             for node in step.nodes
         }
 
-    def look(self, loads: dict[str, Load], startups: PodStartupRecorder) -> None:
+    def poll_pods(self, expected: dict[str, JobProgress], startups: PodStartupRecorder) -> None:
         """Poll once and remove finished Jobs from `expected`. Raises KubeError."""
-        found: dict[str, list[PodFacts]] = defaultdict(list)
+        pods_by_job: dict[str, list[PodFacts]] = defaultdict(list)
         pods = self.kube.list_pods(self.plan.run, deadline_s=POLL_DEADLINE_S)
         for pod in pods:
-            found[pod.job].append(pod)
+            pods_by_job[pod.job].append(pod)
         startups.mark_poll(self.clock.unix_s())
-        for job, load in loads.items():
-            startups.record_pods(load.step, load.node, found[job])
-        self.monitor.report(pods)
-        for job, load in loads.items():
-            self._collect(load, found[job])
-        for job in [job for job, load in loads.items() if load.whole]:
-            self._finish(job, loads.pop(job))
-        for job in self._cut_short(loads, found):
-            self._finish(job, loads.pop(job))
+        for job, progress in expected.items():
+            startups.record_pods(progress.step, progress.node, pods_by_job[job])
+        self.monitor.report_pods(pods)
+        for job, progress in expected.items():
+            self._collect_results(progress, pods_by_job[job])
+        for job in [job for job, progress in expected.items() if progress.is_complete]:
+            self._report_finished(job, expected.pop(job))
+        for job in self._find_terminated_jobs(expected, pods_by_job):
+            self._report_finished(job, expected.pop(job))
 
-    def _finish(self, job: str, load: Load) -> None:
-        result = together(load.node, load.pods, load.ended.values())
+    def _report_finished(self, job: str, progress: JobProgress) -> None:
+        result = merge_pod_results(progress.node, progress.pods, progress.ended.values())
         if (cause := self.monitor.inspector.get_final_cause(job)) is not None:
             # The other problems only follow from this one: no output, no exit code.
             result = replace(result, problems=(describe_blocked_pods((cause,)),))
-        self.events.put(ev.LoadFinished(self.clock.now_s(), load.step.index, result))
+        self.events.put(ev.LoadFinished(self.clock.now_s(), progress.step.index, result))
 
-    def _collect(self, load: Load, pods: Iterable[PodFacts]) -> None:
+    def _collect_results(self, progress: JobProgress, pods: Iterable[PodFacts]) -> None:
         for pod in pods:
-            load.seen.add(pod.uid)
-            stuck = pod.container_state == "waiting" and pod.reason not in _ON_ITS_WAY
-            if stuck and not load.held_up:
-                load.held_up = True
-                self.note("waiting", ": ".join(filter(None, (load.node, pod.reason, pod.message))))
-            if pod.finished and pod.uid not in load.ended:
-                load.ended[pod.uid] = self._result(pod, load.step, load.node)
+            progress.seen.add(pod.uid)
+            stuck = pod.container_state == "waiting" and pod.reason not in _NORMAL_WAITING_REASONS
+            if stuck and not progress.wait_reported:
+                progress.wait_reported = True
+                self.note("waiting", ": ".join(filter(None, (progress.node, pod.reason, pod.message))))
+            if pod.finished and pod.uid not in progress.ended:
+                progress.ended[pod.uid] = self._build_result(pod, progress.step, progress.node)
 
-    def _cut_short(self, loads: Mapping[str, Load], found: Mapping[str, Collection[PodFacts]]) -> tuple[str, ...]:
+    def _find_terminated_jobs(
+        self, expected: Mapping[str, JobProgress], pods_by_job: Mapping[str, Collection[PodFacts]]
+    ) -> tuple[str, ...]:
         """Return the Jobs that ended, and deleted their remaining pods, before all pods finished."""
-        idle = [job for job, load in loads.items() if load.seen and all(pod.finished for pod in found[job])]
+        idle = [
+            job for job, progress in expected.items() if progress.seen and all(pod.finished for pod in pods_by_job[job])
+        ]
         if not idle:
             return ()
         jobs = self.kube.list_jobs(self.plan.run, deadline_s=POLL_DEADLINE_S)
         ended = {job.name for job in jobs if job.condition in ("Complete", "Failed")}
         return tuple(job for job in idle if job in ended)
 
-    def _result(self, pod: PodFacts, step: Step, node: str) -> LoadResult:
-        return judged(self._output(pod, step, node), pod)
+    def _build_result(self, pod: PodFacts, step: Step, node: str) -> LoadResult:
+        return apply_termination_causes(self._parse_pod_log(pod, step, node), pod)
 
-    def _output(self, pod: PodFacts, step: Step, node: str) -> LoadResult:
+    def _parse_pod_log(self, pod: PodFacts, step: Step, node: str) -> LoadResult:
         try:
             text = self.kube.read_pod_log(
                 pod.namespace, pod.name, limit_bytes=LOG_LIMIT_BYTES, deadline_s=POLL_DEADLINE_S
@@ -148,7 +152,7 @@ class Results:
         return get_workload(step.kind).parse_result(text, pod.exit_code, requested_s, node)
 
 
-def together(node: str, pods: int, results: Collection[LoadResult]) -> LoadResult:
+def merge_pod_results(node: str, pods: int, results: Collection[LoadResult]) -> LoadResult:
     """Combine a node's pod results: the worst verdict and a count per problem. A pod without a result was deleted
     early."""
     if pods == 1 and results:

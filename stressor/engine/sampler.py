@@ -26,10 +26,10 @@ METRICS_EVERY = 10
 METRICS_BYTES = 4_000_000
 """Larger responses are fetched less often. A megabyte costs the server 17 to 20 ms of CPU, so this much per ten seconds
 is 0.8 % of a core; nine /readyz requests are 0.2 % (I10)."""
-METRICS_REST_TURNS = 5
+MAX_METRICS_BACKOFF_SLOTS = 5
 """The most slots skipped after failed scrapes, whose cost to the server is unknown."""
 
-Reader = Callable[[float], tuple[Sample, ...]]
+SampleReader = Callable[[float], tuple[Sample, ...]]
 
 
 @dataclass(slots=True)
@@ -45,63 +45,63 @@ class EtcdReader:
     def read(self, at_s: float) -> tuple[Sample, ...]:
         """Return the samples for the window since the last successful scrape."""
         try:
-            after = etcd.parse(self.scrape(SCRAPE_DEADLINE_S))
+            after = etcd.parse_etcd_metrics(self.scrape(SCRAPE_DEADLINE_S))
         except StressorError as error:
-            return etcd.unanswered(self.source, at_s, str(error))
+            return etcd.build_unknown_etcd_samples(self.source, at_s, str(error))
         before, self._before = self._before, after
         if before is None:
-            return etcd.unanswered(self.source, at_s, "first scrape: a window needs two")
-        return etcd.difference(before, after, source=self.source, at_s=at_s, slow_above_s=self.slow_above_s)
+            return etcd.build_unknown_etcd_samples(self.source, at_s, "first scrape: a window needs two")
+        return etcd.compute_etcd_samples(before, after, source=self.source, at_s=at_s, slow_above_s=self.slow_above_s)
 
 
 @dataclass(slots=True)
-class Turns:
+class RequestSlots:
     """Shares an API server's one request per second between /readyz and /metrics (I10). The /readyz thread never waits.
 
     /metrics gets the second slot, so that its first window completes early in a run.
     """
 
-    _taken: int = field(default=METRICS_EVERY - 2, init=False)
-    _free: threading.Event = field(default_factory=threading.Event, init=False)
+    _slot: int = field(default=METRICS_EVERY - 2, init=False)
+    _metrics_due: threading.Event = field(default_factory=threading.Event, init=False)
 
-    def for_readyz(self) -> bool:
+    def claim_for_readyz(self) -> bool:
         """Take the next slot, unless it belongs to /metrics."""
-        self._taken = (self._taken + 1) % METRICS_EVERY
-        if self._taken == 0:
-            self._free.set()
-        return self._taken != 0
+        self._slot = (self._slot + 1) % METRICS_EVERY
+        if self._slot == 0:
+            self._metrics_due.set()
+        return self._slot != 0
 
-    def for_metrics(self) -> bool:
+    def claim_for_metrics(self) -> bool:
         """Take the slot reserved for /metrics, if there is one."""
-        if not self._free.is_set():
+        if not self._metrics_due.is_set():
             return False
-        self._free.clear()
+        self._metrics_due.clear()
         return True
 
 
 @dataclass(slots=True)
-class ApiReader:
+class ReadyzReader:
     """Polls one API server's /readyz. `probe` returns status, body and seconds, or raises.
 
     It gives up no slot while the server is unready or silent, because a gate may be counting seconds.
     """
 
     source: str
-    ask: Callable[[float], tuple[int, bytes, float]]
-    turns: Turns
-    _calm: bool = field(default=True, init=False)
+    probe: Callable[[float], tuple[int, bytes, float]]
+    slots: RequestSlots
+    _is_healthy: bool = field(default=True, init=False)
 
     def read(self, at_s: float) -> tuple[Sample, ...]:
         """Return both samples, or none in a slot that belongs to /metrics."""
-        if self._calm and not self.turns.for_readyz():
+        if self._is_healthy and not self.slots.claim_for_readyz():
             return ()
-        self._calm = False
+        self._is_healthy = False
         try:
-            status, body, took_s = self.ask(SCRAPE_DEADLINE_S)
+            status, body, took_s = self.probe(SCRAPE_DEADLINE_S)
         except StressorError as error:
-            return apiserver.unanswered(self.source, at_s, str(error))
-        ready, took = apiserver.parse(status, body, took_s, source=self.source, at_s=at_s)
-        self._calm = ready.value != 0.0
+            return apiserver.build_unknown_readyz_samples(self.source, at_s, str(error))
+        ready, took = apiserver.parse_readyz(status, body, took_s, source=self.source, at_s=at_s)
+        self._is_healthy = ready.value != 0.0
         return ready, took
 
 
@@ -112,32 +112,32 @@ class ApiMetricsReader:
 
     source: str
     scrape: Callable[[float], ApiScrape | str]
-    turns: Turns
+    slots: RequestSlots
     _before: ApiScrape | None = field(default=None, init=False)
-    _failed: int = field(default=0, init=False)
-    _rest: int = field(default=0, init=False)
+    _failures: int = field(default=0, init=False)
+    _skip_slots: int = field(default=0, init=False)
 
     def read(self, at_s: float) -> tuple[Sample, ...]:
         """Return the samples for the window since the last successful scrape, or none without a slot."""
-        if not self.turns.for_metrics():
+        if not self.slots.claim_for_metrics():
             return ()
-        if self._rest:
-            self._rest -= 1
+        if self._skip_slots:
+            self._skip_slots -= 1
             return ()
         try:
             after = self.scrape(METRICS_DEADLINE_S)
         except StressorError as error:
             after = str(error)
         if isinstance(after, str):
-            self._failed = min(self._failed + 1, METRICS_REST_TURNS)
-            self._rest = self._failed
-            return apiserver_metrics.unanswered(self.source, at_s, after)
-        self._failed, self._rest = 0, after.size_bytes // METRICS_BYTES
+            self._failures = min(self._failures + 1, MAX_METRICS_BACKOFF_SLOTS)
+            self._skip_slots = self._failures
+            return apiserver_metrics.build_unknown_latency_samples(self.source, at_s, after)
+        self._failures, self._skip_slots = 0, after.size_bytes // METRICS_BYTES
         before, self._before = self._before, after
         if before is None:
-            why = "first scrape: a window needs two"
-            return apiserver_metrics.unanswered(self.source, at_s, why)
-        return apiserver_metrics.difference(before, after, source=self.source, at_s=at_s)
+            detail = "first scrape: a window needs two"
+            return apiserver_metrics.build_unknown_latency_samples(self.source, at_s, detail)
+        return apiserver_metrics.compute_apiserver_samples(before, after, source=self.source, at_s=at_s)
 
 
 @dataclass(slots=True)
@@ -149,9 +149,9 @@ class Sampler:
     stopping: threading.Event = field(default_factory=threading.Event)
     _threads: list[threading.Thread] = field(default_factory=list, init=False)
 
-    def start(self, name: str, read: Reader) -> None:
+    def start(self, name: str, read: SampleReader) -> None:
         """Call `read` about once a second until `stop`."""
-        thread = threading.Thread(target=self._run, args=(read,), name=name, daemon=True)
+        thread = threading.Thread(target=self._sample_periodically, args=(read,), name=name, daemon=True)
         self._threads.append(thread)
         thread.start()
 
@@ -159,7 +159,7 @@ class Sampler:
         """Ask the daemon threads to stop, without waiting."""
         self.stopping.set()
 
-    def _run(self, read: Reader) -> None:
+    def _sample_periodically(self, read: SampleReader) -> None:
         due_s = self.clock.now_s()
         while not self.stopping.is_set():
             samples = read(self.clock.now_s())

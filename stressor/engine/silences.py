@@ -13,7 +13,7 @@ from pathlib import Path
 
 from stressor.core.alert_silence import Matcher
 from stressor.errors import JournalError, RemoteError
-from stressor.journal import Header, read
+from stressor.journal import JournalHeader, read_journal
 from stressor.probes import alertmanager_api as api
 from stressor.remote.web import Web
 from stressor.report import read as facts
@@ -31,7 +31,7 @@ LAST_WORD_S = 2.0
 class Run:
     """A run in progress, and the deadline of its load."""
 
-    header: Header
+    header: JournalHeader
     end_unix_s: float
 
 
@@ -137,7 +137,7 @@ class _Watch:
 def begun(journal: Path) -> Run | None:
     """Return the journal's run, or None if it has no plan yet."""
     try:
-        found = read(journal)
+        found = read_journal(journal)
     except JournalError:
         return None
     plans = (one.data for one in found.records if one.kind == "note.Plan")

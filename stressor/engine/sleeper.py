@@ -11,7 +11,7 @@ from stressor.checks.base import parse_facts, script_argv
 from stressor.model import Host
 from stressor.remote.base import CommandOutcome, Completed, Remote, TimedOut, Unreachable
 
-SLEEP_S = 60
+CANARY_LIFETIME_S = 60
 """Longer than the slowest path from a drill's first canary to its kill."""
 COMMAND_DEADLINE_S = 20.0
 """Login, plus 5 s for a hung systemd, plus 5 s for the canary to appear."""
@@ -19,7 +19,7 @@ COMMAND_DEADLINE_S = 20.0
 # The guard requires load outside a pod to be in a scope named after the run. The scope is tried on `true` first:
 # systemd before 244 has no RuntimeMaxSec for scopes, and a hung systemd must not fail every drill. Without a scope, the
 # mark counts in a separate mount namespace. timeout(1) stays the parent of sleep, except on busybox, where it execs it.
-_START = """\
+_START_SCRIPT = """\
 run=$1 seconds=$2 part=$3 apart='' place=namespace
 command -v setsid >/dev/null 2>&1 && apart=setsid
 if ! command -v systemd-run >/dev/null 2>&1; then
@@ -52,7 +52,7 @@ echo "place=$place"
 echo "pid=$pid"
 echo "start=$(cut -d' ' -f22 "/proc/${pid:-none}/stat" 2>/dev/null)"
 """
-_LOOK = """\
+_CHECK_SCRIPT = """\
 now=$(cut -d' ' -f22 "/proc/$1/stat" 2>/dev/null)
 state=$(cut -d' ' -f3 "/proc/$1/stat" 2>/dev/null)
 if [ -z "$now" ] && [ -e "/proc/$1/stat" ]; then echo sleep=unknown
@@ -61,7 +61,7 @@ else echo sleep=gone
 fi
 """
 # The canary has its own session (setsid), and timeout(1) leads a process group in any case.
-_END = (
+_KILL_SCRIPT = (
     """\
 now=$(cut -d' ' -f22 "/proc/$1/stat" 2>/dev/null)
 if [ "$now" = "$2" ]; then
@@ -70,11 +70,11 @@ if [ "$now" = "$2" ]; then
     sleep 0.1
 fi
 """
-    + _LOOK
+    + _CHECK_SCRIPT
 )
 
 
-class Place(StrEnum):
+class CanaryIsolation(StrEnum):
     """Whether the canary runs in a transient scope or only in a mount namespace."""
 
     SCOPE = "scope"
@@ -82,53 +82,55 @@ class Place(StrEnum):
 
 
 @dataclass(frozen=True, slots=True)
-class Sleeper:
+class Canary:
     """A running canary. `start` is its start time (proc(5), field 22)."""
 
     host: Host
     run: str
     pid: int
     start: str
-    place: Place = Place.SCOPE
+    isolation: CanaryIsolation = CanaryIsolation.SCOPE
 
 
-def begin(remote: Remote, run: str, *, seconds: int = SLEEP_S, again: bool = False) -> Sleeper | str:
+def start_canary(
+    remote: Remote, run: str, *, seconds: int = CANARY_LIFETIME_S, is_second: bool = False
+) -> Canary | str:
     """Start a canary that expires after `seconds`, or return the error message.
 
     `is_second` uses another unit name, because systemd may not have collected the first canary's scope yet.
     """
-    part = "_again" if again else ""
-    facts = _ask(remote, script_argv("drill", _START, run, str(seconds), part))
-    pid, start, place = (facts.get(key, "") for key in ("pid", "start", "place"))
-    if not pid.isdecimal() or not start.isdecimal() or place not in tuple(Place):
-        words = [facts[key] for key in ("scope", "problem") if facts.get(key)]
-        return f"the canary could not be started: {', '.join(words) or 'it exited immediately'}"
-    return Sleeper(remote.host, run, int(pid), start, Place(place))
+    unit_suffix = "_again" if is_second else ""
+    facts = _run_script(remote, script_argv("drill", _START_SCRIPT, run, str(seconds), unit_suffix))
+    pid, start, isolation = (facts.get(key, "") for key in ("pid", "start", "place"))
+    if not pid.isdecimal() or not start.isdecimal() or isolation not in tuple(CanaryIsolation):
+        problems = [facts[key] for key in ("scope", "problem") if facts.get(key)]
+        return f"the canary could not be started: {', '.join(problems) or 'it exited immediately'}"
+    return Canary(remote.host, run, int(pid), start, CanaryIsolation(isolation))
 
 
-def gone(remote: Remote, sleeper: Sleeper) -> bool | None:
+def is_canary_gone(remote: Remote, canary: Canary) -> bool | None:
     """Check /proc on the host, independently of the guard. Return None if the host did not answer."""
-    facts = _ask(remote, script_argv("drill", _LOOK, str(sleeper.pid), sleeper.start))
+    facts = _run_script(remote, script_argv("drill", _CHECK_SCRIPT, str(canary.pid), canary.start))
     return {"gone": True, "alive": False}.get(facts.get("sleep", ""))
 
 
-def end(remote: Remote, sleeper: Sleeper) -> bool | None:
+def kill_canary(remote: Remote, canary: Canary) -> bool | None:
     """Kill by pid and start time, skipping the scan for marks, which can be slow. Returns as `is_canary_gone`."""
-    facts = _ask(remote, script_argv("drill", _END, str(sleeper.pid), sleeper.start))
+    facts = _run_script(remote, script_argv("drill", _KILL_SCRIPT, str(canary.pid), canary.start))
     return {"gone": True, "alive": False}.get(facts.get("sleep", ""))
 
 
-def _ask(remote: Remote, argv: tuple[str, ...]) -> dict[str, str]:
+def _run_script(remote: Remote, argv: tuple[str, ...]) -> dict[str, str]:
     outcome = remote.run(argv, deadline_s=COMMAND_DEADLINE_S)
     if not isinstance(outcome, Completed):
-        return {"problem": _words(outcome)}
+        return {"problem": _describe_failure(outcome)}
     facts = parse_facts("drill", outcome.stdout.decode("utf-8", "replace"))
     if facts is None:
         return {"problem": "the output was truncated"}
     return {key: facts.one(key) or "" for key in facts.values}
 
 
-def _words(outcome: CommandOutcome) -> str:
+def _describe_failure(outcome: CommandOutcome) -> str:
     match outcome:
         case TimedOut():
             return f"no answer within {outcome.after_s:.0f} s"

@@ -15,7 +15,7 @@ from typing import Protocol
 
 from stressor.core import effects as fx
 from stressor.core import events as ev
-from stressor.core.schedule import START_MARGIN_S, load_bounds_unix_s
+from stressor.core.schedule import START_MARGIN_S, compute_load_bounds_unix_s
 from stressor.core.taints import list_tolerations
 from stressor.core.write_capacity import is_gateway_client
 from stressor.engine.clock import Clock
@@ -44,37 +44,37 @@ PEER_LIMIT_S = 30.0
 """Time for the server pod to run and get an address. A slow kubelet has taken this long."""
 PEER_PERIOD_S = 1.0
 PEER_DEADLINE_S = 2.0
-LEAVING_S = 10.0
+JOB_EXIT_MARGIN_S = 10.0
 """Time for the last pod to exit and for the Job controller to notice."""
 
 
-class Synced(Protocol):
+class SyncableJournal(Protocol):
     def sync(self, timeout_s: float) -> bool: ...
 
 
-class Answering(Protocol):
+class GuardPinger(Protocol):
     """`round_trip` returns the hosts whose guards did not answer in time."""
 
     def find_unresponsive_hosts(self, hosts: tuple[str, ...], deadline_s: float) -> tuple[str, ...]: ...
 
 
-class OnHosts(Protocol):
+class HostLoadStarter(Protocol):
     """Starts load that does not run in a pod. Returns an error message, or None."""
 
-    def start(self, step: Step, node: str, halted: threading.Event, ordered_unix_s: float) -> str | None: ...
+    def start(self, step: Step, node: str, halted: threading.Event, requested_unix_s: float) -> str | None: ...
 
 
-class Requesting(OnHosts, Protocol):
+class RequestLoadStarter(HostLoadStarter, Protocol):
     """Starts API request load, which sends nothing before it is granted."""
 
     def grant(self, effect: fx.GrantRequests) -> None: ...
 
 
-class Dropped(Exception): ...
+class StartAbandonedError(Exception): ...
 
 
 @dataclass(slots=True)
-class Starter:
+class LoadLauncher:
     """Starts the steps of one plan on behalf of `owner`. The first stop sets `halted` permanently (I3).
 
     `host_load`, `api_load` and `etcd_write_load` are None if the plan has no such load.
@@ -83,15 +83,15 @@ class Starter:
     plan: Plan
     clock: Clock
     events: EventQueue
-    journal: Synced
-    guards: Answering
+    journal: SyncableJournal
+    guards: GuardPinger
     kube: Kube
     hostname: Callable[[str], str]
     owner: str = "-"
     halted: threading.Event = field(default_factory=threading.Event)
-    on_hosts: OnHosts | None = None
-    requesting: Requesting | None = None
-    writing: Requesting | None = None
+    host_load: HostLoadStarter | None = None
+    api_load: RequestLoadStarter | None = None
+    etcd_write_load: RequestLoadStarter | None = None
     taints: Mapping[str, tuple[Taint, ...]] = field(default_factory=dict)
     """By hostname label."""
     idle: threading.Event = field(default_factory=threading.Event, init=False)
@@ -103,66 +103,66 @@ class Starter:
     def start(self, effect: fx.StartLoad) -> None:
         """Start the step's load in a thread."""
         self.idle.clear()
-        if not try_start_thread(partial(self._run, effect), "start"):
+        if not try_start_thread(partial(self._launch_and_report, effect), "start"):
             self.idle.set()
-            self.events.put(self._dropped(effect, NO_THREAD, 0))
+            self.events.put(self._build_dropped_event(effect, NO_THREAD, 0))
 
     def grant(self, effect: fx.GrantRequests) -> None:
         """Forward a request grant without blocking."""
-        for carrier in (self.requesting, self.writing):
-            if carrier is not None and not self.halted.is_set():
-                carrier.grant(effect)
+        for driver in (self.api_load, self.etcd_write_load):
+            if driver is not None and not self.halted.is_set():
+                driver.grant(effect)
 
-    def _run(self, effect: fx.StartLoad) -> None:
+    def _launch_and_report(self, effect: fx.StartLoad) -> None:
         try:
-            self.events.put(self._started(effect))
+            self.events.put(self._launch_step(effect))
         finally:
             self.idle.set()
 
-    def _started(self, effect: fx.StartLoad) -> ev.Event:
+    def _launch_step(self, effect: fx.StartLoad) -> ev.Event:
         created = 0
         try:
-            self._check(effect)
-            self._namespace()
-            self._try_out(effect)
+            self._check_preconditions(effect)
+            self._ensure_namespace()
+            self._dry_run_job(effect)
             peer = ""
             for node in effect.step.nodes:
-                self._halt()
+                self._raise_if_halted()
                 created += 1
-                self._create(effect, node, peer)
-                peer = peer or self._peer(effect.step, node)
+                self._create_load(effect, node, peer)
+                peer = peer or self._wait_for_server(effect.step, node)
             pods = get_workload(effect.step.kind).get_requirements(effect.step.params).pods
             return ev.LoadCreated(self.clock.now_s(), effect.step.index, pods)
         except KubeRefused as error:
             # With a slow etcd, the API server may time out although the Job was stored.
             timed_out = error.status in (HTTPStatus.REQUEST_TIMEOUT, CLIENT_CLOSED_REQUEST)
             refused = error.status < HTTPStatus.INTERNAL_SERVER_ERROR and not timed_out
-            return self._dropped(effect, str(error), created - refused)
-        except (Dropped, KubeError) as error:
-            return self._dropped(effect, str(error), created)
+            return self._build_dropped_event(effect, str(error), created - refused)
+        except (StartAbandonedError, KubeError) as error:
+            return self._build_dropped_event(effect, str(error), created)
 
-    def _dropped(self, effect: fx.StartLoad, why: str, created: int) -> ev.StartDropped:
-        return ev.StartDropped(self.clock.now_s(), effect.step.index, why, max(created, 0))
+    def _build_dropped_event(self, effect: fx.StartLoad, reason: str, created: int) -> ev.StartDropped:
+        return ev.StartDropped(self.clock.now_s(), effect.step.index, reason, max(created, 0))
 
-    def _check(self, effect: fx.StartLoad) -> None:
+    def _check_preconditions(self, effect: fx.StartLoad) -> None:
         if not self.journal.sync(START_AGE_LIMIT_S):
-            raise Dropped("the journal could not be synced to disk")
-        self._guarded()
+            raise StartAbandonedError("the journal could not be synced to disk")
+        self._verify_guards()
         age_s = self.clock.now_s() - effect.issued_at_s
         if age_s > START_AGE_LIMIT_S:
-            raise Dropped(f"the start request is {age_s:.1f} s old (limit {START_AGE_LIMIT_S:g} s)")
-        self._halt()
+            raise StartAbandonedError(f"the start request is {age_s:.1f} s old (limit {START_AGE_LIMIT_S:g} s)")
+        self._raise_if_halted()
 
-    def _guarded(self) -> None:
+    def _verify_guards(self) -> None:
         silent = self.guards.find_unresponsive_hosts(self.plan.guarded, START_AGE_LIMIT_S)
         if silent:
-            raise Dropped(f"the guard of {', '.join(silent)} did not answer")
+            raise StartAbandonedError(f"the guard of {', '.join(silent)} did not answer")
 
-    def _halt(self) -> None:
+    def _raise_if_halted(self) -> None:
         if self.halted.is_set():
-            raise Dropped("the run was stopped")
+            raise StartAbandonedError("the run was stopped")
 
-    def _namespace(self) -> None:
+    def _ensure_namespace(self) -> None:
         """Create the namespace before the first load. Earlier steps may have been skipped."""
         if self._has_namespace:
             return
@@ -172,15 +172,15 @@ class Starter:
             run=self.plan.run,
             namespace=self.plan.namespace,
             jobs=sum(len(s.nodes) for s in steps if not is_podless_step(s)),
-            host_path=any(one.host_path for one in needs),
-            host_network=any(one.host_network for one in needs),
+            host_path=any(need.host_path for need in needs),
+            host_network=any(need.host_network for need in needs),
             pods=count_step_pods(steps),
-            annotations=self._annotations(),
+            annotations=self._build_annotations(),
         )
         self.kube.apply_namespace(manifests, deadline_s=API_DEADLINE_S)
         self._has_namespace = True
 
-    def _annotations(self) -> Mapping[str, str]:
+    def _build_annotations(self) -> Mapping[str, str]:
         end_unix_s = self.clock.unix_s() + self.plan.deadline_s - self.clock.now_s()
         return build_run_annotations(
             run=self.plan.run,
@@ -189,7 +189,7 @@ class Starter:
             abort_command=f"stressor abort --run {self.plan.run}",
         )
 
-    def _peer(self, step: Step, node: str) -> str:
+    def _wait_for_server(self, step: Step, node: str) -> str:
         """Return the address of the server pod on `node`, or "" if the load has no server.
 
         Checks the guards again, because the real load starts with the next pod (I1). Raises StartAbandonedError.
@@ -199,87 +199,87 @@ class Starter:
         job = build_job_name(self.plan.run, step.index, self.hostname(node))
         end_s = self.clock.now_s() + PEER_LIMIT_S
         while self.clock.now_s() < end_s:
-            for pod in self._pods():
+            for pod in self._list_pods():
                 if pod.job == job and pod.finished:
-                    raise Dropped(f"the server pod on {node} has exited")
+                    raise StartAbandonedError(f"the server pod on {node} has exited")
                 if pod.job == job and pod.container_state == "running" and pod.ip:
-                    self._guarded()
+                    self._verify_guards()
                     return pod.ip
             self.halted.wait(PEER_PERIOD_S)
-            self._halt()
-        raise Dropped(f"the server pod on {node} had no address within {PEER_LIMIT_S:g} s")
+            self._raise_if_halted()
+        raise StartAbandonedError(f"the server pod on {node} had no address within {PEER_LIMIT_S:g} s")
 
-    def _pods(self) -> tuple[PodFacts, ...]:
+    def _list_pods(self) -> tuple[PodFacts, ...]:
         """Return no pods if the API fails; the caller retries."""
         try:
             return self.kube.list_pods(self.plan.run, deadline_s=PEER_DEADLINE_S)
         except KubeError:
             return ()
 
-    def _try_out(self, effect: fx.StartLoad) -> None:
+    def _dry_run_job(self, effect: fx.StartLoad) -> None:
         """Dry-run the step's first Job, because load whose marks admission removes could not be found again.
 
         If a webhook does not support dry runs, only the stored Job can be checked. Raises StartAbandonedError.
         """
         if is_podless_step(effect.step):
             return
-        first = self._manifest(effect, effect.step.nodes[0], "")
-        (trial,) = self.kube.dry_run((first,), deadline_s=API_DEADLINE_S)
-        if not trial.accepted and NO_DRY_RUN not in trial.message:
-            raise Dropped(trial.message)
+        first = self._build_manifest(effect, effect.step.nodes[0], "")
+        (dry_run,) = self.kube.dry_run((first,), deadline_s=API_DEADLINE_S)
+        if not dry_run.accepted and NO_DRY_RUN not in dry_run.message:
+            raise StartAbandonedError(dry_run.message)
 
-    def _create(self, effect: fx.StartLoad, node: str, peer: str) -> None:
+    def _create_load(self, effect: fx.StartLoad, node: str, peer: str) -> None:
         if is_podless_step(effect.step):
-            self._begin_on_host(effect.step, node, self._ordered_unix_s(effect))
+            self._start_on_host(effect.step, node, self._get_requested_unix_s(effect))
         else:
-            self.kube.create_job(self._manifest(effect, node, peer), deadline_s=API_DEADLINE_S)
+            self.kube.create_job(self._build_manifest(effect, node, peer), deadline_s=API_DEADLINE_S)
 
-    def _ordered_unix_s(self, effect: fx.StartLoad) -> float:
+    def _get_requested_unix_s(self, effect: fx.StartLoad) -> float:
         return self.clock.unix_s() - self.clock.now_s() + effect.issued_at_s
 
-    def _manifest(self, effect: fx.StartLoad, node: str, peer: str) -> Manifest:
+    def _build_manifest(self, effect: fx.StartLoad, node: str, peer: str) -> Manifest:
         step = effect.step
         needs = get_workload(step.kind).get_requirements(step.params)
-        start_by, end_by = load_bounds_unix_s(self._ordered_unix_s(effect), step.deadline_s)
+        start_by, end_by = compute_load_bounds_unix_s(self._get_requested_unix_s(effect), step.deadline_s)
         return build_job_manifest(
             run=self.plan.run,
             namespace=self.plan.namespace,
             image=self.plan.image,
             step=step,
             node=self.hostname(node),
-            argv=_argv(step, peer),
+            argv=_build_pod_command(step, peer),
             start_by_unix_s=start_by,
             end_by_unix_s=end_by,
-            deadline_s=_job_deadline_s(step, needs),
+            deadline_s=_compute_job_deadline_s(step, needs),
             needs=needs,
             tolerations=list_tolerations(step, node, self.taints.get(self.hostname(node))),
         )
 
-    def _begin_on_host(self, step: Step, node: str, ordered_unix_s: float) -> None:
-        why = "no driver is configured for this load"
-        from_here = get_workload(step.kind).get_requirements(step.params).from_here
-        own = self.writing if is_gateway_client(step.params) else self.requesting
-        carrier = own if from_here else self.on_hosts
-        if carrier is not None:
-            why = carrier.start(step, node, self.halted, ordered_unix_s) or ""
-        if why:
-            raise Dropped(why)
+    def _start_on_host(self, step: Step, node: str, requested_unix_s: float) -> None:
+        reason = "no driver is configured for this load"
+        is_local = get_workload(step.kind).get_requirements(step.params).from_here
+        request_driver = self.etcd_write_load if is_gateway_client(step.params) else self.api_load
+        driver = request_driver if is_local else self.host_load
+        if driver is not None:
+            reason = driver.start(step, node, self.halted, requested_unix_s) or ""
+        if reason:
+            raise StartAbandonedError(reason)
 
 
-def _argv(step: Step, peer: str) -> tuple[str, ...]:
+def _build_pod_command(step: Step, peer: str) -> tuple[str, ...]:
     """Return the command of the step's next pod. `peer` is the server's address, or empty."""
     kind = get_workload(step.kind)
     server = kind.get_requirements(step.params).server
     if server and not peer:
         return server
     argv = kind.build_command(step.params, step.warm_up_s + step.hold_s)
-    return tuple(peer if word == PEER else word for word in argv)
+    return tuple(peer if argument == PEER else argument for argument in argv)
 
 
-def _job_deadline_s(step: Step, needs: LoadRequirements) -> float:
+def _compute_job_deadline_s(step: Step, needs: LoadRequirements) -> float:
     """With several pods, some may wait for capacity. End the Job once none can start any more, before the step's
     deadline."""
     if needs.pods == 1:
         return step.deadline_s
-    longest_s = START_MARGIN_S + step.warm_up_s + step.hold_s + LEAVING_S
+    longest_s = START_MARGIN_S + step.warm_up_s + step.hold_s + JOB_EXIT_MARGIN_S
     return min(step.deadline_s, longest_s)

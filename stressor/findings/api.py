@@ -4,7 +4,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
 from stressor.core.api_answers import ServedRequests
-from stressor.core.api_load import RATE_PER_S
+from stressor.core.api_load import DEFAULT_RATE_PER_S
 from stressor.core.evidence import PhaseEvidence, StepEvidence
 from stressor.core.findings import Finding, Measurement, PhaseResult
 from stressor.core.validity import describe_leader_change, find_invalid_reasons
@@ -33,8 +33,8 @@ class ApiStep:
     @property
     def rate_per_s(self) -> int:
         """The configured request rate per server."""
-        rate = self.step.params.get("requests_per_s", RATE_PER_S)
-        return rate if isinstance(rate, int) else RATE_PER_S
+        rate = self.step.params.get("requests_per_s", DEFAULT_RATE_PER_S)
+        return rate if isinstance(rate, int) else DEFAULT_RATE_PER_S
 
 
 def evaluate_api_phase(phase: PhaseEvidence) -> PhaseResult:

@@ -3,7 +3,7 @@ like one with a busy node, so the idle time before each step is compared too."""
 
 from collections.abc import Iterator, Sequence
 
-from stressor.core.arms import Contrast, Turn, contrast, told
+from stressor.core.arms import ArmComparison, ArmSample, compare_arms, format_arm_comparison
 from stressor.core.evidence import PhaseEvidence, StepEvidence
 from stressor.core.findings import Finding, PhaseResult
 from stressor.findings.turns import (
@@ -42,7 +42,7 @@ def evaluate_leader_rotation(phase: PhaseEvidence, signal: str, validate_step: S
         else "",
         confidence="" if ratio is None else f"p = {ratio.p:.2g} of {ratio.pairs} blocks",
         measurements=(measure_contrast(loaded), measure_contrast(idle, "without_load_")),
-        reasons=invalid if has_enough_blocks(loaded) else (*invalid, told(loaded)),
+        reasons=invalid if has_enough_blocks(loaded) else (*invalid, format_arm_comparison(loaded)),
         findings=tuple(_report_leader_rotation(phase, loaded, idle)),
     )
 
@@ -66,21 +66,21 @@ def _measure_idle_latency(phase: PhaseEvidence, step: StepEvidence, signal: str)
     return None if step.idle is None else compute_mean_latency(phase.get_series(signal), step.idle)[0]
 
 
-def _compare_leader_with_follower(steps: Sequence[StepEvidence], latencies_s: Sequence[float | None]) -> Contrast:
+def _compare_leader_with_follower(steps: Sequence[StepEvidence], latencies_s: Sequence[float | None]) -> ArmComparison:
     turns = [
-        Turn(PlacementArm.LEADER if step.leader in step.nodes else PlacementArm.FOLLOWER, latency_s)
+        ArmSample(PlacementArm.LEADER if step.leader in step.nodes else PlacementArm.FOLLOWER, latency_s)
         for step, latency_s in zip(steps, latencies_s, strict=True)
     ]
     blocks = [turns[start : start + TURNS_PER_BLOCK] for start in range(0, len(turns), TURNS_PER_BLOCK)]
-    return contrast(blocks, PlacementArm.LEADER, PlacementArm.FOLLOWER)
+    return compare_arms(blocks, PlacementArm.LEADER, PlacementArm.FOLLOWER)
 
 
-def _has_equal_idle_latency(idle: Contrast) -> bool:
+def _has_equal_idle_latency(idle: ArmComparison) -> bool:
     """Whether no difference between the leaders was detected without load."""
     return has_enough_blocks(idle) and not is_significantly_slower(idle)
 
 
-def _summarize_leader_rotation(loaded: Contrast) -> str:
+def _summarize_leader_rotation(loaded: ArmComparison) -> str:
     ratio = loaded.ratio
     if ratio is None:
         return "effect of load placement: unknown"
@@ -88,7 +88,7 @@ def _summarize_leader_rotation(loaded: Contrast) -> str:
     return f"load on the etcd leader gives {times} the latency of load on a follower"
 
 
-def _report_leader_rotation(phase: PhaseEvidence, loaded: Contrast, idle: Contrast) -> Iterator[Finding]:
+def _report_leader_rotation(phase: PhaseEvidence, loaded: ArmComparison, idle: ArmComparison) -> Iterator[Finding]:
     """Give advice only for a significant result that a slow member does not explain."""
     if not has_enough_blocks(loaded):
         return
@@ -96,8 +96,10 @@ def _report_leader_rotation(phase: PhaseEvidence, loaded: Contrast, idle: Contra
     others = sorted({step.leader for step in phase.steps} - {*nodes})
     method = f"the load stayed on {', '.join(nodes)} while leadership moved to {', '.join(others)}"
     advice = PLACEMENT_ADVICE if is_significantly_slower(loaded) and _has_equal_idle_latency(idle) else ""
-    yield Finding(Verdict.PASS, f"{told(loaded)}; {method} and back", advice, code="cpu-leader-vs-follower")
-    text = f"without load, {told(idle)}"
+    yield Finding(
+        Verdict.PASS, f"{format_arm_comparison(loaded)}; {method} and back", advice, code="cpu-leader-vs-follower"
+    )
+    text = f"without load, {format_arm_comparison(idle)}"
     if is_significantly_slower(loaded) and not _has_equal_idle_latency(idle):
         text = f"{text}: the member itself may be slow, regardless of the load"
     yield Finding(Verdict.PASS if has_enough_blocks(idle) else Verdict.UNKNOWN, text, code="idle-leader-vs-follower")

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 from statistics import fmean, median
 
-from stressor.core.arms import Contrast, Turn, contrast, told
+from stressor.core.arms import ArmComparison, ArmSample, compare_arms, format_arm_comparison
 from stressor.core.evidence import PhaseEvidence, SignalSeries, StepEvidence, TimeWindow
 from stressor.core.findings import Finding, Measurement, PhaseResult
 from stressor.core.signflip import pairs_needed
@@ -55,8 +55,8 @@ def evaluate_node_rotation(phase: PhaseEvidence, signal: str, validate_step: Ste
     PASS if there were enough blocks to detect a difference, whether or not there is one."""
     latencies = [_measure_step(phase, step, signal, validate_step) for step in phase.steps]
     blocks = _group_into_blocks(phase, latencies)
-    spread = contrast(blocks, PlacementArm.LEADER, PlacementArm.SPREAD)
-    follower = contrast(blocks, PlacementArm.LEADER, PlacementArm.FOLLOWER)
+    spread = compare_arms(blocks, PlacementArm.LEADER, PlacementArm.SPREAD)
+    follower = compare_arms(blocks, PlacementArm.LEADER, PlacementArm.FOLLOWER)
     invalid = tuple(
         f"step {step.index}: {step_latency.reason}"
         for step, step_latency in zip(phase.steps, latencies, strict=True)
@@ -71,7 +71,7 @@ def evaluate_node_rotation(phase: PhaseEvidence, signal: str, validate_step: Ste
         bottleneck="CPU on the etcd leader" if is_significantly_slower(spread) else "",
         confidence="" if ratio is None else f"p = {ratio.p:.2g} of {ratio.pairs} blocks",
         measurements=tuple(map(measure_contrast, (spread, follower))),
-        reasons=invalid if has_enough_blocks(spread) else (*invalid, told(spread)),
+        reasons=invalid if has_enough_blocks(spread) else (*invalid, format_arm_comparison(spread)),
         findings=tuple(_report_node_rotation(spread, follower)),
     )
 
@@ -115,14 +115,14 @@ def _compute_geometric_mean(latencies_s: Sequence[float]) -> float:
     return math.exp(fmean(map(math.log, latencies_s)))
 
 
-def _group_into_blocks(phase: PhaseEvidence, latencies: Sequence[_StepLatency]) -> list[list[Turn]]:
+def _group_into_blocks(phase: PhaseEvidence, latencies: Sequence[_StepLatency]) -> list[list[ArmSample]]:
     """Group steps as the schedule plans them: each node alone and all together, then in reverse."""
     size = len({node for step in phase.steps for node in step.nodes}) + 1
     halves = [tuple(_merge_half_block(latencies[start : start + size])) for start in range(0, len(latencies), size)]
     return [[turn for half in halves[start : start + 2] for turn in half] for start in range(0, len(halves), 2)]
 
 
-def _merge_half_block(half: Sequence[_StepLatency]) -> Iterator[Turn]:
+def _merge_half_block(half: Sequence[_StepLatency]) -> Iterator[ArmSample]:
     """Yield one turn per arm, merging followers. An unclassified step invalidates both leader and follower."""
     by_arm: dict[PlacementArm, list[float | None]] = defaultdict(list)
     for step_latency in half:
@@ -130,20 +130,20 @@ def _merge_half_block(half: Sequence[_StepLatency]) -> Iterator[Turn]:
             by_arm[arm].append(step_latency.latency_s)
     for arm, latencies_s in by_arm.items():
         valid = [latency_s for latency_s in latencies_s if latency_s is not None]
-        yield Turn(arm, _compute_geometric_mean(valid) if len(valid) == len(latencies_s) else None)
+        yield ArmSample(arm, _compute_geometric_mean(valid) if len(valid) == len(latencies_s) else None)
 
 
-def has_enough_blocks(comparison: Contrast) -> bool:
+def has_enough_blocks(comparison: ArmComparison) -> bool:
     """Whether there were enough blocks to detect a difference."""
     return comparison.ratio is not None and comparison.ratio.pairs >= pairs_needed()
 
 
-def is_significantly_slower(comparison: Contrast) -> bool:
+def is_significantly_slower(comparison: ArmComparison) -> bool:
     """Whether the first arm is significantly slower."""
-    return comparison.shown and comparison.ratio is not None and comparison.ratio.ratio > 1.0
+    return comparison.is_significant and comparison.ratio is not None and comparison.ratio.ratio > 1.0
 
 
-def _summarize_node_rotation(spread: Contrast) -> str:
+def _summarize_node_rotation(spread: ArmComparison) -> str:
     ratio = spread.ratio
     if ratio is None:
         return "effect of load placement: unknown"
@@ -151,32 +151,34 @@ def _summarize_node_rotation(spread: Contrast) -> str:
     return f"load on the etcd leader gives {times} the latency of spread load"
 
 
-def measure_contrast(comparison: Contrast, prefix: str = "") -> Measurement:
+def measure_contrast(comparison: ArmComparison, prefix: str = "") -> Measurement:
     """Measure the ratio, with its interval and number of blocks."""
     ratio = comparison.ratio
     pairs = 0 if ratio is None else ratio.pairs
     return Measurement(
-        name=f"{prefix}{comparison.arm}_against_{comparison.against}_ratio",
+        name=f"{prefix}{comparison.arm}_against_{comparison.reference}_ratio",
         value=None if ratio is None else ratio.ratio,
         source="a client of each API server, in blocks",
         n=pairs,
-        expected=pairs + comparison.void,
+        expected=pairs + comparison.invalid_blocks,
         low=None if ratio is None else ratio.low,
         high=None if ratio is None else ratio.high,
     )
 
 
-def _report_node_rotation(spread: Contrast, follower: Contrast) -> Iterator[Finding]:
+def _report_node_rotation(spread: ArmComparison, follower: ArmComparison) -> Iterator[Finding]:
     """Give advice only for a significant result. The second comparison only explains the first, because multiple
     comparisons produce false positives."""
     if not has_enough_blocks(spread):
         return
     yield Finding(
         Verdict.PASS,
-        told(spread),
+        format_arm_comparison(spread),
         PLACEMENT_ADVICE if is_significantly_slower(spread) else "",
         code="cpu-leader-vs-spread",
     )
     yield Finding(
-        Verdict.PASS if has_enough_blocks(follower) else Verdict.UNKNOWN, told(follower), code="cpu-leader-vs-follower"
+        Verdict.PASS if has_enough_blocks(follower) else Verdict.UNKNOWN,
+        format_arm_comparison(follower),
+        code="cpu-leader-vs-follower",
     )

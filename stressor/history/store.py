@@ -34,7 +34,7 @@ from stressor.core.past import (
     Point,
     Version,
 )
-from stressor.core.setups import Setup, setup_of, written
+from stressor.core.setups import ConfigSnapshot, deserialize_snapshot, serialize_snapshot
 from stressor.history import columns
 from stressor.history.columns import Columns, Series
 from stressor.history.opening import name_of, open_engine, reading, writing
@@ -245,7 +245,7 @@ def _rows(records: Iterable[object], table: Table) -> Iterator[Values]:
 def _with_setup(run: PastRun) -> Iterator[Version]:
     yield from run.versions
     if run.setup:
-        yield Version(*_SETUP, json.dumps(written(run.setup), separators=(",", ":")))
+        yield Version(*_SETUP, json.dumps(serialize_snapshot(run.setup), separators=(",", ":")))
 
 
 def _figure_rows(run: PastRun) -> Iterator[Values]:
@@ -279,9 +279,9 @@ def _run(row: Row[tuple[object, ...]]) -> PastRun:
     )
 
 
-def _setup(text: str) -> Setup:
+def _setup(text: str) -> ConfigSnapshot:
     try:
-        return setup_of(json.loads(text))
+        return deserialize_snapshot(json.loads(text))
     except ValueError:
         return ()
 

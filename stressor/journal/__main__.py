@@ -2,7 +2,7 @@
 
 import sys
 
-from stressor.journal.writing import write_for_others
+from stressor.journal.writing import serve_writes
 
 if __name__ == "__main__":
-    write_for_others(int(sys.argv[1]))
+    serve_writes(int(sys.argv[1]))

@@ -14,7 +14,7 @@ import click
 from stressor import __version__
 from stressor.engine.clock import BootClock
 from stressor.errors import StressorError
-from stressor.journal import Header, JournalWriter, Record, read
+from stressor.journal import JournalHeader, JournalRecord, JournalWriter, read_journal
 from stressor.model import Plan
 from stressor.report.lines import row
 from stressor.report.page.render import render
@@ -45,16 +45,16 @@ def show(state: Path) -> None:
         finally:
             watch.terminate()
     page = path.with_name("report.html")
-    page.write_text(render(read(path)), encoding="utf-8")
+    page.write_text(render(read_journal(path)), encoding="utf-8")
     click.echo("\n".join(["", *row("SIMULATED", STORY), f"PAGE      {page.as_uri()}"]))
 
 
-def header(plan: Plan, unix_s: float, boot_s: float) -> Header:
+def header(plan: Plan, unix_s: float, boot_s: float) -> JournalHeader:
     who = ("demo", "simulator", ("stressor", "demo", "--simulated"), MADE_UP, os.getpid())
-    return Header(plan.run, plan.cluster, plan.suite, unix_s, boot_s, *who, version=__version__)
+    return JournalHeader(plan.run, plan.cluster, plan.suite, unix_s, boot_s, *who, version=__version__)
 
 
-def _play(story: Iterable[Record], journal: JournalWriter, clock: BootClock) -> None:
+def _play(story: Iterable[JournalRecord], journal: JournalWriter, clock: BootClock) -> None:
     for record in story:
         time.sleep(max(0.0, record.t - clock.now_s()))
         journal.append(record.kind, record.t, record.data)

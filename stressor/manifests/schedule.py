@@ -3,11 +3,11 @@
 import math
 from dataclasses import dataclass
 
-from stressor.core.stopping import BUDGET_S, CLEANING_LIMIT_S, START_BY_S
+from stressor.core.stopping import ABORT_BUDGET_S, CLEANING_LIMIT_S, START_BY_S
 
 DRILL_S = 900
 """Three abort routes of at most 3 minutes each (docs/drill.md), plus setup and teardown."""
-STOP_S = math.ceil(START_BY_S + BUDGET_S + CLEANING_LIMIT_S) + 30
+STOP_S = math.ceil(START_BY_S + ABORT_BUDGET_S + CLEANING_LIMIT_S) + 30
 """Time from the stop signal until the load is proven dead and cleaned up. An earlier kill leaves no proof."""
 BESIDES_S = 5400
 """Preflight, plus work after the load that must not be interrupted: etcd recovery after a breach (a phase file may

@@ -7,14 +7,14 @@ from stressor.model import SignalSpec
 from stressor.probes import apiserver, apiserver_metrics, etcd, psi
 
 SIGNALS: tuple[SignalSpec, ...] = (
-    *etcd.SIGNALS,
-    *apiserver.SIGNALS,
-    *apiserver_metrics.SIGNALS,
-    *psi.SIGNALS,
+    *etcd.ETCD_SIGNALS,
+    *apiserver.READYZ_SIGNALS,
+    *apiserver_metrics.LATENCY_SIGNALS,
+    *psi.PSI_SIGNALS,
 )
 
 
-def signal(name: str) -> SignalSpec:
+def get_signal_spec(name: str) -> SignalSpec:
     """Raises KeyError for an unknown signal."""
     for spec in SIGNALS:
         if spec.name == name:

@@ -23,7 +23,7 @@ from stressor.core.histogram import Histogram, Window
 from stressor.model import Sample, SignalSpec, SignalSubject
 from stressor.probes import etcd
 
-PERIOD_S = 15.0
+METRICS_PERIOD_S = 15.0
 """Scraped every 10 s, and a response may take 5 s."""
 MEDIAN_MIN_COUNT = 6
 """With fewer observations, the true median lies outside their range in over 5 % of cases (2 · 0.5^n)."""
@@ -33,19 +33,19 @@ _WAIT = b"apiserver_flowcontrol_request_wait_duration_seconds"
 _TOTAL = b"apiserver_request_total"
 _START = b"process_start_time_seconds"
 _RESIDENT = b"process_resident_memory_bytes"
-_WANTED = (_DURATION, _WAIT, _TOTAL, _START, _RESIDENT)
+_METRIC_PREFIXES = (_DURATION, _WAIT, _TOTAL, _START, _RESIDENT)
 _LABEL = re.compile(rb'(\w+)="((?:[^"\\]|\\.)*)"')
 
 _READS = frozenset({b"GET", b"LIST"})
 _WRITES = frozenset({b"POST", b"PUT", b"PATCH", b"APPLY", b"DELETE"})
 _VERBS = _READS | _WRITES | {b"DELETECOLLECTION"}
 _SCOPES = frozenset({b"resource", b"namespace", b"cluster"})
-_LASTING = frozenset({b"log", b"exec", b"attach", b"portforward", b"proxy"})
+_STREAMING_SUBRESOURCES = frozenset({b"log", b"exec", b"attach", b"portforward", b"proxy"})
 """Subresources that older servers count as GET or POST, newer ones as CONNECT."""
-_STORING_NOTHING = frozenset({b"authentication.k8s.io", b"authorization.k8s.io"})
+_REVIEW_GROUPS = frozenset({b"authentication.k8s.io", b"authorization.k8s.io"})
 
 
-class Figure(StrEnum):
+class RequestClass(StrEnum):
     """The aggregate that a series belongs to. The value is used as a noun in messages."""
 
     READ = "read"
@@ -53,8 +53,8 @@ class Figure(StrEnum):
     WAIT = "queued request"
 
 
-SIGNALS = tuple(
-    SignalSpec(name, SignalSubject.APISERVER, PERIOD_S, meaning)
+LATENCY_SIGNALS = tuple(
+    SignalSpec(name, SignalSubject.APISERVER, METRICS_PERIOD_S, meaning)
     for name, meaning in (
         ("apiserver_read_p50_s", "median server-side read latency"),
         ("apiserver_read_p99_s", "99th percentile of read latency"),
@@ -72,7 +72,7 @@ SIGNALS = tuple(
 class ApiScrape:
     """The relevant part of one /metrics response. None means not reported. `verbs` has keys such as `list_cluster`."""
 
-    latencies: Mapping[Figure, Histogram]
+    latencies: Mapping[RequestClass, Histogram]
     throttled: int | None = None
     process_start_s: float | None = None
     size_bytes: int = 0
@@ -80,147 +80,147 @@ class ApiScrape:
     resident_bytes: float | None = None
 
 
-def parse(lines: Iterable[bytes]) -> ApiScrape | str:
+def parse_apiserver_metrics(lines: Iterable[bytes]) -> ApiScrape | str:
     """Sum the known metrics from a stream of lines, or return an error message.
 
     One unreadable line invalidates the scrape, because a sum without it would be wrong.
     """
-    tally = _Tally()
+    totals = _MetricTotals()
     for line in lines:
-        tally.size_bytes += len(line) + 1
-        if line.startswith(_WANTED):
+        totals.size_bytes += len(line) + 1
+        if line.startswith(_METRIC_PREFIXES):
             try:
-                tally.add(line)
+                totals.add_line(line)
             except ValueError:
                 return f"not a metric: {line[:200].decode('utf-8', 'replace')}"
-    return tally.scrape()
+    return totals.build_scrape()
 
 
-def difference(before: ApiScrape, after: ApiScrape, *, source: str, at_s: float) -> tuple[Sample, ...]:
+def compute_apiserver_samples(before: ApiScrape, after: ApiScrape, *, source: str, at_s: float) -> tuple[Sample, ...]:
     """Return all signals for the window between two scrapes. Latencies are None without requests or across a
     restart."""
-    found = {
-        figure: histogram.window(
-            before.latencies[figure],
-            after.latencies[figure],
+    windows = {
+        request_class: histogram.window(
+            before.latencies[request_class],
+            after.latencies[request_class],
             process="the API server",
-            event=figure.value,
+            event=request_class.value,
         )
-        for figure in Figure
+        for request_class in RequestClass
     }
-    wait = _tail("apiserver_queue_wait_p99_s", Figure.WAIT, found[Figure.WAIT], source, at_s)
+    wait = _build_p99_sample("apiserver_queue_wait_p99_s", RequestClass.WAIT, windows[RequestClass.WAIT], source, at_s)
     return (
-        *_latencies(Figure.READ, found[Figure.READ], source, at_s),
-        *_latencies(Figure.WRITE, found[Figure.WRITE], source, at_s),
+        *_build_latency_samples(RequestClass.READ, windows[RequestClass.READ], source, at_s),
+        *_build_latency_samples(RequestClass.WRITE, windows[RequestClass.WRITE], source, at_s),
         wait,
-        _throttled(before, after, source, at_s),
+        _build_throttled_sample(before, after, source, at_s),
     )
 
 
-def by_verb(before: ApiScrape, after: ApiScrape) -> Mapping[str, Window]:
+def compute_windows_by_verb(before: ApiScrape, after: ApiScrape) -> Mapping[str, Window]:
     """Return the requests between two scrapes by verb and scope, or none across a restart. A series appears with its
     first request, so a new one counts from zero."""
-    found: dict[str, Window] = {}
-    for name, now in after.verbs.items():
-        empty = tuple((edge, 0) for edge, _ in now.buckets)
-        zero = Histogram(now.metric, empty, 0.0, 0, before.process_start_s)
-        window = histogram.window(before.verbs.get(name, zero), now)
+    windows: dict[str, Window] = {}
+    for name, current in after.verbs.items():
+        empty = tuple((edge, 0) for edge, _ in current.buckets)
+        zero = Histogram(current.metric, empty, 0.0, 0, before.process_start_s)
+        window = histogram.window(before.verbs.get(name, zero), current)
         if not isinstance(window, str):
-            found[name] = window
-    return found
+            windows[name] = window
+    return windows
 
 
-def unanswered(source: str, at_s: float, detail: str) -> tuple[Sample, ...]:
-    return tuple(Sample(at_s, spec.name, source, None, None, detail) for spec in SIGNALS)
+def build_unknown_latency_samples(source: str, at_s: float, detail: str) -> tuple[Sample, ...]:
+    return tuple(Sample(at_s, spec.name, source, None, None, detail) for spec in LATENCY_SIGNALS)
 
 
 @dataclass(slots=True)
-class _Tally:
+class _MetricTotals:
     """Sums by aggregate (request class, or verb and scope), histogram part and bucket edge. `keys_by_labels` caches the
     classification of each label set, which recurs in about 25 lines."""
 
     sums: defaultdict[tuple[str, bytes, bytes], float] = field(default_factory=lambda: defaultdict(float))
-    figures: dict[bytes, tuple[str, ...]] = field(default_factory=dict)
+    keys_by_labels: dict[bytes, tuple[str, ...]] = field(default_factory=dict)
     throttled: float | None = None
     process_start_s: float | None = None
     size_bytes: int = 0
     resident_bytes: float | None = None
 
-    def add(self, line: bytes) -> None:
+    def add_line(self, line: bytes) -> None:
         """Raises ValueError for an unreadable line."""
         name, _, rest = line.partition(b"{")
         if not rest:
             name, _, number = line.partition(b" ")
             if name == _START:
-                self.process_start_s = _finite(number)
+                self.process_start_s = _parse_finite(number)
             elif name == _RESIDENT:
-                self.resident_bytes = _finite(number)
+                self.resident_bytes = _parse_finite(number)
             return
         labels, _, number = rest.rpartition(b"} ")
-        value = _finite(number)
+        value = _parse_finite(number)
         metric, _, part = name.rpartition(b"_")
         if name == _TOTAL:
             self.throttled = (self.throttled or 0.0) + (value if _is_throttled(labels) else 0.0)
         elif metric in (_DURATION, _WAIT):
-            self._observe(metric, part, labels, value)
+            self._add_histogram_value(metric, part, labels, value)
 
-    def _observe(self, metric: bytes, part: bytes, labels: bytes, value: float) -> None:
+    def _add_histogram_value(self, metric: bytes, part: bytes, labels: bytes, value: float) -> None:
         edge = b""
         if part == b"bucket":
             labels, _, edge = labels.rpartition(b'le="')
         labels = labels.rstrip(b",")
-        if labels not in self.figures:
-            self.figures[labels] = (Figure.WAIT,) if metric == _WAIT else _counted_as(labels)
-        for figure in self.figures[labels]:
-            self.sums[figure, part, edge] += value
+        if labels not in self.keys_by_labels:
+            self.keys_by_labels[labels] = (RequestClass.WAIT,) if metric == _WAIT else _classify_labels(labels)
+        for key in self.keys_by_labels[labels]:
+            self.sums[key, part, edge] += value
 
-    def scrape(self) -> ApiScrape | str:
+    def build_scrape(self) -> ApiScrape | str:
         try:
-            latencies = {figure: self._histogram(figure) for figure in Figure}
-            names = {name for name, _, _ in self.sums}.difference(Figure)
-            verbs = {name: self._histogram(name) for name in sorted(names)}
+            latencies = {request_class: self._build_histogram(request_class) for request_class in RequestClass}
+            names = {name for name, _, _ in self.sums}.difference(RequestClass)
+            verbs = {name: self._build_histogram(name) for name in sorted(names)}
         except ValueError as error:
             return f"not a bucket: {error}"
         throttled = None if self.throttled is None else int(self.throttled)
         return ApiScrape(latencies, throttled, self.process_start_s, self.size_bytes, verbs, self.resident_bytes)
 
-    def _histogram(self, figure: str) -> Histogram:
+    def _build_histogram(self, key: str) -> Histogram:
         buckets = sorted(
             (float(edge.rstrip(b'"')), int(value))
-            for (of, part, edge), value in self.sums.items()
-            if of == figure and part == b"bucket"
+            for (series_key, part, edge), value in self.sums.items()
+            if series_key == key and part == b"bucket"
         )
-        count = self.sums.get((figure, b"count", b""))
+        count = self.sums.get((key, b"count", b""))
         return Histogram(
-            (_WAIT if figure is Figure.WAIT else _DURATION).decode(),
+            (_WAIT if key is RequestClass.WAIT else _DURATION).decode(),
             tuple(buckets),
-            self.sums.get((figure, b"sum", b"")),
+            self.sums.get((key, b"sum", b"")),
             None if count is None else int(count),
             self.process_start_s,
         )
 
 
-def _finite(text: bytes) -> float:
+def _parse_finite(text: bytes) -> float:
     value = float(text)
     if not math.isfinite(value):
         raise ValueError(f"not a finite number: {text!r}")
     return value
 
 
-def _counted_as(labels: bytes) -> tuple[str, ...]:
+def _classify_labels(labels: bytes) -> tuple[str, ...]:
     """Return the aggregates that requests with these labels count towards, if any."""
-    told = dict(_LABEL.findall(labels))
-    verb, scope = told.get(b"verb", b""), told.get(b"scope", b"")
-    if told.get(b"subresource") in _LASTING or told.get(b"dry_run"):
+    values = dict(_LABEL.findall(labels))
+    verb, scope = values.get(b"verb", b""), values.get(b"scope", b"")
+    if values.get(b"subresource") in _STREAMING_SUBRESOURCES or values.get(b"dry_run"):
         return ()
-    stores = told.get(b"group") not in _STORING_NOTHING and told.get(b"subresource") != b"token"
+    stores = values.get(b"group") not in _REVIEW_GROUPS and values.get(b"subresource") != b"token"
     if verb not in _VERBS or scope not in _SCOPES or not (stores or verb in _READS):
         return ()
-    own = (verb + b"_" + scope).decode().lower()
+    verb_key = (verb + b"_" + scope).decode().lower()
     if verb in _READS and scope != b"cluster":
-        return Figure.READ, own
+        return RequestClass.READ, verb_key
     deletes_collection = verb == b"DELETE" and scope != b"resource"
-    return (Figure.WRITE, own) if verb in _WRITES and not deletes_collection else (own,)
+    return (RequestClass.WRITE, verb_key) if verb in _WRITES and not deletes_collection else (verb_key,)
 
 
 def _is_throttled(labels: bytes) -> bool:
@@ -228,33 +228,35 @@ def _is_throttled(labels: bytes) -> bool:
     return b'code="429"' in labels and b'subresource="eviction"' not in labels
 
 
-def _latencies(figure: Figure, window: Window | str, source: str, at_s: float) -> tuple[Sample, ...]:
-    p50, p99, mean = (f"apiserver_{figure}_{part}" for part in ("p50_s", "p99_s", "mean_s"))
+def _build_latency_samples(
+    request_class: RequestClass, window: Window | str, source: str, at_s: float
+) -> tuple[Sample, ...]:
+    p50, p99, mean = (f"apiserver_{request_class}_{part}" for part in ("p50_s", "p99_s", "mean_s"))
     if isinstance(window, str):
         return tuple(Sample(at_s, name, source, None, None, window) for name in (p50, p99, mean))
     median_s = histogram.quantile(window, 0.5).value_s
-    few = f"median of only {window.count} requests" if window.count < MEDIAN_MIN_COUNT else ""
+    caveat = f"median of only {window.count} requests" if window.count < MEDIAN_MIN_COUNT else ""
     return (
-        Sample(at_s, p50, source, median_s, window.count, few),
-        _tail(p99, figure, window, source, at_s),
+        Sample(at_s, p50, source, median_s, window.count, caveat),
+        _build_p99_sample(p99, request_class, window, source, at_s),
         Sample(at_s, mean, source, window.mean_s, window.count),
     )
 
 
-def _tail(name: str, figure: Figure, window: Window | str, source: str, at_s: float) -> Sample:
+def _build_p99_sample(name: str, request_class: RequestClass, window: Window | str, source: str, at_s: float) -> Sample:
     if isinstance(window, str):
         return Sample(at_s, name, source, None, None, window)
-    value_s, detail = etcd.tail(window, figure)
+    value_s, detail = etcd.estimate_p99(window, request_class)
     return Sample(at_s, name, source, value_s, window.count, detail)
 
 
-def _throttled(before: ApiScrape, after: ApiScrape, source: str, at_s: float) -> Sample:
+def _build_throttled_sample(before: ApiScrape, after: ApiScrape, source: str, at_s: float) -> Sample:
     name = "apiserver_throttled_count"
     if before.throttled is None or after.throttled is None:
         return Sample(at_s, name, source, None, None, f"{_TOTAL.decode()} is missing")
     count = after.throttled - before.throttled
-    why = histogram.restarted(before.process_start_s, after.process_start_s, "the API server")
-    if why is not None or count < 0:
-        why = why or "a counter went backwards: window discarded"
-        return Sample(at_s, name, source, None, None, why)
+    problem = histogram.restarted(before.process_start_s, after.process_start_s, "the API server")
+    if problem is not None or count < 0:
+        problem = problem or "a counter went backwards: window discarded"
+        return Sample(at_s, name, source, None, None, problem)
     return Sample(at_s, name, source, float(count))

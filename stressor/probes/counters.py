@@ -23,10 +23,10 @@ def parse_counters(text: bytes, *, at_s: float) -> MemberCounters | None:
 
     Return None if it is not etcd's, or lacks the process start time that is needed to detect a restart.
     """
-    scrape = etcd.parse(text)
+    scrape = etcd.parse_etcd_metrics(text)
     if scrape.process_start_s is None or (scrape.has_leader is None and not scrape.fsync_count):
         return None
-    values = {name: int(value) for name, _, value in etcd.metrics(text, _SCALAR_METRICS)}
+    values = {name: int(value) for name, _, value in etcd.iter_metric_lines(text, _SCALAR_METRICS)}
     applied, learner, slow, failures, size, used, quota = (values.get(name) for name in _SCALAR_METRICS)
     return MemberCounters(
         at_s,
@@ -50,7 +50,7 @@ def parse_counters(text: bytes, *, at_s: float) -> MemberCounters | None:
 def _parse_peer_links(text: bytes) -> tuple[PeerLink, ...]:
     active: dict[str, bool] = {}
     failures: dict[str, int] = {}
-    for name, labels, value in etcd.metrics(text, (_ACTIVE_PEERS, _SEND_FAILURES)):
+    for name, labels, value in etcd.iter_metric_lines(text, (_ACTIVE_PEERS, _SEND_FAILURES)):
         label = _PEER_LABEL.search(labels)
         peer_id = None if label is None else parse_hex_member_id(label[1])
         if peer_id is not None and name == _ACTIVE_PEERS:

@@ -14,7 +14,7 @@ from stressor.core.histogram import Histogram, Window
 from stressor.model import Sample, SignalSpec, SignalSubject
 
 _FSYNC = "etcd_disk_wal_fsync_duration_seconds"
-_WANTED = (
+_METRIC_PREFIXES = (
     _FSYNC,
     "etcd_server_has_leader",
     "etcd_server_is_leader",
@@ -33,7 +33,7 @@ FSYNC_SIGNALS = (
     SignalSpec("etcd_wal_fsync_p99_s", SignalSubject.ETCD, 2.0, "99th percentile of WAL fsync latency"),
     SignalSpec("etcd_wal_fsync_mean_s", SignalSubject.ETCD, 2.0, "mean WAL fsync latency"),
 )
-SIGNALS = (
+ETCD_SIGNALS = (
     *FSYNC_SIGNALS,
     SignalSpec("etcd_has_leader", SignalSubject.ETCD, 2.0, "1 if the member has a leader, else 0"),
     SignalSpec("etcd_is_leader", SignalSubject.ETCD, 2.0, "1 if the member is the leader, else 0"),
@@ -57,110 +57,110 @@ class EtcdScrape:
     process_start_s: float | None = None
 
 
-def parse(text: bytes | str) -> EtcdScrape:
+def parse_etcd_metrics(text: bytes | str) -> EtcdScrape:
     """Extract the known metrics. Never raises: missing, malformed or truncated values become None.
 
     A last line without a newline is dropped, because `18` may be the start of `189`.
     """
     buckets: dict[float, int] = {}
-    single: dict[str, float] = {}
-    for name, labels, value in metrics(text, _WANTED):
+    scalars: dict[str, float] = {}
+    for name, labels, value in iter_metric_lines(text, _METRIC_PREFIXES):
         edge = _LE.search(labels)
         if name == f"{_FSYNC}_bucket":
-            if edge is not None and (at := _number(edge.group(1))) is not None:
-                buckets[at] = int(value)
+            if edge is not None and (edge_s := _parse_float(edge.group(1))) is not None:
+                buckets[edge_s] = int(value)
         else:
-            single[name] = value
+            scalars[name] = value
     return EtcdScrape(
         fsync_buckets=tuple(sorted(buckets.items())),
-        fsync_sum_s=single.get(f"{_FSYNC}_sum"),
-        fsync_count=_whole(single.get(f"{_FSYNC}_count")),
-        has_leader=_flag(single.get("etcd_server_has_leader")),
-        is_leader=_flag(single.get("etcd_server_is_leader")),
-        leader_changes=_whole(single.get("etcd_server_leader_changes_seen_total")),
-        process_start_s=single.get("process_start_time_seconds"),
+        fsync_sum_s=scalars.get(f"{_FSYNC}_sum"),
+        fsync_count=_to_int(scalars.get(f"{_FSYNC}_count")),
+        has_leader=_to_bool(scalars.get("etcd_server_has_leader")),
+        is_leader=_to_bool(scalars.get("etcd_server_is_leader")),
+        leader_changes=_to_int(scalars.get("etcd_server_leader_changes_seen_total")),
+        process_start_s=scalars.get("process_start_time_seconds"),
     )
 
 
-def resident_bytes(text: bytes) -> float | None:
+def parse_resident_bytes(text: bytes) -> float | None:
     """Return the member's resident memory, including mapped database pages, if reported."""
-    found = _RESIDENT.search(text)
-    value = None if found is None else _number(found[1].decode("ascii", "replace"))
+    match = _RESIDENT.search(text)
+    value = None if match is None else _parse_float(match[1].decode("ascii", "replace"))
     return value if value is not None and math.isfinite(value) else None
 
 
-def difference(
+def compute_etcd_samples(
     before: EtcdScrape, after: EtcdScrape, *, source: str, at_s: float, slow_above_s: float
 ) -> tuple[Sample, ...]:
     """Return all signals for the window between two scrapes. `slow_above_s` is half the election timeout.
 
     fsync values are None across a restart, after a counter reset, or if no fsync completed.
     """
-    fsyncs = histogram.window(_fsyncs(before), _fsyncs(after), process="etcd", event="fsync")
+    fsyncs = histogram.window(_get_fsync_histogram(before), _get_fsync_histogram(after), process="etcd", event="fsync")
     if isinstance(fsyncs, str):
-        slow, p99, mean = (_unknown(spec.name, source, at_s, fsyncs) for spec in FSYNC_SIGNALS)
+        slow, p99, mean = (_build_unknown_sample(spec.name, source, at_s, fsyncs) for spec in FSYNC_SIGNALS)
     else:
-        slow = _slow(fsyncs, source, at_s, slow_above_s)
-        p99 = _p99(fsyncs, source, at_s)
+        slow = _build_slow_count_sample(fsyncs, source, at_s, slow_above_s)
+        p99 = _build_p99_sample(fsyncs, source, at_s)
         mean = Sample(at_s, "etcd_wal_fsync_mean_s", source, fsyncs.mean_s, fsyncs.count)
     return (
         *(slow, p99, mean),
-        _told("etcd_has_leader", after.has_leader, source, at_s),
-        _told("etcd_is_leader", after.is_leader, source, at_s),
-        _changes(before, after, source, at_s),
+        _build_flag_sample("etcd_has_leader", after.has_leader, source, at_s),
+        _build_flag_sample("etcd_is_leader", after.is_leader, source, at_s),
+        _build_leader_changes_sample(before, after, source, at_s),
     )
 
 
-def unanswered(source: str, at_s: float, detail: str) -> tuple[Sample, ...]:
-    return tuple(_unknown(spec.name, source, at_s, detail) for spec in SIGNALS)
+def build_unknown_etcd_samples(source: str, at_s: float, detail: str) -> tuple[Sample, ...]:
+    return tuple(_build_unknown_sample(spec.name, source, at_s, detail) for spec in ETCD_SIGNALS)
 
 
-def tail(window: Window, event: str) -> tuple[float, str]:
+def estimate_p99(window: Window, event: str) -> tuple[float, str]:
     """Return the 99th percentile in seconds, or the maximum of few observations, and any caveat. `event` is the noun
     for one observation."""
-    few = window.count < QUANTILE_MIN_COUNT
-    found = histogram.largest(window) if few else histogram.quantile(window, 0.99)
-    if math.isinf(found.most_s):
-        return found.value_s, f">={found.value_s:g} s: beyond the last bucket"
+    too_few = window.count < QUANTILE_MIN_COUNT
+    estimate = histogram.largest(window) if too_few else histogram.quantile(window, 0.99)
+    if math.isinf(estimate.most_s):
+        return estimate.value_s, f">={estimate.value_s:g} s: beyond the last bucket"
     detail = f"{window.count} {event}s are too few for a percentile: showing the largest bucket's edge"
-    return found.value_s, detail if few else ""
+    return estimate.value_s, detail if too_few else ""
 
 
-def metrics(text: bytes | str, wanted: tuple[str, ...]) -> Iterator[tuple[str, str, float]]:
+def iter_metric_lines(text: bytes | str, prefixes: tuple[str, ...]) -> Iterator[tuple[str, str, float]]:
     """Yield name, labels and value of each complete line that starts with one of `prefixes`."""
-    for line in _complete_lines(text):
-        if not line.startswith(wanted):
+    for line in _iter_complete_lines(text):
+        if not line.startswith(prefixes):
             continue
         match = _LINE.match(line)
-        value = None if match is None else _number(match.group(3))
+        value = None if match is None else _parse_float(match.group(3))
         if match is not None and value is not None and math.isfinite(value):
             yield match.group(1), match.group(2) or "", value
 
 
-def _complete_lines(text: bytes | str) -> Iterator[str]:
-    whole = text.decode("utf-8", "replace") if isinstance(text, bytes) else text
+def _iter_complete_lines(text: bytes | str) -> Iterator[str]:
+    decoded = text.decode("utf-8", "replace") if isinstance(text, bytes) else text
     start = 0
-    while (end := whole.find("\n", start)) >= 0:
-        yield whole[start:end].rstrip("\r")
+    while (end := decoded.find("\n", start)) >= 0:
+        yield decoded[start:end].rstrip("\r")
         start = end + 1
 
 
-def _number(text: str) -> float | None:
+def _parse_float(text: str) -> float | None:
     try:
         return float(text)
     except ValueError:
         return None
 
 
-def _whole(value: float | None) -> int | None:
+def _to_int(value: float | None) -> int | None:
     return None if value is None else int(value)
 
 
-def _flag(value: float | None) -> bool | None:
+def _to_bool(value: float | None) -> bool | None:
     return None if value is None else value != 0
 
 
-def _fsyncs(scrape: EtcdScrape) -> Histogram:
+def _get_fsync_histogram(scrape: EtcdScrape) -> Histogram:
     return Histogram(
         _FSYNC,
         scrape.fsync_buckets,
@@ -170,7 +170,7 @@ def _fsyncs(scrape: EtcdScrape) -> Histogram:
     )
 
 
-def _slow(window: Window, source: str, at_s: float, slow_above_s: float) -> Sample:
+def _build_slow_count_sample(window: Window, source: str, at_s: float, slow_above_s: float) -> Sample:
     """Count the fsyncs that are certainly above the limit. A limit beyond the last bucket edge is lowered to that edge,
     so the gate fires early rather than late."""
     slow, edge_s = histogram.beyond(window, slow_above_s)
@@ -179,30 +179,30 @@ def _slow(window: Window, source: str, at_s: float, slow_above_s: float) -> Samp
     return Sample(at_s, name, source, float(slow), window.count, detail if slow else "")
 
 
-def _p99(window: Window, source: str, at_s: float) -> Sample:
-    value_s, detail = tail(window, "fsync")
+def _build_p99_sample(window: Window, source: str, at_s: float) -> Sample:
+    value_s, detail = estimate_p99(window, "fsync")
     return Sample(at_s, "etcd_wal_fsync_p99_s", source, value_s, window.count, detail)
 
 
-def _told(name: str, flag: bool | None, source: str, at_s: float) -> Sample:
+def _build_flag_sample(name: str, flag: bool | None, source: str, at_s: float) -> Sample:
     if flag is None:
         metric = name.replace("etcd_", "etcd_server_", 1)
-        return _unknown(name, source, at_s, f"{metric} is missing")
+        return _build_unknown_sample(name, source, at_s, f"{metric} is missing")
     return Sample(at_s, name, source, float(flag))
 
 
-def _changes(before: EtcdScrape, after: EtcdScrape, source: str, at_s: float) -> Sample:
+def _build_leader_changes_sample(before: EtcdScrape, after: EtcdScrape, source: str, at_s: float) -> Sample:
     name = "etcd_leader_changes_count"
     if before.leader_changes is None or after.leader_changes is None:
         detail = "etcd_server_leader_changes_seen_total is missing"
-        return _unknown(name, source, at_s, detail)
+        return _build_unknown_sample(name, source, at_s, detail)
     changes = after.leader_changes - before.leader_changes
     restart = histogram.restarted(before.process_start_s, after.process_start_s, "etcd")
     if restart is not None or changes < 0:
         detail = restart or "a counter went backwards: window discarded"
-        return _unknown(name, source, at_s, detail)
+        return _build_unknown_sample(name, source, at_s, detail)
     return Sample(at_s, name, source, float(changes))
 
 
-def _unknown(signal: str, source: str, at_s: float, detail: str) -> Sample:
+def _build_unknown_sample(signal: str, source: str, at_s: float, detail: str) -> Sample:
     return Sample(at_s, signal, source, None, None, detail)

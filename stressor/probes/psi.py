@@ -10,7 +10,7 @@ from dataclasses import dataclass
 
 from stressor.model import Sample, SignalSpec, SignalSubject
 
-SIGNALS = (
+PSI_SIGNALS = (
     SignalSpec("psi_cpu_some_ratio", SignalSubject.HOST, 1.0, "share of time in which a task waited for a CPU"),
     SignalSpec("psi_io_some_ratio", SignalSubject.HOST, 1.0, "share of time in which a task waited for I/O"),
     SignalSpec("psi_io_full_ratio", SignalSubject.HOST, 1.0, "share of time in which all tasks waited for I/O"),
@@ -47,7 +47,7 @@ class PsiTotals:
     memory_full_us: int | None = None
 
 
-def parse(texts: Mapping[str, str], *, boot_s: float) -> PsiTotals:
+def parse_psi_totals(texts: Mapping[str, str], *, boot_s: float) -> PsiTotals:
     """Parse /proc/pressure/{cpu,io,memory}, keyed by file name. Missing or unreadable text gives None totals."""
     totals = {
         f"{resource}_{kind}": int(total) for resource, text in texts.items() for kind, total in _TOTAL.findall(text)
@@ -62,20 +62,21 @@ def parse(texts: Mapping[str, str], *, boot_s: float) -> PsiTotals:
     )
 
 
-def difference(before: PsiTotals, after: PsiTotals, *, source: str, at_s: float) -> tuple[Sample, ...]:
+def compute_psi_samples(before: PsiTotals, after: PsiTotals, *, source: str, at_s: float) -> tuple[Sample, ...]:
     """Return the five ratios for the window between two readings of one host."""
-    pairs = zip(_fields(before), _fields(after), strict=True)
+    pairs = zip(_list_totals(before), _list_totals(after), strict=True)
     window_s = after.boot_s - before.boot_s
     return tuple(
-        _ratio(spec.name, old, new, window_s, source, at_s) for spec, (old, new) in zip(SIGNALS, pairs, strict=True)
+        _build_ratio_sample(spec.name, old, new, window_s, source, at_s)
+        for spec, (old, new) in zip(PSI_SIGNALS, pairs, strict=True)
     )
 
 
-def unanswered(source: str, at_s: float, detail: str) -> tuple[Sample, ...]:
-    return tuple(Sample(at_s, spec.name, source, None, None, detail) for spec in SIGNALS)
+def build_unknown_psi_samples(source: str, at_s: float, detail: str) -> tuple[Sample, ...]:
+    return tuple(Sample(at_s, spec.name, source, None, None, detail) for spec in PSI_SIGNALS)
 
 
-def _fields(totals: PsiTotals) -> tuple[int | None, ...]:
+def _list_totals(totals: PsiTotals) -> tuple[int | None, ...]:
     return (
         totals.cpu_some_us,
         totals.io_some_us,
@@ -85,7 +86,9 @@ def _fields(totals: PsiTotals) -> tuple[int | None, ...]:
     )
 
 
-def _ratio(signal: str, old: int | None, new: int | None, window_s: float, source: str, at_s: float) -> Sample:
+def _build_ratio_sample(
+    signal: str, old: int | None, new: int | None, window_s: float, source: str, at_s: float
+) -> Sample:
     if old is None or new is None:
         return Sample(at_s, signal, source, None, None, "the host's PSI cannot be read")
     if window_s <= 0 or new < old:

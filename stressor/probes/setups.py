@@ -4,7 +4,7 @@ import json
 import re
 from collections.abc import Iterable, Iterator, Mapping
 
-from stressor.core.setups import UNSET, Topic
+from stressor.core.setups import UNSET, ConfigTopic
 from stressor.framing import Facts
 from stressor.probes import etcd
 
@@ -40,7 +40,7 @@ SYSCTLS = (
     "vm.zone_reclaim_mode",
 )
 """Excludes sysctls that depend on free memory at boot, such as fs.file-max."""
-BOOT_WORDS = (
+KERNEL_ARGUMENTS = (
     *("audit", "selinux", "apparmor", "psi", "preempt", "hugepages", "transparent_hugepage"),
     *("cgroup_disable", "cgroup_enable", "cgroup_no_v1", "systemd.unified_cgroup_hierarchy"),
     *("isolcpus", "nohz", "nohz_full", "rcu_nocbs", "nosmt", "maxcpus", "mem", "idle"),
@@ -49,102 +49,102 @@ BOOT_WORDS = (
     *("iommu", "intel_iommu", "amd_iommu"),
 )
 """Other kernel arguments name disks and images, and may contain passwords."""
-_MACHINE = {
+_MACHINE_FILES = {
     "/sys/devices/system/cpu/online": "cpus",
     "/sys/devices/system/cpu/cpu0/cpufreq/scaling_governor": "governor",
     "/sys/devices/system/clocksource/clocksource0/current_clocksource": "clocksource",
     "/sys/kernel/mm/transparent_hugepage/enabled": "transparent_hugepage",
 }
-_SYSCTLS = {f"/proc/sys/{name.replace('.', '/')}": name for name in SYSCTLS}
+_SYSCTL_FILES = {f"/proc/sys/{name.replace('.', '/')}": name for name in SYSCTLS}
 _COMMAND_LINE = "/proc/cmdline"
-FILES = (*_SYSCTLS, *_MACHINE, _COMMAND_LINE)
-SCRIPT = """\
+SETTINGS_FILES = (*_SYSCTL_FILES, *_MACHINE_FILES, _COMMAND_LINE)
+SETTINGS_SCRIPT = """\
 grep -Hs '' "$@" </dev/null | sed 's/^/setting=/'
 grep -Ehsm 1 '^(model name|MemTotal)' /proc/cpuinfo /proc/meminfo </dev/null | sed 's/^/has=/'
 """
 """Embedded in another framed script, with SETTINGS_FILES as its arguments."""
 
-_OF_ONE_NODE = frozenset({"address", "healthzBindAddress", "podCIDR", "providerID"})
+_PER_NODE_KEYS = frozenset({"address", "healthzBindAddress", "podCIDR", "providerID"})
 _SECRET = re.compile(r"^staticPodURL|(?i:header|token|secret|password|credentials?|key)$")
-_LOGIN = re.compile(r"://.*[@?]")
-_DEEPEST = 8
-_GATE = re.compile(rb'kubernetes_feature_enabled\{name="(\w+)"[^}]*\} ([01])')
+_URL_WITH_CREDENTIALS = re.compile(r"://.*[@?]")
+_MAX_DEPTH = 8
+_FEATURE_GATE = re.compile(rb'kubernetes_feature_enabled\{name="(\w+)"[^}]*\} ([01])')
 _ETCD_VERSION = re.compile(r'server_version="([^"]+)"')
 _ETCD_GATE = re.compile(r'\bname="(\w+)"')
 
-Values = dict[str, str]
+SettingValues = dict[str, str]
 
 
-def of_host(facts: Facts) -> dict[Topic, Values]:
+def parse_host_settings(facts: Facts) -> dict[ConfigTopic, SettingValues]:
     """Parse the output of SETTINGS_SCRIPT. Topics without values are omitted."""
-    files, has = _pairs(facts.all("setting")), _pairs(facts.all("has"))
-    machine = {name: files[path] for path, name in _MACHINE.items() if path in files}
-    if "model name" in has:
-        machine["cpu"] = has["model name"]
-    if memory := re.fullmatch(r"([0-9]{1,15}) kB", has.get("MemTotal", "")):
-        machine["memory"] = size(1024 * int(memory[1]))
-    found = {
-        Topic.SYSCTL: {name: files[path] for path, name in _SYSCTLS.items() if path in files},
-        Topic.BOOT: _boot(files[_COMMAND_LINE]) if _COMMAND_LINE in files else {},
-        Topic.MACHINE: machine,
+    files, hardware = _parse_pairs(facts.all("setting")), _parse_pairs(facts.all("has"))
+    machine = {name: files[path] for path, name in _MACHINE_FILES.items() if path in files}
+    if "model name" in hardware:
+        machine["cpu"] = hardware["model name"]
+    if memory := re.fullmatch(r"([0-9]{1,15}) kB", hardware.get("MemTotal", "")):
+        machine["memory"] = format_gib(1024 * int(memory[1]))
+    settings = {
+        ConfigTopic.SYSCTL: {name: files[path] for path, name in _SYSCTL_FILES.items() if path in files},
+        ConfigTopic.BOOT: _parse_kernel_arguments(files[_COMMAND_LINE]) if _COMMAND_LINE in files else {},
+        ConfigTopic.MACHINE: machine,
     }
-    return {topic: values for topic, values in found.items() if values}
+    return {topic: values for topic, values in settings.items() if values}
 
 
-def size(size_bytes: int) -> str:
+def format_gib(size_bytes: int) -> str:
     """Round to three digits, because available memory varies by a few pages between boots."""
     return f"{float(f'{size_bytes / 2**30:.3g}'):g}GiB"
 
 
-def _pairs(lines: Iterable[str]) -> Values:
+def _parse_pairs(lines: Iterable[str]) -> SettingValues:
     parts = (line.partition(":") for line in lines)
     return {name.strip(): " ".join(value.split()) for name, _, value in parts}
 
 
-def _boot(line: str) -> Values:
+def _parse_kernel_arguments(line: str) -> SettingValues:
     """Parse the kernel command line. Arguments after `--` belong to init."""
-    found = dict[str, list[str]]()
-    for word in line.partition(" -- ")[0].split():
-        name, _, value = word.partition("=")
-        found.setdefault(name, []).append(value or "(set)")
-    return {name: " ".join(found.get(name, (UNSET,))) for name in BOOT_WORDS}
+    settings = dict[str, list[str]]()
+    for argument in line.partition(" -- ")[0].split():
+        name, _, value = argument.partition("=")
+        settings.setdefault(name, []).append(value or "(set)")
+    return {name: " ".join(settings.get(name, (UNSET,))) for name in KERNEL_ARGUMENTS}
 
 
-def of_kubelet(document: Mapping[str, object]) -> Values | None:
+def parse_kubelet_settings(document: Mapping[str, object]) -> SettingValues | None:
     """Flatten the kubelet's /configz to names such as `featureGates.KubeletPSI`."""
     config = document.get("kubeletconfig")
     if not isinstance(config, Mapping) or not config:
         return None
-    return dict(_flat({k: v for k, v in config.items() if k not in _OF_ONE_NODE}, ()))
+    return dict(_flatten_config({k: v for k, v in config.items() if k not in _PER_NODE_KEYS}, ()))
 
 
-def _flat(value: object, path: tuple[str, ...]) -> Iterator[tuple[str, str]]:
+def _flatten_config(value: object, path: tuple[str, ...]) -> Iterator[tuple[str, str]]:
     if isinstance(value, bool | int | float):
         yield ".".join(path), json.dumps(value)
-    elif len(path) > _DEEPEST or (path and _SECRET.search(path[-1])):
+    elif len(path) > _MAX_DEPTH or (path and _SECRET.search(path[-1])):
         return
     elif isinstance(value, str):
-        yield ".".join(path), "(an address with a login)" if _LOGIN.search(value[:2000]) else value
+        yield ".".join(path), "(an address with a login)" if _URL_WITH_CREDENTIALS.search(value[:2000]) else value
     elif isinstance(value, Mapping | list):
         for key, inner in value.items() if isinstance(value, Mapping) else enumerate(value):
-            yield from _flat(inner, (*path, str(key)))
+            yield from _flatten_config(inner, (*path, str(key)))
 
 
-def of_etcd(page: bytes) -> Values | None:
+def parse_etcd_settings(body: bytes) -> SettingValues | None:
     """Read version, quota and (from etcd 3.6) feature gates from /metrics."""
     quota, gate = "etcd_server_quota_backend_bytes", "etcd_server_feature_enabled"
-    found = Values()
-    for name, labels, value in etcd.metrics(page, ("etcd_server_version", quota, gate)):
+    settings = SettingValues()
+    for name, labels, value in etcd.iter_metric_lines(body, ("etcd_server_version", quota, gate)):
         if name == quota:
-            found["quota"] = size(int(value))
-        elif name == gate and (named := _ETCD_GATE.search(labels)):
-            found[f"gate {named[1]}"] = json.dumps(value != 0)
+            settings["quota"] = format_gib(int(value))
+        elif name == gate and (gate_match := _ETCD_GATE.search(labels)):
+            settings[f"gate {gate_match[1]}"] = json.dumps(value != 0)
         elif version := _ETCD_VERSION.search(labels):
-            found["version"] = version[1]
-    return found or None
+            settings["version"] = version[1]
+    return settings or None
 
 
-def of_api_server(body: bytes) -> Values | None:
+def parse_apiserver_version(body: bytes) -> SettingValues | None:
     try:
         version = json.loads(body)["gitVersion"]
     except (ValueError, KeyError, TypeError, RecursionError):
@@ -152,7 +152,7 @@ def of_api_server(body: bytes) -> Values | None:
     return {"version": version} if isinstance(version, str) and version else None
 
 
-def gates(lines: Iterable[bytes]) -> Values | None:
+def parse_feature_gates(lines: Iterable[bytes]) -> SettingValues | None:
     """Read feature gates from an API server's complete /metrics response (Kubernetes 1.26 and later)."""
-    found = filter(None, map(_GATE.fullmatch, lines))
-    return {one[1].decode(): json.dumps(one[2] == b"1") for one in found} or None
+    matches = filter(None, map(_FEATURE_GATE.fullmatch, lines))
+    return {match[1].decode(): json.dumps(match[2] == b"1") for match in matches} or None

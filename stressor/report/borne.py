@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Sequence
 
 from stressor.core.findings import PhaseResult
-from stressor.core.levels import CPU, CPU_SHARE, MEMORY, Borne
+from stressor.core.levels import CPU, CPU_SHARE, MEMORY, SustainedLoad
 from stressor.findings import cpu
 from stressor.formatting import format_number
 from stressor.literals import size_bytes
@@ -14,21 +14,21 @@ from stressor.workloads import memory
 _Told = tuple[float | None, str]
 
 
-def borne(report: RunReport) -> tuple[Borne, ...]:
+def borne(report: RunReport) -> tuple[SustainedLoad, ...]:
     """Return the sustained loads of this run and of the runs that it resumes.
 
     Only a passed phase gives an amount. An inconclusive ramp with a knee appears twice: without an amount, and with the
     knee.
     """
-    return (*(report.continued.borne if report.continued else ()), *_own(report))
+    return (*(report.continued.sustained if report.continued else ()), *_own(report))
 
 
-def _own(report: RunReport) -> Iterator[Borne]:
+def _own(report: RunReport) -> Iterator[SustainedLoad]:
     for phase in report.phases:
         steps = [step for step in report.steps if step.phase == phase.phase]
         if steps and (phase.kind == MEMORY or (phase.kind == CPU and cpu.is_ramp_result(phase))):
             of = (report.run, phase.phase, phase.kind, steps[0].nodes)
-            yield from (Borne(*of, *told) for told in _told(phase, steps))
+            yield from (SustainedLoad(*of, *told) for told in _told(phase, steps))
 
 
 def _told(phase: PhaseResult, steps: Sequence[StepFact]) -> Iterator[_Told]:

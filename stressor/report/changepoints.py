@@ -249,7 +249,7 @@ def _changed(context: Context, name: str, change: Change) -> Iterator[str]:
     if found is None:
         return
     yield from (f"changed: {upgrade(one)}" for one in found.upgrades)
-    yield from (f"changed: {line}" for line in setups.changed(found.setup))
+    yield from (f"changed: {line}" for line in setups.format_config_changes(found.setup))
     if found.revision:
         yield f"changed: revision {' -> '.join(found.revision)}"
     if found.plan:
@@ -258,7 +258,7 @@ def _changed(context: Context, name: str, change: Change) -> Iterator[str]:
         yield "node versions are unknown for at least one of the runs"
     elif not (found.upgrades or found.setup.changed or found.revision or found.plan):
         yield "no recorded version or setting changed between the runs"
-    yield from setups.not_known(found.setup)
+    yield from setups.format_unrecorded_topics(found.setup)
 
 
 def odds(p: float) -> str:

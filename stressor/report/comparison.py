@@ -5,7 +5,7 @@ from collections.abc import Iterator, Sequence
 from stressor import wire
 from stressor.core.comparison import Change, Difference, Side, Upgrade
 from stressor.core.past import PastRun
-from stressor.core.setups import differences
+from stressor.core.setups import diff_snapshots
 from stressor.report import setups
 from stressor.report.lines import WIDTH, item, moment, number, row
 from stressor.report.table import table
@@ -38,10 +38,10 @@ def render(
     unknown = [name for name, run in (("A", before), ("B", after)) if not run.versions]
     if unknown:
         yield from row("NOTE", f"node versions are unknown for {' and '.join(unknown)}")
-    setup = differences(before.setup, after.setup)
-    for line in setups.not_known(setup):
+    setup = diff_snapshots(before.setup, after.setup)
+    for line in setups.format_unrecorded_topics(setup):
         yield from row("NOTE", line)
-    for line in (*map(upgrade, moved), *setups.changed(setup)):
+    for line in (*map(upgrade, moved), *setups.format_config_changes(setup)):
         yield from row("CHANGED", line)
     yield ""
     if found:

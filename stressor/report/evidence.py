@@ -8,7 +8,7 @@ from dataclasses import dataclass, field, replace
 from typing import Any
 
 from stressor.core.evidence import PhaseEvidence, SignalSeries, StepEvidence, StepFact, TimeWindow
-from stressor.journal import Journal, Record
+from stressor.journal import Journal, JournalRecord
 from stressor.model import LoadResult
 from stressor.report import read
 from stressor.workloads import network
@@ -17,7 +17,7 @@ from stressor.workloads import network
 def evidence(journal: Journal) -> tuple[PhaseEvidence, ...]:
     """Return the evidence of each phase that started, in order."""
     state = _Fold()
-    for record in journal.of(_HANDLERS):
+    for record in journal.filter_records(_HANDLERS):
         _HANDLERS[record.kind](state, record)
     # Notes can be written after monitoring has ended.
     watched = (one.t for one in reversed(journal.records) if not one.kind.startswith("note."))
@@ -65,18 +65,18 @@ class _Fold:
     cleaning_s: float = math.inf
     readings: dict[tuple[str, str], _Readings] = field(default_factory=lambda: defaultdict(_Readings))
 
-    def on_plan(self, record: Record) -> None:
+    def on_plan(self, record: JournalRecord) -> None:
         periods_s = read.part(record.data, "periods_s")
         found = {name: read.number(periods_s, name) for name in periods_s}
         self.periods_s = {name: value for name, value in found.items() if value}
         apart = read.part(record.data, "storage_apart")
         self.apart = {host: read.text(apart, host) for host in apart}
 
-    def on_armed(self, record: Record) -> None:
+    def on_armed(self, record: JournalRecord) -> None:
         if self.on is None:
             self.clean_s = record.t
 
-    def on_start(self, record: Record) -> None:
+    def on_start(self, record: JournalRecord) -> None:
         step = read.part(record.data, "step")
         index = read.whole(step, "index")
         if index is None:
@@ -92,10 +92,10 @@ class _Fold:
         calm = TimeWindow(self.led_s, record.t) if leader and self.led_s is not None else None
         self.steps[index] = StepEvidence(index, nodes, params, record.t, None, leader=leader, idle=calm)
 
-    def on_led(self, record: Record) -> None:
+    def on_led(self, record: JournalRecord) -> None:
         self.led_s = None if read.text(record.data, "problem") else record.t
 
-    def on_seen(self, record: Record) -> None:
+    def on_seen(self, record: JournalRecord) -> None:
         """The measured window starts when the last node shows its load."""
         count = read.whole(record.data, "processes")
         if self.on is None or not count:
@@ -112,7 +112,7 @@ class _Fold:
                 self.until_s[self.on] = from_s + hold_s
         self.steps[self.on] = replace(step, seen=seen, held=held)
 
-    def on_granted(self, record: Record) -> None:
+    def on_granted(self, record: JournalRecord) -> None:
         """API load starts with its first request; guards cannot see it."""
         index = read.whole(record.data, "step")
         step = None if index is None else self.steps.get(index)
@@ -121,7 +121,7 @@ class _Fold:
         self.until_s[index] = record.t + self.about[index][3]
         self.steps[index] = replace(step, held=TimeWindow(record.t, record.t))
 
-    def on_finished(self, record: Record) -> None:
+    def on_finished(self, record: JournalRecord) -> None:
         index = read.whole(record.data, "step")
         if index is None or index not in self.steps:
             return
@@ -143,35 +143,35 @@ class _Fold:
             held = TimeWindow(from_s, to_s) if to_s > from_s else None
             self.steps[index] = replace(step, held=held)
 
-    def on_stop(self, record: Record) -> None:
+    def on_stop(self, record: JournalRecord) -> None:
         self.stopped_s = record.t
         if self.on is not None and self.clean_s is None:
             self._end(self.on, record.t)
             self.steps[self.on] = replace(self.steps[self.on], stopped=True)
 
-    def on_proven(self, record: Record) -> None:
+    def on_proven(self, record: JournalRecord) -> None:
         """Ignore proofs from the cleanup: they belong to no step."""
         going = self.stopped_s is None and record.t <= self.cleaning_s
         if self.on is not None and self.steps[self.on].results and going:
             self.clean_s = record.t
 
-    def on_cleaning(self, record: Record) -> None:
+    def on_cleaning(self, record: JournalRecord) -> None:
         self.cleaning_s = min(self.cleaning_s, record.t)
 
-    def on_fact(self, record: Record) -> None:
+    def on_fact(self, record: JournalRecord) -> None:
         index = read.whole(record.data, "step")
         if index in self.steps:
             topic, data = read.text(record.data, "topic"), read.part(record.data, "data")
             step = self.steps[index]
             self.steps[index] = replace(step, facts=(*step.facts, StepFact(record.t, topic, data)))
 
-    def on_sample(self, record: Record) -> None:
+    def on_sample(self, record: JournalRecord) -> None:
         sample = read.part(record.data, "sample")
         key = (read.text(sample, "signal"), read.text(sample, "source"))
         self.readings[key].add(record.t, read.number(sample, "value"))
 
 
-_HANDLERS: Mapping[str, Callable[[_Fold, Record], None]] = {
+_HANDLERS: Mapping[str, Callable[[_Fold, JournalRecord], None]] = {
     "note.Plan": _Fold.on_plan,
     "note.Fact": _Fold.on_fact,
     "event.GuardArmed": _Fold.on_armed,

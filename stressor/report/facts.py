@@ -8,7 +8,7 @@ from dataclasses import dataclass
 
 from stressor import wire
 from stressor.core.findings import PhaseResult
-from stressor.core.needs import Continued
+from stressor.core.needs import ResumedRun
 from stressor.model import PROVEN, HostState, Verdict
 
 Data = Mapping[str, object]
@@ -243,4 +243,4 @@ class RunReport:
     recovery: RecoveryFact | None
     by_hand: tuple[str, ...]
     unknown_kinds: tuple[str, ...]
-    continued: Continued | None
+    continued: ResumedRun | None

@@ -8,10 +8,10 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 
 from stressor.core.findings import PhaseResult
-from stressor.core.needs import Continued
+from stressor.core.needs import ResumedRun
 from stressor.core.verdict import merge
 from stressor.errors import ExitCode
-from stressor.journal import Journal, Record
+from stressor.journal import Journal, JournalRecord
 from stressor.model import HostState, Verdict
 from stressor.report import read
 from stressor.report.facts import (
@@ -75,7 +75,7 @@ class _Fold:
     recorded: RunVerdict | None = None
     rules_version: int = 1
     unknown_kinds: dict[str, None] = field(default_factory=dict)
-    continued: Continued | None = None
+    continued: ResumedRun | None = None
 
     @property
     def exit_code(self) -> int | None:
@@ -83,7 +83,7 @@ class _Fold:
         end = self.finish or self.recorded
         return None if end is None else end.exit_code
 
-    def take(self, record: Record) -> None:
+    def take(self, record: JournalRecord) -> None:
         handler = _HANDLERS.get(record.kind)
         if handler is not None:
             handler(self, record)
@@ -95,7 +95,7 @@ class _Fold:
         if self.stage != "aborting" or stage in _AFTER_STOP:
             self.stage = stage
 
-    def _guard(self, record: Record) -> GuardFact:
+    def _guard(self, record: JournalRecord) -> GuardFact:
         host = read.text(record.data, "host")
         return self.guards.setdefault(host, GuardFact(host))
 
@@ -106,55 +106,55 @@ class _Fold:
         if index is not None and index in self.steps:
             self.steps[index] = change(self.steps[index])
 
-    def on_plan(self, record: Record) -> None:
+    def on_plan(self, record: JournalRecord) -> None:
         self.plan = read.plan(record.data)
         self.guarded = self.plan.guarded
 
-    def on_continued(self, record: Record) -> None:
+    def on_continued(self, record: JournalRecord) -> None:
         self.continued = read.continued(record.data)
 
-    def on_by_hand(self, record: Record) -> None:
+    def on_by_hand(self, record: JournalRecord) -> None:
         self.by_hand = read.texts(record.data, "commands")
 
-    def on_arm(self, record: Record) -> None:
+    def on_arm(self, record: JournalRecord) -> None:
         self.guarded = self.guarded or read.texts(record.data, "hosts")
         self._reach("arming")
 
-    def on_armed(self, record: Record) -> None:
+    def on_armed(self, record: JournalRecord) -> None:
         facts = read.texts(record.data, "facts")
         self._change_guard(replace(self._guard(record), armed_s=record.t, facts=facts))
         armed = {guard.host for guard in self.guards.values() if guard.armed_s is not None}
         if armed.issuperset(self.guarded) and self.stage == "arming":
             self._reach("baseline")
 
-    def on_refused(self, record: Record) -> None:
+    def on_refused(self, record: JournalRecord) -> None:
         holder = read.text(record.data, "lock_holder")
         why = read.text(record.data, "reason") + (f" (held by run {holder})" if holder else "")
         self._change_guard(replace(self._guard(record), refused=why))
 
-    def on_acknowledged(self, record: Record) -> None:
+    def on_acknowledged(self, record: JournalRecord) -> None:
         guard = replace(self._guard(record), last_ack_s=record.t)
         self._change_guard(guard)
         if self.stop is not None and read.text(record.data, "verb") == "kill":
             self.acked_s.setdefault(guard.host, record.t)
 
-    def on_lost(self, record: Record) -> None:
+    def on_lost(self, record: JournalRecord) -> None:
         self._change_guard(replace(self._guard(record), lost=read.text(record.data, "reason")))
 
-    def on_tripped(self, record: Record) -> None:
+    def on_tripped(self, record: JournalRecord) -> None:
         """Ignore trips during cleanup: its tombstones trip every guard."""
         if self.stage in _AFTER_STOP:
             return
         self._change_guard(replace(self._guard(record), tripped=read.text(record.data, "reason")))
 
-    def on_sample(self, record: Record) -> None:
+    def on_sample(self, record: JournalRecord) -> None:
         sample = read.part(record.data, "sample")
         key = (read.text(sample, "signal"), read.text(sample, "source"))
         self.arrived_s[key] = record.t
         old = self.signals.get(key) or SignalFact(*key, 0, 0, None, None, None, record.t)
         self.signals[key] = _counted(old, read.number(sample, "value"), record.t)
 
-    def on_start(self, record: Record) -> None:
+    def on_start(self, record: JournalRecord) -> None:
         step = read.part(record.data, "step")
         index = read.whole(step, "index")
         if index is None:
@@ -171,39 +171,39 @@ class _Fold:
         )
         self._reach("starting")
 
-    def on_created(self, record: Record) -> None:
+    def on_created(self, record: JournalRecord) -> None:
         step = read.whole(record.data, "step")
         self._change_step(step, lambda s: replace(s, created_s=record.t))
         self._reach("appearing")
 
-    def on_granted(self, _: Record) -> None:
+    def on_granted(self, _: JournalRecord) -> None:
         self._reach("loading")
 
-    def on_dropped(self, record: Record) -> None:
+    def on_dropped(self, record: JournalRecord) -> None:
         why, created = read.text(record.data, "reason"), read.whole(record.data, "created")
         step = read.whole(record.data, "step")
         self._change_step(step, lambda s: replace(s, dropped=why, created=created))
 
-    def on_seen(self, record: Record) -> None:
+    def on_seen(self, record: JournalRecord) -> None:
         if read.whole(record.data, "processes") and self.stage == "appearing":
             self._reach("loading")
 
-    def on_finished(self, record: Record) -> None:
+    def on_finished(self, record: JournalRecord) -> None:
         result = read.result(read.part(record.data, "result"))
         step = read.whole(record.data, "step")
         self._change_step(step, lambda s: replace(s, results=(*s.results, result)))
 
-    def on_prove(self, record: Record) -> None:
+    def on_prove(self, record: JournalRecord) -> None:
         self.proofs.ask(read.texts(record.data, "hosts") if self.stop else (), record.t)
         self._reach("proving")
 
-    def on_warning(self, record: Record) -> None:
+    def on_warning(self, record: JournalRecord) -> None:
         breach = read.breach(read.part(record.data, "breach"))
         if breach is not None:
             self.warnings.append(breach)
             self._change_step(self.step, lambda s: replace(s, breaches=(*s.breaches, breach)))
 
-    def on_stop(self, record: Record) -> None:
+    def on_stop(self, record: JournalRecord) -> None:
         breach = read.breach(read.part(record.data, "breach"))
         reason, detail = read.text(record.data, "reason"), read.text(record.data, "detail")
         self.stop = StopFact(record.t, reason, detail, breach, self._cause_s(breach), ())
@@ -219,49 +219,49 @@ class _Fold:
             return None
         return self.arrived_s.get((breach.signal, breach.source))
 
-    def on_proven(self, record: Record) -> None:
+    def on_proven(self, record: JournalRecord) -> None:
         proof = self.proofs.take(record)
         if self.stop is not None and proof.proven:
             self.proven_s.setdefault(proof.host, record.t)
         elif proof.state is HostState.SURVIVORS:
             self.proven_s.pop(proof.host, None)
 
-    def on_cold_kill(self, record: Record) -> None:
+    def on_cold_kill(self, record: JournalRecord) -> None:
         self.proofs.record_cold_kill(record)
 
-    def on_cleaning(self, record: Record) -> None:
+    def on_cleaning(self, record: JournalRecord) -> None:
         self.suspend_only = record.data.get("suspend_only") is True
         self._reach("cleaning")
 
-    def on_cleaned(self, record: Record) -> None:
+    def on_cleaned(self, record: JournalRecord) -> None:
         ok = record.data.get("ok") is True
         self.cleanup = CleanupFact(ok, read.text(record.data, "detail"))
 
-    def on_recovery(self, record: Record) -> None:
+    def on_recovery(self, record: JournalRecord) -> None:
         self.recovery = read.recovery(record.data)
 
-    def on_told(self, record: Record) -> None:
+    def on_told(self, record: JournalRecord) -> None:
         if self.recovery is not None:
             told = (*self.recovery.told, read.text(record.data, "text"))
             self.recovery = replace(self.recovery, told=told)
 
-    def on_recovered(self, record: Record) -> None:
+    def on_recovered(self, record: JournalRecord) -> None:
         if self.recovery is not None:
             self.recovery = read.recovered(self.recovery, record.data)
 
-    def on_end(self, record: Record) -> None:
+    def on_end(self, record: JournalRecord) -> None:
         self.finish = read_verdict(record)
         self._reach("ended")
 
-    def on_verdict(self, record: Record) -> None:
+    def on_verdict(self, record: JournalRecord) -> None:
         self.recorded = read_verdict(record)
         self._reach("ended")
 
-    def on_rules(self, record: Record) -> None:
+    def on_rules(self, record: JournalRecord) -> None:
         self.rules_version = read.whole(record.data, "version") or 1
 
 
-_HANDLERS: Mapping[str, Callable[[_Fold, Record], None]] = {
+_HANDLERS: Mapping[str, Callable[[_Fold, JournalRecord], None]] = {
     "note.Plan": _Fold.on_plan,
     "note.ByHand": _Fold.on_by_hand,
     "note.Continued": _Fold.on_continued,
@@ -334,7 +334,7 @@ def _report(journal: Journal, state: _Fold) -> RunReport:
         run=header.run if header else "",
         cluster=header.cluster if header else "",
         suite=header.suite if header else "",
-        who=header.who if header else "",
+        who=header.user if header else "",
         host=header.host if header else "",
         argv=header.argv if header else (),
         reason=header.reason if header else "",
@@ -344,7 +344,7 @@ def _report(journal: Journal, state: _Fold) -> RunReport:
         exit_code=end.exit_code if end else None,
         summary="; ".join(filter(None, summary)),
         next_command=_next_command(header.run if header else None, state, started, proofs, phases),
-        cut=journal.cut,
+        cut=journal.is_truncated,
         last_s=journal.records[-1].t if journal.records else None,
         plan=state.plan,
         steps=steps,

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Mapping
 from types import MappingProxyType
 
-from stressor.journal import Record
+from stressor.journal import JournalRecord
 from stressor.model import HostState
 from stressor.report import read
 from stressor.report.facts import Data
@@ -11,7 +11,7 @@ from stressor.report.lines import number
 from stressor.report.planned import step_of
 
 
-def told(record: Record) -> str | None:
+def told(record: JournalRecord) -> str | None:
     """Return None for a routine record. Text from hosts is not escaped; the caller must do that."""
     words = _WORDS.get(record.kind)
     return None if words is None else words(record.data)

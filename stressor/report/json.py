@@ -2,7 +2,7 @@
 
 import json
 
-from stressor.journal import encode
+from stressor.journal import encode_value
 from stressor.report.facts import RunReport
 
 SCHEMA_VERSION = 1
@@ -13,7 +13,7 @@ def render(report: RunReport) -> str:
 
     Unknown values are null, as is `exit_code` if the run did not end.
     """
-    facts = encode(report)
+    facts = encode_value(report)
     assert isinstance(facts, dict)
     first = ("verdict", "exit_code", "next_command")
     head = {"schema_version": SCHEMA_VERSION, **{name: facts.pop(name) for name in first}}

@@ -3,7 +3,7 @@
 from itertools import pairwise
 
 from stressor.core.events import LeaderMoved
-from stressor.core.leadership import Lead
+from stressor.core.leadership import LeaderState
 from stressor.journal import Journal
 from stressor.model import Plan
 from stressor.report import read
@@ -29,13 +29,13 @@ def moves(plan: Plan) -> str:
 
 def left(journal: Journal) -> str:
     """Describe who leads etcd after an unfinished run; "" if leadership was not moved or was restored."""
-    lead = Lead()
-    for record in journal.of(("effect.MoveLeader", "event.LeaderMoved")):
+    lead = LeaderState()
+    for record in journal.filter_records(("effect.MoveLeader", "event.LeaderMoved")):
         to = read.text(record.data, "to")
         if record.kind == "effect.MoveLeader":
-            lead = lead.ordered(to, ())
+            lead = lead.begin_transfer(to, ())
         else:
             was, now = (read.text(record.data, key) or None for key in ("was", "now"))
             problem = read.text(record.data, "problem")
-            lead = lead.answered(LeaderMoved(record.t, to, was, now, problem))
-    return "" if lead.whole else lead.told()
+            lead = lead.apply_result(LeaderMoved(record.t, to, was, now, problem))
+    return "" if lead.is_original_leader else lead.describe_status()

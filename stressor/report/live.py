@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from types import MappingProxyType
 
 from stressor.errors import ExitCode
-from stressor.journal import Header, Journal, Record
+from stressor.journal import Journal, JournalHeader, JournalRecord
 from stressor.report import read
 from stressor.report.exposition import SIGNAL, Families, add_measured, add_run, load_unproven
 from stressor.report.facts import Data, GuardFact, RunReport
@@ -45,7 +45,7 @@ class Stand:
     ends.
     """
 
-    header: Header
+    header: JournalHeader
     report: RunReport
     exit_code: int | None
     is_final: bool
@@ -55,10 +55,10 @@ class Present:
     """The records that describe a run's current state. Their number does not grow with its length."""
 
     def __init__(self) -> None:
-        self._kept: dict[tuple[object, ...], Record] = {}
+        self._kept: dict[tuple[object, ...], JournalRecord] = {}
         self._count = 0
 
-    def take(self, records: Iterable[Record]) -> None:
+    def take(self, records: Iterable[JournalRecord]) -> None:
         for record in records:
             self._count += 1
             about = _NEWEST.get(record.kind)
@@ -68,11 +68,11 @@ class Present:
             self._kept[key] = record
 
     @property
-    def records(self) -> tuple[Record, ...]:
+    def records(self) -> tuple[JournalRecord, ...]:
         """The retained records, in journal order."""
         return tuple(self._kept.values())
 
-    def stand(self, header: Header) -> Stand:
+    def stand(self, header: JournalHeader) -> Stand:
         records = self.records
         by_kind = {record.kind: record for record in records}
         finish, recorded = (
@@ -82,7 +82,7 @@ class Present:
         code = None if end is None else end.exit_code
         provisional = [ExitCode.PASS, *([ExitCode.INCONCLUSIVE] if RULES_KIND in by_kind else [])]
         is_final = recorded is not None or code not in provisional
-        return Stand(header, fold(Journal(header, records, cut=False)), code, is_final)
+        return Stand(header, fold(Journal(header, records, is_truncated=False)), code, is_final)
 
 
 def _said(data: Data, about: tuple[tuple[str, ...], ...]) -> Iterable[str]:
@@ -117,7 +117,7 @@ def add_live(families: Families, stand: Stand, now_s: float, is_open: bool | Non
         _add_now(families, where, report, now_s)
 
 
-def _add_plan(families: Families, where: Mapping[str, str], header: Header, report: RunReport) -> None:
+def _add_plan(families: Families, where: Mapping[str, str], header: JournalHeader, report: RunReport) -> None:
     if report.plan is None:
         return
     if report.plan.deadline_s is not None:

@@ -10,7 +10,7 @@ from dataclasses import replace
 from stressor import __version__, wire
 from stressor.core.findings import Measurement, PhaseResult
 from stressor.core.past import Job, PastFigure, PastPhase, PastRun, Version
-from stressor.core.setups import setup_of
+from stressor.core.setups import deserialize_snapshot
 from stressor.errors import JournalError
 from stressor.journal import Journal
 from stressor.model import Verdict
@@ -46,7 +46,7 @@ def past(journal: Journal) -> PastRun:
         version=read.text(head, "version"),
         judged_by=__version__,
         job=Job(read.text(head, "revision"), read.text(head, "build_url")),
-        setup=setup_of(_data(journal, "note.Setup")),
+        setup=deserialize_snapshot(_data(journal, "note.Setup")),
         versions=tuple(_versions(_data(journal, "note.Versions"))),
         phases=tuple(kept_phase(phase, plan, report, blank) for phase in report.phases),
     )
@@ -64,7 +64,7 @@ def digest(plan: Data) -> str:
 
 
 def _data(journal: Journal, kind: str) -> Data:
-    return next((record.data for record in journal.of((kind,))), {})
+    return next((record.data for record in journal.filter_records((kind,))), {})
 
 
 def _versions(data: Data) -> Iterator[Version]:

@@ -4,7 +4,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, replace
 
 from stressor.core.findings import Finding, PhaseResult
-from stressor.core.needs import Continued, go_on
+from stressor.core.needs import ResumedRun, select_runnable_phases
 from stressor.core.verdict import merge
 from stressor.findings import evaluate_phase
 from stressor.journal import Journal
@@ -29,7 +29,7 @@ def results(journal: Journal) -> tuple[PhaseResult, ...]:
     return (*own, *_later(plan, own))
 
 
-def earlier(continued: Continued | None, own: tuple[PhaseResult, ...]) -> tuple[PhaseResult, ...]:
+def earlier(continued: ResumedRun | None, own: tuple[PhaseResult, ...]) -> tuple[PhaseResult, ...]:
     """Return the phases of resumed runs that this run did not repeat."""
     names = {phase.phase for phase in own}
     return tuple(one for one in (continued.phases if continued else ()) if one.phase not in names)
@@ -81,7 +81,7 @@ class _Plan:
 
     def skip(self, data: Data) -> None:
         one = read.skipped(data)
-        self.skipped[one.phase], self.kinds[one.phase] = one.why, one.kind
+        self.skipped[one.phase], self.kinds[one.phase] = one.reason, one.kind
 
     def go_on(self, data: Data) -> None:
         self.earlier = {one.phase: one.verdict for one in read.continued(data).phases}
@@ -101,7 +101,7 @@ _HANDLERS = {
 
 def _read(journal: Journal) -> _Plan:
     plan = _Plan()
-    for record in journal.of(_HANDLERS):
+    for record in journal.filter_records(_HANDLERS):
         _HANDLERS[record.kind](plan, record.data)
     return plan
 
@@ -114,7 +114,7 @@ def _levelled(phase: PhaseResult, levels: Mapping[str, tuple[str, ...]]) -> Phas
 def _later(plan: _Plan, own: tuple[PhaseResult, ...]) -> Iterator[PhaseResult]:
     """Yield the deferred phases, as skipped if the finished run already rules them out."""
     came_to = {one.phase: one.verdict for one in own if plan.over and one.measured != NOT_RUN}
-    why = {one.phase: one.why for one in go_on(plan.later, {**plan.earlier, **came_to})[1]}
+    why = {one.phase: one.reason for one in select_runnable_phases(plan.later, {**plan.earlier, **came_to})[1]}
     for one in plan.later:
         said = f"{_SKIPPED}{why[one.name]}" if one.name in why else NOT_RUN
         yield PhaseResult(one.name, one.kind, Verdict.UNKNOWN, said)

@@ -9,11 +9,11 @@ from stressor import wire
 from stressor.checks.base import CheckFinding, CheckLevel, select_problems
 from stressor.core.drift import PlannedCluster
 from stressor.core.nodes import is_same_node
-from stressor.core.schedule import step_ends_s
+from stressor.core.schedule import compute_step_deadlines_s
 from stressor.core.taints import CONTROL_PLANE_TOLERATIONS, format_toleration, list_tolerations
 from stressor.errors import ExitCode
 from stressor.formatting import format_number
-from stressor.journal import encode
+from stressor.journal import encode_value
 from stressor.kube.verbs import LOCK_NAMESPACE
 from stressor.model import (
     Comparison,
@@ -77,21 +77,21 @@ class PlanPreview:
 def render_plan_json(preview: PlanPreview) -> str:
     """Render one JSON object with a trailing newline."""
     plan = preview.plan
-    ends_s = step_ends_s(plan.baseline_s, plan.steps)
+    ends_s = compute_step_deadlines_s(plan.baseline_s, plan.steps)
     facts = {
         "flaws": list(preview.errors),
         "notes": list(preview.notes),
         "storage_is_compared_by_run": preview.storage,
         "api_was_asked": bool(preview.findings),
-        "findings": [encode(finding) for finding in preview.findings],
+        "findings": [encode_value(finding) for finding in preview.findings],
         "plan_file": preview.written_to,
         "objects": list(_list_objects(preview)),
         "node_names_are_of": "inventory" if preview.cluster is None else "api",
         "steps": [_build_step_json(preview, s, e) for s, e in zip(plan.steps, ends_s, strict=True)],
-        "guards": [encode(host) for host in _list_guarded_hosts(preview)],
+        "guards": [encode_value(host) for host in _list_guarded_hosts(preview)],
         "abort_command": "stressor abort",
         "undo_command": "stressor cleanup --run RUN",
-        "plan": encode(plan),
+        "plan": encode_value(plan),
     }
     verdict = "refused" if preview.is_refused else "pass"
     return document(verdict, preview.exit_code, preview.next_command, facts)
@@ -108,7 +108,7 @@ def _render_lines(preview: PlanPreview) -> Iterator[str]:
     yield from row("image", plan.image)
     yield from row("guarded", ", ".join(plan.guarded))
     yield from row("baseline", f"{format_number(plan.baseline_s)} s of monitoring without load")
-    for step, end_s in zip(plan.steps, step_ends_s(plan.baseline_s, plan.steps), strict=True):
+    for step, end_s in zip(plan.steps, compute_step_deadlines_s(plan.baseline_s, plan.steps), strict=True):
         first = next(other for other in plan.steps if replace(other, index=step.index) == step)
         if first is step:
             yield ""
@@ -382,8 +382,8 @@ def _build_step_json(preview: PlanPreview, step: Step, end_s: float) -> dict[str
         "jobs": [] if needs.on_host else [_format_job_name(preview, step, node) for node in step.nodes],
         "gone_by_s": end_s,
         "touches_storage": kind.touches_storage,
-        "pod": encode(needs),
-        "tolerations": {node: encode(list_tolerations(step, node)) for node in step.nodes if not needs.on_host},
+        "pod": encode_value(needs),
+        "tolerations": {node: encode_value(list_tolerations(step, node)) for node in step.nodes if not needs.on_host},
         "security_level": "privileged" if needs.privileged_feature else "restricted",
     }
 

@@ -1,6 +1,6 @@
 from collections.abc import Iterable, Iterator
 
-from stressor.core.api_load import CREDIT_S, asks_api_servers, rate_per_s, total
+from stressor.core.api_load import GRANT_LIFETIME_S, count_step_requests, get_request_rate, is_apiserver_load
 from stressor.core.write_capacity import PERF_LOADS, get_load_name, is_gateway_client
 from stressor.model import Step
 from stressor.report.lines import item
@@ -9,13 +9,13 @@ from stressor.workloads import api
 
 def render_podless_step(step: Step) -> Iterator[str]:
     """Render a step that has no pod: a program on a host, or requests sent by stressor itself."""
-    for text in _describe_api_load(step) if asks_api_servers(step) else _describe_etcd_load(step):
+    for text in _describe_api_load(step) if is_apiserver_load(step) else _describe_etcd_load(step):
         yield from item(text)
 
 
 def list_podless_objects(steps: Iterable[Step]) -> Iterator[str]:
     """List the objects that API load creates in the run's namespace."""
-    for step in filter(asks_api_servers, steps):
+    for step in filter(is_apiserver_load, steps):
         yield f"up to {_count_config_maps(step)} ConfigMaps in it, each created and deleted repeatedly"
 
 
@@ -26,8 +26,8 @@ def _count_config_maps(step: Step) -> int:
 def _describe_etcd_load(step: Step) -> Iterator[str]:
     if is_gateway_client(step.params):
         yield (
-            f"no pod: stressor writes to etcd's JSON gateway over SSH, {rate_per_s(step.params)} times per "
-            f"second, at most {total(step)} in total and {PERF_LOADS[get_load_name(step.params)].clients} at once, "
+            f"no pod: stressor writes to etcd's JSON gateway over SSH, {get_request_rate(step.params)} times per "
+            f"second, at most {count_step_requests(step)} in total and {PERF_LOADS[get_load_name(step.params)].clients} at once, "
             "subject to the controller's rate limit"
         )
     else:
@@ -38,15 +38,15 @@ def _describe_etcd_load(step: Step) -> Iterator[str]:
 
 
 def _describe_api_load(step: Step) -> Iterator[str]:
-    rate, clients = rate_per_s(step.params), api.get_client_count(step.params)
+    rate, clients = get_request_rate(step.params), api.get_client_count(step.params)
     yield (
-        f"sends {rate} requests/s to each of these API servers, {total(step)} in total: "
+        f"sends {rate} requests/s to each of these API servers, {count_step_requests(step)} in total: "
         f"{api.describe_request_mix(step.params)}"
     )
     yield f"combined: {rate * len(step.nodes)} requests/s to the cluster"
     yield (
         "no pod: stressor sends the requests, subject to the controller's rate limit; requests not started "
-        f"within {CREDIT_S:g} s are dropped, and none is retried"
+        f"within {GRANT_LIFETIME_S:g} s are dropped, and none is retried"
     )
     yield f"limit: {clients} concurrent requests per server, {api.REQUEST_TIMEOUT_S:g} s timeout each"
     yield (

@@ -10,7 +10,7 @@ from xml.etree import ElementTree
 
 from stressor.checks.base import CheckFinding, CheckLevel, get_worst_level, select_problems, sort_by_host
 from stressor.errors import ExitCode
-from stressor.journal import encode
+from stressor.journal import encode_value
 from stressor.report.document import document
 from stressor.report.lines import RULE, ascii_only, command, item, row
 
@@ -93,7 +93,7 @@ def render_preflight_json(result: PreflightResult) -> str:
         "took_s": round(result.took_s, 3),
         "by_hand": list(result.manual_abort_commands),
         "recover": result.recover,
-        "findings": [encode(finding) for finding in result.sort_findings()],
+        "findings": [encode_value(finding) for finding in result.sort_findings()],
     }
     return document(result.verdict, result.exit_code, result.next_command, facts)
 

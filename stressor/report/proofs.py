@@ -5,8 +5,8 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
 
 from stressor.core.proof_order import ScanTime
-from stressor.core.state import ORDER_SLACK_S
-from stressor.journal import Record
+from stressor.core.state import PROOF_ROUNDING_S
+from stressor.journal import JournalRecord
 from stressor.model import PROVEN, HostState
 from stressor.report import read
 from stressor.report.facts import ProofFact
@@ -33,7 +33,7 @@ class Proofs:
     survived_s: dict[str, float] = field(default_factory=dict)
     unseen_load: dict[str, str] = field(default_factory=dict)
 
-    def record_cold_kill(self, record: Record) -> None:
+    def record_cold_kill(self, record: JournalRecord) -> None:
         """Note a host that may have load which its scans do not find."""
         if reason := read.text(record.data, "unseen_load"):
             self.unseen_load[read.text(record.data, "host")] = reason
@@ -42,7 +42,7 @@ class Proofs:
         """Record a new request; answers to earlier ones no longer count."""
         self.asked_s |= dict.fromkeys(hosts, at_s)
 
-    def take(self, record: Record) -> ProofFact:
+    def take(self, record: JournalRecord) -> ProofFact:
         """Apply a proof and return it, or the host's current one if it predates a report of survivors.
 
         A missing answer never replaces a proof, and an empty scan never replaces the first kill's count.
@@ -58,7 +58,7 @@ class Proofs:
         silent = proof.state in _SILENT and not has_survivors
         if old is None or not old.proven or not (again or silent):
             self.words[proof.host] = proof
-        if proof.proven and ordered_s >= self.asked_s.get(proof.host, 0.0) - ORDER_SLACK_S:
+        if proof.proven and ordered_s >= self.asked_s.get(proof.host, 0.0) - PROOF_ROUNDING_S:
             self.asked_s.pop(proof.host, None)
         return proof
 

@@ -2,11 +2,11 @@
 
 from collections.abc import Iterator
 
-from stressor.core.quorum import Quorum
+from stressor.core.quorum import QuorumStatus
 from stressor.report.facts import RecoveryFact
 from stressor.report.lines import item, row
 
-_SEEN = {Quorum.LOST: "no quorum", Quorum.UNKNOWN: "quorum unknown"}
+_SEEN = {QuorumStatus.LOST: "no quorum", QuorumStatus.UNKNOWN: "quorum unknown"}
 CUT_OFF = "recovery is running or was interrupted; if interrupted, hosts restart stopped units automatically"
 
 

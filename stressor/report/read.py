@@ -9,8 +9,8 @@ from dataclasses import replace
 
 from stressor.core.effects import SkipPhase
 from stressor.core.findings import Finding, Measurement, PhaseResult
-from stressor.core.levels import Borne
-from stressor.core.needs import Continued
+from stressor.core.levels import SustainedLoad
+from stressor.core.needs import ResumedRun
 from stressor.model import DeferredPhase, HostState, Verdict
 from stressor.report.facts import (
     BreachFact,
@@ -161,19 +161,19 @@ def skipped(data: Data) -> SkipPhase:
     return SkipPhase(text(data, "phase"), text(data, "kind"), text(data, "why"))
 
 
-def continued(data: Data) -> Continued:
+def continued(data: Data) -> ResumedRun:
     phases = tuple(phase(one) for one in parts(data, "phases"))
     passed_over = tuple(map(skipped, parts(data, "skipped")))
-    return Continued(text(data, "run"), phases, passed_over, tuple(map(_borne, parts(data, "borne"))))
+    return ResumedRun(text(data, "run"), phases, passed_over, tuple(map(_borne, parts(data, "borne"))))
 
 
 def later(data: Data) -> DeferredPhase:
     return DeferredPhase(text(data, "name"), text(data, "kind"), texts(data, "needs"), texts(data, "stands_on"))
 
 
-def _borne(data: Data) -> Borne:
+def _borne(data: Data) -> SustainedLoad:
     whose = (text(data, "run"), text(data, "phase"), text(data, "kind"))
-    return Borne(*whose, texts(data, "nodes"), number(data, "amount"), text(data, "why"))
+    return SustainedLoad(*whose, texts(data, "nodes"), number(data, "amount"), text(data, "why"))
 
 
 def _figure(data: Data) -> Measurement:

@@ -2,36 +2,36 @@
 
 from collections.abc import Iterator
 
-from stressor.core.setups import Altered, Differences, Topic, Unrecorded
+from stressor.core.setups import ConfigDiff, ConfigTopic, SettingChange, UnrecordedTopic
 
-SHOWN = 5
+MAX_SHOWN_CHANGES = 5
 """Changes per topic in text output. JSON has up to MAX_CHANGES."""
 
 
-def changed(found: Differences) -> Iterator[str]:
+def format_config_changes(diff: ConfigDiff) -> Iterator[str]:
     """Yield one line per change, grouped by topic."""
-    more = dict(found.more)
-    for topic in Topic:
-        own = [one for one in found.changed if one.topic is topic]
-        for one in own[:SHOWN]:
-            what = " ".join(filter(None, (topic, one.name)))
-            yield f"{what} {_value(one.before)} -> {_value(one.after)}{_where(one)}"
-        if len(own) > SHOWN:
-            yield f"{topic}: {len(own) - SHOWN + more.get(topic, 0)} more"
+    omitted = dict(diff.omitted)
+    for topic in ConfigTopic:
+        changes = [change for change in diff.changed if change.topic is topic]
+        for change in changes[:MAX_SHOWN_CHANGES]:
+            label = " ".join(filter(None, (topic, change.name)))
+            yield f"{label} {_format_value(change.before)} -> {_format_value(change.after)}{_format_nodes(change)}"
+        if len(changes) > MAX_SHOWN_CHANGES:
+            yield f"{topic}: {len(changes) - MAX_SHOWN_CHANGES + omitted.get(topic, 0)} more"
 
 
-def not_known(found: Differences) -> Iterator[str]:
+def format_unrecorded_topics(diff: ConfigDiff) -> Iterator[str]:
     """Yield at most one line."""
-    if found.not_known:
-        topics = "; ".join(f"{one.topic}{_where(one)}" for one in found.not_known)
+    if diff.unrecorded:
+        topics = "; ".join(f"{entry.topic}{_format_nodes(entry)}" for entry in diff.unrecorded)
         yield f"not recorded in both runs: {topics}"
 
 
-def _value(text: str) -> str:
+def _format_value(text: str) -> str:
     return text or '""'
 
 
-def _where(one: Altered | Unrecorded) -> str:
-    if one.count > len(one.nodes):
-        return f" on {one.count} nodes"
-    return f" on {', '.join(one.nodes)}" if one.nodes else ""
+def _format_nodes(entry: SettingChange | UnrecordedTopic) -> str:
+    if entry.count > len(entry.nodes):
+        return f" on {entry.count} nodes"
+    return f" on {', '.join(entry.nodes)}" if entry.nodes else ""

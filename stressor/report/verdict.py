@@ -9,10 +9,10 @@ from dataclasses import dataclass, replace
 
 from stressor import wire
 from stressor.core.findings import PhaseResult
-from stressor.core.needs import Continued
+from stressor.core.needs import ResumedRun
 from stressor.core.verdict import exit_code, merge, of_exit_code
 from stressor.errors import ExitCode
-from stressor.journal import Record
+from stressor.journal import JournalRecord
 from stressor.model import Verdict
 from stressor.report import read
 from stressor.report.phases import NOT_RUN, earlier
@@ -38,7 +38,7 @@ class RunVerdict:
         return of_exit_code(self.exit_code)
 
 
-def read_verdict(record: Record) -> RunVerdict | None:
+def read_verdict(record: JournalRecord) -> RunVerdict | None:
     """The verdict in an `effect.Finish` or `note.Verdict` record; None if it has no exit code."""
     code = read.whole(record.data, "exit_code")
     return None if code is None else RunVerdict(code, read.text(record.data, "summary"))
@@ -47,7 +47,7 @@ def read_verdict(record: Record) -> RunVerdict | None:
 def evaluate_run(
     finish: RunVerdict,
     phases: tuple[PhaseResult, ...],
-    continued: Continued | None,
+    continued: ResumedRun | None,
     evidence: Iterable[Verdict],
     rules_version: int,
 ) -> RunVerdict:

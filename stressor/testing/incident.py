@@ -54,7 +54,7 @@ def _plan(run: str) -> Plan:
     )
     disk = Phase("disk", "disk", WORKERS, 60.0, 120.0, params={"jobs": 32})
     gates = build_safety_gates(ELECTION_TIMEOUT_S)
-    return schedule.plan(
+    return schedule.build_plan(
         Suite("incident", 2.0, (disk,)),
         Inventory("simulated", hosts),
         run=run,

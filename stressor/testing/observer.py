@@ -81,13 +81,13 @@ class Observer:
         match effect:
             case fx.StartLoad():
                 yield from self._starting(effect.step, at_s)
-            case fx.Beat() if not self.through:
+            case fx.SendHeartbeat() if not self.through:
                 yield from self._going_on(at_s)
             case fx.StopLoad():
                 self.proven, self.waiting = set(), dict.fromkeys(self.plan.guarded, 0)
                 self.verdict_by_s = max(at_s, self.doubt_s + ARRIVAL_S) + ABORT_S
                 self._must_stop("the stop")
-            case fx.ColdKill():
+            case fx.KillOverSsh():
                 yield from self._going_cold(effect.host, at_s)
             case fx.CleanUp(suspend_only=False):
                 self.through = True

@@ -12,9 +12,9 @@ from functools import partial
 
 from stressor.core import effects as fx
 from stressor.core import events as ev
-from stressor.core.run import begin, step
+from stressor.core.run import handle_event, start_run
 from stressor.core.schedule import START_MARGIN_S
-from stressor.core.state import STOPPED, RunState
+from stressor.core.state import STOPPED_STAGES, RunState
 from stressor.errors import ExitCode
 from stressor.model import HostProof, LoadResult, Plan, Sample, StopReason, Verdict
 from stressor.testing import simapi
@@ -90,7 +90,7 @@ class SimCluster:
         self._observer = Observer(self.plan)
         for fault, at_s in self.faults.items():
             self._later(at_s, partial(self._break, fault))
-        self._state, effects = begin(self.plan)
+        self._state, effects = start_run(self.plan)
         self._later(0.0, self._pulse)
         self._later(0.0, self._guards)
         self._later(0.5, self._sample)
@@ -129,21 +129,21 @@ class SimCluster:
             self._later(self._resume_s - self.at_s, partial(self._tell, event))
             return
         was = self._state.stage
-        self._state, effects = step(self._state, event)
+        self._state, effects = handle_event(self._state, event)
         self.history.append(("event", event))
         self._observer.hear(event)
-        if self._state.stop is not None and self._state.stage not in STOPPED:
+        if self._state.stop is not None and self._state.stage not in STOPPED_STAGES:
             self._fail("a stopped run continued (I3)")
-        if was in STOPPED and self._state.stage not in STOPPED:
+        if was in STOPPED_STAGES and self._state.stage not in STOPPED_STAGES:
             self._fail(f"{was} was left for {self._state.stage} (I3)")
         self._perform(effects)
 
     def _perform(self, effects: tuple[fx.Effect, ...]) -> None:
         for effect in effects:
-            if isinstance(effect, fx.Beat) and self.at_s - self._beat_s < BEAT_S:
+            if isinstance(effect, fx.SendHeartbeat) and self.at_s - self._beat_s < BEAT_S:
                 continue
             self.history.append(("effect", effect))
-            if self.stop_sent and isinstance(effect, fx.StartLoad | fx.ArmGuards | fx.Beat):
+            if self.stop_sent and isinstance(effect, fx.StartLoad | fx.ArmGuards | fx.SendHeartbeat):
                 self._fail(f"{type(effect).__name__} after the stop (I3)")
             for what in self._observer.broken(effect, self.at_s):
                 self._fail(what)
@@ -155,7 +155,7 @@ class SimCluster:
                 slowest_s = 2.0 + 1.5 * self.faults.get(Fault.ARMING_SLOW, 0.0)
                 for host in self._hosts.values():
                     self._later(self.rng.uniform(0.05, slowest_s), partial(self._arm, host))
-            case fx.Beat():
+            case fx.SendHeartbeat():
                 self._beat_s = self.at_s
                 for host in self._hosts.values():
                     self._later(0.01, partial(self._beat, host))
@@ -166,7 +166,7 @@ class SimCluster:
                 self.stop_sent = True
                 for name in self._hosts:
                     self._order(name, kill=True)
-            case fx.ColdKill():
+            case fx.KillOverSsh():
                 self._order(effect.host, kill=True, cold=True, by_uid=bool(effect.pod_uids))
             case _:
                 self._act_further(effect)

@@ -5,7 +5,7 @@ from dataclasses import dataclass, field, replace
 
 from stressor.core import effects as fx
 from stressor.core import events as ev
-from stressor.core.run import begin, step
+from stressor.core.run import handle_event, start_run
 from stressor.core.state import RunState, Stage
 from stressor.model import (
     Comparison,
@@ -63,12 +63,12 @@ class Story:
     last: tuple[fx.Effect, ...] = field(init=False)
 
     def __post_init__(self) -> None:
-        self.state, self.last = begin(self.plan)
+        self.state, self.last = start_run(self.plan)
         self.said = list(self.last)
 
     def tell(self, *events: ev.Event) -> "Story":
         for event in events:
-            self.state, self.last = step(self.state, event)
+            self.state, self.last = handle_event(self.state, event)
             self.said.extend(self.last)
         return self
 

@@ -5,8 +5,8 @@ stressor sends the requests itself, without a pod or an external tool.
 
 from collections.abc import Mapping
 
-from stressor.core.api_load import KIND as _KIND
-from stressor.core.api_load import RATE_PER_S, cycle
+from stressor.core.api_load import API_KIND as _KIND
+from stressor.core.api_load import DEFAULT_RATE_PER_S, build_request_mix
 from stressor.model import ApiVerb, Gate, LoadResult, ParamValue, Step, Verdict
 from stressor.workloads.job import RUN_LABEL, STEP_LABEL, build_job_name, validate_run_id
 from stressor.workloads.needs import LoadRequirements
@@ -20,7 +20,7 @@ from stressor.workloads.params import (
 
 KIND = _KIND
 DEFAULTS: Mapping[str, ParamValue] = {
-    "requests_per_s": RATE_PER_S,
+    "requests_per_s": DEFAULT_RATE_PER_S,
     "lists": "60%",
     "watches": "10%",
     "clients": 10,
@@ -74,7 +74,7 @@ def get_client_count(params: Mapping[str, ParamValue]) -> int:
 
 def build_verb_sequence(params: Mapping[str, ParamValue]) -> tuple[ApiVerb | None, ...]:
     """Return the verbs of 100 consecutive requests. None means create or delete."""
-    return cycle(*_parse_shares(params))
+    return build_request_mix(*_parse_shares(params))
 
 
 def describe_request_mix(params: Mapping[str, ParamValue]) -> str:

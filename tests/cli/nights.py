@@ -4,11 +4,11 @@ from collections.abc import Callable
 from pathlib import Path
 
 from stressor.cli.changepoints import Ruling
-from stressor.cli.night_run import Ran
+from stressor.cli.night_run import ChildRunResult
 from stressor.cli.nightly import night_of
 from stressor.lifeline import get_journal_path
 from stressor.report.night import Night
-from tests.report.journals import HEADER, clean, raw
+from tests.report.journals import HEADER, build_passed_run, encode_journal
 
 BEGAN_S = 1_790_000_000
 Nights = Callable[[int, bytes, int], Night]
@@ -22,7 +22,7 @@ def nights_in(folder: Path) -> Nights:
         name = f"r{day:02}"
         written(folder, name, journal, BEGAN_S + 86400 * day)
         rules, env = Ruling.of((), (), 0.0001), {"STRESSOR_STATE": str(folder)}
-        return night_of(Ran(code, name, 60.0), str(folder / "history.db"), rules, (), env)
+        return night_of(ChildRunResult(code, name, 60.0), str(folder / "history.db"), rules, (), env)
 
     return of
 
@@ -37,4 +37,4 @@ def written(folder: Path, name: str, journal: bytes, began_s: int) -> None:
 
 def slower(per_s: float) -> bytes:
     """Return the journal of a clean run with this IOPS value on one node."""
-    return raw(clean()).replace(b"812.5", str(per_s).encode())
+    return encode_journal(build_passed_run()).replace(b"812.5", str(per_s).encode())

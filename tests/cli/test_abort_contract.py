@@ -22,9 +22,9 @@ import pytest
 from stressor import lifeline
 from stressor.cli.abort_screen import BackgroundWriter, start_stream_writer
 from stressor.core import events as ev
-from stressor.core.run import begin
+from stressor.core.run import start_run
 from stressor.engine.control import get_socket_path
-from stressor.engine.control_server import Control
+from stressor.engine.control_server import ControlServer
 from stressor.lifeline import Lifeline, RunEntry
 from stressor.model import Host, HostProof, HostState, Route, StopReason, Transport
 from stressor.testing.clock import ManualClock
@@ -202,9 +202,9 @@ def test_complaint_25_ctrl_c_prints_verdict_immediately(state: Path) -> None:
 
 
 @contextlib.contextmanager
-def serve_control_socket(state: Path) -> Iterator[Control]:
+def serve_control_socket(state: Path) -> Iterator[ControlServer]:
     """Act as the run's process."""
-    control = Control(RUN, ManualClock(), queue.SimpleQueue())
+    control = ControlServer(RUN, ManualClock(), queue.SimpleQueue())
     assert control.listen(get_socket_path(state / "runs" / RUN / "journal.jsonl")) is None
     try:
         yield control
@@ -250,9 +250,9 @@ def test_relayed_proof_is_used_when_ssh_login_fails(state: Path) -> None:
         args = (*ABORT, "--budget", "60", "--reason", "paged at 3")
         with subprocess.Popen(args, env=make_env(state), stdout=subprocess.PIPE, text=True) as process:
             order = control.events.get(timeout=LONG_S)
-            watch = control.watched(lambda _state, _event, _effects: None)
-            watch(begin(a_plan())[0], ev.GuardAcknowledged(0.0, "node1", "kill", 0.0), ())
-            watch(begin(a_plan())[0], ev.HostProven(0.0, proof), ())
+            watch = control.wrap_observer(lambda _state, _event, _effects: None)
+            watch(start_run(a_plan())[0], ev.GuardAcknowledged(0.0, "node1", "kill", 0.0), ())
+            watch(start_run(a_plan())[0], ev.HostProven(0.0, proof), ())
             output, _ = process.communicate(timeout=LONG_S)
     assert isinstance(order, ev.StopRequested)
     assert order.reason is StopReason.ABORTED_ELSEWHERE
@@ -343,8 +343,8 @@ def test_guard_kill_count_is_added_to_direct_proof(tmp_path: Path, sshd: Sshd) -
         args = (*ABORT, "--budget", "30")
         with subprocess.Popen(args, env=make_env(tmp_path), stdout=subprocess.PIPE, text=True) as process:
             control.events.get(timeout=LONG_S)
-            watch = control.watched(lambda _state, _event, _effects: None)
-            watch(begin(a_plan())[0], ev.HostProven(0.0, proof), ())
+            watch = control.wrap_observer(lambda _state, _event, _effects: None)
+            watch(start_run(a_plan())[0], ev.HostProven(0.0, proof), ())
             output, _ = process.communicate(timeout=LONG_S)
     assert process.returncode == 0, output
     assert re.search(r"node1 +CLEAN +no load found", output)

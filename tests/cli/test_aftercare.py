@@ -12,16 +12,16 @@ import pytest
 
 from stressor import lifeline
 from stressor.cli import wiring
-from stressor.cli.aftercare import Aftercare, Witness, argv_of, outcome
-from stressor.cli.errand import Said, follow
+from stressor.cli.aftercare import EtcdHealthObserver, PostRunRecovery, build_recover_command, summarize_recovery
+from stressor.cli.errand import SubcommandResult, run_subcommand
 from stressor.cli.recover import recover as verb
 from stressor.core import events as ev
 from stressor.core.effects import Finish
-from stressor.core.quorum import LEADER, WRITES
+from stressor.core.quorum import HAS_LEADER_SIGNAL, WAL_FSYNC_SIGNAL
 from stressor.engine.clock import BootClock
 from stressor.engine.loop import EventQueue
-from stressor.journal import Header, JournalWriter
-from stressor.journal import read as read_journal
+from stressor.journal import JournalHeader, JournalWriter
+from stressor.journal import read_journal as read_journal
 from stressor.lifeline import Lifeline
 from stressor.model import Host, HostState, Inventory, Plan, Role, Route, Sample, StopReason
 from stressor.report.facts import RecoveryFact
@@ -31,8 +31,8 @@ from tests.cli.child import run
 
 PLANE = frozenset({Role.CONTROL_PLANE})
 MEMBERS = tuple(Host(name, (Route("127.0.0.1", 1),), PLANE) for name in HOSTS)
-SITE = Inventory("c", MEMBERS, recover_unattended=True)
-PLAN = a_plan(periods_s={"fsync_p99_s": 1.0, "load_1m": 1.0, LEADER: 2.0, WRITES: 2.0})
+INVENTORY = Inventory("c", MEMBERS, recover_unattended=True)
+PLAN = a_plan(periods_s={"fsync_p99_s": 1.0, "load_1m": 1.0, HAS_LEADER_SIGNAL: 2.0, WAL_FSYNC_SIGNAL: 2.0})
 RECOVERED = {
     "verdict": "recovered",
     "exit_code": 0,
@@ -44,26 +44,26 @@ RECOVERED = {
 
 
 @dataclass(slots=True)
-class Seen(Story):
+class ObservedStory(Story):
     """A controller run whose events also reach a RunObserver."""
 
-    witness: Witness = field(default_factory=Witness)
+    observer: EtcdHealthObserver = field(default_factory=EtcdHealthObserver)
 
-    def tell(self, *events: ev.Event) -> "Seen":
+    def tell(self, *events: ev.Event) -> "ObservedStory":
         for event in events:
             Story.tell(self, event)
-            self.witness.see(event, self.last)
+            self.observer.record_event(event, self.last)
         return self
 
-    def leaders(self, value: float | None, *, at_s: float | None = None) -> "Seen":
+    def report_leaders(self, value: float | None, *, at_s: float | None = None) -> "ObservedStory":
         """Send each member's has_leader sample and a completed write."""
         at_s = self.at_s if at_s is None else at_s
         for host in HOSTS:
-            for signal, said in ((LEADER, value), (WRITES, 0.002)):
-                self.tell(ev.SampleTaken(self.at_s, Sample(at_s, signal, host, said)))
+            for signal, sample_value in ((HAS_LEADER_SIGNAL, value), (WAL_FSYNC_SIGNAL, 0.002)):
+                self.tell(ev.SampleTaken(self.at_s, Sample(at_s, signal, host, sample_value)))
         return self
 
-    def end(self, state: HostState = HostState.CLEAN) -> Finish:
+    def finish_run(self, state: HostState = HostState.CLEAN) -> Finish:
         """Send the proofs and the cleanup, and return the final effect."""
         self.proven("cp", "n1").proven("n2", state=state)
         while not (self.last and isinstance(self.last[-1], Finish)):
@@ -72,136 +72,136 @@ class Seen(Story):
         return self.last[-1]
 
 
-def breached(plan: Plan = PLAN) -> Seen:
-    story = Seen(plan)
+def run_until_breach(plan: Plan = PLAN) -> ObservedStory:
+    story = ObservedStory(plan)
     story.to_loading()
     story.sample(0.5)
     return story
 
 
 @dataclass(slots=True)
-class Desk:
+class RecoveryHarness:
     """Fakes the run's journal, its screen and the child process."""
 
-    said: Said = field(default_factory=lambda: Said(0, json.dumps(RECOVERED).encode()))
+    result: SubcommandResult = field(default_factory=lambda: SubcommandResult(0, json.dumps(RECOVERED).encode()))
     started: list[tuple[str, ...]] = field(default_factory=list)
     notes: list[tuple[str, dict[str, Any]]] = field(default_factory=list)
     screen: list[str] = field(default_factory=list)
 
-    def follow(self, argv: tuple[str, ...], limit_s: float, hear: Callable[[str], None]) -> Said:
+    def run_child(self, argv: tuple[str, ...], limit_s: float, on_line: Callable[[str], None]) -> SubcommandResult:
         del limit_s
         self.started.append(argv)
-        hear("R2  revive members: n1, n2")
-        return self.said
+        on_line("R2  revive members: n1, n2")
+        return self.result
 
-    def attend(self, story: Seen, finish: Finish, **changes: object) -> RecoveryFact | None:
+    def check_quorum(self, story: ObservedStory, finish: Finish, **changes: object) -> RecoveryFact | None:
         note = lambda kind, data: self.notes.append((kind, dict(data)))  # noqa: E731
-        plain = Aftercare(
+        plain = PostRunRecovery(
             story.plan,
-            SITE,
+            INVENTORY,
             lambda: story.at_s,
             note,
             self.screen.append,
             self.screen.append,
-            follow=self.follow,
+            run_child=self.run_child,
         )
-        return replace(plain, **changes).attend(finish, story.witness)  # type: ignore[arg-type]
+        return replace(plain, **changes).check_quorum(finish, story.observer)  # type: ignore[arg-type]
 
 
-def test_a_breach_without_a_quorum_looks_and_changes_nothing() -> None:
-    story, desk = breached().leaders(0.0), Desk()
-    shown = {**RECOVERED, "verdict": "plan for R2, nothing was done", "performed": []}
-    shown["next_command"] = "stressor recover --cluster c --confirm c"
-    desk.said = Said(0, json.dumps(shown).encode())
-    finish = story.end()
+def test_lost_quorum_is_only_diagnosed_by_default() -> None:
+    story, harness = run_until_breach().report_leaders(0.0), RecoveryHarness()
+    document = {**RECOVERED, "verdict": "plan for R2, nothing was done", "performed": []}
+    document["next_command"] = "stressor recover --cluster c --confirm c"
+    harness.result = SubcommandResult(0, json.dumps(document).encode())
+    finish = story.finish_run()
     assert finish.exit_code == 99
-    fact = desk.attend(story.leaders(0.0), finish)
+    fact = harness.check_quorum(story.report_leaders(0.0), finish)
     assert fact is not None
     assert (fact.quorum, fact.budget_s) == ("lost", None)
     assert fact.next_command == "stressor recover --cluster c --confirm c"
-    (argv,) = desk.started
+    (argv,) = harness.started
     assert "--confirm" not in argv
-    assert "VERDICT  recovered" in desk.screen[-1]
+    assert "VERDICT  recovered" in harness.screen[-1]
 
 
-def test_allowed_to_it_recovers_and_journals_start_rungs_and_outcome() -> None:
-    story, desk = breached(replace(PLAN, recover_s=600.0)), Desk()
-    finish = story.end()
-    fact = desk.attend(story.leaders(0.0), finish)
+def test_allowed_recovery_runs_and_is_journaled() -> None:
+    story, harness = run_until_breach(replace(PLAN, recover_s=600.0)), RecoveryHarness()
+    finish = story.finish_run()
+    fact = harness.check_quorum(story.report_leaders(0.0), finish)
     assert fact is not None
     assert (fact.verdict, fact.exit_code, fact.rungs) == ("recovered", 0, ("R2 n1, n2: done",))
     assert fact.next_command == ""
-    assert "--confirm" in desk.started[0]
-    kinds = [kind for kind, _ in desk.notes]
+    assert "--confirm" in harness.started[0]
+    kinds = [kind for kind, _ in harness.notes]
     assert kinds == ["note.RecoveryBegun", "note.RecoveryTold", "note.RecoveryEnded"]
-    assert desk.notes[0][1]["budget_s"] == 600.0
-    assert desk.notes[1][1] == {"text": "R2  revive members: n1, n2"}
+    assert harness.notes[0][1]["budget_s"] == 600.0
+    assert harness.notes[1][1] == {"text": "R2  revive members: n1, n2"}
 
 
-def test_a_cluster_that_is_not_marked_is_only_looked_at() -> None:
-    story, desk = breached(replace(PLAN, recover_s=600.0)), Desk()
-    finish = story.end()
-    desk.attend(story.leaders(0.0), finish, inventory=Inventory("c", MEMBERS))
-    assert "--confirm" not in desk.started[0]
+def test_cluster_without_unattended_recovery_is_only_diagnosed() -> None:
+    story, harness = run_until_breach(replace(PLAN, recover_s=600.0)), RecoveryHarness()
+    finish = story.finish_run()
+    harness.check_quorum(story.report_leaders(0.0), finish, inventory=Inventory("c", MEMBERS))
+    assert "--confirm" not in harness.started[0]
 
 
-def test_i4_a_quorum_that_nobody_can_tell_is_looked_at() -> None:
-    story, desk = breached(), Desk()
-    finish = story.end()
-    fact = desk.attend(story, finish)
+def test_i4_unknown_quorum_is_diagnosed() -> None:
+    story, harness = run_until_breach(), RecoveryHarness()
+    finish = story.finish_run()
+    fact = harness.check_quorum(story, finish)
     assert fact is not None
     assert fact.quorum == "unknown"
-    assert desk.started
-    assert "quorum unknown: cp, n1, n2 not responding" in desk.screen
+    assert harness.started
+    assert "quorum unknown: cp, n1, n2 not responding" in harness.screen
 
 
-def test_with_a_quorum_or_without_a_stop_there_is_nothing_to_do() -> None:
-    story, desk = breached(), Desk()
-    finish = story.end()
-    assert desk.attend(story.leaders(1.0), finish) is None
-    refused = Seen(PLAN)
-    assert desk.attend(refused, Finish(3, "nothing was started")) is None
-    assert (desk.started, desk.notes) == ([], [])
+def test_no_action_with_quorum_or_without_stop() -> None:
+    story, harness = run_until_breach(), RecoveryHarness()
+    finish = story.finish_run()
+    assert harness.check_quorum(story.report_leaders(1.0), finish) is None
+    refused = ObservedStory(PLAN)
+    assert harness.check_quorum(refused, Finish(3, "nothing was started")) is None
+    assert (harness.started, harness.notes) == ([], [])
 
 
 @pytest.mark.parametrize("reason", ["Ctrl-C", "afterwards", "abort", "disk", "alive"])
-def test_it_is_left_to_people(reason: str) -> None:
+def test_recovery_is_left_to_the_operator(reason: str) -> None:
     """When load may be alive, an operator is present, or the local disk hangs."""
-    story, desk = breached(replace(PLAN, recover_s=600.0)), Desk()
+    story, harness = run_until_breach(replace(PLAN, recover_s=600.0)), RecoveryHarness()
     if reason == "Ctrl-C":
-        story = Seen(PLAN)
+        story = ObservedStory(PLAN)
         story.to_loading()
         story.tell(ev.StopRequested(story.at_s, StopReason.OPERATOR, "Ctrl-C"))
-    finish = story.end(HostState.UNREACHABLE if reason == "alive" else HostState.CLEAN)
+    finish = story.finish_run(HostState.UNREACHABLE if reason == "alive" else HostState.CLEAN)
     late = {"afterwards": StopReason.OPERATOR, "abort": StopReason.ABORTED_ELSEWHERE}
     if reason in late:
-        story.witness.see(ev.StopRequested(story.at_s, late[reason], ""), ())
+        story.observer.record_event(ev.StopRequested(story.at_s, late[reason], ""), ())
     assert finish.exit_code == {"Ctrl-C": 130, "alive": 98}.get(reason, 99)
-    fact = desk.attend(story.leaders(0.0), finish, disk_hangs=reason == "disk")
+    fact = harness.check_quorum(story.report_leaders(0.0), finish, disk_hangs=reason == "disk")
     assert fact is not None
-    assert desk.started == []
+    assert harness.started == []
     assert fact.verdict.startswith("not checked: ")
     assert fact.next_command == "stressor diagnose --cluster c"
     assert fact.budget_s is None
 
 
 @pytest.mark.parametrize("error", [OSError("no process"), RuntimeError("no thread"), KeyError(1)])
-def test_whatever_fails_is_said_and_raises_nothing(error: Exception) -> None:
-    def fail(*_: object) -> Said:
+def test_child_failure_is_reported_and_not_raised(error: Exception) -> None:
+    def fail(*_: object) -> SubcommandResult:
         raise error
 
-    story, desk = breached(), Desk()
-    finish = story.end()
-    fact = desk.attend(story, finish, follow=fail)
+    story, harness = run_until_breach(), RecoveryHarness()
+    finish = story.finish_run()
+    fact = harness.check_quorum(story, finish, run_child=fail)
     assert fact is not None
     assert type(error).__name__ in fact.verdict
     assert fact.next_command == "stressor recover --cluster c"
 
 
-def test_i7_it_never_asks_for_more_than_r4() -> None:
+def test_i7_recovery_never_goes_beyond_r4() -> None:
     """The real command parses the arguments. R5 needs --yes, and R6 needs --majority-gone."""
     for budget_s, hold_s in ((None, 300.0), (180.0, 60.0), (600.0, 200.0), (3600.0, 300.0)):
-        argv = argv_of("c", budget_s)
+        argv = build_recover_command("c", budget_s)
         assert argv[:4] == (sys.executable, "-m", "stressor", "recover")
         given = verb.make_context("recover", list(argv[4:])).params
         assert (given["cluster"], given["confirm"]) == ("c", None if budget_s is None else "c")
@@ -215,36 +215,36 @@ def test_i7_it_never_asks_for_more_than_r4() -> None:
     ("result", "verdict"),
     [
         (
-            Said(5, b"", "stressor: another recovery of c runs"),
+            SubcommandResult(5, b"", "stressor: another recovery of c runs"),
             "stressor: another recovery of c runs",
         ),
-        (Said(130, b"", "run the command again", interrupted=True), "interrupted"),
-        (Said(None, b'{"verdict": "re'), "no output"),
+        (SubcommandResult(130, b"", "run the command again", interrupted=True), "interrupted"),
+        (SubcommandResult(None, b'{"verdict": "re'), "no output"),
     ],
 )
-def test_without_an_answer_its_last_words_are_kept(said: Said, verdict: str) -> None:
-    kept = outcome(said, {})
-    assert (kept["verdict"], kept["exit_code"]) == (verdict, said.exit_code)
-    assert "next_command" not in kept
+def test_last_line_is_the_verdict_without_json_output(result: SubcommandResult, verdict: str) -> None:
+    record = summarize_recovery(result, {})
+    assert (record["verdict"], record["exit_code"]) == (verdict, result.exit_code)
+    assert "next_command" not in record
 
 
 @pytest.mark.slow
-def test_the_verb_itself_answers_in_this_way(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_real_recover_command_output_is_parsed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """With unreachable hosts, the diagnosis ends with a reason and a next command."""
     lifeline.write_lifeline(tmp_path, Lifeline("c", 1.0, MEMBERS[:1]))
     monkeypatch.setenv("STRESSOR_STATE", str(tmp_path))
-    story, desk = breached(), Desk()
-    finish = story.end()
-    fact = desk.attend(story, finish, follow=follow)
+    story, harness = run_until_breach(), RecoveryHarness()
+    finish = story.finish_run()
+    fact = harness.check_quorum(story, finish, run_child=run_subcommand)
     assert fact is not None
     assert (fact.exit_code, fact.verdict) == (3, "refused, nothing was done")
     assert fact.members == ("cp: unknown",)
     assert fact.next_command.endswith("stressor diagnose --cluster c")
-    assert "cannot be asked" in desk.screen[-1]
+    assert "cannot be asked" in harness.screen[-1]
 
 
 @pytest.mark.slow
-def test_a_run_imports_nothing_of_a_recovery(tmp_path: Path) -> None:
+def test_run_does_not_import_recovery_modules(tmp_path: Path) -> None:
     code = """
 import sys
 import stressor.cli.run
@@ -254,7 +254,7 @@ print([name for name in names if f"stressor.{name}" in sys.modules])
     assert run(sys.executable, "-c", code, state=tmp_path).stdout == "[]\n"
 
 
-class Paper:
+class RecordingScreen:
     def __init__(self) -> None:
         self.text = ""
 
@@ -266,22 +266,20 @@ class Paper:
 
 
 @pytest.mark.slow
-def test_a_ctrl_c_after_the_last_decision_is_heard_and_the_run_noted_as_over(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_late_ctrl_c_skips_recovery_and_closes_the_run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("STRESSOR_STATE", str(tmp_path))
     lifeline.write_lifeline(tmp_path, Lifeline("c", 1.0, MEMBERS))
     entry = lifeline.RunEntry("r1", 1.0, 2.0, "/j", "stressor-r1", None, HOSTS)
     path = lifeline.record_run(tmp_path, "c", entry)
-    story, paper, clock = breached(replace(PLAN, recover_s=600.0)), Paper(), BootClock.start()
-    finish = story.end()
+    story, screen, clock = run_until_breach(replace(PLAN, recover_s=600.0)), RecordingScreen(), BootClock.start()
+    finish = story.finish_run()
     events: EventQueue = queue.SimpleQueue()
     events.put(ev.StopRequested(1.0, StopReason.OPERATOR, "Ctrl-C"))
-    nobody: Any = None
-    request = wiring.Request(story.plan, SITE, nobody, {}, 0.5, "", paper)
-    header = Header("r1", "c", "s", clock.unix_s(), clock.anchor_s, "ops", "desk", (), "", 1)
+    api: Any = None
+    request = wiring.RunRequest(story.plan, INVENTORY, api, {}, 0.5, "", screen)
+    header = JournalHeader("r1", "c", "s", clock.unix_s(), clock.anchor_s, "ops", "desk", (), "", 1)
     journal = JournalWriter(tmp_path / "journal.jsonl", header, clock=clock.now_s)
-    fact = wiring._look_after(request, clock, journal, events, story.witness, finish)
+    fact = wiring._check_etcd_after_run(request, clock, journal, events, story.observer, finish)
     assert journal.close(5.0)
     assert fact is not None
     assert fact.verdict == "not checked: an operator stopped the run"

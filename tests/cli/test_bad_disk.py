@@ -13,7 +13,7 @@ from stressor.engine.abort_script import export_script
 from stressor.engine.lifeline_update import publish_lifeline
 from stressor.errors import ConfigError, HistoryError, JournalError
 from stressor.history.store import open_store
-from stressor.journal import JournalWriter, read
+from stressor.journal import JournalWriter, read_journal
 from stressor.lifeline import get_journal_path
 from stressor.model import Host, Route
 from tests.history.runs import run
@@ -69,20 +69,20 @@ def test_journal_creation_fails_without_leaving_a_run(disk: Path, fault: Callabl
     path, reason = get_journal_path(disk, "r1"), os.strerror(fault(disk))
     with pytest.raises(JournalError, match=f"{path}: cannot be written: {reason}"):
         JournalWriter(path, HEADER, clock=float)
-    assert not path.exists() or read(path).header is None
+    assert not path.exists() or read_journal(path).header is None
 
 
 @pytest.mark.parametrize("aside", [False, True])
 def test_journal_on_full_disk_reports_error_and_stays_readable(disk: Path, aside: bool) -> None:
-    writer = JournalWriter(path := get_journal_path(disk, "r1"), HEADER, clock=float, aside=aside)
+    writer = JournalWriter(path := get_journal_path(disk, "r1"), HEADER, clock=float, use_subprocess=aside)
     writer.append("note.Text", 1.0, {"text": "before"})
     assert writer.sync(30.0)
     fill_disk(disk)
     writer.append("note.Text", 2.0, {"text": "x" * 2**16})
     assert (writer.sync(30.0), writer.close(30.0)) == (False, False)
     assert writer.failure == f"{path}: No space left on device"
-    journal = read(path)
-    assert ([record.data for record in journal.records], journal.cut) == ([{"text": "before"}], True)
+    journal = read_journal(path)
+    assert ([record.data for record in journal.records], journal.is_truncated) == ([{"text": "before"}], True)
 
 
 def test_failed_export_leaves_no_partial_script(disk: Path) -> None:

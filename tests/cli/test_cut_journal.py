@@ -15,11 +15,11 @@ import pytest
 from click.testing import CliRunner, Result
 
 from stressor.cli.history import history
-from stressor.cli.live.watched import Watched
+from stressor.cli.live.watched import RunFollower
 from stressor.cli.report import report
 from stressor.cli.status import as_json, status
 from stressor.cli.watch import watch
-from stressor.journal import Journal, parse
+from stressor.journal import Journal, parse_journal
 from stressor.lifeline import get_journal_path
 from stressor.model import Verdict
 from stressor.report.fold import fold
@@ -57,23 +57,23 @@ def call(state: Path, verb: click.Command, *words: str) -> Result:
 @pytest.mark.slow
 @pytest.mark.ci
 def test_i8_after_every_record_but_the_last_report_and_status_know_of_no_end() -> None:
-    whole = parse(b"".join(lines()), "j")
+    whole = parse_journal(b"".join(lines()), "j")
     assert fold(whole).verdict is Verdict.PASS
     for count in range(len(whole.records)):
-        folded = fold(Journal(whole.header, whole.records[:count], cut=count % 2 == 1))
+        folded = fold(Journal(whole.header, whole.records[:count], is_truncated=count % 2 == 1))
         said = json.loads(as_json(folded, 99.0))
         assert (said["verdict"], said["exit_code"], said["state"]) == ("unknown", None, "silent")
 
 
 @pytest.mark.slow
 def test_i8_watch_sees_no_end_after_any_record_but_the_last_nor_within_one(tmp_path: Path) -> None:
-    watched = Watched(tmp_path / "journal.jsonl")
+    watched = RunFollower(tmp_path / "journal.jsonl")
     with watched.path.open("wb", buffering=0) as file:
         for half in (half for line in lines() for half in halves(line)):
             assert watched.board.finish is None
-            assert "PASS" not in "".join(line.text for line in watched.frame(View()))
+            assert "PASS" not in "".join(line.text for line in watched.render_frame(View()))
             file.write(half)
-            watched.look()
+            watched.poll_journal()
     assert watched.board.finish is not None
 
 

@@ -11,49 +11,49 @@ from pathlib import Path
 import pytest
 
 from stressor import lifeline
-from stressor.cli.drill_lifeline import changes
+from stressor.cli.drill_lifeline import find_lifeline_changes
 from stressor.lifeline import Lifeline
 from stressor.model import Host, Inventory, Route
 from tests.cli.child import run
 from tests.cli.test_preflight import write_inventory
 from tests.sshd import free_port, make_key, running_sshd
 
-ONE = Host("n1", (Route("10.0.0.1", host_key="ssh-ed25519 AAAA"),))
-FILED = Lifeline("c", 1.0, (ONE,))
+HOST = Host("n1", (Route("10.0.0.1", host_key="ssh-ed25519 AAAA"),))
+STORED = Lifeline("c", 1.0, (HOST,))
 
 
-def dialled(state: Path, *words: str) -> subprocess.CompletedProcess[str]:
-    argv = (sys.executable, "-m", "stressor", "drill", "lifeline", *words)
+def run_drill_lifeline(state: Path, *args: str) -> subprocess.CompletedProcess[str]:
+    argv = (sys.executable, "-m", "stressor", "drill", "lifeline", *args)
     return run(*argv, state=state)
 
 
-def test_what_an_abort_would_miss_is_said() -> None:
-    assert changes(FILED, Inventory("c", (ONE,))) == ()
-    moved = replace(ONE, routes=(Route("10.0.0.9"),))
-    assert "differ from the inventory" in changes(FILED, Inventory("c", (moved,)))[0]
-    assert "lacks n2" in changes(FILED, Inventory("c", (ONE, Host("n2", ONE.routes))))[0]
+def test_differences_from_the_inventory_are_reported() -> None:
+    assert find_lifeline_changes(STORED, Inventory("c", (HOST,))) == ()
+    moved = replace(HOST, routes=(Route("10.0.0.9"),))
+    assert "differ from the inventory" in find_lifeline_changes(STORED, Inventory("c", (moved,)))[0]
+    assert "lacks n2" in find_lifeline_changes(STORED, Inventory("c", (HOST, Host("n2", HOST.routes))))[0]
     # Extra hosts in the file are harmless: an abort covers them too.
-    assert changes(FILED, Inventory("c", ())) == ()
+    assert find_lifeline_changes(STORED, Inventory("c", ())) == ()
 
 
-def test_without_a_lifeline_file_there_is_nothing_to_dial(tmp_path: Path) -> None:
-    done = dialled(tmp_path)
+def test_missing_lifeline_file_is_a_usage_error(tmp_path: Path) -> None:
+    done = run_drill_lifeline(tmp_path)
     assert done.returncode == 2
     assert "no lifeline file" in done.stderr
 
 
-def test_a_lifeline_file_that_names_nobody_is_no_success(tmp_path: Path) -> None:
+def test_lifeline_file_without_hosts_is_a_usage_error(tmp_path: Path) -> None:
     lifeline.write_lifeline(tmp_path, Lifeline("c", 1.0, ()))
-    done = dialled(tmp_path)
+    done = run_drill_lifeline(tmp_path)
     assert done.returncode == 2
     assert "has no hosts" in done.stderr
 
 
-def test_a_route_that_leads_nowhere_is_a_failure(tmp_path: Path) -> None:
+def test_broken_route_fails(tmp_path: Path) -> None:
     key = make_key(tmp_path / "k")
     route = Route("127.0.0.1", free_port(), "root", str(tmp_path / "k"), key)
     lifeline.write_lifeline(tmp_path, Lifeline("c", time.time(), (Host("loop", (route,)),)))
-    done = dialled(tmp_path, "-o", "json")
+    done = run_drill_lifeline(tmp_path, "-o", "json")
     document = json.loads(done.stdout)
     assert (done.returncode, document["verdict"], document["exit_code"]) == (4, "fail", 4)
     assert "refused" in document["routes"][0]["why"]
@@ -62,12 +62,12 @@ def test_a_route_that_leads_nowhere_is_a_failure(tmp_path: Path) -> None:
 
 
 @pytest.mark.ssh
-def test_every_route_is_dialled_and_the_second_is_missed_when_it_is_gone(tmp_path: Path) -> None:
+def test_broken_second_route_fails_the_drill(tmp_path: Path) -> None:
     with running_sshd(tmp_path / "sshd") as sshd:
         routes = (sshd.route(), sshd.route(port=free_port()))
         lifeline.write_lifeline(tmp_path, Lifeline("c", time.time(), (Host("loop", routes),)))
         before = lifeline.get_lifeline_path(tmp_path, "c").read_bytes()
-        done = dialled(tmp_path)
+        done = run_drill_lifeline(tmp_path)
         assert done.returncode == 4, done.stderr
         lines = done.stdout.splitlines()
         assert any("route 1  ROOT" in line for line in lines), lines
@@ -77,17 +77,17 @@ def test_every_route_is_dialled_and_the_second_is_missed_when_it_is_gone(tmp_pat
 
 
 @pytest.mark.ssh
-def test_a_file_that_is_older_than_its_inventory_is_noticed(tmp_path: Path) -> None:
+def test_lifeline_file_older_than_inventory_is_reported(tmp_path: Path) -> None:
     with running_sshd(tmp_path / "sshd") as sshd:
         path = write_inventory(tmp_path, sshd.port, sshd.key_path, sshd.host_key)
         lifeline.write_lifeline(tmp_path, Lifeline("c", time.time() - 60, (Host("loop", (sshd.route(),)),)))
-        same = dialled(tmp_path, "--inventory", str(path))
+        same = run_drill_lifeline(tmp_path, "--inventory", str(path))
         assert same.returncode == 0, same.stdout + same.stderr
         assert "newer than the lifeline file, but has the same hosts" in " ".join(same.stdout.split())
         text = path.read_text()
         path.write_text(text.replace("        loop:", "        other:"))
         os.utime(path)
-        changed = dialled(tmp_path, "--inventory", str(path))
+        changed = run_drill_lifeline(tmp_path, "--inventory", str(path))
         assert changed.returncode == 4
         assert "the lifeline file lacks other" in " ".join(changed.stdout.split())
         assert changed.stdout.splitlines()[-1].split() == ["NEXT", "stressor", "preflight"]

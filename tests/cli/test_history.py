@@ -16,7 +16,7 @@ from stressor.cli.report import report
 from stressor.core.past import Job, Metric
 from stressor.errors import ConfigError
 from stressor.lifeline import get_journal_path
-from tests.report.journals import HEADER, aborted, clean, raw
+from tests.report.journals import HEADER, build_aborted_run, build_passed_run, encode_journal
 
 Call = Callable[..., Result]
 
@@ -31,8 +31,8 @@ def _journal(state: Path, run: str, text: bytes) -> Path:
 @pytest.fixture
 def state(tmp_path: Path) -> Path:
     """A state directory with one passed and one aborted run."""
-    _journal(tmp_path, "r1", raw(clean()))
-    _journal(tmp_path, "r2", raw(aborted()).replace(b"1790000000.0", b"1790086400.0"))
+    _journal(tmp_path, "r1", encode_journal(build_passed_run()))
+    _journal(tmp_path, "r2", encode_journal(build_aborted_run()).replace(b"1790000000.0", b"1790086400.0"))
     return tmp_path
 
 
@@ -123,7 +123,7 @@ def test_a_name_out_of_a_journal_moves_no_cursor_in_an_error() -> None:
 
 
 def test_i4_json_has_a_value_that_does_not_count_and_says_so(call: Call, state: Path) -> None:
-    _journal(state, "r3", raw(clean()[:-4]))
+    _journal(state, "r3", encode_journal(build_passed_run()[:-4]))
     call(history, "import", "r3")
     (one, _) = _json(call(history, "show", "sync_iops", "-o", "json"))["series"]
     (point,) = one["points"]
@@ -135,7 +135,7 @@ def test_i4_json_has_a_value_that_does_not_count_and_says_so(call: Call, state: 
 
 def test_two_runs_are_compared_without_a_store_too(call: Call, state: Path) -> None:
     assert call(compare, "r1", "r2").exit_code == 6, "the second run has no valid measurement"
-    _journal(state, "r3", raw(clean()).replace(b"812.5", b"900.5"))
+    _journal(state, "r3", encode_journal(build_passed_run()).replace(b"812.5", b"900.5"))
     said = _json(call(compare, "r1", "r3", "-o", "json"))
     assert [one["change"] for one in said["figures"]] == ["unproven", "none"]
     assert [one["ratio"] for one in said["figures"]] == [pytest.approx(88 / 812.5), 0.0]
@@ -147,10 +147,10 @@ def test_two_runs_are_compared_without_a_store_too(call: Call, state: Path) -> N
 
 
 def test_a_run_that_was_imported_before_its_end_is_compared_as_it_ended(call: Call, state: Path) -> None:
-    path = _journal(state, "r3", raw(clean()[:-4]))
+    path = _journal(state, "r3", encode_journal(build_passed_run()[:-4]))
     call(history, "import")
     assert call(compare, "r1", "r3").exit_code == 6
-    path.write_bytes(raw(clean()).replace(HEADER.run.encode(), b"r3"))
+    path.write_bytes(encode_journal(build_passed_run()).replace(HEADER.run.encode(), b"r3"))
     assert call(compare, "r1", "r3").exit_code == 0
 
 
@@ -196,7 +196,7 @@ def test_a_ci_job_is_known_by_its_variables(env: dict[str, str], found: Job) -> 
 
 
 def test_wide_puts_each_row_on_one_line(call: Call, state: Path) -> None:
-    _journal(state, "r3", raw(clean()).replace(b'"lab"', b'"%s"' % (b"long" * 20)))
+    _journal(state, "r3", encode_journal(build_passed_run()).replace(b'"lab"', b'"%s"' % (b"long" * 20)))
     call(history, "import")
     assert len(call(history, "list", "-o", "wide").output.splitlines()) == 4
     assert len(call(history, "list").output.splitlines()) > 4

@@ -9,7 +9,15 @@ from stressor.cli.hosted import remove_leftover_keys, require_etcdctls
 from stressor.core import effects as fx
 from stressor.errors import Refused
 from stressor.model import Host, Inventory, Route
-from tests.report.journals import PLAN, STEP, Item, armed, effect, raw, sample
+from tests.report.journals import (
+    PLAN,
+    STEP,
+    Item,
+    build_armed_run,
+    build_effect_item,
+    build_sample_item,
+    encode_journal,
+)
 
 UNREACHABLE_HOST = Host("node1", (Route("127.0.0.1", 1),))
 WRITES = replace(STEP, kind="control_plane", nodes=("node1",), params={})
@@ -17,7 +25,7 @@ WRITES = replace(STEP, kind="control_plane", nodes=("node1",), params={})
 
 def clean_up_after(folder: Path, *items: Item) -> tuple[str, ...]:
     path = folder / "journal.jsonl"
-    path.write_bytes(raw([*armed(), sample(5.0, 0.0), *items]))
+    path.write_bytes(encode_journal([*build_armed_run(), build_sample_item(5.0, 0.0), *items]))
     return remove_leftover_keys("7f3a", path, (UNREACHABLE_HOST,))
 
 
@@ -27,13 +35,13 @@ def make_key_count_record(count: int | None) -> Item:
 
 
 def test_keys_confirmed_deleted_need_no_cleanup(tmp_path: Path) -> None:
-    started = effect(6.0, fx.StartLoad(WRITES, 6.0))
+    started = build_effect_item(6.0, fx.StartLoad(WRITES, 6.0))
     assert clean_up_after(tmp_path, started, make_key_count_record(0)) == ()
-    assert clean_up_after(tmp_path, effect(6.0, fx.StartLoad(STEP, 6.0))) == ()
+    assert clean_up_after(tmp_path, build_effect_item(6.0, fx.StartLoad(STEP, 6.0))) == ()
 
 
 def test_i4_keys_may_remain_until_etcd_confirms_deletion(tmp_path: Path) -> None:
-    started = effect(6.0, fx.StartLoad(WRITES, 6.0))
+    started = build_effect_item(6.0, fx.StartLoad(WRITES, 6.0))
     for items in ((started,), (started, make_key_count_record(None)), (started, make_key_count_record(7))):
         (line,) = clean_up_after(tmp_path, *items)
         assert line.startswith("etcd: keys under /stressor/7f3a/ may remain: node1: ")

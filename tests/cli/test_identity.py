@@ -7,75 +7,75 @@ from pathlib import Path
 
 import pytest
 
-from stressor.cli.drill_job import rehearse_job
-from stressor.cli.identity import refuse_stranger
+from stressor.cli.drill_job import run_job_drill
+from stressor.cli.identity import verify_cluster_identity
 from stressor.config.inventory import load_inventory
-from stressor.engine.drill_crew import Crew
+from stressor.engine.drill_crew import DrillWorkers
 from stressor.errors import ConfigError, Refused
 from stressor.known_clusters import get_uid_path, read_known_uid, write_known_uid
 from stressor.main import main
 from stressor.model import Host, Inventory, Role, Route
 from stressor.testing.kube import FakeKube
-from tests.cli.test_cleanup import Desk
+from tests.cli.test_cleanup import CleanupEnv
 from tests.cli.test_protection import PHASES
 from tests.contract.kube.conftest import serve
 
-SITE = Inventory("c", (Host("node1", (Route("192.0.2.1"),), frozenset({Role.WORKER})),))
+INVENTORY = Inventory("c", (Host("node1", (Route("192.0.2.1"),), frozenset({Role.WORKER})),))
 
 
-def cluster(node: str = "node1") -> FakeKube:
+def build_cluster(node: str = "node1") -> FakeKube:
     kube = FakeKube()
     kube.api.add_node(node)
     return kube
 
 
-UID = cluster().get_cluster_uid(deadline_s=1.0)
+UID = build_cluster().get_cluster_uid(deadline_s=1.0)
 
 
-def test_the_first_contact_is_remembered_and_may_come_again(tmp_path: Path) -> None:
-    refuse_stranger(tmp_path, SITE, cluster())
+def test_first_contact_is_remembered_and_accepted_again(tmp_path: Path) -> None:
+    verify_cluster_identity(tmp_path, INVENTORY, build_cluster())
     assert read_known_uid(tmp_path, "c") == UID
     assert stat.S_IMODE(get_uid_path(tmp_path, "c").stat().st_mode) == 0o600
-    refuse_stranger(tmp_path, SITE, cluster())
+    verify_cluster_identity(tmp_path, INVENTORY, build_cluster())
 
 
 def test_a_wrong_context_at_the_first_contact_is_not_remembered(tmp_path: Path) -> None:
     with pytest.raises(Refused, match="unknown cluster"):
-        refuse_stranger(tmp_path, SITE, cluster("theirs"))
+        verify_cluster_identity(tmp_path, INVENTORY, build_cluster("theirs"))
     assert read_known_uid(tmp_path, "c") is None
 
 
-def test_another_with_the_same_nodes_is_refused_until_it_is_pinned(tmp_path: Path) -> None:
+def test_different_uid_is_refused_until_pinned(tmp_path: Path) -> None:
     write_known_uid(tmp_path, "c", "first")
     with pytest.raises(Refused, match=f"stressor_cluster_uid: {UID}"):
-        refuse_stranger(tmp_path, SITE, cluster())
+        verify_cluster_identity(tmp_path, INVENTORY, build_cluster())
     assert read_known_uid(tmp_path, "c") == "first"
-    refuse_stranger(tmp_path, replace(SITE, cluster_uid=UID), cluster())
+    verify_cluster_identity(tmp_path, replace(INVENTORY, cluster_uid=UID), build_cluster())
     assert read_known_uid(tmp_path, "c") == UID
 
 
-def test_no_memory_outranks_a_pin(tmp_path: Path) -> None:
+def test_pin_overrides_remembered_uid(tmp_path: Path) -> None:
     write_known_uid(tmp_path, "c", UID)
     with pytest.raises(Refused, match="the inventory pins other"):
-        refuse_stranger(tmp_path, replace(SITE, cluster_uid="other"), cluster())
+        verify_cluster_identity(tmp_path, replace(INVENTORY, cluster_uid="other"), build_cluster())
 
 
 @pytest.mark.parametrize("text", ["", "two words", "\x1b[2J"])
-def test_i4_a_damaged_memory_is_no_first_contact(tmp_path: Path, text: str) -> None:
+def test_i4_damaged_record_is_not_treated_as_first_contact(tmp_path: Path, text: str) -> None:
     write_known_uid(tmp_path, "c", text)
     with pytest.raises(ConfigError, match="damaged"):
-        refuse_stranger(tmp_path, SITE, cluster())
-    refuse_stranger(tmp_path, replace(SITE, cluster_uid=UID), cluster())
+        verify_cluster_identity(tmp_path, INVENTORY, build_cluster())
+    verify_cluster_identity(tmp_path, replace(INVENTORY, cluster_uid=UID), build_cluster())
     assert read_known_uid(tmp_path, "c") == UID
 
 
 @pytest.fixture
-def desk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Desk]:
+def wrong_cluster_env(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[CleanupEnv]:
     """The kubeconfig points to a different cluster than at first contact, with the same node name."""
-    api = cluster().api
+    api = build_cluster().api
     server = serve(api)
-    made = Desk(tmp_path, server.server_address[1], api)
-    write_known_uid(made.state, "c", "first")
+    environment = CleanupEnv(tmp_path, server.server_address[1], api)
+    write_known_uid(environment.state, "c", "first")
     more = f"{tmp_path}/kubeconfig, stressor_load_image: i"
     plain = Path(__file__).with_name("inventory.yaml").read_text()
     (tmp_path / "inventory.yaml").write_text(plain.replace("/nowhere", more))
@@ -83,9 +83,9 @@ def desk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Desk]:
     (tmp_path / "kubectl").touch(0o700)
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("PATH", str(tmp_path), prepend=":")
-    monkeypatch.setenv("STRESSOR_STATE", str(made.state))
+    monkeypatch.setenv("STRESSOR_STATE", str(environment.state))
     monkeypatch.setenv("STRESSOR_INVENTORY", str(tmp_path / "inventory.yaml"))
-    yield made
+    yield environment
     server.shutdown()
     server.server_close()
 
@@ -102,31 +102,31 @@ def desk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Desk]:
     ],
 )
 @pytest.mark.usefixtures("wrong_cluster_env")
-def test_a_verb_says_that_it_is_another(
-    words: str, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+def test_commands_refuse_a_different_cluster(
+    args: str, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """A run checks the API that it will use, because the kubeconfig may have changed since preflight."""
-    monkeypatch.setattr("stressor.cli.run.refuse_held_hosts", lambda *_: None)
+    monkeypatch.setattr("stressor.cli.run.verify_hosts_unlocked", lambda *_: None)
     monkeypatch.setattr("stressor.cli.run.require_preflight", lambda *_: ())
-    with pytest.raises(SystemExit) as ended:
-        main(words.split())
+    with pytest.raises(SystemExit) as exit_info:
+        main(args.split())
     assert "earlier runs used first" in " ".join("".join(capsys.readouterr()).split())
-    assert ended.value.code == 3
+    assert exit_info.value.code == 3
 
 
 @pytest.mark.slow
-def test_a_drill_makes_no_job_in_another(desk: Desk) -> None:
-    site = load_inventory(desk.path / "inventory.yaml")
-    found = list(rehearse_job(site, SITE.hosts, "d1", Crew(), desk.state))
-    assert found
-    assert all("earlier runs used first" in str(one) for one in found)
+def test_drill_creates_no_job_in_a_different_cluster(wrong_cluster_env: CleanupEnv) -> None:
+    loaded = load_inventory(wrong_cluster_env.path / "inventory.yaml")
+    results = list(run_job_drill(loaded, INVENTORY.hosts, "d1", DrillWorkers(), wrong_cluster_env.state))
+    assert results
+    assert all("earlier runs used first" in str(result) for result in results)
 
 
 @pytest.mark.slow
-def test_that_another_has_nothing_of_a_run_is_not_clean(desk: Desk) -> None:
-    desk.knows()
-    done = desk.stressor("cleanup", "--run", "r1")
+def test_cleanup_does_not_report_a_different_cluster_as_clean(wrong_cluster_env: CleanupEnv) -> None:
+    wrong_cluster_env.record_run()
+    done = wrong_cluster_env.run_stressor("cleanup", "--run", "r1")
     assert (done.returncode, "but c had first" in done.stdout) == (4, True)
-    assert desk.stressor("cleanup", "--run", "r1", "--suspend").returncode == 0
-    write_known_uid(desk.state, "c", UID)
-    assert desk.stressor("cleanup", "--run", "r1").returncode == 0
+    assert wrong_cluster_env.run_stressor("cleanup", "--run", "r1", "--suspend").returncode == 0
+    write_known_uid(wrong_cluster_env.state, "c", UID)
+    assert wrong_cluster_env.run_stressor("cleanup", "--run", "r1").returncode == 0

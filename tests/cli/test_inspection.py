@@ -21,8 +21,8 @@ from stressor.cli.inspection import (
     require_preflight,
     run_preflight,
 )
-from stressor.cli.setups import Notebook
-from stressor.core.setups import Topic
+from stressor.cli.setups import ConfigCollector
+from stressor.core.setups import ConfigTopic
 from stressor.engine.snapshot import EtcdSnapshot
 from stressor.engine.snapshot_notes import get_snapshot_dir, record_snapshot
 from stressor.errors import ConfigError, Refused
@@ -92,8 +92,8 @@ def test_storage_load_without_snapshot_is_refused_unless_accepted(
 def test_soak_needs_bystanders_and_disk_soak_needs_a_snapshot(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("STRESSOR_STATE", str(tmp_path))
     with pytest.raises(Refused, match="stressor_bystanders_none"):
-        run_with_accepts(make_request("soak", cluster.BYSTANDERS))
-    assert run_with_accepts(make_request("cpu", cluster.BYSTANDERS)) == ()
+        run_with_accepts(make_request("soak", cluster.BYSTANDERS_CHECK))
+    assert run_with_accepts(make_request("cpu", cluster.BYSTANDERS_CHECK)) == ()
     with pytest.raises(Refused, match="stressor etcd snapshot"):
         run_with_accepts(make_request("soak_disk", snapshot.NAME))
     assert run_with_accepts(make_request("soak", snapshot.NAME)) == ()
@@ -114,14 +114,14 @@ def check_db_size(url: str) -> list[tuple[str, CheckLevel, str]]:
 
 def test_db_size_scrape_also_records_etcd_settings() -> None:
     fixtures = Path(__file__).parents[1] / "probes" / "fixtures" / "member"
-    serve, notebook = partial(SimpleHTTPRequestHandler, directory=str(fixtures)), Notebook()
+    serve, notebook = partial(SimpleHTTPRequestHandler, directory=str(fixtures)), ConfigCollector()
     with ThreadingHTTPServer(("127.0.0.1", 0), serve) as server:
         Thread(target=server.serve_forever, args=(0.01,)).start()
         url = f"http://127.0.0.1:{server.server_port}/metrics.txt"
         request = replace(make_request("cpu", etcd_room.DB_SIZE_CHECK, url=url), notebook=notebook)
         list(run_preflight(request))
         server.shutdown()
-    (etcd,) = (entry for entry in notebook.close(request.inventory, ()) if entry.topic is Topic.ETCD)
+    (etcd,) = (entry for entry in notebook.close(request.inventory, ()) if entry.topic is ConfigTopic.ETCD)
     assert (etcd.nodes, dict(etcd.settings)["quota"]) == (("cp1",), "2GiB")
 
 

@@ -12,7 +12,7 @@ from stressor.cli.resuming import build_resume_command, resume_from_report
 from stressor.config.planfile import write_plan
 from stressor.core.effects import Finish
 from stressor.core.findings import PhaseResult
-from stressor.core.levels import Borne, levelled
+from stressor.core.levels import SustainedLoad, apply_sustained_levels
 from stressor.errors import ConfigError, Refused
 from stressor.findings import evaluate_phase
 from stressor.model import DeferredPhase, Plan, Verdict
@@ -22,7 +22,7 @@ from stressor.report.facts import RunReport, StepFact
 from stressor.report.fold import fold
 from tests.cli.test_plan import make_inventory_without_bystanders
 from tests.findings.test_cpu import build_ramp
-from tests.report.journals import PLAN, aborted, clean, journal
+from tests.report.journals import PLAN, build_aborted_run, build_journal, build_passed_run
 
 SUITE = """\
 suite: s
@@ -64,12 +64,12 @@ def make_first_report(latencies_s: tuple[float, ...] = KNEE, held: Verdict = Ver
         StepFact(1, "held", "memory", ("n1",), {"bytes": "3GiB"}, Verdict.PASS),
         StepFact(2, "held", "memory", ("n1",), {"bytes": "1GiB"}, Verdict.PASS),
     )
-    report = fold(journal(clean()))
+    report = fold(build_journal(build_passed_run()))
     return replace(report, run="r1", cluster="c", suite="s", phases=phases, steps=steps)
 
 
 def build_level_report(plan: Plan, records: list[tuple[float, str, object]]) -> RunReport:
-    return fold(journal([(t, kind, plan if kind == "note.Plan" else d) for t, kind, d in records]))
+    return fold(build_journal([(t, kind, plan if kind == "note.Plan" else d) for t, kind, d in records]))
 
 
 def render_plan(source: PlanSource) -> str:
@@ -159,7 +159,7 @@ def test_of_two_runs_the_lower_level_counts(source: PlanSource) -> None:
 
 def test_levels_carry_over_an_intermediate_run(source: PlanSource) -> None:
     _, continued = resume_from_report(make_first_report(), source)
-    between = fold(journal([(0.0, "note.Continued", continued), *clean()]))
+    between = fold(build_journal([(0.0, "note.Continued", continued), *build_passed_run()]))
     soak = apply_levels_from_reports([between], source.suite, between.cluster).phases[2]
     assert soak.params["bytes"] == "3072MiB"
     assert "from held of run r1" in soak.levels[1].explanation
@@ -169,8 +169,8 @@ def test_levels_ignore_other_clusters_and_keep_step_params(source: PlanSource) -
     with pytest.raises(ConfigError, match="run r1 used cluster c, not d"):
         apply_levels_from_reports([make_first_report()], source.suite, "d")
     soak = replace(source.suite.phases[2], steps=({"load": "5%"},))
-    sustained = (Borne("r", "ramp", "cpu", ("n1",), 2, ""), Borne("r", "held", "memory", (), 1e9, ""))
-    result = levelled(soak, sustained)
+    sustained = (SustainedLoad("r", "ramp", "cpu", ("n1",), 2, ""), SustainedLoad("r", "held", "memory", (), 1e9, ""))
+    result = apply_sustained_levels(soak, sustained)
     assert result.params == soak.params
     assert [level.explanation.partition("as written: ")[2] for level in result.levels] == [
         "its steps have their own",
@@ -195,16 +195,16 @@ def test_plan_file_cannot_resume_into_deferred_phases(source: PlanSource, tmp_pa
 
 def test_run_with_deferred_phase_is_inconclusive_and_suggests_resume() -> None:
     plan = replace(PLAN, deferred=(DeferredPhase("soak", "soak", (), ("disk",)),))
-    report = build_level_report(plan, clean())
+    report = build_level_report(plan, build_passed_run())
     assert (report.exit_code, report.phases[-1].measured) == (6, "not run")
     assert report.summary.endswith("what was measured: pass; still to be run: soak")
     assert report.next_command == "stressor run PHASEFILE --resume 7f3a"
     assert list(ending("7f3a", Finish(6, ""), None, report.phases, "go on"))[-1].endswith("go on")
-    stopped = build_level_report(plan, aborted())
+    stopped = build_level_report(plan, build_aborted_run())
     assert stopped.phases[-1].measured == "skipped: disk failed"
     assert "--resume" not in stopped.next_command
 
 
 def test_the_report_says_where_a_level_came_from() -> None:
-    (phase,) = build_level_report(replace(PLAN, levels={"disk": ("from there",)}), clean()).phases
+    (phase,) = build_level_report(replace(PLAN, levels={"disk": ("from there",)}), build_passed_run()).phases
     assert (phase.verdict, phase.findings[-1].text) == (Verdict.PASS, "from there")

@@ -10,7 +10,7 @@ from stressor.cli.metrics import metrics, unix_s
 from stressor.core.over_time import NO_SERIES
 from stressor.errors import ConfigError
 from tests.prometheuses import Played, playing, recorded
-from tests.report.journals import HEADER, clean, raw
+from tests.report.journals import HEADER, build_passed_run, encode_journal
 
 PROFILE = """\
 profile: small
@@ -39,7 +39,7 @@ def ask(tmp_path: Path, *words: str) -> tuple[Result, Played]:
 def test_the_phases_of_the_newest_run_are_asked_about(tmp_path: Path) -> None:
     folder = tmp_path / "runs" / "7f3a"
     folder.mkdir(parents=True)
-    (folder / "journal.jsonl").write_bytes(raw(clean()))
+    (folder / "journal.jsonl").write_bytes(encode_journal(build_passed_run()))
     done, played = ask(tmp_path, "-o", "json")
     assert (done.exit_code, done.stderr) == (6, "")
     document = json.loads(done.stdout)

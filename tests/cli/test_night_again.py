@@ -16,7 +16,7 @@ from click.testing import CliRunner
 
 from stressor.cli import nights_store
 from stressor.cli.night_again import Asked, asked, heard, once_more
-from stressor.cli.night_run import Ran, followed
+from stressor.cli.night_run import ChildRunResult, supervise_run
 from stressor.cli.nightly import nightly
 from stressor.errors import ConfigError
 from stressor.history.store import open_store
@@ -67,7 +67,7 @@ def again(folder: Path, first: Night, per_s: float) -> Night:
     journal = slower(per_s).replace(b'"demo"', b'"demo-again"')
     written(folder, "r11b", journal, BEGAN_S + 86400 * 11 + 600)
     env = {"STRESSOR_STATE": str(folder)}
-    return heard(first, Ran(0, "r11b", 30.0), str(folder / "history.db"), env)
+    return heard(first, ChildRunResult(0, "r11b", 30.0), str(folder / "history.db"), env)
 
 
 @pytest.mark.parametrize(
@@ -121,7 +121,7 @@ def test_a_second_run_that_was_stopped_has_its_exit_code_reach_the_caller(
 
 def test_a_second_run_that_cannot_be_read_says_nothing(suspicious: Night, tmp_path: Path) -> None:
     env = {"STRESSOR_STATE": str(tmp_path)}
-    night = heard(suspicious, Ran(0, "r11b", 1.0), str(tmp_path / "history.db"), env)
+    night = heard(suspicious, ChildRunResult(0, "r11b", 1.0), str(tmp_path / "history.db"), env)
     shown = " ".join(report.text(night).split())
     assert "RERUN run r11b, exit code 0, suspected phases only: not stored: " in shown
     assert "only: not measured by the rerun" in shown
@@ -209,7 +209,7 @@ def test_who_does_not_wait_for_the_report_has_the_code_of_a_second_run_that_was_
     with (
         chdir(tmp_path),
         pytest.raises(SystemExit) as ended,
-        followed((sys.executable, "-S", "-c", ""), env),
+        supervise_run((sys.executable, "-S", "-c", ""), env),
         once_more(suspicious, how, where, env, nullcontext),
     ):
         signal.raise_signal(signal.SIGTERM)

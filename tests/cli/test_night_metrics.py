@@ -12,7 +12,7 @@ from click.testing import CliRunner
 from stressor.cli import night_metrics
 from stressor.cli.changepoints import Ruling, changepoints
 from stressor.cli.history import history
-from stressor.cli.night_run import Ran
+from stressor.cli.night_run import ChildRunResult
 from stressor.cli.nightly import night_of, nightly
 from stressor.cli.stores import past_of
 from stressor.config.metrics import load_profile
@@ -59,7 +59,7 @@ class Site:
         return night_metrics.Asked(profile, prometheus(self.played.url), phases)
 
     def night(self, day: int, answer: tuple[int, bytes], *phases: str) -> Night:
-        ran = Ran(0, f"r{day:02}", 60.0)
+        ran = ChildRunResult(0, f"r{day:02}", 60.0)
         written(self.folder, ran.run, slower(812.5 + day % 3), BEGAN_S + 86400 * day)
         self.played.answers = {"cpu": answer}
         unmeasured = night_metrics.measure(self.asked(*phases), self.env, ran)
@@ -130,8 +130,8 @@ def test_a_night_that_is_well_but_for_a_query_ends_with_6(site: Site) -> None:
 def test_nobody_is_asked_while_somebody_waits_for_the_end(site: Site) -> None:
     written(site.folder, "r1", slower(812.5), BEGAN_S)
     for code in (98, 99, 143):
-        assert night_metrics.measure(site.asked(), site.env, Ran(code, "r1", 1.0)) == {}
-    late = Ran(0, "r1", 1.0, told_to_end=True)
+        assert night_metrics.measure(site.asked(), site.env, ChildRunResult(code, "r1", 1.0)) == {}
+    late = ChildRunResult(0, "r1", 1.0, was_signalled=True)
     assert "was interrupted" in night_metrics.measure(site.asked(), site.env, late)[CPU]
     assert site.played.asked == []
 
@@ -145,7 +145,7 @@ def test_answers_that_cannot_be_kept_or_read_are_not_passed_over(site: Site) -> 
         past_of(journal)
     file.unlink()
     file.mkdir()
-    (why,) = night_metrics.measure(site.asked(), site.env, Ran(0, "r00", 1.0)).values()
+    (why,) = night_metrics.measure(site.asked(), site.env, ChildRunResult(0, "r00", 1.0)).values()
     assert why.startswith("not saved: ")
 
 

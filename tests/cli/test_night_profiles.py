@@ -11,7 +11,7 @@ import pytest
 from click.testing import CliRunner
 
 from stressor.cli.night_profiles import LAST_S, Asked, asked, attributed, recording
-from stressor.cli.night_run import Ran
+from stressor.cli.night_run import ChildRunResult
 from stressor.cli.nightly import nightly
 from stressor.cli.profile import collect
 from stressor.engine.profile_folder import root_of, store
@@ -23,7 +23,7 @@ from stressor.report.night import Night
 from tests.cli.nights import BEGAN_S, nights_in, slower
 from tests.profiles.recorded import FIXTURES
 
-HOW, RAN = Asked("disk", ()), Ran(0, "r11", 1.0)
+HOW, RAN = Asked("disk", ()), ChildRunResult(0, "r11", 1.0)
 BOTH = """
 import json, os, sys, time
 pid = os.environ["STRESSOR_STATE"] + "/pid"
@@ -73,7 +73,7 @@ def test_a_regression_is_told_with_the_function_that_grew_and_its_flame_graph(
         assert "main.allocated" in grown["function"]
         assert (grown["before"], round(grown["after"], 3)) == (0, 0.166)
     assert "main.allocated" in drawn.read_text()
-    assert attributed(first, HOW, Ran(99, "r11", 1.0), env) is first
+    assert attributed(first, HOW, ChildRunResult(99, "r11", 1.0), env) is first
 
 
 @pytest.mark.slow

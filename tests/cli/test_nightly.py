@@ -12,11 +12,11 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from stressor.cli.night_run import Ran, argv_of, followed, keeping
+from stressor.cli.night_run import ChildRunResult, build_run_command, preserve_exit_code, supervise_run
 from stressor.cli.nightly import nightly, write
 from stressor.report import night as report
 from tests.cli.nights import Nights, nights_in, slower
-from tests.report.journals import aborted, clean, raw
+from tests.report.journals import build_aborted_run, build_passed_run, encode_journal
 
 CHILD = """
 import json, os, signal, sys
@@ -31,8 +31,8 @@ sys.exit(code if os.getsid(0) == os.getpid() else "a Ctrl-C at the terminal reac
 """
 
 
-def child(program: str, *words: str) -> Ran:
-    with followed((sys.executable, "-S", "-c", program, *words), os.environ) as ran:
+def child(program: str, *words: str) -> ChildRunResult:
+    with supervise_run((sys.executable, "-S", "-c", program, *words), os.environ) as ran:
         return ran
 
 
@@ -54,7 +54,7 @@ def test_a_signal_reaches_the_run_once_and_its_end_is_waited_for(number: signal.
 @pytest.mark.parametrize(("code", "kept"), [(98, 98), (99, 99), (130, 130), (7, 143)])
 def test_who_does_not_wait_for_the_judgement_has_the_exit_code_of_a_run_that_was_stopped(code: int, kept: int) -> None:
     argv = (sys.executable, "-S", "-c", f"raise SystemExit({code})")
-    with pytest.raises(SystemExit) as ended, followed(argv, {}) as ran, keeping(ran.exit_code):
+    with pytest.raises(SystemExit) as ended, supervise_run(argv, {}) as ran, preserve_exit_code(ran.exit_code):
         signal.raise_signal(signal.SIGTERM)
     assert ended.value.code == kept
 
@@ -95,7 +95,7 @@ def test_each_night_is_kept_and_judged_beside_those_before(night: Nights) -> Non
     shown = report.text(confirmed).splitlines()
     assert shown[0] == "NIGHTLY   run r12, exit code 7, 2 of 2 measurements valid"
     assert "VERDICT   FAIL  exit code 8" in shown
-    stopped = night(13, raw(aborted()), 99)
+    stopped = night(13, encode_journal(build_aborted_run()), 99)
     assert stopped.exit_code == 99
     assert report.headline(stopped) == (
         "run r13, exit code 99, nothing measured: a limit was breached and the load was stopped"
@@ -105,7 +105,7 @@ def test_each_night_is_kept_and_judged_beside_those_before(night: Nights) -> Non
 
 
 def test_where_load_may_be_alive_no_history_is_waited_for(night: Nights, tmp_path: Path) -> None:
-    found = night(0, raw(clean()), 98)
+    found = night(0, encode_journal(build_passed_run()), 98)
     assert not (tmp_path / "history.db").exists()
     shown = report.text(found)
     assert "LOAD MAY BE ALIVE" in shown
@@ -115,17 +115,17 @@ def test_where_load_may_be_alive_no_history_is_waited_for(night: Nights, tmp_pat
 
 def test_a_run_that_cannot_be_kept_keeps_its_exit_code_and_is_no_pass(night: Nights, tmp_path: Path) -> None:
     (tmp_path / "history.db").write_text("no database" * 99)
-    assert [night(day, raw(clean()), code).exit_code for day, code in enumerate((0, 7, 99))] == [
+    assert [night(day, encode_journal(build_passed_run()), code).exit_code for day, code in enumerate((0, 7, 99))] == [
         6,
         7,
         99,
     ]
     # The line breaks depend on the length of the store's path.
-    assert "not evaluated: " in " ".join(report.text(night(4, raw(clean()), 0)).split())
+    assert "not evaluated: " in " ".join(report.text(night(4, encode_journal(build_passed_run()), 0)).split())
 
 
 def test_of_a_run_that_was_killed_nobody_knows_whether_its_load_is_dead(night: Nights) -> None:
-    found = replace(night(0, raw(clean()), 137), name="", run=None)
+    found = replace(night(0, encode_journal(build_passed_run()), 137), name="", run=None)
     shown = report.text(found).splitlines()
     assert " ".join(" ".join(shown).split()).startswith(
         "NIGHTLY run ?, exit code 137, nothing measured: the run was killed, and its load is not proven dead"
@@ -149,15 +149,15 @@ def test_a_report_that_cannot_be_written_ends_nothing(tmp_path: Path) -> None:
 
 def test_whatever_fails_after_a_run_that_was_stopped_its_exit_code_stays() -> None:
     for code in (98, 99):
-        with pytest.raises(SystemExit) as ended, keeping(code):
+        with pytest.raises(SystemExit) as ended, preserve_exit_code(code):
             raise ZeroDivisionError
         assert ended.value.code == code
-    with pytest.raises(ZeroDivisionError), keeping(0):
+    with pytest.raises(ZeroDivisionError), preserve_exit_code(0):
         raise ZeroDivisionError
 
 
 def test_the_child_reports_as_json() -> None:
-    assert argv_of(("a.yaml", "--reason", "x"))[2:] == (
+    assert build_run_command(("a.yaml", "--reason", "x"))[2:] == (
         "stressor", "run", "a.yaml", "--reason", "x", "--output", "json",
     )  # fmt: skip
 

@@ -16,18 +16,18 @@ from stressor.core import events as ev
 from stressor.errors import Refused
 from stressor.lifeline import RunEntry
 from stressor.model import StopReason
-from tests.report.journals import PLAN, STEP, Item, effect, event, raw
+from tests.report.journals import PLAN, STEP, Item, build_effect_item, build_event_item, encode_journal
 
-START = effect(1.0, fx.StartLoad(replace(STEP, warm_up_s=0.1), 1.0))
-SEEN = event(ev.LoadSeen(2.0, "node1", 4, ("fio",)))
-UNSEEN = event(ev.LoadSeen(2.0, "node1", 0, ()))
-OTHER = effect(5.0, fx.StartLoad(replace(STEP, index=1, phase="soak"), 5.0))
-PROVE = effect(4.0, fx.ProveClean(("node1",)))
-STOP = effect(3.0, fx.StopLoad(StopReason.OPERATOR, "Ctrl-C"))
-END = effect(9.0, fx.Finish(0, "all clean"))
+START = build_effect_item(1.0, fx.StartLoad(replace(STEP, warm_up_s=0.1), 1.0))
+SEEN = build_event_item(ev.LoadSeen(2.0, "node1", 4, ("fio",)))
+UNSEEN = build_event_item(ev.LoadSeen(2.0, "node1", 0, ()))
+OTHER = build_effect_item(5.0, fx.StartLoad(replace(STEP, index=1, phase="soak"), 5.0))
+PROVE = build_effect_item(4.0, fx.ProveClean(("node1",)))
+STOP = build_effect_item(3.0, fx.StopLoad(StopReason.OPERATOR, "Ctrl-C"))
+END = build_effect_item(9.0, fx.Finish(0, "all clean"))
 PLANNED = (0.1, "note.Plan", PLAN)
 PLANNED_OTHER = (0.1, "note.Plan", replace(PLAN, steps=(replace(STEP, phase="soak"),)))
-GRANT = effect(2.0, fx.GrantRequests(0, 3, 3.0))
+GRANT = build_effect_item(2.0, fx.GrantRequests(0, 3, 3.0))
 
 
 def entry(folder: Path, name: str = "r1") -> RunEntry:
@@ -38,7 +38,7 @@ def entry(folder: Path, name: str = "r1") -> RunEntry:
 def written(folder: Path, *items: Item, name: str = "r1") -> RunEntry:
     """Record a run in the lifeline file and write its journal."""
     run = entry(folder, name)
-    Path(run.journal_path).write_bytes(raw(items))
+    Path(run.journal_path).write_bytes(encode_journal(items))
     lifeline.record_run(folder, "c", run)
     return run
 
@@ -62,13 +62,13 @@ def written(folder: Path, *items: Item, name: str = "r1") -> RunEntry:
 def test_a_journal_says_whether_a_phase_has_its_load(tmp_path: Path, items: tuple[Item, ...], load: Load) -> None:
     run = replace(entry(tmp_path), journal_path=str(tmp_path / "j"))
     assert Follower(run, "disk").look() is Load.AWAITED
-    (tmp_path / "j").write_bytes(raw(items))
+    (tmp_path / "j").write_bytes(encode_journal(items))
     assert Follower(run, "disk").look() is load
 
 
 def test_a_journal_is_read_on_wherever_it_was_cut(tmp_path: Path) -> None:
     run = replace(entry(tmp_path), journal_path=str(tmp_path / "j"))
-    whole, follower = raw((START, SEEN)), Follower(run, "disk")
+    whole, follower = encode_journal((START, SEEN)), Follower(run, "disk")
     for end in range(0, len(whole), 97):
         (tmp_path / "j").write_bytes(whole[:end])
         assert follower.look() is not Load.ON
@@ -124,7 +124,7 @@ def awaited(state: Path, begin_s: float = 5.0) -> AbstractContextManager[str]:
 
 
 def test_a_run_that_is_stopped_while_it_warms_up_is_not_profiled(state: Path) -> None:
-    slow = effect(1.0, fx.StartLoad(replace(STEP, warm_up_s=1.0), 1.0))
+    slow = build_effect_item(1.0, fx.StartLoad(replace(STEP, warm_up_s=1.0), 1.0))
     written(state, slow, SEEN)
     threading.Timer(0.1, written, (state, slow, SEEN, STOP)).start()
     with pytest.raises(Refused, match="was stopped"), awaited(state):

@@ -15,7 +15,7 @@ from stressor.report.facts import RunReport, StepFact
 from stressor.report.fold import fold
 from tests.cli.child import run
 from tests.cli.test_plan import make_inventory_without_bystanders
-from tests.report.journals import aborted, journal
+from tests.report.journals import build_aborted_run, build_journal
 
 PHASE = """\
   - name: {name}
@@ -46,7 +46,7 @@ def make_report(started: str, **verdicts: Verdict) -> RunReport:
     """Build the report of a run that stopped in the last of the `started` phases."""
     phases = tuple(PhaseResult(name, "cpu", verdicts.get(name, Verdict.UNKNOWN), "not run") for name in NEEDS)
     steps = tuple(StepFact(index, name, "cpu", (), {}, Verdict.PASS) for index, name in enumerate(started))
-    result = fold(journal(aborted()))
+    result = fold(build_journal(build_aborted_run()))
     return replace(result, run="r1", cluster="c", suite="s", phases=phases, steps=steps)
 
 
@@ -62,7 +62,7 @@ def test_phases_after_the_last_started_one_are_planned(source: PlanSource) -> No
 def test_phases_that_need_a_failed_phase_are_skipped(source: PlanSource) -> None:
     resumed_source, continued = resume_from_report(make_report("ab", a=Verdict.FAIL), source)
     assert [phase.name for phase in resumed_source.suite.phases] == ["e"]
-    assert [skip.why for skip in continued.skipped] == ["a failed", "c was not valid"]
+    assert [skip.reason for skip in continued.skipped] == ["a failed", "c was not valid"]
 
 
 def test_no_remaining_phases_is_refused_with_the_reason(source: PlanSource) -> None:

@@ -5,7 +5,7 @@ import io
 import pytest
 
 from stressor import log
-from stressor.cli.run_log import logged
+from stressor.cli.run_log import wrap_with_logging
 from stressor.core import effects as fx
 from stressor.core import events as ev
 from stressor.core.state import RunState, Stage
@@ -24,12 +24,12 @@ from tests.report.journals import PLAN, SLOW, STEP
 NOTHING: tuple[fx.Effect, ...] = ()
 
 
-def _said(stage: Stage, event: ev.Event, *effects: fx.Effect, level: Level = Level.INFO) -> list[str]:
+def _capture_log(stage: Stage, event: ev.Event, *effects: fx.Effect, level: Level = Level.INFO) -> list[str]:
     """Return the lines without the time and the run, which each must have."""
     screen = io.StringIO()
     with log.start(level, stderr=screen) as base:
-        watch = logged(base, "r1", lambda *_: None)
-        watch(RunState(PLAN, stage, 0.0), event, effects)
+        observer = wrap_with_logging(base, "r1", lambda *_: None)
+        observer(RunState(PLAN, stage, 0.0), event, effects)
     lines = screen.getvalue().splitlines()
     assert all(" run=r1" in line for line in lines)
     return [line.split(" ", 1)[1].replace(" run=r1", "") for line in lines]
@@ -70,37 +70,37 @@ def _said(stage: Stage, event: ev.Event, *effects: fx.Effect, level: Level = Lev
             'info event="host proven" node=n1 state=CLEAN stopped=0 took_s=0.25 cold=false detail=',
         ),
         (
-            ev.HostProven(1.0, HostProof("n1", HostState.UNREACHABLE, detail="gone"), cold=True),
+            ev.HostProven(1.0, HostProof("n1", HostState.UNREACHABLE, detail="gone"), over_new_connection=True),
             'error event="host not proven" node=n1 state=UNREACHABLE stopped=0 took_s=? cold=true detail=gone',
         ),
     ],
 )
-def test_an_event_is_one_line_with_its_node(event: ev.Event, line: str) -> None:
-    (said,) = _said(Stage.ARMING, event)
-    assert said == f"level={line}"
+def test_event_is_logged_as_one_line_with_its_node(event: ev.Event, line: str) -> None:
+    (logged_line,) = _capture_log(Stage.ARMING, event)
+    assert logged_line == f"level={line}"
 
 
-def test_the_phase_is_bound_from_its_start_on() -> None:
+def test_phase_field_is_added_after_the_baseline() -> None:
     event = ev.GuardLost(1.0, "n1", "eof")
     for stage in Stage:
-        (line,) = _said(stage, event)
+        (line,) = _capture_log(stage, event)
         assert (" phase=disk node=n1" in line) is (stage not in (Stage.ARMING, Stage.BASELINE))
 
 
-def test_effects_that_change_what_goes_on_are_lines_too() -> None:
+def test_state_changing_effects_are_logged() -> None:
     breach = Breach(1.0, SLOW, "n1", None, 1.5)
     effects = (
         fx.StartLoad(STEP, 1.0),
         fx.WarnOperator(breach),
         fx.StopLoad(StopReason.STALE, "no value", breach),
         fx.StopLoad(StopReason.OPERATOR, "asked"),
-        fx.ColdKill("n2"),
+        fx.KillOverSsh("n2"),
         fx.MoveLeader("n1", 1.0),
-        fx.Beat(),
+        fx.SendHeartbeat(),
         fx.Finish(99, "stopped"),
     )
     gate = 'node=n1 {}signal=etcd_wal_fsync_slow_count value=? limit="above 0"'
-    assert _said(Stage.ARMING, ev.Tick(1.0, 0.0), *effects) == [
+    assert _capture_log(Stage.ARMING, ev.Tick(1.0, 0.0), *effects) == [
         'level=info event="load requested" step=0 kind=disk nodes=node1,node2',
         f'level=warning event="gate warning" {gate.format("")}',
         'level=error event="stopping load" ' + gate.format('reason=stale detail="no value" '),
@@ -111,20 +111,20 @@ def test_effects_that_change_what_goes_on_are_lines_too() -> None:
     ]
 
 
-def test_samples_and_looks_are_for_debugging_and_ticks_for_nobody() -> None:
+def test_samples_and_scans_are_debug_and_ticks_are_omitted() -> None:
     sample = ev.SampleTaken(1.0, Sample(1.0, "etcd_has_leader", "n1", 1.0))
-    looked = ev.LoadSeen(1.0, "n1", 33, ("fio",))
-    for event in (sample, looked):
-        assert _said(Stage.LOADING, event) == []
-        assert len(_said(Stage.LOADING, event, level=Level.DEBUG)) == 1
+    scan = ev.LoadSeen(1.0, "n1", 33, ("fio",))
+    for event in (sample, scan):
+        assert _capture_log(Stage.LOADING, event) == []
+        assert len(_capture_log(Stage.LOADING, event, level=Level.DEBUG)) == 1
     for silent in (ev.Tick(1.0, 0.0), ev.GuardAcknowledged(1.0, "n1", "beat", 0.01)):
-        assert _said(Stage.LOADING, silent, level=Level.DEBUG) == []
+        assert _capture_log(Stage.LOADING, silent, level=Level.DEBUG) == []
 
 
-def test_who_watched_before_still_does_and_does_first() -> None:
+def test_wrapped_observer_is_still_called() -> None:
     seen: list[ev.Event] = []
     tick = ev.Tick(1.0, 0.0)
     with log.start(Level.ERROR) as base:
-        watch = logged(base, "r1", lambda _state, event, _effects: seen.append(event))
-        watch(RunState(PLAN, Stage.LOADING, 0.0), tick, NOTHING)
+        observer = wrap_with_logging(base, "r1", lambda _state, event, _effects: seen.append(event))
+        observer(RunState(PLAN, Stage.LOADING, 0.0), tick, NOTHING)
     assert seen == [tick]

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from stressor.lifeline import get_journal_path
 from tests.cli.child import run
-from tests.report.journals import clean, raw
+from tests.report.journals import build_passed_run, encode_journal
 
 
 def _run_report(*args: str, state: Path) -> subprocess.CompletedProcess[str]:
@@ -18,7 +18,7 @@ def _run_report(*args: str, state: Path) -> subprocess.CompletedProcess[str]:
 def _write_journal(state: Path, name: str, written_unix_s: float) -> None:
     path = get_journal_path(state, name)
     path.parent.mkdir(parents=True)
-    path.write_bytes(raw(clean()).replace(b'"7f3a"', f'"{name}"'.encode()))
+    path.write_bytes(encode_journal(build_passed_run()).replace(b'"7f3a"', f'"{name}"'.encode()))
     os.utime(path, (written_unix_s, written_unix_s))
 
 

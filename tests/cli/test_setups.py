@@ -15,9 +15,9 @@ from stressor.checks.base import HostReading
 from stressor.cli import setups
 from stressor.cli.compare import compare
 from stressor.cli.history import history
-from stressor.cli.setups import Notebook
+from stressor.cli.setups import ConfigCollector
 from stressor.core.between import between
-from stressor.core.setups import CLUSTER, Group, Setup, Topic, written
+from stressor.core.setups import CLUSTER_SCOPE, ConfigSnapshot, ConfigTopic, SettingsGroup, serialize_snapshot
 from stressor.engine.node_config import NodeConfigCheck, fetch_kubelet_configs
 from stressor.framing import Facts
 from stressor.kube.base import NodeFacts
@@ -29,58 +29,58 @@ from stressor.testing.kube import FakeKube, MemoryApi
 from tests.contract.kube.test_kube_client import read_request
 from tests.contract.kube.test_readyz import GOOD, login, serve_tls
 from tests.history.nights import CPU, SLOWER, night
-from tests.report.journals import HEADER, clean, raw
+from tests.report.journals import HEADER, build_passed_run, encode_journal
 from tests.report.test_night import HOSTILE, _night
 
-Answer = Callable[[ssl.SSLSocket], None]
+Responder = Callable[[ssl.SSLSocket], None]
 
 
-def of(setup: Setup, topic: Topic) -> dict[tuple[str, ...], dict[str, str]]:
-    return {one.nodes: dict(one.settings) for one in setup if one.topic is topic}
+def get_topic(snapshot: ConfigSnapshot, topic: ConfigTopic) -> dict[tuple[str, ...], dict[str, str]]:
+    return {group.nodes: dict(group.settings) for group in snapshot if group.topic is topic}
 
 
-def test_what_preflight_hears_is_grouped_under_the_names_of_nodes() -> None:
-    notebook, api = Notebook(), MemoryApi()
-    site = Inventory("c", (Host("w-1", (), hypervisor="h7"), Host("two", (Route("10.0.0.2"),))))
+def test_preflight_settings_are_grouped_by_node_name() -> None:
+    collector, api = ConfigCollector(), MemoryApi()
+    inventory = Inventory("c", (Host("w-1", (), hypervisor="h7"), Host("two", (Route("10.0.0.2"),))))
     api.add_node("w-1")
     api.configz["w-1"] = {"kubeletconfig": {"maxPods": 110}}
-    fetch_kubelet_configs(FakeKube(api), site, 5.0, notebook.note)
-    for host in site.hosts:
+    fetch_kubelet_configs(FakeKube(api), inventory, 5.0, collector.record_settings)
+    for host in inventory.hosts:
         facts = Facts({"setting": ("/proc/sys/vm/swappiness:60",)})
-        NodeConfigCheck(record=notebook.note).evaluate_reading(HostReading(host.name, facts, 0.0, 0.0))
+        NodeConfigCheck(record=collector.record_settings).evaluate_reading(HostReading(host.name, facts, 0.0, 0.0))
     second = NodeFacts("w-2", "u", "w-2", True, False, False, ("10.0.0.2",), cpu_cores=3.5)
-    setup = notebook.close(site, (second,))
-    assert of(setup, Topic.SYSCTL) == {("w-1", "w-2"): {"vm.swappiness": "60"}}
-    assert of(setup, Topic.KUBELET) == {("w-1",): {"maxPods": "110"}}
-    assert of(setup, Topic.HYPERVISOR) == {("w-1",): {"": "h7"}}
-    assert of(setup, Topic.NODE) == {("w-2",): {"allocatable cpu": "3.5"}}
+    snapshot = collector.close(inventory, (second,))
+    assert get_topic(snapshot, ConfigTopic.SYSCTL) == {("w-1", "w-2"): {"vm.swappiness": "60"}}
+    assert get_topic(snapshot, ConfigTopic.KUBELET) == {("w-1",): {"maxPods": "110"}}
+    assert get_topic(snapshot, ConfigTopic.HYPERVISOR) == {("w-1",): {"": "h7"}}
+    assert get_topic(snapshot, ConfigTopic.NODE) == {("w-2",): {"allocatable cpu": "3.5"}}
 
 
-def test_images_are_those_of_the_systems_lasting_pods() -> None:
+def test_images_come_from_long_running_system_pods() -> None:
     def pod(namespace: str, owner: str) -> dict[str, object]:
         meta = {"namespace": namespace, "ownerReferences": [{"kind": owner}]}
         return {"metadata": meta, "spec": {"containers": [{"name": owner, "image": "i:1"}]}}
 
     pods = [pod("kube-system", "Node"), pod("kube-system", "Job"), pod("shop", "ReplicaSet")]
-    notebook = Notebook()
-    notebook.note_images([sum_node_requests("a", pods), sum_node_requests("b", [pod("cni", "DaemonSet")])])
-    images = of(notebook.close(Inventory("c", ()), ()), Topic.IMAGES)
-    assert images == {(CLUSTER,): {"kube-system/Node": "i:1", "cni/DaemonSet": "i:1"}}
+    collector = ConfigCollector()
+    collector.record_images([sum_node_requests("a", pods), sum_node_requests("b", [pod("cni", "DaemonSet")])])
+    images = get_topic(collector.close(Inventory("c", ()), ()), ConfigTopic.IMAGES)
+    assert images == {(CLUSTER_SCOPE,): {"kube-system/Node": "i:1", "cni/DaemonSet": "i:1"}}
 
 
-def asked(answer: Answer, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Setup:
-    monkeypatch.setattr(setups, "login_for", lambda _: login(GOOD))
-    with serve_tls(GOOD, tmp_path, answer) as url:
-        notebook, site = Notebook(), Inventory("c", (Host("cp", (), apiserver_url=url),))
-        notebook.ask_api_servers(site)
-        return notebook.close(site, ())
+def collect_from_server(respond: Responder, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> ConfigSnapshot:
+    monkeypatch.setattr(setups, "load_inventory_credentials", lambda _: login(GOOD))
+    with serve_tls(GOOD, tmp_path, respond) as url:
+        collector, inventory = ConfigCollector(), Inventory("c", (Host("cp", (), apiserver_url=url),))
+        collector.query_api_servers(inventory)
+        return collector.close(inventory, ())
 
 
 @pytest.mark.parametrize("missing_bytes", [0, 1])
-def test_an_api_server_says_its_version_and_in_a_whole_page_its_gates(
+def test_version_is_read_and_gates_only_from_a_complete_response(
     missing_bytes: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def answer(stream: ssl.SSLSocket) -> None:
+    def respond(stream: ssl.SSLSocket) -> None:
         body = b'{"gitVersion": "v1.34.4"}'
         size = len(body)
         request = read_request(stream)
@@ -92,38 +92,38 @@ def test_an_api_server_says_its_version_and_in_a_whole_page_its_gates(
             size = len(body) + missing_bytes
         stream.sendall(b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n%b" % (size, body))
 
-    monkeypatch.setattr(setups, "PATIENCE_S", 30.0)
-    setup = asked(answer, tmp_path, monkeypatch)
-    assert of(setup, Topic.API_SERVER) == {("cp",): {"version": "v1.34.4"}}
-    assert of(setup, Topic.API_GATES) == ({} if missing_bytes else {("cp",): {"WatchList": "true"}})
+    monkeypatch.setattr(setups, "COLLECTION_GRACE_S", 30.0)
+    snapshot = collect_from_server(respond, tmp_path, monkeypatch)
+    assert get_topic(snapshot, ConfigTopic.API_SERVER) == {("cp",): {"version": "v1.34.4"}}
+    assert get_topic(snapshot, ConfigTopic.API_GATES) == ({} if missing_bytes else {("cp",): {"WatchList": "true"}})
 
 
-def test_no_run_waits_for_a_silent_api_server(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(setups, "PATIENCE_S", 0.01)
-    over, began_s = threading.Event(), time.monotonic()
+def test_silent_api_server_does_not_delay_the_run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(setups, "COLLECTION_GRACE_S", 0.01)
+    finished, began_s = threading.Event(), time.monotonic()
 
     def silent(_: ssl.SSLSocket) -> None:
-        over.wait(30.0)
+        finished.wait(30.0)
 
-    setup = asked(silent, tmp_path, monkeypatch)
-    over.set()
+    snapshot = collect_from_server(silent, tmp_path, monkeypatch)
+    finished.set()
     assert time.monotonic() - began_s < setups.API_DEADLINE_S
-    assert not of(setup, Topic.API_SERVER)
+    assert not get_topic(snapshot, ConfigTopic.API_SERVER)
 
 
-def sysctls(value: str) -> Setup:
-    return (Group(Topic.SYSCTL, ("n1", "n2"), tuple((f"s{at}", value) for at in range(7))),)
+def build_sysctls(value: str) -> ConfigSnapshot:
+    return (SettingsGroup(ConfigTopic.SYSCTL, ("n1", "n2"), tuple((f"s{index}", value) for index in range(7))),)
 
 
-ETCD = Group(Topic.ETCD, ("n1",), (("version", "3.6.5"),))
+ETCD = SettingsGroup(ConfigTopic.ETCD, ("n1",), (("version", "3.6.5"),))
 
 
 @pytest.mark.slow
-def test_an_import_keeps_it_and_compare_names_the_difference(tmp_path: Path) -> None:
-    for run, setup in (("r1", (ETCD, *sysctls("1"))), ("r2", sysctls("\x1b[2J\0\ud800"))):
+def test_imported_snapshots_are_diffed_by_compare(tmp_path: Path) -> None:
+    for run, snapshot in (("r1", (ETCD, *build_sysctls("1"))), ("r2", build_sysctls("\x1b[2J\0\ud800"))):
         path = get_journal_path(tmp_path, run)
         path.parent.mkdir(parents=True)
-        text = raw([(0.0, "note.Setup", written(setup)), *clean()])
+        text = encode_journal([(0.0, "note.Setup", serialize_snapshot(snapshot)), *build_passed_run()])
         path.write_bytes(text.replace(HEADER.run.encode(), run.encode()))
     env = {
         "STRESSOR_STATE": str(tmp_path),
@@ -138,20 +138,20 @@ def test_an_import_keeps_it_and_compare_names_the_difference(tmp_path: Path) -> 
     assert "NOTE      not recorded in both runs: etcd" in lines
     assert r"CHANGED   sysctl s0 1 -> \x1b[2J\x00\ud800 on n1, n2" in lines
     assert "CHANGED   sysctl: 2 more" in lines
-    told = json.loads(runner.invoke(compare, ["r1", "r2", "-o", "json"]).stdout)
-    assert (len(told["setup"]["changed"]), told["upgrades"]) == (7, [])
+    document = json.loads(runner.invoke(compare, ["r1", "r2", "-o", "json"]).stdout)
+    assert (len(document["setup"]["changed"]), document["upgrades"]) == (7, [])
 
 
-def test_a_night_names_it_below_the_change() -> None:
-    good = replace(night(SLOWER), setup=(ETCD, *sysctls("1")))
-    found = between(good, replace(good, setup=sysctls(HOSTILE)))
-    told = _night(30)
-    told = replace(told, context=replace(told.context, causes={(CPU, 26): found}))
-    facts = (told.history, told.found, 0, told.context)
-    for text in (changepoints.text(*facts), night_markdown.render(told)):
+def test_nightly_report_lists_config_changes() -> None:
+    good = replace(night(SLOWER), setup=(ETCD, *build_sysctls("1")))
+    diff = between(good, replace(good, setup=build_sysctls(HOSTILE)))
+    nightly = _night(30)
+    nightly = replace(nightly, context=replace(nightly.context, causes={(CPU, 26): diff}))
+    facts = (nightly.history, nightly.found, 0, nightly.context)
+    for text in (changepoints.text(*facts), night_markdown.render(nightly)):
         assert "changed: sysctl s0 1" in text
         assert "not recorded in both runs: etcd" in text
         assert "\x1b" not in text
         assert "nothing that is recorded" not in text
-    assert HOSTILE[5:] not in night_markdown.render(told)
+    assert HOSTILE[5:] not in night_markdown.render(nightly)
     assert '"topic": "sysctl"' in changepoints.as_json(*facts)

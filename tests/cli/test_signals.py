@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from stressor.cli.signals import on_signals
+from stressor.cli.signals import install_signal_handlers
 from stressor.core import effects as fx
 from stressor.core import events as ev
 from stressor.core.state import Stage
@@ -17,7 +17,7 @@ from stressor.testing.story import Story
 
 
 @pytest.fixture(autouse=True)
-def handlers() -> Iterator[None]:
+def restore_handlers() -> Iterator[None]:
     numbers = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
     before = {number: signal.getsignal(number) for number in numbers}
     yield
@@ -25,46 +25,46 @@ def handlers() -> Iterator[None]:
         signal.signal(number, handler)
 
 
-class Screen:
-    left = 0
+class FakeScreen:
+    leave_count = 0
 
     def leave(self) -> None:
-        self.left += 1
+        self.leave_count += 1
 
 
-def after(*numbers: signal.Signals) -> tuple[list[ev.StopRequested], int]:
+def send_signals(*numbers: signal.Signals) -> tuple[list[ev.StopRequested], int]:
     """Return the stop events and how often the screen was left."""
     events: queue.SimpleQueue[ev.Event] = queue.SimpleQueue()
-    screen = Screen()
-    on_signals(ManualClock(3.0), events, screen.leave)
+    screen = FakeScreen()
+    install_signal_handlers(ManualClock(3.0), events, screen.leave)
     for number in numbers:
         signal.raise_signal(number)
-    told: list[ev.StopRequested] = []
+    stops: list[ev.StopRequested] = []
     while not events.empty():
         event = events.get()
         assert isinstance(event, ev.StopRequested)
-        told.append(event)
-    return told, screen.left
+        stops.append(event)
+    return stops, screen.leave_count
 
 
-def test_ctrl_c_once_asks_to_stop_and_verify() -> None:
-    (stop,), left = after(signal.SIGINT)
-    assert (stop.at_s, stop.reason, left) == (3.0, StopReason.OPERATOR, 0)
+def test_first_ctrl_c_requests_a_stop() -> None:
+    (stop,), leave_count = send_signals(signal.SIGINT)
+    assert (stop.at_s, stop.reason, leave_count) == (3.0, StopReason.OPERATOR, 0)
 
 
 def test_a_second_ctrl_c_leaves_the_screen_only() -> None:
-    told, left = after(signal.SIGINT, signal.SIGINT, signal.SIGINT)
-    assert (len(told), left) == (1, 2)
+    stops, leave_count = send_signals(signal.SIGINT, signal.SIGINT, signal.SIGINT)
+    assert (len(stops), leave_count) == (1, 2)
 
 
-def test_sigterm_has_a_reason_of_its_own() -> None:
-    (stop,), left = after(signal.SIGTERM)
-    assert (stop.reason, stop.detail, left) == (StopReason.TERMINATED, "SIGTERM", 0)
+def test_sigterm_stops_with_reason_terminated() -> None:
+    (stop,), leave_count = send_signals(signal.SIGTERM)
+    assert (stop.reason, stop.detail, leave_count) == (StopReason.TERMINATED, "SIGTERM", 0)
 
 
-def test_a_terminal_that_hangs_up_stops_nothing_and_ctrl_c_still_works() -> None:
-    told, left = after(signal.SIGHUP, signal.SIGINT)
-    assert ([stop.reason for stop in told], left) == ([StopReason.OPERATOR], 0)
+def test_sighup_is_ignored_and_ctrl_c_still_works() -> None:
+    stops, leave_count = send_signals(signal.SIGHUP, signal.SIGINT)
+    assert ([stop.reason for stop in stops], leave_count) == ([StopReason.OPERATOR], 0)
 
 
 @pytest.mark.parametrize(
@@ -76,7 +76,7 @@ def test_a_terminal_that_hangs_up_stops_nothing_and_ctrl_c_still_works() -> None
         (StopReason.LATE_TICK, ExitCode.BREACH),
     ],
 )
-def test_each_reason_goes_the_one_way_and_keeps_its_name(reason: StopReason, code: ExitCode) -> None:
+def test_every_stop_reason_aborts_and_the_first_is_kept(reason: StopReason, code: ExitCode) -> None:
     """For example, Ctrl-C after a laptop has resumed."""
     story = Story().to_loading().stop(reason)
     assert story.is_at(Stage.ABORTING)

@@ -17,7 +17,7 @@ from stressor.lifeline import get_journal_path
 from stressor.report.night import Night
 from tests.alertmanagers import Alertmanager
 from tests.inboxes import Inbox, Received, answer, inbox
-from tests.report.journals import HEADER, aborted, clean, raw
+from tests.report.journals import HEADER, build_aborted_run, build_passed_run, encode_journal
 
 HOOK = """\
 webhooks:
@@ -44,7 +44,7 @@ def others(folder: Path, url: str) -> Others:
 def test_a_chat_hears_of_a_bad_night_and_grafana_when_it_was(folder: Path) -> None:
     path = get_journal_path(folder, HEADER.run)
     path.parent.mkdir(parents=True)
-    path.write_bytes(raw(clean()))
+    path.write_bytes(encode_journal(build_passed_run()))
     with inbox() as box:
         others(folder, box.url).tell(Night(99, 60.0, HEADER.run), ("night.yaml", "--reason", "a b"))
     got = sorted(box.got, key=lambda one: one.path)
@@ -143,7 +143,7 @@ def nightly_with(
     (folder / "stressor").mkdir()
     (folder / "stressor" / "__init__.py").touch()
     (folder / "stressor" / "__main__.py").write_text(RUN)
-    (folder / "journal").write_bytes(raw(aborted()).replace(HEADER.run.encode(), b"r1"))
+    (folder / "journal").write_bytes(encode_journal(build_aborted_run()).replace(HEADER.run.encode(), b"r1"))
     monkeypatch.chdir(folder)
     monkeypatch.delenv("PYTHONSAFEPATH", raising=False)
     with inbox(noted) as box:

@@ -18,7 +18,7 @@ from stressor.cli.watch import watch
 from stressor.core import effects as fx
 from stressor.core import events as ev
 from stressor.core.findings import PhaseResult
-from stressor.journal import read
+from stressor.journal import read_journal
 from stressor.lifeline import get_journal_path
 from stressor.model import HostState, LoadResult, StopReason, Verdict
 from stressor.report.exposition import Families
@@ -36,18 +36,18 @@ RULES = (0.0, "note.VerdictRules", {"version": 2})
 
 def complete(step_verdict, code):
     """All steps ended; node1's result has `step_verdict`, and the controller's code is `code`."""
-    result = journals.event(ev.LoadFinished(67.0, 0, LoadResult("node1", step_verdict)))
-    return [*journals.clean()[:-1], result, journals.effect(68.0, fx.Finish(code, "steps ended"))]
+    result = journals.build_event_item(ev.LoadFinished(67.0, 0, LoadResult("node1", step_verdict)))
+    return [*journals.build_passed_run()[:-1], result, journals.build_effect_item(68.0, fx.Finish(code, "steps ended"))]
 
 
 def stop(reason, code):
     """Stopped after node1 had failed, which must not change the verdict of the stop."""
     return [
-        *journals.loading(),
-        journals.event(ev.LoadFinished(12.0, 0, LoadResult("node1", Verdict.FAIL))),
-        journals.effect(12.1, fx.StopLoad(reason, "requested")),
-        *(journals.proven(12.5, host, HostState.STOPPED) for host in journals.HOSTS),
-        journals.effect(15.0, fx.Finish(code, "stopped")),
+        *journals.build_loading_run(),
+        journals.build_event_item(ev.LoadFinished(12.0, 0, LoadResult("node1", Verdict.FAIL))),
+        journals.build_effect_item(12.1, fx.StopLoad(reason, "requested")),
+        *(journals.build_proof_item(12.5, host, HostState.STOPPED) for host in journals.HOSTS),
+        journals.build_effect_item(15.0, fx.Finish(code, "stopped")),
     ]
 
 
@@ -55,12 +55,12 @@ ENDINGS = {
     "inconclusive": (complete(Verdict.PASS, 0), "unknown", 6),
     "failed": (complete(Verdict.FAIL, 7), "fail", 7),
     "failed and inconclusive": (complete(Verdict.FAIL, 6), "fail", 7),
-    "breach": (journals.aborted(), "fail", 99),
-    "survivors": (journals.unproven(), "unknown", 98),
+    "breach": (journals.build_aborted_run(), "fail", 99),
+    "survivors": (journals.build_unproven_run(), "unknown", 98),
     "abort": (stop(StopReason.ABORTED_ELSEWHERE, 99), "fail", 99),
     "SIGINT": (stop(StopReason.OPERATOR, 130), "unknown", 130),
     "SIGTERM": (stop(StopReason.TERMINATED, 143), "unknown", 143),
-    "refused": ([*journals.armed(), journals.effect(1.0, fx.Finish(3, "no"))], "unknown", 3),
+    "refused": ([*journals.build_armed_run(), journals.build_effect_item(1.0, fx.Finish(3, "no"))], "unknown", 3),
 }
 
 
@@ -74,14 +74,14 @@ def path(state, monkeypatch):
 
 def finish_run(path, monkeypatch):
     """The output of `stressor run -o json` for the journal at `path`."""
-    (end,) = read(path).of(("effect.Finish",))
+    (end,) = read_journal(path).filter_records(("effect.Finish",))
     request = SimpleNamespace(plan=journals.PLAN)
-    monkeypatch.setattr(run_command, "_request", lambda *_: (request, None))
-    monkeypatch.setattr(run_command, "_execute", lambda *_, **__: (fx.Finish(**end.data), None))
+    monkeypatch.setattr(run_command, "_prepare_request", lambda *_: (request, None))
+    monkeypatch.setattr(run_command, "_execute_with_display", lambda *_, **__: (fx.Finish(**end.data), None))
     monkeypatch.setattr(run_command, "build_resume_command", lambda *_: "")
     written = []
     screen = SimpleNamespace(write=written.append, drain=lambda: None)
-    monkeypatch.setattr(run_command, "Unwaited", lambda _: screen)
+    monkeypatch.setattr(run_command, "NonBlockingStream", lambda _: screen)
     return CliRunner().invoke(run_command.run, [str(path), "-o", "json"]), "".join(written)
 
 
@@ -92,7 +92,7 @@ def invoke(command, *args):
 
 
 def get_exported_code(path):
-    journal, present, families = read(path), Present(), Families()
+    journal, present, families = read_journal(path), Present(), Families()
     present.take(journal.records)
     add_live(families, present.stand(journal.header), 1000.0, is_open=False)
     return value(told(families), "stressor_run_exit_code")
@@ -109,7 +109,7 @@ def check_readers(path, verdict, code):
     for command in (report, status):
         document = json.loads(invoke(command, "-o", "json"))
         assert (document["verdict"], document["exit_code"]) == (verdict, code)
-    stored = past(read(path))
+    stored = past(read_journal(path))
     assert (stored.verdict, stored.exit_code) == (verdict, code)
     assert get_exported_code(path) == code
 
@@ -132,7 +132,7 @@ def check_run_and_readers(path, monkeypatch, verdict, code):
 @pytest.mark.ci
 def test_readers_agree_with_the_run(ending, path, monkeypatch):
     items, verdict, code = ENDINGS[ending]
-    path.write_bytes(journals.raw([RULES, *items]))
+    path.write_bytes(journals.encode_journal([RULES, *items]))
     check_run_and_readers(path, monkeypatch, verdict, code)
 
 
@@ -144,7 +144,7 @@ def test_readers_agree_with_a_run_that_passed(path, monkeypatch):
 
 
 def test_killed_run_has_no_exit_code_and_does_not_pass(path):
-    path.write_bytes(journals.raw([RULES, *journals.loading()])[:-9])
+    path.write_bytes(journals.encode_journal([RULES, *journals.build_loading_run()])[:-9])
     check_readers(path, "unknown", None)
 
 
@@ -156,28 +156,28 @@ def test_failed_phase_outranks_an_inconclusive_step_from_rules_version_2(rules_v
 
 
 def test_journal_without_rules_keeps_the_exit_code_that_its_run_had(path):
-    path.write_bytes(journals.raw(complete(Verdict.FAIL, 6)))
+    path.write_bytes(journals.encode_journal(complete(Verdict.FAIL, 6)))
     check_readers(path, "unknown", 6)
 
 
 def test_recorded_verdict_survives_a_different_evaluation(path):
-    path.write_bytes(journals.raw([RULES, *complete(Verdict.FAIL, 6)]))
+    path.write_bytes(journals.encode_journal([RULES, *complete(Verdict.FAIL, 6)]))
     assert get_exported_code(path) is None
     assert record_verdict(path, fx.Finish(0, "as evaluated then"))
     check_readers(path, "pass", 0)
-    assert fold(read(path)).summary == "as evaluated then; evaluated again by this version: fail"
+    assert fold(read_journal(path)).summary == "as evaluated then; evaluated again by this version: fail"
 
 
 def test_i5_no_recorded_verdict_hides_load_that_may_be_running():
-    journal = journals.journal([*journals.unproven(), (50.0, "note.Verdict", RunVerdict(1, "bug"))])
+    journal = journals.build_journal([*journals.build_unproven_run(), (50.0, "note.Verdict", RunVerdict(1, "bug"))])
     assert fold(journal).exit_code == 98
-    crashed = journals.journal([*journals.loading(), (50.0, "note.Verdict", RunVerdict(98, "bug"))])
+    crashed = journals.build_journal([*journals.build_loading_run(), (50.0, "note.Verdict", RunVerdict(98, "bug"))])
     result = fold(crashed)
     assert (result.exit_code, result.next_command) == (98, "stressor abort")
 
 
 def test_verdict_is_not_appended_to_an_incomplete_line(path):
-    torn = journals.raw(journals.clean())[:-9]
+    torn = journals.encode_journal(journals.build_passed_run())[:-9]
     path.write_bytes(torn)
     assert not record_verdict(path, fx.Finish(6, "inconclusive"))
     assert path.read_bytes() == torn

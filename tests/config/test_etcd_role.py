@@ -7,15 +7,15 @@ import pytest
 
 from stressor import lifeline
 from stressor.checks.base import CheckLevel
-from stressor.checks.cluster import Member, judge_bystanders, judge_nodes
+from stressor.checks.cluster import ClusterNode, check_bystanders, check_nodes
 from stressor.cli import maintenance, psi_cluster
 from stressor.cli.init import make
 from stressor.cli.init_facts import Asked, distro_of_nodes
 from stressor.config.inventory import load_inventory
 from stressor.core.member import Distro
 from stressor.core.placement import check_bystanders_declared, list_etcd_locations
-from stressor.core.quorum import etcd_hosts
-from stressor.core.schedule import guarded_hosts
+from stressor.core.quorum import list_etcd_hosts
+from stressor.core.schedule import list_guarded_hosts
 from stressor.engine import played
 from stressor.errors import ConfigError
 from stressor.kube.base import NodeFacts
@@ -52,13 +52,13 @@ def draft(tmp_path, text, option="from_ansible", **options):
 
 
 def list_members(inventory):
-    return [host.name for host in etcd_hosts(inventory.hosts)]
+    return [host.name for host in list_etcd_hosts(inventory.hosts)]
 
 
 def test_init_drafts_external_etcd_as_guarded_members_and_not_as_bystanders(tmp_path):
     inventory, drafted = draft(tmp_path, KUBESPRAY)
     assert list_members(inventory) == ["e1", "e2"]
-    assert guarded_hosts(inventory, ()) == ("cp1", "e1", "e2")
+    assert list_guarded_hosts(inventory, ()) == ("cp1", "e1", "e2")
     assert [place.host for place in list_etcd_locations(inventory)] == ["e1", "e2"]
     assert {h.name: (h.etcd_data_dir, h.etcd_metrics_url) for h in inventory.hosts} == {
         "cp1": (None, None),
@@ -67,7 +67,7 @@ def test_init_drafts_external_etcd_as_guarded_members_and_not_as_bystanders(tmp_
         "e2": ("/srv/etcd", "http://127.0.0.1:2381/metrics"),
     }
     assert check_bystanders_declared(inventory)
-    assert [finding.level for finding in judge_bystanders(inventory)] == [CheckLevel.WARN]
+    assert [finding.level for finding in check_bystanders(inventory)] == [CheckLevel.WARN]
     assert any("etcd_metrics_port: 2381" in note for note in drafted.notes)
     assert "election_timeout: 5s" in drafted.settings
 
@@ -93,7 +93,7 @@ def test_a_host_list_names_etcd_hosts_and_init_warns_of_an_unwatched_bystander(t
 def test_i11_the_drafted_example_bystander_is_watched(tmp_path):
     _, drafted = draft(tmp_path, KUBESPRAY)
     inventory = load(tmp_path, drafted.inventory.replace("# example: mgmt1:", "mgmt1:"))
-    assert [finding.text for finding in judge_bystanders(inventory)] == ["watched: mgmt1"]
+    assert [finding.text for finding in check_bystanders(inventory)] == ["watched: mgmt1"]
 
 
 def test_a_data_directory_for_all_hosts_does_not_make_api_servers_members(tmp_path):
@@ -129,9 +129,9 @@ def test_the_lifeline_file_keeps_the_role_in_a_form_that_version_1_readers_accep
 
 def test_an_etcd_only_node_that_is_not_in_the_inventory_fails(tmp_path):
     node = replace(NODE, name="etcd-node", control_plane=False, roles=("etcd",))
-    members = [Member(name, (), name == "cp1", True) for name in ("cp1", "w1")]
-    members.append(Member(node.name, (), node.is_control_plane_or_etcd, True))
-    (finding,) = judge_nodes(load(tmp_path, NATIVE), members)
+    members = [ClusterNode(name, (), name == "cp1", True) for name in ("cp1", "w1")]
+    members.append(ClusterNode(node.name, (), node.is_control_plane_or_etcd, True))
+    (finding,) = check_nodes(load(tmp_path, NATIVE), members)
     assert (finding.level, finding.remedy) == (
         CheckLevel.FAIL,
         "add etcd-node to the group control_plane",

@@ -6,7 +6,7 @@ import pytest
 
 from stressor.config.guard_rules import beat_s, trip_limits
 from stressor.config.phases import load_suite
-from stressor.core.schedule import plan
+from stressor.core.schedule import build_plan
 from stressor.errors import ConfigError
 from stressor.model import TRIP_LIMITS, GuardRules, Inventory, Suite, Trip, TripLimit
 
@@ -81,7 +81,7 @@ def test_mistakes_stand_with_their_line(tmp_path: Path) -> None:
 
 
 def test_the_plan_holds_them_with_etcds_own_time_out(tmp_path: Path) -> None:
-    made = plan(
+    made = build_plan(
         suite(tmp_path, "guard: {beat: 2s, limits: {flush: off}}"),
         Inventory("c", ()),
         run="r",

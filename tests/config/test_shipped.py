@@ -53,7 +53,7 @@ def test_a_suite_takes_no_longer_than_it_says(name: str, minutes: int) -> None:
     """Uses the planned durations, plus time to start and prove each step."""
     suite = load_suite(ROOT / "phases" / f"{name}.yaml", inventory=LAB)
     assert suite.name == name
-    planned = schedule.plan(suite, LAB, run="r", image="i", signals=(), safety_gates=())
+    planned = schedule.build_plan(suite, LAB, run="r", image="i", signals=(), safety_gates=())
     spans_s = (s.warm_up_s + s.hold_s + s.cool_down_s + AROUND_STEP_S for s in planned.steps)
     assert suite.baseline_s + sum(spans_s) <= 60 * minutes
 

@@ -11,9 +11,9 @@ from hypothesis import strategies as st
 
 from stressor.core import effects as fx
 from stressor.core import events as ev
-from stressor.core.run import step
-from stressor.core.state import STOPPED, RunState, Stage
-from stressor.core.stopping import BUDGET_S, COLD_AFTER_S, COLD_AGAIN_S
+from stressor.core.run import handle_event
+from stressor.core.state import STOPPED_STAGES, RunState, Stage
+from stressor.core.stopping import ABORT_BUDGET_S, SSH_KILL_AFTER_S, SSH_KILL_RETRY_S
 from stressor.errors import ExitCode
 from stressor.model import (
     PROVEN,
@@ -28,11 +28,11 @@ from stressor.model import (
 from stressor.testing.story import HOSTS, NODES, WARN, Story, a_plan, one_step
 
 PLAN = a_plan(one_step(deadline_s=20.0), one_step(1, deadline_s=20.0))
-LED = a_plan(one_step(leader="cp"), one_step(1, leader="n1"), members=("cp", "n1"))
+LEADER_PLAN = a_plan(one_step(leader="cp"), one_step(1, leader="n1"), members=("cp", "n1"))
 hosts = st.sampled_from((*HOSTS, "stranger"))
 indexes = st.integers(0, 2)
-tooks = st.sampled_from((None, 0.0, 0.2, 30.0))
-proofs = st.builds(HostProof, hosts, st.sampled_from(HostState), took_s=tooks)
+durations = st.sampled_from((None, 0.0, 0.2, 30.0))
+proofs = st.builds(HostProof, hosts, st.sampled_from(HostState), took_s=durations)
 values = st.sampled_from((0.005, 0.5, None, float("nan")))
 results = st.builds(LoadResult, hosts, st.sampled_from(Verdict))
 
@@ -40,7 +40,7 @@ results = st.builds(LoadResult, hosts, st.sampled_from(Verdict))
 text = st.just("x")
 problems = st.sampled_from(("", "refused"))
 samples = values.map(lambda v: Sample(4.0, "fsync_p99_s", "cp", v))
-happenings = st.one_of(
+event_strategy = st.one_of(
     st.tuples(st.just(ev.Tick), st.sampled_from((0.0, 0.0, 0.0, 5.0))),
     st.tuples(st.just(ev.SampleTaken), samples),
     st.tuples(st.just(ev.GuardArmed), hosts, st.just(())),
@@ -57,23 +57,23 @@ happenings = st.one_of(
     st.tuples(st.just(ev.StopRequested), st.sampled_from(StopReason), text),
     st.tuples(st.just(ev.CleanupDone), st.booleans(), text),
 )
-Happening = tuple[float, tuple[Any, ...]]
+TimedEvent = tuple[float, tuple[Any, ...]]
 spans = st.sampled_from((0.0, 0.25, 1.0, 10.0))
-courses = st.lists(st.tuples(spans, happenings), max_size=8)
-WAYS = 6
+event_sequences = st.lists(st.tuples(spans, event_strategy), max_size=8)
+STAGE_COUNT = 6
 
 
-def suffer(story: Story, happening: Happening) -> None:
+def apply_event(story: Story, event_spec: TimedEvent) -> None:
     """Advance the clock, then deliver the event."""
-    after_s, (kind, *rest) = happening
+    after_s, (kind, *rest) = event_spec
     story.at_s += after_s
     story.tell(kind(story.at_s, *rest))
 
 
-def reached(ways: int, course: list[Happening], plan: Plan = PLAN) -> Story:
+def build_story(stages: int, event_specs: list[TimedEvent], plan: Plan = PLAN) -> Story:
     """Advance a healthy run by `stages`, then apply arbitrary events."""
     story = Story(plan)
-    way = (
+    transitions = (
         story.to_starting,
         story.created,
         story.seen,
@@ -81,17 +81,17 @@ def reached(ways: int, course: list[Happening], plan: Plan = PLAN) -> Story:
         story.proven,
         lambda: story.quiet(2.0),
     )
-    for go in way[:ways]:
-        go()
-    for happening in course:
-        suffer(story, happening)
+    for advance in transitions[:stages]:
+        advance()
+    for event_spec in event_specs:
+        apply_event(story, event_spec)
     return story
 
 
-stories = st.builds(reached, st.integers(0, WAYS), courses, st.sampled_from((PLAN, LED)))
+stories = st.builds(build_story, st.integers(0, STAGE_COUNT), event_sequences, st.sampled_from((PLAN, LEADER_PLAN)))
 
 
-def test_i1_no_start_before_every_guard_is_armed_and_every_gate_has_a_good_value() -> None:
+def test_i1_no_start_before_all_guards_and_gates_are_ready() -> None:
     story = Story().arm("cp", "n1").quiet(10.0)
     assert story.count(fx.StartLoad) == 0
     story.arm("n2")
@@ -108,27 +108,27 @@ def test_i1_holds_after_any_events(story: Story) -> None:
         assert story.state.armed >= frozenset(HOSTS)
 
 
-BEGINNING = fx.StartLoad | fx.ArmGuards | fx.Beat | fx.MoveLeader
+STARTING_EFFECTS = fx.StartLoad | fx.ArmGuards | fx.SendHeartbeat | fx.MoveLeader
 
 
 @settings(max_examples=40, deadline=None)
-@given(stories, courses)
-def test_i3_aborting_is_absorbing(story: Story, course: list[Happening]) -> None:
+@given(stories, event_sequences)
+def test_i3_aborting_is_absorbing(story: Story, event_specs: list[TimedEvent]) -> None:
     story.stop()
     if story.state.stop is None:
         return
-    for happening in course:
-        suffer(story, happening)
-        assert not [e for e in story.last if isinstance(e, BEGINNING)]
-        assert story.stage in STOPPED
+    for event_spec in event_specs:
+        apply_event(story, event_spec)
+        assert not [e for e in story.last if isinstance(e, STARTING_EFFECTS)]
+        assert story.stage in STOPPED_STAGES
 
 
 def test_i4_stale_fires_like_a_breach() -> None:
     story = Story().to_loading()
-    fine_s = story.at_s - 0.25
+    last_valid_s = story.at_s - 0.25
     while not story.is_at(Stage.ABORTING):
-        _answers(story).sample(None).tick()
-    assert 3.0 < story.at_s - fine_s <= 3.25
+        _ack_heartbeats(story).sample(None).tick()
+    assert 3.0 < story.at_s - last_valid_s <= 3.25
     assert story.state.stop is not None
     assert story.state.stop.reason is StopReason.STALE
 
@@ -138,18 +138,18 @@ def test_many_hosts_have_longer_to_arm() -> None:
     assert (story.tick(99.0).exit_code, story.tick(2.0).exit_code) == (None, ExitCode.REFUSED)
 
 
-def test_i4_nothing_measured_at_all_is_unknown() -> None:
+def test_i4_run_without_observed_load_is_inconclusive() -> None:
     story = Story().to_starting().created().finished().quiet(63.0).proven().quiet(2.5).cleaned()
     assert story.exit_code == ExitCode.INCONCLUSIVE
 
 
 @pytest.mark.parametrize(("pods", "seen"), [(1, ("n1",)), (3, ("n1", "n2"))])
-def test_i5_a_pod_that_is_called_ended_may_yet_begin(pods: int, seen: tuple[str, ...]) -> None:
+def test_i5_pod_reported_as_ended_may_still_start(pods: int, seen: tuple[str, ...]) -> None:
     story = Story().to_starting().tell(ev.LoadCreated(2.25, 0, pods)).seen(*seen)
     story.finished(verdict=Verdict.UNKNOWN).quiet(5.0).seen("n1").proven().quiet(45.0)
     assert (story.stage, story.count(fx.ProveClean)) == (Stage.PROVING, 0)
-    why = "load is still running on n2, although the API reports it as ended"
-    assert story.seen("n2").last[0] == fx.StopLoad(StopReason.LEFTOVERS, why, None)
+    detail = "load is still running on n2, although the API reports it as ended"
+    assert story.seen("n2").last[0] == fx.StopLoad(StopReason.LEFTOVERS, detail, None)
 
 
 @settings(max_examples=40, deadline=None)
@@ -160,24 +160,24 @@ def test_i5_no_exit_0_or_99_without_proof_of_every_guarded_host(story: Story) ->
         assert states <= PROVEN
 
 
-def test_i10_load_that_was_seen_is_looked_at_rarely() -> None:
+def test_i10_running_load_is_scanned_rarely() -> None:
     story = Story().to_loading()
     before = story.count(fx.WatchLoad)
     assert story.quiet(11.0).count(fx.WatchLoad) - before in (1, 2)
 
 
 @settings(max_examples=30, deadline=None)
-@given(stories, happenings)
-def test_i9_step_is_deterministic(story: Story, happening: tuple[Any, ...]) -> None:
-    event = happening[0](story.at_s, *happening[1:])
+@given(stories, event_strategy)
+def test_i9_event_handling_is_deterministic(story: Story, event_spec: tuple[Any, ...]) -> None:
+    event = event_spec[0](story.at_s, *event_spec[1:])
     before: RunState = replace(story.state)
-    assert step(story.state, event) == step(before, event)
+    assert handle_event(story.state, event) == handle_event(before, event)
     assert story.state == before
 
 
 @settings(max_examples=30, deadline=None)
 @given(stories)
-def test_complaint_47_every_state_comes_to_an_end_by_ticks_alone(story: Story) -> None:
+def test_complaint_47_ticks_alone_end_a_run_from_any_state(story: Story) -> None:
     for _ in range(300):
         story.tick(0.5)
     assert story.is_at(Stage.ENDED)
@@ -202,10 +202,10 @@ def test_a_lost_guard_under_load_is_a_kill(prove: bool, code: int) -> None:
     assert story.count(fx.StopLoad) == 1
     if prove:
         story.proven()
-    assert story.quiet(BUDGET_S + 1).cleaned().exit_code == code
+    assert story.quiet(ABORT_BUDGET_S + 1).cleaned().exit_code == code
 
 
-def test_a_held_lock_is_a_refusal_of_its_own() -> None:
+def test_held_lock_exits_with_lock_held() -> None:
     story = Story().tell(ev.GuardRefused(1.0, "n1", "busy", lock_holder="r0"))
     assert story.exit_code == ExitCode.LOCK_HELD
 
@@ -228,14 +228,14 @@ def test_a_dropped_start_is_a_refusal_only_if_no_job_ever_existed(index: int, cr
 
 
 def test_complaint_25_ctrl_c_ends_every_wait_at_once() -> None:
-    waiting = [Story(), Story().arm(), Story(LED).to_starting()]
-    waiting += [reached(ways, []) for ways in range(1, WAYS)]
-    assert {story.stage for story in waiting} == set(Stage) - STOPPED
+    waiting = [Story(), Story().arm(), Story(LEADER_PLAN).to_starting()]
+    waiting += [build_story(stages, []) for stages in range(1, STAGE_COUNT)]
+    assert {story.stage for story in waiting} == set(Stage) - STOPPED_STAGES
     for story in waiting:
-        assert story.stop().stage in STOPPED
+        assert story.stop().stage in STOPPED_STAGES
 
 
-TROUBLES: Mapping[StopReason, Callable[[Story], Story]] = {
+STOP_TRIGGERS: Mapping[StopReason, Callable[[Story], Story]] = {
     StopReason.OPERATOR: lambda story: story.stop(),
     StopReason.THRESHOLD: lambda story: story.sample(0.5),
     StopReason.GUARD_LOST: lambda story: story.tell(ev.GuardLost(story.at_s, "n1", "eof")),
@@ -243,11 +243,11 @@ TROUBLES: Mapping[StopReason, Callable[[Story], Story]] = {
 }
 
 
-@pytest.mark.parametrize("reason", TROUBLES)
-def test_complaint_27_whatever_stops_a_run_its_load_is_killed_and_cleaned_up(
+@pytest.mark.parametrize("reason", STOP_TRIGGERS)
+def test_complaint_27_every_stop_reason_kills_and_cleans_up(
     reason: StopReason,
 ) -> None:
-    story = TROUBLES[reason](Story().to_loading())
+    story = STOP_TRIGGERS[reason](Story().to_loading())
     assert [e.reason for e in story.last if isinstance(e, fx.StopLoad)] == [reason]
     assert story.proven().last == (fx.CleanUp(suspend_only=True),)
     assert story.cleaned().is_at(Stage.ENDED)
@@ -262,29 +262,29 @@ def test_ctrl_c_under_load_is_130_only_with_proof(prove: bool, code: int) -> Non
     story = Story().to_loading().stop()
     if prove:
         story.proven()
-    assert story.quiet(BUDGET_S + 1).cleaned().exit_code == code
+    assert story.quiet(ABORT_BUDGET_S + 1).cleaned().exit_code == code
 
 
-def test_a_frozen_guard_gets_a_cold_kill_again_and_again_within_the_budget() -> None:
+def test_frozen_guard_gets_repeated_ssh_kills_within_the_budget() -> None:
     story = Story().to_loading().stop().proven("cp", "n2")
-    stopped_s, cold_s = story.at_s, []
+    stopped_s, kill_times_s = story.at_s, []
     while story.is_at(Stage.ABORTING):
         story.tick()
-        cold_s += [story.at_s - stopped_s for e in story.last if e == fx.ColdKill("n1")]
-    assert COLD_AFTER_S < cold_s[0] <= COLD_AFTER_S + 0.25
-    assert all(COLD_AGAIN_S < b - a <= COLD_AGAIN_S + 0.5 for a, b in pairwise(cold_s))
-    assert len(cold_s) == 4
-    assert BUDGET_S < story.at_s - stopped_s <= BUDGET_S + 0.25
+        kill_times_s += [story.at_s - stopped_s for e in story.last if e == fx.KillOverSsh("n1")]
+    assert SSH_KILL_AFTER_S < kill_times_s[0] <= SSH_KILL_AFTER_S + 0.25
+    assert all(SSH_KILL_RETRY_S < b - a <= SSH_KILL_RETRY_S + 0.5 for a, b in pairwise(kill_times_s))
+    assert len(kill_times_s) == 4
+    assert ABORT_BUDGET_S < story.at_s - stopped_s <= ABORT_BUDGET_S + 0.25
     assert story.cleaned().exit_code == ExitCode.NOT_PROVEN_DEAD
 
 
-def test_silence_never_erases_proof_and_survivors_do() -> None:
+def test_survivors_replace_a_proof_but_silence_does_not() -> None:
     story = Story().to_loading().stop().proven("n1")
-    assert "n1" not in story.proven("n1", state=HostState.UNREACHABLE).state.unproven(HOSTS)
-    assert "n1" in story.proven("n1", state=HostState.SURVIVORS).state.unproven(HOSTS)
+    assert "n1" not in story.proven("n1", state=HostState.UNREACHABLE).state.list_unproven(HOSTS)
+    assert "n1" in story.proven("n1", state=HostState.SURVIVORS).state.list_unproven(HOSTS)
 
 
-def test_a_warning_is_said_once_and_stops_nothing() -> None:
+def test_warning_is_emitted_once_and_does_not_stop() -> None:
     story = Story(a_plan(one_step(gates=(*PLAN.steps[0].gates, WARN)))).to_loading()
     story.sample(0.05).sample(0.05)
     assert (story.count(fx.WarnOperator), story.is_at(Stage.LOADING)) == (1, True)
@@ -303,11 +303,11 @@ def test_complaint_45_load_that_never_appears_is_stopped() -> None:
     assert "n2" in story.state.stop.detail
 
 
-def _answers(story: Story) -> Story:
+def _ack_heartbeats(story: Story) -> Story:
     return story.tell(*(ev.GuardAcknowledged(story.at_s, h, "beat", 0.01) for h in HOSTS))
 
 
-def test_i5_where_several_pods_come_to_a_node_the_first_is_no_proof_of_the_last() -> None:
+def test_i5_several_pods_per_node_need_a_proof_after_the_start_deadline() -> None:
     story = Story().to_starting()
     story.tell(ev.LoadCreated(story.at_s, 0, 8)).seen()
     assert story.is_at(Stage.LOADING)
@@ -321,13 +321,13 @@ def test_i5_where_several_pods_come_to_a_node_the_first_is_no_proof_of_the_last(
         story.tick(5.0)
     # Every node is asked again, even if it was clean.
     assert fx.ProveClean(NODES) in story.said
-    assert story.state.unproven(HOSTS) == NODES
+    assert story.state.list_unproven(HOSTS) == NODES
     story.at_s += 1.0
     story.proven().cleaned()
     assert story.exit_code == ExitCode.INTERRUPTED
 
 
-def test_several_pods_have_come_when_none_may_start_any_more() -> None:
+def test_late_pods_are_not_awaited_after_the_start_deadline() -> None:
     story = Story(a_plan(one_step(hold_s=80.0, deadline_s=200.0))).to_starting()
     story.tell(ev.LoadCreated(story.at_s, 0, 8)).seen().quiet(63.0)
     assert story.is_at(Stage.LOADING)

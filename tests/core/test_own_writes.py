@@ -3,7 +3,7 @@
 import pytest
 
 from stressor.core import effects as fx
-from stressor.core.api_load import asks_api_servers
+from stressor.core.api_load import is_apiserver_load
 from stressor.core.write_capacity import WriteTimings, explain_client_bottleneck
 from stressor.testing.story import Story, a_plan, one_step
 
@@ -16,7 +16,7 @@ def test_i2_writes_are_granted_at_the_rate_of_check_perf_and_no_more() -> None:
     counts = [effect.count for effect in story.said if isinstance(effect, fx.GrantRequests)]
     assert sum(counts) == 9000
     assert max(counts) <= 150
-    assert not asks_api_servers(STEP)
+    assert not is_apiserver_load(STEP)
 
 
 @pytest.mark.parametrize(

@@ -69,5 +69,5 @@ def test_i5_blocked_node_needs_a_proof_from_after_the_last_possible_start():
     assert story.count(fx.Disarm) == 0
     assert fx.ProveClean(("n2",)) in story.quiet(1.5).said
     assert story.proven("n2", state=HostState.SURVIVORS).quiet(1.0).exit_code is None
-    assert fx.ColdKill("n2") in story.said
+    assert fx.KillOverSsh("n2") in story.said
     assert story.proven("n2", state=HostState.STOPPED).cleaned().exit_code == 99

@@ -9,7 +9,7 @@ from stressor.core import events as ev
 from stressor.engine.control import ControlClosed, RelayedProof
 from stressor.engine.sweep import KillProgress
 from stressor.errors import ExitCode
-from stressor.journal import Record, encode
+from stressor.journal import JournalRecord, encode_value
 from stressor.model import Host, HostProof, HostState, Survivor
 from stressor.report.proofs import Proofs
 from stressor.testing.story import Story
@@ -42,16 +42,16 @@ def stop_with_reports(*proofs):
 def fold_reports(*proofs):
     folded = Proofs()
     for at_s, proof in enumerate(proofs, 10):
-        folded.take(Record(at_s, "event.HostProven", encode(ev.HostProven(at_s, proof))))
+        folded.take(JournalRecord(at_s, "event.HostProven", encode_value(ev.HostProven(at_s, proof))))
     return folded.words["n1"]
 
 
-def abort_with_reports(passed_on, own, counts=True):
-    def ask(hear):
-        for word in (*map(RelayedProof, passed_on), ControlClosed("ended")):
-            hear(word)
+def abort_with_reports(relayed, direct, counts=True):
+    def query_run(on_message):
+        for message in (*map(RelayedProof, relayed), ControlClosed("ended")):
+            on_message(message)
 
-    race = AbortRace(lambda _hosts: own, (ask,), lambda: 0.0, 20.0, trust_relayed=counts)
+    race = AbortRace(lambda _hosts: direct, (query_run,), lambda: 0.0, 20.0, trust_relayed=counts)
     list(race.run((Host("n1", ()),)))
     return race.collect_proofs({"n1": UNREACHABLE})["n1"].state
 
@@ -83,11 +83,11 @@ def test_journal_without_uptimes_keeps_the_released_order():
 @pytest.mark.parametrize("counts", [True, False], ids=["one-run", "all-runs"])
 @pytest.mark.parametrize(("uptime_s", "state"), [(903.0, "SURVIVORS"), (904.5, "CLEAN")])
 def test_i11_abort_orders_its_own_proof_and_the_guards_survivors(uptime_s, state, counts):
-    own = KillProgress(1.0, replace(CLEAN, uptime_s=uptime_s), 1, last=True)
-    assert abort_with_reports([SURVIVORS], [own], counts) == state
+    direct = KillProgress(1.0, replace(CLEAN, uptime_s=uptime_s), 1, last=True)
+    assert abort_with_reports([SURVIVORS], [direct], counts) == state
 
 
 @pytest.mark.parametrize(("uptime_s", "state"), [(903.0, "SURVIVORS"), (904.5, "CLEAN")])
 def test_i11_abort_keeps_survivors_when_its_next_login_fails(uptime_s, state):
-    own = [KillProgress(1.0, SURVIVORS, 1, last=False), KillProgress(3.0, UNREACHABLE, 2, last=True)]
-    assert abort_with_reports([replace(CLEAN, uptime_s=uptime_s)], own) == state
+    direct = [KillProgress(1.0, SURVIVORS, 1, last=False), KillProgress(3.0, UNREACHABLE, 2, last=True)]
+    assert abort_with_reports([replace(CLEAN, uptime_s=uptime_s)], direct) == state

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from tests.cli.child import run
-from tests.live.test_verbs import STRESSOR, terminal, written
+from tests.live.test_verbs import STRESSOR, open_terminal, write_journal
 from tests.paths import ROOT
 from tests.report import journals
 
@@ -39,13 +39,13 @@ def test_a_shell_completes(tmp_path: Path, shell: str) -> None:
     assert SHELLS[shell] in (ROOT / "docs" / "install.md").read_text()
     (tmp_path / "phases.yaml").touch()
     (tmp_path / "inventory.yaml").touch()
-    with terminal(*shell.split(), HOME=str(tmp_path), PATH=PATH) as shown:
+    with open_terminal(*shell.split(), HOME=str(tmp_path), PATH=PATH) as shown:
 
         def heard(keys: str) -> str:
             """Type `keys` and return the resulting line. Ctrl-A inserts a printf before it."""
             os.write(shown.fd, f"{keys}\x01printf '%s ' BE''GIN \x05 E''ND\n".encode())
-            shown.until("BEGIN ")
-            return shown.until(" END")
+            shown.read_until("BEGIN ")
+            return shown.read_until(" END")
 
         heard("ready")
         heard(f"; cd; {SHELLS[shell]}; echo x")
@@ -75,10 +75,10 @@ def test_curl_gets_the_metrics(tmp_path: Path) -> None:
 
 
 def test_the_page_of_a_run_is_served(tmp_path: Path) -> None:
-    path = written(tmp_path, journals.loading(), -100.0)
-    with terminal(*STRESSOR, "watch", "--serve", str(path)) as shown:
-        shown.until("PAGE      ")
-        with urllib.request.urlopen(shown.until("\r"), timeout=60.0) as page:
+    path = write_journal(tmp_path, journals.build_loading_run(), -100.0)
+    with open_terminal(*STRESSOR, "watch", "--serve", str(path)) as shown:
+        shown.read_until("PAGE      ")
+        with urllib.request.urlopen(shown.read_until("\r"), timeout=60.0) as page:
             assert "7f3a" in page.read().decode()
 
 

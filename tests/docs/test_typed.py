@@ -89,9 +89,9 @@ def desk(tmp_path: Path) -> Path:
     subprocess.run(("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", key), check=True)
     shutil.copy(key, key.with_name("staging"))
     publish_lifeline(tmp_path / "state", "lab", load_inventory(tmp_path / "inventory.yaml").hosts, 1.0)
-    for run, story in (("r4f09c2", journals.clean()), ("r81d3aa", journals.aborted())):
+    for run, story in (("r4f09c2", journals.build_passed_run()), ("r81d3aa", journals.build_aborted_run())):
         (path := get_journal_path(tmp_path / "state", run)).parent.mkdir(parents=True)
-        path.write_bytes(journals.raw(story).replace(journals.HEADER.run.encode(), run.encode()))
+        path.write_bytes(journals.encode_journal(story).replace(journals.HEADER.run.encode(), run.encode()))
         record_run(
             tmp_path / "state",
             "lab",
@@ -144,7 +144,7 @@ def with_profiles(desk: Path) -> None:
 def with_a_suite_half_done(desk: Path) -> None:
     left = replace(journals.STEP, index=1, phase="memory", kind="memory", params={})
     plan = replace(journals.PLAN, suite="staging-full", steps=(journals.STEP, left))
-    raw = journals.raw([(0.0, "note.Plan", plan), *journals.aborted()[1:]])
+    raw = journals.encode_journal([(0.0, "note.Plan", plan), *journals.build_aborted_run()[1:]])
     raw = raw.replace(b'"demo"', b'"staging-full"').replace(b"7f3a", b"r4f09c2")
     get_journal_path(desk / "state", "r4f09c2").write_bytes(raw)
 

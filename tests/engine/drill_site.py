@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from typing import TypeVar
 
 from stressor.engine.abort import SshKiller
-from stressor.engine.drill_crew import Crew
+from stressor.engine.drill_crew import DrillWorkers
 from stressor.model import Host, Role, Route
 from stressor.remote.base import Channel, CommandOutcome, Completed, Remote, TimedOut, Unreachable
 from stressor.testing.remote import Command, FakeHost, FakeRemote
@@ -39,10 +39,10 @@ class JumpingClock:
         self._leapt_s += span_s
 
 
-class SequentialPool(Crew):
+class SequentialPool(DrillWorkers):
     """Runs work sequentially, because the fake clock is shared."""
 
-    def stream(self, work: Callable[[A], Iterable[T]], items: Sequence[A]) -> Iterator[T]:
+    def stream_results(self, work: Callable[[A], Iterable[T]], items: Sequence[A]) -> Iterator[T]:
         for item in items:
             yield from work(item)
 

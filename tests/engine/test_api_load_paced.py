@@ -8,14 +8,14 @@ from stressor.core import effects as fx
 from stressor.core import events as ev
 from stressor.core.state import RunState
 from stressor.engine.api_load import ApiLoadDriver
-from stressor.engine.loop import Loop
+from stressor.engine.loop import EventLoop
 from stressor.errors import ExitCode
 from stressor.kube.load import ApiReply
 from stressor.kube.transport import KubeRequest
 from stressor.model import HostProof, HostState, Sample
 from stressor.testing.clock import ManualClock
 from stressor.testing.story import a_plan, one_step
-from tests.sim.test_loop import PatientQueue
+from tests.sim.test_loop import ClockAdvancingQueue
 
 CLIENTS = 2
 STEP = one_step(kind="api", nodes=("n1",), params={"requests_per_s": 8, "clients": CLIENTS}, hold_s=5.0)
@@ -37,11 +37,11 @@ class PacedRun:
     answering: threading.Event = field(default_factory=threading.Event)
     granted: int = 0
     during: tuple[int, int] | None = None
-    events: PatientQueue = field(init=False)
+    events: ClockAdvancingQueue = field(init=False)
     driver: ApiLoadDriver = field(init=False)
 
     def __post_init__(self) -> None:
-        self.events = PatientQueue(self.clock)
+        self.events = ClockAdvancingQueue(self.clock)
         self.answering.set()
         self.driver = ApiLoadDriver(
             PLAN,
@@ -54,7 +54,7 @@ class PacedRun:
 
     def run(self) -> int:
         arguments = (PLAN, self.clock, self.events, self, self, self.watch)
-        return Loop(*arguments, self.hang_after_s, self.hang).run().exit_code
+        return EventLoop(*arguments, self.hang_after_s, self.hang).run().exit_code
 
     # Fake API server
 
@@ -72,17 +72,17 @@ class PacedRun:
 
     def append(self, kind: str, t: float, data: object) -> None: ...
 
-    def oldest_unwritten_age_s(self, now_s: float) -> float:
+    def get_write_lag_s(self, now_s: float) -> float:
         return 0.0
 
     # Fake executor
 
-    def perform(self, effect: fx.Effect) -> None:
+    def execute_effect(self, effect: fx.Effect) -> None:
         now_s = self.clock.now_s()
         match effect:
             case fx.ArmGuards():
                 self.emit_events(*(ev.GuardArmed(now_s, host, ()) for host in effect.hosts))
-            case fx.Beat():
+            case fx.SendHeartbeat():
                 self.emit_events(*(ev.GuardAcknowledged(now_s, h, "beat", 0.0) for h in PLAN.guarded))
                 self.emit_events(ev.SampleTaken(now_s, Sample(now_s, "fsync_p99_s", "cp", 0.001)))
             case fx.StartLoad():

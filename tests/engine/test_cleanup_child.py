@@ -1,13 +1,13 @@
 """The lines that a run keeps from its cleanup process."""
 
-from stressor.engine.perform import run_child
+from stressor.engine.perform import run_cleanup_process
 
 
-def test_a_clean_up_that_fails_says_what_is_left() -> None:
-    said = "api    3 objects deleted\nLEFT   Namespace a\nLEFT   Job b\nNEXT   again\n"
-    argv = ("sh", "-c", 'printf %s "$1"; exit 4', "sh", said)
-    assert run_child(argv, 20.0) == (False, "LEFT   Namespace a; NEXT   again")
+def test_failed_cleanup_returns_first_leftover_and_last_line() -> None:
+    output = "api    3 objects deleted\nLEFT   Namespace a\nLEFT   Job b\nNEXT   again\n"
+    argv = ("sh", "-c", 'printf %s "$1"; exit 4', "sh", output)
+    assert run_cleanup_process(argv, 20.0) == (False, "LEFT   Namespace a; NEXT   again")
 
 
-def test_one_that_succeeds_its_last_word() -> None:
-    assert run_child(("printf", "api    nothing found\nCLEAN\n"), 20.0) == (True, "CLEAN")
+def test_successful_cleanup_returns_last_output_line() -> None:
+    assert run_cleanup_process(("printf", "api    nothing found\nCLEAN\n"), 20.0) == (True, "CLEAN")

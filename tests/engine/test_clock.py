@@ -8,18 +8,18 @@ import pytest
 from stressor.core import effects as fx
 from stressor.core import events as ev
 from stressor.engine.clock import BootClock
-from stressor.engine.start import Starter
+from stressor.engine.start import LoadLauncher
 from stressor.testing.kube import FakeKube
 from stressor.testing.story import NODES, a_plan
-from tests.engine.test_start import STEP, Bench
+from tests.engine.test_start import STEP, LauncherHarness
 
 
 def bounds_unix_s(clock: BootClock) -> dict[str, float]:
     """Return the absolute times of a Job that is created now."""
-    bench, kube, events = Bench(), FakeKube(), queue.SimpleQueue[ev.Event]()
+    bench, kube, events = LauncherHarness(), FakeKube(), queue.SimpleQueue[ev.Event]()
     for node in NODES:
         kube.api.add_node(node)
-    starter = Starter(a_plan(STEP), clock, events, bench, bench, kube, str)
+    starter = LoadLauncher(a_plan(STEP), clock, events, bench, bench, kube, str)
     starter.start(fx.StartLoad(STEP, clock.now_s()))
     assert isinstance(events.get(timeout=10.0), ev.LoadCreated)
     job = next(o for path, o in kube.api.objects.items() if "/jobs/" in path)

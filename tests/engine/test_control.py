@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 
 from stressor.core import events as ev
-from stressor.core.run import begin
+from stressor.core.run import start_run
 from stressor.engine import control
 from stressor.engine.control import (
     AbortRequest,
@@ -26,7 +26,7 @@ from stressor.engine.control import (
     RequestAccepted,
     request_abort,
 )
-from stressor.engine.control_server import Control
+from stressor.engine.control_server import ControlServer
 from stressor.model import HostProof, HostState, StopReason, Survivor
 from stressor.testing.clock import ManualClock
 from stressor.testing.story import a_plan
@@ -35,7 +35,7 @@ from tests.threads import no_threads
 
 WAIT_S = 10.0
 REQUEST = AbortRequest("ann", "ssh 10.0.0.9 desk pts/3", "paged")
-STATE = begin(a_plan())[0]
+STATE = start_run(a_plan())[0]
 DEAD = HostProof("node1", HostState.STOPPED, 5, (), 0.4)
 
 
@@ -57,21 +57,21 @@ def clock() -> ManualClock:
 
 
 @pytest.fixture
-def run(tmp_path: Path, clock: ManualClock) -> Iterator[Control]:
-    server = Control("r1", clock, queue.SimpleQueue())
+def run(tmp_path: Path, clock: ManualClock) -> Iterator[ControlServer]:
+    server = ControlServer("r1", clock, queue.SimpleQueue())
     assert server.listen(control.get_socket_path(tmp_path / "journal.jsonl")) is None
     yield server
     server.close(WAIT_S)
 
 
-def emit_events(run: Control, *events: ev.Event) -> None:
+def emit_events(run: ControlServer, *events: ev.Event) -> None:
     """Pass events to the control server as the run loop would."""
-    watch = run.watched(lambda _state, _event, _effects: None)
+    watch = run.wrap_observer(lambda _state, _event, _effects: None)
     for event in events:
         watch(STATE, event, ())
 
 
-def test_request_reaches_controller_with_user_and_reason(run: Control, tmp_path: Path) -> None:
+def test_request_reaches_controller_with_user_and_reason(run: ControlServer, tmp_path: Path) -> None:
     client = BackgroundClient(tmp_path / "control.sock")
     event = run.events.get(timeout=WAIT_S)
     assert isinstance(event, ev.StopRequested)
@@ -80,7 +80,7 @@ def test_request_reaches_controller_with_user_and_reason(run: Control, tmp_path:
     assert client.next_message() == RequestAccepted()
 
 
-def test_acknowledgements_and_proofs_are_relayed(run: Control, tmp_path: Path, clock: ManualClock) -> None:
+def test_acknowledgements_and_proofs_are_relayed(run: ControlServer, tmp_path: Path, clock: ManualClock) -> None:
     client = BackgroundClient(tmp_path / "control.sock")
     assert client.next_message() == RequestAccepted()
     clock.advance(1.0)
@@ -99,7 +99,7 @@ def test_acknowledgements_and_proofs_are_relayed(run: Control, tmp_path: Path, c
     ]
 
 
-def test_i5_proof_ordered_before_request_is_not_relayed(run: Control, tmp_path: Path, clock: ManualClock) -> None:
+def test_i5_proof_ordered_before_request_is_not_relayed(run: ControlServer, tmp_path: Path, clock: ManualClock) -> None:
     """Neither is a proof that did not come from the host."""
     clock.advance(10.0)
     client = BackgroundClient(tmp_path / "control.sock")
@@ -119,7 +119,7 @@ def test_i11_survivors_of_an_earlier_order_reach_the_abort_with_their_uptime(run
     assert client.next_message() == RelayedProof(survivors)
 
 
-def test_end_of_run_is_reported(run: Control, tmp_path: Path) -> None:
+def test_end_of_run_is_reported(run: ControlServer, tmp_path: Path) -> None:
     client = BackgroundClient(tmp_path / "control.sock")
     assert client.next_message() == RequestAccepted()
     run.close(WAIT_S)
@@ -127,7 +127,7 @@ def test_end_of_run_is_reported(run: Control, tmp_path: Path) -> None:
     assert not (tmp_path / "control.sock").exists()
 
 
-def test_server_survives_thread_exhaustion(run: Control, tmp_path: Path) -> None:
+def test_server_survives_thread_exhaustion(run: ControlServer, tmp_path: Path) -> None:
     messages = list[ControlMessage]()
     with no_threads():
         request_abort(tmp_path / "control.sock", "r1", REQUEST, WAIT_S, messages.append)
@@ -135,14 +135,14 @@ def test_server_survives_thread_exhaustion(run: Control, tmp_path: Path) -> None
     assert BackgroundClient(tmp_path / "control.sock").next_message() == RequestAccepted()
 
 
-def test_concurrent_clients_both_get_events(run: Control, tmp_path: Path) -> None:
+def test_concurrent_clients_both_get_events(run: ControlServer, tmp_path: Path) -> None:
     clients = [BackgroundClient(tmp_path / "control.sock") for _ in range(2)]
     assert [client.next_message() for client in clients] == [RequestAccepted(), RequestAccepted()]
     emit_events(run, ev.GuardAcknowledged(1.0, "node1", "kill", 0.01))
     assert [client.next_message() for client in clients] == [KillAcknowledged("node1")] * 2
 
 
-def test_socket_has_mode_0600(run: Control, tmp_path: Path) -> None:
+def test_socket_has_mode_0600(run: ControlServer, tmp_path: Path) -> None:
     assert stat.S_IMODE((tmp_path / "control.sock").stat().st_mode) == 0o600
 
 
@@ -150,14 +150,14 @@ def test_long_socket_path_works(tmp_path: Path, clock: ManualClock) -> None:
     """sockaddr_un holds only 108 bytes."""
     deep = tmp_path / ("d" * 100) / ("e" * 100)
     deep.mkdir(parents=True)
-    server = Control("r1", clock, queue.SimpleQueue())
+    server = ControlServer("r1", clock, queue.SimpleQueue())
     assert server.listen(deep / "control.sock") is None
     assert BackgroundClient(deep / "control.sock").next_message() == RequestAccepted()
     server.close(WAIT_S)
 
 
 def test_listen_failure_is_returned_not_raised(tmp_path: Path, clock: ManualClock) -> None:
-    server = Control("r1", clock, queue.SimpleQueue())
+    server = ControlServer("r1", clock, queue.SimpleQueue())
     assert server.listen(tmp_path / "nowhere" / "control.sock") == "No such file or directory"
     server.close(WAIT_S)
 
@@ -166,7 +166,7 @@ def test_listen_failure_is_returned_not_raised(tmp_path: Path, clock: ManualCloc
     "payload",
     [b"", b"\n", b"hello\n", b'{"abort": 1}\n', b"[" * 100_000, b"x" * 10_000, b'{"stop": {}}\n'],
 )
-def test_invalid_request_does_not_stop_run(run: Control, tmp_path: Path, payload: bytes) -> None:
+def test_invalid_request_does_not_stop_run(run: ControlServer, tmp_path: Path, payload: bytes) -> None:
     with socket.socket(socket.AF_UNIX) as caller:
         caller.connect(str(tmp_path / "control.sock"))
         caller.settimeout(WAIT_S)
@@ -181,7 +181,7 @@ def test_invalid_request_does_not_stop_run(run: Control, tmp_path: Path, payload
     assert BackgroundClient(tmp_path / "control.sock").next_message() == RequestAccepted()
 
 
-def test_request_text_is_sanitized(run: Control, tmp_path: Path) -> None:
+def test_request_text_is_sanitized(run: ControlServer, tmp_path: Path) -> None:
     with socket.socket(socket.AF_UNIX) as caller:
         caller.connect(str(tmp_path / "control.sock"))
         messages = {"who": "a\x1b[2J\nb\u00e9", "origin": "", "reason": "x" * 999}
@@ -191,7 +191,7 @@ def test_request_text_is_sanitized(run: Control, tmp_path: Path) -> None:
     assert event.detail == f"stressor abort by a?[2J?b? from ?: {'x' * 200}"
 
 
-def test_client_that_never_reads_does_not_block_controller(run: Control, tmp_path: Path) -> None:
+def test_client_that_never_reads_does_not_block_controller(run: ControlServer, tmp_path: Path) -> None:
     with socket.socket(socket.AF_UNIX) as caller:
         caller.connect(str(tmp_path / "control.sock"))
         caller.sendall(json.dumps({"abort": {}}).encode() + b"\n")

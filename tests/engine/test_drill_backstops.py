@@ -4,13 +4,13 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.engine.drill_backstops import Backstops, Bounds
-from stressor.engine.drill_crew import Crew
-from stressor.engine.drill_trial import Backstop, Evidence, Rehearsal
+from stressor.engine.drill_backstops import BackstopDrill, BackstopTimeouts
+from stressor.engine.drill_crew import DrillWorkers
+from stressor.engine.drill_trial import Backstop, BackstopResult, DrillVerdict
 from stressor.model import HostProof, HostState
 from tests.engine.drill_site import HOST, FakeDrillHost, SequentialPool
 
-QUICK = Bounds(arm_s=0.2, see_s=0.2)
+QUICK = BackstopTimeouts(arm_s=0.2, see_s=0.2)
 ALL = (
     Backstop.DEAD_MAN,
     Backstop.DEADLINE,
@@ -20,91 +20,93 @@ ALL = (
 )
 
 
-def rehearsed(site: FakeDrillHost, crew: Crew | None = None) -> dict[Backstop, Rehearsal]:
-    backstops = Backstops(
+def run_backstops(fake_host: FakeDrillHost, workers: DrillWorkers | None = None) -> dict[Backstop, BackstopResult]:
+    backstops = BackstopDrill(
         "d0",
-        site.connect,
-        site.killer,
-        site.clock,
+        fake_host.connect,
+        fake_host.killer,
+        fake_host.clock,
         "me@here:1",
-        crew or SequentialPool(),
+        workers or SequentialPool(),
         QUICK,
-        site.pause,
+        fake_host.pause,
     )
-    return {one.what: one for one in backstops.run((HOST,))}
+    return {result.backstop: result for result in backstops.run((HOST,))}
 
 
-def test_each_backstop_is_proven_where_each_works_and_nothing_is_left() -> None:
-    site = FakeDrillHost()
-    found = rehearsed(site)
-    assert tuple(found) == ALL
-    for one in found.values():
-        assert (one.evidence, one.detail) == (Evidence.PROVEN, ""), one
-        assert one.took_s is not None
-    assert sorted(site.cleaned_runs) == ["d0a", "d0k", "d0l", "d0m", "d0t"]
-    assert not any(site.count_alive(run) for run in site.sleeps)
-    assert site.stopped_units == ["stressor-d0l.timer"]
+def test_working_backstops_are_proven_and_cleaned_up() -> None:
+    fake_host = FakeDrillHost()
+    results = run_backstops(fake_host)
+    assert tuple(results) == ALL
+    for result in results.values():
+        assert (result.verdict, result.detail) == (DrillVerdict.PROVEN, ""), result
+        assert result.took_s is not None
+    assert sorted(fake_host.cleaned_runs) == ["d0a", "d0k", "d0l", "d0m", "d0t"]
+    assert not any(fake_host.count_alive(run) for run in fake_host.sleeps)
+    assert fake_host.stopped_units == ["stressor-d0l.timer"]
 
 
 @pytest.mark.parametrize("broken", [Backstop.DEAD_MAN, Backstop.TIMER, Backstop.LATE])
-def test_a_sleep_that_lives_on_is_a_failure_and_is_killed_then(broken: Backstop) -> None:
-    site = FakeDrillHost(broken=frozenset({broken}))
-    found = rehearsed(site)
-    assert found[broken].evidence is Evidence.FAILED
-    assert "the canary is still running" in found[broken].detail
-    assert all(one.evidence is Evidence.PROVEN for one in found.values() if one.what is not broken)
-    assert not any(site.count_alive(run) for run in site.sleeps)
+def test_surviving_canary_fails_the_backstop_and_is_killed(broken: Backstop) -> None:
+    fake_host = FakeDrillHost(broken=frozenset({broken}))
+    results = run_backstops(fake_host)
+    assert results[broken].verdict is DrillVerdict.FAILED
+    assert "the canary is still running" in results[broken].detail
+    assert all(result.verdict is DrillVerdict.PROVEN for result in results.values() if result.backstop is not broken)
+    assert not any(fake_host.count_alive(run) for run in fake_host.sleeps)
 
 
-def test_a_console_script_that_finds_nothing_has_rehearsed_nothing() -> None:
-    found = rehearsed(FakeDrillHost(broken=frozenset({"console"})))[Backstop.CONSOLE]
-    assert found.evidence is Evidence.FAILED
-    assert "nothing was killed" in found.detail
+def test_console_script_that_kills_nothing_fails() -> None:
+    results = run_backstops(FakeDrillHost(broken=frozenset({"console"})))[Backstop.CONSOLE]
+    assert results.verdict is DrillVerdict.FAILED
+    assert "nothing was killed" in results.detail
 
 
 @pytest.mark.parametrize("timer", ["missing", ""])
-def test_i4_a_host_without_a_timer_has_none_to_rehearse(timer: str) -> None:
-    site = FakeDrillHost(timer=timer)
-    found = rehearsed(site)[Backstop.TIMER]
-    assert found.evidence is Evidence.UNKNOWN
-    assert found.detail == "not tested: this host has no systemd timer"
-    assert "d0t" not in site.ended_guards
-    assert not site.count_alive("d0t")
+def test_i4_timer_is_unknown_without_systemd(timer: str) -> None:
+    fake_host = FakeDrillHost(timer=timer)
+    results = run_backstops(fake_host)[Backstop.TIMER]
+    assert results.verdict is DrillVerdict.UNKNOWN
+    assert results.detail == "not tested: this host has no systemd timer"
+    assert "d0t" not in fake_host.ended_guards
+    assert not fake_host.count_alive("d0t")
 
 
-def test_i4_a_guard_that_does_not_arm_leaves_its_backstops_unknown_and_no_others() -> None:
-    found = rehearsed(FakeDrillHost(refusal="held r4f09c2 ann@desk:7"))
-    for what in (Backstop.DEAD_MAN, Backstop.DEADLINE, Backstop.TIMER):
-        assert found[what].evidence is Evidence.UNKNOWN
-        assert "held r4f09c2" in found[what].detail
-    assert found[Backstop.CONSOLE].evidence is Evidence.PROVEN
-    assert found[Backstop.LATE].evidence is Evidence.PROVEN
+def test_i4_unarmed_guard_makes_only_guard_backstops_unknown() -> None:
+    results = run_backstops(FakeDrillHost(refusal="held r4f09c2 ann@desk:7"))
+    for backstop in (Backstop.DEAD_MAN, Backstop.DEADLINE, Backstop.TIMER):
+        assert results[backstop].verdict is DrillVerdict.UNKNOWN
+        assert "held r4f09c2" in results[backstop].detail
+    assert results[Backstop.CONSOLE].verdict is DrillVerdict.PROVEN
+    assert results[Backstop.LATE].verdict is DrillVerdict.PROVEN
 
 
-def test_i4_no_look_proves_no_death() -> None:
-    found = rehearsed(FakeDrillHost(status_override="sleep=perhaps"))
-    assert {one.evidence for one in found.values()} == {Evidence.UNKNOWN}
+def test_i4_unreadable_check_makes_all_backstops_unknown() -> None:
+    results = run_backstops(FakeDrillHost(status_override="sleep=perhaps"))
+    assert {result.verdict for result in results.values()} == {DrillVerdict.UNKNOWN}
 
 
-def test_i4_a_sleep_that_may_have_ended_by_itself_proves_no_backstop() -> None:
+def test_i4_canary_that_may_have_expired_proves_nothing() -> None:
     """The wait is long enough for the canary to expire."""
-    site = FakeDrillHost(broken=frozenset({"late"}))
+    fake_host = FakeDrillHost(broken=frozenset({"late"}))
     slow = replace(QUICK, late_s=200.0)
-    backstops = Backstops("d0", site.connect, site.killer, site.clock, "me", SequentialPool(), slow, site.pause)
-    found = {one.what: one for one in backstops.run((HOST,))}[Backstop.LATE]
-    assert found.evidence is Evidence.UNKNOWN
-    assert "may have expired" in found.detail
+    backstops = BackstopDrill(
+        "d0", fake_host.connect, fake_host.killer, fake_host.clock, "me", SequentialPool(), slow, fake_host.pause
+    )
+    results = {result.backstop: result for result in backstops.run((HOST,))}[Backstop.LATE]
+    assert results.verdict is DrillVerdict.UNKNOWN
+    assert "may have expired" in results.detail
 
 
-def test_the_orphaned_guard_is_ended_so_that_it_holds_the_host_no_longer() -> None:
-    site = FakeDrillHost()
-    rehearsed(site)
-    assert site.ended_guards == ["d0m", "d0t"]
+def test_orphaned_guard_is_killed_to_release_the_host() -> None:
+    fake_host = FakeDrillHost()
+    run_backstops(fake_host)
+    assert fake_host.ended_guards == ["d0m", "d0t"]
 
 
-def test_an_interrupted_drill_begins_no_further_sleep() -> None:
-    crew, site = SequentialPool(), FakeDrillHost()
-    crew.stop(lambda host, *_: HostProof(host.name, HostState.CLEAN), lambda _sleeper: None)
-    found = rehearsed(site, crew)
-    assert site.sleeps == {}
-    assert {one.evidence for one in found.values()} == {Evidence.UNKNOWN}
+def test_interrupted_drill_starts_no_further_canary() -> None:
+    workers, fake_host = SequentialPool(), FakeDrillHost()
+    workers.interrupt_all(lambda host, *_: HostProof(host.name, HostState.CLEAN), lambda _sleeper: None)
+    results = run_backstops(fake_host, workers)
+    assert fake_host.sleeps == {}
+    assert {result.verdict for result in results.values()} == {DrillVerdict.UNKNOWN}

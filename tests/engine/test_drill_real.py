@@ -6,9 +6,9 @@ import pytest
 
 from stressor.engine.abort import SshKiller
 from stressor.engine.clock import BootClock
-from stressor.engine.drill_backstops import Backstops
+from stressor.engine.drill_backstops import BackstopDrill
 from stressor.engine.drill_routes import RouteDrill
-from stressor.engine.drill_trial import Backstop, Evidence
+from stressor.engine.drill_trial import Backstop, DrillVerdict
 from stressor.model import Host
 from stressor.remote.connect import connect
 from tests.guard.trees import new_run_id
@@ -20,24 +20,24 @@ KILLER = SshKiller(lambda host, route: connect(host, route=route))
 
 
 @pytest.mark.ci
-def test_every_backstop_of_a_real_host_is_proven_or_is_not_there(tmp_path: Path) -> None:
+def test_backstops_of_a_real_host_are_proven_if_present(tmp_path: Path) -> None:
     name = new_run_id()
     with running_sshd(tmp_path / "sshd") as sshd:
         host = Host("loop", (sshd.route(),))
-        backstops = Backstops(name, connect, KILLER, BootClock.start(), "me@here:1")
-        found = {one.what: one for one in backstops.run((host,))}
-    for what in (Backstop.DEAD_MAN, Backstop.DEADLINE, Backstop.CONSOLE, Backstop.LATE):
-        assert (found[what].evidence, found[what].detail) == (Evidence.PROVEN, ""), found
-    timer = found[Backstop.TIMER]
-    if timer.evidence is not Evidence.PROVEN:
+        backstops = BackstopDrill(name, connect, KILLER, BootClock.start(), "me@here:1")
+        results = {result.backstop: result for result in backstops.run((host,))}
+    for backstop in (Backstop.DEAD_MAN, Backstop.DEADLINE, Backstop.CONSOLE, Backstop.LATE):
+        assert (results[backstop].verdict, results[backstop].detail) == (DrillVerdict.PROVEN, ""), results
+    timer = results[Backstop.TIMER]
+    if timer.verdict is not DrillVerdict.PROVEN:
         assert timer.detail == "not tested: this host has no systemd timer"
     assert not list(Path("/run/stressor").glob(f"{name}*"))
 
 
-def test_a_second_route_that_leads_nowhere_is_found_by_a_kill(tmp_path: Path) -> None:
+def test_broken_second_route_fails_its_kill(tmp_path: Path) -> None:
     name = new_run_id()
     with running_sshd(tmp_path / "sshd") as sshd:
         host = Host("loop", (sshd.route(), sshd.route(port=free_port())))
-        found = tuple(RouteDrill(name, KILLER, BootClock.start()).run((host,)))
-    assert [one.evidence for one in found] == [Evidence.PROVEN, Evidence.FAILED]
-    assert "refused" in found[1].detail
+        results = tuple(RouteDrill(name, KILLER, BootClock.start()).run((host,)))
+    assert [result.verdict for result in results] == [DrillVerdict.PROVEN, DrillVerdict.FAILED]
+    assert "refused" in results[1].detail

@@ -5,9 +5,9 @@ from collections.abc import Callable
 import pytest
 
 from stressor.engine.abort import SshKiller
-from stressor.engine.drill_crew import Crew
-from stressor.engine.drill_routes import RouteDrill, dial, label
-from stressor.engine.drill_trial import Evidence
+from stressor.engine.drill_crew import DrillWorkers
+from stressor.engine.drill_routes import RouteDrill, check_route_logins, format_route
+from stressor.engine.drill_trial import DrillVerdict
 from stressor.model import Host, Route, Transport
 from stressor.remote.base import Completed, Remote
 from stressor.testing.remote import FakeFault, FakeHost, FakeRemote
@@ -17,58 +17,60 @@ FIRST, SECOND = Route("10.0.0.1", host_key="ssh-ed25519 AAAA"), Route("10.0.0.2"
 BOTH = Host("n1", (FIRST, SECOND))
 
 
-def reaching(site: FakeDrillHost, *dead: Route) -> Callable[[Host, int], Remote]:
+def build_connector(fake_host: FakeDrillHost, *dead: Route) -> Callable[[Host, int], Remote]:
     def connect(host: Host, number: int) -> Remote:
         if host.routes[number] in dead:
             return FakeRemote(FakeHost(host, fault=FakeFault.UNREACHABLE))
-        return site.connect(host)
+        return fake_host.connect(host)
 
     return connect
 
 
-def test_each_route_kills_a_sleep_of_its_own() -> None:
-    site = FakeDrillHost()
-    drill = RouteDrill("d0", site.killer, site.clock, SequentialPool())
-    found = tuple(drill.run((BOTH, HOST)))
-    assert [(one.of, one.evidence) for one in found] == [
-        (label(FIRST), Evidence.PROVEN),
-        (label(SECOND), Evidence.PROVEN),
+def test_each_route_kills_its_own_canary() -> None:
+    fake_host = FakeDrillHost()
+    drill = RouteDrill("d0", fake_host.killer, fake_host.clock, SequentialPool())
+    results = tuple(drill.run((BOTH, HOST)))
+    assert [(result.route, result.verdict) for result in results] == [
+        (format_route(FIRST), DrillVerdict.PROVEN),
+        (format_route(SECOND), DrillVerdict.PROVEN),
     ]
-    assert site.cleaned_runs == ["d0r1", "d0r2"]
-    assert not any(site.count_alive(run) for run in site.sleeps)
+    assert fake_host.cleaned_runs == ["d0r1", "d0r2"]
+    assert not any(fake_host.count_alive(run) for run in fake_host.sleeps)
 
 
 @pytest.mark.parametrize("dead", [FIRST, SECOND])
-def test_a_route_that_leads_nowhere_is_a_failure_beside_one_that_works(dead: Route) -> None:
-    site = FakeDrillHost()
-    killer = SshKiller(reaching(site, dead))
-    found = {one.of: one for one in RouteDrill("d0", killer, site.clock, SequentialPool()).run((BOTH,))}
+def test_broken_route_fails_and_working_route_passes(dead: Route) -> None:
+    fake_host = FakeDrillHost()
+    killer = SshKiller(build_connector(fake_host, dead))
+    results = {
+        result.route: result for result in RouteDrill("d0", killer, fake_host.clock, SequentialPool()).run((BOTH,))
+    }
     (other,) = {FIRST, SECOND} - {dead}
-    assert found[label(dead)].evidence is Evidence.FAILED
-    assert "the canary could not be started" in found[label(dead)].detail
-    assert found[label(other)].evidence is Evidence.PROVEN
+    assert results[format_route(dead)].verdict is DrillVerdict.FAILED
+    assert "the canary could not be started" in results[format_route(dead)].detail
+    assert results[format_route(other)].verdict is DrillVerdict.PROVEN
 
 
-def test_dialling_tries_every_route_and_starts_nothing() -> None:
-    site = FakeDrillHost()
-    killer = SshKiller(reaching(site, SECOND))
-    found = tuple(dial((BOTH,), killer, site.clock, Crew()))
-    assert [(one.number, one.why is None, one.pinned) for one in found] == [
+def test_login_check_tries_every_route_and_starts_nothing() -> None:
+    fake_host = FakeDrillHost()
+    killer = SshKiller(build_connector(fake_host, SECOND))
+    results = tuple(check_route_logins((BOTH,), killer, fake_host.clock, DrillWorkers()))
+    assert [(result.number, result.problem is None, result.pinned) for result in results] == [
         (1, True, True),
         (2, False, False),
     ]
-    assert "silent" in str(found[1].why)
-    assert site.sleeps == {}
-    assert site.orders == []
+    assert "silent" in str(results[1].problem)
+    assert fake_host.sleeps == {}
+    assert fake_host.orders == []
 
 
-def test_a_login_that_is_not_root_leads_nowhere() -> None:
+def test_login_without_root_fails() -> None:
     machine = FakeHost(BOTH, {("id", "-u"): Completed(0, b"1000\n", b"", 0.0)})
     killer = SshKiller(lambda _host, _route: FakeRemote(machine))
-    found = tuple(dial((BOTH,), killer, FakeDrillHost().clock, Crew()))
-    assert all(one.why == "not root there: 1000" for one in found)
+    results = tuple(check_route_logins((BOTH,), killer, FakeDrillHost().clock, DrillWorkers()))
+    assert all(result.problem == "not root there: 1000" for result in results)
 
 
-def test_this_very_machine_has_no_route_to_dial() -> None:
+def test_local_host_has_no_route_to_check() -> None:
     here = Host("n1", (FIRST,), transport=Transport.LOCAL)
-    assert tuple(dial((here,), FakeDrillHost().killer, FakeDrillHost().clock, Crew())) == ()
+    assert tuple(check_route_logins((here,), FakeDrillHost().killer, FakeDrillHost().clock, DrillWorkers())) == ()

@@ -15,7 +15,7 @@ PLAIN = Host("node1", (Route("10.0.0.1", 22, "root", "/keys/id", "ssh-ed25519 AA
 
 
 @pytest.mark.slow
-def test_who_writes_the_script_holds_the_lock_of_the_file_that_it_is_made_from(
+def test_script_is_written_under_the_lifeline_lock(
     tmp_path: Path,
 ) -> None:
     """A drill that ends while another publishes must not overwrite the script with an older one."""
@@ -26,10 +26,10 @@ def test_who_writes_the_script_holds_the_lock_of_the_file_that_it_is_made_from(
 
 def test_the_script_can_be_exported_to_a_file_or_into_a_folder(tmp_path: Path) -> None:
     path = publish_lifeline(tmp_path, "lab", (PLAIN,), 1.0).path
-    beside = path.with_name("abort-lab.sh").read_bytes()
+    original = path.with_name("abort-lab.sh").read_bytes()
     for target in (tmp_path / "mine.sh", tmp_path):
         written = export_script(tmp_path, "lab", target)
-        assert written.read_bytes() == beside
+        assert written.read_bytes() == original
         assert stat.S_IMODE(written.stat().st_mode) == 0o700
     assert written == tmp_path / "abort-lab.sh"
     with pytest.raises(ConfigError, match="cannot be written"):

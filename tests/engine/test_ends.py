@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 
 from stressor.core import events as ev
-from stressor.engine.ends import causes, judged
-from stressor.engine.results import Results
+from stressor.engine.ends import apply_termination_causes, list_termination_causes
+from stressor.engine.results import JobWatcher
 from stressor.kube.base import PodFacts
 from stressor.kube.facts import parse_pod
 from stressor.model import LoadResult, Verdict
@@ -29,55 +29,55 @@ DISRUPTED = {
 }
 
 
-def pod(exit_code: int, why: str, /, **status: Any) -> PodFacts:
-    ended = {"terminated": {"exitCode": exit_code, "reason": why}}
+def build_pod(exit_code: int, cause: str, /, **status: Any) -> PodFacts:
+    ended = {"terminated": {"exitCode": exit_code, "reason": cause}}
     containers = [{"name": "load", "state": ended}]
     return parse_pod({"metadata": {}, "status": {"containerStatuses": containers, **status}})
 
 
-def result(own: PodFacts) -> LoadResult:
-    return judged(cpu.parse_result(NORMAL, own.exit_code, 2.0, "n1"), own)
+def evaluate_pod(facts: PodFacts) -> LoadResult:
+    return apply_termination_causes(cpu.parse_result(NORMAL, facts.exit_code, 2.0, "n1"), facts)
 
 
-def test_a_pod_that_ended_by_itself_is_judged_by_its_output() -> None:
-    assert result(pod(0, "Completed")).verdict is Verdict.PASS
-    assert result(pod(1, "Error")).problems == ("exit code 1: stress-ng refused its options or lacked a resource",)
+def test_pod_that_exits_normally_is_evaluated_by_its_output() -> None:
+    assert evaluate_pod(build_pod(0, "Completed")).verdict is Verdict.PASS
+    assert evaluate_pod(build_pod(1, "Error")).problems == (
+        "exit code 1: stress-ng refused its options or lacked a resource",
+    )
 
 
-def test_a_container_that_lost_a_process_does_not_pass_although_it_ended_with_0() -> None:
-    found = result(pod(0, "OOMKilled"))
-    assert (found.verdict, found.problems) == (Verdict.UNKNOWN, ("OOMKilled",))
-    assert found.metrics["cpu_bogo_ops_count"] > 0
+def test_oom_killed_container_with_exit_0_does_not_pass() -> None:
+    outcome = evaluate_pod(build_pod(0, "OOMKilled"))
+    assert (outcome.verdict, outcome.problems) == (Verdict.UNKNOWN, ("OOMKilled",))
+    assert outcome.metrics["cpu_bogo_ops_count"] > 0
 
 
 @pytest.mark.parametrize(("reason", "also"), [("Error", ()), ("OOMKilled", ("OOMKilled",))])
-def test_complaint_44_an_evicted_pod_is_called_evicted_whatever_its_container_says(
-    reason: str, also: tuple[str, ...]
-) -> None:
-    found = result(pod(137, reason, reason="Evicted", message=LOW))
-    assert found.verdict is Verdict.UNKNOWN
-    assert found.problems == (*also, f"Evicted: {LOW}", "exit code 137: killed (SIGKILL)")
+def test_complaint_44_evicted_pod_is_reported_as_evicted(reason: str, also: tuple[str, ...]) -> None:
+    outcome = evaluate_pod(build_pod(137, reason, reason="Evicted", message=LOW))
+    assert outcome.verdict is Verdict.UNKNOWN
+    assert outcome.problems == (*also, f"Evicted: {LOW}", "exit code 137: killed (SIGKILL)")
 
 
-def test_a_pod_without_a_container_is_told_once() -> None:
+def test_pod_without_container_reports_its_cause_once() -> None:
     evicted = parse_pod({"metadata": {}, "status": {"reason": "Evicted", "message": LOW}})
-    assert causes(evicted) == (f"Evicted: {LOW}",)
+    assert list_termination_causes(evicted) == (f"Evicted: {LOW}",)
 
 
 def test_a_failed_load_stays_failed() -> None:
-    assert result(pod(2, "OOMKilled")).verdict is Verdict.FAIL
+    assert evaluate_pod(build_pod(2, "OOMKilled")).verdict is Verdict.FAIL
 
 
-def test_a_disrupted_pod_is_told_by_its_condition_where_it_has_no_reason() -> None:
-    why = "PreemptionByScheduler: to accommodate a higher priority pod"
-    assert causes(pod(137, "Error", conditions=[DISRUPTED])) == (why,)
-    assert causes(pod(137, "Error", conditions=[{**DISRUPTED, "status": "False"}])) == ()
-    late = pod(137, "Error", reason="DeadlineExceeded", conditions=[DISRUPTED])
-    assert causes(late)[0].startswith("DeadlineExceeded")
+def test_disruption_condition_is_used_if_the_pod_has_no_reason() -> None:
+    cause = "PreemptionByScheduler: to accommodate a higher priority pod"
+    assert list_termination_causes(build_pod(137, "Error", conditions=[DISRUPTED])) == (cause,)
+    assert list_termination_causes(build_pod(137, "Error", conditions=[{**DISRUPTED, "status": "False"}])) == ()
+    late = build_pod(137, "Error", reason="DeadlineExceeded", conditions=[DISRUPTED])
+    assert list_termination_causes(late)[0].startswith("DeadlineExceeded")
 
 
 @pytest.mark.slow
-def test_a_run_is_told_the_cause_of_each_end() -> None:
+def test_job_watcher_reports_each_termination_cause() -> None:
     plan = a_plan(one_step(kind="cpu", nodes=("n1", "n2"), hold_s=2.0))
     kube, run, space = FakeKube(), plan.run, plan.namespace
     spaces = build_namespace_manifests(run=run, namespace=space, jobs=2, host_path=False)
@@ -100,12 +100,12 @@ def test_a_run_is_told_the_cause_of_each_end() -> None:
     kube.api.finish(build_job_name(run, 0, "n2"), exit_code=137, evicted=LOW)
     events: queue.SimpleQueue[ev.Event] = queue.SimpleQueue()
 
-    def nobody(*_: object) -> None: ...
+    def ignore(*_: object) -> None: ...
 
-    results = Results(plan, ManualClock(), events, kube, str, nobody, nobody)
+    results = JobWatcher(plan, ManualClock(), events, kube, str, ignore, ignore)
     results.start()
-    found = [events.get(timeout=10.0) for _ in range(2)]
+    outcome = [events.get(timeout=10.0) for _ in range(2)]
     results.stop()
-    told = (one.result for one in found if isinstance(one, ev.LoadFinished))
-    ends = {one.node: one.problems for one in told}
+    load_results = (item.result for item in outcome if isinstance(item, ev.LoadFinished))
+    ends = {item.node: item.problems for item in load_results}
     assert (ends["n1"], ends["n2"][0]) == (("OOMKilled",), f"Evicted: {LOW}")

@@ -35,7 +35,7 @@ from stressor.engine.snapshot import SnapshotDownloader, verify_snapshot
 from stressor.engine.snapshot_notes import find_latest_snapshot_time
 from stressor.engine.upkeep import MaintenanceResult, execute_maintenance
 from stressor.errors import NoSnapshot, Refused
-from stressor.journal import Header
+from stressor.journal import JournalHeader
 from stressor.lab.places import places
 from stressor.lifeline import Lifeline
 from stressor.model import Host, Role
@@ -188,7 +188,7 @@ def run_operation(
     operation: MaintenanceOperation,
     on_stage: Callable[[RecoveryStage, Sequence[StepResult]], None],
 ) -> MaintenanceResult:
-    header = Header("e1", "prod", "etcd", time.time(), 0.0, "me", "", (), "", os.getpid())
+    header = JournalHeader("e1", "prod", "etcd", time.time(), 0.0, "me", "", (), "", os.getpid())
     journal, _ = open_recovery_journal(ward.folder / "state", header, time.monotonic)
     runner = SshStepRunner(ward.hosts, lambda host, _: SimulatedRemote(ward.sites[host.name]), SCRIPT_PATH)
     options = RecoveryOptions("prod", "e1")

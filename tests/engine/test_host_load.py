@@ -24,9 +24,9 @@ from stressor.testing.clock import ManualClock
 from stressor.testing.remote import FakeHost, FakeRemote
 from stressor.testing.story import a_plan, one_step
 from tests.engine.member_host import EXEC_AFTER_OPTIONS, make_local_runner, write_fake_program
-from tests.engine.test_start_peer import Waiting
+from tests.engine.test_start_peer import ClockAdvancingEvent
 from tests.probes.test_etcdctl import build_status_output
-from tests.report.journals import effect, event, journal
+from tests.report.journals import build_effect_item, build_event_item, build_journal
 
 GOOD = """\
 PASS: Throughput is 150 writes/s
@@ -128,12 +128,12 @@ def test_recorded_facts_feed_the_phase_analysis(harness: Harness) -> None:
     result = harness.run_step()
     noted = [(20.0, "note.Fact", {"step": 0, "topic": topic, "data": data}) for topic, data in harness.notes]
     items = [
-        effect(6.0, fx.StartLoad(STEP, 6.0)),
-        event(ev.LoadSeen(7.0, "n1", 2, ("etcdctl",))),
+        build_effect_item(6.0, fx.StartLoad(STEP, 6.0)),
+        build_event_item(ev.LoadSeen(7.0, "n1", 2, ("etcdctl",))),
         *noted,
-        event(ev.LoadFinished(67.0, 0, result)),
+        build_event_item(ev.LoadFinished(67.0, 0, result)),
     ]
-    (phase,) = evidence(journal(items))
+    (phase,) = evidence(build_journal(items))
     phase_result = evaluate_phase(phase)
     values = {measurement.name: measurement.value for measurement in phase_result.measurements}
     assert values["etcd_writes_per_s"] == 149.0
@@ -314,7 +314,7 @@ def test_i5_lost_connection_waits_until_load_cannot_start(
     harness: Harness, reason: UnreachableReason, waits_s: float
 ) -> None:
     """The host may have received the command without having started it yet."""
-    harness.halted = Waiting(harness.clock)
+    harness.halted = ClockAdvancingEvent(harness.clock)
     lost = Unreachable("n1", reason, "the connection broke")
     harness.machine.commands = {**harness.machine.commands, ("systemd-run",): lost}
     result = harness.run_step()

@@ -9,9 +9,9 @@ import pytest
 
 from stressor.core import effects as fx
 from stressor.core import events as ev
-from stressor.core.leadership import ORDER_S
+from stressor.core.leadership import TRANSFER_EXPIRY_S
 from stressor.engine.etcdctl import Etcdctl
-from stressor.engine.leadership import LOOKING_S, Leadership
+from stressor.engine.leadership import CONFIRM_TIMEOUT_S, EtcdLeaderMover
 from stressor.model import Host
 from stressor.remote.base import CommandOutcome, Completed, Remote, TimedOut
 from stressor.testing.clock import ManualClock
@@ -21,95 +21,95 @@ MEMBERS = ("n1", "n2", "n3")
 ID = {"n1": 0xA1, "n2": 0xA2, "n3": 0xFFFFFFFFFFFFFFA3}
 
 
-class Written:
+class HealthyJournal:
     def sync(self, timeout_s: float) -> bool:
         return True
 
 
-class Late:
+class HungJournal:
     def sync(self, timeout_s: float) -> bool:
         return False
 
 
-class Unhurried(threading.Event):
+class NonBlockingEvent(threading.Event):
     def wait(self, timeout: float | None = None) -> bool:
         return self.is_set()
 
 
 @dataclass(slots=True)
-class Etcd:
+class FakeEtcd:
     """Three members that follow `leader`, except those in `divergent`. `refusal` is the error for a transfer.
     `transfers` records each request with its host. Every command takes one second."""
 
     leader: str = "n2"
-    astray: dict[str, int] = field(default_factory=dict)
-    deaf: bool = False
+    divergent: dict[str, int] = field(default_factory=dict)
+    ignores_transfer: bool = False
     refusal: str = ""
-    asked: list[tuple[str, str]] = field(default_factory=list)
-    unfit: dict[str, dict[str, object]] = field(default_factory=dict)
+    transfers: list[tuple[str, str]] = field(default_factory=list)
+    status_overrides: dict[str, dict[str, object]] = field(default_factory=dict)
     clock: ManualClock = field(default_factory=ManualClock)
-    halted: threading.Event = field(default_factory=Unhurried)
+    halted: threading.Event = field(default_factory=NonBlockingEvent)
     hosts: dict[str, FakeHost] = field(init=False)
 
     def __post_init__(self) -> None:
-        self.hosts = {name: FakeHost(Host(name, ()), {("env",): self._command(name)}) for name in MEMBERS}
+        self.hosts = {name: FakeHost(Host(name, ()), {("env",): self._build_handler(name)}) for name in MEMBERS}
 
-    def _command(self, name: str) -> Command:
+    def _build_handler(self, name: str) -> Command:
         def run(argv: tuple[str, ...], _: bytes) -> CommandOutcome:
             self.clock.advance(1.0)
-            return self._move(name, argv[-1]) if "move-leader" in argv else self._status(name)
+            return self._answer_move(name, argv[-1]) if "move-leader" in argv else self._answer_status(name)
 
         return run
 
-    def _status(self, name: str) -> CommandOutcome:
+    def _answer_status(self, name: str) -> CommandOutcome:
         status = {
             "header": {"member_id": ID[name]},
-            "leader": self.astray.get(name, ID[self.leader]),
-            **self.unfit.get(name, {}),
+            "leader": self.divergent.get(name, ID[self.leader]),
+            **self.status_overrides.get(name, {}),
         }
         rows = [{"Endpoint": "https://127.0.0.1:2379", "Status": status}]
         return Completed(0, json.dumps(rows).encode(), b"", 0.1)
 
-    def _move(self, name: str, target: str) -> CommandOutcome:
-        self.asked.append((name, target))
+    def _answer_move(self, name: str, target: str) -> CommandOutcome:
+        self.transfers.append((name, target))
         if self.refusal:
             return Completed(1, b"", f"warning\nError: {self.refusal}\n".encode(), 0.1)
-        if not self.deaf:
-            self.leader = next(one for one in MEMBERS if f"{ID[one]:x}" == target)
+        if not self.ignores_transfer:
+            self.leader = next(item for item in MEMBERS if f"{ID[item]:x}" == target)
         return Completed(0, b"{}", b"", 0.1)
 
     def connect(self, host: Host) -> Remote:
         return FakeRemote(self.hosts[host.name])
 
-    def told(self, to: str, journal: Written | Late | None = None) -> ev.LeaderMoved:
+    def transfer_to(self, to: str, journal: HealthyJournal | HungJournal | None = None) -> ev.LeaderMoved:
         """Request a transfer at time 0 and return its result."""
         events = queue.SimpleQueue[ev.Event]()
         ctls = {name: Etcdctl(host.host, ("etcdctl",)) for name, host in self.hosts.items()}
-        known = (self.clock, events, journal or Written(), ctls, self.connect, self.halted)
-        Leadership(*known).move(fx.MoveLeader(to, 0.0))
+        args = (self.clock, events, journal or HealthyJournal(), ctls, self.connect, self.halted)
+        EtcdLeaderMover(*args).transfer_leader(fx.MoveLeader(to, 0.0))
         event = events.get(timeout=30.0)
         assert isinstance(event, ev.LeaderMoved)
         assert event.to == to
         return event
 
 
-def test_the_leader_itself_is_asked_and_all_members_have_to_say_so() -> None:
-    etcd = Etcd()
-    event = etcd.told("n3")
-    assert (event.was, event.now, event.problem) == ("n2", "n3", "")
-    assert etcd.asked == [("n2", "ffffffffffffffa3")]
+def test_transfer_is_sent_to_the_leader_and_confirmed_by_all() -> None:
+    etcd = FakeEtcd()
+    event = etcd.transfer_to("n3")
+    assert (event.previous, event.current, event.problem) == ("n2", "n3", "")
+    assert etcd.transfers == [("n2", "ffffffffffffffa3")]
 
 
-def test_nothing_is_asked_for_where_it_leads_already() -> None:
-    etcd = Etcd()
-    event = etcd.told("n2")
-    assert (event.was, event.now, event.problem, etcd.asked) == ("n2", "n2", "", [])
+def test_no_transfer_is_sent_if_the_target_already_leads() -> None:
+    etcd = FakeEtcd()
+    event = etcd.transfer_to("n2")
+    assert (event.previous, event.current, event.problem, etcd.transfers) == ("n2", "n2", "", [])
 
 
-def test_a_refusal_is_told_in_etcds_own_words() -> None:
-    etcd = Etcd(refusal="etcdserver: bad leader transferee")
-    event = etcd.told("n1")
-    assert (event.was, event.now) == ("n2", "n2")
+def test_refusal_includes_the_etcd_error() -> None:
+    etcd = FakeEtcd(refusal="etcdserver: bad leader transferee")
+    event = etcd.transfer_to("n1")
+    assert (event.previous, event.current) == ("n2", "n2")
     assert event.problem == "refused: Error: etcdserver: bad leader transferee"
 
 
@@ -120,20 +120,20 @@ def test_a_refusal_is_told_in_etcds_own_words() -> None:
         ({"errors": ["memberID:161 alarm:CORRUPT "]}, "memberID:161 alarm:CORRUPT"),
     ],
 )
-def test_a_member_that_should_not_lead_is_not_made_to(said: dict[str, object], why: str) -> None:
-    etcd = Etcd(unfit={"n1": said})
-    event = etcd.told("n1")
-    assert (event.was, event.now, event.problem) == ("n2", "n2", f"it cannot become leader: {why}")
-    assert etcd.asked == []
-    assert Etcd(unfit={"n1": said}).told("n3").now == "n3"
+def test_learner_or_alarmed_member_is_not_made_leader(status_fields: dict[str, object], reason: str) -> None:
+    etcd = FakeEtcd(status_overrides={"n1": status_fields})
+    event = etcd.transfer_to("n1")
+    assert (event.previous, event.current, event.problem) == ("n2", "n2", f"it cannot become leader: {reason}")
+    assert etcd.transfers == []
+    assert FakeEtcd(status_overrides={"n1": status_fields}).transfer_to("n3").current == "n3"
 
 
-def test_i4_a_request_that_was_answered_moved_nobody() -> None:
-    etcd = Etcd(deaf=True)
-    event = etcd.told("n1")
-    assert (event.now, event.problem) == ("n2", "it did not become leader")
-    assert LOOKING_S < event.at_s < LOOKING_S + 5.0
-    assert len(etcd.asked) == 1
+def test_i4_accepted_request_without_leader_change_fails() -> None:
+    etcd = FakeEtcd(ignores_transfer=True)
+    event = etcd.transfer_to("n1")
+    assert (event.current, event.problem) == ("n2", "it did not become leader")
+    assert CONFIRM_TIMEOUT_S < event.at_s < CONFIRM_TIMEOUT_S + 5.0
+    assert len(etcd.transfers) == 1
 
 
 @pytest.mark.parametrize(
@@ -145,44 +145,44 @@ def test_i4_a_request_that_was_answered_moved_nobody() -> None:
         (dict.fromkeys(MEMBERS, 7), "the leader is not a known member"),
     ],
 )
-def test_i4_without_one_leader_by_the_word_of_all_nothing_is_moved(astray: dict[str, int], why: str) -> None:
-    etcd = Etcd(astray=astray)
-    event = etcd.told("n1")
-    assert (event.was, event.now, event.problem, etcd.asked) == (None, None, why, [])
+def test_i4_no_transfer_without_an_agreed_leader(divergent: dict[str, int], reason: str) -> None:
+    etcd = FakeEtcd(divergent=divergent)
+    event = etcd.transfer_to("n1")
+    assert (event.previous, event.current, event.problem, etcd.transfers) == (None, None, reason, [])
 
 
 @pytest.mark.parametrize("fault", [FakeFault.UNREACHABLE, FakeFault.LYING])
-def test_i4_a_silent_member_may_have_another_leader(fault: FakeFault) -> None:
-    etcd = Etcd()
+def test_i4_no_transfer_if_a_member_is_silent(fault: FakeFault) -> None:
+    etcd = FakeEtcd()
     etcd.hosts["n3"].fault = fault
-    event = etcd.told("n1")
-    assert (event.was, event.problem) == (None, "etcd on n3 does not answer")
-    assert etcd.asked == []
+    event = etcd.transfer_to("n1")
+    assert (event.previous, event.problem) == (None, "etcd on n3 does not answer")
+    assert etcd.transfers == []
 
 
-def test_i3_after_a_stop_nothing_is_asked_for() -> None:
-    etcd = Etcd()
+def test_i3_no_transfer_after_a_stop() -> None:
+    etcd = FakeEtcd()
     etcd.halted.set()
-    assert etcd.told("n1").problem == "the run was stopped"
-    assert etcd.asked == []
+    assert etcd.transfer_to("n1").problem == "the run was stopped"
+    assert etcd.transfers == []
 
 
 def test_i8_nothing_moves_before_the_journal_is_on_disk() -> None:
-    etcd = Etcd()
-    assert etcd.told("n1", Late()).problem == "the journal could not be synced to disk"
-    assert etcd.asked == []
+    etcd = FakeEtcd()
+    assert etcd.transfer_to("n1", HungJournal()).problem == "the journal could not be synced to disk"
+    assert etcd.transfers == []
 
 
-def test_an_old_order_is_void() -> None:
+def test_expired_request_is_dropped() -> None:
     """For example, after a laptop was suspended."""
-    etcd = Etcd()
-    etcd.clock.advance(ORDER_S)
-    assert etcd.told("n1").problem == "the request is 13 s old (limit 10 s)"
-    assert etcd.asked == []
+    etcd = FakeEtcd()
+    etcd.clock.advance(TRANSFER_EXPIRY_S)
+    assert etcd.transfer_to("n1").problem == "the request is 13 s old (limit 10 s)"
+    assert etcd.transfers == []
 
 
-def test_a_request_without_an_answer_may_have_moved_it() -> None:
-    etcd = Etcd()
+def test_timed_out_request_can_still_succeed() -> None:
+    etcd = FakeEtcd()
     answered = etcd.hosts["n2"].commands[("env",)]
     assert callable(answered)
 
@@ -191,5 +191,5 @@ def test_a_request_without_an_answer_may_have_moved_it() -> None:
         return TimedOut("n2", 8.0) if "move-leader" in argv else outcome
 
     etcd.hosts["n2"].commands = {("env",): hangs}
-    event = etcd.told("n1")
-    assert (event.was, event.now, event.problem) == ("n2", "n1", "")
+    event = etcd.transfer_to("n1")
+    assert (event.previous, event.current, event.problem) == ("n2", "n1", "")

@@ -17,7 +17,7 @@ from stressor.core.state import Stage
 from stressor.engine.looks import MemoryCollector, get_due_collection_point
 from stressor.findings import evaluate_phase
 from stressor.findings.readiness import STARTS_AFTER_TOPIC, STARTS_BEFORE_TOPIC
-from stressor.journal import encode
+from stressor.journal import encode_value
 from stressor.model import Host, Verdict
 from stressor.remote.base import Completed, Remote
 from stressor.testing.kube import FakeKube, Fault
@@ -58,7 +58,7 @@ class Harness:
 
     def fact(self, step: int, topic: str, data: Mapping[str, object]) -> None:
         assert step == STEP.index
-        self.facts[topic].append(json.loads(json.dumps(encode(data))))
+        self.facts[topic].append(json.loads(json.dumps(encode_value(data))))
 
     def add_event(self, reason: str, kind: str, name: str, message: str, count: int = 1) -> None:
         about = {"kind": kind, "name": name}

@@ -15,7 +15,7 @@ from stressor.core.evidence import StepFact
 from stressor.core.overlay import FelixSettings
 from stressor.engine.network_looks import NetworkCollector
 from stressor.findings.network_facts import read_node_facts as facts_of
-from stressor.journal import encode
+from stressor.journal import encode_value
 from stressor.kube import calico
 from stressor.model import Host, Route, Step
 from stressor.remote.base import CommandOutcome, Completed
@@ -60,7 +60,7 @@ class Harness:
 
     def fact(self, step: int, topic: str, data: Mapping[str, object]) -> None:
         """Encode the fact as the journal does."""
-        self.written.put((step, topic, json.loads(json.dumps(encode(data)))))
+        self.written.put((step, topic, json.loads(json.dumps(encode_value(data)))))
 
     def build_collector(self, hold_s: float = 0.0) -> NetworkCollector:
         return NetworkCollector(

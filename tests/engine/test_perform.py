@@ -7,7 +7,7 @@ from stressor.core import effects as fx
 from stressor.core import events as ev
 from stressor.engine.abort import SshKiller
 from stressor.engine.loop import EventQueue
-from stressor.engine.perform import Performer
+from stressor.engine.perform import EffectExecutor
 from stressor.model import Host, HostState, Route
 from stressor.remote.base import CommandOutcome, Completed
 from stressor.testing.clock import ManualClock
@@ -19,14 +19,14 @@ HOST = Host("n1", (Route("127.0.0.1"),))
 CLEAN = b"! proof 0 state=CLEAN stopped=0 scans=2 took_ms=400 detail=grep\n"
 
 
-def performer(clock: ManualClock, killer: SshKiller, events: EventQueue) -> Performer:
+def build_executor(clock: ManualClock, killer: SshKiller, events: EventQueue) -> EffectExecutor:
     """Return an executor that can only kill over SSH."""
     none = cast(Any, None)
     hosts = {HOST.name: HOST}
-    return Performer(a_plan(), hosts, clock, events, none, none, killer, none, none)
+    return EffectExecutor(a_plan(), hosts, clock, events, none, none, killer, none, none)
 
 
-def test_i5_a_cold_proof_is_as_old_as_its_order() -> None:
+def test_i5_ssh_kill_proof_is_dated_from_its_request() -> None:
     """The session ends seconds after the script's scan, and load may have started in between."""
     clock, events = ManualClock(), cast(EventQueue, queue.SimpleQueue())
 
@@ -36,19 +36,19 @@ def test_i5_a_cold_proof_is_as_old_as_its_order() -> None:
 
     machine = FakeHost(HOST, commands={("sh",): slow})
     killer = SshKiller(lambda _host, _route: FakeRemote(machine))
-    performer(clock, killer, events).perform(fx.ColdKill("n1"))
+    build_executor(clock, killer, events).execute_effect(fx.KillOverSsh("n1"))
     event = events.get(timeout=30.0)
     assert isinstance(event, ev.HostProven)
     assert (event.at_s, event.proof.took_s) == (3.5, 3.5)
 
 
-def test_without_a_thread_left_the_decider_goes_on_and_asks_again() -> None:
+def test_ssh_kill_without_a_thread_reports_unreachable() -> None:
     killer = SshKiller(lambda _host, _route: FakeRemote(FakeHost(HOST)))
-    carrier = performer(ManualClock(), killer, cast(EventQueue, queue.SimpleQueue()))
+    executor = build_executor(ManualClock(), killer, cast(EventQueue, queue.SimpleQueue()))
     with no_threads():
-        carrier.perform(fx.ColdKill("n1"))
-        carrier.perform(fx.CleanUp(suspend_only=True))
-    event = carrier.events.get_nowait()
+        executor.execute_effect(fx.KillOverSsh("n1"))
+        executor.execute_effect(fx.CleanUp(suspend_only=True))
+    event = executor.events.get_nowait()
     assert isinstance(event, ev.HostProven)
-    assert (event.cold, event.proof.state) == (True, HostState.UNREACHABLE)
-    assert carrier.events.empty()
+    assert (event.over_new_connection, event.proof.state) == (True, HostState.UNREACHABLE)
+    assert executor.events.empty()

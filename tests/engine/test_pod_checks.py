@@ -10,7 +10,7 @@ from stressor.core import events as ev
 from stressor.core.state import Stage
 from stressor.core.unseen import has_pods
 from stressor.errors import ExitCode, KubeError
-from stressor.journal import kind_of
+from stressor.journal import get_record_kind
 from stressor.model import HostProof, HostState
 from stressor.report.fold import fold
 from stressor.testing.kube import Fault
@@ -18,8 +18,8 @@ from stressor.testing.story import Story, a_plan, one_step
 from stressor.workloads import WORKLOADS, is_podless_step
 from stressor.workloads.job import build_job_name
 from tests.engine.test_pod_monitor import TAINT, unschedulable
-from tests.engine.test_results import Bench
-from tests.report.journals import journal
+from tests.engine.test_results import WatcherHarness
+from tests.report.journals import build_journal
 
 JOB = build_job_name("r1", 0, "n2")
 UID = "0b5f6a0e-3c1d-4e7a-9f20-5d8c7b6a4e31"
@@ -34,9 +34,9 @@ class RecordedStory(Story):
         for event in events:
             super().tell(event)
             if isinstance(event, ev.HostProven | ev.PodsChecked):
-                self.records.append((self.at_s, kind_of("event", event), event))
-            effects = (effect for effect in self.last if effect != fx.Beat())
-            self.records += [(self.at_s, kind_of("effect", effect), effect) for effect in effects]
+                self.records.append((self.at_s, get_record_kind("event", event), event))
+            effects = (effect for effect in self.last if effect != fx.SendHeartbeat())
+            self.records += [(self.at_s, get_record_kind("effect", effect), effect) for effect in effects]
         return self
 
 
@@ -45,7 +45,7 @@ class Run:
 
     def __init__(self):
         plan = a_plan(one_step(kind="cpu"))
-        self.bench, self.story = Bench(plan), RecordedStory(plan)
+        self.bench, self.story = WatcherHarness(plan), RecordedStory(plan)
         self.story.to_starting().created(listed=False).seen("n1")
         self.bench.clock.advance(self.story.at_s)
         self.api = self.bench.kube.api
@@ -64,9 +64,9 @@ class Run:
             bench.clock.advance(1.0)
             story.at_s += 0.75
             story.quiet(0.25)
-            bench.results.monitor.observe(story.state)
+            bench.watcher.monitor.observe_state(story.state)
             with suppress(KubeError):
-                bench.results.look(bench.loads, bench.startups)
+                bench.watcher.poll_pods(bench.loads, bench.startups)
             while not bench.events.empty():
                 story.tell(bench.events.get())
             if story.is_at(Stage.ABORTING) or story.is_at(Stage.PROVING):
@@ -79,7 +79,7 @@ class Run:
         return self.story.exit_code
 
     def get_last_kill(self):
-        return [e for e in self.story.said if isinstance(e, fx.ColdKill) and e.host == "n2"][-1]
+        return [e for e in self.story.said if isinstance(e, fx.KillOverSsh) and e.host == "n2"][-1]
 
 
 def test_i11_pod_without_marks_stops_the_run_and_leaves_its_host_unproven():
@@ -90,7 +90,7 @@ def test_i11_pod_without_marks_stops_the_run_and_leaves_its_host_unproven():
     run.delete_pod()
     assert run.finish() == ExitCode.NOT_PROVEN_DEAD
     assert run.story.count(fx.Disarm) == 0
-    proofs = {proof.host: proof for proof in fold(journal(run.story.records)).proofs}
+    proofs = {proof.host: proof for proof in fold(build_journal(run.story.records)).proofs}
     assert (proofs["n1"].state, proofs["n2"].state) == (HostState.CLEAN, HostState.UNVERIFIED)
     assert f"pod n/{JOB}-pod" in proofs["n2"].detail
 

@@ -10,7 +10,7 @@ from stressor.engine.pod_monitor import JobInspector
 from stressor.testing.kube import Fault
 from stressor.testing.story import Story, a_plan, one_step
 from stressor.workloads.job import build_job_name
-from tests.engine.test_results import Bench
+from tests.engine.test_results import WatcherHarness
 
 JOB = build_job_name("r1", 0, "n2")
 TAINT = "0/3 nodes are available: 1 node(s) had untolerated taint {a: b}. preemption: not helpful"
@@ -33,7 +33,7 @@ class Cluster:
 
     def __init__(self, kind="cpu", nodes=("n1", "n2"), **params):
         plan = a_plan(one_step(kind=kind, nodes=nodes, params=params))
-        self.bench = Bench(plan)
+        self.bench = WatcherHarness(plan)
         self.api = self.bench.kube.api
         self.story = Story(plan).to_starting().created().seen("n1")
         self.bench.clock.advance(self.story.at_s)
@@ -66,8 +66,8 @@ class Cluster:
         bench = self.bench
         for _ in range(seconds):
             bench.clock.advance(1.0)
-            bench.results.monitor.observe(self.story.quiet(1.0).state)
-            bench.results.look(bench.loads, bench.startups)
+            bench.watcher.monitor.observe_state(self.story.quiet(1.0).state)
+            bench.watcher.poll_pods(bench.loads, bench.startups)
             while not bench.events.empty():
                 self.story.tell(bench.events.get())
         return self.story.state.stop and self.story.state.stop.detail
@@ -194,16 +194,16 @@ def test_density_step_is_not_stopped_by_pods_beyond_the_ceiling():
 
 def test_full_node_is_not_blocked_while_an_earlier_step_holds_its_resources():
     cluster = Cluster()
-    monitor, (old,) = cluster.bench.results.monitor, cluster.pods.values()
+    monitor, (old,) = cluster.bench.watcher.monitor, cluster.pods.values()
     labels = old["metadata"]["labels"] | {"batch.kubernetes.io/job-name": build_job_name("r1", 1, "n2")}
     pod = {"kind": "Pod", "metadata": {"name": "new", "labels": labels}}
     cluster.api.add("/api/v1/namespaces/n/pods", pod | {"status": unschedulable(FULL)})
     plan = a_plan(one_step(kind="cpu"), one_step(1, kind="cpu"))
-    monitor.observe(replace(cluster.story.state, plan=plan, step_index=1))
-    monitor.report(cluster.bench.kube.list_pods("r1", deadline_s=1.0))
+    monitor.observe_state(replace(cluster.story.state, plan=plan, step_index=1))
+    monitor.report_pods(cluster.bench.kube.list_pods("r1", deadline_s=1.0))
     assert cluster.bench.events.empty()
     cluster.api.finish(JOB, exit_code=0)
-    monitor.report(cluster.bench.kube.list_pods("r1", deadline_s=1.0))
+    monitor.report_pods(cluster.bench.kube.list_pods("r1", deadline_s=1.0))
     event = cluster.bench.events.get_nowait()
     assert isinstance(event, ev.PodsPending)
     assert event.pods[0].blocked

@@ -7,11 +7,11 @@ from typing import Any
 
 import pytest
 
-from stressor.cli.pull import nodes_for, pulled
+from stressor.cli.pull import pull_under_lock, select_pull_nodes
 from stressor.core import events as ev
 from stressor.core.pulls import ImageState, parse_pull_duration_s
 from stressor.engine.image_looks import ImagePullCollector
-from stressor.engine.pull import Pull, Puller
+from stressor.engine.pull import ImagePuller, PullResult
 from stressor.errors import KubeError, LockHeld, Refused
 from stressor.model import Host, Inventory, Role, Route
 from stressor.testing.kube import FakeKube, Fault
@@ -24,17 +24,17 @@ WARM = 'Container image "i" already present on machine'
 NODES = {"n1": "n1", "n2": "n2"}
 
 
-def tell(kube: FakeKube, namespace: str, pod: str, reason: str, message: str = "") -> None:
+def add_event(kube: FakeKube, namespace: str, pod: str, reason: str, message: str = "") -> None:
     about = {"involvedObject": {"kind": "Pod", "name": pod}, "reason": reason, "message": message}
     event = {"kind": "Event", "metadata": {"name": f"{pod}.{reason}"}, **about}
     kube.api.add(f"/api/v1/namespaces/{namespace}/events", event)
 
 
 @dataclass(slots=True)
-class Site:
+class FakeKubelets:
     """Kubelets that act while the puller sleeps, and its clock. `waiting` is why a node's pod does not start."""
 
-    said: Mapping[str, str]
+    pulled_messages: Mapping[str, str]
     waiting: Mapping[str, str] = field(default_factory=dict)
     kube: FakeKube = field(default_factory=FakeKube)
     lines: list[str] = field(default_factory=list)
@@ -57,26 +57,29 @@ class Site:
                 thing["status"]["containerStatuses"][0]["state"] = state
                 continue
             self.kube.api.finish(pod.job, exit_code=0)
-            if pod.node in self.said:
-                tell(self.kube, pod.namespace, pod.name, "Pulled", self.said[pod.node])
+            if pod.node in self.pulled_messages:
+                add_event(self.kube, pod.namespace, pod.name, "Pulled", self.pulled_messages[pod.node])
 
-    def pull(self) -> tuple[tuple[Pull, ...], tuple[str, ...]]:
-        return pulled(Puller("p1", self.kube, "i", 5.0, self, self.pause), NODES, self.lines.append)
+    def run_pull(self) -> tuple[tuple[PullResult, ...], tuple[str, ...]]:
+        return pull_under_lock(ImagePuller("p1", self.kube, "i", 5.0, self, self.pause), NODES, self.lines.append)
 
     def is_clean(self) -> bool:
-        left = self.kube.list_leftovers("p1", deadline_s=1.0)
-        return not left and self.kube.read_lease(deadline_s=1.0) is None
+        leftovers = self.kube.list_leftovers("p1", deadline_s=1.0)
+        return not leftovers and self.kube.read_lease(deadline_s=1.0) is None
 
 
-def test_a_cold_pull_is_timed_by_its_kubelet_and_nothing_stays() -> None:
-    site = Site({"n1": COLD, "n2": WARM})
-    assert site.pull() == ((Pull("n1", "", ImageState.PULLED, 62.5), Pull("n2", "", ImageState.PRESENT)), ())
-    assert "n1: pulled in 62.5 s" in site.lines[0]
-    assert site.is_clean()
+def test_pull_time_comes_from_the_kubelet_and_nothing_is_left() -> None:
+    kubelets = FakeKubelets({"n1": COLD, "n2": WARM})
+    assert kubelets.run_pull() == (
+        (PullResult("n1", "", ImageState.PULLED, 62.5), PullResult("n2", "", ImageState.PRESENT)),
+        (),
+    )
+    assert "n1: pulled in 62.5 s" in kubelets.lines[0]
+    assert kubelets.is_clean()
 
 
 def test_i4_without_an_event_a_pull_has_no_time() -> None:
-    assert Site({}).pull()[0][0] == Pull("n1", "", ImageState.UNKNOWN, None)
+    assert FakeKubelets({}).run_pull()[0][0] == PullResult("n1", "", ImageState.UNKNOWN, None)
     assert parse_pull_duration_s('Successfully pulled image "i"') is None
     assert parse_pull_duration_s('Successfully pulled image "i" in 850ms (850ms including waiting)') == 0.85
 
@@ -88,58 +91,58 @@ def test_i4_without_an_event_a_pull_has_no_time() -> None:
         ("ContainerCreating", "not started within 5 s: ContainerCreating"),
     ],
 )
-def test_after_a_node_that_fails_no_other_is_tried(reason: str, problem: str) -> None:
-    site = Site({}, {"n1": reason})
-    first, second = site.pull()[0]
+def test_no_other_node_is_tried_after_a_failure(reason: str, problem: str) -> None:
+    kubelets = FakeKubelets({}, {"n1": reason})
+    first, second = kubelets.run_pull()[0]
     assert first.problem.partition(". To fix: ")[0] == problem
-    assert second == Pull("n2", "not tried after n1")
-    assert site.is_clean()
+    assert second == PullResult("n2", "not tried after n1")
+    assert kubelets.is_clean()
 
 
 def test_pull_names_a_refused_pod_without_waiting_for_its_timeout() -> None:
-    site, job = Site({}), build_job_name("p1", 0, "n1")
+    kubelets, job = FakeKubelets({}), build_job_name("p1", 0, "n1")
 
     def refuse_pod(span_s: float) -> None:
-        site.at_s += span_s
-        objects = site.kube.api.objects
+        kubelets.at_s += span_s
+        objects = kubelets.kube.api.objects
         if objects.pop(f"/api/v1/namespaces/stressor-p1/pods/{job}-pod", None):
             objects[f"/apis/batch/v1/namespaces/stressor-p1/jobs/{job}"]["status"] = {}
-            tell(site.kube, "stressor-p1", job, "FailedCreate", "exceeded quota")
+            add_event(kubelets.kube, "stressor-p1", job, "FailedCreate", "exceeded quota")
 
-    first, _ = Puller("p1", site.kube, "i", 300.0, site, refuse_pod).pull(NODES)
+    first, _ = ImagePuller("p1", kubelets.kube, "i", 300.0, kubelets, refuse_pod).pull_on_nodes(NODES)
     assert first.problem.startswith("FailedCreate: exceeded quota. To fix: raise")
-    assert site.at_s < 15.0
+    assert kubelets.at_s < 15.0
 
 
-def test_an_api_that_fails_midway_is_cleaned_up_after() -> None:
-    site = Site({})
-    site.kube.api.fail(Fault("POST", "/jobs", lands=True))
+def test_objects_are_deleted_after_an_api_failure() -> None:
+    kubelets = FakeKubelets({})
+    kubelets.kube.api.fail(Fault("POST", "/jobs", lands=True))
     with pytest.raises(KubeError):
-        site.pull()
-    assert site.is_clean()
+        kubelets.run_pull()
+    assert kubelets.is_clean()
 
 
-def test_what_could_not_be_removed_is_said() -> None:
-    site = Site({})
-    site.kube.api.denied.add(("list", "namespaces"))
-    assert site.pull()[1][0].startswith("unknown")
-    assert site.lines[-1].endswith("kubectl delete namespace stressor-p1")
+def test_objects_that_could_not_be_deleted_are_reported() -> None:
+    kubelets = FakeKubelets({})
+    kubelets.kube.api.denied.add(("list", "namespaces"))
+    assert kubelets.run_pull()[1][0].startswith("unknown")
+    assert kubelets.lines[-1].endswith("kubectl delete namespace stressor-p1")
 
 
-def test_nothing_is_pulled_beside_a_run_nor_on_what_is_no_node() -> None:
-    site = Site({})
-    site.kube.acquire_lease(holder="a", run="r1", abort_command="", expires_s=60, deadline_s=1.0)
+def test_pull_is_refused_during_a_run_and_on_non_nodes() -> None:
+    kubelets = FakeKubelets({})
+    kubelets.kube.acquire_lease(holder="a", run="r1", abort_command="", expires_s=60, deadline_s=1.0)
     with pytest.raises(LockHeld):
-        site.pull()
+        kubelets.run_pull()
     hosts = (Host("n1", (Route("192.0.2.1"),), frozenset({Role.WORKER})),)
     with pytest.raises(Refused, match="not nodes of the cluster: n1"):
-        nodes_for(Inventory("c", hosts), (), site.kube)
+        select_pull_nodes(Inventory("c", hosts), (), kubelets.kube)
 
 
 PLAN = a_plan(one_step(kind="density", params={}))
 
 
-def burst(kube: FakeKube) -> tuple[ImagePullCollector, "queue.SimpleQueue[Any]"]:
+def build_burst_collector(kube: FakeKube) -> tuple[ImagePullCollector, "queue.SimpleQueue[Any]"]:
     """n1 lists the image, n2 does not."""
     kube.api.add_node("n1", images=((PLAN.image,),))
     kube.api.add_node("n2")
@@ -158,34 +161,34 @@ def burst(kube: FakeKube) -> tuple[ImagePullCollector, "queue.SimpleQueue[Any]"]
         ([(1, "n2", "Pulling", "")], []),
     ],
 )
-def test_a_pull_within_a_burst_is_noted(events: list[Any], after: list[Any]) -> None:
+def test_pull_during_a_burst_is_recorded(events: list[Any], after: list[Any]) -> None:
     kube = FakeKube()
-    looks, facts = burst(kube)
-    looks.record_present_images(PLAN.steps[0])
-    for at, (step, node, *words) in enumerate(events):
-        tell(kube, PLAN.namespace, f"{build_job_name(PLAN.run, step, node)}-{at}-x", *words)
-    looks.record_pull_events(PLAN.steps[0])
-    found = [facts.get() for _ in range(facts.qsize())]
-    assert found == [{"n1": "unknown", "n2": "unknown"}, {"n1": "there"}, *after]
+    collector, facts = build_burst_collector(kube)
+    collector.record_present_images(PLAN.steps[0])
+    for index, (step, node, *event_args) in enumerate(events):
+        add_event(kube, PLAN.namespace, f"{build_job_name(PLAN.run, step, node)}-{index}-x", *event_args)
+    collector.record_pull_events(PLAN.steps[0])
+    result = [facts.get() for _ in range(facts.qsize())]
+    assert result == [{"n1": "unknown", "n2": "unknown"}, {"n1": "there"}, *after]
 
 
-def test_a_burst_is_looked_at_as_it_is_ordered_and_when_its_pods_run() -> None:
+def test_images_are_checked_at_burst_start_and_when_pods_run() -> None:
     kube = FakeKube()
-    looks, facts = burst(kube)
-    tell(kube, PLAN.namespace, f"{build_job_name(PLAN.run, 0, 'n2')}-0-x", "Pulling")
-    watch, story = looks.wrap_observer(lambda *_: None), Story(PLAN).to_starting()
-    watch(story.state, ev.Tick(story.at_s, 0.0), ())
+    collector, facts = build_burst_collector(kube)
+    add_event(kube, PLAN.namespace, f"{build_job_name(PLAN.run, 0, 'n2')}-0-x", "Pulling")
+    observer, story = collector.wrap_observer(lambda *_: None), Story(PLAN).to_starting()
+    observer(story.state, ev.Tick(story.at_s, 0.0), ())
     assert [facts.get(timeout=10.0) for _ in range(2)][-1] == {"n1": "there"}
-    watch(story.created().seen().state, ev.Tick(story.at_s, 0.0), ())
+    observer(story.created().seen().state, ev.Tick(story.at_s, 0.0), ())
     assert facts.get(timeout=10.0) == {"n2": "pulled"}
 
 
 def test_job_tolerates_the_taints_of_its_node_but_no_node_condition():
-    site = Site({})
+    kubelets = FakeKubelets({})
     taint = {"key": "node-role.kubernetes.io/control-plane", "effect": "NoSchedule"}
     condition = {"key": "node.kubernetes.io/disk-pressure", "effect": "NoSchedule"}
     for name in NODES.values():
-        site.kube.api.add_node(name)
-    site.kube.api.objects[f"/api/v1/nodes/{NODES['n1']}"]["spec"] = {"taints": [taint, condition]}
-    site.pull()
-    assert list_posted_tolerations(site.kube) == [[{**taint, "operator": "Equal"}], []]
+        kubelets.kube.api.add_node(name)
+    kubelets.kube.api.objects[f"/api/v1/nodes/{NODES['n1']}"]["spec"] = {"taints": [taint, condition]}
+    kubelets.run_pull()
+    assert list_posted_tolerations(kubelets.kube) == [[{**taint, "operator": "Equal"}], []]

@@ -27,7 +27,7 @@ from stressor.engine.recover_trail import (
     open_recovery_journal,
 )
 from stressor.errors import LockHeld
-from stressor.journal import Header, JournalWriter
+from stressor.journal import JournalHeader, JournalWriter
 from stressor.model import Host, Route
 from stressor.remote.base import CommandOutcome, Completed, Remote, Unreachable, UnreachableReason
 from stressor.testing.remote import FakeFault, FakeHost, FakeRemote
@@ -84,7 +84,7 @@ class FakeCluster:
 
     def create_executor(self, *observations: Facts, number: int = 1, budget_s: float = 600.0) -> RecoveryExecutor:
         """Create an executor that sees `observations` in order. The last one repeats."""
-        header = Header("r1", "prod", "recover", ANCHOR_S, 0.0, "me", "here", (), "", number)
+        header = JournalHeader("r1", "prod", "recover", ANCHOR_S, 0.0, "me", "here", (), "", number)
         journal, _ = open_recovery_journal(self.folder, header, lambda: self.now_s)
         remaining = iter((*observations[:-1], *([observations[-1]] * 1000 if observations else ())))
         hosts = [machine.host for machine in self.machines.values()]

@@ -14,7 +14,7 @@ from stressor.core.member import ClientFiles, Distro, MemberFacts, ProcessInfo, 
 from stressor.engine.recover import RecoveryExecutor, RecoveryResult
 from stressor.engine.recover_crew import SshStepRunner
 from stressor.engine.recover_trail import load_checkpoint, open_recovery_journal
-from stressor.journal import Header
+from stressor.journal import JournalHeader
 from stressor.model import Host
 from stressor.remote.base import CommandOutcome
 from tests.engine.recover_site import CURL, SimulatedHost, SimulatedRemote, read_process_info, wait_until
@@ -78,7 +78,7 @@ def run_recovery(
     checkpoint = load_checkpoint(folder, time.time())
     ident = "r1" if checkpoint is None else checkpoint.recovery_id
     began_s = time.monotonic()
-    header = Header(ident, "prod", "recover", time.time(), 0.0, "me", "", (), "", os.getpid())
+    header = JournalHeader(ident, "prod", "recover", time.time(), 0.0, "me", "", (), "", os.getpid())
     journal, _ = open_recovery_journal(folder, header, lambda: time.monotonic() - began_s)
     runner = SshStepRunner([site.host for site in sites], lambda host, _: connect(host), SCRIPT_PATH)
     tried = frozenset({(RecoveryLevel.REVIVE, host) for host in c.HOSTS})

@@ -19,7 +19,7 @@ from stressor.core.member import ClientFiles, Distro, MemberFacts
 from stressor.engine.recover import RecoveryExecutor, RecoveryResult
 from stressor.engine.recover_crew import LOCAL_HOST, SshStepRunner
 from stressor.engine.recover_trail import load_checkpoint, open_recovery_journal
-from stressor.journal import Header
+from stressor.journal import JournalHeader
 from stressor.model import Host
 from stressor.remote.base import Remote
 from stressor.remote.local import LocalRemote
@@ -88,7 +88,7 @@ class ReplacementHosts:
         checkpoint = load_checkpoint(state, time.time())
         ident = "r1" if checkpoint is None else checkpoint.recovery_id
         began_s = time.monotonic()
-        header = Header(ident, "prod", "recover", time.time(), 0.0, "me", "", (), "", os.getpid())
+        header = JournalHeader(ident, "prod", "recover", time.time(), 0.0, "me", "", (), "", os.getpid())
         journal, _ = open_recovery_journal(state, header, lambda: time.monotonic() - began_s)
 
         def reach(host: Host, _route: int) -> Remote:

@@ -16,7 +16,7 @@ from stressor.engine.silences import Alerts, begun, is_child, silencing
 from stressor.remote.web import Web, address
 from tests.alertmanagers import Alertmanager
 from tests.inboxes import Inbox, Received, answer, inbox
-from tests.report.journals import HEADER, PLAN, clean, raw
+from tests.report.journals import HEADER, PLAN, build_passed_run, encode_journal
 from tests.threads import no_threads
 
 
@@ -26,7 +26,7 @@ def _soon(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(silences, "LAST_WORD_S", 0.2)
 
 
-PLANNED = raw(clean())
+PLANNED = encode_journal(build_passed_run())
 MATCHERS = (Matcher("cluster", "staging"), Matcher("severity", "critical", is_equal=False))
 
 
@@ -182,7 +182,7 @@ def test_without_a_thread_the_run_goes_on(tmp_path: Path) -> None:
 def test_a_run_is_known_once_it_has_said_what_it_plans(tmp_path: Path) -> None:
     journal = tmp_path / "journal.jsonl"
     assert begun(journal) is None
-    header, plan = raw(clean()).splitlines(keepends=True)[:2]
+    header, plan = encode_journal(build_passed_run()).splitlines(keepends=True)[:2]
     journal.write_bytes(header + plan[:-9])
     assert begun(journal) is None
     journal.write_bytes(header + plan)

@@ -11,7 +11,7 @@ from stressor.core import effects as fx
 from stressor.core import events as ev
 from stressor.core.schedule import START_MARGIN_S
 from stressor.engine.dialling import NO_THREAD
-from stressor.engine.start import LEAVING_S, Starter
+from stressor.engine.start import JOB_EXIT_MARGIN_S, LoadLauncher
 from stressor.kube.base import JobFacts
 from stressor.model import Plan, Step
 from stressor.testing.clock import ManualClock
@@ -23,20 +23,20 @@ STEP = one_step(params={"workers": 1, "load": "10%"}, kind="cpu")
 
 
 @dataclass(slots=True)
-class Hosted:
+class FakeHostLoad:
     """Records started load, and fails with `error` if it is set."""
 
-    why: str | None = None
-    begun: list[tuple[Step, str]] = field(default_factory=list)
+    error: str | None = None
+    started: list[tuple[Step, str]] = field(default_factory=list)
 
-    def start(self, step: Step, node: str, halted: threading.Event, ordered_unix_s: float) -> str | None:
+    def start(self, step: Step, node: str, halted: threading.Event, requested_unix_s: float) -> str | None:
         assert not halted.is_set()
-        self.begun.append((step, node))
-        return self.why
+        self.started.append((step, node))
+        return self.error
 
 
 @dataclass(slots=True)
-class Bench:
+class LauncherHarness:
     """A launcher over an in-memory API. `silent` guards do not answer, `slow_s` is the round trip's duration, and
     `synced` is whether the journal reaches the disk."""
 
@@ -48,7 +48,7 @@ class Bench:
     clock: ManualClock = field(default_factory=ManualClock)
     events: queue.SimpleQueue[ev.Event] = field(default_factory=queue.SimpleQueue)
     halted: threading.Event = field(default_factory=threading.Event)
-    hosted: Hosted = field(default_factory=Hosted)
+    host_load: FakeHostLoad = field(default_factory=FakeHostLoad)
 
     def sync(self, timeout_s: float) -> bool:
         return self.synced
@@ -62,71 +62,71 @@ class Bench:
         for node in NODES:
             self.kube.api.add_node(node)
         api, owner = self.kube, "ann@desk:7"
-        known = (self.plan, self.clock, self.events, self, self, api, str, owner)
-        starter = Starter(*known, halted=self.halted, on_hosts=self.hosted)
+        args = (self.plan, self.clock, self.events, self, self, api, str, owner)
+        launcher = LoadLauncher(*args, halted=self.halted, host_load=self.host_load)
         if halted:
             self.halted.set()
-        starter.start(fx.StartLoad(self.plan.steps[0], self.clock.now_s()))
+        launcher.start(fx.StartLoad(self.plan.steps[0], self.clock.now_s()))
         event = self.events.get(timeout=5.0)
-        assert starter.idle.wait(5.0)
+        assert launcher.idle.wait(5.0)
         return event
 
-    def jobs(self) -> int:
+    def count_jobs(self) -> int:
         return len(self.kube.list_jobs(self.plan.run, deadline_s=1.0))
 
 
-def test_a_job_for_each_node() -> None:
-    bench = Bench()
+def test_one_job_is_created_per_node() -> None:
+    bench = LauncherHarness()
     assert bench.start() == ev.LoadCreated(0.0, 0)
-    assert bench.jobs() == len(NODES)
+    assert bench.count_jobs() == len(NODES)
 
 
-def test_several_pods_a_node_are_one_job_that_ends_when_none_can_start_any_more() -> None:
+def test_several_pods_share_one_job_with_a_shorter_deadline() -> None:
     burst = replace(STEP, kind="density", params={"pods": 4}, hold_s=20.0, deadline_s=300.0)
-    bench = Bench(plan=a_plan(burst))
+    bench = LauncherHarness(plan=a_plan(burst))
     assert bench.start() == ev.LoadCreated(0.0, 0, 4)
-    assert bench.jobs() == len(NODES)
+    assert bench.count_jobs() == len(NODES)
     pods = bench.kube.list_pods(bench.plan.run, deadline_s=1.0)
     assert len(pods) == 4 * len(NODES)
     objects = bench.kube.api.objects.values()
-    (quota,) = (one for one in objects if one["kind"] == "ResourceQuota")
+    (quota,) = (resource for resource in objects if resource["kind"] == "ResourceQuota")
     assert quota["spec"]["hard"]["pods"] == "8"
-    ends_s = {one["spec"]["activeDeadlineSeconds"] for one in objects if one["kind"] == "Job"}
-    assert ends_s == {START_MARGIN_S + 20.0 + LEAVING_S}
+    ends_s = {resource["spec"]["activeDeadlineSeconds"] for resource in objects if resource["kind"] == "Job"}
+    assert ends_s == {START_MARGIN_S + 20.0 + JOB_EXIT_MARGIN_S}
 
 
-def test_the_first_step_that_begins_has_its_namespace_whatever_was_passed_over() -> None:
+def test_namespace_is_created_even_if_earlier_steps_were_skipped() -> None:
     """For example, after a failed leader transfer."""
-    bench = Bench(plan=a_plan(STEP, replace(STEP, index=1), replace(STEP, index=2)))
-    starter = Starter(bench.plan, bench.clock, bench.events, bench, bench, bench.kube, str)
+    bench = LauncherHarness(plan=a_plan(STEP, replace(STEP, index=1), replace(STEP, index=2)))
+    launcher = LoadLauncher(bench.plan, bench.clock, bench.events, bench, bench, bench.kube, str)
     for step in bench.plan.steps[1:]:
-        starter.start(fx.StartLoad(step, 0.0))
+        launcher.start(fx.StartLoad(step, 0.0))
         assert bench.events.get(timeout=5.0) == ev.LoadCreated(0.0, step.index)
 
 
 def test_i8_no_job_before_the_journal_is_on_disk() -> None:
-    bench = Bench(synced=False)
+    bench = LauncherHarness(synced=False)
     assert isinstance(dropped := bench.start(), ev.StartDropped)
-    assert (dropped.created, bench.jobs()) == (0, 0)
+    assert (dropped.created, bench.count_jobs()) == (0, 0)
 
 
 def test_i1_no_job_when_a_guard_does_not_answer_complaint_41() -> None:
-    bench = Bench(silent=("n1",))
+    bench = LauncherHarness(silent=("n1",))
     assert isinstance(dropped := bench.start(), ev.StartDropped)
     assert "n1" in dropped.reason
-    assert (dropped.created, bench.jobs()) == (0, 0)
+    assert (dropped.created, bench.count_jobs()) == (0, 0)
 
 
-def test_an_order_older_than_two_seconds_is_void() -> None:
-    bench = Bench(slow_s=2.1)
+def test_start_request_older_than_two_seconds_is_dropped() -> None:
+    bench = LauncherHarness(slow_s=2.1)
     assert isinstance(dropped := bench.start(), ev.StartDropped)
-    assert (dropped.created, bench.jobs()) == (0, 0)
+    assert (dropped.created, bench.count_jobs()) == (0, 0)
 
 
 def test_i3_a_stopped_run_creates_nothing() -> None:
-    bench = Bench()
+    bench = LauncherHarness()
     assert isinstance(dropped := bench.start(halted=True), ev.StartDropped)
-    assert (dropped.created, bench.jobs()) == (0, 0)
+    assert (dropped.created, bench.count_jobs()) == (0, 0)
 
 
 class StoppingKube(FakeKube):
@@ -143,41 +143,41 @@ class StoppingKube(FakeKube):
 
 def test_complaint_06_a_stop_in_the_middle_of_a_start_creates_no_further_job() -> None:
     halted = threading.Event()
-    bench = Bench(kube=StoppingKube(halted), halted=halted)
+    bench = LauncherHarness(kube=StoppingKube(halted), halted=halted)
     assert isinstance(dropped := bench.start(), ev.StartDropped)
     assert len(NODES) > 1
-    assert (dropped.created, bench.jobs()) == (1, 1)
+    assert (dropped.created, bench.count_jobs()) == (1, 1)
 
 
 @pytest.mark.parametrize(("status", "created"), [(403, 0), (0, 1), (504, 1)])
 def test_i4_a_job_that_may_exist_is_counted(status: int, created: int) -> None:
     """A refused Job does not exist. After no answer or a timeout, it may."""
-    bench = Bench()
+    bench = LauncherHarness()
     bench.kube.api.fail(Fault("POST", "/jobs", status, lands=status != 403))
     assert isinstance(dropped := bench.start(), ev.StartDropped)
-    assert (dropped.created, bench.jobs()) == (created, created)
+    assert (dropped.created, bench.count_jobs()) == (created, created)
 
 
 @pytest.mark.parametrize("status", [408, 499, 409], ids=["timeout", "cut-off", "exists-unreadable"])
 def test_i11_job_that_was_stored_despite_a_4xx_answer_is_counted(status):
-    bench = Bench()
+    bench = LauncherHarness()
     bench.kube.api.fail(Fault("POST", "/jobs", status, lands=True))
     bench.kube.api.fail(Fault("GET", "/jobs/", 429))
-    assert (bench.start().created, bench.jobs()) == (1, 1)
+    assert (bench.start().created, bench.count_jobs()) == (1, 1)
 
 
-def test_load_on_a_host_is_no_job_and_is_begun_under_the_same_conditions() -> None:
+def test_host_load_creates_no_job_and_has_the_same_preconditions() -> None:
     step = one_step(kind="control_plane", nodes=("n1",))
-    bench = Bench(plan=a_plan(step), hosted=Hosted())
+    bench = LauncherHarness(plan=a_plan(step), host_load=FakeHostLoad())
     assert bench.start() == ev.LoadCreated(0.0, 0)
-    assert (bench.hosted.begun, bench.jobs()) == ([(step, "n1")], 0)
+    assert (bench.host_load.started, bench.count_jobs()) == ([(step, "n1")], 0)
     for changes in ({"synced": False}, {"silent": ("n1",)}, {"slow_s": 2.1}):
-        bench = Bench(plan=a_plan(step), hosted=Hosted(), **changes)
+        bench = LauncherHarness(plan=a_plan(step), host_load=FakeHostLoad(), **changes)
         assert isinstance(bench.start(), ev.StartDropped)
-        assert bench.hosted.begun == []
+        assert bench.host_load.started == []
 
 
-class Requesting(Hosted):
+class FakeRequestLoad(FakeHostLoad):
     """API load: started like host load, then granted its requests."""
 
     def __init__(self) -> None:
@@ -188,35 +188,35 @@ class Requesting(Hosted):
         self.granted.append(effect)
 
 
-def test_i3_api_load_is_begun_as_itself_and_granted_nothing_after_a_stop() -> None:
+def test_i3_api_load_gets_no_grant_after_a_stop() -> None:
     step = one_step(kind="api", nodes=("n1",))
-    bench, clients = Bench(plan=a_plan(step)), Requesting()
-    known = (bench.plan, bench.clock, bench.events, bench, bench, bench.kube, str)
-    starter = Starter(*known, halted=bench.halted, on_hosts=bench.hosted, requesting=clients)
-    starter.start(fx.StartLoad(step, 0.0))
+    bench, clients = LauncherHarness(plan=a_plan(step)), FakeRequestLoad()
+    args = (bench.plan, bench.clock, bench.events, bench, bench, bench.kube, str)
+    launcher = LoadLauncher(*args, halted=bench.halted, host_load=bench.host_load, api_load=clients)
+    launcher.start(fx.StartLoad(step, 0.0))
     assert bench.events.get(timeout=5.0) == ev.LoadCreated(0.0, 0)
-    assert (clients.begun, bench.hosted.begun, bench.jobs()) == ([(step, "n1")], [], 0)
+    assert (clients.started, bench.host_load.started, bench.count_jobs()) == ([(step, "n1")], [], 0)
     grant = fx.GrantRequests(0, 3, 1.0)
-    starter.grant(grant)
+    launcher.grant(grant)
     bench.halted.set()
-    starter.grant(grant)
+    launcher.grant(grant)
     assert clients.granted == [grant]
 
 
-def test_a_host_that_takes_no_load_says_why() -> None:
-    bench = Bench(plan=a_plan(one_step(kind="control_plane")), hosted=Hosted("no etcdctl"))
+def test_host_load_error_is_the_drop_reason() -> None:
+    bench = LauncherHarness(plan=a_plan(one_step(kind="control_plane")), host_load=FakeHostLoad("no etcdctl"))
     assert isinstance(dropped := bench.start(), ev.StartDropped)
     assert dropped.reason == "no etcdctl"
 
 
 def test_start_by_never_passes_the_end() -> None:
     """A deadline shorter than the margin: the entry point needs a start before its end."""
-    bench = Bench(plan=a_plan(replace(STEP, deadline_s=40.0, hold_s=10.0)))
+    bench = LauncherHarness(plan=a_plan(replace(STEP, deadline_s=40.0, hold_s=10.0)))
     assert isinstance(bench.start(), ev.LoadCreated)
 
 
-def test_the_namespace_says_whose_it_is_until_when_and_how_to_stop_it() -> None:
-    bench = Bench()
+def test_namespace_annotations_name_owner_end_and_abort_command() -> None:
+    bench = LauncherHarness()
     bench.clock.advance(3.0)
     bench.start()
     (space,) = (o for path, o in bench.kube.api.objects.items() if path.endswith("/stressor-r1"))
@@ -228,9 +228,9 @@ def test_the_namespace_says_whose_it_is_until_when_and_how_to_stop_it() -> None:
     }
 
 
-def test_a_machine_without_a_thread_left_starts_nothing_and_says_so() -> None:
-    bench = Bench()
+def test_start_is_dropped_if_no_thread_is_available() -> None:
+    bench = LauncherHarness()
     with no_threads():
         event = bench.start()
     assert isinstance(event, ev.StartDropped)
-    assert (event.reason, event.created, bench.jobs()) == (NO_THREAD, 0, 0)
+    assert (event.reason, event.created, bench.count_jobs()) == (NO_THREAD, 0, 0)

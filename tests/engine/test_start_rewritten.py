@@ -8,7 +8,7 @@ import pytest
 from stressor.core import events as ev
 from stressor.kube.transport import KubeRequest, KubeResponse
 from stressor.testing.kube import FakeKube, MemoryApi
-from tests.engine.test_start import Bench
+from tests.engine.test_start import LauncherHarness
 
 
 def start_with_rewrite(old: str, new: str, *, in_dry_runs: bool = True) -> tuple[ev.Event, int]:
@@ -23,8 +23,8 @@ def start_with_rewrite(old: str, new: str, *, in_dry_runs: bool = True) -> tuple
                 request = replace(request, body=json.loads(text.replace(old, new)))
             return super().send(request, deadline_s=deadline_s)
 
-    bench = Bench(kube=FakeKube(Rewriting()))
-    return bench.start(), bench.jobs()
+    bench = LauncherHarness(kube=FakeKube(Rewriting()))
+    return bench.start(), bench.count_jobs()
 
 
 @pytest.mark.parametrize(

@@ -11,7 +11,7 @@ from stressor.testing.sim import SimCluster
 from stressor.testing.simhost import Fault
 
 
-def suspended(seed: int) -> SimCluster:
+def simulate_suspend(seed: int) -> SimCluster:
     """Pause the controller during load, for 0.5 to 20 s."""
     sim = SimCluster.seeded(seed)
     sim.faults = {Fault.DECIDER_PAUSED: 7.0}
@@ -20,23 +20,23 @@ def suspended(seed: int) -> SimCluster:
 
 @pytest.mark.parametrize("seed", range(12))
 def test_i3_a_resumed_run_stops_and_starts_nothing_complaint_05(seed: int) -> None:
-    sim = suspended(seed)
+    sim = simulate_suspend(seed)
     code = sim.run()
     late = [e for _, e in sim.history if isinstance(e, ev.Tick) and e.lateness_s > LATENESS_LIMIT_S]
-    stops = [at for at, (_, e) in enumerate(sim.history) if isinstance(e, fx.StopLoad)]
+    stops = [index for index, (_, e) in enumerate(sim.history) if isinstance(e, fx.StopLoad)]
     if not late:
         assert code == ExitCode.PASS, "a short pause must not stop the run"
         return
     assert (code, len(stops)) == (ExitCode.BREACH, 1)
     after = [e for _, e in sim.history[stops[0] + 1 :]]
-    assert not any(isinstance(e, fx.StartLoad | fx.ArmGuards | fx.Beat) for e in after)
+    assert not any(isinstance(e, fx.StartLoad | fx.ArmGuards | fx.SendHeartbeat) for e in after)
 
 
-def test_a_late_tick_is_named_unless_a_guard_spoke_first() -> None:
+def test_stop_reason_is_late_tick_unless_a_guard_tripped_first() -> None:
     """After a pause longer than the heartbeat timeout, the guards have already killed the load."""
     reasons = set()
     for seed in range(40):
-        sim = suspended(seed)
+        sim = simulate_suspend(seed)
         sim.run()
         reasons |= {e.reason for _, e in sim.history if isinstance(e, fx.StopLoad)}
     assert StopReason.LATE_TICK in reasons

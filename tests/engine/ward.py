@@ -13,7 +13,7 @@ from stressor.engine.diagnose import BUDGET_S, EtcdDiagnoser
 from stressor.engine.recover import RecoveryExecutor, RecoveryResult
 from stressor.engine.recover_crew import SshStepRunner
 from stressor.engine.recover_trail import open_recovery_journal
-from stressor.journal import Header
+from stressor.journal import JournalHeader
 from stressor.model import Host, Route, Transport
 from stressor.remote.connect import connect
 from tests.engine.recover_site import SimulatedHost, SimulatedRemote
@@ -72,7 +72,7 @@ class RecoveryCluster:
     def recover(
         self, tried: AttemptedLevels = frozenset(), *, yes: bool = False, no_snapshot: str = ""
     ) -> RecoveryResult:
-        header = Header("r1", "prod", "recover", time.time(), 0.0, "me", "", (), "", os.getpid())
+        header = JournalHeader("r1", "prod", "recover", time.time(), 0.0, "me", "", (), "", os.getpid())
         began_s = time.monotonic()
         journal, _ = open_recovery_journal(self.folder / "state", header, lambda: time.monotonic() - began_s)
 

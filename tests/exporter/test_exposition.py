@@ -15,7 +15,7 @@ from stressor.report.past import past
 from stressor.report.textfile import MOST_SOURCES, ended
 from tests.exporter.pages import mistakes, told, value
 from tests.history.runs import figure, phase, run
-from tests.report.journals import aborted, clean, journal, unproven
+from tests.report.journals import build_aborted_run, build_journal, build_passed_run, build_unproven_run
 
 END_S = 1_790_000_068.0
 WHERE = {"cluster": "lab", "suite": "nightly"}
@@ -26,7 +26,7 @@ def page(one: PastRun, is_open: bool | None = False) -> dict[tuple[str, frozense
 
 
 def test_a_run_that_has_ended_says_how_when_and_what_it_measured() -> None:
-    found = page(past(journal(clean())))
+    found = page(past(build_journal(build_passed_run())))
     assert value(found, "stressor_run_exit_code", cluster="lab", suite="demo") == 0
     assert value(found, "stressor_run_end_timestamp_seconds") == END_S
     assert value(found, "stressor_run_load_unproven") == 0
@@ -72,11 +72,11 @@ def test_i5_load_is_proven_dead_by_somebody_or_it_is_not() -> None:
     assert [load_unproven(code, None) for code in killed] == [None] * 3
 
 
-@pytest.mark.parametrize(("items", "code", "is_open"), [(aborted(), 99, 0), (unproven(), 98, 1)])
+@pytest.mark.parametrize(("items", "code", "is_open"), [(build_aborted_run(), 99, 0), (build_unproven_run(), 98, 1)])
 def test_a_run_that_was_stopped_says_whether_its_load_is_dead(
     items: list[tuple[float, str, object]], code: int, is_open: int
 ) -> None:
-    found = page(past(journal(items)), True)
+    found = page(past(build_journal(items)), True)
     assert value(found, "stressor_run_exit_code") == code
     assert value(found, "stressor_run_load_unproven") == is_open
 
@@ -162,6 +162,6 @@ def test_names_are_as_prometheus_wants_them() -> None:
     assert named(FIGURE, "etcd_writes_per_s")[0] == "stressor_figure_etcd_writes_per_second"
     assert named(SIGNAL, "etcd_wal_fsync_slow_count")[0] == "stressor_signal_etcd_wal_fsync_slow"
     names = [named(SIGNAL, spec.name)[0] for spec in SIGNALS]
-    names += [name for name, _ in page(past(journal(clean())))]
+    names += [name for name, _ in page(past(build_journal(build_passed_run())))]
     assert [one for name in names for one in mistakes(name)] == []
     assert len({named(SIGNAL, spec.name)[0] for spec in SIGNALS}) == len(SIGNALS)

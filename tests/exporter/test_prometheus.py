@@ -17,16 +17,25 @@ from urllib.parse import urlencode
 import pytest
 
 from stressor.cli.changepoints import Ruling
-from stressor.cli.night_run import Ran
+from stressor.cli.night_run import ChildRunResult
 from stressor.cli.nightly import night_of, tell
 from stressor.core import events as ev
-from stressor.journal import encode
+from stressor.journal import encode_value
 from stressor.lifeline import get_journal_path
 from stressor.model import Sample
 from stressor.report.night import Night
 from tests.exporter.test_verbs import served
 from tests.manifests.test_monitoring import board, printed, rules
-from tests.report.journals import HEADER, PRESSURE, Item, aborted, clean, event, loading, raw
+from tests.report.journals import (
+    HEADER,
+    PRESSURE,
+    Item,
+    build_aborted_run,
+    build_event_item,
+    build_loading_run,
+    build_passed_run,
+    encode_journal,
+)
 
 pytestmark = [pytest.mark.evidence, pytest.mark.timeout(300)]
 
@@ -62,8 +71,8 @@ def journal_of(state: Path, run: str, began_unix_s: float, items: list[Item], su
     own = replace(HEADER, run=run, suite=suite, anchor_unix_s=began_unix_s, anchor_boot_s=boot_s)
     path = get_journal_path(state, run)
     path.parent.mkdir(parents=True)
-    head = {"kind": "header", **encode(own)}  # type: ignore[dict-item]
-    _, _, records = raw(items).partition(b"\n")
+    head = {"kind": "header", **encode_value(own)}  # type: ignore[dict-item]
+    _, _, records = encode_journal(items).partition(b"\n")
     path.write_bytes(json.dumps(head).encode() + b"\n" + records)
     return path
 
@@ -75,9 +84,9 @@ def measured(p99_s: float) -> list[Item]:
         found = item[2]
         if not isinstance(found, ev.LoadFinished):
             return item
-        return event(replace(found, result=replace(found.result, metrics=metrics)))
+        return build_event_item(replace(found, result=replace(found.result, metrics=metrics)))
 
-    return [so(item) for item in clean()]
+    return [so(item) for item in build_passed_run()]
 
 
 def tell_nights(state: Path, out: Path) -> None:
@@ -87,26 +96,26 @@ def tell_nights(state: Path, out: Path) -> None:
         run = f"r{day}"
         p99_s = 0.010 + 0.0001 * (day % 3) + (0.005 if day >= NIGHTS - 2 else 0.0)
         journal_of(state, run, now_s - (NIGHTS - day) * DAY_S, measured(p99_s), "nightly")
-        ran = Ran(0, run, 68.0)
+        ran = ChildRunResult(0, run, 68.0)
         night = night_of(ran, str(state / "history.db"), Ruling.of((), (), 0.0001), (), env)
     tell(out / "nightly.prom", ran, night, now_s)
-    journal_of(state, "r98", now_s - 60.0, aborted(), "disks")
-    tell(out / "disks.prom", Ran(98, "r98", 15.0), Night(98, 15.0, "r98"), now_s)
+    journal_of(state, "r98", now_s - 60.0, build_aborted_run(), "disks")
+    tell(out / "disks.prom", ChildRunResult(98, "r98", 15.0), Night(98, 15.0, "r98"), now_s)
 
 
 @contextmanager
 def running(state: Path) -> Iterator[None]:
     """Append samples to a journal during the block."""
     began_s, over = time.time() - 12.0, threading.Event()
-    path = journal_of(state, "live", began_s, loading(), "soak")
+    path = journal_of(state, "live", began_s, build_loading_run(), "soak")
 
     def write() -> None:
         while not over.wait(0.5):
             at_s = time.time() - began_s
             for name, value in (("etcd_wal_fsync_p99_s", 0.004), (PRESSURE.signal, 0.2)):
-                one = event(ev.SampleTaken(at_s, Sample(at_s, name, "node1", value)))
+                one = build_event_item(ev.SampleTaken(at_s, Sample(at_s, name, "node1", value)))
                 with path.open("ab") as file:
-                    file.write(raw([one]).partition(b"\n")[2])
+                    file.write(encode_journal([one]).partition(b"\n")[2])
 
     writer = threading.Thread(target=write)
     writer.start()

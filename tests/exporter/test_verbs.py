@@ -23,13 +23,13 @@ from stressor import lifeline
 from stressor.cli import prom_file
 from stressor.cli.exporter import exporter
 from stressor.cli.following import CHUNK, Following
-from stressor.cli.night_run import Ran
+from stressor.cli.night_run import ChildRunResult
 from stressor.cli.nightly import tell
 from stressor.cli.page_server import AT_ONCE, PATIENCE_S, server
 from stressor.cli.served_runs import ServedRuns
 from stressor.core import effects as fx
 from stressor.errors import ConfigError, JournalError
-from stressor.journal import encode
+from stressor.journal import encode_value
 from stressor.lifeline import Lifeline, RunEntry, get_journal_path
 from stressor.model import Host, Route
 from stressor.report.exposition import Families
@@ -39,13 +39,13 @@ from tests.exporter.pages import Series, read, value
 from tests.report.journals import (
     HEADER,
     Item,
-    aborted,
-    armed,
-    clean,
-    effect,
-    loading,
-    raw,
-    sample,
+    build_aborted_run,
+    build_armed_run,
+    build_effect_item,
+    build_loading_run,
+    build_passed_run,
+    build_sample_item,
+    encode_journal,
 )
 
 
@@ -61,7 +61,7 @@ def state(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 def put(state: Path, items: list[Item], run: str = HEADER.run) -> Path:
     path = get_journal_path(state, run)
     path.parent.mkdir(parents=True, exist_ok=True)
-    path.write_bytes(raw(items).replace(f'"{HEADER.run}"'.encode(), f'"{run}"'.encode()))
+    path.write_bytes(encode_journal(items).replace(f'"{HEADER.run}"'.encode(), f'"{run}"'.encode()))
     return path
 
 
@@ -70,7 +70,7 @@ def called(*words: object) -> Result:
 
 
 def test_a_file_is_whole_and_readable_by_everybody_whatever_the_umask(state: Path) -> None:
-    put(state, clean())
+    put(state, build_passed_run())
     out = state / "textfile" / "stressor.prom"
     out.write_text("old\n")
     before = os.umask(0o077)
@@ -101,7 +101,7 @@ def test_a_file_that_cannot_be_written_leaves_the_old_one(tmp_path: Path) -> Non
     [("a.txt", "files that end in .prom"), (".a.prom", "end in"), ("no/a.prom", "does not exist")],
 )
 def test_a_file_that_node_exporter_would_not_read_is_refused(state: Path, name: str, why: str) -> None:
-    put(state, clean())
+    put(state, build_passed_run())
     done = called("textfile", "--out", state / name)
     assert isinstance(done.exception, ConfigError)
     assert why in str(done.exception)
@@ -109,7 +109,7 @@ def test_a_file_that_node_exporter_would_not_read_is_refused(state: Path, name: 
 
 def test_of_a_run_that_goes_on_no_file_is_written(state: Path) -> None:
     now_s = time.clock_gettime(time.CLOCK_BOOTTIME) - HEADER.anchor_boot_s
-    put(state, [*loading(), sample(now_s, 0.0)])
+    put(state, [*build_loading_run(), build_sample_item(now_s, 0.0)])
     done = called("textfile", "--out", state / "textfile" / "a.prom")
     assert "run 7f3a is still running" in str(done.exception)
 
@@ -125,7 +125,7 @@ def know(state: Path, *runs: RunEntry) -> None:
 
 
 def test_load_counts_as_dead_once_an_abort_has_proven_it(state: Path) -> None:
-    path, out = put(state, loading()), state / "textfile" / "a.prom"
+    path, out = put(state, build_loading_run()), state / "textfile" / "a.prom"
     found = []
     for closed_unix_s in (None, 5.0):
         know(state, entry(path, closed_unix_s=closed_unix_s))
@@ -134,7 +134,7 @@ def test_load_counts_as_dead_once_an_abort_has_proven_it(state: Path) -> None:
     assert found == [1, 0]
 
 
-def night(state: Path, ran: Ran) -> dict[Series, float] | None:
+def night(state: Path, ran: ChildRunResult) -> dict[Series, float] | None:
     """Export a nightly run that was not stored, and return the file's series."""
     out = state / "textfile" / "night.prom"
     out.unlink(missing_ok=True)
@@ -143,8 +143,8 @@ def night(state: Path, ran: Ran) -> dict[Series, float] | None:
 
 
 def test_a_night_whose_load_may_be_alive_says_so_without_a_judgement(state: Path) -> None:
-    put(state, aborted())
-    found = night(state, Ran(98, "7f3a", 60.0))
+    put(state, build_aborted_run())
+    found = night(state, ChildRunResult(98, "7f3a", 60.0))
     assert found is not None
     assert value(found, "stressor_run_load_unproven", cluster="lab", suite="demo") == 1
     assert value(found, "stressor_run_exit_code") == 98
@@ -152,23 +152,23 @@ def test_a_night_whose_load_may_be_alive_says_so_without_a_judgement(state: Path
 
 
 def test_a_run_that_was_killed_is_known_by_its_process(state: Path) -> None:
-    know(state, entry(put(state, loading())))
-    put(state, clean(), "earlier")
+    know(state, entry(put(state, build_loading_run())))
+    put(state, build_passed_run(), "earlier")
     os.utime(get_journal_path(state, "earlier"), (1.0, 1.0))
-    found = night(state, Ran(137, "", 60.0, HEADER.pid))
+    found = night(state, ChildRunResult(137, "", 60.0, HEADER.pid))
     assert found is not None
     assert value(found, "stressor_run_info", run="7f3a") == 1
     assert value(found, "stressor_run_load_unproven") == 1
 
 
 def test_a_night_without_a_run_leaves_the_file_of_the_last_one(state: Path) -> None:
-    put(state, clean())
-    assert night(state, Ran(137, "", 1.0, 4711)) is None
+    put(state, build_passed_run())
+    assert night(state, ChildRunResult(137, "", 1.0, 4711)) is None
 
 
-@pytest.mark.parametrize("ran", [Ran(3, "7f3a", 1.0), Ran(5, "", 1.0, HEADER.pid)])
-def test_a_run_that_was_refused_is_no_night_though_it_has_a_journal(state: Path, ran: Ran) -> None:
-    put(state, [*armed()[:3], effect(5.0, fx.Finish(3, "refused"))])
+@pytest.mark.parametrize("ran", [ChildRunResult(3, "7f3a", 1.0), ChildRunResult(5, "", 1.0, HEADER.pid)])
+def test_a_run_that_was_refused_is_no_night_though_it_has_a_journal(state: Path, ran: ChildRunResult) -> None:
+    put(state, [*build_armed_run()[:3], build_effect_item(5.0, fx.Finish(3, "refused"))])
     assert night(state, ran) is None
     done = called("textfile", "--out", state / "textfile" / "a.prom")
     assert "was refused" in str(done.exception)
@@ -177,13 +177,15 @@ def test_a_run_that_was_refused_is_no_night_though_it_has_a_journal(state: Path,
 def test_a_night_ends_as_it_did_though_its_file_cannot_be_written(
     state: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    put(state, clean())
-    tell(state / "gone" / "a.prom", Ran(0, "7f3a", 1.0), Night(0, 1.0, "7f3a"), 2.0)
+    put(state, build_passed_run())
+    tell(state / "gone" / "a.prom", ChildRunResult(0, "7f3a", 1.0), Night(0, 1.0, "7f3a"), 2.0)
     assert "a.prom: not written: " in capsys.readouterr().err
 
 
 def test_a_journal_is_read_on_from_where_it_was_read_to(tmp_path: Path) -> None:
-    whole = raw([*loading(), (11.6, "note.Text", {"text": "x" * 2 * CHUNK}), sample(12.0, 3.0)])
+    whole = encode_journal(
+        [*build_loading_run(), (11.6, "note.Text", {"text": "x" * 2 * CHUNK}), build_sample_item(12.0, 3.0)]
+    )
     path = tmp_path / "journal.jsonl"
     following = Following(path)
     for cut in (0, 50):
@@ -206,7 +208,7 @@ def shown() -> dict[Series, float]:
     return read(generate_latest(ServedRuns()).decode())
 
 
-@pytest.mark.parametrize(("items", "name"), [(loading(), "7f3a"), (clean(), "later")])
+@pytest.mark.parametrize(("items", "name"), [(build_loading_run(), "7f3a"), (build_passed_run(), "later")])
 def test_a_newer_run_hides_none_whose_load_may_be_alive(state: Path, items: list[Item], name: str) -> None:
     """A completed run is proven even if the lifeline file was not updated."""
     know(state, entry(put(state, items)))
@@ -222,21 +224,21 @@ def test_a_newer_run_hides_none_whose_load_may_be_alive(state: Path, items: list
 def test_i4_where_the_lifeline_file_is_damaged_nobody_has_proven_a_killed_run_over(
     state: Path,
 ) -> None:
-    know(state, entry(put(state, loading()), closed_unix_s=5.0))
+    know(state, entry(put(state, build_loading_run()), closed_unix_s=5.0))
     assert value(shown(), "stressor_run_load_unproven") == 0
     lifeline.get_lifeline_path(state, "lab").write_text("{")
     assert value(shown(), "stressor_run_load_unproven") == 1
 
 
 def test_of_a_damaged_journal_it_is_said_that_its_run_is_not_shown(state: Path) -> None:
-    path = put(state, loading())
+    path = put(state, build_loading_run())
     path.write_bytes(path.read_bytes() + b"no JSON\n")
     assert shown() == {("stressor_unreadable_journals", frozenset()): 1}
 
 
 def test_a_journal_elsewhere_keeps_nobody_from_the_others(state: Path) -> None:
     """Lifeline files are copied to other machines and users."""
-    path = put(state, loading())
+    path = put(state, build_loading_run())
     gone, barred = (entry(path, run=one, journal_path=one) for one in ("/gone", f"/{'x' * 300}"))
     know(state, entry(path))
     lifeline.write_lifeline(state, Lifeline("other", 1.0, (), (gone,)))
@@ -273,13 +275,13 @@ def test_a_page_follows_the_run_and_writes_nothing(state: Path) -> None:
         assert value(scrape(url), "stressor_run_running") is None, "nothing ran from here yet"
         # The last record, at 11.5 s, is still in the future, which gives a busy machine more time.
         anchor_boot_s = time.clock_gettime(time.CLOCK_BOOTTIME) - 7.0
-        old, new = (str(encode(one)).encode() for one in (HEADER.anchor_boot_s, anchor_boot_s))
-        path = put(state, loading())
+        old, new = (str(encode_value(one)).encode() for one in (HEADER.anchor_boot_s, anchor_boot_s))
+        path = put(state, build_loading_run())
         path.write_bytes(path.read_bytes().replace(old, new))
         assert value(scrape(url), "stressor_run_running") == 1
         before = {one: one.stat().st_mtime_ns for one in state.rglob("*")}
         with path.open("ab") as file:
-            file.write(raw(aborted())[len(raw(loading())) :])
+            file.write(encode_journal(build_aborted_run())[len(encode_journal(build_loading_run())) :])
         found = scrape(url)
         assert value(found, "stressor_run_running") == 0
         assert value(found, "stressor_run_exit_code") == 99

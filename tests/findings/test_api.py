@@ -9,7 +9,7 @@ from stressor.core.api_answers import PriorityLevelStats, RequestLatencies, Serv
 from stressor.core.evidence import SignalSeries, StepEvidence, StepFact
 from stressor.core.findings import PhaseResult
 from stressor.findings.api import evaluate_api_phase
-from stressor.journal import encode
+from stressor.journal import encode_value
 from stressor.model import LoadResult, Verdict
 
 from .phases import phase, series, step
@@ -24,7 +24,7 @@ READY = [series("apiserver_ready", host, {float(t): 1.0 for t in range(200)}) fo
 
 def build_fact(server: str, served: ServedRequests | None, **more: object) -> StepFact:
     """Build a fact as the journal stores it."""
-    data = {"server": server, "why": "" if served else "answered 403", "served": encode(served)}
+    data = {"server": server, "why": "" if served else "answered 403", "served": encode_value(served)}
     return StepFact(50.0, "api_served", {**data, "answers": {}, "inqueue": {}, "looks": 2, **more})
 
 

@@ -19,7 +19,7 @@ def build_steps(blocks: int) -> list[StepEvidence]:
     """Build steps as planned: the other leader alternates between blocks."""
     order = [
         LOADED_NODE if beside else OTHERS[number % 2]
-        for number, block in enumerate(arms.plan((True, False), blocks, seed=3))
+        for number, block in enumerate(arms.order_arms((True, False), blocks, seed=3))
         for beside in block
     ]
     return [_build_step(index, leader) for index, leader in enumerate(order)]

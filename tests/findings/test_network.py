@@ -12,7 +12,7 @@ from stressor.core.findings import Measurement, PhaseResult
 from stressor.core.overlay import NetworkDevice, NodeNetwork, NodeTraffic, QdiscStats
 from stressor.findings import evaluate_phase
 from stressor.findings.network_facts import read_node_facts
-from stressor.journal import encode
+from stressor.journal import encode_value
 from stressor.model import LoadResult, Verdict
 from tests.findings.phases import build_phase, build_step
 
@@ -28,7 +28,7 @@ BUSY = NodeTraffic({"vxlan.calico": 64_500.0}, {0: 0.02, 1: 0.99})
 def build_facts(node: NodeNetwork, *machines: MachineIdentity) -> tuple[StepFact, ...]:
     """Build one fact about both nodes, as read back from a journal."""
     nodes = [{"end": replace(node, host=entry.host), "machine": entry} for entry in machines]
-    data = json.loads(json.dumps(encode({"nodes": nodes})))
+    data = json.loads(json.dumps(encode_value({"nodes": nodes})))
     return (StepFact(31.0, "network", data),)
 
 

@@ -20,7 +20,7 @@ PERIOD_S = HOLD_S + GAP_S
 def build_steps(blocks: int) -> list[StepEvidence]:
     """Build steps as planned: three workers on one node, or one on each of three."""
     placements = [*((node,) for node in NODES), NODES]
-    order = [nodes for block in arms.plan(placements, blocks, seed=3) for nodes in block]
+    order = [nodes for block in arms.order_arms(placements, blocks, seed=3) for nodes in block]
     return [
         build_step(
             index,

@@ -2,7 +2,7 @@
 
 import pytest
 
-from stressor.core.trips import described
+from stressor.core.trips import describe_trip_reason
 from stressor.guard.limits import format_limit_args
 from stressor.guard.protocol import Tripped, parse_guard_line
 from stressor.model import TRIP_LIMITS, Trip, TripLimit
@@ -44,10 +44,10 @@ def test_fsync_limit_is_rounded_up_to_bucket(above: float, bound: str) -> None:
 )
 def test_known_reason_is_explained(reason: str, expected: str) -> None:
     assert parse_guard_line(f"! tripped {reason}") == Tripped(reason)
-    assert described(reason).startswith(f"{reason} (")
-    assert expected in described(reason)
+    assert describe_trip_reason(reason).startswith(f"{reason} (")
+    assert expected in describe_trip_reason(reason)
 
 
 @pytest.mark.parametrize("reason", ["", "flush", "flush:1", "psi_io_full:1:2", "{}:{}", "odd"])
 def test_unknown_reason_is_returned_unchanged(reason: str) -> None:
-    assert described(reason) == reason
+    assert describe_trip_reason(reason) == reason

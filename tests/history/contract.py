@@ -8,7 +8,7 @@ from threading import Timer
 import pytest
 
 from stressor.core.past import NOT_MEASURED, Job, Metric, Version
-from stressor.core.setups import Group, Topic
+from stressor.core.setups import ConfigTopic, SettingsGroup
 from stressor.history.columns import Columns, decoded
 from stressor.history.store import Store, open_store
 from tests.history.runs import figure, phase, run
@@ -39,7 +39,7 @@ class StoreContract:
             assert store.run("r2") is None
 
     def test_its_setup_comes_back_and_is_no_version(self, where: str) -> None:
-        night = replace(run(1), setup=(Group(Topic.SYSCTL, ("a", "b"), (("x", "\0\ud800"),)),))
+        night = replace(run(1), setup=(SettingsGroup(ConfigTopic.SYSCTL, ("a", "b"), (("x", "\0\ud800"),)),))
         with open_store(where) as store:
             store.put(night)
             assert store.run("r1") == night

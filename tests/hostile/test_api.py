@@ -9,11 +9,11 @@ from dataclasses import dataclass, replace
 import pytest
 
 from stressor.errors import KubeError, LockHeld
-from stressor.journal import encode
+from stressor.journal import encode_value
 from stressor.kube.transport import KubeRequest, KubeResponse
 from stressor.kube.verbs import ApiKube
 from stressor.testing.kube import MemoryApi
-from tests.engine.test_start import Bench
+from tests.engine.test_start import LauncherHarness
 from tests.hostile.damage import damaged
 from tests.hostile.test_parsers import SEEDS, each_seed
 from tests.paths import ROOT
@@ -52,7 +52,7 @@ class Garbling:
 
 
 def ask(question: Callable[[ApiKube], object]) -> None:
-    bench = Bench()
+    bench = LauncherHarness()
     bench.start()
     api = bench.kube.api
     api.finish(bench.kube.list_jobs("r1", deadline_s=9.0)[0].name, exit_code=1, evicted="no memory")
@@ -70,7 +70,7 @@ def ask(question: Callable[[ApiKube], object]) -> None:
 
 @pytest.mark.parametrize("method", WORDS)
 def test_what_is_read_can_be_written_down(verb: str) -> None:
-    ask(lambda kube: encode(getattr(kube, verb)(*WORDS[verb], deadline_s=9.0)))
+    ask(lambda kube: encode_value(getattr(kube, verb)(*WORDS[verb], deadline_s=9.0)))
 
 
 def test_the_lock() -> None:

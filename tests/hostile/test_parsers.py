@@ -17,7 +17,7 @@ from stressor.config.inventory import load_inventory
 from stressor.config.phases import load_suite
 from stressor.errors import ConfigError, JournalError
 from stressor.framing import parse_facts
-from stressor.journal import encode, parse
+from stressor.journal import encode_value, parse_journal
 from stressor.probes import (
     api_requests,
     apiserver_metrics,
@@ -56,7 +56,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.timeout(60 + len(SEEDS))]
 
 def tool(kind: str) -> Callable[[str], object]:
     """The parsed result goes into the journal, which does not accept NaN."""
-    return lambda said: encode(get_workload(kind).parse_result(said, 0, 2.0, "n1"))
+    return lambda said: encode_value(get_workload(kind).parse_result(said, 0, 2.0, "n1"))
 
 
 def lines(said: str) -> list[bytes]:
@@ -90,7 +90,7 @@ PARSERS: Mapping[str, tuple[str, Callable[[str], object]]] = {
     "etcdctl-sizes": (f"{PROBES}/etcdctl/status.json", etcdctl.parse_endpoint_sizes),
     "etcdctl-seat": (f"{PROBES}/etcdctl/status.json", etcdctl.parse_member_status),
     "etcdctl-keys": (f"{PROBES}/etcdctl/get*.json", etcdctl.parse_key_count),
-    "etcd-metrics": (f"{PROBES}/etcd/*.txt", etcd.parse),
+    "etcd-metrics": (f"{PROBES}/etcd/*.txt", etcd.parse_etcd_metrics),
     "etcd-counters": (f"{PROBES}/etcd/*.txt", lambda s: counters.parse_counters(s.encode(), at_s=1.0)),
     "etcd-status": (f"{PROBES}/member/status*.json", lambda s: etcd_api.parse_status(s.encode())),
     "etcd-members": (f"{PROBES}/member/member*.json", lambda s: etcd_api.parse_member_list(s.encode())),
@@ -106,9 +106,9 @@ PARSERS: Mapping[str, tuple[str, Callable[[str], object]]] = {
     ),
     "network": (f"{PROBES}/network/*.txt", lambda s: network.parse_network_snapshot("n1", s)),
     "node-config": (f"{PROBES}/node_config/*.txt", configured),
-    "psi": (f"{PROBES}/psi/*.txt", lambda s: psi.parse({"io": s, "cpu": s}, boot_s=1.0)),
+    "psi": (f"{PROBES}/psi/*.txt", lambda s: psi.parse_psi_totals({"io": s, "cpu": s}, boot_s=1.0)),
     "psi-support": (f"{PROBES}/psi_support/*.txt", psi_support.parse),
-    "api-metrics": (f"{PROBES}/apiserver/metrics*", lambda s: apiserver_metrics.parse(lines(s))),
+    "api-metrics": (f"{PROBES}/apiserver/metrics*", lambda s: apiserver_metrics.parse_apiserver_metrics(lines(s))),
     "api-requests": (f"{PROBES}/apiserver/metrics*", lambda s: api_requests.parse_api_metrics(lines(s))),
     "cadvisor": (f"{PROBES}/cadvisor/*.txt", lambda s: cadvisor.parse(s.encode())),
     "prometheus": (
@@ -195,14 +195,19 @@ def test_a_bomb_is_refused_with_its_file(tmp_path: Path, said: str) -> None:
 
 
 def test_a_damaged_journal_is_shown_in_every_form_or_refused() -> None:
-    stories = (journals.clean(), journals.unproven(), journals.cared_for(), journals.loading())
+    stories = (
+        journals.build_passed_run(),
+        journals.build_unproven_run(),
+        journals.build_recovered_run(),
+        journals.build_loading_run(),
+    )
 
     def trial(rng: random.Random) -> None:
-        said = journals.raw(rng.choice(stories)).decode().splitlines()
+        said = journals.encode_journal(rng.choice(stories)).decode().splitlines()
         at = rng.choice((0, 1, rng.randrange(len(said)), rng.randrange(len(said))))
         said[at] = damaged(said[at], rng)
         try:
-            journal = parse("\n".join([*said, ""]).encode(), "j")
+            journal = parse_journal("\n".join([*said, ""]).encode(), "j")
         except JournalError:
             return
         report, board = fold(journal), Board()

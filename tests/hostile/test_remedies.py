@@ -5,7 +5,7 @@ import shlex
 import pytest
 
 from stressor.checks import own_name
-from stressor.cli.unlock import _lease
+from stressor.cli.unlock import _release_lease
 from stressor.errors import LockHeld
 from stressor.testing.kube import FakeKube
 from tests.checks.readings import frame_facts, make_reading
@@ -22,7 +22,7 @@ def test_the_name_of_a_host_is_whole_and_one_word_in_its_remedy(name: str) -> No
 def test_a_lease_offers_no_command_but_an_abort(planted: str) -> None:
     kube = FakeKube()
     kube.acquire_lease(holder="a", run="r1", abort_command=planted, expires_s=60, deadline_s=1.0)
-    assert _lease("r2", kube, kube.api.unix_s).next_command == "stressor unlock r1"
+    assert _release_lease("r2", kube, kube.api.unix_s).next_command == "stressor unlock r1"
     with pytest.raises(LockHeld, match="for run r1") as held:
         kube.acquire_lease(holder="b", run="r2", abort_command="", expires_s=60, deadline_s=1.0)
     assert "reboot" not in str(held.value)

@@ -16,7 +16,7 @@ from stressor.checks.base import HostReading, ScriptOutput, evaluate_check
 from stressor.checks.memory_room import MemoryCheck
 from stressor.core.diagnosis import diagnose_cluster
 from stressor.framing import Facts, parse_facts
-from stressor.journal import encode
+from stressor.journal import encode_value
 from stressor.probes import (
     alertmanager_api,
     api_requests,
@@ -178,18 +178,18 @@ ANSWERS: Mapping[str, tuple[tuple[str, ...], Callable[[str], object]]] = {
     "csi": ((POOLS,), volume),
     "rbd": (tuple(one(f"ceph/*{name}.json") for name in ("fsid", "config", "clone")), rbd),
     "configz": ((CONFIGZ,), of_object(node_config.parse_configz)),
-    "setup-kubelet": ((CONFIGZ,), of_object(setups.of_kubelet)),
-    "setup-host": ((HOST,), lambda s: setups.of_host(facts("host", s))),
-    "setup-etcd": ((ETCD,), lambda s: setups.of_etcd(s.encode())),
-    "setup-api": (('{"gitVersion": "v1.34.4"}',), lambda s: setups.of_api_server(s.encode())),
+    "setup-kubelet": ((CONFIGZ,), of_object(setups.parse_kubelet_settings)),
+    "setup-host": ((HOST,), lambda s: setups.parse_host_settings(facts("host", s))),
+    "setup-etcd": ((ETCD,), lambda s: setups.parse_etcd_settings(s.encode())),
+    "setup-api": (('{"gitVersion": "v1.34.4"}',), lambda s: setups.parse_apiserver_version(s.encode())),
     "resident": (
         ("process_resident_memory_bytes 3.2e+07\n",),
-        lambda s: etcd.resident_bytes(s.encode()),
+        lambda s: etcd.parse_resident_bytes(s.encode()),
     ),
     "waiting": (('x{priority_level="a"} 3\n',), lambda s: api_requests.parse_queue_lengths(lines(s))),
     "readyz": (
         (one("apiserver/etcd_failed.txt"),),
-        lambda s: apiserver.parse(500, s, 0.1, source="n", at_s=1.0),
+        lambda s: apiserver.parse_readyz(500, s, 0.1, source="n", at_s=1.0),
     ),
     "alertmanager": (('{"silenceID": "a-1", "versionInfo": {"version": "0.25.0"}}',), alertmanager),
     "sshd": ((SSHD,), of_sshd),
@@ -201,19 +201,19 @@ ANSWERS: Mapping[str, tuple[tuple[str, ...], Callable[[str], object]]] = {
 @pytest.mark.parametrize("name", ANSWERS)
 def test_a_damaged_answer_raises_nothing_and_can_be_written_down(name: str) -> None:
     sound, parser = ANSWERS[name]
-    each_seed(lambda rng: json.dumps(encode(parser(damaged(rng.choice(sound), rng)))))
+    each_seed(lambda rng: json.dumps(encode_value(parser(damaged(rng.choice(sound), rng)))))
 
 
 def of_etcd(before: str, after: str) -> object:
-    scrapes = etcd.parse(before), etcd.parse(after)
-    return etcd.difference(*scrapes, source="n", at_s=1.0, slow_above_s=0.5)
+    scrapes = etcd.parse_etcd_metrics(before), etcd.parse_etcd_metrics(after)
+    return etcd.compute_etcd_samples(*scrapes, source="n", at_s=1.0, slow_above_s=0.5)
 
 
 def of_api(before: str, after: str) -> object:
-    first, last = (apiserver_metrics.parse(lines(page)) for page in (before, after))
+    first, last = (apiserver_metrics.parse_apiserver_metrics(lines(page)) for page in (before, after))
     if isinstance(first, str) or isinstance(last, str):
         return None
-    return apiserver_metrics.difference(first, last, source="n", at_s=1.0)
+    return apiserver_metrics.compute_apiserver_samples(first, last, source="n", at_s=1.0)
 
 
 def of_requests(before: str, after: str) -> object:
@@ -221,8 +221,8 @@ def of_requests(before: str, after: str) -> object:
 
 
 def of_psi(before: str, after: str) -> object:
-    first, last = psi.parse({"io": before}, boot_s=1.0), psi.parse({"io": after}, boot_s=2.0)
-    return psi.difference(first, last, source="n", at_s=1.0)
+    first, last = psi.parse_psi_totals({"io": before}, boot_s=1.0), psi.parse_psi_totals({"io": after}, boot_s=2.0)
+    return psi.compute_psi_samples(first, last, source="n", at_s=1.0)
 
 
 @pytest.mark.parametrize(
@@ -243,7 +243,7 @@ def test_what_lies_between_two_damaged_pages_can_be_written_down(
     def trial(rng: random.Random) -> None:
         pages, at = list(sound), rng.randrange(2)
         pages[at] = damaged(pages[at], rng)
-        json.dumps(encode(difference(*pages)))
+        json.dumps(encode_value(difference(*pages)))
 
     each_seed(trial)
 

@@ -19,17 +19,17 @@ from hypothesis import strategies as st
 from stressor.core.effects import StopLoad
 from stressor.core.events import HostProven, SampleTaken, Tick
 from stressor.errors import JournalError
-from stressor.journal import Header, JournalWriter, encode, kind_of, parse, read
+from stressor.journal import JournalHeader, JournalWriter, encode_value, get_record_kind, parse_journal, read_journal
 from stressor.model import HostProof, HostState, Sample, StopReason
 from tests.disks import frozen_disk
 
-HEADER = Header(
+HEADER = JournalHeader(
     run="7f3a",
     cluster="lab",
     suite="demo",
     anchor_unix_s=1_790_000_000.123456,
     anchor_boot_s=4242.5,
-    who="ops",
+    user="ops",
     host="desk",
     argv=("stressor", "run", "p.yaml"),
     reason="före: \N{SNOWMAN}",
@@ -44,28 +44,28 @@ EVENTS = (
 
 
 @dataclass(slots=True)
-class Clock:
+class FakeClock:
     now_s: float = 0.0
 
     def __call__(self) -> float:
         return self.now_s
 
 
-def recorded(path: Path, *, aside: bool = False) -> bytes:
-    writer = JournalWriter(path, HEADER, clock=Clock(), aside=aside)
+def write_journal(path: Path, *, use_subprocess: bool = False) -> bytes:
+    writer = JournalWriter(path, HEADER, clock=FakeClock(), use_subprocess=use_subprocess)
     for event in EVENTS:
-        writer.append(kind_of("event", event), event.at_s, event)
+        writer.append(get_record_kind("event", event), event.at_s, event)
     writer.append("effect.StopLoad", 4.0, StopLoad(StopReason.OPERATOR, "Ctrl-C"))
     assert writer.close(5.0)
     return path.read_bytes()
 
 
-def test_what_was_appended_is_read_back(tmp_path: Path) -> None:
+def test_appended_records_are_read_back(tmp_path: Path) -> None:
     path = tmp_path / "runs" / "j.jsonl"
-    recorded(path)
-    journal = read(path)
+    write_journal(path)
+    journal = read_journal(path)
     assert journal.header == HEADER
-    assert not journal.cut
+    assert not journal.is_truncated
     assert [r.kind for r in journal.records] == [
         "event.Tick",
         "event.SampleTaken",
@@ -81,62 +81,62 @@ def test_what_was_appended_is_read_back(tmp_path: Path) -> None:
         "n": None,
         "detail": "timed\nout ☃",
     }
-    assert journal.records[3].data["proof"] == encode(EVENTS[3].proof)
+    assert journal.records[3].data["proof"] == encode_value(EVENTS[3].proof)
     assert journal.records[4].data == {"reason": "operator", "detail": "Ctrl-C", "breach": None}
 
 
-def test_i8_a_journal_cut_at_every_byte_reads_as_its_whole_lines(tmp_path: Path) -> None:
-    raw = recorded(tmp_path / "j.jsonl")
-    whole = parse(raw, "j")
+def test_i8_journal_truncated_at_any_byte_keeps_complete_lines(tmp_path: Path) -> None:
+    raw = write_journal(tmp_path / "j.jsonl")
+    complete = parse_journal(raw, "j")
     for end in range(len(raw) + 1):
-        journal = parse(raw[:end], "j")
+        journal = parse_journal(raw[:end], "j")
         lines = raw.count(b"\n", 0, end)
         assert (journal.header is None) == (lines == 0)
-        assert journal.records == whole.records[: max(0, lines - 1)]
-        assert journal.cut == (end == 0 or raw[end - 1 : end] != b"\n")
+        assert journal.records == complete.records[: max(0, lines - 1)]
+        assert journal.is_truncated == (end == 0 or raw[end - 1 : end] != b"\n")
 
 
-def test_damage_elsewhere_names_its_line(tmp_path: Path) -> None:
-    lines = recorded(tmp_path / "j.jsonl").split(b"\n")
-    never = [b'{"t":%s,"kind":"x","data":{}}' % t for t in (b"NaN", b"1" * 400)]
-    records = ((3, b""), (3, b"7"), (4, b'{"t":1}'), *((4, one) for one in never))
+def test_damage_before_the_last_line_names_its_line(tmp_path: Path) -> None:
+    lines = write_journal(tmp_path / "j.jsonl").split(b"\n")
+    invalid_times = [b'{"t":%s,"kind":"x","data":{}}' % t for t in (b"NaN", b"1" * 400)]
+    records = ((3, b""), (3, b"7"), (4, b'{"t":1}'), *((4, item) for item in invalid_times))
     for number, bad in ((1, b"{}"), (2, lines[1][:-3]), *records):
         damaged = [*lines[: number - 1], bad, *lines[number:]]
         with pytest.raises(JournalError, match=f"^j:{number}: damaged"):
-            parse(b"\n".join(damaged), "j")
+            parse_journal(b"\n".join(damaged), "j")
 
 
 def test_a_newer_schema_is_refused_and_unknown_kinds_are_kept(tmp_path: Path) -> None:
-    raw = recorded(tmp_path / "j.jsonl")
+    raw = write_journal(tmp_path / "j.jsonl")
     with pytest.raises(JournalError, match="schema 2 is newer"):
-        parse(raw.replace(b'"schema":1', b'"schema":2'), "j")
+        parse_journal(raw.replace(b'"schema":1', b'"schema":2'), "j")
     more = raw + b'{"t":9,"kind":"event.Unheard","data":{"x":1}}\n'
-    assert parse(more, "j").records[-1].kind == "event.Unheard"
+    assert parse_journal(more, "j").records[-1].kind == "event.Unheard"
 
 
 def test_the_file_is_private_and_never_an_existing_one(tmp_path: Path) -> None:
     path = tmp_path / "j.jsonl"
-    recorded(path)
+    write_journal(path)
     assert stat.S_IMODE(path.stat().st_mode) == 0o600
     with pytest.raises(JournalError, match="cannot be written: File exists"):
-        JournalWriter(path, HEADER, clock=Clock())
+        JournalWriter(path, HEADER, clock=FakeClock())
 
 
-def test_sync_has_the_records_on_disk_while_the_run_goes_on(tmp_path: Path) -> None:
+def test_sync_makes_records_readable_before_close(tmp_path: Path) -> None:
     path = tmp_path / "j.jsonl"
-    writer = JournalWriter(path, HEADER, clock=Clock())
-    assert read(path).header == HEADER
+    writer = JournalWriter(path, HEADER, clock=FakeClock())
+    assert read_journal(path).header == HEADER
     writer.append("event.Tick", 1.0, EVENTS[0])
     assert writer.sync(5.0)
-    assert len(read(path).records) == 1
-    assert writer.oldest_unwritten_age_s(100.0) == 0.0
+    assert len(read_journal(path).records) == 1
+    assert writer.get_write_lag_s(100.0) == 0.0
     assert writer.close(5.0)
     assert writer.close(5.0)
     writer.append("event.Tick", 2.0, EVENTS[0])
     assert writer.dropped == 1
 
 
-def full_pipe() -> tuple[int, int]:
+def open_full_pipe() -> tuple[int, int]:
     """Return both ends of a full pipe, which behaves like a stalled disk."""
     reader, end = os.pipe()
     os.set_blocking(end, False)
@@ -146,25 +146,25 @@ def full_pipe() -> tuple[int, int]:
     return reader, end
 
 
-def test_a_stalled_disk_never_blocks_the_run_and_shows_as_age_and_drops(tmp_path: Path) -> None:
-    clock = Clock(10.0)
+def test_stalled_disk_shows_as_lag_and_drops_without_blocking(tmp_path: Path) -> None:
+    clock = FakeClock(10.0)
     writer = JournalWriter(tmp_path / "j", HEADER, clock=clock, queue_limit=3)
-    reader, end = full_pipe()
+    reader, end = open_full_pipe()
     os.dup2(end, writer._fd)
     os.close(end)
     for _ in range(50):
         writer.append("event.Tick", 1.0, EVENTS[0])
     assert writer.dropped >= 50 - 2 * 3
     assert not writer.sync(0.05)
-    assert writer.oldest_unwritten_age_s(12.5) == 2.5
+    assert writer.get_write_lag_s(12.5) == 2.5
     assert not writer.close(0.05)
     os.close(reader)
     writer._thread.join(5.0)
     assert writer.failure is not None
 
 
-def test_a_disk_that_fails_is_told_and_drops_what_comes_later(tmp_path: Path) -> None:
-    clock = Clock()
+def test_disk_error_is_reported_and_later_records_are_dropped(tmp_path: Path) -> None:
+    clock = FakeClock()
     writer = JournalWriter(tmp_path / "j", HEADER, clock=clock)
     full = os.open("/dev/full", os.O_WRONLY)
     os.dup2(full, writer._fd)
@@ -174,13 +174,13 @@ def test_a_disk_that_fails_is_told_and_drops_what_comes_later(tmp_path: Path) ->
     assert writer.failure == f"{tmp_path / 'j'}: No space left on device"
     writer.append("event.Tick", 1.0, EVENTS[0])
     assert writer.dropped == 1
-    assert writer.oldest_unwritten_age_s(9.0) == 9.0
+    assert writer.get_write_lag_s(9.0) == 9.0
     assert not writer.close(5.0)
 
 
 def test_many_threads_append_whole_lines(tmp_path: Path) -> None:
     path = tmp_path / "j"
-    writer = JournalWriter(path, HEADER, clock=Clock())
+    writer = JournalWriter(path, HEADER, clock=FakeClock())
 
     def append_many() -> None:
         for _ in range(200):
@@ -192,29 +192,29 @@ def test_many_threads_append_whole_lines(tmp_path: Path) -> None:
     for thread in threads:
         thread.join(5.0)
     assert writer.close(5.0)
-    assert len(read(path).records) == 800
+    assert len(read_journal(path).records) == 800
 
 
 class Colour(StrEnum):
     RED = "red"
 
 
-def test_encode_speaks_json_and_refuses_what_is_no_value() -> None:
+def test_encode_returns_json_data_and_rejects_other_values() -> None:
     given_value = MappingProxyType({"a": (1, True, None, Colour.RED), "b": frozenset({"y", "x"})})
-    assert encode(given_value) == {"a": [1, True, None, "red"], "b": ["x", "y"]}
-    assert type(encode(Colour.RED)) is str
-    assert encode(1_790_000_000.12345678) == 1_790_000_000.123457
-    assert encode(0.000000123456789012) == 0.000000123456789
+    assert encode_value(given_value) == {"a": [1, True, None, "red"], "b": ["x", "y"]}
+    assert type(encode_value(Colour.RED)) is str
+    assert encode_value(1_790_000_000.12345678) == 1_790_000_000.123457
+    assert encode_value(0.000000123456789012) == 0.000000123456789
     for bad in (float("nan"), float("inf"), -float("inf"), object(), b"bytes", Colour):
         with pytest.raises(JournalError):
-            encode(bad)
+            encode_value(bad)
     with pytest.raises(JournalError, match="must be a mapping"):
         JournalWriter.append(JournalWriter.__new__(JournalWriter), "note.X", 0.0, (1,))
 
 
 @given(st.text(), st.floats(allow_nan=False, allow_infinity=False), st.integers(-1000, 1000))
-def test_any_text_and_number_survives_the_way_to_disk_and_back(text: str, value: float, n: int) -> None:
-    sample = encode(Sample(1.0, text, text, value, n, text))
+def test_encoding_preserves_any_text_and_number(text: str, value: float, n: int) -> None:
+    sample = encode_value(Sample(1.0, text, text, value, n, text))
     assert isinstance(sample, dict)
     assert sample["signal"] == text
     assert sample["value"] == pytest.approx(value, rel=1e-6, abs=1e-300)
@@ -223,15 +223,15 @@ def test_any_text_and_number_survives_the_way_to_disk_and_back(text: str, value:
 # --- with a writer process, as in a run
 
 
-def test_a_child_writes_the_same(tmp_path: Path) -> None:
-    assert recorded(tmp_path / "a", aside=True) == recorded(tmp_path / "b")
+def test_writer_process_produces_the_same_bytes(tmp_path: Path) -> None:
+    assert write_journal(tmp_path / "a", use_subprocess=True) == write_journal(tmp_path / "b")
 
 
-def test_a_child_tells_of_a_disk_that_fails(tmp_path: Path) -> None:
+def test_writer_process_reports_disk_errors(tmp_path: Path) -> None:
     """The file size limit leaves no space after the header."""
-    writer = JournalWriter(tmp_path / "j", HEADER, clock=Clock(), aside=True)
-    assert writer._scribe is not None
-    pid, size = writer._scribe._child.pid, (tmp_path / "j").stat().st_size
+    writer = JournalWriter(tmp_path / "j", HEADER, clock=FakeClock(), use_subprocess=True)
+    assert writer._process is not None
+    pid, size = writer._process._child.pid, (tmp_path / "j").stat().st_size
     resource.prlimit(pid, resource.RLIMIT_FSIZE, (size, size))
     writer.append("event.Tick", 1.0, EVENTS[0])
     assert not writer.sync(10.0)
@@ -239,7 +239,7 @@ def test_a_child_tells_of_a_disk_that_fails(tmp_path: Path) -> None:
     assert not writer.close(5.0)
 
 
-ENDING = """\
+EXIT_SCRIPT = """\
 import sys, time
 from pathlib import Path
 from stressor.journal import JournalWriter
@@ -256,11 +256,11 @@ sys.exit(98)
 
 @pytest.mark.ssh
 @pytest.mark.timeout(180)
-def test_a_run_ends_with_its_exit_code_though_its_journals_disk_hangs(tmp_path: Path) -> None:
+def test_run_exits_with_its_code_while_the_journal_disk_hangs(tmp_path: Path) -> None:
     with frozen_disk(tmp_path / "disk") as freeze:
         path = tmp_path / "disk" / "j"
         with subprocess.Popen(
-            (sys.executable, "-c", ENDING, str(path)),
+            (sys.executable, "-c", EXIT_SCRIPT, str(path)),
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             text=True,
@@ -268,5 +268,5 @@ def test_a_run_ends_with_its_exit_code_though_its_journals_disk_hangs(tmp_path: 
             assert process.stdout is not None
             assert process.stdout.readline() == "True\n"
             freeze()
-            said, _ = process.communicate("go\n", timeout=40)
-        assert (said, process.returncode) == ("False\n", 98)
+            output, _ = process.communicate("go\n", timeout=40)
+        assert (output, process.returncode) == ("False\n", 98)

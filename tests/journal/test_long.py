@@ -8,25 +8,29 @@ import pytest
 from stressor.checks import journal_room
 from stressor.checks.base import CheckLevel
 from stressor.errors import JournalError
-from stressor.journal import read
+from stressor.journal import read_journal
 from stressor.report.fold import fold
-from tests.report.journals import aborted, raw
+from tests.report.journals import build_aborted_run, encode_journal
 from tests.scale.fleet import cost, plan_of
 
 
 @pytest.mark.parametrize("end", [None, -1, -400, 9])
 def test_i8_streamed_journal_matches_in_memory_and_ignores_appends(tmp_path: Path, end: int | None) -> None:
-    (path := tmp_path / "j").write_bytes(raw(aborted())[:end])
-    in_memory, streamed = read(path), read(path, kept_bytes=0)
-    path.write_bytes(raw(aborted()) * 2)
-    assert (streamed.header, streamed.records[:], streamed.cut) == (in_memory.header, in_memory.records, in_memory.cut)
+    (path := tmp_path / "j").write_bytes(encode_journal(build_aborted_run())[:end])
+    in_memory, streamed = read_journal(path), read_journal(path, max_in_memory_bytes=0)
+    path.write_bytes(encode_journal(build_aborted_run()) * 2)
+    assert (streamed.header, streamed.records[:], streamed.is_truncated) == (
+        in_memory.header,
+        in_memory.records,
+        in_memory.is_truncated,
+    )
     assert fold(streamed) == fold(in_memory)
 
 
 def test_damage_is_reported_when_the_journal_is_opened(tmp_path: Path) -> None:
-    (path := tmp_path / "j").write_bytes(raw(aborted()).replace(b"\n", b"\n?", 1))
+    (path := tmp_path / "j").write_bytes(encode_journal(build_aborted_run()).replace(b"\n", b"\n?", 1))
     with pytest.raises(JournalError, match="j:2: damaged"):
-        read(path, kept_bytes=0)
+        read_journal(path, max_in_memory_bytes=0)
 
 
 @pytest.mark.slow
@@ -35,7 +39,7 @@ def test_journal_fits_its_size_estimate_and_is_read_in_less_memory(tmp_path: Pat
     assert size_bytes < journal_room.estimate_journal_bytes(plan) * 120 / plan.deadline_s < 3 * size_bytes
     tracemalloc.start()
     try:
-        fold(read(tmp_path / "j", kept_bytes=0))
+        fold(read_journal(tmp_path / "j", max_in_memory_bytes=0))
         assert tracemalloc.get_traced_memory()[1] < size_bytes
     finally:
         tracemalloc.stop()

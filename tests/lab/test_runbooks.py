@@ -7,25 +7,25 @@ from pathlib import Path
 
 import pytest
 
-from stressor.cli.live.terminal import LEAVE
+from stressor.cli.live.terminal import LEAVE_ALT_SCREEN
 from tests.lab.bed import LabHarness, wait_for
 from tests.lab.conftest import cpu_phases
 from tests.lab.tutorial import Operator, difference, exchanges
-from tests.live.test_verbs import STRESSOR, terminal
+from tests.live.test_verbs import STRESSOR, open_terminal
 from tests.paths import ROOT
 
 pytestmark = [pytest.mark.lab, pytest.mark.evidence, pytest.mark.timeout(600)]
 
 
-def follow(bed: LabHarness, name: str, **env: str) -> None:
+def follow_runbook(bed: LabHarness, name: str, **env: str) -> None:
     path = f"{Path(sys.executable).parent}:/usr/bin:/bin"
     operator = Operator(0, ROOT, bed.make_env(PATH=path, **env))
     steps = list(exchanges((ROOT / "docs" / "runbooks" / f"{name}.md").read_text()))
     assert steps
     for step in steps:
-        said = operator.type(step.command, timeout_s=300)
-        print(f"$ {step.command}{said}")
-        assert difference(step.output, said) is None, step
+        output = operator.type(step.command, timeout_s=300)
+        print(f"$ {step.command}{output}")
+        assert difference(step.output, output) is None, step
 
 
 @pytest.fixture
@@ -34,7 +34,7 @@ def phases(tmp_path: Path) -> str:
     return str(tmp_path / "cpu.yaml")
 
 
-def test_a_detached_run_is_stopped(bed: LabHarness, phases: str) -> None:
+def test_stop_load_runbook_stops_a_detached_run(bed: LabHarness, phases: str) -> None:
     started = bed.stressor("run", "-d", phases, "-o", "json")
     assert started.returncode == 0, started.stderr
     run = json.loads(started.stdout)["run"]
@@ -44,31 +44,31 @@ def test_a_detached_run_is_stopped(bed: LabHarness, phases: str) -> None:
 
     try:
         wait_for(lambda: "  loading" in screen() or None, 60.0, screen)
-        follow(bed, "stop-load", RUN=run)
+        follow_runbook(bed, "stop-load", RUN=run)
     finally:
         bed.stressor("cleanup", "--run", run)
 
 
-def test_ctrl_c_on_the_screen_of_a_run(bed: LabHarness, phases: str) -> None:
-    with terminal(*STRESSOR, "run", phases, "--inventory", str(bed.inventory_path)) as shown:
-        shown.until("stressor abort --run ")
-        run = shown.until("\r")
+def test_ctrl_c_on_the_live_screen_stops_the_run(bed: LabHarness, phases: str) -> None:
+    with open_terminal(*STRESSOR, "run", phases, "--inventory", str(bed.inventory_path)) as session:
+        session.read_until("stressor abort --run ")
+        run = session.read_until("\r")
         try:
-            shown.until("  loading")
-            os.write(shown.fd, b"\x03")
-            shown.until(LEAVE)
-            assert "node1 STOPPED" in shown.until("exit code 130")
-            assert shown.process.wait(30) == 130
+            session.read_until("  loading")
+            os.write(session.fd, b"\x03")
+            session.read_until(LEAVE_ALT_SCREEN)
+            assert "node1 STOPPED" in session.read_until("exit code 130")
+            assert session.process.wait(30) == 130
         finally:
             bed.stressor("cleanup", "--run", run)
 
 
-def test_the_demo_comes_to_its_end(bed: LabHarness) -> None:
+def test_demo_completes(bed: LabHarness) -> None:
     """This is what `make demo` runs. It checks each command's exit code itself."""
     done = bed.stressor("demo", timeout_s=540)
     assert (done.returncode, "Try next" in done.stderr) == (0, True), done.stdout + done.stderr
 
 
-def test_a_lost_quorum_comes_back(bed: LabHarness) -> None:
+def test_lost_quorum_runbook_restores_quorum(bed: LabHarness) -> None:
     assert bed.stressor("lab", "break", "incident-003").returncode == 0
-    follow(bed, "lost-quorum", CLUSTER="lab")
+    follow_runbook(bed, "lost-quorum", CLUSTER="lab")

@@ -9,7 +9,7 @@ import pytest
 
 from scripts.pages.results import format_provenance
 from stressor.config.phases import load_suite
-from stressor.core.needs import go_on
+from stressor.core.needs import select_runnable_phases
 from stressor.model import Verdict
 from stressor.report.phases import NOT_RUN
 from tests.lab.bed import LabHarness
@@ -61,4 +61,4 @@ def still_wanted(report: dict[str, Any]) -> tuple[str, ...]:
     left = {one["phase"] for one in report["phases"] if one["measured"] == NOT_RUN}
     came_to = {one["phase"]: Verdict(one["verdict"]) for one in phases if one["phase"] not in left}
     suite = load_suite(SUITE, inventory=None)
-    return go_on((phase for phase in suite.phases if phase.name in left), came_to)[0]
+    return select_runnable_phases((phase for phase in suite.phases if phase.name in left), came_to)[0]

@@ -6,10 +6,10 @@ from functools import cache
 import pytest
 from syrupy.assertion import SnapshotAssertion
 
-from stressor.cli.live.terminal import painted
+from stressor.cli.live.terminal import encode_frame
 from stressor.core import effects as fx
 from stressor.core import events as ev
-from stressor.journal import Record
+from stressor.journal import JournalRecord
 from stressor.model import HostProof, HostState, StopReason
 from stressor.report.fold import fold
 from stressor.report.screen.board import Board
@@ -21,7 +21,7 @@ from tests.report import journals as j
 
 
 @cache
-def story() -> tuple[Record, ...]:
+def story() -> tuple[JournalRecord, ...]:
     sim = incident("r1")
     assert sim.run() == 99
     return tuple(records(sim))
@@ -35,7 +35,7 @@ def board_at(now_s: float) -> Board:
 
 def screen(items: list[j.Item], now_s: float) -> str:
     board = Board()
-    board.take(j.journal(items).records)
+    board.take(j.build_journal(items).records)
     return "\n".join(line.text for line in frame(j.HEADER, board, now_s, View()))
 
 
@@ -57,7 +57,7 @@ def test_it_fits_any_terminal_and_keeps_the_worst_gate() -> None:
 
 
 def test_i4_a_run_that_is_silent_is_neither_armed_nor_ok() -> None:
-    shown = screen(j.loading(), 30.0)
+    shown = screen(j.build_loading_run(), 30.0)
     assert ("SILENT" in shown, "STALE" in shown, "stressor abort" in shown) == (True,) * 3
     assert ("GUARDS READY" in shown, " ok" in shown, "left" in shown) == (False,) * 3
 
@@ -65,9 +65,9 @@ def test_i4_a_run_that_is_silent_is_neither_armed_nor_ok() -> None:
 def test_one_silent_guard_among_hundreds_is_named() -> None:
     hosts = tuple(f"n{n}" for n in range(200))
     items: list[j.Item] = [(0.0, "note.Plan", replace(j.PLAN, guarded=hosts))]
-    items += [j.event(ev.GuardArmed(1.0, host, ())) for host in hosts]
+    items += [j.build_event_item(ev.GuardArmed(1.0, host, ())) for host in hosts]
     assert "GUARDS READY" in screen(items, 2.0)
-    items += [j.event(ev.GuardAcknowledged(5.0, host, "beat", 0.01)) for host in hosts[:-1]]
+    items += [j.build_event_item(ev.GuardAcknowledged(5.0, host, "beat", 0.01)) for host in hosts[:-1]]
     shown = screen(items, 5.0)
     assert "GUARD MISSING" in shown
     assert "LIFELINE  n199 SILENT" in shown
@@ -75,13 +75,13 @@ def test_one_silent_guard_among_hundreds_is_named() -> None:
 
 
 def test_i5_a_host_without_a_word_is_not_shown_as_clean() -> None:
-    assert "PROOF     far1 not yet  node1 STOPPED" in screen(j.stopping(), 13.0)
-    again = [*j.stopping(), j.effect(13.0, fx.ProveClean(("node1",)))]
+    assert "PROOF     far1 not yet  node1 STOPPED" in screen(j.build_stopping_run(), 13.0)
+    again = [*j.build_stopping_run(), j.build_effect_item(13.0, fx.ProveClean(("node1",)))]
     assert "PROOF     node1 not yet" in screen(again, 13.0)
 
 
 def test_what_hosts_say_moves_no_cursor() -> None:
-    shown = screen(j.unproven(), 43.0)
+    shown = screen(j.build_unproven_run(), 43.0)
     assert "fio\\x1b[2J" in shown
     assert shown.isascii()
     assert "\x1b" not in shown
@@ -89,27 +89,29 @@ def test_what_hosts_say_moves_no_cursor() -> None:
 
 def test_a_board_does_not_grow_with_its_run() -> None:
     board = Board()
-    board.take(j.journal([*j.loading(), *(j.sample(12.0 + n, 0.0) for n in range(500))]).records)
+    board.take(
+        j.build_journal([*j.build_loading_run(), *(j.build_sample_item(12.0 + n, 0.0) for n in range(500))]).records
+    )
     assert [len(past) for past in board.past.values()] == [61]
 
 
 def test_no_color_means_none() -> None:
     lines = [Line("STOP", Tone.BAD)]
-    assert "31m" in painted(lines, {})
-    assert painted(lines, {"NO_COLOR": "1"}) == "\x1b[HSTOP\x1b[J"
+    assert "31m" in encode_frame(lines, {})
+    assert encode_frame(lines, {"NO_COLOR": "1"}) == "\x1b[HSTOP\x1b[J"
 
 
 def test_i5_an_answer_to_an_earlier_order_is_no_proof() -> None:
     items = [
-        *j.stopping(),
-        j.event(ev.HostProven(13.0, HostProof("far1", HostState.CLEAN, took_s=5))),
+        *j.build_stopping_run(),
+        j.build_event_item(ev.HostProven(13.0, HostProof("far1", HostState.CLEAN, took_s=5))),
     ]
     assert "PROOF     far1 not yet" in screen(items, 13.0)
-    assert [one.host for one in fold(j.journal(items)).proofs if not one.proven] == ["far1"]
+    assert [one.host for one in fold(j.build_journal(items)).proofs if not one.proven] == ["far1"]
 
 
 def test_i5_an_end_without_proof_is_not_just_an_end() -> None:
-    assert "NOT PROVEN DEAD" in screen(j.unproven(), 43.0).splitlines()[1]
+    assert "NOT PROVEN DEAD" in screen(j.build_unproven_run(), 43.0).splitlines()[1]
 
 
 def test_the_screen_in_the_docs_is_the_real_one() -> None:
@@ -124,7 +126,7 @@ def test_what_is_left_counts_what_steps_took_beyond_their_plan() -> None:
         for n, phase in enumerate(("one", "two", "two", "three"))
     ]
     items: list[j.Item] = [(0.0, "note.Plan", replace(j.PLAN, steps=tuple(steps)))]
-    items += [j.effect(70.0 * n, fx.StartLoad(steps[n], 0.0)) for n in range(2)]
+    items += [j.build_effect_item(70.0 * n, fx.StartLoad(steps[n], 0.0)) for n in range(2)]
     shown = screen(items, 70.0)
     assert "left 3:20 (phase 2:10)" in shown
     assert "done  one 1:10\nnext  three" in shown
@@ -134,11 +136,11 @@ def test_what_is_left_counts_what_steps_took_beyond_their_plan() -> None:
 
 @pytest.mark.parametrize("state", [HostState.UNVERIFIED, HostState.SURVIVORS])
 def test_during_the_clean_up_only_what_takes_a_proof_back_is_told(state: HostState) -> None:
-    shown = screen([*j.clean()[:-3], j.proven(67.9, "far1", state)], 68.0)
+    shown = screen([*j.build_passed_run()[:-3], j.build_proof_item(67.9, "far1", state)], 68.0)
     assert ("proof far1" in shown) is (state is HostState.SURVIVORS)
 
 
 def test_a_long_reason_for_an_abort_is_told_to_its_end() -> None:
     stop = fx.StopLoad(StopReason.THRESHOLD, f"{'a long word ' * 10}the-end", None)
-    proofs = [j.proven(13.0 + n / 100, f"n{n}", HostState.STOPPED, 1) for n in range(30)]
-    assert "the-end" in screen([*j.loading(), j.effect(12.0, stop), *proofs], 14.0)
+    proofs = [j.build_proof_item(13.0 + n / 100, f"n{n}", HostState.STOPPED, 1) for n in range(30)]
+    assert "the-end" in screen([*j.build_loading_run(), j.build_effect_item(12.0, stop), *proofs], 14.0)

@@ -20,9 +20,9 @@ from urllib.parse import urlsplit
 
 import pytest
 
-from stressor.cli.live.detach import words_of
-from stressor.cli.live.serving import Pages, served
-from stressor.cli.live.terminal import ENTER, LEAVE
+from stressor.cli.live.detach import rebuild_arguments
+from stressor.cli.live.serving import LivePage, serve_page
+from stressor.cli.live.terminal import ENTER_ALT_SCREEN, LEAVE_ALT_SCREEN
 from stressor.cli.run import run as run_verb
 from stressor.main import stressor
 from tests.cli.child import run
@@ -30,7 +30,7 @@ from tests.report import journals as j
 
 pytestmark = pytest.mark.slow
 STRESSOR = (sys.executable, "-m", "stressor")
-A_RUN = """
+FAKE_RUN = """
 import pathlib, sys
 from stressor.cli.live.relay import open_live_screen
 from stressor.cli.narrate import NonBlockingStream
@@ -44,16 +44,16 @@ direct.drain()
 """Echoes its input in capitals."""
 
 
-def written(folder: Path, items: list[j.Item], now_s: float) -> Path:
+def write_journal(folder: Path, items: list[j.Item], now_s: float) -> Path:
     """Write a journal whose run started `now_s` ago."""
     anchor = b"%f" % (time.clock_gettime(time.CLOCK_BOOTTIME) - now_s)
-    (path := folder / "journal.jsonl").write_bytes(j.raw(items).replace(b"4242.0", anchor, 1))
+    (path := folder / "journal.jsonl").write_bytes(j.encode_journal(items).replace(b"4242.0", anchor, 1))
     return path
 
 
-def append(path: Path, items: list[j.Item]) -> None:
+def append_records(path: Path, items: list[j.Item]) -> None:
     with path.open("ab") as file:
-        file.write(j.raw(items).partition(b"\n")[2])
+        file.write(j.encode_journal(items).partition(b"\n")[2])
 
 
 @dataclass(slots=True)
@@ -62,7 +62,7 @@ class Terminal:
     process: subprocess.Popen[bytes]
     unread: str = ""
 
-    def until(self, text: str) -> str:
+    def read_until(self, text: str) -> str:
         """Return the output before `text`."""
         end_s = time.monotonic() + 40.0
         while text not in self.unread:
@@ -74,149 +74,149 @@ class Terminal:
 
 
 @contextmanager
-def terminal(*argv: str, **env: str) -> Iterator[Terminal]:
-    ours, theirs = pty.openpty()
-    termios.tcsetwinsize(ours, (24, 80))
-    known = {**os.environ, "TERM": "xterm", "CI": "", "NO_COLOR": "1", **env}
+def open_terminal(*argv: str, **env: str) -> Iterator[Terminal]:
+    master_fd, slave_fd = pty.openpty()
+    termios.tcsetwinsize(master_fd, (24, 80))
+    full_env = {**os.environ, "TERM": "xterm", "CI": "", "NO_COLOR": "1", **env}
     # Tests that a script has put into the background inherit an ignored SIGINT.
-    words = ("env", "--default-signal=INT", "setsid", "--ctty", *argv)
-    with subprocess.Popen(words, stdin=theirs, stdout=theirs, stderr=theirs, env=known) as process:
+    args = ("env", "--default-signal=INT", "setsid", "--ctty", *argv)
+    with subprocess.Popen(args, stdin=slave_fd, stdout=slave_fd, stderr=slave_fd, env=full_env) as process:
         try:
-            yield Terminal(ours, process)
+            yield Terminal(master_fd, process)
         finally:
             process.kill()
-            os.close(ours)
-            os.close(theirs)
+            os.close(master_fd)
+            os.close(slave_fd)
 
 
 def test_watch_follows_a_resize_and_a_run_to_its_end(tmp_path: Path) -> None:
-    path = written(tmp_path, j.loading(), 8.0)
-    with terminal(*STRESSOR, "watch", str(path), "--exit-code") as shown:
-        shown.until(ENTER)
-        shown.until("last 60 s")
-        termios.tcsetwinsize(shown.fd, (10, 40))
-        shown.until("stressor abort     Ctrl-~")
-        append(path, j.aborted()[len(j.loading()) :])
-        shown.until(LEAVE)
-        shown.until("VERDICT   FAIL  exit code 99")
-        assert shown.process.wait(20) == 99
+    path = write_journal(tmp_path, j.build_loading_run(), 8.0)
+    with open_terminal(*STRESSOR, "watch", str(path), "--exit-code") as session:
+        session.read_until(ENTER_ALT_SCREEN)
+        session.read_until("last 60 s")
+        termios.tcsetwinsize(session.fd, (10, 40))
+        session.read_until("stressor abort     Ctrl-~")
+        append_records(path, j.build_aborted_run()[len(j.build_loading_run()) :])
+        session.read_until(LEAVE_ALT_SCREEN)
+        session.read_until("VERDICT   FAIL  exit code 99")
+        assert session.process.wait(20) == 99
 
 
-def test_ctrl_c_gives_the_terminal_back(tmp_path: Path) -> None:
-    with terminal(*STRESSOR, "watch", str(written(tmp_path, j.loading(), 8.0))) as shown:
-        shown.until("Ctrl-C")
-        os.write(shown.fd, b"\x03")
-        shown.until(LEAVE)
-        assert shown.process.wait(20) == 130
+def test_ctrl_c_restores_the_terminal(tmp_path: Path) -> None:
+    with open_terminal(*STRESSOR, "watch", str(write_journal(tmp_path, j.build_loading_run(), 8.0))) as session:
+        session.read_until("Ctrl-C")
+        os.write(session.fd, b"\x03")
+        session.read_until(LEAVE_ALT_SCREEN)
+        assert session.process.wait(20) == 130
 
 
 @pytest.mark.parametrize("env", [{"TERM": "dumb"}, {"CI": "true"}])
-def test_a_log_gets_lines(tmp_path: Path, env: dict[str, str]) -> None:
-    with terminal(*STRESSOR, "watch", str(written(tmp_path, j.loading(), 8.0)), **env) as shown:
-        assert "\x1b" not in shown.until("phase=disk step=1/1")
+def test_dumb_terminal_and_ci_get_plain_lines(tmp_path: Path, env: dict[str, str]) -> None:
+    with open_terminal(*STRESSOR, "watch", str(write_journal(tmp_path, j.build_loading_run(), 8.0)), **env) as session:
+        assert "\x1b" not in session.read_until("phase=disk step=1/1")
 
 
 @pytest.mark.ci
-def test_i5_a_run_that_is_gone_has_not_passed(tmp_path: Path) -> None:
-    path = written(tmp_path, j.loading(), 100.0)
+def test_i5_dead_run_exits_with_98(tmp_path: Path) -> None:
+    path = write_journal(tmp_path, j.build_loading_run(), 100.0)
     done = run(*STRESSOR, "watch", str(path), "--exit-code", "-o", "jsonl", state=tmp_path)
-    said = [json.loads(line) for line in done.stdout.splitlines()]
-    assert (done.returncode, said[-1]["exit_code"]) == (98, 98)
+    records = [json.loads(line) for line in done.stdout.splitlines()]
+    assert (done.returncode, records[-1]["exit_code"]) == (98, 98)
 
 
-def test_one_frame_of_a_run_that_is_over_leads_to_its_verdict(tmp_path: Path) -> None:
-    path = written(tmp_path, j.clean(), 100.0)
+def test_once_on_a_finished_run_points_to_the_report(tmp_path: Path) -> None:
+    path = write_journal(tmp_path, j.build_passed_run(), 100.0)
     done = run(*STRESSOR, "watch", str(path), "--once", state=tmp_path)
     assert "NEXT      stressor report" in done.stdout
 
 
-def test_a_runs_screen_gives_way_to_its_lines_at_a_stop(tmp_path: Path) -> None:
-    with terminal(sys.executable, "-c", A_RUN, str(tmp_path / "none-yet")) as shown:
-        os.write(shown.fd, b"held back\n")
-        assert "HELD BACK" not in shown.until("has not started")
-        os.write(shown.fd, b"1.0s  abort  threshold\n")
-        assert "HELD BACK" not in shown.until(LEAVE)
-        assert "HELD BACK" in shown.until("ABORT  THRESHOLD")
-        os.write(shown.fd, b"proof\n\x04")
-        assert "PROOF" in shown.until("VERDICT")
+def test_live_screen_switches_to_lines_at_a_stop(tmp_path: Path) -> None:
+    with open_terminal(sys.executable, "-c", FAKE_RUN, str(tmp_path / "none-yet")) as session:
+        os.write(session.fd, b"held back\n")
+        assert "HELD BACK" not in session.read_until("has not started")
+        os.write(session.fd, b"1.0s  abort  threshold\n")
+        assert "HELD BACK" not in session.read_until(LEAVE_ALT_SCREEN)
+        assert "HELD BACK" in session.read_until("ABORT  THRESHOLD")
+        os.write(session.fd, b"proof\n\x04")
+        assert "PROOF" in session.read_until("VERDICT")
 
 
-def test_a_disk_that_hangs_freezes_no_screen(tmp_path: Path) -> None:
+def test_hung_disk_does_not_freeze_the_screen(tmp_path: Path) -> None:
     os.mkfifo(tmp_path / "hangs")
-    with terminal(sys.executable, "-c", A_RUN, str(tmp_path / "hangs")) as shown:
-        os.write(shown.fd, b"a line\n")
-        assert LEAVE in shown.until("A LINE")
+    with open_terminal(sys.executable, "-c", FAKE_RUN, str(tmp_path / "hangs")) as session:
+        os.write(session.fd, b"a line\n")
+        assert LEAVE_ALT_SCREEN in session.read_until("A LINE")
 
 
-def test_a_screen_that_dies_takes_no_later_line_along(tmp_path: Path) -> None:
-    with terminal(sys.executable, "-c", A_RUN, str(tmp_path / "none-yet")) as shown:
-        shown.until(ENTER)
-        child = subprocess.check_output(("ps", "-o", "pid=", "--ppid", str(shown.process.pid)))
+def test_lines_are_still_shown_after_the_screen_process_dies(tmp_path: Path) -> None:
+    with open_terminal(sys.executable, "-c", FAKE_RUN, str(tmp_path / "none-yet")) as session:
+        session.read_until(ENTER_ALT_SCREEN)
+        child = subprocess.check_output(("ps", "-o", "pid=", "--ppid", str(session.process.pid)))
         os.kill(int(child), signal.SIGKILL)
-        shown.until(LEAVE)
-        os.write(shown.fd, b"a line\n\x04")
-        assert "A LINE" in shown.until("VERDICT")
+        session.read_until(LEAVE_ALT_SCREEN)
+        os.write(session.fd, b"a line\n\x04")
+        assert "A LINE" in session.read_until("VERDICT")
 
 
-def test_a_terminal_that_takes_nothing_holds_no_run(tmp_path: Path) -> None:
-    with terminal(sys.executable, "-c", A_RUN, str(tmp_path / "none-yet")) as shown:
-        shown.until(ENTER)
-        os.write(shown.fd, b"\x13a line\n\x04")  # Ctrl-S
-        assert shown.process.wait(30) == 0
+def test_blocked_terminal_does_not_delay_the_exit(tmp_path: Path) -> None:
+    with open_terminal(sys.executable, "-c", FAKE_RUN, str(tmp_path / "none-yet")) as session:
+        session.read_until(ENTER_ALT_SCREEN)
+        os.write(session.fd, b"\x13a line\n\x04")  # Ctrl-S
+        assert session.process.wait(30) == 0
 
 
-def status_of(link: str, body: bytes | None = None) -> tuple[int, str]:
+def fetch_page(link: str, body: bytes | None = None) -> tuple[int, str]:
     direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
     try:
-        with direct.open(link, body, timeout=20) as answer:
-            return answer.status, answer.read().decode()
+        with direct.open(link, body, timeout=20) as response:
+            return response.status, response.read().decode()
     except urllib.error.HTTPError as error:
         with error:
             return error.code, ""
 
 
-def test_a_page_is_for_who_has_the_link_and_holds_nobody(tmp_path: Path) -> None:
-    path = written(tmp_path, j.loading(), 7.0)
+def test_page_needs_the_secret_url_and_does_not_delay_shutdown(tmp_path: Path) -> None:
+    path = write_journal(tmp_path, j.build_loading_run(), 7.0)
     with socket.socket() as idle:
-        with served(Pages(path).now, 0) as link:
-            assert "<title>RUNNING" in status_of(link)[1]
-            assert [status_of(one)[0] for one in (link[:-1], link.rpartition("/")[0])] == [404, 404]
-            assert status_of(link, b"abort")[0] == 501
-            append(path, j.aborted()[len(j.loading()) :])
+        with serve_page(LivePage(path).render_current, 0) as link:
+            assert "<title>RUNNING" in fetch_page(link)[1]
+            assert [fetch_page(url)[0] for url in (link[:-1], link.rpartition("/")[0])] == [404, 404]
+            assert fetch_page(link, b"abort")[0] == 501
+            append_records(path, j.build_aborted_run()[len(j.build_loading_run()) :])
             idle.connect(("127.0.0.1", urlsplit(link).port))
-            assert "<title>FAIL" in status_of(link)[1]
+            assert "<title>FAIL" in fetch_page(link)[1]
         assert not select.select([idle], [], [], 0)[0], "shutdown waited for the idle connection"
 
 
-def test_an_open_tab_holds_no_watch(tmp_path: Path) -> None:
-    path = written(tmp_path, j.loading(), 7.0)
+def test_open_connection_does_not_delay_watch(tmp_path: Path) -> None:
+    path = write_journal(tmp_path, j.build_loading_run(), 7.0)
     argv = (*STRESSOR, "watch", str(path), "--serve", "--exit-code", "--plain")
-    with terminal(*argv) as shown, socket.socket() as tab:
-        shown.until("PAGE      ")
-        link = urlsplit(shown.until("\r"))
+    with open_terminal(*argv) as session, socket.socket() as tab:
+        session.read_until("PAGE      ")
+        link = urlsplit(session.read_until("\r"))
         tab.connect((str(link.hostname), link.port))
         tab.sendall(b"GET /")
-        append(path, j.aborted()[len(j.loading()) :])
-        shown.until("VERDICT")
-        assert (link.hostname, shown.process.wait(30)) == ("127.0.0.1", 99)
+        append_records(path, j.build_aborted_run()[len(j.build_loading_run()) :])
+        session.read_until("VERDICT")
+        assert (link.hostname, session.process.wait(30)) == ("127.0.0.1", 99)
 
 
-def test_a_detached_run_is_told_all_that_was_typed() -> None:
+def test_detached_run_receives_all_arguments() -> None:
     typed = ["--accept", "a=-d", "--accept", "b=c d", "--reason", "-d", "--plain", __file__]
     top = stressor.make_context("stressor", ["-vv", "--log-file", "f", "run"])
-    words = list(words_of(run_verb.make_context("run", ["-d", *typed], top), without=("detach",)))
-    assert stressor.make_context("stressor", words[:]).params == top.params
-    again = run_verb.make_context("run", words[words.index("run") + 1 :])
+    args = list(rebuild_arguments(run_verb.make_context("run", ["-d", *typed], top), without=("detach",)))
+    assert stressor.make_context("stressor", args[:]).params == top.params
+    again = run_verb.make_context("run", args[args.index("run") + 1 :])
     assert again.params == run_verb.make_context("run", typed).params
 
 
-def test_a_detached_run_that_is_refused_says_so(tmp_path: Path) -> None:
+def test_refused_detached_run_prints_the_error(tmp_path: Path) -> None:
     done = run(*STRESSOR, "run", "-d", __file__, "--accept", "nothing", state=tmp_path)
     assert (done.returncode, done.stdout) == (2, "")
     assert "--accept" in done.stderr
 
 
-def test_the_simulated_demo_is_no_run_among_the_real_ones(tmp_path: Path) -> None:
+def test_simulated_demo_is_not_listed_as_a_real_run(tmp_path: Path) -> None:
     done = run(*STRESSOR, "demo", "--simulated", state=tmp_path)
     assert done.returncode == 0, done.stderr
     assert "ABORT etcd_wal_fsync_slow_count at mgmt-1" in done.stdout

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from stressor.cli.night_run import Ran, followed
+from stressor.cli.night_run import ChildRunResult, supervise_run
 from stressor.cli.psi import psi
 from stressor.cli.psi_experiment import Witness, code_after, conduct, span_of
 from stressor.cli.psi_options import Source
@@ -21,7 +21,7 @@ from stressor.engine import psi_stored
 from stressor.engine.clock import BootClock
 from stressor.engine.maintenance.course import Halted, RealCourse
 from stressor.errors import ConfigError, KubeError, Refused
-from stressor.journal import JournalWriter, read
+from stressor.journal import JournalWriter, read_journal
 from stressor.kube.kubectl import Kubectl
 from stressor.model import StopReason
 from stressor.probes import boot
@@ -45,7 +45,7 @@ def a_course(folder: Path) -> Iterator[RealCourse]:
 def test_i8_a_step_is_on_disk_before_it_and_a_stop_is_for_good(tmp_path: Path) -> None:
     with a_course(tmp_path) as course:
         course.begin("w1", "reboot")
-        assert read(tmp_path / "journal.jsonl").records[-1].data == {"host": "w1", "what": "reboot"}
+        assert read_journal(tmp_path / "journal.jsonl").records[-1].data == {"host": "w1", "what": "reboot"}
         course.stops.put(ev.StopRequested(0.0, StopReason.TERMINATED, "SIGTERM"))
         for _ in range(2):
             with pytest.raises(Halted) as halted:
@@ -120,12 +120,12 @@ def test_a_stop_reaches_a_run_that_no_abort_knows_yet(tmp_path: Path) -> None:
     with a_course(tmp_path) as course:
         assert not course.stopped()
         course.stops.put(ev.StopRequested(0.0, StopReason.ABORTED_ELSEWHERE, "abort"))
-        with followed(("/bin/sleep", "50"), {}, course.stopped) as ran:
+        with supervise_run(("/bin/sleep", "50"), {}, course.stopped) as ran:
             assert code_after(ran) == 143
 
 
 def test_i5_no_exit_code_is_better_than_that_of_the_run() -> None:
-    assert [code_after(Ran(code, "", 0.0)) for code in (3, 98, 99, 137)] == [7, 98, 99, 98]
+    assert [code_after(ChildRunResult(code, "", 0.0)) for code in (3, 98, 99, 137)] == [7, 98, 99, 98]
 
 
 class Blind(Played):

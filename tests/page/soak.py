@@ -6,21 +6,21 @@ Every host reports every signal, and all values are noise, which compresses wors
 import random
 from collections.abc import Iterator
 
-from stressor.journal import Journal, Record
+from stressor.journal import Journal, JournalRecord
 from stressor.probes import SIGNALS
 from tests.report import journals as j
 
 
-def soak(hosts: int = 10, length_s: int = 3600) -> Journal:
-    begun = j.journal(j.loading())
-    return Journal(begun.header, (*begun.records, *_samples(hosts, length_s)), cut=False)
+def build_soak_journal(hosts: int = 10, length_s: int = 3600) -> Journal:
+    base = j.build_journal(j.build_loading_run())
+    return Journal(base.header, (*base.records, *_generate_samples(hosts, length_s)), is_truncated=False)
 
 
-def _samples(hosts: int, length_s: int) -> Iterator[Record]:
+def _generate_samples(hosts: int, length_s: int) -> Iterator[JournalRecord]:
     rng = random.Random(1)
     for at_s in range(12, 12 + length_s):
         for spec in (spec for spec in SIGNALS if at_s % spec.period_s == 0):
             for host in range(hosts):
                 value = 0.0 if spec.name == "etcd_leader_changes_count" else rng.random()
                 sample = {"signal": spec.name, "source": f"node{host}", "value": value}
-                yield Record(float(at_s), "event.SampleTaken", {"sample": sample})
+                yield JournalRecord(float(at_s), "event.SampleTaken", {"sample": sample})

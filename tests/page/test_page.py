@@ -9,8 +9,8 @@ import pytest
 from stressor.core import effects as fx
 from stressor.core import events as ev
 from stressor.core.findings import Measurement, PhaseResult
-from stressor.core.needs import Continued
-from stressor.journal import Journal, parse
+from stressor.core.needs import ResumedRun
+from stressor.journal import Journal, parse_journal
 from stressor.model import Sample, Verdict
 from stressor.report import json as as_json
 from stressor.report.fold import fold
@@ -18,7 +18,7 @@ from stressor.report.page import figures
 from stressor.report.page.charts import Chart, charts
 from stressor.report.page.render import render
 from stressor.report.page.timeline import BUCKETS, Timeline
-from tests.page.soak import soak
+from tests.page.soak import build_soak_journal
 from tests.report import journals as j
 
 HOSTILE = "</script><img src=x onerror=alert(1)>\"'\x1b[2J\ud800{{7*7}}"
@@ -28,7 +28,7 @@ LEG = Measurement("kubelet_p50_s", 3.0, "", low=2.0, high=4.0)
 def hostile() -> Journal:
     said = json.dumps(HOSTILE)[1:-1].encode()
     names = rb"node1|lab|demo|ops|weekly|slow fsyncs|spare|host timer|etcd_wal|disk"
-    return parse(re.sub(names, lambda _: said, j.raw(j.unproven())), "j")
+    return parse_journal(re.sub(names, lambda _: said, j.encode_journal(j.build_unproven_run())), "j")
 
 
 def suite() -> Journal:
@@ -41,33 +41,35 @@ def suite() -> Journal:
     )
     first = replace(j.STEP, phase="first", gates=())
     second = replace(j.STEP, index=1)
-    return j.journal(
+    return j.build_journal(
         [
-            (0.0, "note.Continued", Continued("r0", before, ())),
+            (0.0, "note.Continued", ResumedRun("r0", before, ())),
             (0.0, "note.Plan", replace(j.PLAN, steps=(first, second))),
-            j.effect(1.0, fx.StartLoad(first, 1.0)),
-            j.effect(6.0, fx.StartLoad(second, 6.0)),
-            *j.cared_for()[len(j.loading()) :],
+            j.build_effect_item(1.0, fx.StartLoad(first, 1.0)),
+            j.build_effect_item(6.0, fx.StartLoad(second, 6.0)),
+            *j.build_recovered_run()[len(j.build_loading_run()) :],
         ]
     )
 
 
 def chart_of(items: list[j.Item]) -> Chart:
     timeline = Timeline()
-    timeline.take(j.journal([*j.armed(), *items]).records)
+    timeline.take(j.build_journal([*j.build_armed_run(), *items]).records)
     (chart,) = charts(timeline, frozenset())
     return chart
 
 
 def test_overrides_come_first_then_the_verdict_and_the_json_is_the_reports() -> None:
-    journal = j.journal(j.aborted())
+    journal = j.build_journal(j.build_aborted_run())
     page = render(journal)
     assert page.index("a spare node") < page.index("<b>FAIL</b> exit code 99")
     (embedded,) = re.findall(r'id="data">(.*?)</script>', page)
     assert json.loads(embedded) == json.loads(as_json.render(fold(journal)))
 
 
-@pytest.mark.parametrize("journal", [j.killed(), j.journal(j.unproven())], ids=["killed", "98"])
+@pytest.mark.parametrize(
+    "journal", [j.build_truncated_journal(), j.build_journal(j.build_unproven_run())], ids=["killed", "98"]
+)
 def test_i5_load_that_may_live_stands_beside_the_verdict(journal: Journal) -> None:
     verdict = render(journal).partition('id="verdict"')[2].partition("</section>")[0]
     assert "Load may still be running on far1" in verdict
@@ -92,14 +94,16 @@ def test_a_limit_is_drawn_only_while_it_holds_and_the_reading_that_broke_it_is_m
 
 def test_a_new_leader_is_marked_once_for_all_members() -> None:
     said = (Sample(5.0, "etcd_leader_changes_count", host, 1.0) for host in j.HOSTS)
-    page = render(j.journal([*j.armed(), *(j.event(ev.SampleTaken(5.0, one)) for one in said)]))
+    page = render(
+        j.build_journal([*j.build_armed_run(), *(j.build_event_item(ev.SampleTaken(5.0, one)) for one in said)])
+    )
     assert (page.count('<line class="leader"'), page.count("reports a new leader")) == (1, 1)
 
 
 def test_i8_a_journal_that_ends_anywhere_has_a_page_that_does_not_pass() -> None:
-    said = j.raw(j.clean()).splitlines(keepends=True)
+    said = j.encode_journal(j.build_passed_run()).splitlines(keepends=True)
     for count in range(len(said)):
-        assert "<title>PASS" not in render(parse(b"".join(said[:count]), "j"))
+        assert "<title>PASS" not in render(parse_journal(b"".join(said[:count]), "j"))
 
 
 def test_no_name_becomes_markup() -> None:
@@ -109,7 +113,7 @@ def test_no_name_becomes_markup() -> None:
 
 
 def test_one_reading_among_thousands_is_still_drawn() -> None:
-    chart = chart_of([j.sample(float(n), 8.0 * (n == 1234)) for n in range(4000)])
+    chart = chart_of([j.build_sample_item(float(n), 8.0 * (n == 1234)) for n in range(4000)])
     (trace,) = chart.traces
     assert (chart.top, trace.span, trace.path.count("v-400")) == (8.0, "0 to 8", 1)
     assert trace.path.count("l") < BUCKETS
@@ -117,12 +121,12 @@ def test_one_reading_among_thousands_is_still_drawn() -> None:
 
 def test_i4_no_line_is_drawn_where_nothing_was_known() -> None:
     values = (1.0, 1.0, None, None, None, None, 0.5)
-    (trace,) = chart_of([j.sample(float(n), value) for n, value in enumerate(values)]).traces
+    (trace,) = chart_of([j.build_sample_item(float(n), value) for n, value in enumerate(values)]).traces
     assert trace.path == "m0 0v0l4 0m20 200v0"
 
 
 def test_of_many_hosts_the_worst_and_the_silent_are_drawn() -> None:
-    chart = chart_of([j.sample(1.0, float(n) or None, f"n{n}") for n in range(30)])
+    chart = chart_of([j.build_sample_item(1.0, float(n) or None, f"n{n}") for n in range(30)])
     assert [one.source for one in chart.traces] == ["n0", *(f"n{n}" for n in range(21, 30))]
     assert (chart.hidden, chart.traces[0].span) == (20, "no value")
 
@@ -135,19 +139,19 @@ def test_a_ramp_has_its_known_points_and_its_knee() -> None:
     assert figures.ramp(phase) == figures.Ramp(((0.0, 0.01), (2.0, 0.05)), 2.0, 0.06, knee, None)
     assert figures.legs(phase) is None
     leg = replace(phase, phase="q", measurements=(LEG,))
-    earlier = (0.0, "note.Continued", Continued("r0", (phase, leg), ()))
-    page = render(j.journal([earlier, *j.clean()]))
+    earlier = (0.0, "note.Continued", ResumedRun("r0", (phase, leg), ()))
+    page = render(j.build_journal([earlier, *j.build_passed_run()]))
     assert '<rect class="band" x="25.00%" width="75.00%"' in page
     assert '<line y1="9" y2="9" x1="50.00%" x2="100.00%"/>' in page
 
 
 @pytest.mark.slow
 def test_an_hour_of_ten_hosts_is_below_one_and_a_half_mib() -> None:
-    page = render(soak())
+    page = render(build_soak_journal())
     assert page.count("<path") == 210
     assert len(page.encode()) < 1.5 * 2**20
 
 
 def test_jobs_that_are_only_suspended_are_not_called_cleaned_up() -> None:
-    page = render(j.journal(j.aborted()))
+    page = render(j.build_journal(j.build_aborted_run()))
     assert ("Job suspension: " in page, "Cleanup: " in page) == (True, False)

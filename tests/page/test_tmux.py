@@ -16,12 +16,12 @@ import pytest
 
 from stressor.cli import watch
 from stressor.cli.live import relay
-from stressor.cli.live.watched import Watched
+from stressor.cli.live.watched import RunFollower
 from stressor.cli.runs import find_journal
 from stressor.core import events as ev
 from stressor.errors import ConfigError
 from stressor.report.screen.frame import View
-from tests.live.test_verbs import A_RUN, STRESSOR, append, written
+from tests.live.test_verbs import FAKE_RUN, STRESSOR, append_records, write_journal
 from tests.page.test_browser import BROWSER
 from tests.paths import ROOT
 from tests.report import journals as j
@@ -35,25 +35,25 @@ COLOURS = {"1": "font-weight:bold", "31": "color:#ff8d85", "33": "color:#e8b84a"
 class Tmux:
     socket: Path
 
-    def __call__(self, *words: str) -> str:
-        argv = ("tmux", "-f", os.devnull, "-S", str(self.socket), *words)
+    def __call__(self, *args: str) -> str:
+        argv = ("tmux", "-f", os.devnull, "-S", str(self.socket), *args)
         env = {k: v for k, v in os.environ.items() if k not in ("CI", "NO_COLOR", "TMUX")}
         return subprocess.check_output(argv, env=env, text=True, timeout=30)
 
-    def looks(self, *options: str) -> Iterator[str]:
+    def poll_pane(self, *options: str) -> Iterator[str]:
         """Yield the pane's contents repeatedly. Fail after a minute."""
         end_s = time.monotonic() + 60.0
         while True:
-            yield (shown := self("capture-pane", "-p", *options).rstrip())
-            assert time.monotonic() < end_s, shown
+            yield (screen := self("capture-pane", "-p", *options).rstrip())
+            assert time.monotonic() < end_s, screen
             time.sleep(0.1)
 
-    def until(self, text: str, *options: str) -> str:
-        return next(shown for shown in self.looks(*options) if text in shown)
+    def wait_for_text(self, text: str, *options: str) -> str:
+        return next(screen for screen in self.poll_pane(*options) if text in screen)
 
 
 @contextmanager
-def pane(folder: Path, *argv: str) -> Iterator[Tmux]:
+def open_pane(folder: Path, *argv: str) -> Iterator[Tmux]:
     """Run `argv` in an 80 by 24 pane, between a BEFORE and an AFTER line."""
     tmux, around = Tmux(folder / "tmux"), 'echo BEFORE; "$@"; echo "AFTER $?"; exec sleep 600'
     tmux("new-session", "-d", "-x", "80", "-y", "24", "sh", "-c", around, "sh", *argv)
@@ -63,41 +63,41 @@ def pane(folder: Path, *argv: str) -> Iterator[Tmux]:
         tmux("kill-server")
 
 
-def until_whole(tmux: Tmux, path: Path, view: View) -> None:
+def wait_for_frame(tmux: Tmux, path: Path, view: View) -> None:
     """Wait until the pane shows exactly the frame, keeping the run's journal alive meanwhile."""
-    watched = Watched(path)
-    for shown in tmux.looks():
-        watched.look()
-        append(path, [j.event(ev.Tick(watched.now_s, 0.0))])
-        meant = "\n".join(line.text for line in watched.frame(view))
-        if shown == meant:
+    follower = RunFollower(path)
+    for screen in tmux.poll_pane():
+        follower.poll_journal()
+        append_records(path, [j.build_event_item(ev.Tick(follower.now_s, 0.0))])
+        expected = "\n".join(line.text for line in follower.render_frame(view))
+        if screen == expected:
             return
 
 
 @pytest.mark.parametrize("command", ["watch", "run"])
-def test_no_resize_garbles_it_and_the_terminal_is_left_as_it_was(tmp_path: Path, verb: str) -> None:
-    path = written(tmp_path, j.loading(), 11.5)
-    argv = (*STRESSOR, "watch") if verb == "watch" else (sys.executable, "-c", A_RUN)
-    keys = watch.KEYS if verb == "watch" else relay.KEYS
-    with pane(tmp_path, *argv, str(path)) as tmux:
+def test_screen_survives_resizes_and_restores_the_terminal(tmp_path: Path, command: str) -> None:
+    path = write_journal(tmp_path, j.build_loading_run(), 11.5)
+    argv = (*STRESSOR, "watch") if command == "watch" else (sys.executable, "-c", FAKE_RUN)
+    keys = watch.KEY_HINTS if command == "watch" else relay.KEY_HINTS
+    with open_pane(tmp_path, *argv, str(path)) as tmux:
         for columns, lines in SIZES:
             tmux("resize-window", "-x", str(columns), "-y", str(lines))
             tmux("send-keys", "typed by mistake", "Enter", "Enter")
-            until_whole(tmux, path, View(columns, lines, keys))
-        append(path, j.aborted()[len(j.loading()) :])
+            wait_for_frame(tmux, path, View(columns, lines, keys))
+        append_records(path, j.build_aborted_run()[len(j.build_loading_run()) :])
         tmux("send-keys", "C-d")
-        after = tmux.until("AFTER 0", "-S", "-")
+        after = tmux.wait_for_text("AFTER 0", "-S", "-")
     assert after.startswith("BEFORE\n")
     assert "VERDICT" in after
     assert "LIFELINE" not in after
 
 
-def test_root_follows_the_run_of_another_user_and_a_third_is_told_how(tmp_path: Path) -> None:
-    path = written(tmp_path, j.aborted(), 20.0)
+def test_root_can_watch_another_users_run_and_others_get_a_hint(tmp_path: Path) -> None:
+    path = write_journal(tmp_path, j.build_aborted_run(), 20.0)
     os.chown(path, 4711, 4711)
     path.chmod(0o600)
-    with pane(tmp_path, *STRESSOR, "watch", str(path), "--exit-code") as tmux:
-        tmux.until("AFTER 99")
+    with open_pane(tmp_path, *STRESSOR, "watch", str(path), "--exit-code") as tmux:
+        tmux.wait_for_text("AFTER 99")
     os.seteuid(4712)
     try:
         with pytest.raises(ConfigError, match="sudo, or their `stressor watch --serve`"):
@@ -106,24 +106,24 @@ def test_root_follows_the_run_of_another_user_and_a_third_is_told_how(tmp_path: 
         os.seteuid(0)
 
 
-def marked_up(shown: str) -> str:
+def convert_to_html(screen: str) -> str:
     """Convert `capture-pane -e` output, in which a colour lasts until the next one."""
     styles: list[str] = []
     parts = []
-    for codes, text in re.findall(r"(?:\x1b\[([\d;]*)m)?([^\x1b]*)", shown):
+    for codes, text in re.findall(r"(?:\x1b\[([\d;]*)m)?([^\x1b]*)", screen):
         for code in codes.split(";"):
             styles = [] if code == "0" else [*styles, COLOURS.get(code, "")]
-            styles = [one for one in styles if code != "39" or not one.startswith("color")]
+            styles = [declaration for declaration in styles if code != "39" or not declaration.startswith("color")]
         parts.append(f'<span style="{";".join(styles)}">{html.escape(text)}</span>')
-    look = "width:80ch;height:24lh;padding:1ch;font-size:15px;background:#12161b;color:#e4e9ee"
-    return f'<pre style="{look}">{"".join(parts)}</pre>'
+    style = "width:80ch;height:24lh;padding:1ch;font-size:15px;background:#12161b;color:#e4e9ee"
+    return f'<pre style="{style}">{"".join(parts)}</pre>'
 
 
-def test_the_simulated_demo_has_its_picture_taken(tmp_path: Path) -> None:
+def test_simulated_demo_screenshot_is_written(tmp_path: Path) -> None:
     state = f"STRESSOR_STATE={tmp_path}"
-    with pane(tmp_path, "env", state, *STRESSOR, "demo", "--simulated") as tmux:
-        shown = tmux.until("OVER", "-e")
-        assert "exit code 99" in tmux.until("AFTER 0")
-    (page := tmp_path / "screen.html").write_text(marked_up(shown))
+    with open_pane(tmp_path, "env", state, *STRESSOR, "demo", "--simulated") as tmux:
+        screen = tmux.wait_for_text("OVER", "-e")
+        assert "exit code 99" in tmux.wait_for_text("AFTER 0")
+    (page := tmp_path / "screen.html").write_text(convert_to_html(screen))
     subprocess.run((*BROWSER, "picture", page.as_uri(), tmp_path / "screen"), check=True)
     shutil.copy(tmp_path / "screen.png", ROOT / "docs" / "pictures")

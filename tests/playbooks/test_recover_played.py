@@ -17,7 +17,7 @@ from stressor.engine.played import AnsibleTransport, parse_playbook_outcomes, re
 from stressor.engine.recover import RecoveryExecutor
 from stressor.engine.recover_crew import SshStepRunner, StepState
 from stressor.engine.recover_trail import open_recovery_journal
-from stressor.journal import Header
+from stressor.journal import JournalHeader
 from stressor.model import Host
 from stressor.playbooks import Playbooks, find_ansible
 from stressor.remote.base import Remote
@@ -112,7 +112,7 @@ def test_i7_playbook_kills_only_the_verified_etcds(tmp_path: Path) -> None:
 
 def execute_directly(folder: Path, sites: Mapping[str, SimulatedHost], plan: RecoveryPlan) -> dict[str, list[str]]:
     """Return each host's steps when stressor executes the plan itself."""
-    header = Header("r1", "prod", "recover", 0.0, 0.0, "me", "", (), "", 1)
+    header = JournalHeader("r1", "prod", "recover", 0.0, 0.0, "me", "", (), "", 1)
     journal, _ = open_recovery_journal(folder, header, lambda: 0.0)
     hosts = [site.host for site in sites.values()]
     runner = SshStepRunner(hosts, lambda host, _: SimulatedRemote(sites[host.name]), SCRIPT_PATH)

@@ -12,7 +12,13 @@ import pytest
 import yaml
 
 from stressor.model import Sample
-from stressor.probes.apiserver_metrics import SIGNALS, ApiScrape, difference, parse, unanswered
+from stressor.probes.apiserver_metrics import (
+    LATENCY_SIGNALS,
+    ApiScrape,
+    build_unknown_latency_samples,
+    compute_apiserver_samples,
+    parse_apiserver_metrics,
+)
 
 FIXTURES = Path(__file__).parent / "fixtures" / "apiserver"
 EDGES = ("0.005", "0.025", "0.05", "0.1", "1", "60", "+Inf")
@@ -24,7 +30,7 @@ PUT = 'verb="PUT",scope="resource",resource="leases"'
 Requests = Mapping[str, tuple[float, ...]]
 
 
-def histogram(name: str, labels: str, durations_s: tuple[float, ...]) -> Iterator[str]:
+def format_histogram(name: str, labels: str, durations_s: tuple[float, ...]) -> Iterator[str]:
     for edge in EDGES:
         count = sum(duration_s <= float(edge) for duration_s in durations_s)
         yield f'{name}_bucket{{{labels},le="{edge}"}} {count}'
@@ -32,40 +38,40 @@ def histogram(name: str, labels: str, durations_s: tuple[float, ...]) -> Iterato
     yield f"{name}_count{{{labels}}} {len(durations_s)}"
 
 
-def page(requests: Requests, *more: str, start_s: float | None = 7.0) -> list[bytes]:
+def build_response(requests: Requests, *more: str, start_s: float | None = 7.0) -> list[bytes]:
     lines = ["# HELP apiserver_request_total Counter", 'apiserver_request_total{code="200"} 9']
     for labels, durations_s in requests.items():
-        lines += histogram(WAIT if "flow_schema" in labels else DURATION, labels, durations_s)
+        lines += format_histogram(WAIT if "flow_schema" in labels else DURATION, labels, durations_s)
     start = [] if start_s is None else [f"process_start_time_seconds {start_s}"]
     return [line.encode() for line in (*lines, *more, *start)]
 
 
-def scrape(requests: Requests, *more: str, start_s: float | None = 7.0) -> ApiScrape:
-    found = parse(page(requests, *more, start_s=start_s))
-    assert isinstance(found, ApiScrape), found
-    return found
+def build_scrape(requests: Requests, *more: str, start_s: float | None = 7.0) -> ApiScrape:
+    result = parse_apiserver_metrics(build_response(requests, *more, start_s=start_s))
+    assert isinstance(result, ApiScrape), result
+    return result
 
 
-def signals(before: ApiScrape, after: ApiScrape) -> dict[str, Sample]:
-    return {one.signal: one for one in difference(before, after, source="cp-1", at_s=9.0)}
+def compute_signals(before: ApiScrape, after: ApiScrape) -> dict[str, Sample]:
+    return {sample.signal: sample for sample in compute_apiserver_samples(before, after, source="cp-1", at_s=9.0)}
 
 
-def told(requests: Requests) -> dict[str, float | None]:
+def measure_requests(requests: Requests) -> dict[str, float | None]:
     """Return the signal values for a window with these requests, after one earlier request of each kind."""
     start = dict.fromkeys({GET: 0, PUT: 0, **requests}, (0.001,))
     end = {labels: (0.001, *requests.get(labels, ())) for labels in start}
-    return {name: one.value for name, one in signals(scrape(start), scrape(end)).items()}
+    return {name: sample.value for name, sample in compute_signals(build_scrape(start), build_scrape(end)).items()}
 
 
-def recorded(name: str) -> ApiScrape:
-    found = parse((FIXTURES / f"metrics-{name}.txt").read_bytes().splitlines())
-    assert isinstance(found, ApiScrape), found
-    return found
+def load_recording(name: str) -> ApiScrape:
+    result = parse_apiserver_metrics((FIXTURES / f"metrics-{name}.txt").read_bytes().splitlines())
+    assert isinstance(result, ApiScrape), result
+    return result
 
 
-def test_the_recorded_window() -> None:
-    found = signals(recorded("before"), recorded("after"))
-    assert {name: (one.value and round(one.value, 4), one.n) for name, one in found.items()} == {
+def test_recorded_window_gives_the_expected_values() -> None:
+    result = compute_signals(load_recording("before"), load_recording("after"))
+    assert {name: (sample.value and round(sample.value, 4), sample.n) for name, sample in result.items()} == {
         "apiserver_read_p50_s": (0.0045, 40),
         "apiserver_read_p99_s": (0.05, 40),
         "apiserver_read_mean_s": (0.0076, 40),
@@ -77,24 +83,24 @@ def test_the_recorded_window() -> None:
     }
 
 
-def test_the_size_of_a_page_is_known() -> None:
+def test_scrape_records_the_response_size() -> None:
     path = FIXTURES / "metrics-after.txt"
-    assert recorded("after").size_bytes == path.stat().st_size
+    assert load_recording("after").size_bytes == path.stat().st_size
 
 
-def test_reads_and_writes_are_told_apart() -> None:
-    found = told({GET: (0.02,) * 100, PUT: (0.08,) * 100})
-    assert found["apiserver_read_p50_s"] == pytest.approx(0.015)
-    assert found["apiserver_write_p50_s"] == pytest.approx(0.075)
-    assert found["apiserver_read_p99_s"] == pytest.approx(0.0248)
-    assert found["apiserver_write_p99_s"] == pytest.approx(0.0995)
-    assert found["apiserver_read_mean_s"] == pytest.approx(0.02)
-    assert found["apiserver_write_mean_s"] == pytest.approx(0.08)
+def test_reads_and_writes_are_measured_separately() -> None:
+    result = measure_requests({GET: (0.02,) * 100, PUT: (0.08,) * 100})
+    assert result["apiserver_read_p50_s"] == pytest.approx(0.015)
+    assert result["apiserver_write_p50_s"] == pytest.approx(0.075)
+    assert result["apiserver_read_p99_s"] == pytest.approx(0.0248)
+    assert result["apiserver_write_p99_s"] == pytest.approx(0.0995)
+    assert result["apiserver_read_mean_s"] == pytest.approx(0.02)
+    assert result["apiserver_write_mean_s"] == pytest.approx(0.08)
 
 
-def test_resources_are_put_together() -> None:
+def test_latencies_are_summed_over_resources() -> None:
     other = 'verb="GET",scope="resource",resource="nodes"'
-    after = signals(scrape({GET: (), other: ()}), scrape({GET: (0.02,) * 60, other: (0.9,) * 40}))
+    after = compute_signals(build_scrape({GET: (), other: ()}), build_scrape({GET: (0.02,) * 60, other: (0.9,) * 40}))
     assert (after["apiserver_read_p50_s"].n, after["apiserver_read_p99_s"].n) == (100, 100)
     assert after["apiserver_read_p99_s"].value == pytest.approx(0.1 + 0.9 * 39 / 40)
 
@@ -122,82 +128,82 @@ def test_resources_are_put_together() -> None:
         ('verb="POST",scope="resource",resource="serviceaccounts",subresource="token"', 0, 0),
     ],
 )
-def test_what_counts_as_a_read_and_as_a_write(labels: str, read: int, write: int) -> None:
-    found = told({labels: (0.02,)})
-    counted = [found[f"apiserver_{kind}_mean_s"] is not None for kind in ("read", "write")]
+def test_labels_classify_requests_as_read_write_or_ignored(labels: str, read: int, write: int) -> None:
+    result = measure_requests({labels: (0.02,)})
+    counted = [result[f"apiserver_{kind}_mean_s"] is not None for kind in ("read", "write")]
     assert counted == [bool(read), bool(write)]
 
 
-def test_of_few_requests_the_largest_stands_for_the_tail_and_that_is_said() -> None:
-    found = signals(scrape({GET: ()}), scrape({GET: (0.001, 0.001, 0.03)}))
-    p50, p99 = found["apiserver_read_p50_s"], found["apiserver_read_p99_s"]
+def test_p99_of_few_requests_is_the_maximum_with_a_caveat() -> None:
+    result = compute_signals(build_scrape({GET: ()}), build_scrape({GET: (0.001, 0.001, 0.03)}))
+    p50, p99 = result["apiserver_read_p50_s"], result["apiserver_read_p99_s"]
     assert (p50.n, p50.detail) == (3, "median of only 3 requests")
     assert (p99.value, p99.n) == (0.05, 3)
     assert "3 reads are too few" in p99.detail
 
 
 @pytest.mark.parametrize(("count", "detail"), [(5, "median of only 5 requests"), (6, "")])
-def test_a_median_needs_six(count: int, detail: str) -> None:
-    found = signals(scrape({GET: ()}), scrape({GET: (0.001,) * count}))
-    assert found["apiserver_read_p50_s"].detail == detail
+def test_median_of_fewer_than_six_has_a_caveat(count: int, detail: str) -> None:
+    result = compute_signals(build_scrape({GET: ()}), build_scrape({GET: (0.001,) * count}))
+    assert result["apiserver_read_p50_s"].detail == detail
 
 
-def test_waiting_in_flow_control() -> None:
+def test_flow_control_wait_is_a_separate_signal() -> None:
     queue = 'flow_schema="service-accounts",priority_level="workload-low",execute="true"'
-    found = told({queue: (0.9,) * 200})
-    assert found["apiserver_queue_wait_p99_s"] == pytest.approx(0.1 + 0.9 * 0.99)
-    assert found["apiserver_read_p99_s"] is None
+    result = measure_requests({queue: (0.9,) * 200})
+    assert result["apiserver_queue_wait_p99_s"] == pytest.approx(0.1 + 0.9 * 0.99)
+    assert result["apiserver_read_p99_s"] is None
 
 
-def test_refusals_are_counted_and_evictions_that_a_budget_forbids_are_none() -> None:
-    before = scrape({}, 'apiserver_request_total{code="429",verb="GET"} 1')
-    after = scrape(
+def test_throttled_count_excludes_blocked_evictions() -> None:
+    before = build_scrape({}, 'apiserver_request_total{code="429",verb="GET"} 1')
+    after = build_scrape(
         {},
         'apiserver_request_total{code="429",verb="GET"} 4',
         'apiserver_request_total{code="429",verb="LIST"} 2',
         'apiserver_request_total{code="429",subresource="eviction",verb="POST"} 50',
     )
-    assert signals(before, after)["apiserver_throttled_count"].value == 5.0
-    assert signals(before, before)["apiserver_throttled_count"].value == 0.0
+    assert compute_signals(before, after)["apiserver_throttled_count"].value == 5.0
+    assert compute_signals(before, before)["apiserver_throttled_count"].value == 0.0
 
 
 def test_every_declared_signal_is_reported() -> None:
-    names = [spec.name for spec in SIGNALS]
-    some = scrape({GET: (0.1,)})
-    assert [one.signal for one in difference(some, some, source="cp-1", at_s=1.0)] == names
-    assert [one.signal for one in unanswered("cp-1", 1.0, "403")] == names
+    names = [spec.name for spec in LATENCY_SIGNALS]
+    some = build_scrape({GET: (0.1,)})
+    assert [sample.signal for sample in compute_apiserver_samples(some, some, source="cp-1", at_s=1.0)] == names
+    assert [sample.signal for sample in build_unknown_latency_samples("cp-1", 1.0, "403")] == names
 
 
 @pytest.mark.parametrize(
     ("before", "after", "reason"),
     [
-        (scrape({GET: (0.1,)}), scrape({GET: (0.1,)}), "no read finished"),
-        (scrape({GET: (0.1,)}), scrape({GET: (0.1,) * 2}, start_s=8.0), "restarted"),
-        (scrape({GET: (0.1,)}), scrape({GET: (0.1,) * 2}, start_s=None), "is missing"),
-        (scrape({GET: (0.1,) * 2}), scrape({GET: (0.1,)}), "backwards"),
-        (scrape({GET: (0.1,)}), scrape({}), "is missing"),
+        (build_scrape({GET: (0.1,)}), build_scrape({GET: (0.1,)}), "no read finished"),
+        (build_scrape({GET: (0.1,)}), build_scrape({GET: (0.1,) * 2}, start_s=8.0), "restarted"),
+        (build_scrape({GET: (0.1,)}), build_scrape({GET: (0.1,) * 2}, start_s=None), "is missing"),
+        (build_scrape({GET: (0.1,) * 2}), build_scrape({GET: (0.1,)}), "backwards"),
+        (build_scrape({GET: (0.1,)}), build_scrape({}), "is missing"),
     ],
 )
-def test_i4_a_window_that_proves_nothing_is_unknown(before: ApiScrape, after: ApiScrape, why: str) -> None:
-    found = signals(before, after)
+def test_i4_empty_or_inconsistent_window_is_unknown(before: ApiScrape, after: ApiScrape, reason: str) -> None:
+    result = compute_signals(before, after)
     for name in ("apiserver_read_p50_s", "apiserver_read_p99_s", "apiserver_read_mean_s"):
-        assert found[name].value is None
-        assert why in found[name].detail
+        assert result[name].value is None
+        assert reason in result[name].detail
 
 
 @pytest.mark.parametrize(
     ("after", "reason"),
     [
-        (scrape({}, start_s=8.0), "restarted"),
-        (scrape({}), "backwards"),
-        (ApiScrape(scrape({}).latencies, None, 7.0), "is missing"),
+        (build_scrape({}, start_s=8.0), "restarted"),
+        (build_scrape({}), "backwards"),
+        (ApiScrape(build_scrape({}).latencies, None, 7.0), "is missing"),
     ],
 )
-def test_i4_refusals_that_cannot_be_counted_are_unknown(after: ApiScrape, why: str) -> None:
-    before = scrape({}, 'apiserver_request_total{code="429"} 1')
-    found = signals(before, after)["apiserver_throttled_count"]
-    assert found.value is None
-    assert why in found.detail
+def test_i4_uncountable_throttling_is_unknown(after: ApiScrape, reason: str) -> None:
+    before = build_scrape({}, 'apiserver_request_total{code="429"} 1')
+    result = compute_signals(before, after)["apiserver_throttled_count"]
+    assert result.value is None
+    assert reason in result.detail
 
 
 @pytest.mark.parametrize(
@@ -211,16 +217,16 @@ def test_i4_refusals_that_cannot_be_counted_are_unknown(after: ApiScrape, why: s
         "process_start_time_seconds soon",
     ],
 )
-def test_i4_a_line_that_cannot_be_read_voids_the_page(line: str) -> None:
-    found = parse(page({GET: (0.1,)}, line))
-    assert isinstance(found, str)
-    assert "not a" in found
+def test_i4_unreadable_line_invalidates_the_scrape(line: str) -> None:
+    result = parse_apiserver_metrics(build_response({GET: (0.1,)}, line))
+    assert isinstance(result, str)
+    assert "not a" in result
 
 
-def test_a_page_of_something_else_says_nothing() -> None:
-    found = parse([b"<html>", b"</html>"])
-    assert isinstance(found, ApiScrape)
-    assert {one.value for one in signals(found, found).values()} == {None}
+def test_non_metrics_response_gives_no_values() -> None:
+    result = parse_apiserver_metrics([b"<html>", b"</html>"])
+    assert isinstance(result, ApiScrape)
+    assert {sample.value for sample in compute_signals(result, result).values()} == {None}
 
 
 @pytest.mark.parametrize(
@@ -233,7 +239,7 @@ def test_a_page_of_something_else_says_nothing() -> None:
         ("PUT", "resource", 1),
     ],
 )
-def test_the_shipped_write_query_leaves_out_deletions_of_collections(verb, scope, selected):
+def test_shipped_write_query_excludes_collection_deletes(verb, scope, selected):
     path = Path(__file__).parents[2] / "phases" / "metrics" / "control-plane.yaml"
     queries = {item["name"]: item["query"] for item in yaml.safe_load(path.read_text())["queries"]}
     labels = {"verb": verb, "scope": scope}

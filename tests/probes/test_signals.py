@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from stressor.probes import SIGNALS, signal
+from stressor.probes import SIGNALS, get_signal_spec
 
 
 def test_names_are_unique_and_end_in_a_unit() -> None:
@@ -14,7 +14,7 @@ def test_names_are_unique_and_end_in_a_unit() -> None:
     assert [n for n in names if n not in flags and not re.search(r"_(s|count|ratio)$", n)] == []
 
 
-def test_look_up() -> None:
-    assert signal("psi_io_full_ratio").period_s == 1.0
+def test_lookup_returns_the_spec_or_raises_key_error() -> None:
+    assert get_signal_spec("psi_io_full_ratio").period_s == 1.0
     with pytest.raises(KeyError):
-        signal("etcd_wal_fsnc_p99_s")
+        get_signal_spec("etcd_wal_fsnc_p99_s")

@@ -2,7 +2,7 @@
 
 import pytest
 
-from stressor.journal import Record
+from stressor.journal import JournalRecord
 from stressor.report.happenings import told
 
 
@@ -15,4 +15,4 @@ from stressor.report.happenings import told
     ],
 )
 def test_a_note_is_told_where_it_explains_an_end(topic: str, text: str, line: str | None) -> None:
-    assert told(Record(1.0, "note.Text", {"topic": topic, "text": text})) == line
+    assert told(JournalRecord(1.0, "note.Text", {"topic": topic, "text": text})) == line

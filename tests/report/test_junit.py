@@ -23,9 +23,9 @@ def kinds(text: str) -> list[str]:
 @pytest.mark.parametrize(
     ("journal", "of_run"),
     [
-        (j.journal(j.aborted()), "failure"),
-        (j.journal(j.unproven()), "error"),
-        (j.killed(), "error"),
+        (j.build_journal(j.build_aborted_run()), "failure"),
+        (j.build_journal(j.build_unproven_run()), "error"),
+        (j.build_truncated_journal(), "error"),
     ],
 )
 def test_i4_a_run_that_did_not_come_through_passes_nothing(journal: Journal, of_run: str) -> None:
@@ -34,7 +34,7 @@ def test_i4_a_run_that_did_not_come_through_passes_nothing(journal: Journal, of_
 
 
 def test_what_passed_has_its_figure_whatever_a_host_said() -> None:
-    report = fold(j.journal(j.clean()))
+    report = fold(j.build_journal(j.build_passed_run()))
     phase = replace(report.phases[0], verdict=Verdict.PASS, measured="5 ms \x00\x1b]]></a>")
     text = render(replace(report, verdict=Verdict.PASS, exit_code=0, phases=(phase,)))
     assert kinds(text) == ["system-out", "system-out"]

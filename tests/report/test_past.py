@@ -13,7 +13,7 @@ from stressor.core import events as ev
 from stressor.core.findings import Measurement, PhaseResult
 from stressor.core.past import Job, Version
 from stressor.errors import JournalError
-from stressor.journal import Journal, parse
+from stressor.journal import Journal, parse_journal
 from stressor.model import LoadResult, Verdict
 from stressor.report import read
 from stressor.report.fold import fold
@@ -23,12 +23,12 @@ from tests.report.journals import (
     PLAN,
     STEP,
     Item,
-    aborted,
-    clean,
-    event,
-    journal,
-    killed,
-    raw,
+    build_aborted_run,
+    build_event_item,
+    build_journal,
+    build_passed_run,
+    build_truncated_journal,
+    encode_journal,
 )
 
 
@@ -38,7 +38,7 @@ def _planned(items: list[Item], **changes: Any) -> list[Item]:
 
 
 def test_a_run_is_kept_with_its_figures_and_who_judged_them() -> None:
-    kept = past(journal(clean()))
+    kept = past(build_journal(build_passed_run()))
     assert (kept.run, kept.cluster, kept.suite) == ("7f3a", "lab", "demo")
     assert (kept.started_unix_s, kept.verdict, kept.exit_code) == (1_790_000_000.0, "pass", 0)
     assert kept.judged_by == __version__
@@ -55,31 +55,31 @@ def test_what_a_run_noted_of_itself_is_kept() -> None:
     nodes = {"node1": {"kubelet": "v1.34.2", "kernel": "6.1.0"}, "node2": {"kubelet": None}}
     noted: Item = (0.0, "note.Versions", {"nodes": nodes})
     header = replace(HEADER, version="0.1.0", revision="abc", build_url="https://ci/7")
-    kept = past(replace(journal([noted, *clean()]), header=header))
+    kept = past(replace(build_journal([noted, *build_passed_run()]), header=header))
     assert (kept.version, kept.job) == ("0.1.0", Job("abc", "https://ci/7"))
     assert kept.versions == (
         Version("node1", "kubelet", "v1.34.2"),
         Version("node1", "kernel", "6.1.0"),
     )
-    assert past(journal(clean())).versions == ()
+    assert past(build_journal(build_passed_run())).versions == ()
 
 
 def test_i4_no_figure_counts_of_a_phase_that_was_stopped_or_came_to_nothing() -> None:
-    (stopped,) = past(journal(aborted())).phases
+    (stopped,) = past(build_journal(build_aborted_run())).phases
     assert stopped.verdict is Verdict.FAIL
     assert stopped.doubt == "load was stopped: slow fsyncs 7 above 0"
-    silent = [one for one in clean() if one[1] != "event.LoadFinished"]
-    (void,) = past(journal(silent)).phases
+    silent = [one for one in build_passed_run() if one[1] != "event.LoadFinished"]
+    (void,) = past(build_journal(silent)).phases
     assert void.doubt.startswith("step 0: no result from node1; ")
-    dead = past(killed())
+    dead = past(build_truncated_journal())
     assert dead.exit_code is None
     assert dead.phases[0].doubt
 
 
 def test_i4_no_figure_counts_of_a_phase_that_the_run_was_in_when_it_was_read() -> None:
-    items = clean()
+    items = build_passed_run()
     open_end = [one for one in items if one[1] not in ("effect.CleanUp", "effect.Finish")]
-    (disk,) = past(journal(open_end)).phases
+    (disk,) = past(build_journal(open_end)).phases
     assert (disk.verdict, disk.doubt) == (Verdict.PASS, "the run did not finish")
 
 
@@ -87,7 +87,7 @@ def test_i4_no_figure_counts_of_a_phase_that_the_run_was_in_when_it_was_read() -
 def test_i4_a_step_that_does_not_count_leaves_its_place_to_no_other_one(kind: str, counts: bool) -> None:
     two = {"steps": [{"phase": "p", "index": 4}, {"phase": "p", "index": 5}]}
     failed = PhaseResult("p", kind, Verdict.FAIL, "", reasons=("step 4: no load was held",))
-    report = fold(journal([]))
+    report = fold(build_journal([]))
     assert kept_phase(failed, two, report, str).doubt == ("" if counts else "step 0: no load was held")
     one = {"steps": two["steps"][:1]}
     assert kept_phase(failed, one, report, str).doubt == ""
@@ -98,24 +98,24 @@ def test_a_step_is_counted_in_its_phase_whatever_runs_before_it() -> None:
         steps = [{"phase": "api", "index": first + at} for at in range(2)]
         figures = tuple(Measurement("api_429_count", 0.0, f"clients of step 7, step {first + at}") for at in range(2))
         judged = PhaseResult("api", "api", Verdict.PASS, "", measurements=figures)
-        kept = kept_phase(judged, {"steps": steps}, fold(journal([])), str)
+        kept = kept_phase(judged, {"steps": steps}, fold(build_journal([])), str)
         return [one.figure.source for one in kept.figures]
 
     assert sources(0) == sources(3) == ["clients of step 7, step 0", "clients of step 7, step 1"]
 
 
 def test_plans_are_the_same_whichever_run_carries_them_out() -> None:
-    first = past(journal(clean())).plan
+    first = past(build_journal(build_passed_run())).plan
     other_run = {"run": "8000", "namespace": "stressor-8000", "accepted": (), "storage_notes": ()}
-    assert past(journal(_planned(clean(), **other_run))).plan == first
+    assert past(build_journal(_planned(build_passed_run(), **other_run))).plan == first
     longer = (replace(STEP, hold_s=61.0),)
-    assert past(journal(_planned(clean(), steps=longer))).plan != first
-    assert past(journal([])).plan == ""
+    assert past(build_journal(_planned(build_passed_run(), steps=longer))).plan != first
+    assert past(build_journal([])).plan == ""
 
 
 def test_names_of_hosts_are_blanked_as_whole_words() -> None:
-    renamed = raw(clean()).replace(b'"node1"', b'"node"').replace(b'"node2"', b'"node-b"')
-    (disk,) = past(parse(renamed, "j")).phases
+    renamed = encode_journal(build_passed_run()).replace(b'"node1"', b'"node"').replace(b'"node2"', b'"node-b"')
+    (disk,) = past(parse_journal(renamed, "j")).phases
     assert [(one.figure.source, one.place) for one in disk.figures] == [
         ("fio on node", "fio on *"),
         ("fio on node-b", "fio on *"),
@@ -123,10 +123,10 @@ def test_names_of_hosts_are_blanked_as_whole_words() -> None:
 
 
 def test_two_figures_of_one_name_and_source_are_numbered() -> None:
-    items = clean()
+    items = build_passed_run()
     at = next(at for at, one in enumerate(items) if one[1] == "event.LoadFinished")
-    again = event(ev.LoadFinished(67.0, 0, LoadResult("node1", Verdict.PASS, {"write_iops": 8.0})))
-    (disk,) = past(journal([*items[:at], again, *items[at:]])).phases
+    again = build_event_item(ev.LoadFinished(67.0, 0, LoadResult("node1", Verdict.PASS, {"write_iops": 8.0})))
+    (disk,) = past(build_journal([*items[:at], again, *items[at:]])).phases
     assert [(one.figure.source, one.figure.value, one.place) for one in disk.figures] == [
         ("fio on node1", 8.0, "fio on *"),
         ("fio on node1 (2)", 812.5, "fio on * (2)"),
@@ -137,14 +137,14 @@ def test_two_figures_of_one_name_and_source_are_numbered() -> None:
 @pytest.mark.parametrize("cut", [0, 20])
 def test_a_journal_that_does_not_say_whose_it_is_is_refused(cut: int) -> None:
     with pytest.raises(JournalError, match="header is missing or damaged"):
-        past(parse(raw(clean())[:cut], "j"))
+        past(parse_journal(encode_journal(build_passed_run())[:cut], "j"))
     with pytest.raises(JournalError, match="header is missing or damaged"):
-        past(parse(raw(clean()).replace(b'"run": "7f3a"', b'"run": 7', 1), "j"))
+        past(parse_journal(encode_journal(build_passed_run()).replace(b'"run": "7f3a"', b'"run": 7', 1), "j"))
 
 
 def test_what_nobody_reads_of_a_header_keeps_no_run_out() -> None:
-    deep = raw(clean()).replace(b'"weekly check"', b"[" * 900 + b"]" * 900, 1)
-    assert past(parse(deep, "j")).run == "7f3a"
+    deep = encode_journal(build_passed_run()).replace(b'"weekly check"', b"[" * 900 + b"]" * 900, 1)
+    assert past(parse_journal(deep, "j")).run == "7f3a"
 
 
 @pytest.mark.parametrize("count", [float("nan"), float("-inf"), 10**400])
@@ -167,7 +167,7 @@ ODD = st.one_of(
 @settings(max_examples=25)
 @given(st.data(), ODD)
 def test_no_odd_value_in_a_journal_keeps_its_run_out(data: st.DataObject, odd: object) -> None:
-    lines = [json.loads(line) for line in raw(clean()).splitlines()]
+    lines = [json.loads(line) for line in encode_journal(build_passed_run()).splitlines()]
     place = lines[data.draw(st.integers(1, len(lines) - 1))]["data"]
     while True:
         names = list(place) if isinstance(place, dict) else range(len(place))
@@ -183,4 +183,4 @@ def test_no_odd_value_in_a_journal_keeps_its_run_out(data: st.DataObject, odd: o
 
 
 def _journal(lines: list[object]) -> Journal:
-    return parse(b"".join(json.dumps(line).encode() + b"\n" for line in lines), "j")
+    return parse_journal(b"".join(json.dumps(line).encode() + b"\n" for line in lines), "j")

@@ -49,7 +49,7 @@ EMPTY_DIR = replace(DISK, name="inside", params={"size": "64MiB"})
 
 
 def build_plan(*phases: Phase, inventory: Inventory = INVENTORY) -> Plan:
-    return schedule.plan(
+    return schedule.build_plan(
         Suite("s", 30.0, phases),
         inventory,
         run="planned",

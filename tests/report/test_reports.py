@@ -11,7 +11,7 @@ from syrupy.assertion import SnapshotAssertion
 from stressor import wire
 from stressor.core import effects as fx
 from stressor.core import events as ev
-from stressor.journal import Journal, parse
+from stressor.journal import Journal, parse_journal
 from stressor.model import HostProof, HostState, LoadResult, StopReason, Verdict
 from stressor.report import json, status, text
 from stressor.report.fold import fold
@@ -20,27 +20,27 @@ from tests.report.journals import (
     HOSTS,
     STEP,
     Item,
-    aborted,
-    armed,
-    cared_for,
-    clean,
-    effect,
-    event,
-    journal,
-    killed,
-    loading,
-    proven,
-    raw,
-    stopping,
-    unproven,
+    build_aborted_run,
+    build_armed_run,
+    build_effect_item,
+    build_event_item,
+    build_journal,
+    build_loading_run,
+    build_passed_run,
+    build_proof_item,
+    build_recovered_run,
+    build_stopping_run,
+    build_truncated_journal,
+    build_unproven_run,
+    encode_journal,
 )
 
 RUNS = {
-    "clean": journal(clean()),
-    "aborted": journal(aborted()),
-    "unproven": journal(unproven()),
-    "killed": killed(),
-    "recovered": journal(cared_for()),
+    "clean": build_journal(build_passed_run()),
+    "aborted": build_journal(build_aborted_run()),
+    "unproven": build_journal(build_unproven_run()),
+    "killed": build_truncated_journal(),
+    "recovered": build_journal(build_recovered_run()),
 }
 
 
@@ -90,20 +90,20 @@ def test_verdict_and_next_command(name: str, verdict: Verdict, exit_code: int | 
 
 
 def test_what_is_to_be_typed_for_etcd_comes_before_the_clean_up() -> None:
-    cut = fold(journal(cared_for(ended=False)))
+    cut = fold(build_journal(build_recovered_run(ended=False)))
     assert (cut.exit_code, cut.next_command) == (99, "stressor recover --cluster lab")
     assert "or was interrupted" in " ".join(text.render(cut).split())
     assert "or was interrupted" in " ".join(status.render(cut, 60.0).split())
-    whole = fold(journal(cared_for()))
+    whole = fold(build_journal(build_recovered_run()))
     assert (whole.verdict, whole.exit_code) == (Verdict.FAIL, 99)
     assert whole.next_command == "stressor cleanup --run 7f3a"
 
 
 def test_i8_a_journal_cut_at_every_byte_is_reported() -> None:
-    whole = raw(aborted())
+    whole = encode_journal(build_aborted_run())
     ends = {whole.find(b"\n", at) for at in range(len(whole))} - {-1}
     for end in range(len(whole)):
-        parsed = parse(whole[:end], "j")
+        parsed = parse_journal(whole[:end], "j")
         if end in ends or end - 1 in ends or end % 97 == 0:
             report = fold(parsed)
             assert report.exit_code is None
@@ -115,12 +115,12 @@ def test_i8_a_journal_cut_at_every_byte_is_reported() -> None:
 
 def test_a_run_that_died_does_not_keep_to_itself_who_leads_etcd() -> None:
     moved = [
-        effect(1.0, fx.MoveLeader("node1", 1.0)),
-        event(ev.LeaderMoved(2.0, "node1", "node2", "node1")),
-        effect(3.0, fx.MoveLeader("node2", 3.0)),
-        event(ev.LeaderMoved(4.0, "node2", "node1", "node2")),
+        build_effect_item(1.0, fx.MoveLeader("node1", 1.0)),
+        build_event_item(ev.LeaderMoved(2.0, "node1", "node2", "node1")),
+        build_effect_item(3.0, fx.MoveLeader("node2", 3.0)),
+        build_event_item(ev.LeaderMoved(4.0, "node2", "node1", "node2")),
     ]
-    left = [fold(journal([*armed(), *moved[:count]])) for count in range(5)]
+    left = [fold(build_journal([*build_armed_run(), *moved[:count]])) for count in range(5)]
     by_node1 = "etcd is led by node1 by now, and was by node2 before this run"
     assert [report.summary for report in left] == [
         "",
@@ -137,32 +137,32 @@ def without(items: list[Item], kind: str, last: bool = True) -> Journal:
     """The journal without the last (or first) record of a kind."""
     places = [index for index, item in enumerate(items) if item[1] == kind]
     gone = places[-1 if last else 0]
-    return journal(items[:gone] + items[gone + 1 :])
+    return build_journal(items[:gone] + items[gone + 1 :])
 
 
 def test_i5_no_verdict_is_better_than_its_evidence() -> None:
-    report = fold(without(clean(), "event.HostProven"))
+    report = fold(without(build_passed_run(), "event.HostProven"))
     assert (report.exit_code, report.verdict) == (6, Verdict.UNKNOWN)
     assert report.proofs[-1].detail == "no proof in the journal"
     assert report.next_command == "stressor abort"
-    report = fold(without(clean(), "event.LoadFinished"))
+    report = fold(without(build_passed_run(), "event.LoadFinished"))
     assert (report.exit_code, report.verdict) == (6, Verdict.UNKNOWN)
-    failed = event(ev.LoadFinished(67.0, 0, LoadResult("node2", Verdict.FAIL)))
-    assert fold(journal([*loading(), failed, *clean()[-8:]])).verdict is Verdict.FAIL
+    failed = build_event_item(ev.LoadFinished(67.0, 0, LoadResult("node2", Verdict.FAIL)))
+    assert fold(build_journal([*build_loading_run(), failed, *build_passed_run()[-8:]])).verdict is Verdict.FAIL
 
 
 def test_i5_proof_from_before_a_start_or_a_stop_is_no_proof_after_it() -> None:
-    early = [proven(6.0, host) for host in HOSTS]
-    assert fold(journal([*armed(), *early, *loading()[5:]])).next_command == "stressor abort"
-    late = [*loading(), *(proven(9.0, host) for host in HOSTS)]
-    stop = effect(10.0, fx.StopLoad(StopReason.OPERATOR, "Ctrl-C"))
-    assert fold(journal(late)).next_command == "stressor cleanup --run 7f3a"
-    assert fold(journal([*late, stop])).next_command == "stressor abort"
+    early = [build_proof_item(6.0, host) for host in HOSTS]
+    assert fold(build_journal([*build_armed_run(), *early, *build_loading_run()[5:]])).next_command == "stressor abort"
+    late = [*build_loading_run(), *(build_proof_item(9.0, host) for host in HOSTS)]
+    stop = build_effect_item(10.0, fx.StopLoad(StopReason.OPERATOR, "Ctrl-C"))
+    assert fold(build_journal(late)).next_command == "stressor cleanup --run 7f3a"
+    assert fold(build_journal([*late, stop])).next_command == "stressor abort"
 
 
 def test_i5_silence_never_replaces_proof_and_survivors_do() -> None:
     def last_state(state: HostState) -> HostState:
-        return fold(journal([*aborted(), proven(20.0, "node1", state)])).proofs[0].state
+        return fold(build_journal([*build_aborted_run(), build_proof_item(20.0, "node1", state)])).proofs[0].state
 
     assert last_state(HostState.UNREACHABLE) is HostState.STOPPED
     assert last_state(HostState.CLEAN) is HostState.STOPPED
@@ -171,15 +171,15 @@ def test_i5_silence_never_replaces_proof_and_survivors_do() -> None:
 
 def test_i5_a_proof_that_was_held_up_undoes_no_later_word_of_survivors() -> None:
     def last_state(took_s: float) -> HostState:
-        late = event(ev.HostProven(22.0, HostProof("node1", HostState.CLEAN, took_s=took_s)))
-        told = [*aborted(), proven(20.0, "node1", HostState.SURVIVORS), late]
-        return fold(journal(told)).proofs[0].state
+        late = build_event_item(ev.HostProven(22.0, HostProof("node1", HostState.CLEAN, took_s=took_s)))
+        told = [*build_aborted_run(), build_proof_item(20.0, "node1", HostState.SURVIVORS), late]
+        return fold(build_journal(told)).proofs[0].state
 
     assert (last_state(1.0), last_state(5.0)) == (HostState.CLEAN, HostState.SURVIVORS)
 
 
 def test_timings_run_from_the_sample_to_the_last_proof() -> None:
-    stop = fold(journal(aborted())).stop
+    stop = fold(build_journal(build_aborted_run())).stop
     assert stop is not None
     assert (stop.sample_s, stop.ordered_s, stop.last_proven_s) == (12.1, 12.102, 12.8)
     assert [(h.host, h.acknowledged_s, h.proven_s) for h in stop.hosts] == [
@@ -187,24 +187,24 @@ def test_timings_run_from_the_sample_to_the_last_proof() -> None:
         ("node2", 12.11, 12.7),
         ("far1", 12.2, 12.8),
     ]
-    stop = fold(journal(stopping())).stop
+    stop = fold(build_journal(build_stopping_run())).stop
     assert stop is not None
     assert stop.last_proven_s is None
-    stop = fold(journal(unproven())).stop
+    stop = fold(build_journal(build_unproven_run())).stop
     assert stop is not None
     assert [host.proven_s for host in stop.hosts] == [12.5, None, None]
 
 
 def test_i4_unknown_samples_are_counted_and_are_no_zero() -> None:
-    (signal,) = fold(journal([*armed(), *(i for i in loading() if "Sample" in i[1])])).signals
+    (signal,) = fold(build_journal([*build_armed_run(), *(i for i in build_loading_run() if "Sample" in i[1])])).signals
     assert (signal.count, signal.unknown, signal.low, signal.high) == (2, 1, 0.0, 0.0)
     assert signal.last is None
 
 
 def test_a_refused_run_started_nothing() -> None:
-    refused = event(ev.GuardRefused(0.5, "node1", "another run", "8000"))
-    end = effect(0.6, fx.Finish(5, "nothing was started: another run"))
-    report = fold(journal([*armed(), refused, end]))
+    refused = build_event_item(ev.GuardRefused(0.5, "node1", "another run", "8000"))
+    end = build_effect_item(0.6, fx.Finish(5, "nothing was started: another run"))
+    report = fold(build_journal([*build_armed_run(), refused, end]))
     assert (report.verdict, report.steps, report.proofs) == (Verdict.UNKNOWN, (), ())
     assert report.next_command == "stressor report 7f3a"
     assert report.guards[0].refused == "another run (held by run 8000)"
@@ -212,27 +212,27 @@ def test_a_refused_run_started_nothing() -> None:
 
 def test_a_start_that_made_no_job_needs_no_abort_and_one_that_made_some_does() -> None:
     def told(created: int) -> str:
-        dropped = event(ev.StartDropped(6.2, 0, "too old", created))
-        end = effect(6.3, fx.Finish(3, "nothing was started"))
-        start = effect(6.1, fx.StartLoad(STEP, 6.1))
-        return fold(journal([*armed(), start, dropped, end])).next_command
+        dropped = build_event_item(ev.StartDropped(6.2, 0, "too old", created))
+        end = build_effect_item(6.3, fx.Finish(3, "nothing was started"))
+        start = build_effect_item(6.1, fx.StartLoad(STEP, 6.1))
+        return fold(build_journal([*build_armed_run(), start, dropped, end])).next_command
 
     assert told(0) == "stressor report 7f3a"
     assert told(1) == "stressor abort"
 
 
 def test_an_abort_that_suspended_its_jobs_leaves_them_to_be_cleaned_up() -> None:
-    suspended = event(ev.CleanupDone(16.0, True, "2 jobs suspended"))
-    report = fold(journal([*aborted(), suspended]))
+    suspended = build_event_item(ev.CleanupDone(16.0, True, "2 jobs suspended"))
+    report = fold(build_journal([*build_aborted_run(), suspended]))
     assert report.cleanup is not None
     assert report.cleanup.ok
     assert report.next_command == "stressor cleanup --run 7f3a"
 
 
 def test_complaint_35_a_clean_up_that_failed_takes_no_result_away() -> None:
-    failed = event(ev.CleanupDone(68.0, False, "the API did not answer in 2 s"))
-    items = [failed if kind == failed[1] else (at_s, kind, item) for at_s, kind, item in clean()]
-    report, whole = fold(journal(items)), fold(journal(clean()))
+    failed = build_event_item(ev.CleanupDone(68.0, False, "the API did not answer in 2 s"))
+    items = [failed if kind == failed[1] else (at_s, kind, item) for at_s, kind, item in build_passed_run()]
+    report, whole = fold(build_journal(items)), fold(build_journal(build_passed_run()))
     assert report.cleanup is not None
     assert not report.cleanup.ok
     assert report.steps == whole.steps
@@ -241,35 +241,37 @@ def test_complaint_35_a_clean_up_that_failed_takes_no_result_away() -> None:
 
 
 def test_a_load_with_no_known_host_is_not_proven() -> None:
-    bare = journal([effect(6.1, fx.StartLoad(STEP, 6.1)), effect(7.0, fx.Finish(0, "pass"))])
+    bare = build_journal(
+        [build_effect_item(6.1, fx.StartLoad(STEP, 6.1)), build_effect_item(7.0, fx.Finish(0, "pass"))]
+    )
     assert fold(bare).next_command == "stressor abort"
 
 
 def test_an_abort_is_left_only_for_its_end() -> None:
-    later = event(ev.LoadSeen(13.0, "node1", 3, ("fio",)))
-    prove = effect(13.1, fx.ProveClean(HOSTS))
-    assert fold(journal([*stopping(), later, prove])).stage == "aborting"
-    assert fold(journal(aborted())).stage == "ended"
+    later = build_event_item(ev.LoadSeen(13.0, "node1", 3, ("fio",)))
+    prove = build_effect_item(13.1, fx.ProveClean(HOSTS))
+    assert fold(build_journal([*build_stopping_run(), later, prove])).stage == "aborting"
+    assert fold(build_journal(build_aborted_run())).stage == "ended"
 
 
 def test_unknown_kinds_are_named() -> None:
-    report = fold(journal([*clean(), (69.0, "event.Unheard", {"x": 1}), (69.0, "note.Hi", {})]))
+    report = fold(build_journal([*build_passed_run(), (69.0, "event.Unheard", {"x": 1}), (69.0, "note.Hi", {})]))
     assert report.unknown_kinds == ("event.Unheard",)
     assert "records of unknown kinds: event.Unheard" in text.render(report)
 
 
 def test_every_event_and_effect_has_its_place() -> None:
-    seen = journal([event(ev.StopRequested(1.0, StopReason.OPERATOR, "x"))])
+    seen = build_journal([build_event_item(ev.StopRequested(1.0, StopReason.OPERATOR, "x"))])
     assert fold(seen).unknown_kinds == ()
     kinds = [f"event.{wire.DECLARATIONS[cls].tag}" for cls in ev.Event.__args__]
     kinds += [f"effect.{wire.DECLARATIONS[cls].tag}" for cls in fx.Effect.__args__]
-    assert fold(journal([(1.0, kind, {}) for kind in kinds])).unknown_kinds == ()
+    assert fold(build_journal([(1.0, kind, {}) for kind in kinds])).unknown_kinds == ()
 
 
 def test_damaged_fields_are_unknown_and_never_an_error() -> None:
-    kinds = {item[1] for item in (*clean(), *unproven())}
+    kinds = {item[1] for item in (*build_passed_run(), *build_unproven_run())}
     bad: list[object] = [{}, {"step": "x", "proof": 7, "breach": [], "sample": None, "host": 1}]
-    report = fold(journal([(1.0, kind, data) for kind in sorted(kinds) for data in bad]))
+    report = fold(build_journal([(1.0, kind, data) for kind in sorted(kinds) for data in bad]))
     assert report.verdict is not Verdict.PASS
     assert text.render(report)
     assert json.render(report)

@@ -9,14 +9,23 @@ from syrupy.assertion import SnapshotAssertion
 from stressor.core import effects as fx
 from stressor.core.effects import Finish, SkipPhase
 from stressor.core.findings import Finding, Measurement, PhaseResult
-from stressor.core.needs import Continued
+from stressor.core.needs import ResumedRun
 from stressor.model import StopReason, Verdict
 from stressor.report import json, markdown, text
 from stressor.report.ending import ending
 from stressor.report.facts import RunReport
 from stressor.report.fold import fold
 from stressor.report.scorecard import overridden, ranked, scorecard
-from tests.report.journals import PLAN, STEP, aborted, armed, clean, effect, journal, loading
+from tests.report.journals import (
+    PLAN,
+    STEP,
+    build_aborted_run,
+    build_armed_run,
+    build_effect_item,
+    build_journal,
+    build_loading_run,
+    build_passed_run,
+)
 
 PASS, FAIL, UNKNOWN = Verdict.PASS, Verdict.FAIL, Verdict.UNKNOWN
 CPU = PhaseResult(
@@ -51,11 +60,11 @@ MEMORY = PhaseResult("memory", "memory", PASS, "4 GiB held for 10 min, no evicti
 def report() -> RunReport:
     """A resumed run with results."""
     return replace(
-        fold(journal(clean())),
+        fold(build_journal(build_passed_run())),
         phases=PHASES,
         exit_code=7,
         verdict=FAIL,
-        continued=Continued("6e2e", (MEMORY, replace(DISK, verdict=PASS))),
+        continued=ResumedRun("6e2e", (MEMORY, replace(DISK, verdict=PASS))),
     )
 
 
@@ -126,7 +135,7 @@ def test_a_reason_that_holds_for_many_disks_is_told_once() -> None:
     why = "allowed because the inventory says disposable: true"
     notes = tuple(f"storage of load on n{n} and of etcd on n1: shared (x); {why}" for n in (1, 2))
     plan = replace(PLAN, storage_notes=notes)
-    shown = fold(journal([(0.0, "note.Plan", plan)]))
+    shown = fold(build_journal([(0.0, "note.Plan", plan)]))
     first, second = overridden(shown)
     assert first == f"load on storage that etcd may share (2 pairs): {why}"
     assert second.startswith("preflight failed: node2: free-disk")
@@ -136,7 +145,7 @@ def test_storage_that_is_proven_apart_overrides_no_rule() -> None:
     pair = "storage of load on n1 and of etcd on n2"
     why = "allowed by the operator: storage of a: disjoint (they say)"
     notes = (f"{pair}: disjoint (by Ceph's CRUSH rules)", f"{pair}: unknown (x); {why}")
-    shown = fold(journal([(0.0, "note.Plan", replace(PLAN, storage_notes=notes, accepted=()))]))
+    shown = fold(build_journal([(0.0, "note.Plan", replace(PLAN, storage_notes=notes, accepted=()))]))
     assert overridden(shown) == [f"load on storage that etcd may share (1 pair): {why}"]
 
 
@@ -159,17 +168,17 @@ def told(report: RunReport) -> list[tuple[str, Verdict, str]]:
 
 
 def test_a_phase_that_was_not_reached_is_a_line_and_can_be_gone_on_with() -> None:
-    report = fold(journal(planned(aborted())))
+    report = fold(build_journal(planned(build_aborted_run())))
     assert told(report)[1] == ("late", UNKNOWN, "not run")
     assert "      stressor run PHASEFILE --resume 7f3a" in scorecard(report)
-    still_on = fold(journal(planned(loading())))
+    still_on = fold(build_journal(planned(build_loading_run())))
     assert told(still_on)[1] == ("late", UNKNOWN, "not run")
     assert not [line for line in scorecard(still_on) if "--resume" in line]
 
 
 def test_a_skipped_phase_says_why_and_no_run_passes_without_it() -> None:
-    skip = effect(67.8, SkipPhase("late", "disk", "disk was not valid"))
-    report = fold(journal(planned([*clean()[:-3], skip, *clean()[-3:]])))
+    skip = build_effect_item(67.8, SkipPhase("late", "disk", "disk was not valid"))
+    report = fold(build_journal(planned([*build_passed_run()[:-3], skip, *build_passed_run()[-3:]])))
     carried, late = told(report)
     assert carried[:2] == ("disk", PASS)
     assert late == ("late", UNKNOWN, "skipped: disk was not valid")
@@ -178,24 +187,24 @@ def test_a_skipped_phase_says_why_and_no_run_passes_without_it() -> None:
 
 def test_a_phase_of_which_some_steps_never_began_is_not_valid() -> None:
     both = replace(PLAN, steps=(STEP, replace(STEP, index=1)))
-    items = [(t, k, both if k == "note.Plan" else d) for t, k, d in clean()]
-    stop = effect(67.9, fx.StopLoad(StopReason.OPERATOR, "Ctrl-C"))
-    (phase,) = fold(journal([*items[:-4], stop])).phases
+    items = [(t, k, both if k == "note.Plan" else d) for t, k, d in build_passed_run()]
+    stop = build_effect_item(67.9, fx.StopLoad(StopReason.OPERATOR, "Ctrl-C"))
+    (phase,) = fold(build_journal([*items[:-4], stop])).phases
     assert (phase.verdict, phase.reasons) == (UNKNOWN, ("only 1 of 2 steps started",))
 
 
 def test_a_phase_in_which_a_limit_broke_has_failed_and_says_which() -> None:
-    (phase,) = fold(journal(aborted())).phases
+    (phase,) = fold(build_journal(build_aborted_run())).phases
     assert phase.verdict is FAIL
     assert phase.findings == (Finding(FAIL, "load was stopped: slow fsyncs 7 above 0", code="load-stopped"),)
-    by_hand = effect(12.102, fx.StopLoad(StopReason.OPERATOR, "Ctrl-C"))
-    (phase,) = fold(journal([*loading(), by_hand])).phases
+    by_hand = build_effect_item(12.102, fx.StopLoad(StopReason.OPERATOR, "Ctrl-C"))
+    (phase,) = fold(build_journal([*build_loading_run(), by_hand])).phases
     assert (phase.verdict, phase.findings[0].severity) == (UNKNOWN, UNKNOWN)
 
 
 def test_a_run_that_goes_on_tells_what_it_knows_of_the_one_before() -> None:
-    before = Continued("6e2e", (CPU,), (SkipPhase("density", "density", "cpu was not valid"),))
-    report = fold(journal([*armed()[:1], (0.0, "note.Continued", before), *clean()[1:]]))
+    before = ResumedRun("6e2e", (CPU,), (SkipPhase("density", "density", "cpu was not valid"),))
+    report = fold(build_journal([*build_armed_run()[:1], (0.0, "note.Continued", before), *build_passed_run()[1:]]))
     assert report.continued == before
     assert told(report)[-1] == ("density", UNKNOWN, "skipped: cpu was not valid")
     assert stdjson.loads(json.render(report))["continued"]["phases"][0]["phase"] == "cpu"
@@ -207,7 +216,7 @@ def test_a_run_that_goes_on_tells_what_it_knows_of_the_one_before() -> None:
 @pytest.mark.parametrize(("verdict", "code"), [(PASS, 0), (UNKNOWN, 6), (FAIL, 7)])
 def test_a_run_that_goes_on_is_no_better_than_the_one_before(verdict: Verdict, code: int) -> None:
     """A repeated phase counts with its new result."""
-    before = Continued("6e2e", (replace(CPU, verdict=verdict), replace(DISK, verdict=FAIL)))
-    report = fold(journal([*armed()[:1], (0.0, "note.Continued", before), *clean()[1:]]))
+    before = ResumedRun("6e2e", (replace(CPU, verdict=verdict), replace(DISK, verdict=FAIL)))
+    report = fold(build_journal([*build_armed_run()[:1], (0.0, "note.Continued", before), *build_passed_run()[1:]]))
     assert (report.verdict, report.exit_code) == (verdict, code)
     assert report.summary.endswith(f"before, in run 6e2e: {verdict}") == (code != 0)

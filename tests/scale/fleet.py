@@ -11,10 +11,10 @@ from pathlib import Path
 
 from stressor.cli.planning import make_plan
 from stressor.core import events as ev
-from stressor.core.effects import Beat
-from stressor.core.run import begin, step
+from stressor.core.effects import SendHeartbeat
+from stressor.core.run import handle_event, start_run
 from stressor.core.state import Stage
-from stressor.journal import JournalWriter, kind_of
+from stressor.journal import JournalWriter, get_record_kind
 from stressor.model import Host, Inventory, LoadResult, Phase, Plan, Role, Sample, Suite, Verdict
 from tests.report.journals import HEADER
 
@@ -59,16 +59,16 @@ def cost(count: int, length_s: int, path: Path) -> Cost:
     plan, began_s = plan_of(count, length_s), time.process_time()
     journal = JournalWriter(path, HEADER, clock=float, queue_limit=10**6)
     journal.append("note.Plan", 0.0, plan)
-    state, _ = begin(plan)
+    state, _ = start_run(plan)
     for event in (event for at_s in range(length_s) for event in second(plan, at_s)):
-        state, effects = step(state, event)
-        for effect in (one for one in effects if not isinstance(one, Beat)):
-            journal.append(kind_of("effect", effect), event.at_s, effect)
+        state, effects = handle_event(state, event)
+        for effect in (one for one in effects if not isinstance(one, SendHeartbeat)):
+            journal.append(get_record_kind("effect", effect), event.at_s, effect)
         if not isinstance(event, ev.Tick):
-            journal.append(kind_of("event", event), event.at_s, event)
+            journal.append(get_record_kind("event", event), event.at_s, event)
     for host in plan.guarded:
         ended = ev.LoadFinished(length_s, 0, LoadResult(host, Verdict.PASS))
-        journal.append(kind_of("event", ended), length_s, ended)
+        journal.append(get_record_kind("event", ended), length_s, ended)
     assert (state.stage, journal.close(60.0), journal.dropped) == (Stage.LOADING, True, 0)
     cores = round((time.process_time() - began_s) / length_s, 4)
     return Cost(count, length_s, cores, path.stat().st_size, len(pickle.dumps(state)))

@@ -26,7 +26,7 @@ from bench.abort.trees import planted, population
 from stressor.checks.journal_room import estimate_journal_bytes
 from stressor.cli.planning import make_plan
 from stressor.engine.lifeline_update import publish_lifeline
-from stressor.journal import Journal, read
+from stressor.journal import Journal, read_journal
 from stressor.lifeline import get_journal_path
 from stressor.model import Inventory, Phase, Plan, Role, StopReason, Suite, Transport
 from stressor.report.fold import fold
@@ -92,7 +92,7 @@ def trial(api: Plane, state: Path, count: int, length_s: int) -> dict[str, Any]:
         "exit_code": run.returncode,
         "cores": round(cores, 3),
         **sizes,
-        **_times(read(path)),
+        **_times(read_journal(path)),
         "sixths": sixths,
     }
     print(seen)
@@ -141,11 +141,11 @@ def _connections(own: Path, port: int) -> int:
 
 
 def _times(journal: Journal) -> dict[str, float | None]:
-    stop, start = fold(journal).stop, next(journal.of(("effect.StartLoad",)))
+    stop, start = fold(journal).stop, next(journal.filter_records(("effect.StartLoad",)))
     assert stop is not None
     assert stop.reason == StopReason.OPERATOR, stop.detail
     return {
-        "arming_s": round(max(one.t for one in journal.of(("event.GuardArmed",))), 1),
+        "arming_s": round(max(one.t for one in journal.filter_records(("event.GuardArmed",))), 1),
         "jitter_p99_s": _p99(_jitters_s(journal, start.t, stop.ordered_s)),
         "acknowledged_p99_s": _p99((one.acknowledged_s for one in stop.hosts), stop.ordered_s),
         "proven_p99_s": _p99((one.proven_s for one in stop.hosts), stop.ordered_s),
@@ -155,7 +155,7 @@ def _times(journal: Journal) -> dict[str, float | None]:
 def _jitters_s(journal: Journal, from_s: float, to_s: float) -> Iterator[float]:
     """Yield each sample interval's deviation from 1 s."""
     came_s = defaultdict(list)
-    for record in journal.of(("event.SampleTaken",)):
+    for record in journal.filter_records(("event.SampleTaken",)):
         sample = part(record.data, "sample")
         if sample["signal"] == "psi_io_full_ratio" and from_s < record.t < to_s:
             came_s[sample["source"]].append(record.t)

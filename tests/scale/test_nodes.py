@@ -22,12 +22,12 @@ from stressor.config.phases import load_suite
 from stressor.core import effects as fx
 from stressor.core import events as ev
 from stressor.engine.clock import BootClock
-from stressor.engine.results import Results
-from stressor.engine.start import Starter
+from stressor.engine.results import JobWatcher
+from stressor.engine.start import LoadLauncher
 from stressor.engine.startups import CAPACITY_TOPIC, PODS_TOPIC, PodStartupRecorder
 from stressor.kube.base import Kube
 from stressor.model import Plan
-from tests.engine.test_start import Bench
+from tests.engine.test_start import LauncherHarness
 from tests.lab.bed import wait_for
 from tests.paths import ROOT
 from tests.scale.plane import Plane, plane
@@ -71,16 +71,16 @@ def _burst(api: Plane, kube: Kube, plan: Plan, count: int) -> dict[str, float]:
 
     startups, results = (
         PodStartupRecorder(plan, kube, str, fact),
-        Results(plan, clock, events, kube, str, print, fact),
+        JobWatcher(plan, clock, events, kube, str, print, fact),
     )
-    seen, willing = {"ceilings_s": _took_s(startups.read_capacity)}, Bench(plan=plan)
+    seen, willing = {"ceilings_s": _took_s(startups.read_capacity)}, LauncherHarness(plan=plan)
     order = fx.StartLoad(plan.steps[0], clock.now_s())
-    Starter(plan, clock, events, willing, willing, kube, str).start(order)
+    LoadLauncher(plan, clock, events, willing, willing, kube, str).start(order)
     created = events.get(timeout=120.0)
     assert isinstance(created, ev.LoadCreated), created
     seen["create_s"] = round(created.at_s - order.issued_at_s, 2)
     wait_for(all_run, 300.0, lambda: str(api.folder))
-    seen["look_s"] = _took_s(lambda: results.look(results.loads(), startups))
+    seen["look_s"] = _took_s(lambda: results.poll_pods(results.list_expected_jobs(), startups))
     pods = [pod for topic, data in facts if topic == PODS_TOPIC for pod in data["pods"].values()]
     seen["pods"] = sum("started_unix_s" in pod for pod in pods)
     assert seen["pods"] == count

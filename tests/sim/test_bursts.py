@@ -17,7 +17,7 @@ SEEDS = range(5)
 STEP = one_step(deadline_s=90.0, hold_s=8.0)
 
 
-class Burst(SimCluster):
+class BurstCluster(SimCluster):
     """Each node gets a second pod up to 55 s after the first. Its load ends when both have ended."""
 
     def _start(self, effect: fx.StartLoad) -> None:
@@ -37,19 +37,19 @@ class Burst(SimCluster):
             super()._ended(name, effect)
 
 
-def burst(seed: int, *faults: Fault) -> SimCluster:
+def build_burst(seed: int, *faults: Fault) -> SimCluster:
     rng = random.Random(seed)
-    found = {fault: round(rng.uniform(5.0, 40.0), 2) for fault in faults}
-    return Burst(seed, rng, a_plan(STEP), found)
+    fault_times = {fault: round(rng.uniform(5.0, 40.0), 2) for fault in faults}
+    return BurstCluster(seed, rng, a_plan(STEP), fault_times)
 
 
-def test_a_burst_ends_when_its_last_pod_has() -> None:
+def test_burst_passes_after_its_last_pod_ends() -> None:
     for seed in SEEDS:
-        assert burst(seed).run() == ExitCode.PASS
+        assert build_burst(seed).run() == ExitCode.PASS
 
 
-def test_i5_no_seed_calls_a_host_clean_to_which_a_pod_may_still_come() -> None:
+def test_i5_host_is_never_clean_while_a_pod_may_still_start() -> None:
     """Holds whether or not the API can suspend the late pods."""
     for seed in SEEDS:
-        stopped = burst(seed, Fault.OPERATOR_STOPS, Fault.API_REFUSES)
+        stopped = build_burst(seed, Fault.OPERATOR_STOPS, Fault.API_REFUSES)
         assert stopped.run() in (ExitCode.INTERRUPTED, ExitCode.NOT_PROVEN_DEAD, ExitCode.PASS)

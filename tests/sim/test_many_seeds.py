@@ -11,7 +11,7 @@ import pytest
 from stressor.lab.places import places
 from tests.checkpoints import load_checkpoint, save_checkpoint
 from tests.mutants import MUTANTS, caught
-from tests.simulations import trial
+from tests.simulations import run_seed
 
 BATCH = 200
 
@@ -23,7 +23,7 @@ def test_evidence_sim(record: Callable[[object], None], tmp_path: Path) -> None:
     done = load_checkpoint(folder, "sim").get("all", {"seeds": 0, "took_s": 0.0, "ends": {}})
     end_s = time.monotonic() + 60 * float(os.environ["STRESSOR_SIM_MINUTES"])
     while (began_s := time.monotonic()) < end_s:
-        codes = (trial(done["seeds"] + n).exit_code for n in range(BATCH))
+        codes = (run_seed(done["seeds"] + n).exit_code for n in range(BATCH))
         ends = Counter("killed" if code is None else f"exit {code}" for code in codes)
         took_s = round(done["took_s"] + time.monotonic() - began_s, 1)
         done = {

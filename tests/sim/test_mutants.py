@@ -10,5 +10,5 @@ from tests.mutants import MUTANTS, caught
 @pytest.mark.slow
 @pytest.mark.timeout(240)
 @pytest.mark.parametrize("name", MUTANTS)
-def test_a_bug_in_the_decider_is_caught(name: str, tmp_path: Path) -> None:
+def test_injected_controller_bug_is_caught(name: str, tmp_path: Path) -> None:
     assert caught(name, tmp_path).startswith("seed ")

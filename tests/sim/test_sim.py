@@ -13,15 +13,15 @@ from stressor.core import events as ev
 from stressor.core import schedule
 from stressor.errors import ExitCode
 from stressor.findings import evaluate_phase
-from stressor.journal import kind_of
+from stressor.journal import get_record_kind
 from stressor.model import BlockDesign, Host, Inventory, Phase, Role, SignalSpec, SignalSubject, Suite, Verdict
 from stressor.report.evidence import evidence
 from stressor.testing.sim import SimCluster, Violation
 from stressor.testing.simhost import Fault
 from stressor.testing.story import FSYNC, HOSTS, a_plan
-from tests.report.journals import journal
+from tests.report.journals import build_journal
 from tests.sim_aborts import simulate_abort
-from tests.simulations import restarted, trial
+from tests.simulations import restart_run, run_seed
 
 FIRST, LAST = (int(n) for n in os.environ.get("STRESSOR_SIM_SEEDS", "0:500").split(":"))
 BATCH = 20
@@ -32,50 +32,50 @@ BATCH = 20
 @pytest.mark.ci
 def test_no_seed_breaks_an_invariant(first: int) -> None:
     for seed in range(first, min(first + BATCH, LAST)):
-        trial(seed)
+        run_seed(seed)
 
 
-def played(seed: int, faults: dict[Fault, float]) -> SimCluster:
+def run_simulation(seed: int, faults: dict[Fault, float]) -> SimCluster:
     sim = SimCluster(seed, random.Random(seed), faults=faults)
     sim.run()
     return sim
 
 
-def test_i5_survivors_are_told_while_an_aborted_run_cleans_up() -> None:
+def test_i5_survivors_during_cleanup_get_an_ssh_kill() -> None:
     """Found by about one seed in ten thousand."""
     faults = {Fault.API_SAYS_ENDED: 13.34, Fault.PROOF_REPEATED: 11.66, Fault.ARMING_SLOW: 3.51}
-    assert any(isinstance(item, fx.ColdKill) for _, item in played(1, faults).history)
+    assert any(isinstance(item, fx.KillOverSsh) for _, item in run_simulation(1, faults).history)
 
 
-def test_i2_load_that_is_called_ended_and_obeys_no_deadline_is_killed_at_it() -> None:
+def test_i2_overrunning_load_reported_as_ended_is_killed_at_deadline() -> None:
     """Found by about one seed in ten thousand."""
-    sim = played(0, {Fault.API_SAYS_ENDED: 21.54, Fault.LOAD_OVERRUNS: 0.0})
+    sim = run_simulation(0, {Fault.API_SAYS_ENDED: 21.54, Fault.LOAD_OVERRUNS: 0.0})
     assert sim.exit_code == ExitCode.BREACH
 
 
-def test_i2_so_it_is_where_no_look_finds_it() -> None:
+def test_i2_overrunning_load_that_no_scan_finds_is_killed() -> None:
     """One seed in fifty thousand."""
     faults = {Fault.API_SAYS_ENDED: 22.87, Fault.LOAD_OVERRUNS: 0.0, Fault.LOAD_NEVER_SEEN: 0.0}
-    assert played(0, faults).exit_code == ExitCode.BREACH
+    assert run_simulation(0, faults).exit_code == ExitCode.BREACH
 
 
-def test_i3_a_run_that_is_killed_under_load_and_begun_again_is_refused() -> None:
-    sim = played(0, {Fault.ORCHESTRATOR_KILLED: 10.0})
-    assert restarted(sim).exit_code == ExitCode.LOCK_HELD
+def test_i3_restart_of_a_run_killed_under_load_is_refused() -> None:
+    sim = run_simulation(0, {Fault.ORCHESTRATOR_KILLED: 10.0})
+    assert restart_run(sim).exit_code == ExitCode.LOCK_HELD
     sim.left = tuple(replace(host, held=False, tombstone=True) for host in sim.left)
-    assert restarted(sim).exit_code == ExitCode.REFUSED
+    assert restart_run(sim).exit_code == ExitCode.REFUSED
     sim.left = tuple(replace(host, tombstone=False) for host in sim.left)
     with pytest.raises(AssertionError, match="started load again"):
-        restarted(sim)
+        restart_run(sim)
 
 
-def test_a_run_that_is_killed_before_it_has_armed_can_be_begun_again() -> None:
-    sim = played(0, {Fault.ORCHESTRATOR_KILLED: 0.0, Fault.ARMING_SLOW: 40.0})
-    assert restarted(sim).exit_code == ExitCode.PASS
+def test_run_killed_before_arming_can_be_restarted() -> None:
+    sim = run_simulation(0, {Fault.ORCHESTRATOR_KILLED: 0.0, Fault.ARMING_SLOW: 40.0})
+    assert restart_run(sim).exit_code == ExitCode.PASS
 
 
 def test_i5_a_job_whose_request_timed_out_is_waited_for() -> None:
-    sim = played(0, {Fault.API_HALF_OPEN: 0.0})
+    sim = run_simulation(0, {Fault.API_HALF_OPEN: 0.0})
     (dropped,) = (item for _, item in sim.history if isinstance(item, ev.StartDropped))
     assert dropped.created > 0
     assert (sim.ended_s or 0.0) > 60.0
@@ -86,7 +86,7 @@ def test_i3_pod_that_starts_after_it_was_given_up_is_killed() -> None:
     Here the API refuses the clean-up, so that nothing but the guards holds a late pod back."""
     late_starts = 0
     for seed in range(20):
-        sim = played(seed, {Fault.POD_BLOCKED: 0.0, Fault.API_REFUSES: 10.0})
+        sim = run_simulation(seed, {Fault.POD_BLOCKED: 0.0, Fault.API_REFUSES: 10.0})
         stop = sim._state.stop
         if stop is not None and stop.detail.startswith("pod cannot start"):
             assert sim.exit_code == ExitCode.BREACH
@@ -111,20 +111,20 @@ def test_blocked_pod_stops_the_run_within_15_s_unless_it_recovers() -> None:
 def test_i11_delayed_clean_proof_does_not_end_a_run_with_survivors() -> None:
     """The simulation fails a run that ends with any code but 98 while load is alive."""
     faults = {Fault.PROOFS_REORDERED: 0.0, Fault.OPERATOR_STOPS: 12.0}
-    codes = {played(seed, faults).exit_code for seed in range(6)}
+    codes = {run_simulation(seed, faults).exit_code for seed in range(6)}
     assert codes == {ExitCode.NOT_PROVEN_DEAD, ExitCode.INTERRUPTED}
 
 
 @pytest.mark.parametrize("api", [{}, {Fault.API_HALF_OPEN: 0.0}], ids=["listed", "not-listed"])
 def test_i11_unmarked_pod_ends_the_run_with_98(api) -> None:
     for seed in range(3):
-        assert played(seed, {Fault.POD_UNMARKED: 0.0, **api}).exit_code == ExitCode.NOT_PROVEN_DEAD
+        assert run_simulation(seed, {Fault.POD_UNMARKED: 0.0, **api}).exit_code == ExitCode.NOT_PROVEN_DEAD
 
 
-def test_same_seed_same_run() -> None:
-    one, other = SimCluster.seeded(11), SimCluster.seeded(11)
-    assert (one.run(), one.history) == (other.run(), other.history)
-    assert len(one.history) > 20
+def test_same_seed_gives_the_same_history() -> None:
+    first, other = SimCluster.seeded(11), SimCluster.seeded(11)
+    assert (first.run(), first.history) == (other.run(), other.history)
+    assert len(first.history) > 20
 
 
 def test_seeds_reach_every_kind_of_end() -> None:
@@ -142,7 +142,7 @@ def test_a_run_without_faults_passes() -> None:
 
 
 @pytest.mark.parametrize("fault", Fault)
-def test_each_fault_alone_under_load(fault: Fault) -> None:
+def test_each_single_fault_under_load_keeps_the_invariants(fault: Fault) -> None:
     for seed in range(4):
         sim = SimCluster.seeded(seed)
         sim.faults = {fault: 7.0}
@@ -151,7 +151,7 @@ def test_each_fault_alone_under_load(fault: Fault) -> None:
 
 @pytest.mark.slow
 @pytest.mark.ci
-def test_i5_an_old_proof_stands_for_none_that_is_missing() -> None:
+def test_i5_old_proof_does_not_replace_a_missing_one() -> None:
     """The extra runs of the mutation test, without a mutation."""
     for seed in range(500, 550):
         sim = SimCluster.seeded(seed)
@@ -169,7 +169,7 @@ def test_complaint_13_a_slow_disk_is_stopped_within_two_seconds() -> None:
 
 
 @pytest.mark.parametrize("seed", range(8))
-def test_complaint_12_an_api_that_refuses_everything_keeps_no_load_alive(seed: int) -> None:
+def test_complaint_12_load_is_killed_while_the_api_refuses_everything(seed: int) -> None:
     sim = SimCluster.seeded(seed)
     sim.faults = {Fault.API_REFUSES: 7.0, Fault.OPERATOR_STOPS: 9.0}
     assert sim.run() == ExitCode.INTERRUPTED, "130 needs proof of every host"
@@ -181,9 +181,9 @@ def test_complaint_12_an_api_that_refuses_everything_keeps_no_load_alive(seed: i
 def test_turns_run_as_they_were_planned(fault: Fault | None) -> None:
     """Each host alone and all together: two blocks of eight steps."""
     hosts = tuple(Host(name, (), frozenset({Role.CONTROL_PLANE}), etcd_metrics_url="u") for name in HOSTS)
-    one = Phase("p", "cpu", HOSTS, 3.0, 20.0, cool_down_s=1.0, turns=BlockDesign(2, 5, {}))
-    plan = schedule.plan(
-        Suite("s", 2.0, (one,)),
+    phase = Phase("p", "cpu", HOSTS, 3.0, 20.0, cool_down_s=1.0, turns=BlockDesign(2, 5, {}))
+    plan = schedule.build_plan(
+        Suite("s", 2.0, (phase,)),
         Inventory("c", hosts),
         run="r1",
         image="load:1",
@@ -197,9 +197,9 @@ def test_turns_run_as_they_were_planned(fault: Fault | None) -> None:
         assert tuple(starts) == plan.steps[: len(starts)]
         assert fault is not None or (code, len(starts)) == (ExitCode.PASS, 16)
         at_s = itertools.accumulate((getattr(e, "at_s", 0.0) for _, e in sim.history), max)
-        told = [(t, kind_of(kind, e), e) for t, (kind, e) in zip(at_s, sim.history, strict=True)]
-        for seen in evidence(journal(told)):
-            assert [one.nodes for one in seen.steps] == [step.nodes for step in starts]
+        items = [(t, get_record_kind(kind, e), e) for t, (kind, e) in zip(at_s, sim.history, strict=True)]
+        for seen in evidence(build_journal(items)):
+            assert [item.nodes for item in seen.steps] == [step.nodes for step in starts]
             assert evaluate_phase(seen).verdict is Verdict.UNKNOWN, "the leader was never reported"
 
 

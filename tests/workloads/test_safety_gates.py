@@ -1,7 +1,7 @@
 """The gates that every step has."""
 
 from stressor.model import GateAction
-from stressor.probes import signal
+from stressor.probes import get_signal_spec
 from stressor.workloads import WORKLOADS
 from stressor.workloads.gates import build_safety_gates, compute_slow_fsync_s
 
@@ -36,4 +36,4 @@ def test_pressure_alone_only_warns() -> None:
 def test_every_gate_has_a_signal_that_a_probe_reports() -> None:
     gates = [*build_safety_gates(1.0), *(gate for module in WORKLOADS for gate in module.get_default_gates())]
     assert len(gates) > 7
-    assert [signal(gate.signal).name for gate in gates] == [gate.signal for gate in gates]
+    assert [get_signal_spec(gate.signal).name for gate in gates] == [gate.signal for gate in gates]

@@ -225,7 +225,7 @@ def _armed(event: ev.Event) -> str | None:
 
 
 def _acknowledging(verb: str, event: ev.Event) -> str | None:
-    if isinstance(event, ev.GuardAcknowledged) and event.verb == verb:
+    if isinstance(event, ev.GuardAcknowledged) and event.command == verb:
         return event.host
     return None
 

@@ -16,22 +16,22 @@ import click
 from stressor.errors import ExitCode
 from stressor.report.document import document
 
-_NAMED = re.compile(r"RUN (\S+)  suite ")
-_ARMED = re.compile(r"\S+ +\S+s  ARMED  ")
+_RUN_LINE = re.compile(r"RUN (\S+)  suite ")
+_ARMED_LINE = re.compile(r"\S+ +\S+s  ARMED  ")
 
 
 @dataclass(frozen=True, slots=True)
-class Detached:
+class DetachResult:
     """`run` continues in the background. If it is None, the run has ended with `exit_code`."""
 
     run: str | None
     exit_code: int
 
 
-def words_of(ctx: click.Context, *, without: Sequence[str]) -> Iterator[str]:
+def rebuild_arguments(ctx: click.Context, *, without: Sequence[str]) -> Iterator[str]:
     """Reconstruct the command line, omitting the options in `without`."""
     if ctx.parent is not None:
-        yield from words_of(ctx.parent, without=())
+        yield from rebuild_arguments(ctx.parent, without=())
         yield str(ctx.info_name)
     arguments = []
     for param in ctx.command.params:
@@ -43,55 +43,55 @@ def words_of(ctx: click.Context, *, without: Sequence[str]) -> Iterator[str]:
         elif param.is_flag or param.count:
             yield from [param.opts[-1]] * int(value)
         else:
-            yield from (f"{param.opts[-1]}={one}" for one in (value if param.multiple else [value]))
+            yield from (f"{param.opts[-1]}={item}" for item in (value if param.multiple else [value]))
     yield from ("--", *arguments) if arguments else ()
 
 
-def detach(argv: Sequence[str]) -> Detached:
+def start_detached(argv: Sequence[str]) -> DetachResult:
     """Start the run and relay its stderr until it is armed.
 
     After Ctrl-C or SIGTERM, follow it to its end. If the terminal closes before arming, stop the run, because the
     operator would never learn that it is running.
     """
-    null, run, stopped = subprocess.DEVNULL, None, list[int]()
+    null, run, signals_received = subprocess.DEVNULL, None, list[int]()
     child = subprocess.Popen(argv, stdin=null, stdout=null, stderr=subprocess.PIPE, start_new_session=True)
 
-    def stop(number: int, _frame: object) -> None:
-        stopped.append(number)
+    def forward_signal(number: int, _frame: object) -> None:
+        signals_received.append(number)
         child.send_signal(signal.SIGTERM if number == signal.SIGHUP else number)
 
-    signal.signal(signal.SIGINT, stop)
-    signal.signal(signal.SIGTERM, stop)
-    signal.signal(signal.SIGHUP, stop)
+    signal.signal(signal.SIGINT, forward_signal)
+    signal.signal(signal.SIGTERM, forward_signal)
+    signal.signal(signal.SIGHUP, forward_signal)
     assert child.stderr is not None
     for raw in child.stderr:
         line = raw.decode(errors="replace")
         try:
             click.echo(line, err=True, nl=False)
         except OSError:
-            stop(signal.SIGTERM, None)
-        if named := _NAMED.match(line):
-            run = named[1]
-        if run is not None and _ARMED.match(line) and not stopped:
-            return Detached(run, ExitCode.PASS)
+            forward_signal(signal.SIGTERM, None)
+        if run_match := _RUN_LINE.match(line):
+            run = run_match[1]
+        if run is not None and _ARMED_LINE.match(line) and not signals_received:
+            return DetachResult(run, ExitCode.PASS)
     code = child.wait()
-    return Detached(None, code if code >= 0 else 128 - code)
+    return DetachResult(None, code if code >= 0 else 128 - code)
 
 
 def run_detached(ctx: click.Context, *, as_json: bool) -> int:
     """Run the command of `ctx` in the background, print the run's name and return the exit code."""
-    words = words_of(ctx, without=("detach", "output"))
-    found = detach((sys.executable, "-m", "stressor", *words))
+    args = rebuild_arguments(ctx, without=("detach", "output"))
+    result = start_detached((sys.executable, "-m", "stressor", *args))
     with suppress(OSError):
-        _say(found, as_json)
-    return found.exit_code
+        _print_result(result, as_json)
+    return result.exit_code
 
 
-def _say(found: Detached, as_json: bool) -> None:
-    following = None if found.run is None else f"stressor watch {found.run}"
+def _print_result(result: DetachResult, as_json: bool) -> None:
+    next_command = None if result.run is None else f"stressor watch {result.run}"
     if as_json:
-        click.echo(document("unknown", found.exit_code, following, {"run": found.run}), nl=False)
-    elif found.run is not None:
-        click.echo(found.run)
-    if following is not None:
-        click.echo(f"DETACHED  to stop it: stressor abort\nNEXT      {following}", err=True)
+        click.echo(document("unknown", result.exit_code, next_command, {"run": result.run}), nl=False)
+    elif result.run is not None:
+        click.echo(result.run)
+    if next_command is not None:
+        click.echo(f"DETACHED  to stop it: stressor abort\nNEXT      {next_command}", err=True)

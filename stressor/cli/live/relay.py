@@ -18,98 +18,98 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from stressor.cli.abort_screen import DRAIN_S
-from stressor.cli.live.terminal import FRAME_S, LEAVE, own_screen, painted, view_of
-from stressor.cli.live.watched import Watched
-from stressor.cli.narrate import Unwaited
-from stressor.core.state import STOPPED
+from stressor.cli.live.terminal import FRAME_S, LEAVE_ALT_SCREEN, encode_frame, get_terminal_view, use_alternate_screen
+from stressor.cli.live.watched import RunFollower
+from stressor.cli.narrate import NonBlockingStream
+from stressor.core.state import STOPPED_STAGES
 from stressor.errors import JournalError
 
-KEYS = "Ctrl-C: abort and verify     from another terminal: stressor abort"
-HELD_BACK = 40
+KEY_HINTS = "Ctrl-C: abort and verify     from another terminal: stressor abort"
+MAX_BUFFERED_LINES = 40
 """More lines would delay the abort's output on a slow terminal."""
-OLD_S = 3.0
-_STOP = b"  ABORT  "
+MAX_FRAME_AGE_S = 3.0
+_ABORT_MARKER = b"  ABORT  "
 
 
 @contextmanager
-def relayed(journal: Path, direct: Unwaited) -> Iterator[Unwaited]:
+def open_live_screen(journal: Path, direct: NonBlockingStream) -> Iterator[NonBlockingStream]:
     """Yield the stream for the run's progress lines. They go to `direct` if the child cannot start or dies."""
-    theirs, ours = os.pipe()
+    read_fd, write_fd = os.pipe()
     argv = (sys.executable, "-m", __name__, str(journal))
     try:
-        child = subprocess.Popen(argv, stdin=theirs, stdout=subprocess.DEVNULL, start_new_session=True)
+        child = subprocess.Popen(argv, stdin=read_fd, stdout=subprocess.DEVNULL, start_new_session=True)
     except OSError:
         yield direct
         return
-    stand_in = threading.Thread(target=_stand_in, args=(child, theirs, direct), daemon=True)
-    stand_in.start()
-    screen = Unwaited(os.fdopen(ours, "w", closefd=False))
+    fallback = threading.Thread(target=_relay_if_child_fails, args=(child, read_fd, direct), daemon=True)
+    fallback.start()
+    screen = NonBlockingStream(os.fdopen(write_fd, "w", closefd=False))
     try:
         yield screen
     finally:
         screen.drain()
         # Redirect instead of closing, or later writes would reach whichever file reuses the descriptor.
-        os.dup2(sys.stderr.fileno(), ours, inheritable=False)
-        stand_in.join(DRAIN_S)
+        os.dup2(sys.stderr.fileno(), write_fd, inheritable=False)
+        fallback.join(DRAIN_S)
         child.kill()
-        stand_in.join(FRAME_S)
+        fallback.join(FRAME_S)
 
 
-def _stand_in(child: "subprocess.Popen[bytes]", pipe: int, direct: Unwaited) -> None:
+def _relay_if_child_fails(child: "subprocess.Popen[bytes]", pipe: int, direct: NonBlockingStream) -> None:
     if child.wait() != 0:
-        direct.write(LEAVE)
-        while said := os.read(pipe, 2**16):
-            direct.write(said.decode("ascii", "replace"))
+        direct.write(LEAVE_ALT_SCREEN)
+        while data := os.read(pipe, 2**16):
+            direct.write(data.decode("ascii", "replace"))
 
 
-def _relay(journal: Path) -> None:
+def _run_screen(journal: Path) -> None:
     # systemd sends SIGTERM to all processes of a unit at once. Exit only after the run's last line.
     signal.signal(signal.SIGTERM, signal.SIG_IGN)
     frames: queue.Queue[str | None] = queue.Queue(maxsize=1)
-    threading.Thread(target=_draw, args=(journal, frames), daemon=True).start()
-    held: deque[bytes] = deque(maxlen=HELD_BACK)
-    with own_screen(sys.stderr):
-        _show(frames, held)
-    _pass_on(b"".join(held))
-    while said := os.read(sys.stdin.fileno(), 2**16):
-        _pass_on(said)
+    threading.Thread(target=_render_frames, args=(journal, frames), daemon=True).start()
+    buffered: deque[bytes] = deque(maxlen=MAX_BUFFERED_LINES)
+    with use_alternate_screen(sys.stderr):
+        _show_frames(frames, buffered)
+    _write_stderr(b"".join(buffered))
+    while data := os.read(sys.stdin.fileno(), 2**16):
+        _write_stderr(data)
 
 
-def _pass_on(said: bytes) -> None:
-    sys.stderr.buffer.write(said)
+def _write_stderr(data: bytes) -> None:
+    sys.stderr.buffer.write(data)
     sys.stderr.buffer.flush()
 
 
-def _show(frames: "queue.Queue[str | None]", held: deque[bytes]) -> None:
+def _show_frames(frames: "queue.Queue[str | None]", buffered: deque[bytes]) -> None:
     """Show frames until the run stops or they go stale."""
     shown_s = time.monotonic()
-    while time.monotonic() - shown_s < OLD_S:
+    while time.monotonic() - shown_s < MAX_FRAME_AGE_S:
         if select.select([sys.stdin], [], [], 0.1)[0]:
-            said = os.read(sys.stdin.fileno(), 2**16)
-            if not said or _STOP in said:
-                held.append(said)
+            data = os.read(sys.stdin.fileno(), 2**16)
+            if not data or _ABORT_MARKER in data:
+                buffered.append(data)
                 return
-            held.extend(said.splitlines(keepends=True))
+            buffered.extend(data.splitlines(keepends=True))
         with suppress(queue.Empty):
             if (text := frames.get_nowait()) is None:
                 return
-            _pass_on(text.encode())
+            _write_stderr(text.encode())
             shown_s = time.monotonic()
 
 
-def _draw(journal: Path, frames: "queue.Queue[str | None]") -> None:
+def _render_frames(journal: Path, frames: "queue.Queue[str | None]") -> None:
     """Queue one frame per second, replacing any that was not shown. None marks the end."""
-    watched = Watched(journal)
+    follower = RunFollower(journal)
     with suppress(JournalError):
-        watched.look()
-        while watched.board.stage not in STOPPED and not watched.board.silent(watched.now_s):
+        follower.poll_journal()
+        while follower.board.stage not in STOPPED_STAGES and not follower.board.silent(follower.now_s):
             with suppress(queue.Empty):
                 frames.get_nowait()
-            frames.put(painted(watched.frame(view_of(sys.stderr, KEYS)), os.environ))
+            frames.put(encode_frame(follower.render_frame(get_terminal_view(sys.stderr, KEY_HINTS)), os.environ))
             time.sleep(FRAME_S)
-            watched.look()
+            follower.poll_journal()
     frames.put(None)
 
 
 if __name__ == "__main__":
-    _relay(Path(sys.argv[1]))
+    _run_screen(Path(sys.argv[1]))

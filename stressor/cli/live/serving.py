@@ -15,14 +15,14 @@ from pathlib import Path
 from stressor.cli.following import Tail
 from stressor.cli.page_server import PATIENCE_S, BoundedServer
 from stressor.errors import ConfigError, JournalError
-from stressor.journal import Record, read
+from stressor.journal import JournalRecord, read_journal
 from stressor.report.live import Present
 from stressor.report.page.render import render, render_live
 from stressor.report.page.timeline import Timeline
 from stressor.report.screen.board import Board
 
 
-class Pages:
+class LivePage:
     """Renders a journal's page on request. Thread-safe."""
 
     def __init__(self, path: Path) -> None:
@@ -30,32 +30,32 @@ class Pages:
         self._present, self._timeline, self._board = Present(), Timeline(), Board()
         self._final: str | None = None
 
-    def now(self) -> str:
+    def render_current(self) -> str:
         """Raises JournalError."""
         with self._lock:
-            self._tail.go_on(self._take)
+            self._tail.go_on(self._apply_records)
             if self._board.finish is not None:
-                self._final = self._final or render(read(self._tail.path))
+                self._final = self._final or render(read_journal(self._tail.path))
                 return self._final
             if (header := self._tail.header) is None:
                 raise JournalError("the run has not started its journal")
             now_s = time.clock_gettime(time.CLOCK_BOOTTIME) - header.anchor_boot_s
             return render_live(self._present.stand(header), self._timeline, self._board, now_s)
 
-    def _take(self, records: Iterable[Record]) -> None:
-        for taker in (self._present, self._timeline, self._board):
-            taker.take(records)
+    def _apply_records(self, records: Iterable[JournalRecord]) -> None:
+        for view in (self._present, self._timeline, self._board):
+            view.take(records)
 
 
 @contextmanager
-def served(page: Callable[[], str], port: int) -> Iterator[str]:
+def serve_page(render_page: Callable[[], str], port: int) -> Iterator[str]:
     """Serve the page and yield its URL. Open connections do not delay the exit. Port 0 picks a free port.
 
     Raises ConfigError.
     """
     path = f"/{secrets.token_urlsafe(16)}"
     try:
-        server = BoundedServer(("127.0.0.1", port), _handler(page, path))
+        server = BoundedServer(("127.0.0.1", port), _build_handler(render_page, path))
     except OSError as error:
         raise ConfigError((f"--port {port}: {error.strerror}; choose another port or omit --port",)) from error
     threading.Thread(target=server.serve_forever, args=(0.1,), daemon=True).start()
@@ -66,7 +66,7 @@ def served(page: Callable[[], str], port: int) -> Iterator[str]:
         server.server_close()
 
 
-def _handler(page: Callable[[], str], path: str) -> type[BaseHTTPRequestHandler]:
+def _build_handler(render_page: Callable[[], str], path: str) -> type[BaseHTTPRequestHandler]:
     class Handler(BaseHTTPRequestHandler):
         timeout = PATIENCE_S
 
@@ -79,7 +79,7 @@ def _handler(page: Callable[[], str], path: str) -> type[BaseHTTPRequestHandler]
                 self.send_error(HTTPStatus.NOT_FOUND)
                 return
             try:
-                body = page().encode()
+                body = render_page().encode()
             except JournalError as error:
                 self.send_error(HTTPStatus.SERVICE_UNAVAILABLE, explain=str(error))
                 return

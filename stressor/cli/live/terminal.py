@@ -12,13 +12,13 @@ from typing import TextIO
 from stressor.report.screen.frame import Line, Tone, View
 
 FRAME_S = 1.0
-ENTER, LEAVE = "\x1b[?1049h", "\x1b[?1049l"
+ENTER_ALT_SCREEN, LEAVE_ALT_SCREEN = "\x1b[?1049h", "\x1b[?1049l"
 """xterm's alternate screen, which restores the previous contents on exit."""
 _HOME, _REST_OF_LINE, _REST_OF_SCREEN = "\x1b[H", "\x1b[K", "\x1b[J"
 _COLOURS: Mapping[Tone, str] = MappingProxyType({Tone.HEAD: "1", Tone.DOUBT: "33", Tone.BAD: "1;31"})
 
 
-def takes_frames(stream: TextIO | None, env: Mapping[str, str]) -> bool:
+def is_interactive_terminal(stream: TextIO | None, env: Mapping[str, str]) -> bool:
     """False for a file, a CI log, a dumb terminal or a background job."""
     if stream is None or env.get("CI") or env.get("TERM", "") in ("", "dumb"):
         return False
@@ -28,16 +28,16 @@ def takes_frames(stream: TextIO | None, env: Mapping[str, str]) -> bool:
         return False
 
 
-def view_of(stream: TextIO, keys: str, *, wide: bool = False) -> View:
+def get_terminal_view(stream: TextIO, key_hints: str, *, wide: bool = False) -> View:
     """Use the terminal's current size, or 80 by 24 if it is unknown."""
     try:
         columns, lines = os.get_terminal_size(stream.fileno())
     except (OSError, ValueError):
         columns = lines = 0
-    return View(columns or 80, lines or 24, keys, wide)
+    return View(columns or 80, lines or 24, key_hints, wide)
 
 
-def painted(lines: Iterable[Line], env: Mapping[str, str]) -> str:
+def encode_frame(lines: Iterable[Line], env: Mapping[str, str]) -> str:
     """Return the escape sequences that replace the screen with `lines`. Honours NO_COLOR (no-color.org)."""
     colours = {} if env.get("NO_COLOR") else _COLOURS
     texts = (f"\x1b[{colours[line.tone]}m{line.text}\x1b[0m" if line.tone in colours else line.text for line in lines)
@@ -45,10 +45,10 @@ def painted(lines: Iterable[Line], env: Mapping[str, str]) -> str:
 
 
 @contextmanager
-def own_screen(stream: TextIO) -> Iterator[None]:
+def use_alternate_screen(stream: TextIO) -> Iterator[None]:
     try:
-        print(ENTER, end="", file=stream, flush=True)
+        print(ENTER_ALT_SCREEN, end="", file=stream, flush=True)
         yield
     finally:
         with suppress(OSError):
-            print(LEAVE, end="", file=stream, flush=True)
+            print(LEAVE_ALT_SCREEN, end="", file=stream, flush=True)

@@ -3,13 +3,13 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from stressor.cli.following import Tail
-from stressor.journal import Header
+from stressor.journal import JournalHeader
 from stressor.report.screen.board import Board
 from stressor.report.screen.frame import Line, View, frame
 
 
 @dataclass(slots=True)
-class Watched:
+class RunFollower:
     """Follows one run's journal. `now_s` is the run time of the last poll, or of the run's end."""
 
     path: Path
@@ -21,11 +21,11 @@ class Watched:
         self._tail = Tail(self.path)
 
     @property
-    def header(self) -> Header | None:
+    def header(self) -> JournalHeader | None:
         """None until the journal has a header."""
         return self._tail.header
 
-    def look(self) -> None:
+    def poll_journal(self) -> None:
         """Read new records. Raises JournalError."""
         self._tail.go_on(self.board.take)
         if self.board.finish is not None:
@@ -33,7 +33,7 @@ class Watched:
         elif self.header is not None:
             self.now_s = time.clock_gettime(time.CLOCK_BOOTTIME) - self.header.anchor_boot_s
 
-    def frame(self, view: View) -> list[Line]:
+    def render_frame(self, view: View) -> list[Line]:
         """Render the state as of the last poll."""
         if self.header is None:
             return [Line("the run has not started its journal")]

@@ -33,7 +33,7 @@ class Mandate:
     def take(self, hosts: Sequence[Host]) -> None:
         """Lock the cluster and record earlier aborts on `hosts`. Raises LockHeld or MaintenanceHalted."""
         try:
-            self._lock = ClusterLock.take(self.kube, self.holder, self.name, self.note)
+            self._lock = ClusterLock.acquire(self.kube, self.holder, self.name, self.note)
         except KubeError as error:
             raise Halted(f"the cluster cannot be locked: {error}") from error
         if whys := self.doubts(hosts):

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from typing import Protocol, TypeVar
 
 from stressor.core.member import Diagnosis, MemberFacts
-from stressor.core.quorum import etcd_hosts
+from stressor.core.quorum import list_etcd_hosts
 from stressor.core.reboots import Boot, Cluster, Node
 from stressor.engine.played import AnsibleTransport, parse_playbook_outcomes
 from stressor.errors import KubeError
@@ -99,7 +99,7 @@ class RealSite:
             nodes = tuple(map(_node, self.kube.list_nodes(deadline_s=LOOK_S)))
         except KubeError as error:
             nodes = str(error)
-        etcd, _ = self.diagnose(etcd_hosts(self.hosts))
+        etcd, _ = self.diagnose(list_etcd_hosts(self.hosts))
         return Cluster(self.hosts, nodes, etcd, self.here)
 
     def run(self, host: Host, argv: Sequence[str], deadline_s: float) -> CommandOutcome:

@@ -6,9 +6,9 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from itertools import groupby
 
-from stressor.core.leadership import CHANGES
+from stressor.core.leadership import LEADER_CHANGES_SIGNAL
 from stressor.core.thresholds import STALE_PERIODS
-from stressor.journal import Record
+from stressor.journal import JournalRecord
 from stressor.model import Plan
 from stressor.report import read
 from stressor.report.facts import BreachFact
@@ -76,7 +76,7 @@ class Timeline:
     marks: list[Mark] = field(default_factory=list)
     _known_s: dict[tuple[str, str], float] = field(default_factory=dict)
 
-    def take(self, records: Iterable[Record]) -> None:
+    def take(self, records: Iterable[JournalRecord]) -> None:
         for record in records:
             if not record.kind.startswith("note."):
                 self.end_s = max(self.end_s, record.t)
@@ -89,7 +89,7 @@ class Timeline:
         ends_s = [*(band.from_s for band in firsts[1:]), self.end_s]
         return tuple(Band(b.phase, b.from_s, s) for b, s in zip(firsts, ends_s, strict=False))
 
-    def _take(self, record: Record) -> None:
+    def _take(self, record: JournalRecord) -> None:
         match record.kind:
             case "event.SampleTaken":
                 self._sample(record)
@@ -107,7 +107,7 @@ class Timeline:
             case _:
                 pass
 
-    def _mark(self, record: Record, kind: Kind) -> None:
+    def _mark(self, record: JournalRecord, kind: Kind) -> None:
         breach = read.breach(read.part(record.data, "breach"))
         signal = breach.signal if breach is not None and kind is Kind.WARNING else ""
         self.marks.append(Mark(record.t, kind, told(record) or "", signal, breach))
@@ -116,7 +116,7 @@ class Timeline:
         if self.bands and self.bands[-1].to_s is None:
             self.bands[-1] = Band(self.bands[-1].phase, self.bands[-1].from_s, at_s)
 
-    def _sample(self, record: Record) -> None:
+    def _sample(self, record: JournalRecord) -> None:
         sample, at_s = read.part(record.data, "sample"), max(0.0, record.t)
         signal, source = read.text(sample, "signal"), read.text(sample, "source")
         while at_s >= self.bucket_s * BUCKETS:
@@ -128,7 +128,7 @@ class Timeline:
         gap = since_s > STALE_PERIODS * self.plan.periods_s.get(signal, PERIOD_S)
         self._known_s[signal, source], number = at_s, int(at_s / self.bucket_s)
         buckets[number] = Bucket(value, value, gap).joined(buckets.get(number))
-        if signal == CHANGES and value > 0:
+        if signal == LEADER_CHANGES_SIGNAL and value > 0:
             self._new_leader(at_s, source)
 
     def _new_leader(self, at_s: float, source: str) -> None:

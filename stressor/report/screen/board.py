@@ -10,12 +10,12 @@ from dataclasses import dataclass, field, replace
 from stressor.core import leadership
 from stressor.core.effects import Finish
 from stressor.core.events import LeaderMoved
-from stressor.core.remaining import Left, left
+from stressor.core.remaining import RemainingTime, estimate_remaining_time
 from stressor.core.run import ARMING_LIMIT_S
-from stressor.core.state import STOPPED, RunState, Stage
-from stressor.core.thresholds import Watch, observe, watches
+from stressor.core.state import STOPPED_STAGES, RunState, Stage
+from stressor.core.thresholds import GateMonitor, apply_sample, build_monitors
 from stressor.errors import ExitCode
-from stressor.journal import Record
+from stressor.journal import JournalRecord
 from stressor.model import Gate, Plan, Sample, Step
 from stressor.report import read
 from stressor.report.facts import BreachFact, ProofFact
@@ -44,7 +44,7 @@ class Board:
     step: Step | None = None
     finish: Finish | None = None
     cause: BreachFact | None = None
-    watched: dict[tuple[str, str], list[Watch]] = field(default_factory=dict)
+    watched: dict[tuple[str, str], list[GateMonitor]] = field(default_factory=dict)
     past: dict[tuple[str, str], deque[tuple[float, float]]] = field(default_factory=dict)
     answers: dict[str, tuple[float, float | None]] = field(default_factory=dict)
     troubles: dict[str, str] = field(default_factory=dict)
@@ -54,9 +54,9 @@ class Board:
     pace: Pace = field(default_factory=Pace)
     events: deque[tuple[float, str]] = field(default_factory=lambda: deque(maxlen=EVENTS_KEPT))
     count: int = 0
-    _lead: leadership.Lead = field(default_factory=leadership.Lead)
+    _lead: leadership.LeaderState = field(default_factory=leadership.LeaderState)
 
-    def take(self, records: Iterable[Record]) -> None:
+    def take(self, records: Iterable[JournalRecord]) -> None:
         for record in records:
             self.last_s = record.t
             if handler := _HANDLERS.get(record.kind):
@@ -89,18 +89,18 @@ class Board:
         after = -1 if self.step is None else self.step.index
         return tuple(s for s in self.plan.steps if s.index > after and s.phase not in self.skipped)
 
-    def left(self, now_s: float) -> Left | None:
+    def left(self, now_s: float) -> RemainingTime | None:
         """Return the planned remaining time, plus the average overhead so far for each upcoming step."""
         steps = (*(() if self.step is None else (self.step,)), *self.upcoming)
         state = RunState(replace(self.plan, steps=steps), self.stage, self.since_s)
-        planned = left(state, now_s) if steps else None
+        planned = estimate_remaining_time(state, now_s) if steps else None
         if planned is None:
             return None
         more_s = [(step.phase, self.pace.on_top_s) for step in steps[1:]]
         same_s = sum(span_s for phase, span_s in more_s if phase == steps[0].phase)
-        return Left(planned.phase_s + same_s, planned.run_s + sum(s for _, s in more_s))
+        return RemainingTime(planned.phase_s + same_s, planned.run_s + sum(s for _, s in more_s))
 
-    def _told(self, record: Record) -> str | None:
+    def _told(self, record: JournalRecord) -> str | None:
         """During cleanup a guard may stop responding; that does not revoke its proof."""
         text = told(record)
         if record.kind == "event.HostProven" and self.stage is Stage.CLEANING:
@@ -114,33 +114,33 @@ class Board:
         return not self.events or self.events[-1][1] != text
 
     def _enter(self, stage: Stage, at_s: float) -> None:
-        if self.stage not in STOPPED or stage in STOPPED:
+        if self.stage not in STOPPED_STAGES or stage in STOPPED_STAGES:
             self.stage, self.since_s = stage, at_s
 
     def _watch(self, steps: Iterable[Step], at_s: float) -> None:
         gates: dict[Gate, None] = dict.fromkeys(gate for step in steps for gate in step.gates)
         known = tuple(watch for some in self.watched.values() for watch in some)
         self.watched = {}
-        for one in watches(gates, dict(self.plan.sources), dict(self.plan.periods_s), at_s, known):
+        for one in build_monitors(gates, dict(self.plan.sources), dict(self.plan.periods_s), at_s, known):
             self.watched.setdefault((one.gate.signal, one.source), []).append(one)
 
-    def on_plan(self, record: Record) -> None:
+    def on_plan(self, record: JournalRecord) -> None:
         self.plan = plan_of(record.data)
 
-    def on_answer(self, record: Record) -> None:
+    def on_answer(self, record: JournalRecord) -> None:
         took_s = read.number(record.data, "round_trip_s")
         self.answers[read.text(record.data, "host")] = (record.t, took_s)
         if self.stage is Stage.ARMING and self.answers.keys() >= set(self.plan.guarded):
             self._enter(Stage.BASELINE, record.t)
             self._watch(self.upcoming[:1], record.t)
 
-    def on_trouble(self, record: Record) -> None:
+    def on_trouble(self, record: JournalRecord) -> None:
         """Ignore problems during cleanup, which trips every guard."""
         if self.stage not in (Stage.CLEANING, Stage.ENDED):
             word = record.kind.removeprefix("event.Guard").upper()
             self.troubles[read.text(record.data, "host")] = word
 
-    def on_sample(self, record: Record) -> None:
+    def on_sample(self, record: JournalRecord) -> None:
         data = read.part(record.data, "sample")
         key, value = (
             (read.text(data, "signal"), read.text(data, "source")),
@@ -149,33 +149,33 @@ class Board:
         if key not in self.watched or value is None:
             return
         taken = Sample(read.number(data, "at_s") or record.t, *key, value)
-        self._lead, sample = leadership.excuse(self._lead, taken)
-        self.watched[key] = [observe(watch, sample) for watch in self.watched[key]]
+        self._lead, sample = leadership.discount_requested_change(self._lead, taken)
+        self.watched[key] = [apply_sample(watch, sample) for watch in self.watched[key]]
         past = self.past.setdefault(key, deque())
         past.append((record.t, value))
         while record.t - past[0][0] > PAST_S:
             past.popleft()
 
-    def on_move(self, record: Record) -> None:
-        self._lead = self._lead.ordered(read.text(record.data, "to"), self.plan.members)
+    def on_move(self, record: JournalRecord) -> None:
+        self._lead = self._lead.begin_transfer(read.text(record.data, "to"), self.plan.members)
 
-    def on_moved(self, record: Record) -> None:
+    def on_moved(self, record: JournalRecord) -> None:
         said = (read.text(record.data, key) for key in ("to", "was", "now", "problem"))
-        self._lead = self._lead.answered(LeaderMoved(record.t, *said))
+        self._lead = self._lead.apply_result(LeaderMoved(record.t, *said))
 
-    def on_start(self, record: Record) -> None:
+    def on_start(self, record: JournalRecord) -> None:
         self.step, self.load, self.proofs = step_of(read.part(record.data, "step")), {}, Proofs()
-        self._lead = self._lead.settled()
+        self._lead = self._lead.finish_settling()
         self.pace.ordered(self.step, record.t)
         self._enter(Stage.STARTING, record.t)
         self._watch((self.step,), record.t)
 
-    def on_seen(self, record: Record) -> None:
+    def on_seen(self, record: JournalRecord) -> None:
         host, count = read.text(record.data, "host"), read.whole(record.data, "processes")
         if self.stage in (Stage.STARTING, Stage.LOADING) and (count or host in self.load):
             self._there({host: f"{count} running"}, record.t)
 
-    def on_granted(self, record: Record) -> None:
+    def on_granted(self, record: JournalRecord) -> None:
         self._there(dict.fromkeys(self.step.nodes if self.step else (), "sending"), record.t)
 
     def _there(self, load: Mapping[str, str], at_s: float) -> None:
@@ -183,42 +183,42 @@ class Board:
         if self.stage is Stage.STARTING and self.step and self.load.keys() >= set(self.step.nodes):
             self._enter(Stage.LOADING, at_s)
 
-    def on_finished(self, record: Record) -> None:
+    def on_finished(self, record: JournalRecord) -> None:
         self.load[read.text(read.part(record.data, "result"), "node")] = "ended"
 
-    def on_prove(self, record: Record) -> None:
+    def on_prove(self, record: JournalRecord) -> None:
         self.proofs.ask(read.texts(record.data, "hosts"), record.t)
         self._enter(Stage.PROVING, record.t)
 
-    def on_proven(self, record: Record) -> None:
+    def on_proven(self, record: JournalRecord) -> None:
         self.proofs.take(record)
         if self.stage is Stage.PROVING and self.step and not self.proofs.asked_s:
             self._enter(Stage.COOLING, record.t)
             self._watch((self.step, *self.upcoming[:1]), record.t)
 
-    def on_cold_kill(self, record: Record) -> None:
+    def on_cold_kill(self, record: JournalRecord) -> None:
         self.proofs.record_cold_kill(record)
 
-    def on_skip(self, record: Record) -> None:
+    def on_skip(self, record: JournalRecord) -> None:
         self.skipped.add(read.text(record.data, "phase"))
 
-    def on_stop(self, record: Record) -> None:
+    def on_stop(self, record: JournalRecord) -> None:
         self.proofs, self.cause = Proofs(), read.breach(read.part(record.data, "breach"))
         self.proofs.ask(self.plan.guarded, record.t)
         self._enter(Stage.ABORTING, record.t)
 
-    def on_cleaning(self, record: Record) -> None:
+    def on_cleaning(self, record: JournalRecord) -> None:
         """An abort suspends Jobs while it is still waiting for proofs."""
         if self.stage is not Stage.ABORTING:
             self._enter(Stage.CLEANING, record.t)
 
-    def on_end(self, record: Record) -> None:
+    def on_end(self, record: JournalRecord) -> None:
         if (code := read.whole(record.data, "exit_code")) is not None and not self.unproven_end:
             self.finish = Finish(code, read.text(record.data, "summary"))
             self._enter(Stage.ENDED, record.t)
 
 
-_HANDLERS: Mapping[str, Callable[[Board, Record], None]] = {
+_HANDLERS: Mapping[str, Callable[[Board, JournalRecord], None]] = {
     "note.Plan": Board.on_plan,
     "event.GuardArmed": Board.on_answer,
     "event.GuardAcknowledged": Board.on_answer,

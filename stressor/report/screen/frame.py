@@ -9,8 +9,8 @@ from dataclasses import dataclass
 from enum import StrEnum
 
 from stressor.core.run import SILENCE_LIMIT_S
-from stressor.core.state import STOPPED, Stage
-from stressor.journal import Header
+from stressor.core.state import STOPPED_STAGES, Stage
+from stressor.journal import JournalHeader
 from stressor.model import Comparison
 from stressor.report.lines import ascii_only, moment
 from stressor.report.screen.board import PAST_S, Board
@@ -53,7 +53,7 @@ class View:
     wide: bool = False
 
 
-def frame(header: Header, board: Board, now_s: float, view: View) -> list[Line]:
+def frame(header: JournalHeader, board: Board, now_s: float, view: View) -> list[Line]:
     """Return at most `view.lines` lines. Each is shorter than `view.columns`, because a full line may wrap."""
     width = max(1, min(view.columns, WIDEST) - 1)
     head, hosts = list(_head(header, board, now_s, width)), list(_hosts(board, now_s, width))
@@ -66,7 +66,7 @@ def frame(header: Header, board: Board, now_s: float, view: View) -> list[Line]:
     return [Line(_cut(line.text, width), line.tone) for line in kept]
 
 
-def heartbeat(header: Header, board: Board, now_s: float) -> str:
+def heartbeat(header: JournalHeader, board: Board, now_s: float) -> str:
     """Summarise the frame as one `key=value` line for logs."""
     stage = "SILENT" if board.silent(now_s) else board.stage
     words = [stamp(header, now_s), f"stage={stage}"]
@@ -81,7 +81,7 @@ def heartbeat(header: Header, board: Board, now_s: float) -> str:
     return ascii_only(" ".join(words))
 
 
-def stamp(header: Header, at_s: float) -> str:
+def stamp(header: JournalHeader, at_s: float) -> str:
     """Format a time since the run's anchor like `03:07:41Z`."""
     return moment(header.anchor_unix_s + at_s).rpartition("T")[2]
 
@@ -97,7 +97,7 @@ def _apart(left: str, right: str, width: int) -> str:
     return f"{_cut(left, room):<{room}} {right}"
 
 
-def _head(header: Header, board: Board, now_s: float, width: int) -> Iterator[Line]:
+def _head(header: JournalHeader, board: Board, now_s: float, width: int) -> Iterator[Line]:
     name = f"run {header.run}  cluster {header.cluster}  suite {header.suite}"
     yield Line(_apart(name, stamp(header, now_s), width), Tone.HEAD)
     safety = _safety(board, now_s)
@@ -108,7 +108,7 @@ def _head(header: Header, board: Board, now_s: float, width: int) -> Iterator[Li
     if done:
         yield Line(f"done  {_latest(done, width - 6)}")
     following = dict.fromkeys(step.phase for step in board.upcoming if step.phase != on)
-    if following and board.stage not in STOPPED:
+    if following and board.stage not in STOPPED_STAGES:
         yield Line(f"next  {', '.join(following)}")
 
 
@@ -153,7 +153,7 @@ def _safety(board: Board, now_s: float) -> Line:
     return Line("GUARDS READY", Tone.HEAD)
 
 
-def _progress(header: Header, board: Board, now_s: float, width: int) -> Line:
+def _progress(header: JournalHeader, board: Board, now_s: float, width: int) -> Line:
     if board.silent(now_s):
         last = stamp(header, board.last_s or 0.0)
         return Line(f"no record since {last}: load may be alive: run stressor abort", Tone.BAD)
@@ -218,7 +218,7 @@ def _hosts(board: Board, now_s: float, width: int) -> Iterator[Line]:
         words = [(n in load, f"{n} {load.get(n, 'not seen yet')}") for n in board.step.nodes]
         yield _listed("LOAD", words, width)
     # Heartbeats end when the run stops.
-    if board.stage not in STOPPED:
+    if board.stage not in STOPPED_STAGES:
         yield _listed("LIFELINE", [_lifeline(board, host, now_s) for host in guarded], width)
 
 
@@ -246,7 +246,7 @@ def _listed(label: str, hosts: Sequence[tuple[bool, str]], width: int) -> Line:
     return Line(text, Tone.PLAIN if all(well for well, _ in hosts) else Tone.DOUBT)
 
 
-def _events(header: Header, board: Board, width: int, room: int) -> list[Line]:
+def _events(header: JournalHeader, board: Board, width: int, room: int) -> list[Line]:
     """Render the latest events. The abort reason stays visible, however many follow it."""
     most = max(1, min(WHY_LINES, room - 1))
     told = (_event(f"{stamp(header, at_s)} ", text, width, most) for at_s, text in board.events)

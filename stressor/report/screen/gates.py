@@ -4,7 +4,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from enum import StrEnum
 
-from stressor.core.thresholds import GateState, Watch, judge
+from stressor.core.thresholds import GateMonitor, GateState, evaluate_gate
 from stressor.model import Comparison, Gate, GateAction
 from stressor.report.screen.board import PAST_S, Board
 
@@ -80,7 +80,7 @@ def _mark(gate: Gate, value: float) -> str:
     return LEVELS[round(value / gate.limit * (len(LEVELS) - 1)) if value > 0 else 0]
 
 
-def _row(board: Board, watch: Watch, now_s: float) -> Row:
+def _row(board: Board, watch: GateMonitor, now_s: float) -> Row:
     """Keep showing STOP for the gate that stopped the run, with its current value."""
     state, cause, gate = _state(watch, now_s), board.cause, watch.gate
     value = None if state is State.STALE else watch.value
@@ -93,9 +93,9 @@ def _row(board: Board, watch: Watch, now_s: float) -> Row:
     return Row(gate, watch.source, value, state)
 
 
-def _state(watch: Watch, now_s: float) -> State:
+def _state(watch: GateMonitor, now_s: float) -> State:
     gate = watch.gate
-    match judge(watch, now_s):
+    match evaluate_gate(watch, now_s):
         case GateState.STALE:
             return State.STALE
         case GateState.FIRING:

@@ -1,6 +1,6 @@
 from dataclasses import dataclass, field
 
-from stressor.core.leadership import SETTLE_S
+from stressor.core.leadership import LEADER_SETTLE_S
 from stressor.model import Plan, Step
 
 
@@ -18,7 +18,7 @@ class Pace:
         if self._last is not None:
             last, since_s = self._last
             planned_s = last.warm_up_s + last.hold_s + last.cool_down_s
-            planned_s += SETTLE_S if step.leader else 0.0
+            planned_s += LEADER_SETTLE_S if step.leader else 0.0
             self.took_s[last.phase] = self.took_s.get(last.phase, 0.0) + at_s - since_s
             self._beyond_s += max(0.0, at_s - since_s - planned_s)
             self._over += 1
