@@ -8,7 +8,7 @@ from stressor.core.run import handle_event, start_run
 from stressor.errors import ExitCode
 from stressor.journal import Journal
 from stressor.model import Verdict
-from stressor.report.fold import fold
+from stressor.report.fold import build_report
 from stressor.testing.recorded import records
 from stressor.testing.sim import SimCluster
 from tests.recovery.test_simulated_clusters import plan_for_seed
@@ -56,7 +56,7 @@ def _is_replay_identical(sim: SimCluster) -> bool:
 
 
 def _is_reported(sim: SimCluster) -> bool:
-    report = fold(Journal(HEADER, tuple(records(sim)), is_truncated=False))
+    report = build_report(Journal(HEADER, tuple(records(sim)), is_truncated=False))
     if sim.exit_code == ExitCode.NOT_PROVEN_DEAD:
         all_clean = bool(report.proofs) and all(proof.proven for proof in report.proofs)
         return not all_clean and (report.exit_code, report.next_command) == (98, "stressor abort")

@@ -14,7 +14,7 @@ from bench.changepoint.night import night
 from bench.changepoint.page import render
 from bench.changepoint.series import KINDS, LEVEL
 from bench.section import placed
-from stressor.core.changepoint import Rules
+from stressor.core.changepoint import DetectionRules
 
 PATH = Path(__file__).with_name("results.json")
 PAGE = ROOT / "docs" / "changepoint.md"
@@ -61,7 +61,7 @@ def measured(series: int, python: str | None) -> dict[str, Any]:
         "cost": cost,
         "false_alarms": {kind: _false_alarms(kind, series) for kind in KINDS},
         "power": [
-            {"step": step, "scatter": scatter, **measure.power(step, scatter, Rules(), series)}
+            {"step": step, "scatter": scatter, **measure.power(step, scatter, DetectionRules(), series)}
             for step, scatter in STEPS
         ],
         **{name: part(name, series) for name in PARTS},
@@ -72,9 +72,9 @@ def measured(series: int, python: str | None) -> dict[str, Any]:
 def _false_alarms(kind: str, series: int) -> dict[str, Any]:
     own = KINDS[kind].precision
     return {
-        "default": measure.false_alarms(kind, Rules(own), series),
-        "precise": None if own else measure.false_alarms(kind, Rules(LEVEL / 10), series),
-        "loose": measure.false_alarms(kind, Rules(own, max_p=0.001), series),
+        "default": measure.false_alarms(kind, DetectionRules(own), series),
+        "precise": None if own else measure.false_alarms(kind, DetectionRules(LEVEL / 10), series),
+        "loose": measure.false_alarms(kind, DetectionRules(own, max_p=0.001), series),
     }
 
 

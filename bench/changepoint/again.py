@@ -7,10 +7,17 @@ from random import Random
 
 from bench.changepoint.measure import BEFORE, Figures, alarms
 from bench.changepoint.series import LEVEL
-from stressor.core.again import repeat, suspects
-from stressor.core.changepoint import LEAST_NIGHTS, Night, Rules, Standing, Worse, judge
+from stressor.core.again import classify_rerun, find_suspects
+from stressor.core.changepoint import (
+    MIN_DATA_POINTS,
+    ChangeStatus,
+    DataPoint,
+    DetectionRules,
+    WorseDirection,
+    detect_changes,
+)
 
-RULES = Rules(LEVEL / 10, Worse.HIGHER)
+RULES = DetectionRules(LEVEL / 10, WorseDirection.HIGHER)
 SCATTER = 0.05 / 2**0.5
 """Per night and per run, which adds up to 5 %."""
 ODD_NIGHTS = 1 / 30
@@ -38,14 +45,14 @@ def second_runs(case: str, series: int) -> Figures:
     said: Counter[str] = Counter()
     for seed in range(series):
         chance = Random(f"again {case} {seed}")
-        nights = [Night(86400.0 * at, _run(chance, _night(chance))) for at in range(BEFORE)]
+        nights = [DataPoint(86400.0 * at, _run(chance, _night(chance))) for at in range(BEFORE)]
         tonight = _night(chance)
         first = _run(chance, tonight) * CASES[case].first
         second = _run(chance, tonight) * CASES[case].second
-        nights.append(Night(86400.0 * BEFORE, first))
-        found = suspects({"": judge(nights, RULES)}, BEFORE)
+        nights.append(DataPoint(86400.0 * BEFORE, first))
+        found = find_suspects({"": detect_changes(nights, RULES)}, BEFORE)
         if found:
-            said[repeat(nights, RULES, found[""], second).value] += 1
+            said[classify_rerun(nights, RULES, found[""], second).value] += 1
     return {"suspected": said.total(), **said}
 
 
@@ -56,19 +63,19 @@ def confirmed(series: int, *, counted: bool) -> float:
     """
     found = 0
     for seed in range(series):
-        chance, nights, told = Random(f"counted {seed}"), list[Night](), list[list[int]]()
-        for day in range(NIGHTS + LEAST_NIGHTS - 1):
+        chance, nights, told = Random(f"counted {seed}"), list[DataPoint](), list[list[int]]()
+        for day in range(NIGHTS + MIN_DATA_POINTS - 1):
             tonight = _night(chance)
             odd = 1.5 if chance.random() < ODD_NIGHTS else 1.0
             runs = [_run(chance, tonight) * odd for _ in range(2)]
-            nights.append(Night(float(day), runs[0]))
-            if counted and suspects({"": judge(nights, RULES)}, len(nights) - 1):
-                nights.append(Night(float(day), runs[1]))
+            nights.append(DataPoint(float(day), runs[0]))
+            if counted and find_suspects({"": detect_changes(nights, RULES)}, len(nights) - 1):
+                nights.append(DataPoint(float(day), runs[1]))
             told.append(
                 [
                     int(nights[one.first_after].at_s)
-                    for one in judge(nights, RULES).changes
-                    if one.standing is not Standing.SUSPECT
+                    for one in detect_changes(nights, RULES).changes
+                    if one.status is not ChangeStatus.SUSPECT
                 ]
             )
         found += alarms(told)

@@ -11,14 +11,14 @@ from typing import Any
 
 from bench.changepoint.series import KINDS, LEVEL, quiet, stepped
 from stressor.core.changepoint import (
-    LEAST_NIGHTS,
-    Judgement,
-    Night,
-    Rules,
-    Settled,
-    Standing,
-    Worse,
-    judge,
+    MIN_DATA_POINTS,
+    ChangeStatus,
+    DataPoint,
+    DetectionCheckpoint,
+    DetectionRules,
+    MetricEvaluation,
+    WorseDirection,
+    detect_changes,
 )
 
 NIGHTS = 100
@@ -32,16 +32,16 @@ ANSWERS = Path(__file__).with_name("otava_answers.py")
 Figures = dict[str, Any]
 
 
-def nights(values: Sequence[float]) -> list[Night]:
-    return [Night(86400.0 * at, value) for at, value in enumerate(values)]
+def nights(values: Sequence[float]) -> list[DataPoint]:
+    return [DataPoint(86400.0 * at, value) for at, value in enumerate(values)]
 
 
-def nightly(values: Sequence[float], rules: Rules, first: int = LEAST_NIGHTS) -> Iterator[Judgement]:
+def nightly(values: Sequence[float], rules: DetectionRules, first: int = MIN_DATA_POINTS) -> Iterator[MetricEvaluation]:
     """Yield the evaluation after each run from `first` on, as a nightly job would see it."""
-    history, settled = nights(values), Settled()
+    history, settled = nights(values), DetectionCheckpoint()
     for count in range(first, len(values) + 1):
-        found = judge(history[:count], rules, settled)
-        settled = found.settled
+        found = detect_changes(history[:count], rules, settled)
+        settled = found.checkpoint
         yield found
 
 
@@ -53,14 +53,14 @@ def alarms(found: Iterable[Iterable[int]]) -> int:
     return len(known)
 
 
-def false_alarms(kind: str, rules: Rules, series: int) -> Figures:
+def false_alarms(kind: str, rules: DetectionRules, series: int) -> Figures:
     """Return the changes reported per 100 runs of a stable metric."""
     suspects = confirmed = 0
     for seed in range(series):
-        told = list(nightly(quiet(kind, seed, NIGHTS + LEAST_NIGHTS - 1), rules))
+        told = list(nightly(quiet(kind, seed, NIGHTS + MIN_DATA_POINTS - 1), rules))
         by = {
             is_suspect: alarms(
-                [one.first_after for one in judgement.changes if (one.standing is Standing.SUSPECT) is is_suspect]
+                [one.first_after for one in judgement.changes if (one.status is ChangeStatus.SUSPECT) is is_suspect]
                 for judgement in told
             )
             for is_suspect in (True, False)
@@ -70,7 +70,7 @@ def false_alarms(kind: str, rules: Rules, series: int) -> Figures:
     return {"suspected": suspects * scale, "confirmed": confirmed * scale, "series": series}
 
 
-def power(step: float, scatter: float, rules: Rules, series: int) -> Figures:
+def power(step: float, scatter: float, rules: DetectionRules, series: int) -> Figures:
     """Return the runs until a step is suspected and confirmed (None: not within AFTER)."""
     suspected: list[int | None] = []
     confirmed: list[int | None] = []
@@ -82,7 +82,7 @@ def power(step: float, scatter: float, rules: Rules, series: int) -> Figures:
         for night, found in enumerate(nightly(values, rules, BEFORE + 1), 1):
             near = [one for one in found.changes if abs(one.first_after - BEFORE) <= SAME]
             seen = seen or (night if near else None)
-            if any(one.standing is Standing.CONFIRMED for one in near):
+            if any(one.status is ChangeStatus.CONFIRMED for one in near):
                 sure, exact = night, exact + (near[0].first_after == BEFORE)
                 break
         suspected.append(seen)
@@ -104,17 +104,17 @@ def long_histories(metrics: int, runs: int) -> list[list[float]]:
 
 def cost(metrics: int, runs: int) -> Figures:
     """Measure the CPU time to evaluate one more run, and the whole history. `memory_mib` is the process's peak."""
-    rules = Rules(worse=Worse.HIGHER)
+    rules = DetectionRules(worse=WorseDirection.HIGHER)
     histories = [nights(values) for values in long_histories(metrics, runs + 1)]
-    settled = [judge(history[:-1], rules).settled for history in histories]
+    settled = [detect_changes(history[:-1], rules).checkpoint for history in histories]
     began_s = time.process_time()
     for history, known in zip(histories, settled, strict=True):
-        judge(history, rules, known)
+        detect_changes(history, rules, known)
     next_s = time.process_time() - began_s
     memory_mib = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 1024
     began_s = time.process_time()
     for history in histories:
-        judge(history, rules)
+        detect_changes(history, rules)
     anew_s = time.process_time() - began_s
     sizes = {"metrics": metrics, "runs": runs}
     return {**sizes, "next_s": next_s, "anew_s": anew_s, "memory_mib": memory_mib}
@@ -124,7 +124,7 @@ def otava(python: str, series: int, metrics: int, runs: int) -> Figures:
     """Run Apache Otava with its defaults on the same values. `python` is an interpreter that has it."""
     figures: Figures = {"false_alarms": {}}
     for kind in KINDS:
-        quiets = [quiet(kind, seed, NIGHTS + LEAST_NIGHTS - 1) for seed in range(series)]
+        quiets = [quiet(kind, seed, NIGHTS + MIN_DATA_POINTS - 1) for seed in range(series)]
         told = sum(alarms(one["found"]) for one in _answers(python, quiets, "nightly"))
         figures["false_alarms"][kind] = told * 100 / (series * NIGHTS)
     anew = _answers(python, long_histories(metrics, runs + 1))

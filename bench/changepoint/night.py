@@ -16,11 +16,11 @@ from pathlib import Path
 from bench.changepoint.measure import Figures
 from bench.changepoint.series import mended
 from stressor.cli import nights_kept, nights_store
-from stressor.core.changepoint import Rules
+from stressor.core.changepoint import DetectionRules
 from stressor.core.findings import Measurement
-from stressor.core.past import PastFigure, PastPhase, PastRun
-from stressor.core.tonight import tonight
-from stressor.history.store import Store, open_store
+from stressor.core.past import StoredMeasurement, StoredPhase, StoredRun
+from stressor.core.tonight import evaluate_regressions
+from stressor.history.store import HistoryStore, open_store
 from stressor.model import Verdict
 
 PHASES = 6
@@ -53,22 +53,22 @@ def filled(where: str, metrics: int, runs: int) -> None:
     histories = [mended(seed, runs + 1) for seed in range(metrics)]
     with open_store(where) as store:
         for at, values in enumerate(zip(*histories, strict=True)):
-            store.put(_run(at, values))
+            store.save_run(_run(at, values))
             if at == runs - 1:
                 once(store)
 
 
-def once(store: Store) -> Figures:
+def once(store: HistoryStore) -> Figures:
     """Do what `stressor nightly` does after storing a run."""
-    last = store.runs()[-1]
+    last = store.list_runs()[-1]
     began_s = time.process_time()
-    left = nights_kept.load(store, last)
-    nights = nights_store.read(store, last, Rules(), left.columns)
+    left = nights_kept.load_nightly_cache(store, last)
+    nights = nights_store.read_suite_history(store, last, DetectionRules(), left.column_cache)
     read_s = time.process_time()
-    now = tonight(nights.history, (), left.judged)
+    now = evaluate_regressions(nights.history, (), left.evaluations)
     judged_s = time.process_time()
-    nights_kept.save(store, last, nights_kept.Left(nights.columns, now.kept))
-    nights_store.causes(store, nights.past, now.found)
+    nights_kept.save_nightly_cache(store, last, nights_kept.NightlyCache(nights.column_cache, now.cache))
+    nights_store.find_causes(store, nights.stored_runs, now.evaluations)
     return {
         "read_s": read_s - began_s,
         "judge_s": judged_s - read_s,
@@ -77,22 +77,22 @@ def once(store: Store) -> Figures:
     }
 
 
-def _run(at: int, values: Sequence[float]) -> PastRun:
+def _run(at: int, values: Sequence[float]) -> StoredRun:
     phases = (
-        PastPhase(
+        StoredPhase(
             f"phase{number}",
             "cpu",
             Verdict.PASS,
             "",
             "",
             tuple(
-                PastFigure(Measurement(f"m{one}_s", value, "node1's clock"), "the clock of *")
+                StoredMeasurement(Measurement(f"m{one}_s", value, "node1's clock"), "the clock of *")
                 for one, value in list(enumerate(values))[number::PHASES]
             ),
         )
         for number in range(PHASES)
     )
-    return PastRun(
+    return StoredRun(
         run=f"r{at:05}",
         cluster="lab",
         suite="nightly",

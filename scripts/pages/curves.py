@@ -4,7 +4,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from html import escape
 
-from stressor.report.page.charts import ceiling
+from stressor.report.page.charts import round_up_axis
 
 PANEL, HEIGHT = 260, 200
 LEFT, TOP, WIDE, HIGH = 48, 30, 190, 130
@@ -31,7 +31,7 @@ def drawn(across: str, curves: Sequence[Curve]) -> str:
 
 def _panel(across: str, curve: Curve) -> Iterator[str]:
     known = [(x, y) for x, y in curve.points if y is not None]
-    right, top = ceiling(max(x for x, _ in curve.points)), ceiling(max(y for _, y in known))
+    right, top = round_up_axis(max(x for x, _ in curve.points)), round_up_axis(max(y for _, y in known))
     yield _text(WIDE / 2, -14, "middle", curve.title)
     yield _text(WIDE / 2, HIGH + 32, "middle", across)
     for share in (0.0, 0.5, 1.0):

@@ -9,7 +9,7 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from scripts.pages.results import format_provenance
-from stressor.core.tonight import MOVES
+from stressor.core.tonight import ACK_TOLERANCE_RUNS
 from stressor.report.lines import number
 
 THROUGH_KUBELET = re.compile(r"density/(?:(?:kubelet|sandbox|container)_\w+|node_pods_per_s)")
@@ -68,7 +68,7 @@ def changes(figures: Figures) -> list[Told]:
 
 
 def _same(old: Told, new: Told) -> bool:
-    return old.metric == new.metric and abs(old.first - new.first) <= MOVES
+    return old.metric == new.metric and abs(old.first - new.first) <= ACK_TOLERANCE_RUNS
 
 
 def slow_from(figures: Figures) -> int:

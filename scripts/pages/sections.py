@@ -8,18 +8,18 @@ from bench.section import placed
 from scripts import ROOT
 from scripts.pages.curves import Curve, drawn
 from scripts.pages.results import format_provenance, load_result
-from stressor.report.markdown import table
+from stressor.report.markdown import render_markdown_table
 
 
 def _sim(seen: dict[str, Any]) -> Iterator[str]:
     yield f"**{seen['seeds']:,} seeds** in {seen['took_s'] / 60:.0f} min; none broke an invariant."
     yield f"Outcomes: {'; '.join(f'{end}: {n:,}' for end, n in sorted(seen['ends'].items()))}.\n"
-    yield from table(("Bug injected into the controller", "Caught by"), list(seen["mutants"].items()))
+    yield from render_markdown_table(("Bug injected into the controller", "Caught by"), list(seen["mutants"].items()))
 
 
 def _scale(seen: dict[str, Any]) -> Iterator[str]:
     head = ("Hosts", "Length", "CPU, of a core", "Journal, an hour", "Controller state")
-    yield from table(head, [_cost(**one) for one in seen["costs"]])
+    yield from render_markdown_table(head, [_cost(**one) for one in seen["costs"]])
     for name, told in (("hour", "an hour of 10 hosts"), ("day", "a day of 3 hosts")):
         one = seen["report"][name]
         yield f"\n`stressor report` of {told}: {one['cpu_s']:.0f} s of CPU,"
@@ -34,7 +34,7 @@ def _hosts(seen: list[dict[str, Any]]) -> Iterator[str]:
         + [f"not all: exit {one['exit_code']}" if one[name] is None else f"{one[name]:.3g} s" for name in times]
         for one in seen
     ]
-    yield from table((*head, "Kill acknowledged, p99", "Proven, p99"), rows)
+    yield from render_markdown_table((*head, "Kill acknowledged, p99", "Proven, p99"), rows)
 
 
 def _soak(seen: dict[str, Any]) -> Iterator[str]:
@@ -47,7 +47,7 @@ def _soak(seen: dict[str, Any]) -> Iterator[str]:
         ]
         for n, one in enumerate(seen["sixths"])
     ]
-    yield from table(("Minutes", "Memory", "Descriptors", "Threads"), rows)
+    yield from render_markdown_table(("Minutes", "Memory", "Descriptors", "Threads"), rows)
     yield f"\nThe journal took {_mib(seen['journal_bytes'])};"
     yield f"preflight asks for {_mib(seen['foretold_bytes'])}."
 
@@ -62,7 +62,7 @@ def _nodes(seen: list[dict[str, Any]]) -> Iterator[str]:
     )
     times = ("plan_s", "ceilings_s", "create_s", "look_s")
     rows = [[f"{one['nodes']:,}", f"{one['pods']:,}", *(f"{one[name]} s" for name in times)] for one in seen]
-    yield from table((*head, "One pod poll"), rows)
+    yield from render_markdown_table((*head, "One pod poll"), rows)
 
 
 def _mib(size_bytes: float) -> str:

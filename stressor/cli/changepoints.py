@@ -12,14 +12,14 @@ import click
 from stressor.cli import nights_file, nights_store
 from stressor.cli.options import together
 from stressor.cli.output import output_option
-from stressor.cli.stores import opened, store_option
+from stressor.cli.stores import open_existing_store, store_option
 from stressor.cli.table_file import decimal_option, print_warning, read_table_text
 from stressor.config.acks import parse_acks
 from stressor.config.yamlfile import read_yaml
-from stressor.core.changepoint import MAX_P, Judgement, Rules, Worse
-from stressor.core.nights import History, Metric, flag_infinite_values, judged
-from stressor.core.past import PastRun
-from stressor.core.tonight import Ack, find_unmatched_acks, tonight
+from stressor.core.changepoint import MAX_P, DetectionRules, MetricEvaluation, WorseDirection
+from stressor.core.nights import MetricSeries, RunHistory, evaluate_history, flag_infinite_values
+from stressor.core.past import StoredRun
+from stressor.core.tonight import Ack, evaluate_regressions, find_unmatched_acks
 from stressor.errors import ConfigError
 from stressor.report import changepoints as report
 from stressor.report.lines import moment
@@ -32,28 +32,28 @@ DAY_S = 86400.0
 
 
 @dataclass(frozen=True, slots=True)
-class Ruling:
+class RuleOverrides:
     """Detection rules from the command line: per metric, and `defaults` for metrics without other rules."""
 
-    defaults: Rules
-    worse: Mapping[str, Worse]
+    defaults: DetectionRules
+    worse: Mapping[str, WorseDirection]
     precision: Mapping[str, float]
 
     @classmethod
-    def of(cls, directions: Sequence[str], precisions: Sequence[str], max_p: float) -> "Ruling":
+    def from_options(cls, directions: Sequence[str], precisions: Sequence[str], max_p: float) -> "RuleOverrides":
         """Raises ConfigError for a malformed option."""
-        worse, every_worse = _rules("--worse", directions, nights_file.parse_worse)
-        precision, every_precision = _rules("--precision", precisions, nights_file.parse_precision)
-        defaults = Rules(every_precision or 0.0, every_worse or Worse.EITHER, max_p)
+        worse, default_worse = _parse_rule_option("--worse", directions, nights_file.parse_worse)
+        precision, default_precision = _parse_rule_option("--precision", precisions, nights_file.parse_precision)
+        defaults = DetectionRules(default_precision or 0.0, default_worse or WorseDirection.EITHER, max_p)
         return cls(defaults, worse, precision)
 
-    def over(self, history: History) -> History:
+    def apply_to(self, history: RunHistory) -> RunHistory:
         """Return the history with the per-metric overrides applied."""
         metrics = dict(history.metrics)
         for name in metrics.keys() & self.worse.keys():
-            metrics[name] = _ruled(metrics[name], worse=self.worse[name])
+            metrics[name] = _replace_rules(metrics[name], worse=self.worse[name])
         for name in metrics.keys() & self.precision.keys():
-            metrics[name] = _ruled(metrics[name], precision=self.precision[name])
+            metrics[name] = _replace_rules(metrics[name], precision=self.precision[name])
         return replace(history, metrics=metrics)
 
 
@@ -92,7 +92,7 @@ ack_option = click.option(
 )
 
 
-def accepted(ack: str | None) -> tuple[Ack, ...]:
+def load_acks(ack: str | None) -> tuple[Ack, ...]:
     """Load the --ack file, if any. Raises ConfigError."""
     return () if ack is None else parse_acks(read_yaml(Path(ack)))
 
@@ -129,7 +129,7 @@ def _check_time_format(_: click.Context, __: click.Parameter, value: str | None)
 @click.option("--suite", help="Use only stored runs of this suite.")
 @store_option
 @output_option
-def changepoints(
+def changepoints_command(
     file: str | None,
     directions: tuple[str, ...],
     precisions: tuple[str, ...],
@@ -157,54 +157,54 @@ def changepoints(
       stressor changepoints --since 14d
     """
     names, labels = tuple(map(normalize_text, names)), tuple(map(normalize_text, labels))
-    rules = Ruling.of(directions, precisions, max_p)
-    acks = None if ack is None else accepted(ack)
-    context, past = report.NOTHING, tuple[PastRun, ...]()
+    overrides = RuleOverrides.from_options(directions, precisions, max_p)
+    acks = None if ack is None else load_acks(ack)
+    context, stored_runs = report.EMPTY_CONTEXT, tuple[StoredRun, ...]()
     if file is None:
         if time_format or decimal or labels:
             raise click.UsageError("--time-format, --decimal and --label need a FILE")
-        with opened(store) as kept:
-            last = nights_store.newest(kept, cluster, suite)
-            nights = nights_store.read(kept, last, rules.defaults)
-        history, past = nights.history, nights.past
-        context = report.Context(last.cluster, last.suite, nights.young)
+        with open_existing_store(store) as database:
+            last = nights_store.find_latest_run(database, cluster, suite)
+            suite_history = nights_store.read_suite_history(database, last, overrides.defaults)
+        history, stored_runs = suite_history.history, suite_history.stored_runs
+        context = report.RegressionContext(last.cluster, last.suite, suite_history.too_new)
     elif cluster or suite or store:
         raise click.UsageError("--cluster, --suite and --store cannot be used with FILE")
     else:
         options = nights_file.ReadOptions(time_format, decimal, names, labels)
         needs_dates = since is not None and since.endswith("d")
-        loaded = _load_history(file, rules.defaults, options, needs_dates)
-        history, context = loaded.history, report.Context(label_columns=loaded.label_columns)
-    _require((*history.metrics, *context.young), (*rules.worse, *rules.precision, *names))
+        loaded = _load_history(file, overrides.defaults, options, needs_dates)
+        history, context = loaded.history, report.RegressionContext(label_columns=loaded.label_columns)
+    _require_metrics((*history.metrics, *context.too_new), (*overrides.worse, *overrides.precision, *names))
     if names:
-        excluded = {*history.metrics, *context.young} - set(names)
+        excluded = {*history.metrics, *context.too_new} - set(names)
         acks = acks and tuple(entry for entry in acks if entry.metric not in excluded)
-        history, context = _only(history, names), context.only(names)
-    history = rules.over(history)
-    first = _first(history, since)
-    found, context = _evaluate_history(history, acks, context)
-    if past:
-        with opened(store) as kept:
-            context = replace(context, causes=nights_store.causes(kept, past, found))
-    show = report.as_json if output == "json" else report.text
-    click.echo(show(history, found, first, context), nl=False)
-    raise SystemExit(int(report.exit_code(found, first)))
+        history, context = _select_metrics(history, names), context.select_metrics(names)
+    history = overrides.apply_to(history)
+    first = _find_first_run(history, since)
+    evaluations, context = _evaluate_history(history, acks, context)
+    if stored_runs:
+        with open_existing_store(store) as database:
+            context = replace(context, causes=nights_store.find_causes(database, stored_runs, evaluations))
+    render = report.render_changepoints_json if output == "json" else report.render_changepoints_text
+    click.echo(render(history, evaluations, first, context), nl=False)
+    raise SystemExit(int(report.get_history_exit_code(evaluations, first)))
 
 
 def _evaluate_history(
-    history: History, acks: Sequence[Ack] | None, context: report.Context
-) -> tuple[Mapping[str, Judgement], report.Context]:
+    history: RunHistory, acks: Sequence[Ack] | None, context: report.RegressionContext
+) -> tuple[Mapping[str, MetricEvaluation], report.RegressionContext]:
     """Return each metric's evaluation, and the context with the status of the acks."""
     if acks is None:
-        return flag_infinite_values(history, judged(history)), context
-    status = tonight(history, acks)
-    context = replace(context, known=status.known, expired=status.expired)
-    unmatched = find_unmatched_acks(history, acks, status.kept)
-    return flag_infinite_values(history, status.found), context.with_unmatched_acks(unmatched)
+        return flag_infinite_values(history, evaluate_history(history)), context
+    status = evaluate_regressions(history, acks)
+    context = replace(context, acknowledged=status.acknowledged, expired=status.expired)
+    unmatched = find_unmatched_acks(history, acks, status.cache)
+    return flag_infinite_values(history, status.evaluations), context.with_unmatched_acks(unmatched)
 
 
 def _load_history(
-    file: str, defaults: Rules, options: nights_file.ReadOptions, needs_dates: bool
+    file: str, defaults: DetectionRules, options: nights_file.ReadOptions, needs_dates: bool
 ) -> nights_file.HistoryFile:
     """Read the file and print its warnings. Raises ConfigError."""
     name = "stdin" if file == "-" else file
@@ -220,39 +220,41 @@ def _load_history(
     return loaded
 
 
-def _ruled(metric: Metric, **rules: Any) -> Metric:
+def _replace_rules(metric: MetricSeries, **rules: Any) -> MetricSeries:
     return replace(metric, rules=replace(metric.rules, **rules))
 
 
-def _rules(option: str, words: Sequence[str], read: Callable[[object], T]) -> tuple[dict[str, T], T | None]:
+def _parse_rule_option(
+    option: str, arguments: Sequence[str], parse: Callable[[object], T]
+) -> tuple[dict[str, T], T | None]:
     """Return the values given for named metrics, and the default."""
     named: dict[str, T] = {}
-    every: T | None = None
-    for word in words:
-        name, _, value = word.rpartition("=")
+    default: T | None = None
+    for argument in arguments:
+        name, _, value = argument.rpartition("=")
         try:
             if name:
-                named[normalize_text(name)] = read(value)
+                named[normalize_text(name)] = parse(value)
             else:
-                every = read(value)
+                default = parse(value)
         except ValueError as error:
-            raise ConfigError((f"{option} {word}: {error}",)) from error
-    return named, every
+            raise ConfigError((f"{option} {argument}: {error}",)) from error
+    return named, default
 
 
-def _require(known: Sequence[str], names: Sequence[str]) -> None:
+def _require_metrics(available: Sequence[str], names: Sequence[str]) -> None:
     """Raise ConfigError if a named metric does not exist."""
-    mistakes = [f"no run has measured {name!a}" for name in names if name not in known]
-    if mistakes:
-        raise ConfigError((*mistakes, f"available metrics: {', '.join(map(ascii, known))}"))
+    errors = [f"no run has measured {name!a}" for name in names if name not in available]
+    if errors:
+        raise ConfigError((*errors, f"available metrics: {', '.join(map(ascii, available))}"))
 
 
-def _only(history: History, names: Sequence[str]) -> History:
+def _select_metrics(history: RunHistory, names: Sequence[str]) -> RunHistory:
     chosen = {name: history.metrics[name] for name in names if name in history.metrics}
     return replace(history, metrics=chosen)
 
 
-def _first(history: History, since: str | None) -> int:
+def _find_first_run(history: RunHistory, since: str | None) -> int:
     """Return the index of the first run after --since. Raises ConfigError if there is none."""
     if since is None:
         return 0

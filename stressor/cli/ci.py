@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable, Mapping
 
-from stressor.core.past import Job
+from stressor.core.past import CiJob
 
 REVISION = (
     "STRESSOR_REVISION",
@@ -24,12 +24,12 @@ BUILD_URL = (
 _GITHUB = ("GITHUB_SERVER_URL", "GITHUB_REPOSITORY", "GITHUB_RUN_ID")
 
 
-def job(env: Mapping[str, str]) -> Job:
+def job(env: Mapping[str, str]) -> CiJob:
     """Return the current CI job. Its fields are empty outside a known CI system."""
     server, repository, run = (env.get(name, "") for name in _GITHUB)
     github = f"{server}/{repository}/actions/runs/{run}" if server and repository and run else ""
     url = _first(env, BUILD_URL[:1]) or github or _first(env, BUILD_URL[1:])
-    return Job(_first(env, REVISION), url)
+    return CiJob(_first(env, REVISION), url)
 
 
 def _first(env: Mapping[str, str], names: Iterable[str]) -> str:

@@ -9,25 +9,25 @@ import click
 from prometheus_client import CollectorRegistry
 
 from stressor.cli import nights_store, prom_file
-from stressor.cli.changepoints import Ruling, accepted, ack_option, rule_options
+from stressor.cli.changepoints import RuleOverrides, ack_option, load_acks, rule_options
 from stressor.cli.page_server import server
 from stressor.cli.runs import find_journal
-from stressor.cli.served_runs import ServedRuns, is_open
-from stressor.cli.stores import is_there, place, store_option
-from stressor.core.past import PastRun
-from stressor.core.tonight import Ack, Tonight, tonight
+from stressor.cli.served_runs import LiveRunCollector, is_run_open
+from stressor.cli.stores import resolve_store_location, store_exists, store_option
+from stressor.core.past import StoredRun
+from stressor.core.tonight import Ack, RegressionStatus, evaluate_regressions
 from stressor.errors import ConfigError
 from stressor.history.store import open_store
 from stressor.journal import Journal, read_journal
 from stressor.remote.web import is_here
-from stressor.report.night import UNSTARTED
-from stressor.report.past import past
-from stressor.report.status import SILENCE_S
-from stressor.report.textfile import ended
+from stressor.report.night import NOT_STARTED_CODES
+from stressor.report.past import build_stored_run
+from stressor.report.status import JOURNAL_SILENCE_S
+from stressor.report.textfile import build_finished_run_metrics
 
-LISTEN = "127.0.0.1:10380"
+DEFAULT_LISTEN_ADDRESS = "127.0.0.1:10380"
 """Outside the range of registered Prometheus exporter ports, which is full."""
-LEAST_PRIORITY = 19
+LOWEST_CPU_PRIORITY = 19
 
 
 @click.group()
@@ -36,33 +36,35 @@ def exporter() -> None:
 
 
 @exporter.command("serve")
-@click.option("--listen", default=LISTEN, show_default=True, metavar="ADDRESS:PORT", help="Address to listen on.")
-def serve(listen: str) -> None:
+@click.option(
+    "--listen", default=DEFAULT_LISTEN_ADDRESS, show_default=True, metavar="ADDRESS:PORT", help="Address to listen on."
+)
+def serve_metrics(listen: str) -> None:
     """Serve live run metrics at /metrics until Ctrl-C.
 
     The exporter only reads run journals, at the lowest CPU priority. It is optional, and can start before or during a
     run. For alert rules and a dashboard, see `stressor manifests`.
     """
-    address, port = _address(listen)
-    os.nice(LEAST_PRIORITY)
+    address, port = _parse_listen_address(listen)
+    os.nice(LOWEST_CPU_PRIORITY)
     registry = CollectorRegistry()
-    registry.register(ServedRuns())
+    registry.register(LiveRunCollector())
     try:
-        page = server(address, port, registry)
+        http_server = server(address, port, registry)
     except OSError as error:
         raise ConfigError((f"--listen {listen}: {error.strerror}",)) from error
     if not is_here(address):
         click.echo("WARNING  anyone who can reach this address can read your host names", err=True)
-    shown = f"[{address}]" if ":" in address else address
-    click.echo(f"http://{shown}:{page.server_port}/metrics", err=True)
+    host = f"[{address}]" if ":" in address else address
+    click.echo(f"http://{host}:{http_server.server_port}/metrics", err=True)
     with suppress(KeyboardInterrupt):
-        page.serve_forever()
+        http_server.serve_forever()
 
 
-def _address(listen: str) -> tuple[str, int]:
+def _parse_listen_address(listen: str) -> tuple[str, int]:
     address, _, port = listen.rpartition(":")
     if not address or not port.isdecimal() or int(port) > 65535:
-        raise ConfigError((f"--listen {listen}: expected ADDRESS:PORT, for example {LISTEN}",))
+        raise ConfigError((f"--listen {listen}: expected ADDRESS:PORT, for example {DEFAULT_LISTEN_ADDRESS}",))
     return address.removeprefix("[").removesuffix("]"), int(port)
 
 
@@ -78,7 +80,7 @@ def _address(listen: str) -> tuple[str, int]:
 @rule_options
 @ack_option
 @store_option
-def textfile(
+def export_textfile(
     run: str | None,
     out: Path,
     directions: tuple[str, ...],
@@ -92,37 +94,45 @@ def textfile(
     RUN defaults to the latest run. If the run is in the history, the file includes its regressions. `stressor nightly
     --textfile FILE.prom` writes the same file automatically.
     """
-    path, rules = prom_file.checked(out), Ruling.of(directions, precisions, max_p)
-    acks = accepted(ack)
+    path, rules = prom_file.validate_textfile_path(out), RuleOverrides.from_options(directions, precisions, max_p)
+    acks = load_acks(ack)
     journal = read_journal(find_journal(run))
-    found = past(journal)
-    if found.exit_code in UNSTARTED:
-        raise ConfigError((f"run {found.run} was refused before any load started. Choose another run.",))
-    ended_unix_s = _ended_unix_s(journal, found)
-    now = _judged(found, place(store), rules, acks)
-    families = ended(found, ended_unix_s, is_open(found.run, found.cluster), now.found, now.known)
+    stored_run = build_stored_run(journal)
+    if stored_run.exit_code in NOT_STARTED_CODES:
+        raise ConfigError((f"run {stored_run.run} was refused before any load started. Choose another run.",))
+    ended_unix_s = _get_end_time(journal, stored_run)
+    status = _evaluate_against_history(stored_run, resolve_store_location(store), rules, acks)
+    families = build_finished_run_metrics(
+        stored_run,
+        ended_unix_s,
+        is_run_open(stored_run.run, stored_run.cluster),
+        status.evaluations,
+        status.acknowledged,
+    )
     try:
-        prom_file.write(path, families)
+        prom_file.write_textfile(path, families)
     except OSError as error:
         raise ConfigError((f"{path}: cannot be written: {error.strerror}",)) from error
 
 
-def _ended_unix_s(journal: Journal, run: PastRun) -> float | None:
+def _get_end_time(journal: Journal, run: StoredRun) -> float | None:
     """Return the Unix end time, or None if the run was killed. Raises ConfigError if it is still running."""
     assert journal.header is not None
     last_s = journal.records[-1].t if journal.records else 0.0
     if run.exit_code is not None:
         return journal.header.anchor_unix_s + last_s
     now_s = time.clock_gettime(time.CLOCK_BOOTTIME) - journal.header.anchor_boot_s
-    if abs(now_s - last_s) <= SILENCE_S:
+    if abs(now_s - last_s) <= JOURNAL_SILENCE_S:
         raise ConfigError((f"run {run.run} is still running. For live metrics, use `stressor exporter serve`.",))
     return None
 
 
-def _judged(run: PastRun, where: str, rules: Ruling, acks: tuple[Ack, ...]) -> Tonight:
+def _evaluate_against_history(
+    run: StoredRun, location: str, overrides: RuleOverrides, acks: tuple[Ack, ...]
+) -> RegressionStatus:
     """Evaluate `run` against earlier runs. The result is empty if the history does not contain it."""
-    if not is_there(where):
-        return Tonight({})
-    with open_store(where) as store:
-        history = nights_store.read(store, run, rules.defaults).history
-    return tonight(rules.over(history), acks)
+    if not store_exists(location):
+        return RegressionStatus({})
+    with open_store(location) as store:
+        history = nights_store.read_suite_history(store, run, overrides.defaults).history
+    return evaluate_regressions(overrides.apply_to(history), acks)

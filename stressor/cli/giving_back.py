@@ -63,9 +63,9 @@ def _parse_db_sizes(stdout: bytes) -> Iterator[dict[str, object]]:
         document = json.loads(stdout)
     except ValueError:
         return
-    for member in read.parts(document if isinstance(document, dict) else {}, "members"):
+    for member in read.get_mappings(document if isinstance(document, dict) else {}, "members"):
         yield {
-            "member": read.text(member, "host"),
-            "size_bytes": read.whole(member, "db_size_bytes"),
-            "in_use_bytes": read.whole(member, "db_in_use_bytes"),
+            "member": read.get_text(member, "host"),
+            "size_bytes": read.get_int(member, "db_size_bytes"),
+            "in_use_bytes": read.get_int(member, "db_in_use_bytes"),
         }

@@ -11,13 +11,13 @@ import click
 from stressor.cli.ci import job
 from stressor.cli.output import output_option, table_output
 from stressor.cli.stores import (
-    as_dict,
-    opened,
-    past_of,
-    place,
+    load_run_from_journal,
+    open_existing_store,
+    record_to_dict,
+    resolve_store_location,
     store_option,
 )
-from stressor.core.past import Job, Metric, PastRun, Point
+from stressor.core.past import CiJob, HistoryMetric, HistoryPoint, StoredRun
 from stressor.core.verdict import of_exit_code
 from stressor.errors import ConfigError, ExitCode, JournalError
 from stressor.history.store import NO_JOB, open_store
@@ -27,7 +27,7 @@ from stressor.report.document import document
 from stressor.report.lines import ascii_only
 from stressor.report.table import width_of
 
-JOURNAL = "journal.jsonl"
+JOURNAL_FILE_NAME = "journal.jsonl"
 
 
 @click.group()
@@ -36,11 +36,11 @@ def history() -> None:
 
 
 @dataclass(frozen=True, slots=True)
-class Imported:
+class ImportResult:
     """The run imported from a journal, or the reason why the import failed."""
 
     path: Path
-    run: PastRun | None
+    run: StoredRun | None
     problem: str = ""
 
 
@@ -51,7 +51,7 @@ class Imported:
 @store_option
 @output_option
 @click.pass_context
-def import_(
+def import_runs(
     ctx: click.Context,
     runs: tuple[str, ...],
     revision: str | None,
@@ -66,68 +66,68 @@ def import_(
 
     Exits 6 if a journal is unreadable; the others are still imported.
     """
-    journals = journals_of(runs, get_state_dir(os.environ))
-    alone = len(journals) == 1
-    if (revision or build_url) and not alone:
+    journals = find_journals(runs, get_state_dir(os.environ))
+    is_single_run = len(journals) == 1
+    if (revision or build_url) and not is_single_run:
         raise click.UsageError("--revision and --build-url apply to a single run. Name one run.")
-    likely = job(os.environ) if alone else NO_JOB
-    done = []
-    with open_store(place(store)) as kept:
+    detected_job = job(os.environ) if is_single_run else NO_JOB
+    results = []
+    with open_store(resolve_store_location(store)) as database:
         for path in journals:
-            one = _read(path, Job(revision or "", build_url or ""))
-            if one.run is not None:
-                kept.put(one.run, likely)
-            done.append(one)
+            result = _read_run(path, CiJob(revision or "", build_url or ""))
+            if result.run is not None:
+                database.save_run(result.run, detected_job)
+            results.append(result)
             if output == "text":
-                _say(shown.imported(one.run, one.problem))
-        name = kept.name
-    good = sum(one.run is not None for one in done)
-    code = ExitCode.PASS if good == len(done) else ExitCode.INCONCLUSIVE
+                _print_lines(shown.render_import_result(result.run, result.problem))
+        name = database.name
+    imported_count = sum(result.run is not None for result in results)
+    code = ExitCode.PASS if imported_count == len(results) else ExitCode.INCONCLUSIVE
     if output == "text":
-        _say(shown.import_ending(good, len(done), name))
+        _print_lines(shown.render_import_summary(imported_count, len(results), name))
     else:
-        found = [
+        entries = [
             {
-                "journal": str(one.path),
-                "run": one.run.run if one.run else None,
-                "problem": one.problem or None,
+                "journal": str(result.path),
+                "run": result.run.run if result.run else None,
+                "problem": result.problem or None,
             }
-            for one in done
+            for result in results
         ]
-        facts = {"store": name, "runs": found}
-        click.echo(document(of_exit_code(code), code, "stressor history show", facts), nl=False)
+        payload = {"store": name, "runs": entries}
+        click.echo(document(of_exit_code(code), code, "stressor history show", payload), nl=False)
     ctx.exit(code)
 
 
-def journals_of(words: Sequence[str], state: Path) -> tuple[Path, ...]:
+def find_journals(arguments: Sequence[str], state: Path) -> tuple[Path, ...]:
     """Resolve run IDs, directories and files to unique journal paths. Raises ConfigError if there are none."""
-    own = get_runs_dir(state)
-    found = [path for word in words for path in _journals(word, state)]
-    found = found if words else sorted(own.rglob(JOURNAL))
-    if not found:
-        raise ConfigError((f"no {JOURNAL} found in {', '.join(words) or own}",))
-    return tuple(dict.fromkeys(found))
+    local_runs = get_runs_dir(state)
+    paths = [path for argument in arguments for path in _resolve_journal_argument(argument, state)]
+    paths = paths if arguments else sorted(local_runs.rglob(JOURNAL_FILE_NAME))
+    if not paths:
+        raise ConfigError((f"no {JOURNAL_FILE_NAME} found in {', '.join(arguments) or local_runs}",))
+    return tuple(dict.fromkeys(paths))
 
 
-def _journals(word: str, state: Path) -> Iterable[Path]:
-    own = get_journal_path(state, word)
-    if "/" not in word and os.path.isfile(own):
-        return (own,)
-    if os.path.isdir(word):
-        return sorted(Path(word).rglob(JOURNAL))
-    if os.path.isfile(word):
-        return (Path(word),)
-    raise ConfigError((f"`{word}` is neither a run in {get_runs_dir(state)} nor an existing path",))
+def _resolve_journal_argument(argument: str, state: Path) -> Iterable[Path]:
+    local_journal = get_journal_path(state, argument)
+    if "/" not in argument and os.path.isfile(local_journal):
+        return (local_journal,)
+    if os.path.isdir(argument):
+        return sorted(Path(argument).rglob(JOURNAL_FILE_NAME))
+    if os.path.isfile(argument):
+        return (Path(argument),)
+    raise ConfigError((f"`{argument}` is neither a run in {get_runs_dir(state)} nor an existing path",))
 
 
-def _read(path: Path, given: Job) -> Imported:
+def _read_run(path: Path, override: CiJob) -> ImportResult:
     try:
-        run = past_of(path)
+        run = load_run_from_journal(path)
     except JournalError as error:
-        return Imported(path, None, str(error))
-    own = run.job
-    job = Job(given.revision or own.revision, given.build_url or own.build_url)
-    return Imported(path, replace(run, job=job))
+        return ImportResult(path, None, str(error))
+    recorded = run.job
+    job = CiJob(override.revision or recorded.revision, override.build_url or recorded.build_url)
+    return ImportResult(path, replace(run, job=job))
 
 
 last_option = click.option(
@@ -139,15 +139,17 @@ last_option = click.option(
 @last_option
 @store_option
 @table_output
-def list_(last: int, store: str | None, output: str) -> None:
+def list_runs(last: int, store: str | None, output: str) -> None:
     """List the stored runs by start time."""
-    with opened(store) as kept:
-        runs = kept.runs()[-last:]
+    with open_existing_store(store) as database:
+        runs = database.list_runs()[-last:]
     if output != "json":
-        _say(shown.listing(runs, width_of(output)))
+        _print_lines(shown.render_run_list(runs, width_of(output)))
         return
-    found = [{k: v for k, v in as_dict(run).items() if k not in ("phases", "versions", "setup")} for run in runs]
-    click.echo(document("pass", ExitCode.PASS, "stressor history show", {"runs": found}), nl=False)
+    entries = [
+        {k: v for k, v in record_to_dict(run).items() if k not in ("phases", "versions", "setup")} for run in runs
+    ]
+    click.echo(document("pass", ExitCode.PASS, "stressor history show", {"runs": entries}), nl=False)
 
 
 @history.command("show")
@@ -157,41 +159,54 @@ def list_(last: int, store: str | None, output: str) -> None:
 @last_option
 @store_option
 @table_output
-def show(metric: str, cluster: str | None, suite: str | None, last: int, store: str | None, output: str) -> None:
+def show_metrics(
+    metric: str, cluster: str | None, suite: str | None, last: int, store: str | None, output: str
+) -> None:
     """Show the values of METRIC over time.
 
     METRIC is a name or part of one. Without it, every metric is shown on one line. `?` marks a run that included the
     phase but has no valid value.
     """
-    with opened(store) as kept:
-        found = [one for one in kept.metrics() if cluster in (None, one.cluster) and suite in (None, one.suite)]
-        series = [(one, kept.points(one, last=last)) for one in matching(found, metric)]
+    with open_existing_store(store) as database:
+        candidates = [
+            candidate
+            for candidate in database.list_metrics()
+            if cluster in (None, candidate.cluster) and suite in (None, candidate.suite)
+        ]
+        series = [
+            (candidate, database.list_points(candidate, last=last)) for candidate in match_metrics(candidates, metric)
+        ]
     if output != "json":
-        _say(shown.series(series, width_of(output)))
+        _print_lines(shown.render_series(series, width_of(output)))
         return
-    told = [{**as_dict(one), "unit": one.unit, "points": [_point(point) for point in points]} for one, points in series]
-    click.echo(document("pass", ExitCode.PASS, "stressor history list", {"series": told}), nl=False)
+    entries = [
+        {**record_to_dict(candidate), "unit": candidate.unit, "points": [_point_to_dict(point) for point in points]}
+        for candidate, points in series
+    ]
+    click.echo(document("pass", ExitCode.PASS, "stressor history list", {"series": entries}), nl=False)
 
 
-def _point(point: Point) -> dict[str, object]:
+def _point_to_dict(point: HistoryPoint) -> dict[str, object]:
     """Add `counted` for plotting: the value, or null if it is invalid."""
-    told = as_dict(point)
-    return {**told, "counted": None if point.counted is None else told["value"]}
+    data = record_to_dict(point)
+    return {**data, "counted": None if point.valid_value is None else data["value"]}
 
 
-def matching(metrics: Sequence[Metric], word: str) -> tuple[Metric, ...]:
+def match_metrics(metrics: Sequence[HistoryMetric], pattern: str) -> tuple[HistoryMetric, ...]:
     """Return exact matches, otherwise substring matches on name, phase or source. Raises ConfigError for none."""
-    exact = [one for one in metrics if word in (one.name, f"{one.phase}/{one.name}", str(one))]
-    found = exact or [one for one in metrics if word in str(one)]
+    exact = [metric for metric in metrics if pattern in (metric.name, f"{metric.phase}/{metric.name}", str(metric))]
+    matches = exact or [metric for metric in metrics if pattern in str(metric)]
     if not metrics:
         raise ConfigError(("no matching run has measurements. See `stressor history list`.",))
-    if not found:
-        near = difflib.get_close_matches(word, {one.name for one in metrics}, n=1)
-        meant = f" (did you mean `{ascii_only(near[0])}`?)" if near else ""
-        raise ConfigError((f"no run has measured `{word}`{meant}. List the metrics with `stressor history show`.",))
-    return tuple(found)
+    if not matches:
+        close_matches = difflib.get_close_matches(pattern, {metric.name for metric in metrics}, n=1)
+        suggestion = f" (did you mean `{ascii_only(close_matches[0])}`?)" if close_matches else ""
+        raise ConfigError(
+            (f"no run has measured `{pattern}`{suggestion}. List the metrics with `stressor history show`.",)
+        )
+    return tuple(matches)
 
 
-def _say(lines: Iterable[str]) -> None:
+def _print_lines(lines: Iterable[str]) -> None:
     for line in lines:
         click.echo(line)

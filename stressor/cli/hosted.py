@@ -20,7 +20,7 @@ from stressor.journal import parse_journal
 from stressor.model import Host, Inventory, Plan
 from stressor.remote.base import Remote
 from stressor.remote.connect import connect_with_fallback
-from stressor.report.evidence import evidence
+from stressor.report.evidence import collect_evidence
 from stressor.workloads import control_plane
 
 T = TypeVar("T")
@@ -118,7 +118,7 @@ def _find_nodes_with_keys(journal: Path) -> Mapping[str, bool]:
         # Skip the samples, which make up most of a journal.
         header, *lines = journal.read_bytes().splitlines(keepends=True)
         relevant = (line for line in lines if any(kind in line for kind in _RELEVANT_RECORDS))
-        phases = evidence(parse_journal(b"".join((header, *relevant)), str(journal)))
+        phases = collect_evidence(parse_journal(b"".join((header, *relevant)), str(journal)))
     except (JournalError, OSError, ValueError):
         return {}
     steps = (step for phase in phases if phase.kind == control_plane.KIND for step in phase.steps)

@@ -41,8 +41,8 @@ def evaluate_run(
         report = json.loads(
             run_child(_build_report_command(run), REPORT_LIMIT_S + REPORT_LIMIT_SHARE * length_s, _discard_line).stdout
         )
-        code, phases = int(report["exit_code"]), tuple(map(read.phase, report["phases"]))
-        summary = read.text(report, "summary") or finish.summary
+        code, phases = int(report["exit_code"]), tuple(map(read.parse_phase_result, report["phases"]))
+        summary = read.get_text(report, "summary") or finish.summary
         return replace(finish, exit_code=code, summary=summary), phases
     except _REPORT_ERRORS as error:
         detail = f"{finish.summary}; not evaluated: {type(error).__name__} {error}"

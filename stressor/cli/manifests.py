@@ -202,7 +202,7 @@ def _more(words: tuple[str, ...]) -> More:
     if not words:
         return More()
     # Imported lazily: these modules load everything that a run needs.
-    from stressor.cli.nightly import nightly as night
+    from stressor.cli.nightly import nightly_command as night
     from stressor.cli.run import run
 
     try:

@@ -16,7 +16,7 @@ from stressor.errors import ConfigError
 if TYPE_CHECKING:
     from stressor.core.over_time import Span
 
-_LEAST_UNIX_S, _MOST_UNIX_S = 1e9, 1e11
+_MIN_UNIX_S, _MAX_UNIX_S = 1e9, 1e11
 """Smaller numbers (before 2001) are dates without dashes; larger ones are milliseconds."""
 _PATH = click.Path(path_type=Path)
 
@@ -45,13 +45,13 @@ _PATH = click.Path(path_type=Path)
     help="Time limit for all queries together, in seconds.",
 )
 @output_option
-def metrics(
+def metrics_command(
     profile: Path,
     url: str,
     run: str | None,
     start: str | None,
     end: str | None,
-    given: tuple[str, ...],
+    assignments: tuple[str, ...],
     step: str | None,
     token_file: Path | None,
     ca_file: Path | None,
@@ -68,16 +68,16 @@ def metrics(
     from stressor.remote.prometheus import prometheus
     from stressor.report.metrics import Collected, metrics_json, metrics_text
 
-    loaded = load_profile(profile, assigned(given), step)
+    loaded = load_profile(profile, parse_assignments(assignments), step)
     server = prometheus(url, token_file, ca_file)
-    name, spans = _spans(run, start, end)
-    found = Collected(loaded.name, url, name, spans, collect(loaded, spans, server, timeout))
-    sys.stdout.write(metrics_json(found) if output == "json" else metrics_text(found))
+    name, spans = _resolve_spans(run, start, end)
+    collected = Collected(loaded.name, url, name, spans, collect(loaded, spans, server, timeout))
+    sys.stdout.write(metrics_json(collected) if output == "json" else metrics_text(collected))
     sys.stdout.flush()
-    sys.exit(int(found.exit_code))
+    sys.exit(int(collected.exit_code))
 
 
-def assigned(pairs: Sequence[str]) -> dict[str, str]:
+def parse_assignments(pairs: Sequence[str]) -> dict[str, str]:
     """Parse the `--set` options. Raises UsageError."""
     for pair in pairs:
         if "=" not in pair:
@@ -85,44 +85,44 @@ def assigned(pairs: Sequence[str]) -> dict[str, str]:
     return {name: value for name, _, value in (pair.partition("=") for pair in pairs)}
 
 
-def _spans(run: str | None, start: str | None, end: str | None) -> tuple[str, "tuple[Span, ...]"]:
+def _resolve_spans(run: str | None, start: str | None, end: str | None) -> tuple[str, "tuple[Span, ...]"]:
     """Return the run ID (empty for an explicit time range) and the spans to query."""
     from stressor.core.over_time import Span
 
     if start is None:
         if end is not None:
             raise click.UsageError("--end needs --start")
-        return phases_of(run)
+        return load_phase_spans(run)
     if run is not None:
         raise click.UsageError("--run and --start cannot be used together")
     now_s = time.time()
-    span = Span("", unix_s(start), now_s if end is None else unix_s(end))
+    span = Span("", parse_timestamp(start), now_s if end is None else parse_timestamp(end))
     if span.length_s < 1 or span.to_unix_s > now_s:
         raise click.UsageError("--start must be before --end, and --end must not be in the future")
     return "", (span,)
 
 
-def phases_of(run: str | None) -> tuple[str, "tuple[Span, ...]"]:
+def load_phase_spans(run: str | None) -> tuple[str, "tuple[Span, ...]"]:
     """Return the ID of `run` (default: the latest) and its phases' load times. Raises ConfigError."""
     from stressor.cli.runs import find_journal
     from stressor.journal import read_journal
-    from stressor.report.spans import spans
+    from stressor.report.spans import get_phase_spans
 
     path = find_journal(run)
-    found = spans(read_journal(path))
-    if not found:
+    phase_spans = get_phase_spans(read_journal(path))
+    if not phase_spans:
         raise ConfigError((f"{path}: this run has no planned phases. Give a time range with --start.",))
-    return path.parent.name, found
+    return path.parent.name, phase_spans
 
 
-def unix_s(text: str) -> float:
+def parse_timestamp(text: str) -> float:
     """Parse Unix seconds, or RFC 3339 with a time zone. Raises UsageError."""
     with contextlib.suppress(ValueError):
         seconds = float(text)
-        if _LEAST_UNIX_S < seconds < _MOST_UNIX_S:
+        if _MIN_UNIX_S < seconds < _MAX_UNIX_S:
             return seconds
     with contextlib.suppress(ValueError):
-        found = datetime.fromisoformat(text)
-        if found.tzinfo is not None:
-            return found.timestamp()
+        parsed = datetime.fromisoformat(text)
+        if parsed.tzinfo is not None:
+            return parsed.timestamp()
     raise click.UsageError(f"`{text}` is not a time with a time zone. Write it like 2026-08-31T10:00:00Z")

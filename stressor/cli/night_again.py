@@ -11,33 +11,33 @@ from click.core import ParameterSource
 from stressor.cli.ci import job
 from stressor.cli.night_run import ChildRunResult, build_run_command, preserve_exit_code, print_warning, supervise_run
 from stressor.cli.private import private
-from stressor.cli.stores import past_of
-from stressor.config.again import only
+from stressor.cli.stores import load_run_from_journal
+from stressor.config.again import build_rerun_phase_file
 from stressor.config.planfile import is_plan_file
 from stressor.config.units import duration_s
-from stressor.core.again import repeat, suspects
-from stressor.core.nights import nights
-from stressor.core.past import PastRun
+from stressor.core.again import classify_rerun, find_suspects
+from stressor.core.nights import get_data_points
+from stressor.core.past import StoredRun
 from stressor.errors import ConfigError, StressorError
 from stressor.history.store import open_store
 from stressor.lifeline import get_journal_path, get_state_dir
-from stressor.report.night import ENDED, Night, Seen
+from stressor.report.night import COMPLETED_CODES, NightlyResult, RerunCheck
 
-OPTION = "--confirm-within"
-_OTHERWISE = frozenset({"phasefile", "phases", "max_duration", "resume", "reason", "output"})
+RERUN_OPTION = "--confirm-within"
+_NOT_INHERITED = frozenset({"phasefile", "phases", "max_duration", "resume", "reason", "output"})
 """Parameters of `run` that the rerun does not inherit."""
 
 
 @dataclass(frozen=True, slots=True)
-class Asked:
+class RerunOptions:
     """How to rerun phases of `phasefile`. Their load must end `within` this time in the worst case."""
 
     phasefile: Path
-    options: tuple[str, ...]
+    run_args: tuple[str, ...]
     within: str
 
 
-def asked(words: Sequence[str], within: str) -> Asked | None:
+def parse_rerun_options(run_args: Sequence[str], within: str) -> RerunOptions | None:
     """Return None if `run_args` name no file; `run` reports that.
 
     Raises ConfigError for an invalid duration, and for a plan file, which is approved as a whole.
@@ -48,96 +48,102 @@ def asked(words: Sequence[str], within: str) -> Asked | None:
     try:
         duration_s(within)
     except ValueError as error:
-        raise ConfigError((f"{OPTION}: {error}",)) from error
-    context = run.make_context("run", list(words), resilient_parsing=True)
+        raise ConfigError((f"{RERUN_OPTION}: {error}",)) from error
+    context = run.make_context("run", list(run_args), resilient_parsing=True)
     path = context.params.get("phasefile")
     if not isinstance(path, Path):
         return None
     if is_plan_file(path):
-        raise ConfigError((f"{path}: {OPTION} needs a phase file: a plan is run as a whole",))
-    return Asked(path, tuple(_given(context)), within)
+        raise ConfigError((f"{path}: {RERUN_OPTION} needs a phase file: a plan is run as a whole",))
+    return RerunOptions(path, tuple(_list_inherited_args(context)), within)
 
 
-def _given(context: click.Context) -> Iterator[str]:
-    for one in context.command.params:
-        name = str(one.name)
+def _list_inherited_args(context: click.Context) -> Iterator[str]:
+    for parameter in context.command.params:
+        name = str(parameter.name)
         source = context.get_parameter_source(name)
-        if source is ParameterSource.COMMANDLINE and name not in _OTHERWISE:
+        if source is ParameterSource.COMMANDLINE and name not in _NOT_INHERITED:
             value = context.params[name]
-            for each in value if one.multiple else (value,):
-                yield from (one.opts[0], str(each))
+            for item in value if parameter.multiple else (value,):
+                yield from (parameter.opts[0], str(item))
 
 
 @contextmanager
-def once_more(
-    night: Night,
-    how: Asked | None,
-    where: str,
+def rerun_suspects(
+    nightly: NightlyResult,
+    options: RerunOptions | None,
+    location: str,
     env: Mapping[str, str],
-    silenced: Callable[[], AbstractContextManager[None]],
-    measure: Callable[[ChildRunResult], object] = lambda _ran: None,
-) -> Iterator[Night]:
+    silence_alerts: Callable[[], AbstractContextManager[None]],
+    query_metrics: Callable[[ChildRunResult], object] = lambda _ran: None,
+) -> Iterator[NightlyResult]:
     """Yield the result, extended by a rerun if the run completed and has suspected regressions.
 
     However the block ends, the exit code of a stopped rerun reaches the caller.
     """
-    found = suspects(night.found, len(night.history.runs) - 1)
-    if how is None or night.run_code not in ENDED or not found:
-        yield night
+    suspected = find_suspects(nightly.evaluations, len(nightly.history.runs) - 1)
+    if options is None or nightly.run_exit_code not in COMPLETED_CODES or not suspected:
+        yield nightly
         return
-    path = get_journal_path(get_state_dir(env), night.name).with_name("again.yaml")
+    path = get_journal_path(get_state_dir(env), nightly.run_id).with_name("again.yaml")
     try:
-        phases = {name.partition("/")[0] for name in found}
-        text = only(how.phasefile, phases)
+        phases = {name.partition("/")[0] for name in suspected}
+        text = build_rerun_phase_file(options.phasefile, phases)
         with open(path, "w", encoding="utf-8", opener=private) as file:
             file.write(text)
     except (StressorError, OSError) as error:
         print_warning(f"WARNING  rerun skipped: {error}")
-        yield night
+        yield nightly
         return
-    own = ("--max-duration", how.within, "--reason", f"rerun of suspected phases of {night.name}")
+    rerun_args = ("--max-duration", options.within, "--reason", f"rerun of suspected phases of {nightly.run_id}")
     silence = ExitStack()
-    silence.enter_context(silenced())
-    with supervise_run(build_run_command((str(path), *how.options, *own)), env) as ran:
-        stopped = replace(night, again=Night(ran.exit_code, ran.took_s)).stopped_code
+    silence.enter_context(silence_alerts())
+    with supervise_run(build_run_command((str(path), *options.run_args, *rerun_args)), env) as outcome:
+        stopped = replace(nightly, rerun=NightlyResult(outcome.exit_code, outcome.took_s)).combined_run_code
         with preserve_exit_code(stopped), silence:
-            measure(ran)
-            yield heard(night, ran, where, env)
+            query_metrics(outcome)
+            yield add_rerun_result(nightly, outcome, location, env)
 
 
-def heard(night: Night, ran: ChildRunResult, where: str, env: Mapping[str, str]) -> Night:
+def add_rerun_result(
+    nightly: NightlyResult, outcome: ChildRunResult, location: str, env: Mapping[str, str]
+) -> NightlyResult:
     """Store the rerun under its own suite name, and compare it with the first run."""
-    again = Night(ran.exit_code, ran.took_s, ran.run)
-    if ran.exit_code in ENDED and ran.run:
+    rerun = NightlyResult(outcome.exit_code, outcome.took_s, outcome.run)
+    if outcome.exit_code in COMPLETED_CODES and outcome.run:
         try:
-            second = past_of(get_journal_path(get_state_dir(env), ran.run))
-            again = replace(again, run=second)
-            with open_store(where) as store:
-                store.put(second, job(env))
+            stored_run = load_run_from_journal(get_journal_path(get_state_dir(env), outcome.run))
+            rerun = replace(rerun, run=stored_run)
+            with open_store(location) as store:
+                store.save_run(stored_run, job(env))
         except (StressorError, OSError) as error:
-            again = replace(again, problem=f"not stored: {error}")
-    return replace(night, again=again, seen=seen(night, again.run))
+            rerun = replace(rerun, problem=f"not stored: {error}")
+    return replace(nightly, rerun=rerun, rerun_checks=check_suspects(nightly, rerun.run))
 
 
-def seen(night: Night, second: PastRun | None) -> dict[str, Seen]:
+def check_suspects(nightly: NightlyResult, rerun: StoredRun | None) -> dict[str, RerunCheck]:
     """Return what the rerun shows for each suspected metric."""
-    found: dict[str, Seen] = {}
-    for name, suspect in suspects(night.found, len(night.history.runs) - 1).items():
-        metric = night.history.metrics[name]
-        value = None if second is None else measured(second, name)
-        its = nights(night.history, metric)
-        found[name] = Seen(value, repeat(its, metric.rules, suspect, value))
-    return found
+    checks: dict[str, RerunCheck] = {}
+    for name, suspect in find_suspects(nightly.evaluations, len(nightly.history.runs) - 1).items():
+        metric = nightly.history.metrics[name]
+        value = None if rerun is None else get_valid_value(rerun, name)
+        points = get_data_points(nightly.history, metric)
+        checks[name] = RerunCheck(value, classify_rerun(points, metric.rules, suspect, value))
+    return checks
 
 
-def measured(run: PastRun, name: str) -> float | None:
+def get_valid_value(run: StoredRun, name: str) -> float | None:
     """Return the run's valid value for a metric name, or None if it has none or the name is ambiguous."""
-    counted = [
-        (f"{phase.phase}/{one.figure.name}", one) for phase in run.phases if not phase.doubt for one in phase.figures
+    candidates = [
+        (f"{phase.phase}/{stored.measurement.name}", stored)
+        for phase in run.phases
+        if not phase.invalid_reason
+        for stored in phase.measurements
     ]
-    found = [
-        one.figure.value
-        for plain, one in counted
-        if name in (plain, f"{plain} ({one.place})", f"{plain} ({one.figure.source})")
+    values = [
+        stored.measurement.value
+        for short_name, stored in candidates
+        if name
+        in (short_name, f"{short_name} ({stored.source_pattern})", f"{short_name} ({stored.measurement.source})")
     ]
-    return found[0] if len(found) == 1 else None
+    return values[0] if len(values) == 1 else None

@@ -8,22 +8,22 @@ from typing import Any
 import click
 
 from stressor.cli import queried_file
-from stressor.cli.metrics import assigned
+from stressor.cli.metrics import parse_assignments
 from stressor.cli.night_run import ChildRunResult
 from stressor.cli.options import together
 from stressor.config.metrics import load_profile
 from stressor.core.over_time import Measured, Span
 from stressor.core.promql import Profile
-from stressor.core.queried import Queried, queried, unmeasured
+from stressor.core.queried import PhaseQueryResult, get_query_problems, summarize_query
 from stressor.engine.metrics import Server, collect
 from stressor.errors import StressorError
 from stressor.journal import read_journal
 from stressor.lifeline import get_journal_path, get_state_dir
 from stressor.remote.prometheus import prometheus
-from stressor.report.night import ENDED
-from stressor.report.spans import spans
+from stressor.report.night import COMPLETED_CODES
+from stressor.report.spans import get_phase_spans
 
-TIMEOUT_S = 300.0
+QUERIES_TIMEOUT_S = 300.0
 """For all queries of a run together; the default of `stressor metrics`."""
 _PATH = click.Path(path_type=Path)
 _OPTIONS = (
@@ -47,7 +47,7 @@ _OPTIONS = (
     click.option("--token-file", type=_PATH, help="File with a bearer token for Prometheus."),
     click.option("--ca-file", type=_PATH, help="CA bundle that verifies Prometheus."),
 )
-_OF_METRICS = ("prometheus", "metrics_phase", "set", "step", "token_file", "ca_file")
+_DEPENDENT_OPTIONS = ("prometheus", "metrics_phase", "set", "step", "token_file", "ca_file")
 
 
 def metrics_options(command: Callable[..., None]) -> Callable[..., None]:
@@ -56,7 +56,7 @@ def metrics_options(command: Callable[..., None]) -> Callable[..., None]:
 
 
 @dataclass(frozen=True, slots=True)
-class Asked:
+class NightlyMetricsOptions:
     """A metrics profile to query for `phases`; empty means all phases."""
 
     profile: Profile
@@ -64,49 +64,53 @@ class Asked:
     phases: tuple[str, ...] = ()
 
 
-def asked(given: Mapping[str, Any]) -> Asked | None:
+def parse_metrics_options(options: Mapping[str, Any]) -> NightlyMetricsOptions | None:
     """Return None without --metrics. Raises UsageError or ConfigError."""
-    if given["metrics"] is None:
-        for name in _OF_METRICS:
-            if given[name]:
+    if options["metrics"] is None:
+        for name in _DEPENDENT_OPTIONS:
+            if options[name]:
                 raise click.UsageError(f"--{name.replace('_', '-')} needs --metrics")
         return None
-    if given["prometheus"] is None:
+    if options["prometheus"] is None:
         raise click.UsageError("--metrics needs --prometheus")
-    return Asked(
-        load_profile(given["metrics"], assigned(given["set"]), given["step"]),
-        prometheus(given["prometheus"], given["token_file"], given["ca_file"]),
-        tuple(dict.fromkeys(given["metrics_phase"])),
+    return NightlyMetricsOptions(
+        load_profile(options["metrics"], parse_assignments(options["set"]), options["step"]),
+        prometheus(options["prometheus"], options["token_file"], options["ca_file"]),
+        tuple(dict.fromkeys(options["metrics_phase"])),
     )
 
 
-def measure(how: Asked | None, env: Mapping[str, str], ran: ChildRunResult) -> dict[str, str]:
+def query_run_metrics(
+    options: NightlyMetricsOptions | None, env: Mapping[str, str], outcome: ChildRunResult
+) -> dict[str, str]:
     """Query Prometheus and save the results next to the journal. Return why each missing metric has no value.
 
     An incomplete run is not queried, so that its exit code is not delayed.
     """
-    if how is None or ran.exit_code not in ENDED or not ran.run:
+    if options is None or outcome.exit_code not in COMPLETED_CODES or not outcome.run:
         return {}
-    path = get_journal_path(get_state_dir(env), ran.run)
+    path = get_journal_path(get_state_dir(env), outcome.run)
     try:
-        found = _answers(how, _chosen(spans(read_journal(path)), how.phases), ran)
-        queried_file.save(path, ran.run, found)
+        results = _run_queries(options, _select_spans(get_phase_spans(read_journal(path)), options.phases), outcome)
+        queried_file.save_query_results(path, outcome.run, results)
     except (StressorError, OSError) as error:
-        return {query.name: f"not saved: {error}" for query in how.profile.queries}
-    return unmeasured(found)
+        return {query.name: f"not saved: {error}" for query in options.profile.queries}
+    return get_query_problems(results)
 
 
-def _chosen(planned: Sequence[Span], names: Sequence[str]) -> Sequence[Span]:
-    known = {span.name: span for span in planned}
-    chosen = [known.get(name, Span(name, 0.0, 0.0, "the run has no such phase")) for name in names]
+def _select_spans(planned: Sequence[Span], names: Sequence[str]) -> Sequence[Span]:
+    by_name = {span.name: span for span in planned}
+    chosen = [by_name.get(name, Span(name, 0.0, 0.0, "the run has no such phase")) for name in names]
     return chosen or planned
 
 
-def _answers(how: Asked, chosen: Sequence[Span], ran: ChildRunResult) -> list[Queried]:
-    worse = {query.name: query.worse for query in how.profile.queries}
-    if ran.was_signalled:
-        why = ("not queried: the nightly run was interrupted",)
-        found = tuple(Measured(name, s.name, "", problems=why) for s in chosen for name in worse)
+def _run_queries(
+    options: NightlyMetricsOptions, chosen: Sequence[Span], outcome: ChildRunResult
+) -> list[PhaseQueryResult]:
+    worse = {query.name: query.worse for query in options.profile.queries}
+    if outcome.was_signalled:
+        problems = ("not queried: the nightly run was interrupted",)
+        results = tuple(Measured(name, s.name, "", problems=problems) for s in chosen for name in worse)
     else:
-        found = collect(how.profile, chosen, how.server, TIMEOUT_S)
-    return [queried(one, worse[one.name]) for one in found]
+        results = collect(options.profile, chosen, options.server, QUERIES_TIMEOUT_S)
+    return [summarize_query(result, worse[result.name]) for result in results]

@@ -32,16 +32,16 @@ from stressor.profiles.flame import differential
 from stressor.report import read
 from stressor.report.collected import Compared
 from stressor.report.lines import ascii_only
-from stressor.report.night import ENDED, Night
+from stressor.report.night import COMPLETED_CODES, NightlyResult
 from stressor.report.profiles import headings
 from stressor.report.slower import Slower, slower
 from stressor.supervisor import supervise
 from stressor.system import memory_file
 
-SECONDS = 15
+DEFAULT_PROFILE_S = 15
 """The shipped density phase holds its load for 20 s. In 15 s a kubelet at 0.25 cores gives 375 samples: enough to
 detect a new function with 5 % of its time (`profiling.diff`)."""
-LAST_S = 15.0
+COLLECTOR_WAIT_S = 15.0
 """Time for fetching and writing profiles after the run ends."""
 _NICE = 19
 _OPTIONS = (
@@ -53,7 +53,7 @@ _OPTIONS = (
     click.option(
         "--profile-seconds",
         type=click.IntRange(1, MOST_S),
-        help=f"Profile length in seconds; must be shorter than a step's load.  [default: {SECONDS}]",
+        help=f"Profile length in seconds; must be shorter than a step's load.  [default: {DEFAULT_PROFILE_S}]",
     ),
     click.option(
         "--profile-component",
@@ -76,54 +76,56 @@ def profile_options(command: Callable[..., None]) -> Callable[..., None]:
 
 
 @dataclass(frozen=True, slots=True)
-class Asked:
+class NightlyProfileOptions:
     """The phase to profile, and the collector's command line."""
 
     phase: str
     argv: tuple[str, ...]
 
 
-def asked(given: Mapping[str, Any], words: Sequence[str]) -> Asked | None:
+def parse_profile_options(params: Mapping[str, Any], run_args: Sequence[str]) -> NightlyProfileOptions | None:
     """Return None without --profile-phase. Raises UsageError or ConfigError."""
-    phase = given["profile_phase"]
+    phase = params["profile_phase"]
     if not phase:
         for name in ("seconds", "component", "node"):
-            if given[f"profile_{name}"]:
+            if params[f"profile_{name}"]:
                 raise click.UsageError(f"--profile-{name} needs --profile-phase")
         return None
     options = (
         f"--phase={phase}",
-        f"--seconds={given['profile_seconds'] or SECONDS}",
-        *(f"--component={one}" for one in given["profile_component"]),
-        *(f"--node={one}" for one in given["profile_node"]),
-        *_inventory(words),
+        f"--seconds={params['profile_seconds'] or DEFAULT_PROFILE_S}",
+        *(f"--component={value}" for value in params["profile_component"]),
+        *(f"--node={value}" for value in params["profile_node"]),
+        *_get_inventory_option(run_args),
     )
-    verb = (sys.executable, "-m", "stressor", "profile", "collect", "--output=json")
-    return Asked(phase, (*verb, *options))
+    command = (sys.executable, "-m", "stressor", "profile", "collect", "--output=json")
+    return NightlyProfileOptions(phase, (*command, *options))
 
 
-def _inventory(words: Sequence[str]) -> tuple[str, ...]:
+def _get_inventory_option(run_args: Sequence[str]) -> tuple[str, ...]:
     """Return the run's --inventory option; nothing if both commands use the default."""
     # Imported lazily: it is slow, and most nightly runs do not profile.
     from stressor.cli.run import run
 
-    given = run.make_context("run", list(words), resilient_parsing=True).params
-    path, named = given.get("phasefile"), given.get("inventory")
-    if not named and isinstance(path, Path) and is_plan_file(path):
-        named = read_plan(path).inventory_path
-    return (f"--inventory={named}",) if named else ()
+    params = run.make_context("run", list(run_args), resilient_parsing=True).params
+    path, inventory = params.get("phasefile"), params.get("inventory")
+    if not inventory and isinstance(path, Path) and is_plan_file(path):
+        inventory = read_plan(path).inventory_path
+    return (f"--inventory={inventory}",) if inventory else ()
 
 
 @contextmanager
-def recording(how: Asked | None, env: Mapping[str, str]) -> Iterator[Callable[[ChildRunResult], None]]:
+def record_profiles(
+    options: NightlyProfileOptions | None, env: Mapping[str, str]
+) -> Iterator[Callable[[ChildRunResult], None]]:
     """Start the collector, and yield a function that stops it and prints the outcome. Leaving the block kills it."""
-    if how is None:
+    if options is None:
         yield lambda _ran: None
         return
     # As for the run: output goes to memory, and the child gets a new session.
     with open(memory_file("stressor-profiles"), "r+b") as out:
         child = subprocess.Popen(
-            supervise(how.argv),
+            supervise(options.argv),
             env=env,
             stdin=subprocess.DEVNULL,
             stdout=out,
@@ -134,78 +136,80 @@ def recording(how: Asked | None, env: Mapping[str, str]) -> Iterator[Callable[[C
             # The run's controller has priority on this machine.
             with suppress(OSError):
                 os.setpriority(os.PRIO_PROCESS, child.pid, _NICE)
-            yield partial(_end, child, out)
+            yield partial(_stop_collector, child, out)
         finally:
             child.kill()
             # A hung disk can delay its exit.
             threading.Thread(target=child.wait, daemon=True).start()
 
 
-def _end(child: subprocess.Popen[bytes], out: IO[bytes], ran: ChildRunResult) -> None:
-    if _has_time(ran):
+def _stop_collector(child: subprocess.Popen[bytes], out: IO[bytes], outcome: ChildRunResult) -> None:
+    if _can_wait(outcome):
         with suppress(subprocess.TimeoutExpired):
-            child.wait(LAST_S)
+            child.wait(COLLECTOR_WAIT_S)
         out.seek(0)
-        print_warning(f"PROFILES  {ascii_only(_outcome(child.poll(), out.read()))}")
+        print_warning(f"PROFILES  {ascii_only(_describe_collection(child.poll(), out.read()))}")
     # Safe: it holds no lock, and writes collections atomically.
     child.kill()
 
 
-def _has_time(ran: ChildRunResult) -> bool:
-    return ran.exit_code in ENDED and not ran.was_signalled
+def _can_wait(outcome: ChildRunResult) -> bool:
+    return outcome.exit_code in COMPLETED_CODES and not outcome.was_signalled
 
 
-def _outcome(code: int | None, said: bytes) -> str:
+def _describe_collection(code: int | None, output: bytes) -> str:
     """Describe the result of `profile collect`. `code` is None if it is still running."""
-    text = said.decode("utf-8", "replace")
+    text = output.decode("utf-8", "replace")
     if code in (ExitCode.PASS, ExitCode.INCONCLUSIVE):
         with suppress(ValueError):
-            found, _ = json.JSONDecoder().raw_decode(text, text.index("{"))
-            folder = read.text(found, "folder")
-            every = read.parts(found, "recordings")
-            lacks = (one for one in every if read.text(one, "state") == "missing")
-            whys = dict.fromkeys(f"no {one['component']}: {one['why']}" for one in lacks)
-            return "; ".join((f"saved in {folder}" if folder else "none", *whys))
+            document, _ = json.JSONDecoder().raw_decode(text, text.index("{"))
+            folder = read.get_text(document, "folder")
+            recordings = read.get_mappings(document, "recordings")
+            missing = (entry for entry in recordings if read.get_text(entry, "state") == "missing")
+            reasons = dict.fromkeys(f"no {entry['component']}: {entry['why']}" for entry in missing)
+            return "; ".join((f"saved in {folder}" if folder else "none", *reasons))
     return f"none: {' '.join(text.split()) or 'the collector had not finished when the run ended'}"
 
 
-def attributed(night: Night, how: Asked | None, ran: ChildRunResult, env: Mapping[str, str]) -> Night:
+def add_profile_diffs(
+    nightly: NightlyResult, options: NightlyProfileOptions | None, outcome: ChildRunResult, env: Mapping[str, str]
+) -> NightlyResult:
     """Attach a profile comparison to each unresolved regression. The verdict is unchanged."""
-    if how is None or not _has_time(ran):
-        return night
-    between = cache(partial(_between, get_state_dir(env), night.context.cluster, how.phase))
-    runs = night.history.runs
-    found = {
-        (name, one.first_after): between(runs[one.last_before].name, runs[one.first_after].name)
-        for name, judgement in night.found.items()
-        for one in judgement.changes
-        if one.regression and one.resolved_by is None
+    if options is None or not _can_wait(outcome):
+        return nightly
+    compare = cache(partial(_compare_run_profiles, get_state_dir(env), nightly.context.cluster, options.phase))
+    runs = nightly.history.runs
+    diffs = {
+        (name, change.first_after): compare(runs[change.last_before].name, runs[change.first_after].name)
+        for name, evaluation in nightly.evaluations.items()
+        for change in evaluation.changes
+        if change.regression and change.resolved_by is None
     }
-    return replace(night, context=replace(night.context, profiles=found))
+    return replace(nightly, context=replace(nightly.context, profiles=diffs))
 
 
-def _between(state: Path, cluster: str, phase: str, good: str, bad: str) -> tuple[Slower, ...]:
+def _compare_run_profiles(state: Path, cluster: str, phase: str, good: str, bad: str) -> tuple[Slower, ...]:
     """Compare exactly these two runs: other runs include other changes."""
     root = root_of(state, cluster)
     try:
         both = (profile_nights.open_night(of_run(root, run, phase)) for run in (good, bad))
-        found = sorted(profile_nights.compared(*both), key=lambda one: not one.slower)
+        comparisons = sorted(profile_nights.compared(*both), key=lambda comparison: not comparison.slower)
     except (StressorError, OSError) as error:
         return (Slower(phase, why=str(error)),)
     folder = get_journal_path(state, bad).absolute().parent
-    return tuple(slower(phase, one, _drawn(one, folder, good)) for one in found)
+    return tuple(slower(phase, comparison, _write_flame_graph(comparison, folder, good)) for comparison in comparisons)
 
 
-def _drawn(one: Compared, folder: Path, good: str) -> str:
+def _write_flame_graph(comparison: Compared, folder: Path, good: str) -> str:
     """Return the flame graph's path, or "" if nothing became slower or it cannot be written."""
-    found = one.difference
-    if found is None or not one.slower:
+    difference = comparison.difference
+    if difference is None or not comparison.slower:
         return ""
-    path = folder / f"flame-{one.component}-since-{quote(good, safe='')}.svg"
-    drawn = differential(found.before.profile, found.after.profile, found.scale, headings(found))
+    path = folder / f"flame-{comparison.component}-since-{quote(good, safe='')}.svg"
+    svg = differential(difference.before.profile, difference.after.profile, difference.scale, headings(difference))
     try:
         with open(path, "w", encoding="utf-8", opener=private) as file:
-            file.write(drawn)
+            file.write(svg)
     except OSError as error:
         print_warning(f"WARNING  {path}: not written: {error.strerror}")
         return ""

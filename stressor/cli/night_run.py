@@ -16,7 +16,7 @@ from dataclasses import dataclass, field
 import click
 
 from stressor.report import read
-from stressor.report.night import ENDED, SIGNALLED
+from stressor.report.night import COMPLETED_CODES, SIGNAL_EXIT_BASE
 from stressor.system import memory_file
 
 FORWARDED_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGQUIT)
@@ -54,7 +54,7 @@ def supervise_run(
             code = forwarder.wait(child, should_stop)
             out.seek(0)
             name = _parse_run_name(out.read())
-        code, took_s = SIGNALLED - code if code < 0 else code, time.monotonic() - began_s
+        code, took_s = SIGNAL_EXIT_BASE - code if code < 0 else code, time.monotonic() - began_s
         forwarder.is_finished = True
         yield ChildRunResult(code, name, took_s, child.pid, forwarder.has_forwarded)
 
@@ -65,9 +65,9 @@ def preserve_exit_code(code: int) -> Iterator[None]:
     try:
         yield
     except SystemExit as end:
-        raise SystemExit(end.code if code in ENDED else code) from end
+        raise SystemExit(end.code if code in COMPLETED_CODES else code) from end
     except Exception as error:
-        if code in ENDED:
+        if code in COMPLETED_CODES:
             raise
         print_warning(f"stressor: after the run: {type(error).__name__}: {error}")
         raise SystemExit(code) from error
@@ -88,7 +88,7 @@ def _parse_run_name(report: bytes) -> str:
         document = json.loads(report)
     except (ValueError, RecursionError):
         return ""
-    return read.text(document, "run") if isinstance(document, dict) else ""
+    return read.get_text(document, "run") if isinstance(document, dict) else ""
 
 
 @dataclass(slots=True)
@@ -124,7 +124,7 @@ class _SignalForwarder:
 
     def _forward_signal(self, number: int, _frame: object) -> None:
         if self.is_finished:
-            raise SystemExit(SIGNALLED + number)
+            raise SystemExit(SIGNAL_EXIT_BASE + number)
         self.has_forwarded = True
         if self.child is None:
             self.pending.append(number)

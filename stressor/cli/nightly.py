@@ -20,20 +20,20 @@ from stressor.cli import (
     nights_store,
     prom_file,
 )
-from stressor.cli.changepoints import Ruling, accepted, ack_option, rule_options
+from stressor.cli.changepoints import RuleOverrides, ack_option, load_acks, rule_options
 from stressor.cli.ci import job
 from stressor.cli.night_run import ChildRunResult, build_run_command, preserve_exit_code, print_warning, supervise_run
 from stressor.cli.output import output_option
-from stressor.cli.stores import past_of, place, store_option
-from stressor.cli.telling import Others, notify_option
-from stressor.core.tonight import Ack, find_unmatched_acks, tonight
+from stressor.cli.stores import load_run_from_journal, resolve_store_location, store_option
+from stressor.cli.telling import Notifier, notify_option
+from stressor.core.tonight import Ack, evaluate_regressions, find_unmatched_acks
 from stressor.errors import ExitCode, StressorError
 from stressor.history.store import open_store
 from stressor.lifeline import get_journal_path, get_state_dir
 from stressor.report import night as report
 from stressor.report import night_junit, night_markdown
-from stressor.report.changepoints import Context
-from stressor.report.night import ENDED, Night
+from stressor.report.changepoints import RegressionContext
+from stressor.report.night import COMPLETED_CODES, NightlyResult
 
 
 @click.command("nightly", context_settings={"ignore_unknown_options": True})
@@ -50,7 +50,7 @@ from stressor.report.night import ENDED, Night
 @rule_options
 @ack_option
 @click.option(
-    night_again.OPTION,
+    night_again.RERUN_OPTION,
     metavar="30m",
     help="Rerun the phases with a suspected regression, if they fit within this time.",
 )
@@ -64,8 +64,8 @@ from stressor.report.night import ENDED, Night
 )
 @store_option
 @output_option
-def nightly(
-    words: tuple[str, ...],
+def nightly_command(
+    run_args: tuple[str, ...],
     notify: str | None,
     directions: tuple[str, ...],
     precisions: tuple[str, ...],
@@ -77,7 +77,7 @@ def nightly(
     textfile: Path | None,
     store: str | None,
     output: str,
-    **more: Any,
+    **options: Any,
 ) -> None:
     """Run PHASEFILE, store the results, and report regressions.
 
@@ -89,55 +89,61 @@ def nightly(
     Example:
       stressor nightly phases/smoke.yaml --junit nightly.xml
     """
-    others = Others.of(notify)
-    rules = Ruling.of(directions, precisions, max_p)
-    acks = accepted(ack)
-    again = None if confirm_within is None else night_again.asked(words, confirm_within)
-    queries = night_metrics.asked(more)
-    profiles = night_profiles.asked(more, words)
-    where = place(store)
+    notifier = Notifier.from_file(notify)
+    overrides = RuleOverrides.from_options(directions, precisions, max_p)
+    acks = load_acks(ack)
+    rerun_options = None if confirm_within is None else night_again.parse_rerun_options(run_args, confirm_within)
+    queries = night_metrics.parse_metrics_options(options)
+    profiles = night_profiles.parse_profile_options(options, run_args)
+    location = resolve_store_location(store)
     if textfile is not None:
-        prom_file.checked(textfile)
+        prom_file.validate_textfile_path(textfile)
     # Fail on an unusable database now, not hours later.
-    with open_store(where):
+    with open_store(location):
         pass
     silence = ExitStack()
-    silence.enter_context(others.silenced())
-    env = {**os.environ, **_logged()}
-    measure = partial(night_metrics.measure, queries, env)
+    silence.enter_context(notifier.silence_alerts())
+    env = {**os.environ, **_build_logging_env()}
+    query_metrics = partial(night_metrics.query_run_metrics, queries, env)
     # Ending the silence can block. An interrupt during that wait still exits with the run's code.
     with (
-        night_profiles.recording(profiles, env) as recorded,
-        supervise_run(build_run_command(words), env) as ran,
-        preserve_exit_code(ran.exit_code),
+        night_profiles.record_profiles(profiles, env) as stop_recording,
+        supervise_run(build_run_command(run_args), env) as outcome,
+        preserve_exit_code(outcome.exit_code),
         silence,
     ):
         ended_unix_s = time.time()
-        recorded(ran)
-        unmeasured = measure(ran)
-        first = replace(night_of(ran, where, rules, acks, os.environ), unmeasured=unmeasured)
-        first = night_profiles.attributed(first, profiles, ran, env)
-        once = None if ran.was_signalled else again
-        with night_again.once_more(first, once, where, env, others.silenced, measure) as night:
-            _reports(night, junit, markdown)
+        stop_recording(outcome)
+        unmeasured = query_metrics(outcome)
+        first_result = replace(
+            evaluate_nightly_run(outcome, location, overrides, acks, os.environ), unmeasured=unmeasured
+        )
+        first_result = night_profiles.add_profile_diffs(first_result, profiles, outcome, env)
+        allowed_rerun = None if outcome.was_signalled else rerun_options
+        with night_again.rerun_suspects(
+            first_result, allowed_rerun, location, env, notifier.silence_alerts, query_metrics
+        ) as nightly:
+            _write_reports(nightly, junit, markdown)
             if textfile is not None:
-                tell(textfile, ran, night, ended_unix_s)
-            shown = report.as_json(night) if output == "json" else report.text(night)
+                export_nightly_metrics(textfile, outcome, nightly, ended_unix_s)
+            report_text = (
+                report.render_nightly_json(nightly) if output == "json" else report.render_nightly_text(nightly)
+            )
             # A closed terminal must not change the exit code.
             with suppress(OSError):
-                click.echo(shown, nl=False)
-            others.tell(night, words)
-            raise SystemExit(night.exit_code)
+                click.echo(report_text, nl=False)
+            notifier.send(nightly, run_args)
+            raise SystemExit(nightly.exit_code)
 
 
-def _reports(night: Night, junit: str | None, markdown: str | None) -> None:
+def _write_reports(nightly: NightlyResult, junit: str | None, markdown: str | None) -> None:
     if junit:
-        write(junit, "w", night_junit.render(night))
+        write_report(junit, "w", night_junit.render_nightly_junit(nightly))
     if markdown:
-        write(markdown, "a", night_markdown.render(night))
+        write_report(markdown, "a", night_markdown.render_nightly_markdown(nightly))
 
 
-def write(path: str, mode: str, text: str) -> None:
+def write_report(path: str, mode: str, text: str) -> None:
     """Write a report file. A failure is only a warning, and never changes the result."""
     try:
         Path(path).parent.mkdir(parents=True, exist_ok=True)
@@ -147,42 +153,48 @@ def write(path: str, mode: str, text: str) -> None:
         print_warning(f"WARNING  {path}: not written: {error.strerror}")
 
 
-def tell(path: Path, ran: ChildRunResult, night: Night, ended_unix_s: float) -> None:
+def export_nightly_metrics(path: Path, outcome: ChildRunResult, nightly: NightlyResult, ended_unix_s: float) -> None:
     """Write the textfile collector file. A failure is only a warning."""
     try:
-        told = prom_file.of_night(ran, night, ended_unix_s)
-        if told is not None:
-            prom_file.write(path, told)
+        families = prom_file.build_nightly_metrics(outcome, nightly, ended_unix_s)
+        if families is not None:
+            prom_file.write_textfile(path, families)
     except (OSError, StressorError) as error:
         print_warning(f"WARNING  {path}: not written: {error}")
 
 
-def _logged() -> dict[str, str]:
+def _build_logging_env() -> dict[str, str]:
     """Pass the global logging options to the child as environment variables."""
     given = {key: value for key, value in logs.given().items() if value is not None}
     return {f"STRESSOR_{key.upper()}": str(value) for key, value in given.items()}
 
 
-def night_of(ran: ChildRunResult, where: str, rules: Ruling, acks: Sequence[Ack], env: Mapping[str, str]) -> Night:
+def evaluate_nightly_run(
+    outcome: ChildRunResult, location: str, overrides: RuleOverrides, acks: Sequence[Ack], env: Mapping[str, str]
+) -> NightlyResult:
     """Store the run and evaluate it against the history. Skipped if load may be alive, so that the exit is prompt."""
-    night = Night(ran.exit_code, ran.took_s, ran.run)
-    if ran.exit_code == ExitCode.NOT_PROVEN_DEAD:
-        return replace(night, problem="not stored yet: run `stressor history import`")
-    if not ran.run:
-        lost = "the run did not report its ID: run `stressor history import`"
-        return replace(night, problem=lost if ran.exit_code in ENDED else "")
+    nightly = NightlyResult(outcome.exit_code, outcome.took_s, outcome.run)
+    if outcome.exit_code == ExitCode.NOT_PROVEN_DEAD:
+        return replace(nightly, problem="not stored yet: run `stressor history import`")
+    if not outcome.run:
+        message = "the run did not report its ID: run `stressor history import`"
+        return replace(nightly, problem=message if outcome.exit_code in COMPLETED_CODES else "")
     try:
-        run = past_of(get_journal_path(get_state_dir(env), ran.run))
-        with open_store(where) as store:
-            store.put(run, job(env))
-            left = nights_kept.load(store, run)
-            nights = nights_store.read(store, run, rules.defaults, left.columns)
-            history = rules.over(nights.history)
-            now = tonight(history, acks, left.judged)
-            nights_kept.save(store, run, nights_kept.Left(nights.columns, now.kept))
-            causes = nights_store.causes(store, nights.past, now.found)
+        run = load_run_from_journal(get_journal_path(get_state_dir(env), outcome.run))
+        with open_store(location) as store:
+            store.save_run(run, job(env))
+            cache = nights_kept.load_nightly_cache(store, run)
+            suite_history = nights_store.read_suite_history(store, run, overrides.defaults, cache.column_cache)
+            history = overrides.apply_to(suite_history.history)
+            status = evaluate_regressions(history, acks, cache.evaluations)
+            nights_kept.save_nightly_cache(
+                store, run, nights_kept.NightlyCache(suite_history.column_cache, status.cache)
+            )
+            causes = nights_store.find_causes(store, suite_history.stored_runs, status.evaluations)
     except (StressorError, OSError) as error:
-        return replace(night, problem=f"not evaluated: {error}")
-    context = Context(run.cluster, run.suite, nights.young, now.known, now.expired, causes)
-    context = context.with_unmatched_acks(find_unmatched_acks(history, acks, now.kept))
-    return replace(night, run=run, history=history, found=now.found, context=context)
+        return replace(nightly, problem=f"not evaluated: {error}")
+    context = RegressionContext(
+        run.cluster, run.suite, suite_history.too_new, status.acknowledged, status.expired, causes
+    )
+    context = context.with_unmatched_acks(find_unmatched_acks(history, acks, status.cache))
+    return replace(nightly, run=run, history=history, evaluations=status.evaluations, context=context)

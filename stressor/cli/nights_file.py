@@ -5,8 +5,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import TypeVar
 
-from stressor.core.changepoint import MOST, Rules, Worse
-from stressor.core.nights import History, Metric, Run
+from stressor.core.changepoint import MAX_VALUE, DetectionRules, WorseDirection
+from stressor.core.nights import HistoryRun, MetricSeries, RunHistory
 from stressor.errors import ConfigError
 from stressor.tables.layout import (
     REQUIRED,
@@ -43,13 +43,13 @@ class ReadOptions:
 class HistoryFile:
     """`has_dates` is false if the times are only counters, such as build numbers."""
 
-    history: History
+    history: RunHistory
     label_columns: tuple[str, ...]
     warnings: tuple[str, ...]
     has_dates: bool
 
 
-def parse_history(text: str, name: str, defaults: Rules, options: ReadOptions = ReadOptions()) -> HistoryFile:
+def parse_history(text: str, name: str, defaults: DetectionRules, options: ReadOptions = ReadOptions()) -> HistoryFile:
     """Parse the text of the file `name`. `defaults` apply to metrics without rules in the file.
     Raises ConfigError with each error and its line."""
     problems: list[Problem] = []
@@ -84,11 +84,11 @@ def parse_precision(value: object) -> float:
     return _check_precision(next(iter(readings.values()), None), value)
 
 
-def parse_worse(value: object) -> Worse:
+def parse_worse(value: object) -> WorseDirection:
     """Return the direction in which a metric gets worse. Raises ValueError."""
-    if str(value).lower() not in tuple(Worse):
-        raise ValueError(f"worse {quote(value)} is not valid. Use one of {', '.join(Worse)}")
-    return Worse(str(value).lower())
+    if str(value).lower() not in tuple(WorseDirection):
+        raise ValueError(f"worse {quote(value)} is not valid. Use one of {', '.join(WorseDirection)}")
+    return WorseDirection(str(value).lower())
 
 
 def _check_precision(number: float | None, written: object) -> float:
@@ -105,7 +105,9 @@ def _build_error(name: str, problems: Sequence[Problem]) -> ConfigError:
     return ConfigError(tuple(messages))
 
 
-def _build_history(table: Table, defaults: Rules, options: ReadOptions, problems: list[Problem]) -> HistoryFile:
+def _build_history(
+    table: Table, defaults: DetectionRules, options: ReadOptions, problems: list[Problem]
+) -> HistoryFile:
     layout = detect_layout(table, options.metrics, options.labels)
     times = parse_times(get_time_cells(table, layout), options.time_format)
     problems += times.problems
@@ -161,7 +163,8 @@ def _suggest_worse_column(table: Table, layout: Layout) -> list[str]:
     return [
         f"column {quote(name)} is read as a label. If it says which way is worse, name it `worse`"
         for name in layout.labels
-        if layout.worse is None and all(str(cell.value).lower() in tuple(Worse) for cell in table.get_cells(name))
+        if layout.worse is None
+        and all(str(cell.value).lower() in tuple(WorseDirection) for cell in table.get_cells(name))
     ]
 
 
@@ -178,7 +181,7 @@ class _HistoryBuilder:
     parts: dict[float, RunRows] = field(default_factory=dict)
     metrics: dict[str, None] = field(default_factory=dict)
     precisions: dict[str, float] = field(default_factory=dict)
-    directions: dict[str, Worse] = field(default_factory=dict)
+    directions: dict[str, WorseDirection] = field(default_factory=dict)
     last_labels: dict[str, str] = field(default_factory=dict)
 
     def add_row(self, row: Row, at_s: float, values: Mapping[str, float | None], precision: float | None) -> None:
@@ -207,29 +210,29 @@ class _HistoryBuilder:
             part.measurements[metric] = Measurement(row.line, value, labels)
             self.metrics[metric] = None
 
-    def build(self, defaults: Rules) -> History:
+    def build(self, defaults: DetectionRules) -> RunHistory:
         runs = merge_runs(self.parts.values())
         if len(runs) * len(self.metrics) > MAX_VALUES:
             size = f"{len(runs)} runs of {len(self.metrics)} metrics"
             raise TableError(0, f"has {size}; the limit is {MAX_VALUES:,} values. Split the file")
-        return History(
-            tuple(Run(run.at_s, run.name, run.build_url) for run in runs),
+        return RunHistory(
+            tuple(HistoryRun(run.at_s, run.name, run.build_url) for run in runs),
             {name: self._build_metric(name, runs, defaults) for name in self.metrics},
         )
 
-    def _build_metric(self, name: str, runs: Sequence[RunRows], defaults: Rules) -> Metric:
+    def _build_metric(self, name: str, runs: Sequence[RunRows], defaults: DetectionRules) -> MetricSeries:
         absent = Measurement(0, None, {})
         measurements = [run.measurements.get(name, absent) for run in runs]
         values = [math.nan if item.value is None else item.value for item in measurements]
-        return Metric(
-            values=tuple(value if abs(value) <= MOST else None for value in values),
+        return MetricSeries(
+            values=tuple(value if abs(value) <= MAX_VALUE else None for value in values),
             rules=replace(
                 defaults,
                 precision=self.precisions.get(name, defaults.precision),
                 worse=self.directions.get(name, defaults.worse),
             ),
             labels=tuple(item.labels for item in measurements) if self.layout.labels else (),
-            infinite=tuple(index for index, value in enumerate(values) if abs(value) > MOST),
+            infinite=tuple(index for index, value in enumerate(values) if abs(value) > MAX_VALUE),
         )
 
 

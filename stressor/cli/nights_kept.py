@@ -10,74 +10,75 @@ from typing import Any
 
 from stressor import wire
 from stressor.core import changepoint, edivisive, kept, outliers, student
-from stressor.core.changepoint import Change, Judgement, Settled, Standing
-from stressor.core.kept import Kept
-from stressor.core.past import PastRun
+from stressor.core.changepoint import ChangePoint, ChangeStatus, DetectionCheckpoint, MetricEvaluation
+from stressor.core.kept import CachedEvaluation
+from stressor.core.past import StoredRun
 from stressor.errors import HistoryError
 from stressor.history import columns
-from stressor.history.columns import NOTHING, Columns
-from stressor.history.store import Store
+from stressor.history.columns import EMPTY_COLUMN_CACHE, ColumnCache
+from stressor.history.store import HistoryStore
 
-JUDGES = (changepoint, edivisive, kept, outliers, student)
+DETECTION_MODULES = (changepoint, edivisive, kept, outliers, student)
 """A change in any of these modules invalidates the cache."""
 
 
 @dataclass(frozen=True, slots=True)
-class Left:
+class NightlyCache:
     """A suite's measurements and each metric's evaluation."""
 
-    columns: Columns = NOTHING
-    judged: Mapping[str, Kept] = field(default_factory=dict)
+    column_cache: ColumnCache = EMPTY_COLUMN_CACHE
+    evaluations: Mapping[str, CachedEvaluation] = field(default_factory=dict)
 
 
-def load(store: Store, run: PastRun) -> Left:
+def load_nightly_cache(store: HistoryStore, run: StoredRun) -> NightlyCache:
     """Load the suite's cache; empty if it is damaged or was written by different code."""
     try:
-        found = json.loads(store.judgements(run.cluster, run.suite) or "{}")
-        if found.get("method") != method():
-            return Left()
-        judged = {name: _kept(one) for name, one in found["judged"].items()}
-        return Left(columns.decoded(found["columns"]), judged)
+        data = json.loads(store.load_evaluation_cache(run.cluster, run.suite) or "{}")
+        if data.get("method") != hash_detection_code():
+            return NightlyCache()
+        evaluations = {name: _parse_cached_evaluation(entry) for name, entry in data["judged"].items()}
+        return NightlyCache(columns.parse_column_cache(data["columns"]), evaluations)
     except (ValueError, TypeError, KeyError, AttributeError):
-        return Left()
+        return NightlyCache()
 
 
-def save(store: Store, run: PastRun, left: Left) -> None:
+def save_nightly_cache(store: HistoryStore, run: StoredRun, cache: NightlyCache) -> None:
     """Save the cache. On failure, the next run only takes a few seconds longer."""
-    judged = {name: wire.to_dict(one) for name, one in left.judged.items()}
-    found = {"method": method(), "columns": left.columns.encoded(), "judged": judged}
+    evaluations = {name: wire.to_dict(entry) for name, entry in cache.evaluations.items()}
+    data = {"method": hash_detection_code(), "columns": cache.column_cache.to_json(), "judged": evaluations}
     with suppress(HistoryError):
-        store.keep_judgements(run.cluster, run.suite, json.dumps(found))
+        store.save_evaluation_cache(run.cluster, run.suite, json.dumps(data))
 
 
-def method() -> str:
+def hash_detection_code() -> str:
     """Hash the source of the modules that read and evaluate the history."""
-    found = blake2b(digest_size=16)
-    for module in (*JUDGES, columns):
-        found.update(Path(str(module.__file__)).read_bytes())
-    return found.hexdigest()
+    digest = blake2b(digest_size=16)
+    for module in (*DETECTION_MODULES, columns):
+        digest.update(Path(str(module.__file__)).read_bytes())
+    return digest.hexdigest()
 
 
-def _kept(found: Mapping[str, Any]) -> Kept:
+def _parse_cached_evaluation(data: Mapping[str, Any]) -> CachedEvaluation:
     """Raises KeyError, TypeError or ValueError for malformed data."""
-    judgement = found["judgement"]
-    settled = judgement["settled"]
-    return Kept(
-        found["nights"],
-        found["digest"],
-        Judgement(
+    evaluation = data["judgement"]
+    checkpoint = evaluation["settled"]
+    return CachedEvaluation(
+        data["nights"],
+        data["digest"],
+        MetricEvaluation(
             tuple(
-                wire.from_dict(Change, {**one, "standing": Standing(one["standing"])}) for one in judgement["changes"]
+                wire.from_dict(ChangePoint, {**change, "standing": ChangeStatus(change["standing"])})
+                for change in evaluation["changes"]
             ),
-            tuple(judgement["outliers"]),
-            judgement["unknown"],
-            Settled(
-                settled["nights"],
-                tuple(settled["outliers"]),
-                settled["start"],
-                tuple(settled["borders"]),
-                settled["digest"],
+            tuple(evaluation["outliers"]),
+            evaluation["unknown"],
+            DetectionCheckpoint(
+                checkpoint["nights"],
+                tuple(checkpoint["outliers"]),
+                checkpoint["start"],
+                tuple(checkpoint["borders"]),
+                checkpoint["digest"],
             ),
-            tuple(judgement.get("short_baseline", ())),
+            tuple(evaluation.get("short_baseline", ())),
         ),
     )

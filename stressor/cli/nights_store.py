@@ -7,109 +7,117 @@ from itertools import chain
 from statistics import median
 
 from stressor.core import again, past
-from stressor.core.between import Between, between
-from stressor.core.changepoint import LEAST_NIGHTS, Judgement, Rules
-from stressor.core.nights import History, Metric, Run
-from stressor.core.past import PastPhase, PastRun
+from stressor.core.between import RunDiff, diff_runs
+from stressor.core.changepoint import MIN_DATA_POINTS, DetectionRules, MetricEvaluation
+from stressor.core.nights import HistoryRun, MetricSeries, RunHistory
+from stressor.core.past import StoredPhase, StoredRun
 from stressor.errors import ConfigError
-from stressor.findings.direction import SPREADS, worse
-from stressor.history.columns import NOTHING, Columns, Series
-from stressor.history.store import Store
+from stressor.findings.direction import SPREAD_MEASUREMENTS, infer_worse_direction
+from stressor.history.columns import EMPTY_COLUMN_CACHE, ColumnCache, StoredSeries
+from stressor.history.store import HistoryStore
 
-LEAST_SHARE = 0.1
+MIN_CHANGE_RATIO = 0.1
 """By default, a change below this share of the level is ignored. With dozens of metrics, small drifts would otherwise
 alert every week (docs/changepoint.md)."""
 
 
 @dataclass(frozen=True, slots=True)
-class Nights:
+class SuiteHistory:
     """The runs of one suite on one cluster, with the metrics that the latest run has or should have.
 
     `stored_runs` have no phases. `too_new` maps metrics that are not evaluated yet to their number of runs.
     """
 
-    past: tuple[PastRun, ...]
-    history: History
-    young: Mapping[str, int]
-    columns: Columns = NOTHING
+    stored_runs: tuple[StoredRun, ...]
+    history: RunHistory
+    too_new: Mapping[str, int]
+    column_cache: ColumnCache = EMPTY_COLUMN_CACHE
 
 
-def newest(store: Store, cluster: str | None, suite: str | None) -> PastRun:
+def find_latest_run(store: HistoryStore, cluster: str | None, suite: str | None) -> StoredRun:
     """Return the latest matching run; reruns only if their suite is named. Raises ConfigError for none."""
     runs = [
-        one
-        for one in store.runs()
-        if cluster in (None, one.cluster)
-        and suite in (None, one.suite)
-        and (suite is not None or not one.suite.endswith(again.ENDING))
+        run
+        for run in store.list_runs()
+        if cluster in (None, run.cluster)
+        and suite in (None, run.suite)
+        and (suite is not None or not run.suite.endswith(again.RERUN_SUITE_SUFFIX))
     ]
     if not runs:
         raise ConfigError((f"no matching run in {store.name}. See `stressor history list`.",))
     return runs[-1]
 
 
-def read(store: Store, last: PastRun, defaults: Rules, known: Columns = NOTHING) -> Nights:
+def read_suite_history(
+    store: HistoryStore, last: StoredRun, defaults: DetectionRules, cached: ColumnCache = EMPTY_COLUMN_CACHE
+) -> SuiteHistory:
     """Read the history of the suite and cluster of `last`, up to `last`.
 
     A metric's direction comes from its name, and its precision from its uncertainty, but at least MIN_CHANGE_RATIO of
     its level. `defaults` apply otherwise.
     """
-    runs, every, columns = store.suite(last, known)
-    whole = store.run(last.run)
-    phases = {one.phase: one for one in whole.phases} if whole else {}
-    metrics: dict[str, Metric] = {}
-    young: dict[str, int] = {}
+    runs, all_series, column_cache = store.read_suite(last, cached)
+    full_run = store.get_run(last.run)
+    phases = {phase.phase: phase for phase in full_run.phases} if full_run else {}
+    metrics: dict[str, MetricSeries] = {}
+    too_new: dict[str, int] = {}
     # Derive names from all metrics ever stored, so that they stay stable for acks.
-    for name, (one, series) in zip(_names(tuple(every)), every.items(), strict=True):
-        if not _expected(one, phases.get(one.phase)):
+    for name, (metric, series) in zip(_build_metric_names(tuple(all_series)), all_series.items(), strict=True):
+        if not _is_metric_expected(metric, phases.get(metric.phase)):
             continue
         measured = len(runs) - series.values.count(None)
-        if measured < LEAST_NIGHTS:
-            young[name] = measured
+        if measured < MIN_DATA_POINTS:
+            too_new[name] = measured
         else:
-            metrics[name] = Metric(series.values, _rules(one.name, series, defaults))
-    told = tuple(Run(run.started_unix_s, run.run, run.job.build_url) for run in runs)
-    return Nights(runs, History(told, metrics), young, columns)
+            metrics[name] = MetricSeries(series.values, _derive_rules(metric.name, series, defaults))
+    history_runs = tuple(HistoryRun(run.started_unix_s, run.run, run.job.build_url) for run in runs)
+    return SuiteHistory(runs, RunHistory(history_runs, metrics), too_new, column_cache)
 
 
-def causes(store: Store, past: Sequence[PastRun], found: Mapping[str, Judgement]) -> dict[tuple[str, int], Between]:
+def find_causes(
+    store: HistoryStore, stored_runs: Sequence[StoredRun], evaluations: Mapping[str, MetricEvaluation]
+) -> dict[tuple[str, int], RunDiff]:
     """Diff the runs around each change, keyed by metric and the change's first run."""
-    places = {
-        (name, one.first_after): (one.last_before, one.first_after)
-        for name, judgement in found.items()
-        for one in judgement.changes
+    positions = {
+        (name, point.first_after): (point.last_before, point.first_after)
+        for name, evaluation in evaluations.items()
+        for point in evaluation.changes
     }
-    known = {at: store.run(past[at].run) for at in set(chain.from_iterable(places.values()))}
-    pairs = {change: (known[good], known[bad]) for change, (good, bad) in places.items()}
-    return {change: between(good, bad) for change, (good, bad) in pairs.items() if good and bad}
+    loaded = {index: store.get_run(stored_runs[index].run) for index in set(chain.from_iterable(positions.values()))}
+    pairs = {change: (loaded[good], loaded[bad]) for change, (good, bad) in positions.items()}
+    return {change: diff_runs(good, bad) for change, (good, bad) in pairs.items() if good and bad}
 
 
-def _expected(metric: past.Metric, phase: PastPhase | None) -> bool:
+def _is_metric_expected(metric: past.HistoryMetric, phase: StoredPhase | None) -> bool:
     """Return whether the run has the measurement, or lacks it only because its phase is invalid.
 
     Some measurements exist only in some runs, such as the waits of a rarely full queue.
     """
     if phase is None:
         return False
-    own = (one for one in phase.figures if one.figure.name == metric.name)
-    return bool(phase.doubt) or any(metric.source in (o.place, o.figure.source) for o in own)
+    same_name = (stored for stored in phase.measurements if stored.measurement.name == metric.name)
+    return bool(phase.invalid_reason) or any(
+        metric.source in (candidate.source_pattern, candidate.measurement.source) for candidate in same_name
+    )
 
 
-def _names(metrics: Sequence[past.Metric]) -> Iterator[str]:
+def _build_metric_names(metrics: Sequence[past.HistoryMetric]) -> Iterator[str]:
     """Yield `phase/name`, with the source if it is ambiguous, as `stressor history show` does."""
-    count = Counter((one.phase, one.name) for one in metrics)
-    for one in metrics:
-        yield f"{one.phase}/{one.name}" if count[one.phase, one.name] == 1 else str(one)
+    count = Counter((metric.phase, metric.name) for metric in metrics)
+    for metric in metrics:
+        yield f"{metric.phase}/{metric.name}" if count[metric.phase, metric.name] == 1 else str(metric)
 
 
-def _rules(figure: str, series: Series, defaults: Rules) -> Rules:
-    off = [] if figure in SPREADS else [one for one in series.off if one is not None]
-    level = median([abs(one) for one in series.values if one is not None])
-    least = _rounded(LEAST_SHARE * level)
-    precision = max(least, _rounded(median(off))) if off else defaults.precision or least
-    return replace(defaults, worse=worse(figure) or defaults.worse, precision=precision)
+def _derive_rules(name: str, series: StoredSeries, defaults: DetectionRules) -> DetectionRules:
+    uncertainties = [] if name in SPREAD_MEASUREMENTS else [value for value in series.uncertainty if value is not None]
+    level = median([abs(value) for value in series.values if value is not None])
+    minimum = _round_to_two_digits(MIN_CHANGE_RATIO * level)
+    precision = (
+        max(minimum, _round_to_two_digits(median(uncertainties))) if uncertainties else defaults.precision or minimum
+    )
+    return replace(defaults, worse=infer_worse_direction(name) or defaults.worse, precision=precision)
 
 
-def _rounded(value: float) -> float:
+def _round_to_two_digits(value: float) -> float:
     """Each run moves the median slightly, and a changed rule invalidates the cache."""
     return float(f"{value:.2g}")

@@ -24,7 +24,7 @@ from stressor.errors import ConfigError
 from stressor.lifeline import get_state_dir
 from stressor.model import Inventory, Plan, Suite
 from stressor.report import preflight as preflight_report
-from stressor.report.quorum import rule
+from stressor.report.quorum import describe_recovery_policy
 from stressor.workloads.gates import compute_slow_fsync_s
 
 
@@ -94,7 +94,7 @@ def preflight(
     commands = tuple(line for host in hosts.hosts for line in list_manual_abort_commands(host))
     selection = PlanOptions(phases=phases).to_args()
     load = "PHASEFILE" if phasefile is None else shlex.join((str(phasefile), *selection))
-    recover = "" if target.plan is None else rule(target.plan.recover_s)
+    recover = "" if target.plan is None else describe_recovery_policy(target.plan.recover_s)
     result = preflight_report.PreflightResult(hosts.cluster, names, tuple(findings), took_s, load, commands, recover)
     render = {
         "text": preflight_report.render_preflight_text,

@@ -170,10 +170,10 @@ def since(time: str, phase: str | None, cluster: str | None, output: str) -> Non
 
     TIME is that of the first bad run, as `stressor changepoints` shows it: 2026-10-19T14:13:20Z.
     """
-    from stressor.cli.metrics import unix_s
+    from stressor.cli.metrics import parse_timestamp
     from stressor.cli.profile_nights import nights
 
-    _show_nights(*nights(get_state_dir(os.environ), cluster, unix_s(time), phase), output)
+    _show_nights(*nights(get_state_dir(os.environ), cluster, parse_timestamp(time), phase), output)
 
 
 def _diff(before: Named, after: Named, output: str, wanted: dict[str, Any], *chosen: str) -> None:

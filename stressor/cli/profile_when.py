@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from pathlib import Path
 
-from stressor.cli.following import Growing
+from stressor.cli.following import LineTail
 from stressor.cli.lifelines import list_possibly_active_runs
 from stressor.errors import Refused
 from stressor.lifeline import RunEntry, get_lifeline_path, read_lifeline
@@ -45,16 +45,16 @@ class Follower:
     steps: int = field(default=0, init=False)
     _warm_up_s: float = field(default=0.0, init=False)
     _warm_s: float = field(default=0.0, init=False)
-    _journal: Growing = field(init=False)
+    _journal: LineTail = field(init=False)
 
     def __post_init__(self) -> None:
-        self._journal = Growing(Path(self.run.journal_path))
+        self._journal = LineTail(Path(self.run.journal_path))
 
     def look(self) -> Load:
         """Read new journal records and return the current state."""
         # A run is registered before its journal exists.
         with contextlib.suppress(FileNotFoundError):
-            for lines in self._journal.news():
+            for lines in self._journal.read_new_lines():
                 for line in lines.splitlines():
                     self._hear(line)
         return self.load

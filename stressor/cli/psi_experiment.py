@@ -10,7 +10,7 @@ from importlib.resources import files
 from pathlib import Path
 
 from stressor.cli.maintenance import Maintenance, ground_of, has_psi, maintain
-from stressor.cli.metrics import assigned, phases_of, unix_s
+from stressor.cli.metrics import load_phase_spans, parse_assignments, parse_timestamp
 from stressor.cli.night_run import ChildRunResult, build_run_command, print_warning, supervise_run
 from stressor.cli.psi_options import Aim, Observed, Source
 from stressor.config.metrics import load_profile
@@ -44,7 +44,7 @@ class Witness:
     def of(cls, source: Source) -> "Witness":
         """Sends no request. Raises ConfigError."""
         path = source.profile or Path(str(files("stressor.config") / "psi-experiment.yaml"))
-        profile = load_profile(path, assigned(source.given), source.step)
+        profile = load_profile(path, parse_assignments(source.given), source.step)
         return cls(prometheus(source.url, source.token_file, source.ca_file), profile)
 
     def saw(self, span: Span) -> tuple[Measured, ...]:
@@ -70,7 +70,7 @@ def compare(source: Source, before: str, after: str) -> Ending:
 def span_of(name: str, text: str) -> Span:
     """Parse START/END, or return the hold of a run's last phase. Raises ConfigError."""
     start, slash, end = text.partition("/")
-    span = Span(name, unix_s(start), unix_s(end)) if slash else phases_of(text)[1][-1]
+    span = Span(name, parse_timestamp(start), parse_timestamp(end)) if slash else load_phase_spans(text)[1][-1]
     if span.problem or span.length_s < 1 or span.to_unix_s > time.time():
         why = span.problem or "START must be before END, and END must not be in the future"
         raise ConfigError((f"--{name} {text}: {why}",))

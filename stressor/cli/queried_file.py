@@ -7,40 +7,40 @@ from pathlib import Path
 from stressor import wire
 from stressor.cli.private import private
 from stressor.core.findings import Measurement
-from stressor.core.queried import SOURCE, Queried
+from stressor.core.queried import PROMETHEUS_SOURCE, PhaseQueryResult
 from stressor.errors import JournalError
 from stressor.report import read
-from stressor.report.facts import Data
+from stressor.report.facts import RecordData
 
-NAME = "prometheus.json"
-SCHEMA = 1
+QUERY_RESULTS_FILE = "prometheus.json"
+QUERY_RESULTS_SCHEMA = 1
 
 
-def save(journal: Path, run: str, found: Sequence[Queried]) -> None:
+def save_query_results(journal: Path, run: str, results: Sequence[PhaseQueryResult]) -> None:
     """Write the file atomically. Raises OSError."""
-    said = {"schema": SCHEMA, "run": run, "queries": [wire.to_dict(one) for one in found]}
-    part = journal.with_name(f".{NAME}.part")
+    document = {"schema": QUERY_RESULTS_SCHEMA, "run": run, "queries": [wire.to_dict(result) for result in results]}
+    part = journal.with_name(f".{QUERY_RESULTS_FILE}.part")
     with open(part, "w", encoding="ascii", opener=private) as file:
-        file.write(json.dumps(said, indent=1) + "\n")
-    part.replace(journal.with_name(NAME))
+        file.write(json.dumps(document, indent=1) + "\n")
+    part.replace(journal.with_name(QUERY_RESULTS_FILE))
 
 
-def load(journal: Path, run: str) -> tuple[Queried, ...]:
+def load_query_results(journal: Path, run: str) -> tuple[PhaseQueryResult, ...]:
     """Return nothing if the file is missing or belongs to another run. Raises JournalError."""
     try:
-        said = json.loads(journal.with_name(NAME).read_bytes())
+        document = json.loads(journal.with_name(QUERY_RESULTS_FILE).read_bytes())
     except FileNotFoundError:
         return ()
     except (OSError, ValueError, RecursionError) as error:
-        raise JournalError(f"cannot read {NAME} next to the journal: {type(error).__name__}") from error
-    if not isinstance(said, dict) or said.get("schema") != SCHEMA:
-        raise JournalError(f"{NAME} next to the journal is damaged or from another stressor version")
-    return tuple(map(_queried, read.parts(said, "queries"))) if said.get("run") == run else ()
+        raise JournalError(f"cannot read {QUERY_RESULTS_FILE} next to the journal: {type(error).__name__}") from error
+    if not isinstance(document, dict) or document.get("schema") != QUERY_RESULTS_SCHEMA:
+        raise JournalError(f"{QUERY_RESULTS_FILE} next to the journal is damaged or from another stressor version")
+    return tuple(map(_parse_query_result, read.get_mappings(document, "queries"))) if document.get("run") == run else ()
 
 
-def _queried(data: Data) -> Queried:
-    its = read.part(data, "figure")
-    counts = read.whole(its, "n"), read.whole(its, "expected")
-    figure = Measurement(read.text(its, "name"), read.number(its, "value"), SOURCE, *counts)
-    told = read.text(data, "asked"), read.text(data, "problem")
-    return Queried(read.text(data, "phase"), figure, *told)
+def _parse_query_result(data: RecordData) -> PhaseQueryResult:
+    raw = read.get_mapping(data, "figure")
+    counts = read.get_int(raw, "n"), read.get_int(raw, "expected")
+    measurement = Measurement(read.get_text(raw, "name"), read.get_number(raw, "value"), PROMETHEUS_SOURCE, *counts)
+    details = read.get_text(data, "asked"), read.get_text(data, "problem")
+    return PhaseQueryResult(read.get_text(data, "phase"), measurement, *details)

@@ -12,7 +12,7 @@ from stressor.report import json as as_json
 from stressor.report import junit as as_junit
 from stressor.report import markdown as as_markdown
 from stressor.report import text as as_text
-from stressor.report.fold import fold
+from stressor.report.fold import build_report
 from stressor.report.table import width_of
 
 
@@ -25,7 +25,7 @@ from stressor.report.table import width_of
     "junit",
     says=f"{WIDE} markdown: the scorecard. html: one file with charts. junit: a test case per phase.",
 )
-def report(run: str | None, output: str) -> None:
+def report_command(run: str | None, output: str) -> None:
     """Show the results of a run and what to do next.
 
     RUN is a run ID or the path of a journal. The default is the latest run.
@@ -37,10 +37,14 @@ def report(run: str | None, output: str) -> None:
     journal = read_journal(find_journal(run))
     if output == "html":
         # Imported lazily, so that the JSON report at the end of a run starts quickly.
-        from stressor.report.page.render import render
+        from stressor.report.page.render import render_html_report
 
-        click.echo(render(journal).encode(), nl=False)
+        click.echo(render_html_report(journal).encode(), nl=False)
         return
-    renderers = {"json": as_json.render, "markdown": as_markdown.render, "junit": as_junit.render}
-    as_table = partial(as_text.render, width=width_of(output))
-    click.echo(renderers.get(output, as_table)(fold(journal)), nl=False)
+    renderers = {
+        "json": as_json.render_json_report,
+        "markdown": as_markdown.render_markdown_report,
+        "junit": as_junit.render_junit_report,
+    }
+    render_text = partial(as_text.render_text_report, width=width_of(output))
+    click.echo(renderers.get(output, render_text)(build_report(journal)), nl=False)

@@ -13,10 +13,10 @@ from stressor.core.levels import SustainedLoad, apply_sustained_levels
 from stressor.core.needs import ResumedRun, list_remaining_phases, select_runnable_phases
 from stressor.errors import ConfigError, Refused
 from stressor.journal import read_journal
-from stressor.report.borne import borne
+from stressor.report.borne import list_sustained_loads
 from stressor.report.facts import RunReport
-from stressor.report.fold import fold
-from stressor.report.scorecard import all_phases
+from stressor.report.fold import build_report
+from stressor.report.scorecard import list_all_phases
 from stressor.workloads import SOAK_KINDS
 
 
@@ -24,7 +24,7 @@ def resume_run(run: str | None, source: PlanSource) -> tuple[PlanSource, Resumed
     """Resume from the journal of `run`. If `run` is None, return the source unchanged."""
     if run is None:
         return source, None
-    return resume_from_report(fold(read_journal(find_journal(run))), source)
+    return resume_from_report(build_report(read_journal(find_journal(run))), source)
 
 
 def resume_from_report(report: RunReport, source: PlanSource) -> tuple[PlanSource, ResumedRun]:
@@ -35,14 +35,14 @@ def resume_from_report(report: RunReport, source: PlanSource) -> tuple[PlanSourc
     """
     names = list_remaining_phases(report.phases, {step.phase for step in report.steps})
     _require_same_suite(report, source, names)
-    results = tuple(phase for phase in all_phases(report) if phase.phase not in names)
+    results = tuple(phase for phase in list_all_phases(report) if phase.phase not in names)
     phases = (phase for phase in source.suite.phases if phase.name in names)
     remaining, skipped = select_runnable_phases(phases, {phase.phase: phase.verdict for phase in results})
     if not remaining:
         skip_reasons = "; ".join(f"{skip.phase} is skipped: {skip.reason}" for skip in skipped)
         reason = skip_reasons or "its last phase already started"
         raise Refused(f"REFUSED: run {report.run} has no phases left to resume: {reason}")
-    continued = ResumedRun(report.run, results, skipped, borne(report))
+    continued = ResumedRun(report.run, results, skipped, list_sustained_loads(report))
     if source.is_saved_plan:
         return _restrict_to_saved_steps(report.run, source, remaining), continued
     return restrict_to_phases(_apply_soak_levels(source, continued.sustained), remaining), continued

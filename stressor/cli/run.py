@@ -54,11 +54,11 @@ from stressor.kube.client import connect_cluster as connect_kube
 from stressor.lifeline import check_file_permissions, get_journal_path, get_lifeline_path, get_state_dir
 from stressor.model import Inventory, Plan, Suite
 from stressor.remote.connect import connect_with_fallback as connect
-from stressor.report.ending import ending
+from stressor.report.ending import render_run_summary
 from stressor.report.facts import RecoveryFact
 from stressor.report.later import describe_deferred_phases, describe_soak_levels
 from stressor.report.lines import row
-from stressor.report.quorum import rule
+from stressor.report.quorum import describe_recovery_policy
 from stressor.workloads.gates import compute_slow_fsync_s
 
 API_DEADLINE_S = 10.0
@@ -137,7 +137,9 @@ def run(detach: bool, **params: Any) -> None:
     if options.output == "json":
         with contextlib.suppress(OSError):
             click.echo(fetch_json_report(name, finish, length_s=length_s), nl=False)
-    screen.write("\n".join([*ending(name, finish, recovery, report, build_resume_command(name, source)), ""]))
+    screen.write(
+        "\n".join([*render_run_summary(name, finish, recovery, report, build_resume_command(name, source)), ""])
+    )
     screen.drain()
     sys.exit(finish.exit_code)
 
@@ -274,7 +276,7 @@ def _print_plan(plan: Plan, resumed_from: ResumedRun | None) -> None:
         _print_stderr(f"  {text}")
     _print_stderr(f"  guarded: {', '.join(plan.guarded)}; all load ends within {plan.deadline_s:.0f} s")
     if plan.recover_s is not None:
-        _print_stderr("\n".join(row("  recover", rule(plan.recover_s))))
+        _print_stderr("\n".join(row("  recover", describe_recovery_policy(plan.recover_s))))
     _print_stderr(f"  abort from any terminal: stressor abort --run {plan.run}")
 
 

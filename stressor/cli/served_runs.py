@@ -9,74 +9,74 @@ from pathlib import Path
 
 from prometheus_client.metrics_core import Metric
 
-from stressor.cli.following import Following
+from stressor.cli.following import RunStatusTail
 from stressor.cli.lifelines import read_all_lifelines
 from stressor.cli.runs import find_journal
 from stressor.errors import ConfigError, JournalError
 from stressor.lifeline import get_state_dir
-from stressor.report.exposition import Families, load_unproven
-from stressor.report.live import Stand, add_live
+from stressor.report.exposition import MetricFamilies, is_load_unproven
+from stressor.report.live import LiveRunStatus, add_live_metrics
 
 
-class ServedRuns:
+class LiveRunCollector:
     """Prometheus collector for the latest run, and for each cluster's latest run that is not proven over.
 
     Read-only. Concurrent scrapes are serialised.
     """
 
     def __init__(self) -> None:
-        self._turn = threading.Lock()
-        self._followed: dict[Path, Following] = {}
+        self._lock = threading.Lock()
+        self._tails: dict[Path, RunStatusTail] = {}
 
     def collect(self) -> Iterable[Metric]:
-        with self._turn:
-            return tuple(self._families().collect())
+        with self._lock:
+            return tuple(self._build_families().collect())
 
-    def _families(self) -> Families:
-        paths = dict.fromkeys(_journals())
-        self._followed = {path: self._followed.get(path, Following(path)) for path in paths}
-        families, newest, unreadable = Families(), dict[str, Stand](), 0
-        for one in self._followed.values():
+    def _build_families(self) -> MetricFamilies:
+        paths = dict.fromkeys(_find_live_journals())
+        self._tails = {path: self._tails.get(path, RunStatusTail(path)) for path in paths}
+        families, newest, unreadable = MetricFamilies(), dict[str, LiveRunStatus](), 0
+        for tail in self._tails.values():
             try:
-                stand = one.stand()
+                status = tail.poll_status()
             except JournalError:
                 unreadable += 1
                 continue
-            if stand is not None:
-                cluster = stand.header.cluster
-                newest[cluster] = max(newest.get(cluster, stand), stand, key=_rank)
-        for stand in newest.values():
-            now_s = time.clock_gettime(time.CLOCK_BOOTTIME) - stand.header.anchor_boot_s
-            add_live(families, stand, now_s, is_open(stand.header.run, stand.header.cluster))
+            if status is not None:
+                cluster = status.header.cluster
+                newest[cluster] = max(newest.get(cluster, status), status, key=_rank_run)
+        for status in newest.values():
+            now_s = time.clock_gettime(time.CLOCK_BOOTTIME) - status.header.anchor_boot_s
+            add_live_metrics(families, status, now_s, is_run_open(status.header.run, status.header.cluster))
         families.add("stressor_unreadable_journals", unreadable)
         return families
 
 
-def _rank(stand: Stand) -> tuple[bool, float]:
+def _rank_run(status: LiveRunStatus) -> tuple[bool, float]:
     """Return the sort key that picks one run per cluster, because all would have the same series.
 
     A run whose load may be alive ranks first, so that a later, refused run cannot hide it.
     """
-    header = stand.header
-    alive = load_unproven(stand.exit_code, is_open(header.run, header.cluster))
+    header = status.header
+    alive = is_load_unproven(status.exit_code, is_run_open(header.run, header.cluster))
     return alive is True, header.anchor_unix_s
 
 
-def is_open(run: str, cluster: str) -> bool | None:
+def is_run_open(run: str, cluster: str) -> bool | None:
     """Return whether the local lifeline files list the run as not proven over; None if they do not list it.
 
     A damaged lifeline file for its cluster counts as open.
     """
-    sound, damaged = read_all_lifelines(get_state_dir(os.environ))
-    entries = (entry for one in sound for entry in one.lifeline.runs if entry.run == run)
-    known = next((entry.closed_unix_s is None for entry in entries), None)
-    return True if known is None and cluster in damaged else known
+    readable, damaged = read_all_lifelines(get_state_dir(os.environ))
+    entries = (entry for stored in readable for entry in stored.lifeline.runs if entry.run == run)
+    still_open = next((entry.closed_unix_s is None for entry in entries), None)
+    return True if still_open is None and cluster in damaged else still_open
 
 
-def _journals() -> Iterator[Path]:
+def _find_live_journals() -> Iterator[Path]:
     with suppress(ConfigError):
         yield find_journal(None)
-    sound, _ = read_all_lifelines(get_state_dir(os.environ))
-    for one in sound:
-        newest = sorted(one.lifeline.open_runs, key=lambda entry: entry.started_unix_s)[-1:]
+    readable, _ = read_all_lifelines(get_state_dir(os.environ))
+    for stored in readable:
+        newest = sorted(stored.lifeline.open_runs, key=lambda entry: entry.started_unix_s)[-1:]
         yield from (Path(entry.journal_path) for entry in newest)

@@ -8,39 +8,39 @@ from stressor.cli.runs import find_journal
 from stressor.journal import Journal, encode_value, read_journal
 from stressor.report import status as live
 from stressor.report.facts import RunReport
-from stressor.report.fold import fold
+from stressor.report.fold import build_report
 
-SCHEMA_VERSION = 1
+STATUS_SCHEMA_VERSION = 1
 
 
 @click.command("status")
 @click.argument("run", required=False)
 @output_option
-def status(run: str | None, output: str) -> None:
+def status_command(run: str | None, output: str) -> None:
     """Show the current state of RUN (default: the latest run)."""
     journal = read_journal(find_journal(run))
-    now_s = time.clock_gettime(time.CLOCK_BOOTTIME) - _anchor_s(journal)
-    report = fold(journal)
+    now_s = time.clock_gettime(time.CLOCK_BOOTTIME) - _get_boot_anchor(journal)
+    report = build_report(journal)
     if output == "json":
-        click.echo(as_json(report, now_s, known=journal.header is not None), nl=False)
+        click.echo(render_status_json(report, now_s, has_anchor=journal.header is not None), nl=False)
     else:
-        click.echo(live.render(report, now_s), nl=False)
+        click.echo(live.render_status_text(report, now_s), nl=False)
 
 
-def _anchor_s(journal: Journal) -> float:
+def _get_boot_anchor(journal: Journal) -> float:
     return 0.0 if journal.header is None else journal.header.anchor_boot_s
 
 
-def as_json(report: RunReport, now_s: float, *, known: bool = True) -> str:
+def render_status_json(report: RunReport, now_s: float, *, has_anchor: bool = True) -> str:
     """Render the status at `now_s`, in seconds since the run's anchor.
 
     `state` is `running`, `silent` (the process is gone or stopped) or `ended`. `exit_code` is null until the run ends.
     `elapsed_s` and `silent_s` (since the last record) are null without an anchor, and for a run from an earlier boot.
     """
-    state = _state(report, now_s)
+    state = _get_run_state(report, now_s)
     ago_s = None if report.last_s is None else now_s - report.last_s
     document = {
-        "schema_version": SCHEMA_VERSION,
+        "schema_version": STATUS_SCHEMA_VERSION,
         "verdict": report.verdict.value,
         "exit_code": report.exit_code,
         "next_command": "stressor abort" if state == "running" else report.next_command,
@@ -49,8 +49,8 @@ def as_json(report: RunReport, now_s: float, *, known: bool = True) -> str:
         "cluster": report.cluster or None,
         "stage": report.stage,
         "summary": report.summary or None,
-        "elapsed_s": _since(now_s, known),
-        "silent_s": None if ago_s is None else _since(ago_s, known),
+        "elapsed_s": _round_elapsed(now_s, has_anchor),
+        "silent_s": None if ago_s is None else _round_elapsed(ago_s, has_anchor),
         "steps_planned": None if report.plan is None else report.plan.steps,
         "steps": [encode_value(step) for step in report.steps],
         "signals": [encode_value(signal) for signal in report.signals],
@@ -59,11 +59,11 @@ def as_json(report: RunReport, now_s: float, *, known: bool = True) -> str:
     return json.dumps(document, indent=2, allow_nan=False) + "\n"
 
 
-def _state(report: RunReport, now_s: float) -> str:
+def _get_run_state(report: RunReport, now_s: float) -> str:
     if report.exit_code is not None:
         return "ended"
-    return "silent" if live.silent(report, now_s) else "running"
+    return "silent" if live.is_run_silent(report, now_s) else "running"
 
 
-def _since(span_s: float, known: bool) -> float | None:
-    return round(span_s, 3) if known and span_s >= 0 else None
+def _round_elapsed(span_s: float, has_anchor: bool) -> float | None:
+    return round(span_s, 3) if has_anchor and span_s >= 0 else None

@@ -9,13 +9,13 @@ import click
 
 from stressor.cli import queried_file
 from stressor.config.settings import resolve
-from stressor.core.past import PastRun
-from stressor.core.queried import joined
+from stressor.core.past import StoredRun
+from stressor.core.queried import add_query_results
 from stressor.errors import ConfigError, JournalError
-from stressor.history.store import Store, open_store
+from stressor.history.store import HistoryStore, open_store
 from stressor.journal import encode_value, read_journal
 from stressor.lifeline import get_journal_path, get_state_dir
-from stressor.report.past import past
+from stressor.report.past import build_stored_run
 from stressor.system import exists
 
 store_option = click.option(
@@ -23,59 +23,59 @@ store_option = click.option(
 )
 
 
-def place(option: str | None) -> str:
+def resolve_store_location(option: str | None) -> str:
     """Resolve the location from the option, the environment or the config file."""
-    found = resolve(os.environ, flags={"history": option})
-    return str(found.given("history").value or found.state_dir / "history.db")
+    settings = resolve(os.environ, flags={"history": option})
+    return str(settings.given("history").value or settings.state_dir / "history.db")
 
 
 @contextmanager
-def opened(option: str | None) -> Iterator[Store]:
+def open_existing_store(option: str | None) -> Iterator[HistoryStore]:
     """Open the database, or raise ConfigError if it is missing: read-only commands never create it."""
-    where = place(option)
-    if not is_there(where):
-        raise ConfigError((f"no history at {where} yet. Run `stressor history import`.",))
-    with open_store(where) as store:
+    location = resolve_store_location(option)
+    if not store_exists(location):
+        raise ConfigError((f"no history at {location} yet. Run `stressor history import`.",))
+    with open_store(location) as store:
         yield store
 
 
-def past_run(name: str, option: str | None) -> PastRun:
+def load_run(name: str, option: str | None) -> StoredRun:
     """Load a run from the database, or from its journal if the stored copy is missing or unfinished.
 
     Raises ConfigError if neither has it.
     """
-    where, path = place(option), get_journal_path(get_state_dir(os.environ), name)
-    found = None
-    if is_there(where):
-        with open_store(where) as store:
-            found = store.run(name)
-    if path.is_file() and (found is None or found.exit_code is None):
-        return past_of(path)
-    if found is None:
-        raise ConfigError((f"run `{name}` not found in {where} or at {path}",))
-    return found
+    location, path = resolve_store_location(option), get_journal_path(get_state_dir(os.environ), name)
+    stored = None
+    if store_exists(location):
+        with open_store(location) as store:
+            stored = store.get_run(name)
+    if path.is_file() and (stored is None or stored.exit_code is None):
+        return load_run_from_journal(path)
+    if stored is None:
+        raise ConfigError((f"run `{name}` not found in {location} or at {path}",))
+    return stored
 
 
-def past_of(path: Path) -> PastRun:
+def load_run_from_journal(path: Path) -> StoredRun:
     """Load a run with its saved Prometheus results. Raises JournalError with the path."""
     journal = read_journal(path)
     try:
-        run = past(journal)
-        return joined(run, queried_file.load(path, run.run))
+        run = build_stored_run(journal)
+        return add_query_results(run, queried_file.load_query_results(path, run.run))
     except JournalError as error:
         raise JournalError(f"{path}: {error}") from error
 
 
-def as_dict(record: object) -> dict[str, object]:
+def record_to_dict(record: object) -> dict[str, object]:
     """Convert a record to its JSON form."""
-    found = encode_value(record)
-    assert isinstance(found, dict)
-    return found
+    data = encode_value(record)
+    assert isinstance(data, dict)
+    return data
 
 
-def is_there(where: str) -> bool:
+def store_exists(location: str) -> bool:
     """Return whether the file exists. A URL is assumed to exist."""
     try:
-        return "://" in where or exists(Path(where))
+        return "://" in location or exists(Path(location))
     except OSError as error:
-        raise ConfigError((f"{where}: cannot be read: {error.strerror}",)) from error
+        raise ConfigError((f"{location}: cannot be read: {error.strerror}",)) from error

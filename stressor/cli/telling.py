@@ -15,18 +15,18 @@ import click
 
 from stressor.cli.ci import job
 from stressor.cli.night_run import print_warning
-from stressor.config.notify import Format, Notify, load_notify
-from stressor.engine.posting import PAUSE_S, Letter, post_all
-from stressor.engine.silences import Alerts, silencing
+from stressor.config.notify import NotifyConfig, WebhookFormat, load_notify_config
+from stressor.engine.posting import MIN_POST_INTERVAL_S, PostBatch, post_batches
+from stressor.engine.silences import AlertmanagerClient, silence_alerts
 from stressor.journal import read_journal
 from stressor.lifeline import get_journal_path, get_runs_dir, get_state_dir
 from stressor.report import notices
-from stressor.report.night import Night, may_be_alive
-from stressor.report.regions import annotation, regions
+from stressor.report.night import NightlyResult, is_load_possibly_alive
+from stressor.report.regions import build_annotation_regions, render_annotation
 
-BUDGET_S = 10.0
+SEND_BUDGET_S = 10.0
 """For all messages of a nightly run together."""
-URGENT_S = 2.0
+URGENT_SEND_BUDGET_S = 2.0
 """Used if load may be alive, because the caller is waiting for the exit code."""
 
 notify_option = click.option(
@@ -35,57 +35,64 @@ notify_option = click.option(
 
 
 @dataclass(frozen=True, slots=True)
-class Others:
+class Notifier:
     """Sends nightly results to the configured webhooks and to Grafana; to none by default."""
 
-    notify: Notify = field(default_factory=Notify)
+    config: NotifyConfig = field(default_factory=NotifyConfig)
 
     @classmethod
-    def of(cls, path: str | None) -> "Others":
+    def from_file(cls, path: str | None) -> "Notifier":
         """Raises ConfigError with every error in the file."""
-        return cls() if path is None else cls(load_notify(Path(path), os.environ))
+        return cls() if path is None else cls(load_notify_config(Path(path), os.environ))
 
-    def silenced(self) -> AbstractContextManager[None]:
+    def silence_alerts(self) -> AbstractContextManager[None]:
         """Return a context in which child runs have the configured silence."""
-        wanted = self.notify.silence
-        if wanted is None:
+        silence = self.config.silence
+        if silence is None:
             return nullcontext()
-        return silencing(Alerts(wanted.web, wanted.matchers), get_runs_dir(get_state_dir(os.environ)), say)
+        return silence_alerts(
+            AlertmanagerClient(silence.web, silence.matchers),
+            get_runs_dir(get_state_dir(os.environ)),
+            print_notify_message,
+        )
 
-    def tell(self, night: Night, words: Sequence[str]) -> None:
+    def send(self, nightly: NightlyResult, run_args: Sequence[str]) -> None:
         """Send the notifications within SEND_BUDGET_S. No failure here changes the exit code."""
         try:
-            self._tell(night, words)
+            self._send_all(nightly, run_args)
         except Exception as error:  # noqa: BLE001  the exception's text could contain a secret
-            say(f"some notifications were not sent: {type(error).__name__}")
+            print_notify_message(f"some notifications were not sent: {type(error).__name__}")
 
-    def _tell(self, night: Night, words: Sequence[str]) -> None:
-        alive = may_be_alive(night)
-        letters = [*self._messages(night, shlex.join(words))]
+    def _send_all(self, nightly: NightlyResult, run_args: Sequence[str]) -> None:
+        alive = is_load_possibly_alive(nightly)
+        batches = [*self._build_webhook_batches(nightly, shlex.join(run_args))]
         # Do not wait for the disk if load may be alive.
-        if self.notify.grafana is not None and night.name and not alive:
-            path = get_journal_path(get_state_dir(os.environ), night.name)
-            letters.append(Letter(self.notify.grafana, "/api/annotations", partial(_marks, path)))
-        for trouble in post_all(letters, URGENT_S if alive else BUDGET_S):
-            say(trouble)
+        if self.config.grafana is not None and nightly.run_id and not alive:
+            path = get_journal_path(get_state_dir(os.environ), nightly.run_id)
+            batches.append(PostBatch(self.config.grafana, "/api/annotations", partial(_build_annotations, path)))
+        for problem in post_batches(batches, URGENT_SEND_BUDGET_S if alive else SEND_BUDGET_S):
+            print_notify_message(problem)
 
-    def _messages(self, night: Night, asked: str) -> Iterator[Letter]:
-        hooks = self.notify.webhooks
-        found = notices.notices(night, asked, job(os.environ).build_url) if hooks else ()
-        for hook in hooks if found else ():
-            if hook.format is Format.SLACK:
-                bodies, interval_s = notices.render_slack_messages(night, found), PAUSE_S
+    def _build_webhook_batches(self, nightly: NightlyResult, command_line: str) -> Iterator[PostBatch]:
+        hooks = self.config.webhooks
+        notifications = notices.build_notifications(nightly, command_line, job(os.environ).build_url) if hooks else ()
+        for hook in hooks if notifications else ():
+            if hook.format is WebhookFormat.SLACK:
+                bodies, interval_s = notices.render_slack_messages(nightly, notifications), MIN_POST_INTERVAL_S
             else:
-                bodies, interval_s = [notices.as_json(night, notice) for notice in found], 0.0
-            yield Letter(hook.web, "", partial(tuple, bodies), interval_s)
+                bodies, interval_s = (
+                    [notices.render_json_notification(nightly, notification) for notification in notifications],
+                    0.0,
+                )
+            yield PostBatch(hook.web, "", partial(tuple, bodies), interval_s)
 
 
-def _marks(path: Path) -> Sequence[bytes]:
+def _build_annotations(path: Path) -> Sequence[bytes]:
     """Return the Grafana annotation bodies for a journal. Raises JournalError."""
     journal = read_journal(path)
     cluster = journal.header.cluster if journal.header else ""
-    return [annotation(one, cluster) for one in regions(journal)]
+    return [render_annotation(region, cluster) for region in build_annotation_regions(journal)]
 
 
-def say(text: str) -> None:
+def print_notify_message(text: str) -> None:
     print_warning(f"NOTIFY  {text}")

@@ -23,9 +23,9 @@ from stressor.cli.live.watched import RunFollower
 from stressor.cli.narrate import LOG_STATUS_INTERVAL_S
 from stressor.cli.runs import find_journal, format_run_argument
 from stressor.errors import ExitCode
-from stressor.report.ending import ending
+from stressor.report.ending import render_run_summary
 from stressor.report.lines import RULE, ascii_only, row
-from stressor.report.screen.frame import heartbeat, stamp
+from stressor.report.screen.frame import format_time_of_day, render_progress_line
 
 KEY_HINTS = "to stop load: stressor abort     Ctrl-C: exit, the run continues"
 SERVE_LINGER_S = 3.0
@@ -96,7 +96,7 @@ def _poll_journal(follower: RunFollower) -> Iterator[None]:
         follower.poll_journal()
         yield
         gone = abs(follower.now_s - (follower.board.last_s or 0.0)) > SILENCE_LIMIT_S
-        gone = gone and follower.board.silent(follower.now_s)
+        gone = gone and follower.board.is_silent(follower.now_s)
         if follower.board.finish is not None or gone or follower.header is None:
             return
         time.sleep(FRAME_S)
@@ -123,15 +123,15 @@ def _print_events(follower: RunFollower, *, as_json: bool) -> None:
     for _ in _poll_journal(follower):
         if (header := follower.header) is None:
             return
-        new_events = list(board.events)[count - board.count :] if board.count > count else []
-        if missed := board.count - count - len(new_events):
+        new_events = list(board.events)[count - board.event_count :] if board.event_count > count else []
+        if missed := board.event_count - count - len(new_events):
             new_events.insert(0, (new_events[0][0], f"{missed} earlier events are in the journal"))
         for at_s, text in new_events:
-            _print_record("event", at_s, f"{stamp(header, at_s)} {text}", as_json)
-        status = (board.stage, board.silent(follower.now_s), follower.now_s // LOG_STATUS_INTERVAL_S)
+            _print_record("event", at_s, f"{format_time_of_day(header, at_s)} {text}", as_json)
+        status = (board.stage, board.is_silent(follower.now_s), follower.now_s // LOG_STATUS_INTERVAL_S)
         if status != last and board.finish is None:
-            _print_record("heartbeat", follower.now_s, heartbeat(header, board, follower.now_s), as_json)
-        count, last = board.count, status
+            _print_record("heartbeat", follower.now_s, render_progress_line(header, board, follower.now_s), as_json)
+        count, last = board.event_count, status
 
 
 def _print_record(kind: str, at_s: float, text: str, as_json: bool, **fields: object) -> None:
@@ -147,7 +147,7 @@ def _print_verdict(follower: RunFollower, *, as_json: bool) -> int:
     else:
         finish, phases = evaluate_run(str(follower.path), follower.board.finish)
         code, summary = finish.exit_code, finish.summary
-        lines = list(ending(format_run_argument(follower.path), finish, None, phases))
+        lines = list(render_run_summary(format_run_argument(follower.path), finish, None, phases))
     if as_json:
         _print_record("end", follower.now_s, summary, as_json, exit_code=code)
     else:

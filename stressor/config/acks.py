@@ -7,7 +7,7 @@ from stressor.core.tonight import Ack
 from stressor.tables.model import Cell, TableError, normalize_text, quote
 from stressor.tables.times import parse_times
 
-KEYS = ("metric", "run", "reason", "expires")
+ACK_KEYS = ("metric", "run", "reason", "expires")
 
 
 def parse_acks(document: Document) -> tuple[Ack, ...]:
@@ -16,28 +16,28 @@ def parse_acks(document: Document) -> tuple[Ack, ...]:
     Raises ConfigError with every error and its line.
     """
     entries = document.data if isinstance(document.data, list) else []
-    mistakes = [*document.mistakes]
+    errors = [*document.mistakes]
     if not isinstance(document.data, list):
-        mistakes.append(Mistake(1, f"expected a list of entries with {', '.join(KEYS)}"))
-    for at, entry in enumerate(entries):
-        mistakes += (document.mistake((at, *place), text) for place, text in _wrong(entry))
-    refuse(document.path, mistakes)
-    return tuple(_ack(entry) for entry in entries)
+        errors.append(Mistake(1, f"expected a list of entries with {', '.join(ACK_KEYS)}"))
+    for index, entry in enumerate(entries):
+        errors += (document.mistake((index, *location), text) for location, text in _validate_ack(entry))
+    refuse(document.path, errors)
+    return tuple(_build_ack(entry) for entry in entries)
 
 
-def _ack(entry: Mapping[str, str]) -> Ack:
-    metric, run, reason = (normalize_text(entry[key]).strip() for key in KEYS[:3])
+def _build_ack(entry: Mapping[str, str]) -> Ack:
+    metric, run, reason = (normalize_text(entry[key]).strip() for key in ACK_KEYS[:3])
     return Ack(metric, run, reason, _parse_expiry(entry["expires"]))
 
 
-def _wrong(entry: object) -> Iterator[tuple[tuple[str, ...], str]]:
+def _validate_ack(entry: object) -> Iterator[tuple[tuple[str, ...], str]]:
     """Yield the key and message of each error in an entry."""
     if not isinstance(entry, dict):
-        yield (), f"an entry must be a mapping with {', '.join(KEYS)}"
+        yield (), f"an entry must be a mapping with {', '.join(ACK_KEYS)}"
         return
-    for key in entry.keys() - set(KEYS):
-        yield (key,), f"unknown key `{key}`{did_you_mean(key, KEYS)}"
-    for key in KEYS:
+    for key in entry.keys() - set(ACK_KEYS):
+        yield (key,), f"unknown key `{key}`{did_you_mean(key, ACK_KEYS)}"
+    for key in ACK_KEYS:
         value = entry.get(key)
         if key not in entry:
             yield (), f"`{key}` is missing"

@@ -15,7 +15,7 @@ from stressor.config.schema import Name, Strict, complaint
 from stressor.config.units import duration_s
 from stressor.config.yamlfile import Document, Mistake, did_you_mean, read_yaml, refuse
 from stressor.core import promql
-from stressor.core.changepoint import Worse
+from stressor.core.changepoint import WorseDirection
 from stressor.core.promql import ELAPSED, Kind, Profile, Query
 from stressor.errors import ConfigError
 
@@ -65,9 +65,9 @@ def _query(value: object) -> str:
     return value.strip()
 
 
-def _worse(value: object) -> Worse:
-    if isinstance(value, str) and value in tuple(Worse):
-        return Worse(value)
+def _worse(value: object) -> WorseDirection:
+    if isinstance(value, str) and value in tuple(WorseDirection):
+        return WorseDirection(value)
     raise ValueError("must be higher, lower or either")
 
 
@@ -84,7 +84,7 @@ class QueryEntry(Strict):
     name: Annotated[str, BeforeValidator(_name)]
     query: Annotated[str, BeforeValidator(_query)]
     instant: bool = False
-    worse: Annotated[Worse, BeforeValidator(_worse)] = Worse.EITHER
+    worse: Annotated[WorseDirection, BeforeValidator(_worse)] = WorseDirection.EITHER
 
 
 class ProfileEntry(Strict):

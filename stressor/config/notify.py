@@ -23,20 +23,20 @@ from pydantic import (
 from stressor.config.schema import Name, Strict, complaint
 from stressor.config.yamlfile import Place, read_yaml, refuse
 from stressor.core.alert_silence import (
-    SAFETY,
-    Matcher,
-    in_vain,
-    matcher,
-    may_match_all,
-    silenced,
+    PROTECTED_ALERTS,
+    AlertMatcher,
+    build_silence_matchers,
+    can_match_all_alerts,
+    find_ineffective_matchers,
+    parse_matcher,
 )
 from stressor.remote.http import is_word
 from stressor.remote.web import Address, Web, address, read_word, trust
 
-_SOURCES = ("file", "variable")
+_SECRET_SOURCES = ("file", "variable")
 
 
-class Format(StrEnum):
+class WebhookFormat(StrEnum):
     """The payload format of a webhook."""
 
     SLACK = "slack"
@@ -47,120 +47,120 @@ class Format(StrEnum):
 class Webhook:
     """A webhook. Messages show its name, never its URL."""
 
-    format: Format
+    format: WebhookFormat
     web: Web
 
 
 @dataclass(frozen=True, slots=True)
-class Silence:
+class SilenceConfig:
     """The alerts to silence during a run. `matchers` already exclude the protected alerts."""
 
     web: Web
-    matchers: tuple[Matcher, ...]
+    matchers: tuple[AlertMatcher, ...]
 
 
 @dataclass(frozen=True, slots=True)
-class Notify:
+class NotifyConfig:
     """Notification targets. Without `grafana`, runs are not annotated."""
 
     webhooks: tuple[Webhook, ...] = ()
-    silence: Silence | None = None
+    silence: SilenceConfig | None = None
     grafana: Web | None = None
 
 
 @dataclass(frozen=True, slots=True)
-class Surroundings:
+class _ValidationContext:
     """What validators need: the directory for relative paths, and the environment."""
 
     folder: Path
     env: Mapping[str, str] = field(repr=False)
 
 
-def _around(info: ValidationInfo) -> Surroundings:
-    assert isinstance(info.context, Surroundings)
+def _get_context(info: ValidationInfo) -> _ValidationContext:
+    assert isinstance(info.context, _ValidationContext)
     return info.context
 
 
-def _path(name: str, info: ValidationInfo) -> Path:
-    return _around(info).folder / os.path.expanduser(name)
+def _resolve_path(name: str, info: ValidationInfo) -> Path:
+    return _get_context(info).folder / os.path.expanduser(name)
 
 
-def _secret(value: object, info: ValidationInfo) -> str:
+def _read_secret(value: object, info: ValidationInfo) -> str:
     # Never show the name: the user may have pasted the secret in its place.
     source = next(iter(value)) if isinstance(value, dict) and len(value) == 1 else ""
-    name = value[source] if source in _SOURCES and isinstance(value, dict) else None
+    name = value[source] if source in _SECRET_SOURCES and isinstance(value, dict) else None
     if not isinstance(name, str) or not name:
         raise ValueError("is a secret: write {file: PATH} or {variable: NAME} instead")
     if source == "file":
-        return read_word(_path(name, info), "secret")
-    found = _around(info).env.get(name, "").strip()
-    if not found or not is_word(found):
+        return read_word(_resolve_path(name, info), "secret")
+    secret = _get_context(info).env.get(name, "").strip()
+    if not secret or not is_word(secret):
         raise ValueError("the variable is not set, or is not a single word")
-    return found
+    return secret
 
 
-def _hook(value: object, info: ValidationInfo) -> Address:
-    found = address(_secret(value, info), "credentials in the URL would not be sent")
-    if not found.is_private:
+def _parse_webhook_url(value: object, info: ValidationInfo) -> Address:
+    url = address(_read_secret(value, info), "credentials in the URL would not be sent")
+    if not url.is_private:
         raise ValueError("it would be sent unencrypted: use https://")
-    return found
+    return url
 
 
-def _server(value: object) -> Address:
+def _parse_server_url(value: object) -> Address:
     if not isinstance(value, str):
         raise ValueError("must be an address like https://server.example:9090")
-    found = address(value.rstrip("/"), "use `token` for credentials")
-    if "?" in found.path:
+    url = address(value.rstrip("/"), "use `token` for credentials")
+    if "?" in url.path:
         raise ValueError("must not have a query string")
-    return found
+    return url
 
 
-def _format(value: object) -> Format:
-    if not isinstance(value, str) or value not in tuple(Format):
-        raise ValueError(f"must be {' or '.join(Format)}")
-    return Format(value)
+def _parse_format(value: object) -> WebhookFormat:
+    if not isinstance(value, str) or value not in tuple(WebhookFormat):
+        raise ValueError(f"must be {' or '.join(WebhookFormat)}")
+    return WebhookFormat(value)
 
 
-def _ca_file(value: object, info: ValidationInfo) -> Path:
+def _validate_ca_file(value: object, info: ValidationInfo) -> Path:
     if not isinstance(value, str):
         raise ValueError("must be a path")
-    path = _path(value, info)
+    path = _resolve_path(value, info)
     trust(path)
     return path
 
 
-def _matcher(value: object) -> Matcher:
+def _validate_matcher(value: object) -> AlertMatcher:
     if not isinstance(value, str):
         raise ValueError('must be text like cluster="staging", in single quotes')
-    return matcher(value)
+    return parse_matcher(value)
 
 
-def _narrow(matchers: list[Matcher]) -> list[Matcher]:
-    if may_match_all(matchers):
+def _require_exact_matcher(matchers: list[AlertMatcher]) -> list[AlertMatcher]:
+    if can_match_all_alerts(matchers):
         raise ValueError('add an exact matcher such as cluster="staging", or every alert may match')
     return matchers
 
 
-Secret = Annotated[str, BeforeValidator(_secret), Field(repr=False)]
-Server = Annotated[Address, BeforeValidator(_server)]
-CaFile = Annotated[Path | None, BeforeValidator(_ca_file)]
-Condition = Annotated[Matcher, BeforeValidator(_matcher)]
+Secret = Annotated[str, BeforeValidator(_read_secret), Field(repr=False)]
+ValidatedServerUrl = Annotated[Address, BeforeValidator(_parse_server_url)]
+CaFile = Annotated[Path | None, BeforeValidator(_validate_ca_file)]
+Condition = Annotated[AlertMatcher, BeforeValidator(_validate_matcher)]
 
 
 class WebhookEntry(Strict):
     """One item under `webhooks`."""
 
     name: Name
-    format: Annotated[Format, BeforeValidator(_format)]
-    url: Annotated[Address, BeforeValidator(_hook), Field(repr=False)]
+    format: Annotated[WebhookFormat, BeforeValidator(_parse_format)]
+    url: Annotated[Address, BeforeValidator(_parse_webhook_url), Field(repr=False)]
     ca_file: CaFile = None
 
 
 class SilenceEntry(Strict):
     """The `silence` section. `protect` adds to PROTECTED_ALERTS."""
 
-    alertmanager: Server
-    matchers: Annotated[list[Condition], AfterValidator(_narrow)]
+    alertmanager: ValidatedServerUrl
+    matchers: Annotated[list[Condition], AfterValidator(_require_exact_matcher)]
     protect: list[Condition] = Field(default_factory=list)
     token: Secret = ""
     ca_file: CaFile = None
@@ -169,7 +169,7 @@ class SilenceEntry(Strict):
 class AnnotationsEntry(Strict):
     """The `annotations` section."""
 
-    grafana: Server
+    grafana: ValidatedServerUrl
     token: Secret
     ca_file: CaFile = None
 
@@ -182,7 +182,7 @@ class NotifyEntry(Strict):
     annotations: AnnotationsEntry | None = None
 
 
-_PARTS: Mapping[tuple[str, ...], type[BaseModel]] = {
+_SECTION_MODELS: Mapping[tuple[str, ...], type[BaseModel]] = {
     (): NotifyEntry,
     ("webhooks",): WebhookEntry,
     ("silence",): SilenceEntry,
@@ -190,66 +190,69 @@ _PARTS: Mapping[tuple[str, ...], type[BaseModel]] = {
 }
 
 
-def load_notify(path: Path, env: Mapping[str, str]) -> Notify:
+def load_notify_config(path: Path, env: Mapping[str, str]) -> NotifyConfig:
     """Load the file and its secrets. Raises ConfigError with every error; secrets are never shown."""
     document = read_yaml(path)
-    mistakes = [*document.mistakes]
+    errors = [*document.mistakes]
     entry = NotifyEntry()
     try:
-        around = Surroundings(path.absolute().parent, env)
-        entry = NotifyEntry.model_validate(document.data, context=around)
+        context = _ValidationContext(path.absolute().parent, env)
+        entry = NotifyEntry.model_validate(document.data, context=context)
     except ValidationError as error:
-        places = (complaint(one, _PARTS) for one in error.errors(include_url=False))
-        mistakes += [document.mistake(place, text) for place, text in places]
+        located = (complaint(detail, _SECTION_MODELS) for detail in error.errors(include_url=False))
+        errors += [document.mistake(location, text) for location, text in located]
     else:
-        mistakes += [document.mistake(place, text) for place, text in _across(entry)]
-    refuse(document.path, mistakes)
-    return _notify(entry)
+        errors += [document.mistake(location, text) for location, text in _validate_sections(entry)]
+    refuse(document.path, errors)
+    return _build_config(entry)
 
 
-def _across(entry: NotifyEntry) -> Iterator[tuple[Place, str]]:
+def _validate_sections(entry: NotifyEntry) -> Iterator[tuple[Place, str]]:
     """Yield the errors that involve several fields, with their locations."""
     if not (entry.webhooks or entry.silence or entry.annotations):
         yield (), f"no notification target: add at least one of {', '.join(NotifyEntry.model_fields)}"
-    names = [one.name for one in entry.webhooks]
-    for at, name in enumerate(names):
-        if name in names[:at]:
-            yield ("webhooks", at, "name"), f"`{name}` is already defined"
+    names = [webhook.name for webhook in entry.webhooks]
+    for index, name in enumerate(names):
+        if name in names[:index]:
+            yield ("webhooks", index, "name"), f"`{name}` is already defined"
     if entry.silence is not None:
-        yield from _unfit(entry.silence)
-    for part, server, token in _logins(entry):
+        yield from _validate_silence(entry.silence)
+    for section, server, token in _list_tokens(entry):
         if token and not server.is_private:
-            yield (part, "token"), "`token`: it would be sent unencrypted: use https://"
+            yield (section, "token"), "`token`: it would be sent unencrypted: use https://"
 
 
-def _logins(entry: NotifyEntry) -> Iterator[tuple[str, Address, str]]:
+def _list_tokens(entry: NotifyEntry) -> Iterator[tuple[str, Address, str]]:
     if entry.silence is not None:
         yield "silence", entry.silence.alertmanager, entry.silence.token
     if entry.annotations is not None:
         yield "annotations", entry.annotations.grafana, entry.annotations.token
 
 
-def _unfit(entry: SilenceEntry) -> Iterator[tuple[Place, str]]:
-    for one in in_vain(entry.matchers, (*SAFETY, *entry.protect)):
-        yield ("silence", "matchers"), f"`matchers`: {one} is protected: nothing would be silenced"
+def _validate_silence(entry: SilenceEntry) -> Iterator[tuple[Place, str]]:
+    for ineffective in find_ineffective_matchers(entry.matchers, (*PROTECTED_ALERTS, *entry.protect)):
+        yield ("silence", "matchers"), f"`matchers`: {ineffective} is protected: nothing would be silenced"
 
 
-def _notify(entry: NotifyEntry) -> Notify:
-    return Notify(
-        tuple(Webhook(one.format, _web(f"webhook {one.name}", one.url, one.ca_file)) for one in entry.webhooks),
-        None if entry.silence is None else _silence(entry.silence),
-        None if entry.annotations is None else _grafana(entry.annotations),
+def _build_config(entry: NotifyEntry) -> NotifyConfig:
+    return NotifyConfig(
+        tuple(
+            Webhook(webhook.format, _build_client(f"webhook {webhook.name}", webhook.url, webhook.ca_file))
+            for webhook in entry.webhooks
+        ),
+        None if entry.silence is None else _build_silence_config(entry.silence),
+        None if entry.annotations is None else _build_grafana_client(entry.annotations),
     )
 
 
-def _silence(entry: SilenceEntry) -> Silence:
-    web = _web("Alertmanager", entry.alertmanager, entry.ca_file, entry.token)
-    return Silence(web, silenced(entry.matchers, (*SAFETY, *entry.protect)))
+def _build_silence_config(entry: SilenceEntry) -> SilenceConfig:
+    web = _build_client("Alertmanager", entry.alertmanager, entry.ca_file, entry.token)
+    return SilenceConfig(web, build_silence_matchers(entry.matchers, (*PROTECTED_ALERTS, *entry.protect)))
 
 
-def _grafana(entry: AnnotationsEntry) -> Web:
-    return _web("Grafana", entry.grafana, entry.ca_file, entry.token)
+def _build_grafana_client(entry: AnnotationsEntry) -> Web:
+    return _build_client("Grafana", entry.grafana, entry.ca_file, entry.token)
 
 
-def _web(name: str, at: Address, ca_file: Path | None, token: str = "") -> Web:
-    return Web(name, at, trust(ca_file) if at.scheme == "https" else None, token)
+def _build_client(name: str, url: Address, ca_file: Path | None, token: str = "") -> Web:
+    return Web(name, url, trust(ca_file) if url.scheme == "https" else None, token)

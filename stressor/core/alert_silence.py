@@ -8,17 +8,17 @@ import re
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 
-_TEXT = re.compile(
+_MATCHER_SYNTAX = re.compile(
     r"\s*(?P<label>[a-zA-Z_][a-zA-Z0-9_]*)\s*(?P<sign>=~|!~|!=|=)\s*"
     r'(?:"(?P<quoted>(?:[^"\\]|\\.)*)"|(?P<bare>[^\s"=~!,{}]+))\s*',
     re.DOTALL,
 )
-_ESCAPED = re.compile(r'\\([\\"n])')
+_ESCAPE_SEQUENCE = re.compile(r'\\([\\"n])')
 """Alertmanager's escapes; before any other character a backslash is literal."""
 
 
 @dataclass(frozen=True, slots=True)
-class Matcher:
+class AlertMatcher:
     """An Alertmanager label matcher: `=`, `!=`, `=~` or `!~`. A missing label counts as empty."""
 
     label: str
@@ -48,50 +48,54 @@ _PROTECTED_PREFIXES = (
     *("ceph", "rook", "odf", "longhorn", "(kube)?persistentvolume"),
     *("openebs", "portworx", "linstor", "drbd", "cinder"),
 )
-SAFETY = (
-    Matcher("alertname", f"(?is:({'|'.join(_PROTECTED_PREFIXES)}).*)", is_regex=True),
-    Matcher("job", "(?is:.*(etcd|ceph).*)", is_regex=True),
-    Matcher("type", "ceph_default"),
-    Matcher("severity", "critical"),
+PROTECTED_ALERTS = (
+    AlertMatcher("alertname", f"(?is:({'|'.join(_PROTECTED_PREFIXES)}).*)", is_regex=True),
+    AlertMatcher("job", "(?is:.*(etcd|ceph).*)", is_regex=True),
+    AlertMatcher("type", "ceph_default"),
+    AlertMatcher("severity", "critical"),
 )
 """Alerts that are never silenced: etcd and stressor alerts; storage alerts, which are often only warnings but are the
 first sign that load hurts a neighbour; critical alerts; and heartbeats (Watchdog, DeadMansSwitch), whose absence
 triggers a page. Ceph's rules all have `type="ceph_default"`."""
 
 
-def matcher(text: str) -> Matcher:
+def parse_matcher(text: str) -> AlertMatcher:
     """Parse Alertmanager's syntax, such as `namespace=~"shop-.*"`. Raises ValueError."""
-    found = _TEXT.fullmatch(text)
-    if found is None:
+    match = _MATCHER_SYNTAX.fullmatch(text)
+    if match is None:
         raise ValueError(f'`{text}` is not a valid matcher: write it like cluster="staging"')
-    quoted = found["quoted"]
-    value = found["bare"] if quoted is None else _ESCAPED.sub(_unescaped, quoted)
-    sign = found["sign"]
-    one = Matcher(found["label"], value, sign.startswith("="), sign.endswith("~"))
+    quoted = match["quoted"]
+    value = match["bare"] if quoted is None else _ESCAPE_SEQUENCE.sub(_replace_escape, quoted)
+    operator = match["sign"]
+    matcher = AlertMatcher(match["label"], value, operator.startswith("="), operator.endswith("~"))
     try:
-        one.matches("")
+        matcher.matches("")
     except re.error as error:
         raise ValueError(f"`{text}`: invalid regular expression: {error}") from error
-    return one
+    return matcher
 
 
-def _unescaped(found: re.Match[str]) -> str:
-    return "\n" if found[1] == "n" else found[1]
+def _replace_escape(match: re.Match[str]) -> str:
+    return "\n" if match[1] == "n" else match[1]
 
 
-def may_match_all(wanted: Sequence[Matcher]) -> bool:
+def can_match_all_alerts(requested: Sequence[AlertMatcher]) -> bool:
     """Return whether the matchers could match every alert. Such a silence is refused."""
-    return not any(one.is_exact for one in wanted)
+    return not any(matcher.is_exact for matcher in requested)
 
 
-def in_vain(wanted: Sequence[Matcher], protected: Sequence[Matcher]) -> Iterator[Matcher]:
+def find_ineffective_matchers(
+    requested: Sequence[AlertMatcher], protected: Sequence[AlertMatcher]
+) -> Iterator[AlertMatcher]:
     """Yield the matchers that match only protected alerts, so that the silence would mute nothing."""
-    for one in wanted:
-        kept = (each for each in protected if each.label == one.label)
-        if one.is_exact and any(each.matches(one.value) for each in kept):
-            yield one
+    for matcher in requested:
+        same_label = (rule for rule in protected if rule.label == matcher.label)
+        if matcher.is_exact and any(rule.matches(matcher.value) for rule in same_label):
+            yield matcher
 
 
-def silenced(wanted: Sequence[Matcher], protected: Sequence[Matcher]) -> tuple[Matcher, ...]:
+def build_silence_matchers(
+    requested: Sequence[AlertMatcher], protected: Sequence[AlertMatcher]
+) -> tuple[AlertMatcher, ...]:
     """Return the requested matchers, plus the negation of each protected one."""
-    return (*wanted, *(replace(one, is_equal=not one.is_equal) for one in protected))
+    return (*requested, *(replace(matcher, is_equal=not matcher.is_equal) for matcher in protected))

@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 
 from stressor import wire
 from stressor.core import histogram
-from stressor.core.histogram import P99_MIN_COUNT, Window
+from stressor.core.histogram import P99_MIN_COUNT, HistogramWindow
 
 
 @wire.names("count p50_s p99_s above_s")
@@ -20,10 +20,10 @@ class RequestLatencies:
     above_s: float
 
     @classmethod
-    def from_window(cls, window: Window) -> "RequestLatencies":
+    def from_window(cls, window: HistogramWindow) -> "RequestLatencies":
         has_few_samples = window.count < P99_MIN_COUNT
-        slow = histogram.largest(window) if has_few_samples else histogram.quantile(window, 0.99)
-        median_s = histogram.quantile(window, 0.5).value_s
+        slow = histogram.estimate_maximum(window) if has_few_samples else histogram.estimate_quantile(window, 0.99)
+        median_s = histogram.estimate_quantile(window, 0.5).value_s
         return cls(window.count, median_s, slow.value_s, slow.above_s)
 
 

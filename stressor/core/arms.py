@@ -8,8 +8,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import TypeVar
 
-from stressor.core.chance import orders
-from stressor.core.signflip import ALPHA, Ratio, compare, least_p, pairs_needed
+from stressor.core.chance import draw_permutations
+from stressor.core.signflip import ALPHA, PairedRatio, compare_pairs, count_pairs_needed, get_min_p_value
 
 _T = TypeVar("_T")
 
@@ -28,7 +28,7 @@ class ArmComparison:
 
     arm: str
     reference: str
-    ratio: Ratio | None
+    ratio: PairedRatio | None
     invalid_blocks: int
 
     @property
@@ -38,7 +38,7 @@ class ArmComparison:
 
 def order_arms(arms: Sequence[_T], blocks: int, seed: int) -> tuple[tuple[_T, ...], ...]:
     """Return the order of arms in each block. The same seed gives the same order."""
-    return tuple((*order, *reversed(order)) for order in orders(arms, blocks, seed))
+    return tuple((*order, *reversed(order)) for order in draw_permutations(arms, blocks, seed))
 
 
 def compare_arms(blocks: Sequence[Sequence[ArmSample]], arm: str, reference: str) -> ArmComparison:
@@ -48,7 +48,7 @@ def compare_arms(blocks: Sequence[Sequence[ArmSample]], arm: str, reference: str
     """
     candidates = [_pair_latencies(block, arm, reference) for block in blocks]
     pairs = [pair for pair in candidates if pair is not None]
-    return ArmComparison(arm, reference, compare(pairs), len(candidates) - len(pairs))
+    return ArmComparison(arm, reference, compare_pairs(pairs), len(candidates) - len(pairs))
 
 
 def format_arm_comparison(comparison: ArmComparison) -> str:
@@ -62,10 +62,10 @@ def format_arm_comparison(comparison: ArmComparison) -> str:
     return f"{text} ({statistics}); {_describe_significance(comparison, ratio)}"
 
 
-def _describe_significance(comparison: ArmComparison, ratio: Ratio) -> str:
-    min_p = least_p(ratio.pairs)
+def _describe_significance(comparison: ArmComparison, ratio: PairedRatio) -> str:
+    min_p = get_min_p_value(ratio.pairs)
     if min_p > ALPHA:
-        needed = pairs_needed()
+        needed = count_pairs_needed()
         return f"too few blocks for p below {min_p:.2g}: {needed} are needed"
     return "significant" if comparison.is_significant else "not significant"
 

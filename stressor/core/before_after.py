@@ -200,7 +200,7 @@ def _wandering(spans: tuple[Span, Span], *sides: Sequence[float]) -> float:
     )
     gap_s = max(0.0, spans[1].from_unix_s - spans[0].to_unix_s)
     apart_s = gap_s + sum(span.length_s for span in spans) / 3
-    return student.limit(CONFIDENCE, 2 * (BATCHES - 1)) * math.sqrt(q * apart_s)
+    return student.find_critical_t(CONFIDENCE, 2 * (BATCHES - 1)) * math.sqrt(q * apart_s)
 
 
 def _drifts(spans: tuple[Span, Span], means: Sequence[float], value: float) -> bool:
@@ -211,7 +211,7 @@ def _drifts(spans: tuple[Span, Span], means: Sequence[float], value: float) -> b
     error = math.sqrt(rest / (BATCHES - 2) / (variance(turns) * (BATCHES - 1)))
     first_s, last_s = (span.from_unix_s + span.length_s / 2 for span in spans)
     explained = slope * BATCHES * (last_s - first_s) / spans[0].length_s / value
-    return explained >= 0.5 and (not error or student.p_value(slope / error, BATCHES - 2) <= ALPHA)
+    return explained >= 0.5 and (not error or student.compute_t_p_value(slope / error, BATCHES - 2) <= ALPHA)
 
 
 def _flaws(rows: Mapping[str, Difference | str]) -> Iterator[str]:

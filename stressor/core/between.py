@@ -2,50 +2,50 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 
 from stressor import wire
-from stressor.core.comparison import Upgrade, upgrades
-from stressor.core.past import PastRun
+from stressor.core.comparison import VersionChange, find_version_changes
+from stressor.core.past import StoredRun
 from stressor.core.setups import NO_CONFIG_CHANGES, ConfigDiff, diff_snapshots
 
 
 @wire.names("upgrades revision plan unknown setup")
 @dataclass(frozen=True, slots=True)
-class Between:
+class RunDiff:
     """What changed between the last good run and the first bad one.
 
     `version_changes` covers the nodes and stressor. `revision` holds both CI jobs' git revisions, and is empty if they
     are equal or unknown.
     """
 
-    upgrades: tuple[Upgrade, ...]
+    version_changes: tuple[VersionChange, ...]
     revision: tuple[str, ...]
-    plan: bool
-    unknown: bool
-    setup: ConfigDiff = NO_CONFIG_CHANGES
+    plan_changed: bool
+    versions_unknown: bool
+    config_changes: ConfigDiff = NO_CONFIG_CHANGES
 
 
-def between(good: PastRun, bad: PastRun) -> Between:
+def diff_runs(good: StoredRun, bad: StoredRun) -> RunDiff:
     """Ignore what differs in every run, such as IDs, times and build URLs."""
     revisions = (good.job.revision, bad.job.revision)
-    return Between(
-        (*upgrades(good, bad), *_joined(good, bad)),
+    return RunDiff(
+        (*find_version_changes(good, bad), *_find_new_node_versions(good, bad)),
         revisions if all(revisions) and len(set(revisions)) == 2 else (),
         bool(good.plan and bad.plan) and good.plan != bad.plan,
         not (good.versions and bad.versions),
-        diff_snapshots(good.setup, bad.setup),
+        diff_snapshots(good.config_snapshot, bad.config_snapshot),
     )
 
 
-def _joined(good: PastRun, bad: PastRun) -> Iterator[Upgrade]:
+def _find_new_node_versions(good: StoredRun, bad: StoredRun) -> Iterator[VersionChange]:
     """Yield versions that arrived with new nodes: many clusters are upgraded by replacing nodes."""
     if not good.versions:
         return
-    old_nodes = {one.node for one in good.versions}
+    old_nodes = {entry.node for entry in good.versions}
     old: dict[str, set[str]] = {}
-    for one in good.versions:
-        old.setdefault(one.component, set()).add(one.version)
+    for entry in good.versions:
+        old.setdefault(entry.component, set()).add(entry.version)
     new: dict[tuple[str, str], list[str]] = {}
-    for one in bad.versions:
-        if one.node not in old_nodes and one.version not in old.get(one.component, {one.version}):
-            new.setdefault((one.component, one.version), []).append(one.node)
+    for entry in bad.versions:
+        if entry.node not in old_nodes and entry.version not in old.get(entry.component, {entry.version}):
+            new.setdefault((entry.component, entry.version), []).append(entry.node)
     for (component, version), nodes in new.items():
-        yield Upgrade(component, " and ".join(sorted(old[component])), version, tuple(nodes))
+        yield VersionChange(component, " and ".join(sorted(old[component])), version, tuple(nodes))

@@ -8,13 +8,13 @@ from math import isfinite
 
 from stressor import wire
 from stressor.core.findings import Measurement
-from stressor.core.past import NOT_MEASURED, PastFigure, PastPhase, PastRun
+from stressor.core.past import NOT_MEASURED, StoredMeasurement, StoredPhase, StoredRun
 
-Key = tuple[str, str, str]
+MeasurementKey = tuple[str, str, str]
 """Phase, name and source."""
 
 
-class Change(StrEnum):
+class DifferenceStatus(StrEnum):
     """UNPROVEN: the values differ, but one has no known interval. UNKNOWN: a value is missing or invalid."""
 
     NONE = "none"
@@ -25,35 +25,35 @@ class Change(StrEnum):
 
 @wire.names("figure doubt")
 @dataclass(frozen=True, slots=True)
-class Side:
+class ComparedValue:
     """A measurement in one of the two runs; None if that run lacks it."""
 
-    figure: Measurement | None
-    doubt: str
+    measurement: Measurement | None
+    invalid_reason: str
 
     @property
     def value(self) -> float | None:
         """The measured value, even if it is invalid."""
-        return None if self.figure is None else self.figure.value
+        return None if self.measurement is None else self.measurement.value
 
 
 @wire.names("phase name source before after change")
 @dataclass(frozen=True, slots=True)
-class Difference:
+class MeasurementDifference:
     """One measurement in both runs. In `source`, `*` stands for any host."""
 
     phase: str
     name: str
     source: str
-    before: Side
-    after: Side
-    change: Change
+    before: ComparedValue
+    after: ComparedValue
+    status: DifferenceStatus
 
     @property
     def ratio(self) -> float | None:
         """The relative change from the first value, or None if it is undefined."""
         old, new = self.before.value, self.after.value
-        if old is None or new is None or self.change is Change.UNKNOWN or old == 0:
+        if old is None or new is None or self.status is DifferenceStatus.UNKNOWN or old == 0:
             return None
         ratio = (new - old) / abs(old)
         return ratio if isfinite(ratio) else None
@@ -61,7 +61,7 @@ class Difference:
 
 @wire.names("component before after nodes")
 @dataclass(frozen=True, slots=True)
-class Upgrade:
+class VersionChange:
     """A component whose version changed, and the affected nodes (none for stressor itself)."""
 
     component: str
@@ -70,83 +70,87 @@ class Upgrade:
     nodes: tuple[str, ...]
 
 
-def upgrades(before: PastRun, after: PastRun) -> tuple[Upgrade, ...]:
+def find_version_changes(before: StoredRun, after: StoredRun) -> tuple[VersionChange, ...]:
     """Return the version changes of the components that both runs recorded."""
-    new = {(one.node, one.component): one.version for one in after.versions}
-    moved: dict[tuple[str, str, str], list[str]] = {}
+    new = {(entry.node, entry.component): entry.version for entry in after.versions}
+    changes: dict[tuple[str, str, str], list[str]] = {}
     if before.version and after.version and before.version != after.version:
-        moved["stressor", before.version, after.version] = []
-    for one in before.versions:
-        now = new.get((one.node, one.component), one.version)
-        if now != one.version:
-            moved.setdefault((one.component, one.version, now), []).append(one.node)
-    return tuple(Upgrade(*what, tuple(nodes)) for what, nodes in moved.items())
+        changes["stressor", before.version, after.version] = []
+    for entry in before.versions:
+        new_version = new.get((entry.node, entry.component), entry.version)
+        if new_version != entry.version:
+            changes.setdefault((entry.component, entry.version, new_version), []).append(entry.node)
+    return tuple(VersionChange(*change, tuple(nodes)) for change, nodes in changes.items())
 
 
-def compare(before: PastRun, after: PastRun) -> tuple[Difference, ...]:
+def compare_runs(before: StoredRun, after: StoredRun) -> tuple[MeasurementDifference, ...]:
     """Compare every measurement that either run has, in run order."""
-    by_host = _by_host(before) | _by_host(after)
-    old, new = _figures(before, by_host), _figures(after, by_host)
+    by_host = _find_per_host_keys(before) | _find_per_host_keys(after)
+    old, new = _index_measurements(before, by_host), _index_measurements(after, by_host)
     return tuple(
-        _difference(key, old.get(key) or _none(before, key), new.get(key) or _none(after, key))
+        _build_difference(
+            key, old.get(key) or _explain_missing(before, key), new.get(key) or _explain_missing(after, key)
+        )
         for key in dict.fromkeys((*old, *new))
     )
 
 
-def _each(run: PastRun) -> Iterator[tuple[PastPhase, PastFigure]]:
-    return ((phase, figure) for phase in run.phases for figure in phase.figures)
+def _iter_measurements(run: StoredRun) -> Iterator[tuple[StoredPhase, StoredMeasurement]]:
+    return ((phase, stored) for phase in run.phases for stored in phase.measurements)
 
 
-def _by_host(run: PastRun) -> frozenset[Key]:
+def _find_per_host_keys(run: StoredRun) -> frozenset[MeasurementKey]:
     """Return the measurements that exist once for each of several hosts."""
-    found = Counter((phase.phase, one.figure.name, one.place) for phase, one in _each(run))
-    return frozenset(key for key, count in found.items() if count > 1)
+    counts = Counter(
+        (phase.phase, stored.measurement.name, stored.source_pattern) for phase, stored in _iter_measurements(run)
+    )
+    return frozenset(key for key, count in counts.items() if count > 1)
 
 
-def _figures(run: PastRun, by_host: frozenset[Key]) -> Mapping[Key, Side]:
-    found = {}
-    for phase, one in _each(run):
-        key = (phase.phase, one.figure.name, one.place)
-        known = (*key[:2], one.figure.source) if key in by_host else key
-        missing = NOT_MEASURED if one.figure.value is None else ""
-        found[known] = Side(one.figure, phase.doubt or missing)
-    return found
+def _index_measurements(run: StoredRun, by_host: frozenset[MeasurementKey]) -> Mapping[MeasurementKey, ComparedValue]:
+    values = {}
+    for phase, stored in _iter_measurements(run):
+        key = (phase.phase, stored.measurement.name, stored.source_pattern)
+        index_key = (*key[:2], stored.measurement.source) if key in by_host else key
+        missing = NOT_MEASURED if stored.measurement.value is None else ""
+        values[index_key] = ComparedValue(stored.measurement, phase.invalid_reason or missing)
+    return values
 
 
-def _none(run: PastRun, key: Key) -> Side:
-    doubts = (one.doubt for one in run.phases if one.phase == key[0])
-    return Side(None, next(doubts, "no such phase") or NOT_MEASURED)
+def _explain_missing(run: StoredRun, key: MeasurementKey) -> ComparedValue:
+    reasons = (phase.invalid_reason for phase in run.phases if phase.phase == key[0])
+    return ComparedValue(None, next(reasons, "no such phase") or NOT_MEASURED)
 
 
-def _difference(key: Key, before: Side, after: Side) -> Difference:
-    return Difference(*key, before, after, _change(before, after))
+def _build_difference(key: MeasurementKey, before: ComparedValue, after: ComparedValue) -> MeasurementDifference:
+    return MeasurementDifference(*key, before, after, _classify_difference(before, after))
 
 
-def _change(before: Side, after: Side) -> Change:
+def _classify_difference(before: ComparedValue, after: ComparedValue) -> DifferenceStatus:
     """Treat overlapping intervals as no difference.
 
     This is conservative: it misses some differences that a test would find, and has fewer false positives (Schenker and
     Gentleman, The American Statistician 55, 2001).
     """
-    old, new = before.figure, after.figure
-    if old is None or new is None or before.doubt or after.doubt:
-        return Change.UNKNOWN
+    old, new = before.measurement, after.measurement
+    if old is None or new is None or before.invalid_reason or after.invalid_reason:
+        return DifferenceStatus.UNKNOWN
     if old.value == new.value:
-        return Change.NONE
-    first, second = _interval(old), _interval(new)
+        return DifferenceStatus.NONE
+    first, second = _get_interval(old), _get_interval(new)
     if first[0] <= second[1] and second[0] <= first[1]:
-        return Change.NONE
-    return Change.PROVEN if _precise(old) and _precise(new) else Change.UNPROVEN
+        return DifferenceStatus.NONE
+    return DifferenceStatus.PROVEN if _has_interval(old) and _has_interval(new) else DifferenceStatus.UNPROVEN
 
 
-def _precise(figure: Measurement) -> bool:
-    return figure.low is not None and figure.high is not None
+def _has_interval(measurement: Measurement) -> bool:
+    return measurement.low is not None and measurement.high is not None
 
 
-def _interval(figure: Measurement) -> tuple[float, float]:
+def _get_interval(measurement: Measurement) -> tuple[float, float]:
     """Without a known interval, return the value itself."""
-    value = figure.value
+    value = measurement.value
     assert value is not None
-    if figure.low is None or figure.high is None:
+    if measurement.low is None or measurement.high is None:
         return value, value
-    return min(figure.low, value), max(figure.high, value)
+    return min(measurement.low, value), max(measurement.high, value)

@@ -154,7 +154,7 @@ def judge(pairs: Sequence[Pair]) -> Crossover | None:
     groups = _groups(blocks)
     if groups is not None:
         least = least_p(len(groups[0]), len(groups[1]))
-        if least <= max(ALPHA, signflip.least_p(len(blocks))):
+        if least <= max(ALPHA, signflip.get_min_p_value(len(blocks))):
             return _of_hosts(*groups, least)
     return _of_blocks(blocks)
 
@@ -243,8 +243,8 @@ def _of_blocks(blocks: Sequence[_Own]) -> Crossover:
         period=_alone([_balanced(block, lambda pair: pair.drift) for block in blocks], tie),
         carry_over=None,
         df=len(blocks) - 1,
-        exact_p=signflip.p_value(gains, tie * len(gains)),
-        least_p=signflip.least_p(len(blocks)),
+        exact_p=signflip.compute_sign_flip_p_value(gains, tie * len(gains)),
+        least_p=signflip.get_min_p_value(len(blocks)),
     )
 
 
@@ -279,8 +279,8 @@ def _alone(values: Sequence[float], tie: float) -> Estimate:
 def _estimate(value: float, error: float, df: int, tie: float) -> Estimate:
     if error <= tie:
         return Estimate(value, None)
-    reach, t = student.limit(CONFIDENCE, df) * error, value / error
-    return Estimate(value, TTest(value - reach, value + reach, t, student.p_value(t, df)))
+    reach, t = student.find_critical_t(CONFIDENCE, df) * error, value / error
+    return Estimate(value, TTest(value - reach, value + reach, t, student.compute_t_p_value(t, df)))
 
 
 def _permutation_p(one: Sequence[float], other: Sequence[float], tie: float) -> float | None:

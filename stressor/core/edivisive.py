@@ -14,7 +14,7 @@ from stressor.core import student
 
 
 @dataclass(frozen=True, slots=True)
-class Level:
+class Segment:
     """`count` consecutive values from `start`, with their mean and sum of squared deviations."""
 
     start: int
@@ -24,23 +24,23 @@ class Level:
 
 
 @dataclass(frozen=True, slots=True)
-class Search:
+class SearchState:
     """The next window's `start`, and the candidate boundaries in earlier windows."""
 
     start: int = 0
-    borders: frozenset[int] = frozenset()
+    boundaries: frozenset[int] = frozenset()
 
 
-Odds = Callable[[Level, Level], float]
-Size = Callable[[Level, Level], float]
+PValueFunction = Callable[[Segment, Segment], float]
+StepSizeFunction = Callable[[Segment, Segment], float]
 """The step between two segments, in multiples of the smallest step that counts."""
 
 
-MOST_DF = 500
+MAX_DEGREES_OF_FREEDOM = 500
 """Each costs time, and more change a p near 0.001 by at most 7 %."""
 
 
-def odds(before: Level, after: Level) -> float:
+def compute_p_value(before: Segment, after: Segment) -> float:
     """Return the two-sided p of Student's t with pooled variance.
 
     Without variance, any difference gives 0. Two single values give 1.
@@ -51,121 +51,123 @@ def odds(before: Level, after: Level) -> float:
         return 1.0
     shares = 1 / before.count + 1 / after.count
     error = math.sqrt((before.squares + after.squares) / df * shares)
-    return max(0.0, student.p_value(difference / error, min(df, MOST_DF))) if error else 0.0
+    return max(0.0, student.compute_t_p_value(difference / error, min(df, MAX_DEGREES_OF_FREEDOM))) if error else 0.0
 
 
-def search(
+def find_boundaries(
     values: Sequence[float],
     *,
     window: int,
     max_p: float,
     final: int,
-    known: Search = Search(),
-    odds: Odds = odds,
+    state: SearchState = SearchState(),
+    get_p_value: PValueFunction = compute_p_value,
     to_end: bool = False,
-) -> tuple[frozenset[int], Search]:
+) -> tuple[frozenset[int], SearchState]:
     """Return candidate boundaries, and the state that values after the first `final` cannot change.
 
     Windows overlap by half, or start at the last boundary. `max_p` applies between the values before a candidate and
     the most different run of values after it. With `to_end`, all values up to the next boundary are used, as in Otava,
     which can hide a level that has ended. `merge_segments` decides which candidates hold.
     """
-    start, borders = known.start, known.borders
+    start, boundaries = state.start, state.boundaries
     while start < len(values):
-        own = [start + cut for cut in _cuts(values[start : start + window], max_p, odds, to_end)]
-        borders = borders.union(own)
+        in_window = [start + cut for cut in _find_cuts(values[start : start + window], max_p, get_p_value, to_end)]
+        boundaries = boundaries.union(in_window)
         is_final = start + window <= final
-        start = max([start + window // 2, *own])
+        start = max([start + window // 2, *in_window])
         if is_final:
-            known = Search(start, borders)
-    return borders, known
+            state = SearchState(start, boundaries)
+    return boundaries, state
 
 
-def levels(values: Sequence[float], borders: frozenset[int]) -> list[Level]:
-    edges = [0, *sorted(borders), len(values)]
-    return [level(values, edges[at], edges[at + 1]) for at in range(len(edges) - 1)]
+def split_segments(values: Sequence[float], boundaries: frozenset[int]) -> list[Segment]:
+    edges = [0, *sorted(boundaries), len(values)]
+    return [build_segment(values, edges[index], edges[index + 1]) for index in range(len(edges) - 1)]
 
 
-def merge(found: Sequence[Level], max_p: float, size: Size, odds: Odds = odds) -> list[Level]:
+def merge_segments(
+    segments: Sequence[Segment], max_p: float, size: StepSizeFunction, get_p_value: PValueFunction = compute_p_value
+) -> list[Segment]:
     """Merge until every p is below `max_p` and every size is at least 1: highest p first, then smallest step."""
-    kept = list(found)
-    chances = [odds(kept[at], kept[at + 1]) for at in range(len(kept) - 1)]
-    while chances:
-        weakest = max(chances)
-        at = chances.index(weakest)
+    merged = list(segments)
+    p_values = [get_p_value(merged[index], merged[index + 1]) for index in range(len(merged) - 1)]
+    while p_values:
+        weakest = max(p_values)
+        index = p_values.index(weakest)
         if weakest < max_p:
-            sizes = [size(kept[at], kept[at + 1]) for at in range(len(chances))]
+            sizes = [size(merged[index], merged[index + 1]) for index in range(len(p_values))]
             smallest = min(sizes)
             if smallest >= 1:
                 break
-            at = sizes.index(smallest)
-        kept[at : at + 2] = [joined(kept[at], kept[at + 1])]
-        del chances[at]
-        for beside in (at - 1, at):
-            if 0 <= beside < len(chances):
-                chances[beside] = odds(kept[beside], kept[beside + 1])
-    return kept
+            index = sizes.index(smallest)
+        merged[index : index + 2] = [combine_segments(merged[index], merged[index + 1])]
+        del p_values[index]
+        for neighbour in (index - 1, index):
+            if 0 <= neighbour < len(p_values):
+                p_values[neighbour] = get_p_value(merged[neighbour], merged[neighbour + 1])
+    return merged
 
 
-def level(values: Sequence[float], start: int, stop: int) -> Level:
+def build_segment(values: Sequence[float], start: int, stop: int) -> Segment:
     """Summarise values[start:stop], which must not be empty."""
-    own = values[start:stop]
-    mean = math.fsum(own) / len(own)
-    return Level(start, len(own), mean, sum([(value - mean) * (value - mean) for value in own]))
+    members = values[start:stop]
+    mean = math.fsum(members) / len(members)
+    return Segment(start, len(members), mean, sum([(value - mean) * (value - mean) for value in members]))
 
 
-def joined(one: Level, other: Level) -> Level:
+def combine_segments(first: Segment, second: Segment) -> Segment:
     """Combine two neighbours: Chan, Golub & LeVeque, The American Statistician 37 (1983)."""
-    count, apart = one.count + other.count, other.mean - one.mean
-    squares = one.squares + other.squares + apart * apart * one.count * other.count / count
-    return Level(one.start, count, one.mean + apart * other.count / count, squares)
+    count, distance = first.count + second.count, second.mean - first.mean
+    squares = first.squares + second.squares + distance * distance * first.count * second.count / count
+    return Segment(first.start, count, first.mean + distance * second.count / count, squares)
 
 
-def _cuts(values: Sequence[float], max_p: float, odds: Odds, to_end: bool) -> list[int]:
+def _find_cuts(values: Sequence[float], max_p: float, get_p_value: PValueFunction, to_end: bool) -> list[int]:
     """Split a window recursively at its strongest boundary, until that is no longer significant."""
-    spreads = _spreads(values)
-    parts = [_best(spreads, 0, len(values))]
+    spreads = _compute_spreads(values)
+    parts = [_find_best_split(spreads, 0, len(values))]
     cuts: list[int] = []
     while parts:
-        at = max(range(len(parts)), key=lambda at: parts[at].apart)
-        part = parts[at]
+        index = max(range(len(parts)), key=lambda index: parts[index].statistic)
+        part = parts[index]
         if part.cut == part.start:
             break
-        after = level(values, part.cut, part.stop if to_end else part.end)
-        if odds(level(values, part.start, part.cut), after) > max_p:
+        after = build_segment(values, part.cut, part.stop if to_end else part.end)
+        if get_p_value(build_segment(values, part.start, part.cut), after) > max_p:
             break
         cuts.append(part.cut)
-        parts[at : at + 1] = [
-            _best(spreads, part.start, part.cut),
-            _best(spreads, part.cut, part.stop),
+        parts[index : index + 1] = [
+            _find_best_split(spreads, part.start, part.cut),
+            _find_best_split(spreads, part.cut, part.stop),
         ]
     return cuts
 
 
 @dataclass(frozen=True, slots=True)
-class _Part:
+class _Split:
     """The best split of values[start:stop]: before `cut` against `cut` to `end`. Without one, `cut` is `start`."""
 
     start: int
     cut: int
     end: int
     stop: int
-    apart: float
+    statistic: float
 
 
-def _spreads(values: Sequence[float]) -> list[list[float]]:
+def _compute_spreads(values: Sequence[float]) -> list[list[float]]:
     """Return [stop][start]: the sum of |x - y| over all pairs of values[start:stop], divided by their count - 1."""
     pairs: list[float] = []
-    found: list[list[float]] = [[]]
+    spreads: list[list[float]] = [[]]
     for stop, new in enumerate(values, 1):
-        far = accumulate([abs(new - old) for old in reversed(values[: stop - 1])])
+        distances = accumulate([abs(new - old) for old in reversed(values[: stop - 1])])
         # By start, the nearest first: one value, then two, ...
-        pairs = [0.0, *map(add, pairs, far)]
-        found.append(list(map(truediv, pairs, chain((1,), range(1, stop))))[::-1])
-    return found
+        pairs = [0.0, *map(add, pairs, distances)]
+        spreads.append(list(map(truediv, pairs, chain((1,), range(1, stop))))[::-1])
+    return spreads
 
 
-def _best(spreads: Sequence[Sequence[float]], start: int, stop: int) -> _Part:
+def _find_best_split(spreads: Sequence[Sequence[float]], start: int, stop: int) -> _Split:
     """Find the boundary and end with the largest statistic.
 
     That is mn/(m+n) (2 E|x-y| - E|x-x'| - E|y-y'|) of Matteson & James for the n values before and the m after. In
@@ -174,10 +176,10 @@ def _best(spreads: Sequence[Sequence[float]], start: int, stop: int) -> _Part:
     before = [spreads[cut][start] for cut in range(start + 1, stop)]
     best, best_cut, best_end = -math.inf, start, stop
     for end in range(start + 2, stop + 1):
-        own, count = spreads[end], end - start
-        apart = list(map(add, before, own[start + 1 : end]))
-        least = min(apart)
-        found = 2 * (count - 1) / count * (own[start] - least)
-        if found > best:
-            best, best_cut, best_end = found, start + 1 + apart.index(least), end
-    return _Part(start, best_cut, best_end, stop, best)
+        row, count = spreads[end], end - start
+        sums = list(map(add, before, row[start + 1 : end]))
+        smallest = min(sums)
+        statistic = 2 * (count - 1) / count * (row[start] - smallest)
+        if statistic > best:
+            best, best_cut, best_end = statistic, start + 1 + sums.index(smallest), end
+    return _Split(start, best_cut, best_end, stop, best)

@@ -9,18 +9,18 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from statistics import fmean, median
 
-from stressor.core.chance import numbers
-from stressor.core.neighbours import grouped
+from stressor.core.chance import draw_uniform
+from stressor.core.neighbours import split_into_batches
 
-LEAST_F = 10.0
+MIN_HINGE_F = 10.0
 """F of the hinge against a flat line. One in 100 flat ramps (6 to 11 loads, 8 to 30 % noise) exceeds it, and every ramp
 that doubled after its knee did (200 each, medians of five). An F table does not apply, because the bend is fitted."""
-LEAST_LOADS = 5
+MIN_HINGE_LOADS = 5
 """The fit has three parameters, and needs residual degrees of freedom."""
-_TIE = 1e-12
+_ROUNDING_TOLERANCE = 1e-12
 """Sums of squares below this share of their total are rounding error."""
 _RESAMPLES = 1000
-_MOST_VALUES = 25
+_MAX_RESAMPLE_VALUES = 25
 """Per load. More values are batched, because correlated samples would overstate the precision."""
 
 
@@ -34,66 +34,66 @@ class Hinge:
     f: float
 
 
-def find(loads: Sequence[float], latencies_s: Sequence[Sequence[float]], *, seed: int) -> Hinge | None:
+def find_hinge(loads: Sequence[float], latencies_s: Sequence[Sequence[float]], *, seed: int) -> Hinge | None:
     """Fit the medians of ascending `loads`. Return None if a flat line fits as well.
 
     The interval is a bootstrap percentile interval (Efron & Tibshirani, An Introduction to the Bootstrap, chapter 13),
     seeded with `seed`.
     """
-    if len(loads) < LEAST_LOADS:
+    if len(loads) < MIN_HINGE_LOADS:
         return None
-    found = bend(loads, [median(values) for values in latencies_s])
-    if found is None or found[1] <= LEAST_F:
+    fit = fit_bend(loads, [median(values) for values in latencies_s])
+    if fit is None or fit[1] <= MIN_HINGE_F:
         return None
-    at, f = found
-    again = (bend(loads, medians) for medians in _resamples(latencies_s, seed))
-    places = sorted(other[0] for other in again if other is not None) or [at]
-    cut = len(places) // 40
-    return Hinge(at, min(at, places[cut]), max(at, places[-1 - cut]), f)
+    at, f = fit
+    refits = (fit_bend(loads, medians) for medians in _resample_medians(latencies_s, seed))
+    positions = sorted(other[0] for other in refits if other is not None) or [at]
+    cut = len(positions) // 40
+    return Hinge(at, min(at, positions[cut]), max(at, positions[-1 - cut]), f)
 
 
-def bend(loads: Sequence[float], medians: Sequence[float]) -> tuple[float, float] | None:
+def fit_bend(loads: Sequence[float], medians: Sequence[float]) -> tuple[float, float] | None:
     """Return the best bend and its F, or None if no fit rises. Needs at least MIN_HINGE_LOADS ascending loads.
 
     The bend is at a load, or where the flat line on the left meets the free line on the right (Hudson, Fitting
     segmented curves whose join points have to be estimated, JASA 61, 1966). At least two loads must be on the rise.
     """
-    places = (*loads[:-2], *_meetings(loads, medians))
-    explained, at = max((_explained(loads, medians, place), place) for place in places)
+    candidates = (*loads[:-2], *_find_intersections(loads, medians))
+    explained, at = max((_compute_explained_squares(loads, medians, candidate), candidate) for candidate in candidates)
     mean = fmean(medians)
-    whole = math.fsum((value - mean) ** 2 for value in medians)
-    if explained <= 0 or whole <= _TIE * mean**2:
+    total = math.fsum((value - mean) ** 2 for value in medians)
+    if explained <= 0 or total <= _ROUNDING_TOLERANCE * mean**2:
         return None
-    left = whole - explained
-    return at, math.inf if left <= _TIE * whole else explained / 2 / (left / (len(loads) - 3))
+    residual = total - explained
+    return at, math.inf if residual <= _ROUNDING_TOLERANCE * total else explained / 2 / (residual / (len(loads) - 3))
 
 
-def _meetings(loads: Sequence[float], medians: Sequence[float]) -> Iterator[float]:
+def _find_intersections(loads: Sequence[float], medians: Sequence[float]) -> Iterator[float]:
     for count in range(1, len(loads) - 1):
-        products, squares = _moments(loads[count:], medians[count:])
+        products, squares = _compute_moments(loads[count:], medians[count:])
         if products > 0:
             above = fmean(medians[count:]) - fmean(medians[:count])
-            place = fmean(loads[count:]) - above * squares / products
-            if loads[count - 1] < place < loads[count]:
-                yield place
+            position = fmean(loads[count:]) - above * squares / products
+            if loads[count - 1] < position < loads[count]:
+                yield position
 
 
-def _explained(loads: Sequence[float], medians: Sequence[float], place: float) -> float:
+def _compute_explained_squares(loads: Sequence[float], medians: Sequence[float], position: float) -> float:
     """Return the sum of squares explained by a rise from `position`; 0 if it falls."""
-    products, squares = _moments([max(0.0, load - place) for load in loads], medians)
+    products, squares = _compute_moments([max(0.0, load - position) for load in loads], medians)
     return products**2 / squares if products > 0 else 0.0
 
 
-def _moments(along: Sequence[float], values: Sequence[float]) -> tuple[float, float]:
+def _compute_moments(xs: Sequence[float], values: Sequence[float]) -> tuple[float, float]:
     """Return the centred sums of products and squares, whose quotient is the slope."""
-    mean = sum(along) / len(along)
-    off = [x - mean for x in along]
-    return sum(x * y for x, y in zip(off, values, strict=True)), sum(x * x for x in off)
+    mean = sum(xs) / len(xs)
+    centred = [x - mean for x in xs]
+    return sum(x * y for x, y in zip(centred, values, strict=True)), sum(x * x for x in centred)
 
 
-def _resamples(latencies_s: Sequence[Sequence[float]], seed: int) -> Iterator[list[float]]:
+def _resample_medians(latencies_s: Sequence[Sequence[float]], seed: int) -> Iterator[list[float]]:
     """Yield each load's median after resampling with replacement."""
-    drawn = [[median(own) for own in grouped(values, _MOST_VALUES)] for values in latencies_s]
-    chance = iter(numbers(seed, _RESAMPLES * sum(map(len, drawn))))
+    drawn = [[median(batch) for batch in split_into_batches(values, _MAX_RESAMPLE_VALUES)] for values in latencies_s]
+    uniform = iter(draw_uniform(seed, _RESAMPLES * sum(map(len, drawn))))
     for _ in range(_RESAMPLES):
-        yield [median([own[int(next(chance) * len(own))] for _ in own]) for own in drawn]
+        yield [median([batch[int(next(uniform) * len(batch))] for _ in batch]) for batch in drawn]

@@ -31,7 +31,7 @@ class Histogram:
 
 
 @dataclass(frozen=True, slots=True)
-class Window:
+class HistogramWindow:
     """The observations between two scrapes. `buckets` are cumulative, and `count` is positive."""
 
     buckets: tuple[tuple[float, int], ...]
@@ -45,7 +45,7 @@ class Window:
 
 
 @dataclass(frozen=True, slots=True)
-class Latency:
+class LatencyEstimate:
     """A latency above `above_s` and at most `at_most_s`, estimated as `value_s`.
 
     Beyond the last bucket, `at_most_s` is infinite and `value_s` is a lower bound.
@@ -53,32 +53,34 @@ class Latency:
 
     value_s: float
     above_s: float
-    most_s: float
+    at_most_s: float
 
     def __str__(self) -> str:
-        return f"{'>=' if math.isinf(self.most_s) else ''}{format_number(self.value_s, 3)} s"
+        return f"{'>=' if math.isinf(self.at_most_s) else ''}{format_number(self.value_s, 3)} s"
 
 
 @dataclass(frozen=True, slots=True)
-class Summary:
+class LatencySummary:
     """The latencies of a window of `count` observations. `p99` is None below P99_MIN_COUNT."""
 
     count: int
-    p50: Latency
-    p95: Latency
-    p99: Latency | None
-    largest: Latency
+    p50: LatencyEstimate
+    p95: LatencyEstimate
+    p99: LatencyEstimate | None
+    largest: LatencyEstimate
 
 
-def window(
+def subtract_histograms(
     before: Histogram, after: Histogram, *, process: str = "the process", event: str = "observation"
-) -> Window | str:
+) -> HistogramWindow | str:
     """Return the window between two scrapes, or the reason why it is unknown.
 
     `process` and `event` are the nouns in that reason ("etcd was restarted", "no fsync finished").
     """
     problem = (
-        restarted(before.process_start_s, after.process_start_s, process) or _incomplete(before) or _incomplete(after)
+        check_process_restart(before.process_start_s, after.process_start_s, process)
+        or _check_complete(before)
+        or _check_complete(after)
     )
     if problem is not None:
         return problem
@@ -93,10 +95,10 @@ def window(
     count = buckets[-1][1]
     if count == 0:
         return f"no {event} finished in the window: unknown"
-    return Window(buckets, count, sum_s)
+    return HistogramWindow(buckets, count, sum_s)
 
 
-def restarted(before_s: float | None, after_s: float | None, process: str) -> str | None:
+def check_process_restart(before_s: float | None, after_s: float | None, process: str) -> str | None:
     """Return why two scrapes cannot be subtracted, given their process start times; else None."""
     if before_s is None or after_s is None:
         return "process_start_time_seconds is missing: a restart could not be detected"
@@ -105,27 +107,29 @@ def restarted(before_s: float | None, after_s: float | None, process: str) -> st
     return None
 
 
-def together(windows: Iterable[Window]) -> Window | None:
+def merge_windows(windows: Iterable[HistogramWindow]) -> HistogramWindow | None:
     """Sum windows, such as those of all API servers. Return None if there are none or their buckets differ."""
-    found = tuple(windows)
-    edges = {tuple(edge for edge, _ in each.buckets) for each in found}
+    parts = tuple(windows)
+    edges = {tuple(edge for edge, _ in part.buckets) for part in parts}
     if len(edges) != 1:
         return None
-    counts = zip(*((count for _, count in each.buckets) for each in found), strict=True)
-    return Window(
+    counts = zip(*((count for _, count in part.buckets) for part in parts), strict=True)
+    return HistogramWindow(
         tuple(zip(edges.pop(), map(sum, counts), strict=True)),
-        sum(each.count for each in found),
-        math.fsum(each.sum_s for each in found),
+        sum(part.count for part in parts),
+        math.fsum(part.sum_s for part in parts),
     )
 
 
-def summary(window: Window) -> Summary:
+def summarize_window(window: HistogramWindow) -> LatencySummary:
     """Return the quantiles that the window's size supports."""
-    p99 = quantile(window, 0.99) if window.count >= P99_MIN_COUNT else None
-    return Summary(window.count, quantile(window, 0.5), quantile(window, 0.95), p99, largest(window))
+    p99 = estimate_quantile(window, 0.99) if window.count >= P99_MIN_COUNT else None
+    return LatencySummary(
+        window.count, estimate_quantile(window, 0.5), estimate_quantile(window, 0.95), p99, estimate_maximum(window)
+    )
 
 
-def quantile(window: Window, share: float) -> Latency:
+def estimate_quantile(window: HistogramWindow, share: float) -> LatencyEstimate:
     """Interpolate linearly within the bucket of rank share·n, like Prometheus's histogram_quantile."""
     rank = share * window.count
     low_s, below = 0.0, 0
@@ -134,22 +138,22 @@ def quantile(window: Window, share: float) -> Latency:
             break
         low_s, below = edge_s, count
     if math.isinf(edge_s):
-        return Latency(low_s, low_s, edge_s)
+        return LatencyEstimate(low_s, low_s, edge_s)
     value_s = low_s + (edge_s - low_s) * (rank - below) / (count - below)
-    return Latency(value_s, low_s, edge_s)
+    return LatencyEstimate(value_s, low_s, edge_s)
 
 
-def largest(window: Window) -> Latency:
+def estimate_maximum(window: HistogramWindow) -> LatencyEstimate:
     """Return the upper edge of the highest non-empty bucket."""
     low_s = 0.0
     for edge_s, count in window.buckets:
         if count == window.count:
             break
         low_s = edge_s
-    return Latency(low_s if math.isinf(edge_s) else edge_s, low_s, edge_s)
+    return LatencyEstimate(low_s if math.isinf(edge_s) else edge_s, low_s, edge_s)
 
 
-def beyond(window: Window, limit_s: float) -> tuple[int, float]:
+def count_slower_than(window: HistogramWindow, limit_s: float) -> tuple[int, float]:
     """Return the number of observations certainly slower than `limit_s`, and the bucket edge used.
 
     That is the first edge at or above the limit, or else the last, so a higher limit errs towards counting more.
@@ -159,7 +163,7 @@ def beyond(window: Window, limit_s: float) -> tuple[int, float]:
     return window.count - below, edge_s
 
 
-def _incomplete(histogram: Histogram) -> str | None:
+def _check_complete(histogram: Histogram) -> str | None:
     if histogram.sum_s is None or histogram.count is None or not histogram.buckets:
         return f"{histogram.metric} is missing"
     edge_s, count = histogram.buckets[-1]

@@ -7,7 +7,7 @@ from enum import StrEnum
 from itertools import pairwise
 from statistics import median
 
-from stressor.core.knee import LEAST_SAMPLES, SLO_RATIO
+from stressor.core.knee import MIN_SAMPLES, SLO_RATIO
 from stressor.core.thresholds import STALE_PERIODS
 from stressor.formatting import format_number
 
@@ -45,7 +45,7 @@ def evaluate_latency_recovery(
     medians are compared with `slo_ratio` times the baseline, as for a knee. Latency has recovered if the last medians,
     as many as the samples in one, are all within that limit.
     """
-    if len(baseline_s) < LEAST_SAMPLES:
+    if len(baseline_s) < MIN_SAMPLES:
         return LatencyRecovery(LatencyRecoveryState.UNKNOWN, reason=f"the baseline has only {len(baseline_s)} samples")
     medians = _compute_rolling_medians(after)
     gap = _describe_sample_gap(after, end_s, period_s)
@@ -57,7 +57,7 @@ def evaluate_latency_recovery(
     if ratio > slo_ratio:
         return LatencyRecovery(LatencyRecoveryState.NOT_RECOVERED, ratio=ratio)
     recovered_at_s = _find_recovered_times(medians, slo_ratio * median(baseline_s))
-    if len(recovered_at_s) < LEAST_SAMPLES:
+    if len(recovered_at_s) < MIN_SAMPLES:
         return LatencyRecovery(
             LatencyRecoveryState.UNKNOWN, None, ratio, "it dropped only just before the cool-down ended"
         )
@@ -68,8 +68,7 @@ def _compute_rolling_medians(after: Sequence[tuple[float, float | None]]) -> lis
     """Return (time of the last sample, rolling median). A timeout counts as infinitely slow."""
     latencies = [math.inf if latency is None else latency for _, latency in after]
     return [
-        (after[end - 1][0], median(latencies[end - LEAST_SAMPLES : end]))
-        for end in range(LEAST_SAMPLES, len(after) + 1)
+        (after[end - 1][0], median(latencies[end - MIN_SAMPLES : end])) for end in range(MIN_SAMPLES, len(after) + 1)
     ]
 
 

@@ -7,37 +7,41 @@ from math import nan
 from struct import pack
 
 from stressor import wire
-from stressor.core.changepoint import Judgement, Night, Rules, judge
+from stressor.core.changepoint import DataPoint, DetectionRules, MetricEvaluation, detect_changes
 
 
 @wire.names("nights digest judgement")
 @dataclass(frozen=True, slots=True)
-class Kept:
+class CachedEvaluation:
     """The evaluation of a metric's first `point_count` points. `digest` covers their values and the rules."""
 
-    nights: int
+    point_count: int
     digest: str
-    judgement: Judgement
+    evaluation: MetricEvaluation
 
 
-def keep(nights: Sequence[Night], rules: Rules, judgement: Judgement) -> Kept:
+def cache_evaluation(
+    points: Sequence[DataPoint], rules: DetectionRules, evaluation: MetricEvaluation
+) -> CachedEvaluation:
     """Build a cache entry for `detect_changes_cached`."""
-    return Kept(len(nights), _digest(nights, rules), judgement)
+    return CachedEvaluation(len(points), _hash_points(points, rules), evaluation)
 
 
-def judge_on(nights: Sequence[Night], rules: Rules, known: Kept | None) -> Judgement:
+def detect_changes_cached(
+    points: Sequence[DataPoint], rules: DetectionRules, cached: CachedEvaluation | None
+) -> MetricEvaluation:
     """Like `detect_changes`, but much faster if `cached` covers a prefix of `points`.
 
     The digest covers every cached point, because up to 20 later points decide whether one is an outlier.
     """
-    if known is None or known.digest != _digest(nights[: known.nights], rules):
-        return judge(nights, rules)
-    if known.nights == len(nights):
-        return known.judgement
-    return judge(nights, rules, known.judgement.settled)
+    if cached is None or cached.digest != _hash_points(points[: cached.point_count], rules):
+        return detect_changes(points, rules)
+    if cached.point_count == len(points):
+        return cached.evaluation
+    return detect_changes(points, rules, cached.evaluation.checkpoint)
 
 
-def _digest(nights: Sequence[Night], rules: Rules) -> str:
-    values = [nan if night.value is None else night.value for night in nights]
+def _hash_points(points: Sequence[DataPoint], rules: DetectionRules) -> str:
+    values = [nan if point.value is None else point.value for point in points]
     packed = pack(f"{len(values) + 2}d", rules.precision, rules.max_p, *values)
     return blake2b(packed, digest_size=16, person=rules.worse.encode()).hexdigest()

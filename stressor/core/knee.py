@@ -18,20 +18,20 @@ from stressor.formatting import format_duration, format_number
 SLO_RATIO = 1.5
 """A step above this multiple of the baseline is slow. Ramps with 8 % noise never reach it by chance; a real cluster
 rose 2.6 times at its knee."""
-LEAST_SAMPLES = 5
+MIN_SAMPLES = 5
 """Per step. These rules were tested on synthetic ramps with medians of five."""
 
-LEAST_Z = 3.0
+MIN_RISE_Z = 3.0
 """The required rank-sum z of slow over fast latencies. Of 3,200 flat ramps with noise factors of 1.2 to 2.7, 43 had two
 slow steps in a row by chance, and 4 of those reached it. Five fast and ten slow samples can reach it."""
 
 
-Named = Callable[[float], str]
+LoadFormatter = Callable[[float], str]
 """Formats a load with its unit."""
 
 
 @dataclass(frozen=True, slots=True)
-class LoadStep:
+class RampStep:
     """One measured step of a ramp, without its warm-up.
 
     `load` is in any unit, such as workers per node. The lowest load is the baseline, and loads may repeat.
@@ -40,7 +40,7 @@ class LoadStep:
 
     load: float
     latencies_s: tuple[float | None, ...]
-    flaws: tuple[str, ...] = ()
+    invalid_reasons: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,7 +52,7 @@ class Knee:
     """
 
     load: float
-    calm_to: float
+    flat_up_to: float
     ratio: float
     baseline_s: float
     hinge: Hinge | None
@@ -68,15 +68,15 @@ class NoKnee:
 
 
 @dataclass(frozen=True, slots=True)
-class Inconclusive:
+class InconclusiveRamp:
     """Why the ramp has no answer. There was no knee up to `flat_up_to`, if that is known."""
 
     reasons: tuple[str, ...]
-    calm_to: float | None = None
+    flat_up_to: float | None = None
 
 
 @dataclass(frozen=True, slots=True)
-class _Level:
+class _LoadLevel:
     """All valid steps at one load: their pooled latencies and each step's median."""
 
     load: float
@@ -85,67 +85,67 @@ class _Level:
     ratio: float
 
 
-def find(
-    steps: Sequence[LoadStep],
+def find_knee(
+    steps: Sequence[RampStep],
     *,
     seed: int,
     slo_ratio: float = SLO_RATIO,
-    named: Named = lambda load: f"load {format_number(load)}",
-) -> Knee | NoKnee | Inconclusive:
+    format_load: LoadFormatter = lambda load: f"load {format_number(load)}",
+) -> Knee | NoKnee | InconclusiveRamp:
     """Find the knee in steps of any order. `seed` is for the hinge's interval."""
-    flawed = {step: f"{named(step.load)}: {flaw}" for step in steps if (flaw := _flaw(step))}
-    levels = _levels(step for step in steps if step not in flawed)
+    invalid = {step: f"{format_load(step.load)}: {problem}" for step in steps if (problem := _get_invalid_reason(step))}
+    levels = _group_by_load(step for step in steps if step not in invalid)
     if not levels or levels[0].load > min(step.load for step in steps):
-        return Inconclusive((*flawed.values(), "the ramp has no baseline"))
-    if doubt := _doubt(levels, slo_ratio, named):
-        return Inconclusive((*flawed.values(), doubt))
-    slow = _first_slow(levels, slo_ratio)
+        return InconclusiveRamp((*invalid.values(), "the ramp has no baseline"))
+    if confound := _detect_confound(levels, slo_ratio, format_load):
+        return InconclusiveRamp((*invalid.values(), confound))
+    slow = _find_first_slow(levels, slo_ratio)
     if slow is None:
-        return _calm(levels, flawed, slo_ratio, named)
-    own, calm = levels[slow], levels[slow - 1]
-    if _rise_z(levels, slow) < LEAST_Z:
-        reason = f"{named(own.load)}: the latency rise is within the noise; use longer steps"
-        return Inconclusive((*flawed.values(), reason))
+        return _conclude_without_knee(levels, invalid, slo_ratio, format_load)
+    knee_level, below = levels[slow], levels[slow - 1]
+    if _compute_rise_z(levels, slow) < MIN_RISE_Z:
+        reason = f"{format_load(knee_level.load)}: the latency rise is within the noise; use longer steps"
+        return InconclusiveRamp((*invalid.values(), reason))
     baseline_s = median(levels[0].latencies_s)
-    return Knee(own.load, calm.load, own.ratio, baseline_s, _hinge(levels, seed))
+    return Knee(knee_level.load, below.load, knee_level.ratio, baseline_s, _fit_hinge(levels, seed))
 
 
-def _flaw(step: LoadStep) -> str:
-    known = [latency for latency in step.latencies_s if latency is not None]
-    if step.flaws:
-        return "; ".join(step.flaws)
-    if not all(0 < latency < math.inf for latency in known):
+def _get_invalid_reason(step: RampStep) -> str:
+    answered = [latency for latency in step.latencies_s if latency is not None]
+    if step.invalid_reasons:
+        return "; ".join(step.invalid_reasons)
+    if not all(0 < latency < math.inf for latency in answered):
         return "a latency is not a positive number"
-    if len(step.latencies_s) < LEAST_SAMPLES:
-        return f"{len(step.latencies_s)} samples are too few: {LEAST_SAMPLES} are needed"
-    if 2 * len(known) <= len(step.latencies_s):
-        return f"only {len(known)} of {len(step.latencies_s)} requests were answered in time"
+    if len(step.latencies_s) < MIN_SAMPLES:
+        return f"{len(step.latencies_s)} samples are too few: {MIN_SAMPLES} are needed"
+    if 2 * len(answered) <= len(step.latencies_s):
+        return f"only {len(answered)} of {len(step.latencies_s)} requests were answered in time"
     return ""
 
 
-def _levels(steps: Iterable[LoadStep]) -> list[_Level]:
+def _group_by_load(steps: Iterable[RampStep]) -> list[_LoadLevel]:
     """Group steps by ascending load, each with its ratio to the lowest."""
-    levels: list[_Level] = []
-    for load, same in groupby(sorted(steps, key=_load), key=_load):
-        each = [_answers(step) for step in same]
-        latencies_s = tuple(latency for own in each for latency in own)
+    levels: list[_LoadLevel] = []
+    for load, same in groupby(sorted(steps, key=_get_load), key=_get_load):
+        per_step = [_fill_timeouts(step) for step in same]
+        latencies_s = tuple(latency for step_latencies in per_step for latency in step_latencies)
         baseline_s = median(levels[0].latencies_s if levels else latencies_s)
         ratio = median(latencies_s) / baseline_s
-        levels.append(_Level(load, latencies_s, tuple(map(median, each)), ratio))
+        levels.append(_LoadLevel(load, latencies_s, tuple(map(median, per_step)), ratio))
     return levels
 
 
-def _load(step: LoadStep) -> float:
+def _get_load(step: RampStep) -> float:
     return step.load
 
 
-def _answers(step: LoadStep) -> tuple[float, ...]:
+def _fill_timeouts(step: RampStep) -> tuple[float, ...]:
     """Count a timeout as the slowest response. Dropping it would make a cluster that times out look faster."""
     slowest = max(latency for latency in step.latencies_s if latency is not None)
     return tuple(slowest if latency is None else latency for latency in step.latencies_s)
 
 
-def _doubt(levels: Sequence[_Level], slo_ratio: float, named: Named) -> str:
+def _detect_confound(levels: Sequence[_LoadLevel], slo_ratio: float, format_load: LoadFormatter) -> str:
     """Return a reason if something other than the load moves the latency: it fell as much as a knee rises."""
     if len(levels) < 2:
         return "the ramp has only one load level"
@@ -156,53 +156,53 @@ def _doubt(levels: Sequence[_Level], slo_ratio: float, named: Named) -> str:
     for level in levels:
         if top.ratio > slo_ratio * level.ratio:
             fell = f"from {format_number(top.ratio, 2)} to {format_number(level.ratio, 2)} times the baseline"
-            return f"latency fell {fell} while load grew: {named(top.load)}, {named(level.load)}"
-        top = max(top, level, key=lambda each: each.ratio)
+            return f"latency fell {fell} while load grew: {format_load(top.load)}, {format_load(level.load)}"
+        top = max(top, level, key=lambda candidate: candidate.ratio)
     return ""
 
 
-def _first_slow(levels: Sequence[_Level], slo_ratio: float) -> int | None:
+def _find_first_slow(levels: Sequence[_LoadLevel], slo_ratio: float) -> int | None:
     """Return the first slow level that the next level or a repeat confirms."""
     limit_s = slo_ratio * median(levels[0].latencies_s)
     for index, level in enumerate(levels):
-        again = sum(own > limit_s for own in level.medians_s) > 1
-        after = index + 1 < len(levels) and levels[index + 1].ratio > slo_ratio
-        if level.ratio > slo_ratio and (again or after):
+        is_repeated = sum(median_s > limit_s for median_s in level.medians_s) > 1
+        is_next_slow = index + 1 < len(levels) and levels[index + 1].ratio > slo_ratio
+        if level.ratio > slo_ratio and (is_repeated or is_next_slow):
             return index
     return None
 
 
-def _rise_z(levels: Sequence[_Level], slow: int) -> float:
+def _compute_rise_z(levels: Sequence[_LoadLevel], slow: int) -> float:
     """Return the rank-sum z of the latencies from `levels[slow]` on against those below.
 
     Mann & Whitney, Annals of Mathematical Statistics 18 (1947). Without a tie correction it is conservative.
     """
-    calm = sorted(latency for level in levels[:slow] for latency in level.latencies_s)
+    below = sorted(latency for level in levels[:slow] for latency in level.latencies_s)
     above = [latency for level in levels[slow:] for latency in level.latencies_s]
-    wins = sum(bisect_left(calm, own) + bisect_right(calm, own) for own in above) / 2
-    pairs = len(calm) * len(above)
-    return (wins - pairs / 2) / math.sqrt(pairs * (len(calm) + len(above) + 1) / 12)
+    wins = sum(bisect_left(below, latency_s) + bisect_right(below, latency_s) for latency_s in above) / 2
+    pairs = len(below) * len(above)
+    return (wins - pairs / 2) / math.sqrt(pairs * (len(below) + len(above) + 1) / 12)
 
 
-def _hinge(levels: Sequence[_Level], seed: int) -> Hinge | None:
+def _fit_hinge(levels: Sequence[_LoadLevel], seed: int) -> Hinge | None:
     loads = [level.load for level in levels]
-    return hinge.find(loads, [level.latencies_s for level in levels], seed=seed)
+    return hinge.find_hinge(loads, [level.latencies_s for level in levels], seed=seed)
 
 
-def _calm(
-    levels: Sequence[_Level], flawed: dict[LoadStep, str], slo_ratio: float, named: Named
-) -> NoKnee | Inconclusive:
+def _conclude_without_knee(
+    levels: Sequence[_LoadLevel], invalid: dict[RampStep, str], slo_ratio: float, format_load: LoadFormatter
+) -> NoKnee | InconclusiveRamp:
     """Without a confirmed rise, return NoKnee only if the highest load was valid and fast."""
     top, below = levels[-1], levels[-2]
     if top.ratio > slo_ratio:
         # Two slow steps of one load would have been a knee.
         count = len(top.medians_s)
-        but = "and nothing confirms it" if count == 1 else f"but only 1 of {count} steps was slow"
-        rise = f"{named(top.load)}: {format_number(top.ratio, 2)} times the baseline latency"
-        reason = f"{rise}, {but}: repeat the step, or add a higher one"
-        return Inconclusive((*flawed.values(), reason), below.load)
-    above = {step: flaw for step, flaw in flawed.items() if step.load > top.load}
+        caveat = "and nothing confirms it" if count == 1 else f"but only 1 of {count} steps was slow"
+        rise = f"{format_load(top.load)}: {format_number(top.ratio, 2)} times the baseline latency"
+        reason = f"{rise}, {caveat}: repeat the step, or add a higher one"
+        return InconclusiveRamp((*invalid.values(), reason), below.load)
+    above = {step: problem for step, problem in invalid.items() if step.load > top.load}
     if above:
-        return Inconclusive(tuple(above.values()), top.load)
+        return InconclusiveRamp(tuple(above.values()), top.load)
     ratio = max(level.ratio for level in levels)
     return NoKnee(top.load, ratio, median(levels[0].latencies_s))

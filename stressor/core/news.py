@@ -3,47 +3,51 @@
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
-from stressor.core.changepoint import Change, Judgement, Standing, is_open, judge
-from stressor.core.nights import History, nights
-from stressor.core.tonight import Ack, Known, is_news
+from stressor.core.changepoint import ChangePoint, ChangeStatus, MetricEvaluation, detect_changes, is_open_regression
+from stressor.core.nights import RunHistory, get_data_points
+from stressor.core.tonight import Ack, AcknowledgedRegression, is_new_change
 
 
 @dataclass(frozen=True, slots=True)
-class News:
+class RegressionUpdate:
     """A regression that the latest run first suspects, confirms or resolves, or whose ack has just expired."""
 
     metric: str
-    change: Change
+    change: ChangePoint
     expired: Ack | None = None
 
 
-def news(history: History, found: Mapping[str, Judgement], expired: Sequence[Known]) -> tuple[News, ...]:
+def find_regression_updates(
+    history: RunHistory, evaluations: Mapping[str, MetricEvaluation], expired: Sequence[AcknowledgedRegression]
+) -> tuple[RegressionUpdate, ...]:
     """Return the updates, confirmed first and resolved last. The arguments come from `RegressionStatus`."""
-    told = {(one.metric, one.change.first_after): one for one in _back(history, expired)}
-    for name, change in _changed(history, found):
-        told.setdefault((name, change.first_after), News(name, change))
-    return tuple(sorted(told.values(), key=_weight))
+    updates = {(update.metric, update.change.first_after): update for update in _find_newly_expired(history, expired)}
+    for name, change in _find_new_regressions(history, evaluations):
+        updates.setdefault((name, change.first_after), RegressionUpdate(name, change))
+    return tuple(sorted(updates.values(), key=_rank_update))
 
 
-def _weight(one: News) -> int:
-    order = (Standing.CONFIRMED, Standing.SUSPECT, Standing.RESOLVED)
-    return order.index(one.change.standing)
+def _rank_update(update: RegressionUpdate) -> int:
+    order = (ChangeStatus.CONFIRMED, ChangeStatus.SUSPECT, ChangeStatus.RESOLVED)
+    return order.index(update.change.status)
 
 
-def _back(history: History, expired: Sequence[Known]) -> Iterator[News]:
+def _find_newly_expired(history: RunHistory, expired: Sequence[AcknowledgedRegression]) -> Iterator[RegressionUpdate]:
     """Yield the regressions whose ack was still active at the previous run."""
     earlier_s = [run.at_s for run in history.runs[-2:-1]]
-    for one in expired:
-        if is_open(one.change) and any(at_s < one.ack.until_s for at_s in earlier_s):
-            yield News(one.metric, one.change, one.ack)
+    for regression in expired:
+        if is_open_regression(regression.change) and any(at_s < regression.ack.until_s for at_s in earlier_s):
+            yield RegressionUpdate(regression.metric, regression.change, regression.ack)
 
 
-def _changed(history: History, found: Mapping[str, Judgement]) -> Iterator[tuple[str, Change]]:
+def _find_new_regressions(
+    history: RunHistory, evaluations: Mapping[str, MetricEvaluation]
+) -> Iterator[tuple[str, ChangePoint]]:
     """Re-evaluate without the latest run, but only the metrics that have a regression."""
-    for name, now in found.items():
-        worse = [one for one in now.changes if one.regression]
-        if not worse:
+    for name, evaluation in evaluations.items():
+        regressions = [change for change in evaluation.changes if change.regression]
+        if not regressions:
             continue
         metric = history.metrics[name]
-        before = judge(nights(history, metric)[:-1], metric.rules).changes
-        yield from ((name, one) for one in worse if is_news(one, before))
+        previous = detect_changes(get_data_points(history, metric)[:-1], metric.rules).changes
+        yield from ((name, change) for change in regressions if is_new_change(change, previous))

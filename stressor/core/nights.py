@@ -3,11 +3,11 @@
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 
-from stressor.core.changepoint import LEAST_NIGHTS, Judgement, Night, Rules, judge
+from stressor.core.changepoint import MIN_DATA_POINTS, DataPoint, DetectionRules, MetricEvaluation, detect_changes
 
 
 @dataclass(frozen=True, slots=True)
-class Run:
+class HistoryRun:
     """A run that started at the Unix time `at_s`. Its ID and build URL are empty if unknown."""
 
     at_s: float
@@ -16,7 +16,7 @@ class Run:
 
 
 @dataclass(frozen=True, slots=True)
-class Metric:
+class MetricSeries:
     """One value per run of the history; None if missing or invalid.
 
     Only files set the other two: `labels` has each run's labels, and `infinite` the positions of infinite values, which
@@ -24,33 +24,35 @@ class Metric:
     """
 
     values: tuple[float | None, ...]
-    rules: Rules
+    rules: DetectionRules
     labels: tuple[Mapping[str, str], ...] = ()
     infinite: tuple[int, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
-class History:
+class RunHistory:
     """Runs in time order, and metrics by name."""
 
-    runs: tuple[Run, ...]
-    metrics: Mapping[str, Metric]
+    runs: tuple[HistoryRun, ...]
+    metrics: Mapping[str, MetricSeries]
 
 
-def judged(history: History) -> dict[str, Judgement]:
+def evaluate_history(history: RunHistory) -> dict[str, MetricEvaluation]:
     """Detect the changes of every metric."""
-    return {name: judge(nights(history, one), one.rules) for name, one in history.metrics.items()}
+    return {
+        name: detect_changes(get_data_points(history, metric), metric.rules) for name, metric in history.metrics.items()
+    }
 
 
-def flag_infinite_values(history: History, results: Mapping[str, Judgement]) -> dict[str, Judgement]:
+def flag_infinite_values(history: RunHistory, results: Mapping[str, MetricEvaluation]) -> dict[str, MetricEvaluation]:
     """Mark a metric as unknown if its newest value, or more than one recent value, is infinite.
     A quantile above a histogram's last bucket is infinite, so this may hide a regression."""
     flagged = dict(results)
     newest = len(history.runs) - 1
     for name, metric in history.metrics.items():
-        recent = [index for index in metric.infinite if index > newest - LEAST_NIGHTS]
+        recent = [index for index in metric.infinite if index > newest - MIN_DATA_POINTS]
         if len(recent) > 1 or newest in recent:
-            window = min(LEAST_NIGHTS, len(history.runs))
+            window = min(MIN_DATA_POINTS, len(history.runs))
             reason = (
                 f"infinite in {len(recent)} of the last {window} runs. Check the source, for "
                 "example the histogram's highest bucket"
@@ -59,7 +61,7 @@ def flag_infinite_values(history: History, results: Mapping[str, Judgement]) -> 
     return flagged
 
 
-def find_changed_labels(metric: Metric, before: int, after: int) -> dict[str, tuple[str, str]]:
+def find_changed_labels(metric: MetricSeries, before: int, after: int) -> dict[str, tuple[str, str]]:
     """Return the labels that differ between two runs, with both values."""
     if not metric.labels:
         return {}
@@ -67,7 +69,7 @@ def find_changed_labels(metric: Metric, before: int, after: int) -> dict[str, tu
     return {name: (old[name], new[name]) for name in old if old[name] != new[name]}
 
 
-def nights(history: History, metric: Metric) -> list[Night]:
+def get_data_points(history: RunHistory, metric: MetricSeries) -> list[DataPoint]:
     """Pair the metric's values with the start times of their runs."""
     starts_s = [run.at_s for run in history.runs]
-    return list(map(Night._make, zip(starts_s, metric.values, strict=True)))
+    return list(map(DataPoint._make, zip(starts_s, metric.values, strict=True)))

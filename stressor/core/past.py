@@ -26,7 +26,7 @@ UNITS: Mapping[str, str] = MappingProxyType(
 
 @wire.names("revision build_url")
 @dataclass(frozen=True, slots=True)
-class Job:
+class CiJob:
     """The git revision and URL of the CI job that started a run; empty if unknown."""
 
     revision: str = ""
@@ -35,7 +35,7 @@ class Job:
 
 @wire.names("node component version")
 @dataclass(frozen=True, slots=True)
-class Version:
+class ComponentVersion:
     """The version of a component (kubelet, kernel, os) on a node."""
 
     node: str
@@ -45,27 +45,27 @@ class Version:
 
 @wire.names("figure place")
 @dataclass(frozen=True, slots=True)
-class PastFigure:
+class StoredMeasurement:
     """A stored measurement. `source_pattern` is its source with `*` for each host name.
 
     The worst host differs between runs, but the series is the same.
     """
 
-    figure: Measurement
-    place: str
+    measurement: Measurement
+    source_pattern: str
 
 
 @wire.names("phase kind verdict measured doubt figures")
 @dataclass(frozen=True, slots=True)
-class PastPhase:
+class StoredPhase:
     """A stored phase. A non-empty `invalid_reason` invalidates all its measurements."""
 
     phase: str
     kind: str
     verdict: Verdict
     measured: str
-    doubt: str
-    figures: tuple[PastFigure, ...] = ()
+    invalid_reason: str
+    measurements: tuple[StoredMeasurement, ...] = ()
 
 
 @wire.names(
@@ -73,7 +73,7 @@ class PastPhase:
     "phases setup",
 )
 @dataclass(frozen=True, slots=True)
-class PastRun:
+class StoredRun:
     """A stored run. `exit_code` is None if it did not finish.
 
     `plan` is the plan's digest, `version` the stressor that ran, and `evaluator_version` the stressor that evaluated
@@ -88,16 +88,16 @@ class PastRun:
     exit_code: int | None
     plan: str = ""
     version: str = ""
-    judged_by: str = ""
-    job: Job = Job()
-    versions: tuple[Version, ...] = ()
-    phases: tuple[PastPhase, ...] = ()
-    setup: ConfigSnapshot = ()
+    evaluator_version: str = ""
+    job: CiJob = CiJob()
+    versions: tuple[ComponentVersion, ...] = ()
+    phases: tuple[StoredPhase, ...] = ()
+    config_snapshot: ConfigSnapshot = ()
 
 
 @wire.names("cluster suite phase name source")
 @dataclass(frozen=True, slots=True, order=True)
-class Metric:
+class HistoryMetric:
     """One measurement across the runs of a suite on a cluster.
 
     `source` has `*` for any host, or names the host if a run has a value for each of several hosts.
@@ -115,12 +115,12 @@ class Metric:
     @property
     def unit(self) -> str:
         """The unit; empty for a ratio or a count."""
-        return unit_of(self.name)
+        return get_unit(self.name)
 
 
 @wire.names("run started_unix_s value low high n expected doubt plan")
 @dataclass(frozen=True, slots=True)
-class Point:
+class HistoryPoint:
     """One run's value of a metric; None if not measured. `plan` is the plan's digest."""
 
     run: str
@@ -130,15 +130,15 @@ class Point:
     high: float | None
     n: int | None
     expected: int | None
-    doubt: str
+    invalid_reason: str
     plan: str
 
     @property
-    def counted(self) -> float | None:
+    def valid_value(self) -> float | None:
         """The value, or None if it is invalid."""
-        return None if self.doubt else self.value
+        return None if self.invalid_reason else self.value
 
 
-def unit_of(name: str) -> str:
+def get_unit(name: str) -> str:
     """Return the unit for a measurement name's suffix; empty for a ratio or a count."""
-    return next((unit for end, unit in UNITS.items() if name.endswith(end)), "")
+    return next((unit for suffix, unit in UNITS.items() if name.endswith(suffix)), "")

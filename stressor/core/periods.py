@@ -3,7 +3,7 @@ from dataclasses import dataclass
 from itertools import count
 
 from stressor.core import signflip
-from stressor.core.chance import numbers, orders
+from stressor.core.chance import draw_permutations, draw_uniform
 from stressor.core.crossover import least_p
 
 
@@ -21,9 +21,9 @@ def dealt(hosts: Sequence[str], blocks: int, seed: int) -> tuple[Period, ...]:
 
     A draw in which the same group starts every block is repeated, because it could not be analysed.
     """
-    (order,) = orders(hosts, 1, seed)
+    (order,) = draw_permutations(hosts, 1, seed)
     groups = frozenset(order[::2]), frozenset(order[1::2])
-    tosses = ([one < 0.5 for one in numbers(again, blocks)] for again in count(seed + 1))
+    tosses = ([one < 0.5 for one in draw_uniform(again, blocks)] for again in count(seed + 1))
     coins = next(toss for toss in tosses if len(set(toss)) == min(blocks, 2))
     return tuple(
         Period(block, number, groups[(coin + number) % 2]) for block, coin in enumerate(coins, 1) for number in (1, 2)
@@ -38,7 +38,7 @@ def reboots(periods: Sequence[Period], treated: frozenset[str]) -> int:
 
 def best_p(hosts: int, blocks: int) -> float:
     """Return the smallest p that this design can give."""
-    return min(least_p(hosts // 2, hosts - hosts // 2), signflip.least_p(blocks))
+    return min(least_p(hosts // 2, hosts - hosts // 2), signflip.get_min_p_value(blocks))
 
 
 def blocks_needed(hosts: int) -> int:

@@ -10,7 +10,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from enum import StrEnum
 
-from stressor.core.changepoint import Worse
+from stressor.core.changepoint import WorseDirection
 
 ELAPSED = "elapsed"
 """The built-in variable with the length of the queried span."""
@@ -49,7 +49,7 @@ class Query:
     name: str
     text: str
     instant: bool
-    worse: Worse = Worse.EITHER
+    worse: WorseDirection = WorseDirection.EITHER
 
 
 @dataclass(frozen=True, slots=True)

@@ -6,13 +6,13 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from enum import StrEnum
 
-from stressor.core.chance import orders
+from stressor.core.chance import draw_permutations
 from stressor.core.placement import Isolation
-from stressor.core.signflip import ALPHA, Ratio, compare, pairs_needed
+from stressor.core.signflip import ALPHA, PairedRatio, compare_pairs, count_pairs_needed
 
 PULSE_ROUNDS = 6
 """Enough for a two-sided p of 0.05. The test is one-sided, so one round may be lost."""
-_MIN_ROUNDS = pairs_needed(2 * ALPHA)
+_MIN_ROUNDS = count_pairs_needed(2 * ALPHA)
 MIN_EFFECT_RATIO = 2.0
 """The slowdown of the tail that counts as an effect. etcd's buckets are no finer."""
 
@@ -43,7 +43,7 @@ class PulseResult:
 
 def plan_pulse_rounds(seed: int, rounds: int = PULSE_ROUNDS) -> tuple[tuple[PulseArm, ...], ...]:
     """Return the order of arms in each round, determined by `seed`."""
-    return orders(tuple(PulseArm), rounds, seed)
+    return draw_permutations(tuple(PulseArm), rounds, seed)
 
 
 def evaluate_pulse_rounds(rounds: Sequence[PulseRound], proof: str = "") -> PulseResult:
@@ -78,10 +78,10 @@ def _test_pulse_effect(rounds: Sequence[PulseRound]) -> PulseResult:
     return PulseResult(Isolation.UNKNOWN, "pulses did not slow etcd, which does not prove separate disks")
 
 
-def _compare_pulse_with(rounds: Sequence[PulseRound], arm: PulseArm) -> Ratio | None:
+def _compare_pulse_with(rounds: Sequence[PulseRound], arm: PulseArm) -> PairedRatio | None:
     pairs = ((arms.get(PulseArm.PULSE), arms.get(arm)) for arms in rounds)
-    return compare([(pulse.slowest_s, other.slowest_s) for pulse, other in pairs if pulse and other])
+    return compare_pairs([(pulse.slowest_s, other.slowest_s) for pulse, other in pairs if pulse and other])
 
 
-def _is_significant(ratio: Ratio) -> bool:
+def _is_significant(ratio: PairedRatio) -> bool:
     return ratio.ratio >= MIN_EFFECT_RATIO and ratio.p_higher <= ALPHA

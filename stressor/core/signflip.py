@@ -8,18 +8,18 @@ import math
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from stressor.core.neighbours import grouped
+from stressor.core.neighbours import split_into_batches
 
 CONFIDENCE = 0.95
 ALPHA = 1 - CONFIDENCE
-_MOST_UNITS = 12
+_MAX_UNITS = 12
 """4096 sign choices take milliseconds and resolve p to 0.0005. More pairs are batched, which is still exact."""
-_TIE = 1e-12
+_TIE_TOLERANCE = 1e-12
 """Sums that differ by less than this share of the largest log ratio are equal up to rounding."""
 
 
 @dataclass(frozen=True, slots=True)
-class Ratio:
+class PairedRatio:
     """The geometric mean of `pairs` ratios, with an interval from `low` to `high`.
 
     `confidence` is the interval's actual level: 0.95 or slightly more, or less with too few pairs. `p` is two-sided,
@@ -35,7 +35,7 @@ class Ratio:
     pairs: int
 
 
-def compare(pairs: Sequence[tuple[float, float]]) -> Ratio | None:
+def compare_pairs(pairs: Sequence[tuple[float, float]]) -> PairedRatio | None:
     """Estimate the ratio of the first to the second of each positive pair; None without pairs.
 
     The interval comes from the means of all subsets (Hartigan, Using subsample values as typical values, JASA 64,
@@ -43,14 +43,14 @@ def compare(pairs: Sequence[tuple[float, float]]) -> Ratio | None:
     """
     if not pairs:
         return None
-    logs = [math.log(one / other) for one, other in pairs]
-    means = _subset_means(logs)
+    logs = [math.log(first / second) for first, second in pairs]
+    means = _list_subset_means(logs)
     choices = len(means) + 1
-    cut = max(1, math.floor(ALPHA / 2 * choices + _TIE))
-    tie = _TIE * max(map(abs, logs))
+    cut = max(1, math.floor(ALPHA / 2 * choices + _TIE_TOLERANCE))
+    tie = _TIE_TOLERANCE * max(map(abs, logs))
     p_higher = (1 + sum(mean <= tie for mean in means)) / choices
     p_lower = (1 + sum(mean >= -tie for mean in means)) / choices
-    return Ratio(
+    return PairedRatio(
         ratio=math.exp(math.fsum(logs) / len(logs)),
         low=math.exp(means[cut - 1]),
         high=math.exp(means[-cut]),
@@ -61,29 +61,29 @@ def compare(pairs: Sequence[tuple[float, float]]) -> Ratio | None:
     )
 
 
-def p_value(differences: Sequence[float], tie: float) -> float:
+def compute_sign_flip_p_value(differences: Sequence[float], tie: float) -> float:
     """Return the two-sided p of paired differences. Sums within `tie` of each other count as equal."""
     sums = [0.0]
-    for unit in grouped(differences, _MOST_UNITS):
+    for unit in split_into_batches(differences, _MAX_UNITS):
         size = math.fsum(unit)
         sums = [total + signed for total in sums for signed in (size, -size)]
-    seen = abs(math.fsum(differences)) - tie
-    return sum(abs(total) >= seen for total in sums) / len(sums)
+    observed = abs(math.fsum(differences)) - tie
+    return sum(abs(total) >= observed for total in sums) / len(sums)
 
 
-def least_p(pairs: int) -> float:
+def get_min_p_value(pairs: int) -> float:
     """Return the smallest two-sided p that this many pairs can give: 0.25 for three, 0.031 for six."""
-    return min(1.0, 2 * 0.5 ** min(pairs, _MOST_UNITS))
+    return min(1.0, 2 * 0.5 ** min(pairs, _MAX_UNITS))
 
 
-def pairs_needed(alpha: float = ALPHA) -> int:
+def count_pairs_needed(alpha: float = ALPHA) -> int:
     """Return the fewest pairs that can reach `alpha`: six for 0.05."""
     return math.ceil(math.log2(2 / alpha))
 
 
-def _subset_means(logs: Sequence[float]) -> list[float]:
+def _list_subset_means(logs: Sequence[float]) -> list[float]:
     """Return the means of all non-empty subsets, ascending."""
     totals = [(0.0, 0)]
-    for unit in grouped(logs, _MOST_UNITS):
+    for unit in split_into_batches(logs, _MAX_UNITS):
         totals += [(total + math.fsum(unit), count + len(unit)) for total, count in totals]
     return sorted(total / count for total, count in totals[1:])

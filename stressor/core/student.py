@@ -3,7 +3,7 @@
 import math
 
 
-def p_value(t: float, df: int) -> float:
+def compute_t_p_value(t: float, df: int) -> float:
     """Return the two-sided p of `t` for integer degrees of freedom.
 
     Abramowitz & Stegun, Handbook of Mathematical Functions, 26.7.3 (odd df) and 26.7.4 (even).
@@ -19,16 +19,16 @@ def p_value(t: float, df: int) -> float:
             break
         total = more
         term *= square * (power + 1) / (power + 2)
-    within = math.sin(angle) * total
-    return 1 - (2 / math.pi * (angle + within) if odd else within)
+    central = math.sin(angle) * total
+    return 1 - (2 / math.pi * (angle + central) if odd else central)
 
 
-def limit(confidence: float, df: int) -> float:
+def find_critical_t(confidence: float, df: int) -> float:
     """Find the two-sided critical t by bisection: 2.2 for a confidence of 0.95 and 11 degrees of freedom."""
     low, high = 0.0, 1.0
-    while p_value(high, df) > 1 - confidence:
+    while compute_t_p_value(high, df) > 1 - confidence:
         high *= 2
     for _ in range(60):
         middle = (low + high) / 2
-        low, high = (middle, high) if p_value(middle, df) > 1 - confidence else (low, middle)
+        low, high = (middle, high) if compute_t_p_value(middle, df) > 1 - confidence else (low, middle)
     return high

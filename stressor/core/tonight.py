@@ -5,11 +5,11 @@ from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from types import MappingProxyType
 
-from stressor.core.changepoint import Change, Judgement, Standing, judge
-from stressor.core.kept import Kept, judge_on, keep
-from stressor.core.nights import History, nights
+from stressor.core.changepoint import ChangePoint, ChangeStatus, MetricEvaluation, detect_changes
+from stressor.core.kept import CachedEvaluation, cache_evaluation, detect_changes_cached
+from stressor.core.nights import RunHistory, get_data_points
 
-MOVES = 3
+ACK_TOLERANCE_RUNS = 3
 """How far a change point may move as runs are added. With 1, 6 of 160 acks stopped matching; with 3, none (steps of 15
 to 50 %, noise of 5 and 10 %, 50 further runs)."""
 
@@ -25,15 +25,15 @@ class Ack:
 
 
 @dataclass(frozen=True, slots=True)
-class Known:
+class AcknowledgedRegression:
     """A regression and the ack that matches it."""
 
     metric: str
-    change: Change
+    change: ChangePoint
     ack: Ack
 
 
-class Mismatch(StrEnum):
+class AckMismatch(StrEnum):
     """The first thing that an acknowledgement names and the history does not have."""
 
     METRIC = "metric"
@@ -46,102 +46,109 @@ class UnmatchedAck:
     """An acknowledgement that has no effect."""
 
     ack: Ack
-    mismatch: Mismatch
+    mismatch: AckMismatch
 
 
 @dataclass(frozen=True, slots=True)
-class Tonight:
+class RegressionStatus:
     """The state of a history after its latest run.
 
     `evaluations` has only the changes to report: suspected or unacknowledged regressions, and resolutions and
     improvements that are new in the latest run. `cache` has the full evaluations for the next run.
     """
 
-    found: Mapping[str, Judgement]
-    known: tuple[Known, ...] = ()
-    expired: tuple[Known, ...] = ()
-    kept: Mapping[str, Kept] = field(default_factory=dict)
+    evaluations: Mapping[str, MetricEvaluation]
+    acknowledged: tuple[AcknowledgedRegression, ...] = ()
+    expired: tuple[AcknowledgedRegression, ...] = ()
+    cache: Mapping[str, CachedEvaluation] = field(default_factory=dict)
 
 
-def tonight(history: History, acks: Sequence[Ack], earlier: Mapping[str, Kept] = MappingProxyType({})) -> Tonight:
+def evaluate_regressions(
+    history: RunHistory, acks: Sequence[Ack], cache: Mapping[str, CachedEvaluation] = MappingProxyType({})
+) -> RegressionStatus:
     """Return unacknowledged regressions, and the changes first seen in the latest run.
 
     Acks expire by the latest run's start time. `cache` saves time and never changes the result.
     """
-    found: dict[str, Judgement] = {}
-    known: list[Known] = []
-    kept: dict[str, Kept] = {}
+    evaluations: dict[str, MetricEvaluation] = {}
+    acknowledged: list[AcknowledgedRegression] = []
+    new_cache: dict[str, CachedEvaluation] = {}
     for name, metric in history.metrics.items():
-        its = nights(history, metric)
-        before = judge_on(its[:-1], metric.rules, earlier.get(name))
-        now = judge(its, metric.rules, before.settled)
-        kept[name] = keep(its, metric.rules, now)
-        accepted = _accepted(history, now.changes, [one for one in acks if one.metric == name])
-        known += (Known(name, now.changes[at], ack) for at, ack in accepted.items())
-        told = (
-            one
-            for at, one in enumerate(now.changes)
-            if _is_told(one, before.changes) and not _holds(accepted.get(at), history)
+        points = get_data_points(history, metric)
+        previous = detect_changes_cached(points[:-1], metric.rules, cache.get(name))
+        current = detect_changes(points, metric.rules, previous.checkpoint)
+        new_cache[name] = cache_evaluation(points, metric.rules, current)
+        matched_acks = _match_acks(history, current.changes, [entry for entry in acks if entry.metric == name])
+        acknowledged += (
+            AcknowledgedRegression(name, current.changes[index], ack) for index, ack in matched_acks.items()
         )
-        found[name] = replace(now, changes=tuple(told))
-    return Tonight(
-        found,
-        tuple(one for one in known if _holds(one.ack, history)),
-        tuple(one for one in known if not _holds(one.ack, history)),
-        kept,
+        reportable = (
+            entry
+            for index, entry in enumerate(current.changes)
+            if _is_reportable(entry, previous.changes) and not _is_ack_active(matched_acks.get(index), history)
+        )
+        evaluations[name] = replace(current, changes=tuple(reportable))
+    return RegressionStatus(
+        evaluations,
+        tuple(entry for entry in acknowledged if _is_ack_active(entry.ack, history)),
+        tuple(entry for entry in acknowledged if not _is_ack_active(entry.ack, history)),
+        new_cache,
     )
 
 
-def find_unmatched_acks(history: History, acks: Sequence[Ack], kept: Mapping[str, Kept]) -> tuple[UnmatchedAck, ...]:
+def find_unmatched_acks(
+    history: RunHistory, acks: Sequence[Ack], cache: Mapping[str, CachedEvaluation]
+) -> tuple[UnmatchedAck, ...]:
     """Return the acknowledgements that match no open regression. `cache` is `RegressionStatus.cache`."""
     runs = {run.name: index for index, run in enumerate(history.runs) if run.name}
     unmatched = []
     for ack in acks:
-        if ack.metric not in kept:
-            unmatched.append(UnmatchedAck(ack, Mismatch.METRIC))
+        if ack.metric not in cache:
+            unmatched.append(UnmatchedAck(ack, AckMismatch.METRIC))
         elif ack.run not in runs:
-            unmatched.append(UnmatchedAck(ack, Mismatch.RUN))
-        elif _meant(kept[ack.metric].judgement.changes, runs[ack.run]) is None:
-            unmatched.append(UnmatchedAck(ack, Mismatch.REGRESSION))
+            unmatched.append(UnmatchedAck(ack, AckMismatch.RUN))
+        elif _find_acked_change(cache[ack.metric].evaluation.changes, runs[ack.run]) is None:
+            unmatched.append(UnmatchedAck(ack, AckMismatch.REGRESSION))
     return tuple(unmatched)
 
 
-def _holds(ack: Ack | None, history: History) -> bool:
+def _is_ack_active(ack: Ack | None, history: RunHistory) -> bool:
     return ack is not None and history.runs[-1].at_s < ack.until_s
 
 
-def _is_told(change: Change, before: Sequence[Change]) -> bool:
-    lasts = change.regression and change.standing is not Standing.RESOLVED
-    return lasts or is_news(change, before)
+def _is_reportable(change: ChangePoint, previous: Sequence[ChangePoint]) -> bool:
+    is_unresolved = change.regression and change.status is not ChangeStatus.RESOLVED
+    return is_unresolved or is_new_change(change, previous)
 
 
-def is_news(change: Change, before: Sequence[Change]) -> bool:
+def is_new_change(change: ChangePoint, previous: Sequence[ChangePoint]) -> bool:
     """Return whether the change or its status is new since `previous`. Its position may have moved by one run."""
     return not any(
-        (one.standing, one.regression) == (change.standing, change.regression)
-        and abs(one.first_after - change.first_after) <= 1
-        for one in before
+        (earlier.status, earlier.regression) == (change.status, change.regression)
+        and abs(earlier.first_after - change.first_after) <= 1
+        for earlier in previous
     )
 
 
-def _accepted(history: History, changes: Sequence[Change], acks: Sequence[Ack]) -> dict[int, Ack]:
+def _match_acks(history: RunHistory, changes: Sequence[ChangePoint], acks: Sequence[Ack]) -> dict[int, Ack]:
     """Map change positions to their acks. Of several, the one that expires last wins."""
-    runs = {run.name: at for at, run in enumerate(history.runs) if run.name}
-    found: dict[int, Ack] = {}
-    for ack in sorted(acks, key=lambda one: one.until_s):
+    runs = {run.name: index for index, run in enumerate(history.runs) if run.name}
+    matched: dict[int, Ack] = {}
+    for ack in sorted(acks, key=lambda entry: entry.until_s):
         run = runs.get(ack.run)
-        meant = None if run is None else _meant(changes, run)
-        if meant is not None:
-            found[meant] = ack
-    return found
+        position = None if run is None else _find_acked_change(changes, run)
+        if position is not None:
+            matched[position] = ack
+    return matched
 
 
-def _meant(changes: Sequence[Change], run: int) -> int | None:
+def _find_acked_change(changes: Sequence[ChangePoint], run: int) -> int | None:
     """Return the position of the nearest regression within ACK_TOLERANCE_RUNS of `run`, or None if it is resolved."""
     near = {
-        abs(one.first_after - run): at
-        for at, one in reversed(list(enumerate(changes)))
-        if one.regression and one.last_before - MOVES < run <= one.first_after + MOVES
+        abs(change.first_after - run): index
+        for index, change in reversed(list(enumerate(changes)))
+        if change.regression
+        and change.last_before - ACK_TOLERANCE_RUNS < run <= change.first_after + ACK_TOLERANCE_RUNS
     }
-    meant = near[min(near)] if near else None
-    return None if meant is None or changes[meant].standing is Standing.RESOLVED else meant
+    position = near[min(near)] if near else None
+    return None if position is None or changes[position].status is ChangeStatus.RESOLVED else position

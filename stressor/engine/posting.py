@@ -11,14 +11,14 @@ from stressor.errors import RemoteError, StressorError
 from stressor.remote.deadline import Deadline
 from stressor.remote.web import Web
 
-REQUEST_S = 5.0
-PAUSE_S = 1.0
+POST_TIMEOUT_S = 5.0
+MIN_POST_INTERVAL_S = 1.0
 """The shortest wait before a retry, and between two chat messages: Slack accepts one message a
 second (docs.slack.dev, "Rate limits")."""
 
 
 @dataclass(frozen=True, slots=True)
-class Letter:
+class PostBatch:
     """Bodies to post to one server in order, `interval_s` apart.
 
     `build_bodies` may read a journal, so it also runs within the budget. It raises StressorError if there is nothing to
@@ -27,27 +27,27 @@ class Letter:
 
     web: Web
     path: str
-    write: Callable[[], Sequence[bytes]]
+    build_bodies: Callable[[], Sequence[bytes]]
     interval_s: float = 0.0
 
 
-def post_all(letters: Sequence[Letter], budget_s: float) -> tuple[str, ...]:
+def post_batches(batches: Sequence[PostBatch], budget_s: float) -> tuple[str, ...]:
     """Post the batches and describe what may not have arrived. Always returns within `budget_s`."""
     deadline = Deadline.after(budget_s)
-    posts = [_Post(letter, deadline) for letter in letters]
-    for post in posts:
-        post.start()
-    return tuple(said for post in posts if (said := post.trouble()))
+    senders = [_BatchSender(batch, deadline) for batch in batches]
+    for sender in senders:
+        sender.start()
+    return tuple(problem for sender in senders if (problem := sender.wait_for_problem()))
 
 
-class _Post:
+class _BatchSender:
     """Sends one batch in a thread, which is abandoned at the deadline."""
 
-    def __init__(self, letter: Letter, deadline: Deadline) -> None:
-        self._letter, self._deadline = letter, deadline
-        self._left: int | None = None
+    def __init__(self, batch: PostBatch, deadline: Deadline) -> None:
+        self._batch, self._deadline = batch, deadline
+        self._remaining: int | None = None
         self._problem = ""
-        self._thread = threading.Thread(target=self._run, name="posting", daemon=True)
+        self._thread = threading.Thread(target=self._send_all, name="posting", daemon=True)
 
     def start(self) -> None:
         try:
@@ -55,39 +55,41 @@ class _Post:
         except RuntimeError:
             self._problem = "cannot start a thread"
 
-    def trouble(self) -> str:
+    def wait_for_problem(self) -> str:
         """Wait until the deadline at most. Return what went wrong, or ""."""
         if self._thread.ident is not None:
             self._thread.join(self._deadline.remaining_s())
-        if self._left == 0:
+        if self._remaining == 0:
             return ""
-        what = "nothing was sent" if self._left is None else f"{self._left} message(s) may not have arrived"
-        return f"{self._letter.web.name}: {what}: {self._problem or 'timed out'}"
+        summary = (
+            "nothing was sent" if self._remaining is None else f"{self._remaining} message(s) may not have arrived"
+        )
+        return f"{self._batch.web.name}: {summary}: {self._problem or 'timed out'}"
 
-    def _run(self) -> None:
+    def _send_all(self) -> None:
         try:
-            bodies = self._letter.write()
-            for at, body in enumerate(bodies):
-                self._left = len(bodies) - at
-                if at:
-                    time.sleep(min(self._letter.interval_s, self._deadline.remaining_s()))
-                self._problem = self._send(body)
+            bodies = self._batch.build_bodies()
+            for index, body in enumerate(bodies):
+                self._remaining = len(bodies) - index
+                if index:
+                    time.sleep(min(self._batch.interval_s, self._deadline.remaining_s()))
+                self._problem = self._send_body(body)
                 if self._problem:
                     return
-            self._left = 0
+            self._remaining = 0
         except StressorError as error:
             self._problem = str(error)
         except Exception as error:  # noqa: BLE001  its text or trace could show a secret address
             self._problem = type(error).__name__
 
-    def _send(self, body: bytes) -> str:
+    def _send_body(self, body: bytes) -> str:
         """Post one message and return why it failed, or an empty string. A 429 is retried while
         the budget allows, a 5xx once."""
-        web = self._letter.web
+        web = self._batch.web
         has_retried_server_error = False
         while (left_s := self._deadline.remaining_s()) > 0:
             try:
-                response = web.post(self._letter.path, body, min(REQUEST_S, left_s))
+                response = web.post(self._batch.path, body, min(POST_TIMEOUT_S, left_s))
             except RemoteError as error:
                 return str(error).removeprefix(web.name).lstrip(": ")
             problem = _describe_status(response.status)
@@ -95,7 +97,7 @@ class _Post:
                 has_retried_server_error = True
             elif response.status != HTTPStatus.TOO_MANY_REQUESTS:
                 return problem
-            wait_s = max(PAUSE_S, parse_retry_after(response.retry_after, time.time()))
+            wait_s = max(MIN_POST_INTERVAL_S, parse_retry_after(response.retry_after, time.time()))
             left_s = self._deadline.remaining_s()
             if wait_s >= left_s:
                 return f"{problem}; a retry must wait {wait_s:.0f} s, and {left_s:.1f} s are left"

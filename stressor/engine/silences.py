@@ -11,7 +11,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
-from stressor.core.alert_silence import Matcher
+from stressor.core.alert_silence import AlertMatcher
 from stressor.errors import JournalError, RemoteError
 from stressor.journal import JournalHeader, read_journal
 from stressor.probes import alertmanager_api as api
@@ -19,16 +19,16 @@ from stressor.remote.web import Web
 from stressor.report import read as facts
 from stressor.report.lines import ascii_only, moment
 
-LOOK_S = 0.5
-REQUEST_S = 5.0
-END_S = 1.5
+POLL_INTERVAL_S = 0.5
+REQUEST_TIMEOUT_S = 5.0
+EXPIRE_TIMEOUT_S = 1.5
 """For the request that ends a silence."""
-LAST_WORD_S = 2.0
+SHUTDOWN_WAIT_S = 2.0
 """How long this process waits at exit for that request and its warning."""
 
 
 @dataclass(frozen=True, slots=True)
-class Run:
+class SilencedRun:
     """A run in progress, and the deadline of its load."""
 
     header: JournalHeader
@@ -36,118 +36,118 @@ class Run:
 
 
 @dataclass(frozen=True, slots=True)
-class Alerts:
+class AlertmanagerClient:
     """An Alertmanager and the matchers to silence in it."""
 
     web: Web
-    matchers: tuple[Matcher, ...]
+    matchers: tuple[AlertMatcher, ...]
 
-    def silence(self, run: Run) -> str:
+    def create_silence(self, run: SilencedRun) -> str:
         """Return the new silence's ID. Raises RemoteError or ValueError."""
-        answer = self.web.get("/api/v2/status", REQUEST_S)
-        api.require_negative_matchers(answer.status, answer.body)
-        head = run.header
-        comment = f"stressor run {head.run}: suite {head.suite} on {head.cluster}"
-        body = api.silence(self.matchers, comment, head.anchor_unix_s, run.end_unix_s)
-        answer = self.web.post("/api/v2/silences", body, REQUEST_S)
+        response = self.web.get("/api/v2/status", REQUEST_TIMEOUT_S)
+        api.require_negative_matchers(response.status, response.body)
+        header = run.header
+        comment = f"stressor run {header.run}: suite {header.suite} on {header.cluster}"
+        body = api.build_silence_body(self.matchers, comment, header.anchor_unix_s, run.end_unix_s)
+        response = self.web.post("/api/v2/silences", body, REQUEST_TIMEOUT_S)
         # Some servers echo the request, including the token.
-        return api.silence_id(answer.status, answer.body, quote=not self.web.token)
+        return api.parse_silence_id(response.status, response.body, quote=not self.web.token)
 
-    def end(self, silence: str) -> None:
+    def expire_silence(self, silence_id: str) -> None:
         """Raises RemoteError or ValueError."""
-        answer = self.web.delete(f"/api/v2/silence/{silence}", END_S)
-        if answer.status != 200:
-            raise ValueError(api.describe_status(answer.status))
+        response = self.web.delete(f"/api/v2/silence/{silence_id}", EXPIRE_TIMEOUT_S)
+        if response.status != 200:
+            raise ValueError(api.describe_status(response.status))
 
 
 @contextmanager
-def silencing(alerts: Alerts, runs: Path, say: Callable[[str], None]) -> Iterator[None]:
+def silence_alerts(client: AlertmanagerClient, runs: Path, warn: Callable[[str], None]) -> Iterator[None]:
     """Silence alerts for the child run that appears in `runs` during the block. Failures are only warnings."""
-    watch = _Watch(alerts, runs, say)
+    watcher = _SilenceWatcher(client, runs, warn)
     try:
-        threading.Thread(target=watch.run, name="silences", daemon=True).start()
+        threading.Thread(target=watcher.run, name="silences", daemon=True).start()
     except RuntimeError:
-        watch.done.set()
-        say("alerts are not silenced: cannot start a thread")
+        watcher.done.set()
+        warn("alerts are not silenced: cannot start a thread")
     try:
         yield
     finally:
-        watch.over.set()
+        watcher.stop.set()
         try:
-            watch.done.wait(LAST_WORD_S)
+            watcher.done.wait(SHUTDOWN_WAIT_S)
         finally:
             # Also reached when a signal interrupts the wait.
-            if not watch.done.is_set():
-                say("Alertmanager did not respond: alerts may stay silenced until the run's deadline")
+            if not watcher.done.is_set():
+                warn("Alertmanager did not respond: alerts may stay silenced until the run's deadline")
 
 
-class _Watch:
+class _SilenceWatcher:
     """Thread body for one run. It ends with the run or soon after `stop` is set, and then sets `done`."""
 
-    def __init__(self, alerts: Alerts, runs: Path, say: Callable[[str], None]) -> None:
-        self.over, self.done = threading.Event(), threading.Event()
-        self._alerts, self._runs, self._say = alerts, runs, say
-        self._seen = set(_names(runs))
+    def __init__(self, client: AlertmanagerClient, runs: Path, warn: Callable[[str], None]) -> None:
+        self.stop, self.done = threading.Event(), threading.Event()
+        self._client, self._runs, self._warn = client, runs, warn
+        self._seen = set(_list_directory(runs))
 
     def run(self) -> None:
         try:
-            self._watch()
+            self._wait_for_run()
         finally:
             self.done.set()
 
-    def _watch(self) -> None:
-        while not self.over.wait(LOOK_S):
-            found = self._begun()
-            if found is not None:
-                self._attend(found)
+    def _wait_for_run(self) -> None:
+        while not self.stop.wait(POLL_INTERVAL_S):
+            run = self._find_started_run()
+            if run is not None:
+                self._silence_run(run)
                 return
-        if set(_names(self._runs)) - self._seen:
-            self._say("alerts were not silenced: the run's deadline was not known")
+        if set(_list_directory(self._runs)) - self._seen:
+            self._warn("alerts were not silenced: the run's deadline was not known")
 
-    def _begun(self) -> Run | None:
+    def _find_started_run(self) -> SilencedRun | None:
         """Return a child run whose journal has a plan."""
-        for name in set(_names(self._runs)) - self._seen:
-            found = begun(self._runs / name / "journal.jsonl")
-            if found is not None:
+        for name in set(_list_directory(self._runs)) - self._seen:
+            run = read_started_run(self._runs / name / "journal.jsonl")
+            if run is not None:
                 self._seen.add(name)
-                if is_child(found.header.pid):
-                    return found
+                if is_live_child(run.header.pid):
+                    return run
         return None
 
-    def _attend(self, run: Run) -> None:
+    def _silence_run(self, run: SilencedRun) -> None:
         end = moment(run.end_unix_s)
         try:
-            silence = self._alerts.silence(run)
+            silence_id = self._client.create_silence(run)
         except (RemoteError, ValueError) as error:
             # The silence may exist even though the request failed.
-            why = ascii_only(str(error))
-            self._say(f"could not silence alerts (any silence that was created ends at {end}): {why}")
+            reason = ascii_only(str(error))
+            self._warn(f"could not silence alerts (any silence that was created ends at {end}): {reason}")
             return
-        self._say(f"alerts are silenced until {end} at the latest: silence {silence}")
-        while is_child(run.header.pid) and not self.over.wait(LOOK_S):
+        self._warn(f"alerts are silenced until {end} at the latest: silence {silence_id}")
+        while is_live_child(run.header.pid) and not self.stop.wait(POLL_INTERVAL_S):
             pass
         try:
-            self._alerts.end(silence)
+            self._client.expire_silence(silence_id)
         except (RemoteError, ValueError) as error:
-            why = ascii_only(str(error))
-            left = f"alerts may be silenced until {end}: {why}"
-            self._say(f"{left}; to end the silence: amtool silence expire {silence}")
+            reason = ascii_only(str(error))
+            warning = f"alerts may be silenced until {end}: {reason}"
+            self._warn(f"{warning}; to end the silence: amtool silence expire {silence_id}")
 
 
-def begun(journal: Path) -> Run | None:
+def read_started_run(journal: Path) -> SilencedRun | None:
     """Return the journal's run, or None if it has no plan yet."""
     try:
-        found = read_journal(journal)
+        contents = read_journal(journal)
     except JournalError:
         return None
-    plans = (one.data for one in found.records if one.kind == "note.Plan")
-    deadline_s = facts.number(next(plans, {}), "deadline_s")
-    if found.header is None or deadline_s is None:
+    plans = (record.data for record in contents.records if record.kind == "note.Plan")
+    deadline_s = facts.get_number(next(plans, {}), "deadline_s")
+    if contents.header is None or deadline_s is None:
         return None
-    return Run(found.header, found.header.anchor_unix_s + deadline_s)
+    return SilencedRun(contents.header, contents.header.anchor_unix_s + deadline_s)
 
 
-def is_child(pid: int) -> bool:
+def is_live_child(pid: int) -> bool:
     try:
         state, parent, *_ = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
     except (OSError, ValueError):
@@ -155,7 +155,7 @@ def is_child(pid: int) -> bool:
     return state != "Z" and int(parent) == os.getpid()
 
 
-def _names(folder: Path) -> Sequence[str]:
+def _list_directory(folder: Path) -> Sequence[str]:
     try:
         return os.listdir(folder)
     except OSError:

@@ -25,7 +25,7 @@ class _ScrapeInterval:
     """The requests that one server completed between two scrapes."""
 
     time: TimeWindow
-    verbs: Mapping[str, histogram.Window]
+    verbs: Mapping[str, histogram.HistogramWindow]
 
     def compute_overlap(self, spans: Sequence[TimeWindow]) -> float:
         """Return the share of this interval that lies within `spans`."""
@@ -35,7 +35,7 @@ class _ScrapeInterval:
 
 
 def build_verbs_fact(
-    server: str, from_s: float, to_s: float, verbs: Mapping[str, histogram.Window]
+    server: str, from_s: float, to_s: float, verbs: Mapping[str, histogram.HistogramWindow]
 ) -> Mapping[str, object]:
     """Build the fact for one interval. All verbs share their bucket bounds; each last count is for +Inf."""
     edges_s = [edge_s for edge_s, _ in next(iter(verbs.values())).buckets[:-1]]
@@ -52,22 +52,22 @@ def measure_verb_latencies(
     """Yield p50 and p99, with their bucket bounds, for each verb and scope that has enough requests."""
     overlapping = [interval for interval in _read_intervals(phase) if interval.compute_overlap(spans) > 0.5]
     contained = [interval for interval in overlapping if interval.compute_overlap(spans) >= 1.0]
-    verbs = defaultdict[str, list[histogram.Window]](list)
+    verbs = defaultdict[str, list[histogram.HistogramWindow]](list)
     for interval in contained or overlapping:
         for name, window in interval.verbs.items():
             verbs[name].append(window)
     for name, windows in sorted(verbs.items()):
-        total = histogram.together(windows)
+        total = histogram.merge_windows(windows)
         if total is not None and total.count >= MIN_VERB_REQUESTS:
             yield from _measure_percentiles(
-                f"{name_prefix}apiserver_{name}", histogram.summary(total), VERB_LATENCY_SOURCE + source_suffix
+                f"{name_prefix}apiserver_{name}", histogram.summarize_window(total), VERB_LATENCY_SOURCE + source_suffix
             )
 
 
-def _measure_percentiles(name: str, summary: histogram.Summary, source: str) -> Iterator[Measurement]:
+def _measure_percentiles(name: str, summary: histogram.LatencySummary, source: str) -> Iterator[Measurement]:
     """With too few requests for a p99, use the maximum."""
     for suffix, estimate in (("p50_s", summary.p50), ("p99_s", summary.p99 or summary.largest)):
-        upper_s = None if math.isinf(estimate.most_s) else estimate.most_s
+        upper_s = None if math.isinf(estimate.at_most_s) else estimate.at_most_s
         yield Measurement(f"{name}_{suffix}", estimate.value_s, source, summary.count, None, estimate.above_s, upper_s)
 
 
@@ -88,7 +88,7 @@ def _parse_interval(data: Mapping[str, Any]) -> _ScrapeInterval:
     return _ScrapeInterval(TimeWindow(float(data["from_s"]), float(data["to_s"])), verbs)
 
 
-def _parse_histogram(edges_s: Sequence[float], data: Mapping[str, Any]) -> histogram.Window:
+def _parse_histogram(edges_s: Sequence[float], data: Mapping[str, Any]) -> histogram.HistogramWindow:
     counts = [int(count) for count in data["counts"]]
     buckets = tuple(zip(edges_s, counts, strict=True))
-    return histogram.Window(buckets, counts[-1], float(data["sum_s"]))
+    return histogram.HistogramWindow(buckets, counts[-1], float(data["sum_s"]))

@@ -12,13 +12,13 @@ from statistics import fmean, median
 from stressor.core.evidence import PhaseEvidence, SignalSeries, StepEvidence, TimeWindow
 from stressor.core.findings import Finding, Measurement, PhaseResult
 from stressor.core.knee import (
-    LEAST_SAMPLES,
+    MIN_SAMPLES,
     SLO_RATIO,
-    Inconclusive,
+    InconclusiveRamp,
     Knee,
-    LoadStep,
     NoKnee,
-    find,
+    RampStep,
+    find_knee,
 )
 from stressor.core.validity import (
     describe_leader_change,
@@ -53,7 +53,7 @@ KNEE_CORES, HINGE_CORES = "knee_cores", "hinge_cores"
 _LATENCY_AT = re.compile(rf"at (\d+(?:\.\d+)?(?:e[+-]\d\d)?) cores: {RAMP_SIGNALS[CLIENT_LATENCY_SIGNAL][0]}")
 _NO_KNEE = re.compile(r"no knee up to (\S+) busy cores (?:a|per) node")
 
-RampOutcome = Knee | NoKnee | Inconclusive
+RampOutcome = Knee | NoKnee | InconclusiveRamp
 
 
 @dataclass(frozen=True, slots=True)
@@ -119,7 +119,7 @@ def _evaluate_ramp(phase: PhaseEvidence) -> PhaseResult:
     """Find a knee for each API server, because load may slow only the one beside it. The lowest counts."""
     servers = phase.get_series(CLIENT_LATENCY_SIGNAL)
     outcomes = {
-        entry.source: find(tuple(_build_load_steps(phase, entry)), seed=HINGE_SEED, named=_format_load)
+        entry.source: find_knee(tuple(_build_load_steps(phase, entry)), seed=HINGE_SEED, format_load=_format_load)
         for entry in servers
     }
     achieved = _map_achieved_cores(phase)
@@ -131,7 +131,7 @@ def _evaluate_ramp(phase: PhaseEvidence) -> PhaseResult:
     invalid = (
         f"step {step.index}: {reason}" for step in phase.steps for reason in _find_ramp_invalid_reasons(phase, step)
     )
-    valid = not isinstance(outcome, Inconclusive)
+    valid = not isinstance(outcome, InconclusiveRamp)
     return PhaseResult(
         phase=phase.phase,
         kind=phase.kind,
@@ -145,7 +145,7 @@ def _evaluate_ramp(phase: PhaseEvidence) -> PhaseResult:
             *afterwards.measure_recovery_time(recoveries),
             *_measure_signals(phase, achieved),
         ),
-        reasons=(*(outcome.reasons if isinstance(outcome, Inconclusive) else invalid), *unrecovered),
+        reasons=(*(outcome.reasons if isinstance(outcome, InconclusiveRamp) else invalid), *unrecovered),
         findings=(
             *_report_knee(phase, server, outcome),
             *_report_starvation(phase),
@@ -169,17 +169,17 @@ def _find_ramp_invalid_reasons(phase: PhaseEvidence, step: StepEvidence) -> tupl
     return (f"the etcd leader is now {', '.join(sorted(new))}",) if new else ()
 
 
-def _build_load_steps(phase: PhaseEvidence, server: SignalSeries) -> Iterator[LoadStep]:
+def _build_load_steps(phase: PhaseEvidence, server: SignalSeries) -> Iterator[RampStep]:
     """Yield the steps, with the baseline as load 0 if it has enough samples."""
     if phase.before is not None and not describe_leader_change(phase, phase.before):
         baseline = _get_values(server, phase.before)
-        if len(baseline) >= LEAST_SAMPLES:
-            yield LoadStep(0.0, baseline)
+        if len(baseline) >= MIN_SAMPLES:
+            yield RampStep(0.0, baseline)
     for step in phase.steps:
         reasons, latencies_s = _find_ramp_invalid_reasons(phase, step), _get_values(server, step.held)
         if step.held is not None and (gap := describe_missing_readings(server, step.held)):
             reasons = (*reasons, gap)
-        yield LoadStep(measure_busy_cores(step).requested, latencies_s, reasons)
+        yield RampStep(measure_busy_cores(step).requested, latencies_s, reasons)
 
 
 def _get_values(series: SignalSeries, window: TimeWindow | None) -> tuple[float | None, ...]:
@@ -192,17 +192,17 @@ def _combine_outcomes(outcomes: Mapping[str, RampOutcome]) -> tuple[str, RampOut
     if knees:
         name = min(knees)[2]
         return name, outcomes[name]
-    inconclusive = {name: outcome for name, outcome in outcomes.items() if isinstance(outcome, Inconclusive)}
+    inconclusive = {name: outcome for name, outcome in outcomes.items() if isinstance(outcome, InconclusiveRamp)}
     without_knee = [outcome for outcome in outcomes.values() if isinstance(outcome, NoKnee)]
     if without_knee and not inconclusive:
         return "", min(without_knee, key=lambda outcome: (outcome.up_to, -outcome.ratio))
-    sustained = [outcome.calm_to for outcome in inconclusive.values() if outcome.calm_to is not None]
+    sustained = [outcome.flat_up_to for outcome in inconclusive.values() if outcome.flat_up_to is not None]
     is_complete = bool(sustained) and len(sustained) == len(inconclusive)
     lowest = min((*sustained, *(outcome.up_to for outcome in without_knee))) if is_complete else None
-    return "", Inconclusive(tuple(_merge_reasons(inconclusive)) or ("API latency was not measured",), lowest)
+    return "", InconclusiveRamp(tuple(_merge_reasons(inconclusive)) or ("API latency was not measured",), lowest)
 
 
-def _merge_reasons(inconclusive: Mapping[str, Inconclusive]) -> dict[str, None]:
+def _merge_reasons(inconclusive: Mapping[str, InconclusiveRamp]) -> dict[str, None]:
     """Deduplicate reasons, and prefix the server's name unless all servers share the reason."""
     return dict.fromkeys(
         reason if all(reason in other.reasons for other in inconclusive.values()) else f"{name}: {reason}"
@@ -220,13 +220,13 @@ def _map_achieved_cores(phase: PhaseEvidence) -> Mapping[float | None, float]:
 def _restate_in_achieved_cores(outcome: RampOutcome, achieved: Mapping[float | None, float]) -> RampOutcome:
     """Restate the outcome in achieved rather than requested cores."""
     match outcome:
-        case Knee(load=load, calm_to=sustained):
+        case Knee(load=load, flat_up_to=sustained):
             sustained = achieved.get(sustained, sustained)
-            return replace(outcome, load=achieved.get(load, load), calm_to=sustained)
+            return replace(outcome, load=achieved.get(load, load), flat_up_to=sustained)
         case NoKnee(up_to=up_to):
             return replace(outcome, up_to=achieved.get(up_to, up_to))
-        case Inconclusive(calm_to=last_sustained):
-            return replace(outcome, calm_to=achieved.get(last_sustained, last_sustained))
+        case InconclusiveRamp(flat_up_to=last_sustained):
+            return replace(outcome, flat_up_to=achieved.get(last_sustained, last_sustained))
 
 
 def _summarize_ramp(outcome: RampOutcome) -> str:
@@ -235,10 +235,10 @@ def _summarize_ramp(outcome: RampOutcome) -> str:
             return f"API {outcome.ratio:.1f} times slower at {format_number(outcome.load, 2)} busy cores per node"
         case NoKnee():
             return f"no knee up to {format_number(outcome.up_to, 2)} busy cores per node"
-        case Inconclusive(calm_to=None):
+        case InconclusiveRamp(flat_up_to=None):
             return "knee: inconclusive"
-        case Inconclusive():
-            return f"knee: inconclusive above {format_number(outcome.calm_to, 2)} busy cores per node"
+        case InconclusiveRamp():
+            return f"knee: inconclusive above {format_number(outcome.flat_up_to, 2)} busy cores per node"
 
 
 def _format_confidence(phase: PhaseEvidence) -> str:
@@ -272,7 +272,7 @@ def _measure_knee(outcome: RampOutcome, server: str) -> Iterator[Measurement]:
     if not isinstance(outcome, Knee):
         return
     source = RAMP_SIGNALS[CLIENT_LATENCY_SIGNAL][1].format(server)
-    yield Measurement(KNEE_CORES, outcome.load, source, low=outcome.calm_to, high=outcome.load)
+    yield Measurement(KNEE_CORES, outcome.load, source, low=outcome.flat_up_to, high=outcome.load)
     if outcome.hinge is not None:
         hinge = outcome.hinge
         yield Measurement(HINGE_CORES, hinge.at, source, low=hinge.low, high=hinge.high)
@@ -315,7 +315,9 @@ def _measure_worst_host(load: float, windows: Sequence[TimeWindow], candidates: 
 def _report_knee(phase: PhaseEvidence, server: str, outcome: RampOutcome) -> Iterator[Finding]:
     if not isinstance(outcome, Knee):
         return
-    sustained = f"{format_number(outcome.calm_to, 2)} were sustained" if outcome.calm_to else "no lower load was tested"
+    sustained = (
+        f"{format_number(outcome.flat_up_to, 2)} were sustained" if outcome.flat_up_to else "no lower load was tested"
+    )
     text = (
         f"at {format_number(outcome.load, 2)} or more busy cores per node,"
         f" requests to {server} take {outcome.ratio:.1f} times as long; {sustained}"

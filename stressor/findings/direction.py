@@ -2,29 +2,29 @@
 
 import re
 
-from stressor.core.changepoint import Worse
-from stressor.core.queried import BEGINNINGS
+from stressor.core.changepoint import WorseDirection
+from stressor.core.queried import PROMETHEUS_PREFIXES
 
-SPREADS = frozenset({"node_pods_per_s"})
+SPREAD_MEASUREMENTS = frozenset({"node_pods_per_s"})
 """Measurements whose interval is the spread across hosts, not an uncertainty."""
 
-_ENDS = (
+_DIRECTION_BY_SUFFIX = (
     # The load's duration and volume should stay as requested.
-    (r"held_s|written_bytes", Worse.EITHER),
-    (r"requests_made_count", Worse.LOWER),
+    (r"held_s|written_bytes", WorseDirection.EITHER),
+    (r"requests_made_count", WorseDirection.LOWER),
     # Pod throughput relative to the host's.
-    (r"pod_of_host_\w+_ratio", Worse.LOWER),
-    (r"available_\w+_bytes", Worse.LOWER),
-    (r"etcd_db_\w+_bytes|resident_bytes", Worse.HIGHER),
-    (r"_(?:per_s|iops|bps|cores)", Worse.LOWER),
-    (r"_(?:s|ratio|count)", Worse.HIGHER),
+    (r"pod_of_host_\w+_ratio", WorseDirection.LOWER),
+    (r"available_\w+_bytes", WorseDirection.LOWER),
+    (r"etcd_db_\w+_bytes|resident_bytes", WorseDirection.HIGHER),
+    (r"_(?:per_s|iops|bps|cores)", WorseDirection.LOWER),
+    (r"_(?:s|ratio|count)", WorseDirection.HIGHER),
 )
 """The first match wins."""
 
 
-def worse(figure: str) -> Worse | None:
+def infer_worse_direction(name: str) -> WorseDirection | None:
     """Return None if the measurement's name does not imply a direction."""
-    for way, beginning in BEGINNINGS.items():
-        if figure.startswith(beginning):
-            return way
-    return next((way for end, way in _ENDS if re.search(rf"(?:{end})\Z", figure)), None)
+    for direction, prefix in PROMETHEUS_PREFIXES.items():
+        if name.startswith(prefix):
+            return direction
+    return next((direction for suffix, direction in _DIRECTION_BY_SUFFIX if re.search(rf"(?:{suffix})\Z", name)), None)

@@ -11,8 +11,8 @@ from statistics import median
 
 from stressor.core.evidence import SignalSeries, TimeWindow
 from stressor.core.knee import SLO_RATIO
-from stressor.core.neighbours import grouped
-from stressor.core.signflip import ALPHA, Ratio, compare, pairs_needed
+from stressor.core.neighbours import split_into_batches
+from stressor.core.signflip import ALPHA, PairedRatio, compare_pairs, count_pairs_needed
 from stressor.core.validity import describe_missing_readings
 from stressor.model import Verdict
 
@@ -31,7 +31,7 @@ class LatencyDrift:
     first: float | None = None
     last: float | None = None
     n: int = 0
-    ratio: Ratio | None = None
+    ratio: PairedRatio | None = None
     reason: str = ""
 
     @property
@@ -63,15 +63,15 @@ def measure_drift(series: SignalSeries, held: TimeWindow, *, missing_value: floa
     reason = "; ".join(filter(None, (describe_missing_readings(series, span) for span in spans)))
     first, last = (_get_positive_values(series, span, missing_value) for span in spans)
     pairs = min(len(first), len(last)) // MIN_GROUP_SIZE
-    if not reason and pairs < pairs_needed():
-        minimum = MIN_GROUP_SIZE * pairs_needed()
+    if not reason and pairs < count_pairs_needed():
+        minimum = MIN_GROUP_SIZE * count_pairs_needed()
         reason = f"only {min(len(first), len(last))} readings in a third of the time (minimum {minimum})"
     if reason:
         return LatencyDrift(series.source, reason=reason)
     groups = [_compute_group_medians(values, min(pairs, MAX_PAIRS)) for values in (last, first)]
     if math.inf in (*groups[0], *groups[1]):
         return LatencyDrift(series.source, reason="most requests timed out for part of the time")
-    ratio = compare(tuple(zip(*groups, strict=True)))
+    ratio = compare_pairs(tuple(zip(*groups, strict=True)))
     n = min(len(first), len(last))
     return LatencyDrift(series.source, median(first), median(last), n, ratio)
 
@@ -82,4 +82,4 @@ def _get_positive_values(series: SignalSeries, window: TimeWindow, missing_value
 
 
 def _compute_group_medians(values: Sequence[float], groups: int) -> list[float]:
-    return [median(group) for group in grouped(values, groups)]
+    return [median(group) for group in split_into_batches(values, groups)]

@@ -8,7 +8,7 @@ from stressor.core import knee, shortage
 from stressor.core.evidence import PhaseEvidence, SignalSeries, StepEvidence, TimeWindow
 from stressor.core.findings import Finding, Measurement, PhaseResult
 from stressor.core.hysteresis import LatencyRecoveryState
-from stressor.core.knee import SLO_RATIO, Inconclusive, Knee, LoadStep
+from stressor.core.knee import SLO_RATIO, InconclusiveRamp, Knee, RampStep
 from stressor.core.shortage import SETUP_TOPIC, CollectionPoint, get_node_state, get_number
 from stressor.core.validity import describe_missing_readings, find_invalid_reasons
 from stressor.core.verdict import merge
@@ -111,9 +111,9 @@ def _evaluate_latency(phase: PhaseEvidence, series: SignalSeries, steps: Sequenc
     for step in steps:
         halves = () if step.held is None else _split_window(step.held)
         loads += [_build_load_step(shortage.get_requested_bytes(step) or 0.0, series, half) for half in halves]
-    outcome = knee.find(loads, seed=_SEED, named=_format_held)
+    outcome = knee.find_knee(loads, seed=_SEED, format_load=_format_held)
     reasons = tuple(_check_recovery(phase, series, steps[-1]))
-    if isinstance(outcome, Inconclusive):
+    if isinstance(outcome, InconclusiveRamp):
         return _ServerLatency(series.source, unknown_reasons=(*outcome.reasons, *reasons))
     slow = ""
     if isinstance(outcome, Knee):
@@ -126,9 +126,9 @@ def _format_held(size_bytes: float) -> str:
     return f"{_format_size(size_bytes)} held"
 
 
-def _build_load_step(load: float, series: SignalSeries, window: TimeWindow) -> LoadStep:
+def _build_load_step(load: float, series: SignalSeries, window: TimeWindow) -> RampStep:
     values = tuple(value for _, value in series.get_readings(window))
-    return LoadStep(load, values, tuple(filter(None, (describe_missing_readings(series, window),))))
+    return RampStep(load, values, tuple(filter(None, (describe_missing_readings(series, window),))))
 
 
 def _split_window(window: TimeWindow) -> tuple[TimeWindow, TimeWindow]:

@@ -20,7 +20,7 @@ from stressor.core.overlay import (
     Throughput,
     diagnose_overlay,
 )
-from stressor.core.signflip import CONFIDENCE, Ratio, compare
+from stressor.core.signflip import CONFIDENCE, PairedRatio, compare_pairs
 from stressor.core.validity import find_invalid_reasons
 from stressor.core.verdict import merge
 from stressor.findings.network_facts import read_node_facts
@@ -98,9 +98,9 @@ class NetworkVariant:
         return Throughput(median(rates_bps), min(rates_bps), max(rates_bps)) if rates_bps else None
 
     @property
-    def share(self) -> Ratio | None:
+    def share(self) -> PairedRatio | None:
         """Pod throughput as a share of node throughput."""
-        return compare(tuple(_pair_steps(self.steps)))
+        return compare_pairs(tuple(_pair_steps(self.steps)))
 
 
 @dataclass(frozen=True, slots=True)
@@ -108,7 +108,7 @@ class VariantResult:
     """The evaluation of a variant. `reason` explains an UNKNOWN."""
 
     variant: NetworkVariant
-    share: Ratio | None
+    share: PairedRatio | None
     cause: OverlayDiagnosis
     verdict: Verdict
     reason: str = ""
@@ -334,7 +334,7 @@ def _measure_path(variant: NetworkVariant, path: str) -> Iterator[Measurement]:
         yield Measurement(f"{path}_{variant.name}_softirq_ratio", max(cores), source)
 
 
-def _measure_pod_share(variant: NetworkVariant, share: Ratio) -> Measurement:
+def _measure_pod_share(variant: NetworkVariant, share: PairedRatio) -> Measurement:
     """Include the interval only if there are enough pairs for 95 % confidence."""
     has_interval = share.confidence >= CONFIDENCE
     return Measurement(

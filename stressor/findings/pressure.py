@@ -7,8 +7,8 @@ from statistics import median
 from stressor.core.evidence import PhaseEvidence, SignalSeries, TimeWindow
 from stressor.core.findings import Finding
 from stressor.core.knee import SLO_RATIO
-from stressor.core.neighbours import grouped
-from stressor.core.signflip import ALPHA, p_value
+from stressor.core.neighbours import split_into_batches
+from stressor.core.signflip import ALPHA, compute_sign_flip_p_value
 from stressor.core.validity import describe_missing_readings
 from stressor.findings.drift import MAX_PAIRS, MIN_GROUP_SIZE, get_outer_thirds
 from stressor.model import Verdict
@@ -89,6 +89,8 @@ def _detect_rise(series: SignalSeries, held: TimeWindow) -> PressureRise | None:
     if last - first < MIN_PRESSURE_RISE or last < SLO_RATIO * first:
         return None
     pairs = min(MAX_PAIRS, min(len(early), len(late)) // MIN_GROUP_SIZE)
-    groups = zip(grouped(early, pairs), grouped(late, pairs), strict=True)
+    groups = zip(split_into_batches(early, pairs), split_into_batches(late, pairs), strict=True)
     differences = [median(after) - median(before) for before, after in groups]
-    return PressureRise(series.signal, series.source, first, last, p_value(differences, _TIE_TOLERANCE) <= ALPHA)
+    return PressureRise(
+        series.signal, series.source, first, last, compute_sign_flip_p_value(differences, _TIE_TOLERANCE) <= ALPHA
+    )

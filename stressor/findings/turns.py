@@ -14,7 +14,7 @@ from statistics import fmean, median
 from stressor.core.arms import ArmComparison, ArmSample, compare_arms, format_arm_comparison
 from stressor.core.evidence import PhaseEvidence, SignalSeries, StepEvidence, TimeWindow
 from stressor.core.findings import Finding, Measurement, PhaseResult
-from stressor.core.signflip import pairs_needed
+from stressor.core.signflip import count_pairs_needed
 from stressor.core.validity import find_etcd_leaders
 from stressor.model import Verdict
 
@@ -135,7 +135,7 @@ def _merge_half_block(half: Sequence[_StepLatency]) -> Iterator[ArmSample]:
 
 def has_enough_blocks(comparison: ArmComparison) -> bool:
     """Whether there were enough blocks to detect a difference."""
-    return comparison.ratio is not None and comparison.ratio.pairs >= pairs_needed()
+    return comparison.ratio is not None and comparison.ratio.pairs >= count_pairs_needed()
 
 
 def is_significantly_slower(comparison: ArmComparison) -> bool:

@@ -13,126 +13,137 @@ from typing import Any
 
 from sqlalchemy import ColumnElement, Connection, select
 
-from stressor.history.tables import FIGURES, PHASES, RUNS
+from stressor.history.tables import MEASUREMENTS, PHASES, RUNS
 
-_AT_ONCE = 10_000
+_FETCH_BATCH_ROWS = 10_000
 """A fetched row takes about 0.5 KiB."""
-_COLUMNS = ("phase", "name", "place", "source", "run_id", "value", "low", "high")
-_Key = tuple[str, str, str, str]
+_CACHED_COLUMNS = ("phase", "name", "place", "source", "run_id", "value", "low", "high")
+_ColumnKey = tuple[str, str, str, str]
 """Phase, name, source pattern and source."""
 
 
 @dataclass(frozen=True, slots=True)
-class Series:
+class StoredSeries:
     """A metric's valid values across a suite's runs, oldest first, with their uncertainty where known."""
 
     values: tuple[float | None, ...]
-    off: tuple[float | None, ...]
+    uncertainty: tuple[float | None, ...]
 
 
 @dataclass(frozen=True, slots=True)
-class Column:
+class MeasurementColumn:
     """One measurement of one source, in the runs that have it. NaN means unknown."""
 
-    runs: "array[int]" = field(default_factory=lambda: array("q"))
+    run_ids: "array[int]" = field(default_factory=lambda: array("q"))
     values: "array[float]" = field(default_factory=lambda: array("d"))
-    off: "array[float]" = field(default_factory=lambda: array("d"))
+    uncertainty: "array[float]" = field(default_factory=lambda: array("d"))
 
 
 @dataclass(frozen=True, slots=True)
-class Columns:
+class ColumnCache:
     """All measurements of `run_ids`, which ascend. A re-imported run gets a higher ID, so its old one goes missing."""
 
-    runs: tuple[int, ...] = ()
-    figures: Mapping[_Key, Column] = field(default_factory=dict)
+    run_ids: tuple[int, ...] = ()
+    columns: Mapping[_ColumnKey, MeasurementColumn] = field(default_factory=dict)
 
-    def encoded(self) -> str:
+    def to_json(self) -> str:
         """Serialise for `parse_column_cache`."""
-        figures = [
-            [*key, *(_text(part) for part in (one.runs, one.values, one.off))] for key, one in self.figures.items()
+        entries = [
+            [*key, *(_encode_array(part) for part in (column.run_ids, column.values, column.uncertainty))]
+            for key, column in self.columns.items()
         ]
-        return json.dumps({"runs": self.runs, "figures": figures})
+        return json.dumps({"runs": self.run_ids, "figures": entries})
 
 
-NOTHING = Columns()
+EMPTY_COLUMN_CACHE = ColumnCache()
 
 
-def decoded(text: str) -> Columns:
+def parse_column_cache(text: str) -> ColumnCache:
     """Raises ValueError, TypeError or KeyError for malformed input."""
-    found = json.loads(text)
-    figures = {
-        (phase, name, place, source): Column(_array("q", runs), _array("d", values), _array("d", off))
-        for phase, name, place, source, runs, values, off in found["figures"]
+    data = json.loads(text)
+    by_key = {
+        (phase, name, pattern, source): MeasurementColumn(
+            _decode_array("q", runs), _decode_array("d", values), _decode_array("d", uncertainty)
+        )
+        for phase, name, pattern, source, runs, values, uncertainty in data["figures"]
     }
-    return Columns(tuple(found["runs"]), figures)
+    return ColumnCache(tuple(data["runs"]), by_key)
 
 
-def _text(numbers: "array[int] | array[float]") -> str:
+def _encode_array(numbers: "array[int] | array[float]") -> str:
     return b64encode(numbers.tobytes()).decode("ascii")
 
 
-def _array(kind: str, text: str) -> "array[Any]":
-    found = array(kind)
-    found.frombytes(b64decode(text))
-    return found
+def _decode_array(kind: str, text: str) -> "array[Any]":
+    numbers = array(kind)
+    numbers.frombytes(b64decode(text))
+    return numbers
 
 
-def read(connection: Connection, its: ColumnElement[bool], runs: Sequence[int], known: Columns) -> Columns:
+def read_columns(
+    connection: Connection, condition: ColumnElement[bool], runs: Sequence[int], cached: ColumnCache
+) -> ColumnCache:
     """Read the measurements of `runs`, which `condition` selects. `cached` is ignored if one of its runs is gone."""
-    newest = known.runs[-1] if known.runs else 0
-    if known.runs != tuple(sorted(one for one in runs if one <= newest)):
-        known, newest = Columns(), 0
-    asked = select(*(FIGURES.c[name] for name in _COLUMNS))
-    new = asked.join_from(FIGURES, RUNS, FIGURES.c.run_id == RUNS.c.id).where(its)
-    copies = {key: Column(o.runs[:], o.values[:], o.off[:]) for key, o in known.figures.items()}
-    figures = defaultdict(Column, copies)
-    for rows in connection.execute(new.where(RUNS.c.id > newest)).partitions(_AT_ONCE):
-        for phase, name, place, source, run_id, value, low, high in rows:
-            column = figures[phase, name, place, source]
-            column.runs.append(run_id)
+    newest = cached.run_ids[-1] if cached.run_ids else 0
+    if cached.run_ids != tuple(sorted(cached_id for cached_id in runs if cached_id <= newest)):
+        cached, newest = ColumnCache(), 0
+    query = select(*(MEASUREMENTS.c[name] for name in _CACHED_COLUMNS))
+    new = query.join_from(MEASUREMENTS, RUNS, MEASUREMENTS.c.run_id == RUNS.c.id).where(condition)
+    copies = {
+        key: MeasurementColumn(old.run_ids[:], old.values[:], old.uncertainty[:]) for key, old in cached.columns.items()
+    }
+    by_key = defaultdict(MeasurementColumn, copies)
+    for rows in connection.execute(new.where(RUNS.c.id > newest)).partitions(_FETCH_BATCH_ROWS):
+        for phase, name, pattern, source, run_id, value, low, high in rows:
+            column = by_key[phase, name, pattern, source]
+            column.run_ids.append(run_id)
             column.values.append(nan if value is None else value)
             is_known = value is not None and low is not None and high is not None
-            column.off.append(max(high - value, value - low) if is_known else nan)
-    return Columns(tuple(sorted(runs)), figures)
+            column.uncertainty.append(max(high - value, value - low) if is_known else nan)
+    return ColumnCache(tuple(sorted(runs)), by_key)
 
 
-def series(
-    connection: Connection, its: ColumnElement[bool], runs: Sequence[int], found: Columns
-) -> Iterator[tuple[str, str, str, Series]]:
+def build_series(
+    connection: Connection, condition: ColumnElement[bool], runs: Sequence[int], cache: ColumnCache
+) -> Iterator[tuple[str, str, str, StoredSeries]]:
     """Yield phase, name, source and series for each measured metric of one suite on one cluster.
 
     This is the bulk equivalent of `HistoryStore.list_metrics` and `list_points`.
     """
-    at = {run_id: position for position, run_id in enumerate(runs)}
-    void = select(PHASES.c.phase, PHASES.c.run_id).join(RUNS).where(its, PHASES.c["doubt"] != "")
-    doubtful: defaultdict[str, set[int]] = defaultdict(set)
-    for phase, run_id in connection.execute(void):
-        doubtful[phase].add(run_id)
-    places: defaultdict[tuple[str, str, str], dict[str, Column]] = defaultdict(dict)
-    for (phase, name, place, source), column in found.figures.items():
-        places[phase, name, place][source] = column
-    for (phase, name, place), sources in places.items():
-        for source, columns in _told_apart(place, sources):
-            if any(value == value for one in columns for value in one.values):
-                yield phase, name, source, _series(columns, at, doubtful[phase])
+    positions = {run_id: position for position, run_id in enumerate(runs)}
+    invalid_phases = select(PHASES.c.phase, PHASES.c.run_id).join(RUNS).where(condition, PHASES.c["doubt"] != "")
+    invalid_runs: defaultdict[str, set[int]] = defaultdict(set)
+    for phase, run_id in connection.execute(invalid_phases):
+        invalid_runs[phase].add(run_id)
+    by_pattern: defaultdict[tuple[str, str, str], dict[str, MeasurementColumn]] = defaultdict(dict)
+    for (phase, name, pattern, source), column in cache.columns.items():
+        by_pattern[phase, name, pattern][source] = column
+    for (phase, name, pattern), sources in by_pattern.items():
+        for source, parts in _split_by_source(pattern, sources):
+            if any(value == value for part in parts for value in part.values):
+                yield phase, name, source, _merge_columns(parts, positions, invalid_runs[phase])
 
 
-def _told_apart(place: str, sources: Mapping[str, Column]) -> Iterator[tuple[str, tuple[Column, ...]]]:
+def _split_by_source(
+    pattern: str, sources: Mapping[str, MeasurementColumn]
+) -> Iterator[tuple[str, tuple[MeasurementColumn, ...]]]:
     """Yield one series for all sources, or one for each if any run has several."""
-    every = [one.runs for one in sources.values()]
-    if len(set(chain.from_iterable(every))) == sum(map(len, every)):
-        yield place, tuple(sources.values())
+    run_ids = [column.run_ids for column in sources.values()]
+    if len(set(chain.from_iterable(run_ids))) == sum(map(len, run_ids)):
+        yield pattern, tuple(sources.values())
     else:
         yield from ((source, (column,)) for source, column in sources.items())
 
 
-def _series(columns: Sequence[Column], at: Mapping[int, int], doubtful: set[int]) -> Series:
-    values: list[float | None] = [None] * len(at)
-    off = values.copy()
+def _merge_columns(
+    columns: Sequence[MeasurementColumn], positions: Mapping[int, int], invalid_runs: set[int]
+) -> StoredSeries:
+    values: list[float | None] = [None] * len(positions)
+    uncertainty = values.copy()
     for column in columns:
-        for run_id, value, by in zip(column.runs, column.values, column.off, strict=True):
+        for run_id, value, margin in zip(column.run_ids, column.values, column.uncertainty, strict=True):
             # NaN is not equal to itself.
-            if value == value and run_id not in doubtful:
-                values[at[run_id]] = value
-                off[at[run_id]] = by if by == by else None
-    return Series(tuple(values), tuple(off))
+            if value == value and run_id not in invalid_runs:
+                values[positions[run_id]] = value
+                uncertainty[positions[run_id]] = margin if margin == margin else None
+    return StoredSeries(tuple(values), tuple(uncertainty))

@@ -20,49 +20,49 @@ from stressor.errors import ConfigError, HistoryError
 from stressor.history.tables import REVISION_TABLE, REVISIONS
 from stressor.system import exists
 
-BUSY_S = 30.0
+BUSY_TIMEOUT_S = 30.0
 """How long a writer waits for another. Writing a run takes milliseconds."""
-_LOCK = 7_301_992_026
+_ADVISORY_LOCK_KEY = 7_301_992_026
 """PostgreSQL advisory lock key; any number that other programs do not use."""
-_MOUNTS = Path("/proc/self/mountinfo")
-_AGAIN = "if the database is damaged, move it and its -wal file away, then import the runs again"
-_ORPHAN = "belongs to a deleted database, and SQLite would replay it into a new one. Move it away."
-_BUSY = f"another process has been writing for {BUSY_S:.0f} s"
-_FULL = (
+_MOUNTINFO = Path("/proc/self/mountinfo")
+_DAMAGED_HINT = "if the database is damaged, move it and its -wal file away, then import the runs again"
+_ORPHAN_WAL_HINT = "belongs to a deleted database, and SQLite would replay it into a new one. Move it away."
+_BUSY_HINT = f"another process has been writing for {BUSY_TIMEOUT_S:.0f} s"
+_DISK_FULL_HINT = (
     "no partial data was written. Free disk space or choose another database (--store FILE or"
     " $STRESSOR_HISTORY), then run `stressor history import` to add the missing runs"
 )
-_COPY = "readers also write next to the database: copy it to a writable directory"
+_READ_ONLY_HINT = "readers also write next to the database: copy it to a writable directory"
 _REMEDIES = {
-    "disk is full": _FULL,
-    "No space left": _FULL,
+    "disk is full": _DISK_FULL_HINT,
+    "No space left": _DISK_FULL_HINT,
     # SQLite reports this when there is no space for its shared-memory file.
-    "disk I/O error": f"the disk is full (df) or failing (dmesg). If full: {_FULL}",
-    "locked": _BUSY,
-    "lock timeout": _BUSY,
-    "malformed": _AGAIN,
-    "not a database": _AGAIN,
-    "readonly": _COPY,
+    "disk I/O error": f"the disk is full (df) or failing (dmesg). If full: {_DISK_FULL_HINT}",
+    "locked": _BUSY_HINT,
+    "lock timeout": _BUSY_HINT,
+    "malformed": _DAMAGED_HINT,
+    "not a database": _DAMAGED_HINT,
+    "readonly": _READ_ONLY_HINT,
     # SQLite reports this on a read-only filesystem.
-    "unable to open": f"is the disk read-only, or the directory owned by another user? If so, {_COPY}",
+    "unable to open": f"is the disk read-only, or the directory owned by another user? If so, {_READ_ONLY_HINT}",
 }
 """Keyed by a substring of the database's error message."""
-_LOCAL = "choose a local path with --store FILE or $STRESSOR_HISTORY"
+_LOCAL_PATH_HINT = "choose a local path with --store FILE or $STRESSOR_HISTORY"
 
 
-def open_engine(where: str) -> Engine:
+def open_engine(location: str) -> Engine:
     """Open a SQLite file or postgresql:// URL and migrate it to the current schema.
 
     A missing file and its directory are created for this user only. Raises ConfigError for an unusable location and
     HistoryError for an unusable database.
     """
-    engine = _server(where) if "://" in where else _file(Path(os.path.realpath(where)))
+    engine = _open_postgres(location) if "://" in location else _open_sqlite(Path(os.path.realpath(location)))
     try:
-        with told(engine), engine.connect() as connection:
-            known = _revision(connection)
-        if known != REVISIONS[-1]:
-            with writing(engine) as connection:
-                migrate(connection)
+        with translate_errors(engine), engine.connect() as connection:
+            revision = _read_schema_revision(connection)
+        if revision != REVISIONS[-1]:
+            with write_transaction(engine) as connection:
+                migrate_schema(connection)
     except HistoryError:
         engine.dispose()
         raise
@@ -70,49 +70,49 @@ def open_engine(where: str) -> Engine:
 
 
 @contextmanager
-def reading(engine: Engine) -> Iterator[Connection]:
+def read_transaction(engine: Engine) -> Iterator[Connection]:
     """Yield a connection that sees a consistent snapshot and does not block writers."""
-    server = {"isolation_level": "REPEATABLE READ"} if engine.dialect.name == "postgresql" else {}
-    with told(engine), engine.execution_options(**server).connect() as connection:
+    options = {"isolation_level": "REPEATABLE READ"} if engine.dialect.name == "postgresql" else {}
+    with translate_errors(engine), engine.execution_options(**options).connect() as connection:
         yield connection
 
 
 @contextmanager
-def writing(engine: Engine) -> Iterator[Connection]:
+def write_transaction(engine: Engine) -> Iterator[Connection]:
     """Yield an exclusive, atomic write transaction. Other writers wait."""
-    with told(engine), engine.execution_options(writes=True).begin() as connection:
+    with translate_errors(engine), engine.execution_options(writes=True).begin() as connection:
         if engine.dialect.name == "postgresql":
-            connection.execute(text(f"SET LOCAL lock_timeout = '{BUSY_S:.0f}s'"))
-            connection.execute(text("SELECT pg_advisory_xact_lock(:key)"), {"key": _LOCK})
+            connection.execute(text(f"SET LOCAL lock_timeout = '{BUSY_TIMEOUT_S:.0f}s'"))
+            connection.execute(text("SELECT pg_advisory_xact_lock(:key)"), {"key": _ADVISORY_LOCK_KEY})
         yield connection
 
 
 @contextmanager
-def told(engine: Engine) -> Iterator[None]:
+def translate_errors(engine: Engine) -> Iterator[None]:
     """Re-raise database errors as HistoryError with the database's name."""
     try:
         yield
     except SQLAlchemyError as error:
-        raise HistoryError(f"{name_of(engine)}: {_why(error)}") from error
+        raise HistoryError(f"{get_database_name(engine)}: {_describe_error(error)}") from error
 
 
-def name_of(engine: Engine) -> str:
+def get_database_name(engine: Engine) -> str:
     """Return the file path, or the URL without its password."""
     if engine.dialect.name == "sqlite":
         return engine.url.database or ""
     return engine.url.render_as_string(hide_password=True)
 
 
-def migrate(connection: Connection) -> None:
+def migrate_schema(connection: Connection) -> None:
     """Upgrade to the current schema. Raises HistoryError if a newer stressor wrote the database."""
     # Imported lazily: migrations are rare and reads are frequent.
     from alembic import command
     from alembic.config import Config
 
-    known = _revision(connection)
-    if known is not None and known not in REVISIONS:
+    revision = _read_schema_revision(connection)
+    if revision is not None and revision not in REVISIONS:
         raise HistoryError(
-            f"{name_of(connection.engine)}: written by a newer stressor (schema {known}): "
+            f"{get_database_name(connection.engine)}: written by a newer stressor (schema {revision}): "
             "upgrade stressor or use another database"
         )
     config = Config()
@@ -121,107 +121,107 @@ def migrate(connection: Connection) -> None:
     command.upgrade(config, REVISIONS[-1])
 
 
-def refuse_network(path: Path, mounts: Path = _MOUNTS) -> None:
+def refuse_network_filesystem(path: Path, mounts: Path = _MOUNTINFO) -> None:
     """Raise ConfigError if `path` is on a network filesystem. Without mountinfo (not Linux), allow it."""
     with suppress(OSError):
-        found = find_mount(os.path.realpath(path), mounts.read_text(errors="replace"))
-        if found is not None and is_network_filesystem(found.filesystem):
-            what = f"is on {found.filesystem} ({found.source})"
-            why = "SQLite's write-ahead log does not work over a network"
-            raise ConfigError((f"{path}: {what}: {why}; {_LOCAL}",))
+        mount = find_mount(os.path.realpath(path), mounts.read_text(errors="replace"))
+        if mount is not None and is_network_filesystem(mount.filesystem):
+            problem = f"is on {mount.filesystem} ({mount.source})"
+            reason = "SQLite's write-ahead log does not work over a network"
+            raise ConfigError((f"{path}: {problem}: {reason}; {_LOCAL_PATH_HINT}",))
 
 
-def _revision(connection: Connection) -> str | None:
+def _read_schema_revision(connection: Connection) -> str | None:
     """Return None for an empty database. Raises HistoryError if it holds another program's tables."""
-    there = inspect(connection).get_table_names()
-    if REVISION_TABLE in there:
-        asked = f"SELECT version_num FROM {REVISION_TABLE}"  # noqa: S608 (a constant)
-        return connection.execute(text(asked)).scalar()
-    if there:
-        name = name_of(connection.engine)
+    table_names = inspect(connection).get_table_names()
+    if REVISION_TABLE in table_names:
+        query = f"SELECT version_num FROM {REVISION_TABLE}"  # noqa: S608 (a constant)
+        return connection.execute(text(query)).scalar()
+    if table_names:
+        name = get_database_name(connection.engine)
         raise HistoryError(f"{name}: has tables of another program. Use a dedicated database for the history.")
     return None
 
 
-def _why(error: SQLAlchemyError | sqlite3.Error) -> str:
+def _describe_error(error: SQLAlchemyError | sqlite3.Error) -> str:
     """Return the first line of the database's error, with a remedy if one is known."""
-    said = str(getattr(error, "orig", None) or error).strip().partition("\n")[0]
-    return next((f"{said}: {why}" for word, why in _REMEDIES.items() if word in said), said)
+    message = str(getattr(error, "orig", None) or error).strip().partition("\n")[0]
+    return next((f"{message}: {remedy}" for fragment, remedy in _REMEDIES.items() if fragment in message), message)
 
 
 # --- PostgreSQL
 
 
-def _server(where: str) -> Engine:
+def _open_postgres(location: str) -> Engine:
     try:
-        url = make_url(where)
+        url = make_url(location)
     except ArgumentError as error:
-        raise ConfigError((f"{where}: not a valid database URL",)) from error
+        raise ConfigError((f"{location}: not a valid database URL",)) from error
     if url.get_backend_name() != "postgresql":
         raise ConfigError((f"{url}: the history must be a file or a postgresql:// URL",))
     try:
         return create_engine(url.set(drivername="postgresql+psycopg"))
     except ModuleNotFoundError as error:
-        needed = "PostgreSQL needs psycopg: pip install 'stressor[postgres]'"
-        raise ConfigError((needed,)) from error
+        message = "PostgreSQL needs psycopg: pip install 'stressor[postgres]'"
+        raise ConfigError((message,)) from error
 
 
 # --- SQLite
 
 
-def _file(path: Path) -> Engine:
-    refuse_network(path)
+def _open_sqlite(path: Path) -> Engine:
+    refuse_network_filesystem(path)
     try:
         # Check the WAL first: a concurrent creator makes the database before its WAL.
-        logged = exists(Path(f"{path}-wal"))
+        has_wal = exists(Path(f"{path}-wal"))
         if not exists(path):
-            if logged:
-                raise ConfigError((f"{path}-wal: {_ORPHAN}",))
-            _make(path)
+            if has_wal:
+                raise ConfigError((f"{path}-wal: {_ORPHAN_WAL_HINT}",))
+            _create_database(path)
     except OSError as error:
         if error.errno in (errno.ENOSPC, errno.EDQUOT):
-            raise HistoryError(f"{path}: {error.strerror}: {_FULL}") from error
-        raise ConfigError((f"{path}: cannot create the database: {error.strerror}; {_LOCAL}",)) from error
+            raise HistoryError(f"{path}: {error.strerror}: {_DISK_FULL_HINT}") from error
+        raise ConfigError((f"{path}: cannot create the database: {error.strerror}; {_LOCAL_PATH_HINT}",)) from error
     except sqlite3.Error as error:
-        raise HistoryError(f"{path}: {_why(error)}") from error
-    return _sqlite(path)
+        raise HistoryError(f"{path}: {_describe_error(error)}") from error
+    return _create_sqlite_engine(path)
 
 
-def _log_ahead(path: Path) -> None:
+def _enable_wal(path: Path) -> None:
     """Switch to WAL mode, which is persistent."""
-    with closing(sqlite3.connect(path, timeout=BUSY_S)) as raw:
+    with closing(sqlite3.connect(path, timeout=BUSY_TIMEOUT_S)) as raw:
         (mode,) = raw.execute("PRAGMA journal_mode=WAL").fetchone()
     if mode != "wal":
-        raise ConfigError((f"{path}: SQLite cannot enable its write-ahead log here; {_LOCAL}",))
+        raise ConfigError((f"{path}: SQLite cannot enable its write-ahead log here; {_LOCAL_PATH_HINT}",))
 
 
-def _make(path: Path) -> None:
+def _create_database(path: Path) -> None:
     """Create the database atomically with all its tables. The first of several concurrent creators wins."""
     path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory(prefix=f".{path.name}.", dir=path.parent) as folder:
         new = Path(folder) / path.name
         os.close(os.open(new, os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600))
-        _log_ahead(new)
-        engine = _sqlite(new)
-        with writing(engine) as connection:
-            migrate(connection)
+        _enable_wal(new)
+        engine = _create_sqlite_engine(new)
+        with write_transaction(engine) as connection:
+            migrate_schema(connection)
         engine.dispose()
         with suppress(FileExistsError):
             os.link(new, path)
 
 
-def _sqlite(path: Path) -> Engine:
+def _create_sqlite_engine(path: Path) -> Engine:
     """Begin transactions explicitly: the driver's default leaves CREATE TABLE outside them."""
     url = URL.create("sqlite", database=str(path))
-    engine = create_engine(url, connect_args={"timeout": BUSY_S})
+    engine = create_engine(url, connect_args={"timeout": BUSY_TIMEOUT_S})
 
     @event.listens_for(engine, "connect")
-    def _connected(raw: sqlite3.Connection, _: object) -> None:
+    def _on_connect(raw: sqlite3.Connection, _: object) -> None:
         raw.isolation_level = None
         raw.execute("PRAGMA foreign_keys=ON")
 
     @event.listens_for(engine, "begin")
-    def _begun(connection: Connection) -> None:
+    def _on_begin(connection: Connection) -> None:
         writes = connection.get_execution_options().get("writes")
         connection.exec_driver_sql("BEGIN IMMEDIATE" if writes else "BEGIN")
 

@@ -26,42 +26,42 @@ from stressor import wire
 from stressor.core.findings import Measurement
 from stressor.core.past import (
     NOT_MEASURED,
-    Job,
-    Metric,
-    PastFigure,
-    PastPhase,
-    PastRun,
-    Point,
-    Version,
+    CiJob,
+    ComponentVersion,
+    HistoryMetric,
+    HistoryPoint,
+    StoredMeasurement,
+    StoredPhase,
+    StoredRun,
 )
 from stressor.core.setups import ConfigSnapshot, deserialize_snapshot, serialize_snapshot
 from stressor.history import columns
-from stressor.history.columns import Columns, Series
-from stressor.history.opening import name_of, open_engine, reading, writing
-from stressor.history.tables import FIGURES, JUDGEMENTS, PHASES, RUNS, VERSIONS
+from stressor.history.columns import ColumnCache, StoredSeries
+from stressor.history.opening import get_database_name, open_engine, read_transaction, write_transaction
+from stressor.history.tables import EVALUATION_CACHE, MEASUREMENTS, PHASES, RUNS, VERSIONS
 from stressor.model import Verdict
 
-LARGEST = 2**63 - 1
-NO_JOB = Job()
-_SETUP = ("", "setup")
+MAX_BIGINT = 2**63 - 1
+NO_JOB = CiJob()
+_CONFIG_SNAPSHOT_KEY = ("", "setup")
 """Node and component of the `versions` row that holds a run's configuration snapshot as JSON. A row per node and
 setting would be half a million rows per run on a large cluster."""
 
-Values = dict[str, object]
+RowValues = dict[str, object]
 
 
 @contextmanager
-def open_store(where: str) -> Iterator["Store"]:
+def open_store(location: str) -> Iterator["HistoryStore"]:
     """Open or create the history database at `location`."""
-    engine = open_engine(where)
+    engine = open_engine(location)
     try:
-        yield Store(engine)
+        yield HistoryStore(engine)
     finally:
         engine.dispose()
 
 
 @dataclass(frozen=True, slots=True)
-class Store:
+class HistoryStore:
     """The imported runs. Every method raises HistoryError if the database fails."""
 
     engine: Engine
@@ -69,139 +69,144 @@ class Store:
     @property
     def name(self) -> str:
         """The database's file or URL."""
-        return name_of(self.engine)
+        return get_database_name(self.engine)
 
-    def put(self, run: PastRun, likely: Job = NO_JOB) -> None:
+    def save_run(self, run: StoredRun, fallback_job: CiJob = NO_JOB) -> None:
         """Insert or replace a run. An unfinished copy never replaces a finished one.
 
         The CI job comes from `run`, then from the stored run, then from `fallback_job`.
         """
-        row = _row(run, RUNS)
-        its = and_(RUNS.c.run == row["run"], RUNS.c.started_unix_s == row["started_unix_s"])
-        with writing(self.engine) as connection:
-            old = connection.execute(select(RUNS).where(its)).first()
-            known = None if old is None else _run(old)
-            if known is not None and known.exit_code is not None and run.exit_code is None:
+        row = _record_to_row(run, RUNS)
+        same_run = and_(RUNS.c.run == row["run"], RUNS.c.started_unix_s == row["started_unix_s"])
+        with write_transaction(self.engine) as connection:
+            old = connection.execute(select(RUNS).where(same_run)).first()
+            stored = None if old is None else _row_to_run(old)
+            if stored is not None and stored.exit_code is not None and run.exit_code is None:
                 return
-            jobs = (run.job, NO_JOB if known is None else known.job, likely)
-            row["revision"] = _clean(next((job.revision for job in jobs if job.revision), ""))
-            row["build_url"] = _clean(next((job.build_url for job in jobs if job.build_url), ""))
+            jobs = (run.job, NO_JOB if stored is None else stored.job, fallback_job)
+            row["revision"] = _sanitize_value(next((job.revision for job in jobs if job.revision), ""))
+            row["build_url"] = _sanitize_value(next((job.build_url for job in jobs if job.build_url), ""))
             if self.engine.dialect.name == "sqlite":
                 # SQLite would reuse the highest ID for its replacement, and the column cache detects changed runs by
                 # ID.
                 row["id"] = 1 + (connection.execute(select(func.max(RUNS.c.id))).scalar() or 0)
-            connection.execute(delete(RUNS).where(its))
+            connection.execute(delete(RUNS).where(same_run))
             key = connection.execute(insert(RUNS), row).inserted_primary_key
             assert key is not None
-            _insert(connection, VERSIONS, key[0], _rows(_with_setup(run), VERSIONS))
-            _insert(connection, PHASES, key[0], _rows(run.phases, PHASES))
-            _insert(connection, FIGURES, key[0], _figure_rows(run))
+            _insert_rows(connection, VERSIONS, key[0], _records_to_rows(_list_versions_and_config(run), VERSIONS))
+            _insert_rows(connection, PHASES, key[0], _records_to_rows(run.phases, PHASES))
+            _insert_rows(connection, MEASUREMENTS, key[0], _build_measurement_rows(run))
 
-    def runs(self) -> tuple[PastRun, ...]:
+    def list_runs(self) -> tuple[StoredRun, ...]:
         """Return all runs by start time, without phases and versions."""
-        with reading(self.engine) as connection:
-            found = connection.execute(select(RUNS).order_by(RUNS.c.started_unix_s, RUNS.c.run))
-            return tuple(_run(row) for row in found)
+        with read_transaction(self.engine) as connection:
+            rows = connection.execute(select(RUNS).order_by(RUNS.c.started_unix_s, RUNS.c.run))
+            return tuple(_row_to_run(row) for row in rows)
 
-    def run(self, name: str) -> PastRun | None:
+    def get_run(self, name: str) -> StoredRun | None:
         """Return the latest run with this ID in full, or None."""
         newest = RUNS.c.started_unix_s.desc()
-        with reading(self.engine) as connection:
-            its = select(RUNS).where(RUNS.c.run == _clean(name)).order_by(newest)
-            row = connection.execute(its).first()
+        with read_transaction(self.engine) as connection:
+            query = select(RUNS).where(RUNS.c.run == _sanitize_value(name)).order_by(newest)
+            row = connection.execute(query).first()
             if row is None:
                 return None
-            figures: dict[str, list[PastFigure]] = {}
-            for one in connection.execute(_of_run(FIGURES, row.id)):
-                figures.setdefault(one.phase, []).append(PastFigure(_figure(one), one._mapping["place"]))
-            phases = connection.execute(_of_run(PHASES, row.id))
-            versions = {(one.node, one.component): one.version for one in connection.execute(_of_run(VERSIONS, row.id))}
-            setup = _setup(versions.pop(_SETUP, ""))
+            measurements: dict[str, list[StoredMeasurement]] = {}
+            for entry in connection.execute(_select_run_rows(MEASUREMENTS, row.id)):
+                measurements.setdefault(entry.phase, []).append(
+                    StoredMeasurement(_row_to_measurement(entry), entry._mapping["place"])
+                )
+            phases = connection.execute(_select_run_rows(PHASES, row.id))
+            versions = {
+                (entry.node, entry.component): entry.version
+                for entry in connection.execute(_select_run_rows(VERSIONS, row.id))
+            }
+            config_snapshot = _parse_config_snapshot(versions.pop(_CONFIG_SNAPSHOT_KEY, ""))
             return replace(
-                _run(row),
-                phases=tuple(_phase(one, figures.get(one.phase, ())) for one in phases),
-                versions=tuple(Version(*whose, version) for whose, version in versions.items()),
-                setup=setup,
+                _row_to_run(row),
+                phases=tuple(_row_to_phase(entry, measurements.get(entry.phase, ())) for entry in phases),
+                versions=tuple(ComponentVersion(*key, version) for key, version in versions.items()),
+                config_snapshot=config_snapshot,
             )
 
-    def metrics(self) -> tuple[Metric, ...]:
+    def list_metrics(self) -> tuple[HistoryMetric, ...]:
         """Return every measured metric, sorted. If two hosts have a measurement in any run, it is split in all runs."""
-        figure = (FIGURES.c.phase, FIGURES.c.name, FIGURES.c["place"])
-        same = select(FIGURES.c.run_id, *figure).group_by(FIGURES.c.run_id, *figure)
-        several = same.having(func.count() > 1).subquery()
-        where = (RUNS.c.cluster, RUNS.c.suite)
-        told_apart = (
-            select(*where, *(several.c[column.name] for column in figure))
-            .join_from(several, RUNS, several.c.run_id == RUNS.c.id)
+        key_columns = (MEASUREMENTS.c.phase, MEASUREMENTS.c.name, MEASUREMENTS.c["place"])
+        grouped = select(MEASUREMENTS.c.run_id, *key_columns).group_by(MEASUREMENTS.c.run_id, *key_columns)
+        duplicated = grouped.having(func.count() > 1).subquery()
+        scope = (RUNS.c.cluster, RUNS.c.suite)
+        per_host = (
+            select(*scope, *(duplicated.c[column.name] for column in key_columns))
+            .join_from(duplicated, RUNS, duplicated.c.run_id == RUNS.c.id)
             .distinct()
         )
         measured = (
-            select(*where, *figure, FIGURES.c.source)
-            .join_from(FIGURES, RUNS, FIGURES.c.run_id == RUNS.c.id)
-            .where(FIGURES.c.value.is_not(None))
+            select(*scope, *key_columns, MEASUREMENTS.c.source)
+            .join_from(MEASUREMENTS, RUNS, MEASUREMENTS.c.run_id == RUNS.c.id)
+            .where(MEASUREMENTS.c.value.is_not(None))
             .distinct()
         )
-        with reading(self.engine) as connection:
-            by_host = {tuple(row) for row in connection.execute(told_apart)}
-            found = [tuple(row) for row in connection.execute(measured)]
-        named = ((*row[:4], row[5] if row[:5] in by_host else row[4]) for row in found)
-        return tuple(sorted({Metric(*one) for one in named}))
+        with read_transaction(self.engine) as connection:
+            by_host = {tuple(row) for row in connection.execute(per_host)}
+            rows = [tuple(row) for row in connection.execute(measured)]
+        named = ((*row[:4], row[5] if row[:5] in by_host else row[4]) for row in rows)
+        return tuple(sorted({HistoryMetric(*fields) for fields in named}))
 
-    def points(self, metric: Metric, *, last: int | None = None) -> tuple[Point, ...]:
+    def list_points(self, metric: HistoryMetric, *, last: int | None = None) -> tuple[HistoryPoint, ...]:
         """Return a point for each run that planned the metric's phase, oldest first; only the `last` newest if
         given."""
-        with reading(self.engine) as connection:
-            found = connection.execute(_points(metric, last)).all()
-        return tuple(_point(row) for row in reversed(found))
+        with read_transaction(self.engine) as connection:
+            rows = connection.execute(_select_points(metric, last)).all()
+        return tuple(_row_to_point(row) for row in reversed(rows))
 
-    def suite(
-        self, last: PastRun, known: Columns = columns.NOTHING
-    ) -> tuple[tuple[PastRun, ...], dict[Metric, Series], Columns]:
+    def read_suite(
+        self, last: StoredRun, cached: ColumnCache = columns.EMPTY_COLUMN_CACHE
+    ) -> tuple[tuple[StoredRun, ...], dict[HistoryMetric, StoredSeries], ColumnCache]:
         """Return the runs of the suite and cluster of `last` up to `last`, their series, and a column cache.
 
         Pass the cache back as `cached` to read only later runs.
         """
-        suite = _of_suite(RUNS, last.cluster, last.suite)
-        its = and_(suite, RUNS.c.started_unix_s <= last.started_unix_s)
-        by_start = select(RUNS).where(its).order_by(RUNS.c.started_unix_s, RUNS.c.run)
-        with reading(self.engine) as connection:
+        suite = _match_suite(RUNS, last.cluster, last.suite)
+        condition = and_(suite, RUNS.c.started_unix_s <= last.started_unix_s)
+        by_start = select(RUNS).where(condition).order_by(RUNS.c.started_unix_s, RUNS.c.run)
+        with read_transaction(self.engine) as connection:
             rows = connection.execute(by_start).all()
             ids = [row.id for row in rows]
-            figures = columns.read(connection, its, ids, known)
-            found = {
-                Metric(rows[0].cluster, rows[0].suite, phase, name, source): one
-                for phase, name, source, one in columns.series(connection, its, ids, figures)
+            column_cache = columns.read_columns(connection, condition, ids, cached)
+            by_metric = {
+                HistoryMetric(rows[0].cluster, rows[0].suite, phase, name, source): series
+                for phase, name, source, series in columns.build_series(connection, condition, ids, column_cache)
             }
-        return tuple(map(_run, rows)), dict(sorted(found.items(), key=itemgetter(0))), figures
+        return tuple(map(_row_to_run, rows)), dict(sorted(by_metric.items(), key=itemgetter(0))), column_cache
 
-    def keep_judgements(self, cluster: str, suite: str, content: str) -> None:
+    def save_evaluation_cache(self, cluster: str, suite: str, content: str) -> None:
         """Replace the suite's cached evaluation. `content` is opaque to the store."""
-        with writing(self.engine) as connection:
-            connection.execute(delete(JUDGEMENTS).where(_of_suite(JUDGEMENTS, cluster, suite)))
-            row = {"cluster": _clean(cluster), "suite": _clean(suite), "content": content}
-            connection.execute(insert(JUDGEMENTS), row)
+        with write_transaction(self.engine) as connection:
+            connection.execute(delete(EVALUATION_CACHE).where(_match_suite(EVALUATION_CACHE, cluster, suite)))
+            row = {"cluster": _sanitize_value(cluster), "suite": _sanitize_value(suite), "content": content}
+            connection.execute(insert(EVALUATION_CACHE), row)
 
-    def judgements(self, cluster: str, suite: str) -> str:
+    def load_evaluation_cache(self, cluster: str, suite: str) -> str:
         """Return the suite's cached evaluation, or ""."""
-        its = select(JUDGEMENTS.c.content).where(_of_suite(JUDGEMENTS, cluster, suite))
-        with reading(self.engine) as connection:
-            return str(connection.execute(its).scalar() or "")
+        query = select(EVALUATION_CACHE.c.content).where(_match_suite(EVALUATION_CACHE, cluster, suite))
+        with read_transaction(self.engine) as connection:
+            return str(connection.execute(query).scalar() or "")
 
 
-def _of_suite(table: Table, cluster: str, suite: str) -> ColumnElement[bool]:
-    return and_(table.c.cluster == _clean(cluster), table.c.suite == _clean(suite))
+def _match_suite(table: Table, cluster: str, suite: str) -> ColumnElement[bool]:
+    return and_(table.c.cluster == _sanitize_value(cluster), table.c.suite == _sanitize_value(suite))
 
 
-def _points(metric: Metric, last: int | None) -> Select[tuple[object, ...]]:
+def _select_points(metric: HistoryMetric, last: int | None) -> Select[tuple[object, ...]]:
     """Select the newest first."""
-    its = and_(
-        FIGURES.c.run_id == PHASES.c.run_id,
-        FIGURES.c.phase == PHASES.c.phase,
-        FIGURES.c.name == metric.name,
-        or_(FIGURES.c.source == metric.source, FIGURES.c["place"] == metric.source),
+    condition = and_(
+        MEASUREMENTS.c.run_id == PHASES.c.run_id,
+        MEASUREMENTS.c.phase == PHASES.c.phase,
+        MEASUREMENTS.c.name == metric.name,
+        or_(MEASUREMENTS.c.source == metric.source, MEASUREMENTS.c["place"] == metric.source),
     )
-    values = (FIGURES.c[name] for name in ("value", "low", "high", "n", "expected"))
-    joined = RUNS.join(PHASES, PHASES.c.run_id == RUNS.c.id).outerjoin(FIGURES, its)
+    values = (MEASUREMENTS.c[name] for name in ("value", "low", "high", "n", "expected"))
+    joined = RUNS.join(PHASES, PHASES.c.run_id == RUNS.c.id).outerjoin(MEASUREMENTS, condition)
     return (
         select(RUNS.c.run, RUNS.c.started_unix_s, *values, PHASES.c["doubt"], RUNS.c.plan)
         .select_from(joined)
@@ -215,57 +220,63 @@ def _points(metric: Metric, last: int | None) -> Select[tuple[object, ...]]:
     )
 
 
-def _of_run(table: Table, run_id: int) -> Select[tuple[object, ...]]:
+def _select_run_rows(table: Table, run_id: int) -> Select[tuple[object, ...]]:
     return select(table).where(table.c.run_id == run_id).order_by(table.c.position)
 
 
 # --- records to rows
 
 
-def _clean(value: object) -> object:
+def _sanitize_value(value: object) -> object:
     """Escape lone surrogates and NUL, and drop oversized integers: databases reject them."""
     if isinstance(value, str):
         return value.encode("utf-8", "backslashreplace").decode("utf-8").replace("\0", "\\x00")
     if isinstance(value, int):
-        return value if abs(value) <= LARGEST else None
+        return value if abs(value) <= MAX_BIGINT else None
     return value
 
 
-def _row(record: Any, table: Table) -> Values:
+def _record_to_row(record: Any, table: Table) -> RowValues:
     """Keep the record's fields that are columns of `table`."""
     values = wire.to_shallow_dict(record)
-    return {key: _clean(value) for key, value in values.items() if key in table.c}
+    return {key: _sanitize_value(value) for key, value in values.items() if key in table.c}
 
 
-def _rows(records: Iterable[object], table: Table) -> Iterator[Values]:
+def _records_to_rows(records: Iterable[object], table: Table) -> Iterator[RowValues]:
     for position, record in enumerate(records):
-        yield {**_row(record, table), "position": position}
+        yield {**_record_to_row(record, table), "position": position}
 
 
-def _with_setup(run: PastRun) -> Iterator[Version]:
+def _list_versions_and_config(run: StoredRun) -> Iterator[ComponentVersion]:
     yield from run.versions
-    if run.setup:
-        yield Version(*_SETUP, json.dumps(serialize_snapshot(run.setup), separators=(",", ":")))
+    if run.config_snapshot:
+        yield ComponentVersion(
+            *_CONFIG_SNAPSHOT_KEY, json.dumps(serialize_snapshot(run.config_snapshot), separators=(",", ":"))
+        )
 
 
-def _figure_rows(run: PastRun) -> Iterator[Values]:
+def _build_measurement_rows(run: StoredRun) -> Iterator[RowValues]:
     for phase in run.phases:
-        for position, one in enumerate(phase.figures):
-            its = {"phase": _clean(phase.phase), "place": _clean(one.place), "position": position}
-            yield {**_row(one.figure, FIGURES), **its}
+        for position, stored in enumerate(phase.measurements):
+            extra = {
+                "phase": _sanitize_value(phase.phase),
+                "place": _sanitize_value(stored.source_pattern),
+                "position": position,
+            }
+            yield {**_record_to_row(stored.measurement, MEASUREMENTS), **extra}
 
 
-def _insert(connection: Connection, table: Table, run_id: int, rows: Iterable[Values]) -> None:
-    found = [{**row, "run_id": run_id} for row in rows]
-    if found:
-        connection.execute(insert(table), found)
+def _insert_rows(connection: Connection, table: Table, run_id: int, rows: Iterable[RowValues]) -> None:
+    values = [{**row, "run_id": run_id} for row in rows]
+    if values:
+        connection.execute(insert(table), values)
 
 
 # --- rows to records
 
 
-def _run(row: Row[tuple[object, ...]]) -> PastRun:
-    return PastRun(
+def _row_to_run(row: Row[tuple[object, ...]]) -> StoredRun:
+    return StoredRun(
         run=row.run,
         cluster=row.cluster,
         suite=row.suite,
@@ -273,30 +284,32 @@ def _run(row: Row[tuple[object, ...]]) -> PastRun:
         verdict=Verdict(row.verdict),
         exit_code=row.exit_code,
         plan=row.plan,
-        judged_by=row._mapping["judged_by"],
+        evaluator_version=row._mapping["judged_by"],
         version=row.version,
-        job=Job(row.revision, row.build_url),
+        job=CiJob(row.revision, row.build_url),
     )
 
 
-def _setup(text: str) -> ConfigSnapshot:
+def _parse_config_snapshot(text: str) -> ConfigSnapshot:
     try:
         return deserialize_snapshot(json.loads(text))
     except ValueError:
         return ()
 
 
-def _phase(row: Row[tuple[object, ...]], figures: Sequence[PastFigure]) -> PastPhase:
-    return PastPhase(row.phase, row.kind, Verdict(row.verdict), row.measured, row._mapping["doubt"], tuple(figures))
+def _row_to_phase(row: Row[tuple[object, ...]], measurements: Sequence[StoredMeasurement]) -> StoredPhase:
+    return StoredPhase(
+        row.phase, row.kind, Verdict(row.verdict), row.measured, row._mapping["doubt"], tuple(measurements)
+    )
 
 
-def _figure(row: Row[tuple[object, ...]]) -> Measurement:
+def _row_to_measurement(row: Row[tuple[object, ...]]) -> Measurement:
     return Measurement(row.name, row.value, row.source, row.n, row.expected, row.low, row.high)
 
 
-def _point(row: Row[tuple[object, ...]]) -> Point:
+def _row_to_point(row: Row[tuple[object, ...]]) -> HistoryPoint:
     missing = NOT_MEASURED if row.value is None else ""
-    return Point(
+    return HistoryPoint(
         row.run,
         row.started_unix_s,
         row.value,

@@ -20,7 +20,7 @@ REVISION_TABLE = "stressor_revision"
 METADATA = MetaData(naming_convention={"ix": "ix_%(table_name)s_%(column_0_N_name)s"})
 
 
-def _word(name: str) -> Column[str]:
+def _text_column(name: str) -> Column[str]:
     """Return a text column that is empty, never null, when the value is unknown."""
     return Column(name, Text, nullable=False)
 
@@ -29,17 +29,17 @@ RUNS = Table(
     "runs",
     METADATA,
     Column("id", Integer, primary_key=True),
-    _word("run"),
-    _word("cluster"),
-    _word("suite"),
+    _text_column("run"),
+    _text_column("cluster"),
+    _text_column("suite"),
     Column("started_unix_s", Double, nullable=False),
-    _word("verdict"),
+    _text_column("verdict"),
     Column("exit_code", BigInteger),
-    _word("plan"),
-    _word("version"),
-    _word("judged_by"),
-    _word("revision"),
-    _word("build_url"),
+    _text_column("plan"),
+    _text_column("version"),
+    _text_column("judged_by"),
+    _text_column("revision"),
+    _text_column("build_url"),
     # Run IDs are random per machine, so two machines may pick the same one.
     Index(None, "run", "started_unix_s", unique=True),
     Index(None, "cluster", "suite", "started_unix_s"),
@@ -51,7 +51,7 @@ VERSIONS = Table(
     Column("node", Text, primary_key=True),
     Column("component", Text, primary_key=True),
     Column("position", Integer, nullable=False),
-    _word("version"),
+    _text_column("version"),
 )
 PHASES = Table(
     "phases",
@@ -59,12 +59,12 @@ PHASES = Table(
     Column("run_id", ForeignKey("runs.id", ondelete="CASCADE"), primary_key=True),
     Column("phase", Text, primary_key=True),
     Column("position", Integer, nullable=False),
-    _word("kind"),
-    _word("verdict"),
-    _word("measured"),
-    _word("doubt"),
+    _text_column("kind"),
+    _text_column("verdict"),
+    _text_column("measured"),
+    _text_column("doubt"),
 )
-FIGURES = Table(
+MEASUREMENTS = Table(
     "figures",
     METADATA,
     Column("run_id", Integer, primary_key=True, autoincrement=False),
@@ -72,7 +72,7 @@ FIGURES = Table(
     Column("name", Text, primary_key=True),
     Column("source", Text, primary_key=True),
     Column("position", Integer, nullable=False),
-    _word("place"),
+    _text_column("place"),
     Column("value", Double),
     Column("low", Double),
     Column("high", Double),
@@ -80,11 +80,11 @@ FIGURES = Table(
     Column("expected", BigInteger),
     ForeignKeyConstraint(["run_id", "phase"], ["phases.run_id", "phases.phase"], ondelete="CASCADE"),
 )
-JUDGEMENTS = Table(
+EVALUATION_CACHE = Table(
     "judgements",
     METADATA,
     Column("cluster", Text, primary_key=True),
     Column("suite", Text, primary_key=True),
-    _word("content"),
+    _text_column("content"),
 )
 """The last regression evaluation of each suite, with the runs that it covers. Safe to lose."""

@@ -17,7 +17,7 @@ from stressor.errors import StressorError
 from stressor.journal import JournalHeader, JournalRecord, JournalWriter, read_journal
 from stressor.model import Plan
 from stressor.report.lines import row
-from stressor.report.page.render import render
+from stressor.report.page.render import render_html_report
 from stressor.supervisor import supervise
 from stressor.testing.incident import NEIGHBOUR, incident
 from stressor.testing.recorded import records
@@ -45,7 +45,7 @@ def show(state: Path) -> None:
         finally:
             watch.terminate()
     page = path.with_name("report.html")
-    page.write_text(render(read_journal(path)), encoding="utf-8")
+    page.write_text(render_html_report(read_journal(path)), encoding="utf-8")
     click.echo("\n".join(["", *row("SIMULATED", STORY), f"PAGE      {page.as_uri()}"]))
 
 

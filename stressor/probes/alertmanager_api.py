@@ -5,32 +5,32 @@ import re
 from collections.abc import Iterable, Mapping
 from datetime import UTC, datetime
 
-from stressor.core.alert_silence import Matcher
+from stressor.core.alert_silence import AlertMatcher
 
 CREATED_BY = "stressor"
-NEGATIVE_SINCE = (0, 22)
+MIN_ALERTMANAGER_VERSION = (0, 22)
 """Older versions read `!=` as `=`, and would silence exactly the protected alerts (changelog, 0.22.0)."""
-EARLIER_S = 3600.0
+START_BACKDATE_S = 3600.0
 """Alertmanager's clock may lag ours. It replaces a start in the past with its own current time."""
 _VERSION = re.compile(r"v?(\d+)\.(\d+)")
-_ID = re.compile(r"[0-9A-Za-z-]{1,64}")
-_WORDS = 200
+_SILENCE_ID = re.compile(r"[0-9A-Za-z-]{1,64}")
+_MAX_QUOTED_CHARS = 200
 
 
-def silence(matchers: Iterable[Matcher], comment: str, from_unix_s: float, to_unix_s: float) -> bytes:
+def build_silence_body(matchers: Iterable[AlertMatcher], comment: str, from_unix_s: float, to_unix_s: float) -> bytes:
     """Build a silence that starts now and expires at `to_unix_s`."""
     document = {
         "matchers": [
             {
-                "name": one.label,
-                "value": one.value,
-                "isRegex": one.is_regex,
-                "isEqual": one.is_equal,
+                "name": matcher.label,
+                "value": matcher.value,
+                "isRegex": matcher.is_regex,
+                "isEqual": matcher.is_equal,
             }
-            for one in matchers
+            for matcher in matchers
         ],
-        "startsAt": _moment(from_unix_s - EARLIER_S),
-        "endsAt": _moment(to_unix_s),
+        "startsAt": _format_timestamp(from_unix_s - START_BACKDATE_S),
+        "endsAt": _format_timestamp(to_unix_s),
         "createdBy": CREATED_BY,
         "comment": comment,
     }
@@ -42,14 +42,14 @@ def require_negative_matchers(status: int, body: bytes) -> None:
     an Alertmanager that supports negative matchers."""
     if status != 200:
         raise ValueError(describe_status(status))
-    info = _document(status, body).get("versionInfo")
+    info = _parse_response(status, body).get("versionInfo")
     match = _VERSION.match(str(info.get("version"))) if isinstance(info, dict) else None
-    needed = "{}.{}".format(*NEGATIVE_SINCE)
+    needed = "{}.{}".format(*MIN_ALERTMANAGER_VERSION)
     if match is None:
         raise ValueError(
             f"HTTP 200 without a version: check that `alertmanager` is the address of an Alertmanager {needed} or newer"
         )
-    if (int(match[1]), int(match[2])) < NEGATIVE_SINCE:
+    if (int(match[1]), int(match[2])) < MIN_ALERTMANAGER_VERSION:
         raise ValueError(f"Alertmanager is version {match[1]}.{match[2]}: upgrade it to {needed} or newer")
 
 
@@ -68,22 +68,22 @@ def describe_status(status: int) -> str:
     return f"HTTP {status}: {hint}"
 
 
-def silence_id(status: int, body: bytes, *, quote: bool) -> str:
+def parse_silence_id(status: int, body: bytes, *, quote: bool) -> str:
     """Return the new silence's ID, or raise ValueError. With `quote`, the error includes the response."""
-    found = _document(status, body).get("silenceID")
-    if isinstance(found, str) and _ID.fullmatch(found):
-        return found
-    said = " ".join(body.decode("utf-8", "replace").split())[:_WORDS]
-    raise ValueError(describe_status(status) + (f": {said}" if quote and said else ""))
+    silence_id = _parse_response(status, body).get("silenceID")
+    if isinstance(silence_id, str) and _SILENCE_ID.fullmatch(silence_id):
+        return silence_id
+    excerpt = " ".join(body.decode("utf-8", "replace").split())[:_MAX_QUOTED_CHARS]
+    raise ValueError(describe_status(status) + (f": {excerpt}" if quote and excerpt else ""))
 
 
-def _document(status: int, body: bytes) -> Mapping[str, object]:
+def _parse_response(status: int, body: bytes) -> Mapping[str, object]:
     try:
-        found = json.loads(body) if status == 200 else {}
+        document = json.loads(body) if status == 200 else {}
     except (ValueError, RecursionError):
         return {}
-    return found if isinstance(found, dict) else {}
+    return document if isinstance(document, dict) else {}
 
 
-def _moment(unix_s: float) -> str:
+def _format_timestamp(unix_s: float) -> str:
     return datetime.fromtimestamp(unix_s, UTC).isoformat(timespec="milliseconds")

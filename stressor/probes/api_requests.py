@@ -67,7 +67,7 @@ def diff_api_metrics(before: ApiMetricsScrape | str, after: ApiMetricsScrape | s
             return scrape
     assert isinstance(before, ApiMetricsScrape)
     assert isinstance(after, ApiMetricsScrape)
-    error_message = histogram.restarted(before.process_start_s, after.process_start_s, "the API server")
+    error_message = histogram.check_process_restart(before.process_start_s, after.process_start_s, "the API server")
     if error_message is not None:
         return error_message
     refused = None
@@ -174,7 +174,7 @@ def _diff_latencies(before: ApiMetricsScrape, after: ApiMetricsScrape, series: S
     previous = before.latencies.get(series, zero)
     if current.count is not None and current.count == previous.count:
         return None
-    window = histogram.window(previous, current, process="the API server", event="request")
+    window = histogram.subtract_histograms(previous, current, process="the API server", event="request")
     if isinstance(window, str):
         raise ValueError(window)
     return RequestLatencies.from_window(window)

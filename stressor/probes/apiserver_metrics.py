@@ -19,7 +19,7 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 
 from stressor.core import histogram
-from stressor.core.histogram import Histogram, Window
+from stressor.core.histogram import Histogram, HistogramWindow
 from stressor.model import Sample, SignalSpec, SignalSubject
 from stressor.probes import etcd
 
@@ -100,7 +100,7 @@ def compute_apiserver_samples(before: ApiScrape, after: ApiScrape, *, source: st
     """Return all signals for the window between two scrapes. Latencies are None without requests or across a
     restart."""
     windows = {
-        request_class: histogram.window(
+        request_class: histogram.subtract_histograms(
             before.latencies[request_class],
             after.latencies[request_class],
             process="the API server",
@@ -117,14 +117,14 @@ def compute_apiserver_samples(before: ApiScrape, after: ApiScrape, *, source: st
     )
 
 
-def compute_windows_by_verb(before: ApiScrape, after: ApiScrape) -> Mapping[str, Window]:
+def compute_windows_by_verb(before: ApiScrape, after: ApiScrape) -> Mapping[str, HistogramWindow]:
     """Return the requests between two scrapes by verb and scope, or none across a restart. A series appears with its
     first request, so a new one counts from zero."""
-    windows: dict[str, Window] = {}
+    windows: dict[str, HistogramWindow] = {}
     for name, current in after.verbs.items():
         empty = tuple((edge, 0) for edge, _ in current.buckets)
         zero = Histogram(current.metric, empty, 0.0, 0, before.process_start_s)
-        window = histogram.window(before.verbs.get(name, zero), current)
+        window = histogram.subtract_histograms(before.verbs.get(name, zero), current)
         if not isinstance(window, str):
             windows[name] = window
     return windows
@@ -229,12 +229,12 @@ def _is_throttled(labels: bytes) -> bool:
 
 
 def _build_latency_samples(
-    request_class: RequestClass, window: Window | str, source: str, at_s: float
+    request_class: RequestClass, window: HistogramWindow | str, source: str, at_s: float
 ) -> tuple[Sample, ...]:
     p50, p99, mean = (f"apiserver_{request_class}_{part}" for part in ("p50_s", "p99_s", "mean_s"))
     if isinstance(window, str):
         return tuple(Sample(at_s, name, source, None, None, window) for name in (p50, p99, mean))
-    median_s = histogram.quantile(window, 0.5).value_s
+    median_s = histogram.estimate_quantile(window, 0.5).value_s
     caveat = f"median of only {window.count} requests" if window.count < MEDIAN_MIN_COUNT else ""
     return (
         Sample(at_s, p50, source, median_s, window.count, caveat),
@@ -243,7 +243,9 @@ def _build_latency_samples(
     )
 
 
-def _build_p99_sample(name: str, request_class: RequestClass, window: Window | str, source: str, at_s: float) -> Sample:
+def _build_p99_sample(
+    name: str, request_class: RequestClass, window: HistogramWindow | str, source: str, at_s: float
+) -> Sample:
     if isinstance(window, str):
         return Sample(at_s, name, source, None, None, window)
     value_s, detail = etcd.estimate_p99(window, request_class)
@@ -255,7 +257,7 @@ def _build_throttled_sample(before: ApiScrape, after: ApiScrape, source: str, at
     if before.throttled is None or after.throttled is None:
         return Sample(at_s, name, source, None, None, f"{_TOTAL.decode()} is missing")
     count = after.throttled - before.throttled
-    problem = histogram.restarted(before.process_start_s, after.process_start_s, "the API server")
+    problem = histogram.check_process_restart(before.process_start_s, after.process_start_s, "the API server")
     if problem is not None or count < 0:
         problem = problem or "a counter went backwards: window discarded"
         return Sample(at_s, name, source, None, None, problem)

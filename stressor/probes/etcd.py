@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 
 from stressor.core import histogram
-from stressor.core.histogram import Histogram, Window
+from stressor.core.histogram import Histogram, HistogramWindow
 from stressor.model import Sample, SignalSpec, SignalSubject
 
 _FSYNC = "etcd_disk_wal_fsync_duration_seconds"
@@ -96,7 +96,9 @@ def compute_etcd_samples(
 
     fsync values are None across a restart, after a counter reset, or if no fsync completed.
     """
-    fsyncs = histogram.window(_get_fsync_histogram(before), _get_fsync_histogram(after), process="etcd", event="fsync")
+    fsyncs = histogram.subtract_histograms(
+        _get_fsync_histogram(before), _get_fsync_histogram(after), process="etcd", event="fsync"
+    )
     if isinstance(fsyncs, str):
         slow, p99, mean = (_build_unknown_sample(spec.name, source, at_s, fsyncs) for spec in FSYNC_SIGNALS)
     else:
@@ -115,12 +117,12 @@ def build_unknown_etcd_samples(source: str, at_s: float, detail: str) -> tuple[S
     return tuple(_build_unknown_sample(spec.name, source, at_s, detail) for spec in ETCD_SIGNALS)
 
 
-def estimate_p99(window: Window, event: str) -> tuple[float, str]:
+def estimate_p99(window: HistogramWindow, event: str) -> tuple[float, str]:
     """Return the 99th percentile in seconds, or the maximum of few observations, and any caveat. `event` is the noun
     for one observation."""
     too_few = window.count < QUANTILE_MIN_COUNT
-    estimate = histogram.largest(window) if too_few else histogram.quantile(window, 0.99)
-    if math.isinf(estimate.most_s):
+    estimate = histogram.estimate_maximum(window) if too_few else histogram.estimate_quantile(window, 0.99)
+    if math.isinf(estimate.at_most_s):
         return estimate.value_s, f">={estimate.value_s:g} s: beyond the last bucket"
     detail = f"{window.count} {event}s are too few for a percentile: showing the largest bucket's edge"
     return estimate.value_s, detail if too_few else ""
@@ -170,16 +172,16 @@ def _get_fsync_histogram(scrape: EtcdScrape) -> Histogram:
     )
 
 
-def _build_slow_count_sample(window: Window, source: str, at_s: float, slow_above_s: float) -> Sample:
+def _build_slow_count_sample(window: HistogramWindow, source: str, at_s: float, slow_above_s: float) -> Sample:
     """Count the fsyncs that are certainly above the limit. A limit beyond the last bucket edge is lowered to that edge,
     so the gate fires early rather than late."""
-    slow, edge_s = histogram.beyond(window, slow_above_s)
+    slow, edge_s = histogram.count_slower_than(window, slow_above_s)
     detail = f"{slow} of {window.count} fsyncs took more than {edge_s:g} s"
     name = "etcd_wal_fsync_slow_count"
     return Sample(at_s, name, source, float(slow), window.count, detail if slow else "")
 
 
-def _build_p99_sample(window: Window, source: str, at_s: float) -> Sample:
+def _build_p99_sample(window: HistogramWindow, source: str, at_s: float) -> Sample:
     value_s, detail = estimate_p99(window, "fsync")
     return Sample(at_s, "etcd_wal_fsync_p99_s", source, value_s, window.count, detail)
 
@@ -197,7 +199,7 @@ def _build_leader_changes_sample(before: EtcdScrape, after: EtcdScrape, source: 
         detail = "etcd_server_leader_changes_seen_total is missing"
         return _build_unknown_sample(name, source, at_s, detail)
     changes = after.leader_changes - before.leader_changes
-    restart = histogram.restarted(before.process_start_s, after.process_start_s, "etcd")
+    restart = histogram.check_process_restart(before.process_start_s, after.process_start_s, "etcd")
     if restart is not None or changes < 0:
         detail = restart or "a counter went backwards: window discarded"
         return _build_unknown_sample(name, source, at_s, detail)

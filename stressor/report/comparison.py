@@ -3,105 +3,114 @@
 from collections.abc import Iterator, Sequence
 
 from stressor import wire
-from stressor.core.comparison import Change, Difference, Side, Upgrade
-from stressor.core.past import PastRun
+from stressor.core.comparison import ComparedValue, DifferenceStatus, MeasurementDifference, VersionChange
+from stressor.core.past import StoredRun
 from stressor.core.setups import diff_snapshots
 from stressor.report import setups
 from stressor.report.lines import WIDTH, item, moment, number, row
 from stressor.report.table import table
 
-OTHER = {
+COMPARISON_WARNINGS = {
     "cluster": "the runs used different clusters",
     "suite": "the runs used different suites",
     "plan": "the plans differ, so the load may differ",
     "judged_by": "different stressor versions evaluated the runs: import both again",
 }
-NAMED = 9
+MAX_NAMED_NODES = 9
 """JSON output lists all nodes."""
 
 
-def render(
-    before: PastRun,
-    after: PastRun,
-    found: Sequence[Difference],
-    moved: Sequence[Upgrade],
+def render_comparison(
+    before: StoredRun,
+    after: StoredRun,
+    measurements: Sequence[MeasurementDifference],
+    version_changes: Sequence[VersionChange],
     width: float = WIDTH,
 ) -> Iterator[str]:
     """Render both runs, what changed between them, and each measurement."""
     for name, run in (("A", before), ("B", after)):
-        who = f"{run.run}  {moment(run.started_unix_s)}  {run.cluster}  {run.suite}"
-        yield from row(name, f"{who}  {run.verdict.upper()}")
+        identity = f"{run.run}  {moment(run.started_unix_s)}  {run.cluster}  {run.suite}"
+        yield from row(name, f"{identity}  {run.verdict.upper()}")
     before_values, after_values = wire.to_shallow_dict(before), wire.to_shallow_dict(after)
-    for key, text in OTHER.items():
+    for key, text in COMPARISON_WARNINGS.items():
         if before_values[key] != after_values[key]:
             yield from row("NOTE", text)
     unknown = [name for name, run in (("A", before), ("B", after)) if not run.versions]
     if unknown:
         yield from row("NOTE", f"node versions are unknown for {' and '.join(unknown)}")
-    setup = diff_snapshots(before.setup, after.setup)
-    for line in setups.format_unrecorded_topics(setup):
+    config_changes = diff_snapshots(before.config_snapshot, after.config_snapshot)
+    for line in setups.format_unrecorded_topics(config_changes):
         yield from row("NOTE", line)
-    for line in (*map(upgrade, moved), *setups.format_config_changes(setup)):
+    for line in (*map(format_version_change, version_changes), *setups.format_config_changes(config_changes)):
         yield from row("CHANGED", line)
     yield ""
-    if found:
-        yield from table(("metric", "A", "B", "difference"), [_row(one) for one in found], width)
+    if measurements:
+        yield from table(
+            ("metric", "A", "B", "difference"),
+            [_build_difference_row(difference) for difference in measurements],
+            width,
+        )
         yield ""
-    yield from _legend(found)
+    yield from _render_comparison_legend(measurements)
 
 
-def upgrade(one: Upgrade) -> str:
-    many = len(one.nodes) > NAMED
-    nodes = f"{len(one.nodes)} nodes" if many else ", ".join(one.nodes)
-    what = f"{one.component} {one.before} -> {one.after}"
-    return f"{what} on {nodes}" if nodes else what
+def format_version_change(change: VersionChange) -> str:
+    many = len(change.nodes) > MAX_NAMED_NODES
+    nodes = f"{len(change.nodes)} nodes" if many else ", ".join(change.nodes)
+    text = f"{change.component} {change.before} -> {change.after}"
+    return f"{text} on {nodes}" if nodes else text
 
 
-def _row(one: Difference) -> tuple[str, ...]:
-    name = f"{one.phase}/{one.name} ({one.source})"
-    return name, _value(one.before), _value(one.after), _difference(one)
+def _build_difference_row(difference: MeasurementDifference) -> tuple[str, ...]:
+    name = f"{difference.phase}/{difference.name} ({difference.source})"
+    return (
+        name,
+        _format_compared_value(difference.before),
+        _format_compared_value(difference.after),
+        _format_difference(difference),
+    )
 
 
-def _value(side: Side) -> str:
+def _format_compared_value(side: ComparedValue) -> str:
     """Show an invalid value in parentheses."""
-    told = number(side.value)
-    return f"({told})" if side.doubt and side.value is not None else told
+    text = number(side.value)
+    return f"({text})" if side.invalid_reason and side.value is not None else text
 
 
-def _difference(one: Difference) -> str:
-    match one.change:
-        case Change.NONE:
+def _format_difference(difference: MeasurementDifference) -> str:
+    match difference.status:
+        case DifferenceStatus.NONE:
             return "none"
-        case Change.UNKNOWN:
+        case DifferenceStatus.UNKNOWN:
             return "unknown"
-        case Change.PROVEN:
-            return _by(one)
-        case Change.UNPROVEN:
-            return f"{_by(one)} ?"
+        case DifferenceStatus.PROVEN:
+            return _format_delta(difference)
+        case DifferenceStatus.UNPROVEN:
+            return f"{_format_delta(difference)} ?"
 
 
-def _by(one: Difference) -> str:
+def _format_delta(difference: MeasurementDifference) -> str:
     """Return a percentage, or the absolute change if the first value is zero."""
-    old, new = one.before.value, one.after.value
+    old, new = difference.before.value, difference.after.value
     assert old is not None
     assert new is not None
     sign = "+" if new > old else "-"
-    if one.ratio is None:
+    if difference.ratio is None:
         return f"{sign}{number(abs(new - old))}"
-    return f"{sign}{number(abs(100 * one.ratio))} %"
+    return f"{sign}{number(abs(100 * difference.ratio))} %"
 
 
-def _legend(found: Sequence[Difference]) -> Iterator[str]:
+def _render_comparison_legend(measurements: Sequence[MeasurementDifference]) -> Iterator[str]:
     """Explain the table's symbols and why values are invalid."""
-    if not found:
+    if not measurements:
         yield from item("neither run has measurements", 0)
-    changes = {one.change for one in found}
-    if Change.NONE in changes:
+    changes = {difference.status for difference in measurements}
+    if DifferenceStatus.NONE in changes:
         yield from item("none: within the uncertainty of the two values", 0)
-    if Change.UNPROVEN in changes:
+    if DifferenceStatus.UNPROVEN in changes:
         yield from item("?: the uncertainty of one value is unknown", 0)
-    sides = [("A", one.phase, one.before) for one in found]
-    sides += [("B", one.phase, one.after) for one in found]
-    doubts = dict.fromkeys((name, phase, side.doubt) for name, phase, side in sides if side.doubt)
-    for name, phase, doubt in doubts:
-        yield from item(f"unknown: {phase} of {name}: {doubt}", 0)
+    sides = [("A", difference.phase, difference.before) for difference in measurements]
+    sides += [("B", difference.phase, difference.after) for difference in measurements]
+    reasons = dict.fromkeys((name, phase, side.invalid_reason) for name, phase, side in sides if side.invalid_reason)
+    for name, phase, reason in reasons:
+        yield from item(f"unknown: {phase} of {name}: {reason}", 0)

@@ -48,7 +48,7 @@ def as_json(experiment: Experiment, found: Crossover | None) -> str:
         "incomplete": [{"host": host, "block": block} for host, block in experiment.incomplete],
         "not_counted": [{"host": host, "block": block} for host, block in _unused(experiment, found)],
         "ignored_columns": list(experiment.ignored),
-        "needed": {"hosts_a_side": hosts_needed(), "blocks": signflip.pairs_needed()},
+        "needed": {"hosts_a_side": hosts_needed(), "blocks": signflip.count_pairs_needed()},
     }
     return document(of_exit_code(code), code, "", facts)
 
@@ -141,7 +141,7 @@ def _result(experiment: Experiment, found: Crossover | None) -> str:
     if found.in_one_order:
         return (
             f"unknown: the same hosts had {experiment.treatment} first in every block, so a time effect on them "
-            f"looks the same. Randomize the order in each block, and use at least {signflip.pairs_needed()} blocks"
+            f"looks the same. Randomize the order in each block, and use at least {signflip.count_pairs_needed()} blocks"
         )
     if found.least_p > signflip.ALPHA:
         return f"unknown: {_too_few(found)}"
@@ -173,7 +173,7 @@ def _too_few(found: Crossover) -> str:
         few = f"with {'one host' if one == 1 else f'{one} hosts'} per group"
     else:
         few = f"with {one} and {other} hosts"
-    needed = f"{hosts_needed()} hosts per group, or {signflip.pairs_needed()} blocks"
+    needed = f"{hosts_needed()} hosts per group, or {signflip.count_pairs_needed()} blocks"
     return f"{few} {least}. Use at least {needed}"
 
 

@@ -9,16 +9,16 @@ from stressor.errors import ExitCode
 from stressor.report.facts import RecoveryFact
 from stressor.report.lines import RULE, ascii_only, row
 from stressor.report.phases import NOT_RUN
-from stressor.report.quorum import short
-from stressor.report.scorecard import short as scored
+from stressor.report.quorum import render_recovery_outcome
+from stressor.report.scorecard import render_short_scorecard as scored
 
 
-def ending(
+def render_run_summary(
     run: str,
     finish: Finish,
     recovery: RecoveryFact | None = None,
     phases: Sequence[PhaseResult] = (),
-    onward: str = "",
+    resume_command: str = "",
 ) -> Iterator[str]:
     """Render the phases, any etcd recovery, the verdict and the next command.
 
@@ -31,13 +31,13 @@ def ending(
         yield RULE
     yield from row("summary", finish.summary)
     if recovery is not None:
-        yield from short(recovery)
+        yield from render_recovery_outcome(recovery)
     verdict = of_exit_code(finish.exit_code).upper()
     yield from row("VERDICT", f"{verdict}  exit code {finish.exit_code}")
-    following = f"stressor {'abort --run' if unproven else 'report'} {run}"
-    if onward and any(phase.measured == NOT_RUN for phase in phases):
-        following = onward
+    next_command = f"stressor {'abort --run' if unproven else 'report'} {run}"
+    if resume_command and any(phase.measured == NOT_RUN for phase in phases):
+        next_command = resume_command
     if recovery is not None and recovery.next_command and not unproven:
-        following = recovery.next_command
+        next_command = recovery.next_command
     # Not wrapped, so that it can be copied.
-    yield ascii_only(f"{'NEXT':<9} {following}")
+    yield ascii_only(f"{'NEXT':<9} {next_command}")

@@ -13,16 +13,16 @@ from prometheus_client.metrics_core import CounterMetricFamily, GaugeMetricFamil
 from stressor.errors import ExitCode
 from stressor.model import Verdict
 
-LONGEST = 200
+MAX_LABEL_CHARS = 200
 """Host and phase names are far shorter."""
-_PROVEN = frozenset(ExitCode) - {
+_PROVEN_DEAD_CODES = frozenset(ExitCode) - {
     ExitCode.INTERNAL,
     ExitCode.UNVERIFIED_HOSTS,
     ExitCode.NOT_PROVEN_DEAD,
     ExitCode.BUDGET,
 }
 """Exit codes that imply that the load is proven dead."""
-_UNITS = (
+_UNIT_SUFFIXES = (
     ("_bytes_per_s", "_bytes_per_second", 1.0),
     ("_per_s", "_per_second", 1.0),
     ("_bps", "_bytes_per_second", 0.125),
@@ -55,20 +55,20 @@ HELP: Mapping[str, str] = MappingProxyType(
     }
 )
 """Help for metrics with a fixed name. Textfiles that share a metric must use the same text."""
-FIGURE, SIGNAL = "stressor_figure_", "stressor_signal_"
-_HELP_BY_START: Mapping[str, str] = MappingProxyType(
+MEASUREMENT_PREFIX, SIGNAL_PREFIX = "stressor_figure_", "stressor_signal_"
+_HELP_BY_PREFIX: Mapping[str, str] = MappingProxyType(
     {
-        FIGURE: "Valid measurement of a phase, see docs/phases.",
-        SIGNAL: "Latest value of a signal, see docs/signals.md.",
+        MEASUREMENT_PREFIX: "Valid measurement of a phase, see docs/phases.",
+        SIGNAL_PREFIX: "Latest value of a signal, see docs/signals.md.",
     }
 )
 
 
-class Families:
+class MetricFamilies:
     """A `prometheus_client` collector that is filled series by series."""
 
     def __init__(self) -> None:
-        self._found: dict[str, CounterMetricFamily | GaugeMetricFamily] = {}
+        self._families: dict[str, CounterMetricFamily | GaugeMetricFamily] = {}
         self._seen: set[tuple[str, ...]] = set()
 
     def add(self, name: str, value: float | None, /, **labels: str) -> None:
@@ -76,74 +76,74 @@ class Families:
         if value is None or not math.isfinite(value):
             return
         keys = sorted(labels)
-        values = [_clean(labels[key]) for key in keys]
+        values = [_sanitize_label(labels[key]) for key in keys]
         if (name, *values) in self._seen:
             return
         self._seen.add((name, *values))
-        if name not in self._found:
-            self._found[name] = _family(name, keys)
-        self._found[name].add_metric(values, float(value))
+        if name not in self._families:
+            self._families[name] = _create_family(name, keys)
+        self._families[name].add_metric(values, float(value))
 
-    def add_one_of(self, name: str, which: str | None, among: Iterable[str], key: str, /, **labels: str) -> None:
+    def add_state_set(self, name: str, current: str | None, states: Iterable[str], key: str, /, **labels: str) -> None:
         """Add a series per state under the label `key`: 1 for `current`, else 0. Adds nothing if it is None."""
-        if which is not None:
-            for one in among:
-                self.add(name, one == which, **{key: one}, **labels)
+        if current is not None:
+            for state in states:
+                self.add(name, state == current, **{key: state}, **labels)
 
     def collect(self) -> Iterable[Metric]:
-        return self._found.values()
+        return self._families.values()
 
 
-def named(start: str, name: str) -> tuple[str, float]:
+def to_prometheus_name(prefix: str, name: str) -> tuple[str, float]:
     """Return the Prometheus name of a measurement or signal, and the factor to base units."""
-    plain = "".join(one if one.isascii() and one.isalnum() else "_" for one in name.lower())
-    for end, told, factor in _UNITS:
-        if plain.endswith(end):
-            return f"{start}{plain.removesuffix(end)}{told}", factor
-    return f"{start}{plain}", 1.0
+    sanitized = "".join(char if char.isascii() and char.isalnum() else "_" for char in name.lower())
+    for suffix, base_suffix, factor in _UNIT_SUFFIXES:
+        if sanitized.endswith(suffix):
+            return f"{prefix}{sanitized.removesuffix(suffix)}{base_suffix}", factor
+    return f"{prefix}{sanitized}", 1.0
 
 
-def add_measured(families: Families, start: str, name: str, value: float | None, **labels: str) -> None:
+def add_in_base_units(families: MetricFamilies, prefix: str, name: str, value: float | None, **labels: str) -> None:
     """Add the value of a measurement or signal."""
-    metric, factor = named(start, name)
+    metric, factor = to_prometheus_name(prefix, name)
     families.add(metric, None if value is None else value * factor, **labels)
 
 
-def load_unproven(exit_code: int | None, is_open: bool | None) -> bool | None:
+def is_load_unproven(exit_code: int | None, is_open: bool | None) -> bool | None:
     """Return whether a finished run's load is not proven dead; None if unknown.
 
     `exit_code` is None if the run was killed. `is_open` is what the lifeline file says; None if it is unreadable or
     does not list the run.
     """
-    if exit_code in _PROVEN:
+    if exit_code in _PROVEN_DEAD_CODES:
         return False
     return True if is_open is None and exit_code == ExitCode.NOT_PROVEN_DEAD else is_open
 
 
-def add_run(
-    families: Families,
-    where: Mapping[str, str],
+def add_run_info(
+    families: MetricFamilies,
+    run_labels: Mapping[str, str],
     run: str,
     version: str,
     started_unix_s: float | None,
 ) -> None:
     """Add the series that every started run has."""
-    families.add("stressor_run_info", 1, run=run, version=version, **where)
-    families.add("stressor_run_start_timestamp_seconds", started_unix_s, **where)
+    families.add("stressor_run_info", 1, run=run, version=version, **run_labels)
+    families.add("stressor_run_start_timestamp_seconds", started_unix_s, **run_labels)
 
 
-def add_verdict(families: Families, name: str, verdict: Verdict, labels: Mapping[str, str]) -> None:
-    families.add_one_of(name, verdict, Verdict, "verdict", **labels)
+def add_verdict(families: MetricFamilies, name: str, verdict: Verdict, labels: Mapping[str, str]) -> None:
+    families.add_state_set(name, verdict, Verdict, "verdict", **labels)
 
 
-def _family(name: str, labels: list[str]) -> CounterMetricFamily | GaugeMetricFamily:
-    its = (text for start, text in _HELP_BY_START.items() if name.startswith(start))
-    about = next(its, None) or HELP[name]
+def _create_family(name: str, labels: list[str]) -> CounterMetricFamily | GaugeMetricFamily:
+    matches = (text for prefix, text in _HELP_BY_PREFIX.items() if name.startswith(prefix))
+    help_text = next(matches, None) or HELP[name]
     if name.endswith("_total"):
-        return CounterMetricFamily(name, about, labels=labels)
-    return GaugeMetricFamily(name, about, labels=labels)
+        return CounterMetricFamily(name, help_text, labels=labels)
+    return GaugeMetricFamily(name, help_text, labels=labels)
 
 
-def _clean(value: str) -> str:
+def _sanitize_label(value: str) -> str:
     """Replace lone surrogates, which JSON allows and which would break the exposition."""
-    return value.encode("utf-8", "replace").decode("utf-8")[:LONGEST]
+    return value.encode("utf-8", "replace").decode("utf-8")[:MAX_LABEL_CHARS]

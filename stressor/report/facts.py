@@ -11,7 +11,7 @@ from stressor.core.findings import PhaseResult
 from stressor.core.needs import ResumedRun
 from stressor.model import PROVEN, HostState, Verdict
 
-Data = Mapping[str, object]
+RecordData = Mapping[str, object]
 
 
 @wire.names("at_s signal source value comparison limit since_s stale action")
@@ -54,7 +54,7 @@ class StepFact:
     phase: str
     kind: str
     nodes: tuple[str, ...]
-    params: Data
+    params: RecordData
     verdict: Verdict
     ordered_s: float | None = None
     created_s: float | None = None
@@ -64,7 +64,7 @@ class StepFact:
     created: int | None = None
 
     @property
-    def never_was(self) -> bool:
+    def never_started(self) -> bool:
         """Whether it is certain that the step created no load."""
         return self.dropped is not None and self.created == 0
 
@@ -110,7 +110,7 @@ class ProofFact:
     stopped: int
     survivors: tuple[str, ...]
     detail: str
-    cold: bool
+    via_new_connection: bool
 
     @property
     def proven(self) -> bool:
@@ -192,12 +192,12 @@ class RecoveryFact:
     """
 
     quorum: str
-    why: str
+    reason: str
     budget_s: float | None
     next_command: str
-    told: tuple[str, ...] = ()
+    messages: tuple[str, ...] = ()
     members: tuple[str, ...] = ()
-    rungs: tuple[str, ...] = ()
+    levels: tuple[str, ...] = ()
     verdict: str = ""
     exit_code: int | None = None
 
@@ -229,7 +229,7 @@ class RunReport:
     exit_code: int | None
     summary: str
     next_command: str
-    cut: bool
+    is_truncated: bool
     last_s: float | None
     plan: PlanFact | None
     steps: tuple[StepFact, ...]
@@ -241,6 +241,6 @@ class RunReport:
     signals: tuple[SignalFact, ...]
     cleanup: CleanupFact | None
     recovery: RecoveryFact | None
-    by_hand: tuple[str, ...]
+    manual_abort_commands: tuple[str, ...]
     unknown_kinds: tuple[str, ...]
     continued: ResumedRun | None

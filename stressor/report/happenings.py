@@ -6,73 +6,73 @@ from types import MappingProxyType
 from stressor.journal import JournalRecord
 from stressor.model import HostState
 from stressor.report import read
-from stressor.report.facts import Data
+from stressor.report.facts import RecordData
 from stressor.report.lines import number
-from stressor.report.planned import step_of
+from stressor.report.planned import parse_step
 
 
-def told(record: JournalRecord) -> str | None:
+def describe_record(record: JournalRecord) -> str | None:
     """Return None for a routine record. Text from hosts is not escaped; the caller must do that."""
-    words = _WORDS.get(record.kind)
-    return None if words is None else words(record.data)
+    describe = _DESCRIBERS.get(record.kind)
+    return None if describe is None else describe(record.data)
 
 
-def _start(data: Data) -> str:
-    step = step_of(read.part(data, "step"))
+def _describe_start(data: RecordData) -> str:
+    step = parse_step(read.get_mapping(data, "step"))
     return f"START {step.phase} on {', '.join(step.nodes)}"
 
 
-def _warning(data: Data) -> str:
-    breach = read.breach(read.part(data, "breach"))
+def _describe_warning(data: RecordData) -> str:
+    breach = read.parse_breach(read.get_mapping(data, "breach"))
     if breach is None:
         return "WARN"
     limit = f"{breach.comparison} {number(breach.limit)}"
     return f"WARN {breach.signal} at {breach.source}: {number(breach.value)} (limit: {limit})"
 
 
-def _result(data: Data) -> str:
-    result = read.result(read.part(data, "result"))
+def _describe_result(data: RecordData) -> str:
+    result = read.parse_load_result(read.get_mapping(data, "result"))
     return "; ".join((f"load on {result.node} ended: {result.verdict}", *result.problems))
 
 
-def _proof(data: Data) -> str | None:
-    proof = read.proof(read.part(data, "proof"), 0.0, cold=False)
+def _describe_proof(data: RecordData) -> str | None:
+    proof = read.parse_host_proof(read.get_mapping(data, "proof"), 0.0, via_new_connection=False)
     if proof.state is HostState.CLEAN:
         return None
-    what = f"{proof.stopped} killed" if proof.proven else "; ".join(proof.survivors) or proof.detail
-    return f"proof {proof.host} {proof.state}: {what}"
+    detail = f"{proof.stopped} killed" if proof.proven else "; ".join(proof.survivors) or proof.detail
+    return f"proof {proof.host} {proof.state}: {detail}"
 
 
-def _note(data: Data) -> str | None:
-    openings = {"results": "results cannot be read:", "waiting": "pod is not starting on"}
-    opening = openings.get(read.text(data, "topic"))
-    return None if opening is None else f"{opening} {read.text(data, 'text')}"
+def _describe_note(data: RecordData) -> str | None:
+    prefixes = {"results": "results cannot be read:", "waiting": "pod is not starting on"}
+    prefix = prefixes.get(read.get_text(data, "topic"))
+    return None if prefix is None else f"{prefix} {read.get_text(data, 'text')}"
 
 
-def _moved(data: Data) -> str | None:
-    problem = read.text(data, "problem")
+def _describe_leader_move(data: RecordData) -> str | None:
+    problem = read.get_text(data, "problem")
     return f"leader NOT moved: {problem}" if problem else None
 
 
-def _with(form: str, *keys: str) -> Callable[[Data], str]:
-    return lambda data: form.format(*(read.text(data, key) for key in keys)).rstrip()
+def _build_formatter(template: str, *keys: str) -> Callable[[RecordData], str]:
+    return lambda data: template.format(*(read.get_text(data, key) for key in keys)).rstrip()
 
 
-_WORDS: Mapping[str, Callable[[Data], str | None]] = MappingProxyType(
+_DESCRIBERS: Mapping[str, Callable[[RecordData], str | None]] = MappingProxyType(
     {
-        "event.GuardArmed": _with("guard {} armed", "host"),
-        "event.GuardRefused": _with("guard {} REFUSED: {}", "host", "reason"),
-        "event.GuardLost": _with("guard {} LOST: {}", "host", "reason"),
-        "event.StartDropped": _with("start dropped: {}", "reason"),
-        "event.LoadFinished": _result,
-        "event.HostProven": _proof,
-        "event.LeaderMoved": _moved,
-        "note.Text": _note,
-        "effect.StartLoad": _start,
-        "effect.MoveLeader": _with("moving etcd leadership to {}", "to"),
-        "effect.SkipPhase": _with("SKIP {}: {}", "phase", "why"),
-        "effect.WarnOperator": _warning,
-        "effect.StopLoad": _with("ABORT {}", "detail"),
-        "effect.ColdKill": _with("{}: no proof yet, killing over a new SSH connection", "host"),
+        "event.GuardArmed": _build_formatter("guard {} armed", "host"),
+        "event.GuardRefused": _build_formatter("guard {} REFUSED: {}", "host", "reason"),
+        "event.GuardLost": _build_formatter("guard {} LOST: {}", "host", "reason"),
+        "event.StartDropped": _build_formatter("start dropped: {}", "reason"),
+        "event.LoadFinished": _describe_result,
+        "event.HostProven": _describe_proof,
+        "event.LeaderMoved": _describe_leader_move,
+        "note.Text": _describe_note,
+        "effect.StartLoad": _describe_start,
+        "effect.MoveLeader": _build_formatter("moving etcd leadership to {}", "to"),
+        "effect.SkipPhase": _build_formatter("SKIP {}: {}", "phase", "why"),
+        "effect.WarnOperator": _describe_warning,
+        "effect.StopLoad": _build_formatter("ABORT {}", "detail"),
+        "effect.ColdKill": _build_formatter("{}: no proof yet, killing over a new SSH connection", "host"),
     }
 )

@@ -5,39 +5,43 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from itertools import groupby, pairwise
 
-from stressor.core.past import Metric, PastRun, Point
+from stressor.core.past import HistoryMetric, HistoryPoint, StoredRun
 from stressor.report.lines import WIDTH, ascii_only, item, moment, number, observed, row
 from stressor.report.table import table
 
-LEVELS = "0123456789"
+SPARKLINE_LEVELS = "0123456789"
 """Digits read the same on every terminal, in logs and with a screen reader."""
 UNMEASURED = "?"
-STEPS = 30
-DOUBT = 60
+SPARKLINE_RUNS = 30
+MAX_REASON_CHARS = 60
 """JSON output has the full reason."""
 
 
-def imported(run: PastRun | None, problem: str) -> list[str]:
+def render_import_result(run: StoredRun | None, problem: str) -> list[str]:
     if run is None:
         return row("FAILED", f"not imported: {problem}")
-    good, total = counted(run)
+    valid, total = count_valid_measurements(run)
     ended = "" if run.exit_code is not None else "; not finished"
-    told = f"{good} of {total} measurements valid" if total else "nothing measured"
-    return item(f"{run.run}  {moment(run.started_unix_s)} {run.verdict}, {told}{ended}", 0)
+    summary = f"{valid} of {total} measurements valid" if total else "nothing measured"
+    return item(f"{run.run}  {moment(run.started_unix_s)} {run.verdict}, {summary}{ended}", 0)
 
 
-def counted(run: PastRun) -> tuple[int, int]:
+def count_valid_measurements(run: StoredRun) -> tuple[int, int]:
     """Return the number of valid measurements and the total."""
-    figures = [one.figure.value is not None and not phase.doubt for phase in run.phases for one in phase.figures]
-    return sum(figures), len(figures)
+    validity = [
+        stored.measurement.value is not None and not phase.invalid_reason
+        for phase in run.phases
+        for stored in phase.measurements
+    ]
+    return sum(validity), len(validity)
 
 
-def import_ending(good: int, total: int, store: str) -> Iterator[str]:
-    yield from row("IMPORTED", f"{good} of {total} runs into {store}")
+def render_import_summary(imported: int, total: int, store: str) -> Iterator[str]:
+    yield from row("IMPORTED", f"{imported} of {total} runs into {store}")
     yield from row("NEXT", "stressor history show")
 
 
-def listing(runs: Sequence[PastRun], width: float = WIDTH) -> Iterator[str]:
+def render_run_list(runs: Sequence[StoredRun], width: float = WIDTH) -> Iterator[str]:
     if not runs:
         yield from item("No runs imported yet. Run `stressor history import`.", 0)
     head = ("started", "run", "cluster", "suite", "verdict", "exit", "plan", "revision")
@@ -45,7 +49,7 @@ def listing(runs: Sequence[PastRun], width: float = WIDTH) -> Iterator[str]:
         head,
         [
             (
-                _minute(run.started_unix_s),
+                _format_minute(run.started_unix_s),
                 run.run,
                 run.cluster,
                 run.suite,
@@ -60,90 +64,94 @@ def listing(runs: Sequence[PastRun], width: float = WIDTH) -> Iterator[str]:
     )
 
 
-def _minute(unix_s: float) -> str:
-    told = moment(unix_s)
-    return f"{told[:16]}Z" if told.endswith("Z") else told
+def _format_minute(unix_s: float) -> str:
+    timestamp = moment(unix_s)
+    return f"{timestamp[:16]}Z" if timestamp.endswith("Z") else timestamp
 
 
-def series(found: Sequence[tuple[Metric, Sequence[Point]]], width: float = WIDTH) -> Iterator[str]:
+def render_series(
+    all_series: Sequence[tuple[HistoryMetric, Sequence[HistoryPoint]]], width: float = WIDTH
+) -> Iterator[str]:
     """Render one metric run by run, or several with one line each."""
-    if len(found) == 1:
-        yield from _whole(*found[0], width)
+    if len(all_series) == 1:
+        yield from _render_single_series(*all_series[0], width)
         return
-    names = Counter((*_where(metric), metric.phase, metric.name) for metric, _ in found)
-    for at, (where, group) in enumerate(groupby(found, lambda one: _where(one[0]))):
-        if at:
+    names = Counter((*_get_scope(metric), metric.phase, metric.name) for metric, _ in all_series)
+    for index, (scope, group) in enumerate(groupby(all_series, lambda entry: _get_scope(entry[0]))):
+        if index:
             yield ""
-        yield from item(f"cluster {where[0]}, suite {where[1]}", 0)
-        rows = [_short(*one, alone=names[(*where, one[0].phase, one[0].name)] == 1) for one in group]
+        yield from item(f"cluster {scope[0]}, suite {scope[1]}", 0)
+        rows = [
+            _build_summary_row(*entry, is_unique=names[(*scope, entry[0].phase, entry[0].name)] == 1) for entry in group
+        ]
         yield from table(("metric", "last", "range", "oldest to newest"), rows, width)
     yield ""
-    yield from _legend()
+    yield from _render_sparkline_legend()
 
 
-def spark(points: Sequence[Point]) -> str:
+def render_sparkline(points: Sequence[HistoryPoint]) -> str:
     """Return one digit per run, scaled from the lowest value to the highest; `?` for no valid value."""
-    values = [one.counted for one in points]
-    known = [value for value in values if value is not None]
-    low, high = min(known, default=0.0), max(known, default=0.0)
-    return "".join(UNMEASURED if value is None else _level(value, low, high) for value in values)
+    values = [point.valid_value for point in points]
+    valid = [value for value in values if value is not None]
+    low, high = min(valid, default=0.0), max(valid, default=0.0)
+    return "".join(UNMEASURED if value is None else _scale_to_digit(value, low, high) for value in values)
 
 
-def _level(value: float, low: float, high: float) -> str:
+def _scale_to_digit(value: float, low: float, high: float) -> str:
     """Halve first: the difference of two floats can overflow."""
     span = high / 2 - low / 2
     share = (value / 2 - low / 2) / span if span else 0.0
-    return LEVELS[round(share * (len(LEVELS) - 1))]
+    return SPARKLINE_LEVELS[round(share * (len(SPARKLINE_LEVELS) - 1))]
 
 
-def _legend() -> Iterator[str]:
+def _render_sparkline_legend() -> Iterator[str]:
     yield from item(f"0 is the lowest value, 9 the highest; {UNMEASURED}: no valid value", 0)
 
 
-def _where(metric: Metric) -> tuple[str, str]:
+def _get_scope(metric: HistoryMetric) -> tuple[str, str]:
     return metric.cluster, metric.suite
 
 
-def _short(metric: Metric, points: Sequence[Point], *, alone: bool) -> tuple[str, ...]:
-    name = f"{metric.phase}/{metric.name}" if alone else str(metric)
-    last = points[-1].counted if points else None
-    known = [value for one in points if (value := one.counted) is not None]
-    span = interval(min(known, default=None), max(known, default=None))
-    return name, number(last), span, spark(points[-STEPS:])
+def _build_summary_row(metric: HistoryMetric, points: Sequence[HistoryPoint], *, is_unique: bool) -> tuple[str, ...]:
+    name = f"{metric.phase}/{metric.name}" if is_unique else str(metric)
+    last = points[-1].valid_value if points else None
+    valid = [value for point in points if (value := point.valid_value) is not None]
+    span = format_interval(min(valid, default=None), max(valid, default=None))
+    return name, number(last), span, render_sparkline(points[-SPARKLINE_RUNS:])
 
 
-def _whole(metric: Metric, points: Sequence[Point], width: float) -> Iterator[str]:
+def _render_single_series(metric: HistoryMetric, points: Sequence[HistoryPoint], width: float) -> Iterator[str]:
     yield from item(str(metric), 0)
     yield from item(f"cluster {metric.cluster}, suite {metric.suite}", 0)
     yield ""
-    plans = [False, *(old.plan != new.plan for old, new in pairwise(points))]
+    plan_changes = [False, *(old.plan != new.plan for old, new in pairwise(points))]
     value = f"value, {metric.unit}" if metric.unit else "value"
     yield from table(
         ("started", "run", value, "interval", "n", "note"),
-        [_point(one, moved) for one, moved in zip(points, plans, strict=True)],
+        [_build_point_row(point, plan_changed) for point, plan_changed in zip(points, plan_changes, strict=True)],
         width,
     )
     yield ""
-    yield spark(points[-STEPS:])
-    yield from _legend()
+    yield render_sparkline(points[-SPARKLINE_RUNS:])
+    yield from _render_sparkline_legend()
 
 
-def _point(point: Point, moved: bool) -> tuple[str, ...]:
+def _build_point_row(point: HistoryPoint, plan_changed: bool) -> tuple[str, ...]:
     """Show an invalid value in parentheses."""
     value = number(point.value)
-    notes = ["plan changed"] if moved else []
-    if point.doubt:
-        notes.append(textwrap.shorten(ascii_only(point.doubt), DOUBT, placeholder=" ..."))
+    notes = ["plan changed"] if plan_changed else []
+    if point.invalid_reason:
+        notes.append(textwrap.shorten(ascii_only(point.invalid_reason), MAX_REASON_CHARS, placeholder=" ..."))
     return (
         moment(point.started_unix_s),
         point.run,
-        f"({value})" if point.doubt and point.value is not None else value,
-        interval(point.low, point.high),
+        f"({value})" if point.invalid_reason and point.value is not None else value,
+        format_interval(point.low, point.high),
         observed(point.n, point.expected),
         "; ".join(notes),
     )
 
 
-def interval(low: float | None, high: float | None) -> str:
+def format_interval(low: float | None, high: float | None) -> str:
     """Return `low..high`, or "" if either is unknown."""
     return "" if low is None or high is None else f"{number(low)}..{number(high)}"

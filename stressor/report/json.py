@@ -8,13 +8,13 @@ from stressor.report.facts import RunReport
 SCHEMA_VERSION = 1
 
 
-def render(report: RunReport) -> str:
+def render_json_report(report: RunReport) -> str:
     """Render one JSON object that starts with `schema_version`, `verdict`, `exit_code` and `next_command`.
 
     Unknown values are null, as is `exit_code` if the run did not end.
     """
-    facts = encode_value(report)
-    assert isinstance(facts, dict)
+    fields = encode_value(report)
+    assert isinstance(fields, dict)
     first = ("verdict", "exit_code", "next_command")
-    head = {"schema_version": SCHEMA_VERSION, **{name: facts.pop(name) for name in first}}
-    return json.dumps({**head, **facts}, indent=2, allow_nan=False) + "\n"
+    head = {"schema_version": SCHEMA_VERSION, **{name: fields.pop(name) for name in first}}
+    return json.dumps({**head, **fields}, indent=2, allow_nan=False) + "\n"

@@ -7,20 +7,20 @@ from types import MappingProxyType
 from stressor.errors import ExitCode
 from stressor.journal import Journal, JournalHeader, JournalRecord
 from stressor.report import read
-from stressor.report.exposition import SIGNAL, Families, add_measured, add_run, load_unproven
-from stressor.report.facts import Data, GuardFact, RunReport
-from stressor.report.fold import fold
-from stressor.report.status import silent
+from stressor.report.exposition import SIGNAL_PREFIX, MetricFamilies, add_in_base_units, add_run_info, is_load_unproven
+from stressor.report.facts import GuardFact, RecordData, RunReport
+from stressor.report.fold import build_report
+from stressor.report.status import is_run_silent
 from stressor.report.verdict import RULES_KIND, VERDICT_KIND, prefer_recorded, read_verdict
 
-OLD_S = 60.0
+MAX_SAMPLE_AGE_S = 60.0
 """The slowest signals are sampled every 15 s, and less often on a large cluster (docs/signals.md)."""
 STAGES = (
     "created", "arming", "baseline", "starting", "appearing", "loading", "proving", "aborting",
     "cleaning", "ended",
 )  # fmt: skip
 """Every stage that a report can have."""
-_NEWEST: Mapping[str, tuple[tuple[str, ...], ...]] = MappingProxyType(
+_COMPACTION_KEYS: Mapping[str, tuple[tuple[str, ...], ...]] = MappingProxyType(
     {
         "event.SampleTaken": (("sample", "signal"), ("sample", "source")),
         "event.GuardAcknowledged": (("host",), ("verb",)),
@@ -37,7 +37,7 @@ kept."""
 
 
 @dataclass(frozen=True, slots=True)
-class Stand:
+class LiveRunStatus:
     """The current state of a run.
 
     `report` has no phase results: they need the whole journal and up to 1 GB of memory, possibly while the run recovers
@@ -51,28 +51,28 @@ class Stand:
     is_final: bool
 
 
-class Present:
+class CompactedJournal:
     """The records that describe a run's current state. Their number does not grow with its length."""
 
     def __init__(self) -> None:
-        self._kept: dict[tuple[object, ...], JournalRecord] = {}
+        self._records: dict[tuple[object, ...], JournalRecord] = {}
         self._count = 0
 
-    def take(self, records: Iterable[JournalRecord]) -> None:
+    def apply_records(self, records: Iterable[JournalRecord]) -> None:
         for record in records:
             self._count += 1
-            about = _NEWEST.get(record.kind)
-            key = (self._count,) if about is None else (record.kind, *_said(record.data, about))
+            key_paths = _COMPACTION_KEYS.get(record.kind)
+            key = (self._count,) if key_paths is None else (record.kind, *_extract_key(record.data, key_paths))
             # Re-insert to keep the journal's order.
-            self._kept.pop(key, None)
-            self._kept[key] = record
+            self._records.pop(key, None)
+            self._records[key] = record
 
     @property
     def records(self) -> tuple[JournalRecord, ...]:
         """The retained records, in journal order."""
-        return tuple(self._kept.values())
+        return tuple(self._records.values())
 
-    def stand(self, header: JournalHeader) -> Stand:
+    def build_status(self, header: JournalHeader) -> LiveRunStatus:
         records = self.records
         by_kind = {record.kind: record for record in records}
         finish, recorded = (
@@ -82,62 +82,66 @@ class Present:
         code = None if end is None else end.exit_code
         provisional = [ExitCode.PASS, *([ExitCode.INCONCLUSIVE] if RULES_KIND in by_kind else [])]
         is_final = recorded is not None or code not in provisional
-        return Stand(header, fold(Journal(header, records, is_truncated=False)), code, is_final)
+        return LiveRunStatus(header, build_report(Journal(header, records, is_truncated=False)), code, is_final)
 
 
-def _said(data: Data, about: tuple[tuple[str, ...], ...]) -> Iterable[str]:
-    for *folders, name in about:
+def _extract_key(data: RecordData, key_paths: tuple[tuple[str, ...], ...]) -> Iterable[str]:
+    for *parents, name in key_paths:
         part = data
-        for folder in folders:
-            part = read.part(part, folder)
-        yield read.text(part, name)
+        for parent in parents:
+            part = read.get_mapping(part, parent)
+        yield read.get_text(part, name)
 
 
-def add_live(families: Families, stand: Stand, now_s: float, is_open: bool | None) -> None:
+def add_live_metrics(families: MetricFamilies, status: LiveRunStatus, now_s: float, is_open: bool | None) -> None:
     """Add the run's metrics at `now_s` since its anchor. `is_open` is as in `is_load_unproven`."""
-    header, report = stand.header, stand.report
-    where = {"cluster": report.cluster, "suite": report.suite}
-    add_run(families, where, report.run, header.version, header.anchor_unix_s)
-    running = stand.exit_code is None and not silent(report, now_s)
-    families.add("stressor_run_running", running, **where)
+    header, report = status.header, status.report
+    run_labels = {"cluster": report.cluster, "suite": report.suite}
+    add_run_info(families, run_labels, report.run, header.version, header.anchor_unix_s)
+    running = status.exit_code is None and not is_run_silent(report, now_s)
+    families.add("stressor_run_running", running, **run_labels)
     if not running:
-        unproven = load_unproven(stand.exit_code, is_open)
-        families.add("stressor_run_load_unproven", unproven, **where)
-    if stand.is_final:
-        families.add("stressor_run_exit_code", stand.exit_code, **where)
+        unproven = is_load_unproven(status.exit_code, is_open)
+        families.add("stressor_run_load_unproven", unproven, **run_labels)
+    if status.is_final:
+        families.add("stressor_run_exit_code", status.exit_code, **run_labels)
     if report.last_s is not None:
         last_unix_s = header.anchor_unix_s + report.last_s
-        families.add("stressor_run_last_record_timestamp_seconds", last_unix_s, **where)
+        families.add("stressor_run_last_record_timestamp_seconds", last_unix_s, **run_labels)
     # A killed run's last stage would look current.
-    stage = report.stage if running or stand.exit_code is not None else None
-    families.add_one_of("stressor_run_stage", stage, STAGES, "stage", **where)
-    families.add("stressor_run_warnings_total", len(report.warnings), **where)
-    _add_plan(families, where, header, report)
+    stage = report.stage if running or status.exit_code is not None else None
+    families.add_state_set("stressor_run_stage", stage, STAGES, "stage", **run_labels)
+    families.add("stressor_run_warnings_total", len(report.warnings), **run_labels)
+    _add_plan_metrics(families, run_labels, header, report)
     if running:
-        _add_now(families, where, report, now_s)
+        _add_current_metrics(families, run_labels, report, now_s)
 
 
-def _add_plan(families: Families, where: Mapping[str, str], header: JournalHeader, report: RunReport) -> None:
+def _add_plan_metrics(
+    families: MetricFamilies, run_labels: Mapping[str, str], header: JournalHeader, report: RunReport
+) -> None:
     if report.plan is None:
         return
     if report.plan.deadline_s is not None:
         end_unix_s = header.anchor_unix_s + report.plan.deadline_s
-        families.add("stressor_run_deadline_timestamp_seconds", end_unix_s, **where)
+        families.add("stressor_run_deadline_timestamp_seconds", end_unix_s, **run_labels)
     begun = len(report.steps)
-    families.add("stressor_run_steps", begun, state="begun", **where)
-    families.add("stressor_run_steps", report.plan.steps - begun, state="waiting", **where)
+    families.add("stressor_run_steps", begun, state="begun", **run_labels)
+    families.add("stressor_run_steps", report.plan.steps - begun, state="waiting", **run_labels)
 
 
-def _add_now(families: Families, where: Mapping[str, str], report: RunReport, now_s: float) -> None:
+def _add_current_metrics(
+    families: MetricFamilies, run_labels: Mapping[str, str], report: RunReport, now_s: float
+) -> None:
     # Cleanup starts after the load is proven dead, or the proof has failed.
     for step in report.steps[-1:] if report.stage != "cleaning" else ():
-        families.add("stressor_phase_running", 1, phase=step.phase, **where)
+        families.add("stressor_phase_running", 1, phase=step.phase, **run_labels)
     for guard in report.guards:
         armed = _is_armed(guard)
-        families.add("stressor_guard_armed", armed, host=guard.host, **where)
-    for one in report.signals:
-        if now_s - one.last_s <= OLD_S:
-            add_measured(families, SIGNAL, one.signal, one.last, source=one.source, **where)
+        families.add("stressor_guard_armed", armed, host=guard.host, **run_labels)
+    for signal in report.signals:
+        if now_s - signal.last_s <= MAX_SAMPLE_AGE_S:
+            add_in_base_units(families, SIGNAL_PREFIX, signal.signal, signal.last, source=signal.source, **run_labels)
 
 
 def _is_armed(guard: GuardFact) -> bool:

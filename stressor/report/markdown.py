@@ -7,11 +7,18 @@ from stressor.core.findings import Measurement, PhaseResult
 from stressor.model import Verdict
 from stressor.report.facts import RunReport
 from stressor.report.lines import ascii_only, moment, number, observed
-from stressor.report.scorecard import HEAD, SEVERITIES, all_phases, cells, overridden, ranked
+from stressor.report.scorecard import (
+    SCORECARD_COLUMNS,
+    SEVERITY_LABELS,
+    build_scorecard_row,
+    list_all_phases,
+    list_overrides,
+    rank_findings,
+)
 
-_MEANS = re.compile(r"([\\`*\[\]<>|~&]|(?<!\w)_|_(?!\w))")
+_MARKUP_CHARS = re.compile(r"([\\`*\[\]<>|~&]|(?<!\w)_|_(?!\w))")
 """Characters that Markdown or inline HTML would interpret."""
-_WORD = re.compile(r"""([^\s\\`|<>()\[\]"]*[^\s\\`|<>()\[\]".,;])""")
+_CODE_SPAN_TOKEN = re.compile(r"""([^\s\\`|<>()\[\]"]*[^\s\\`|<>()\[\]".,;])""")
 """Text that is safe in a code span, also in a table, without trailing punctuation."""
 _AUTOLINK = re.compile(r"://|www\.|@\w|[#!]\d|\bgh-\d|\$|(?<![\w:]):[a-z0-9_+-]+:(?!\w)", re.IGNORECASE)
 """What GitHub or GitLab turn into a link, mention, reference, formula or emoji. A backslash does
@@ -20,80 +27,86 @@ _BLOCK_MARKER = re.compile(r"^( *(?:\d+(?=[.)](?: |$))|(?=(?:#+|\+|-+)(?: |$))))
 """Matches up to the character that would start a heading, list or rule."""
 
 
-def render(report: RunReport) -> str:
-    return "\n".join(_lines(report)) + "\n"
+def render_markdown_report(report: RunReport) -> str:
+    return "\n".join(_render_markdown_lines(report)) + "\n"
 
 
-def plain(text: str) -> str:
+def escape_markdown(text: str) -> str:
     """Escape text from users, hosts and tools so that it renders as it is and links nowhere."""
-    parts = _WORD.split(ascii_only(text))
+    parts = _CODE_SPAN_TOKEN.split(ascii_only(text))
     escaped = "".join(
-        f"`{part}`" if index % 2 and _AUTOLINK.search(part) else _MEANS.sub(r"\\\1", part)
+        f"`{part}`" if index % 2 and _AUTOLINK.search(part) else _MARKUP_CHARS.sub(r"\\\1", part)
         for index, part in enumerate(parts)
     )
     return _BLOCK_MARKER.sub(r"\1\\", escaped)
 
 
-def _lines(report: RunReport) -> Iterator[str]:
-    phases = all_phases(report)
-    yield f"# Scorecard: {plain(report.suite or '?')} on {plain(report.cluster or '?')}"
+def _render_markdown_lines(report: RunReport) -> Iterator[str]:
+    phases = list_all_phases(report)
+    yield f"# Scorecard: {escape_markdown(report.suite or '?')} on {escape_markdown(report.cluster or '?')}"
     yield ""
     code = "no exit code" if report.exit_code is None else f"exit code {report.exit_code}"
-    yield f"**{report.verdict.upper()}** ({code}): {plain(report.summary)}"
+    yield f"**{report.verdict.upper()}** ({code}): {escape_markdown(report.summary)}"
     yield ""
-    yield f"Run {plain(report.run or '?')}, started {moment(report.started_unix_s)}."
+    yield f"Run {escape_markdown(report.run or '?')}, started {moment(report.started_unix_s)}."
     if report.continued is not None:
-        yield f"Resumed from run {plain(report.continued.run)}."
+        yield f"Resumed from run {escape_markdown(report.continued.run)}."
     yield ""
-    yield from table([name.capitalize() for name in HEAD], [cells(phase) for phase in phases])
-    yield from _findings(phases)
-    yield from _rules(report)
-    yield from _measured(phases)
+    yield from render_markdown_table(
+        [name.capitalize() for name in SCORECARD_COLUMNS], [build_scorecard_row(phase) for phase in phases]
+    )
+    yield from _render_findings(phases)
+    yield from _render_overrides(report)
+    yield from _render_measurements(phases)
 
 
-def _findings(phases: Sequence[PhaseResult]) -> Iterator[str]:
-    found = ranked(phases)
-    if found:
+def _render_findings(phases: Sequence[PhaseResult]) -> Iterator[str]:
+    findings = rank_findings(phases)
+    if findings:
         yield from ("", "## Findings", "")
-    for phase, finding in found:
-        yield f"- **{SEVERITIES[finding.severity]}** {plain(phase)}: {plain(finding.text)}"
+    for phase, finding in findings:
+        yield f"- **{SEVERITY_LABELS[finding.severity]}** {escape_markdown(phase)}: {escape_markdown(finding.text)}"
         if finding.advice:
-            yield f"  - {plain(finding.advice)}"
+            yield f"  - {escape_markdown(finding.advice)}"
 
 
-def _rules(report: RunReport) -> Iterator[str]:
-    rules = overridden(report)
+def _render_overrides(report: RunReport) -> Iterator[str]:
+    rules = list_overrides(report)
     if rules:
         yield from ("", "## Rules broken or overridden", "")
-    yield from (f"- {plain(rule)}" for rule in rules)
+    yield from (f"- {escape_markdown(rule)}" for rule in rules)
 
 
-def _measured(phases: Sequence[PhaseResult]) -> Iterator[str]:
-    told = [phase for phase in phases if phase.measurements or phase.reasons]
-    if told:
+def _render_measurements(phases: Sequence[PhaseResult]) -> Iterator[str]:
+    with_details = [phase for phase in phases if phase.measurements or phase.reasons]
+    if with_details:
         yield from ("", "## Measurements")
-    for phase in told:
-        yield from ("", f"### {plain(phase.phase)} ({plain(phase.kind)})", "")
-        yield from (f"- {_reason(phase)}: {plain(reason)}" for reason in phase.reasons)
+    for phase in with_details:
+        yield from ("", f"### {escape_markdown(phase.phase)} ({escape_markdown(phase.kind)})", "")
+        yield from (f"- {_get_reason_label(phase)}: {escape_markdown(reason)}" for reason in phase.reasons)
         if phase.measurements:
             yield from ("",) if phase.reasons else ()
             head = ("Measurement", "Value", "Interval", "Observations", "Source")
-            yield from table(head, [_figure(figure) for figure in phase.measurements])
+            yield from render_markdown_table(
+                head, [_build_measurement_row(measurement) for measurement in phase.measurements]
+            )
 
 
-def _reason(phase: PhaseResult) -> str:
+def _get_reason_label(phase: PhaseResult) -> str:
     return "Invalid" if phase.verdict is Verdict.UNKNOWN else "Excluded"
 
 
-def _figure(figure: Measurement) -> tuple[str, ...]:
-    known = figure.low is not None or figure.high is not None
-    interval = f"{number(figure.low)} to {number(figure.high)}" if known else ""
-    count = observed(figure.n, figure.expected)
-    return (figure.name, number(figure.value), interval, count, figure.source)
+def _build_measurement_row(measurement: Measurement) -> tuple[str, ...]:
+    has_interval = measurement.low is not None or measurement.high is not None
+    interval = f"{number(measurement.low)} to {number(measurement.high)}" if has_interval else ""
+    count = observed(measurement.n, measurement.expected)
+    return (measurement.name, number(measurement.value), interval, count, measurement.source)
 
 
-def table(head: Sequence[str], rows: Sequence[Sequence[str]], shown: Callable[[str], str] = plain) -> Iterator[str]:
+def render_markdown_table(
+    head: Sequence[str], rows: Sequence[Sequence[str]], format_cell: Callable[[str], str] = escape_markdown
+) -> Iterator[str]:
     yield f"| {' | '.join(head)} |"
     yield f"|{'---|' * len(head)}"
     for row in rows:
-        yield f"| {' | '.join(shown(cell) for cell in row)} |"
+        yield f"| {' | '.join(format_cell(cell) for cell in row)} |"

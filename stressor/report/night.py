@@ -5,26 +5,26 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from stressor import wire
-from stressor.core.again import Repeat
-from stressor.core.changepoint import Judgement
-from stressor.core.nights import History
-from stressor.core.past import PastRun
+from stressor.core.again import RerunOutcome
+from stressor.core.changepoint import MetricEvaluation
+from stressor.core.nights import RunHistory
+from stressor.core.past import StoredRun
 from stressor.core.verdict import of_exit_code
 from stressor.errors import ExitCode
 from stressor.report import changepoints
-from stressor.report.changepoints import NOTHING, Context
+from stressor.report.changepoints import EMPTY_CONTEXT, RegressionContext
 from stressor.report.document import document
-from stressor.report.history import counted
+from stressor.report.history import count_valid_measurements
 from stressor.report.lines import RULE, number, row
 
-ENDED = (ExitCode.PASS, ExitCode.INCONCLUSIVE, ExitCode.FAILED)
+COMPLETED_CODES = (ExitCode.PASS, ExitCode.INCONCLUSIVE, ExitCode.FAILED)
 """Exit codes of a completed run. Any other code is passed on unchanged."""
-SIGNALLED = 128
+SIGNAL_EXIT_BASE = 128
 """Shells add this to the number of the signal that ended a process."""
-UNSTARTED = (ExitCode.USAGE, ExitCode.REFUSED, ExitCode.LOCK_HELD)
+NOT_STARTED_CODES = (ExitCode.USAGE, ExitCode.REFUSED, ExitCode.LOCK_HELD)
 """Exit codes of a run that never started load, although it may have an ID and a journal."""
 _WORST_FIRST = (ExitCode.REGRESSION, ExitCode.FAILED, ExitCode.INCONCLUSIVE, ExitCode.PASS)
-_WHY: Mapping[int, str] = {
+_EXIT_REASONS: Mapping[int, str] = {
     ExitCode.USAGE: "invalid options or files; nothing was started",
     ExitCode.REFUSED: "the run was refused; nothing was started",
     ExitCode.LOCK_HELD: "another run holds the cluster lock",
@@ -33,25 +33,25 @@ _WHY: Mapping[int, str] = {
     ExitCode.INTERRUPTED: "the run was interrupted",
     ExitCode.TERMINATED: "the run was terminated",
 }
-_REPEATS: Mapping[Repeat, str] = {
-    Repeat.SHOWN: "reproduced by the rerun ({}); the next nightly run decides",
-    Repeat.GONE: "not reproduced by the rerun ({})",
-    Repeat.BETWEEN: "the rerun was inconclusive ({})",
-    Repeat.UNKNOWN: "not measured by the rerun",
+_RERUN_TEMPLATES: Mapping[RerunOutcome, str] = {
+    RerunOutcome.REPRODUCED: "reproduced by the rerun ({}); the next nightly run decides",
+    RerunOutcome.REFUTED: "not reproduced by the rerun ({})",
+    RerunOutcome.INCONCLUSIVE: "the rerun was inconclusive ({})",
+    RerunOutcome.UNKNOWN: "not measured by the rerun",
 }
 
 
 @wire.names("value repeat")
 @dataclass(frozen=True, slots=True)
-class Seen:
+class RerunCheck:
     """The rerun's value for a suspected metric, and what it shows."""
 
     value: float | None
-    repeat: Repeat
+    outcome: RerunOutcome
 
 
 @dataclass(frozen=True, slots=True)
-class Night:
+class NightlyResult:
     """The result of a nightly run.
 
     `run_id` is empty if the run did not report one. `run` is None if it was not stored; `problem` may say why.
@@ -59,29 +59,29 @@ class Night:
     each Prometheus metric without a value to the reason.
     """
 
-    run_code: int
+    run_exit_code: int
     took_s: float
-    name: str = ""
-    run: PastRun | None = None
+    run_id: str = ""
+    run: StoredRun | None = None
     problem: str = ""
-    history: History = field(default_factory=lambda: History((), {}))
-    found: Mapping[str, Judgement] = field(default_factory=dict)
-    context: Context = NOTHING
-    again: "Night | None" = None
-    seen: Mapping[str, Seen] = field(default_factory=dict)
+    history: RunHistory = field(default_factory=lambda: RunHistory((), {}))
+    evaluations: Mapping[str, MetricEvaluation] = field(default_factory=dict)
+    context: RegressionContext = EMPTY_CONTEXT
+    rerun: "NightlyResult | None" = None
+    rerun_checks: Mapping[str, RerunCheck] = field(default_factory=dict)
     unmeasured: Mapping[str, str] = field(default_factory=dict)
 
     @property
-    def figures(self) -> tuple[int, int]:
+    def measurement_counts(self) -> tuple[int, int]:
         """The number of valid measurements and the total."""
-        return (0, 0) if self.run is None else counted(self.run)
+        return (0, 0) if self.run is None else count_valid_measurements(self.run)
 
     @property
-    def stopped_code(self) -> int:
+    def combined_run_code(self) -> int:
         """The run's exit code, or the rerun's if the run completed and the rerun started but was stopped."""
-        second = self.run_code if self.again is None else self.again.run_code
-        is_stopped = second not in (*ENDED, *UNSTARTED)
-        return second if self.run_code in ENDED and is_stopped else self.run_code
+        rerun_code = self.run_exit_code if self.rerun is None else self.rerun.run_exit_code
+        is_stopped = rerun_code not in (*COMPLETED_CODES, *NOT_STARTED_CODES)
+        return rerun_code if self.run_exit_code in COMPLETED_CODES and is_stopped else self.run_exit_code
 
     @property
     def exit_code(self) -> int:
@@ -89,131 +89,136 @@ class Night:
 
         A Prometheus metric without a value is inconclusive even if it is too new to evaluate.
         """
-        if self.stopped_code not in ENDED:
-            return self.stopped_code
-        asked = ExitCode.INCONCLUSIVE if self.unmeasured else ExitCode.PASS
-        codes = (self.run_code, changepoints.exit_code(self.found, 0), asked)
+        if self.combined_run_code not in COMPLETED_CODES:
+            return self.combined_run_code
+        queries_code = ExitCode.INCONCLUSIVE if self.unmeasured else ExitCode.PASS
+        codes = (self.run_exit_code, changepoints.get_history_exit_code(self.evaluations, 0), queries_code)
         return next(code for code in _WORST_FIRST if code in codes)
 
 
-def why(night: Night) -> str:
+def describe_run_problem(nightly: NightlyResult) -> str:
     """Return why measurements are missing, or ""."""
-    if _was_killed(night):
+    if _was_killed(nightly):
         return "the run was killed, and its load is not proven dead"
-    if night.run_code not in ENDED:
-        return _WHY.get(night.run_code, "the run ended with an error")
-    if night.problem:
-        return night.problem
-    if not night.figures[0]:
+    if nightly.run_exit_code not in COMPLETED_CODES:
+        return _EXIT_REASONS.get(nightly.run_exit_code, "the run ended with an error")
+    if nightly.problem:
+        return nightly.problem
+    if not nightly.measurement_counts[0]:
         return "no measurement is valid"
-    return f"Prometheus returned no value for {len(night.unmeasured)} metric(s)" if night.unmeasured else ""
+    return f"Prometheus returned no value for {len(nightly.unmeasured)} metric(s)" if nightly.unmeasured else ""
 
 
-def no_values(night: Night) -> Iterator[str]:
+def describe_missing_values(nightly: NightlyResult) -> Iterator[str]:
     """Yield each reason for a missing Prometheus value once, with its metrics."""
     by_reason: dict[str, list[str]] = {}
-    for name, reason in night.unmeasured.items():
+    for name, reason in nightly.unmeasured.items():
         by_reason.setdefault(reason, []).append(name)
     for reason, names in by_reason.items():
-        who = ", ".join(names) if len(names) <= changepoints.NAMED else f"{len(names)} metrics"
-        yield f"{who}: {reason}"
+        subject = ", ".join(names) if len(names) <= changepoints.MAX_NAMED_METRICS else f"{len(names)} metrics"
+        yield f"{subject}: {reason}"
 
 
-def _was_killed(night: Night) -> bool:
+def _was_killed(nightly: NightlyResult) -> bool:
     """Return whether an unhandled signal ended the run, such as the OOM killer's."""
-    return night.run_code > SIGNALLED and night.run_code not in _WHY
+    return nightly.run_exit_code > SIGNAL_EXIT_BASE and nightly.run_exit_code not in _EXIT_REASONS
 
 
-def may_be_alive(night: Night) -> bool:
-    return night.run_code == ExitCode.NOT_PROVEN_DEAD or _was_killed(night)
+def is_load_possibly_alive(nightly: NightlyResult) -> bool:
+    return nightly.run_exit_code == ExitCode.NOT_PROVEN_DEAD or _was_killed(nightly)
 
 
-def headline(night: Night) -> str:
+def format_run_headline(nightly: NightlyResult) -> str:
     """Summarise the run in one line."""
-    good, total = night.figures
-    what = f"{good} of {total} measurements valid" if good else "nothing measured"
-    return _headed(night, what)
+    valid, total = nightly.measurement_counts
+    summary = f"{valid} of {total} measurements valid" if valid else "nothing measured"
+    return _format_headline(nightly, summary)
 
 
-def _headed(night: Night, what: str) -> str:
-    name = "no run" if night.run_code in UNSTARTED else "run ?"
-    name = f"run {night.name}" if night.name else name
-    because = f": {why(night)}" if why(night) else ""
-    return f"{name}, exit code {night.run_code}, {what}{because}"
+def _format_headline(nightly: NightlyResult, summary: str) -> str:
+    name = "no run" if nightly.run_exit_code in NOT_STARTED_CODES else "run ?"
+    name = f"run {nightly.run_id}" if nightly.run_id else name
+    reason = f": {describe_run_problem(nightly)}" if describe_run_problem(nightly) else ""
+    return f"{name}, exit code {nightly.run_exit_code}, {summary}{reason}"
 
 
-def second(night: Night) -> str:
+def format_rerun_headline(nightly: NightlyResult) -> str:
     """Summarise the rerun in one line; "" if there was none."""
-    what = "suspected phases only"
-    return "" if night.again is None else _headed(night.again, what)
+    summary = "suspected phases only"
+    return "" if nightly.rerun is None else _format_headline(nightly.rerun, summary)
 
 
-def repeats(night: Night) -> dict[str, str]:
+def describe_rerun_checks(nightly: NightlyResult) -> dict[str, str]:
     """Describe the rerun's result for each suspected metric."""
-    return {name: _REPEATS[o.repeat].format(number(o.value)) for name, o in night.seen.items()}
-
-
-def text(night: Night) -> str:
-    """Render for a terminal, with the verdict last."""
-    return "\n".join(_lines(night)) + "\n"
-
-
-def _lines(night: Night) -> Iterator[str]:
-    yield from row("NIGHTLY", headline(night))
-    if night.problem and night.problem != why(night):
-        yield from row("PROBLEM", night.problem)
-    for told in no_values(night):
-        yield from row("NO VALUE", told)
-    if second(night):
-        yield from row("RERUN", second(night))
-    if night.history.runs:
-        yield from changepoints.body(night.history, night.found, 0, night.context)
-    yield RULE
-    verdict = of_exit_code(night.exit_code).upper()
-    yield from row("VERDICT", f"{verdict}  exit code {night.exit_code}")
-    yield from changepoints.reasons(night.history, night.found, 0, repeats(night))
-    if next_command(night):
-        yield from row("NEXT", next_command(night))
-
-
-def next_command(night: Night) -> str:
-    """Return the command to run next, or "" if the run's own output is more useful."""
-    if may_be_alive(night):
-        return f"stressor abort --run {night.name}" if night.name else "stressor abort"
-    if night.again and may_be_alive(night.again):
-        return next_command(night.again)
-    if night.name:
-        return f"stressor report {night.name}"
-    return "stressor preflight" if night.run_code == ExitCode.REFUSED else ""
-
-
-def as_json(night: Night) -> str:
-    """Render the run and the `changepoints` document as one JSON object."""
-    good, total = night.figures
-    code = night.exit_code
-    facts = {
-        "run": night.name or None,
-        "run_exit_code": night.run_code,
-        "took_s": round(night.took_s, 3),
-        "figures": total,
-        "figures_that_count": good,
-        "not_measured": why(night) or None,
-        "problem": night.problem or None,
-        "again": _again(night),
-        **({"no_value": dict(night.unmeasured)} if night.unmeasured else {}),
-        **changepoints.facts(night.history, night.found, 0, night.context),
+    return {
+        name: _RERUN_TEMPLATES[check.outcome].format(number(check.value))
+        for name, check in nightly.rerun_checks.items()
     }
-    return document(of_exit_code(code), code, next_command(night) or None, facts)
 
 
-def _again(night: Night) -> dict[str, Any] | None:
-    again = night.again
-    if again is None:
+def render_nightly_text(nightly: NightlyResult) -> str:
+    """Render for a terminal, with the verdict last."""
+    return "\n".join(_render_text_lines(nightly)) + "\n"
+
+
+def _render_text_lines(nightly: NightlyResult) -> Iterator[str]:
+    yield from row("NIGHTLY", format_run_headline(nightly))
+    if nightly.problem and nightly.problem != describe_run_problem(nightly):
+        yield from row("PROBLEM", nightly.problem)
+    for description in describe_missing_values(nightly):
+        yield from row("NO VALUE", description)
+    if format_rerun_headline(nightly):
+        yield from row("RERUN", format_rerun_headline(nightly))
+    if nightly.history.runs:
+        yield from changepoints.render_changepoints_body(nightly.history, nightly.evaluations, 0, nightly.context)
+    yield RULE
+    verdict = of_exit_code(nightly.exit_code).upper()
+    yield from row("VERDICT", f"{verdict}  exit code {nightly.exit_code}")
+    yield from changepoints.render_verdict_reasons(
+        nightly.history, nightly.evaluations, 0, describe_rerun_checks(nightly)
+    )
+    if suggest_next_command(nightly):
+        yield from row("NEXT", suggest_next_command(nightly))
+
+
+def suggest_next_command(nightly: NightlyResult) -> str:
+    """Return the command to run next, or "" if the run's own output is more useful."""
+    if is_load_possibly_alive(nightly):
+        return f"stressor abort --run {nightly.run_id}" if nightly.run_id else "stressor abort"
+    if nightly.rerun and is_load_possibly_alive(nightly.rerun):
+        return suggest_next_command(nightly.rerun)
+    if nightly.run_id:
+        return f"stressor report {nightly.run_id}"
+    return "stressor preflight" if nightly.run_exit_code == ExitCode.REFUSED else ""
+
+
+def render_nightly_json(nightly: NightlyResult) -> str:
+    """Render the run and the `changepoints` document as one JSON object."""
+    valid, total = nightly.measurement_counts
+    code = nightly.exit_code
+    payload = {
+        "run": nightly.run_id or None,
+        "run_exit_code": nightly.run_exit_code,
+        "took_s": round(nightly.took_s, 3),
+        "figures": total,
+        "figures_that_count": valid,
+        "not_measured": describe_run_problem(nightly) or None,
+        "problem": nightly.problem or None,
+        "again": _rerun_to_dict(nightly),
+        **({"no_value": dict(nightly.unmeasured)} if nightly.unmeasured else {}),
+        **changepoints.changepoints_to_dict(nightly.history, nightly.evaluations, 0, nightly.context),
+    }
+    return document(of_exit_code(code), code, suggest_next_command(nightly) or None, payload)
+
+
+def _rerun_to_dict(nightly: NightlyResult) -> dict[str, Any] | None:
+    rerun = nightly.rerun
+    if rerun is None:
         return None
     return {
-        "run": again.name or None,
-        "run_exit_code": again.run_code,
-        "took_s": round(again.took_s, 3),
-        "not_measured": why(again) or None,
-        "suspects": [{"metric": name, **wire.to_dict(one)} for name, one in night.seen.items()],
+        "run": rerun.run_id or None,
+        "run_exit_code": rerun.run_exit_code,
+        "took_s": round(rerun.took_s, 3),
+        "not_measured": describe_run_problem(rerun) or None,
+        "suspects": [{"metric": name, **wire.to_dict(check)} for name, check in nightly.rerun_checks.items()],
     }

@@ -4,111 +4,135 @@ from collections.abc import Iterator
 from itertools import chain
 from xml.etree import ElementTree
 
-from stressor.core.changepoint import Judgement, is_open
+from stressor.core.changepoint import MetricEvaluation, is_open_regression
 from stressor.errors import ExitCode
 from stressor.model import Verdict
-from stressor.report.changepoints import causes, day, delta, reasons
+from stressor.report.changepoints import describe_causes, format_ack_expiry, format_change_delta, render_verdict_reasons
 from stressor.report.lines import ascii_only, moment, number
-from stressor.report.night import Night, headline, repeats, second, why
+from stressor.report.night import (
+    NightlyResult,
+    describe_rerun_checks,
+    describe_run_problem,
+    format_rerun_headline,
+    format_run_headline,
+)
 
-_KINDS = {"failure": "failures", "error": "errors", "skipped": "skipped"}
+_JUNIT_COUNTERS = {"failure": "failures", "error": "errors", "skipped": "skipped"}
 
 
-def render(night: Night) -> str:
+def render_nightly_junit(nightly: NightlyResult) -> str:
     """Render one test suite, with a case for each run and each metric."""
-    context = night.context
-    where = ascii_only(f"{context.cluster}.{context.suite}" if context.suite else "nightly")
-    cases = [_run(night), *_again(night), *_metrics(night)]
-    suite = ElementTree.Element("testsuite", name=where, tests=str(len(cases)))
-    for kind, name in _KINDS.items():
+    context = nightly.context
+    suite_name = ascii_only(f"{context.cluster}.{context.suite}" if context.suite else "nightly")
+    cases = [_build_run_case(nightly), *_build_rerun_case(nightly), *_build_metric_cases(nightly)]
+    suite = ElementTree.Element("testsuite", name=suite_name, tests=str(len(cases)))
+    for kind, name in _JUNIT_COUNTERS.items():
         suite.set(name, str(sum(case.find(kind) is not None for case in cases)))
-    suite.set("time", f"{night.took_s:.3f}")
-    if night.run is not None:
-        suite.set("timestamp", moment(night.run.started_unix_s).removesuffix("Z"))
+    suite.set("time", f"{nightly.took_s:.3f}")
+    if nightly.run is not None:
+        suite.set("timestamp", moment(nightly.run.started_unix_s).removesuffix("Z"))
     for case in cases:
-        case.set("classname", where)
+        case.set("classname", suite_name)
         suite.append(case)
     root = ElementTree.Element("testsuites", name="stressor nightly")
     root.append(suite)
     return ElementTree.tostring(root, encoding="unicode") + "\n"
 
 
-def _run(night: Night) -> ElementTree.Element:
-    case = ElementTree.Element("testcase", name="run", time=f"{night.took_s:.3f}")
-    if why(night):
-        _say(case, "error", why(night), headline(night))
-    elif night.run_code == ExitCode.FAILED:
-        _say(case, "failure", "a phase failed", headline(night))
-    elif night.run_code == ExitCode.INCONCLUSIVE:
-        _say(case, "error", "a phase has no valid measurement", headline(night))
+def _build_run_case(nightly: NightlyResult) -> ElementTree.Element:
+    case = ElementTree.Element("testcase", name="run", time=f"{nightly.took_s:.3f}")
+    if describe_run_problem(nightly):
+        _add_outcome(case, "error", describe_run_problem(nightly), format_run_headline(nightly))
+    elif nightly.run_exit_code == ExitCode.FAILED:
+        _add_outcome(case, "failure", "a phase failed", format_run_headline(nightly))
+    elif nightly.run_exit_code == ExitCode.INCONCLUSIVE:
+        _add_outcome(case, "error", "a phase has no valid measurement", format_run_headline(nightly))
     return case
 
 
-def _again(night: Night) -> Iterator[ElementTree.Element]:
+def _build_rerun_case(nightly: NightlyResult) -> Iterator[ElementTree.Element]:
     """An inconclusive rerun is skipped; a stopped one is an error."""
-    if night.again is not None:
-        took = f"{night.again.took_s:.3f}"
+    if nightly.rerun is not None:
+        took = f"{nightly.rerun.took_s:.3f}"
         case = ElementTree.Element("testcase", name="run once more", time=took)
-        if why(night.again):
-            is_stopped = night.stopped_code != night.run_code
-            _say(case, "error" if is_stopped else "skipped", why(night.again), second(night))
+        if describe_run_problem(nightly.rerun):
+            is_stopped = nightly.combined_run_code != nightly.run_exit_code
+            _add_outcome(
+                case,
+                "error" if is_stopped else "skipped",
+                describe_run_problem(nightly.rerun),
+                format_rerun_headline(nightly),
+            )
         yield case
 
 
-def _metrics(night: Night) -> Iterator[ElementTree.Element]:
-    known = {one.metric: one for one in night.context.known}
-    for name, one in night.found.items():
+def _build_metric_cases(nightly: NightlyResult) -> Iterator[ElementTree.Element]:
+    acknowledged = {regression.metric: regression for regression in nightly.context.acknowledged}
+    for name, evaluation in nightly.evaluations.items():
         case = ElementTree.Element("testcase", name=ascii_only(name))
-        if one.verdict() is Verdict.FAIL:
-            _say(case, "failure", _worse(night, one), _levels(night, name, one), "regression")
-        elif one.unknown:
-            _say(case, "error", one.unknown, night.unmeasured.get(name, one.unknown))
-        elif name in known:
-            ack = known[name].ack
-            _say(case, "skipped", f"acknowledged until {day(known[name])}: {ack.reason}")
-        elif one.changes:
-            told = " ".join(map(str.strip, reasons(night.history, {name: one}, 0, repeats(night))))
-            output = ascii_only(told or _levels(night, name, one))
+        if evaluation.get_verdict() is Verdict.FAIL:
+            _add_outcome(
+                case,
+                "failure",
+                _describe_regressions(nightly, evaluation),
+                _describe_levels(nightly, name, evaluation),
+                "regression",
+            )
+        elif evaluation.unknown:
+            _add_outcome(case, "error", evaluation.unknown, nightly.unmeasured.get(name, evaluation.unknown))
+        elif name in acknowledged:
+            ack = acknowledged[name].ack
+            _add_outcome(case, "skipped", f"acknowledged until {format_ack_expiry(acknowledged[name])}: {ack.reason}")
+        elif evaluation.changes:
+            summary = " ".join(
+                map(
+                    str.strip,
+                    render_verdict_reasons(nightly.history, {name: evaluation}, 0, describe_rerun_checks(nightly)),
+                )
+            )
+            output = ascii_only(summary or _describe_levels(nightly, name, evaluation))
             ElementTree.SubElement(case, "system-out").text = output
         yield case
-    yield from _unjudged(night)
+    yield from _build_unevaluated_cases(nightly)
 
 
-def _unjudged(night: Night) -> Iterator[ElementTree.Element]:
-    for name, reason in night.unmeasured.items():
-        if name not in night.found:
+def _build_unevaluated_cases(nightly: NightlyResult) -> Iterator[ElementTree.Element]:
+    for name, reason in nightly.unmeasured.items():
+        if name not in nightly.evaluations:
             case = ElementTree.Element("testcase", name=ascii_only(name))
-            _say(case, "error", reason, reason)
+            _add_outcome(case, "error", reason, reason)
             yield case
-    young = {name: n for name, n in night.context.young.items() if name not in night.unmeasured}
-    for name, runs in young.items():
+    too_new = {name: n for name, n in nightly.context.too_new.items() if name not in nightly.unmeasured}
+    for name, runs in too_new.items():
         case = ElementTree.Element("testcase", name=ascii_only(name))
-        _say(case, "skipped", f"too new to evaluate: measured by {runs} runs")
+        _add_outcome(case, "skipped", f"too new to evaluate: measured by {runs} runs")
         yield case
 
 
-def _say(case: ElementTree.Element, kind: str, message: str, text: str = "", sort: str = "") -> None:
+def _add_outcome(case: ElementTree.Element, kind: str, message: str, text: str = "", error_type: str = "") -> None:
     """Always set the text: viewers hide an element without it."""
-    said = ElementTree.SubElement(case, kind, message=ascii_only(message))
+    element = ElementTree.SubElement(case, kind, message=ascii_only(message))
     if kind != "skipped":
-        said.set("type", sort or kind)
-        said.text = ascii_only(text)
+        element.set("type", error_type or kind)
+        element.text = ascii_only(text)
 
 
-def _worse(night: Night, found: Judgement) -> str:
-    changes = [one for one in found.changes if is_open(one)]
-    since = (moment(night.history.runs[one.first_after].at_s) for one in changes)
-    return ", ".join(f"{delta(one)} since {at}" for one, at in zip(changes, since, strict=True))
+def _describe_regressions(nightly: NightlyResult, evaluation: MetricEvaluation) -> str:
+    changes = [change for change in evaluation.changes if is_open_regression(change)]
+    since = (moment(nightly.history.runs[change.first_after].at_s) for change in changes)
+    return ", ".join(
+        f"{format_change_delta(change)} since {start}" for change, start in zip(changes, since, strict=True)
+    )
 
 
-def _levels(night: Night, name: str, found: Judgement) -> str:
-    runs = night.history.runs
+def _describe_levels(nightly: NightlyResult, name: str, evaluation: MetricEvaluation) -> str:
+    runs = nightly.history.runs
     lines = (
         (
-            f"{name}: {number(one.before)} -> {number(one.after)} between"
-            f" {runs[one.last_before].name} and {runs[one.first_after].name}",
-            *causes(night.context, name, one),
+            f"{name}: {number(change.before)} -> {number(change.after)} between"
+            f" {runs[change.last_before].name} and {runs[change.first_after].name}",
+            *describe_causes(nightly.context, name, change),
         )
-        for one in found.changes
+        for change in evaluation.changes
     )
     return "; ".join(chain.from_iterable(lines))

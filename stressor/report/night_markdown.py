@@ -3,124 +3,153 @@
 import re
 from collections.abc import Iterable, Iterator, Sequence
 
-from stressor.core.changepoint import Change, is_open
-from stressor.core.tonight import Known
+from stressor.core.changepoint import ChangePoint, is_open_regression
+from stressor.core.tonight import AcknowledgedRegression
 from stressor.core.verdict import of_exit_code
-from stressor.report.changepoints import causes, day, delta, marked, odds, word
+from stressor.report.changepoints import (
+    describe_causes,
+    format_ack_expiry,
+    format_change_delta,
+    format_change_status,
+    format_p_value,
+    mark_change_runs,
+)
 from stressor.report.lines import moment, number
-from stressor.report.markdown import plain, table
-from stressor.report.night import Night, headline, next_command, no_values, repeats, second
+from stressor.report.markdown import escape_markdown, render_markdown_table
+from stressor.report.night import (
+    NightlyResult,
+    describe_missing_values,
+    describe_rerun_checks,
+    format_rerun_headline,
+    format_run_headline,
+    suggest_next_command,
+)
 
-MOST_BYTES = 900_000
+MAX_SUMMARY_BYTES = 900_000
 """GitHub rejects a step summary above 1 MiB (docs.github.com, "Workflow commands")."""
-_HEAD = ("Metric", "Before", "After", "Delta", "p", "Since", "")
-_RUNS = ("ID", "UUID", "timestamp", "build_url", "value", "is_changepoint", "delta")
+_SUMMARY_COLUMNS = ("Metric", "Before", "After", "Delta", "p", "Since", "")
+_RUN_COLUMNS = ("ID", "UUID", "timestamp", "build_url", "value", "is_changepoint", "delta")
 """Orion's columns."""
-LINK = re.compile(r"https?://[!-;=?-\[\]-{}~]{1,2000}")
+SAFE_URL = re.compile(r"https?://[!-;=?-\[\]-{}~]{1,2000}")
 """Printable ASCII without `<`, `>`, `|` and backslash."""
-_CUT = "Truncated. Run `stressor changepoints` for the rest."
+_TRUNCATION_NOTE = "Truncated. Run `stressor changepoints` for the rest."
 
 
-def render(night: Night) -> str:
+def render_nightly_markdown(nightly: NightlyResult) -> str:
     """Render regressions first, in at most MAX_SUMMARY_BYTES."""
-    return "".join(f"{line}\n" for line in _fitting(_lines(night)))
+    return "".join(f"{line}\n" for line in _truncate_lines(_render_markdown_lines(nightly)))
 
 
-def _fitting(lines: Iterable[str]) -> Iterator[str]:
-    left = MOST_BYTES - len(_CUT) - 3
+def _truncate_lines(lines: Iterable[str]) -> Iterator[str]:
+    remaining = MAX_SUMMARY_BYTES - len(_TRUNCATION_NOTE) - 3
     for line in lines:
-        left -= len(line.encode()) + 1
-        if left < 0:
-            yield from ("", _CUT)
+        remaining -= len(line.encode()) + 1
+        if remaining < 0:
+            yield from ("", _TRUNCATION_NOTE)
             return
         yield line
 
 
-def _lines(night: Night) -> Iterator[str]:
-    where = f": {night.context.suite} on {night.context.cluster}" if night.context.suite else ""
-    yield f"## Nightly{plain(where)}"
+def _render_markdown_lines(nightly: NightlyResult) -> Iterator[str]:
+    scope = f": {nightly.context.suite} on {nightly.context.cluster}" if nightly.context.suite else ""
+    yield f"## Nightly{escape_markdown(scope)}"
     yield ""
-    verdict = of_exit_code(night.exit_code).upper()
-    yield f"**{verdict}** (exit code {night.exit_code}): {plain(headline(night))}"
-    if next_command(night):
+    verdict = of_exit_code(nightly.exit_code).upper()
+    yield f"**{verdict}** (exit code {nightly.exit_code}): {escape_markdown(format_run_headline(nightly))}"
+    if suggest_next_command(nightly):
         yield ""
-        yield f"Next: {plain(next_command(night))}"
-    yield from _again(night)
-    yield from _summary(night)
-    yield from _unknown(night)
-    for name, one in sorted(night.found.items(), key=lambda item: not _fails(item[1].changes)):
-        if one.changes:
-            yield from ("", f"### {plain(name)}", "")
-            yield from table(_RUNS, _runs(night, name, one.changes), str)
+        yield f"Next: {escape_markdown(suggest_next_command(nightly))}"
+    yield from _render_rerun(nightly)
+    yield from _render_summary_table(nightly)
+    yield from _render_unevaluated(nightly)
+    for name, evaluation in sorted(
+        nightly.evaluations.items(), key=lambda item: not _has_open_regression(item[1].changes)
+    ):
+        if evaluation.changes:
+            yield from ("", f"### {escape_markdown(name)}", "")
+            yield from render_markdown_table(_RUN_COLUMNS, _build_run_rows(nightly, name, evaluation.changes), str)
             yield ""
-        for change in one.changes:
-            yield from (f"- {plain(cause)}" for cause in causes(night.context, name, change))
+        for change in evaluation.changes:
+            yield from (f"- {escape_markdown(cause)}" for cause in describe_causes(nightly.context, name, change))
 
 
-def _again(night: Night) -> Iterator[str]:
-    if night.again:
-        yield from ("", f"Rerun: {plain(second(night))}")
-    told = repeats(night)
-    if told:
+def _render_rerun(nightly: NightlyResult) -> Iterator[str]:
+    if nightly.rerun:
+        yield from ("", f"Rerun: {escape_markdown(format_rerun_headline(nightly))}")
+    descriptions = describe_rerun_checks(nightly)
+    if descriptions:
         yield ""
-    yield from (f"- {plain(name)}: {plain(words)}" for name, words in told.items())
+    yield from (
+        f"- {escape_markdown(name)}: {escape_markdown(description)}" for name, description in descriptions.items()
+    )
 
 
-def _fails(changes: Sequence[Change]) -> bool:
-    return any(map(is_open, changes))
+def _has_open_regression(changes: Sequence[ChangePoint]) -> bool:
+    return any(map(is_open_regression, changes))
 
 
-def _summary(night: Night) -> Iterator[str]:
-    found = [(name, change) for name, one in night.found.items() for change in one.changes]
+def _render_summary_table(nightly: NightlyResult) -> Iterator[str]:
+    changes = [(name, change) for name, entry in nightly.evaluations.items() for change in entry.changes]
     rows = [
-        _change(night, name, change, word(change))
-        for name, change in sorted(found, key=lambda one: not is_open(one[1]))
+        _build_change_row(nightly, name, change, format_change_status(change))
+        for name, change in sorted(changes, key=lambda entry: not is_open_regression(entry[1]))
     ]
-    rows += [_known(night, one, "acknowledged until") for one in night.context.known]
+    rows += [_build_acknowledged_row(nightly, entry, "acknowledged until") for entry in nightly.context.acknowledged]
     if rows:
         yield ""
-        yield from table(_HEAD, rows)
-    if night.context.expired:
+        yield from render_markdown_table(_SUMMARY_COLUMNS, rows)
+    if nightly.context.expired:
         yield ""
-    for one in night.context.expired:
-        yield f"- {plain(one.metric)} was acknowledged until {day(one)}: {plain(one.ack.reason)}"
+    for entry in nightly.context.expired:
+        yield f"- {escape_markdown(entry.metric)} was acknowledged until {format_ack_expiry(entry)}: {escape_markdown(entry.ack.reason)}"
 
 
-def _change(night: Night, name: str, change: Change, state: str) -> tuple[str, ...]:
+def _build_change_row(nightly: NightlyResult, name: str, change: ChangePoint, state: str) -> tuple[str, ...]:
     levels = (number(change.before), number(change.after))
-    when = moment(night.history.runs[change.first_after].at_s)
-    return (name, *levels, delta(change), odds(change.p), when, state)
+    when = moment(nightly.history.runs[change.first_after].at_s)
+    return (name, *levels, format_change_delta(change), format_p_value(change.p), when, state)
 
 
-def _known(night: Night, one: Known, state: str) -> tuple[str, ...]:
-    return _change(night, one.metric, one.change, f"{state} {day(one)}: {one.ack.reason}")
+def _build_acknowledged_row(nightly: NightlyResult, regression: AcknowledgedRegression, state: str) -> tuple[str, ...]:
+    return _build_change_row(
+        nightly,
+        regression.metric,
+        regression.change,
+        f"{state} {format_ack_expiry(regression)}: {regression.ack.reason}",
+    )
 
 
-def _unknown(night: Night) -> Iterator[str]:
-    lines = [f"- {plain(name)}: {plain(one.unknown)}" for name, one in night.found.items() if one.unknown]
-    lines += [f"- {plain(told)}" for told in no_values(night)]
-    lines += [f"- {plain(name)}: too new, measured by {runs} runs" for name, runs in night.context.young.items()]
+def _render_unevaluated(nightly: NightlyResult) -> Iterator[str]:
+    lines = [
+        f"- {escape_markdown(name)}: {escape_markdown(evaluation.unknown)}"
+        for name, evaluation in nightly.evaluations.items()
+        if evaluation.unknown
+    ]
+    lines += [f"- {escape_markdown(description)}" for description in describe_missing_values(nightly)]
+    lines += [
+        f"- {escape_markdown(name)}: too new, measured by {runs} runs" for name, runs in nightly.context.too_new.items()
+    ]
     if lines:
         yield from ("", "### Not evaluated", "")
     yield from lines
 
 
-def _runs(night: Night, name: str, changes: Sequence[Change]) -> list[tuple[str, ...]]:
+def _build_run_rows(nightly: NightlyResult, name: str, changes: Sequence[ChangePoint]) -> list[tuple[str, ...]]:
     """Return rows of Markdown, in which only the build URL is a link."""
-    metric, runs = night.history.metrics[name], night.history.runs
+    metric, runs = nightly.history.metrics[name], nightly.history.runs
     return [
         (
-            str(at),
-            plain(runs[at].name),
-            moment(runs[at].at_s),
-            link(runs[at].build_url),
-            number(metric.values[at]),
-            *map(plain, words),
+            str(index),
+            escape_markdown(runs[index].name),
+            moment(runs[index].at_s),
+            format_link(runs[index].build_url),
+            number(metric.values[index]),
+            *map(escape_markdown, cells),
         )
-        for at, *words in marked(metric, changes)
+        for index, *cells in mark_change_runs(metric, changes)
     ]
 
 
-def link(cell: str) -> str:
+def format_link(cell: str) -> str:
     """Format a URL as a link, and anything else as plain text."""
-    return f"<{cell}>" if LINK.fullmatch(cell) else plain(cell)
+    return f"<{cell}>" if SAFE_URL.fullmatch(cell) else escape_markdown(cell)

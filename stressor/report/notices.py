@@ -10,16 +10,22 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import StrEnum
 
-from stressor.core.changepoint import Standing
-from stressor.core.news import News, news
-from stressor.core.nights import Run
-from stressor.report.changepoints import causes, delta, odds
+from stressor.core.changepoint import ChangeStatus
+from stressor.core.news import RegressionUpdate, find_regression_updates
+from stressor.core.nights import HistoryRun
+from stressor.report.changepoints import describe_causes, format_change_delta, format_p_value
 from stressor.report.document import SCHEMA_VERSION
 from stressor.report.lines import ascii_only, moment, number
-from stressor.report.night import Night, headline, may_be_alive, next_command, why
-from stressor.report.night_markdown import LINK
+from stressor.report.night import (
+    NightlyResult,
+    describe_run_problem,
+    format_run_headline,
+    is_load_possibly_alive,
+    suggest_next_command,
+)
+from stressor.report.night_markdown import SAFE_URL
 
-MOST = 10
+MAX_METRIC_NOTIFICATIONS = 10
 """Per nightly run; one more notification counts the rest."""
 SLACK_MAX_CHARS = 3990
 """Length of a chat message after escaping; Slack asks for less than 4,000 characters."""
@@ -28,10 +34,10 @@ _MIN_SECTIONS_PER_MESSAGE = 4
 _LINK_TRIGGER = re.compile(r"@|:(?=//)|\bwww(?=\.)", re.IGNORECASE)
 
 
-class Event(StrEnum):
+class NotificationEvent(StrEnum):
     """The subject of a notification."""
 
-    ALIVE = "load_may_be_alive"
+    LOAD_MAY_BE_ALIVE = "load_may_be_alive"
     UNMEASURED = "not_measured"
     CONFIRMED = "regression_confirmed"
     SUSPECTED = "regression_suspected"
@@ -40,119 +46,125 @@ class Event(StrEnum):
     MORE = "more"
 
 
-_TITLES: Mapping[Event, str] = {
-    Event.ALIVE: "LOAD MAY BE ALIVE",
-    Event.UNMEASURED: "Nightly run has missing measurements",
-    Event.CONFIRMED: "Regression confirmed",
-    Event.SUSPECTED: "Regression suspected",
-    Event.RESOLVED: "Regression resolved",
-    Event.EXPIRED: "Regression acknowledgement expired",
-    Event.MORE: "Further regressions omitted",
+_TITLES: Mapping[NotificationEvent, str] = {
+    NotificationEvent.LOAD_MAY_BE_ALIVE: "LOAD MAY BE ALIVE",
+    NotificationEvent.UNMEASURED: "Nightly run has missing measurements",
+    NotificationEvent.CONFIRMED: "Regression confirmed",
+    NotificationEvent.SUSPECTED: "Regression suspected",
+    NotificationEvent.RESOLVED: "Regression resolved",
+    NotificationEvent.EXPIRED: "Regression acknowledgement expired",
+    NotificationEvent.MORE: "Further regressions omitted",
 }
 _EVENTS = {
-    Standing.CONFIRMED: Event.CONFIRMED,
-    Standing.SUSPECT: Event.SUSPECTED,
-    Standing.RESOLVED: Event.RESOLVED,
+    ChangeStatus.CONFIRMED: NotificationEvent.CONFIRMED,
+    ChangeStatus.SUSPECT: NotificationEvent.SUSPECTED,
+    ChangeStatus.RESOLVED: NotificationEvent.RESOLVED,
 }
 
 
 @dataclass(frozen=True, slots=True)
-class Notice:
+class Notification:
     """One event: `lines` for people, `change` for programs (empty if no metric is involved), and a build `link`."""
 
-    event: Event
+    event: NotificationEvent
     lines: tuple[str, ...]
     link: str = ""
     change: Mapping[str, object] = field(default_factory=dict)
 
 
-def notices(night: Night, asked: str, build_url: str) -> tuple[Notice, ...]:
+def build_notifications(nightly: NightlyResult, command_line: str, build_url: str) -> tuple[Notification, ...]:
     """Return the notifications of a nightly run; usually none.
 
     `command_line` is the only thing that identifies a refused run. `build_url` is this run's CI job.
     """
-    return tuple(_notices(night, asked, build_url))
+    return tuple(_iter_notifications(nightly, command_line, build_url))
 
 
-def _notices(night: Night, asked: str, build_url: str) -> Iterator[Notice]:
-    if why(night):
-        event = Event.ALIVE if may_be_alive(night) else Event.UNMEASURED
-        command = next_command(night)
-        told = (headline(night), f"next: {command}" if command else "", f"arguments: {asked}")
-        yield Notice(event, tuple(filter(None, told)), build_url)
-    found = news(night.history, night.found, night.context.expired)
-    yield from (_of_metric(night, one) for one in found[:MOST])
-    if found[MOST:]:
-        yield Notice(Event.MORE, (f"{len(found[MOST:])} more: see `stressor changepoints`",), build_url)
+def _iter_notifications(nightly: NightlyResult, command_line: str, build_url: str) -> Iterator[Notification]:
+    if describe_run_problem(nightly):
+        event = NotificationEvent.LOAD_MAY_BE_ALIVE if is_load_possibly_alive(nightly) else NotificationEvent.UNMEASURED
+        command = suggest_next_command(nightly)
+        lines = (format_run_headline(nightly), f"next: {command}" if command else "", f"arguments: {command_line}")
+        yield Notification(event, tuple(filter(None, lines)), build_url)
+    updates = find_regression_updates(nightly.history, nightly.evaluations, nightly.context.expired)
+    yield from (_build_metric_notification(nightly, update) for update in updates[:MAX_METRIC_NOTIFICATIONS])
+    if updates[MAX_METRIC_NOTIFICATIONS:]:
+        yield Notification(
+            NotificationEvent.MORE,
+            (f"{len(updates[MAX_METRIC_NOTIFICATIONS:])} more: see `stressor changepoints`",),
+            build_url,
+        )
 
 
-def _of_metric(night: Night, one: News) -> Notice:
-    change, runs = one.change, night.history.runs
+def _build_metric_notification(nightly: NightlyResult, update: RegressionUpdate) -> Notification:
+    change, runs = update.change, nightly.history.runs
     first = runs[change.first_after]
-    over = None if change.resolved_by is None else runs[change.resolved_by]
-    event = Event.EXPIRED if one.expired else _EVENTS[change.standing]
+    resolving_run = None if change.resolved_by is None else runs[change.resolved_by]
+    event = NotificationEvent.EXPIRED if update.expired else _EVENTS[change.status]
     lines = (
-        f"{one.metric} {delta(change)}: {number(change.before)} -> {number(change.after)}",
-        f"since run {_run(first)}, p {odds(change.p)}",
-        *_more(night, one, over),
+        f"{update.metric} {format_change_delta(change)}: {number(change.before)} -> {number(change.after)}",
+        f"since run {_format_run(first)}, p {format_p_value(change.p)}",
+        *_describe_update(nightly, update, resolving_run),
     )
-    return Notice(event, lines, (over or first).build_url, _facts(one, first, over))
+    return Notification(event, lines, (resolving_run or first).build_url, _update_to_dict(update, first, resolving_run))
 
 
-def _more(night: Night, one: News, over: Run | None) -> Iterator[str]:
-    if over is not None:
-        yield f"resolved by run {_run(over)}"
+def _describe_update(
+    nightly: NightlyResult, update: RegressionUpdate, resolving_run: HistoryRun | None
+) -> Iterator[str]:
+    if resolving_run is not None:
+        yield f"resolved by run {_format_run(resolving_run)}"
         return
-    yield from causes(night.context, one.metric, one.change)
-    if one.expired:
-        yield f"it was acknowledged with the reason: {one.expired.reason}"
-    if one.change.standing is Standing.SUSPECT:
+    yield from describe_causes(nightly.context, update.metric, update.change)
+    if update.expired:
+        yield f"it was acknowledged with the reason: {update.expired.reason}"
+    if update.change.status is ChangeStatus.SUSPECT:
         yield "seen in one run; the next run will confirm or clear it"
 
 
-def _run(run: Run) -> str:
+def _format_run(run: HistoryRun) -> str:
     return f"{run.name or '?'}, {moment(run.at_s)}"
 
 
-def _facts(one: News, first: Run, over: Run | None) -> dict[str, object]:
-    change = one.change
+def _update_to_dict(update: RegressionUpdate, first: HistoryRun, resolving_run: HistoryRun | None) -> dict[str, object]:
+    change = update.change
     return {
-        "metric": one.metric,
+        "metric": update.metric,
         "before": change.before,
         "after": change.after,
         "ratio": change.ratio,
         "p": change.p,
         "first_run": first.name or None,
         "first_run_at": moment(first.at_s),
-        "resolved_by_run": over.name or None if over else None,
+        "resolved_by_run": resolving_run.name or None if resolving_run else None,
     }
 
 
-def as_json(night: Night, notice: Notice) -> bytes:
+def render_json_notification(nightly: NightlyResult, notification: Notification) -> bytes:
     """Render one JSON object. Text from hosts is included unchanged."""
     document = {
         "schema_version": SCHEMA_VERSION,
-        "event": notice.event,
-        "title": _TITLES[notice.event],
-        "text": "\n".join(notice.lines),
-        "cluster": night.context.cluster or (night.run.cluster if night.run else None),
-        "suite": night.context.suite or (night.run.suite if night.run else None),
-        "run": night.name or None,
-        "run_exit_code": night.run_code,
-        "exit_code": night.exit_code,
-        "build_url": notice.link or None,
-        "change": dict(notice.change) or None,
+        "event": notification.event,
+        "title": _TITLES[notification.event],
+        "text": "\n".join(notification.lines),
+        "cluster": nightly.context.cluster or (nightly.run.cluster if nightly.run else None),
+        "suite": nightly.context.suite or (nightly.run.suite if nightly.run else None),
+        "run": nightly.run_id or None,
+        "run_exit_code": nightly.run_exit_code,
+        "exit_code": nightly.exit_code,
+        "build_url": notification.link or None,
+        "change": dict(notification.change) or None,
     }
     return json.dumps(document, allow_nan=False).encode("ascii")
 
 
-def render_slack_messages(night: Night, events: Sequence[Notice]) -> list[bytes]:
+def render_slack_messages(nightly: NightlyResult, events: Sequence[Notification]) -> list[bytes]:
     """Pack the notifications, in order, into as few Slack messages as possible: usually one."""
-    where = f"{night.context.suite} on {night.context.cluster}" if night.context.suite else ""
+    scope = f"{nightly.context.suite} on {nightly.context.cluster}" if nightly.context.suite else ""
     messages: list[str] = []
-    for notice in events:
+    for notification in events:
         limit = SLACK_MAX_CHARS // min(len(events), _MIN_SECTIONS_PER_MESSAGE) - 1
-        section = _render_slack_section(notice, where, limit)
+        section = _render_slack_section(notification, scope, limit)
         if messages and len(messages[-1]) + len(section) < SLACK_MAX_CHARS:
             messages[-1] += f"\n{section}"
         else:
@@ -160,36 +172,36 @@ def render_slack_messages(night: Night, events: Sequence[Notice]) -> list[bytes]
     return [json.dumps({"text": text}).encode("ascii") for text in messages]
 
 
-def _render_slack_section(notice: Notice, where: str, limit: int) -> str:
+def _render_slack_section(notification: Notification, scope: str, limit: int) -> str:
     """Render one notification in at most `limit` characters.
 
     Neither the link nor one line may use them all, so that the next command survives a long line before it.
     """
-    head, tail = f"*stressor: {_TITLES[notice.event]}*\n```\n", "\n```"
-    link = _escaped(notice.link)
-    if LINK.fullmatch(notice.link) and len(link) <= limit // 2:
+    head, tail = f"*stressor: {_TITLES[notification.event]}*\n```\n", "\n```"
+    link = _escape_slack(notification.link)
+    if SAFE_URL.fullmatch(notification.link) and len(link) <= limit // 2:
         tail += f"\n<{link}>"
-    room = limit - len(head) - len(tail)
-    lines = (where, *notice.lines) if where else notice.lines
-    code = "\n".join(_truncate(_escape_code(line), room // 2) for line in lines)
-    return head + _truncate(code, room) + tail
+    available = limit - len(head) - len(tail)
+    lines = (scope, *notification.lines) if scope else notification.lines
+    code = "\n".join(_truncate_escaped(_escape_code(line), available // 2) for line in lines)
+    return head + _truncate_escaped(code, available) + tail
 
 
 def _escape_code(line: str) -> str:
     """Escape a line for a code block. Slack links addresses there, and Rocket.Chat has resolved
     mentions (its issues 7759 and 16510): a zero-width space breaks both."""
     text = ascii_only(line).replace("`", "'")
-    return _escaped(_LINK_TRIGGER.sub("\\g<0>\u200b", text))
+    return _escape_slack(_LINK_TRIGGER.sub("\\g<0>\u200b", text))
 
 
-def _truncate(escaped: str, limit: int) -> str:
+def _truncate_escaped(escaped: str, limit: int) -> str:
     """Cut escaped text to `limit` characters, but not inside an entity such as `&amp;`."""
     if len(escaped) <= limit:
         return escaped
     return re.sub(r"&[a-z]*$", "", escaped[: limit - 3]) + "..."
 
 
-def _escaped(text: str) -> str:
+def _escape_slack(text: str) -> str:
     """Escape Slack's three control characters, which also disables `<!channel>` (docs.slack.dev, "Formatting message
     text")."""
     return text.replace("&", "&amp;").replace("<", "&lt;").replace(">", "&gt;")

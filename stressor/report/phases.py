@@ -10,33 +10,37 @@ from stressor.findings import evaluate_phase
 from stressor.journal import Journal
 from stressor.model import DeferredPhase, Verdict
 from stressor.report import read
-from stressor.report.evidence import evidence
-from stressor.report.facts import Data
+from stressor.report.evidence import collect_evidence
+from stressor.report.facts import RecordData
 
 NOT_RUN = "not run"
-_SKIPPED = "skipped: "
+_SKIPPED_PREFIX = "skipped: "
 
 
-def results(journal: Journal) -> tuple[PhaseResult, ...]:
+def evaluate_phases(journal: Journal) -> tuple[PhaseResult, ...]:
     """Return the planned phases in order, then those skipped after an earlier run, then those deferred.
 
     A phase that started only some of its steps is at best UNKNOWN. One that breached a limit is FAIL.
     """
-    plan = _read(journal)
-    judged = {one.phase: one for one in (evaluate_phase(phase) for phase in evidence(journal))}
-    names = dict.fromkeys((*plan.steps, *judged, *plan.skipped))
-    own = tuple(_levelled(_result(name, judged.get(name), plan), plan.levels) for name in names)
-    return (*own, *_later(plan, own))
+    progress = _read_progress(journal)
+    evaluated = {result.phase: result for result in (evaluate_phase(phase) for phase in collect_evidence(journal))}
+    names = dict.fromkeys((*progress.steps, *evaluated, *progress.skipped))
+    own_results = tuple(
+        _add_level_notes(_complete_result(name, evaluated.get(name), progress), progress.levels) for name in names
+    )
+    return (*own_results, *_list_deferred_phases(progress, own_results))
 
 
-def earlier(continued: ResumedRun | None, own: tuple[PhaseResult, ...]) -> tuple[PhaseResult, ...]:
+def list_inherited_phases(
+    continued: ResumedRun | None, own_results: tuple[PhaseResult, ...]
+) -> tuple[PhaseResult, ...]:
     """Return the phases of resumed runs that this run did not repeat."""
-    names = {phase.phase for phase in own}
-    return tuple(one for one in (continued.phases if continued else ()) if one.phase not in names)
+    names = {phase.phase for phase in own_results}
+    return tuple(result for result in (continued.phases if continued else ()) if result.phase not in names)
 
 
 @dataclass(slots=True)
-class _Plan:
+class _PlanProgress:
     """How far each phase got.
 
     `steps` and `begun` count planned and started steps. `skipped` has the reason for skipping all or part of a phase.
@@ -50,88 +54,91 @@ class _Plan:
     skipped: dict[str, str] = field(default_factory=dict)
     last: str = ""
     stopped: Finding | None = None
-    later: tuple[DeferredPhase, ...] = ()
+    deferred: tuple[DeferredPhase, ...] = ()
     levels: dict[str, tuple[str, ...]] = field(default_factory=dict)
-    earlier: dict[str, Verdict] = field(default_factory=dict)
-    over: bool = False
+    inherited: dict[str, Verdict] = field(default_factory=dict)
+    has_ended: bool = False
 
-    def end(self, _: Data) -> None:
-        self.over = True
+    def on_end(self, _: RecordData) -> None:
+        self.has_ended = True
 
-    def plan(self, data: Data) -> None:
-        self.later = tuple(map(read.later, read.parts(data, "later")))
-        levels = read.part(data, "levels")
-        self.levels = {phase: read.texts(levels, phase) for phase in levels}
-        for step in read.parts(data, "steps"):
-            phase = read.text(step, "phase")
+    def on_plan(self, data: RecordData) -> None:
+        self.deferred = tuple(map(read.parse_deferred_phase, read.get_mappings(data, "later")))
+        levels = read.get_mapping(data, "levels")
+        self.levels = {phase: read.get_texts(levels, phase) for phase in levels}
+        for step in read.get_mappings(data, "steps"):
+            phase = read.get_text(step, "phase")
             self.steps[phase] = self.steps.get(phase, 0) + 1
-            self.kinds[phase] = read.text(step, "kind")
+            self.kinds[phase] = read.get_text(step, "kind")
 
-    def start(self, data: Data) -> None:
-        phase = read.text(read.part(data, "step"), "phase")
+    def on_start(self, data: RecordData) -> None:
+        phase = read.get_text(read.get_mapping(data, "step"), "phase")
         self.begun[phase] = self.begun.get(phase, 0) + 1
         self.last = phase
 
-    def stop(self, data: Data) -> None:
+    def on_stop(self, data: RecordData) -> None:
         """A breached limit is FAIL; a stale signal or a manual stop is UNKNOWN."""
-        breach = read.breach(read.part(data, "breach"))
-        broke = breach is not None and not breach.stale
-        severity = Verdict.FAIL if broke else Verdict.UNKNOWN
-        self.stopped = Finding(severity, f"load was stopped: {read.text(data, 'detail')}", code="load-stopped")
+        breach = read.parse_breach(read.get_mapping(data, "breach"))
+        is_breach = breach is not None and not breach.stale
+        severity = Verdict.FAIL if is_breach else Verdict.UNKNOWN
+        self.stopped = Finding(severity, f"load was stopped: {read.get_text(data, 'detail')}", code="load-stopped")
 
-    def skip(self, data: Data) -> None:
-        one = read.skipped(data)
-        self.skipped[one.phase], self.kinds[one.phase] = one.reason, one.kind
+    def on_skip(self, data: RecordData) -> None:
+        skip = read.parse_skipped_phase(data)
+        self.skipped[skip.phase], self.kinds[skip.phase] = skip.reason, skip.kind
 
-    def go_on(self, data: Data) -> None:
-        self.earlier = {one.phase: one.verdict for one in read.continued(data).phases}
-        for one in read.parts(data, "skipped"):
-            self.skip(one)
+    def on_continued(self, data: RecordData) -> None:
+        self.inherited = {entry.phase: entry.verdict for entry in read.parse_resumed_run(data).phases}
+        for entry in read.get_mappings(data, "skipped"):
+            self.on_skip(entry)
 
 
-_HANDLERS = {
-    "note.Plan": _Plan.plan,
-    "note.Continued": _Plan.go_on,
-    "effect.StartLoad": _Plan.start,
-    "effect.SkipPhase": _Plan.skip,
-    "effect.StopLoad": _Plan.stop,
-    "effect.Finish": _Plan.end,
+_PROGRESS_HANDLERS = {
+    "note.Plan": _PlanProgress.on_plan,
+    "note.Continued": _PlanProgress.on_continued,
+    "effect.StartLoad": _PlanProgress.on_start,
+    "effect.SkipPhase": _PlanProgress.on_skip,
+    "effect.StopLoad": _PlanProgress.on_stop,
+    "effect.Finish": _PlanProgress.on_end,
 }
 
 
-def _read(journal: Journal) -> _Plan:
-    plan = _Plan()
-    for record in journal.filter_records(_HANDLERS):
-        _HANDLERS[record.kind](plan, record.data)
-    return plan
+def _read_progress(journal: Journal) -> _PlanProgress:
+    progress = _PlanProgress()
+    for record in journal.filter_records(_PROGRESS_HANDLERS):
+        _PROGRESS_HANDLERS[record.kind](progress, record.data)
+    return progress
 
 
-def _levelled(phase: PhaseResult, levels: Mapping[str, tuple[str, ...]]) -> PhaseResult:
+def _add_level_notes(phase: PhaseResult, levels: Mapping[str, tuple[str, ...]]) -> PhaseResult:
     notes = (Finding(Verdict.PASS, text, code="soak-level-derived") for text in levels.get(phase.phase, ()))
     return replace(phase, findings=(*phase.findings, *notes))
 
 
-def _later(plan: _Plan, own: tuple[PhaseResult, ...]) -> Iterator[PhaseResult]:
+def _list_deferred_phases(progress: _PlanProgress, own_results: tuple[PhaseResult, ...]) -> Iterator[PhaseResult]:
     """Yield the deferred phases, as skipped if the finished run already rules them out."""
-    came_to = {one.phase: one.verdict for one in own if plan.over and one.measured != NOT_RUN}
-    why = {one.phase: one.reason for one in select_runnable_phases(plan.later, {**plan.earlier, **came_to})[1]}
-    for one in plan.later:
-        said = f"{_SKIPPED}{why[one.name]}" if one.name in why else NOT_RUN
-        yield PhaseResult(one.name, one.kind, Verdict.UNKNOWN, said)
+    verdicts = {entry.phase: entry.verdict for entry in own_results if progress.has_ended and entry.measured != NOT_RUN}
+    skip_reasons = {
+        entry.phase: entry.reason
+        for entry in select_runnable_phases(progress.deferred, {**progress.inherited, **verdicts})[1]
+    }
+    for entry in progress.deferred:
+        summary = f"{_SKIPPED_PREFIX}{skip_reasons[entry.name]}" if entry.name in skip_reasons else NOT_RUN
+        yield PhaseResult(entry.name, entry.kind, Verdict.UNKNOWN, summary)
 
 
-def _result(name: str, judged: PhaseResult | None, plan: _Plan) -> PhaseResult:
-    if judged is None:
-        why = plan.skipped.get(name)
-        said = NOT_RUN if why is None else f"{_SKIPPED}{why}"
-        return PhaseResult(name, plan.kinds[name], Verdict.UNKNOWN, said)
-    begun, steps = plan.begun.get(name, 0), plan.steps.get(name, 0)
+def _complete_result(name: str, result: PhaseResult | None, progress: _PlanProgress) -> PhaseResult:
+    if result is None:
+        reason = progress.skipped.get(name)
+        summary = NOT_RUN if reason is None else f"{_SKIPPED_PREFIX}{reason}"
+        return PhaseResult(name, progress.kinds[name], Verdict.UNKNOWN, summary)
+    begun, steps = progress.begun.get(name, 0), progress.steps.get(name, 0)
     if begun < steps:
-        told = f": {plan.skipped[name]}" if name in plan.skipped else ""
-        why = f"only {begun} of {steps} steps started{told}"
-        verdict = merge((judged.verdict, Verdict.UNKNOWN))
-        judged = replace(judged, verdict=verdict, reasons=(*judged.reasons, why))
-    if plan.stopped is None or name != plan.last:
-        return judged
-    verdict = merge((judged.verdict, plan.stopped.severity))
-    return replace(judged, verdict=verdict, findings=(plan.stopped, *judged.findings))
+        detail = f": {progress.skipped[name]}" if name in progress.skipped else ""
+        reason = f"only {begun} of {steps} steps started{detail}"
+        verdict = merge((result.verdict, Verdict.UNKNOWN))
+        result = replace(result, verdict=verdict, reasons=(*result.reasons, reason))
+    if progress.stopped is None or name != progress.last:
+        return result
+    verdict = merge((result.verdict, progress.stopped.severity))
+    return replace(result, verdict=verdict, findings=(progress.stopped, *result.findings))

@@ -26,11 +26,11 @@ from stressor.model import (
 )
 from stressor.report.document import document
 from stressor.report.later import describe_deferred_phases, describe_soak_levels
-from stressor.report.leaders import UNDO, moves
+from stressor.report.leaders import LEADERSHIP_RESTORE_NOTE, describe_leader_moves
 from stressor.report.limits import describe_guard_limit
 from stressor.report.lines import RULE, ascii_only, item, number, row
 from stressor.report.podless import list_podless_objects, render_podless_step
-from stressor.report.quorum import rule
+from stressor.report.quorum import describe_recovery_policy
 from stressor.workloads import count_step_pods, get_workload, is_podless_step
 from stressor.workloads.job import LEASE_NAME, MARK_MOUNT, SCRATCH_MOUNT, build_job_name
 from stressor.workloads.needs import MIB, PEER, LoadRequirements
@@ -121,7 +121,7 @@ def _render_lines(preview: PlanPreview) -> Iterator[str]:
         yield from row("LATER", text)
     yield ""
     if plan.members:
-        yield from row("LEADER", moves(plan))
+        yield from row("LEADER", describe_leader_moves(plan))
         yield ""
     yield from _render_guards(preview)
     yield ""
@@ -141,10 +141,10 @@ def _render_lines(preview: PlanPreview) -> Iterator[str]:
     yield from row("UNDO", "stressor cleanup --run RUN   (removes the namespace, its Jobs, and on hosts")
     yield from item("/run/stressor/RUN and the host timer)", 10)
     if plan.members:
-        yield from item(UNDO, 10)
+        yield from item(LEADERSHIP_RESTORE_NOTE, 10)
     for warning in _list_cleanup_gaps(preview):
         yield from item(warning, 10)
-    yield from row("RECOVER", rule(plan.recover_s))
+    yield from row("RECOVER", describe_recovery_policy(plan.recover_s))
     if preview.storage:
         yield from row("STORAGE", "the run first checks whether the load shares storage with etcd")
     yield from _render_verdict(preview)

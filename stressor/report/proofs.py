@@ -11,15 +11,15 @@ from stressor.model import PROVEN, HostState
 from stressor.report import read
 from stressor.report.facts import ProofFact
 
-_SILENT = frozenset({HostState.UNREACHABLE, HostState.UNVERIFIED, HostState.KEY_CHANGED})
-_SCANNED = PROVEN | {HostState.UNVERIFIED}
+_NO_ANSWER_STATES = frozenset({HostState.UNREACHABLE, HostState.UNVERIFIED, HostState.KEY_CHANGED})
+_SCANNED_STATES = PROVEN | {HostState.UNVERIFIED}
 _SAME_REQUEST_S = 0.25
 """Journals of release 0.1.0 have no host uptimes. That release ordered reports by the time of their
 request, and took requests less than this apart for the same one."""
 
 
 @dataclass(slots=True)
-class Proofs:
+class ProofTracker:
     """The proofs since the last start or stop, by host.
 
     `requested_s`: when an unanswered proof was requested. `survivor_scans`: scans that found survivors since the last
@@ -27,39 +27,39 @@ class Proofs:
     controller did not accept the host's scans as proof.
     """
 
-    words: dict[str, ProofFact] = field(default_factory=dict)
-    asked_s: dict[str, float] = field(default_factory=dict)
+    by_host: dict[str, ProofFact] = field(default_factory=dict)
+    requested_s: dict[str, float] = field(default_factory=dict)
     survivor_scans: dict[str, list[ScanTime]] = field(default_factory=dict)
     survived_s: dict[str, float] = field(default_factory=dict)
     unseen_load: dict[str, str] = field(default_factory=dict)
 
-    def record_cold_kill(self, record: JournalRecord) -> None:
+    def record_fallback_kill(self, record: JournalRecord) -> None:
         """Note a host that may have load which its scans do not find."""
-        if reason := read.text(record.data, "unseen_load"):
-            self.unseen_load[read.text(record.data, "host")] = reason
+        if reason := read.get_text(record.data, "unseen_load"):
+            self.unseen_load[read.get_text(record.data, "host")] = reason
 
-    def ask(self, hosts: Iterable[str], at_s: float) -> None:
+    def record_request(self, hosts: Iterable[str], at_s: float) -> None:
         """Record a new request; answers to earlier ones no longer count."""
-        self.asked_s |= dict.fromkeys(hosts, at_s)
+        self.requested_s |= dict.fromkeys(hosts, at_s)
 
-    def take(self, record: JournalRecord) -> ProofFact:
+    def record_proof(self, record: JournalRecord) -> ProofFact:
         """Apply a proof and return it, or the host's current one if it predates a report of survivors.
 
         A missing answer never replaces a proof, and an empty scan never replaces the first kill's count.
         """
-        data = read.part(record.data, "proof")
-        proof = read.proof(data, record.t, cold=record.data.get("cold") is True)
-        ordered_s = record.t - (read.number(data, "took_s") or 0.0)
-        scan = ScanTime(ordered_s, record.t, read.number(data, "uptime_s"))
+        data = read.get_mapping(record.data, "proof")
+        proof = read.parse_host_proof(data, record.t, via_new_connection=record.data.get("cold") is True)
+        ordered_s = record.t - (read.get_number(data, "took_s") or 0.0)
+        scan = ScanTime(ordered_s, record.t, read.get_number(data, "uptime_s"))
         if proof.proven and self._is_outdated(proof.host, scan):
-            return self.words[proof.host]
+            return self.by_host[proof.host]
         has_survivors = self._track_survivors(proof, scan)
-        old, again = self.words.get(proof.host), proof.proven and proof.stopped == 0
-        silent = proof.state in _SILENT and not has_survivors
-        if old is None or not old.proven or not (again or silent):
-            self.words[proof.host] = proof
-        if proof.proven and ordered_s >= self.asked_s.get(proof.host, 0.0) - PROOF_ROUNDING_S:
-            self.asked_s.pop(proof.host, None)
+        old, is_repeat = self.by_host.get(proof.host), proof.proven and proof.stopped == 0
+        has_no_answer = proof.state in _NO_ANSWER_STATES and not has_survivors
+        if old is None or not old.proven or not (is_repeat or has_no_answer):
+            self.by_host[proof.host] = proof
+        if proof.proven and ordered_s >= self.requested_s.get(proof.host, 0.0) - PROOF_ROUNDING_S:
+            self.requested_s.pop(proof.host, None)
         return proof
 
     def _is_outdated(self, host: str, scan: ScanTime) -> bool:
@@ -79,19 +79,19 @@ class Proofs:
             self.survived_s[host] = max(self.survived_s.get(host, -math.inf), scan.requested_s)
         return reported
 
-    def final(self, guarded: Iterable[str], *, accepted: bool) -> tuple[ProofFact, ...]:
+    def get_final_proofs(self, guarded: Iterable[str], *, accepted: bool) -> tuple[ProofFact, ...]:
         """Return one proof per host.
 
         `accepted` means that the controller accepted all of them as fresh; it knows its request times better than the
         journal does.
         """
-        return tuple(self._of(host, accepted) for host in dict.fromkeys((*guarded, *self.words)))
+        return tuple(self._get_host_proof(host, accepted) for host in dict.fromkeys((*guarded, *self.by_host)))
 
-    def _of(self, host: str, accepted: bool) -> ProofFact:
-        word = self.words.get(host)
-        if word is not None and host in self.unseen_load and word.state in _SCANNED:
-            return replace(word, state=HostState.UNVERIFIED, detail=self.unseen_load[host])
-        if word is not None and (accepted or not word.proven or host not in self.asked_s):
-            return word
-        why = "no proof in the journal" if word is None else "no proof since the last request"
-        return ProofFact(host, HostState.UNVERIFIED, None, word.stopped if word else 0, (), why, False)
+    def _get_host_proof(self, host: str, accepted: bool) -> ProofFact:
+        proof = self.by_host.get(host)
+        if proof is not None and host in self.unseen_load and proof.state in _SCANNED_STATES:
+            return replace(proof, state=HostState.UNVERIFIED, detail=self.unseen_load[host])
+        if proof is not None and (accepted or not proof.proven or host not in self.requested_s):
+            return proof
+        reason = "no proof in the journal" if proof is None else "no proof since the last request"
+        return ProofFact(host, HostState.UNVERIFIED, None, proof.stopped if proof else 0, (), reason, False)

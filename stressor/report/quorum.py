@@ -6,11 +6,13 @@ from stressor.core.quorum import QuorumStatus
 from stressor.report.facts import RecoveryFact
 from stressor.report.lines import item, row
 
-_SEEN = {QuorumStatus.LOST: "no quorum", QuorumStatus.UNKNOWN: "quorum unknown"}
-CUT_OFF = "recovery is running or was interrupted; if interrupted, hosts restart stopped units automatically"
+_QUORUM_LABELS = {QuorumStatus.LOST: "no quorum", QuorumStatus.UNKNOWN: "quorum unknown"}
+_RECOVERY_UNFINISHED_NOTE = (
+    "recovery is running or was interrupted; if interrupted, hosts restart stopped units automatically"
+)
 
 
-def rule(recover_s: float | None) -> str:
+def describe_recovery_policy(recover_s: float | None) -> str:
     """Describe what a run may do if etcd loses quorum after a breach."""
     if recover_s is None:
         return "off: if etcd loses quorum after a breach, the recovery steps are only printed"
@@ -20,23 +22,23 @@ def rule(recover_s: float | None) -> str:
     )
 
 
-def short(fact: RecoveryFact) -> Iterator[str]:
-    yield from row("ETCD", f"{_seen(fact)}; {fact.verdict or CUT_OFF}")
-    for rung in fact.rungs:
-        yield from item(rung, 10)
+def render_recovery_outcome(fact: RecoveryFact) -> Iterator[str]:
+    yield from row("ETCD", f"{_describe_quorum(fact)}; {fact.verdict or _RECOVERY_UNFINISHED_NOTE}")
+    for level in fact.levels:
+        yield from item(level, 10)
 
 
-def whole(fact: RecoveryFact) -> Iterator[str]:
+def render_recovery_details(fact: RecoveryFact) -> Iterator[str]:
     """Render the quorum state, recovery messages and member diagnosis."""
-    yield from row("ETCD", _seen(fact))
+    yield from row("ETCD", _describe_quorum(fact))
     if fact.budget_s is not None:
         yield from item(f"automatic recovery was allowed for {fact.budget_s:g} s")
-    for line in fact.told:
+    for line in fact.messages:
         yield from item(line, 4)
     for line in fact.members:
         yield from item(line)
 
 
-def _seen(fact: RecoveryFact) -> str:
-    seen = next((text for known, text in _SEEN.items() if known == fact.quorum), "quorum unknown")
-    return f"{seen} at the end of the run ({fact.why})" if fact.why else f"{seen} at the end of the run"
+def _describe_quorum(fact: RecoveryFact) -> str:
+    label = next((text for quorum, text in _QUORUM_LABELS.items() if quorum == fact.quorum), "quorum unknown")
+    return f"{label} at the end of the run ({fact.reason})" if fact.reason else f"{label} at the end of the run"

@@ -14,16 +14,16 @@ from stressor.core.needs import ResumedRun
 from stressor.model import DeferredPhase, HostState, Verdict
 from stressor.report.facts import (
     BreachFact,
-    Data,
     GateFact,
     PlanFact,
     ProofFact,
+    RecordData,
     RecoveryFact,
     ResultFact,
 )
 
 
-def number(data: Data, key: str) -> float | None:
+def get_number(data: RecordData, key: str) -> float | None:
     """Return a finite number, or None."""
     value = data.get(key)
     if not isinstance(value, int | float) or isinstance(value, bool):
@@ -31,183 +31,187 @@ def number(data: Data, key: str) -> float | None:
     return float(value) if abs(value) <= sys.float_info.max else None
 
 
-def whole(data: Data, key: str) -> int | None:
+def get_int(data: RecordData, key: str) -> int | None:
     """Return an integer, or None."""
-    value = number(data, key)
+    value = get_number(data, key)
     return None if value is None else int(value)
 
 
-def text(data: Data, key: str) -> str:
+def get_text(data: RecordData, key: str) -> str:
     """Return a string, or ""."""
     value = data.get(key)
     return value if isinstance(value, str) else ""
 
 
-def texts(data: Data, key: str) -> tuple[str, ...]:
+def get_texts(data: RecordData, key: str) -> tuple[str, ...]:
     """Return a list's items as strings; empty if it is no list."""
     value = data.get(key)
     return tuple(str(item) for item in value) if isinstance(value, list) else ()
 
 
-def part(data: Data, key: str) -> Data:
+def get_mapping(data: RecordData, key: str) -> RecordData:
     """Return a nested mapping, or an empty one."""
     value = data.get(key)
     return value if isinstance(value, dict) else {}
 
 
-def parts(data: Data, key: str) -> tuple[Data, ...]:
+def get_mappings(data: RecordData, key: str) -> tuple[RecordData, ...]:
     """Return the mappings in a list; empty if it is no list."""
     value = data.get(key)
     return tuple(item for item in value if isinstance(item, dict)) if isinstance(value, list) else ()
 
 
-def breach(data: Data) -> BreachFact | None:
+def parse_breach(data: RecordData) -> BreachFact | None:
     """Return None if the record has no breach."""
-    gate = part(data, "gate")
+    gate = get_mapping(data, "gate")
     if not gate:
         return None
     return BreachFact(
-        at_s=number(data, "at_s"),
-        signal=text(gate, "signal"),
-        source=text(data, "source"),
-        value=number(data, "value"),
-        comparison=text(gate, "comparison"),
-        limit=number(gate, "limit"),
-        since_s=number(data, "since_s"),
+        at_s=get_number(data, "at_s"),
+        signal=get_text(gate, "signal"),
+        source=get_text(data, "source"),
+        value=get_number(data, "value"),
+        comparison=get_text(gate, "comparison"),
+        limit=get_number(gate, "limit"),
+        since_s=get_number(data, "since_s"),
         stale=data.get("stale") is True,
-        action=text(gate, "action"),
+        action=get_text(gate, "action"),
     )
 
 
-def result(data: Data) -> ResultFact:
+def parse_load_result(data: RecordData) -> ResultFact:
     """An unrecognised verdict becomes UNKNOWN."""
-    metrics = part(data, "metrics")
-    found = {name: number(metrics, name) for name in metrics}
+    metrics = get_mapping(data, "metrics")
+    values = {name: get_number(metrics, name) for name in metrics}
     return ResultFact(
-        node=text(data, "node"),
-        verdict=_verdict(text(data, "verdict")),
-        metrics={name: value for name, value in found.items() if value is not None},
-        problems=texts(data, "problems"),
+        node=get_text(data, "node"),
+        verdict=_parse_verdict(get_text(data, "verdict")),
+        metrics={name: value for name, value in values.items() if value is not None},
+        problems=get_texts(data, "problems"),
     )
 
 
-def proof(data: Data, at_s: float, cold: bool) -> ProofFact:
+def parse_host_proof(data: RecordData, at_s: float, via_new_connection: bool) -> ProofFact:
     """An unrecognised state becomes UNVERIFIED."""
-    state = text(data, "state")
+    state = get_text(data, "state")
     return ProofFact(
-        host=text(data, "host"),
+        host=get_text(data, "host"),
         state=HostState(state) if state in tuple(HostState) else HostState.UNVERIFIED,
         at_s=at_s,
-        stopped=whole(data, "stopped") or 0,
-        survivors=tuple(_survivor(one) for one in parts(data, "survivors")),
-        detail=text(data, "detail"),
-        cold=cold,
+        stopped=get_int(data, "stopped") or 0,
+        survivors=tuple(_describe_survivor(survivor) for survivor in get_mappings(data, "survivors")),
+        detail=get_text(data, "detail"),
+        via_new_connection=via_new_connection,
     )
 
 
-def plan(data: Data) -> PlanFact:
+def parse_plan_summary(data: RecordData) -> PlanFact:
     """List each gate once, in step order."""
-    steps = parts(data, "steps")
-    gates = dict.fromkeys(_gate(one) for step in steps for one in parts(step, "gates"))
+    steps = get_mappings(data, "steps")
+    gates = dict.fromkeys(_parse_gate_summary(gate) for step in steps for gate in get_mappings(step, "gates"))
     return PlanFact(
-        guarded=texts(data, "guarded"),
+        guarded=get_texts(data, "guarded"),
         steps=len(steps),
-        deadline_s=number(data, "deadline_s"),
-        namespace=text(data, "namespace"),
-        storage_notes=texts(data, "storage_notes"),
-        accepted=texts(data, "accepted"),
+        deadline_s=get_number(data, "deadline_s"),
+        namespace=get_text(data, "namespace"),
+        storage_notes=get_texts(data, "storage_notes"),
+        accepted=get_texts(data, "accepted"),
         gates=tuple(gates),
     )
 
 
-def recovery(data: Data) -> RecoveryFact:
+def parse_recovery_start(data: RecordData) -> RecoveryFact:
     return RecoveryFact(
-        quorum=text(data, "quorum"),
-        why=text(data, "why"),
-        budget_s=number(data, "budget_s"),
-        next_command=text(data, "next_command"),
+        quorum=get_text(data, "quorum"),
+        reason=get_text(data, "why"),
+        budget_s=get_number(data, "budget_s"),
+        next_command=get_text(data, "next_command"),
     )
 
 
-def recovered(begun: RecoveryFact, data: Data) -> RecoveryFact:
+def parse_recovery_end(begun: RecoveryFact, data: RecordData) -> RecoveryFact:
     """Add the outcome. The initial next command stays unless the record has another."""
     return replace(
         begun,
-        members=texts(data, "members"),
-        rungs=texts(data, "rungs"),
-        verdict=text(data, "verdict"),
-        exit_code=whole(data, "exit_code"),
-        next_command=text(data, "next_command") if "next_command" in data else begun.next_command,
+        members=get_texts(data, "members"),
+        levels=get_texts(data, "rungs"),
+        verdict=get_text(data, "verdict"),
+        exit_code=get_int(data, "exit_code"),
+        next_command=get_text(data, "next_command") if "next_command" in data else begun.next_command,
     )
 
 
-def phase(data: Data) -> PhaseResult:
+def parse_phase_result(data: RecordData) -> PhaseResult:
     """Parse a phase result from a journal or a JSON report."""
     return PhaseResult(
-        phase=text(data, "phase"),
-        kind=text(data, "kind"),
-        verdict=_verdict(text(data, "verdict")),
-        measured=text(data, "measured"),
-        limit=text(data, "limit"),
-        bottleneck=text(data, "binds"),
-        confidence=text(data, "confidence"),
-        measurements=tuple(_figure(one) for one in parts(data, "figures")),
-        reasons=texts(data, "reasons"),
-        findings=tuple(_finding(one) for one in parts(data, "findings")),
+        phase=get_text(data, "phase"),
+        kind=get_text(data, "kind"),
+        verdict=_parse_verdict(get_text(data, "verdict")),
+        measured=get_text(data, "measured"),
+        limit=get_text(data, "limit"),
+        bottleneck=get_text(data, "binds"),
+        confidence=get_text(data, "confidence"),
+        measurements=tuple(_parse_measurement(item) for item in get_mappings(data, "figures")),
+        reasons=get_texts(data, "reasons"),
+        findings=tuple(_parse_finding(item) for item in get_mappings(data, "findings")),
     )
 
 
-def skipped(data: Data) -> SkipPhase:
-    return SkipPhase(text(data, "phase"), text(data, "kind"), text(data, "why"))
+def parse_skipped_phase(data: RecordData) -> SkipPhase:
+    return SkipPhase(get_text(data, "phase"), get_text(data, "kind"), get_text(data, "why"))
 
 
-def continued(data: Data) -> ResumedRun:
-    phases = tuple(phase(one) for one in parts(data, "phases"))
-    passed_over = tuple(map(skipped, parts(data, "skipped")))
-    return ResumedRun(text(data, "run"), phases, passed_over, tuple(map(_borne, parts(data, "borne"))))
+def parse_resumed_run(data: RecordData) -> ResumedRun:
+    phases = tuple(parse_phase_result(item) for item in get_mappings(data, "phases"))
+    skipped_phases = tuple(map(parse_skipped_phase, get_mappings(data, "skipped")))
+    return ResumedRun(
+        get_text(data, "run"), phases, skipped_phases, tuple(map(_parse_sustained_load, get_mappings(data, "borne")))
+    )
 
 
-def later(data: Data) -> DeferredPhase:
-    return DeferredPhase(text(data, "name"), text(data, "kind"), texts(data, "needs"), texts(data, "stands_on"))
+def parse_deferred_phase(data: RecordData) -> DeferredPhase:
+    return DeferredPhase(
+        get_text(data, "name"), get_text(data, "kind"), get_texts(data, "needs"), get_texts(data, "stands_on")
+    )
 
 
-def _borne(data: Data) -> SustainedLoad:
-    whose = (text(data, "run"), text(data, "phase"), text(data, "kind"))
-    return SustainedLoad(*whose, texts(data, "nodes"), number(data, "amount"), text(data, "why"))
+def _parse_sustained_load(data: RecordData) -> SustainedLoad:
+    identity = (get_text(data, "run"), get_text(data, "phase"), get_text(data, "kind"))
+    return SustainedLoad(*identity, get_texts(data, "nodes"), get_number(data, "amount"), get_text(data, "why"))
 
 
-def _figure(data: Data) -> Measurement:
+def _parse_measurement(data: RecordData) -> Measurement:
     return Measurement(
-        name=text(data, "name"),
-        value=number(data, "value"),
-        source=text(data, "source"),
-        n=whole(data, "n"),
-        expected=whole(data, "expected"),
-        low=number(data, "low"),
-        high=number(data, "high"),
+        name=get_text(data, "name"),
+        value=get_number(data, "value"),
+        source=get_text(data, "source"),
+        n=get_int(data, "n"),
+        expected=get_int(data, "expected"),
+        low=get_number(data, "low"),
+        high=get_number(data, "high"),
     )
 
 
-def _finding(data: Data) -> Finding:
-    severity = _verdict(text(data, "severity"))
-    return Finding(severity, text(data, "text"), text(data, "advice"), code=text(data, "code"))
+def _parse_finding(data: RecordData) -> Finding:
+    severity = _parse_verdict(get_text(data, "severity"))
+    return Finding(severity, get_text(data, "text"), get_text(data, "advice"), code=get_text(data, "code"))
 
 
-def _gate(data: Data) -> GateFact:
+def _parse_gate_summary(data: RecordData) -> GateFact:
     return GateFact(
-        signal=text(data, "signal"),
-        comparison=text(data, "comparison"),
-        limit=number(data, "limit"),
-        action=text(data, "action"),
+        signal=get_text(data, "signal"),
+        comparison=get_text(data, "comparison"),
+        limit=get_number(data, "limit"),
+        action=get_text(data, "action"),
     )
 
 
-def _survivor(data: Mapping[str, object]) -> str:
-    age = number(data, "age_s")
-    shown = "age unknown" if age is None else f"{age:.0f} s old"
-    what = f"{text(data, 'comm')} pid {whole(data, 'pid')} state {text(data, 'state')}"
-    return f"{what} in {text(data, 'wchan') or '?'}, {shown}"
+def _describe_survivor(data: Mapping[str, object]) -> str:
+    age = get_number(data, "age_s")
+    age_text = "age unknown" if age is None else f"{age:.0f} s old"
+    process = f"{get_text(data, 'comm')} pid {get_int(data, 'pid')} state {get_text(data, 'state')}"
+    return f"{process} in {get_text(data, 'wchan') or '?'}, {age_text}"
 
 
-def _verdict(word: str) -> Verdict:
-    return Verdict(word) if word in tuple(Verdict) else Verdict.UNKNOWN
+def _parse_verdict(value: str) -> Verdict:
+    return Verdict(value) if value in tuple(Verdict) else Verdict.UNKNOWN

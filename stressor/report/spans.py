@@ -5,30 +5,30 @@ from collections.abc import Iterator
 from stressor.core.evidence import PhaseEvidence
 from stressor.core.over_time import Span
 from stressor.journal import Journal
-from stressor.report.evidence import evidence
-from stressor.report.phases import results
+from stressor.report.evidence import collect_evidence
+from stressor.report.phases import evaluate_phases
 
 
-def spans(journal: Journal) -> tuple[Span, ...]:
+def get_phase_spans(journal: Journal) -> tuple[Span, ...]:
     """Return a span for each planned phase, from its first step's hold to the end of its last.
 
     A phase without load has a `problem` instead.
     """
-    return tuple(_spans(journal))
+    return tuple(_iter_spans(journal))
 
 
-def _spans(journal: Journal) -> Iterator[Span]:
+def _iter_spans(journal: Journal) -> Iterator[Span]:
     anchor_unix_s = journal.header.anchor_unix_s if journal.header else 0.0
-    begun = {phase.phase: phase for phase in evidence(journal)}
-    for result in results(journal):
+    begun = {phase.phase: phase for phase in collect_evidence(journal)}
+    for result in evaluate_phases(journal):
         phase = begun.get(result.phase)
         if phase is None:
             yield Span(result.phase, 0.0, 0.0, result.measured)
         else:
-            yield _held(phase, anchor_unix_s)
+            yield _get_load_span(phase, anchor_unix_s)
 
 
-def _held(phase: PhaseEvidence, anchor_unix_s: float) -> Span:
+def _get_load_span(phase: PhaseEvidence, anchor_unix_s: float) -> Span:
     held = [step.held for step in phase.steps if step.held is not None]
     if not held:
         return Span(phase.phase, 0.0, 0.0, "the load never reached its hold, or the journal ends during it")

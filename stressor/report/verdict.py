@@ -15,7 +15,7 @@ from stressor.errors import ExitCode
 from stressor.journal import JournalRecord
 from stressor.model import Verdict
 from stressor.report import read
-from stressor.report.phases import NOT_RUN, earlier
+from stressor.report.phases import NOT_RUN, list_inherited_phases
 
 VERDICT_KIND = "note.Verdict"
 RULES_KIND, RULES_VERSION = "note.VerdictRules", 2
@@ -40,8 +40,8 @@ class RunVerdict:
 
 def read_verdict(record: JournalRecord) -> RunVerdict | None:
     """The verdict in an `effect.Finish` or `note.Verdict` record; None if it has no exit code."""
-    code = read.whole(record.data, "exit_code")
-    return None if code is None else RunVerdict(code, read.text(record.data, "summary"))
+    code = read.get_int(record.data, "exit_code")
+    return None if code is None else RunVerdict(code, read.get_text(record.data, "summary"))
 
 
 def evaluate_run(
@@ -60,7 +60,7 @@ def evaluate_run(
         result = _worsen(result, (phase.verdict for phase in phases), _describe_phases(phases))
         result = _worsen(result, evidence, "a step has no passing result or a host is unverified")
     if continued is not None:
-        before = [phase.verdict for phase in earlier(continued, phases)]
+        before = [phase.verdict for phase in list_inherited_phases(continued, phases)]
         result = _worsen(result, before, f"before, in run {continued.run}: {merge(before)}")
     return result
 

@@ -7,7 +7,7 @@ from bench.changepoint.measure import alarms, false_alarms, power
 from bench.changepoint.page import render
 from bench.changepoint.series import quiet
 from bench.section import section_of
-from stressor.core.changepoint import Rules
+from stressor.core.changepoint import DetectionRules
 
 ROOT = Path(__file__).resolve().parents[2]
 
@@ -35,11 +35,11 @@ def test_series_are_the_same_for_the_same_seed() -> None:
 
 def test_rates_are_of_a_hundred_nights_of_one_metric() -> None:
     """A very loose significance level raises an alarm in each of two metrics."""
-    loose = false_alarms("normal", Rules(max_p=0.09), 2)
+    loose = false_alarms("normal", DetectionRules(max_p=0.09), 2)
     assert loose["confirmed"] * 2 >= 2
-    assert false_alarms("normal", Rules(1000.0), 1)["confirmed"] == 0
+    assert false_alarms("normal", DetectionRules(1000.0), 1)["confirmed"] == 0
 
 
 def test_a_step_is_found_as_soon_as_it_is_confirmed() -> None:
-    found = power(1.0, 0.02, Rules(), 2)
+    found = power(1.0, 0.02, DetectionRules(), 2)
     assert found == {"suspected": [1, 1], "confirmed": [2, 2], "exact": 2, "series": 2}

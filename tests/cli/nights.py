@@ -3,38 +3,38 @@
 from collections.abc import Callable
 from pathlib import Path
 
-from stressor.cli.changepoints import Ruling
+from stressor.cli.changepoints import RuleOverrides
 from stressor.cli.night_run import ChildRunResult
-from stressor.cli.nightly import night_of
+from stressor.cli.nightly import evaluate_nightly_run
 from stressor.lifeline import get_journal_path
-from stressor.report.night import Night
+from stressor.report.night import NightlyResult
 from tests.report.journals import HEADER, build_passed_run, encode_journal
 
-BEGAN_S = 1_790_000_000
-Nights = Callable[[int, bytes, int], Night]
+FIRST_START_S = 1_790_000_000
+NightlyEvaluator = Callable[[int, bytes, int], NightlyResult]
 """Takes a day, a journal and an exit code."""
 
 
-def nights_in(folder: Path) -> Nights:
+def make_nightly_evaluator(folder: Path) -> NightlyEvaluator:
     """Keep the state and history in `folder`."""
 
-    def of(day: int, journal: bytes, code: int) -> Night:
+    def evaluate_day(day: int, journal: bytes, code: int) -> NightlyResult:
         name = f"r{day:02}"
-        written(folder, name, journal, BEGAN_S + 86400 * day)
-        rules, env = Ruling.of((), (), 0.0001), {"STRESSOR_STATE": str(folder)}
-        return night_of(ChildRunResult(code, name, 60.0), str(folder / "history.db"), rules, (), env)
+        write_journal(folder, name, journal, FIRST_START_S + 86400 * day)
+        overrides, env = RuleOverrides.from_options((), (), 0.0001), {"STRESSOR_STATE": str(folder)}
+        return evaluate_nightly_run(ChildRunResult(code, name, 60.0), str(folder / "history.db"), overrides, (), env)
 
-    return of
+    return evaluate_day
 
 
-def written(folder: Path, name: str, journal: bytes, began_s: int) -> None:
+def write_journal(folder: Path, name: str, journal: bytes, started_s: int) -> None:
     """Write the journal under the given run ID and start time."""
     path = get_journal_path(folder, name)
     path.parent.mkdir(parents=True)
-    journal = journal.replace(f"{BEGAN_S}.0".encode(), f"{began_s}.0".encode())
+    journal = journal.replace(f"{FIRST_START_S}.0".encode(), f"{started_s}.0".encode())
     path.write_bytes(journal.replace(HEADER.run.encode(), name.encode()))
 
 
-def slower(per_s: float) -> bytes:
+def build_journal_with_iops(iops: float) -> bytes:
     """Return the journal of a clean run with this IOPS value on one node."""
-    return encode_journal(build_passed_run()).replace(b"812.5", str(per_s).encode())
+    return encode_journal(build_passed_run()).replace(b"812.5", str(iops).encode())

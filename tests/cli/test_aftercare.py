@@ -25,7 +25,7 @@ from stressor.journal import read_journal as read_journal
 from stressor.lifeline import Lifeline
 from stressor.model import Host, HostState, Inventory, Plan, Role, Route, Sample, StopReason
 from stressor.report.facts import RecoveryFact
-from stressor.report.fold import fold
+from stressor.report.fold import build_report
 from stressor.testing.story import HOSTS, Story, a_plan
 from tests.cli.child import run
 
@@ -129,7 +129,7 @@ def test_allowed_recovery_runs_and_is_journaled() -> None:
     finish = story.finish_run()
     fact = harness.check_quorum(story.report_leaders(0.0), finish)
     assert fact is not None
-    assert (fact.verdict, fact.exit_code, fact.rungs) == ("recovered", 0, ("R2 n1, n2: done",))
+    assert (fact.verdict, fact.exit_code, fact.levels) == ("recovered", 0, ("R2 n1, n2: done",))
     assert fact.next_command == ""
     assert "--confirm" in harness.started[0]
     kinds = [kind for kind, _ in harness.notes]
@@ -284,4 +284,4 @@ def test_late_ctrl_c_skips_recovery_and_closes_the_run(tmp_path: Path, monkeypat
     assert fact is not None
     assert fact.verdict == "not checked: an operator stopped the run"
     assert lifeline.read_lifeline(path).open_runs == ()
-    assert fold(read_journal(tmp_path / "journal.jsonl")).recovery == fact
+    assert build_report(read_journal(tmp_path / "journal.jsonl")).recovery == fact

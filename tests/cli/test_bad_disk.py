@@ -16,7 +16,7 @@ from stressor.history.store import open_store
 from stressor.journal import JournalWriter, read_journal
 from stressor.lifeline import get_journal_path
 from stressor.model import Host, Route
-from tests.history.runs import run
+from tests.history.runs import build_run
 from tests.report.journals import HEADER
 
 pytestmark = pytest.mark.slow
@@ -53,14 +53,14 @@ FAULTS = pytest.mark.parametrize("fault", [fill_disk, remount_read_only], ids=["
 def test_history_survives_bad_disk_and_accepts_runs_afterwards(disk: Path, fault: Callable[[Path], int]) -> None:
     db_path = str(disk / "history.db")
     with open_store(db_path) as store:
-        store.put(run(1))
+        store.save_run(build_run(1))
     remedy = "Make room" if fault(disk) == errno.ENOSPC else "read-only.*copy it"
     with pytest.raises(HistoryError, match=f"{db_path}: .*{remedy}"), open_store(db_path) as store:
-        store.put(run(2))
+        store.save_run(build_run(2))
     repair_disk(disk)
     with open_store(db_path) as store:
-        assert store.runs() == (run(1),)
-        store.put(run(2))
+        assert store.list_runs() == (build_run(1),)
+        store.save_run(build_run(2))
     assert [path.name for path in disk.iterdir()] == ["history.db"]
 
 

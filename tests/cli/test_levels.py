@@ -17,9 +17,9 @@ from stressor.errors import ConfigError, Refused
 from stressor.findings import evaluate_phase
 from stressor.model import DeferredPhase, Plan, Verdict
 from stressor.report import plan as planned
-from stressor.report.ending import ending
+from stressor.report.ending import render_run_summary
 from stressor.report.facts import RunReport, StepFact
-from stressor.report.fold import fold
+from stressor.report.fold import build_report
 from tests.cli.test_plan import make_inventory_without_bystanders
 from tests.findings.test_cpu import build_ramp
 from tests.report.journals import PLAN, build_aborted_run, build_journal, build_passed_run
@@ -64,12 +64,12 @@ def make_first_report(latencies_s: tuple[float, ...] = KNEE, held: Verdict = Ver
         StepFact(1, "held", "memory", ("n1",), {"bytes": "3GiB"}, Verdict.PASS),
         StepFact(2, "held", "memory", ("n1",), {"bytes": "1GiB"}, Verdict.PASS),
     )
-    report = fold(build_journal(build_passed_run()))
+    report = build_report(build_journal(build_passed_run()))
     return replace(report, run="r1", cluster="c", suite="s", phases=phases, steps=steps)
 
 
 def build_level_report(plan: Plan, records: list[tuple[float, str, object]]) -> RunReport:
-    return fold(build_journal([(t, kind, plan if kind == "note.Plan" else d) for t, kind, d in records]))
+    return build_report(build_journal([(t, kind, plan if kind == "note.Plan" else d) for t, kind, d in records]))
 
 
 def render_plan(source: PlanSource) -> str:
@@ -159,7 +159,7 @@ def test_of_two_runs_the_lower_level_counts(source: PlanSource) -> None:
 
 def test_levels_carry_over_an_intermediate_run(source: PlanSource) -> None:
     _, continued = resume_from_report(make_first_report(), source)
-    between = fold(build_journal([(0.0, "note.Continued", continued), *build_passed_run()]))
+    between = build_report(build_journal([(0.0, "note.Continued", continued), *build_passed_run()]))
     soak = apply_levels_from_reports([between], source.suite, between.cluster).phases[2]
     assert soak.params["bytes"] == "3072MiB"
     assert "from held of run r1" in soak.levels[1].explanation
@@ -199,7 +199,7 @@ def test_run_with_deferred_phase_is_inconclusive_and_suggests_resume() -> None:
     assert (report.exit_code, report.phases[-1].measured) == (6, "not run")
     assert report.summary.endswith("what was measured: pass; still to be run: soak")
     assert report.next_command == "stressor run PHASEFILE --resume 7f3a"
-    assert list(ending("7f3a", Finish(6, ""), None, report.phases, "go on"))[-1].endswith("go on")
+    assert list(render_run_summary("7f3a", Finish(6, ""), None, report.phases, "go on"))[-1].endswith("go on")
     stopped = build_level_report(plan, build_aborted_run())
     assert stopped.phases[-1].measured == "skipped: disk failed"
     assert "--resume" not in stopped.next_command

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner, Result
 
-from stressor.cli.metrics import metrics, unix_s
+from stressor.cli.metrics import metrics_command, parse_timestamp
 from stressor.core.over_time import NO_SERIES
 from stressor.errors import ConfigError
 from tests.prometheuses import Played, playing, recorded
@@ -27,46 +27,46 @@ ANSWERS = {
 }
 
 
-def ask(tmp_path: Path, *words: str) -> tuple[Result, Played]:
+def invoke_metrics(tmp_path: Path, *args: str) -> tuple[Result, Played]:
     path = tmp_path / "profile.yaml"
     path.write_text(PROFILE)
-    with playing(Played(ANSWERS)) as played:
+    with playing(Played(ANSWERS)) as server:
         environment = {"STRESSOR_STATE": str(tmp_path)}
-        call = [str(path), "--prometheus", played.url, *words]
-        return CliRunner().invoke(metrics, call, env=environment), played
+        call = [str(path), "--prometheus", server.url, *args]
+        return CliRunner().invoke(metrics_command, call, env=environment), server
 
 
-def test_the_phases_of_the_newest_run_are_asked_about(tmp_path: Path) -> None:
+def test_latest_run_phases_are_queried_by_default(tmp_path: Path) -> None:
     folder = tmp_path / "runs" / "7f3a"
     folder.mkdir(parents=True)
     (folder / "journal.jsonl").write_bytes(encode_journal(build_passed_run()))
-    done, played = ask(tmp_path, "-o", "json")
-    assert (done.exit_code, done.stderr) == (6, "")
-    document = json.loads(done.stdout)
+    result, server = invoke_metrics(tmp_path, "-o", "json")
+    assert (result.exit_code, result.stderr) == (6, "")
+    document = json.loads(result.stdout)
     assert (document["run"], document["spans"][0]["name"]) == ("7f3a", "disk")
-    assert [one["problems"] for one in document["queries"]] == [
+    assert [item["problems"] for item in document["queries"]] == [
         ["values for 9 of 30 times"],
         [NO_SERIES],
     ]
-    assert float(played.asked[1][1]["start"]) == HEADER.anchor_unix_s + 7.5
+    assert float(server.asked[1][1]["start"]) == HEADER.anchor_unix_s + 7.5
 
 
-def test_a_time_that_is_named(tmp_path: Path) -> None:
-    words = ("--start", "2026-09-01T10:00:00Z", "--end", "2026-09-01T10:00:24Z")
-    done, played = ask(tmp_path, *words, "--set", "job=k3s")
-    assert done.exit_code == 6
-    assert "INVALID   nothing: no series" in done.stdout
-    assert "UNKNOWN   1 of 2 queries have a valid answer" in done.stdout
-    assert "NEXT" not in done.stdout
-    asked = played.asked[1][1]
-    assert (asked["query"], float(asked["end"]) - float(asked["start"])) == (
+def test_explicit_time_range_is_queried(tmp_path: Path) -> None:
+    args = ("--start", "2026-09-01T10:00:00Z", "--end", "2026-09-01T10:00:24Z")
+    result, server = invoke_metrics(tmp_path, *args, "--set", "job=k3s")
+    assert result.exit_code == 6
+    assert "INVALID   nothing: no series" in result.stdout
+    assert "UNKNOWN   1 of 2 queries have a valid answer" in result.stdout
+    assert "NEXT" not in result.stdout
+    request = server.asked[1][1]
+    assert (request["query"], float(request["end"]) - float(request["start"])) == (
         'max(db{job=~"k3s"})',
         24.0,
     )
 
 
 @pytest.mark.parametrize(
-    ("words", "why"),
+    ("args", "reason"),
     [
         (["--end", "5"], "--end needs --start"),
         (["--start", "5", "--run", "x"], "cannot be used together"),
@@ -80,18 +80,18 @@ def test_a_time_that_is_named(tmp_path: Path) -> None:
         (["--set", "job"], "expected NAME=VALUE"),
     ],
 )
-def test_what_makes_no_sense_is_refused(tmp_path: Path, words: list[str], why: str) -> None:
-    done, played = ask(tmp_path, *words)
-    assert done.exit_code == 2
-    assert why in " ".join(done.stderr.split())
-    assert played.asked == []
+def test_invalid_options_exit_2_without_querying(tmp_path: Path, args: list[str], reason: str) -> None:
+    result, server = invoke_metrics(tmp_path, *args)
+    assert result.exit_code == 2
+    assert reason in " ".join(result.stderr.split())
+    assert server.asked == []
 
 
-def test_without_any_run_a_time_is_wanted(tmp_path: Path) -> None:
-    done, _ = ask(tmp_path)
-    assert isinstance(done.exception, ConfigError)
+def test_no_run_and_no_time_range_is_an_error(tmp_path: Path) -> None:
+    result, _ = invoke_metrics(tmp_path)
+    assert isinstance(result.exception, ConfigError)
 
 
-def test_times_as_people_write_them() -> None:
-    assert unix_s("2026-09-01T12:00:00+02:00") == unix_s("2026-09-01T10:00:00Z") == 1788256800.0
-    assert unix_s("1788256800.5") == 1788256800.5
+def test_timestamp_accepts_rfc3339_and_unix_seconds() -> None:
+    assert parse_timestamp("2026-09-01T12:00:00+02:00") == parse_timestamp("2026-09-01T10:00:00Z") == 1788256800.0
+    assert parse_timestamp("1788256800.5") == 1788256800.5

@@ -10,24 +10,24 @@ import pytest
 from click.testing import CliRunner
 
 from stressor.cli import night_metrics
-from stressor.cli.changepoints import Ruling, changepoints
+from stressor.cli.changepoints import RuleOverrides, changepoints_command
 from stressor.cli.history import history
 from stressor.cli.night_run import ChildRunResult
-from stressor.cli.nightly import night_of, nightly
-from stressor.cli.stores import past_of
+from stressor.cli.nightly import evaluate_nightly_run, nightly_command
+from stressor.cli.stores import load_run_from_journal
 from stressor.config.metrics import load_profile
-from stressor.core.changepoint import Worse
+from stressor.core.changepoint import WorseDirection
 from stressor.core.over_time import NO_SERIES, Figures, Measured
-from stressor.core.queried import queried
+from stressor.core.queried import summarize_query
 from stressor.errors import ConfigError, JournalError
-from stressor.findings.direction import worse
+from stressor.findings.direction import infer_worse_direction
 from stressor.lifeline import get_journal_path
 from stressor.remote.prometheus import prometheus
 from stressor.report import night as report
 from stressor.report import night_junit, night_markdown
-from stressor.report.night import Night
-from tests.cli.nights import BEGAN_S, slower, written
-from tests.cli.test_night_again import RUN
+from stressor.report.night import NightlyResult
+from tests.cli.nights import FIRST_START_S, build_journal_with_iops, write_journal
+from tests.cli.test_night_again import FAKE_RUN_SCRIPT
 from tests.prometheuses import Played, playing, recorded
 
 PROFILE = """\
@@ -39,141 +39,152 @@ queries:
 CPU = "disk/prom_highest_kubelet_cpu_cores"
 
 
-def vector(*values: float) -> tuple[int, bytes]:
+def build_vector_response(*values: float) -> tuple[int, bytes]:
     series = [{"metric": {"node": f"n{n}"}, "value": [1.0, str(v)]} for n, v in enumerate(values)]
     data = {"resultType": "vector", "result": series}
     return 200, json.dumps({"status": "success", "data": data}).encode()
 
 
 @dataclass
-class Site:
+class NightlyFixture:
     folder: Path
-    played: Played
+    server: Played
 
     @property
     def env(self) -> dict[str, str]:
         return {"STRESSOR_STATE": str(self.folder), "STRESSOR_CONFIG": "/dev/null"}
 
-    def asked(self, *phases: str) -> night_metrics.Asked:
+    def build_options(self, *phases: str) -> night_metrics.NightlyMetricsOptions:
         profile = load_profile(self.folder / "small.yaml", {})
-        return night_metrics.Asked(profile, prometheus(self.played.url), phases)
+        return night_metrics.NightlyMetricsOptions(profile, prometheus(self.server.url), phases)
 
-    def night(self, day: int, answer: tuple[int, bytes], *phases: str) -> Night:
+    def run_night(self, day: int, answer: tuple[int, bytes], *phases: str) -> NightlyResult:
         ran = ChildRunResult(0, f"r{day:02}", 60.0)
-        written(self.folder, ran.run, slower(812.5 + day % 3), BEGAN_S + 86400 * day)
-        self.played.answers = {"cpu": answer}
-        unmeasured = night_metrics.measure(self.asked(*phases), self.env, ran)
-        where, rules = str(self.folder / "history.db"), Ruling.of((), (), 0.0001)
-        return replace(night_of(ran, where, rules, (), self.env), unmeasured=unmeasured)
+        write_journal(self.folder, ran.run, build_journal_with_iops(812.5 + day % 3), FIRST_START_S + 86400 * day)
+        self.server.answers = {"cpu": answer}
+        unmeasured = night_metrics.query_run_metrics(self.build_options(*phases), self.env, ran)
+        store_path, rules = str(self.folder / "history.db"), RuleOverrides.from_options((), (), 0.0001)
+        return replace(evaluate_nightly_run(ran, store_path, rules, (), self.env), unmeasured=unmeasured)
 
-    def calm(self, nights: int) -> list[int]:
-        answers = (vector(0.1, 0.25 + day % 3 / 500) for day in range(nights))
-        return [self.night(day, one).exit_code for day, one in enumerate(answers)]
+    def run_stable_nights(self, nights: int) -> list[int]:
+        answers = (build_vector_response(0.1, 0.25 + day % 3 / 500) for day in range(nights))
+        return [self.run_night(day, item).exit_code for day, item in enumerate(answers)]
 
 
 @pytest.fixture
-def site(tmp_path: Path) -> Iterator[Site]:
+def nightly_env(tmp_path: Path) -> Iterator[NightlyFixture]:
     (tmp_path / "small.yaml").write_text(PROFILE)
-    with playing(Played()) as played:
-        yield Site(tmp_path, played)
-
-
-@pytest.mark.parametrize(("way", "value"), [(Worse.HIGHER, 6.0), (Worse.LOWER, 1.0), (Worse.EITHER, 3.0)])
-def test_the_worst_series_counts_and_the_name_says_which_that_is(way: Worse, value: float) -> None:
-    series = tuple(Figures({}, 3, 0.0, mean, 9.0, 9.0, 9.0) for mean in (2.0, 6.0, 1.0))
-    answer = Measured("cpu_cores", "disk", "cpu", 3, 3, series)
-    figure = queried(answer, way).figure
-    assert (figure.value, worse(figure.name)) == (value, way)
-    assert queried(replace(answer, problems=("a part",)), way).figure.value is None
-
-
-@pytest.mark.slow
-def test_a_kubelet_that_takes_more_is_confirmed_also_by_a_store_that_was_lost(site: Site) -> None:
-    assert site.calm(11)[9:] == [0, 0]
-    suspect = site.night(11, vector(0.1, 0.32))
-    assert suspect.exit_code == 0
-    assert f"{CPU} +27.0% in" in report.text(suspect)
-    assert site.night(12, vector(0.1, 0.321)).exit_code == 8
-    anew = ("--store", str(site.folder / "new.db"))
-    assert CliRunner().invoke(history, ("import", *anew), env=site.env).exit_code == 0
-    said = json.loads(CliRunner().invoke(changepoints, (*anew, "-o", "json"), env=site.env).stdout)
-    assert [one["metric"] for one in said["metrics"] if one["verdict"] == "fail"] == [CPU]
+    with playing(Played()) as server:
+        yield NightlyFixture(tmp_path, server)
 
 
 @pytest.mark.parametrize(
-    ("answer", "phases", "name", "why"),
+    ("direction", "value"), [(WorseDirection.HIGHER, 6.0), (WorseDirection.LOWER, 1.0), (WorseDirection.EITHER, 3.0)]
+)
+def test_worst_series_is_used_and_name_implies_direction(direction: WorseDirection, value: float) -> None:
+    series = tuple(Figures({}, 3, 0.0, mean, 9.0, 9.0, 9.0) for mean in (2.0, 6.0, 1.0))
+    answer = Measured("cpu_cores", "disk", "cpu", 3, 3, series)
+    measurement = summarize_query(answer, direction).measurement
+    assert (measurement.value, infer_worse_direction(measurement.name)) == (value, direction)
+    assert summarize_query(replace(answer, problems=("a part",)), direction).measurement.value is None
+
+
+@pytest.mark.slow
+def test_kubelet_cpu_regression_is_confirmed_also_after_reimport(nightly_env: NightlyFixture) -> None:
+    assert nightly_env.run_stable_nights(11)[9:] == [0, 0]
+    suspect = nightly_env.run_night(11, build_vector_response(0.1, 0.32))
+    assert suspect.exit_code == 0
+    assert f"{CPU} +27.0% in" in report.render_nightly_text(suspect)
+    assert nightly_env.run_night(12, build_vector_response(0.1, 0.321)).exit_code == 8
+    new_store = ("--store", str(nightly_env.folder / "new.db"))
+    assert CliRunner().invoke(history, ("import", *new_store), env=nightly_env.env).exit_code == 0
+    document = json.loads(
+        CliRunner().invoke(changepoints_command, (*new_store, "-o", "json"), env=nightly_env.env).stdout
+    )
+    assert [item["metric"] for item in document["metrics"] if item["verdict"] == "fail"] == [CPU]
+
+
+@pytest.mark.parametrize(
+    ("answer", "phases", "name", "reason"),
     [
         ((200, recorded("empty")), (), CPU, NO_SERIES),
         ((503, b"no"), (), CPU, "503"),
-        (vector(0.25), ("dsik",), CPU.replace("disk", "dsik"), "the run has no such phase"),
+        (build_vector_response(0.25), ("dsik",), CPU.replace("disk", "dsik"), "the run has no such phase"),
     ],
 )
-def test_a_query_without_a_value_is_told_and_no_pass_though_it_never_had_one(
-    site: Site, answer: tuple[int, bytes], phases: tuple[str, ...], name: str, why: str
+def test_new_query_without_value_is_reported_and_does_not_pass(
+    nightly_env: NightlyFixture, answer: tuple[int, bytes], phases: tuple[str, ...], name: str, reason: str
 ) -> None:
-    first = site.night(0, answer, *phases)
-    assert why in first.unmeasured[name]
-    assert f"NO VALUE  {name}: " in report.text(first)
-    assert json.loads(report.as_json(first))["no_value"] == first.unmeasured
-    assert f'<testcase name="{name}" classname="lab.demo"><error' in night_junit.render(first)
-    assert "kubelet" in night_markdown.render(first).partition("Not evaluated")[2]
-    assert "Prometheus returned no value for 1" in report.headline(first)
+    first = nightly_env.run_night(0, answer, *phases)
+    assert reason in first.unmeasured[name]
+    assert f"NO VALUE  {name}: " in report.render_nightly_text(first)
+    assert json.loads(report.render_nightly_json(first))["no_value"] == first.unmeasured
+    assert f'<testcase name="{name}" classname="lab.demo"><error' in night_junit.render_nightly_junit(first)
+    assert "kubelet" in night_markdown.render_nightly_markdown(first).partition("Not evaluated")[2]
+    assert "Prometheus returned no value for 1" in report.format_run_headline(first)
 
 
 @pytest.mark.slow
-def test_a_night_that_is_well_but_for_a_query_ends_with_6(site: Site) -> None:
-    codes = [site.night(day, (200, recorded("empty"))).exit_code for day in range(11)]
+def test_missing_query_value_alone_exits_6(nightly_env: NightlyFixture) -> None:
+    codes = [nightly_env.run_night(day, (200, recorded("empty"))).exit_code for day in range(11)]
     assert codes[-1] == 6
-    assert replace(site.night(11, (200, recorded("empty"))), unmeasured={}).exit_code == 0
+    assert replace(nightly_env.run_night(11, (200, recorded("empty"))), unmeasured={}).exit_code == 0
 
 
-def test_nobody_is_asked_while_somebody_waits_for_the_end(site: Site) -> None:
-    written(site.folder, "r1", slower(812.5), BEGAN_S)
+def test_prometheus_is_not_queried_after_stop_or_interrupt(nightly_env: NightlyFixture) -> None:
+    write_journal(nightly_env.folder, "r1", build_journal_with_iops(812.5), FIRST_START_S)
     for code in (98, 99, 143):
-        assert night_metrics.measure(site.asked(), site.env, ChildRunResult(code, "r1", 1.0)) == {}
+        assert (
+            night_metrics.query_run_metrics(
+                nightly_env.build_options(), nightly_env.env, ChildRunResult(code, "r1", 1.0)
+            )
+            == {}
+        )
     late = ChildRunResult(0, "r1", 1.0, was_signalled=True)
-    assert "was interrupted" in night_metrics.measure(site.asked(), site.env, late)[CPU]
-    assert site.played.asked == []
+    assert "was interrupted" in night_metrics.query_run_metrics(nightly_env.build_options(), nightly_env.env, late)[CPU]
+    assert nightly_env.server.asked == []
 
 
-def test_answers_that_cannot_be_kept_or_read_are_not_passed_over(site: Site) -> None:
-    site.night(0, vector(0.25))
-    journal = get_journal_path(site.folder, "r00")
+def test_unreadable_or_unwritable_results_file_is_reported(nightly_env: NightlyFixture) -> None:
+    nightly_env.run_night(0, build_vector_response(0.25))
+    journal = get_journal_path(nightly_env.folder, "r00")
     file = journal.with_name("prometheus.json")
     file.write_text("{")
     with pytest.raises(JournalError, match=r"prometheus\.json next to the journal"):
-        past_of(journal)
+        load_run_from_journal(journal)
     file.unlink()
     file.mkdir()
-    (why,) = night_metrics.measure(site.asked(), site.env, ChildRunResult(0, "r00", 1.0)).values()
-    assert why.startswith("not saved: ")
+    (reason,) = night_metrics.query_run_metrics(
+        nightly_env.build_options(), nightly_env.env, ChildRunResult(0, "r00", 1.0)
+    ).values()
+    assert reason.startswith("not saved: ")
 
 
 @pytest.mark.slow
-def test_a_second_run_in_the_same_night_is_asked_about_too(site: Site) -> None:
-    site.calm(11)
+def test_rerun_is_also_queried(nightly_env: NightlyFixture) -> None:
+    nightly_env.run_stable_nights(11)
     for name, late_s in (("r11", 0), ("r11b", 900)):
-        written(site.folder, name, slower(812.5), BEGAN_S + 11 * 86400 + late_s)
-    (site.folder / "stressor").mkdir()
-    (site.folder / "stressor" / "__init__.py").touch()
-    (site.folder / "stressor" / "__main__.py").write_text(RUN)
-    (site.folder / "demo.yaml").write_text("suite: demo\nphases: [{name: disk}]\n")
-    site.played.answers = {"cpu": vector(0.32)}
-    words = ("--metrics", "small.yaml", "--prometheus", site.played.url, "--confirm-within", "5m")
-    with chdir(site.folder):
-        env = {**site.env, "PLAY": "0 0 0"}
-        done = CliRunner().invoke(nightly, ("demo.yaml", *words, "-o", "json"), env=env)
-    seen = json.loads(done.stdout)["again"]["suspects"]
+        write_journal(nightly_env.folder, name, build_journal_with_iops(812.5), FIRST_START_S + 11 * 86400 + late_s)
+    (nightly_env.folder / "stressor").mkdir()
+    (nightly_env.folder / "stressor" / "__init__.py").touch()
+    (nightly_env.folder / "stressor" / "__main__.py").write_text(FAKE_RUN_SCRIPT)
+    (nightly_env.folder / "demo.yaml").write_text("suite: demo\nphases: [{name: disk}]\n")
+    nightly_env.server.answers = {"cpu": build_vector_response(0.32)}
+    args = ("--metrics", "small.yaml", "--prometheus", nightly_env.server.url, "--confirm-within", "5m")
+    with chdir(nightly_env.folder):
+        env = {**nightly_env.env, "PLAY": "0 0 0"}
+        result = CliRunner().invoke(nightly_command, ("demo.yaml", *args, "-o", "json"), env=env)
+    seen = json.loads(result.stdout)["again"]["suspects"]
     assert seen == [{"metric": CPU, "value": 0.32, "repeat": "shown"}]
-    assert "--metrics" not in (site.folder / "calls").read_text()
+    assert "--metrics" not in (nightly_env.folder / "calls").read_text()
 
 
-def test_what_is_wrong_with_the_options_is_told_before_any_load(tmp_path: Path) -> None:
-    for words, why in (
+def test_invalid_metrics_options_are_rejected_before_load(tmp_path: Path) -> None:
+    for args, reason in (
         (("--metrics", "x.yaml"), "--metrics needs --prometheus"),
         (("--metrics-phase", "cpu"), "--metrics-phase needs --metrics"),
     ):
-        assert why in CliRunner().invoke(nightly, ("x.yaml", *words)).stderr
+        assert reason in CliRunner().invoke(nightly_command, ("x.yaml", *args)).stderr
     (tmp_path / "small.yaml").write_text(PROFILE.replace("higher", "more"))
     with pytest.raises(ConfigError, match="must be higher, lower or either"):
         load_profile(tmp_path / "small.yaml", {})

@@ -8,40 +8,40 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from stressor.cli import nights_file
-from stressor.core.changepoint import Rules, Worse
-from stressor.core.nights import History, Run
+from stressor.core.changepoint import DetectionRules, WorseDirection
+from stressor.core.nights import HistoryRun, RunHistory
 from stressor.errors import ConfigError
 
 HEAD = "time,metric,value\n"
-DEFAULTS = Rules(5.0, Worse.LOWER)
+DEFAULTS = DetectionRules(5.0, WorseDirection.LOWER)
 
 
-def read(text: str) -> History:
+def parse_text(text: str) -> RunHistory:
     return nights_file.parse_history(text, "f", DEFAULTS).history
 
 
-def mistakes(text: str) -> tuple[str, ...]:
+def get_errors(text: str) -> tuple[str, ...]:
     with pytest.raises(ConfigError) as caught:
-        read(text)
+        parse_text(text)
     return caught.value.problems
 
 
-def test_runs_are_put_in_order_and_what_one_did_not_measure_is_unknown() -> None:
-    history = read(HEAD + "300,a,3\n100,a,1\n200,b,2\n")
+def test_runs_are_sorted_and_missing_values_are_none() -> None:
+    history = parse_text(HEAD + "300,a,3\n100,a,1\n200,b,2\n")
     assert [run.at_s for run in history.runs] == [100, 200, 300]
-    assert {name: one.values for name, one in history.metrics.items()} == {
+    assert {name: item.values for name, item in history.metrics.items()} == {
         "a": (1.0, None, 3.0),
         "b": (None, 2.0, None),
     }
 
 
 @pytest.mark.parametrize("value", ["", " ", "nan", "-inf", "1e999"])
-def test_what_is_no_value_is_unknown_and_no_zero(value: str) -> None:
-    history = read(f"{HEAD}100,a,{value}\n200,a,1\n")
+def test_empty_or_non_finite_value_is_none(value: str) -> None:
+    history = parse_text(f"{HEAD}100,a,{value}\n200,a,1\n")
     assert history.metrics["a"].values == (None, 1.0)
 
 
-def test_json_lines_say_the_same_as_csv() -> None:
+def test_json_lines_and_csv_give_same_history() -> None:
     rows = [
         {"time": 100, "metric": "a", "value": None, "run": "r1", "build_url": "https://b/1"},
         {"time": "1970-01-01T00:03:20Z", "metric": "a", "value": 2, "precision": 0.5},
@@ -54,21 +54,21 @@ def test_json_lines_say_the_same_as_csv() -> None:
         "a,1970-01-01 00:03:20,2,,,0.5,\r\n"
         "a,1970-01-01T01:05+01:00,3,,,,higher\r\n"
     )
-    assert read(csv) == read(text)
-    assert read(text).runs[0] == Run(100.0, "r1", "https://b/1")
-    assert read(text).metrics["a"].rules == Rules(0.5, Worse.HIGHER)
+    assert parse_text(csv) == parse_text(text)
+    assert parse_text(text).runs[0] == HistoryRun(100.0, "r1", "https://b/1")
+    assert parse_text(text).metrics["a"].rules == DetectionRules(0.5, WorseDirection.HIGHER)
 
 
 @pytest.mark.parametrize("time", ["20250717T070103Z", "2025-07-17 07:01:03", "2025-07-17T09:01:03+02:00", "1752735663"])
-def test_a_time_may_be_written_in_several_ways(time: str) -> None:
+def test_time_formats_parse_to_same_instant(time: str) -> None:
     assert nights_file.parse_time(time) == 1752735663
 
 
-def test_rules_that_no_line_has_are_the_callers() -> None:
-    assert read(HEAD + "100,a,1\n").metrics["a"].rules == DEFAULTS
+def test_default_rules_apply_without_rule_columns() -> None:
+    assert parse_text(HEAD + "100,a,1\n").metrics["a"].rules == DEFAULTS
 
 
-def test_every_mistake_is_told_with_its_line() -> None:
+def test_every_error_is_reported_with_its_line() -> None:
     text = (
         "time,metric,value,precision,worse,run\n"
         "yesterday,a,1,,,\n"
@@ -83,7 +83,7 @@ def test_every_mistake_is_told_with_its_line() -> None:
         "200,b,2,,,r2\n"
         "300,a,2,2,,\n"
     )
-    assert [message.split(". ")[0] for message in mistakes(text)] == [
+    assert [message.split(". ")[0] for message in get_errors(text)] == [
         "f:2: time `yesterday` is not a date",
         "f:3: time `999999999999` is not a date",
         "f:4: the row has no metric name",
@@ -97,19 +97,19 @@ def test_every_mistake_is_told_with_its_line() -> None:
     ]
 
 
-def test_a_file_that_is_wrong_throughout_does_not_fill_the_screen() -> None:
-    found = mistakes(HEAD + "x,a,1\n" * 5000)
-    assert len(found) == 21
-    assert found[-1] == "f: and 4980 more errors"
+def test_error_list_is_capped() -> None:
+    errors = get_errors(HEAD + "x,a,1\n" * 5000)
+    assert len(errors) == 21
+    assert errors[-1] == "f: and 4980 more errors"
 
 
-def test_of_a_file_without_a_head_nothing_else_is_said() -> None:
-    (message,) = mistakes("# Notes\n\nwhen,what\n1,2\n")
+def test_missing_header_is_the_only_error() -> None:
+    (message,) = get_errors("# Notes\n\nwhen,what\n1,2\n")
     assert message.startswith("f: no header found: no line names any of the columns `time`")
 
 
 @pytest.mark.parametrize(
-    ("text", "said"),
+    ("text", "message"),
     [
         ("", "f: the file is empty"),
         (HEAD, "f: has no measurements"),
@@ -136,17 +136,17 @@ def test_of_a_file_without_a_head_nothing_else_is_said() -> None:
         ),
     ],
 )
-def test_other_files_are_refused_in_words(text: str, said: str) -> None:
-    assert mistakes(text)[0].startswith(said)
+def test_malformed_file_is_rejected_with_message(text: str, message: str) -> None:
+    assert get_errors(text)[0].startswith(message)
 
 
-def test_deep_json_and_huge_numbers_are_no_crash() -> None:
+def test_deep_json_and_huge_numbers_do_not_crash() -> None:
     too_deep = ("f:1: nested too deeply: the limit is 100 levels",)
-    assert mistakes('{"a":' * 100_000) == too_deep
-    assert mistakes('{"a":' * 101 + "1" + "}" * 101) == too_deep
+    assert get_errors('{"a":' * 100_000) == too_deep
+    assert get_errors('{"a":' * 101 + "1" + "}" * 101) == too_deep
     row = '{"time": 1, "metric": "a", "value": 1'
-    assert read(row + "0" * 400 + "}").metrics["a"].infinite == (0,)
-    assert mistakes(row + "0" * 5000 + "}")[0].startswith("f:1: Exceeds the limit")
+    assert parse_text(row + "0" * 400 + "}").metrics["a"].infinite == (0,)
+    assert get_errors(row + "0" * 5000 + "}")[0].startswith("f:1: Exceeds the limit")
 
 
 CELLS = st.sampled_from(["time", "metric", "value", "worse", "precision", "100", "a", "", "nan"])
@@ -154,12 +154,12 @@ JUNK = st.text(st.sampled_from('{}[]",:\n\r\x00 a1'), max_size=40)
 
 
 @given(st.lists(st.lists(CELLS | JUNK, max_size=4).map(",".join), max_size=6), st.booleans())
-def test_any_text_is_a_history_or_a_mistake(lines: Iterable[str], headed: bool) -> None:
+def test_any_text_parses_or_raises_printable_errors(lines: Iterable[str], headed: bool) -> None:
     text = HEAD * headed + "\n".join(lines)
-    said: tuple[str, ...] = ()
+    errors: tuple[str, ...] = ()
     try:
-        history = read(text)
-        assert all(len(one.values) == len(history.runs) for one in history.metrics.values())
+        history = parse_text(text)
+        assert all(len(item.values) == len(history.runs) for item in history.metrics.values())
     except ConfigError as error:
-        said = error.problems
-    assert all(one.isprintable() for one in said)
+        errors = error.problems
+    assert all(item.isprintable() for item in errors)

@@ -7,54 +7,54 @@ import pytest
 
 from stressor.cli import nights_kept, nights_store
 from stressor.core import changepoint, kept
-from stressor.core.changepoint import Rules
-from stressor.core.tonight import tonight
+from stressor.core.changepoint import DetectionRules
+from stressor.core.tonight import evaluate_regressions
 from stressor.history.store import open_store
-from tests.history.nights import FIXED, SLOWER, night
+from tests.history.nights import FIXED, SLOWER, build_nightly_run
 
-RULES = Rules()
+RULES = DetectionRules()
 
 
 @pytest.fixture(scope="module")
-def where(tmp_path_factory: pytest.TempPathFactory) -> str:
+def store_path(tmp_path_factory: pytest.TempPathFactory) -> str:
     return str(tmp_path_factory.mktemp("kept") / "history.db")
 
 
-def test_every_night_says_what_it_would_say_without_the_one_before(where: str) -> None:
+def test_cache_is_used_and_never_changes_the_result(store_path: str) -> None:
     """Replays a regression from the first run until after its fix."""
     used = 0
-    with open_store(where) as store:
+    with open_store(store_path) as store:
         for number in range(FIXED + 6):
-            run = night(number)
-            store.put(run)
-            known = nights_kept.load(store, run)
-            nights = nights_store.read(store, run, RULES, known.columns)
-            assert nights.history == nights_store.read(store, run, RULES).history
-            now = tonight(nights.history, (), known.judged)
-            assert now == tonight(nights.history, ())
-            used += sum(one.nights == number for one in known.judged.values())
-            left = nights_kept.Left(nights.columns, now.kept)
-            nights_kept.save(store, run, left)
-            again = nights_kept.load(store, run)
-            assert again.judged == left.judged
-            assert again.columns.encoded() == left.columns.encoded()
+            run = build_nightly_run(number)
+            store.save_run(run)
+            cached = nights_kept.load_nightly_cache(store, run)
+            suite_history = nights_store.read_suite_history(store, run, RULES, cached.column_cache)
+            assert suite_history.history == nights_store.read_suite_history(store, run, RULES).history
+            status = evaluate_regressions(suite_history.history, (), cached.evaluations)
+            assert status == evaluate_regressions(suite_history.history, ())
+            used += sum(item.point_count == number for item in cached.evaluations.values())
+            saved = nights_kept.NightlyCache(suite_history.column_cache, status.cache)
+            nights_kept.save_nightly_cache(store, run, saved)
+            reloaded = nights_kept.load_nightly_cache(store, run)
+            assert reloaded.evaluations == saved.evaluations
+            assert reloaded.column_cache.to_json() == saved.column_cache.to_json()
     assert used > 3 * SLOWER - 30
 
 
-def test_what_another_program_has_kept_is_not_used(where: str) -> None:
-    run = night(0)
-    with open_store(where) as store:
-        found = json.loads(store.judgements(run.cluster, run.suite))
-        assert found["judged"]
-        other = json.dumps({**found, "method": "another"})
-        odd = json.dumps({**found, "judged": {"a": 1}})
-        for content in (other, odd, "{", "[]", "3"):
-            store.keep_judgements(run.cluster, run.suite, content)
-            assert nights_kept.load(store, run) == nights_kept.Left()
+def test_foreign_or_damaged_cache_is_ignored(store_path: str) -> None:
+    run = build_nightly_run(0)
+    with open_store(store_path) as store:
+        data = json.loads(store.load_evaluation_cache(run.cluster, run.suite))
+        assert data["judged"]
+        other = json.dumps({**data, "method": "another"})
+        damaged = json.dumps({**data, "judged": {"a": 1}})
+        for content in (other, damaged, "{", "[]", "3"):
+            store.save_evaluation_cache(run.cluster, run.suite, content)
+            assert nights_kept.load_nightly_cache(store, run) == nights_kept.NightlyCache()
 
 
-def test_whichever_code_judges_counts() -> None:
+def test_cache_key_covers_every_detection_module() -> None:
     package = changepoint.__name__.rpartition(".")[0]
     imported = grimp.build_graph("stressor", cache_dir=None).find_upstream_modules(changepoint.__name__)
     expected = {name for name in imported if name.startswith(f"{package}.")} | {changepoint.__name__, kept.__name__}
-    assert {module.__name__ for module in nights_kept.JUDGES} == expected
+    assert {module.__name__ for module in nights_kept.DETECTION_MODULES} == expected

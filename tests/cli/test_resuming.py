@@ -12,7 +12,7 @@ from stressor.core.findings import PhaseResult
 from stressor.errors import ConfigError, Refused
 from stressor.model import Verdict
 from stressor.report.facts import RunReport, StepFact
-from stressor.report.fold import fold
+from stressor.report.fold import build_report
 from tests.cli.child import run
 from tests.cli.test_plan import make_inventory_without_bystanders
 from tests.report.journals import build_aborted_run, build_journal
@@ -46,7 +46,7 @@ def make_report(started: str, **verdicts: Verdict) -> RunReport:
     """Build the report of a run that stopped in the last of the `started` phases."""
     phases = tuple(PhaseResult(name, "cpu", verdicts.get(name, Verdict.UNKNOWN), "not run") for name in NEEDS)
     steps = tuple(StepFact(index, name, "cpu", (), {}, Verdict.PASS) for index, name in enumerate(started))
-    result = fold(build_journal(build_aborted_run()))
+    result = build_report(build_journal(build_aborted_run()))
     return replace(result, run="r1", cluster="c", suite="s", phases=phases, steps=steps)
 
 

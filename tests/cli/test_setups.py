@@ -13,10 +13,10 @@ from click.testing import CliRunner
 
 from stressor.checks.base import HostReading
 from stressor.cli import setups
-from stressor.cli.compare import compare
+from stressor.cli.compare import compare_command
 from stressor.cli.history import history
 from stressor.cli.setups import ConfigCollector
-from stressor.core.between import between
+from stressor.core.between import diff_runs
 from stressor.core.setups import CLUSTER_SCOPE, ConfigSnapshot, ConfigTopic, SettingsGroup, serialize_snapshot
 from stressor.engine.node_config import NodeConfigCheck, fetch_kubelet_configs
 from stressor.framing import Facts
@@ -28,9 +28,9 @@ from stressor.report import changepoints, night_markdown
 from stressor.testing.kube import FakeKube, MemoryApi
 from tests.contract.kube.test_kube_client import read_request
 from tests.contract.kube.test_readyz import GOOD, login, serve_tls
-from tests.history.nights import CPU, SLOWER, night
+from tests.history.nights import CPU, SLOWER, build_nightly_run
 from tests.report.journals import HEADER, build_passed_run, encode_journal
-from tests.report.test_night import HOSTILE, _night
+from tests.report.test_night import HOSTILE, build_nightly_result
 
 Responder = Callable[[ssl.SSLSocket], None]
 
@@ -134,24 +134,24 @@ def test_imported_snapshots_are_diffed_by_compare(tmp_path: Path) -> None:
     assert runner.invoke(history, ["import"]).exit_code == 0
     for run in ("r1", "r2"):
         get_journal_path(tmp_path, run).unlink()
-    lines = runner.invoke(compare, ["r1", "r2"]).stdout.splitlines()
+    lines = runner.invoke(compare_command, ["r1", "r2"]).stdout.splitlines()
     assert "NOTE      not recorded in both runs: etcd" in lines
     assert r"CHANGED   sysctl s0 1 -> \x1b[2J\x00\ud800 on n1, n2" in lines
     assert "CHANGED   sysctl: 2 more" in lines
-    document = json.loads(runner.invoke(compare, ["r1", "r2", "-o", "json"]).stdout)
+    document = json.loads(runner.invoke(compare_command, ["r1", "r2", "-o", "json"]).stdout)
     assert (len(document["setup"]["changed"]), document["upgrades"]) == (7, [])
 
 
 def test_nightly_report_lists_config_changes() -> None:
-    good = replace(night(SLOWER), setup=(ETCD, *build_sysctls("1")))
-    diff = between(good, replace(good, setup=build_sysctls(HOSTILE)))
-    nightly = _night(30)
+    good = replace(build_nightly_run(SLOWER), config_snapshot=(ETCD, *build_sysctls("1")))
+    diff = diff_runs(good, replace(good, config_snapshot=build_sysctls(HOSTILE)))
+    nightly = build_nightly_result(30)
     nightly = replace(nightly, context=replace(nightly.context, causes={(CPU, 26): diff}))
-    facts = (nightly.history, nightly.found, 0, nightly.context)
-    for text in (changepoints.text(*facts), night_markdown.render(nightly)):
+    facts = (nightly.history, nightly.evaluations, 0, nightly.context)
+    for text in (changepoints.render_changepoints_text(*facts), night_markdown.render_nightly_markdown(nightly)):
         assert "changed: sysctl s0 1" in text
         assert "not recorded in both runs: etcd" in text
         assert "\x1b" not in text
         assert "nothing that is recorded" not in text
-    assert HOSTILE[5:] not in night_markdown.render(nightly)
-    assert '"topic": "sysctl"' in changepoints.as_json(*facts)
+    assert HOSTILE[5:] not in night_markdown.render_nightly_markdown(nightly)
+    assert '"topic": "sysctl"' in changepoints.render_changepoints_json(*facts)

@@ -7,10 +7,10 @@ from typing import Any
 
 import pytest
 
-from stressor.cli.status import as_json
+from stressor.cli.status import render_status_json
 from stressor.journal import Journal
 from stressor.lifeline import get_journal_path
-from stressor.report.fold import fold
+from stressor.report.fold import build_report
 from tests.cli.child import run
 from tests.report.journals import (
     build_aborted_run,
@@ -22,36 +22,36 @@ from tests.report.journals import (
     encode_journal,
 )
 
-HEAD = ["schema_version", "verdict", "exit_code", "next_command"]
+LEADING_KEYS = ["schema_version", "verdict", "exit_code", "next_command"]
 
 
-def _said(found: Journal, now_s: float) -> dict[str, Any]:
-    said = json.loads(as_json(fold(found), now_s))
-    assert list(said)[:4] == HEAD
-    assert isinstance(said, dict)
-    return said
+def _get_status(run_journal: Journal, now_s: float) -> dict[str, Any]:
+    status = json.loads(render_status_json(build_report(run_journal), now_s))
+    assert list(status)[:4] == LEADING_KEYS
+    assert isinstance(status, dict)
+    return status
 
 
-def test_a_running_run_has_no_exit_code_and_no_verdict_and_can_be_stopped() -> None:
-    said = _said(build_journal(build_loading_run()), 12.0)
-    assert (said["state"], said["exit_code"], said["verdict"]) == ("running", None, "unknown")
-    assert said["next_command"] == "stressor abort"
-    assert (said["run"], said["cluster"], said["stage"]) == ("7f3a", "lab", "loading")
-    assert (said["elapsed_s"], said["silent_s"], said["steps_planned"]) == (12.0, 0.5, 1)
-    assert said["guards"][0]["host"] == "node1"
-    assert {"signal", "source", "last", "last_s"} <= said["signals"][0].keys()
+def test_running_run_has_no_verdict_and_suggests_abort() -> None:
+    status = _get_status(build_journal(build_loading_run()), 12.0)
+    assert (status["state"], status["exit_code"], status["verdict"]) == ("running", None, "unknown")
+    assert status["next_command"] == "stressor abort"
+    assert (status["run"], status["cluster"], status["stage"]) == ("7f3a", "lab", "loading")
+    assert (status["elapsed_s"], status["silent_s"], status["steps_planned"]) == (12.0, 0.5, 1)
+    assert status["guards"][0]["host"] == "node1"
+    assert {"signal", "source", "last", "last_s"} <= status["signals"][0].keys()
 
 
-def test_a_run_that_only_armed_can_be_stopped_too() -> None:
-    said = _said(build_journal(build_armed_run()), 2.0)
-    assert (said["state"], said["next_command"]) == ("running", "stressor abort")
-    assert said["steps"] == []
+def test_armed_run_without_steps_suggests_abort() -> None:
+    status = _get_status(build_journal(build_armed_run()), 2.0)
+    assert (status["state"], status["next_command"]) == ("running", "stressor abort")
+    assert status["steps"] == []
 
 
 def test_a_killed_run_is_silent_and_must_be_aborted() -> None:
-    said = _said(build_truncated_journal(), 99.0)
-    assert (said["state"], said["verdict"], said["exit_code"]) == ("silent", "unknown", None)
-    assert said["next_command"] == "stressor abort"
+    status = _get_status(build_truncated_journal(), 99.0)
+    assert (status["state"], status["verdict"], status["exit_code"]) == ("silent", "unknown", None)
+    assert status["next_command"] == "stressor abort"
 
 
 @pytest.mark.parametrize(
@@ -61,24 +61,26 @@ def test_a_killed_run_is_silent_and_must_be_aborted() -> None:
         (build_aborted_run(), 99, "fail", "stressor cleanup --run 7f3a"),
     ],
 )
-def test_a_run_that_ended_says_how(items: list[Any], code: int, verdict: str, next_command: str) -> None:
-    said = _said(build_journal(items), 999.0)
-    assert (said["state"], said["exit_code"], said["verdict"]) == ("ended", code, verdict)
-    assert said["next_command"] == next_command
+def test_ended_run_has_exit_code_verdict_and_next_command(
+    items: list[Any], code: int, verdict: str, next_command: str
+) -> None:
+    status = _get_status(build_journal(items), 999.0)
+    assert (status["state"], status["exit_code"], status["verdict"]) == ("ended", code, verdict)
+    assert status["next_command"] == next_command
 
 
-def test_i4_a_time_that_nobody_knows_is_null() -> None:
-    earlier_boot = _said(build_truncated_journal(), -400.0)
+def test_i4_unknown_times_are_null() -> None:
+    earlier_boot = _get_status(build_truncated_journal(), -400.0)
     assert (earlier_boot["elapsed_s"], earlier_boot["silent_s"]) == (None, None)
-    headless = json.loads(as_json(fold(Journal(None, (), False)), 5000.0, known=False))
+    headless = json.loads(render_status_json(build_report(Journal(None, (), False)), 5000.0, has_anchor=False))
     assert (headless["elapsed_s"], headless["silent_s"]) == (None, None)
     assert (headless["run"], headless["verdict"]) == (None, "unknown")
 
 
-def test_the_verb_answers_from_the_journal_alone(tmp_path: Path) -> None:
+def test_status_needs_only_the_journal(tmp_path: Path) -> None:
     path = get_journal_path(tmp_path, "7f3a")
     path.parent.mkdir(parents=True)
     path.write_bytes(encode_journal(build_passed_run()))
-    done = run(sys.executable, "-m", "stressor", "status", "-o", "json", state=tmp_path)
-    assert (done.returncode, done.stderr) == (0, "")
-    assert json.loads(done.stdout)["run"] == "7f3a"
+    result = run(sys.executable, "-m", "stressor", "status", "-o", "json", state=tmp_path)
+    assert (result.returncode, result.stderr) == (0, "")
+    assert json.loads(result.stdout)["run"] == "7f3a"

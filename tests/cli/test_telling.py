@@ -11,10 +11,10 @@ import pytest
 from click.testing import CliRunner, Result
 
 from stressor.cli import telling
-from stressor.cli.nightly import nightly
-from stressor.cli.telling import Others
+from stressor.cli.nightly import nightly_command
+from stressor.cli.telling import Notifier
 from stressor.lifeline import get_journal_path
-from stressor.report.night import Night
+from stressor.report.night import NightlyResult
 from tests.alertmanagers import Alertmanager
 from tests.inboxes import Inbox, Received, answer, inbox
 from tests.report.journals import HEADER, build_aborted_run, build_passed_run, encode_journal
@@ -35,82 +35,80 @@ def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return tmp_path
 
 
-def others(folder: Path, url: str) -> Others:
+def build_notifier(folder: Path, url: str) -> Notifier:
     (folder / "hook.url").write_text(f"{url}/s3cret")
     (folder / "notify.yaml").write_text(HOOK.format(url))
-    return Others.of(str(folder / "notify.yaml"))
+    return Notifier.from_file(str(folder / "notify.yaml"))
 
 
-def test_a_chat_hears_of_a_bad_night_and_grafana_when_it_was(folder: Path) -> None:
+def test_breach_is_sent_to_chat_and_annotated_in_grafana(folder: Path) -> None:
     path = get_journal_path(folder, HEADER.run)
     path.parent.mkdir(parents=True)
     path.write_bytes(encode_journal(build_passed_run()))
     with inbox() as box:
-        others(folder, box.url).tell(Night(99, 60.0, HEADER.run), ("night.yaml", "--reason", "a b"))
-    got = sorted(box.got, key=lambda one: one.path)
-    assert [one.path for one in got] == ["/api/annotations"] * 2 + ["/s3cret"]
-    assert [one.login for one in got] == ["Bearer s3cret"] * 2 + [None]
-    assert [one.json["tags"][-1] for one in got[:2]] == ["run", "phase:disk"]
+        build_notifier(folder, box.url).send(NightlyResult(99, 60.0, HEADER.run), ("night.yaml", "--reason", "a b"))
+    got = sorted(box.got, key=lambda item: item.path)
+    assert [item.path for item in got] == ["/api/annotations"] * 2 + ["/s3cret"]
+    assert [item.login for item in got] == ["Bearer s3cret"] * 2 + [None]
+    assert [item.json["tags"][-1] for item in got[:2]] == ["run", "phase:disk"]
     assert "a limit was breached and the load was stopped" in got[2].json["text"]
     assert "arguments: night.yaml --reason 'a b'" in got[2].json["text"]
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("code", [98, 137])
-def test_where_load_may_be_alive_only_people_are_told_and_soon(
+def test_unproven_load_notifies_only_webhooks_within_urgent_budget(
     code: int, folder: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    monkeypatch.setattr(telling, "URGENT_S", 1.0)
+    monkeypatch.setattr(telling, "URGENT_SEND_BUDGET_S", 1.0)
 
-    def silent(box: Inbox, _: Received) -> bytes:
+    def never_respond(box: Inbox, _: Received) -> bytes:
         box.closing.wait(10)
         return b""
 
     began_s = time.monotonic()
-    with inbox(silent) as box:
-        others(folder, box.url).tell(Night(code, 60.0, HEADER.run), ())
+    with inbox(never_respond) as box:
+        build_notifier(folder, box.url).send(NightlyResult(code, 60.0, HEADER.run), ())
         assert time.monotonic() - began_s < 4.0
         assert "LOAD MAY BE ALIVE" in box.got[0].json["text"]
         assert len(box.got) == 1
-    said = capsys.readouterr().err
-    assert said.startswith("NOTIFY  webhook chat: 1 message(s) may not have arrived: ")
-    assert said.count("\n") == 1, "the journal must not be read"
-    assert "s3cret" not in said
+    stderr = capsys.readouterr().err
+    assert stderr.startswith("NOTIFY  webhook chat: 1 message(s) may not have arrived: ")
+    assert stderr.count("\n") == 1, "the journal must not be read"
+    assert "s3cret" not in stderr
 
 
-def test_a_journal_that_cannot_be_read_keeps_nobody_from_the_news(
-    folder: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_unreadable_journal_does_not_block_webhooks(folder: Path, capsys: pytest.CaptureFixture[str]) -> None:
     with inbox() as box:
-        others(folder, box.url).tell(Night(99, 60.0, "gone"), ())
-    assert [one.path for one in box.got] == ["/s3cret"]
+        build_notifier(folder, box.url).send(NightlyResult(99, 60.0, "gone"), ())
+    assert [item.path for item in box.got] == ["/s3cret"]
     assert "NOTIFY  Grafana: nothing was sent: " in capsys.readouterr().err
 
 
-def test_whatever_fails_the_exit_code_is_not_touched(folder: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_unexpected_exception_is_only_a_warning(folder: Path, capsys: pytest.CaptureFixture[str]) -> None:
     with inbox() as box:
-        broken = Night(0, 60.0, found={"no such metric": None})  # type: ignore[dict-item]
-        others(folder, box.url).tell(broken, ())
+        broken = NightlyResult(0, 60.0, evaluations={"no such metric": None})  # type: ignore[dict-item]
+        build_notifier(folder, box.url).send(broken, ())
     assert capsys.readouterr().err == "NOTIFY  some notifications were not sent: AttributeError\n"
 
 
 @pytest.mark.slow
-def test_nightly_tells_of_a_run_that_was_refused_and_ends_as_the_run_did(folder: Path) -> None:
+def test_rejected_run_is_notified_and_keeps_its_exit_code(folder: Path) -> None:
     with inbox(lambda _, __: answer(500)) as box:
-        others(folder, box.url)
-        words = ("phases/nightly.yaml", "--inventory", "none", "--notify")
+        build_notifier(folder, box.url)
+        args = ("phases/nightly.yaml", "--inventory", "none", "--notify")
         env = {"STRESSOR_CONFIG": "/dev/null"}
-        done = CliRunner().invoke(nightly, (*words, str(folder / "notify.yaml")), env=env)
-    assert done.exit_code == 2
+        result = CliRunner().invoke(nightly_command, (*args, str(folder / "notify.yaml")), env=env)
+    assert result.exit_code == 2
     got, retry = box.got
     assert retry == got
     text = json.loads(got.body)["text"]
     assert "arguments: phases/nightly.yaml --inventory none" in text
-    assert "NOTIFY  webhook chat: 1 message(s) may not have arrived: HTTP 500" in done.stderr
-    assert "s3cret" not in done.output
+    assert "NOTIFY  webhook chat: 1 message(s) may not have arrived: HTTP 500" in result.stderr
+    assert "s3cret" not in result.output
 
 
-RUN = """
+FAKE_RUN_SCRIPT = """
 import json, os, pathlib, sys, time
 folder = pathlib.Path(os.environ["STRESSOR_STATE"]) / "runs" / "r1"
 folder.mkdir(parents=True)
@@ -126,47 +124,45 @@ sys.exit(int(pathlib.Path("code").read_text()))
 """Replaces `stressor run`: the child of `nightly` imports it from the current directory."""
 
 
-def nightly_with(
-    say: Callable[[Inbox, Received], bytes],
+def invoke_nightly(
+    respond: Callable[[Inbox, Received], bytes],
     code: int,
     folder: Path,
     monkeypatch: pytest.MonkeyPatch,
 ) -> Result:
     """Run `nightly` with a fake run that exits with `code` once its silence exists."""
 
-    def noted(box: Inbox, got: Received) -> bytes:
+    def record_and_respond(box: Inbox, got: Received) -> bytes:
         if got.path == "/api/v2/silences":
             (folder / "silenced").touch()
-        return say(box, got)
+        return respond(box, got)
 
     (folder / "code").write_text(str(code))
     (folder / "stressor").mkdir()
     (folder / "stressor" / "__init__.py").touch()
-    (folder / "stressor" / "__main__.py").write_text(RUN)
+    (folder / "stressor" / "__main__.py").write_text(FAKE_RUN_SCRIPT)
     (folder / "journal").write_bytes(encode_journal(build_aborted_run()).replace(HEADER.run.encode(), b"r1"))
     monkeypatch.chdir(folder)
     monkeypatch.delenv("PYTHONSAFEPATH", raising=False)
-    with inbox(noted) as box:
-        wanted = f"silence: {{alertmanager: {box.url}, matchers: [cluster=staging]}}"
-        (folder / "notify.yaml").write_text(wanted)
-        return CliRunner().invoke(nightly, ("x.yaml", "--notify", "notify.yaml"))
+    with inbox(record_and_respond) as box:
+        config = f"silence: {{alertmanager: {box.url}, matchers: [cluster=staging]}}"
+        (folder / "notify.yaml").write_text(config)
+        return CliRunner().invoke(nightly_command, ("x.yaml", "--notify", "notify.yaml"))
 
 
 @pytest.mark.slow
 def test_alerts_are_silenced_while_nightly_has_a_run(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     manager = Alertmanager()
-    done = nightly_with(manager.say, 99, folder, monkeypatch)
-    assert done.exit_code == 99
-    assert [one["comment"] for one in manager.silences] == ["stressor run r1: suite demo on lab"]
+    result = invoke_nightly(manager.say, 99, folder, monkeypatch)
+    assert result.exit_code == 99
+    assert [item["comment"] for item in manager.silences] == ["stressor run r1: suite demo on lab"]
     assert manager.ended == ["s1"]
-    assert "NOTIFY  alerts are silenced until 2026-09-21T14:17:55Z" in done.stderr
+    assert "NOTIFY  alerts are silenced until 2026-09-21T14:17:55Z" in result.stderr
 
 
 @pytest.mark.slow
-def test_who_does_not_wait_for_the_end_of_a_silence_still_hears_that_load_may_be_alive(
-    folder: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    def impatient(box: Inbox, got: Received) -> bytes:
+def test_interrupt_while_ending_silence_keeps_exit_code_98(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def interrupt_on_delete(box: Inbox, got: Received) -> bytes:
         if got.method == "DELETE":
             # By then nothing else is left to do.
             time.sleep(0.5)
@@ -174,12 +170,12 @@ def test_who_does_not_wait_for_the_end_of_a_silence_still_hears_that_load_may_be
             box.closing.wait(10)
         return Alertmanager().say(box, got)
 
-    done = nightly_with(impatient, 98, folder, monkeypatch)
-    assert done.exit_code == 98
-    assert "alerts may stay silenced until the run's deadline" in done.stderr
+    result = invoke_nightly(interrupt_on_delete, 98, folder, monkeypatch)
+    assert result.exit_code == 98
+    assert "alerts may stay silenced until the run's deadline" in result.stderr
 
 
-def test_a_file_with_mistakes_ends_it_before_any_load(folder: Path) -> None:
+def test_invalid_notify_file_is_rejected_before_load(folder: Path) -> None:
     (folder / "notify.yaml").write_text("webhook: []")
-    done = CliRunner().invoke(nightly, ("x.yaml", "--notify", str(folder / "notify.yaml")))
-    assert "unknown key `webhook` (did you mean `webhooks`?)" in str(done.exception)
+    result = CliRunner().invoke(nightly_command, ("x.yaml", "--notify", str(folder / "notify.yaml")))
+    assert "unknown key `webhook` (did you mean `webhooks`?)" in str(result.exception)

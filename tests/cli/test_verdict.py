@@ -12,8 +12,8 @@ from click.testing import CliRunner
 
 from stressor.cli import run as run_command
 from stressor.cli.judging import record_verdict
-from stressor.cli.report import report
-from stressor.cli.status import status
+from stressor.cli.report import report_command
+from stressor.cli.status import status_command
 from stressor.cli.watch import watch
 from stressor.core import effects as fx
 from stressor.core import events as ev
@@ -21,26 +21,26 @@ from stressor.core.findings import PhaseResult
 from stressor.journal import read_journal
 from stressor.lifeline import get_journal_path
 from stressor.model import HostState, LoadResult, StopReason, Verdict
-from stressor.report.exposition import Families
-from stressor.report.fold import fold
-from stressor.report.live import Present, add_live
-from stressor.report.past import past
+from stressor.report.exposition import MetricFamilies
+from stressor.report.fold import build_report
+from stressor.report.live import CompactedJournal, add_live_metrics
+from stressor.report.past import build_stored_run
 from stressor.report.verdict import RunVerdict, evaluate_run
-from tests.cli.test_cut_journal import lines
-from tests.exporter.pages import told, value
+from tests.cli.test_cut_journal import read_passed_run
+from tests.exporter.pages import get_value, scrape_families
 from tests.report import journals
 
 RUN = "7f3a"
 RULES = (0.0, "note.VerdictRules", {"version": 2})
 
 
-def complete(step_verdict, code):
+def build_completed_run(step_verdict, code):
     """All steps ended; node1's result has `step_verdict`, and the controller's code is `code`."""
     result = journals.build_event_item(ev.LoadFinished(67.0, 0, LoadResult("node1", step_verdict)))
     return [*journals.build_passed_run()[:-1], result, journals.build_effect_item(68.0, fx.Finish(code, "steps ended"))]
 
 
-def stop(reason, code):
+def build_stopped_run(reason, code):
     """Stopped after node1 had failed, which must not change the verdict of the stop."""
     return [
         *journals.build_loading_run(),
@@ -51,15 +51,15 @@ def stop(reason, code):
     ]
 
 
-ENDINGS = {
-    "inconclusive": (complete(Verdict.PASS, 0), "unknown", 6),
-    "failed": (complete(Verdict.FAIL, 7), "fail", 7),
-    "failed and inconclusive": (complete(Verdict.FAIL, 6), "fail", 7),
+OUTCOMES = {
+    "inconclusive": (build_completed_run(Verdict.PASS, 0), "unknown", 6),
+    "failed": (build_completed_run(Verdict.FAIL, 7), "fail", 7),
+    "failed and inconclusive": (build_completed_run(Verdict.FAIL, 6), "fail", 7),
     "breach": (journals.build_aborted_run(), "fail", 99),
     "survivors": (journals.build_unproven_run(), "unknown", 98),
-    "abort": (stop(StopReason.ABORTED_ELSEWHERE, 99), "fail", 99),
-    "SIGINT": (stop(StopReason.OPERATOR, 130), "unknown", 130),
-    "SIGTERM": (stop(StopReason.TERMINATED, 143), "unknown", 143),
+    "abort": (build_stopped_run(StopReason.ABORTED_ELSEWHERE, 99), "fail", 99),
+    "SIGINT": (build_stopped_run(StopReason.OPERATOR, 130), "unknown", 130),
+    "SIGTERM": (build_stopped_run(StopReason.TERMINATED, 143), "unknown", 143),
     "refused": ([*journals.build_armed_run(), journals.build_effect_item(1.0, fx.Finish(3, "no"))], "unknown", 3),
 }
 
@@ -92,24 +92,24 @@ def invoke(command, *args):
 
 
 def get_exported_code(path):
-    journal, present, families = read_journal(path), Present(), Families()
-    present.take(journal.records)
-    add_live(families, present.stand(journal.header), 1000.0, is_open=False)
-    return value(told(families), "stressor_run_exit_code")
+    journal, present, families = read_journal(path), CompactedJournal(), MetricFamilies()
+    present.apply_records(journal.records)
+    add_live_metrics(families, present.build_status(journal.header), 1000.0, is_open=False)
+    return get_value(scrape_families(families), "stressor_run_exit_code")
 
 
 def check_readers(path, verdict, code):
-    word, number = verdict.upper(), "none" if code is None else code
-    assert f"VERDICT   {word}  exit code {number}\n" in invoke(report)
-    assert f"<b>{word}</b> exit code {number}<" in invoke(report, "-o", "html")
+    label, number = verdict.upper(), "none" if code is None else code
+    assert f"VERDICT   {label}  exit code {number}\n" in invoke(report_command)
+    assert f"<b>{label}</b> exit code {number}<" in invoke(report_command, "-o", "html")
     exit_text = "no exit code" if code is None else f"exit code {code}"
-    assert f"**{word}** ({exit_text})" in invoke(report, "-o", "markdown")
-    case = ElementTree.fromstring(invoke(report, "-o", "junit")).find(".//testcase[@name='run']")
+    assert f"**{label}** ({exit_text})" in invoke(report_command, "-o", "markdown")
+    case = ElementTree.fromstring(invoke(report_command, "-o", "junit")).find(".//testcase[@name='run']")
     assert case[0].tag == {"pass": "system-out", "fail": "failure", "unknown": "error"}[verdict]
-    for command in (report, status):
+    for command in (report_command, status_command):
         document = json.loads(invoke(command, "-o", "json"))
         assert (document["verdict"], document["exit_code"]) == (verdict, code)
-    stored = past(read_journal(path))
+    stored = build_stored_run(read_journal(path))
     assert (stored.verdict, stored.exit_code) == (verdict, code)
     assert get_exported_code(path) == code
 
@@ -127,11 +127,11 @@ def check_run_and_readers(path, monkeypatch, verdict, code):
     assert line in invoke(watch, "--plain")
 
 
-@pytest.mark.parametrize("ending", ENDINGS)
+@pytest.mark.parametrize("outcome", OUTCOMES)
 @pytest.mark.slow
 @pytest.mark.ci
-def test_readers_agree_with_the_run(ending, path, monkeypatch):
-    items, verdict, code = ENDINGS[ending]
+def test_readers_agree_with_the_run(outcome, path, monkeypatch):
+    items, verdict, code = OUTCOMES[outcome]
     path.write_bytes(journals.encode_journal([RULES, *items]))
     check_run_and_readers(path, monkeypatch, verdict, code)
 
@@ -139,7 +139,7 @@ def test_readers_agree_with_the_run(ending, path, monkeypatch):
 @pytest.mark.slow
 @pytest.mark.ci
 def test_readers_agree_with_a_run_that_passed(path, monkeypatch):
-    path.write_bytes(b"".join(lines()))
+    path.write_bytes(b"".join(read_passed_run()))
     check_run_and_readers(path, monkeypatch, "pass", 0)
 
 
@@ -156,23 +156,23 @@ def test_failed_phase_outranks_an_inconclusive_step_from_rules_version_2(rules_v
 
 
 def test_journal_without_rules_keeps_the_exit_code_that_its_run_had(path):
-    path.write_bytes(journals.encode_journal(complete(Verdict.FAIL, 6)))
+    path.write_bytes(journals.encode_journal(build_completed_run(Verdict.FAIL, 6)))
     check_readers(path, "unknown", 6)
 
 
 def test_recorded_verdict_survives_a_different_evaluation(path):
-    path.write_bytes(journals.encode_journal([RULES, *complete(Verdict.FAIL, 6)]))
+    path.write_bytes(journals.encode_journal([RULES, *build_completed_run(Verdict.FAIL, 6)]))
     assert get_exported_code(path) is None
     assert record_verdict(path, fx.Finish(0, "as evaluated then"))
     check_readers(path, "pass", 0)
-    assert fold(read_journal(path)).summary == "as evaluated then; evaluated again by this version: fail"
+    assert build_report(read_journal(path)).summary == "as evaluated then; evaluated again by this version: fail"
 
 
 def test_i5_no_recorded_verdict_hides_load_that_may_be_running():
     journal = journals.build_journal([*journals.build_unproven_run(), (50.0, "note.Verdict", RunVerdict(1, "bug"))])
-    assert fold(journal).exit_code == 98
+    assert build_report(journal).exit_code == 98
     crashed = journals.build_journal([*journals.build_loading_run(), (50.0, "note.Verdict", RunVerdict(98, "bug"))])
-    result = fold(crashed)
+    result = build_report(crashed)
     assert (result.exit_code, result.next_command) == (98, "stressor abort")
 
 

@@ -15,7 +15,7 @@ from stressor.errors import ExitCode, LockHeld
 from stressor.journal import read_journal
 from stressor.lifeline import get_journal_path
 from stressor.model import Host, Inventory, Role, Route, Step
-from stressor.report.fold import fold
+from stressor.report.fold import build_report
 from stressor.testing.kube import FakeKube
 from stressor.testing.story import HOSTS, a_plan, one_step
 from tests.contract.kube.test_readyz import GOOD, login
@@ -87,6 +87,6 @@ def test_report_shows_the_exit_code_of_a_run_that_found_the_lock_held(state, mon
     request.api.kube.acquire_lease(holder="other", run="r0", abort_command="", expires_s=60, deadline_s=1.0)
     with pytest.raises(LockHeld):
         execute_run(request)
-    report = fold(read_journal(get_journal_path(state, "r1")))
+    report = build_report(read_journal(get_journal_path(state, "r1")))
     assert (report.verdict, report.exit_code) == ("unknown", ExitCode.LOCK_HELD)
     assert "locked by other" in report.summary

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from stressor.config.acks import KEYS, parse_acks
+from stressor.config.acks import ACK_KEYS, parse_acks
 from stressor.config.yamlfile import parse_yaml
 from stressor.core.tonight import Ack
 from stressor.errors import ConfigError
@@ -20,10 +20,10 @@ GOOD = """
 """
 
 
-def test_an_acceptance_holds_until_its_day_begins() -> None:
-    (found,) = parse_acks(parse_yaml("acks.yaml", GOOD))
+def test_ack_expires_at_start_of_its_day() -> None:
+    (ack,) = parse_acks(parse_yaml("acks.yaml", GOOD))
     reason = "the new kubelet, issue 12"
-    assert found == Ack("density/pod_ready_p99_s", "r28", reason, 1801353600.0)
+    assert ack == Ack("density/pod_ready_p99_s", "r28", reason, 1801353600.0)
     assert parse_acks(parse_yaml("acks.yaml", "[]")) == ()
 
 
@@ -34,7 +34,7 @@ def test_expiry_may_have_any_unambiguous_spelling(expires: str) -> None:
 
 
 @pytest.mark.parametrize(
-    ("old", "new", "said"),
+    ("old", "new", "message"),
     [
         ("  run: r28\n", "", "acks.yaml:2: `run` is missing"),
         ("r28", "28", "acks.yaml:3: `run` must be text: put it in quotes"),
@@ -47,17 +47,17 @@ def test_expiry_may_have_any_unambiguous_spelling(expires: str) -> None:
         (GOOD, "[7]", "acks.yaml:1: an entry must be a mapping with metric, run, reason, expires"),
     ],
 )
-def test_mistakes_are_told_with_their_line(old: str, new: str, said: str) -> None:
+def test_errors_are_reported_with_their_line(old: str, new: str, message: str) -> None:
     with pytest.raises(ConfigError) as error:
         parse_acks(parse_yaml("acks.yaml", GOOD.replace(old, new)))
-    assert any(one.startswith(said) for one in error.value.problems), error.value.problems
+    assert any(item.startswith(message) for item in error.value.problems), error.value.problems
 
 
-@given(st.dictionaries(st.sampled_from([*KEYS, "x"]), st.text() | st.dates().map(str)))
+@given(st.dictionaries(st.sampled_from([*ACK_KEYS, "x"]), st.text() | st.dates().map(str)))
 @settings(max_examples=50)
-def test_any_entry_is_read_or_told(entry: dict[str, str]) -> None:
+def test_any_entry_parses_or_raises_config_error(entry: dict[str, str]) -> None:
     try:
-        (found,) = parse_acks(parse_yaml("acks.yaml", json.dumps([entry])))
+        (ack,) = parse_acks(parse_yaml("acks.yaml", json.dumps([entry])))
     except ConfigError:
         return
-    assert found.reason == normalize_text(entry["reason"]).strip()
+    assert ack.reason == normalize_text(entry["reason"]).strip()

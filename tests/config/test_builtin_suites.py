@@ -11,8 +11,8 @@ from stressor import shipped
 from stressor.config.builtin_suites import list_builtin_suites, resolve_phase_file
 from stressor.config.inventory import load_inventory
 from stressor.config.phases import load_suite
-from stressor.core.knee import LEAST_SAMPLES
-from stressor.core.signflip import pairs_needed
+from stressor.core.knee import MIN_SAMPLES
+from stressor.core.signflip import count_pairs_needed
 from stressor.findings import density, drift, network
 from stressor.main import stressor
 
@@ -119,11 +119,11 @@ def list_missing_evidence(phase, baseline_s):
     turns = Counter((s.get("protocol"), s.get("streams"), s.get("path")) for s in steps)
     compares_paths = phase.kind == "network" and len({path for *_, path in turns}) > 1
     problems = {
-        "blocks": phase.turns is not None and phase.turns.blocks < pairs_needed(),
+        "blocks": phase.turns is not None and phase.turns.blocks < count_pairs_needed(),
         "pairs": compares_paths and min(turns.values()) < network.MIN_PAIRS,
-        "samples": (is_ramp or compares_memory) and min(baseline_s, phase.hold_s / 2) <= LEAST_SAMPLES,
-        "cool-down": compares_memory and phase.cool_down_s < 2 * LEAST_SAMPLES,
-        "thirds": phase.kind == "soak" and phase.hold_s / 3 < drift.MIN_GROUP_SIZE * pairs_needed(),
+        "samples": (is_ramp or compares_memory) and min(baseline_s, phase.hold_s / 2) <= MIN_SAMPLES,
+        "cool-down": compares_memory and phase.cool_down_s < 2 * MIN_SAMPLES,
+        "thirds": phase.kind == "soak" and phase.hold_s / 3 < drift.MIN_GROUP_SIZE * count_pairs_needed(),
         "limit": phase.kind == "density"
         and steps[0].get("startup_limit_s", density.STARTUP_LIMIT_S) <= 2 * STAMP_ERROR_S,
     }

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from stressor.config.notify import Format, Notify, load_notify
+from stressor.config.notify import NotifyConfig, WebhookFormat, load_notify_config
 from stressor.errors import ConfigError
 from tests.contract.kube.test_readyz import GOOD as CERTIFICATE
 
@@ -28,7 +28,7 @@ annotations:
   token: {file: grafana.token}
 """
 
-ALWAYS = [
+PROTECTED_MATCHERS = [
     'alertname!~"(?is:(etcd|stressor|watchdog|dead.?man|ceph|rook|odf|longhorn'
     '|(kube)?persistentvolume|openebs|portworx|linstor|drbd|cinder).*)"',
     'job!~"(?is:.*(etcd|ceph).*)"',
@@ -45,41 +45,41 @@ def folder(tmp_path: Path) -> Path:
     return tmp_path
 
 
-def loaded(folder: Path, text: str) -> Notify:
+def load_config(folder: Path, text: str) -> NotifyConfig:
     path = folder / "notify.yaml"
     path.write_text(text)
-    return load_notify(path, ENV)
+    return load_notify_config(path, ENV)
 
 
-def test_secrets_come_from_where_the_file_says_and_are_never_shown(folder: Path) -> None:
-    found = loaded(folder, GOOD)
-    slack, tickets = found.webhooks
-    assert (slack.format, slack.web.name) == (Format.SLACK, "webhook team-chat")
+def test_secrets_are_loaded_and_hidden_from_repr(folder: Path) -> None:
+    config = load_config(folder, GOOD)
+    slack, tickets = config.webhooks
+    assert (slack.format, slack.web.name) == (WebhookFormat.SLACK, "webhook team-chat")
     assert slack.web.address.path == f"/services/{SECRET}"
     assert slack.web.tls is not None
     assert tickets.web.address.path == "/s3cret?key=s3cret"
-    assert found.silence is not None
-    assert [str(one) for one in found.silence.matchers] == [
+    assert config.silence is not None
+    assert [str(item) for item in config.silence.matchers] == [
         'cluster="staging"',
-        *ALWAYS,
+        *PROTECTED_MATCHERS,
     ]
-    assert found.grafana is not None
-    assert (found.grafana.token, found.grafana.address.path) == ("s3cret", "/g")
-    assert "s3cret" not in repr(found)
+    assert config.grafana is not None
+    assert (config.grafana.token, config.grafana.address.path) == ("s3cret", "/g")
+    assert "s3cret" not in repr(config)
 
 
-def test_who_protects_more_takes_no_protection_away(folder: Path) -> None:
+def test_protect_adds_to_builtin_protection(folder: Path) -> None:
     more = """  protect: ['team="storage"', 'page=~"yes|now"']\n"""
-    found = loaded(folder, GOOD.replace("annotations:", f"{more}annotations:"))
-    assert found.silence is not None
-    assert [str(one) for one in found.silence.matchers[1:]] == [
-        *ALWAYS,
+    config = load_config(folder, GOOD.replace("annotations:", f"{more}annotations:"))
+    assert config.silence is not None
+    assert [str(item) for item in config.silence.matchers[1:]] == [
+        *PROTECTED_MATCHERS,
         'team!="storage"',
         'page!~"yes|now"',
     ]
 
 
-def test_every_mistake_is_told_at_once_with_its_line_and_without_a_secret(folder: Path) -> None:
+def test_all_errors_are_reported_with_lines_and_without_secrets(folder: Path) -> None:
     text = f"""\
 webhooks:
   - name: team-chat
@@ -105,8 +105,8 @@ annotations:
   token: s3cret
 """
     with pytest.raises(ConfigError) as caught:
-        loaded(folder, text)
-    said = [one.partition("notify.yaml:")[2] for one in caught.value.problems]
+        load_config(folder, text)
+    messages = [item.partition("notify.yaml:")[2] for item in caught.value.problems]
     expected = [
         "3: `format`: must be slack or json",
         "4: `url`: is a secret: write {file: PATH} or {variable: NAME} instead",
@@ -123,12 +123,12 @@ annotations:
         "21: `grafana`: no address: write it like https://server.example:9090",
         "22: `token`: is a secret: write {file: PATH} or {variable: NAME} instead",
     ]
-    assert [one[: len(begin)] for one, begin in zip(said, expected, strict=True)] == expected
+    assert [item[: len(begin)] for item, begin in zip(messages, expected, strict=True)] == expected
     assert "s3cret" not in str(caught.value)
 
 
 @pytest.mark.parametrize(
-    ("old", "new", "said"),
+    ("old", "new", "message"),
     [
         ("tickets", "team-chat", "5: `team-chat` is already defined"),
         (
@@ -140,13 +140,13 @@ annotations:
         ("https://grafana", "http://grafana", "14: `token`: it would be sent unencrypted"),
     ],
 )
-def test_what_does_not_fit_together_is_told(folder: Path, old: str, new: str, said: str) -> None:
+def test_inconsistent_sections_are_rejected(folder: Path, old: str, new: str, message: str) -> None:
     with pytest.raises(ConfigError) as caught:
-        loaded(folder, GOOD.replace(old, new))
-    (mistake,) = caught.value.problems
-    assert mistake.partition("notify.yaml:")[2].startswith(said)
+        load_config(folder, GOOD.replace(old, new))
+    (error,) = caught.value.problems
+    assert error.partition("notify.yaml:")[2].startswith(message)
 
 
-def test_a_file_that_tells_nobody_is_a_mistake(folder: Path) -> None:
+def test_file_without_targets_is_rejected(folder: Path) -> None:
     with pytest.raises(ConfigError, match="no notification target: add at least one of webhooks, silence"):
-        loaded(folder, "webhooks: []")
+        load_config(folder, "webhooks: []")

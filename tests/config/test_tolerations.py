@@ -11,7 +11,7 @@ from stressor.config.planfile import PlanFile, read_plan, write_plan
 from stressor.errors import ConfigError
 from stressor.journal import encode_value
 from stressor.model import Toleration
-from stressor.report.past import digest
+from stressor.report.past import hash_plan
 from stressor.report.plan import PlanPreview, render_plan_json, render_plan_text
 
 SUITE = """\
@@ -120,8 +120,8 @@ def test_plan_file_may_not_tolerate_what_a_phase_file_may_not(tmp_path):
 def test_tolerations_do_not_split_the_history_of_a_suite(tmp_path):
     plan = plan_suite(write_suite(tmp_path, "{key: k}", "control_plane")).plan
     step = replace(plan.steps[0], tolerations=(), control_plane_nodes=())
-    assert digest(encode_value(plan)) == digest(encode_value(replace(plan, steps=(step,))))
-    assert digest(encode_value(plan)) != digest(encode_value(replace(plan, steps=(replace(step, hold_s=6),))))
+    assert hash_plan(encode_value(plan)) == hash_plan(encode_value(replace(plan, steps=(step,))))
+    assert hash_plan(encode_value(plan)) != hash_plan(encode_value(replace(plan, steps=(replace(step, hold_s=6),))))
 
 
 def test_plan_shows_the_tolerations(tmp_path):

@@ -5,21 +5,21 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from stressor.core.alert_silence import (
-    SAFETY,
-    Matcher,
-    in_vain,
-    matcher,
-    may_match_all,
-    silenced,
+    PROTECTED_ALERTS,
+    AlertMatcher,
+    build_silence_matchers,
+    can_match_all_alerts,
+    find_ineffective_matchers,
+    parse_matcher,
 )
 
-STAGING = Matcher("cluster", "staging")
+STAGING = AlertMatcher("cluster", "staging")
 TEXT = st.text(max_size=8)
 
 
-def mutes(matchers: tuple[Matcher, ...], labels: dict[str, str]) -> bool:
+def is_muted(matchers: tuple[AlertMatcher, ...], labels: dict[str, str]) -> bool:
     """Apply Alertmanager's matching rule."""
-    return all(one.matches(labels.get(one.label, "")) for one in matchers)
+    return all(item.matches(labels.get(item.label, "")) for item in matchers)
 
 
 NAMES = st.builds("{}{}".format, st.sampled_from(["etcd", "ETCD", "Stressor", "Watchdog"]), TEXT)
@@ -28,29 +28,29 @@ LABELS = ("alertname", "job", "severity", "cluster")
 
 
 @given(
-    wanted=st.lists(st.builds(Matcher, st.sampled_from(LABELS), TEXT)),
+    requested=st.lists(st.builds(AlertMatcher, st.sampled_from(LABELS), TEXT)),
     others=st.dictionaries(st.sampled_from(LABELS), TEXT),
     protected=st.fixed_dictionaries({"alertname": NAMES})
     | st.fixed_dictionaries({"job": JOBS})
     | st.just({"severity": "critical"}),
 )
 def test_no_silence_mutes_a_protected_alert(
-    wanted: list[Matcher], others: dict[str, str], protected: dict[str, str]
+    requested: list[AlertMatcher], others: dict[str, str], protected: dict[str, str]
 ) -> None:
-    assert not mutes(silenced(wanted, SAFETY), {**others, **protected})
+    assert not is_muted(build_silence_matchers(requested, PROTECTED_ALERTS), {**others, **protected})
 
 
-def test_all_other_alerts_that_are_meant_are_muted() -> None:
-    matchers = silenced([STAGING, matcher('namespace=~"shop-.*"')], SAFETY)
+def test_matching_unprotected_alerts_are_muted() -> None:
+    matchers = build_silence_matchers([STAGING, parse_matcher('namespace=~"shop-.*"')], PROTECTED_ALERTS)
     alert = {"cluster": "staging", "namespace": "shop-1", "alertname": "PodSlow"}
-    assert mutes(matchers, alert)
-    assert not mutes(matchers, {**alert, "cluster": "production"})
-    assert not mutes(matchers, {**alert, "namespace": "bank"})
-    assert mutes(matchers, {**alert, "alertname": "NodeBusyBesideEtcd"}), "only name prefixes are protected"
+    assert is_muted(matchers, alert)
+    assert not is_muted(matchers, {**alert, "cluster": "production"})
+    assert not is_muted(matchers, {**alert, "namespace": "bank"})
+    assert is_muted(matchers, {**alert, "alertname": "NodeBusyBesideEtcd"}), "only name prefixes are protected"
 
 
 @pytest.mark.parametrize(
-    "wanted",
+    "requested",
     [
         [],
         ['cluster=~".+"'],
@@ -59,38 +59,38 @@ def test_all_other_alerts_that_are_meant_are_muted() -> None:
         ['alertname!="Watchdog"'],
     ],
 )
-def test_what_may_match_everything_is_refused(wanted: list[str]) -> None:
-    assert may_match_all([matcher(one) for one in wanted])
-    assert not may_match_all([*map(matcher, wanted), STAGING])
+def test_matchers_without_exact_value_can_match_all(requested: list[str]) -> None:
+    assert can_match_all_alerts([parse_matcher(item) for item in requested])
+    assert not can_match_all_alerts([*map(parse_matcher, requested), STAGING])
 
 
-def test_what_only_protected_alerts_meet_is_found() -> None:
-    vain = [Matcher("severity", "critical"), Matcher("alertname", "etcdNoLeader")]
-    others = [STAGING, Matcher("severity", "warning"), matcher('severity=~".*"')]
-    assert list(in_vain([*others, *vain], SAFETY)) == vain
+def test_matchers_of_only_protected_alerts_are_ineffective() -> None:
+    ineffective = [AlertMatcher("severity", "critical"), AlertMatcher("alertname", "etcdNoLeader")]
+    others = [STAGING, AlertMatcher("severity", "warning"), parse_matcher('severity=~".*"')]
+    assert list(find_ineffective_matchers([*others, *ineffective], PROTECTED_ALERTS)) == ineffective
 
 
 @pytest.mark.parametrize(
-    ("text", "found"),
+    ("text", "expected"),
     [
         ("cluster=staging", STAGING),
         (' cluster = "staging" ', STAGING),
-        (r'a="\"\\\n"', Matcher("a", '"\\\n')),
-        ('a!~"b|c"', Matcher("a", "b|c", is_equal=False, is_regex=True)),
-        ('a!="b"', Matcher("a", "b", is_equal=False)),
-        (r'a=~"b\d"', Matcher("a", r"b\d", is_regex=True)),
-        ('a=~"x{1,2}"', Matcher("a", "x{1,2}", is_regex=True)),
+        (r'a="\"\\\n"', AlertMatcher("a", '"\\\n')),
+        ('a!~"b|c"', AlertMatcher("a", "b|c", is_equal=False, is_regex=True)),
+        ('a!="b"', AlertMatcher("a", "b", is_equal=False)),
+        (r'a=~"b\d"', AlertMatcher("a", r"b\d", is_regex=True)),
+        ('a=~"x{1,2}"', AlertMatcher("a", "x{1,2}", is_regex=True)),
     ],
 )
-def test_matchers_are_read_as_alertmanager_writes_them(text: str, found: Matcher) -> None:
-    assert matcher(text) == found
-    assert matcher(str(found)) == found
+def test_matcher_syntax_round_trips(text: str, expected: AlertMatcher) -> None:
+    assert parse_matcher(text) == expected
+    assert parse_matcher(str(expected)) == expected
 
 
 @pytest.mark.parametrize("text", ["", "a", "a==b", "a=b,c=d", 'a="b', 'a="b" c', "1a=b", 'a=~"("', 'a=b,c="d"'])
-def test_what_is_no_matcher_is_told(text: str) -> None:
+def test_invalid_matcher_raises_value_error(text: str) -> None:
     with pytest.raises(ValueError, match=r"not a valid matcher|invalid regular expression"):
-        matcher(text)
+        parse_matcher(text)
 
 
 @pytest.mark.parametrize(
@@ -112,4 +112,4 @@ def test_what_is_no_matcher_is_told(text: str) -> None:
 )
 def test_storage_alerts_and_heartbeats_are_never_silenced(labels):
     alert = {"cluster": "staging", "severity": "warning", **labels}
-    assert not mutes(silenced([STAGING], SAFETY), alert)
+    assert not is_muted(build_silence_matchers([STAGING], PROTECTED_ALERTS), alert)

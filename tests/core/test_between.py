@@ -2,39 +2,43 @@
 
 from dataclasses import replace
 
-from stressor.core.between import Between, between
-from stressor.core.comparison import Upgrade
-from stressor.core.past import Job, PastRun, Version
-from tests.history.nights import NEW, OLD, SLOWER, night
+from stressor.core.between import RunDiff, diff_runs
+from stressor.core.comparison import VersionChange
+from stressor.core.past import CiJob, ComponentVersion, StoredRun
+from tests.history.nights import NEW, OLD, SLOWER, build_nightly_run
 
-GOOD, BAD = night(SLOWER - 1), night(SLOWER)
-
-
-def _on(run: PastRun, *nodes: tuple[str, str]) -> PastRun:
-    return replace(run, versions=tuple(Version(node, "kubelet", which) for node, which in nodes))
+GOOD, BAD = build_nightly_run(SLOWER - 1), build_nightly_run(SLOWER)
 
 
-def test_the_node_difference_names_the_version_and_leaves_out_what_differs_every_night() -> None:
-    assert between(GOOD, BAD) == Between(
-        (Upgrade("kubelet", OLD, NEW, ("node1", "node2")),),
+def _with_kubelets(run: StoredRun, *nodes: tuple[str, str]) -> StoredRun:
+    return replace(run, versions=tuple(ComponentVersion(node, "kubelet", version) for node, version in nodes))
+
+
+def test_diff_has_versions_and_ignores_run_specific_fields() -> None:
+    assert diff_runs(GOOD, BAD) == RunDiff(
+        (VersionChange("kubelet", OLD, NEW, ("node1", "node2")),),
         (f"{SLOWER - 1:040x}", f"{SLOWER:040x}"),
-        plan=False,
-        unknown=False,
+        plan_changed=False,
+        versions_unknown=False,
     )
-    assert between(GOOD, replace(GOOD, run="r9", started_unix_s=9.0)) == Between((), (), plan=False, unknown=False)
+    assert diff_runs(GOOD, replace(GOOD, run="r9", started_unix_s=9.0)) == RunDiff(
+        (), (), plan_changed=False, versions_unknown=False
+    )
 
 
-def test_another_stressor_and_another_plan_are_told() -> None:
-    found = between(GOOD, replace(GOOD, version="0.2", plan="77", job=Job()))
-    assert found == Between((Upgrade("stressor", "0.1", "0.2", ()),), (), plan=True, unknown=False)
+def test_diff_reports_stressor_version_and_plan() -> None:
+    diff = diff_runs(GOOD, replace(GOOD, version="0.2", plan="77", job=CiJob()))
+    assert diff == RunDiff(
+        (VersionChange("stressor", "0.1", "0.2", ()),), (), plan_changed=True, versions_unknown=False
+    )
 
 
-def test_a_cluster_that_is_upgraded_by_new_nodes_is_seen_to_be_upgraded() -> None:
-    good = _on(GOOD, ("a", OLD), ("b", OLD))
-    found = between(good, _on(BAD, ("b", OLD), ("c", NEW), ("d", NEW), ("e", OLD)))
-    assert found.upgrades == (Upgrade("kubelet", OLD, NEW, ("c", "d")),)
+def test_upgrade_by_node_replacement_is_detected() -> None:
+    good = _with_kubelets(GOOD, ("a", OLD), ("b", OLD))
+    diff = diff_runs(good, _with_kubelets(BAD, ("b", OLD), ("c", NEW), ("d", NEW), ("e", OLD)))
+    assert diff.version_changes == (VersionChange("kubelet", OLD, NEW, ("c", "d")),)
 
 
-def test_i4_versions_that_one_run_does_not_know_are_unknown_and_no_change() -> None:
-    for pair in ((_on(GOOD), BAD), (GOOD, _on(BAD))):
-        assert (between(*pair).upgrades, between(*pair).unknown) == ((), True)
+def test_i4_missing_versions_are_unknown_not_changed() -> None:
+    for pair in ((_with_kubelets(GOOD), BAD), (GOOD, _with_kubelets(BAD))):
+        assert (diff_runs(*pair).version_changes, diff_runs(*pair).versions_unknown) == ((), True)

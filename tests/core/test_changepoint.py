@@ -11,225 +11,232 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from stressor.core.changepoint import (
-    Change,
-    Judgement,
-    Night,
-    Rules,
-    Settled,
-    Standing,
-    Worse,
-    judge,
+    ChangePoint,
+    ChangeStatus,
+    DataPoint,
+    DetectionCheckpoint,
+    DetectionRules,
+    MetricEvaluation,
+    WorseDirection,
+    detect_changes,
 )
 from stressor.model import Verdict
 from tests.core.series import NILE
 
 DAY_S = 86400.0
-RULES = Rules(0.1, Worse.HIGHER)
-SUSPECT, CONFIRMED, RESOLVED = Standing.SUSPECT, Standing.CONFIRMED, Standing.RESOLVED
+RULES = DetectionRules(0.1, WorseDirection.HIGHER)
+SUSPECT, CONFIRMED, RESOLVED = ChangeStatus.SUSPECT, ChangeStatus.CONFIRMED, ChangeStatus.RESOLVED
 
 
-def nights(values: Iterable[float | None]) -> list[Night]:
-    return [Night(at * DAY_S, value) for at, value in enumerate(values)]
+def build_points(values: Iterable[float | None]) -> list[DataPoint]:
+    return [DataPoint(index * DAY_S, value) for index, value in enumerate(values)]
 
 
-def judged(values: Iterable[float | None], precision: float = 0.0, worse: Worse = Worse.HIGHER) -> Judgement:
-    return judge(nights(values), Rules(precision, worse))
+def evaluate_values(
+    values: Iterable[float | None], precision: float = 0.0, worse: WorseDirection = WorseDirection.HIGHER
+) -> MetricEvaluation:
+    return detect_changes(build_points(values), DetectionRules(precision, worse))
 
 
-def told(found: Judgement) -> list[tuple[int, Standing, bool]]:
+def summarize_changes(evaluation: MetricEvaluation) -> list[tuple[int, ChangeStatus, bool]]:
     """Return each change's first position, status, and whether it is a regression."""
-    return [(one.first_after, one.standing, one.regression) for one in found.changes]
+    return [(change.first_after, change.status, change.regression) for change in evaluation.changes]
 
 
-def noisy(level: float, count: int, seed: int) -> list[float]:
+def add_noise(level: float, count: int, seed: int) -> list[float]:
     """Return values with 4 % noise around `level`."""
-    chance = random.Random(seed)
-    return [level * (1 + 0.04 * chance.gauss(0, 1)) for _ in range(count)]
+    rng = random.Random(seed)
+    return [level * (1 + 0.04 * rng.gauss(0, 1)) for _ in range(count)]
 
 
-class Report001:
+class KubeletUpgrade:
     """From run 28, kubelet CPU goes from 25 to 32 % and pod startup from 2000 to 3000 ms (whole-second timestamps).
 
     Run 12 is an outlier, runs 9 and 21 are missing, and run 34 has the fix.
     """
 
     FIXED = 34
-    NIGHTS = 44
+    RUNS = 44
 
     def __init__(self, seed: int = 1) -> None:
         slow = range(28, self.FIXED)
-        cpu = noisy(1.0, self.NIGHTS, seed)
-        self.cpu = self._missing([(32 if at in slow else 25) * one for at, one in enumerate(cpu)])
+        cpu = add_noise(1.0, self.RUNS, seed)
+        self.cpu = self._drop_missing([(32 if index in slow else 25) * item for index, item in enumerate(cpu)])
         self.cpu[12] = 41.0
-        self.ready = self._missing([3000 if at in slow else 2000 for at in range(self.NIGHTS)])
+        self.ready = self._drop_missing([3000 if index in slow else 2000 for index in range(self.RUNS)])
         self.ready[12] = 6000
-        self.calm = self._missing(noisy(4.0, self.NIGHTS, seed + 100))
+        self.stable = self._drop_missing(add_noise(4.0, self.RUNS, seed + 100))
 
     @staticmethod
-    def _missing(values: Sequence[float]) -> list[float | None]:
-        return [None if at in (9, 21) else value for at, value in enumerate(values)]
+    def _drop_missing(values: Sequence[float]) -> list[float | None]:
+        return [None if index in (9, 21) else value for index, value in enumerate(values)]
 
 
 @pytest.mark.parametrize("metric", ["cpu", "ready"])
-def test_report_001_is_found_in_its_night_and_confirmed_by_the_next(metric: str) -> None:
-    values = getattr(Report001(), metric)
+def test_kubelet_regression_is_suspected_then_confirmed(metric: str) -> None:
+    values = getattr(KubeletUpgrade(), metric)
     precision = {"cpu": 0.1, "ready": 1000}[metric]
     # In the 13th run, an outlier looks like a change.
-    assert told(judged(values[:13], precision)) == [(12, SUSPECT, True)]
+    assert summarize_changes(evaluate_values(values[:13], precision)) == [(12, SUSPECT, True)]
     for count in (*range(10, 13), *range(14, 29)):
-        assert told(judged(values[:count], precision)) == []
-    assert told(judged(values[:29], precision)) == [(28, SUSPECT, True)]
-    for count in range(30, Report001.FIXED + 1):
-        assert told(judged(values[:count], precision)) == [(28, CONFIRMED, True)]
-    (change,) = judged(values[:30], precision).changes
+        assert summarize_changes(evaluate_values(values[:count], precision)) == []
+    assert summarize_changes(evaluate_values(values[:29], precision)) == [(28, SUSPECT, True)]
+    for count in range(30, KubeletUpgrade.FIXED + 1):
+        assert summarize_changes(evaluate_values(values[:count], precision)) == [(28, CONFIRMED, True)]
+    (change,) = evaluate_values(values[:30], precision).changes
     assert change.last_before == 27
     assert change.ratio == pytest.approx({"cpu": 1.28, "ready": 1.5}[metric], rel=0.05)
 
 
 @pytest.mark.parametrize("metric", ["cpu", "ready"])
-def test_report_001_is_resolved_once_by_the_fix(metric: str) -> None:
-    values = getattr(Report001(), metric)
+def test_kubelet_regression_is_resolved_by_the_fix(metric: str) -> None:
+    values = getattr(KubeletUpgrade(), metric)
     precision = {"cpu": 0.1, "ready": 1000}[metric]
-    fixed = Report001.FIXED
+    fixed = KubeletUpgrade.FIXED
     # The first good run may be an outlier, so the regression is still open.
-    assert told(judged(values[: fixed + 1], precision))[0] == (28, CONFIRMED, True)
-    for count in range(fixed + 2, Report001.NIGHTS + 1):
-        found = judged(values[:count], precision)
-        assert told(found) == [(28, RESOLVED, True), (fixed, CONFIRMED, False)]
-        assert found.changes[0].resolved_by == fixed
-        assert found.verdict() is Verdict.PASS
+    assert summarize_changes(evaluate_values(values[: fixed + 1], precision))[0] == (28, CONFIRMED, True)
+    for count in range(fixed + 2, KubeletUpgrade.RUNS + 1):
+        evaluation = evaluate_values(values[:count], precision)
+        assert summarize_changes(evaluation) == [(28, RESOLVED, True), (fixed, CONFIRMED, False)]
+        assert evaluation.changes[0].resolved_by == fixed
+        assert evaluation.get_verdict() is Verdict.PASS
 
 
-def test_report_001_leaves_the_other_metrics_alone() -> None:
+def test_stable_metrics_have_no_changes() -> None:
     """Six metrics, evaluated after every run. bench/changepoint measures the false positive rate."""
-    metrics = [Report001(seed).calm for seed in range(6)]
-    counts = range(10, Report001.NIGHTS + 1)
-    verdicts = {judged(one[:count], 0.1).verdict() for one in metrics for count in counts}
+    metrics = [KubeletUpgrade(seed).stable for seed in range(6)]
+    counts = range(10, KubeletUpgrade.RUNS + 1)
+    verdicts = {evaluate_values(values[:count], 0.1).get_verdict() for values in metrics for count in counts}
     # Run 21 has no value.
     assert verdicts == {Verdict.PASS, Verdict.UNKNOWN}
-    assert all(judged(one, 0.1).changes == () for one in metrics)
+    assert all(evaluate_values(values, 0.1).changes == () for values in metrics)
 
 
 # Cases in which Otava's defaults give false positives.
 
 
-def test_fewer_than_ten_runs_are_not_judged_and_do_not_pass() -> None:
+def test_fewer_than_ten_runs_are_unknown() -> None:
     """Otava finds a change in 100, 101, 200, 201."""
     few = [100.0, 101.0, 102.0, 100.0, 200.0, 201.0, 202.0, 200.0, 201.0]
-    found = judged(few)
-    assert found.changes == ()
-    assert found.unknown == "measured by 9 runs; 10 are needed"
-    assert found.verdict() is Verdict.UNKNOWN
-    assert told(judged([*few, 203.0])) == [(4, CONFIRMED, True)]
+    evaluation = evaluate_values(few)
+    assert evaluation.changes == ()
+    assert evaluation.unknown == "measured by 9 runs; 10 are needed"
+    assert evaluation.get_verdict() is Verdict.UNKNOWN
+    assert summarize_changes(evaluate_values([*few, 203.0])) == [(4, CONFIRMED, True)]
 
 
 def test_two_first_runs_are_not_a_baseline() -> None:
-    result = judged([7.9, 9.1, *noisy(30, 34, 1)])
+    result = evaluate_values([7.9, 9.1, *add_noise(30, 34, 1)])
     assert (result.changes, result.short_baseline) == ((), (0, 1))
-    assert told(judged([7.9, 9.1, 8.4, *noisy(30, 34, 1)])) == [(3, CONFIRMED, True)]
+    assert summarize_changes(evaluate_values([7.9, 9.1, 8.4, *add_noise(30, 34, 1)])) == [(3, CONFIRMED, True)]
 
 
 def test_short_baseline_does_not_hide_a_later_regression() -> None:
-    (change,) = judged([7.9, None, 9.1, *noisy(30, 20, 1), *noisy(40, 3, 2)]).changes
-    assert (change.first_after, change.standing) == (23, CONFIRMED)
+    (change,) = evaluate_values([7.9, None, 9.1, *add_noise(30, 20, 1), *add_noise(40, 3, 2)]).changes
+    assert (change.first_after, change.status) == (23, CONFIRMED)
     assert change.before == pytest.approx(30, rel=0.03)
 
 
 def test_two_good_runs_in_between_are_not_a_baseline() -> None:
-    start = [*noisy(30, 20, 1), 7.9, 9.1]
-    result = judged([*start, *noisy(30, 20, 2)])
+    start = [*add_noise(30, 20, 1), 7.9, 9.1]
+    result = evaluate_values([*start, *add_noise(30, 20, 2)])
     assert (result.changes, result.short_baseline) == ((), (20, 21))
-    (change,) = judged([*start, *noisy(45, 20, 2)]).changes
+    (change,) = evaluate_values([*start, *add_noise(45, 20, 2)]).changes
     assert (change.last_before, change.first_after, change.regression) == (19, 22, True)
 
 
 def test_regression_after_a_fix_of_two_runs_is_a_new_regression() -> None:
-    values = [*noisy(25, 20, 1), *noisy(40, 10, 2), 25.1, 24.9, *noisy(40, 10, 3)]
+    values = [*add_noise(25, 20, 1), *add_noise(40, 10, 2), 25.1, 24.9, *add_noise(40, 10, 3)]
     expected = [(20, RESOLVED, True), (30, CONFIRMED, False), (32, CONFIRMED, True)]
-    assert told(judged(values)) == expected
+    assert summarize_changes(evaluate_values(values)) == expected
 
 
-def test_one_odd_night_is_a_suspect_and_then_forgotten() -> None:
-    calm = noisy(100, 28, 3)
-    assert told(judged([*calm, 150.0])) == [(28, SUSPECT, True)]
-    assert judged([*calm, 150.0]).verdict() is Verdict.PASS
-    found = judged([*calm, 150.0, 101.0])
-    assert found.changes == ()
-    assert found.outliers == (28,)
+def test_outlier_is_suspected_then_excluded() -> None:
+    stable = add_noise(100, 28, 3)
+    assert summarize_changes(evaluate_values([*stable, 150.0])) == [(28, SUSPECT, True)]
+    assert evaluate_values([*stable, 150.0]).get_verdict() is Verdict.PASS
+    evaluation = evaluate_values([*stable, 150.0, 101.0])
+    assert evaluation.changes == ()
+    assert evaluation.outliers == (28,)
 
 
 @pytest.mark.parametrize("odd", [0, 1, 12, 26])
-def test_an_odd_night_hides_no_change_that_comes_later(odd: int) -> None:
-    values = [*noisy(25, 28, 5), *noisy(32, 2, 6)]
+def test_outlier_does_not_hide_a_later_change(odd: int) -> None:
+    values = [*add_noise(25, 28, 5), *add_noise(32, 2, 6)]
     values[odd] = 60.0
-    assert told(judged(values[:29])) == [(28, SUSPECT, True)]
-    assert told(judged(values)) == [(28, CONFIRMED, True)]
+    assert summarize_changes(evaluate_values(values[:29])) == [(28, SUSPECT, True)]
+    assert summarize_changes(evaluate_values(values)) == [(28, CONFIRMED, True)]
 
 
-def test_a_metric_that_is_often_odd_has_no_outliers_and_no_changes() -> None:
+def test_frequent_spikes_are_neither_outliers_nor_changes() -> None:
     """orion PR #249: a latency toggled between 2000 and 3000."""
-    values = [3000.0 if at % 7 == 3 else 2000.0 for at in range(60)]
+    values = [3000.0 if index % 7 == 3 else 2000.0 for index in range(60)]
     for count in range(20, 61):
-        found = judged(values[:count], 1000)
-        assert found.outliers == ()
-        assert all(one.standing is SUSPECT for one in found.changes)
+        evaluation = evaluate_values(values[:count], 1000)
+        assert evaluation.outliers == ()
+        assert all(item.status is SUSPECT for item in evaluation.changes)
 
 
-def test_a_difference_below_the_precision_is_none() -> None:
+def test_difference_below_precision_is_ignored() -> None:
     """Without any scatter its p is 0."""
     step = [2000.0] * 20 + [2900.0] * 10
-    assert told(judged(step, 1000)) == []
-    assert told(judged(step, 900)) == [(20, CONFIRMED, True)]
-    assert told(judged([0.2] * 20 + [0.3] * 10, 0.1)) == [(20, CONFIRMED, True)]
+    assert summarize_changes(evaluate_values(step, 1000)) == []
+    assert summarize_changes(evaluate_values(step, 900)) == [(20, CONFIRMED, True)]
+    assert summarize_changes(evaluate_values([0.2] * 20 + [0.3] * 10, 0.1)) == [(20, CONFIRMED, True)]
 
 
-def test_one_night_that_was_rounded_up_does_not_hide_a_step_of_the_precision() -> None:
+def test_one_rounded_value_does_not_hide_a_step_of_the_precision() -> None:
     values = [2000.0] * 28 + [3000.0] * 2
     values[15] = 3000.0
-    assert told(judged(values, 1000)) == [(28, CONFIRMED, True)]
+    assert summarize_changes(evaluate_values(values, 1000)) == [(28, CONFIRMED, True)]
 
 
 def test_a_constant_metric_has_no_changes() -> None:
     """The floating-point mean of 0.1 values is not exactly 0.1."""
-    assert judged([0.1] * 97).changes == ()
-    assert judged([0.0] * 30).changes == ()
+    assert evaluate_values([0.1] * 97).changes == ()
+    assert evaluate_values([0.0] * 30).changes == ()
 
 
 def test_rounding_in_the_last_digit_is_no_change() -> None:
-    assert judged([0.3] * 20 + [0.1 + 0.2] * 5).changes == ()
+    assert evaluate_values([0.3] * 20 + [0.1 + 0.2] * 5).changes == ()
 
 
-def test_nights_without_a_value_are_left_out_and_not_filled() -> None:
+def test_missing_values_are_skipped_not_filled() -> None:
     """Otava repeats the previous value, and reports nothing for a window with NaN."""
-    values: list[float | None] = [*noisy(25, 20, 1), *noisy(32, 10, 2)]
+    values: list[float | None] = [*add_noise(25, 20, 1), *add_noise(32, 10, 2)]
     gaps = {4: None, 17: math.nan, 18: math.inf, 19: None, 20: None, 25: -math.inf}
-    holes = [gaps.get(at, value) for at, value in enumerate(values)]
-    (change,) = judged(holes).changes
+    holes = [gaps.get(index, value) for index, value in enumerate(values)]
+    (change,) = evaluate_values(holes).changes
     assert (change.last_before, change.first_after) == (16, 21)
-    assert told(judged([*values[:20], 32.0, None, None])) == [(20, SUSPECT, True)]
+    assert summarize_changes(evaluate_values([*values[:20], 32.0, None, None])) == [(20, SUSPECT, True)]
 
 
-def test_a_night_that_was_not_measured_does_not_pass() -> None:
-    found = judged([*noisy(25, 20, 1), None])
-    assert found.unknown == "not measured in the latest run"
-    assert found.verdict() is Verdict.UNKNOWN
+def test_missing_latest_value_is_unknown() -> None:
+    evaluation = evaluate_values([*add_noise(25, 20, 1), None])
+    assert evaluation.unknown == "not measured in the latest run"
+    assert evaluation.get_verdict() is Verdict.UNKNOWN
 
 
 def test_a_change_in_a_gap_lies_between_the_runs_on_either_side() -> None:
-    values = [*noisy(25, 20, 1), *noisy(32, 5, 2)]
-    history = [Night((at if at < 20 else at + 21) * DAY_S, value) for at, value in enumerate(values)]
-    (change,) = judge(history, RULES).changes
+    values = [*add_noise(25, 20, 1), *add_noise(32, 5, 2)]
+    history = [DataPoint((index if index < 20 else index + 21) * DAY_S, value) for index, value in enumerate(values)]
+    (change,) = detect_changes(history, RULES).changes
     between_s = history[change.first_after].at_s - history[change.last_before].at_s
     assert between_s == 22 * DAY_S
 
 
-def test_nights_out_of_order_are_a_mistake_of_the_caller() -> None:
-    history = nights(noisy(25, 20, 1))
+def test_unordered_points_or_invalid_rules_raise_value_error() -> None:
+    history = build_points(add_noise(25, 20, 1))
     with pytest.raises(ValueError, match="time order"):
-        judge(history[::-1], RULES)
-    for rules in (Rules(math.nan), Rules(-1.0), Rules(max_p=0.0), Rules(max_p=math.nan)):
+        detect_changes(history[::-1], RULES)
+    for rules in (
+        DetectionRules(math.nan),
+        DetectionRules(-1.0),
+        DetectionRules(max_p=0.0),
+        DetectionRules(max_p=math.nan),
+    ):
         with pytest.raises(ValueError, match="precision"):
-            judge(history, rules)
+            detect_changes(history, rules)
 
 
 @pytest.mark.parametrize(
@@ -246,16 +253,16 @@ def test_nights_out_of_order_are_a_mistake_of_the_caller() -> None:
         ("25 25 26 25 26 24 25 26 25 25 25 24 25 25 24 24", "20 24", "18 17 19 18 17 18", 16),
     ],
 )
-def test_a_night_or_two_between_levels_are_no_level(before: str, between: str, after: str, first: int) -> None:
+def test_one_or_two_transition_points_are_not_a_level(before: str, between: str, after: str, first: int) -> None:
     values = [float(value) for value in f"{before} {between} {after}".split()]
-    (change,) = judged(values).changes
-    assert (change.first_after, change.standing) == (first, CONFIRMED)
+    (change,) = evaluate_values(values).changes
+    assert (change.first_after, change.status) == (first, CONFIRMED)
 
 
-def test_three_nights_that_are_alike_by_chance_are_one_level() -> None:
+def test_three_similar_points_are_one_level() -> None:
     """Two of them have no variance, so the third would be infinitely far from them."""
-    calm = [22.0, 22, 21, 23, 22, 21, 21, 22, 22, 22, 22, 20, 21, 23, 22, 21, 23, 23, 20, 22, 23]
-    assert told(judged([*calm, 26, 25, 25])) == [(21, CONFIRMED, True)]
+    stable = [22.0, 22, 21, 23, 22, 21, 21, 22, 22, 22, 22, 20, 21, 23, 22, 21, 23, 23, 20, 22, 23]
+    assert summarize_changes(evaluate_values([*stable, 26, 25, 25])) == [(21, CONFIRMED, True)]
 
 
 # Direction and resolution.
@@ -263,131 +270,131 @@ def test_three_nights_that_are_alike_by_chance_are_one_level() -> None:
 
 @pytest.mark.parametrize(
     ("worse", "rise", "fall"),
-    [(Worse.HIGHER, True, False), (Worse.LOWER, False, True), (Worse.EITHER, True, True)],
+    [(WorseDirection.HIGHER, True, False), (WorseDirection.LOWER, False, True), (WorseDirection.EITHER, True, True)],
 )
-def test_each_metric_has_its_own_way_to_get_worse(worse: Worse, rise: bool, fall: bool) -> None:
-    up = [*noisy(25, 20, 1), *noisy(32, 10, 2)]
-    assert told(judged(up, worse=worse)) == [(20, CONFIRMED, rise)]
-    assert told(judged(up[::-1], worse=worse)) == [(10, CONFIRMED, fall)]
+def test_worse_direction_decides_what_is_a_regression(worse: WorseDirection, rise: bool, fall: bool) -> None:
+    up = [*add_noise(25, 20, 1), *add_noise(32, 10, 2)]
+    assert summarize_changes(evaluate_values(up, worse=worse)) == [(20, CONFIRMED, rise)]
+    assert summarize_changes(evaluate_values(up[::-1], worse=worse)) == [(10, CONFIRMED, fall)]
 
 
-def test_the_nile_is_worse_when_it_is_lower() -> None:
-    assert told(judged(NILE, worse=Worse.LOWER)) == [(28, CONFIRMED, True)]
+def test_nile_flow_drop_is_a_regression() -> None:
+    assert summarize_changes(evaluate_values(NILE, worse=WorseDirection.LOWER)) == [(28, CONFIRMED, True)]
 
 
-def test_back_where_it_was_is_no_regression_of_what_is_to_stay_as_it_is() -> None:
-    there_and_back = [*noisy(25, 20, 1), *noisy(32, 10, 2), *noisy(25, 10, 3)]
-    found = judged(there_and_back, worse=Worse.EITHER)
-    assert told(found) == [(20, RESOLVED, True), (30, CONFIRMED, False)]
+def test_return_to_old_level_is_no_regression_for_either() -> None:
+    there_and_back = [*add_noise(25, 20, 1), *add_noise(32, 10, 2), *add_noise(25, 10, 3)]
+    evaluation = evaluate_values(there_and_back, worse=WorseDirection.EITHER)
+    assert summarize_changes(evaluation) == [(20, RESOLVED, True), (30, CONFIRMED, False)]
 
 
-def test_half_a_fix_resolves_nothing_and_a_whole_one_all_that_came_before() -> None:
-    steps = [*noisy(25, 20, 1), *noisy(32, 15, 2), *noisy(45, 15, 3)]
-    half, whole = [*steps, *noisy(32, 15, 4)], [*steps, *noisy(25, 15, 4)]
+def test_fix_resolves_only_the_regressions_that_it_undoes() -> None:
+    steps = [*add_noise(25, 20, 1), *add_noise(32, 15, 2), *add_noise(45, 15, 3)]
+    half, whole = [*steps, *add_noise(32, 15, 4)], [*steps, *add_noise(25, 15, 4)]
     last = (50, CONFIRMED, False)
-    assert told(judged(half)) == [(20, CONFIRMED, True), (35, RESOLVED, True), last]
-    assert told(judged(whole)) == [(20, RESOLVED, True), (35, RESOLVED, True), last]
-    assert judged(half).verdict() is Verdict.FAIL
-    assert judged(half).verdict(since=21) is Verdict.PASS
+    assert summarize_changes(evaluate_values(half)) == [(20, CONFIRMED, True), (35, RESOLVED, True), last]
+    assert summarize_changes(evaluate_values(whole)) == [(20, RESOLVED, True), (35, RESOLVED, True), last]
+    assert evaluate_values(half).get_verdict() is Verdict.FAIL
+    assert evaluate_values(half).get_verdict(since=21) is Verdict.PASS
 
 
-def test_what_gets_worse_still_resolves_nothing() -> None:
+def test_further_regression_resolves_nothing() -> None:
     """Though 140 is within the scatter of the first weeks."""
     values = [80.0, 120.0] * 10 + [150.0, 151.0] * 10 + [160.0, 161.0]
-    assert told(judged(values)) == [(20, CONFIRMED, True), (40, CONFIRMED, True)]
+    assert summarize_changes(evaluate_values(values)) == [(20, CONFIRMED, True), (40, CONFIRMED, True)]
 
 
-def test_two_nights_after_half_a_fix_resolve_nothing_yet() -> None:
+def test_two_runs_after_partial_fix_do_not_resolve() -> None:
     values = [95.0, 105.0] * 20 + [129.0, 131.0] * 8
-    half, whole = judged([*values, 115.0, 115.0]), judged([*values, 101.0, 101.0])
-    assert told(half) == [(40, CONFIRMED, True), (56, CONFIRMED, False)]
-    assert told(whole) == [(40, RESOLVED, True), (56, CONFIRMED, False)]
+    half, whole = evaluate_values([*values, 115.0, 115.0]), evaluate_values([*values, 101.0, 101.0])
+    assert summarize_changes(half) == [(40, CONFIRMED, True), (56, CONFIRMED, False)]
+    assert summarize_changes(whole) == [(40, RESOLVED, True), (56, CONFIRMED, False)]
 
 
-def test_a_difference_that_does_not_count_keeps_no_regression_open() -> None:
+def test_remainder_below_precision_resolves_regression() -> None:
     nearly_back = [2000.0] * 20 + [3000.0] * 5 + [2100.0] * 10
-    assert told(judged(nearly_back, 500)) == [(20, RESOLVED, True), (25, CONFIRMED, False)]
-    assert told(judged(nearly_back, 50)) == [(20, CONFIRMED, True), (25, CONFIRMED, False)]
+    assert summarize_changes(evaluate_values(nearly_back, 500)) == [(20, RESOLVED, True), (25, CONFIRMED, False)]
+    assert summarize_changes(evaluate_values(nearly_back, 50)) == [(20, CONFIRMED, True), (25, CONFIRMED, False)]
 
 
-def test_a_ratio_to_nothing_is_unknown() -> None:
-    (from_nothing,) = judged([0.0] * 12 + [5.0] * 4).changes
-    (through_nothing,) = judged([-5.0] * 12 + [5.0] * 4).changes
-    (from_dust,) = judged([5e-324] * 12 + [5.0] * 4).changes
-    (from_below,) = judged([-20.0] * 12 + [-10.0] * 4).changes
-    changes = (from_nothing, through_nothing, from_dust, from_below)
-    assert [one.ratio for one in changes] == [None] * 4
+def test_ratio_is_none_for_non_positive_baseline() -> None:
+    (from_zero,) = evaluate_values([0.0] * 12 + [5.0] * 4).changes
+    (through_zero,) = evaluate_values([-5.0] * 12 + [5.0] * 4).changes
+    (from_denormal,) = evaluate_values([5e-324] * 12 + [5.0] * 4).changes
+    (from_below,) = evaluate_values([-20.0] * 12 + [-10.0] * 4).changes
+    changes = (from_zero, through_zero, from_denormal, from_below)
+    assert [item.ratio for item in changes] == [None] * 4
 
 
 # Resuming from a checkpoint gives the same result.
 
 
-def lively(seed: int) -> list[float | None]:
+def build_varied_history(seed: int) -> list[float | None]:
     """Six levels of a few weeks each, with noise, outliers and gaps."""
-    chance = random.Random(seed)
+    rng = random.Random(seed)
     values: list[float | None] = []
     for _ in range(6):
-        level = chance.choice((20, 25, 32))
-        for _ in range(chance.randrange(10, 40)):
-            odd = 1.6 if chance.random() < 0.05 else 1
-            values.append(odd * (level + chance.gauss(0, 1)))
+        level = rng.choice((20, 25, 32))
+        for _ in range(rng.randrange(10, 40)):
+            factor = 1.6 if rng.random() < 0.05 else 1
+            values.append(factor * (level + rng.gauss(0, 1)))
             if len(values) % 17 == 0:
                 values.append(None)
     return values
 
 
 @pytest.mark.parametrize(("seed", "count"), [(2, 110), (3, 160), (53, 185), (65, 165)])
-def test_judging_on_is_the_same_as_judging_anew(seed: int, count: int) -> None:
+def test_resumed_evaluation_equals_full_evaluation(seed: int, count: int) -> None:
     """With these seeds, points after the checkpoint are classified differently later."""
-    history = nights(lively(seed))
+    history = build_points(build_varied_history(seed))
     # The checkpoint is stored as JSON in between.
-    kept = json.loads(json.dumps(asdict(judge(history[:count], RULES).settled)))
-    outliers, borders = tuple(kept["outliers"]), tuple(kept["boundaries"])
-    settled = Settled(kept["point_count"], outliers, kept["start"], borders, kept["digest"])
-    anew = judge(history, RULES)
-    assert judge(history, RULES, settled) == anew
-    assert borders == tuple(one for one in anew.settled.borders if one <= settled.start)
+    stored = json.loads(json.dumps(asdict(detect_changes(history[:count], RULES).checkpoint)))
+    outliers, boundaries = tuple(stored["outliers"]), tuple(stored["boundaries"])
+    checkpoint = DetectionCheckpoint(stored["point_count"], outliers, stored["start"], boundaries, stored["digest"])
+    full = detect_changes(history, RULES)
+    assert detect_changes(history, RULES, checkpoint) == full
+    assert boundaries == tuple(item for item in full.checkpoint.boundaries if item <= checkpoint.start)
 
 
 @settings(max_examples=8)
 @given(st.integers(), st.lists(st.integers(0, 200), min_size=1, max_size=5))
-def test_it_is_the_same_whenever_it_was_judged_before(seed: int, counts: list[int]) -> None:
-    history = nights(lively(seed))
-    settled = Settled()
+def test_result_is_independent_of_checkpoint_times(seed: int, counts: list[int]) -> None:
+    history = build_points(build_varied_history(seed))
+    checkpoint = DetectionCheckpoint()
     for count in sorted(counts):
-        settled = judge(history[:count], RULES, settled).settled
-    assert judge(history, RULES, settled) == judge(history, RULES)
+        checkpoint = detect_changes(history[:count], RULES, checkpoint).checkpoint
+    assert detect_changes(history, RULES, checkpoint) == detect_changes(history, RULES)
 
 
-def test_a_window_is_settled_when_all_that_it_judges_is() -> None:
+def test_window_is_checkpointed_once_all_its_points_are_final() -> None:
     """Outlier 5 takes no slot, so the first window ends at point 50. Of 70 points, 0 to 49 are final."""
-    values = noisy(25, 71, 3)
+    values = add_noise(25, 71, 3)
     values[5] = values[60] = 60.0
-    assert [judged(values[:count]).settled.start for count in (70, 71)] == [0, 25]
+    assert [evaluate_values(values[:count]).checkpoint.start for count in (70, 71)] == [0, 25]
 
 
-def test_most_of_a_long_history_is_settled() -> None:
-    settled = judged(noisy(25, 500, 1)).settled
-    assert settled.nights == 480
-    assert settled.start >= 425
+def test_checkpoint_covers_most_of_a_long_history() -> None:
+    checkpoint = evaluate_values(add_noise(25, 500, 1)).checkpoint
+    assert checkpoint.point_count == 480
+    assert checkpoint.start >= 425
 
 
-def test_what_was_settled_of_another_history_is_not_used() -> None:
-    values = [*noisy(25, 60, 1), *noisy(32, 60, 2)]
-    known = judged(values).settled
-    lie = replace(known, borders=(10, 20, 30))
-    other = nights([25.0, *values[1:]])
-    plain = judge(other, RULES)
-    assert judge(other, RULES, lie) == plain
-    shorter = nights(values[:30])
-    plain = judge(shorter, RULES)
-    assert judge(shorter, RULES, lie) == plain
+def test_checkpoint_of_another_history_is_ignored() -> None:
+    values = [*add_noise(25, 60, 1), *add_noise(32, 60, 2)]
+    checkpoint = evaluate_values(values).checkpoint
+    tampered = replace(checkpoint, boundaries=(10, 20, 30))
+    other = build_points([25.0, *values[1:]])
+    plain = detect_changes(other, RULES)
+    assert detect_changes(other, RULES, tampered) == plain
+    shorter = build_points(values[:30])
+    plain = detect_changes(shorter, RULES)
+    assert detect_changes(shorter, RULES, tampered) == plain
 
 
 @given(st.lists(st.none() | st.floats(), max_size=40), st.floats(0, 1e300))
-def test_no_values_break_it(values: list[float | None], precision: float) -> None:
-    for change in judged(values, precision).changes:
-        assert isinstance(change, Change)
+def test_arbitrary_floats_give_valid_changes(values: list[float | None], precision: float) -> None:
+    for change in evaluate_values(values, precision).changes:
+        assert isinstance(change, ChangePoint)
         assert change.last_before < change.first_after
         assert 0 <= change.p < 0.001
         assert change.ratio is None or math.isfinite(change.ratio)

@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from stressor.core.crossover import Crossover, Pair, Unit, hosts_needed, judge, least_p
-from stressor.core.student import limit, p_value
+from stressor.core.student import compute_t_p_value, find_critical_t
 
 # Peak expiratory flow of 13 children in two periods: Senn, Cross-over Trials in Clinical Research,
 # 2nd ed., chapter 3; also example "AB/BA Crossover Design" of SAS' PROC TTEST.
@@ -201,5 +201,5 @@ def test_few_hosts_and_one_swap_cannot_show_a_small_p(each: int, p: float) -> No
     [(1, 12.706, 63.657), (2, 4.303, 9.925), (11, 2.201, 3.106), (120, 1.980, 2.617)],
 )
 def test_student_is_as_in_the_tables(df: int, five: float, one: float) -> None:
-    assert (limit(0.95, df), limit(0.99, df)) == pytest.approx((five, one), abs=5e-4)
-    assert p_value(-five, df) == pytest.approx(0.05, abs=5e-5)
+    assert (find_critical_t(0.95, df), find_critical_t(0.99, df)) == pytest.approx((five, one), abs=5e-4)
+    assert compute_t_p_value(-five, df) == pytest.approx(0.05, abs=5e-5)

@@ -9,7 +9,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from stressor.core import edivisive, student
-from stressor.core.edivisive import Level, Search
+from stressor.core.edivisive import SearchState, Segment
 from tests.core.series import NILE, TIGERBEETLE
 
 # From Otava's tests of its analysis and of its series.
@@ -20,50 +20,57 @@ TWENTY = [*HALVED[:5], 1, 1.01, 0.98, 1.01, 0.96, *HALVED[6:], 0.5, 0.49, 0.51, 
 THREE_LEVELS = [0.3, 2.4, 1.5, -0.9, -0.5, 99.7, 98.3, 99.1, 149, 149.7, 149.5, 149.1, 148.8, 150]
 
 
-def relative(least: float) -> edivisive.Size:
+def make_relative_size(min_step: float) -> edivisive.StepSizeFunction:
     """Otava's step size: the relative difference of the means, in multiples of `min_step`."""
 
-    def size(before: Level, after: Level) -> float:
+    def measure_size(before: Segment, after: Segment) -> float:
         if not (before.mean and after.mean):
             return math.inf
         step = max(abs(after.mean / before.mean - 1), abs(before.mean / after.mean - 1))
-        return step / least if least else math.inf * step if step else 0.0
+        return step / min_step if min_step else math.inf * step if step else 0.0
 
-    return size
+    return measure_size
 
 
-def searched(
-    values: Sequence[float], window: int, max_p: float, odds: edivisive.Odds = edivisive.odds
+def find_candidates(
+    values: Sequence[float],
+    window: int,
+    max_p: float,
+    get_p_value: edivisive.PValueFunction = edivisive.compute_p_value,
 ) -> frozenset[int]:
     # Otava's candidate threshold is 10 times p below 0.05, and twice p above.
     first_p = max_p * 10 if max_p < 0.05 else max_p * 2
-    found = edivisive.search(values, window=window, max_p=first_p, final=0, odds=odds, to_end=True)
-    return found[0]
+    result = edivisive.find_boundaries(
+        values, window=window, max_p=first_p, final=0, get_p_value=get_p_value, to_end=True
+    )
+    return result[0]
 
 
-def found(values: Sequence[float], window: int = 50, max_p: float = 0.001, least: float = 0.0) -> list[int]:
+def find_change_starts(
+    values: Sequence[float], window: int = 50, max_p: float = 0.001, min_step: float = 0.0
+) -> list[int]:
     """Return the first index of each new level."""
-    levels = edivisive.levels(values, searched(values, window, max_p))
-    return [one.start for one in edivisive.merge(levels, max_p, relative(least))][1:]
+    levels = edivisive.split_segments(values, find_candidates(values, window, max_p))
+    return [segment.start for segment in edivisive.merge_segments(levels, max_p, make_relative_size(min_step))][1:]
 
 
 @pytest.mark.parametrize("window", [30, 50, 100])
-def test_the_nile_fell_in_1899(window: int) -> None:
-    assert found(NILE, window) == [28]
+def test_nile_change_is_found_in_1899(window: int) -> None:
+    assert find_change_starts(NILE, window) == [28]
 
 
-def test_answers_of_otavas_own_tests() -> None:
-    assert found(HALVED) == [6]
-    assert found(LOWERED) == [4]
-    assert found(FROM_ZERO) == [3, 6]
-    assert found(TWENTY, window=10, max_p=0.0001) == [10]
-    assert searched(THREE_LEVELS, 50, 0.001) == {5, 8}
+def test_results_match_otava_test_data() -> None:
+    assert find_change_starts(HALVED) == [6]
+    assert find_change_starts(LOWERED) == [4]
+    assert find_change_starts(FROM_ZERO) == [3, 6]
+    assert find_change_starts(TWENTY, window=10, max_p=0.0001) == [10]
+    assert find_candidates(THREE_LEVELS, 50, 0.001) == {5, 8}
 
 
 @pytest.mark.parametrize("count", [2, 3, 4, 24, 25, 49, 50, 51, 99])
-def test_one_step_without_any_scatter_is_found_where_it_is(count: int) -> None:
+def test_noiseless_step_is_located_exactly(count: int) -> None:
     """From the tests of MongoDB's signal-processing-algorithms, for 4 to 99."""
-    assert found([0.0] * count + [1.0] * count) == [count]
+    assert find_change_starts([0.0] * count + [1.0] * count) == [count]
 
 
 TIGERBEETLE_ANSWERS = [
@@ -81,52 +88,52 @@ TIGERBEETLE_ANSWERS = [
 
 
 @pytest.mark.parametrize(("max_p", "least", "otavas", "_more"), TIGERBEETLE_ANSWERS)
-def test_borders_judged_by_otavas_rules_give_otavas_answers(
+def test_otava_rules_reproduce_otava_results(
     max_p: float, least: float, otavas: tuple[int, ...], _more: tuple[int, ...]
 ) -> None:
     """This shows that the search is the same, and that only the two rules differ."""
-    borders = searched(TIGERBEETLE, 30, max_p, otavas_odds)
-    levels = edivisive.levels(TIGERBEETLE, borders)
-    assert otavas_merge(levels, max_p, relative(least)) == [*otavas]
+    boundaries = find_candidates(TIGERBEETLE, 30, max_p, compute_otava_p_value)
+    levels = edivisive.split_segments(TIGERBEETLE, boundaries)
+    assert merge_like_otava(levels, max_p, make_relative_size(least)) == [*otavas]
 
 
 @pytest.mark.parametrize(("max_p", "least", "otavas", "more"), TIGERBEETLE_ANSWERS)
-def test_fewer_borders_hold_than_with_otava(
+def test_fewer_boundaries_survive_than_in_otava(
     max_p: float, least: float, otavas: tuple[int, ...], more: tuple[int, ...]
 ) -> None:
     """Otava's p-values are too small: it uses the population standard deviation, and after removing a boundary it keeps
     the old p of the one to the left."""
-    assert found(TIGERBEETLE, 30, max_p, least) == sorted({*otavas} - {*more})
+    assert find_change_starts(TIGERBEETLE, 30, max_p, least) == sorted({*otavas} - {*more})
 
 
-def otavas_odds(before: Level, after: Level) -> float:
+def compute_otava_p_value(before: Segment, after: Segment) -> float:
     """Student's t with the population variance instead of the sample variance."""
-    squares = (one.squares * (one.count - 1) / one.count for one in (before, after))
+    squares = (item.squares * (item.count - 1) / item.count for item in (before, after))
     df = before.count + after.count - 2
     if df < 1:
         return 1.0
     error = math.sqrt(sum(squares) / df * (1 / before.count + 1 / after.count))
-    return student.p_value((after.mean - before.mean) / error, df) if error else 0.0
+    return student.compute_t_p_value((after.mean - before.mean) / error, df) if error else 0.0
 
 
-def otavas_merge(levels: Sequence[Level], max_p: float, size: edivisive.Size) -> list[int]:
+def merge_like_otava(levels: Sequence[Segment], max_p: float, size: edivisive.StepSizeFunction) -> list[int]:
     """`otava.analysis.merge`: it updates p and size only for the two boundaries after a removed one."""
-    borders = [one.start for one in levels[1:]]
-    known = {after.start: (before, after) for before, after in pairwise(levels)}
-    while borders:
-        p = {at: otavas_odds(*known[at]) for at in borders}
-        weakest = max(borders, key=p.__getitem__)
+    boundaries = [item.start for item in levels[1:]]
+    neighbours = {after.start: (before, after) for before, after in pairwise(levels)}
+    while boundaries:
+        p = {key: compute_otava_p_value(*neighbours[key]) for key in boundaries}
+        weakest = max(boundaries, key=p.__getitem__)
         if p[weakest] < max_p:
-            sizes = {at: size(*known[at]) for at in borders}
-            weakest = min(borders, key=sizes.__getitem__)
+            sizes = {key: size(*neighbours[key]) for key in boundaries}
+            weakest = min(boundaries, key=sizes.__getitem__)
             if sizes[weakest] > 1:
-                return borders
-        place = borders.index(weakest)
-        borders.remove(weakest)
-        now = edivisive.levels(TIGERBEETLE, frozenset(borders))
-        for at in range(place, min(place + 2, len(borders))):
-            known[borders[at]] = now[at], now[at + 1]
-    return borders
+                return boundaries
+        position = boundaries.index(weakest)
+        boundaries.remove(weakest)
+        now = edivisive.split_segments(TIGERBEETLE, frozenset(boundaries))
+        for key in range(position, min(position + 2, len(boundaries))):
+            neighbours[boundaries[key]] = now[key], now[key + 1]
+    return boundaries
 
 
 VALUES = st.lists(st.integers(-9, 9).map(float), min_size=2, max_size=14)
@@ -134,56 +141,58 @@ VALUES = st.lists(st.integers(-9, 9).map(float), min_size=2, max_size=14)
 
 @settings(max_examples=40)
 @given(VALUES)
-def test_the_first_border_has_the_largest_statistic(values: list[float]) -> None:
+def test_first_boundary_has_the_largest_statistic(values: list[float]) -> None:
     """Checked against the published formula over all pairs."""
     answers = iter([0.0])
-    borders, _ = edivisive.search(values, window=len(values), max_p=0.5, final=0, odds=lambda *_: next(answers, 1.0))
+    borders, _ = edivisive.find_boundaries(
+        values, window=len(values), max_p=0.5, final=0, get_p_value=lambda *_: next(answers, 1.0)
+    )
     (border,) = borders
-    places = [(cut, end) for end in range(2, len(values) + 1) for cut in range(1, end)]
-    all_of_them = {place: statistic(values, *place) for place in places}
-    own = max(value for (cut, _), value in all_of_them.items() if cut == border)
-    assert own == pytest.approx(max(all_of_them.values()), abs=1e-9)
+    splits = [(cut, end) for end in range(2, len(values) + 1) for cut in range(1, end)]
+    statistics = {split: compute_statistic(values, *split) for split in splits}
+    best = max(value for (cut, _), value in statistics.items() if cut == border)
+    assert best == pytest.approx(max(statistics.values()), abs=1e-9)
 
 
-def statistic(values: Sequence[float], cut: int, end: int) -> float:
+def compute_statistic(values: Sequence[float], cut: int, end: int) -> float:
     """Q of Matteson & James for values[:cut] and values[cut:end], with alpha 1."""
     before, after = values[:cut], values[cut:end]
     n, m = len(before), len(after)
     between = sum(abs(x - y) for x, y in product(before, after)) / (n * m)
     within = sum(
-        sum(abs(x - y) for x, y in combinations(own, 2)) / math.comb(len(own), 2)
-        for own in (before, after)
-        if len(own) > 1
+        sum(abs(x - y) for x, y in combinations(side, 2)) / math.comb(len(side), 2)
+        for side in (before, after)
+        if len(side) > 1
     )
     return n * m / (n + m) * (2 * between - within)
 
 
 @settings(max_examples=40)
 @given(VALUES, VALUES, VALUES)
-def test_what_is_final_needs_no_second_search(old: list[float], changing: list[float], new: list[float]) -> None:
-    _, known = edivisive.search([*old, *changing], window=4, max_p=0.2, final=len(old))
-    whole = edivisive.search([*old, *new], window=4, max_p=0.2, final=len(old))
-    again = edivisive.search([*old, *new], window=4, max_p=0.2, final=len(old), known=known)
-    assert again == whole
-    assert known == whole[1]
-    assert known.start > 0 or len(old) < 4
+def test_resumed_search_equals_full_search(old: list[float], changing: list[float], new: list[float]) -> None:
+    _, state = edivisive.find_boundaries([*old, *changing], window=4, max_p=0.2, final=len(old))
+    full = edivisive.find_boundaries([*old, *new], window=4, max_p=0.2, final=len(old))
+    resumed = edivisive.find_boundaries([*old, *new], window=4, max_p=0.2, final=len(old), state=state)
+    assert resumed == full
+    assert state == full[1]
+    assert state.start > 0 or len(old) < 4
 
 
-def test_a_search_has_nothing_final_in_a_window_that_may_change() -> None:
-    _, known = edivisive.search([0.0] * 9, window=10, max_p=0.01, final=9)
-    assert known == Search()
+def test_incomplete_window_does_not_advance_state() -> None:
+    _, state = edivisive.find_boundaries([0.0] * 9, window=10, max_p=0.01, final=9)
+    assert state == SearchState()
 
 
-def test_odds_are_those_of_students_t_for_equal_variances() -> None:
+def test_p_value_matches_pooled_t_test() -> None:
     """Hours of sleep with either of two drugs: Student, Biometrika 6 (1908). R's `t.test` with
     equal variances says p = 0.07919."""
-    one = [0.7, -1.6, -0.2, -1.2, -0.1, 3.4, 3.7, 0.8, 0.0, 2.0]
+    first = [0.7, -1.6, -0.2, -1.2, -0.1, 3.4, 3.7, 0.8, 0.0, 2.0]
     other = [1.9, 0.8, 1.1, 0.1, -0.1, 4.4, 5.5, 1.6, 4.6, 3.4]
-    before, after = edivisive.levels([*one, *other], frozenset({10}))
-    assert edivisive.odds(before, after) == pytest.approx(0.07919, abs=1e-5)
+    before, after = edivisive.split_segments([*first, *other], frozenset({10}))
+    assert edivisive.compute_p_value(before, after) == pytest.approx(0.07919, abs=1e-5)
 
 
-def test_odds_are_never_below_nothing() -> None:
+def test_p_value_is_never_negative() -> None:
     """The closed form ends in 1 - x, whose rounding may go either way."""
-    far = [edivisive.odds(Level(0, n, 0.0, 1.0), Level(n, n, 9.0, 1.0)) for n in range(2, 300)]
+    far = [edivisive.compute_p_value(Segment(0, n, 0.0, 1.0), Segment(n, n, 9.0, 1.0)) for n in range(2, 300)]
     assert min(far) == 0.0

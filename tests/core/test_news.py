@@ -2,41 +2,42 @@
 
 from collections.abc import Sequence
 
-from stressor.core.changepoint import Rules, Worse
-from stressor.core.news import news
-from stressor.core.nights import History, Metric, Run
-from stressor.core.tonight import Ack, tonight
-from tests.history.nights import CPU, FIXED, OUTLIER, READY, SLOWER, nights
+from stressor.core.changepoint import DetectionRules, WorseDirection
+from stressor.core.news import find_regression_updates
+from stressor.core.nights import HistoryRun, MetricSeries, RunHistory
+from stressor.core.tonight import Ack, evaluate_regressions
+from tests.history.nights import CPU, FIXED, OUTLIER, READY, SLOWER, iter_nightly_runs
 
 LAST = FIXED + 6
 DAY_S = 86400.0
 
 
-def told(acks: Sequence[Ack] = ()) -> list[tuple[int, str, str]]:
+def list_updates(acks: Sequence[Ack] = ()) -> list[tuple[int, str, str]]:
     """Replay the kubelet upgrade history run by run."""
-    found = []
+    updates = []
     for last in range(12, LAST):
-        history = _history(last)
-        now = tonight(history, acks)
-        for one in news(history, now.found, now.expired):
-            what = "expired" if one.expired else str(one.change.standing)
-            found.append((last, one.metric, what))
-    return found
+        history = _build_history(last)
+        status = evaluate_regressions(history, acks)
+        for update in find_regression_updates(history, status.evaluations, status.expired):
+            status_name = "expired" if update.expired else str(update.change.status)
+            updates.append((last, update.metric, status_name))
+    return updates
 
 
-def _history(last: int) -> History:
-    runs = list(nights(last))
+def _build_history(last: int) -> RunHistory:
+    runs = list(iter_nightly_runs(last))
     metrics = {
-        f"density/{one.figure.name}": Metric(
-            tuple(run.phases[0].figures[at].figure.value for run in runs), Rules(worse=Worse.HIGHER)
+        f"density/{item.measurement.name}": MetricSeries(
+            tuple(run.phases[0].measurements[index].measurement.value for run in runs),
+            DetectionRules(worse=WorseDirection.HIGHER),
         )
-        for at, one in enumerate(runs[0].phases[0].figures)
+        for index, item in enumerate(runs[0].phases[0].measurements)
     }
-    return History(tuple(Run(run.started_unix_s, run.run) for run in runs), metrics)
+    return RunHistory(tuple(HistoryRun(run.started_unix_s, run.run) for run in runs), metrics)
 
 
 def test_a_regression_is_suspected_confirmed_and_resolved_once_each() -> None:
-    assert told() == [
+    assert list_updates() == [
         (OUTLIER, CPU, "suspect"),
         (OUTLIER, READY, "suspect"),
         (SLOWER, CPU, "suspect"),
@@ -48,26 +49,26 @@ def test_a_regression_is_suspected_confirmed_and_resolved_once_each() -> None:
     ]
 
 
-def test_what_is_accepted_is_not_told_until_it_counts_again() -> None:
-    until_s = _history(SLOWER).runs[-1].at_s + 3.5 * DAY_S
+def test_acknowledged_regression_is_not_notified_until_ack_expires() -> None:
+    until_s = _build_history(SLOWER).runs[-1].at_s + 3.5 * DAY_S
     ack = Ack(READY, f"r{SLOWER}", "issue 12", until_s)
-    assert [one for one in told((ack,)) if one[1] == READY and one[0] > OUTLIER] == [
+    assert [item for item in list_updates((ack,)) if item[1] == READY and item[0] > OUTLIER] == [
         (SLOWER + 4, READY, "expired"),
         (FIXED + 1, READY, "resolved"),
     ]
 
 
-def test_what_is_confirmed_comes_first() -> None:
+def test_confirmed_regressions_come_first() -> None:
     """The number of notifications is limited, so order matters."""
-    level = tuple(100.0 + at % 3 for at in range(28))
+    level = tuple(100.0 + index % 3 for index in range(28))
     values = {"a": (*level, 101.0, 200.0), "b": (*level, 200.0, 201.0)}
-    rules = Rules(worse=Worse.HIGHER)
-    history = History(
-        tuple(Run(at * DAY_S) for at in range(30)),
-        {name: Metric(each, rules) for name, each in values.items()},
+    rules = DetectionRules(worse=WorseDirection.HIGHER)
+    history = RunHistory(
+        tuple(HistoryRun(index * DAY_S) for index in range(30)),
+        {name: MetricSeries(entry, rules) for name, entry in values.items()},
     )
-    found = news(history, tonight(history, ()).found, ())
-    assert [(one.metric, one.change.standing) for one in found] == [
+    updates = find_regression_updates(history, evaluate_regressions(history, ()).evaluations, ())
+    assert [(item.metric, item.change.status) for item in updates] == [
         ("b", "confirmed"),
         ("a", "suspect"),
     ]

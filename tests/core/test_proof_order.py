@@ -11,7 +11,7 @@ from stressor.engine.sweep import KillProgress
 from stressor.errors import ExitCode
 from stressor.journal import JournalRecord, encode_value
 from stressor.model import Host, HostProof, HostState, Survivor
-from stressor.report.proofs import Proofs
+from stressor.report.proofs import ProofTracker
 from stressor.testing.story import Story
 
 FIO = Survivor(4711, "fio", "D", "io_schedule", 2.0)
@@ -40,10 +40,10 @@ def stop_with_reports(*proofs):
 
 
 def fold_reports(*proofs):
-    folded = Proofs()
+    folded = ProofTracker()
     for at_s, proof in enumerate(proofs, 10):
-        folded.take(JournalRecord(at_s, "event.HostProven", encode_value(ev.HostProven(at_s, proof))))
-    return folded.words["n1"]
+        folded.record_proof(JournalRecord(at_s, "event.HostProven", encode_value(ev.HostProven(at_s, proof))))
+    return folded.by_host["n1"]
 
 
 def abort_with_reports(relayed, direct, counts=True):

@@ -2,24 +2,24 @@
 
 import pytest
 
-from stressor.core.changepoint import Rules, Worse, is_open
-from stressor.core.nights import History, Metric, Run
-from stressor.core.tonight import Ack, tonight
+from stressor.core.changepoint import DetectionRules, WorseDirection, is_open_regression
+from stressor.core.nights import HistoryRun, MetricSeries, RunHistory
+from stressor.core.tonight import Ack, evaluate_regressions
 
 
-def counted(levels: str, acked: int) -> list[int]:
+def list_open_regressions(levels: str, acked: int) -> list[int]:
     """Return the starts of open regressions, given an ack for run `acked`. `_` is 100 and `-` is 150."""
-    values = tuple({"_": 100.0, "-": 150.0}[one] + at % 3 for at, one in enumerate(levels))
-    runs = tuple(Run(86400.0 * at, f"r{at}") for at in range(len(values)))
-    history = History(runs, {"m": Metric(values, Rules(10.0, Worse.HIGHER))})
-    found = tonight(history, (Ack("m", f"r{acked}", "known", 1e12),)).found["m"]
-    return [one.first_after for one in found.changes if is_open(one)]
+    values = tuple({"_": 100.0, "-": 150.0}[item] + index % 3 for index, item in enumerate(levels))
+    runs = tuple(HistoryRun(86400.0 * index, f"r{index}") for index in range(len(values)))
+    history = RunHistory(runs, {"m": MetricSeries(values, DetectionRules(10.0, WorseDirection.HIGHER))})
+    evaluation = evaluate_regressions(history, (Ack("m", f"r{acked}", "known", 1e12),)).evaluations["m"]
+    return [item.first_after for item in evaluation.changes if is_open_regression(item)]
 
 
-@pytest.mark.parametrize(("acked", "found"), [(16, [20]), (17, []), (20, []), (23, []), (24, [20])])
-def test_an_acceptance_goes_with_a_border_that_moves(acked: int, found: list[int]) -> None:
-    assert counted(20 * "_" + 10 * "-", acked) == found
+@pytest.mark.parametrize(("acked", "expected"), [(16, [20]), (17, []), (20, []), (23, []), (24, [20])])
+def test_ack_matches_change_within_three_runs(acked: int, expected: list[int]) -> None:
+    assert list_open_regressions(20 * "_" + 10 * "-", acked) == expected
 
 
-def test_what_comes_back_after_its_fix_was_not_accepted() -> None:
-    assert counted(20 * "_" + "---__---", 22) == [25]
+def test_ack_does_not_cover_a_recurrence_after_the_fix() -> None:
+    assert list_open_regressions(20 * "_" + "---__---", 22) == [25]

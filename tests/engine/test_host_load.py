@@ -19,7 +19,7 @@ from stressor.engine.host_load import EtcdctlLoadDriver, build_key_prefix, valid
 from stressor.findings import evaluate_phase
 from stressor.model import Host, Inventory, LoadResult, Role, Route, Step, Verdict
 from stressor.remote.base import CommandOutcome, Completed, Remote, Unreachable, UnreachableReason
-from stressor.report.evidence import evidence
+from stressor.report.evidence import collect_evidence
 from stressor.testing.clock import ManualClock
 from stressor.testing.remote import FakeHost, FakeRemote
 from stressor.testing.story import a_plan, one_step
@@ -133,7 +133,7 @@ def test_recorded_facts_feed_the_phase_analysis(harness: Harness) -> None:
         *noted,
         build_event_item(ev.LoadFinished(67.0, 0, result)),
     ]
-    (phase,) = evidence(build_journal(items))
+    (phase,) = collect_evidence(build_journal(items))
     phase_result = evaluate_phase(phase)
     values = {measurement.name: measurement.value for measurement in phase_result.measurements}
     assert values["etcd_writes_per_s"] == 149.0

@@ -37,7 +37,7 @@ from stressor.model import (
 )
 from stressor.probes.etcd import ETCD_SIGNALS, parse_etcd_metrics
 from stressor.remote.base import Remote
-from stressor.report.evidence import evidence
+from stressor.report.evidence import collect_evidence
 from stressor.testing.clock import ManualClock
 from stressor.testing.remote import FakeHost, FakeRemote
 from stressor.workloads.gates import build_safety_gates
@@ -206,7 +206,7 @@ def test_phase_with_transfers_trips_no_gate_and_stays_valid(testbed: EtcdTestbed
     assert finish.summary.endswith("etcd leader is n3, as before")
     moves = [data for _, _, data in fakes.items if isinstance(data, ev.LeaderMoved)]
     assert sum(item.previous != item.current for item in moves) >= 3
-    (seen,) = evidence(build_journal(fakes.items))
+    (seen,) = collect_evidence(build_journal(fakes.items))
     assert [find_invalid_reasons(seen, step) for step in seen.steps] == [()] * 4
     assert [find_etcd_leaders(seen, step.held) for step in seen.steps if step.held] == [
         {step.leader} for step in plan.steps

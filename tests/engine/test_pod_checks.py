@@ -12,7 +12,7 @@ from stressor.core.unseen import has_pods
 from stressor.errors import ExitCode, KubeError
 from stressor.journal import get_record_kind
 from stressor.model import HostProof, HostState
-from stressor.report.fold import fold
+from stressor.report.fold import build_report
 from stressor.testing.kube import Fault
 from stressor.testing.story import Story, a_plan, one_step
 from stressor.workloads import WORKLOADS, is_podless_step
@@ -90,7 +90,7 @@ def test_i11_pod_without_marks_stops_the_run_and_leaves_its_host_unproven():
     run.delete_pod()
     assert run.finish() == ExitCode.NOT_PROVEN_DEAD
     assert run.story.count(fx.Disarm) == 0
-    proofs = {proof.host: proof for proof in fold(build_journal(run.story.records)).proofs}
+    proofs = {proof.host: proof for proof in build_report(build_journal(run.story.records)).proofs}
     assert (proofs["n1"].state, proofs["n2"].state) == (HostState.CLEAN, HostState.UNVERIFIED)
     assert f"pod n/{JOB}-pod" in proofs["n2"].detail
 

@@ -17,7 +17,7 @@ from stressor.findings import evaluate_phase
 from stressor.kube.base import NodeFacts
 from stressor.kube.pods import NodeRequests
 from stressor.model import LoadResult, Plan, Verdict
-from stressor.report.evidence import evidence
+from stressor.report.evidence import collect_evidence
 from stressor.testing.clock import ManualClock
 from stressor.testing.kube import FakeKube, Fault, Object
 from stressor.testing.story import NODES, a_plan, one_step
@@ -237,7 +237,7 @@ def test_phase_is_evaluated_from_the_recorded_pod_facts() -> None:
     bench.poll_once()
     notes = [(2.0, "note.Fact", {"step": 0, "topic": topic, "data": data}) for topic, data in bench.facts]
     started = journals.build_effect_item(1.0, fx.StartLoad(STEP, 1.0))
-    (phase,) = evidence(journals.build_journal([started, *notes]))
+    (phase,) = collect_evidence(journals.build_journal([started, *notes]))
     result = evaluate_phase(phase)
     assert result.measured == "scheduler p50 1 s, kubelet p50 8 s"
     assert result.bottleneck == "CPU requests, at 38 pods"

@@ -10,9 +10,9 @@ from pathlib import Path
 
 import pytest
 
-from stressor.core.alert_silence import Matcher
+from stressor.core.alert_silence import AlertMatcher
 from stressor.engine import silences
-from stressor.engine.silences import Alerts, begun, is_child, silencing
+from stressor.engine.silences import AlertmanagerClient, is_live_child, read_started_run, silence_alerts
 from stressor.remote.web import Web, address
 from tests.alertmanagers import Alertmanager
 from tests.inboxes import Inbox, Received, answer, inbox
@@ -21,17 +21,17 @@ from tests.threads import no_threads
 
 
 @pytest.fixture(autouse=True)
-def _soon(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(silences, "LOOK_S", 0.01)
-    monkeypatch.setattr(silences, "LAST_WORD_S", 0.2)
+def _shorten_timeouts(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(silences, "POLL_INTERVAL_S", 0.01)
+    monkeypatch.setattr(silences, "SHUTDOWN_WAIT_S", 0.2)
 
 
 PLANNED = encode_journal(build_passed_run())
-MATCHERS = (Matcher("cluster", "staging"), Matcher("severity", "critical", is_equal=False))
+MATCHERS = (AlertMatcher("cluster", "staging"), AlertMatcher("severity", "critical", is_equal=False))
 
 
 @contextmanager
-def child() -> Iterator[subprocess.Popen[bytes]]:
+def start_child() -> Iterator[subprocess.Popen[bytes]]:
     """A process that lives until it is ended."""
     argv = (sys.executable, "-S", "-c", "import sys; sys.stdin.read()")
     with subprocess.Popen(argv, stdin=subprocess.PIPE) as process:
@@ -45,157 +45,161 @@ def write_journal(runs: Path, name: str, pid: int, text: bytes = PLANNED) -> Non
     (runs / name / "journal.jsonl").write_bytes(text)
 
 
-def wait_for(what: Callable[[], object]) -> None:
+def wait_for(condition: Callable[[], object]) -> None:
     end_s = time.monotonic() + 10
-    while not what():
+    while not condition():
         assert time.monotonic() < end_s
         time.sleep(0.01)
 
 
-def alerts(url: str) -> Alerts:
-    return Alerts(Web("Alertmanager", address(url, "")), MATCHERS)
+def build_client(url: str) -> AlertmanagerClient:
+    return AlertmanagerClient(Web("Alertmanager", address(url, "")), MATCHERS)
 
 
-def test_a_run_has_a_silence_until_it_ends(tmp_path: Path) -> None:
+def test_child_run_is_silenced_until_it_ends(tmp_path: Path) -> None:
     """The silence expires at the run's deadline, and other processes' runs get none."""
-    said: list[str] = []
+    messages: list[str] = []
     manager = Alertmanager()
-    with inbox(manager.say) as box, child() as run:
+    with inbox(manager.say) as box, start_child() as run:
         # In a container, every nightly run may have the same PID.
         write_journal(tmp_path, "before", run.pid)
-        with silencing(alerts(box.url), tmp_path, said.append):
+        with silence_alerts(build_client(box.url), tmp_path, messages.append):
             write_journal(tmp_path, "foreign", 1)
-            time.sleep(5 * silences.LOOK_S)
+            time.sleep(5 * silences.POLL_INTERVAL_S)
             write_journal(tmp_path, "ours", run.pid)
-            wait_for(lambda: said)
+            wait_for(lambda: messages)
             assert manager.ended == []
             run.communicate()
             wait_for(lambda: manager.ended)
     (silence,) = manager.silences
-    assert [one["isEqual"] for one in silence["matchers"]] == [True, False]
+    assert [item["isEqual"] for item in silence["matchers"]] == [True, False]
     assert silence["endsAt"] == "2026-09-21T14:17:55.000+00:00", "the plan's deadline"
     assert silence["comment"] == "stressor run ours: suite demo on lab"
     assert manager.ended == ["s1"]
-    assert said == ["alerts are silenced until 2026-09-21T14:17:55Z at the latest: silence s1"]
+    assert messages == ["alerts are silenced until 2026-09-21T14:17:55Z at the latest: silence s1"]
 
 
-def test_a_silence_ends_with_the_block_though_the_run_goes_on(tmp_path: Path) -> None:
-    said: list[str] = []
+def test_silence_ends_with_the_block_while_run_continues(tmp_path: Path) -> None:
+    messages: list[str] = []
     manager = Alertmanager()
-    with inbox(manager.say) as box, child() as run:
-        with silencing(alerts(box.url), tmp_path, said.append):
+    with inbox(manager.say) as box, start_child() as run:
+        with silence_alerts(build_client(box.url), tmp_path, messages.append):
             write_journal(tmp_path, "ours", run.pid)
-            wait_for(lambda: said)
+            wait_for(lambda: messages)
         assert manager.ended == ["s1"]
 
 
-def test_an_alertmanager_that_knows_no_exceptions_is_asked_for_no_silence(tmp_path: Path) -> None:
-    said: list[str] = []
+def test_old_alertmanager_gets_no_silence(tmp_path: Path) -> None:
+    messages: list[str] = []
     manager = Alertmanager(version="0.21.0")
     with (
         inbox(manager.say) as box,
-        silencing(alerts(box.url), tmp_path, said.append),
-        child() as run,
+        silence_alerts(build_client(box.url), tmp_path, messages.append),
+        start_child() as run,
     ):
         write_journal(tmp_path, "ours", run.pid)
-        wait_for(lambda: said)
+        wait_for(lambda: messages)
     assert manager.silences == []
-    assert said[0].endswith("Alertmanager is version 0.21: upgrade it to 0.22 or newer")
+    assert messages[0].endswith("Alertmanager is version 0.21: upgrade it to 0.22 or newer")
 
 
-def test_who_does_not_answer_is_not_waited_for(tmp_path: Path) -> None:
-    said: list[str] = []
+def test_unresponsive_alertmanager_does_not_delay_exit(tmp_path: Path) -> None:
+    messages: list[str] = []
 
-    def silent(box: Inbox, _: Received) -> bytes:
+    def never_respond(box: Inbox, _: Received) -> bytes:
         box.closing.wait(10)
         return b""
 
-    with inbox(silent) as box, child() as run:
-        with silencing(alerts(box.url), tmp_path, said.append):
+    with inbox(never_respond) as box, start_child() as run:
+        with silence_alerts(build_client(box.url), tmp_path, messages.append):
             write_journal(tmp_path, "ours", run.pid)
             wait_for(lambda: box.got)
             began_s = time.monotonic()
         assert time.monotonic() - began_s < 4.0
-        assert said == ["Alertmanager did not respond: alerts may stay silenced until the run's deadline"]
+        assert messages == ["Alertmanager did not respond: alerts may stay silenced until the run's deadline"]
 
 
-def quoting(_: Inbox, got: Received) -> bytes:
+def echo_token_in_body(_: Inbox, got: Received) -> bytes:
     if got.method == "GET":
         return Alertmanager().say(_, got)
     return answer(403, f"not with {got.login}".encode())
 
 
-def saying_only_that(_: Inbox, got: Received) -> bytes:
+def echo_token_as_status(_: Inbox, got: Received) -> bytes:
     return f"{got.login}\r\n\r\n".encode()
 
 
-@pytest.mark.parametrize("say", [quoting, saying_only_that])
-def test_a_server_that_quotes_the_token_is_not_quoted(tmp_path: Path, say: Callable[[Inbox, Received], bytes]) -> None:
-    said: list[str] = []
-    with inbox(say) as box, child() as run:
-        asked = replace(alerts(box.url).web, token="s3cret")
-        with silencing(Alerts(asked, MATCHERS), tmp_path, said.append):
+@pytest.mark.parametrize("respond", [echo_token_in_body, echo_token_as_status])
+def test_echoed_token_is_not_printed(tmp_path: Path, respond: Callable[[Inbox, Received], bytes]) -> None:
+    messages: list[str] = []
+    with inbox(respond) as box, start_child() as run:
+        web = replace(build_client(box.url).web, token="s3cret")
+        with silence_alerts(AlertmanagerClient(web, MATCHERS), tmp_path, messages.append):
             write_journal(tmp_path, "ours", run.pid)
-            wait_for(lambda: said)
+            wait_for(lambda: messages)
         assert box.got[-1].login == "Bearer s3cret"
-    (line,) = said
+    (line,) = messages
     assert line.startswith("could not silence alerts (any silence that was created ends at 2026-09-21T14:17:55Z): ")
     assert "s3cret" not in line
 
 
-def test_a_run_that_does_not_say_its_deadline_has_no_silence_and_that_is_said(
+def test_run_without_deadline_gets_a_warning_and_no_silence(
     tmp_path: Path,
 ) -> None:
-    said: list[str] = []
+    messages: list[str] = []
     manager = Alertmanager()
     with (
         inbox(manager.say) as box,
-        child() as run,
-        silencing(alerts(box.url), tmp_path, said.append),
+        start_child() as run,
+        silence_alerts(build_client(box.url), tmp_path, messages.append),
     ):
         write_journal(tmp_path, "ours", run.pid, PLANNED.replace(b"deadline_s", b"other_s"))
-        time.sleep(5 * silences.LOOK_S)
+        time.sleep(5 * silences.POLL_INTERVAL_S)
     assert manager.silences == []
-    assert said == ["alerts were not silenced: the run's deadline was not known"]
+    assert messages == ["alerts were not silenced: the run's deadline was not known"]
 
 
-def test_a_silence_that_could_not_be_ended_is_named(tmp_path: Path) -> None:
-    said: list[str] = []
+def test_failed_expiry_prints_the_silence_id(tmp_path: Path) -> None:
+    messages: list[str] = []
 
-    def stuck(box: Inbox, got: Received) -> bytes:
+    def fail_delete(box: Inbox, got: Received) -> bytes:
         return answer(500) if got.method == "DELETE" else Alertmanager().say(box, got)
 
-    with inbox(stuck) as box, child() as run, silencing(alerts(box.url), tmp_path, said.append):
+    with (
+        inbox(fail_delete) as box,
+        start_child() as run,
+        silence_alerts(build_client(box.url), tmp_path, messages.append),
+    ):
         write_journal(tmp_path, "ours", run.pid)
-        wait_for(lambda: said)
-    left = "alerts may be silenced until 2026-09-21T14:17:55Z: HTTP 500"
-    assert said[1:] == [f"{left}; to end the silence: amtool silence expire s1"]
+        wait_for(lambda: messages)
+    warning = "alerts may be silenced until 2026-09-21T14:17:55Z: HTTP 500"
+    assert messages[1:] == [f"{warning}; to end the silence: amtool silence expire s1"]
 
 
-def test_without_a_thread_the_run_goes_on(tmp_path: Path) -> None:
-    said: list[str] = []
-    with no_threads(), silencing(alerts("http://127.0.0.1:9"), tmp_path, said.append):
+def test_thread_start_failure_is_only_a_warning(tmp_path: Path) -> None:
+    messages: list[str] = []
+    with no_threads(), silence_alerts(build_client("http://127.0.0.1:9"), tmp_path, messages.append):
         pass
-    assert said == ["alerts are not silenced: cannot start a thread"]
+    assert messages == ["alerts are not silenced: cannot start a thread"]
 
 
-def test_a_run_is_known_once_it_has_said_what_it_plans(tmp_path: Path) -> None:
+def test_run_is_detected_once_its_plan_is_written(tmp_path: Path) -> None:
     journal = tmp_path / "journal.jsonl"
-    assert begun(journal) is None
+    assert read_started_run(journal) is None
     header, plan = encode_journal(build_passed_run()).splitlines(keepends=True)[:2]
     journal.write_bytes(header + plan[:-9])
-    assert begun(journal) is None
+    assert read_started_run(journal) is None
     journal.write_bytes(header + plan)
-    found = begun(journal)
-    assert found is not None
-    assert found.end_unix_s == HEADER.anchor_unix_s + PLAN.deadline_s
+    run = read_started_run(journal)
+    assert run is not None
+    assert run.end_unix_s == HEADER.anchor_unix_s + PLAN.deadline_s
 
 
-def test_only_a_child_that_lives_is_one() -> None:
-    with child() as one:
-        assert is_child(one.pid)
-        assert one.stdin is not None
-        one.stdin.close()
-        wait_for(lambda: not is_child(one.pid))
-    assert not is_child(1)
-    assert not is_child(2**30)
+def test_only_a_running_child_is_a_live_child() -> None:
+    with start_child() as process:
+        assert is_live_child(process.pid)
+        assert process.stdin is not None
+        process.stdin.close()
+        wait_for(lambda: not is_live_child(process.pid))
+    assert not is_live_child(1)
+    assert not is_live_child(2**30)

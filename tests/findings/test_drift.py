@@ -4,7 +4,7 @@ import math
 
 import pytest
 
-from stressor.core.chance import numbers
+from stressor.core.chance import draw_uniform
 from stressor.core.evidence import TimeWindow
 from stressor.findings.drift import get_outer_thirds, measure_drift
 from stressor.model import Verdict
@@ -17,7 +17,7 @@ def simulate_verdicts(hold_s: int, times: float) -> list[Verdict]:
     """Evaluate latencies with noise of 0.6 to 1.6 times a median that grows from 20 ms by the factor `times`."""
     results = []
     for seed in range(TRIALS):
-        noise = enumerate(numbers(seed, hold_s + 1))
+        noise = enumerate(draw_uniform(seed, hold_s + 1))
         readings: dict[float, float | None] = {
             float(at): 0.02 * times ** (at / hold_s) * math.exp(sample - 0.5) for at, sample in noise
         }

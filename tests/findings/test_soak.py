@@ -5,7 +5,7 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.core.chance import numbers
+from stressor.core.chance import draw_uniform
 from stressor.core.evidence import PhaseEvidence, SignalSeries, StepEvidence, StepFact, TimeWindow
 from stressor.core.findings import PhaseResult
 from stressor.findings import evaluate_phase
@@ -128,7 +128,7 @@ def test_small_drift_is_reported_and_passes() -> None:
 
 
 def test_very_noisy_latency_is_unknown() -> None:
-    noise = numbers(1, END_S)
+    noise = draw_uniform(1, END_S)
     wild = build_noisy_series("apiserver_readyz_s", "n1", lambda at: 0.02 * 50 ** noise[int(at / 5)])
     result = evaluate_phase(build_soak(wild))
     assert result.verdict is Verdict.UNKNOWN

@@ -1,40 +1,40 @@
 """Builders for stored runs."""
 
 from stressor.core.findings import Measurement
-from stressor.core.past import PastFigure, PastPhase, PastRun
+from stressor.core.past import StoredMeasurement, StoredPhase, StoredRun
 from stressor.model import Verdict
 
-NIGHT_S = 86_400.0
+DAY_S = 86_400.0
 
 
-def figure(
+def build_measurement(
     name: str,
     value: float | None,
     host: str = "node1",
     *,
     low: float | None = None,
     high: float | None = None,
-) -> PastFigure:
+) -> StoredMeasurement:
     """Build an fio measurement from one host."""
-    return PastFigure(Measurement(name, value, f"fio on {host}", 90, 100, low, high), "fio on *")
+    return StoredMeasurement(Measurement(name, value, f"fio on {host}", 90, 100, low, high), "fio on *")
 
 
-def phase(*figures: PastFigure, name: str = "disk", doubt: str = "") -> PastPhase:
+def build_phase(*measurements: StoredMeasurement, name: str = "disk", invalid_reason: str = "") -> StoredPhase:
     """Build a phase that passed, or is invalid for `invalid_reason`."""
-    verdict = Verdict.UNKNOWN if doubt else Verdict.PASS
-    return PastPhase(name, "disk", verdict, "800 a second", doubt, figures)
+    verdict = Verdict.UNKNOWN if invalid_reason else Verdict.PASS
+    return StoredPhase(name, "disk", verdict, "800 a second", invalid_reason, measurements)
 
 
-def run(night: int, *phases: PastPhase, suite: str = "nightly") -> PastRun:
-    started_unix_s = 1_790_000_000.0 + night * NIGHT_S
-    return PastRun(
-        run=f"r{night}",
+def build_run(day: int, *phases: StoredPhase, suite: str = "nightly") -> StoredRun:
+    started_unix_s = 1_790_000_000.0 + day * DAY_S
+    return StoredRun(
+        run=f"r{day}",
         cluster="lab",
         suite=suite,
         started_unix_s=started_unix_s,
         verdict=Verdict.PASS,
         exit_code=0,
         plan="8f69",
-        judged_by="0.1.0",
+        evaluator_version="0.1.0",
         phases=phases,
     )

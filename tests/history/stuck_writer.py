@@ -3,26 +3,26 @@
 import sys
 from collections.abc import Iterator
 
-from stressor.core.past import PastPhase, PastRun
+from stressor.core.past import StoredPhase, StoredRun
 from stressor.history.store import open_store
-from tests.history.runs import run
+from tests.history.runs import build_run
 
 
-class _Half(tuple[PastPhase, ...]):
+class _BlockingPhases(tuple[StoredPhase, ...]):
     """Blocks when it is iterated."""
 
-    def __iter__(self) -> Iterator[PastPhase]:
+    def __iter__(self) -> Iterator[StoredPhase]:
         print("half of r1 is written", flush=True)
         sys.stdin.read()
         return super().__iter__()
 
 
-def _stuck() -> PastRun:
-    whole = run(1)
-    object.__setattr__(whole, "phases", _Half())
-    return whole
+def _build_blocking_run() -> StoredRun:
+    stored_run = build_run(1)
+    object.__setattr__(stored_run, "phases", _BlockingPhases())
+    return stored_run
 
 
 if __name__ == "__main__":
     with open_store(sys.argv[1]) as store:
-        store.put(_stuck())
+        store.save_run(_build_blocking_run())

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from stressor.history.opening import BUSY_S, writing
+from stressor.history.opening import BUSY_TIMEOUT_S, write_transaction
 from stressor.history.store import open_store
 from tests.history.contract import StoreContract
 
@@ -19,7 +19,7 @@ OWNER = "postgres"
 """Created by Debian's package; the server refuses to run as root."""
 
 
-def _as_owner(*argv: str) -> None:
+def _run_as_owner(*argv: str) -> None:
     subprocess.run(("runuser", "-u", OWNER, "--", *argv), check=True, stdout=subprocess.DEVNULL)
 
 
@@ -32,12 +32,12 @@ def server() -> Iterator[Path]:
     data = str(folder / "data")
     control = (str(programs / "pg_ctl"), "-D", data, "-w")
     try:
-        _as_owner(str(programs / "initdb"), "-D", data, "-A", "trust")
+        _run_as_owner(str(programs / "initdb"), "-D", data, "-A", "trust")
         options = f"-c listen_addresses='' -c fsync=off -k {folder}"
-        _as_owner(*control, "-o", options, "-l", str(folder / "log"), "start")
+        _run_as_owner(*control, "-o", options, "-l", str(folder / "log"), "start")
         folder.chmod(0o755)
         yield folder
-        _as_owner(*control, "-m", "fast", "stop")
+        _run_as_owner(*control, "-m", "fast", "stop")
     finally:
         shutil.rmtree(folder)
 
@@ -48,22 +48,22 @@ def numbers() -> Iterator[int]:
 
 
 @pytest.fixture
-def nowhere(server: Path, numbers: Iterator[int]) -> str:
+def new_location(server: Path, numbers: Iterator[int]) -> str:
     name = f"history{next(numbers)}"
-    _as_owner("createdb", "-h", str(server), name)
+    _run_as_owner("createdb", "-h", str(server), name)
     return f"postgresql://{OWNER}@/{name}?host={server}"
 
 
 @pytest.fixture
-def where(nowhere: str) -> str:
-    with open_store(nowhere):
-        return nowhere
+def location(new_location: str) -> str:
+    with open_store(new_location):
+        return new_location
 
 
 class TestPostgres(StoreContract):
     """The store contract on PostgreSQL."""
 
-    def test_a_writer_that_never_ends_is_not_waited_for_for_ever(self, where: str) -> None:
-        with open_store(where) as store, writing(store.engine) as connection:
-            told = connection.exec_driver_sql("SHOW lock_timeout").scalar()
-        assert told == f"{BUSY_S:.0f}s"
+    def test_write_transaction_has_a_lock_timeout(self, location: str) -> None:
+        with open_store(location) as store, write_transaction(store.engine) as connection:
+            timeout = connection.exec_driver_sql("SHOW lock_timeout").scalar()
+        assert timeout == f"{BUSY_TIMEOUT_S:.0f}s"

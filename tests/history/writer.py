@@ -3,8 +3,8 @@
 import sys
 
 from stressor.history.store import open_store
-from tests.history.runs import run
+from tests.history.runs import build_run
 
 if __name__ == "__main__":
     with open_store(sys.argv[1]) as store:
-        store.put(run(int(sys.argv[2])))
+        store.save_run(build_run(int(sys.argv[2])))

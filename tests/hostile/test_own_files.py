@@ -13,7 +13,7 @@ from stressor.config.acks import parse_acks
 from stressor.config.inventory import load_inventory
 from stressor.config.layers import ConfigFile, Layer, read_file
 from stressor.config.metrics import load_profile
-from stressor.config.notify import load_notify
+from stressor.config.notify import load_notify_config
 from stressor.config.yamlfile import read_yaml
 from stressor.engine import abort_script, snapshot_notes
 from stressor.errors import ConfigError
@@ -80,7 +80,7 @@ FILES: Mapping[str, tuple[Callable[[Path], str], Callable[[Path], object]]] = {
         lambda path: read_file(ConfigFile(Layer.USER, path, True, True), {}),
     ),
     "metrics": (text_of("phases/metrics/psi-cost.yaml"), lambda path: load_profile(path, {})),
-    "notify": (text_of("tests/docs/desk/notify.yaml"), lambda path: load_notify(path, {})),
+    "notify": (text_of("tests/docs/desk/notify.yaml"), lambda path: load_notify_config(path, {})),
     "acks": (text_of("tests/docs/desk/known.yaml"), lambda path: parse_acks(read_yaml(path))),
 }
 

@@ -40,10 +40,10 @@ from stressor.probes import (
 )
 from stressor.report import json as as_json
 from stressor.report import markdown, text
-from stressor.report.fold import fold
-from stressor.report.page.render import render
-from stressor.report.screen.board import Board
-from stressor.report.screen.frame import View, frame, heartbeat
+from stressor.report.fold import build_report
+from stressor.report.page.render import render_html_report
+from stressor.report.screen.board import DashboardState
+from stressor.report.screen.frame import Viewport, render_frame, render_progress_line
 from stressor.workloads import get_workload
 from tests.hostile.damage import damaged
 from tests.paths import ROOT
@@ -210,13 +210,13 @@ def test_a_damaged_journal_is_shown_in_every_form_or_refused() -> None:
             journal = parse_journal("\n".join([*said, ""]).encode(), "j")
         except JournalError:
             return
-        report, board = fold(journal), Board()
-        board.take(journal.records)
+        report, board = build_report(journal), DashboardState()
+        board.apply_records(journal.records)
         assert journal.header is not None
-        shown = [text.render(report), markdown.render(report), render(journal)]
-        shown += [line.text for line in frame(journal.header, board, 12.0, View())]
-        assert "\x1b" not in "".join(shown) + heartbeat(journal.header, board, 12.0)
-        assert json.loads(as_json.render(report))["verdict"] == report.verdict
+        shown = [text.render_text_report(report), markdown.render_markdown_report(report), render_html_report(journal)]
+        shown += [line.text for line in render_frame(journal.header, board, 12.0, Viewport())]
+        assert "\x1b" not in "".join(shown) + render_progress_line(journal.header, board, 12.0)
+        assert json.loads(as_json.render_json_report(report))["verdict"] == report.verdict
 
     each_seed(trial)
 

@@ -134,7 +134,7 @@ def answered(said: str) -> None:
 
 
 def alertmanager(said: str) -> object:
-    refusing(lambda s: alertmanager_api.silence_id(200, s.encode(), quote=True))(said)
+    refusing(lambda s: alertmanager_api.parse_silence_id(200, s.encode(), quote=True))(said)
     return refusing(lambda s: alertmanager_api.require_negative_matchers(200, s.encode()))(said)
 
 

@@ -9,7 +9,7 @@ from stressor.checks import journal_room
 from stressor.checks.base import CheckLevel
 from stressor.errors import JournalError
 from stressor.journal import read_journal
-from stressor.report.fold import fold
+from stressor.report.fold import build_report
 from tests.report.journals import build_aborted_run, encode_journal
 from tests.scale.fleet import cost, plan_of
 
@@ -24,7 +24,7 @@ def test_i8_streamed_journal_matches_in_memory_and_ignores_appends(tmp_path: Pat
         in_memory.records,
         in_memory.is_truncated,
     )
-    assert fold(streamed) == fold(in_memory)
+    assert build_report(streamed) == build_report(in_memory)
 
 
 def test_damage_is_reported_when_the_journal_is_opened(tmp_path: Path) -> None:
@@ -39,7 +39,7 @@ def test_journal_fits_its_size_estimate_and_is_read_in_less_memory(tmp_path: Pat
     assert size_bytes < journal_room.estimate_journal_bytes(plan) * 120 / plan.deadline_s < 3 * size_bytes
     tracemalloc.start()
     try:
-        fold(read_journal(tmp_path / "j", max_in_memory_bytes=0))
+        build_report(read_journal(tmp_path / "j", max_in_memory_bytes=0))
         assert tracemalloc.get_traced_memory()[1] < size_bytes
     finally:
         tracemalloc.stop()

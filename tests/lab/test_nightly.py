@@ -10,7 +10,15 @@ from scripts.pages import nightly as page
 from stressor.lab.places import places
 from tests.checkpoints import load_checkpoint, locate_checkpoint, save_checkpoint
 from tests.lab.bed import LabHarness
-from tests.lab.nights import CORES, TAKES_S, figures, kubelets, planned, play, trouble
+from tests.lab.nights import (
+    RUN_TIMEOUT_S,
+    THROTTLED_CORES,
+    collect_evidence,
+    find_reason_to_stop,
+    plan_next_run,
+    run_nightly,
+    throttle_kubelets,
+)
 
 pytestmark = [pytest.mark.lab, pytest.mark.evidence]
 
@@ -18,26 +26,26 @@ LIMIT_S = 60.0 * float(os.environ.get("STRESSOR_EVIDENCE_MIN", "55"))
 """No new run starts after this long."""
 
 
-@pytest.mark.timeout(LIMIT_S + TAKES_S + 60)
+@pytest.mark.timeout(LIMIT_S + RUN_TIMEOUT_S + 60)
 def test_evidence_nightly(bed: LabHarness, record: Callable[[object], None]) -> None:
     """Runs for up to an hour; a second call at the same commit resumes. The kubelets are throttled
     once at the start and the page is rendered after each night, so that faults show up early."""
     folder, end_s = places().state / "evidence", time.monotonic() + LIMIT_S
     done = load_checkpoint(folder, "nightly")
     store = locate_checkpoint(folder, "nightly").with_suffix(".db")
-    with kubelets(bed) as share:
-        share(CORES)
-        while (plan := planned([*done.values()])) and time.monotonic() < end_s:
+    with throttle_kubelets(bed) as share:
+        share(THROTTLED_CORES)
+        while (plan := plan_next_run([*done.values()])) and time.monotonic() < end_s:
             share(plan.cores)
-            done[str(len(done))] = night = play(bed, store, plan)
+            done[str(len(done))] = night = run_nightly(bed, store, plan)
             save_checkpoint(folder, "nightly", done)
             print(len(done), {**night, "told": len(night["told"])}, flush=True)
-            assert not (why := trouble([*done.values()])), why
+            assert not (why := find_reason_to_stop([*done.values()])), why
             if night["figures"]:
-                known = figures([*done.values()], store)
+                known = collect_evidence([*done.values()], store)
                 page.render({"date": "", "revision": "", "machine": "m", "figures": known})
     assert plan is None, "more runs are needed: run the experiment again"
-    found = figures([*done.values()], store)
+    found = collect_evidence([*done.values()], store)
     record(found)
     assert [one.metric for one in page.slower(found) if one.confirmed is not None]
     wrong = [one.metric for one in page.wrong(found) if one.confirmed is not None]

@@ -22,7 +22,7 @@ SUITE = ROOT / "phases" / "staging-full.yaml"
 PAGE = ROOT / "docs" / "example-scorecard.md"
 LIMIT_S = 3 * 3600.0
 """Twice the suite's duration, to allow for resuming."""
-ENDED = (0, 6, 7, 99)
+CLEAN_EXIT_CODES = (0, 6, 7, 99)
 """The run completed or breached a limit, and all hosts are proven clean."""
 
 
@@ -42,23 +42,23 @@ def test_evidence_suite(bed: LabHarness, tmp_path: Path) -> None:
         # Write after each run, so that a later failure does not lose an hour of measurements.
         provenance = format_provenance("suite", collect_provenance())
         PAGE.write_text(f"{page}\n{provenance}\nGenerated on the [lab](lab.md); do not edit.\n")
-        assert code in ENDED, run.read_output()
-        if not still_wanted(report):
+        assert code in CLEAN_EXIT_CODES, run.read_output()
+        if not list_resumable_phases(report):
             break
         options = ("--resume", run.name)
     earlier = (report["continued"] or {"phases": []})["phases"]
-    mute = [
+    unexplained = [
         phase["phase"]
         for phase in (*earlier, *report["phases"])
         if phase["verdict"] == "unknown" and not phase["reasons"] and not phase["measured"].startswith("skipped: ")
     ]
-    assert mute == []
+    assert unexplained == []
 
 
-def still_wanted(report: dict[str, Any]) -> tuple[str, ...]:
+def list_resumable_phases(report: dict[str, Any]) -> tuple[str, ...]:
     """Return the phases that `--resume` would run; it is refused if there are none."""
     phases = (*(report["continued"] or {"phases": []})["phases"], *report["phases"])
-    left = {one["phase"] for one in report["phases"] if one["measured"] == NOT_RUN}
-    came_to = {one["phase"]: Verdict(one["verdict"]) for one in phases if one["phase"] not in left}
+    not_run = {item["phase"] for item in report["phases"] if item["measured"] == NOT_RUN}
+    verdicts = {item["phase"]: Verdict(item["verdict"]) for item in phases if item["phase"] not in not_run}
     suite = load_suite(SUITE, inventory=None)
-    return select_runnable_phases((phase for phase in suite.phases if phase.name in left), came_to)[0]
+    return select_runnable_phases((phase for phase in suite.phases if phase.name in not_run), verdicts)[0]

@@ -7,7 +7,7 @@ from contextlib import contextmanager
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
-from tests.exporter.test_prometheus import page, started, within
+from tests.exporter.test_prometheus import fetch_text, poll_until_truthy, start_process
 from tests.sshd import free_port
 
 
@@ -46,8 +46,8 @@ def scraping(folder: Path, jobs: Mapping[str, Sequence[str]]) -> Iterator[str]:
     config.write_text(json.dumps({"global": {"scrape_interval": "5s"}, "scrape_configs": scrapes}))
     blocks = (f"--storage.tsdb.{end}-block-duration=30s" for end in ("min", "max"))
     files = (f"--config.file={config}", f"--storage.tsdb.path={folder}/data")
-    with started("prometheus", *files, *blocks, f"--web.listen-address={own}"):
-        within(60.0, lambda: page(f"http://{own}/-/ready"))
+    with start_process("prometheus", *files, *blocks, f"--web.listen-address={own}"):
+        poll_until_truthy(60.0, lambda: fetch_text(f"http://{own}/-/ready"))
         yield f"http://{own}"
 
 

@@ -11,79 +11,79 @@ from click.testing import CliRunner
 from stressor.cli.manifests import manifests
 from stressor.errors import ExitCode
 from stressor.main import COMMANDS
-from stressor.report.exposition import FIGURE, HELP, SIGNAL, load_unproven
-from stressor.report.regions import MARK
+from stressor.report.exposition import HELP, MEASUREMENT_PREFIX, SIGNAL_PREFIX, is_load_unproven
+from stressor.report.regions import ANNOTATION_TAG
 
 _LABELS = {"cluster", "suite", "phase", "metric", "standing", "state", "stage", "verdict"}
 
 
-def printed(*words: str) -> str:
-    done = CliRunner().invoke(manifests, words)
-    assert done.exit_code == 0, done.exception
-    return done.stdout
+def render_manifest(*args: str) -> str:
+    result = CliRunner().invoke(manifests, args)
+    assert result.exit_code == 0, result.exception
+    return result.stdout
 
 
-def rules(*words: str) -> list[dict[str, Any]]:
-    (group,) = yaml.safe_load(printed("alerts", *words))["groups"]
-    found: list[dict[str, Any]] = group["rules"]
-    return found
+def load_rules(*args: str) -> list[dict[str, Any]]:
+    (group,) = yaml.safe_load(render_manifest("alerts", *args))["groups"]
+    alert_rules: list[dict[str, Any]] = group["rules"]
+    return alert_rules
 
 
-def board() -> dict[str, Any]:
-    found: dict[str, Any] = json.loads(printed("dashboard"))
-    return found
+def load_dashboard() -> dict[str, Any]:
+    dashboard: dict[str, Any] = json.loads(render_manifest("dashboard"))
+    return dashboard
 
 
-def queries() -> list[str]:
-    panels = [target["expr"] for panel in board()["panels"] for target in panel["targets"]]
-    variables = [one["query"] for one in board()["templating"]["list"] if one["type"] == "query"]
-    return [*panels, *variables, *(rule["expr"] for rule in rules())]
+def list_queries() -> list[str]:
+    panels = [target["expr"] for panel in load_dashboard()["panels"] for target in panel["targets"]]
+    variables = [item["query"] for item in load_dashboard()["templating"]["list"] if item["type"] == "query"]
+    return [*panels, *variables, *(rule["expr"] for rule in load_rules())]
 
 
-def test_only_metrics_that_there_are_are_asked_for() -> None:
-    words = {word for query in queries() for word in re.findall(r"stressor_\w+", query)}
-    assert words - HELP.keys() == {FIGURE, SIGNAL}
-    grouped = [name for query in queries() for name in re.findall(r"by \((.*?)\)", query)]
+def test_queries_use_only_exported_metrics() -> None:
+    metric_names = {metric for query in list_queries() for metric in re.findall(r"stressor_\w+", query)}
+    assert metric_names - HELP.keys() == {MEASUREMENT_PREFIX, SIGNAL_PREFIX}
+    grouped = [name for query in list_queries() for name in re.findall(r"by \((.*?)\)", query)]
     assert {name for names in grouped for name in names.split(", ")} <= _LABELS
 
 
-def test_each_alert_says_how_bad_it_is_and_what_to_type() -> None:
-    for rule in rules():
+def test_each_alert_has_a_severity_and_a_command() -> None:
+    for rule in load_rules():
         assert rule["labels"]["severity"] in ("critical", "warning")
         assert re.fullmatch(r"\d+[sm]", rule["for"])
-        told = " ".join(rule["annotations"].values())
-        typed = re.findall(r"`?stressor ([a-z]+)", told)
-        assert typed, rule["alert"]
-        assert set(typed) <= COMMANDS.keys()
+        text = " ".join(rule["annotations"].values())
+        commands = re.findall(r"`?stressor ([a-z]+)", text)
+        assert commands, rule["alert"]
+        assert set(commands) <= COMMANDS.keys()
 
 
-def test_nights_may_be_further_apart() -> None:
-    (weekly,) = [rule for rule in rules("--missing-after", "170") if "Missing" in rule["alert"]]
+def test_missing_after_option_sets_alert_threshold() -> None:
+    (weekly,) = [rule for rule in load_rules("--missing-after", "170") if "Missing" in rule["alert"]]
     assert weekly["expr"].endswith("> 170 * 3600")
     assert "[28d]" in weekly["expr"]
 
 
-def test_a_dashboard_has_a_place_for_each_panel_and_a_value_for_each_variable() -> None:
-    found = board()
-    known = {one["name"] for one in found["templating"]["list"]}
-    assert set(re.findall(r"\$\{?(\w+)", json.dumps(found["panels"]))) <= known
-    taken = [
+def test_panels_do_not_overlap_and_variables_are_defined() -> None:
+    dashboard = load_dashboard()
+    defined = {item["name"] for item in dashboard["templating"]["list"]}
+    assert set(re.findall(r"\$\{?(\w+)", json.dumps(dashboard["panels"]))) <= defined
+    cells = [
         (x, y)
-        for panel in found["panels"]
+        for panel in dashboard["panels"]
         for x in range(panel["gridPos"]["x"], panel["gridPos"]["x"] + panel["gridPos"]["w"])
         for y in range(panel["gridPos"]["y"], panel["gridPos"]["y"] + panel["gridPos"]["h"])
     ]
-    assert len(taken) == len(set(taken))
-    assert max(x for x, _ in taken) == 23
-    assert len({panel["id"] for panel in found["panels"]}) == len(found["panels"])
+    assert len(cells) == len(set(cells))
+    assert max(x for x, _ in cells) == 23
+    assert len({panel["id"] for panel in dashboard["panels"]}) == len(dashboard["panels"])
 
 
-def field_defaults(title):
-    (panel,) = [panel for panel in board()["panels"] if panel["title"] == title]
+def get_field_defaults(title):
+    (panel,) = [panel for panel in load_dashboard()["panels"] if panel["title"] == title]
     return panel["fieldConfig"]["defaults"]
 
 
-def color_of(defaults, value):
+def get_color(defaults, value):
     """A value mapping wins; otherwise the highest threshold that the value reaches."""
     for mapping in defaults["mappings"]:
         if str(value) in mapping["options"]:
@@ -93,11 +93,11 @@ def color_of(defaults, value):
 
 
 def test_only_exit_code_zero_is_green_and_unproven_load_is_red():
-    defaults = field_defaults("Last exit code")
+    defaults = get_field_defaults("Last exit code")
     assert set(defaults["mappings"][0]["options"]) == {str(code.value) for code in ExitCode}
     for code in range(256):
-        assert (color_of(defaults, code) == "green") is (code == 0)
-        assert (color_of(defaults, code) == "red") is load_unproven(code, is_open=True)
+        assert (get_color(defaults, code) == "green") is (code == 0)
+        assert (get_color(defaults, code) == "red") is is_load_unproven(code, is_open=True)
 
 
 @pytest.mark.parametrize(
@@ -112,11 +112,11 @@ def test_only_exit_code_zero_is_green_and_unproven_load_is_red():
     ],
 )
 def test_stat_colors_follow_the_meaning_of_the_value(title, colors):
-    defaults = field_defaults(title)
-    assert {value: color_of(defaults, value) for value in colors} == colors
+    defaults = get_field_defaults(title)
+    assert {value: get_color(defaults, value) for value in colors} == colors
 
 
 def test_dashboard_queries_the_annotations_that_nightly_writes():
-    (query,) = board()["annotations"]["list"]
+    (query,) = load_dashboard()["annotations"]["list"]
     assert query["enable"]
-    assert (query["target"]["type"], query["target"]["tags"]) == ("tags", [MARK])
+    assert (query["target"]["type"], query["target"]["tags"]) == ("tags", [ANNOTATION_TAG])

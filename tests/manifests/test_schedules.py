@@ -13,7 +13,7 @@ from click.testing import CliRunner
 from stressor.cli.aftercare import RECOVERY_OVERRUN_S
 from stressor.cli.inspection import parse_accept_options
 from stressor.cli.manifests import manifests
-from stressor.cli.nightly import nightly
+from stressor.cli.nightly import nightly_command
 from stressor.cli.run import run
 from stressor.config.recover_rules import MOST_S
 from stressor.core.stopping import ABORT_BUDGET_S, CLEANING_LIMIT_S, START_BY_S
@@ -64,7 +64,9 @@ def parse_run_options(args: list[str], folder: Path) -> dict[str, Any]:
     file = folder / "phases.yaml"
     file.touch()
     there = [str(file) if arg.endswith("phases.yaml") else arg for arg in args]
-    context: click.Context = run.make_context("run", list(nightly.make_context("nightly", there).params["words"]))
+    context: click.Context = run.make_context(
+        "run", list(nightly_command.make_context("nightly", there).params["words"])
+    )
     return context.params
 
 

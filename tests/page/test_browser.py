@@ -13,12 +13,12 @@ import pytest
 from stressor.cli.live.serving import LivePage, serve_page
 from stressor.journal import Journal
 from stressor.lab.simulated import header
-from stressor.report.page.render import render
+from stressor.report.page.render import render_html_report
 from stressor.testing.incident import incident
-from tests.live.test_screen import story
+from tests.live.test_screen import load_incident_records
 from tests.live.test_verbs import append_records, write_journal
 from tests.page.soak import build_soak_journal
-from tests.page.test_page import hostile, suite
+from tests.page.test_page import build_hostile_journal, build_resumed_journal
 from tests.paths import ROOT
 from tests.report import journals as j
 
@@ -28,7 +28,7 @@ BROWSER = ("node", str(Path(__file__).with_name("browser.js")))
 
 def inspect_page(journal: Journal, folder: Path, *pictures: Path) -> dict[str, Any]:
     """Open the page and assert that it makes no requests, has no errors, and passes axe in both themes."""
-    (path := folder / "page.html").write_text(render(journal))
+    (path := folder / "page.html").write_text(render_html_report(journal))
     output = subprocess.check_output((*BROWSER, "file", path.as_uri(), *pictures), timeout=500)
     observed: dict[str, Any] = json.loads(output)
     assert (observed["requests"], observed["errors"], observed["violations"]) == ([], [], [])
@@ -37,7 +37,7 @@ def inspect_page(journal: Journal, folder: Path, *pictures: Path) -> dict[str, A
 
 
 def test_incident_page_supports_hover_zoom_and_save(tmp_path: Path) -> None:
-    journal = Journal(header(incident("r1").plan, 1_790_000_000.0, 0.0), story(), is_truncated=False)
+    journal = Journal(header(incident("r1").plan, 1_790_000_000.0, 0.0), load_incident_records(), is_truncated=False)
     observed = inspect_page(journal, tmp_path, tmp_path / "report")
     assert (observed["without_script"], observed["saved"]) == ("FAIL exit code 99", "fail")
     assert observed["tip"] == "0:08  14:13:27Z\ncp-1: about 0\nmgmt-1: about 0"
@@ -48,12 +48,12 @@ def test_incident_page_supports_hover_zoom_and_save(tmp_path: Path) -> None:
 
 
 def test_suite_rows_expand_on_click(tmp_path: Path) -> None:
-    observed = inspect_page(suite(), tmp_path)
+    observed = inspect_page(build_resumed_journal(), tmp_path)
     assert (observed["without_script"], observed["rows"]) == ("FAIL exit code 99", [0, 2])
 
 
 def test_hostile_names_are_rendered_as_text(tmp_path: Path) -> None:
-    assert "<img src=x" in inspect_page(hostile(), tmp_path)["tip"]
+    assert "<img src=x" in inspect_page(build_hostile_journal(), tmp_path)["tip"]
 
 
 @pytest.mark.parametrize("title", ["FAIL: demo on lab", "NOT UP TO DATE"])

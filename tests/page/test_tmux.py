@@ -20,7 +20,7 @@ from stressor.cli.live.watched import RunFollower
 from stressor.cli.runs import find_journal
 from stressor.core import events as ev
 from stressor.errors import ConfigError
-from stressor.report.screen.frame import View
+from stressor.report.screen.frame import Viewport
 from tests.live.test_verbs import FAKE_RUN, STRESSOR, append_records, write_journal
 from tests.page.test_browser import BROWSER
 from tests.paths import ROOT
@@ -63,7 +63,7 @@ def open_pane(folder: Path, *argv: str) -> Iterator[Tmux]:
         tmux("kill-server")
 
 
-def wait_for_frame(tmux: Tmux, path: Path, view: View) -> None:
+def wait_for_frame(tmux: Tmux, path: Path, view: Viewport) -> None:
     """Wait until the pane shows exactly the frame, keeping the run's journal alive meanwhile."""
     follower = RunFollower(path)
     for screen in tmux.poll_pane():
@@ -83,7 +83,7 @@ def test_screen_survives_resizes_and_restores_the_terminal(tmp_path: Path, comma
         for columns, lines in SIZES:
             tmux("resize-window", "-x", str(columns), "-y", str(lines))
             tmux("send-keys", "typed by mistake", "Enter", "Enter")
-            wait_for_frame(tmux, path, View(columns, lines, keys))
+            wait_for_frame(tmux, path, Viewport(columns, lines, keys))
         append_records(path, j.build_aborted_run()[len(j.build_loading_run()) :])
         tmux("send-keys", "C-d")
         after = tmux.wait_for_text("AFTER 0", "-S", "-")

@@ -4,21 +4,21 @@ import json
 
 import pytest
 
-from stressor.core.alert_silence import Matcher
-from stressor.probes.alertmanager_api import require_negative_matchers, silence, silence_id
+from stressor.core.alert_silence import AlertMatcher
+from stressor.probes.alertmanager_api import build_silence_body, parse_silence_id, require_negative_matchers
 
 ID = "6d8f1a2e-4e5c-4c7b-9b46-1f9d3c3f7a10"
 
 
-def test_a_silence_begins_at_once_by_any_clock_and_ends_by_itself() -> None:
-    matchers = (Matcher("cluster", "staging"), Matcher("job", "etcd", False, True))
-    said = json.loads(silence(matchers, "why", 1_790_000_000.0, 1_790_000_275.5))
-    assert said["matchers"] == [
+def test_silence_is_backdated_and_has_an_end() -> None:
+    matchers = (AlertMatcher("cluster", "staging"), AlertMatcher("job", "etcd", False, True))
+    body = json.loads(build_silence_body(matchers, "why", 1_790_000_000.0, 1_790_000_275.5))
+    assert body["matchers"] == [
         {"name": "cluster", "value": "staging", "isRegex": False, "isEqual": True},
         {"name": "job", "value": "etcd", "isRegex": True, "isEqual": False},
     ]
-    assert said["startsAt"] == "2026-09-21T13:13:20.000+00:00"
-    assert said["endsAt"] == "2026-09-21T14:17:55.500+00:00"
+    assert body["startsAt"] == "2026-09-21T13:13:20.000+00:00"
+    assert body["endsAt"] == "2026-09-21T14:17:55.500+00:00"
 
 
 def status_body(version):
@@ -48,20 +48,20 @@ def test_an_http_error_is_reported_with_its_status_not_as_an_old_version(status,
         require_negative_matchers(status, status_body("0.25.0"))
     assert "version" not in str(raised.value)
     with pytest.raises(ValueError, match=f"HTTP {status}.*{hint}"):
-        silence_id(status, b"", quote=False)
+        parse_silence_id(status, b"", quote=False)
 
 
 @pytest.mark.parametrize("body", [b"", b"[]", b"{}", b'{"versionInfo": 7}', b"[" * 9999])
-def test_no_answer_of_an_alertmanager_promises_nothing(body: bytes) -> None:
+def test_malformed_response_raises_value_error(body: bytes) -> None:
     with pytest.raises(ValueError, match="200 without a version"):
         require_negative_matchers(200, body)
     with pytest.raises(ValueError, match="HTTP 200"):
-        silence_id(200, body, quote=True)
+        parse_silence_id(200, body, quote=True)
 
 
-def test_the_id_of_a_silence_or_why_there_is_none() -> None:
-    assert silence_id(200, json.dumps({"silenceID": ID}).encode(), quote=False) == ID
+def test_silence_id_is_parsed_or_error_is_quoted() -> None:
+    assert parse_silence_id(200, json.dumps({"silenceID": ID}).encode(), quote=False) == ID
     with pytest.raises(ValueError, match='400: "end time'):
-        silence_id(400, b'"end time can\'t be\nin the past"', quote=True)
+        parse_silence_id(400, b'"end time can\'t be\nin the past"', quote=True)
     with pytest.raises(ValueError, match="HTTP 200"):
-        silence_id(200, b'{"silenceID": "../alerts"}', quote=False)
+        parse_silence_id(200, b'{"silenceID": "../alerts"}', quote=False)

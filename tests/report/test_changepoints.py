@@ -6,35 +6,36 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.core.changepoint import Rules, Worse
-from stressor.core.nights import History, Metric, Run, judged
+from stressor.core.changepoint import DetectionRules, WorseDirection
+from stressor.core.nights import HistoryRun, MetricSeries, RunHistory, evaluate_history
 from stressor.errors import ExitCode
 from stressor.report import changepoints as report
 from stressor.report.lines import WIDTH
 
-BEGAN_S = 1750316400.0
-RULES = Rules(worse=Worse.HIGHER)
+FIRST_START_S = 1750316400.0
+RULES = DetectionRules(worse=WorseDirection.HIGHER)
 CPU = (25.1, 24.6, 25.4, 24.9, 25.3, 24.7, 25.0, 25.2, 24.8, 25.1, None, None, 32.3, 31.9, 32.4)
 
 
-def history(values: Sequence[float | None] = CPU, name: str = "cpu_percent") -> History:
+def build_history(values: Sequence[float | None] = CPU, name: str = "cpu_percent") -> RunHistory:
     runs = tuple(
-        Run(BEGAN_S + 86400 * at, f"run-{at}", f"https://ci.example.org/builds/{at:070}") for at in range(len(values))
+        HistoryRun(FIRST_START_S + 86400 * index, f"run-{index}", f"https://ci.example.org/builds/{index:070}")
+        for index in range(len(values))
     )
     metrics = {
-        name: Metric(tuple(values), RULES),
-        "fsync_p99_s": Metric(tuple(0.004 for _ in values), RULES),
-        "new": Metric((*(None for _ in values[1:]), 1.0), RULES),
+        name: MetricSeries(tuple(values), RULES),
+        "fsync_p99_s": MetricSeries(tuple(0.004 for _ in values), RULES),
+        "new": MetricSeries((*(None for _ in values[1:]), 1.0), RULES),
     }
-    return History(runs, metrics)
+    return RunHistory(runs, metrics)
 
 
-def text(one: History, since: int = 0) -> str:
-    return report.text(one, judged(one), since)
+def render_text(history: RunHistory, since: int = 0) -> str:
+    return report.render_changepoints_text(history, evaluate_history(history), since)
 
 
 def test_a_regression_is_shown_between_its_runs() -> None:
-    cut = [line for line in text(history()).splitlines() if "https" not in line]
+    cut = [line for line in render_text(build_history()).splitlines() if "https" not in line]
     assert cut == [
         "METRIC    cpu_percent: higher is worse, measured by 13 of 15 runs",
         "ID  timestamp             value  is_changepoint  delta",
@@ -55,29 +56,29 @@ def test_a_regression_is_shown_between_its_runs() -> None:
     ]
 
 
-def test_a_phase_that_came_to_nothing_takes_a_line() -> None:
-    one = history((*CPU, None))
-    metrics = {f"cpu{at}": one.metrics["cpu_percent"] for at in range(5)}
-    named = [line for line in text(replace(one, metrics=metrics)).splitlines() if "UNKN" in line]
-    assert named == [f"UNKNOWN   cpu{at}: not measured in the latest run" for at in range(5)]
+def test_many_unknown_metrics_collapse_into_one_line() -> None:
+    history = build_history((*CPU, None))
+    metrics = {f"cpu{index}": history.metrics["cpu_percent"] for index in range(5)}
+    named = [line for line in render_text(replace(history, metrics=metrics)).splitlines() if "UNKN" in line]
+    assert named == [f"UNKNOWN   cpu{index}: not measured in the latest run" for index in range(5)]
     metrics["cpu5"] = metrics["cpu0"]
-    shown = text(replace(one, metrics=metrics))
-    assert "UNKNOWN   6 metrics: not measured in the latest run" in shown
+    output = render_text(replace(history, metrics=metrics))
+    assert "UNKNOWN   6 metrics: not measured in the latest run" in output
 
 
-def test_links_are_whole_and_all_else_fits_a_terminal() -> None:
-    one = history(name="cpu \x1b[31m\u202e" + "x" * 200)
-    hostile = replace(one.runs[9], name="\x1b[2J", build_url="https://ci\x1b[2J\n")
-    one = replace(one, runs=(*one.runs[:9], hostile, *one.runs[10:]))
-    shown = text(one)
-    assert f"      https://ci.example.org/builds/{12:070}\n" in shown
-    assert all(len(line) <= WIDTH for line in shown.splitlines() if "https" not in line)
-    assert "\x1b" not in shown
-    assert shown.isascii()
+def test_links_are_unwrapped_and_other_lines_fit() -> None:
+    history = build_history(name="cpu \x1b[31m\u202e" + "x" * 200)
+    hostile = replace(history.runs[9], name="\x1b[2J", build_url="https://ci\x1b[2J\n")
+    history = replace(history, runs=(*history.runs[:9], hostile, *history.runs[10:]))
+    output = render_text(history)
+    assert f"      https://ci.example.org/builds/{12:070}\n" in output
+    assert all(len(line) <= WIDTH for line in output.splitlines() if "https" not in line)
+    assert "\x1b" not in output
+    assert output.isascii()
 
 
 @pytest.mark.parametrize(
-    ("values", "said"),
+    ("values", "message"),
     [
         (CPU[:13], "cpu_percent +28.9% in 2025-07-01T07:00:00Z only: run it again to confirm"),
         ((*CPU, *CPU[:10]), "resolved by 2025-07-04T07:00:00Z"),
@@ -96,36 +97,36 @@ def test_links_are_whole_and_all_else_fits_a_terminal() -> None:
         ),
     ],
 )
-def test_each_kind_of_change_has_its_words(values: tuple[float | None, ...], said: str) -> None:
-    assert said in text(history(values))
+def test_each_kind_of_change_is_described(values: tuple[float | None, ...], message: str) -> None:
+    assert message in render_text(build_history(values))
 
 
 def test_an_outlier_is_named_beside_a_change() -> None:
     values = [*CPU[:13], 60.0, *CPU[13:], *CPU[12:] * 4]
     values[26] = 70.0
-    shown = text(history(values))
-    assert "run 13, 2025-07-02T07:00:00Z: 60 is an outlier" in shown
-    assert shown.count("is an outlier") == 1
+    output = render_text(build_history(values))
+    assert "run 13, 2025-07-02T07:00:00Z: 60 is an outlier" in output
+    assert output.count("is an outlier") == 1
 
 
 def test_an_outlier_between_two_levels_is_shown() -> None:
-    shown = text(history((*CPU[:10], 90.0, *CPU[12:], *CPU[12:])))
-    assert "\n10  2025-06-29T07:00:00Z  90\n" in shown
-    assert "run 10, 2025-06-29T07:00:00Z: 90 is an outlier" in shown
+    output = render_text(build_history((*CPU[:10], 90.0, *CPU[12:], *CPU[12:])))
+    assert "\n10  2025-06-29T07:00:00Z  90\n" in output
+    assert "run 10, 2025-06-29T07:00:00Z: 90 is an outlier" in output
 
 
-def test_only_changes_from_some_run_on_are_shown_and_count() -> None:
-    one = history()
-    found = judged(one)
-    assert report.exit_code(found, 12) is ExitCode.REGRESSION
-    assert report.exit_code(found, 13) is ExitCode.INCONCLUSIVE
-    assert "METRIC" not in text(one, 13)
-    assert report.exit_code({"fsync_p99_s": found["fsync_p99_s"]}, 0) is ExitCode.PASS
+def test_since_filters_changes_and_exit_code() -> None:
+    history = build_history()
+    evaluations = evaluate_history(history)
+    assert report.get_history_exit_code(evaluations, 12) is ExitCode.REGRESSION
+    assert report.get_history_exit_code(evaluations, 13) is ExitCode.INCONCLUSIVE
+    assert "METRIC" not in render_text(history, 13)
+    assert report.get_history_exit_code({"fsync_p99_s": evaluations["fsync_p99_s"]}, 0) is ExitCode.PASS
 
 
 def test_json_has_the_runs_on_either_side() -> None:
-    one = history()
-    document = json.loads(report.as_json(one, judged(one), 0))
+    history = build_history()
+    document = json.loads(report.render_changepoints_json(history, evaluate_history(history), 0))
     head = {key: document[key] for key in ("schema_version", "verdict", "exit_code")}
     assert head == {"schema_version": 1, "verdict": "fail", "exit_code": 8}
     cpu, _, new = document["metrics"]

@@ -3,7 +3,7 @@
 import pytest
 
 from stressor.journal import JournalRecord
-from stressor.report.happenings import told
+from stressor.report.happenings import describe_record
 
 
 @pytest.mark.parametrize(
@@ -14,5 +14,5 @@ from stressor.report.happenings import told
         ("ceiling", "403", None),
     ],
 )
-def test_a_note_is_told_where_it_explains_an_end(topic: str, text: str, line: str | None) -> None:
-    assert told(JournalRecord(1.0, "note.Text", {"topic": topic, "text": text})) == line
+def test_only_notes_that_explain_a_failure_are_described(topic: str, text: str, line: str | None) -> None:
+    assert describe_record(JournalRecord(1.0, "note.Text", {"topic": topic, "text": text})) == line

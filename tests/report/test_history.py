@@ -6,42 +6,46 @@ from dataclasses import replace
 import pytest
 from syrupy.assertion import SnapshotAssertion
 
-from stressor.core.comparison import Upgrade, compare
-from stressor.core.past import Metric, Point, Version
+from stressor.core.comparison import VersionChange, compare_runs
+from stressor.core.past import ComponentVersion, HistoryMetric, HistoryPoint
 from stressor.report import comparison
-from stressor.report.history import imported, listing, series, spark
-from tests.history.runs import figure, phase, run
+from stressor.report.history import render_import_result, render_run_list, render_series, render_sparkline
+from tests.history.runs import build_measurement, build_phase, build_run
 
-P99 = Metric("lab", "nightly", "disk", "fsync_p99_s", "fio on *")
-COLD = Metric("lab", "nightly", "density", "kubelet_p50_s", "API and node stamps of 1 s")
+P99 = HistoryMetric("lab", "nightly", "disk", "fsync_p99_s", "fio on *")
+COLD = HistoryMetric("lab", "nightly", "density", "kubelet_p50_s", "API and node stamps of 1 s")
 
 
-def points(*values: float | None, doubts: tuple[str, ...] = ()) -> tuple[Point, ...]:
+def build_points(*values: float | None, invalid_reasons: tuple[str, ...] = ()) -> tuple[HistoryPoint, ...]:
     """One point per day."""
-    told = (*doubts, *[""] * (len(values) - len(doubts)))
+    reasons = (*invalid_reasons, *[""] * (len(values) - len(invalid_reasons)))
     return tuple(
-        Point(f"r{at}", 1.79e9 + at * 86_400, value, value, value, 90, 100, doubt, f"p{at // 4}")
-        for at, (value, doubt) in enumerate(zip(values, told, strict=True))
+        HistoryPoint(f"r{index}", 1.79e9 + index * 86_400, value, value, value, 90, 100, reason, f"p{index // 4}")
+        for index, (value, reason) in enumerate(zip(values, reasons, strict=True))
     )
 
 
-def _fits(lines: list[str]) -> str:
+def _assert_fits_terminal(lines: list[str]) -> str:
     assert max(map(len, lines)) <= 80
     assert "".join(lines).isprintable()
     assert "".join(lines).isascii()
     return "\n".join(lines)
 
 
-def test_one_metric_run_by_run(snapshot: SnapshotAssertion) -> None:
-    found = points(0.012, 0.013, 0.9, None, 0.021, doubts=("", "", "etcd's leader m\x1bved " * 9))
-    assert _fits(list(series([(P99, found)]))) == snapshot
+def test_single_metric_is_shown_run_by_run(snapshot: SnapshotAssertion) -> None:
+    values = build_points(0.012, 0.013, 0.9, None, 0.021, invalid_reasons=("", "", "etcd's leader m\x1bved " * 9))
+    assert _assert_fits_terminal(list(render_series([(P99, values)]))) == snapshot
 
 
-def test_several_metrics_with_a_line_each(snapshot: SnapshotAssertion) -> None:
-    other = Metric("far", "weekly", "disk", "fsync_p99_s", "fio on *")
-    both = [Metric("lab", "nightly", "disk", "x_s", f"fio on node{n}") for n in (1, 2)]
-    shown = [(other, points(None)), (COLD, points(2, 2, 3)), *((one, points(1)) for one in both)]
-    assert _fits(list(series(shown))) == snapshot
+def test_several_metrics_get_a_line_each(snapshot: SnapshotAssertion) -> None:
+    other = HistoryMetric("far", "weekly", "disk", "fsync_p99_s", "fio on *")
+    both = [HistoryMetric("lab", "nightly", "disk", "x_s", f"fio on node{n}") for n in (1, 2)]
+    all_series = [
+        (other, build_points(None)),
+        (COLD, build_points(2, 2, 3)),
+        *((item, build_points(1)) for item in both),
+    ]
+    assert _assert_fits_terminal(list(render_series(all_series))) == snapshot
 
 
 @pytest.mark.parametrize(
@@ -54,71 +58,71 @@ def test_several_metrics_with_a_line_each(snapshot: SnapshotAssertion) -> None:
         ((-1.7e308, 0.0, 1.7e308), "049"),
     ],
 )
-def test_i4_a_sparkline_has_a_sign_of_its_own_for_what_is_not_known(
-    values: tuple[float | None, ...], drawn: str
-) -> None:
-    assert spark(points(*values)) == drawn
+def test_i4_sparkline_marks_unknown_values(values: tuple[float | None, ...], drawn: str) -> None:
+    assert render_sparkline(build_points(*values)) == drawn
 
 
-def test_a_value_that_does_not_count_is_not_drawn() -> None:
-    assert spark(points(9.0, 1.0, 2.0, doubts=("the run was stopped",))) == "?09"
+def test_invalid_value_is_not_drawn() -> None:
+    assert render_sparkline(build_points(9.0, 1.0, 2.0, invalid_reasons=("the run was stopped",))) == "?09"
 
 
-def test_runs(snapshot: SnapshotAssertion) -> None:
-    assert _fits(list(listing([run(1), run(2, suite="weekly")]))) == snapshot
+def test_run_list_matches_snapshot(snapshot: SnapshotAssertion) -> None:
+    assert _assert_fits_terminal(list(render_run_list([build_run(1), build_run(2, suite="weekly")]))) == snapshot
 
 
-def test_a_store_without_runs_says_so() -> None:
-    assert list(listing([])) == ["No runs imported yet. Run `stressor history import`."]
+def test_empty_store_suggests_import() -> None:
+    assert list(render_run_list([])) == ["No runs imported yet. Run `stressor history import`."]
 
 
-def test_what_an_import_says_of_a_journal() -> None:
-    half = phase(figure("fsync_p99_s", 1.0), figure("fsyncs_per_s", None))
-    void = phase(figure("sync_iops", 1.0), name="pods", doubt="step 1: etcd's leader moved")
-    assert imported(run(1, half, void), "") == [
+def test_import_line_counts_valid_measurements() -> None:
+    half = build_phase(build_measurement("fsync_p99_s", 1.0), build_measurement("fsyncs_per_s", None))
+    invalid = build_phase(
+        build_measurement("sync_iops", 1.0), name="pods", invalid_reason="step 1: etcd's leader moved"
+    )
+    assert render_import_result(build_run(1, half, invalid), "") == [
         "r1  2026-09-22T14:13:20Z pass, 1 of 3 measurements valid",
     ]
-    assert re.match("FAILED +not imported: damaged", imported(None, "damaged")[0])
+    assert re.match("FAILED +not imported: damaged", render_import_result(None, "damaged")[0])
 
 
-def test_two_runs_beside_each_other(snapshot: SnapshotAssertion) -> None:
-    before = run(
+def test_comparison_matches_snapshot(snapshot: SnapshotAssertion) -> None:
+    before = build_run(
         1,
-        phase(
-            figure("fsync_p99_s", 0.012, low=0.011, high=0.013),
-            figure("fsync_p50_s", 0.001, low=0.0009, high=0.0011),
-            figure("fsyncs_per_s", 800.0),
-            figure("slow_count", 0.0, low=0.0, high=0.0),
+        build_phase(
+            build_measurement("fsync_p99_s", 0.012, low=0.011, high=0.013),
+            build_measurement("fsync_p50_s", 0.001, low=0.0009, high=0.0011),
+            build_measurement("fsyncs_per_s", 800.0),
+            build_measurement("slow_count", 0.0, low=0.0, high=0.0),
         ),
-        phase(figure("sync_iops", 1.0), name="pods"),
+        build_phase(build_measurement("sync_iops", 1.0), name="pods"),
     )
-    after = run(
+    after = build_run(
         2,
-        phase(
-            figure("fsync_p99_s", 0.03, low=0.02, high=0.04),
-            figure("fsync_p50_s", 0.00105, low=0.0009, high=0.0012),
-            figure("fsyncs_per_s", 700.0),
-            figure("slow_count", 7.0, low=7.0, high=7.0),
+        build_phase(
+            build_measurement("fsync_p99_s", 0.03, low=0.02, high=0.04),
+            build_measurement("fsync_p50_s", 0.00105, low=0.0009, high=0.0012),
+            build_measurement("fsyncs_per_s", 700.0),
+            build_measurement("slow_count", 7.0, low=7.0, high=7.0),
         ),
-        phase(figure("sync_iops", 2.0), name="pods", doubt="step 1: etcd's leader moved"),
+        build_phase(build_measurement("sync_iops", 2.0), name="pods", invalid_reason="step 1: etcd's leader moved"),
         suite="weekly",
     )
-    after = replace(after, versions=(Version("node1", "kubelet", "v1.34.0"),))
+    after = replace(after, versions=(ComponentVersion("node1", "kubelet", "v1.34.0"),))
     moved = (
-        Upgrade("kubelet", "v1.33.1", "v1.34.0", ("node1", "node2")),
-        Upgrade("stressor", "0.1.0", "0.2.0", ()),
+        VersionChange("kubelet", "v1.33.1", "v1.34.0", ("node1", "node2")),
+        VersionChange("stressor", "0.1.0", "0.2.0", ()),
     )
-    shown = list(comparison.render(before, after, compare(before, after), moved))
-    assert _fits(shown) == snapshot
+    output = list(comparison.render_comparison(before, after, compare_runs(before, after), moved))
+    assert _assert_fits_terminal(output) == snapshot
 
 
 def test_an_upgrade_of_a_large_cluster_takes_one_line() -> None:
-    moved = Upgrade("kernel", "6.1", "6.12", tuple(f"node{at}" for at in range(500)))
-    shown = list(comparison.render(run(1), run(2), (), (moved,)))
-    assert "CHANGED   kernel 6.1 -> 6.12 on 500 nodes" in shown
+    moved = VersionChange("kernel", "6.1", "6.12", tuple(f"node{index}" for index in range(500)))
+    output = list(comparison.render_comparison(build_run(1), build_run(2), (), (moved,)))
+    assert "CHANGED   kernel 6.1 -> 6.12 on 500 nodes" in output
 
 
-def test_two_runs_without_a_figure() -> None:
-    shown = list(comparison.render(run(1), replace(run(2), judged_by="0.2.0"), (), ()))
-    assert "NOTE      different stressor versions evaluated the runs: import both again" in shown
-    assert shown[-1] == "neither run has measurements"
+def test_runs_without_measurements_get_a_note() -> None:
+    output = list(comparison.render_comparison(build_run(1), replace(build_run(2), evaluator_version="0.2.0"), (), ()))
+    assert "NOTE      different stressor versions evaluated the runs: import both again" in output
+    assert output[-1] == "neither run has measurements"

@@ -7,35 +7,35 @@ import pytest
 
 from stressor.journal import Journal
 from stressor.model import Verdict
-from stressor.report.fold import fold
-from stressor.report.junit import render
+from stressor.report.fold import build_report
+from stressor.report.junit import render_junit_report
 from tests.report import journals as j
 
 
-def kinds(text: str) -> list[str]:
+def list_outcome_tags(text: str) -> list[str]:
     (suite,) = ElementTree.fromstring(text)
-    found = [said.tag for (said,) in suite]
+    tags = [element.tag for (element,) in suite]
     counts = [int(suite.attrib[name]) for name in ("tests", "failures", "errors")]
-    assert counts == [len(found), found.count("failure"), found.count("error")]
-    return found
+    assert counts == [len(tags), tags.count("failure"), tags.count("error")]
+    return tags
 
 
 @pytest.mark.parametrize(
-    ("journal", "of_run"),
+    ("journal", "run_tag"),
     [
         (j.build_journal(j.build_aborted_run()), "failure"),
         (j.build_journal(j.build_unproven_run()), "error"),
         (j.build_truncated_journal(), "error"),
     ],
 )
-def test_i4_a_run_that_did_not_come_through_passes_nothing(journal: Journal, of_run: str) -> None:
-    run, phase = kinds(render(fold(journal)))
-    assert (run, phase != "system-out") == (of_run, True)
+def test_i4_incomplete_run_has_no_passing_case(journal: Journal, run_tag: str) -> None:
+    run, phase = list_outcome_tags(render_junit_report(build_report(journal)))
+    assert (run, phase != "system-out") == (run_tag, True)
 
 
-def test_what_passed_has_its_figure_whatever_a_host_said() -> None:
-    report = fold(j.build_journal(j.build_passed_run()))
+def test_passed_phase_keeps_its_result_despite_hostile_text() -> None:
+    report = build_report(j.build_journal(j.build_passed_run()))
     phase = replace(report.phases[0], verdict=Verdict.PASS, measured="5 ms \x00\x1b]]></a>")
-    text = render(replace(report, verdict=Verdict.PASS, exit_code=0, phases=(phase,)))
-    assert kinds(text) == ["system-out", "system-out"]
+    text = render_junit_report(replace(report, verdict=Verdict.PASS, exit_code=0, phases=(phase,)))
+    assert list_outcome_tags(text) == ["system-out", "system-out"]
     assert 'name="phase disk" classname="lab.demo"><system-out>5 ms' in text

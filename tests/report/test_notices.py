@@ -6,37 +6,46 @@ from dataclasses import replace
 import pytest
 
 from stressor.core.tonight import Ack
-from stressor.report.changepoints import Context
-from stressor.report.night import Night
-from stressor.report.notices import MOST, Event, Notice, as_json, notices, render_slack_messages
+from stressor.report.changepoints import RegressionContext
+from stressor.report.night import NightlyResult
+from stressor.report.notices import (
+    MAX_METRIC_NOTIFICATIONS,
+    Notification,
+    NotificationEvent,
+    build_notifications,
+    render_json_notification,
+    render_slack_messages,
+)
 from tests.history.nights import CPU, FIXED, READY, SLOWER
-from tests.report.test_night import _night
+from tests.report.test_night import build_nightly_result
 
-ASKED, BUILD = "phases/nightly.yaml --inventory staging.yaml", "https://ci.example.org/now"
+COMMAND_LINE, BUILD = "phases/nightly.yaml --inventory staging.yaml", "https://ci.example.org/now"
 HOSTILE = "<!channel> *x* `code` ```\n@here & <https://evil.example|click> \x1b[2J ä"
 
 
-def events(found: Night) -> list[Event]:
-    return [one.event for one in notices(found, ASKED, BUILD)]
+def list_events(nightly: NightlyResult) -> list[NotificationEvent]:
+    return [item.event for item in build_notifications(nightly, COMMAND_LINE, BUILD)]
 
 
-def slack_texts(night, *events):
-    return [json.loads(body)["text"] for body in render_slack_messages(night, events)]
+def render_slack_texts(nightly, *notifications):
+    return [json.loads(body)["text"] for body in render_slack_messages(nightly, notifications)]
 
 
-def test_on_most_nights_nobody_is_told_anything() -> None:
-    assert events(_night(SLOWER + 2)) == [], "a regression is notified only when it is first confirmed"
-    assert events(_night(FIXED + 2)) == []
+def test_unchanged_status_sends_no_notification() -> None:
+    assert list_events(build_nightly_result(SLOWER + 2)) == [], (
+        "a regression is notified only when it is first confirmed"
+    )
+    assert list_events(build_nightly_result(FIXED + 2)) == []
 
 
-def test_each_change_is_a_message_of_its_own_with_its_first_build() -> None:
-    assert events(_night(SLOWER)) == [Event.SUSPECTED] * 2
-    resolved = notices(_night(FIXED + 1), ASKED, BUILD)
-    assert [one.event for one in resolved] == [Event.RESOLVED] * 2
-    assert {one.link for one in resolved} == {f"https://ci.example.org/{FIXED}"}
-    found = notices(_night(SLOWER + 1), ASKED, BUILD)
-    cpu = next(one for one in found if one.change["metric"] == CPU)
-    assert cpu.event is Event.CONFIRMED
+def test_each_change_is_a_notification_with_its_first_build() -> None:
+    assert list_events(build_nightly_result(SLOWER)) == [NotificationEvent.SUSPECTED] * 2
+    resolved = build_notifications(build_nightly_result(FIXED + 1), COMMAND_LINE, BUILD)
+    assert [item.event for item in resolved] == [NotificationEvent.RESOLVED] * 2
+    assert {item.link for item in resolved} == {f"https://ci.example.org/{FIXED}"}
+    notifications = build_notifications(build_nightly_result(SLOWER + 1), COMMAND_LINE, BUILD)
+    cpu = next(item for item in notifications if item.change["metric"] == CPU)
+    assert cpu.event is NotificationEvent.CONFIRMED
     assert cpu.link == f"https://ci.example.org/{SLOWER}"
     assert cpu.lines[:2] == (
         f"{CPU} +28.6%: 0.25 -> 0.3215",
@@ -45,38 +54,42 @@ def test_each_change_is_a_message_of_its_own_with_its_first_build() -> None:
     assert "changed: kubelet v1.33.4 -> v1.34.0 on node1, node2" in cpu.lines
 
 
-def test_what_was_accepted_is_not_told() -> None:
+def test_acknowledged_regression_is_not_notified() -> None:
     ack = Ack(READY, f"r{SLOWER}", "issue 12", 1801353600.0)
-    (found,) = notices(_night(SLOWER + 1, (ack,)), ASKED, BUILD)
-    assert found.change["metric"] == CPU
+    (notification,) = build_notifications(build_nightly_result(SLOWER + 1, (ack,)), COMMAND_LINE, BUILD)
+    assert notification.change["metric"] == CPU
 
 
 @pytest.mark.parametrize(
-    ("code", "event", "said"),
+    ("code", "event", "message"),
     [
-        (3, Event.UNMEASURED, "no run, exit code 3, nothing measured: the run was refused"),
-        (98, Event.ALIVE, "LOAD MAY BE ALIVE"),
-        (137, Event.ALIVE, "its load is not proven dead"),
+        (3, NotificationEvent.UNMEASURED, "no run, exit code 3, nothing measured: the run was refused"),
+        (98, NotificationEvent.LOAD_MAY_BE_ALIVE, "LOAD MAY BE ALIVE"),
+        (137, NotificationEvent.LOAD_MAY_BE_ALIVE, "its load is not proven dead"),
     ],
 )
-def test_a_night_without_measurement_is_told_with_what_was_asked_for(code: int, event: Event, said: str) -> None:
-    (found,) = notices(Night(code, 1.0), ASKED, BUILD)
-    assert (found.event, found.link) == (event, BUILD)
-    assert said in found.lines[0]
-    assert found.lines[-1] == f"arguments: {ASKED}"
-    assert ("next: stressor abort" in found.lines) is (event is Event.ALIVE)
+def test_run_without_measurements_is_notified_with_its_arguments(
+    code: int, event: NotificationEvent, message: str
+) -> None:
+    (notification,) = build_notifications(NightlyResult(code, 1.0), COMMAND_LINE, BUILD)
+    assert (notification.event, notification.link) == (event, BUILD)
+    assert message in notification.lines[0]
+    assert notification.lines[-1] == f"arguments: {COMMAND_LINE}"
+    assert ("next: stressor abort" in notification.lines) is (event is NotificationEvent.LOAD_MAY_BE_ALIVE)
 
 
-def test_many_changes_are_no_flood() -> None:
-    found = notices(_night(SLOWER + 1, more=MOST + 4), ASKED, BUILD)
-    assert [one.event for one in found[MOST:]] == [Event.MORE]
-    assert found[MOST].lines == ("6 more: see `stressor changepoints`",)
+def test_notifications_are_capped() -> None:
+    notifications = build_notifications(
+        build_nightly_result(SLOWER + 1, extra_metrics=MAX_METRIC_NOTIFICATIONS + 4), COMMAND_LINE, BUILD
+    )
+    assert [item.event for item in notifications[MAX_METRIC_NOTIFICATIONS:]] == [NotificationEvent.MORE]
+    assert notifications[MAX_METRIC_NOTIFICATIONS].lines == ("6 more: see `stressor changepoints`",)
 
 
-def test_in_a_chat_hostile_names_are_text() -> None:
+def test_hostile_names_are_escaped_in_chat() -> None:
     """No mention, markup or link survives."""
-    where = replace(Night(0, 1.0), context=Context(HOSTILE, HOSTILE))
-    (text,) = slack_texts(where, Notice(Event.CONFIRMED, (HOSTILE,), f"{BUILD}|x>"))
+    nightly = replace(NightlyResult(0, 1.0), context=RegressionContext(HOSTILE, HOSTILE))
+    (text,) = render_slack_texts(nightly, Notification(NotificationEvent.CONFIRMED, (HOSTILE,), f"{BUILD}|x>"))
     title, fence, *code, end = text.split("\n")
     assert (title, fence, end) == ("*stressor: Regression confirmed*", "```", "```")
     assert len(code) == 2
@@ -87,53 +100,60 @@ def test_in_a_chat_hostile_names_are_text() -> None:
 
 
 def test_a_build_is_a_link_and_a_long_text_is_cut() -> None:
-    notice = Notice(Event.CONFIRMED, ("&" * 9999,), f"{BUILD}?a=1&b=2")
-    (text,) = slack_texts(Night(0, 1.0), notice)
+    notification = Notification(NotificationEvent.CONFIRMED, ("&" * 9999,), f"{BUILD}?a=1&b=2")
+    (text,) = render_slack_texts(NightlyResult(0, 1.0), notification)
     assert text.endswith(f"&amp;...\n```\n<{BUILD}?a=1&amp;b=2>")
     assert len(text) < 4000
 
 
-def test_a_night_with_many_regressions_is_one_chat_message():
-    regressed = _night(SLOWER + 1, more=MOST + 4)
-    (text,) = slack_texts(regressed, *notices(regressed, ASKED, BUILD))
-    assert text.count("Regression confirmed") == MOST
+def test_many_regressions_fit_one_chat_message():
+    regressed = build_nightly_result(SLOWER + 1, extra_metrics=MAX_METRIC_NOTIFICATIONS + 4)
+    (text,) = render_slack_texts(regressed, *build_notifications(regressed, COMMAND_LINE, BUILD))
+    assert text.count("Regression confirmed") == MAX_METRIC_NOTIFICATIONS
     assert "6 more: see `stressor changepoints`" in text
 
 
 @pytest.mark.parametrize("filler", ["&", "@", "x"])
-def test_the_longest_night_fits_three_chat_messages(filler):
-    notice = Notice(Event.CONFIRMED, (filler * 5000,) * 3, f"{BUILD}?{'&' * 1900}")
-    texts = slack_texts(Night(0, 1.0), *[notice] * (MOST + 2))
+def test_largest_digest_fits_three_chat_messages(filler):
+    notification = Notification(NotificationEvent.CONFIRMED, (filler * 5000,) * 3, f"{BUILD}?{'&' * 1900}")
+    texts = render_slack_texts(NightlyResult(0, 1.0), *[notification] * (MAX_METRIC_NOTIFICATIONS + 2))
     assert len(texts) == 3
     assert max(map(len, texts)) < 4000
-    assert "".join(texts).count("Regression confirmed") == MOST + 2
+    assert "".join(texts).count("Regression confirmed") == MAX_METRIC_NOTIFICATIONS + 2
 
 
 def test_a_long_line_does_not_cut_off_the_abort_command():
-    (text,) = slack_texts(Night(98, 1.0), Notice(Event.ALIVE, ("<" * 5000, "next: stressor abort")))
+    (text,) = render_slack_texts(
+        NightlyResult(98, 1.0), Notification(NotificationEvent.LOAD_MAY_BE_ALIVE, ("<" * 5000, "next: stressor abort"))
+    )
     assert "next: stressor abort" in text
 
 
 @pytest.mark.parametrize("address", ["HTTP://a.example", "ftp://a.example", "WWW.a.example"])
 def test_addresses_in_chat_text_are_broken_up(address):
-    (text,) = slack_texts(Night(0, 1.0), Notice(Event.CONFIRMED, (address,)))
+    (text,) = render_slack_texts(NightlyResult(0, 1.0), Notification(NotificationEvent.CONFIRMED, (address,)))
     assert address not in text
     assert address in text.replace("\u200b", "")
 
 
-def test_programs_get_the_figures_and_the_text_as_it_was() -> None:
-    found = _night(SLOWER + 1)
-    notice = next(one for one in notices(found, ASKED, BUILD) if one.change["metric"] == READY)
-    said = json.loads(as_json(found, notice))
-    assert {key: said[key] for key in ("schema_version", "event", "cluster", "suite", "run")} == {
+def test_json_notification_has_values_and_unescaped_text() -> None:
+    nightly = build_nightly_result(SLOWER + 1)
+    notification = next(
+        item for item in build_notifications(nightly, COMMAND_LINE, BUILD) if item.change["metric"] == READY
+    )
+    document = json.loads(render_json_notification(nightly, notification))
+    assert {key: document[key] for key in ("schema_version", "event", "cluster", "suite", "run")} == {
         "schema_version": 1,
         "event": "regression_confirmed",
         "cluster": "lab",
         "suite": "nightly",
         "run": f"r{SLOWER + 1}",
     }
-    assert (said["run_exit_code"], said["exit_code"]) == (0, 8)
-    change = said["change"]
+    assert (document["run_exit_code"], document["exit_code"]) == (0, 8)
+    change = document["change"]
     assert (change["before"], change["after"], change["ratio"]) == (2.0, 3.0, 1.5)
     assert (change["first_run"], change["resolved_by_run"]) == (f"r{SLOWER}", None)
-    assert json.loads(as_json(found, Notice(Event.MORE, (HOSTILE,))))["text"] == HOSTILE
+    assert (
+        json.loads(render_json_notification(nightly, Notification(NotificationEvent.MORE, (HOSTILE,))))["text"]
+        == HOSTILE
+    )

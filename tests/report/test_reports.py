@@ -14,7 +14,7 @@ from stressor.core import events as ev
 from stressor.journal import Journal, parse_journal
 from stressor.model import HostProof, HostState, LoadResult, StopReason, Verdict
 from stressor.report import json, status, text
-from stressor.report.fold import fold
+from stressor.report.fold import build_report
 from stressor.report.lines import command
 from tests.report.journals import (
     HOSTS,
@@ -45,20 +45,20 @@ RUNS = {
 
 
 @pytest.mark.parametrize("name", RUNS)
-def test_text(name: str, snapshot: SnapshotAssertion) -> None:
-    shown = text.render(fold(RUNS[name]))
-    assert shown == snapshot
-    assert shown.isascii()
-    assert max(map(len, shown.splitlines())) <= 80
-    assert shown.splitlines()[-1].startswith("NEXT      stressor ")
-    assert any(line.startswith("VERDICT") for line in shown.splitlines()[-2:])
+def test_text_report_matches_snapshot(name: str, snapshot: SnapshotAssertion) -> None:
+    output = text.render_text_report(build_report(RUNS[name]))
+    assert output == snapshot
+    assert output.isascii()
+    assert max(map(len, output.splitlines())) <= 80
+    assert output.splitlines()[-1].startswith("NEXT      stressor ")
+    assert any(line.startswith("VERDICT") for line in output.splitlines()[-2:])
 
 
 @pytest.mark.parametrize("name", RUNS)
-def test_json(name: str, snapshot: SnapshotAssertion) -> None:
-    shown = json.render(fold(RUNS[name]))
-    assert shown == snapshot
-    assert list(stdjson.loads(shown))[:4] == [
+def test_json_report_matches_snapshot(name: str, snapshot: SnapshotAssertion) -> None:
+    output = json.render_json_report(build_report(RUNS[name]))
+    assert output == snapshot
+    assert list(stdjson.loads(output))[:4] == [
         "schema_version",
         "verdict",
         "exit_code",
@@ -67,11 +67,11 @@ def test_json(name: str, snapshot: SnapshotAssertion) -> None:
 
 
 @pytest.mark.parametrize(("name", "now_s"), [("clean", 70.0), ("killed", 12.0), ("killed", 99.0)])
-def test_status(name: str, now_s: float, snapshot: SnapshotAssertion) -> None:
-    shown = status.render(fold(RUNS[name]), now_s)
-    assert shown == snapshot
-    assert shown.isascii()
-    assert max(map(len, shown.splitlines())) <= 80
+def test_status_matches_snapshot(name: str, now_s: float, snapshot: SnapshotAssertion) -> None:
+    output = status.render_status_text(build_report(RUNS[name]), now_s)
+    assert output == snapshot
+    assert output.isascii()
+    assert max(map(len, output.splitlines())) <= 80
 
 
 @pytest.mark.parametrize(
@@ -84,102 +84,107 @@ def test_status(name: str, now_s: float, snapshot: SnapshotAssertion) -> None:
     ],
 )
 def test_verdict_and_next_command(name: str, verdict: Verdict, exit_code: int | None, next_command: str) -> None:
-    report = fold(RUNS[name])
-    told = (report.verdict, report.exit_code, report.next_command)
-    assert told == (verdict, exit_code, next_command)
+    report = build_report(RUNS[name])
+    outcome = (report.verdict, report.exit_code, report.next_command)
+    assert outcome == (verdict, exit_code, next_command)
 
 
-def test_what_is_to_be_typed_for_etcd_comes_before_the_clean_up() -> None:
-    cut = fold(build_journal(build_recovered_run(ended=False)))
-    assert (cut.exit_code, cut.next_command) == (99, "stressor recover --cluster lab")
-    assert "or was interrupted" in " ".join(text.render(cut).split())
-    assert "or was interrupted" in " ".join(status.render(cut, 60.0).split())
-    whole = fold(build_journal(build_recovered_run()))
-    assert (whole.verdict, whole.exit_code) == (Verdict.FAIL, 99)
-    assert whole.next_command == "stressor cleanup --run 7f3a"
+def test_recover_outranks_cleanup_as_next_command() -> None:
+    interrupted = build_report(build_journal(build_recovered_run(ended=False)))
+    assert (interrupted.exit_code, interrupted.next_command) == (99, "stressor recover --cluster lab")
+    assert "or was interrupted" in " ".join(text.render_text_report(interrupted).split())
+    assert "or was interrupted" in " ".join(status.render_status_text(interrupted, 60.0).split())
+    finished = build_report(build_journal(build_recovered_run()))
+    assert (finished.verdict, finished.exit_code) == (Verdict.FAIL, 99)
+    assert finished.next_command == "stressor cleanup --run 7f3a"
 
 
 def test_i8_a_journal_cut_at_every_byte_is_reported() -> None:
-    whole = encode_journal(build_aborted_run())
-    ends = {whole.find(b"\n", at) for at in range(len(whole))} - {-1}
-    for end in range(len(whole)):
-        parsed = parse_journal(whole[:end], "j")
+    content = encode_journal(build_aborted_run())
+    ends = {content.find(b"\n", index) for index in range(len(content))} - {-1}
+    for end in range(len(content)):
+        parsed = parse_journal(content[:end], "j")
         if end in ends or end - 1 in ends or end % 97 == 0:
-            report = fold(parsed)
+            report = build_report(parsed)
             assert report.exit_code is None
             assert report.verdict is not Verdict.PASS
-            assert "CUT OFF" in text.render(report)
-            assert stdjson.loads(json.render(report))["exit_code"] is None
-            assert "NEXT" in status.render(report, 99.0)
+            assert "CUT OFF" in text.render_text_report(report)
+            assert stdjson.loads(json.render_json_report(report))["exit_code"] is None
+            assert "NEXT" in status.render_status_text(report, 99.0)
 
 
-def test_a_run_that_died_does_not_keep_to_itself_who_leads_etcd() -> None:
+def test_killed_run_reports_moved_etcd_leader() -> None:
     moved = [
         build_effect_item(1.0, fx.MoveLeader("node1", 1.0)),
         build_event_item(ev.LeaderMoved(2.0, "node1", "node2", "node1")),
         build_effect_item(3.0, fx.MoveLeader("node2", 3.0)),
         build_event_item(ev.LeaderMoved(4.0, "node2", "node1", "node2")),
     ]
-    left = [fold(build_journal([*build_armed_run(), *moved[:count]])) for count in range(5)]
+    reports = [build_report(build_journal([*build_armed_run(), *moved[:count]])) for count in range(5)]
     by_node1 = "etcd is led by node1 by now, and was by node2 before this run"
-    assert [report.summary for report in left] == [
+    assert [report.summary for report in reports] == [
         "",
         "etcd may be led by node1 by now",
         by_node1,
         "etcd may be led by node2 by now, and was by node2 before this run",
         "",
     ]
-    for shown in (text.render(left[2]), status.render(left[2], 99.0)):
-        assert by_node1 in " ".join(shown.split())
+    for output in (text.render_text_report(reports[2]), status.render_status_text(reports[2], 99.0)):
+        assert by_node1 in " ".join(output.split())
 
 
-def without(items: list[Item], kind: str, last: bool = True) -> Journal:
+def drop_record(items: list[Item], kind: str, last: bool = True) -> Journal:
     """The journal without the last (or first) record of a kind."""
-    places = [index for index, item in enumerate(items) if item[1] == kind]
-    gone = places[-1 if last else 0]
+    positions = [index for index, item in enumerate(items) if item[1] == kind]
+    gone = positions[-1 if last else 0]
     return build_journal(items[:gone] + items[gone + 1 :])
 
 
 def test_i5_no_verdict_is_better_than_its_evidence() -> None:
-    report = fold(without(build_passed_run(), "event.HostProven"))
+    report = build_report(drop_record(build_passed_run(), "event.HostProven"))
     assert (report.exit_code, report.verdict) == (6, Verdict.UNKNOWN)
     assert report.proofs[-1].detail == "no proof in the journal"
     assert report.next_command == "stressor abort"
-    report = fold(without(build_passed_run(), "event.LoadFinished"))
+    report = build_report(drop_record(build_passed_run(), "event.LoadFinished"))
     assert (report.exit_code, report.verdict) == (6, Verdict.UNKNOWN)
     failed = build_event_item(ev.LoadFinished(67.0, 0, LoadResult("node2", Verdict.FAIL)))
-    assert fold(build_journal([*build_loading_run(), failed, *build_passed_run()[-8:]])).verdict is Verdict.FAIL
+    assert build_report(build_journal([*build_loading_run(), failed, *build_passed_run()[-8:]])).verdict is Verdict.FAIL
 
 
 def test_i5_proof_from_before_a_start_or_a_stop_is_no_proof_after_it() -> None:
     early = [build_proof_item(6.0, host) for host in HOSTS]
-    assert fold(build_journal([*build_armed_run(), *early, *build_loading_run()[5:]])).next_command == "stressor abort"
+    assert (
+        build_report(build_journal([*build_armed_run(), *early, *build_loading_run()[5:]])).next_command
+        == "stressor abort"
+    )
     late = [*build_loading_run(), *(build_proof_item(9.0, host) for host in HOSTS)]
     stop = build_effect_item(10.0, fx.StopLoad(StopReason.OPERATOR, "Ctrl-C"))
-    assert fold(build_journal(late)).next_command == "stressor cleanup --run 7f3a"
-    assert fold(build_journal([*late, stop])).next_command == "stressor abort"
+    assert build_report(build_journal(late)).next_command == "stressor cleanup --run 7f3a"
+    assert build_report(build_journal([*late, stop])).next_command == "stressor abort"
 
 
-def test_i5_silence_never_replaces_proof_and_survivors_do() -> None:
-    def last_state(state: HostState) -> HostState:
-        return fold(build_journal([*build_aborted_run(), build_proof_item(20.0, "node1", state)])).proofs[0].state
+def test_i5_survivors_replace_a_proof_but_no_answer_does_not() -> None:
+    def get_last_state(state: HostState) -> HostState:
+        return (
+            build_report(build_journal([*build_aborted_run(), build_proof_item(20.0, "node1", state)])).proofs[0].state
+        )
 
-    assert last_state(HostState.UNREACHABLE) is HostState.STOPPED
-    assert last_state(HostState.CLEAN) is HostState.STOPPED
-    assert last_state(HostState.SURVIVORS) is HostState.SURVIVORS
+    assert get_last_state(HostState.UNREACHABLE) is HostState.STOPPED
+    assert get_last_state(HostState.CLEAN) is HostState.STOPPED
+    assert get_last_state(HostState.SURVIVORS) is HostState.SURVIVORS
 
 
-def test_i5_a_proof_that_was_held_up_undoes_no_later_word_of_survivors() -> None:
-    def last_state(took_s: float) -> HostState:
+def test_i5_delayed_proof_does_not_override_later_survivors() -> None:
+    def get_last_state(took_s: float) -> HostState:
         late = build_event_item(ev.HostProven(22.0, HostProof("node1", HostState.CLEAN, took_s=took_s)))
-        told = [*build_aborted_run(), build_proof_item(20.0, "node1", HostState.SURVIVORS), late]
-        return fold(build_journal(told)).proofs[0].state
+        items = [*build_aborted_run(), build_proof_item(20.0, "node1", HostState.SURVIVORS), late]
+        return build_report(build_journal(items)).proofs[0].state
 
-    assert (last_state(1.0), last_state(5.0)) == (HostState.CLEAN, HostState.SURVIVORS)
+    assert (get_last_state(1.0), get_last_state(5.0)) == (HostState.CLEAN, HostState.SURVIVORS)
 
 
 def test_timings_run_from_the_sample_to_the_last_proof() -> None:
-    stop = fold(build_journal(build_aborted_run())).stop
+    stop = build_report(build_journal(build_aborted_run())).stop
     assert stop is not None
     assert (stop.sample_s, stop.ordered_s, stop.last_proven_s) == (12.1, 12.102, 12.8)
     assert [(h.host, h.acknowledged_s, h.proven_s) for h in stop.hosts] == [
@@ -187,16 +192,18 @@ def test_timings_run_from_the_sample_to_the_last_proof() -> None:
         ("node2", 12.11, 12.7),
         ("far1", 12.2, 12.8),
     ]
-    stop = fold(build_journal(build_stopping_run())).stop
+    stop = build_report(build_journal(build_stopping_run())).stop
     assert stop is not None
     assert stop.last_proven_s is None
-    stop = fold(build_journal(build_unproven_run())).stop
+    stop = build_report(build_journal(build_unproven_run())).stop
     assert stop is not None
     assert [host.proven_s for host in stop.hosts] == [12.5, None, None]
 
 
 def test_i4_unknown_samples_are_counted_and_are_no_zero() -> None:
-    (signal,) = fold(build_journal([*build_armed_run(), *(i for i in build_loading_run() if "Sample" in i[1])])).signals
+    (signal,) = build_report(
+        build_journal([*build_armed_run(), *(i for i in build_loading_run() if "Sample" in i[1])])
+    ).signals
     assert (signal.count, signal.unknown, signal.low, signal.high) == (2, 1, 0.0, 0.0)
     assert signal.last is None
 
@@ -204,94 +211,96 @@ def test_i4_unknown_samples_are_counted_and_are_no_zero() -> None:
 def test_a_refused_run_started_nothing() -> None:
     refused = build_event_item(ev.GuardRefused(0.5, "node1", "another run", "8000"))
     end = build_effect_item(0.6, fx.Finish(5, "nothing was started: another run"))
-    report = fold(build_journal([*build_armed_run(), refused, end]))
+    report = build_report(build_journal([*build_armed_run(), refused, end]))
     assert (report.verdict, report.steps, report.proofs) == (Verdict.UNKNOWN, (), ())
     assert report.next_command == "stressor report 7f3a"
     assert report.guards[0].refused == "another run (held by run 8000)"
 
 
-def test_a_start_that_made_no_job_needs_no_abort_and_one_that_made_some_does() -> None:
-    def told(created: int) -> str:
+def test_dropped_start_needs_abort_only_if_jobs_were_created() -> None:
+    def get_next_command(created: int) -> str:
         dropped = build_event_item(ev.StartDropped(6.2, 0, "too old", created))
         end = build_effect_item(6.3, fx.Finish(3, "nothing was started"))
         start = build_effect_item(6.1, fx.StartLoad(STEP, 6.1))
-        return fold(build_journal([*build_armed_run(), start, dropped, end])).next_command
+        return build_report(build_journal([*build_armed_run(), start, dropped, end])).next_command
 
-    assert told(0) == "stressor report 7f3a"
-    assert told(1) == "stressor abort"
+    assert get_next_command(0) == "stressor report 7f3a"
+    assert get_next_command(1) == "stressor abort"
 
 
 def test_an_abort_that_suspended_its_jobs_leaves_them_to_be_cleaned_up() -> None:
     suspended = build_event_item(ev.CleanupDone(16.0, True, "2 jobs suspended"))
-    report = fold(build_journal([*build_aborted_run(), suspended]))
+    report = build_report(build_journal([*build_aborted_run(), suspended]))
     assert report.cleanup is not None
     assert report.cleanup.ok
     assert report.next_command == "stressor cleanup --run 7f3a"
 
 
-def test_complaint_35_a_clean_up_that_failed_takes_no_result_away() -> None:
+def test_complaint_35_failed_cleanup_keeps_results() -> None:
     failed = build_event_item(ev.CleanupDone(68.0, False, "the API did not answer in 2 s"))
     items = [failed if kind == failed[1] else (at_s, kind, item) for at_s, kind, item in build_passed_run()]
-    report, whole = fold(build_journal(items)), fold(build_journal(build_passed_run()))
+    report, baseline = build_report(build_journal(items)), build_report(build_journal(build_passed_run()))
     assert report.cleanup is not None
     assert not report.cleanup.ok
-    assert report.steps == whole.steps
+    assert report.steps == baseline.steps
     assert len(report.steps[0].results) == 2
-    assert "write_iops" in text.render(report)
+    assert "write_iops" in text.render_text_report(report)
 
 
 def test_a_load_with_no_known_host_is_not_proven() -> None:
     bare = build_journal(
         [build_effect_item(6.1, fx.StartLoad(STEP, 6.1)), build_effect_item(7.0, fx.Finish(0, "pass"))]
     )
-    assert fold(bare).next_command == "stressor abort"
+    assert build_report(bare).next_command == "stressor abort"
 
 
-def test_an_abort_is_left_only_for_its_end() -> None:
+def test_aborting_stage_lasts_until_the_end() -> None:
     later = build_event_item(ev.LoadSeen(13.0, "node1", 3, ("fio",)))
     prove = build_effect_item(13.1, fx.ProveClean(HOSTS))
-    assert fold(build_journal([*build_stopping_run(), later, prove])).stage == "aborting"
-    assert fold(build_journal(build_aborted_run())).stage == "ended"
+    assert build_report(build_journal([*build_stopping_run(), later, prove])).stage == "aborting"
+    assert build_report(build_journal(build_aborted_run())).stage == "ended"
 
 
 def test_unknown_kinds_are_named() -> None:
-    report = fold(build_journal([*build_passed_run(), (69.0, "event.Unheard", {"x": 1}), (69.0, "note.Hi", {})]))
+    report = build_report(
+        build_journal([*build_passed_run(), (69.0, "event.Unheard", {"x": 1}), (69.0, "note.Hi", {})])
+    )
     assert report.unknown_kinds == ("event.Unheard",)
-    assert "records of unknown kinds: event.Unheard" in text.render(report)
+    assert "records of unknown kinds: event.Unheard" in text.render_text_report(report)
 
 
-def test_every_event_and_effect_has_its_place() -> None:
+def test_every_event_and_effect_kind_is_known() -> None:
     seen = build_journal([build_event_item(ev.StopRequested(1.0, StopReason.OPERATOR, "x"))])
-    assert fold(seen).unknown_kinds == ()
+    assert build_report(seen).unknown_kinds == ()
     kinds = [f"event.{wire.DECLARATIONS[cls].tag}" for cls in ev.Event.__args__]
     kinds += [f"effect.{wire.DECLARATIONS[cls].tag}" for cls in fx.Effect.__args__]
-    assert fold(build_journal([(1.0, kind, {}) for kind in kinds])).unknown_kinds == ()
+    assert build_report(build_journal([(1.0, kind, {}) for kind in kinds])).unknown_kinds == ()
 
 
 def test_damaged_fields_are_unknown_and_never_an_error() -> None:
     kinds = {item[1] for item in (*build_passed_run(), *build_unproven_run())}
     bad: list[object] = [{}, {"step": "x", "proof": 7, "breach": [], "sample": None, "host": 1}]
-    report = fold(build_journal([(1.0, kind, data) for kind in sorted(kinds) for data in bad]))
+    report = build_report(build_journal([(1.0, kind, data) for kind in sorted(kinds) for data in bad]))
     assert report.verdict is not Verdict.PASS
-    assert text.render(report)
-    assert json.render(report)
-    assert status.render(report, 3.0)
+    assert text.render_text_report(report)
+    assert json.render_json_report(report)
+    assert status.render_status_text(report, 3.0)
 
 
-def test_a_last_word_of_an_earlier_boot_is_silence() -> None:
-    report = fold(RUNS["killed"])
-    assert not status.silent(report, 12.0)
-    assert status.silent(report, -400.0)
-    assert status.silent(replace(report, last_s=None), 1.0)
-    assert not status.silent(replace(report, exit_code=0), 999.0)
+def test_record_from_an_earlier_boot_counts_as_silent() -> None:
+    report = build_report(RUNS["killed"])
+    assert not status.is_run_silent(report, 12.0)
+    assert status.is_run_silent(report, -400.0)
+    assert status.is_run_silent(replace(report, last_s=None), 1.0)
+    assert not status.is_run_silent(replace(report, exit_code=0), 999.0)
 
 
-def test_a_command_is_folded_so_that_a_shell_reads_the_same_words() -> None:
-    words = ["stressor", "abort", "--key", "/a b/'k'", "--host-key", "SHA256:" + "A" * 43, "x" * 30]
-    lines = command(shlex.join(words))
+def test_wrapped_command_keeps_its_shell_arguments() -> None:
+    args = ["stressor", "abort", "--key", "/a b/'k'", "--host-key", "SHA256:" + "A" * 43, "x" * 30]
+    lines = command(shlex.join(args))
     assert len(lines) > 1
     assert all(len(line) <= 80 for line in lines)
     argv = ("sh", "-c", 'printf "%s\\n" ' + "\n".join(lines).strip())
-    said = subprocess.run(argv, capture_output=True, text=True, timeout=10, check=True).stdout
-    assert said.splitlines() == words
+    stdout = subprocess.run(argv, capture_output=True, text=True, timeout=10, check=True).stdout
+    assert stdout.splitlines() == args
     assert command("an 'open quote") == ["  an 'open quote"]

@@ -12,10 +12,10 @@ from stressor.core.findings import Finding, Measurement, PhaseResult
 from stressor.core.needs import ResumedRun
 from stressor.model import StopReason, Verdict
 from stressor.report import json, markdown, text
-from stressor.report.ending import ending
+from stressor.report.ending import render_run_summary
 from stressor.report.facts import RunReport
-from stressor.report.fold import fold
-from stressor.report.scorecard import overridden, ranked, scorecard
+from stressor.report.fold import build_report
+from stressor.report.scorecard import list_overrides, rank_findings, render_scorecard
 from tests.report.journals import (
     PLAN,
     STEP,
@@ -47,12 +47,12 @@ DISK = PhaseResult(
         Finding(FAIL, "the storage is too slow for etcd", "a disk of its own for each etcd"),
     ),
 )  # fmt: skip
-VOID = PhaseResult(
+INVALID = PhaseResult(
     "network", "network", UNKNOWN, "0 of 2 steps carried",
     reasons=("step 1: no result from node2", "step 2: etcd's leader changed", "step 2: x"),
 )  # fmt: skip
 SKIPPED = PhaseResult("density", "density", UNKNOWN, "skipped: network was not valid")
-PHASES = (CPU, DISK, VOID, SKIPPED)
+PHASES = (CPU, DISK, INVALID, SKIPPED)
 MEMORY = PhaseResult("memory", "memory", PASS, "4 GiB held for 10 min, no eviction")
 
 
@@ -60,7 +60,7 @@ MEMORY = PhaseResult("memory", "memory", PASS, "4 GiB held for 10 min, no evicti
 def report() -> RunReport:
     """A resumed run with results."""
     return replace(
-        fold(build_journal(build_passed_run())),
+        build_report(build_journal(build_passed_run())),
         phases=PHASES,
         exit_code=7,
         verdict=FAIL,
@@ -68,26 +68,28 @@ def report() -> RunReport:
     )
 
 
-def test_text(report: RunReport, snapshot: SnapshotAssertion) -> None:
-    shown = list(scorecard(report))
-    assert "\n".join(shown) == snapshot
-    assert max(map(len, shown)) <= 80
+def test_text_scorecard_matches_snapshot(report: RunReport, snapshot: SnapshotAssertion) -> None:
+    output = list(render_scorecard(report))
+    assert "\n".join(output) == snapshot
+    assert max(map(len, output)) <= 80
 
 
-def test_markdown(report: RunReport, snapshot: SnapshotAssertion) -> None:
-    assert markdown.render(report) == snapshot
+def test_markdown_scorecard_matches_snapshot(report: RunReport, snapshot: SnapshotAssertion) -> None:
+    assert markdown.render_markdown_report(report) == snapshot
 
 
-def test_the_last_lines_of_a_run_have_its_short_form(snapshot: SnapshotAssertion) -> None:
-    shown = list(ending("r1", Finish(7, "all steps ended by themselves"), None, PHASES))
-    assert "\n".join(shown) == snapshot
-    assert max(map(len, shown)) <= 80
+def test_run_summary_has_short_scorecard(snapshot: SnapshotAssertion) -> None:
+    output = list(render_run_summary("r1", Finish(7, "all steps ended by themselves"), None, PHASES))
+    assert "\n".join(output) == snapshot
+    assert max(map(len, output)) <= 80
 
 
 def test_the_last_lines_of_a_report_have_each_phase_and_the_verdict(report: RunReport) -> None:
     """However many findings there are, the end must fit a phone screen."""
     many = tuple(replace(phase, findings=(*phase.findings,) * 20) for phase in PHASES)
-    *_, rule, cpu, disk, network, density, _, verdict, _ = text.render(replace(report, phases=many)).splitlines()
+    *_, rule, cpu, disk, network, density, _, verdict, _ = text.render_text_report(
+        replace(report, phases=many)
+    ).splitlines()
     assert set(rule) == {"-"}
     assert [line.split()[1] for line in (cpu, disk, network, density)] == [
         "PASS", "FAIL", "UNKNOWN", "UNKNOWN"
@@ -95,128 +97,132 @@ def test_the_last_lines_of_a_report_have_each_phase_and_the_verdict(report: RunR
     assert verdict.startswith("VERDICT")
 
 
-def test_a_long_finding_is_cut_in_the_scorecard_and_whole_above_it(report: RunReport) -> None:
+def test_long_finding_is_truncated_only_in_scorecard(report: RunReport) -> None:
     long = Finding(FAIL, "word " * 200 + "end", "deed " * 200 + "done")
-    shown = list(scorecard(replace(report, phases=(replace(CPU, findings=(long,)),))))
-    assert sum("word" in line for line in shown) == 4
-    assert sum("deed" in line for line in shown) == 4
-    assert [line for line in shown if line.endswith(" ...") and len(line) <= 80]
-    assert " end\n" in text.render(replace(report, phases=(replace(CPU, findings=(long,)),)))
+    output = list(render_scorecard(replace(report, phases=(replace(CPU, findings=(long,)),))))
+    assert sum("word" in line for line in output) == 4
+    assert sum("deed" in line for line in output) == 4
+    assert [line for line in output if line.endswith(" ...") and len(line) <= 80]
+    assert " end\n" in text.render_text_report(replace(report, phases=(replace(CPU, findings=(long,)),)))
 
 
-def test_the_end_of_a_run_has_the_worst_of_each_phase_and_counts_the_rest() -> None:
+def test_run_summary_shows_worst_findings_and_counts_the_rest() -> None:
     bad = [Finding(FAIL, f"finding {n}") for n in (1, 2)]
     phases = [replace(CPU, phase=name, findings=tuple(bad)) for name in "abcd"]
-    shown = [line for line in ending("r1", Finish(7, "x"), None, phases) if "finding" in line]
-    assert shown == [
+    output = [line for line in render_run_summary("r1", Finish(7, "x"), None, phases) if "finding" in line]
+    assert output == [
         *(f"FAIL      {name}: finding 1" for name in "abc"),
         "          5 more FAIL findings are in the report",
     ]
 
 
-def test_the_worst_findings_come_first_and_an_invalid_phase_is_one() -> None:
-    found = [(phase, one.severity, one.text) for phase, one in ranked(PHASES)]
-    assert [(phase, severity) for phase, severity, _ in found] == [
+def test_findings_are_ranked_and_include_invalid_phases() -> None:
+    findings = [(phase, item.severity, item.text) for phase, item in rank_findings(PHASES)]
+    assert [(phase, severity) for phase, severity, _ in findings] == [
         ("cpu", FAIL),
         ("disk", FAIL),
         ("network", UNKNOWN),
         ("cpu", PASS),
     ]
-    assert found[2][2] == "invalid: step 1: no result from node2 (and 2 more)"
-    assert ranked(PHASES)[2][1].code == "measurement-invalid"
+    assert findings[2][2] == "invalid: step 1: no result from node2 (and 2 more)"
+    assert rank_findings(PHASES)[2][1].code == "measurement-invalid"
 
 
-def test_what_was_done_again_counts_as_it_is_now(report: RunReport) -> None:
-    rows = [line.split()[0] for line in scorecard(report) if line[:1].islower()]
+def test_repeated_phase_appears_once(report: RunReport) -> None:
+    rows = [line.split()[0] for line in render_scorecard(report) if line[:1].islower()]
     assert [name for name in rows if name in ("memory", "disk")] == ["memory", "disk"]
 
 
-def test_a_reason_that_holds_for_many_disks_is_told_once() -> None:
-    why = "allowed because the inventory says disposable: true"
-    notes = tuple(f"storage of load on n{n} and of etcd on n1: shared (x); {why}" for n in (1, 2))
+def test_shared_storage_override_is_listed_once() -> None:
+    reason = "allowed because the inventory says disposable: true"
+    notes = tuple(f"storage of load on n{n} and of etcd on n1: shared (x); {reason}" for n in (1, 2))
     plan = replace(PLAN, storage_notes=notes)
-    shown = fold(build_journal([(0.0, "note.Plan", plan)]))
-    first, second = overridden(shown)
-    assert first == f"load on storage that etcd may share (2 pairs): {why}"
+    run_report = build_report(build_journal([(0.0, "note.Plan", plan)]))
+    first, second = list_overrides(run_report)
+    assert first == f"load on storage that etcd may share (2 pairs): {reason}"
     assert second.startswith("preflight failed: node2: free-disk")
 
 
-def test_storage_that_is_proven_apart_overrides_no_rule() -> None:
+def test_isolated_storage_is_not_an_override() -> None:
     pair = "storage of load on n1 and of etcd on n2"
-    why = "allowed by the operator: storage of a: disjoint (they say)"
-    notes = (f"{pair}: disjoint (by Ceph's CRUSH rules)", f"{pair}: unknown (x); {why}")
-    shown = fold(build_journal([(0.0, "note.Plan", replace(PLAN, storage_notes=notes, accepted=()))]))
-    assert overridden(shown) == [f"load on storage that etcd may share (1 pair): {why}"]
+    reason = "allowed by the operator: storage of a: disjoint (they say)"
+    notes = (f"{pair}: disjoint (by Ceph's CRUSH rules)", f"{pair}: unknown (x); {reason}")
+    run_report = build_report(build_journal([(0.0, "note.Plan", replace(PLAN, storage_notes=notes, accepted=()))]))
+    assert list_overrides(run_report) == [f"load on storage that etcd may share (1 pair): {reason}"]
 
 
-def test_what_a_tool_said_is_no_markup(report: RunReport) -> None:
+def test_tool_output_is_escaped_in_markdown(report: RunReport) -> None:
     hostile = replace(CPU, measured="a|b <script> *x* `y` [z](u) sync_p99_s _w_")
-    shown = markdown.render(replace(report, phases=(hostile,)))
-    assert r"a\|b \<script\> \*x\* \`y\` \[z\](u) sync_p99_s \_w\_" in shown
+    output = markdown.render_markdown_report(replace(report, phases=(hostile,)))
+    assert r"a\|b \<script\> \*x\* \`y\` \[z\](u) sync_p99_s \_w\_" in output
 
 
 OTHERS = tuple(replace(STEP, index=at, phase=name) for at, name in ((1, "late"), (2, "late")))
 LONGER = replace(PLAN, steps=(STEP, *OTHERS))
 
 
-def planned(items: list[tuple[float, str, object]]) -> list[tuple[float, str, object]]:
+def use_longer_plan(items: list[tuple[float, str, object]]) -> list[tuple[float, str, object]]:
     return [(t, kind, LONGER if kind == "note.Plan" else data) for t, kind, data in items]
 
 
-def told(report: RunReport) -> list[tuple[str, Verdict, str]]:
-    return [(one.phase, one.verdict, one.measured) for one in report.phases]
+def summarize_phases(report: RunReport) -> list[tuple[str, Verdict, str]]:
+    return [(item.phase, item.verdict, item.measured) for item in report.phases]
 
 
-def test_a_phase_that_was_not_reached_is_a_line_and_can_be_gone_on_with() -> None:
-    report = fold(build_journal(planned(build_aborted_run())))
-    assert told(report)[1] == ("late", UNKNOWN, "not run")
-    assert "      stressor run PHASEFILE --resume 7f3a" in scorecard(report)
-    still_on = fold(build_journal(planned(build_loading_run())))
-    assert told(still_on)[1] == ("late", UNKNOWN, "not run")
-    assert not [line for line in scorecard(still_on) if "--resume" in line]
+def test_unreached_phase_is_listed_and_can_be_resumed() -> None:
+    report = build_report(build_journal(use_longer_plan(build_aborted_run())))
+    assert summarize_phases(report)[1] == ("late", UNKNOWN, "not run")
+    assert "      stressor run PHASEFILE --resume 7f3a" in render_scorecard(report)
+    still_on = build_report(build_journal(use_longer_plan(build_loading_run())))
+    assert summarize_phases(still_on)[1] == ("late", UNKNOWN, "not run")
+    assert not [line for line in render_scorecard(still_on) if "--resume" in line]
 
 
-def test_a_skipped_phase_says_why_and_no_run_passes_without_it() -> None:
+def test_skipped_phase_has_a_reason_and_prevents_a_pass() -> None:
     skip = build_effect_item(67.8, SkipPhase("late", "disk", "disk was not valid"))
-    report = fold(build_journal(planned([*build_passed_run()[:-3], skip, *build_passed_run()[-3:]])))
-    carried, late = told(report)
+    report = build_report(build_journal(use_longer_plan([*build_passed_run()[:-3], skip, *build_passed_run()[-3:]])))
+    carried, late = summarize_phases(report)
     assert carried[:2] == ("disk", PASS)
     assert late == ("late", UNKNOWN, "skipped: disk was not valid")
     assert (report.exit_code, report.verdict, report.unknown_kinds) == (6, UNKNOWN, ())
 
 
-def test_a_phase_of_which_some_steps_never_began_is_not_valid() -> None:
+def test_partly_started_phase_is_unknown() -> None:
     both = replace(PLAN, steps=(STEP, replace(STEP, index=1)))
     items = [(t, k, both if k == "note.Plan" else d) for t, k, d in build_passed_run()]
     stop = build_effect_item(67.9, fx.StopLoad(StopReason.OPERATOR, "Ctrl-C"))
-    (phase,) = fold(build_journal([*items[:-4], stop])).phases
+    (phase,) = build_report(build_journal([*items[:-4], stop])).phases
     assert (phase.verdict, phase.reasons) == (UNKNOWN, ("only 1 of 2 steps started",))
 
 
-def test_a_phase_in_which_a_limit_broke_has_failed_and_says_which() -> None:
-    (phase,) = fold(build_journal(build_aborted_run())).phases
+def test_breach_fails_phase_and_manual_stop_makes_it_unknown() -> None:
+    (phase,) = build_report(build_journal(build_aborted_run())).phases
     assert phase.verdict is FAIL
     assert phase.findings == (Finding(FAIL, "load was stopped: slow fsyncs 7 above 0", code="load-stopped"),)
-    by_hand = build_effect_item(12.102, fx.StopLoad(StopReason.OPERATOR, "Ctrl-C"))
-    (phase,) = fold(build_journal([*build_loading_run(), by_hand])).phases
+    manual_stop = build_effect_item(12.102, fx.StopLoad(StopReason.OPERATOR, "Ctrl-C"))
+    (phase,) = build_report(build_journal([*build_loading_run(), manual_stop])).phases
     assert (phase.verdict, phase.findings[0].severity) == (UNKNOWN, UNKNOWN)
 
 
-def test_a_run_that_goes_on_tells_what_it_knows_of_the_one_before() -> None:
+def test_resumed_run_includes_earlier_phases() -> None:
     before = ResumedRun("6e2e", (CPU,), (SkipPhase("density", "density", "cpu was not valid"),))
-    report = fold(build_journal([*build_armed_run()[:1], (0.0, "note.Continued", before), *build_passed_run()[1:]]))
+    report = build_report(
+        build_journal([*build_armed_run()[:1], (0.0, "note.Continued", before), *build_passed_run()[1:]])
+    )
     assert report.continued == before
-    assert told(report)[-1] == ("density", UNKNOWN, "skipped: cpu was not valid")
-    assert stdjson.loads(json.render(report))["continued"]["phases"][0]["phase"] == "cpu"
-    shown = text.render(report)
-    assert "resumes   run 6e2e" in shown
-    assert "  cpu: measured by run 6e2e" in shown.splitlines()
+    assert summarize_phases(report)[-1] == ("density", UNKNOWN, "skipped: cpu was not valid")
+    assert stdjson.loads(json.render_json_report(report))["continued"]["phases"][0]["phase"] == "cpu"
+    output = text.render_text_report(report)
+    assert "resumes   run 6e2e" in output
+    assert "  cpu: measured by run 6e2e" in output.splitlines()
 
 
 @pytest.mark.parametrize(("verdict", "code"), [(PASS, 0), (UNKNOWN, 6), (FAIL, 7)])
-def test_a_run_that_goes_on_is_no_better_than_the_one_before(verdict: Verdict, code: int) -> None:
+def test_resumed_run_inherits_worst_earlier_verdict(verdict: Verdict, code: int) -> None:
     """A repeated phase counts with its new result."""
     before = ResumedRun("6e2e", (replace(CPU, verdict=verdict), replace(DISK, verdict=FAIL)))
-    report = fold(build_journal([*build_armed_run()[:1], (0.0, "note.Continued", before), *build_passed_run()[1:]]))
+    report = build_report(
+        build_journal([*build_armed_run()[:1], (0.0, "note.Continued", before), *build_passed_run()[1:]])
+    )
     assert (report.verdict, report.exit_code) == (verdict, code)
     assert report.summary.endswith(f"before, in run 6e2e: {verdict}") == (code != 0)

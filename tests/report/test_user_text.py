@@ -12,28 +12,28 @@ from markdown_it import MarkdownIt
 
 from stressor.cli import psi_crossover
 from stressor.report import night_junit, night_markdown
-from stressor.report.markdown import plain, table
+from stressor.report.markdown import escape_markdown, render_markdown_table
 from tests.history.nights import SLOWER
-from tests.report.test_night import _night
+from tests.report.test_night import build_nightly_result
 
 MARKDOWN = MarkdownIt("commonmark").enable(["table", "strikethrough"])
 PIECES = [*" \\`|<>()[]*_~&#+-.:@$!a1", "https://", "www.", "&amp;", "1. "]
 
 
 @pytest.mark.parametrize(
-    "word",
+    "token",
     [
         *("https://a.example/x_y?a=1&b=2", "WWW.a.example", "root@a.example", "@team/sre"),
         *("#12", "org/repo#12", "GH-12", "!12", ":fire:", "$x$"),
     ],
 )
-def test_what_a_forge_would_link_goes_into_a_code_span(word):
-    assert plain(f"see ({word}), or {word}.") == f"see (`{word}`), or `{word}`."
+def test_autolinkable_text_goes_into_a_code_span(token):
+    assert escape_markdown(f"see ({token}), or {token}.") == f"see (`{token}`), or `{token}`."
 
 
 @pytest.mark.parametrize("text", ["2026-10-19T14:13:20Z", "-5.2%", "1.5 s", "fd00::1:2", "a_b"])
 def test_ordinary_text_is_unchanged(text):
-    assert plain(text) == text
+    assert escape_markdown(text) == text
 
 
 @settings(max_examples=60)
@@ -43,32 +43,32 @@ def test_ordinary_text_is_unchanged(text):
 @example("---")
 @example("`@a|@b\\`")
 def test_markdown_renders_exactly_the_text_in_lists_and_tables(text):
-    for page in (f"- {plain(text)}", "\n".join(table(["head"], [[text]]))):
+    for page in (f"- {escape_markdown(text)}", "\n".join(render_markdown_table(["head"], [[text]]))):
         tokens = MARKDOWN.parse(page)
         inline = [token for token in tokens if token.type == "inline"][-1].children
         assert {token.type for token in inline} <= {"text", "code_inline"}
         assert "".join(token.content for token in inline) == text
 
 
-def night_with_run_names(name):
-    night = _night(SLOWER + 1)
-    runs = tuple(replace(run, name=name) for run in night.history.runs)
-    return replace(night, history=replace(night.history, runs=runs))
+def build_result_with_run_names(name):
+    nightly = build_nightly_result(SLOWER + 1)
+    runs = tuple(replace(run, name=name) for run in nightly.history.runs)
+    return replace(nightly, history=replace(nightly.history, runs=runs))
 
 
 def test_only_the_build_url_of_a_run_is_a_link():
-    page = night_markdown.render(night_with_run_names("https://a.example"))
+    page = night_markdown.render_nightly_markdown(build_result_with_run_names("https://a.example"))
     assert "| `https://a.example` |" in page
     assert "| <https://ci.example.org/" in page
 
 
 def test_control_characters_in_run_names_leave_junit_well_formed():
-    night = night_with_run_names("r\x1b")
+    nightly = build_result_with_run_names("r\x1b")
     improved = {
         name: replace(result, changes=tuple(replace(c, regression=False) for c in result.changes))
-        for name, result in night.found.items()
+        for name, result in nightly.evaluations.items()
     }
-    root = ElementTree.fromstring(night_junit.render(replace(night, found=improved)))
+    root = ElementTree.fromstring(night_junit.render_nightly_junit(replace(nightly, evaluations=improved)))
     assert "r\\x1b" in root.find(".//system-out").text
 
 

@@ -29,8 +29,8 @@ from stressor.engine.lifeline_update import publish_lifeline
 from stressor.journal import Journal, read_journal
 from stressor.lifeline import get_journal_path
 from stressor.model import Inventory, Phase, Plan, Role, StopReason, Suite, Transport
-from stressor.report.fold import fold
-from stressor.report.read import part
+from stressor.report.fold import build_report
+from stressor.report.read import get_mapping
 from tests.lab.bed import wait_for
 from tests.scale.plane import Plane, plane
 
@@ -141,7 +141,7 @@ def _connections(own: Path, port: int) -> int:
 
 
 def _times(journal: Journal) -> dict[str, float | None]:
-    stop, start = fold(journal).stop, next(journal.filter_records(("effect.StartLoad",)))
+    stop, start = build_report(journal).stop, next(journal.filter_records(("effect.StartLoad",)))
     assert stop is not None
     assert stop.reason == StopReason.OPERATOR, stop.detail
     return {
@@ -156,7 +156,7 @@ def _jitters_s(journal: Journal, from_s: float, to_s: float) -> Iterator[float]:
     """Yield each sample interval's deviation from 1 s."""
     came_s = defaultdict(list)
     for record in journal.filter_records(("event.SampleTaken",)):
-        sample = part(record.data, "sample")
+        sample = get_mapping(record.data, "sample")
         if sample["signal"] == "psi_io_full_ratio" and from_s < record.t < to_s:
             came_s[sample["source"]].append(record.t)
     return (abs(b - a - 1.0) for times_s in came_s.values() for a, b in pairwise(times_s))

@@ -28,8 +28,8 @@ from stressor.model import (
     Suite,
     Verdict,
 )
-from stressor.report.evidence import evidence
-from stressor.report.phases import results
+from stressor.report.evidence import collect_evidence
+from stressor.report.phases import evaluate_phases
 from stressor.testing.sim import SimCluster
 from stressor.testing.simhost import Fault
 from stressor.testing.story import FSYNC, HOSTS
@@ -111,11 +111,11 @@ def test_refused_transfer_appears_in_the_report() -> None:
     at_s = itertools.accumulate((getattr(e, "at_s", 0.0) for _, e in sim.history), max)
     items = [(t, get_record_kind(kind, e), e) for t, (kind, e) in zip(at_s, sim.history, strict=True)]
     run_journal = build_journal([(0.0, "note.Plan", sim.plan), *items])
-    (result,) = results(run_journal)
+    (result,) = evaluate_phases(run_journal)
     assert result.verdict is Verdict.UNKNOWN
     assert result.reasons[-1].startswith("only 3 of 8 steps began: ")
     assert "etcd leader transfer to " in result.reasons[-1]
-    (seen,) = evidence(run_journal)
+    (seen,) = collect_evidence(run_journal)
     assert all(item.leader and item.idle and item.idle.length_s >= LEADER_SETTLE_S for item in seen.steps)
 
 

@@ -15,7 +15,7 @@ from stressor.errors import ExitCode
 from stressor.findings import evaluate_phase
 from stressor.journal import get_record_kind
 from stressor.model import BlockDesign, Host, Inventory, Phase, Role, SignalSpec, SignalSubject, Suite, Verdict
-from stressor.report.evidence import evidence
+from stressor.report.evidence import collect_evidence
 from stressor.testing.sim import SimCluster, Violation
 from stressor.testing.simhost import Fault
 from stressor.testing.story import FSYNC, HOSTS, a_plan
@@ -198,7 +198,7 @@ def test_turns_run_as_they_were_planned(fault: Fault | None) -> None:
         assert fault is not None or (code, len(starts)) == (ExitCode.PASS, 16)
         at_s = itertools.accumulate((getattr(e, "at_s", 0.0) for _, e in sim.history), max)
         items = [(t, get_record_kind(kind, e), e) for t, (kind, e) in zip(at_s, sim.history, strict=True)]
-        for seen in evidence(build_journal(items)):
+        for seen in collect_evidence(build_journal(items)):
             assert [item.nodes for item in seen.steps] == [step.nodes for step in starts]
             assert evaluate_phase(seen).verdict is Verdict.UNKNOWN, "the leader was never reported"
 

@@ -5,7 +5,7 @@ import json
 import pytest
 
 from stressor.cli.nights_file import HistoryFile, ReadOptions, parse_history
-from stressor.core.changepoint import Rules
+from stressor.core.changepoint import DetectionRules
 from stressor.errors import ConfigError
 
 RUNS = [(16, 1201.9, 25.63), (17, 1584.3, 25.5), (18, 1590.0, 24.87)]
@@ -28,8 +28,8 @@ ORION = [
 ]
 
 
-def parse(text: str) -> HistoryFile:
-    return parse_history(text, "f", Rules())
+def parse_text(text: str) -> HistoryFile:
+    return parse_history(text, "f", DetectionRules())
 
 
 def build_wide(header: str, row: str) -> str:
@@ -73,13 +73,13 @@ FORMS = {
 
 @pytest.mark.parametrize("form", FORMS)
 def test_form_gives_the_result_of_the_clean_file(form: str) -> None:
-    result = parse(FORMS[form])
-    assert result == parse(CLEAN)
+    result = parse_text(FORMS[form])
+    assert result == parse_text(CLEAN)
     assert result.history.metrics["ready"].values == (1201.9, 1584.3, 1590.0)
 
 
 def test_wide_form_separates_metrics_from_labels() -> None:
-    result = parse(
+    result = parse_text(
         "time,commit,ocpVersion,Build ID,cluster,etcd_commit,pid,unmeasured\n2026-03-17,1234567,4.18,77,small,2.5,3,\n"
     )
     assert list(result.history.metrics) == ["etcd_commit", "pid", "unmeasured"]
@@ -88,55 +88,55 @@ def test_wide_form_separates_metrics_from_labels() -> None:
 
 def test_header_may_be_longer_than_the_limit_for_one_cell() -> None:
     names = [f"{index}{'x' * 1000}" for index in range(140)]
-    result = parse(f"time,{','.join(names)}\n2026-03-17{',1' * len(names)}")
+    result = parse_text(f"time,{','.join(names)}\n2026-03-17{',1' * len(names)}")
     assert list(result.history.metrics) == names
 
 
 def test_too_many_rows_are_refused_before_they_are_parsed() -> None:
     with pytest.raises(ConfigError, match="more rows than the limit of 2,000,000"):
-        parse(HEADER + "1,a,1\n" * 2_000_000)
+        parse_text(HEADER + "1,a,1\n" * 2_000_000)
 
 
 def test_time_beside_date_can_be_a_metric() -> None:
-    assert parse("date,time\n2026-03-17,12.5\n").history.metrics["time"].values == (12.5,)
+    assert parse_text("date,time\n2026-03-17,12.5\n").history.metrics["time"].values == (12.5,)
 
 
 @pytest.mark.parametrize("name", ["", "nightly"])
 def test_rows_without_a_unique_run_name_are_grouped_by_time(name: str) -> None:
     rows = ["02:00:00,b,1", "02:15:00,a,2", "02:15:04,b,3", "02:30:00,a,4", "02:30:04,b,5"]
-    history = parse(HEADER + "".join(f"2026-03-17 {row},{name}\n" for row in rows)).history
+    history = parse_text(HEADER + "".join(f"2026-03-17 {row},{name}\n" for row in rows)).history
     assert history.metrics["a"].values == (None, 2, 4)
     assert history.metrics["b"].values == (1, 3, 5)
 
 
 def test_rows_of_a_named_run_may_be_hours_apart() -> None:
-    assert parse(CLEAN.replace("02:00:00Z,cpu", "11:00:00Z,cpu")) == parse(CLEAN)
+    assert parse_text(CLEAN.replace("02:00:00Z,cpu", "11:00:00Z,cpu")) == parse_text(CLEAN)
 
 
 @pytest.mark.parametrize("name", ["No.", "Nr", "Build No.", "Iteration"])
 def test_counter_is_not_a_metric(name: str) -> None:
-    assert parse(f"{name},time,cpu\n7,2026-03-17,2\n").label_columns == (name,)
+    assert parse_text(f"{name},time,cpu\n7,2026-03-17,2\n").label_columns == (name,)
 
 
 @pytest.mark.parametrize("run", ["#12", "total", "max"])
 def test_run_name_is_not_taken_for_a_comment_or_a_summary(run: str) -> None:
-    history = parse(f"run,time,cpu\nfirst,1773712800,1\n{run},1773799200,2\n").history
+    history = parse_text(f"run,time,cpu\nfirst,1773712800,1\n{run},1773799200,2\n").history
     assert history.metrics["cpu"].values == (1, 2)
 
 
 def test_unquoted_comma_is_refused_below_a_header_with_a_trailing_comma() -> None:
     with pytest.raises(ConfigError, match="f:3: the row has a value after column 2"):
-        parse("time,ready,\n2026-03-17,900,\n2026-03-18,1,600\n")
+        parse_text("time,ready,\n2026-03-17,900,\n2026-03-18,1,600\n")
 
 
 def test_possible_thousands_separator_causes_a_warning() -> None:
-    (warning,) = parse("time,ready\n2026-03-17,900\n2026-03-18,1.600\n").warnings
+    (warning,) = parse_text("time,ready\n2026-03-17,900\n2026-03-18,1.600\n").warnings
     assert warning.startswith("value `1.600` on line 3 is read as 1.6.")
 
 
 @pytest.mark.parametrize("cell", ["{ready} MiB", "0:20:{day}", "1m{day}s"])
 def test_measurement_that_is_read_as_a_label_causes_a_warning(cell: str) -> None:
     text = build_wide("time,cpu,used,size,commit", f"2026-03-{{day}},1,{cell},8Gi,{{day}}abc")
-    (warning,) = parse(text).warnings
+    (warning,) = parse_text(text).warnings
     assert warning.startswith("column `used` is read as a label, and is not evaluated")
-    assert not parse_history(text, "f", Rules(), ReadOptions(labels=("used",))).warnings
+    assert not parse_history(text, "f", DetectionRules(), ReadOptions(labels=("used",))).warnings

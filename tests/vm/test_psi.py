@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from stressor.lab import places as p
-from tests.exporter.test_prometheus import page
+from tests.exporter.test_prometheus import fetch_text
 from tests.lab.bed import LabHarness, wait_for
 from tests.maintenance.scraping import scraping, serving
 from tests.vm.workers import (
@@ -142,7 +142,7 @@ def test_evidence_psi(bed: LabHarness, tmp_path: Path, record: Callable[[object]
     ):
         drill(bed)
         query, targets = f"{url}/api/v1/query?query=container_memory_rss", f"{url}/api/v1/targets"
-        wait_for(lambda: "tenant" in page(query) or None, 180, partial(page, targets))
+        wait_for(lambda: "tenant" in fetch_text(query) or None, 180, partial(fetch_text, targets))
         asked = ("--prometheus", url, "--step", "5s", "--set", "rate=15s")
         load = ("--load", str(tmp_path / "load.yaml"), "--settle", "20s")
         code, said = ended(psi(bed, "experiment", *AIM, *asked, *load, "--via", "ansible"))

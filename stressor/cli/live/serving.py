@@ -12,39 +12,39 @@ from http import HTTPStatus
 from http.server import BaseHTTPRequestHandler
 from pathlib import Path
 
-from stressor.cli.following import Tail
+from stressor.cli.following import JournalTail
 from stressor.cli.page_server import PATIENCE_S, BoundedServer
 from stressor.errors import ConfigError, JournalError
 from stressor.journal import JournalRecord, read_journal
-from stressor.report.live import Present
-from stressor.report.page.render import render, render_live
+from stressor.report.live import CompactedJournal
+from stressor.report.page.render import render_html_report, render_live_page
 from stressor.report.page.timeline import Timeline
-from stressor.report.screen.board import Board
+from stressor.report.screen.board import DashboardState
 
 
 class LivePage:
     """Renders a journal's page on request. Thread-safe."""
 
     def __init__(self, path: Path) -> None:
-        self._tail, self._lock = Tail(path), threading.Lock()
-        self._present, self._timeline, self._board = Present(), Timeline(), Board()
+        self._tail, self._lock = JournalTail(path), threading.Lock()
+        self._present, self._timeline, self._board = CompactedJournal(), Timeline(), DashboardState()
         self._final: str | None = None
 
     def render_current(self) -> str:
         """Raises JournalError."""
         with self._lock:
-            self._tail.go_on(self._apply_records)
+            self._tail.poll_records(self._apply_records)
             if self._board.finish is not None:
-                self._final = self._final or render(read_journal(self._tail.path))
+                self._final = self._final or render_html_report(read_journal(self._tail.path))
                 return self._final
             if (header := self._tail.header) is None:
                 raise JournalError("the run has not started its journal")
             now_s = time.clock_gettime(time.CLOCK_BOOTTIME) - header.anchor_boot_s
-            return render_live(self._present.stand(header), self._timeline, self._board, now_s)
+            return render_live_page(self._present.build_status(header), self._timeline, self._board, now_s)
 
     def _apply_records(self, records: Iterable[JournalRecord]) -> None:
         for view in (self._present, self._timeline, self._board):
-            view.take(records)
+            view.apply_records(records)
 
 
 @contextmanager

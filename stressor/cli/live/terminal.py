@@ -9,13 +9,15 @@ from contextlib import contextmanager, suppress
 from types import MappingProxyType
 from typing import TextIO
 
-from stressor.report.screen.frame import Line, Tone, View
+from stressor.report.screen.frame import LineStyle, ScreenLine, Viewport
 
 FRAME_S = 1.0
 ENTER_ALT_SCREEN, LEAVE_ALT_SCREEN = "\x1b[?1049h", "\x1b[?1049l"
 """xterm's alternate screen, which restores the previous contents on exit."""
 _HOME, _REST_OF_LINE, _REST_OF_SCREEN = "\x1b[H", "\x1b[K", "\x1b[J"
-_COLOURS: Mapping[Tone, str] = MappingProxyType({Tone.HEAD: "1", Tone.DOUBT: "33", Tone.BAD: "1;31"})
+_COLOURS: Mapping[LineStyle, str] = MappingProxyType(
+    {LineStyle.HEADING: "1", LineStyle.WARNING: "33", LineStyle.ERROR: "1;31"}
+)
 
 
 def is_interactive_terminal(stream: TextIO | None, env: Mapping[str, str]) -> bool:
@@ -28,16 +30,16 @@ def is_interactive_terminal(stream: TextIO | None, env: Mapping[str, str]) -> bo
         return False
 
 
-def get_terminal_view(stream: TextIO, key_hints: str, *, wide: bool = False) -> View:
+def get_terminal_view(stream: TextIO, key_hints: str, *, wide: bool = False) -> Viewport:
     """Use the terminal's current size, or 80 by 24 if it is unknown."""
     try:
         columns, lines = os.get_terminal_size(stream.fileno())
     except (OSError, ValueError):
         columns = lines = 0
-    return View(columns or 80, lines or 24, key_hints, wide)
+    return Viewport(columns or 80, lines or 24, key_hints, wide)
 
 
-def encode_frame(lines: Iterable[Line], env: Mapping[str, str]) -> str:
+def encode_frame(lines: Iterable[ScreenLine], env: Mapping[str, str]) -> str:
     """Return the escape sequences that replace the screen with `lines`. Honours NO_COLOR (no-color.org)."""
     colours = {} if env.get("NO_COLOR") else _COLOURS
     texts = (f"\x1b[{colours[line.tone]}m{line.text}\x1b[0m" if line.tone in colours else line.text for line in lines)

@@ -2,10 +2,10 @@ import time
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from stressor.cli.following import Tail
+from stressor.cli.following import JournalTail
 from stressor.journal import JournalHeader
-from stressor.report.screen.board import Board
-from stressor.report.screen.frame import Line, View, frame
+from stressor.report.screen.board import DashboardState
+from stressor.report.screen.frame import ScreenLine, Viewport, render_frame
 
 
 @dataclass(slots=True)
@@ -13,12 +13,12 @@ class RunFollower:
     """Follows one run's journal. `now_s` is the run time of the last poll, or of the run's end."""
 
     path: Path
-    board: Board = field(default_factory=Board)
+    board: DashboardState = field(default_factory=DashboardState)
     now_s: float = 0.0
-    _tail: Tail = field(init=False)
+    _tail: JournalTail = field(init=False)
 
     def __post_init__(self) -> None:
-        self._tail = Tail(self.path)
+        self._tail = JournalTail(self.path)
 
     @property
     def header(self) -> JournalHeader | None:
@@ -27,14 +27,14 @@ class RunFollower:
 
     def poll_journal(self) -> None:
         """Read new records. Raises JournalError."""
-        self._tail.go_on(self.board.take)
+        self._tail.poll_records(self.board.apply_records)
         if self.board.finish is not None:
             self.now_s = self.board.since_s
         elif self.header is not None:
             self.now_s = time.clock_gettime(time.CLOCK_BOOTTIME) - self.header.anchor_boot_s
 
-    def render_frame(self, view: View) -> list[Line]:
+    def render_frame(self, view: Viewport) -> list[ScreenLine]:
         """Render the state as of the last poll."""
         if self.header is None:
-            return [Line("the run has not started its journal")]
-        return frame(self.header, self.board, self.now_s, view)
+            return [ScreenLine("the run has not started its journal")]
+        return render_frame(self.header, self.board, self.now_s, view)

@@ -10,14 +10,14 @@ from dataclasses import dataclass
 
 from stressor.model import Comparison, Gate, Plan
 from stressor.probes import SIGNALS
-from stressor.report.page.timeline import Bucket, Mark, Timeline
+from stressor.report.page.timeline import Bucket, Timeline, TimelineMark
 from stressor.report.units import shown
 
-STEPS = 400
+VALUE_STEPS = 400
 """Resolution of the value axis; finer than its pixels."""
-LINES = 10
+MAX_TRACES = 10
 """Per chart: the number of distinguishable colours."""
-FAR = 20.0
+MAX_LIMIT_RATIO = 20.0
 """A limit this many times the highest value is not drawn, because it would flatten the lines."""
 
 
@@ -32,7 +32,7 @@ class Trace:
 
 
 @dataclass(frozen=True, slots=True)
-class Chart:
+class SignalChart:
     """One signal, from 0 to `top`.
 
     `hidden` counts sources that are healthier than all drawn ones. `rank` is 0 if a gate fired, 1 if the signal has a
@@ -45,23 +45,23 @@ class Chart:
     traces: tuple[Trace, ...]
     hidden: int
     gates: Mapping[Gate, tuple[str, ...]]
-    marks: tuple[Mark, ...]
+    marks: tuple[TimelineMark, ...]
     rank: int
 
     @property
-    def flat(self) -> bool:
+    def is_flat(self) -> bool:
         """Whether all readings are equal, so that the chart can be short."""
         spans = {trace.span for trace in self.traces}
         return self.rank > 0 and len(spans) == 1 and " to " not in spans.pop()
 
 
-def charts(timeline: Timeline, fired: frozenset[str]) -> list[Chart]:
+def build_signal_charts(timeline: Timeline, fired: frozenset[str]) -> list[SignalChart]:
     """Build a chart for each sampled signal, those with a fired gate first."""
-    found = (_chart(timeline, signal, signal in fired) for signal in timeline.series)
-    return sorted(found, key=lambda chart: (chart.rank, chart.signal))
+    charts = (_build_chart(timeline, signal, signal in fired) for signal in timeline.series)
+    return sorted(charts, key=lambda chart: (chart.rank, chart.signal))
 
 
-def ceiling(highest: float) -> float:
+def round_up_axis(highest: float) -> float:
     """Round up to a number whose half is also round; 1 if there is nothing to show."""
     if not 1e-12 < highest < 1e300:
         return 1.0
@@ -69,22 +69,23 @@ def ceiling(highest: float) -> float:
     return next(unit * step for step in (1, 1.5, 2, 3, 4, 6, 8, 10, 15) if unit * step >= highest)
 
 
-def _chart(timeline: Timeline, signal: str, fired: bool) -> Chart:
+def _build_chart(timeline: Timeline, signal: str, fired: bool) -> SignalChart:
     sources = timeline.series[signal]
-    gates = _gates(timeline.plan, signal)
+    gates = _find_gate_phases(timeline.plan, signal)
     low_is_bad = any(gate.comparison is Comparison.BELOW for gate in gates)
-    drawn = sorted(sorted(sources, key=lambda name: _health(sources[name], low_is_bad))[:LINES])
-    highest = max((one.high for name in drawn for one in sources[name].values()), default=0.0)
-    top = ceiling(max([highest, *(gate.limit for gate in gates if gate.limit < FAR * highest)]))
+    drawn = sorted(sorted(sources, key=lambda name: _score_health(sources[name], low_is_bad))[:MAX_TRACES])
+    highest = max((bucket.high for name in drawn for bucket in sources[name].values()), default=0.0)
+    top = round_up_axis(max([highest, *(gate.limit for gate in gates if gate.limit < MAX_LIMIT_RATIO * highest)]))
     # Keep each host's colour across charts if there are enough colours.
-    hosts = sorted({name for some in timeline.series.values() for name in some})
-    order = hosts if len(hosts) <= LINES else drawn
-    return Chart(
+    hosts = sorted({name for by_source in timeline.series.values() for name in by_source})
+    order = hosts if len(hosts) <= MAX_TRACES else drawn
+    return SignalChart(
         signal=signal,
         meaning=next((spec.meaning for spec in SIGNALS if spec.name == signal), ""),
         top=top,
         traces=tuple(
-            Trace(name, order.index(name), _path(sources[name], top), _span(signal, sources[name])) for name in drawn
+            Trace(name, order.index(name), _build_svg_path(sources[name], top), _format_range(signal, sources[name]))
+            for name in drawn
         ),
         hidden=len(sources) - len(drawn),
         gates=gates,
@@ -93,40 +94,40 @@ def _chart(timeline: Timeline, signal: str, fired: bool) -> Chart:
     )
 
 
-def _gates(plan: Plan, signal: str) -> dict[Gate, tuple[str, ...]]:
+def _find_gate_phases(plan: Plan, signal: str) -> dict[Gate, tuple[str, ...]]:
     phases: dict[Gate, dict[str, None]] = {}
     for step in plan.steps:
         for gate in (gate for gate in step.gates if gate.signal == signal):
             phases.setdefault(gate, {})[step.phase] = None
-    every = {step.phase for step in plan.steps}
-    return {gate: () if set(some) == every else tuple(some) for gate, some in phases.items()}
+    all_phases = {step.phase for step in plan.steps}
+    return {gate: () if set(names) == all_phases else tuple(names) for gate, names in phases.items()}
 
 
-def _health(buckets: Mapping[int, Bucket], low_is_bad: bool) -> float:
+def _score_health(buckets: Mapping[int, Bucket], low_is_bad: bool) -> float:
     return min((b.low if low_is_bad else -b.high for b in buckets.values()), default=-math.inf)
 
 
-def _span(signal: str, buckets: Mapping[int, Bucket]) -> str:
+def _format_range(signal: str, buckets: Mapping[int, Bucket]) -> str:
     if not buckets:
         return "no value"
     ends = (min(b.low for b in buckets.values()), max(b.high for b in buckets.values()))
     return " to ".join(dict.fromkeys(shown(signal, end) for end in ends))
 
 
-def _path(buckets: Mapping[int, Bucket], top: float) -> str:
-    return "".join(_strokes(buckets, top)).replace(" -", "-")
+def _build_svg_path(buckets: Mapping[int, Bucket], top: float) -> str:
+    return "".join(_iter_strokes(buckets, top)).replace(" -", "-")
 
 
-def _strokes(buckets: Mapping[int, Bucket], top: float) -> Iterator[str]:
+def _iter_strokes(buckets: Mapping[int, Bucket], top: float) -> Iterator[str]:
     """Yield relative moves, to the nearer end of each bucket first, which keeps the path short."""
     x = y = 0
     for count, (number, bucket) in enumerate(sorted(buckets.items())):
-        ends = (round(STEPS * (1 - min(1.0, max(0.0, v / top)))) for v in (bucket.low, bucket.high))
+        ends = (round(VALUE_STEPS * (1 - min(1.0, max(0.0, v / top)))) for v in (bucket.low, bucket.high))
         near, far = ends
         if abs(far - y) < abs(near - y):
             near, far = far, near
-        begins = bucket.after_gap or not count
-        yield f"{'m' if begins else 'l'}{number - x} {near - y}"
+        starts_segment = bucket.after_gap or not count
+        yield f"{'m' if starts_segment else 'l'}{number - x} {near - y}"
         # A zero-length stroke draws a dot, so a reading between two gaps is visible.
-        yield f"v{far - near}" if far != near or begins else ""
+        yield f"v{far - near}" if far != near or starts_segment else ""
         x, y = number, far

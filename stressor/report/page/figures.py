@@ -6,12 +6,12 @@ from stressor.core.findings import Measurement, PhaseResult
 from stressor.findings.cpu import HINGE_CORES, KNEE_CORES, get_ramp_latencies_s
 from stressor.findings.density import STAGE_MEASUREMENTS
 from stressor.report.lines import number
-from stressor.report.page.charts import ceiling
+from stressor.report.page.charts import round_up_axis
 from stressor.report.units import shown
 
 
 @dataclass(frozen=True, slots=True)
-class Ramp:
+class RampChart:
     """`points` are (busy cores per node, seconds); the axes end at `right` and `top`."""
 
     points: tuple[tuple[float, float], ...]
@@ -22,28 +22,28 @@ class Ramp:
 
 
 @dataclass(frozen=True, slots=True)
-class Legs:
+class StartupChart:
     """Percentiles of each pod startup stage, in seconds; the axis ends at `right`."""
 
-    figures: tuple[Measurement, ...]
+    measurements: tuple[Measurement, ...]
     right: float
 
 
-def value(figure: Measurement, one: float | None) -> str:
+def format_measurement(measurement: Measurement, value: float | None) -> str:
     """Format a value or interval bound. Ratios stay plain numbers, because most are multiples."""
-    return shown(figure.name, one) if figure.name.endswith("_s") else number(one)
+    return shown(measurement.name, value) if measurement.name.endswith("_s") else number(value)
 
 
-def ramp(phase: PhaseResult) -> Ramp | None:
+def build_ramp_chart(phase: PhaseResult) -> RampChart | None:
     """Return None if the phase has fewer than two load levels."""
-    points, named = get_ramp_latencies_s(phase), {figure.name: figure for figure in phase.measurements}
+    points, by_name = get_ramp_latencies_s(phase), {measurement.name: measurement for measurement in phase.measurements}
     if len(points) < 2:
         return None
-    right, top = (ceiling(max(axis)) for axis in zip(*points, strict=True))
-    return Ramp(points, right, top, named.get(KNEE_CORES), named.get(HINGE_CORES))
+    right, top = (round_up_axis(max(axis)) for axis in zip(*points, strict=True))
+    return RampChart(points, right, top, by_name.get(KNEE_CORES), by_name.get(HINGE_CORES))
 
 
-def legs(phase: PhaseResult) -> Legs | None:
+def build_startup_chart(phase: PhaseResult) -> StartupChart | None:
     """Return None if no pod startup was timed."""
-    found = tuple(figure for figure in phase.measurements if figure.name in STAGE_MEASUREMENTS)
-    return Legs(found, ceiling(max(f.high or f.value or 0.0 for f in found))) if found else None
+    stages = tuple(measurement for measurement in phase.measurements if measurement.name in STAGE_MEASUREMENTS)
+    return StartupChart(stages, round_up_axis(max(f.high or f.value or 0.0 for f in stages))) if stages else None

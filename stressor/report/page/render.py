@@ -17,90 +17,90 @@ from stressor.journal import Journal
 from stressor.report import json as as_json
 from stressor.report import scorecard
 from stressor.report.facts import RunReport
-from stressor.report.fold import fold
+from stressor.report.fold import build_report
 from stressor.report.lines import moment, number, observed
-from stressor.report.live import Stand
+from stressor.report.live import LiveRunStatus
 from stressor.report.page import charts, figures
 from stressor.report.page.timeline import Timeline
-from stressor.report.screen.board import Board
-from stressor.report.screen.frame import View, frame
-from stressor.report.text import CUT_OFF
+from stressor.report.screen.board import DashboardState
+from stressor.report.screen.frame import Viewport, render_frame
+from stressor.report.text import UNFINISHED_NOTE
 from stressor.report.units import clock, shown
 
 
-def render(journal: Journal) -> str:
+def render_html_report(journal: Journal) -> str:
     """Render the report of a run, as far as its journal goes."""
-    report, timeline = fold(journal), Timeline()
-    timeline.take(journal.records)
-    data = json.loads(as_json.render(report))
-    return _page(report, timeline, live="", phases=scorecard.all_phases(report), data=data)
+    report, timeline = build_report(journal), Timeline()
+    timeline.apply_records(journal.records)
+    data = json.loads(as_json.render_json_report(report))
+    return _render_page(report, timeline, live="", phases=scorecard.list_all_phases(report), data=data)
 
 
-def render_live(stand: Stand, timeline: Timeline, board: Board, now_s: float) -> str:
+def render_live_page(status: LiveRunStatus, timeline: Timeline, dashboard: DashboardState, now_s: float) -> str:
     """Render a self-refreshing page for a run in progress, with the live screen in place of the scorecard."""
-    screen = frame(stand.header, board, now_s, View(100, 30))
-    live = "silent" if board.silent(now_s) else "aborting" if stand.report.stop else "running"
-    return _page(stand.report, timeline, live=live, phases=(), screen=screen)
+    screen = render_frame(status.header, dashboard, now_s, Viewport(100, 30))
+    live = "silent" if dashboard.is_silent(now_s) else "aborting" if status.report.stop else "running"
+    return _render_page(status.report, timeline, live=live, phases=(), screen=screen)
 
 
-def _page(report: RunReport, timeline: Timeline, **more: object) -> str:
+def _render_page(report: RunReport, timeline: Timeline, **context: object) -> str:
     breaches = (*report.warnings, report.stop.breach if report.stop else None)
     fired = frozenset(breach.signal for breach in breaches if breach is not None)
-    style, script = _text("page.css"), _text("page.js")
-    return _template().render(
+    style, script = _read_asset("page.css"), _read_asset("page.js")
+    return _load_template().render(
         report=report,
         timeline=timeline,
-        charts=charts.charts(timeline, fired),
+        charts=charts.build_signal_charts(timeline, fired),
         style=style,
         script=script,
-        policy=f"style-src '{_hash(style)}'; script-src '{_hash(script)}'",
-        **more,
+        policy=f"style-src '{_hash_for_csp(style)}'; script-src '{_hash_for_csp(script)}'",
+        **context,
     )
 
 
 @cache
-def _template() -> jinja2.Template:
+def _load_template() -> jinja2.Template:
     environment = jinja2.Environment(
-        loader=jinja2.FunctionLoader(_text),
+        loader=jinja2.FunctionLoader(_read_asset),
         autoescape=True,
         undefined=jinja2.StrictUndefined,
         trim_blocks=True,
         lstrip_blocks=True,
         keep_trailing_newline=True,
-        finalize=_visible,
+        finalize=_escape_unprintable,
     )
-    environment.filters |= {"number": number, "moment": moment, "clock": clock, "of": _per_cent}
+    environment.filters |= {"number": number, "moment": moment, "clock": clock, "of": _format_percent}
     environment.globals |= {
-        "list_overrides": scorecard.overridden,
-        "get_resume_hint": scorecard.to_go_on,
-        "rank_findings": scorecard.ranked,
-        "build_ramp_chart": figures.ramp,
-        "build_startup_chart": figures.legs,
-        "format_measurement": figures.value,
+        "list_overrides": scorecard.list_overrides,
+        "get_resume_hint": scorecard.get_resume_hint,
+        "rank_findings": scorecard.rank_findings,
+        "build_ramp_chart": figures.build_ramp_chart,
+        "build_startup_chart": figures.build_startup_chart,
+        "format_measurement": figures.format_measurement,
         "format_value": shown,
         "format_count": observed,
         "version": __version__,
-        "SEVERITY_LABELS": scorecard.SEVERITIES,
-        "VALUE_STEPS": charts.STEPS,
-        "UNFINISHED_NOTE": CUT_OFF,
+        "SEVERITY_LABELS": scorecard.SEVERITY_LABELS,
+        "VALUE_STEPS": charts.VALUE_STEPS,
+        "UNFINISHED_NOTE": UNFINISHED_NOTE,
     }
     return environment.get_template("page.html.j2")
 
 
-def _visible(value: object) -> object:
+def _escape_unprintable(value: object) -> object:
     """The file may be printed to a terminal, and a lone surrogate cannot be encoded."""
     if type(value) is not str or value.isprintable():
         return value
     return "".join(c if c.isprintable() else ascii(c)[1:-1] for c in value)
 
 
-def _per_cent(value: float, whole: float) -> str:
-    return f"{100 * value / whole:.2f}%"
+def _format_percent(value: float, total: float) -> str:
+    return f"{100 * value / total:.2f}%"
 
 
-def _text(name: str) -> str:
+def _read_asset(name: str) -> str:
     return files(__package__).joinpath(name).read_text(encoding="utf-8")
 
 
-def _hash(text: str) -> str:
+def _hash_for_csp(text: str) -> str:
     return f"sha256-{base64.b64encode(hashlib.sha256(text.encode()).digest()).decode()}"

@@ -19,25 +19,25 @@ from stressor.journal import JournalRecord
 from stressor.model import Gate, Plan, Sample, Step
 from stressor.report import read
 from stressor.report.facts import BreachFact, ProofFact
-from stressor.report.happenings import told
-from stressor.report.planned import plan_of, step_of
-from stressor.report.proofs import Proofs
-from stressor.report.screen.pace import Pace, setting
-from stressor.report.status import SILENCE_S
+from stressor.report.happenings import describe_record
+from stressor.report.planned import parse_plan, parse_step
+from stressor.report.proofs import ProofTracker
+from stressor.report.screen.pace import StepTimings, format_step_params
+from stressor.report.status import JOURNAL_SILENCE_S
 
-PAST_S = 60.0
-EVENTS_KEPT = 200
+SPARKLINE_WINDOW_S = 60.0
+MAX_EVENTS = 200
 
 
 @dataclass(slots=True)
-class Board:
+class DashboardState:
     """Times are seconds since the run's anchor. `step` is the latest started step; `cause` stopped the run.
 
     `watched` and `recent_values` are keyed by signal and source. By host, `guard_responses` has the time and round trip
     of the last response, and `load` the step's state. `event_count` includes events that were dropped from `events`.
     """
 
-    plan: Plan = field(default_factory=lambda: plan_of({}))
+    plan: Plan = field(default_factory=lambda: parse_plan({}))
     stage: Stage = Stage.ARMING
     since_s: float = 0.0
     last_s: float | None = None
@@ -45,43 +45,43 @@ class Board:
     finish: Finish | None = None
     cause: BreachFact | None = None
     watched: dict[tuple[str, str], list[GateMonitor]] = field(default_factory=dict)
-    past: dict[tuple[str, str], deque[tuple[float, float]]] = field(default_factory=dict)
-    answers: dict[str, tuple[float, float | None]] = field(default_factory=dict)
-    troubles: dict[str, str] = field(default_factory=dict)
+    recent_values: dict[tuple[str, str], deque[tuple[float, float]]] = field(default_factory=dict)
+    guard_responses: dict[str, tuple[float, float | None]] = field(default_factory=dict)
+    guard_problems: dict[str, str] = field(default_factory=dict)
     load: dict[str, str] = field(default_factory=dict)
-    proofs: Proofs = field(default_factory=Proofs)
+    proofs: ProofTracker = field(default_factory=ProofTracker)
     skipped: set[str] = field(default_factory=set)
-    pace: Pace = field(default_factory=Pace)
-    events: deque[tuple[float, str]] = field(default_factory=lambda: deque(maxlen=EVENTS_KEPT))
-    count: int = 0
-    _lead: leadership.LeaderState = field(default_factory=leadership.LeaderState)
+    timings: StepTimings = field(default_factory=StepTimings)
+    events: deque[tuple[float, str]] = field(default_factory=lambda: deque(maxlen=MAX_EVENTS))
+    event_count: int = 0
+    _leadership: leadership.LeaderState = field(default_factory=leadership.LeaderState)
 
-    def take(self, records: Iterable[JournalRecord]) -> None:
+    def apply_records(self, records: Iterable[JournalRecord]) -> None:
         for record in records:
             self.last_s = record.t
             if handler := _HANDLERS.get(record.kind):
                 handler(self, record)
-            if self.finish is None and (text := self._told(record)) and self._is_news(text):
+            if self.finish is None and (text := self._describe_event(record)) and self._is_new_event(text):
                 self.events.append((record.t, text))
-                self.count += 1
+                self.event_count += 1
 
-    def silent(self, now_s: float) -> bool:
+    def is_silent(self, now_s: float) -> bool:
         """Return whether an unfinished run has stopped writing.
 
         A record from the future is from an earlier boot. Until a host responds, there may be nothing to write.
         """
-        limit_s = SILENCE_S + (0.0 if self.answers else ARMING_LIMIT_S)
-        return self.finish is None and not -SILENCE_S <= now_s - (self.last_s or 0.0) <= limit_s
+        limit_s = JOURNAL_SILENCE_S + (0.0 if self.guard_responses else ARMING_LIMIT_S)
+        return self.finish is None and not -JOURNAL_SILENCE_S <= now_s - (self.last_s or 0.0) <= limit_s
 
     @property
-    def unproven_end(self) -> bool:
+    def ended_unproven(self) -> bool:
         """Whether the run ended with load that may be alive."""
         return self.finish is not None and self.finish.exit_code == ExitCode.NOT_PROVEN_DEAD
 
-    def words(self) -> tuple[ProofFact, ...]:
+    def list_proofs(self) -> tuple[ProofFact, ...]:
         """Return the current proof of each guarded host."""
-        accepted = self.finish is not None and not self.unproven_end
-        return self.proofs.final(self.plan.guarded, accepted=accepted)
+        accepted = self.finish is not None and not self.ended_unproven
+        return self.proofs.get_final_proofs(self.plan.guarded, accepted=accepted)
 
     @property
     def upcoming(self) -> tuple[Step, ...]:
@@ -89,155 +89,155 @@ class Board:
         after = -1 if self.step is None else self.step.index
         return tuple(s for s in self.plan.steps if s.index > after and s.phase not in self.skipped)
 
-    def left(self, now_s: float) -> RemainingTime | None:
+    def estimate_remaining(self, now_s: float) -> RemainingTime | None:
         """Return the planned remaining time, plus the average overhead so far for each upcoming step."""
         steps = (*(() if self.step is None else (self.step,)), *self.upcoming)
         state = RunState(replace(self.plan, steps=steps), self.stage, self.since_s)
         planned = estimate_remaining_time(state, now_s) if steps else None
         if planned is None:
             return None
-        more_s = [(step.phase, self.pace.on_top_s) for step in steps[1:]]
+        more_s = [(step.phase, self.timings.mean_overhead_s) for step in steps[1:]]
         same_s = sum(span_s for phase, span_s in more_s if phase == steps[0].phase)
         return RemainingTime(planned.phase_s + same_s, planned.run_s + sum(s for _, s in more_s))
 
-    def _told(self, record: JournalRecord) -> str | None:
+    def _describe_event(self, record: JournalRecord) -> str | None:
         """During cleanup a guard may stop responding; that does not revoke its proof."""
-        text = told(record)
+        text = describe_record(record)
         if record.kind == "event.HostProven" and self.stage is Stage.CLEANING:
-            word = self.proofs.words[read.text(read.part(record.data, "proof"), "host")]
-            return text if word.at_s == record.t else None
+            proof = self.proofs.by_host[read.get_text(read.get_mapping(record.data, "proof"), "host")]
+            return text if proof.at_s == record.t else None
         if record.kind == "effect.StartLoad" and self.step is not None:
-            return f"{text}  {setting(self.plan, self.step, only_own=True)}".rstrip()
+            return f"{text}  {format_step_params(self.plan, self.step, only_varying=True)}".rstrip()
         return text
 
-    def _is_news(self, text: str) -> bool:
+    def _is_new_event(self, text: str) -> bool:
         return not self.events or self.events[-1][1] != text
 
-    def _enter(self, stage: Stage, at_s: float) -> None:
+    def _enter_stage(self, stage: Stage, at_s: float) -> None:
         if self.stage not in STOPPED_STAGES or stage in STOPPED_STAGES:
             self.stage, self.since_s = stage, at_s
 
-    def _watch(self, steps: Iterable[Step], at_s: float) -> None:
+    def _watch_gates(self, steps: Iterable[Step], at_s: float) -> None:
         gates: dict[Gate, None] = dict.fromkeys(gate for step in steps for gate in step.gates)
-        known = tuple(watch for some in self.watched.values() for watch in some)
+        existing = tuple(watch for group in self.watched.values() for watch in group)
         self.watched = {}
-        for one in build_monitors(gates, dict(self.plan.sources), dict(self.plan.periods_s), at_s, known):
-            self.watched.setdefault((one.gate.signal, one.source), []).append(one)
+        for gate_watch in build_monitors(gates, dict(self.plan.sources), dict(self.plan.periods_s), at_s, existing):
+            self.watched.setdefault((gate_watch.gate.signal, gate_watch.source), []).append(gate_watch)
 
     def on_plan(self, record: JournalRecord) -> None:
-        self.plan = plan_of(record.data)
+        self.plan = parse_plan(record.data)
 
-    def on_answer(self, record: JournalRecord) -> None:
-        took_s = read.number(record.data, "round_trip_s")
-        self.answers[read.text(record.data, "host")] = (record.t, took_s)
-        if self.stage is Stage.ARMING and self.answers.keys() >= set(self.plan.guarded):
-            self._enter(Stage.BASELINE, record.t)
-            self._watch(self.upcoming[:1], record.t)
+    def on_guard_response(self, record: JournalRecord) -> None:
+        took_s = read.get_number(record.data, "round_trip_s")
+        self.guard_responses[read.get_text(record.data, "host")] = (record.t, took_s)
+        if self.stage is Stage.ARMING and self.guard_responses.keys() >= set(self.plan.guarded):
+            self._enter_stage(Stage.BASELINE, record.t)
+            self._watch_gates(self.upcoming[:1], record.t)
 
-    def on_trouble(self, record: JournalRecord) -> None:
+    def on_guard_problem(self, record: JournalRecord) -> None:
         """Ignore problems during cleanup, which trips every guard."""
         if self.stage not in (Stage.CLEANING, Stage.ENDED):
-            word = record.kind.removeprefix("event.Guard").upper()
-            self.troubles[read.text(record.data, "host")] = word
+            label = record.kind.removeprefix("event.Guard").upper()
+            self.guard_problems[read.get_text(record.data, "host")] = label
 
     def on_sample(self, record: JournalRecord) -> None:
-        data = read.part(record.data, "sample")
+        data = read.get_mapping(record.data, "sample")
         key, value = (
-            (read.text(data, "signal"), read.text(data, "source")),
-            read.number(data, "value"),
+            (read.get_text(data, "signal"), read.get_text(data, "source")),
+            read.get_number(data, "value"),
         )
         if key not in self.watched or value is None:
             return
-        taken = Sample(read.number(data, "at_s") or record.t, *key, value)
-        self._lead, sample = leadership.discount_requested_change(self._lead, taken)
+        taken = Sample(read.get_number(data, "at_s") or record.t, *key, value)
+        self._leadership, sample = leadership.discount_requested_change(self._leadership, taken)
         self.watched[key] = [apply_sample(watch, sample) for watch in self.watched[key]]
-        past = self.past.setdefault(key, deque())
-        past.append((record.t, value))
-        while record.t - past[0][0] > PAST_S:
-            past.popleft()
+        recent = self.recent_values.setdefault(key, deque())
+        recent.append((record.t, value))
+        while record.t - recent[0][0] > SPARKLINE_WINDOW_S:
+            recent.popleft()
 
     def on_move(self, record: JournalRecord) -> None:
-        self._lead = self._lead.begin_transfer(read.text(record.data, "to"), self.plan.members)
+        self._leadership = self._leadership.begin_transfer(read.get_text(record.data, "to"), self.plan.members)
 
     def on_moved(self, record: JournalRecord) -> None:
-        said = (read.text(record.data, key) for key in ("to", "was", "now", "problem"))
-        self._lead = self._lead.apply_result(LeaderMoved(record.t, *said))
+        fields = (read.get_text(record.data, key) for key in ("to", "was", "now", "problem"))
+        self._leadership = self._leadership.apply_result(LeaderMoved(record.t, *fields))
 
     def on_start(self, record: JournalRecord) -> None:
-        self.step, self.load, self.proofs = step_of(read.part(record.data, "step")), {}, Proofs()
-        self._lead = self._lead.finish_settling()
-        self.pace.ordered(self.step, record.t)
-        self._enter(Stage.STARTING, record.t)
-        self._watch((self.step,), record.t)
+        self.step, self.load, self.proofs = parse_step(read.get_mapping(record.data, "step")), {}, ProofTracker()
+        self._leadership = self._leadership.finish_settling()
+        self.timings.record_start(self.step, record.t)
+        self._enter_stage(Stage.STARTING, record.t)
+        self._watch_gates((self.step,), record.t)
 
     def on_seen(self, record: JournalRecord) -> None:
-        host, count = read.text(record.data, "host"), read.whole(record.data, "processes")
+        host, count = read.get_text(record.data, "host"), read.get_int(record.data, "processes")
         if self.stage in (Stage.STARTING, Stage.LOADING) and (count or host in self.load):
-            self._there({host: f"{count} running"}, record.t)
+            self._update_load({host: f"{count} running"}, record.t)
 
     def on_granted(self, record: JournalRecord) -> None:
-        self._there(dict.fromkeys(self.step.nodes if self.step else (), "sending"), record.t)
+        self._update_load(dict.fromkeys(self.step.nodes if self.step else (), "sending"), record.t)
 
-    def _there(self, load: Mapping[str, str], at_s: float) -> None:
+    def _update_load(self, load: Mapping[str, str], at_s: float) -> None:
         self.load |= load
         if self.stage is Stage.STARTING and self.step and self.load.keys() >= set(self.step.nodes):
-            self._enter(Stage.LOADING, at_s)
+            self._enter_stage(Stage.LOADING, at_s)
 
     def on_finished(self, record: JournalRecord) -> None:
-        self.load[read.text(read.part(record.data, "result"), "node")] = "ended"
+        self.load[read.get_text(read.get_mapping(record.data, "result"), "node")] = "ended"
 
     def on_prove(self, record: JournalRecord) -> None:
-        self.proofs.ask(read.texts(record.data, "hosts"), record.t)
-        self._enter(Stage.PROVING, record.t)
+        self.proofs.record_request(read.get_texts(record.data, "hosts"), record.t)
+        self._enter_stage(Stage.PROVING, record.t)
 
     def on_proven(self, record: JournalRecord) -> None:
-        self.proofs.take(record)
-        if self.stage is Stage.PROVING and self.step and not self.proofs.asked_s:
-            self._enter(Stage.COOLING, record.t)
-            self._watch((self.step, *self.upcoming[:1]), record.t)
+        self.proofs.record_proof(record)
+        if self.stage is Stage.PROVING and self.step and not self.proofs.requested_s:
+            self._enter_stage(Stage.COOLING, record.t)
+            self._watch_gates((self.step, *self.upcoming[:1]), record.t)
 
-    def on_cold_kill(self, record: JournalRecord) -> None:
-        self.proofs.record_cold_kill(record)
+    def on_fallback_kill(self, record: JournalRecord) -> None:
+        self.proofs.record_fallback_kill(record)
 
     def on_skip(self, record: JournalRecord) -> None:
-        self.skipped.add(read.text(record.data, "phase"))
+        self.skipped.add(read.get_text(record.data, "phase"))
 
     def on_stop(self, record: JournalRecord) -> None:
-        self.proofs, self.cause = Proofs(), read.breach(read.part(record.data, "breach"))
-        self.proofs.ask(self.plan.guarded, record.t)
-        self._enter(Stage.ABORTING, record.t)
+        self.proofs, self.cause = ProofTracker(), read.parse_breach(read.get_mapping(record.data, "breach"))
+        self.proofs.record_request(self.plan.guarded, record.t)
+        self._enter_stage(Stage.ABORTING, record.t)
 
     def on_cleaning(self, record: JournalRecord) -> None:
         """An abort suspends Jobs while it is still waiting for proofs."""
         if self.stage is not Stage.ABORTING:
-            self._enter(Stage.CLEANING, record.t)
+            self._enter_stage(Stage.CLEANING, record.t)
 
     def on_end(self, record: JournalRecord) -> None:
-        if (code := read.whole(record.data, "exit_code")) is not None and not self.unproven_end:
-            self.finish = Finish(code, read.text(record.data, "summary"))
-            self._enter(Stage.ENDED, record.t)
+        if (code := read.get_int(record.data, "exit_code")) is not None and not self.ended_unproven:
+            self.finish = Finish(code, read.get_text(record.data, "summary"))
+            self._enter_stage(Stage.ENDED, record.t)
 
 
-_HANDLERS: Mapping[str, Callable[[Board, JournalRecord], None]] = {
-    "note.Plan": Board.on_plan,
-    "event.GuardArmed": Board.on_answer,
-    "event.GuardAcknowledged": Board.on_answer,
-    "event.GuardRefused": Board.on_trouble,
-    "event.GuardLost": Board.on_trouble,
-    "event.GuardTripped": Board.on_trouble,
-    "event.SampleTaken": Board.on_sample,
-    "event.LeaderMoved": Board.on_moved,
-    "event.LoadSeen": Board.on_seen,
-    "event.LoadFinished": Board.on_finished,
-    "event.HostProven": Board.on_proven,
-    "effect.ColdKill": Board.on_cold_kill,
-    "effect.MoveLeader": Board.on_move,
-    "effect.StartLoad": Board.on_start,
-    "effect.GrantRequests": Board.on_granted,
-    "effect.ProveClean": Board.on_prove,
-    "effect.SkipPhase": Board.on_skip,
-    "effect.StopLoad": Board.on_stop,
-    "effect.CleanUp": Board.on_cleaning,
-    "effect.Finish": Board.on_end,
-    "note.Verdict": Board.on_end,
+_HANDLERS: Mapping[str, Callable[[DashboardState, JournalRecord], None]] = {
+    "note.Plan": DashboardState.on_plan,
+    "event.GuardArmed": DashboardState.on_guard_response,
+    "event.GuardAcknowledged": DashboardState.on_guard_response,
+    "event.GuardRefused": DashboardState.on_guard_problem,
+    "event.GuardLost": DashboardState.on_guard_problem,
+    "event.GuardTripped": DashboardState.on_guard_problem,
+    "event.SampleTaken": DashboardState.on_sample,
+    "event.LeaderMoved": DashboardState.on_moved,
+    "event.LoadSeen": DashboardState.on_seen,
+    "event.LoadFinished": DashboardState.on_finished,
+    "event.HostProven": DashboardState.on_proven,
+    "effect.ColdKill": DashboardState.on_fallback_kill,
+    "effect.MoveLeader": DashboardState.on_move,
+    "effect.StartLoad": DashboardState.on_start,
+    "effect.GrantRequests": DashboardState.on_granted,
+    "effect.ProveClean": DashboardState.on_prove,
+    "effect.SkipPhase": DashboardState.on_skip,
+    "effect.StopLoad": DashboardState.on_stop,
+    "effect.CleanUp": DashboardState.on_cleaning,
+    "effect.Finish": DashboardState.on_end,
+    "note.Verdict": DashboardState.on_end,
 }

@@ -13,38 +13,44 @@ from stressor.core.state import STOPPED_STAGES, Stage
 from stressor.journal import JournalHeader
 from stressor.model import Comparison
 from stressor.report.lines import ascii_only, moment
-from stressor.report.screen.board import PAST_S, Board
-from stressor.report.screen.gates import Row, State, rows, sparkline, worst_of_each
-from stressor.report.screen.pace import setting
+from stressor.report.screen.board import SPARKLINE_WINDOW_S, DashboardState
+from stressor.report.screen.gates import (
+    GateDisplayState,
+    GateRow,
+    build_gate_rows,
+    render_gate_sparkline,
+    select_worst_rows,
+)
+from stressor.report.screen.pace import format_step_params
 from stressor.report.units import clock, shown
 
-SPARK = 12
-NARROW = 74
+SPARKLINE_WIDTH = 12
+MIN_FULL_WIDTH = 74
 """Below this width, gate rows have no source, hold or sparkline."""
-WIDEST = 120
-WHY_LINES = 3
+MAX_WIDTH = 120
+MAX_ABORT_LINES = 3
 """For the reason of an abort; other events get one line."""
 
 
-class Tone(StrEnum):
+class LineStyle(StrEnum):
     """The values are also CSS classes in the HTML report."""
 
     PLAIN = "plain"
-    HEAD = "head"
-    DOUBT = "doubt"
-    BAD = "bad"
+    HEADING = "head"
+    WARNING = "doubt"
+    ERROR = "bad"
 
 
 @dataclass(frozen=True, slots=True)
-class Line:
+class ScreenLine:
     """One line of a frame."""
 
     text: str
-    tone: Tone = Tone.PLAIN
+    tone: LineStyle = LineStyle.PLAIN
 
 
 @dataclass(frozen=True, slots=True)
-class View:
+class Viewport:
     """Terminal size and options. `keys` is the footer; `wide` shows each gate at every source."""
 
     columns: int = 80
@@ -53,214 +59,219 @@ class View:
     wide: bool = False
 
 
-def frame(header: JournalHeader, board: Board, now_s: float, view: View) -> list[Line]:
+def render_frame(header: JournalHeader, dashboard: DashboardState, now_s: float, view: Viewport) -> list[ScreenLine]:
     """Return at most `view.lines` lines. Each is shorter than `view.columns`, because a full line may wrap."""
-    width = max(1, min(view.columns, WIDEST) - 1)
-    head, hosts = list(_head(header, board, now_s, width)), list(_hosts(board, now_s, width))
-    foot = [Line(view.keys)] if view.keys else []
-    room = view.lines - len(head) - len(hosts) - len(foot)
-    gates = _gates(board, now_s, width, max(1, room - 5), view.wide)
-    events = _events(header, board, width, room - len(gates))
-    lines = [*head, *gates, *hosts, *events, *(Line("") for _ in foot)]
-    kept = [*lines[: max(1, view.lines - len(foot))], *foot][: view.lines]
-    return [Line(_cut(line.text, width), line.tone) for line in kept]
+    width = max(1, min(view.columns, MAX_WIDTH) - 1)
+    head, hosts = list(_render_header(header, dashboard, now_s, width)), list(_render_hosts(dashboard, now_s, width))
+    foot = [ScreenLine(view.keys)] if view.keys else []
+    available = view.lines - len(head) - len(hosts) - len(foot)
+    gates = _render_gates(dashboard, now_s, width, max(1, available - 5), view.wide)
+    events = _render_events(header, dashboard, width, available - len(gates))
+    lines = [*head, *gates, *hosts, *events, *(ScreenLine("") for _ in foot)]
+    visible = [*lines[: max(1, view.lines - len(foot))], *foot][: view.lines]
+    return [ScreenLine(_truncate_text(line.text, width), line.tone) for line in visible]
 
 
-def heartbeat(header: JournalHeader, board: Board, now_s: float) -> str:
+def render_progress_line(header: JournalHeader, dashboard: DashboardState, now_s: float) -> str:
     """Summarise the frame as one `key=value` line for logs."""
-    stage = "SILENT" if board.silent(now_s) else board.stage
-    words = [stamp(header, now_s), f"stage={stage}"]
-    if board.step is not None:
-        words += [f"phase={board.step.phase}", f"step={_step_of_phase(board)}"]
-    if not board.silent(now_s) and (left := board.left(now_s)) is not None:
-        words.append(f"left={left.run_s:.0f}s")
-    for row in sorted(rows(board, now_s), key=lambda row: row.badness)[:1]:
-        value, limit = (shown(row.gate.signal, one) for one in (row.value, row.gate.limit))
+    stage = "SILENT" if dashboard.is_silent(now_s) else dashboard.stage
+    fields = [format_time_of_day(header, now_s), f"stage={stage}"]
+    if dashboard.step is not None:
+        fields += [f"phase={dashboard.step.phase}", f"step={_format_step_position(dashboard)}"]
+    if not dashboard.is_silent(now_s) and (remaining := dashboard.estimate_remaining(now_s)) is not None:
+        fields.append(f"left={remaining.run_s:.0f}s")
+    for row in sorted(build_gate_rows(dashboard, now_s), key=lambda row: row.sort_key)[:1]:
+        value, limit = (shown(row.gate.signal, number) for number in (row.value, row.gate.limit))
         worst = f"worst={row.gate.signal}@{row.source}:{value}/{limit}".replace(" ", "")
-        words += [worst, f"state={row.state}"]
-    return ascii_only(" ".join(words))
+        fields += [worst, f"state={row.state}"]
+    return ascii_only(" ".join(fields))
 
 
-def stamp(header: JournalHeader, at_s: float) -> str:
+def format_time_of_day(header: JournalHeader, at_s: float) -> str:
     """Format a time since the run's anchor like `03:07:41Z`."""
     return moment(header.anchor_unix_s + at_s).rpartition("T")[2]
 
 
-def _cut(text: str, width: int) -> str:
+def _truncate_text(text: str, width: int) -> str:
     plain = ascii_only(text).rstrip()
     return plain if len(plain) <= width else f"{plain[: width - 1]}~"
 
 
-def _apart(left: str, right: str, width: int) -> str:
+def _justify_pair(left: str, right: str, width: int) -> str:
     """Left- and right-align two texts, truncating only the left one."""
-    room = max(1, width - len(right) - 1)
-    return f"{_cut(left, room):<{room}} {right}"
+    available = max(1, width - len(right) - 1)
+    return f"{_truncate_text(left, available):<{available}} {right}"
 
 
-def _head(header: JournalHeader, board: Board, now_s: float, width: int) -> Iterator[Line]:
+def _render_header(header: JournalHeader, dashboard: DashboardState, now_s: float, width: int) -> Iterator[ScreenLine]:
     name = f"run {header.run}  cluster {header.cluster}  suite {header.suite}"
-    yield Line(_apart(name, stamp(header, now_s), width), Tone.HEAD)
-    safety = _safety(board, now_s)
-    yield Line(_apart(_phase(board), safety.text, width), safety.tone)
-    yield _progress(header, board, now_s, width)
-    on = board.step.phase if board.step else None
-    done = [f"{name} {clock(span_s)}" for name, span_s in board.pace.took_s.items() if name != on]
+    yield ScreenLine(_justify_pair(name, format_time_of_day(header, now_s), width), LineStyle.HEADING)
+    safety = _render_safety_state(dashboard, now_s)
+    yield ScreenLine(_justify_pair(_format_phase(dashboard), safety.text, width), safety.tone)
+    yield _render_progress(header, dashboard, now_s, width)
+    current = dashboard.step.phase if dashboard.step else None
+    done = [f"{name} {clock(span_s)}" for name, span_s in dashboard.timings.took_s.items() if name != current]
     if done:
-        yield Line(f"done  {_latest(done, width - 6)}")
-    following = dict.fromkeys(step.phase for step in board.upcoming if step.phase != on)
-    if following and board.stage not in STOPPED_STAGES:
-        yield Line(f"next  {', '.join(following)}")
+        yield ScreenLine(f"done  {_join_latest(done, width - 6)}")
+    upcoming = dict.fromkeys(step.phase for step in dashboard.upcoming if step.phase != current)
+    if upcoming and dashboard.stage not in STOPPED_STAGES:
+        yield ScreenLine(f"next  {', '.join(upcoming)}")
 
 
-def _latest(words: Sequence[str], width: int) -> str:
-    for left_out in range(len(words)):
-        text = ", ".join([*([f"{left_out} more"] if left_out else []), *words[left_out:]])
+def _join_latest(items: Sequence[str], width: int) -> str:
+    for omitted in range(len(items)):
+        text = ", ".join([*([f"{omitted} more"] if omitted else []), *items[omitted:]])
         if len(text) <= width:
             break
     return text
 
 
-def _phase(board: Board) -> str:
-    phases = list(dict.fromkeys(step.phase for step in board.plan.steps))
-    if board.step is None or board.step.phase not in phases:
-        return str(board.stage).upper()
-    place = f"{phases.index(board.step.phase) + 1}/{len(phases)} {board.step.phase}"
-    params = setting(board.plan, board.step)
-    return f"PHASE {place}  step {_step_of_phase(board)}  {board.stage}  {params}"
+def _format_phase(dashboard: DashboardState) -> str:
+    phases = list(dict.fromkeys(step.phase for step in dashboard.plan.steps))
+    if dashboard.step is None or dashboard.step.phase not in phases:
+        return str(dashboard.stage).upper()
+    position = f"{phases.index(dashboard.step.phase) + 1}/{len(phases)} {dashboard.step.phase}"
+    params = format_step_params(dashboard.plan, dashboard.step)
+    return f"PHASE {position}  step {_format_step_position(dashboard)}  {dashboard.stage}  {params}"
 
 
-def _step_of_phase(board: Board) -> str:
-    assert board.step is not None
-    same = [step.index for step in board.plan.steps if step.phase == board.step.phase]
-    return f"{sum(index <= board.step.index for index in same)}/{len(same)}"
+def _format_step_position(dashboard: DashboardState) -> str:
+    assert dashboard.step is not None
+    same = [step.index for step in dashboard.plan.steps if step.phase == dashboard.step.phase]
+    return f"{sum(index <= dashboard.step.index for index in same)}/{len(same)}"
 
 
-def _safety(board: Board, now_s: float) -> Line:
+def _render_safety_state(dashboard: DashboardState, now_s: float) -> ScreenLine:
     """Show GUARDS READY only while every guard responds."""
-    survived = board.stage is Stage.CLEANING and any(one.survivors for one in board.words())
-    if board.unproven_end or survived:
-        return Line("NOT PROVEN DEAD", Tone.BAD)
-    if board.finish is not None:
-        return Line("ENDED", Tone.HEAD)
-    if board.silent(now_s):
-        return Line("SILENT", Tone.BAD)
-    if board.stage is Stage.ABORTING:
-        return Line("ABORTING", Tone.BAD)
-    if board.stage in (Stage.ARMING, Stage.CLEANING):
-        return Line("NO LOAD", Tone.HEAD)
-    if any(_trouble(board, host, now_s) for host in board.plan.guarded):
-        return Line("GUARD MISSING", Tone.BAD)
-    return Line("GUARDS READY", Tone.HEAD)
+    survived = dashboard.stage is Stage.CLEANING and any(proof.survivors for proof in dashboard.list_proofs())
+    if dashboard.ended_unproven or survived:
+        return ScreenLine("NOT PROVEN DEAD", LineStyle.ERROR)
+    if dashboard.finish is not None:
+        return ScreenLine("ENDED", LineStyle.HEADING)
+    if dashboard.is_silent(now_s):
+        return ScreenLine("SILENT", LineStyle.ERROR)
+    if dashboard.stage is Stage.ABORTING:
+        return ScreenLine("ABORTING", LineStyle.ERROR)
+    if dashboard.stage in (Stage.ARMING, Stage.CLEANING):
+        return ScreenLine("NO LOAD", LineStyle.HEADING)
+    if any(_get_guard_problem(dashboard, host, now_s) for host in dashboard.plan.guarded):
+        return ScreenLine("GUARD MISSING", LineStyle.ERROR)
+    return ScreenLine("GUARDS READY", LineStyle.HEADING)
 
 
-def _progress(header: JournalHeader, board: Board, now_s: float, width: int) -> Line:
-    if board.silent(now_s):
-        last = stamp(header, board.last_s or 0.0)
-        return Line(f"no record since {last}: load may be alive: run stressor abort", Tone.BAD)
-    elapsed, left = f"elapsed {clock(max(0.0, now_s))}", board.left(now_s)
-    if left is None:
-        return Line(elapsed)
-    own = f" (phase {clock(left.phase_s)})" if left.phase_s < left.run_s else ""
-    deadline = stamp(header, board.plan.deadline_s)
-    times = f"{elapsed}  left {clock(left.run_s)}{own}  deadline {deadline}"
+def _render_progress(header: JournalHeader, dashboard: DashboardState, now_s: float, width: int) -> ScreenLine:
+    if dashboard.is_silent(now_s):
+        last = format_time_of_day(header, dashboard.last_s or 0.0)
+        return ScreenLine(f"no record since {last}: load may be alive: run stressor abort", LineStyle.ERROR)
+    elapsed, remaining = f"elapsed {clock(max(0.0, now_s))}", dashboard.estimate_remaining(now_s)
+    if remaining is None:
+        return ScreenLine(elapsed)
+    phase_note = f" (phase {clock(remaining.phase_s)})" if remaining.phase_s < remaining.run_s else ""
+    deadline = format_time_of_day(header, dashboard.plan.deadline_s)
+    times = f"{elapsed}  left {clock(remaining.run_s)}{phase_note}  deadline {deadline}"
     length = width - len(times) - 3
-    done = round(length * max(0.0, now_s) / max(1.0, abs(now_s) + left.run_s))
-    return Line(times if length < 10 else f"[{'#' * done:-<{length}}] {times}")
+    done = round(length * max(0.0, now_s) / max(1.0, abs(now_s) + remaining.run_s))
+    return ScreenLine(times if length < 10 else f"[{'#' * done:-<{length}}] {times}")
 
 
-def _gates(board: Board, now_s: float, width: int, room: int, wide: bool) -> list[Line]:
-    every = rows(board, now_s) if wide else worst_of_each(rows(board, now_s))
-    if not every:
+def _render_gates(dashboard: DashboardState, now_s: float, width: int, available: int, wide: bool) -> list[ScreenLine]:
+    all_rows = build_gate_rows(dashboard, now_s) if wide else select_worst_rows(build_gate_rows(dashboard, now_s))
+    if not all_rows:
         return []
-    kept = set(sorted(every, key=lambda row: row.state.rank)[:room])
-    name = "GATE" if len(kept) == len(every) else f"GATE ({len(every) - len(kept)} more)"
-    where = "at" if wide else "worst at"
-    head = (name, where, "now", "limit", "hold", f"last {PAST_S:.0f} s", "state")
-    lines = (_gate(board, row, now_s, width) for row in every if row in kept)
-    return [Line(""), Line(_columns(head, width), Tone.HEAD), *lines]
+    visible = set(sorted(all_rows, key=lambda row: row.state.rank)[:available])
+    name = "GATE" if len(visible) == len(all_rows) else f"GATE ({len(all_rows) - len(visible)} more)"
+    source_heading = "at" if wide else "worst at"
+    head = (name, source_heading, "now", "limit", "hold", f"last {SPARKLINE_WINDOW_S:.0f} s", "state")
+    lines = (_render_gate(dashboard, row, now_s, width) for row in all_rows if row in visible)
+    return [ScreenLine(""), ScreenLine(_format_columns(head, width), LineStyle.HEADING), *lines]
 
 
-def _gate(board: Board, row: Row, now_s: float, width: int) -> Line:
+def _render_gate(dashboard: DashboardState, row: GateRow, now_s: float, width: int) -> ScreenLine:
     gate = row.gate
     limit = f"{'>' if gate.comparison is Comparison.ABOVE else '<'}{shown(gate.signal, gate.limit)}"
-    past = sparkline(board, row, now_s, SPARK)
+    history = render_gate_sparkline(dashboard, row, now_s, SPARKLINE_WIDTH)
     hold = f"{gate.hold_s:g}s" if gate.hold_s else "-"
-    cells = (gate.signal, row.source, _now(row), limit, hold, past, row.state)
-    tone = Tone.BAD if row.state.rank <= State.STALE.rank else Tone.DOUBT
-    return Line(_columns(cells, width), Tone.PLAIN if row.state is State.OK else tone)
+    cells = (gate.signal, row.source, _format_current_value(row), limit, hold, history, row.state)
+    tone = LineStyle.ERROR if row.state.rank <= GateDisplayState.STALE.rank else LineStyle.WARNING
+    return ScreenLine(_format_columns(cells, width), LineStyle.PLAIN if row.state is GateDisplayState.OK else tone)
 
 
-def _now(row: Row) -> str:
+def _format_current_value(row: GateRow) -> str:
     """A tiny ratio would overflow its column."""
     tiny = row.gate.signal.endswith("_ratio") and 0 < (row.value or 0.0) < 0.001
     return "<0.1 %" if tiny else shown(row.gate.signal, row.value)
 
 
-def _columns(cells: Sequence[str], width: int) -> str:
-    signal, source, value, limit, hold, past, state = cells
-    if width < NARROW:
-        return _apart(signal, f"{value:>8} {limit:>8} {state:<5}", width)
-    room = width - 67
+def _format_columns(cells: Sequence[str], width: int) -> str:
+    signal, source, value, limit, hold, history, state = cells
+    if width < MIN_FULL_WIDTH:
+        return _justify_pair(signal, f"{value:>8} {limit:>8} {state:<5}", width)
+    available = width - 67
     # Keep the end of the host name, where names differ.
-    host = ascii_only(source) if len(source) <= room else f"~{ascii_only(source)[1 - room :]}"
-    figures = f"{value:>7} {limit:>7} {hold:>4}"
-    return f"{_cut(signal, 26):<26} {host:<{room}} {figures} {past:<{SPARK}} {state}"
+    host = ascii_only(source) if len(source) <= available else f"~{ascii_only(source)[1 - available :]}"
+    numbers = f"{value:>7} {limit:>7} {hold:>4}"
+    return f"{_truncate_text(signal, 26):<26} {host:<{available}} {numbers} {history:<{SPARKLINE_WIDTH}} {state}"
 
 
-def _hosts(board: Board, now_s: float, width: int) -> Iterator[Line]:
-    yield Line("")
-    guarded = board.plan.guarded
-    if board.step is not None and board.stage not in (Stage.STARTING, Stage.LOADING):
-        words = [(one.proven, f"{one.host} {'not yet' if one.at_s is None else one.state}") for one in board.words()]
-        yield _listed("PROOF", words, width)
-    elif board.step is not None:
-        load = board.load
-        words = [(n in load, f"{n} {load.get(n, 'not seen yet')}") for n in board.step.nodes]
-        yield _listed("LOAD", words, width)
+def _render_hosts(dashboard: DashboardState, now_s: float, width: int) -> Iterator[ScreenLine]:
+    yield ScreenLine("")
+    guarded = dashboard.plan.guarded
+    if dashboard.step is not None and dashboard.stage not in (Stage.STARTING, Stage.LOADING):
+        entries = [
+            (proof.proven, f"{proof.host} {'not yet' if proof.at_s is None else proof.state}")
+            for proof in dashboard.list_proofs()
+        ]
+        yield _render_host_list("PROOF", entries, width)
+    elif dashboard.step is not None:
+        load = dashboard.load
+        entries = [(n in load, f"{n} {load.get(n, 'not seen yet')}") for n in dashboard.step.nodes]
+        yield _render_host_list("LOAD", entries, width)
     # Heartbeats end when the run stops.
-    if board.stage not in STOPPED_STAGES:
-        yield _listed("LIFELINE", [_lifeline(board, host, now_s) for host in guarded], width)
+    if dashboard.stage not in STOPPED_STAGES:
+        yield _render_host_list("LIFELINE", [_format_guard_state(dashboard, host, now_s) for host in guarded], width)
 
 
-def _trouble(board: Board, host: str, now_s: float) -> str:
-    if host in board.troubles or host not in board.answers:
-        return board.troubles.get(host, "not armed")
-    return "SILENT" if abs(now_s - board.answers[host][0]) > SILENCE_LIMIT_S else ""
+def _get_guard_problem(dashboard: DashboardState, host: str, now_s: float) -> str:
+    if host in dashboard.guard_problems or host not in dashboard.guard_responses:
+        return dashboard.guard_problems.get(host, "not armed")
+    return "SILENT" if abs(now_s - dashboard.guard_responses[host][0]) > SILENCE_LIMIT_S else ""
 
 
-def _lifeline(board: Board, host: str, now_s: float) -> tuple[bool, str]:
-    if trouble := _trouble(board, host, now_s):
-        return False, f"{host} {trouble}"
-    took_s = board.answers[host][1]
+def _format_guard_state(dashboard: DashboardState, host: str, now_s: float) -> tuple[bool, str]:
+    if problem := _get_guard_problem(dashboard, host, now_s):
+        return False, f"{host} {problem}"
+    took_s = dashboard.guard_responses[host][1]
     return True, f"{host} {'armed' if took_s is None else f'{took_s * 1000:.0f}ms'}"
 
 
-def _listed(label: str, hosts: Sequence[tuple[bool, str]], width: int) -> Line:
+def _render_host_list(label: str, hosts: Sequence[tuple[bool, str]], width: int) -> ScreenLine:
     """List (is healthy, text) pairs, unhealthy hosts first."""
-    words = [word for _, word in sorted(hosts, key=lambda host: host[0])]
-    for count in range(min(len(words), WIDEST), -1, -1):
-        more = [f"+{len(words) - count} more"] if count < len(words) else []
-        text = f"{label:<9} {'  '.join([*words[:count], *more])}"
+    labels = [text for _, text in sorted(hosts, key=lambda host: host[0])]
+    for count in range(min(len(labels), MAX_WIDTH), -1, -1):
+        more = [f"+{len(labels) - count} more"] if count < len(labels) else []
+        text = f"{label:<9} {'  '.join([*labels[:count], *more])}"
         if len(text) <= width or count == 1:
             break
-    return Line(text, Tone.PLAIN if all(well for well, _ in hosts) else Tone.DOUBT)
+    return ScreenLine(text, LineStyle.PLAIN if all(is_healthy for is_healthy, _ in hosts) else LineStyle.WARNING)
 
 
-def _events(header: JournalHeader, board: Board, width: int, room: int) -> list[Line]:
+def _render_events(header: JournalHeader, dashboard: DashboardState, width: int, available: int) -> list[ScreenLine]:
     """Render the latest events. The abort reason stays visible, however many follow it."""
-    most = max(1, min(WHY_LINES, room - 1))
-    told = (_event(f"{stamp(header, at_s)} ", text, width, most) for at_s, text in board.events)
-    lines = list(enumerate(line for some in told for line in some))
-    lines.sort(key=lambda one: one[1].tone is Tone.BAD)
-    kept = sorted(lines[-(room - 1) :], key=lambda one: one[0]) if room > 1 else []
-    return [Line(""), *(line for _, line in kept)] if kept else []
+    max_lines = max(1, min(MAX_ABORT_LINES, available - 1))
+    rendered = (
+        _render_event(f"{format_time_of_day(header, at_s)} ", text, width, max_lines) for at_s, text in dashboard.events
+    )
+    lines = list(enumerate(line for event_lines in rendered for line in event_lines))
+    lines.sort(key=lambda entry: entry[1].tone is LineStyle.ERROR)
+    visible = sorted(lines[-(available - 1) :], key=lambda entry: entry[0]) if available > 1 else []
+    return [ScreenLine(""), *(line for _, line in visible)] if visible else []
 
 
-def _event(when: str, text: str, width: int, most: int) -> list[Line]:
+def _render_event(when: str, text: str, width: int, max_lines: int) -> list[ScreenLine]:
     if not text.startswith("ABORT"):
-        return [Line(when + text, Tone.DOUBT if text.startswith("WARN") else Tone.PLAIN)]
+        return [ScreenLine(when + text, LineStyle.WARNING if text.startswith("WARN") else LineStyle.PLAIN)]
     first, *rest = textwrap.wrap(ascii_only(text), max(1, width - len(when)))
     lines = [when + first, *(" " * len(when) + line for line in rest)]
-    if len(lines) > most:
-        lines[most - 1 :] = [f"{lines[most - 1]} ~"]
-    return [Line(line, Tone.BAD) for line in lines]
+    if len(lines) > max_lines:
+        lines[max_lines - 1 :] = [f"{lines[max_lines - 1]} ~"]
+    return [ScreenLine(line, LineStyle.ERROR) for line in lines]
