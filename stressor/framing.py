@@ -16,45 +16,45 @@ export LC_ALL PATH
 
 
 @dataclass(frozen=True, slots=True)
-class Facts:
+class ScriptFacts:
     """The `key=value` lines of a script's output. Each key has its values in output order."""
 
     values: Mapping[str, tuple[str, ...]]
 
-    def one(self, key: str) -> str | None:
+    def get_last(self, key: str) -> str | None:
         """Return the last value of `key`, or None if it is missing or empty."""
         return (self.values.get(key) or ("",))[-1] or None
 
-    def all(self, key: str) -> tuple[str, ...]:
+    def get_all(self, key: str) -> tuple[str, ...]:
         return self.values.get(key, ())
 
 
-def whole(word: str) -> int | None:
+def parse_int(text: str) -> int | None:
     """Parse an integer of at most 64 bits from a host's output; None for anything else.
 
     `isdigit` alone accepts input that `int` rejects: superscripts, or thousands of digits.
     """
-    digits = word.removeprefix("-")
-    return int(word) if digits.isascii() and digits.isdigit() and len(digits) <= 20 else None
+    digits = text.removeprefix("-")
+    return int(text) if digits.isascii() and digits.isdigit() and len(digits) <= 20 else None
 
 
-def counted(word: str) -> int | None:
+def parse_unsigned_int(text: str) -> int | None:
     """Like `parse_int`, but reject negative numbers."""
-    return None if word.startswith("-") else whole(word)
+    return None if text.startswith("-") else parse_int(text)
 
 
-def script_argv(name: str, body: str, *words: str) -> tuple[str, ...]:
+def build_script_argv(name: str, body: str, *args: str) -> tuple[str, ...]:
     """Build the argv that runs the constant script `body` in the frame `name`, with `args` as its "$@"."""
     framed = f"{_PROLOGUE}echo\necho 'stressor-facts {name}'\n{body}\necho 'end {name}'\n"
-    return ("sh", "-c", framed, "stressor-check", *words)
+    return ("sh", "-c", framed, "stressor-check", *args)
 
 
-def host_port(address: str, port: int) -> str:
+def format_host_port(address: str, port: int) -> str:
     """Format `host:port`, with an IPv6 address in brackets."""
     return f"[{address}]:{port}" if ":" in address else f"{address}:{port}"
 
 
-_JOINED = """\
+_RUN_ALL_SCRIPT = """\
 while [ "$#" -gt 1 ]; do
     count=$1 script=$2 at=0
     shift 2
@@ -73,19 +73,19 @@ done
 """
 
 
-def joined(scripts: Iterable[tuple[str, ...]]) -> tuple[str, ...]:
+def join_scripts(scripts: Iterable[tuple[str, ...]]) -> tuple[str, ...]:
     """Combine argvs from `build_script_argv` into one, to run them in order in one SSH session.
 
     Each script has a separate frame in the output.
     """
-    words: list[str] = []
+    args: list[str] = []
     for argv in scripts:
         script, data = argv[2], argv[4:]
-        words += [str(len(data)), script, *data]
-    return ("sh", "-c", _JOINED, "stressor-checks", *words)
+        args += [str(len(data)), script, *data]
+    return ("sh", "-c", _RUN_ALL_SCRIPT, "stressor-checks", *args)
 
 
-def parse_facts(name: str, text: str) -> Facts | None:
+def parse_facts(name: str, text: str) -> ScriptFacts | None:
     """Parse the facts in the frame `name`. Returns None if the frame is missing or truncated."""
     lines = text.splitlines()
     try:
@@ -98,4 +98,4 @@ def parse_facts(name: str, text: str) -> Facts | None:
         key, separator, value = line.partition("=")
         if separator:
             values[key] = (*values.get(key, ()), value.strip())
-    return Facts(values)
+    return ScriptFacts(values)

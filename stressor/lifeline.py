@@ -22,7 +22,7 @@ from typing import Any
 from stressor import wire
 from stressor.errors import ConfigError
 from stressor.model import Host, Role, Route, Transport
-from stressor.system import exists
+from stressor.system import path_exists
 
 SCHEMA = 1
 MAX_RUNS = 20
@@ -209,7 +209,7 @@ def read_or_create_lifeline(state: Path, cluster: str) -> Lifeline:
     Raises ConfigError if the file is damaged, because replacing it would silently lose its runs.
     """
     path = get_lifeline_path(state, cluster)
-    return read_lifeline(path) if exists(path) else Lifeline(cluster, 0.0, ())
+    return read_lifeline(path) if path_exists(path) else Lifeline(cluster, 0.0, ())
 
 
 def record_run(state: Path, cluster: str, entry: RunEntry) -> Path:

@@ -6,7 +6,7 @@ The `try_parse_*` functions return None and leave the error message to the calle
 
 import re
 
-_BYTES: dict[str, int] = {
+_BYTES_PER_UNIT: dict[str, int] = {
     "B": 1,
     **{prefix + "iB": 1 << 10 * (power + 1) for power, prefix in enumerate(("K", "M", "G", "T"))},
     **{prefix + "B": int(1e3) ** (power + 1) for power, prefix in enumerate(("k", "M", "G", "T"))},
@@ -14,18 +14,18 @@ _BYTES: dict[str, int] = {
 # Fifteen digits are exact as a float. Without a bound, 400 digits would overflow to infinity.
 _NUMBER = r"(\d{1,15}(?:\.\d+)?)"
 _SIZE = re.compile(_NUMBER + r"\s?([A-Za-z]+)")
-_SHARE = re.compile(_NUMBER + r"\s?%")
+_PERCENT = re.compile(_NUMBER + r"\s?%")
 
 
-def size_bytes(value: object) -> int | None:
+def try_parse_size(value: object) -> int | None:
     """Parse `64MiB` (powers of 1024) or `64MB` (powers of 1000) to whole bytes; None if invalid."""
     match = _SIZE.fullmatch(value) if isinstance(value, str) else None
-    if match is None or match[2] not in _BYTES:
+    if match is None or match[2] not in _BYTES_PER_UNIT:
         return None
-    return round(float(match[1]) * _BYTES[match[2]])
+    return round(float(match[1]) * _BYTES_PER_UNIT[match[2]])
 
 
-def share(value: object) -> float | None:
+def try_parse_percent(value: object) -> float | None:
     """Parse `40%` to 0.4; None if invalid."""
-    match = _SHARE.fullmatch(value) if isinstance(value, str) else None
+    match = _PERCENT.fullmatch(value) if isinstance(value, str) else None
     return None if match is None else float(match[1]) / 100.0

@@ -17,14 +17,14 @@ from typing import Protocol
 
 from stressor.errors import ConfigError
 
-LINES_HELD = 10_000
+MAX_QUEUED_LINES = 10_000
 """Lines queued for the file (a few megabytes). If the disk stalls, further lines are dropped."""
-CLOSE_S = 2.0
+CLOSE_TIMEOUT_S = 2.0
 """How long a command waits at exit for queued lines to be written."""
-_ORDER = ("timestamp", "level", "event", "run", "phase", "node")
+_KEY_ORDER = ("timestamp", "level", "event", "run", "phase", "node")
 
 
-class Level(StrEnum):
+class LogLevel(StrEnum):
     """Log levels, lowest first."""
 
     DEBUG = "debug"
@@ -33,13 +33,13 @@ class Level(StrEnum):
     ERROR = "error"
 
 
-class Log(Protocol):
+class Logger(Protocol):
     """The logger interface. No method raises.
 
     `bind` returns a logger that adds the values to every line. `run`, `phase` and `node` come first.
     """
 
-    def bind(self, **values: object) -> "Log": ...
+    def bind(self, **values: object) -> "Logger": ...
 
     def debug(self, event: str, **values: object) -> object: ...
 
@@ -50,7 +50,7 @@ class Log(Protocol):
     def error(self, event: str, **values: object) -> object: ...
 
 
-class Screen(Protocol):
+class TextStream(Protocol):
     """A text stream such as stderr."""
 
     def write(self, text: str, /) -> object: ...
@@ -58,10 +58,10 @@ class Screen(Protocol):
     def flush(self) -> object: ...
 
 
-class Silent:
+class NullLogger:
     """A logger that discards everything."""
 
-    def bind(self, **values: object) -> "Silent":
+    def bind(self, **values: object) -> "NullLogger":
         return self
 
     def debug(self, event: str, **values: object) -> None: ...
@@ -74,7 +74,7 @@ class Silent:
 
 
 @contextlib.contextmanager
-def start(level: Level, file: Path | None = None, stderr: Screen | None = None) -> Iterator[Log]:
+def open_log(level: LogLevel, file: Path | None = None, stderr: TextStream | None = None) -> Iterator[Logger]:
     """Provide a logger for the duration of the block.
 
     `stderr`, if given, gets `level` and above. `file` gets the same and always INFO and above; it is appended to, or
@@ -82,12 +82,12 @@ def start(level: Level, file: Path | None = None, stderr: Screen | None = None) 
     """
     import structlog
 
-    sinks: list[tuple[int, _Screen | _File]] = []
+    sinks: list[tuple[int, _StreamSink | _FileSink]] = []
     if stderr is not None:
-        sinks.append((_rank(level), _Screen(stderr)))
-    kept = None if file is None else _File(_open(file))
-    if kept is not None:
-        sinks.append((min(_rank(level), _rank(Level.INFO)), kept))
+        sinks.append((_get_level_number(level), _StreamSink(stderr)))
+    file_sink = None if file is None else _FileSink(_open_log_file(file))
+    if file_sink is not None:
+        sinks.append((min(_get_level_number(level), _get_level_number(LogLevel.INFO)), file_sink))
     processors = structlog.processors
     try:
         yield structlog.wrap_logger(
@@ -95,27 +95,27 @@ def start(level: Level, file: Path | None = None, stderr: Screen | None = None) 
             processors=[
                 processors.add_log_level,
                 processors.TimeStamper(fmt="iso", utc=True),
-                _plain,
-                processors.LogfmtRenderer(key_order=_ORDER, drop_missing=True, bool_as_flag=False),
+                _sanitize_values,
+                processors.LogfmtRenderer(key_order=_KEY_ORDER, drop_missing=True, bool_as_flag=False),
             ],
-            wrapper_class=structlog.make_filtering_bound_logger(_least(sinks)),
+            wrapper_class=structlog.make_filtering_bound_logger(_find_lowest_level(sinks)),
             context_class=dict,
         )
     finally:
-        if kept is not None and file is not None:
-            _end(kept, file)
+        if file_sink is not None and file is not None:
+            _close_log_file(file_sink, file)
 
 
-def _rank(level: Level) -> int:
-    return 10 * (tuple(Level).index(level) + 1)
+def _get_level_number(level: LogLevel) -> int:
+    return 10 * (tuple(LogLevel).index(level) + 1)
 
 
-def _least(sinks: "list[tuple[int, _Screen | _File]]") -> int:
+def _find_lowest_level(sinks: "list[tuple[int, _StreamSink | _FileSink]]") -> int:
     """Return the lowest level of any sink. Without sinks it is CRITICAL, which no method logs at."""
     return min((rank for rank, _ in sinks), default=50)
 
 
-def _open(path: Path) -> int:
+def _open_log_file(path: Path) -> int:
     """Open without blocking, so that a pipe without a reader is an error instead of a hang."""
     flags = os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC | os.O_NONBLOCK
     try:
@@ -124,19 +124,19 @@ def _open(path: Path) -> int:
         raise ConfigError((f"{path}: cannot open the log file: {error.strerror}",)) from error
 
 
-def _end(kept: "_File", path: Path) -> None:
-    lost = kept.close(CLOSE_S)
+def _close_log_file(file_sink: "_FileSink", path: Path) -> None:
+    lost = file_sink.close(CLOSE_TIMEOUT_S)
     if lost and sys.stderr is not None:
         with contextlib.suppress(OSError):
             print(f"stressor: {path}: {lost} log lines were lost", file=sys.stderr)
 
 
-def _plain(_logger: object, _method: str, values: MutableMapping[str, object]) -> dict[str, object]:
+def _sanitize_values(_logger: object, _method: str, values: MutableMapping[str, object]) -> dict[str, object]:
     """Reduce each value to one line of printable ASCII: host and tool output is untrusted. None is `?`."""
-    return {name: _shown(value) for name, value in values.items()}
+    return {name: _format_value(value) for name, value in values.items()}
 
 
-def _shown(value: object) -> str | int | bool:
+def _format_value(value: object) -> str | int | bool:
     if isinstance(value, int | bool):
         return value
     if value is None:
@@ -144,33 +144,33 @@ def _shown(value: object) -> str | int | bool:
     if isinstance(value, float):
         return f"{value:.6g}"
     if isinstance(value, tuple | list):
-        return ",".join(str(_shown(one)) for one in value)
+        return ",".join(str(_format_value(item)) for item in value)
     flat = str(value).replace("\n", " ").encode("ascii", "backslashreplace").decode("ascii")
     return "".join(c if c.isprintable() else f"\\x{ord(c):02x}" for c in flat)
 
 
-class _Screen:
+class _StreamSink:
     """Writes lines to a terminal until a write fails."""
 
-    def __init__(self, stream: Screen) -> None:
-        self._stream, self._gone = stream, False
+    def __init__(self, stream: TextStream) -> None:
+        self._stream, self._failed = stream, False
 
     def put(self, line: str) -> None:
-        if not self._gone:
+        if not self._failed:
             try:
                 self._stream.write(line + "\n")
                 self._stream.flush()
             except (OSError, ValueError):
-                self._gone = True
+                self._failed = True
 
 
-class _File:
+class _FileSink:
     """Writes lines from a background thread, so that callers never wait for the disk."""
 
     def __init__(self, fd: int) -> None:
-        self._fd, self._lost, self._torn = fd, 0, False
-        self._lines: queue.Queue[str | None] = queue.Queue(LINES_HELD)
-        self._thread = threading.Thread(target=self._write, name="log", daemon=True)
+        self._fd, self._lost, self._truncated = fd, 0, False
+        self._lines: queue.Queue[str | None] = queue.Queue(MAX_QUEUED_LINES)
+        self._thread = threading.Thread(target=self._write_queued_lines, name="log", daemon=True)
         self._thread.start()
 
     def put(self, line: str) -> None:
@@ -189,41 +189,41 @@ class _File:
         os.close(self._fd)
         return self._lost
 
-    def _write(self) -> None:
+    def _write_queued_lines(self) -> None:
         while (line := self._lines.get()) is not None:
             try:
-                self._append(line)
+                self._append_line(line)
             except OSError:
                 self._lost += 1
 
-    def _append(self, line: str) -> None:
+    def _append_line(self, line: str) -> None:
         """Append a line. If a full disk truncated the previous line, terminate that one first."""
-        data = ("\n" if self._torn else "").encode() + line.encode() + b"\n"
+        data = ("\n" if self._truncated else "").encode() + line.encode() + b"\n"
         while data:
-            done = os.write(self._fd, data)
-            data = data[done:]
-            self._torn = bool(data)
+            written = os.write(self._fd, data)
+            data = data[written:]
+            self._truncated = bool(data)
 
 
 class _Tee:
     """The structlog backend: passes rendered lines to every sink whose level they reach."""
 
-    def __init__(self, sinks: tuple[tuple[int, _Screen | _File], ...]) -> None:
+    def __init__(self, sinks: tuple[tuple[int, _StreamSink | _FileSink], ...]) -> None:
         self._sinks = sinks
 
     def debug(self, line: str) -> None:
-        self._put(Level.DEBUG, line)
+        self._dispatch_line(LogLevel.DEBUG, line)
 
     def info(self, line: str) -> None:
-        self._put(Level.INFO, line)
+        self._dispatch_line(LogLevel.INFO, line)
 
     def warning(self, line: str) -> None:
-        self._put(Level.WARNING, line)
+        self._dispatch_line(LogLevel.WARNING, line)
 
     def error(self, line: str) -> None:
-        self._put(Level.ERROR, line)
+        self._dispatch_line(LogLevel.ERROR, line)
 
-    def _put(self, level: Level, line: str) -> None:
-        for least, sink in self._sinks:
-            if _rank(level) >= least:
+    def _dispatch_line(self, level: LogLevel, line: str) -> None:
+        for min_level, sink in self._sinks:
+            if _get_level_number(level) >= min_level:
                 sink.put(line)

@@ -18,19 +18,19 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from stressor import shipped
-from stressor.supervisor import supervise
+from stressor.supervisor import build_supervised_argv
 
 INVENTORY_PROGRAM = "ansible-inventory"
 TEMPLATE_PROGRAM = "ansible"
 RUNNER_PROGRAM = "ansible-runner"
-FOLDER = shipped.folder("playbooks")
+PLAYBOOK_DIR = shipped.get_data_dir("playbooks")
 MAX_MEMORY_BYTES = 2 * 2**30
 """For reading an inventory: scripts, vault files and templates cannot be measured beforehand."""
-_REAP_S = 2.0
-CANCEL_S = 5.0
+_REAP_TIMEOUT_S = 2.0
+CANCEL_TIMEOUT_S = 5.0
 """Time for ansible-runner to stop Ansible after the deadline."""
 
-SETTINGS: Mapping[str, str] = {
+ANSIBLE_ENV: Mapping[str, str] = {
     # Otherwise an inventory that cannot be parsed gives only a warning and no hosts.
     "ANSIBLE_INVENTORY_ANY_UNPARSED_IS_FAILED": "True",
     "ANSIBLE_INVENTORY_UNPARSED_FAILED": "True",
@@ -46,10 +46,10 @@ SETTINGS: Mapping[str, str] = {
     "ANSIBLE_LOG_PATH": "/dev/null",
 }
 """Overrides of the operator's Ansible configuration. Everything else applies, notably vault password files."""
-_HOST_KEYS = {"ansible_host_key_checking": True, "ansible_ssh_host_key_checking": True}
+_HOST_KEY_CHECKING = {"ansible_host_key_checking": True, "ansible_ssh_host_key_checking": True}
 """Passed as extra variables, which outrank the inventory, ansible.cfg and the environment. ansible-runner disables host
 key checking in the environment by default."""
-_NO_QUESTION = {"SSH_ASKPASS": "false", "SSH_ASKPASS_REQUIRE": "force"}
+_NO_SSH_PROMPT = {"SSH_ASKPASS": "false", "SSH_ASKPASS_REQUIRE": "force"}
 """ansible-runner gives ssh a terminal, where it would prompt about an unknown host key until the deadline. This answers
 "no" immediately (ssh(1), OpenSSH 8.4 and later)."""
 _RUNNER_TIMEOUT = 254
@@ -66,7 +66,7 @@ _MAX_REASON_CHARS = 400
 
 
 @dataclass(frozen=True, slots=True)
-class Answer:
+class ProgramOutput:
     """The output of a program. `returncode` is None if it was killed at the deadline."""
 
     returncode: int | None
@@ -75,95 +75,95 @@ class Answer:
 
 
 @dataclass(frozen=True, slots=True)
-class Ansible:
+class AnsibleInstallation:
     """An ansible-core that is installed in `folder`."""
 
     folder: Path
 
-    def ask(self, program: str, arguments: tuple[str, ...], deadline_s: float) -> Answer:
+    def run_program(self, program: str, arguments: tuple[str, ...], deadline_s: float) -> ProgramOutput:
         """Run `program` for at most `deadline_s`. Raises OSError if it cannot be started.
 
         It runs in the current directory, where Ansible looks for its configuration, and in a new session with an empty
         stdin, so it cannot prompt for a password.
         """
         child = subprocess.Popen(
-            supervise((str(self.folder / program), *arguments), max_memory_bytes=MAX_MEMORY_BYTES),
+            build_supervised_argv((str(self.folder / program), *arguments), max_memory_bytes=MAX_MEMORY_BYTES),
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,
             start_new_session=True,
-            env={**os.environ, **SETTINGS},
+            env={**os.environ, **ANSIBLE_ENV},
         )
         with child:
             try:
                 stdout, stderr = child.communicate(timeout=deadline_s)
             except subprocess.TimeoutExpired:
-                return Answer(None, b"", _ended(child))
+                return ProgramOutput(None, b"", _kill_process_group(child))
             except BaseException:
-                _ended(child)
+                _kill_process_group(child)
                 raise
-        return Answer(child.returncode, stdout, stderr)
+        return ProgramOutput(child.returncode, stdout, stderr)
 
 
 @dataclass(frozen=True, slots=True)
-class Playbooks:
+class PlaybookRunner:
     """Runs the playbooks in `folder` with ansible-runner, which gets `cancel_s` to stop Ansible."""
 
-    ansible: Ansible
+    ansible: AnsibleInstallation
     inventory: Path
-    folder: Path = FOLDER
-    cancel_s: float = CANCEL_S
+    folder: Path = PLAYBOOK_DIR
+    cancel_s: float = CANCEL_TIMEOUT_S
 
-    def play(self, name: str, variables: Mapping[str, str], hosts: int, deadline_s: float) -> str:
+    def run_playbook(self, name: str, variables: Mapping[str, str], hosts: int, deadline_s: float) -> str:
         """Run the playbook `name` on `hosts` hosts in parallel, and return a one-line summary.
 
         It runs in the current directory, where Ansible looks for its configuration. Raises OSError if ansible-runner
         cannot be started.
         """
-        with TemporaryDirectory(prefix="stressor-runner-") as private:
-            env = Path(private, "env")
+        with TemporaryDirectory(prefix="stressor-runner-") as private_dir:
+            env = Path(private_dir, "env")
             env.mkdir()
             # Ansible evaluates extra variables as templates unless they are marked unsafe.
             literals = {key: {"__ansible_unsafe": value} for key, value in variables.items()}
-            (env / "extravars").write_text(json.dumps({**literals, **_HOST_KEYS}))
+            (env / "extravars").write_text(json.dumps({**literals, **_HOST_KEY_CHECKING}))
             timeout_s = max(1, round(deadline_s))
             (env / "settings").write_text(json.dumps({"job_timeout": timeout_s}))
-            began_s = time.monotonic()
-            where = (
+            started_s = time.monotonic()
+            project_args = (
                 "--project-dir",
                 str(Path.cwd()),
                 "--inventory",
                 str(self.inventory.absolute()),
             )
-            book = ("-p", str(self.folder / f"{name}.yml"), "--forks", str(max(5, hosts)))
-            returncode, said = self._run(("run", private, *where, *book), deadline_s)
-        output = said.decode("utf-8", "replace")
-        is_overdue = time.monotonic() - began_s >= deadline_s + self.cancel_s
+            playbook_args = ("-p", str(self.folder / f"{name}.yml"), "--forks", str(max(5, hosts)))
+            returncode, stdout = self._invoke_runner(("run", private_dir, *project_args, *playbook_args), deadline_s)
+        output = stdout.decode("utf-8", "replace")
+        is_overdue = time.monotonic() - started_s >= deadline_s + self.cancel_s
         if returncode == _RUNNER_TIMEOUT or (returncode != 0 and is_overdue):
             reason = describe_timeout(output, timeout_s)
         else:
-            reason = (find_failure(output) if returncode != 0 else "") or _last_line(output)
+            reason = (find_failure(output) if returncode != 0 else "") or _get_last_line(output)
         return f"ansible-runner exited with {returncode}: {reason}"
 
-    def _run(self, arguments: tuple[str, ...], deadline_s: float) -> tuple[int | None, bytes]:
+    def _invoke_runner(self, arguments: tuple[str, ...], deadline_s: float) -> tuple[int | None, bytes]:
         """ansible-runner stops Ansible itself on timeout or SIGTERM."""
         path = os.pathsep.join((str(self.ansible.folder), os.environ.get("PATH", os.defpath)))
         child = subprocess.Popen(
-            supervise((str(self.ansible.folder / RUNNER_PROGRAM), *arguments)),
+            build_supervised_argv((str(self.ansible.folder / RUNNER_PROGRAM), *arguments)),
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
             start_new_session=True,
-            env={**os.environ, **_NO_QUESTION, "PATH": path, "ANSIBLE_NOCOLOR": "True"},
+            env={**os.environ, **_NO_SSH_PROMPT, "PATH": path, "ANSIBLE_NOCOLOR": "True"},
         )
         with child:
             try:
-                said, _ = child.communicate(timeout=deadline_s + self.cancel_s)
+                stdout, _ = child.communicate(timeout=deadline_s + self.cancel_s)
             except BaseException as error:
-                said = _told_to_end(child, self.cancel_s)
+                stdout = _terminate_child(child, self.cancel_s)
                 if not isinstance(error, subprocess.TimeoutExpired):
                     raise
-        return child.returncode, said
+        return child.returncode, stdout
 
 
 def find_failure(output: str) -> str:
@@ -193,35 +193,35 @@ def _describe_last_task(output: str) -> str:
     return f' in task "{tasks[-1]}"' if tasks else ""
 
 
-def _last_line(output: str) -> str:
+def _get_last_line(output: str) -> str:
     lines = output.strip().splitlines()
     return lines[-1].strip() if lines else "no output"
 
 
-def find_ansible(interpreter: str, search_path: str | None) -> Ansible | None:
+def find_ansible(interpreter: str, search_path: str | None) -> AnsibleInstallation | None:
     """Find ansible-core next to the Python `interpreter`, else on `search_path`. None if it is not installed."""
-    for places in (str(Path(interpreter).parent), search_path):
-        found = shutil.which(INVENTORY_PROGRAM, path=places) if places else None
-        if found is not None:
-            return Ansible(Path(found).absolute().parent)
+    for directories in (str(Path(interpreter).parent), search_path):
+        program = shutil.which(INVENTORY_PROGRAM, path=directories) if directories else None
+        if program is not None:
+            return AnsibleInstallation(Path(program).absolute().parent)
     return None
 
 
-def _told_to_end(child: subprocess.Popen[bytes], within_s: float) -> bytes:
+def _terminate_child(child: subprocess.Popen[bytes], within_s: float) -> bytes:
     """Send SIGTERM, give the child time to stop its children, and return its stdout."""
     child.terminate()
     try:
-        return child.communicate(timeout=within_s + _REAP_S)[0]
+        return child.communicate(timeout=within_s + _REAP_TIMEOUT_S)[0]
     except subprocess.TimeoutExpired:
-        _ended(child)
+        _kill_process_group(child)
         return b""
 
 
-def _ended(child: subprocess.Popen[bytes]) -> bytes:
+def _kill_process_group(child: subprocess.Popen[bytes]) -> bytes:
     """Kill the child's process group and return its stderr so far."""
     with contextlib.suppress(ProcessLookupError):
         os.killpg(child.pid, signal.SIGKILL)
     try:
-        return child.communicate(timeout=_REAP_S)[1]
+        return child.communicate(timeout=_REAP_TIMEOUT_S)[1]
     except subprocess.TimeoutExpired:
         return b""

@@ -30,7 +30,7 @@ _CANNOT_START = 127
 _HANDLED = (signal.SIGCHLD, signal.SIGTERM, signal.SIGINT)
 
 
-def supervise(argv: Sequence[str], *, max_memory_bytes: int = 0) -> tuple[str, ...]:
+def build_supervised_argv(argv: Sequence[str], *, max_memory_bytes: int = 0) -> tuple[str, ...]:
     """Build the command line that runs `argv` under supervision, as a child of this process.
 
     Raises OSError if the program is missing or not executable, as `subprocess.Popen` would.

@@ -6,10 +6,10 @@ from pathlib import Path
 
 _MFD_CLOEXEC = 1
 """From linux/memfd.h."""
-_ABSENT = frozenset({errno.ENOENT, errno.ENOTDIR, errno.ELOOP})
+_NOT_FOUND_ERRNOS = frozenset({errno.ENOENT, errno.ENOTDIR, errno.ELOOP})
 
 
-def exists(path: Path) -> bool:
+def path_exists(path: Path) -> bool:
     """Return whether `path` exists. Raises OSError if that cannot be determined.
 
     Since Python 3.14, `Path.exists` also returns False for a failing disk.
@@ -17,7 +17,7 @@ def exists(path: Path) -> bool:
     try:
         path.stat()
     except OSError as error:
-        if error.errno not in _ABSENT:
+        if error.errno not in _NOT_FOUND_ERRNOS:
             raise
         return False
     except ValueError:
@@ -25,7 +25,7 @@ def exists(path: Path) -> bool:
     return True
 
 
-def memory_file(name: str) -> int:
+def create_memory_file(name: str) -> int:
     """Create an anonymous in-memory file (memfd_create(2)) that is closed on exec. Raises OSError."""
     if hasattr(os, "memfd_create"):
         return os.memfd_create(name, _MFD_CLOEXEC)

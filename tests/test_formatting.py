@@ -7,9 +7,9 @@ import pytest
 from stressor.checks.baseline import _format_latency
 from stressor.findings.part import format_latency
 from stressor.formatting import format_duration, format_number
-from stressor.report.lines import number
-from stressor.report.psi import size
-from stressor.report.units import shown
+from stressor.report.lines import format_compact
+from stressor.report.psi import format_size
+from stressor.report.units import format_signal_value
 
 
 @pytest.mark.parametrize(
@@ -42,6 +42,6 @@ def test_durations_change_unit_at_one_second(render, seconds, text):
 
 
 def test_report_values_have_no_exponent():
-    assert number(0.00005) == "0.00005"
-    assert shown("cpu_ratio", 12.0) == "1200 %"
-    assert size(2 * 10**12) == "2000 GB"
+    assert format_compact(0.00005) == "0.00005"
+    assert format_signal_value("cpu_ratio", 12.0) == "1200 %"
+    assert format_size(2 * 10**12) == "2000 GB"

@@ -9,9 +9,9 @@ import sys
 
 import pytest
 
-from stressor.supervisor import build_prefix, supervise
+from stressor.supervisor import build_prefix, build_supervised_argv
 
-PATIENCE_S = 20
+TIMEOUT_S = 20
 # The grandchild is an orphan in a separate session and ignores SIGTERM.
 HANGING = """\
 #!/bin/sh
@@ -59,7 +59,7 @@ def start_caller(folder, program):
         caller = subprocess.Popen((sys.executable, "-c", script), env=env, start_new_session=True)
         stack.callback(caller.wait)
         stack.callback(caller.kill)
-        assert select.select([pipe], [], [], PATIENCE_S)[0]
+        assert select.select([pipe], [], [], TIMEOUT_S)[0]
         processes = [os.pidfd_open(int(pid)) for pid in pipe.readline().split()]
         for process in processes:
             stack.callback(kill_and_close, process)
@@ -84,11 +84,11 @@ def test_no_descendant_outlives_stressor(tmp_path, program, send, number):
         assert len(processes) == 2
         assert not select.select(processes, [], [], 0)[0]
         send(caller.pid, number)
-        assert all(select.select([process], [], [], PATIENCE_S)[0] for process in processes)
+        assert all(select.select([process], [], [], TIMEOUT_S)[0] for process in processes)
 
 
 def test_streams_arguments_and_exit_code_pass_through():
-    argv = supervise(("sh", "-c", 'cat; echo "$0" >&2; exit 7', "a b;$(id)"))
+    argv = build_supervised_argv(("sh", "-c", 'cat; echo "$0" >&2; exit 7', "a b;$(id)"))
     result = subprocess.run(argv, input=b"in", capture_output=True, check=False)
     assert (result.returncode, result.stdout, result.stderr) == (7, b"in", b"a b;$(id)\n")
 
@@ -101,13 +101,13 @@ def test_processes_left_by_a_finished_program_are_killed_unless_kept(keep, outpu
 
 
 def test_memory_limit_applies_to_the_program():
-    argv = supervise(("sh", "-c", "ulimit -d"), max_memory_bytes=2**30)
+    argv = build_supervised_argv(("sh", "-c", "ulimit -d"), max_memory_bytes=2**30)
     assert subprocess.run(argv, capture_output=True, check=True).stdout == b"1048576\n"
 
 
 def test_program_that_cannot_start_raises_as_popen_does(tmp_path):
     with pytest.raises(FileNotFoundError):
-        supervise((str(tmp_path / "program"),))
+        build_supervised_argv((str(tmp_path / "program"),))
     (tmp_path / "program").touch()
     with pytest.raises(PermissionError):
-        supervise((str(tmp_path / "program"),))
+        build_supervised_argv((str(tmp_path / "program"),))

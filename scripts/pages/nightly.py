@@ -10,7 +10,7 @@ from typing import Any
 
 from scripts.pages.results import format_provenance
 from stressor.core.tonight import ACK_TOLERANCE_RUNS
-from stressor.report.lines import number
+from stressor.report.lines import format_compact
 
 THROUGH_KUBELET = re.compile(r"density/(?:(?:kubelet|sandbox|container)_\w+|node_pods_per_s)")
 """Metrics that a slower kubelet makes worse."""
@@ -134,15 +134,15 @@ def _table(found: Sequence[Told], start: int) -> Iterator[str]:
     yield "|---|---|---|---|---|"
     for one in found:
         when = ("–" if at is None else str(at - start + 1) for at in (one.suspected, one.confirmed))
-        yield f"| {one.metric} | {number(one.before)} | {number(one.after)} | {' | '.join(when)} |"
+        yield f"| {one.metric} | {format_compact(one.before)} | {format_compact(one.after)} | {' | '.join(when)} |"
 
 
 def _false(one: Told, series: Mapping[str, Sequence[float | None]]) -> str:
-    levels = f"{number(one.before)} -> {number(one.after)} from run {one.first + 1} on"
+    levels = f"{format_compact(one.before)} -> {format_compact(one.after)} from run {one.first + 1} on"
     if one.confirmed is None:
         return f"- suspected: {one.metric}, {levels}"
     why = WHY.get(one.metric, "not explained yet")
-    values = " ".join(map(number, series.get(one.metric, ())))
+    values = " ".join(map(format_compact, series.get(one.metric, ())))
     return f"- **confirmed**: {one.metric}, {levels}. Why: {why}. All runs: {values}"
 
 

@@ -1,13 +1,13 @@
 """docs/cli.md, from the commands themselves: `make docs` writes it."""
 
-from stressor.cli.manual import commands
+from stressor.cli.manual import walk_commands
 from stressor.main import stressor
 
 HEAD = "# Commands\n\nWhat `--help` prints for each command. `make docs` writes this page.\n"
 
 
 def reference() -> str:
-    helps = (f"\n## {c.command_path}\n\n```text\n{c.get_help()}\n```\n" for c in commands(stressor))
+    helps = (f"\n## {c.command_path}\n\n```text\n{c.get_help()}\n```\n" for c in walk_commands(stressor))
     return HEAD + "".join(helps)
 
 

@@ -13,7 +13,7 @@ from stressor.checks.base import (
     HostCheck,
     ScriptOutput,
     evaluate_check,
-    joined,
+    join_scripts,
     make_unknown_finding,
     parse_reading,
 )
@@ -30,7 +30,7 @@ def build_audit_commands(extra_checks: Sequence[HostCheck] = ()) -> dict[str, st
     Extra directories can be appended to `room` as quoted arguments. `snapshots` is for etcd hosts.
     """
     argvs = {
-        "checks": joined(
+        "checks": join_scripts(
             (
                 *(check.build_command(_GENERIC_HOST) for check in (*_BATCHED_CHECKS, *extra_checks)),
                 sshd.build_command(_GENERIC_HOST),

@@ -9,10 +9,10 @@ from enum import StrEnum
 from typing import Protocol
 
 from stressor import wire
-from stressor.framing import Facts as Facts
-from stressor.framing import joined as joined
+from stressor.framing import ScriptFacts as ScriptFacts
+from stressor.framing import build_script_argv as build_script_argv
+from stressor.framing import join_scripts as join_scripts
 from stressor.framing import parse_facts as parse_facts
-from stressor.framing import script_argv as script_argv
 from stressor.model import Host
 
 
@@ -72,7 +72,7 @@ class HostReading:
     """The complete, parsed facts of one check on one host."""
 
     host: str
-    facts: Facts
+    facts: ScriptFacts
     sent_unix_s: float
     received_unix_s: float
 

@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
-from stressor.checks.base import CheckFinding, CheckLevel, HostReading, make_unknown_finding, script_argv
+from stressor.checks.base import CheckFinding, CheckLevel, HostReading, build_script_argv, make_unknown_finding
 from stressor.checks.routes import find_inventory_host
 from stressor.model import Host, Role
 
@@ -45,7 +45,7 @@ class LocalMachine:
 
 
 def build_boot_id_command(host: Host) -> tuple[str, ...]:
-    return script_argv(ORCHESTRATOR_CHECK, _BOOT_ID_SCRIPT)
+    return build_script_argv(ORCHESTRATOR_CHECK, _BOOT_ID_SCRIPT)
 
 
 def check_separate_machine(
@@ -55,7 +55,7 @@ def check_separate_machine(
 
     WARN for a disposable cluster, which may run on the local machine as the lab does.
     """
-    host_boot_id = reading.facts.one("boot")
+    host_boot_id = reading.facts.get_last("boot")
     level = choose_same_machine_level(disposable=disposable)
     if host_boot_id is None or machine.boot_id is None:
         reason = "whether stressor is running on this host"

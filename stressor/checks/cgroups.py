@@ -1,6 +1,6 @@
 """Check how the guard can kill a load cgroup on the host."""
 
-from stressor.checks.base import CheckFinding, CheckLevel, HostReading, make_unknown_finding, script_argv
+from stressor.checks.base import CheckFinding, CheckLevel, HostReading, build_script_argv, make_unknown_finding
 from stressor.model import Host
 
 NAME = "cgroup"
@@ -18,7 +18,7 @@ for file in "${v2:-/nowhere}"/*/cgroup.freeze; do [ -e "$file" ] && echo "freeze
 
 def build_command(host: Host) -> tuple[str, ...]:
     """List the cgroup mounts and the files that a kill would write."""
-    return script_argv(NAME, _SCRIPT)
+    return build_script_argv(NAME, _SCRIPT)
 
 
 def evaluate_reading(reading: HostReading) -> tuple[CheckFinding, ...]:
@@ -28,23 +28,28 @@ def evaluate_reading(reading: HostReading) -> tuple[CheckFinding, ...]:
     #3199), as does freezing first.
     """
     facts = reading.facts
-    if facts.one("mounts") is None:
+    if facts.get_last("mounts") is None:
         reason = "/proc/self/mounts could not be read"
         return (
             make_unknown_finding(
                 NAME, reading.host, CheckLevel.FAIL, reason, "check that /proc is mounted", code="cgroups-unknown"
             ),
         )
-    if facts.one("freezer_v1"):
+    if facts.get_last("freezer_v1"):
         return (CheckFinding(NAME, reading.host, CheckLevel.PASS, "v1 freezer: freeze, kill, thaw"),)
-    if facts.one("kill"):
+    if facts.get_last("kill"):
         return (CheckFinding(NAME, reading.host, CheckLevel.PASS, "v2 with cgroup.kill"),)
-    if facts.one("freeze"):
+    if facts.get_last("freeze"):
         return (CheckFinding(NAME, reading.host, CheckLevel.PASS, "v2 without cgroup.kill: freeze, kill"),)
     text = "no freezer and no cgroup.kill: processes are killed individually"
     return (
         CheckFinding(
-            NAME, reading.host, CheckLevel.WARN, text, _suggest_remedy(facts.one("v2")), code="cgroup-kill-unavailable"
+            NAME,
+            reading.host,
+            CheckLevel.WARN,
+            text,
+            _suggest_remedy(facts.get_last("v2")),
+            code="cgroup-kill-unavailable",
         ),
     )
 

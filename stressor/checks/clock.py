@@ -6,7 +6,7 @@ node that is n seconds behind can start and end load n seconds late.
 
 import re
 
-from stressor.checks.base import CheckFinding, CheckLevel, HostReading, make_unknown_finding, script_argv
+from stressor.checks.base import CheckFinding, CheckLevel, HostReading, build_script_argv, make_unknown_finding
 from stressor.model import Host
 
 NAME = "clock"
@@ -21,7 +21,7 @@ _UNIX = re.compile(r"(\d{9,11})(?:\.(\d{1,9})?.*)?")
 
 
 def build_command(host: Host) -> tuple[str, ...]:
-    return script_argv(NAME, _SCRIPT)
+    return build_script_argv(NAME, _SCRIPT)
 
 
 def evaluate_reading(reading: HostReading) -> tuple[CheckFinding, ...]:
@@ -29,7 +29,7 @@ def evaluate_reading(reading: HostReading) -> tuple[CheckFinding, ...]:
 
     FAIL and PASS must hold despite the uncertainty. Otherwise WARN, as unknown if the round trip was too slow.
     """
-    match = _UNIX.fullmatch(reading.facts.one("unix") or "")
+    match = _UNIX.fullmatch(reading.facts.get_last("unix") or "")
     remedy = "synchronise the clock; check with chronyc tracking or timedatectl"
     round_trip_s = reading.received_unix_s - reading.sent_unix_s
     if match is None or round_trip_s < 0:

@@ -1,6 +1,6 @@
 """Check that /proc/diskstats counts flushes, which the guard's disk latency limit needs."""
 
-from stressor.checks.base import CheckFinding, CheckLevel, HostReading, make_unknown_finding, script_argv
+from stressor.checks.base import CheckFinding, CheckLevel, HostReading, build_script_argv, make_unknown_finding
 from stressor.model import Host
 
 NAME = "flush-count"
@@ -14,12 +14,12 @@ _VIRTUAL_DEVICES = ("loop", "ram", "zram", "fd", "sr")
 
 
 def build_command(host: Host) -> tuple[str, ...]:
-    return script_argv(NAME, _SCRIPT)
+    return build_script_argv(NAME, _SCRIPT)
 
 
 def evaluate_reading(reading: HostReading) -> tuple[CheckFinding, ...]:
     """PASS if every real disk has the flush columns."""
-    rows = [line.split() for line in reading.facts.all("disk")]
+    rows = [line.split() for line in reading.facts.get_all("disk")]
     disks = [row for row in rows if len(row) >= 3 and not row[2].startswith(_VIRTUAL_DEVICES)]
     if not disks:
         reason = "no disk in /proc/diskstats"

@@ -1,7 +1,7 @@
 """Check free space and inodes where the guard, kubelet, etcd and load write."""
 
-from stressor.checks.base import CheckFinding, CheckLevel, HostReading, make_unknown_finding, script_argv
-from stressor.framing import counted
+from stressor.checks.base import CheckFinding, CheckLevel, HostReading, build_script_argv, make_unknown_finding
+from stressor.framing import parse_unsigned_int
 from stressor.model import Host
 
 NAME = "free-disk"
@@ -35,12 +35,12 @@ FAIL_RUN_FREE_BYTES = 16 * 2**20
 def build_command(host: Host) -> tuple[str, ...]:
     """Run df for /run, /var/lib, the scratch directory and etcd's data directory."""
     host_paths = [path for path in (host.scratch_dir, host.etcd_data_dir) if path]
-    return script_argv(NAME, _SCRIPT, *dict.fromkeys((*_DEFAULT_PATHS, *host_paths)))
+    return build_script_argv(NAME, _SCRIPT, *dict.fromkeys((*_DEFAULT_PATHS, *host_paths)))
 
 
 def evaluate_reading(reading: HostReading) -> tuple[CheckFinding, ...]:
     """Return one finding per path."""
-    paths = reading.facts.all("place")
+    paths = reading.facts.get_all("place")
     if not paths:
         return (
             make_unknown_finding(
@@ -56,8 +56,8 @@ def evaluate_reading(reading: HostReading) -> tuple[CheckFinding, ...]:
 
 
 def _check_path(reading: HostReading, path: str) -> CheckFinding:
-    space = _parse_df_row(reading.facts.all(f"k:{path}"))
-    inodes = _parse_inode_usage(reading.facts.all(f"i:{path}"))
+    space = _parse_df_row(reading.facts.get_all(f"k:{path}"))
+    inodes = _parse_inode_usage(reading.facts.get_all(f"i:{path}"))
     if space is None or inodes is None:
         reason = f"df printed nothing for {path[-30:]}"
         return make_unknown_finding(
@@ -99,7 +99,7 @@ def _parse_df_row(lines: tuple[str, ...]) -> tuple[int, int] | None:
     columns = lines[-1].split() if lines else []
     for index, column in enumerate(columns):
         if index and column.endswith("%"):
-            used, free = counted(column[:-1]), counted(columns[index - 1])
+            used, free = parse_unsigned_int(column[:-1]), parse_unsigned_int(columns[index - 1])
             if used is not None and free is not None:
                 return used, free
     return None

@@ -1,6 +1,6 @@
 """Check that systemd can run the kill at the deadline, even if the guard has died."""
 
-from stressor.checks.base import CheckFinding, CheckLevel, HostReading, make_unknown_finding, script_argv
+from stressor.checks.base import CheckFinding, CheckLevel, HostReading, build_script_argv, make_unknown_finding
 from stressor.model import Host
 
 NAME = "host-timer"
@@ -16,17 +16,17 @@ _READY_STATES = ("running", "degraded")
 
 def build_command(host: Host) -> tuple[str, ...]:
     """Test that systemd-run exists, and that systemd is PID 1 and responds within 3 s."""
-    return script_argv(NAME, _SCRIPT)
+    return build_script_argv(NAME, _SCRIPT)
 
 
 def evaluate_reading(reading: HostReading) -> tuple[CheckFinding, ...]:
     """WARN at worst: the timer is one of four independent deadlines (I2)."""
     facts, host = reading.facts, reading.host
-    if facts.one("systemd_run") is None:
+    if facts.get_last("systemd_run") is None:
         return (_report_missing_timer(host, "no systemd-run", "install systemd, or watch the deadline"),)
-    if facts.one("pid1") is None:
+    if facts.get_last("pid1") is None:
         return (_report_missing_timer(host, "PID 1 is not systemd", "watch the deadline yourself"),)
-    state = facts.one("state")
+    state = facts.get_last("state")
     if state is None:
         reason = "PID 1 did not respond within 3 s"
         return (

@@ -4,7 +4,7 @@ import re
 from dataclasses import dataclass
 from enum import StrEnum
 
-from stressor.checks.base import CheckFinding, CheckLevel, HostReading, make_unknown_finding, script_argv
+from stressor.checks.base import CheckFinding, CheckLevel, HostReading, build_script_argv, make_unknown_finding
 from stressor.model import Host
 
 NAME = "leftovers"
@@ -63,23 +63,23 @@ class HostHold(StrEnum):
 
 def build_command(host: Host) -> tuple[str, ...]:
     """List the run directories, their tombstones and their guard processes."""
-    return script_argv(NAME, _SCRIPT)
+    return build_script_argv(NAME, _SCRIPT)
 
 
 def evaluate_reading(reading: HostReading) -> tuple[CheckFinding, ...]:
     """FAIL for a running guard. WARN for a dead guard without a tombstone, or a kill without proof."""
     facts, host = reading.facts, reading.host
-    if facts.one("folder") == "none":
+    if facts.get_last("folder") == "none":
         return (CheckFinding(NAME, host, CheckLevel.PASS, "no state from earlier runs"),)
-    if facts.one("folder") is None:
+    if facts.get_last("folder") is None:
         remedy = "run `ls -l /run/stressor` as root"
         return (
             make_unknown_finding(NAME, host, CheckLevel.FAIL, "/run/stressor", remedy, code="run-state-unreadable"),
         )
-    ended = set(facts.all("tombstone"))
+    ended = set(facts.get_all("tombstone"))
     active = list_host_owners(reading)
-    dead = sorted(set(facts.all("run")) - ended - {RECOVERY_DIR} - {owner.run for owner in active})
-    unproven = sorted(set(facts.all("unproven")) & ended - {owner.run for owner in active})
+    dead = sorted(set(facts.get_all("run")) - ended - {RECOVERY_DIR} - {owner.run for owner in active})
+    unproven = sorted(set(facts.get_all("unproven")) & ended - {owner.run for owner in active})
     findings = (
         *_report_running_guards(host, active),
         *_report_unproven_runs(host, dead, "lost its guard", "guard-lost"),
@@ -92,22 +92,22 @@ def evaluate_reading(reading: HostReading) -> tuple[CheckFinding, ...]:
 def list_host_owners(reading: HostReading) -> tuple[HostOwner, ...]:
     """Return the runs that have a running guard on the host."""
     facts = reading.facts
-    users = dict(line.split(" ", 1) for line in facts.all("holder") if " " in line)
-    guard_pids = dict(filter(None, map(_parse_running_guard, facts.all("guard"))))
+    users = dict(line.split(" ", 1) for line in facts.get_all("holder") if " " in line)
+    guard_pids = dict(filter(None, map(_parse_running_guard, facts.get_all("guard"))))
     return tuple(HostOwner(run, pid, users.get(run, "-")[:64]) for run, pid in guard_pids.items())
 
 
 def get_host_hold(reading: HostReading, run: str) -> HostHold | None:
     """Return whether `run` holds the host, or None if /run/stressor is unreadable."""
     facts = reading.facts
-    if facts.one("folder") == "none":
+    if facts.get_last("folder") == "none":
         return HostHold.FREE
-    if facts.one("folder") is None:
+    if facts.get_last("folder") is None:
         return None
     if any(owner.run == run for owner in list_host_owners(reading)):
         return HostHold.HELD
-    killed = run in facts.all("tombstone") and run in facts.all("proven")
-    return HostHold.FREE if killed or run not in facts.all("run") else HostHold.UNPROVEN
+    killed = run in facts.get_all("tombstone") and run in facts.get_all("proven")
+    return HostHold.FREE if killed or run not in facts.get_all("run") else HostHold.UNPROVEN
 
 
 def _parse_running_guard(line: str) -> tuple[str, str] | None:

@@ -4,8 +4,8 @@ plan is refused regardless of the kubelet's eviction settings."""
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from stressor.checks.base import CheckFinding, CheckLevel, HostReading, make_unknown_finding, script_argv
-from stressor.framing import counted
+from stressor.checks.base import CheckFinding, CheckLevel, HostReading, build_script_argv, make_unknown_finding
+from stressor.framing import parse_unsigned_int
 from stressor.model import Host
 
 MEMORY_CHECK = "memory-room"
@@ -25,14 +25,14 @@ class MemoryCheck:
     NAME = MEMORY_CHECK
 
     def build_command(self, host: Host) -> tuple[str, ...]:
-        return script_argv(MEMORY_CHECK, _MEMINFO_SCRIPT)
+        return build_script_argv(MEMORY_CHECK, _MEMINFO_SCRIPT)
 
     def evaluate_reading(self, reading: HostReading) -> tuple[CheckFinding, ...]:
         """FAIL if the load does not fit or available memory is unknown."""
         needed = self.held_bytes.get(reading.host, 0)
         if not needed:
             return (CheckFinding(MEMORY_CHECK, reading.host, CheckLevel.SKIP, "no memory load on this host"),)
-        total, free = (_parse_meminfo_bytes(reading.facts.one(f"Mem{field}")) for field in ("Total", "Available"))
+        total, free = (_parse_meminfo_bytes(reading.facts.get_last(f"Mem{field}")) for field in ("Total", "Available"))
         if total is None or free is None:
             reason = "/proc/meminfo has no MemTotal or MemAvailable"
             return (
@@ -57,5 +57,5 @@ class MemoryCheck:
 def _parse_meminfo_bytes(text: str | None) -> int | None:
     """Parse `123 kB`, where the kernel's kB is 1024 bytes."""
     number, _, unit = (text or "").partition(" ")
-    kib = counted(number)
+    kib = parse_unsigned_int(number)
     return kib * 1024 if kib is not None and unit == "kB" else None

@@ -2,7 +2,7 @@
 
 import shlex
 
-from stressor.checks.base import CheckFinding, CheckLevel, HostReading, make_unknown_finding, script_argv
+from stressor.checks.base import CheckFinding, CheckLevel, HostReading, build_script_argv, make_unknown_finding
 from stressor.model import Host
 
 NAME = "own-name"
@@ -30,14 +30,14 @@ END
 
 def build_command(host: Host) -> tuple[str, ...]:
     """Read the hostname, its local sources and the resolvers, and time a lookup (3 s limit)."""
-    return script_argv(NAME, _SCRIPT)
+    return build_script_argv(NAME, _SCRIPT)
 
 
 def evaluate_reading(reading: HostReading) -> tuple[CheckFinding, ...]:
     """WARN if only DNS can resolve the name, because sudo always looks it up (sudoers(5), `fqdn`)."""
     facts, host = reading.facts, reading.host
-    name = facts.one("name")
-    if name is None or facts.one("hosts") is None:
+    name = facts.get_last("name")
+    if name is None or facts.get_last("hosts") is None:
         reason = "the hostname or /etc/hosts could not be read"
         return (
             make_unknown_finding(
@@ -45,13 +45,13 @@ def evaluate_reading(reading: HostReading) -> tuple[CheckFinding, ...]:
             ),
         )
     remedy = f"echo {shlex.quote(f'127.0.1.1 {name[:_MAX_HOSTNAME_LENGTH]}')} >>/etc/hosts"
-    if facts.one("lookup") == "slow":
+    if facts.get_last("lookup") == "slow":
         # This is the same lookup that sudo makes, so it overrides what the files say.
         text = f"looking up {name[:20]} takes more than 3 s, which delays sudo -n"
         return (CheckFinding(NAME, host, CheckLevel.WARN, text, remedy, code="hostname-lookup-slow"),)
-    if facts.one("known") is not None:
+    if facts.get_last("known") is not None:
         return (CheckFinding(NAME, host, CheckLevel.PASS, f"resolves {name[:30]} without DNS"),)
-    resolvers = facts.all("resolver")
+    resolvers = facts.get_all("resolver")
     if not resolvers:
         text = f"{name[:30]} is not in /etc/hosts, and there is no resolver to wait for"
         return (CheckFinding(NAME, host, CheckLevel.PASS, text),)

@@ -2,7 +2,7 @@
 
 import re
 
-from stressor.checks.base import CheckFinding, CheckLevel, HostReading, make_unknown_finding, script_argv
+from stressor.checks.base import CheckFinding, CheckLevel, HostReading, build_script_argv, make_unknown_finding
 from stressor.model import Host
 
 NAME = "psi"
@@ -18,12 +18,12 @@ _SOME = re.compile(r"some avg10=\S+ avg60=\S+ avg300=\S+ total=\d+")
 
 
 def build_command(host: Host) -> tuple[str, ...]:
-    return script_argv(NAME, _SCRIPT)
+    return build_script_argv(NAME, _SCRIPT)
 
 
 def evaluate_reading(reading: HostReading) -> tuple[CheckFinding, ...]:
     """WARN if a resource cannot be read, because its gates would have no value."""
-    lines = {resource: reading.facts.all(resource) for resource in _RESOURCES}
+    lines = {resource: reading.facts.get_all(resource) for resource in _RESOURCES}
     if not any(lines.values()):
         reason = "no output from /proc/pressure"
         return (

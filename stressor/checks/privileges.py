@@ -1,6 +1,6 @@
 """Check the guard's privileges: root, OOM killer exemption and a higher priority than the load."""
 
-from stressor.checks.base import CheckFinding, CheckLevel, HostReading, make_unknown_finding, script_argv
+from stressor.checks.base import CheckFinding, CheckLevel, HostReading, build_script_argv, make_unknown_finding
 from stressor.model import Host
 
 NAME = "privileges"
@@ -18,7 +18,7 @@ echo "niceness=$(nice -n -20 nice 2>/dev/null </dev/null)"
 
 
 def build_command(host: Host) -> tuple[str, ...]:
-    return script_argv(NAME, _SCRIPT)
+    return build_script_argv(NAME, _SCRIPT)
 
 
 def evaluate_reading(reading: HostReading) -> tuple[CheckFinding, ...]:
@@ -27,7 +27,7 @@ def evaluate_reading(reading: HostReading) -> tuple[CheckFinding, ...]:
 
 
 def _check_user(reading: HostReading) -> CheckFinding:
-    uid = reading.facts.one("uid")
+    uid = reading.facts.get_last("uid")
     if uid is None:
         return make_unknown_finding(
             NAME, reading.host, CheckLevel.FAIL, "id -u printed nothing", "run id -u on the host", code="uid-unknown"
@@ -39,7 +39,7 @@ def _check_user(reading: HostReading) -> CheckFinding:
 
 
 def _check_oom_score(reading: HostReading) -> CheckFinding:
-    if reading.facts.one("oom") == "-1000":
+    if reading.facts.get_last("oom") == "-1000":
         return CheckFinding(NAME, reading.host, CheckLevel.PASS, "the guard is exempt from the OOM killer")
     text = "oom_score_adj -1000 was refused: the OOM killer may kill the guard"
     return CheckFinding(
@@ -50,10 +50,10 @@ def _check_oom_score(reading: HostReading) -> CheckFinding:
 def _check_priority(reading: HostReading) -> CheckFinding:
     """Real-time priority is best effort: CONFIG_RT_GROUP_SCHED causes EPERM in a cgroup (systemd #329)."""
     facts = reading.facts
-    if facts.one("fifo"):
+    if facts.get_last("fifo"):
         return CheckFinding(NAME, reading.host, CheckLevel.PASS, "real-time priority is granted")
-    reason = "chrt is missing" if facts.one("chrt") == "missing" else "real-time priority is refused"
-    if facts.one("niceness") == "-20":
+    reason = "chrt is missing" if facts.get_last("chrt") == "missing" else "real-time priority is refused"
+    if facts.get_last("niceness") == "-20":
         return CheckFinding(NAME, reading.host, CheckLevel.PASS, f"nice -20 is granted ({reason})")
     text = f"the guard cannot raise its priority ({reason}): a kill may be slow"
     return CheckFinding(

@@ -1,6 +1,6 @@
 """Check that the guard can write its state to /run, and that /run is in memory."""
 
-from stressor.checks.base import CheckFinding, CheckLevel, HostReading, make_unknown_finding, script_argv
+from stressor.checks.base import CheckFinding, CheckLevel, HostReading, build_script_argv, make_unknown_finding
 from stressor.model import Host
 
 NAME = "run-folder"
@@ -18,13 +18,13 @@ _MEMORY_FILESYSTEMS = ("tmpfs", "ramfs")
 
 def build_command(host: Host) -> tuple[str, ...]:
     """Read the mount for /run, and write and remove a test file."""
-    return script_argv(NAME, _SCRIPT)
+    return build_script_argv(NAME, _SCRIPT)
 
 
 def evaluate_reading(reading: HostReading) -> tuple[CheckFinding, ...]:
     """FAIL if /run is not writable, because arming needs it for the tombstone and kill.sh."""
     facts, host = reading.facts, reading.host
-    write = facts.one("write")
+    write = facts.get_last("write")
     if write is None:
         return (
             make_unknown_finding(
@@ -41,7 +41,7 @@ def evaluate_reading(reading: HostReading) -> tuple[CheckFinding, ...]:
         return (
             CheckFinding(NAME, host, CheckLevel.FAIL, text, "mount -o remount,rw /run", code="run-dir-not-writable"),
         )
-    mount = facts.one("/run") or facts.one("/")
+    mount = facts.get_last("/run") or facts.get_last("/")
     if mount is None:
         reason = "the filesystem of /run"
         return (

@@ -5,8 +5,8 @@ etcd's member/snap directory is part of the live data and does not count.
 
 from collections.abc import Iterable
 
-from stressor.checks.base import CheckFinding, CheckLevel, HostReading, make_unknown_finding, script_argv
-from stressor.framing import counted
+from stressor.checks.base import CheckFinding, CheckLevel, HostReading, build_script_argv, make_unknown_finding
+from stressor.framing import parse_unsigned_int
 from stressor.model import Host, Role
 from stressor.server_config import PRINT_SERVER_SETTINGS
 
@@ -57,22 +57,22 @@ def build_command(host: Host) -> tuple[str, ...]:
     has_etcd_settings = host.etcd_data_dir is not None or host.etcd_metrics_url is not None
     has_etcd = Role.ETCD in host.roles or (has_etcd_settings and Role.CONTROL_PLANE in host.roles)
     folders = _FOLDERS if has_etcd else ()
-    return script_argv(NAME, PRINT_SERVER_SETTINGS + _SCRIPT, *folders)
+    return build_script_argv(NAME, PRINT_SERVER_SETTINGS + _SCRIPT, *folders)
 
 
 def evaluate_reading(reading: HostReading) -> tuple[CheckFinding, ...]:
     """WARN at worst: a missing snapshot makes recovery harder, but the run no less safe."""
     host, facts = reading.host, reading.facts
-    if facts.one("skip") is not None:
+    if facts.get_last("skip") is not None:
         return (CheckFinding(NAME, host, CheckLevel.SKIP, "no etcd member of this cluster on this host"),)
-    now = counted(facts.one("now") or "")
-    if facts.one("looked") is None or now is None:
+    now = parse_unsigned_int(facts.get_last("now") or "")
+    if facts.get_last("looked") is None or now is None:
         return (
             make_unknown_finding(
                 NAME, host, CheckLevel.WARN, "snapshots could not be listed", _REMEDY, code="snapshot-unknown"
             ),
         )
-    times = [mtime for mtime in map(counted, facts.all("at")) if mtime is not None]
+    times = [mtime for mtime in map(parse_unsigned_int, facts.get_all("at")) if mtime is not None]
     if not times:
         text = "no etcd snapshot in the usual folders"
         return (CheckFinding(NAME, host, CheckLevel.WARN, text, _REMEDY, code="snapshot-missing"),)

@@ -4,8 +4,8 @@ import re
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 
-from stressor.checks.base import CheckFinding, CheckLevel, HostReading, make_unknown_finding, script_argv
-from stressor.framing import counted
+from stressor.checks.base import CheckFinding, CheckLevel, HostReading, build_script_argv, make_unknown_finding
+from stressor.framing import parse_unsigned_int
 from stressor.model import Host
 
 NAME = "sshd"
@@ -40,7 +40,7 @@ def build_command(host: Host) -> tuple[str, ...]:
 
     With UseDNS, also time a lookup of a documentation address (RFC 5737), which only a resolver can answer.
     """
-    return script_argv(NAME, _SSHD_SCRIPT)
+    return build_script_argv(NAME, _SSHD_SCRIPT)
 
 
 def evaluate_reading(reading: HostReading, demand: SshdDemand) -> tuple[CheckFinding, ...]:
@@ -113,7 +113,7 @@ def _check_max_startups(value: str, handshakes: int) -> _SshdProblems:
 
 def _check_per_source_startups(value: str, handshakes: int) -> _SshdProblems:
     """sshd always drops concurrent logins from one address above this limit (OpenSSH 8.5 and later)."""
-    if (limit := counted(value)) is not None and limit < handshakes:
+    if (limit := parse_unsigned_int(value)) is not None and limit < handshakes:
         text = f"PerSourceMaxStartups {value[:6]}: drops some of {handshakes} logins"
         yield _SshdProblem(
             CheckLevel.FAIL,
@@ -121,14 +121,14 @@ def _check_per_source_startups(value: str, handshakes: int) -> _SshdProblems:
             f"set PerSourceMaxStartups {handshakes * 2}, or none",
             code="sshd-per-source-max-startups",
         )
-    elif counted(value) is None and value != "none":
+    elif parse_unsigned_int(value) is None and value != "none":
         remedy = "sshd -T | grep -i persourcemaxstartups"
         yield _SshdProblem(CheckLevel.WARN, "PerSourceMaxStartups unknown", remedy, unknown=True)
 
 
 def _check_max_sessions(value: str, sessions: int) -> _SshdProblems:
     """sshd refuses sessions beyond this limit on one connection."""
-    if counted(value) is None:
+    if parse_unsigned_int(value) is None:
         yield _SshdProblem(CheckLevel.WARN, "MaxSessions unknown", "sshd -T | grep -i maxsessions", unknown=True)
     elif int(value) < sessions:
         text = f"MaxSessions {value[:6]}: {sessions} are needed"

@@ -1,6 +1,6 @@
 """Check for the programs that the guard and scrapes need on the host."""
 
-from stressor.checks.base import CheckFinding, CheckLevel, HostReading, make_unknown_finding, script_argv
+from stressor.checks.base import CheckFinding, CheckLevel, HostReading, build_script_argv, make_unknown_finding
 from stressor.model import Host
 
 NAME = "tools"
@@ -19,13 +19,13 @@ for tool; do command -v "$tool" >/dev/null 2>&1 && echo "have=$tool" || echo "la
 
 
 def build_command(host: Host) -> tuple[str, ...]:
-    return script_argv(NAME, _SCRIPT, *_REQUIRED, *_OPTIONAL, *_SCRAPERS)
+    return build_script_argv(NAME, _SCRIPT, *_REQUIRED, *_OPTIONAL, *_SCRAPERS)
 
 
 def evaluate_reading(reading: HostReading) -> tuple[CheckFinding, ...]:
     """FAIL for missing programs that arming needs, and WARN for missing optional ones."""
-    installed = set(reading.facts.all("have"))
-    reported = installed | set(reading.facts.all("lack"))
+    installed = set(reading.facts.get_all("have"))
+    reported = installed | set(reading.facts.get_all("lack"))
     unreported = [tool for tool in (*_REQUIRED, *_OPTIONAL, *_SCRAPERS) if tool not in reported]
     if unreported:
         reason = f"{', '.join(unreported)[:40]}"

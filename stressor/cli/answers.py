@@ -8,7 +8,7 @@ from stressor.errors import ConfigError
 T = TypeVar("T")
 
 
-def read(path: str, parse: Callable[[str], T]) -> T:
+def read_playbook_results(path: str, parse: Callable[[str], T]) -> T:
     """Read a playbook's results from `path` (`-` for stdin) and parse them. Raises ConfigError."""
     try:
         if path == "-":

@@ -7,7 +7,7 @@ import click
 from stressor.checks import sshd
 from stressor.checks.audit import build_audit_commands, evaluate_audit_outputs
 from stressor.checks.base import CheckFinding, CheckLevel, get_worst_level, select_problems
-from stressor.cli.answers import read
+from stressor.cli.answers import read_playbook_results
 from stressor.engine.node_config import NodeConfigCheck
 from stressor.engine.played import parse_playbook_outcomes
 from stressor.engine.preflight import CONCURRENT_HANDSHAKES, CONCURRENT_SESSIONS
@@ -29,7 +29,7 @@ def print_audit_commands() -> NoReturn:
 
 def report_audit(path: str) -> NoReturn:
     """Print the problems in the playbook's output at `path` (-: stdin). Exits 3 on any FAIL; raises ConfigError."""
-    outputs = read(path, parse_playbook_outcomes)
+    outputs = read_playbook_results(path, parse_playbook_outcomes)
     all_findings = list[CheckFinding]()
     for host, outcomes in outputs.items():
         texts = {

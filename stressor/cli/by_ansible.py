@@ -11,12 +11,12 @@ from typing import NoReturn
 
 import click
 
-from stressor.cli.answers import read
+from stressor.cli.answers import read_playbook_results
 from stressor.cli.diagnose import print_diagnosis_and_exit
 from stressor.core.diagnosis import diagnose_cluster as diagnose_facts
 from stressor.engine.played import AnsibleTransport, build_playbook_command, parse_playbook_members
 from stressor.errors import ConfigError
-from stressor.playbooks import RUNNER_PROGRAM, Playbooks, find_ansible
+from stressor.playbooks import RUNNER_PROGRAM, PlaybookRunner, find_ansible
 
 
 def create_ansible_transport(inventory: str | None) -> AnsibleTransport:
@@ -26,12 +26,12 @@ def create_ansible_transport(inventory: str | None) -> AnsibleTransport:
         raise ConfigError(("--via ansible needs an existing inventory. Pass it with --inventory.",))
     if ansible is None or not (ansible.folder / RUNNER_PROGRAM).exists():
         raise ConfigError(("--via ansible needs Ansible. Run: pip install ansible-core ansible-runner",))
-    return AnsibleTransport(Playbooks(ansible, Path(inventory)).play)
+    return AnsibleTransport(PlaybookRunner(ansible, Path(inventory)).run_playbook)
 
 
 def print_playbook_command(question: str, answers: str) -> NoReturn:
     """Print the next command that playbooks/etcd-diagnose.yml runs on a host, then exit. Raises ConfigError."""
-    click.echo(read(answers, lambda text: build_playbook_command(question, text)))
+    click.echo(read_playbook_results(answers, lambda text: build_playbook_command(question, text)))
     sys.exit(0)
 
 
@@ -41,7 +41,7 @@ def diagnose_via_ansible(inventory: str | None, answers: str | None, output: str
     facts = (
         create_ansible_transport(inventory).collect_facts()
         if answers is None
-        else read(answers, lambda text: parse_playbook_members(text, {}))
+        else read_playbook_results(answers, lambda text: parse_playbook_members(text, {}))
     )
     diagnosis = diagnose_facts(facts, now_unix_s=time.time())
     print_diagnosis_and_exit(diagnosis, facts, None, output, time.monotonic() - start_s)

@@ -10,7 +10,7 @@ from typing import Any, TypeVar
 import click
 
 from stressor.cli import nights_file, nights_store
-from stressor.cli.options import together
+from stressor.cli.options import combine_options
 from stressor.cli.output import output_option
 from stressor.cli.stores import open_existing_store, store_option
 from stressor.cli.table_file import decimal_option, print_warning, read_table_text
@@ -22,7 +22,7 @@ from stressor.core.past import StoredRun
 from stressor.core.tonight import Ack, evaluate_regressions, find_unmatched_acks
 from stressor.errors import ConfigError
 from stressor.report import changepoints as report
-from stressor.report.lines import moment
+from stressor.report.lines import format_timestamp
 from stressor.tables.model import normalize_text
 from stressor.tables.numbers import DecimalMark
 from stressor.tables.times import NAMED_FORMATS
@@ -84,7 +84,7 @@ _RULE_OPTIONS = (
 
 def rule_options(command: Callable[..., None]) -> Callable[..., None]:
     """Add the options that `RuleOverrides.from_options` reads."""
-    return together(*_RULE_OPTIONS)(command)
+    return combine_options(*_RULE_OPTIONS)(command)
 
 
 ack_option = click.option(
@@ -263,7 +263,7 @@ def _find_first_run(history: RunHistory, since: str | None) -> int:
         newest_s = history.runs[-1].at_s
         since_s = newest_s - int(days[1]) * DAY_S if days else nights_file.parse_time(since)
         if since_s > newest_s:
-            raise ValueError(f"no run matches; the latest started at {moment(newest_s)}")
+            raise ValueError(f"no run matches; the latest started at {format_timestamp(newest_s)}")
     except ValueError as error:
         raise ConfigError((f"--since {since}: {error}",)) from error
     return bisect_left([run.at_s for run in history.runs], since_s)

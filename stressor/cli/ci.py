@@ -4,7 +4,7 @@ from collections.abc import Iterable, Mapping
 
 from stressor.core.past import CiJob
 
-REVISION = (
+REVISION_VARIABLES = (
     "STRESSOR_REVISION",
     "GITHUB_SHA",
     "CI_COMMIT_SHA",
@@ -13,7 +13,7 @@ REVISION = (
     "GIT_COMMIT",
 )
 """In order: stressor's override, GitHub, GitLab, Buildkite, CircleCI, Jenkins."""
-BUILD_URL = (
+BUILD_URL_VARIABLES = (
     "STRESSOR_BUILD_URL",
     "CI_JOB_URL",
     "BUILDKITE_BUILD_URL",
@@ -21,16 +21,16 @@ BUILD_URL = (
     "BUILD_URL",
 )
 """In order: stressor's override, GitLab, Buildkite, CircleCI, Jenkins. GitHub has no such variable."""
-_GITHUB = ("GITHUB_SERVER_URL", "GITHUB_REPOSITORY", "GITHUB_RUN_ID")
+_GITHUB_URL_VARIABLES = ("GITHUB_SERVER_URL", "GITHUB_REPOSITORY", "GITHUB_RUN_ID")
 
 
-def job(env: Mapping[str, str]) -> CiJob:
+def detect_ci_job(env: Mapping[str, str]) -> CiJob:
     """Return the current CI job. Its fields are empty outside a known CI system."""
-    server, repository, run = (env.get(name, "") for name in _GITHUB)
+    server, repository, run = (env.get(name, "") for name in _GITHUB_URL_VARIABLES)
     github = f"{server}/{repository}/actions/runs/{run}" if server and repository and run else ""
-    url = _first(env, BUILD_URL[:1]) or github or _first(env, BUILD_URL[1:])
-    return CiJob(_first(env, REVISION), url)
+    url = _get_first_value(env, BUILD_URL_VARIABLES[:1]) or github or _get_first_value(env, BUILD_URL_VARIABLES[1:])
+    return CiJob(_get_first_value(env, REVISION_VARIABLES), url)
 
 
-def _first(env: Mapping[str, str], names: Iterable[str]) -> str:
+def _get_first_value(env: Mapping[str, str], names: Iterable[str]) -> str:
     return next((env[name] for name in names if env.get(name)), "")

@@ -20,10 +20,10 @@ from stressor.errors import ConfigError, ExitCode, KubeError
 from stressor.known_clusters import get_uid_path, read_known_uid
 from stressor.kube.base import Kube
 from stressor.lifeline import RunEntry, close_run, get_lifeline_path, get_state_dir, read_lifeline
-from stressor.log import Log
+from stressor.log import Logger
 from stressor.model import PROVEN, Host
 from stressor.remote.connect import connect_with_fallback as connect
-from stressor.report.lines import ascii_only
+from stressor.report.lines import escape_to_ascii
 
 API_DEADLINE_S = 5.0
 SCHEMA_VERSION = 1
@@ -105,7 +105,7 @@ def _preview_cleanup(cluster: str, entry: RunEntry, timeout: float, output: str)
         "DRY    nothing was changed",
         f"NEXT   {next_command}",
     )
-    click.echo("\n".join(map(ascii_only, lines)))
+    click.echo("\n".join(map(escape_to_ascii, lines)))
 
 
 def _suspend_run(cluster: str, entry: RunEntry, timeout: float, output: str) -> None:
@@ -131,7 +131,7 @@ def _suspend_run(cluster: str, entry: RunEntry, timeout: float, output: str) -> 
     click.echo(_format_document("unknown", ExitCode.PASS, next_command, data), nl=False)
 
 
-def _clean_up_run(cluster: str, entry: RunEntry, timeout: float, log: Log, keep_lock: bool) -> CleanupResult:
+def _clean_up_run(cluster: str, entry: RunEntry, timeout: float, log: Logger, keep_lock: bool) -> CleanupResult:
     host_problems = _clean_up_hosts(cluster, entry, log)
     # As in `unlock`, keep the lock while load may be alive. It expires on its own.
     keep_lock = keep_lock or any(host_problems.values())
@@ -145,7 +145,7 @@ def _clean_up_run(cluster: str, entry: RunEntry, timeout: float, log: Log, keep_
     return CleanupResult(cluster, entry.run, host_problems, deleted, (*leftovers, *keys))
 
 
-def _clean_up_hosts(cluster: str, entry: RunEntry, log: Log) -> dict[str, str | None]:
+def _clean_up_hosts(cluster: str, entry: RunEntry, log: Logger) -> dict[str, str | None]:
     """Return each host's problem, or None if it was proven clean and its files were removed."""
     lifeline = read_lifeline(get_lifeline_path(get_state_dir(os.environ), cluster))
     hosts = tuple(host for host in lifeline.hosts if host.name in entry.hosts)
@@ -156,7 +156,7 @@ def _clean_up_hosts(cluster: str, entry: RunEntry, log: Log) -> dict[str, str | 
     return by_host | {name: f"{name}: no route in the lifeline file; not cleaned up" for name in unrouted}
 
 
-def _clean_up_host(host: Host, run: str, log: Log) -> str | None:
+def _clean_up_host(host: Host, run: str, log: Logger) -> str | None:
     host_log = log.bind(node=host.name)
     proof = wiring_ssh.create_ssh_killer().kill(host, run, "cleanup", 0.0)
     host_log.info("host scanned", state=proof.state, stopped=proof.stopped, took_s=proof.took_s)
@@ -211,7 +211,7 @@ def format_cleanup_text(outcome: CleanupResult) -> str:
     if outcome.deleted is not None:
         summary = f"{outcome.deleted} objects deleted" if outcome.deleted else "nothing found"
         lines.append(f"api    {summary}")
-    lines += [f"LEFT   {ascii_only(problem)}" for problem in outcome.problems]
+    lines += [f"LEFT   {escape_to_ascii(problem)}" for problem in outcome.problems]
     clean_line = f"CLEAN  nothing of run {outcome.run} is left"
     lines.append(f"NEXT   {outcome.next_command}" if outcome.problems else clean_line)
     return "\n".join(lines) + "\n"

@@ -10,7 +10,7 @@ import time
 from pathlib import Path
 
 from stressor.lifeline import close_run
-from stressor.remote.deadline import Attempt, Deadline, Overrun
+from stressor.remote.deadline import Deadline, DeadlineExceeded, TimedCall
 
 WAIT_S = 1.0
 """A healthy disk needs about 10 ms. The rest allows for a busy machine."""
@@ -37,8 +37,8 @@ def run_detached_write(argv: tuple[str, ...], wait_s: float) -> bool | None:
 
     try:
         # Starting the child can also block, on the disk that holds the interpreter.
-        return Attempt(run_writer).wait(Deadline.after(wait_s))
-    except (Overrun, OSError, RuntimeError):  # no process, no thread
+        return TimedCall(run_writer).wait(Deadline.after(wait_s))
+    except (DeadlineExceeded, OSError, RuntimeError):  # no process, no thread
         return None
 
 

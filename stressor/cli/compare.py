@@ -1,22 +1,22 @@
 import click
 
-from stressor.cli.output import table_output
+from stressor.cli.output import table_output_option
 from stressor.cli.stores import load_run, record_to_dict, store_option
 from stressor.core import setups
 from stressor.core.comparison import DifferenceStatus, find_version_changes
 from stressor.core.comparison import compare_runs as compare_runs
-from stressor.core.verdict import of_exit_code
+from stressor.core.verdict import exit_code_to_verdict
 from stressor.errors import ExitCode
 from stressor.report.comparison import render_comparison
-from stressor.report.document import document
-from stressor.report.table import width_of
+from stressor.report.document import render_json_document
+from stressor.report.table import get_table_width
 
 
 @click.command("compare")
 @click.argument("a")
 @click.argument("b")
 @store_option
-@table_output
+@table_output_option
 @click.pass_context
 def compare_command(ctx: click.Context, a: str, b: str, store: str | None, output: str) -> None:
     """Compare the measurements of run B with those of run A.
@@ -29,7 +29,7 @@ def compare_command(ctx: click.Context, a: str, b: str, store: str | None, outpu
     is_comparable = any(entry.status is not DifferenceStatus.UNKNOWN for entry in measurements)
     code = ExitCode.PASS if is_comparable else ExitCode.INCONCLUSIVE
     if output != "json":
-        for line in render_comparison(before, after, measurements, version_changes, width_of(output)):
+        for line in render_comparison(before, after, measurements, version_changes, get_table_width(output)):
             click.echo(line)
     else:
         payload = {
@@ -39,5 +39,5 @@ def compare_command(ctx: click.Context, a: str, b: str, store: str | None, outpu
             "setup": record_to_dict(setups.diff_snapshots(before.config_snapshot, after.config_snapshot)),
             "figures": [{**record_to_dict(entry), "ratio": entry.ratio} for entry in measurements],
         }
-        click.echo(document(of_exit_code(code), code, "stressor history show", payload), nl=False)
+        click.echo(render_json_document(exit_code_to_verdict(code), code, "stressor history show", payload), nl=False)
     ctx.exit(code)

@@ -12,8 +12,8 @@ from stressor.cli.output import output_option
 from stressor.config.layers import KEYS, ConfigFile, Given, Key, Layer, Origin
 from stressor.config.settings import Resolved, resolve
 from stressor.errors import ExitCode
-from stressor.report.document import document
-from stressor.report.lines import ascii_only
+from stressor.report.document import render_json_document
+from stressor.report.lines import escape_to_ascii
 
 PREFIX = "STRESSOR_"
 OTHER_VARIABLES = (
@@ -52,7 +52,7 @@ def view(show_origin: bool, output: str) -> None:
     for line in as_text(found, show_origin):
         click.echo(line)
     for warning in warnings:
-        click.echo(f"WARNING  {ascii_only(warning)}", err=True)
+        click.echo(f"WARNING  {escape_to_ascii(warning)}", err=True)
 
 
 def strangers(env: Mapping[str, str]) -> Iterator[str]:
@@ -90,14 +90,14 @@ def _rows(found: Resolved, overridden: bool) -> Iterator[tuple[str, str]]:
 
 
 def _row(origin: Origin, line: str) -> tuple[str, str]:
-    return ascii_only(str(origin)), ascii_only(line)
+    return escape_to_ascii(str(origin)), escape_to_ascii(line)
 
 
 def _file_line(file: ConfigFile) -> str:
     if file.path is None:
         return f"{file.layer:<8} no stressor.yaml in this directory or its parents"
     state = "" if file.exists else "  (does not exist)"
-    return f"{file.layer:<8} {ascii_only(str(file.path))}{state}"
+    return f"{file.layer:<8} {escape_to_ascii(str(file.path))}{state}"
 
 
 def as_json(found: Resolved, warnings: Iterable[str]) -> str:
@@ -116,7 +116,7 @@ def as_json(found: Resolved, warnings: Iterable[str]) -> str:
         "files": [{"layer": f.layer, "path": _text(f.path), "exists": f.exists} for f in found.files],
         "warnings": list(warnings),
     }
-    return document("pass", ExitCode.PASS, _next(found), facts)
+    return render_json_document("pass", ExitCode.PASS, _next(found), facts)
 
 
 def _next(found: Resolved) -> str:

@@ -3,8 +3,8 @@ import click
 from stressor.cli.output import output_option
 from stressor.cli.table_file import decimal_option, read_table_text
 from stressor.config.experiment import parse_experiment
-from stressor.core.crossover import judge
-from stressor.report.crossover import as_json, exit_code, text
+from stressor.core.crossover import analyze_crossover
+from stressor.report.crossover import get_crossover_exit_code, render_crossover_json, render_crossover_text
 from stressor.tables.numbers import DecimalMark
 
 
@@ -28,10 +28,10 @@ def crossover(ctx: click.Context, file: str, baseline: str | None, decimal: Deci
       stressor crossover measurements.csv --baseline psi=0
     """
     experiment = parse_experiment(file, read_table_text(file), baseline, decimal)
-    found = judge(experiment.pairs)
+    result = analyze_crossover(experiment.pairs)
     if output == "json":
-        click.echo(as_json(experiment, found), nl=False)
+        click.echo(render_crossover_json(experiment, result), nl=False)
     else:
-        for line in text(experiment, found):
+        for line in render_crossover_text(experiment, result):
             click.echo(line)
-    ctx.exit(int(exit_code(found)))
+    ctx.exit(int(get_crossover_exit_code(result)))

@@ -44,7 +44,7 @@ from stressor.lifeline import record_drills
 from stressor.model import PROVEN, Host, HostProof, Inventory
 from stressor.remote.connect import connect_with_fallback as connect
 from stressor.remote.connect import preload_abort_modules
-from stressor.report.lines import ascii_only, row
+from stressor.report.lines import escape_to_ascii, format_row
 
 
 @dataclass(frozen=True, slots=True)
@@ -160,7 +160,7 @@ def _run_drill(options: DrillOptions) -> None:
     record_drills(state_dir, inventory.cluster, records, collect_failed_backstops(results.backstops))
     if options.export_sh is not None:
         written = export_script(state_dir, inventory.cluster, options.export_sh)
-        click.echo("\n".join(row("WRITTEN", str(written))), err=True)
+        click.echo("\n".join(format_row("WRITTEN", str(written))), err=True)
     _print_summary_and_exit(inventory, hosts, results)
 
 
@@ -266,9 +266,9 @@ def _kill_over_new_connection(canary: Canary) -> bool | None:
 
 def _format_interrupt_result(host: str, proof: HostProof | None) -> str:
     if proof is not None and proof.state in PROVEN:
-        return f"  {ascii_only(host):<14} {proof.state:<12} no canary left"
+        return f"  {escape_to_ascii(host):<14} {proof.state:<12} no canary left"
     status = "UNVERIFIED" if proof is None else str(proof.state)
-    return f"  {ascii_only(host):<14} {status:<12} its canary expires within {CANARY_LIFETIME_S} s"
+    return f"  {escape_to_ascii(host):<14} {status:<12} its canary expires within {CANARY_LIFETIME_S} s"
 
 
 def _print_stderr(line: str) -> None:

@@ -23,7 +23,7 @@ from stressor.errors import ConfigError, ExitCode
 from stressor.lifeline import Lifeline, check_file_permissions, compute_access_digest, get_state_dir
 from stressor.model import Host, Inventory
 from stressor.remote.connect import preload_abort_modules
-from stressor.report.lines import RULE, ascii_only, row
+from stressor.report.lines import RULE, escape_to_ascii, format_row
 
 SCHEMA_VERSION = 1
 
@@ -76,8 +76,8 @@ def _format_login(login: RouteLogin) -> str:
     state = "ROOT" if login.problem is None else "FAILED"
     text = "" if login.pinned else "; host key is only in a known_hosts file"
     text = f"{login.route}{text}" if login.problem is None else f"{login.route}: {login.problem}"
-    head = f"{login.took_s:4.1f}s  {ascii_only(login.host):<14} route {login.number:<2} {state:<7} "
-    return head + ascii_only(text)
+    head = f"{login.took_s:4.1f}s  {escape_to_ascii(login.host):<14} route {login.number:<2} {state:<7} "
+    return head + escape_to_ascii(text)
 
 
 def _summarize_reachability(host: Host, logins: Sequence[RouteLogin]) -> HostReachability:
@@ -137,14 +137,14 @@ def _format_summary(
     for host in reachability:
         took = "not reachable" if host.reach_s is None else f"reachable in {host.reach_s:.1f} s"
         detail = f"{host.host}: {took}, {host.proven} of {host.routes} routes work"
-        lines += row("REACHED" if host.reach_s is not None else "FAILED", detail)
+        lines += format_row("REACHED" if host.reach_s is not None else "FAILED", detail)
     for text in warnings:
-        lines += row("WARNING", text)
+        lines += format_row("WARNING", text)
     working_count = sum(login.problem is None for login in logins)
     label = "PASS" if code is ExitCode.PASS else "FAIL"
     text = f"cluster {stored.cluster}: {working_count} of {len(logins)} routes reach root"
-    lines += row(label, text)
-    return "\n".join([*lines, *row("NEXT", _suggest_next_command(warnings, code))])
+    lines += format_row(label, text)
+    return "\n".join([*lines, *format_row("NEXT", _suggest_next_command(warnings, code))])
 
 
 def _suggest_next_command(warnings: Sequence[str], code: ExitCode) -> str:

@@ -9,7 +9,7 @@ from stressor.engine.sleeper import CanaryIsolation
 from stressor.errors import ExitCode
 from stressor.journal import encode_value
 from stressor.model import Host, Inventory
-from stressor.report.lines import RULE, ascii_only, row
+from stressor.report.lines import RULE, escape_to_ascii, format_row
 
 SCHEMA_VERSION = 1
 _VERDICT_LABELS = {
@@ -35,13 +35,14 @@ def format_kill_result(kill: KillResult) -> str:
     state = "PROVEN" if kill.proven else "FAILED"
     text = _describe_kill(kill) if kill.proven else kill.detail
     return (
-        f"{_format_duration(kill.took_s)}  {ascii_only(kill.host):<14} {kill.method:<7} {state:<7} {ascii_only(text)}"
+        f"{_format_duration(kill.took_s)}  {escape_to_ascii(kill.host):<14} {kill.method:<7} {state:<7} "
+        f"{escape_to_ascii(text)}"
     )
 
 
 def format_backstop_result(result: BackstopResult) -> str:
-    text = ", ".join(ascii_only(text) for text in (result.route, result.detail) if text)
-    line = f"{_format_duration(result.took_s)}  {ascii_only(result.host):<14} {result.backstop:<8} "
+    text = ", ".join(escape_to_ascii(text) for text in (result.route, result.detail) if text)
+    line = f"{_format_duration(result.took_s)}  {escape_to_ascii(result.host):<14} {result.backstop:<8} "
     return f"{line}{result.verdict.upper():<7} {text}".rstrip()
 
 
@@ -61,14 +62,14 @@ def format_drill_summary(
     failures = [kill for kill in kills if not kill.proven]
     lines = [RULE]
     for kill in failures:
-        lines += row("FAILED", f"{kill.host}: {kill.method}: {kill.detail}")
+        lines += format_row("FAILED", f"{kill.host}: {kill.method}: {kill.detail}")
     for result in backstops:
         if result.verdict is not DrillVerdict.PROVEN:
-            lines += row(result.verdict.upper(), f"{result.host}: {get_backstop_key(result)}: {result.detail}")
+            lines += format_row(result.verdict.upper(), f"{result.host}: {get_backstop_key(result)}: {result.detail}")
     count = len(kills) + len(backstops)
     proven_count = len(kills) - len(failures) + sum(o.verdict is DrillVerdict.PROVEN for o in backstops)
-    lines += row(_VERDICT_LABELS[code][0], f"cluster {inventory.cluster}: {proven_count} of {count} proven")
-    return "\n".join([*lines, *row("NEXT", _suggest_next_command(code))])
+    lines += format_row(_VERDICT_LABELS[code][0], f"cluster {inventory.cluster}: {proven_count} of {count} proven")
+    return "\n".join([*lines, *format_row("NEXT", _suggest_next_command(code))])
 
 
 def _suggest_next_command(code: ExitCode) -> str:

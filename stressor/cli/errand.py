@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from functools import partial
 
 from stressor.remote.child import ChildProcess, kill_child, read_available, start_child
-from stressor.remote.deadline import Attempt, Deadline
+from stressor.remote.deadline import Deadline, TimedCall
 from stressor.remote.lines import LineBuffer
 
 SPAWN_LIMIT_S = 5.0
@@ -39,7 +39,7 @@ def run_subcommand(argv: Sequence[str], limit_s: float, on_line: Callable[[str],
     """
     supervisor = _ChildSupervisor(on_line, Deadline.after(limit_s))
     with _handle_interrupts(supervisor.interrupt_child):
-        child = Attempt(partial(start_child, argv), discard=kill_child).wait(Deadline.after(SPAWN_LIMIT_S))
+        child = TimedCall(partial(start_child, argv), discard=kill_child).wait(Deadline.after(SPAWN_LIMIT_S))
         try:
             return supervisor.run(child)
         finally:
@@ -100,7 +100,7 @@ class _ChildSupervisor:
 
     def _check_deadline(self) -> bool:
         """Interrupt the child at its deadline. Return True once the grace period has also passed."""
-        if not self.deadline.passed():
+        if not self.deadline.is_expired():
             return False
         if not self.interrupted:
             self.interrupt_child()

@@ -10,7 +10,7 @@ from prometheus_client import CollectorRegistry
 
 from stressor.cli import nights_store, prom_file
 from stressor.cli.changepoints import RuleOverrides, ack_option, load_acks, rule_options
-from stressor.cli.page_server import server
+from stressor.cli.page_server import create_metrics_server
 from stressor.cli.runs import find_journal
 from stressor.cli.served_runs import LiveRunCollector, is_run_open
 from stressor.cli.stores import resolve_store_location, store_exists, store_option
@@ -19,7 +19,7 @@ from stressor.core.tonight import Ack, RegressionStatus, evaluate_regressions
 from stressor.errors import ConfigError
 from stressor.history.store import open_store
 from stressor.journal import Journal, read_journal
-from stressor.remote.web import is_here
+from stressor.remote.web import is_loopback
 from stressor.report.night import NOT_STARTED_CODES
 from stressor.report.past import build_stored_run
 from stressor.report.status import JOURNAL_SILENCE_S
@@ -50,10 +50,10 @@ def serve_metrics(listen: str) -> None:
     registry = CollectorRegistry()
     registry.register(LiveRunCollector())
     try:
-        http_server = server(address, port, registry)
+        http_server = create_metrics_server(address, port, registry)
     except OSError as error:
         raise ConfigError((f"--listen {listen}: {error.strerror}",)) from error
-    if not is_here(address):
+    if not is_loopback(address):
         click.echo("WARNING  anyone who can reach this address can read your host names", err=True)
     host = f"[{address}]" if ":" in address else address
     click.echo(f"http://{host}:{http_server.server_port}/metrics", err=True)

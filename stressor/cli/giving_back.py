@@ -12,7 +12,7 @@ from stressor.engine.host_load import list_etcd_write_steps
 from stressor.errors import ExitCode, StressorError
 from stressor.findings.etcd_room import DB_RECLAIMED_TOPIC
 from stressor.model import Plan
-from stressor.remote.deadline import Overrun
+from stressor.remote.deadline import DeadlineExceeded
 from stressor.report import read
 
 MAINTENANCE_LIMIT_S = 900.0
@@ -41,7 +41,7 @@ class SpaceReclaimer:
             if all(self._apply_operation(operation) for operation in ("compact", "defrag")):
                 members = list(_parse_db_sizes(self._run_etcd_command("status").stdout))
                 self.record_fact(steps[-1], DB_RECLAIMED_TOPIC, {"members": members})
-        except (StressorError, Overrun, OSError, RuntimeError) as error:
+        except (StressorError, DeadlineExceeded, OSError, RuntimeError) as error:
             self.print_line(f"space was not reclaimed: {type(error).__name__} {error}".rstrip())
 
     def _apply_operation(self, operation: str) -> bool:

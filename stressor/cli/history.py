@@ -8,8 +8,8 @@ from pathlib import Path
 
 import click
 
-from stressor.cli.ci import job
-from stressor.cli.output import output_option, table_output
+from stressor.cli.ci import detect_ci_job
+from stressor.cli.output import output_option, table_output_option
 from stressor.cli.stores import (
     load_run_from_journal,
     open_existing_store,
@@ -18,14 +18,14 @@ from stressor.cli.stores import (
     store_option,
 )
 from stressor.core.past import CiJob, HistoryMetric, HistoryPoint, StoredRun
-from stressor.core.verdict import of_exit_code
+from stressor.core.verdict import exit_code_to_verdict
 from stressor.errors import ConfigError, ExitCode, JournalError
 from stressor.history.store import NO_JOB, open_store
 from stressor.lifeline import get_journal_path, get_runs_dir, get_state_dir
 from stressor.report import history as shown
-from stressor.report.document import document
-from stressor.report.lines import ascii_only
-from stressor.report.table import width_of
+from stressor.report.document import render_json_document
+from stressor.report.lines import escape_to_ascii
+from stressor.report.table import get_table_width
 
 JOURNAL_FILE_NAME = "journal.jsonl"
 
@@ -70,7 +70,7 @@ def import_runs(
     is_single_run = len(journals) == 1
     if (revision or build_url) and not is_single_run:
         raise click.UsageError("--revision and --build-url apply to a single run. Name one run.")
-    detected_job = job(os.environ) if is_single_run else NO_JOB
+    detected_job = detect_ci_job(os.environ) if is_single_run else NO_JOB
     results = []
     with open_store(resolve_store_location(store)) as database:
         for path in journals:
@@ -95,7 +95,7 @@ def import_runs(
             for result in results
         ]
         payload = {"store": name, "runs": entries}
-        click.echo(document(of_exit_code(code), code, "stressor history show", payload), nl=False)
+        click.echo(render_json_document(exit_code_to_verdict(code), code, "stressor history show", payload), nl=False)
     ctx.exit(code)
 
 
@@ -138,18 +138,18 @@ last_option = click.option(
 @history.command(name="list")
 @last_option
 @store_option
-@table_output
+@table_output_option
 def list_runs(last: int, store: str | None, output: str) -> None:
     """List the stored runs by start time."""
     with open_existing_store(store) as database:
         runs = database.list_runs()[-last:]
     if output != "json":
-        _print_lines(shown.render_run_list(runs, width_of(output)))
+        _print_lines(shown.render_run_list(runs, get_table_width(output)))
         return
     entries = [
         {k: v for k, v in record_to_dict(run).items() if k not in ("phases", "versions", "setup")} for run in runs
     ]
-    click.echo(document("pass", ExitCode.PASS, "stressor history show", {"runs": entries}), nl=False)
+    click.echo(render_json_document("pass", ExitCode.PASS, "stressor history show", {"runs": entries}), nl=False)
 
 
 @history.command("show")
@@ -158,7 +158,7 @@ def list_runs(last: int, store: str | None, output: str) -> None:
 @click.option("--suite", help="Only runs of this suite.")
 @last_option
 @store_option
-@table_output
+@table_output_option
 def show_metrics(
     metric: str, cluster: str | None, suite: str | None, last: int, store: str | None, output: str
 ) -> None:
@@ -177,13 +177,13 @@ def show_metrics(
             (candidate, database.list_points(candidate, last=last)) for candidate in match_metrics(candidates, metric)
         ]
     if output != "json":
-        _print_lines(shown.render_series(series, width_of(output)))
+        _print_lines(shown.render_series(series, get_table_width(output)))
         return
     entries = [
         {**record_to_dict(candidate), "unit": candidate.unit, "points": [_point_to_dict(point) for point in points]}
         for candidate, points in series
     ]
-    click.echo(document("pass", ExitCode.PASS, "stressor history list", {"series": entries}), nl=False)
+    click.echo(render_json_document("pass", ExitCode.PASS, "stressor history list", {"series": entries}), nl=False)
 
 
 def _point_to_dict(point: HistoryPoint) -> dict[str, object]:
@@ -200,7 +200,7 @@ def match_metrics(metrics: Sequence[HistoryMetric], pattern: str) -> tuple[Histo
         raise ConfigError(("no matching run has measurements. See `stressor history list`.",))
     if not matches:
         close_matches = difflib.get_close_matches(pattern, {metric.name for metric in metrics}, n=1)
-        suggestion = f" (did you mean `{ascii_only(close_matches[0])}`?)" if close_matches else ""
+        suggestion = f" (did you mean `{escape_to_ascii(close_matches[0])}`?)" if close_matches else ""
         raise ConfigError(
             (f"no run has measured `{pattern}`{suggestion}. List the metrics with `stressor history show`.",)
         )

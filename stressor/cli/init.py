@@ -44,7 +44,7 @@ from stressor.errors import ConfigError, ExitCode
 from stressor.kube.base import Kube
 from stressor.kube.login import KubeLogin
 from stressor.playbooks import find_ansible
-from stressor.report.lines import ascii_only
+from stressor.report.lines import escape_to_ascii
 
 SCHEMA_VERSION = 1
 
@@ -98,7 +98,7 @@ def init(output: str, **typed: Any) -> None:
     if not asked.dry_run:
         refuse_existing(asked.out)
     found = find_ansible(sys.executable, os.environ.get("PATH"))
-    drafted = make(asked, os.environ, _connect, None if found is None else found.ask)
+    drafted = make(asked, os.environ, _connect, None if found is None else found.run_program)
     for note in drafted.notes:
         click.echo(f"NOTE      {note}", err=True)
     if asked.dry_run:
@@ -141,7 +141,7 @@ def make(asked: Asked, env: Mapping[str, str], open_api: OpenApi, ask: Ask | Non
     read_back(draft, text, asked.out.absolute())
     told = (*source.notes, *notes, *_left_to_do(draft, api), *_beside(asked.out))
     # Notes contain names from the API or from files, and are printed to a terminal.
-    return Drafted(text, settings_text(draft), tuple(map(ascii_only, told)))
+    return Drafted(text, settings_text(draft), tuple(map(escape_to_ascii, told)))
 
 
 def refuse_existing(folder: Path) -> None:

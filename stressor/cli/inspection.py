@@ -65,7 +65,7 @@ from stressor.lifeline import Lifeline, compute_access_digest, get_state_dir
 from stressor.model import TRIP_LIMITS, Host, Inventory, Plan, Role, Suite, Transport, TripLimit
 from stressor.probes import counters, setups
 from stressor.remote.connect import connect_with_fallback as connect
-from stressor.report.lines import row
+from stressor.report.lines import format_row
 from stressor.report.preflight import render_finding
 
 API_DEADLINE_S = 5.0
@@ -244,13 +244,13 @@ def require_preflight(
     findings = [finding for _, host_findings in run_preflight(request) for finding in host_findings]
     counts = Counter(finding.level for finding in findings)
     summary = ", ".join(f"{counts[level]} {level}" for level in CheckLevel)
-    echo("\n".join(row("preflight", f"{summary}; run stressor preflight for details")))
+    echo("\n".join(format_row("preflight", f"{summary}; run stressor preflight for details")))
     failed = sort_by_host((f for f in findings if f.level is CheckLevel.FAIL), ())
     unaccepted = [finding for finding in failed if finding.check not in reasons]
     if unaccepted:
         lines = [line for finding in unaccepted for line in render_finding(finding)]
         head = "REFUSED: preflight failed. No load was started."
-        raise Refused("\n".join((head, *lines, *row("NEXT", "stressor preflight"))))
+        raise Refused("\n".join((head, *lines, *format_row("NEXT", "stressor preflight"))))
     return tuple(f"{f.host or 'cluster'}: {f.check}: {f.text}; accepted: {reasons[f.check]}" for f in failed)
 
 

@@ -10,4 +10,4 @@ from stressor.playbooks import find_ansible
 def open_inventory(path: Path) -> Inventory:
     """Load the inventory at `path`, using Ansible if it is installed and needed. Raises ConfigError."""
     ansible = find_ansible(sys.executable, os.environ.get("PATH"))
-    return read_inventory(path, None if ansible is None else ansible.ask)
+    return read_inventory(path, None if ansible is None else ansible.run_program)

@@ -12,15 +12,15 @@ from stressor.cli.closing import run_detached_write
 from stressor.cli.errand import SubcommandResult, run_subcommand
 from stressor.core.effects import Finish
 from stressor.core.findings import PhaseResult
-from stressor.core.verdict import of_exit_code
+from stressor.core.verdict import exit_code_to_verdict
 from stressor.errors import ExitCode, StressorError
-from stressor.remote.deadline import Overrun
+from stressor.remote.deadline import DeadlineExceeded
 from stressor.report import read
 from stressor.report.json import SCHEMA_VERSION
 from stressor.report.verdict import COMPLETED, VERDICT_KIND, RunVerdict
 
 RECORD_LIMIT_S = 5.0
-_REPORT_ERRORS = (StressorError, Overrun, OSError, RuntimeError, ValueError, LookupError, TypeError)
+_REPORT_ERRORS = (StressorError, DeadlineExceeded, OSError, RuntimeError, ValueError, LookupError, TypeError)
 """Errors that mean that the report is missing or incomplete."""
 REPORT_LIMIT_S = 60.0
 REPORT_LIMIT_SHARE = 0.1
@@ -73,7 +73,7 @@ def fetch_json_report(
     unproven = finish.exit_code == ExitCode.NOT_PROVEN_DEAD
     verdict = {
         "schema_version": SCHEMA_VERSION,
-        "verdict": of_exit_code(finish.exit_code),
+        "verdict": exit_code_to_verdict(finish.exit_code),
         "exit_code": finish.exit_code,
         "next_command": f"stressor {'abort --run' if unproven else 'report'} {run}",
         "run": run,

@@ -10,7 +10,7 @@ import click
 from stressor import log
 from stressor.config.settings import Resolved, Settings, resolve
 from stressor.errors import ConfigError
-from stressor.log import Level, Log, Screen
+from stressor.log import Logger, LogLevel, TextStream
 
 
 def given() -> Mapping[str, object]:
@@ -20,18 +20,18 @@ def given() -> Mapping[str, object]:
     return found if isinstance(found, Mapping) else {}
 
 
-def start(chosen: Settings | Resolved, narrated: Screen | None = None) -> AbstractContextManager[Log]:
+def start(chosen: Settings | Resolved, narrated: TextStream | None = None) -> AbstractContextManager[Logger]:
     """Start logging as configured. Raises ConfigError if the log file cannot be opened.
 
     If the command prints its own progress to `progress_screen`, log lines appear there only with -v.
     """
-    more = chosen.log_level in (Level.DEBUG, Level.INFO)
+    more = chosen.log_level in (LogLevel.DEBUG, LogLevel.INFO)
     beside = narrated if more else None
-    return log.start(chosen.log_level, chosen.log_file, sys.stderr if narrated is None else beside)
+    return log.open_log(chosen.log_level, chosen.log_file, sys.stderr if narrated is None else beside)
 
 
 @contextmanager
-def start_anyway() -> Iterator[Log]:
+def start_anyway() -> Iterator[Logger]:
     """Start logging. If the configuration is invalid or the log file is unwritable, warn and use stderr."""
     with ExitStack() as stack:
         try:
@@ -39,6 +39,6 @@ def start_anyway() -> Iterator[Log]:
         except ConfigError as error:
             for mistake in error.problems:
                 click.echo(f"WARNING  {mistake}", err=True)
-            level = Level(str(given().get("log_level") or Level.WARNING))
-            kept = stack.enter_context(log.start(level, None, sys.stderr))
+            level = LogLevel(str(given().get("log_level") or LogLevel.WARNING))
+            kept = stack.enter_context(log.open_log(level, None, sys.stderr))
         yield kept

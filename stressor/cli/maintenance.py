@@ -21,229 +21,239 @@ from stressor.cli.inventories import open_inventory
 from stressor.cli.lifeline_update import list_findings, refuse_outdated_routes, update_lifeline
 from stressor.cli.night_run import print_warning
 from stressor.cli.protection import refuse_protected
-from stressor.cli.psi_cluster import pinned
-from stressor.cli.psi_options import Aim
+from stressor.cli.psi_cluster import open_pinned_cluster
+from stressor.cli.psi_options import RebootOptions
 from stressor.cli.wiring_etcd import connect_host, create_diagnoser
 from stressor.cli.wiring_ssh import describe_origin, get_user_name
 from stressor.config.settings import settings
 from stressor.core import events as ev
-from stressor.core.reboots import Boot, Loader
+from stressor.core.reboots import BootLoader, BootState
 from stressor.engine.clock import BootClock
 from stressor.engine.control import get_socket_path
 from stressor.engine.control_server import ControlServer
 from stressor.engine.lock import verify_hosts_unlocked
-from stressor.engine.maintenance.course import RealCourse
-from stressor.engine.maintenance.mandate import Mandate
-from stressor.engine.maintenance.rolling import Rolling, survey
-from stressor.engine.maintenance.site import RealSite
+from stressor.engine.maintenance.course import JournaledSession
+from stressor.engine.maintenance.mandate import MaintenancePermit
+from stressor.engine.maintenance.rolling import RollingReboot, survey_hosts
+from stressor.engine.maintenance.site import SshHostOperations
 from stressor.errors import ConfigError, ExitCode, KubeError, Refused, StressorError
 from stressor.journal import JournalHeader, JournalWriter
 from stressor.kube.kubectl import Kubectl
 from stressor.lifeline import RunEntry, close_run, record_run
 from stressor.model import Host, Inventory, Role, StopReason
 from stressor.remote.connect import connect_with_fallback, preload_abort_modules
-from stressor.report.lines import folded
-from stressor.report.maintenance import Ending, turns
+from stressor.report.lines import wrap_hanging
+from stressor.report.maintenance import MaintenanceResult, format_switch_plan
 
-_JOURNAL = "journal.jsonl"
-_CLOSE_S = 2.0
+_JOURNAL_FILE = "journal.jsonl"
+_CLOSE_TIMEOUT_S = 2.0
 
 
 @dataclass(frozen=True, slots=True)
-class Ground:
+class MaintenanceContext:
     """The cluster that a maintenance works on. `hosts` are those that it may reboot."""
 
-    aim: Aim
+    options: RebootOptions
     inventory: Inventory
     hosts: tuple[Host, ...]
     state: Path
-    site: RealSite
+    host_ops: SshHostOperations
     kubectl: Kubectl
 
-    def survey(self, *, on: bool | None) -> dict[Host, Boot]:
+    def survey_boots(self, *, on: bool | None) -> dict[Host, BootState]:
         """See `survey_hosts`. Raises Refused, or LockHeld if a run is active."""
         print_warning(f"PSI       {self.inventory.cluster}: checking hosts, nodes and etcd")
         verify_hosts_unlocked(self.inventory.hosts, connect_with_fallback)
-        return survey(self.site, self.hosts, Loader(self.aim.platform), on=on)
+        return survey_hosts(self.host_ops, self.hosts, BootLoader(self.options.platform), on=on)
 
-    def planned(self, lines: Sequence[str], *more: str) -> Ending:
+    def build_plan_result(self, lines: Sequence[str], *extra_args: str) -> MaintenanceResult:
         """Build the result of an unconfirmed command. `extra_args` make the confirmed command use the same plan."""
-        words = [word for word in sys.argv[1:] if word != "--dry-run"]
-        following = shlex.join(("stressor", *words, *more, "--confirm", self.inventory.cluster))
-        told = "hosts, nodes and etcd are ready; nothing was changed"
-        return Ending(ExitCode.PASS, told, following, (*lines,), {"plan": lines})
+        args = [arg for arg in sys.argv[1:] if arg != "--dry-run"]
+        next_command = shlex.join(("stressor", *args, *extra_args, "--confirm", self.inventory.cluster))
+        message = "hosts, nodes and etcd are ready; nothing was changed"
+        return MaintenanceResult(ExitCode.PASS, message, next_command, (*lines,), {"plan": lines})
 
 
 @dataclass(frozen=True, slots=True)
-class Maintenance:
+class ActiveMaintenance:
     """A maintenance in progress. `name` identifies it for `stressor abort --run`."""
 
     name: str
     folder: Path
-    ground: Ground
-    course: RealCourse
-    mandate: Mandate
-    rolling: Rolling
+    context: MaintenanceContext
+    session: JournaledSession
+    permit: MaintenancePermit
+    rolling: RollingReboot
 
-    def switch(self, hosts: Sequence[Host], *, on: bool) -> None:
+    def switch_hosts(self, hosts: Sequence[Host], *, on: bool) -> None:
         """Switch PSI on each host in turn. Raises MaintenanceHalted."""
         for host in hosts:
-            self.rolling.switch(host, on=on)
+            self.rolling.switch_psi(host, on=on)
 
-    def announce(self, load_s: float) -> None:
+    def record_in_lifeline(self, load_s: float) -> None:
         """Record in the lifeline file that load may run for `load_s` from now. Raises ConfigError.
 
         Until then, an abort also kills load that starts late.
         """
-        entry = _entry(self.ground, self.folder, self.course.clock.unix_s(), load_s)
-        record_run(self.ground.state, self.ground.inventory.cluster, entry)
+        entry = _build_run_entry(self.context, self.folder, self.session.clock.unix_s(), load_s)
+        record_run(self.context.state, self.context.inventory.cluster, entry)
 
 
-def ground_of(aim: Aim, *, spared: frozenset[Role] = frozenset()) -> Ground:
+def open_maintenance_context(
+    options: RebootOptions, *, excluded_roles: frozenset[Role] = frozenset()
+) -> MaintenanceContext:
     """Open the inventory and cluster. Bystanders and hosts with `excluded_roles` are never rebooted.
 
     Raises ConfigError, or Refused if the API cannot confirm the cluster's identity.
     """
-    chosen = settings(os.environ, inventory_flag=aim.inventory)
-    inventory = open_inventory(chosen.inventory_path)
-    if aim.confirm not in (None, inventory.cluster):
-        raise ConfigError((f"--confirm {aim.confirm}: the cluster is {inventory.cluster}",))
-    if aim.confirm is not None:
+    resolved = settings(os.environ, inventory_flag=options.inventory)
+    inventory = open_inventory(resolved.inventory_path)
+    if options.confirm not in (None, inventory.cluster):
+        raise ConfigError((f"--confirm {options.confirm}: the cluster is {inventory.cluster}",))
+    if options.confirm is not None:
         refuse_protected(inventory.cluster, inventory.hosts)
-    hosts = select_hosts(inventory, aim.names, spared | {Role.BYSTANDER})
+    hosts = select_hosts(inventory, options.names, excluded_roles | {Role.BYSTANDER})
     program, config = shutil.which("kubectl"), load_inventory_kubeconfig(inventory)
     if program is None:
         raise ConfigError(("kubectl is not on PATH. Install it: it is needed to drain nodes",))
     try:
-        kube = pinned(inventory)
-        if aim.confirm is not None:
-            verify_cluster_identity(chosen.state_dir, inventory, kube)
+        kube = open_pinned_cluster(inventory)
+        if options.confirm is not None:
+            verify_cluster_identity(resolved.state_dir, inventory, kube)
     except KubeError as error:
-        why = f"cannot verify the cluster's identity: {error}"
-        raise Refused(f"{why}. Next: stressor diagnose") from error
-    hand = create_ansible_transport(str(chosen.inventory_path)) if aim.via == "ansible" else None
-    here = Path("/proc/sys/kernel/random/boot_id").read_text().strip()
-    site = RealSite(inventory.hosts, connect_host, kube, create_diagnoser(False).diagnose, here, hand)
-    kubectl = Kubectl(program, config.paths, config.context.name, aim.empty_dirs)
-    return Ground(aim, inventory, hosts, chosen.state_dir, site, kubectl)
+        reason = f"cannot verify the cluster's identity: {error}"
+        raise Refused(f"{reason}. Next: stressor diagnose") from error
+    playbook_runner = create_ansible_transport(str(resolved.inventory_path)) if options.via == "ansible" else None
+    local_boot_id = Path("/proc/sys/kernel/random/boot_id").read_text().strip()
+    host_ops = SshHostOperations(
+        inventory.hosts, connect_host, kube, create_diagnoser(False).diagnose, local_boot_id, playbook_runner
+    )
+    kubectl = Kubectl(program, config.paths, config.context.name, options.empty_dirs)
+    return MaintenanceContext(options, inventory, hosts, resolved.state_dir, host_ops, kubectl)
 
 
-def select_hosts(inventory: Inventory, names: Sequence[str], spared: frozenset[Role]) -> tuple[Host, ...]:
+def select_hosts(inventory: Inventory, names: Sequence[str], excluded_roles: frozenset[Role]) -> tuple[Host, ...]:
     """Return the hosts to reboot. A dedicated etcd host has no kubelet, so it must be named."""
-    able = [host for host in inventory.hosts if not host.roles & spared]
-    if wrong := sorted({*names} - {host.name for host in able}):
-        roles = " or ".join(sorted(spared))
-        raise ConfigError((f"--host {', '.join(wrong)}: not in the inventory, or {roles}",))
+    eligible = [host for host in inventory.hosts if not host.roles & excluded_roles]
+    if invalid := sorted({*names} - {host.name for host in eligible}):
+        roles = " or ".join(sorted(excluded_roles))
+        raise ConfigError((f"--host {', '.join(invalid)}: not in the inventory, or {roles}",))
     if names:
-        return tuple(host for host in able if host.name in names)
-    return tuple(host for host in able if not host.is_dedicated_etcd)
+        return tuple(host for host in eligible if host.name in names)
+    return tuple(host for host in eligible if not host.is_dedicated_etcd)
 
 
-def has_psi(boots: Mapping[Host, Boot]) -> dict[str, bool | None]:
+def map_psi_by_host(boots: Mapping[Host, BootState]) -> dict[str, bool | None]:
     """Return each host's PSI state by name."""
     return {host.name: boot.psi for host, boot in boots.items()}
 
 
-def switch(aim: Aim, *, on: bool) -> Ending:
+def switch_psi(options: RebootOptions, *, on: bool) -> MaintenanceResult:
     """Run `psi enable` or `psi disable`. Raises ConfigError, Refused or LockHeld before any change."""
-    ground = ground_of(aim)
-    boots = ground.survey(on=on)
-    if aim.confirm is None:
-        return ground.planned([*turns(has_psi(boots), on=on)])
+    context = open_maintenance_context(options)
+    boots = context.survey_boots(on=on)
+    if options.confirm is None:
+        return context.build_plan_result([*format_switch_plan(map_psi_by_host(boots), on=on)])
 
-    def work(maintenance: Maintenance) -> Ending:
-        maintenance.switch([*boots], on=on)
-        told = f"psi={on:d} on {', '.join(has_psi(boots))}"
-        return Ending(ExitCode.PASS, told, "stressor psi status")
+    def switch_all(maintenance: ActiveMaintenance) -> MaintenanceResult:
+        maintenance.switch_hosts([*boots], on=on)
+        message = f"psi={on:d} on {', '.join(map_psi_by_host(boots))}"
+        return MaintenanceResult(ExitCode.PASS, message, "stressor psi status")
 
-    return maintain(ground, work)
+    return run_maintenance(context, switch_all)
 
 
-def maintain(ground: Ground, work: Callable[[Maintenance], Ending]) -> Ending:
+def run_maintenance(
+    context: MaintenanceContext, work: Callable[[ActiveMaintenance], MaintenanceResult]
+) -> MaintenanceResult:
     """Run `work` under the cluster lock, and report leftovers however it ends.
 
     Raises ConfigError or JournalError before any change.
     """
-    with _begun(ground) as one:
+    with _start_maintenance(context) as maintenance:
         try:
-            one.mandate.take(ground.hosts)
-            one.announce(0.0)
-            ending = work(one)
+            maintenance.permit.acquire(context.hosts)
+            maintenance.record_in_lifeline(0.0)
+            result = work(maintenance)
         except StressorError as error:
-            ending = Ending(error.exit_code, str(error), "stressor psi status")
-        one.course.note("", f"finished with exit code {ending.exit_code:d}")
-        if ending.exit_code is ExitCode.NOT_PROVEN_DEAD:
-            ending = replace(ending, next_command="stressor abort")
+            result = MaintenanceResult(error.exit_code, str(error), "stressor psi status")
+        maintenance.session.record_note("", f"finished with exit code {result.exit_code:d}")
+        if result.exit_code is ExitCode.NOT_PROVEN_DEAD:
+            result = replace(result, next_command="stressor abort")
         else:
-            _close(one)
-    left = {host: told for host, told in one.rolling.left.items() if told}
-    return replace(ending, left=left, rebooted=(*one.rolling.rebooted,))
+            _close_lifeline_entry(maintenance)
+    leftovers = {host: notes for host, notes in maintenance.rolling.leftovers.items() if notes}
+    return replace(result, leftovers=leftovers, rebooted=(*maintenance.rolling.rebooted,))
 
 
-def _close(one: Maintenance) -> None:
-    ground = one.ground
+def _close_lifeline_entry(maintenance: ActiveMaintenance) -> None:
+    context = maintenance.context
     try:
-        close_run(ground.state, ground.inventory.cluster, one.name, one.course.clock.unix_s())
+        close_run(context.state, context.inventory.cluster, maintenance.name, maintenance.session.clock.unix_s())
     except ConfigError as error:
         print_warning(f"stressor: {error}")
 
 
-def conclude(verb: Callable[[], Ending], output: str) -> NoReturn:
+def run_and_exit(command: Callable[[], MaintenanceResult], output: str) -> NoReturn:
     """Run `command`, print its result and exit with its code."""
     try:
-        ending = verb()
+        result = command()
     except Refused as refusal:
-        ending = Ending(ExitCode.REFUSED, f"{refusal}\nnothing was changed")
-    sys.stdout.write(ending.as_json() if output == "json" else ending.text())
-    sys.exit(int(ending.exit_code))
+        result = MaintenanceResult(ExitCode.REFUSED, f"{refusal}\nnothing was changed")
+    sys.stdout.write(result.render_json() if output == "json" else result.render_text())
+    sys.exit(int(result.exit_code))
 
 
 @contextmanager
-def _begun(ground: Ground) -> Iterator[Maintenance]:
+def _start_maintenance(context: MaintenanceContext) -> Iterator[ActiveMaintenance]:
     name, clock = f"m{secrets.token_hex(3)}", BootClock.start()
-    path = ground.state / "maintenance" / name / _JOURNAL
-    inventory, stops = ground.inventory, queue.SimpleQueue[ev.Event]()
+    path = context.state / "maintenance" / name / _JOURNAL_FILE
+    inventory, stops = context.inventory, queue.SimpleQueue[ev.Event]()
     preload_abort_modules()
-    refuse_outdated_routes(list_findings(update_lifeline(ground.state, inventory)))
+    refuse_outdated_routes(list_findings(update_lifeline(context.state, inventory)))
     with ExitStack() as stack:
-        journal = JournalWriter(path, _header(name, ground, clock), clock=clock.now_s, use_subprocess=True)
-        stack.callback(journal.close, _CLOSE_S)
+        journal = JournalWriter(
+            path, _build_journal_header(name, context, clock), clock=clock.now_s, use_subprocess=True
+        )
+        stack.callback(journal.close, _CLOSE_TIMEOUT_S)
         control = ControlServer(name, clock, stops)
-        if (why := control.listen(get_socket_path(path))) is not None:
-            raise ConfigError((f"{path.parent}: cannot listen for `stressor abort`: {why}",))
-        stack.callback(control.close, _CLOSE_S)
-        course = RealCourse(clock, stops, journal, lambda line: print_warning("\n".join(folded(line, 22))))
-        stack.enter_context(_signals(course))
+        if (reason := control.listen(get_socket_path(path))) is not None:
+            raise ConfigError((f"{path.parent}: cannot listen for `stressor abort`: {reason}",))
+        stack.callback(control.close, _CLOSE_TIMEOUT_S)
+        session = JournaledSession(clock, stops, journal, lambda line: print_warning("\n".join(wrap_hanging(line, 22))))
+        stack.enter_context(_handle_signals(session))
         print_warning(f"journal   {path}\nto stop   Ctrl-C, or on this machine: stressor abort")
-        loader, limit_s = Loader(ground.aim.platform), ground.aim.timeout_s
-        plane = inventory.list_hosts_with_role(Role.CONTROL_PLANE)
-        mandate = Mandate(name, get_lock_holder_id(), ground.site.kube, ground.site, plane, course.note)
-        stack.callback(mandate.release)
-        rolling = Rolling(ground.site, ground.kubectl, course, loader, limit_s, mandate.doubts)
-        yield Maintenance(name, path.parent, ground, course, mandate, rolling)
+        loader, timeout_s = BootLoader(context.options.platform), context.options.timeout_s
+        control_plane = inventory.list_hosts_with_role(Role.CONTROL_PLANE)
+        permit = MaintenancePermit(
+            name, get_lock_holder_id(), context.host_ops.kube, context.host_ops, control_plane, session.record_note
+        )
+        stack.callback(permit.release)
+        rolling = RollingReboot(context.host_ops, context.kubectl, session, loader, timeout_s, permit.check_permit)
+        yield ActiveMaintenance(name, path.parent, context, session, permit, rolling)
 
 
 @contextmanager
-def _signals(course: RealCourse) -> Iterator[None]:
+def _handle_signals(session: JournaledSession) -> Iterator[None]:
     """Stop between steps on SIGINT or SIGTERM. Ignore SIGHUP, so that a lost terminal leaves no node half done."""
 
-    def stop(number: int, _frame: object) -> None:
+    def request_stop(number: int, _frame: object) -> None:
         reason = StopReason.TERMINATED if number == signal.SIGTERM else StopReason.OPERATOR
-        course.stops.put(ev.StopRequested(course.now_s(), reason, signal.Signals(number).name))
+        session.stops.put(ev.StopRequested(session.now_s(), reason, signal.Signals(number).name))
 
-    before = {one: signal.signal(one, stop) for one in (signal.SIGINT, signal.SIGTERM)}
-    before[signal.SIGHUP] = signal.signal(signal.SIGHUP, lambda _number, _frame: None)
+    previous = {signum: signal.signal(signum, request_stop) for signum in (signal.SIGINT, signal.SIGTERM)}
+    previous[signal.SIGHUP] = signal.signal(signal.SIGHUP, lambda _number, _frame: None)
     try:
         yield
     finally:
-        for one, handler in before.items():
-            signal.signal(one, handler)
+        for signum, handler in previous.items():
+            signal.signal(signum, handler)
 
 
-def _header(name: str, ground: Ground, clock: BootClock) -> JournalHeader:
+def _build_journal_header(name: str, context: MaintenanceContext, clock: BootClock) -> JournalHeader:
     return JournalHeader(
         run=name,
-        cluster=ground.inventory.cluster,
+        cluster=context.inventory.cluster,
         suite="maintenance",
         anchor_unix_s=clock.anchor_unix_s,
         anchor_boot_s=clock.anchor_s,
@@ -256,7 +266,7 @@ def _header(name: str, ground: Ground, clock: BootClock) -> JournalHeader:
     )
 
 
-def _entry(ground: Ground, folder: Path, now_unix_s: float, load_s: float) -> RunEntry:
+def _build_run_entry(context: MaintenanceContext, folder: Path, now_unix_s: float, load_s: float) -> RunEntry:
     return RunEntry(
         run=folder.name,
         started_unix_s=now_unix_s,
@@ -264,8 +274,8 @@ def _entry(ground: Ground, folder: Path, now_unix_s: float, load_s: float) -> Ru
         # This journal can be silent for minutes, which watchers would mistake for a dead run.
         journal_path=os.devnull,
         namespace="",
-        kubeconfig_path=os.pathsep.join(ground.kubectl.kubeconfigs),
-        context=ground.kubectl.context,
-        hosts=tuple(host.name for host in ground.inventory.hosts),
-        control_path=str(get_socket_path(folder / _JOURNAL)),
+        kubeconfig_path=os.pathsep.join(context.kubectl.kubeconfigs),
+        context=context.kubectl.context,
+        hosts=tuple(host.name for host in context.inventory.hosts),
+        control_path=str(get_socket_path(folder / _JOURNAL_FILE)),
     )

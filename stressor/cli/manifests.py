@@ -10,32 +10,32 @@ import yaml
 
 from stressor.cli.planning import parse_max_duration
 from stressor.config.builtin_suites import resolve_phase_file
-from stressor.config.units import duration_s
+from stressor.config.units import parse_duration
 from stressor.errors import ConfigError
 from stressor.manifests import alerts, cronjob, rbac, systemd
-from stressor.manifests.dashboard import dashboard
-from stressor.manifests.rbac import Extras, Manifest, Profile
-from stressor.manifests.schedule import More
-from stressor.manifests.systemd import usable
-from stressor.report.lines import WIDTH, command
+from stressor.manifests.dashboard import render_dashboard
+from stressor.manifests.rbac import ExtraPermissions, Manifest, RbacProfile
+from stressor.manifests.schedule import NightlyArgs
+from stressor.manifests.systemd import is_safe_unit_path
+from stressor.report.lines import WIDTH, wrap_command
 
-_LABEL = re.compile(r"[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?")
+_DNS_LABEL = re.compile(r"[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?")
 """An RFC 1123 label, as Kubernetes requires for namespaces."""
 _USER = re.compile(r"[A-Za-z_][A-Za-z0-9_-]*")
 _CALENDAR = re.compile(r"[A-Za-z0-9*:,./~_ +-]+")
-_PATHS = "systemd would misread this path. Use only letters, digits and `_@+:,./-`"
-_more_argument = click.argument("nightly_args", nargs=-1, metavar="[-- NIGHTLY_OPTIONS...]")
-_ABOUT = {
-    Profile.READONLY: """\
+_INVALID_PATH_MESSAGE = "systemd would misread this path. Use only letters, digits and `_@+:,./-`"
+_nightly_args_argument = click.argument("nightly_args", nargs=-1, metavar="[-- NIGHTLY_OPTIONS...]")
+_RBAC_HEADERS = {
+    RbacProfile.READONLY: """\
 # Read-only permissions for `stressor preflight`. This service account cannot
 # run load, and preflight reports that.
 """,
-    Profile.PPROF: """\
+    RbacProfile.PPROF: """\
 # Permissions for `stressor profile collect` only. `get` on nodes/proxy also
 # allows running commands in every container, so this service account is in
 # effect an administrator. Bind it only while you collect profiles.
 """,
-    Profile.RUN: """\
+    RbacProfile.RUN: """\
 # Permissions for `stressor run`, including cleanup. Each run creates a new
 # namespace, and RBAC cannot match a name prefix. This service account can
 # therefore create Jobs in every namespace, with any service account there, and
@@ -55,8 +55,8 @@ def manifests() -> None:
 @manifests.command(name="rbac")
 @click.option(
     "--profile",
-    type=click.Choice([str(one) for one in Profile]),
-    default=str(Profile.READONLY),
+    type=click.Choice([str(profile) for profile in RbacProfile]),
+    default=str(RbacProfile.READONLY),
     show_default=True,
     help="Permission preset. readonly: for preflight. run: for runs. pprof: for `profile collect`.",
 )
@@ -64,7 +64,7 @@ def manifests() -> None:
 @click.option("--api-load", is_flag=True, help="Add permissions for phases of kind api.")
 @click.option("--ceph", is_flag=True, help="Add permissions to query Ceph for the placement of volumes.")
 @click.option("--openshift", is_flag=True, help="Add permissions to read OpenShift cluster quotas.")
-def roles(profile: str, namespace: str, api_load: bool, ceph: bool, openshift: bool) -> None:
+def print_rbac(profile: str, namespace: str, api_load: bool, ceph: bool, openshift: bool) -> None:
     """Print a service account with least-privilege roles.
 
     The `run` profile is close to administrator access. The header of the output explains why.
@@ -73,10 +73,13 @@ def roles(profile: str, namespace: str, api_load: bool, ceph: bool, openshift: b
     Example:
       stressor manifests rbac --profile run | kubectl apply -f -
     """
-    _refuse_namespace(namespace)
-    extras = Extras(api_load=api_load, ceph=ceph, openshift=openshift)
-    chosen = Profile(profile)
-    click.echo(_ABOUT[chosen] + as_yaml(rbac.roles(chosen, extras, namespace)), nl=False)
+    _validate_namespace(namespace)
+    extras = ExtraPermissions(api_load=api_load, ceph=ceph, openshift=openshift)
+    rbac_profile = RbacProfile(profile)
+    click.echo(
+        _RBAC_HEADERS[rbac_profile] + dump_manifests(rbac.build_rbac_manifests(rbac_profile, extras, namespace)),
+        nl=False,
+    )
 
 
 @manifests.command(name="cronjob")
@@ -88,72 +91,74 @@ def roles(profile: str, namespace: str, api_load: bool, ceph: bool, openshift: b
 @click.option("--max-duration", required=True, metavar="2h", help="Time limit of each run.")
 @click.option("--why-in-pod", required=True, metavar="REASON", help="Why the tested cluster cannot kill this pod.")
 @click.option("--namespace", default="stressor", show_default=True, help="Existing namespace for the CronJob.")
-@_more_argument
-def nightly(
+@_nightly_args_argument
+def print_cronjob(
     image: str,
     schedule: str,
     time_zone: str,
     max_duration: str,
     why_in_pod: str,
     namespace: str,
-    more: tuple[str, ...],
+    nightly_args: tuple[str, ...],
 ) -> None:
     """Print a CronJob that runs `stressor nightly` from another cluster.
 
     In the tested cluster, the load could kill the pod that monitors it. A run in a pod is therefore refused unless you
     state why that cannot happen. REASON is recorded in the report.
     """
-    _refuse_namespace(namespace)
-    told = cronjob.Nightly(
+    _validate_namespace(namespace)
+    options = cronjob.CronJobOptions(
         image,
         schedule,
         time_zone,
         namespace,
-        _reason(why_in_pod),
+        _validate_reason(why_in_pod),
         max_duration,
-        _seconds(max_duration),
-        _more(more),
+        _parse_max_duration(max_duration),
+        _parse_nightly_args(nightly_args),
     )
-    files = " ".join(f"--from-file={name}" for name in cronjob.FILES)
-    secret = command(f"kubectl create secret generic stressor --namespace {namespace} {files}")
-    about = "".join(f"#{line}\n" for line in (" The CronJob needs a Secret with these files:", *secret))
-    click.echo(about + as_yaml(cronjob.cronjob(told)), nl=False)
+    files = " ".join(f"--from-file={name}" for name in cronjob.SECRET_FILES)
+    secret = wrap_command(f"kubectl create secret generic stressor --namespace {namespace} {files}")
+    header = "".join(f"#{line}\n" for line in (" The CronJob needs a Secret with these files:", *secret))
+    click.echo(header + dump_manifests(cronjob.build_cronjob_manifests(options)), nl=False)
 
 
 @manifests.group(name="systemd")
-def units() -> None:
+def systemd_group() -> None:
     """Print a systemd service and timer that run `stressor nightly`."""
 
 
-@units.command("service")
+@systemd_group.command("service")
 @click.argument("phasefile")
 @click.option("--inventory", required=True, help="Path of the Ansible inventory (YAML).")
 @click.option("--max-duration", required=True, metavar="2h", help="Time limit of each run.")
 @click.option(
     "--user", default="stressor", show_default=True, help="User that runs the service. Must be able to read its files."
 )
-@_more_argument
-def service(phasefile: str, inventory: str, max_duration: str, user: str, more: tuple[str, ...]) -> None:
+@_nightly_args_argument
+def print_service(phasefile: str, inventory: str, max_duration: str, user: str, nightly_args: tuple[str, ...]) -> None:
     """Print the service that runs PHASEFILE.
 
     Save it as /etc/systemd/system/NAME.service. It keeps its state in /var/lib/stressor.
     """
     suite = str(resolve_phase_file(phasefile))
     python, phases, hosts = map(os.path.abspath, (sys.executable, suite, inventory))
-    mistakes = [f"{path!a}: {_PATHS}" for path in (python, phases, hosts) if not usable(path)]
+    errors = [f"{path!a}: {_INVALID_PATH_MESSAGE}" for path in (python, phases, hosts) if not is_safe_unit_path(path)]
     if _USER.fullmatch(user) is None:
-        mistakes.append(f"--user {user!a}: is not a valid user name")
-    if mistakes:
-        raise ConfigError(tuple(mistakes))
-    told = systemd.Service(python, phases, hosts, max_duration, _seconds(max_duration), user, _more(more))
-    click.echo(systemd.service(told), nl=False)
+        errors.append(f"--user {user!a}: is not a valid user name")
+    if errors:
+        raise ConfigError(tuple(errors))
+    options = systemd.SystemdServiceOptions(
+        python, phases, hosts, max_duration, _parse_max_duration(max_duration), user, _parse_nightly_args(nightly_args)
+    )
+    click.echo(systemd.render_service_unit(options), nl=False)
 
 
-@units.command("timer")
+@systemd_group.command("timer")
 @click.option(
     "--on-calendar", required=True, metavar="TIME", help="systemd calendar expression, such as '*-*-* 02:00'."
 )
-def timer(on_calendar: str) -> None:
+def print_timer(on_calendar: str) -> None:
     """Print the timer for the service.
 
     Save it as /etc/systemd/system/NAME.timer, with the same NAME as the service. Check the schedule with
@@ -161,7 +166,7 @@ def timer(on_calendar: str) -> None:
     """
     if _CALENDAR.fullmatch(on_calendar) is None:
         raise ConfigError((f"--on-calendar {on_calendar!a}: write it like '*-*-* 02:00'",))
-    click.echo(systemd.timer(on_calendar), nl=False)
+    click.echo(systemd.render_timer_unit(on_calendar), nl=False)
 
 
 @manifests.command(name="alerts")
@@ -173,59 +178,59 @@ def timer(on_calendar: str) -> None:
     metavar="HOURS",
     help="Alert when no run has ended for this many hours.",
 )
-def alert_rules(missing_after: int) -> None:
+def print_alert_rules(missing_after: int) -> None:
     """Print Prometheus alert rules for the metrics of `stressor exporter`."""
     # Do not wrap lines: they contain commands that users copy.
-    found = yaml.safe_dump(alerts.rules(missing_after), sort_keys=False, width=sys.maxsize)
-    click.echo(found, nl=False)
+    text = yaml.safe_dump(alerts.build_alert_rules(missing_after), sort_keys=False, width=sys.maxsize)
+    click.echo(text, nl=False)
 
 
 @manifests.command(name="dashboard")
-def grafana() -> None:
+def print_dashboard() -> None:
     """Print a Grafana dashboard to import."""
-    click.echo(dashboard(), nl=False)
+    click.echo(render_dashboard(), nl=False)
 
 
-def _refuse_namespace(name: str) -> None:
-    if _LABEL.fullmatch(name) is None:
+def _validate_namespace(name: str) -> None:
+    if _DNS_LABEL.fullmatch(name) is None:
         raise ConfigError((f"--namespace {name!a}: use lowercase letters, digits and `-`",))
 
 
-def _reason(text: str) -> str:
+def _validate_reason(text: str) -> str:
     if not text.strip():
         raise ConfigError(("--why-in-pod is empty: a run in a pod needs a reason",))
     return text
 
 
-def _more(words: tuple[str, ...]) -> More:
+def _parse_nightly_args(args: tuple[str, ...]) -> NightlyArgs:
     """Validate the extra nightly options now, instead of failing at the scheduled time. Raises ConfigError."""
-    if not words:
-        return More()
+    if not args:
+        return NightlyArgs()
     # Imported lazily: these modules load everything that a run needs.
     from stressor.cli.nightly import nightly_command as night
     from stressor.cli.run import run
 
     try:
-        own = night.make_context("nightly", [os.devnull, *words]).params
-        passed = run.make_context("run", list(own["run_args"])).params
-        if passed["max_duration"] or passed["inventory"] or passed["detach"]:
+        nightly_params = night.make_context("nightly", [os.devnull, *args]).params
+        run_params = run.make_context("run", list(nightly_params["run_args"])).params
+        if run_params["max_duration"] or run_params["inventory"] or run_params["detach"]:
             raise ValueError("--max-duration, --inventory and --detach cannot be passed after `--`")
-        if not all(word.isprintable() for word in words):
+        if not all(arg.isprintable() for arg in args):
             raise ValueError("use printable characters only")
-        within = own["confirm_within"]
-        return More(words, None if within is None else duration_s(within))
+        within = nightly_params["confirm_within"]
+        return NightlyArgs(args, None if within is None else parse_duration(within))
     except click.UsageError as error:
         raise ConfigError((f"invalid nightly options: {error.format_message()}",)) from error
     except ValueError as error:
         raise ConfigError((f"invalid nightly options: {error}",)) from error
 
 
-def _seconds(max_duration: str) -> float:
-    found = parse_max_duration(max_duration)
-    assert found is not None
-    return found
+def _parse_max_duration(max_duration: str) -> float:
+    seconds = parse_max_duration(max_duration)
+    assert seconds is not None
+    return seconds
 
 
-def as_yaml(documents: Iterable[Manifest]) -> str:
+def dump_manifests(documents: Iterable[Manifest]) -> str:
     """Serialize manifests to one YAML file for kubectl, preserving key order."""
     return yaml.safe_dump_all(documents, sort_keys=False, explicit_start=True, default_flow_style=None, width=WIDTH)

@@ -13,8 +13,8 @@ from click.shell_completion import get_completion_class
 from stressor import __version__, shipped
 from stressor.cli.output import output_option
 from stressor.errors import EXIT_CODE_DESCRIPTIONS, ConfigError, ExitCode
-from stressor.report.document import document
-from stressor.report.table import table
+from stressor.report.document import render_json_document
+from stressor.report.table import render_table
 
 COMPINIT = "(( $+functions[compdef] )) || { autoload -Uz compinit && compinit -i }"
 """zsh has no `compdef` until `compinit` has run, and a new account does not run it."""
@@ -43,10 +43,10 @@ def exit_codes(output: str) -> None:
     """List the exit codes. They are the same for every command."""
     if output == "json":
         codes = [{"code": int(c), "name": c.name, "meaning": EXIT_CODE_DESCRIPTIONS[c]} for c in ExitCode]
-        click.echo(document("pass", ExitCode.PASS, None, {"codes": codes}), nl=False)
+        click.echo(render_json_document("pass", ExitCode.PASS, None, {"codes": codes}), nl=False)
     else:
         rows = [(str(int(code)), code.name, EXIT_CODE_DESCRIPTIONS[code]) for code in ExitCode]
-        click.echo("\n".join(table(("CODE", "NAME", "MEANING"), rows)))
+        click.echo("\n".join(render_table(("CODE", "NAME", "MEANING"), rows)))
 
 
 @click.command("examples")
@@ -56,10 +56,10 @@ def examples(folder: Path) -> None:
 
     These are phase files, an inventory, playbooks and image build files. Nothing is overwritten.
     """
-    if there := [name for name in shipped.FOLDERS if (folder / name).exists()]:
-        raise ConfigError((f"{folder} already contains {', '.join(there)}: choose another directory",))
-    for name in shipped.FOLDERS:
-        click.echo(shutil.copytree(shipped.folder(name), folder / name))
+    if existing := [name for name in shipped.DATA_DIRS if (folder / name).exists()]:
+        raise ConfigError((f"{folder} already contains {', '.join(existing)}: choose another directory",))
+    for name in shipped.DATA_DIRS:
+        click.echo(shutil.copytree(shipped.get_data_dir(name), folder / name))
 
 
 @click.command("man")
@@ -71,60 +71,64 @@ def man(ctx: click.Context, folder: Path) -> None:
     For example, FOLDER can be ~/.local/share/man/man1.
     """
     folder.mkdir(parents=True, exist_ok=True)
-    verbs = list(commands(ctx.find_root().command))
-    for one in verbs:
-        (folder / f"{_title(one)}.1").write_text("\n".join(_roff(one)) + "\n", encoding="ascii")
-    click.echo(f"Wrote {len(verbs)} pages to {folder}. Try: man stressor, man stressor-abort")
+    contexts = list(walk_commands(ctx.find_root().command))
+    for context in contexts:
+        (folder / f"{_get_page_title(context)}.1").write_text(
+            "\n".join(_render_man_page(context)) + "\n", encoding="ascii"
+        )
+    click.echo(f"Wrote {len(contexts)} pages to {folder}. Try: man stressor, man stressor-abort")
 
 
-def commands(
+def walk_commands(
     command: click.Command, name: str = "stressor", parent: click.Context | None = None
 ) -> Iterator[click.Context]:
     """Yield an 80-column context for `command` and each of its subcommands. Imports every command."""
     ctx = click.Context(command, parent, name, terminal_width=78, **command.context_settings)
     yield ctx
-    for word, below in _below(ctx):
-        yield from commands(below, word, ctx)
+    for child_name, child in _list_subcommands(ctx):
+        yield from walk_commands(child, child_name, ctx)
 
 
-def _below(ctx: click.Context) -> Iterator[tuple[str, click.Command]]:
+def _list_subcommands(ctx: click.Context) -> Iterator[tuple[str, click.Command]]:
     if isinstance(ctx.command, click.Group):
-        found = ((n, ctx.command.get_command(ctx, n)) for n in ctx.command.list_commands(ctx))
-        yield from ((name, one) for name, one in found if one is not None and not one.hidden)
+        children = ((n, ctx.command.get_command(ctx, n)) for n in ctx.command.list_commands(ctx))
+        yield from ((name, child) for name, child in children if child is not None and not child.hidden)
 
 
-def _title(ctx: click.Context) -> str:
+def _get_page_title(ctx: click.Context) -> str:
     return ctx.command_path.replace(" ", "-")
 
 
-def _roff(ctx: click.Context) -> Iterator[str]:
+def _render_man_page(ctx: click.Context) -> Iterator[str]:
     command = ctx.command
-    yield f'.TH {_title(ctx).upper()} 1 "" "stressor {__version__}"\n.ad l\n.nh'
-    yield f".SH NAME\n{_plain(f'{_title(ctx)} - {command.get_short_help_str(200)}')}"
+    yield f'.TH {_get_page_title(ctx).upper()} 1 "" "stressor {__version__}"\n.ad l\n.nh'
+    yield f".SH NAME\n{_escape_roff(f'{_get_page_title(ctx)} - {command.get_short_help_str(200)}')}"
     yield f".SH SYNOPSIS\n.B {ctx.command_path}"
-    yield _plain(" ".join(command.collect_usage_pieces(ctx)))
+    yield _escape_roff(" ".join(command.collect_usage_pieces(ctx)))
     yield ".SH DESCRIPTION"
     for paragraph in (command.help or "").strip().split("\n\n"):
-        text = _plain(paragraph.replace("\b", "").strip())
+        text = _escape_roff(paragraph.replace("\b", "").strip())
         yield f".PP\n.nf\n{text}\n.fi" if "\b" in paragraph else f".PP\n{text}"
     records = (param.get_help_record(ctx) for param in command.get_params(ctx))
-    yield from _section("OPTIONS", [record for record in records if record])
-    below = [(f"{_title(ctx)}-{n}(1)", one.get_short_help_str(200)) for n, one in _below(ctx)]
-    yield from _section("COMMANDS", below)
+    yield from _render_section("OPTIONS", [record for record in records if record])
+    subcommands = [
+        (f"{_get_page_title(ctx)}-{n}(1)", child.get_short_help_str(200)) for n, child in _list_subcommands(ctx)
+    ]
+    yield from _render_section("COMMANDS", subcommands)
     if ctx.parent is None:
-        yield from _section("EXIT STATUS", [(str(int(code)), EXIT_CODE_DESCRIPTIONS[code]) for code in ExitCode])
+        yield from _render_section("EXIT STATUS", [(str(int(code)), EXIT_CODE_DESCRIPTIONS[code]) for code in ExitCode])
     else:
         yield ".SH SEE ALSO\nstressor(1)"
 
 
-def _section(name: str, entries: list[tuple[str, str]]) -> Iterator[str]:
+def _render_section(name: str, entries: list[tuple[str, str]]) -> Iterator[str]:
     if entries:
         yield f".SH {name}"
-    yield from (f".TP\n\\fB{_plain(term)}\\fR\n{_plain(text)}" for term, text in entries)
+    yield from (f".TP\n\\fB{_escape_roff(term)}\\fR\n{_escape_roff(text)}" for term, text in entries)
 
 
-def _plain(text: str) -> str:
+def _escape_roff(text: str) -> str:
     """Escape text for roff, including leading control characters. Hyphens stay ASCII, so options can be pasted."""
     escaped = text.replace("\\", "\\e").replace("-", "\\-").replace("'", "\\(aq")
-    letters = "".join(c if c.isascii() else f"\\[u{ord(c):04X}]" for c in escaped)
-    return "\n".join(f"\\&{line.strip()}" for line in letters.split("\n"))
+    ascii_text = "".join(c if c.isascii() else f"\\[u{ord(c):04X}]" for c in escaped)
+    return "\n".join(f"\\&{line.strip()}" for line in ascii_text.split("\n"))

@@ -14,7 +14,7 @@ from stressor.cli.output import output_option
 from stressor.errors import ConfigError
 
 if TYPE_CHECKING:
-    from stressor.core.over_time import Span
+    from stressor.core.over_time import TimeSpan
 
 _MIN_UNIX_S, _MAX_UNIX_S = 1e9, 1e11
 """Smaller numbers (before 2001) are dates without dashes; larger ones are milliseconds."""
@@ -63,16 +63,16 @@ def metrics_command(
     Example profiles are in phases/metrics. Exits 6 if a query fails or returns no data.
     """
     # Imported lazily to keep --help fast.
-    from stressor.config.metrics import load_profile
-    from stressor.engine.metrics import collect
-    from stressor.remote.prometheus import prometheus
-    from stressor.report.metrics import Collected, metrics_json, metrics_text
+    from stressor.config.metrics import load_metrics_profile
+    from stressor.engine.metrics import run_queries
+    from stressor.remote.prometheus import create_prometheus_client
+    from stressor.report.metrics import MetricsReport, render_metrics_json, render_metrics_text
 
-    loaded = load_profile(profile, parse_assignments(assignments), step)
-    server = prometheus(url, token_file, ca_file)
+    loaded = load_metrics_profile(profile, parse_assignments(assignments), step)
+    server = create_prometheus_client(url, token_file, ca_file)
     name, spans = _resolve_spans(run, start, end)
-    collected = Collected(loaded.name, url, name, spans, collect(loaded, spans, server, timeout))
-    sys.stdout.write(metrics_json(collected) if output == "json" else metrics_text(collected))
+    collected = MetricsReport(loaded.name, url, name, spans, run_queries(loaded, spans, server, timeout))
+    sys.stdout.write(render_metrics_json(collected) if output == "json" else render_metrics_text(collected))
     sys.stdout.flush()
     sys.exit(int(collected.exit_code))
 
@@ -85,9 +85,9 @@ def parse_assignments(pairs: Sequence[str]) -> dict[str, str]:
     return {name: value for name, _, value in (pair.partition("=") for pair in pairs)}
 
 
-def _resolve_spans(run: str | None, start: str | None, end: str | None) -> tuple[str, "tuple[Span, ...]"]:
+def _resolve_spans(run: str | None, start: str | None, end: str | None) -> tuple[str, "tuple[TimeSpan, ...]"]:
     """Return the run ID (empty for an explicit time range) and the spans to query."""
-    from stressor.core.over_time import Span
+    from stressor.core.over_time import TimeSpan
 
     if start is None:
         if end is not None:
@@ -96,13 +96,13 @@ def _resolve_spans(run: str | None, start: str | None, end: str | None) -> tuple
     if run is not None:
         raise click.UsageError("--run and --start cannot be used together")
     now_s = time.time()
-    span = Span("", parse_timestamp(start), now_s if end is None else parse_timestamp(end))
+    span = TimeSpan("", parse_timestamp(start), now_s if end is None else parse_timestamp(end))
     if span.length_s < 1 or span.to_unix_s > now_s:
         raise click.UsageError("--start must be before --end, and --end must not be in the future")
     return "", (span,)
 
 
-def load_phase_spans(run: str | None) -> tuple[str, "tuple[Span, ...]"]:
+def load_phase_spans(run: str | None) -> tuple[str, "tuple[TimeSpan, ...]"]:
     """Return the ID of `run` (default: the latest) and its phases' load times. Raises ConfigError."""
     from stressor.cli.runs import find_journal
     from stressor.journal import read_journal

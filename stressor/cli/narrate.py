@@ -17,10 +17,10 @@ from stressor.core.remaining import estimate_remaining_time
 from stressor.core.state import RunState, Stage
 from stressor.core.thresholds import GateState, evaluate_gate
 from stressor.formatting import format_duration, format_number
-from stressor.log import Screen
+from stressor.log import TextStream
 from stressor.model import Breach
-from stressor.report.lines import ascii_only, folded
-from stressor.report.units import clock
+from stressor.report.lines import escape_to_ascii, wrap_hanging
+from stressor.report.units import format_elapsed
 from stressor.workloads import is_podless_step
 
 STATUS_INTERVAL_S = 5.0
@@ -55,7 +55,7 @@ class ProgressPrinter:
 
     anchor_unix_s: float
     wrap_lines: bool = False
-    screen: Screen = field(default_factory=lambda: sys.stderr)
+    screen: TextStream = field(default_factory=lambda: sys.stderr)
     muted: bool = False
     _stage: Stage | None = field(default=None, init=False)
     _status_s: float = field(default=0.0, init=False)
@@ -67,7 +67,7 @@ class ProgressPrinter:
             return
         stamp = time.strftime("%H:%M:%SZ", time.gmtime(self.anchor_unix_s + at_s))
         line = f"{stamp} {at_s:7.2f}s  {text}"
-        lines = folded(line, INDENT) if self.wrap_lines else [ascii_only(line)]
+        lines = wrap_hanging(line, INDENT) if self.wrap_lines else [escape_to_ascii(line)]
         try:
             self.screen.write("\n".join(lines) + "\n")
             self.screen.flush()
@@ -138,7 +138,9 @@ def _format_remaining_time(state: RunState, at_s: float) -> str:
     remaining = estimate_remaining_time(state, at_s)
     if remaining is None:
         return ""
-    return f"; {clock(remaining.phase_s)} left in {state.step.phase}, {clock(remaining.run_s)} in total"
+    return (
+        f"; {format_elapsed(remaining.phase_s)} left in {state.step.phase}, {format_elapsed(remaining.run_s)} in total"
+    )
 
 
 def describe_late_load_killers(late_s: Mapping[str, float], now_unix_s: float) -> Iterator[str]:

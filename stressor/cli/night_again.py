@@ -8,13 +8,13 @@ from pathlib import Path
 import click
 from click.core import ParameterSource
 
-from stressor.cli.ci import job
+from stressor.cli.ci import detect_ci_job
 from stressor.cli.night_run import ChildRunResult, build_run_command, preserve_exit_code, print_warning, supervise_run
-from stressor.cli.private import private
+from stressor.cli.private import open_private
 from stressor.cli.stores import load_run_from_journal
 from stressor.config.again import build_rerun_phase_file
 from stressor.config.planfile import is_plan_file
-from stressor.config.units import duration_s
+from stressor.config.units import parse_duration
 from stressor.core.again import classify_rerun, find_suspects
 from stressor.core.nights import get_data_points
 from stressor.core.past import StoredRun
@@ -46,7 +46,7 @@ def parse_rerun_options(run_args: Sequence[str], within: str) -> RerunOptions | 
     from stressor.cli.run import run
 
     try:
-        duration_s(within)
+        parse_duration(within)
     except ValueError as error:
         raise ConfigError((f"{RERUN_OPTION}: {error}",)) from error
     context = run.make_context("run", list(run_args), resilient_parsing=True)
@@ -89,7 +89,7 @@ def rerun_suspects(
     try:
         phases = {name.partition("/")[0] for name in suspected}
         text = build_rerun_phase_file(options.phasefile, phases)
-        with open(path, "w", encoding="utf-8", opener=private) as file:
+        with open(path, "w", encoding="utf-8", opener=open_private) as file:
             file.write(text)
     except (StressorError, OSError) as error:
         print_warning(f"WARNING  rerun skipped: {error}")
@@ -115,7 +115,7 @@ def add_rerun_result(
             stored_run = load_run_from_journal(get_journal_path(get_state_dir(env), outcome.run))
             rerun = replace(rerun, run=stored_run)
             with open_store(location) as store:
-                store.save_run(stored_run, job(env))
+                store.save_run(stored_run, detect_ci_job(env))
         except (StressorError, OSError) as error:
             rerun = replace(rerun, problem=f"not stored: {error}")
     return replace(nightly, rerun=rerun, rerun_checks=check_suspects(nightly, rerun.run))

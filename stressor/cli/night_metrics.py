@@ -10,16 +10,16 @@ import click
 from stressor.cli import queried_file
 from stressor.cli.metrics import parse_assignments
 from stressor.cli.night_run import ChildRunResult
-from stressor.cli.options import together
-from stressor.config.metrics import load_profile
-from stressor.core.over_time import Measured, Span
-from stressor.core.promql import Profile
+from stressor.cli.options import combine_options
+from stressor.config.metrics import load_metrics_profile
+from stressor.core.over_time import QueryResult, TimeSpan
+from stressor.core.promql import MetricsProfile
 from stressor.core.queried import PhaseQueryResult, get_query_problems, summarize_query
-from stressor.engine.metrics import Server, collect
+from stressor.engine.metrics import PrometheusServer, run_queries
 from stressor.errors import StressorError
 from stressor.journal import read_journal
 from stressor.lifeline import get_journal_path, get_state_dir
-from stressor.remote.prometheus import prometheus
+from stressor.remote.prometheus import create_prometheus_client
 from stressor.report.night import COMPLETED_CODES
 from stressor.report.spans import get_phase_spans
 
@@ -52,15 +52,15 @@ _DEPENDENT_OPTIONS = ("prometheus", "metrics_phase", "set", "step", "token_file"
 
 def metrics_options(command: Callable[..., None]) -> Callable[..., None]:
     """Add the options that `parse_metrics_options` reads."""
-    return together(*_OPTIONS)(command)
+    return combine_options(*_OPTIONS)(command)
 
 
 @dataclass(frozen=True, slots=True)
 class NightlyMetricsOptions:
     """A metrics profile to query for `phases`; empty means all phases."""
 
-    profile: Profile
-    server: Server
+    profile: MetricsProfile
+    server: PrometheusServer
     phases: tuple[str, ...] = ()
 
 
@@ -74,8 +74,8 @@ def parse_metrics_options(options: Mapping[str, Any]) -> NightlyMetricsOptions |
     if options["prometheus"] is None:
         raise click.UsageError("--metrics needs --prometheus")
     return NightlyMetricsOptions(
-        load_profile(options["metrics"], parse_assignments(options["set"]), options["step"]),
-        prometheus(options["prometheus"], options["token_file"], options["ca_file"]),
+        load_metrics_profile(options["metrics"], parse_assignments(options["set"]), options["step"]),
+        create_prometheus_client(options["prometheus"], options["token_file"], options["ca_file"]),
         tuple(dict.fromkeys(options["metrics_phase"])),
     )
 
@@ -98,19 +98,19 @@ def query_run_metrics(
     return get_query_problems(results)
 
 
-def _select_spans(planned: Sequence[Span], names: Sequence[str]) -> Sequence[Span]:
+def _select_spans(planned: Sequence[TimeSpan], names: Sequence[str]) -> Sequence[TimeSpan]:
     by_name = {span.name: span for span in planned}
-    chosen = [by_name.get(name, Span(name, 0.0, 0.0, "the run has no such phase")) for name in names]
+    chosen = [by_name.get(name, TimeSpan(name, 0.0, 0.0, "the run has no such phase")) for name in names]
     return chosen or planned
 
 
 def _run_queries(
-    options: NightlyMetricsOptions, chosen: Sequence[Span], outcome: ChildRunResult
+    options: NightlyMetricsOptions, chosen: Sequence[TimeSpan], outcome: ChildRunResult
 ) -> list[PhaseQueryResult]:
     worse = {query.name: query.worse for query in options.profile.queries}
     if outcome.was_signalled:
         problems = ("not queried: the nightly run was interrupted",)
-        results = tuple(Measured(name, s.name, "", problems=problems) for s in chosen for name in worse)
+        results = tuple(QueryResult(name, s.name, "", problems=problems) for s in chosen for name in worse)
     else:
-        results = collect(options.profile, chosen, options.server, QUERIES_TIMEOUT_S)
+        results = run_queries(options.profile, chosen, options.server, QUERIES_TIMEOUT_S)
     return [summarize_query(result, worse[result.name]) for result in results]

@@ -20,23 +20,23 @@ import click
 
 from stressor.cli import profile_nights
 from stressor.cli.night_run import ChildRunResult, print_warning
-from stressor.cli.options import together
-from stressor.cli.private import private
-from stressor.cli.profile import MOST_S
+from stressor.cli.options import combine_options
+from stressor.cli.private import open_private
+from stressor.cli.profile import MAX_RECORDING_S
 from stressor.config.planfile import is_plan_file, read_plan
-from stressor.engine.profile_folder import of_run, root_of
+from stressor.engine.profile_folder import find_run_collection, get_profiles_root
 from stressor.errors import ExitCode, StressorError
 from stressor.lifeline import get_journal_path, get_state_dir
-from stressor.profiles.components import Component
-from stressor.profiles.flame import differential
+from stressor.profiles.components import KubeComponent
+from stressor.profiles.flame import render_differential_graph
 from stressor.report import read
-from stressor.report.collected import Compared
-from stressor.report.lines import ascii_only
+from stressor.report.collected import ComponentComparison
+from stressor.report.lines import escape_to_ascii
 from stressor.report.night import COMPLETED_CODES, NightlyResult
-from stressor.report.profiles import headings
-from stressor.report.slower import Slower, slower
-from stressor.supervisor import supervise
-from stressor.system import memory_file
+from stressor.report.profiles import format_diff_headings
+from stressor.report.slower import ProfileRegression, summarize_comparison
+from stressor.supervisor import build_supervised_argv
+from stressor.system import create_memory_file
 
 DEFAULT_PROFILE_S = 15
 """The shipped density phase holds its load for 20 s. In 15 s a kubelet at 0.25 cores gives 375 samples: enough to
@@ -52,13 +52,13 @@ _OPTIONS = (
     ),
     click.option(
         "--profile-seconds",
-        type=click.IntRange(1, MOST_S),
+        type=click.IntRange(1, MAX_RECORDING_S),
         help=f"Profile length in seconds; must be shorter than a step's load.  [default: {DEFAULT_PROFILE_S}]",
     ),
     click.option(
         "--profile-component",
         multiple=True,
-        type=click.Choice([str(component) for component in Component]),
+        type=click.Choice([str(component) for component in KubeComponent]),
         help="Profile only this component. Repeatable.  [default: all]",
     ),
     click.option(
@@ -72,7 +72,7 @@ _OPTIONS = (
 
 def profile_options(command: Callable[..., None]) -> Callable[..., None]:
     """Add the options that `parse_profile_options` reads."""
-    return together(*_OPTIONS)(command)
+    return combine_options(*_OPTIONS)(command)
 
 
 @dataclass(frozen=True, slots=True)
@@ -123,9 +123,9 @@ def record_profiles(
         yield lambda _ran: None
         return
     # As for the run: output goes to memory, and the child gets a new session.
-    with open(memory_file("stressor-profiles"), "r+b") as out:
+    with open(create_memory_file("stressor-profiles"), "r+b") as out:
         child = subprocess.Popen(
-            supervise(options.argv),
+            build_supervised_argv(options.argv),
             env=env,
             stdin=subprocess.DEVNULL,
             stdout=out,
@@ -148,7 +148,7 @@ def _stop_collector(child: subprocess.Popen[bytes], out: IO[bytes], outcome: Chi
         with suppress(subprocess.TimeoutExpired):
             child.wait(COLLECTOR_WAIT_S)
         out.seek(0)
-        print_warning(f"PROFILES  {ascii_only(_describe_collection(child.poll(), out.read()))}")
+        print_warning(f"PROFILES  {escape_to_ascii(_describe_collection(child.poll(), out.read()))}")
     # Safe: it holds no lock, and writes collections atomically.
     child.kill()
 
@@ -188,27 +188,32 @@ def add_profile_diffs(
     return replace(nightly, context=replace(nightly.context, profiles=diffs))
 
 
-def _compare_run_profiles(state: Path, cluster: str, phase: str, good: str, bad: str) -> tuple[Slower, ...]:
+def _compare_run_profiles(state: Path, cluster: str, phase: str, good: str, bad: str) -> tuple[ProfileRegression, ...]:
     """Compare exactly these two runs: other runs include other changes."""
-    root = root_of(state, cluster)
+    root = get_profiles_root(state, cluster)
     try:
-        both = (profile_nights.open_night(of_run(root, run, phase)) for run in (good, bad))
-        comparisons = sorted(profile_nights.compared(*both), key=lambda comparison: not comparison.slower)
+        both = (profile_nights.open_collection(find_run_collection(root, run, phase)) for run in (good, bad))
+        comparisons = sorted(profile_nights.compare_collections(*both), key=lambda comparison: not comparison.is_slower)
     except (StressorError, OSError) as error:
-        return (Slower(phase, why=str(error)),)
+        return (ProfileRegression(phase, reason=str(error)),)
     folder = get_journal_path(state, bad).absolute().parent
-    return tuple(slower(phase, comparison, _write_flame_graph(comparison, folder, good)) for comparison in comparisons)
+    return tuple(
+        summarize_comparison(phase, comparison, _write_flame_graph(comparison, folder, good))
+        for comparison in comparisons
+    )
 
 
-def _write_flame_graph(comparison: Compared, folder: Path, good: str) -> str:
+def _write_flame_graph(comparison: ComponentComparison, folder: Path, good: str) -> str:
     """Return the flame graph's path, or "" if nothing became slower or it cannot be written."""
     difference = comparison.difference
-    if difference is None or not comparison.slower:
+    if difference is None or not comparison.is_slower:
         return ""
     path = folder / f"flame-{comparison.component}-since-{quote(good, safe='')}.svg"
-    svg = differential(difference.before.profile, difference.after.profile, difference.scale, headings(difference))
+    svg = render_differential_graph(
+        difference.before.profile, difference.after.profile, difference.scale, format_diff_headings(difference)
+    )
     try:
-        with open(path, "w", encoding="utf-8", opener=private) as file:
+        with open(path, "w", encoding="utf-8", opener=open_private) as file:
             file.write(svg)
     except OSError as error:
         print_warning(f"WARNING  {path}: not written: {error.strerror}")

@@ -17,7 +17,7 @@ import click
 
 from stressor.report import read
 from stressor.report.night import COMPLETED_CODES, SIGNAL_EXIT_BASE
-from stressor.system import memory_file
+from stressor.system import create_memory_file
 
 FORWARDED_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGQUIT)
 _POLL_S = 0.2
@@ -47,7 +47,7 @@ def supervise_run(
     began_s = time.monotonic()
     with _SignalForwarder().install_handlers() as forwarder:
         # Use memory: on a hung disk the run could not write its final report.
-        with open(memory_file("stressor-run"), "r+b") as out:
+        with open(create_memory_file("stressor-run"), "r+b") as out:
             # Use a new session, or a terminal's Ctrl-C would arrive twice. A second one abandons a recovery and leaves
             # etcd units stopped.
             child = subprocess.Popen(argv, env=env, stdout=out, start_new_session=True)

@@ -21,7 +21,7 @@ from stressor.cli import (
     prom_file,
 )
 from stressor.cli.changepoints import RuleOverrides, ack_option, load_acks, rule_options
-from stressor.cli.ci import job
+from stressor.cli.ci import detect_ci_job
 from stressor.cli.night_run import ChildRunResult, build_run_command, preserve_exit_code, print_warning, supervise_run
 from stressor.cli.output import output_option
 from stressor.cli.stores import load_run_from_journal, resolve_store_location, store_option
@@ -182,7 +182,7 @@ def evaluate_nightly_run(
     try:
         run = load_run_from_journal(get_journal_path(get_state_dir(env), outcome.run))
         with open_store(location) as store:
-            store.save_run(run, job(env))
+            store.save_run(run, detect_ci_job(env))
             cache = nights_kept.load_nightly_cache(store, run)
             suite_history = nights_store.read_suite_history(store, run, overrides.defaults, cache.column_cache)
             history = overrides.apply_to(suite_history.history)

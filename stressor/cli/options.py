@@ -2,15 +2,17 @@
 
 from collections.abc import Callable
 
-Verb = Callable[..., None]
+CommandFunction = Callable[..., None]
 
 
-def together(*options: Callable[[Verb], Verb]) -> Callable[[Verb], Verb]:
+def combine_options(
+    *options: Callable[[CommandFunction], CommandFunction],
+) -> Callable[[CommandFunction], CommandFunction]:
     """Combine option decorators into one. `--help` lists them in this order."""
 
-    def add(verb: Verb) -> Verb:
+    def apply_options(command: CommandFunction) -> CommandFunction:
         for option in reversed(options):
-            verb = option(verb)
-        return verb
+            command = option(command)
+        return command
 
-    return add
+    return apply_options

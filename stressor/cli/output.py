@@ -9,42 +9,42 @@ from typing import Any, TypeVar, cast
 
 import click
 
-Verb = TypeVar("Verb", bound=Callable[..., Any])
-FORMS = ("text", "table", "wide", "json", "jsonl", "yaml")
+CommandT = TypeVar("CommandT", bound=Callable[..., Any])
+OUTPUT_FORMATS = ("text", "table", "wide", "json", "jsonl", "yaml")
 """`table` is an alias of `text`, as in kubectl. So is `wide`, unless a command implements it."""
-WIDE = "Output format. wide keeps each table row on one line."
+WIDE_HELP = "Output format. wide keeps each table row on one line."
 
 
-def outputs(*own: str, says: str | None = None) -> Callable[[Verb], Verb]:
+def output_option_with(*extra_formats: str, help_text: str | None = None) -> Callable[[CommandT], CommandT]:
     """Add `-o` with OUTPUT_FORMATS and `extra_formats`. The command receives `text`, `json` or an extra format."""
-    choice = click.Choice(list(dict.fromkeys((*FORMS, *own))))
-    option = click.option("-o", "--output", type=choice, default="text", help=says or "Output format.")
-    return lambda verb: option(_converting(verb, {"table", "wide"}.difference(own)))
+    choice = click.Choice(list(dict.fromkeys((*OUTPUT_FORMATS, *extra_formats))))
+    option = click.option("-o", "--output", type=choice, default="text", help=help_text or "Output format.")
+    return lambda command: option(_wrap_with_conversion(command, {"table", "wide"}.difference(extra_formats)))
 
 
-def output_option(verb: Verb) -> Verb:
+def output_option(command: CommandT) -> CommandT:
     """Add `-o` with the standard formats."""
-    return outputs()(verb)
+    return output_option_with()(command)
 
 
-def table_output(verb: Verb) -> Verb:
+def table_output_option(command: CommandT) -> CommandT:
     """Add `-o` for a command that prints a table."""
-    return outputs("wide", says=WIDE)(verb)
+    return output_option_with("wide", help_text=WIDE_HELP)(command)
 
 
-def _converting(verb: Verb, as_text: set[str]) -> Verb:
-    @wraps(verb)
-    def converting(*given: Any, output: str, **words: Any) -> Any:
+def _wrap_with_conversion(command: CommandT, text_aliases: set[str]) -> CommandT:
+    @wraps(command)
+    def run_command(*args: Any, output: str, **kwargs: Any) -> Any:
         if output not in ("jsonl", "yaml"):
-            return verb(*given, output="text" if output in as_text else output, **words)
-        with _converted(_dumper(output)):
-            return verb(*given, output="json", **words)
+            return command(*args, output="text" if output in text_aliases else output, **kwargs)
+        with _convert_stdout(_get_serializer(output)):
+            return command(*args, output="json", **kwargs)
 
-    return cast(Verb, converting)
+    return cast(CommandT, run_command)
 
 
-def _dumper(form: str) -> Callable[[object], str]:
-    if form == "jsonl":
+def _get_serializer(output_format: str) -> Callable[[object], str]:
+    if output_format == "jsonl":
         return lambda value: json.dumps(value, separators=(",", ":")) + "\n"
     # Import now: the disk may hang by the end of a run.
     import yaml
@@ -53,24 +53,24 @@ def _dumper(form: str) -> Callable[[object], str]:
 
 
 @contextmanager
-def _converted(dump: Callable[[object], str]) -> Iterator[None]:
+def _convert_stdout(dump: Callable[[object], str]) -> Iterator[None]:
     """Capture stdout and convert it from JSON. Other output, such as a requested script, passes through.
 
     If the command raises to set an exit code, an output error does not replace that code.
     """
-    taken = io.BytesIO()
-    stream = io.TextIOWrapper(taken, encoding="utf-8", write_through=True)
+    captured = io.BytesIO()
+    stream = io.TextIOWrapper(captured, encoding="utf-8", write_through=True)
     try:
         with redirect_stdout(stream):
             yield
     except BaseException:
         with suppress(OSError):
-            _print(taken.getvalue().decode(), dump)
+            _print_converted(captured.getvalue().decode(), dump)
         raise
-    _print(taken.getvalue().decode(), dump)
+    _print_converted(captured.getvalue().decode(), dump)
 
 
-def _print(text: str, dump: Callable[[object], str]) -> None:
+def _print_converted(text: str, dump: Callable[[object], str]) -> None:
     with suppress(json.JSONDecodeError):
         text = dump(json.loads(text))
     click.echo(text, nl=False)

@@ -12,22 +12,22 @@ from urllib.parse import urlsplit
 
 from prometheus_client import CollectorRegistry, MetricsHandler
 
-from stressor.remote.web import is_here
+from stressor.remote.web import is_loopback
 
-AT_ONCE = 16
+MAX_CONNECTIONS = 16
 """Prometheus needs one connection. Connections above the limit are closed without a response."""
-PATIENCE_S = 5.0
+CLIENT_TIMEOUT_S = 5.0
 """Timeout of each read from, and write to, a client."""
 
 
-class _Page(MetricsHandler):
-    timeout = PATIENCE_S
-    only_own = True
+class _LoopbackMetricsHandler(MetricsHandler):
+    timeout = CLIENT_TIMEOUT_S
+    loopback_only = True
 
     def do_GET(self) -> None:  # noqa: N802
         """Reject non-loopback Host headers, so that a web page cannot read the metrics by DNS rebinding."""
-        asked = self.headers.get("Host", "")
-        if self.only_own and asked and not is_here(_name(asked)):
+        host_header = self.headers.get("Host", "")
+        if self.loopback_only and host_header and not is_loopback(_parse_host_header(host_header)):
             self.send_error(HTTPStatus.MISDIRECTED_REQUEST, "Use 127.0.0.1 or localhost")
             return
         # The client may disconnect before the response is sent.
@@ -39,43 +39,43 @@ class BoundedServer(ThreadingHTTPServer):
     """A server with one thread per connection, up to MAX_CONNECTIONS."""
 
     # With a shorter backlog, Prometheus would have to retry its SYN after one second, then after three.
-    request_queue_size = 4 * AT_ONCE
+    request_queue_size = 4 * MAX_CONNECTIONS
 
-    def __init__(self, address: tuple[str, int], page: type[BaseHTTPRequestHandler]) -> None:
-        self._places = threading.BoundedSemaphore(AT_ONCE)
-        super().__init__(address, page)
+    def __init__(self, address: tuple[str, int], handler: type[BaseHTTPRequestHandler]) -> None:
+        self._slots = threading.BoundedSemaphore(MAX_CONNECTIONS)
+        super().__init__(address, handler)
 
     def process_request(self, request: socket | tuple[bytes, socket], client_address: object) -> None:
         """Start a thread for the connection, or close it if the limit is reached."""
-        if not self._places.acquire(blocking=False):
+        if not self._slots.acquire(blocking=False):
             self.shutdown_request(request)
             return
         try:
             super().process_request(request, client_address)
         except RuntimeError:  # no thread left
-            self._places.release()
+            self._slots.release()
             raise
 
     def process_request_thread(self, request: socket | tuple[bytes, socket], client_address: object) -> None:
         try:
             super().process_request_thread(request, client_address)
         finally:
-            self._places.release()
+            self._slots.release()
 
 
-class _Server6(BoundedServer):
+class _BoundedServerIPv6(BoundedServer):
     address_family = AF_INET6
 
 
-def server(address: str, port: int, registry: CollectorRegistry) -> ThreadingHTTPServer:
+def create_metrics_server(address: str, port: int, registry: CollectorRegistry) -> ThreadingHTTPServer:
     """Create a listening server; call `serve_forever` to handle requests. Raises OSError."""
-    kind = _Server6 if ":" in address else BoundedServer
-    page = type("Page", (_Page,), {"registry": registry, "loopback_only": is_here(address)})
-    return kind((address, port), page)
+    server_class = _BoundedServerIPv6 if ":" in address else BoundedServer
+    handler = type("Page", (_LoopbackMetricsHandler,), {"registry": registry, "loopback_only": is_loopback(address)})
+    return server_class((address, port), handler)
 
 
-def _name(asked: str) -> str:
+def _parse_host_header(host_header: str) -> str:
     try:
-        return urlsplit(f"//{asked}").hostname or ""
+        return urlsplit(f"//{host_header}").hostname or ""
     except ValueError:
         return ""

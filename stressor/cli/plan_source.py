@@ -34,7 +34,7 @@ from stressor.errors import ConfigError, KubeError, Refused
 from stressor.formatting import format_number
 from stressor.kube.base import Kube
 from stressor.model import Inventory, Plan, Suite
-from stressor.report.lines import ascii_only
+from stressor.report.lines import escape_to_ascii
 
 PLACEHOLDER_RUN_ID = "planned"
 """Placeholder for the run ID, which `run` generates."""
@@ -248,7 +248,7 @@ def _describe_phase_file_changes(plan: PlanFile, inventory: Inventory) -> Iterab
 def _refuse_drift(path: str, replan_command: str, differences: tuple[PlanDifference, ...]) -> None:
     if not differences:
         return
-    lines = "\n".join(f"  {ascii_only(str(difference))}" for difference in differences)
+    lines = "\n".join(f"  {escape_to_ascii(str(difference))}" for difference in differences)
     raise Refused(
         f"REFUSED: {path} is out of date: its inputs have changed. Nothing was started.\n{lines}\n"
         f"  -> review the changes, then run: {replan_command}"

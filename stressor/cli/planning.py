@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
 
 from stressor import __version__
-from stressor.config.units import duration_s
+from stressor.config.units import parse_duration
 from stressor.config.yamlfile import did_you_mean
 from stressor.core import schedule
 from stressor.core.drift import PlanInputs, PlannedCluster
@@ -106,7 +106,7 @@ def parse_max_duration(text: str | None) -> float | None:
     if text is None:
         return None
     try:
-        return duration_s(text)
+        return parse_duration(text)
     except ValueError as error:
         raise ConfigError((f"--max-duration: {error}",)) from error
 

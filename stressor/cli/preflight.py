@@ -13,7 +13,7 @@ from stressor.checks.base import CheckFinding
 from stressor.cli import audit
 from stressor.cli.inspection import ALL_CHECK_NAMES, PreflightRequest, run_preflight
 from stressor.cli.inventories import open_inventory
-from stressor.cli.output import outputs
+from stressor.cli.output import output_option_with
 from stressor.cli.phase_file_argument import PHASE_FILE
 from stressor.cli.plan_source import PlanOptions, load_plan_source
 from stressor.config.layers import ELECTION_TIMEOUT_S
@@ -38,7 +38,7 @@ from stressor.workloads.gates import compute_slow_fsync_s
 )
 @click.option("--script", is_flag=True, help="Print the commands for playbooks/host-audit.yml and exit.")
 @click.option("--answers", metavar="FILE", help="Evaluate that playbook's output (- for stdin).")
-@outputs("junit")
+@output_option_with("junit")
 def preflight(
     phasefile: Path | None,
     inventory: str | None,

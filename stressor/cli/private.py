@@ -1,7 +1,7 @@
 import os
 
 
-def private(path: str, flags: int) -> int:
+def open_private(path: str, flags: int) -> int:
     """An `opener` for `open` that uses mode 0600 and does not follow symlinks. Raises OSError.
 
     The mode keeps files next to a journal private even in a copy of their directory.

@@ -8,25 +8,27 @@ from typing import Any
 import click
 
 from stressor import __version__
-from stressor.cli.output import output_option, outputs
-from stressor.engine.profile_folder import program_of, read
+from stressor.cli.output import output_option, output_option_with
+from stressor.engine.profile_folder import read_profile, read_profile_program
 from stressor.errors import ConfigError
 from stressor.lifeline import get_state_dir
-from stressor.profiles.change import pair
-from stressor.profiles.components import Component
-from stressor.profiles.flame import differential, flame
-from stressor.profiles.stacks import folded, speedscope
+from stressor.profiles.change import build_scale
+from stressor.profiles.components import KubeComponent
+from stressor.profiles.flame import render_differential_graph, render_flame_graph
+from stressor.profiles.stacks import format_folded_stacks, render_speedscope
 from stressor.report import profiles as profile_report
-from stressor.report.profiles import Named
+from stressor.report.profiles import NamedProfile
 
 _FILE = click.Path(exists=True, dir_okay=False, path_type=Path)
-_EITHER = click.Path(exists=True, path_type=Path)
-_OUT = click.Path(dir_okay=False, path_type=Path)
-_SVG = click.option("--svg", type=_OUT, help="Write a flame graph to this SVG file.")
-_SPEEDSCOPE = click.option("--speedscope", type=_OUT, help="Write a file for the profile viewer speedscope.app.")
+_FILE_OR_DIR = click.Path(exists=True, path_type=Path)
+_OUTPUT_FILE = click.Path(dir_okay=False, path_type=Path)
+_SVG = click.option("--svg", type=_OUTPUT_FILE, help="Write a flame graph to this SVG file.")
+_SPEEDSCOPE = click.option(
+    "--speedscope", type=_OUTPUT_FILE, help="Write a file for the profile viewer speedscope.app."
+)
 _FORCE = click.option("--force", is_flag=True, help="Let --svg and --speedscope overwrite an existing file.")
-_COMPONENT = click.Choice([str(one) for one in Component])
-MOST_S = 300
+_COMPONENT = click.Choice([str(component) for component in KubeComponent])
+MAX_RECORDING_S = 300
 """With a longer recording, a server with many busy cores exceeds the decoder's stack limit."""
 
 
@@ -57,7 +59,7 @@ def profile() -> None:
 )
 @click.option(
     "--seconds",
-    type=click.IntRange(1, MOST_S),
+    type=click.IntRange(1, MAX_RECORDING_S),
     default=30,
     show_default=True,
     help="Recording duration. All components are recorded in parallel.",
@@ -68,7 +70,7 @@ def profile() -> None:
     help="Wait for a run on this machine to reach the load of this phase, then record.",
 )
 @output_option
-def collect(
+def collect_command(
     inventory: str | None,
     components: tuple[str, ...],
     nodes: tuple[str, ...],
@@ -86,15 +88,15 @@ def collect(
       stressor profile collect --component kubelet --seconds 60
     """
     # Imported lazily to keep --help fast.
-    from stressor.cli.profile_collect import Asked
-    from stressor.cli.profile_collect import collect as collect_profiles
-    from stressor.report.collected import collected_json, collected_text, exit_code
+    from stressor.cli.profile_collect import CollectOptions
+    from stressor.cli.profile_collect import collect_profiles as collect_profiles
+    from stressor.report.collected import get_collection_exit_code, render_collection_json, render_collection_text
 
-    asked = Asked(tuple(map(Component, components)), nodes, seconds, phase)
-    found = collect_profiles(inventory, asked)
-    render = collected_json if output == "json" else collected_text
-    click.echo(render(found.collection, found.folder, found.following), nl=False)
-    sys.exit(int(exit_code(found.collection)))
+    options = CollectOptions(tuple(map(KubeComponent, components)), nodes, seconds, phase)
+    result = collect_profiles(inventory, options)
+    render = render_collection_json if output == "json" else render_collection_text
+    click.echo(render(result.collection, result.folder, result.next_command), nl=False)
+    sys.exit(int(get_collection_exit_code(result.collection)))
 
 
 @profile.command("show")
@@ -102,25 +104,29 @@ def collect(
 @_SVG
 @_SPEEDSCOPE
 @_FORCE
-@outputs("folded", says="Output format. folded prints one stack per line, for flamegraph.pl.")
-def show(file: Path, svg: Path | None, speedscope: Path | None, force: bool, output: str) -> None:
+@output_option_with("folded", help_text="Output format. folded prints one stack per line, for flamegraph.pl.")
+def show_command(file: Path, svg: Path | None, speedscope: Path | None, force: bool, output: str) -> None:
     """Show which functions use the most CPU time in the profile FILE."""
-    one = _read(file)
-    scale = pair(one.profile, one.profile)
+    named = _read_named_profile(file)
+    scale = build_scale(named.profile, named.profile)
     if svg is not None:
-        _write(svg, flame(one.profile, [profile_report.heading("", one, scale.after, scale.unit)]), force)
-    _write_speedscope(speedscope, (one,), force)
+        _write_file(
+            svg,
+            render_flame_graph(named.profile, [profile_report.format_heading("", named, scale.after, scale.unit)]),
+            force,
+        )
+    _write_speedscope(speedscope, (named,), force)
     if output == "folded":
-        for line in folded(one.profile):
+        for line in format_folded_stacks(named.profile):
             click.echo(line)
     else:
-        render = profile_report.show_json if output == "json" else profile_report.show_text
-        click.echo(render(one, scale), nl=False)
+        render = profile_report.render_profile_json if output == "json" else profile_report.render_profile_text
+        click.echo(render(named, scale), nl=False)
 
 
 @profile.command("diff")
-@click.argument("before", type=_EITHER)
-@click.argument("after", type=_EITHER)
+@click.argument("before", type=_FILE_OR_DIR)
+@click.argument("after", type=_FILE_OR_DIR)
 @click.option(
     "--cores",
     type=(click.IntRange(1), click.IntRange(1)),
@@ -132,7 +138,7 @@ def show(file: Path, svg: Path | None, speedscope: Path | None, force: bool, out
 @_SPEEDSCOPE
 @_FORCE
 @output_option
-def diff(before: Path, after: Path, component: str | None, output: str, **wanted: Any) -> None:
+def diff_command(before: Path, after: Path, component: str | None, output: str, **options: Any) -> None:
     """Show which functions got slower from BEFORE to AFTER.
 
     Give two profile files, or two directories written by `collect`. The most likely cause is listed
@@ -148,16 +154,16 @@ def diff(before: Path, after: Path, component: str | None, output: str, **wanted
     if folders == {False}:
         if component is not None:
             raise click.UsageError("--component needs two directories")
-        _diff(_read(before), _read(after), output, wanted)
+        _print_diff(_read_named_profile(before), _read_named_profile(after), output, options)
     elif component is not None:
-        from stressor.cli.profile_nights import open_night, together
+        from stressor.cli.profile_nights import merge_common_hosts, open_collection
 
-        both = together(open_night(before), open_night(after), Component(component))
-        _diff(*both, output, wanted, "--component", component)
-    elif any(wanted.values()):
+        merged_profiles = merge_common_hosts(open_collection(before), open_collection(after), KubeComponent(component))
+        _print_diff(*merged_profiles, output, options, "--component", component)
+    elif any(options.values()):
         raise click.UsageError("with two directories, --svg, --speedscope and --cores need --component")
     else:
-        _show_nights(before, after, output)
+        _print_collection_diff(before, after, output)
 
 
 @profile.command("since")
@@ -165,56 +171,60 @@ def diff(before: Path, after: Path, component: str | None, output: str, **wanted
 @click.option("--phase", help="Use only profiles recorded under the load of this phase.")
 @click.option("--cluster", help="Cluster name. Needed only if several clusters have profiles.")
 @output_option
-def since(time: str, phase: str | None, cluster: str | None, output: str) -> None:
+def since_command(time: str, phase: str | None, cluster: str | None, output: str) -> None:
     """Compare the profiles recorded just before and just after TIME.
 
     TIME is that of the first bad run, as `stressor changepoints` shows it: 2026-10-19T14:13:20Z.
     """
     from stressor.cli.metrics import parse_timestamp
-    from stressor.cli.profile_nights import nights
+    from stressor.cli.profile_nights import find_collections_around
 
-    _show_nights(*nights(get_state_dir(os.environ), cluster, parse_timestamp(time), phase), output)
+    _print_collection_diff(
+        *find_collections_around(get_state_dir(os.environ), cluster, parse_timestamp(time), phase), output
+    )
 
 
-def _diff(before: Named, after: Named, output: str, wanted: dict[str, Any], *chosen: str) -> None:
+def _print_diff(
+    before: NamedProfile, after: NamedProfile, output: str, options: dict[str, Any], *selection_args: str
+) -> None:
     """Print the diff of two profiles and exit. `selection_args` selected them from their directories."""
-    found = profile_report.difference(before, after, pair(before.profile, after.profile, wanted["cores"]))
-    if wanted["svg"] is not None:
-        lines = profile_report.headings(found)
-        drawn = differential(found.before.profile, after.profile, found.scale, lines)
-        _write(wanted["svg"], drawn, wanted["force"])
-    _write_speedscope(wanted["speedscope"], (before, after), wanted["force"])
-    following = None if wanted["svg"] else profile_report.drawing_command(found, *chosen)
-    render = profile_report.diff_json if output == "json" else profile_report.diff_text
-    click.echo(render(found, following), nl=False)
-    sys.exit(int(found.exit_code))
+    result = profile_report.diff_profiles(before, after, build_scale(before.profile, after.profile, options["cores"]))
+    if options["svg"] is not None:
+        lines = profile_report.format_diff_headings(result)
+        svg = render_differential_graph(result.before.profile, after.profile, result.scale, lines)
+        _write_file(options["svg"], svg, options["force"])
+    _write_speedscope(options["speedscope"], (before, after), options["force"])
+    next_command = None if options["svg"] else profile_report.build_svg_command(result, *selection_args)
+    render = profile_report.render_diff_json if output == "json" else profile_report.render_diff_text
+    click.echo(render(result, next_command), nl=False)
+    sys.exit(int(result.exit_code))
 
 
-def _show_nights(before: Path, after: Path, output: str) -> None:
+def _print_collection_diff(before: Path, after: Path, output: str) -> None:
     """Print a summary for each component, regressed ones first, and exit."""
     from stressor.cli import profile_nights
-    from stressor.report.collected import compared_code, compared_json, compared_text
+    from stressor.report.collected import get_comparison_exit_code, render_comparison_json, render_comparison_text
 
-    one, other = profile_nights.open_night(before), profile_nights.open_night(after)
-    found = profile_nights.compared(one, other)
-    render = compared_json if output == "json" else compared_text
-    following = profile_nights.detail_command(found)
-    click.echo(render(one.collection, other.collection, found, following), nl=False)
-    sys.exit(int(compared_code(found)))
+    old, new = profile_nights.open_collection(before), profile_nights.open_collection(after)
+    comparisons = profile_nights.compare_collections(old, new)
+    render = render_comparison_json if output == "json" else render_comparison_text
+    next_command = profile_nights.build_detail_command(comparisons)
+    click.echo(render(old.collection, new.collection, comparisons, next_command), nl=False)
+    sys.exit(int(get_comparison_exit_code(comparisons)))
 
 
-def _read(path: Path) -> Named:
+def _read_named_profile(path: Path) -> NamedProfile:
     """Raises ProfileError, which names the file."""
-    return Named(str(path), read(path), program_of(path))
+    return NamedProfile(str(path), read_profile(path), read_profile_program(path))
 
 
-def _write_speedscope(path: Path | None, profiles: tuple[Named, ...], force: bool) -> None:
+def _write_speedscope(path: Path | None, profiles: tuple[NamedProfile, ...], force: bool) -> None:
     if path is not None:
-        views = {one.name: one.profile for one in profiles}
-        _write(path, speedscope(views, f"stressor {__version__}"), force)
+        views = {named.name: named.profile for named in profiles}
+        _write_file(path, render_speedscope(views, f"stressor {__version__}"), force)
 
 
-def _write(path: Path, text: str, force: bool) -> None:
+def _write_file(path: Path, text: str, force: bool) -> None:
     """Raises ConfigError if the file exists or cannot be written."""
     try:
         with path.open("w" if force else "x", encoding="utf-8") as file:

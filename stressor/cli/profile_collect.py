@@ -11,109 +11,109 @@ from urllib.parse import quote
 
 from stressor.cli.clusters import load_inventory_credentials
 from stressor.cli.inventories import open_inventory
-from stressor.cli.profile_when import load_of, run_on
-from stressor.cli.psi_cluster import pinned
+from stressor.cli.profile_when import find_active_run, wait_for_phase_load
+from stressor.cli.psi_cluster import open_pinned_cluster
 from stressor.config.settings import settings
 from stressor.config.yamlfile import did_you_mean
 from stressor.engine import profile_folder
-from stressor.engine.api_page import Api, api_of
-from stressor.engine.profiling import Profiled, Recorder, Target, targets
+from stressor.engine.api_page import ApiAccess, build_api_access
+from stressor.engine.profiling import ProfileRecorder, ProfileTarget, RawProfile, select_targets
 from stressor.errors import ConfigError, KubeError, ProfileError
 from stressor.lifeline import get_state_dir
 from stressor.model import Inventory
-from stressor.profiles.collection import NO_SAMPLES, Collection, Recording, State
-from stressor.profiles.components import Component, Problem
-from stressor.profiles.decode import decode
+from stressor.profiles.collection import NO_SAMPLES, ProfileCollection, ProfileRecording, RecordingState
+from stressor.profiles.components import KubeComponent, ProfileProblem
+from stressor.profiles.decode import decode_profile
 from stressor.remote.connect import connect_with_fallback
 
-MOST = 64
+MAX_PARALLEL_PROFILES = 64
 """Profiles recorded at once. Each may take 8 MiB of memory until it is written."""
 
 
 @dataclass(frozen=True, slots=True)
-class Collected:
+class CollectResult:
     """A collection, its directory (None if nothing was recorded), and the previous one's, if any."""
 
-    collection: Collection
+    collection: ProfileCollection
     folder: Path | None = None
-    earlier: Path | None = None
+    previous: Path | None = None
 
     @property
-    def following(self) -> str | None:
+    def next_command(self) -> str | None:
         """A diff with the previous collection, or else a command that shows a profile."""
         if self.folder is None:
             return None
-        if self.earlier is not None:
-            return shlex.join(("stressor", "profile", "diff", str(self.earlier), str(self.folder)))
-        file = next(one.file for one in self.collection.recordings if one.file)
+        if self.previous is not None:
+            return shlex.join(("stressor", "profile", "diff", str(self.previous), str(self.folder)))
+        file = next(recording.file for recording in self.collection.recordings if recording.file)
         return shlex.join(("stressor", "profile", "show", str(self.folder / file)))
 
 
 @dataclass(frozen=True, slots=True)
-class Asked:
+class CollectOptions:
     """Record `components` on the hosts in `names` (empty: all) for `seconds`, under the load of `phase` if set."""
 
-    components: Sequence[Component]
+    components: Sequence[KubeComponent]
     names: Sequence[str]
     seconds: int
     phase: str = ""
 
 
-def collect(inventory: str | None, asked: Asked) -> Collected:
+def collect_profiles(inventory: str | None, options: CollectOptions) -> CollectResult:
     """Record profiles and store them in the state directory.
 
     Raises ConfigError, or Refused while a run is being stopped.
     """
     hosts = open_inventory(settings(os.environ, inventory_flag=inventory).inventory_path)
-    wanted, state = _targets(hosts, asked), get_state_dir(os.environ)
-    root = profile_folder.root_of(state, hosts.cluster).absolute()
-    _make(root)
+    selected, state = _resolve_targets(hosts, options), get_state_dir(os.environ)
+    root = profile_folder.get_profiles_root(state, hosts.cluster).absolute()
+    _create_root_dir(root)
     where = (state, hosts.cluster)
-    with load_of(asked.phase, *where) if asked.phase else nullcontext(run_on(*where)) as run:
-        began_unix_s = time.time()
-        recordings, files = _recorded(wanted, _api(hosts), asked.seconds, began_unix_s)
-    collection = Collection(hosts.cluster, began_unix_s, asked.seconds, run, asked.phase, recordings)
+    with wait_for_phase_load(options.phase, *where) if options.phase else nullcontext(find_active_run(*where)) as run:
+        started_unix_s = time.time()
+        recordings, files = _record_targets(selected, _open_api(hosts), options.seconds, started_unix_s)
+    collection = ProfileCollection(hosts.cluster, started_unix_s, options.seconds, run, options.phase, recordings)
     if not files:
         # An empty collection would only displace a useful one.
-        return Collected(collection)
-    folder = profile_folder.store(root, collection, files)
-    profile_folder.trim(root)
-    return Collected(collection, folder, profile_folder.earlier(root, folder.name, asked.phase))
+        return CollectResult(collection)
+    folder = profile_folder.store_collection(root, collection, files)
+    profile_folder.prune_collections(root)
+    return CollectResult(collection, folder, profile_folder.find_previous_collection(root, folder.name, options.phase))
 
 
-def _recorded(
-    wanted: Sequence[Target], api: Api | str, seconds: int, began_unix_s: float
-) -> tuple[tuple[Recording, ...], dict[str, bytes]]:
+def _record_targets(
+    selected: Sequence[ProfileTarget], api: ApiAccess | str, seconds: int, started_unix_s: float
+) -> tuple[tuple[ProfileRecording, ...], dict[str, bytes]]:
     """Return the result for each target, and the profiles by file name."""
-    recorder = Recorder(api, lambda host, route: connect_with_fallback(host, route=route), seconds)
-    recordings, files = list[Recording](), dict[str, bytes]()
-    for target, found in recorder.all(wanted):
-        name = _name(target, began_unix_s)
-        recordings.append(_recording(target, found, name))
-        if recordings[-1].state is State.RECORDED and isinstance(found, Profiled):
-            files[name] = found.data
+    recorder = ProfileRecorder(api, lambda host, route: connect_with_fallback(host, route=route), seconds)
+    recordings, files = list[ProfileRecording](), dict[str, bytes]()
+    for target, result in recorder.record_all(selected):
+        name = _build_file_name(target, started_unix_s)
+        recordings.append(_classify_result(target, result, name))
+        if recordings[-1].state is RecordingState.RECORDED and isinstance(result, RawProfile):
+            files[name] = result.data
     return tuple(recordings), files
 
 
-def _targets(hosts: Inventory, asked: Asked) -> tuple[Target, ...]:
+def _resolve_targets(hosts: Inventory, options: CollectOptions) -> tuple[ProfileTarget, ...]:
     """Raises ConfigError for unknown hosts, no targets, or too many."""
-    known = [host.name for host in hosts.hosts]
-    mistakes = [
-        f"--node {name}: {hosts.source_path} has no such host{did_you_mean(name, known)}"
-        for name in asked.names
-        if name not in known
+    host_names = [host.name for host in hosts.hosts]
+    errors = [
+        f"--node {name}: {hosts.source_path} has no such host{did_you_mean(name, host_names)}"
+        for name in options.names
+        if name not in host_names
     ]
-    found = targets(hosts.hosts, asked.components or tuple(Component), asked.names)
-    if not mistakes and not found:
-        mistakes.append("nothing to profile: none of these components runs on these hosts")
-    if len(found) > MOST:
-        mistakes.append(f"{len(found)} profiles requested (limit {MOST}): select hosts with --node")
-    if mistakes:
-        raise ConfigError(tuple(mistakes))
-    return found
+    selected = select_targets(hosts.hosts, options.components or tuple(KubeComponent), options.names)
+    if not errors and not selected:
+        errors.append("nothing to profile: none of these components runs on these hosts")
+    if len(selected) > MAX_PARALLEL_PROFILES:
+        errors.append(f"{len(selected)} profiles requested (limit {MAX_PARALLEL_PROFILES}): select hosts with --node")
+    if errors:
+        raise ConfigError(tuple(errors))
+    return selected
 
 
-def _make(root: Path) -> None:
+def _create_root_dir(root: Path) -> None:
     """Fail on an unwritable directory before the recording starts."""
     try:
         root.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -121,29 +121,29 @@ def _make(root: Path) -> None:
         raise ConfigError((f"{root}: {error.strerror}",)) from error
 
 
-def _api(hosts: Inventory) -> Api | str:
+def _open_api(hosts: Inventory) -> ApiAccess | str:
     """Return the API access, or the reason why it is unavailable. etcd can be profiled without it."""
     try:
-        return api_of(load_inventory_credentials(hosts), pinned(hosts), hosts.hosts)
+        return build_api_access(load_inventory_credentials(hosts), open_pinned_cluster(hosts), hosts.hosts)
     except (ConfigError, KubeError) as error:
         return str(error)
 
 
-def _name(target: Target, began_unix_s: float) -> str:
+def _build_file_name(target: ProfileTarget, started_unix_s: float) -> str:
     host = quote(target.host.name, safe="")
-    return f"{target.component}-{host}-{profile_folder.stamp(began_unix_s)}.pb.gz"
+    return f"{target.component}-{host}-{profile_folder.format_stamp(started_unix_s)}.pb.gz"
 
 
-def _recording(target: Target, found: Profiled | Problem, name: str) -> Recording:
+def _classify_result(target: ProfileTarget, result: RawProfile | ProfileProblem, name: str) -> ProfileRecording:
     """Decode the profile now to classify it: an unreadable one is useless later."""
-    who = (target.component, target.host.name)
-    if isinstance(found, Problem):
-        state = State.ABSENT if found.absent else State.MISSING
-        return Recording(*who, state, why=found.why, remedy=found.remedy)
+    identity = (target.component, target.host.name)
+    if isinstance(result, ProfileProblem):
+        state = RecordingState.ABSENT if result.absent else RecordingState.MISSING
+        return ProfileRecording(*identity, state, reason=result.reason, remedy=result.remedy)
     try:
-        decode(found.data)
+        decode_profile(result.data)
     except ProfileError as error:
         idle = str(error).startswith(NO_SAMPLES)
-        state, why = (State.IDLE, "") if idle else (State.MISSING, str(error))
-        return Recording(*who, state, why=why, version=found.version)
-    return Recording(*who, State.RECORDED, name, version=found.version)
+        state, reason = (RecordingState.IDLE, "") if idle else (RecordingState.MISSING, str(error))
+        return ProfileRecording(*identity, state, reason=reason, version=result.version)
+    return ProfileRecording(*identity, RecordingState.RECORDED, name, version=result.version)

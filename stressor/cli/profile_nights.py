@@ -5,131 +5,149 @@ from dataclasses import dataclass
 from pathlib import Path
 from urllib.parse import unquote
 
-from stressor.engine.profile_folder import around, load, profiles, root_of, stamp
+from stressor.engine.profile_folder import (
+    find_pair_around,
+    format_stamp,
+    get_profiles_root,
+    load_collection,
+    read_profiles,
+)
 from stressor.errors import ConfigError, ProfileError
-from stressor.profiles.change import pair
-from stressor.profiles.collection import Collection, State, common, merged, versions
-from stressor.profiles.components import Component
-from stressor.report.collected import Compared
-from stressor.report.lines import moment
-from stressor.report.profiles import Named, difference, drawing_command
+from stressor.profiles.change import build_scale
+from stressor.profiles.collection import (
+    ProfileCollection,
+    RecordingState,
+    find_common_hosts,
+    list_versions,
+    merge_profiles,
+)
+from stressor.profiles.components import KubeComponent
+from stressor.report.collected import ComponentComparison
+from stressor.report.lines import format_timestamp
+from stressor.report.profiles import NamedProfile, build_svg_command, diff_profiles
 
 
 @dataclass(frozen=True, slots=True)
-class Night:
+class StoredCollection:
     """A collection and its directory."""
 
     folder: Path
-    collection: Collection
+    collection: ProfileCollection
 
-    def has(self, component: Component, hosts: Names[str]) -> bool:
-        found = self.collection.of(component)
-        return any(found[host].state is State.RECORDED for host in hosts if host in found)
+    def has_profile(self, component: KubeComponent, hosts: Names[str]) -> bool:
+        recordings = self.collection.get_recordings(component)
+        return any(recordings[host].state is RecordingState.RECORDED for host in hosts if host in recordings)
 
-    def lack(self, component: Component) -> str:
+    def explain_missing(self, component: KubeComponent) -> str:
         """Return why the component has no profile at all, or empty if it has one."""
-        found = self.collection.of(component)
-        if self.has(component, found):
+        recordings = self.collection.get_recordings(component)
+        if self.has_profile(component, recordings):
             return ""
-        idle = any(one.state is State.IDLE for one in found.values())
-        other = "it used no CPU time" if idle else "it was not selected"
-        why = next((one.why for one in found.values() if one.why), other)
-        return f"no profile in {self.folder}: {why}"
+        idle = any(recording.state is RecordingState.IDLE for recording in recordings.values())
+        fallback = "it used no CPU time" if idle else "it was not selected"
+        reason = next((recording.reason for recording in recordings.values() if recording.reason), fallback)
+        return f"no profile in {self.folder}: {reason}"
 
-    def together(self, component: Component, hosts: Names[str]) -> Named:
+    def merge_hosts(self, component: KubeComponent, hosts: Names[str]) -> NamedProfile:
         """Merge the component's profiles on `hosts`. Idle hosts count toward the duration."""
-        side = {host: self.collection.of(component)[host] for host in hosts}
-        idle = sum(one.state is State.IDLE for one in side.values())
+        recordings = {host: self.collection.get_recordings(component)[host] for host in hosts}
+        idle = sum(recording.state is RecordingState.IDLE for recording in recordings.values())
         idle_ns = idle * self.collection.seconds * 10**9
-        return Named(str(self.folder), merged(profiles(self.folder, side), idle_ns))
+        return NamedProfile(str(self.folder), merge_profiles(read_profiles(self.folder, recordings), idle_ns))
 
-    def version(self, component: Component, hosts: Names[str]) -> str:
+    def describe_versions(self, component: KubeComponent, hosts: Names[str]) -> str:
         """Return the component's versions on `hosts`, comma-separated; empty if unknown."""
-        found = self.collection.of(component)
-        return ", ".join(versions(found[host] for host in hosts))
+        recordings = self.collection.get_recordings(component)
+        return ", ".join(list_versions(recordings[host] for host in hosts))
 
 
-def open_night(folder: Path) -> Night:
+def open_collection(folder: Path) -> StoredCollection:
     """Raises ProfileError."""
-    return Night(folder, load(folder))
+    return StoredCollection(folder, load_collection(folder))
 
 
-def compared(before: Night, after: Night) -> tuple[Compared, ...]:
+def compare_collections(before: StoredCollection, after: StoredCollection) -> tuple[ComponentComparison, ...]:
     """Compare each component that either collection has. Raises ProfileError if none can be compared."""
-    found = tuple(
-        _compared(before, after, component)
-        for component in Component
-        if not (before.lack(component) and after.lack(component))
+    comparisons = tuple(
+        _compare_component(before, after, component)
+        for component in KubeComponent
+        if not (before.explain_missing(component) and after.explain_missing(component))
     )
-    if all(one.difference is None for one in found):
-        why = "; ".join(one.why for one in found) or "no profiles"
-        raise ProfileError(f"{before.folder} and {after.folder} cannot be compared: {why}")
-    return found
+    if all(comparison.difference is None for comparison in comparisons):
+        reason = "; ".join(comparison.reason for comparison in comparisons) or "no profiles"
+        raise ProfileError(f"{before.folder} and {after.folder} cannot be compared: {reason}")
+    return comparisons
 
 
-def together(before: Night, after: Night, component: Component) -> tuple[Named, Named]:
+def merge_common_hosts(
+    before: StoredCollection, after: StoredCollection, component: KubeComponent
+) -> tuple[NamedProfile, NamedProfile]:
     """Merge a component's profiles over the hosts common to both collections. Raises ProfileError."""
-    hosts = _shared(before, after, component)
-    return before.together(component, hosts), after.together(component, hosts)
+    hosts = _require_common_hosts(before, after, component)
+    return before.merge_hosts(component, hosts), after.merge_hosts(component, hosts)
 
 
-def _compared(before: Night, after: Night, component: Component) -> Compared:
+def _compare_component(
+    before: StoredCollection, after: StoredCollection, component: KubeComponent
+) -> ComponentComparison:
     try:
-        hosts = _shared(before, after, component)
+        hosts = _require_common_hosts(before, after, component)
     except ProfileError as error:
-        return Compared(component, why=str(error))
-    old, new = together(before, after, component)
-    nights = before.collection.of(component), after.collection.of(component)
-    missing = {host for one in nights for host in one if one[host].state is State.MISSING}
-    ran = [host for host in hosts if any(one[host].state is not State.ABSENT for one in nights)]
-    return Compared(
+        return ComponentComparison(component, reason=str(error))
+    old, new = merge_common_hosts(before, after, component)
+    both = before.collection.get_recordings(component), after.collection.get_recordings(component)
+    missing = {host for recordings in both for host in recordings if recordings[host].state is RecordingState.MISSING}
+    ran = [host for host in hosts if any(recordings[host].state is not RecordingState.ABSENT for recordings in both)]
+    return ComponentComparison(
         component,
         tuple(ran),
         tuple(sorted(missing)),
-        (before.version(component, hosts), after.version(component, hosts)),
-        difference(old, new, pair(old.profile, new.profile)),
+        (before.describe_versions(component, hosts), after.describe_versions(component, hosts)),
+        diff_profiles(old, new, build_scale(old.profile, new.profile)),
     )
 
 
-def _shared(before: Night, after: Night, component: Component) -> tuple[str, ...]:
+def _require_common_hosts(
+    before: StoredCollection, after: StoredCollection, component: KubeComponent
+) -> tuple[str, ...]:
     """Return the hosts with a result in both collections. Raises ProfileError if either has no profile."""
-    for one in (before, after):
-        if lack := one.lack(component):
-            raise ProfileError(f"{component}: {lack}")
-    hosts = tuple(common(before.collection, after.collection, component))
-    if not (before.has(component, hosts) and after.has(component, hosts)):
+    for stored in (before, after):
+        if reason := stored.explain_missing(component):
+            raise ProfileError(f"{component}: {reason}")
+    hosts = tuple(find_common_hosts(before.collection, after.collection, component))
+    if not (before.has_profile(component, hosts) and after.has_profile(component, hosts)):
         raise ProfileError(f"{component}: no host has a profile in both directories")
     return hosts
 
 
-def detail_command(found: Sequence[Compared]) -> str:
+def build_detail_command(comparisons: Sequence[ComponentComparison]) -> str:
     """Build the command that shows and draws the first component in detail."""
-    for one in sorted(found, key=lambda one: not one.slower):
-        if one.difference is not None:
-            return drawing_command(one.difference, "--component", one.component)
+    for comparison in sorted(comparisons, key=lambda comparison: not comparison.is_slower):
+        if comparison.difference is not None:
+            return build_svg_command(comparison.difference, "--component", comparison.component)
     raise ValueError("nothing was compared")
 
 
-def nights(state: Path, cluster: str | None, unix_s: float, phase: str | None) -> tuple[Path, Path]:
+def find_collections_around(state: Path, cluster: str | None, unix_s: float, phase: str | None) -> tuple[Path, Path]:
     """Return the last collection before `unix_s` and the first one since. Raises ConfigError if there are none.
 
     Both were recorded under the load of `phase`, or of the same phase if it is None.
     """
-    root = _only_root(state) if cluster is None else root_of(state, cluster)
-    found = around(root, stamp(unix_s), phase) if root.is_dir() else None
-    if found is None:
-        load_ = "the same load" if phase is None else f"the load of phase {phase}"
-        why = f"no profiles were recorded under {load_} both before and after {moment(unix_s)}"
-        raise ConfigError((f"{root}: {why}",))
-    return found
+    root = _find_only_root(state) if cluster is None else get_profiles_root(state, cluster)
+    folders = find_pair_around(root, format_stamp(unix_s), phase) if root.is_dir() else None
+    if folders is None:
+        condition = "the same load" if phase is None else f"the load of phase {phase}"
+        reason = f"no profiles were recorded under {condition} both before and after {format_timestamp(unix_s)}"
+        raise ConfigError((f"{root}: {reason}",))
+    return folders
 
 
-def _only_root(state: Path) -> Path:
+def _find_only_root(state: Path) -> Path:
     """Return the profile directory of the only cluster that has one. Raises ConfigError."""
     roots = sorted(path for path in (state / "profiles").glob("*") if path.is_dir())
     if len(roots) != 1:
         lines = (f"  --cluster {shlex.quote(unquote(path.name))}" for path in roots)
         several = "several clusters have profiles. Choose one:"
-        why = several if roots else f"no profiles in {state}. Run `stressor profile collect` first."
-        raise ConfigError((why, *lines))
+        reason = several if roots else f"no profiles in {state}. Run `stressor profile collect` first."
+        raise ConfigError((reason, *lines))
     return roots[0]

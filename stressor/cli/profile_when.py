@@ -14,18 +14,18 @@ from stressor.cli.following import LineTail
 from stressor.cli.lifelines import list_possibly_active_runs
 from stressor.errors import Refused
 from stressor.lifeline import RunEntry, get_lifeline_path, read_lifeline
-from stressor.system import exists
+from stressor.system import path_exists
 
-BEGIN_S = 900.0
+RUN_START_TIMEOUT_S = 900.0
 """How long `--phase` waits for a run to start. The run may do a drill and preflight first."""
-LOOK_S = 1.0
+POLL_INTERVAL_S = 1.0
 _TAIL_BYTES = 4 * 2**20
 """More than a run on 64 hosts writes to its journal while it verifies the kill."""
 _KIND_BYTES = 80
 """A record begins with its time and kind."""
 
 
-class Load(StrEnum):
+class PhaseLoadState(StrEnum):
     """The state of a phase's load. ON: seen on a host and not ended. OVER: the run ended or has no such phase."""
 
     AWAITED = "awaited"
@@ -36,57 +36,57 @@ class Load(StrEnum):
 
 
 @dataclass(slots=True)
-class Follower:
+class PhaseLoadTracker:
     """Tails a run's journal to track the load of `phase`. `steps` counts the started steps of all phases."""
 
     run: RunEntry
     phase: str
-    load: Load = field(default=Load.AWAITED, init=False)
+    load: PhaseLoadState = field(default=PhaseLoadState.AWAITED, init=False)
     steps: int = field(default=0, init=False)
     _warm_up_s: float = field(default=0.0, init=False)
-    _warm_s: float = field(default=0.0, init=False)
+    _warm_at_s: float = field(default=0.0, init=False)
     _journal: LineTail = field(init=False)
 
     def __post_init__(self) -> None:
         self._journal = LineTail(Path(self.run.journal_path))
 
-    def look(self) -> Load:
+    def poll_state(self) -> PhaseLoadState:
         """Read new journal records and return the current state."""
         # A run is registered before its journal exists.
         with contextlib.suppress(FileNotFoundError):
             for lines in self._journal.read_new_lines():
                 for line in lines.splitlines():
-                    self._hear(line)
+                    self._apply_record(line)
         return self.load
 
     def is_warm(self) -> bool:
         """Return whether the load is running and its step's warm-up has passed."""
-        return self.look() is Load.ON and time.monotonic() >= self._warm_s and self._is_driven()
+        return self.poll_state() is PhaseLoadState.ON and time.monotonic() >= self._warm_at_s and self._is_run_alive()
 
-    def _is_driven(self) -> bool:
+    def _is_run_alive(self) -> bool:
         """A run writes once a second. A killed run writes no end, but its guards kill the load after this timeout."""
         written_unix_s = Path(self.run.journal_path).stat().st_mtime
         return time.time() - written_unix_s < self.run.beat_timeout_s
 
-    def _hear(self, line: bytes) -> None:
+    def _apply_record(self, line: bytes) -> None:
         kind = line[:_KIND_BYTES]
-        if self.load in (Load.STOPPED, Load.OVER):
+        if self.load in (PhaseLoadState.STOPPED, PhaseLoadState.OVER):
             return
         if b'"note.Plan"' in kind:
             steps = json.loads(line)["data"]["steps"]
-            self.load = Load.AWAITED if self.phase in {s["phase"] for s in steps} else Load.OVER
+            self.load = PhaseLoadState.AWAITED if self.phase in {s["phase"] for s in steps} else PhaseLoadState.OVER
         elif b'"effect.StopLoad"' in kind:
-            self.load = Load.STOPPED
+            self.load = PhaseLoadState.STOPPED
         elif b'"effect.Finish"' in kind:
-            self.load = Load.OVER
+            self.load = PhaseLoadState.OVER
         elif b'"effect.StartLoad"' in kind:
             step = json.loads(line)["data"]["step"]
-            self.load = Load.BEGUN if step["phase"] == self.phase else Load.AWAITED
+            self.load = PhaseLoadState.BEGUN if step["phase"] == self.phase else PhaseLoadState.AWAITED
             self.steps, self._warm_up_s = self.steps + 1, float(step["warm_up_s"])
         elif b'"event.LoadFinished"' in kind or b'"effect.ProveClean"' in kind:
-            self.load = Load.AWAITED
-        elif self.load is Load.BEGUN and _is_load(kind, line):
-            self.load, self._warm_s = Load.ON, time.monotonic() + self._warm_up_s
+            self.load = PhaseLoadState.AWAITED
+        elif self.load is PhaseLoadState.BEGUN and _is_load(kind, line):
+            self.load, self._warm_at_s = PhaseLoadState.ON, time.monotonic() + self._warm_up_s
 
 
 def _is_load(kind: bytes, line: bytes) -> bool:
@@ -96,57 +96,59 @@ def _is_load(kind: bytes, line: bytes) -> bool:
     return b'"effect.GrantRequests"' in kind
 
 
-def run_on(state: Path, cluster: str) -> str:
+def find_active_run(state: Path, cluster: str) -> str:
     """Return the run that may have load on the cluster according to the lifeline file, or empty.
 
     Raises Refused if its load was stopped but is not proven dead, so that profiling adds no work.
     """
-    run = _live(state, cluster)
+    run = _find_live_run(state, cluster)
     if run is not None and _was_stopped(Path(run.journal_path)):
-        raise _stopped(run)
+        raise _build_stopped_error(run)
     return "" if run is None else run.run
 
 
 @contextmanager
-def load_of(phase: str, state: Path, cluster: str, look_s: float = LOOK_S, begin_s: float = BEGIN_S) -> Iterator[str]:
+def wait_for_phase_load(
+    phase: str, state: Path, cluster: str, poll_s: float = POLL_INTERVAL_S, start_timeout_s: float = RUN_START_TIMEOUT_S
+) -> Iterator[str]:
     """Wait until a run's load of `phase` has warmed up, and yield the run's name.
 
     Raises Refused if no run starts, if it is stopped or ends without that load, or if the load ends before the block
     does.
     """
-    end_s, follower = time.monotonic() + begin_s, None
-    while follower is None or not follower.is_warm():
-        live = _live(state, cluster)
+    end_s, tracker = time.monotonic() + start_timeout_s, None
+    while tracker is None or not tracker.is_warm():
+        live = _find_live_run(state, cluster)
         if live is not None and live.deadline_unix_s < time.time():
             # The run is not proven dead, but it is past its deadline and will start no load.
             live = None
-        if live is not None and (follower is None or live.run != follower.run.run):
-            follower = Follower(live, phase)
+        if live is not None and (tracker is None or live.run != tracker.run.run):
+            tracker = PhaseLoadTracker(live, phase)
             continue
-        if follower is not None:
-            _refuse_ended(follower, live)
+        if tracker is not None:
+            _raise_if_ended(tracker, live)
         elif time.monotonic() > end_s:
-            raise Refused(f"REFUSED: no run started on {cluster} within {begin_s:.0f} s")
-        time.sleep(look_s)
-    step = follower.steps
-    yield follower.run.run
-    if not follower.is_warm() or follower.steps != step:
-        why = f"the load of phase {phase} ended while profiles were recorded"
-        raise Refused(f"REFUSED: {why}. Nothing was saved: try fewer --seconds.")
+            raise Refused(f"REFUSED: no run started on {cluster} within {start_timeout_s:.0f} s")
+        time.sleep(poll_s)
+    step = tracker.steps
+    yield tracker.run.run
+    if not tracker.is_warm() or tracker.steps != step:
+        reason = f"the load of phase {phase} ended while profiles were recorded"
+        raise Refused(f"REFUSED: {reason}. Nothing was saved: try fewer --seconds.")
 
 
-def _refuse_ended(follower: Follower, live: RunEntry | None) -> None:
-    if follower.load is Load.STOPPED:
-        raise _stopped(follower.run)
-    if follower.load is Load.OVER or live is None:
-        why = f"run {follower.run.run} has no remaining load in phase {follower.phase}"
-        raise Refused(f"REFUSED: {why}. Nothing was recorded.")
+def _raise_if_ended(tracker: PhaseLoadTracker, live: RunEntry | None) -> None:
+    if tracker.load is PhaseLoadState.STOPPED:
+        raise _build_stopped_error(tracker.run)
+    if tracker.load is PhaseLoadState.OVER or live is None:
+        reason = f"run {tracker.run.run} has no remaining load in phase {tracker.phase}"
+        raise Refused(f"REFUSED: {reason}. Nothing was recorded.")
 
 
-def _live(state: Path, cluster: str) -> RunEntry | None:
+def _find_live_run(state: Path, cluster: str) -> RunEntry | None:
     """Return the most recently started run that may be alive."""
     path = get_lifeline_path(state, cluster)
-    live = list_possibly_active_runs(read_lifeline(path).open_runs, time.time()) if exists(path) else ()
+    live = list_possibly_active_runs(read_lifeline(path).open_runs, time.time()) if path_exists(path) else ()
     return max(live, key=lambda run: run.started_unix_s, default=None)
 
 
@@ -160,6 +162,6 @@ def _was_stopped(journal: Path) -> bool:
         return False
 
 
-def _stopped(run: RunEntry) -> Refused:
-    why = f"run {run.run} was stopped, and its load is not proven dead yet"
-    return Refused(f"REFUSED: {why}. Nothing was recorded.\n  stressor abort --run {run.run}")
+def _build_stopped_error(run: RunEntry) -> Refused:
+    reason = f"run {run.run} was stopped, and its load is not proven dead yet"
+    return Refused(f"REFUSED: {reason}. Nothing was recorded.\n  stressor abort --run {run.run}")

@@ -8,7 +8,7 @@ from prometheus_client import generate_latest
 from stressor.cli.night_run import ChildRunResult
 from stressor.cli.served_runs import is_run_open
 from stressor.core.past import StoredRun
-from stressor.core.verdict import of_exit_code
+from stressor.core.verdict import exit_code_to_verdict
 from stressor.errors import ConfigError
 from stressor.journal import JournalHeader, parse_journal
 from stressor.lifeline import get_journal_path, get_runs_dir, get_state_dir
@@ -62,7 +62,7 @@ def build_nightly_metrics(
         cluster=header.cluster,
         suite=header.suite,
         started_unix_s=header.anchor_unix_s,
-        verdict=of_exit_code(outcome.exit_code),
+        verdict=exit_code_to_verdict(outcome.exit_code),
         exit_code=outcome.exit_code,
         version=header.version,
     )

@@ -9,19 +9,19 @@ import click
 from stressor.cli.output import output_option
 from stressor.cli.phase_file_argument import PHASE_FILE
 from stressor.cli.psi_options import (
-    LOADERS,
-    Aim,
-    Crossed,
-    Observed,
-    Source,
-    aim_options,
-    duration,
+    BOOT_LOADERS,
+    CrossoverOptions,
+    ExperimentOptions,
+    MetricsSourceOptions,
+    RebootOptions,
+    build_options,
+    duration_option,
+    metrics_source_options,
     prometheus_options,
-    source_options,
-    taken,
+    reboot_options,
 )
 
-_TIMEOUT = click.option(
+_TIMEOUT_OPTION = click.option(
     "--timeout",
     default=60.0,
     show_default=True,
@@ -29,7 +29,7 @@ _TIMEOUT = click.option(
     help="Time limit in seconds for all nodes together. Raise it for about 1,000 nodes.",
 )
 
-_BOTH = (
+_PODS_AND_CONTAINERS_MESSAGE = (
     "--pods and --containers must be given together. --containers is the number of cgroups that the kubelet "
     "reports per pod: 3 for a pod with one container"
 )
@@ -42,9 +42,9 @@ def psi() -> None:
 
 @psi.command("status")
 @click.option("--inventory", help="Path of the Ansible inventory (YAML). Default: $STRESSOR_INVENTORY.")
-@_TIMEOUT
+@_TIMEOUT_OPTION
 @output_option
-def status(inventory: str | None, timeout: float, output: str) -> None:
+def status_command(inventory: str | None, timeout: float, output: str) -> None:
     """Show whether each node collects and exposes container PSI, and if not, why.
 
     Checks the kernel, boot argument, pressure files, cgroup version, KubeletPSI feature gate and the kubelet's
@@ -54,13 +54,13 @@ def status(inventory: str | None, timeout: float, output: str) -> None:
     Example:
       stressor psi status --inventory inventory.yaml
     """
-    from stressor.cli.psi_cluster import node_statuses
-    from stressor.report.psi import status_code, status_json, status_text
+    from stressor.cli.psi_cluster import collect_inventory_statuses
+    from stressor.report.psi import get_status_exit_code, render_status_json, render_status_text
 
-    found = node_statuses(inventory, timeout)
-    sys.stdout.write(status_json(found) if output == "json" else status_text(found))
+    results = collect_inventory_statuses(inventory, timeout)
+    sys.stdout.write(render_status_json(results) if output == "json" else render_status_text(results))
     sys.stdout.flush()
-    sys.exit(int(status_code(found)))
+    sys.exit(int(get_status_exit_code(results)))
 
 
 @psi.command("relabel")
@@ -71,72 +71,72 @@ def status(inventory: str | None, timeout: float, output: str) -> None:
     required=True,
     help="How the kubelet scrape is configured.",
 )
-def relabel(setup: str) -> None:
+def relabel_command(setup: str) -> None:
     """Print a relabeling rule that drops redundant PSI series.
 
     It drops the series of pod cgroups and sandboxes, and keeps those of containers, the node, slices and services.
     Paste the YAML into your configuration; nothing is applied.
     """
-    from stressor.report.relabel import Setup, relabelling
+    from stressor.report.relabel import ScrapeSetup, render_relabel_snippet
 
-    sys.stdout.write(relabelling(Setup(setup)))
+    sys.stdout.write(render_relabel_snippet(ScrapeSetup(setup)))
 
 
-_CHANGE = aim_options("openshift", "kubelet")
-_DRY_RUN = click.option("--dry-run", is_flag=True, help="Inspect the hosts and show what --confirm would do.")
+_SWITCH_OPTIONS = reboot_options("openshift", "kubelet")
+_DRY_RUN_OPTION = click.option("--dry-run", is_flag=True, help="Inspect the hosts and show what --confirm would do.")
 
 
 @psi.command("enable")
-@_CHANGE
-@_DRY_RUN
+@_SWITCH_OPTIONS
+@_DRY_RUN_OPTION
 @output_option
-def enable(**words: Any) -> None:
+def enable_command(**params: Any) -> None:
     """Print how to enable PSI, or enable it with --confirm.
 
     One host at a time is drained, rebooted with psi=1, verified and uncordoned, and only while all nodes and etcd are
     healthy. For OpenShift and the KubeletPSI feature gate, the steps are only printed. Exits with 3 if refused before
     any change, and with 7 if stopped partway.
     """
-    _change(words, on=True)
+    _switch_or_print(params, on=True)
 
 
 @psi.command("disable")
-@_CHANGE
-@_DRY_RUN
+@_SWITCH_OPTIONS
+@_DRY_RUN_OPTION
 @output_option
-def disable(**words: Any) -> None:
+def disable_command(**params: Any) -> None:
     """Print how to disable PSI, or disable it with --confirm.
 
     It works like `enable`. Without PSI, stressor's gates and guards cannot detect stalls.
     """
-    _change(words, on=False)
+    _switch_or_print(params, on=False)
 
 
-def _change(words: dict[str, Any], *, on: bool) -> None:
-    aim = taken(Aim, words)
-    if aim.confirm is None and not words["dry_run"]:
-        from stressor.report.psi_change import Platform, change
+def _switch_or_print(params: dict[str, Any], *, on: bool) -> None:
+    target = build_options(RebootOptions, params)
+    if target.confirm is None and not params["dry_run"]:
+        from stressor.report.psi_change import PsiPlatform, render_switch_snippet
 
-        if words["output"] == "json":
+        if params["output"] == "json":
             raise click.UsageError("-o json needs --dry-run or --confirm")
-        sys.stdout.write(change(Platform(aim.platform), on=on))
+        sys.stdout.write(render_switch_snippet(PsiPlatform(target.platform), on=on))
         return
-    if aim.platform not in LOADERS:
-        raise click.UsageError(f"--for {aim.platform} can only be printed, not applied")
-    if aim.confirm is not None and words["dry_run"]:
+    if target.platform not in BOOT_LOADERS:
+        raise click.UsageError(f"--for {target.platform} can only be printed, not applied")
+    if target.confirm is not None and params["dry_run"]:
         raise click.UsageError("--dry-run and --confirm cannot be combined")
-    from stressor.cli.maintenance import conclude, switch
+    from stressor.cli.maintenance import run_and_exit, switch_psi
 
-    conclude(lambda: switch(aim, on=on), words["output"])
+    run_and_exit(lambda: switch_psi(target, on=on), params["output"])
 
 
 @psi.command("crossover")
-@aim_options()
+@reboot_options()
 @click.option(
     "--blocks", type=click.IntRange(1, 20), help="Number of blocks.  [default: the fewest that can detect an effect]"
 )
-@duration("--washout", "5m", "Wait between the last reboot and the measurement.")
-@duration("--hold", "10m", "How long to measure the CPU usage of the hosts' normal workload.")
+@duration_option("--washout", "5m", "Wait between the last reboot and the measurement.")
+@duration_option("--hold", "10m", "How long to measure the CPU usage of the hosts' normal workload.")
 @click.option(
     "--loops",
     type=click.IntRange(0),
@@ -154,7 +154,7 @@ def _change(words: dict[str, Any], *, on: bool) -> None:
 @click.option("--repeats", type=click.IntRange(1, 100), default=5, show_default=True, help="Runs of each benchmark.")
 @click.option("--seed", type=click.IntRange(0), help="Seed for the random assignment of hosts.  [default: random]")
 @output_option
-def crossover(**words: Any) -> None:
+def psi_crossover_command(**params: Any) -> None:
     """Measure the kernel overhead of PSI with a crossover experiment.
 
     Two groups of workers swap the setting by rebooting, and each host ends in its original state. Without --confirm,
@@ -162,47 +162,54 @@ def crossover(**words: Any) -> None:
     it could not, and 7 if stopped partway.
     """
     from stressor.cli import psi_crossover
-    from stressor.cli.maintenance import conclude
+    from stressor.cli.maintenance import run_and_exit
 
-    asked = taken(Aim, words), taken(Crossed, words)
-    conclude(lambda: psi_crossover.crossover(*asked), words["output"])
+    options = build_options(RebootOptions, params), build_options(CrossoverOptions, params)
+    run_and_exit(lambda: psi_crossover.run_psi_crossover(*options), params["output"])
 
 
 @psi.command("experiment")
-@aim_options()
-@source_options
+@reboot_options()
+@metrics_source_options
 @click.option("--load", type=PHASE_FILE, metavar="PHASEFILE", help="Phase file to run in both periods.")
-@duration("--settle", "1h", "Wait before each of the two periods.")
-@duration("--observe", "2h5m", "Length of each period. With --load, the hold of its last phase is used.")
+@duration_option("--settle", "1h", "Wait before each of the two periods.")
+@duration_option("--observe", "2h5m", "Length of each period. With --load, the hold of its last phase is used.")
 @output_option
-def experiment(**words: Any) -> None:
+def experiment_command(**params: Any) -> None:
     """Measure what PSI costs Prometheus and the kubelets.
 
     Observes the cluster, enables PSI and observes it again. PSI stays enabled. Without --confirm, only the plan is
     shown. Exits with 6 if data is missing or something else may explain the difference, and with 7 if stopped partway.
     """
     from stressor.cli import psi_experiment
-    from stressor.cli.maintenance import conclude
+    from stressor.cli.maintenance import run_and_exit
 
-    asked = taken(Aim, words), taken(Source, words), taken(Observed, words)
-    conclude(lambda: psi_experiment.experiment(*asked), words["output"])
+    options = (
+        build_options(RebootOptions, params),
+        build_options(MetricsSourceOptions, params),
+        build_options(ExperimentOptions, params),
+    )
+    run_and_exit(lambda: psi_experiment.run_psi_experiment(*options), params["output"])
 
 
 @psi.command("compare")
 @click.option("--before", required=True, metavar="SPAN", help="Period without PSI: START/END, or a run.")
 @click.option("--after", required=True, metavar="SPAN", help="Period with PSI: START/END, or a run.")
-@source_options
+@metrics_source_options
 @output_option
-def compare(before: str, after: str, **words: Any) -> None:
+def compare_command(before: str, after: str, **params: Any) -> None:
     """Compare Prometheus data from before and after PSI was enabled.
 
     Prints the table of `experiment` and changes nothing. Write times like 2026-08-31T10:00:00Z. Exits with 6 if data is
     missing or something else may explain the difference.
     """
     from stressor.cli import psi_experiment
-    from stressor.cli.maintenance import conclude
+    from stressor.cli.maintenance import run_and_exit
 
-    conclude(lambda: psi_experiment.compare(taken(Source, words), before, after), words["output"])
+    run_and_exit(
+        lambda: psi_experiment.compare_periods(build_options(MetricsSourceOptions, params), before, after),
+        params["output"],
+    )
 
 
 @psi.command("estimate")
@@ -223,9 +230,9 @@ def compare(before: str, after: str, **words: Any) -> None:
 @click.option("--inventory", help="Inventory of the cluster to query. Default: $STRESSOR_INVENTORY.")
 @click.option("--kubeconfig", help="Kubeconfig to use instead of an inventory. With neither, kubectl's is used.")
 @click.option("--context", help="Kubeconfig context.")
-@_TIMEOUT
+@_TIMEOUT_OPTION
 @output_option
-def estimate(
+def estimate_command(
     pods: int | None,
     containers: int | None,
     metrics: int,
@@ -250,25 +257,25 @@ def estimate(
       stressor psi estimate --pods 500 --containers 3
     """
     # Imported lazily: --help and offline estimates do not need the cluster modules.
-    from stressor.core.psi_cost import Cost
-    from stressor.report.psi import Counts, estimate_json, estimate_text
+    from stressor.core.psi_cost import PsiCost
+    from stressor.report.psi import SeriesCounts, render_estimate_json, render_estimate_text
 
     stored = None
     if url is not None:
-        from stressor.engine.psi_stored import ask
-        from stressor.remote.prometheus import prometheus
+        from stressor.engine.psi_stored import query_stored_counts
+        from stressor.remote.prometheus import create_prometheus_client
 
-        stored, head_series = ask(prometheus(url, token_file, ca_file), timeout)
+        stored, head_series = query_stored_counts(create_prometheus_client(url, token_file, ca_file), timeout)
         churned = head_series if churned is None else churned
     if pods is not None and containers is not None:
-        found = Counts(metrics, pods=pods, containers=containers)
+        counts = SeriesCounts(metrics, pods=pods, containers=containers)
     elif pods is not None or containers is not None:
-        raise click.UsageError(_BOTH)
+        raise click.UsageError(_PODS_AND_CONTAINERS_MESSAGE)
     elif stored is not None:
-        found = Counts(metrics, stored=stored)
+        counts = SeriesCounts(metrics, stored=stored)
     else:
-        from stressor.cli.psi_cluster import Asked, counted
+        from stressor.cli.psi_cluster import ClusterSelection, count_cluster_cgroups
 
-        found = Counts(metrics, counted(Asked(inventory, kubeconfig, context), timeout))
-    render = estimate_json if output == "json" else estimate_text
-    sys.stdout.write(render(found, Cost(found.series, churned)))
+        counts = SeriesCounts(metrics, count_cluster_cgroups(ClusterSelection(inventory, kubeconfig, context), timeout))
+    render = render_estimate_json if output == "json" else render_estimate_text
+    sys.stdout.write(render(counts, PsiCost(counts.series, churned)))

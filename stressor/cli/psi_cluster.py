@@ -7,10 +7,10 @@ from stressor.cli.inventories import open_inventory
 from stressor.config.kubeconfig import load_kubeconfig
 from stressor.config.login import build_login
 from stressor.config.settings import resolve, settings
-from stressor.core.psi_cost import Reported
-from stressor.core.psi_status import Status
-from stressor.engine.cadvisor import reported
-from stressor.engine.psi import statuses
+from stressor.core.psi_cost import NodeCgroups
+from stressor.core.psi_status import NodePsiStatus
+from stressor.engine.cadvisor import count_node_cgroups
+from stressor.engine.psi import collect_psi_statuses
 from stressor.errors import ConfigError, KubeError
 from stressor.kube.base import Kube
 from stressor.kube.client import connect_cluster
@@ -21,7 +21,7 @@ _API_DEADLINE_S = 5.0
 
 
 @dataclass(frozen=True, slots=True)
-class Asked:
+class ClusterSelection:
     """The options that select a cluster."""
 
     inventory: str | None = None
@@ -29,41 +29,43 @@ class Asked:
     context: str | None = None
 
 
-def counted(asked: Asked, timeout_s: float) -> tuple[Reported, ...]:
+def count_cluster_cgroups(selection: ClusterSelection, timeout_s: float) -> tuple[NodeCgroups, ...]:
     """Count the cgroups of the selected cluster. Raises ConfigError, or KubeError if the API does not respond."""
-    return reported(_cluster(asked), timeout_s)
+    return count_node_cgroups(_open_selected_cluster(selection), timeout_s)
 
 
-def node_statuses(inventory: str | None, timeout_s: float) -> tuple[Status, ...]:
+def collect_inventory_statuses(inventory: str | None, timeout_s: float) -> tuple[NodePsiStatus, ...]:
     """Return the PSI status of the inventory's nodes. Raises ConfigError.
 
     If the API is unavailable, the kubelet part of each status is unknown.
     """
     hosts = open_inventory(settings(os.environ, inventory_flag=inventory).inventory_path)
-    own = [h for h in hosts.hosts if Role.BYSTANDER not in h.roles and not h.is_dedicated_etcd]
+    node_hosts = [h for h in hosts.hosts if Role.BYSTANDER not in h.roles and not h.is_dedicated_etcd]
     kube: Kube | str
     try:
-        kube = pinned(hosts)
+        kube = open_pinned_cluster(hosts)
     except (ConfigError, KubeError) as error:
         kube = str(error)
-    return statuses(own, lambda host, route: connect_with_fallback(host, route=route), kube, timeout_s)
+    return collect_psi_statuses(
+        node_hosts, lambda host, route: connect_with_fallback(host, route=route), kube, timeout_s
+    )
 
 
-def _cluster(asked: Asked) -> Kube:
+def _open_selected_cluster(selection: ClusterSelection) -> Kube:
     """Use an explicit kubeconfig, else the inventory's, else kubectl's default."""
-    path = resolve(os.environ, flags={"inventory": asked.inventory}).given("inventory").value
-    if asked.kubeconfig or asked.context or path is None:
-        found = load_kubeconfig(asked.kubeconfig, os.environ, context=asked.context)
-        return connect_cluster(build_login(found))
-    return pinned(open_inventory(Path(str(path))))
+    path = resolve(os.environ, flags={"inventory": selection.inventory}).given("inventory").value
+    if selection.kubeconfig or selection.context or path is None:
+        kubeconfig = load_kubeconfig(selection.kubeconfig, os.environ, context=selection.context)
+        return connect_cluster(build_login(kubeconfig))
+    return open_pinned_cluster(open_inventory(Path(str(path))))
 
 
-def pinned(hosts: Inventory) -> Kube:
+def open_pinned_cluster(hosts: Inventory) -> Kube:
     """Connect to the inventory's API. Raises ConfigError if the cluster UID differs from the pinned one."""
     kube = open_cluster(hosts)
     if hosts.cluster_uid is not None:
         uid = kube.get_cluster_uid(deadline_s=_API_DEADLINE_S)
         if uid != hosts.cluster_uid:
-            told = f"stressor_cluster_uid is {hosts.cluster_uid}, but the API reports cluster {uid}"
-            raise ConfigError((f"{hosts.source_path}: {told}",))
+            message = f"stressor_cluster_uid is {hosts.cluster_uid}, but the API reports cluster {uid}"
+            raise ConfigError((f"{hosts.source_path}: {message}",))
     return kube

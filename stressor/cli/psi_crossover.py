@@ -15,150 +15,165 @@ from stressor import userfile
 from stressor.checks import drill
 from stressor.checks.base import CheckLevel
 from stressor.cli.holder import get_lock_holder_id
-from stressor.cli.maintenance import Ground, Maintenance, ground_of, has_psi, maintain
+from stressor.cli.maintenance import (
+    ActiveMaintenance,
+    MaintenanceContext,
+    map_psi_by_host,
+    open_maintenance_context,
+    run_maintenance,
+)
 from stressor.cli.night_run import print_warning
-from stressor.cli.private import private
-from stressor.cli.psi_options import Aim, Crossed
+from stressor.cli.private import open_private
+from stressor.cli.psi_options import CrossoverOptions, RebootOptions
 from stressor.cli.wiring_ssh import create_ssh_killer
 from stressor.config.experiment import parse_experiment
-from stressor.core.crossover import Experiment
+from stressor.core.crossover import CrossoverData
 from stressor.core.etcd_coverage import list_coverage_gaps
-from stressor.core.periods import Period, blocks_needed, dealt
-from stressor.core.reboots import Boot
+from stressor.core.periods import CrossoverPeriod, assign_periods, count_blocks_needed
+from stressor.core.reboots import BootState
 from stressor.core.schedule import list_guarded_hosts, resolve_trip_limits
 from stressor.engine.fleet import GuardPool
-from stressor.engine.maintenance.course import Halted, until
-from stressor.engine.maintenance.crossover import Crossing, Design, Value
-from stressor.engine.maintenance.guarded import Guarded, most_s
+from stressor.engine.maintenance.course import MaintenanceHalted, wait_until_clear
+from stressor.engine.maintenance.crossover import CrossoverDesign, CrossoverRunner, OutcomeValue
+from stressor.engine.maintenance.guarded import GuardedBenchmarks, compute_armed_time_s
 from stressor.errors import ConfigError, Refused
 from stressor.guard.script import build_guard_command
 from stressor.lifeline import compute_access_digest, get_lifeline_path, read_lifeline
 from stressor.model import TRIP_LIMITS, Host, Role
-from stressor.probes.outcomes import Benchmark, sched_pipe
+from stressor.probes.outcomes import Benchmark, build_sched_pipe_benchmark
 from stressor.remote.base import CommandOutcome
 from stressor.remote.connect import connect_with_fallback
-from stressor.report.lines import row
-from stressor.report.maintenance import Ending, crossed, lot
+from stressor.report.lines import format_row
+from stressor.report.maintenance import MaintenanceResult, format_crossover_plan, summarize_crossovers
 from stressor.tables.formulas import escape_formula
 
 SLOW_FSYNC_S = 0.5
 """Half of etcd's default election timeout, as in a run."""
-_NAME = re.compile(r"[a-z][a-z0-9_]{0,59}")
+_PROBE_NAME = re.compile(r"[a-z][a-z0-9_]{0,59}")
 
 
-def crossover(aim: Aim, asked: Crossed) -> Ending:
+def run_psi_crossover(target: RebootOptions, options: CrossoverOptions) -> MaintenanceResult:
     """Plan the experiment, and run it if confirmed. Raises ConfigError, Refused or LockHeld before any change."""
-    ground = ground_of(aim, spared=frozenset({Role.CONTROL_PLANE, Role.ETCD}))
-    seed = secrets.randbelow(10**6) if asked.seed is None else asked.seed
-    design = design_of([host.name for host in ground.hosts], asked, seed)
+    context = open_maintenance_context(target, excluded_roles=frozenset({Role.CONTROL_PLANE, Role.ETCD}))
+    seed = secrets.randbelow(10**6) if options.seed is None else options.seed
+    design = build_design([host.name for host in context.hosts], options, seed)
     if design.benchmarks:
-        _refuse_undrilled(ground)
-        if gaps := tuple(list_coverage_gaps(ground.inventory, has_preflight=False)):
+        _require_drills(context)
+        if gaps := tuple(list_coverage_gaps(context.inventory, has_preflight=False)):
             raise Refused("\n".join(gaps))
-    boots = ground.survey(on=None)
+    boots = context.survey_boots(on=None)
     plan = [
-        *row("MEASURES", ", ".join(design.outcomes)),
-        *lot(has_psi(boots), design.periods, seed),
+        *format_row("MEASURES", ", ".join(design.outcomes)),
+        *format_crossover_plan(map_psi_by_host(boots), design.periods, seed),
     ]
-    if aim.confirm is None:
-        return ground.planned(plan, *(("--seed", str(seed)) if asked.seed is None else ()))
+    if target.confirm is None:
+        return context.build_plan_result(plan, *(("--seed", str(seed)) if options.seed is None else ()))
     print_warning("\n".join(plan))
-    return maintain(ground, partial(_cross, design, boots))
+    return run_maintenance(context, partial(_run_experiment, design, boots))
 
 
-def design_of(hosts: Sequence[str], asked: Crossed, seed: int) -> Design:
+def build_design(hosts: Sequence[str], options: CrossoverOptions, seed: int) -> CrossoverDesign:
     """Raises ConfigError."""
     if len(hosts) < 2:
         raise ConfigError(("a crossover needs at least two workers outside the control plane",))
-    benchmarks = (*([sched_pipe(asked.loops)] if asked.loops else []), *map(_probe, asked.probes))
-    periods = dealt(hosts, asked.blocks or blocks_needed(len(hosts)), seed)
-    design = Design(periods, benchmarks, asked.washout_s, asked.hold_s, asked.repeats)
+    benchmarks = (
+        *([build_sched_pipe_benchmark(options.loops)] if options.loops else []),
+        *map(_parse_probe, options.probes),
+    )
+    periods = assign_periods(hosts, options.blocks or count_blocks_needed(len(hosts)), seed)
+    design = CrossoverDesign(periods, benchmarks, options.washout_s, options.hold_s, options.repeats)
     if len({*design.outcomes}) < len(design.outcomes):
         raise ConfigError((f"--probe: duplicate name among: {', '.join(design.outcomes)}",))
     return design
 
 
-def _probe(text: str) -> Benchmark:
+def _parse_probe(text: str) -> Benchmark:
     name, _, command = text.partition("=")
     try:
         argv = tuple(shlex.split(command))
     except ValueError as error:
         raise ConfigError((f"--probe {text}: {error}",)) from error
-    if not _NAME.fullmatch(name) or not argv:
+    if not _PROBE_NAME.fullmatch(name) or not argv:
         raise ConfigError((f"--probe {text}: write it like 'latency_s=/opt/bench --once'",))
     return Benchmark(name, argv)
 
 
-def _guarded(ground: Ground) -> tuple[Host, ...]:
-    names = list_guarded_hosts(ground.inventory, (host.name for host in ground.hosts))
-    return tuple(map(ground.inventory.get_host, names))
+def _list_guarded_hosts(context: MaintenanceContext) -> tuple[Host, ...]:
+    names = list_guarded_hosts(context.inventory, (host.name for host in context.hosts))
+    return tuple(map(context.inventory.get_host, names))
 
 
-def _refuse_undrilled(ground: Ground) -> None:
+def _require_drills(context: MaintenanceContext) -> None:
     """Allow no load on hosts without an abort drill (I1)."""
-    path = get_lifeline_path(ground.state, ground.inventory.cluster)
+    path = get_lifeline_path(context.state, context.inventory.cluster)
     drills = read_lifeline(path).drills if path.exists() else ()
-    found = drill.check_drills(
-        [drill.CurrentAccess(host.name, compute_access_digest(host)) for host in _guarded(ground)],
-        [drill.LastDrill(one.host, one.at_unix_s, one.mechanisms, one.access) for one in drills],
+    findings = drill.check_drills(
+        [drill.CurrentAccess(host.name, compute_access_digest(host)) for host in _list_guarded_hosts(context)],
+        [drill.LastDrill(record.host, record.at_unix_s, record.mechanisms, record.access) for record in drills],
         now_unix_s=time.time(),
     )
-    if whys := [f"{f.host}: {f.text}: {f.remedy}" for f in found if f.level is not CheckLevel.PASS]:
-        raise Refused("\n".join(whys))
+    if reasons := [f"{f.host}: {f.text}: {f.remedy}" for f in findings if f.level is not CheckLevel.PASS]:
+        raise Refused("\n".join(reasons))
 
 
-def _cross(design: Design, boots: Mapping[Host, Boot], work: Maintenance) -> Ending:
-    folder = work.folder
-    crossing = Crossing(design, boots, work.rolling, partial(_run, work), partial(keep, folder))
+def _run_experiment(
+    design: CrossoverDesign, boots: Mapping[Host, BootState], maintenance: ActiveMaintenance
+) -> MaintenanceResult:
+    folder = maintenance.folder
+    runner = CrossoverRunner(
+        design, boots, maintenance.rolling, partial(_run_guarded, maintenance), partial(save_measurements, folder)
+    )
     stop = None
     try:
-        crossing.run()
-    except Halted as halted:
+        runner.run()
+    except MaintenanceHalted as halted:
         stop = halted
     paths = {name: folder / f"{name}.csv" for name in design.outcomes}
-    ending = crossed({name: experiment_of(path) for name, path in paths.items()})
-    lines, facts = (*ending.lines, f"VALUES    {folder}"), {**ending.facts, "folder": str(folder)}
-    ending = replace(ending, lines=lines, facts=facts)
+    result = summarize_crossovers({name: load_experiment(path) for name, path in paths.items()})
+    lines, facts = (*result.lines, f"VALUES    {folder}"), {**result.facts, "folder": str(folder)}
+    result = replace(result, lines=lines, facts=facts)
     if stop is None:
-        return ending
-    return replace(ending, exit_code=stop.exit_code, result=str(stop))
+        return result
+    return replace(result, exit_code=stop.exit_code, result=str(stop))
 
 
-def _run(
-    work: Maintenance, hosts: Sequence[Host], commands: Sequence[Sequence[str]]
+def _run_guarded(
+    maintenance: ActiveMaintenance, hosts: Sequence[Host], commands: Sequence[Sequence[str]]
 ) -> list[dict[Host, CommandOutcome]]:
-    killer, course, ground = create_ssh_killer(), work.course, work.ground
-    until(course, lambda: work.mandate.doubts(hosts), ground.aim.timeout_s)
-    work.announce(most_s(len(commands)))
-    ways = (
+    killer, session, context = create_ssh_killer(), maintenance.session, maintenance.context
+    wait_until_clear(session, lambda: maintenance.permit.check_permit(hosts), context.options.timeout_s)
+    maintenance.record_in_lifeline(compute_armed_time_s(len(commands)))
+    transports = (
         connect_with_fallback,
         killer.verify_abort_route,
         build_guard_command(),
         get_lock_holder_id(),
         killer.dialer,
     )
-    fleet = GuardPool(work.name, course.clock, queue.SimpleQueue(), *ways)
+    guard_pool = GuardPool(maintenance.name, session.clock, queue.SimpleQueue(), *transports)
     limits = resolve_trip_limits(TRIP_LIMITS, SLOW_FSYNC_S)
-    return Guarded(fleet, killer, ground.site, course, _guarded(ground), limits).run(hosts, commands)
+    return GuardedBenchmarks(guard_pool, killer, context.host_ops, session, _list_guarded_hosts(context), limits).run(
+        hosts, commands
+    )
 
 
-def keep(folder: Path, period: Period, values: Sequence[Value]) -> None:
+def save_measurements(folder: Path, period: CrossoverPeriod, values: Sequence[OutcomeValue]) -> None:
     """Append values to each outcome's CSV file, in the format of `stressor crossover`. Raises MaintenanceHalted."""
     try:
         # Write baseline hosts first: the reader takes the first treatment as the baseline.
-        for one in sorted(values, key=lambda one: one.host in period.treated):
-            with open(folder / f"{one.outcome}.csv", "a", newline="", opener=private) as file:
+        for measurement in sorted(values, key=lambda measurement: measurement.host in period.treated):
+            with open(folder / f"{measurement.outcome}.csv", "a", newline="", opener=open_private) as file:
                 rows = csv.writer(file, lineterminator="\n")
                 if not file.tell():
                     rows.writerow(("host", "block", "period", "treatment", "value"))
-                treatment = "psi" if one.host in period.treated else "nopsi"
-                host = escape_formula(one.host)
-                rows.writerow((host, period.block, period.number, treatment, one.value))
+                treatment = "psi" if measurement.host in period.treated else "nopsi"
+                host = escape_formula(measurement.host)
+                rows.writerow((host, period.block, period.number, treatment, measurement.value))
     except OSError as error:
-        raise Halted(f"{folder}: cannot be written: {error.strerror}") from error
+        raise MaintenanceHalted(f"{folder}: cannot be written: {error.strerror}") from error
 
 
-def experiment_of(path: Path) -> Experiment | str:
+def load_experiment(path: Path) -> CrossoverData | str:
     """Load a table that `save_measurements` wrote, or return why it cannot be analysed."""
     try:
         return parse_experiment(path.name, userfile.decode_text(userfile.read_bytes(path, userfile.MAX_DATA_BYTES)))

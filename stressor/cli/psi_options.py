@@ -7,15 +7,15 @@ from typing import Any, TypeVar
 
 import click
 
-from stressor.cli.options import Verb, together
-from stressor.config.units import duration_s
+from stressor.cli.options import CommandFunction, combine_options
+from stressor.config.units import parse_duration
 
-LOADERS = ("grub", "grubby", "rpm-ostree")
-PATH = click.Path(path_type=Path)
+BOOT_LOADERS = ("grub", "grubby", "rpm-ostree")
+_PATH_TYPE = click.Path(path_type=Path)
 
 
 @dataclass(frozen=True, slots=True)
-class Aim:
+class RebootOptions:
     """Which hosts to reboot, and how. The fields are the parameters of `reboot_options`."""
 
     platform: str
@@ -28,19 +28,19 @@ class Aim:
 
 
 @dataclass(frozen=True, slots=True)
-class Source:
+class MetricsSourceOptions:
     """Which Prometheus to query, and with what. The fields are the parameters of `metrics_source_options`."""
 
     url: str
     token_file: Path | None
     ca_file: Path | None
     profile: Path | None
-    given: tuple[str, ...]
+    overrides: tuple[str, ...]
     step: str | None
 
 
 @dataclass(frozen=True, slots=True)
-class Crossed:
+class CrossoverOptions:
     """The options of `psi crossover`."""
 
     blocks: int | None
@@ -53,7 +53,7 @@ class Crossed:
 
 
 @dataclass(frozen=True, slots=True)
-class Observed:
+class ExperimentOptions:
     """The options of `psi experiment`."""
 
     load: Path | None
@@ -61,31 +61,33 @@ class Observed:
     observe_s: float
 
 
-_Options = TypeVar("_Options", Aim, Source, Crossed, Observed)
+_Options = TypeVar("_Options", RebootOptions, MetricsSourceOptions, CrossoverOptions, ExperimentOptions)
 
 
-def taken(kind: type[_Options], words: dict[str, Any]) -> _Options:
+def build_options(options_type: type[_Options], params: dict[str, Any]) -> _Options:
     """Build the dataclass `options_type` from the command parameters that match its fields."""
-    return kind(**{one.name: words[one.name] for one in fields(kind)})
+    return options_type(**{field.name: params[field.name] for field in fields(options_type)})
 
 
-def duration(flag: str, default: str, meaning: str) -> Callable[[Verb], Verb]:
+def duration_option(flag: str, default: str, help_text: str) -> Callable[[CommandFunction], CommandFunction]:
     """Define an option like `--hold 5m`, which the command receives as `hold_s`."""
     name = f"{flag.removeprefix('--')}_s"
-    return click.option(flag, name, type=_seconds, default=default, metavar="TIME", show_default=True, help=meaning)
+    return click.option(
+        flag, name, type=_parse_seconds, default=default, metavar="TIME", show_default=True, help=help_text
+    )
 
 
-def _seconds(value: object) -> float:
-    return value if isinstance(value, float) else duration_s(value)
+def _parse_seconds(value: object) -> float:
+    return value if isinstance(value, float) else parse_duration(value)
 
 
-def aim_options(*printed: str) -> Callable[[Verb], Verb]:
+def reboot_options(*print_only: str) -> Callable[[CommandFunction], CommandFunction]:
     """Add the options of RebootOptions. `print_only` are extra platforms for which nothing is applied."""
-    return together(
+    return combine_options(
         click.option(
             "--for",
             "platform",
-            type=click.Choice([*LOADERS, *printed]),
+            type=click.Choice([*BOOT_LOADERS, *print_only]),
             required=True,
             help="Platform. grub: Debian, Ubuntu. grubby: RHEL, Fedora. rpm-ostree: Fedora CoreOS.",
         ),
@@ -107,22 +109,22 @@ def aim_options(*printed: str) -> Callable[[Verb], Verb]:
             is_flag=True,
             help="Also evict pods with an emptyDir volume. Its data is lost.",
         ),
-        duration("--timeout", "15m", "Time limit for each drain, boot and wait for a healthy cluster."),
+        duration_option("--timeout", "15m", "Time limit for each drain, boot and wait for a healthy cluster."),
     )
 
 
-def prometheus_options(*, required: bool) -> Callable[[Verb], Verb]:
+def prometheus_options(*, required: bool) -> Callable[[CommandFunction], CommandFunction]:
     """Add the options for the Prometheus URL and credentials."""
-    return together(
+    return combine_options(
         click.option("--prometheus", "url", required=required, metavar="URL", help="Prometheus base URL."),
-        click.option("--token-file", type=PATH, help="File with a bearer token. The token is never printed."),
-        click.option("--ca-file", type=PATH, help="CA certificates (PEM) for an https URL."),
+        click.option("--token-file", type=_PATH_TYPE, help="File with a bearer token. The token is never printed."),
+        click.option("--ca-file", type=_PATH_TYPE, help="CA certificates (PEM) for an https URL."),
     )
 
 
-source_options = together(
+metrics_source_options = combine_options(
     prometheus_options(required=True),
-    click.option("--profile", type=PATH, help="Metrics profile to use instead of the built-in queries."),
+    click.option("--profile", type=_PATH_TYPE, help="Metrics profile to use instead of the built-in queries."),
     click.option(
         "--set",
         "overrides",

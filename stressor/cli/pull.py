@@ -23,7 +23,7 @@ from stressor.engine.pull import API_DEADLINE_S, ImagePuller, PullResult
 from stressor.errors import ConfigError, ExitCode, Refused
 from stressor.kube.base import Kube
 from stressor.model import Inventory, Role
-from stressor.report.lines import RULE, row
+from stressor.report.lines import RULE, format_row
 
 SCHEMA_VERSION = 1
 
@@ -65,7 +65,7 @@ def pull(inventory: str | None, image: str | None, host: tuple[str, ...], timeou
         click.echo(_format_json(image, results, leftovers, code))
     else:
         succeeded = sum(not result.problem for result in results)
-        click.echo("\n".join((RULE, *row("IMAGE", f"{image} started on {succeeded} of {len(results)} nodes"))))
+        click.echo("\n".join((RULE, *format_row("IMAGE", f"{image} started on {succeeded} of {len(results)} nodes"))))
     sys.exit(int(code))
 
 
@@ -92,7 +92,9 @@ def pull_under_lock(
     try:
         for result in puller.pull_on_nodes(nodes):
             results.append(result)
-            print_line("\n".join(row("FAIL" if result.problem else "PASS", f"{result.host}: {_describe_pull(result)}")))
+            print_line(
+                "\n".join(format_row("FAIL" if result.problem else "PASS", f"{result.host}: {_describe_pull(result)}"))
+            )
     finally:
         leftovers = puller.delete_objects()
         lock.release()
@@ -113,8 +115,8 @@ def _describe_pull(result: PullResult) -> str:
 
 def _format_leftovers(namespace: str, leftovers: Sequence[str]) -> Iterator[str]:
     if leftovers:
-        yield from row("LEFT", ", ".join(leftovers))
-        yield from row("NEXT", f"kubectl delete namespace {namespace}")
+        yield from format_row("LEFT", ", ".join(leftovers))
+        yield from format_row("NEXT", f"kubectl delete namespace {namespace}")
 
 
 def _format_json(image: str, results: Sequence[PullResult], leftovers: Sequence[str], code: ExitCode) -> str:

@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from stressor import wire
-from stressor.cli.private import private
+from stressor.cli.private import open_private
 from stressor.core.findings import Measurement
 from stressor.core.queried import PROMETHEUS_SOURCE, PhaseQueryResult
 from stressor.errors import JournalError
@@ -20,7 +20,7 @@ def save_query_results(journal: Path, run: str, results: Sequence[PhaseQueryResu
     """Write the file atomically. Raises OSError."""
     document = {"schema": QUERY_RESULTS_SCHEMA, "run": run, "queries": [wire.to_dict(result) for result in results]}
     part = journal.with_name(f".{QUERY_RESULTS_FILE}.part")
-    with open(part, "w", encoding="ascii", opener=private) as file:
+    with open(part, "w", encoding="ascii", opener=open_private) as file:
         file.write(json.dumps(document, indent=1) + "\n")
     part.replace(journal.with_name(QUERY_RESULTS_FILE))
 

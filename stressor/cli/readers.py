@@ -51,9 +51,9 @@ def build_etcd_scraper(host: Host) -> Callable[[float], bytes]:
         if scraper is None:
             raise RemoteError(f"{host.etcd_metrics_url} cannot be read: {problem}")
         fetched = scraper.fetch(deadline_s=deadline_s)
-        if isinstance(fetched, scrape.Page) and fetched.status == 200:
+        if isinstance(fetched, scrape.FetchedPage) and fetched.status == 200:
             return fetched.body
-        if isinstance(fetched, scrape.Page):
+        if isinstance(fetched, scrape.FetchedPage):
             raise RemoteError(f"{host.etcd_metrics_url} returned HTTP {fetched.status}")
         raise RemoteError(f"{host.name}: {fetched}")
 

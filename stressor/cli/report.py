@@ -5,7 +5,7 @@ from functools import partial
 
 import click
 
-from stressor.cli.output import WIDE, outputs
+from stressor.cli.output import WIDE_HELP, output_option_with
 from stressor.cli.runs import find_journal
 from stressor.journal import read_journal
 from stressor.report import json as as_json
@@ -13,17 +13,17 @@ from stressor.report import junit as as_junit
 from stressor.report import markdown as as_markdown
 from stressor.report import text as as_text
 from stressor.report.fold import build_report
-from stressor.report.table import width_of
+from stressor.report.table import get_table_width
 
 
 @click.command("report")
 @click.argument("run", required=False)
-@outputs(
+@output_option_with(
     "wide",
     "markdown",
     "html",
     "junit",
-    says=f"{WIDE} markdown: the scorecard. html: one file with charts. junit: a test case per phase.",
+    help_text=f"{WIDE_HELP} markdown: the scorecard. html: one file with charts. junit: a test case per phase.",
 )
 def report_command(run: str | None, output: str) -> None:
     """Show the results of a run and what to do next.
@@ -46,5 +46,5 @@ def report_command(run: str | None, output: str) -> None:
         "markdown": as_markdown.render_markdown_report,
         "junit": as_junit.render_junit_report,
     }
-    render_text = partial(as_text.render_text_report, width=width_of(output))
+    render_text = partial(as_text.render_text_report, width=get_table_width(output))
     click.echo(renderers.get(output, render_text)(build_report(journal)), nl=False)

@@ -57,7 +57,7 @@ from stressor.remote.connect import connect_with_fallback as connect
 from stressor.report.ending import render_run_summary
 from stressor.report.facts import RecoveryFact
 from stressor.report.later import describe_deferred_phases, describe_soak_levels
-from stressor.report.lines import row
+from stressor.report.lines import format_row
 from stressor.report.quorum import describe_recovery_policy
 from stressor.workloads.gates import compute_slow_fsync_s
 
@@ -239,7 +239,7 @@ def _check_storage_isolation(
         return isolation.IsolationResult((), placement.StorageLoadDecision((), ()))
     result = isolation.query_storage_isolation(isolation.list_load_locations(suite), inventory, unknown_reason)
     for note in result.decision.notes:
-        _print_stderr("\n".join(row("STORAGE", note)))
+        _print_stderr("\n".join(format_row("STORAGE", note)))
     if result.decision.refusals:
         lines = "\n".join(f"  {refusal}" for refusal in result.decision.refusals)
         raise Refused(f"REFUSED: storage load may share a device with etcd. Nothing was started.\n{lines}")
@@ -276,7 +276,7 @@ def _print_plan(plan: Plan, resumed_from: ResumedRun | None) -> None:
         _print_stderr(f"  {text}")
     _print_stderr(f"  guarded: {', '.join(plan.guarded)}; all load ends within {plan.deadline_s:.0f} s")
     if plan.recover_s is not None:
-        _print_stderr("\n".join(row("  recover", describe_recovery_policy(plan.recover_s))))
+        _print_stderr("\n".join(format_row("  recover", describe_recovery_policy(plan.recover_s))))
     _print_stderr(f"  abort from any terminal: stressor abort --run {plan.run}")
 
 

@@ -7,14 +7,14 @@ from stressor.core import effects as fx
 from stressor.core import events as ev
 from stressor.core.state import RunState, Stage
 from stressor.formatting import format_number
-from stressor.log import Log
+from stressor.log import Logger
 from stressor.model import PROVEN, Breach
 
 Watch = Callable[[RunState, ev.Event, tuple[fx.Effect, ...]], None]
 _BEFORE_LOAD = frozenset({Stage.ARMING, Stage.BASELINE})
 
 
-def wrap_with_logging(log: Log, run: str, observer: Watch) -> Watch:
+def wrap_with_logging(log: Logger, run: str, observer: Watch) -> Watch:
     """Wrap `observer` to log each event and its effects after it."""
     run_log = log.bind(run=run)
 
@@ -28,7 +28,7 @@ def wrap_with_logging(log: Log, run: str, observer: Watch) -> Watch:
     return observe_and_log
 
 
-def log_event(log: Log, event: ev.Event) -> None:
+def log_event(log: Logger, event: ev.Event) -> None:
     """Ticks and acknowledgements go only to the journal. Samples are logged at DEBUG."""
     match event:
         case ev.SampleTaken():
@@ -60,7 +60,7 @@ _GuardEvent = ev.GuardArmed | ev.GuardRefused | ev.GuardLost | ev.GuardTripped
 _LoadEvent = ev.LoadCreated | ev.LoadSeen | ev.LoadFinished | ev.StartDropped
 
 
-def _log_guard_event(log: Log, event: _GuardEvent) -> None:
+def _log_guard_event(log: Logger, event: _GuardEvent) -> None:
     match event:
         case ev.GuardArmed():
             log.info("guard armed", facts=event.facts)
@@ -72,7 +72,7 @@ def _log_guard_event(log: Log, event: _GuardEvent) -> None:
             log.error("guard tripped", reason=event.reason)
 
 
-def _log_load_event(log: Log, event: _LoadEvent) -> None:
+def _log_load_event(log: Logger, event: _LoadEvent) -> None:
     match event:
         case ev.LoadCreated():
             log.info("jobs created", step=event.step)
@@ -86,7 +86,7 @@ def _log_load_event(log: Log, event: _LoadEvent) -> None:
             log.error("start dropped", step=event.step, created=created, reason=event.reason)
 
 
-def _log_proof(log: Log, event: ev.HostProven) -> None:
+def _log_proof(log: Logger, event: ev.HostProven) -> None:
     proof = event.proof
     proven = proof.state in PROVEN
     write = log.info if proven else log.error
@@ -101,7 +101,7 @@ def _log_proof(log: Log, event: ev.HostProven) -> None:
     )
 
 
-def log_effect(log: Log, effect: fx.Effect) -> None:
+def log_effect(log: Logger, effect: fx.Effect) -> None:
     """Log the effects that change what is running. Heartbeats and scans are omitted."""
     match effect:
         case fx.StartLoad():

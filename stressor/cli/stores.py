@@ -16,7 +16,7 @@ from stressor.history.store import HistoryStore, open_store
 from stressor.journal import encode_value, read_journal
 from stressor.lifeline import get_journal_path, get_state_dir
 from stressor.report.past import build_stored_run
-from stressor.system import exists
+from stressor.system import path_exists
 
 store_option = click.option(
     "--store", metavar="FILE", help="History database. Default: history.db in the state directory."
@@ -76,6 +76,6 @@ def record_to_dict(record: object) -> dict[str, object]:
 def store_exists(location: str) -> bool:
     """Return whether the file exists. A URL is assumed to exist."""
     try:
-        return "://" in location or exists(Path(location))
+        return "://" in location or path_exists(Path(location))
     except OSError as error:
         raise ConfigError((f"{location}: cannot be read: {error.strerror}",)) from error

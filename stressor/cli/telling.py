@@ -13,7 +13,7 @@ from pathlib import Path
 
 import click
 
-from stressor.cli.ci import job
+from stressor.cli.ci import detect_ci_job
 from stressor.cli.night_run import print_warning
 from stressor.config.notify import NotifyConfig, WebhookFormat, load_notify_config
 from stressor.engine.posting import MIN_POST_INTERVAL_S, PostBatch, post_batches
@@ -75,7 +75,9 @@ class Notifier:
 
     def _build_webhook_batches(self, nightly: NightlyResult, command_line: str) -> Iterator[PostBatch]:
         hooks = self.config.webhooks
-        notifications = notices.build_notifications(nightly, command_line, job(os.environ).build_url) if hooks else ()
+        notifications = (
+            notices.build_notifications(nightly, command_line, detect_ci_job(os.environ).build_url) if hooks else ()
+        )
         for hook in hooks if notifications else ():
             if hook.format is WebhookFormat.SLACK:
                 bodies, interval_s = notices.render_slack_messages(nightly, notifications), MIN_POST_INTERVAL_S

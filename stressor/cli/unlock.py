@@ -27,7 +27,7 @@ from stressor.kube.base import Kube, Lease
 from stressor.lifeline import get_lifeline_path, get_state_dir, read_lifeline
 from stressor.model import Host
 from stressor.remote.connect import connect_with_fallback as connect
-from stressor.report.lines import RULE, ascii_only, moment, row
+from stressor.report.lines import RULE, escape_to_ascii, format_row, format_timestamp
 
 SCHEMA_VERSION = 1
 CLOCK_SKEW_S = 60.0
@@ -124,7 +124,7 @@ def _release_lease(run: str, kube: Kube | KubeError, now_unix_s: float) -> Unloc
         # A Lease that was renewed since it was read is not deleted, so confirm that it is gone.
         remaining = kube.read_lease(deadline_s=API_DEADLINE_S)
     except KubeError as error:
-        expiry = f"it expires at {moment(now_unix_s + EXPIRES_S)} if its holder is gone"
+        expiry = f"it expires at {format_timestamp(now_unix_s + EXPIRES_S)} if its holder is gone"
         text = f"the hosts are free, but the Lease could not be checked; {expiry}: {error}"
         return UnlockResult(ExitCode.UNVERIFIED_HOSTS, text, f"stressor unlock {run}")
     if remaining is not None and remaining.run == run:
@@ -134,11 +134,11 @@ def _release_lease(run: str, kube: Kube | KubeError, now_unix_s: float) -> Unloc
 
 
 def _describe_other_lease(lease: Lease, now_unix_s: float) -> UnlockResult:
-    expiry = moment(lease.expires_unix_s)
+    expiry = format_timestamp(lease.expires_unix_s)
     if lease.expires_unix_s + CLOCK_SKEW_S < now_unix_s:
         text = f"free: the Lease of run {lease.run} expired at {expiry}; a new run takes it over"
         return UnlockResult(ExitCode.PASS, text, "stressor preflight", lease)
-    since = moment(lease.acquired_unix_s)
+    since = format_timestamp(lease.acquired_unix_s)
     text = f"{_format_holder(lease)} has held the lock since {since}; it expires at {expiry} unless renewed"
     abort = lease.abort_command or shlex.join(("stressor", "unlock", lease.run))
     return UnlockResult(ExitCode.LOCK_HELD, text, abort, lease)
@@ -150,10 +150,10 @@ def _format_holder(lease: Lease) -> str:
 
 def _format_text(run: str, host_locks: Mapping[str, HostHold | None], outcome: UnlockResult) -> Iterator[str]:
     for name, hold in host_locks.items():
-        yield f"  {ascii_only(name):<16} {hold or 'unknown'}"
+        yield f"  {escape_to_ascii(name):<16} {hold or 'unknown'}"
     yield RULE
-    yield from row("UNLOCK" if outcome.code is ExitCode.PASS else "LOCKED", f"{run}: {outcome.text}")
-    yield from row("NEXT", outcome.next_command)
+    yield from format_row("UNLOCK" if outcome.code is ExitCode.PASS else "LOCKED", f"{run}: {outcome.text}")
+    yield from format_row("NEXT", outcome.next_command)
 
 
 _VERDICTS: Mapping[ExitCode, str] = MappingProxyType(
@@ -166,8 +166,8 @@ def _serialize_lease(lease: Lease) -> dict[str, str]:
     return {
         "holder": lease.holder,
         "run": lease.run,
-        "since": moment(lease.acquired_unix_s),
-        "until": moment(lease.expires_unix_s),
+        "since": format_timestamp(lease.acquired_unix_s),
+        "until": format_timestamp(lease.expires_unix_s),
     }
 
 

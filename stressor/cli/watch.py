@@ -24,7 +24,7 @@ from stressor.cli.narrate import LOG_STATUS_INTERVAL_S
 from stressor.cli.runs import find_journal, format_run_argument
 from stressor.errors import ExitCode
 from stressor.report.ending import render_run_summary
-from stressor.report.lines import RULE, ascii_only, row
+from stressor.report.lines import RULE, escape_to_ascii, format_row
 from stressor.report.screen.frame import format_time_of_day, render_progress_line
 
 KEY_HINTS = "to stop load: stressor abort     Ctrl-C: exit, the run continues"
@@ -64,7 +64,7 @@ def watch(run: str | None, once: bool, exit_code: bool, plain: bool, serve: bool
         follower.poll_journal()
         _print_frame(follower, wide)
         if follower.board.finish is not None:
-            click.echo("\n".join(row("NEXT", f"stressor report {format_run_argument(follower.path)}")))
+            click.echo("\n".join(format_row("NEXT", f"stressor report {format_run_argument(follower.path)}")))
         return
     # Yield the CPU to the run, which also evaluates the journal at its end.
     os.nice(10)
@@ -136,14 +136,14 @@ def _print_events(follower: RunFollower, *, as_json: bool) -> None:
 
 def _print_record(kind: str, at_s: float, text: str, as_json: bool, **fields: object) -> None:
     record = {"kind": kind, "t": round(at_s, 3), "text": text, **fields}
-    click.echo(json.dumps(record) if as_json else ascii_only(text))
+    click.echo(json.dumps(record) if as_json else escape_to_ascii(text))
 
 
 def _print_verdict(follower: RunFollower, *, as_json: bool) -> int:
     """Print the verdict and return the run's exit code."""
     if follower.board.finish is None or follower.header is None:
         code, summary = int(ExitCode.NOT_PROVEN_DEAD), "the run stopped writing its journal without finishing"
-        lines = [RULE, *row("SILENT", summary), *row("NEXT", "stressor abort")]
+        lines = [RULE, *format_row("SILENT", summary), *format_row("NEXT", "stressor abort")]
     else:
         finish, phases = evaluate_run(str(follower.path), follower.board.finish)
         code, summary = finish.exit_code, finish.summary

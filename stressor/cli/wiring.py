@@ -13,7 +13,7 @@ from pathlib import Path
 
 from stressor import __version__
 from stressor.cli.aftercare import EtcdHealthObserver, PostRunRecovery
-from stressor.cli.ci import job
+from stressor.cli.ci import detect_ci_job
 from stressor.cli.closing import mark_runs_ended
 from stressor.cli.giving_back import FactRecorder, SpaceReclaimer
 from stressor.cli.holder import get_lock_holder_id
@@ -55,7 +55,7 @@ from stressor.kube.base import Kube
 from stressor.kube.login import KubeLogin
 from stressor.kube.readyz import load_credentials
 from stressor.lifeline import RunEntry, get_journal_path, get_state_dir, record_run
-from stressor.log import Log, Screen, Silent
+from stressor.log import Logger, NullLogger, TextStream
 from stressor.model import Inventory, Plan, Role, Taint
 from stressor.remote.connect import connect, connect_with_fallback, preload_abort_modules
 from stressor.report.facts import RecoveryFact
@@ -90,9 +90,9 @@ class RunRequest:
     hostnames: Mapping[str, str]
     slow_fsync_s: float
     reason: str
-    screen: Screen
+    screen: TextStream
     hang_after_s: float | None = None
-    log: Log = field(default_factory=Silent)
+    log: Logger = field(default_factory=NullLogger)
     etcdctls: Mapping[str, Etcdctl] = field(default_factory=dict)
     gateways: Mapping[str, EtcdGateway] = field(default_factory=dict)
     resumed_from: ResumedRun | None = None
@@ -201,7 +201,7 @@ def _check_etcd_after_run(
 
 
 def _build_journal_header(request: RunRequest, clock: BootClock) -> JournalHeader:
-    ci_job = job(os.environ)
+    ci_job = detect_ci_job(os.environ)
     return JournalHeader(
         run=request.plan.run,
         cluster=request.plan.cluster,

@@ -25,9 +25,9 @@ from stressor.config.values import CLUSTER_VARIABLES
 from stressor.config.yamlfile import Mistake, Opaque, read_yaml, refuse
 from stressor.errors import ConfigError
 from stressor.model import Inventory
-from stressor.playbooks import INVENTORY_PROGRAM, TEMPLATE_PROGRAM, Answer
+from stressor.playbooks import INVENTORY_PROGRAM, TEMPLATE_PROGRAM, ProgramOutput
 
-Ask = Callable[[str, tuple[str, ...], float], Answer]
+Ask = Callable[[str, tuple[str, ...], float], ProgramOutput]
 """Runs an ansible-core program with arguments and a timeout in seconds."""
 
 DEADLINE_S = 60.0

@@ -10,7 +10,7 @@ _SUFFIX = ".yaml"
 
 def list_builtin_suites() -> tuple[str, ...]:
     """The names of the phase files that ship with stressor, sorted."""
-    return tuple(sorted(path.stem for path in shipped.folder("phases").glob(f"*{_SUFFIX}")))
+    return tuple(sorted(path.stem for path in shipped.get_data_dir("phases").glob(f"*{_SUFFIX}")))
 
 
 def resolve_phase_file(name: str, folder: Path = Path()) -> Path:
@@ -25,4 +25,4 @@ def resolve_phase_file(name: str, folder: Path = Path()) -> Path:
         # lexists: a broken link is the user's file too, and gets an error.
         if os.path.lexists(path) and not os.path.isdir(path):
             return path
-    return shipped.folder("phases") / f"{name}{_SUFFIX}"
+    return shipped.get_data_dir("phases") / f"{name}{_SUFFIX}"

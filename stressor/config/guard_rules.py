@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 
-from stressor.config.units import duration_s, ratio
+from stressor.config.units import parse_duration, parse_percent
 from stressor.config.yamlfile import did_you_mean
 from stressor.model import TRIP_LIMITS, Trip, TripLimit
 
@@ -17,7 +17,7 @@ WINDOW_MAX_S = 300.0
 
 def beat_s(value: object) -> float:
     """Parse the heartbeat timeout into seconds. Raises ValueError."""
-    seconds = duration_s(value)
+    seconds = parse_duration(value)
     if not BEAT_MIN_S <= seconds <= BEAT_MAX_S:
         raise ValueError(f"{seconds:g}s is not between {BEAT_MIN_S:g}s and {BEAT_MAX_S:g}s")
     return seconds
@@ -80,7 +80,7 @@ def _limit(trip: Trip, entry: dict[str, object], default: TripLimit | None) -> T
     window_s = 0.0 if default is None else default.window_s
     if "above" in entry:
         seconds = trip in (Trip.FLUSH, Trip.ETCD_FSYNC)
-        above = duration_s(entry["above"]) if seconds else ratio(entry["above"])
+        above = parse_duration(entry["above"]) if seconds else parse_percent(entry["above"])
     if "window" in entry:
-        window_s = duration_s(entry["window"])
+        window_s = parse_duration(entry["window"])
     return TripLimit(trip, above, window_s)

@@ -15,13 +15,13 @@ from enum import StrEnum
 from pathlib import Path
 
 from stressor import userfile
-from stressor.config.units import duration_s
+from stressor.config.units import parse_duration
 from stressor.config.values import plain, text
 from stressor.config.yamlfile import Document, Mistake, did_you_mean, parse_yaml, refuse
 from stressor.errors import ConfigError
 from stressor.formatting import format_number
-from stressor.log import Level
-from stressor.system import exists
+from stressor.log import LogLevel
+from stressor.system import path_exists
 
 PROJECT_FILE = "stressor.yaml"
 SYSTEM_FILE = Path("/etc/stressor/config.yaml")
@@ -96,7 +96,7 @@ class Key:
 
 
 def _timeout_s(value: object) -> float:
-    return _positive_s(duration_s(plain(value)))
+    return _positive_s(parse_duration(plain(value)))
 
 
 def _positive_s(seconds: float) -> float:
@@ -107,8 +107,8 @@ def _positive_s(seconds: float) -> float:
 
 def _level(value: object) -> str:
     word = text(value)
-    if word not in tuple(Level):
-        raise ValueError(f"`{word}` is not a log level: use one of {', '.join(Level)}")
+    if word not in tuple(LogLevel):
+        raise ValueError(f"`{word}` is not a log level: use one of {', '.join(LogLevel)}")
     return word
 
 
@@ -126,7 +126,7 @@ KEYS = (
     Key("image", "--image", text, meaning="stressor_load_image of the inventory"),
     Key("inventory", "--inventory", text, meaning="not set", is_path=True),
     Key("log_file", "--log-file", text, meaning="none", is_path=True),
-    Key("log_level", "-v, -q", _level, Level.WARNING.value),
+    Key("log_level", "-v, -q", _level, LogLevel.WARNING.value),
 )
 """Every key that a config file may set."""
 KEY_NAMES = tuple(key.name for key in KEYS)
@@ -195,7 +195,7 @@ def home(env: Mapping[str, str]) -> Path:
 
 def _exists(path: Path) -> bool:
     try:
-        return exists(path)
+        return path_exists(path)
     except OSError as error:
         raise ConfigError((f"{path}: cannot be read: {error.strerror}",)) from error
 

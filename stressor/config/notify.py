@@ -30,8 +30,8 @@ from stressor.core.alert_silence import (
     find_ineffective_matchers,
     parse_matcher,
 )
-from stressor.remote.http import is_word
-from stressor.remote.web import Address, Web, address, read_word, trust
+from stressor.remote.http import is_visible_ascii
+from stressor.remote.web import ServerUrl, WebClient, create_trust_context, parse_server_url, read_secret
 
 _SECRET_SOURCES = ("file", "variable")
 
@@ -48,14 +48,14 @@ class Webhook:
     """A webhook. Messages show its name, never its URL."""
 
     format: WebhookFormat
-    web: Web
+    web: WebClient
 
 
 @dataclass(frozen=True, slots=True)
 class SilenceConfig:
     """The alerts to silence during a run. `matchers` already exclude the protected alerts."""
 
-    web: Web
+    web: WebClient
     matchers: tuple[AlertMatcher, ...]
 
 
@@ -65,7 +65,7 @@ class NotifyConfig:
 
     webhooks: tuple[Webhook, ...] = ()
     silence: SilenceConfig | None = None
-    grafana: Web | None = None
+    grafana: WebClient | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -92,24 +92,24 @@ def _read_secret(value: object, info: ValidationInfo) -> str:
     if not isinstance(name, str) or not name:
         raise ValueError("is a secret: write {file: PATH} or {variable: NAME} instead")
     if source == "file":
-        return read_word(_resolve_path(name, info), "secret")
+        return read_secret(_resolve_path(name, info), "secret")
     secret = _get_context(info).env.get(name, "").strip()
-    if not secret or not is_word(secret):
+    if not secret or not is_visible_ascii(secret):
         raise ValueError("the variable is not set, or is not a single word")
     return secret
 
 
-def _parse_webhook_url(value: object, info: ValidationInfo) -> Address:
-    url = address(_read_secret(value, info), "credentials in the URL would not be sent")
+def _parse_webhook_url(value: object, info: ValidationInfo) -> ServerUrl:
+    url = parse_server_url(_read_secret(value, info), "credentials in the URL would not be sent")
     if not url.is_private:
         raise ValueError("it would be sent unencrypted: use https://")
     return url
 
 
-def _parse_server_url(value: object) -> Address:
+def _parse_server_url(value: object) -> ServerUrl:
     if not isinstance(value, str):
         raise ValueError("must be an address like https://server.example:9090")
-    url = address(value.rstrip("/"), "use `token` for credentials")
+    url = parse_server_url(value.rstrip("/"), "use `token` for credentials")
     if "?" in url.path:
         raise ValueError("must not have a query string")
     return url
@@ -125,7 +125,7 @@ def _validate_ca_file(value: object, info: ValidationInfo) -> Path:
     if not isinstance(value, str):
         raise ValueError("must be a path")
     path = _resolve_path(value, info)
-    trust(path)
+    create_trust_context(path)
     return path
 
 
@@ -142,7 +142,7 @@ def _require_exact_matcher(matchers: list[AlertMatcher]) -> list[AlertMatcher]:
 
 
 Secret = Annotated[str, BeforeValidator(_read_secret), Field(repr=False)]
-ValidatedServerUrl = Annotated[Address, BeforeValidator(_parse_server_url)]
+ValidatedServerUrl = Annotated[ServerUrl, BeforeValidator(_parse_server_url)]
 CaFile = Annotated[Path | None, BeforeValidator(_validate_ca_file)]
 Condition = Annotated[AlertMatcher, BeforeValidator(_validate_matcher)]
 
@@ -152,7 +152,7 @@ class WebhookEntry(Strict):
 
     name: Name
     format: Annotated[WebhookFormat, BeforeValidator(_parse_format)]
-    url: Annotated[Address, BeforeValidator(_parse_webhook_url), Field(repr=False)]
+    url: Annotated[ServerUrl, BeforeValidator(_parse_webhook_url), Field(repr=False)]
     ca_file: CaFile = None
 
 
@@ -222,7 +222,7 @@ def _validate_sections(entry: NotifyEntry) -> Iterator[tuple[Place, str]]:
             yield (section, "token"), "`token`: it would be sent unencrypted: use https://"
 
 
-def _list_tokens(entry: NotifyEntry) -> Iterator[tuple[str, Address, str]]:
+def _list_tokens(entry: NotifyEntry) -> Iterator[tuple[str, ServerUrl, str]]:
     if entry.silence is not None:
         yield "silence", entry.silence.alertmanager, entry.silence.token
     if entry.annotations is not None:
@@ -250,9 +250,9 @@ def _build_silence_config(entry: SilenceEntry) -> SilenceConfig:
     return SilenceConfig(web, build_silence_matchers(entry.matchers, (*PROTECTED_ALERTS, *entry.protect)))
 
 
-def _build_grafana_client(entry: AnnotationsEntry) -> Web:
+def _build_grafana_client(entry: AnnotationsEntry) -> WebClient:
     return _build_client("Grafana", entry.grafana, entry.ca_file, entry.token)
 
 
-def _build_client(name: str, url: Address, ca_file: Path | None, token: str = "") -> Web:
-    return Web(name, url, trust(ca_file) if url.scheme == "https" else None, token)
+def _build_client(name: str, url: ServerUrl, ca_file: Path | None, token: str = "") -> WebClient:
+    return WebClient(name, url, create_trust_context(ca_file) if url.scheme == "https" else None, token)

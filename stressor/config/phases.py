@@ -31,7 +31,7 @@ from stressor.config.schema import (
 )
 from stressor.config.taken import expand_includes
 from stressor.config.toleration_rules import validate_toleration
-from stressor.config.units import duration_s, in_unit_of
+from stressor.config.units import parse_duration, parse_signal_limit
 from stressor.config.yamlfile import (
     Document,
     Mistake,
@@ -164,7 +164,7 @@ def _build_gate(entry: GateEntry) -> Gate:
     return Gate(
         signal=entry.signal,
         comparison=comparison,
-        limit=in_unit_of(entry.signal, limit),
+        limit=parse_signal_limit(entry.signal, limit),
         hold_s=entry.hold,
         window_s=entry.window,
         action=entry.action,
@@ -417,7 +417,7 @@ class _SuiteValidator:
             yield self._make_error(location, "a gate needs either `above` or `below`")
         for side in sides if is_known else ():
             try:
-                in_unit_of(str(signal), gate[side])
+                parse_signal_limit(str(signal), gate[side])
             except ValueError as error:
                 yield self._make_error((*location, side), f"`{side}` of `{signal}`: {error}")
 
@@ -432,6 +432,6 @@ def _can_run_load(host: Host) -> bool:
 
 def _parse_duration_or_none(value: object) -> float | None:
     try:
-        return duration_s(value)
+        return parse_duration(value)
     except ValueError:
         return None

@@ -29,7 +29,7 @@ from stressor.core.quorum import can_recover_unattended
 from stressor.errors import ConfigError
 from stressor.model import Host, Inventory, Phase, Role
 from stressor.probes import SIGNALS
-from stressor.system import exists
+from stressor.system import path_exists
 from stressor.workloads import WORKLOADS
 
 SCHEMAS = (1, 2, 3)
@@ -95,7 +95,7 @@ def write_plan(path: Path, plan: PlanFile, *, force: bool = False) -> None:
 
     Raises ConfigError if the write fails, or if `path` exists, unless `force` is set and it is a plan file.
     """
-    if force and exists(path) and not is_plan_file(path):
+    if force and path_exists(path) and not is_plan_file(path):
         # Do not overwrite a phase file given by accident.
         raise ConfigError((f"{path}: is not a plan file and will not be replaced: choose another path",))
     document = _to_json_value(plan)

@@ -1,6 +1,6 @@
 """The `recover` section."""
 
-from stressor.config.units import duration_s
+from stressor.config.units import parse_duration
 
 LEAST_S = 180.0
 """Two 20 s diagnoses, a minute for etcd to heal by itself, a restart, and a minute of verification."""
@@ -15,7 +15,7 @@ def recover_s(value: object) -> float | None:
         return None
     if not isinstance(value, dict) or set(value) != {"auto"}:
         raise ValueError("must be `off`, or `{auto: 10m}` with a time limit")
-    seconds = duration_s(value["auto"])
+    seconds = parse_duration(value["auto"])
     if not LEAST_S <= seconds <= MOST_S:
         raise ValueError(f"{seconds:g}s is not between {LEAST_S:g}s and {MOST_S:g}s")
     return seconds

@@ -12,7 +12,7 @@ from pydantic_core import ErrorDetails
 
 from stressor.config.guard_rules import beat_s, trip_limits
 from stressor.config.recover_rules import recover_s
-from stressor.config.units import duration_s
+from stressor.config.units import parse_duration
 from stressor.config.yamlfile import Place, did_you_mean
 from stressor.model import TRIP_LIMITS, GateAction, GuardRules, ParamValue, TripLimit
 
@@ -20,7 +20,7 @@ DEADLINE_LIMIT_S = 24 * 3600.0
 """Longest step deadline, so that a forgotten run ends within a day."""
 
 Name = Annotated[str, StringConstraints(pattern=r"^[a-z0-9]([-a-z0-9]{0,38}[a-z0-9])?$")]
-Duration = Annotated[float, BeforeValidator(duration_s)]
+Duration = Annotated[float, BeforeValidator(parse_duration)]
 Params = dict[str, ParamValue]
 
 

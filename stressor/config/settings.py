@@ -19,7 +19,7 @@ from stressor.config.layers import (
 )
 from stressor.errors import ConfigError
 from stressor.lifeline import get_state_dir
-from stressor.log import Level
+from stressor.log import LogLevel
 
 NO_INVENTORY = "no inventory: pass --inventory FILE, set $STRESSOR_INVENTORY, or add `inventory: FILE` to stressor.yaml"
 _NO_FLAGS: Mapping[str, object] = MappingProxyType({})
@@ -54,9 +54,9 @@ class Resolved:
         return _path(self.given("log_file").value)
 
     @property
-    def log_level(self) -> Level:
+    def log_level(self) -> LogLevel:
         """The lowest level that stderr shows."""
-        return Level(str(self.given("log_level").value))
+        return LogLevel(str(self.given("log_level").value))
 
     @property
     def notes(self) -> tuple[str, ...]:
@@ -85,7 +85,7 @@ class Settings:
     image: str | None
     election_timeout_s: float
     log_file: Path | None
-    log_level: Level
+    log_level: LogLevel
     notes: tuple[str, ...] = ()
 
 

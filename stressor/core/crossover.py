@@ -15,13 +15,13 @@ from itertools import combinations
 from stressor.core import signflip, student
 from stressor.core.signflip import ALPHA, CONFIDENCE
 
-_MOST_CHOICES = 200_000
+_MAX_PERMUTATIONS = 200_000
 """Choosing 10 of 20 hosts has 184,756 combinations, which take 0.1 s."""
-_TIE = 1e-12
+_RELATIVE_TOLERANCE = 1e-12
 """Smaller differences, relative to the largest value, are rounding errors."""
 
 
-class Unit(StrEnum):
+class ObservationUnit(StrEnum):
     """What counts as one observation. Results by host generalize to similar hosts; by block, only to these."""
 
     HOST = "host"
@@ -29,7 +29,7 @@ class Unit(StrEnum):
 
 
 @dataclass(frozen=True, slots=True)
-class Pair:
+class PeriodPair:
     """One host's values in the first and second period of one block."""
 
     host: str
@@ -44,18 +44,18 @@ class Pair:
         return self.second if self.treated_first else self.first
 
     @property
-    def gain(self) -> float:
+    def treatment_difference(self) -> float:
         """The value with the treatment minus the value without."""
-        return self.drift if self.treated_first else -self.drift
+        return self.period_difference if self.treated_first else -self.period_difference
 
     @property
-    def drift(self) -> float:
+    def period_difference(self) -> float:
         """The first period minus the second."""
         return self.first - self.second
 
 
 @dataclass(frozen=True, slots=True)
-class Experiment:
+class CrossoverData:
     """The measurements of a crossover between the named `treatment` and `baseline`.
 
     `incomplete` lists each (host, block) that lacks a period. `values` is the number of measurements, and `ignored`
@@ -64,7 +64,7 @@ class Experiment:
 
     treatment: str
     baseline: str
-    pairs: tuple[Pair, ...]
+    pairs: tuple[PeriodPair, ...]
     incomplete: tuple[tuple[str, str], ...]
     values: int
     ignored: tuple[str, ...] = ()
@@ -81,7 +81,7 @@ class TTest:
 
 
 @dataclass(frozen=True, slots=True)
-class Estimate:
+class EffectEstimate:
     """An effect in the measured unit. `test` is None with too few observations or zero variance."""
 
     value: float
@@ -89,7 +89,7 @@ class Estimate:
 
 
 @dataclass(frozen=True, slots=True)
-class Crossover:
+class CrossoverResult:
     """The effects estimated from a crossover.
 
     `treatment` is treatment minus baseline; `period` is first period minus second. `carry_over` is the treatment's
@@ -100,15 +100,15 @@ class Crossover:
     baseline. `exact_p` is the two-sided permutation p-value, or None if there are too many permutations.
     """
 
-    unit: Unit
-    pairs: tuple[Pair, ...]
+    unit: ObservationUnit
+    pairs: tuple[PeriodPair, ...]
     groups: tuple[int, int]
-    treatment: Estimate
-    period: Estimate
-    carry_over: Estimate | None
+    treatment: EffectEstimate
+    period: EffectEstimate
+    carry_over: EffectEstimate | None
     df: int
     exact_p: float | None
-    least_p: float
+    min_p: float
 
     @property
     def p(self) -> float | None:
@@ -118,48 +118,48 @@ class Crossover:
         return None if self.treatment.test is None else self.treatment.test.p
 
     @property
-    def able(self) -> bool:
+    def can_detect_effect(self) -> bool:
         """Whether this design can give a significant result at all."""
-        return self.least_p <= ALPHA and self.p is not None and not self.in_one_order
+        return self.min_p <= ALPHA and self.p is not None and not self.has_fixed_order
 
     @property
-    def in_one_order(self) -> bool:
+    def has_fixed_order(self) -> bool:
         """Whether the unit is blocks and each host had the same order in all of them.
 
         A time effect on only one group then looks like the treatment in every block.
         """
         hosts = {pair.host for pair in self.pairs}
         orders = {(pair.host, pair.treated_first) for pair in self.pairs}
-        return self.unit is Unit.BLOCK and len(orders) == len(hosts) < len(self.pairs)
+        return self.unit is ObservationUnit.BLOCK and len(orders) == len(hosts) < len(self.pairs)
 
     @property
     def baseline(self) -> float:
         """The mean value without the treatment."""
-        return _mean([pair.baseline for pair in self.pairs])
+        return _compute_mean([pair.baseline for pair in self.pairs])
 
 
-_Own = Sequence[Pair]
+_Pairs = Sequence[PeriodPair]
 """The pairs of one host in block order, or those of one block."""
 
 
-def judge(pairs: Sequence[Pair]) -> Crossover | None:
+def analyze_crossover(pairs: Sequence[PeriodPair]) -> CrossoverResult | None:
     """Estimate the effects. Returns None if no block has both orders, so time and treatment are confounded.
 
     The unit is hosts if there are enough for significance, else whichever allows the smaller p. This depends only on
     counts, never on the values. Blocks without both orders are ignored and, by host, so are hosts that miss a block.
     """
-    blocks = _blocks(pairs)
+    blocks = _find_usable_blocks(pairs)
     if not blocks:
         return None
-    groups = _groups(blocks)
+    groups = _split_groups(blocks)
     if groups is not None:
-        least = least_p(len(groups[0]), len(groups[1]))
-        if least <= max(ALPHA, signflip.get_min_p_value(len(blocks))):
-            return _of_hosts(*groups, least)
-    return _of_blocks(blocks)
+        min_p = compute_min_permutation_p(len(groups[0]), len(groups[1]))
+        if min_p <= max(ALPHA, signflip.get_min_p_value(len(blocks))):
+            return _analyze_by_host(*groups, min_p)
+    return _analyze_by_block(blocks)
 
 
-def least_p(treated_first: int, baseline_first: int) -> float:
+def compute_min_permutation_p(treated_first: int, baseline_first: int) -> float:
     """Return the smallest two-sided p of an exact permutation test with these group sizes.
 
     It is 0.33 for 2 + 2 hosts, 0.10 for 3 + 3, and 0.029 for 4 + 4.
@@ -168,20 +168,20 @@ def least_p(treated_first: int, baseline_first: int) -> float:
     return min(1.0, extremes / math.comb(treated_first + baseline_first, treated_first))
 
 
-def hosts_needed() -> int:
+def count_hosts_needed() -> int:
     """Return the hosts per group that one block needs for significance: four."""
-    return next(each for each in range(1, 100) if least_p(each, each) <= ALPHA)
+    return next(size for size in range(1, 100) if compute_min_permutation_p(size, size) <= ALPHA)
 
 
-def _blocks(pairs: Sequence[Pair]) -> list[_Own]:
+def _find_usable_blocks(pairs: Sequence[PeriodPair]) -> list[_Pairs]:
     """Return the pairs of each block that has both orders."""
-    found = defaultdict(list)
+    by_block = defaultdict(list)
     for pair in pairs:
-        found[pair.block].append(pair)
-    return [block for block in found.values() if len({pair.treated_first for pair in block}) == 2]
+        by_block[pair.block].append(pair)
+    return [block for block in by_block.values() if len({pair.treated_first for pair in block}) == 2]
 
 
-def _groups(blocks: Sequence[_Own]) -> tuple[Sequence[_Own], Sequence[_Own]] | None:
+def _split_groups(blocks: Sequence[_Pairs]) -> tuple[Sequence[_Pairs], Sequence[_Pairs]] | None:
     """Split the hosts that are in every block into two groups with opposite orders, treatment-first group first.
 
     Returns None if hosts were reassigned between blocks.
@@ -190,17 +190,17 @@ def _groups(blocks: Sequence[_Own]) -> tuple[Sequence[_Own], Sequence[_Own]] | N
     for pair in (pair for block in blocks for pair in block):
         hosts[pair.host].append(pair)
     orders = defaultdict(list)
-    for own in hosts.values():
-        if len(own) == len(blocks):
-            orders[tuple(pair.treated_first for pair in own)].append(own)
+    for host_pairs in hosts.values():
+        if len(host_pairs) == len(blocks):
+            orders[tuple(pair.treated_first for pair in host_pairs)].append(host_pairs)
     if len(orders) != 2:
         return None
-    first, other = sorted(orders, reverse=True)
-    contrary = all(one != two for one, two in zip(first, other, strict=True))
-    return (orders[first], orders[other]) if contrary else None
+    first, group_b = sorted(orders, reverse=True)
+    opposite = all(left != right for left, right in zip(first, group_b, strict=True))
+    return (orders[first], orders[group_b]) if opposite else None
 
 
-def _of_hosts(one: Sequence[_Own], other: Sequence[_Own], least: float) -> Crossover:
+def _analyze_by_host(group_a: Sequence[_Pairs], group_b: Sequence[_Pairs], min_p: float) -> CrossoverResult:
     """Compare half of each host's period difference between the groups, with a pooled t-test.
 
     See Senn, Cross-over Trials in Clinical Research, 2nd ed., chapter 3. With unbalanced groups, a plain paired test
@@ -208,96 +208,100 @@ def _of_hosts(one: Sequence[_Own], other: Sequence[_Own], least: float) -> Cross
     two-period change-over design, Biometrics 21, 1965.
     """
 
-    def contrast(figure: Callable[[Pair], float]) -> tuple[list[float], list[float]]:
+    def build_contrast(get_value: Callable[[PeriodPair], float]) -> tuple[list[float], list[float]]:
         """Return one value per host, negated in the second group so that the difference adds the groups."""
-        ours, theirs = ([_mean(list(map(figure, own))) for own in group] for group in (one, other))
-        return ours, [-value for value in theirs]
+        first_values, second_values = (
+            [_compute_mean(list(map(get_value, host_pairs))) for host_pairs in group] for group in (group_a, group_b)
+        )
+        return first_values, [-value for value in second_values]
 
-    pairs = tuple(pair for own in (*one, *other) for pair in own)
-    tie = _tie(pairs)
-    gains = contrast(lambda pair: pair.gain / 2)
-    return Crossover(
-        unit=Unit.HOST,
+    pairs = tuple(pair for host_pairs in (*group_a, *group_b) for pair in host_pairs)
+    tolerance = _compute_tolerance(pairs)
+    gains = build_contrast(lambda pair: pair.treatment_difference / 2)
+    return CrossoverResult(
+        unit=ObservationUnit.HOST,
         pairs=pairs,
-        groups=(len(one), len(other)),
-        treatment=_between(*gains, tie),
-        period=_between(*contrast(lambda pair: pair.drift / 2), tie),
-        carry_over=_between(*contrast(_signed_sum), tie),
-        df=len(one) + len(other) - 2,
-        exact_p=_permutation_p(*gains, tie),
-        least_p=least,
+        groups=(len(group_a), len(group_b)),
+        treatment=_estimate_difference(*gains, tolerance),
+        period=_estimate_difference(*build_contrast(lambda pair: pair.period_difference / 2), tolerance),
+        carry_over=_estimate_difference(*build_contrast(_compute_signed_sum), tolerance),
+        df=len(group_a) + len(group_b) - 2,
+        exact_p=_compute_permutation_p(*gains, tolerance),
+        min_p=min_p,
     )
 
 
-def _of_blocks(blocks: Sequence[_Own]) -> Crossover:
+def _analyze_by_block(blocks: Sequence[_Pairs]) -> CrossoverResult:
     """Use one value per block, from which period and host effects cancel out."""
     pairs = tuple(pair for block in blocks for pair in block)
-    tie = _tie(pairs)
-    gains = [_balanced(block, lambda pair: pair.gain) for block in blocks]
+    tolerance = _compute_tolerance(pairs)
+    gains = [_compute_balanced_mean(block, lambda pair: pair.treatment_difference) for block in blocks]
     first = sum(pair.treated_first for pair in blocks[0])
-    return Crossover(
-        unit=Unit.BLOCK,
+    return CrossoverResult(
+        unit=ObservationUnit.BLOCK,
         pairs=pairs,
         groups=(first, len(blocks[0]) - first),
-        treatment=_alone(gains, tie),
-        period=_alone([_balanced(block, lambda pair: pair.drift) for block in blocks], tie),
+        treatment=_estimate_mean(gains, tolerance),
+        period=_estimate_mean(
+            [_compute_balanced_mean(block, lambda pair: pair.period_difference) for block in blocks], tolerance
+        ),
         carry_over=None,
         df=len(blocks) - 1,
-        exact_p=signflip.compute_sign_flip_p_value(gains, tie * len(gains)),
-        least_p=signflip.get_min_p_value(len(blocks)),
+        exact_p=signflip.compute_sign_flip_p_value(gains, tolerance * len(gains)),
+        min_p=signflip.get_min_p_value(len(blocks)),
     )
 
 
-def _tie(pairs: Sequence[Pair]) -> float:
-    return _TIE * max(max(abs(pair.first), abs(pair.second)) for pair in pairs)
+def _compute_tolerance(pairs: Sequence[PeriodPair]) -> float:
+    return _RELATIVE_TOLERANCE * max(max(abs(pair.first), abs(pair.second)) for pair in pairs)
 
 
-def _signed_sum(pair: Pair) -> float:
+def _compute_signed_sum(pair: PeriodPair) -> float:
     return (pair.first + pair.second) * (1 if pair.treated_first else -1)
 
 
-def _balanced(block: _Own, figure: Callable[[Pair], float]) -> float:
+def _compute_balanced_mean(block: _Pairs, get_value: Callable[[PeriodPair], float]) -> float:
     """Return the mean of the two orders' means, regardless of the group sizes."""
-    orders = ([figure(one) for one in block if one.treated_first is order] for order in (True, False))
-    return _mean([_mean(order) for order in orders])
+    orders = ([get_value(pair) for pair in block if pair.treated_first is order] for order in (True, False))
+    return _compute_mean([_compute_mean(order) for order in orders])
 
 
-def _between(one: Sequence[float], other: Sequence[float], tie: float) -> Estimate:
+def _estimate_difference(group_a: Sequence[float], group_b: Sequence[float], tolerance: float) -> EffectEstimate:
     """Estimate the difference of two means with pooled variance."""
-    df = len(one) + len(other) - 2
-    squares = _squares(one) + _squares(other)
-    error = math.sqrt(squares / df * (1 / len(one) + 1 / len(other))) if df else 0.0
-    return _estimate(_mean(one) - _mean(other), error, df, tie)
+    df = len(group_a) + len(group_b) - 2
+    squares = _sum_squares(group_a) + _sum_squares(group_b)
+    error = math.sqrt(squares / df * (1 / len(group_a) + 1 / len(group_b))) if df else 0.0
+    return _build_estimate(_compute_mean(group_a) - _compute_mean(group_b), error, df, tolerance)
 
 
-def _alone(values: Sequence[float], tie: float) -> Estimate:
+def _estimate_mean(values: Sequence[float], tolerance: float) -> EffectEstimate:
     """Test the mean of two or more values against zero."""
     df = len(values) - 1
-    return _estimate(_mean(values), math.sqrt(_squares(values) / df / len(values)), df, tie)
+    return _build_estimate(_compute_mean(values), math.sqrt(_sum_squares(values) / df / len(values)), df, tolerance)
 
 
-def _estimate(value: float, error: float, df: int, tie: float) -> Estimate:
-    if error <= tie:
-        return Estimate(value, None)
-    reach, t = student.find_critical_t(CONFIDENCE, df) * error, value / error
-    return Estimate(value, TTest(value - reach, value + reach, t, student.compute_t_p_value(t, df)))
+def _build_estimate(value: float, error: float, df: int, tolerance: float) -> EffectEstimate:
+    if error <= tolerance:
+        return EffectEstimate(value, None)
+    margin, t = student.find_critical_t(CONFIDENCE, df) * error, value / error
+    return EffectEstimate(value, TTest(value - margin, value + margin, t, student.compute_t_p_value(t, df)))
 
 
-def _permutation_p(one: Sequence[float], other: Sequence[float], tie: float) -> float | None:
+def _compute_permutation_p(group_a: Sequence[float], group_b: Sequence[float], tolerance: float) -> float | None:
     """Return the fraction of group assignments with at least this difference, or None if there are too many."""
-    ways = math.comb(len(one) + len(other), len(one))
-    if ways > _MOST_CHOICES:
+    total = math.comb(len(group_a) + len(group_b), len(group_a))
+    if total > _MAX_PERMUTATIONS:
         return None
-    middle = _mean([*one, *other])
-    values = [value - middle for value in (*one, *other)]
-    seen = abs(sum(values[: len(one)])) - tie * len(one)
-    return sum(abs(sum(dealt)) >= seen for dealt in combinations(values, len(one))) / ways
+    center = _compute_mean([*group_a, *group_b])
+    values = [value - center for value in (*group_a, *group_b)]
+    observed = abs(sum(values[: len(group_a)])) - tolerance * len(group_a)
+    return sum(abs(sum(subset)) >= observed for subset in combinations(values, len(group_a))) / total
 
 
-def _squares(values: Sequence[float]) -> float:
-    middle = _mean(values)
-    return math.fsum((value - middle) ** 2 for value in values)
+def _sum_squares(values: Sequence[float]) -> float:
+    center = _compute_mean(values)
+    return math.fsum((value - center) ** 2 for value in values)
 
 
-def _mean(values: Sequence[float]) -> float:
+def _compute_mean(values: Sequence[float]) -> float:
     return math.fsum(values) / len(values)

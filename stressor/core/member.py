@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 
 from stressor import wire
-from stressor.framing import host_port
+from stressor.framing import format_host_port
 
 
 class Distro(StrEnum):
@@ -232,7 +232,7 @@ class Gateway:
     port: int
 
     def __str__(self) -> str:
-        return host_port(self.address, self.port)
+        return format_host_port(self.address, self.port)
 
 
 @wire.names(

@@ -11,7 +11,7 @@ from stressor import wire
 from stressor.core.effects import SkipPhase
 from stressor.core.findings import PhaseResult
 from stressor.core.levels import SustainedLoad
-from stressor.core.verdict import merge
+from stressor.core.verdict import merge_verdicts
 from stressor.model import DeferredPhase, Phase, Plan, Verdict
 
 _VERDICT_TEXT = {Verdict.UNKNOWN: "was not valid", Verdict.FAIL: "failed"}
@@ -102,4 +102,4 @@ def _merge_verdicts_by_phase(plan: Plan, verdicts: tuple[Verdict, ...]) -> Mappi
     by_phase: dict[str, list[Verdict]] = {}
     for step, verdict in zip(plan.steps, verdicts, strict=False):
         by_phase.setdefault(step.phase, []).append(verdict)
-    return {phase: merge(step_verdicts) for phase, step_verdicts in by_phase.items()}
+    return {phase: merge_verdicts(step_verdicts) for phase, step_verdicts in by_phase.items()}

@@ -12,7 +12,7 @@ from types import MappingProxyType
 
 from stressor.core.member import Distro
 from stressor.core.node_fixes import KubeletConfigSource, format_kubelet_fix, format_sysctl_fix
-from stressor.quantity import quantity
+from stressor.quantity import parse_quantity
 
 UPSTREAM_EVICTION_HARD: Mapping[str, str] = MappingProxyType(
     {
@@ -142,7 +142,7 @@ def _explain_missing_threshold(config: NodeConfig, kubelet: KubeletConfig, hard:
 
 def _is_threshold_low(threshold: str) -> bool:
     """Compare with the upstream default. A percentage counts as a deliberate choice."""
-    size, minimum = quantity(threshold), quantity(UPSTREAM_EVICTION_HARD[MEMORY_SIGNAL])
+    size, minimum = parse_quantity(threshold), parse_quantity(UPSTREAM_EVICTION_HARD[MEMORY_SIGNAL])
     return size is not None and minimum is not None and size < minimum
 
 
@@ -159,7 +159,7 @@ def _audit_disk_thresholds(hard: Mapping[str, str]) -> Iterator[SettingFinding]:
 def _audit_reservations(config: NodeConfig, kubelet: KubeletConfig) -> SettingFinding:
     """Check for reserved memory. Without it, pods together may use all memory."""
     parts = {"kubeReserved": kubelet.kube_reserved, "systemReserved": kubelet.system_reserved}
-    reserved = [f"{n} {part['memory']}" for n, part in parts.items() if quantity(part.get("memory"))]
+    reserved = [f"{n} {part['memory']}" for n, part in parts.items() if parse_quantity(part.get("memory"))]
     if reserved:
         return SettingFinding(SettingSeverity.GOOD, "reserved", f"memory is reserved: {', '.join(reserved)}")
     wanted = {"memory": SUGGESTED_RESERVATION}

@@ -4,11 +4,11 @@ from itertools import count
 
 from stressor.core import signflip
 from stressor.core.chance import draw_permutations, draw_uniform
-from stressor.core.crossover import least_p
+from stressor.core.crossover import compute_min_permutation_p
 
 
 @dataclass(frozen=True, slots=True)
-class Period:
+class CrossoverPeriod:
     """Period `number` (1 or 2) of `block` (from 1), and the hosts that have the treatment in it."""
 
     block: int
@@ -16,31 +16,33 @@ class Period:
     treated: frozenset[str]
 
 
-def dealt(hosts: Sequence[str], blocks: int, seed: int) -> tuple[Period, ...]:
+def assign_periods(hosts: Sequence[str], blocks: int, seed: int) -> tuple[CrossoverPeriod, ...]:
     """Randomly split two or more hosts into two fixed groups, and choose which starts each block.
 
     A draw in which the same group starts every block is repeated, because it could not be analysed.
     """
     (order,) = draw_permutations(hosts, 1, seed)
     groups = frozenset(order[::2]), frozenset(order[1::2])
-    tosses = ([one < 0.5 for one in draw_uniform(again, blocks)] for again in count(seed + 1))
+    tosses = ([draw < 0.5 for draw in draw_uniform(attempt_seed, blocks)] for attempt_seed in count(seed + 1))
     coins = next(toss for toss in tosses if len(set(toss)) == min(blocks, 2))
     return tuple(
-        Period(block, number, groups[(coin + number) % 2]) for block, coin in enumerate(coins, 1) for number in (1, 2)
+        CrossoverPeriod(block, number, groups[(coin + number) % 2])
+        for block, coin in enumerate(coins, 1)
+        for number in (1, 2)
     )
 
 
-def reboots(periods: Sequence[Period], treated: frozenset[str]) -> int:
+def count_reboots(periods: Sequence[CrossoverPeriod], treated: frozenset[str]) -> int:
     """Count one reboot per host and period, plus those that restore the currently `treated` hosts."""
     hosts = periods[0].treated | periods[1].treated
     return len(hosts) * len(periods) + len(periods[-1].treated ^ treated)
 
 
-def best_p(hosts: int, blocks: int) -> float:
+def compute_best_p(hosts: int, blocks: int) -> float:
     """Return the smallest p that this design can give."""
-    return min(least_p(hosts // 2, hosts - hosts // 2), signflip.get_min_p_value(blocks))
+    return min(compute_min_permutation_p(hosts // 2, hosts - hosts // 2), signflip.get_min_p_value(blocks))
 
 
-def blocks_needed(hosts: int) -> int:
+def count_blocks_needed(hosts: int) -> int:
     """Return the fewest blocks with which this many hosts can give a significant result."""
-    return next(blocks for blocks in count(1) if best_p(hosts, blocks) <= signflip.ALPHA)
+    return next(blocks for blocks in count(1) if compute_best_p(hosts, blocks) <= signflip.ALPHA)

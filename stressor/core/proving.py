@@ -13,7 +13,7 @@ from stressor.core.proof_order import has_survivors
 from stressor.core.state import RunState, Stage
 from stressor.core.stopping import PROOF_AFTER_S, Decision, stop_run
 from stressor.core.unseen import describe_unseen_load, find_unseen_load
-from stressor.core.verdict import merge
+from stressor.core.verdict import merge_verdicts
 from stressor.model import PROVEN, HostProof, HostState, StopReason, Verdict
 
 PROVING_LIMIT_S = 10.0
@@ -28,7 +28,7 @@ def _begin_proving(state: RunState, at_s: float) -> Decision:
         return state, ()
     if state.stage not in (Stage.APPEARING, Stage.LOADING):
         return state, ()
-    verdict = merge(_downgrade_unseen_verdict(state, r.node, r.verdict) for r in state.finished)
+    verdict = merge_verdicts(_downgrade_unseen_verdict(state, r.node, r.verdict) for r in state.finished)
     state = replace(state, verdicts=(*state.verdicts, verdict), last_scan_s=at_s)
     # A guard saw each node's first pod. A PASS means that the other pods produced output, so they ran too.
     if state.arrivals_until_s is None or verdict is Verdict.PASS:

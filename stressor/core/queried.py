@@ -8,7 +8,7 @@ from types import MappingProxyType
 from stressor import wire
 from stressor.core.changepoint import WorseDirection
 from stressor.core.findings import Measurement
-from stressor.core.over_time import Measured
+from stressor.core.over_time import QueryResult
 from stressor.core.past import StoredMeasurement, StoredPhase, StoredRun
 
 PROMETHEUS_SOURCE = "Prometheus"
@@ -30,17 +30,17 @@ class PhaseQueryResult:
     problem: str = ""
 
 
-def summarize_query(result: Measured, worse: WorseDirection) -> PhaseQueryResult:
+def summarize_query(result: QueryResult, worse: WorseDirection) -> PhaseQueryResult:
     """Return the time average of the worst series, or of all series if neither direction is worse.
 
     Labels are dropped, because node and pod names change between runs.
     """
-    means = [series.mean for series in result.figures]
+    means = [series.mean for series in result.stats]
     value = None if result.problems or not means else _aggregate_means(means, worse)
     measurement = Measurement(
         PROMETHEUS_PREFIXES[worse] + result.name, value, PROMETHEUS_SOURCE, result.n, result.expected
     )
-    return PhaseQueryResult(result.span, measurement, result.asked, "; ".join(result.problems))
+    return PhaseQueryResult(result.span, measurement, result.query, "; ".join(result.problems))
 
 
 def _aggregate_means(means: Sequence[float], worse: WorseDirection) -> float:

@@ -14,7 +14,7 @@ from stressor.core.quorum import list_etcd_hosts
 from stressor.model import Host, Role
 
 
-class Loader(StrEnum):
+class BootLoader(StrEnum):
     """The tool that manages a host's kernel arguments."""
 
     GRUB = "grub"
@@ -23,7 +23,7 @@ class Loader(StrEnum):
 
 
 @dataclass(frozen=True, slots=True)
-class Boot:
+class BootState:
     """The state of a host in its current boot. None means unknown.
 
     `boot_id` changes with each boot (random(4)). `psi` is whether the pressure files can be read, and `has_psi` whether
@@ -35,15 +35,15 @@ class Boot:
     has_psi: bool | None = None
     root: bool = True
     systemd: bool = True
-    loaders: frozenset[Loader] = frozenset()
+    loaders: frozenset[BootLoader] = frozenset()
     container: bool = False
     openshift: bool = False
     kubelet: bool = False
-    etcds: int = 0
+    etcd_count: int = 0
 
 
 @dataclass(frozen=True, slots=True)
-class Node:
+class NodeBootStatus:
     """A node as the API reports it. `boot_id` is the boot in which its kubelet last reported."""
 
     name: str
@@ -55,7 +55,7 @@ class Node:
 
 
 @dataclass(frozen=True, slots=True)
-class Cluster:
+class RebootClusterView:
     """The cluster state for a reboot decision.
 
     `hosts` is the whole inventory. `nodes` are all nodes, or the reason why they could not be listed. `local_boot_id`
@@ -63,38 +63,38 @@ class Cluster:
     """
 
     hosts: tuple[Host, ...]
-    nodes: tuple[Node, ...] | str
+    nodes: tuple[NodeBootStatus, ...] | str
     etcd: Diagnosis
-    here: str = ""
+    local_boot_id: str = ""
 
-    def node_of(self, boot: Boot) -> Node | None:
+    def find_node(self, boot: BootState) -> NodeBootStatus | None:
         """Return the node whose kubelet runs in this boot.
 
         Names and addresses can mislead, and draining the wrong node means rebooting one that still has its pods.
         """
-        found = [node for node in self.known if node.boot_id == boot.boot_id]
-        return found[0] if len(found) == 1 else None
+        matches = [node for node in self.listed_nodes if node.boot_id == boot.boot_id]
+        return matches[0] if len(matches) == 1 else None
 
     @property
-    def known(self) -> tuple[Node, ...]:
+    def listed_nodes(self) -> tuple[NodeBootStatus, ...]:
         """The nodes, or none if the API did not respond."""
         return () if isinstance(self.nodes, str) else self.nodes
 
 
-def in_turn(hosts: Sequence[Host]) -> tuple[Host, ...]:
+def order_for_reboot(hosts: Sequence[Host]) -> tuple[Host, ...]:
     """Put workers first: a host that fails to come back does less harm there."""
     return tuple(sorted(hosts, key=lambda host: bool(host.roles & {Role.CONTROL_PLANE, Role.ETCD})))
 
 
-def ills(cluster: Cluster) -> Iterator[str]:
+def find_cluster_problems(cluster: RebootClusterView) -> Iterator[str]:
     """Yield the reasons why no host may be rebooted now.
 
     Only inventory and control-plane nodes count: among thousands of others, one is always down.
     """
     if isinstance(cluster.nodes, str):
         yield f"cannot list nodes: {cluster.nodes}"
-    listed = {node.name for node in match_nodes(cluster.hosts, cluster.known).values()}
-    for node in cluster.known:
+    listed = {node.name for node in match_nodes(cluster.hosts, cluster.listed_nodes).values()}
+    for node in cluster.listed_nodes:
         if not node.ready and (node.control_plane or node.name in listed):
             yield f"node {node.name} is not Ready"
     if cluster.etcd.cluster is not ClusterState.HEALTHY:
@@ -102,40 +102,40 @@ def ills(cluster: Cluster) -> Iterator[str]:
         yield from (f"etcd: {cause}" for cause in cluster.etcd.causes)
 
 
-def unfit(boots: Mapping[Host, Boot | str], loader: Loader) -> Iterator[str]:
+def find_unsupported_hosts(boots: Mapping[Host, BootState | str], loader: BootLoader) -> Iterator[str]:
     """Yield the reasons why the kernel argument cannot be set. A string in `boots` is a probe error."""
     for host, boot in boots.items():
-        whys = (boot,) if isinstance(boot, str) else _unfit(boot, loader)
-        yield from (f"{host.name}: {why}" for why in whys)
+        reasons = (boot,) if isinstance(boot, str) else _check_host_support(boot, loader)
+        yield from (f"{host.name}: {reason}" for reason in reasons)
 
 
-def obstacles(host: Host, boot: Boot, cluster: Cluster) -> Iterator[str]:
+def find_reboot_blockers(host: Host, boot: BootState, cluster: RebootClusterView) -> Iterator[str]:
     """Return the reasons why this host must not be rebooted, even in a healthy cluster."""
-    whys = [*_as_node(host, boot, cluster), *_as_member(host, boot, cluster)]
-    if boot.boot_id == cluster.here:
-        whys.append("stressor itself is running on this host")
-    return (f"{host.name}: {why}" for why in whys)
+    reasons = [*_check_node_blockers(host, boot, cluster), *_check_etcd_blockers(host, boot, cluster)]
+    if boot.boot_id == cluster.local_boot_id:
+        reasons.append("stressor itself is running on this host")
+    return (f"{host.name}: {reason}" for reason in reasons)
 
 
-def not_back(node: Node | None, boot: Boot, cluster: Cluster) -> Iterator[str]:
+def find_pending_recovery(node: NodeBootStatus | None, boot: BootState, cluster: RebootClusterView) -> Iterator[str]:
     """Yield what has not recovered since the host of `node` (None if it is not a node) came up as `boot`.
 
     The API reports a silent node as Ready for 50 s, so only a status from the new boot counts.
     """
-    now = cluster.node_of(boot)
-    if node is not None and (now is None or now.name != node.name or not now.ready):
+    current = cluster.find_node(boot)
+    if node is not None and (current is None or current.name != node.name or not current.ready):
         yield f"node {node.name} has not reported Ready since the reboot"
-    yield from ills(cluster)
+    yield from find_cluster_problems(cluster)
 
 
-def _unfit(boot: Boot, loader: Loader) -> Iterator[str]:
+def _check_host_support(boot: BootState, loader: BootLoader) -> Iterator[str]:
     if boot.openshift:
         yield "OpenShift's operator manages its kernel arguments: use --for openshift"
     elif boot.container:
         yield "it is a container and shares another host's kernel"
     elif loader not in boot.loaders:
-        there = " or ".join(f"--for {one}" for one in sorted(boot.loaders))
-        yield f"it has no {loader}" + (f": use {there}" if there else "")
+        alternatives = " or ".join(f"--for {installed}" for installed in sorted(boot.loaders))
+        yield f"it has no {loader}" + (f": use {alternatives}" if alternatives else "")
     if not boot.root:
         yield "the SSH user is not root: set ansible_become"
     if not boot.systemd:
@@ -146,24 +146,24 @@ def _unfit(boot: Boot, loader: Loader) -> Iterator[str]:
         yield "cannot tell whether PSI is enabled: run stressor psi status"
 
 
-def _as_node(host: Host, boot: Boot, cluster: Cluster) -> Iterator[str]:
-    node = cluster.node_of(boot)
+def _check_node_blockers(host: Host, boot: BootState, cluster: RebootClusterView) -> Iterator[str]:
+    node = cluster.find_node(boot)
     if node is None:
-        if boot.kubelet or any(is_same_node(host, one.name, one.addresses) for one in cluster.known):
+        if boot.kubelet or any(is_same_node(host, other.name, other.addresses) for other in cluster.listed_nodes):
             yield "it seems to be a node, but its boot ID does not match exactly one, so it cannot be drained"
         return
     if not node.ready:
         yield f"its node {node.name} is not Ready"
     if node.control_plane and Role.CONTROL_PLANE not in host.roles:
         yield "it is a control-plane node, but not in the inventory's control-plane group"
-    elif node.control_plane and sum(one.control_plane for one in cluster.known) == 1:
+    elif node.control_plane and sum(other.control_plane for other in cluster.listed_nodes) == 1:
         yield "it is the only control-plane node"
 
 
-def _as_member(host: Host, boot: Boot, cluster: Cluster) -> Iterator[str]:
-    member = host in list_etcd_hosts(cluster.hosts)
-    if boot.etcds > member:
+def _check_etcd_blockers(host: Host, boot: BootState, cluster: RebootClusterView) -> Iterator[str]:
+    is_member = host in list_etcd_hosts(cluster.hosts)
+    if boot.etcd_count > is_member:
         yield "it runs an etcd whose quorum stressor cannot check; if that is a pod, drain it first"
     pause = cluster.etcd.get_pause_check(host.name)
-    if member and not pause.is_safe:
+    if is_member and not pause.is_safe:
         yield f"etcd may lose its quorum: {pause.reason}"

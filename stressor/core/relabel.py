@@ -6,7 +6,7 @@ from dataclasses import dataclass
 
 
 @dataclass(frozen=True, slots=True)
-class Rule:
+class RelabelRule:
     """A Prometheus relabeling rule: `regex` must match all of the values of `labels`, joined by `;`."""
 
     labels: tuple[str, ...]
@@ -14,5 +14,5 @@ class Rule:
     action: str
 
 
-DROP_AROUND = Rule(("__name__", "container", "pod"), "container_pressure_.*;(POD|);.+", "drop")
+DROP_POD_LEVEL_RULE = RelabelRule(("__name__", "container", "pod"), "container_pressure_.*;(POD|);.+", "drop")
 """CRI-O names the sandbox POD; containerd gives it no name."""

@@ -13,7 +13,7 @@ from stressor.core.ladder import ManualCommand
 from stressor.core.member import CauseKind, Distro, MemberFacts, MemberState
 from stressor.core.places import DISTRO_LAYOUTS
 from stressor.core.scene import WAITING_STATES, ClusterView, MemberView
-from stressor.framing import host_port
+from stressor.framing import format_host_port
 
 _UNUSABLE_STATES = frozenset(
     {MemberState.BAD_RAFT_LOG, MemberState.CORRUPT, MemberState.WEDGED_DISK, MemberState.UNKNOWN}
@@ -97,7 +97,7 @@ def build_restore_steps(
 def format_join_setting(facts: MemberFacts, address: str) -> str:
     """The line of config.yaml that makes an RKE2 or k3s server join the one at `address`."""
     port = 9345 if facts.distro is Distro.RKE2 else facts.api_port or 6443
-    return f"server: https://{host_port(address, port)}"
+    return f"server: https://{format_host_port(address, port)}"
 
 
 def _build_cluster_reset(

@@ -20,7 +20,7 @@ from stressor.core.state import STOPPED_STAGES, RunState, Stage
 from stressor.core.stopping import Decision
 from stressor.core.thresholds import GateMonitor, apply_sample, apply_sample_to_all, detect_breach
 from stressor.core.trips import describe_trip_reason
-from stressor.core.verdict import worse
+from stressor.core.verdict import merge_load_result
 from stressor.model import (
     GateAction,
     Plan,
@@ -317,7 +317,7 @@ def _handle_load_event(
         case ev.LoadSeen() if state.stage is Stage.PROVING and event.processes > 0:
             return proving._handle_load_after_end(state, event)
         case ev.LoadFinished() if is_current:
-            finished = worse(state.finished, event.result)
+            finished = merge_load_result(state.finished, event.result)
             return proving._begin_proving(replace(state, finished=finished), event.at_s)
         case _:
             return state, ()

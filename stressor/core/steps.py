@@ -9,7 +9,7 @@ from types import MappingProxyType
 from stressor.core.killable import KillTarget, get_distro_layout, get_valid_unit, match_program
 from stressor.core.ladder import FAILSAFE_S, RecoveryLevel, RecoveryOptions, RecoveryStep, StepAction
 from stressor.core.member import ClientFiles, Distro, MemberFacts, ProcessInfo, WedgeEvidence
-from stressor.framing import host_port
+from stressor.framing import format_host_port
 
 STOP_S = 120.0
 """Time limit for `systemctl stop`. RKE2 takes seconds; a kubelet that waits for its API server up to two minutes."""
@@ -164,7 +164,7 @@ def _build_api_server_args(facts: MemberFacts) -> tuple[str, ...] | None:
     bound, port = flags.get("bind-address", ""), flags.get("secure-port", "")
     address = "127.0.0.1" if bound in ("", "0.0.0.0", "::") else bound
     flag_names = ("tls-cert-file", "kubelet-client-certificate", "kubelet-client-key")
-    endpoint = host_port(address, int(port) if port.isdigit() else 6443)
+    endpoint = format_host_port(address, int(port) if port.isdigit() else 6443)
     return (endpoint, *(flags.get(name, "") for name in flag_names))
 
 

@@ -11,7 +11,7 @@ from stressor.core import events as ev
 from stressor.core import unseen
 from stressor.core.proof_order import has_survivors
 from stressor.core.state import RunState, Stage, StopCause
-from stressor.core.verdict import exit_code, merge, refusal_code, stop_code
+from stressor.core.verdict import get_refusal_exit_code, get_stop_exit_code, merge_verdicts, verdict_to_exit_code
 from stressor.errors import ExitCode
 from stressor.formatting import format_number
 from stressor.model import PROVEN, Breach, HostProof, StopReason, Verdict
@@ -50,7 +50,7 @@ def stop_run(state: RunState, at_s: float, reason: StopReason, detail: str, brea
         detail = f"{detail}; {state.leader_state.describe_status()}"
     state = replace(state, stop=StopCause(at_s, reason, detail))
     if not state.started:
-        return _end_without_load(state, at_s, int(refusal_code(reason)), detail)
+        return _end_without_load(state, at_s, int(get_refusal_exit_code(reason)), detail)
     state = replace(state, stage=Stage.ABORTING, stage_since_s=at_s)
     state = replace(state, proofs={}, proofs_since_s=at_s)
     may_still_start = state.arrivals_until_s is not None
@@ -243,10 +243,14 @@ def _decide_outcome(state: RunState) -> tuple[int, str]:
         detail = detail if cause in detail else f"{detail}; {cause}"
         return int(ExitCode.NOT_PROVEN_DEAD), f"NOT PROVEN DEAD on {', '.join(missing)}: {detail}"
     if state.stop is None:
-        verdict = merge((*state.verdicts, *(() if state.leader_state.is_original_leader else (Verdict.UNKNOWN,))))
+        verdict = merge_verdicts(
+            (*state.verdicts, *(() if state.leader_state.is_original_leader else (Verdict.UNKNOWN,)))
+        )
         summary = f"all steps completed: {verdict}"
-        return int(exit_code(verdict)), "; ".join(filter(None, (summary, state.leader_state.describe_status())))
-    code = int(stop_code(state.stop.reason, proven=True))
+        return int(verdict_to_exit_code(verdict)), "; ".join(
+            filter(None, (summary, state.leader_state.describe_status()))
+        )
+    code = int(get_stop_exit_code(state.stop.reason, proven=True))
     return code, f"stopped, every host proven clean: {state.stop.detail}"
 
 

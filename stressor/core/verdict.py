@@ -5,29 +5,29 @@ from collections.abc import Iterable
 from stressor.errors import ExitCode
 from stressor.model import LoadResult, StopReason, Verdict
 
-_FAILED = frozenset({ExitCode.FAILED, ExitCode.REGRESSION, ExitCode.BREACH})
+_FAILURE_CODES = frozenset({ExitCode.FAILED, ExitCode.REGRESSION, ExitCode.BREACH})
 
 
-def merge(verdicts: Iterable[Verdict]) -> Verdict:
+def merge_verdicts(verdicts: Iterable[Verdict]) -> Verdict:
     """Merge as Jepsen's checkers do: FAIL beats UNKNOWN beats PASS. No verdicts give UNKNOWN (I4)."""
-    found = set(verdicts)
-    if Verdict.FAIL in found:
+    distinct = set(verdicts)
+    if Verdict.FAIL in distinct:
         return Verdict.FAIL
-    if Verdict.UNKNOWN in found or not found:
+    if Verdict.UNKNOWN in distinct or not distinct:
         return Verdict.UNKNOWN
     return Verdict.PASS
 
 
-def worse(results: tuple[LoadResult, ...], new: LoadResult) -> tuple[LoadResult, ...]:
+def merge_load_result(results: tuple[LoadResult, ...], new: LoadResult) -> tuple[LoadResult, ...]:
     """Add `new` to `results`. Of two results for one node, keep the worse."""
     others = tuple(r for r in results if r.node != new.node)
     for old in results:
-        if old.node == new.node and merge((old.verdict, new.verdict)) is old.verdict:
+        if old.node == new.node and merge_verdicts((old.verdict, new.verdict)) is old.verdict:
             new = old
     return (*others, new)
 
 
-def exit_code(verdict: Verdict) -> ExitCode:
+def verdict_to_exit_code(verdict: Verdict) -> ExitCode:
     """Return the exit code of a run that finished normally with all hosts proven clean."""
     return {
         Verdict.PASS: ExitCode.PASS,
@@ -36,14 +36,14 @@ def exit_code(verdict: Verdict) -> ExitCode:
     }[verdict]
 
 
-def of_exit_code(code: int | None) -> Verdict:
+def exit_code_to_verdict(code: int | None) -> Verdict:
     """Return the verdict that a run's exit code implies. None (no end was recorded) is UNKNOWN."""
     if code == ExitCode.PASS:
         return Verdict.PASS
-    return Verdict.FAIL if code in _FAILED else Verdict.UNKNOWN
+    return Verdict.FAIL if code in _FAILURE_CODES else Verdict.UNKNOWN
 
 
-def stop_code(reason: StopReason, *, proven: bool) -> ExitCode:
+def get_stop_exit_code(reason: StopReason, *, proven: bool) -> ExitCode:
     """Return the exit code of a stopped run: 98 unless the load is proven dead, whatever the reason."""
     if not proven:
         return ExitCode.NOT_PROVEN_DEAD
@@ -54,7 +54,7 @@ def stop_code(reason: StopReason, *, proven: bool) -> ExitCode:
     return ExitCode.BREACH
 
 
-def refusal_code(reason: StopReason) -> ExitCode:
+def get_refusal_exit_code(reason: StopReason) -> ExitCode:
     """Return the exit code of a run that was stopped before any load started."""
     if reason is StopReason.OPERATOR:
         return ExitCode.INTERRUPTED

@@ -15,14 +15,14 @@ from stressor.kube.login import KubeLogin
 from stressor.kube.readyz import ApiServerCredentials, connect_tls, load_credentials
 from stressor.model import Host
 from stressor.remote.deadline import Deadline
-from stressor.remote.http import Headers, HttpAnswer, get
+from stressor.remote.http import Headers, HttpResponse, http_get
 from stressor.remote.streams import SocketStream
 
-NODES_S = 5.0
+LIST_NODES_TIMEOUT_S = 5.0
 
 
 @dataclass(frozen=True, slots=True)
-class Api:
+class ApiAccess:
     """Credentials and node names for direct requests to API servers.
 
     `url` is the kubeconfig's server. `nodes` maps host names to nodes, or is the reason why they are unknown.
@@ -31,49 +31,49 @@ class Api:
 
     url: str
     credentials: ApiServerCredentials = field(repr=False)
-    unproven: ssl.SSLContext
+    unverified_tls: ssl.SSLContext
     headers: Headers = field(repr=False)
     nodes: Mapping[str, NodeFacts] | str
 
     @property
-    def shows_token(self) -> bool:
+    def sends_token(self) -> bool:
         """Whether requests carry a token that the server could reuse."""
         return any(name.lower() == "authorization" for name, _ in self.headers)
 
-    def node(self, host: Host) -> NodeFacts | None:
+    def find_node(self, host: Host) -> NodeFacts | None:
         """Return the node of `host`, if known."""
         return None if isinstance(self.nodes, str) else self.nodes.get(host.name)
 
 
-def api_of(login: KubeLogin, kube: Kube, hosts: Sequence[Host]) -> Api:
+def build_api_access(login: KubeLogin, kube: Kube, hosts: Sequence[Host]) -> ApiAccess:
     """Build the access for `login`. Raises KubeError if the credentials cannot be used."""
-    unproven = load_credentials(login).context
-    unproven.check_hostname = False
-    unproven.verify_mode = ssl.CERT_NONE
+    unverified_tls = load_credentials(login).context
+    unverified_tls.check_hostname = False
+    unverified_tls.verify_mode = ssl.CERT_NONE
     nodes: Mapping[str, NodeFacts] | str
     try:
-        nodes = match_nodes(hosts, kube.list_nodes(deadline_s=NODES_S))
+        nodes = match_nodes(hosts, kube.list_nodes(deadline_s=LIST_NODES_TIMEOUT_S))
     except KubeError as error:
         nodes = str(error)
     url = str(login.cluster.get("server", ""))
-    return Api(url, load_credentials(login), unproven, get_auth_headers(login), nodes)
+    return ApiAccess(url, load_credentials(login), unverified_tls, get_auth_headers(login), nodes)
 
 
-def page(api: Api, url: str, path: str, *, deadline_s: float, limit_bytes: int) -> HttpAnswer:
+def fetch_api_path(api: ApiAccess, url: str, path: str, *, deadline_s: float, limit_bytes: int) -> HttpResponse:
     """GET `path` from the API server at `url`. Raises KubeError if no complete response arrives."""
     deadline = Deadline.after(deadline_s)
     try:
-        place = urlsplit(url)
-        if place.scheme != "https" or place.hostname is None:
+        parts = urlsplit(url)
+        if parts.scheme != "https" or parts.hostname is None:
             raise ValueError("not an https:// address")
         end_s = time.monotonic() + deadline_s
-        dialled = connect_tls(place.hostname, place.port or 443, api.credentials, end_s)
-        stream = SocketStream(dialled, lambda: None)
+        connection = connect_tls(parts.hostname, parts.port or 443, api.credentials, end_s)
+        stream = SocketStream(connection, lambda: None)
         try:
-            return get(
+            return http_get(
                 stream,
-                place.path.rstrip("/") + path,
-                host=place.netloc,
+                parts.path.rstrip("/") + path,
+                host=parts.netloc,
                 deadline_s=deadline.remaining_s(),
                 limit_bytes=limit_bytes,
                 headers=api.headers,

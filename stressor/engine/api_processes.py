@@ -6,7 +6,7 @@ Matching by name is safe, because nothing is killed. k3s embeds its API server a
 from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 
-from stressor.framing import parse_facts, script_argv
+from stressor.framing import build_script_argv, parse_facts
 from stressor.model import Host
 from stressor.remote.base import Completed, Remote
 
@@ -31,10 +31,10 @@ def identify_api_servers(hosts: Sequence[Host], connect: Callable[[Host], Remote
 
 def _query_api_server_process(remote: Remote) -> str | None:
     try:
-        outcome = remote.run(script_argv("apiserver", _SCRIPT), deadline_s=PROCESS_QUERY_TIMEOUT_S)
+        outcome = remote.run(build_script_argv("apiserver", _SCRIPT), deadline_s=PROCESS_QUERY_TIMEOUT_S)
     finally:
         remote.close()
     if not isinstance(outcome, Completed):
         return None
     facts = parse_facts("apiserver", outcome.stdout.decode("utf-8", "replace"))
-    return None if facts is None else ", ".join(facts.all("apiserver")) or None
+    return None if facts is None else ", ".join(facts.get_all("apiserver")) or None

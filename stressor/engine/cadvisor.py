@@ -3,67 +3,69 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from typing import TypeVar
 
-from stressor.core.psi_cost import Reported, reckoned
+from stressor.core.psi_cost import NodeCgroups, estimate_node_cgroups
 from stressor.errors import KubeError
 from stressor.kube.base import AccessQuery, Kube, NodeFacts
 from stressor.kube.pods import NodeRequests
-from stressor.probes.cadvisor import CadvisorPage, parse
+from stressor.probes.cadvisor import CadvisorCounts, parse_cadvisor_metrics
 from stressor.remote.deadline import Deadline
 
-AT_ONCE = 4
+MAX_PARALLEL_KUBELETS = 4
 """A cAdvisor page may be tens of MB, and all of them pass through the API server."""
-PAGE_S = 15.0
+CADVISOR_TIMEOUT_S = 15.0
 """The API server would wait longer for a node that is down, which would block the other requests."""
-PROXY = AccessQuery("get", "nodes", subresource="proxy")
-NO_TIME = "not queried: the time limit was reached (--timeout)"
+NODE_PROXY_ACCESS = AccessQuery("get", "nodes", subresource="proxy")
+TIME_LIMIT_REACHED = "not queried: the time limit was reached (--timeout)"
 _NOT_ALLOWED = "these credentials may not get nodes/proxy"
 
 T = TypeVar("T")
 
 
-def each(
-    kube: Kube, nodes: Iterable[NodeFacts], ask: Callable[[str, Deadline], T], deadline_s: float
+def query_kubelets(
+    kube: Kube, nodes: Iterable[NodeFacts], query: Callable[[str, Deadline], T], deadline_s: float
 ) -> Mapping[str, T | str]:
     """Call `query` for each node within `deadline_s` in total, Ready nodes first. Returns results or reasons.
 
     nodes/proxy also allows running commands in pods, so it is used if granted but never requested.
     """
-    end = Deadline.after(deadline_s)
+    deadline = Deadline.after(deadline_s)
     names = [node.name for node in sorted(nodes, key=lambda node: node.ready is not True)]
-    (access,) = kube.review_access((PROXY,), deadline_s=end.remaining_s())
+    (access,) = kube.review_access((NODE_PROXY_ACCESS,), deadline_s=deadline.remaining_s())
     if not access.allowed:
         return dict.fromkeys(names, access.reason if access.allowed is None else _NOT_ALLOWED)
-    with ThreadPoolExecutor(AT_ONCE, thread_name_prefix="kubelet") as pool:
-        return dict(zip(names, pool.map(lambda node: ask(node, end), names), strict=True))
+    with ThreadPoolExecutor(MAX_PARALLEL_KUBELETS, thread_name_prefix="kubelet") as pool:
+        return dict(zip(names, pool.map(lambda node: query(node, deadline), names), strict=True))
 
 
-def page(kube: Kube, node: str, end: Deadline) -> CadvisorPage | str:
+def fetch_cadvisor_page(kube: Kube, node: str, deadline: Deadline) -> CadvisorCounts | str:
     """Return the node's parsed cAdvisor metrics, or the reason why they are unavailable."""
-    if end.passed():
-        return NO_TIME
+    if deadline.is_expired():
+        return TIME_LIMIT_REACHED
     try:
-        return parse(kube.read_cadvisor(node, deadline_s=min(end.remaining_s(), PAGE_S)))
+        return parse_cadvisor_metrics(
+            kube.read_cadvisor(node, deadline_s=min(deadline.remaining_s(), CADVISOR_TIMEOUT_S))
+        )
     except KubeError as error:
         return str(error)
 
 
-def reported(kube: Kube, deadline_s: float) -> tuple[Reported, ...]:
+def count_node_cgroups(kube: Kube, deadline_s: float) -> tuple[NodeCgroups, ...]:
     """Count each node's cgroups. If a kubelet cannot be queried, estimate them from its pods.
 
     `deadline_s` applies to all kubelets together, and again to each list request. Raises KubeError if nodes or pods
     cannot be listed.
     """
     nodes = kube.list_nodes(deadline_s=deadline_s)
-    found = each(kube, nodes, partial(page, kube), deadline_s)
+    pages = query_kubelets(kube, nodes, partial(fetch_cadvisor_page, kube), deadline_s)
     pods: Mapping[str, NodeRequests] = {}
-    if any(isinstance(one, str) for one in found.values()):
-        pods = {one.node: one for one in kube.list_node_requests(deadline_s=deadline_s)}
-    return tuple(_reported(node.name, found[node.name], pods.get(node.name)) for node in nodes)
+    if any(isinstance(item, str) for item in pages.values()):
+        pods = {item.node: item for item in kube.list_node_requests(deadline_s=deadline_s)}
+    return tuple(_build_node_cgroups(node.name, pages[node.name], pods.get(node.name)) for node in nodes)
 
 
-def _reported(node: str, told: CadvisorPage | str, asked: NodeRequests | None) -> Reported:
-    if isinstance(told, CadvisorPage):
-        return Reported(node, told.cgroups, told.around)
-    if asked is None:
-        return reckoned(node, 0, 0, told)
-    return reckoned(node, asked.pods, asked.containers, told)
+def _build_node_cgroups(node: str, result: CadvisorCounts | str, requests: NodeRequests | None) -> NodeCgroups:
+    if isinstance(result, CadvisorCounts):
+        return NodeCgroups(node, result.cgroups, result.pod_level)
+    if requests is None:
+        return estimate_node_cgroups(node, 0, 0, result)
+    return estimate_node_cgroups(node, requests.pods, requests.containers, result)

@@ -27,7 +27,7 @@ from stressor.engine.control import (
 from stressor.engine.loop import EventQueue
 from stressor.model import StopReason
 from stressor.remote.child import run_child
-from stressor.remote.deadline import Attempt, Deadline, Overrun
+from stressor.remote.deadline import Deadline, DeadlineExceeded, TimedCall
 
 REQUEST_LIMIT_BYTES = 4096
 SEND_LIMIT_S = 2.0
@@ -96,8 +96,8 @@ class ControlServer:
         assert self._path is not None
         remove = ("rm", "-f", "--", str(self._path))
         # Use a child process, because the state directory's disk may hang. A stale socket is harmless.
-        with contextlib.suppress(Overrun, OSError, RuntimeError):
-            removal = Attempt(lambda: run_child(remove, b"", Deadline.after(deadline_s)))
+        with contextlib.suppress(DeadlineExceeded, OSError, RuntimeError):
+            removal = TimedCall(lambda: run_child(remove, b"", Deadline.after(deadline_s)))
             removal.wait(Deadline.after(deadline_s))
 
     def _accept_clients(self, server: socket.socket) -> None:

@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 from typing import Generic, TypeVar
 
 from stressor.engine.reach import RouteCache, RouteCandidate
-from stressor.engine.turns import Turns
+from stressor.engine.turns import ConcurrencyLimiter
 from stressor.model import Route
 from stressor.remote.base import UnreachableReason as Why
 from stressor.remote.fault import list_hops
@@ -86,8 +86,8 @@ class HandshakeLimiter:
     def __init__(self, now_s: Callable[[], float] = time.monotonic) -> None:
         self._now_s = now_s
         self._lock = threading.Lock()
-        self._direct = Turns(MAX_HANDSHAKES, SLOT_LEASE_S, now_s)
-        self._by_jump_host: dict[tuple[str, int], Turns] = {}
+        self._direct = ConcurrencyLimiter(MAX_HANDSHAKES, SLOT_LEASE_S, now_s)
+        self._by_jump_host: dict[tuple[str, int], ConcurrencyLimiter] = {}
         self._logins, self._logins_s = 0, 0.0
 
     @property
@@ -107,21 +107,21 @@ class HandshakeLimiter:
         until_s = self._now_s() + wait_s
         with ExitStack() as stack:
             success_callbacks = [
-                stack.enter_context(limiter.turn(max(0.0, until_s - self._now_s())))
+                stack.enter_context(limiter.acquire_slot(max(0.0, until_s - self._now_s())))
                 for limiter in self._get_limiters(route)
             ]
             yield
             for report_success in success_callbacks:
                 report_success()
 
-    def _get_limiters(self, route: Route) -> tuple[Turns, ...]:
+    def _get_limiters(self, route: Route) -> tuple[ConcurrencyLimiter, ...]:
         """Return the limiters for `route`, sorted so that two jump chains cannot deadlock."""
         *jumps, _ = list_hops(route)
         endpoints = sorted({(jump.address, jump.port) for jump in jumps})
         if not endpoints:
             return (self._direct,)
         with self._lock:
-            fresh = (Turns(MAX_JUMP_HANDSHAKES, SLOT_LEASE_S, self._now_s) for _ in endpoints)
+            fresh = (ConcurrencyLimiter(MAX_JUMP_HANDSHAKES, SLOT_LEASE_S, self._now_s) for _ in endpoints)
             return tuple(self._by_jump_host.setdefault(d, new) for d, new in zip(endpoints, fresh, strict=True))
 
 

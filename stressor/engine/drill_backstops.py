@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 
-from stressor.checks.base import parse_facts, script_argv
+from stressor.checks.base import build_script_argv, parse_facts
 from stressor.engine import sleeper as sleeping
 from stressor.engine.abort import KILL_DEADLINE_S, SshKiller, evaluate_kill_outcome
 from stressor.engine.clock import Clock
@@ -238,12 +238,12 @@ class BackstopDrill:
         return DrillVerdict.FAILED, took_s, f"the canary is still running after {took_s:.1f} s (limit {timeout_s:g} s)"
 
     def _kill_guard(self, remote: Remote, run: str) -> bool:
-        argv = script_argv("drill", _KILL_GUARD_SCRIPT, run)
+        argv = build_script_argv("drill", _KILL_GUARD_SCRIPT, run)
         outcome = remote.run(argv, deadline_s=END_DEADLINE_S)
         if not isinstance(outcome, Completed):
             return False
         facts = parse_facts("drill", outcome.stdout.decode("utf-8", "replace"))
-        return facts is not None and facts.one("guard") in ("ended", "none")
+        return facts is not None and facts.get_last("guard") in ("ended", "none")
 
     def _clean_up_host(self, remote: Remote, run: str, *, killed: bool) -> None:
         """Remove the test's files. Kill again unless the canary is proven dead, and keep the tombstone if that

@@ -1,6 +1,6 @@
 from dataclasses import replace
 
-from stressor.core.verdict import merge
+from stressor.core.verdict import merge_verdicts
 from stressor.kube.base import PodFacts
 from stressor.model import LoadResult, Verdict
 
@@ -13,7 +13,7 @@ def apply_termination_causes(result: LoadResult, pod: PodFacts) -> LoadResult:
     reasons = list_termination_causes(pod)
     if not reasons:
         return result
-    verdict = merge((result.verdict, Verdict.UNKNOWN))
+    verdict = merge_verdicts((result.verdict, Verdict.UNKNOWN))
     return replace(result, verdict=verdict, problems=(*reasons, *result.problems))
 
 

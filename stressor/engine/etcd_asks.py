@@ -15,8 +15,8 @@ from stressor.probes import counters, etcd_api
 from stressor.probes.identity import choose_url
 from stressor.probes.member_facts import build_member_facts
 from stressor.remote.base import Completed, Remote, TimedOut, Unreachable
-from stressor.remote.endpoint import Endpoint, Files, ask, shown
-from stressor.remote.scrape import Fetched, NoPage, Page
+from stressor.remote.endpoint import HostEndpoint, TlsFilePaths, fetch_peer_certificate, request_endpoint
+from stressor.remote.scrape import FetchedPage, FetchFailed, FetchResult
 
 FAST_REQUEST_S = 3.0
 """Timeout for requests that a member serves from memory (docs/diagnosis.md)."""
@@ -70,11 +70,11 @@ class MemberClient:
         """Scrape /metrics at least twice, and keep scraping while a read is pending or the disk state is unclear."""
         endpoint, count = self._get_metrics_endpoint(), 0
         while endpoint is not None and self._get_remaining_s() > MIN_REQUEST_S:
-            response = ask(
+            response = request_endpoint(
                 self.metrics_remote, endpoint, "/metrics", deadline_s=min(FAST_REQUEST_S, self._get_remaining_s())
             )
             sample = None
-            if isinstance(response, Page) and response.status == 200:
+            if isinstance(response, FetchedPage) and response.status == 200:
                 sample = counters.parse_counters(response.body, at_s=self.now_s())
             self.store.append("counters", *([] if sample is None else [sample]))
             count += 1
@@ -118,7 +118,7 @@ class MemberClient:
         result = self.probe_endpoint(endpoint, etcd_api.RANGE_PATH, _RANGE | {"serializable": True}, FAST_REQUEST_S)
         self.store.append("serializable", *([] if result is None else [result]))
         response = self._send_request(endpoint, etcd_api.MEMBER_LIST_PATH, {}, FAST_REQUEST_S)
-        if isinstance(response, Page) and response.status == 200:
+        if isinstance(response, FetchedPage) and response.status == 200:
             self.store.update(members=etcd_api.parse_member_list(response.body))
         self._sleep_within_deadline(SAMPLE_INTERVAL_S)
         self._query_status(endpoint)
@@ -143,9 +143,13 @@ class MemberClient:
     def query_certificate(self) -> None:
         """Record the certificate that etcd serves. The file on disk may be newer."""
         endpoint = self._get_client_endpoint()
-        certificate = None if endpoint is None else shown(self.client_remote, endpoint, deadline_s=FAST_REQUEST_S)
+        certificate = (
+            None
+            if endpoint is None
+            else fetch_peer_certificate(self.client_remote, endpoint, deadline_s=FAST_REQUEST_S)
+        )
         if endpoint is not None and certificate is not None:
-            dates = (certificate.begins_unix_s, certificate.ends_unix_s)
+            dates = (certificate.not_before_unix_s, certificate.not_after_unix_s)
             self.store.append("certificates", Certificate(f"served:{endpoint.port}", *dates, certificate.subject))
 
     def query_hash(self, revision: int) -> None:
@@ -156,27 +160,27 @@ class MemberClient:
             if endpoint is None
             else self._send_request(endpoint, etcd_api.HASH_PATH, {"revision": revision}, FAST_REQUEST_S)
         )
-        result = etcd_api.parse_hash(response.body, revision) if isinstance(response, Page) else None
+        result = etcd_api.parse_hash(response.body, revision) if isinstance(response, FetchedPage) else None
         self.store.append("hashes", *([] if result is None else [result]))
 
-    def _query_status(self, endpoint: Endpoint) -> None:
+    def _query_status(self, endpoint: HostEndpoint) -> None:
         response = self._send_request(endpoint, etcd_api.STATUS_PATH, {}, FAST_REQUEST_S)
-        result = etcd_api.parse_status(response.body) if isinstance(response, Page) else None
+        result = etcd_api.parse_status(response.body) if isinstance(response, FetchedPage) else None
         self.store.append("status", *([] if result is None else [result]))
 
     def probe_endpoint(
-        self, endpoint: Endpoint, path: str, body: object, timeout_s: float, remote: Remote | None = None
+        self, endpoint: HostEndpoint, path: str, body: object, timeout_s: float, remote: Remote | None = None
     ) -> RequestResult | None:
         """Make one request. Return None if the endpoint does not exist, or if the host itself is unresponsive."""
         response = self._send_request(endpoint, path, body, timeout_s, remote)
         match response:
-            case Page(status=200):
+            case FetchedPage(status=200):
                 return RequestResult(True, response.took_s)
-            case Page(status=404):
+            case FetchedPage(status=404):
                 return None
-            case Page():
+            case FetchedPage():
                 return RequestResult(False, response.took_s, etcd_api.parse_error_message(response.body))
-            case NoPage():
+            case FetchFailed():
                 return RequestResult(False, 0.0, response.detail[:120])
             case TimedOut():
                 alive = self.host.run(("true",), deadline_s=RESERVE_S)
@@ -185,37 +189,37 @@ class MemberClient:
                 return None
 
     def _send_request(
-        self, endpoint: Endpoint, path: str, body: object, timeout_s: float, remote: Remote | None = None
-    ) -> Fetched:
+        self, endpoint: HostEndpoint, path: str, body: object, timeout_s: float, remote: Remote | None = None
+    ) -> FetchResult:
         data = None if body is None else json.dumps(body).encode()
         deadline_s = max(0.1, min(timeout_s, self._get_remaining_s()))
-        return ask(remote or self.client_remote, endpoint, path, data, deadline_s=deadline_s)
+        return request_endpoint(remote or self.client_remote, endpoint, path, data, deadline_s=deadline_s)
 
-    def _get_metrics_endpoint(self) -> Endpoint | None:
+    def _get_metrics_endpoint(self) -> HostEndpoint | None:
         """Return the endpoint of /metrics and the health checks, usually a separate port without TLS."""
         flags = self.store.responses.identity.flags
         url = urlsplit(self.metrics_url or "")
         if not flags and url.scheme == "http" and (port := parse_port(self.metrics_url)):
-            return Endpoint(url.hostname or "", port)
+            return HostEndpoint(url.hostname or "", port)
         return (
             self._resolve_endpoint("listen-metrics-urls")
             if flags.get_urls("listen-metrics-urls")
             else (self._get_client_endpoint())
         )
 
-    def _get_client_endpoint(self) -> Endpoint | None:
+    def _get_client_endpoint(self) -> HostEndpoint | None:
         """Return the endpoint of the JSON gateway, or None if it needs a certificate and none is available."""
         return self._resolve_endpoint("listen-client-http-urls", "listen-client-urls")
 
-    def _resolve_endpoint(self, *names: str) -> Endpoint | None:
+    def _resolve_endpoint(self, *names: str) -> HostEndpoint | None:
         responses = self.store.responses
         url = choose_url(responses.identity.flags, *names)
         if url is None or url.port is None or (url.scheme == "https" and self.tls is None):
             return None
         cert_files = responses.client_files
-        files = None if cert_files is None else Files(cert_files.ca, cert_files.cert, cert_files.key)
+        files = None if cert_files is None else TlsFilePaths(cert_files.ca, cert_files.cert, cert_files.key)
         tls = self.tls if url.scheme == "https" else None
-        return Endpoint(url.hostname or "", url.port, tls, files if tls else None)
+        return HostEndpoint(url.hostname or "", url.port, tls, files if tls else None)
 
     def _get_read_timeout_s(self) -> float:
         return build_member_facts("", self.store.responses).req_timeout_s + TIMEOUT_MARGIN_S

@@ -1,7 +1,7 @@
 from dataclasses import dataclass
 
 from stressor.checks import etcd_metrics
-from stressor.checks.base import CheckFinding, HostReading, script_argv
+from stressor.checks.base import CheckFinding, HostReading, build_script_argv
 from stressor.checks.etcd_metrics import NAME
 from stressor.model import Host, Inventory
 from stressor.probes.etcd_discovery import parse_etcd_servers
@@ -18,8 +18,8 @@ class EtcdMetricsCheck:
     def build_command(self, host: Host) -> tuple[str, ...]:
         """Return the discovery script, or an empty one if the inventory alone decides."""
         if etcd_metrics.is_discovery_needed(host):
-            return script_argv(NAME, load_scripts("processes", "etcd_discovery"))
-        return script_argv(NAME, ":")
+            return build_script_argv(NAME, load_scripts("processes", "etcd_discovery"))
+        return build_script_argv(NAME, ":")
 
     def evaluate_reading(self, reading: HostReading) -> tuple[CheckFinding, ...]:
         host = self.inventory.get_host(reading.host)

@@ -6,7 +6,7 @@ from stressor.core.member import ClientFiles, Distro
 from stressor.probes.host_scripts import build_read_files_command
 from stressor.probes.papers import parse_files
 from stressor.remote.base import Remote, TimedOut, Unreachable
-from stressor.remote.tls import TlsError, context
+from stressor.remote.tls import TlsError, create_client_context
 
 LOGIN_S = 14.0
 
@@ -34,6 +34,6 @@ def load_client_tls(remote: Remote, files: ClientFiles) -> ssl.SSLContext | str:
         return f"{', '.join(missing)} cannot be read"
     ca, cert, key = (texts[path] for path in paths)
     try:
-        return context(f"{ca}\n{cert}", cert, key)
+        return create_client_context(f"{ca}\n{cert}", cert, key)
     except TlsError as error:
         return str(error)

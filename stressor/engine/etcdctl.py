@@ -8,7 +8,7 @@ from dataclasses import dataclass, replace
 from stressor.core.member import MemberFacts
 from stressor.core.write_capacity import DbSize
 from stressor.engine.etcd_tls import resolve_host_paths
-from stressor.framing import host_port, parse_facts, script_argv
+from stressor.framing import build_script_argv, format_host_port, parse_facts
 from stressor.model import Host
 from stressor.probes import etcdctl
 from stressor.remote.base import CommandOutcome, Completed, Remote
@@ -92,11 +92,11 @@ def locate_etcdctl(remote: Remote, member: MemberFacts, *, for_load: bool = True
         return EtcdAccessProblem(member.host, reason, "stressor diagnose")
     process = member.process
     etcd = ("none", "none") if process is None else (str(process.pid), str(process.start_ticks))
-    outcome = remote.run(script_argv("etcdctl", _LOCATE_SCRIPT, *etcd), deadline_s=LOCATE_TIMEOUT_S)
+    outcome = remote.run(build_script_argv("etcdctl", _LOCATE_SCRIPT, *etcd), deadline_s=LOCATE_TIMEOUT_S)
     if not isinstance(outcome, Completed):
         return EtcdAccessProblem(member.host, "the search for etcdctl failed", "try again")
     facts = parse_facts("etcdctl", outcome.stdout.decode("utf-8", "replace"))
-    path, scope = (None, None) if facts is None else (facts.one("etcdctl"), facts.one("scope"))
+    path, scope = (None, None) if facts is None else (facts.get_last("etcdctl"), facts.get_last("scope"))
     if path is None:
         version = member.status[-1].version if member.status else "(same version as etcd)"
         remedy = f"install etcdctl {version} in /usr/local/bin"
@@ -105,7 +105,7 @@ def locate_etcdctl(remote: Remote, member: MemberFacts, *, for_load: bool = True
     if for_load and scope != "yes":
         remedy = f"install systemd 244 or newer{_GATEWAY_HINT}"
         return EtcdAccessProblem(member.host, f"cannot create a systemd scope with a time limit: {scope}", remedy)
-    url = f"https://{host_port(gateway.address, port)}"
+    url = f"https://{format_host_port(gateway.address, port)}"
     ca, cert, key = resolve_host_paths(files, member.distro)
     tls_flags = (f"--cacert={ca}", f"--cert={cert}", f"--key={key}")
     wrapper = ("sh", "-c", _CONTAINER_EXEC_SCRIPT, "etcdctl", *etcd) if path.startswith("/proc/") else ()

@@ -33,7 +33,7 @@ from stressor.probes.host_scripts import (
 from stressor.probes.identity import list_client_certificates, list_config_paths
 from stressor.probes.member_facts import build_member_facts, get_process_start_unix_s
 from stressor.remote.base import CommandOutcome, Completed, Remote, TimedOut, Unreachable
-from stressor.remote.tls import TlsError, context
+from stressor.remote.tls import TlsError, create_client_context
 
 LOGIN_S = 14.0
 """Longer than an abort's login timeout: nothing else can be queried meanwhile, and the next route is tried in parallel.
@@ -242,7 +242,7 @@ class HostCollector:
             return None
         self.store.update(client_files=usable[0])
         try:
-            return context(trusted, texts[usable[0].cert], texts[usable[0].key])
+            return create_client_context(trusted, texts[usable[0].cert], texts[usable[0].key])
         except TlsError as error:
             self.store.append("problems", str(error))
             return None

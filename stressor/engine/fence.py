@@ -146,7 +146,7 @@ def fence_hosts(
         try_start_thread(partial(fence_and_report, host), f"fence-{host.name}")
     limit_s = deadline_s + OVERRUN_S
     deadline, pending = Deadline.after(limit_s), {host.name for host in eligible}
-    while pending and not deadline.passed():
+    while pending and not deadline.is_expired():
         with contextlib.suppress(Empty):
             proof = results.get(timeout=deadline.remaining_s())
             pending.discard(proof.host)
@@ -161,12 +161,12 @@ def _run_command(argv: tuple[str, ...], deadline_s: float) -> _CommandResult:
     try:
         process = run_child(argv, b"", deadline)
     except (OSError, ValueError) as error:
-        return _CommandResult(f"cannot start {argv[0]}: {error}", deadline.took_s(), ())
+        return _CommandResult(f"cannot start {argv[0]}: {error}", deadline.elapsed_s(), ())
     output = _tail_output(process.stdout + b"\n" + process.stderr)
     if process.returncode is None:
-        return _CommandResult(f"timed out after {deadline_s:.0f} s", deadline.took_s(), output)
+        return _CommandResult(f"timed out after {deadline_s:.0f} s", deadline.elapsed_s(), output)
     problem = f"exit {process.returncode}" if process.returncode else ""
-    return _CommandResult(problem, deadline.took_s(), output)
+    return _CommandResult(problem, deadline.elapsed_s(), output)
 
 
 def _tail_output(output: bytes) -> tuple[str, ...]:

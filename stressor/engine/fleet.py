@@ -20,7 +20,7 @@ from stressor.engine.loop import EventQueue
 from stressor.engine.opening import ChannelOpener
 from stressor.engine.reach import RouteCandidate
 from stressor.engine.reports import GuardTranslator
-from stressor.engine.wakeup import Wakeup
+from stressor.engine.wakeup import WakeupPipe
 from stressor.errors import ChannelClosed
 from stressor.guard import protocol
 from stressor.guard.limits import format_limit_args
@@ -103,7 +103,7 @@ class GuardPool:
     connections: dict[str, GuardConnection] = field(default_factory=dict, init=False)
     late_s: dict[str, float] = field(default_factory=dict, init=False)
     _selector: selectors.BaseSelector = field(default_factory=selectors.DefaultSelector, init=False)
-    _wakeup: Wakeup = field(default_factory=Wakeup.create, init=False)
+    _wakeup: WakeupPipe = field(default_factory=WakeupPipe.create, init=False)
     _joining: list[GuardConnection] = field(default_factory=list, init=False)
     _lost_connections: list[GuardConnection] = field(default_factory=list, init=False)
     _answered: threading.Condition = field(default_factory=threading.Condition, init=False)

@@ -19,8 +19,8 @@ from stressor.model import Host
 from stressor.probes import etcd_kv
 from stressor.probes.etcd_api import RANGE_PATH, STATUS_PATH
 from stressor.remote.base import Remote, Stream, TimedOut, Unreachable
-from stressor.remote.endpoint import Endpoint, ask
-from stressor.remote.scrape import Page
+from stressor.remote.endpoint import HostEndpoint, request_endpoint
+from stressor.remote.scrape import FetchedPage
 from stressor.remote.tls import TlsStream
 
 GATEWAY_QUERY_TIMEOUT_S = 6.0
@@ -35,7 +35,7 @@ class EtcdGateway:
     """The JSON gateway of the member on `host`: its address as seen from there, and the TLS settings."""
 
     host: Host
-    endpoint: Endpoint
+    endpoint: HostEndpoint
 
 
 def locate_gateway(remote: Remote, member: MemberFacts) -> EtcdGateway | EtcdAccessProblem:
@@ -46,7 +46,7 @@ def locate_gateway(remote: Remote, member: MemberFacts) -> EtcdGateway | EtcdAcc
     tls = load_client_tls(remote, member.client_files)
     if isinstance(tls, str):
         return EtcdAccessProblem(member.host, tls, "stressor diagnose")
-    gateway = EtcdGateway(remote.host, Endpoint(member.gateway.address, member.gateway.port, tls))
+    gateway = EtcdGateway(remote.host, HostEndpoint(member.gateway.address, member.gateway.port, tls))
     stream = open_gateway_stream(remote, gateway, GATEWAY_QUERY_TIMEOUT_S)
     if isinstance(stream, str):
         return EtcdAccessProblem(member.host, stream, "enable AllowTcpForwarding in sshd")
@@ -59,7 +59,7 @@ def locate_gateway(remote: Remote, member: MemberFacts) -> EtcdGateway | EtcdAcc
 def open_gateway_stream(remote: Remote, gateway: EtcdGateway, deadline_s: float) -> Stream | str:
     """Return an open connection, or an error message."""
     failure = f"cannot connect to etcd port {gateway.endpoint.port}"
-    stream = gateway.endpoint.opened_by(remote, deadline_s)
+    stream = gateway.endpoint.open_tunnel(remote, deadline_s)
     if isinstance(stream, Unreachable):
         return f"{failure}: {stream.reason}: {stream.detail}"
     if isinstance(stream, TimedOut):
@@ -69,7 +69,7 @@ def open_gateway_stream(remote: Remote, gateway: EtcdGateway, deadline_s: float)
     try:
         stream.settimeout(deadline_s)
         inner = TlsStream(stream, gateway.endpoint.tls)
-        inner.shake_hands()
+        inner.do_handshake()
     except (RemoteError, TimeoutError) as error:
         stream.close()
         return f"{failure}: {str(error) or 'TLS handshake timed out'}"
@@ -109,5 +109,5 @@ def count_gateway_keys(remote: Remote, gateway: EtcdGateway, prefix: str) -> int
 
 def _post_json(remote: Remote, gateway: EtcdGateway, path: str, body: Mapping[str, object], timeout_s: float) -> bytes:
     """Return the response body, which is empty on any failure."""
-    response = ask(remote, gateway.endpoint, path, json.dumps(body).encode(), deadline_s=timeout_s)
-    return response.body if isinstance(response, Page) and response.status == 200 else b""
+    response = request_endpoint(remote, gateway.endpoint, path, json.dumps(body).encode(), deadline_s=timeout_s)
+    return response.body if isinstance(response, FetchedPage) and response.status == 200 else b""

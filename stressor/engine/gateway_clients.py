@@ -15,7 +15,7 @@ from stressor.engine.dialling import NO_THREAD, try_start_thread
 from stressor.errors import RemoteError
 from stressor.probes import etcd_kv
 from stressor.remote.base import LOOPBACK, Stream
-from stressor.remote.http import get, post
+from stressor.remote.http import http_get, http_post
 
 WRITE_TIMEOUT_S = 10.0
 """With the default election timeout, etcd itself rejects a write after 7 s."""
@@ -99,7 +99,7 @@ class GatewayWriters:
         while (number := self._wait_for_slot()) is not None:
             sent_s = self._sent_s[number] = self.now_s()
             body = etcd_kv.build_put_body(self.prefix, os.urandom(_KEY_NAME_BYTES))
-            response = post(
+            response = http_post(
                 stream,
                 etcd_kv.PUT_PATH,
                 body,
@@ -121,6 +121,6 @@ class GatewayWriters:
         while not self._finished.wait(ECHO_PERIOD_S):
             if self._sent_s or len(self._done) > writes_seen:
                 writes_seen = len(self._done)
-                get(stream, ECHO_PATH, host=LOOPBACK, deadline_s=WRITE_TIMEOUT_S, limit_bytes=_MAX_RESPONSE_BYTES)
+                http_get(stream, ECHO_PATH, host=LOOPBACK, deadline_s=WRITE_TIMEOUT_S, limit_bytes=_MAX_RESPONSE_BYTES)
                 self._echoes_s.append(max(0.0, self.now_s() - due_s))
             due_s = self.now_s() + ECHO_PERIOD_S

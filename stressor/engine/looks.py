@@ -17,7 +17,7 @@ from stressor.core.state import RunState, Stage
 from stressor.engine.api_processes import identify_api_servers
 from stressor.engine.dialling import try_start_thread
 from stressor.errors import KubeError
-from stressor.framing import joined, parse_facts
+from stressor.framing import join_scripts, parse_facts
 from stressor.journal import encode_value
 from stressor.kube.base import Kube
 from stressor.kube.events import EventFacts
@@ -105,7 +105,7 @@ class MemoryCollector:
     def collect_from_host(self, step: Step, when: CollectionPoint, host: Host) -> None:
         """Record the kernel's memory state and, before the load, the kubelet's configuration."""
         is_first = when is CollectionPoint.BEFORE
-        argv = joined(
+        argv = join_scripts(
             (probe.build_memory_command(), *((config_probe.build_node_config_command(),) if is_first else ()))
         )
         remote = self.connect(host)

@@ -57,7 +57,7 @@ class ChannelOpener:
             deque(list_direct_routes(host, self.dialer.route_cache.get_working_route(host))),
             list[OpenFailure](),
         )
-        while pending and not deadline.passed():
+        while pending and not deadline.is_expired():
             candidate = pending.popleft()
             # Leave half of the remaining time for the later routes.
             result = self._try_route(candidate, deadline.remaining_s() / (2 if pending else 1))

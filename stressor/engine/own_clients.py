@@ -7,7 +7,7 @@ from typing import TypeVar
 
 from stressor.remote.child import run_child
 from stressor.remote.deadline import Deadline
-from stressor.supervisor import supervise
+from stressor.supervisor import build_supervised_argv
 
 Parsed = TypeVar("Parsed")
 
@@ -21,7 +21,7 @@ def run_client_query(argv: Sequence[str], parse: Callable[[str], Parsed | None],
     unexpected."""
     program = argv[0]
     try:
-        process = run_child(supervise(argv), b"", deadline)
+        process = run_child(build_supervised_argv(argv), b"", deadline)
     except OSError as error:
         raise StorageQueryError(f"`{program}` could not be started: {error.strerror}") from error
     if process.returncode is None:

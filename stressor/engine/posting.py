@@ -9,7 +9,7 @@ from http import HTTPStatus
 
 from stressor.errors import RemoteError, StressorError
 from stressor.remote.deadline import Deadline
-from stressor.remote.web import Web
+from stressor.remote.web import WebClient
 
 POST_TIMEOUT_S = 5.0
 MIN_POST_INTERVAL_S = 1.0
@@ -25,7 +25,7 @@ class PostBatch:
     send.
     """
 
-    web: Web
+    web: WebClient
     path: str
     build_bodies: Callable[[], Sequence[bytes]]
     interval_s: float = 0.0

@@ -19,7 +19,7 @@ from stressor.checks.base import (
     HostReading,
     ScriptOutput,
     evaluate_check,
-    joined,
+    join_scripts,
     make_unknown_finding,
     parse_reading,
 )
@@ -29,7 +29,7 @@ from stressor.core.stored_hosts import SshLogin, list_logins
 from stressor.engine.abort import KILL_DEADLINE_S
 from stressor.engine.doors import SshProbe, SshProbeCache
 from stressor.engine.keys import has_locked_key
-from stressor.engine.turns import Turns
+from stressor.engine.turns import ConcurrencyLimiter
 from stressor.guard import protocol
 from stressor.guard.limits import format_limit_args
 from stressor.guard.script import build_guard_command
@@ -127,7 +127,9 @@ class HostInspector:
     probe: SshProbe = probe_ssh_banner
     unix_s: Clock = time.time
     now_s: Clock = time.monotonic
-    login_slots: Turns = field(default_factory=lambda: Turns(MAX_CONCURRENT_LOGINS, LOGIN_SLOT_TIMEOUT_S))
+    login_slots: ConcurrencyLimiter = field(
+        default_factory=lambda: ConcurrencyLimiter(MAX_CONCURRENT_LOGINS, LOGIN_SLOT_TIMEOUT_S)
+    )
     failed_logins: set[SshLogin] = field(default_factory=set, init=False)
     _boot_ids: dict[Host, str] = field(default_factory=dict, init=False)
     _probe_cache: SshProbeCache = field(init=False)
@@ -222,7 +224,7 @@ class HostInspector:
         # Log in without sudo, so that the login and sudo are timed separately.
         connect = self.connect
         with (
-            self.login_slots.turn() as alive,
+            self.login_slots.acquire_slot() as alive,
             closing(connect(replace(host, become=False), route)) as remote,
         ):
             attempt = _time_login(remote, attempt_template, budget)
@@ -286,7 +288,7 @@ class HostSession:
         checks = [check for check in all_checks if check is not clock and is_selected(check.NAME)]
         commands = [*(check.build_command(self.host) for check in checks), *self._list_extra_commands()]
         if commands:
-            output = self._run_script(joined(commands), SCRIPTS_DEADLINE_S)
+            output = self._run_script(join_scripts(commands), SCRIPTS_DEADLINE_S)
             yield from (finding for check in checks for finding in evaluate_check(check, output))
             yield from self._evaluate_extra_output(output)
 
@@ -309,7 +311,7 @@ class HostSession:
         """Check a jump host's sshd settings and record its boot ID."""
         commands = tuple(self._list_extra_commands())
         if commands:
-            output = self._run_script(joined(commands))
+            output = self._run_script(join_scripts(commands))
             self._record_boot_id(parse_reading(blast_radius.ORCHESTRATOR_CHECK, output))
             if self.inspector.is_selected(sshd.NAME):
                 yield from _evaluate_sshd_output(output, demand)
@@ -330,7 +332,7 @@ class HostSession:
             )
 
     def _record_boot_id(self, reading: HostReading | str) -> None:
-        boot = None if isinstance(reading, str) else reading.facts.one("boot")
+        boot = None if isinstance(reading, str) else reading.facts.get_last("boot")
         if boot is not None:
             self.inspector._boot_ids[self.host] = boot
 

@@ -15,277 +15,289 @@ from typing import assert_never
 from urllib.parse import quote
 
 from stressor.core.quorum import list_etcd_hosts
-from stressor.engine.api_page import Api, page
+from stressor.engine.api_page import ApiAccess, fetch_api_path
 from stressor.engine.diagnose import EtcdDiagnoser
 from stressor.engine.etcd_tls import load_client_tls, resolve_host_paths
 from stressor.errors import KubeError, RemoteError
-from stressor.framing import host_port
+from stressor.framing import format_host_port
 from stressor.model import Host, Role
 from stressor.probes import port_owner
-from stressor.profiles.components import Component, Problem, refusal
-from stressor.profiles.wire import MOST_GZIP_BYTES
+from stressor.profiles.components import KubeComponent, ProfileProblem, explain_http_error
+from stressor.profiles.wire import MAX_GZIP_BYTES
 from stressor.remote.base import CommandOutcome, Completed, Remote, Stream, TimedOut, Unreachable
 from stressor.remote.deadline import Deadline
-from stressor.remote.endpoint import Endpoint, Files, ask
-from stressor.remote.http import HttpAnswer, get
-from stressor.remote.scrape import NoPage, Page
+from stressor.remote.endpoint import HostEndpoint, TlsFilePaths, request_endpoint
+from stressor.remote.http import HttpResponse, http_get
+from stressor.remote.scrape import FetchedPage, FetchFailed
 from stressor.remote.tls import TlsStream
 
-PATH = "/debug/pprof/profile"
-PORTS: Mapping[Component, int] = {Component.CONTROLLERS: 10257, Component.SCHEDULER: 10259}
+PPROF_PATH = "/debug/pprof/profile"
+SECURE_PORTS: Mapping[KubeComponent, int] = {KubeComponent.CONTROLLERS: 10257, KubeComponent.SCHEDULER: 10259}
 """The default --secure-port (kubernetes, cmd/kube-controller-manager and cmd/kube-scheduler)."""
-LOGIN_S = 14.0
-VERSION_S = 5.0
-VERSION_BYTES = 65536
+LOGIN_TIMEOUT_S = 14.0
+VERSION_TIMEOUT_S = 5.0
+MAX_VERSION_BYTES = 65536
 MARGIN_S = 20.0
 """Added to the recording time for handshakes and the transfer of a few hundred KB."""
-MOST_S = 120.0
+MAX_OVERHEAD_S = 120.0
 """Added to the recording time for all setup: SSH logins on each route, and finding etcd's certificate."""
-_ANYWHERE = frozenset({Role.CONTROL_PLANE, Role.WORKER})
+_NODE_ROLES = frozenset({Role.CONTROL_PLANE, Role.WORKER})
 
 Connect = Callable[[Host, int], Remote]
 
 
 @dataclass(frozen=True, slots=True)
-class Target:
+class ProfileTarget:
     """One component on one host."""
 
-    component: Component
+    component: KubeComponent
     host: Host
 
 
 @dataclass(frozen=True, slots=True)
-class Profiled:
+class RawProfile:
     """A raw profile and the program's version (empty if unknown)."""
 
     data: bytes = field(repr=False)
     version: str = ""
 
 
-class _NoProfile(Exception):
+class _ProfileUnavailable(Exception):
     """Carries a ProfileProblem up to `ProfileRecorder.record_target`."""
 
-    def __init__(self, problem: Problem) -> None:
-        super().__init__(problem.why)
+    def __init__(self, problem: ProfileProblem) -> None:
+        super().__init__(problem.reason)
         self.problem = problem
 
 
-def targets(hosts: Sequence[Host], components: Collection[Component], names: Collection[str]) -> tuple[Target, ...]:
+def select_targets(
+    hosts: Sequence[Host], components: Collection[KubeComponent], names: Collection[str]
+) -> tuple[ProfileTarget, ...]:
     """List each component on the hosts where it may run, limited to `names` if given.
 
     Bystanders belong to other clusters and are never profiled.
     """
-    plane = [host for host in hosts if Role.CONTROL_PLANE in host.roles]
-    places: Mapping[Component, Sequence[Host]] = {
-        Component.KUBELET: [host for host in hosts if host.roles & _ANYWHERE],
-        Component.ETCD: list_etcd_hosts(hosts),
+    control_plane = [host for host in hosts if Role.CONTROL_PLANE in host.roles]
+    hosts_by_component: Mapping[KubeComponent, Sequence[Host]] = {
+        KubeComponent.KUBELET: [host for host in hosts if host.roles & _NODE_ROLES],
+        KubeComponent.ETCD: list_etcd_hosts(hosts),
     }
     return tuple(
-        Target(component, host)
-        for component in Component
+        ProfileTarget(component, host)
+        for component in KubeComponent
         if component in components
-        for host in places.get(component, plane)
+        for host in hosts_by_component.get(component, control_plane)
         if not names or host.name in names
     )
 
 
 @dataclass(frozen=True, slots=True)
-class Recorder:
+class ProfileRecorder:
     """Records each target for `seconds`.
 
     If the API is unavailable, `api` is the reason. `ports` are those of the controller manager and scheduler.
     `max_overhead_s` bounds the total extra wait, because a slow peer can exceed the timeouts of single steps.
     """
 
-    api: Api | str
+    api: ApiAccess | str
     connect: Connect
     seconds: int
-    most_s: float = MOST_S
-    ports: Mapping[Component, int] = field(default_factory=lambda: PORTS)
+    max_overhead_s: float = MAX_OVERHEAD_S
+    ports: Mapping[KubeComponent, int] = field(default_factory=lambda: SECURE_PORTS)
 
-    def all(self, wanted: Sequence[Target]) -> Iterator[tuple[Target, Profiled | Problem]]:
+    def record_all(
+        self, profile_targets: Sequence[ProfileTarget]
+    ) -> Iterator[tuple[ProfileTarget, RawProfile | ProfileProblem]]:
         """Record all targets in parallel, so they see the same load. Yields the results in order."""
-        deadline = Deadline.after(self.seconds + self.most_s)
-        begun = [_begin(partial(self.one, target), str(target.component)) for target in wanted]
-        for target, future in zip(wanted, begun, strict=True):
+        deadline = Deadline.after(self.seconds + self.max_overhead_s)
+        futures = [
+            _run_in_background(partial(self.record_target, target), str(target.component)) for target in profile_targets
+        ]
+        for target, future in zip(profile_targets, futures, strict=True):
             try:
-                found = future.result(deadline.remaining_s())
+                result = future.result(deadline.remaining_s())
             except TimeoutError:
-                found = Problem(f"timed out after {self.seconds + self.most_s:.0f} s")
-            yield target, found
+                result = ProfileProblem(f"timed out after {self.seconds + self.max_overhead_s:.0f} s")
+            yield target, result
 
-    def one(self, target: Target) -> Profiled | Problem:
+    def record_target(self, target: ProfileTarget) -> RawProfile | ProfileProblem:
         try:
-            return self._recorded(target.component, target.host)
-        except _NoProfile as error:
+            return self._record_component(target.component, target.host)
+        except _ProfileUnavailable as error:
             return error.problem
         except TimeoutError:
-            return Problem(f"no complete response within {self._limit_s:.0f} s")
+            return ProfileProblem(f"no complete response within {self._limit_s:.0f} s")
         except (KubeError, RemoteError) as error:
-            return Problem(str(error))
+            return ProfileProblem(str(error))
 
-    def _recorded(self, component: Component, host: Host) -> Profiled:
+    def _record_component(self, component: KubeComponent, host: Host) -> RawProfile:
         match component:
-            case Component.KUBELET:
-                return self._kubelet(self._api(), host)
-            case Component.API_SERVER:
-                return self._api_server(self._api(), host)
-            case Component.ETCD:
-                return self._etcd(host)
-            case Component.CONTROLLERS | Component.SCHEDULER:
-                return self._beside(self._api(), component, host)
+            case KubeComponent.KUBELET:
+                return self._record_kubelet(self._require_api(), host)
+            case KubeComponent.API_SERVER:
+                return self._record_api_server(self._require_api(), host)
+            case KubeComponent.ETCD:
+                return self._record_etcd(host)
+            case KubeComponent.CONTROLLERS | KubeComponent.SCHEDULER:
+                return self._record_on_secure_port(self._require_api(), component, host)
             case _:
                 assert_never(component)
 
     @property
-    def _asked(self) -> str:
-        return f"{PATH}?seconds={self.seconds}"
+    def _request_path(self) -> str:
+        return f"{PPROF_PATH}?seconds={self.seconds}"
 
     @property
     def _limit_s(self) -> float:
         return self.seconds + MARGIN_S
 
-    def _api(self) -> Api:
+    def _require_api(self) -> ApiAccess:
         if isinstance(self.api, str):
-            raise _NoProfile(Problem(self.api))
+            raise _ProfileUnavailable(ProfileProblem(self.api))
         return self.api
 
-    def _kubelet(self, api: Api, host: Host) -> Profiled:
-        node = api.node(host)
+    def _record_kubelet(self, api: ApiAccess, host: Host) -> RawProfile:
+        node = api.find_node(host)
         if node is None:
-            told = api.nodes if isinstance(api.nodes, str) else "this host is not a node of the cluster"
-            raise _NoProfile(Problem(told))
-        path = f"/api/v1/nodes/{quote(node.name, safe='')}/proxy{self._asked}"
-        found = self._page(api, api.url, path)
-        return Profiled(_profile(Component.KUBELET, found.status, found.body), node.kubelet_version)
+            reason = api.nodes if isinstance(api.nodes, str) else "this host is not a node of the cluster"
+            raise _ProfileUnavailable(ProfileProblem(reason))
+        path = f"/api/v1/nodes/{quote(node.name, safe='')}/proxy{self._request_path}"
+        response = self._fetch_profile(api, api.url, path)
+        return RawProfile(
+            _require_profile_body(KubeComponent.KUBELET, response.status, response.body), node.kubelet_version
+        )
 
-    def _api_server(self, api: Api, host: Host) -> Profiled:
+    def _record_api_server(self, api: ApiAccess, host: Host) -> RawProfile:
         if host.apiserver_url is None:
-            why = "the inventory has no apiserver_url for this host"
-            raise _NoProfile(Problem(why, "set apiserver_url; see docs/inventory.md"))
-        found = self._page(api, host.apiserver_url, self._asked)
-        data = _profile(Component.API_SERVER, found.status, found.body)
-        return Profiled(data, _version(api, host.apiserver_url))
+            reason = "the inventory has no apiserver_url for this host"
+            raise _ProfileUnavailable(ProfileProblem(reason, "set apiserver_url; see docs/inventory.md"))
+        response = self._fetch_profile(api, host.apiserver_url, self._request_path)
+        data = _require_profile_body(KubeComponent.API_SERVER, response.status, response.body)
+        return RawProfile(data, _fetch_api_version(api, host.apiserver_url))
 
-    def _page(self, api: Api, url: str, path: str) -> HttpAnswer:
-        return page(api, url, path, deadline_s=self._limit_s, limit_bytes=MOST_GZIP_BYTES)
+    def _fetch_profile(self, api: ApiAccess, url: str, path: str) -> HttpResponse:
+        return fetch_api_path(api, url, path, deadline_s=self._limit_s, limit_bytes=MAX_GZIP_BYTES)
 
-    def _etcd(self, host: Host) -> Profiled:
+    def _record_etcd(self, host: Host) -> RawProfile:
         """Authenticate with a client certificate from etcd's host, such as the one for health checks."""
-        (own,) = EtcdDiagnoser(self.connect).collect_facts((host,))
-        files, gateway = own.client_files, own.gateway
+        (member,) = EtcdDiagnoser(self.connect).collect_facts((host,))
+        files, gateway = member.client_files, member.gateway
         if files is None or gateway is None:
-            why = own.problem or "no client certificate found for etcd"
-            raise _NoProfile(Problem(why, "stressor diagnose"))
-        with self._inside(host, ("true",)) as (remote, _):
+            reason = member.problem or "no client certificate found for etcd"
+            raise _ProfileUnavailable(ProfileProblem(reason, "stressor diagnose"))
+        with self._connect_to_host(host, ("true",)) as (remote, _):
             tls = load_client_tls(remote, files)
             if isinstance(tls, str):
-                raise _NoProfile(Problem(tls))
-            papers = Files(*resolve_host_paths(files, own.distro))
-            at = Endpoint(gateway.address, gateway.port, tls, papers)
-            found = ask(remote, at, self._asked, deadline_s=self._limit_s)
-        if isinstance(found, NoPage):
-            raise _NoProfile(Problem(found.detail))
-        if not isinstance(found, Page):
-            raise _unreached(found)
-        version = own.status[-1].version if own.status else ""
-        return Profiled(_profile(Component.ETCD, found.status, found.body), version)
+                raise _ProfileUnavailable(ProfileProblem(tls))
+            tls_files = TlsFilePaths(*resolve_host_paths(files, member.distro))
+            endpoint = HostEndpoint(gateway.address, gateway.port, tls, tls_files)
+            response = request_endpoint(remote, endpoint, self._request_path, deadline_s=self._limit_s)
+        if isinstance(response, FetchFailed):
+            raise _ProfileUnavailable(ProfileProblem(response.detail))
+        if not isinstance(response, FetchedPage):
+            raise _build_unreachable_error(response)
+        version = member.status[-1].version if member.status else ""
+        return RawProfile(_require_profile_body(KubeComponent.ETCD, response.status, response.body), version)
 
-    def _beside(self, api: Api, component: Component, host: Host) -> Profiled:
+    def _record_on_secure_port(self, api: ApiAccess, component: KubeComponent, host: Host) -> RawProfile:
         """Profile the controller manager or scheduler.
 
         Their certificates are self-signed and cannot be verified, so a token is sent only to a port that root owns.
         """
         port = self.ports[component]
-        with self._inside(host, port_owner.ARGV) as (remote, outcome):
-            rows = _rows(outcome)
-            found = port_owner.owner(rows, port)
-            if found is None:
-                why = f"nothing listens on port {port}" if rows else "cannot list the host's listening ports"
-                raise _NoProfile(Problem(why, absent=bool(rows)))
-            if api.shows_token and found.uid != 0:
-                why = f"port {port} belongs to uid {found.uid}, not to root, so the token was not sent"
-                raise _NoProfile(Problem(why, "use a kubeconfig with a client certificate"))
-            at = Endpoint(found.address, port, api.unproven)
-            stream = at.opened_by(remote, LOGIN_S)
+        with self._connect_to_host(host, port_owner.LIST_LISTENERS_ARGV) as (remote, outcome):
+            rows = _decode_listeners(outcome)
+            listener = port_owner.find_port_owner(rows, port)
+            if listener is None:
+                reason = f"nothing listens on port {port}" if rows else "cannot list the host's listening ports"
+                raise _ProfileUnavailable(ProfileProblem(reason, absent=bool(rows)))
+            if api.sends_token and listener.uid != 0:
+                reason = f"port {port} belongs to uid {listener.uid}, not to root, so the token was not sent"
+                raise _ProfileUnavailable(ProfileProblem(reason, "use a kubeconfig with a client certificate"))
+            endpoint = HostEndpoint(listener.address, port, api.unverified_tls)
+            stream = endpoint.open_tunnel(remote, LOGIN_TIMEOUT_S)
             if isinstance(stream, Unreachable | TimedOut):
-                raise _unreached(stream)
+                raise _build_unreachable_error(stream)
             # The process may have exited since the first check, and another may have taken its port.
-            again = remote.run(port_owner.ARGV, deadline_s=LOGIN_S) if api.shows_token else outcome
-            if port_owner.owner(_rows(again), port) != found:
+            recheck = (
+                remote.run(port_owner.LIST_LISTENERS_ARGV, deadline_s=LOGIN_TIMEOUT_S) if api.sends_token else outcome
+            )
+            if port_owner.find_port_owner(_decode_listeners(recheck), port) != listener:
                 stream.close()
-                raise _NoProfile(Problem(f"port {port} changed its owner, so the token was not sent"))
-            answer = self._spoken(api, stream, at)
-        return Profiled(_profile(component, answer.status, answer.body))
+                raise _ProfileUnavailable(ProfileProblem(f"port {port} changed its owner, so the token was not sent"))
+            response = self._request_on_stream(api, stream, endpoint)
+        return RawProfile(_require_profile_body(component, response.status, response.body))
 
-    def _spoken(self, api: Api, stream: Stream, at: Endpoint) -> HttpAnswer:
+    def _request_on_stream(self, api: ApiAccess, stream: Stream, endpoint: HostEndpoint) -> HttpResponse:
         try:
             # The handshake happens with the first write; the certificate is not inspected.
-            return get(
-                TlsStream(stream, api.unproven),
-                self._asked,
-                host=host_port(at.here, at.port),
+            return http_get(
+                TlsStream(stream, api.unverified_tls),
+                self._request_path,
+                host=format_host_port(endpoint.local_address, endpoint.port),
                 deadline_s=self._limit_s,
-                limit_bytes=MOST_GZIP_BYTES,
+                limit_bytes=MAX_GZIP_BYTES,
                 headers=api.headers,
             )
         finally:
             stream.close()
 
     @contextmanager
-    def _inside(self, host: Host, argv: Sequence[str]) -> Iterator[tuple[Remote, CommandOutcome]]:
+    def _connect_to_host(self, host: Host, argv: Sequence[str]) -> Iterator[tuple[Remote, CommandOutcome]]:
         """Connect on the first route that works, or else the last one, and yield the outcome of `argv`."""
         remote = self.connect(host, 0)
-        outcome = remote.run(argv, deadline_s=LOGIN_S)
+        outcome = remote.run(argv, deadline_s=LOGIN_TIMEOUT_S)
         for route in range(1, len(host.routes)):
             if isinstance(outcome, Completed):
                 break
             remote.close()
             remote = self.connect(host, route)
-            outcome = remote.run(argv, deadline_s=LOGIN_S)
+            outcome = remote.run(argv, deadline_s=LOGIN_TIMEOUT_S)
         try:
             yield remote, outcome
         finally:
             remote.close()
 
 
-def _rows(outcome: CommandOutcome) -> str:
+def _decode_listeners(outcome: CommandOutcome) -> str:
     """Return the host's listening sockets as /proc/net/tcp rows."""
     if not isinstance(outcome, Completed):
-        raise _unreached(outcome)
+        raise _build_unreachable_error(outcome)
     return outcome.stdout.decode("ascii", "replace")
 
 
-def _version(api: Api, url: str) -> str:
+def _fetch_api_version(api: ApiAccess, url: str) -> str:
     """Return the API server's version, or empty if unknown. Any user may read /version."""
     try:
-        found = page(api, url, "/version", deadline_s=VERSION_S, limit_bytes=VERSION_BYTES)
-        return str(json.loads(found.body)["gitVersion"])
+        response = fetch_api_path(api, url, "/version", deadline_s=VERSION_TIMEOUT_S, limit_bytes=MAX_VERSION_BYTES)
+        return str(json.loads(response.body)["gitVersion"])
     except (KubeError, ValueError, KeyError, TypeError):
         return ""
 
 
-def _profile(component: Component, status: int, body: bytes) -> bytes:
+def _require_profile_body(component: KubeComponent, status: int, body: bytes) -> bytes:
     if status != 200:
-        raise _NoProfile(refusal(component, status, body))
+        raise _ProfileUnavailable(explain_http_error(component, status, body))
     return body
 
 
-def _unreached(outcome: CommandOutcome) -> _NoProfile:
+def _build_unreachable_error(outcome: CommandOutcome) -> _ProfileUnavailable:
     if isinstance(outcome, Unreachable):
-        return _NoProfile(Problem(f"unreachable: {outcome.reason}: {outcome.detail}"))
-    return _NoProfile(Problem("SSH timed out"))
+        return _ProfileUnavailable(ProfileProblem(f"unreachable: {outcome.reason}: {outcome.detail}"))
+    return _ProfileUnavailable(ProfileProblem("SSH timed out"))
 
 
-def _begin(work: Callable[[], Profiled | Problem], name: str) -> Future[Profiled | Problem]:
+def _run_in_background(
+    work: Callable[[], RawProfile | ProfileProblem], name: str
+) -> Future[RawProfile | ProfileProblem]:
     """Run `work` on a daemon thread, so that Ctrl-C does not wait for a profile."""
-    future: Future[Profiled | Problem] = Future()
+    future: Future[RawProfile | ProfileProblem] = Future()
 
-    def do() -> None:
+    def run() -> None:
         try:
             future.set_result(work())
         except BaseException as error:  # noqa: BLE001 - re-raised in the waiting thread
             future.set_exception(error)
 
-    threading.Thread(target=do, name=f"profile {name}", daemon=True).start()
+    threading.Thread(target=run, name=f"profile {name}", daemon=True).start()
     return future

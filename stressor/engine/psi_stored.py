@@ -1,26 +1,26 @@
 import time
 
-from stressor.core.over_time import Span
-from stressor.core.promql import Profile, Query
-from stressor.engine.metrics import Server, collect
+from stressor.core.over_time import TimeSpan
+from stressor.core.promql import MetricsProfile, PromQuery
+from stressor.engine.metrics import PrometheusServer, run_queries
 from stressor.errors import Refused
 
-CGROUPS = "count(container_memory_rss)"
+CGROUP_COUNT_QUERY = "count(container_memory_rss)"
 """This metric has one series per cgroup, and no other kubelet endpoint exposes it."""
-HEAD_SERIES = "max(prometheus_tsdb_head_series)"
-_CLOCKS_S = 30.0
+HEAD_SERIES_QUERY = "max(prometheus_tsdb_head_series)"
+_MAX_CLOCK_SKEW_S = 30.0
 
 
-def ask(server: Server, timeout_s: float) -> tuple[int, int]:
+def query_stored_counts(server: PrometheusServer, timeout_s: float) -> tuple[int, int]:
     """Return the number of cgroups and of head series in Prometheus.
 
     Raises Refused if either is missing: an empty result is not a count of zero.
     """
-    queries = tuple(Query(text, text, instant=True) for text in (CGROUPS, HEAD_SERIES))
-    now = Span("now", time.time() - 1, time.time())
-    found = collect(Profile("psi-estimate", _CLOCKS_S, queries), [now], server, timeout_s)
-    for one in found:
-        if one.problems:
-            raise Refused(f"--prometheus: {one.name}: {one.problems[0].removesuffix(' (--set)')}")
-    cgroups, head_series = (round(one.figures[0].max) for one in found)
+    queries = tuple(PromQuery(text, text, instant=True) for text in (CGROUP_COUNT_QUERY, HEAD_SERIES_QUERY))
+    now = TimeSpan("now", time.time() - 1, time.time())
+    results = run_queries(MetricsProfile("psi-estimate", _MAX_CLOCK_SKEW_S, queries), [now], server, timeout_s)
+    for result in results:
+        if result.problems:
+            raise Refused(f"--prometheus: {result.name}: {result.problems[0].removesuffix(' (--set)')}")
+    cgroups, head_series = (round(result.stats[0].max) for result in results)
     return cgroups, head_series

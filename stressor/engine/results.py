@@ -11,7 +11,7 @@ from dataclasses import dataclass, field, replace
 
 from stressor.core import events as ev
 from stressor.core.pod_start import describe_blocked_pods
-from stressor.core.verdict import merge
+from stressor.core.verdict import merge_verdicts
 from stressor.engine.clock import Clock
 from stressor.engine.ends import apply_termination_causes
 from stressor.engine.loop import EventQueue
@@ -166,7 +166,7 @@ def merge_pod_results(node: str, pods: int, results: Collection[LoadResult]) -> 
     passed = verdicts.count(Verdict.PASS)
     return LoadResult(
         node,
-        merge(verdicts),
+        merge_verdicts(verdicts),
         {"pods_count": float(pods), "pods_passed_count": float(passed)},
         tuple(f"{count} of {pods} pods: {problem}" for problem, count in problems.items()),
     )

@@ -15,9 +15,9 @@ from stressor.core.alert_silence import AlertMatcher
 from stressor.errors import JournalError, RemoteError
 from stressor.journal import JournalHeader, read_journal
 from stressor.probes import alertmanager_api as api
-from stressor.remote.web import Web
+from stressor.remote.web import WebClient
 from stressor.report import read as facts
-from stressor.report.lines import ascii_only, moment
+from stressor.report.lines import escape_to_ascii, format_timestamp
 
 POLL_INTERVAL_S = 0.5
 REQUEST_TIMEOUT_S = 5.0
@@ -39,7 +39,7 @@ class SilencedRun:
 class AlertmanagerClient:
     """An Alertmanager and the matchers to silence in it."""
 
-    web: Web
+    web: WebClient
     matchers: tuple[AlertMatcher, ...]
 
     def create_silence(self, run: SilencedRun) -> str:
@@ -115,12 +115,12 @@ class _SilenceWatcher:
         return None
 
     def _silence_run(self, run: SilencedRun) -> None:
-        end = moment(run.end_unix_s)
+        end = format_timestamp(run.end_unix_s)
         try:
             silence_id = self._client.create_silence(run)
         except (RemoteError, ValueError) as error:
             # The silence may exist even though the request failed.
-            reason = ascii_only(str(error))
+            reason = escape_to_ascii(str(error))
             self._warn(f"could not silence alerts (any silence that was created ends at {end}): {reason}")
             return
         self._warn(f"alerts are silenced until {end} at the latest: silence {silence_id}")
@@ -129,7 +129,7 @@ class _SilenceWatcher:
         try:
             self._client.expire_silence(silence_id)
         except (RemoteError, ValueError) as error:
-            reason = ascii_only(str(error))
+            reason = escape_to_ascii(str(error))
             warning = f"alerts may be silenced until {end}: {reason}"
             self._warn(f"{warning}; to end the silence: amtool silence expire {silence_id}")
 

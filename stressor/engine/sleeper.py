@@ -7,7 +7,7 @@ in a transient systemd scope with RuntimeMaxSec (I2), so it expires whatever hap
 from dataclasses import dataclass
 from enum import StrEnum
 
-from stressor.checks.base import parse_facts, script_argv
+from stressor.checks.base import build_script_argv, parse_facts
 from stressor.model import Host
 from stressor.remote.base import CommandOutcome, Completed, Remote, TimedOut, Unreachable
 
@@ -100,7 +100,7 @@ def start_canary(
     `is_second` uses another unit name, because systemd may not have collected the first canary's scope yet.
     """
     unit_suffix = "_again" if is_second else ""
-    facts = _run_script(remote, script_argv("drill", _START_SCRIPT, run, str(seconds), unit_suffix))
+    facts = _run_script(remote, build_script_argv("drill", _START_SCRIPT, run, str(seconds), unit_suffix))
     pid, start, isolation = (facts.get(key, "") for key in ("pid", "start", "place"))
     if not pid.isdecimal() or not start.isdecimal() or isolation not in tuple(CanaryIsolation):
         problems = [facts[key] for key in ("scope", "problem") if facts.get(key)]
@@ -110,13 +110,13 @@ def start_canary(
 
 def is_canary_gone(remote: Remote, canary: Canary) -> bool | None:
     """Check /proc on the host, independently of the guard. Return None if the host did not answer."""
-    facts = _run_script(remote, script_argv("drill", _CHECK_SCRIPT, str(canary.pid), canary.start))
+    facts = _run_script(remote, build_script_argv("drill", _CHECK_SCRIPT, str(canary.pid), canary.start))
     return {"gone": True, "alive": False}.get(facts.get("sleep", ""))
 
 
 def kill_canary(remote: Remote, canary: Canary) -> bool | None:
     """Kill by pid and start time, skipping the scan for marks, which can be slow. Returns as `is_canary_gone`."""
-    facts = _run_script(remote, script_argv("drill", _KILL_SCRIPT, str(canary.pid), canary.start))
+    facts = _run_script(remote, build_script_argv("drill", _KILL_SCRIPT, str(canary.pid), canary.start))
     return {"gone": True, "alive": False}.get(facts.get("sleep", ""))
 
 
@@ -127,7 +127,7 @@ def _run_script(remote: Remote, argv: tuple[str, ...]) -> dict[str, str]:
     facts = parse_facts("drill", outcome.stdout.decode("utf-8", "replace"))
     if facts is None:
         return {"problem": "the output was truncated"}
-    return {key: facts.one(key) or "" for key in facts.values}
+    return {key: facts.get_last(key) or "" for key in facts.values}
 
 
 def _describe_failure(outcome: CommandOutcome) -> str:

@@ -27,9 +27,9 @@ from stressor.probes import etcd_snapshot
 from stressor.probes.etcd_snapshot import SnapshotChunk, is_valid_snapshot_size, parse_snapshot_chunk
 from stressor.remote.base import Completed, Remote
 from stressor.remote.command import get_last_line
-from stressor.remote.endpoint import Endpoint, ask_for_lines
+from stressor.remote.endpoint import HostEndpoint, stream_endpoint_lines
 from stressor.remote.local import LocalRemote
-from stressor.system import exists
+from stressor.system import path_exists
 
 DOWNLOAD_BUDGET_S = 3600.0
 """Time limit for the download: 8 GiB, etcd's suggested maximum db size, at 3 MiB/s."""
@@ -100,8 +100,8 @@ class SnapshotDownloader:
         assert files is not None
         assert gateway is not None
         remote, tls = self._connect_with_tls(host, files)
-        endpoint = Endpoint(gateway.address, gateway.port, tls)
-        lines = ask_for_lines(
+        endpoint = HostEndpoint(gateway.address, gateway.port, tls)
+        lines = stream_endpoint_lines(
             remote,
             endpoint,
             etcd_snapshot.SNAPSHOT_PATH,
@@ -164,7 +164,7 @@ class SnapshotDownloader:
 
 def require_unused_path(path: Path) -> None:
     """Raise Refused if `path` exists."""
-    if exists(path) or path.is_symlink():
+    if path_exists(path) or path.is_symlink():
         raise Refused(f"{path} already exists and is not overwritten. Choose another path with --out")
 
 

@@ -4,14 +4,14 @@ from dataclasses import dataclass
 
 
 @dataclass(frozen=True, slots=True)
-class Wakeup:
+class WakeupPipe:
     """A self-pipe that wakes a thread in `select`. `reader` is readable from `wake` until `drain`."""
 
     reader: int
     writer: int
 
     @classmethod
-    def create(cls) -> "Wakeup":
+    def create(cls) -> "WakeupPipe":
         reader, writer = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
         return cls(reader, writer)
 

@@ -8,7 +8,7 @@ from stressor.core.api_load import DEFAULT_RATE_PER_S
 from stressor.core.evidence import PhaseEvidence, StepEvidence
 from stressor.core.findings import Finding, Measurement, PhaseResult
 from stressor.core.validity import describe_leader_change, find_invalid_reasons
-from stressor.core.verdict import merge
+from stressor.core.verdict import merge_verdicts
 from stressor.findings import by_verb
 from stressor.findings.api_facts import ApiServerStats, read_server_stats
 from stressor.findings.api_figures import describe_throttling, find_exempting_servers, measure_api_step
@@ -59,7 +59,7 @@ def evaluate_api_phase(phase: PhaseEvidence) -> PhaseResult:
     return PhaseResult(
         phase=phase.phase,
         kind=phase.kind,
-        verdict=merge((sustained, validity, ready.verdict)),
+        verdict=merge_verdicts((sustained, validity, ready.verdict)),
         measured=_summarize_best_rate([entry for entry in valid_steps if not any(_describe_failures(entry))]),
         limit=f"no errors, write p99 under {WRITE_LIMIT_S:g} s, API ready",
         bottleneck=_find_bottleneck(valid_steps),

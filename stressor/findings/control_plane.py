@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 from stressor.core.evidence import PhaseEvidence, StepEvidence
 from stressor.core.findings import Finding, Measurement, PhaseResult
 from stressor.core.validity import find_etcd_leaders, find_invalid_reasons
-from stressor.core.verdict import merge
+from stressor.core.verdict import merge_verdicts
 from stressor.core.write_capacity import (
     MAX_WRITE_LATENCY_S,
     MIN_THROUGHPUT_RATIO,
@@ -44,7 +44,9 @@ def evaluate_control_plane_phase(phase: PhaseEvidence) -> PhaseResult:
     return PhaseResult(
         phase=phase.phase,
         kind=phase.kind,
-        verdict=merge((_evaluate_throughput(smallest), ready.verdict, *(finding.severity for finding in stalled))),
+        verdict=merge_verdicts(
+            (_evaluate_throughput(smallest), ready.verdict, *(finding.severity for finding in stalled))
+        ),
         measured=", ".join(
             (_format_rates([perf for _, perf in valid_steps]) or "no valid step", *_describe_outage(ready))
         ),
@@ -69,7 +71,7 @@ def _select_smallest_load(perfs: Sequence[WritePerf]) -> list[WritePerf]:
 
 
 def _evaluate_throughput(perfs: Sequence[WritePerf]) -> Verdict:
-    return merge(Verdict.FAIL if describe_missed_limits(perf) else Verdict.PASS for perf in perfs)
+    return merge_verdicts(Verdict.FAIL if describe_missed_limits(perf) else Verdict.PASS for perf in perfs)
 
 
 def _describe_outage(ready: ApiReadiness) -> Iterator[str]:

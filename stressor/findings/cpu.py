@@ -28,7 +28,7 @@ from stressor.core.validity import (
 )
 from stressor.findings import afterwards, by_verb, led_turns, plain, turns
 from stressor.formatting import format_number
-from stressor.literals import share
+from stressor.literals import try_parse_percent
 from stressor.model import Verdict
 
 CLIENT_LATENCY_SIGNAL = "apiserver_readyz_s"
@@ -102,7 +102,7 @@ def is_ramp(phase: PhaseEvidence) -> bool:
 def measure_busy_cores(step: StepEvidence) -> BusyCores:
     """Compute busy cores from the CPU time of stress-ng's workers, averaged over the nodes."""
     params = {**CPU_DEFAULTS, **step.params}
-    workers, load = params["workers"], share(params["load"])
+    workers, load = params["workers"], try_parse_percent(params["load"])
     requested = workers * load if isinstance(workers, int) and load else 0.0
     times = [(result.metrics.get("cpu_time_s"), result.metrics.get("wall_s")) for result in step.results]
     achieved = [cpu_s / wall_s for cpu_s, wall_s in times if cpu_s is not None and wall_s]

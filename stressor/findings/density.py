@@ -21,7 +21,7 @@ from stressor.core.startups import (
     split_kubelet_stage,
 )
 from stressor.core.validity import describe_leader_change
-from stressor.core.verdict import merge
+from stressor.core.verdict import merge_verdicts
 from stressor.findings.readiness import evaluate_readiness
 from stressor.formatting import format_number
 from stressor.model import Verdict
@@ -79,7 +79,7 @@ def evaluate_density_phase(phase: PhaseEvidence) -> PhaseResult:
     limit_s = _parse_number(burst.step.params.get("startup_limit_s")) or STARTUP_LIMIT_S
     stages = tuple(_evaluate_stage(burst, stage, limit_s) for stage in _measure_stages(burst))
     ready = evaluate_readiness(phase)
-    verdict = merge((ready.verdict, *(entry.verdict for entry in stages)))
+    verdict = merge_verdicts((ready.verdict, *(entry.verdict for entry in stages)))
     rates = compute_start_rates(_select_pods_without_pull(burst))
     capacities = _read_capacities(burst.step)
     return PhaseResult(

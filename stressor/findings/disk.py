@@ -5,7 +5,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from stressor.core.evidence import PhaseEvidence, StepEvidence
 from stressor.core.findings import Finding, Measurement, PhaseResult
 from stressor.core.validity import find_invalid_reasons
-from stressor.core.verdict import merge
+from stressor.core.verdict import merge_verdicts
 from stressor.findings import fsync
 from stressor.findings.order import format_step_reasons, sort_findings
 from stressor.findings.part import NodeStepResult, format_step_rate
@@ -29,7 +29,7 @@ def evaluate_disk_phase(phase: PhaseEvidence) -> PhaseResult:
     ]
     slowdowns = tuple(report_etcd_slowdowns(phase))
     findings = dict.fromkeys([*(finding for part in parts for finding in part.findings), *slowdowns])
-    verdict = merge(
+    verdict = merge_verdicts(
         [
             *(part.verdict for part in parts),
             *(Verdict.UNKNOWN for _ in invalid),

@@ -11,7 +11,7 @@ from stressor.core.hysteresis import LatencyRecoveryState
 from stressor.core.knee import SLO_RATIO, InconclusiveRamp, Knee, RampStep
 from stressor.core.shortage import SETUP_TOPIC, CollectionPoint, get_node_state, get_number
 from stressor.core.validity import describe_missing_readings, find_invalid_reasons
-from stressor.core.verdict import merge
+from stressor.core.verdict import merge_verdicts
 from stressor.findings import afterwards
 from stressor.findings.order import format_step_reasons, sort_findings
 from stressor.formatting import format_number
@@ -65,7 +65,7 @@ def evaluate_memory_phase(phase: PhaseEvidence) -> PhaseResult:
     return PhaseResult(
         phase=phase.phase,
         kind=phase.kind,
-        verdict=merge(verdicts),
+        verdict=merge_verdicts(verdicts),
         measured=_summarize_load(valid_steps, len(phase.steps)),
         limit=LIMIT_WITH_LATENCY if is_latency_compared(phase) else LIMIT_WITHOUT_LATENCY,
         bottleneck="memory" if exhaustions else "",

@@ -22,7 +22,7 @@ from stressor.core.overlay import (
 )
 from stressor.core.signflip import CONFIDENCE, PairedRatio, compare_pairs
 from stressor.core.validity import find_invalid_reasons
-from stressor.core.verdict import merge
+from stressor.core.verdict import merge_verdicts
 from stressor.findings.network_facts import read_node_facts
 from stressor.findings.order import format_step_reasons, sort_findings
 from stressor.formatting import format_number
@@ -125,7 +125,7 @@ def evaluate_network_phase(phase: PhaseEvidence) -> PhaseResult:
     return PhaseResult(
         phase=phase.phase,
         kind=phase.kind,
-        verdict=merge(result.verdict for result in results),
+        verdict=merge_verdicts(result.verdict for result in results),
         measured=_summarize_throughput(variants, worst),
         limit=f"at least {MIN_OVERLAY_RATIO:.0%} of node throughput" if worst else "",
         bottleneck=_find_bottleneck(worst),

@@ -15,7 +15,7 @@ from stressor.core.findings import Finding, Measurement, PhaseResult
 from stressor.core.flaps import find_flaps, select_flaps_started_in
 from stressor.core.knee import SLO_RATIO
 from stressor.core.validity import describe_leader_change, find_invalid_reasons
-from stressor.core.verdict import merge
+from stressor.core.verdict import merge_verdicts
 from stressor.findings import afterwards, leaks, memory, pressure
 from stressor.findings.drift import LatencyDrift, get_outer_thirds, measure_drift
 from stressor.findings.order import format_step_reasons, sort_findings
@@ -77,7 +77,9 @@ def evaluate_soak_phase(phase: PhaseEvidence) -> PhaseResult:
     drifted = (entry.subject for entry in drifts if entry.drift.verdict is Verdict.FAIL)
     reasons = (*_collect_reasons(phase, drifts), *ready.reasons, *afterwards.describe_unrecovered_servers(recoveries))
     has_failure = any(entry.severity is Verdict.FAIL for entry in findings)
-    verdict = merge((Verdict.FAIL if has_failure else Verdict.PASS, Verdict.UNKNOWN if reasons else Verdict.PASS))
+    verdict = merge_verdicts(
+        (Verdict.FAIL if has_failure else Verdict.PASS, Verdict.UNKNOWN if reasons else Verdict.PASS)
+    )
     return PhaseResult(
         phase=phase.phase,
         kind=phase.kind,

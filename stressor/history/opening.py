@@ -18,7 +18,7 @@ from sqlalchemy.exc import ArgumentError, SQLAlchemyError
 from stressor.checks.blast_radius import find_mount, is_network_filesystem
 from stressor.errors import ConfigError, HistoryError
 from stressor.history.tables import REVISION_TABLE, REVISIONS
-from stressor.system import exists
+from stressor.system import path_exists
 
 BUSY_TIMEOUT_S = 30.0
 """How long a writer waits for another. Writing a run takes milliseconds."""
@@ -173,8 +173,8 @@ def _open_sqlite(path: Path) -> Engine:
     refuse_network_filesystem(path)
     try:
         # Check the WAL first: a concurrent creator makes the database before its WAL.
-        has_wal = exists(Path(f"{path}-wal"))
-        if not exists(path):
+        has_wal = path_exists(Path(f"{path}-wal"))
+        if not path_exists(path):
             if has_wal:
                 raise ConfigError((f"{path}-wal: {_ORPHAN_WAL_HINT}",))
             _create_database(path)

@@ -14,7 +14,7 @@ from stressor.kube.base import JobFacts, Lease, Leftover, NodeFacts, PodFacts
 from stressor.kube.pods import PodTimes
 from stressor.kube.rewritten import has_run_marker
 from stressor.model import Taint
-from stressor.quantity import quantity
+from stressor.quantity import parse_quantity
 from stressor.workloads.job import (
     ABORT_ANNOTATION,
     CONTAINER,
@@ -45,7 +45,7 @@ def get_annotations(resource: ApiObject) -> Mapping[str, str]:
 def parse_node(node: ApiObject) -> NodeFacts:
     meta, spec, status = get_metadata(node), node.get("spec") or {}, node.get("status") or {}
     allocatable, info = status.get("allocatable") or {}, status.get("nodeInfo") or {}
-    memory, pods = quantity(allocatable.get("memory")), quantity(allocatable.get("pods"))
+    memory, pods = parse_quantity(allocatable.get("memory")), parse_quantity(allocatable.get("pods"))
     addresses = status.get("addresses") or []
     taints = spec.get("taints") or []
     return NodeFacts(
@@ -58,7 +58,7 @@ def parse_node(node: ApiObject) -> NodeFacts:
         control_plane=f"{_ROLE_PREFIX}control-plane" in get_labels(node),
         addresses=tuple(a.get("address", "") for a in addresses),
         taints=tuple(Taint(t.get("key") or "", t.get("effect") or "", t.get("value") or "") for t in taints),
-        cpu_cores=quantity(allocatable.get("cpu")),
+        cpu_cores=parse_quantity(allocatable.get("cpu")),
         memory_bytes=None if memory is None else math.floor(memory),
         kubelet_version=info.get("kubeletVersion", ""),
         kernel_version=info.get("kernelVersion", ""),

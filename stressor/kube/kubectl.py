@@ -8,7 +8,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from stressor.errors import KubeError
-from stressor.supervisor import supervise
+from stressor.supervisor import build_supervised_argv
 
 SLACK_S = 30.0
 """Added to kubectl's timeout, which does not cover authentication and its first requests."""
@@ -45,7 +45,7 @@ class Kubectl:
         command = f"kubectl {args[0]} {node}"
         try:
             child = subprocess.Popen(
-                supervise((self.program, f"--context={self.context}", *args, "--", node)),
+                build_supervised_argv((self.program, f"--context={self.context}", *args, "--", node)),
                 env={**os.environ, "KUBECONFIG": os.pathsep.join(self.kubeconfigs)},
                 stdin=subprocess.DEVNULL,
                 stdout=subprocess.DEVNULL,

@@ -7,7 +7,7 @@ from stressor.kube.facts import ApiObject, get_annotations, get_labels, get_meta
 from stressor.kube.limits import LimitFacts, LimitRangeFacts, QuotaFacts
 from stressor.kube.pods import NodeRequests
 from stressor.kube.volumes import FreeVolume, StorageClassFacts
-from stressor.quantity import quantity
+from stressor.quantity import parse_quantity
 from stressor.workloads.job import RUN_LABEL
 
 _DEFAULT_CLASS_ANNOTATIONS = (
@@ -232,8 +232,8 @@ def _get_pod_request(spec: Mapping[str, Any], resource: str) -> float | None:
     """
     pod_level = ((spec.get("resources") or {}).get("requests") or {}).get(resource)
     overhead = (spec.get("overhead") or {}).get(resource, "0")
-    requested = quantity(pod_level) if pod_level is not None else _sum_container_requests(spec, resource)
-    return _sum_or_none((requested, quantity(overhead)))
+    requested = parse_quantity(pod_level) if pod_level is not None else _sum_container_requests(spec, resource)
+    return _sum_or_none((requested, parse_quantity(overhead)))
 
 
 def _sum_container_requests(spec: Mapping[str, Any], resource: str) -> float | None:
@@ -252,7 +252,7 @@ def _sum_container_requests(spec: Mapping[str, Any], resource: str) -> float | N
 
 def _get_container_request(container: Mapping[str, Any], resource: str) -> float | None:
     requests = (container.get("resources") or {}).get("requests") or {}
-    return quantity(requests.get(resource, "0"))
+    return parse_quantity(requests.get(resource, "0"))
 
 
 def _sum_or_none(values: Iterable[float | None]) -> float | None:
@@ -268,7 +268,7 @@ def _sum_or_none(values: Iterable[float | None]) -> float | None:
 def _parse_quantities(quantities: object) -> Mapping[str, float | None]:
     if not isinstance(quantities, Mapping):
         return {}
-    return {str(name): quantity(text) for name, text in quantities.items()}
+    return {str(name): parse_quantity(text) for name, text in quantities.items()}
 
 
 def _parse_scopes(spec: Mapping[str, Any]) -> tuple[str, ...]:

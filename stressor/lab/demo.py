@@ -67,7 +67,7 @@ class Stage:
 @click.option(
     "--phases",
     type=click.Path(exists=True, file_okay=False, path_type=Path),
-    default=shipped.folder("phases"),
+    default=shipped.get_data_dir("phases"),
     help="Directory that holds demo-cpu.yaml and demo-disk.yaml.",
 )
 @click.option("--simulated", is_flag=True, help="Replay a simulated incident in 20 s. Needs no root or cluster.")

@@ -176,5 +176,5 @@ def places(environ: Mapping[str, str] | None = None) -> Places:
         cache=Path(cache).absolute() if cache else _base(env, "XDG_CACHE_HOME", ".cache"),
         state=(Path(state).absolute() if state else _base(env, "XDG_STATE_HOME", ".local/state")) / "lab",
         cache_chosen=bool(cache),
-        image_folder=shipped.folder("image"),
+        image_folder=shipped.get_data_dir("image"),
     )

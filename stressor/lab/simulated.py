@@ -16,9 +16,9 @@ from stressor.engine.clock import BootClock
 from stressor.errors import StressorError
 from stressor.journal import JournalHeader, JournalRecord, JournalWriter, read_journal
 from stressor.model import Plan
-from stressor.report.lines import row
+from stressor.report.lines import format_row
 from stressor.report.page.render import render_html_report
-from stressor.supervisor import supervise
+from stressor.supervisor import build_supervised_argv
 from stressor.testing.incident import NEIGHBOUR, incident
 from stressor.testing.recorded import records
 
@@ -37,7 +37,7 @@ def show(state: Path) -> None:
     path, clock = state / "simulated" / sim.plan.run / "journal.jsonl", BootClock.start()
     click.echo(MADE_UP)
     journal = JournalWriter(path, header(sim.plan, clock.unix_s(), clock.anchor_s), clock=clock.now_s)
-    with subprocess.Popen(supervise((sys.executable, "-m", "stressor", "watch", str(path)))) as watch:
+    with subprocess.Popen(build_supervised_argv((sys.executable, "-m", "stressor", "watch", str(path)))) as watch:
         try:
             _play(records(sim), journal, clock)
             if watch.wait(PATIENCE_S) != 0:
@@ -46,7 +46,7 @@ def show(state: Path) -> None:
             watch.terminate()
     page = path.with_name("report.html")
     page.write_text(render_html_report(read_journal(path)), encoding="utf-8")
-    click.echo("\n".join(["", *row("SIMULATED", STORY), f"PAGE      {page.as_uri()}"]))
+    click.echo("\n".join(["", *format_row("SIMULATED", STORY), f"PAGE      {page.as_uri()}"]))
 
 
 def header(plan: Plan, unix_s: float, boot_s: float) -> JournalHeader:

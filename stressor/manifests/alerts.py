@@ -8,23 +8,23 @@ from collections.abc import Iterator
 
 from stressor.manifests.rbac import Manifest
 
-DAY_HOURS = 24
+HOURS_PER_DAY = 24
 MISSING_AFTER_H = 26
 """A nightly run counts as missing after a day and two hours, by default."""
-MEMORY_DAYS = 7
+LOOKBACK_DAYS = 7
 """How long the missing-run alert keeps firing after the textfile, or its host, is gone."""
-_BY = "max by (cluster, suite)"
+_MAX_BY_SUITE = "max by (cluster, suite)"
 
 
-def rules(missing_after_hours: int) -> Manifest:
+def build_alert_rules(missing_after_hours: int) -> Manifest:
     """Build a file for `rule_files`. A nightly run is missing if none has ended for `missing_after_hours`."""
-    return {"groups": [{"name": "stressor", "rules": list(_rules(missing_after_hours))}]}
+    return {"groups": [{"name": "stressor", "rules": list(_generate_alerts(missing_after_hours))}]}
 
 
-def _rules(missing_after_hours: int) -> Iterator[Manifest]:
-    yield _alert(
+def _generate_alerts(missing_after_hours: int) -> Iterator[Manifest]:
+    yield _build_alert(
         "StressorLoadNotProvenDead",
-        f"{_BY} (stressor_run_load_unproven) == 1",
+        f"{_MAX_BY_SUITE} (stressor_run_load_unproven) == 1",
         # A briefly stopped process looks like a killed one.
         "30s",
         "critical",
@@ -33,9 +33,10 @@ def _rules(missing_after_hours: int) -> Iterator[Manifest]:
         "Abort does not need the Kubernetes API. Repeat it until it exits with 0. "
         "Then rewrite the run's textfile, if it has one: stressor exporter textfile RUN --out FILE.prom",
     )
-    yield _alert(
+    yield _build_alert(
         "StressorRunOverdue",
-        f"{_BY} (stressor_run_deadline_timestamp_seconds) < time() and {_BY} (stressor_run_running) == 1",
+        f"{_MAX_BY_SUITE} (stressor_run_deadline_timestamp_seconds) < time() "
+        f"and {_MAX_BY_SUITE} (stressor_run_running) == 1",
         # A run that is stopped at its deadline has two minutes to verify the kill and clean up.
         "5m",
         "critical",
@@ -43,26 +44,26 @@ def _rules(missing_after_hours: int) -> Iterator[Manifest]:
         "All load of {{ $labels.suite }} should have ended at {{ $value | humanizeTimestamp }}. "
         "`stressor status` shows its current stage.",
     )
-    days = max(MEMORY_DAYS, 4 * missing_after_hours // DAY_HOURS)
+    days = max(LOOKBACK_DAYS, 4 * missing_after_hours // HOURS_PER_DAY)
     ended = f"last_over_time(stressor_run_end_timestamp_seconds[{days}d])"
-    yield _alert(
+    yield _build_alert(
         "StressorNightMissing",
-        f"time() - {_BY} ({ended}) > {missing_after_hours} * 3600",
+        f"time() - {_MAX_BY_SUITE} ({ended}) > {missing_after_hours} * 3600",
         "15m",
         "warning",
         "No run of {{ $labels.suite }} on {{ $labels.cluster }} has ended for "
         "{{ $value | humanizeDuration }}: check why none started",
         "Check the timer or CI job that starts it. `stressor preflight` shows whether a run would be refused now.",
     )
-    yield _alert(
+    yield _build_alert(
         "StressorNightNotPassed",
-        f'{_BY} (stressor_run_verdict{{verdict!="pass"}}) == 1',
+        f'{_MAX_BY_SUITE} (stressor_run_verdict{{verdict!="pass"}}) == 1',
         "1m",
         "warning",
         "The last run of {{ $labels.suite }} on {{ $labels.cluster }} did not pass: see `stressor report`",
         "It failed, was stopped, or produced no valid measurement.",
     )
-    yield _alert(
+    yield _build_alert(
         "StressorRegressionConfirmed",
         'max by (cluster, suite, metric) (stressor_regression{standing="confirmed"}) == 1',
         "1m",
@@ -73,7 +74,7 @@ def _rules(missing_after_hours: int) -> Iterator[Manifest]:
         "Fix the reported change, or acknowledge it in the --ack file.",
     )
 
-    yield _alert(
+    yield _build_alert(
         "StressorRunNotShown",
         "max(stressor_unreadable_journals) > 0",
         "5m",
@@ -83,11 +84,11 @@ def _rules(missing_after_hours: int) -> Iterator[Manifest]:
     )
 
 
-def _alert(name: str, query: str, lasting: str, severity: str, summary: str, description: str) -> Manifest:
+def _build_alert(name: str, query: str, pending_for: str, severity: str, summary: str, description: str) -> Manifest:
     return {
         "alert": name,
         "expr": query,
-        "for": lasting,
+        "for": pending_for,
         "labels": {"severity": severity},
         "annotations": {"summary": summary, "description": description},
     }

@@ -5,21 +5,21 @@ from dataclasses import dataclass
 
 from stressor.errors import ExitCode
 from stressor.manifests.rbac import Manifest
-from stressor.manifests.schedule import DRILL_S, STOP_S, More, whole_s
+from stressor.manifests.schedule import DRILL_TIMEOUT_S, STOP_GRACE_S, NightlyArgs, compute_job_timeout_s
 
-FILES = ("inventory.yaml", "phases.yaml", "kubeconfig", "id_ed25519", "known_hosts")
+SECRET_FILES = ("inventory.yaml", "phases.yaml", "kubeconfig", "id_ed25519", "known_hosts")
 """The keys of the Secret. The inventory refers to the last three by file name only."""
-_NAME = "stressor"
-_CONFIG, _STATE, _TMP = "/etc/stressor", "/var/lib/stressor", "/tmp"
+_RESOURCE_NAME = "stressor"
+_CONFIG_DIR, _STATE_DIR, _TMP_DIR = "/etc/stressor", "/var/lib/stressor", "/tmp"
 _UID = 1000
-_LATE_S = 600
+_STARTING_DEADLINE_S = 600
 """A run that starts later than this has missed its window and is skipped."""
-_FINAL = (ExitCode.NOT_PROVEN_DEAD, ExitCode.BREACH, ExitCode.REGRESSION)
+_FAIL_JOB_CODES = (ExitCode.NOT_PROVEN_DEAD, ExitCode.BREACH, ExitCode.REGRESSION)
 """One rule per code, so that the rule index in the Job's condition identifies the exit code."""
 
 
 @dataclass(frozen=True, slots=True)
-class Nightly:
+class CronJobOptions:
     """Options for the CronJob.
 
     `why_in_pod` states why the tested cluster cannot kill this pod; a run in a pod is refused without it.
@@ -33,12 +33,12 @@ class Nightly:
     why_in_pod: str
     max_duration: str
     max_duration_s: float
-    more: More
+    nightly_args: NightlyArgs
 
 
-def cronjob(told: Nightly) -> tuple[Manifest, ...]:
+def build_cronjob_manifests(options: CronJobOptions) -> tuple[Manifest, ...]:
     """Build the PVC for the state directory and the CronJob, in apply order."""
-    metadata = {"name": _NAME, "namespace": told.namespace}
+    metadata = {"name": _RESOURCE_NAME, "namespace": options.namespace}
     claim = {
         "apiVersion": "v1",
         "kind": "PersistentVolumeClaim",
@@ -46,38 +46,38 @@ def cronjob(told: Nightly) -> tuple[Manifest, ...]:
         "spec": {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "5Gi"}}},
     }
     spec = {
-        "schedule": told.schedule,
-        "timeZone": told.time_zone,
+        "schedule": options.schedule,
+        "timeZone": options.time_zone,
         "concurrencyPolicy": "Forbid",
-        "startingDeadlineSeconds": _LATE_S,
-        "jobTemplate": {"spec": _job(told)},
+        "startingDeadlineSeconds": _STARTING_DEADLINE_S,
+        "jobTemplate": {"spec": _build_job_spec(options)},
     }
     return claim, {"apiVersion": "batch/v1", "kind": "CronJob", "metadata": metadata, "spec": spec}
 
 
-def _job(told: Nightly) -> Manifest:
+def _build_job_spec(options: CronJobOptions) -> Manifest:
     """Build the Job spec. It is never retried, whatever ended it."""
     return {
         "backoffLimit": 0,
-        "activeDeadlineSeconds": DRILL_S + whole_s(told.max_duration_s, told.more),
-        "podFailurePolicy": {"rules": [_fails(code) for code in _FINAL]},
-        "template": {"spec": _pod(told)},
+        "activeDeadlineSeconds": DRILL_TIMEOUT_S + compute_job_timeout_s(options.max_duration_s, options.nightly_args),
+        "podFailurePolicy": {"rules": [_build_failure_rule(code) for code in _FAIL_JOB_CODES]},
+        "template": {"spec": _build_pod_spec(options)},
     }
 
 
-def _fails(code: ExitCode) -> Manifest:
+def _build_failure_rule(code: ExitCode) -> Manifest:
     codes = {"containerName": "run", "operator": "In", "values": [int(code)]}
     return {"action": "FailJob", "onExitCodes": codes}
 
 
-def _pod(told: Nightly) -> Manifest:
-    own = ("--max-duration", told.max_duration, "--accept", f"orchestrator={told.why_in_pod}")
-    words = ("stressor", "nightly", f"{_CONFIG}/phases.yaml", *own, *told.more.words)
+def _build_pod_spec(options: CronJobOptions) -> Manifest:
+    fixed_args = ("--max-duration", options.max_duration, "--accept", f"orchestrator={options.why_in_pod}")
+    args = ("stressor", "nightly", f"{_CONFIG_DIR}/phases.yaml", *fixed_args, *options.nightly_args.args)
     # Kubernetes expands $(NAME) in a command; $$ escapes $.
-    run = [word.replace("$", "$$") for word in words]
+    command = [arg.replace("$", "$$") for arg in args]
     return {
         "restartPolicy": "Never",
-        "terminationGracePeriodSeconds": STOP_S,
+        "terminationGracePeriodSeconds": STOP_GRACE_S,
         # Otherwise `nightly` is PID 1 and ignores SIGTERM until its run begins (signal(7): PID 1 has no default
         # handlers). It would start the load and then be killed with the load alive.
         "shareProcessNamespace": True,
@@ -93,25 +93,25 @@ def _pod(told: Nightly) -> Manifest:
             "seccompProfile": {"type": "RuntimeDefault"},
         },
         # The run decides whether a failed drill blocks it.
-        "initContainers": [_container("drill", told.image, ["sh", "-c", "stressor drill || true"])],
-        "containers": [_container("run", told.image, run)],
+        "initContainers": [_build_container("drill", options.image, ["sh", "-c", "stressor drill || true"])],
+        "containers": [_build_container("run", options.image, command)],
         "volumes": [
             # Kubernetes adds group read permission to 0400. ssh accepts such a key.
-            {"name": "config", "secret": {"secretName": _NAME, "defaultMode": 0o400}},
-            {"name": "state", "persistentVolumeClaim": {"claimName": _NAME}},
+            {"name": "config", "secret": {"secretName": _RESOURCE_NAME, "defaultMode": 0o400}},
+            {"name": "state", "persistentVolumeClaim": {"claimName": _RESOURCE_NAME}},
             {"name": "tmp", "emptyDir": {}},
         ],
     }
 
 
-def _container(name: str, image: str, command: list[str]) -> Manifest:
+def _build_container(name: str, image: str, command: list[str]) -> Manifest:
     return {
         "name": name,
         "image": image,
         "command": command,
         "env": [
             *({"name": key, "value": value} for key, value in _ENV.items()),
-            *(_of_secret(variable, key) for variable, key in _STORE.items()),
+            *(_build_secret_env_var(variable, key) for variable, key in _HISTORY_SECRET_KEYS.items()),
         ],
         "resources": {
             "requests": {"cpu": "500m", "memory": "256Mi"},
@@ -123,22 +123,22 @@ def _container(name: str, image: str, command: list[str]) -> Manifest:
             "readOnlyRootFilesystem": True,
         },
         "volumeMounts": [
-            {"name": "config", "mountPath": _CONFIG, "readOnly": True},
-            {"name": "state", "mountPath": _STATE},
-            {"name": "tmp", "mountPath": _TMP},
+            {"name": "config", "mountPath": _CONFIG_DIR, "readOnly": True},
+            {"name": "state", "mountPath": _STATE_DIR},
+            {"name": "tmp", "mountPath": _TMP_DIR},
         ],
     }
 
 
-def _of_secret(variable: str, key: str) -> Manifest:
-    found = {"name": _NAME, "key": key, "optional": True}
-    return {"name": variable, "valueFrom": {"secretKeyRef": found}}
+def _build_secret_env_var(variable: str, key: str) -> Manifest:
+    reference = {"name": _RESOURCE_NAME, "key": key, "optional": True}
+    return {"name": variable, "valueFrom": {"secretKeyRef": reference}}
 
 
-_STORE: Mapping[str, str] = {"STRESSOR_HISTORY": "history", "PGPASSWORD": "history-password"}
+_HISTORY_SECRET_KEYS: Mapping[str, str] = {"STRESSOR_HISTORY": "history", "PGPASSWORD": "history-password"}
 """Optional Secret keys by environment variable. Without them the history is kept on the state volume."""
 _ENV: Mapping[str, str] = {
-    "HOME": _TMP,
-    "STRESSOR_INVENTORY": f"{_CONFIG}/inventory.yaml",
-    "STRESSOR_STATE": _STATE,
+    "HOME": _TMP_DIR,
+    "STRESSOR_INVENTORY": f"{_CONFIG_DIR}/inventory.yaml",
+    "STRESSOR_STATE": _STATE_DIR,
 }

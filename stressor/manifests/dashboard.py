@@ -6,17 +6,17 @@ from stressor.errors import ExitCode
 from stressor.manifests.alerts import MISSING_AFTER_H
 from stressor.manifests.rbac import Manifest
 
-UID = "stressor"
+DASHBOARD_UID = "stressor"
 """Fixed, so that an import replaces the old dashboard and links keep working."""
-SCHEMA = 39
+GRAFANA_SCHEMA_VERSION = 39
 """The schema of Grafana 10.4. Newer versions also read it."""
-_COLUMNS = 24
-_SOURCE = {"type": "prometheus", "uid": "${datasource}"}
-_OF = 'cluster=~"$cluster", suite=~"$suite"'
-_OF_PHASE = f'{_OF}, phase=~"$phase"'
-_BY = "max by (cluster, suite)"
-_WHO = "{{cluster}} {{suite}}"
-_CODES: Mapping[int, tuple[str, str]] = {
+_GRID_COLUMNS = 24
+_DATASOURCE = {"type": "prometheus", "uid": "${datasource}"}
+_SUITE_MATCHERS = 'cluster=~"$cluster", suite=~"$suite"'
+_PHASE_MATCHERS = f'{_SUITE_MATCHERS}, phase=~"$phase"'
+_PANEL_AGGREGATION = "max by (cluster, suite)"
+_SUITE_LEGEND = "{{cluster}} {{suite}}"
+_EXIT_CODE_MAPPINGS: Mapping[int, tuple[str, str]] = {
     ExitCode.PASS: ("pass", "green"),
     ExitCode.INTERNAL: ("internal error", "red"),
     ExitCode.USAGE: ("configuration error", "orange"),
@@ -33,19 +33,19 @@ _CODES: Mapping[int, tuple[str, str]] = {
     ExitCode.TERMINATED: ("terminated", "yellow"),
 }
 """Red marks the exit codes after which the load is not proven dead."""
-_NEUTRAL = "blue"
+_NEUTRAL_COLOR = "blue"
 _ANNOTATIONS = {
     "name": "stressor runs and phases",
     "datasource": {"type": "grafana", "uid": "-- Grafana --"},
     "enable": True,
-    "iconColor": _NEUTRAL,
+    "iconColor": _NEUTRAL_COLOR,
     "target": {"type": "tags", "tags": ["stressor"], "matchAny": False, "limit": 1000},
 }
 """The query for the region annotations that `nightly --notify` writes."""
 
 
 @dataclass(frozen=True, slots=True)
-class Panel:
+class GrafanaPanel:
     """A dashboard panel. `kind` and `unit` are Grafana's identifiers.
 
     `legend` names a series of `query` and is empty for tables, whose labels are columns. `value_mappings` gives the
@@ -59,167 +59,167 @@ class Panel:
     width: int
     height: int = 8
     unit: str = "none"
-    meanings: Mapping[int, tuple[str, str]] = field(default_factory=dict)
-    color: str = _NEUTRAL
+    value_mappings: Mapping[int, tuple[str, str]] = field(default_factory=dict)
+    color: str = _NEUTRAL_COLOR
     thresholds: Sequence[tuple[float, str]] = ()
 
 
-def _measured(start: str, ends: str, labels: str) -> str:
-    return f'{{__name__=~"stressor_{start}_.+_({ends})", {labels}}}'
+def _select_with_suffix(prefix: str, suffixes: str, labels: str) -> str:
+    return f'{{__name__=~"stressor_{prefix}_.+_({suffixes})", {labels}}}'
 
 
-def _other(start: str, ends: str, labels: str) -> str:
-    name = f'__name__=~"stressor_{start}_.+", __name__!~".+_({ends})"'
+def _select_without_suffix(prefix: str, suffixes: str, labels: str) -> str:
+    name = f'__name__=~"stressor_{prefix}_.+", __name__!~".+_({suffixes})"'
     return f"{{{name}, {labels}}}"
 
 
-_TIMES, _SIZES = "seconds", "bytes|bytes_per_second"
-_FIGURE, _SIGNAL = "{{__name__}} {{phase}}: {{source}}", "{{__name__}} {{source}}"
-_REGRESSION = f"max by (cluster, suite, metric, standing) (stressor_regression{{{_OF}}})"
-PANELS: Sequence[Panel] = (
-    Panel(
+_DURATION_SUFFIXES, _SIZE_SUFFIXES = "seconds", "bytes|bytes_per_second"
+_MEASUREMENT_LEGEND, _SIGNAL_LEGEND = "{{__name__}} {{phase}}: {{source}}", "{{__name__}} {{source}}"
+_REGRESSION_QUERY = f"max by (cluster, suite, metric, standing) (stressor_regression{{{_SUITE_MATCHERS}}})"
+PANELS: Sequence[GrafanaPanel] = (
+    GrafanaPanel(
         "Last exit code",
         "stat",
-        f"{_BY} (stressor_run_exit_code{{{_OF}}})",
-        _WHO,
+        f"{_PANEL_AGGREGATION} (stressor_run_exit_code{{{_SUITE_MATCHERS}}})",
+        _SUITE_LEGEND,
         width=6,
         height=5,
-        meanings=_CODES,
+        value_mappings=_EXIT_CODE_MAPPINGS,
         color="red",
     ),
-    Panel(
+    GrafanaPanel(
         "Time since the last run",
         "stat",
-        f"time() - {_BY} (stressor_run_end_timestamp_seconds{{{_OF}}})",
-        _WHO,
+        f"time() - {_PANEL_AGGREGATION} (stressor_run_end_timestamp_seconds{{{_SUITE_MATCHERS}}})",
+        _SUITE_LEGEND,
         width=6,
         height=5,
         unit="s",
         color="green",
         thresholds=((MISSING_AFTER_H * 3600, "red"),),
     ),
-    Panel(
+    GrafanaPanel(
         "Measurements of the last run",
         "stat",
-        f"max by (cluster, suite, state) (stressor_run_figures{{{_OF}}})",
-        f"{_WHO}: {{{{state}}}}",
+        f"max by (cluster, suite, state) (stressor_run_figures{{{_SUITE_MATCHERS}}})",
+        f"{_SUITE_LEGEND}: {{{{state}}}}",
         width=6,
         height=5,
     ),
-    Panel(
+    GrafanaPanel(
         "Metrics by regression status",
         "stat",
-        f"sum by (standing) ({_REGRESSION})",
+        f"sum by (standing) ({_REGRESSION_QUERY})",
         "{{standing}}",
         width=6,
         height=5,
     ),
-    Panel("Regressions", "table", f"{_REGRESSION} == 1", "", width=12),
-    Panel(
+    GrafanaPanel("Regressions", "table", f"{_REGRESSION_QUERY} == 1", "", width=12),
+    GrafanaPanel(
         "Phase verdicts",
         "table",
-        f"stressor_phase_verdict{{{_OF_PHASE}}} == 1",
+        f"stressor_phase_verdict{{{_PHASE_MATCHERS}}} == 1",
         "",
         width=12,
     ),
-    Panel(
+    GrafanaPanel(
         "Measurements: durations",
         "timeseries",
-        _measured("figure", _TIMES, _OF_PHASE),
-        _FIGURE,
+        _select_with_suffix("figure", _DURATION_SUFFIXES, _PHASE_MATCHERS),
+        _MEASUREMENT_LEGEND,
         width=8,
         unit="s",
     ),
-    Panel(
+    GrafanaPanel(
         "Measurements: bytes",
         "timeseries",
-        _measured("figure", _SIZES, _OF_PHASE),
-        _FIGURE,
+        _select_with_suffix("figure", _SIZE_SUFFIXES, _PHASE_MATCHERS),
+        _MEASUREMENT_LEGEND,
         width=8,
         unit="bytes",
     ),
-    Panel(
+    GrafanaPanel(
         "Measurements: rates, ratios, counts",
         "timeseries",
-        _other("figure", f"{_TIMES}|{_SIZES}", _OF_PHASE),
-        _FIGURE,
+        _select_without_suffix("figure", f"{_DURATION_SUFFIXES}|{_SIZE_SUFFIXES}", _PHASE_MATCHERS),
+        _MEASUREMENT_LEGEND,
         width=8,
     ),
-    Panel(
+    GrafanaPanel(
         "Stage of the latest run",
         "stat",
-        f"stressor_run_stage{{{_OF}}} == 1",
-        f"{_WHO}: {{{{stage}}}}",
+        f"stressor_run_stage{{{_SUITE_MATCHERS}}} == 1",
+        f"{_SUITE_LEGEND}: {{{{stage}}}}",
         width=6,
         height=5,
     ),
-    Panel(
+    GrafanaPanel(
         "Time until the deadline",
         "stat",
-        f"({_BY} (stressor_run_deadline_timestamp_seconds{{{_OF}}}) - time()) "
-        f"and {_BY} (stressor_run_running{{{_OF}}}) == 1",
-        _WHO,
+        f"({_PANEL_AGGREGATION} (stressor_run_deadline_timestamp_seconds{{{_SUITE_MATCHERS}}}) - time()) "
+        f"and {_PANEL_AGGREGATION} (stressor_run_running{{{_SUITE_MATCHERS}}}) == 1",
+        _SUITE_LEGEND,
         width=6,
         height=5,
         unit="s",
         color="red",
         thresholds=((0, "green"),),
     ),
-    Panel(
+    GrafanaPanel(
         "Guards armed",
         "stat",
-        f"sum by (cluster, suite) (stressor_guard_armed{{{_OF}}})",
-        _WHO,
+        f"sum by (cluster, suite) (stressor_guard_armed{{{_SUITE_MATCHERS}}})",
+        _SUITE_LEGEND,
         width=6,
         height=5,
         color="red",
-        thresholds=((1, _NEUTRAL),),
+        thresholds=((1, _NEUTRAL_COLOR),),
     ),
-    Panel(
+    GrafanaPanel(
         "Warnings",
         "stat",
-        f"{_BY} (stressor_run_warnings_total{{{_OF}}})",
-        _WHO,
+        f"{_PANEL_AGGREGATION} (stressor_run_warnings_total{{{_SUITE_MATCHERS}}})",
+        _SUITE_LEGEND,
         width=6,
         height=5,
         color="green",
         thresholds=((1, "yellow"),),
     ),
-    Panel(
+    GrafanaPanel(
         "Signals: durations",
         "timeseries",
-        _measured("signal", _TIMES, _OF),
-        _SIGNAL,
+        _select_with_suffix("signal", _DURATION_SUFFIXES, _SUITE_MATCHERS),
+        _SIGNAL_LEGEND,
         width=12,
         unit="s",
     ),
-    Panel(
+    GrafanaPanel(
         "Signals: ratios, counts",
         "timeseries",
-        _other("signal", _TIMES, _OF),
-        _SIGNAL,
+        _select_without_suffix("signal", _DURATION_SUFFIXES, _SUITE_MATCHERS),
+        _SIGNAL_LEGEND,
         width=12,
     ),
 )
 
 
-def dashboard() -> str:
+def render_dashboard() -> str:
     """Render the dashboard JSON for import or provisioning, with a trailing newline."""
     variables = [
         {"name": "datasource", "label": "Prometheus", "type": "datasource", "query": "prometheus"},
-        *(_variable(name, metric) for name, metric in _VARIABLES),
+        *(_build_variable(name, metric) for name, metric in _VARIABLES),
     ]
     document = {
-        "uid": UID,
+        "uid": DASHBOARD_UID,
         "title": "stressor",
         "tags": ["stressor"],
-        "schemaVersion": SCHEMA,
+        "schemaVersion": GRAFANA_SCHEMA_VERSION,
         "editable": True,
         "refresh": "30s",
         "time": {"from": "now-30d", "to": "now"},
         "annotations": {"list": [_ANNOTATIONS]},
         "templating": {"list": variables},
-        "panels": list(_placed(PANELS)),
+        "panels": list(_lay_out_panels(PANELS)),
     }
     return json.dumps(document, indent=2) + "\n"
 
@@ -231,11 +231,11 @@ _VARIABLES = (
 )
 
 
-def _variable(name: str, metric: str) -> Manifest:
+def _build_variable(name: str, metric: str) -> Manifest:
     return {
         "name": name,
         "type": "query",
-        "datasource": _SOURCE,
+        "datasource": _DATASOURCE,
         "query": f"label_values({metric}, {name})",
         "refresh": 2,
         "multi": True,
@@ -245,22 +245,22 @@ def _variable(name: str, metric: str) -> Manifest:
     }
 
 
-def _placed(panels: Sequence[Panel]) -> Iterator[Manifest]:
+def _lay_out_panels(panels: Sequence[GrafanaPanel]) -> Iterator[Manifest]:
     """Place the panels in rows from left to right. A row is as high as its first panel."""
     x = y = height = 0
     for number, panel in enumerate(panels, 1):
-        if x + panel.width > _COLUMNS:
+        if x + panel.width > _GRID_COLUMNS:
             x, y = 0, y + height
         height = panel.height if x == 0 else height
-        place = {"x": x, "y": y, "w": panel.width, "h": panel.height}
-        yield _panel(number, panel, place)
+        position = {"x": x, "y": y, "w": panel.width, "h": panel.height}
+        yield _build_panel(number, panel, position)
         x += panel.width
 
 
-def _panel(number: int, panel: Panel, place: Manifest) -> Manifest:
+def _build_panel(number: int, panel: GrafanaPanel, position: Manifest) -> Manifest:
     target = {
         "refId": "A",
-        "datasource": _SOURCE,
+        "datasource": _DATASOURCE,
         "expr": panel.query,
         "legendFormat": panel.legend,
         "instant": panel.kind != "timeseries",
@@ -271,18 +271,19 @@ def _panel(number: int, panel: Panel, place: Manifest) -> Manifest:
         "id": number,
         "type": panel.kind,
         "title": panel.title,
-        "datasource": _SOURCE,
-        "gridPos": place,
+        "datasource": _DATASOURCE,
+        "gridPos": position,
         "targets": [target],
-        "fieldConfig": {"defaults": _defaults(panel), "overrides": []},
-        "options": _options(panel),
+        "fieldConfig": {"defaults": _build_field_defaults(panel), "overrides": []},
+        "options": _build_panel_options(panel),
     }
 
 
-def _defaults(panel: Panel) -> Manifest:
+def _build_field_defaults(panel: GrafanaPanel) -> Manifest:
     """Every panel sets its thresholds: Grafana's default is green, and red from 80 on."""
     options = {
-        f"{value:d}": {"text": f"{value:d}: {text}", "color": color} for value, (text, color) in panel.meanings.items()
+        f"{value:d}": {"text": f"{value:d}: {text}", "color": color}
+        for value, (text, color) in panel.value_mappings.items()
     }
     steps = [{"value": value, "color": color} for value, color in ((None, panel.color), *panel.thresholds)]
     return {
@@ -293,7 +294,7 @@ def _defaults(panel: Panel) -> Manifest:
     }
 
 
-def _options(panel: Panel) -> Manifest:
+def _build_panel_options(panel: GrafanaPanel) -> Manifest:
     if panel.kind == "stat":
         reduced = {"calcs": ["lastNotNull"], "fields": "", "values": False}
         return {"reduceOptions": reduced, "textMode": "value_and_name", "colorMode": "value"}

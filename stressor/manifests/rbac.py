@@ -13,10 +13,10 @@ from stressor.checks.rbac import (
 )
 
 Manifest = Mapping[str, object]
-_API = "rbac.authorization.k8s.io"
+_RBAC_GROUP = "rbac.authorization.k8s.io"
 
 
-class Profile(StrEnum):
+class RbacProfile(StrEnum):
     """A preset of permissions."""
 
     READONLY = "readonly"
@@ -25,7 +25,7 @@ class Profile(StrEnum):
 
 
 @dataclass(frozen=True, slots=True)
-class Extras:
+class ExtraPermissions:
     """Optional permissions: for phases of kind api, Ceph placement queries, and OpenShift cluster quotas."""
 
     api_load: bool = False
@@ -33,26 +33,26 @@ class Extras:
     openshift: bool = False
 
 
-def needs(profile: Profile, extras: Extras) -> tuple[Permission, ...]:
+def list_permissions(profile: RbacProfile, extras: ExtraPermissions) -> tuple[Permission, ...]:
     """List the permissions of a profile.
 
     Each run creates a namespace with a new name and RBAC cannot match name patterns, so a run's namespaced permissions
     are granted cluster-wide.
     """
-    sites = {"cluster_quotas": extras.openshift, "ceph": extras.ceph}
-    if profile is Profile.READONLY:
-        return list_preflight_permissions(storage_class=True, **sites)
-    if profile is Profile.PPROF:
+    optional = {"cluster_quotas": extras.openshift, "ceph": extras.ceph}
+    if profile is RbacProfile.READONLY:
+        return list_preflight_permissions(storage_class=True, **optional)
+    if profile is RbacProfile.PPROF:
         return list_profiling_permissions()
-    return list_run_permissions("", storage_class=True, api_load=extras.api_load, calico=True, **sites)
+    return list_run_permissions("", storage_class=True, api_load=extras.api_load, calico=True, **optional)
 
 
-def roles(profile: Profile, extras: Extras, namespace: str) -> tuple[Manifest, ...]:
+def build_rbac_manifests(profile: RbacProfile, extras: ExtraPermissions, namespace: str) -> tuple[Manifest, ...]:
     """Build the service account `stressor-PROFILE` with its roles and bindings, in apply order."""
     name = f"stressor-{profile}"
-    wanted = needs(profile, extras)
+    permissions = list_permissions(profile, extras)
     account = {"kind": "ServiceAccount", "name": name, "namespace": namespace}
-    places = dict.fromkeys(need.namespace for need in wanted)
+    scopes = dict.fromkeys(permission.namespace for permission in permissions)
     return (
         {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": namespace}},
         {
@@ -60,44 +60,50 @@ def roles(profile: Profile, extras: Extras, namespace: str) -> tuple[Manifest, .
             "kind": "ServiceAccount",
             "metadata": {"name": name, "namespace": namespace},
         },
-        *(one for place in sorted(places) for one in _role(name, place, wanted, account)),
+        *(manifest for scope in sorted(scopes) for manifest in _build_role(name, scope, permissions, account)),
     )
 
 
-def _role(name: str, place: str, wanted: Sequence[Permission], account: Mapping[str, str]) -> Iterator[Manifest]:
+def _build_role(
+    name: str, namespace: str, permissions: Sequence[Permission], account: Mapping[str, str]
+) -> Iterator[Manifest]:
     """Build the Role for `namespace`, or the ClusterRole if it is empty, and its binding."""
-    here = [need for need in wanted if need.namespace == place and not _is_covered(need, wanted)]
-    if not here:
+    scoped = [
+        permission
+        for permission in permissions
+        if permission.namespace == namespace and not _is_covered(permission, permissions)
+    ]
+    if not scoped:
         return
-    kind = "Role" if place else "ClusterRole"
-    metadata = {"name": name, **({"namespace": place} if place else {})}
+    kind = "Role" if namespace else "ClusterRole"
+    metadata = {"name": name, **({"namespace": namespace} if namespace else {})}
     yield {
-        "apiVersion": f"{_API}/v1",
+        "apiVersion": f"{_RBAC_GROUP}/v1",
         "kind": kind,
         "metadata": metadata,
-        "rules": list(_rules(here)),
+        "rules": list(_build_rules(scoped)),
     }
     yield {
-        "apiVersion": f"{_API}/v1",
+        "apiVersion": f"{_RBAC_GROUP}/v1",
         "kind": f"{kind}Binding",
         "metadata": metadata,
-        "roleRef": {"apiGroup": _API, "kind": kind, "name": name},
+        "roleRef": {"apiGroup": _RBAC_GROUP, "kind": kind, "name": name},
         "subjects": [account],
     }
 
 
-def _is_covered(need: Permission, wanted: Sequence[Permission]) -> bool:
+def _is_covered(permission: Permission, permissions: Sequence[Permission]) -> bool:
     """Return whether a cluster-wide permission for all such objects already includes this one."""
-    of_all = replace(need, namespace="", name="")
-    return need != of_all and of_all in wanted
+    cluster_wide = replace(permission, namespace="", name="")
+    return permission != cluster_wide and cluster_wide in permissions
 
 
-def _rules(here: Sequence[Permission]) -> Iterator[Mapping[str, object]]:
+def _build_rules(scoped: Sequence[Permission]) -> Iterator[Mapping[str, object]]:
     """Build one rule per resource, and one more for each named object."""
     verbs = defaultdict(list)
-    for need in here:
-        resource = f"{need.resource}/{need.subresource}" if need.subresource else need.resource
-        verbs[need.group, resource, need.name].append(need.verb)
+    for permission in scoped:
+        resource = f"{permission.resource}/{permission.subresource}" if permission.subresource else permission.resource
+        verbs[permission.group, resource, permission.name].append(permission.verb)
     for (group, resource, name), granted in verbs.items():
         if resource.startswith("/"):
             yield {"nonResourceURLs": [resource], "verbs": granted}

@@ -1,14 +1,14 @@
 import re
 from dataclasses import dataclass
 
-from stressor.manifests.schedule import DRILL_S, STOP_S, More, whole_s
+from stressor.manifests.schedule import DRILL_TIMEOUT_S, STOP_GRACE_S, NightlyArgs, compute_job_timeout_s
 
-_PATH = re.compile(r"/[A-Za-z0-9_@+:,./-]*")
-_BARE = re.compile(r"[A-Za-z0-9_@+:,./=-]+")
+_SAFE_PATH = re.compile(r"/[A-Za-z0-9_@+:,./-]*")
+_SAFE_ARGUMENT = re.compile(r"[A-Za-z0-9_@+:,./=-]+")
 
 
 @dataclass(frozen=True, slots=True)
-class Service:
+class SystemdServiceOptions:
     """Options for the systemd service. Paths must pass `is_safe_unit_path`.
 
     `python` is the interpreter that has stressor installed; its console script may be anywhere. `max_duration` is the
@@ -21,49 +21,49 @@ class Service:
     max_duration: str
     max_duration_s: float
     user: str
-    more: More
+    nightly_args: NightlyArgs
 
 
-def usable(path: str) -> bool:
+def is_safe_unit_path(path: str) -> bool:
     """Return whether `path` is absolute and needs no quoting anywhere in a unit file."""
-    return _PATH.fullmatch(path) is not None
+    return _SAFE_PATH.fullmatch(path) is not None
 
 
-def _word(text: str) -> str:
+def _quote_unit_argument(text: str) -> str:
     """Quote printable text as one argument that systemd does not expand (systemd.service(5), "Command lines")."""
-    if _BARE.fullmatch(text):
+    if _SAFE_ARGUMENT.fullmatch(text):
         return text
     escaped = text.replace("\\", "\\\\").replace('"', '\\"')
     return f'"{escaped}"'.replace("%", "%%").replace("$", "$$")
 
 
-def service(told: Service) -> str:
+def render_service_unit(options: SystemdServiceOptions) -> str:
     """Render the .service file. Only a timer or an operator starts it, and it never restarts."""
-    words = (told.phases_path, "--max-duration", told.max_duration, *told.more.words)
+    args = (options.phases_path, "--max-duration", options.max_duration, *options.nightly_args.args)
     return f"""\
 [Unit]
-Description=stressor nightly {told.phases_path}
+Description=stressor nightly {options.phases_path}
 Wants=network-online.target
 After=network-online.target
 
 [Service]
 Type=exec
-User={told.user}
+User={options.user}
 Environment=STRESSOR_STATE=%S/stressor
-Environment=STRESSOR_INVENTORY={told.inventory_path}
+Environment=STRESSOR_INVENTORY={options.inventory_path}
 # The run decides whether a failed drill blocks it.
-ExecStartPre=-{told.python} -m stressor drill
-ExecStart={told.python} -m stressor nightly {" ".join(map(_word, words))}
+ExecStartPre=-{options.python} -m stressor drill
+ExecStart={options.python} -m stressor nightly {" ".join(map(_quote_unit_argument, args))}
 
 # Exit codes 98 and 99 need an operator: never restart the load automatically.
 Restart=no
-TimeoutStartSec={DRILL_S}
+TimeoutStartSec={DRILL_TIMEOUT_S}
 # The run refuses a plan that takes longer. This limit stops a run that hangs.
-RuntimeMaxSec={whole_s(told.max_duration_s, told.more)}
+RuntimeMaxSec={compute_job_timeout_s(options.max_duration_s, options.nightly_args)}
 # Send SIGTERM to the main process only, which stops the run. The run needs its
 # SSH connections to prove that the load is dead.
 KillMode=mixed
-TimeoutStopSec={STOP_S}
+TimeoutStopSec={STOP_GRACE_S}
 
 StateDirectory=stressor
 StateDirectoryMode=0700
@@ -93,7 +93,7 @@ SystemCallArchitectures=native
 """
 
 
-def timer(on_calendar: str) -> str:
+def render_timer_unit(on_calendar: str) -> str:
     """Render the .timer file for the service of the same name."""
     return f"""\
 [Unit]

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from functools import cache
 from importlib.resources import files
 
-from stressor.framing import joined, script_argv
+from stressor.framing import build_script_argv, join_scripts
 from stressor.server_config import PRINT_SERVER_SETTINGS
 
 
@@ -22,30 +22,30 @@ def load_scripts(*names: str) -> str:
 
 def build_scan_command() -> tuple[str, ...]:
     """Read processes, threads, sockets, locks and pressure, and in a separate frame the command lines."""
-    frames = (script_argv(name, load_scripts("processes", name)) for name in ("look", "words"))
-    return joined(frames)
+    frames = (build_script_argv(name, load_scripts("processes", name)) for name in ("look", "words"))
+    return join_scripts(frames)
 
 
 def build_installation_command(units: Sequence[str] = ()) -> tuple[str, ...]:
     """Read the distribution, manifest, units and container runtime sockets."""
-    return script_argv("site", PRINT_SERVER_SETTINGS + load_scripts("site"), *units)
+    return build_script_argv("site", PRINT_SERVER_SETTINGS + load_scripts("site"), *units)
 
 
 def build_data_dir_command(data_dir: str, root: str) -> tuple[str, ...]:
     """Read the data directory's free space, and the device and inode of the db."""
-    return script_argv("place", load_scripts("place"), data_dir, root)
+    return build_script_argv("place", load_scripts("place"), data_dir, root)
 
 
 def build_read_files_command(root: str, paths: Sequence[str]) -> tuple[str, ...]:
     """Read the text files at `paths` on the host, or else below `root`."""
-    return script_argv("papers", load_scripts("papers"), root, *paths)
+    return build_script_argv("papers", load_scripts("papers"), root, *paths)
 
 
 def build_log_command(file: str, unit: str) -> tuple[str, ...]:
     """Read the tail of etcd's log from `file`, its container log or the unit's journal."""
-    return script_argv("log", load_scripts("log"), file, unit)
+    return build_script_argv("log", load_scripts("log"), file, unit)
 
 
 def build_curl_command(metrics_url: str, gateway: str, read_timeout_s: float, files: Sequence[str]) -> tuple[str, ...]:
     """Query etcd's metrics, health endpoints and gateway with curl. `files` holds (CA, certificate, key) triples."""
-    return script_argv("asks", load_scripts("asks"), metrics_url, gateway, f"{read_timeout_s:.0f}", *files)
+    return build_script_argv("asks", load_scripts("asks"), metrics_url, gateway, f"{read_timeout_s:.0f}", *files)

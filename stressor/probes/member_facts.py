@@ -23,7 +23,7 @@ from stressor.core.member import (
     ProcessInfo,
     RequestResult,
 )
-from stressor.framing import whole
+from stressor.framing import parse_int
 from stressor.probes import etcd_api
 from stressor.probes.etcd_flags import EtcdFlags, parse_etcd_args
 from stressor.probes.identity import DiscoveredMember, find_gateway, identify_member, list_member_listeners
@@ -149,7 +149,7 @@ def build_member_facts(host: str, responses: HostResponses) -> MemberFacts:
         shim=None if main is None else main.shim,
         apiserver=None if responses.scan is None else responses.scan.apiserver,
         serves_api=_should_serve_api(responses),
-        api_port=whole(installation.get_server_setting(distro, "https-listen-port")),
+        api_port=parse_int(installation.get_server_setting(distro, "https-listen-port")),
         runtime_socket=installation.get_runtime_socket(_parse_shim_socket(None if main is None else main.shim)),
         client_files=files,
         kill_mode=None if unit is None else unit.kill_mode,

@@ -5,7 +5,7 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 
 from stressor import wire
-from stressor.framing import Facts, counted, script_argv
+from stressor.framing import ScriptFacts, build_script_argv, parse_unsigned_int
 
 SCRIPT_NAME = "memory"
 _SCRIPT = """\
@@ -35,22 +35,22 @@ class HostMemory:
 
 def build_memory_command() -> tuple[str, ...]:
     """Return the command to run as root on the host."""
-    return script_argv(SCRIPT_NAME, _SCRIPT)
+    return build_script_argv(SCRIPT_NAME, _SCRIPT)
 
 
-def parse_host_memory(facts: Facts) -> HostMemory:
+def parse_host_memory(facts: ScriptFacts) -> HostMemory:
     """Parse the script's output."""
-    sizes = dict(line.split()[:2] for line in facts.all("meminfo") if len(line.split()) == 3)
+    sizes = dict(line.split()[:2] for line in facts.get_all("meminfo") if len(line.split()) == 3)
     return HostMemory(
         total_bytes=_parse_kib(sizes.get("MemTotal:")),
         available_bytes=_parse_kib(sizes.get("MemAvailable:")),
-        oom_kills=counted((facts.one("vmstat") or "").removeprefix("oom_kill ")),
-        killed=tuple(_parse_oom_kills(facts.all("kill"))),
+        oom_kills=parse_unsigned_int((facts.get_last("vmstat") or "").removeprefix("oom_kill ")),
+        killed=tuple(_parse_oom_kills(facts.get_all("kill"))),
     )
 
 
 def _parse_kib(kib: str | None) -> int | None:
-    value = counted(kib or "")
+    value = parse_unsigned_int(kib or "")
     return None if value is None else value * 1024
 
 

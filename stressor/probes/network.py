@@ -7,7 +7,7 @@ from typing import Any
 
 from stressor.core.fabric import MachineIdentity
 from stressor.core.overlay import TUNNELS, NetworkDevice, NodeNetwork, NodeTraffic, QdiscStats
-from stressor.framing import Facts, parse_facts, script_argv
+from stressor.framing import ScriptFacts, build_script_argv, parse_facts
 from stressor.probes.host_scripts import load_scripts
 
 SCRIPT_NAME = "network"
@@ -36,7 +36,7 @@ class NetworkSnapshot:
 
 def build_network_command(node: str, pod: str = "") -> tuple[str, ...]:
     """Return the command to run on a node. `node` and `pod` are the addresses of the other node and a pod on it."""
-    return script_argv(SCRIPT_NAME, load_scripts("network"), node, pod)
+    return build_script_argv(SCRIPT_NAME, load_scripts("network"), node, pod)
 
 
 def parse_network_snapshot(
@@ -44,7 +44,7 @@ def parse_network_snapshot(
 ) -> NetworkSnapshot | None:
     """Return None for truncated or invalid output. `hypervisor` is from the inventory, and `labels` are the node's."""
     facts = parse_facts(SCRIPT_NAME, text)
-    if facts is None or facts.one("asked") is None:
+    if facts is None or facts.get_last("asked") is None:
         return None
     try:
         return _build_snapshot(host, facts, hypervisor, (labels or {}).get(HOST_ID_LABEL))
@@ -52,20 +52,20 @@ def parse_network_snapshot(
         return None
 
 
-def _build_snapshot(host: str, facts: Facts, hypervisor: str | None, host_id: str | None) -> NetworkSnapshot:
-    virtual = {"yes": True, "no": False}.get(facts.one("virtual") or "")
-    maker = " ".join(filter(None, (facts.one("sys_vendor"), facts.one("product_name"))))
-    links = {str(row.get("ifname")): row for row in _parse_json_rows(facts.one("links"))}
+def _build_snapshot(host: str, facts: ScriptFacts, hypervisor: str | None, host_id: str | None) -> NetworkSnapshot:
+    virtual = {"yes": True, "no": False}.get(facts.get_last("virtual") or "")
+    maker = " ".join(filter(None, (facts.get_last("sys_vendor"), facts.get_last("product_name"))))
+    links = {str(row.get("ifname")): row for row in _parse_json_rows(facts.get_last("links"))}
     devices = {name: _parse_device(name, link, facts, virtual) for name, link in links.items()}
     return NetworkSnapshot(
         host,
-        float(facts.one("uptime") or ""),
-        MachineIdentity(host, facts.one("boot"), virtual, hypervisor, host_id, maker),
-        devices.get(facts.one("underlay") or ""),
-        _find_overlay_device(devices, facts.one("overlay")),
+        float(facts.get_last("uptime") or ""),
+        MachineIdentity(host, facts.get_last("boot"), virtual, hypervisor, host_id, maker),
+        devices.get(facts.get_last("underlay") or ""),
+        _find_overlay_device(devices, facts.get_last("overlay")),
         {name: _count_packets(link) for name, link in links.items() if "stats64" in link},
-        dict(_parse_core_ticks(facts.all("core"))),
-        dict(_parse_qdiscs(_parse_json_rows(facts.one("qdiscs")))),
+        dict(_parse_core_ticks(facts.get_all("core"))),
+        dict(_parse_qdiscs(_parse_json_rows(facts.get_last("qdiscs")))),
     )
 
 
@@ -117,10 +117,10 @@ def _parse_json_rows(text: str | None) -> JsonRows:
     return [row for row in document if isinstance(row, dict)] if isinstance(document, list) else ()
 
 
-def _parse_device(name: str, link: Mapping[str, Any], facts: Facts, virtual: bool | None) -> NetworkDevice:
+def _parse_device(name: str, link: Mapping[str, Any], facts: ScriptFacts, virtual: bool | None) -> NetworkDevice:
     kind = str((link.get("linkinfo") or {}).get("info_kind", ""))
-    queues = [queue for queue in facts.all(f"queue:{name}") if queue.startswith("tx-")]
-    speed = facts.one(f"speed:{name}") or ""
+    queues = [queue for queue in facts.get_all(f"queue:{name}") if queue.startswith("tx-")]
+    speed = facts.get_last(f"speed:{name}") or ""
     # Virtual and emulated devices report a fictitious speed (veth: 10 Gbit/s).
     is_physical = kind == "" and virtual is False and speed.isdigit()
     return NetworkDevice(
@@ -128,7 +128,7 @@ def _parse_device(name: str, link: Mapping[str, Any], facts: Facts, virtual: boo
         kind,
         link.get("mtu"),
         len(queues) or None,
-        dict(_parse_features(_parse_json_rows(facts.one(f"features:{name}")))),
+        dict(_parse_features(_parse_json_rows(facts.get_last(f"features:{name}")))),
         float(speed) * 1e6 if is_physical else None,
     )
 

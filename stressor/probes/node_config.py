@@ -16,7 +16,7 @@ from stressor.core.member import Distro
 from stressor.core.node_config import UPSTREAM_EVICTION_HARD, KubeletConfig, NodeConfig
 from stressor.core.node_fixes import KubeletConfigSource
 from stressor.errors import ConfigError
-from stressor.framing import Facts, script_argv, whole
+from stressor.framing import ScriptFacts, build_script_argv, parse_int
 from stressor.probes.etcd_flags import parse_etcd_args
 from stressor.probes.host_scripts import load_scripts
 
@@ -40,7 +40,7 @@ KubeletSettings = dict[str, Any]
 
 def build_node_config_command(prelude: str = "", *args: str) -> tuple[str, ...]:
     """Return the command to run as root on the node. `prelude` is a constant script to run first, with `args`."""
-    return script_argv(SCRIPT_NAME, prelude + load_scripts("node_config"), *args)
+    return build_script_argv(SCRIPT_NAME, prelude + load_scripts("node_config"), *args)
 
 
 def parse_configz(document: Mapping[str, Any]) -> KubeletConfig | None:
@@ -51,17 +51,19 @@ def parse_configz(document: Mapping[str, Any]) -> KubeletConfig | None:
         return None
 
 
-def parse_node_config(facts: Facts) -> NodeConfig:
+def parse_node_config(facts: ScriptFacts) -> NodeConfig:
     """Parse the script's output. Settings that could not be read completely are unknown."""
     processes = tuple(_parse_processes(facts))
-    count = len(processes) or (0 if facts.one("looked") else None)
-    config = NodeConfig(count, swap_kib=_parse_swap_kib(facts.all("swap")), sysctls=_parse_sysctls(facts.all("sysctl")))
+    count = len(processes) or (0 if facts.get_last("looked") else None)
+    config = NodeConfig(
+        count, swap_kib=_parse_swap_kib(facts.get_all("swap")), sysctls=_parse_sysctls(facts.get_all("sysctl"))
+    )
     if len(processes) != 1:
         return replace(config, problem=f"the kubelet's configuration (found {len(processes)} kubelets, expected 1)")
     try:
         flags = _parse_flags(processes[0], facts)
         config = replace(config, origin=_detect_config_source(processes[0], flags, facts))
-        settings = _merge_settings(flags, _parse_files(facts.all("text")), facts.all("folder"))
+        settings = _merge_settings(flags, _parse_files(facts.get_all("text")), facts.get_all("folder"))
         return replace(config, kubelet=_build_kubelet_config(settings))
     except ValueError as error:
         return replace(config, problem=str(error))
@@ -80,10 +82,10 @@ class _KubeletProcess:
         return self.name.startswith("k3s")
 
 
-def _parse_processes(facts: Facts) -> Iterator[_KubeletProcess]:
-    for line in facts.all("process"):
+def _parse_processes(facts: ScriptFacts) -> Iterator[_KubeletProcess]:
+    for line in facts.get_all("process"):
         pid, name, exe = (*line.split(" ", 2), "", "")[:3]
-        argv = facts.all(f"word:{pid}")
+        argv = facts.get_all(f"word:{pid}")
         process = _KubeletProcess(name, exe, argv)
         # k3s is a multi-call binary and overwrites its argv, so argv[0] may hold all arguments.
         if not process.is_embedded or {"server", "agent"} & set(" ".join(argv[:2]).split()[1:2]):
@@ -99,17 +101,17 @@ def _parse_files(lines: Sequence[str]) -> dict[str, str]:
     return {path: "\n".join(text) for path, text in files.items()}
 
 
-def _parse_flags(process: _KubeletProcess, facts: Facts) -> dict[str, str]:
+def _parse_flags(process: _KubeletProcess, facts: ScriptFacts) -> dict[str, str]:
     """Return the kubelet's flags without dashes; for k3s, from its configuration. Raise ValueError if some are
     unread."""
     if not process.is_embedded:
         return dict(parse_etcd_args(process.argv).values)
-    if facts.all("unread"):
-        raise ValueError(f"kubelet-arg in {facts.all('unread')[0]} could not be read")
-    flags = dict(parse_etcd_args(tuple(_parse_kubelet_args(facts.all("args")))).values)
+    if facts.get_all("unread"):
+        raise ValueError(f"kubelet-arg in {facts.get_all('unread')[0]} could not be read")
+    flags = dict(parse_etcd_args(tuple(_parse_kubelet_args(facts.get_all("args")))).values)
     # k3s copies that file into its drop-in directory.
     flags.pop("config", None)
-    return {"config-dir": K3S_DROP_INS, **flags} if facts.all("folder") else {**K3S_FLAGS, **flags}
+    return {"config-dir": K3S_DROP_INS, **flags} if facts.get_all("folder") else {**K3S_FLAGS, **flags}
 
 
 def _parse_kubelet_args(lines: Sequence[str]) -> Iterator[str]:
@@ -130,12 +132,14 @@ def _parse_kubelet_args(lines: Sequence[str]) -> Iterator[str]:
     yield from (f"--{arg.lstrip('-')}" for arg in args)
 
 
-def _detect_config_source(process: _KubeletProcess, flags: Mapping[str, str], facts: Facts) -> KubeletConfigSource:
+def _detect_config_source(
+    process: _KubeletProcess, flags: Mapping[str, str], facts: ScriptFacts
+) -> KubeletConfigSource:
     return KubeletConfigSource(_detect_distro(process, facts), flags.get("config-dir", ""), frozenset(flags))
 
 
-def _detect_distro(process: _KubeletProcess, facts: Facts) -> Distro | None:
-    os_release, command_line = " ".join(facts.all("os")), " ".join((process.exe, *process.argv))
+def _detect_distro(process: _KubeletProcess, facts: ScriptFacts) -> Distro | None:
+    os_release, command_line = " ".join(facts.get_all("os")), " ".join((process.exe, *process.argv))
     if "OPENSHIFT_VERSION" in os_release:
         return Distro.OPENSHIFT
     if process.is_embedded:
@@ -224,9 +228,9 @@ def _parse_swap_kib(lines: Sequence[str]) -> int | None:
     if not lines:
         return None
     sizes = [line.split()[-3] for line in lines[1:] if len(line.split()) >= 5]
-    return sum(filter(None, map(whole, sizes)))
+    return sum(filter(None, map(parse_int, sizes)))
 
 
 def _parse_sysctls(lines: Sequence[str]) -> dict[str, int]:
     pairs = (line.partition(" ") for line in lines)
-    return {name.replace("/", "."): number for name, _, value in pairs if (number := whole(value)) is not None}
+    return {name.replace("/", "."): number for name, _, value in pairs if (number := parse_int(value)) is not None}

@@ -1,9 +1,9 @@
 import math
 from dataclasses import dataclass
 
-CPU = "cpu_busy_ratio"
+CPU_OUTCOME = "cpu_busy_ratio"
 CPU_ARGV = ("head", "-n", "1", "/proc/stat")
-_TICKS, _IDLE, _IOWAIT = 7, 3, 4
+_TICK_COLUMNS, _IDLE, _IOWAIT = 7, 3, 4
 """The columns user to softirq of proc(5). Guest time is part of user; steal time is excluded."""
 
 
@@ -15,7 +15,7 @@ class Benchmark:
     argv: tuple[str, ...]
     factor: float = 1.0
 
-    def parse(self, text: str) -> float | None:
+    def parse_output(self, text: str) -> float | None:
         """Returns None unless the result is a finite number."""
         try:
             value = float(text.strip().rpartition("\n")[2]) * self.factor
@@ -24,7 +24,7 @@ class Benchmark:
         return value if math.isfinite(value) else None
 
 
-def sched_pipe(loops: int) -> Benchmark:
+def build_sched_pipe_benchmark(loops: int) -> Benchmark:
     """Measure the microseconds per round trip between two processes.
 
     perf prints the total in seconds, to the millisecond (perf-bench(1)).
@@ -33,17 +33,17 @@ def sched_pipe(loops: int) -> Benchmark:
     return Benchmark("sched_pipe_us", argv, 1e6 / loops)
 
 
-def cpu_busy_ratio(before: str, after: str) -> float | None:
+def compute_cpu_busy_ratio(before: str, after: str) -> float | None:
     """Return the CPU utilization between two outputs of CPU_ARGV; None if one is invalid or no time passed."""
-    first, last = _ticks(before), _ticks(after)
+    first, last = _parse_cpu_ticks(before), _parse_cpu_ticks(after)
     if first is None or last is None:
         return None
     spent = [later - earlier for earlier, later in zip(first, last, strict=True)]
-    whole, idle = sum(spent), spent[_IDLE] + spent[_IOWAIT]
-    return 1 - idle / whole if whole > 0 and 0 <= idle <= whole else None
+    total, idle = sum(spent), spent[_IDLE] + spent[_IOWAIT]
+    return 1 - idle / total if total > 0 and 0 <= idle <= total else None
 
 
-def _ticks(text: str) -> list[int] | None:
-    words = text.split()
-    ticks = [int(word) for word in words[1 : _TICKS + 1] if word.isdecimal() and len(word) <= 20]
-    return ticks if words[:1] == ["cpu"] and len(ticks) == _TICKS else None
+def _parse_cpu_ticks(text: str) -> list[int] | None:
+    columns = text.split()
+    ticks = [int(column) for column in columns[1 : _TICK_COLUMNS + 1] if column.isdecimal() and len(column) <= 20]
+    return ticks if columns[:1] == ["cpu"] and len(ticks) == _TICK_COLUMNS else None

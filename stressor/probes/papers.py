@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 
 from stressor.core.member import Certificate, FilesystemSpace, MemberIdentity
-from stressor.framing import parse_facts, whole
+from stressor.framing import parse_facts, parse_int
 
 LOG_SPAN_S = 900.0
 """Maximum age of a log line: three times the kubelet's longest restart back-off of 5 min."""
@@ -31,7 +31,7 @@ def parse_files(text: str, paths: Sequence[str]) -> dict[str, str]:
     facts = parse_facts("papers", text)
     if facts is None:
         return {}
-    texts = {path: "\n".join(facts.all(str(n))) for n, path in enumerate(paths, 1)}
+    texts = {path: "\n".join(facts.get_all(str(n))) for n, path in enumerate(paths, 1)}
     return {path: content for path, content in texts.items() if content}
 
 
@@ -70,20 +70,20 @@ def parse_data_dir_info(text: str) -> DataDirInfo | None:
     facts = parse_facts("place", text)
     if facts is None:
         return None
-    is_db_unknown = facts.one("db_unknown") is not None
-    if facts.one("missing") is not None and not is_db_unknown:
+    is_db_unknown = facts.get_last("db_unknown") is not None
+    if facts.get_last("missing") is not None and not is_db_unknown:
         return DataDirInfo(FilesystemSpace(), has_db=False)
-    if facts.one("folder") is None:
+    if facts.get_last("folder") is None:
         return None
-    device, free_kib = _parse_df_row(facts.all("k"))
-    _, free_inodes = _parse_df_row(facts.all("i"))
-    device_number, inode = map(whole, (facts.one("db") or "").partition(":")[::2])
+    device, free_kib = _parse_df_row(facts.get_all("k"))
+    _, free_inodes = _parse_df_row(facts.get_all("i"))
+    device_number, inode = map(parse_int, (facts.get_last("db") or "").partition(":")[::2])
     if device_number is not None and not 0 <= device_number < 2**63:
         device_number = None  # Not a valid dev_t: major(3) would raise.
     return DataDirInfo(
         FilesystemSpace(None if free_kib is None else free_kib * 1024, free_inodes, device),
         None if device_number is None or inode is None else (device_number, inode),
-        _parse_replacement_marker(facts.one("replacing")),
+        _parse_replacement_marker(facts.get_last("replacing")),
         True if inode is not None else None if is_db_unknown or free_kib is None else False,
     )
 
@@ -101,7 +101,7 @@ def _parse_df_row(lines: Sequence[str]) -> tuple[str, int | None]:
     """
     columns = lines[-1].split() if len(lines) > 1 else []
     for index, column in enumerate(columns):
-        if index and column.endswith("%") and (free := whole(columns[index - 1])) is not None:
+        if index and column.endswith("%") and (free := parse_int(columns[index - 1])) is not None:
             return columns[0], free if free >= 0 else None
     return (columns[0] if columns else ""), None
 
@@ -121,17 +121,17 @@ def parse_log_tail(text: str, *, since_unix_s: float | None, now_unix_s: float |
     without a timestamp are kept. Both times are on the host's clock.
     """
     facts = parse_facts("log", text)
-    source = None if facts is None else facts.one("source")
+    source = None if facts is None else facts.get_last("source")
     if facts is None or source is None:
         return None
     oldest = max(0.0 if now_unix_s is None else now_unix_s - LOG_SPAN_S, since_unix_s or 0.0)
-    tail = facts.all("log")
+    tail = facts.get_all("log")
     # Why an earlier process exited matters only while none is running.
-    earlier = facts.all("earlier") if since_unix_s is None else ()
+    earlier = facts.get_all("earlier") if since_unix_s is None else ()
     logged = (*(line for line in earlier if line not in tail), *tail)
     lines = (_format_log_line(_CRI.sub("", line)) for line in _filter_recent_lines(logged, oldest))
     count = re.fullmatch(r".*/etcd/(\d+)\.log", source)
-    return LogTail(tuple(lines), whole(count[1]) if count else None)
+    return LogTail(tuple(lines), parse_int(count[1]) if count else None)
 
 
 def _format_log_line(line: str) -> str:

@@ -12,7 +12,7 @@ from urllib.parse import SplitResult
 
 from stressor.core.member import MemberCounters, MemberFacts, MemberStatus, RequestResult
 from stressor.core.symptoms import TIMEOUT_MARGIN_S
-from stressor.framing import Facts, host_port, joined, parse_facts
+from stressor.framing import ScriptFacts, format_host_port, join_scripts, parse_facts
 from stressor.probes import counters, etcd_api, papers, processes, site
 from stressor.probes.etcd_flags import parse_etcd_config
 from stressor.probes.host_scripts import (
@@ -53,12 +53,12 @@ def build_query_command(query: PlaybookQuery, outputs: QueryOutputs, data_dir: s
     responses = parse_query_outputs(outputs, data_dir)
     match query:
         case PlaybookQuery.SCAN:
-            argv = joined((build_scan_command(), build_installation_command()))
+            argv = join_scripts((build_scan_command(), build_installation_command()))
         case PlaybookQuery.CONFIG:
             paths = list_config_paths(responses.scan, responses.installation, data_dir)
-            argv = joined(build_read_files_command(root, (path,)) for path, root in paths.items())
+            argv = join_scripts(build_read_files_command(root, (path,)) for path, root in paths.items())
         case PlaybookQuery.MEMBER:
-            argv = joined(_build_member_commands(responses, metrics_url))
+            argv = join_scripts(_build_member_commands(responses, metrics_url))
         case PlaybookQuery.RESCAN:
             argv = build_scan_command()
     return shlex.join(argv)
@@ -92,7 +92,7 @@ def parse_query_outputs(outputs: QueryOutputs, data_dir: str | None) -> HostResp
     pems = papers.parse_files(member_output, _list_certificate_paths(responses))
     warning = "some processes could not be inspected; log in as root or use sudo"
     return replace(
-        _add_etcd_responses(responses, parse_facts("asks", member_output) or Facts({})),
+        _add_etcd_responses(responses, parse_facts("asks", member_output) or ScriptFacts({})),
         log=papers.parse_log_tail(member_output, since_unix_s=since, now_unix_s=now),
         certificates=tuple(
             certificate for path, pem in pems.items() for certificate in papers.parse_certificates(path, pem)
@@ -128,10 +128,10 @@ def _format_url(url: SplitResult | None) -> str:
     if url is None or url.port is None:
         return ""
     address = "127.0.0.1" if (url.hostname or "") in _LOCAL_ADDRESSES else url.hostname or ""
-    return f"{url.scheme}://{host_port(address, url.port)}"
+    return f"{url.scheme}://{format_host_port(address, url.port)}"
 
 
-def _add_etcd_responses(responses: HostResponses, output: Facts) -> HostResponses:
+def _add_etcd_responses(responses: HostResponses, output: ScriptFacts) -> HostResponses:
     """Add etcd's responses. /health makes a linearizable read, so it stands in for one without a gateway."""
     health, read = _parse_request_result(output, "health"), _parse_request_result(output, "linearizable")
     local = _parse_request_result(output, "serializable")
@@ -144,16 +144,16 @@ def _add_etcd_responses(responses: HostResponses, output: Facts) -> HostResponse
         health=health,
         serializable=() if local is None else (local,),
         linearizable=tuple(result for result in (read, health) if result is not None),
-        client_files=candidates.get(output.one("cert") or "") if read is not None else None,
+        client_files=candidates.get(output.get_last("cert") or "") if read is not None else None,
     )
 
 
-def _get_body(output: Facts, name: str) -> bytes:
-    return "".join(f"{line}\n" for line in output.all(f"{name}.body")).encode()
+def _get_body(output: ScriptFacts, name: str) -> bytes:
+    return "".join(f"{line}\n" for line in output.get_all(f"{name}.body")).encode()
 
 
-def _parse_counter_sample(output: Facts, round_number: str) -> MemberCounters | None:
-    uptime = output.one(f"at{round_number}")
+def _parse_counter_sample(output: ScriptFacts, round_number: str) -> MemberCounters | None:
+    uptime = output.get_last(f"at{round_number}")
     return (
         None
         if uptime is None
@@ -161,13 +161,13 @@ def _parse_counter_sample(output: Facts, round_number: str) -> MemberCounters | 
     )
 
 
-def _parse_status_sample(output: Facts, round_number: str) -> MemberStatus | None:
+def _parse_status_sample(output: ScriptFacts, round_number: str) -> MemberStatus | None:
     return etcd_api.parse_status(_get_body(output, f"status{round_number}"))
 
 
-def _parse_request_result(output: Facts, name: str) -> RequestResult | None:
+def _parse_request_result(output: ScriptFacts, name: str) -> RequestResult | None:
     """Return None if the request was not made, the endpoint does not exist, or curl could not connect."""
-    match (output.one(name) or "").split():
+    match (output.get_last(name) or "").split():
         case [status, before_s, total_s, "0"] if status != "404":
             took_s = float(total_s) - float(before_s)
             detail = "" if status == "200" else etcd_api.parse_error_message(_get_body(output, name))

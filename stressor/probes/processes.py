@@ -9,7 +9,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 
 from stressor.core.member import USER_HZ, DeviceCounters, ProcessInfo, ThreadState
-from stressor.framing import Facts, parse_facts
+from stressor.framing import ScriptFacts, parse_facts
 from stressor.probes.etcd_flags import parse_etcd_args
 
 _TASK = re.compile(r"/proc/\d+/task/(\d+)/(stat|wchan):(.*)")
@@ -77,27 +77,27 @@ class ProcessScan:
 def parse_process_scan(text: str) -> ProcessScan | None:
     """Parse the output of look.sh and words.sh. Return None if it is incomplete."""
     facts = parse_facts("look", text)
-    if facts is None or facts.one("looked") is None:
+    if facts is None or facts.get_last("looked") is None:
         return None
-    cmdlines = parse_facts("words", text) or Facts({})
-    unix_s, error_s = parse_host_clock(facts.one("unix") or "")
+    cmdlines = parse_facts("words", text) or ScriptFacts({})
+    unix_s, error_s = parse_host_clock(facts.get_last("unix") or "")
     servers = [
         _parse_process_info(facts, cmdlines, line)
-        for line in facts.all("apiserver")
+        for line in facts.get_all("apiserver")
         if _is_in_host_network(facts, line.partition(" ")[0]) is not False
     ]
     return ProcessScan(
         unix_s,
         error_s,
-        _parse_float(facts.one("uptime")),
-        _parse_psi_total(facts.one("psi") or ""),
-        tuple(filter(None, map(_parse_socket, facts.all("tcp")))),
-        tuple(filter(None, map(_parse_lock, facts.all("lock")))),
+        _parse_float(facts.get_last("uptime")),
+        _parse_psi_total(facts.get_last("psi") or ""),
+        tuple(filter(None, map(_parse_socket, facts.get_all("tcp")))),
+        tuple(filter(None, map(_parse_lock, facts.get_all("lock")))),
         tuple(_parse_etcd_process(facts, cmdlines, line) for line in _filter_etcd_servers(facts, cmdlines)),
-        facts.one("user") == "root" and not facts.all("hidden"),
+        facts.get_last("user") == "root" and not facts.get_all("hidden"),
         next(filter(None, servers), None),
-        dict(_parse_diskstats(facts.all("disk"), facts.all("uncounted"))),
-        {int(match[1]): match[2] for match in map(_HOLDER.match, facts.all("holder")) if match},
+        dict(_parse_diskstats(facts.get_all("disk"), facts.get_all("uncounted"))),
+        {int(match[1]): match[2] for match in map(_HOLDER.match, facts.get_all("holder")) if match},
     )
 
 
@@ -118,12 +118,12 @@ def _parse_diskstats(rows: Iterable[str], uncounted: Iterable[str]) -> Iterable[
             yield (numbers[0], numbers[1]), DeviceCounters(numbers[2], numbers[6] + flushes, numbers[10])
 
 
-def _filter_etcd_servers(facts: Facts, cmdlines: Facts) -> Iterable[str]:
+def _filter_etcd_servers(facts: ScriptFacts, cmdlines: ScriptFacts) -> Iterable[str]:
     """Yield the processes that are etcd servers. k3s, its containerd and its kubectl differ only in their arguments."""
-    for line in facts.all("etcd"):
+    for line in facts.get_all("etcd"):
         pid, _, path = line.partition(" ")
-        command = " ".join(cmdlines.all(f"argv:{pid}")[:2])
-        if _is_proxy(cmdlines.all(f"argv:{pid}"), cmdlines.all(f"env:{pid}")):
+        command = " ".join(cmdlines.get_all(f"argv:{pid}")[:2])
+        if _is_proxy(cmdlines.get_all(f"argv:{pid}"), cmdlines.get_all(f"env:{pid}")):
             continue
         if path.rpartition("/")[2] == "etcd" or re.search(r"(^|[\s/-])server(\s|$)", command):
             yield line
@@ -139,36 +139,36 @@ def _is_proxy(argv: Sequence[str], environment: Sequence[str]) -> bool:
     return parse_etcd_args(argv, environment).get("proxy") in ("on", "readonly")
 
 
-def _parse_etcd_process(facts: Facts, cmdlines: Facts, line: str) -> ScannedEtcd:
+def _parse_etcd_process(facts: ScriptFacts, cmdlines: ScriptFacts, line: str) -> ScannedEtcd:
     pid = line.partition(" ")[0]
-    shims = [_parse_process_info(facts, cmdlines, shim_line) for shim_line in facts.all(f"shim:{pid}")]
-    log_path = facts.one(f"stderr:{pid}") or ""
+    shims = [_parse_process_info(facts, cmdlines, shim_line) for shim_line in facts.get_all(f"shim:{pid}")]
+    log_path = facts.get_last(f"stderr:{pid}") or ""
     return ScannedEtcd(
         _parse_process_info(facts, cmdlines, line) or ProcessInfo(int(pid), line.partition(" ")[2], 0),
-        _parse_threads(facts.all(f"thread:{pid}")),
-        _sum_io_bytes(facts.all(f"io:{pid}")),
-        frozenset(re.findall(r"\d+", " ".join(facts.all(f"owns:{pid}")))),
+        _parse_threads(facts.get_all(f"thread:{pid}")),
+        _sum_io_bytes(facts.get_all(f"io:{pid}")),
+        frozenset(re.findall(r"\d+", " ".join(facts.get_all(f"owns:{pid}")))),
         _is_in_host_network(facts, pid),
         log_path if log_path.startswith("/") else "",
-        cmdlines.all(f"env:{pid}"),
+        cmdlines.get_all(f"env:{pid}"),
         next(filter(None, shims), None),
     )
 
 
-def _is_in_host_network(facts: Facts, pid: str) -> bool | None:
+def _is_in_host_network(facts: ScriptFacts, pid: str) -> bool | None:
     """A pod network has different listeners on the same ports."""
-    namespace, host_namespace = facts.one(f"net:{pid}"), facts.one("net")
+    namespace, host_namespace = facts.get_last(f"net:{pid}"), facts.get_last("net")
     return None if namespace is None or host_namespace is None else namespace == host_namespace
 
 
-def _parse_process_info(facts: Facts, cmdlines: Facts, line: str) -> ProcessInfo | None:
+def _parse_process_info(facts: ScriptFacts, cmdlines: ScriptFacts, line: str) -> ProcessInfo | None:
     """Parse `PID FILE` and add the start time. Return None if the process had already exited."""
     pid, _, path = line.partition(" ")
-    stat = (facts.one(f"stat:{pid}") or "").rpartition(") ")[2].split()
+    stat = (facts.get_last(f"stat:{pid}") or "").rpartition(") ")[2].split()
     if not pid.isdigit() or len(stat) < 20:
         return None
-    cgroup = _choose_cgroup_path(facts.all(f"cgroup:{pid}"))
-    return ProcessInfo(int(pid), path, int(stat[19]), cgroup, cmdlines.all(f"argv:{pid}"))
+    cgroup = _choose_cgroup_path(facts.get_all(f"cgroup:{pid}"))
+    return ProcessInfo(int(pid), path, int(stat[19]), cgroup, cmdlines.get_all(f"argv:{pid}"))
 
 
 def _choose_cgroup_path(lines: Sequence[str]) -> str:

@@ -3,27 +3,27 @@ import math
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from stressor.core.over_time import Answer, Sampled
+from stressor.core.over_time import QueryResponse, SampledSeries
 
 MAX_POINTS = 11_000
 """Per series of a range query. Prometheus has no setting for it; some other servers allow more."""
-_WORDS = 300
+_MAX_MESSAGE_CHARS = 300
 """Messages from the server are truncated to this length."""
-_INFO = "PromQL info:"
+_INFO_PREFIX = "PromQL info:"
 """Marks a hint about a query. Prometheus 2.47 to 2.53 return these among the warnings (prometheus#14135)."""
 
 
-def parse(status: int, body: bytes) -> Answer:
+def parse_query_response(status: int, body: bytes) -> QueryResponse:
     """Parse a matrix, vector or scalar result. Raises ValueError for an error or an incomplete response."""
-    document = _document(body)
+    document = _parse_json_object(body)
     if document.get("status") == "success" and status == 200:
-        said, infos = (tuple(_texts(document.get(key))) for key in ("warnings", "infos"))
-        warnings = tuple(text for text in said if not text.startswith(_INFO))
-        odd = tuple(text for text in said if text.startswith(_INFO))
-        return Answer(tuple(_series(document.get("data"))), warnings, odd + infos)
+        messages, infos = (tuple(_read_messages(document.get(key))) for key in ("warnings", "infos"))
+        warnings = tuple(text for text in messages if not text.startswith(_INFO_PREFIX))
+        hints = tuple(text for text in messages if text.startswith(_INFO_PREFIX))
+        return QueryResponse(tuple(_parse_series(document.get("data"))), warnings, hints + infos)
     if document.get("status") == "error":
-        raise ValueError(f"Prometheus error: {str(document.get('error'))[:_WORDS]}")
-    raise ValueError(_refusal(status))
+        raise ValueError(f"Prometheus error: {str(document.get('error'))[:_MAX_MESSAGE_CHARS]}")
+    raise ValueError(_explain_http_status(status))
 
 
 def has_too_many_points(status: int, body: bytes) -> bool:
@@ -31,7 +31,7 @@ def has_too_many_points(status: int, body: bytes) -> bool:
     return status != 200 and b"exceeded maximum resolution" in body
 
 
-def _refusal(status: int) -> str:
+def _explain_http_status(status: int) -> str:
     if status in (401, 403):
         return f"HTTP {status}: pass a token that may run queries with --token-file"
     if 300 <= status < 400:
@@ -47,50 +47,50 @@ def _refusal(status: int) -> str:
     return f"HTTP {status}: not a Prometheus API response"
 
 
-def _document(body: bytes) -> Mapping[str, object]:
+def _parse_json_object(body: bytes) -> Mapping[str, object]:
     try:
-        found = json.loads(body)
+        data = json.loads(body)
     except (ValueError, RecursionError):
         return {}
-    return found if isinstance(found, dict) else {}
+    return data if isinstance(data, dict) else {}
 
 
-def _texts(value: object) -> Iterator[str]:
+def _read_messages(value: object) -> Iterator[str]:
     if isinstance(value, list):
-        yield from (str(text)[:_WORDS] for text in value)
+        yield from (str(text)[:_MAX_MESSAGE_CHARS] for text in value)
 
 
-def _series(data: Any) -> Iterator[Sampled]:
+def _parse_series(data: Any) -> Iterator[SampledSeries]:
     if isinstance(data, dict) and data.get("resultType") == "string":
         raise ValueError("the query yields a string, not numbers")
     try:
         kind, result = data["resultType"], data["result"]
         if kind == "scalar":
-            yield Sampled({}, (_value(result),))
+            yield SampledSeries({}, (_parse_sample(result),))
         elif kind == "vector":
-            yield from (Sampled(_labels(one), tuple(_one(one))) for one in result)
+            yield from (SampledSeries(_parse_labels(entry), tuple(_parse_vector_sample(entry))) for entry in result)
         else:
-            yield from (Sampled(_labels(one), tuple(_many(one))) for one in result)
+            yield from (SampledSeries(_parse_labels(entry), tuple(_parse_matrix_samples(entry))) for entry in result)
     except (TypeError, KeyError, AttributeError, ValueError, OverflowError) as error:
         raise ValueError("incomplete Prometheus response") from error
 
 
-def _labels(one: Mapping[str, Mapping[str, str]]) -> dict[str, str]:
-    return {str(name): str(value) for name, value in one["metric"].items()}
+def _parse_labels(entry: Mapping[str, Mapping[str, str]]) -> dict[str, str]:
+    return {str(name): str(value) for name, value in entry["metric"].items()}
 
 
-def _one(one: Mapping[str, object]) -> Iterator[tuple[float, float | None]]:
+def _parse_vector_sample(entry: Mapping[str, object]) -> Iterator[tuple[float, float | None]]:
     """A native histogram has no `value`."""
-    if "value" in one:
-        yield _value(one["value"])
+    if "value" in entry:
+        yield _parse_sample(entry["value"])
 
 
-def _many(one: Mapping[str, Any]) -> Iterator[tuple[float, float | None]]:
-    yield from map(_value, one.get("values", ()))
+def _parse_matrix_samples(entry: Mapping[str, Any]) -> Iterator[tuple[float, float | None]]:
+    yield from map(_parse_sample, entry.get("values", ()))
 
 
-def _value(pair: Any) -> tuple[float, float | None]:
+def _parse_sample(pair: Any) -> tuple[float, float | None]:
     """All values arrive as text. NaN and infinity become None."""
-    at, text = pair
+    timestamp, text = pair
     value = float(text)
-    return float(at), value if math.isfinite(value) else None
+    return float(timestamp), value if math.isfinite(value) else None

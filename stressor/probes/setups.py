@@ -5,7 +5,7 @@ import re
 from collections.abc import Iterable, Iterator, Mapping
 
 from stressor.core.setups import UNSET, ConfigTopic
-from stressor.framing import Facts
+from stressor.framing import ScriptFacts
 from stressor.probes import etcd
 
 SYSCTLS = (
@@ -75,9 +75,9 @@ _ETCD_GATE = re.compile(r'\bname="(\w+)"')
 SettingValues = dict[str, str]
 
 
-def parse_host_settings(facts: Facts) -> dict[ConfigTopic, SettingValues]:
+def parse_host_settings(facts: ScriptFacts) -> dict[ConfigTopic, SettingValues]:
     """Parse the output of SETTINGS_SCRIPT. Topics without values are omitted."""
-    files, hardware = _parse_pairs(facts.all("setting")), _parse_pairs(facts.all("has"))
+    files, hardware = _parse_pairs(facts.get_all("setting")), _parse_pairs(facts.get_all("has"))
     machine = {name: files[path] for path, name in _MACHINE_FILES.items() if path in files}
     if "model name" in hardware:
         machine["cpu"] = hardware["model name"]

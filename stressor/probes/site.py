@@ -3,7 +3,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 
 from stressor.core.member import Distro, RuntimeSocket
-from stressor.framing import parse_facts, whole
+from stressor.framing import parse_facts, parse_int
 from stressor.probes.etcd_flags import EtcdFlags, parse_etcd_args
 from stressor.probes.processes import ScannedEtcd
 
@@ -72,19 +72,19 @@ class EtcdInstallation:
 def parse_installation(text: str) -> EtcdInstallation | None:
     """Parse the output of site.sh. Return None if it is incomplete."""
     facts = parse_facts("site", text)
-    if facts is None or facts.one("asked") is None:
+    if facts is None or facts.get_last("asked") is None:
         return None
-    system = dict(line.partition("=")[::2] for line in facts.all("os"))
+    system = dict(line.partition("=")[::2] for line in facts.get_all("os"))
     return EtcdInstallation(
         system.get("ID", "").strip("\"'"),
         "OPENSHIFT_VERSION" in system,
-        frozenset(facts.all("there")),
-        facts.all("manifest")[0] if facts.all("manifest") else None,
-        parse_etcd_args(facts.all("flag"), facts.all("env")),
-        _parse_units(facts.all("unit")),
-        facts.all("socket"),
-        frozenset(path for flags, path in _parse_unix_sockets(facts.all("unix")) if flags & _SO_ACCEPTCON),
-        dict(line.partition("=")[::2] for line in facts.all("setting")),
+        frozenset(facts.get_all("there")),
+        facts.get_all("manifest")[0] if facts.get_all("manifest") else None,
+        parse_etcd_args(facts.get_all("flag"), facts.get_all("env")),
+        _parse_units(facts.get_all("unit")),
+        facts.get_all("socket"),
+        frozenset(path for flags, path in _parse_unix_sockets(facts.get_all("unix")) if flags & _SO_ACCEPTCON),
+        dict(line.partition("=")[::2] for line in facts.get_all("setting")),
     )
 
 
@@ -109,7 +109,7 @@ def _parse_units(lines: Iterable[str]) -> dict[str, SystemdUnit]:
                 block["Id"],
                 block.get("ActiveState", "unknown"),
                 block.get("KillMode") or None,
-                whole(block.get("NRestarts", "")),
+                parse_int(block.get("NRestarts", "")),
             )
         block = {}
     return units

@@ -11,20 +11,20 @@ from typing import Any, TypeVar, get_origin
 
 from stressor import userfile, wire
 from stressor.errors import ProfileError
-from stressor.profiles.components import Component
-from stressor.profiles.decode import MOST_STACKS, Profile, Stack
+from stressor.profiles.components import KubeComponent
+from stressor.profiles.decode import MAX_STACKS, CpuProfile, Stack
 
 T = TypeVar("T", "ProfileCollection", "ProfileRecording")
 
-LISTING = "collection.json"
-SCHEMA = 1
+INDEX_FILE = "collection.json"
+INDEX_SCHEMA = 1
 NO_SAMPLES = "no samples"
 """The start of the decoder's error for a program that used no CPU time."""
-MOST_MERGED_STACKS = 4 * MOST_STACKS
+MAX_MERGED_STACKS = 4 * MAX_STACKS
 """For all hosts together. The stacks of one program repeat from host to host."""
 
 
-class State(StrEnum):
+class RecordingState(StrEnum):
     """The result for one component on one host.
 
     IDLE: it used no CPU time, like a scheduler that is not the leader. ABSENT: it does not run there.
@@ -38,115 +38,115 @@ class State(StrEnum):
 
 @wire.names("component host state file why remedy version")
 @dataclass(frozen=True, slots=True)
-class Recording:
+class ProfileRecording:
     """The result of profiling one component on one host.
 
     `file` is the profile's name in the directory. Without one, `reason` and `remedy` explain why. An empty `version` is
     unknown.
     """
 
-    component: Component
+    component: KubeComponent
     host: str
-    state: State
+    state: RecordingState
     file: str = ""
-    why: str = ""
+    reason: str = ""
     remedy: str = ""
     version: str = ""
 
 
 @wire.names("cluster began_unix_s seconds run phase recordings")
 @dataclass(frozen=True, slots=True)
-class Collection:
+class ProfileCollection:
     """Profiles recorded together, each for `seconds`.
 
     `run` was active on this machine at the time, and `phase` is the one that was waited for. Both may be empty.
     """
 
     cluster: str
-    began_unix_s: float
+    started_unix_s: float
     seconds: int
     run: str
     phase: str
-    recordings: tuple[Recording, ...]
+    recordings: tuple[ProfileRecording, ...]
 
-    def of(self, component: Component) -> dict[str, Recording]:
+    def get_recordings(self, component: KubeComponent) -> dict[str, ProfileRecording]:
         """Return the component's recordings by host."""
-        return {one.host: one for one in self.recordings if one.component is component}
+        return {recording.host: recording for recording in self.recordings if recording.component is component}
 
     @property
-    def lacking(self) -> tuple[Component, ...]:
+    def incomplete_components(self) -> tuple[KubeComponent, ...]:
         """The components that lack an expected profile on some host, or that run on no host."""
-        components = dict.fromkeys(one.component for one in self.recordings)
-        return tuple(one for one in components if _lacks(self.of(one).values()))
+        components = dict.fromkeys(item.component for item in self.recordings)
+        return tuple(item for item in components if _is_incomplete(self.get_recordings(item).values()))
 
 
-def _lacks(recordings: Iterable[Recording]) -> bool:
-    states = {one.state for one in recordings}
-    return State.MISSING in states or states == {State.ABSENT}
+def _is_incomplete(recordings: Iterable[ProfileRecording]) -> bool:
+    states = {recording.state for recording in recordings}
+    return RecordingState.MISSING in states or states == {RecordingState.ABSENT}
 
 
-def as_json(collection: Collection) -> str:
+def dump_collection(collection: ProfileCollection) -> str:
     """Serialize to the content of INDEX_FILE."""
-    return json.dumps({"schema": SCHEMA, **wire.to_dict(collection)}, indent=2) + "\n"
+    return json.dumps({"schema": INDEX_SCHEMA, **wire.to_dict(collection)}, indent=2) + "\n"
 
 
-def parse(text: str) -> Collection:
+def parse_collection(text: str) -> ProfileCollection:
     """Parse the content of INDEX_FILE. Raises ProfileError if it is invalid."""
     try:
-        said = userfile.parse_json(text)
-        if said.pop("schema") != SCHEMA:
-            raise ProfileError(f"{LISTING} was written by another version of stressor")
-        recordings = tuple(map(_recording, said.pop("recordings")))
-        return _typed(wire.from_dict(Collection, {**said, "recordings": recordings}))
+        data = userfile.parse_json(text)
+        if data.pop("schema") != INDEX_SCHEMA:
+            raise ProfileError(f"{INDEX_FILE} was written by another version of stressor")
+        recordings = tuple(map(_parse_recording, data.pop("recordings")))
+        return _check_field_types(wire.from_dict(ProfileCollection, {**data, "recordings": recordings}))
     except (ValueError, KeyError, TypeError, AttributeError) as error:
-        raise ProfileError(f"{LISTING} is damaged: {type(error).__name__}") from error
+        raise ProfileError(f"{INDEX_FILE} is damaged: {type(error).__name__}") from error
 
 
-def _recording(said: dict[str, Any]) -> Recording:
-    kinds = {"component": Component(said["component"]), "state": State(said["state"])}
-    return _typed(wire.from_dict(Recording, {**said, **kinds}))
+def _parse_recording(data: dict[str, Any]) -> ProfileRecording:
+    enums = {"component": KubeComponent(data["component"]), "state": RecordingState(data["state"])}
+    return _check_field_types(wire.from_dict(ProfileRecording, {**data, **enums}))
 
 
-def _typed(made: T) -> T:
+def _check_field_types(record: T) -> T:
     """Return `record` if every field has its declared type. Raises TypeError."""
-    for field in wire.get_fields(type(made)):
+    for field in wire.get_fields(type(record)):
         expected = get_origin(field.annotation) or field.annotation
-        if not isinstance(getattr(made, field.attribute), expected):
+        if not isinstance(getattr(record, field.attribute), expected):
             raise TypeError(field.key)
-    return made
+    return record
 
 
-def merged(profiles: Iterable[Profile], idle_ns: int = 0) -> Profile:
+def merge_profiles(profiles: Iterable[CpuProfile], idle_ns: int = 0) -> CpuProfile:
     """Merge a component's profiles from several hosts; shares of a core become their mean.
 
     `idle_ns` is the recording time of hosts that used no CPU. Raises ProfileError for too many stacks.
     """
     stacks: dict[Stack, int] = {}
-    ends: list[Profile] = []
-    for one in profiles:
-        for stack, spent_ns in one.stacks.items():
+    headers: list[CpuProfile] = []
+    for profile in profiles:
+        for stack, spent_ns in profile.stacks.items():
             stacks[stack] = stacks.get(stack, 0) + spent_ns
-        if len(stacks) > MOST_MERGED_STACKS:
-            raise ProfileError(f"more than {MOST_MERGED_STACKS} distinct stacks: compare fewer hosts")
-        ends.append(Profile({}, one.period_ns, one.duration_ns, one.began_ns))
-    lasted = [one.duration_ns for one in ends if one.duration_ns is not None]
-    began = [one.began_ns for one in ends if one.began_ns is not None]
-    return Profile(
+        if len(stacks) > MAX_MERGED_STACKS:
+            raise ProfileError(f"more than {MAX_MERGED_STACKS} distinct stacks: compare fewer hosts")
+        headers.append(CpuProfile({}, profile.period_ns, profile.duration_ns, profile.started_ns))
+    durations = [profile.duration_ns for profile in headers if profile.duration_ns is not None]
+    starts = [profile.started_ns for profile in headers if profile.started_ns is not None]
+    return CpuProfile(
         stacks,
-        max(one.period_ns for one in ends),
-        sum(lasted) + idle_ns if len(lasted) == len(ends) else None,
-        min(began, default=None),
+        max(profile.period_ns for profile in headers),
+        sum(durations) + idle_ns if len(durations) == len(headers) else None,
+        min(starts, default=None),
     )
 
 
-def versions(recordings: Iterable[Recording]) -> tuple[str, ...]:
+def list_versions(recordings: Iterable[ProfileRecording]) -> tuple[str, ...]:
     """Return the distinct known versions, sorted."""
-    return tuple(sorted({one.version for one in recordings if one.version}))
+    return tuple(sorted({recording.version for recording in recordings if recording.version}))
 
 
-def common(before: Collection, after: Collection, component: Component) -> Iterator[str]:
+def find_common_hosts(before: ProfileCollection, after: ProfileCollection, component: KubeComponent) -> Iterator[str]:
     """Yield the hosts with a result in both collections. Idle and absent count, because leaders change."""
-    old, new = before.of(component), after.of(component)
+    old, new = before.get_recordings(component), after.get_recordings(component)
     for host in old:
-        if host in new and State.MISSING not in (old[host].state, new[host].state):
+        if host in new and RecordingState.MISSING not in (old[host].state, new[host].state):
             yield host

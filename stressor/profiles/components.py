@@ -1,13 +1,13 @@
 from dataclasses import dataclass
 from enum import StrEnum
 
-from stressor.profiles.names import printable
+from stressor.profiles.names import escape_unprintable
 
-ROLE = "stressor manifests rbac --profile pprof"
+RBAC_COMMAND = "stressor manifests rbac --profile pprof"
 """Prints the permissions that the API server, controller manager and scheduler require."""
 
 
-class Component(StrEnum):
+class KubeComponent(StrEnum):
     """A Kubernetes component that can be profiled."""
 
     KUBELET = "kubelet"
@@ -17,36 +17,36 @@ class Component(StrEnum):
     SCHEDULER = "kube-scheduler"
 
 
-_SWITCHES = {
-    Component.KUBELET: "enableDebuggingHandlers or enableProfilingHandler is false",
-    Component.API_SERVER: "it runs with --profiling=false",
-    Component.ETCD: "it runs without --enable-pprof",
-    Component.CONTROLLERS: "it runs with --profiling=false",
-    Component.SCHEDULER: "it runs with --profiling=false",
+_DISABLED_REASONS = {
+    KubeComponent.KUBELET: "enableDebuggingHandlers or enableProfilingHandler is false",
+    KubeComponent.API_SERVER: "it runs with --profiling=false",
+    KubeComponent.ETCD: "it runs without --enable-pprof",
+    KubeComponent.CONTROLLERS: "it runs with --profiling=false",
+    KubeComponent.SCHEDULER: "it runs with --profiling=false",
 }
-_RIGHTS = {Component.KUBELET: "nodes/proxy"}
-_SAID = 200
-_ABSENT, _SWITCHED_OFF = 404, 405
+_REQUIRED_RESOURCES = {KubeComponent.KUBELET: "nodes/proxy"}
+_MAX_BODY_BYTES = 200
+_NOT_FOUND, _METHOD_NOT_ALLOWED = 404, 405
 """A kubelet returns 405 (pkg/kubelet/server, getHandlerForDisabledEndpoint); the others return 404."""
 
 
 @dataclass(frozen=True, slots=True)
-class Problem:
+class ProfileProblem:
     """Why there is no profile, and what to do. `absent` means that the component does not run on the host."""
 
-    why: str
+    reason: str
     remedy: str = ""
     absent: bool = False
 
 
-def refusal(component: Component, status: int, body: bytes) -> Problem:
+def explain_http_error(component: KubeComponent, status: int, body: bytes) -> ProfileProblem:
     """Explain an HTTP status other than 200. `body` is untrusted."""
-    said = printable(" ".join(body[:_SAID].decode("utf-8", "replace").split()))
-    if status == _SWITCHED_OFF or (status == _ABSENT and component is not Component.KUBELET):
-        return Problem(f"profiling is disabled: {_SWITCHES[component]}", "docs/profiles.md")
+    message = escape_unprintable(" ".join(body[:_MAX_BODY_BYTES].decode("utf-8", "replace").split()))
+    if status == _METHOD_NOT_ALLOWED or (status == _NOT_FOUND and component is not KubeComponent.KUBELET):
+        return ProfileProblem(f"profiling is disabled: {_DISABLED_REASONS[component]}", "docs/profiles.md")
     if status == 403:
-        right = _RIGHTS.get(component, "/debug/pprof/profile")
-        return Problem(f"forbidden: these credentials may not get {right}", ROLE)
+        resource = _REQUIRED_RESOURCES.get(component, "/debug/pprof/profile")
+        return ProfileProblem(f"forbidden: these credentials may not get {resource}", RBAC_COMMAND)
     if status == 401:
-        return Problem("unauthorized: the credentials were rejected", ROLE)
-    return Problem(f"HTTP {status}: {said or 'empty response'}")
+        return ProfileProblem("unauthorized: the credentials were rejected", RBAC_COMMAND)
+    return ProfileProblem(f"HTTP {status}: {message or 'empty response'}")

@@ -9,20 +9,20 @@ from collections.abc import Callable, Iterator, Sequence
 from html import escape
 
 from stressor.errors import ProfileError
-from stressor.profiles.change import Pair, pair, part
-from stressor.profiles.decode import Profile
-from stressor.profiles.layout import Frame, elided, frames
-from stressor.profiles.names import percent, printable, short
+from stressor.profiles.change import ProfileScale, build_scale, compute_changed_fraction
+from stressor.profiles.decode import CpuProfile
+from stressor.profiles.layout import FlameFrame, find_removed_frames, lay_out_frames
+from stressor.profiles.names import escape_unprintable, format_share, shorten_function_name
 
-WIDTH, MARGIN, ROW = 1200, 10, 17
-INNER = WIDTH - 2 * MARGIN
-LETTER = 6.7
+SVG_WIDTH, MARGIN, ROW_HEIGHT = 1200, 10, 17
+GRAPH_WIDTH = SVG_WIDTH - 2 * MARGIN
+CHAR_WIDTH = 6.7
 """The width in px of one character of the monospaced font."""
-MOST_MIB = 16
+MAX_SVG_MIB = 16
 """Size limit for the frames. Those of a profile with 60,000 stacks took 0.2 MiB."""
-MOST_ELIDED = 40
+MAX_REMOVED_FRAMES = 40
 
-PACKAGES = 6
+PACKAGE_COLOURS = 6
 _COLOURS = {
     "page": ("#ffffff", "#17181a"),
     "ink": ("#1a1a1a", "#eceae6"),
@@ -50,151 +50,155 @@ _LEGEND = (
 )
 
 
-def flame(profile: Profile, heading: Sequence[str]) -> str:
+def render_flame_graph(profile: CpuProfile, heading: Sequence[str]) -> str:
     """Render one profile, coloured by package, below the `heading` lines. Raises ProfileError above MAX_SVG_MIB."""
-    scale = pair(profile, profile)
-    drawn = list(frames({}, profile.stacks, 1 / INNER))
+    scale = build_scale(profile, profile)
+    visible_frames = list(lay_out_frames({}, profile.stacks, 1 / GRAPH_WIDTH))
 
-    def told(frame: Frame) -> str:
-        return f"{percent(frame.after_ns / scale.after.room_ns)} % {scale.unit}"
+    def describe_frame(frame: FlameFrame) -> str:
+        return f"{format_share(frame.after_ns / scale.after.available_ns)} % {scale.unit}"
 
-    lines = [*_texts(heading, 0)]
-    top = _below(len(heading))
-    lines += _graph(drawn, profile.busy_ns, top, _package, told)
-    return _page(heading[0], top + _height(drawn), lines)
+    lines = [*_render_text_lines(heading, 0)]
+    top = _get_row_y(len(heading))
+    lines += _render_frames(visible_frames, profile.busy_ns, top, _pick_package_colour, describe_frame)
+    return _render_svg(heading[0], top + _measure_graph_height(visible_frames), lines)
 
 
-def differential(before: Profile, after: Profile, scale: Pair, heading: Sequence[str]) -> str:
+def render_differential_graph(
+    before: CpuProfile, after: CpuProfile, scale: ProfileScale, heading: Sequence[str]
+) -> str:
     """Render `after`, coloured by change, and list the frames that only `before` has.
 
     Raises ProfileError above MAX_SVG_MIB.
     """
-    drawn = list(frames(before.stacks, after.stacks, 1 / INNER))
+    visible_frames = list(lay_out_frames(before.stacks, after.stacks, 1 / GRAPH_WIDTH))
 
-    def told(frame: Frame) -> str:
-        was, now = scale.shares(frame.before_ns, frame.after_ns)
-        return f"{percent(was)} -> {percent(now)} % {scale.unit}"
+    def describe_frame(frame: FlameFrame) -> str:
+        was, now = scale.compute_shares(frame.before_ns, frame.after_ns)
+        return f"{format_share(was)} -> {format_share(now)} % {scale.unit}"
 
-    lines = [*_texts(heading, 0), *_legend(len(heading))]
-    top = _below(len(heading) + 1)
-    lines += _graph(drawn, after.busy_ns, top, lambda frame: _changed(frame, scale), told)
-    missing = elided(drawn)
-    below = (top + _height(drawn)) // ROW + 1
-    lines += _gone(missing, scale, below)
-    return _page(heading[0], _below(below + min(len(missing), MOST_ELIDED) + 2), lines)
+    lines = [*_render_text_lines(heading, 0), *_render_legend(len(heading))]
+    top = _get_row_y(len(heading) + 1)
+    lines += _render_frames(
+        visible_frames, after.busy_ns, top, lambda frame: _pick_change_colour(frame, scale), describe_frame
+    )
+    removed = find_removed_frames(visible_frames)
+    below = (top + _measure_graph_height(visible_frames)) // ROW_HEIGHT + 1
+    lines += _render_removed_frames(removed, scale, below)
+    return _render_svg(heading[0], _get_row_y(below + min(len(removed), MAX_REMOVED_FRAMES) + 2), lines)
 
 
-def _changed(frame: Frame, scale: Pair) -> str:
+def _pick_change_colour(frame: FlameFrame, scale: ProfileScale) -> str:
     """Choose the colour by the fraction of the frame that was added or removed."""
-    change = scale.change(frame.before_ns, frame.after_ns)
+    change = scale.compute_change(frame.before_ns, frame.after_ns)
     if change == 0:
         return "same"
     if frame.before_ns == 0:
         return "new"
-    before, _ = scale.shares(frame.before_ns, frame.after_ns)
-    changed = part(before, change)
+    before, _ = scale.compute_shares(frame.before_ns, frame.after_ns)
+    changed = compute_changed_fraction(before, change)
     return f"{'up' if change > 0 else 'down'}{1 + (changed >= 0.2) + (changed >= 0.5)}"
 
 
-def _package(frame: Frame) -> str:
+def _pick_package_colour(frame: FlameFrame) -> str:
     """A package gets the same colour in every graph."""
     path, slash, name = frame.name.partition("[")[0].rpartition("/")
     package = path + slash + name.partition(".")[0]
-    return f"p{zlib.crc32(package.encode()) % PACKAGES}"
+    return f"p{zlib.crc32(package.encode()) % PACKAGE_COLOURS}"
 
 
-def _gone(missing: Sequence[Frame], scale: Pair, row: int) -> Iterator[str]:
+def _render_removed_frames(removed: Sequence[FlameFrame], scale: ProfileScale, row: int) -> Iterator[str]:
     """Render the list of removed frames, each with the colour of its change."""
     title = f"Only in the earlier profile, so not drawn (% {scale.unit}): "
-    more = f"the {MOST_ELIDED} largest of {len(missing)}" if len(missing) > MOST_ELIDED else ""
-    yield from _texts([title + (more if missing else "nothing")], row)
-    for at, frame in enumerate(missing[:MOST_ELIDED], row + 1):
-        share, _ = scale.shares(frame.before_ns, 0)
-        caller = f", called by {short(frame.caller)}" if frame.caller else ""
-        yield _square(_changed(frame, scale), MARGIN, at)
-        yield from _texts([f"   {percent(share):>6}  {frame.name}{caller}"], at)
+    more = f"the {MAX_REMOVED_FRAMES} largest of {len(removed)}" if len(removed) > MAX_REMOVED_FRAMES else ""
+    yield from _render_text_lines([title + (more if removed else "nothing")], row)
+    for index, frame in enumerate(removed[:MAX_REMOVED_FRAMES], row + 1):
+        share, _ = scale.compute_shares(frame.before_ns, 0)
+        caller = f", called by {shorten_function_name(frame.caller)}" if frame.caller else ""
+        yield _render_swatch(_pick_change_colour(frame, scale), MARGIN, index)
+        yield from _render_text_lines([f"   {format_share(share):>6}  {frame.name}{caller}"], index)
 
 
-def _graph(
-    drawn: Sequence[Frame],
+def _render_frames(
+    visible_frames: Sequence[FlameFrame],
     total_ns: int,
     top: int,
-    colour: Callable[[Frame], str],
-    told: Callable[[Frame], str],
+    colour: Callable[[FlameFrame], str],
+    describe_frame: Callable[[FlameFrame], str],
 ) -> Iterator[str]:
-    letters = 0
-    for frame in drawn:
-        width = INNER * frame.after_ns / total_ns
+    size = 0
+    for frame in visible_frames:
+        width = GRAPH_WIDTH * frame.after_ns / total_ns
         if width < 1:
             continue
-        left, y = MARGIN + INNER * frame.left_ns / total_ns, top + ROW * frame.depth
-        tip = escape(f"{printable(frame.name)}\n{told(frame)}")
-        shown = (
+        left, y = MARGIN + GRAPH_WIDTH * frame.left_ns / total_ns, top + ROW_HEIGHT * frame.depth
+        tip = escape(f"{escape_unprintable(frame.name)}\n{describe_frame(frame)}")
+        element = (
             f'<g><title>{tip}</title><rect class="{colour(frame)}" x="{left:.1f}" y="{y}" '
-            f'width="{max(width - 0.5, 0.5):.1f}" height="{ROW - 1}"/>'
-            f"{_label(frame.name, left, y, width)}</g>"
+            f'width="{max(width - 0.5, 0.5):.1f}" height="{ROW_HEIGHT - 1}"/>'
+            f"{_render_label(frame.name, left, y, width)}</g>"
         )
-        letters += len(shown)
-        if letters > MOST_MIB * 2**20:
-            raise ProfileError(f"the flame graph exceeds {MOST_MIB} MiB: omit --svg")
-        yield shown
+        size += len(element)
+        if size > MAX_SVG_MIB * 2**20:
+            raise ProfileError(f"the flame graph exceeds {MAX_SVG_MIB} MiB: omit --svg")
+        yield element
 
 
-def _label(name: str, left: float, y: int, width: float) -> str:
+def _render_label(name: str, left: float, y: int, width: float) -> str:
     """Render as much of the name as fits, or nothing if that is under three characters."""
-    room = int((width - 6) / LETTER)
-    if room < 3:
+    max_chars = int((width - 6) / CHAR_WIDTH)
+    if max_chars < 3:
         return ""
-    text = short(printable(name))
-    cut = text if len(text) <= room else f"{text[: room - 2]}.."
+    text = shorten_function_name(escape_unprintable(name))
+    cut = text if len(text) <= max_chars else f"{text[: max_chars - 2]}.."
     return f'<text x="{left + 3:.1f}" y="{y + 12}">{escape(cut)}</text>'
 
 
-def _legend(row: int) -> Iterator[str]:
+def _render_legend(row: int) -> Iterator[str]:
     left = MARGIN
     for colour, meaning in _LEGEND:
-        yield _square(colour, left, row)
-        yield f'<text x="{left + ROW}" y="{_below(row) + 12}">{meaning}</text>'
-        left += ROW * 2 + int(LETTER * len(meaning))
+        yield _render_swatch(colour, left, row)
+        yield f'<text x="{left + ROW_HEIGHT}" y="{_get_row_y(row) + 12}">{meaning}</text>'
+        left += ROW_HEIGHT * 2 + int(CHAR_WIDTH * len(meaning))
 
 
-def _square(colour: str, left: int, row: int) -> str:
-    side, y = ROW - 4, _below(row) + 1
+def _render_swatch(colour: str, left: int, row: int) -> str:
+    side, y = ROW_HEIGHT - 4, _get_row_y(row) + 1
     return f'<rect class="{colour}" x="{left}" y="{y}" width="{side}" height="{side}"/>'
 
 
-def _texts(lines: Sequence[str], row: int) -> Iterator[str]:
-    room = int(INNER / LETTER)
-    for at, line in enumerate(map(printable, lines), row):
-        cut = line if len(line) <= room else f"{line[: room - 2]}.."
+def _render_text_lines(lines: Sequence[str], row: int) -> Iterator[str]:
+    max_chars = int(GRAPH_WIDTH / CHAR_WIDTH)
+    for index, line in enumerate(map(escape_unprintable, lines), row):
+        cut = line if len(line) <= max_chars else f"{line[: max_chars - 2]}.."
         tip = f"<title>{escape(line)}</title>" if cut != line else ""
-        yield f'<text x="{MARGIN}" y="{_below(at) + 12}">{tip}{escape(cut)}</text>'
+        yield f'<text x="{MARGIN}" y="{_get_row_y(index) + 12}">{tip}{escape(cut)}</text>'
 
 
-def _below(rows: int) -> int:
-    return MARGIN + ROW * rows
+def _get_row_y(rows: int) -> int:
+    return MARGIN + ROW_HEIGHT * rows
 
 
-def _height(drawn: Sequence[Frame]) -> int:
-    deepest = max((frame.depth for frame in drawn if frame.after_ns), default=0)
-    return ROW * (deepest + 2)
+def _measure_graph_height(visible_frames: Sequence[FlameFrame]) -> int:
+    deepest = max((frame.depth for frame in visible_frames if frame.after_ns), default=0)
+    return ROW_HEIGHT * (deepest + 2)
 
 
-def _page(title: str, height: int, lines: Sequence[str]) -> str:
-    size = f'viewBox="0 0 {WIDTH} {height}" width="{WIDTH}" height="{height}"'
-    dark = f"@media (prefers-color-scheme: dark) {{{_fills(1)}}}"
+def _render_svg(title: str, height: int, lines: Sequence[str]) -> str:
+    size = f'viewBox="0 0 {SVG_WIDTH} {height}" width="{SVG_WIDTH}" height="{height}"'
+    dark = f"@media (prefers-color-scheme: dark) {{{_render_fill_styles(1)}}}"
     return "\n".join(
         (
             f'<svg xmlns="http://www.w3.org/2000/svg" {size}>',
-            f"<title>{escape(printable(title))}</title>",
-            f"<style>text{{font:11px monospace;white-space:pre}}{_fills(0)}{dark}</style>",
-            f'<rect class="page" width="{WIDTH}" height="{height}"/>',
+            f"<title>{escape(escape_unprintable(title))}</title>",
+            f"<style>text{{font:11px monospace;white-space:pre}}{_render_fill_styles(0)}{dark}</style>",
+            f'<rect class="page" width="{SVG_WIDTH}" height="{height}"/>',
             *lines,
             "</svg>\n",
         )
     )
 
 
-def _fills(theme: int) -> str:
-    own = "".join(f".{name}{{fill:{fill[theme]}}}" for name, fill in _COLOURS.items())
-    return f"{own}text{{fill:{_COLOURS['ink'][theme]}}}"
+def _render_fill_styles(theme: int) -> str:
+    rules = "".join(f".{name}{{fill:{fill[theme]}}}" for name, fill in _COLOURS.items())
+    return f"{rules}text{{fill:{_COLOURS['ink'][theme]}}}"

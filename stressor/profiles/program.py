@@ -1,26 +1,28 @@
-from stressor.profiles.names import printable
-from stressor.profiles.wire import fields, unpacked
+from stressor.profiles.names import escape_unprintable
+from stressor.profiles.wire import decompress_profile, iter_fields
 
-_MAPPING, _STRING, _FILE = 3, 6, 5
+_MAPPING_FIELD, _STRING_FIELD, _FILENAME_FIELD = 3, 6, 5
 """Field numbers in profile.proto. A mapping names its file by a string index."""
 
 
-def program(packed: bytes) -> str:
+def read_program_name(packed: bytes) -> str:
     """Return the base name of the profiled binary (the first mapping), or empty if unknown.
 
     Call it after `decode_profile`, which raises the same errors.
     """
-    data, wanted, strings = unpacked(packed), None, 0
-    for number, value, end in fields(data, 0, len(data)):
+    data, name_index, strings = decompress_profile(packed), None, 0
+    for number, value, end in iter_fields(data, 0, len(data)):
         if end is None:
             continue
-        if number == _MAPPING and wanted is None:
-            inner = fields(data, value, end)
-            wanted = next((at for which, at, stop in inner if which == _FILE and stop is None), 0)
-        elif number == _STRING:
+        if number == _MAPPING_FIELD and name_index is None:
+            inner = iter_fields(data, value, end)
+            name_index = next(
+                (index for field_number, index, stop in inner if field_number == _FILENAME_FIELD and stop is None), 0
+            )
+        elif number == _STRING_FIELD:
             # Go writes all strings after the mappings.
-            if strings == wanted:
+            if strings == name_index:
                 path = data[value:end].decode("utf-8", "replace")
-                return printable(path.rpartition("/")[2])
+                return escape_unprintable(path.rpartition("/")[2])
             strings += 1
     return ""

@@ -5,62 +5,66 @@ from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from itertools import islice
 
-from stressor.profiles.change import LEAST, Pair
-from stressor.profiles.decode import Profile, Stack
-from stressor.profiles.stacks import by_function
+from stressor.profiles.change import MIN_CHANGE, ProfileScale
+from stressor.profiles.decode import CpuProfile, Stack
+from stressor.profiles.stacks import aggregate_by_function
 
-MOST = 500
+MAX_RENAME_CANDIDATES = 500
 """Only a malicious profile has more significant candidates."""
 
 
-def renamed(before: Profile, after: Profile, scale: Pair) -> dict[str, str]:
+def detect_renames(before: CpuProfile, after: CpuProfile, scale: ProfileScale) -> dict[str, str]:
     """Map old function names to new ones.
 
     A match is a removed function and a new one with the same caller and, within noise, the same CPU time. It may be a
     rewrite instead; neither is a regression. Matches that sampling noise explains are left out.
     """
-    gone, new = _only(before, after), _only(after, before)
-    callers_before, callers_after = _callers(before.stacks, gone), _callers(after.stacks, new)
-    found: dict[str, str] = {}
+    removed, new = _find_exclusive_functions(before, after), _find_exclusive_functions(after, before)
+    callers_before, callers_after = _find_callers(before.stacks, removed), _find_callers(after.stacks, new)
+    renames: dict[str, str] = {}
     # Callers come first, so that a renamed callee of a renamed caller is recognized.
     for name, now_ns in new.items():
-        alike = [
+        candidates = [
             old
-            for old, was_ns in gone.items()
-            if old not in found
-            and any(found.get(one, one) in callers_after[name] for one in callers_before[old])
-            and not scale.change(was_ns, now_ns)
+            for old, was_ns in removed.items()
+            if old not in renames
+            and any(renames.get(caller, caller) in callers_after[name] for caller in callers_before[old])
+            and not scale.compute_change(was_ns, now_ns)
         ]
-        if alike:
-            own = name.rpartition(".")[2]
+        if candidates:
+            base_name = name.rpartition(".")[2]
             # Prefer a function that only moved to another package.
-            best = min(alike, key=lambda old: (not old.endswith(own), abs(gone[old] - now_ns)))
-            found[best] = name
-    return {old: name for old, name in found.items() if scale.change(gone[old], 0) or scale.change(0, new[name])}
+            best = min(candidates, key=lambda old: (not old.endswith(base_name), abs(removed[old] - now_ns)))
+            renames[best] = name
+    return {
+        old: name
+        for old, name in renames.items()
+        if scale.compute_change(removed[old], 0) or scale.compute_change(0, new[name])
+    }
 
 
-def with_names(profile: Profile, names: Mapping[str, str]) -> Profile:
-    stacks = {tuple(names.get(one, one) for one in way): ns for way, ns in profile.stacks.items()}
+def apply_renames(profile: CpuProfile, names: Mapping[str, str]) -> CpuProfile:
+    stacks = {tuple(names.get(name, name) for name in stack): ns for stack, ns in profile.stacks.items()}
     return replace(profile, stacks=stacks)
 
 
-def _only(one: Profile, other: Profile) -> dict[str, int]:
+def _find_exclusive_functions(profile: CpuProfile, other: CpuProfile) -> dict[str, int]:
     """Return the CPU time of the significant functions that only `profile` has, callers first."""
-    known = {name for stack in other.stacks for name in stack}
-    least_ns = LEAST * one.busy_ns
-    found = (
+    other_names = {name for stack in other.stacks for name in stack}
+    min_ns = MIN_CHANGE * profile.busy_ns
+    exclusive = (
         (name, spent.cumulative_ns)
-        for name, spent in by_function(one.stacks).items()
-        if name not in known and spent.cumulative_ns > least_ns
+        for name, spent in aggregate_by_function(profile.stacks).items()
+        if name not in other_names and spent.cumulative_ns > min_ns
     )
-    return dict(islice(found, MOST))
+    return dict(islice(exclusive, MAX_RENAME_CANDIDATES))
 
 
-def _callers(stacks: Iterable[Stack], names: Iterable[str]) -> dict[str, set[str]]:
+def _find_callers(stacks: Iterable[Stack], names: Iterable[str]) -> dict[str, set[str]]:
     """Return the direct callers of each function. A root frame has the caller ""."""
-    found: dict[str, set[str]] = {name: set() for name in names}
+    callers: dict[str, set[str]] = {name: set() for name in names}
     for stack in stacks:
         for caller, name in zip(("", *stack), stack, strict=False):
-            if name in found:
-                found[name].add(caller)
-    return found
+            if name in callers:
+                callers[name].add(caller)
+    return callers

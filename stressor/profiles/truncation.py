@@ -4,7 +4,7 @@ seem to have grown, although the program does the same work."""
 from collections import Counter
 from collections.abc import Iterable, Sequence
 
-from stressor.profiles.decode import Profile
+from stressor.profiles.decode import CpuProfile
 
 MAX_RECORDED_DEPTH = 64
 """maxCPUProfStack of the Go runtime."""
@@ -18,7 +18,7 @@ def is_truncated(stack: Sequence[str]) -> bool:
     return len(stack) >= MAX_RECORDED_DEPTH
 
 
-def compute_hidden_time(profile: Profile, other: Profile, names: Iterable[str]) -> Counter[str]:
+def compute_hidden_time(profile: CpuProfile, other: CpuProfile, names: Iterable[str]) -> Counter[str]:
     """Return, for each of `names`, the time in ns of the truncated stacks of `profile` that lack
     the function, but begin with calls that it makes somewhere in either profile."""
     truncated = {stack: ns for stack, ns in profile.stacks.items() if is_truncated(stack)}

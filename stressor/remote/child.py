@@ -111,7 +111,7 @@ class _PipePump:
             while self._selector.get_map():
                 for key, _ in self._selector.select(deadline.remaining_s()):
                     self._handle_ready(key)
-                if deadline.passed():
+                if deadline.is_expired():
                     return not self._selector.get_map()
         return True
 
@@ -244,7 +244,7 @@ def await_begin(child: ChildProcess, deadline: Deadline) -> ChildStartup:
     with selectors.DefaultSelector() as selector:
         selector.register(stdout, selectors.EVENT_READ, (out, 1))
         selector.register(stderr, selectors.EVENT_READ, (err, _CHUNK_BYTES))
-        while not out.content.endswith(BEGIN) and selector.get_map() and not deadline.passed():
+        while not out.content.endswith(BEGIN) and selector.get_map() and not deadline.is_expired():
             _read_ready(selector, deadline.remaining_s())
         exited = not selector.get_map() and _wait_for_exit(child, deadline)
     return ChildStartup(out.content.endswith(BEGIN), err.to_bytes(), exited)
@@ -263,7 +263,7 @@ def _read_ready(selector: selectors.BaseSelector, timeout_s: float) -> None:
 def wait_until(condition: Callable[[], bool], deadline: Deadline, pause: Callable[[], object]) -> bool:
     """Poll `condition`, calling `pause` in between. Return False if the deadline passes first."""
     while not condition():
-        if deadline.passed():
+        if deadline.is_expired():
             return False
         pause()
     return True

@@ -34,18 +34,18 @@ class Deadline:
         """Return the seconds remaining, never below 0."""
         return max(0.0, self.at_s - now_s())
 
-    def passed(self) -> bool:
+    def is_expired(self) -> bool:
         return self.remaining_s() <= 0.0
 
-    def took_s(self) -> float:
+    def elapsed_s(self) -> float:
         return now_s() - self.started_s
 
 
-class Overrun(Exception):
+class DeadlineExceeded(Exception):
     """A call did not return by its deadline and was abandoned."""
 
 
-class Attempt(Generic[T]):
+class TimedCall(Generic[T]):
     """A call on a daemon thread that is abandoned at a deadline.
 
     paramiko can block forever (on the reply to an exec request, or a write to a full socket), so it must not run on the
@@ -64,13 +64,13 @@ class Attempt(Generic[T]):
     def wait(self, deadline: Deadline) -> T:
         """Return the call's value or raise its exception. Raises DeadlineExceeded `GRACE_S` after the deadline."""
         threading.Thread(target=self._run, name="stressor-remote", daemon=True).start()
-        if not self._done.wait(deadline.remaining_s() + GRACE_S) and self._abandon():
-            raise Overrun
+        if not self._done.wait(deadline.remaining_s() + GRACE_S) and self._try_abandon():
+            raise DeadlineExceeded
         if self._error is not None:
             raise self._error
         return self._value  # type: ignore[return-value]  # set whenever _error is not
 
-    def _abandon(self) -> bool:
+    def _try_abandon(self) -> bool:
         with self._lock:
             self._abandoned = not self._done.is_set()
             return self._abandoned
@@ -82,9 +82,9 @@ class Attempt(Generic[T]):
             value = self._work()
         except BaseException as caught:  # noqa: BLE001  re-raised in the waiting thread
             error = caught
-        self._finish(value, error)
+        self._store_result(value, error)
 
-    def _finish(self, value: T | None, error: BaseException | None) -> None:
+    def _store_result(self, value: T | None, error: BaseException | None) -> None:
         with self._lock:
             self._value, self._error = value, error
             self._done.set()

@@ -12,14 +12,14 @@ from stressor.remote.base import Stream
 from stressor.remote.deadline import Deadline
 
 _CHUNK_BYTES = 65536
-_LINE_BYTES = 8 * 2**20
+_MAX_LINE_BYTES = 8 * 2**20
 
 Headers = Sequence[tuple[str, str]]
 """Header names and values. A name may repeat."""
 
 
 @dataclass(frozen=True, slots=True)
-class HttpAnswer:
+class HttpResponse:
     """An HTTP response. `reusable` means keep-alive; `retry_after` is the raw header, or empty."""
 
     status: int
@@ -32,7 +32,7 @@ class HttpError(RemoteError):
     """The response is not HTTP, is truncated, or exceeds the size limit."""
 
 
-def get(
+def http_get(
     stream: Stream,
     path: str,
     *,
@@ -40,15 +40,15 @@ def get(
     deadline_s: float,
     limit_bytes: int,
     headers: Headers = (),
-) -> HttpAnswer:
+) -> HttpResponse:
     """Send a GET with `host` as the Host header.
 
     Raises TimeoutError after `deadline_s`, HttpError, or RemoteError if the stream breaks.
     """
-    return _ask(stream, f"GET {path}", b"", host, deadline_s, limit_bytes, headers)
+    return _perform_request(stream, f"GET {path}", b"", host, deadline_s, limit_bytes, headers)
 
 
-def post(
+def http_post(
     stream: Stream,
     path: str,
     body: bytes,
@@ -57,12 +57,12 @@ def post(
     deadline_s: float,
     limit_bytes: int,
     headers: Headers = (),
-) -> HttpAnswer:
+) -> HttpResponse:
     """Like `http_get`, but POST a JSON body."""
-    return _ask(stream, f"POST {path}", body, host, deadline_s, limit_bytes, headers)
+    return _perform_request(stream, f"POST {path}", body, host, deadline_s, limit_bytes, headers)
 
 
-def delete(
+def http_delete(
     stream: Stream,
     path: str,
     *,
@@ -70,12 +70,12 @@ def delete(
     deadline_s: float,
     limit_bytes: int,
     headers: Headers = (),
-) -> HttpAnswer:
+) -> HttpResponse:
     """Like `http_get`, but send DELETE."""
-    return _ask(stream, f"DELETE {path}", b"", host, deadline_s, limit_bytes, headers)
+    return _perform_request(stream, f"DELETE {path}", b"", host, deadline_s, limit_bytes, headers)
 
 
-def post_for_lines(
+def stream_post_lines(
     stream: Stream, path: str, body: bytes, *, host: str, deadline_s: float, silence_s: float
 ) -> Generator[bytes, None, None]:
     """Send a POST and yield the lines of a response that is too large to buffer.
@@ -83,21 +83,21 @@ def post_for_lines(
     Raises TimeoutError after `deadline_s`, or `silence_s` without data; HttpError for an error status or a truncated
     response; RemoteError if the stream breaks.
     """
-    reader = _Reader(stream, Deadline.after(deadline_s), silence_s)
-    _send(stream, f"POST {path}", body, host, min(deadline_s, silence_s))
+    reader = _StreamReader(stream, Deadline.after(deadline_s), silence_s)
+    _write_request(stream, f"POST {path}", body, host, min(deadline_s, silence_s))
     rest = b""
-    response = _response(io.BufferedReader(reader))
+    response = _create_response(io.BufferedReader(reader))
     try:
         response.begin()
         if response.status != 200:
-            said = response.read(_LINE_BYTES).decode("utf-8", "replace")
-            raise HttpError(f"the server returned HTTP {response.status}: {' '.join(said.split())[:200]}")
+            error_body = response.read(_MAX_LINE_BYTES).decode("utf-8", "replace")
+            raise HttpError(f"the server returned HTTP {response.status}: {' '.join(error_body.split())[:200]}")
         while data := response.read1(_CHUNK_BYTES):
             *lines, rest = (rest + data).split(b"\n")
             yield from lines
-            if len(rest) > _LINE_BYTES:
-                raise HttpError(f"a line is longer than {_LINE_BYTES} bytes")
-        _require_whole(response)
+            if len(rest) > _MAX_LINE_BYTES:
+                raise HttpError(f"a line is longer than {_MAX_LINE_BYTES} bytes")
+        _require_complete_body(response)
     except (http.client.HTTPException, ValueError) as error:
         raise HttpError(f"incomplete HTTP response: {error!r}") from error
     finally:
@@ -106,39 +106,41 @@ def post_for_lines(
         yield rest
 
 
-def _ask(
+def _perform_request(
     stream: Stream,
-    what: str,
+    request_line: str,
     body: bytes,
     host: str,
     deadline_s: float,
     limit_bytes: int,
     headers: Headers = (),
-) -> HttpAnswer:
-    reader = _Reader(stream, Deadline.after(deadline_s))
-    _send(stream, what, body, host, deadline_s, headers)
-    return parse(io.BufferedReader(reader), limit_bytes=limit_bytes)
+) -> HttpResponse:
+    reader = _StreamReader(stream, Deadline.after(deadline_s))
+    _write_request(stream, request_line, body, host, deadline_s, headers)
+    return read_response(io.BufferedReader(reader), limit_bytes=limit_bytes)
 
 
-def bearer(token: str) -> Headers:
+def build_bearer_headers(token: str) -> Headers:
     """Build the Authorization header, or no header if `token` is empty."""
     return (("Authorization", f"Bearer {token}"),) if token else ()
 
 
-def is_word(text: str) -> bool:
+def is_visible_ascii(text: str) -> bool:
     """Return whether `text` is printable ASCII without spaces, and so cannot break a request line or header."""
-    return all(32 < ord(letter) < 127 for letter in text)
+    return all(32 < ord(char) < 127 for char in text)
 
 
-def _send(stream: Stream, what: str, body: bytes, host: str, deadline_s: float, headers: Headers = ()) -> None:
-    method, _, path = what.partition(" ")
-    if not is_word(path + host):
+def _write_request(
+    stream: Stream, request_line: str, body: bytes, host: str, deadline_s: float, headers: Headers = ()
+) -> None:
+    method, _, path = request_line.partition(" ")
+    if not is_visible_ascii(path + host):
         raise ValueError(f"invalid HTTP request path: {path!r}")
     stream.settimeout(deadline_s)
-    head = f"{what} HTTP/1.1\r\nHost: {host}\r\nUser-Agent: {USER_AGENT}\r\nAccept: */*\r\n"
+    head = f"{request_line} HTTP/1.1\r\nHost: {host}\r\nUser-Agent: {USER_AGENT}\r\nAccept: */*\r\n"
     for name, value in headers:
         # The value may be a secret: no error quotes it.
-        if not all(map(is_word, (name, *value.split(" ")))):
+        if not all(map(is_visible_ascii, (name, *value.split(" ")))):
             raise ValueError(f"invalid HTTP header: {name!r}")
         head += f"{name}: {value}\r\n"
     if method == "POST":
@@ -146,30 +148,30 @@ def _send(stream: Stream, what: str, body: bytes, host: str, deadline_s: float, 
     stream.sendall(f"{head}\r\n".encode() + body)
 
 
-def parse(file: io.BufferedIOBase, *, limit_bytes: int) -> HttpAnswer:
+def read_response(file: io.BufferedIOBase, *, limit_bytes: int) -> HttpResponse:
     """Read one response, headers and body. Raises HttpError."""
-    response = _response(file)
+    response = _create_response(file)
     try:
         response.begin()
         body = response.read(limit_bytes + 1)
         if len(body) > limit_bytes:
             raise HttpError(f"the body is longer than {limit_bytes} bytes")
-        _require_whole(response)
+        _require_complete_body(response)
         retry_after = response.headers.get("Retry-After", "")
-        return HttpAnswer(response.status, body, not response.will_close, retry_after)
+        return HttpResponse(response.status, body, not response.will_close, retry_after)
     except (http.client.HTTPException, ValueError) as error:
         raise HttpError(f"incomplete HTTP response: {error!r}") from error
     finally:
         response.close()
 
 
-def _response(file: io.BufferedIOBase) -> http.client.HTTPResponse:
+def _create_response(file: io.BufferedIOBase) -> http.client.HTTPResponse:
     """The caller must close it: Python 3.13 warns if the garbage collector closes its file first."""
     # The stub requires a socket, but only `makefile` is called.
-    return http.client.HTTPResponse(_File(file), method="GET")  # type: ignore[arg-type]
+    return http.client.HTTPResponse(_SocketAdapter(file), method="GET")  # type: ignore[arg-type]
 
 
-def _require_whole(response: http.client.HTTPResponse) -> None:
+def _require_complete_body(response: http.client.HTTPResponse) -> None:
     # A sized `read` returns partial data if the peer disconnects early, so half a metrics page would look complete.
     if not response.chunked and response.length:
         raise HttpError(f"the response ended {response.length} bytes early")
@@ -177,7 +179,7 @@ def _require_whole(response: http.client.HTTPResponse) -> None:
         raise HttpError("the chunked response was not terminated")
 
 
-class _File:
+class _SocketAdapter:
     """The part of the socket interface that HTTPResponse uses."""
 
     def __init__(self, file: io.BufferedIOBase) -> None:
@@ -187,7 +189,7 @@ class _File:
         return self._file
 
 
-class _Reader(io.RawIOBase):
+class _StreamReader(io.RawIOBase):
     """A Stream as a readable raw file, with an overall deadline and a timeout for each read."""
 
     def __init__(self, stream: Stream, deadline: Deadline, silence_s: float = math.inf) -> None:
@@ -198,7 +200,7 @@ class _Reader(io.RawIOBase):
         return True
 
     def readinto(self, buffer: memoryview) -> int:  # type: ignore[override]
-        if self._deadline.passed():
+        if self._deadline.is_expired():
             raise TimeoutError("the response did not complete before the deadline")
         self._stream.settimeout(min(self._deadline.remaining_s(), self._silence_s))
         data = self._stream.recv(len(buffer))

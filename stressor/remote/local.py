@@ -43,8 +43,8 @@ class LocalRemote(FileTransferMixin):
         except OSError as error:
             return self._report_start_failure(error)
         if result.returncode is None:
-            return TimedOut(self._host.name, deadline.took_s(), extract_command_output(result.stdout) or b"")
-        took_s = deadline.took_s()
+            return TimedOut(self._host.name, deadline.elapsed_s(), extract_command_output(result.stdout) or b"")
+        took_s = deadline.elapsed_s()
         return build_outcome(self._host, result.returncode, result.stdout, result.stderr, took_s)
 
     def open_channel(self, argv: Sequence[str], *, deadline_s: float) -> Channel | Unreachable | TimedOut:
@@ -59,7 +59,7 @@ class LocalRemote(FileTransferMixin):
             return PipeChannel(child, kill=False)
         kill_child(child)
         if not startup.exited:
-            return TimedOut(self._host.name, deadline.took_s())
+            return TimedOut(self._host.name, deadline.elapsed_s())
         return explain_start_failure(self._host, child.returncode or 0, startup.stderr).to_unreachable(self._host)
 
     def forward(self, port: int, *, deadline_s: float, address: str = LOOPBACK) -> Stream | Unreachable | TimedOut:

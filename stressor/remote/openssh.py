@@ -16,7 +16,7 @@ from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import TypeVar
 
-from stressor.framing import host_port
+from stressor.framing import format_host_port
 from stressor.model import Host, Route
 from stressor.remote.base import (
     LOOPBACK,
@@ -185,7 +185,7 @@ class OpenSshRemote(FileTransferMixin, HandshakeLimited):
         """See Remote.forward."""
         deadline = Deadline.after(deadline_s)
         try:
-            return self._open_forward(host_port(address, port), self._get_master(deadline), deadline)
+            return self._open_forward(format_host_port(address, port), self._get_master(deadline), deadline)
         except SshError as fault:
             return fault.to_unreachable(self._host)
 
@@ -213,10 +213,10 @@ class OpenSshRemote(FileTransferMixin, HandshakeLimited):
     ) -> CommandOutcome:
         if result.returncode is None:
             stdout = extract_command_output(result.stdout) or b""
-            return TimedOut(self._host.name, deadline.took_s(), stdout)
+            return TimedOut(self._host.name, deadline.elapsed_s(), stdout)
         if result.returncode == _SSH_FAILED:
             _require_connection(master, log)
-        took_s = deadline.took_s()
+        took_s = deadline.elapsed_s()
         return build_outcome(self._host, result.returncode, result.stdout, result.stderr, took_s)
 
     def _open_channel(self, command: str, deadline: Deadline) -> Channel | TimedOut:
@@ -233,7 +233,7 @@ class OpenSshRemote(FileTransferMixin, HandshakeLimited):
         if startup.exited:
             raise self._explain_channel_failure(child, startup, text)
         if is_authenticated(text, self._route.address):
-            return TimedOut(self._host.name, deadline.took_s())
+            return TimedOut(self._host.name, deadline.elapsed_s())
         raise SshError(UnreachableReason.SILENT, "login timed out")
 
     def _explain_channel_failure(self, child: ChildProcess, startup: ChildStartup, log: str) -> SshError:

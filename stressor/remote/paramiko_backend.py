@@ -28,7 +28,7 @@ from stressor.remote.command import (
     extract_command_output,
     format_remote_command,
 )
-from stressor.remote.deadline import Attempt, Deadline, Overrun
+from stressor.remote.deadline import Deadline, DeadlineExceeded, TimedCall
 from stressor.remote.fault import SshError, list_hops, require_ip_addresses
 from stressor.remote.gate import HandshakeLimited, grant_slot_immediately
 from stressor.remote.paramiko_channel import PARAMIKO_ERRORS, ParamikoChannel, ParamikoSession, ParamikoStream
@@ -74,40 +74,40 @@ class ParamikoRemote(FileTransferMixin, HandshakeLimited):
         """See Remote.run. A command killed by a signal gives return code 255, as with ssh."""
         command, deadline = format_remote_command(self._host, argv), Deadline.after(deadline_s)
         lease = ConnectionLease()
-        attempt = Attempt(lambda: self._run_in_session(command, stdin, deadline, lease))
+        attempt = TimedCall(lambda: self._run_in_session(command, stdin, deadline, lease))
         try:
             return attempt.wait(deadline)
         except SshError as fault:
             return fault.to_unreachable(self._host)
-        except Overrun:
+        except DeadlineExceeded:
             self._abandon_call(lease)
-            return TimedOut(self._host.name, deadline.took_s())
+            return TimedOut(self._host.name, deadline.elapsed_s())
 
     def open_channel(self, argv: Sequence[str], *, deadline_s: float) -> Channel | Unreachable | TimedOut:
         """See Remote.open_channel. Returns once the process has started."""
         command, deadline = format_remote_command(self._host, argv), Deadline.after(deadline_s)
         connection = ParamikoConnection()
-        attempt = Attempt(lambda: self._open_channel(command, connection, deadline), _close_late_channel)
+        attempt = TimedCall(lambda: self._open_channel(command, connection, deadline), _close_late_channel)
         try:
             return attempt.wait(deadline)
         except SshError as fault:
             connection.close()
             return fault.to_unreachable(self._host)
-        except Overrun:
+        except DeadlineExceeded:
             connection.close()
-            return TimedOut(self._host.name, deadline.took_s())
+            return TimedOut(self._host.name, deadline.elapsed_s())
 
     def forward(self, port: int, *, deadline_s: float, address: str = LOOPBACK) -> Stream | Unreachable | TimedOut:
         """See Remote.forward."""
         deadline, lease = Deadline.after(deadline_s), ConnectionLease()
-        attempt = Attempt(lambda: self._open_forward(address, port, deadline, lease), ParamikoStream.close)
+        attempt = TimedCall(lambda: self._open_forward(address, port, deadline, lease), ParamikoStream.close)
         try:
             return attempt.wait(deadline)
         except SshError as fault:
             return fault.to_unreachable(self._host)
-        except Overrun:
+        except DeadlineExceeded:
             self._abandon_call(lease)
-            return TimedOut(self._host.name, deadline.took_s())
+            return TimedOut(self._host.name, deadline.elapsed_s())
 
     def close(self) -> None:
         """Close the connection even if it is in use. The next call reconnects."""
@@ -144,7 +144,7 @@ class ParamikoRemote(FileTransferMixin, HandshakeLimited):
         session = ParamikoSession(channel, deadline)
         session.start_command(command)
         result = session.wait_for_exit(stdin)
-        took_s = deadline.took_s()
+        took_s = deadline.elapsed_s()
         if result.returncode is None:
             return TimedOut(self._host.name, took_s, extract_command_output(result.stdout) or b"")
         return build_outcome(self._host, result.returncode, result.stdout, result.stderr, took_s)
@@ -163,7 +163,7 @@ class ParamikoRemote(FileTransferMixin, HandshakeLimited):
         connection.close()
         channel.close()
         if returncode is None:
-            return TimedOut(self._host.name, deadline.took_s())
+            return TimedOut(self._host.name, deadline.elapsed_s())
         raise explain_start_failure(self._host, returncode, session.err.to_bytes())
 
     def _open_forward(self, address: str, port: int, deadline: Deadline, lease: ConnectionLease) -> ParamikoStream:

@@ -16,7 +16,7 @@ from stressor.remote.fault import SshError
 from stressor.remote.lines import LineBuffer, encode_line, require_buffer_space
 from stressor.remote.paramiko_dial import ParamikoConnection
 from stressor.remote.paramiko_events import DataReadyEvent
-from stressor.remote.readable import Readable
+from stressor.remote.readable import SelectableEvent
 
 _CHUNK_BYTES = 65536
 _SENDING_POLL_S = 0.005
@@ -71,7 +71,7 @@ class ParamikoSession:
 
         Later data stays unread, so that the channel's descriptor remains readable.
         """
-        while not self._deadline.passed():
+        while not self._deadline.is_expired():
             self._data_ready.reset()
             ended = self._has_ended()
             got_data = self._drain_output(chunk=1)
@@ -87,7 +87,7 @@ class ParamikoSession:
     def _pump_io(self, unsent: memoryview) -> None:
         self._channel.settimeout(0.0)
         unsent = self._feed_stdin(unsent, first=True)
-        while not self._deadline.passed():
+        while not self._deadline.is_expired():
             self._data_ready.reset()
             ended = self._has_ended()
             if not self._drain_output() and ended:
@@ -161,7 +161,7 @@ class ParamikoChannel:
 
     def __init__(self, connection: ParamikoConnection, channel: paramiko.Channel) -> None:
         self._connection, self._channel = connection, channel
-        self._readable = Readable()
+        self._readable = SelectableEvent()
         channel.in_buffer.set_event(self._readable)
         self._buffer, self._tail = LineBuffer(), b""
         self._unsent = bytearray()

@@ -283,7 +283,7 @@ def _run_handshake(
     done = threading.Event()
     transport.start_client(event=done)
     while not done.wait(min(_POLL_S, deadline.remaining_s())) and transport.is_active():
-        if deadline.passed():
+        if deadline.is_expired():
             raise SshError(UnreachableReason.SILENT, f"{hop.address} did not finish the handshake")
     if not transport.is_active():
         raise _classify_handshake_error(transport.get_exception(), hop, deadline)
@@ -307,7 +307,7 @@ def _classify_handshake_error(error: BaseException | None, hop: Route, deadline:
     message = str(error) or type(error).__name__
     if isinstance(error, paramiko.ssh_exception.IncompatiblePeer):
         return SshError(UnreachableReason.PROTOCOL, f"{hop.address}: {message}")
-    if deadline.passed():
+    if deadline.is_expired():
         return SshError(UnreachableReason.SILENT, f"{hop.address} did not finish the handshake")
     # Usually MaxStartups: sshd silently drops connections above it (paramiko issue #664).
     return SshError(UnreachableReason.LOST, f"{hop.address} closed the connection during the handshake: {message}")
@@ -327,7 +327,7 @@ def _log_in(transport: paramiko.Transport, hop: Route, keys: PrivateKeys, deadli
 
 
 def _classify_auth_error(error: Exception, login: str, transport: paramiko.Transport, deadline: Deadline) -> SshError:
-    if deadline.passed():
+    if deadline.is_expired():
         return SshError(UnreachableReason.SILENT, f"{login}: login timed out")
     if not transport.is_active() and not isinstance(error, paramiko.BadAuthenticationType):
         return SshError(UnreachableReason.LOST, f"{login}: connection closed during login: {error}")

@@ -6,42 +6,42 @@ from pathlib import Path
 from urllib.parse import urlencode
 
 from stressor.errors import ConfigError, RemoteError
-from stressor.remote.http import HttpAnswer
-from stressor.remote.web import NotTrusted, Web, address, read_word, trust
+from stressor.remote.http import HttpResponse
+from stressor.remote.web import UntrustedServerError, WebClient, create_trust_context, parse_server_url, read_secret
 
-_LOGIN = "pass a token with --token-file"
+_CREDENTIALS_HINT = "pass a token with --token-file"
 
 
 @dataclass(frozen=True, slots=True)
-class Prometheus:
+class PrometheusClient:
     """A client for the Prometheus HTTP API."""
 
-    web: Web
+    web: WebClient
 
-    def ask(self, path: str, asked: Mapping[str, str], deadline_s: float) -> HttpAnswer:
+    def request(self, path: str, params: Mapping[str, str], deadline_s: float) -> HttpResponse:
         """GET `path` with `params`, and return the response whatever its status.
 
         Raises RemoteError if no complete response arrives within `deadline_s`, including DNS and the handshake.
         """
         try:
-            return self.web.get(f"{path}?{urlencode(asked)}", deadline_s)
-        except NotTrusted as error:
+            return self.web.get(f"{path}?{urlencode(params)}", deadline_s)
+        except UntrustedServerError as error:
             raise RemoteError(f"{error}; pass its CA with --ca-file") from error
 
 
-def prometheus(url: str, token_file: Path | None = None, ca_file: Path | None = None) -> Prometheus:
+def create_prometheus_client(url: str, token_file: Path | None = None, ca_file: Path | None = None) -> PrometheusClient:
     """Raises ConfigError for an invalid URL, unreadable files, or a token that would be sent unencrypted."""
-    about = "--prometheus"
+    option = "--prometheus"
     try:
-        at = address(url.rstrip("/"), _LOGIN)
-        if "?" in at.path:
-            raise ValueError(f"the URL must not contain a query; {_LOGIN}")
-        about = f"--ca-file {ca_file}"
-        tls = trust(ca_file) if at.scheme == "https" else None
-        about = f"--token-file {token_file}"
-        token = "" if token_file is None else read_word(token_file, "token")
+        server_url = parse_server_url(url.rstrip("/"), _CREDENTIALS_HINT)
+        if "?" in server_url.path:
+            raise ValueError(f"the URL must not contain a query; {_CREDENTIALS_HINT}")
+        option = f"--ca-file {ca_file}"
+        tls = create_trust_context(ca_file) if server_url.scheme == "https" else None
+        option = f"--token-file {token_file}"
+        token = "" if token_file is None else read_secret(token_file, "token")
     except ValueError as error:
-        raise ConfigError((f"{about}: {error}",)) from error
-    if token and not at.is_private:
+        raise ConfigError((f"{option}: {error}",)) from error
+    if token and not server_url.is_private:
         raise ConfigError(("--token-file: the token would be sent unencrypted: use https://",))
-    return Prometheus(Web(at.place, at, tls, token))
+    return PrometheusClient(WebClient(server_url.netloc, server_url, tls, token))

@@ -3,7 +3,7 @@ import os
 import threading
 
 
-class Readable(threading.Event):
+class SelectableEvent(threading.Event):
     """An event whose file descriptor is readable while it is set, for loops that wait on many channels."""
 
     def __init__(self) -> None:

@@ -3,71 +3,81 @@
 from collections.abc import Iterator, Mapping, Sequence
 
 from stressor import wire
-from stressor.core.before_after import MEMORY, Compared, Difference, Mark
+from stressor.core.before_after import MEMORY, BeforeAfterComparison, Confounder, MeanDifference
 from stressor.errors import ExitCode
-from stressor.report.lines import moment, number, row
-from stressor.report.maintenance import Ending
-from stressor.report.table import table
+from stressor.report.lines import format_compact, format_row, format_timestamp
+from stressor.report.maintenance import MaintenanceResult
+from stressor.report.table import render_table
 
-_MARKS: Mapping[Mark, str] = {
-    Mark.RESTART: "the process restarted or may have; a new process uses less memory",
-    Mark.HEAD: "no head truncation was seen in one of the spans; the head grows for 2 h, then shrinks",
-    Mark.DRIFT: "the trend began before PSI was enabled",
+_CONFOUNDER_NOTES: Mapping[Confounder, str] = {
+    Confounder.RESTART: "the process restarted or may have; a new process uses less memory",
+    Confounder.HEAD: "no head truncation was seen in one of the spans; the head grows for 2 h, then shrinks",
+    Confounder.DRIFT: "the trend began before PSI was enabled",
 }
-_WORDS = {True: "yes", False: "no", None: "unknown"}
+_YES_NO = {True: "yes", False: "no", None: "unknown"}
 
 
-def ending(found: Compared) -> Ending:
+def summarize_before_after(comparison: BeforeAfterComparison) -> MaintenanceResult:
     """The exit code is 0 if the cost was measured, even as zero, and 6 if any of it is unknown."""
-    unknown = sum(isinstance(one, str) for one in found.rows.values())
-    code = ExitCode.INCONCLUSIVE if found.flaws or unknown else ExitCode.PASS
-    result = _result(found) + (f"; rows without a value: {unknown}" if unknown else "")
-    return Ending(code, result, lines=(*_lines(found),), facts=_facts(found))
+    unknown = sum(isinstance(entry, str) for entry in comparison.rows.values())
+    code = ExitCode.INCONCLUSIVE if comparison.problems or unknown else ExitCode.PASS
+    result = _describe_result(comparison) + (f"; rows without a value: {unknown}" if unknown else "")
+    return MaintenanceResult(
+        code, result, lines=(*_format_comparison(comparison),), facts=_serialize_comparison(comparison)
+    )
 
 
-def _facts(found: Compared) -> dict[str, object]:
+def _serialize_comparison(comparison: BeforeAfterComparison) -> dict[str, object]:
     rows = {
-        name: {"problem": one} if isinstance(one, str) else {**wire.to_dict(one), "value": one.value}
-        for name, one in found.rows.items()
+        name: {"problem": entry} if isinstance(entry, str) else {**wire.to_dict(entry), "value": entry.value}
+        for name, entry in comparison.rows.items()
     }
-    return {**wire.to_dict(found), "rows": rows}
+    return {**wire.to_dict(comparison), "rows": rows}
 
 
-def _lines(found: Compared) -> Iterator[str]:
-    for span, count in zip(found.spans, found.truncations, strict=True):
-        times = f"{moment(span.from_unix_s)}/{moment(span.to_unix_s)}"
-        yield from row(span.name.upper(), f"{times}, head truncations: {number(count)}")
-    restarts = _WORDS[found.prometheus_restarted], _WORDS[found.kubelets_restarted]
-    yield from row("RESTARTS", "Prometheus: {}; kubelets: {}".format(*restarts))
-    yield from row("CHURN", f"{number(found.churned)} new series since the first span")
+def _format_comparison(comparison: BeforeAfterComparison) -> Iterator[str]:
+    for span, count in zip(comparison.spans, comparison.truncations, strict=True):
+        times = f"{format_timestamp(span.from_unix_s)}/{format_timestamp(span.to_unix_s)}"
+        yield from format_row(span.name.upper(), f"{times}, head truncations: {format_compact(count)}")
+    restarts = _YES_NO[comparison.prometheus_restarted], _YES_NO[comparison.kubelets_restarted]
+    yield from format_row("RESTARTS", "Prometheus: {}; kubelets: {}".format(*restarts))
+    yield from format_row("CHURN", f"{format_compact(comparison.churned)} new series since the first span")
     yield ""
-    head = ("", "before", "after", "change, 95 % interval", "caveat")
-    yield from table(head, [_cells(name, one) for name, one in found.rows.items()])
+    header = ("", "before", "after", "change, 95 % interval", "caveat")
+    yield from render_table(header, [_format_cells(name, entry) for name, entry in comparison.rows.items()])
     yield ""
-    known = [one for one in found.rows.values() if isinstance(one, Difference)]
-    for mark in (mark for mark in Mark if any(mark in one.marks for one in known)):
-        yield from row(mark, _MARKS[mark])
-    for why in dict.fromkeys(one for one in found.rows.values() if isinstance(one, str)):
-        yield from row("?", why)
+    differences = [entry for entry in comparison.rows.values() if isinstance(entry, MeanDifference)]
+    for confounder in (
+        confounder for confounder in Confounder if any(confounder in entry.confounders for entry in differences)
+    ):
+        yield from format_row(confounder, _CONFOUNDER_NOTES[confounder])
+    for reason in dict.fromkeys(entry for entry in comparison.rows.values() if isinstance(entry, str)):
+        yield from format_row("?", reason)
 
 
-def _cells(name: str, one: Difference | str) -> Sequence[str]:
-    if isinstance(one, str):
+def _format_cells(name: str, entry: MeanDifference | str) -> Sequence[str]:
+    if isinstance(entry, str):
         return name, "?", "?", "?", ""
-    return name, number(one.before), number(one.after), _interval(one), " ".join(one.marks)
+    return (
+        name,
+        format_compact(entry.before),
+        format_compact(entry.after),
+        _format_interval(entry),
+        " ".join(entry.confounders),
+    )
 
 
-def _interval(one: Difference) -> str:
+def _format_interval(entry: MeanDifference) -> str:
     """Show a single value if the interval is only rounding error."""
-    if one.high - one.low <= 1e-8 * max(abs(one.before), abs(one.after)):
-        return number(one.value if one.shown else 0.0)
-    return f"{number(one.low)} to {number(one.high)}"
+    if entry.high - entry.low <= 1e-8 * max(abs(entry.before), abs(entry.after)):
+        return format_compact(entry.value if entry.is_significant else 0.0)
+    return f"{format_compact(entry.low)} to {format_compact(entry.high)}"
 
 
-def _result(found: Compared) -> str:
-    memory = found.rows.get(MEMORY)
-    if found.flaws or not isinstance(memory, Difference):
-        return "; ".join(found.flaws)
-    more = "more" if memory.value >= 0 else "less"
-    told = f"Prometheus used {number(abs(memory.value))} bytes {more} ({_interval(memory)})"
-    return told if memory.shown else f"{told}; this is within its normal variation"
+def _describe_result(comparison: BeforeAfterComparison) -> str:
+    memory = comparison.rows.get(MEMORY)
+    if comparison.problems or not isinstance(memory, MeanDifference):
+        return "; ".join(comparison.problems)
+    direction = "more" if memory.value >= 0 else "less"
+    summary = f"Prometheus used {format_compact(abs(memory.value))} bytes {direction} ({_format_interval(memory)})"
+    return summary if memory.is_significant else f"{summary}; this is within its normal variation"

@@ -6,7 +6,7 @@ from stressor.core.findings import PhaseResult
 from stressor.core.levels import CPU, CPU_SHARE, MEMORY, SustainedLoad
 from stressor.findings import cpu
 from stressor.formatting import format_number
-from stressor.literals import size_bytes
+from stressor.literals import try_parse_size
 from stressor.model import Verdict
 from stressor.report.facts import RunReport, StepFact
 from stressor.workloads import memory
@@ -58,6 +58,6 @@ def _get_sustained_cores(phase: PhaseResult) -> _AmountAndReason:
 
 def _get_sustained_bytes(steps: Sequence[StepFact]) -> _AmountAndReason:
     """Every step of a passed phase is valid."""
-    sizes = [size_bytes({**memory.DEFAULTS, **step.params}["bytes"]) for step in steps]
+    sizes = [try_parse_size({**memory.DEFAULTS, **step.params}["bytes"]) for step in steps]
     largest = max((size for size in sizes if size), default=None)
     return largest, "the largest allocation that it sustained" if largest else "its allocation size is unknown"

@@ -20,14 +20,14 @@ from stressor.core.changepoint import (
 )
 from stressor.core.nights import MetricSeries, RunHistory, find_changed_labels
 from stressor.core.tonight import AckMismatch, AcknowledgedRegression, UnmatchedAck
-from stressor.core.verdict import merge
+from stressor.core.verdict import merge_verdicts
 from stressor.errors import ExitCode
 from stressor.model import Verdict
 from stressor.report import setups, slower
 from stressor.report.comparison import COMPARISON_WARNINGS, format_version_change
-from stressor.report.document import document
-from stressor.report.lines import RULE, ascii_only, item, moment, number, row
-from stressor.report.table import table
+from stressor.report.document import render_json_document
+from stressor.report.lines import RULE, escape_to_ascii, format_compact, format_item, format_row, format_timestamp
+from stressor.report.table import render_table
 
 TABLE_COLUMNS = ("ID", "timestamp", "value", "is_changepoint", "delta")
 MIN_SHOWN_P = 1e-15
@@ -65,7 +65,7 @@ class RegressionContext:
     acknowledged: Sequence[AcknowledgedRegression] = ()
     expired: Sequence[AcknowledgedRegression] = ()
     causes: Mapping[tuple[str, int], RunDiff] = field(default_factory=dict)
-    profiles: Mapping[tuple[str, int], Sequence[slower.Slower]] = field(default_factory=dict)
+    profiles: Mapping[tuple[str, int], Sequence[slower.ProfileRegression]] = field(default_factory=dict)
     label_columns: Sequence[str] = ()
     unmatched_acks: Sequence[UnmatchedAck] = ()
 
@@ -83,7 +83,7 @@ EMPTY_CONTEXT = RegressionContext()
 
 def get_history_verdict(evaluations: Evaluations, since: int) -> Verdict:
     """FAIL if a metric has an open regression from run `since` on; UNKNOWN if a latest value was not evaluated."""
-    return merge(evaluation.get_verdict(since) for evaluation in evaluations.values())
+    return merge_verdicts(evaluation.get_verdict(since) for evaluation in evaluations.values())
 
 
 def get_history_exit_code(evaluations: Evaluations, since: int) -> ExitCode:
@@ -108,7 +108,7 @@ def render_changepoints_body(
     """Render everything above the verdict."""
     if context.suite:
         scope = f"suite {context.suite} on {context.cluster}, {len(history.runs)} runs"
-        yield from row("HISTORY", f"{scope} up to {moment(history.runs[-1].at_s)}")
+        yield from format_row("HISTORY", f"{scope} up to {format_timestamp(history.runs[-1].at_s)}")
         yield ""
     changed = {name: _list_recent_changes(entry, since) for name, entry in evaluations.items()}
     for name, changes in changed.items():
@@ -118,23 +118,23 @@ def render_changepoints_body(
     yield from _render_unknown_metrics(evaluations)
     if context.too_new:
         reason = f"fewer than {MIN_DATA_POINTS} runs have measured them"
-        yield from row("TOO NEW", f"{len(context.too_new)} metrics: {reason}")
+        yield from format_row("TOO NEW", f"{len(context.too_new)} metrics: {reason}")
     for regression in context.acknowledged:
-        yield from row(
+        yield from format_row(
             "ACKED",
             f"{describe_acknowledged(history, regression)}; until {format_ack_expiry(regression)}: {regression.ack.reason}",
         )
     for regression in context.expired:
         until = f"was acknowledged until {format_ack_expiry(regression)}: {regression.ack.reason}"
-        yield from row("EXPIRED", f"{describe_acknowledged(history, regression)}; {until}")
+        yield from format_row("EXPIRED", f"{describe_acknowledged(history, regression)}; {until}")
     for entry in context.unmatched_acks:
-        yield from row("UNMATCHED", _describe_unmatched_ack(history, entry))
+        yield from format_row("UNMATCHED", _describe_unmatched_ack(history, entry))
     yield from _list_skipped_values(history, evaluations, since)
     if context.label_columns:
-        yield from row("LABELS", f"columns not read as metrics: {', '.join(context.label_columns)}")
+        yield from format_row("LABELS", f"columns not read as metrics: {', '.join(context.label_columns)}")
     not_unchanged = {entry.metric for entry in context.acknowledged}
     not_unchanged |= {name for name, changes in changed.items() if changes or evaluations[name].unknown}
-    yield from row("UNCHANGED", f"{len(evaluations.keys() - not_unchanged)} of {len(evaluations)} metrics")
+    yield from format_row("UNCHANGED", f"{len(evaluations.keys() - not_unchanged)} of {len(evaluations)} metrics")
 
 
 def _describe_unmatched_ack(history: RunHistory, entry: UnmatchedAck) -> str:
@@ -161,8 +161,8 @@ def _list_skipped_values(history: RunHistory, results: Evaluations, since: int) 
             recent = [index for index in positions if index >= since]
             if recent:
                 runs = f"{len(recent)} run{'s' * (len(recent) > 1)}"
-                start = moment(history.runs[recent[0]].at_s)
-                yield from row("SKIPPED", f"{name}: {runs} from {start} on: {reason}")
+                start = format_timestamp(history.runs[recent[0]].at_s)
+                yield from format_row("SKIPPED", f"{name}: {runs} from {start} on: {reason}")
 
 
 def _render_unknown_metrics(evaluations: Evaluations) -> Iterator[str]:
@@ -174,16 +174,16 @@ def _render_unknown_metrics(evaluations: Evaluations) -> Iterator[str]:
     for reason, names in by_reason.items():
         subjects = names if len(names) <= MAX_NAMED_METRICS else [f"{len(names)} metrics"]
         for name in subjects:
-            yield from row("UNKNOWN", f"{name}: {reason}")
+            yield from format_row("UNKNOWN", f"{name}: {reason}")
 
 
 def describe_acknowledged(history: RunHistory, regression: AcknowledgedRegression) -> str:
-    when = moment(history.runs[regression.change.first_after].at_s)
+    when = format_timestamp(history.runs[regression.change.first_after].at_s)
     return f"{regression.metric} {format_change_delta(regression.change)} since {when}"
 
 
 def format_ack_expiry(regression: AcknowledgedRegression) -> str:
-    return moment(regression.ack.until_s)[:10]
+    return format_timestamp(regression.ack.until_s)[:10]
 
 
 def _list_recent_changes(evaluation: MetricEvaluation, since: int) -> list[ChangePoint]:
@@ -200,25 +200,25 @@ def _render_metric(
     metric = history.metrics[name]
     measured = sum(value is not None for value in metric.values)
     runs = f"measured by {measured} of {len(metric.values)} runs"
-    yield from row("METRIC", f"{name}: {_DIRECTION_LABELS[metric.rules.worse]}, {runs}")
+    yield from format_row("METRIC", f"{name}: {_DIRECTION_LABELS[metric.rules.worse]}, {runs}")
     marked_runs = list(mark_change_runs(metric, changes))
     rows = [
-        (str(index), moment(history.runs[index].at_s), number(metric.values[index]), *cells)
+        (str(index), format_timestamp(history.runs[index].at_s), format_compact(metric.values[index]), *cells)
         for index, *cells in marked_runs
     ]
-    yield from table(TABLE_COLUMNS, rows)
+    yield from render_table(TABLE_COLUMNS, rows)
     for change in changes:
         yield from _render_change_details(history, change)
         labels = find_changed_labels(metric, change.last_before, change.first_after)
         for label, (old, new) in labels.items():
-            yield from item(f"changed: {label} {old or '(empty)'} -> {new or '(empty)'}", 4)
+            yield from format_item(f"changed: {label} {old or '(empty)'} -> {new or '(empty)'}", 4)
         for cause in describe_causes(context, name, change):
             # Do not wrap a path: it could not be opened.
-            yield from [f"      {ascii_only(cause)}"] if cause[:1] == "/" else item(cause, 4)
+            yield from [f"      {escape_to_ascii(cause)}"] if cause[:1] == "/" else format_item(cause, 4)
     for index in evaluation.outliers:
         if any(index == marked_run[0] for marked_run in marked_runs):
-            when = moment(history.runs[index].at_s)
-            yield from item(f"run {index}, {when}: {number(metric.values[index])} is an outlier")
+            when = format_timestamp(history.runs[index].at_s)
+            yield from format_item(f"run {index}, {when}: {format_compact(metric.values[index])} is an outlier")
 
 
 def mark_change_runs(metric: MetricSeries, changes: Sequence[ChangePoint]) -> Iterator[tuple[int, str, str]]:
@@ -240,26 +240,26 @@ def _select_runs_around(metric: MetricSeries, changes: Sequence[ChangePoint]) ->
 
 def _render_change_details(history: RunHistory, change: ChangePoint) -> Iterator[str]:
     last, first = history.runs[change.last_before], history.runs[change.first_after]
-    levels = f"{number(change.before)} -> {number(change.after)}"
-    between = f"between {moment(last.at_s)} and {moment(first.at_s)}"
-    yield from item(f"{levels} {between}, p {format_p_value(change.p)}")
+    levels = f"{format_compact(change.before)} -> {format_compact(change.after)}"
+    between = f"between {format_timestamp(last.at_s)} and {format_timestamp(first.at_s)}"
+    yield from format_item(f"{levels} {between}, p {format_p_value(change.p)}")
     skipped = change.first_after - change.last_before - 1
     if skipped:
-        yield from item(f"runs between them without a valid value: {skipped}", 4)
+        yield from format_item(f"runs between them without a valid value: {skipped}", 4)
     if change.resolved_by is not None:
-        yield from item(f"resolved by {moment(history.runs[change.resolved_by].at_s)}", 4)
+        yield from format_item(f"resolved by {format_timestamp(history.runs[change.resolved_by].at_s)}", 4)
     for label, run in (("last before", last), ("first after", first)):
         if run.name or run.build_url:
-            yield from item(f"{label}: {run.name}", 4)
+            yield from format_item(f"{label}: {run.name}", 4)
         if run.build_url:
             # Do not wrap a link: it could not be opened.
-            yield f"      {ascii_only(run.build_url)}"
+            yield f"      {escape_to_ascii(run.build_url)}"
 
 
 def describe_causes(context: RegressionContext, name: str, change: ChangePoint) -> Iterator[str]:
     """Yield a line for each recorded possible cause of a change."""
     yield from _describe_run_diff(context, name, change)
-    yield from slower.lines(context.profiles.get((name, change.first_after), ()))
+    yield from slower.format_profile_regressions(context.profiles.get((name, change.first_after), ()))
 
 
 def _describe_run_diff(context: RegressionContext, name: str, change: ChangePoint) -> Iterator[str]:
@@ -297,13 +297,13 @@ def format_change_delta(change: ChangePoint) -> str:
     """Return a percentage of the old level, or the absolute change if that is meaningless."""
     if change.ratio is None or change.ratio > MAX_SHOWN_RATIO:
         difference = change.after - change.before
-        return f"{'+' if difference >= 0 else ''}{number(difference)}"
+        return f"{'+' if difference >= 0 else ''}{format_compact(difference)}"
     return f"{100 * (change.ratio - 1):+.1f}%"
 
 
 def _render_verdict(history: RunHistory, evaluations: Evaluations, since: int) -> Iterator[str]:
     code = get_history_exit_code(evaluations, since)
-    yield from row("VERDICT", f"{get_history_verdict(evaluations, since).upper()}  exit code {int(code)}")
+    yield from format_row("VERDICT", f"{get_history_verdict(evaluations, since).upper()}  exit code {int(code)}")
     yield from render_verdict_reasons(history, evaluations, since)
 
 
@@ -315,12 +315,12 @@ def render_verdict_reasons(
         (name, change) for name, evaluation in evaluations.items() for change in _list_recent_changes(evaluation, since)
     ]
     for name, change in recent:
-        when = moment(history.runs[change.first_after].at_s)
+        when = format_timestamp(history.runs[change.first_after].at_s)
         if is_open_regression(change):
-            yield from item(f"{name} {format_change_delta(change)} since {when}")
+            yield from format_item(f"{name} {format_change_delta(change)} since {when}")
         elif change.regression and change.status is ChangeStatus.SUSPECT:
             note = rerun_notes.get(name, "run it again to confirm")
-            yield from item(f"{name} {format_change_delta(change)} in {when} only: {note}")
+            yield from format_item(f"{name} {format_change_delta(change)} in {when} only: {note}")
 
 
 def render_changepoints_json(
@@ -328,7 +328,7 @@ def render_changepoints_json(
 ) -> str:
     """Render the verdict and every metric with its changes."""
     code = get_history_exit_code(evaluations, since)
-    return document(
+    return render_json_document(
         get_history_verdict(evaluations, since), code, None, changepoints_to_dict(history, evaluations, since, context)
     )
 
@@ -410,7 +410,7 @@ def _run_to_dict(history: RunHistory, name: str, index: int) -> dict[str, Any]:
     return {
         "id": index,
         "uuid": run.name or None,
-        "timestamp": moment(run.at_s),
+        "timestamp": format_timestamp(run.at_s),
         "build_url": run.build_url or None,
         "value": history.metrics[name].values[index],
     }

@@ -4,144 +4,158 @@ from pathlib import Path
 
 from stressor import wire
 from stressor.errors import ExitCode
-from stressor.profiles.collection import Collection, Recording, State
-from stressor.profiles.components import Component
-from stressor.profiles.names import percent
-from stressor.report.document import document
-from stressor.report.lines import RULE, ascii_only, command, folded, moment, row
-from stressor.report.profiles import Difference, difference_facts, verdict
-from stressor.report.table import table
+from stressor.profiles.collection import ProfileCollection, ProfileRecording, RecordingState
+from stressor.profiles.components import KubeComponent
+from stressor.profiles.names import format_share
+from stressor.report.document import render_json_document
+from stressor.report.lines import RULE, escape_to_ascii, format_row, format_timestamp, wrap_command, wrap_hanging
+from stressor.report.profiles import ProfileDiff, format_diff_verdict, serialize_diff
+from stressor.report.table import render_table
 
-_HEAD = ("COMPONENT", "HOST", "PROFILE")
+_COLLECTION_HEADER = ("COMPONENT", "HOST", "PROFILE")
 
 
-def exit_code(found: Collection) -> ExitCode:
+def get_collection_exit_code(collection: ProfileCollection) -> ExitCode:
     """Return 6 (inconclusive) if a component lacks a profile."""
-    return ExitCode.INCONCLUSIVE if found.lacking else ExitCode.PASS
+    return ExitCode.INCONCLUSIVE if collection.incomplete_components else ExitCode.PASS
 
 
-def collected_text(found: Collection, folder: Path | None, following: str | None) -> str:
+def render_collection_text(collection: ProfileCollection, folder: Path | None, next_command: str | None) -> str:
     """List each component on each host, the reasons for missing profiles, and the directory."""
-    recorded = [one for one in found.recordings if one.state is State.RECORDED]
-    lines = [*table(_HEAD, [(one.component, one.host, _said(one)) for one in found.recordings])]
-    told = f"{len(recorded)} profiles of {found.seconds} s each"
-    if found.lacking:
-        told += f"; incomplete: {', '.join(found.lacking)}"
-    lines += [RULE, *row("PROFILES", told)]
+    recorded = [recording for recording in collection.recordings if recording.state is RecordingState.RECORDED]
+    lines = [
+        *render_table(
+            _COLLECTION_HEADER,
+            [
+                (recording.component, recording.host, _describe_recording(recording))
+                for recording in collection.recordings
+            ],
+        )
+    ]
+    summary = f"{len(recorded)} profiles of {collection.seconds} s each"
+    if collection.incomplete_components:
+        summary += f"; incomplete: {', '.join(collection.incomplete_components)}"
+    lines += [RULE, *format_row("PROFILES", summary)]
     if folder is not None:
         # Not wrapped, so that it can be copied.
-        lines.append(f"SAVED IN  {ascii_only(str(folder))}")
-    if following is not None:
-        lines += ["next:", *command(following)]
+        lines.append(f"SAVED IN  {escape_to_ascii(str(folder))}")
+    if next_command is not None:
+        lines += ["next:", *wrap_command(next_command)]
     return "\n".join(lines) + "\n"
 
 
-def collected_json(found: Collection, folder: Path | None, following: str | None) -> str:
-    said = "unknown" if found.lacking else "pass"
-    facts = {"folder": None if folder is None else str(folder), **wire.to_dict(found)}
-    return document(said, exit_code(found), following, facts)
+def render_collection_json(collection: ProfileCollection, folder: Path | None, next_command: str | None) -> str:
+    verdict_name = "unknown" if collection.incomplete_components else "pass"
+    facts = {"folder": None if folder is None else str(folder), **wire.to_dict(collection)}
+    return render_json_document(verdict_name, get_collection_exit_code(collection), next_command, facts)
 
 
-def _said(one: Recording) -> str:
-    match one.state:
-        case State.RECORDED:
-            return one.version or "recorded"
-        case State.IDLE:
+def _describe_recording(recording: ProfileRecording) -> str:
+    match recording.state:
+        case RecordingState.RECORDED:
+            return recording.version or "recorded"
+        case RecordingState.IDLE:
             return "idle: used no CPU time"
-        case State.ABSENT:
-            return f"not running: {one.why}"
-        case State.MISSING:
-            return f"MISSING: {one.why}" + (f" -> {one.remedy}" if one.remedy else "")
+        case RecordingState.ABSENT:
+            return f"not running: {recording.reason}"
+        case RecordingState.MISSING:
+            return f"MISSING: {recording.reason}" + (f" -> {recording.remedy}" if recording.remedy else "")
 
 
 @dataclass(frozen=True, slots=True)
-class Compared:
+class ComponentComparison:
     """One component compared across two collections, with the profiles of `hosts` merged.
 
     `missing` are hosts without an expected profile in either collection. `versions` are empty if unknown. If one
     collection has no profile, `difference` is None and `reason` says which.
     """
 
-    component: Component
+    component: KubeComponent
     hosts: tuple[str, ...] = ()
     missing: tuple[str, ...] = ()
     versions: tuple[str, str] = ("", "")
-    difference: Difference | None = None
-    why: str = ""
+    difference: ProfileDiff | None = None
+    reason: str = ""
 
     @property
-    def slower(self) -> bool:
+    def is_slower(self) -> bool:
         return self.verdict == "slower"
 
     @property
     def verdict(self) -> str:
         """The verdict of the diff, except that `same` becomes `unknown` if a host is missing."""
-        said = "unknown" if self.difference is None else self.difference.verdict
-        return "unknown" if said == "same" and self.missing else said
+        result = "unknown" if self.difference is None else self.difference.verdict
+        return "unknown" if result == "same" and self.missing else result
 
 
-def compared_code(found: Sequence[Compared]) -> ExitCode:
+def get_comparison_exit_code(comparisons: Sequence[ComponentComparison]) -> ExitCode:
     """Return 6 (inconclusive) if a component is unknown and no other one regressed."""
-    return ExitCode.INCONCLUSIVE if _verdict(found) == "unknown" else ExitCode.PASS
+    return ExitCode.INCONCLUSIVE if _merge_comparison_verdicts(comparisons) == "unknown" else ExitCode.PASS
 
 
-def _verdict(found: Sequence[Compared]) -> str:
+def _merge_comparison_verdicts(comparisons: Sequence[ComponentComparison]) -> str:
     """Return the worst verdict."""
-    said = {one.verdict for one in found}
-    return next(one for one in ("slower", "unknown", "same") if one in said)
+    verdicts = {item.verdict for item in comparisons}
+    return next(item for item in ("slower", "unknown", "same") if item in verdicts)
 
 
-def compared_text(before: Collection, after: Collection, found: Sequence[Compared], following: str) -> str:
+def render_comparison_text(
+    before: ProfileCollection, after: ProfileCollection, comparisons: Sequence[ComponentComparison], next_command: str
+) -> str:
     """List each component with its top regression, regressed components first."""
-    lines = [*_night("before  ", before), *_night("after   ", after)]
-    for one in sorted(found, key=lambda one: not one.slower):
-        lines += ["", *_component(one)]
-    return "\n".join((*lines, "", "next:", *command(following))) + "\n"
+    lines = [*_format_collection_heading("before  ", before), *_format_collection_heading("after   ", after)]
+    for comparison in sorted(comparisons, key=lambda comparison: not comparison.is_slower):
+        lines += ["", *_format_component(comparison)]
+    return "\n".join((*lines, "", "next:", *wrap_command(next_command))) + "\n"
 
 
-def _night(label: str, one: Collection) -> list[str]:
-    load = f", load of phase {one.phase}" if one.phase else ""
-    return folded(f"{label}{moment(one.began_unix_s)}, {one.seconds} s{load}", 8)
+def _format_collection_heading(label: str, collection: ProfileCollection) -> list[str]:
+    load = f", load of phase {collection.phase}" if collection.phase else ""
+    return wrap_hanging(f"{label}{format_timestamp(collection.started_unix_s)}, {collection.seconds} s{load}", 8)
 
 
-def _component(one: Compared) -> Iterator[str]:
-    if one.difference is None:
-        yield from folded(one.why, 4)
+def _format_component(comparison: ComponentComparison) -> Iterator[str]:
+    if comparison.difference is None:
+        yield from wrap_hanging(comparison.reason, 4)
         return
-    words = [_count(one.hosts)]
-    old, new = one.versions
+    parts = [_describe_hosts(comparison.hosts)]
+    old, new = comparison.versions
     if old or new:
-        words.append(new if old == new else f"{old or '?'} -> {new or '?'}")
-    if one.slower:
-        scale = one.difference.scale
-        was, now = percent(scale.before.busy), percent(scale.after.busy)
-        words.append(f"{was} % {scale.unit}, then {now} %")
-    if one.missing:
-        words.append(f"UNKNOWN: {', '.join(one.missing)}")
-    yield from folded(f"{one.component.upper()}  {'; '.join(words)}", 4)
-    yield from verdict(one.difference)
+        parts.append(new if old == new else f"{old or '?'} -> {new or '?'}")
+    if comparison.is_slower:
+        scale = comparison.difference.scale
+        was, now = format_share(scale.before.utilization), format_share(scale.after.utilization)
+        parts.append(f"{was} % {scale.unit}, then {now} %")
+    if comparison.missing:
+        parts.append(f"UNKNOWN: {', '.join(comparison.missing)}")
+    yield from wrap_hanging(f"{comparison.component.upper()}  {'; '.join(parts)}", 4)
+    yield from format_diff_verdict(comparison.difference)
 
 
-def _count(hosts: Sequence[str]) -> str:
+def _describe_hosts(hosts: Sequence[str]) -> str:
     return hosts[0] if len(hosts) == 1 else f"{len(hosts)} hosts"
 
 
-def compared_json(before: Collection, after: Collection, found: Sequence[Compared], following: str) -> str:
+def render_comparison_json(
+    before: ProfileCollection, after: ProfileCollection, comparisons: Sequence[ComponentComparison], next_command: str
+) -> str:
     """Like `render_comparison_text`, with every changed function."""
     facts = {
-        "before_unix_s": before.began_unix_s,
-        "after_unix_s": after.began_unix_s,
-        "components": [_facts(one) for one in found],
+        "before_unix_s": before.started_unix_s,
+        "after_unix_s": after.started_unix_s,
+        "components": [_serialize_comparison(comparison) for comparison in comparisons],
     }
-    return document(_verdict(found), compared_code(found), following, facts)
+    return render_json_document(
+        _merge_comparison_verdicts(comparisons), get_comparison_exit_code(comparisons), next_command, facts
+    )
 
 
-def _facts(one: Compared) -> dict[str, object]:
+def _serialize_comparison(comparison: ComponentComparison) -> dict[str, object]:
     return {
-        "component": one.component,
-        "hosts": one.hosts,
-        "missing": one.missing,
-        "versions": one.versions,
-        "why": one.why,
-        "difference": None if one.difference is None else difference_facts(one.difference),
+        "component": comparison.component,
+        "hosts": comparison.hosts,
+        "missing": comparison.missing,
+        "versions": comparison.versions,
+        "why": comparison.reason,
+        "difference": None if comparison.difference is None else serialize_diff(comparison.difference),
     }

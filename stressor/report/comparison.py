@@ -7,8 +7,8 @@ from stressor.core.comparison import ComparedValue, DifferenceStatus, Measuremen
 from stressor.core.past import StoredRun
 from stressor.core.setups import diff_snapshots
 from stressor.report import setups
-from stressor.report.lines import WIDTH, item, moment, number, row
-from stressor.report.table import table
+from stressor.report.lines import WIDTH, format_compact, format_item, format_row, format_timestamp
+from stressor.report.table import render_table
 
 COMPARISON_WARNINGS = {
     "cluster": "the runs used different clusters",
@@ -29,23 +29,23 @@ def render_comparison(
 ) -> Iterator[str]:
     """Render both runs, what changed between them, and each measurement."""
     for name, run in (("A", before), ("B", after)):
-        identity = f"{run.run}  {moment(run.started_unix_s)}  {run.cluster}  {run.suite}"
-        yield from row(name, f"{identity}  {run.verdict.upper()}")
+        identity = f"{run.run}  {format_timestamp(run.started_unix_s)}  {run.cluster}  {run.suite}"
+        yield from format_row(name, f"{identity}  {run.verdict.upper()}")
     before_values, after_values = wire.to_shallow_dict(before), wire.to_shallow_dict(after)
     for key, text in COMPARISON_WARNINGS.items():
         if before_values[key] != after_values[key]:
-            yield from row("NOTE", text)
+            yield from format_row("NOTE", text)
     unknown = [name for name, run in (("A", before), ("B", after)) if not run.versions]
     if unknown:
-        yield from row("NOTE", f"node versions are unknown for {' and '.join(unknown)}")
+        yield from format_row("NOTE", f"node versions are unknown for {' and '.join(unknown)}")
     config_changes = diff_snapshots(before.config_snapshot, after.config_snapshot)
     for line in setups.format_unrecorded_topics(config_changes):
-        yield from row("NOTE", line)
+        yield from format_row("NOTE", line)
     for line in (*map(format_version_change, version_changes), *setups.format_config_changes(config_changes)):
-        yield from row("CHANGED", line)
+        yield from format_row("CHANGED", line)
     yield ""
     if measurements:
-        yield from table(
+        yield from render_table(
             ("metric", "A", "B", "difference"),
             [_build_difference_row(difference) for difference in measurements],
             width,
@@ -73,7 +73,7 @@ def _build_difference_row(difference: MeasurementDifference) -> tuple[str, ...]:
 
 def _format_compared_value(side: ComparedValue) -> str:
     """Show an invalid value in parentheses."""
-    text = number(side.value)
+    text = format_compact(side.value)
     return f"({text})" if side.invalid_reason and side.value is not None else text
 
 
@@ -96,21 +96,21 @@ def _format_delta(difference: MeasurementDifference) -> str:
     assert new is not None
     sign = "+" if new > old else "-"
     if difference.ratio is None:
-        return f"{sign}{number(abs(new - old))}"
-    return f"{sign}{number(abs(100 * difference.ratio))} %"
+        return f"{sign}{format_compact(abs(new - old))}"
+    return f"{sign}{format_compact(abs(100 * difference.ratio))} %"
 
 
 def _render_comparison_legend(measurements: Sequence[MeasurementDifference]) -> Iterator[str]:
     """Explain the table's symbols and why values are invalid."""
     if not measurements:
-        yield from item("neither run has measurements", 0)
+        yield from format_item("neither run has measurements", 0)
     changes = {difference.status for difference in measurements}
     if DifferenceStatus.NONE in changes:
-        yield from item("none: within the uncertainty of the two values", 0)
+        yield from format_item("none: within the uncertainty of the two values", 0)
     if DifferenceStatus.UNPROVEN in changes:
-        yield from item("?: the uncertainty of one value is unknown", 0)
+        yield from format_item("?: the uncertainty of one value is unknown", 0)
     sides = [("A", difference.phase, difference.before) for difference in measurements]
     sides += [("B", difference.phase, difference.after) for difference in measurements]
     reasons = dict.fromkeys((name, phase, side.invalid_reason) for name, phase, side in sides if side.invalid_reason)
     for name, phase, reason in reasons:
-        yield from item(f"unknown: {phase} of {name}: {reason}", 0)
+        yield from format_item(f"unknown: {phase} of {name}: {reason}", 0)

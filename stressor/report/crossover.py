@@ -4,111 +4,117 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
 
 from stressor.core import signflip
-from stressor.core.crossover import Crossover, Estimate, Experiment, Unit, hosts_needed
-from stressor.core.verdict import of_exit_code
+from stressor.core.crossover import CrossoverData, CrossoverResult, EffectEstimate, ObservationUnit, count_hosts_needed
+from stressor.core.verdict import exit_code_to_verdict
 from stressor.errors import ExitCode
-from stressor.report.document import document
-from stressor.report.lines import number, row
-from stressor.report.table import table
+from stressor.report.document import render_json_document
+from stressor.report.lines import format_compact, format_row
+from stressor.report.table import render_table
 
-_NAMED = 5
+_MAX_NAMES = 5
 _SMALLEST_P = 1e-6
 """Smaller p-values are dominated by rounding."""
 
 
-def exit_code(found: Crossover | None) -> ExitCode:
+def get_crossover_exit_code(result: CrossoverResult | None) -> ExitCode:
     """The code says whether the experiment could detect an effect, not whether it found one."""
-    return ExitCode.PASS if found is not None and found.able else ExitCode.INCONCLUSIVE
+    return ExitCode.PASS if result is not None and result.can_detect_effect else ExitCode.INCONCLUSIVE
 
 
-def text(experiment: Experiment, found: Crossover | None) -> Iterator[str]:
+def render_crossover_text(experiment: CrossoverData, result: CrossoverResult | None) -> Iterator[str]:
     """Yield what was compared, the three effects, and the conclusion."""
-    yield from row("CROSSOVER", f"{experiment.treatment} minus {experiment.baseline}")
-    yield from row("", _measured(experiment, found))
-    if found is not None:
+    yield from format_row("CROSSOVER", f"{experiment.treatment} minus {experiment.baseline}")
+    yield from format_row("", _describe_sample(experiment, result))
+    if result is not None:
         yield ""
-        yield from table(("", "value", "95 % interval", "t", "p"), list(_rows(found)))
+        yield from render_table(("", "value", "95 % interval", "t", "p"), list(_build_effect_rows(result)))
         yield ""
-        yield from row("PERIOD", "first period minus second period, regardless of the treatment")
-        yield from row("CARRY", _carry_over(found))
-    for label, told in _left_out(experiment, found):
-        yield from row(label, told)
-    yield from row("RESULT", _result(experiment, found))
+        yield from format_row("PERIOD", "first period minus second period, regardless of the treatment")
+        yield from format_row("CARRY", _describe_carry_over(result))
+    for label, message in _describe_exclusions(experiment, result):
+        yield from format_row(label, message)
+    yield from format_row("RESULT", _describe_result(experiment, result))
 
 
-def as_json(experiment: Experiment, found: Crossover | None) -> str:
+def render_crossover_json(experiment: CrossoverData, result: CrossoverResult | None) -> str:
     """A null value is unknown, or cannot be estimated from this design."""
-    code = exit_code(found)
+    code = get_crossover_exit_code(result)
     facts = {
         "treatment": experiment.treatment,
         "baseline": experiment.baseline,
         "values": experiment.values,
-        "result": _result(experiment, found),
-        **({} if found is None else _numbers(found)),
+        "result": _describe_result(experiment, result),
+        **({} if result is None else _serialize_result(result)),
         "incomplete": [{"host": host, "block": block} for host, block in experiment.incomplete],
-        "not_counted": [{"host": host, "block": block} for host, block in _unused(experiment, found)],
+        "not_counted": [{"host": host, "block": block} for host, block in _find_unused_pairs(experiment, result)],
         "ignored_columns": list(experiment.ignored),
-        "needed": {"hosts_a_side": hosts_needed(), "blocks": signflip.count_pairs_needed()},
+        "needed": {"hosts_a_side": count_hosts_needed(), "blocks": signflip.count_pairs_needed()},
     }
-    return document(of_exit_code(code), code, "", facts)
+    return render_json_document(exit_code_to_verdict(code), code, "", facts)
 
 
-def _numbers(found: Crossover) -> dict[str, Any]:
+def _serialize_result(result: CrossoverResult) -> dict[str, Any]:
     return {
-        "unit": str(found.unit),
-        "hosts": _count(pair.host for pair in found.pairs),
-        "blocks": _count(pair.block for pair in found.pairs),
-        "baseline_mean": found.baseline,
-        "effects": {name: _effect(one) for name, one in _effects(found)},
-        "df": found.df,
-        "p": found.p,
-        "beyond_chance": found.p <= signflip.ALPHA if found.able and found.p is not None else None,
-        "exact": found.exact_p is not None,
-        "least_p": found.least_p,
+        "unit": str(result.unit),
+        "hosts": _count_distinct(pair.host for pair in result.pairs),
+        "blocks": _count_distinct(pair.block for pair in result.pairs),
+        "baseline_mean": result.baseline,
+        "effects": {name: _serialize_effect(effect) for name, effect in _list_effects(result)},
+        "df": result.df,
+        "p": result.p,
+        "beyond_chance": result.p <= signflip.ALPHA if result.can_detect_effect and result.p is not None else None,
+        "exact": result.exact_p is not None,
+        "least_p": result.min_p,
     }
 
 
-def _effect(one: Estimate | None) -> dict[str, float | None] | None:
-    if one is None:
+def _serialize_effect(effect: EffectEstimate | None) -> dict[str, float | None] | None:
+    if effect is None:
         return None
-    test = one.test
+    test = effect.test
     if test is None:
-        return {"value": one.value, "low": None, "high": None, "t": None, "p": None}
-    return {"value": one.value, "low": test.low, "high": test.high, "t": test.t, "p": test.p}
+        return {"value": effect.value, "low": None, "high": None, "t": None, "p": None}
+    return {"value": effect.value, "low": test.low, "high": test.high, "t": test.t, "p": test.p}
 
 
-def _effects(found: Crossover) -> Iterator[tuple[str, Estimate | None]]:
-    yield "treatment", found.treatment
-    yield "period", found.period
-    yield "carry_over", found.carry_over
+def _list_effects(result: CrossoverResult) -> Iterator[tuple[str, EffectEstimate | None]]:
+    yield "treatment", result.treatment
+    yield "period", result.period
+    yield "carry_over", result.carry_over
 
 
-def _rows(found: Crossover) -> Iterator[Sequence[str]]:
-    for name, one in _effects(found):
-        if one is None:
+def _build_effect_rows(result: CrossoverResult) -> Iterator[Sequence[str]]:
+    for name, effect in _list_effects(result):
+        if effect is None:
             continue
-        test = one.test
-        sure = ("unknown", "", "")
+        test = effect.test
+        statistics = ("unknown", "", "")
         if test is not None:
-            sure = (f"{number(test.low)} to {number(test.high)}", number(test.t), _p_text(test.p))
-        yield name.replace("_", "-"), number(one.value), *sure
+            statistics = (
+                f"{format_compact(test.low)} to {format_compact(test.high)}",
+                format_compact(test.t),
+                _format_p(test.p),
+            )
+        yield name.replace("_", "-"), format_compact(effect.value), *statistics
 
 
-def _p_text(p: float) -> str:
+def _format_p(p: float) -> str:
     """Two significant digits are enough for a p-value."""
     if p < _SMALLEST_P:
         return f"<{_SMALLEST_P:g}"
     return "1.0" if p == 1 else f"{p:.2g}"
 
 
-def _measured(experiment: Experiment, found: Crossover | None) -> str:
-    pairs = experiment.pairs if found is None else found.pairs
-    hosts, blocks = _count(pair.host for pair in pairs), _count(pair.block for pair in pairs)
-    return f"{_of(hosts, 'host')}, {_of(blocks, 'block')}, {_of(experiment.values, 'value')}"
+def _describe_sample(experiment: CrossoverData, result: CrossoverResult | None) -> str:
+    pairs = experiment.pairs if result is None else result.pairs
+    hosts, blocks = _count_distinct(pair.host for pair in pairs), _count_distinct(pair.block for pair in pairs)
+    return (
+        f"{_format_count(hosts, 'host')}, {_format_count(blocks, 'block')}, {_format_count(experiment.values, 'value')}"
+    )
 
 
-def _carry_over(found: Crossover) -> str:
-    if found.carry_over is None:
+def _describe_carry_over(result: CrossoverResult) -> str:
+    if result.carry_over is None:
         return "cannot be estimated by block: discard measurements taken right after each swap"
     return (
         "the residual effect of one treatment in the second period, minus that of the other. It is compared "
@@ -116,79 +122,79 @@ def _carry_over(found: Crossover) -> str:
     )
 
 
-def _left_out(experiment: Experiment, found: Crossover | None) -> Iterator[tuple[str, str]]:
+def _describe_exclusions(experiment: CrossoverData, result: CrossoverResult | None) -> Iterator[tuple[str, str]]:
     if experiment.incomplete:
-        yield "EXCLUDED", f"no value in one period: {_cells(experiment.incomplete)}"
-    unused = _unused(experiment, found)
+        yield "EXCLUDED", f"no value in one period: {_format_host_blocks(experiment.incomplete)}"
+    unused = _find_unused_pairs(experiment, result)
     if unused:
-        yield "EXCLUDED", f"no host with the opposite order, or not in every block: {_cells(unused)}"
+        yield "EXCLUDED", f"no host with the opposite order, or not in every block: {_format_host_blocks(unused)}"
     if experiment.ignored:
-        yield "IGNORED", f"columns {_some(experiment.ignored)}"
+        yield "IGNORED", f"columns {_format_names(experiment.ignored)}"
 
 
-def _unused(experiment: Experiment, found: Crossover | None) -> list[tuple[str, str]]:
+def _find_unused_pairs(experiment: CrossoverData, result: CrossoverResult | None) -> list[tuple[str, str]]:
     """Return each (host, block) that is complete but was not used."""
-    used = set() if found is None else set(found.pairs)
+    used = set() if result is None else set(result.pairs)
     return [(pair.host, pair.block) for pair in experiment.pairs if pair not in used]
 
 
-def _result(experiment: Experiment, found: Crossover | None) -> str:
-    if found is None:
+def _describe_result(experiment: CrossoverData, result: CrossoverResult | None) -> str:
+    if result is None:
         return (
             "unknown: no block has both a host that started with the treatment and one that started with the "
             "baseline, so the treatment cannot be separated from time"
         )
-    if found.in_one_order:
+    if result.has_fixed_order:
         return (
             f"unknown: the same hosts had {experiment.treatment} first in every block, so a time effect on them "
             f"looks the same. Randomize the order in each block, and use at least {signflip.count_pairs_needed()} blocks"
         )
-    if found.least_p > signflip.ALPHA:
-        return f"unknown: {_too_few(found)}"
-    if found.p is None:
+    if result.min_p > signflip.ALPHA:
+        return f"unknown: {_describe_small_design(result)}"
+    if result.p is None:
         return "unknown: all hosts have exactly the same difference; measure with more digits"
-    how = "exact" if found.exact_p is not None else "by the t-test"
-    p = f"p = {_p_text(found.p)}, {how}"
-    if found.p > signflip.ALPHA:
-        size = "; the interval shows how large it may be" if found.treatment.test else ""
+    method = "exact" if result.exact_p is not None else "by the t-test"
+    p = f"p = {_format_p(result.p)}, {method}"
+    if result.p > signflip.ALPHA:
+        size = "; the interval shows how large it may be" if result.treatment.test else ""
         return f"no significant difference ({p}){size}"
-    scope = "for hosts like these" if found.unit is Unit.HOST else "for these hosts"
-    return f"{_change(experiment, found)} {scope}, statistically significant ({p})"
+    scope = "for hosts like these" if result.unit is ObservationUnit.HOST else "for these hosts"
+    return f"{_describe_effect(experiment, result)} {scope}, statistically significant ({p})"
 
 
-def _change(experiment: Experiment, found: Crossover) -> str:
-    value, baseline = found.treatment.value, found.baseline
-    verb = "adds" if value > 0 else "subtracts"
-    share = f" ({abs(value) / baseline:.1%} of {number(baseline)})" if baseline > 0 else ""
-    return f"{experiment.treatment} {verb} {number(abs(value))}{share}"
+def _describe_effect(experiment: CrossoverData, result: CrossoverResult) -> str:
+    value, baseline = result.treatment.value, result.baseline
+    direction = "adds" if value > 0 else "subtracts"
+    share = f" ({abs(value) / baseline:.1%} of {format_compact(baseline)})" if baseline > 0 else ""
+    return f"{experiment.treatment} {direction} {format_compact(abs(value))}{share}"
 
 
-def _too_few(found: Crossover) -> str:
+def _describe_small_design(result: CrossoverResult) -> str:
     """Explain that the design is too small for significance, and what it needs."""
-    least = f"no p below {_p_text(found.least_p)} is possible, whatever is measured"
-    one, other = found.groups
-    if found.unit is Unit.BLOCK:
-        few = f"with {_count(pair.block for pair in found.pairs)} blocks"
-    elif one == other:
-        few = f"with {'one host' if one == 1 else f'{one} hosts'} per group"
+    limit = f"no p below {_format_p(result.min_p)} is possible, whatever is measured"
+    size_a, size_b = result.groups
+    if result.unit is ObservationUnit.BLOCK:
+        design = f"with {_count_distinct(pair.block for pair in result.pairs)} blocks"
+    elif size_a == size_b:
+        design = f"with {'one host' if size_a == 1 else f'{size_a} hosts'} per group"
     else:
-        few = f"with {one} and {other} hosts"
-    needed = f"{hosts_needed()} hosts per group, or {signflip.count_pairs_needed()} blocks"
-    return f"{few} {least}. Use at least {needed}"
+        design = f"with {size_a} and {size_b} hosts"
+    needed = f"{count_hosts_needed()} hosts per group, or {signflip.count_pairs_needed()} blocks"
+    return f"{design} {limit}. Use at least {needed}"
 
 
-def _cells(cells: Sequence[tuple[str, str]]) -> str:
-    return _some([f"{host} in block {block}" for host, block in cells])
+def _format_host_blocks(cells: Sequence[tuple[str, str]]) -> str:
+    return _format_names([f"{host} in block {block}" for host, block in cells])
 
 
-def _some(names: Sequence[str]) -> str:
-    more = f" and {len(names) - _NAMED} more" if len(names) > _NAMED else ""
-    return f"{', '.join(names[:_NAMED])}{more}"
+def _format_names(names: Sequence[str]) -> str:
+    more = f" and {len(names) - _MAX_NAMES} more" if len(names) > _MAX_NAMES else ""
+    return f"{', '.join(names[:_MAX_NAMES])}{more}"
 
 
-def _of(count: int, what: str) -> str:
-    return f"{count} {what}{'' if count == 1 else 's'}"
+def _format_count(count: int, noun: str) -> str:
+    return f"{count} {noun}{'' if count == 1 else 's'}"
 
 
-def _count(names: Iterable[str]) -> int:
+def _count_distinct(names: Iterable[str]) -> int:
     return len(set(names))

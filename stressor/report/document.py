@@ -4,15 +4,15 @@ from collections.abc import Mapping
 SCHEMA_VERSION = 1
 
 
-def document(verdict: str, exit_code: int, next_command: str | None, facts: Mapping[str, object]) -> str:
+def render_json_document(verdict: str, exit_code: int, next_command: str | None, fields: Mapping[str, object]) -> str:
     """Render a command's JSON output: four standard keys, then `fields`, then a newline.
 
     Raises ValueError for NaN or infinity, which JSON cannot represent.
     """
-    head = {
+    envelope = {
         "schema_version": SCHEMA_VERSION,
         "verdict": verdict,
         "exit_code": int(exit_code),
         "next_command": next_command,
     }
-    return json.dumps({**head, **facts}, indent=2, allow_nan=False) + "\n"
+    return json.dumps({**envelope, **fields}, indent=2, allow_nan=False) + "\n"

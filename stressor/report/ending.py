@@ -4,10 +4,10 @@ from collections.abc import Iterator, Sequence
 
 from stressor.core.effects import Finish
 from stressor.core.findings import PhaseResult
-from stressor.core.verdict import of_exit_code
+from stressor.core.verdict import exit_code_to_verdict
 from stressor.errors import ExitCode
 from stressor.report.facts import RecoveryFact
-from stressor.report.lines import RULE, ascii_only, row
+from stressor.report.lines import RULE, escape_to_ascii, format_row
 from stressor.report.phases import NOT_RUN
 from stressor.report.quorum import render_recovery_outcome
 from stressor.report.scorecard import render_short_scorecard as scored
@@ -29,15 +29,15 @@ def render_run_summary(
     if phases:
         yield from scored(phases)
         yield RULE
-    yield from row("summary", finish.summary)
+    yield from format_row("summary", finish.summary)
     if recovery is not None:
         yield from render_recovery_outcome(recovery)
-    verdict = of_exit_code(finish.exit_code).upper()
-    yield from row("VERDICT", f"{verdict}  exit code {finish.exit_code}")
+    verdict = exit_code_to_verdict(finish.exit_code).upper()
+    yield from format_row("VERDICT", f"{verdict}  exit code {finish.exit_code}")
     next_command = f"stressor {'abort --run' if unproven else 'report'} {run}"
     if resume_command and any(phase.measured == NOT_RUN for phase in phases):
         next_command = resume_command
     if recovery is not None and recovery.next_command and not unproven:
         next_command = recovery.next_command
     # Not wrapped, so that it can be copied.
-    yield ascii_only(f"{'NEXT':<9} {next_command}")
+    yield escape_to_ascii(f"{'NEXT':<9} {next_command}")

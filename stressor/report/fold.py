@@ -9,7 +9,7 @@ from dataclasses import dataclass, field, replace
 
 from stressor.core.findings import PhaseResult
 from stressor.core.needs import ResumedRun
-from stressor.core.verdict import merge
+from stressor.core.verdict import merge_verdicts
 from stressor.errors import ExitCode
 from stressor.journal import Journal, JournalRecord
 from stressor.model import HostState, Verdict
@@ -342,7 +342,7 @@ def _finish_report(journal: Journal, builder: _ReportBuilder) -> RunReport:
         reason=header.reason if header else "",
         started_unix_s=header.anchor_unix_s if header else None,
         stage=builder.stage,
-        verdict=end.verdict if end else merge((Verdict.UNKNOWN, *so_far)),
+        verdict=end.verdict if end else merge_verdicts((Verdict.UNKNOWN, *so_far)),
         exit_code=end.exit_code if end else None,
         summary="; ".join(filter(None, summary)),
         next_command=_choose_next_command(header.run if header else None, builder, started, proofs, phases),
@@ -371,7 +371,7 @@ def _evaluate_step(step: StepFact, builder: _ReportBuilder) -> StepFact:
         verdicts.append(Verdict.UNKNOWN)
     if builder.stop is not None and step.index == builder.step:
         verdicts.append(Verdict.FAIL if builder.stop.breach else Verdict.UNKNOWN)
-    return replace(step, verdict=merge(verdicts))
+    return replace(step, verdict=merge_verdicts(verdicts))
 
 
 def _list_evidence(steps: tuple[StepFact, ...], proofs: tuple[ProofFact, ...]) -> list[Verdict]:

@@ -7,7 +7,7 @@ from stressor.journal import JournalRecord
 from stressor.model import HostState
 from stressor.report import read
 from stressor.report.facts import RecordData
-from stressor.report.lines import number
+from stressor.report.lines import format_compact
 from stressor.report.planned import parse_step
 
 
@@ -26,8 +26,8 @@ def _describe_warning(data: RecordData) -> str:
     breach = read.parse_breach(read.get_mapping(data, "breach"))
     if breach is None:
         return "WARN"
-    limit = f"{breach.comparison} {number(breach.limit)}"
-    return f"WARN {breach.signal} at {breach.source}: {number(breach.value)} (limit: {limit})"
+    limit = f"{breach.comparison} {format_compact(breach.limit)}"
+    return f"WARN {breach.signal} at {breach.source}: {format_compact(breach.value)} (limit: {limit})"
 
 
 def _describe_result(data: RecordData) -> str:

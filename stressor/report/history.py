@@ -6,8 +6,16 @@ from collections.abc import Iterator, Sequence
 from itertools import groupby, pairwise
 
 from stressor.core.past import HistoryMetric, HistoryPoint, StoredRun
-from stressor.report.lines import WIDTH, ascii_only, item, moment, number, observed, row
-from stressor.report.table import table
+from stressor.report.lines import (
+    WIDTH,
+    escape_to_ascii,
+    format_compact,
+    format_item,
+    format_row,
+    format_sample_count,
+    format_timestamp,
+)
+from stressor.report.table import render_table
 
 SPARKLINE_LEVELS = "0123456789"
 """Digits read the same on every terminal, in logs and with a screen reader."""
@@ -19,11 +27,11 @@ MAX_REASON_CHARS = 60
 
 def render_import_result(run: StoredRun | None, problem: str) -> list[str]:
     if run is None:
-        return row("FAILED", f"not imported: {problem}")
+        return format_row("FAILED", f"not imported: {problem}")
     valid, total = count_valid_measurements(run)
     ended = "" if run.exit_code is not None else "; not finished"
     summary = f"{valid} of {total} measurements valid" if total else "nothing measured"
-    return item(f"{run.run}  {moment(run.started_unix_s)} {run.verdict}, {summary}{ended}", 0)
+    return format_item(f"{run.run}  {format_timestamp(run.started_unix_s)} {run.verdict}, {summary}{ended}", 0)
 
 
 def count_valid_measurements(run: StoredRun) -> tuple[int, int]:
@@ -37,15 +45,15 @@ def count_valid_measurements(run: StoredRun) -> tuple[int, int]:
 
 
 def render_import_summary(imported: int, total: int, store: str) -> Iterator[str]:
-    yield from row("IMPORTED", f"{imported} of {total} runs into {store}")
-    yield from row("NEXT", "stressor history show")
+    yield from format_row("IMPORTED", f"{imported} of {total} runs into {store}")
+    yield from format_row("NEXT", "stressor history show")
 
 
 def render_run_list(runs: Sequence[StoredRun], width: float = WIDTH) -> Iterator[str]:
     if not runs:
-        yield from item("No runs imported yet. Run `stressor history import`.", 0)
+        yield from format_item("No runs imported yet. Run `stressor history import`.", 0)
     head = ("started", "run", "cluster", "suite", "verdict", "exit", "plan", "revision")
-    yield from table(
+    yield from render_table(
         head,
         [
             (
@@ -65,7 +73,7 @@ def render_run_list(runs: Sequence[StoredRun], width: float = WIDTH) -> Iterator
 
 
 def _format_minute(unix_s: float) -> str:
-    timestamp = moment(unix_s)
+    timestamp = format_timestamp(unix_s)
     return f"{timestamp[:16]}Z" if timestamp.endswith("Z") else timestamp
 
 
@@ -80,11 +88,11 @@ def render_series(
     for index, (scope, group) in enumerate(groupby(all_series, lambda entry: _get_scope(entry[0]))):
         if index:
             yield ""
-        yield from item(f"cluster {scope[0]}, suite {scope[1]}", 0)
+        yield from format_item(f"cluster {scope[0]}, suite {scope[1]}", 0)
         rows = [
             _build_summary_row(*entry, is_unique=names[(*scope, entry[0].phase, entry[0].name)] == 1) for entry in group
         ]
-        yield from table(("metric", "last", "range", "oldest to newest"), rows, width)
+        yield from render_table(("metric", "last", "range", "oldest to newest"), rows, width)
     yield ""
     yield from _render_sparkline_legend()
 
@@ -105,7 +113,7 @@ def _scale_to_digit(value: float, low: float, high: float) -> str:
 
 
 def _render_sparkline_legend() -> Iterator[str]:
-    yield from item(f"0 is the lowest value, 9 the highest; {UNMEASURED}: no valid value", 0)
+    yield from format_item(f"0 is the lowest value, 9 the highest; {UNMEASURED}: no valid value", 0)
 
 
 def _get_scope(metric: HistoryMetric) -> tuple[str, str]:
@@ -117,16 +125,16 @@ def _build_summary_row(metric: HistoryMetric, points: Sequence[HistoryPoint], *,
     last = points[-1].valid_value if points else None
     valid = [value for point in points if (value := point.valid_value) is not None]
     span = format_interval(min(valid, default=None), max(valid, default=None))
-    return name, number(last), span, render_sparkline(points[-SPARKLINE_RUNS:])
+    return name, format_compact(last), span, render_sparkline(points[-SPARKLINE_RUNS:])
 
 
 def _render_single_series(metric: HistoryMetric, points: Sequence[HistoryPoint], width: float) -> Iterator[str]:
-    yield from item(str(metric), 0)
-    yield from item(f"cluster {metric.cluster}, suite {metric.suite}", 0)
+    yield from format_item(str(metric), 0)
+    yield from format_item(f"cluster {metric.cluster}, suite {metric.suite}", 0)
     yield ""
     plan_changes = [False, *(old.plan != new.plan for old, new in pairwise(points))]
     value = f"value, {metric.unit}" if metric.unit else "value"
-    yield from table(
+    yield from render_table(
         ("started", "run", value, "interval", "n", "note"),
         [_build_point_row(point, plan_changed) for point, plan_changed in zip(points, plan_changes, strict=True)],
         width,
@@ -138,20 +146,20 @@ def _render_single_series(metric: HistoryMetric, points: Sequence[HistoryPoint],
 
 def _build_point_row(point: HistoryPoint, plan_changed: bool) -> tuple[str, ...]:
     """Show an invalid value in parentheses."""
-    value = number(point.value)
+    value = format_compact(point.value)
     notes = ["plan changed"] if plan_changed else []
     if point.invalid_reason:
-        notes.append(textwrap.shorten(ascii_only(point.invalid_reason), MAX_REASON_CHARS, placeholder=" ..."))
+        notes.append(textwrap.shorten(escape_to_ascii(point.invalid_reason), MAX_REASON_CHARS, placeholder=" ..."))
     return (
-        moment(point.started_unix_s),
+        format_timestamp(point.started_unix_s),
         point.run,
         f"({value})" if point.invalid_reason and point.value is not None else value,
         format_interval(point.low, point.high),
-        observed(point.n, point.expected),
+        format_sample_count(point.n, point.expected),
         "; ".join(notes),
     )
 
 
 def format_interval(low: float | None, high: float | None) -> str:
     """Return `low..high`, or "" if either is unknown."""
-    return "" if low is None or high is None else f"{number(low)}..{number(high)}"
+    return "" if low is None or high is None else f"{format_compact(low)}..{format_compact(high)}"

@@ -6,7 +6,7 @@ from stressor.core.findings import PhaseResult
 from stressor.errors import ExitCode
 from stressor.model import Verdict
 from stressor.report.facts import RunReport
-from stressor.report.lines import ascii_only
+from stressor.report.lines import escape_to_ascii
 from stressor.report.scorecard import list_all_phases
 
 _JUNIT_ELEMENTS = {Verdict.FAIL: "failure", Verdict.UNKNOWN: "error"}
@@ -14,7 +14,7 @@ _JUNIT_ELEMENTS = {Verdict.FAIL: "failure", Verdict.UNKNOWN: "error"}
 
 def render_junit_report(report: RunReport) -> str:
     """Render one test suite, with a case for the run and for each phase."""
-    suite_name = ascii_only(f"{report.cluster or '?'}.{report.suite or '?'}")
+    suite_name = escape_to_ascii(f"{report.cluster or '?'}.{report.suite or '?'}")
     cases = [_build_run_case(report), *map(_build_phase_case, list_all_phases(report))]
     root = ElementTree.Element("testsuites", name="stressor run")
     suite = ElementTree.SubElement(root, "testsuite", name=suite_name, tests=str(len(cases)))
@@ -39,8 +39,8 @@ def _build_phase_case(phase: PhaseResult) -> ElementTree.Element:
 
 
 def _build_case(name: str, verdict: Verdict, message: str, text: str) -> ElementTree.Element:
-    case = ElementTree.Element("testcase", name=ascii_only(name))
+    case = ElementTree.Element("testcase", name=escape_to_ascii(name))
     kind = _JUNIT_ELEMENTS.get(verdict)
-    attributes = {} if kind is None else {"type": kind, "message": ascii_only(message)}
-    ElementTree.SubElement(case, kind or "system-out", attributes).text = ascii_only(text)
+    attributes = {} if kind is None else {"type": kind, "message": escape_to_ascii(message)}
+    ElementTree.SubElement(case, kind or "system-out", attributes).text = escape_to_ascii(text)
     return case

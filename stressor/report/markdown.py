@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator, Sequence
 from stressor.core.findings import Measurement, PhaseResult
 from stressor.model import Verdict
 from stressor.report.facts import RunReport
-from stressor.report.lines import ascii_only, moment, number, observed
+from stressor.report.lines import escape_to_ascii, format_compact, format_sample_count, format_timestamp
 from stressor.report.scorecard import (
     SCORECARD_COLUMNS,
     SEVERITY_LABELS,
@@ -33,7 +33,7 @@ def render_markdown_report(report: RunReport) -> str:
 
 def escape_markdown(text: str) -> str:
     """Escape text from users, hosts and tools so that it renders as it is and links nowhere."""
-    parts = _CODE_SPAN_TOKEN.split(ascii_only(text))
+    parts = _CODE_SPAN_TOKEN.split(escape_to_ascii(text))
     escaped = "".join(
         f"`{part}`" if index % 2 and _AUTOLINK.search(part) else _MARKUP_CHARS.sub(r"\\\1", part)
         for index, part in enumerate(parts)
@@ -48,7 +48,7 @@ def _render_markdown_lines(report: RunReport) -> Iterator[str]:
     code = "no exit code" if report.exit_code is None else f"exit code {report.exit_code}"
     yield f"**{report.verdict.upper()}** ({code}): {escape_markdown(report.summary)}"
     yield ""
-    yield f"Run {escape_markdown(report.run or '?')}, started {moment(report.started_unix_s)}."
+    yield f"Run {escape_markdown(report.run or '?')}, started {format_timestamp(report.started_unix_s)}."
     if report.continued is not None:
         yield f"Resumed from run {escape_markdown(report.continued.run)}."
     yield ""
@@ -98,9 +98,9 @@ def _get_reason_label(phase: PhaseResult) -> str:
 
 def _build_measurement_row(measurement: Measurement) -> tuple[str, ...]:
     has_interval = measurement.low is not None or measurement.high is not None
-    interval = f"{number(measurement.low)} to {number(measurement.high)}" if has_interval else ""
-    count = observed(measurement.n, measurement.expected)
-    return (measurement.name, number(measurement.value), interval, count, measurement.source)
+    interval = f"{format_compact(measurement.low)} to {format_compact(measurement.high)}" if has_interval else ""
+    count = format_sample_count(measurement.n, measurement.expected)
+    return (measurement.name, format_compact(measurement.value), interval, count, measurement.source)
 
 
 def render_markdown_table(

@@ -4,39 +4,47 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
 from stressor import wire
-from stressor.core.over_time import Figures, Measured, Span
+from stressor.core.over_time import QueryResult, SeriesStats, TimeSpan
 from stressor.errors import ExitCode
 from stressor.formatting import format_number
-from stressor.report.document import document
-from stressor.report.lines import RULE, ascii_only, item, moment, number, observed, row
+from stressor.report.document import render_json_document
+from stressor.report.lines import (
+    RULE,
+    escape_to_ascii,
+    format_compact,
+    format_item,
+    format_row,
+    format_sample_count,
+    format_timestamp,
+)
 
-SHOWN = 10
+MAX_SERIES_SHOWN = 10
 """Series shown per query in text; a cluster may have thousands. JSON has all of them."""
 _SMALL_UNITS = ((1e6, "u"), (1e9, "n"))
-_NAME, _CELL = 28, 8
-_HEAD = f"{'':<{_NAME}}" + "".join(f" {name:>{_CELL}}" for name in ("mean", "p50", "p99", "max"))
+_NAME_WIDTH, _CELL_WIDTH = 28, 8
+_HEADER = f"{'':<{_NAME_WIDTH}}" + "".join(f" {name:>{_CELL_WIDTH}}" for name in ("mean", "p50", "p99", "max"))
 
 
 @dataclass(frozen=True, slots=True)
-class Collected:
+class MetricsReport:
     """The results of a metrics profile. `run` is empty if the user gave the time range."""
 
     profile: str
     prometheus: str
     run: str
-    spans: tuple[Span, ...]
-    queries: tuple[Measured, ...]
+    spans: tuple[TimeSpan, ...]
+    queries: tuple[QueryResult, ...]
 
     @property
-    def valid(self) -> int:
+    def valid_count(self) -> int:
         """The number of valid results, one per query and span."""
-        return sum(not one.problems for one in self.queries)
+        return sum(not result.problems for result in self.queries)
 
     @property
     def exit_code(self) -> ExitCode:
         """6 (inconclusive) if any result is invalid: a profile with gaps cannot be evaluated."""
-        whole = bool(self.queries) and self.valid == len(self.queries)
-        return ExitCode.PASS if whole else ExitCode.INCONCLUSIVE
+        is_complete = bool(self.queries) and self.valid_count == len(self.queries)
+        return ExitCode.PASS if is_complete else ExitCode.INCONCLUSIVE
 
     @property
     def verdict(self) -> str:
@@ -49,97 +57,97 @@ class Collected:
         return f"stressor report {self.run}" if self.run else ""
 
 
-def metrics_json(found: Collected) -> str:
+def render_metrics_json(report: MetricsReport) -> str:
     facts = {
-        "profile": found.profile,
-        "prometheus": found.prometheus,
-        "run": found.run,
-        "spans": [_span_json(span) for span in found.spans],
-        "queries": [wire.to_dict(one) for one in found.queries],
+        "profile": report.profile,
+        "prometheus": report.prometheus,
+        "run": report.run,
+        "spans": [_serialize_span(span) for span in report.spans],
+        "queries": [wire.to_dict(result) for result in report.queries],
     }
-    return document(found.verdict, found.exit_code, found.next_command, facts)
+    return render_json_document(report.verdict, report.exit_code, report.next_command, facts)
 
 
-def _span_json(span: Span) -> dict[str, object]:
+def _serialize_span(span: TimeSpan) -> dict[str, object]:
     """An unknown span has null times."""
     times = (None, None) if span.problem else (span.from_unix_s, span.to_unix_s)
     names = ("from_unix_s", "to_unix_s")
     return {"name": span.name, **dict(zip(names, times, strict=True)), "problem": span.problem}
 
 
-def metrics_text(found: Collected) -> str:
+def render_metrics_text(report: MetricsReport) -> str:
     """List each span's statistics and invalid queries, then the number of valid results."""
-    lines = [*row("PROFILE", f"{found.profile}, queried from {found.prometheus}")]
-    for span in found.spans:
-        lines += _span(span, [one for one in found.queries if one.span == span.name])
-    told = f"{found.valid} of {len(found.queries)} queries have a valid result"
-    if found.valid < len(found.queries):
-        told += "; -o json shows the queries as sent"
-    lines += [RULE, *row(found.verdict.upper(), told)]
-    if found.next_command:
-        lines += row("NEXT", found.next_command)
+    lines = [*format_row("PROFILE", f"{report.profile}, queried from {report.prometheus}")]
+    for span in report.spans:
+        lines += _format_span(span, [result for result in report.queries if result.span == span.name])
+    summary = f"{report.valid_count} of {len(report.queries)} queries have a valid result"
+    if report.valid_count < len(report.queries):
+        summary += "; -o json shows the queries as sent"
+    lines += [RULE, *format_row(report.verdict.upper(), summary)]
+    if report.next_command:
+        lines += format_row("NEXT", report.next_command)
     return "\n".join(lines) + "\n"
 
 
-def _span(span: Span, queries: Sequence[Measured]) -> Iterator[str]:
+def _format_span(span: TimeSpan, queries: Sequence[QueryResult]) -> Iterator[str]:
     yield ""
     if span.problem:
-        yield from row("SPAN", f"{span.name}: {span.problem}")
+        yield from format_row("SPAN", f"{span.name}: {span.problem}")
         return
     name = f"{span.name}: " if span.name else ""
-    yield from row("SPAN", f"{name}{moment(span.from_unix_s)}, {span.length_s:.0f} s")
-    if any(one.figures for one in queries):
-        yield f"{_HEAD}  n"
-    for one in queries:
-        yield from _figures(one)
-    yield from _told("INVALID", {one.name: one.problems for one in queries})
-    yield from _told("NOTE", {one.name: one.infos for one in queries})
+    yield from format_row("SPAN", f"{name}{format_timestamp(span.from_unix_s)}, {span.length_s:.0f} s")
+    if any(result.stats for result in queries):
+        yield f"{_HEADER}  n"
+    for result in queries:
+        yield from _format_query_stats(result)
+    yield from _format_messages("INVALID", {result.name: result.problems for result in queries})
+    yield from _format_messages("NOTE", {result.name: result.infos for result in queries})
 
 
-def _figures(one: Measured) -> Iterator[str]:
+def _format_query_stats(result: QueryResult) -> Iterator[str]:
     """List the largest series first, without the labels that all have in common."""
-    if not one.figures:
+    if not result.stats:
         return
-    if len(one.figures) == 1:
-        yield from _row(one.name, one.figures[0], one.expected)
+    if len(result.stats) == 1:
+        yield from _format_stats_row(result.name, result.stats[0], result.expected)
         return
-    yield ascii_only(one.name)
-    common = set.intersection(*(set(series.labels.items()) for series in one.figures))
-    largest = sorted(one.figures, key=lambda series: -series.max)
-    for series in largest[:SHOWN]:
-        own = [f"{name}={text}" for name, text in series.labels.items() if (name, text) not in common]
-        yield from _row("  " + (" ".join(own) or "(no other labels)"), series, one.expected)
-    if len(largest) > SHOWN:
-        yield f"  and {len(largest) - SHOWN:,} more: -o json"
+    yield escape_to_ascii(result.name)
+    common = set.intersection(*(set(series.labels.items()) for series in result.stats))
+    largest = sorted(result.stats, key=lambda series: -series.max)
+    for series in largest[:MAX_SERIES_SHOWN]:
+        labels = [f"{name}={text}" for name, text in series.labels.items() if (name, text) not in common]
+        yield from _format_stats_row("  " + (" ".join(labels) or "(no other labels)"), series, result.expected)
+    if len(largest) > MAX_SERIES_SHOWN:
+        yield f"  and {len(largest) - MAX_SERIES_SHOWN:,} more: -o json"
 
 
-def _row(name: str, series: Figures, expected: int) -> Iterator[str]:
+def _format_stats_row(name: str, series: SeriesStats, expected: int) -> Iterator[str]:
     """A long name gets separate lines. An instant query shows one value."""
-    shown = ascii_only(name)
-    if len(shown) > _NAME:
+    label = escape_to_ascii(name)
+    if len(label) > _NAME_WIDTH:
         indent = len(name) - len(name.lstrip())
-        yield from item(shown.strip(), indent)
-        shown = ""
+        yield from format_item(label.strip(), indent)
+        label = ""
     values = [series.mean, series.p50, series.p99, series.max][: 1 if expected == 1 else None]
-    cells = "".join(f" {_cell(value):>{_CELL}}" for value in values)
-    count = "" if expected == 1 else observed(series.n, expected)
-    yield f"{shown:<{_NAME}}{cells:<{4 * (1 + _CELL)}}  {count}".rstrip()
+    cells = "".join(f" {_format_cell(value):>{_CELL_WIDTH}}" for value in values)
+    count = "" if expected == 1 else format_sample_count(series.n, expected)
+    yield f"{label:<{_NAME_WIDTH}}{cells:<{4 * (1 + _CELL_WIDTH)}}  {count}".rstrip()
 
 
-def _cell(value: float) -> str:
+def _format_cell(value: float) -> str:
     """Where four digits do not fit a cell, show two; then millionths (`u`) or billionths (`n`)."""
     rounded = float(f"{value:.2g}")
     scaled = (f"{format_number(rounded * scale, 2)}{unit}" for scale, unit in _SMALL_UNITS)
-    choices = (number(value), number(rounded), *(scaled if abs(value) < 1 else ()))
-    return next((text for text in choices if len(text) <= _CELL), f"{value:.2g}")
+    choices = (format_compact(value), format_compact(rounded), *(scaled if abs(value) < 1 else ()))
+    return next((text for text in choices if len(text) <= _CELL_WIDTH), f"{value:.2g}")
 
 
-def _told(label: str, texts: Mapping[str, Sequence[str]]) -> Iterator[str]:
+def _format_messages(label: str, texts: Mapping[str, Sequence[str]]) -> Iterator[str]:
     """List each distinct message once, with the queries that it applies to."""
     by_text: dict[str, list[str]] = {}
-    for name, said in texts.items():
-        for text in said:
+    for name, messages in texts.items():
+        for text in messages:
             by_text.setdefault(text, []).append(name)
     for text, names in by_text.items():
-        who = f"all {len(texts)} queries" if len(names) == len(texts) > 1 else ", ".join(names)
-        yield from row(label, f"{who}: {text}")
+        subject = f"all {len(texts)} queries" if len(names) == len(texts) > 1 else ", ".join(names)
+        yield from format_row(label, f"{subject}: {text}")

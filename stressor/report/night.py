@@ -9,13 +9,13 @@ from stressor.core.again import RerunOutcome
 from stressor.core.changepoint import MetricEvaluation
 from stressor.core.nights import RunHistory
 from stressor.core.past import StoredRun
-from stressor.core.verdict import of_exit_code
+from stressor.core.verdict import exit_code_to_verdict
 from stressor.errors import ExitCode
 from stressor.report import changepoints
 from stressor.report.changepoints import EMPTY_CONTEXT, RegressionContext
-from stressor.report.document import document
+from stressor.report.document import render_json_document
 from stressor.report.history import count_valid_measurements
-from stressor.report.lines import RULE, number, row
+from stressor.report.lines import RULE, format_compact, format_row
 
 COMPLETED_CODES = (ExitCode.PASS, ExitCode.INCONCLUSIVE, ExitCode.FAILED)
 """Exit codes of a completed run. Any other code is passed on unchanged."""
@@ -151,7 +151,7 @@ def format_rerun_headline(nightly: NightlyResult) -> str:
 def describe_rerun_checks(nightly: NightlyResult) -> dict[str, str]:
     """Describe the rerun's result for each suspected metric."""
     return {
-        name: _RERUN_TEMPLATES[check.outcome].format(number(check.value))
+        name: _RERUN_TEMPLATES[check.outcome].format(format_compact(check.value))
         for name, check in nightly.rerun_checks.items()
     }
 
@@ -162,23 +162,23 @@ def render_nightly_text(nightly: NightlyResult) -> str:
 
 
 def _render_text_lines(nightly: NightlyResult) -> Iterator[str]:
-    yield from row("NIGHTLY", format_run_headline(nightly))
+    yield from format_row("NIGHTLY", format_run_headline(nightly))
     if nightly.problem and nightly.problem != describe_run_problem(nightly):
-        yield from row("PROBLEM", nightly.problem)
+        yield from format_row("PROBLEM", nightly.problem)
     for description in describe_missing_values(nightly):
-        yield from row("NO VALUE", description)
+        yield from format_row("NO VALUE", description)
     if format_rerun_headline(nightly):
-        yield from row("RERUN", format_rerun_headline(nightly))
+        yield from format_row("RERUN", format_rerun_headline(nightly))
     if nightly.history.runs:
         yield from changepoints.render_changepoints_body(nightly.history, nightly.evaluations, 0, nightly.context)
     yield RULE
-    verdict = of_exit_code(nightly.exit_code).upper()
-    yield from row("VERDICT", f"{verdict}  exit code {nightly.exit_code}")
+    verdict = exit_code_to_verdict(nightly.exit_code).upper()
+    yield from format_row("VERDICT", f"{verdict}  exit code {nightly.exit_code}")
     yield from changepoints.render_verdict_reasons(
         nightly.history, nightly.evaluations, 0, describe_rerun_checks(nightly)
     )
     if suggest_next_command(nightly):
-        yield from row("NEXT", suggest_next_command(nightly))
+        yield from format_row("NEXT", suggest_next_command(nightly))
 
 
 def suggest_next_command(nightly: NightlyResult) -> str:
@@ -208,7 +208,7 @@ def render_nightly_json(nightly: NightlyResult) -> str:
         **({"no_value": dict(nightly.unmeasured)} if nightly.unmeasured else {}),
         **changepoints.changepoints_to_dict(nightly.history, nightly.evaluations, 0, nightly.context),
     }
-    return document(of_exit_code(code), code, suggest_next_command(nightly) or None, payload)
+    return render_json_document(exit_code_to_verdict(code), code, suggest_next_command(nightly) or None, payload)
 
 
 def _rerun_to_dict(nightly: NightlyResult) -> dict[str, Any] | None:

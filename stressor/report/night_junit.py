@@ -8,7 +8,7 @@ from stressor.core.changepoint import MetricEvaluation, is_open_regression
 from stressor.errors import ExitCode
 from stressor.model import Verdict
 from stressor.report.changepoints import describe_causes, format_ack_expiry, format_change_delta, render_verdict_reasons
-from stressor.report.lines import ascii_only, moment, number
+from stressor.report.lines import escape_to_ascii, format_compact, format_timestamp
 from stressor.report.night import (
     NightlyResult,
     describe_rerun_checks,
@@ -23,14 +23,14 @@ _JUNIT_COUNTERS = {"failure": "failures", "error": "errors", "skipped": "skipped
 def render_nightly_junit(nightly: NightlyResult) -> str:
     """Render one test suite, with a case for each run and each metric."""
     context = nightly.context
-    suite_name = ascii_only(f"{context.cluster}.{context.suite}" if context.suite else "nightly")
+    suite_name = escape_to_ascii(f"{context.cluster}.{context.suite}" if context.suite else "nightly")
     cases = [_build_run_case(nightly), *_build_rerun_case(nightly), *_build_metric_cases(nightly)]
     suite = ElementTree.Element("testsuite", name=suite_name, tests=str(len(cases)))
     for kind, name in _JUNIT_COUNTERS.items():
         suite.set(name, str(sum(case.find(kind) is not None for case in cases)))
     suite.set("time", f"{nightly.took_s:.3f}")
     if nightly.run is not None:
-        suite.set("timestamp", moment(nightly.run.started_unix_s).removesuffix("Z"))
+        suite.set("timestamp", format_timestamp(nightly.run.started_unix_s).removesuffix("Z"))
     for case in cases:
         case.set("classname", suite_name)
         suite.append(case)
@@ -69,7 +69,7 @@ def _build_rerun_case(nightly: NightlyResult) -> Iterator[ElementTree.Element]:
 def _build_metric_cases(nightly: NightlyResult) -> Iterator[ElementTree.Element]:
     acknowledged = {regression.metric: regression for regression in nightly.context.acknowledged}
     for name, evaluation in nightly.evaluations.items():
-        case = ElementTree.Element("testcase", name=ascii_only(name))
+        case = ElementTree.Element("testcase", name=escape_to_ascii(name))
         if evaluation.get_verdict() is Verdict.FAIL:
             _add_outcome(
                 case,
@@ -90,7 +90,7 @@ def _build_metric_cases(nightly: NightlyResult) -> Iterator[ElementTree.Element]
                     render_verdict_reasons(nightly.history, {name: evaluation}, 0, describe_rerun_checks(nightly)),
                 )
             )
-            output = ascii_only(summary or _describe_levels(nightly, name, evaluation))
+            output = escape_to_ascii(summary or _describe_levels(nightly, name, evaluation))
             ElementTree.SubElement(case, "system-out").text = output
         yield case
     yield from _build_unevaluated_cases(nightly)
@@ -99,27 +99,27 @@ def _build_metric_cases(nightly: NightlyResult) -> Iterator[ElementTree.Element]
 def _build_unevaluated_cases(nightly: NightlyResult) -> Iterator[ElementTree.Element]:
     for name, reason in nightly.unmeasured.items():
         if name not in nightly.evaluations:
-            case = ElementTree.Element("testcase", name=ascii_only(name))
+            case = ElementTree.Element("testcase", name=escape_to_ascii(name))
             _add_outcome(case, "error", reason, reason)
             yield case
     too_new = {name: n for name, n in nightly.context.too_new.items() if name not in nightly.unmeasured}
     for name, runs in too_new.items():
-        case = ElementTree.Element("testcase", name=ascii_only(name))
+        case = ElementTree.Element("testcase", name=escape_to_ascii(name))
         _add_outcome(case, "skipped", f"too new to evaluate: measured by {runs} runs")
         yield case
 
 
 def _add_outcome(case: ElementTree.Element, kind: str, message: str, text: str = "", error_type: str = "") -> None:
     """Always set the text: viewers hide an element without it."""
-    element = ElementTree.SubElement(case, kind, message=ascii_only(message))
+    element = ElementTree.SubElement(case, kind, message=escape_to_ascii(message))
     if kind != "skipped":
         element.set("type", error_type or kind)
-        element.text = ascii_only(text)
+        element.text = escape_to_ascii(text)
 
 
 def _describe_regressions(nightly: NightlyResult, evaluation: MetricEvaluation) -> str:
     changes = [change for change in evaluation.changes if is_open_regression(change)]
-    since = (moment(nightly.history.runs[change.first_after].at_s) for change in changes)
+    since = (format_timestamp(nightly.history.runs[change.first_after].at_s) for change in changes)
     return ", ".join(
         f"{format_change_delta(change)} since {start}" for change, start in zip(changes, since, strict=True)
     )
@@ -129,7 +129,7 @@ def _describe_levels(nightly: NightlyResult, name: str, evaluation: MetricEvalua
     runs = nightly.history.runs
     lines = (
         (
-            f"{name}: {number(change.before)} -> {number(change.after)} between"
+            f"{name}: {format_compact(change.before)} -> {format_compact(change.after)} between"
             f" {runs[change.last_before].name} and {runs[change.first_after].name}",
             *describe_causes(nightly.context, name, change),
         )

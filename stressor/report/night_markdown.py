@@ -5,7 +5,7 @@ from collections.abc import Iterable, Iterator, Sequence
 
 from stressor.core.changepoint import ChangePoint, is_open_regression
 from stressor.core.tonight import AcknowledgedRegression
-from stressor.core.verdict import of_exit_code
+from stressor.core.verdict import exit_code_to_verdict
 from stressor.report.changepoints import (
     describe_causes,
     format_ack_expiry,
@@ -14,7 +14,7 @@ from stressor.report.changepoints import (
     format_p_value,
     mark_change_runs,
 )
-from stressor.report.lines import moment, number
+from stressor.report.lines import format_compact, format_timestamp
 from stressor.report.markdown import escape_markdown, render_markdown_table
 from stressor.report.night import (
     NightlyResult,
@@ -54,7 +54,7 @@ def _render_markdown_lines(nightly: NightlyResult) -> Iterator[str]:
     scope = f": {nightly.context.suite} on {nightly.context.cluster}" if nightly.context.suite else ""
     yield f"## Nightly{escape_markdown(scope)}"
     yield ""
-    verdict = of_exit_code(nightly.exit_code).upper()
+    verdict = exit_code_to_verdict(nightly.exit_code).upper()
     yield f"**{verdict}** (exit code {nightly.exit_code}): {escape_markdown(format_run_headline(nightly))}"
     if suggest_next_command(nightly):
         yield ""
@@ -105,8 +105,8 @@ def _render_summary_table(nightly: NightlyResult) -> Iterator[str]:
 
 
 def _build_change_row(nightly: NightlyResult, name: str, change: ChangePoint, state: str) -> tuple[str, ...]:
-    levels = (number(change.before), number(change.after))
-    when = moment(nightly.history.runs[change.first_after].at_s)
+    levels = (format_compact(change.before), format_compact(change.after))
+    when = format_timestamp(nightly.history.runs[change.first_after].at_s)
     return (name, *levels, format_change_delta(change), format_p_value(change.p), when, state)
 
 
@@ -141,9 +141,9 @@ def _build_run_rows(nightly: NightlyResult, name: str, changes: Sequence[ChangeP
         (
             str(index),
             escape_markdown(runs[index].name),
-            moment(runs[index].at_s),
+            format_timestamp(runs[index].at_s),
             format_link(runs[index].build_url),
-            number(metric.values[index]),
+            format_compact(metric.values[index]),
             *map(escape_markdown, cells),
         )
         for index, *cells in mark_change_runs(metric, changes)

@@ -15,7 +15,7 @@ from stressor.core.news import RegressionUpdate, find_regression_updates
 from stressor.core.nights import HistoryRun
 from stressor.report.changepoints import describe_causes, format_change_delta, format_p_value
 from stressor.report.document import SCHEMA_VERSION
-from stressor.report.lines import ascii_only, moment, number
+from stressor.report.lines import escape_to_ascii, format_compact, format_timestamp
 from stressor.report.night import (
     NightlyResult,
     describe_run_problem,
@@ -102,7 +102,7 @@ def _build_metric_notification(nightly: NightlyResult, update: RegressionUpdate)
     resolving_run = None if change.resolved_by is None else runs[change.resolved_by]
     event = NotificationEvent.EXPIRED if update.expired else _EVENTS[change.status]
     lines = (
-        f"{update.metric} {format_change_delta(change)}: {number(change.before)} -> {number(change.after)}",
+        f"{update.metric} {format_change_delta(change)}: {format_compact(change.before)} -> {format_compact(change.after)}",
         f"since run {_format_run(first)}, p {format_p_value(change.p)}",
         *_describe_update(nightly, update, resolving_run),
     )
@@ -123,7 +123,7 @@ def _describe_update(
 
 
 def _format_run(run: HistoryRun) -> str:
-    return f"{run.name or '?'}, {moment(run.at_s)}"
+    return f"{run.name or '?'}, {format_timestamp(run.at_s)}"
 
 
 def _update_to_dict(update: RegressionUpdate, first: HistoryRun, resolving_run: HistoryRun | None) -> dict[str, object]:
@@ -135,7 +135,7 @@ def _update_to_dict(update: RegressionUpdate, first: HistoryRun, resolving_run: 
         "ratio": change.ratio,
         "p": change.p,
         "first_run": first.name or None,
-        "first_run_at": moment(first.at_s),
+        "first_run_at": format_timestamp(first.at_s),
         "resolved_by_run": resolving_run.name or None if resolving_run else None,
     }
 
@@ -190,7 +190,7 @@ def _render_slack_section(notification: Notification, scope: str, limit: int) ->
 def _escape_code(line: str) -> str:
     """Escape a line for a code block. Slack links addresses there, and Rocket.Chat has resolved
     mentions (its issues 7759 and 16510): a zero-width space breaks both."""
-    text = ascii_only(line).replace("`", "'")
+    text = escape_to_ascii(line).replace("`", "'")
     return _escape_slack(_LINK_TRIGGER.sub("\\g<0>\u200b", text))
 
 

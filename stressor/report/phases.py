@@ -5,7 +5,7 @@ from dataclasses import dataclass, field, replace
 
 from stressor.core.findings import Finding, PhaseResult
 from stressor.core.needs import ResumedRun, select_runnable_phases
-from stressor.core.verdict import merge
+from stressor.core.verdict import merge_verdicts
 from stressor.findings import evaluate_phase
 from stressor.journal import Journal
 from stressor.model import DeferredPhase, Verdict
@@ -136,9 +136,9 @@ def _complete_result(name: str, result: PhaseResult | None, progress: _PlanProgr
     if begun < steps:
         detail = f": {progress.skipped[name]}" if name in progress.skipped else ""
         reason = f"only {begun} of {steps} steps started{detail}"
-        verdict = merge((result.verdict, Verdict.UNKNOWN))
+        verdict = merge_verdicts((result.verdict, Verdict.UNKNOWN))
         result = replace(result, verdict=verdict, reasons=(*result.reasons, reason))
     if progress.stopped is None or name != progress.last:
         return result
-    verdict = merge((result.verdict, progress.stopped.severity))
+    verdict = merge_verdicts((result.verdict, progress.stopped.severity))
     return replace(result, verdict=verdict, findings=(progress.stopped, *result.findings))

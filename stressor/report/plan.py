@@ -24,11 +24,11 @@ from stressor.model import (
     Step,
     Transport,
 )
-from stressor.report.document import document
+from stressor.report.document import render_json_document
 from stressor.report.later import describe_deferred_phases, describe_soak_levels
 from stressor.report.leaders import LEADERSHIP_RESTORE_NOTE, describe_leader_moves
 from stressor.report.limits import describe_guard_limit
-from stressor.report.lines import RULE, ascii_only, item, number, row
+from stressor.report.lines import RULE, escape_to_ascii, format_compact, format_item, format_row
 from stressor.report.podless import list_podless_objects, render_podless_step
 from stressor.report.quorum import describe_recovery_policy
 from stressor.workloads import count_step_pods, get_workload, is_podless_step
@@ -94,7 +94,7 @@ def render_plan_json(preview: PlanPreview) -> str:
         "plan": encode_value(plan),
     }
     verdict = "refused" if preview.is_refused else "pass"
-    return document(verdict, preview.exit_code, preview.next_command, facts)
+    return render_json_document(verdict, preview.exit_code, preview.next_command, facts)
 
 
 def render_plan_text(preview: PlanPreview) -> str:
@@ -104,49 +104,49 @@ def render_plan_text(preview: PlanPreview) -> str:
 
 def _render_lines(preview: PlanPreview) -> Iterator[str]:
     plan = preview.plan
-    yield from row("PLAN", f"suite {plan.suite}  cluster {plan.cluster}  ({preview.source})")
-    yield from row("image", plan.image)
-    yield from row("guarded", ", ".join(plan.guarded))
-    yield from row("baseline", f"{format_number(plan.baseline_s)} s of monitoring without load")
+    yield from format_row("PLAN", f"suite {plan.suite}  cluster {plan.cluster}  ({preview.source})")
+    yield from format_row("image", plan.image)
+    yield from format_row("guarded", ", ".join(plan.guarded))
+    yield from format_row("baseline", f"{format_number(plan.baseline_s)} s of monitoring without load")
     for step, end_s in zip(plan.steps, compute_step_deadlines_s(plan.baseline_s, plan.steps), strict=True):
         first = next(other for other in plan.steps if replace(other, index=step.index) == step)
         if first is step:
             yield ""
             yield from _render_step(preview, step, end_s)
         else:
-            yield from row("STEP", f"{step.index} same as step {first.index}; ends by {_format_duration(end_s)}")
+            yield from format_row("STEP", f"{step.index} same as step {first.index}; ends by {_format_duration(end_s)}")
     for text in describe_soak_levels(plan):
-        yield from row("LEVEL", text)
+        yield from format_row("LEVEL", text)
     for text in describe_deferred_phases(plan):
-        yield from row("LATER", text)
+        yield from format_row("LATER", text)
     yield ""
     if plan.members:
-        yield from row("LEADER", describe_leader_moves(plan))
+        yield from format_row("LEADER", describe_leader_moves(plan))
         yield ""
     yield from _render_guards(preview)
     yield ""
-    yield from row("OBJECTS", "in the cluster; RUN is the ID assigned when the run starts")
+    yield from format_row("OBJECTS", "in the cluster; RUN is the ID assigned when the run starts")
     for description in _list_objects(preview):
-        yield from item(description)
+        yield from format_item(description)
     if preview.cluster is None:
         # A Job's name ends with a hash of the node's hostname label.
-        yield from item("(Job names assume that node names match the inventory)")
+        yield from format_item("(Job names assume that node names match the inventory)")
     yield ""
-    yield from row(
+    yield from format_row(
         "END",
         f"all load ({_format_step_count(len(plan.steps))}) ends at most {_format_duration(plan.deadline_s)} "
         "after the start; guards and host timers enforce this even if everything else fails",
     )
-    yield from row("STOP", "stressor abort   (from any terminal; does not need the API)")
-    yield from row("UNDO", "stressor cleanup --run RUN   (removes the namespace, its Jobs, and on hosts")
-    yield from item("/run/stressor/RUN and the host timer)", 10)
+    yield from format_row("STOP", "stressor abort   (from any terminal; does not need the API)")
+    yield from format_row("UNDO", "stressor cleanup --run RUN   (removes the namespace, its Jobs, and on hosts")
+    yield from format_item("/run/stressor/RUN and the host timer)", 10)
     if plan.members:
-        yield from item(LEADERSHIP_RESTORE_NOTE, 10)
+        yield from format_item(LEADERSHIP_RESTORE_NOTE, 10)
     for warning in _list_cleanup_gaps(preview):
-        yield from item(warning, 10)
-    yield from row("RECOVER", describe_recovery_policy(plan.recover_s))
+        yield from format_item(warning, 10)
+    yield from format_row("RECOVER", describe_recovery_policy(plan.recover_s))
     if preview.storage:
-        yield from row("STORAGE", "the run first checks whether the load shares storage with etcd")
+        yield from format_row("STORAGE", "the run first checks whether the load shares storage with etcd")
     yield from _render_verdict(preview)
 
 
@@ -157,66 +157,66 @@ def _format_step_count(count: int) -> str:
 def _render_verdict(preview: PlanPreview) -> Iterator[str]:
     yield RULE
     for note in preview.notes:
-        yield from row("NOTE", note)
+        yield from format_row("NOTE", note)
     for finding in select_problems(preview.findings):
         prefix = f"{finding.host}: " if finding.host else ""
-        yield from row(finding.level.upper(), f"{prefix}{finding.check}: {finding.text}")
-        yield from item(f"-> {finding.remedy}", 10)
+        yield from format_row(finding.level.upper(), f"{prefix}{finding.check}: {finding.text}")
+        yield from format_item(f"-> {finding.remedy}", 10)
     for error in preview.errors:
-        yield from row("REFUSED", error)
+        yield from format_row("REFUSED", error)
     if preview.is_refused and not preview.errors:
-        yield from row("REFUSED", "the plan failed its checks against the API")
+        yield from format_row("REFUSED", "the plan failed its checks against the API")
     if preview.written_to is not None:
-        yield from row("WRITTEN", preview.written_to)
+        yield from format_row("WRITTEN", preview.written_to)
     if not preview.is_refused and preview.findings:
-        yield from row("PLANNED", "nothing was started; the API was read, no host was contacted")
+        yield from format_row("PLANNED", "nothing was started; the API was read, no host was contacted")
     elif not preview.is_refused:
-        yield from row("PLANNED", "nothing was started; no host or API was contacted")
+        yield from format_row("PLANNED", "nothing was started; no host or API was contacted")
     # Not wrapped, so that it can be copied.
-    yield ascii_only(f"{'NEXT':<9} {preview.next_command}")
+    yield escape_to_ascii(f"{'NEXT':<9} {preview.next_command}")
 
 
 def _render_step(preview: PlanPreview, step: Step, end_s: float) -> Iterator[str]:
     kind = get_workload(step.kind)
     needs = kind.get_requirements(step.params)
-    yield from row("STEP", f"{step.index} {step.phase}: {step.kind} on {', '.join(step.nodes)}")
+    yield from format_row("STEP", f"{step.index} {step.phase}: {step.kind} on {', '.join(step.nodes)}")
     if step.phase in preview.plan.needs:
         needed = ", ".join(preview.plan.needs[step.phase])
-        yield from item(f"skipped unless the load of {needed} was sustained")
+        yield from format_item(f"skipped unless the load of {needed} was sustained")
     if step.leader:
-        yield from item(f"etcd leadership is moved to {step.leader} first")
+        yield from format_item(f"etcd leadership is moved to {step.leader} first")
     if argv := kind.build_command(step.params, step.warm_up_s + step.hold_s):
-        yield from item(f"runs: {' '.join(argv)}")
+        yield from format_item(f"runs: {' '.join(argv)}")
     if needs.server:
-        yield from item(f"{step.nodes[0]} runs the server ({PEER}): {' '.join(needs.server)}")
-    yield from item(
+        yield from format_item(f"{step.nodes[0]} runs the server ({PEER}): {' '.join(needs.server)}")
+    yield from format_item(
         f"duration: {format_number(step.warm_up_s)} s warm-up, {format_number(step.hold_s)} s hold, "
         f"{format_number(step.cool_down_s)} s cool-down; deadline {format_number(step.deadline_s)} s"
     )
-    yield from item(f"worst case: load ends {_format_duration(end_s)} after the run starts")
+    yield from format_item(f"worst case: load ends {_format_duration(end_s)} after the run starts")
     yield from render_podless_step(step) if needs.on_host else _render_pod(needs, kind.touches_storage)
     if not needs.on_host:
         yield from _render_tolerations(step)
     for gate in step.gates:
-        yield from item(f"{gate.action}: {_format_gate(gate)} at {_format_sources(preview.plan, gate)}")
+        yield from format_item(f"{gate.action}: {_format_gate(gate)} at {_format_sources(preview.plan, gate)}")
 
 
 def _render_tolerations(step: Step) -> Iterator[str]:
     if step.tolerations:
-        yield from item(f"tolerates: {', '.join(map(format_toleration, step.tolerations))}")
+        yield from format_item(f"tolerates: {', '.join(map(format_toleration, step.tolerations))}")
     if step.control_plane_nodes:
         keys = ", ".join(toleration.key for toleration in CONTROL_PLANE_TOLERATIONS)
-        yield from item(f"tolerates on {', '.join(step.control_plane_nodes)}, if set: {keys}")
+        yield from format_item(f"tolerates on {', '.join(step.control_plane_nodes)}, if set: {keys}")
 
 
 def _render_pod(needs: LoadRequirements, touches_storage: bool) -> Iterator[str]:
     if needs.pods > 1:
-        yield from item(f"pods: {needs.pods} at once on each node")
-    yield from item(f"each pod: {_format_limits(needs)}")
-    yield from item(f"requests: {_format_requests(needs)}; kept low so that other pods win under contention")
-    yield from item(f"I/O: {_format_io(needs, touches_storage)}")
-    yield from item(f"privilege: {_format_privileges(needs)}")
-    yield from item(f"volumes: {_format_volumes(needs)}")
+        yield from format_item(f"pods: {needs.pods} at once on each node")
+    yield from format_item(f"each pod: {_format_limits(needs)}")
+    yield from format_item(f"requests: {_format_requests(needs)}; kept low so that other pods win under contention")
+    yield from format_item(f"I/O: {_format_io(needs, touches_storage)}")
+    yield from format_item(f"privilege: {_format_privileges(needs)}")
+    yield from format_item(f"volumes: {_format_volumes(needs)}")
 
 
 def _format_limits(needs: LoadRequirements) -> str:
@@ -264,7 +264,7 @@ def _format_gate(gate: Gate) -> str:
     sign = ">" if gate.comparison is Comparison.ABOVE else "<"
     hold = f" for {format_number(gate.hold_s)} s" if gate.hold_s else ""
     window = f" within {format_number(gate.window_s)} s" if gate.window_s else ""
-    return f"{gate.signal} {sign} {number(gate.limit)}{hold}{window}"
+    return f"{gate.signal} {sign} {format_compact(gate.limit)}{hold}{window}"
 
 
 def _format_sources(plan: Plan, gate: Gate) -> str:
@@ -305,22 +305,22 @@ def _format_routes(host: Host) -> str:
 
 
 def _render_guards(preview: PlanPreview) -> Iterator[str]:
-    yield from row(
+    yield from format_row(
         "GUARDS",
         "one on each host below, armed before any load. A guard kills the load if its connection closes, "
         f"after {format_number(preview.plan.beat_timeout_s)} s without a heartbeat, at the worst-case end, "
         "or if another process aborts the run",
     )
     for limit in preview.plan.limits:
-        yield from item(describe_guard_limit(limit))
+        yield from format_item(describe_guard_limit(limit))
     if preview.plan.limits:
-        yield from item("each limit applies only if the host exposes its signal; preflight lists them")
+        yield from format_item("each limit applies only if the host exposes its signal; preflight lists them")
     for host in _list_guarded_hosts(preview):
         roles = ", ".join((*host.roles, "runs load")) if host.load else ", ".join(host.roles)
-        yield from item(f"{host.name} ({host.login}): {roles}")
-        yield from item(f"must report: {', '.join(host.signals) or 'nothing'}", 6)
+        yield from format_item(f"{host.name} ({host.login}): {roles}")
+        yield from format_item(f"must report: {', '.join(host.signals) or 'nothing'}", 6)
         if reason := preview.inventory.get_host(host.name).no_etcd_reason:
-            yield from item(f"no etcd, which preflight verifies: {reason}", 6)
+            yield from format_item(f"no etcd, which preflight verifies: {reason}", 6)
 
 
 def _list_objects(preview: PlanPreview) -> Iterator[str]:

@@ -3,14 +3,14 @@ from collections.abc import Iterable, Iterator
 from stressor.core.api_load import GRANT_LIFETIME_S, count_step_requests, get_request_rate, is_apiserver_load
 from stressor.core.write_capacity import PERF_LOADS, get_load_name, is_gateway_client
 from stressor.model import Step
-from stressor.report.lines import item
+from stressor.report.lines import format_item
 from stressor.workloads import api
 
 
 def render_podless_step(step: Step) -> Iterator[str]:
     """Render a step that has no pod: a program on a host, or requests sent by stressor itself."""
     for text in _describe_api_load(step) if is_apiserver_load(step) else _describe_etcd_load(step):
-        yield from item(text)
+        yield from format_item(text)
 
 
 def list_podless_objects(steps: Iterable[Step]) -> Iterator[str]:

@@ -11,8 +11,8 @@ from xml.etree import ElementTree
 from stressor.checks.base import CheckFinding, CheckLevel, get_worst_level, select_problems, sort_by_host
 from stressor.errors import ExitCode
 from stressor.journal import encode_value
-from stressor.report.document import document
-from stressor.report.lines import RULE, ascii_only, command, item, row
+from stressor.report.document import render_json_document
+from stressor.report.lines import RULE, escape_to_ascii, format_item, format_row, wrap_command
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,7 +52,7 @@ def format_host_line(host: str, findings: Iterable[CheckFinding], elapsed_s: flo
     """Format a host's progress line. An empty `host` means the cluster."""
     counts = Counter(finding.level for finding in findings)
     summary = "  ".join(f"{counts[level]:>2} {level}" for level in CheckLevel)
-    return f"{elapsed_s:6.1f}s {ascii_only(host or '(cluster)')[:16]:<16} {summary}"
+    return f"{elapsed_s:6.1f}s {escape_to_ascii(host or '(cluster)')[:16]:<16} {summary}"
 
 
 def render_preflight_text(result: PreflightResult) -> str:
@@ -62,9 +62,9 @@ def render_preflight_text(result: PreflightResult) -> str:
 
 def _render_summary(result: PreflightResult) -> Iterator[str]:
     if result.manual_abort_commands:
-        yield from row("BY HAND", "to abort from any machine that has the SSH key:")
+        yield from format_row("BY HAND", "to abort from any machine that has the SSH key:")
         for line in result.manual_abort_commands:
-            yield from command(line)
+            yield from wrap_command(line)
     problems = select_problems(result.sort_findings())
     if problems:
         yield RULE
@@ -74,16 +74,16 @@ def _render_summary(result: PreflightResult) -> Iterator[str]:
     counts = Counter(finding.level for finding in result.findings)
     summary = ", ".join(f"{counts[level]} {level}" for level in CheckLevel)
     if result.recover:
-        yield from row("RECOVER", result.recover)
-    yield from row(result.verdict.upper(), f"cluster {result.cluster}: {summary}")
-    yield from row("NEXT", result.next_command)
+        yield from format_row("RECOVER", result.recover)
+    yield from format_row(result.verdict.upper(), f"cluster {result.cluster}: {summary}")
+    yield from format_row("NEXT", result.next_command)
 
 
 def render_finding(finding: CheckFinding) -> Iterator[str]:
     """Render a finding and its remedy."""
     prefix = f"{finding.host}: " if finding.host else ""
-    yield from row(finding.level.upper(), f"{prefix}{finding.check}: {finding.text}")
-    yield from item(f"-> {finding.remedy}", 10)
+    yield from format_row(finding.level.upper(), f"{prefix}{finding.check}: {finding.text}")
+    yield from format_item(f"-> {finding.remedy}", 10)
 
 
 def render_preflight_json(result: PreflightResult) -> str:
@@ -95,7 +95,7 @@ def render_preflight_json(result: PreflightResult) -> str:
         "recover": result.recover,
         "findings": [encode_value(finding) for finding in result.sort_findings()],
     }
-    return document(result.verdict, result.exit_code, result.next_command, facts)
+    return render_json_document(result.verdict, result.exit_code, result.next_command, facts)
 
 
 def render_preflight_junit(result: PreflightResult) -> str:
@@ -130,15 +130,15 @@ def _build_test_suite(host: str, findings: Sequence[CheckFinding]) -> ElementTre
 
 def _build_test_case(host: str, finding: CheckFinding) -> ElementTree.Element:
     case = ElementTree.Element("testcase", classname=host or "cluster", name=finding.check)
-    text = ascii_only(finding.text)
+    text = escape_to_ascii(finding.text)
     match finding.level:
         case CheckLevel.FAIL:
             kind = "error" if finding.unknown else "failure"
-            ElementTree.SubElement(case, kind, message=text).text = ascii_only(finding.remedy)
+            ElementTree.SubElement(case, kind, message=text).text = escape_to_ascii(finding.remedy)
         case CheckLevel.SKIP:
             ElementTree.SubElement(case, "skipped", message=text)
         case CheckLevel.WARN:
-            output = f"WARN {text} -> {ascii_only(finding.remedy)}"
+            output = f"WARN {text} -> {escape_to_ascii(finding.remedy)}"
             ElementTree.SubElement(case, "system-out").text = output
         case CheckLevel.PASS:
             ElementTree.SubElement(case, "system-out").text = text

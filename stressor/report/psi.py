@@ -4,26 +4,26 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
 from stressor import wire
-from stressor.core.psi_cost import FULL_BYTES, METRICS, Cost, Estimate, Reported
-from stressor.core.psi_status import ENABLE, Says, Status
+from stressor.core.psi_cost import MAX_SERIES_BYTES, SERIES_PER_CGROUP, MemoryEstimate, NodeCgroups, PsiCost
+from stressor.core.psi_status import ENABLE_COMMAND, NodePsiStatus, PsiState
 from stressor.errors import ExitCode
 from stressor.formatting import format_number
-from stressor.report.document import document
-from stressor.report.lines import RULE, ascii_only, folded, item, row
+from stressor.report.document import render_json_document
+from stressor.report.lines import RULE, escape_to_ascii, format_item, format_row, wrap_hanging
 
-_WORDS = {Says.YES: "ok", Says.NO: "NO", Says.UNKNOWN: "unknown"}
-RELABEL = "stressor psi relabel --for prometheus"
-SHOWN = 3
+_STATE_LABELS = {PsiState.YES: "ok", PsiState.NO: "NO", PsiState.UNKNOWN: "unknown"}
+RELABEL_COMMAND = "stressor psi relabel --for prometheus"
+MAX_LISTED = 3
 """Limit on the errors listed, and on the nodes named per error. A cluster may have thousands."""
 
 
 @dataclass(frozen=True, slots=True)
-class Counts:
+class SeriesCounts:
     """The source of a series count: queried `nodes`, user-given `pods` and `containers` (cgroups per pod), or the
     cgroups `stored` in Prometheus."""
 
-    metrics: int = METRICS
-    nodes: tuple[Reported, ...] = ()
+    metrics: int = SERIES_PER_CGROUP
+    nodes: tuple[NodeCgroups, ...] = ()
     pods: int = 0
     containers: int = 0
     stored: int = 0
@@ -38,17 +38,17 @@ class Counts:
         return self.cgroups * self.metrics
 
 
-def estimate_text(counts: Counts, cost: Cost) -> str:
+def render_estimate_text(counts: SeriesCounts, cost: PsiCost) -> str:
     """Render the series count, the three estimates and what they do not explain."""
-    lines = [*_series(counts)]
-    for one in cost.estimates():
-        lines += row(one.name, f"{span(one)} = {one.formula}")
-        lines += row("", f"({one.source})")
-    lines += [*_why(cost), *row("NEXT", RELABEL)]
+    lines = [*_format_series_count(counts)]
+    for estimate in cost.list_estimates():
+        lines += format_row(estimate.name, f"{format_estimate_range(estimate)} = {estimate.formula}")
+        lines += format_row("", f"({estimate.source})")
+    lines += [*_explain_observed_bound(cost), *format_row("NEXT", RELABEL_COMMAND)]
     return "\n".join(lines) + "\n"
 
 
-def estimate_json(counts: Counts, cost: Cost) -> str:
+def render_estimate_json(counts: SeriesCounts, cost: PsiCost) -> str:
     """Sizes are in bytes. An unknown bound is null."""
     facts = {
         "series": cost.series,
@@ -56,68 +56,75 @@ def estimate_json(counts: Counts, cost: Cost) -> str:
         "metrics": counts.metrics,
         "churned_series": cost.churned,
         "unexplained_series": cost.unexplained_series,
-        "estimates": [wire.to_dict(one) for one in cost.estimates()],
+        "estimates": [wire.to_dict(estimate) for estimate in cost.list_estimates()],
         "nodes": [wire.to_dict(node) for node in counts.nodes],
     }
-    return document("pass", ExitCode.PASS, RELABEL, facts)
+    return render_json_document("pass", ExitCode.PASS, RELABEL_COMMAND, facts)
 
 
 _VERDICTS = {
-    Says.YES: ("pass", ExitCode.PASS),
-    Says.NO: ("fail", ExitCode.FAILED),
-    Says.UNKNOWN: ("unknown", ExitCode.INCONCLUSIVE),
+    PsiState.YES: ("pass", ExitCode.PASS),
+    PsiState.NO: ("fail", ExitCode.FAILED),
+    PsiState.UNKNOWN: ("unknown", ExitCode.INCONCLUSIVE),
 }
 
 
-def overall(nodes: Sequence[Status]) -> Says:
+def merge_states(nodes: Sequence[NodePsiStatus]) -> PsiState:
     """NO beats UNKNOWN, which beats YES. No nodes give UNKNOWN."""
-    found = {node.says for node in nodes} or {Says.UNKNOWN}
-    return next(says for says in (Says.NO, Says.UNKNOWN, Says.YES) if says in found)
+    states = {node.state for node in nodes} or {PsiState.UNKNOWN}
+    return next(state for state in (PsiState.NO, PsiState.UNKNOWN, PsiState.YES) if state in states)
 
 
-def status_code(nodes: Sequence[Status]) -> ExitCode:
-    return _VERDICTS[overall(nodes)][1]
+def get_status_exit_code(nodes: Sequence[NodePsiStatus]) -> ExitCode:
+    return _VERDICTS[merge_states(nodes)][1]
 
 
-def status_text(nodes: Sequence[Status]) -> str:
+def render_status_text(nodes: Sequence[NodePsiStatus]) -> str:
     """List each node's checks, then how many nodes expose PSI and the next command."""
-    lines = [line for node in nodes for line in _node(node)]
-    good = sum(node.says is Says.YES for node in nodes)
-    verdict, _ = _VERDICTS[overall(nodes)]
-    told = f"{good} of {len(nodes)} nodes collect and expose container PSI"
-    return "\n".join((*lines, RULE, *row(verdict.upper(), told), *row("NEXT", _next(nodes)))) + "\n"
+    lines = [line for node in nodes for line in _format_node_status(node)]
+    working = sum(node.state is PsiState.YES for node in nodes)
+    verdict, _ = _VERDICTS[merge_states(nodes)]
+    message = f"{working} of {len(nodes)} nodes collect and expose container PSI"
+    return (
+        "\n".join(
+            (*lines, RULE, *format_row(verdict.upper(), message), *format_row("NEXT", _suggest_next_command(nodes)))
+        )
+        + "\n"
+    )
 
 
-def status_json(nodes: Sequence[Status]) -> str:
-    verdict, code = _VERDICTS[overall(nodes)]
-    return document(verdict, code, _next(nodes), {"nodes": [wire.to_dict(node) for node in nodes]})
+def render_status_json(nodes: Sequence[NodePsiStatus]) -> str:
+    verdict, code = _VERDICTS[merge_states(nodes)]
+    return render_json_document(
+        verdict, code, _suggest_next_command(nodes), {"nodes": [wire.to_dict(node) for node in nodes]}
+    )
 
 
-def _next(nodes: Sequence[Status]) -> str:
+def _suggest_next_command(nodes: Sequence[NodePsiStatus]) -> str:
     """If something is wrong that `enable` cannot fix, suggest `status` again, for after the repair."""
-    if overall(nodes) is Says.YES:
+    if merge_states(nodes) is PsiState.YES:
         return "stressor psi estimate"
-    enables = any(ENABLE in fact.fix for node in nodes for fact in node.facts)
-    return f"{ENABLE} --help" if enables else "stressor psi status"
+    can_enable = any(ENABLE_COMMAND in fact.fix for node in nodes for fact in node.checks)
+    return f"{ENABLE_COMMAND} --help" if can_enable else "stressor psi status"
 
 
-def _node(node: Status) -> Iterator[str]:
-    yield ascii_only(node.node)
-    for fact in node.facts:
-        yield from folded(f"  {_WORDS[fact.says]:<8} {fact.name:<8} {fact.text}", 20)
+def _format_node_status(node: NodePsiStatus) -> Iterator[str]:
+    yield escape_to_ascii(node.node)
+    for fact in node.checks:
+        yield from wrap_hanging(f"  {_STATE_LABELS[fact.state]:<8} {fact.name:<8} {fact.text}", 20)
         if fact.fix:
-            yield from item(f"-> {fact.fix}", 20)
+            yield from format_item(f"-> {fact.fix}", 20)
 
 
-def span(one: Estimate) -> str:
+def format_estimate_range(estimate: MemoryEstimate) -> str:
     """Format both bounds, or the known one. An upper bound alone is an observed value, and so approximate."""
-    least, most = one.least_bytes, one.most_bytes
-    if least is None or most is None:
-        return f"about {size(most)}" if least is None else f"at least {size(least)}"
-    return size(most) if least == most else f"{size(least)} to {size(most)}"
+    low, high = estimate.min_bytes, estimate.max_bytes
+    if low is None or high is None:
+        return f"about {format_size(high)}" if low is None else f"at least {format_size(low)}"
+    return format_size(high) if low == high else f"{format_size(low)} to {format_size(high)}"
 
 
-def size(size_bytes: int | None) -> str:
+def format_size(size_bytes: int | None) -> str:
     """Format with three digits in decimal kB, MB or GB; `?` if unknown."""
     if size_bytes is None:
         return "?"
@@ -127,56 +134,56 @@ def size(size_bytes: int | None) -> str:
     return f"{format_number(size_bytes / 1e3, 3)} kB"
 
 
-def _series(counts: Counts) -> Iterator[str]:
+def _format_series_count(counts: SeriesCounts) -> Iterator[str]:
     if not counts.nodes and not counts.stored:
         formula = f"{counts.pods:,} pods x {counts.containers} cgroups x {counts.metrics} metrics"
-        yield from row("series", f"{counts.series:,} = {formula}")
+        yield from format_row("series", f"{counts.series:,} = {formula}")
         return
     formula = f"{counts.cgroups:,} cgroups x {counts.metrics} metrics"
-    yield from row("series", f"{counts.series:,} = {formula}")
+    yield from format_row("series", f"{counts.series:,} = {formula}")
     if counts.stored:
-        yield from row("", "counted by Prometheus")
+        yield from format_row("", "counted by Prometheus")
         return
-    asked = [node for node in counts.nodes if node.counted]
-    yield from row("", f"counted by the kubelets of {len(asked)} of {len(counts.nodes)} nodes")
-    yield from _reckoned([node for node in counts.nodes if not node.counted])
-    dropped = sum(node.around for node in counts.nodes) * counts.metrics
-    yield from row("", f"{dropped:,} of them are not for containers and can be dropped by relabeling")
+    queried = [node for node in counts.nodes if node.is_counted]
+    yield from format_row("", f"counted by the kubelets of {len(queried)} of {len(counts.nodes)} nodes")
+    yield from _format_estimated_nodes([node for node in counts.nodes if not node.is_counted])
+    dropped = sum(node.pod_level for node in counts.nodes) * counts.metrics
+    yield from format_row("", f"{dropped:,} of them are not for containers and can be dropped by relabeling")
 
 
-def _reckoned(nodes: Sequence[Reported]) -> Iterator[str]:
+def _format_estimated_nodes(nodes: Sequence[NodeCgroups]) -> Iterator[str]:
     """List the nodes whose kubelets could not be queried, grouped by error."""
-    by_problem: dict[str, list[Reported]] = {}
+    by_problem: dict[str, list[NodeCgroups]] = {}
     for node in nodes:
         by_problem.setdefault(node.problem, []).append(node)
-    for problem, some in list(by_problem.items())[:SHOWN]:
-        names = ", ".join(node.node for node in some[:SHOWN])
-        more = f" and {len(some) - SHOWN:,} more" if len(some) > SHOWN else ""
-        cgroups = sum(node.cgroups for node in some)
-        yield from row("", f"{names}{more}: {cgroups:,} cgroups, estimated from pods: {problem}")
-    rest = sum(map(len, list(by_problem.values())[SHOWN:]))
+    for problem, group in list(by_problem.items())[:MAX_LISTED]:
+        names = ", ".join(node.node for node in group[:MAX_LISTED])
+        more = f" and {len(group) - MAX_LISTED:,} more" if len(group) > MAX_LISTED else ""
+        cgroups = sum(node.cgroups for node in group)
+        yield from format_row("", f"{names}{more}: {cgroups:,} cgroups, estimated from pods: {problem}")
+    rest = sum(map(len, list(by_problem.values())[MAX_LISTED:]))
     if rest:
-        yield from row("", f"{rest:,} more nodes were estimated; -o json lists them")
+        yield from format_row("", f"{rest:,} more nodes were estimated; -o json lists them")
 
 
-def _why(cost: Cost) -> Iterator[str]:
+def _explain_observed_bound(cost: PsiCost) -> Iterator[str]:
     """Explain why the observed value is a bound and not an estimate."""
     if not cost.series:
         return
-    seen, own = size(cost.observed_bytes), size(cost.own_bytes)
-    times = cost.observed_bytes / cost.own_bytes
-    told = f"{cost.series:,} series cannot explain {seen}: they use at most {own}"
-    yield from row("WHY", f"{told}, {times:.0f} times less.")
-    yield from row(
+    observed, series_size = format_size(cost.observed_bytes), format_size(cost.series_bytes)
+    factor = cost.observed_bytes / cost.series_bytes
+    message = f"{cost.series:,} series cannot explain {observed}: they use at most {series_size}"
+    yield from format_row("WHY", f"{message}, {factor:.0f} times less.")
+    yield from format_row(
         "",
         "If a boot argument enables PSI, every node reboots. Its pods are recreated with all their other series, "
         "and the old series stay in memory until the head block is truncated, every 2 h.",
     )
-    more = cost.unexplained_series
-    if more and cost.churned is None:
-        told = f"{more:,} such series would explain {seen}. Give your count with --churned N."
-    elif more:
-        told = f"With {cost.churned:,} of them, {size(more * FULL_BYTES)} are still unexplained."
+    unexplained = cost.unexplained_series
+    if unexplained and cost.churned is None:
+        message = f"{unexplained:,} such series would explain {observed}. Give your count with --churned N."
+    elif unexplained:
+        message = f"With {cost.churned:,} of them, {format_size(unexplained * MAX_SERIES_BYTES)} are still unexplained."
     else:
-        told = f"{cost.churned:,} of them explain it."
-    yield from row("", told)
+        message = f"{cost.churned:,} of them explain it."
+    yield from format_row("", message)

@@ -3,19 +3,19 @@ kernel build. Sources: OpenShift 4.21, "Enabling Pressure Stall Information (PSI
 
 from enum import StrEnum
 
-from stressor.core.reboots import Loader
-from stressor.probes.boot import SETTINGS
+from stressor.core.reboots import BootLoader
+from stressor.probes.boot import SET_PSI_SCRIPTS
 
-_ONE_BY_ONE = """\
+_ROLLING_REBOOT_HINT = """\
 # Then, one node at a time: kubectl drain NODE --ignore-daemonsets, reboot,
 # kubectl uncordon NODE. To verify: stressor psi status
 # To let stressor do all this, add --dry-run, then --confirm CLUSTER
 """
-_GRUB = "# On each node, as root (Debian, Ubuntu)\n"
-_GRUBBY = "# On each node, as root (RHEL, Fedora and derivatives)\n"
-_RPM_OSTREE = "# On each node, as root. Not on OpenShift, whose operator manages the arguments\n"
+_GRUB_HEADER = "# On each node, as root (Debian, Ubuntu)\n"
+_GRUBBY_HEADER = "# On each node, as root (RHEL, Fedora and derivatives)\n"
+_RPM_OSTREE_HEADER = "# On each node, as root. Not on OpenShift, whose operator manages the arguments\n"
 # The name must sort after OpenShift's 98-…, which sets psi=0 in some versions. The last value wins.
-_OPENSHIFT = """\
+_MACHINE_CONFIG = """\
 # Apply with oc apply -f. The operator drains and reboots the role's nodes one
 # at a time. For the control plane, replace worker with master in both places
 apiVersion: machineconfiguration.openshift.io/v1
@@ -37,7 +37,7 @@ _KUBELET_OFF = """\
 # Only for Kubernetes 1.33 to 1.35. From 1.36 on the gate is locked: a kubelet
 # with `false` does not start. Boot with psi=0 instead
 """
-_KUBELET = """\
+_KUBELET_FEATURE_GATE = """\
 # kubeadm: in the ConfigMap kubelet-config of kube-system; then on each node
 #   kubeadm upgrade node phase kubelet-config, and restart the kubelet
 # RKE2, k3s: config.yaml, kubelet-arg: feature-gates=KubeletPSI={word}; restart
@@ -46,7 +46,7 @@ featureGates:
 """
 
 
-class Platform(StrEnum):
+class PsiPlatform(StrEnum):
     """Where PSI is configured: a boot loader, OpenShift or the kubelet."""
 
     GRUB = "grub"
@@ -56,17 +56,17 @@ class Platform(StrEnum):
     KUBELET = "kubelet"
 
 
-_TEXTS = {
-    Platform.GRUB: _GRUB + SETTINGS[Loader.GRUB] + _ONE_BY_ONE,
-    Platform.GRUBBY: _GRUBBY + SETTINGS[Loader.GRUBBY] + _ONE_BY_ONE,
-    Platform.RPM_OSTREE: _RPM_OSTREE + SETTINGS[Loader.RPM_OSTREE] + _ONE_BY_ONE,
-    Platform.OPENSHIFT: _OPENSHIFT,
-    Platform.KUBELET: _KUBELET,
+_SWITCH_SNIPPETS = {
+    PsiPlatform.GRUB: _GRUB_HEADER + SET_PSI_SCRIPTS[BootLoader.GRUB] + _ROLLING_REBOOT_HINT,
+    PsiPlatform.GRUBBY: _GRUBBY_HEADER + SET_PSI_SCRIPTS[BootLoader.GRUBBY] + _ROLLING_REBOOT_HINT,
+    PsiPlatform.RPM_OSTREE: _RPM_OSTREE_HEADER + SET_PSI_SCRIPTS[BootLoader.RPM_OSTREE] + _ROLLING_REBOOT_HINT,
+    PsiPlatform.OPENSHIFT: _MACHINE_CONFIG,
+    PsiPlatform.KUBELET: _KUBELET_FEATURE_GATE,
 }
 
 
-def change(platform: Platform, *, on: bool) -> str:
-    text = _TEXTS[platform]
-    if platform is Platform.KUBELET:
+def render_switch_snippet(platform: PsiPlatform, *, on: bool) -> str:
+    text = _SWITCH_SNIPPETS[platform]
+    if platform is PsiPlatform.KUBELET:
         text = (_KUBELET_ON if on else _KUBELET_OFF) + text
     return text.format(bit=int(on), other=int(not on), word=str(on).lower())

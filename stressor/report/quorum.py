@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 from stressor.core.quorum import QuorumStatus
 from stressor.report.facts import RecoveryFact
-from stressor.report.lines import item, row
+from stressor.report.lines import format_item, format_row
 
 _QUORUM_LABELS = {QuorumStatus.LOST: "no quorum", QuorumStatus.UNKNOWN: "quorum unknown"}
 _RECOVERY_UNFINISHED_NOTE = (
@@ -23,20 +23,20 @@ def describe_recovery_policy(recover_s: float | None) -> str:
 
 
 def render_recovery_outcome(fact: RecoveryFact) -> Iterator[str]:
-    yield from row("ETCD", f"{_describe_quorum(fact)}; {fact.verdict or _RECOVERY_UNFINISHED_NOTE}")
+    yield from format_row("ETCD", f"{_describe_quorum(fact)}; {fact.verdict or _RECOVERY_UNFINISHED_NOTE}")
     for level in fact.levels:
-        yield from item(level, 10)
+        yield from format_item(level, 10)
 
 
 def render_recovery_details(fact: RecoveryFact) -> Iterator[str]:
     """Render the quorum state, recovery messages and member diagnosis."""
-    yield from row("ETCD", _describe_quorum(fact))
+    yield from format_row("ETCD", _describe_quorum(fact))
     if fact.budget_s is not None:
-        yield from item(f"automatic recovery was allowed for {fact.budget_s:g} s")
+        yield from format_item(f"automatic recovery was allowed for {fact.budget_s:g} s")
     for line in fact.messages:
-        yield from item(line, 4)
+        yield from format_item(line, 4)
     for line in fact.members:
-        yield from item(line)
+        yield from format_item(line)
 
 
 def _describe_quorum(fact: RecoveryFact) -> str:

@@ -1,14 +1,14 @@
 from enum import StrEnum
 from typing import assert_never
 
-from stressor.core.relabel import DROP_AROUND, Rule
+from stressor.core.relabel import DROP_POD_LEVEL_RULE, RelabelRule
 
-_PROMETHEUS = """\
+_PROMETHEUS_HEADER = """\
 # Add to prometheus.yml, after the existing rules of the scrape config for
 # /metrics/cadvisor. To check: promtool check config prometheus.yml
 metric_relabel_configs:
 """
-_SERVICE_MONITOR = """\
+_SERVICE_MONITOR_HEADER = """\
 # Add to the kubelet ServiceMonitor, after the existing rules of the endpoint
 # /metrics/cadvisor. In the values of the kube-prometheus-stack chart this is
 # kubelet.serviceMonitor.cAdvisorMetricRelabelings, and your list replaces the
@@ -16,7 +16,7 @@ _SERVICE_MONITOR = """\
 # of nodes and slices: see "[id, pod]" there.
 metricRelabelings:
 """
-_OPENSHIFT = """\
+_REMOTE_WRITE_HEADER = """\
 # OpenShift's built-in monitoring rejects relabeling rules for kubelets:
 #   failed to parse data at key "config.yaml": ... unknown field "kubelet"
 # So its Prometheus stores every series: plan for them (stressor psi estimate).
@@ -31,7 +31,7 @@ prometheusK8s:
 """
 
 
-class Setup(StrEnum):
+class ScrapeSetup(StrEnum):
     """How the kubelet scrape is configured."""
 
     PROMETHEUS = "prometheus"
@@ -39,21 +39,23 @@ class Setup(StrEnum):
     OPENSHIFT = "openshift"
 
 
-def relabelling(setup: Setup) -> str:
+def render_relabel_snippet(setup: ScrapeSetup) -> str:
     """Render the rule as YAML to paste, with comments on where it belongs."""
     match setup:
-        case Setup.PROMETHEUS:
-            return _PROMETHEUS + _rule(DROP_AROUND, "source_labels", 2)
-        case Setup.SERVICE_MONITOR:
-            return _SERVICE_MONITOR + _rule(DROP_AROUND, "sourceLabels", 2)
-        case Setup.OPENSHIFT:
-            return _OPENSHIFT + _rule(DROP_AROUND, "sourceLabels", 8)
+        case ScrapeSetup.PROMETHEUS:
+            return _PROMETHEUS_HEADER + _format_rule(DROP_POD_LEVEL_RULE, "source_labels", 2)
+        case ScrapeSetup.SERVICE_MONITOR:
+            return _SERVICE_MONITOR_HEADER + _format_rule(DROP_POD_LEVEL_RULE, "sourceLabels", 2)
+        case ScrapeSetup.OPENSHIFT:
+            return _REMOTE_WRITE_HEADER + _format_rule(DROP_POD_LEVEL_RULE, "sourceLabels", 8)
         case _:
             assert_never(setup)
 
 
-def _rule(rule: Rule, labels: str, indent: int) -> str:
-    room = " " * indent
+def _format_rule(rule: RelabelRule, labels_key: str, indent: int) -> str:
+    padding = " " * indent
     return (
-        f"{room}- {labels}: [{', '.join(rule.labels)}]\n{room}  regex: '{rule.regex}'\n{room}  action: {rule.action}\n"
+        f"{padding}- {labels_key}: [{', '.join(rule.labels)}]\n"
+        f"{padding}  regex: '{rule.regex}'\n"
+        f"{padding}  action: {rule.action}\n"
     )

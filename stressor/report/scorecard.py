@@ -7,9 +7,9 @@ from stressor.core.findings import Finding, PhaseResult
 from stressor.core.placement import is_isolation_proof
 from stressor.model import Verdict
 from stressor.report.facts import RunReport
-from stressor.report.lines import WIDTH, ascii_only, item, row
+from stressor.report.lines import WIDTH, escape_to_ascii, format_item, format_row
 from stressor.report.phases import NOT_RUN, list_inherited_phases
-from stressor.report.table import table
+from stressor.report.table import render_table
 
 SCORECARD_COLUMNS = ("phase", "measured", "limit", "verdict", "bottleneck", "confidence")
 SEVERITY_LABELS = {Verdict.FAIL: "FAIL", Verdict.UNKNOWN: "UNKNOWN", Verdict.PASS: "note"}
@@ -27,7 +27,7 @@ def render_scorecard(report: RunReport, width: float = WIDTH) -> Iterator[str]:
     phases = list_all_phases(report)
     yield ""
     yield "SCORECARD"
-    yield from table(SCORECARD_COLUMNS, [build_scorecard_row(phase) for phase in phases], width)
+    yield from render_table(SCORECARD_COLUMNS, [build_scorecard_row(phase) for phase in phases], width)
     yield from _render_inherited_note(report)
     yield from _render_resume_hint(report)
     yield from _render_findings(phases)
@@ -36,7 +36,7 @@ def render_scorecard(report: RunReport, width: float = WIDTH) -> Iterator[str]:
         yield ""
         yield "RULES BROKEN OR OVERRIDDEN"
     for rule in rules:
-        yield from item(rule)
+        yield from format_item(rule)
 
 
 def render_short_scorecard(phases: Sequence[PhaseResult]) -> Iterator[str]:
@@ -48,11 +48,11 @@ def render_short_scorecard(phases: Sequence[PhaseResult]) -> Iterator[str]:
     for phase in shown_phases:
         yield from _render_finding(phase, first[phase])
     if len(failures) > len(shown_phases):
-        yield from row("", f"{len(failures) - len(shown_phases)} more FAIL findings are in the report")
+        yield from format_row("", f"{len(failures) - len(shown_phases)} more FAIL findings are in the report")
 
 
 def render_phase_lines(phases: Iterable[PhaseResult]) -> Iterator[str]:
-    yield from table(("", "", ""), [(p.phase, p.verdict.upper(), p.measured) for p in phases])
+    yield from render_table(("", "", ""), [(p.phase, p.verdict.upper(), p.measured) for p in phases])
 
 
 def list_all_phases(report: RunReport) -> tuple[PhaseResult, ...]:
@@ -105,14 +105,14 @@ def _render_inherited_note(report: RunReport) -> Iterator[str]:
     own_phases = {phase.phase for phase in report.phases}
     names = [phase.phase for phase in report.continued.phases if phase.phase not in own_phases]
     if names:
-        yield from item(f"{', '.join(names)}: measured by run {report.continued.run}")
+        yield from format_item(f"{', '.join(names)}: measured by run {report.continued.run}")
 
 
 def _render_resume_hint(report: RunReport) -> Iterator[str]:
     remaining, command = get_resume_hint(report)
     if remaining:
-        yield from item(f"to resume with {', '.join(remaining)}:")
-        yield ascii_only(f"      {command}")
+        yield from format_item(f"to resume with {', '.join(remaining)}:")
+        yield escape_to_ascii(f"      {command}")
 
 
 def _render_findings(phases: Iterable[PhaseResult]) -> Iterator[str]:
@@ -125,9 +125,9 @@ def _render_findings(phases: Iterable[PhaseResult]) -> Iterator[str]:
 
 
 def _render_finding(phase: str, finding: Finding) -> Iterator[str]:
-    yield from _truncate_lines(row(SEVERITY_LABELS[finding.severity], f"{phase}: {finding.text}"))
+    yield from _truncate_lines(format_row(SEVERITY_LABELS[finding.severity], f"{phase}: {finding.text}"))
     if finding.advice:
-        yield from _truncate_lines(item(f"-> {finding.advice}", 10))
+        yield from _truncate_lines(format_item(f"-> {finding.advice}", 10))
 
 
 def _truncate_lines(lines: list[str]) -> list[str]:

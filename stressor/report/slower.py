@@ -4,16 +4,16 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
 from stressor import wire
-from stressor.profiles.names import percent, short
-from stressor.report.collected import Compared
+from stressor.profiles.names import format_share, shorten_function_name
+from stressor.report.collected import ComponentComparison
 
-NAMED = 3
+MAX_LISTED_FUNCTIONS = 3
 """Functions listed per component. Those after the first are mostly its callers or callees."""
 
 
 @wire.names("function before after")
 @dataclass(frozen=True, slots=True)
-class Grown:
+class GrownFunction:
     """A function and its cumulative share of the program's CPU time, before and after."""
 
     function: str
@@ -23,7 +23,7 @@ class Grown:
 
 @wire.names("phase component functions flame_graph why")
 @dataclass(frozen=True, slots=True)
-class Slower:
+class ProfileRegression:
     """The functions of `component` (empty: all) that grew under the load of `phase`, most likely cause first.
 
     `reason` is set if the result is unknown. `flame_graph` is an absolute path, or empty.
@@ -31,37 +31,38 @@ class Slower:
 
     phase: str
     component: str = ""
-    functions: tuple[Grown, ...] = ()
+    functions: tuple[GrownFunction, ...] = ()
     flame_graph: str = ""
-    why: str = ""
+    reason: str = ""
 
 
-def slower(phase: str, one: Compared, flame_graph: str) -> Slower:
-    found = one.difference
-    if found is None or one.verdict == "unknown":
-        cause = "stacks are truncated" if found and found.unverifiable else "too few samples"
-        few = f"no profile from {', '.join(one.missing)}" if one.missing else cause
-        return Slower(phase, one.component, why=one.why or few)
-    was, now = found.scale.before.busy, found.scale.after.busy
+def summarize_comparison(phase: str, comparison: ComponentComparison, flame_graph: str) -> ProfileRegression:
+    diff = comparison.difference
+    if diff is None or comparison.verdict == "unknown":
+        cause = "stacks are truncated" if diff and diff.unverifiable else "too few samples"
+        reason = f"no profile from {', '.join(comparison.missing)}" if comparison.missing else cause
+        return ProfileRegression(phase, comparison.component, reason=comparison.reason or reason)
+    was, now = diff.scale.before.utilization, diff.scale.after.utilization
     grown = (
-        Grown(each.name, each.cumulative_before / was, each.cumulative_after / now) for each in found.grown[:NAMED]
+        GrownFunction(change.name, change.cumulative_before / was, change.cumulative_after / now)
+        for change in diff.grown[:MAX_LISTED_FUNCTIONS]
     )
-    return Slower(phase, one.component, tuple(grown), flame_graph)
+    return ProfileRegression(phase, comparison.component, tuple(grown), flame_graph)
 
 
-def lines(found: Sequence[Slower]) -> Iterator[str]:
+def format_profile_regressions(regressions: Sequence[ProfileRegression]) -> Iterator[str]:
     """A flame graph's path gets a separate line."""
-    for one in found:
-        about = f"profiles of {one.component or 'the cluster'} in phase {one.phase}"
-        if one.why:
-            yield f"{about}: unknown: {one.why}"
-        elif one.functions:
-            yield f"{about}: share of CPU time grew: {'; '.join(map(_grown, one.functions))}"
+    for regression in regressions:
+        subject = f"profiles of {regression.component or 'the cluster'} in phase {regression.phase}"
+        if regression.reason:
+            yield f"{subject}: unknown: {regression.reason}"
+        elif regression.functions:
+            yield f"{subject}: share of CPU time grew: {'; '.join(map(_format_growth, regression.functions))}"
         else:
-            yield f"{about}: no function grew"
-        if one.flame_graph:
-            yield one.flame_graph
+            yield f"{subject}: no function grew"
+        if regression.flame_graph:
+            yield regression.flame_graph
 
 
-def _grown(one: Grown) -> str:
-    return f"{short(one.function)} {percent(one.before)} -> {percent(one.after)} %"
+def _format_growth(grown: GrownFunction) -> str:
+    return f"{shorten_function_name(grown.function)} {format_share(grown.before)} -> {format_share(grown.after)} %"

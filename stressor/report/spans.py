@@ -3,13 +3,13 @@
 from collections.abc import Iterator
 
 from stressor.core.evidence import PhaseEvidence
-from stressor.core.over_time import Span
+from stressor.core.over_time import TimeSpan
 from stressor.journal import Journal
 from stressor.report.evidence import collect_evidence
 from stressor.report.phases import evaluate_phases
 
 
-def get_phase_spans(journal: Journal) -> tuple[Span, ...]:
+def get_phase_spans(journal: Journal) -> tuple[TimeSpan, ...]:
     """Return a span for each planned phase, from its first step's hold to the end of its last.
 
     A phase without load has a `problem` instead.
@@ -17,19 +17,19 @@ def get_phase_spans(journal: Journal) -> tuple[Span, ...]:
     return tuple(_iter_spans(journal))
 
 
-def _iter_spans(journal: Journal) -> Iterator[Span]:
+def _iter_spans(journal: Journal) -> Iterator[TimeSpan]:
     anchor_unix_s = journal.header.anchor_unix_s if journal.header else 0.0
     begun = {phase.phase: phase for phase in collect_evidence(journal)}
     for result in evaluate_phases(journal):
         phase = begun.get(result.phase)
         if phase is None:
-            yield Span(result.phase, 0.0, 0.0, result.measured)
+            yield TimeSpan(result.phase, 0.0, 0.0, result.measured)
         else:
             yield _get_load_span(phase, anchor_unix_s)
 
 
-def _get_load_span(phase: PhaseEvidence, anchor_unix_s: float) -> Span:
+def _get_load_span(phase: PhaseEvidence, anchor_unix_s: float) -> TimeSpan:
     held = [step.held for step in phase.steps if step.held is not None]
     if not held:
-        return Span(phase.phase, 0.0, 0.0, "the load never reached its hold, or the journal ends during it")
-    return Span(phase.phase, anchor_unix_s + held[0].from_s, anchor_unix_s + held[-1].to_s)
+        return TimeSpan(phase.phase, 0.0, 0.0, "the load never reached its hold, or the journal ends during it")
+    return TimeSpan(phase.phase, anchor_unix_s + held[0].from_s, anchor_unix_s + held[-1].to_s)

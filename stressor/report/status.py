@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 
 from stressor.report.facts import GateFact, RunReport, SignalFact
-from stressor.report.lines import RULE, item, number, row, seconds
+from stressor.report.lines import RULE, format_compact, format_item, format_row, format_seconds
 from stressor.report.quorum import render_recovery_outcome
 from stressor.report.text import UNFINISHED_NOTE
 
@@ -25,46 +25,46 @@ def is_run_silent(report: RunReport, now_s: float) -> bool:
 
 
 def _render_status_lines(report: RunReport, now_s: float) -> Iterator[str]:
-    yield from row("RUN", f"{report.run or '?'}  cluster {report.cluster or '?'}")
-    yield from row("stage", f"{report.stage}  elapsed {seconds(now_s)}")
+    yield from format_row("RUN", f"{report.run or '?'}  cluster {report.cluster or '?'}")
+    yield from format_row("stage", f"{report.stage}  elapsed {format_seconds(now_s)}")
     if report.steps:
         step = report.steps[-1]
         total = f" of {report.plan.steps}" if report.plan else ""
         since = None if step.ordered_s is None else now_s - step.ordered_s
-        yield from row("step", f"{step.index + 1}{total} {step.phase}, ordered {seconds(since)} ago")
+        yield from format_row("step", f"{step.index + 1}{total} {step.phase}, ordered {format_seconds(since)} ago")
     for gate in report.plan.gates if report.plan else ():
         yield from _render_gate_status(gate, report.signals, now_s)
     for guard in report.guards:
         ago = None if guard.last_ack_s is None else now_s - guard.last_ack_s
         problem = guard.lost or guard.tripped or guard.refused
-        yield from row("guard", f"{guard.host} answered {seconds(ago)} ago {problem or ''}")
+        yield from format_row("guard", f"{guard.host} answered {format_seconds(ago)} ago {problem or ''}")
     yield RULE
     yield from _render_status_end(report, now_s)
 
 
 def _render_gate_status(gate: GateFact, signals: tuple[SignalFact, ...], now_s: float) -> Iterator[str]:
-    yield from row("gate", f"{gate.signal} {gate.action} {gate.comparison} {number(gate.limit)}")
+    yield from format_row("gate", f"{gate.signal} {gate.action} {gate.comparison} {format_compact(gate.limit)}")
     matching = [signal for signal in signals if signal.signal == gate.signal]
     for signal in matching:
-        yield from item(f"{signal.source} {number(signal.last)}, {now_s - signal.last_s:.1f} s ago", 10)
+        yield from format_item(f"{signal.source} {format_compact(signal.last)}, {now_s - signal.last_s:.1f} s ago", 10)
     if not matching:
-        yield from item("no sample yet", 10)
+        yield from format_item("no sample yet", 10)
 
 
 def _render_status_end(report: RunReport, now_s: float) -> Iterator[str]:
     if report.exit_code is not None:
-        yield from row("ENDED", report.summary)
+        yield from format_row("ENDED", report.summary)
         if report.recovery is not None:
             yield from render_recovery_outcome(report.recovery)
-        yield from row("VERDICT", f"{report.verdict.upper()}  exit code {report.exit_code}")
-        yield from row("NEXT", report.next_command)
+        yield from format_row("VERDICT", f"{report.verdict.upper()}  exit code {report.exit_code}")
+        yield from format_row("NEXT", report.next_command)
     elif is_run_silent(report, now_s):
         ago = None if report.last_s is None else now_s - report.last_s
-        yield from row("SILENT", f"the process is gone or stopped: last record {seconds(ago)} ago")
-        yield from row("", UNFINISHED_NOTE)
+        yield from format_row("SILENT", f"the process is gone or stopped: last record {format_seconds(ago)} ago")
+        yield from format_row("", UNFINISHED_NOTE)
         if report.summary:
-            yield from row("", report.summary)
-        yield from row("NEXT", report.next_command)
+            yield from format_row("", report.summary)
+        yield from format_row("NEXT", report.next_command)
     else:
-        yield from row("RUNNING", f"last record {seconds(now_s - (report.last_s or 0.0))} ago")
-        yield from row("NEXT", "stressor abort   (stops it; safe to repeat)")
+        yield from format_row("RUNNING", f"last record {format_seconds(now_s - (report.last_s or 0.0))} ago")
+        yield from format_row("NEXT", "stressor abort   (stops it; safe to repeat)")

@@ -8,7 +8,17 @@ from collections.abc import Iterator
 from stressor.core.findings import Measurement
 from stressor.model import Verdict
 from stressor.report.facts import BreachFact, GuardFact, ProofFact, RunReport, StepFact, StopFact
-from stressor.report.lines import RULE, WIDTH, command, item, moment, number, observed, row, seconds
+from stressor.report.lines import (
+    RULE,
+    WIDTH,
+    format_compact,
+    format_item,
+    format_row,
+    format_sample_count,
+    format_seconds,
+    format_timestamp,
+    wrap_command,
+)
 from stressor.report.quorum import render_recovery_details, render_recovery_outcome
 from stressor.report.scorecard import render_phase_lines, render_scorecard
 
@@ -37,38 +47,40 @@ def _render_report_lines(report: RunReport, width: float) -> Iterator[str]:
 
 
 def _render_header(report: RunReport) -> Iterator[str]:
-    yield from row("RUN", f"{report.run or '?'}  cluster {report.cluster or '?'}  suite {report.suite or '?'}")
-    yield from row("started", f"{moment(report.started_unix_s)} by {report.who or '?'} on {report.host or '?'}")
+    yield from format_row("RUN", f"{report.run or '?'}  cluster {report.cluster or '?'}  suite {report.suite or '?'}")
+    yield from format_row(
+        "started", f"{format_timestamp(report.started_unix_s)} by {report.who or '?'} on {report.host or '?'}"
+    )
     if report.reason:
-        yield from row("reason", report.reason)
+        yield from format_row("reason", report.reason)
     if report.continued is not None:
-        yield from row("resumes", f"run {report.continued.run}")
+        yield from format_row("resumes", f"run {report.continued.run}")
     if report.argv:
-        yield from row("command", " ".join(report.argv))
+        yield from format_row("command", " ".join(report.argv))
     if report.plan is None:
-        yield from row("plan", "none in the journal")
+        yield from format_row("plan", "none in the journal")
         return
     for note in report.plan.storage_notes:
-        yield from row("STORAGE", note)
+        yield from format_row("STORAGE", note)
     for note in report.plan.accepted:
-        yield from row("ACCEPTED", note)
+        yield from format_row("ACCEPTED", note)
     plan = report.plan
     guarded = f"steps {plan.steps}, guarded hosts {len(plan.guarded)}"
-    yield from row("plan", f"{guarded}, load deadline {seconds(plan.deadline_s)}")
+    yield from format_row("plan", f"{guarded}, load deadline {format_seconds(plan.deadline_s)}")
 
 
 def _render_steps(report: RunReport) -> Iterator[str]:
     for step in report.steps:
         yield ""
-        yield from row("STEP", f"{step.index} {step.phase}: {step.verdict.upper()}")
-        yield from item(f"{step.kind} on {', '.join(step.nodes)}{_format_params(step)}")
-        yield from item(f"ordered {seconds(step.ordered_s)}, created {seconds(step.created_s)}")
+        yield from format_row("STEP", f"{step.index} {step.phase}: {step.verdict.upper()}")
+        yield from format_item(f"{step.kind} on {', '.join(step.nodes)}{_format_params(step)}")
+        yield from format_item(f"ordered {format_seconds(step.ordered_s)}, created {format_seconds(step.created_s)}")
         if step.dropped is not None:
             created = "an unknown number of" if step.created is None else step.created
-            yield from item(f"start dropped, {created} Jobs created: {step.dropped}")
+            yield from format_item(f"start dropped, {created} Jobs created: {step.dropped}")
         yield from _render_load_results(step)
         for breach in step.breaches:
-            yield from item(f"{breach.action or 'gate'}: {_format_breach(breach)}")
+            yield from format_item(f"{breach.action or 'gate'}: {_format_breach(breach)}")
 
 
 def _render_phase_details(report: RunReport) -> Iterator[str]:
@@ -77,20 +89,20 @@ def _render_phase_details(report: RunReport) -> Iterator[str]:
         if not (phase.measurements or phase.reasons or phase.findings):
             continue
         yield ""
-        yield from row("PHASE", f"{phase.phase}: {phase.verdict.upper()}  {phase.measured}")
+        yield from format_row("PHASE", f"{phase.phase}: {phase.verdict.upper()}  {phase.measured}")
         for measurement in phase.measurements:
-            yield from item(_format_measurement(measurement))
+            yield from format_item(_format_measurement(measurement))
         for reason in phase.reasons:
-            yield from item(f"invalid: {reason}")
+            yield from format_item(f"invalid: {reason}")
         for finding in phase.findings:
-            yield from item(finding.text)
+            yield from format_item(finding.text)
 
 
 def _format_measurement(measurement: Measurement) -> str:
-    count = "" if measurement.n is None else f", n {observed(measurement.n, measurement.expected)}"
+    count = "" if measurement.n is None else f", n {format_sample_count(measurement.n, measurement.expected)}"
     ends = (measurement.low, measurement.high)
-    interval = "" if None in ends else f" ({number(measurement.low)} to {number(measurement.high)})"
-    return f"{measurement.name} {number(measurement.value)}{interval}{count}, from {measurement.source}"
+    interval = "" if None in ends else f" ({format_compact(measurement.low)} to {format_compact(measurement.high)})"
+    return f"{measurement.name} {format_compact(measurement.value)}{interval}{count}, from {measurement.source}"
 
 
 def _format_params(step: StepFact) -> str:
@@ -100,21 +112,21 @@ def _format_params(step: StepFact) -> str:
 
 def _render_load_results(step: StepFact) -> Iterator[str]:
     for result in step.results:
-        yield from item(f"{result.node}: {result.verdict.upper()}")
+        yield from format_item(f"{result.node}: {result.verdict.upper()}")
         for name, value in result.metrics.items():
-            yield from item(f"{name} {number(value)}", 4)
+            yield from format_item(f"{name} {format_compact(value)}", 4)
         label = "note" if result.verdict is Verdict.PASS else "problem"
         for problem in result.problems:
-            yield from item(f"{label}: {problem}", 4)
+            yield from format_item(f"{label}: {problem}", 4)
     missing = sorted(set(step.nodes) - {result.node for result in step.results})
     if missing:
-        yield from item(f"no result from {', '.join(missing)}")
+        yield from format_item(f"no result from {', '.join(missing)}")
 
 
 def _format_breach(breach: BreachFact) -> str:
-    limit = f"{breach.comparison} {number(breach.limit)}"
-    value = "stale" if breach.stale else number(breach.value)
-    since = f"since {seconds(breach.since_s)}"
+    limit = f"{breach.comparison} {format_compact(breach.limit)}"
+    value = "stale" if breach.stale else format_compact(breach.value)
+    since = f"since {format_seconds(breach.since_s)}"
     return f"{breach.signal} on {breach.source} {value}, limit {limit}, {since}"
 
 
@@ -122,17 +134,17 @@ def _render_stop(stop: StopFact | None) -> Iterator[str]:
     if stop is None:
         return
     yield ""
-    yield from row("STOPPED", f"{stop.reason}: {stop.detail}")
+    yield from format_row("STOPPED", f"{stop.reason}: {stop.detail}")
     if stop.breach is not None:
-        yield from item(_format_breach(stop.breach))
-    yield from item(f"sample arrived  {seconds(stop.sample_s)}")
+        yield from format_item(_format_breach(stop.breach))
+    yield from format_item(f"sample arrived  {format_seconds(stop.sample_s)}")
     after = None if stop.sample_s is None else stop.ordered_s - stop.sample_s
     delay = "" if after is None else f"  (+{after:.3f} s after the sample)"
-    yield from item(f"order sent      {seconds(stop.ordered_s)}{delay}")
+    yield from format_item(f"order sent      {format_seconds(stop.ordered_s)}{delay}")
     for host in stop.hosts:
         acked, proven = _format_delay(host.acknowledged_s, stop), _format_delay(host.proven_s, stop)
-        yield from item(f"{host.host}: acknowledged {acked}, proven {proven}", 4)
-    yield from item(f"last host proven {_format_delay(stop.last_proven_s, stop)}")
+        yield from format_item(f"{host.host}: acknowledged {acked}, proven {proven}", 4)
+    yield from format_item(f"last host proven {_format_delay(stop.last_proven_s, stop)}")
 
 
 def _format_delay(at_s: float | None, stop: StopFact) -> str:
@@ -142,17 +154,17 @@ def _format_delay(at_s: float | None, stop: StopFact) -> str:
 def _render_hosts(report: RunReport) -> Iterator[str]:
     yield ""
     if not report.proofs:
-        yield from row("HOSTS", "no load was started")
+        yield from format_row("HOSTS", "no load was started")
     for index, proof in enumerate(report.proofs):
-        yield from row("" if index else "HOSTS", _format_proof(proof))
+        yield from format_row("" if index else "HOSTS", _format_proof(proof))
         for survivor in proof.survivors:
-            yield from item(survivor, 12)
+            yield from format_item(survivor, 12)
     for guard in report.guards:
         for line in _describe_guard(guard):
-            yield from row("guard", f"{guard.host} {line}")
+            yield from format_row("guard", f"{guard.host} {line}")
     if report.cleanup is not None:
         outcome = "done" if report.cleanup.ok else "NOT DONE"
-        yield from row("cleanup", f"{outcome} {report.cleanup.detail}")
+        yield from format_row("cleanup", f"{outcome} {report.cleanup.detail}")
 
 
 def _format_proof(proof: ProofFact) -> str:
@@ -177,39 +189,41 @@ def _render_signals(report: RunReport) -> Iterator[str]:
         yield ""
         yield f"{'SIGNAL':<31} {'source':<14} {'count':>5} {'unknown':>7} {'min':>9} {'max':>9}"
     for signal in report.signals:
-        counts = f"{signal.count:>5} {signal.unknown:>7} {number(signal.low):>9} {number(signal.high):>9}"
+        counts = (
+            f"{signal.count:>5} {signal.unknown:>7} {format_compact(signal.low):>9} {format_compact(signal.high):>9}"
+        )
         yield f"{_fit_to_width(signal.signal, 31)} {_fit_to_width(signal.source, 14)} {counts}"
 
 
 def _fit_to_width(text: str, width: int) -> str:
-    plain = item(text, 0)[0] if text.strip() else "?"
+    plain = format_item(text, 0)[0] if text.strip() else "?"
     return f"{plain[: width - 1]}~" if len(plain) > width else f"{plain:<{width}}"
 
 
 def _render_manual_abort(report: RunReport) -> Iterator[str]:
     if report.manual_abort_commands:
         yield ""
-        yield from row("MANUAL", "to abort from any machine, with only the SSH key:")
+        yield from format_row("MANUAL", "to abort from any machine, with only the SSH key:")
     for line in report.manual_abort_commands:
-        yield from command(line)
+        yield from wrap_command(line)
 
 
 def _render_report_end(report: RunReport) -> Iterator[str]:
     if report.unknown_kinds:
-        yield from row("note", f"records of unknown kinds: {', '.join(report.unknown_kinds)}")
+        yield from format_row("note", f"records of unknown kinds: {', '.join(report.unknown_kinds)}")
     if report.is_truncated:
-        yield from row("note", "the journal's last line is incomplete and was ignored")
+        yield from format_row("note", "the journal's last line is incomplete and was ignored")
     if report.exit_code is None:
-        yield from row("CUT OFF", f"{UNFINISHED_NOTE} (stage {report.stage})")
+        yield from format_row("CUT OFF", f"{UNFINISHED_NOTE} (stage {report.stage})")
     for proof in report.proofs:
         if not proof.proven:
-            yield from row("UNPROVEN", f"{proof.host}: load may still be running ({proof.state})")
+            yield from format_row("UNPROVEN", f"{proof.host}: load may still be running ({proof.state})")
     if len(report.phases) > 1:  # The findings have scrolled the table off screen.
         yield from render_phase_lines(report.phases)
     if report.summary:
-        yield from row("summary", report.summary)
+        yield from format_row("summary", report.summary)
     if report.recovery is not None:
         yield from render_recovery_outcome(report.recovery)
     code = "none" if report.exit_code is None else str(report.exit_code)
-    yield from row("VERDICT", f"{report.verdict.upper()}  exit code {code}")
-    yield from row("NEXT", report.next_command)
+    yield from format_row("VERDICT", f"{report.verdict.upper()}  exit code {code}")
+    yield from format_row("NEXT", report.next_command)

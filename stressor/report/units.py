@@ -1,21 +1,21 @@
 import math
 
 from stressor.formatting import format_duration, format_number
-from stressor.report.lines import number
+from stressor.report.lines import format_compact
 
 
-def shown(name: str, value: float | None) -> str:
+def format_signal_value(name: str, value: float | None) -> str:
     """Format a value in the unit that its signal's name ends in: `38 ms`, `1.26 s`, `4.1 %`; `?` if unknown."""
     if value is None:
         return "?"
     if name.endswith("_ratio"):
         return f"{format_number(value * 100, 3)} %"
     if name.endswith("_s") and not name.endswith("_per_s"):
-        return format_duration(value) if abs(value) < 0.9995 else f"{number(round(value, 2))} s"
-    return number(value)
+        return format_duration(value) if abs(value) < 0.9995 else f"{format_compact(round(value, 2))} s"
+    return format_compact(value)
 
 
-def clock(span_s: float) -> str:
+def format_elapsed(span_s: float) -> str:
     """Format as `3:07`, or `1:03:07` from one hour up."""
     if not math.isfinite(span_s):
         return "?"

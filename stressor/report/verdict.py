@@ -10,7 +10,7 @@ from dataclasses import dataclass, replace
 from stressor import wire
 from stressor.core.findings import PhaseResult
 from stressor.core.needs import ResumedRun
-from stressor.core.verdict import exit_code, merge, of_exit_code
+from stressor.core.verdict import exit_code_to_verdict, merge_verdicts, verdict_to_exit_code
 from stressor.errors import ExitCode
 from stressor.journal import JournalRecord
 from stressor.model import Verdict
@@ -35,7 +35,7 @@ class RunVerdict:
 
     @property
     def verdict(self) -> Verdict:
-        return of_exit_code(self.exit_code)
+        return exit_code_to_verdict(self.exit_code)
 
 
 def read_verdict(record: JournalRecord) -> RunVerdict | None:
@@ -61,7 +61,7 @@ def evaluate_run(
         result = _worsen(result, evidence, "a step has no passing result or a host is unverified")
     if continued is not None:
         before = [phase.verdict for phase in list_inherited_phases(continued, phases)]
-        result = _worsen(result, before, f"before, in run {continued.run}: {merge(before)}")
+        result = _worsen(result, before, f"before, in run {continued.run}: {merge_verdicts(before)}")
     return result
 
 
@@ -79,14 +79,14 @@ def prefer_recorded(recorded: RunVerdict | None, computed: RunVerdict | None) ->
 
 
 def _worsen(result: RunVerdict, verdicts: Iterable[Verdict], reason: str) -> RunVerdict:
-    worst = merge((result.verdict, *verdicts))
+    worst = merge_verdicts((result.verdict, *verdicts))
     if worst is result.verdict:
         return result
-    return RunVerdict(int(exit_code(worst)), f"{result.summary}; {reason}")
+    return RunVerdict(int(verdict_to_exit_code(worst)), f"{result.summary}; {reason}")
 
 
 def _describe_phases(phases: tuple[PhaseResult, ...]) -> str:
     waiting = [phase.phase for phase in phases if phase.measured == NOT_RUN]
-    measured = merge(phase.verdict for phase in phases if phase.phase not in waiting)
+    measured = merge_verdicts(phase.verdict for phase in phases if phase.phase not in waiting)
     rest = f"; still to be run: {', '.join(waiting)}" if waiting else ""
     return f"what was measured: {measured}{rest}"

@@ -2,9 +2,9 @@
 
 from pathlib import Path
 
-FOLDERS = ("containers", "image", "inventories", "phases", "playbooks")
+DATA_DIRS = ("containers", "image", "inventories", "phases", "playbooks")
 
 
-def folder(name: str) -> Path:
+def get_data_dir(name: str) -> Path:
     """Return the path of one of DATA_DIRS."""
     return Path(__file__).with_name(name).resolve()

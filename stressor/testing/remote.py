@@ -19,7 +19,7 @@ from stressor.remote.base import (
     UnreachableReason,
 )
 from stressor.remote.lines import encode_line
-from stressor.remote.readable import Readable
+from stressor.remote.readable import SelectableEvent
 
 Command = Callable[[tuple[str, ...], bytes], CommandOutcome]
 Answer = Callable[[str], Sequence[str]]
@@ -156,7 +156,7 @@ class FakeChannel:
     def __init__(self, machine: FakeHost, answer: Answer) -> None:
         self._machine, self._answer = machine, answer
         self._lock = threading.RLock()
-        self._readable = Readable()
+        self._readable = SelectableEvent()
         self._lines: list[str] = []
         self._ended = self._closed = False
         self.sent: list[str] = []

@@ -6,7 +6,7 @@ Startup latency comes from the pods' timestamps, not their output.
 from collections.abc import Mapping
 
 from stressor.model import Gate, LoadResult, ParamValue, Verdict
-from stressor.quantity import quantity
+from stressor.quantity import parse_quantity
 from stressor.workloads.needs import MIB, LoadRequirements
 from stressor.workloads.params import (
     ParamValidator,
@@ -36,7 +36,7 @@ _REFUSED = 78
 
 
 def _parse_cores(value: ParamValue) -> float:
-    cores = None if isinstance(value, bool) else quantity(value)
+    cores = None if isinstance(value, bool) else parse_quantity(value)
     if cores is None:
         raise ValueError(f"is not a CPU request: {value!r}; write it like 100m")
     return cores

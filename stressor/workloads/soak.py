@@ -5,7 +5,7 @@ It never writes to disk. That is a separate kind, `soak_disk`, because storage i
 
 from collections.abc import Mapping
 
-from stressor.core.verdict import merge
+from stressor.core.verdict import merge_verdicts
 from stressor.model import Gate, LoadResult, ParamValue
 from stressor.workloads import cpu, memory, stress_ng
 from stressor.workloads.needs import LoadRequirements
@@ -54,7 +54,7 @@ def merge_load_results(first: LoadResult, second: LoadResult) -> LoadResult:
     """Merge two results from one node. Where both have a metric, the second wins."""
     return LoadResult(
         node=first.node,
-        verdict=merge((first.verdict, second.verdict)),
+        verdict=merge_verdicts((first.verdict, second.verdict)),
         metrics={**first.metrics, **second.metrics},
         problems=tuple(dict.fromkeys((*first.problems, *second.problems))),
     )

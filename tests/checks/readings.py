@@ -3,7 +3,15 @@
 from pathlib import Path
 
 from stressor.checks import get_host_check
-from stressor.checks.base import CheckFinding, CheckLevel, Facts, HostReading, ScriptOutput, evaluate_check, parse_facts
+from stressor.checks.base import (
+    CheckFinding,
+    CheckLevel,
+    HostReading,
+    ScriptFacts,
+    ScriptOutput,
+    evaluate_check,
+    parse_facts,
+)
 
 FIXTURES = Path(__file__).parent / "fixtures"
 MAX_MESSAGE_CHARS = 120
@@ -38,5 +46,5 @@ def evaluate_single(name: str, text: str) -> CheckFinding:
 
 def make_reading(name: str, text: str) -> HostReading:
     facts = parse_facts(name, text)
-    assert isinstance(facts, Facts)
+    assert isinstance(facts, ScriptFacts)
     return HostReading("cp-1", facts, 100.0, 100.1)

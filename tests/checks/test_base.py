@@ -10,11 +10,11 @@ from stressor.checks.base import (
     CheckLevel,
     HostCheck,
     ScriptOutput,
+    build_script_argv,
     evaluate_check,
     get_worst_level,
     make_unknown_finding,
     parse_facts,
-    script_argv,
     select_problems,
     sort_by_host,
 )
@@ -74,8 +74,8 @@ def test_facts_are_parsed_after_login_noise() -> None:
     noise = "Welcome!\nkey=noise\nstressor-facts other\nend x\n"
     facts = parse_facts("x", noise + frame_facts("x", "key=a=b", "key= c", "no fact", "none="))
     assert facts is not None
-    assert facts.all("key") == ("a=b", "c")
-    assert (facts.one("key"), facts.one("none"), facts.one("else")) == ("c", None, None)
+    assert facts.get_all("key") == ("a=b", "c")
+    assert (facts.get_last("key"), facts.get_last("none"), facts.get_last("else")) == ("c", None, None)
 
 
 @pytest.mark.parametrize("text", ["", "stressor-facts x\nkey=a\n", "key=a\nend x\n", "end x\nstressor-facts x\n"])
@@ -117,5 +117,5 @@ def test_host_data_is_passed_as_arguments_not_script_text(host_check: HostCheck)
 
 
 def test_frame_starts_on_a_new_line() -> None:
-    assert "\necho\necho 'stressor-facts x'\n" in script_argv("x", "true")[2]
+    assert "\necho\necho 'stressor-facts x'\n" in build_script_argv("x", "true")[2]
     assert read_fixture("clock-root").startswith("\nstressor-facts clock\n")

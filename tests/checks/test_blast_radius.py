@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from stressor.checks import blast_radius
-from stressor.checks.base import CheckLevel, Facts, HostReading
+from stressor.checks.base import CheckLevel, HostReading, ScriptFacts
 from stressor.checks.blast_radius import (
     LocalMachine,
     MountEntry,
@@ -24,7 +24,7 @@ NODE = frozenset({Role.CONTROL_PLANE})
 
 
 def make_reading(boot: str) -> HostReading:
-    return HostReading("n1", Facts({"boot": (boot,)}), 0.0, 0.0)
+    return HostReading("n1", ScriptFacts({"boot": (boot,)}), 0.0, 0.0)
 
 
 @pytest.mark.parametrize(

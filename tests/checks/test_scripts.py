@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from stressor.checks import HOST_CHECKS, snapshot, sshd
-from stressor.checks.base import joined, parse_facts, script_argv
+from stressor.checks.base import build_script_argv, join_scripts, parse_facts
 from stressor.model import Host, Role, Route
 
 HOST = Host(
@@ -48,14 +48,14 @@ def test_script_prints_complete_facts_and_no_errors(shell: str, name: str) -> No
 
 @pytest.mark.parametrize("shell", [shell for shell in SHELLS if shutil.which(shell)])
 def test_joined_scripts_print_separate_frames(shell: str) -> None:
-    first = script_argv("first", 'for word; do echo "word=$word"; done', "a b", "$(id)", "'")
-    broken = script_argv("broken", "exit 3")
-    last = script_argv("last", 'echo "count=$#"; cat')
-    argv = joined((first, broken, last))
+    first = build_script_argv("first", 'for word; do echo "word=$word"; done', "a b", "$(id)", "'")
+    broken = build_script_argv("broken", "exit 3")
+    last = build_script_argv("last", 'echo "count=$#"; cat')
+    argv = join_scripts((first, broken, last))
     done = subprocess.run([*SHELLS[shell], *argv[1:]], capture_output=True, text=True, timeout=20, input="noise=1\n")
     parsed = {name: parse_facts(name, done.stdout) for name in ("first", "broken", "last")}
     assert parsed["first"] is not None
-    assert parsed["first"].all("word") == ("a b", "$(id)", "'")
+    assert parsed["first"].get_all("word") == ("a b", "$(id)", "'")
     assert parsed["broken"] is None
     assert parsed["last"] is not None
     assert parsed["last"].values == {"count": ("0",)}

@@ -12,7 +12,7 @@ from stressor.cli.giving_back import SpaceReclaimer
 from stressor.core.effects import Finish
 from stressor.errors import RemoteError
 from stressor.model import ParamValue
-from stressor.remote.deadline import Overrun
+from stressor.remote.deadline import DeadlineExceeded
 from stressor.testing.story import a_plan, one_step
 
 STATUS = {"members": [{"host": "n1", "db_size_bytes": 13, "db_in_use_bytes": 12}]}
@@ -35,7 +35,7 @@ class FakeSubcommands:
         if self.failing == "raises":
             raise RemoteError("no child")
         if self.failing == "hangs":
-            raise Overrun
+            raise DeadlineExceeded
         code = 3 if argv[index + 1] == self.failing else 0
         return SubcommandResult(code, json.dumps(STATUS).encode())
 

@@ -9,7 +9,7 @@ import click
 import pytest
 from click.testing import CliRunner, Result
 
-from stressor.cli.ci import BUILD_URL, REVISION, job
+from stressor.cli.ci import BUILD_URL_VARIABLES, REVISION_VARIABLES, detect_ci_job
 from stressor.cli.compare import compare_command
 from stressor.cli.history import find_journals, history, match_metrics
 from stressor.cli.report import report_command
@@ -41,7 +41,7 @@ def call(state: Path) -> Call:
     """Invoke a command, isolated from this machine's CI variables and configuration."""
     test_env = {"STRESSOR_STATE": str(state), "STRESSOR_CONFIG": "/dev/null"}
     test_env["XDG_CONFIG_HOME"] = str(state)
-    cleared_env = dict.fromkeys((*REVISION, *BUILD_URL, "GITHUB_RUN_ID", "STRESSOR_HISTORY"))
+    cleared_env = dict.fromkeys((*REVISION_VARIABLES, *BUILD_URL_VARIABLES, "GITHUB_RUN_ID", "STRESSOR_HISTORY"))
 
     def invoke(command: click.Command, *args: str, **env: str) -> Result:
         return CliRunner().invoke(command, args, env={**cleared_env, **test_env, **env})
@@ -192,7 +192,7 @@ def test_journals_are_found_by_name_by_folder_and_by_file(state: Path, tmp_path:
     ],
 )
 def test_ci_job_is_detected_from_environment(env: dict[str, str], expected: CiJob) -> None:
-    assert job(env) == expected
+    assert detect_ci_job(env) == expected
 
 
 def test_wide_puts_each_row_on_one_line(call: Call, state: Path) -> None:

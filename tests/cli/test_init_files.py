@@ -120,7 +120,7 @@ def test_ansible_reads_what_only_ansible_can(desk: Desk) -> None:
         "[masters]\ncp[1:2] ansible_host='192.0.2.{{ inventory_hostname[-1] }}'\n[workers]\n192.0.2.9\n"
     )
     asked = Asked(from_ansible=site / "hosts.ini", offline=True, out=desk.path / "out")
-    drafted = make(asked, desk.env, desk.open_api, found_programs.ask)
+    drafted = make(asked, desk.env, desk.open_api, found_programs.run_program)
     path = desk.path / "read.yaml"
     path.write_text(drafted.inventory)
     assert found(load_inventory(path)) == {

@@ -219,7 +219,7 @@ class FakeStorage:
         )
         location = StorageLocation("load", "/data", self.layout.class_pool and "c")
         with pytest.MonkeyPatch.context() as patch:
-            patch.setattr("stressor.engine.own_clients.supervise", tuple)
+            patch.setattr("stressor.engine.own_clients.build_supervised_argv", tuple)
             patch.setattr("stressor.engine.own_clients.run_child", self.run_child)
             patch.setattr(isolation, "connect", self.connect)
             patch.setattr(isolation, "open_cluster", lambda inventory: self)

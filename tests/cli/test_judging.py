@@ -10,7 +10,7 @@ from stressor.core.effects import Finish
 from stressor.core.findings import PhaseResult
 from stressor.errors import RemoteError
 from stressor.model import Verdict
-from stressor.remote.deadline import Overrun
+from stressor.remote.deadline import DeadlineExceeded
 
 COMPLETED_RUN = Finish(0, "all steps completed")
 PHASE = {"phase": "cpu", "verdict": "unknown", "measured": "1 of 2 steps carried"}
@@ -49,7 +49,7 @@ def test_failed_run_keeps_its_code_and_shows_phases() -> None:
     assert evaluate_run("r1", Finish(7, "a step failed"), lambda *_: build_result(b""))[0].exit_code == 7
 
 
-@pytest.mark.parametrize("error", [RemoteError("no process"), Overrun(), RuntimeError("no thread")])
+@pytest.mark.parametrize("error", [RemoteError("no process"), DeadlineExceeded(), RuntimeError("no thread")])
 def test_report_that_cannot_start_is_inconclusive(error: Exception) -> None:
     """Overrun means that the interpreter's disk hangs."""
 
@@ -84,6 +84,6 @@ def test_failed_report_still_yields_the_verdict(result: SubcommandResult, code: 
 
 def test_report_that_cannot_start_still_yields_the_verdict() -> None:
     def broken(*_: object) -> SubcommandResult:
-        raise Overrun
+        raise DeadlineExceeded
 
     assert json.loads(fetch_json_report("r1", Finish(99, ""), broken))["exit_code"] == 99

@@ -8,23 +8,23 @@ import pytest
 
 from stressor.cli import logs
 from stressor.config.settings import Settings
-from stressor.log import Level
+from stressor.log import LogLevel
 
-CHOSEN = Settings(Path("/s"), Path("/i"), "--inventory", None, 1.0, None, Level.WARNING)
+CHOSEN = Settings(Path("/s"), Path("/i"), "--inventory", None, 1.0, None, LogLevel.WARNING)
 
 
 @pytest.mark.parametrize(
     ("level", "has_progress", "is_logged"),
     [
-        (Level.WARNING, False, True),
-        (Level.WARNING, True, False),
-        (Level.ERROR, True, False),
-        (Level.INFO, True, True),
-        (Level.DEBUG, True, True),
+        (LogLevel.WARNING, False, True),
+        (LogLevel.WARNING, True, False),
+        (LogLevel.ERROR, True, False),
+        (LogLevel.INFO, True, True),
+        (LogLevel.DEBUG, True, True),
     ],
 )
 def test_log_appears_beside_progress_output_only_when_verbose(
-    level: Level, has_progress: bool, is_logged: bool, capsys: pytest.CaptureFixture[str]
+    level: LogLevel, has_progress: bool, is_logged: bool, capsys: pytest.CaptureFixture[str]
 ) -> None:
     screen = sys.stderr if has_progress else None
     with logs.start(replace(CHOSEN, log_level=level), screen) as log:

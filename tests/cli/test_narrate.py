@@ -13,7 +13,7 @@ from stressor.core.run import start_run
 from stressor.core.state import Stage
 from stressor.model import HostProof, HostState, Survivor
 from stressor.report.lines import WIDTH
-from stressor.report.units import clock
+from stressor.report.units import format_elapsed
 from tests.cli.test_abort_contract import open_blocked_output
 from tests.report.journals import PLAN
 
@@ -102,7 +102,7 @@ def test_status_shows_remaining_phase_and_run_time(capsys: pytest.CaptureFixture
     first, status = capsys.readouterr().err.splitlines()
     assert first.endswith("LOAD   phase disk runs on n1; 1:00 left in disk, 1:00 in total")
     assert status.endswith("loading: 0 gates ok; 0:54 left in disk, 0:54 in total")
-    assert (clock(0.4), clock(59.6), clock(3787.0)) == ("0:00", "1:00", "1:03:07")
+    assert (format_elapsed(0.4), format_elapsed(59.6), format_elapsed(3787.0)) == ("0:00", "1:00", "1:03:07")
 
 
 def test_skipped_phase_is_printed_with_reason(capsys: pytest.CaptureFixture[str]) -> None:

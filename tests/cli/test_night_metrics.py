@@ -15,14 +15,14 @@ from stressor.cli.history import history
 from stressor.cli.night_run import ChildRunResult
 from stressor.cli.nightly import evaluate_nightly_run, nightly_command
 from stressor.cli.stores import load_run_from_journal
-from stressor.config.metrics import load_profile
+from stressor.config.metrics import load_metrics_profile
 from stressor.core.changepoint import WorseDirection
-from stressor.core.over_time import NO_SERIES, Figures, Measured
+from stressor.core.over_time import NO_SERIES, QueryResult, SeriesStats
 from stressor.core.queried import summarize_query
 from stressor.errors import ConfigError, JournalError
 from stressor.findings.direction import infer_worse_direction
 from stressor.lifeline import get_journal_path
-from stressor.remote.prometheus import prometheus
+from stressor.remote.prometheus import create_prometheus_client
 from stressor.report import night as report
 from stressor.report import night_junit, night_markdown
 from stressor.report.night import NightlyResult
@@ -55,8 +55,8 @@ class NightlyFixture:
         return {"STRESSOR_STATE": str(self.folder), "STRESSOR_CONFIG": "/dev/null"}
 
     def build_options(self, *phases: str) -> night_metrics.NightlyMetricsOptions:
-        profile = load_profile(self.folder / "small.yaml", {})
-        return night_metrics.NightlyMetricsOptions(profile, prometheus(self.server.url), phases)
+        profile = load_metrics_profile(self.folder / "small.yaml", {})
+        return night_metrics.NightlyMetricsOptions(profile, create_prometheus_client(self.server.url), phases)
 
     def run_night(self, day: int, answer: tuple[int, bytes], *phases: str) -> NightlyResult:
         ran = ChildRunResult(0, f"r{day:02}", 60.0)
@@ -82,8 +82,8 @@ def nightly_env(tmp_path: Path) -> Iterator[NightlyFixture]:
     ("direction", "value"), [(WorseDirection.HIGHER, 6.0), (WorseDirection.LOWER, 1.0), (WorseDirection.EITHER, 3.0)]
 )
 def test_worst_series_is_used_and_name_implies_direction(direction: WorseDirection, value: float) -> None:
-    series = tuple(Figures({}, 3, 0.0, mean, 9.0, 9.0, 9.0) for mean in (2.0, 6.0, 1.0))
-    answer = Measured("cpu_cores", "disk", "cpu", 3, 3, series)
+    series = tuple(SeriesStats({}, 3, 0.0, mean, 9.0, 9.0, 9.0) for mean in (2.0, 6.0, 1.0))
+    answer = QueryResult("cpu_cores", "disk", "cpu", 3, 3, series)
     measurement = summarize_query(answer, direction).measurement
     assert (measurement.value, infer_worse_direction(measurement.name)) == (value, direction)
     assert summarize_query(replace(answer, problems=("a part",)), direction).measurement.value is None
@@ -187,4 +187,4 @@ def test_invalid_metrics_options_are_rejected_before_load(tmp_path: Path) -> Non
         assert reason in CliRunner().invoke(nightly_command, ("x.yaml", *args)).stderr
     (tmp_path / "small.yaml").write_text(PROFILE.replace("higher", "more"))
     with pytest.raises(ConfigError, match="must be higher, lower or either"):
-        load_profile(tmp_path / "small.yaml", {})
+        load_metrics_profile(tmp_path / "small.yaml", {})

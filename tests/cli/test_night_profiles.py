@@ -19,10 +19,10 @@ from stressor.cli.night_profiles import (
 )
 from stressor.cli.night_run import ChildRunResult
 from stressor.cli.nightly import nightly_command
-from stressor.cli.profile import collect
-from stressor.engine.profile_folder import root_of, store
-from stressor.profiles.collection import Collection, Recording, State
-from stressor.profiles.components import Component
+from stressor.cli.profile import collect_command
+from stressor.engine.profile_folder import get_profiles_root, store_collection
+from stressor.profiles.collection import ProfileCollection, ProfileRecording, RecordingState
+from stressor.profiles.components import KubeComponent
 from stressor.report import night as report
 from stressor.report import night_markdown
 from stressor.report.night import NightlyResult
@@ -44,9 +44,11 @@ sys.exit(98)
 
 
 def store_profile(folder: Path, day: int, name: str, phase: str = "disk") -> None:
-    entry = Recording(Component("kubelet"), "node1", State.RECORDED, "k.pb.gz")
-    collection = Collection("lab", FIRST_START_S + 86400.0 * day, 30, f"r{day:02}", phase, (entry,))
-    store(root_of(folder, "lab"), collection, {entry.file: (FIXTURES / f"{name}.pb.gz").read_bytes()})
+    entry = ProfileRecording(KubeComponent("kubelet"), "node1", RecordingState.RECORDED, "k.pb.gz")
+    collection = ProfileCollection("lab", FIRST_START_S + 86400.0 * day, 30, f"r{day:02}", phase, (entry,))
+    store_collection(
+        get_profiles_root(folder, "lab"), collection, {entry.file: (FIXTURES / f"{name}.pb.gz").read_bytes()}
+    )
 
 
 def build_suspect_result(folder: Path) -> NightlyResult:
@@ -130,7 +132,7 @@ def test_collector_uses_the_inventory_of_the_run() -> None:
     }
     options = parse_profile_options(given, ("x.yaml", "--inventory", "site.yaml"))
     assert options is not None
-    params = collect.make_context("collect", list(options.argv[5:])).params
+    params = collect_command.make_context("collect", list(options.argv[5:])).params
     assert (params["inventory"], params["phase"]) == ("site.yaml", "disk")
     result = CliRunner().invoke(nightly_command, ("x.yaml", "--profile-seconds", "5"))
     assert "--profile-seconds needs --profile-phase" in result.stderr

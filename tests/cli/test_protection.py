@@ -6,7 +6,7 @@ from pathlib import Path
 import click
 import pytest
 
-from stressor.cli.manual import commands
+from stressor.cli.manual import walk_commands
 from stressor.config.inventory import load_inventory
 from stressor.engine.lifeline_update import publish_lifeline
 from stressor.main import main, stressor
@@ -101,7 +101,7 @@ def test_nightly_is_refused(tmp_path: Path) -> None:
 def test_every_command_is_classified() -> None:
     command_names = {
         ctx.command_path.removeprefix("stressor ")
-        for ctx in commands(stressor)
+        for ctx in walk_commands(stressor)
         if not isinstance(ctx.command, click.Group) or ctx.command.invoke_without_command
     }
     known = {"stressor", *MUTATING, *VIA_RUN, *REMOVING_LOAD, *READ_ONLY, *LOCAL_ONLY}
@@ -109,6 +109,6 @@ def test_every_command_is_classified() -> None:
 
 
 def test_every_command_with_confirm_is_classified_as_mutating() -> None:
-    command_names = (c for c in commands(stressor) if any("--confirm" in p.opts for p in c.command.params))
+    command_names = (c for c in walk_commands(stressor) if any("--confirm" in p.opts for p in c.command.params))
     result = {ctx.command_path.removeprefix("stressor ") for ctx in command_names}
     assert result == {command for command, args in MUTATING.items() if "--confirm" in args}

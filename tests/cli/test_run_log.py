@@ -9,7 +9,7 @@ from stressor.cli.run_log import wrap_with_logging
 from stressor.core import effects as fx
 from stressor.core import events as ev
 from stressor.core.state import RunState, Stage
-from stressor.log import Level
+from stressor.log import LogLevel
 from stressor.model import (
     Breach,
     HostProof,
@@ -24,10 +24,10 @@ from tests.report.journals import PLAN, SLOW, STEP
 NOTHING: tuple[fx.Effect, ...] = ()
 
 
-def _capture_log(stage: Stage, event: ev.Event, *effects: fx.Effect, level: Level = Level.INFO) -> list[str]:
+def _capture_log(stage: Stage, event: ev.Event, *effects: fx.Effect, level: LogLevel = LogLevel.INFO) -> list[str]:
     """Return the lines without the time and the run, which each must have."""
     screen = io.StringIO()
-    with log.start(level, stderr=screen) as base:
+    with log.open_log(level, stderr=screen) as base:
         observer = wrap_with_logging(base, "r1", lambda *_: None)
         observer(RunState(PLAN, stage, 0.0), event, effects)
     lines = screen.getvalue().splitlines()
@@ -116,15 +116,15 @@ def test_samples_and_scans_are_debug_and_ticks_are_omitted() -> None:
     scan = ev.LoadSeen(1.0, "n1", 33, ("fio",))
     for event in (sample, scan):
         assert _capture_log(Stage.LOADING, event) == []
-        assert len(_capture_log(Stage.LOADING, event, level=Level.DEBUG)) == 1
+        assert len(_capture_log(Stage.LOADING, event, level=LogLevel.DEBUG)) == 1
     for silent in (ev.Tick(1.0, 0.0), ev.GuardAcknowledged(1.0, "n1", "beat", 0.01)):
-        assert _capture_log(Stage.LOADING, silent, level=Level.DEBUG) == []
+        assert _capture_log(Stage.LOADING, silent, level=LogLevel.DEBUG) == []
 
 
 def test_wrapped_observer_is_still_called() -> None:
     seen: list[ev.Event] = []
     tick = ev.Tick(1.0, 0.0)
-    with log.start(Level.ERROR) as base:
+    with log.open_log(LogLevel.ERROR) as base:
         observer = wrap_with_logging(base, "r1", lambda _state, event, _effects: seen.append(event))
         observer(RunState(PLAN, Stage.LOADING, 0.0), tick, NOTHING)
     assert seen == [tick]

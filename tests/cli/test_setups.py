@@ -19,7 +19,7 @@ from stressor.cli.setups import ConfigCollector
 from stressor.core.between import diff_runs
 from stressor.core.setups import CLUSTER_SCOPE, ConfigSnapshot, ConfigTopic, SettingsGroup, serialize_snapshot
 from stressor.engine.node_config import NodeConfigCheck, fetch_kubelet_configs
-from stressor.framing import Facts
+from stressor.framing import ScriptFacts
 from stressor.kube.base import NodeFacts
 from stressor.kube.survey_facts import sum_node_requests
 from stressor.lifeline import get_journal_path
@@ -46,7 +46,7 @@ def test_preflight_settings_are_grouped_by_node_name() -> None:
     api.configz["w-1"] = {"kubeletconfig": {"maxPods": 110}}
     fetch_kubelet_configs(FakeKube(api), inventory, 5.0, collector.record_settings)
     for host in inventory.hosts:
-        facts = Facts({"setting": ("/proc/sys/vm/swappiness:60",)})
+        facts = ScriptFacts({"setting": ("/proc/sys/vm/swappiness:60",)})
         NodeConfigCheck(record=collector.record_settings).evaluate_reading(HostReading(host.name, facts, 0.0, 0.0))
     second = NodeFacts("w-2", "u", "w-2", True, False, False, ("10.0.0.2",), cpu_cores=3.5)
     snapshot = collector.close(inventory, (second,))

@@ -28,8 +28,8 @@ def test_pipe_or_device_is_a_usage_error(command, path, tmp_path, monkeypatch, c
     monkeypatch.setattr(userfile, "WRITER_TIMEOUT_S", 0.0)
     monkeypatch.setattr(userfile, "MAX_DATA_BYTES", 2**20)
     os.mkfifo("pipe")
-    with pytest.raises(SystemExit) as ended:
+    with pytest.raises(SystemExit) as exit_info:
         main(command.format(path).split())
     message = capsys.readouterr().err
-    assert ended.value.code == 2
+    assert exit_info.value.code == 2
     assert any(cause in message for cause in ("named pipe", "not a regular", "is larger than"))

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from stressor import lifeline
-from stressor.checks.base import Facts, HostReading, ScriptOutput, parse_reading
+from stressor.checks.base import HostReading, ScriptFacts, ScriptOutput, parse_reading
 from stressor.checks.leftovers import NAME, HostHold, build_command, evaluate_reading, get_host_hold
 from stressor.cli.unlock import CLOCK_SKEW_S, UnlockResult, _check_hosts, _format_json, _release_lease
 from stressor.errors import ExitCode, KubeError
@@ -24,7 +24,7 @@ STAT = "S 1 " + "0 " * 17 + "77"
 
 
 def build_reading(**facts: tuple[str, ...]) -> HostReading:
-    return HostReading("n1", Facts(facts), 0.0, 0.0)
+    return HostReading("n1", ScriptFacts(facts), 0.0, 0.0)
 
 
 @pytest.mark.parametrize(

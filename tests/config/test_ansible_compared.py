@@ -21,7 +21,7 @@ from stressor.config.ansible_inventory import ansible_groups, read_inventory
 from stressor.config.inventory import inventory_of, load_inventory
 from stressor.errors import ConfigError
 from stressor.model import Host, Inventory, Role
-from stressor.playbooks import Ansible, Answer, find_ansible
+from stressor.playbooks import AnsibleInstallation, ProgramOutput, find_ansible
 
 pytestmark = pytest.mark.slow
 
@@ -164,7 +164,7 @@ def write(folder: Path, form: str, seed: int) -> Path:
     return path
 
 
-def installed() -> Ansible:
+def installed() -> AnsibleInstallation:
     found = find_ansible(sys.executable, os.environ.get("PATH"))
     assert found is not None, "ansible-core is part of the set-up: pip install 'stressor[ansible]'"
     return found
@@ -229,13 +229,13 @@ def by_name(inventory: Inventory) -> dict[str, dict[str, object]]:
 @pytest.mark.parametrize("form", FORMS)
 def test_what_is_used_is_what_ansible_inventory_answers(tmp_path: Path, form: str, seed: int) -> None:
     path = write(tmp_path, form, seed)
-    ask = installed().ask
+    ask = installed().run_program
     inventory = read_inventory(path, ask, tmp_path)
     answer = ansible_inventory(path)
     assert by_name(inventory) == expected(answer, tmp_path), path.read_text()
     if form == "plain":
         assert inventory == load_inventory(path)
-        again = Answer(0, json.dumps(answer).encode(), b"")
+        again = ProgramOutput(0, json.dumps(answer).encode(), b"")
         told = inventory_of(path, ansible_groups(path, lambda *_: again))
         assert sorted(told.hosts, key=str) == sorted(inventory.hosts, key=str)
 
@@ -287,14 +287,14 @@ def _secrets(folder: Path) -> Path:
     return path
 
 
-def with_setting(folder: Path, setting: str) -> Ansible:
+def with_setting(folder: Path, setting: str) -> AnsibleInstallation:
     """Return wrappers that run Ansible with `setting` in its environment."""
     folder.mkdir()
     for name in ("ansible", "ansible-inventory"):
         program = folder / name
         program.write_text(f'#!/bin/sh\n{setting} exec {installed().folder / name} "$@"\n')
         program.chmod(0o755)
-    return Ansible(folder)
+    return AnsibleInstallation(folder)
 
 
 def test_templates_and_vault_values_are_resolved_by_the_operators_own_settings(
@@ -302,12 +302,12 @@ def test_templates_and_vault_values_are_resolved_by_the_operators_own_settings(
 ) -> None:
     path = _secrets(tmp_path)
     with pytest.raises(ConfigError) as told:
-        read_inventory(path, installed().ask, tmp_path)
+        read_inventory(path, installed().run_program, tmp_path)
     assert all(" host `w1`: Ansible cannot resolve " in one for one in told.value.problems)
     assert "`ansible_host`" in told.value.problems[0]
     setting = f"ANSIBLE_VAULT_PASSWORD_FILE='{tmp_path / 'password'}'"
     operators = with_setting(tmp_path / "programs", setting)
-    inventory = read_inventory(path, operators.ask, tmp_path)
+    inventory = read_inventory(path, operators.run_program, tmp_path)
     assert inventory.cluster == "real"
     assert {host.name: host.routes[0].address for host in inventory.hosts} == {
         "cp1": "10.3.0.1",
@@ -321,7 +321,7 @@ def test_a_wish_for_a_password_prompt_is_an_error_and_not_a_wait(tmp_path: Path)
     path = _secrets(tmp_path)
     operators = with_setting(tmp_path / "programs", "ANSIBLE_ASK_VAULT_PASS=True")
     with pytest.raises(ConfigError, match=r"ansible-inventory failed: .*prompt"):
-        read_inventory(path, operators.ask, tmp_path)
+        read_inventory(path, operators.run_program, tmp_path)
 
 
 @pytest.mark.parametrize(
@@ -336,4 +336,4 @@ def test_a_wish_for_a_password_prompt_is_an_error_and_not_a_wait(tmp_path: Path)
 def test_what_ansible_would_skip_is_an_error(tmp_path: Path, name: str, text: str) -> None:
     (tmp_path / name).write_text(text)
     with pytest.raises(ConfigError, match=r"Ansible warns|ansible-inventory failed"):
-        read_inventory(tmp_path / name, installed().ask, tmp_path)
+        read_inventory(tmp_path / name, installed().run_program, tmp_path)

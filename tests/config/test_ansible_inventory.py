@@ -12,7 +12,7 @@ from stressor.config.ansible_inventory import DEADLINE_S, read_inventory
 from stressor.config.inventory import load_inventory
 from stressor.errors import ConfigError
 from stressor.model import Host, Inventory, Role, Route, Transport
-from stressor.playbooks import Answer
+from stressor.playbooks import ProgramOutput
 
 RECORDED = Path(__file__).with_name("ansible_answers")
 PLAIN = """\
@@ -25,29 +25,29 @@ control_plane: {hosts: {n1: {ansible_host: 10.0.0.1}}}
 class Ansible:
     """Returns recorded results in order, and records its calls."""
 
-    answers: list[Answer]
+    answers: list[ProgramOutput]
     asked: list[tuple[str, tuple[str, ...], float]] = field(default_factory=list)
 
-    def ask(self, program: str, arguments: tuple[str, ...], deadline_s: float) -> Answer:
+    def ask(self, program: str, arguments: tuple[str, ...], deadline_s: float) -> ProgramOutput:
         self.asked.append((program, arguments, deadline_s))
         return self.answers.pop(0)
 
 
-def recorded(name: str, returncode: int = 0, stderr: bytes = b"") -> Answer:
-    return Answer(returncode, (RECORDED / name).read_bytes(), stderr)
+def recorded(name: str, returncode: int = 0, stderr: bytes = b"") -> ProgramOutput:
+    return ProgramOutput(returncode, (RECORDED / name).read_bytes(), stderr)
 
 
-def listing(text: str) -> Answer:
-    return Answer(0, text.encode(), b"")
+def listing(text: str) -> ProgramOutput:
+    return ProgramOutput(0, text.encode(), b"")
 
 
-def read(folder: Path, *answers: Answer) -> Inventory:
+def read(folder: Path, *answers: ProgramOutput) -> Inventory:
     path = folder / "site.ini"
     path.write_text("[control_plane]\nn1\n")
     return read_inventory(path, Ansible(list(answers)).ask, folder)
 
 
-def mistakes(folder: Path, *answers: Answer) -> list[str]:
+def mistakes(folder: Path, *answers: ProgramOutput) -> list[str]:
     with pytest.raises(ConfigError) as told:
         read(folder, *answers)
     return [line.replace(f"{folder}/", "") for line in told.value.problems]
@@ -166,11 +166,11 @@ def test_warnings_that_say_nothing_of_hosts_pass(tmp_path: Path) -> None:
 
 def test_a_failed_or_late_or_strange_answer_is_an_error(tmp_path: Path) -> None:
     stderr = (RECORDED / "broken_stderr.txt").read_bytes()
-    (told,) = mistakes(tmp_path, Answer(1, b"", stderr))
+    (told,) = mistakes(tmp_path, ProgramOutput(1, b"", stderr))
     assert told.startswith("site.ini: ansible-inventory failed: [WARNING]: Failed to parse inven")
     late = "site.ini: ansible-inventory timed out after 60 s"
-    assert mistakes(tmp_path, Answer(None, b"", b"")) == [late]
-    assert mistakes(tmp_path, Answer(3, b"", b"")) == ["site.ini: ansible-inventory failed: exit code 3"]
+    assert mistakes(tmp_path, ProgramOutput(None, b"", b"")) == [late]
+    assert mistakes(tmp_path, ProgramOutput(3, b"", b"")) == ["site.ini: ansible-inventory failed: exit code 3"]
     for text in (
         "[]",
         "{}",
@@ -185,7 +185,7 @@ def test_a_failed_or_late_or_strange_answer_is_an_error(tmp_path: Path) -> None:
 
 
 def test_a_program_that_cannot_be_started_is_told(tmp_path: Path) -> None:
-    def ask(program: str, arguments: tuple[str, ...], deadline_s: float) -> Answer:
+    def ask(program: str, arguments: tuple[str, ...], deadline_s: float) -> ProgramOutput:
         raise FileNotFoundError(2, "No such file or directory", program)
 
     (tmp_path / "a.ini").write_text("n1\n")

@@ -169,4 +169,4 @@ def test_a_suite_includes_a_built_in_one_by_name(inventory_path, tmp_path):
 def test_a_systemd_service_gets_the_path_of_the_built_in_suite(inventory_path):
     options = ["--inventory", str(inventory_path), "--max-duration", "2h"]
     result = CliRunner().invoke(stressor, ["manifests", "systemd", "service", "nightly", *options])
-    assert f" nightly {shipped.folder('phases')}/nightly.yaml " in result.stdout
+    assert f" nightly {shipped.get_data_dir('phases')}/nightly.yaml " in result.stdout

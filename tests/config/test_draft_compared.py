@@ -55,4 +55,4 @@ def test_a_draft_means_the_same_to_ansible(tmp_path: Path, draft: Draft) -> None
     inventory = read_inventory(path, None, tmp_path)
     assert by_name(inventory) == expected(ansible_inventory(path), tmp_path)
     assert {host.name for host in inventory.hosts} == {host.name for host in draft.hosts}
-    assert read_inventory(path, installed().ask, tmp_path) == inventory
+    assert read_inventory(path, installed().run_program, tmp_path) == inventory

@@ -90,7 +90,7 @@ def test_a_proxy_that_cannot_be_converted_is_reported_with_the_remedy(tmp_path, 
 @pytest.mark.slow
 def test_a_bastion_host_in_a_group_of_the_same_name_is_read_through_ansible(tmp_path):
     text = f"[masters]\ncp1 ansible_host=192.0.2.11\n[bastion]\nbastion ansible_host={GATE}\n"
-    ask = find_ansible(sys.executable, None).ask
+    ask = find_ansible(sys.executable, None).run_program
     inventory, _ = draft(tmp_path, text, name="hosts.ini", ask=ask)
     assert list_jumps(inventory) == [f"root@{GATE}:22"]
 
@@ -100,7 +100,7 @@ def test_a_bastion_host_in_a_group_of_the_same_name_is_read_through_ansible(tmp_
 def test_an_encrypted_password_does_not_keep_a_template_from_being_resolved(tmp_path, password):
     vault = '!vault "$ANSIBLE_VAULT;1.1;AES256\\n3132"'
     host = f'{{ip: 192.0.2.7, ansible_host: "{{{{ ip }}}}", {password}: {vault}}}'
-    ask = find_ansible(sys.executable, None).ask
+    ask = find_ansible(sys.executable, None).run_program
     inventory, notes = draft(tmp_path, f"masters: {{hosts: {{elm: {host}}}}}\n", ask=ask)
     assert inventory.get_host("elm").routes[0].address == "192.0.2.7"
     assert f"left out: `{password}` of elm" in notes

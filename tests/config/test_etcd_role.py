@@ -37,18 +37,18 @@ NATIVE = KUBESPRAY.replace("kube_control_plane", "control_plane").replace("kube_
 NODE = NodeFacts("n", "u", "n", True, False, True, kubelet_version="v1.33.5")
 
 
-def load(tmp_path, text):
+def load_inventory_text(tmp_path, text):
     path = tmp_path / "inventory.yaml"
     path.write_text(text)
     return load_inventory(path)
 
 
-def draft(tmp_path, text, option="from_ansible", **options):
+def draft_inventory(tmp_path, text, option="from_ansible", **options):
     source = tmp_path / "source.yaml"
     source.write_text(text)
-    asked = Asked(offline=True, cluster="c", out=tmp_path, **{option: source}, **options)
-    drafted = make(asked, {"HOME": str(tmp_path)}, None, None)
-    return load(tmp_path, drafted.inventory), drafted
+    init_options = Asked(offline=True, cluster="c", out=tmp_path, **{option: source}, **options)
+    drafted = make(init_options, {"HOME": str(tmp_path)}, None, None)
+    return load_inventory_text(tmp_path, drafted.inventory), drafted
 
 
 def list_members(inventory):
@@ -56,7 +56,7 @@ def list_members(inventory):
 
 
 def test_init_drafts_external_etcd_as_guarded_members_and_not_as_bystanders(tmp_path):
-    inventory, drafted = draft(tmp_path, KUBESPRAY)
+    inventory, drafted = draft_inventory(tmp_path, KUBESPRAY)
     assert list_members(inventory) == ["e1", "e2"]
     assert list_guarded_hosts(inventory, ()) == ("cp1", "e1", "e2")
     assert [place.host for place in list_etcd_locations(inventory)] == ["e1", "e2"]
@@ -78,26 +78,26 @@ def test_init_drafts_external_etcd_as_guarded_members_and_not_as_bystanders(tmp_
     ids=["stacked", "mixed"],
 )
 def test_only_hosts_of_the_etcd_group_get_its_data_directory(tmp_path, group, members):
-    inventory, _ = draft(tmp_path, KUBESPRAY.replace("e1: , e2: ", group))
+    inventory, _ = draft_inventory(tmp_path, KUBESPRAY.replace("e1: , e2: ", group))
     assert list_members(inventory) == members
     assert [host.name for host in inventory.hosts if host.etcd_data_dir] == members
 
 
 def test_a_host_list_names_etcd_hosts_and_init_warns_of_an_unwatched_bystander(tmp_path):
     text = "cp1 192.0.2.1 group=control_plane\netcd 192.0.2.2 group=etcd\nm 192.0.2.3 group=bystanders"
-    inventory, drafted = draft(tmp_path, text, "hosts", distro="kubeadm")
+    inventory, drafted = draft_inventory(tmp_path, text, "hosts", distro="kubeadm")
     assert list_members(inventory) == ["etcd"]
     assert any(note.startswith("no gate would read the etcd of m:") for note in drafted.notes)
 
 
 def test_i11_the_drafted_example_bystander_is_watched(tmp_path):
-    _, drafted = draft(tmp_path, KUBESPRAY)
-    inventory = load(tmp_path, drafted.inventory.replace("# example: mgmt1:", "mgmt1:"))
+    _, drafted = draft_inventory(tmp_path, KUBESPRAY)
+    inventory = load_inventory_text(tmp_path, drafted.inventory.replace("# example: mgmt1:", "mgmt1:"))
     assert [finding.text for finding in check_bystanders(inventory)] == ["watched: mgmt1"]
 
 
 def test_a_data_directory_for_all_hosts_does_not_make_api_servers_members(tmp_path):
-    assert list_members(load(tmp_path, NATIVE)) == ["e1", "e2"]
+    assert list_members(load_inventory_text(tmp_path, NATIVE)) == ["e1", "e2"]
     hosts = {"cp1": {"etcd_data_dir": "/d"}, "e1": {"etcd_data_dir": "/d", "etcd_role": "etcd"}}
     answers = json.dumps({"schema_version": 1, "hosts": {}, "members": hosts})
     assert [member.host for member in played.parse_playbook_members(answers, {})] == ["e1"]
@@ -105,18 +105,18 @@ def test_a_data_directory_for_all_hosts_does_not_make_api_servers_members(tmp_pa
 
 def test_stacked_members_and_bystanders_get_no_role_from_the_etcd_group(tmp_path):
     text = NATIVE.replace("e1: , e2: ", "cp1: , e1: ") + "bystanders: {hosts: {e1: }}\netcd1: {}\n"
-    inventory = load(tmp_path, text)
+    inventory = load_inventory_text(tmp_path, text)
     assert inventory.list_hosts_with_role(Role.ETCD) == ()
     assert list_members(inventory) == ["cp1"]
 
 
 def test_an_etcd_host_cannot_be_declared_to_have_no_etcd(tmp_path):
     with pytest.raises(ConfigError, match="`e1` has `stressor_etcd_none` and is in group `etcd`"):
-        load(tmp_path, NATIVE.replace("etcd_metrics_port: 2390", "stressor_etcd_none: none"))
+        load_inventory_text(tmp_path, NATIVE.replace("etcd_metrics_port: 2390", "stressor_etcd_none: none"))
 
 
 def test_the_lifeline_file_keeps_the_role_in_a_form_that_version_1_readers_accept(tmp_path):
-    hosts = load(tmp_path, NATIVE).hosts
+    hosts = load_inventory_text(tmp_path, NATIVE).hosts
     path = lifeline.write_lifeline(tmp_path, lifeline.Lifeline("c", 1.0, hosts))
     assert lifeline.read_lifeline(path).hosts == hosts
     stored = json.loads(path.read_text())
@@ -131,7 +131,7 @@ def test_an_etcd_only_node_that_is_not_in_the_inventory_fails(tmp_path):
     node = replace(NODE, name="etcd-node", control_plane=False, roles=("etcd",))
     members = [ClusterNode(name, (), name == "cp1", True) for name in ("cp1", "w1")]
     members.append(ClusterNode(node.name, (), node.is_control_plane_or_etcd, True))
-    (finding,) = check_nodes(load(tmp_path, NATIVE), members)
+    (finding,) = check_nodes(load_inventory_text(tmp_path, NATIVE), members)
     assert (finding.level, finding.remedy) == (
         CheckLevel.FAIL,
         "add etcd-node to the group control_plane",
@@ -153,16 +153,16 @@ def test_the_node_os_decides_where_the_kubelet_version_has_no_suffix(changes, di
 
 
 def test_an_openshift_draft_has_its_real_metrics_url_and_says_that_run_is_refused(tmp_path):
-    inventory, drafted = draft(tmp_path, "m 192.0.2.1 group=control_plane", "hosts", distro="openshift")
+    inventory, drafted = draft_inventory(tmp_path, "m 192.0.2.1 group=control_plane", "hosts", distro="openshift")
     assert inventory.get_host("m").etcd_metrics_url == "https://127.0.0.1:9978/metrics"
     assert any("`run` will be refused" in note for note in drafted.notes)
 
 
 def test_psi_commands_leave_out_etcd_hosts_unless_they_are_named(tmp_path, monkeypatch):
-    inventory = load(tmp_path, NATIVE)
-    monkeypatch.setattr(psi_cluster, "pinned", lambda _: "no API")
-    monkeypatch.setattr(psi_cluster, "statuses", lambda hosts, *_: [host.name for host in hosts])
-    assert psi_cluster.node_statuses(str(tmp_path / "inventory.yaml"), 1.0) == ["cp1", "w1"]
+    inventory = load_inventory_text(tmp_path, NATIVE)
+    monkeypatch.setattr(psi_cluster, "open_pinned_cluster", lambda _: "no API")
+    monkeypatch.setattr(psi_cluster, "collect_psi_statuses", lambda hosts, *_: [host.name for host in hosts])
+    assert psi_cluster.collect_inventory_statuses(str(tmp_path / "inventory.yaml"), 1.0) == ["cp1", "w1"]
     for names, selected in (((), ["cp1", "w1"]), (("e1",), ["e1"])):
         hosts = maintenance.select_hosts(inventory, names, frozenset({Role.BYSTANDER}))
         assert [host.name for host in hosts] == selected

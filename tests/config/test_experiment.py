@@ -10,34 +10,36 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from stressor.config.experiment import parse_experiment
-from stressor.core.crossover import Pair
+from stressor.core.crossover import PeriodPair
 from stressor.errors import ConfigError
 from stressor.tables.formulas import escape_formula
 
-HEAD = "host,period,treatment,value"
-GOOD = f"{HEAD}\na,1,psi=0,5.2\na,2,psi=1,5.6\nb,1,psi=1,5.5\nb,2,psi=0,5.1\n"
+HEADER = "host,period,treatment,value"
+GOOD = f"{HEADER}\na,1,psi=0,5.2\na,2,psi=1,5.6\nb,1,psi=1,5.5\nb,2,psi=0,5.1\n"
 
 
-def wrong(text: str, baseline: str | None = None) -> list[str]:
+def collect_errors(text: str, baseline: str | None = None) -> list[str]:
     with pytest.raises(ConfigError) as error:
         parse_experiment("m.csv", text, baseline)
     return list(error.value.problems)
 
 
 def test_the_treatment_named_first_is_the_baseline() -> None:
-    found = parse_experiment("m.csv", GOOD)
-    assert (found.treatment, found.baseline, found.values) == ("psi=1", "psi=0", 4)
-    assert found.pairs == (Pair("a", "1", False, 5.2, 5.6), Pair("b", "1", True, 5.5, 5.1))
+    experiment = parse_experiment("m.csv", GOOD)
+    assert (experiment.treatment, experiment.baseline, experiment.values) == ("psi=1", "psi=0", 4)
+    assert experiment.pairs == (PeriodPair("a", "1", False, 5.2, 5.6), PeriodPair("b", "1", True, 5.5, 5.1))
 
 
 def test_the_baseline_may_be_chosen() -> None:
-    found = parse_experiment("m.csv", GOOD, "psi=1")
-    assert (found.treatment, found.baseline) == ("psi=0", "psi=1")
-    assert [pair.treated_first for pair in found.pairs] == [True, False]
-    assert wrong(GOOD, "off") == ["m.csv: has no treatment `off` to use as the baseline; it has `psi=0` and `psi=1`"]
+    experiment = parse_experiment("m.csv", GOOD, "psi=1")
+    assert (experiment.treatment, experiment.baseline) == ("psi=0", "psi=1")
+    assert [pair.treated_first for pair in experiment.pairs] == [True, False]
+    assert collect_errors(GOOD, "off") == [
+        "m.csv: has no treatment `off` to use as the baseline; it has `psi=0` and `psi=1`"
+    ]
 
 
-def test_json_lines_say_the_same_as_csv() -> None:
+def test_json_lines_parse_like_csv() -> None:
     rows = [
         {**row, "period": int(row["period"]), "value": float(row["value"])} for row in csv.DictReader(io.StringIO(GOOD))
     ]
@@ -58,32 +60,32 @@ def test_other_table_formats_give_the_same_experiment(text: str) -> None:
     assert parse_experiment("m.csv", text) == parse_experiment("m.csv", GOOD)
 
 
-def test_blocks_are_apart_and_values_of_one_half_are_taken_together() -> None:
-    lines = GOOD.replace(HEAD, "").split()
-    text = "\n".join([f"{HEAD},block", *(f"{line},{n}" for n in "xy" for line in lines)])
-    found = parse_experiment("m.csv", f"{text}\na,1,psi=0,6.2,y\n")
-    assert [(pair.host, pair.block, pair.first) for pair in found.pairs] == [
+def test_blocks_are_separate_and_values_of_one_period_are_averaged() -> None:
+    lines = GOOD.replace(HEADER, "").split()
+    text = "\n".join([f"{HEADER},block", *(f"{line},{n}" for n in "xy" for line in lines)])
+    experiment = parse_experiment("m.csv", f"{text}\na,1,psi=0,6.2,y\n")
+    assert [(pair.host, pair.block, pair.first) for pair in experiment.pairs] == [
         ("a", "x", 5.2), ("b", "x", 5.5), ("a", "y", pytest.approx(5.7)), ("b", "y", 5.5),
     ]  # fmt: skip
 
 
-def test_i4_nothing_measured_is_no_zero() -> None:
-    found = parse_experiment("m.csv", f"{GOOD}c,1,psi=1,\nc,2,psi=0,5\nd,1,psi=1,4\n")
-    assert (len(found.pairs), found.values) == (2, 6)
-    assert found.incomplete == (("c", "1"), ("d", "1"))
+def test_i4_missing_value_is_not_zero() -> None:
+    experiment = parse_experiment("m.csv", f"{GOOD}c,1,psi=1,\nc,2,psi=0,5\nd,1,psi=1,4\n")
+    assert (len(experiment.pairs), experiment.values) == (2, 6)
+    assert experiment.incomplete == (("c", "1"), ("d", "1"))
 
 
-def test_columns_that_are_not_read_are_told() -> None:
+def test_ignored_columns_are_reported() -> None:
     text = "\n".join(f"{line},x" for line in GOOD.split())
     assert parse_experiment("m.csv", text).ignored == ("x",)
 
 
-def test_every_mistake_of_every_line_is_told_at_once() -> None:
+def test_errors_of_all_lines_are_reported_together() -> None:
     bad = (
         f"{GOOD},3,psi=1,fast\nc,1,psi=1\nd,1,psy=1,5\ne,1,psi=1,5\ne,2,psi=1,5\n"
         "f,1,psi=1,5\nf,1,psi=0,nan\nf,1,psi=0,5\n"
     )
-    assert wrong(bad) == [
+    assert collect_errors(bad) == [
         "m.csv:6: `host` is empty",
         "m.csv:6: period `3`: write 1 before the swap, 2 after it",
         "m.csv:6: value `fast` is not a number. Write a number without a unit, or leave it empty "
@@ -105,16 +107,16 @@ def test_every_mistake_of_every_line_is_told_at_once() -> None:
             ["m.csv:1: there is no column `value` (did you mean `valeu`?). Add or rename it"],
         ),
         (
-            f"{HEAD},host\n",
+            f"{HEADER},host\n",
             ["m.csv:1: the header has the column `host` twice. Rename or remove one"],
         ),
-        (f"{HEAD}\n", ["m.csv:1: has no line with a value: write host, period, treatment, value"]),
+        (f"{HEADER}\n", ["m.csv:1: has no line with a value: write host, period, treatment, value"]),
         (
-            f"{HEAD}\na,1,on,5\n",
+            f"{HEADER}\na,1,on,5\n",
             ["m.csv:1: has one treatment only, `on`: nothing to compare it with"],
         ),
         (
-            f'{HEAD}\n"a,1,on,5\n',
+            f'{HEADER}\n"a,1,on,5\n',
             ["m.csv:2: cannot be read as CSV: unexpected end of data. Check the quotes"],
         ),
         (
@@ -123,39 +125,39 @@ def test_every_mistake_of_every_line_is_told_at_once() -> None:
         ),
     ],
 )
-def test_what_is_no_table_of_measurements(text: str, told: list[str]) -> None:
-    assert wrong(text) == told
+def test_invalid_table_is_rejected_with_the_reason(text: str, errors: list[str]) -> None:
+    assert collect_errors(text) == errors
 
 
-def test_a_slip_of_the_finger_is_no_larger_number() -> None:
-    (told,) = wrong(f"{GOOD}c,1,psi=1,5_23\n")
-    assert told.startswith("m.csv:6: value `5_23` is not a number")
+def test_underscore_in_a_number_is_rejected() -> None:
+    (error,) = collect_errors(f"{GOOD}c,1,psi=1,5_23\n")
+    assert error.startswith("m.csv:6: value `5_23` is not a number")
 
 
-def test_a_thousand_mistakes_are_not_told_one_by_one() -> None:
-    told = wrong(HEAD + "\na,1,on,x" * 1000)
-    assert (len(told), told[-1]) == (21, "m.csv:22: and 980 more errors from here on")
+def test_error_list_is_truncated() -> None:
+    errors = collect_errors(HEADER + "\na,1,on,x" * 1000)
+    assert (len(errors), errors[-1]) == (21, "m.csv:22: and 980 more errors from here on")
 
 
-def test_what_a_file_says_moves_no_cursor() -> None:
-    (told,) = wrong(f"{GOOD}c,1,psi=1,\x1b[2J{'9' * 99}\n")
-    assert told.isprintable()
-    assert len(told) < 160
+def test_control_characters_are_escaped_in_errors() -> None:
+    (error,) = collect_errors(f"{GOOD}c,1,psi=1,\x1b[2J{'9' * 99}\n")
+    assert error.isprintable()
+    assert len(error) < 160
 
 
-WORDS = st.sampled_from(["a", "1", "2", "on", "off", "", "1e999", "nan", "\x00", '"', "\n"])
-ANY: st.SearchStrategy[object] = WORDS | st.none() | st.booleans() | st.floats() | st.integers() | st.just([{}])
-ROWS = st.lists(st.fixed_dictionaries(dict.fromkeys(HEAD.split(","), ANY)), max_size=5)
+CELLS = st.sampled_from(["a", "1", "2", "on", "off", "", "1e999", "nan", "\x00", '"', "\n"])
+ANY: st.SearchStrategy[object] = CELLS | st.none() | st.booleans() | st.floats() | st.integers() | st.just([{}])
+ROWS = st.lists(st.fixed_dictionaries(dict.fromkeys(HEADER.split(","), ANY)), max_size=5)
 
 
 @settings(max_examples=60)
 @given(ROWS)
 def test_any_rows_are_read_or_refused(rows: list[dict[str, object]]) -> None:
     lines = (",".join(map(str, row.values())) for row in rows)
-    for text in ("\n".join([HEAD, *lines]), "\n".join(map(json.dumps, rows))):
+    for text in ("\n".join([HEADER, *lines]), "\n".join(map(json.dumps, rows))):
         with contextlib.suppress(ConfigError):
-            found = parse_experiment("m", text)
-            assert found.treatment != found.baseline
+            experiment = parse_experiment("m", text)
+            assert experiment.treatment != experiment.baseline
 
 
 @pytest.mark.parametrize("host", ["=1+1", "-a", "#a", "'a", "'=1", "''", "a'"])

@@ -7,7 +7,7 @@ import pytest
 from stressor.config.ansible_inventory import read_foreign_groups, read_inventory
 from stressor.config.hostlist import parse_hosts
 from stressor.errors import ConfigError
-from stressor.playbooks import Answer
+from stressor.playbooks import ProgramOutput
 
 YAML = """\
 all:
@@ -37,7 +37,7 @@ def load(folder, files, **listed):
     write_files(folder, files)
     variables = {"ansible_host": "192.0.2.1", "stressor_cluster": "lab", **listed}
     listing = {"control_plane": {"hosts": ["n1"]}, "_meta": {"hostvars": {"n1": variables}}}
-    answer = Answer(0, json.dumps(listing).encode(), b"")
+    answer = ProgramOutput(0, json.dumps(listing).encode(), b"")
     return read_inventory(folder / next(iter(files)), lambda *_: answer, folder)
 
 

@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from stressor.config.metrics import load_profile
-from stressor.core.promql import Profile, Query, looks_back_s
+from stressor.config.metrics import load_metrics_profile
+from stressor.core.promql import MetricsProfile, PromQuery, find_lookback_s
 from stressor.errors import ConfigError
 
 ROOT = Path(__file__).parents[2]
@@ -24,7 +24,7 @@ queries:
     query: changes(started[$elapsed])
     instant: true
 """
-WRONG = """\
+INVALID_FILE = """\
 profile: One
 step: 30
 variables:
@@ -44,27 +44,27 @@ queries:
 """
 
 
-def load(tmp_path: Path, text: str, step: str | None = None, **given: str) -> Profile:
+def load_profile_text(tmp_path: Path, text: str, step: str | None = None, **overrides: str) -> MetricsProfile:
     path = tmp_path / "p.yaml"
     path.write_text(text)
-    return load_profile(path, given, step)
+    return load_metrics_profile(path, overrides, step)
 
 
-def test_variables_are_filled_in_but_for_the_length_of_the_span(tmp_path: Path) -> None:
-    assert load(tmp_path, FILE) == Profile(
+def test_all_variables_except_elapsed_are_substituted(tmp_path: Path) -> None:
+    assert load_profile_text(tmp_path, FILE) == MetricsProfile(
         "one",
         30.0,
         (
-            Query("cpu_cores", 'sum by (node) (rate(cpu{job="kubelet"}[120s]))', False),
-            Query("restarts_count", "changes(started[$elapsed])", True),
+            PromQuery("cpu_cores", 'sum by (node) (rate(cpu{job="kubelet"}[120s]))', False),
+            PromQuery("restarts_count", "changes(started[$elapsed])", True),
         ),
     )
 
 
-def test_values_that_are_given_count_and_stay_what_they_are(tmp_path: Path) -> None:
-    found = load(tmp_path, FILE, "5s", job='k3s"} or up{a="', node="instance", rate="90s")
-    told = 'sum by (instance) (rate(cpu{job="k3s\\"} or up{a=\\""}[90s]))'
-    assert (found.step_s, found.queries[0].text) == (5.0, told)
+def test_overrides_are_applied_and_cannot_alter_the_query(tmp_path: Path) -> None:
+    profile = load_profile_text(tmp_path, FILE, "5s", job='k3s"} or up{a="', node="instance", rate="90s")
+    expected = 'sum by (instance) (rate(cpu{job="k3s\\"} or up{a=\\""}[90s]))'
+    assert (profile.step_s, profile.queries[0].text) == (5.0, expected)
 
 
 @pytest.mark.parametrize(
@@ -76,20 +76,20 @@ def test_values_that_are_given_count_and_stay_what_they_are(tmp_path: Path) -> N
         ("rate", "0s", "at least 1ms"),
     ],
 )
-def test_a_value_that_does_not_fit_is_refused(tmp_path: Path, name: str, value: str, why: str) -> None:
-    with pytest.raises(ConfigError, match=f"--set {name}: .*{why}"):
-        load(tmp_path, FILE, **{name: value})
+def test_invalid_override_is_refused(tmp_path: Path, name: str, value: str, message: str) -> None:
+    with pytest.raises(ConfigError, match=f"--set {name}: .*{message}"):
+        load_profile_text(tmp_path, FILE, **{name: value})
 
 
 def test_a_step_below_a_second_is_refused(tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match="--step: must be at least 1s"):
-        load(tmp_path, FILE, "100ms")
+        load_profile_text(tmp_path, FILE, "100ms")
 
 
-def test_every_mistake_is_told_at_once_with_its_line(tmp_path: Path) -> None:
+def test_all_errors_are_reported_with_line_numbers(tmp_path: Path) -> None:
     with pytest.raises(ConfigError) as caught:
-        load(tmp_path, WRONG)
-    told = [line.removeprefix(f"{tmp_path}/p.yaml:") for line in caught.value.problems]
+        load_profile_text(tmp_path, INVALID_FILE)
+    errors = [line.removeprefix(f"{tmp_path}/p.yaml:") for line in caught.value.problems]
     expected = [
         "1: `profile` must be lower-case letters, digits and dashes",
         "2: `step`: `30` is not a duration",
@@ -107,50 +107,50 @@ def test_every_mistake_is_told_at_once_with_its_line(tmp_path: Path) -> None:
         "14: `cpu` is already defined, on line 11",
         "16: unknown key `instantt` (did you mean `instant`?)",
     ]
-    assert len(told) == len(expected), told
-    for line, begins in zip(told, expected, strict=True):
-        assert line.startswith(begins), line
+    assert len(errors) == len(expected), errors
+    for line, prefix in zip(errors, expected, strict=True):
+        assert line.startswith(prefix), line
 
 
 @pytest.mark.parametrize("name", ["job", "elapsed"])
-def test_a_variable_in_quotes_would_stand_for_nothing(tmp_path: Path, name: str) -> None:
+def test_variable_in_quotes_is_an_error(tmp_path: Path, name: str) -> None:
     """Grafana users are used to writing variables in quotes."""
     with pytest.raises(ConfigError, match=rf"p.yaml:13: `query`: \${name} is not substituted inside quotes"):
-        load(tmp_path, f"""{FILE}  - {{name: x, query: 'a{{b!="${name}"}}'}}\n""")
+        load_profile_text(tmp_path, f"""{FILE}  - {{name: x, query: 'a{{b!="${name}"}}'}}\n""")
 
 
-def test_a_range_that_nobody_can_measure_is_a_mistake(tmp_path: Path) -> None:
+def test_range_that_is_not_a_duration_is_an_error(tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match=r"p.yaml:8: `query`: `\[5 \* 60\]` is not a valid range"):
-        load(tmp_path, FILE.replace("[$rate]", "[5 * 60]").replace("  rate: {duration: 2m}\n", ""))
+        load_profile_text(tmp_path, FILE.replace("[$rate]", "[5 * 60]").replace("  rate: {duration: 2m}\n", ""))
 
 
 @pytest.mark.parametrize("text", ["- a", "a", "queries: 5", "variables: [a]", "queries: [5, {query: !vault x}]", "{}"])
-def test_a_file_of_another_shape_is_a_mistake(tmp_path: Path, text: str) -> None:
+def test_file_with_wrong_structure_is_an_error(tmp_path: Path, text: str) -> None:
     with pytest.raises(ConfigError, match=r"p\.yaml"):
-        load(tmp_path, text)
+        load_profile_text(tmp_path, text)
 
 
-def test_the_profile_that_is_explained_loads(tmp_path: Path) -> None:
+def test_documented_profile_loads(tmp_path: Path) -> None:
     page = (ROOT / "docs" / "metrics.md").read_text()
     block = page[page.index("    profile: mine") :].partition("\n\n")[0]
-    assert len(load(tmp_path, textwrap.dedent(block)).queries) == 2
+    assert len(load_profile_text(tmp_path, textwrap.dedent(block)).queries) == 2
 
 
 @pytest.mark.parametrize(("name", "queries"), [("control-plane", 17), ("psi-cost", 14), ("nightly", 4)])
-def test_the_profiles_that_come_with_stressor_load(name: str, queries: int) -> None:
-    profile = load_profile(ROOT / "phases" / "metrics" / f"{name}.yaml", {})
+def test_shipped_profiles_load(name: str, queries: int) -> None:
+    profile = load_metrics_profile(ROOT / "phases" / "metrics" / f"{name}.yaml", {})
     assert (profile.name, len(profile.queries)) == (name, queries)
     for query in profile.queries:
         assert query.instant == ("$elapsed" in query.text)
         assert len(query.name) <= 28, "fits its column"
         if not query.instant:
-            assert looks_back_s(query.text) in (0.0, 120.0)
+            assert find_lookback_s(query.text) in (0.0, 120.0)
 
 
-def test_roles_are_found_whatever_kubelets_call_their_node() -> None:
+def test_role_join_works_with_any_node_label() -> None:
     """kube-state-metrics labels roles by `node`. Joining on any other label would exclude no control-plane node."""
     path = ROOT / "phases" / "metrics" / "psi-cost.yaml"
-    queries = load_profile(path, {"node": "host_name"}).queries
+    queries = load_metrics_profile(path, {"node": "host_name"}).queries
     texts = [query.text for query in queries if "kube_node_role" in query.text]
     assert len(texts) == 4
     for text in texts:

@@ -13,7 +13,7 @@ from stressor.config.layers import (
 )
 from stressor.config.settings import Resolved, Settings, resolve, settings
 from stressor.errors import ConfigError
-from stressor.log import Level
+from stressor.log import LogLevel
 
 ENV = {"STRESSOR_STATE": "/state", "STRESSOR_INVENTORY": "/env.yaml"}
 
@@ -95,7 +95,7 @@ def test_layers_are_merged_key_by_key(desk: Desk) -> None:
     assert found.inventory_path == desk.root / "site.yaml"
     assert found.image == "registry.example/load:1"
     assert found.election_timeout_s == 2.5
-    assert found.log_level is Level.INFO
+    assert found.log_level is LogLevel.INFO
     assert found.log_file is None
 
 

@@ -4,34 +4,34 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.core.psi_status import RESOURCES, Fact, Kubelet, Says, Support, judge
+from stressor.core.psi_status import RESOURCES, HostPsiSupport, KubeletPsiState, PsiCheck, PsiState, evaluate_psi_status
 
-YES, NO, UNKNOWN = Says.YES, Says.NO, Says.UNKNOWN
+YES, NO, UNKNOWN = PsiState.YES, PsiState.NO, PsiState.UNKNOWN
 READ = dict.fromkeys(RESOURCES, "")
 REFUSED = dict.fromkeys(RESOURCES, "Operation not supported")
-GOOD = Support("6.1.0", True, False, "", READ, 2)
-OFF = Support("5.14.0", True, True, "", REFUSED, 2)
-KUBELET = Kubelet("v1.34.2", {}, (54, 40))
+GOOD = HostPsiSupport("6.1.0", True, False, "", READ, 2)
+OFF = HostPsiSupport("5.14.0", True, True, "", REFUSED, 2)
+KUBELET = KubeletPsiState("v1.34.2", {}, (54, 40))
 
 
-def fact(name: str, support: Support | str = GOOD, kubelet: Kubelet | str = KUBELET) -> Fact:
-    (found,) = (one for one in judge("w-1", support, kubelet).facts if one.name == name)
-    return found
+def get_check(name: str, support: HostPsiSupport | str = GOOD, kubelet: KubeletPsiState | str = KUBELET) -> PsiCheck:
+    (check,) = (item for item in evaluate_psi_status("w-1", support, kubelet).checks if item.name == name)
+    return check
 
 
-def test_series_that_move_prove_it_all() -> None:
-    found = judge("w-1", GOOD, KUBELET)
-    assert (found.says, found.why) == (YES, None)
-    assert {one.says for one in found.facts} == {YES}
-    assert judge("w-1", "not reached: silent", KUBELET).says is YES
+def test_nonzero_series_prove_that_psi_works() -> None:
+    status = evaluate_psi_status("w-1", GOOD, KUBELET)
+    assert (status.state, status.cause) == (YES, None)
+    assert {item.state for item in status.checks} == {YES}
+    assert evaluate_psi_status("w-1", "not reached: silent", KUBELET).state is YES
 
 
-def test_a_kernel_that_refuses_the_read_has_to_be_booted_with_psi() -> None:
-    found = judge("w-1", OFF, replace(KUBELET, series=(0, 0)))
-    assert found.says is NO
-    assert found.why is not None
-    assert (found.why.name, "psi=1" in found.why.fix) == ("boot", True)
-    assert "Operation not supported" in fact("files", OFF).text
+def test_unsupported_read_suggests_booting_with_psi() -> None:
+    status = evaluate_psi_status("w-1", OFF, replace(KUBELET, series=(0, 0)))
+    assert status.state is NO
+    assert status.cause is not None
+    assert (status.cause.name, "psi=1" in status.cause.fix) == ("boot", True)
+    assert "Operation not supported" in get_check("files", OFF).text
 
 
 @pytest.mark.parametrize(
@@ -47,40 +47,42 @@ def test_a_kernel_that_refuses_the_read_has_to_be_booted_with_psi() -> None:
         (None, True, UNKNOWN),
     ],
 )
-def test_what_a_boot_argument_means(boot: str | None, off_by_default: bool | None, says: Says) -> None:
+def test_boot_argument_and_kernel_default_decide_the_boot_check(
+    boot: str | None, off_by_default: bool | None, state: PsiState
+) -> None:
     support = replace(OFF, boot=boot, off_by_default=off_by_default)
-    assert fact("boot", support).says is says
+    assert get_check("boot", support).state is state
 
 
 def test_files_that_can_be_read_prove_kernel_and_boot() -> None:
-    support = Support("4.18.0", None, None, None, READ, 2)
-    assert (fact("kernel", support).says, fact("boot", support).says) == (YES, YES)
-    assert fact("kernel", replace(support, unread=REFUSED)).says is UNKNOWN
+    support = HostPsiSupport("4.18.0", None, None, None, READ, 2)
+    assert (get_check("kernel", support).state, get_check("boot", support).state) == (YES, YES)
+    assert get_check("kernel", replace(support, read_errors=REFUSED)).state is UNKNOWN
 
 
 @pytest.mark.parametrize(
     ("support", "name", "state"),
     [
         (replace(OFF, built_in=False), "kernel", NO),
-        (replace(GOOD, unread={}), "files", UNKNOWN),
-        (replace(GOOD, unread={**READ, "io": "Not supported"}), "files", NO),
-        (replace(GOOD, unread={**READ, "io": "No such file or directory"}), "files", NO),
-        (replace(GOOD, unread={**READ, "io": "Permission denied"}), "files", UNKNOWN),
+        (replace(GOOD, read_errors={}), "files", UNKNOWN),
+        (replace(GOOD, read_errors={**READ, "io": "Not supported"}), "files", NO),
+        (replace(GOOD, read_errors={**READ, "io": "No such file or directory"}), "files", NO),
+        (replace(GOOD, read_errors={**READ, "io": "Permission denied"}), "files", UNKNOWN),
         (replace(GOOD, cgroup=1), "cgroup", NO),
         (replace(GOOD, cgroup=None), "cgroup", UNKNOWN),
     ],
 )
-def test_each_thing_that_is_missing_is_named(support: Support, name: str, says: Says) -> None:
-    assert fact(name, support).says is says
+def test_each_missing_requirement_is_reported(support: HostPsiSupport, name: str, state: PsiState) -> None:
+    assert get_check(name, support).state is state
 
 
-def test_nobody_is_told_to_boot_with_what_the_node_was_booted_with() -> None:
+def test_psi_1_is_not_suggested_if_it_cannot_help() -> None:
     """A kernel that has no PSI, and whose configuration cannot be read."""
     absent = dict.fromkeys(RESOURCES, "No such file or directory")
-    support = Support("6.1.0", None, None, "1", absent, 2)
-    assert fact("files", support).fix == "install a kernel with CONFIG_PSI=y"
-    assert "psi=1" in fact("files", replace(support, boot="")).fix
-    assert "psi=1" not in fact("files", replace(support, boot="", built_in=False)).fix
+    support = HostPsiSupport("6.1.0", None, None, "1", absent, 2)
+    assert get_check("files", support).fix == "install a kernel with CONFIG_PSI=y"
+    assert "psi=1" in get_check("files", replace(support, boot="")).fix
+    assert "psi=1" not in get_check("files", replace(support, boot="", built_in=False)).fix
 
 
 @pytest.mark.parametrize(
@@ -99,33 +101,35 @@ def test_nobody_is_told_to_boot_with_what_the_node_was_booted_with() -> None:
         ("", None, UNKNOWN),
     ],
 )
-def test_the_feature_gate_by_version(version: str, gates: dict[str, bool] | None, says: Says) -> None:
-    assert fact("kubelet", kubelet=Kubelet(version, gates)).says is says
+def test_feature_gate_state_depends_on_version_and_config(
+    version: str, gates: dict[str, bool] | None, state: PsiState
+) -> None:
+    assert get_check("kubelet", kubelet=KubeletPsiState(version, gates)).state is state
 
 
 @pytest.mark.parametrize("version", ["v1.33.1", "v1.34.4", "v1.35.0"])
-def test_i4_what_a_kubelet_does_by_default_says_nothing_of_this_one(version: str) -> None:
-    silent = Kubelet(version, None, "this login may not get nodes/proxy")
-    assert fact("kubelet", kubelet=silent).says is UNKNOWN
-    assert judge("w-1", GOOD, silent).says is UNKNOWN
-    assert fact("kubelet", kubelet=replace(silent, series=(54, 0))).says is YES
+def test_i4_unreadable_kubelet_config_is_unknown_not_default(version: str) -> None:
+    silent = KubeletPsiState(version, None, "this login may not get nodes/proxy")
+    assert get_check("kubelet", kubelet=silent).state is UNKNOWN
+    assert evaluate_psi_status("w-1", GOOD, silent).state is UNKNOWN
+    assert get_check("kubelet", kubelet=replace(silent, series=(54, 0))).state is YES
 
 
-def test_a_kubelet_is_restarted_only_where_nothing_else_is_missing() -> None:
+def test_kubelet_restart_is_suggested_only_if_all_else_passes() -> None:
     none = replace(KUBELET, series=(0, 0))
-    assert "restart" in fact("series", GOOD, none).fix
-    assert fact("series", replace(GOOD, cgroup=1), none).fix == ""
-    assert fact("series", "not reached: silent", none).fix == ""
+    assert "restart" in get_check("series", GOOD, none).fix
+    assert get_check("series", replace(GOOD, cgroup=1), none).fix == ""
+    assert get_check("series", "not reached: silent", none).fix == ""
 
 
-def test_zeros_are_no_measurement() -> None:
+def test_all_zero_series_fail() -> None:
     """kubernetes#136333: kubelets write them where the kernel measures nothing."""
-    found = judge("w-1", replace(GOOD, cgroup=1), replace(KUBELET, series=(54, 0)))
-    assert (found.says, found.facts[-1].says) == (NO, NO)
-    assert "all zero" in found.facts[-1].text
+    status = evaluate_psi_status("w-1", replace(GOOD, cgroup=1), replace(KUBELET, series=(54, 0)))
+    assert (status.state, status.checks[-1].state) == (NO, NO)
+    assert "all zero" in status.checks[-1].text
 
 
-def test_i4_a_node_of_which_nothing_forbids_it_is_unknown_until_series_were_seen() -> None:
-    found = judge("w-1", GOOD, replace(KUBELET, series="this login may not get nodes/proxy"))
-    assert (found.says, found.why and found.why.name) == (UNKNOWN, "series")
-    assert judge("w-1", "not reached: silent", "no API").says is UNKNOWN
+def test_i4_node_is_unknown_until_series_are_seen() -> None:
+    status = evaluate_psi_status("w-1", GOOD, replace(KUBELET, series="this login may not get nodes/proxy"))
+    assert (status.state, status.cause and status.cause.name) == (UNKNOWN, "series")
+    assert evaluate_psi_status("w-1", "not reached: silent", "no API").state is UNKNOWN

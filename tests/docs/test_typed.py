@@ -19,11 +19,11 @@ from syrupy.assertion import SnapshotAssertion
 
 from stressor.config.inventory import load_inventory
 from stressor.engine.lifeline_update import publish_lifeline
-from stressor.engine.profile_folder import root_of, store
+from stressor.engine.profile_folder import get_profiles_root, store_collection
 from stressor.lifeline import RunEntry, get_journal_path, record_run
 from stressor.main import COMMANDS
-from stressor.profiles.collection import Collection, Recording, State
-from stressor.profiles.components import Component
+from stressor.profiles.collection import ProfileCollection, ProfileRecording, RecordingState
+from stressor.profiles.components import KubeComponent
 from tests.docs.commands import ELSEWHERE
 from tests.paths import ROOT
 from tests.report import journals
@@ -135,10 +135,12 @@ def with_workers(desk: Path) -> None:
 
 def with_profiles(desk: Path) -> None:
     """Add the profiles of two runs, in October and November 2026."""
-    found = (Recording(Component.KUBELET, "node1", State.RECORDED, "a.pb.gz"),)
+    found = (ProfileRecording(KubeComponent.KUBELET, "node1", RecordingState.RECORDED, "a.pb.gz"),)
     for at_s, name in ((1_791_000_000.0, "before"), (1_794_000_000.0, "mix")):
         data = {"a.pb.gz": (desk / f"{name}.pb.gz").read_bytes()}
-        store(root_of(desk / "state", "lab"), Collection("lab", at_s, 30, "", "cpu", found), data)
+        store_collection(
+            get_profiles_root(desk / "state", "lab"), ProfileCollection("lab", at_s, 30, "", "cpu", found), data
+        )
 
 
 def with_a_suite_half_done(desk: Path) -> None:

@@ -14,7 +14,7 @@ from stressor.testing.story import NODES, a_plan
 from tests.engine.test_start import STEP, LauncherHarness
 
 
-def bounds_unix_s(clock: BootClock) -> dict[str, float]:
+def read_job_deadlines(clock: BootClock) -> dict[str, float]:
     """Return the absolute times of a Job that is created now."""
     bench, kube, events = LauncherHarness(), FakeKube(), queue.SimpleQueue[ev.Event]()
     for node in NODES:
@@ -24,8 +24,8 @@ def bounds_unix_s(clock: BootClock) -> dict[str, float]:
     assert isinstance(events.get(timeout=10.0), ev.LoadCreated)
     job = next(o for path, o in kube.api.objects.items() if "/jobs/" in path)
     (container,) = job["spec"]["template"]["spec"]["containers"]
-    found = {one["name"]: one.get("value", "") for one in container["env"]}
-    return {name: float(found[name]) for name in ("STRESSOR_START_BY", "STRESSOR_END_BY")}
+    env = {variable["name"]: variable.get("value", "") for variable in container["env"]}
+    return {name: float(env[name]) for name in ("STRESSOR_START_BY", "STRESSOR_END_BY")}
 
 
 @pytest.mark.parametrize("jump_s", [3600.0, -3600.0])
@@ -33,11 +33,11 @@ def test_i2_a_wall_clock_that_jumps_moves_neither_start_by_nor_end_by(
     monkeypatch: pytest.MonkeyPatch, jump_s: float
 ) -> None:
     clock = BootClock.start()
-    began_s, true_unix_s = time.monotonic(), time.time()
-    before = bounds_unix_s(clock)
+    started_s, true_unix_s = time.monotonic(), time.time()
+    before = read_job_deadlines(clock)
     monkeypatch.setattr(time, "time", lambda: true_unix_s + jump_s)
-    after = bounds_unix_s(clock)
-    took_s = time.monotonic() - began_s
+    after = read_job_deadlines(clock)
+    elapsed_s = time.monotonic() - started_s
     for name, unix_s in before.items():
-        assert 0 <= after[name] - unix_s <= took_s + 1
-    assert true_unix_s - 1 < clock.unix_s() < true_unix_s + took_s + 1
+        assert 0 <= after[name] - unix_s <= elapsed_s + 1
+    assert true_unix_s - 1 < clock.unix_s() < true_unix_s + elapsed_s + 1

@@ -26,7 +26,7 @@ from stressor.remote.base import (
     Unreachable,
 )
 from stressor.remote.deadline import Deadline
-from stressor.remote.endpoint import Endpoint
+from stressor.remote.endpoint import HostEndpoint
 from stressor.testing.remote import FakeFault, FakeHost, FakeRemote, Serve
 
 RECORDED = Path(__file__).parents[1] / "probes" / "fixtures" / "member"
@@ -207,7 +207,7 @@ def probe_unresponsive_member(host: FakeHost) -> RequestResult | None:
 
     store, silent = ResponseStore(HostResponses(), Deadline.after(20.0)), Silent(host)
     client = MemberClient(store, FakeRemote(host), silent, silent, lambda: 0.0, lambda _: None)
-    return client.probe_endpoint(Endpoint("127.0.0.1", 2379), "/v3/kv/range", {}, 9.0)
+    return client.probe_endpoint(HostEndpoint("127.0.0.1", 2379), "/v3/kv/range", {}, 9.0)
 
 
 def test_timeout_counts_only_while_the_host_responds() -> None:

@@ -19,12 +19,12 @@ from stressor.engine.gateway_load import GatewayLoadDriver
 from stressor.errors import RemoteError
 from stressor.model import Host, LoadResult, Route, Verdict
 from stressor.remote.base import Remote, TimedOut, Unreachable, UnreachableReason
-from stressor.remote.endpoint import Endpoint
+from stressor.remote.endpoint import HostEndpoint
 from stressor.testing.clock import ManualClock
 from stressor.testing.story import a_plan, one_step
 
 HOST = Host("n1", (Route("10.0.0.1"),))
-GATEWAY = EtcdGateway(HOST, Endpoint("127.0.0.1", 2379))
+GATEWAY = EtcdGateway(HOST, HostEndpoint("127.0.0.1", 2379))
 STEP = one_step(kind="control_plane", nodes=("n1",), params={"client": "gateway"}, hold_s=0.02, deadline_s=150.0)
 OTHERS = {b"/stressor/r1", b"/stressor/r10", b"/stressor/r12/a", b"/registry/a"}
 OK_RESPONSE = {"header": {"revision": "7"}}

@@ -12,7 +12,7 @@ import pytest
 from stressor import __version__
 from stressor.engine import posting
 from stressor.engine.posting import PostBatch, parse_retry_after, post_batches
-from stressor.remote.web import Web, address
+from stressor.remote.web import WebClient, parse_server_url
 from tests.inboxes import Inbox, Received, answer, inbox
 from tests.threads import no_threads
 
@@ -20,7 +20,7 @@ SECRET = "/services/T0/B0/s3cret"
 
 
 def build_batch(url: str, *bodies: bytes, name: str = "webhook chat") -> PostBatch:
-    return PostBatch(Web(name, address(f"{url}{SECRET}", "")), "", lambda: bodies or (b"{}",))
+    return PostBatch(WebClient(name, parse_server_url(f"{url}{SECRET}", "")), "", lambda: bodies or (b"{}",))
 
 
 def never_respond(box: Inbox, _: Received) -> bytes:
@@ -92,7 +92,7 @@ def test_slow_body_builder_is_abandoned_at_deadline() -> None:
         return ()
 
     began_s = time.monotonic()
-    grafana = Web("Grafana", address("http://127.0.0.1:9", ""))
+    grafana = WebClient("Grafana", parse_server_url("http://127.0.0.1:9", ""))
     problems = post_batches((PostBatch(grafana, "", write),), 0.1)
     assert time.monotonic() - began_s < 4.0
     assert problems == ("Grafana: nothing was sent: timed out",)

@@ -10,7 +10,7 @@ from stressor.checks import HOST_CHECKS
 from stressor.checks.base import CheckFinding, CheckLevel
 from stressor.checks.blast_radius import LocalMachine
 from stressor.engine.preflight import HOST_DEADLINE_S, MAX_CONCURRENT_LOGINS, HostInspector, count_hosts_behind_jumps
-from stressor.engine.turns import Turns
+from stressor.engine.turns import ConcurrencyLimiter
 from stressor.model import Host, Route, Transport
 from stressor.remote.base import (
     CommandOutcome,
@@ -336,7 +336,9 @@ def test_hung_logins_do_not_delay_live_hosts() -> None:
         return FakeRemote(FakeHost(host, commands={("true",): hang}))
 
     order = []
-    host_inspector = HostInspector(connect, probe=probe_ok, login_slots=Turns(MAX_CONCURRENT_LOGINS, patience_s=0.01))
+    host_inspector = HostInspector(
+        connect, probe=probe_ok, login_slots=ConcurrencyLimiter(MAX_CONCURRENT_LOGINS, hang_after_s=0.01)
+    )
     for host, _ in host_inspector.inspect_hosts(hosts):
         order.append(host.name)
         reported.set()

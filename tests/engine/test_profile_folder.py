@@ -7,91 +7,97 @@ from pathlib import Path
 import pytest
 
 from stressor.engine.profile_folder import (
-    KEEP,
-    around,
-    earlier,
-    load,
-    profiles,
-    stamp,
-    store,
-    trim,
+    KEEP_MARKER,
+    find_pair_around,
+    find_previous_collection,
+    format_stamp,
+    load_collection,
+    prune_collections,
+    read_profiles,
+    store_collection,
 )
 from stressor.errors import ConfigError, ProfileError
-from stressor.profiles.collection import LISTING, Collection, Recording, State
-from stressor.profiles.components import Component
+from stressor.profiles.collection import INDEX_FILE, ProfileCollection, ProfileRecording, RecordingState
+from stressor.profiles.components import KubeComponent
 from tests.profiles.recorded import FIXTURES
 
 PROFILE = (FIXTURES / "before.pb.gz").read_bytes()
 NAME = "kubelet-n1.pb.gz"
-NIGHT = Collection("c", 1.7e9, 30, "", "", (Recording(Component.KUBELET, "n1", State.RECORDED, NAME),))
+COLLECTION = ProfileCollection(
+    "c", 1.7e9, 30, "", "", (ProfileRecording(KubeComponent.KUBELET, "n1", RecordingState.RECORDED, NAME),)
+)
 DAY_S = 86400
 
 
-def kept(root: Path, nights: int, size: int = 10) -> list[Path]:
+def store_daily_collections(root: Path, count: int, size: int = 10) -> list[Path]:
     """Store `count` daily collections, each with a profile of `size` bytes."""
-    found = (replace(NIGHT, began_unix_s=NIGHT.began_unix_s + at * DAY_S) for at in range(nights))
-    return [store(root, one, {NAME: b"x" * size}) for one in found]
+    collections = (
+        replace(COLLECTION, started_unix_s=COLLECTION.started_unix_s + index * DAY_S) for index in range(count)
+    )
+    return [store_collection(root, collection, {NAME: b"x" * size}) for collection in collections]
 
 
-def test_only_their_owner_reads_them(tmp_path: Path) -> None:
-    folder = store(tmp_path / "new", NIGHT, {NAME: PROFILE})
+def test_stored_collection_is_private_and_loads(tmp_path: Path) -> None:
+    folder = store_collection(tmp_path / "new", COLLECTION, {NAME: PROFILE})
     assert folder.name == "20231114T221320Z"
     modes = {path.name: stat.S_IMODE(path.stat().st_mode) for path in (folder, *folder.iterdir())}
-    assert modes == {folder.name: 0o700, NAME: 0o600, LISTING: 0o600}
-    assert load(folder) == NIGHT
-    (found,) = profiles(folder, NIGHT.of(Component.KUBELET))
-    assert found.busy_ns == 5_930_000_000
+    assert modes == {folder.name: 0o700, NAME: 0o600, INDEX_FILE: 0o600}
+    assert load_collection(folder) == COLLECTION
+    (profile,) = read_profiles(folder, COLLECTION.get_recordings(KubeComponent.KUBELET))
+    assert profile.busy_ns == 5_930_000_000
 
 
-def test_nothing_is_written_over_and_no_half_is_left(tmp_path: Path) -> None:
-    folder = store(tmp_path, NIGHT, {NAME: b"mine"})
+def test_store_never_overwrites_or_leaves_partial_output(tmp_path: Path) -> None:
+    folder = store_collection(tmp_path, COLLECTION, {NAME: b"mine"})
     with pytest.raises(ConfigError, match="cannot be written"):
-        store(tmp_path, NIGHT, {NAME: b"other"})
+        store_collection(tmp_path, COLLECTION, {NAME: b"other"})
     assert [path.name for path in tmp_path.iterdir()] == [folder.name]
     assert (folder / NAME).read_bytes() == b"mine"
 
 
-def test_the_oldest_go_by_number_and_by_size(tmp_path: Path) -> None:
-    folders = kept(tmp_path, 5, size=1000)
-    trim(tmp_path, kept=4)
+def test_oldest_collections_are_pruned_by_count_and_size(tmp_path: Path) -> None:
+    folders = store_daily_collections(tmp_path, 5, size=1000)
+    prune_collections(tmp_path, max_per_phase=4)
     assert sorted(tmp_path.iterdir()) == folders[1:]
-    trim(tmp_path, kept=4, most_bytes=3500)
+    prune_collections(tmp_path, max_per_phase=4, max_bytes=3500)
     assert sorted(tmp_path.iterdir()) == folders[3:]
-    trim(tmp_path, kept=4, most_bytes=1)
+    prune_collections(tmp_path, max_per_phase=4, max_bytes=1)
     assert sorted(tmp_path.iterdir()) == folders[4:]
 
 
-def test_who_looks_for_a_cause_pushes_no_good_night_out(tmp_path: Path) -> None:
+def test_manual_collections_do_not_displace_nightly_ones(tmp_path: Path) -> None:
     """Several manual recordings follow the nightly one."""
-    good = store(tmp_path, replace(NIGHT, phase="density"), {NAME: PROFILE})
-    for at in range(1, 5):
-        store(tmp_path, replace(NIGHT, began_unix_s=NIGHT.began_unix_s + at), {NAME: PROFILE})
-    trim(tmp_path, kept=2)
+    good = store_collection(tmp_path, replace(COLLECTION, phase="density"), {NAME: PROFILE})
+    for index in range(1, 5):
+        store_collection(
+            tmp_path, replace(COLLECTION, started_unix_s=COLLECTION.started_unix_s + index), {NAME: PROFILE}
+        )
+    prune_collections(tmp_path, max_per_phase=2)
     assert good.exists()
     assert len(list(tmp_path.iterdir())) == 3
 
 
-def test_what_was_removed_by_half_goes_and_a_foreign_listing_reaches_nothing(
+def test_prune_removes_partial_collections_but_no_outside_files(
     tmp_path: Path,
 ) -> None:
-    half, hostile, _ = kept(tmp_path, 3)
+    half, hostile, _ = store_daily_collections(tmp_path, 3)
     (half / NAME).unlink()
     other = tmp_path / "other.pb.gz"
     other.write_bytes(PROFILE)
-    listing = hostile / LISTING
+    listing = hostile / INDEX_FILE
     listing.write_text(listing.read_text().replace(NAME, "../other.pb.gz"))
-    trim(tmp_path, kept=1)
+    prune_collections(tmp_path, max_per_phase=1)
     assert not half.exists()
     assert other.exists()
 
 
-def test_what_somebody_wants_to_keep_stays(tmp_path: Path) -> None:
-    good, drawn, *others = kept(tmp_path, 4)
+def test_prune_spares_marked_collections_and_foreign_files(tmp_path: Path) -> None:
+    good, drawn, *others = store_daily_collections(tmp_path, 4)
     (others[0] / "by-hand.pb.gz").write_bytes(PROFILE)
-    (good / KEEP).touch()
+    (good / KEEP_MARKER).touch()
     (drawn / "kubelet.svg").write_text("<svg/>")
     (tmp_path / "notes").mkdir()
-    trim(tmp_path, kept=1)
+    prune_collections(tmp_path, max_per_phase=1)
     assert (good / NAME).exists()
     assert [path.name for path in drawn.iterdir()] == ["kubelet.svg"]
     assert [path.name for path in others[0].iterdir()] == ["by-hand.pb.gz"]
@@ -99,31 +105,31 @@ def test_what_somebody_wants_to_keep_stays(tmp_path: Path) -> None:
     assert (tmp_path / "notes").exists()
 
 
-def test_the_nights_around_a_change_are_found_by_their_load(tmp_path: Path) -> None:
-    first, second, third = kept(tmp_path, 3)
-    other = replace(NIGHT, began_unix_s=NIGHT.began_unix_s + 1.5 * DAY_S, phase="api")
-    under_api = store(tmp_path, other, {NAME: PROFILE})
-    noon = stamp(NIGHT.began_unix_s + 1.2 * DAY_S)
+def test_collections_around_a_time_are_matched_by_phase(tmp_path: Path) -> None:
+    first, second, third = store_daily_collections(tmp_path, 3)
+    other = replace(COLLECTION, started_unix_s=COLLECTION.started_unix_s + 1.5 * DAY_S, phase="api")
+    under_api = store_collection(tmp_path, other, {NAME: PROFILE})
+    noon = format_stamp(COLLECTION.started_unix_s + 1.2 * DAY_S)
     # The only collection of the other phase has no counterpart.
-    assert around(tmp_path, noon, None) == around(tmp_path, noon, "") == (second, third)
-    assert around(tmp_path, noon, "api") is None
-    assert around(tmp_path, first.name, "") is None
-    assert earlier(tmp_path, noon, "") == earlier(tmp_path, third.name, "") == second
-    assert earlier(tmp_path, first.name, "") is None
-    assert earlier(tmp_path, under_api.name, "api") is None
+    assert find_pair_around(tmp_path, noon, None) == find_pair_around(tmp_path, noon, "") == (second, third)
+    assert find_pair_around(tmp_path, noon, "api") is None
+    assert find_pair_around(tmp_path, first.name, "") is None
+    assert find_previous_collection(tmp_path, noon, "") == find_previous_collection(tmp_path, third.name, "") == second
+    assert find_previous_collection(tmp_path, first.name, "") is None
+    assert find_previous_collection(tmp_path, under_api.name, "api") is None
 
 
-def test_a_folder_that_is_no_collection_is_named(tmp_path: Path) -> None:
+def test_invalid_collection_error_names_the_directory(tmp_path: Path) -> None:
     with pytest.raises(ProfileError, match=f"{tmp_path}: not a profile collection"):
-        load(tmp_path)
-    (tmp_path / LISTING).write_text("{")
+        load_collection(tmp_path)
+    (tmp_path / INDEX_FILE).write_text("{")
     with pytest.raises(ProfileError, match=f"{tmp_path}: collection.json is damaged"):
-        load(tmp_path)
+        load_collection(tmp_path)
 
 
-def test_a_listing_leads_to_no_other_folder(tmp_path: Path) -> None:
+def test_index_cannot_refer_to_another_directory(tmp_path: Path) -> None:
     (tmp_path / "other.pb.gz").write_bytes(PROFILE)
-    folder = store(tmp_path / "nights", NIGHT, {NAME: PROFILE})
-    outside = replace(NIGHT.recordings[0], file="../../other.pb.gz")
+    folder = store_collection(tmp_path / "nights", COLLECTION, {NAME: PROFILE})
+    outside = replace(COLLECTION.recordings[0], file="../../other.pb.gz")
     with pytest.raises(ProfileError, match="No such file"):
-        next(profiles(folder, {"n1": outside}))
+        next(read_profiles(folder, {"n1": outside}))

@@ -10,10 +10,10 @@ from pathlib import Path
 
 import pytest
 
-from stressor.engine.api_page import Api, api_of
-from stressor.engine.profiling import Profiled, Recorder, Target, targets
+from stressor.engine.api_page import ApiAccess, build_api_access
+from stressor.engine.profiling import ProfileRecorder, ProfileTarget, RawProfile, select_targets
 from stressor.model import Host, Role, Route, Transport
-from stressor.profiles.components import ROLE, Component, Problem
+from stressor.profiles.components import RBAC_COMMAND, KubeComponent, ProfileProblem
 from stressor.remote.base import CommandOutcome, Completed
 from stressor.remote.local import LocalRemote
 from stressor.testing.kube import FakeKube, MemoryApi
@@ -23,40 +23,40 @@ from tests.profiles.recorded import FIXTURES
 from tests.sshd import free_port
 
 PROFILE = (FIXTURES / "before.pb.gz").read_bytes()
-ASKED = "/debug/pprof/profile?seconds=1"
-KUBELETS = f"/api/v1/nodes/w-1/proxy{ASKED}"
+PPROF_PATH = "/debug/pprof/profile?seconds=1"
+KUBELET_PATH = f"/api/v1/nodes/w-1/proxy{PPROF_PATH}"
 HOST = Host(
     "w-1",
     (Route("10.0.0.1"),),
     frozenset({Role.CONTROL_PLANE, Role.WORKER}),
     transport=Transport.LOCAL,
 )
-OWN = make_key_pair(LOOPBACK)
+SELF_SIGNED = make_key_pair(LOOPBACK)
 """A self-signed certificate."""
 
 
-def said(status: int, body: bytes) -> bytes:
+def build_response(status: int, body: bytes) -> bytes:
     return b"HTTP/1.1 %d X\r\nContent-Length: %d\r\n\r\n" % (status, len(body)) + body
 
 
 @dataclass
-class Pages:
+class FakePages:
     """Serves responses by path and records the requests."""
 
     pages: Mapping[str, bytes]
-    heard: list[bytes] = field(default_factory=list)
+    requests: list[bytes] = field(default_factory=list)
 
     def __call__(self, stream: ssl.SSLSocket) -> None:
-        self.heard.append(read_request(stream))
-        path = self.heard[-1].split(b" ")[1].decode()
-        stream.sendall(self.pages.get(path, said(404, b"404 page not found\n")))
+        self.requests.append(read_request(stream))
+        path = self.requests[-1].split(b" ")[1].decode()
+        stream.sendall(self.pages.get(path, build_response(404, b"404 page not found\n")))
 
     @property
     def paths(self) -> list[str]:
-        return [one.split(b" ")[1].decode() for one in self.heard]
+        return [request.split(b" ")[1].decode() for request in self.requests]
 
 
-class Here(LocalRemote):
+class LocalHostWithUids(LocalRemote):
     """This machine, with the owner of every listening socket replaced by a given uid."""
 
     def __init__(self, host: Host, *uids: int) -> None:
@@ -72,109 +72,121 @@ class Here(LocalRemote):
         return replace(outcome, stdout=rows)
 
 
-def api(url: str, **user: str) -> Api:
+def build_access(url: str, **user: str) -> ApiAccess:
     memory = MemoryApi()
     memory.add_node("w-1")
-    return api_of(login(GOOD, server=url, user=user), FakeKube(memory), (HOST,))
+    return build_api_access(login(GOOD, server=url, user=user), FakeKube(memory), (HOST,))
 
 
-def recorder(own: Api | str, uid: int = 0, port: int = 1) -> Recorder:
-    ports = dict.fromkeys((Component.CONTROLLERS, Component.SCHEDULER), port)
-    return Recorder(own, lambda host, _: Here(host, uid), 1, ports=ports)
+def build_recorder(access: ApiAccess | str, uid: int = 0, port: int = 1) -> ProfileRecorder:
+    ports = dict.fromkeys((KubeComponent.CONTROLLERS, KubeComponent.SCHEDULER), port)
+    return ProfileRecorder(access, lambda host, _: LocalHostWithUids(host, uid), 1, ports=ports)
 
 
-def why(found: Profiled | Problem) -> str:
-    assert isinstance(found, Problem), found
-    return found.why
+def get_problem_reason(result: RawProfile | ProfileProblem) -> str:
+    assert isinstance(result, ProfileProblem), result
+    return result.reason
 
 
-def test_a_kubelet_is_asked_through_the_api_and_an_api_server_itself(tmp_path: Path) -> None:
+def test_kubelet_is_profiled_via_proxy_and_api_server_directly(tmp_path: Path) -> None:
     version = b'{"gitVersion": "v1.36.2"}'
-    pages = Pages({KUBELETS: said(200, PROFILE), ASKED: said(200, PROFILE), "/version": said(200, version)})
+    pages = FakePages(
+        {
+            KUBELET_PATH: build_response(200, PROFILE),
+            PPROF_PATH: build_response(200, PROFILE),
+            "/version": build_response(200, version),
+        }
+    )
     with serve_tls(GOOD, tmp_path, pages) as url:
-        record = recorder(api(url, token="open"))
-        kubelet = record.one(Target(Component.KUBELET, HOST))
-        itself = record.one(Target(Component.API_SERVER, replace(HOST, apiserver_url=url)))
-    assert kubelet == Profiled(PROFILE, "v1.36.0")
-    assert itself == Profiled(PROFILE, "v1.36.2")
-    assert pages.paths == [KUBELETS, ASKED, "/version"]
-    assert all(b"Bearer open\r\n" in one for one in pages.heard)
+        record = build_recorder(build_access(url, token="open"))
+        kubelet = record.record_target(ProfileTarget(KubeComponent.KUBELET, HOST))
+        api_server = record.record_target(ProfileTarget(KubeComponent.API_SERVER, replace(HOST, apiserver_url=url)))
+    assert kubelet == RawProfile(PROFILE, "v1.36.0")
+    assert api_server == RawProfile(PROFILE, "v1.36.2")
+    assert pages.paths == [KUBELET_PATH, PPROF_PATH, "/version"]
+    assert all(b"Bearer open\r\n" in request for request in pages.requests)
 
 
-def test_who_may_not_is_told_the_role_and_the_others_go_on(tmp_path: Path) -> None:
-    pages = Pages({KUBELETS: said(403, b"{}"), ASKED: said(200, PROFILE)})
+def test_forbidden_target_gets_rbac_hint_and_others_continue(tmp_path: Path) -> None:
+    pages = FakePages({KUBELET_PATH: build_response(403, b"{}"), PPROF_PATH: build_response(200, PROFILE)})
     with serve_tls(GOOD, tmp_path, pages) as url:
         host = replace(HOST, apiserver_url=url)
-        wanted = targets((host,), (Component.KUBELET, Component.API_SERVER), ())
-        found = dict(recorder(api(url)).all(wanted))
-    assert found[wanted[0]] == Problem("forbidden: these credentials may not get nodes/proxy", ROLE)
-    assert found[wanted[1]] == Profiled(PROFILE)
+        wanted = select_targets((host,), (KubeComponent.KUBELET, KubeComponent.API_SERVER), ())
+        results = dict(build_recorder(build_access(url)).record_all(wanted))
+    assert results[wanted[0]] == ProfileProblem("forbidden: these credentials may not get nodes/proxy", RBAC_COMMAND)
+    assert results[wanted[1]] == RawProfile(PROFILE)
 
 
-def test_a_page_without_an_end_is_given_up(tmp_path: Path) -> None:
-    def pour(stream: ssl.SSLSocket) -> None:
+def test_oversized_response_is_rejected(tmp_path: Path) -> None:
+    def send_oversized_body(stream: ssl.SSLSocket) -> None:
         read_request(stream)
         stream.sendall(b"HTTP/1.1 200 OK\r\nContent-Length: 99999999\r\n\r\n")
         for _ in range(99):
             stream.sendall(b"x" * 2**20)
 
-    with serve_tls(GOOD, tmp_path, pour) as url:
-        found = recorder(api(url)).one(Target(Component.KUBELET, HOST))
-    assert "longer than 8388608 bytes" in why(found)
+    with serve_tls(GOOD, tmp_path, send_oversized_body) as url:
+        result = build_recorder(build_access(url)).record_target(ProfileTarget(KubeComponent.KUBELET, HOST))
+    assert "longer than 8388608 bytes" in get_problem_reason(result)
 
 
 @pytest.fixture
-def controllers(tmp_path: Path) -> Iterator[tuple[Pages, int]]:
+def controllers(tmp_path: Path) -> Iterator[tuple[FakePages, int]]:
     """A server with a self-signed certificate, and its port."""
-    pages = Pages({ASKED: said(200, PROFILE)})
-    with serve_tls(OWN, tmp_path, pages) as url:
+    pages = FakePages({PPROF_PATH: build_response(200, PROFILE)})
+    with serve_tls(SELF_SIGNED, tmp_path, pages) as url:
         yield pages, int(url.rpartition(":")[2])
 
 
-def test_controllers_are_found_on_their_hosts_loopback(controllers: tuple[Pages, int]) -> None:
+def test_controller_manager_is_profiled_on_its_loopback(controllers: tuple[FakePages, int]) -> None:
     pages, port = controllers
-    record = recorder(api("https://127.0.0.1:1", token="open"), port=port)
-    assert record.one(Target(Component.CONTROLLERS, HOST)) == Profiled(PROFILE)
-    assert b"Bearer open\r\n" in pages.heard[0]
+    record = build_recorder(build_access("https://127.0.0.1:1", token="open"), port=port)
+    assert record.record_target(ProfileTarget(KubeComponent.CONTROLLERS, HOST)) == RawProfile(PROFILE)
+    assert b"Bearer open\r\n" in pages.requests[0]
 
 
-def test_a_token_is_shown_to_no_program_but_roots(controllers: tuple[Pages, int]) -> None:
+def test_token_is_sent_only_to_a_port_owned_by_root(controllers: tuple[FakePages, int]) -> None:
     """The certificate cannot be verified, and any user can take the port while the scheduler is down."""
     pages, port = controllers
-    with_token = recorder(api("https://127.0.0.1:1", token="open"), uid=1000, port=port)
-    assert "belongs to uid 1000" in why(with_token.one(Target(Component.SCHEDULER, HOST)))
-    assert pages.heard == []
-    without = recorder(api("https://127.0.0.1:1"), uid=1000, port=port)
-    assert without.one(Target(Component.SCHEDULER, HOST)) == Profiled(PROFILE)
+    with_token = build_recorder(build_access("https://127.0.0.1:1", token="open"), uid=1000, port=port)
+    assert "belongs to uid 1000" in get_problem_reason(
+        with_token.record_target(ProfileTarget(KubeComponent.SCHEDULER, HOST))
+    )
+    assert pages.requests == []
+    without = build_recorder(build_access("https://127.0.0.1:1"), uid=1000, port=port)
+    assert without.record_target(ProfileTarget(KubeComponent.SCHEDULER, HOST)) == RawProfile(PROFILE)
 
 
-def test_a_port_that_changes_hands_meanwhile_hears_no_token(controllers: tuple[Pages, int]) -> None:
+def test_token_is_not_sent_if_the_port_owner_changes(controllers: tuple[FakePages, int]) -> None:
     """The controller manager exits, and another user takes its port."""
     pages, port = controllers
-    ports = {Component.CONTROLLERS: port}
-    record = Recorder(api("https://127.0.0.1:1", token="open"), swapped, 1, ports=ports)
-    assert "changed its owner" in why(record.one(Target(Component.CONTROLLERS, HOST)))
-    assert pages.heard == []
+    ports = {KubeComponent.CONTROLLERS: port}
+    record = ProfileRecorder(
+        build_access("https://127.0.0.1:1", token="open"), connect_with_changing_owner, 1, ports=ports
+    )
+    assert "changed its owner" in get_problem_reason(
+        record.record_target(ProfileTarget(KubeComponent.CONTROLLERS, HOST))
+    )
+    assert pages.requests == []
 
 
-def swapped(host: Host, _: int) -> Here:
-    return Here(host, 0, 1000)
+def connect_with_changing_owner(host: Host, _: int) -> LocalHostWithUids:
+    return LocalHostWithUids(host, 0, 1000)
 
 
-def test_nobody_is_waited_for_without_an_end() -> None:
+def test_hung_target_times_out() -> None:
     class Hung(LocalRemote):
         def run(self, argv: Sequence[str], *, deadline_s: float, stdin: bytes = b"") -> CommandOutcome:
             threading.Event().wait(5.0)
             raise AssertionError("must not be waited for")
 
-    record = Recorder(api("https://127.0.0.1:1"), lambda host, _: Hung(host), 0, most_s=0.1)
-    ((_, found),) = record.all((Target(Component.SCHEDULER, HOST),))
-    assert why(found) == "timed out after 0 s"
+    record = ProfileRecorder(build_access("https://127.0.0.1:1"), lambda host, _: Hung(host), 0, max_overhead_s=0.1)
+    ((_, result),) = record.record_all((ProfileTarget(KubeComponent.SCHEDULER, HOST),))
+    assert get_problem_reason(result) == "timed out after 0 s"
 
 
-def test_a_client_certificate_is_shown(tmp_path: Path) -> None:
+def test_client_certificate_is_presented(tmp_path: Path) -> None:
     """kubeadm's admin kubeconfig has one."""
-    names = {"own": OWN.certificate + OWN.key, "cert": GOOD.certificate, "key": GOOD.key}
+    names = {"own": SELF_SIGNED.certificate + SELF_SIGNED.key, "cert": GOOD.certificate, "key": GOOD.key}
     files = {name: tmp_path / name for name in names}
     for name, text in names.items():
         files[name].write_bytes(text)
@@ -186,42 +198,49 @@ def test_a_client_certificate_is_shown(tmp_path: Path) -> None:
     def serve(listener: socket.socket) -> None:
         plain, _ = listener.accept()
         with context.wrap_socket(plain, server_side=True) as stream:
-            Pages({ASKED: said(200, PROFILE)})(stream)
+            FakePages({PPROF_PATH: build_response(200, PROFILE)})(stream)
 
     user = {"client-certificate": str(files["cert"]), "client-key": str(files["key"])}
     with socket.create_server(("127.0.0.1", 0)) as listener:
         thread = threading.Thread(target=serve, args=(listener,))
         thread.start()
-        record = recorder(api("https://127.0.0.1:1", **user), port=listener.getsockname()[1])
-        assert record.one(Target(Component.CONTROLLERS, HOST)) == Profiled(PROFILE)
+        record = build_recorder(build_access("https://127.0.0.1:1", **user), port=listener.getsockname()[1])
+        assert record.record_target(ProfileTarget(KubeComponent.CONTROLLERS, HOST)) == RawProfile(PROFILE)
         thread.join()
 
 
-def test_what_runs_nowhere_is_absent_and_not_a_failure() -> None:
-    found = recorder(api("https://127.0.0.1:1"), port=free_port()).one(Target(Component.SCHEDULER, HOST))
-    assert isinstance(found, Problem)
-    assert found.absent
+def test_component_without_a_listener_is_absent() -> None:
+    result = build_recorder(build_access("https://127.0.0.1:1"), port=free_port()).record_target(
+        ProfileTarget(KubeComponent.SCHEDULER, HOST)
+    )
+    assert isinstance(result, ProfileProblem)
+    assert result.absent
 
 
-def test_without_an_api_its_reason_is_told() -> None:
-    assert why(recorder("no kubeconfig").one(Target(Component.KUBELET, HOST))) == "no kubeconfig"
+def test_missing_api_reports_its_reason() -> None:
+    assert (
+        get_problem_reason(build_recorder("no kubeconfig").record_target(ProfileTarget(KubeComponent.KUBELET, HOST)))
+        == "no kubeconfig"
+    )
 
 
-def test_a_server_that_is_away_is_told_as_such() -> None:
-    found = recorder(api(f"https://127.0.0.1:{free_port()}")).one(Target(Component.KUBELET, HOST))
-    assert "refused" in why(found)
+def test_refused_connection_is_reported() -> None:
+    result = build_recorder(build_access(f"https://127.0.0.1:{free_port()}")).record_target(
+        ProfileTarget(KubeComponent.KUBELET, HOST)
+    )
+    assert "refused" in get_problem_reason(result)
 
 
-def test_components_are_sought_where_they_run() -> None:
+def test_targets_follow_host_roles() -> None:
     worker = Host("w-2", (Route("10.0.0.2"),), frozenset({Role.WORKER}))
     other = Host("b-1", (Route("10.0.0.3"),), frozenset({Role.BYSTANDER}))
-    found = targets((HOST, worker, other), tuple(Component), ())
-    assert [(one.component, one.host.name) for one in found] == [
-        (Component.KUBELET, "w-1"),
-        (Component.KUBELET, "w-2"),
-        (Component.API_SERVER, "w-1"),
-        (Component.ETCD, "w-1"),
-        (Component.CONTROLLERS, "w-1"),
-        (Component.SCHEDULER, "w-1"),
+    selected = select_targets((HOST, worker, other), tuple(KubeComponent), ())
+    assert [(target.component, target.host.name) for target in selected] == [
+        (KubeComponent.KUBELET, "w-1"),
+        (KubeComponent.KUBELET, "w-2"),
+        (KubeComponent.API_SERVER, "w-1"),
+        (KubeComponent.ETCD, "w-1"),
+        (KubeComponent.CONTROLLERS, "w-1"),
+        (KubeComponent.SCHEDULER, "w-1"),
     ]
-    assert targets((HOST, worker, other), tuple(Component), ("w-2",)) == (found[1],)
+    assert select_targets((HOST, worker, other), tuple(KubeComponent), ("w-2",)) == (selected[1],)

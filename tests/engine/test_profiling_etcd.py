@@ -4,18 +4,18 @@ from pathlib import Path
 
 import pytest
 
-from stressor.engine.profiling import Profiled, Recorder, Target
+from stressor.engine.profiling import ProfileRecorder, ProfileTarget, RawProfile
 from stressor.lab.places import places
 from stressor.model import Host, Role, Route, Transport
-from stressor.profiles.components import Component, Problem
-from stressor.profiles.decode import decode
+from stressor.profiles.components import KubeComponent, ProfileProblem
+from stressor.profiles.decode import decode_profile
 from stressor.remote.connect import connect_with_fallback
 from tests.etcds import binary, running_etcds
 
 pytestmark = [pytest.mark.lab, pytest.mark.no_cluster, pytest.mark.timeout(90)]
 
 
-def recorded(folder: Path, *options: str) -> Profiled | Problem:
+def profile_etcd(folder: Path, *options: str) -> RawProfile | ProfileProblem:
     """Profile etcd while it receives writes."""
     with running_etcds(binary(places().cache), folder, *options, names=("n1",)) as etcds:
         (member,) = etcds.members
@@ -26,20 +26,20 @@ def recorded(folder: Path, *options: str) -> Profiled | Problem:
             transport=Transport.LOCAL,
             etcd_data_dir=str(member.data),
         )
-        record = Recorder("no API", lambda host, route: connect_with_fallback(host, route=route), 2)
+        record = ProfileRecorder("no API", lambda host, route: connect_with_fallback(host, route=route), 2)
         with etcds.written_to(member):
-            return record.one(Target(Component.ETCD, host))
+            return record.record_target(ProfileTarget(KubeComponent.ETCD, host))
 
 
-def test_it_comes_with_the_certificate_of_its_own_host(tmp_path: Path) -> None:
-    found = recorded(tmp_path, "--enable-pprof")
-    assert isinstance(found, Profiled), found
-    assert found.version.startswith("3.")
-    names = {name for stack in decode(found.data).stacks for name in stack}
+def test_etcd_is_profiled_with_a_certificate_from_its_host(tmp_path: Path) -> None:
+    result = profile_etcd(tmp_path, "--enable-pprof")
+    assert isinstance(result, RawProfile), result
+    assert result.version.startswith("3.")
+    names = {name for stack in decode_profile(result.data).stacks for name in stack}
     assert any(name.startswith("go.etcd.io/etcd/") for name in names)
 
 
-def test_without_its_switch_there_is_none(tmp_path: Path) -> None:
-    found = recorded(tmp_path)
-    assert isinstance(found, Problem)
-    assert found.why == "profiling is disabled: it runs without --enable-pprof"
+def test_etcd_without_enable_pprof_reports_the_flag(tmp_path: Path) -> None:
+    result = profile_etcd(tmp_path)
+    assert isinstance(result, ProfileProblem)
+    assert result.reason == "profiling is disabled: it runs without --enable-pprof"

@@ -4,9 +4,9 @@ from pathlib import Path
 
 import pytest
 
-from stressor.core.psi_status import Says, Status
-from stressor.engine.cadvisor import NO_TIME
-from stressor.engine.psi import statuses
+from stressor.core.psi_status import NodePsiStatus, PsiState
+from stressor.engine.cadvisor import TIME_LIMIT_REACHED
+from stressor.engine.psi import collect_psi_statuses
 from stressor.model import Host, Route
 from stressor.remote.base import Completed
 from stressor.remote.gate import HandshakeLimited, grant_slot_immediately
@@ -21,20 +21,22 @@ V2 = HYBRID.replace("cgroup=tmpfs", "cgroup=cgroup2")
 
 @pytest.fixture
 def api() -> MemoryApi:
-    found = MemoryApi()
+    memory_api = MemoryApi()
     for name, pressure in (("w-1", 1.5), ("w-2", 0.0)):
-        found.add_node(name)
-        found.cadvisor[name] = page("containerd", pressure=pressure)
-    for node in found.objects.values():
+        memory_api.add_node(name)
+        memory_api.cadvisor[name] = page("containerd", pressure=pressure)
+    for node in memory_api.objects.values():
         if node["kind"] == "Node":
             node["status"]["nodeInfo"]["kubeletVersion"] = "v1.34.2"
-    return found
+    return memory_api
 
 
-def asked(api: MemoryApi | str, *texts: str, routes: int = 1, fault: FakeFault = FakeFault.NONE) -> tuple[Status, ...]:
+def collect_statuses(
+    api: MemoryApi | str, *texts: str, routes: int = 1, fault: FakeFault = FakeFault.NONE
+) -> tuple[NodePsiStatus, ...]:
     """Query hosts w-1, w-2, ... that return these texts. All routes but the last have the fault."""
-    ways = tuple(Route(f"192.0.2.{number}") for number in range(routes))
-    hosts = [Host(f"w-{at + 1}", ways) for at in range(len(texts))]
+    host_routes = tuple(Route(f"192.0.2.{number}") for number in range(routes))
+    hosts = [Host(f"w-{index + 1}", host_routes) for index in range(len(texts))]
     answers = dict(zip((host.name for host in hosts), texts, strict=True))
 
     def connect(host: Host, route: int) -> FakeRemote:
@@ -42,83 +44,86 @@ def asked(api: MemoryApi | str, *texts: str, routes: int = 1, fault: FakeFault =
         broken = fault if route < routes - 1 or routes == 1 else FakeFault.NONE
         return FakeRemote(FakeHost(host, {("sh", "-c"): answer}, fault=broken))
 
-    return statuses(hosts, connect, api if isinstance(api, str) else FakeKube(api), 5.0)
+    return collect_psi_statuses(hosts, connect, api if isinstance(api, str) else FakeKube(api), 5.0)
 
 
-def by_name(status: Status) -> dict[str, Says]:
-    return {fact.name: fact.says for fact in status.facts}
+def get_states_by_check(status: NodePsiStatus) -> dict[str, PsiState]:
+    return {fact.name: fact.state for fact in status.checks}
 
 
-def test_one_node_measures_and_the_other_writes_zeros(api: MemoryApi) -> None:
-    first, second = asked(api, V2, REFUSED)
-    assert (first.says, second.says) == (Says.YES, Says.NO)
-    assert second.why is not None
-    assert second.why.name == "boot"
-    assert by_name(second)["series"] is Says.NO
+def test_working_node_passes_and_node_with_zeros_fails(api: MemoryApi) -> None:
+    first, second = collect_statuses(api, V2, REFUSED)
+    assert (first.state, second.state) == (PsiState.YES, PsiState.NO)
+    assert second.cause is not None
+    assert second.cause.name == "boot"
+    assert get_states_by_check(second)["series"] is PsiState.NO
 
 
-def test_the_gate_is_the_kubelets_own_word(api: MemoryApi) -> None:
+def test_feature_gate_is_read_from_configz(api: MemoryApi) -> None:
     api.configz["w-2"] = {"kubeletconfig": {"featureGates": {"KubeletPSI": False}}}
     api.cadvisor["w-2"] = page("containerd", pressure=None)
-    _, second = asked(api, V2, V2)
-    assert by_name(second)["kubelet"] is Says.NO
+    _, second = collect_statuses(api, V2, V2)
+    assert get_states_by_check(second)["kubelet"] is PsiState.NO
 
 
-def test_i4_without_the_right_to_ask_series_are_unknown(api: MemoryApi) -> None:
+def test_i4_series_are_unknown_without_nodes_proxy(api: MemoryApi) -> None:
     api.denied.add(("get", "nodes/proxy"))
-    first, second = asked(api, V2, HYBRID)
-    assert (first.says, second.says) == (Says.UNKNOWN, Says.NO)
-    assert by_name(first)["kubelet"] is by_name(first)["series"] is Says.UNKNOWN
+    first, second = collect_statuses(api, V2, HYBRID)
+    assert (first.state, second.state) == (PsiState.UNKNOWN, PsiState.NO)
+    assert get_states_by_check(first)["kubelet"] is get_states_by_check(first)["series"] is PsiState.UNKNOWN
 
 
-def test_a_kubelet_without_a_page_still_tells_its_configuration(api: MemoryApi) -> None:
+def test_feature_gate_is_read_even_if_cadvisor_fails(api: MemoryApi) -> None:
     del api.cadvisor["w-2"]
     api.configz["w-2"] = {"kubeletconfig": {"featureGates": {"KubeletPSI": False}}}
-    _, second = asked(api, V2, V2)
-    assert (by_name(second)["kubelet"], by_name(second)["series"]) == (Says.NO, Says.UNKNOWN)
+    _, second = collect_statuses(api, V2, V2)
+    assert (get_states_by_check(second)["kubelet"], get_states_by_check(second)["series"]) == (
+        PsiState.NO,
+        PsiState.UNKNOWN,
+    )
 
 
-def test_i4_who_had_no_turn_in_time_is_unknown() -> None:
+def test_i4_host_not_queried_before_the_deadline_is_unknown() -> None:
     """Otherwise 1,000 unreachable hosts would take 15 minutes."""
-    hosts, made = [Host("w-1", (Route("192.0.2.1"),))], list[Host]()
+    hosts, connected = [Host("w-1", (Route("192.0.2.1"),))], list[Host]()
 
     def connect(host: Host, _: int) -> FakeRemote:
-        made.append(host)
+        connected.append(host)
         return FakeRemote(FakeHost(host))
 
-    (found,) = statuses(hosts, connect, "no API", 0.0)
-    assert (found.says, found.facts[0].text, made) == (Says.UNKNOWN, NO_TIME, [])
+    (status,) = collect_psi_statuses(hosts, connect, "no API", 0.0)
+    assert (status.state, status.checks[0].text, connected) == (PsiState.UNKNOWN, TIME_LIMIT_REACHED, [])
 
 
-class Taking(FakeRemote, HandshakeLimited):
+class LimitedRemote(FakeRemote, HandshakeLimited):
     """Accepts a handshake limiter, as the real backends do."""
 
     handshake_slot = staticmethod(grant_slot_immediately)
 
 
-def test_many_hosts_behind_one_jump_host_take_turns() -> None:
+def test_all_hosts_share_one_handshake_limiter() -> None:
     """sshd drops some logins above ten at once (MaxStartups)."""
-    hosts = [Host(f"w-{at}", (Route("192.0.2.1"),)) for at in range(3)]
-    made = [Taking(FakeHost(host, {("sh", "-c"): Completed(0, b"", b"", 0.1)})) for host in hosts]
-    statuses(hosts, lambda host, _: made[hosts.index(host)], "no API", 5.0)
-    turns = {one.handshake_slot for one in made}
-    assert len(turns) == 1
-    assert turns != {grant_slot_immediately}
+    hosts = [Host(f"w-{index}", (Route("192.0.2.1"),)) for index in range(3)]
+    remotes = [LimitedRemote(FakeHost(host, {("sh", "-c"): Completed(0, b"", b"", 0.1)})) for host in hosts]
+    collect_psi_statuses(hosts, lambda host, _: remotes[hosts.index(host)], "no API", 5.0)
+    limiters = {remote.handshake_slot for remote in remotes}
+    assert len(limiters) == 1
+    assert limiters != {grant_slot_immediately}
 
 
 @pytest.mark.parametrize("fault", [FakeFault.UNREACHABLE, FakeFault.FROZEN, FakeFault.LYING])
 def test_i4_a_host_that_does_not_answer_is_unknown(api: MemoryApi, fault: FakeFault) -> None:
-    found = asked(api, V2, V2, fault=fault)[1]
-    assert by_name(found)["host"] is Says.UNKNOWN
+    status = collect_statuses(api, V2, V2, fault=fault)[1]
+    assert get_states_by_check(status)["host"] is PsiState.UNKNOWN
 
 
-def test_a_second_route_is_taken_where_the_first_leads_nowhere(api: MemoryApi) -> None:
-    found = asked(api, V2, routes=2, fault=FakeFault.UNREACHABLE)[0]
-    assert by_name(found)["files"] is Says.YES
+def test_second_route_is_used_if_the_first_is_unreachable(api: MemoryApi) -> None:
+    status = collect_statuses(api, V2, routes=2, fault=FakeFault.UNREACHABLE)[0]
+    assert get_states_by_check(status)["files"] is PsiState.YES
 
 
-def test_hosts_are_asked_without_an_api_and_strangers_have_no_kubelet(api: MemoryApi) -> None:
-    (alone,) = asked("the API is silent", HYBRID)
-    assert (alone.says, by_name(alone)["kubelet"]) == (Says.NO, Says.UNKNOWN)
-    third = asked(api, V2, V2, V2)[2]
-    assert "not a node of the cluster" in third.facts[-2].text
+def test_kubelet_is_unknown_without_api_or_matching_node(api: MemoryApi) -> None:
+    (alone,) = collect_statuses("the API is silent", HYBRID)
+    assert (alone.state, get_states_by_check(alone)["kubelet"]) == (PsiState.NO, PsiState.UNKNOWN)
+    third = collect_statuses(api, V2, V2, V2)[2]
+    assert "not a node of the cluster" in third.checks[-2].text

@@ -13,7 +13,7 @@ import pytest
 from stressor.core.alert_silence import AlertMatcher
 from stressor.engine import silences
 from stressor.engine.silences import AlertmanagerClient, is_live_child, read_started_run, silence_alerts
-from stressor.remote.web import Web, address
+from stressor.remote.web import WebClient, parse_server_url
 from tests.alertmanagers import Alertmanager
 from tests.inboxes import Inbox, Received, answer, inbox
 from tests.report.journals import HEADER, PLAN, build_passed_run, encode_journal
@@ -53,7 +53,7 @@ def wait_for(condition: Callable[[], object]) -> None:
 
 
 def build_client(url: str) -> AlertmanagerClient:
-    return AlertmanagerClient(Web("Alertmanager", address(url, "")), MATCHERS)
+    return AlertmanagerClient(WebClient("Alertmanager", parse_server_url(url, "")), MATCHERS)
 
 
 def test_child_run_is_silenced_until_it_ends(tmp_path: Path) -> None:

@@ -11,7 +11,7 @@ from stressor.engine.snapshot import SnapshotDownloader, verify_snapshot
 from stressor.errors import NoSnapshot, Refused
 from stressor.model import Host, Transport
 from stressor.remote.base import LOOPBACK, Stream, TimedOut, Unreachable, UnreachableReason
-from stressor.remote.http import HttpError, post_for_lines
+from stressor.remote.http import HttpError, stream_post_lines
 from stressor.remote.local import LocalRemote
 from stressor.testing.remote import FakeStream
 from tests.etcds import authority, issued
@@ -90,7 +90,7 @@ def test_truncated_or_modified_snapshot_fails_verification(
 
 def read_lines(answer: bytes) -> list[bytes]:
     stream = FakeStream(lambda request: answer)
-    return list(post_for_lines(stream, "/x", b"{}", host="h", deadline_s=9.0, silence_s=9.0))
+    return list(stream_post_lines(stream, "/x", b"{}", host="h", deadline_s=9.0, silence_s=9.0))
 
 
 CHUNKED = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n"

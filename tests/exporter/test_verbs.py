@@ -25,7 +25,7 @@ from stressor.cli.exporter import exporter
 from stressor.cli.following import READ_CHUNK_BYTES, RunStatusTail
 from stressor.cli.night_run import ChildRunResult
 from stressor.cli.nightly import export_nightly_metrics
-from stressor.cli.page_server import AT_ONCE, PATIENCE_S, server
+from stressor.cli.page_server import CLIENT_TIMEOUT_S, MAX_CONNECTIONS, create_metrics_server
 from stressor.cli.served_runs import LiveRunCollector
 from stressor.core import effects as fx
 from stressor.errors import ConfigError, JournalError
@@ -291,7 +291,7 @@ def test_serve_follows_the_journal_and_writes_nothing(state: Path) -> None:
 
 @contextmanager
 def serve_empty_registry() -> Iterator[tuple[str, int]]:
-    http_server = server("127.0.0.1", 0, CollectorRegistry())
+    http_server = create_metrics_server("127.0.0.1", 0, CollectorRegistry())
     thread = threading.Thread(target=http_server.serve_forever, args=(0.05,))
     thread.start()
     try:
@@ -315,8 +315,11 @@ def test_foreign_host_header_is_rejected() -> None:
 def test_idle_clients_are_limited_and_time_out() -> None:
     before = threading.active_count()
     with serve_empty_registry() as address, ExitStack() as stack:
-        idle = [stack.enter_context(socket.create_connection(address, 4 * PATIENCE_S)) for _ in range(3 * AT_ONCE)]
-        assert threading.active_count() <= before + AT_ONCE + 1
+        idle = [
+            stack.enter_context(socket.create_connection(address, 4 * CLIENT_TIMEOUT_S))
+            for _ in range(3 * MAX_CONNECTIONS)
+        ]
+        assert threading.active_count() <= before + MAX_CONNECTIONS + 1
         assert {item.recv(1) for item in idle} == {b""}
         connection = HTTPConnection(*address, timeout=20.0)
         connection.request("GET", "/metrics")

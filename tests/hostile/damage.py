@@ -7,7 +7,7 @@ import re
 from collections.abc import Iterator
 from typing import Any
 
-WORDS = (
+HOSTILE_TOKENS = (
     *("", "-1", "0", "NaN", "nan", ".nan", ".inf", "+Inf", "-Infinity", "1e999", "1e308", "²", "٣"),
     *("9" * 400, "9" * 5000, "0x", "0b_", "null", "true", "[]", "{}", "[" * 3000, '"', "'", "\\"),
     *(
@@ -25,46 +25,46 @@ WORDS = (
         ": ",
     ),
 )
-VALUES: tuple[object, ...] = (
+HOSTILE_VALUES: tuple[object, ...] = (
     *(None, True, -1, 0, 1.5, 1e308, 10**400, float("nan"), float("inf")),
     *("", "x", "²", "-1", "9" * 5000, "\x1b[2J\n", [], [None], [[]], ["x"], {}, {"": None}),
 )
 
 
-def damaged(text: str, rng: random.Random) -> str:
+def corrupt_text(text: str, rng: random.Random) -> str:
     """Change one or two things in `text`. JSON mostly stays valid JSON."""
     for _ in range(rng.randint(1, 2)):
         try:
             document = json.loads(text) if rng.random() < 0.8 else None
         except (ValueError, RecursionError):
             document = None
-        text = json.dumps(with_other_value(document, rng)) if document else _as_text(text, rng)
+        text = json.dumps(corrupt_one_value(document, rng)) if document else _corrupt_one_token(text, rng)
     return text
 
 
-def with_other_value(document: Any, rng: random.Random) -> Any:
+def corrupt_one_value(document: Any, rng: random.Random) -> Any:
     """Remove or replace one value of `document` in place, and return it."""
-    if places := list(_places(document)):
-        holder, key = rng.choice(places)
+    if locations := list(_list_locations(document)):
+        container, key = rng.choice(locations)
         if rng.random() < 0.15:
-            del holder[key]
+            del container[key]
         else:
-            holder[key] = rng.choice(VALUES)
+            container[key] = rng.choice(HOSTILE_VALUES)
     return document
 
 
-def _places(value: Any) -> Iterator[tuple[Any, Any]]:
+def _list_locations(value: Any) -> Iterator[tuple[Any, Any]]:
     if isinstance(value, dict | list):
         for key in value if isinstance(value, dict) else range(len(value)):
             yield value, key
-            yield from _places(value[key])
+            yield from _list_locations(value[key])
 
 
-def _as_text(text: str, rng: random.Random) -> str:
+def _corrupt_one_token(text: str, rng: random.Random) -> str:
     pattern = rng.choice((r"\d[\d.e+-]*", r"\d[\d.e+-]*", r"[\w./-]+", r"\S+", r".*\n"))
-    found = list(re.finditer(pattern, text))
-    if not found or rng.random() < 0.1:
+    matches = list(re.finditer(pattern, text))
+    if not matches or rng.random() < 0.1:
         return text[: rng.randint(0, len(text))]
-    one = rng.choice(found)
-    other = rng.choice((*WORDS, one[0] * 2, rng.choice(found)[0]))
-    return text[: one.start()] + other + text[one.end() :]
+    match = rng.choice(matches)
+    replacement = rng.choice((*HOSTILE_TOKENS, match[0] * 2, rng.choice(matches)[0]))
+    return text[: match.start()] + replacement + text[match.end() :]

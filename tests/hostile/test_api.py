@@ -14,8 +14,8 @@ from stressor.kube.transport import KubeRequest, KubeResponse
 from stressor.kube.verbs import ApiKube
 from stressor.testing.kube import MemoryApi
 from tests.engine.test_start import LauncherHarness
-from tests.hostile.damage import damaged
-from tests.hostile.test_parsers import SEEDS, each_seed
+from tests.hostile.damage import corrupt_text
+from tests.hostile.test_parsers import SEEDS, run_each_seed
 from tests.paths import ROOT
 
 pytestmark = [
@@ -32,7 +32,7 @@ RECORDED = {
     "storageclass": "/apis/storage.k8s.io/v1/storageclasses",
     "clusterresourcequota": "/apis/quota.openshift.io/v1/clusterresourcequotas",
 }
-WORDS: Mapping[str, tuple[object, ...]] = {
+METHOD_ARGS: Mapping[str, tuple[object, ...]] = {
     **dict.fromkeys(("get_cluster_uid", "list_nodes", "list_node_images", "list_node_requests"), ()),
     **dict.fromkeys(("list_api_groups", "list_quotas", "list_limit_ranges", "list_storage_classes"), ()),
     **dict.fromkeys(("list_jobs", "list_pods", "list_leftovers"), ("r1",)),
@@ -42,16 +42,16 @@ WORDS: Mapping[str, tuple[object, ...]] = {
 
 
 @dataclass(slots=True)
-class Garbling:
+class CorruptingTransport:
     api: MemoryApi
     rng: random.Random
 
     def send(self, request: KubeRequest, *, deadline_s: float) -> KubeResponse:
-        said = self.api.send(request, deadline_s=deadline_s)
-        return replace(said, body=damaged(said.body.decode(), self.rng).encode())
+        response = self.api.send(request, deadline_s=deadline_s)
+        return replace(response, body=corrupt_text(response.body.decode(), self.rng).encode())
 
 
-def ask(question: Callable[[ApiKube], object]) -> None:
+def fuzz_api_call(call: Callable[[ApiKube], object]) -> None:
     bench = LauncherHarness()
     bench.start()
     api = bench.kube.api
@@ -59,23 +59,23 @@ def ask(question: Callable[[ApiKube], object]) -> None:
     api.groups.add("quota.openshift.io")
     for name, path in RECORDED.items():
         api.add(path, json.loads((ROOT / f"tests/contract/kube/fixtures/{name}.json").read_text()))
-    question(bench.kube)
+    call(bench.kube)
 
-    def trial(rng: random.Random) -> None:
+    def run_trial(rng: random.Random) -> None:
         with suppress(KubeError, LockHeld):
-            question(ApiKube(Garbling(api, rng)))
+            call(ApiKube(CorruptingTransport(api, rng)))
 
-    each_seed(trial)
-
-
-@pytest.mark.parametrize("method", WORDS)
-def test_what_is_read_can_be_written_down(verb: str) -> None:
-    ask(lambda kube: encode_value(getattr(kube, verb)(*WORDS[verb], deadline_s=9.0)))
+    run_each_seed(run_trial)
 
 
-def test_the_lock() -> None:
-    def held(kube: ApiKube) -> None:
-        own = kube.acquire_lease(holder="a", run="r1", abort_command="", expires_s=9, deadline_s=9)
-        kube.renew_lease(own, expires_s=9, deadline_s=9.0)
+@pytest.mark.parametrize("method", METHOD_ARGS)
+def test_result_of_a_corrupted_response_can_be_journaled(method: str) -> None:
+    fuzz_api_call(lambda kube: encode_value(getattr(kube, method)(*METHOD_ARGS[method], deadline_s=9.0)))
 
-    ask(held)
+
+def test_lease_calls_survive_corrupted_responses() -> None:
+    def acquire_and_renew(kube: ApiKube) -> None:
+        lease = kube.acquire_lease(holder="a", run="r1", abort_command="", expires_s=9, deadline_s=9)
+        kube.renew_lease(lease, expires_s=9, deadline_s=9.0)
+
+    fuzz_api_call(acquire_and_renew)

@@ -32,7 +32,7 @@ def test_no_lifeline_file_is_written_through_a_link(tmp_path: Path, link: str) -
     assert not (tmp_path / "theirs").exists()
 
 
-def test_what_lies_beside_a_journal_is_private_and_follows_no_link(tmp_path: Path) -> None:
+def test_file_next_to_a_journal_is_private_and_follows_no_link(tmp_path: Path) -> None:
     queried_file.save_query_results(tmp_path / "journal.jsonl", "r1", ())
     assert stat.S_IMODE((tmp_path / queried_file.QUERY_RESULTS_FILE).stat().st_mode) == 0o600
     (tmp_path / f".{queried_file.QUERY_RESULTS_FILE}.part").symlink_to(tmp_path / "theirs")

@@ -13,7 +13,7 @@ from tests.paths import ROOT
 
 SHELLS = ("sh", "/bin/sh", "bash", "dash")
 _RUNS = re.compile(r'"-[a-z]*c"|script_argv\(')
-OF_CONSTANTS = {
+ALLOWED_SCRIPTS = {
     ("common/framing.py", "framed"): "the name and the script of a check",
     ("guard/script.py", "_read_launcher()"): "a file of the package",
     ("lab/requirements.py", "script"): "one of the constants above it",
@@ -26,14 +26,14 @@ OF_CONSTANTS = {
 """Scripts that the lint cannot prove constant, and what each consists of."""
 
 
-def scripts(source: str) -> Iterator[ast.expr]:
+def find_scripts(source: str) -> Iterator[ast.expr]:
     """Yield the script after `sh -c` or `sh -ec`, and the script argument of `build_script_argv`."""
     for node in ast.walk(ast.parse(source)):
         if isinstance(node, ast.Call) and ast.unparse(node.func).endswith("script_argv"):
-            yield from (*node.args[:2], *(word.value for word in node.keywords))
-        is_words = isinstance(node, ast.Tuple | ast.List | ast.Call)
-        words = [*getattr(node, "elts", ()), *getattr(node, "args", ())] if is_words else []
-        for shell, flag, script in zip(words, words[1:], words[2:], strict=False):
+            yield from (*node.args[:2], *(keyword.value for keyword in node.keywords))
+        is_sequence = isinstance(node, ast.Tuple | ast.List | ast.Call)
+        args = [*getattr(node, "elts", ()), *getattr(node, "args", ())] if is_sequence else []
+        for shell, flag, script in zip(args, args[1:], args[2:], strict=False):
             runs = re.fullmatch(r"-[a-z]*c", str(getattr(flag, "value", "")))
             if runs and getattr(shell, "value", "") in SHELLS:
                 yield script
@@ -50,21 +50,21 @@ def is_constant(script: ast.expr) -> bool:
             return isinstance(script, ast.Constant) or getattr(script, "id", "").isupper()
 
 
-def doubtful(source: str) -> Iterator[str]:
-    return (ast.unparse(script) for script in scripts(source) if not is_constant(script))
+def find_non_constant_scripts(source: str) -> Iterator[str]:
+    return (ast.unparse(script) for script in find_scripts(source) if not is_constant(script))
 
 
 @pytest.mark.parametrize("script", ["f'rm {x}'", "'rm ' + x", "T.format(x)", "T % x", "line"])
-def test_the_lint_sees_a_script_that_is_made(script: str) -> None:
-    assert list(doubtful(f"run(['sudo', 'sh', '-c', {script}])")) == [script]
-    assert list(doubtful(f"('bash', '-ec', {script})")) == [script]
-    assert list(doubtful(f"script_argv(NAME, {script}, word)")) == [script]
-    assert list(doubtful(f"run('sh', '-c', _SCRIPT, 'sh', {script})")) == []
+def test_lint_detects_a_script_built_from_data(script: str) -> None:
+    assert list(find_non_constant_scripts(f"run(['sudo', 'sh', '-c', {script}])")) == [script]
+    assert list(find_non_constant_scripts(f"('bash', '-ec', {script})")) == [script]
+    assert list(find_non_constant_scripts(f"script_argv(NAME, {script}, word)")) == [script]
+    assert list(find_non_constant_scripts(f"run('sh', '-c', _SCRIPT, 'sh', {script})")) == []
 
 
 def test_every_script_for_a_shell_is_a_constant() -> None:
     package = ROOT / "stressor"
     texts = {str(path.relative_to(package)): path.read_text() for path in package.rglob("*.py")}
     running = {name: text for name, text in texts.items() if _RUNS.search(text)}
-    found = {(name, one) for name, text in running.items() for one in doubtful(text)}
-    assert found == set(OF_CONSTANTS)
+    flagged = {(name, script) for name, text in running.items() for script in find_non_constant_scripts(text)}
+    assert flagged == set(ALLOWED_SCRIPTS)

@@ -12,7 +12,7 @@ from stressor.config import kubeconfig_file, planfile
 from stressor.config.acks import parse_acks
 from stressor.config.inventory import load_inventory
 from stressor.config.layers import ConfigFile, Layer, read_file
-from stressor.config.metrics import load_profile
+from stressor.config.metrics import load_metrics_profile
 from stressor.config.notify import load_notify_config
 from stressor.config.yamlfile import read_yaml
 from stressor.engine import abort_script, snapshot_notes
@@ -20,8 +20,8 @@ from stressor.errors import ConfigError
 from stressor.lifeline import Lifeline, RunEntry
 from stressor.remote.trust import parse_known_hosts
 from tests.config.test_planfile import PLAN
-from tests.hostile.damage import damaged
-from tests.hostile.test_parsers import SEEDS, each_seed, recorded
+from tests.hostile.damage import corrupt_text
+from tests.hostile.test_parsers import SEEDS, read_fixtures, run_each_seed
 from tests.paths import ROOT
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(60 + len(SEEDS))]
@@ -38,38 +38,38 @@ KNOWN_HOSTS = """\
 """
 
 
-def a_lifeline(folder: Path) -> str:
+def build_lifeline_text(folder: Path) -> str:
     hosts = load_inventory(ROOT / "inventories" / "example.yaml").hosts[:2]
     entry = RunEntry("r1", 1.0, 2.0, "journal.jsonl", "stressor-r1", "k", hosts=(hosts[0].name,))
     return lifeline.write_lifeline(folder, Lifeline("c", 1.0, hosts, (entry,))).read_text()
 
 
-def a_plan(folder: Path) -> str:
+def build_plan_text(folder: Path) -> str:
     planfile.write_plan(folder / "plan.json", PLAN)
     return (folder / "plan.json").read_text()
 
 
-def a_note(folder: Path) -> str:
+def build_snapshot_note(folder: Path) -> str:
     (folder / "db").write_text("x")
     return f'{{"path": "{folder}/db", "size_bytes": 1, "at_unix_s": 1.5}}'
 
 
-def for_an_abort(path: Path) -> object:
+def render_abort_commands(path: Path) -> object:
     """A lifeline file that can be read must also be usable for an abort."""
-    found = lifeline.read_lifeline(path)
-    return [[*abort_script.list_manual_abort_commands(host)] for host in found.hosts], abort_script.build_abort_script(
-        found
+    stored = lifeline.read_lifeline(path)
+    return [[*abort_script.list_manual_abort_commands(host)] for host in stored.hosts], abort_script.build_abort_script(
+        stored
     )
 
 
-def text_of(pattern: str) -> Callable[[Path], str]:
-    return lambda _: recorded(pattern)[0]
+def make_fixture_reader(pattern: str) -> Callable[[Path], str]:
+    return lambda _: read_fixtures(pattern)[0]
 
 
 FILES: Mapping[str, tuple[Callable[[Path], str], Callable[[Path], object]]] = {
-    "lifeline": (a_lifeline, for_an_abort),
-    "plan": (a_plan, lambda path: planfile.is_plan_file(path) and planfile.read_plan(path)),
-    "snapshot-note": (a_note, lambda path: snapshot_notes.find_latest_snapshot_time(path.parent)),
+    "lifeline": (build_lifeline_text, render_abort_commands),
+    "plan": (build_plan_text, lambda path: planfile.is_plan_file(path) and planfile.read_plan(path)),
+    "snapshot-note": (build_snapshot_note, lambda path: snapshot_notes.find_latest_snapshot_time(path.parent)),
     "kubeconfig": (lambda _: KUBECONFIG, lambda path: kubeconfig_file.read_kubeconfig_file(str(path))),
     "known-hosts": (
         lambda _: KNOWN_HOSTS,
@@ -79,24 +79,24 @@ FILES: Mapping[str, tuple[Callable[[Path], str], Callable[[Path], object]]] = {
         lambda _: "inventory: a.yaml\nelection_timeout: 2s\nlog_level: info\n",
         lambda path: read_file(ConfigFile(Layer.USER, path, True, True), {}),
     ),
-    "metrics": (text_of("phases/metrics/psi-cost.yaml"), lambda path: load_profile(path, {})),
-    "notify": (text_of("tests/docs/desk/notify.yaml"), lambda path: load_notify_config(path, {})),
-    "acks": (text_of("tests/docs/desk/known.yaml"), lambda path: parse_acks(read_yaml(path))),
+    "metrics": (make_fixture_reader("phases/metrics/psi-cost.yaml"), lambda path: load_metrics_profile(path, {})),
+    "notify": (make_fixture_reader("tests/docs/desk/notify.yaml"), lambda path: load_notify_config(path, {})),
+    "acks": (make_fixture_reader("tests/docs/desk/known.yaml"), lambda path: parse_acks(read_yaml(path))),
 }
 
 
 @pytest.mark.parametrize("name", FILES)
 def test_a_damaged_file_is_read_or_refused(tmp_path: Path, name: str) -> None:
     make, load = FILES[name]
-    sound, path = make(tmp_path), tmp_path / "file.json"
+    valid, path = make(tmp_path), tmp_path / "file.json"
     (tmp_path / "tickets-url").write_text("https://tickets.example/hook")
     path.touch(0o600)
-    path.write_text(sound)
+    path.write_text(valid)
     assert load(path)
 
-    def trial(rng: random.Random) -> None:
-        path.write_text(damaged(sound, rng))
+    def run_trial(rng: random.Random) -> None:
+        path.write_text(corrupt_text(valid, rng))
         with suppress(ConfigError):
             load(path)
 
-    each_seed(trial)
+    run_each_seed(run_trial)

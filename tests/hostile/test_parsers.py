@@ -45,7 +45,7 @@ from stressor.report.page.render import render_html_report
 from stressor.report.screen.board import DashboardState
 from stressor.report.screen.frame import Viewport, render_frame, render_progress_line
 from stressor.workloads import get_workload
-from tests.hostile.damage import damaged
+from tests.hostile.damage import corrupt_text
 from tests.paths import ROOT
 from tests.report import journals
 
@@ -54,25 +54,25 @@ PROBES, TOOLS = "tests/probes/fixtures", "tests/workloads/fixtures"
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(60 + len(SEEDS))]
 
 
-def tool(kind: str) -> Callable[[str], object]:
+def make_tool_parser(kind: str) -> Callable[[str], object]:
     """The parsed result goes into the journal, which does not accept NaN."""
-    return lambda said: encode_value(get_workload(kind).parse_result(said, 0, 2.0, "n1"))
+    return lambda output: encode_value(get_workload(kind).parse_result(output, 0, 2.0, "n1"))
 
 
-def lines(said: str) -> list[bytes]:
-    return said.encode().splitlines()
+def split_lines(output: str) -> list[bytes]:
+    return output.encode().splitlines()
 
 
-def refusing(parser: Callable[[str], object]) -> Callable[[str], None]:
-    def parse_or_refuse(said: str) -> None:
+def ignore_value_errors(parser: Callable[[str], object]) -> Callable[[str], None]:
+    def parse_or_refuse(output: str) -> None:
         with suppress(ValueError):
-            parser(said)
+            parser(output)
 
     return parse_or_refuse
 
 
-def configured(said: str) -> object:
-    facts = parse_facts(node_config.SCRIPT_NAME, said)
+def parse_node_config_output(output: str) -> object:
+    facts = parse_facts(node_config.SCRIPT_NAME, output)
     return None if facts is None else node_config.parse_node_config(facts)
 
 
@@ -81,12 +81,12 @@ def load_phases(path: Path) -> object:
 
 
 PARSERS: Mapping[str, tuple[str, Callable[[str], object]]] = {
-    "cpu": (f"{TOOLS}/stress_ng/*.txt", tool("cpu")),
-    "memory": (f"{TOOLS}/stress_ng/*.txt", tool("memory")),
-    "soak": (f"{TOOLS}/stress_ng/soak*.txt", tool("soak_disk")),
-    "fio": (f"{TOOLS}/fio/*.txt", tool("disk")),
-    "iperf3": (f"{TOOLS}/iperf3/*.txt", tool("network")),
-    "etcdctl-perf": (f"{TOOLS}/etcdctl/*.txt", tool("control_plane")),
+    "cpu": (f"{TOOLS}/stress_ng/*.txt", make_tool_parser("cpu")),
+    "memory": (f"{TOOLS}/stress_ng/*.txt", make_tool_parser("memory")),
+    "soak": (f"{TOOLS}/stress_ng/soak*.txt", make_tool_parser("soak_disk")),
+    "fio": (f"{TOOLS}/fio/*.txt", make_tool_parser("disk")),
+    "iperf3": (f"{TOOLS}/iperf3/*.txt", make_tool_parser("network")),
+    "etcdctl-perf": (f"{TOOLS}/etcdctl/*.txt", make_tool_parser("control_plane")),
     "etcdctl-sizes": (f"{PROBES}/etcdctl/status.json", etcdctl.parse_endpoint_sizes),
     "etcdctl-seat": (f"{PROBES}/etcdctl/status.json", etcdctl.parse_member_status),
     "etcdctl-keys": (f"{PROBES}/etcdctl/get*.json", etcdctl.parse_key_count),
@@ -97,7 +97,7 @@ PARSERS: Mapping[str, tuple[str, Callable[[str], object]]] = {
     "etcd-hash": (f"{PROBES}/member/hashkv.json", lambda s: etcd_api.parse_hash(s.encode())),
     "etcd-flags": (f"{PROBES}/member/*.yaml", etcd_flags.parse_etcd_config),
     # It requires numbers where the kernel prints them; `diagnose` reports the error as a problem.
-    "proc": (f"{PROBES}/member/look*.txt", refusing(processes.parse_process_scan)),
+    "proc": (f"{PROBES}/member/look*.txt", ignore_value_errors(processes.parse_process_scan)),
     "site": (f"{PROBES}/member/site*.txt", site.parse_installation),
     "place": (f"{PROBES}/member/place.txt", papers.parse_data_dir_info),
     "etcd-log": (
@@ -105,21 +105,24 @@ PARSERS: Mapping[str, tuple[str, Callable[[str], object]]] = {
         lambda s: papers.parse_log_tail(s, since_unix_s=1.0, now_unix_s=2e9),
     ),
     "network": (f"{PROBES}/network/*.txt", lambda s: network.parse_network_snapshot("n1", s)),
-    "node-config": (f"{PROBES}/node_config/*.txt", configured),
+    "node-config": (f"{PROBES}/node_config/*.txt", parse_node_config_output),
     "psi": (f"{PROBES}/psi/*.txt", lambda s: psi.parse_psi_totals({"io": s, "cpu": s}, boot_s=1.0)),
-    "psi-support": (f"{PROBES}/psi_support/*.txt", psi_support.parse),
-    "api-metrics": (f"{PROBES}/apiserver/metrics*", lambda s: apiserver_metrics.parse_apiserver_metrics(lines(s))),
-    "api-requests": (f"{PROBES}/apiserver/metrics*", lambda s: api_requests.parse_api_metrics(lines(s))),
-    "cadvisor": (f"{PROBES}/cadvisor/*.txt", lambda s: cadvisor.parse(s.encode())),
+    "psi-support": (f"{PROBES}/psi_support/*.txt", psi_support.parse_psi_support),
+    "api-metrics": (
+        f"{PROBES}/apiserver/metrics*",
+        lambda s: apiserver_metrics.parse_apiserver_metrics(split_lines(s)),
+    ),
+    "api-requests": (f"{PROBES}/apiserver/metrics*", lambda s: api_requests.parse_api_metrics(split_lines(s))),
+    "cadvisor": (f"{PROBES}/cadvisor/*.txt", lambda s: cadvisor.parse_cadvisor_metrics(s.encode())),
     "prometheus": (
         f"{PROBES}/prometheus/*.json",
-        refusing(lambda s: prometheus_api.parse(200, s.encode())),
+        ignore_value_errors(lambda s: prometheus_api.parse_query_response(200, s.encode())),
     ),
     "ceph": (
         f"{PROBES}/ceph/*.json",
         lambda s: [
-            one(s)
-            for one in (
+            parser(s)
+            for parser in (
                 ceph.parse_pools,
                 ceph.parse_crush_rules,
                 ceph.parse_osd_tree,
@@ -135,7 +138,7 @@ PARSERS: Mapping[str, tuple[str, Callable[[str], object]]] = {
 }
 
 
-def each_seed(trial: Callable[[random.Random], object]) -> None:
+def run_each_seed(trial: Callable[[random.Random], object]) -> None:
     for seed in SEEDS:
         try:
             trial(random.Random(seed))
@@ -144,17 +147,17 @@ def each_seed(trial: Callable[[random.Random], object]) -> None:
             raise
 
 
-def recorded(pattern: str) -> list[str]:
-    found = [path.read_text() for path in sorted(ROOT.glob(pattern))]
-    assert found, pattern
-    return found
+def read_fixtures(pattern: str) -> list[str]:
+    texts = [path.read_text() for path in sorted(ROOT.glob(pattern))]
+    assert texts, pattern
+    return texts
 
 
 @pytest.mark.parametrize("name", PARSERS)
-def test_a_damaged_answer_raises_nothing(name: str) -> None:
+def test_corrupted_output_raises_nothing(name: str) -> None:
     pattern, parser = PARSERS[name]
-    sound = recorded(pattern)
-    each_seed(lambda rng: parser(damaged(rng.choice(sound), rng)))
+    valid = read_fixtures(pattern)
+    run_each_seed(lambda rng: parser(corrupt_text(rng.choice(valid), rng)))
 
 
 @pytest.mark.parametrize(
@@ -164,14 +167,14 @@ def test_a_damaged_answer_raises_nothing(name: str) -> None:
 )
 def test_a_damaged_file_is_read_or_refused(tmp_path: Path, pattern: str, load: Callable[[Path], object]) -> None:
     path = tmp_path / "file.yaml"
-    sound = [re.sub(r"(?m)^ *#.*\n", "", one) for one in recorded(pattern)]
+    valid = [re.sub(r"(?m)^ *#.*\n", "", fixture) for fixture in read_fixtures(pattern)]
 
-    def trial(rng: random.Random) -> None:
-        path.write_text(damaged(rng.choice(sound), rng))
+    def run_trial(rng: random.Random) -> None:
+        path.write_text(corrupt_text(rng.choice(valid), rng))
         with suppress(ConfigError):
             load(path)
 
-    each_seed(trial)
+    run_each_seed(run_trial)
 
 
 @pytest.mark.parametrize(
@@ -187,14 +190,14 @@ def test_a_damaged_file_is_read_or_refused(tmp_path: Path, pattern: str, load: C
     ],
     ids=["laughs", "deep", "code", "digits", "no-int", "no-bool", "huge"],
 )
-def test_a_bomb_is_refused_with_its_file(tmp_path: Path, said: str) -> None:
-    (path := tmp_path / "bomb.yaml").write_text(said)
+def test_yaml_bomb_is_refused_with_file_and_line(tmp_path: Path, content: str) -> None:
+    (path := tmp_path / "bomb.yaml").write_text(content)
     for load in (load_phases, load_inventory):
         with pytest.raises(ConfigError, match=r"bomb\.yaml:\d"):
             load(path)
 
 
-def test_a_damaged_journal_is_shown_in_every_form_or_refused() -> None:
+def test_corrupted_journal_renders_in_every_format_or_is_refused() -> None:
     stories = (
         journals.build_passed_run(),
         journals.build_unproven_run(),
@@ -202,26 +205,30 @@ def test_a_damaged_journal_is_shown_in_every_form_or_refused() -> None:
         journals.build_loading_run(),
     )
 
-    def trial(rng: random.Random) -> None:
-        said = journals.encode_journal(rng.choice(stories)).decode().splitlines()
-        at = rng.choice((0, 1, rng.randrange(len(said)), rng.randrange(len(said))))
-        said[at] = damaged(said[at], rng)
+    def run_trial(rng: random.Random) -> None:
+        records = journals.encode_journal(rng.choice(stories)).decode().splitlines()
+        index = rng.choice((0, 1, rng.randrange(len(records)), rng.randrange(len(records))))
+        records[index] = corrupt_text(records[index], rng)
         try:
-            journal = parse_journal("\n".join([*said, ""]).encode(), "j")
+            journal = parse_journal("\n".join([*records, ""]).encode(), "j")
         except JournalError:
             return
         report, board = build_report(journal), DashboardState()
         board.apply_records(journal.records)
         assert journal.header is not None
-        shown = [text.render_text_report(report), markdown.render_markdown_report(report), render_html_report(journal)]
-        shown += [line.text for line in render_frame(journal.header, board, 12.0, Viewport())]
-        assert "\x1b" not in "".join(shown) + render_progress_line(journal.header, board, 12.0)
+        rendered = [
+            text.render_text_report(report),
+            markdown.render_markdown_report(report),
+            render_html_report(journal),
+        ]
+        rendered += [line.text for line in render_frame(journal.header, board, 12.0, Viewport())]
+        assert "\x1b" not in "".join(rendered) + render_progress_line(journal.header, board, 12.0)
         assert json.loads(as_json.render_json_report(report))["verdict"] == report.verdict
 
-    each_seed(trial)
+    run_each_seed(run_trial)
 
 
 @pytest.mark.ci
-def test_i4_a_damaged_number_of_etcd_is_no_zero() -> None:
+def test_i4_corrupted_etcd_number_is_not_zero() -> None:
     assert etcd_api.parse_hash(b'{"hash": "x", "hash_revision": "7"}') is None
     assert etcd_api.parse_status(b'{"header": {}, "version": "3.6", "raftIndex": 1e999}') is None

@@ -19,79 +19,79 @@ from stressor.model import HostProof, HostState, Survivor
 from stressor.probes.papers import parse_certificates
 from tests.certificates import certificate
 from tests.config.test_ansible_inventory import RECORDED, listing, read
-from tests.hostile.damage import damaged
-from tests.hostile.test_parsers import SEEDS, each_seed
+from tests.hostile.damage import corrupt_text
+from tests.hostile.test_parsers import SEEDS, run_each_seed
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(60 + len(SEEDS))]
 
 
 @pytest.mark.parametrize("which", ["site.json", "site_values.txt"])
-def test_a_damaged_answer_of_ansible_is_read_or_refused(tmp_path: Path, which: str) -> None:
+def test_corrupted_ansible_output_is_read_or_refused(tmp_path: Path, which: str) -> None:
     hosts, values = ((RECORDED / name).read_text() for name in ("site.json", "site_values.txt"))
     assert read(tmp_path, listing(hosts), listing(values)).hosts
 
-    def trial(rng: random.Random) -> None:
-        first = damaged(hosts, rng) if which == "site.json" else hosts
-        second = damaged(values, rng) if which == "site_values.txt" else values
+    def run_trial(rng: random.Random) -> None:
+        first = corrupt_text(hosts, rng) if which == "site.json" else hosts
+        second = corrupt_text(values, rng) if which == "site_values.txt" else values
         with suppress(ConfigError):
             # If one variable fails, each is queried separately.
             read(tmp_path, listing(first), *[listing(second)] * 50)
 
-    each_seed(trial)
+    run_each_seed(run_trial)
 
 
 @pytest.mark.filterwarnings("ignore::UserWarning")
-def test_a_damaged_certificate_is_read_or_is_none(tmp_path: Path) -> None:
+def test_corrupted_certificate_raises_nothing(tmp_path: Path) -> None:
     """Corrupt the DER bytes, because damage to the PEM text is rejected immediately."""
     text = certificate(tmp_path / "own", "CN=ann,O=system:masters", 60).read_text()
-    sound = base64.b64decode(text.split("-----")[2])
-    assert parse_certificates("own", ssl.DER_cert_to_PEM_cert(sound))
+    valid = base64.b64decode(text.split("-----")[2])
+    assert parse_certificates("own", ssl.DER_cert_to_PEM_cert(valid))
 
-    def trial(rng: random.Random) -> None:
+    def run_trial(rng: random.Random) -> None:
         for _ in range(20):
-            der = bytearray(sound)
+            der = bytearray(valid)
             # The version, names and dates precede the key.
             der[rng.randrange(200)] = rng.randrange(256)
             pem = ssl.DER_cert_to_PEM_cert(bytes(der))
             parse_certificates("own", pem)
             parse_certificate_expiry(pem.encode())
 
-    each_seed(trial)
+    run_each_seed(run_trial)
 
 
 @pytest.mark.ci
-def test_i6_a_damaged_word_of_the_run_costs_an_abort_nothing(tmp_path: Path) -> None:
+def test_i6_corrupted_control_message_does_not_break_an_abort(tmp_path: Path) -> None:
     proof = HostProof("n1", HostState.SURVIVORS, 1, (Survivor(7, "fio", "D", "-", 1.5),), 0.5)
-    sound = control.encode_message({"proof": asdict(proof)}).decode()
+    valid = control.encode_message({"proof": asdict(proof)}).decode()
     with socket.socket(socket.AF_UNIX) as server:
         with control.shorten_socket_path(path := tmp_path / control.SOCKET_NAME) as name:
             server.bind(name)
         server.listen()
-        assert control.RelayedProof(proof) in _heard(server, path, sound)
+        assert control.RelayedProof(proof) in _receive_messages(server, path, valid)
 
-        def trial(rng: random.Random) -> None:
-            *words, last = _heard(server, path, damaged(sound, rng))
+        def run_trial(rng: random.Random) -> None:
+            *messages, last = _receive_messages(server, path, corrupt_text(valid, rng))
             assert isinstance(last, control.ControlClosed)
-            for word in (one.proof for one in words if isinstance(one, control.RelayedProof)):
-                assert word.took_s is not None
-                assert 0 <= word.took_s < float("inf")
-                assert word.stopped >= 0
-                for one in word.survivors:
-                    assert format_survivor(one)
-                    assert [type(v) for v in asdict(one).values()] == [int, str, str, str, float]
+            for received in (item.proof for item in messages if isinstance(item, control.RelayedProof)):
+                assert received.took_s is not None
+                assert 0 <= received.took_s < float("inf")
+                assert received.stopped >= 0
+                for item in received.survivors:
+                    assert format_survivor(item)
+                    assert [type(v) for v in asdict(item).values()] == [int, str, str, str, float]
 
-        each_seed(trial)
+        run_each_seed(run_trial)
 
 
-def _heard(server: socket.socket, path: Path, line: str) -> list[control.ControlMessage]:
+def _receive_messages(server: socket.socket, path: Path, line: str) -> list[control.ControlMessage]:
     """Return the messages that an abort parses from a run that accepts it, sends `line` and exits."""
-    words = list[control.ControlMessage]()
+    messages = list[control.ControlMessage]()
     request = control.AbortRequest("ann", "here", "why")
-    asking = threading.Thread(target=control.request_abort, args=(path, "r1", request, 30.0, words.append))
-    asking.start()
+    client = threading.Thread(target=control.request_abort, args=(path, "r1", request, 30.0, messages.append))
+    client.start()
     connection, _ = server.accept()
     with connection:
         next(control.read_lines(connection, 4096))
         connection.sendall(control.encode_message({"run": "r1"}) + line.encode() + b"\n")
-    asking.join(30.0)
-    return words
+    client.join(30.0)
+    return messages

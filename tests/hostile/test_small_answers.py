@@ -15,7 +15,7 @@ from stressor.checks import HOST_CHECKS, sshd
 from stressor.checks.base import HostReading, ScriptOutput, evaluate_check
 from stressor.checks.memory_room import MemoryCheck
 from stressor.core.diagnosis import diagnose_cluster
-from stressor.framing import Facts, parse_facts
+from stressor.framing import ScriptFacts, parse_facts
 from stressor.journal import encode_value
 from stressor.probes import (
     alertmanager_api,
@@ -39,8 +39,8 @@ from stressor.probes import (
 )
 from stressor.remote import http
 from tests.checks.readings import frame_facts
-from tests.hostile.damage import damaged
-from tests.hostile.test_parsers import PROBES, SEEDS, each_seed, lines, recorded, refusing
+from tests.hostile.damage import corrupt_text
+from tests.hostile.test_parsers import PROBES, SEEDS, ignore_value_errors, read_fixtures, run_each_seed, split_lines
 from tests.probes.test_played import PLACE, SCAN, SITE, build_curl_output
 
 pytestmark = [
@@ -99,20 +99,20 @@ UNRECORDED = {
 }
 
 
-def one(name: str) -> str:
-    return recorded(f"{PROBES}/{name}")[0]
+def read_fixture(name: str) -> str:
+    return read_fixtures(f"{PROBES}/{name}")[0]
 
 
-def facts(name: str, said: str) -> Facts:
-    return parse_facts(name, said) or Facts({})
+def parse_frame(name: str, output: str) -> ScriptFacts:
+    return parse_facts(name, output) or ScriptFacts({})
 
 
-def of_object(parser: Callable[[dict[str, object]], object]) -> Callable[[str], object]:
+def wrap_object_parser(parser: Callable[[dict[str, object]], object]) -> Callable[[str], object]:
     """The API client returns a mapping or raises."""
 
-    def parse(said: str) -> object:
+    def parse(output: str) -> object:
         try:
-            document = json.loads(said)
+            document = json.loads(output)
         except (ValueError, RecursionError):
             return None
         return parser(document) if isinstance(document, dict) else None
@@ -120,26 +120,26 @@ def of_object(parser: Callable[[dict[str, object]], object]) -> Callable[[str], 
     return parse
 
 
-def volume(said: str) -> object:
-    told = {"clusterID": "c", "imageName": "i", "topologyConstrainedPools": said}
-    found = csi.parse_storage_class(csi.RBD_DRIVER, told)
-    choices = () if found is None else found.choices
+def parse_csi_volume(output: str) -> object:
+    attributes = {"clusterID": "c", "imageName": "i", "topologyConstrainedPools": output}
+    parsed = csi.parse_storage_class(csi.RBD_DRIVER, attributes)
+    choices = () if parsed is None else parsed.choices
     assert all(isinstance(choice.pool + choice.data_pool, str) for choice in choices)
-    return found
+    return parsed
 
 
-def answered(said: str) -> None:
+def parse_http(output: str) -> None:
     with suppress(http.HttpError):
-        http.parse(io.BytesIO(said.encode()), limit_bytes=99)
+        http.read_response(io.BytesIO(output.encode()), limit_bytes=99)
 
 
-def alertmanager(said: str) -> object:
-    refusing(lambda s: alertmanager_api.parse_silence_id(200, s.encode(), quote=True))(said)
-    return refusing(lambda s: alertmanager_api.require_negative_matchers(200, s.encode()))(said)
+def parse_alertmanager(output: str) -> object:
+    ignore_value_errors(lambda s: alertmanager_api.parse_silence_id(200, s.encode(), quote=True))(output)
+    return ignore_value_errors(lambda s: alertmanager_api.require_negative_matchers(200, s.encode()))(output)
 
 
-def gateway(said: str) -> object:
-    body = said.encode()
+def parse_gateway(output: str) -> object:
+    body = output.encode()
     readers = (
         etcd_kv.is_write_acknowledged,
         etcd_kv.is_etcd_error,
@@ -149,78 +149,80 @@ def gateway(said: str) -> object:
     return [*(read(body) for read in readers), etcd_kv.parse_gateway_db_size("m", body)]
 
 
-def piece(said: str) -> None:
-    etcd_snapshot.parse_snapshot_chunk(said.encode())
+def parse_snapshot_chunk(output: str) -> None:
+    etcd_snapshot.parse_snapshot_chunk(output.encode())
 
 
-def rbd(said: str) -> object:
+def parse_rbd(output: str) -> object:
     readers = (ceph.parse_fsid, ceph.parse_cluster_defaults, ceph.parse_pool_defaults)
-    return [*(read(said) for read in readers), ceph.parse_image_info(said, "p")]
+    return [*(read(output) for read in readers), ceph.parse_image_info(output, "p")]
 
 
-def of_sshd(said: str) -> object:
-    reading = HostReading("n", facts(sshd.NAME, said), 9.0, 9.1)
+def evaluate_sshd(output: str) -> object:
+    reading = HostReading("n", parse_frame(sshd.NAME, output), 9.0, 9.1)
     return sshd.evaluate_reading(reading, sshd.SshdDemand(handshakes=20, sessions=3, is_jump=True))
 
 
-def of_room(said: str) -> object:
-    return evaluate_check(MemoryCheck({"n": 2**30}), ScriptOutput("n", said, 9.0, 9.1))
+def evaluate_memory(output: str) -> object:
+    return evaluate_check(MemoryCheck({"n": 2**30}), ScriptOutput("n", output, 9.0, 9.1))
 
 
-ANSWERS: Mapping[str, tuple[tuple[str, ...], Callable[[str], object]]] = {
-    "boot": (tuple(BOOT + s for s in recorded(f"{PROBES}/psi_support/*.txt")), boot.parse),
-    "memory": ((MEMORY,), lambda s: memory.parse_host_memory(facts("memory", s))),
-    "listeners": ((LISTENER,), lambda s: port_owner.owner(s, 2379)),
-    "cpu-busy": ((STAT,), lambda s: outcomes.cpu_busy_ratio("cpu 1 1 1 1 1 1 1", s)),
-    "benchmark": (("# x\n0.123\n",), outcomes.sched_pipe(10).parse),
-    "gateway": ((KV,), gateway),
-    "snapshot": ((PIECE, '{"error": {"message": "no"}}'), piece),
-    "csi": ((POOLS,), volume),
-    "rbd": (tuple(one(f"ceph/*{name}.json") for name in ("fsid", "config", "clone")), rbd),
-    "configz": ((CONFIGZ,), of_object(node_config.parse_configz)),
-    "setup-kubelet": ((CONFIGZ,), of_object(setups.parse_kubelet_settings)),
-    "setup-host": ((HOST,), lambda s: setups.parse_host_settings(facts("host", s))),
+PARSER_CASES: Mapping[str, tuple[tuple[str, ...], Callable[[str], object]]] = {
+    "boot": (tuple(BOOT + s for s in read_fixtures(f"{PROBES}/psi_support/*.txt")), boot.parse_boot_state),
+    "memory": ((MEMORY,), lambda s: memory.parse_host_memory(parse_frame("memory", s))),
+    "listeners": ((LISTENER,), lambda s: port_owner.find_port_owner(s, 2379)),
+    "cpu-busy": ((STAT,), lambda s: outcomes.compute_cpu_busy_ratio("cpu 1 1 1 1 1 1 1", s)),
+    "benchmark": (("# x\n0.123\n",), outcomes.build_sched_pipe_benchmark(10).parse_output),
+    "gateway": ((KV,), parse_gateway),
+    "snapshot": ((PIECE, '{"error": {"message": "no"}}'), parse_snapshot_chunk),
+    "csi": ((POOLS,), parse_csi_volume),
+    "rbd": (tuple(read_fixture(f"ceph/*{name}.json") for name in ("fsid", "config", "clone")), parse_rbd),
+    "configz": ((CONFIGZ,), wrap_object_parser(node_config.parse_configz)),
+    "setup-kubelet": ((CONFIGZ,), wrap_object_parser(setups.parse_kubelet_settings)),
+    "setup-host": ((HOST,), lambda s: setups.parse_host_settings(parse_frame("host", s))),
     "setup-etcd": ((ETCD,), lambda s: setups.parse_etcd_settings(s.encode())),
     "setup-api": (('{"gitVersion": "v1.34.4"}',), lambda s: setups.parse_apiserver_version(s.encode())),
     "resident": (
         ("process_resident_memory_bytes 3.2e+07\n",),
         lambda s: etcd.parse_resident_bytes(s.encode()),
     ),
-    "waiting": (('x{priority_level="a"} 3\n',), lambda s: api_requests.parse_queue_lengths(lines(s))),
+    "waiting": (('x{priority_level="a"} 3\n',), lambda s: api_requests.parse_queue_lengths(split_lines(s))),
     "readyz": (
-        (one("apiserver/etcd_failed.txt"),),
+        (read_fixture("apiserver/etcd_failed.txt"),),
         lambda s: apiserver.parse_readyz(500, s, 0.1, source="n", at_s=1.0),
     ),
-    "alertmanager": (('{"silenceID": "a-1", "versionInfo": {"version": "0.25.0"}}',), alertmanager),
-    "sshd": ((SSHD,), of_sshd),
-    "memory-room": ((frame_facts("memory-room", "MemTotal=9000 kB", "MemAvailable=800 kB"),), of_room),
-    "http": (HTTP, answered),
+    "alertmanager": (('{"silenceID": "a-1", "versionInfo": {"version": "0.25.0"}}',), parse_alertmanager),
+    "sshd": ((SSHD,), evaluate_sshd),
+    "memory-room": ((frame_facts("memory-room", "MemTotal=9000 kB", "MemAvailable=800 kB"),), evaluate_memory),
+    "http": (HTTP, parse_http),
 }
 
 
-@pytest.mark.parametrize("name", ANSWERS)
-def test_a_damaged_answer_raises_nothing_and_can_be_written_down(name: str) -> None:
-    sound, parser = ANSWERS[name]
-    each_seed(lambda rng: json.dumps(encode_value(parser(damaged(rng.choice(sound), rng)))))
+@pytest.mark.parametrize("name", PARSER_CASES)
+def test_corrupted_output_raises_nothing_and_can_be_journaled(name: str) -> None:
+    valid, parser = PARSER_CASES[name]
+    run_each_seed(lambda rng: json.dumps(encode_value(parser(corrupt_text(rng.choice(valid), rng)))))
 
 
-def of_etcd(before: str, after: str) -> object:
+def diff_etcd_pages(before: str, after: str) -> object:
     scrapes = etcd.parse_etcd_metrics(before), etcd.parse_etcd_metrics(after)
     return etcd.compute_etcd_samples(*scrapes, source="n", at_s=1.0, slow_above_s=0.5)
 
 
-def of_api(before: str, after: str) -> object:
-    first, last = (apiserver_metrics.parse_apiserver_metrics(lines(page)) for page in (before, after))
+def diff_apiserver_pages(before: str, after: str) -> object:
+    first, last = (apiserver_metrics.parse_apiserver_metrics(split_lines(page)) for page in (before, after))
     if isinstance(first, str) or isinstance(last, str):
         return None
     return apiserver_metrics.compute_apiserver_samples(first, last, source="n", at_s=1.0)
 
 
-def of_requests(before: str, after: str) -> object:
-    return api_requests.diff_api_metrics(*(api_requests.parse_api_metrics(lines(page)) for page in (before, after)))
+def diff_request_pages(before: str, after: str) -> object:
+    return api_requests.diff_api_metrics(
+        *(api_requests.parse_api_metrics(split_lines(page)) for page in (before, after))
+    )
 
 
-def of_psi(before: str, after: str) -> object:
+def diff_psi_pages(before: str, after: str) -> object:
     first, last = psi.parse_psi_totals({"io": before}, boot_s=1.0), psi.parse_psi_totals({"io": after}, boot_s=2.0)
     return psi.compute_psi_samples(first, last, source="n", at_s=1.0)
 
@@ -228,45 +230,45 @@ def of_psi(before: str, after: str) -> object:
 @pytest.mark.parametrize(
     ("before", "after", "difference"),
     [
-        ("etcd/before.txt", "etcd/after.txt", of_etcd),
-        ("apiserver/metrics-before.txt", "apiserver/metrics-after.txt", of_api),
-        ("apiserver/metrics-before.txt", "apiserver/metrics-after.txt", of_requests),
-        ("psi/io.txt", "psi/io.txt", of_psi),
+        ("etcd/before.txt", "etcd/after.txt", diff_etcd_pages),
+        ("apiserver/metrics-before.txt", "apiserver/metrics-after.txt", diff_apiserver_pages),
+        ("apiserver/metrics-before.txt", "apiserver/metrics-after.txt", diff_request_pages),
+        ("psi/io.txt", "psi/io.txt", diff_psi_pages),
     ],
     ids=["etcd", "api", "requests", "psi"],
 )
-def test_what_lies_between_two_damaged_pages_can_be_written_down(
+def test_difference_of_corrupted_pages_can_be_journaled(
     before: str, after: str, difference: Callable[[str, str], object]
 ) -> None:
-    sound = one(before), one(after)
+    valid = read_fixture(before), read_fixture(after)
 
-    def trial(rng: random.Random) -> None:
-        pages, at = list(sound), rng.randrange(2)
-        pages[at] = damaged(pages[at], rng)
+    def run_trial(rng: random.Random) -> None:
+        pages, index = list(valid), rng.randrange(2)
+        pages[index] = corrupt_text(pages[index], rng)
         json.dumps(encode_value(difference(*pages)))
 
-    each_seed(trial)
+    run_each_seed(run_trial)
 
 
-@pytest.mark.parametrize("name", [one.NAME for one in HOST_CHECKS])
-def test_preflight_judges_a_damaged_answer(name: str) -> None:
-    (check,) = (one for one in HOST_CHECKS if name == one.NAME)
-    said = [text for text in recorded("tests/checks/fixtures/*.txt") if f"end {name}\n" in text]
-    sound = said or [UNRECORDED[name]]
-    each_seed(lambda rng: evaluate_check(check, ScriptOutput("n", damaged(rng.choice(sound), rng), 9.0, 9.1)))
+@pytest.mark.parametrize("name", [check.NAME for check in HOST_CHECKS])
+def test_preflight_check_survives_corrupted_output(name: str) -> None:
+    (check,) = (candidate for candidate in HOST_CHECKS if name == candidate.NAME)
+    fixtures = [text for text in read_fixtures("tests/checks/fixtures/*.txt") if f"end {name}\n" in text]
+    valid = fixtures or [UNRECORDED[name]]
+    run_each_seed(lambda rng: evaluate_check(check, ScriptOutput("n", corrupt_text(rng.choice(valid), rng), 9.0, 9.1)))
 
 
-def test_a_member_is_diagnosed_by_the_damaged_answers_of_a_playbook() -> None:
-    sound = {
+def test_diagnosis_survives_corrupted_playbook_results() -> None:
+    valid = {
         "look": SCAN + SITE,
         "member": PLACE + build_curl_output(health="200 0.001 0.004 0", linearizable="000 0.001 17.0 28"),
         "look_again": SCAN,
     }
 
-    def trial(rng: random.Random) -> None:
-        name = rng.choice(tuple(sound))
+    def run_trial(rng: random.Random) -> None:
+        name = rng.choice(tuple(valid))
         with suppress(ValueError):
-            told = played.parse_playbook_member("n1", {**sound, name: damaged(sound[name], rng)}, ())
-            diagnose_cluster([told], now_unix_s=0.0)
+            member = played.parse_playbook_member("n1", {**valid, name: corrupt_text(valid[name], rng)}, ())
+            diagnose_cluster([member], now_unix_s=0.0)
 
-    each_seed(trial)
+    run_each_seed(run_trial)

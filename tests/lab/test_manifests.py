@@ -10,10 +10,10 @@ from stressor.config.kubeconfig import load_kubeconfig
 from stressor.config.login import build_login
 from stressor.kube.base import Kube
 from stressor.kube.client import connect_cluster
-from stressor.manifests.rbac import Extras, Profile
+from stressor.manifests.rbac import ExtraPermissions, RbacProfile
 from tests.checks.test_rbac import make_job, make_namespace
 from tests.lab.bed import LabHarness, wait_for
-from tests.manifests.access import questions, wrong_answers
+from tests.manifests.access import build_expected_access, find_access_mismatches
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
 
@@ -22,7 +22,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
 class Account:
     """A service account with its roles applied. It uses a new namespace, because an old one may be terminating."""
 
-    profile: Profile
+    profile: RbacProfile
     namespace: str
 
     @property
@@ -40,7 +40,7 @@ class Account:
         )
 
 
-@pytest.fixture(params=Profile)
+@pytest.fixture(params=RbacProfile)
 def account(request: pytest.FixtureRequest, lab: LabHarness) -> Iterator[Account]:
     """An account for each profile, applied with kubectl."""
     created = Account(request.param, f"manifests-{uuid.uuid4().hex[:8]}")
@@ -55,13 +55,13 @@ def account(request: pytest.FixtureRequest, lab: LabHarness) -> Iterator[Account
 
 
 def test_a_login_may_do_what_it_needs_and_nothing_else(lab: LabHarness, account: Account) -> None:
-    kube, may_run = account.login(lab), account.profile is Profile.RUN
-    queries = questions(account.profile, Extras())
+    kube, may_run = account.login(lab), account.profile is RbacProfile.RUN
+    queries = build_expected_access(account.profile, ExtraPermissions())
     # The API server picks up new roles asynchronously.
     wait_for(
-        lambda: None if wrong_answers(kube, queries) else True,
+        lambda: None if find_access_mismatches(kube, queries) else True,
         60.0,
-        lambda: "\n".join(wrong_answers(kube, queries)),
+        lambda: "\n".join(find_access_mismatches(kube, queries)),
     )
     namespace, *inside = kube.dry_run((*make_namespace(), make_job()), deadline_s=30.0)
     assert namespace.accepted is may_run, namespace.message

@@ -12,7 +12,7 @@ from tests.sshd import free_port
 
 
 @contextmanager
-def serving(text: Callable[[], str]) -> Iterator[str]:
+def serve_page(text: Callable[[], str]) -> Iterator[str]:
     """Serve a page that is generated for each request, and yield its address."""
 
     class Handler(BaseHTTPRequestHandler):
@@ -34,23 +34,23 @@ def serving(text: Callable[[], str]) -> Iterator[str]:
 
 
 @contextmanager
-def scraping(folder: Path, jobs: Mapping[str, Sequence[str]]) -> Iterator[str]:
+def run_prometheus(folder: Path, jobs: Mapping[str, Sequence[str]]) -> Iterator[str]:
     """Yield the URL of a Prometheus that scrapes itself and each job's pages (ADDRESS/PATH) every 5 s."""
-    own = f"127.0.0.1:{free_port()}"
+    address = f"127.0.0.1:{free_port()}"
     scrapes = [
         # With cAdvisor's timestamps, a series would count for 5 minutes after its pod is gone.
-        {"job_name": job, "honor_timestamps": False, "static_configs": [*map(_target, pages)]}
-        for job, pages in {"prometheus": [f"{own}/metrics"], **jobs}.items()
+        {"job_name": job, "honor_timestamps": False, "static_configs": [*map(_build_target, pages)]}
+        for job, pages in {"prometheus": [f"{address}/metrics"], **jobs}.items()
     ]
     config = folder / "prometheus.yml"
     config.write_text(json.dumps({"global": {"scrape_interval": "5s"}, "scrape_configs": scrapes}))
     blocks = (f"--storage.tsdb.{end}-block-duration=30s" for end in ("min", "max"))
     files = (f"--config.file={config}", f"--storage.tsdb.path={folder}/data")
-    with start_process("prometheus", *files, *blocks, f"--web.listen-address={own}"):
-        poll_until_truthy(60.0, lambda: fetch_text(f"http://{own}/-/ready"))
-        yield f"http://{own}"
+    with start_process("prometheus", *files, *blocks, f"--web.listen-address={address}"):
+        poll_until_truthy(60.0, lambda: fetch_text(f"http://{address}/-/ready"))
+        yield f"http://{address}"
 
 
-def _target(text: str) -> dict[str, object]:
+def _build_target(text: str) -> dict[str, object]:
     address, _, path = text.partition("/")
     return {"targets": [address], "labels": {"__metrics_path__": f"/{path}", "metrics_path": path}}

@@ -7,54 +7,54 @@ import pytest
 
 from stressor.core.diagnosis import diagnose_cluster
 from stressor.core.member import ClusterState, ListedMember
-from stressor.core.reboots import Loader, Node, ills, obstacles
-from stressor.engine.maintenance.course import Halted
-from stressor.engine.maintenance.rolling import Rolling, survey
+from stressor.core.reboots import BootLoader, NodeBootStatus, find_cluster_problems, find_reboot_blockers
+from stressor.engine.maintenance.course import MaintenanceHalted
+from stressor.engine.maintenance.rolling import RollingReboot, survey_hosts
 from stressor.errors import Refused
 from tests.core.members import IDS, MEMBER_LIST, NOW_UNIX_S, make_member, make_status
-from tests.maintenance.world import C1, HOSTS, W1, World, a_boot
+from tests.maintenance.world import C1, HOSTS, W1, FakeRebootCluster, build_boot_state
 
-TURN = ("drain", "set", "reboot", "uncordon")
-ALL = [f"{step} {name}" for name in ("w1", "w2", "c1", "c2", "c3") for step in TURN]
-
-
-def enable(rolling: Rolling) -> None:
-    for host in survey(rolling.site, HOSTS, Loader.GRUB, on=True):
-        rolling.switch(host, on=True)
+STEPS_PER_HOST = ("drain", "set", "reboot", "uncordon")
+ALL_STEPS = [f"{step} {name}" for name in ("w1", "w2", "c1", "c2", "c3") for step in STEPS_PER_HOST]
 
 
-def halted(world: World, why: str) -> str:
+def enable_psi(rolling: RollingReboot) -> None:
+    for host in survey_hosts(rolling.host_ops, HOSTS, BootLoader.GRUB, on=True):
+        rolling.switch_psi(host, on=True)
+
+
+def expect_halt(fake: FakeRebootCluster, message: str) -> str:
     """Expect the reboot to halt with `message`, and return the reported leftovers."""
-    rolling = world.rolling()
-    with pytest.raises(Halted, match=why):
-        enable(rolling)
-    left = "; ".join(told for own in rolling.left.values() for told in own)
-    assert {host.name for host in HOSTS if f"uncordon {host.name}" in left} == world.cordoned
-    return left
+    rolling = fake.build_rolling_reboot()
+    with pytest.raises(MaintenanceHalted, match=message):
+        enable_psi(rolling)
+    leftovers = "; ".join(note for notes in rolling.leftovers.values() for note in notes)
+    assert {host.name for host in HOSTS if f"uncordon {host.name}" in leftovers} == fake.cordoned
+    return leftovers
 
 
 def test_workers_come_first_and_each_is_back_before_the_next_goes() -> None:
-    world = World()
-    enable(rolling := world.rolling())
-    assert world.done == ALL
-    assert all(boot.psi for boot in world.boots.values())
-    assert not any(rolling.left.values())
+    fake = FakeRebootCluster()
+    enable_psi(rolling := fake.build_rolling_reboot())
+    assert fake.done == ALL_STEPS
+    assert all(boot.psi for boot in fake.boots.values())
+    assert not any(rolling.leftovers.values())
 
 
-def test_who_has_it_is_told_to_keep_it_and_not_rebooted() -> None:
-    world = World()
-    world.rolling().switch(W1, on=False)
-    assert (world.done, world.told) == (["set w1"], {"w1": False})
+def test_host_already_in_the_target_state_is_not_rebooted() -> None:
+    fake = FakeRebootCluster()
+    fake.build_rolling_reboot().switch_psi(W1, on=False)
+    assert (fake.done, fake.next_boot_psi) == (["set w1"], {"w1": False})
 
 
-def test_somebody_elses_cordon_stays_and_is_named() -> None:
-    world = World(cordoned={"w1"})
+def test_existing_cordon_is_kept_and_reported() -> None:
+    fake = FakeRebootCluster(cordoned={"w1"})
     with pytest.raises(Refused, match="kubectl uncordon w1"):
-        enable(world.rolling())
-    (alone,) = survey(world, [W1], Loader.GRUB, on=True)
-    (rolling := world.rolling()).switch(alone, on=True)
-    assert world.cordoned == {"w1"}
-    assert rolling.left["w1"] == ["it is cordoned: kubectl uncordon w1"]
+        enable_psi(fake.build_rolling_reboot())
+    (alone,) = survey_hosts(fake, [W1], BootLoader.GRUB, on=True)
+    (rolling := fake.build_rolling_reboot()).switch_psi(alone, on=True)
+    assert fake.cordoned == {"w1"}
+    assert rolling.leftovers["w1"] == ["it is cordoned: kubectl uncordon w1"]
 
 
 @pytest.mark.parametrize(
@@ -68,49 +68,49 @@ def test_somebody_elses_cordon_stays_and_is_named() -> None:
         ("uncordon", "could not be uncordoned", "drain set reboot uncordon", "cordoned"),
     ],
 )
-def test_the_first_failure_ends_it(failing: str, why: str, steps: str, left: str) -> None:
-    world = World(failing={f"{failing} w1"})
-    assert left in halted(world, why)
-    assert world.done == [f"{step} w1" for step in steps.split()]
+def test_first_failure_halts_and_reports_leftovers(failing: str, message: str, steps: str, leftover: str) -> None:
+    fake = FakeRebootCluster(failing={f"{failing} w1"})
+    assert leftover in expect_halt(fake, message)
+    assert fake.done == [f"{step} w1" for step in steps.split()]
 
 
-def test_an_etcd_that_falls_ill_in_a_drain_keeps_its_member() -> None:
-    world = World()
-    world.after["drain c1"] = lambda: world.failing.add("etcd")
-    halted(world, "etcd is not healthy")
-    assert world.done[-3:] == ["drain c1", "set c1", "uncordon c1"]
+def test_member_is_not_rebooted_if_etcd_degrades_during_the_drain() -> None:
+    fake = FakeRebootCluster()
+    fake.after["drain c1"] = lambda: fake.failing.add("etcd")
+    expect_halt(fake, "etcd is not healthy")
+    assert fake.done[-3:] == ["drain c1", "set c1", "uncordon c1"]
 
 
-def test_a_node_that_somebody_uncordons_is_not_rebooted() -> None:
-    world = World()
-    world.after["set w1"] = world.cordoned.clear
-    halted(world, "may have pods again")
+def test_node_uncordoned_by_another_user_is_not_rebooted() -> None:
+    fake = FakeRebootCluster()
+    fake.after["set w1"] = fake.cordoned.clear
+    expect_halt(fake, "may have pods again")
 
 
-def test_no_reboot_by_a_look_from_before_a_sleep() -> None:
-    world = World()
-    world.after["begin reboot w1"] = lambda: world.wait(3600.0)
-    halted(world, "is older than 120 s")
-    assert "reboot w1" not in world.done
+def test_stale_cluster_snapshot_prevents_the_reboot() -> None:
+    fake = FakeRebootCluster()
+    fake.after["begin reboot w1"] = lambda: fake.wait(3600.0)
+    expect_halt(fake, "is older than 120 s")
+    assert "reboot w1" not in fake.done
 
 
-def test_nothing_without_the_lock() -> None:
-    world = World()
-    with pytest.raises(Halted, match="whose lock"):
-        enable(world.rolling("whose lock?"))
-    assert world.done == []
+def test_nothing_changes_if_the_lock_cannot_be_verified() -> None:
+    fake = FakeRebootCluster()
+    with pytest.raises(MaintenanceHalted, match="whose lock"):
+        enable_psi(fake.build_rolling_reboot("whose lock?"))
+    assert fake.done == []
 
 
-@pytest.mark.parametrize("last", ALL[:-1])
-def test_i3_after_a_stop_nothing_is_begun_and_another_call_goes_on(last: str) -> None:
-    world = World()
-    world.after[last] = world.stop
-    halted(world, "SIGINT")
-    assert {step.split()[0] for step in world.done[ALL.index(last) + 1 :]} <= {"uncordon"}
-    world.stopped, world.after, world.cordoned = False, {}, set()
-    world.wait(60.0)
-    enable(world.rolling())
-    assert {boot.boot_id for boot in world.boots.values()} == {f"{h.name}+" for h in HOSTS}
+@pytest.mark.parametrize("last", ALL_STEPS[:-1])
+def test_i3_stop_starts_no_further_step_and_a_rerun_resumes(last: str) -> None:
+    fake = FakeRebootCluster()
+    fake.after[last] = fake.stop
+    expect_halt(fake, "SIGINT")
+    assert {step.split()[0] for step in fake.done[ALL_STEPS.index(last) + 1 :]} <= {"uncordon"}
+    fake.stopped, fake.after, fake.cordoned = False, {}, set()
+    fake.wait(60.0)
+    enable_psi(fake.build_rolling_reboot())
+    assert {boot.boot_id for boot in fake.boots.values()} == {f"{h.name}+" for h in HOSTS}
 
 
 @pytest.mark.parametrize(
@@ -118,58 +118,66 @@ def test_i3_after_a_stop_nothing_is_begun_and_another_call_goes_on(last: str) ->
     [
         ({"openshift": True}, "--for openshift"),
         ({"container": True}, "it is a container"),
-        ({"loaders": frozenset({Loader.GRUBBY})}, "no grub: use --for grubby"),
+        ({"loaders": frozenset({BootLoader.GRUBBY})}, "no grub: use --for grubby"),
         ({"root": False}, "not root"),
         ({"systemd": False}, "no systemd"),
         ({"has_psi": False}, "built without"),
         ({"psi": None}, "cannot tell whether"),
-        ({"etcds": 1}, "whose quorum stressor cannot check"),
+        ({"etcd_count": 1}, "whose quorum stressor cannot check"),
         ({"boot_id": "here"}, "stressor itself"),
         ({"boot_id": "w1"}, "boot ID does not match exactly one"),
     ],
 )
-def test_one_unfit_host_refuses_all(otherwise: dict[str, Any], why: str) -> None:
-    world = World()
-    world.boots["w2"] = replace(world.boots["w2"], **otherwise)
-    with pytest.raises(Refused, match=f"w2: .*{why}"):
-        enable(world.rolling())
-    assert world.done == []
+def test_one_unsupported_host_refuses_the_whole_reboot(overrides: dict[str, Any], message: str) -> None:
+    fake = FakeRebootCluster()
+    fake.boots["w2"] = replace(fake.boots["w2"], **overrides)
+    with pytest.raises(Refused, match=f"w2: .*{message}"):
+        enable_psi(fake.build_rolling_reboot())
+    assert fake.done == []
 
 
 @pytest.mark.parametrize("voters", [None, 1, 2])
-def test_no_member_of_an_etcd_that_needs_all(voters: int | None) -> None:
-    well = World().cluster()
+def test_member_needed_for_quorum_is_not_rebooted(voters: int | None) -> None:
+    healthy = FakeRebootCluster().snapshot_cluster()
     listed = MEMBER_LIST[:voters] if voters else None
     facts = [replace(make_member(name, members=listed), host=f"c{name[1]}") for name in IDS][:voters]
-    small = replace(well, etcd=diagnose_cluster(facts, now_unix_s=NOW_UNIX_S))
+    small = replace(healthy, etcd=diagnose_cluster(facts, now_unix_s=NOW_UNIX_S))
     assert C1.name == "c1"
-    assert "may lose its quorum" in "".join(obstacles(C1, a_boot(C1), small))
-    assert [*obstacles(W1, a_boot(W1), small)] == []
+    assert "may lose its quorum" in "".join(find_reboot_blockers(C1, build_boot_state(C1), small))
+    assert [*find_reboot_blockers(W1, build_boot_state(W1), small)] == []
 
 
 @pytest.mark.parametrize("state", sorted({*ClusterState} - {ClusterState.HEALTHY}))
-def test_i4_only_a_healthy_etcd_spares_anybody(state: ClusterState) -> None:
-    well = World().cluster()
-    assert [*ills(replace(well, etcd=replace(well.etcd, cluster=state)))]
+def test_i4_any_etcd_state_but_healthy_blocks_reboots(state: ClusterState) -> None:
+    healthy = FakeRebootCluster().snapshot_cluster()
+    assert [*find_cluster_problems(replace(healthy, etcd=replace(healthy.etcd, cluster=state)))]
 
 
-def test_whose_illness_counts() -> None:
-    nodes = (Node("w1", "", False), Node("x", "", False), Node("y", "", False, control_plane=True))
-    found = ills(replace(World().cluster(), nodes=nodes))
-    assert [*found] == ["node w1 is not Ready", "node y is not Ready"]
-    assert [*ills(replace(World().cluster(), nodes="403"))] == ["cannot list nodes: 403"]
+def test_only_inventory_and_control_plane_nodes_must_be_ready() -> None:
+    nodes = (
+        NodeBootStatus("w1", "", False),
+        NodeBootStatus("x", "", False),
+        NodeBootStatus("y", "", False, control_plane=True),
+    )
+    problems = find_cluster_problems(replace(FakeRebootCluster().snapshot_cluster(), nodes=nodes))
+    assert [*problems] == ["node w1 is not Ready", "node y is not Ready"]
+    assert [*find_cluster_problems(replace(FakeRebootCluster().snapshot_cluster(), nodes="403"))] == [
+        "cannot list nodes: 403"
+    ]
 
 
-def test_a_node_is_known_by_its_boot_and_not_by_its_name() -> None:
-    other = replace(World().cluster(), nodes=(Node("w1", "of another machine", True),))
-    assert "cannot be drained" in "".join(obstacles(W1, replace(a_boot(W1), kubelet=False), other))
-    plane = replace(other, nodes=(Node("n", "w1", True, control_plane=True),))
-    assert "not in the inventory's control-plane group" in "".join(obstacles(W1, a_boot(W1), plane))
+def test_node_is_matched_by_boot_id_not_by_name() -> None:
+    other = replace(FakeRebootCluster().snapshot_cluster(), nodes=(NodeBootStatus("w1", "of another machine", True),))
+    assert "cannot be drained" in "".join(find_reboot_blockers(W1, replace(build_boot_state(W1), kubelet=False), other))
+    plane = replace(other, nodes=(NodeBootStatus("n", "w1", True, control_plane=True),))
+    assert "not in the inventory's control-plane group" in "".join(
+        find_reboot_blockers(W1, build_boot_state(W1), plane)
+    )
 
 
-def test_a_healthy_learner_is_no_stand_in_for_a_dead_voter() -> None:
+def test_healthy_learner_does_not_replace_a_dead_voter() -> None:
     listed = (*MEMBER_LIST, ListedMember("99", "n4", (), is_learner=True))
     facts = [make_member(name, members=listed) for name in ("n1", "n2")]
     facts.append(make_member("n4", members=listed, status=(make_status("n4", is_learner=True),)))
-    cluster = replace(World().cluster(), etcd=diagnose_cluster(facts, now_unix_s=NOW_UNIX_S))
-    assert "(n3) is a voter and was not queried" in "".join(ills(cluster))
+    cluster = replace(FakeRebootCluster().snapshot_cluster(), etcd=diagnose_cluster(facts, now_unix_s=NOW_UNIX_S))
+    assert "(n3) is a voter and was not queried" in "".join(find_cluster_problems(cluster))

@@ -12,14 +12,14 @@ from click.testing import CliRunner
 
 from stressor.cli.night_run import ChildRunResult, supervise_run
 from stressor.cli.psi import psi
-from stressor.cli.psi_experiment import Witness, code_after, conduct, span_of
-from stressor.cli.psi_options import Source
+from stressor.cli.psi_experiment import ExperimentMonitor, map_run_exit_code, observe_and_compare, resolve_span
+from stressor.cli.psi_options import MetricsSourceOptions
 from stressor.core import events as ev
-from stressor.core.over_time import Span
-from stressor.core.reboots import Boot, Loader
+from stressor.core.over_time import TimeSpan
+from stressor.core.reboots import BootLoader, BootState
 from stressor.engine import psi_stored
 from stressor.engine.clock import BootClock
-from stressor.engine.maintenance.course import Halted, RealCourse
+from stressor.engine.maintenance.course import JournaledSession, MaintenanceHalted
 from stressor.errors import ConfigError, KubeError, Refused
 from stressor.journal import JournalWriter, read_journal
 from stressor.kube.kubectl import Kubectl
@@ -28,39 +28,39 @@ from stressor.probes import boot
 from tests.prometheuses import Played, clock, playing
 from tests.report.journals import HEADER
 
-HERE = Path("/proc/sys/kernel/random/boot_id").read_text().strip()
-NOTHING = 200, b'{"status":"success","data":{"resultType":"vector","result":[]}}'
+LOCAL_BOOT_ID = Path("/proc/sys/kernel/random/boot_id").read_text().strip()
+EMPTY_RESULT = 200, b'{"status":"success","data":{"resultType":"vector","result":[]}}'
 
 
 @contextmanager
-def a_course(folder: Path) -> Iterator[RealCourse]:
+def open_session(folder: Path) -> Iterator[JournaledSession]:
     now = BootClock.start()
     journal = JournalWriter(folder / "journal.jsonl", HEADER, clock=now.now_s)
     try:
-        yield RealCourse(now, queue.SimpleQueue(), journal, print)
+        yield JournaledSession(now, queue.SimpleQueue(), journal, print)
     finally:
         journal.close(10.0)
 
 
-def test_i8_a_step_is_on_disk_before_it_and_a_stop_is_for_good(tmp_path: Path) -> None:
-    with a_course(tmp_path) as course:
-        course.begin("w1", "reboot")
+def test_i8_step_is_journaled_first_and_a_stop_is_permanent(tmp_path: Path) -> None:
+    with open_session(tmp_path) as session:
+        session.begin_step("w1", "reboot")
         assert read_journal(tmp_path / "journal.jsonl").records[-1].data == {"host": "w1", "what": "reboot"}
-        course.stops.put(ev.StopRequested(0.0, StopReason.TERMINATED, "SIGTERM"))
+        session.stops.put(ev.StopRequested(0.0, StopReason.TERMINATED, "SIGTERM"))
         for _ in range(2):
-            with pytest.raises(Halted) as halted:
-                course.begin("w2", "reboot")
+            with pytest.raises(MaintenanceHalted) as halted:
+                session.begin_step("w2", "reboot")
             assert halted.value.exit_code == 143
     assert "w2" not in (tmp_path / "journal.jsonl").read_text()
 
 
-def test_this_machine_names_its_boot_and_half_an_answer_is_none() -> None:
-    said = subprocess.run(boot.argv(), capture_output=True, text=True, check=True).stdout
-    found = boot.parse(said)
-    assert found is not None
-    assert found.boot_id == HERE
-    assert {boot.parse(said[:cut]) for cut in range(len(said) - 1)} == {None}
-    assert boot.parse(said.replace(HERE, "$(reboot)")) is None
+def test_boot_probe_parses_locally_and_rejects_truncated_output() -> None:
+    output = subprocess.run(boot.build_boot_probe_argv(), capture_output=True, text=True, check=True).stdout
+    state = boot.parse_boot_state(output)
+    assert state is not None
+    assert state.boot_id == LOCAL_BOOT_ID
+    assert {boot.parse_boot_state(output[:cut]) for cut in range(len(output) - 1)} == {None}
+    assert boot.parse_boot_state(output.replace(LOCAL_BOOT_ID, "$(reboot)")) is None
 
 
 @pytest.mark.parametrize(
@@ -72,94 +72,96 @@ def test_this_machine_names_its_boot_and_half_an_answer_is_none() -> None:
         ("cat: x: Permission denied", None),
     ],
 )
-def test_i4_psi_is_off_only_where_the_kernel_says_so(answer: str, measures: bool | None) -> None:
-    files = "".join(f"{name}={answer}\n" for name in ("cpu", "io", "memory"))
-    own = f"stressor-facts boot\nboot_id={HERE}\nend boot\n"
-    found = boot.parse(f"{own}stressor-facts psi-support\n{files}end psi-support\n")
-    assert found is not None
-    assert found.psi is measures
+def test_i4_psi_is_off_only_for_errors_that_prove_it(read_result: str, is_enabled: bool | None) -> None:
+    files = "".join(f"{name}={read_result}\n" for name in ("cpu", "io", "memory"))
+    boot_frame = f"stressor-facts boot\nboot_id={LOCAL_BOOT_ID}\nend boot\n"
+    state = boot.parse_boot_state(f"{boot_frame}stressor-facts psi-support\n{files}end psi-support\n")
+    assert state is not None
+    assert state.psi is is_enabled
 
 
-@pytest.mark.parametrize(("boot_id", "code"), [(HERE, 9), ("another", 78)], ids=["this", "other"])
-def test_a_change_is_for_one_boot_and_fails_with_its_program(boot_id: str, code: int) -> None:
+@pytest.mark.parametrize(("boot_id", "code"), [(LOCAL_BOOT_ID, 9), ("another", 78)], ids=["this", "other"])
+def test_change_requires_the_same_boot_and_returns_the_exit_code(boot_id: str, code: int) -> None:
     """Shell functions shadow the programs, so the real ones never run."""
-    one, harmless = Boot(boot_id, False), "grubby() { return 9; }\nsystemctl() { return 9; }\n"
-    for sh, flag, script, *words in (
-        boot.set_argv(one, Loader.GRUBBY, on=True),
-        boot.reboot_argv(one),
+    state, harmless = BootState(boot_id, False), "grubby() { return 9; }\nsystemctl() { return 9; }\n"
+    for sh, flag, script, *args in (
+        boot.build_set_psi_argv(state, BootLoader.GRUBBY, on=True),
+        boot.build_reboot_argv(state),
     ):
-        argv = (sh, flag, harmless + script.replace(" reboot", " --version"), *words)
+        argv = (sh, flag, harmless + script.replace(" reboot", " --version"), *args)
         assert subprocess.run(argv, capture_output=True, check=False).returncode == code
 
 
-def kubectl(folder: Path, script: str) -> Kubectl:
+def create_fake_kubectl(folder: Path, script: str) -> Kubectl:
     (path := folder / "kubectl").write_text(f"#!/bin/sh\n{script}\n")
     path.chmod(0o755)
     return Kubectl(str(path), ("/a", "/b"), "prod")
 
 
-def test_a_drain_names_its_cluster_and_forces_nothing(tmp_path: Path) -> None:
+def test_drain_passes_the_context_and_never_forces(tmp_path: Path) -> None:
     with pytest.raises(KubeError) as failed:
-        kubectl(tmp_path, 'echo "$KUBECONFIG $*" >&2; exit 1').drain("w1", 60.0, lambda: None)
-    words = "/a:/b --context=prod drain --ignore-daemonsets --timeout=60s -- w1"
-    assert str(failed.value) == f"kubectl drain w1: {words}"
+        create_fake_kubectl(tmp_path, 'echo "$KUBECONFIG $*" >&2; exit 1').drain("w1", 60.0, lambda: None)
+    args = "/a:/b --context=prod drain --ignore-daemonsets --timeout=60s -- w1"
+    assert str(failed.value) == f"kubectl drain w1: {args}"
 
 
 @pytest.mark.slow
 def test_a_stop_ends_a_drain(tmp_path: Path) -> None:
     def stop() -> None:
-        raise Halted("SIGINT")
+        raise MaintenanceHalted("SIGINT")
 
-    began_s = time.monotonic()
-    with pytest.raises(Halted):
-        kubectl(tmp_path, "exec sleep 50").drain("w1", 60.0, stop)
-    assert time.monotonic() - began_s < 40
-
-
-def test_a_stop_reaches_a_run_that_no_abort_knows_yet(tmp_path: Path) -> None:
-    with a_course(tmp_path) as course:
-        assert not course.stopped()
-        course.stops.put(ev.StopRequested(0.0, StopReason.ABORTED_ELSEWHERE, "abort"))
-        with supervise_run(("/bin/sleep", "50"), {}, course.stopped) as ran:
-            assert code_after(ran) == 143
+    started_s = time.monotonic()
+    with pytest.raises(MaintenanceHalted):
+        create_fake_kubectl(tmp_path, "exec sleep 50").drain("w1", 60.0, stop)
+    assert time.monotonic() - started_s < 40
 
 
-def test_i5_no_exit_code_is_better_than_that_of_the_run() -> None:
-    assert [code_after(ChildRunResult(code, "", 0.0)) for code in (3, 98, 99, 137)] == [7, 98, 99, 98]
+def test_stop_reaches_a_child_run_that_is_not_registered_yet(tmp_path: Path) -> None:
+    with open_session(tmp_path) as session:
+        assert not session.is_stop_requested()
+        session.stops.put(ev.StopRequested(0.0, StopReason.ABORTED_ELSEWHERE, "abort"))
+        with supervise_run(("/bin/sleep", "50"), {}, session.is_stop_requested) as ran:
+            assert map_run_exit_code(ran) == 143
 
 
-class Blind(Played):
+def test_i5_exit_code_is_never_better_than_the_runs() -> None:
+    assert [map_run_exit_code(ChildRunResult(code, "", 0.0)) for code in (3, 98, 99, 137)] == [7, 98, 99, 98]
+
+
+class EmptyPrometheus(Played):
     """A Prometheus without any series."""
 
     def answer(self, query: str) -> tuple[int, bytes]:
-        return super().answer(query) if query == "time()" else NOTHING
+        return super().answer(query) if query == "time()" else EMPTY_RESULT
 
 
 @pytest.mark.slow
-def test_nobody_is_rebooted_for_a_baseline_that_prometheus_did_not_see() -> None:
-    with playing(Blind()) as played:
-        witness = Witness.of(Source(played.url, None, None, None, (), None))
-        assert "no series" in witness.lacks()["prometheus_rss_bytes"]
-        with pytest.raises(Halted, match="prometheus_rss_bytes: before: no series"):
-            conduct(witness, lambda name: Span(name, 1.7e9, 1.7e9 + 7200), pytest.fail)
+def test_missing_baseline_data_halts_before_any_reboot() -> None:
+    with playing(EmptyPrometheus()) as prometheus:
+        monitor = ExperimentMonitor.from_options(MetricsSourceOptions(prometheus.url, None, None, None, (), None))
+        assert "no series" in monitor.find_current_gaps()["prometheus_rss_bytes"]
+        with pytest.raises(MaintenanceHalted, match="prometheus_rss_bytes: before: no series"):
+            observe_and_compare(monitor, lambda name: TimeSpan(name, 1.7e9, 1.7e9 + 7200), pytest.fail)
 
 
-def test_an_estimate_by_what_a_prometheus_stores() -> None:
-    counts = {psi_stored.CGROUPS: (200, clock(1500)), psi_stored.HEAD_SERIES: (200, clock(2e5))}
-    with playing(Played(counts)) as played, playing(Blind()) as blind:
-        good, bad = (CliRunner().invoke(psi, ["estimate", "--prometheus", one.url]) for one in (played, blind))
+def test_estimate_uses_counts_from_prometheus() -> None:
+    counts = {psi_stored.CGROUP_COUNT_QUERY: (200, clock(1500)), psi_stored.HEAD_SERIES_QUERY: (200, clock(2e5))}
+    with playing(Played(counts)) as prometheus, playing(EmptyPrometheus()) as empty:
+        good, bad = (
+            CliRunner().invoke(psi, ["estimate", "--prometheus", server.url]) for server in (prometheus, empty)
+        )
     assert "9,000 = 1,500 cgroups" in good.stdout
     assert "200,000 of them explain it" in good.stdout
     assert isinstance(bad.exception, Refused)
 
 
 @pytest.mark.parametrize("text", ["1700000100/1700000000", "1700000000/9900000000"])
-def test_what_is_no_span(text: str) -> None:
+def test_reversed_or_future_span_is_a_config_error(text: str) -> None:
     with pytest.raises(ConfigError, match="--before"):
-        span_of("before", text)
+        resolve_span("before", text)
 
 
-SITE = """\
+INVENTORY = """\
 all:
   vars: {stressor_cluster: prod}
   children:
@@ -180,8 +182,8 @@ all:
         ("crossover --for grub --confirm prod --host c1", "--host c1"),
     ],
 )
-def test_mistakes_are_told_before_anybody_is_asked(tmp_path: Path, words: str, why: str) -> None:
-    (path := tmp_path / "inventory.yaml").write_text(SITE)
-    done = CliRunner().invoke(psi, [*words.split(), "--inventory", str(path)])
-    assert done.exit_code != 0
-    assert why in f"{done.stderr}{done.exception}"
+def test_invalid_options_fail_before_any_host_is_contacted(tmp_path: Path, args: str, message: str) -> None:
+    (path := tmp_path / "inventory.yaml").write_text(INVENTORY)
+    result = CliRunner().invoke(psi, [*args.split(), "--inventory", str(path)])
+    assert result.exit_code != 0
+    assert message in f"{result.stderr}{result.exception}"

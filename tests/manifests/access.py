@@ -5,13 +5,13 @@ from dataclasses import astuple
 from typing import Any
 
 from stressor.kube.base import AccessQuery, Kube
-from stressor.manifests.rbac import Extras, Profile, needs
+from stressor.manifests.rbac import ExtraPermissions, RbacProfile, list_permissions
 from stressor.testing.kube import MemoryApi
 
-EVERYTHING = Extras(api_load=True, ceph=True, openshift=True)
+ALL_EXTRAS = ExtraPermissions(api_load=True, ceph=True, openshift=True)
 PROXY = AccessQuery("get", "nodes", subresource="proxy")
 """This allows running commands in pods, so only the pprof profile has it."""
-NEVER = (
+NEVER_GRANTED = (
     AccessQuery("get", "secrets"),
     AccessQuery("list", "secrets", namespace="kube-system"),
     AccessQuery("create", "pods"),
@@ -29,26 +29,26 @@ NEVER = (
 )
 
 
-def questions(profile: Profile, extras: Extras) -> dict[AccessQuery, bool]:
+def build_expected_access(profile: RbacProfile, extras: ExtraPermissions) -> dict[AccessQuery, bool]:
     """Return the access reviews for this profile, with their expected results."""
-    own = {AccessQuery(*astuple(need)[:-1]) for need in needs(profile, extras)}
-    of_all = {AccessQuery(*astuple(need)[:-1]) for need in needs(Profile.RUN, EVERYTHING)}
-    more = {one for one in of_all if not any(_covers(wide, one) for wide in own)}
-    never = [one for one in NEVER if profile is not Profile.PPROF or one != PROXY]
-    return {**dict.fromkeys(own, True), **dict.fromkeys((*more, *never), False)}
+    granted = {AccessQuery(*astuple(need)[:-1]) for need in list_permissions(profile, extras)}
+    all_needed = {AccessQuery(*astuple(need)[:-1]) for need in list_permissions(RbacProfile.RUN, ALL_EXTRAS)}
+    ungranted = {question for question in all_needed if not any(_is_superset(wide, question) for wide in granted)}
+    never = [question for question in NEVER_GRANTED if profile is not RbacProfile.PPROF or question != PROXY]
+    return {**dict.fromkeys(granted, True), **dict.fromkeys((*ungranted, *never), False)}
 
 
-def wrong_answers(kube: Kube, asked: Mapping[AccessQuery, bool]) -> list[str]:
+def find_access_mismatches(kube: Kube, expected: Mapping[AccessQuery, bool]) -> list[str]:
     """List the access reviews whose result differs from the expected one."""
-    found = kube.review_access(tuple(asked), deadline_s=30.0)
+    reviews = kube.review_access(tuple(expected), deadline_s=30.0)
     return [
-        f"{'not ' if asked[one.query] else ''}allowed: {one.query} {one.reason}"
-        for one in found
-        if one.allowed is not asked[one.query]
+        f"{'not ' if expected[review.query] else ''}allowed: {review.query} {review.reason}"
+        for review in reviews
+        if review.allowed is not expected[review.query]
     ]
 
 
-class Guarded(MemoryApi):
+class RbacApi(MemoryApi):
     """An API that authorizes a service account by the given manifests."""
 
     def __init__(self, manifests: Sequence[Mapping[str, Any]], account: str) -> None:
@@ -56,24 +56,24 @@ class Guarded(MemoryApi):
         self.manifests, self.account = manifests, account
 
     def _may(self, question: AccessQuery) -> bool | None:
-        return any(_allows(rule, question) for rule in self._rules(question.namespace))
+        return any(_is_allowed(rule, question) for rule in self._list_rules(question.namespace))
 
-    def _rules(self, namespace: str) -> Iterator[Mapping[str, Any]]:
+    def _list_rules(self, namespace: str) -> Iterator[Mapping[str, Any]]:
         """Yield the rules of all bindings that apply in `namespace` (kubernetes, plugin/pkg/auth/authorizer/rbac)."""
-        roles = {_key(one): one["rules"] for one in self.manifests if "rules" in one}
-        for one in self.manifests:
-            subjects = [subject["name"] for subject in one.get("subjects", ())]
-            place = one["metadata"].get("namespace", "")
-            if self.account in subjects and place in ("", namespace):
-                yield from roles[one["roleRef"]["kind"], place, one["roleRef"]["name"]]
+        roles = {_build_role_key(manifest): manifest["rules"] for manifest in self.manifests if "rules" in manifest}
+        for manifest in self.manifests:
+            subjects = [subject["name"] for subject in manifest.get("subjects", ())]
+            scope = manifest["metadata"].get("namespace", "")
+            if self.account in subjects and scope in ("", namespace):
+                yield from roles[manifest["roleRef"]["kind"], scope, manifest["roleRef"]["name"]]
 
 
-def _key(manifest: Mapping[str, Any]) -> tuple[str, str, str]:
+def _build_role_key(manifest: Mapping[str, Any]) -> tuple[str, str, str]:
     metadata = manifest["metadata"]
     return manifest["kind"], metadata.get("namespace", ""), metadata["name"]
 
 
-def _allows(rule: Mapping[str, Any], question: AccessQuery) -> bool:
+def _is_allowed(rule: Mapping[str, Any], question: AccessQuery) -> bool:
     if question.verb not in rule["verbs"]:
         return False
     if question.resource.startswith("/"):
@@ -87,10 +87,10 @@ def _allows(rule: Mapping[str, Any], question: AccessQuery) -> bool:
     )
 
 
-def _covers(wide: AccessQuery, one: AccessQuery) -> bool:
+def _is_superset(wide: AccessQuery, narrow: AccessQuery) -> bool:
     same = (wide.verb, wide.resource, wide.group, wide.subresource)
     return (
-        same == (one.verb, one.resource, one.group, one.subresource)
-        and wide.namespace in ("", one.namespace)
-        and wide.name in ("", one.name)
+        same == (narrow.verb, narrow.resource, narrow.group, narrow.subresource)
+        and wide.namespace in ("", narrow.namespace)
+        and wide.name in ("", narrow.name)
     )

@@ -44,7 +44,7 @@ def said(*argv: str | Path, cwd: Path = ROOT, **env: str) -> str:
 
 def test_the_wheel_has_every_file() -> None:
     own = {name for name in said("git", "ls-files", "stressor").split() if (ROOT / name).is_file()}
-    own |= {f"stressor/shipped/{n}" for n in said("git", "ls-files", *shipped.FOLDERS).split()}
+    own |= {f"stressor/shipped/{n}" for n in said("git", "ls-files", *shipped.DATA_DIRS).split()}
     with zipfile.ZipFile(WHEEL) as wheel:
         assert own - set(wheel.namelist()) == set()
 

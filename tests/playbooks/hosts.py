@@ -13,7 +13,7 @@ from tests.sshd import Sshd
 
 ROOT = Path(__file__).parents[2]
 BIN = Path(sys.executable).parent
-DOOR = """\
+FORCED_COMMAND_SCRIPT = """\
 own=$(printf %s "$SSH_ORIGINAL_COMMAND" | sed "s#/run/stressor/#$SITE/run/stressor/#g")
 [ ! -e "$SITE/cut" ] || exit 255
 case $own in *" ${CUT:-nothing} "*) : >"$SITE/cut" ;; esac
@@ -23,30 +23,30 @@ exec sh -c "$own"
 with 255)."""
 
 
-def as_host(site: SimulatedHost) -> str:
+def install_forced_command(site: SimulatedHost) -> str:
     """Return an sshd ForceCommand option that runs each command in the fixture's environment."""
     site.install_program("curl", CURL)
     lines = [f"export {name}={shlex.quote(value)}" for name, value in site.env.items()]
-    door = site.folder / "bin/door"
-    door.write_text("\n".join(["#!/bin/sh", *lines, DOOR]))
-    door.chmod(0o755)
-    return f"ForceCommand {door}"
+    wrapper = site.folder / "bin/door"
+    wrapper.write_text("\n".join(["#!/bin/sh", *lines, FORCED_COMMAND_SCRIPT]))
+    wrapper.chmod(0o755)
+    return f"ForceCommand {wrapper}"
 
 
-def reached(folder: Path, sshd: Sshd) -> dict[str, object]:
+def build_host_vars(folder: Path, sshd: Sshd) -> dict[str, object]:
     """Return the host's Ansible variables. No master connection is left behind."""
-    known = folder / f"known-{sshd.port}"
-    known.write_text(f"[127.0.0.1]:{sshd.port} {sshd.host_key}\n")
+    known_hosts = folder / f"known-{sshd.port}"
+    known_hosts.write_text(f"[127.0.0.1]:{sshd.port} {sshd.host_key}\n")
     return {
         "ansible_host": "127.0.0.1",
         "ansible_port": sshd.port,
         "ansible_user": "root",
         "ansible_ssh_private_key_file": sshd.key_path,
-        "ansible_ssh_args": f"-o ControlMaster=no -o UserKnownHostsFile={known}",
+        "ansible_ssh_args": f"-o ControlMaster=no -o UserKnownHostsFile={known_hosts}",
     }
 
 
-def inventory(folder: Path, hosts: Mapping[str, Mapping[str, object]]) -> Path:
+def write_inventory(folder: Path, hosts: Mapping[str, Mapping[str, object]]) -> Path:
     """Write a control-plane inventory as JSON, which is valid YAML."""
     path = folder / "inventory.yaml"
     groups = {"all": {"vars": {"stressor_cluster": "prod"}}, "control_plane": {"hosts": hosts}}
@@ -54,13 +54,13 @@ def inventory(folder: Path, hosts: Mapping[str, Mapping[str, object]]) -> Path:
     return path
 
 
-def play(book: str, path: Path, *words: str, **env: str) -> subprocess.CompletedProcess[str]:
+def run_playbook(playbook: str, path: Path, *args: str, **env: str) -> subprocess.CompletedProcess[str]:
     """Run ansible-playbook and wait for it."""
-    own = {"PATH": f"{BIN}:{os.environ['PATH']}", "PYTHONPATH": str(ROOT), "ANSIBLE_NOCOLOR": "1"}
-    argv: Sequence[str] = (str(BIN / "ansible-playbook"), "-i", str(path), *words)
+    base_env = {"PATH": f"{BIN}:{os.environ['PATH']}", "PYTHONPATH": str(ROOT), "ANSIBLE_NOCOLOR": "1"}
+    argv: Sequence[str] = (str(BIN / "ansible-playbook"), "-i", str(path), *args)
     return subprocess.run(
-        (*argv, str(ROOT / "playbooks" / f"{book}.yml")),
-        env={**os.environ, **own, **env},
+        (*argv, str(ROOT / "playbooks" / f"{playbook}.yml")),
+        env={**os.environ, **base_env, **env},
         stdin=subprocess.DEVNULL,
         capture_output=True,
         text=True,

@@ -26,8 +26,8 @@ from tests.engine.test_diagnose import FRAMES, make_host
 from tests.playbooks.hosts import ROOT
 from tests.recovery import clusters as c
 
-BOOKS = sorted((ROOT / "playbooks").rglob("*.yml"))
-SICK = {
+PLAYBOOK_FILES = sorted((ROOT / "playbooks").rglob("*.yml"))
+FAILURE_SCENARIOS = {
     "two stopped": lambda distro: [c.stopped("n1", distro), c.stopped("n2", distro), c.unreachable("n3")],
     "one stopped": lambda distro: [c.stopped("n1", distro), *map(c.healthy, ("n2", "n3"))],
     "all down": lambda distro: [c.down(host, distro) for host in c.HOSTS],
@@ -35,104 +35,108 @@ SICK = {
 }
 
 
-def plans(facts: list[MemberFacts]) -> Iterator[RecoveryPlan]:
-    found = c.decide(*facts, without=frozenset({"n3"}))
-    return (one for one in found if isinstance(one, RecoveryPlan) and any(s.host for s in one.steps))
+def build_plans(facts: list[MemberFacts]) -> Iterator[RecoveryPlan]:
+    decisions = c.decide(*facts, without=frozenset({"n3"}))
+    return (
+        decision for decision in decisions if isinstance(decision, RecoveryPlan) and any(s.host for s in decision.steps)
+    )
 
 
-def over_ssh(plan: RecoveryPlan) -> dict[str, list[list[str]]]:
+def record_ssh_commands(plan: RecoveryPlan) -> dict[str, list[list[str]]]:
     """Return what the step runner executes on each host for `plan`, except the script upload."""
 
-    def said(argv: tuple[str, ...], _: bytes) -> CommandOutcome:
+    def succeed(argv: tuple[str, ...], _: bytes) -> CommandOutcome:
         del argv
         return Completed(0, b"", b"", 0.0)
 
     commands: Mapping[tuple[str, ...], CommandOutcome | Command] = {
         ("mkdir",): Completed(0, b"", b"", 0.0),
-        ("sh", SCRIPT_PATH): said,
+        ("sh", SCRIPT_PATH): succeed,
     }
     machines = {name: FakeHost(Host(name, (Route("10.0.0.1"),)), commands) for name in c.HOSTS}
-    hosts = [one.host for one in machines.values()]
-    crew = SshStepRunner(hosts, lambda host, _: FakeRemote(machines[host.name]), SCRIPT_PATH)
+    hosts = [fake.host for fake in machines.values()]
+    runner = SshStepRunner(hosts, lambda host, _: FakeRemote(machines[host.name]), SCRIPT_PATH)
     for stage in plan.stages:
-        crew.run_steps(stage.steps, 60.0)
+        runner.run_steps(stage.steps, 60.0)
     return {
-        name: [list(argv) for argv in one.calls if argv[:2] == ("sh", SCRIPT_PATH)] for name, one in machines.items()
+        name: [list(argv) for argv in fake.calls if argv[:2] == ("sh", SCRIPT_PATH)] for name, fake in machines.items()
     }
 
 
-@pytest.mark.parametrize("scenario", SICK)
+@pytest.mark.parametrize("scenario", FAILURE_SCENARIOS)
 @pytest.mark.parametrize("distro", [Distro.KUBEADM, Distro.RKE2, Distro.K3S, Distro.SYSTEMD])
-def test_a_plan_file_has_the_commands_that_are_run_over_ssh(distro: Distro, sick: str) -> None:
-    found = list(plans(SICK[sick](distro)))
-    assert found
-    for plan in found:
+def test_a_plan_file_has_the_commands_that_are_run_over_ssh(distro: Distro, scenario: str) -> None:
+    scenario_plans = list(build_plans(FAILURE_SCENARIOS[scenario](distro)))
+    assert scenario_plans
+    for plan in scenario_plans:
         written = json.loads(render_playbook_plan(plan, 0.0))
-        for host, direct in over_ssh(plan).items():
-            stages = [one["steps"] for one in written["stages"]]
-            played = [shlex.split(one[host]["command"]) for one in stages if host in one]
-            assert played == direct
+        for host, direct in record_ssh_commands(plan).items():
+            stages = [stage["steps"] for stage in written["stages"]]
+            via_ansible = [shlex.split(stage[host]["command"]) for stage in stages if host in stage]
+            assert via_ansible == direct
 
 
 def test_a_plan_file_has_the_gates_of_the_plan() -> None:
-    plan = next(plans(SICK["two stopped"](Distro.SYSTEMD)))
-    for plan in plans(SICK["two stopped"](Distro.SYSTEMD)):
+    plan = next(build_plans(FAILURE_SCENARIOS["two stopped"](Distro.SYSTEMD)))
+    for plan in build_plans(FAILURE_SCENARIOS["two stopped"](Distro.SYSTEMD)):
         written = json.loads(render_playbook_plan(plan, 1000.0))
         assert written["valid_until_unix_s"] == 1000 + PLAN_VALID_S
-        for stage, one in zip(plan.stages, written["stages"], strict=True):
+        for stage, stored in zip(plan.stages, written["stages"], strict=True):
             barrier = (stage.barrier is Barrier.QUORUM, stage.wait_s, stage.always)
-            assert (one["by_any"], one["wait_s"], one["always"]) == barrier
+            assert (stored["by_any"], stored["wait_s"], stored["always"]) == barrier
             touched = [step.action is not StepAction.PROBE for step in stage.steps]
-            assert [step["touches"] for step in one["steps"].values()] == touched
+            assert [step["touches"] for step in stored["steps"].values()] == touched
             expected = [f"stressor-recover r1 {s.action} {s.expects}" for s in stage.steps]
-            assert [step["expects"] for step in one["steps"].values()] == expected
+            assert [step["expects"] for step in stored["steps"].values()] == expected
     assert plan.stages
 
 
-def test_what_is_no_hosts_business_makes_no_plan_file() -> None:
+def test_decision_without_host_steps_has_no_plan_file() -> None:
     waiting = c.decide(*(c.down(host, unit_state="active") for host in c.HOSTS))[0]
-    loaded = c.decide(*SICK["all down"](Distro.KUBEADM), abort=("stressor", "abort"))[0]
-    well = c.decide(*map(c.healthy, c.HOSTS))[0]
-    for decision in (waiting, loaded, well):
+    loaded = c.decide(*FAILURE_SCENARIOS["all down"](Distro.KUBEADM), abort=("stressor", "abort"))[0]
+    healthy = c.decide(*map(c.healthy, c.HOSTS))[0]
+    for decision in (waiting, loaded, healthy):
         with pytest.raises(ValueError, match="do"):
             render_playbook_plan(decision, 0.0)
 
 
 def test_nothing_in_a_plan_file_is_a_template() -> None:
     """A data directory may have any name, and Ansible before 2.19 evaluates templates in data."""
-    for plan in plans(SICK["two stopped"](Distro.RKE2)):
+    for plan in build_plans(FAILURE_SCENARIOS["two stopped"](Distro.RKE2)):
         assert not re.search(r"\{[{%#]", render_playbook_plan(plan, 0.0))
 
 
-def test_a_look_has_the_scripts_of_a_diagnosis_over_ssh() -> None:
+def test_diagnose_playbook_has_the_same_scripts_as_ssh() -> None:
     """All scripts and arguments are the same. Requests that SSH forwards use curl instead."""
     host = make_host(1)
     EtcdDiagnoser(lambda *_: FakeRemote(host), sleep=lambda _: None, budget_s=2.0).collect_facts([host.host])
-    direct = scripts([argv for argv in host.calls if argv[:2] == ("sh", "-c")])
+    direct = extract_scripts([argv for argv in host.calls if argv[:2] == ("sh", "-c")])
     texts = {"look": FRAMES["look"] + FRAMES["site"], "member": FRAMES["place"]}
     data_dir = host.host.etcd_data_dir
-    played = scripts([shlex.split(build_query_command(one, texts, data_dir, "")) for one in PlaybookQuery])
+    via_ansible = extract_scripts(
+        [shlex.split(build_query_command(question, texts, data_dir, "")) for question in PlaybookQuery]
+    )
     assert {"look", "site", "place", "log"} <= set(direct)
-    assert {name: played[name] for name in direct} == direct
+    assert {name: via_ansible[name] for name in direct} == direct
 
 
-def scripts(argvs: Iterable[Sequence[str]]) -> dict[str, tuple[str, ...]]:
+def extract_scripts(argvs: Iterable[Sequence[str]]) -> dict[str, tuple[str, ...]]:
     """Map each frame name to its script and arguments, including joined scripts."""
-    found: dict[str, tuple[str, ...]] = {}
+    by_name: dict[str, tuple[str, ...]] = {}
     for argv in argvs:
-        words = list(argv[4:])
+        args = list(argv[4:])
         if argv[3] != "stressor-checks":
             name = re.findall(r"stressor-facts (\S+?)'", argv[2])[0]
-            found[name] = (argv[2], *words)
-        while argv[3] == "stressor-checks" and words:
-            count = int(words[0])
-            more = scripts([("sh", "-c", words[1], _inner(words[1]), *words[2 : 2 + count])])
-            found.update(more)
-            del words[: 2 + count]
-    return found
+            by_name[name] = (argv[2], *args)
+        while argv[3] == "stressor-checks" and args:
+            count = int(args[0])
+            more = extract_scripts([("sh", "-c", args[1], _get_script_name(args[1]), *args[2 : 2 + count])])
+            by_name.update(more)
+            del args[: 2 + count]
+    return by_name
 
 
-def _inner(script: str) -> str:
+def _get_script_name(script: str) -> str:
     return "stressor-check" if "stressor-facts" in script else "stressor-checks"
 
 
@@ -143,40 +147,40 @@ def test_an_audit_has_the_scripts_of_preflights_checks() -> None:
     assert f"stressor-facts {sshd.NAME}" in everything
 
 
-def tasks(node: Any) -> Iterator[dict[str, Any]]:
+def list_tasks(node: Any) -> Iterator[dict[str, Any]]:
     """Yield all tasks of a playbook or task file."""
-    for one in node if isinstance(node, list) else []:
-        if "hosts" in one:
-            yield from (*tasks(one.get("tasks")), *tasks(one.get("handlers")))
+    for item in node if isinstance(node, list) else []:
+        if "hosts" in item:
+            yield from (*list_tasks(item.get("tasks")), *list_tasks(item.get("handlers")))
         else:
-            yield one
+            yield item
 
 
-@pytest.mark.parametrize("path", BOOKS, ids=lambda path: path.stem)
-def test_a_playbook_runs_on_hosts_what_it_was_given_and_nothing_of_its_own(path: Path) -> None:
+@pytest.mark.parametrize("path", PLAYBOOK_FILES, ids=lambda path: path.stem)
+def test_playbook_runs_only_commands_supplied_by_stressor(path: Path) -> None:
     given = re.compile(
         r"\{\{ stressor_(scripts\.\w+|recovery\.carry|step\.command|next\.stdout) \}\}"
         r"( \{\{.*\}\})?"
     )
-    for task in tasks(yaml.safe_load(path.read_text())):
+    for task in list_tasks(yaml.safe_load(path.read_text())):
         raw = task.get("ansible.builtin.raw")
         assert raw is None or given.fullmatch(raw), task["name"]
         assert "ansible.builtin.shell" not in task
         assert "ansible.builtin.command" not in task or "stressor_command" in str(task)
 
 
-@pytest.mark.parametrize("path", BOOKS, ids=lambda path: path.stem)
-def test_a_playbook_keeps_to_the_rules_of_ansible_lint(path: Path) -> None:
+@pytest.mark.parametrize("path", PLAYBOOK_FILES, ids=lambda path: path.stem)
+def test_playbook_follows_ansible_lint_rules(path: Path) -> None:
     """The production-profile rules that can be checked statically: names, FQCNs, changed_when, modes and line
     length."""
     text = path.read_text()
     assert text.startswith("---\n")
     assert max(map(len, text.splitlines())) <= 120
-    for task in tasks(yaml.safe_load(text)):
+    for task in list_tasks(yaml.safe_load(text)):
         assert next(iter(task)) == "name"
         assert task["name"][0].isupper()
         modules = [key for key in task if "." in key]
-        assert [one.rpartition(".")[0] for one in modules] == ["ansible.builtin"]
+        assert [module.rpartition(".")[0] for module in modules] == ["ansible.builtin"]
         assert not {"ignore_errors", "run_once"} & set(task)
         if modules[0].endswith((".raw", ".command")):
             assert {"changed_when", "failed_when"} <= set(task)
@@ -185,7 +189,7 @@ def test_a_playbook_keeps_to_the_rules_of_ansible_lint(path: Path) -> None:
 
 
 def test_a_limit_is_kept_in_the_file() -> None:
-    plan = next(plans(SICK["all down"](Distro.KUBEADM)))
+    plan = next(build_plans(FAILURE_SCENARIOS["all down"](Distro.KUBEADM)))
     short = replace(plan.stages[0], steps=(replace(plan.stages[0].steps[0], limit_s=7.0),))
     written = json.loads(render_playbook_plan(replace(plan, stages=(short,)), 0.0))
     assert next(iter(written["stages"][0]["steps"].values()))["limit_s"] == 7.0

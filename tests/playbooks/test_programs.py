@@ -7,43 +7,43 @@ from pathlib import Path
 
 import pytest
 
-from stressor.playbooks import Ansible, Answer, Playbooks, find_ansible, find_failure
+from stressor.playbooks import AnsibleInstallation, PlaybookRunner, ProgramOutput, find_ansible, find_failure
 
 SCRIPT = "#!/bin/sh\n"
 
 
-def program(folder: Path, text: str, name: str = "ansible-inventory") -> Ansible:
+def install_fake_program(folder: Path, text: str, name: str = "ansible-inventory") -> AnsibleInstallation:
     folder.mkdir(exist_ok=True)
     path = folder / name
     path.write_text(SCRIPT + text)
     path.chmod(0o755)
-    return Ansible(folder)
+    return AnsibleInstallation(folder)
 
 
-def test_the_one_beside_the_interpreter_comes_before_the_search_path(tmp_path: Path) -> None:
-    other = program(tmp_path / "other", "")
+def test_ansible_next_to_the_interpreter_wins_over_path(tmp_path: Path) -> None:
+    other = install_fake_program(tmp_path / "other", "")
     venv = tmp_path / "venv"
     interpreter = str(venv / "python")
     assert find_ansible(interpreter, None) is None
     assert find_ansible(interpreter, str(venv)) is None
     assert find_ansible(interpreter, f"{venv}:{other.folder}") == other
     assert find_ansible(interpreter, str(other.folder)) == other
-    own = program(venv, "")
-    assert find_ansible(interpreter, str(other.folder)) == own
+    in_venv = install_fake_program(venv, "")
+    assert find_ansible(interpreter, str(other.folder)) == in_venv
 
 
-def test_arguments_arrive_as_they_are_and_settings_win_over_the_operators(tmp_path: Path) -> None:
+def test_arguments_are_passed_verbatim_and_settings_are_overridden(tmp_path: Path) -> None:
     text = 'printf "%s|" "$@" "$ANSIBLE_INVENTORY_ANY_UNPARSED_IS_FAILED"; echo said >&2; exit 7'
-    answer = program(tmp_path, text).ask("ansible-inventory", ("-i", "a b;$(id)"), 5.0)
-    assert answer == Answer(7, b"-i|a b;$(id)|True|", b"said\n")
+    output = install_fake_program(tmp_path, text).run_program("ansible-inventory", ("-i", "a b;$(id)"), 5.0)
+    assert output == ProgramOutput(7, b"-i|a b;$(id)|True|", b"said\n")
 
 
-def test_a_prompt_meets_an_empty_stdin_and_no_terminal(tmp_path: Path) -> None:
+def test_program_has_empty_stdin_and_no_terminal(tmp_path: Path) -> None:
     text = "read -r word; echo read $?; (: </dev/tty) 2>/dev/null; echo tty $?"
-    answer = program(tmp_path, text).ask("ansible-inventory", (), 5.0)
-    told = answer.stdout.split()
-    assert told[:2] == [b"read", b"1"]
-    assert told[3] != b"0"
+    output = install_fake_program(tmp_path, text).run_program("ansible-inventory", (), 5.0)
+    fields = output.stdout.split()
+    assert fields[:2] == [b"read", b"1"]
+    assert fields[3] != b"0"
 
 
 @pytest.mark.slow
@@ -51,29 +51,29 @@ def test_at_the_deadline_the_program_and_its_children_are_killed(tmp_path: Path)
     pid_file = tmp_path / "pid"
     text = f"echo early >&2; sleep 30 & echo $! >'{pid_file}'; wait"
     began = time.monotonic()
-    answer = program(tmp_path, text).ask("ansible-inventory", (), 1.0)
-    assert answer == Answer(None, b"", b"early\n")
+    output = install_fake_program(tmp_path, text).run_program("ansible-inventory", (), 1.0)
+    assert output == ProgramOutput(None, b"", b"early\n")
     assert time.monotonic() - began < 20, "waiting for the children would take 30 s"
     assert _is_gone(int(pid_file.read_text()))
 
 
-def test_a_playbook_is_played_by_ansible_runner(tmp_path: Path) -> None:
+def test_playbook_is_run_by_ansible_runner(tmp_path: Path) -> None:
     text = 'shift; cat "$1/env/extravars" "$1/env/settings"; shift; printf "\\n%s" "$*"'
-    ansible = program(tmp_path, text, "ansible-runner")
-    books = Playbooks(ansible, Path("/inv"), tmp_path)
-    said = books.play("x", {"a": "b c"}, 7, 3.0)
-    words = f"--project-dir {Path.cwd()} --inventory /inv -p {tmp_path}/x.yml --forks 7"
-    assert said == f"ansible-runner exited with 0: {words}"
+    ansible = install_fake_program(tmp_path, text, "ansible-runner")
+    runner = PlaybookRunner(ansible, Path("/inv"), tmp_path)
+    summary = runner.run_playbook("x", {"a": "b c"}, 7, 3.0)
+    args = f"--project-dir {Path.cwd()} --inventory /inv -p {tmp_path}/x.yml --forks 7"
+    assert summary == f"ansible-runner exited with 0: {args}"
 
 
 @pytest.mark.slow
-def test_a_runner_that_hangs_is_told_to_end_ansible(tmp_path: Path) -> None:
+def test_hung_runner_receives_sigterm(tmp_path: Path) -> None:
     """Ansible runs in a separate session, so only ansible-runner can stop it."""
-    told = tmp_path / "terminated"
-    text = f"trap 'echo yes >{told}; kill $!; exit 1' TERM; sleep 30 & wait"
-    books = Playbooks(program(tmp_path, text, "ansible-runner"), Path("/inv"), tmp_path, 1.0)
-    assert books.play("x", {}, 1, 0.0) == "ansible-runner exited with 1: timed out after 1 s"
-    assert told.read_text() == "yes\n"
+    marker = tmp_path / "terminated"
+    text = f"trap 'echo yes >{marker}; kill $!; exit 1' TERM; sleep 30 & wait"
+    runner = PlaybookRunner(install_fake_program(tmp_path, text, "ansible-runner"), Path("/inv"), tmp_path, 1.0)
+    assert runner.run_playbook("x", {}, 1, 0.0) == "ansible-runner exited with 1: timed out after 1 s"
+    assert marker.read_text() == "yes\n"
 
 
 RECAP = "\r\n\r\nPLAY RECAP ***\r\nh : ok=0 failed=1\r\n"
@@ -104,9 +104,9 @@ def test_the_reason_of_a_failure_is_found_before_the_recap(output, reason):
 
 
 def test_a_timeout_of_the_runner_names_the_limit_and_the_task(tmp_path):
-    ansible = program(tmp_path, "echo 'TASK [wait] ***'; exit 254", "ansible-runner")
-    ending = Playbooks(ansible, Path("/inv"), tmp_path).play("x", {}, 1, 30.0)
-    assert ending == 'ansible-runner exited with 254: timed out after 30 s in task "wait"'
+    ansible = install_fake_program(tmp_path, "echo 'TASK [wait] ***'; exit 254", "ansible-runner")
+    summary = PlaybookRunner(ansible, Path("/inv"), tmp_path).run_playbook("x", {}, 1, 30.0)
+    assert summary == 'ansible-runner exited with 254: timed out after 30 s in task "wait"'
 
 
 @pytest.mark.slow
@@ -116,9 +116,9 @@ def test_real_ansible_reports_the_failed_task_and_does_not_template_variables(tm
         "- hosts: all\n  gather_facts: false\n  tasks:\n"
         "    - {name: refuse, ansible.builtin.fail: {msg: 'got {{ text }}'}}\n"
     )
-    playbooks = Playbooks(find_ansible(sys.executable, None), tmp_path / "hosts", tmp_path)
-    ending = playbooks.play("x", {"text": "{{ 6*7 }}"}, 1, 120.0)
-    assert ending == 'ansible-runner exited with 2: h failed in task "refuse": got {{ 6*7 }}'
+    playbooks = PlaybookRunner(find_ansible(sys.executable, None), tmp_path / "hosts", tmp_path)
+    summary = playbooks.run_playbook("x", {"text": "{{ 6*7 }}"}, 1, 120.0)
+    assert summary == 'ansible-runner exited with 2: h failed in task "refuse": got {{ 6*7 }}'
 
 
 def _is_gone(pid: int) -> bool:

@@ -19,7 +19,7 @@ from stressor.engine.recover_crew import SshStepRunner, StepState
 from stressor.engine.recover_trail import open_recovery_journal
 from stressor.journal import JournalHeader
 from stressor.model import Host
-from stressor.playbooks import Playbooks, find_ansible
+from stressor.playbooks import PlaybookRunner, find_ansible
 from stressor.remote.base import Remote
 from tests.engine.recover_site import (
     SimulatedHost,
@@ -29,7 +29,7 @@ from tests.engine.recover_site import (
     read_process_info,
     wait_until,
 )
-from tests.playbooks.hosts import as_host, inventory, play, reached
+from tests.playbooks.hosts import build_host_vars, install_forced_command, run_playbook, write_inventory
 from tests.recovery import clusters as c
 from tests.sshd import is_alive, running_sshd
 
@@ -77,9 +77,9 @@ def serve_over_sshd(folder: Path, sites: Mapping[str, SimulatedHost]) -> Iterato
     with ExitStack() as stack:
         hosts = {}
         for name, site in sites.items():
-            sshd = stack.enter_context(running_sshd(folder / f"sshd-{name}", as_host(site)))
-            hosts[name] = reached(folder, sshd)
-        yield inventory(folder, hosts)
+            sshd = stack.enter_context(running_sshd(folder / f"sshd-{name}", install_forced_command(site)))
+            hosts[name] = build_host_vars(folder, sshd)
+        yield write_inventory(folder, hosts)
 
 
 def played(folder: Path, path: Path, plan: RecoveryPlan) -> tuple[int, dict[str, list[str]]]:
@@ -88,7 +88,7 @@ def played(folder: Path, path: Path, plan: RecoveryPlan) -> tuple[int, dict[str,
     file.write_text(render_playbook_plan(plan, NOW_S))
     names = {"plan": file, "answers": answers, "confirm": "prod"}
     args = [word for item in names.items() for word in ("-e", "stressor_{}={}".format(*item))]
-    done = play("etcd-recover", path, *args)
+    done = run_playbook("etcd-recover", path, *args)
     print(done.stdout)
     outcomes = parse_playbook_outcomes(answers.read_text())
     return done.returncode, {host: list(item)[1:] for host, item in outcomes.items()}
@@ -147,7 +147,7 @@ def test_a_host_that_cannot_be_reached_stops_the_plan_before_anything_is_touched
         with serve_over_sshd(tmp_path, {"n1": sites["n1"]}) as path:
             hosts = json.loads(path.read_text())["control_plane"]["hosts"]
             hosts["n2"] = {**hosts["n1"], "ansible_port": get_free_ports(1)[0]}
-            code, steps = played(tmp_path, inventory(tmp_path, hosts), build_r4_plan(sites, stale))
+            code, steps = played(tmp_path, write_inventory(tmp_path, hosts), build_r4_plan(sites, stale))
         assert all(map(is_alive, stale.values()))
     assert code != 0
     assert steps == {"n1": ["probe"], "n2": []}
@@ -171,7 +171,7 @@ def test_a_recovery_via_ansible_does_its_steps_by_ansible_runner(tmp_path: Path)
         plan = build_r4_plan(sites, {name: site.start_etcd() for name, site in sites.items()})
         ansible = find_ansible(sys.executable, None)
         assert ansible is not None
-        runner = AnsibleTransport(Playbooks(ansible, path).play).create_step_runner(
+        runner = AnsibleTransport(PlaybookRunner(ansible, path).run_playbook).create_step_runner(
             "prod", SshStepRunner((), forbid_ssh, "")
         )
         results = runner.run_steps(plan.stages[0].steps, 60.0)
@@ -192,7 +192,7 @@ def test_unknown_host_key_is_rejected_via_ansible(tmp_path: Path) -> None:
         (tmp_path / f"known-{port}").write_text("")
         ansible = find_ansible(sys.executable, None)
         assert ansible is not None
-        runner = AnsibleTransport(Playbooks(ansible, path).play).create_step_runner(
+        runner = AnsibleTransport(PlaybookRunner(ansible, path).run_playbook).create_step_runner(
             "prod", SshStepRunner((), forbid_ssh, "")
         )
         known, unknown = runner.run_steps(plan.stages[0].steps, 60.0)

@@ -6,24 +6,24 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from stressor.probes.cadvisor import CadvisorPage, parse
+from stressor.probes.cadvisor import CadvisorCounts, parse_cadvisor_metrics
 from tests.cadvisors import cgroups, page
 
 
-def test_a_node_reports_pods_and_what_is_around_them() -> None:
+def test_pod_level_cgroups_are_counted_for_both_runtimes() -> None:
     """containerd's sandbox has no container name; CRI-O's is named POD."""
-    assert parse(page("containerd")) == CadvisorPage(9, around=3, pressure=54, moved=54)
-    assert parse(page("crio")) == CadvisorPage(5, around=2, pressure=30, moved=30)
+    assert parse_cadvisor_metrics(page("containerd")) == CadvisorCounts(9, pod_level=3, pressure=54, nonzero=54)
+    assert parse_cadvisor_metrics(page("crio")) == CadvisorCounts(5, pod_level=2, pressure=30, nonzero=30)
 
 
-def test_a_page_without_pressure_still_tells_its_cgroups() -> None:
-    assert parse(page("crio", pressure=None)) == CadvisorPage(5, 2, pressure=0, moved=0)
+def test_cgroups_are_counted_without_pressure_series() -> None:
+    assert parse_cadvisor_metrics(page("crio", pressure=None)) == CadvisorCounts(5, 2, pressure=0, nonzero=0)
 
 
-def test_zeros_are_told_from_measurements() -> None:
-    found = parse(page("crio", pressure=0.0))
-    assert isinstance(found, CadvisorPage)
-    assert (found.pressure, found.moved) == (6 * len(cgroups("crio")), 0)
+def test_zero_series_are_counted_separately() -> None:
+    result = parse_cadvisor_metrics(page("crio", pressure=0.0))
+    assert isinstance(result, CadvisorCounts)
+    assert (result.pressure, result.nonzero) == (6 * len(cgroups("crio")), 0)
 
 
 @pytest.mark.parametrize(
@@ -35,10 +35,10 @@ def test_zeros_are_told_from_measurements() -> None:
         (b"container_pressure_x", "not a metric: container_pressure_x"),
     ],
 )
-def test_i4_what_is_no_page_counts_nothing(text: bytes, why: str) -> None:
-    found = parse(text)
-    assert isinstance(found, str)
-    assert found.startswith(why)
+def test_i4_invalid_page_returns_a_reason(text: bytes, reason: str) -> None:
+    result = parse_cadvisor_metrics(text)
+    assert isinstance(result, str)
+    assert result.startswith(reason)
 
 
 def test_a_page_is_not_copied() -> None:
@@ -46,13 +46,13 @@ def test_a_page_is_not_copied() -> None:
     text = page("crio") * 60
     tracemalloc.start()
     try:
-        parse(text)
-        _, most_bytes = tracemalloc.get_traced_memory()
+        parse_cadvisor_metrics(text)
+        _, peak_bytes = tracemalloc.get_traced_memory()
     finally:
         tracemalloc.stop()
-    assert most_bytes < len(text) / 4
+    assert peak_bytes < len(text) / 4
 
 
 @given(st.lists(st.sampled_from((*page("crio").split(b" ")[:40], b"\n", b"} ", b"{", b"\xff"))))
-def test_no_page_breaks_it(pieces: list[bytes]) -> None:
-    assert isinstance(parse(b" ".join(pieces)), CadvisorPage | str)
+def test_arbitrary_input_raises_nothing(pieces: list[bytes]) -> None:
+    assert isinstance(parse_cadvisor_metrics(b" ".join(pieces)), CadvisorCounts | str)

@@ -79,6 +79,6 @@ def test_log_script_returns_the_last_80_lines(shell: str, tmp_path: Path) -> Non
     file.write_text("".join(f"line {n}\n" for n in range(200)))
     facts = parse_facts("log", run_script(shell, build_log_command(str(file), "")))
     assert facts is not None
-    assert facts.one("source") == str(file)
-    assert facts.all("log")[-1] == "line 199"
-    assert len(facts.all("log")) == 80
+    assert facts.get_last("source") == str(file)
+    assert facts.get_all("log")[-1] == "line 199"
+    assert len(facts.get_all("log")) == 80

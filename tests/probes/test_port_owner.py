@@ -5,7 +5,7 @@ import subprocess
 
 import pytest
 
-from stressor.probes.port_owner import ARGV, PortOwner, owner
+from stressor.probes.port_owner import LIST_LISTENERS_ARGV, PortOwner, find_port_owner
 
 ROWS = """\
    0: 0100007F:2811 00000000:0000 0A 00000000:00000000 00:00000000 00000000     0        0 3180 1
@@ -26,13 +26,13 @@ cut: 010
         (10250, None),
     ],
 )
-def test_who_listens_is_told_with_the_address(port: int, found: PortOwner | None) -> None:
-    assert owner(ROWS, port) == found
+def test_listener_is_parsed_with_address_and_uid(port: int, expected: PortOwner | None) -> None:
+    assert find_port_owner(ROWS, port) == expected
 
 
 def test_a_listener_of_this_machine_is_found() -> None:
     with socket.create_server(("127.0.0.1", 0)) as listener:
-        rows = subprocess.run(ARGV, capture_output=True, text=True, check=False).stdout
-        found = owner(rows, listener.getsockname()[1])
-    assert found is not None
-    assert found.address == "127.0.0.1"
+        rows = subprocess.run(LIST_LISTENERS_ARGV, capture_output=True, text=True, check=False).stdout
+        port_owner = find_port_owner(rows, listener.getsockname()[1])
+    assert port_owner is not None
+    assert port_owner.address == "127.0.0.1"

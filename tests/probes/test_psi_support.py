@@ -7,65 +7,69 @@ from pathlib import Path
 
 import pytest
 
-from stressor.core.psi_status import Support
-from stressor.probes.psi_support import argv, parse
+from stressor.core.psi_status import HostPsiSupport
+from stressor.probes.psi_support import build_support_probe_argv, parse_psi_support
 
 RECORDED = Path(__file__).parent / "fixtures" / "psi_support"
 SHELLS = {"sh": ["sh"], "dash": ["dash"], "bash": ["bash"], "busybox": ["busybox", "ash"]}
 
 
-def frame(*lines: str) -> str:
+def build_frame(*lines: str) -> str:
     return "\n".join(("stressor-facts psi-support", *lines, "end psi-support", ""))
 
 
-def test_a_host_that_was_booted_with_psi_and_cgroup_v1() -> None:
-    found = parse((RECORDED / "hybrid.txt").read_text())
-    assert found is not None
-    assert (found.built_in, found.off_by_default, found.boot) == (True, True, "1")
-    assert (found.readable, found.cgroup) == (True, 1)
+def test_host_with_psi_and_cgroup_v1_is_parsed() -> None:
+    support = parse_psi_support((RECORDED / "hybrid.txt").read_text())
+    assert support is not None
+    assert (support.built_in, support.off_by_default, support.boot) == (True, True, "1")
+    assert (support.is_readable, support.cgroup) == (True, 1)
 
 
-def test_files_that_are_there_and_refuse_the_read_with_errno_95() -> None:
-    found = parse((RECORDED / "refused.txt").read_text())
-    assert found is not None
-    assert found.unread == dict.fromkeys(("cpu", "io", "memory"), "Operation not supported")
-    assert (found.readable, found.boot, found.cgroup) == (False, "", 2)
+def test_eopnotsupp_is_recorded_as_a_read_error() -> None:
+    support = parse_psi_support((RECORDED / "refused.txt").read_text())
+    assert support is not None
+    assert support.read_errors == dict.fromkeys(("cpu", "io", "memory"), "Operation not supported")
+    assert (support.is_readable, support.boot, support.cgroup) == (False, "", 2)
 
 
 def test_the_last_boot_argument_counts() -> None:
     """OpenShift before 4.21 boots with psi=0, and a MachineConfig appends psi=1."""
-    found = parse(frame("cmdline=read", "boot=0", "boot=1"))
-    assert found is not None
-    assert found.boot == "1"
+    support = parse_psi_support(build_frame("cmdline=read", "boot=0", "boot=1"))
+    assert support is not None
+    assert support.boot == "1"
 
 
-def test_a_kernel_without_the_option_is_told_from_one_without_a_configuration() -> None:
-    without = parse(frame("config=# CONFIG_PSI is not set"))
-    unknown = parse(frame())
+def test_unset_config_option_differs_from_missing_config() -> None:
+    without = parse_psi_support(build_frame("config=# CONFIG_PSI is not set"))
+    unknown = parse_psi_support(build_frame())
     assert without is not None
     assert unknown is not None
     assert (without.built_in, unknown.built_in) == (False, None)
 
 
-def test_i4_what_was_not_said_is_unknown() -> None:
-    assert parse(frame()) == Support()
-    assert parse("stressor-facts psi-support\nkernel=6.1\n") is None
-    found = parse(frame("cpu=nonsense"))
-    assert found is not None
-    assert found.unread == {"cpu": "nonsense"}
+def test_i4_missing_facts_are_unknown() -> None:
+    assert parse_psi_support(build_frame()) == HostPsiSupport()
+    assert parse_psi_support("stressor-facts psi-support\nkernel=6.1\n") is None
+    support = parse_psi_support(build_frame("cpu=nonsense"))
+    assert support is not None
+    assert support.read_errors == {"cpu": "nonsense"}
 
 
 @pytest.mark.parametrize("shell", [shell for shell in SHELLS if shutil.which(shell)])
-def test_the_script_answers_whole_and_says_nothing_else(shell: str) -> None:
-    done = subprocess.run([*SHELLS[shell], *argv()[1:]], capture_output=True, text=True, timeout=20, check=False)
-    assert (done.stderr, done.returncode) == ("", 0)
-    found = parse(done.stdout)
-    assert found is not None
-    assert found.kernel
-    assert found.boot is not None
+def test_script_prints_a_complete_frame_and_no_errors(shell: str) -> None:
+    result = subprocess.run(
+        [*SHELLS[shell], *build_support_probe_argv()[1:]], capture_output=True, text=True, timeout=20, check=False
+    )
+    assert (result.stderr, result.returncode) == ("", 0)
+    support = parse_psi_support(result.stdout)
+    assert support is not None
+    assert support.kernel
+    assert support.boot is not None
 
 
 def test_the_script_is_clean_posix_sh() -> None:
     shellcheck = Path(sys.executable).parent / "shellcheck"
-    checked = subprocess.run([shellcheck, "-s", "sh", "-"], input=argv()[2], capture_output=True, text=True, timeout=30)
+    checked = subprocess.run(
+        [shellcheck, "-s", "sh", "-"], input=build_support_probe_argv()[2], capture_output=True, text=True, timeout=30
+    )
     assert (checked.stdout, checked.returncode) == ("", 0)

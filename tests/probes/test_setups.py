@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from stressor.core.setups import UNSET, ConfigTopic
-from stressor.framing import Facts, parse_facts
+from stressor.framing import ScriptFacts, parse_facts
 from stressor.probes import node_config
 from stressor.probes import setups as probe
 
@@ -25,9 +25,9 @@ def test_local_settings_are_read_inside_the_node_config_script() -> None:
 
 def test_only_listed_kernel_arguments_are_kept() -> None:
     line = "/proc/cmdline:root=UUID=1 rd.iscsi.password=hush psi=1 nosmt -- audit=1"
-    (boot,) = probe.parse_host_settings(Facts({"setting": (line,)})).values()
+    (boot,) = probe.parse_host_settings(ScriptFacts({"setting": (line,)})).values()
     assert {k: v for k, v in boot.items() if v != UNSET} == {"psi": "1", "nosmt": "(set)"}
-    assert probe.parse_host_settings(Facts({})) == {}
+    assert probe.parse_host_settings(ScriptFacts({})) == {}
 
 
 def test_small_memory_differences_round_to_the_same_size() -> None:

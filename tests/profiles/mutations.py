@@ -15,106 +15,107 @@ from pathlib import Path
 from random import Random
 
 from stressor.errors import ProfileError
-from stressor.profiles.decode import decode
+from stressor.profiles.decode import decode_profile
 from tests.profiles import made
 from tests.profiles.recorded import FIXTURES
 
 SEED = 20261222
 REAL_EVERY = 50
 """A real profile takes a hundred times as long as a small one."""
-SMALL = made.raw({("main", "a"): 5, ("main", "a", "b"): 3, ("gc",): 300}) + made.number(200, 1)
+SMALL = made.build_raw_profile({("main", "a"): 5, ("main", "a", "b"): 3, ("gc",): 300}) + made.encode_number(200, 1)
 
 Edit = tuple[float, int, bytes]
 """The position (0 to 1), the number of bytes to remove, and the bytes to insert."""
 
 
-def edited(data: bytes, edits: Iterable[Edit]) -> bytes:
-    for place, gone, put in edits:
-        at = int(place * len(data))
-        data = data[:at] + put + data[at + gone :]
+def apply_edits(data: bytes, edits: Iterable[Edit]) -> bytes:
+    for position, removed, inserted in edits:
+        offset = int(position * len(data))
+        data = data[:offset] + inserted + data[offset + removed :]
     return data
 
 
-def _edits(chance: Random) -> list[Edit]:
+def _generate_edits(rng: Random) -> list[Edit]:
     """Mostly replace bytes, so that lengths stay valid and errors are found late."""
-    found = []
-    for _ in range(chance.randint(1, 4)):
-        put = chance.randbytes(chance.randint(0, 4))
-        gone = len(put) if chance.random() < 0.8 else chance.randint(0, 40)
-        found.append((chance.random(), gone, put))
-    return found
+    edits = []
+    for _ in range(rng.randint(1, 4)):
+        inserted = rng.randbytes(rng.randint(0, 4))
+        removed = len(inserted) if rng.random() < 0.8 else rng.randint(0, 40)
+        edits.append((rng.random(), removed, inserted))
+    return edits
 
 
-def largest() -> bytes:
+def build_largest_profile() -> bytes:
     """Build a profile near all decoder limits: full tables, four-byte characters, and incompressible padding."""
-    places, calls, stacks = 80_000, 12, 60_000
+    locations, calls, stacks = 80_000, 12, 60_000
     samples = (
-        made.packed(1, (at + 1, *((at * 7 + step * 13) % places + 1 for step in range(calls)))) for at in range(stacks)
+        made.encode_packed(1, (index + 1, *((index * 7 + step * 13) % locations + 1 for step in range(calls))))
+        for index in range(stacks)
     )
-    cost = made.packed(2, made.values(1))
-    lines = [made.span(4, made.number(1, at + 1)) for at in range(places)]
+    cost = made.encode_packed(2, made.build_sample_values(1))
+    lines = [made.encode_bytes(4, made.encode_number(1, index + 1)) for index in range(locations)]
     tables = (
-        made.span(4, made.number(1, at + 1) + b"".join(lines[at : at + 2 + at % 2]))
-        + made.span(5, made.number(1, at + 1) + made.number(2, at + 5))
-        for at in range(places)
+        made.encode_bytes(4, made.encode_number(1, index + 1) + b"".join(lines[index : index + 2 + index % 2]))
+        + made.encode_bytes(5, made.encode_number(1, index + 1) + made.encode_number(2, index + 5))
+        for index in range(locations)
     )
-    names = (f"\N{GRINNING FACE}{at:06}{'x' * 38}" for at in range(places))
-    ballast = made.span(40, Random(SEED).randbytes(5_500_000))
+    names = (f"\N{GRINNING FACE}{index:06}{'x' * 38}" for index in range(locations))
+    ballast = made.encode_bytes(40, Random(SEED).randbytes(5_500_000))
     return gzip.compress(
         b"".join(
             (
-                made.HEAD,
-                *(made.span(2, one + cost) for one in samples),
+                made.SAMPLE_TYPES,
+                *(made.encode_bytes(2, sample + cost) for sample in samples),
                 *tables,
-                made.strings((*made.KINDS, *names, *[""] * 319_000)),
-                made.number(12, made.PERIOD_NS),
+                made.encode_strings((*made.BASE_STRINGS, *names, *[""] * 319_000)),
+                made.encode_number(12, made.PERIOD_NS),
                 ballast,
             )
         )
     )
 
 
-def _peak_mib() -> float:
+def _read_peak_mib() -> float:
     """Return this process's peak memory. getrusage would include its parent's."""
-    found = re.search(r"VmHWM:\s+(\d+) kB", Path("/proc/self/status").read_text())
-    assert found is not None
-    return int(found[1]) / 1024
+    match = re.search(r"VmHWM:\s+(\d+) kB", Path("/proc/self/status").read_text())
+    assert match is not None
+    return int(match[1]) / 1024
 
 
-def _read(packed: bytes) -> str:
+def _try_decode(packed: bytes) -> str:
     """Any exception but ProfileError ends the program."""
     try:
-        decode(packed)
+        decode_profile(packed)
     except ProfileError:
         return "refused"
     return "read"
 
 
 def main(count: int, largest: Path) -> None:
-    chance = Random(SEED)
+    rng = Random(SEED)
     real = gzip.decompress((FIXTURES / "mix.pb.gz").read_bytes())
     last = largest.read_bytes()
-    became: Counter[str] = Counter()
-    slowest_s, before_mib = 0.0, _peak_mib()
-    for at in range(count):
-        packed = gzip.compress(edited(SMALL if at % REAL_EVERY else real, _edits(chance)), 1)
-        if at % 10 == 9:
-            packed = edited(packed, _edits(chance))
-        began_s = time.process_time()
-        became[_read(packed)] += 1
-        slowest_s = max(slowest_s, time.process_time() - began_s)
-    mutated_mib = _peak_mib() - before_mib
-    began_s = time.process_time()
-    figures = {
+    outcomes: Counter[str] = Counter()
+    slowest_s, before_mib = 0.0, _read_peak_mib()
+    for index in range(count):
+        packed = gzip.compress(apply_edits(SMALL if index % REAL_EVERY else real, _generate_edits(rng)), 1)
+        if index % 10 == 9:
+            packed = apply_edits(packed, _generate_edits(rng))
+        started_s = time.process_time()
+        outcomes[_try_decode(packed)] += 1
+        slowest_s = max(slowest_s, time.process_time() - started_s)
+    mutated_mib = _read_peak_mib() - before_mib
+    started_s = time.process_time()
+    results = {
         "mutations": count,
-        **became,
+        **outcomes,
         "slowest_cpu_s": round(slowest_s, 3),
         "memory_mib": round(mutated_mib, 1),
-        "largest": _read(last),
-        "largest_cpu_s": round(time.process_time() - began_s, 1),
-        "largest_memory_mib": round(_peak_mib() - before_mib, 1),
+        "largest": _try_decode(last),
+        "largest_cpu_s": round(time.process_time() - started_s, 1),
+        "largest_memory_mib": round(_read_peak_mib() - before_mib, 1),
     }
-    print(json.dumps(figures))
+    print(json.dumps(results))
 
 
 if __name__ == "__main__":

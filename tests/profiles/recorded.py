@@ -3,23 +3,23 @@
 import re
 from pathlib import Path
 
-from stressor.profiles.decode import Profile, decode
-from stressor.profiles.stacks import Spent
+from stressor.profiles.decode import CpuProfile, decode_profile
+from stressor.profiles.stacks import FunctionTime
 
 FIXTURES = Path(__file__).parents[1] / "profiles" / "fixtures"
 _ROW = re.compile(r" *([\d.]+m?s|0) +[\d.]+% +[\d.]+% +([\d.]+m?s|0) +[\d.]+% +(.*?)( \((?:partial-)?inline\))?")
 
 
-def recorded(name: str) -> Profile:
-    return decode((FIXTURES / f"{name}.pb.gz").read_bytes())
+def load_recorded_profile(name: str) -> CpuProfile:
+    return decode_profile((FIXTURES / f"{name}.pb.gz").read_bytes())
 
 
-def top(name: str) -> dict[str, Spent]:
+def load_pprof_top(name: str) -> dict[str, FunctionTime]:
     """Parse the recorded output of `go tool pprof -top`."""
     lines = (FIXTURES / f"{name}.top.txt").read_text().splitlines()
     rows = [row for row in map(_ROW.fullmatch, lines) if row is not None]
-    return {row[3]: Spent(_ns(row[1]), _ns(row[2])) for row in rows}
+    return {row[3]: FunctionTime(_parse_ns(row[1]), _parse_ns(row[2])) for row in rows}
 
 
-def _ns(text: str) -> int:
+def _parse_ns(text: str) -> int:
     return round(float(text.rstrip("ms")) * (1e6 if text.endswith("ms") else 1e9))

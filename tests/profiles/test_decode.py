@@ -9,187 +9,215 @@ from hypothesis import strategies as st
 
 from stressor.errors import ExitCode, ProfileError
 from stressor.profiles import decode as limits
-from stressor.profiles.decode import Profile, decode
-from stressor.profiles.stacks import by_function
-from stressor.profiles.wire import MOST_BYTES, MOST_GZIP_BYTES
+from stressor.profiles.decode import CpuProfile, decode_profile
+from stressor.profiles.stacks import aggregate_by_function
+from stressor.profiles.wire import MAX_GZIP_BYTES, MAX_PROFILE_BYTES
 from tests.profiles import made
-from tests.profiles.made import HEAD, KINDS, PERIOD_NS, number, one_by_one, packed, span, strings
-from tests.profiles.mutations import SMALL, edited
-from tests.profiles.recorded import recorded, top
+from tests.profiles.made import (
+    BASE_STRINGS,
+    PERIOD_NS,
+    SAMPLE_TYPES,
+    encode_bytes,
+    encode_number,
+    encode_packed,
+    encode_strings,
+    encode_unpacked,
+)
+from tests.profiles.mutations import SMALL, apply_edits
+from tests.profiles.recorded import load_pprof_top, load_recorded_profile
 
-ENDS = number(12, PERIOD_NS)
-NAMED = strings((*KINDS, "main", "leaf"))
-FUNCTIONS = span(5, number(1, 1) + number(2, 5)) + span(5, number(1, 2) + number(2, 6))
-PLACES = span(4, number(1, 1) + span(4, number(1, 1))) + span(4, number(1, 2) + span(4, number(1, 2)))
-TABLES = FUNCTIONS + PLACES + NAMED + ENDS
-SAMPLE = span(2, packed(1, (2, 1)) + packed(2, (3, 3 * PERIOD_NS)))
+TRAILER = encode_number(12, PERIOD_NS)
+STRING_TABLE = encode_strings((*BASE_STRINGS, "main", "leaf"))
+FUNCTIONS = encode_bytes(5, encode_number(1, 1) + encode_number(2, 5)) + encode_bytes(
+    5, encode_number(1, 2) + encode_number(2, 6)
+)
+LOCATIONS = encode_bytes(4, encode_number(1, 1) + encode_bytes(4, encode_number(1, 1))) + encode_bytes(
+    4, encode_number(1, 2) + encode_bytes(4, encode_number(1, 2))
+)
+TABLES = FUNCTIONS + LOCATIONS + STRING_TABLE + TRAILER
+SAMPLE = encode_bytes(2, encode_packed(1, (2, 1)) + encode_packed(2, (3, 3 * PERIOD_NS)))
 
 
-def read(data: bytes) -> Profile:
-    return decode(gzip.compress(data, 1))
+def decode_compressed(data: bytes) -> CpuProfile:
+    return decode_profile(gzip.compress(data, 1))
 
 
 @pytest.mark.parametrize("name", ["allocated", "mix"])
-def test_every_function_has_the_figures_of_go_tool_pprof(name: str) -> None:
+def test_function_times_match_go_tool_pprof(name: str) -> None:
     """`mix` has hot inlined functions. pprof rounds times to the 10 ms sampling period."""
-    found = by_function(recorded(name).stacks)
-    assert len(found) > 200
-    assert found == top(name)
+    decoded = aggregate_by_function(load_recorded_profile(name).stacks)
+    assert len(decoded) > 200
+    assert decoded == load_pprof_top(name)
 
 
-def test_a_profile_says_when_and_how_long_it_was_recorded() -> None:
-    found = recorded("allocated")
-    assert (found.busy_ns, found.period_ns) == (7_570_000_000, 10_000_000)
-    assert found.duration_ns == pytest.approx(13.14e9, abs=5e6)
-    assert found.began_ns == pytest.approx(1797942969e9, abs=1e9)
+def test_start_time_and_duration_are_decoded() -> None:
+    decoded = load_recorded_profile("allocated")
+    assert (decoded.busy_ns, decoded.period_ns) == (7_570_000_000, 10_000_000)
+    assert decoded.duration_ns == pytest.approx(13.14e9, abs=5e6)
+    assert decoded.started_ns == pytest.approx(1797942969e9, abs=1e9)
 
 
 def test_a_stack_begins_with_its_outermost_function() -> None:
-    assert read(HEAD + SAMPLE + TABLES).stacks == {("main", "leaf"): 3 * PERIOD_NS}
+    assert decode_compressed(SAMPLE_TYPES + SAMPLE + TABLES).stacks == {("main", "leaf"): 3 * PERIOD_NS}
 
 
-def test_inlined_functions_stand_between_their_callers_and_what_they_call() -> None:
+def test_inlined_functions_are_between_callers_and_callees() -> None:
     """The first line of a location is the innermost (profile.proto, Location.line)."""
-    place = span(4, number(1, 3) + span(4, number(1, 2)) + span(4, number(1, 1)))
-    sample = span(2, packed(1, (2, 3, 1)) + packed(2, (1, 7)))
-    found = read(HEAD + sample + place + TABLES)
-    assert found.stacks == {("main", "main", "leaf", "leaf"): 7}
+    location = encode_bytes(
+        4, encode_number(1, 3) + encode_bytes(4, encode_number(1, 2)) + encode_bytes(4, encode_number(1, 1))
+    )
+    sample = encode_bytes(2, encode_packed(1, (2, 3, 1)) + encode_packed(2, (1, 7)))
+    decoded = decode_compressed(SAMPLE_TYPES + sample + location + TABLES)
+    assert decoded.stacks == {("main", "main", "leaf", "leaf"): 7}
 
 
 def test_numbers_may_be_packed_or_not_and_stacks_may_repeat() -> None:
-    loose = span(2, one_by_one(1, (2, 1)) + one_by_one(2, (1, 5)))
-    mixed = span(2, packed(1, (2,)) + number(1, 1) + number(2, 1) + packed(2, (6,)))
-    assert read(HEAD + loose + SAMPLE + mixed + TABLES).stacks == {("main", "leaf"): 3 * PERIOD_NS + 11}
+    loose = encode_bytes(2, encode_unpacked(1, (2, 1)) + encode_unpacked(2, (1, 5)))
+    mixed = encode_bytes(2, encode_packed(1, (2,)) + encode_number(1, 1) + encode_number(2, 1) + encode_packed(2, (6,)))
+    assert decode_compressed(SAMPLE_TYPES + loose + SAMPLE + mixed + TABLES).stacks == {
+        ("main", "leaf"): 3 * PERIOD_NS + 11
+    }
 
 
-def test_fields_that_nobody_knows_are_passed_over() -> None:
+def test_unknown_fields_are_skipped() -> None:
     unknown = (
-        number(99, 2**64 - 1)
-        + span(98, b"\xff" * 9)
-        + made.varint(97 << 3 | 1)
+        encode_number(99, 2**64 - 1)
+        + encode_bytes(98, b"\xff" * 9)
+        + made.encode_varint(97 << 3 | 1)
         + b"\xff" * 8
-        + made.varint(96 << 3 | 5)
+        + made.encode_varint(96 << 3 | 5)
         + b"\xff" * 4
     )
-    sample = span(2, unknown + packed(1, (2, 1)) + span(3, unknown) + packed(2, (1, 4)))
-    assert read(unknown + HEAD + sample + TABLES + unknown).stacks == {("main", "leaf"): 4}
+    sample = encode_bytes(2, unknown + encode_packed(1, (2, 1)) + encode_bytes(3, unknown) + encode_packed(2, (1, 4)))
+    assert decode_compressed(unknown + SAMPLE_TYPES + sample + TABLES + unknown).stacks == {("main", "leaf"): 4}
 
 
-def test_what_has_no_name_is_unknown() -> None:
-    nameless = span(4, number(1, 3)) + span(4, number(1, 4) + span(4, number(1, 77)))
-    sample = span(2, packed(1, (3, 4)) + packed(2, (1, 4)))
-    nowhere = span(2, packed(2, (1, 5)))
-    named = span(2, packed(1, (1,)) + packed(2, (1, 6)))
-    found = read(HEAD + sample + nowhere + named + nameless + TABLES)
-    assert found.stacks == {("[unknown]", "[unknown]"): 4, ("[unknown]",): 5, ("main",): 6}
-    assert (found.duration_ns, found.began_ns) == (None, None)
+def test_unnamed_functions_become_unknown() -> None:
+    nameless = encode_bytes(4, encode_number(1, 3)) + encode_bytes(
+        4, encode_number(1, 4) + encode_bytes(4, encode_number(1, 77))
+    )
+    sample = encode_bytes(2, encode_packed(1, (3, 4)) + encode_packed(2, (1, 4)))
+    nowhere = encode_bytes(2, encode_packed(2, (1, 5)))
+    named = encode_bytes(2, encode_packed(1, (1,)) + encode_packed(2, (1, 6)))
+    decoded = decode_compressed(SAMPLE_TYPES + sample + nowhere + named + nameless + TABLES)
+    assert decoded.stacks == {("[unknown]", "[unknown]"): 4, ("[unknown]",): 5, ("main",): 6}
+    assert (decoded.duration_ns, decoded.started_ns) == (None, None)
 
 
-def each(count: int, field: int, content: bytes = b"") -> bytes:
+def encode_messages(count: int, field: int, content: bytes = b"") -> bytes:
     """Encode `count` messages with distinct ids."""
-    return b"".join(span(field, number(1, at) + content) for at in range(1, count + 1))
+    return b"".join(encode_bytes(field, encode_number(1, index) + content) for index in range(1, count + 1))
 
 
-DEEP = span(4, number(1, 3) + span(4, number(1, 1)) * 600)
+DEEP = encode_bytes(4, encode_number(1, 3) + encode_bytes(4, encode_number(1, 1)) * 600)
 
 
 @pytest.mark.parametrize(
     ("data", "message"),
     [
-        (HEAD + TABLES, "no samples: the program used no CPU"),
-        (HEAD + SAMPLE + each(2, 4) + TABLES[len(FUNCTIONS + PLACES) :], "no function names"),
-        (HEAD + SAMPLE + FUNCTIONS + PLACES + NAMED, "no sampling period"),
-        (HEAD[:6] + strings(KINDS), "not a CPU profile: it counts samples/count"),
-        (strings(KINDS), "it counts nothing"),
-        (HEAD, "there is no string 1"),
-        (HEAD + span(2, packed(1, (9,)) + packed(2, (1, 1))) + TABLES, "unknown location 9"),
-        (HEAD + span(2, packed(1, (1,)) + packed(2, (1,))) + TABLES, "value count differs"),
-        (HEAD + span(2, packed(1, (1,)) + packed(2, (1, -1))) + TABLES, "diff of two"),
+        (SAMPLE_TYPES + TABLES, "no samples: the program used no CPU"),
+        (SAMPLE_TYPES + SAMPLE + encode_messages(2, 4) + TABLES[len(FUNCTIONS + LOCATIONS) :], "no function names"),
+        (SAMPLE_TYPES + SAMPLE + FUNCTIONS + LOCATIONS + STRING_TABLE, "no sampling period"),
+        (SAMPLE_TYPES[:6] + encode_strings(BASE_STRINGS), "not a CPU profile: it counts samples/count"),
+        (encode_strings(BASE_STRINGS), "it counts nothing"),
+        (SAMPLE_TYPES, "there is no string 1"),
+        (
+            SAMPLE_TYPES + encode_bytes(2, encode_packed(1, (9,)) + encode_packed(2, (1, 1))) + TABLES,
+            "unknown location 9",
+        ),
+        (
+            SAMPLE_TYPES + encode_bytes(2, encode_packed(1, (1,)) + encode_packed(2, (1,))) + TABLES,
+            "value count differs",
+        ),
+        (SAMPLE_TYPES + encode_bytes(2, encode_packed(1, (1,)) + encode_packed(2, (1, -1))) + TABLES, "diff of two"),
         (b"\x0f", "no field begins at byte 1"),
         (b"\x08" + b"\xff" * 11, "unterminated number"),
         (b"\x0a\x05abc", "ends 2 bytes after its message"),
         (b"\x09\x00", "ends 7 bytes after its message"),
         (
-            HEAD + span(2, packed(1, (3, 3)) + packed(2, (1, 1))) + DEEP + TABLES,
+            SAMPLE_TYPES + encode_bytes(2, encode_packed(1, (3, 3)) + encode_packed(2, (1, 1))) + DEEP + TABLES,
             "more than 1,024 calls in one stack",
         ),
-        (HEAD + span(2, one_by_one(1, (1,) * 1025)) + TABLES, "more than 1,024 calls in one stack"),
-        (HEAD + span(2, packed(1, (1,) * 2**15)) + TABLES, "32768 bytes of numbers"),
-        (HEAD + span(1, b"") * 17, "more than 16 sample types"),
+        (
+            SAMPLE_TYPES + encode_bytes(2, encode_unpacked(1, (1,) * 1025)) + TABLES,
+            "more than 1,024 calls in one stack",
+        ),
+        (SAMPLE_TYPES + encode_bytes(2, encode_packed(1, (1,) * 2**15)) + TABLES, "32768 bytes of numbers"),
+        (SAMPLE_TYPES + encode_bytes(1, b"") * 17, "more than 16 sample types"),
     ],
 )
-def test_what_cannot_be_read_is_named(data: bytes, why: str) -> None:
+def test_invalid_profile_error_names_the_cause(data: bytes, message: str) -> None:
     with pytest.raises(ProfileError) as error:
-        read(data)
-    assert why in str(error.value)
+        decode_compressed(data)
+    assert message in str(error.value)
     assert error.value.exit_code is ExitCode.USAGE
 
 
-def different(count: int) -> bytes:
+def encode_distinct_stacks(count: int) -> bytes:
     """Encode samples with `count` distinct stacks."""
-    ways = (map(int, f"{at:017b}") for at in range(count))
-    samples = (span(2, packed(1, way) + packed(2, (1, 1))) for way in ways)
-    return b"".join(samples) + span(4, number(1, 0)) + TABLES
+    paths = (map(int, f"{index:017b}") for index in range(count))
+    samples = (encode_bytes(2, encode_packed(1, path) + encode_packed(2, (1, 1))) for path in paths)
+    return b"".join(samples) + encode_bytes(4, encode_number(1, 0)) + TABLES
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("make", "message"),
     [
-        (lambda: span(6, b"") * (limits.MOST_STRINGS + 1), "strings"),
-        (lambda: each(limits.MOST_ENTRIES + 1, 5), "functions"),
-        (lambda: each(limits.MOST_ENTRIES + 1, 4), "code locations"),
-        (lambda: each(1001, 4, span(4, number(1, 1)) * 200), "inlined functions"),
-        (lambda: b"\x78\x01" * (limits.MOST_FIELDS + 1), "entries"),
-        (lambda: different(limits.MOST_STACKS + 1), "distinct stacks"),
+        (lambda: encode_bytes(6, b"") * (limits.MAX_STRINGS + 1), "strings"),
+        (lambda: encode_messages(limits.MAX_TABLE_ENTRIES + 1, 5), "functions"),
+        (lambda: encode_messages(limits.MAX_TABLE_ENTRIES + 1, 4), "code locations"),
+        (lambda: encode_messages(1001, 4, encode_bytes(4, encode_number(1, 1)) * 200), "inlined functions"),
+        (lambda: b"\x78\x01" * (limits.MAX_FIELDS + 1), "entries"),
+        (lambda: encode_distinct_stacks(limits.MAX_STACKS + 1), "distinct stacks"),
     ],
 )
-def test_what_would_take_too_much_memory_is_refused(make: Callable[[], bytes], why: str) -> None:
-    with pytest.raises(ProfileError, match=f"more than [0-9,]+ {why}: record for less time"):
-        read(HEAD + make())
+def test_profile_above_a_size_limit_is_refused(make: Callable[[], bytes], message: str) -> None:
+    with pytest.raises(ProfileError, match=f"more than [0-9,]+ {message}: record for less time"):
+        decode_compressed(SAMPLE_TYPES + make())
 
 
-def test_what_is_no_whole_gzip_is_named() -> None:
-    whole = gzip.compress(HEAD + SAMPLE + TABLES)
-    for packed_, why in (
+def test_invalid_gzip_error_names_the_cause() -> None:
+    valid = gzip.compress(SAMPLE_TYPES + SAMPLE + TABLES)
+    for packed_, message in (
         (b'{"kind":"Status","code":403}', "not a pprof profile"),
         (b"", "not a pprof profile"),
-        (whole[:-9], "truncated"),
-        (whole[:-8] + b"\0" * 8, "damaged"),
-        (whole + whole, "trailing data"),
-        (b"\x1f\x8b" + bytes(MOST_GZIP_BYTES), "larger than 8 MiB"),
+        (valid[:-9], "truncated"),
+        (valid[:-8] + b"\0" * 8, "damaged"),
+        (valid + valid, "trailing data"),
+        (b"\x1f\x8b" + bytes(MAX_GZIP_BYTES), "larger than 8 MiB"),
     ):
-        with pytest.raises(ProfileError, match=why):
-            decode(packed_)
-    assert decode(whole + b"\n").busy_ns
+        with pytest.raises(ProfileError, match=message):
+            decode_profile(packed_)
+    assert decode_profile(valid + b"\n").busy_ns
 
 
-def test_a_profile_that_somebody_unpacked_is_read() -> None:
+def test_uncompressed_profile_is_read() -> None:
     """As `go tool pprof` does."""
-    assert decode(HEAD + SAMPLE + TABLES) == read(HEAD + SAMPLE + TABLES)
+    assert decode_profile(SAMPLE_TYPES + SAMPLE + TABLES) == decode_compressed(SAMPLE_TYPES + SAMPLE + TABLES)
 
 
-@pytest.mark.parametrize("first", [number(9, 1_790_000_000 * 10**9), number(14, 0), SAMPLE])
+@pytest.mark.parametrize("first", [encode_number(9, 1_790_000_000 * 10**9), encode_number(14, 0), SAMPLE])
 def test_uncompressed_profile_may_begin_with_any_field(first: bytes) -> None:
-    content = first + HEAD + SAMPLE + TABLES
-    assert decode(content) == read(content)
+    content = first + SAMPLE_TYPES + SAMPLE + TABLES
+    assert decode_profile(content) == decode_compressed(content)
 
 
 @pytest.mark.parametrize("text", [b"HTTP/1.1 403 Forbidden\r\n", b"\n<html>", b'"denied"'])
 def test_text_that_begins_like_a_field_is_not_a_profile(text: bytes) -> None:
     with pytest.raises(ProfileError, match="not a pprof profile"):
-        decode(text)
+        decode_profile(text)
 
 
 def test_a_bomb_is_not_unpacked() -> None:
     with pytest.raises(ProfileError, match="more than 16 MiB unpacked"):
-        decode(gzip.compress(bytes(MOST_BYTES + 1), 1))
+        decode_profile(gzip.compress(bytes(MAX_PROFILE_BYTES + 1), 1))
 
 
-def test_an_error_carries_nothing_that_a_terminal_obeys() -> None:
-    hostile = span(1, number(1, 1) + number(2, 2)) + strings(("", "\x1b[2J", "x" * 10**5))
+def test_error_message_is_escaped_and_truncated() -> None:
+    hostile = encode_bytes(1, encode_number(1, 1) + encode_number(2, 2)) + encode_strings(("", "\x1b[2J", "x" * 10**5))
     with pytest.raises(ProfileError) as error:
-        read(hostile)
+        decode_compressed(hostile)
     assert "\\x1b[2J/xxx" in str(error.value)
     assert len(str(error.value)) < 100
 
@@ -201,10 +229,10 @@ edits = st.tuples(st.floats(0, 1), st.integers(0, 6), st.binary(max_size=6))
 def test_a_damaged_profile_is_read_or_refused_and_nothing_else(
     changes: list[tuple[float, int, bytes]], outside: bool
 ) -> None:
-    data = edited(gzip.compress(SMALL, 1), changes) if outside else edited(SMALL, changes)
+    data = apply_edits(gzip.compress(SMALL, 1), changes) if outside else apply_edits(SMALL, changes)
     try:
-        found = decode(data if outside else gzip.compress(data, 1))
+        decoded = decode_profile(data if outside else gzip.compress(data, 1))
     except ProfileError:
         return
-    assert found.busy_ns > 0
-    assert all(found.stacks)
+    assert decoded.busy_ns > 0
+    assert all(decoded.stacks)

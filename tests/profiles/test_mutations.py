@@ -8,23 +8,23 @@ from pathlib import Path
 
 import pytest
 
-from tests.profiles.mutations import largest
+from tests.profiles.mutations import build_largest_profile
 
 ROOT = Path(__file__).parents[2]
 MUTATIONS = 100_000
-MOST_MIB = 100
+MAX_MIB = 100
 
 
 @pytest.mark.evidence
 @pytest.mark.timeout(1800)
 def test_evidence_profiles(record: Callable[[object], None], tmp_path: Path) -> None:
     file = tmp_path / "largest.pb.gz"
-    file.write_bytes(largest())
-    words = (sys.executable, "-m", "tests.support.pprof_mutations", str(MUTATIONS), str(file))
-    done = subprocess.run(words, cwd=ROOT, capture_output=True, text=True, check=False)
-    assert done.returncode == 0, done.stderr
-    figures = json.loads(done.stdout)
-    assert figures["read"] + figures["refused"] == MUTATIONS
-    assert figures["memory_mib"] < MOST_MIB
-    assert (figures["largest"], figures["largest_memory_mib"] < MOST_MIB) == ("read", True)
-    record(figures)
+    file.write_bytes(build_largest_profile())
+    argv = (sys.executable, "-m", "tests.support.pprof_mutations", str(MUTATIONS), str(file))
+    result = subprocess.run(argv, cwd=ROOT, capture_output=True, text=True, check=False)
+    assert result.returncode == 0, result.stderr
+    results = json.loads(result.stdout)
+    assert results["read"] + results["refused"] == MUTATIONS
+    assert results["memory_mib"] < MAX_MIB
+    assert (results["largest"], results["largest_memory_mib"] < MAX_MIB) == ("read", True)
+    record(results)

@@ -2,7 +2,7 @@
 
 import pytest
 
-from stressor.profiles.names import percent, printable, short
+from stressor.profiles.names import escape_unprintable, format_share, shorten_function_name
 
 
 @pytest.mark.parametrize(
@@ -15,18 +15,18 @@ from stressor.profiles.names import percent, printable, short
         ("odd/", "odd/"),
     ],
 )
-def test_a_short_name_has_no_path_and_no_type_arguments(name: str, shown: str) -> None:
-    assert short(name) == shown
+def test_a_short_name_has_no_path_and_no_type_arguments(name: str, expected: str) -> None:
+    assert shorten_function_name(name) == expected
 
 
 @pytest.mark.timeout(2)
-def test_a_hostile_name_takes_no_time() -> None:
+def test_many_brackets_are_handled_in_linear_time() -> None:
     """A search from each bracket to the end would take a minute."""
-    assert short("[" * 200_000) == "[" * 200_000
+    assert shorten_function_name("[" * 200_000) == "[" * 200_000
 
 
-def test_letters_stay_and_what_nobody_can_see_is_escaped() -> None:
-    assert printable("größe.π\x1b\u202e\ufffe") == "größe.π\\x1b\\x202e\\xfffe"
+def test_letters_are_kept_and_invisible_characters_escaped() -> None:
+    assert escape_unprintable("größe.π\x1b\u202e\ufffe") == "größe.π\\x1b\\x202e\\xfffe"
 
 
 @pytest.mark.parametrize(
@@ -43,5 +43,5 @@ def test_letters_stay_and_what_nobody_can_see_is_escaped() -> None:
         (1e9, "1e+11"),
     ],
 )
-def test_a_share_has_three_digits_or_those_before_the_point(share: float, shown: str) -> None:
-    assert percent(share) == shown
+def test_a_share_has_three_digits_or_those_before_the_point(share: float, expected: str) -> None:
+    assert format_share(share) == expected

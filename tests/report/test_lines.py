@@ -2,7 +2,7 @@
 
 import pytest
 
-from stressor.report.lines import number, observed
+from stressor.report.lines import format_compact, format_sample_count
 
 
 @pytest.mark.parametrize(
@@ -22,16 +22,14 @@ from stressor.report.lines import number, observed
         (float("inf"), "inf"),
     ],
 )
-def test_a_large_number_has_a_letter_and_no_exponent(value: float | None, told: str) -> None:
-    assert number(value) == told
+def test_large_number_has_an_si_prefix_and_no_exponent(value: float | None, text: str) -> None:
+    assert format_compact(value) == text
 
 
 @pytest.mark.parametrize(
     ("n", "expected", "text"),
     [(None, 7, ""), (5, None, "5"), (5, 7, "5 of 7"), (7, 7, "7 of 7"), (13, 7, "13"), (1, 0, "1")],
 )
-def test_more_readings_than_were_promised_are_told_without_the_promise(
-    n: int | None, expected: int | None, told: str
-) -> None:
+def test_count_above_the_expected_one_is_shown_alone(n: int | None, expected: int | None, text: str) -> None:
     """`13 of 7` confused readers."""
-    assert observed(n, expected) == told
+    assert format_sample_count(n, expected) == text

@@ -7,12 +7,12 @@ from typing import Any
 import pytest
 import yaml
 
-from stressor.probes.cadvisor import CadvisorPage, parse
+from stressor.probes.cadvisor import CadvisorCounts, parse_cadvisor_metrics
 from stressor.report.lines import WIDTH
-from stressor.report.relabel import Setup, relabelling
+from stressor.report.relabel import ScrapeSetup, render_relabel_snippet
 from tests.cadvisors import PRESSURE, RUNTIMES, cgroups, page
 
-OF_THE_REPORT = {
+CONTAINER_ONLY_RULE = {
     "sourceLabels": ["__name__", "container"],
     "regex": "container_pressure_.*;(POD|)",
     "action": "drop",
@@ -23,7 +23,7 @@ NODE = {"containerd": 5, "crio": 2}
 """Cgroups of the node, its slices and its services."""
 
 
-def stays(rules: Sequence[Mapping[str, Any]], series: Mapping[str, str]) -> bool:
+def is_kept(rules: Sequence[Mapping[str, Any]], series: Mapping[str, str]) -> bool:
     """Apply the rules as Prometheus does (model/relabel).
 
     Values are joined by `;`, a missing label is empty, and the regex must match all of it.
@@ -37,54 +37,54 @@ def stays(rules: Sequence[Mapping[str, Any]], series: Mapping[str, str]) -> bool
     return True
 
 
-def left(rules: Sequence[Mapping[str, Any]], runtime: str, name: str) -> list[dict[str, str]]:
-    return [one for one in cgroups(runtime) if stays(rules, {**one, "__name__": name})]
+def list_kept_series(rules: Sequence[Mapping[str, Any]], runtime: str, name: str) -> list[dict[str, str]]:
+    return [labels for labels in cgroups(runtime) if is_kept(rules, {**labels, "__name__": name})]
 
 
-def rules(setup: Setup) -> list[dict[str, Any]]:
+def load_rules(setup: ScrapeSetup) -> list[dict[str, Any]]:
     """Parse the rules from the printed YAML."""
-    document = yaml.safe_load(relabelling(setup))
-    if setup is Setup.OPENSHIFT:
+    document = yaml.safe_load(render_relabel_snippet(setup))
+    if setup is ScrapeSetup.OPENSHIFT:
         (target,) = document["prometheusK8s"]["remoteWrite"]
         document = {"rules": target["writeRelabelConfigs"]}
-    (found,) = document.values()
-    assert isinstance(found, list)
-    return found
+    (parsed,) = document.values()
+    assert isinstance(parsed, list)
+    return parsed
 
 
 @pytest.mark.parametrize("runtime", RUNTIMES)
-@pytest.mark.parametrize("setup", Setup)
-def test_containers_and_the_node_stay_and_what_is_around_pods_goes(setup: Setup, runtime: str) -> None:
-    counted = parse(page(runtime))
-    assert isinstance(counted, CadvisorPage)
+@pytest.mark.parametrize("setup", ScrapeSetup)
+def test_rule_keeps_containers_and_node_and_drops_pod_level_series(setup: ScrapeSetup, runtime: str) -> None:
+    counted = parse_cadvisor_metrics(page(runtime))
+    assert isinstance(counted, CadvisorCounts)
     for name in PRESSURE:
-        found = left(rules(setup), runtime, name)
-        assert len([one for one in found if one["container"]]) == CONTAINERS[runtime]
-        assert len([one for one in found if not one["pod"]]) == NODE[runtime]
-        assert len(found) == CONTAINERS[runtime] + NODE[runtime]
+        remaining = list_kept_series(load_rules(setup), runtime, name)
+        assert len([labels for labels in remaining if labels["container"]]) == CONTAINERS[runtime]
+        assert len([labels for labels in remaining if not labels["pod"]]) == NODE[runtime]
+        assert len(remaining) == CONTAINERS[runtime] + NODE[runtime]
         # `psi estimate` reports this number as dropped by relabeling.
-        assert counted.cgroups - len(found) == counted.around
+        assert counted.cgroups - len(remaining) == counted.pod_level
 
 
 @pytest.mark.parametrize("runtime", RUNTIMES)
-def test_the_rule_of_field_report_000_loses_the_node_and_its_slices(runtime: str) -> None:
-    found = left([OF_THE_REPORT], runtime, PRESSURE[0])
-    assert len(found) == CONTAINERS[runtime]
-    lost = [one["id"] for one in cgroups(runtime) if one not in found and not one["pod"]]
+def test_container_only_rule_loses_the_node_and_its_slices(runtime: str) -> None:
+    remaining = list_kept_series([CONTAINER_ONLY_RULE], runtime, PRESSURE[0])
+    assert len(remaining) == CONTAINERS[runtime]
+    lost = [labels["id"] for labels in cgroups(runtime) if labels not in remaining and not labels["pod"]]
     assert len(lost) == NODE[runtime]
     assert "/" in lost
 
 
-@pytest.mark.parametrize("setup", Setup)
-def test_other_metrics_are_left_alone(setup: Setup) -> None:
+@pytest.mark.parametrize("setup", ScrapeSetup)
+def test_other_metrics_are_left_alone(setup: ScrapeSetup) -> None:
     for name in ("container_memory_working_set_bytes", "container_cpu_usage_seconds_total"):
-        assert left(rules(setup), "crio", name) == cgroups("crio")
+        assert list_kept_series(load_rules(setup), "crio", name) == cgroups("crio")
 
 
-def test_openshift_is_told_that_its_own_monitoring_refuses() -> None:
-    assert 'unknown field "kubelet"' in relabelling(Setup.OPENSHIFT)
+def test_openshift_snippet_explains_that_the_rule_is_rejected() -> None:
+    assert 'unknown field "kubelet"' in render_relabel_snippet(ScrapeSetup.OPENSHIFT)
 
 
-@pytest.mark.parametrize("setup", Setup)
-def test_it_can_be_read_in_a_terminal(setup: Setup) -> None:
-    assert max(map(len, relabelling(setup).splitlines())) <= WIDTH
+@pytest.mark.parametrize("setup", ScrapeSetup)
+def test_snippet_fits_80_columns(setup: ScrapeSetup) -> None:
+    assert max(map(len, render_relabel_snippet(setup).splitlines())) <= WIDTH

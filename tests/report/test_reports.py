@@ -15,7 +15,7 @@ from stressor.journal import Journal, parse_journal
 from stressor.model import HostProof, HostState, LoadResult, StopReason, Verdict
 from stressor.report import json, status, text
 from stressor.report.fold import build_report
-from stressor.report.lines import command
+from stressor.report.lines import wrap_command
 from tests.report.journals import (
     HOSTS,
     STEP,
@@ -297,10 +297,10 @@ def test_record_from_an_earlier_boot_counts_as_silent() -> None:
 
 def test_wrapped_command_keeps_its_shell_arguments() -> None:
     args = ["stressor", "abort", "--key", "/a b/'k'", "--host-key", "SHA256:" + "A" * 43, "x" * 30]
-    lines = command(shlex.join(args))
+    lines = wrap_command(shlex.join(args))
     assert len(lines) > 1
     assert all(len(line) <= 80 for line in lines)
     argv = ("sh", "-c", 'printf "%s\\n" ' + "\n".join(lines).strip())
     stdout = subprocess.run(argv, capture_output=True, text=True, timeout=10, check=True).stdout
     assert stdout.splitlines() == args
-    assert command("an 'open quote") == ["  an 'open quote"]
+    assert wrap_command("an 'open quote") == ["  an 'open quote"]

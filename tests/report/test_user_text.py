@@ -76,7 +76,7 @@ def test_control_characters_in_run_names_leave_junit_well_formed():
 def test_a_host_name_is_no_formula_in_csv(host, tmp_path):
     period = SimpleNamespace(treated=(), block=1, number=1)
     values = [SimpleNamespace(outcome="cpu", host=name, value=-1.5) for name in (host, "web-1")]
-    psi_crossover.keep(tmp_path, period, values)
+    psi_crossover.save_measurements(tmp_path, period, values)
     with (tmp_path / "cpu.csv").open(newline="") as file:
         rows = [(row["host"], row["value"]) for row in csv.DictReader(file)]
     assert rows == [(f"'{host}", "-1.5"), ("web-1", "-1.5")]

@@ -11,14 +11,14 @@ from tests.vm.guest import Guest
 
 @pytest.fixture(scope="session")
 def guest() -> Iterator[Guest]:
-    def say(text: str) -> None:
+    def print_progress(text: str) -> None:
         print(text, file=sys.stderr)
 
-    with vm.running(places.places(), say, vm.Machine()) as host:
+    with vm.running(places.places(), print_progress, vm.Machine()) as host:
         yield Guest(host)
 
 
 @pytest.fixture(scope="session")
-def figures() -> dict[str, object]:
+def measurements() -> dict[str, object]:
     """Each test's measurements, by name."""
     return {}

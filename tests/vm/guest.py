@@ -14,7 +14,7 @@ from stressor.remote.connect import connect
 from tests.guard.trees import new_run_id
 
 LOADS = "/sys/fs/cgroup/kubepods"
-ANSWER_S = 40.0
+RESPONSE_TIMEOUT_S = 40.0
 """Under emulation, forking a shell takes tens of milliseconds."""
 
 # Arguments: run, cgroup, script. Like a container, it gets a separate cgroup and mount namespace. Any other process in
@@ -61,56 +61,56 @@ class Load:
     cgroup: str
 
 
-class Line:
+class LineProcess:
     """A line-oriented process in the machine. `received` has all lines read so far."""
 
     def __init__(self, channel: Channel) -> None:
         self._channel = channel
         self._waiting: list[str] = []
-        self.said: list[str] = []
+        self.received: list[str] = []
 
-    def wait_for(self, start: str, *, within_s: float = ANSWER_S) -> str:
+    def wait_for(self, start: str, *, within_s: float = RESPONSE_TIMEOUT_S) -> str:
         """Return the next line that begins with `start`."""
         until_s = time.monotonic() + within_s
         while time.monotonic() < until_s:
             while self._waiting:
-                self.said.append(self._waiting.pop(0))
-                if self.said[-1].startswith(start):
-                    return self.said[-1]
+                self.received.append(self._waiting.pop(0))
+                if self.received[-1].startswith(start):
+                    return self.received[-1]
             select.select([self._channel], [], [], 0.2)
             self._waiting.extend(self._channel.receive())
-        raise AssertionError(f"no {start!r} in {within_s} s, but {self.said}")
+        raise AssertionError(f"no {start!r} in {within_s} s, but {self.received}")
 
     def send(self, line: str) -> None:
         self._channel.send(line)
 
-    def ask(self, line: str) -> str:
+    def send_command(self, line: str) -> str:
         """Send a command and return its response."""
         self.send(line)
         return self.wait_for(f"{line.split()[0]} ")
 
-    def remember(self) -> None:
+    def wait_for_cgroup(self) -> None:
         """Make the guard scan until it knows the load's cgroup.
 
         On two busy emulated cores, a scan may exceed the 2 s that the guard waits for it.
         """
         for sequence in range(100, 110):
-            self.ask(f"{sequence} watch")
+            self.send_command(f"{sequence} watch")
             if " cgroups=1 " in self.wait_for(f"! watch {sequence} "):
                 return
-        raise AssertionError(f"it found no load: {self.said}")
+        raise AssertionError(f"it found no load: {self.received}")
 
-    def verdict(self, sequence: int) -> ProofLine:
+    def wait_for_proof(self, sequence: int) -> ProofLine:
         """Wait for the proof that the load is dead. Earlier lines may report dying processes or a slow scan."""
-        for again in range(200, 210):
+        for next_sequence in range(200, 210):
             line = parse_guard_line(self.wait_for(f"! proof {sequence} "))
             assert isinstance(line, ProofLine)
             if line.state in PROVEN:
                 return line
             if line.took_s >= 1:
-                sequence = again
-                self.ask(f"{sequence} prove")
-        raise AssertionError(f"no proof: {self.said}")
+                sequence = next_sequence
+                self.send_command(f"{sequence} prove")
+        raise AssertionError(f"no proof: {self.received}")
 
 
 class Guest:
@@ -119,57 +119,57 @@ class Guest:
     def __init__(self, host: Host) -> None:
         self._remote: Remote = connect(host)
 
-    def run(self, script: str, *words: str, within_s: float = ANSWER_S) -> str:
+    def run(self, script: str, *args: str, within_s: float = RESPONSE_TIMEOUT_S) -> str:
         """Run `script` under sh with `args`, and return its output."""
-        return self.call(("sh", "-c", script, "sh", *words), within_s=within_s)
+        return self.run_checked(("sh", "-c", script, "sh", *args), within_s=within_s)
 
-    def call(self, argv: Sequence[str], *, within_s: float = ANSWER_S) -> str:
-        done = self._remote.run(argv, deadline_s=within_s)
-        assert isinstance(done, Completed), done
-        assert done.returncode == 0, done
-        return done.stdout.decode()
+    def run_checked(self, argv: Sequence[str], *, within_s: float = RESPONSE_TIMEOUT_S) -> str:
+        result = self._remote.run(argv, deadline_s=within_s)
+        assert isinstance(result, Completed), result
+        assert result.returncode == 0, result
+        return result.stdout.decode()
 
-    def outcome(self, argv: Sequence[str], *, within_s: float = ANSWER_S) -> Completed:
+    def run_unchecked(self, argv: Sequence[str], *, within_s: float = RESPONSE_TIMEOUT_S) -> Completed:
         """Like `run_checked`, but the command may fail."""
-        done = self._remote.run(argv, deadline_s=within_s)
-        assert isinstance(done, Completed), done
-        return done
+        result = self._remote.run(argv, deadline_s=within_s)
+        assert isinstance(result, Completed), result
+        return result
 
     @contextmanager
-    def line(self, argv: Sequence[str]) -> Iterator[Line]:
-        channel = self._remote.open_channel(argv, deadline_s=ANSWER_S)
+    def start_process(self, argv: Sequence[str]) -> Iterator[LineProcess]:
+        channel = self._remote.open_channel(argv, deadline_s=RESPONSE_TIMEOUT_S)
         assert not isinstance(channel, Unreachable | TimedOut), channel
         try:
-            yield Line(channel)
+            yield LineProcess(channel)
         finally:
             channel.close()
 
     @contextmanager
-    def guard(self, shell: GuardShell = GuardShell.AUTO) -> Iterator[Line]:
+    def start_guard(self, shell: GuardShell = GuardShell.AUTO) -> Iterator[LineProcess]:
         """Start a guard, and tell it to quit afterwards; otherwise it watches for late starters until its deadline."""
-        with self.line(build_guard_command(shell)) as line:
+        with self.start_process(build_guard_command(shell)) as line:
             yield line
-            assert line.ask("99 quit").startswith("99 ok quit")
+            assert line.send_command("99 quit").startswith("99 ok quit")
 
     @contextmanager
-    def load(self, script: str, *, run: str = "") -> Iterator[Load]:
+    def start_load(self, script: str, *, run: str = "") -> Iterator[Load]:
         """Run `script` as marked load in a separate cgroup, and remove all of it afterwards."""
         load = Load(run or new_run_id(), f"{LOADS}/{new_run_id()}")
         self.run(_START, load.run, load.cgroup, script)
         try:
             yield load
         finally:
-            self.kill_plainly(load)
+            self.kill_cgroup(load)
             self.run(_CLEAR, load.cgroup, load.run)
 
-    def kill_plainly(self, load: Load) -> float:
+    def kill_cgroup(self, load: Load) -> float:
         """Write to cgroup.kill and return the seconds until the cgroup is empty."""
-        said = self.call(("python3", "-c", _EMPTY, load.cgroup, "kill"), within_s=60)
-        return float(said.split()[-1])
+        output = self.run_checked(("python3", "-c", _EMPTY, load.cgroup, "kill"), within_s=60)
+        return float(output.split()[-1])
 
     @contextmanager
-    def until_empty(self, load: Load) -> Iterator[Line]:
+    def watch_until_empty(self, load: Load) -> Iterator[LineProcess]:
         """Yield a process that prints `empty` as soon as the load's cgroup is."""
-        with self.line(("python3", "-c", _EMPTY, load.cgroup)) as line:
+        with self.start_process(("python3", "-c", _EMPTY, load.cgroup)) as line:
             line.wait_for("watching")
             yield line

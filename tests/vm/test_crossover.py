@@ -10,11 +10,13 @@ from pathlib import Path
 
 from stressor.lab import vm
 from tests.lab.bed import LabHarness
-from tests.vm.workers import LIFE_S, MARKS, beside, drill, ended, psi
+from tests.vm.workers import LIFE_S, MARKS, add_vm_workers, run_drill, start_psi, wait_for_exit
 
 pytestmark = MARKS
 
-KNOWN = "known_count=sh -c 'cat /proc/pressure/cpu >/dev/null 2>&1 && more=1; echo 1${more:-0}0.$(date +%N)'"
+KNOWN_EFFECT_PROBE = (
+    "known_count=sh -c 'cat /proc/pressure/cpu >/dev/null 2>&1 && more=1; echo 1${more:-0}0.$(date +%N)'"
+)
 SHORT = ("--washout", "3s", "--hold", "3s", "--loops", "5000", "--repeats", "1")
 BLOCKS = ("--blocks", "3")
 """Twelve reboots: enough for an interval, too few for a p below 0.25."""
@@ -22,19 +24,19 @@ BLOCKS = ("--blocks", "3")
 
 def test_evidence_crossover(lab: LabHarness, tmp_path: Path, record: Callable[[object], None]) -> None:
     machines = [vm.Machine(f"vm{on}", psi=bool(on), cpus=1, life_s=LIFE_S) for on in (0, 1)]
-    with beside(lab, tmp_path, *machines) as bed:
-        words = ("crossover", "--for", "grub", *SHORT, "--probe", KNOWN, "--seed", "1")
-        code, said = ended(psi(bed, *words, "--confirm", "lab"))
-        assert (code, "vm0: abort has never been drilled" in said) == (3, True)
-        drill(bed)
-        assert "no p below 1.0 is possible" in ended(psi(bed, *words, "--blocks", "1"))[1]
-        code, said = ended(psi(bed, *words, *BLOCKS, "--confirm", "lab", "-o", "json"))
-        booted = [bed.ssh(one.name, "cat", "/proc/cmdline").split()[-1] for one in machines]
-    found = json.loads(said)
-    assert (code, found["left"], booted) == (6, {}, ["psi=0", "psi=1"])
-    effects = {name: one["effects"]["treatment"] for name, one in found["outcomes"].items()}
+    with add_vm_workers(lab, tmp_path, *machines) as bed:
+        args = ("crossover", "--for", "grub", *SHORT, "--probe", KNOWN_EFFECT_PROBE, "--seed", "1")
+        code, output = wait_for_exit(start_psi(bed, *args, "--confirm", "lab"))
+        assert (code, "vm0: abort has never been drilled" in output) == (3, True)
+        run_drill(bed)
+        assert "no p below 1.0 is possible" in wait_for_exit(start_psi(bed, *args, "--blocks", "1"))[1]
+        code, output = wait_for_exit(start_psi(bed, *args, *BLOCKS, "--confirm", "lab", "-o", "json"))
+        booted = [bed.ssh(item.name, "cat", "/proc/cmdline").split()[-1] for item in machines]
+    document = json.loads(output)
+    assert (code, document["left"], booted) == (6, {}, ["psi=0", "psi=1"])
+    effects = {name: item["effects"]["treatment"] for name, item in document["outcomes"].items()}
     assert sorted(effects) == ["cpu_busy_ratio", "known_count", "sched_pipe_us"]
-    assert all(one["low"] < one["value"] < one["high"] for one in effects.values())
+    assert all(item["low"] < item["value"] < item["high"] for item in effects.values())
     assert 9 < effects["known_count"]["value"] < 11
-    assert found["outcomes"]["known_count"]["p"] == 0.25
-    record({"reboots": len(found["rebooted"]), "outcomes": found["outcomes"]})
+    assert document["outcomes"]["known_count"]["p"] == 0.25
+    record({"reboots": len(document["rebooted"]), "outcomes": document["outcomes"]})

@@ -14,21 +14,21 @@ import pytest
 from stressor.lab import places as p
 from tests.exporter.test_prometheus import fetch_text
 from tests.lab.bed import LabHarness, wait_for
-from tests.maintenance.scraping import scraping, serving
+from tests.maintenance.scraping import run_prometheus, serve_page
 from tests.vm.workers import (
     EXPORTER_PORT,
     MARKS,
     METRICS_PORT,
-    beside,
-    drill,
-    ended,
-    node,
-    psi,
+    add_vm_workers,
+    define_node_machine,
+    run_drill,
+    start_psi,
+    wait_for_exit,
 )
 
 pytestmark = MARKS
 
-AIM = ("--for", "grub", "--host", "vm", "--confirm", "lab", "-o", "json")
+TARGET_ARGS = ("--for", "grub", "--host", "vm", "--confirm", "lab", "-o", "json")
 TENANT = f"""\
 apiVersion: apps/v1
 kind: ReplicaSet
@@ -60,71 +60,71 @@ phases:
 @pytest.fixture(scope="module")
 def bed(lab: LabHarness, tmp_path_factory: pytest.TempPathFactory) -> Iterator[LabHarness]:
     """The lab plus a VM node that runs another tenant's pod."""
-    with beside(lab, tmp_path_factory.mktemp("vm"), node(lab, "vm")) as both:
+    with add_vm_workers(lab, tmp_path_factory.mktemp("vm"), define_node_machine(lab, "vm")) as both:
         lab.kubectl("apply", "-f", "-", stdin=TENANT)
         try:
-            tenant(both)
+            wait_for_tenant(both)
             yield both
         finally:
             lab.kubectl("delete", "replicaset,pod", "-l", "app=tenant", "--force")
             lab.kubectl("delete", "replicaset", "tenant", "--ignore-not-found")
 
 
-def tenant(bed: LabHarness) -> str:
+def wait_for_tenant(bed: LabHarness) -> str:
     """Return the tenant pod's name once it is running."""
-    words = ("get", "pods", "-l", "app=tenant", "--field-selector=status.phase=Running", "-oname")
+    args = ("get", "pods", "-l", "app=tenant", "--field-selector=status.phase=Running", "-oname")
     log = partial(bed.ssh, "vm", "journalctl", "-n", "40")
-    return wait_for(lambda: bed.kubectl(*words) or None, 300, log)
+    return wait_for(lambda: bed.kubectl(*args) or None, 300, log)
 
 
-def boot_id(bed: LabHarness) -> str:
+def read_boot_id(bed: LabHarness) -> str:
     return bed.ssh("vm", "cat", "/proc/sys/kernel/random/boot_id")
 
 
-def cordoned(bed: LabHarness) -> bool:
+def is_cordoned(bed: LabHarness) -> bool:
     return bed.kubectl("get", "node", "vm", "-ojsonpath={.spec.unschedulable}") == "true"
 
 
 @contextmanager
-def untouched(bed: LabHarness) -> Iterator[None]:
+def expect_untouched(bed: LabHarness) -> Iterator[None]:
     """Protect the tenant with a disruption budget, and check afterwards that nothing changed."""
-    before = tenant(bed), boot_id(bed)
+    before = wait_for_tenant(bed), read_boot_id(bed)
     bed.kubectl("create", "pdb", "tenant", "--selector=app=tenant", "--min-available=1")
     try:
         yield
     finally:
         bed.kubectl("delete", "pdb", "tenant")
-    assert (tenant(bed), boot_id(bed), cordoned(bed)) == (*before, False)
+    assert (wait_for_tenant(bed), read_boot_id(bed), is_cordoned(bed)) == (*before, False)
 
 
-def test_a_disruption_budget_keeps_a_node_from_its_reboot(bed: LabHarness) -> None:
-    with untouched(bed):
-        code, said = ended(psi(bed, "enable", *AIM, "--timeout", "10s"))
-    assert (code, json.loads(said)["left"]) == (7, {})
-    assert "disruption budget" in said
+def test_disruption_budget_prevents_the_reboot(bed: LabHarness) -> None:
+    with expect_untouched(bed):
+        code, output = wait_for_exit(start_psi(bed, "enable", *TARGET_ARGS, "--timeout", "10s"))
+    assert (code, json.loads(output)["left"]) == (7, {})
+    assert "disruption budget" in output
 
 
-def test_an_abort_ends_it_in_a_drain(bed: LabHarness) -> None:
-    with untouched(bed):
-        child = psi(bed, "enable", *AIM, "--timeout", "2m")
+def test_abort_stops_the_maintenance_during_a_drain(bed: LabHarness) -> None:
+    with expect_untouched(bed):
+        child = start_psi(bed, "enable", *TARGET_ARGS, "--timeout", "2m")
         try:
-            wait_for(lambda: cordoned(bed) or None, 120, str)
+            wait_for(lambda: is_cordoned(bed) or None, 120, str)
             aborted = bed.stressor("abort")
             print(aborted.stdout)
         finally:
-            code, said = ended(child)
+            code, output = wait_for_exit(child)
     assert (aborted.returncode, code) == (0, 130)
-    assert json.loads(said)["result"].startswith("stressor abort by")
+    assert json.loads(output)["result"].startswith("stressor abort by")
 
 
-def state_metrics(bed: LabHarness) -> str:
+def render_state_metrics(bed: LabHarness) -> str:
     """Render the two kube-state-metrics series that count pods and containers."""
     lines = []
     for pod in json.loads(bed.kubectl("get", "pods", "-A", "-ojson"))["items"]:
         named = 'namespace="{namespace}",pod="{name}"'.format(**pod["metadata"])
         lines.append(f'kube_pod_status_phase{{{named},phase="{pod["status"]["phase"]}"}} 1\n')
-        for one in pod["status"].get("containerStatuses", ()):
-            lines.append(f'kube_pod_container_info{{{named},container="{one["name"]}"}} 1\n')
+        for status in pod["status"].get("containerStatuses", ()):
+            lines.append(f'kube_pod_container_info{{{named},container="{status["name"]}"}} 1\n')
     return "".join(lines)
 
 
@@ -135,28 +135,28 @@ def test_evidence_psi(bed: LabHarness, tmp_path: Path, record: Callable[[object]
         "kubelet": [kubelet, f"{kubelet}/cadvisor"],
         "node": [f"{p.CONTROL_ADDRESS}:{EXPORTER_PORT}/metrics"],
     }
-    before = tenant(bed)
+    before = wait_for_tenant(bed)
     with (
-        serving(partial(state_metrics, bed)) as state,
-        scraping(tmp_path, {**jobs, "state": [state]}) as url,
+        serve_page(partial(render_state_metrics, bed)) as state,
+        run_prometheus(tmp_path, {**jobs, "state": [state]}) as url,
     ):
-        drill(bed)
+        run_drill(bed)
         query, targets = f"{url}/api/v1/query?query=container_memory_rss", f"{url}/api/v1/targets"
         wait_for(lambda: "tenant" in fetch_text(query) or None, 180, partial(fetch_text, targets))
-        asked = ("--prometheus", url, "--step", "5s", "--set", "rate=15s")
+        query_args = ("--prometheus", url, "--step", "5s", "--set", "rate=15s")
         load = ("--load", str(tmp_path / "load.yaml"), "--settle", "20s")
-        code, said = ended(psi(bed, "experiment", *AIM, *asked, *load, "--via", "ansible"))
-        found = json.loads(said)
-        assert (found["rebooted"], found["left"]) == (["vm"], {})
-        spans = ["--{name}={from_unix_s}/{to_unix_s}".format(**span) for span in found["spans"]]
-        again, table = ended(psi(bed, "compare", *asked, *spans))
-    assert (tenant(bed) != before, cordoned(bed)) == (True, False)
+        code, output = wait_for_exit(start_psi(bed, "experiment", *TARGET_ARGS, *query_args, *load, "--via", "ansible"))
+        document = json.loads(output)
+        assert (document["rebooted"], document["left"]) == (["vm"], {})
+        spans = ["--{name}={from_unix_s}/{to_unix_s}".format(**span) for span in document["spans"]]
+        compare_code, table = wait_for_exit(start_psi(bed, "compare", *query_args, *spans))
+    assert (wait_for_tenant(bed) != before, is_cordoned(bed)) == (True, False)
     assert bed.ssh("vm", "cat", "/proc/pressure/cpu").startswith("some ")
-    rows = found["rows"]
-    assert [name for name, one in rows.items() if "problem" in one] == []
+    rows = document["rows"]
+    assert [name for name, row in rows.items() if "problem" in row] == []
     assert rows["measuring_series_count"]["before"] == 0 < rows["measuring_series_count"]["after"]
-    assert (found["prometheus_restarted"], found["kubelets_restarted"]) == (False, True)
-    assert all(found["truncations"])
+    assert (document["prometheus_restarted"], document["kubelets_restarted"]) == (False, True)
+    assert all(document["truncations"])
     # A Prometheus that is minutes old may still be growing, which must be flagged.
-    assert code == again == (6 if rows["prometheus_rss_bytes"]["marks"] else 0)
+    assert code == compare_code == (6 if rows["prometheus_rss_bytes"]["marks"] else 0)
     record({"exit_code": code, "table": table.splitlines()})

@@ -61,25 +61,25 @@ _KUBELET = {
 }
 
 
-def program(name: str) -> Path:
+def find_lab_program(name: str) -> Path:
     """Return the path of a program that the lab was built with."""
     return Path(json.loads((p.places().state / "lab.json").read_text())["facts"]["programs"][name])
 
 
-def node(lab: LabHarness, name: str) -> vm.Machine:
+def define_node_machine(lab: LabHarness, name: str) -> vm.Machine:
     """Define a machine without PSI whose kubelet joins the lab, and that runs node_exporter."""
     return vm.Machine(
         name,
         psi=False,
         life_s=LIFE_S,
-        files=(*_programs(), *_settings(name)),
+        files=(*_list_program_files(), *_list_config_files(name)),
         serves=(KUBELET_PORT, METRICS_PORT, EXPORTER_PORT),
         reaches=((lab.inventory.get_host("node1").routes[0].address, p.API_PORT),),
     )
 
 
-def _programs() -> Iterator[cpio.Entry]:
-    for path in (program("kubelet"), Path(shutil.which("prometheus-node-exporter") or "")):
+def _list_program_files() -> Iterator[cpio.Entry]:
+    for path in (find_lab_program("kubelet"), Path(shutil.which("prometheus-node-exporter") or "")):
         yield cpio.program(f"usr/bin/{path.name}", path.read_bytes())
     for image in (p.places().cache / "lab" / "images").iterdir():
         if "pause" in image.name:
@@ -91,14 +91,14 @@ def _programs() -> Iterator[cpio.Entry]:
         yield cpio.link(f"etc/systemd/system/multi-user.target.wants/{unit}", f"../{unit}")
 
 
-def _settings(name: str) -> Iterator[cpio.Entry]:
-    login = yaml.safe_load(p.places().kubeconfig.read_text())
-    for one in login["clusters"]:
-        one["cluster"]["server"] = f"https://{vm.OUTSIDE}:{p.API_PORT}"
-        one["cluster"]["tls-server-name"] = "kubernetes"
-    authority = login["clusters"][0]["cluster"]["certificate-authority-data"]
+def _list_config_files(name: str) -> Iterator[cpio.Entry]:
+    kubeconfig = yaml.safe_load(p.places().kubeconfig.read_text())
+    for entry in kubeconfig["clusters"]:
+        entry["cluster"]["server"] = f"https://{vm.OUTSIDE}:{p.API_PORT}"
+        entry["cluster"]["tls-server-name"] = "kubernetes"
+    authority = kubeconfig["clusters"][0]["cluster"]["certificate-authority-data"]
     yield cpio.Entry("ca.crt", base64.b64decode(authority))
-    yield cpio.secret("kubeconfig", json.dumps(login).encode())
+    yield cpio.secret("kubeconfig", json.dumps(kubeconfig).encode())
     yield cpio.Entry("kubelet.yaml", json.dumps(_KUBELET).encode())
     host, keys = p.Host(name, 9, kubernetes=True), hostfiles.Identity("", "")
     for file in hostfiles.host_files(host, (host,), keys, layout("kubeadm"), profile("plain")):
@@ -107,7 +107,7 @@ def _settings(name: str) -> Iterator[cpio.Entry]:
 
 
 @contextmanager
-def beside(lab: LabHarness, folder: Path, *machines: vm.Machine) -> Iterator[LabHarness]:
+def add_vm_workers(lab: LabHarness, folder: Path, *machines: vm.Machine) -> Iterator[LabHarness]:
     """Yield the lab with these machines as workers in its inventory, and a separate state directory."""
     inventory = yaml.safe_load(lab.inventory_path.read_text())
     with ExitStack() as stack:
@@ -120,43 +120,43 @@ def beside(lab: LabHarness, folder: Path, *machines: vm.Machine) -> Iterator[Lab
                 "ansible_ssh_private_key_file": route.key_path,
                 "stressor_host_key": route.host_key,
             }
-            with (folder / "known_hosts").open("a") as known:
-                known.write(f"[{route.address}]:{route.port} {route.host_key}\n")
+            with (folder / "known_hosts").open("a") as known_hosts:
+                known_hosts.write(f"[{route.address}]:{route.port} {route.host_key}\n")
         path = folder / "inventory.yaml"
         path.write_text(yaml.safe_dump(inventory))
         yield LabHarness(path, load_inventory(path), folder / "state")
 
 
-def environment(bed: LabHarness) -> dict[str, str]:
+def build_env(bed: LabHarness) -> dict[str, str]:
     """Put kubectl on PATH, and make the machines' host keys known to Ansible."""
-    known = bed.inventory_path.with_name("known_hosts")
+    known_hosts = bed.inventory_path.with_name("known_hosts")
     return bed.make_env(
-        PATH=f"{program('kubectl').parent}:{os.environ['PATH']}",
-        ANSIBLE_SSH_ARGS=f"-o ControlMaster=no -o UserKnownHostsFile={known}",
+        PATH=f"{find_lab_program('kubectl').parent}:{os.environ['PATH']}",
+        ANSIBLE_SSH_ARGS=f"-o ControlMaster=no -o UserKnownHostsFile={known_hosts}",
     )
 
 
-def psi(bed: LabHarness, *words: str) -> subprocess.Popen[str]:
+def start_psi(bed: LabHarness, *args: str) -> subprocess.Popen[str]:
     """Start `stressor psi`. Its progress goes to stderr."""
-    argv = (sys.executable, "-m", "stressor", "psi", *words)
-    return subprocess.Popen(argv, env=environment(bed), stdout=subprocess.PIPE, text=True)
+    argv = (sys.executable, "-m", "stressor", "psi", *args)
+    return subprocess.Popen(argv, env=build_env(bed), stdout=subprocess.PIPE, text=True)
 
 
-def ended(child: subprocess.Popen[str]) -> tuple[int, str]:
+def wait_for_exit(child: subprocess.Popen[str]) -> tuple[int, str]:
     """Wait for the process and return its exit code and output."""
     with child:
         try:
-            said = child.communicate(timeout=LIFE_S)[0]
+            output = child.communicate(timeout=LIFE_S)[0]
         finally:
             child.terminate()
-    print(said, flush=True)
-    return child.returncode, said
+    print(output, flush=True)
+    return child.returncode, output
 
 
-def drill(bed: LabHarness) -> None:
+def run_drill(bed: LabHarness) -> None:
     """Retry this setup step: the first scan of an emulated host may time out."""
     for _ in range(3):
-        done = bed.stressor("drill", timeout_s=600)
-        if done.returncode == 0:
+        result = bed.stressor("drill", timeout_s=600)
+        if result.returncode == 0:
             return
-    raise AssertionError(done.stdout + done.stderr)
+    raise AssertionError(result.stdout + result.stderr)

@@ -14,7 +14,7 @@ from dataclasses import dataclass
 import click
 
 from stressor.errors import ExitCode
-from stressor.report.document import document
+from stressor.report.document import render_json_document
 
 _RUN_LINE = re.compile(r"RUN (\S+)  suite ")
 _ARMED_LINE = re.compile(r"\S+ +\S+s  ARMED  ")
@@ -90,7 +90,7 @@ def run_detached(ctx: click.Context, *, as_json: bool) -> int:
 def _print_result(result: DetachResult, as_json: bool) -> None:
     next_command = None if result.run is None else f"stressor watch {result.run}"
     if as_json:
-        click.echo(document("unknown", result.exit_code, next_command, {"run": result.run}), nl=False)
+        click.echo(render_json_document("unknown", result.exit_code, next_command, {"run": result.run}), nl=False)
     elif result.run is not None:
         click.echo(result.run)
     if next_command is not None:

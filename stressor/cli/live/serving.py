@@ -13,7 +13,7 @@ from http.server import BaseHTTPRequestHandler
 from pathlib import Path
 
 from stressor.cli.following import JournalTail
-from stressor.cli.page_server import PATIENCE_S, BoundedServer
+from stressor.cli.page_server import CLIENT_TIMEOUT_S, BoundedServer
 from stressor.errors import ConfigError, JournalError
 from stressor.journal import JournalRecord, read_journal
 from stressor.report.live import CompactedJournal
@@ -68,7 +68,7 @@ def serve_page(render_page: Callable[[], str], port: int) -> Iterator[str]:
 
 def _build_handler(render_page: Callable[[], str], path: str) -> type[BaseHTTPRequestHandler]:
     class Handler(BaseHTTPRequestHandler):
-        timeout = PATIENCE_S
+        timeout = CLIENT_TIMEOUT_S
 
         def handle(self) -> None:
             with suppress(ConnectionError):

@@ -12,20 +12,20 @@ from stressor.errors import ExitCode, StressorError
 from stressor.journal import JournalWriter
 from stressor.model import StopReason
 
-SYNC_S = 10.0
+JOURNAL_SYNC_TIMEOUT_S = 10.0
 """For the local disk. No load runs meanwhile, so it can be generous."""
-AGAIN_S = 3.0
+POLL_INTERVAL_S = 3.0
 
 
-class Halted(StressorError):
+class MaintenanceHalted(StressorError):
     """The maintenance stopped before it finished."""
 
-    def __init__(self, why: str, exit_code: ExitCode = ExitCode.FAILED) -> None:
-        super().__init__(why)
+    def __init__(self, reason: str, exit_code: ExitCode = ExitCode.FAILED) -> None:
+        super().__init__(reason)
         self.exit_code = exit_code
 
 
-class Course(Protocol):
+class MaintenanceSession(Protocol):
     """The clock, journal and stop requests of a maintenance."""
 
     def now_s(self) -> float:
@@ -36,32 +36,32 @@ class Course(Protocol):
         """Sleep. Raises MaintenanceHalted as soon as a stop is requested, and on every later call."""
         ...
 
-    def begin(self, host: str, what: str) -> None:
+    def begin_step(self, host: str, message: str) -> None:
         """Write the next action to disk before it is taken (I8). Raises MaintenanceHalted."""
         ...
 
-    def note(self, host: str, what: str) -> None:
+    def record_note(self, host: str, message: str) -> None:
         """Record an observation or a rollback. Never blocks or raises."""
         ...
 
 
-def until(course: Course, missing: Callable[[], Sequence[str]], limit_s: float) -> None:
+def wait_until_clear(session: MaintenanceSession, list_pending: Callable[[], Sequence[str]], timeout_s: float) -> None:
     """Poll until `list_pending` returns nothing. Raises MaintenanceHalted with its items after `timeout_s`."""
-    end_s = course.now_s() + limit_s
-    while whys := missing():
-        if course.now_s() >= end_s:
-            raise Halted(f"timed out after {limit_s:.0f} s: {'; '.join(whys)}")
-        course.wait(AGAIN_S)
+    end_s = session.now_s() + timeout_s
+    while pending := list_pending():
+        if session.now_s() >= end_s:
+            raise MaintenanceHalted(f"timed out after {timeout_s:.0f} s: {'; '.join(pending)}")
+        session.wait(POLL_INTERVAL_S)
 
 
 @dataclass(slots=True)
-class RealCourse:
+class JournaledSession:
     """A MaintenanceSession with a journal. Signals and `stressor abort` put StopRequested into `stops`."""
 
     clock: Clock
     stops: EventQueue
     journal: JournalWriter
-    say: Callable[[str], None]
+    print_line: Callable[[str], None]
     _stop: ev.Event | None = field(default=None, init=False)
 
     def now_s(self) -> float:
@@ -74,19 +74,19 @@ class RealCourse:
             return
         assert isinstance(self._stop, ev.StopRequested)
         terminated = self._stop.reason is StopReason.TERMINATED
-        raise Halted(self._stop.detail, ExitCode.TERMINATED if terminated else ExitCode.INTERRUPTED)
+        raise MaintenanceHalted(self._stop.detail, ExitCode.TERMINATED if terminated else ExitCode.INTERRUPTED)
 
-    def stopped(self) -> bool:
+    def is_stop_requested(self) -> bool:
         """Return whether `wait` would raise."""
         return self._stop is not None or not self.stops.empty()
 
-    def begin(self, host: str, what: str) -> None:
+    def begin_step(self, host: str, message: str) -> None:
         self.wait()
-        self.note(host, what)
-        if not self.journal.sync(SYNC_S):
-            raise Halted(f"cannot sync the journal to disk: {self.journal.failure or 'timed out'}")
+        self.record_note(host, message)
+        if not self.journal.sync(JOURNAL_SYNC_TIMEOUT_S):
+            raise MaintenanceHalted(f"cannot sync the journal to disk: {self.journal.failure or 'timed out'}")
         self.wait()
 
-    def note(self, host: str, what: str) -> None:
-        self.journal.append("note.Maintenance", self.now_s(), {"host": host, "what": what})
-        self.say(f"{self.now_s():6.0f}s  {host:<12} {what}")
+    def record_note(self, host: str, message: str) -> None:
+        self.journal.append("note.Maintenance", self.now_s(), {"host": host, "what": message})
+        self.print_line(f"{self.now_s():6.0f}s  {host:<12} {message}")

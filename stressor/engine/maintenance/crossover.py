@@ -3,13 +3,13 @@
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
-from stressor.core.periods import Period
-from stressor.core.reboots import Boot
-from stressor.engine.maintenance.course import Halted
-from stressor.engine.maintenance.rolling import Rolling
-from stressor.engine.maintenance.site import LOOK_S, each, failure, output
+from stressor.core.periods import CrossoverPeriod
+from stressor.core.reboots import BootState
+from stressor.engine.maintenance.course import MaintenanceHalted
+from stressor.engine.maintenance.rolling import RollingReboot
+from stressor.engine.maintenance.site import PROBE_TIMEOUT_S, describe_failure, get_stdout, map_hosts
 from stressor.model import Host
-from stressor.probes.outcomes import CPU, CPU_ARGV, Benchmark, cpu_busy_ratio
+from stressor.probes.outcomes import CPU_ARGV, CPU_OUTCOME, Benchmark, compute_cpu_busy_ratio
 from stressor.remote.base import CommandOutcome
 
 RunAll = Callable[[Sequence[Host], Sequence[Sequence[str]]], Sequence[Mapping[Host, CommandOutcome]]]
@@ -17,11 +17,11 @@ RunAll = Callable[[Sequence[Host], Sequence[Sequence[str]]], Sequence[Mapping[Ho
 
 
 @dataclass(frozen=True, slots=True)
-class Design:
+class CrossoverDesign:
     """The plan of each period: wait `washout_s` after the last reboot, measure CPU usage for `hold_s`, then run each
     benchmark `repeats` times."""
 
-    periods: tuple[Period, ...]
+    periods: tuple[CrossoverPeriod, ...]
     benchmarks: tuple[Benchmark, ...]
     washout_s: float
     hold_s: float
@@ -30,11 +30,11 @@ class Design:
     @property
     def outcomes(self) -> tuple[str, ...]:
         """The names of all measured outcomes."""
-        return (CPU, *(one.name for one in self.benchmarks))
+        return (CPU_OUTCOME, *(benchmark.name for benchmark in self.benchmarks))
 
 
 @dataclass(frozen=True, slots=True)
-class Value:
+class OutcomeValue:
     """One measurement. If `value` is None, `problem` is the reason."""
 
     outcome: str
@@ -44,71 +44,76 @@ class Value:
 
 
 @dataclass(frozen=True, slots=True)
-class Crossing:
+class CrossoverRunner:
     """Runs a design. `initial_boots` is each host's original state; `save_period` stores a period's values."""
 
-    design: Design
-    found: Mapping[Host, Boot]
-    rolling: Rolling
+    design: CrossoverDesign
+    initial_boots: Mapping[Host, BootState]
+    rolling: RollingReboot
     run_all: RunAll
-    keep: Callable[[Period, Sequence[Value]], None]
+    save_period: Callable[[CrossoverPeriod, Sequence[OutcomeValue]], None]
 
     def run(self) -> None:
         """Run all periods, then restore each host. Raises MaintenanceHalted, after which no host is rebooted."""
         # Try the benchmarks first, so that a missing perf is found before any reboot.
-        wrong = [f"{v.host}: {v.outcome}: {v.problem}" for v in self._benchmarks(1) if v.problem]
-        if wrong:
-            raise Halted("; ".join(wrong))
+        errors = [f"{v.host}: {v.outcome}: {v.problem}" for v in self._run_benchmarks(1) if v.problem]
+        if errors:
+            raise MaintenanceHalted("; ".join(errors))
         try:
             for period in self.design.periods:
-                self.keep(period, self._period(period))
-            for host, boot in self.found.items():
-                self.rolling.switch(host, on=boot.psi is True)
-        except Halted:
-            self._name_ways_back()
+                self.save_period(period, self._run_period(period))
+            for host, boot in self.initial_boots.items():
+                self.rolling.switch_psi(host, on=boot.psi is True)
+        except MaintenanceHalted:
+            self._add_restore_hints()
             raise
 
-    def _name_ways_back(self) -> None:
-        for host, boot in self.found.items():
-            if host.name in self.rolling.left:
-                verb = "enable" if boot.psi else "disable"
-                way = f"stressor psi {verb} --for {self.rolling.loader} --host {host.name}"
-                self.rolling.left[host.name].append(f"to restore it: {way} --dry-run")
+    def _add_restore_hints(self) -> None:
+        for host, boot in self.initial_boots.items():
+            if host.name in self.rolling.leftovers:
+                subcommand = "enable" if boot.psi else "disable"
+                command = f"stressor psi {subcommand} --for {self.rolling.loader} --host {host.name}"
+                self.rolling.leftovers[host.name].append(f"to restore it: {command} --dry-run")
 
-    def _period(self, period: Period) -> list[Value]:
-        course, design = self.rolling.course, self.design
-        course.note("", f"block {period.block} of {len(design.periods) // 2}, period {period.number}")
+    def _run_period(self, period: CrossoverPeriod) -> list[OutcomeValue]:
+        session, design = self.rolling.session, self.design
+        session.record_note("", f"block {period.block} of {len(design.periods) // 2}, period {period.number}")
         # Reboot every host, always in the same order, even if its setting stays. A freshly rebooted host has few pods,
         # which must not correlate with the treatment.
-        boots = {h: self.rolling.reboot(h, on=h.name in period.treated) for h in self.found}
-        course.note("", f"washout {design.washout_s:g} s, then measure CPU usage for {design.hold_s:g} s")
-        course.wait(design.washout_s)
-        values = [*self._cpu(), *self._benchmarks(design.repeats)]
-        for host, now in each(self.rolling.site.boot, [*boots]).items():
+        boots = {h: self.rolling.reboot(h, on=h.name in period.treated) for h in self.initial_boots}
+        session.record_note("", f"washout {design.washout_s:g} s, then measure CPU usage for {design.hold_s:g} s")
+        session.wait(design.washout_s)
+        values = [*self._measure_cpu(), *self._run_benchmarks(design.repeats)]
+        for host, now in map_hosts(self.rolling.host_ops.read_boot_state, [*boots]).items():
             if isinstance(now, str) or now.boot_id != boots[host].boot_id:
-                raise Halted(f"{host.name} rebooted or became unreachable during the measurement")
-        for one in (one for one in values if one.problem):
-            course.note(one.host, f"no {one.outcome}: {one.problem}")
+                raise MaintenanceHalted(f"{host.name} rebooted or became unreachable during the measurement")
+        for measurement in (measurement for measurement in values if measurement.problem):
+            session.record_note(measurement.host, f"no {measurement.outcome}: {measurement.problem}")
         return values
 
-    def _cpu(self) -> Iterator[Value]:
-        def read(host: Host) -> CommandOutcome:
-            return self.rolling.site.run(host, CPU_ARGV, LOOK_S)
+    def _measure_cpu(self) -> Iterator[OutcomeValue]:
+        def read_cpu_ticks(host: Host) -> CommandOutcome:
+            return self.rolling.host_ops.run(host, CPU_ARGV, PROBE_TIMEOUT_S)
 
-        before = each(read, [*self.found])
-        self.rolling.course.wait(self.design.hold_s)
-        for host, after in each(read, [*self.found]).items():
-            ratio = cpu_busy_ratio(output(before[host]), output(after))
-            yield _value(CPU, host, ratio, failure(before[host]) or failure(after))
+        before = map_hosts(read_cpu_ticks, [*self.initial_boots])
+        self.rolling.session.wait(self.design.hold_s)
+        for host, after in map_hosts(read_cpu_ticks, [*self.initial_boots]).items():
+            ratio = compute_cpu_busy_ratio(get_stdout(before[host]), get_stdout(after))
+            yield _build_value(CPU_OUTCOME, host, ratio, describe_failure(before[host]) or describe_failure(after))
 
-    def _benchmarks(self, repeats: int) -> Iterator[Value]:
-        turns = self.design.benchmarks * repeats
-        rounds = self.run_all([*self.found], [one.argv for one in turns]) if turns else ()
-        for one, ended in zip(turns, rounds, strict=True):
-            for host in self.found:
-                yield _value(one.name, host, one.parse(output(ended[host])), failure(ended[host]))
+    def _run_benchmarks(self, repeats: int) -> Iterator[OutcomeValue]:
+        sequence = self.design.benchmarks * repeats
+        rounds = self.run_all([*self.initial_boots], [benchmark.argv for benchmark in sequence]) if sequence else ()
+        for benchmark, outcomes in zip(sequence, rounds, strict=True):
+            for host in self.initial_boots:
+                yield _build_value(
+                    benchmark.name,
+                    host,
+                    benchmark.parse_output(get_stdout(outcomes[host])),
+                    describe_failure(outcomes[host]),
+                )
 
 
-def _value(outcome: str, host: Host, value: float | None, why: str) -> Value:
-    problem = (why or "the command printed no number") if value is None else ""
-    return Value(outcome, host.name, value, problem)
+def _build_value(outcome: str, host: Host, value: float | None, reason: str) -> OutcomeValue:
+    problem = (reason or "the command printed no number") if value is None else ""
+    return OutcomeValue(outcome, host.name, value, problem)

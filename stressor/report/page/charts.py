@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from stressor.model import Comparison, Gate, Plan
 from stressor.probes import SIGNALS
 from stressor.report.page.timeline import Bucket, Timeline, TimelineMark
-from stressor.report.units import shown
+from stressor.report.units import format_signal_value
 
 VALUE_STEPS = 400
 """Resolution of the value axis; finer than its pixels."""
@@ -111,7 +111,7 @@ def _format_range(signal: str, buckets: Mapping[int, Bucket]) -> str:
     if not buckets:
         return "no value"
     ends = (min(b.low for b in buckets.values()), max(b.high for b in buckets.values()))
-    return " to ".join(dict.fromkeys(shown(signal, end) for end in ends))
+    return " to ".join(dict.fromkeys(format_signal_value(signal, end) for end in ends))
 
 
 def _build_svg_path(buckets: Mapping[int, Bucket], top: float) -> str:

@@ -5,9 +5,9 @@ from dataclasses import dataclass
 from stressor.core.findings import Measurement, PhaseResult
 from stressor.findings.cpu import HINGE_CORES, KNEE_CORES, get_ramp_latencies_s
 from stressor.findings.density import STAGE_MEASUREMENTS
-from stressor.report.lines import number
+from stressor.report.lines import format_compact
 from stressor.report.page.charts import round_up_axis
-from stressor.report.units import shown
+from stressor.report.units import format_signal_value
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,7 +31,7 @@ class StartupChart:
 
 def format_measurement(measurement: Measurement, value: float | None) -> str:
     """Format a value or interval bound. Ratios stay plain numbers, because most are multiples."""
-    return shown(measurement.name, value) if measurement.name.endswith("_s") else number(value)
+    return format_signal_value(measurement.name, value) if measurement.name.endswith("_s") else format_compact(value)
 
 
 def build_ramp_chart(phase: PhaseResult) -> RampChart | None:

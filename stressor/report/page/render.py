@@ -18,14 +18,14 @@ from stressor.report import json as as_json
 from stressor.report import scorecard
 from stressor.report.facts import RunReport
 from stressor.report.fold import build_report
-from stressor.report.lines import moment, number, observed
+from stressor.report.lines import format_compact, format_sample_count, format_timestamp
 from stressor.report.live import LiveRunStatus
 from stressor.report.page import charts, figures
 from stressor.report.page.timeline import Timeline
 from stressor.report.screen.board import DashboardState
 from stressor.report.screen.frame import Viewport, render_frame
 from stressor.report.text import UNFINISHED_NOTE
-from stressor.report.units import clock, shown
+from stressor.report.units import format_elapsed, format_signal_value
 
 
 def render_html_report(journal: Journal) -> str:
@@ -69,7 +69,12 @@ def _load_template() -> jinja2.Template:
         keep_trailing_newline=True,
         finalize=_escape_unprintable,
     )
-    environment.filters |= {"number": number, "moment": moment, "clock": clock, "of": _format_percent}
+    environment.filters |= {
+        "number": format_compact,
+        "moment": format_timestamp,
+        "clock": format_elapsed,
+        "of": _format_percent,
+    }
     environment.globals |= {
         "list_overrides": scorecard.list_overrides,
         "get_resume_hint": scorecard.get_resume_hint,
@@ -77,8 +82,8 @@ def _load_template() -> jinja2.Template:
         "build_ramp_chart": figures.build_ramp_chart,
         "build_startup_chart": figures.build_startup_chart,
         "format_measurement": figures.format_measurement,
-        "format_value": shown,
-        "format_count": observed,
+        "format_value": format_signal_value,
+        "format_count": format_sample_count,
         "version": __version__,
         "SEVERITY_LABELS": scorecard.SEVERITY_LABELS,
         "VALUE_STEPS": charts.VALUE_STEPS,

@@ -12,7 +12,7 @@ from stressor.core.run import SILENCE_LIMIT_S
 from stressor.core.state import STOPPED_STAGES, Stage
 from stressor.journal import JournalHeader
 from stressor.model import Comparison
-from stressor.report.lines import ascii_only, moment
+from stressor.report.lines import escape_to_ascii, format_timestamp
 from stressor.report.screen.board import SPARKLINE_WINDOW_S, DashboardState
 from stressor.report.screen.gates import (
     GateDisplayState,
@@ -22,7 +22,7 @@ from stressor.report.screen.gates import (
     select_worst_rows,
 )
 from stressor.report.screen.pace import format_step_params
-from stressor.report.units import clock, shown
+from stressor.report.units import format_elapsed, format_signal_value
 
 SPARKLINE_WIDTH = 12
 MIN_FULL_WIDTH = 74
@@ -81,19 +81,19 @@ def render_progress_line(header: JournalHeader, dashboard: DashboardState, now_s
     if not dashboard.is_silent(now_s) and (remaining := dashboard.estimate_remaining(now_s)) is not None:
         fields.append(f"left={remaining.run_s:.0f}s")
     for row in sorted(build_gate_rows(dashboard, now_s), key=lambda row: row.sort_key)[:1]:
-        value, limit = (shown(row.gate.signal, number) for number in (row.value, row.gate.limit))
+        value, limit = (format_signal_value(row.gate.signal, number) for number in (row.value, row.gate.limit))
         worst = f"worst={row.gate.signal}@{row.source}:{value}/{limit}".replace(" ", "")
         fields += [worst, f"state={row.state}"]
-    return ascii_only(" ".join(fields))
+    return escape_to_ascii(" ".join(fields))
 
 
 def format_time_of_day(header: JournalHeader, at_s: float) -> str:
     """Format a time since the run's anchor like `03:07:41Z`."""
-    return moment(header.anchor_unix_s + at_s).rpartition("T")[2]
+    return format_timestamp(header.anchor_unix_s + at_s).rpartition("T")[2]
 
 
 def _truncate_text(text: str, width: int) -> str:
-    plain = ascii_only(text).rstrip()
+    plain = escape_to_ascii(text).rstrip()
     return plain if len(plain) <= width else f"{plain[: width - 1]}~"
 
 
@@ -110,7 +110,7 @@ def _render_header(header: JournalHeader, dashboard: DashboardState, now_s: floa
     yield ScreenLine(_justify_pair(_format_phase(dashboard), safety.text, width), safety.tone)
     yield _render_progress(header, dashboard, now_s, width)
     current = dashboard.step.phase if dashboard.step else None
-    done = [f"{name} {clock(span_s)}" for name, span_s in dashboard.timings.took_s.items() if name != current]
+    done = [f"{name} {format_elapsed(span_s)}" for name, span_s in dashboard.timings.took_s.items() if name != current]
     if done:
         yield ScreenLine(f"done  {_join_latest(done, width - 6)}")
     upcoming = dict.fromkeys(step.phase for step in dashboard.upcoming if step.phase != current)
@@ -163,12 +163,12 @@ def _render_progress(header: JournalHeader, dashboard: DashboardState, now_s: fl
     if dashboard.is_silent(now_s):
         last = format_time_of_day(header, dashboard.last_s or 0.0)
         return ScreenLine(f"no record since {last}: load may be alive: run stressor abort", LineStyle.ERROR)
-    elapsed, remaining = f"elapsed {clock(max(0.0, now_s))}", dashboard.estimate_remaining(now_s)
+    elapsed, remaining = f"elapsed {format_elapsed(max(0.0, now_s))}", dashboard.estimate_remaining(now_s)
     if remaining is None:
         return ScreenLine(elapsed)
-    phase_note = f" (phase {clock(remaining.phase_s)})" if remaining.phase_s < remaining.run_s else ""
+    phase_note = f" (phase {format_elapsed(remaining.phase_s)})" if remaining.phase_s < remaining.run_s else ""
     deadline = format_time_of_day(header, dashboard.plan.deadline_s)
-    times = f"{elapsed}  left {clock(remaining.run_s)}{phase_note}  deadline {deadline}"
+    times = f"{elapsed}  left {format_elapsed(remaining.run_s)}{phase_note}  deadline {deadline}"
     length = width - len(times) - 3
     done = round(length * max(0.0, now_s) / max(1.0, abs(now_s) + remaining.run_s))
     return ScreenLine(times if length < 10 else f"[{'#' * done:-<{length}}] {times}")
@@ -188,7 +188,7 @@ def _render_gates(dashboard: DashboardState, now_s: float, width: int, available
 
 def _render_gate(dashboard: DashboardState, row: GateRow, now_s: float, width: int) -> ScreenLine:
     gate = row.gate
-    limit = f"{'>' if gate.comparison is Comparison.ABOVE else '<'}{shown(gate.signal, gate.limit)}"
+    limit = f"{'>' if gate.comparison is Comparison.ABOVE else '<'}{format_signal_value(gate.signal, gate.limit)}"
     history = render_gate_sparkline(dashboard, row, now_s, SPARKLINE_WIDTH)
     hold = f"{gate.hold_s:g}s" if gate.hold_s else "-"
     cells = (gate.signal, row.source, _format_current_value(row), limit, hold, history, row.state)
@@ -199,7 +199,7 @@ def _render_gate(dashboard: DashboardState, row: GateRow, now_s: float, width: i
 def _format_current_value(row: GateRow) -> str:
     """A tiny ratio would overflow its column."""
     tiny = row.gate.signal.endswith("_ratio") and 0 < (row.value or 0.0) < 0.001
-    return "<0.1 %" if tiny else shown(row.gate.signal, row.value)
+    return "<0.1 %" if tiny else format_signal_value(row.gate.signal, row.value)
 
 
 def _format_columns(cells: Sequence[str], width: int) -> str:
@@ -208,7 +208,7 @@ def _format_columns(cells: Sequence[str], width: int) -> str:
         return _justify_pair(signal, f"{value:>8} {limit:>8} {state:<5}", width)
     available = width - 67
     # Keep the end of the host name, where names differ.
-    host = ascii_only(source) if len(source) <= available else f"~{ascii_only(source)[1 - available :]}"
+    host = escape_to_ascii(source) if len(source) <= available else f"~{escape_to_ascii(source)[1 - available :]}"
     numbers = f"{value:>7} {limit:>7} {hold:>4}"
     return f"{_truncate_text(signal, 26):<26} {host:<{available}} {numbers} {history:<{SPARKLINE_WIDTH}} {state}"
 
@@ -270,7 +270,7 @@ def _render_events(header: JournalHeader, dashboard: DashboardState, width: int,
 def _render_event(when: str, text: str, width: int, max_lines: int) -> list[ScreenLine]:
     if not text.startswith("ABORT"):
         return [ScreenLine(when + text, LineStyle.WARNING if text.startswith("WARN") else LineStyle.PLAIN)]
-    first, *rest = textwrap.wrap(ascii_only(text), max(1, width - len(when)))
+    first, *rest = textwrap.wrap(escape_to_ascii(text), max(1, width - len(when)))
     lines = [when + first, *(" " * len(when) + line for line in rest)]
     if len(lines) > max_lines:
         lines[max_lines - 1 :] = [f"{lines[max_lines - 1]} ~"]

@@ -5,7 +5,7 @@ import time
 
 import pytest
 
-from stressor.remote.deadline import Attempt, Deadline, Overrun
+from stressor.remote.deadline import Deadline, DeadlineExceeded, TimedCall
 
 
 def test_stuck_work_is_abandoned_and_late_result_discarded() -> None:
@@ -21,8 +21,8 @@ def test_stuck_work_is_abandoned_and_late_result_discarded() -> None:
         discarded.set()
 
     start_s = time.monotonic()
-    with pytest.raises(Overrun):
-        Attempt(work, discard).wait(Deadline.after(0.05))
+    with pytest.raises(DeadlineExceeded):
+        TimedCall(work, discard).wait(Deadline.after(0.05))
     assert time.monotonic() - start_s < 1.0
     release.set()
     assert discarded.wait(5)
@@ -31,11 +31,11 @@ def test_stuck_work_is_abandoned_and_late_result_discarded() -> None:
 
 def test_timely_work_returns_value_or_raises() -> None:
     late: list[int] = []
-    assert Attempt(lambda: 3, late.append).wait(Deadline.after(5)) == 3
+    assert TimedCall(lambda: 3, late.append).wait(Deadline.after(5)) == 3
 
     def fail() -> int:
         raise KeyError("why")
 
     with pytest.raises(KeyError, match="why"):
-        Attempt(fail, late.append).wait(Deadline.after(5))
+        TimedCall(fail, late.append).wait(Deadline.after(5))
     assert late == []

@@ -13,9 +13,9 @@ import pytest
 
 from stressor.model import Host, Transport
 from stressor.remote.base import Remote, TimedOut
-from stressor.remote.endpoint import Endpoint, Files, ask, shown
-from stressor.remote.scrape import NoPage, Page, Way
-from stressor.remote.tls import TlsError, context
+from stressor.remote.endpoint import HostEndpoint, TlsFilePaths, fetch_peer_certificate, request_endpoint
+from stressor.remote.scrape import FetchedPage, FetchFailed, FetchMethod
+from stressor.remote.tls import TlsError, create_client_context
 from tests.etcds import Paper, authority, issued
 from tests.sshd import Sshd
 
@@ -82,60 +82,62 @@ def port(certificates: tuple[Paper, Paper, Paper]) -> Iterator[int]:
         web.shutdown()
 
 
-def make_endpoint(port: int, certificates: tuple[Paper, Paper, Paper], *, with_client_cert: bool = True) -> Endpoint:
+def make_endpoint(
+    port: int, certificates: tuple[Paper, Paper, Paper], *, with_client_cert: bool = True
+) -> HostEndpoint:
     ca, client, _ = certificates
     client_credentials = (client.cert.read_text(), client.key.read_text()) if with_client_cert else ()
-    files = Files(str(ca.cert), str(client.cert), str(client.key))
-    return Endpoint("127.0.0.1", port, context(ca.cert.read_text(), *client_credentials), files)
+    files = TlsFilePaths(str(ca.cert), str(client.cert), str(client.key))
+    return HostEndpoint("127.0.0.1", port, create_client_context(ca.cert.read_text(), *client_credentials), files)
 
 
 def test_request_with_body_and_client_certificate_succeeds(
     ssh_remote: Remote, port: int, certificates: tuple[Paper, Paper, Paper]
 ) -> None:
     body = b"x" * 200_000
-    result = ask(ssh_remote, make_endpoint(port, certificates), "/v3", body, deadline_s=10)
-    assert isinstance(result, Page), result
-    assert (result.status, result.body, result.way) == (200, body, Way.FORWARD)
-    refused = ask(ssh_remote, make_endpoint(port, certificates), "/no", deadline_s=10)
-    assert isinstance(refused, Page)
+    result = request_endpoint(ssh_remote, make_endpoint(port, certificates), "/v3", body, deadline_s=10)
+    assert isinstance(result, FetchedPage), result
+    assert (result.status, result.body, result.method) == (200, body, FetchMethod.FORWARD)
+    refused = request_endpoint(ssh_remote, make_endpoint(port, certificates), "/no", deadline_s=10)
+    assert isinstance(refused, FetchedPage)
     assert (refused.status, refused.body) == (503, b"/no")
 
 
 def test_request_without_client_certificate_fails(
     ssh_remote: Remote, port: int, certificates: tuple[Paper, Paper, Paper]
 ) -> None:
-    result = ask(ssh_remote, make_endpoint(port, certificates, with_client_cert=False), "/", deadline_s=10)
-    assert isinstance(result, NoPage), result
+    result = request_endpoint(ssh_remote, make_endpoint(port, certificates, with_client_cert=False), "/", deadline_s=10)
+    assert isinstance(result, FetchFailed), result
     assert "certificate" in result.detail.lower()
 
 
 def test_server_from_other_ca_is_rejected(
     ssh_remote: Remote, port: int, certificates: tuple[Paper, Paper, Paper], tmp_path: Path
 ) -> None:
-    other_ca = context(authority(tmp_path).cert.read_text())
-    result = ask(ssh_remote, Endpoint("127.0.0.1", port, other_ca), "/", deadline_s=10)
-    assert isinstance(result, NoPage), result
+    other_ca = create_client_context(authority(tmp_path).cert.read_text())
+    result = request_endpoint(ssh_remote, HostEndpoint("127.0.0.1", port, other_ca), "/", deadline_s=10)
+    assert isinstance(result, FetchFailed), result
     assert "verify failed" in result.detail
 
 
 def test_expired_certificate_can_be_inspected(
     ssh_remote: Remote, port: int, certificates: tuple[Paper, Paper, Paper]
 ) -> None:
-    result = shown(ssh_remote, make_endpoint(port, certificates), deadline_s=10)
+    result = fetch_peer_certificate(ssh_remote, make_endpoint(port, certificates), deadline_s=10)
     assert result is not None
-    assert time.time() - 2 * 86400 < result.ends_unix_s < time.time()
+    assert time.time() - 2 * 86400 < result.not_after_unix_s < time.time()
     assert "server" in result.subject
 
 
 def test_slow_server_returns_timed_out(ssh_remote: Remote, port: int, certificates: tuple[Paper, Paper, Paper]) -> None:
-    result = ask(ssh_remote, make_endpoint(port, certificates), "/slow", b"{}", deadline_s=2)
+    result = request_endpoint(ssh_remote, make_endpoint(port, certificates), "/slow", b"{}", deadline_s=2)
     assert isinstance(result, TimedOut), result
     assert 1.9 <= result.after_s < 4
 
 
 def test_closed_port_returns_error(ssh_remote: Remote) -> None:
-    result = ask(ssh_remote, Endpoint("127.0.0.1", 1), "/", b"{}", deadline_s=5)
-    assert isinstance(result, NoPage), result
+    result = request_endpoint(ssh_remote, HostEndpoint("127.0.0.1", 1), "/", b"{}", deadline_s=5)
+    assert isinstance(result, FetchFailed), result
 
 
 def test_curl_is_used_when_forwarding_is_forbidden(
@@ -147,17 +149,17 @@ def test_curl_is_used_when_forwarding_is_forbidden(
 ) -> None:
     """curl rejects expired certificates, so the second request uses plain HTTP."""
     remote = open_remote(no_forwarding_sshd.host(Transport.PARAMIKO))
-    ended = ask(remote, make_endpoint(port, certificates), "/v3", b"{}", deadline_s=10)
-    assert isinstance(ended, NoPage)
+    ended = request_endpoint(remote, make_endpoint(port, certificates), "/v3", b"{}", deadline_s=10)
+    assert isinstance(ended, FetchFailed)
     assert "expired" in ended.detail
     plain = _Server()
     with contextlib.closing(plain.socket):
         threading.Thread(target=plain.serve_forever, args=(0.05,), daemon=True).start()
-        endpoint = Endpoint("127.0.0.1", plain.server_address[1])
-        result = ask(remote, endpoint, "/v3", b'{"a": 1}', deadline_s=10)
+        endpoint = HostEndpoint("127.0.0.1", plain.server_address[1])
+        result = request_endpoint(remote, endpoint, "/v3", b'{"a": 1}', deadline_s=10)
         plain.shutdown()
-    assert isinstance(result, Page), result
-    assert (result.status, result.body, result.way) == (200, b'{"a": 1}', Way.CURL)
+    assert isinstance(result, FetchedPage), result
+    assert (result.status, result.body, result.method) == (200, b'{"a": 1}', FetchMethod.CURL)
 
 
 @pytest.mark.parametrize("address", ["127.0.0.2", "::1"])
@@ -166,13 +168,13 @@ def test_server_on_other_host_address_is_reached(ssh_remote: Remote, address: st
     with _Server(address) as web:
         threading.Thread(target=web.serve_forever, args=(0.05,), daemon=True).start()
         for body in (None, b"{}"):
-            endpoint = Endpoint(address, web.server_address[1])
-            result = ask(ssh_remote, endpoint, "/metrics", body, deadline_s=10)
-            assert isinstance(result, Page), result
-            assert (result.body, result.way) == (body or b"/metrics", Way.FORWARD)
+            endpoint = HostEndpoint(address, web.server_address[1])
+            result = request_endpoint(ssh_remote, endpoint, "/metrics", body, deadline_s=10)
+            assert isinstance(result, FetchedPage), result
+            assert (result.body, result.method) == (body or b"/metrics", FetchMethod.FORWARD)
         web.shutdown()
 
 
 def test_invalid_certificate_text_raises() -> None:
     with pytest.raises(TlsError, match="not a certificate"):
-        context("nothing")
+        create_client_context("nothing")

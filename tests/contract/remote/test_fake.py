@@ -7,7 +7,7 @@ import pytest
 from stressor.errors import ChannelClosed
 from stressor.model import Host
 from stressor.remote.base import Completed, Remote, TimedOut, Unreachable, UnreachableReason
-from stressor.remote.scrape import NoPage, Page, Scraper, Way
+from stressor.remote.scrape import FetchedPage, FetchFailed, FetchMethod, Scraper
 from stressor.testing.remote import FakeChannel, FakeFault, FakeHost, FakeRemote
 
 ANSWER = b"HTTP/1.1 200 OK\r\nContent-Length: 3\r\n\r\nup\n"
@@ -126,9 +126,9 @@ def test_lying_host_exits_0_and_does_nothing() -> None:
 def test_ports_are_scraped_unless_forwarding_is_forbidden() -> None:
     host = make_fake_host()
     page = Scraper(FakeRemote(host), "http://127.0.0.1:2381/metrics").fetch(deadline_s=5)
-    assert isinstance(page, Page)
-    assert (page.status, page.body, page.way) == (200, b"up\n", Way.FORWARD)
+    assert isinstance(page, FetchedPage)
+    assert (page.status, page.body, page.method) == (200, b"up\n", FetchMethod.FORWARD)
     host.forwards = False
     refused = Scraper(FakeRemote(host), "http://127.0.0.1:2381/metrics").fetch(deadline_s=5)
-    assert isinstance(refused, NoPage)
+    assert isinstance(refused, FetchFailed)
     assert [argv[0] for argv in host.calls] == ["sh", "sh", "bash"]

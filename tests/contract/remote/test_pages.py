@@ -7,8 +7,8 @@ import pytest
 
 from stressor.model import Host, Transport
 from stressor.remote.base import Remote, Stream, TimedOut, Unreachable, UnreachableReason
-from stressor.remote.http import HttpError, get
-from stressor.remote.scrape import NoPage, Page, Scraper, Way
+from stressor.remote.http import HttpError, http_get
+from stressor.remote.scrape import FetchedPage, FetchFailed, FetchMethod, Scraper
 from tests.contract.remote.conftest import CountingServer
 from tests.sshd import Sshd, free_port, running_sshd
 
@@ -25,15 +25,15 @@ def make_url(web: CountingServer, path: str = "/metrics?x=1") -> str:
     return f"http://127.0.0.1:{web.server_address[1]}{path}"
 
 
-def expect_page(fetched: object) -> Page:
-    assert isinstance(fetched, Page), fetched
+def expect_page(fetched: object) -> FetchedPage:
+    assert isinstance(fetched, FetchedPage), fetched
     return fetched
 
 
 def test_a_stream_carries_requests_one_after_the_other(remote: Remote, web: CountingServer) -> None:
     carrier = open_stream(remote, web.server_address[1])
     for path in ("/one", "/two"):
-        answer = get(carrier, path, host="x", deadline_s=DEADLINE_S, limit_bytes=1000)
+        answer = http_get(carrier, path, host="x", deadline_s=DEADLINE_S, limit_bytes=1000)
         assert (answer.status, answer.body) == (200, f"path {path}\n".encode() * 3)
         assert answer.reusable
     carrier.close()
@@ -44,7 +44,7 @@ def test_truncated_or_oversized_response_raises(remote: Remote, web: CountingSer
     for path, limit in (("/cut", 2000), ("/long", 10)):
         carrier = open_stream(remote, web.server_address[1])
         with pytest.raises(HttpError):
-            get(carrier, path, host="x", deadline_s=DEADLINE_S, limit_bytes=limit)
+            http_get(carrier, path, host="x", deadline_s=DEADLINE_S, limit_bytes=limit)
         carrier.close()
 
 
@@ -59,14 +59,14 @@ def test_scraper_reuses_its_stream(remote: Remote, web: CountingServer) -> None:
     for _ in range(3):
         fetched = expect_page(scraper.fetch(deadline_s=DEADLINE_S))
         assert fetched.body == b"path /metrics?x=1\n" * 3
-        assert (fetched.status, fetched.way) == (200, Way.FORWARD)
+        assert (fetched.status, fetched.method) == (200, FetchMethod.FORWARD)
     scraper.close()
     assert web.accepted == 1
 
 
 def test_scrape_of_closed_port_fails(remote: Remote) -> None:
     scraper = Scraper(remote, f"http://127.0.0.1:{free_port()}/metrics")
-    assert isinstance(scraper.fetch(deadline_s=DEADLINE_S), NoPage)
+    assert isinstance(scraper.fetch(deadline_s=DEADLINE_S), FetchFailed)
 
 
 def test_only_plain_http_to_loopback_is_scraped(remote: Remote) -> None:
@@ -88,9 +88,9 @@ def test_disabled_forwarding_gives_forbidden(
 @pytest.mark.parametrize(
     ("method", "tools"),
     [
-        (Way.CURL, ("curl", "wget", "bash", "timeout")),
-        (Way.WGET, ("wget", "bash", "timeout")),
-        (Way.BASH, ("bash", "timeout")),
+        (FetchMethod.CURL, ("curl", "wget", "bash", "timeout")),
+        (FetchMethod.WGET, ("wget", "bash", "timeout")),
+        (FetchMethod.BASH, ("bash", "timeout")),
     ],
 )
 def test_host_tools_are_used_without_forwarding(
@@ -98,7 +98,7 @@ def test_host_tools_are_used_without_forwarding(
     open_remote: Callable[[Host], Remote],
     web: CountingServer,
     tmp_path: Path,
-    method: Way,
+    method: FetchMethod,
     tools: tuple[str, ...],
 ) -> None:
     tool_path = _make_path_dir(tmp_path / "bin", (*tools, "sh", "env", "cat", "printf"))
@@ -107,13 +107,13 @@ def test_host_tools_are_used_without_forwarding(
         scraper = Scraper(open_remote(server.host(transport)), make_url(web))
         for _ in range(2):
             fetched = expect_page(scraper.fetch(deadline_s=DEADLINE_S))
-            assert (fetched.way, fetched.status) == (method, 200)
+            assert (fetched.method, fetched.status) == (method, 200)
             assert fetched.body == b"path /metrics?x=1\n" * 3
         missing = Scraper(open_remote(server.host(transport)), make_url(web, "/missing"))
         answer = missing.fetch(deadline_s=DEADLINE_S)
-        assert isinstance(answer, NoPage) or expect_page(answer).status == 404
+        assert isinstance(answer, FetchFailed) or expect_page(answer).status == 404
         closed = Scraper(open_remote(server.host(transport)), f"http://127.0.0.1:{free_port()}/")
-        assert isinstance(closed.fetch(deadline_s=DEADLINE_S), NoPage)
+        assert isinstance(closed.fetch(deadline_s=DEADLINE_S), FetchFailed)
 
 
 def _make_path_dir(folder: Path, tools: tuple[str, ...]) -> Path:
@@ -132,4 +132,4 @@ def test_scrape_fails_without_forwarding_or_tools(
     options = ("AllowTcpForwarding no", f"SetEnv PATH={path}")
     with running_sshd(tmp_path / "sshd", *options) as server:
         fetched = Scraper(open_remote(server.host(transport)), make_url(web)).fetch(deadline_s=DEADLINE_S)
-    assert isinstance(fetched, NoPage)
+    assert isinstance(fetched, FetchFailed)

@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 
 from stressor.errors import ConfigError, RemoteError
-from stressor.remote.prometheus import prometheus
-from stressor.remote.web import LIMIT_BYTES
+from stressor.remote.prometheus import create_prometheus_client
+from stressor.remote.web import MAX_RESPONSE_BYTES
 from tests.contract.kube.test_kube_client import ANSWER_S, SOON_S, repeat_send
 from tests.contract.kube.test_readyz import GOOD, OTHER_NAME, respond_with, serve_tls
 from tests.prometheuses import Played, playing, recorded
@@ -28,8 +28,8 @@ def write_file(path: Path, text: bytes) -> Path:
 def test_query_and_token_arrive_unchanged(tmp_path: Path) -> None:
     token = write_file(tmp_path / "token", b"s3cret\n")
     with playing(Played({QUERY["query"]: (200, recorded("scalar"))})) as fake:
-        server = prometheus(f"{fake.url}/proxy/", token)
-        answer = server.ask("/api/v1/query", QUERY, ANSWER_S)
+        server = create_prometheus_client(f"{fake.url}/proxy/", token)
+        answer = server.request("/api/v1/query", QUERY, ANSWER_S)
     assert (answer.status, answer.body) == (200, recorded("scalar"))
     assert fake.asked == [("/proxy/api/v1/query", QUERY)]
     assert fake.logins == ["Bearer s3cret"]
@@ -39,16 +39,16 @@ def test_query_and_token_arrive_unchanged(tmp_path: Path) -> None:
 def test_a_redirect_is_not_followed_with_the_token(tmp_path: Path) -> None:
     token = write_file(tmp_path / "token", b"s3cret")
     with playing(Played({QUERY["query"]: (302, b"")})) as fake:
-        assert prometheus(fake.url, token).ask("/x", QUERY, ANSWER_S).status == 302
+        assert create_prometheus_client(fake.url, token).request("/x", QUERY, ANSWER_S).status == 302
     assert len(fake.asked) == 1
 
 
 def test_oversized_response_raises() -> None:
     with (
-        playing(Played({QUERY["query"]: (200, b" " * (LIMIT_BYTES + 1))})) as fake,
+        playing(Played({QUERY["query"]: (200, b" " * (MAX_RESPONSE_BYTES + 1))})) as fake,
         pytest.raises(RemoteError, match="longer than"),
     ):
-        prometheus(fake.url).ask("/x", QUERY, 5.0)
+        create_prometheus_client(fake.url).request("/x", QUERY, 5.0)
 
 
 def test_trickling_server_times_out() -> None:
@@ -63,7 +63,7 @@ def test_trickling_server_times_out() -> None:
     threading.Thread(target=trickle, daemon=True).start()
     began_s = time.monotonic()
     with pytest.raises(RemoteError, match=r"has not answered within 0\.05 s"):
-        prometheus(f"http://127.0.0.1:{listener.getsockname()[1]}").ask("/x", QUERY, 0.05)
+        create_prometheus_client(f"http://127.0.0.1:{listener.getsockname()[1]}").request("/x", QUERY, 0.05)
     assert time.monotonic() - began_s < SOON_S
     listener.close()
 
@@ -72,7 +72,7 @@ def test_refused_connection_error_names_address() -> None:
     with socket.create_server(("127.0.0.1", 0)) as taken:
         port = taken.getsockname()[1]
     with pytest.raises(RemoteError, match=f"127.0.0.1:{port}: Connection refused"):
-        prometheus(f"http://127.0.0.1:{port}").ask("/x", QUERY, 1.0)
+        create_prometheus_client(f"http://127.0.0.1:{port}").request("/x", QUERY, 1.0)
 
 
 def test_token_is_sent_only_to_trusted_server(tmp_path: Path) -> None:
@@ -85,9 +85,9 @@ def test_token_is_sent_only_to_trusted_server(tmp_path: Path) -> None:
         stream.sendall(OK)
 
     with serve_tls(GOOD, tmp_path, answer) as url:
-        assert prometheus(url, token, authority).ask("/x", QUERY, ANSWER_S).body == b"ok"
+        assert create_prometheus_client(url, token, authority).request("/x", QUERY, ANSWER_S).body == b"ok"
         with pytest.raises(RemoteError, match=r"not trusted: self-signed certificate.*--ca-file"):
-            prometheus(url, token).ask("/x", QUERY, ANSWER_S)
+            create_prometheus_client(url, token).request("/x", QUERY, ANSWER_S)
     assert len(seen) == 1
     assert b"\r\nAuthorization: Bearer s3cret\r\n" in seen[0]
 
@@ -95,7 +95,7 @@ def test_token_is_sent_only_to_trusted_server(tmp_path: Path) -> None:
 def test_certificate_for_other_name_is_rejected(tmp_path: Path) -> None:
     authority = write_file(tmp_path / "ca.pem", OTHER_NAME.certificate)
     with serve_tls(OTHER_NAME, tmp_path, respond_with(OK)) as url, pytest.raises(RemoteError, match="mismatch"):
-        prometheus(url, None, authority).ask("/x", QUERY, ANSWER_S)
+        create_prometheus_client(url, None, authority).request("/x", QUERY, ANSWER_S)
 
 
 @pytest.mark.parametrize(
@@ -113,19 +113,19 @@ def test_certificate_for_other_name_is_rejected(tmp_path: Path) -> None:
 )
 def test_invalid_url_is_refused(tmp_path: Path, url: str, reason: str) -> None:
     with pytest.raises(ConfigError, match=reason) as caught:
-        prometheus(url, write_file(tmp_path / "token", b"t"))
+        create_prometheus_client(url, write_file(tmp_path / "token", b"t"))
     assert "s3cret" not in str(caught.value)
 
 
 @pytest.mark.parametrize("text", [b"", b"two s3crets", b"s3cret\xff", b"a\r\nX: s3cret"])
 def test_invalid_token_is_refused_and_not_printed(tmp_path: Path, text: bytes) -> None:
     with pytest.raises(ConfigError, match="is no token") as caught:
-        prometheus("http://127.0.0.1", write_file(tmp_path / "token", text))
+        create_prometheus_client("http://127.0.0.1", write_file(tmp_path / "token", text))
     assert "s3cret" not in str(caught.value)
 
 
 def test_missing_files_are_named_in_error(tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match=r"--token-file .*token: No such file"):
-        prometheus("http://127.0.0.1", tmp_path / "token")
+        create_prometheus_client("http://127.0.0.1", tmp_path / "token")
     with pytest.raises(ConfigError, match=r"--ca-file .*ca.pem: no certificates"):
-        prometheus("https://127.0.0.1", None, tmp_path / "ca.pem")
+        create_prometheus_client("https://127.0.0.1", None, tmp_path / "ca.pem")
