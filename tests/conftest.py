@@ -33,12 +33,12 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> Generator[None]:
 @pytest.fixture(scope="session")
 def lab() -> LabHarness:
     """Start and heal the lab. It stays up for later tests."""
-    for words in (
+    for args in (
         ("up", "--profile", DEFAULT_PROFILE),
         ("heal",),
         ("break", "spindle", "--ms", DEFAULT_SPINDLE_MS),
     ):
-        subprocess.run((sys.executable, "-m", "stressor", "lab", *words), check=True, timeout=1500)
+        subprocess.run((sys.executable, "-m", "stressor", "lab", *args), check=True, timeout=1500)
     bed = LabHarness.from_lab()
     # Runs require a drill, which is valid for a month.
     if bed.stressor("preflight", "--only", "drill").returncode != 0:
@@ -51,12 +51,12 @@ def lab() -> LabHarness:
 def record(request: pytest.FixtureRequest) -> Callable[[object], None]:
     """Write an evidence file: docs/evidence/NAME.json, with commit, date and machine."""
 
-    def write(figures: object) -> None:
+    def write_evidence(measurements: object) -> None:
         name = request.node.name.removeprefix("test_evidence_").replace("_", "-")
-        document = {"evidence": name, **collect_provenance(), "figures": figures}
+        document = {"evidence": name, **collect_provenance(), "figures": measurements}
         folder = Path(__file__).resolve().parents[1] / "docs" / "evidence"
         folder.mkdir(parents=True, exist_ok=True)
         (folder / f"{name}.json").write_text(json.dumps(document, indent=1) + "\n")
         print(json.dumps(document), file=sys.stderr)
 
-    return write
+    return write_evidence

@@ -13,7 +13,7 @@ from pathlib import Path
 
 from stressor.lab.spindle import set_delay_ms
 
-_BREATH_S = 0.03
+_STALL_GAP_S = 0.03
 """The gap between two stalls, in which waiting writes complete."""
 
 
@@ -38,11 +38,11 @@ def frozen_disk(folder: Path, limit_s: float = 90.0, *, size_mib: int = 32) -> I
 
     Writers to a frozen filesystem cannot be killed (fsfreeze(8)).
     """
-    with _own_disk(folder, size_mib):
-        limit = threading.Timer(limit_s, lambda: _frozen(folder, False))
+    with _mount_loop_disk(folder, size_mib):
+        limit = threading.Timer(limit_s, lambda: _set_frozen(folder, False))
 
         def freeze() -> None:
-            _frozen(folder, True)
+            _set_frozen(folder, True)
             limit.start()
 
         try:
@@ -57,35 +57,35 @@ def stalling_disk(folder: Path, *, size_mib: int = 32) -> Iterator[Callable[[flo
 
     Writers wait in state D, as on a real device. Needs root.
     """
-    turned, over, stall_s = threading.Event(), threading.Event(), [0.0]
+    changed, stopped, stall_s = threading.Event(), threading.Event(), [0.0]
 
-    def turn(stall_ms: float) -> None:
+    def set_stall_ms(stall_ms: float) -> None:
         stall_s[0] = stall_ms / 1000.0
-        turned.set()
+        changed.set()
 
     def stall() -> None:
-        while not over.is_set():
-            turned.clear()
-            span_s = 0.0 if over.is_set() else stall_s[0]
+        while not stopped.is_set():
+            changed.clear()
+            span_s = 0.0 if stopped.is_set() else stall_s[0]
             if span_s > 0.0:
-                _frozen(folder, True)
-                turned.wait(span_s)
-                _frozen(folder, False)
-            over.wait(_BREATH_S)
+                _set_frozen(folder, True)
+                changed.wait(span_s)
+                _set_frozen(folder, False)
+            stopped.wait(_STALL_GAP_S)
 
-    with _own_disk(folder, size_mib):
+    with _mount_loop_disk(folder, size_mib):
         thread = threading.Thread(target=stall)
         thread.start()
         try:
-            yield turn
+            yield set_stall_ms
         finally:
-            over.set()
-            turned.set()
+            stopped.set()
+            changed.set()
             thread.join()
 
 
 @contextmanager
-def in_memory(folder: Path) -> Iterator[None]:
+def mount_tmpfs(folder: Path) -> Iterator[None]:
     """Mount a tmpfs at `folder`, so that flushes do not depend on this machine's disk. Needs root."""
     folder.mkdir(parents=True, exist_ok=True)
     _run("mount", "-t", "tmpfs", "-o", "size=4g", "stressor-test", str(folder))
@@ -96,7 +96,7 @@ def in_memory(folder: Path) -> Iterator[None]:
 
 
 @contextmanager
-def _own_disk(folder: Path, size_mib: int) -> Iterator[None]:
+def _mount_loop_disk(folder: Path, size_mib: int) -> Iterator[None]:
     """Mount a new ext4 at `folder`, and thaw it before unmounting."""
     folder.mkdir()
     image = folder.with_suffix(".img")
@@ -107,12 +107,12 @@ def _own_disk(folder: Path, size_mib: int) -> Iterator[None]:
     try:
         yield
     finally:
-        _frozen(folder, False)
+        _set_frozen(folder, False)
         # Blocked writers now finish and release it.
         _run("umount", "--lazy", str(folder))
 
 
-def _frozen(folder: Path, frozen: bool) -> None:
+def _set_frozen(folder: Path, frozen: bool) -> None:
     """Freeze or thaw. Thawing a filesystem that is not frozen is not an error."""
     _run("fsfreeze", "--freeze" if frozen else "--unfreeze", str(folder), check=frozen)
 
@@ -124,18 +124,18 @@ def _run(*argv: str, check: bool = True) -> None:
 @contextmanager
 def slow_disk(folder: Path) -> Iterator[Callable[[float], None]]:
     """Mount the lab's slow disk at `folder`, and yield a setter for its fsync delay in ms. Needs root and FUSE."""
-    backing, knob = folder.with_suffix(".backing"), folder.with_suffix(".delay")
+    backing, delay_file = folder.with_suffix(".backing"), folder.with_suffix(".delay")
     folder.mkdir()
     backing.mkdir()
-    set_delay_ms(knob, 0.0)
-    words = (sys.executable, "-m", "stressor.lab.spindle", *map(str, (backing, folder, knob)))
-    with subprocess.Popen(words, stdin=subprocess.DEVNULL) as served:
+    set_delay_ms(delay_file, 0.0)
+    argv = (sys.executable, "-m", "stressor.lab.spindle", *map(str, (backing, folder, delay_file)))
+    with subprocess.Popen(argv, stdin=subprocess.DEVNULL) as server:
         try:
             end_s = time.monotonic() + 20.0
             while not os.path.ismount(folder) and time.monotonic() < end_s:
                 time.sleep(0.02)
-            yield lambda delay_ms: set_delay_ms(knob, delay_ms)
+            yield lambda delay_ms: set_delay_ms(delay_file, delay_ms)
         finally:
-            set_delay_ms(knob, 0.0)
+            set_delay_ms(delay_file, 0.0)
             _run("umount", "--lazy", str(folder))
-            served.terminate()
+            server.terminate()

@@ -10,10 +10,10 @@ from typing import Any
 
 
 @dataclass(frozen=True)
-class Received:
+class RecordedRequest:
     method: str
     path: str
-    login: str | None
+    authorization: str | None
     body: bytes
     user_agent: str | None = None
 
@@ -22,51 +22,51 @@ class Received:
         return json.loads(self.body)
 
 
-def answer(status: int, body: bytes = b"ok", *head: str) -> bytes:
-    lines = (f"HTTP/1.1 {status} X", f"Content-Length: {len(body)}", *head)
+def build_response(status: int, body: bytes = b"ok", *headers: str) -> bytes:
+    lines = (f"HTTP/1.1 {status} X", f"Content-Length: {len(body)}", *headers)
     return "\r\n".join(lines).encode() + b"\r\n\r\n" + body
 
 
 @dataclass
-class Inbox:
+class HttpRecorder:
     """The requests received, in order. `closing` is set when the server is about to stop."""
 
     url: str = ""
-    got: list[Received] = field(default_factory=list)
+    requests: list[RecordedRequest] = field(default_factory=list)
     closing: threading.Event = field(default_factory=threading.Event)
 
 
 @contextmanager
-def inbox(say: Callable[[Inbox, Received], bytes] | None = None) -> Iterator[Inbox]:
+def serve_recorder(respond: Callable[[HttpRecorder, RecordedRequest], bytes] | None = None) -> Iterator[HttpRecorder]:
     """Serve the raw response from `respond`, or 200, for the duration of the block."""
-    box = Inbox()
+    recorder = HttpRecorder()
 
     class Handler(BaseHTTPRequestHandler):
-        def _take(self) -> None:
+        def _handle_request(self) -> None:
             body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
             login = self.headers.get("Authorization")
-            received = Received(self.command, self.path, login, body, self.headers.get("User-Agent"))
-            box.got.append(received)
-            self.wfile.write(say(box, received) if say else answer(200))
+            received = RecordedRequest(self.command, self.path, login, body, self.headers.get("User-Agent"))
+            recorder.requests.append(received)
+            self.wfile.write(respond(recorder, received) if respond else build_response(200))
             self.close_connection = True
 
         def do_GET(self) -> None:
-            self._take()
+            self._handle_request()
 
         def do_POST(self) -> None:
-            self._take()
+            self._handle_request()
 
         def do_DELETE(self) -> None:
-            self._take()
+            self._handle_request()
 
         def log_message(self, *_: object) -> None:
             """Do not log."""
 
     with ThreadingHTTPServer(("127.0.0.1", 0), Handler) as server:
-        box.url = f"http://127.0.0.1:{server.server_port}"
+        recorder.url = f"http://127.0.0.1:{server.server_port}"
         threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
         try:
-            yield box
+            yield recorder
         finally:
-            box.closing.set()
+            recorder.closing.set()
             server.shutdown()

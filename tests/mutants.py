@@ -60,15 +60,15 @@ for seed in range(600):
 """
 
 
-def caught(name: str, folder: Path) -> str:
+def find_catching_seed(name: str, folder: Path) -> str:
     """Return the seed that catches the mutant and its violation, or "" if none does."""
-    module, sound, wrong = MUTANTS[name]
+    module, original, mutated = MUTANTS[name]
     for file in (ROOT / "stressor").rglob("*.py"):
         copy = folder / file.relative_to(ROOT)
         copy.parent.mkdir(parents=True, exist_ok=True)
         shutil.copy(file, copy)
     path = folder / "stressor" / "controller" / f"{module}.py"
-    assert path.read_text().count(sound) == 1, f"{name}: the code has changed"
-    path.write_text(path.read_text().replace(sound, wrong))
+    assert path.read_text().count(original) == 1, f"{name}: the code has changed"
+    path.write_text(path.read_text().replace(original, mutated))
     argv = (sys.executable, "-S", "-c", _HUNT)
     return subprocess.check_output(argv, cwd=folder, text=True, timeout=200).strip()

@@ -13,43 +13,43 @@ from urllib.parse import parse_qsl, urlsplit
 RECORDED = Path(__file__).parent / "probes" / "fixtures" / "prometheus"
 
 
-def recorded(name: str) -> bytes:
+def load_recorded_response(name: str) -> bytes:
     return (RECORDED / f"{name}.json").read_bytes()
 
 
-def clock(unix_s: float) -> bytes:
+def build_time_response(unix_s: float) -> bytes:
     data = {"resultType": "scalar", "result": [unix_s, str(unix_s)]}
     return json.dumps({"status": "success", "data": data}).encode()
 
 
 @dataclass
-class Played:
+class FakePrometheus:
     """`responses` maps a query to (status, body); `time()` defaults to the clock."""
 
-    answers: Mapping[str, tuple[int, bytes]] = field(default_factory=dict)
+    responses: Mapping[str, tuple[int, bytes]] = field(default_factory=dict)
     url: str = ""
-    asked: list[tuple[str, dict[str, str]]] = field(default_factory=list)
-    logins: list[str | None] = field(default_factory=list)
+    requests: list[tuple[str, dict[str, str]]] = field(default_factory=list)
+    authorizations: list[str | None] = field(default_factory=list)
 
-    def answer(self, query: str) -> tuple[int, bytes]:
-        if query == "time()" and query not in self.answers:
-            return 200, clock(time.time())
-        return self.answers[query]
+    def respond(self, query: str) -> tuple[int, bytes]:
+        if query == "time()" and query not in self.responses:
+            return 200, build_time_response(time.time())
+        return self.responses[query]
 
 
 @contextmanager
-def playing(played: Played) -> Iterator[Played]:
+def serve_prometheus(prometheus: FakePrometheus) -> Iterator[FakePrometheus]:
 
     class Handler(BaseHTTPRequestHandler):
         def do_GET(self) -> None:
             url = urlsplit(self.path)
-            asked = dict(parse_qsl(url.query))
-            played.asked.append((url.path, asked))
-            played.logins.append(self.headers.get("Authorization"))
-            status, body = played.answer(asked["query"])
+            params = dict(parse_qsl(url.query))
+            prometheus.requests.append((url.path, params))
+            prometheus.authorizations.append(self.headers.get("Authorization"))
+            status, body = prometheus.respond(params["query"])
             self.send_response(status)
             if status == 302:
-                self.send_header("Location", f"{played.url}/elsewhere?query=time()")
+                self.send_header("Location", f"{prometheus.url}/elsewhere?query=time()")
             self.send_header("Content-Length", str(len(body)))
             self.end_headers()
             self.wfile.write(body)
@@ -58,9 +58,9 @@ def playing(played: Played) -> Iterator[Played]:
             """Do not log."""
 
     with ThreadingHTTPServer(("127.0.0.1", 0), Handler) as server:
-        played.url = f"http://127.0.0.1:{server.server_port}"
+        prometheus.url = f"http://127.0.0.1:{server.server_port}"
         threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
         try:
-            yield played
+            yield prometheus
         finally:
             server.shutdown()

@@ -12,13 +12,13 @@ from stressor.model import PROVEN, Host, HostProof, Route
 from stressor.remote import base
 from stressor.testing.clock import ManualClock
 from stressor.testing.remote import FakeHost, FakeRemote
-from stressor.testing.simhost import Fault, SimHost
+from stressor.testing.simhost import SimFault, SimHost
 
 BUDGET_S = 20.0
 KILL_ARGS = ("r1", "operator", 60.0)
 HONEST = ("whole", "twice", "noise")
 BEHAVIOURS = (*HONEST, *HONEST, "cut", "silent", "other run", "other order", "one scan", "both", "key")
-FAULTS = (Fault.HOST_FROZEN, Fault.D_STATE, Fault.HOST_REBOOTS)
+FAULTS = (SimFault.HOST_FROZEN, SimFault.D_STATE, SimFault.HOST_REBOOTS)
 _HELLO = "! hello kill r1 boot=1.0\n"
 _GOOD = "! proof 0 state=STOPPED stopped=4 scans=2 took_ms=400 detail=x\n"
 _SURVIVOR = "! survivor 0 pid=7 comm=fio state=D wchan=io age_s=9\n"
@@ -42,13 +42,13 @@ class ScriptedHost:
     def answer(self, _argv: tuple[str, ...], _stdin: bytes) -> base.CommandOutcome:
         if self.behaviour == "key":
             return base.Unreachable(self.host.name, base.UnreachableReason.KEY_CHANGED, "")
-        if self.host.frozen(self.clock.at_s):
+        if self.host.is_frozen(self.clock.at_s):
             return base.TimedOut(self.host.name, 8.0)
         output = _LIES[self.behaviour] if self.behaviour in _LIES else self._kill_load()
         return base.Completed(0, output.encode(), b"", 0.4)
 
     def _kill_load(self) -> str:
-        proof = self.host.proof(self.clock.at_s, kill=True, cold=True)
+        proof = self.host.make_proof(self.clock.at_s, kill=True, cold=True)
         line = _GOOD.replace("STOPPED stopped=4", f"{proof.state.name} stopped={proof.stopped}")
         output = _HELLO + _SURVIVOR * len(proof.survivors) + line
         cut = output[: self.rng.randrange(len(output))]
@@ -66,7 +66,7 @@ def simulate_abort(seed: int, remaining_hosts: Iterable[SimHost] = ()) -> int:
 def _make_faulty_host(name: str, rng: random.Random) -> SimHost:
     host = SimHost(name, load_until_s=1e6)
     for fault in rng.sample(FAULTS, rng.randint(0, 1)):
-        host.suffer(fault, -rng.uniform(0.0, 30.0), rng)
+        host.apply_fault(fault, -rng.uniform(0.0, 30.0), rng)
     return host
 
 
@@ -78,7 +78,7 @@ def _kill_host(host: SimHost, rng: random.Random) -> HostProof:
     *_, last = ClusterKiller(killer, clock.now_s, clock.advance, BUDGET_S, rng.random).run((fake.host,), *KILL_ARGS)
     proven = last.proof.state in PROVEN
     is_healthy = machine.behaviour in HONEST and max(host.frozen_until_s, host.stuck_until_s) < BUDGET_S / 2
-    assert not (proven and host.loaded(last.at_s)), f"proven with load alive (I5): {machine}"
+    assert not (proven and host.has_load(last.at_s)), f"proven with load alive (I5): {machine}"
     assert proven or not is_healthy, f"not proven without the run's help (I6): {machine}"
     assert set(fake.calls) == {build_kill_command(*KILL_ARGS)}, "an abort did something else than kill (I3)"
     assert clock.at_s <= BUDGET_S + 0.1, "an abort went on beyond its time"

@@ -9,7 +9,7 @@ from stressor.errors import ExitCode
 from stressor.journal import Journal
 from stressor.model import Verdict
 from stressor.report.fold import build_report
-from stressor.testing.recorded import records
+from stressor.testing.recorded import to_journal_records
 from stressor.testing.sim import SimCluster
 from tests.recovery.test_simulated_clusters import plan_for_seed
 from tests.report.journals import HEADER
@@ -18,14 +18,14 @@ from tests.sim_aborts import simulate_abort
 
 def run_seed(seed: int) -> SimCluster:
     """Raises AssertionError with the command that replays the seed."""
-    sim = SimCluster.seeded(seed)
+    sim = SimCluster.from_seed(seed)
     sim.run()
     try:
         assert _is_replay_identical(sim), "replaying the events gave different effects (I9)"
         assert _is_reported(sim), "the report is better than the run (I8)"
-        if sim.left:
+        if sim.leftover_hosts:
             restart_run(sim)
-            simulate_abort(seed, sim.left)
+            simulate_abort(seed, sim.leftover_hosts)
         simulate_abort(seed)
         plan_for_seed(seed)
     except AssertionError as error:
@@ -36,7 +36,7 @@ def run_seed(seed: int) -> SimCluster:
 
 def restart_run(sim: SimCluster) -> SimCluster:
     """Start the same run again, as a supervisor would after its death. Raises AssertionError."""
-    second = SimCluster(sim.seed, random.Random(sim.seed), sim.plan, found=sim.left)
+    second = SimCluster(sim.seed, random.Random(sim.seed), sim.plan, initial_hosts=sim.leftover_hosts)
     code = second.run()
     if any(isinstance(item, fx.StartLoad) for _, item in sim.history):
         started = any(isinstance(item, fx.StartLoad) for _, item in second.history)
@@ -56,7 +56,7 @@ def _is_replay_identical(sim: SimCluster) -> bool:
 
 
 def _is_reported(sim: SimCluster) -> bool:
-    report = build_report(Journal(HEADER, tuple(records(sim)), is_truncated=False))
+    report = build_report(Journal(HEADER, tuple(to_journal_records(sim)), is_truncated=False))
     if sim.exit_code == ExitCode.NOT_PROVEN_DEAD:
         all_clean = bool(report.proofs) and all(proof.proven for proof in report.proofs)
         return not all_clean and (report.exit_code, report.next_command) == (98, "stressor abort")

@@ -6,7 +6,7 @@ from contextlib import contextmanager
 
 
 @contextmanager
-def no_threads() -> Iterator[None]:
+def exhaust_threads() -> Iterator[None]:
     """Make pthread_create fail with EAGAIN, by requesting a stack as large as the address space."""
     threading.stack_size(1 << 47)
     try:

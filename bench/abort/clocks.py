@@ -21,7 +21,7 @@ WATCH_S = 180.0
 
 
 @dataclass(frozen=True, slots=True)
-class Shot:
+class KillResult:
     """One kill of all trees, with each host's acknowledgement and proof times.
 
     `cpu_s` includes children. `heartbeat_ms` is an armed client's round trip just before, without any work.
@@ -32,11 +32,11 @@ class Shot:
     proven: Mapping[str, float] = field(default_factory=dict)
     cpu_s: float | None = None
     failed: Mapping[str, str] = field(default_factory=dict)
-    beaten_ms: Mapping[str, float] = field(default_factory=dict)
+    heartbeat_ms: Mapping[str, float] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)
-class Spread:
+class LatencySummary:
     """Percentiles over the hosts, in ms. `missing` hosts are not in any percentile."""
 
     median_ms: float | None
@@ -46,25 +46,25 @@ class Spread:
     missing: int
 
 
-def spread(times_ms: Iterable[float], expected: int) -> Spread:
+def summarize_latencies(times_ms: Iterable[float], expected: int) -> LatencySummary:
     """Percentiles by nearest rank. Over 3 or 16 hosts the 99th is the slowest host."""
     ordered = sorted(times_ms)
     if not ordered:
-        return Spread(None, None, None, 0, expected)
+        return LatencySummary(None, None, None, 0, expected)
 
-    def rank(share: float) -> float:
+    def get_percentile(share: float) -> float:
         return round(ordered[math.ceil(share * len(ordered)) - 1], 2)
 
     count = len(ordered)
-    return Spread(rank(0.5), rank(0.99), round(ordered[-1], 2), count, expected - count)
+    return LatencySummary(get_percentile(0.5), get_percentile(0.99), round(ordered[-1], 2), count, expected - count)
 
 
-def since(started_s: float, moments: Mapping[str, float]) -> list[float]:
+def list_elapsed_ms(started_s: float, moments: Mapping[str, float]) -> list[float]:
     """Milliseconds from the order to each moment."""
     return [(at_s - started_s) * 1000 for at_s in moments.values()]
 
 
-class EmptyWatch:
+class CgroupWatcher:
     """A process that waits for the cgroups of hosts to become empty."""
 
     def __init__(self, hosts: Iterable[BenchHost]) -> None:
@@ -79,12 +79,12 @@ class EmptyWatch:
         if self._child.stdout.readline() != "ready\n":
             raise RuntimeError("the watch of the cgroups did not start")
 
-    def emptied(self, *, within_s: float) -> dict[str, float]:
+    def wait_emptied(self, *, within_s: float) -> dict[str, float]:
         """Return when each cgroup became empty, omitting those that did not."""
         # The process may already have exited, which `communicate` handles.
         out, _ = self._child.communicate(f"{within_s}\n", timeout=within_s + 10)
-        found: dict[str, float] = json.loads(out)
-        return found
+        emptied_at: dict[str, float] = json.loads(out)
+        return emptied_at
 
     def close(self) -> None:
         self._child.kill()
@@ -92,19 +92,19 @@ class EmptyWatch:
 
 
 @contextlib.contextmanager
-def watching(hosts: Iterable[BenchHost]) -> Iterator[EmptyWatch]:
-    watch = EmptyWatch(hosts)
+def watch_cgroups(hosts: Iterable[BenchHost]) -> Iterator[CgroupWatcher]:
+    watch = CgroupWatcher(hosts)
     try:
         yield watch
     finally:
         watch.close()
 
 
-def _populated(descriptor: int) -> bool:
+def _is_populated(descriptor: int) -> bool:
     return b"populated 1" in os.pread(descriptor, 200, 0)
 
 
-def _watch() -> None:
+def _run_watcher() -> None:
     """In the watcher process: poll cgroup.events for `populated 0` (POLLPRI; see cgroup-v2.rst)."""
     # Its few microseconds must not wait behind hundreds of dying processes.
     with contextlib.suppress(OSError):
@@ -114,7 +114,7 @@ def _watch() -> None:
     names: dict[int, str] = {}
     for name, tree in trees.items():
         descriptor = os.open(Path(tree) / "cgroup.events", os.O_RDONLY)
-        _populated(descriptor)
+        _is_populated(descriptor)
         names[descriptor] = name
         poll.register(descriptor, select.POLLPRI)
     poll.register(0, select.POLLIN)
@@ -125,11 +125,11 @@ def _watch() -> None:
             if descriptor == 0:
                 poll.unregister(0)
                 until_s = time.monotonic() + float(sys.stdin.readline() or 0)
-            elif not _populated(descriptor):
+            elif not _is_populated(descriptor):
                 emptied.setdefault(names[descriptor], time.monotonic())
                 poll.unregister(descriptor)
     print(json.dumps(emptied), flush=True)
 
 
 if __name__ == "__main__":
-    _watch()
+    _run_watcher()

@@ -6,7 +6,7 @@ import time
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
-from bench.abort.hosts import Bed
+from bench.abort.hosts import BenchCluster
 from bench.abort.processes import remove_cgroup
 
 V1 = Path("/sys/fs/cgroup")
@@ -16,33 +16,33 @@ guards are armed before a node is loaded."""
 HEAVY_BEFORE_S = 1.0
 
 
-class NotHere(RuntimeError):
+class ControllerUnavailable(RuntimeError):
     """This machine lacks the controller, so the scenario is not measured."""
 
 
 @contextlib.contextmanager
-def group(bed: Bed, controller: str, *names: str) -> Iterator[Path]:
+def temporary_cgroup(bed: BenchCluster, controller: str, *names: str) -> Iterator[Path]:
     """Create an empty cgroup in a v1 hierarchy, and remove it with its processes on exit."""
     if not (V1 / controller / "cgroup.procs").exists():
-        raise NotHere(f"no v1 hierarchy of {controller}")
+        raise ControllerUnavailable(f"no v1 hierarchy of {controller}")
     path = V1 / controller / bed.group.name
-    made = [path, *(path / name for name in names)]
-    for one in made:
-        bed.ledger.cgroup(one)
+    paths = [path, *(path / name for name in names)]
+    for cgroup in paths:
+        bed.resources.create_cgroup(cgroup)
     try:
         yield path
     finally:
-        for one in reversed(made):
-            remove_cgroup(one)
+        for cgroup in reversed(paths):
+            remove_cgroup(cgroup)
 
 
-def move(path: Path, pids: Sequence[int]) -> None:
+def move_processes(path: Path, pids: Sequence[int]) -> None:
     for pid in pids:
         (path / "cgroup.procs").write_text(str(pid))
 
 
 @contextlib.contextmanager
-def heavy(load: Path) -> Iterator[None]:
+def raise_load_weight(load: Path) -> Iterator[None]:
     """Give the load its full CPU weight, and wait for that to take effect."""
     (load / "cpu.shares").write_text(str(LOAD_SHARES))
     time.sleep(HEAVY_BEFORE_S)
@@ -53,7 +53,7 @@ def heavy(load: Path) -> Iterator[None]:
 
 
 @contextlib.contextmanager
-def no_forks(path: Path) -> Iterator[None]:
+def forbid_forks(path: Path) -> Iterator[None]:
     (path / "pids.max").write_text("1")
     try:
         yield
@@ -61,11 +61,11 @@ def no_forks(path: Path) -> Iterator[None]:
         (path / "pids.max").write_text("max")
 
 
-def throttle(path: Path, folder: Path, bytes_per_s: int) -> None:
+def throttle_writes(path: Path, folder: Path, bytes_per_s: int) -> None:
     """Limit direct writes to the disk under `folder`; 0 lifts the limit."""
     device = os.stat(folder).st_dev
     text = f"{os.major(device)}:{os.minor(device)} {bytes_per_s}"
     try:
         (path / "blkio.throttle.write_bps_device").write_text(text)
     except OSError as error:
-        raise NotHere(f"no throttle for {folder}: {error.strerror}") from error
+        raise ControllerUnavailable(f"no throttle for {folder}: {error.strerror}") from error

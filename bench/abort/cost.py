@@ -5,50 +5,50 @@ from collections.abc import Iterable
 from dataclasses import replace
 from pathlib import Path
 
-from bench.abort.clients.armed import armed, job_of
-from bench.abort.clients.base import Task
-from bench.abort.hosts import Bed, BenchHost
-from bench.abort.processes import children, cpu_s, pss_mib
-from bench.abort.trial import fresh_run
+from bench.abort.clients.armed import build_armed_job, start_armed_client
+from bench.abort.clients.base import KillTask
+from bench.abort.hosts import BenchCluster, BenchHost
+from bench.abort.processes import list_descendants, read_cpu_s, read_pss_mib
+from bench.abort.trial import make_run_id
 from stressor.model import Transport
 
 BEAT_S = 200.0
 """Arming 200 hosts on two cores takes a minute without heartbeats, during which no guard may trip."""
 
 
-def while_armed(bed: Bed, seconds: float) -> dict[str, object]:
+def measure_armed_cost(bed: BenchCluster, seconds: float) -> dict[str, object]:
     """Measure all hosts over both transports, then one host alone, because 200 guards share memory pages."""
-    alone = replace(bed, hosts=bed.hosts[:1])
+    single_host = replace(bed, hosts=bed.hosts[:1])
     return {
         "hosts": len(bed.hosts),
-        "all": {str(t): _cost(bed, t, seconds) for t in (Transport.PARAMIKO, Transport.OPENSSH)},
-        "one_host": _cost(alone, Transport.PARAMIKO, seconds),
+        "all": {str(t): _measure_transport(bed, t, seconds) for t in (Transport.PARAMIKO, Transport.OPENSSH)},
+        "one_host": _measure_transport(single_host, Transport.PARAMIKO, seconds),
     }
 
 
-def _cost(bed: Bed, transport: Transport, seconds: float) -> dict[str, object]:
-    task = Task(bed, fresh_run(), 0)
-    with armed(job_of(task, transport, beat_s=BEAT_S)) as ask:
-        guards, others = _processes(bed.hosts)
-        before_s, before_sshd_s = _cpu(guards), _cpu(others)
-        client = ask(f"beat {seconds}")
+def _measure_transport(bed: BenchCluster, transport: Transport, seconds: float) -> dict[str, object]:
+    task = KillTask(bed, make_run_id(), 0)
+    with start_armed_client(build_armed_job(task, transport, beat_s=BEAT_S)) as request:
+        guards, others = _split_processes(bed.hosts)
+        before_s, before_sshd_s = _sum_cpu_s(guards), _sum_cpu_s(others)
+        client = request(f"beat {seconds}")
         took_s = client["took_s"]
         count = len(bed.hosts)
         return {
             "client": client,
-            "guard_core_share": round((_cpu(guards) - before_s) / took_s / count, 5),
-            "guard_pss_mib": round(sum(map(pss_mib, guards)) / count, 3),
+            "guard_core_share": round((_sum_cpu_s(guards) - before_s) / took_s / count, 5),
+            "guard_pss_mib": round(sum(map(read_pss_mib, guards)) / count, 3),
             "guard_processes": len(guards) / count,
-            "sshd_core_share": round((_cpu(others) - before_sshd_s) / took_s / count, 5),
+            "sshd_core_share": round((_sum_cpu_s(others) - before_sshd_s) / took_s / count, 5),
         }
 
 
-def _processes(hosts: Iterable[BenchHost]) -> tuple[list[int], list[int]]:
+def _split_processes(hosts: Iterable[BenchHost]) -> tuple[list[int], list[int]]:
     """The guards' processes, and those of sshd."""
     guards: list[int] = []
     others: list[int] = []
     for host in hosts:
-        for pid in children(host.init.pid):
+        for pid in list_descendants(host.init.pid):
             (guards if _is_guard(pid) else others).append(pid)
     return guards, others
 
@@ -59,5 +59,5 @@ def _is_guard(pid: int) -> bool:
     return False
 
 
-def _cpu(pids: Iterable[int]) -> float:
-    return sum(map(cpu_s, pids))
+def _sum_cpu_s(pids: Iterable[int]) -> float:
+    return sum(map(read_cpu_s, pids))

@@ -15,7 +15,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
-from bench.abort.processes import Ledger, Started, children, eventually
+from bench.abort.processes import ProcessHandle, ResourceLog, list_descendants, poll_until
 from stressor.model import Host, Route, Transport
 
 UNIFIED = Path("/sys/fs/cgroup/unified")
@@ -41,20 +41,20 @@ class BenchHost:
     name: str
     address: str
     host_key: str
-    init: Started
+    init: ProcessHandle
     tree: Path
 
-    def host(self, transport: Transport, key_path: Path) -> Host:
+    def to_inventory_host(self, transport: Transport, key_path: Path) -> Host:
         route = Route(self.address, PORT, "root", str(key_path), host_key=self.host_key)
         return Host(self.name, (route,), transport=transport)
 
 
 @dataclass(frozen=True, slots=True)
-class Bed:
+class BenchCluster:
     """The hosts, and the files that clients need to reach them."""
 
     folder: Path
-    ledger: Ledger
+    resources: ResourceLog
     group: Path
     hosts: tuple[BenchHost, ...]
 
@@ -76,25 +76,25 @@ class Bed:
         return self.folder / "kill"
 
 
-def address(index: int) -> str:
+def get_address(index: int) -> str:
     """The loopback address of host number `index`."""
     return f"127.0.{20 + index // _PER_BLOCK}.{index % _PER_BLOCK + 1}"
 
 
 @contextlib.contextmanager
-def up(folder: Path, count: int, *, weights: bool = False) -> Iterator[Bed]:
+def run_hosts(folder: Path, count: int, *, weights: bool = False) -> Iterator[BenchCluster]:
     """Run `count` hosts for the duration of the block. `weights` lets guards raise their CPU weight."""
     folder.mkdir(parents=True, exist_ok=True)
-    ledger, group = Ledger(folder), UNIFIED / f"stressor-{folder.name}"
-    ledger.cgroup(group)
+    resources, group = ResourceLog(folder), UNIFIED / f"stressor-{folder.name}"
+    resources.create_cgroup(group)
     client_key = make_key(folder / "client")
     (folder / "authorized").write_text(client_key + "\n")
     (folder / "kill").write_text(KILL_SCRIPT)
     launchers: list[subprocess.Popen[bytes]] = []
-    see = "weights" if weights else "no weights"
+    weights_mode = "weights" if weights else "no weights"
     try:
-        hosts = tuple(_start(folder, ledger, group, i, launchers, see) for i in range(count))
-        bed = Bed(folder, ledger, group, hosts)
+        hosts = tuple(_start_host(folder, resources, group, i, launchers, weights_mode) for i in range(count))
+        bed = BenchCluster(folder, resources, group, hosts)
         _write_client_files(bed)
         for host in hosts:
             _await_port(host)
@@ -105,24 +105,24 @@ def up(folder: Path, count: int, *, weights: bool = False) -> Iterator[Bed]:
             launcher.wait()
 
 
-def _start(
+def _start_host(
     folder: Path,
-    ledger: Ledger,
+    resources: ResourceLog,
     group: Path,
     index: int,
     launchers: list[subprocess.Popen[bytes]],
-    see: str,
+    weights_mode: str,
 ) -> BenchHost:
     name = f"h{index + 1:03}"
     home, tree = folder / name, group / name
     home.mkdir()
-    ledger.cgroup(tree)
+    resources.create_cgroup(tree)
     host_key = make_key(home / "host")
-    config = _sshd_config(folder, home, name, address(index), tree)
+    config = _render_sshd_config(folder, home, name, get_address(index), tree)
     (home / "sshd_config").write_text(config)
     argv = [
         *("unshare", "--mount", "--pid", "--ipc", "--fork", "--kill-child=KILL", "--mount-proc"),
-        *("--propagation", "private", "sh", "-c", _START, "sh", str(home / "sshd_config"), see),
+        *("--propagation", "private", "sh", "-c", _START, "sh", str(home / "sshd_config"), weights_mode),
     ]
     with (home / "log").open("wb") as log:
         launcher = subprocess.Popen(
@@ -133,19 +133,19 @@ def _start(
             start_new_session=True,
         )
     launchers.append(launcher)
-    ledger.process(Started.of(launcher.pid))
-    if not eventually(lambda: len(children(launcher.pid)) >= 2, within_s=10):
+    resources.record_process(ProcessHandle.from_pid(launcher.pid))
+    if not poll_until(lambda: len(list_descendants(launcher.pid)) >= 2, within_s=10):
         raise RuntimeError(f"{name} did not start: {(home / 'log').read_text()}")
-    init = Started.of(children(launcher.pid)[1])
-    ledger.process(init)
-    return BenchHost(name, address(index), host_key, init, tree)
+    init = ProcessHandle.from_pid(list_descendants(launcher.pid)[1])
+    resources.record_process(init)
+    return BenchHost(name, get_address(index), host_key, init, tree)
 
 
-def _sshd_config(folder: Path, home: Path, name: str, at: str, tree: Path) -> str:
+def _render_sshd_config(folder: Path, home: Path, name: str, listen_address: str, tree: Path) -> str:
     # SHLVL: bash reads root's .bashrc in an sshd session only at level 1, which would slow every cold and warm client.
     lines = [
         f"Port {PORT}",
-        f"ListenAddress {at}",
+        f"ListenAddress {listen_address}",
         f"HostKey {home / 'host'}",
         f"AuthorizedKeysFile {folder / 'authorized'}",
         f"SetEnv SHLVL=3 BENCH_NAME={name} BENCH_CGROUP={tree}",
@@ -163,7 +163,7 @@ def make_key(path: Path) -> str:
     return " ".join(path.with_suffix(".pub").read_text().split()[:2])
 
 
-def _write_client_files(bed: Bed) -> None:
+def _write_client_files(bed: BenchCluster) -> None:
     known = "".join(f"[{h.address}]:{PORT} {h.host_key}\n" for h in bed.hosts)
     bed.known_hosts_path.write_text(known)
     blocks = "".join(f"Host {h.name}\n  HostName {h.address}\n" for h in bed.hosts)
@@ -193,30 +193,30 @@ def _write_client_files(bed: Bed) -> None:
 
 
 def _await_port(host: BenchHost) -> None:
-    def answers() -> bool:
+    def is_listening() -> bool:
         with contextlib.suppress(OSError), socket.create_connection((host.address, PORT), 1):
             return True
         return False
 
-    if not eventually(answers, within_s=30):
+    if not poll_until(is_listening, within_s=30):
         raise RuntimeError(f"{host.name} does not answer on {host.address}")
 
 
-def emptied(bed: Bed) -> None:
+def kill_leftovers(bed: BenchCluster) -> None:
     """Kill everything but sshd. A guard of an interrupted client would otherwise hold its host until its deadline."""
     for host in bed.hosts:
-        for pid in children(host.init.pid):
+        for pid in list_descendants(host.init.pid):
             with contextlib.suppress(FileNotFoundError, ProcessLookupError):
-                Started.of(pid).signal(signal.SIGKILL)
+                ProcessHandle.from_pid(pid).signal(signal.SIGKILL)
 
 
 @contextlib.contextmanager
-def frozen(host: BenchHost) -> Iterator[None]:
+def freeze_host(host: BenchHost) -> Iterator[None]:
     """Suspend sshd and its sessions, as on a hung machine whose kernel still accepts connections."""
     stopped = [host.init]
-    for pid in children(host.init.pid):
+    for pid in list_descendants(host.init.pid):
         with contextlib.suppress(FileNotFoundError, ProcessLookupError):
-            stopped.append(Started.of(pid))
+            stopped.append(ProcessHandle.from_pid(pid))
     for process in stopped:
         process.signal(signal.SIGSTOP)
     try:

@@ -20,139 +20,143 @@ Document = Mapping[str, Any]
 
 
 @dataclass(frozen=True, slots=True)
-class Target:
+class TargetResult:
     """A target, its measurement, and whether it was met."""
 
-    what: str
-    wanted: str
+    label: str
+    goal: str
     measured: str
     met: bool | None
 
 
-def clock(trials: Iterable[Document], name: str, value: str) -> tuple[float, ...]:
+def list_clock_values(trials: Iterable[Document], name: str, value: str) -> tuple[float, ...]:
     """`value` (median_ms, p99_ms) of the clock `name` in each trial that has every host."""
-    found = (trial.get(name) for trial in trials)
-    return tuple(one[value] for one in found if one and not one["missing"] and one[value] is not None)
+    results = (trial.get(name) for trial in trials)
+    return tuple(entry[value] for entry in results if entry and not entry["missing"] and entry[value] is not None)
 
 
-def typical(trials: Iterable[Document], name: str = "acked") -> float | None:
+def compute_typical_ms(trials: Iterable[Document], name: str = "acked") -> float | None:
     """The median of the trials' medians, ms."""
-    values = clock(tuple(trials), name, "median_ms")
+    values = list_clock_values(tuple(trials), name, "median_ms")
     return median(values) if values else None
 
 
-def worst(trials: Iterable[Document], name: str = "acked") -> float | None:
+def compute_worst_ms(trials: Iterable[Document], name: str = "acked") -> float | None:
     """Return the worst p99 in ms, or None if a trial lacks a host."""
     trials = tuple(trials)
-    values = clock(trials, name, "p99_ms")
+    values = list_clock_values(trials, name, "p99_ms")
     return max(values) if values and len(values) == len(trials) else None
 
 
-def best_cold(size: Document) -> tuple[str, float] | None:
+def find_best_cold_client(size: Document) -> tuple[str, float] | None:
     """The cold peer with the smallest typical time to the acknowledgement."""
-    known = {
-        name: typical(client["trials"])
+    typical_ms = {
+        name: compute_typical_ms(client["trials"])
         for name, client in size.items()
         if client["kind"] == "cold" and not name.startswith("stressor")
     }
-    times = {name: value for name, value in known.items() if value is not None}
+    times = {name: value for name, value in typical_ms.items() if value is not None}
     return min(times.items(), key=lambda item: item[1]) if times else None
 
 
-def targets(document: Document) -> tuple[Target, ...]:
+def evaluate_targets(document: Document) -> tuple[TargetResult, ...]:
     """Evaluate every target against the results."""
     sizes = {int(count): size for count, size in document["sizes"].items()}
-    found: list[Target] = []
+    results: list[TargetResult] = []
     for name in ARMED:
         for count, size in sorted(sizes.items()):
-            found += _of_size(name, count, size)
-        found.append(_frozen(name, document))
-        found.append(_fio(name, document))
-    return (*found, *_costs(document.get("cost") or {}))
+            results += _evaluate_size(name, count, size)
+        results.append(_check_frozen_hosts(name, document))
+        results.append(_check_throttled_fio(name, document))
+    return (*results, *_check_costs(document.get("cost") or {}))
 
 
-def _of_size(name: str, count: int, size: Document) -> list[Target]:
+def _evaluate_size(name: str, count: int, size: Document) -> list[TargetResult]:
     trials = size.get(name, {}).get("trials", [])
-    found = [_against(f"{name}, {count} hosts", typical(trials), best_cold(size), FASTER_THAN_COLD)]
+    results = [
+        _check_speedup(
+            f"{name}, {count} hosts", compute_typical_ms(trials), find_best_cold_client(size), FASTER_THAN_COLD
+        )
+    ]
     if count == ANSIBLE_AT:
-        ansible = typical(size.get(ANSIBLE, {}).get("trials", []))
+        ansible = compute_typical_ms(size.get(ANSIBLE, {}).get("trials", []))
         peer = None if ansible is None else (ANSIBLE, ansible)
-        found.append(_against(f"{name}, {count} hosts", typical(trials), peer, FASTER_THAN_ANSIBLE))
+        results.append(_check_speedup(f"{name}, {count} hosts", compute_typical_ms(trials), peer, FASTER_THAN_ANSIBLE))
     if count <= LARGEST:
-        found.append(_below(f"{name}, {count} hosts: acknowledged", worst(trials), ACK_MS))
-    emptied = worst(trials, "emptied")
+        results.append(_check_below(f"{name}, {count} hosts: acknowledged", compute_worst_ms(trials), ACK_MS))
+    emptied = compute_worst_ms(trials, "emptied")
     if count <= SMALL:
-        found.append(_below(f"{name}, {count} hosts: load gone", emptied, EMPTY_MS))
+        results.append(_check_below(f"{name}, {count} hosts: load gone", emptied, EMPTY_MS))
     else:
-        floor = worst(size.get(FLOOR, {}).get("trials", []), "emptied")
-        found.append(_within_floor(f"{name}, {count} hosts: load gone", emptied, floor))
-    return found
+        floor = compute_worst_ms(size.get(FLOOR, {}).get("trials", []), "emptied")
+        results.append(_check_within_floor(f"{name}, {count} hosts: load gone", emptied, floor))
+    return results
 
 
-def _against(what: str, own_ms: float | None, peer: tuple[str, float] | None, times: float) -> Target:
-    wanted = f"at least {times:.0f} times faster than {peer[0] if peer else 'the best cold client'}"
-    if own_ms is None or peer is None:
-        return Target(what, wanted, "not measured", None)
-    ratio = peer[1] / own_ms
-    said = f"{ratio:.0f} times ({own_ms:.1f} ms against {peer[1]:.0f} ms)"
-    return Target(what, wanted, said, ratio >= times)
+def _check_speedup(label: str, stressor_ms: float | None, peer: tuple[str, float] | None, times: float) -> TargetResult:
+    goal = f"at least {times:.0f} times faster than {peer[0] if peer else 'the best cold client'}"
+    if stressor_ms is None or peer is None:
+        return TargetResult(label, goal, "not measured", None)
+    ratio = peer[1] / stressor_ms
+    summary = f"{ratio:.0f} times ({stressor_ms:.1f} ms against {peer[1]:.0f} ms)"
+    return TargetResult(label, goal, summary, ratio >= times)
 
 
-def _below(what: str, value_ms: float | None, limit_ms: float) -> Target:
-    wanted = f"99th percentile below {limit_ms:.0f} ms"
+def _check_below(label: str, value_ms: float | None, limit_ms: float) -> TargetResult:
+    goal = f"99th percentile below {limit_ms:.0f} ms"
     if value_ms is None:
-        return Target(what, wanted, "not measured", None)
-    return Target(what, wanted, f"{value_ms:.1f} ms", value_ms < limit_ms)
+        return TargetResult(label, goal, "not measured", None)
+    return TargetResult(label, goal, f"{value_ms:.1f} ms", value_ms < limit_ms)
 
 
-def _within_floor(what: str, value_ms: float | None, floor_ms: float | None) -> Target:
-    wanted = f"within {FLOORS:.0f} times the floor"
+def _check_within_floor(label: str, value_ms: float | None, floor_ms: float | None) -> TargetResult:
+    goal = f"within {FLOORS:.0f} times the floor"
     if value_ms is None or floor_ms is None:
-        return Target(what, wanted, "not measured", None)
-    said = f"{value_ms / floor_ms:.1f} times ({value_ms:.0f} ms against {floor_ms:.0f} ms)"
-    return Target(what, wanted, said, value_ms <= FLOORS * floor_ms)
+        return TargetResult(label, goal, "not measured", None)
+    summary = f"{value_ms / floor_ms:.1f} times ({value_ms:.0f} ms against {floor_ms:.0f} ms)"
+    return TargetResult(label, goal, summary, value_ms <= FLOORS * floor_ms)
 
 
-def _frozen(name: str, document: Document) -> Target:
-    what = f"{name}: two frozen of 16"
-    wanted = "median no higher than in the slowest trial with no frozen host"
-    found = document["scenarios"].get("two_frozen_hosts", {}).get("clients", {}).get(name)
-    if found is None:
-        return Target(what, wanted, "not measured", None)
-    well, bad = worst(found["all_well"]), worst(found["two_frozen"])
-    if well is None or bad is None:
-        return Target(what, wanted, "a healthy host did not answer", False)
+def _check_frozen_hosts(name: str, document: Document) -> TargetResult:
+    label = f"{name}: two frozen of 16"
+    goal = "median no higher than in the slowest trial with no frozen host"
+    results = document["scenarios"].get("two_frozen_hosts", {}).get("clients", {}).get(name)
+    if results is None:
+        return TargetResult(label, goal, "not measured", None)
+    healthy_ms, frozen_ms = compute_worst_ms(results["all_well"]), compute_worst_ms(results["two_frozen"])
+    if healthy_ms is None or frozen_ms is None:
+        return TargetResult(label, goal, "a healthy host did not answer", False)
     # With only three trials, the median with frozen hosts must be within the range seen without.
-    slowest_ms = max(clock(found["all_well"], "acked", "median_ms"))
-    usual, frozen = typical(found["all_well"]) or 0.0, typical(found["two_frozen"]) or 0.0
-    said = f"median {frozen:.1f} ms against {usual:.1f} ms, worst {bad:.1f} against {well:.1f}"
-    return Target(what, wanted, said, frozen <= slowest_ms)
+    slowest_ms = max(list_clock_values(results["all_well"], "acked", "median_ms"))
+    usual, frozen = compute_typical_ms(results["all_well"]) or 0.0, compute_typical_ms(results["two_frozen"]) or 0.0
+    summary = f"median {frozen:.1f} ms against {usual:.1f} ms, worst {frozen_ms:.1f} against {healthy_ms:.1f}"
+    return TargetResult(label, goal, summary, frozen <= slowest_ms)
 
 
-def _fio(name: str, document: Document) -> Target:
-    found = document["scenarios"].get("throttled_fio", {}).get("clients", {}).get(name, [])
-    return _below(f"{name}: throttled fio gone", worst(found, "emptied"), FIO_MS)
+def _check_throttled_fio(name: str, document: Document) -> TargetResult:
+    results = document["scenarios"].get("throttled_fio", {}).get("clients", {}).get(name, [])
+    return _check_below(f"{name}: throttled fio gone", compute_worst_ms(results, "emptied"), FIO_MS)
 
 
-def _costs(cost: Document) -> Iterable[Target]:
+def _check_costs(cost: Document) -> Iterable[TargetResult]:
     for transport, mib in CLIENT_MIB.items():
-        one = cost.get("all", {}).get(transport)
+        entry = cost.get("all", {}).get(transport)
         hosts = cost.get("hosts", LARGEST)
-        what = f"stressor, armed, {transport}, {hosts} hosts, one heartbeat per second"
+        label = f"stressor, armed, {transport}, {hosts} hosts, one heartbeat per second"
         # The CPU cost counts only if every heartbeat was acknowledged.
-        counts = one and one["client"]["answered"] >= one["client"]["sent"]
-        share = one["client"]["core_share"] if counts else None
-        yield _at_most(f"{what}: client CPU", share, CORE_SHARE, "{:.1%} of a core")
-        memory = one and one["client"]["pss_mib"]
-        yield _at_most(f"{what}: client memory", memory, mib, "{:.0f} MiB")
-    one = cost.get("one_host")
-    share, memory = one and one["guard_core_share"], one and one["guard_pss_mib"]
-    yield _at_most("a guard's CPU", share, GUARD_CORE_SHARE, "{:.1%} of a core")
-    yield _at_most("a guard's memory", memory, GUARD_MIB, "{:.1f} MiB")
+        is_valid = entry and entry["client"]["answered"] >= entry["client"]["sent"]
+        share = entry["client"]["core_share"] if is_valid else None
+        yield _check_at_most(f"{label}: client CPU", share, CORE_SHARE, "{:.1%} of a core")
+        memory = entry and entry["client"]["pss_mib"]
+        yield _check_at_most(f"{label}: client memory", memory, mib, "{:.0f} MiB")
+    entry = cost.get("one_host")
+    share, memory = entry and entry["guard_core_share"], entry and entry["guard_pss_mib"]
+    yield _check_at_most("a guard's CPU", share, GUARD_CORE_SHARE, "{:.1%} of a core")
+    yield _check_at_most("a guard's memory", memory, GUARD_MIB, "{:.1f} MiB")
 
 
-def _at_most(what: str, value: float | None, limit: float, form: str) -> Target:
-    wanted = "at most " + form.format(limit)
+def _check_at_most(label: str, value: float | None, limit: float, form: str) -> TargetResult:
+    goal = "at most " + form.format(limit)
     if value is None:
-        return Target(what, wanted, "not measured", None)
-    return Target(what, wanted, form.format(value), value <= limit)
+        return TargetResult(label, goal, "not measured", None)
+    return TargetResult(label, goal, form.format(value), value <= limit)

@@ -12,25 +12,25 @@ DEBIAN = {"pdsh": "pdsh", "clush": "clustershell", "fio": "fio", "ssh": "openssh
 """Program to package."""
 
 
-def peers_bin() -> Path:
-    return _cache() / "bench-peers" / "bin"
+def get_peers_bin() -> Path:
+    return _get_cache_dir() / "bench-peers" / "bin"
 
 
-def _cache() -> Path:
+def _get_cache_dir() -> Path:
     if os.environ.get("STRESSOR_CACHE"):
         return Path(os.environ["STRESSOR_CACHE"])
     base = os.environ.get("XDG_CACHE_HOME") or str(Path.home() / ".cache")
     return Path(base) / "stressor"
 
 
-def packages() -> tuple[str, ...]:
+def list_python_packages() -> tuple[str, ...]:
     """The extra `bench` of pyproject.toml, without what Debian has."""
     text = (ROOT / "pyproject.toml").read_text()
-    wanted: list[str] = tomllib.loads(text)["project"]["optional-dependencies"]["bench"]
-    return tuple(wanted)
+    requirements: list[str] = tomllib.loads(text)["project"]["optional-dependencies"]["bench"]
+    return tuple(requirements)
 
 
-def set_up() -> None:
+def install_peers() -> None:
     """Install what is missing; seconds when nothing is."""
     missing = sorted({DEBIAN[name] for name in DEBIAN if shutil.which(name) is None})
     if missing:
@@ -38,37 +38,37 @@ def set_up() -> None:
         subprocess.run(("apt-get", "update", "-qq"), check=True, timeout=300, env=env)
         argv = ("apt-get", "install", "-y", "-qq", "--no-install-recommends", *missing)
         subprocess.run(argv, check=True, timeout=600, env=env)
-    stamp = peers_bin().parent / "stamp"
-    want = "\n".join(packages())
+    stamp = get_peers_bin().parent / "stamp"
+    want = "\n".join(list_python_packages())
     if stamp.exists() and stamp.read_text() == want:
         return
-    subprocess.run((sys.executable, "-m", "venv", str(peers_bin().parent)), check=True, timeout=120)
-    pip = (str(peers_bin() / "python"), "-m", "pip", "install", "-q", *packages())
+    subprocess.run((sys.executable, "-m", "venv", str(get_peers_bin().parent)), check=True, timeout=120)
+    pip = (str(get_peers_bin() / "python"), "-m", "pip", "install", "-q", *list_python_packages())
     subprocess.run(pip, check=True, timeout=900)
     stamp.write_text(want)
 
 
-def versions() -> dict[str, str]:
-    asked = {
+def read_versions() -> dict[str, str]:
+    commands = {
         "ssh": ("ssh", "-V"),
         "pdsh": ("pdsh", "-V"),
         "clush": ("clush", "--version"),
         "fio": ("fio", "--version"),
-        "ansible": (str(peers_bin() / "ansible"), "--version"),
+        "ansible": (str(get_peers_bin() / "ansible"), "--version"),
     }
-    found = {name: _first_line(argv) for name, argv in asked.items()}
+    result = {name: _read_first_line(argv) for name, argv in commands.items()}
     script = "import importlib.metadata as m; print(*(m.version(x) for x in {!r}))"
     peers = ("asyncssh", "parallel-ssh")
-    said = _first_line((str(peers_bin() / "python"), "-c", script.format(peers)))
-    found |= dict(zip(peers, said.split(), strict=False))
-    found["paramiko"] = _first_line((sys.executable, "-c", script.format(("paramiko",))))
-    return found
+    output = _read_first_line((str(get_peers_bin() / "python"), "-c", script.format(peers)))
+    result |= dict(zip(peers, output.split(), strict=False))
+    result["paramiko"] = _read_first_line((sys.executable, "-c", script.format(("paramiko",))))
+    return result
 
 
-def _first_line(argv: tuple[str, ...]) -> str:
+def _read_first_line(argv: tuple[str, ...]) -> str:
     try:
-        done = subprocess.run(argv, capture_output=True, text=True, timeout=60, check=False)
+        completed = subprocess.run(argv, capture_output=True, text=True, timeout=60, check=False)
     except OSError:
         return "missing"
-    lines = (done.stdout + done.stderr).strip().splitlines()
+    lines = (completed.stdout + completed.stderr).strip().splitlines()
     return lines[0] if lines else "unknown"

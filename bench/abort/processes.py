@@ -18,52 +18,52 @@ _GONE = (FileNotFoundError, ProcessLookupError)
 
 
 @dataclass(frozen=True, slots=True)
-class Started:
+class ProcessHandle:
     """A pid and its start time (field 22 of /proc/PID/stat)."""
 
     pid: int
     start_ticks: int
 
     @classmethod
-    def of(cls, pid: int) -> "Started":
+    def from_pid(cls, pid: int) -> "ProcessHandle":
         """Raises FileNotFoundError or ProcessLookupError when it is gone."""
-        return cls(pid, int(_stat(pid)[19]))
+        return cls(pid, int(_read_stat(pid)[19]))
 
     def signal(self, number: int) -> None:
         """Signal it, if it is still the same process."""
         with contextlib.suppress(*_GONE):
-            if Started.of(self.pid) == self:
+            if ProcessHandle.from_pid(self.pid) == self:
                 os.kill(self.pid, number)
 
 
-def _stat(pid: int) -> list[str]:
+def _read_stat(pid: int) -> list[str]:
     text = Path(f"/proc/{pid}/stat").read_text(errors="replace")
     return text.rpartition(") ")[2].split()
 
 
-def on_its_own_machine(pid: int) -> None:
+def prioritize_client(pid: int) -> None:
     """Raise a client's autogroup priority (sched(7)). A real client shares no CPU with the hosts' guards."""
     with contextlib.suppress(OSError):
         Path(f"/proc/{pid}/autogroup").write_text("-20")
 
 
-def children(pid: int) -> tuple[int, ...]:
+def list_descendants(pid: int) -> tuple[int, ...]:
     """The pids below `pid`, at any depth, parents first."""
     direct: list[int] = []
     with contextlib.suppress(*_GONE):
         for task in Path(f"/proc/{pid}/task").iterdir():
             direct += map(int, (task / "children").read_text().split())
-    return tuple(found for child in direct for found in (child, *children(child)))
+    return tuple(descendant for child in direct for descendant in (child, *list_descendants(child)))
 
 
-def cpu_s(pid: int) -> float:
+def read_cpu_s(pid: int) -> float:
     """CPU seconds of a process so far, its reaped children included; 0 when it is gone."""
     with contextlib.suppress(*_GONE):
-        return sum(map(int, _stat(pid)[11:15])) / os.sysconf("SC_CLK_TCK")
+        return sum(map(int, _read_stat(pid)[11:15])) / os.sysconf("SC_CLK_TCK")
     return 0.0
 
 
-def pss_mib(pid: int) -> float:
+def read_pss_mib(pid: int) -> float:
     """Proportional set size (/proc/PID/smaps_rollup), MiB; 0 when it is gone."""
     with contextlib.suppress(*_GONE):
         for line in Path(f"/proc/{pid}/smaps_rollup").read_text().splitlines():
@@ -72,18 +72,18 @@ def pss_mib(pid: int) -> float:
     return 0.0
 
 
-def eventually(holds: Callable[[], bool], *, within_s: float, every_s: float = 0.01) -> bool:
+def poll_until(condition: Callable[[], bool], *, within_s: float, every_s: float = 0.01) -> bool:
     """Return whether `condition` becomes true within the time."""
     until = time.monotonic() + within_s
     while time.monotonic() < until:
-        if holds():
+        if condition():
             return True
         time.sleep(every_s)
-    return holds()
+    return condition()
 
 
 @dataclass(frozen=True, slots=True)
-class Ledger:
+class ResourceLog:
     """The processes and cgroups that were created, one JSON line each."""
 
     folder: Path
@@ -92,15 +92,15 @@ class Ledger:
     def path(self) -> Path:
         return self.folder / "ledger"
 
-    def process(self, started: Started) -> None:
-        self._add({"pid": started.pid, "start_ticks": started.start_ticks})
+    def record_process(self, started: ProcessHandle) -> None:
+        self._append_entry({"pid": started.pid, "start_ticks": started.start_ticks})
 
-    def cgroup(self, path: Path) -> None:
+    def create_cgroup(self, path: Path) -> None:
         """Record a cgroup, then create it."""
-        self._add({"cgroup": str(path)})
+        self._append_entry({"cgroup": str(path)})
         path.mkdir(parents=True, exist_ok=True)
 
-    def entries(self) -> Iterator[dict[str, int | str]]:
+    def read_entries(self) -> Iterator[dict[str, int | str]]:
         """Yield the entries, skipping a truncated last line."""
         if not self.path.exists():
             return
@@ -108,31 +108,31 @@ class Ledger:
             with contextlib.suppress(json.JSONDecodeError):
                 yield json.loads(line)
 
-    def _add(self, entry: dict[str, int | str]) -> None:
+    def _append_entry(self, entry: dict[str, int | str]) -> None:
         with self.path.open("a") as file:
             file.write(json.dumps(entry) + "\n")
 
 
-def down(folder: Path) -> tuple[str, ...]:
+def clean_up(folder: Path) -> tuple[str, ...]:
     """Kill the logged processes and remove the cgroups and `folder`. Return the cgroups that remain."""
     if not folder.exists():
         return ()
-    entries = tuple(Ledger(folder).entries())
+    entries = tuple(ResourceLog(folder).read_entries())
     for entry in reversed(entries):
         if "pid" in entry:
-            Started(int(entry["pid"]), int(entry["start_ticks"])).signal(signal.SIGKILL)
+            ProcessHandle(int(entry["pid"]), int(entry["start_ticks"])).signal(signal.SIGKILL)
     groups = dict.fromkeys(Path(str(e["cgroup"])) for e in entries if "cgroup" in e)
     ordered = sorted(groups, key=lambda path: len(path.parts), reverse=True)
-    left = tuple(str(path) for path in ordered if not remove_cgroup(path))
-    if not left:
+    remaining = tuple(str(path) for path in ordered if not remove_cgroup(path))
+    if not remaining:
         shutil.rmtree(folder, ignore_errors=True)
-    return left
+    return remaining
 
 
 def remove_cgroup(path: Path, *, within_s: float = 10.0) -> bool:
     """Kill what is in a cgroup of the bench, and remove it; false when it stays."""
 
-    def gone() -> bool:
+    def try_remove() -> bool:
         with contextlib.suppress(*_GONE):
             for pid in (path / "cgroup.procs").read_text().split():
                 with contextlib.suppress(ProcessLookupError):
@@ -141,4 +141,4 @@ def remove_cgroup(path: Path, *, within_s: float = 10.0) -> bool:
             path.rmdir()
         return not path.exists()
 
-    return eventually(gone, within_s=within_s)
+    return poll_until(try_remove, within_s=within_s)

@@ -10,8 +10,8 @@ from pathlib import Path
 from typing import Any
 
 from bench.abort import judge, peers, table
-from bench.abort.clients.base import Client
-from bench.section import placed
+from bench.abort.clients.base import BenchClient
+from bench.section import replace_section
 
 ROOT = Path(__file__).resolve().parents[2]
 PATH = ROOT / "bench" / "abort" / "results.json"
@@ -21,55 +21,55 @@ SCHEMA = 1
 Document = dict[str, Any]
 
 
-def read(path: Path) -> Document:
+def read_results(path: Path) -> Document:
     if path.exists():
-        found: Document = json.loads(path.read_text())
-        return found
+        result: Document = json.loads(path.read_text())
+        return result
     return {"schema": SCHEMA, "sizes": {}, "scenarios": {}, "cost": {}}
 
 
-def keep(path: Path, part: str, found: Document) -> None:
-    document = read(path)
-    document[part] = {**found, "made": made()}
-    _write(path, document)
+def save_part(path: Path, part: str, result: Document) -> None:
+    document = read_results(path)
+    document[part] = {**result, "made": make_stamp()}
+    _write_results(path, document)
 
 
-def keep_scenario(path: Path, name: str, found: Document) -> None:
-    document = read(path)
-    document["scenarios"][name] = {**found, "made": made()}
-    _write(path, document)
+def save_scenario(path: Path, name: str, result: Document) -> None:
+    document = read_results(path)
+    document["scenarios"][name] = {**result, "made": make_stamp()}
+    _write_results(path, document)
 
 
-def keep_client(path: Path, count: int, client: Client, trials: list[Document]) -> None:
-    document = read(path)
+def save_client(path: Path, count: int, client: BenchClient, trials: list[Document]) -> None:
+    document = read_results(path)
     size = document["sizes"].setdefault(str(count), {})
     size[client.name] = {
         "kind": str(client.kind),
         "note": client.note,
-        "made": made(),
+        "made": make_stamp(),
         "trials": trials,
     }
-    _write(path, document)
+    _write_results(path, document)
 
 
-def made() -> Document:
+def make_stamp() -> Document:
     """Return the current revision and time."""
-    return {"revision": _revision(), "at": time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime())}
+    return {"revision": _read_revision(), "at": time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime())}
 
 
-def _revision() -> str:
-    head = _git("rev-parse", "--short", "HEAD")
-    changed = _git("status", "--porcelain", "--untracked-files=no", "--", "stressor", "bench/**.py")
+def _read_revision() -> str:
+    head = _run_git("rev-parse", "--short", "HEAD")
+    changed = _run_git("status", "--porcelain", "--untracked-files=no", "--", "stressor", "bench/**.py")
     return (head or "unknown") + "-dirty" * bool(changed)
 
 
-def _git(*words: str) -> str:
-    argv = ("git", "-C", str(ROOT), *words)
-    done = subprocess.run(argv, capture_output=True, text=True, timeout=20, check=False)
-    return done.stdout.strip()
+def _run_git(*args: str) -> str:
+    argv = ("git", "-C", str(ROOT), *args)
+    completed = subprocess.run(argv, capture_output=True, text=True, timeout=20, check=False)
+    return completed.stdout.strip()
 
 
-def machine() -> Document:
+def describe_machine() -> Document:
     models = [
         line.partition(":")[2].strip()
         for line in Path("/proc/cpuinfo").read_text().splitlines()
@@ -82,12 +82,12 @@ def machine() -> Document:
         "memory_gib": round(memory, 1),
         "kernel": platform.release(),
         "python": platform.python_version(),
-        "programs": peers.versions(),
+        "programs": peers.read_versions(),
     }
 
 
-def _write(path: Path, document: Document) -> None:
-    document.setdefault("machine", machine())
+def _write_results(path: Path, document: Document) -> None:
+    document.setdefault("machine", describe_machine())
     text = json.dumps(document, indent=1, sort_keys=True) + "\n"
     temporary = path.with_suffix(".new")
     temporary.write_text(text)
@@ -99,11 +99,11 @@ def write_page(path: Path, page: Path = PAGE) -> int:
 
     Returns the exit code: 1 if the page has no markers.
     """
-    _write(path, read(path))
-    document = read(path)
-    for target in judge.targets(document):
+    _write_results(path, read_results(path))
+    document = read_results(path)
+    for target in judge.evaluate_targets(document):
         print(table.format_target(target))
-    updated = placed(page.read_text(), "abort", table.render(document))
+    updated = replace_section(page.read_text(), "abort", table.render(document))
     if updated is None:
         print(f"{page} has no `bench: abort` markers. Restore them from git.", file=sys.stderr)
         return 1

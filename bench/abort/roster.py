@@ -13,47 +13,47 @@ from bench.abort.clients import (
     pssh_client,
     ssh,
 )
-from bench.abort.clients.base import Client, Kind
+from bench.abort.clients.base import BenchClient, ClientKind
 from stressor.model import Transport
 
 _FAST = "curve25519-sha256, ed25519 keys, no DNS, all hosts at once"
 
-CLIENTS: tuple[Client, ...] = (
-    Client("floor", Kind.FLOOR, floor.ready, "local writes to the same cgroup.kill files"),
-    Client(
+CLIENTS: tuple[BenchClient, ...] = (
+    BenchClient("floor", ClientKind.FLOOR, floor.prepare_client, "local writes to the same cgroup.kill files"),
+    BenchClient(
         "stressor, armed, paramiko",
-        Kind.ARMED,
-        partial(armed.ready, transport=Transport.PARAMIKO),
+        ClientKind.ARMED,
+        partial(armed.prepare_client, transport=Transport.PARAMIKO),
         "guard pool, guards armed, load seen",
     ),
-    Client(
+    BenchClient(
         "stressor, armed, OpenSSH",
-        Kind.ARMED,
-        partial(armed.ready, transport=Transport.OPENSSH),
+        ClientKind.ARMED,
+        partial(armed.prepare_client, transport=Transport.OPENSSH),
         "guard pool, guards armed, load seen",
     ),
-    Client(
+    BenchClient(
         "stressor abort, cold",
-        Kind.COLD,
-        cold.ready,
+        ClientKind.COLD,
+        cold.prepare_client,
         "the command in a new process; it replies only after a proof of two scans",
     ),
-    Client("ssh", Kind.COLD, ssh.ready, _FAST),
-    Client("pdsh", Kind.COLD, pdsh.ready, f"ssh module, {_FAST}"),
-    Client("clush", Kind.COLD, clush.ready, f"flat, {_FAST}"),
-    Client("parallel-ssh", Kind.COLD, pssh_client.ready, "imports before the clock, pool = hosts"),
-    Client("asyncssh", Kind.COLD, asyncssh_client.ready, f"imports before the clock, {_FAST}"),
-    Client(
+    BenchClient("ssh", ClientKind.COLD, ssh.prepare_client, _FAST),
+    BenchClient("pdsh", ClientKind.COLD, pdsh.prepare_client, f"ssh module, {_FAST}"),
+    BenchClient("clush", ClientKind.COLD, clush.prepare_client, f"flat, {_FAST}"),
+    BenchClient("parallel-ssh", ClientKind.COLD, pssh_client.prepare_client, "imports before the clock, pool = hosts"),
+    BenchClient("asyncssh", ClientKind.COLD, asyncssh_client.prepare_client, f"imports before the clock, {_FAST}"),
+    BenchClient(
         "ansible raw",
-        Kind.COLD,
-        partial(ansible.ready, module="raw"),
+        ClientKind.COLD,
+        partial(ansible.prepare_client, module="raw"),
         f"forks = hosts, pipelining, no facts, {_FAST}",
     ),
-    Client(
+    BenchClient(
         "ansible command",
-        Kind.COLD,
-        partial(ansible.ready, module="command"),
+        ClientKind.COLD,
+        partial(ansible.prepare_client, module="command"),
         f"forks = hosts, pipelining, no facts, interpreter named, {_FAST}",
     ),
-    Client("ssh, ControlMaster", Kind.WARM, ssh.ready_multiplexed, "masters up before the kill"),
+    BenchClient("ssh, ControlMaster", ClientKind.WARM, ssh.prepare_multiplexed_client, "masters up before the kill"),
 )

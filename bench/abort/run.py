@@ -9,12 +9,12 @@ from collections.abc import Callable
 from pathlib import Path
 
 from bench.abort import peers, results, scenarios
-from bench.abort.clients.base import Client, Kind
-from bench.abort.cost import while_armed
-from bench.abort.hosts import Bed, up
-from bench.abort.processes import down
+from bench.abort.clients.base import BenchClient, ClientKind
+from bench.abort.cost import measure_armed_cost
+from bench.abort.hosts import BenchCluster, run_hosts
+from bench.abort.processes import clean_up
 from bench.abort.roster import CLIENTS
-from bench.abort.trial import trial
+from bench.abort.trial import run_trial
 
 FOLDER = Path("/var/tmp/stressor-bench-abort")
 SIZES = (1, 3, 16, 64, 200)
@@ -26,31 +26,31 @@ QUIET_LOAD = 1.5
 
 def main(argv: list[str]) -> int:
     """Return the exit code. Needs root."""
-    asked = _parser().parse_args(argv)
-    if asked.what == "down":
-        left = down(FOLDER)
-        print("\n".join(left) or "nothing is left", file=sys.stderr)
-        return 1 if left else 0
-    if asked.what == "setup":
-        peers.set_up()
+    options = _build_parser().parse_args(argv)
+    if options.what == "down":
+        remaining = clean_up(FOLDER)
+        print("\n".join(remaining) or "nothing is left", file=sys.stderr)
+        return 1 if remaining else 0
+    if options.what == "setup":
+        peers.install_peers()
         return 0
-    if asked.what == "table":
-        return results.write_page(asked.out)
+    if options.what == "table":
+        return results.write_page(options.out)
     _enter_own_mounts(argv)
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
-    if down(FOLDER):
+    if clean_up(FOLDER):
         print("leftovers of an earlier run cannot be removed: run `down` to list them", file=sys.stderr)
         return 1
     try:
-        for what in asked.parts.split(","):
-            _quiet(asked.quiet_s)
-            _part(what, asked)
+        for part in options.parts.split(","):
+            _wait_until_idle(options.quiet_s)
+            _run_part(part, options)
     finally:
-        left = down(FOLDER)
-    return 1 if left else results.write_page(asked.out)
+        remaining = clean_up(FOLDER)
+    return 1 if remaining else results.write_page(options.out)
 
 
-def _parser() -> argparse.ArgumentParser:
+def _build_parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(prog="python -m bench.abort")
     parser.add_argument("what", choices=("run", "down", "setup", "table"))
     default = ",".join((*map(str, SIZES), "scenarios", "cost"))
@@ -69,71 +69,73 @@ def _enter_own_mounts(argv: list[str]) -> None:
     """Re-exec in a private mount namespace, so that other users' mounts are not held open."""
     if os.environ.get(_INSIDE) is None:
         os.environ[_INSIDE] = "1"
-        words = ("unshare", "--mount", "--propagation", "private", sys.executable, "-m")
-        os.execvp("unshare", (*words, "bench.abort", *argv))
+        args = ("unshare", "--mount", "--propagation", "private", sys.executable, "-m")
+        os.execvp("unshare", (*args, "bench.abort", *argv))
     for line in reversed(Path("/proc/self/mountinfo").read_text().splitlines()):
         point = line.split()[4]
         if point != "/" and not point.startswith(_KEPT_MOUNTS):
             os.spawnvp(os.P_WAIT, "umount", ("umount", "--lazy", point))
 
 
-def _quiet(limit_s: float) -> None:
+def _wait_until_idle(limit_s: float) -> None:
     until_s = time.monotonic() + limit_s
     while os.getloadavg()[0] > QUIET_LOAD and time.monotonic() < until_s:
         time.sleep(5)
 
 
-def _part(what: str, asked: argparse.Namespace) -> None:
-    if what == "scenarios":
-        chosen = {n: s for n, s in scenarios.SCENARIOS.items() if _wanted(n, asked.scenarios)}
-        for name, scenario in chosen.items():
-            _say(name)
-            results.keep_scenario(asked.out, name, scenario(_with_hosts))
-    elif what == "cost":
-        with up(FOLDER, asked.hosts) as bed:
-            results.keep(asked.out, "cost", while_armed(bed, asked.seconds))
-        down(FOLDER)
+def _run_part(part: str, options: argparse.Namespace) -> None:
+    if part == "scenarios":
+        selected = {n: s for n, s in scenarios.SCENARIOS.items() if _is_selected(n, options.scenarios)}
+        for name, scenario in selected.items():
+            _print_progress(name)
+            results.save_scenario(options.out, name, scenario(_run_with_hosts))
+    elif part == "cost":
+        with run_hosts(FOLDER, options.hosts) as bed:
+            results.save_part(options.out, "cost", measure_armed_cost(bed, options.seconds))
+        clean_up(FOLDER)
     else:
-        _size(int(what), asked)
+        _run_size(int(part), options)
 
 
-def _with_hosts(count: int, work: Callable[[Bed], dict[str, object]], *, weights: bool = False) -> dict[str, object]:
+def _run_with_hosts(
+    count: int, work: Callable[[BenchCluster], dict[str, object]], *, weights: bool = False
+) -> dict[str, object]:
     try:
-        with up(FOLDER, count, weights=weights) as bed:
+        with run_hosts(FOLDER, count, weights=weights) as bed:
             return work(bed)
     finally:
-        down(FOLDER)
+        clean_up(FOLDER)
 
 
-def _size(count: int, asked: argparse.Namespace) -> None:
-    chosen = [c for c in CLIENTS if _wanted(c.name, asked.clients)]
-    with up(FOLDER, count) as bed:
-        for client in chosen:
-            times = asked.repeats or REPEATS.get(count, 3)
-            results.keep_client(asked.out, count, client, _trials(bed, client, times))
-    down(FOLDER)
+def _run_size(count: int, options: argparse.Namespace) -> None:
+    selected = [c for c in CLIENTS if _is_selected(c.name, options.clients)]
+    with run_hosts(FOLDER, count) as bed:
+        for client in selected:
+            times = options.repeats or REPEATS.get(count, 3)
+            results.save_client(options.out, count, client, _run_trials(bed, client, times))
+    clean_up(FOLDER)
 
 
-def _wanted(name: str, words: str | None) -> bool:
-    return words is None or any(word in name for word in words.split(","))
+def _is_selected(name: str, patterns: str | None) -> bool:
+    return patterns is None or any(pattern in name for pattern in patterns.split(","))
 
 
-def _trials(bed: Bed, client: Client, times: int) -> list[dict[str, object]]:
-    found: list[dict[str, object]] = []
+def _run_trials(bed: BenchCluster, client: BenchClient, times: int) -> list[dict[str, object]]:
+    results: list[dict[str, object]] = []
     slow = client.name.startswith("ansible") and len(bed.hosts) > 16
     for _ in range(1 if slow else times):
         try:
-            measured = trial(bed, client)
+            measured = run_trial(bed, client)
         except (RuntimeError, OSError) as error:
-            _say(f"{client.name} at {len(bed.hosts)}: {error}")
-            found.append({"error": str(error)})
+            _print_progress(f"{client.name} at {len(bed.hosts)}: {error}")
+            results.append({"error": str(error)})
             continue
-        found.append(measured.as_json())
-        acked = measured.acked if client.kind is not Kind.COLD or not measured.proven else None
-        shown = acked or measured.proven
-        _say(f"{len(bed.hosts):>3} {client.name:<26} {shown} empty {measured.emptied.p99_ms}")
-    return found
+        results.append(measured.as_json())
+        acked = measured.acked if client.kind is not ClientKind.COLD or not measured.proven else None
+        summary = acked or measured.proven
+        _print_progress(f"{len(bed.hosts):>3} {client.name:<26} {summary} empty {measured.emptied.p99_ms}")
+    return results
 
 
-def _say(text: str) -> None:
+def _print_progress(text: str) -> None:
     print(f"{time.strftime('%H:%M:%S')} {text}", file=sys.stderr, flush=True)

@@ -3,7 +3,7 @@
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from bench.abort.judge import Target, targets, typical, worst
+from bench.abort.judge import TargetResult, compute_typical_ms, compute_worst_ms, evaluate_targets
 
 _KIND_ORDER = ("floor", "armed", "warm", "cold")
 _STATUS = {True: "met", False: "missed", None: "not measured"}
@@ -31,14 +31,14 @@ def render(document: Document) -> str:
         _LEGEND,
         _render_sizes(document["sizes"]),
         _render_scenarios(document["scenarios"]),
-        _render_targets(targets(document)),
+        _render_targets(evaluate_targets(document)),
     )
     return "\n\n".join(part for part in parts if part) + "\n"
 
 
-def format_target(target: Target) -> str:
+def format_target(target: TargetResult) -> str:
     """Format one target as a Markdown table row."""
-    return _format_row((target.what, target.wanted, target.measured, _STATUS[target.met]))
+    return _format_row((target.label, target.goal, target.measured, _STATUS[target.met]))
 
 
 def _render_provenance(document: Document) -> str:
@@ -88,7 +88,7 @@ def _render_scenarios(scenarios: Document) -> str:
     return "#### Under faults\n\n" + _format_table(("Scenario", "Client", "Result"), rows)
 
 
-def _render_targets(results: Sequence[Target]) -> str:
+def _render_targets(results: Sequence[TargetResult]) -> str:
     """Count the targets met and list the rest. `python -m bench.abort table` prints them all."""
     rows = [format_target(target) for target in results if target.met is not True]
     summary = f"#### Targets\n\n{len(results) - len(rows)} of {len(results)} targets were met."
@@ -106,10 +106,10 @@ def _format_outcome(trials: list[Document]) -> str:
 
 
 def _format_times(trials: list[Document]) -> str:
-    is_verified = any(t.get("proven") for t in trials) and typical(trials) is None
+    is_verified = any(t.get("proven") for t in trials) and compute_typical_ms(trials) is None
     clock = "proven" if is_verified else "acked"
-    reply = f"{_format_ms(typical(trials, clock))} / {_format_ms(worst(trials, clock))}"
-    return f"{reply}{' verified' if is_verified else ''} → {_format_ms(worst(trials, 'emptied'))}"
+    reply = f"{_format_ms(compute_typical_ms(trials, clock))} / {_format_ms(compute_worst_ms(trials, clock))}"
+    return f"{reply}{' verified' if is_verified else ''} → {_format_ms(compute_worst_ms(trials, 'emptied'))}"
 
 
 def _format_ms(value: float | None) -> str:

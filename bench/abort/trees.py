@@ -11,8 +11,8 @@ import subprocess
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
-from bench.abort.hosts import Bed, BenchHost
-from bench.abort.processes import eventually, remove_cgroup
+from bench.abort.hosts import BenchCluster, BenchHost
+from bench.abort.processes import poll_until, remove_cgroup
 
 LIFE_S = 600
 """A tree exits by itself after this long."""
@@ -31,50 +31,50 @@ wait
 """
 
 
-def small(hosts: int) -> int:
+def choose_tree_size(hosts: int) -> int:
     """Return the processes per tree for this many hosts on one machine."""
     return 50 if hosts <= 16 else 5
 
 
 @contextlib.contextmanager
-def planted(
-    bed: Bed,
+def run_trees(
+    bed: BenchCluster,
     run: str,
     count: int,
     *,
     hosts: Sequence[BenchHost] | None = None,
     command: str = IDLE,
-    also: Sequence[Path] = (),
+    extra_cgroups: Sequence[Path] = (),
     life_s: int = LIFE_S,
 ) -> Iterator[None]:
     """Run `count` processes on each host. They also join the v1 cgroups in `extra_cgroups`."""
-    chosen = bed.hosts if hosts is None else tuple(hosts)
-    leaders = [_plant(bed, host, run, count, command, also, life_s) for host in chosen]
+    targets = bed.hosts if hosts is None else tuple(hosts)
+    leaders = [_start_tree(bed, host, run, count, command, extra_cgroups, life_s) for host in targets]
     try:
-        for host in chosen:
-            if not eventually(lambda h=host: population(h.tree) >= count, within_s=60):  # type: ignore[misc]
-                raise RuntimeError(f"the tree of {host.name} has {population(host.tree)} processes")
+        for host in targets:
+            if not poll_until(lambda h=host: count_processes(h.tree) >= count, within_s=60):  # type: ignore[misc]
+                raise RuntimeError(f"the tree of {host.name} has {count_processes(host.tree)} processes")
         yield
     finally:
-        for host in chosen:
-            clear(host.tree)
+        for host in targets:
+            reset_tree(host.tree)
         for leader in leaders:
             leader.wait(timeout=30)
 
 
-def population(tree: Path) -> int:
+def count_processes(tree: Path) -> int:
     return len((tree / "cgroup.procs").read_text().split())
 
 
-def clear(tree: Path) -> None:
+def reset_tree(tree: Path) -> None:
     """Remove and recreate the cgroup."""
     if not remove_cgroup(tree):
         raise RuntimeError(f"{tree} does not become empty")
     tree.mkdir()
 
 
-def _plant(
-    bed: Bed, host: BenchHost, run: str, count: int, command: str, also: Sequence[Path], life_s: int
+def _start_tree(
+    bed: BenchCluster, host: BenchHost, run: str, count: int, command: str, extra_cgroups: Sequence[Path], life_s: int
 ) -> subprocess.Popen[bytes]:
     home = bed.folder / host.name
     volume = home / f"pods/0-1-2/volumes/kubernetes.io~empty-dir/stressor-{run}"
@@ -82,12 +82,12 @@ def _plant(
     shutil.rmtree(home / "pods", ignore_errors=True)
     volume.mkdir(parents=True)
     scratch.mkdir(exist_ok=True)
-    words = (str(count), str(volume), str(scratch), command.format(life=life_s))
-    groups = (str(host.tree), *map(str, also))
+    args = (str(count), str(volume), str(scratch), command.format(life=life_s))
+    groups = (str(host.tree), *map(str, extra_cgroups))
     enter = ("nsenter", "--target", str(host.init.pid), "--mount", "--pid", "--ipc")
     leave = ("unshare", "--mount", "--propagation", "private", "timeout", str(life_s + 5))
     return subprocess.Popen(
-        (*enter, *leave, "sh", "-ec", _SCRIPT, "sh", *words, *groups),
+        (*enter, *leave, "sh", "-ec", _SCRIPT, "sh", *args, *groups),
         env={"PATH": os.environ["PATH"], "STRESSOR_RUN": run},
         stdin=subprocess.DEVNULL,
         start_new_session=True,

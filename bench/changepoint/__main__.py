@@ -8,12 +8,12 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
-from bench.abort.results import ROOT, made
+from bench.abort.results import ROOT, make_stamp
 from bench.changepoint import again, measure
-from bench.changepoint.night import night
+from bench.changepoint.night import measure_nightly_cost
 from bench.changepoint.page import render
 from bench.changepoint.series import KINDS, LEVEL
-from bench.section import placed
+from bench.section import replace_section
 from stressor.core.changepoint import DetectionRules
 
 PATH = Path(__file__).with_name("results.json")
@@ -30,55 +30,55 @@ def main(argv: Sequence[str]) -> int:
     parser.add_argument("verb", choices=("run", *PARTS, "table"))
     parser.add_argument("--series", type=int, default=100, help="how many of each kind")
     parser.add_argument("--otava", metavar="PYTHON", help="an interpreter that has apache-otava")
-    asked = parser.parse_args(argv)
+    options = parser.parse_args(argv)
     document: dict[str, Any] = {}
-    if asked.verb == "run":
-        document = measured(asked.series, asked.otava)
-    elif asked.verb in PARTS:
-        document = {**json.loads(PATH.read_text()), asked.verb: part(asked.verb, asked.series)}
+    if options.verb == "run":
+        document = measure_all(options.series, options.otava)
+    elif options.verb in PARTS:
+        document = {**json.loads(PATH.read_text()), options.verb: measure_part(options.verb, options.series)}
     if document:
         PATH.write_text(json.dumps(document, indent=1, sort_keys=True) + "\n")
     section = render(json.loads(PATH.read_text()))
     print(section, end="")
-    page = placed(PAGE.read_text(), "changepoint", section)
+    page = replace_section(PAGE.read_text(), "changepoint", section)
     if page is None:
         return 1
     PAGE.write_text(page)
     return 0
 
 
-def part(name: str, series: int) -> dict[str, Any]:
-    found = night(METRICS, RUNS) if name == "night" else again.measured(series)
-    return {"made": made(), **found}
+def measure_part(name: str, series: int) -> dict[str, Any]:
+    result = measure_nightly_cost(METRICS, RUNS) if name == "night" else again.measure_all_reruns(series)
+    return {"made": make_stamp(), **result}
 
 
-def measured(series: int, python: str | None) -> dict[str, Any]:
+def measure_all(series: int, python: str | None) -> dict[str, Any]:
     """Measure everything. The cost comes first, because peak memory is per process."""
-    cost = measure.cost(METRICS, RUNS)
+    cost = measure.measure_cost(METRICS, RUNS)
     return {
-        "made": made(),
-        "machine": {"cpu": _cpu(), "python": platform.python_version()},
+        "made": make_stamp(),
+        "machine": {"cpu": _read_cpu_model(), "python": platform.python_version()},
         "cost": cost,
-        "false_alarms": {kind: _false_alarms(kind, series) for kind in KINDS},
+        "false_alarms": {kind: _measure_false_alarms(kind, series) for kind in KINDS},
         "power": [
-            {"step": step, "scatter": scatter, **measure.power(step, scatter, DetectionRules(), series)}
+            {"step": step, "scatter": scatter, **measure.measure_power(step, scatter, DetectionRules(), series)}
             for step, scatter in STEPS
         ],
-        **{name: part(name, series) for name in PARTS},
-        "otava": python and measure.otava(python, max(1, series // 4), METRICS, RUNS),
+        **{name: measure_part(name, series) for name in PARTS},
+        "otava": python and measure.measure_otava(python, max(1, series // 4), METRICS, RUNS),
     }
 
 
-def _false_alarms(kind: str, series: int) -> dict[str, Any]:
-    own = KINDS[kind].precision
+def _measure_false_alarms(kind: str, series: int) -> dict[str, Any]:
+    precision = KINDS[kind].precision
     return {
-        "default": measure.false_alarms(kind, DetectionRules(own), series),
-        "precise": None if own else measure.false_alarms(kind, DetectionRules(LEVEL / 10), series),
-        "loose": measure.false_alarms(kind, DetectionRules(own, max_p=0.001), series),
+        "default": measure.measure_false_alarms(kind, DetectionRules(precision), series),
+        "precise": None if precision else measure.measure_false_alarms(kind, DetectionRules(LEVEL / 10), series),
+        "loose": measure.measure_false_alarms(kind, DetectionRules(precision, max_p=0.001), series),
     }
 
 
-def _cpu() -> str:
+def _read_cpu_model() -> str:
     models = (
         line.partition(":")[2].strip()
         for line in Path("/proc/cpuinfo").read_text().splitlines()

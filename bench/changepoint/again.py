@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from random import Random
 
-from bench.changepoint.measure import BEFORE, Figures, alarms
+from bench.changepoint.measure import BEFORE, BenchResults, count_alarms
 from bench.changepoint.series import LEVEL
 from stressor.core.again import classify_rerun, find_suspects
 from stressor.core.changepoint import (
@@ -25,75 +25,75 @@ NIGHTS = 100
 
 
 @dataclass(frozen=True, slots=True)
-class Behind:
+class SuspectCause:
     """A cause of a slow first run, as factors on the first and the second run."""
 
-    words: str
+    description: str
     first: float
     second: float
 
 
-CASES: Mapping[str, Behind] = {
-    "step": Behind("a change that lasts, by 30 %", 1.3, 1.3),
-    "run": Behind("one odd run, by 50 %", 1.5, 1.0),
-    "night": Behind("one odd night, by 50 %", 1.5, 1.5),
+CASES: Mapping[str, SuspectCause] = {
+    "step": SuspectCause("a change that lasts, by 30 %", 1.3, 1.3),
+    "run": SuspectCause("one odd run, by 50 %", 1.5, 1.0),
+    "night": SuspectCause("one odd night, by 50 %", 1.5, 1.5),
 }
 
 
-def second_runs(case: str, series: int) -> Figures:
+def measure_reruns(case: str, series: int) -> BenchResults:
     """Count rerun outcomes over `series` histories with the same cause."""
-    said: Counter[str] = Counter()
+    outcomes: Counter[str] = Counter()
     for seed in range(series):
-        chance = Random(f"again {case} {seed}")
-        nights = [DataPoint(86400.0 * at, _run(chance, _night(chance))) for at in range(BEFORE)]
-        tonight = _night(chance)
-        first = _run(chance, tonight) * CASES[case].first
-        second = _run(chance, tonight) * CASES[case].second
+        rng = Random(f"again {case} {seed}")
+        nights = [DataPoint(86400.0 * day, _draw_run(rng, _draw_night_offset(rng))) for day in range(BEFORE)]
+        night_offset = _draw_night_offset(rng)
+        first = _draw_run(rng, night_offset) * CASES[case].first
+        second = _draw_run(rng, night_offset) * CASES[case].second
         nights.append(DataPoint(86400.0 * BEFORE, first))
-        found = find_suspects({"": detect_changes(nights, RULES)}, BEFORE)
-        if found:
-            said[classify_rerun(nights, RULES, found[""], second).value] += 1
-    return {"suspected": said.total(), **said}
+        detected = find_suspects({"": detect_changes(nights, RULES)}, BEFORE)
+        if detected:
+            outcomes[classify_rerun(nights, RULES, detected[""], second).value] += 1
+    return {"suspected": outcomes.total(), **outcomes}
 
 
-def confirmed(series: int, *, counted: bool) -> float:
+def measure_false_confirmations(series: int, *, counted: bool) -> float:
     """Return confirmed changes per 100 nights of a stable metric with outlier nights.
 
     With `counted`, reruns count as data points.
     """
-    found = 0
+    detected = 0
     for seed in range(series):
-        chance, nights, told = Random(f"counted {seed}"), list[DataPoint](), list[list[int]]()
+        rng, nights, reported = Random(f"counted {seed}"), list[DataPoint](), list[list[int]]()
         for day in range(NIGHTS + MIN_DATA_POINTS - 1):
-            tonight = _night(chance)
-            odd = 1.5 if chance.random() < ODD_NIGHTS else 1.0
-            runs = [_run(chance, tonight) * odd for _ in range(2)]
+            night_offset = _draw_night_offset(rng)
+            odd = 1.5 if rng.random() < ODD_NIGHTS else 1.0
+            runs = [_draw_run(rng, night_offset) * odd for _ in range(2)]
             nights.append(DataPoint(float(day), runs[0]))
             if counted and find_suspects({"": detect_changes(nights, RULES)}, len(nights) - 1):
                 nights.append(DataPoint(float(day), runs[1]))
-            told.append(
+            reported.append(
                 [
-                    int(nights[one.first_after].at_s)
-                    for one in detect_changes(nights, RULES).changes
-                    if one.status is not ChangeStatus.SUSPECT
+                    int(nights[change.first_after].at_s)
+                    for change in detect_changes(nights, RULES).changes
+                    if change.status is not ChangeStatus.SUSPECT
                 ]
             )
-        found += alarms(told)
-    return found * 100 / (series * NIGHTS)
+        detected += count_alarms(reported)
+    return detected * 100 / (series * NIGHTS)
 
 
-def _night(chance: Random) -> float:
-    return chance.gauss(0, SCATTER)
+def _draw_night_offset(rng: Random) -> float:
+    return rng.gauss(0, SCATTER)
 
 
-def _run(chance: Random, night: float) -> float:
-    return LEVEL * (1 + night + chance.gauss(0, SCATTER))
+def _draw_run(rng: Random, night: float) -> float:
+    return LEVEL * (1 + night + rng.gauss(0, SCATTER))
 
 
-def measured(series: int) -> Figures:
+def measure_all_reruns(series: int) -> BenchResults:
     return {
         "series": series,
-        "said": {case: second_runs(case, series) for case in CASES},
-        "confirmed": confirmed(series, counted=False),
-        "confirmed_if_counted": confirmed(series, counted=True),
+        "said": {case: measure_reruns(case, series) for case in CASES},
+        "confirmed": measure_false_confirmations(series, counted=False),
+        "confirmed_if_counted": measure_false_confirmations(series, counted=True),
     }

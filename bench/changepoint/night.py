@@ -13,8 +13,8 @@ import time
 from collections.abc import Sequence
 from pathlib import Path
 
-from bench.changepoint.measure import Figures
-from bench.changepoint.series import mended
+from bench.changepoint.measure import BenchResults
+from bench.changepoint.series import generate_with_regressions
 from stressor.cli import nights_kept, nights_store
 from stressor.core.changepoint import DetectionRules
 from stressor.core.findings import Measurement
@@ -29,55 +29,55 @@ TRIES = 5
 """The fastest try counts, because other work on the machine evicts caches."""
 
 
-def night(metrics: int, runs: int) -> Figures:
+def measure_nightly_cost(metrics: int, runs: int) -> BenchResults:
     """Return CPU time and peak memory for evaluating one more run after `runs`."""
     with tempfile.TemporaryDirectory(dir="/dev/shm") as folder:
-        where = str(Path(folder) / "history.db")
-        filled(where, metrics, runs)
-        tries = [_tried(where) for _ in range(TRIES)]
-    least = min(tries, key=lambda one: one["read_s"] + one["judge_s"] + one["keep_s"])
+        store_path = str(Path(folder) / "history.db")
+        fill_store(store_path, metrics, runs)
+        tries = [_measure_in_subprocess(store_path) for _ in range(TRIES)]
+    least = min(tries, key=lambda item: item["read_s"] + item["judge_s"] + item["keep_s"])
     return {"metrics": metrics, "runs": runs, **least}
 
 
-def _tried(where: str) -> Figures:
-    copy = f"{where}.copy"
-    shutil.copy(where, copy)
+def _measure_in_subprocess(store_path: str) -> BenchResults:
+    copy = f"{store_path}.copy"
+    shutil.copy(store_path, copy)
     argv = (sys.executable, "-m", "bench.changepoint.night", copy)
-    said = subprocess.run(argv, capture_output=True, text=True, check=True).stdout
-    found: Figures = json.loads(said)
-    return found
+    output = subprocess.run(argv, capture_output=True, text=True, check=True).stdout
+    result: BenchResults = json.loads(output)
+    return result
 
 
-def filled(where: str, metrics: int, runs: int) -> None:
+def fill_store(store_path: str, metrics: int, runs: int) -> None:
     """Create a store in which all runs but the newest have been evaluated."""
-    histories = [mended(seed, runs + 1) for seed in range(metrics)]
-    with open_store(where) as store:
-        for at, values in enumerate(zip(*histories, strict=True)):
-            store.save_run(_run(at, values))
-            if at == runs - 1:
-                once(store)
+    histories = [generate_with_regressions(seed, runs + 1) for seed in range(metrics)]
+    with open_store(store_path) as store:
+        for index, values in enumerate(zip(*histories, strict=True)):
+            store.save_run(_make_run(index, values))
+            if index == runs - 1:
+                evaluate_latest(store)
 
 
-def once(store: HistoryStore) -> Figures:
+def evaluate_latest(store: HistoryStore) -> BenchResults:
     """Do what `stressor nightly` does after storing a run."""
     last = store.list_runs()[-1]
-    began_s = time.process_time()
-    left = nights_kept.load_nightly_cache(store, last)
-    nights = nights_store.read_suite_history(store, last, DetectionRules(), left.column_cache)
+    started_s = time.process_time()
+    cache = nights_kept.load_nightly_cache(store, last)
+    nights = nights_store.read_suite_history(store, last, DetectionRules(), cache.column_cache)
     read_s = time.process_time()
-    now = evaluate_regressions(nights.history, (), left.evaluations)
+    now = evaluate_regressions(nights.history, (), cache.evaluations)
     judged_s = time.process_time()
     nights_kept.save_nightly_cache(store, last, nights_kept.NightlyCache(nights.column_cache, now.cache))
     nights_store.find_causes(store, nights.stored_runs, now.evaluations)
     return {
-        "read_s": read_s - began_s,
+        "read_s": read_s - started_s,
         "judge_s": judged_s - read_s,
         "keep_s": time.process_time() - judged_s,
         "memory_mib": resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 1024,
     }
 
 
-def _run(at: int, values: Sequence[float]) -> StoredRun:
+def _make_run(index: int, values: Sequence[float]) -> StoredRun:
     phases = (
         StoredPhase(
             f"phase{number}",
@@ -86,17 +86,17 @@ def _run(at: int, values: Sequence[float]) -> StoredRun:
             "",
             "",
             tuple(
-                StoredMeasurement(Measurement(f"m{one}_s", value, "node1's clock"), "the clock of *")
-                for one, value in list(enumerate(values))[number::PHASES]
+                StoredMeasurement(Measurement(f"m{item}_s", value, "node1's clock"), "the clock of *")
+                for item, value in list(enumerate(values))[number::PHASES]
             ),
         )
         for number in range(PHASES)
     )
     return StoredRun(
-        run=f"r{at:05}",
+        run=f"r{index:05}",
         cluster="lab",
         suite="nightly",
-        started_unix_s=1_300_000_000.0 + 86_400.0 * at,
+        started_unix_s=1_300_000_000.0 + 86_400.0 * index,
         verdict=Verdict.PASS,
         exit_code=0,
         phases=tuple(phases),
@@ -105,4 +105,4 @@ def _run(at: int, values: Sequence[float]) -> StoredRun:
 
 if __name__ == "__main__":
     with open_store(sys.argv[1]) as opened:
-        print(json.dumps(once(opened)))
+        print(json.dumps(evaluate_latest(opened)))

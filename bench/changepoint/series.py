@@ -9,65 +9,65 @@ LEVEL = 100.0
 
 
 @dataclass(frozen=True, slots=True)
-class Kind:
+class NoiseModel:
     """A stable metric. `draw` gives the next value from the last; `precision` is its resolution."""
 
-    words: str
+    description: str
     draw: Callable[[Random, float], float]
     precision: float = 0.0
 
 
-def _scattered(chance: Random, _: float) -> float:
-    return LEVEL * (1 + chance.gauss(0, 0.05))
+def _draw_normal(rng: Random, _: float) -> float:
+    return LEVEL * (1 + rng.gauss(0, 0.05))
 
 
-def _skewed(chance: Random, _: float) -> float:
-    return LEVEL * math.exp(chance.gauss(0, 0.25))
+def _draw_lognormal(rng: Random, _: float) -> float:
+    return LEVEL * math.exp(rng.gauss(0, 0.25))
 
 
-def _odd(chance: Random, last: float) -> float:
-    return _scattered(chance, last) * (1.5 if chance.random() < 1 / 30 else 1)
+def _draw_with_outliers(rng: Random, last: float) -> float:
+    return _draw_normal(rng, last) * (1.5 if rng.random() < 1 / 30 else 1)
 
 
-def _drifting(chance: Random, last: float) -> float:
+def _draw_ar1(rng: Random, last: float) -> float:
     """AR(1) with 0.6, and 5 % of scatter in all."""
-    return LEVEL + 0.6 * (last - LEVEL) + chance.gauss(0, 0.05 * LEVEL * 0.8)
+    return LEVEL + 0.6 * (last - LEVEL) + rng.gauss(0, 0.05 * LEVEL * 0.8)
 
 
-def _whole_seconds(chance: Random, _: float) -> float:
-    return 1000 * round(chance.gauss(2.3, 0.15))
+def _draw_whole_seconds(rng: Random, _: float) -> float:
+    return 1000 * round(rng.gauss(2.3, 0.15))
 
 
-KINDS: Mapping[str, Kind] = {
-    "normal": Kind("normal, scatter 5 %", _scattered),
-    "lognormal": Kind("lognormal, sigma 0.25", _skewed),
-    "odd": Kind("normal, one night in 30 half as much again", _odd),
-    "seconds": Kind("2.3 s ± 0.15 s, in whole seconds", _whole_seconds, 1000.0),
-    "ar1": Kind("each night takes 0.6 from the last (AR(1)), scatter 5 %", _drifting),
+KINDS: Mapping[str, NoiseModel] = {
+    "normal": NoiseModel("normal, scatter 5 %", _draw_normal),
+    "lognormal": NoiseModel("lognormal, sigma 0.25", _draw_lognormal),
+    "odd": NoiseModel("normal, one night in 30 half as much again", _draw_with_outliers),
+    "seconds": NoiseModel("2.3 s ± 0.15 s, in whole seconds", _draw_whole_seconds, 1000.0),
+    "ar1": NoiseModel("each night takes 0.6 from the last (AR(1)), scatter 5 %", _draw_ar1),
 }
 
 
-def quiet(kind: str, seed: int, nights: int) -> list[float]:
-    chance, found = Random(f"{kind} {seed}"), [LEVEL]
+def generate_stable(kind: str, seed: int, nights: int) -> list[float]:
+    rng, values = Random(f"{kind} {seed}"), [LEVEL]
     for _ in range(nights):
-        found.append(KINDS[kind].draw(chance, found[-1]))
-    return found[1:]
+        values.append(KINDS[kind].draw(rng, values[-1]))
+    return values[1:]
 
 
-def stepped(seed: int, before: int, after: int, step: float, scatter: float) -> list[float]:
+def generate_step(seed: int, before: int, after: int, step: float, scatter: float) -> list[float]:
     """`before` nights at one level, then `after` nights at one that is `step` (a share) higher."""
-    chance = Random(f"step {seed} {step} {scatter}")
+    rng = Random(f"step {seed} {step} {scatter}")
     levels = [LEVEL] * before + [LEVEL * (1 + step)] * after
-    return [level + chance.gauss(0, scatter * LEVEL) for level in levels]
+    return [level + rng.gauss(0, scatter * LEVEL) for level in levels]
 
 
-def mended(seed: int, nights: int) -> list[float]:
+def generate_with_regressions(seed: int, nights: int) -> list[float]:
     """Generate a history in which 1 % of runs start a 20 or 40 % regression that is fixed weeks later."""
-    chance, factor, found = Random(f"mended {seed}"), 1.0, list[float]()
+    rng, factor, values = Random(f"mended {seed}"), 1.0, list[float]()
     for _ in range(nights):
-        if factor == 1.0 and chance.random() < 0.01:
-            factor = chance.choice((1.2, 1.4))
-        elif factor != 1.0 and chance.random() < 0.05:
+        if factor == 1.0 and rng.random() < 0.01:
+            factor = rng.choice((1.2, 1.4))
+        elif factor != 1.0 and rng.random() < 0.05:
             factor = 1.0
-        found.append(LEVEL * factor * (1 + chance.gauss(0, 0.05)))
-    return found
+        values.append(LEVEL * factor * (1 + rng.gauss(0, 0.05)))
+    return values

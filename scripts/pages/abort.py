@@ -32,20 +32,20 @@ def render(document: Mapping[str, Any]) -> str:
         played=len(cases),
         of=document["figures"]["of"],
     )
-    return "\n".join([head, *_summary(cases), "", *_table(cases), *_problems(cases)]) + "\n"
+    return "\n".join([head, *_render_summary(cases), "", *_render_cases(cases), *_render_problems(cases)]) + "\n"
 
 
-def _summary(cases: Sequence[Mapping[str, Any]]) -> Iterator[str]:
+def _render_summary(cases: Sequence[Mapping[str, Any]]) -> Iterator[str]:
     yield "| What ended the load | Cases | Held | Dead after, median | Slowest |"
     yield "|---|---|---|---|---|"
     for trigger in dict.fromkeys(case["trigger"] for case in cases):
-        mine = [case for case in cases if case["trigger"] == trigger]
-        dead_s = [case["dead_s"] for case in mine if case["problem"] is None]
+        matching = [case for case in cases if case["trigger"] == trigger]
+        dead_s = [case["dead_s"] for case in matching if case["problem"] is None]
         span = f"{median(dead_s):.1f} s | {max(dead_s):.1f} s" if dead_s else "- | -"
-        yield f"| {trigger} | {len(mine)} | {len(dead_s)} | {span} |"
+        yield f"| {trigger} | {len(matching)} | {len(dead_s)} | {span} |"
 
 
-def _table(cases: Sequence[Mapping[str, Any]]) -> Iterator[str]:
+def _render_cases(cases: Sequence[Mapping[str, Any]]) -> Iterator[str]:
     columns = ("Away on all nodes", "Load", "What ended it", "Alone", "Alive", "Dead after", "Exit")
     yield f"| {' | '.join(columns)} | Verdict |"
     yield "|---|---|---|---|---|---|---|---|"
@@ -53,21 +53,21 @@ def _table(cases: Sequence[Mapping[str, Any]]) -> Iterator[str]:
         how = "frozen" if case["frozen"] else "stopped"
         yield (
             f"| {case['component']} {how} | {case['load']} | {case['trigger']} "
-            f"| {'yes' if case['alone'] else ''} | {_seen(case)} |"
+            f"| {'yes' if case['alone'] else ''} | {_format_outcome(case)} |"
         )
 
 
-def _seen(case: Mapping[str, Any]) -> str:
+def _format_outcome(case: Mapping[str, Any]) -> str:
     if case["problem"] is not None:
         return "| | | **did not hold**, see below"
     verdict = case["verdict"].replace("|", "/").strip()
     return f"{case['alive']} | {case['dead_s']:.1f} s | {case['exit_code']} | {verdict}"
 
 
-def _problems(cases: Sequence[Mapping[str, Any]]) -> Iterator[str]:
-    wrong = [case for case in cases if case["problem"] is not None]
-    if wrong:
+def _render_problems(cases: Sequence[Mapping[str, Any]]) -> Iterator[str]:
+    failed = [case for case in cases if case["problem"] is not None]
+    if failed:
         yield from ("", "## What did not hold", "")
-    for case in wrong:
+    for case in failed:
         first = (case["problem"].splitlines() or ["no details"])[0]
         yield f"- `{case['case']}`: {first[:300]}"

@@ -18,6 +18,6 @@ def render_result_pages() -> Iterator[tuple[Path, str]]:
     for name, module in RESULT_PAGES.items():
         yield ROOT / "docs" / f"{name}-evidence.md", module.render(load_result(name))
     for name in sections.SECTIONS:
-        yield sections.page(name)
+        yield sections.render_page(name)
     for name in sections.PICTURES:
-        yield sections.picture(name)
+        yield sections.render_picture(name)

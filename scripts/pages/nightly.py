@@ -32,11 +32,11 @@ apart, on one machine that carries three nodes, so any other work on it shows.
   {confirmed} confirmed**.
 """
 
-Figures = Mapping[str, Any]
+NightlyData = Mapping[str, Any]
 
 
 @dataclass(frozen=True, slots=True)
-class Told:
+class ReportedRegression:
     """A regression, with the positions of the runs that first show, suspect and confirm it."""
 
     metric: str
@@ -47,111 +47,119 @@ class Told:
     confirmed: int | None = None
 
 
-def changes(figures: Figures) -> list[Told]:
+def list_regressions(data: NightlyData) -> list[ReportedRegression]:
     """Return each reported regression once, even if its change point moved."""
-    at = {run: position for position, run in enumerate(figures["runs"])}
-    found: list[Told] = []
-    for night in figures["nights"]:
-        position = at[night["run"]]
-        for one in night["told"]:
-            new = Told(one["metric"], at[one["first"]], one["before"], one["after"])
-            known = next((old for old in found if _same(old, new)), new)
-            latest = replace(known, before=new.before, after=new.after)
-            if one["standing"] != "suspect":
-                first = position if known.confirmed is None else known.confirmed
+    position_of = {run: position for position, run in enumerate(data["runs"])}
+    regressions: list[ReportedRegression] = []
+    for night in data["nights"]:
+        position = position_of[night["run"]]
+        for entry in night["told"]:
+            new = ReportedRegression(entry["metric"], position_of[entry["first"]], entry["before"], entry["after"])
+            existing = next((old for old in regressions if _is_same_regression(old, new)), new)
+            latest = replace(existing, before=new.before, after=new.after)
+            if entry["standing"] != "suspect":
+                first = position if existing.confirmed is None else existing.confirmed
                 latest = replace(latest, confirmed=first)
-            elif known.suspected is None:
+            elif existing.suspected is None:
                 latest = replace(latest, suspected=position)
-            found = [latest if old is known else old for old in found]
-            found += [latest] if known is new else []
-    return found
+            regressions = [latest if old is existing else old for old in regressions]
+            regressions += [latest] if existing is new else []
+    return regressions
 
 
-def _same(old: Told, new: Told) -> bool:
+def _is_same_regression(old: ReportedRegression, new: ReportedRegression) -> bool:
     return old.metric == new.metric and abs(old.first - new.first) <= ACK_TOLERANCE_RUNS
 
 
-def slow_from(figures: Figures) -> int:
+def find_first_slow_run(data: NightlyData) -> int:
     """Return the position of the first run with slow kubelets, or the run count if there is none."""
-    runs = list(figures["runs"])
-    slow = (runs.index(night["run"]) for night in figures["nights"] if night["cores"])
+    runs = list(data["runs"])
+    slow = (runs.index(night["run"]) for night in data["nights"] if night["cores"])
     return next(slow, len(runs))
 
 
-def slower(figures: Figures) -> list[Told]:
-    start = slow_from(figures)
-    return [one for one in changes(figures) if THROUGH_KUBELET.fullmatch(one.metric) and one.first >= start - 1]
+def list_kubelet_regressions(data: NightlyData) -> list[ReportedRegression]:
+    start = find_first_slow_run(data)
+    return [
+        change
+        for change in list_regressions(data)
+        if THROUGH_KUBELET.fullmatch(change.metric) and change.first >= start - 1
+    ]
 
 
-def beside(figures: Figures) -> list[Told]:
+def list_coincident_regressions(data: NightlyData) -> list[ReportedRegression]:
     """Changes of other metrics that began with the slow kubelets, which may have made them, too."""
-    start, own = slow_from(figures), slower(figures)
-    return [one for one in changes(figures) if one not in own and abs(one.first - start) <= 1]
+    start, kubelet_changes = find_first_slow_run(data), list_kubelet_regressions(data)
+    return [
+        change for change in list_regressions(data) if change not in kubelet_changes and abs(change.first - start) <= 1
+    ]
 
 
-def wrong(figures: Figures) -> list[Told]:
-    explained = [*slower(figures), *beside(figures)]
-    return [one for one in changes(figures) if one not in explained]
+def list_false_alarms(data: NightlyData) -> list[ReportedRegression]:
+    explained = [*list_kubelet_regressions(data), *list_coincident_regressions(data)]
+    return [change for change in list_regressions(data) if change not in explained]
 
 
 def render(document: Mapping[str, Any]) -> str:
     """The page for an evidence document."""
-    figures = document["figures"]
-    slow = [f"{night['cores']:g}" for night in figures["nights"] if night["cores"]]
-    false = wrong(figures)
+    data = document["figures"]
+    slow = [f"{night['cores']:g}" for night in data["nights"] if night["cores"]]
+    false_alarms = list_false_alarms(data)
     head = HEAD.format(
         provenance=format_provenance("nightly", document),
-        quiet=len(figures["nights"]) - len(slow),
+        quiet=len(data["nights"]) - len(slow),
         slow=len(slow),
         cores=" or ".join(dict.fromkeys(slow)) or "any part",
-        slower=sum(one.confirmed is not None for one in slower(figures)),
-        others=sum(THROUGH_KUBELET.fullmatch(name) is None for name in figures["series"]),
-        suspected=sum(one.suspected is not None for one in false),
-        confirmed=sum(one.confirmed is not None for one in false),
+        slower=sum(change.confirmed is not None for change in list_kubelet_regressions(data)),
+        others=sum(THROUGH_KUBELET.fullmatch(name) is None for name in data["series"]),
+        suspected=sum(change.suspected is not None for change in false_alarms),
+        confirmed=sum(change.confirmed is not None for change in false_alarms),
     )
-    return "\n".join([head, *_body(figures, false)]) + "\n"
+    return "\n".join([head, *_render_body(data, false_alarms)]) + "\n"
 
 
-def _body(figures: Figures, false: Sequence[Told]) -> Iterator[str]:
-    start = slow_from(figures)
+def _render_body(data: NightlyData, false_alarms: Sequence[ReportedRegression]) -> Iterator[str]:
+    start = find_first_slow_run(data)
     yield from ("## What slow kubelets changed", "")
-    yield from _table(slower(figures), start)
-    others = beside(figures)
+    yield from _render_regressions(list_kubelet_regressions(data), start)
+    others = list_coincident_regressions(data)
     if others:
         yield from ("", "Others began to differ in the same night. They are not counted:", "")
-        yield from _table(others, start)
+        yield from _render_regressions(others, start)
     yield from ("", "## False alarms", "")
-    yield from (_false(one, figures["series"]) for one in false)
-    if not false:
+    yield from (_format_false_alarm(change, data["series"]) for change in false_alarms)
+    if not false_alarms:
         yield "Nothing."
     yield from ("", "## Every night", "")
-    yield from _nights(figures["nights"])
+    yield from _render_runs(data["nights"])
 
 
-def _table(found: Sequence[Told], start: int) -> Iterator[str]:
+def _render_regressions(regressions: Sequence[ReportedRegression], start: int) -> Iterator[str]:
     """Nights are counted from the first one with slow kubelets."""
     yield "| Metric | Before | After | Suspected in their night | Confirmed in their night |"
     yield "|---|---|---|---|---|"
-    for one in found:
-        when = ("–" if at is None else str(at - start + 1) for at in (one.suspected, one.confirmed))
-        yield f"| {one.metric} | {format_compact(one.before)} | {format_compact(one.after)} | {' | '.join(when)} |"
+    for change in regressions:
+        when = (
+            "–" if position is None else str(position - start + 1) for position in (change.suspected, change.confirmed)
+        )
+        yield f"| {change.metric} | {format_compact(change.before)} | {format_compact(change.after)} | {' | '.join(when)} |"
 
 
-def _false(one: Told, series: Mapping[str, Sequence[float | None]]) -> str:
-    levels = f"{format_compact(one.before)} -> {format_compact(one.after)} from run {one.first + 1} on"
-    if one.confirmed is None:
-        return f"- suspected: {one.metric}, {levels}"
-    why = WHY.get(one.metric, "not explained yet")
-    values = " ".join(map(format_compact, series.get(one.metric, ())))
-    return f"- **confirmed**: {one.metric}, {levels}. Why: {why}. All runs: {values}"
+def _format_false_alarm(change: ReportedRegression, series: Mapping[str, Sequence[float | None]]) -> str:
+    levels = f"{format_compact(change.before)} -> {format_compact(change.after)} from run {change.first + 1} on"
+    if change.confirmed is None:
+        return f"- suspected: {change.metric}, {levels}"
+    explanation = WHY.get(change.metric, "not explained yet")
+    values = " ".join(map(format_compact, series.get(change.metric, ())))
+    return f"- **confirmed**: {change.metric}, {levels}. Why: {explanation}. All runs: {values}"
 
 
-def _nights(nights: Sequence[Figures]) -> Iterator[str]:
+def _render_runs(nights: Sequence[NightlyData]) -> Iterator[str]:
     columns = ("Run", "Cores of a kubelet", "Exit code", "Took", "Valid measurements", "Suspected")
     yield f"| {' | '.join(columns)} | Confirmed |"
     yield "|---|---|---|---|---|---|---|"
-    for one in nights:
-        suspected = sum(told["standing"] == "suspect" for told in one["told"])
-        cores = f"{one['cores']:g}" if one["cores"] else "any"
-        cells = (one["run"], cores, one["exit_code"], f"{one['took_s']:.0f} s", one["figures"])
-        yield f"| {' | '.join(map(str, cells))} | {suspected} | {len(one['told']) - suspected} |"
+    for entry in nights:
+        suspected = sum(reported["standing"] == "suspect" for reported in entry["told"])
+        cores = f"{entry['cores']:g}" if entry["cores"] else "any"
+        cells = (entry["run"], cores, entry["exit_code"], f"{entry['took_s']:.0f} s", entry["figures"])
+        yield f"| {' | '.join(map(str, cells))} | {suspected} | {len(entry['told']) - suspected} |"

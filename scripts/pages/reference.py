@@ -6,10 +6,10 @@ from stressor.main import stressor
 HEAD = "# Commands\n\nWhat `--help` prints for each command. `make docs` writes this page.\n"
 
 
-def reference() -> str:
+def render_reference() -> str:
     helps = (f"\n## {c.command_path}\n\n```text\n{c.get_help()}\n```\n" for c in walk_commands(stressor))
     return HEAD + "".join(helps)
 
 
 if __name__ == "__main__":
-    print(reference(), end="")
+    print(render_reference(), end="")

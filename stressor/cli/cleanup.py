@@ -12,7 +12,7 @@ import click
 
 from stressor.cli import wiring_ssh
 from stressor.cli.clusters import open_run_cluster
-from stressor.cli.logs import start_anyway
+from stressor.cli.logs import start_logging_best_effort
 from stressor.cli.output import output_option
 from stressor.cli.runs import find_run_entry
 from stressor.engine.tidy import clean_up_host
@@ -81,7 +81,7 @@ def cleanup(run_name: str, suspend: bool, dry_run: bool, keep_lock: bool, timeou
     if suspend:
         _suspend_run(cluster, entry, timeout, output)
         return
-    with start_anyway() as log:
+    with start_logging_best_effort() as log:
         outcome = _clean_up_run(cluster, entry, timeout, log.bind(run=run_name), keep_lock)
     if not outcome.problems:
         close_run(get_state_dir(os.environ), cluster, run_name, time.time())

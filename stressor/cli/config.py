@@ -7,15 +7,15 @@ from pathlib import Path
 
 import click
 
-from stressor.cli.logs import given
+from stressor.cli.logs import get_global_flags
 from stressor.cli.output import output_option
-from stressor.config.layers import KEYS, ConfigFile, Given, Key, Layer, Origin
-from stressor.config.settings import Resolved, resolve
+from stressor.config.layers import SETTING_KEYS, ConfigFile, ConfigLayer, SettingKey, SettingOrigin, SourcedValue
+from stressor.config.settings import ResolvedSettings, resolve_settings
 from stressor.errors import ExitCode
 from stressor.report.document import render_json_document
 from stressor.report.lines import escape_to_ascii
 
-PREFIX = "STRESSOR_"
+VARIABLE_PREFIX = "STRESSOR_"
 OTHER_VARIABLES = (
     "STRESSOR_BUILD_URL",
     "STRESSOR_CACHE",
@@ -34,7 +34,7 @@ def config() -> None:
 @config.command("view")
 @click.option("--show-origin", is_flag=True, help="Show the source of each value and the values it overrides.")
 @output_option
-def view(show_origin: bool, output: str) -> None:
+def view_config(show_origin: bool, output: str) -> None:
     """Print the effective value of every setting. Read-only.
 
     Precedence: options, STRESSOR_* variables, the project's stressor.yaml, the user config file, the system config
@@ -44,94 +44,94 @@ def view(show_origin: bool, output: str) -> None:
     Example:
       stressor config view --show-origin
     """
-    found = resolve(os.environ, flags=given())
-    warnings = (*found.warnings, *strangers(os.environ))
+    resolved = resolve_settings(os.environ, flags=get_global_flags())
+    warnings = (*resolved.warnings, *find_misspelled_variables(os.environ))
     if output == "json":
-        click.echo(as_json(found, warnings), nl=False)
+        click.echo(render_json(resolved, warnings), nl=False)
         return
-    for line in as_text(found, show_origin):
+    for line in render_text(resolved, show_origin):
         click.echo(line)
     for warning in warnings:
         click.echo(f"WARNING  {escape_to_ascii(warning)}", err=True)
 
 
-def strangers(env: Mapping[str, str]) -> Iterator[str]:
+def find_misspelled_variables(env: Mapping[str, str]) -> Iterator[str]:
     """Yield a warning for each STRESSOR_* variable that resembles a known one.
 
     Others are ignored, because Kubernetes sets such variables for a Service named stressor.
     """
-    known = {*(key.variable for key in KEYS), *OTHER_VARIABLES}
-    words = sorted(name.removeprefix(PREFIX) for name in known)
+    known = {*(key.variable for key in SETTING_KEYS), *OTHER_VARIABLES}
+    suffixes = sorted(name.removeprefix(VARIABLE_PREFIX) for name in known)
     for name in sorted(env):
-        near = difflib.get_close_matches(name.removeprefix(PREFIX), words, n=1)
-        if name.startswith(PREFIX) and name not in known and near:
-            yield f"${name} is not a known variable (did you mean ${PREFIX}{near[0]}?)"
+        matches = difflib.get_close_matches(name.removeprefix(VARIABLE_PREFIX), suffixes, n=1)
+        if name.startswith(VARIABLE_PREFIX) and name not in known and matches:
+            yield f"${name} is not a known variable (did you mean ${VARIABLE_PREFIX}{matches[0]}?)"
 
 
-def as_text(found: Resolved, show_origin: bool) -> Iterator[str]:
+def render_text(resolved: ResolvedSettings, show_origin: bool) -> Iterator[str]:
     """Yield `key = value` lines. `show_origin` adds sources, overridden values and the config files."""
-    rows = list(_rows(found, overridden=show_origin))
+    rows = list(_build_rows(resolved, overridden=show_origin))
     if not show_origin:
         yield from (line for _, line in rows)
         return
     width = max(len(origin) for origin, _ in rows)
     yield from (f"{origin:<{width}}  {line}" for origin, line in rows)
     yield ""
-    yield from map(_file_line, found.files)
+    yield from map(_format_config_file, resolved.files)
 
 
-def _rows(found: Resolved, overridden: bool) -> Iterator[tuple[str, str]]:
-    for setting in found.settings:
+def _build_rows(resolved: ResolvedSettings, overridden: bool) -> Iterator[tuple[str, str]]:
+    for setting in resolved.settings:
         key = setting.key
-        yield _row(setting.given.origin, f"{key.name} = {key.shown(setting.given.value)}")
-        for one in setting.overridden if overridden else ():
-            yield _row(one.origin, f"  overrides {key.shown(one.value)}")
-    yield _row(found.state_origin, f"state = {found.state_dir}")
+        yield _build_row(setting.effective.origin, f"{key.name} = {key.format_value(setting.effective.value)}")
+        for lower in setting.overridden if overridden else ():
+            yield _build_row(lower.origin, f"  overrides {key.format_value(lower.value)}")
+    yield _build_row(resolved.state_origin, f"state = {resolved.state_dir}")
 
 
-def _row(origin: Origin, line: str) -> tuple[str, str]:
+def _build_row(origin: SettingOrigin, line: str) -> tuple[str, str]:
     return escape_to_ascii(str(origin)), escape_to_ascii(line)
 
 
-def _file_line(file: ConfigFile) -> str:
+def _format_config_file(file: ConfigFile) -> str:
     if file.path is None:
         return f"{file.layer:<8} no stressor.yaml in this directory or its parents"
     state = "" if file.exists else "  (does not exist)"
     return f"{file.layer:<8} {escape_to_ascii(str(file.path))}{state}"
 
 
-def as_json(found: Resolved, warnings: Iterable[str]) -> str:
+def render_json(resolved: ResolvedSettings, warnings: Iterable[str]) -> str:
     """Render the settings as one JSON object. Durations are in seconds; unset values are null."""
     facts = {
         "settings": [
             *(
                 {
-                    **_given(one.key, one.given),
-                    "overrides": [_given(one.key, lower) for lower in one.overridden],
+                    **_encode_value(setting.key, setting.effective),
+                    "overrides": [_encode_value(setting.key, lower) for lower in setting.overridden],
                 }
-                for one in found.settings
+                for setting in resolved.settings
             ),
-            {"key": "state", "value": str(found.state_dir), **_origin(found.state_origin)},
+            {"key": "state", "value": str(resolved.state_dir), **_encode_origin(resolved.state_origin)},
         ],
-        "files": [{"layer": f.layer, "path": _text(f.path), "exists": f.exists} for f in found.files],
+        "files": [{"layer": f.layer, "path": _encode_path(f.path), "exists": f.exists} for f in resolved.files],
         "warnings": list(warnings),
     }
-    return render_json_document("pass", ExitCode.PASS, _next(found), facts)
+    return render_json_document("pass", ExitCode.PASS, _suggest_next_command(resolved), facts)
 
 
-def _next(found: Resolved) -> str:
-    if found.given("inventory").value is None:
+def _suggest_next_command(resolved: ResolvedSettings) -> str:
+    if resolved.get_effective("inventory").value is None:
         return "export STRESSOR_INVENTORY=FILE"
     return "stressor preflight"
 
 
-def _given(key: Key, one: Given) -> dict[str, object]:
-    return {"key": key.name, "value": one.value, **_origin(one.origin)}
+def _encode_value(key: SettingKey, sourced: SourcedValue) -> dict[str, object]:
+    return {"key": key.name, "value": sourced.value, **_encode_origin(sourced.origin)}
 
 
-def _origin(origin: Origin) -> dict[str, object]:
+def _encode_origin(origin: SettingOrigin) -> dict[str, object]:
     """`file` and `line` are null unless the value comes from a file."""
-    in_file = origin.layer in (Layer.PROJECT, Layer.USER, Layer.SYSTEM)
+    in_file = origin.layer in (ConfigLayer.PROJECT, ConfigLayer.USER, ConfigLayer.SYSTEM)
     return {
         "layer": origin.layer,
         "origin": str(origin),
@@ -140,5 +140,5 @@ def _origin(origin: Origin) -> dict[str, object]:
     }
 
 
-def _text(path: Path | None) -> str | None:
+def _encode_path(path: Path | None) -> str | None:
     return None if path is None else str(path)

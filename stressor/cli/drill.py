@@ -24,7 +24,7 @@ from stressor.cli.inventories import open_inventory
 from stressor.cli.lifeline_update import refuse_outdated_routes, update_lifeline
 from stressor.cli.output import output_option
 from stressor.cli.protection import refuse_protected
-from stressor.config.settings import settings
+from stressor.config.settings import load_settings
 from stressor.core.stored_hosts import KeepReason
 from stressor.engine import drill_fence, fence
 from stressor.engine import sleeper as sleeping
@@ -141,7 +141,7 @@ class DrillProgress:
 
 
 def _run_drill(options: DrillOptions) -> None:
-    config = settings(os.environ, inventory_flag=options.inventory)
+    config = load_settings(os.environ, inventory_flag=options.inventory)
     inventory = open_inventory(config.inventory_path)
     hosts, state_dir = _select_hosts(inventory, options.names), config.state_dir
     publish_lifeline(state_dir, inventory.cluster, inventory.hosts, time.time())

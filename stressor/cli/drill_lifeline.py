@@ -15,7 +15,7 @@ from stressor.cli.inventories import open_inventory
 from stressor.cli.lifelines import select_lifeline
 from stressor.cli.output import output_option
 from stressor.cli.wiring_ssh import create_ssh_killer
-from stressor.config.settings import settings
+from stressor.config.settings import load_settings
 from stressor.engine.clock import BootClock
 from stressor.engine.drill_crew import DrillWorkers
 from stressor.engine.drill_routes import RouteLogin, check_route_logins
@@ -97,7 +97,7 @@ def _compare_with_inventory(
     warning = check_file_permissions(path)
     notes = () if warning is None else (f"the lifeline file {warning}",)
     try:
-        inventory_path = settings(os.environ, inventory_flag=inventory).inventory_path
+        inventory_path = load_settings(os.environ, inventory_flag=inventory).inventory_path
         current = open_inventory(inventory_path)
     except ConfigError as error:
         reason = str(error).partition("\n")[0]

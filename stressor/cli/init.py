@@ -16,30 +16,30 @@ from typing import Any
 import click
 
 from stressor.cli.init_facts import (
-    Api,
-    Asked,
+    ApiDiscovery,
+    HostSource,
+    InitOptions,
     OpenApi,
-    Source,
-    api_of,
-    distro_of_nodes,
-    known_hosts,
-    pin_of,
-    source_of,
+    detect_distro,
+    query_api,
+    read_host_source,
+    read_known_hosts_files,
+    resolve_cluster_uid,
 )
 from stressor.cli.output import output_option
-from stressor.config.ansible_inventory import Ask
-from stressor.config.distros import DISTROS_BY_NAME, LAYOUTS
+from stressor.config.ansible_inventory import AnsibleRunner
+from stressor.config.distros import DISTROS_BY_NAME, ETCD_DEFAULTS
 from stressor.config.draft import (
     INVENTORY_NAME,
     SETTINGS_NAME,
-    Draft,
-    inventory_text,
-    read_back,
-    settings_text,
+    InventoryDraft,
+    render_inventory,
+    render_settings,
+    validate_draft,
 )
-from stressor.config.draft_hosts import described_nodes, join
-from stressor.config.draft_trust import describe_authorities, with_trust
-from stressor.config.draft_values import absolute, cluster_name, readable
+from stressor.config.draft_hosts import convert_nodes_to_entries, match_hosts_to_nodes
+from stressor.config.draft_trust import add_known_host_key, describe_authorities
+from stressor.config.draft_values import derive_cluster_name, make_path_absolute, parse_as_variables
 from stressor.errors import ConfigError, ExitCode
 from stressor.kube.base import Kube
 from stressor.kube.login import KubeLogin
@@ -48,12 +48,12 @@ from stressor.report.lines import escape_to_ascii
 
 SCHEMA_VERSION = 1
 
-_LEFT_OUT = "left out"
-_BESIDE = ("group_vars", "host_vars")
+_OMITTED_PREFIX = "left out"
+_VARS_DIRS = ("group_vars", "host_vars")
 
 
 @dataclass(frozen=True, slots=True)
-class Drafted:
+class GeneratedFiles:
     """The text of both files, and notes for the operator."""
 
     inventory: str
@@ -84,7 +84,7 @@ class Drafted:
 @click.option("--offline", is_flag=True, help="Do not contact the Kubernetes API.")
 @click.option("--dry-run", is_flag=True, help="Print both files instead of writing them.")
 @output_option
-def init(output: str, **typed: Any) -> None:
+def init(output: str, **option_values: Any) -> None:
     """Generate inventory.yaml and stressor.yaml from a kubeconfig, a host list or an Ansible inventory.
 
     Without --hosts, --from-ansible or --from-lab, the hosts are the cluster's nodes. init does not connect to any
@@ -94,29 +94,29 @@ def init(output: str, **typed: Any) -> None:
     Example:
       stressor init --user ops --key ~/.ssh/staging --become
     """
-    asked = Asked(**typed)
-    if not asked.dry_run:
-        refuse_existing(asked.out)
-    found = find_ansible(sys.executable, os.environ.get("PATH"))
-    drafted = make(asked, os.environ, _connect, None if found is None else found.run_program)
-    for note in drafted.notes:
+    options = InitOptions(**option_values)
+    if not options.dry_run:
+        require_no_existing_files(options.out)
+    ansible = find_ansible(sys.executable, os.environ.get("PATH"))
+    generated = generate_files(options, os.environ, _connect_to_api, None if ansible is None else ansible.run_program)
+    for note in generated.notes:
         click.echo(f"NOTE      {note}", err=True)
-    if asked.dry_run:
-        click.echo(f"# {INVENTORY_NAME}\n{drafted.inventory}\n# {SETTINGS_NAME}\n{drafted.settings}")
+    if options.dry_run:
+        click.echo(f"# {INVENTORY_NAME}\n{generated.inventory}\n# {SETTINGS_NAME}\n{generated.settings}")
         click.echo("nothing was written", err=True)
         return
-    texts = {INVENTORY_NAME: drafted.inventory, SETTINGS_NAME: drafted.settings}
-    written = publish(asked.out, texts)
-    next_command = f"stressor preflight --inventory {shlex.quote(str(asked.out / INVENTORY_NAME))}"
+    texts = {INVENTORY_NAME: generated.inventory, SETTINGS_NAME: generated.settings}
+    written = write_new_files(options.out, texts)
+    next_command = f"stressor preflight --inventory {shlex.quote(str(options.out / INVENTORY_NAME))}"
     if output == "json":
-        click.echo(_json(written, drafted.notes, next_command))
+        click.echo(_render_json(written, generated.notes, next_command))
         return
     for path in written:
         click.echo(f"WRITTEN   {path}")
     click.echo(f"NEXT      {next_command}")
 
 
-def _json(written: Sequence[Path], notes: Sequence[str], next_command: str) -> str:
+def _render_json(written: Sequence[Path], notes: Sequence[str], next_command: str) -> str:
     document = {
         "schema_version": SCHEMA_VERSION,
         "verdict": "pass",
@@ -128,125 +128,129 @@ def _json(written: Sequence[Path], notes: Sequence[str], next_command: str) -> s
     return json.dumps(document, indent=2)
 
 
-def make(asked: Asked, env: Mapping[str, str], open_api: OpenApi, ask: Ask | None) -> Drafted:
+def generate_files(
+    options: InitOptions, env: Mapping[str, str], open_api: OpenApi, run_ansible: AnsibleRunner | None
+) -> GeneratedFiles:
     """Generate both files without writing them. Raises ConfigError.
 
     `run_ansible` is None if Ansible is not installed.
     """
-    login = _login(asked, env)
-    source = source_of(asked, env, ask)
-    api = api_of(asked, source, env, open_api)
-    draft, notes = _draft(asked, source, api, login, env)
-    text = inventory_text(draft)
-    read_back(draft, text, asked.out.absolute())
-    told = (*source.notes, *notes, *_left_to_do(draft, api), *_beside(asked.out))
+    login = _parse_login_options(options, env)
+    source = read_host_source(options, env, run_ansible)
+    api = query_api(options, source, env, open_api)
+    draft, notes = _build_draft(options, source, api, login, env)
+    text = render_inventory(draft)
+    validate_draft(draft, text, options.out.absolute())
+    all_notes = (*source.notes, *notes, *_list_manual_steps(draft, api), *_describe_vars_dirs(options.out))
     # Notes contain names from the API or from files, and are printed to a terminal.
-    return Drafted(text, settings_text(draft), tuple(map(escape_to_ascii, told)))
+    return GeneratedFiles(text, render_settings(draft), tuple(map(escape_to_ascii, all_notes)))
 
 
-def refuse_existing(folder: Path) -> None:
+def require_no_existing_files(folder: Path) -> None:
     """Raise ConfigError if either output file exists."""
-    there = [p for p in (folder / INVENTORY_NAME, folder / SETTINGS_NAME) if os.path.lexists(p)]
-    if there:
-        raise ConfigError(tuple(map(_exists, there)))
+    existing = [p for p in (folder / INVENTORY_NAME, folder / SETTINGS_NAME) if os.path.lexists(p)]
+    if existing:
+        raise ConfigError(tuple(map(_describe_existing_file, existing)))
 
 
-def publish(folder: Path, texts: Mapping[str, str]) -> tuple[Path, ...]:
+def write_new_files(folder: Path, texts: Mapping[str, str]) -> tuple[Path, ...]:
     """Create all files atomically, or none. Mode is 0600, as the source may be private. Raises ConfigError."""
-    drafts: dict[Path, Path] = {}
-    made: list[Path] = []
+    temp_files: dict[Path, Path] = {}
+    created: list[Path] = []
     try:
         folder.mkdir(parents=True, exist_ok=True)
         for name, text in texts.items():
-            drafts[folder / name] = _draft_file(folder / f".{name}.{os.getpid()}", text)
-        for path, draft in drafts.items():
-            _link(draft, path)
-            made.append(path)
+            temp_files[folder / name] = _write_temp_file(folder / f".{name}.{os.getpid()}", text)
+        for path, temp_file in temp_files.items():
+            _link_into_place(temp_file, path)
+            created.append(path)
     except BaseException as error:
-        _take_back(made, drafts)
+        _roll_back(created, temp_files)
         if isinstance(error, OSError):
-            told = f"{folder}: cannot be written: {error.strerror}: choose another directory with --out"
-            raise ConfigError((told,)) from error
+            message = f"{folder}: cannot be written: {error.strerror}: choose another directory with --out"
+            raise ConfigError((message,)) from error
         raise
     finally:
-        for draft in drafts.values():
-            draft.unlink(missing_ok=True)
-    return tuple(made)
+        for temp_file in temp_files.values():
+            temp_file.unlink(missing_ok=True)
+    return tuple(created)
 
 
-def _connect(login: KubeLogin) -> Kube:
+def _connect_to_api(login: KubeLogin) -> Kube:
     # Imported lazily: importing urllib3 opens a socket, and --offline must open none.
     from stressor.kube.client import connect_cluster
 
     return connect_cluster(login)
 
 
-def _login(asked: Asked, env: Mapping[str, str]) -> Mapping[str, object]:
+def _parse_login_options(options: InitOptions, env: Mapping[str, str]) -> Mapping[str, object]:
     """Convert the login options to inventory variables for all hosts."""
-    key = None if asked.key is None else absolute(asked.key)
-    if key is not None and not Path(_home(key, env)).is_file():
-        raise ConfigError((f"--key {asked.key}: no such file",))
-    return readable(
+    key = None if options.key is None else make_path_absolute(options.key)
+    if key is not None and not Path(_expand_home(key, env)).is_file():
+        raise ConfigError((f"--key {options.key}: no such file",))
+    return parse_as_variables(
         (
-            ("--user", "ansible_user", asked.user),
-            ("--become", "ansible_become", asked.become),
+            ("--user", "ansible_user", options.user),
+            ("--become", "ansible_become", options.become),
             ("--key", "ansible_ssh_private_key_file", key),
         )
     )
 
 
-def _home(path: str, env: Mapping[str, str]) -> str:
+def _expand_home(path: str, env: Mapping[str, str]) -> str:
     home = env.get("HOME")
     return home + path[1:] if home and path.startswith("~/") else os.path.expanduser(path)
 
 
-def _draft(
-    asked: Asked, source: Source, api: Api, login: Mapping[str, object], env: Mapping[str, str]
-) -> tuple[Draft, tuple[str, ...]]:
+def _build_draft(
+    options: InitOptions, source: HostSource, api: ApiDiscovery, login: Mapping[str, object], env: Mapping[str, str]
+) -> tuple[InventoryDraft, tuple[str, ...]]:
     """Combine all sources into a draft, with notes on how hosts match nodes."""
-    described = source.hosts if source.hosts is not None else described_nodes(api.nodes or ())
-    distro, distro_reason = distro_of_nodes(asked.distro, api.nodes, is_kubespray=source.is_kubespray)
-    joined = join(described, api.nodes, distro, keep_all=source.keep_all)
-    files = tuple(known_hosts(env))
-    hosts = tuple(with_trust(host, files) for host in joined.hosts)
-    uid, uid_problem = pin_of(source, api)
-    cluster, cluster_note = _name(asked, source, api, uid)
-    left_out = (note for note in joined.notes if note.startswith(_LEFT_OUT))
-    draft = Draft(
+    entries = source.hosts if source.hosts is not None else convert_nodes_to_entries(api.nodes or ())
+    distro, distro_reason = detect_distro(options.distro, api.nodes, is_kubespray=source.is_kubespray)
+    matched = match_hosts_to_nodes(entries, api.nodes, distro, keep_all=source.keep_all)
+    files = tuple(read_known_hosts_files(env))
+    hosts = tuple(add_known_host_key(host, files) for host in matched.hosts)
+    uid, uid_problem = resolve_cluster_uid(source, api)
+    cluster, cluster_note = _choose_cluster_name(options, source, api, uid)
+    omitted = (note for note in matched.notes if note.startswith(_OMITTED_PREFIX))
+    draft = InventoryDraft(
         cluster=cluster,
         hosts=hosts,
-        sources=(*source.shown, *_shown(api)),
+        sources=(*source.labels, *_describe_api_source(api)),
         cluster_note=cluster_note,
         login=login,
-        carried=source.cluster,
+        cluster_variables=source.cluster,
         kubeconfig=api.path,
         context=api.context,
         uid=uid,
         uid_problem=uid_problem,
         distro=distro,
         distro_reason=distro_reason,
-        api_port=api.port(hosts),
-        unlisted=joined.unlisted,
-        left_out=(*source.notes, *left_out),
+        api_port=api.guess_apiserver_port(hosts),
+        unlisted=matched.unlisted,
+        omissions=(*source.notes, *omitted),
     )
-    return draft, (*joined.notes, *describe_authorities(hosts, files))
+    return draft, (*matched.notes, *describe_authorities(hosts, files))
 
 
-def _name(asked: Asked, source: Source, api: Api, uid: str | None) -> tuple[str, str]:
-    told = source.cluster.get("stressor_cluster")
-    if asked.cluster is None and told is None:
-        return cluster_name(api.kubeconfig.cluster.name if api.kubeconfig else None, uid)
-    typed = readable((("--cluster", "stressor_cluster", asked.cluster),))
-    return str(typed.get("stressor_cluster", told)), ""
+def _choose_cluster_name(
+    options: InitOptions, source: HostSource, api: ApiDiscovery, uid: str | None
+) -> tuple[str, str]:
+    source_name = source.cluster.get("stressor_cluster")
+    if options.cluster is None and source_name is None:
+        return derive_cluster_name(api.kubeconfig.cluster.name if api.kubeconfig else None, uid)
+    from_option = parse_as_variables((("--cluster", "stressor_cluster", options.cluster),))
+    return str(from_option.get("stressor_cluster", source_name)), ""
 
 
-def _shown(api: Api) -> Iterator[str]:
+def _describe_api_source(api: ApiDiscovery) -> Iterator[str]:
     if api.kubeconfig is not None:
-        where = f"context {api.kubeconfig.context.name} of {', '.join(api.kubeconfig.paths)}"
-        yield f"{where} and its API" if api.nodes is not None else where
+        source = f"context {api.kubeconfig.context.name} of {', '.join(api.kubeconfig.paths)}"
+        yield f"{source} and its API" if api.nodes is not None else source
 
 
-def _left_to_do(draft: Draft, api: Api) -> Iterator[str]:
+def _list_manual_steps(draft: InventoryDraft, api: ApiDiscovery) -> Iterator[str]:
     """Yield what could not be determined, and the variable to set for it."""
     if draft.uid is None:
         yield f"cluster UID not pinned: {draft.uid_problem}: set stressor_cluster_uid"
@@ -258,8 +262,8 @@ def _left_to_do(draft: Draft, api: Api) -> Iterator[str]:
     if draft.distro is None and any(host.etcd for host in draft.hosts):
         yield f"{draft.distro_reason}: pass --distro, or set etcd_metrics_url and etcd_data_dir"
     guesses_url = any(h.etcd and "etcd_metrics_url" not in h.variables for h in draft.hosts)
-    if draft.distro is not None and guesses_url and LAYOUTS[draft.distro].caveat:
-        yield LAYOUTS[draft.distro].caveat
+    if draft.distro is not None and guesses_url and ETCD_DEFAULTS[draft.distro].caveat:
+        yield ETCD_DEFAULTS[draft.distro].caveat
     if draft.unwatched_bystanders:
         names = ", ".join(host.name for host in draft.unwatched_bystanders)
         yield f"no gate would read the etcd of {names}: set etcd_metrics_url or stressor_etcd_none"
@@ -267,21 +271,21 @@ def _left_to_do(draft: Draft, api: Api) -> Iterator[str]:
         names = ", ".join(host.name for host in draft.untrusted)
         yield f"no trusted host key for {names}: read each fingerprint at the host's console:"
         yield "  ssh-keygen -lf /etc/ssh/ssh_host_ed25519_key.pub; then set stressor_host_key"
-    if draft.bystanders_asked:
+    if draft.needs_bystander_answer:
         yield "no bystanders declared: list hosts that share storage in `bystanders`, or set stressor_bystanders_none"
 
 
-def _beside(folder: Path) -> Iterator[str]:
-    for name in _BESIDE:
+def _describe_vars_dirs(folder: Path) -> Iterator[str]:
+    for name in _VARS_DIRS:
         if (folder / name).is_dir():
             yield f"{folder / name} will be read with the inventory, as in Ansible"
 
 
-def _exists(path: Path) -> str:
+def _describe_existing_file(path: Path) -> str:
     return f"{path}: already exists and is not overwritten: use --out FOLDER or --dry-run"
 
 
-def _draft_file(path: Path, text: str) -> Path:
+def _write_temp_file(path: Path, text: str) -> Path:
     flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC
     with open(os.open(path, flags, 0o600), "wb") as file:
         try:
@@ -294,17 +298,17 @@ def _draft_file(path: Path, text: str) -> Path:
     return path
 
 
-def _link(draft: Path, path: Path) -> None:
+def _link_into_place(temp_file: Path, path: Path) -> None:
     """Use a hard link, which unlike a rename fails if another process has just created `path`."""
     try:
-        os.link(draft, path)
+        os.link(temp_file, path)
     except FileExistsError as error:
-        raise ConfigError((_exists(path),)) from error
+        raise ConfigError((_describe_existing_file(path),)) from error
 
 
-def _take_back(made: Sequence[Path], drafts: Mapping[Path, Path]) -> None:
+def _roll_back(created: Sequence[Path], temp_files: Mapping[Path, Path]) -> None:
     """Remove the created files, unless they have been replaced since."""
-    for path in made:
+    for path in created:
         with suppress(OSError):
-            if path.samefile(drafts[path]):
+            if path.samefile(temp_files[path]):
                 path.unlink()

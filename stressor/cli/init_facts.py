@@ -10,16 +10,16 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 from stressor import userfile
-from stressor.config.adoption import Chosen, adopt
-from stressor.config.ansible_inventory import Ask, read_foreign_groups
-from stressor.config.distros import API_PORT, DISTROS_BY_NAME, detect_node_os, distro_of
+from stressor.config.adoption import GroupOverrides, import_ansible_inventory
+from stressor.config.ansible_inventory import AnsibleRunner, read_foreign_groups
+from stressor.config.distros import API_PORT, DISTROS_BY_NAME, detect_distro_from_versions, detect_node_os
 from stressor.config.draft_hosts import DraftHost
-from stressor.config.draft_trust import KnownHosts
-from stressor.config.draft_values import readable
-from stressor.config.hostlist import Described, describe_ambiguous_users, parse_hosts
+from stressor.config.draft_trust import KnownHostsFile
+from stressor.config.draft_values import parse_as_variables
+from stressor.config.hostlist import HostEntry, describe_ambiguous_users, parse_hosts
 from stressor.config.kubeconfig import Kubeconfig, load_kubeconfig
 from stressor.config.login import build_login
-from stressor.config.values import cluster_uid
+from stressor.config.values import parse_cluster_uid
 from stressor.core.member import Distro
 from stressor.errors import ConfigError, KubeError
 from stressor.kube.base import Kube, NodeFacts
@@ -35,7 +35,7 @@ OpenApi = Callable[[KubeLogin], Kube]
 
 
 @dataclass(frozen=True, slots=True)
-class Asked:
+class InitOptions:
     """Options of `stressor init`."""
 
     kubeconfig: str | None = None
@@ -56,22 +56,22 @@ class Asked:
 
 
 @dataclass(frozen=True, slots=True)
-class Source:
+class HostSource:
     """Hosts read from a file. `hosts` is None to use the API's nodes.
 
     `cluster` holds the source's cluster variables. `keep_all` makes a host without a role an error.
     """
 
-    hosts: tuple[Described, ...] | None
+    hosts: tuple[HostEntry, ...] | None
     cluster: Mapping[str, object] = field(default_factory=dict)
     notes: tuple[str, ...] = ()
-    shown: tuple[str, ...] = ()
+    labels: tuple[str, ...] = ()
     keep_all: bool = True
     is_kubespray: bool = False
 
 
 @dataclass(frozen=True, slots=True)
-class Api:
+class ApiDiscovery:
     """What the kubeconfig and the API returned. If `nodes` or `uid` is None, `problem` says why."""
 
     kubeconfig: Kubeconfig | None = None
@@ -89,107 +89,107 @@ class Api:
     def context(self) -> str | None:
         return self.kubeconfig.context.name if self.kubeconfig else None
 
-    def port(self, hosts: Sequence[DraftHost]) -> int:
+    def guess_apiserver_port(self, hosts: Sequence[DraftHost]) -> int:
         """Return the kubeconfig's port if its server is one of the hosts, otherwise the default."""
         try:
             parts = urlsplit(self.kubeconfig.cluster.server if self.kubeconfig else "")
-            own = any(parts.hostname == host.address for host in hosts)
-            return (parts.port or 443) if own else API_PORT
+            is_cluster_host = any(parts.hostname == host.address for host in hosts)
+            return (parts.port or 443) if is_cluster_host else API_PORT
         except ValueError:
             return API_PORT
 
 
-def source_of(asked: Asked, env: Mapping[str, str], ask: Ask | None) -> Source:
+def read_host_source(options: InitOptions, env: Mapping[str, str], run_ansible: AnsibleRunner | None) -> HostSource:
     """Read the hosts from the selected source. Raises ConfigError."""
-    given = {
-        "--hosts": asked.hosts is not None,
-        "--from-ansible": asked.from_ansible is not None,
-        "--from-lab": asked.from_lab,
+    is_set = {
+        "--hosts": options.hosts is not None,
+        "--from-ansible": options.from_ansible is not None,
+        "--from-lab": options.from_lab,
     }
-    named = [option for option, is_given in given.items() if is_given]
-    if len(named) > 1:
-        raise ConfigError((f"{' and '.join(named)}: choose one source of hosts",))
-    chosen = Chosen(asked.control_plane_group, asked.worker_group)
-    if chosen != Chosen() and asked.from_ansible is None:
+    selected = [option for option, is_given in is_set.items() if is_given]
+    if len(selected) > 1:
+        raise ConfigError((f"{' and '.join(selected)}: choose one source of hosts",))
+    overrides = GroupOverrides(options.control_plane_group, options.worker_group)
+    if overrides != GroupOverrides() and options.from_ansible is None:
         raise ConfigError(("--control-plane-group and --worker-group need --from-ansible FILE",))
-    if asked.hosts is not None:
-        hosts = parse_hosts(str(asked.hosts), userfile.load_text(asked.hosts))
-        return Source(hosts, notes=describe_ambiguous_users(hosts), shown=(str(asked.hosts),))
-    if asked.from_ansible is not None:
-        return _adopted(asked.from_ansible, ask, chosen)
-    if asked.from_lab:
-        return _adopted(_lab(env), ask, chosen)
-    if asked.offline:
-        told = "no hosts: pass --hosts FILE or --from-ansible FILE, or drop --offline"
-        raise ConfigError((told,))
-    return Source(None)
+    if options.hosts is not None:
+        hosts = parse_hosts(str(options.hosts), userfile.load_text(options.hosts))
+        return HostSource(hosts, notes=describe_ambiguous_users(hosts), labels=(str(options.hosts),))
+    if options.from_ansible is not None:
+        return _import_ansible_source(options.from_ansible, run_ansible, overrides)
+    if options.from_lab:
+        return _import_ansible_source(_find_lab_inventory(env), run_ansible, overrides)
+    if options.offline:
+        message = "no hosts: pass --hosts FILE or --from-ansible FILE, or drop --offline"
+        raise ConfigError((message,))
+    return HostSource(None)
 
 
-def api_of(asked: Asked, source: Source, env: Mapping[str, str], open_api: OpenApi) -> Api:
+def query_api(options: InitOptions, source: HostSource, env: Mapping[str, str], open_api: OpenApi) -> ApiDiscovery:
     """Read the kubeconfig and query the API.
 
     Raises ConfigError if an explicit kubeconfig is unusable, or if the API is the only host source and fails.
     """
     try:
-        kubeconfig = _kubeconfig(asked, source, env)
+        kubeconfig = _load_selected_kubeconfig(options, source, env)
     except ConfigError as error:
-        if source.hosts is None or asked.kubeconfig or asked.context:
+        if source.hosts is None or options.kubeconfig or options.context:
             raise
-        return Api(problem="; ".join(error.problems))
-    if asked.offline:
-        return Api(kubeconfig, problem="--offline: the API was not queried")
-    api = _answers(kubeconfig, open_api)
+        return ApiDiscovery(problem="; ".join(error.problems))
+    if options.offline:
+        return ApiDiscovery(kubeconfig, problem="--offline: the API was not queried")
+    api = _fetch_nodes_and_uid(kubeconfig, open_api)
     if source.hosts is None and not api.nodes:
-        told = api.problem or "the API returned no nodes"
-        raise ConfigError((f"no hosts: {told}: list them with --hosts FILE",))
+        problem = api.problem or "the API returned no nodes"
+        raise ConfigError((f"no hosts: {problem}: list them with --hosts FILE",))
     return api
 
 
-def pin_of(source: Source, api: Api) -> tuple[str | None, str]:
+def resolve_cluster_uid(source: HostSource, api: ApiDiscovery) -> tuple[str | None, str]:
     """Return the cluster UID, or None and a reason. Raises ConfigError if the source pins another UID."""
-    told = source.cluster.get("stressor_cluster_uid")
-    if told is not None and api.uid is not None and told != api.uid:
+    pinned = source.cluster.get("stressor_cluster_uid")
+    if pinned is not None and api.uid is not None and pinned != api.uid:
         raise ConfigError(
             (
-                f"{', '.join(source.shown)}: stressor_cluster_uid is {told}, but the API reports "
+                f"{', '.join(source.labels)}: stressor_cluster_uid is {pinned}, but the API reports "
                 f"{api.uid}: select the cluster with --kubeconfig or --context",
             )
         )
-    found = api.uid or (None if told is None else str(told))
-    return found, "" if found else api.problem
+    uid = api.uid or (None if pinned is None else str(pinned))
+    return uid, "" if uid else api.problem
 
 
-def distro_of_nodes(
-    asked: str | None, nodes: Sequence[NodeFacts] | None, *, is_kubespray: bool = False
+def detect_distro(
+    distro_option: str | None, nodes: Sequence[NodeFacts] | None, *, is_kubespray: bool = False
 ) -> tuple[Distro | None, str]:
     """Return the distribution, or None, and the evidence."""
-    if asked is not None:
-        return DISTROS_BY_NAME[asked], "--distro"
+    if distro_option is not None:
+        return DISTROS_BY_NAME[distro_option], "--distro"
     if by_os := detect_node_os(nodes or ()):
         return by_os
-    found = distro_of(node.kubelet_version for node in nodes or ())
-    if is_kubespray and (not nodes or found is Distro.KUBEADM):
+    distro = detect_distro_from_versions(node.kubelet_version for node in nodes or ())
+    if is_kubespray and (not nodes or distro is Distro.KUBEADM):
         return DISTROS_BY_NAME["kubespray"], "the inventory has kubespray's groups"
     if not nodes:
         return None, "the distribution is unknown because no nodes were read"
     versions = ", ".join(sorted({node.kubelet_version or "unknown" for node in nodes}))
-    if found is None:
+    if distro is None:
         return None, f"the kubelet versions ({versions}) do not identify a distribution"
-    return found, f"kubelet {versions}"
+    return distro, f"kubelet {versions}"
 
 
-def known_hosts(env: Mapping[str, str]) -> Iterator[KnownHosts]:
+def read_known_hosts_files(env: Mapping[str, str]) -> Iterator[KnownHostsFile]:
     """Yield the user's and the system's known_hosts files, if readable."""
     home = env.get("HOME")
-    places = [("~/.ssh/known_hosts", f"{home}/.ssh/known_hosts")] if home else []
-    for shown, path in (*places, (_GLOBAL_KNOWN_HOSTS, _GLOBAL_KNOWN_HOSTS)):
+    user_files = [("~/.ssh/known_hosts", f"{home}/.ssh/known_hosts")] if home else []
+    for display_path, path in (*user_files, (_GLOBAL_KNOWN_HOSTS, _GLOBAL_KNOWN_HOSTS)):
         try:
-            yield KnownHosts(shown, userfile.decode_text(userfile.read_bytes(path), "replace"))
+            yield KnownHostsFile(display_path, userfile.decode_text(userfile.read_bytes(path), "replace"))
         except OSError:
             continue
 
 
-def _lab(env: Mapping[str, str]) -> Path:
+def _find_lab_inventory(env: Mapping[str, str]) -> Path:
     # This package must not import the lab. A test checks that the two paths agree.
     path = get_state_dir(env) / "lab" / "inventory.yaml"
     if not path.exists():
@@ -197,30 +197,32 @@ def _lab(env: Mapping[str, str]) -> Path:
     return path
 
 
-def _adopted(path: Path, ask: Ask | None, chosen: Chosen) -> Source:
-    found = adopt(path, read_foreign_groups(path, ask), chosen)
-    return Source(
-        found.hosts,
-        found.cluster,
-        found.notes,
+def _import_ansible_source(path: Path, run_ansible: AnsibleRunner | None, overrides: GroupOverrides) -> HostSource:
+    imported = import_ansible_inventory(path, read_foreign_groups(path, run_ansible), overrides)
+    return HostSource(
+        imported.hosts,
+        imported.cluster,
+        imported.notes,
         (str(path),),
         keep_all=False,
-        is_kubespray=found.is_kubespray,
+        is_kubespray=imported.is_kubespray,
     )
 
 
-def _kubeconfig(asked: Asked, source: Source, env: Mapping[str, str]) -> Kubeconfig:
-    told = source.cluster.get("stressor_kubeconfig")
-    path = asked.kubeconfig or (None if told is None else os.path.expanduser(str(told)))
+def _load_selected_kubeconfig(options: InitOptions, source: HostSource, env: Mapping[str, str]) -> Kubeconfig:
+    source_path = source.cluster.get("stressor_kubeconfig")
+    path = options.kubeconfig or (None if source_path is None else os.path.expanduser(str(source_path)))
     # The source's context does not apply to another kubeconfig.
-    own = None if asked.kubeconfig else source.cluster.get("stressor_context")
-    context = asked.context or (None if own is None else str(own))
-    found = load_kubeconfig(path, env, context=context)
-    readable((f"{found.context.defined_at}: context", "stressor_context", name) for name in (found.context.name,))
-    return found
+    source_context = None if options.kubeconfig else source.cluster.get("stressor_context")
+    context = options.context or (None if source_context is None else str(source_context))
+    kubeconfig = load_kubeconfig(path, env, context=context)
+    parse_as_variables(
+        (f"{kubeconfig.context.defined_at}: context", "stressor_context", name) for name in (kubeconfig.context.name,)
+    )
+    return kubeconfig
 
 
-def _answers(kubeconfig: Kubeconfig, open_api: OpenApi) -> Api:
+def _fetch_nodes_and_uid(kubeconfig: Kubeconfig, open_api: OpenApi) -> ApiDiscovery:
     """Request nodes and UID separately, because RBAC may allow only one of them."""
     problems: list[str] = []
     uid: str | None = None
@@ -228,13 +230,13 @@ def _answers(kubeconfig: Kubeconfig, open_api: OpenApi) -> Api:
     try:
         kube = open_api(build_login(kubeconfig))
     except (ConfigError, KubeError) as error:
-        return Api(kubeconfig, problem=f"the API request failed ({error})")
+        return ApiDiscovery(kubeconfig, problem=f"the API request failed ({error})")
     try:
         nodes = kube.list_nodes(deadline_s=API_DEADLINE_S)
     except KubeError as error:
         problems.append(f"the API request failed ({error})")
     try:
-        uid = cluster_uid(kube.get_cluster_uid(deadline_s=API_DEADLINE_S))
+        uid = parse_cluster_uid(kube.get_cluster_uid(deadline_s=API_DEADLINE_S))
     except (KubeError, ValueError) as error:
         problems.append(f"the API request failed ({error})")
-    return Api(kubeconfig, nodes, uid, "; ".join(dict.fromkeys(problems)))
+    return ApiDiscovery(kubeconfig, nodes, uid, "; ".join(dict.fromkeys(problems)))

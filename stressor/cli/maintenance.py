@@ -25,7 +25,7 @@ from stressor.cli.psi_cluster import open_pinned_cluster
 from stressor.cli.psi_options import RebootOptions
 from stressor.cli.wiring_etcd import connect_host, create_diagnoser
 from stressor.cli.wiring_ssh import describe_origin, get_user_name
-from stressor.config.settings import settings
+from stressor.config.settings import load_settings
 from stressor.core import events as ev
 from stressor.core.reboots import BootLoader, BootState
 from stressor.engine.clock import BootClock
@@ -106,7 +106,7 @@ def open_maintenance_context(
 
     Raises ConfigError, or Refused if the API cannot confirm the cluster's identity.
     """
-    resolved = settings(os.environ, inventory_flag=options.inventory)
+    resolved = load_settings(os.environ, inventory_flag=options.inventory)
     inventory = open_inventory(resolved.inventory_path)
     if options.confirm not in (None, inventory.cluster):
         raise ConfigError((f"--confirm {options.confirm}: the cluster is {inventory.cluster}",))

@@ -165,7 +165,7 @@ def export_nightly_metrics(path: Path, outcome: ChildRunResult, nightly: Nightly
 
 def _build_logging_env() -> dict[str, str]:
     """Pass the global logging options to the child as environment variables."""
-    given = {key: value for key, value in logs.given().items() if value is not None}
+    given = {key: value for key, value in logs.get_global_flags().items() if value is not None}
     return {f"STRESSOR_{key.upper()}": str(value) for key, value in given.items()}
 
 

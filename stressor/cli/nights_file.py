@@ -10,15 +10,15 @@ from stressor.core.nights import HistoryRun, MetricSeries, RunHistory
 from stressor.errors import ConfigError
 from stressor.tables.layout import (
     REQUIRED,
-    Layout,
+    TableLayout,
     detect_layout,
     get_time_cells,
     list_unread_measurements,
 )
-from stressor.tables.model import Cell, Problem, Row, Table, TableError, quote
+from stressor.tables.model import Cell, Row, Table, TableError, TableProblem, quote_value
 from stressor.tables.numbers import DecimalMark, is_missing, list_readings, parse_numbers
 from stressor.tables.parse import parse_table
-from stressor.tables.runs import Measurement, RunRows, merge_runs
+from stressor.tables.runs import MetricCell, RunRows, merge_runs
 from stressor.tables.times import parse_times
 
 MAX_ERRORS = 20
@@ -52,7 +52,7 @@ class HistoryFile:
 def parse_history(text: str, name: str, defaults: DetectionRules, options: ReadOptions = ReadOptions()) -> HistoryFile:
     """Parse the text of the file `name`. `defaults` apply to metrics without rules in the file.
     Raises ConfigError with each error and its line."""
-    problems: list[Problem] = []
+    problems: list[TableProblem] = []
     try:
         table = parse_table(text, REQUIRED)
         problems += table.problems
@@ -62,7 +62,7 @@ def parse_history(text: str, name: str, defaults: DetectionRules, options: ReadO
                 return result
     except TableError as error:
         problems.append(error.problem)
-    raise _build_error(name, problems or [Problem(0, "has no measurements. Add at least one row")])
+    raise _build_error(name, problems or [TableProblem(0, "has no measurements. Add at least one row")])
 
 
 def parse_time(text: str) -> float:
@@ -70,9 +70,9 @@ def parse_time(text: str) -> float:
     try:
         (at_s,) = parse_times([Cell(0, text)]).values
     except TableError as error:
-        raise ValueError(f"time {quote(text)} is ambiguous. Write it like 2026-03-17") from error
+        raise ValueError(f"time {quote_value(text)} is ambiguous. Write it like 2026-03-17") from error
     if at_s is None:
-        raise ValueError(f"time {quote(text)} is not a date. Write it like 2026-03-17")
+        raise ValueError(f"time {quote_value(text)} is not a date. Write it like 2026-03-17")
     return at_s
 
 
@@ -80,24 +80,24 @@ def parse_precision(value: object) -> float:
     """Return the smallest difference that counts. Raises ValueError."""
     readings = list_readings(value)
     if len(set(readings.values())) > 1 and "," in str(value):
-        raise ValueError(f"precision {quote(value)} is ambiguous. Write it without a comma")
+        raise ValueError(f"precision {quote_value(value)} is ambiguous. Write it without a comma")
     return _check_precision(next(iter(readings.values()), None), value)
 
 
 def parse_worse(value: object) -> WorseDirection:
     """Return the direction in which a metric gets worse. Raises ValueError."""
     if str(value).lower() not in tuple(WorseDirection):
-        raise ValueError(f"worse {quote(value)} is not valid. Use one of {', '.join(WorseDirection)}")
+        raise ValueError(f"worse {quote_value(value)} is not valid. Use one of {', '.join(WorseDirection)}")
     return WorseDirection(str(value).lower())
 
 
 def _check_precision(number: float | None, written: object) -> float:
     if number is None or not 0 <= number < math.inf:
-        raise ValueError(f"precision {quote(written)} is not valid. Use a number of 0 or more")
+        raise ValueError(f"precision {quote_value(written)} is not valid. Use a number of 0 or more")
     return number
 
 
-def _build_error(name: str, problems: Sequence[Problem]) -> ConfigError:
+def _build_error(name: str, problems: Sequence[TableProblem]) -> ConfigError:
     ordered = sorted(dict.fromkeys(problems), key=lambda problem: problem.line)
     messages = [f"{name}{f':{line}' if line else ''}: {text}" for line, text in ordered]
     if len(messages) > MAX_ERRORS:
@@ -106,7 +106,7 @@ def _build_error(name: str, problems: Sequence[Problem]) -> ConfigError:
 
 
 def _build_history(
-    table: Table, defaults: DetectionRules, options: ReadOptions, problems: list[Problem]
+    table: Table, defaults: DetectionRules, options: ReadOptions, problems: list[TableProblem]
 ) -> HistoryFile:
     layout = detect_layout(table, options.metrics, options.labels)
     times = parse_times(get_time_cells(table, layout), options.time_format)
@@ -131,12 +131,12 @@ def _build_history(
             if at_s is not None and measured:
                 builder.add_row(row, at_s, measured, precision)
         except ValueError as error:
-            problems.append(Problem(row.line, str(error)))
+            problems.append(TableProblem(row.line, str(error)))
     warnings = (
         *numbers.warnings[:MAX_ERRORS],
         *_suggest_worse_column(table, layout),
         *(
-            f"column {quote(name)} is read as a label, and is not evaluated. If it is a metric, "
+            f"column {quote_value(name)} is read as a label, and is not evaluated. If it is a metric, "
             "write plain numbers without units; otherwise pass it as --label"
             for name in list_unread_measurements(table, layout)
             if name not in options.labels
@@ -145,23 +145,23 @@ def _build_history(
     return HistoryFile(builder.build(defaults), layout.labels, warnings, times.is_calendar)
 
 
-def _list_metrics(row: Row, layout: Layout, problems: list[Problem]) -> tuple[str, ...]:
+def _list_metrics(row: Row, layout: TableLayout, problems: list[TableProblem]) -> tuple[str, ...]:
     """Return the metrics that a row has a cell for."""
     if layout.metric is None:
         return tuple(name for name in layout.values if name in row.cells) or layout.values
     metric, (column,) = row.cells.get(layout.metric), layout.values
     if not isinstance(metric, str) or not metric:
-        problems.append(Problem(row.line, "the row has no metric name. Write it as text"))
+        problems.append(TableProblem(row.line, "the row has no metric name. Write it as text"))
     elif column not in row.cells:
-        problems.append(Problem(row.line, "the row has no `value`. Write null if not measured"))
+        problems.append(TableProblem(row.line, "the row has no `value`. Write null if not measured"))
     else:
         return (metric,)
     return ()
 
 
-def _suggest_worse_column(table: Table, layout: Layout) -> list[str]:
+def _suggest_worse_column(table: Table, layout: TableLayout) -> list[str]:
     return [
-        f"column {quote(name)} is read as a label. If it says which way is worse, name it `worse`"
+        f"column {quote_value(name)} is read as a label. If it says which way is worse, name it `worse`"
         for name in layout.labels
         if layout.worse is None
         and all(str(cell.value).lower() in tuple(WorseDirection) for cell in table.get_cells(name))
@@ -177,7 +177,7 @@ def _get_text(row: Row, column: str | None) -> str:
 class _HistoryBuilder:
     """Collects rows by time, and rules by metric."""
 
-    layout: Layout
+    layout: TableLayout
     parts: dict[float, RunRows] = field(default_factory=dict)
     metrics: dict[str, None] = field(default_factory=dict)
     precisions: dict[str, float] = field(default_factory=dict)
@@ -207,7 +207,7 @@ class _HistoryBuilder:
                 f"line {part.line} has the same time, but another `run` or `build_url`. Give each run its own time"
             )
         for metric, value in values.items():
-            part.measurements[metric] = Measurement(row.line, value, labels)
+            part.measurements[metric] = MetricCell(row.line, value, labels)
             self.metrics[metric] = None
 
     def build(self, defaults: DetectionRules) -> RunHistory:
@@ -221,7 +221,7 @@ class _HistoryBuilder:
         )
 
     def _build_metric(self, name: str, runs: Sequence[RunRows], defaults: DetectionRules) -> MetricSeries:
-        absent = Measurement(0, None, {})
+        absent = MetricCell(0, None, {})
         measurements = [run.measurements.get(name, absent) for run in runs]
         values = [math.nan if item.value is None else item.value for item in measurements]
         return MetricSeries(
@@ -240,15 +240,15 @@ def _set_rule(rules: dict[str, T], metrics: Mapping[str, object], value: T, colu
     for metric in metrics:
         if rules.setdefault(metric, value) != value:
             raise ValueError(
-                f"{column} of {quote(metric)} is {value} here and {rules[metric]} in an earlier "
+                f"{column} of {quote_value(metric)} is {value} here and {rules[metric]} in an earlier "
                 "row. Use one value per metric"
             )
 
 
-def _explain_duplicate(metric: str, first: Measurement, labels: Mapping[str, str]) -> str:
-    message = f"{quote(metric)} already has a value for this time, on line {first.line}"
+def _explain_duplicate(metric: str, first: MetricCell, labels: Mapping[str, str]) -> str:
+    message = f"{quote_value(metric)} already has a value for this time, on line {first.line}"
     for column, label in labels.items():
         if label != first.labels[column]:
-            advice = f"Use one file per {quote(column)}, or make it part of the metric's name"
-            return f"{message}, with another {quote(column)}. {advice}"
+            advice = f"Use one file per {quote_value(column)}, or make it part of the metric's name"
+            return f"{message}, with another {quote_value(column)}. {advice}"
     return f"{message}. Remove one, or add the time of day or a column `metric`"

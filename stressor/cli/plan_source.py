@@ -19,7 +19,7 @@ from stressor.cli.server_checks import fetch_cluster_state
 from stressor.config.layers import ELECTION_TIMEOUT_S
 from stressor.config.phases import load_suite
 from stressor.config.planfile import PlanFile, is_plan_file, read_plan
-from stressor.config.settings import Settings, settings
+from stressor.config.settings import Settings, load_settings
 from stressor.core.drift import (
     PlanDifference,
     PlanInputs,
@@ -190,7 +190,7 @@ def _load_plan_settings(options: PlanOptions, env: Mapping[str, str]) -> Setting
         "image": options.image,
         "election_timeout": options.election_timeout_s,
     }
-    return settings(env, flags=given)
+    return load_settings(env, flags=given)
 
 
 def _load_saved_plan(

@@ -17,7 +17,7 @@ from stressor.cli.output import output_option_with
 from stressor.cli.phase_file_argument import PHASE_FILE
 from stressor.cli.plan_source import PlanOptions, load_plan_source
 from stressor.config.layers import ELECTION_TIMEOUT_S
-from stressor.config.settings import settings
+from stressor.config.settings import load_settings
 from stressor.engine.abort_script import list_manual_abort_commands
 from stressor.engine.lifeline_update import publish_lifeline
 from stressor.errors import ConfigError
@@ -123,7 +123,7 @@ def _load_target(
         if phases is not None:
             raise ConfigError(("--phases needs a phase file: add PHASEFILE to the command",))
         given = {"election_timeout": election_timeout}
-        config = settings(os.environ, inventory_flag=inventory, flags=given)
+        config = load_settings(os.environ, inventory_flag=inventory, flags=given)
         hosts = open_inventory(config.inventory_path)
         return _PreflightTarget(hosts, config.election_timeout_s, notes=config.notes)
     options = PlanOptions(inventory, election_timeout_s=election_timeout, phases=phases)

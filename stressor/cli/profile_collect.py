@@ -13,7 +13,7 @@ from stressor.cli.clusters import load_inventory_credentials
 from stressor.cli.inventories import open_inventory
 from stressor.cli.profile_when import find_active_run, wait_for_phase_load
 from stressor.cli.psi_cluster import open_pinned_cluster
-from stressor.config.settings import settings
+from stressor.config.settings import load_settings
 from stressor.config.yamlfile import did_you_mean
 from stressor.engine import profile_folder
 from stressor.engine.api_page import ApiAccess, build_api_access
@@ -64,7 +64,7 @@ def collect_profiles(inventory: str | None, options: CollectOptions) -> CollectR
 
     Raises ConfigError, or Refused while a run is being stopped.
     """
-    hosts = open_inventory(settings(os.environ, inventory_flag=inventory).inventory_path)
+    hosts = open_inventory(load_settings(os.environ, inventory_flag=inventory).inventory_path)
     selected, state = _resolve_targets(hosts, options), get_state_dir(os.environ)
     root = profile_folder.get_profiles_root(state, hosts.cluster).absolute()
     _create_root_dir(root)

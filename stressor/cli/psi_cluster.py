@@ -6,7 +6,7 @@ from stressor.cli.clusters import open_cluster
 from stressor.cli.inventories import open_inventory
 from stressor.config.kubeconfig import load_kubeconfig
 from stressor.config.login import build_login
-from stressor.config.settings import resolve, settings
+from stressor.config.settings import load_settings, resolve_settings
 from stressor.core.psi_cost import NodeCgroups
 from stressor.core.psi_status import NodePsiStatus
 from stressor.engine.cadvisor import count_node_cgroups
@@ -39,7 +39,7 @@ def collect_inventory_statuses(inventory: str | None, timeout_s: float) -> tuple
 
     If the API is unavailable, the kubelet part of each status is unknown.
     """
-    hosts = open_inventory(settings(os.environ, inventory_flag=inventory).inventory_path)
+    hosts = open_inventory(load_settings(os.environ, inventory_flag=inventory).inventory_path)
     node_hosts = [h for h in hosts.hosts if Role.BYSTANDER not in h.roles and not h.is_dedicated_etcd]
     kube: Kube | str
     try:
@@ -53,7 +53,7 @@ def collect_inventory_statuses(inventory: str | None, timeout_s: float) -> tuple
 
 def _open_selected_cluster(selection: ClusterSelection) -> Kube:
     """Use an explicit kubeconfig, else the inventory's, else kubectl's default."""
-    path = resolve(os.environ, flags={"inventory": selection.inventory}).given("inventory").value
+    path = resolve_settings(os.environ, flags={"inventory": selection.inventory}).get_effective("inventory").value
     if selection.kubeconfig or selection.context or path is None:
         kubeconfig = load_kubeconfig(selection.kubeconfig, os.environ, context=selection.context)
         return connect_cluster(build_login(kubeconfig))

@@ -14,7 +14,7 @@ from stressor.cli.identity import verify_cluster_identity
 from stressor.cli.inventories import open_inventory
 from stressor.cli.output import output_option
 from stressor.cli.protection import refuse_protected
-from stressor.config.settings import settings
+from stressor.config.settings import load_settings
 from stressor.core.nodes import match_nodes
 from stressor.core.pulls import ImageState
 from stressor.engine.clock import BootClock
@@ -47,7 +47,7 @@ def pull(inventory: str | None, image: str | None, host: tuple[str, ...], timeou
     Example:
       stressor pull --host worker-1
     """
-    config = settings(os.environ, inventory_flag=inventory, flags={})
+    config = load_settings(os.environ, inventory_flag=inventory, flags={})
     cluster_inventory = open_inventory(config.inventory_path)
     refuse_protected(cluster_inventory.cluster, cluster_inventory.hosts)
     image = image or cluster_inventory.load_image

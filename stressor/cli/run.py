@@ -41,7 +41,7 @@ from stressor.cli.resuming import build_resume_command, resume_run
 from stressor.cli.setups import ConfigCollector
 from stressor.config.layers import ELECTION_TIMEOUT_S
 from stressor.config.login import build_login
-from stressor.config.settings import resolve
+from stressor.config.settings import resolve_settings
 from stressor.core import placement
 from stressor.core.effects import Finish
 from stressor.core.needs import ResumedRun
@@ -152,7 +152,9 @@ def _execute_with_display(
         if not plain and is_interactive_terminal(sys.stderr, os.environ):
             journal = get_journal_path(get_state_dir(os.environ), request.plan.run)
             screen = stack.enter_context(open_live_screen(journal, screen))
-        log = stack.enter_context(logs.start(resolve(os.environ, flags=logs.given()), screen))
+        log = stack.enter_context(
+            logs.start_logging(resolve_settings(os.environ, flags=logs.get_global_flags()), screen)
+        )
         return wiring.execute_run(replace(request, screen=screen, log=log))
 
 

@@ -8,7 +8,7 @@ from pathlib import Path
 import click
 
 from stressor.cli import queried_file
-from stressor.config.settings import resolve
+from stressor.config.settings import resolve_settings
 from stressor.core.past import StoredRun
 from stressor.core.queried import add_query_results
 from stressor.errors import ConfigError, JournalError
@@ -25,8 +25,8 @@ store_option = click.option(
 
 def resolve_store_location(option: str | None) -> str:
     """Resolve the location from the option, the environment or the config file."""
-    settings = resolve(os.environ, flags={"history": option})
-    return str(settings.given("history").value or settings.state_dir / "history.db")
+    settings = resolve_settings(os.environ, flags={"history": option})
+    return str(settings.get_effective("history").value or settings.state_dir / "history.db")
 
 
 @contextmanager

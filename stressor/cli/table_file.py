@@ -30,7 +30,7 @@ def read_table_text(file: str) -> str:
             content = userfile.read_stream(sys.stdin.buffer, userfile.MAX_DATA_BYTES)
         else:
             content = userfile.read_bytes(file, userfile.MAX_DATA_BYTES)
-        return _decode(file, content)
+        return _decode_table(file, content)
     except (OSError, UnicodeDecodeError) as error:
         raise ConfigError((userfile.describe_error(file, error),)) from error
 
@@ -40,7 +40,7 @@ def print_warning(file: str, message: str) -> None:
     click.echo(f"warning: {file}: {message}", err=True)
 
 
-def _decode(file: str, content: bytes) -> str:
+def _decode_table(file: str, content: bytes) -> str:
     for signature, advice in _BINARY_FORMATS.items():
         if content.startswith(signature):
             raise ConfigError((f"{file}: is {advice}",))

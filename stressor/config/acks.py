@@ -2,26 +2,26 @@
 
 from collections.abc import Iterator, Mapping
 
-from stressor.config.yamlfile import Document, Mistake, did_you_mean, refuse
+from stressor.config.yamlfile import FileError, YamlDocument, did_you_mean, raise_if_errors
 from stressor.core.tonight import Ack
-from stressor.tables.model import Cell, TableError, normalize_text, quote
+from stressor.tables.model import Cell, TableError, normalize_text, quote_value
 from stressor.tables.times import parse_times
 
 ACK_KEYS = ("metric", "run", "reason", "expires")
 
 
-def parse_acks(document: Document) -> tuple[Ack, ...]:
+def parse_acks(document: YamlDocument) -> tuple[Ack, ...]:
     """Parse entries that have all ACK_KEYS as text. An ack ends at 00:00 UTC on `expires`.
 
     Raises ConfigError with every error and its line.
     """
     entries = document.data if isinstance(document.data, list) else []
-    errors = [*document.mistakes]
+    errors = [*document.errors]
     if not isinstance(document.data, list):
-        errors.append(Mistake(1, f"expected a list of entries with {', '.join(ACK_KEYS)}"))
+        errors.append(FileError(1, f"expected a list of entries with {', '.join(ACK_KEYS)}"))
     for index, entry in enumerate(entries):
-        errors += (document.mistake((index, *location), text) for location, text in _validate_ack(entry))
-    refuse(document.path, errors)
+        errors += (document.make_error((index, *location), text) for location, text in _validate_ack(entry))
+    raise_if_errors(document.path, errors)
     return tuple(_build_ack(entry) for entry in entries)
 
 
@@ -57,8 +57,8 @@ def _parse_expiry(text: str) -> float:
     try:
         times = parse_times([Cell(0, text)])
     except TableError as error:
-        raise ValueError(f"{quote(text)} is ambiguous") from error
+        raise ValueError(f"{quote_value(text)} is ambiguous") from error
     (at_s,) = times.values
     if at_s is None or not times.is_calendar:
-        raise ValueError(f"{quote(text)} is not a date")
+        raise ValueError(f"{quote_value(text)} is not a date")
     return at_s

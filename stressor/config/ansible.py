@@ -8,15 +8,15 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from graphlib import CycleError, TopologicalSorter
 
-from stressor.config.yamlfile import Document, Mistake, Place, did_you_mean
+from stressor.config.yamlfile import FileError, YamlDocument, YamlPath, did_you_mean
 
-_PARTS = ("hosts", "vars", "children")
+_GROUP_KEYS = ("hosts", "vars", "children")
 _RANGE = re.compile(r"\[[^\]]*:[^\]]*\]")
 _PORT = re.compile(r"[^:]+:\d+")
 
 
 @dataclass(frozen=True, slots=True)
-class Variable:
+class InventoryVariable:
     """A variable's value and its line (0 if unknown)."""
 
     value: object
@@ -24,47 +24,47 @@ class Variable:
 
 
 @dataclass(slots=True)
-class Group:
+class InventoryGroup:
     """A group, merged from all of its definitions."""
 
     name: str
-    vars: dict[str, Variable] = field(default_factory=dict)
+    vars: dict[str, InventoryVariable] = field(default_factory=dict)
     hosts: list[str] = field(default_factory=list)
     children: list[str] = field(default_factory=list)
 
 
 @dataclass(slots=True)
-class Groups:
+class InventoryGroups:
     """All groups and hosts of an inventory.
 
     `host_lines` holds each host's first line, in order. File-level errors are reported at `top_line`.
     """
 
-    groups: dict[str, Group] = field(default_factory=dict)
+    groups: dict[str, InventoryGroup] = field(default_factory=dict)
     group_lines: dict[str, int] = field(default_factory=dict)
-    host_vars: dict[str, dict[str, Variable]] = field(default_factory=dict)
+    host_vars: dict[str, dict[str, InventoryVariable]] = field(default_factory=dict)
     host_lines: dict[str, int] = field(default_factory=dict)
-    mistakes: list[Mistake] = field(default_factory=list)
+    errors: list[FileError] = field(default_factory=list)
     top_line: int = 1
 
-    def members(self, name: str) -> frozenset[str]:
+    def list_members(self, name: str) -> frozenset[str]:
         """Return the hosts of a group and its descendants; empty for an unknown group."""
-        names = _reach(lambda n: self.groups[n].children if n in self.groups else (), (name,))
+        names = _find_reachable(lambda n: self.groups[n].children if n in self.groups else (), (name,))
         below = (self.groups[group] for group in names if group in self.groups)
         return frozenset[str]().union(*(group.hosts for group in below))
 
-    def variables(self, host: str) -> Mapping[str, Variable]:
+    def merge_variables(self, host: str) -> Mapping[str, InventoryVariable]:
         """Return the host's variables, merged with Ansible's precedence."""
-        merged: dict[str, Variable] = {}
+        merged: dict[str, InventoryVariable] = {}
         parents = self._index_parents()
-        above = _reach(parents.get, (g.name for g in self.groups.values() if host in g.hosts))
+        above = _find_reachable(parents.get, (g.name for g in self.groups.values() if host in g.hosts))
         depths = _measure_depths({name: parents[name] for name in above})
         for name in ("all", *sorted(above - {"all"}, key=lambda n: (depths[n], n))):
             merged.update(self.groups[name].vars if name in self.groups else {})
         merged.update(self.host_vars.get(host, {}))
         return merged
 
-    def cycle(self) -> str | None:
+    def find_cycle(self) -> str | None:
         """A group that is its own descendant, if there is one."""
         try:
             TopologicalSorter({g.name: g.children for g in self.groups.values()}).prepare()
@@ -105,23 +105,23 @@ def describe_unsafe_name(name: str) -> str | None:
     return None
 
 
-def read_groups(document: Document) -> Groups:
+def read_groups(document: YamlDocument) -> InventoryGroups:
     """Parse a document's groups, collecting structural errors in `errors`."""
-    found = Groups(mistakes=list(document.mistakes))
-    reading = _Reading(document, found)
+    groups = InventoryGroups(errors=list(document.errors))
+    parser = _GroupParser(document, groups)
     if isinstance(document.data, dict):
         for name, body in document.data.items():
-            reading.group(name, body, (name,))
+            parser.parse_group(name, body, (name,))
     else:
-        reading.wrong((), "an inventory must be a mapping of groups")
-    loop = found.cycle()
+        parser.add_error((), "an inventory must be a mapping of groups")
+    loop = groups.find_cycle()
     if loop is not None:
-        found.mistakes.append(Mistake(found.group_lines[loop], f"group `{loop}` is a child of itself"))
-        found.groups.clear()
-    return found
+        groups.errors.append(FileError(groups.group_lines[loop], f"group `{loop}` is a child of itself"))
+        groups.groups.clear()
+    return groups
 
 
-def _reach(get_edges: Callable[[str], Iterable[str] | None], starts: Iterable[str]) -> set[str]:
+def _find_reachable(get_edges: Callable[[str], Iterable[str] | None], starts: Iterable[str]) -> set[str]:
     """Visits each group once: groups with shared children have exponentially many paths."""
     waiting, seen = list(starts), set[str]()
     while waiting:
@@ -140,65 +140,65 @@ def _measure_depths(parents: Mapping[str, list[str]]) -> dict[str, int]:
 
 
 @dataclass(frozen=True, slots=True)
-class _Reading:
+class _GroupParser:
     """Walks a document. Anything unsupported is an error, so that no host is dropped silently."""
 
-    document: Document
-    found: Groups
+    document: YamlDocument
+    result: InventoryGroups
 
-    def wrong(self, place: Place, message: str) -> None:
-        self.found.mistakes.append(Mistake(self.document.line(place), message))
+    def add_error(self, location: YamlPath, message: str) -> None:
+        self.result.errors.append(FileError(self.document.find_line(location), message))
 
-    def group(self, name: str, body: object, place: Place) -> None:
-        group = self.found.groups.setdefault(name, Group(name))
-        self.found.group_lines.setdefault(name, self.document.line(place))
-        for key, part in self._mapping(body, place, f"group `{name}`").items():
-            inner = (*place, key)
+    def parse_group(self, name: str, body: object, location: YamlPath) -> None:
+        group = self.result.groups.setdefault(name, InventoryGroup(name))
+        self.result.group_lines.setdefault(name, self.document.find_line(location))
+        for key, part in self._require_mapping(body, location, f"group `{name}`").items():
+            inner = (*location, key)
             match key:
                 case "vars":
-                    group.vars.update(self._variables(part, inner, f"vars of group `{name}`"))
+                    group.vars.update(self._parse_variables(part, inner, f"vars of group `{name}`"))
                 case "hosts":
-                    self._hosts(group, part, inner)
+                    self._parse_hosts(group, part, inner)
                 case "children":
-                    self._children(group, part, inner)
+                    self._parse_children(group, part, inner)
                 case _:
-                    hint = did_you_mean(key, _PARTS)
-                    self.wrong(inner, f"unknown key `{key}` in group `{name}`{hint}")
+                    hint = did_you_mean(key, _GROUP_KEYS)
+                    self.add_error(inner, f"unknown key `{key}` in group `{name}`{hint}")
 
-    def _children(self, group: Group, part: object, place: Place) -> None:
-        for child, body in self._mapping(part, place, f"children of `{group.name}`").items():
+    def _parse_children(self, group: InventoryGroup, part: object, location: YamlPath) -> None:
+        for child, body in self._require_mapping(part, location, f"children of `{group.name}`").items():
             if child not in group.children:
                 group.children.append(child)
-            self.group(child, body, (*place, child))
+            self.parse_group(child, body, (*location, child))
 
-    def _hosts(self, group: Group, part: object, place: Place) -> None:
-        for name, body in self._mapping(part, place, f"hosts of `{group.name}`").items():
-            here = (*place, name)
+    def _parse_hosts(self, group: InventoryGroup, part: object, location: YamlPath) -> None:
+        for name, body in self._require_mapping(part, location, f"hosts of `{group.name}`").items():
+            host_location = (*location, name)
             if is_range(name):
-                self.wrong(here, f"host range `{name}` is not supported: list each host")
+                self.add_error(host_location, f"host range `{name}` is not supported: list each host")
                 continue
             if has_port(name):
-                self.wrong(here, f"port in host name `{name}` is not supported: use `ansible_port`")
+                self.add_error(host_location, f"port in host name `{name}` is not supported: use `ansible_port`")
                 continue
             if "{{" in name or "{%" in name:
-                self.wrong(here, f"host name `{name}` is a Jinja template: use a literal name")
+                self.add_error(host_location, f"host name `{name}` is a Jinja template: use a literal name")
                 continue
-            self.found.host_lines.setdefault(name, self.document.line(here))
+            self.result.host_lines.setdefault(name, self.document.find_line(host_location))
             if name not in group.hosts:
                 group.hosts.append(name)
-            own = self.found.host_vars.setdefault(name, {})
-            own.update(self._variables(body, here, f"host `{name}`"))
+            host_vars = self.result.host_vars.setdefault(name, {})
+            host_vars.update(self._parse_variables(body, host_location, f"host `{name}`"))
 
-    def _variables(self, part: object, place: Place, what: str) -> dict[str, Variable]:
+    def _parse_variables(self, part: object, location: YamlPath, label: str) -> dict[str, InventoryVariable]:
         return {
-            key: Variable(value, self.document.line((*place, key)))
-            for key, value in self._mapping(part, place, what).items()
+            key: InventoryVariable(value, self.document.find_line((*location, key)))
+            for key, value in self._require_mapping(part, location, label).items()
         }
 
-    def _mapping(self, part: object, place: Place, what: str) -> dict[str, object]:
+    def _require_mapping(self, part: object, location: YamlPath, label: str) -> dict[str, object]:
         if part is None:
             return {}
         if isinstance(part, dict):
             return part
-        self.wrong(place, f"{what} must be a mapping of names to values")
+        self.add_error(location, f"{label} must be a mapping of names to values")
         return {}

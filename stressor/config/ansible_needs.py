@@ -6,7 +6,7 @@ from pathlib import Path
 
 import yaml
 
-from stressor.config.ansible import Groups, Variable, has_port, is_range, read_groups
+from stressor.config.ansible import InventoryGroups, InventoryVariable, has_port, is_range, read_groups
 from stressor.config.inventory_files import (
     OTHER_SUFFIXES,
     VARS_FOLDERS,
@@ -14,43 +14,45 @@ from stressor.config.inventory_files import (
     is_program,
     read_regular_file,
 )
-from stressor.config.routes import HOST_VARIABLES
-from stressor.config.values import CLUSTER_VARIABLES, ONLY, REFUSED
-from stressor.config.yamlfile import Document, Mistake, Opaque, read_yaml
+from stressor.config.routes import ALL_HOST_VARIABLES
+from stressor.config.values import CLUSTER_VARIABLES, RESTRICTED_VARIABLES, UNSUPPORTED_VARIABLES
+from stressor.config.yamlfile import FileError, TaggedValue, YamlDocument, read_yaml
 from stressor.errors import ConfigError
 
-RESOLVED = (*HOST_VARIABLES, *CLUSTER_VARIABLES, *ONLY)
+RESOLVED_VARIABLES = (*ALL_HOST_VARIABLES, *CLUSTER_VARIABLES, *RESTRICTED_VARIABLES)
 """Variables whose values stressor uses or checks."""
 
-_NEEDED = frozenset((*RESOLVED, *REFUSED))
-_OTHER = Mistake(1, "an inventory that is not a YAML mapping (ini, for example)")
+_RELEVANT_VARIABLES = frozenset((*RESOLVED_VARIABLES, *UNSUPPORTED_VARIABLES))
+_NOT_YAML_REASON = FileError(1, "an inventory that is not a YAML mapping (ini, for example)")
 _VAULT_FILE = b"$ANSIBLE_VAULT;"
 
 
-def is_unread(value: object) -> bool:
+def is_unresolved(value: object) -> bool:
     """Return whether `value` is a vault value or a Jinja template."""
-    return isinstance(value, Opaque) or (isinstance(value, str) and ("{{" in value or "{%" in value or "{#" in value))
+    return isinstance(value, TaggedValue) or (
+        isinstance(value, str) and ("{{" in value or "{%" in value or "{#" in value)
+    )
 
 
-def ansible_needs(path: Path, folders: tuple[Path, ...]) -> tuple[Mistake, ...]:
+def find_ansible_requirements(path: Path, folders: tuple[Path, ...]) -> tuple[FileError, ...]:
     """Return the reasons why the inventory needs Ansible; empty if it is plain YAML.
 
     `folders` are searched for group_vars and host_vars. The caller must have checked the size limits.
     """
-    return (*_of_inventory(path), *_of_folders(folders))
+    return (*_scan_inventory(path), *_scan_folders(folders))
 
 
-def _of_inventory(path: Path) -> tuple[Mistake, ...]:
+def _scan_inventory(path: Path) -> tuple[FileError, ...]:
     if path.is_dir():
-        return (Mistake(0, "a folder of inventories"),)
+        return (FileError(0, "a folder of inventories"),)
     text = b"#!" if is_program(path) else read_regular_file(path)
     if text.startswith(b"#!"):
-        return (Mistake(1, "an inventory script"),)
+        return (FileError(1, "an inventory script"),)
     if text.startswith(_VAULT_FILE):
-        return (Mistake(1, "a file encrypted by ansible-vault"),)
+        return (FileError(1, "a file encrypted by ansible-vault"),)
     if path.suffix in OTHER_SUFFIXES:
-        return (_OTHER,)
-    alias = _first_alias(text) if b"*" in text else None
+        return (_NOT_YAML_REASON,)
+    alias = _find_first_alias(text) if b"*" in text else None
     if alias is not None:
         return (alias,)
     try:
@@ -58,74 +60,74 @@ def _of_inventory(path: Path) -> tuple[Mistake, ...]:
     except ConfigError:
         document = None
     if document is not None and isinstance(document.data, dict):
-        return tuple(_of_document(document, document.data))
+        return tuple(_scan_document(document, document.data))
     plain = path.suffix in YAML_SUFFIXES or not text.strip()
-    return () if plain else (_OTHER,)
+    return () if plain else (_NOT_YAML_REASON,)
 
 
-def _of_document(document: Document, data: Mapping[str, object]) -> Iterator[Mistake]:
+def _scan_document(document: YamlDocument, data: Mapping[str, object]) -> Iterator[FileError]:
     if isinstance(data.get("plugin"), str):
-        yield Mistake(document.line(("plugin",)), f"inventory plugin `{data['plugin']}`")
-    for place in document.lines:
-        *above, last = place[1::2] or ("",)
-        if len(place) % 2 and last == "hosts" and all(part == "children" for part in above):
-            yield from _of_host_name(str(place[-1]), document.line(place))
+        yield FileError(document.find_line(("plugin",)), f"inventory plugin `{data['plugin']}`")
+    for location in document.lines:
+        *above, last = location[1::2] or ("",)
+        if len(location) % 2 and last == "hosts" and all(part == "children" for part in above):
+            yield from _scan_host_name(str(location[-1]), document.find_line(location))
     groups = read_groups(document)
-    for variables in _scopes(groups):
+    for variables in _list_variable_scopes(groups):
         for name, variable in variables.items():
-            yield from _of_variable(name, variable)
+            yield from _scan_variable(name, variable)
 
 
-def _of_host_name(name: str, line: int) -> Iterator[Mistake]:
+def _scan_host_name(name: str, line: int) -> Iterator[FileError]:
     if is_range(name):
-        yield Mistake(line, f"host range `{name}`")
+        yield FileError(line, f"host range `{name}`")
     elif has_port(name):
-        yield Mistake(line, f"a port in host name `{name}`")
+        yield FileError(line, f"a port in host name `{name}`")
 
 
-def _scopes(groups: Groups) -> Iterator[Mapping[str, Variable]]:
+def _list_variable_scopes(groups: InventoryGroups) -> Iterator[Mapping[str, InventoryVariable]]:
     yield from (group.vars for group in groups.groups.values())
     yield from groups.host_vars.values()
 
 
-def _of_variable(name: str, variable: Variable) -> Iterator[Mistake]:
+def _scan_variable(name: str, variable: InventoryVariable) -> Iterator[FileError]:
     if name == "ansible_group_priority":
-        yield Mistake(variable.line, f"`{name}`")
-    if name not in RESOLVED or not is_unread(variable.value):
+        yield FileError(variable.line, f"`{name}`")
+    if name not in RESOLVED_VARIABLES or not is_unresolved(variable.value):
         return
-    vault = isinstance(variable.value, Opaque)
-    yield Mistake(variable.line, f"`{name}` is a {'vault value' if vault else 'Jinja template'}")
+    vault = isinstance(variable.value, TaggedValue)
+    yield FileError(variable.line, f"`{name}` is a {'vault value' if vault else 'Jinja template'}")
 
 
-def _of_folders(folders: tuple[Path, ...]) -> Iterator[Mistake]:
+def _scan_folders(folders: tuple[Path, ...]) -> Iterator[FileError]:
     for folder in dict.fromkeys(folder.absolute() for folder in folders):
-        for beside in (folder / name for name in VARS_FOLDERS):
-            if beside.is_dir():
-                yield from _of_vars_folder(beside)
+        for vars_folder in (folder / name for name in VARS_FOLDERS):
+            if vars_folder.is_dir():
+                yield from _scan_vars_folder(vars_folder)
 
 
-def _of_vars_folder(beside: Path) -> Iterator[Mistake]:
-    for at, folders, files in os.walk(beside, onerror=_cannot_list):
-        for link in (Path(at) / name for name in folders):
+def _scan_vars_folder(vars_folder: Path) -> Iterator[FileError]:
+    for parent, folders, files in os.walk(vars_folder, onerror=_raise_listing_error):
+        for link in (Path(parent) / name for name in folders):
             if link.is_symlink():
-                yield Mistake(0, f"a linked folder of variables, {link}")
-        for file in (Path(at) / name for name in sorted(files)):
-            told = _of_vars_file(file) if _is_read(file) else None
-            if told is not None:
-                yield Mistake(0, f"{told} in {file}")
+                yield FileError(0, f"a linked folder of variables, {link}")
+        for file in (Path(parent) / name for name in sorted(files)):
+            reason = _scan_vars_file(file) if _is_vars_file(file) else None
+            if reason is not None:
+                yield FileError(0, f"{reason} in {file}")
 
 
-def _cannot_list(error: OSError) -> None:
+def _raise_listing_error(error: OSError) -> None:
     raise ConfigError((f"{error.filename}: cannot be read: {error.strerror}",)) from error
 
 
-def _is_read(file: Path) -> bool:
+def _is_vars_file(file: Path) -> bool:
     """Return whether Ansible would read the file, judging by its name."""
     plain = not file.name.startswith(".") and not file.name.endswith("~")
     return plain and file.suffix in ("", *YAML_SUFFIXES) and file.is_file()
 
 
-def _of_vars_file(file: Path) -> str | None:
+def _scan_vars_file(file: Path) -> str | None:
     content = read_regular_file(file)
     if content.startswith(_VAULT_FILE):
         return "variables encrypted by ansible-vault"
@@ -145,15 +147,15 @@ def _is_needed(key: yaml.Node) -> bool:
     """Also match merge keys and any `stressor_` name, so that typos are detected."""
     if not isinstance(key, yaml.ScalarNode):
         return True
-    return key.value in _NEEDED or key.value == "<<" or key.value.startswith("stressor_")
+    return key.value in _RELEVANT_VARIABLES or key.value == "<<" or key.value.startswith("stressor_")
 
 
-def _first_alias(text: bytes) -> Mistake | None:
+def _find_first_alias(text: bytes) -> FileError | None:
     try:
         for event in yaml.parse(text, Loader=yaml.SafeLoader):
             if isinstance(event, yaml.AliasEvent):
                 line = event.start_mark.line + 1 if event.start_mark else 1
-                return Mistake(line, f"alias `*{event.anchor}`")
+                return FileError(line, f"alias `*{event.anchor}`")
     except yaml.YAMLError:
         pass
     return None

@@ -19,12 +19,12 @@ API_PORT = 6443
 
 _OPENSHIFT_IMAGES = ("Red Hat Enterprise Linux CoreOS", "CentOS Stream CoreOS")
 _OPENSHIFT_LABEL = "node.openshift.io/os_id"
-_PLAIN = re.compile(r"v\d+\.\d+\.\d+")
-_BUILT = re.compile(r"v\d+\.\d+\.\d+\+(rke2r|k3s)\d+")
+_UPSTREAM_VERSION = re.compile(r"v\d+\.\d+\.\d+")
+_RANCHER_VERSION = re.compile(r"v\d+\.\d+\.\d+\+(rke2r|k3s)\d+")
 
 
 @dataclass(frozen=True, slots=True)
-class Layout:
+class EtcdDefaults:
     """A distribution's default etcd settings.
 
     `name` is the value of `--distro`. `caveat` says why the metrics URL does not work by default.
@@ -37,12 +37,12 @@ class Layout:
     caveat: str = ""
 
 
-LAYOUTS: Mapping[Distro, Layout] = MappingProxyType(
+ETCD_DEFAULTS: Mapping[Distro, EtcdDefaults] = MappingProxyType(
     {
-        Distro.KUBEADM: Layout("kubeadm", DEFAULT_URL, "/var/lib/etcd", 1.0),
-        Distro.RKE2: Layout("rke2", DEFAULT_URL, "/var/lib/rancher/rke2/server/db/etcd", 5.0),
-        Distro.K3S: Layout("k3s", DEFAULT_URL, "/var/lib/rancher/k3s/server/db/etcd", 5.0),
-        Distro.SYSTEMD: Layout(
+        Distro.KUBEADM: EtcdDefaults("kubeadm", DEFAULT_URL, "/var/lib/etcd", 1.0),
+        Distro.RKE2: EtcdDefaults("rke2", DEFAULT_URL, "/var/lib/rancher/rke2/server/db/etcd", 5.0),
+        Distro.K3S: EtcdDefaults("k3s", DEFAULT_URL, "/var/lib/rancher/k3s/server/db/etcd", 5.0),
+        Distro.SYSTEMD: EtcdDefaults(
             "kubespray",
             DEFAULT_URL,
             "/var/lib/etcd",
@@ -50,7 +50,7 @@ LAYOUTS: Mapping[Distro, Layout] = MappingProxyType(
             "kubespray's etcd has no metrics port by default: set etcd_metrics_port: 2381 in "
             "kubespray and apply it, which restarts etcd",
         ),
-        Distro.OPENSHIFT: Layout(
+        Distro.OPENSHIFT: EtcdDefaults(
             "openshift",
             "https://127.0.0.1:9978/metrics",
             "/var/lib/etcd",
@@ -58,7 +58,7 @@ LAYOUTS: Mapping[Distro, Layout] = MappingProxyType(
             "OpenShift serves etcd's metrics only over TLS, which the gates cannot read: "
             "`run` will be refused; `diagnose` does not need them",
         ),
-        Distro.TALOS: Layout(
+        Distro.TALOS: EtcdDefaults(
             "talos",
             DEFAULT_URL,
             "/var/lib/etcd",
@@ -67,7 +67,9 @@ LAYOUTS: Mapping[Distro, Layout] = MappingProxyType(
         ),
     }
 )
-DISTROS_BY_NAME: Mapping[str, Distro] = MappingProxyType({layout.name: distro for distro, layout in LAYOUTS.items()})
+DISTROS_BY_NAME: Mapping[str, Distro] = MappingProxyType(
+    {layout.name: distro for distro, layout in ETCD_DEFAULTS.items()}
+)
 
 
 def detect_node_os(nodes: Iterable[NodeFacts]) -> tuple[Distro, str] | None:
@@ -85,14 +87,14 @@ def detect_node_os(nodes: Iterable[NodeFacts]) -> tuple[Distro, str] | None:
     return None
 
 
-def distro_of(kubelet_versions: Iterable[str]) -> Distro | None:
+def detect_distro_from_versions(kubelet_versions: Iterable[str]) -> Distro | None:
     """Detect RKE2 or k3s by version suffix, and kubeadm by its absence. None if mixed, missing or unknown."""
-    found = {_builder(version) for version in kubelet_versions}
-    return found.pop() if len(found) == 1 else None
+    distros = {_classify_version(version) for version in kubelet_versions}
+    return distros.pop() if len(distros) == 1 else None
 
 
-def _builder(version: str) -> Distro | None:
-    if _PLAIN.fullmatch(version):
+def _classify_version(version: str) -> Distro | None:
+    if _UPSTREAM_VERSION.fullmatch(version):
         return Distro.KUBEADM
-    match = _BUILT.fullmatch(version)
+    match = _RANCHER_VERSION.fullmatch(version)
     return {"rke2r": Distro.RKE2, "k3s": Distro.K3S}[match[1]] if match else None

@@ -3,9 +3,9 @@
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
-from stressor.config.ansible import Groups
-from stressor.config.hostlist import Described
-from stressor.config.routes import hops
+from stressor.config.ansible import InventoryGroups
+from stressor.config.hostlist import HostEntry
+from stressor.config.routes import parse_jumps
 from stressor.config.ssh_arguments import Jump, parse_ssh_arguments
 
 _BASTION = "bastion"
@@ -30,15 +30,15 @@ class JumpConverter:
     An empty text means that all of it was.
     """
 
-    groups: Groups
-    hosts: Mapping[str, Described]
+    groups: InventoryGroups
+    hosts: Mapping[str, HostEntry]
     make_absolute: Callable[[str], str]
     notes: list[str] = field(default_factory=list)
     omissions: dict[tuple[str, str], str] = field(default_factory=dict)
 
-    def convert(self) -> tuple[Described, ...]:
+    def convert(self) -> tuple[HostEntry, ...]:
         """Return the hosts with their jumps. A bastion without a role is only a jump."""
-        names = self.groups.members(_BASTION) | {_BASTION}
+        names = self.groups.list_members(_BASTION) | {_BASTION}
         bastion = next((host for host in self.hosts.values() if host.name in names), None)
         default = [] if bastion is None else self._route_through(bastion)
         return tuple(
@@ -47,16 +47,16 @@ class JumpConverter:
             if host is not bastion or host.roles or host.etcd
         )
 
-    def _route_through(self, bastion: Described) -> list[Jump]:
+    def _route_through(self, bastion: HostEntry) -> list[Jump]:
         if bastion.address is None:
-            self.notes.append(f"bastion `{bastion.told_address}` is not an IP address: {_REMEDY}")
+            self.notes.append(f"bastion `{bastion.raw_address}` is not an IP address: {_REMEDY}")
             return []
         variables = {"ansible_host": bastion.address, **bastion.variables}
         jump = {key: variables[name] for name, key in _JUMP_KEYS.items() if name in variables}
         outer = [j for j in self._read_ssh_arguments(bastion) if j["address"] != bastion.address]
         return [*outer, jump]
 
-    def _add_jumps(self, host: Described, default: Sequence[Jump]) -> Described:
+    def _add_jumps(self, host: HostEntry, default: Sequence[Jump]) -> HostEntry:
         """A host's own proxy takes precedence over the bastion, even if it is not supported."""
         if not host.variables.keys().isdisjoint(("stressor_jumps", *_SSH_ARGUMENTS)):
             return host
@@ -75,8 +75,8 @@ class JumpConverter:
             self.notes.append(note)
         return replace(host, variables={**host.variables, "stressor_jumps": jumps})
 
-    def _read_ssh_arguments(self, host: Described) -> list[Jump]:
-        variables = self.groups.variables(host.name)
+    def _read_ssh_arguments(self, host: HostEntry) -> list[Jump]:
+        variables = self.groups.merge_variables(host.name)
         for name in _SSH_ARGUMENTS:
             value = variables[name].value if name in variables else None
             if not isinstance(value, str):
@@ -84,7 +84,7 @@ class JumpConverter:
             try:
                 arguments = parse_ssh_arguments(value)
                 jumps = [self._resolve(jump) for jump in arguments.jumps]
-                hops(jumps)
+                parse_jumps(jumps)
             except ValueError as error:
                 self.omissions[name, host.name] = f"{error}: {_REMEDY}"
                 continue

@@ -14,10 +14,10 @@ from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
-from stressor.config.yamlfile import Mistake, did_you_mean, refuse
+from stressor.config.yamlfile import FileError, did_you_mean, raise_if_errors
 from stressor.core.crossover import CrossoverData, PeriodPair
 from stressor.tables.formulas import unescape_formula
-from stressor.tables.model import Table, TableError, quote
+from stressor.tables.model import Table, TableError, quote_value
 from stressor.tables.numbers import DecimalMark, parse_numbers
 from stressor.tables.parse import parse_table
 
@@ -63,17 +63,17 @@ def parse_experiment(
 
     Raises ConfigError with the errors of all lines.
     """
-    errors: list[Mistake] = []
+    errors: list[FileError] = []
     entries: list[_Entry] = []
     ignored: tuple[str, ...] = ()
     try:
         table = parse_table(text, [(name,) for name in REQUIRED_COLUMNS])
         columns = _find_columns(table)
         ignored = tuple(name for name in table.columns if name not in columns.values())
-        errors += (Mistake(*problem) for problem in table.problems)
+        errors += (FileError(*problem) for problem in table.problems)
         entries += _read_entries(table, columns, decimal, errors)
     except TableError as error:
-        errors.append(Mistake(*error.problem))
+        errors.append(FileError(*error.problem))
     entries = _unify_treatments(entries)
     names = list(dict.fromkeys(entry.treatment for entry in entries))
     compared = [name for name, _ in Counter(entry.treatment for entry in entries).most_common(2)]
@@ -83,7 +83,7 @@ def parse_experiment(
         errors += _validate_swap(periods)
     if not errors:
         errors += _validate_treatments(names, baseline)
-    refuse(file_name, _limit_errors(errors))
+    raise_if_errors(file_name, _limit_errors(errors))
     baseline = baseline or names[0]
     pairs = {key: _build_pair(key, periods, baseline) for key, periods in cells.items()}
     return CrossoverData(
@@ -111,17 +111,17 @@ def _read_entries(
     table: Table,
     columns: Mapping[str, str],
     decimal: DecimalMark | None,
-    errors: list[Mistake],
+    errors: list[FileError],
 ) -> Iterator[_Entry]:
     cells = table.get_cells(columns["value"]) if table.rows and columns else []
     numbers = parse_numbers({"value": cells}, table.delimiter, decimal)
-    errors += (Mistake(*problem) for problem in numbers.problems)
+    errors += (FileError(*problem) for problem in numbers.problems)
     for (line, row), value in zip(table.rows, numbers.values["value"], strict=False):
         fields = {name: row[column] for name, column in columns.items() if column in row}
         try:
             yield _parse_entry(line, fields, value)
         except _InvalidRow as error:
-            errors += (Mistake(line, message) for message in error.messages)
+            errors += (FileError(line, message) for message in error.messages)
 
 
 def _parse_entry(line: int, row: Mapping[str, object], value: float | None) -> _Entry:
@@ -135,7 +135,7 @@ def _parse_entry(line: int, row: Mapping[str, object], value: float | None) -> _
     if period is None:
         messages.append(f"period `{_format_cell(row['period'])}`: write 1 before the swap, 2 after it")
     if value is not None and not abs(value) < _MAX_VALUE:
-        messages.append(f"value {quote(row['value'])} is not finite. Leave it empty if not measured")
+        messages.append(f"value {quote_value(row['value'])} is not finite. Leave it empty if not measured")
     if messages or period is None:
         raise _InvalidRow(*messages)
     return _Entry(line, unescape_formula(host), block, period, treatment, value)
@@ -160,13 +160,13 @@ def _unify_treatments(entries: list[_Entry]) -> list[_Entry]:
     return [replace(entry, treatment=spellings[entry.treatment.casefold()]) for entry in entries]
 
 
-def _find_extra_treatments(entries: Sequence[_Entry], compared: Sequence[str]) -> Iterator[Mistake]:
+def _find_extra_treatments(entries: Sequence[_Entry], compared: Sequence[str]) -> Iterator[FileError]:
     """Report treatments other than the two most frequent ones, which are usually typos."""
     for entry in entries:
         if entry.treatment not in compared:
             first, second = map(_format_cell, compared)
             problem = f"treatment `{_format_cell(entry.treatment)}` is a third treatment"
-            yield Mistake(entry.line, f"{problem}: only `{first}` and `{second}` are compared")
+            yield FileError(entry.line, f"{problem}: only `{first}` and `{second}` are compared")
 
 
 def _group_entries(entries: Sequence[_Entry]) -> dict[tuple[str, str], tuple[_PeriodEntries, _PeriodEntries]]:
@@ -178,7 +178,7 @@ def _group_entries(entries: Sequence[_Entry]) -> dict[tuple[str, str], tuple[_Pe
     return dict(groups)
 
 
-def _validate_swap(periods: tuple[_PeriodEntries, _PeriodEntries]) -> Iterator[Mistake]:
+def _validate_swap(periods: tuple[_PeriodEntries, _PeriodEntries]) -> Iterator[FileError]:
     """Check that a host has one treatment within a period, and the other one in the other period."""
     for half in periods:
         for entry in half:
@@ -186,30 +186,30 @@ def _validate_swap(periods: tuple[_PeriodEntries, _PeriodEntries]) -> Iterator[M
                 where = f"host `{_format_cell(entry.host)}` in period {entry.period}"
                 before = f"`{_format_cell(half[0].treatment)}` on line {half[0].line}"
                 problem = f"{where}: {before} and `{_format_cell(entry.treatment)}` here"
-                yield Mistake(entry.line, problem)
+                yield FileError(entry.line, problem)
     first, second = periods
     if first and second and first[0].treatment == second[0].treatment:
         late = max(first[0], second[0], key=lambda entry: entry.line)
         name = _format_cell(late.treatment)
         problem = f"host `{_format_cell(late.host)}` has `{name}` in both periods of block"
-        yield Mistake(late.line, f"{problem} `{_format_cell(late.block)}`: it must be swapped")
+        yield FileError(late.line, f"{problem} `{_format_cell(late.block)}`: it must be swapped")
 
 
-def _validate_treatments(names: Sequence[str], baseline: str | None) -> Iterator[Mistake]:
+def _validate_treatments(names: Sequence[str], baseline: str | None) -> Iterator[FileError]:
     if not names:
-        yield Mistake(1, f"has no line with a value: write {', '.join(REQUIRED_COLUMNS)}")
+        yield FileError(1, f"has no line with a value: write {', '.join(REQUIRED_COLUMNS)}")
     elif len(names) == 1:
-        yield Mistake(1, f"has one treatment only, `{_format_cell(names[0])}`: nothing to compare it with")
+        yield FileError(1, f"has one treatment only, `{_format_cell(names[0])}`: nothing to compare it with")
     elif baseline is not None and baseline not in names:
         available = " and ".join(f"`{_format_cell(name)}`" for name in names)
-        yield Mistake(0, f"has no treatment `{_format_cell(baseline)}` to use as the baseline; it has {available}")
+        yield FileError(0, f"has no treatment `{_format_cell(baseline)}` to use as the baseline; it has {available}")
 
 
-def _limit_errors(errors: Sequence[Mistake]) -> list[Mistake]:
+def _limit_errors(errors: Sequence[FileError]) -> list[FileError]:
     """Keep the first errors in the file, and count the rest."""
     ordered = sorted(errors, key=lambda error: error.line)
     rest = ordered[_MAX_ERRORS:]
-    more = [Mistake(rest[0].line, f"and {len(rest)} more errors from here on")] if rest else []
+    more = [FileError(rest[0].line, f"and {len(rest)} more errors from here on")] if rest else []
     return [*ordered[:_MAX_ERRORS], *more]
 
 

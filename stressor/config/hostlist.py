@@ -19,24 +19,24 @@ from dataclasses import dataclass, field
 from stressor.config.ansible import describe_unsafe_name, has_port, is_range
 from stressor.config.inventory import ROLES
 from stressor.config.inventory_outline import MAX_HOSTS
-from stressor.config.values import HOST_VARIABLES, REFUSED
-from stressor.config.yamlfile import Mistake, did_you_mean, refuse
+from stressor.config.values import HOST_VARIABLES, UNSUPPORTED_VARIABLES
+from stressor.config.yamlfile import FileError, did_you_mean, raise_if_errors
 from stressor.model import Role
 
-_WORD = re.compile(r"""(?:[^\s"']|"[^"]*"|'[^']*')+""")
-_END = re.compile(
+_TOKEN = re.compile(r"""(?:[^\s"']|"[^"]*"|'[^']*')+""")
+_ENDPOINT = re.compile(
     r"(?:(?P<user>[^@]+)@)?(?:\[(?P<six>[^\]]+)\]|(?P<four>[^\[\]@:]+)|(?P<bare>[^\[\]@]*:[^\[\]@]*:[^\[\]@]*))"
     r"(?::(?P<port>\d+))?"
 )
-_GROUP = "group"
-_NAME_LENGTH = 253
+_GROUP_KEY = "group"
+_MAX_NAME_LENGTH = 253
 """The DNS limit (RFC 1035). YAML keys are limited to 1024."""
-_LINE_LENGTH = 16_384
-_USED = frozenset({"all", "ungrouped", *ROLES}) - {"etcd"}
+_MAX_LINE_LENGTH = 16_384
+_RESERVED_NAMES = frozenset({"all", "ungrouped", *ROLES}) - {"etcd"}
 
 
 @dataclass(frozen=True, slots=True)
-class Described:
+class HostEntry:
     """A host as given in a host list or an Ansible inventory.
 
     `address` is None if `raw_address` is not an IP address. `roles` is empty if unspecified. `variables` excludes
@@ -49,115 +49,115 @@ class Described:
     etcd: bool = False
     variables: Mapping[str, object] = field(default_factory=dict)
     origin: str = ""
-    told_address: str = ""
+    raw_address: str = ""
     ambiguous_user: str = field(default="", compare=False)
     """The word after a leading address. It is the user, but /etc/hosts has the name there."""
 
 
 @dataclass(frozen=True, slots=True)
-class _End:
+class _Endpoint:
     address: str
     user: str | None = None
     port: str | None = None
 
 
-def name_flaw(name: str) -> str | None:
+def validate_host_name(name: str) -> str | None:
     """Return why `name` is not a valid host name, or None."""
     if not name.strip() or name != name.strip() or not name.isprintable():
         return "is empty, padded with spaces or not printable"
-    if len(name) > _NAME_LENGTH:
-        return f"is longer than {_NAME_LENGTH} characters"
+    if len(name) > _MAX_NAME_LENGTH:
+        return f"is longer than {_MAX_NAME_LENGTH} characters"
     if is_range(name) or "[" in name or "]" in name:
         return "is a range: list one host per line"
     if has_port(name):
         return "has a port: write `name address user port`"
     if any(sign in name for sign in ("{{", "{%", "{#")):
         return "is a Jinja template: use a literal name"
-    if name in _USED or name == "<<":
+    if name in _RESERVED_NAMES or name == "<<":
         return "is reserved in inventories: choose another name"
     return describe_unsafe_name(name)
 
 
-def parse_hosts(shown: str, text: str) -> tuple[Described, ...]:
+def parse_hosts(display_path: str, text: str) -> tuple[HostEntry, ...]:
     """Parse a host list. Raises ConfigError with every error, or if the list is empty."""
-    mistakes: list[Mistake] = []
-    found: list[tuple[int, Described]] = []
+    errors: list[FileError] = []
+    entries: list[tuple[int, HostEntry]] = []
     for number, line in enumerate(re.split(r"\r\n?|\n", text), start=1):
-        if max(len(found), len(mistakes)) > MAX_HOSTS or len(line) > _LINE_LENGTH:
-            limits = f"{MAX_HOSTS:,} hosts, and {_LINE_LENGTH:,} characters in a line"
-            refuse(shown, (Mistake(number, f"the list exceeds a limit: {limits}"),))
+        if max(len(entries), len(errors)) > MAX_HOSTS or len(line) > _MAX_LINE_LENGTH:
+            limits = f"{MAX_HOSTS:,} hosts, and {_MAX_LINE_LENGTH:,} characters in a line"
+            raise_if_errors(display_path, (FileError(number, f"the list exceeds a limit: {limits}"),))
         try:
-            words = tuple(_words(line))
-            if words:
-                found.append((number, _host(words, f"{shown}:{number}")))
-        except _Wrong as wrong:
-            mistakes += (Mistake(number, one) for one in wrong.messages)
-    mistakes += _twice(found)
-    if not found and not mistakes:
-        mistakes.append(Mistake(1, "no hosts: add one `name address` line per host"))
-    refuse(shown, mistakes)
-    return tuple(host for _, host in found)
+            tokens = tuple(_split_tokens(line))
+            if tokens:
+                entries.append((number, _parse_host_line(tokens, f"{display_path}:{number}")))
+        except _LineError as line_error:
+            errors += (FileError(number, message) for message in line_error.messages)
+    errors += _find_duplicates(entries)
+    if not entries and not errors:
+        errors.append(FileError(1, "no hosts: add one `name address` line per host"))
+    raise_if_errors(display_path, errors)
+    return tuple(host for _, host in entries)
 
 
-def describe_ambiguous_users(hosts: Iterable[Described]) -> tuple[str, ...]:
+def describe_ambiguous_users(hosts: Iterable[HostEntry]) -> tuple[str, ...]:
     """Return a note if lines have the form `address word`, which may be meant as in /etc/hosts."""
     users = list(dict.fromkeys(host.ambiguous_user for host in hosts if host.ambiguous_user))
     if not users:
         return ()
-    shown = ", ".join(users[:3]) + (", ..." if users[3:] else "")
+    examples = ", ".join(users[:3]) + (", ..." if users[3:] else "")
     return (
-        f"the word after an address is read as the SSH user, not the host name: {shown}; "
+        f"the word after an address is read as the SSH user, not the host name: {examples}; "
         "for host names, write `name address`",
     )
 
 
-class _Wrong(Exception):
+class _LineError(Exception):
     """The errors in one line."""
 
-    def __init__(self, *told: str) -> None:
-        super().__init__(*told)
-        self.messages = told
+    def __init__(self, *messages: str) -> None:
+        super().__init__(*messages)
+        self.messages = messages
 
 
-def _words(line: str) -> Iterator[str]:
+def _split_tokens(line: str) -> Iterator[str]:
     """Yield tokens up to a `#` that starts a token. Quotes group spaces and are preserved."""
-    place = 0
-    while (place := len(line) - len(line[place:].lstrip())) < len(line):
-        if line[place] == "#":
+    position = 0
+    while (position := len(line) - len(line[position:].lstrip())) < len(line):
+        if line[position] == "#":
             return
-        match = _WORD.match(line, place)
+        match = _TOKEN.match(line, position)
         if match is None:
-            raise _Wrong("a quote is not closed")
+            raise _LineError("a quote is not closed")
         yield match[0]
-        place = match.end()
+        position = match.end()
 
 
-def _bare(word: str) -> str:
-    return re.sub(r""""([^"]*)"|'([^']*)'""", lambda found: found[1] or found[2] or "", word)
+def _strip_quotes(token: str) -> str:
+    return re.sub(r""""([^"]*)"|'([^']*)'""", lambda match: match[1] or match[2] or "", token)
 
 
-def _host(words: tuple[str, ...], origin: str) -> Described:
-    plain = [_bare(word) for word in words if "=" not in word]
-    if words and "=" in words[0]:
-        raise _Wrong(f"begins with `{words[0]}`: write `name address` first")
-    told: list[str] = []
-    name, end, rest = _beginning(plain, told)
-    variables = _variables([word for word in words if "=" in word], told)
-    roles = variables.pop(_GROUP, frozenset())
-    user, port = _user_and_port(rest, end, told)
+def _parse_host_line(tokens: tuple[str, ...], origin: str) -> HostEntry:
+    positional = [_strip_quotes(token) for token in tokens if "=" not in token]
+    if tokens and "=" in tokens[0]:
+        raise _LineError(f"begins with `{tokens[0]}`: write `name address` first")
+    errors: list[str] = []
+    name, endpoint, rest = _parse_name_and_endpoint(positional, errors)
+    variables = _parse_variables([token for token in tokens if "=" in token], errors)
+    roles = variables.pop(_GROUP_KEY, frozenset())
+    user, port = _parse_user_and_port(rest, endpoint, errors)
     for key, value in (("ansible_user", user), ("ansible_port", port)):
         if value is not None and key in variables:
-            told.append(f"`{key}` is given twice")
+            errors.append(f"`{key}` is given twice")
         elif value is not None:
-            variables |= _variable(key, value, told)
-    if told:
-        raise _Wrong(*told)
+            variables |= _parse_variable(key, value, errors)
+    if errors:
+        raise _LineError(*errors)
     assert isinstance(roles, frozenset)
     has_etcd = Role.ETCD in roles
-    ambiguous_user = (user or "") if name == end.address and end.user is None else ""
-    return Described(
+    ambiguous_user = (user or "") if name == endpoint.address and endpoint.user is None else ""
+    return HostEntry(
         name,
-        end.address,
+        endpoint.address,
         roles - {Role.ETCD},
         has_etcd,
         variables,
@@ -166,102 +166,102 @@ def _host(words: tuple[str, ...], origin: str) -> Described:
     )
 
 
-def _beginning(words: list[str], told: list[str]) -> tuple[str, _End, list[str]]:
+def _parse_name_and_endpoint(tokens: list[str], errors: list[str]) -> tuple[str, _Endpoint, list[str]]:
     """Return the name, the endpoint and the remaining tokens."""
-    alone = _end(words[0])
-    name = words[0] if alone is None else alone.address
-    flaw = name_flaw(name)
-    if flaw is not None:
-        told.append(f"host name `{name}` {flaw}")
-    if alone is not None:
-        return name, alone, words[1:]
-    if len(words) == 1:
-        raise _Wrong(*told, f"`{words[0]}` needs an IP address, because abort must work without DNS")
-    end = _end(words[1])
-    if end is None:
-        raise _Wrong(*told, f"`{words[1]}` is not an IP address: abort must work without DNS")
-    return words[0], end, words[2:]
+    leading_endpoint = _parse_endpoint(tokens[0])
+    name = tokens[0] if leading_endpoint is None else leading_endpoint.address
+    problem = validate_host_name(name)
+    if problem is not None:
+        errors.append(f"host name `{name}` {problem}")
+    if leading_endpoint is not None:
+        return name, leading_endpoint, tokens[1:]
+    if len(tokens) == 1:
+        raise _LineError(*errors, f"`{tokens[0]}` needs an IP address, because abort must work without DNS")
+    endpoint = _parse_endpoint(tokens[1])
+    if endpoint is None:
+        raise _LineError(*errors, f"`{tokens[1]}` is not an IP address: abort must work without DNS")
+    return tokens[0], endpoint, tokens[2:]
 
 
-def _end(word: str) -> _End | None:
+def _parse_endpoint(token: str) -> _Endpoint | None:
     """Parse `[user@]address[:port]`, or return None. An IPv6 address with a port needs brackets."""
-    match = _END.fullmatch(word)
+    match = _ENDPOINT.fullmatch(token)
     if match is None:
         return None
     bare = match["bare"]
     if bare is not None:
         # Without brackets, the last part of an IPv6 address is not a port.
-        bare = word.rpartition("@")[2]
+        bare = token.rpartition("@")[2]
     try:
         address = str(ipaddress.ip_address(str(match["six"] or match["four"] or bare)))
     except ValueError:
         return None
-    return _End(address, match["user"], None if bare is not None else match["port"])
+    return _Endpoint(address, match["user"], None if bare is not None else match["port"])
 
 
-def _user_and_port(rest: list[str], end: _End, told: list[str]) -> tuple[str | None, str | None]:
-    user, port = end.user, end.port
-    for word in rest:
-        if word.isdecimal() and port is None:
-            port = word
-        elif user is None and port is None and "@" not in word:
-            user = word
+def _parse_user_and_port(rest: list[str], endpoint: _Endpoint, errors: list[str]) -> tuple[str | None, str | None]:
+    user, port = endpoint.user, endpoint.port
+    for token in rest:
+        if token.isdecimal() and port is None:
+            port = token
+        elif user is None and port is None and "@" not in token:
+            user = token
         else:
-            told.append(f"unexpected `{word}`: the format is name, address, user, port, key=value")
+            errors.append(f"unexpected `{token}`: the format is name, address, user, port, key=value")
     return user, port
 
 
-def _variables(words: list[str], told: list[str]) -> dict[str, object]:
-    found: dict[str, object] = {}
-    for word in words:
-        key, _, value = word.partition("=")
-        if key in found:
-            told.append(f"`{key}` is given twice")
+def _parse_variables(tokens: list[str], errors: list[str]) -> dict[str, object]:
+    variables: dict[str, object] = {}
+    for token in tokens:
+        key, _, value = token.partition("=")
+        if key in variables:
+            errors.append(f"`{key}` is given twice")
         else:
-            found |= _roles(_bare(value), told) if key == _GROUP else {}
-            found |= _variable(key, _bare(value), told) if key != _GROUP else {}
-    return found
+            variables |= _parse_roles(_strip_quotes(value), errors) if key == _GROUP_KEY else {}
+            variables |= _parse_variable(key, _strip_quotes(value), errors) if key != _GROUP_KEY else {}
+    return variables
 
 
-def _roles(value: str, told: list[str]) -> dict[str, object]:
+def _parse_roles(value: str, errors: list[str]) -> dict[str, object]:
     groups = value.split(",")
     unknown = [group for group in groups if group not in ROLES]
     if unknown:
         hint = did_you_mean(unknown[0], ROLES)
-        told.append(f"unknown group `{unknown[0]}`{hint}: use {', '.join(ROLES)}")
+        errors.append(f"unknown group `{unknown[0]}`{hint}: use {', '.join(ROLES)}")
         return {}
     roles = frozenset(ROLES[group] for group in groups)
     if Role.BYSTANDER in roles and len(roles) > 1:
-        told.append("a bystander is not part of the cluster: choose one group")
-    return {_GROUP: roles}
+        errors.append("a bystander is not part of the cluster: choose one group")
+    return {_GROUP_KEY: roles}
 
 
-def _variable(key: str, value: str, told: list[str]) -> dict[str, object]:
+def _parse_variable(key: str, value: str, errors: list[str]) -> dict[str, object]:
     """Parse one variable as the inventory would, appending problems to `errors`."""
-    if key in REFUSED:
-        told.append(f"`{key}` {REFUSED[key]}")
+    if key in UNSUPPORTED_VARIABLES:
+        errors.append(f"`{key}` {UNSUPPORTED_VARIABLES[key]}")
     elif key not in HOST_VARIABLES or key == "ansible_host":
-        known = [name for name in HOST_VARIABLES if name != "ansible_host"]
-        told.append(f"unknown key `{key}`{did_you_mean(key, (*known, _GROUP))}")
+        valid_keys = [name for name in HOST_VARIABLES if name != "ansible_host"]
+        errors.append(f"unknown key `{key}`{did_you_mean(key, (*valid_keys, _GROUP_KEY))}")
     else:
         try:
-            read = HOST_VARIABLES[key](value)
+            parsed = HOST_VARIABLES[key](value)
         except ValueError as error:
-            told.append(f"`{key}`: {error}")
+            errors.append(f"`{key}`: {error}")
         else:
-            return {key: read if isinstance(read, bool | int) else str(read)}
+            return {key: parsed if isinstance(parsed, bool | int) else str(parsed)}
     return {}
 
 
-def _twice(found: list[tuple[int, Described]]) -> Iterator[Mistake]:
+def _find_duplicates(entries: list[tuple[int, HostEntry]]) -> Iterator[FileError]:
     names: dict[str, int] = {}
-    ways: dict[tuple[str | None, object], int] = {}
-    for line, host in found:
+    endpoints: dict[tuple[str | None, object], int] = {}
+    for line, host in entries:
         first = names.setdefault(host.name, line)
         if first != line:
-            yield Mistake(line, f"host `{host.name}` is already defined on line {first}")
+            yield FileError(line, f"host `{host.name}` is already defined on line {first}")
             continue
-        way = (host.address, host.variables.get("ansible_port", 22))
-        first = ways.setdefault(way, line)
+        endpoint = (host.address, host.variables.get("ansible_port", 22))
+        first = endpoints.setdefault(endpoint, line)
         if first != line:
-            yield Mistake(line, f"{host.address} is already used on line {first}")
+            yield FileError(line, f"{host.address} is already used on line {first}")

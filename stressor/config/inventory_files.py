@@ -75,13 +75,13 @@ def _list_entries(path: Path, folders: tuple[Path, ...]) -> Iterator[tuple[Path,
     if not os.path.isdir(path):
         yield path, None
     else:
-        for entry in _walk(path, (*VARS_FOLDERS, "vars_plugins")):
+        for entry in _walk_folder(path, (*VARS_FOLDERS, "vars_plugins")):
             if not entry.name.endswith(IGNORED_SUFFIXES):
                 yield entry, None
     for folder in {os.path.realpath(folder): folder for folder in folders}.values():
         for vars_folder in (folder / name for name in VARS_FOLDERS):
             if os.path.isdir(vars_folder):
-                entries = filter(_may_hold_variables, _walk(vars_folder, ()))
+                entries = filter(_may_hold_variables, _walk_folder(vars_folder, ()))
                 yield from ((entry, vars_folder) for entry in entries)
 
 
@@ -93,10 +93,10 @@ def _may_hold_variables(path: Path) -> bool:
     return path.parent.name == "host_vars" and suffix not in IGNORED_SUFFIXES
 
 
-def _walk(folder: Path, skip: tuple[str, ...], above: tuple[str, ...] = ()) -> Iterator[Path]:
+def _walk_folder(folder: Path, skip: tuple[str, ...], ancestors: tuple[str, ...] = ()) -> Iterator[Path]:
     """Files and folders that are not hidden. Follows symbolic links, as Ansible does."""
     real_path = os.path.realpath(folder)
-    if real_path in above or len(above) > userfile.MAX_DEPTH:
+    if real_path in ancestors or len(ancestors) > userfile.MAX_DEPTH:
         problem = f"links to a folder above it, or is more than {userfile.MAX_DEPTH} folders deep"
         raise ConfigError((f"{folder}: {problem}: remove it",))
     try:
@@ -108,4 +108,4 @@ def _walk(folder: Path, skip: tuple[str, ...], above: tuple[str, ...] = ()) -> I
         if not hidden and entry.name not in skip and os.path.exists(entry):
             yield entry
             if entry.is_dir():
-                yield from _walk(entry, skip, (*above, real_path))
+                yield from _walk_folder(entry, skip, (*ancestors, real_path))

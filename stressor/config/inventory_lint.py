@@ -6,10 +6,10 @@ from collections.abc import Iterator
 from difflib import get_close_matches
 from pathlib import Path
 
-from stressor.config.ansible import Groups
-from stressor.config.ansible_needs import is_unread
+from stressor.config.ansible import InventoryGroups
+from stressor.config.ansible_needs import is_unresolved
 from stressor.config.inventory_files import OTHER_SUFFIXES, YAML_SUFFIXES, read_regular_file
-from stressor.config.inventory_outline import Assignment, Outline
+from stressor.config.inventory_outline import Assignment, InventoryOutline
 from stressor.config.values import INLINE_COMMENT
 from stressor.config.variable_names import (
     KNOWN_VARIABLES,
@@ -17,28 +17,28 @@ from stressor.config.variable_names import (
     describe_misspelling,
     is_other_ansible_name,
     means_protection,
-    parse_flag,
+    try_parse_bool,
 )
-from stressor.config.yamlfile import Mistake
+from stressor.config.yamlfile import FileError
 
 _FREE_TEXT = ("stressor_bystanders_none", "stressor_etcd_none", "stressor_host_key")
 
 
-def find_inline_comments(outline: Outline) -> Iterator[Mistake]:
+def find_inline_comments(outline: InventoryOutline) -> Iterator[FileError]:
     """In a `:vars` section of an INI inventory, Ansible keeps `# comment` in a text value."""
     for item in outline.assignments:
         checked = item.in_ini_vars and item.name in KNOWN_VARIABLES and item.name not in _FREE_TEXT
         value = item.value or ""
         if checked and INLINE_COMMENT.search(value) and not _is_python_literal(value):
             noun = "user name" if item.name == "ansible_user" else "valid value"
-            yield _locate(
+            yield _make_error(
                 item,
                 f"`{item.name}`: `{value}` is not a {noun}: in a :vars section a comment "
                 "is part of the value; move the comment to a separate line",
             )
 
 
-def find_misspellings(outline: Outline) -> Iterator[Mistake]:
+def find_misspellings(outline: InventoryOutline) -> Iterator[FileError]:
     """Misspelled variables of this inventory's groups and hosts, with file and line."""
     names = {"all", *outline.groups.groups, *outline.hosts}
     for item in outline.assignments:
@@ -47,33 +47,33 @@ def find_misspellings(outline: Outline) -> Iterator[Mistake]:
         if not item.nested and not for_playbooks and item.owner in names:
             message = describe_misspelling(item.name, item.value)
             if message is not None:
-                yield _locate(item, message)
+                yield _make_error(item, message)
 
 
-def find_ignored_protection(path: Path, outline: Outline, groups: Groups) -> Iterator[Mistake]:
+def find_ignored_protection(path: Path, outline: InventoryOutline, groups: InventoryGroups) -> Iterator[FileError]:
     """Yield each attempt to set `protected`, if the inventory at `path` ends up unprotected."""
     variable = groups.groups["all"].vars.get(PROTECTED) if "all" in groups.groups else None
-    effective = None if variable is None else parse_flag(variable.value)
+    effective = None if variable is None else try_parse_bool(variable.value)
     if effective:
         return
     for item in outline.assignments:
         if not means_protection(item.name, item.value):
             continue
-        if parse_flag((item.value or "").partition(" #")[0].strip("\"' ")) is False:
+        if try_parse_bool((item.value or "").partition(" #")[0].strip("\"' ")) is False:
             continue
         # A default for `all`, a template or a vault value may come out as false on purpose.
-        overridable = item.owner == "all" or item.value is None or is_unread(item.value)
+        overridable = item.owner == "all" or item.value is None or is_unresolved(item.value)
         if effective is False and overridable and item.name == PROTECTED and not item.nested:
             continue
         if not _belongs_to_other_inventory(path, item, groups):
-            yield _locate(
+            yield _make_error(
                 item,
                 f"`{item.name}` has no effect here, so the cluster is not protected: "
                 "set `protected: true` in the vars of `all`",
             )
 
 
-def _belongs_to_other_inventory(path: Path, item: Assignment, groups: Groups) -> bool:
+def _belongs_to_other_inventory(path: Path, item: Assignment, groups: InventoryGroups) -> bool:
     """Inventories may share group_vars and host_vars: `production.yml` is not for staging."""
     if item.file.vars_folder is None:
         return False
@@ -100,5 +100,5 @@ def _is_python_literal(value: str) -> bool:
     return True
 
 
-def _locate(item: Assignment, message: str) -> Mistake:
-    return Mistake(item.line, message, str(item.file.path))
+def _make_error(item: Assignment, message: str) -> FileError:
+    return FileError(item.line, message, str(item.file.path))

@@ -18,7 +18,7 @@ from pathlib import Path
 import yaml
 
 from stressor import userfile
-from stressor.config.ansible import Group, Groups
+from stressor.config.ansible import InventoryGroup, InventoryGroups
 from stressor.config.inventory_files import (
     OTHER_SUFFIXES,
     YAML_SUFFIXES,
@@ -56,17 +56,17 @@ class Assignment:
 
 
 @dataclass(slots=True)
-class Outline:
+class InventoryOutline:
     """The hosts of `groups` are patterns such as `node[1:9]`; `hosts` has how many each names."""
 
-    groups: Groups = field(default_factory=Groups)
+    groups: InventoryGroups = field(default_factory=InventoryGroups)
     hosts: dict[str, int] = field(default_factory=dict)
     assignments: list[Assignment] = field(default_factory=list)
     host_count: int = 0
     values_by_group: Counter[str] = field(default_factory=Counter)
 
-    def add_group(self, name: str) -> Group:
-        return self.groups.groups.setdefault(name, Group(name))
+    def add_group(self, name: str) -> InventoryGroup:
+        return self.groups.groups.setdefault(name, InventoryGroup(name))
 
     def add_host(self, group: str, pattern: str, location: str) -> None:
         self.add_group(group).hosts.append(pattern)
@@ -79,12 +79,12 @@ class Outline:
             raise ConfigError((f"{location}: {problem}: narrow the range, or remove hosts",))
 
 
-def outline_inventory(path: Path, folders: tuple[Path, ...]) -> Outline:
+def outline_inventory(path: Path, folders: tuple[Path, ...]) -> InventoryOutline:
     """Outline the inventory at `path` and the variable files in `folders`.
 
     Raises ConfigError at the first limit that is exceeded.
     """
-    outline, nodes = Outline(), 0
+    outline, nodes = InventoryOutline(), 0
     for file in read_inventory_files(path, folders):
         if file.text.startswith("$ANSIBLE_VAULT;"):
             continue
@@ -139,7 +139,7 @@ def _count_range(first: str, last: str, step: str | None) -> int:
 
 def _limit_hosts(path: Path, events: userfile.Events) -> userfile.Events:
     """Count hosts while the file is parsed: a large one takes seconds to compose."""
-    counted = Outline()
+    counted = InventoryOutline()
     # For each open mapping, the key whose value is being read; None while a key is expected.
     keys: list[str | None] = []
     for event in events:
@@ -157,13 +157,13 @@ def _limit_hosts(path: Path, events: userfile.Events) -> userfile.Events:
                 counted.add_host("all", name, f"{path}:{event.start_mark.line + 1}")
 
 
-def _check_expansion(path: Path, outline: Outline) -> None:
-    if outline.groups.cycle() is None and outline.groups.measure_depth() > userfile.MAX_DEPTH:
+def _check_expansion(path: Path, outline: InventoryOutline) -> None:
+    if outline.groups.find_cycle() is None and outline.groups.measure_depth() > userfile.MAX_DEPTH:
         limit = f"the limit is {userfile.MAX_DEPTH} levels"
         raise ConfigError((f"{path}: groups are nested too deeply: {limit}",))
     merged = 0
     for group, values in outline.values_by_group.items():
-        patterns = outline.hosts if group == "all" else outline.groups.members(group)
+        patterns = outline.hosts if group == "all" else outline.groups.list_members(group)
         merged += values * sum(outline.hosts[pattern] for pattern in patterns)
         if merged > MAX_MERGED_VALUES:
             problem = f"group variables come to {merged:,} values over all hosts"
@@ -171,7 +171,7 @@ def _check_expansion(path: Path, outline: Outline) -> None:
             raise ConfigError((f"{path}: {problem}; {remedy}",))
 
 
-def _outline_file(outline: Outline, file: InventoryFile, root: yaml.Node | None, nodes: int) -> None:
+def _outline_file(outline: InventoryOutline, file: InventoryFile, root: yaml.Node | None, nodes: int) -> None:
     if file.vars_folder is not None:
         if root is None:
             _outline_ini(outline, file, file.owner, "unread")
@@ -224,7 +224,7 @@ def _count_nodes(node: yaml.Node) -> int:
     return 1 + sum(map(_count_nodes, node.value)) if isinstance(node, yaml.SequenceNode) else 1
 
 
-def _outline_yaml_group(outline: Outline, file: InventoryFile, name: str, body: yaml.Node | None) -> None:
+def _outline_yaml_group(outline: InventoryOutline, file: InventoryFile, name: str, body: yaml.Node | None) -> None:
     group = outline.add_group(name)
     for key, part in _list_pairs(body):
         if key.value == "vars":
@@ -240,7 +240,7 @@ def _outline_yaml_group(outline: Outline, file: InventoryFile, name: str, body: 
                 _outline_yaml_group(outline, file, child.value, child_body)
 
 
-def _outline_ini(outline: Outline, file: InventoryFile, group: str, kind: str) -> None:
+def _outline_ini(outline: InventoryOutline, file: InventoryFile, group: str, kind: str) -> None:
     for number, line in enumerate(map(str.strip, file.text.splitlines()), start=1):
         if not line or line.startswith(("#", ";")):
             continue
@@ -257,7 +257,7 @@ def _outline_ini(outline: Outline, file: InventoryFile, group: str, kind: str) -
             outline.values_by_group[group] += 2 + value.count(",")
 
 
-def _outline_toml(outline: Outline, file: InventoryFile) -> None:
+def _outline_toml(outline: InventoryOutline, file: InventoryFile) -> None:
     if deep_key := _DEEP_TOML_KEY.search(file.text):
         line = file.text.count("\n", 0, deep_key.start()) + 1
         limit = f"the limit is {userfile.MAX_DEPTH} levels"

@@ -16,8 +16,8 @@ from pathlib import Path
 
 from stressor import userfile
 from stressor.config.units import parse_duration
-from stressor.config.values import plain, text
-from stressor.config.yamlfile import Document, Mistake, did_you_mean, parse_yaml, refuse
+from stressor.config.values import parse_text, require_literal
+from stressor.config.yamlfile import FileError, YamlDocument, did_you_mean, parse_yaml, raise_if_errors
 from stressor.errors import ConfigError
 from stressor.formatting import format_number
 from stressor.log import LogLevel
@@ -31,15 +31,15 @@ ELECTION_TIMEOUT_S = 1.0
 """etcd's default, as kubeadm leaves it."""
 _PASSWORD = re.compile(r"://[^:/]*:[^@]*@|://.*[?&](ssl)?password=", re.DOTALL)
 """Matches a password in a SQLAlchemy URL (any characters) or in a libpq parameter."""
-STATE_ELSEWHERE = (
+STATE_KEY_ERROR = (
     "`state` cannot be set in a file, because `stressor abort` reads no config files: export STRESSOR_STATE=FOLDER"
 )
 
-Value = str | float
+SettingValue = str | float
 """Seconds for a duration, otherwise text."""
 
 
-class Layer(StrEnum):
+class ConfigLayer(StrEnum):
     """Sources of settings, highest precedence first."""
 
     FLAG = "flag"
@@ -51,36 +51,36 @@ class Layer(StrEnum):
 
 
 @dataclass(frozen=True, slots=True)
-class Origin:
+class SettingOrigin:
     """The source of a value: an option, `$VARIABLE`, or a file and line (0 if none)."""
 
-    layer: Layer
+    layer: ConfigLayer
     name: str = ""
     line: int = 0
 
     def __str__(self) -> str:
-        if self.layer is Layer.DEFAULT:
+        if self.layer is ConfigLayer.DEFAULT:
             return "default"
         return f"{self.name}:{self.line}" if self.line else self.name
 
 
 @dataclass(frozen=True, slots=True)
-class Given:
+class SourcedValue:
     """A value and its source. None means unset, with no default."""
 
-    value: Value | None
-    origin: Origin
+    value: SettingValue | None
+    origin: SettingOrigin
 
 
 @dataclass(frozen=True, slots=True)
-class Key:
+class SettingKey:
     """Definition of a setting. `parse` raises ValueError. `unset_meaning` describes the behaviour when unset."""
 
     name: str
     flag: str
-    read: Callable[[object], Value]
-    default: Value | None = None
-    meaning: str = ""
+    parse: Callable[[object], SettingValue]
+    default: SettingValue | None = None
+    unset_meaning: str = ""
     is_path: bool = False
 
     @property
@@ -88,53 +88,53 @@ class Key:
         """The environment variable of the key."""
         return f"STRESSOR_{self.name.upper()}"
 
-    def shown(self, value: Value | None) -> str:
+    def format_value(self, value: SettingValue | None) -> str:
         """Format the value as in a config file."""
         if value is None:
-            return f"({self.meaning})"
+            return f"({self.unset_meaning})"
         return f"{format_number(value, 15)}s" if isinstance(value, float) else value
 
 
-def _timeout_s(value: object) -> float:
-    return _positive_s(parse_duration(plain(value)))
+def _parse_timeout(value: object) -> float:
+    return _require_positive(parse_duration(require_literal(value)))
 
 
-def _positive_s(seconds: float) -> float:
+def _require_positive(seconds: float) -> float:
     if not 0 < seconds < float("inf"):
         raise ValueError(f"timeout is {seconds:g} s: it must be above 0")
     return seconds
 
 
-def _level(value: object) -> str:
-    word = text(value)
-    if word not in tuple(LogLevel):
-        raise ValueError(f"`{word}` is not a log level: use one of {', '.join(LogLevel)}")
-    return word
+def _parse_log_level(value: object) -> str:
+    level = parse_text(value)
+    if level not in tuple(LogLevel):
+        raise ValueError(f"`{level}` is not a log level: use one of {', '.join(LogLevel)}")
+    return level
 
 
-def _store(value: object) -> str:
+def _parse_store(value: object) -> str:
     """Reject passwords, because the URL appears in process lists, logs and `config view`."""
-    where = text(value)
-    if _PASSWORD.search(where):
+    location = parse_text(value)
+    if _PASSWORD.search(location):
         raise ValueError("the URL contains a password: move it to ~/.pgpass, or set PGPASSWORD")
-    return where
+    return location
 
 
-KEYS = (
-    Key("election_timeout", "--election-timeout", _timeout_s, ELECTION_TIMEOUT_S),
-    Key("history", "--store", _store, meaning="history.db in the state directory", is_path=True),
-    Key("image", "--image", text, meaning="stressor_load_image of the inventory"),
-    Key("inventory", "--inventory", text, meaning="not set", is_path=True),
-    Key("log_file", "--log-file", text, meaning="none", is_path=True),
-    Key("log_level", "-v, -q", _level, LogLevel.WARNING.value),
+SETTING_KEYS = (
+    SettingKey("election_timeout", "--election-timeout", _parse_timeout, ELECTION_TIMEOUT_S),
+    SettingKey("history", "--store", _parse_store, unset_meaning="history.db in the state directory", is_path=True),
+    SettingKey("image", "--image", parse_text, unset_meaning="stressor_load_image of the inventory"),
+    SettingKey("inventory", "--inventory", parse_text, unset_meaning="not set", is_path=True),
+    SettingKey("log_file", "--log-file", parse_text, unset_meaning="none", is_path=True),
+    SettingKey("log_level", "-v, -q", _parse_log_level, LogLevel.WARNING.value),
 )
 """Every key that a config file may set."""
-KEY_NAMES = tuple(key.name for key in KEYS)
+KEY_NAMES = tuple(key.name for key in SETTING_KEYS)
 
 
-def read_flag(key: Key, value: object) -> Value:
+def parse_flag(key: SettingKey, value: object) -> SettingValue:
     """Parse an option's value. A bare number means seconds here; files and variables need a unit."""
-    return _positive_s(value) if isinstance(value, float) else key.read(value)
+    return _require_positive(value) if isinstance(value, float) else key.parse(value)
 
 
 @dataclass(frozen=True, slots=True)
@@ -142,23 +142,23 @@ class ConfigFile:
     """A candidate config file. `path` is None if no project file was found. `trusted` skips the permission check,
     because the operator named the file."""
 
-    layer: Layer
+    layer: ConfigLayer
     path: Path | None
     exists: bool
     trusted: bool = False
 
 
-def config_files(env: Mapping[str, str], cwd: Path | None, system: Path = SYSTEM_FILE) -> tuple[ConfigFile, ...]:
+def locate_config_files(env: Mapping[str, str], cwd: Path | None, system: Path = SYSTEM_FILE) -> tuple[ConfigFile, ...]:
     """Return the project, user and system files. Raises ConfigError if a path is inaccessible."""
-    user = _user_file(env)
+    user = _locate_user_file(env)
     return (
-        _project(env.get(CONFIG_VARIABLE), cwd),
-        ConfigFile(Layer.USER, user, _exists(user)),
-        ConfigFile(Layer.SYSTEM, system, _exists(system)),
+        _locate_project_file(env.get(CONFIG_VARIABLE), cwd),
+        ConfigFile(ConfigLayer.USER, user, _file_exists(user)),
+        ConfigFile(ConfigLayer.SYSTEM, system, _file_exists(system)),
     )
 
 
-def find_project(cwd: Path) -> Path | None:
+def find_project_file(cwd: Path) -> Path | None:
     """Find the nearest `stressor.yaml` in `cwd` or above, stopping at a directory that holds `.git`.
 
     Inaccessible directories are skipped.
@@ -174,35 +174,35 @@ def find_project(cwd: Path) -> Path | None:
     return None
 
 
-def _project(named: str | None, cwd: Path | None) -> ConfigFile:
-    if named:
-        path = Path(named) if cwd is None else cwd / named
-        return ConfigFile(Layer.PROJECT, path, exists=True, trusted=True)
-    found = None if cwd is None else find_project(cwd)
-    return ConfigFile(Layer.PROJECT, found, found is not None)
+def _locate_project_file(explicit_path: str | None, cwd: Path | None) -> ConfigFile:
+    if explicit_path:
+        path = Path(explicit_path) if cwd is None else cwd / explicit_path
+        return ConfigFile(ConfigLayer.PROJECT, path, exists=True, trusted=True)
+    project_file = None if cwd is None else find_project_file(cwd)
+    return ConfigFile(ConfigLayer.PROJECT, project_file, project_file is not None)
 
 
-def _user_file(env: Mapping[str, str]) -> Path:
+def _locate_user_file(env: Mapping[str, str]) -> Path:
     """Ignore a relative XDG_CONFIG_HOME, as the XDG Base Directory Specification requires."""
     base = env.get("XDG_CONFIG_HOME", "")
-    folder = Path(base) if base.startswith("/") else home(env) / ".config"
+    folder = Path(base) if base.startswith("/") else get_home_dir(env) / ".config"
     return folder / "stressor" / "config.yaml"
 
 
-def home(env: Mapping[str, str]) -> Path:
+def get_home_dir(env: Mapping[str, str]) -> Path:
     return Path(env["HOME"]) if env.get("HOME") else Path("~").expanduser()
 
 
-def _exists(path: Path) -> bool:
+def _file_exists(path: Path) -> bool:
     try:
         return path_exists(path)
     except OSError as error:
         raise ConfigError((f"{path}: cannot be read: {error.strerror}",)) from error
 
 
-def permission_flaw(owner_uid: int, mode: int, folder_mode: int, own_uid: int) -> str | None:
+def check_file_permissions(owner_uid: int, mode: int, folder_mode: int, current_uid: int) -> str | None:
     """Return why a config file is untrusted, as text to follow its path, or None."""
-    if owner_uid not in (0, own_uid):
+    if owner_uid not in (0, current_uid):
         return (
             f"is owned by uid {owner_uid}, who could choose the cluster that gets load: "
             f"chown it to yourself, or trust it with export {CONFIG_VARIABLE}=FILE"
@@ -214,7 +214,7 @@ def permission_flaw(owner_uid: int, mode: int, folder_mode: int, own_uid: int) -
     return None
 
 
-def group_warning(file: ConfigFile) -> str | None:
+def check_group_writable(file: ConfigFile) -> str | None:
     """Return a warning for a group-writable file. Not an error, because per-user groups are common."""
     if file.path is None or file.trusted or not file.exists:
         return None
@@ -223,68 +223,70 @@ def group_warning(file: ConfigFile) -> str | None:
     return None
 
 
-def read_file(file: ConfigFile, env: Mapping[str, str]) -> dict[str, Given]:
+def read_config_file(file: ConfigFile, env: Mapping[str, str]) -> dict[str, SourcedValue]:
     """Return the values that a file sets, by key. Raises ConfigError that lists every error."""
     path = file.path
     if path is None or not file.exists:
         return {}
     if not file.trusted:
-        _refuse_writable(path)
+        _require_safe_permissions(path)
     text = userfile.load_text(path)
-    if _blank(text):
+    if _is_blank(text):
         return {}
     document = parse_yaml(str(path), text)
-    given: dict[str, Given] = {}
-    mistakes = list(_take(document, file, env, given))
-    refuse(str(path), (*document.mistakes, *mistakes))
-    return given
+    values: dict[str, SourcedValue] = {}
+    errors = list(_collect_values(document, file, env, values))
+    raise_if_errors(str(path), (*document.errors, *errors))
+    return values
 
 
-def _refuse_writable(path: Path) -> None:
+def _require_safe_permissions(path: Path) -> None:
     try:
-        own, folder = path.stat(), path.parent.stat()
+        file_stat, dir_stat = path.stat(), path.parent.stat()
     except OSError as error:
         raise ConfigError((f"{path}: cannot be read: {error.strerror}",)) from error
-    flaw = permission_flaw(own.st_uid, own.st_mode, folder.st_mode, os.geteuid())
-    if flaw is not None:
-        raise ConfigError((f"{path}: {flaw}",))
+    problem = check_file_permissions(file_stat.st_uid, file_stat.st_mode, dir_stat.st_mode, os.geteuid())
+    if problem is not None:
+        raise ConfigError((f"{path}: {problem}",))
 
 
-def _blank(text: str) -> bool:
+def _is_blank(text: str) -> bool:
     return all(not line.strip() or line.lstrip().startswith("#") for line in text.splitlines())
 
 
-def _take(document: Document, file: ConfigFile, env: Mapping[str, str], given: dict[str, Given]) -> Iterator[Mistake]:
+def _collect_values(
+    document: YamlDocument, file: ConfigFile, env: Mapping[str, str], values: dict[str, SourcedValue]
+) -> Iterator[FileError]:
     """Add valid entries to `values`, and yield an error for each invalid one."""
     if not isinstance(document.data, dict):
-        yield Mistake(document.line(()), "the file must be a mapping of names to values")
+        yield FileError(document.find_line(()), "the file must be a mapping of names to values")
         return
-    known = {key.name: key for key in KEYS}
+    keys = {key.name: key for key in SETTING_KEYS}
     for name, value in document.data.items():
-        line = document.line((name,))
-        if name not in known:
-            yield Mistake(line, _unknown(str(name)))
+        line = document.find_line((name,))
+        if name not in keys:
+            yield FileError(line, _describe_unknown_key(str(name)))
             continue
         try:
-            found = known[name].read(value)
+            parsed = keys[name].parse(value)
         except ValueError as error:
-            yield Mistake(line, f"`{name}`: {error}")
+            yield FileError(line, f"`{name}`: {error}")
             continue
-        if known[name].is_path:
-            found = _beside(document.path, str(found), env)
-        given[name] = Given(found, Origin(file.layer, document.path, line))
+        if keys[name].is_path:
+            parsed = _resolve_path(document.path, str(parsed), env)
+        values[name] = SourcedValue(parsed, SettingOrigin(file.layer, document.path, line))
 
 
-def _unknown(name: str) -> str:
+def _describe_unknown_key(name: str) -> str:
     if name == "state":
-        return STATE_ELSEWHERE
+        return STATE_KEY_ERROR
     return f"unknown key `{name}`{did_you_mean(name, KEY_NAMES)}"
 
 
-def _beside(document: str, written: str, env: Mapping[str, str]) -> str:
+def _resolve_path(config_path: str, path: str, env: Mapping[str, str]) -> str:
     """Resolve a path relative to the config file and expand `~/`. URLs are unchanged."""
-    if "://" in written:
-        return written
-    if written.startswith("~/"):
-        return str(home(env) / written[2:])
-    return str(Path(document).parent / written)
+    if "://" in path:
+        return path
+    if path.startswith("~/"):
+        return str(get_home_dir(env) / path[2:])
+    return str(Path(config_path).parent / path)

@@ -11,9 +11,9 @@ from typing import Annotated
 
 from pydantic import BaseModel, BeforeValidator, Field, ValidationError
 
-from stressor.config.schema import Name, Strict, complaint
+from stressor.config.schema import Name, StrictModel, describe_validation_error
 from stressor.config.units import parse_duration
-from stressor.config.yamlfile import Document, Mistake, did_you_mean, read_yaml, refuse
+from stressor.config.yamlfile import FileError, YamlDocument, did_you_mean, raise_if_errors, read_yaml
 from stressor.core import promql
 from stressor.core.changepoint import WorseDirection
 from stressor.core.promql import ELAPSED, MetricsProfile, PromQuery, VariableKind
@@ -78,7 +78,7 @@ def _parse_step(value: object) -> float:
     return step_s
 
 
-class QueryEntry(Strict):
+class QueryEntry(StrictModel):
     """One item under `queries`."""
 
     name: Annotated[str, BeforeValidator(_parse_query_name)]
@@ -87,7 +87,7 @@ class QueryEntry(Strict):
     worse: Annotated[WorseDirection, BeforeValidator(_parse_direction)] = WorseDirection.EITHER
 
 
-class ProfileEntry(Strict):
+class ProfileEntry(StrictModel):
     """The whole file."""
 
     profile: Name
@@ -105,21 +105,21 @@ def load_metrics_profile(path: Path, overrides: Mapping[str, str], step: str | N
     Raises ConfigError with all validation errors.
     """
     document = read_yaml(path)
-    errors = [*document.mistakes, *_validate_references(document)]
+    errors = [*document.errors, *_validate_references(document)]
     entry: ProfileEntry | None = None
     try:
         entry = ProfileEntry.model_validate(document.data)
     except ValidationError as error:
-        problems = (complaint(item, _MODELS_BY_PATH) for item in error.errors(include_url=False))
-        errors += [document.mistake(location, text) for location, text in problems]
-    refuse(document.path, errors)
+        problems = (describe_validation_error(item, _MODELS_BY_PATH) for item in error.errors(include_url=False))
+        errors += [document.make_error(location, text) for location, text in problems]
+    raise_if_errors(document.path, errors)
     if entry is None:
         raise ConfigError((f"{document.path}:1: cannot be read",))
     tokens = {name: item.token for name, item in _apply_overrides(entry.variables, overrides).items()}
     profile = _build_profile(entry, tokens)
     if step is not None:
         profile = replace(profile, step_s=_parse_step_option(step))
-    refuse(document.path, _validate_ranges(document, profile))
+    raise_if_errors(document.path, _validate_ranges(document, profile))
     return profile
 
 
@@ -156,15 +156,15 @@ def _apply_overrides(variables: Mapping[str, QueryVariable], overrides: Mapping[
     return resolved
 
 
-def _validate_ranges(document: Document, profile: MetricsProfile) -> Iterator[Mistake]:
+def _validate_ranges(document: YamlDocument, profile: MetricsProfile) -> Iterator[FileError]:
     for index, query in enumerate(profile.queries):
         try:
             promql.find_lookback_s(promql.substitute_variables(query.text, {ELAPSED: "1s"}))
         except ValueError as error:
-            yield document.mistake(("queries", index, "query"), f"`query`: {error}")
+            yield document.make_error(("queries", index, "query"), f"`query`: {error}")
 
 
-def _validate_references(document: Document) -> Iterator[Mistake]:
+def _validate_references(document: YamlDocument) -> Iterator[FileError]:
     """Find duplicate query names, and undeclared or unused variables. The file may have any shape here."""
     data = document.data if isinstance(document.data, dict) else {}
     variables, queries = data.get("variables"), data.get("queries")
@@ -175,11 +175,11 @@ def _validate_references(document: Document) -> Iterator[Mistake]:
         entry = query if isinstance(query, dict) else {}
         name = entry.get("name")
         if isinstance(name, str) and seen.setdefault(name, index) != index:
-            where = document.where(("queries", seen[name], "name"))
-            yield document.mistake(("queries", index, "name"), f"`{name}` is already defined, {where}")
+            where = document.describe_location(("queries", seen[name], "name"))
+            yield document.make_error(("queries", index, "name"), f"`{name}` is already defined, {where}")
         used |= _find_used_variables(entry.get("query"))
         for text in _find_unsubstituted(entry.get("query"), (*declared, ELAPSED)):
-            yield document.mistake(("queries", index, "query"), text)
+            yield document.make_error(("queries", index, "query"), text)
     yield from _find_unused_variables(document, declared, used)
 
 
@@ -200,10 +200,12 @@ def _find_used_variables(query: object) -> frozenset[str]:
         return frozenset()
 
 
-def _find_unused_variables(document: Document, declared: Mapping[str, object], used: set[str]) -> Iterator[Mistake]:
+def _find_unused_variables(
+    document: YamlDocument, declared: Mapping[str, object], used: set[str]
+) -> Iterator[FileError]:
     """Setting an unused variable would silently have no effect."""
     for name in declared:
         if name == ELAPSED:
-            yield document.mistake(("variables", name), f"`{name}` is built in and cannot be declared")
+            yield document.make_error(("variables", name), f"`{name}` is built in and cannot be declared")
         elif name not in used:
-            yield document.mistake(("variables", name), f"no query uses `{name}`")
+            yield document.make_error(("variables", name), f"no query uses `{name}`")

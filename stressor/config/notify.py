@@ -20,8 +20,8 @@ from pydantic import (
     ValidationInfo,
 )
 
-from stressor.config.schema import Name, Strict, complaint
-from stressor.config.yamlfile import Place, read_yaml, refuse
+from stressor.config.schema import Name, StrictModel, describe_validation_error
+from stressor.config.yamlfile import YamlPath, raise_if_errors, read_yaml
 from stressor.core.alert_silence import (
     PROTECTED_ALERTS,
     AlertMatcher,
@@ -147,7 +147,7 @@ CaFile = Annotated[Path | None, BeforeValidator(_validate_ca_file)]
 Condition = Annotated[AlertMatcher, BeforeValidator(_validate_matcher)]
 
 
-class WebhookEntry(Strict):
+class WebhookEntry(StrictModel):
     """One item under `webhooks`."""
 
     name: Name
@@ -156,7 +156,7 @@ class WebhookEntry(Strict):
     ca_file: CaFile = None
 
 
-class SilenceEntry(Strict):
+class SilenceEntry(StrictModel):
     """The `silence` section. `protect` adds to PROTECTED_ALERTS."""
 
     alertmanager: ValidatedServerUrl
@@ -166,7 +166,7 @@ class SilenceEntry(Strict):
     ca_file: CaFile = None
 
 
-class AnnotationsEntry(Strict):
+class AnnotationsEntry(StrictModel):
     """The `annotations` section."""
 
     grafana: ValidatedServerUrl
@@ -174,7 +174,7 @@ class AnnotationsEntry(Strict):
     ca_file: CaFile = None
 
 
-class NotifyEntry(Strict):
+class NotifyEntry(StrictModel):
     """The whole file."""
 
     webhooks: list[WebhookEntry] = Field(default_factory=list)
@@ -193,21 +193,21 @@ _SECTION_MODELS: Mapping[tuple[str, ...], type[BaseModel]] = {
 def load_notify_config(path: Path, env: Mapping[str, str]) -> NotifyConfig:
     """Load the file and its secrets. Raises ConfigError with every error; secrets are never shown."""
     document = read_yaml(path)
-    errors = [*document.mistakes]
+    errors = [*document.errors]
     entry = NotifyEntry()
     try:
         context = _ValidationContext(path.absolute().parent, env)
         entry = NotifyEntry.model_validate(document.data, context=context)
     except ValidationError as error:
-        located = (complaint(detail, _SECTION_MODELS) for detail in error.errors(include_url=False))
-        errors += [document.mistake(location, text) for location, text in located]
+        located = (describe_validation_error(detail, _SECTION_MODELS) for detail in error.errors(include_url=False))
+        errors += [document.make_error(location, text) for location, text in located]
     else:
-        errors += [document.mistake(location, text) for location, text in _validate_sections(entry)]
-    refuse(document.path, errors)
+        errors += [document.make_error(location, text) for location, text in _validate_sections(entry)]
+    raise_if_errors(document.path, errors)
     return _build_config(entry)
 
 
-def _validate_sections(entry: NotifyEntry) -> Iterator[tuple[Place, str]]:
+def _validate_sections(entry: NotifyEntry) -> Iterator[tuple[YamlPath, str]]:
     """Yield the errors that involve several fields, with their locations."""
     if not (entry.webhooks or entry.silence or entry.annotations):
         yield (), f"no notification target: add at least one of {', '.join(NotifyEntry.model_fields)}"
@@ -229,7 +229,7 @@ def _list_tokens(entry: NotifyEntry) -> Iterator[tuple[str, ServerUrl, str]]:
         yield "annotations", entry.annotations.grafana, entry.annotations.token
 
 
-def _validate_silence(entry: SilenceEntry) -> Iterator[tuple[Place, str]]:
+def _validate_silence(entry: SilenceEntry) -> Iterator[tuple[YamlPath, str]]:
     for ineffective in find_ineffective_matchers(entry.matchers, (*PROTECTED_ALERTS, *entry.protect)):
         yield ("silence", "matchers"), f"`matchers`: {ineffective} is protected: nothing would be silenced"
 

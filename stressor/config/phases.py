@@ -19,7 +19,7 @@ from stressor.config.node_selection import (
     select_control_plane_nodes,
     select_nodes,
 )
-from stressor.config.recover_rules import not_allowed, recover_s
+from stressor.config.recover_rules import describe_recover_not_allowed, parse_recover_budget
 from stressor.config.schema import (
     DEADLINE_LIMIT_S,
     GateEntry,
@@ -27,19 +27,19 @@ from stressor.config.schema import (
     PlacementEntry,
     SuiteEntry,
     TolerationEntry,
-    complaint,
+    describe_validation_error,
 )
 from stressor.config.taken import expand_includes
 from stressor.config.toleration_rules import validate_toleration
 from stressor.config.units import parse_duration, parse_signal_limit
 from stressor.config.yamlfile import (
-    Document,
-    Mistake,
-    Opaque,
-    Place,
+    FileError,
+    TaggedValue,
+    YamlDocument,
+    YamlPath,
     did_you_mean,
+    raise_if_errors,
     read_yaml,
-    refuse,
 )
 from stressor.core.quorum import can_recover_unattended
 from stressor.errors import ConfigError
@@ -97,17 +97,19 @@ def load_suite(
         {signal.name for signal in signals},
         {workload.KIND: workload for workload in workloads},
     )
-    errors = [*document.mistakes, *validator.find_errors()]
+    errors = [*document.errors, *validator.find_errors()]
     entry: SuiteEntry | None = None
     try:
         entry = SuiteEntry.model_validate(document.data)
     except ValidationError as error:
         schema_errors = error.errors(include_url=False)
         located_errors = [
-            complaint(schema_error) for schema_error in schema_errors if not isinstance(schema_error["input"], Opaque)
+            describe_validation_error(schema_error)
+            for schema_error in schema_errors
+            if not isinstance(schema_error["input"], TaggedValue)
         ]
-        errors += [document.mistake(location, text) for location, text in located_errors]
-    refuse(document.path, errors)
+        errors += [document.make_error(location, text) for location, text in located_errors]
+    raise_if_errors(document.path, errors)
     if entry is None:
         raise ConfigError((f"{document.path}:1: cannot be read",))
     return _build_suite(entry, inventory, selected, document.path)
@@ -178,14 +180,14 @@ class _SuiteValidator:
     It skips data of the wrong shape, which the schema reports, so that one error does not hide others.
     """
 
-    document: Document
+    document: YamlDocument
     inventory: Inventory | None
     selected: Collection[str]
     signals: set[str]
     workloads: Mapping[str, WorkloadValidator]
 
-    def find_errors(self) -> Iterator[Mistake]:
-        for location, value in self.document.opaque():
+    def find_errors(self) -> Iterator[FileError]:
+        for location, value in self.document.find_tagged_values():
             yield self._make_error(location, f"a value tagged `{value.tag}` is not supported here")
         yield from self._validate_recover()
         seen: dict[str, str] = {}
@@ -203,34 +205,34 @@ class _SuiteValidator:
             for gate_location, gate in self._iter_items(phase, (*location, "gates")):
                 yield from self._validate_gate(gate_location, gate)
 
-    def _make_error(self, location: Place, message: str) -> Mistake:
-        return self.document.mistake(location, message)
+    def _make_error(self, location: YamlPath, message: str) -> FileError:
+        return self.document.make_error(location, message)
 
-    def _validate_recover(self) -> Iterator[Mistake]:
+    def _validate_recover(self) -> Iterator[FileError]:
         data = self.document.data
         value = data.get("recover", False) if isinstance(data, dict) else False
         try:
-            is_enabled = recover_s(value) is not None
+            is_enabled = parse_recover_budget(value) is not None
         except ValueError:
             return  # Reported by the schema.
         if is_enabled and self.inventory is not None and not can_recover_unattended(self.inventory):
-            yield self._make_error(("recover",), not_allowed(self.inventory.cluster))
+            yield self._make_error(("recover",), describe_recover_not_allowed(self.inventory.cluster))
 
-    def _iter_items(self, data: object, location: Place) -> Iterator[tuple[Place, dict[str, object]]]:
+    def _iter_items(self, data: object, location: YamlPath) -> Iterator[tuple[YamlPath, dict[str, object]]]:
         """Yield the mappings in the list under the last key of `location`."""
         items = data.get(location[-1]) if isinstance(data, dict) else None
         for index, item in enumerate(items if isinstance(items, list) else ()):
             if isinstance(item, dict):
                 yield (*location, index), item
 
-    def _validate_needs(self, location: Place, needs: object, earlier: Mapping[str, str]) -> Iterator[Mistake]:
+    def _validate_needs(self, location: YamlPath, needs: object, earlier: Mapping[str, str]) -> Iterator[FileError]:
         """A phase can depend only on earlier phases."""
         for index, name in enumerate(needs if isinstance(needs, list) else ()):
             if isinstance(name, str) and name not in earlier:
                 hint = did_you_mean(name, earlier)
                 yield self._make_error((*location, index), f"no earlier phase is named `{name}`{hint}")
 
-    def _validate_name(self, location: Place, phase: dict[str, object], seen: dict[str, str]) -> Iterator[Mistake]:
+    def _validate_name(self, location: YamlPath, phase: dict[str, object], seen: dict[str, str]) -> Iterator[FileError]:
         """`seen` maps the names so far to their positions."""
         name = phase.get("name")
         if not isinstance(name, str):
@@ -238,9 +240,9 @@ class _SuiteValidator:
         field_location = (*location, "name")
         if name in seen:
             yield self._make_error(field_location, f"duplicate phase name `{name}` (first {seen[name]})")
-        seen.setdefault(name, self.document.where(field_location))
+        seen.setdefault(name, self.document.describe_location(field_location))
 
-    def _validate_kind(self, location: Place, phase: dict[str, object]) -> Iterator[Mistake]:
+    def _validate_kind(self, location: YamlPath, phase: dict[str, object]) -> Iterator[FileError]:
         kind = phase.get("kind")
         if not isinstance(kind, str):
             return
@@ -251,8 +253,8 @@ class _SuiteValidator:
         yield from self._validate_params(location, phase, self.workloads[kind])
 
     def _validate_params(
-        self, location: Place, phase: dict[str, object], workload: WorkloadValidator
-    ) -> Iterator[Mistake]:
+        self, location: YamlPath, phase: dict[str, object], workload: WorkloadValidator
+    ) -> Iterator[FileError]:
         """Validate each step's merged parameters. Errors in inherited parameters point to the phase."""
         params, steps = phase.get("params", {}), phase.get("steps", [{}])
         if not isinstance(params, dict) or not isinstance(steps, list):
@@ -269,7 +271,7 @@ class _SuiteValidator:
                 named = next((key for key in params if f"`{key}`" in summary), "")
                 yield self._make_error((*location, "params", named), text)
 
-    def _validate_placement(self, location: Place, phase: dict[str, object]) -> Iterator[Mistake]:
+    def _validate_placement(self, location: YamlPath, phase: dict[str, object]) -> Iterator[FileError]:
         placement = phase.get("placement")
         if not isinstance(placement, dict):
             return
@@ -287,7 +289,7 @@ class _SuiteValidator:
         if isinstance(role, str):
             yield from self._validate_role(location, role, placement.get("count"), phase.get("name"))
 
-    def _validate_nodes(self, location: Place, nodes: list[object]) -> Iterator[Mistake]:
+    def _validate_nodes(self, location: YamlPath, nodes: list[object]) -> Iterator[FileError]:
         hosts = {h.name: h for h in self.inventory.hosts} if self.inventory else None
         for index, name in enumerate(nodes):
             if not isinstance(name, str):
@@ -302,7 +304,7 @@ class _SuiteValidator:
                     (*location, index), f"cannot place load on `{name}`: not a control-plane or worker host"
                 )
 
-    def _validate_role(self, location: Place, role: str, count: object, name: object) -> Iterator[Mistake]:
+    def _validate_role(self, location: YamlPath, role: str, count: object, name: object) -> Iterator[FileError]:
         if role not in PLACEMENT_ROLES:
             valid_roles = ", ".join(PLACEMENT_ROLES)
             hint = did_you_mean(role, PLACEMENT_ROLES) or f": use one of {valid_roles}"
@@ -334,7 +336,7 @@ class _SuiteValidator:
         count = placement.get("count")
         return len(self._select_node_names(placement)) >= (count if isinstance(count, int) else 1)
 
-    def _validate_tolerations(self, location: Place, phase: dict[str, object]) -> Iterator[Mistake]:
+    def _validate_tolerations(self, location: YamlPath, phase: dict[str, object]) -> Iterator[FileError]:
         for item_location, item in self._iter_items(phase, (*location, "tolerations")):
             try:
                 toleration = _build_toleration(TolerationEntry.model_validate(item))
@@ -343,7 +345,7 @@ class _SuiteValidator:
             for key, message in validate_toleration(toleration):
                 yield self._make_error((*item_location, key), message)
 
-    def _validate_deadline(self, location: Place, phase: dict[str, object]) -> Iterator[Mistake]:
+    def _validate_deadline(self, location: YamlPath, phase: dict[str, object]) -> Iterator[FileError]:
         deadline, hold = _parse_duration_or_none(phase.get("deadline")), _parse_duration_or_none(phase.get("hold"))
         warm_up = _parse_duration_or_none(phase.get("warm_up", 0))
         field_location = (*location, "deadline")
@@ -359,7 +361,7 @@ class _SuiteValidator:
             need = f"warm_up + hold{late} = {format_number(warm_up + hold + startup_s)}s"
             yield self._make_error(field_location, f"`deadline` of {format_number(deadline)}s is shorter than {need}")
 
-    def _validate_turns(self, location: Place, phase: dict[str, object]) -> Iterator[Mistake]:
+    def _validate_turns(self, location: YamlPath, phase: dict[str, object]) -> Iterator[FileError]:
         placement = phase.get("placement")
         if not isinstance(placement, dict):
             return
@@ -381,7 +383,7 @@ class _SuiteValidator:
             yield from (self._make_error(field_location, text) for text in errors)
         yield from self._validate_load_split(location, phase, 0 if move else len(nodes))
 
-    def _validate_load_split(self, location: Place, phase: dict[str, object], nodes: int) -> Iterator[Mistake]:
+    def _validate_load_split(self, location: YamlPath, phase: dict[str, object], nodes: int) -> Iterator[FileError]:
         """Check that the load can be split across nodes, if its parameters are valid."""
         kind, params = str(phase.get("kind")), phase.get("params", {})
         workload = self.workloads.get(kind)
@@ -406,7 +408,7 @@ class _SuiteValidator:
             return ()  # Reported when the whole file is validated.
         return select_nodes(entry, self.inventory) if entry.role in PLACEMENT_ROLES else ()
 
-    def _validate_gate(self, location: Place, gate: dict[str, object]) -> Iterator[Mistake]:
+    def _validate_gate(self, location: YamlPath, gate: dict[str, object]) -> Iterator[FileError]:
         signal = gate.get("signal")
         is_known = isinstance(signal, str) and signal in self.signals
         if isinstance(signal, str) and not is_known:

@@ -18,9 +18,9 @@ from pathlib import Path
 from pydantic import TypeAdapter, ValidationError
 
 from stressor import userfile, wire
-from stressor.config.guard_rules import BEAT_MAX_S, BEAT_MIN_S
+from stressor.config.guard_rules import HEARTBEAT_MAX_S, HEARTBEAT_MIN_S
 from stressor.config.node_selection import LOAD_ROLES
-from stressor.config.recover_rules import LEAST_S, MOST_S, not_allowed
+from stressor.config.recover_rules import RECOVER_MAX_S, RECOVER_MIN_S, describe_recover_not_allowed
 from stressor.config.schema import DEADLINE_LIMIT_S
 from stressor.config.toleration_rules import validate_toleration
 from stressor.config.turn_rules import validate_phase_turns as turn_flaws
@@ -139,8 +139,8 @@ def _parse_plan(path: Path, document: dict[str, object]) -> PlanFile:
 
 def _validate_inputs(inputs: PlanInputs) -> Iterator[str]:
     """Repeat the phase file rules, because the plan file may have been produced by other means."""
-    if not BEAT_MIN_S <= inputs.suite.guard.beat_timeout_s <= BEAT_MAX_S:
-        yield f"the heartbeat timeout is not between {BEAT_MIN_S:g}s and {BEAT_MAX_S:g}s"
+    if not HEARTBEAT_MIN_S <= inputs.suite.guard.beat_timeout_s <= HEARTBEAT_MAX_S:
+        yield f"the heartbeat timeout is not between {HEARTBEAT_MIN_S:g}s and {HEARTBEAT_MAX_S:g}s"
     yield from _validate_recover(inputs.suite.recover_s, inputs.inventory)
     hosts = {host.name: host for host in inputs.inventory.hosts}
     for phase in inputs.suite.phases:
@@ -155,10 +155,10 @@ def _validate_inputs(inputs: PlanInputs) -> Iterator[str]:
 
 
 def _validate_recover(budget_s: float | None, inventory: Inventory) -> Iterator[str]:
-    if budget_s is not None and not LEAST_S <= budget_s <= MOST_S:
-        yield f"the `recover` time limit is not between {LEAST_S:g}s and {MOST_S:g}s"
+    if budget_s is not None and not RECOVER_MIN_S <= budget_s <= RECOVER_MAX_S:
+        yield f"the `recover` time limit is not between {RECOVER_MIN_S:g}s and {RECOVER_MAX_S:g}s"
     if budget_s is not None and not can_recover_unattended(inventory):
-        yield not_allowed(inventory.cluster)
+        yield describe_recover_not_allowed(inventory.cluster)
 
 
 def _validate_durations(phase: Phase) -> Iterator[str]:

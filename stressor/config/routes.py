@@ -13,43 +13,43 @@ from typing import TypeVar
 
 from stressor.config import values
 from stressor.config.values import (
-    Reader,
-    Several,
-    address,
-    host_key,
-    plain,
-    plain_name,
-    port,
-    text,
-    told,
+    MultipleValueErrors,
+    ValueParser,
+    list_error_messages,
+    parse_host_key,
+    parse_ip_address,
+    parse_plain_name,
+    parse_port,
+    parse_text,
+    require_literal,
 )
 from stressor.config.yamlfile import did_you_mean
 from stressor.model import Route
 
-_HOP: Mapping[str, Reader] = {
-    "address": address,
-    "port": port,
-    "user": values.user_name,
-    "key": text,
-    "host_key": host_key,
-    "known_hosts": text,
+_HOP_PARSERS: Mapping[str, ValueParser] = {
+    "address": parse_ip_address,
+    "port": parse_port,
+    "user": values.parse_user_name,
+    "key": parse_text,
+    "host_key": parse_host_key,
+    "known_hosts": parse_text,
 }
-_JUMP = re.compile(
+_JUMP_PATTERN = re.compile(
     r"(?:ssh://)?(?:(?P<user>[^@\s]+)@)?(?:\[(?P<six>[^\]]+)\]|(?P<four>[^:@\s]+))"
     r"(?::(?P<port>\d+))?"
 )
-_OPTION = re.compile(r"(?P<name>\w+)(?:\s*=\s*|\s+)(?P<value>.*)")
+_SSH_OPTION = re.compile(r"(?P<name>\w+)(?:\s*=\s*|\s+)(?P<value>.*)")
 
 Hop = Mapping[str, object]
-PathOf = Callable[[object], str | None]
+PathResolver = Callable[[object], str | None]
 T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
-class Way:
+class RouteSpec:
     """An entry of `stressor_routes`. `jumps` is None to inherit the host's."""
 
-    end: Hop
+    endpoint: Hop
     jumps: tuple[Hop, ...] | None
 
 
@@ -61,27 +61,27 @@ class CephPools:
     secondary: tuple[str, ...] = ()
 
 
-def ways(value: object) -> tuple[Way, ...]:
+def parse_routes(value: object) -> tuple[RouteSpec, ...]:
     """Parse `stressor_routes`. Raises ValueError with every error."""
-    return _each("route", _items(value, "{address: 10.0.1.7, user: rescue}"), _way)
+    return _parse_items("route", _require_list(value, "{address: 10.0.1.7, user: rescue}"), _parse_route)
 
 
-def hops(value: object) -> tuple[Hop, ...]:
+def parse_jumps(value: object) -> tuple[Hop, ...]:
     """Parse `stressor_jumps`, outermost first. Raises ValueError with every error."""
-    return _each("jump", _items(value, "ops@192.0.2.1:22"), _hop)
+    return _parse_items("jump", _require_list(value, "ops@192.0.2.1:22"), _parse_hop)
 
 
-def words(value: object) -> tuple[str, ...]:
+def parse_argv(value: object) -> tuple[str, ...]:
     """Parse a command given as a list. Raises ValueError with every error."""
     if isinstance(value, str):
-        raise ValueError(f"must be a list of arguments, because no shell is used: [{_as_list(value)}]")
-    found = _each("argument", _items(value, "openstack, server, stop, node1"), text)
-    if not found:
+        raise ValueError(f"must be a list of arguments, because no shell is used: [{_format_as_list(value)}]")
+    argv = _parse_items("argument", _require_list(value, "openstack, server, stop, node1"), parse_text)
+    if not argv:
         raise ValueError("is empty: name the command, or leave it out")
-    return found
+    return argv
 
 
-def pools(value: object) -> CephPools:
+def parse_ceph_pools(value: object) -> CephPools:
     """Read a list of data pools, or a mapping with `data` and optionally `parents`, `metadata` and
     `other`. Raises ValueError."""
     if not isinstance(value, Mapping):
@@ -93,7 +93,7 @@ def pools(value: object) -> CephPools:
         try:
             names[key] = _read_pool_names(entry)
         except ValueError as error:
-            raise Several([f"{key}: {message}" for message in told(error)]) from error
+            raise MultipleValueErrors([f"{key}: {message}" for message in list_error_messages(error)]) from error
     if "data" not in names:
         raise ValueError("needs `data`, the pools that take writes: {data: [vms], parents: [images]}")
     data = names.pop("data")
@@ -101,168 +101,168 @@ def pools(value: object) -> CephPools:
 
 
 def _read_pool_names(value: object) -> tuple[str, ...]:
-    names = _each("pool", _items(value, "vms, volumes"), plain_name)
+    names = _parse_items("pool", _require_list(value, "vms, volumes"), parse_plain_name)
     if not names:
         raise ValueError("is empty: name the pools, or leave it out")
     return names
 
 
-def _as_list(command: str) -> str:
+def _format_as_list(command: str) -> str:
     try:
         return ", ".join(shlex.split(command))
     except ValueError:
         return command
 
 
-def proxy_jump(value: object) -> tuple[Hop, ...]:
+def parse_proxy_jump(value: object) -> tuple[Hop, ...]:
     """Parse ssh arguments that hold only a ProxyJump.
 
     Raises ValueError for any other option, because stressor connects by itself and would ignore it.
     """
-    given = text(value)
+    raw = parse_text(value)
     try:
-        options = tuple(_options(shlex.split(given)))
+        options = tuple(_split_ssh_options(shlex.split(raw)))
     except ValueError as error:
-        raise ValueError(f"`{given}`: {error}") from error
-    lists = [jumps for jumps, _ in options if jumps is not None]
-    others = [words for jumps, words in options if jumps is None]
+        raise ValueError(f"`{raw}`: {error}") from error
+    jump_lists = [jumps for jumps, _ in options if jumps is not None]
+    others = [option for jumps, option in options if jumps is None]
     if others:
-        how = "only -J or -o ProxyJump is read here: use stressor_jumps and the ansible_* variables"
-        raise ValueError(f"`{' '.join(others)}` is not supported: {how}")
-    if len(lists) != 1:
-        raise ValueError(f"`{given}` names jump hosts {len(lists)} times: give one comma-separated list")
-    if lists[0].lower() == "none":
+        remedy = "only -J or -o ProxyJump is read here: use stressor_jumps and the ansible_* variables"
+        raise ValueError(f"`{' '.join(others)}` is not supported: {remedy}")
+    if len(jump_lists) != 1:
+        raise ValueError(f"`{raw}` names jump hosts {len(jump_lists)} times: give one comma-separated list")
+    if jump_lists[0].lower() == "none":
         return ()
-    return _each("jump", lists[0].split(","), _hop)
+    return _parse_items("jump", jump_lists[0].split(","), _parse_hop)
 
 
-def _options(words: Sequence[str]) -> Iterator[tuple[str | None, str]]:
+def _split_ssh_options(argv: Sequence[str]) -> Iterator[tuple[str | None, str]]:
     """Yield each option's jump hosts (None for other options) and its original text."""
-    left = list(words)
-    while left:
-        word = left.pop(0)
-        if word in ("-J", "-o") and left:
-            word += left.pop(0)
-        option = _OPTION.fullmatch(word.removeprefix("-o"))
-        if word.startswith("-J") and len(word) > 2:
-            yield word[2:], word
-        elif word.startswith("-o") and option and option["name"].lower() == "proxyjump":
-            yield option["value"].strip(), word
+    remaining = list(argv)
+    while remaining:
+        argument = remaining.pop(0)
+        if argument in ("-J", "-o") and remaining:
+            argument += remaining.pop(0)
+        option = _SSH_OPTION.fullmatch(argument.removeprefix("-o"))
+        if argument.startswith("-J") and len(argument) > 2:
+            yield argument[2:], argument
+        elif argument.startswith("-o") and option and option["name"].lower() == "proxyjump":
+            yield option["value"].strip(), argument
         else:
-            yield None, f"{word[:2]} {word[2:]}" if word.startswith("-o") else word
+            yield None, f"{argument[:2]} {argument[2:]}" if argument.startswith("-o") else argument
 
 
-_JUMPS = ("stressor_jumps", "ansible_ssh_common_args", "ansible_ssh_extra_args")
+_JUMP_VARIABLES = ("stressor_jumps", "ansible_ssh_common_args", "ansible_ssh_extra_args")
 
 
-def jumps_of(found: Mapping[str, object]) -> object:
+def get_jumps(variables: Mapping[str, object]) -> object:
     """Return a host's jumps from whichever variable sets them."""
-    return next((found[name] for name in _JUMPS if name in found), ())
+    return next((variables[name] for name in _JUMP_VARIABLES if name in variables), ())
 
 
-def contradiction(found: Mapping[str, object]) -> tuple[str, str] | None:
+def find_conflicting_variable(variables: Mapping[str, object]) -> tuple[str, str] | None:
     """Return (variable, message) if jump variables disagree, or if the fence check equals the fence command."""
-    given = [name for name in _JUMPS if name in found]
-    for name in given[1:]:
-        if found[name] != found[given[0]]:
-            return name, f"`{name}` and `{given[0]}` name different jump hosts: keep one of them"
-    check = found.get("stressor_fence_check")
-    if check is not None and check == found.get("stressor_fence"):
+    present = [name for name in _JUMP_VARIABLES if name in variables]
+    for name in present[1:]:
+        if variables[name] != variables[present[0]]:
+            return name, f"`{name}` and `{present[0]}` name different jump hosts: keep one of them"
+    check = variables.get("stressor_fence_check")
+    if check is not None and check == variables.get("stressor_fence"):
         message = "equals the fence command, which a drill would then run: use a read-only command"
         return "stressor_fence_check", f"`stressor_fence_check` {message}"
     return None
 
 
-HOST_VARIABLES: Mapping[str, Reader] = {
+ALL_HOST_VARIABLES: Mapping[str, ValueParser] = {
     **values.HOST_VARIABLES,
-    "ansible_ssh_common_args": proxy_jump,
-    "ansible_ssh_extra_args": proxy_jump,
-    "stressor_routes": ways,
-    "stressor_jumps": hops,
-    "stressor_fence": words,
-    "stressor_fence_check": words,
-    "stressor_ceph_pools": pools,
+    "ansible_ssh_common_args": parse_proxy_jump,
+    "ansible_ssh_extra_args": parse_proxy_jump,
+    "stressor_routes": parse_routes,
+    "stressor_jumps": parse_jumps,
+    "stressor_fence": parse_argv,
+    "stressor_fence_check": parse_argv,
+    "stressor_ceph_pools": parse_ceph_pools,
 }
 """Every host variable that stressor reads, with its parser."""
 
 
-def route(end: Hop, default: Route, path_of: PathOf, jumps: Iterable[Route]) -> Route:
+def build_route(endpoint: Hop, default: Route, resolve_path: PathResolver, jumps: Iterable[Route]) -> Route:
     """Convert a hop to a route. Omitted fields come from `default`, except the pinned host key."""
-    found_port = end.get("port", default.port)
-    known = path_of(end["known_hosts"]) if "known_hosts" in end else default.known_hosts_path
+    hop_port = endpoint.get("port", default.port)
+    known_hosts_path = resolve_path(endpoint["known_hosts"]) if "known_hosts" in endpoint else default.known_hosts_path
     return Route(
-        address=str(end.get("address", default.address)),
-        port=found_port if isinstance(found_port, int) else default.port,
-        user=str(end.get("user", default.user)),
-        key_path=path_of(end["key"]) if "key" in end else default.key_path,
-        host_key=str(end["host_key"]) if "host_key" in end else None,
-        known_hosts_path=known,
+        address=str(endpoint.get("address", default.address)),
+        port=hop_port if isinstance(hop_port, int) else default.port,
+        user=str(endpoint.get("user", default.user)),
+        key_path=resolve_path(endpoint["key"]) if "key" in endpoint else default.key_path,
+        host_key=str(endpoint["host_key"]) if "host_key" in endpoint else None,
+        known_hosts_path=known_hosts_path,
         jumps=tuple(jumps),
     )
 
 
-def _items(value: object, example: str) -> list[object]:
-    value = plain(value)
+def _require_list(value: object, example: str) -> list[object]:
+    value = require_literal(value)
     if not isinstance(value, list):
         raise ValueError(f"must be a list: [{example}]")
     return value
 
 
-def _each(what: str, items: Iterable[object], read: Callable[[object], T]) -> tuple[T, ...]:
+def _parse_items(label: str, items: Iterable[object], parse: Callable[[object], T]) -> tuple[T, ...]:
     """Parse every item. Raises ValueError with all errors, each prefixed with its item number."""
-    found, wrong = list[T](), list[str]()
+    parsed, errors = list[T](), list[str]()
     for number, item in enumerate(items, 1):
         try:
-            found.append(read(item))
+            parsed.append(parse(item))
         except ValueError as error:
-            wrong += (f"{what} {number}: {one}" for one in told(error))
-    if wrong:
-        raise Several(wrong)
-    return tuple(found)
+            errors += (f"{label} {number}: {message}" for message in list_error_messages(error))
+    if errors:
+        raise MultipleValueErrors(errors)
+    return tuple(parsed)
 
 
-def _way(value: object) -> Way:
+def _parse_route(value: object) -> RouteSpec:
     if not isinstance(value, Mapping):
         raise ValueError("each route must be a mapping: {address: 10.0.1.7, user: rescue}")
-    rest = {key: one for key, one in value.items() if key != "jumps"}
-    wrong, end, jumps = list[str](), dict[str, object](), None
+    rest = {key: item for key, item in value.items() if key != "jumps"}
+    errors, endpoint, jumps = list[str](), dict[str, object](), None
     try:
-        end = dict(_mapping(rest))
+        endpoint = dict(_parse_hop_mapping(rest))
     except ValueError as error:
-        wrong += told(error)
+        errors += list_error_messages(error)
     try:
-        jumps = hops(value["jumps"]) if "jumps" in value else None
+        jumps = parse_jumps(value["jumps"]) if "jumps" in value else None
     except ValueError as error:
-        wrong += told(error)
-    if wrong:
-        raise Several(wrong)
-    return Way(end, jumps)
+        errors += list_error_messages(error)
+    if errors:
+        raise MultipleValueErrors(errors)
+    return RouteSpec(endpoint, jumps)
 
 
-def _hop(value: object) -> Hop:
+def _parse_hop(value: object) -> Hop:
     if isinstance(value, Mapping):
-        return _mapping(value)
-    given = text(value)
-    match = _JUMP.fullmatch(given)
+        return _parse_hop_mapping(value)
+    raw = parse_text(value)
+    match = _JUMP_PATTERN.fullmatch(raw)
     if match is None:
-        raise ValueError(f"`{given}` is not a jump host: use USER@IP:PORT, or a mapping")
-    named = {"address": match["six"] or match["four"], "user": match["user"], "port": match["port"]}
-    return _mapping({key: one for key, one in named.items() if one is not None})
+        raise ValueError(f"`{raw}` is not a jump host: use USER@IP:PORT, or a mapping")
+    fields = {"address": match["six"] or match["four"], "user": match["user"], "port": match["port"]}
+    return _parse_hop_mapping({key: item for key, item in fields.items() if item is not None})
 
 
-def _mapping(value: Mapping[object, object]) -> Hop:
-    found, wrong = dict[str, object](), list[str]()
-    for key, one in value.items():
+def _parse_hop_mapping(value: Mapping[object, object]) -> Hop:
+    hop, errors = dict[str, object](), list[str]()
+    for key, item in value.items():
         name = str(key)
-        if name not in _HOP:
-            wrong.append(f"unknown key `{name}`{did_you_mean(name, _HOP)}: use {', '.join(_HOP)}")
+        if name not in _HOP_PARSERS:
+            errors.append(f"unknown key `{name}`{did_you_mean(name, _HOP_PARSERS)}: use {', '.join(_HOP_PARSERS)}")
             continue
         try:
-            found[name] = _HOP[name](one)
+            hop[name] = _HOP_PARSERS[name](item)
         except ValueError as error:
-            wrong += (f"{name}: {message}" for message in told(error))
+            errors += (f"{name}: {message}" for message in list_error_messages(error))
     if "address" not in value:
-        wrong.append("a route or jump needs an `address`")
-    if wrong:
-        raise Several(wrong)
-    return found
+        errors.append("a route or jump needs an `address`")
+    if errors:
+        raise MultipleValueErrors(errors)
+    return hop

@@ -10,10 +10,10 @@ from typing import Annotated, Any
 from pydantic import BaseModel, BeforeValidator, ConfigDict, Field, StringConstraints
 from pydantic_core import ErrorDetails
 
-from stressor.config.guard_rules import beat_s, trip_limits
-from stressor.config.recover_rules import recover_s
+from stressor.config.guard_rules import parse_heartbeat_timeout, parse_trip_limits
+from stressor.config.recover_rules import parse_recover_budget
 from stressor.config.units import parse_duration
-from stressor.config.yamlfile import Place, did_you_mean
+from stressor.config.yamlfile import YamlPath, did_you_mean
 from stressor.model import TRIP_LIMITS, GateAction, GuardRules, ParamValue, TripLimit
 
 DEADLINE_LIMIT_S = 24 * 3600.0
@@ -24,17 +24,17 @@ Duration = Annotated[float, BeforeValidator(parse_duration)]
 Params = dict[str, ParamValue]
 
 
-def _one_empty_step() -> list[Params]:
+def _default_steps() -> list[Params]:
     return [{}]
 
 
-class Strict(BaseModel):
+class StrictModel(BaseModel):
     """Base model that rejects unknown keys and does not coerce types."""
 
     model_config = ConfigDict(extra="forbid", strict=True, frozen=True)
 
 
-class PlacementEntry(Strict):
+class PlacementEntry(StrictModel):
     """Either `nodes`, or `role` narrowed by `count`, `max_count` and `avoid_etcd`. `turns` rotates
     the load (or, with `move_leader`, the etcd leader) over them in an order drawn from `seed`."""
 
@@ -48,7 +48,7 @@ class PlacementEntry(Strict):
     move_leader: bool = False
 
 
-class TolerationEntry(Strict):
+class TolerationEntry(StrictModel):
     """A Kubernetes toleration. `validate_toleration` checks its values."""
 
     key: str = ""
@@ -57,7 +57,7 @@ class TolerationEntry(Strict):
     effect: str = ""
 
 
-class GateEntry(Strict):
+class GateEntry(StrictModel):
     """`above` and `below` stay as written: their unit depends on the signal."""
 
     signal: str
@@ -68,7 +68,7 @@ class GateEntry(Strict):
     action: Annotated[GateAction, Field(strict=False)] = GateAction.STOP
 
 
-class PhaseEntry(Strict):
+class PhaseEntry(StrictModel):
     """One item under `phases`."""
 
     name: Name
@@ -80,30 +80,30 @@ class PhaseEntry(Strict):
     warm_up: Duration = 0.0
     cool_down: Duration = 0.0
     params: Params = Field(default_factory=dict)
-    steps: list[Params] = Field(default_factory=_one_empty_step, min_length=1)
+    steps: list[Params] = Field(default_factory=_default_steps, min_length=1)
     gates: list[GateEntry] = Field(default_factory=list)
     needs: list[str] = Field(default_factory=list)
     stands_on: list[str] = Field(default_factory=list)
 
 
-class GuardEntry(Strict):
+class GuardEntry(StrictModel):
     """Limits at which a guard kills the load. `off` disables a limit; an omitted one keeps its default."""
 
-    beat: Annotated[float, BeforeValidator(beat_s)] = GuardRules().beat_timeout_s
-    limits: Annotated[tuple[TripLimit, ...], BeforeValidator(trip_limits)] = TRIP_LIMITS
+    beat: Annotated[float, BeforeValidator(parse_heartbeat_timeout)] = GuardRules().beat_timeout_s
+    limits: Annotated[tuple[TripLimit, ...], BeforeValidator(parse_trip_limits)] = TRIP_LIMITS
 
 
-class SuiteEntry(Strict):
+class SuiteEntry(StrictModel):
     """The top level of a phase file."""
 
     suite: Name
     baseline: Duration = 0.0
     guard: GuardEntry = GuardEntry()
-    recover: Annotated[float | None, BeforeValidator(recover_s)] = None
+    recover: Annotated[float | None, BeforeValidator(parse_recover_budget)] = None
     phases: list[PhaseEntry] = Field(min_length=1)
 
 
-_PARTS: Mapping[tuple[str, ...], type[BaseModel]] = {
+_MODELS_BY_LOCATION: Mapping[tuple[str, ...], type[BaseModel]] = {
     (): SuiteEntry,
     ("phases",): PhaseEntry,
     ("phases", "placement"): PlacementEntry,
@@ -111,7 +111,7 @@ _PARTS: Mapping[tuple[str, ...], type[BaseModel]] = {
     ("phases", "gates"): GateEntry,
     ("guard",): GuardEntry,
 }
-_TYPES = {
+_MESSAGES_BY_ERROR_TYPE = {
     "string_type": "must be text (put it in quotes if it is)",
     "int_type": "must be a whole number",
     "bool_type": "must be true or false",
@@ -125,30 +125,32 @@ _TYPES = {
 }
 
 
-def complaint(error: ErrorDetails, parts: Mapping[tuple[str, ...], type[BaseModel]] = _PARTS) -> tuple[Place, str]:
+def describe_validation_error(
+    error: ErrorDetails, models: Mapping[tuple[str, ...], type[BaseModel]] = _MODELS_BY_LOCATION
+) -> tuple[YamlPath, str]:
     """Return the location of a pydantic error and a message for the user.
 
     `models` maps each location, without list indexes, to its model.
     """
-    place = _without_unions(error["loc"])
-    key = str(place[-1]) if place else "the file"
+    location = _strip_union_member(error["loc"])
+    key = str(location[-1]) if location else "the file"
     if error["type"] == "extra_forbidden":
-        return place, f"unknown key `{key}`{did_you_mean(key, _known_keys(place, parts))}"
+        return location, f"unknown key `{key}`{did_you_mean(key, _list_valid_keys(location, models))}"
     if error["type"] == "missing":
-        return place[:-1], f"missing `{key}`"
+        return location[:-1], f"missing `{key}`"
     if error["type"] == "enum":
-        word = str(error["input"])
-        known = tuple(GateAction)
-        return place, f"`{key}` is `{word}`: use one of {', '.join(known)}"
+        value = str(error["input"])
+        choices = tuple(GateAction)
+        return location, f"`{key}` is `{value}`: use one of {', '.join(choices)}"
     if error["type"] == "value_error":
-        return place, f"{_named(place)}: {error['msg'].removeprefix('Value error, ')}"
-    if place != error["loc"]:
-        return place, f"{_named(place)} must be text, a number, true or false"
-    what = _TYPES.get(error["type"], error["msg"])
-    return place, f"{_named(place)} {what}"
+        return location, f"{_describe_location(location)}: {error['msg'].removeprefix('Value error, ')}"
+    if location != error["loc"]:
+        return location, f"{_describe_location(location)} must be text, a number, true or false"
+    problem = _MESSAGES_BY_ERROR_TYPE.get(error["type"], error["msg"])
+    return location, f"{_describe_location(location)} {problem}"
 
 
-def _without_unions(loc: tuple[int | str, ...]) -> Place:
+def _strip_union_member(loc: tuple[int | str, ...]) -> YamlPath:
     """Remove the union member's type, which pydantic appends to locations in `params` and `steps`."""
     for depth, part in enumerate(loc):
         if part in ("params", "steps") and depth == 2:
@@ -156,13 +158,13 @@ def _without_unions(loc: tuple[int | str, ...]) -> Place:
     return loc
 
 
-def _known_keys(place: Place, parts: Mapping[tuple[str, ...], type[BaseModel]]) -> tuple[str, ...]:
-    part = tuple(p for p in place[:-1] if isinstance(p, str))
-    return tuple(parts[part].model_fields) if part in parts else ()
+def _list_valid_keys(location: YamlPath, models: Mapping[tuple[str, ...], type[BaseModel]]) -> tuple[str, ...]:
+    part = tuple(p for p in location[:-1] if isinstance(p, str))
+    return tuple(models[part].model_fields) if part in models else ()
 
 
-def _named(place: Place) -> str:
-    if not place:
+def _describe_location(location: YamlPath) -> str:
+    if not location:
         return "the file"
-    last = place[-1]
-    return f"`{last}`" if isinstance(last, str) else f"item {last + 1} of `{place[-2]}`"
+    last = location[-1]
+    return f"`{last}`" if isinstance(last, str) else f"item {last + 1} of `{location[-2]}`"

@@ -4,26 +4,28 @@ from pathlib import Path
 from types import MappingProxyType
 
 from stressor.config.layers import (
-    KEYS,
+    SETTING_KEYS,
     SYSTEM_FILE,
     ConfigFile,
-    Given,
-    Key,
-    Layer,
-    Origin,
-    Value,
-    config_files,
-    group_warning,
-    read_file,
-    read_flag,
+    ConfigLayer,
+    SettingKey,
+    SettingOrigin,
+    SettingValue,
+    SourcedValue,
+    check_group_writable,
+    locate_config_files,
+    parse_flag,
+    read_config_file,
 )
 from stressor.errors import ConfigError
 from stressor.lifeline import get_state_dir
 from stressor.log import LogLevel
 
-NO_INVENTORY = "no inventory: pass --inventory FILE, set $STRESSOR_INVENTORY, or add `inventory: FILE` to stressor.yaml"
+NO_INVENTORY_ERROR = (
+    "no inventory: pass --inventory FILE, set $STRESSOR_INVENTORY, or add `inventory: FILE` to stressor.yaml"
+)
 _NO_FLAGS: Mapping[str, object] = MappingProxyType({})
-_LOUD = ("election_timeout", "image", "inventory")
+_ANNOUNCED_KEYS = ("election_timeout", "image", "inventory")
 """Keys that decide what a run does to which cluster. A value that comes from a file is announced."""
 
 
@@ -31,32 +33,32 @@ _LOUD = ("election_timeout", "image", "inventory")
 class Setting:
     """A key's effective value and the values that it overrides, highest precedence first."""
 
-    key: Key
-    given: Given
-    overridden: tuple[Given, ...] = ()
+    key: SettingKey
+    effective: SourcedValue
+    overridden: tuple[SourcedValue, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
-class Resolved:
+class ResolvedSettings:
     """All settings with their sources, the state directory, the config files, and permission warnings."""
 
     settings: tuple[Setting, ...]
     state_dir: Path
-    state_origin: Origin
+    state_origin: SettingOrigin
     files: tuple[ConfigFile, ...]
     warnings: tuple[str, ...] = ()
 
-    def given(self, name: str) -> Given:
-        return next(one.given for one in self.settings if one.key.name == name)
+    def get_effective(self, name: str) -> SourcedValue:
+        return next(setting.effective for setting in self.settings if setting.key.name == name)
 
     @property
     def log_file(self) -> Path | None:
-        return _path(self.given("log_file").value)
+        return _to_path(self.get_effective("log_file").value)
 
     @property
     def log_level(self) -> LogLevel:
         """The lowest level that stderr shows."""
-        return LogLevel(str(self.given("log_level").value))
+        return LogLevel(str(self.get_effective("log_level").value))
 
     @property
     def notes(self) -> tuple[str, ...]:
@@ -64,9 +66,9 @@ class Resolved:
         return (
             *self.warnings,
             *(
-                f"{one.key.name} {one.key.shown(one.given.value)} (from {one.given.origin})"
-                for one in self.settings
-                if one.key.name in _LOUD and one.given.origin.line
+                f"{setting.key.name} {setting.key.format_value(setting.effective.value)} (from {setting.effective.origin})"
+                for setting in self.settings
+                if setting.key.name in _ANNOUNCED_KEYS and setting.effective.origin.line
             ),
         )
 
@@ -89,7 +91,7 @@ class Settings:
     notes: tuple[str, ...] = ()
 
 
-def settings(
+def load_settings(
     env: Mapping[str, str],
     *,
     inventory_flag: str | None = None,
@@ -98,48 +100,48 @@ def settings(
     system: Path = SYSTEM_FILE,
 ) -> Settings:
     """Resolve the settings and require an inventory, so that the cluster is never guessed. Raises ConfigError."""
-    given = flags if inventory_flag is None else {**flags, "inventory": inventory_flag}
-    found = resolve(env, flags=given, cwd=cwd, system=system)
-    inventory = found.given("inventory")
+    all_flags = flags if inventory_flag is None else {**flags, "inventory": inventory_flag}
+    resolved = resolve_settings(env, flags=all_flags, cwd=cwd, system=system)
+    inventory = resolved.get_effective("inventory")
     if inventory.value is None:
-        raise ConfigError((NO_INVENTORY,))
-    image, timeout_s = found.given("image").value, found.given("election_timeout").value
+        raise ConfigError((NO_INVENTORY_ERROR,))
+    image, timeout_s = resolved.get_effective("image").value, resolved.get_effective("election_timeout").value
     assert isinstance(timeout_s, float)
     return Settings(
-        state_dir=found.state_dir,
+        state_dir=resolved.state_dir,
         inventory_path=Path(str(inventory.value)),
         inventory_origin=str(inventory.origin),
         image=None if image is None else str(image),
         election_timeout_s=timeout_s,
-        log_file=found.log_file,
-        log_level=found.log_level,
-        notes=found.notes,
+        log_file=resolved.log_file,
+        log_level=resolved.log_level,
+        notes=resolved.notes,
     )
 
 
-def resolve(
+def resolve_settings(
     env: Mapping[str, str],
     *,
     flags: Mapping[str, object] = _NO_FLAGS,
     cwd: Path | None = None,
     system: Path = SYSTEM_FILE,
-) -> Resolved:
+) -> ResolvedSettings:
     """Resolve every setting and its source. Raises ConfigError with the errors of all layers.
 
     `flags` holds option values by key (None or empty if not given). The search for the project file starts in `cwd`.
     """
-    files = config_files(env, cwd or _cwd(), system)
-    mistakes: list[str] = []
-    layers = [_flags(flags, mistakes), _environment(env, mistakes)]
-    layers += _read_all(files, env, mistakes)
-    if mistakes:
-        raise ConfigError(tuple(mistakes))
-    warnings = tuple(line for file in files if (line := group_warning(file)) is not None)
-    chosen = tuple(_setting(key, layers) for key in KEYS)
-    return Resolved(chosen, get_state_dir(env), _state_origin(env), files, warnings)
+    files = locate_config_files(env, cwd or _get_cwd(), system)
+    errors: list[str] = []
+    layers = [_read_flag_layer(flags, errors), _read_environment_layer(env, errors)]
+    layers += _read_file_layers(files, env, errors)
+    if errors:
+        raise ConfigError(tuple(errors))
+    warnings = tuple(line for file in files if (line := check_group_writable(file)) is not None)
+    effective = tuple(_merge_layers(key, layers) for key in SETTING_KEYS)
+    return ResolvedSettings(effective, get_state_dir(env), _find_state_origin(env), files, warnings)
 
 
-def _cwd() -> Path | None:
+def _get_cwd() -> Path | None:
     """Return None if the working directory was deleted."""
     try:
         return Path.cwd()
@@ -147,53 +149,57 @@ def _cwd() -> Path | None:
         return None
 
 
-def _read_all(files: tuple[ConfigFile, ...], env: Mapping[str, str], mistakes: list[str]) -> list[dict[str, Given]]:
-    layers: list[dict[str, Given]] = []
+def _read_file_layers(
+    files: tuple[ConfigFile, ...], env: Mapping[str, str], errors: list[str]
+) -> list[dict[str, SourcedValue]]:
+    layers: list[dict[str, SourcedValue]] = []
     for file in files:
         try:
-            layers.append(read_file(file, env))
+            layers.append(read_config_file(file, env))
         except ConfigError as error:
-            mistakes += error.problems
+            errors += error.problems
     return layers
 
 
-def _flags(flags: Mapping[str, object], mistakes: list[str]) -> dict[str, Given]:
-    named = {key: Origin(Layer.FLAG, key.flag) for key in KEYS}
-    return _from(named, {key: flags.get(key.name) for key in KEYS}, mistakes)
+def _read_flag_layer(flags: Mapping[str, object], errors: list[str]) -> dict[str, SourcedValue]:
+    origins = {key: SettingOrigin(ConfigLayer.FLAG, key.flag) for key in SETTING_KEYS}
+    return _parse_layer(origins, {key: flags.get(key.name) for key in SETTING_KEYS}, errors)
 
 
-def _environment(env: Mapping[str, str], mistakes: list[str]) -> dict[str, Given]:
-    named = {key: Origin(Layer.ENVIRONMENT, f"${key.variable}") for key in KEYS}
-    return _from(named, {key: env.get(key.variable) for key in KEYS}, mistakes)
+def _read_environment_layer(env: Mapping[str, str], errors: list[str]) -> dict[str, SourcedValue]:
+    origins = {key: SettingOrigin(ConfigLayer.ENVIRONMENT, f"${key.variable}") for key in SETTING_KEYS}
+    return _parse_layer(origins, {key: env.get(key.variable) for key in SETTING_KEYS}, errors)
 
 
-def _from(origins: Mapping[Key, Origin], values: Mapping[Key, object], mistakes: list[str]) -> dict[str, Given]:
-    given: dict[str, Given] = {}
+def _parse_layer(
+    origins: Mapping[SettingKey, SettingOrigin], values: Mapping[SettingKey, object], errors: list[str]
+) -> dict[str, SourcedValue]:
+    layer: dict[str, SourcedValue] = {}
     for key, value in values.items():
         if value in (None, ""):
             continue
         try:
-            read: Value = read_flag(key, value)
+            parsed: SettingValue = parse_flag(key, value)
         except ValueError as error:
-            mistakes.append(f"{origins[key]}: {error}")
+            errors.append(f"{origins[key]}: {error}")
             continue
-        given[key.name] = Given(read, origins[key])
-    return given
+        layer[key.name] = SourcedValue(parsed, origins[key])
+    return layer
 
 
-def _setting(key: Key, layers: list[dict[str, Given]]) -> Setting:
-    default = Given(key.default, Origin(Layer.DEFAULT))
+def _merge_layers(key: SettingKey, layers: list[dict[str, SourcedValue]]) -> Setting:
+    default = SourcedValue(key.default, SettingOrigin(ConfigLayer.DEFAULT))
     first, *rest = (*(layer[key.name] for layer in layers if key.name in layer), default)
-    return Setting(key, first, tuple(one for one in rest if one.value is not None))
+    return Setting(key, first, tuple(lower for lower in rest if lower.value is not None))
 
 
-def _state_origin(env: Mapping[str, str]) -> Origin:
+def _find_state_origin(env: Mapping[str, str]) -> SettingOrigin:
     if env.get("STRESSOR_STATE"):
-        return Origin(Layer.ENVIRONMENT, "$STRESSOR_STATE")
+        return SettingOrigin(ConfigLayer.ENVIRONMENT, "$STRESSOR_STATE")
     if env.get("XDG_STATE_HOME", "").startswith("/"):
-        return Origin(Layer.ENVIRONMENT, "$XDG_STATE_HOME")
-    return Origin(Layer.DEFAULT)
+        return SettingOrigin(ConfigLayer.ENVIRONMENT, "$XDG_STATE_HOME")
+    return SettingOrigin(ConfigLayer.DEFAULT)
 
 
-def _path(value: Value | None) -> Path | None:
+def _to_path(value: SettingValue | None) -> Path | None:
     return None if value is None else Path(str(value))

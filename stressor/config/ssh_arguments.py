@@ -36,10 +36,10 @@ def parse_ssh_arguments(arguments: str) -> SshArguments:
     return _find_jumps(options)
 
 
-def _split_options(words: Sequence[str]) -> tuple[dict[str, str], list[str]]:
+def _split_options(argv: Sequence[str]) -> tuple[dict[str, str], list[str]]:
     """Return the options by lower-case name or flag, and the other words. The first value wins."""
     try:
-        pairs, operands = getopt.gnu_getopt(list(words), _SSH_FLAGS)
+        pairs, operands = getopt.gnu_getopt(list(argv), _SSH_FLAGS)
     except getopt.GetoptError as error:
         raise ValueError("it has an option that ssh does not know") from error
     options: dict[str, str] = {}
@@ -64,11 +64,11 @@ def _find_jumps(options: dict[str, str]) -> SshArguments:
 
 def _parse_proxy_command(command: str) -> SshArguments:
     """Read `ssh -W %h:%p HOST` or `ssh HOST nc %h %p`."""
-    words = shlex.split(command.removeprefix("exec "))
+    argv = shlex.split(command.removeprefix("exec "))
     unsupported = ValueError("its ProxyCommand is not `ssh -W %h:%p HOST`")
-    if not words or words[0].rpartition("/")[2] != "ssh":
+    if not argv or argv[0].rpartition("/")[2] != "ssh":
         raise unsupported
-    options, operands = _split_options(words[1:])
+    options, operands = _split_options(argv[1:])
     remote_command = " ".join(operands[1:]).split()
     uses_netcat = remote_command in ([name, "%h", "%p"] for name in _NETCATS)
     forwards = options.pop("-W", None) in _FORWARD_TARGETS and len(operands) == 1

@@ -7,13 +7,13 @@ from pathlib import Path
 
 from stressor.config.builtin_suites import resolve_phase_file
 from stressor.config.yamlfile import (
-    Document,
-    Mistake,
-    Origin,
-    Place,
+    FileError,
+    IncludeOrigin,
+    YamlDocument,
+    YamlPath,
     did_you_mean,
+    raise_if_errors,
     read_yaml,
-    refuse,
 )
 
 INCLUDE_KEY, INCLUDE_FILTER_KEY = "from", "phases"
@@ -21,7 +21,7 @@ INCLUDE_KEY, INCLUDE_FILTER_KEY = "from", "phases"
 _PHASES_KEY = "phases"
 
 
-def expand_includes(document: Document) -> Document:
+def expand_includes(document: YamlDocument) -> YamlDocument:
     """Expand includes, keeping each value's source file and line. Raises ConfigError for invalid YAML."""
     data = document.data
     items = data.get(_PHASES_KEY) if isinstance(data, dict) else None
@@ -40,12 +40,12 @@ def expand_includes(document: Document) -> Document:
         else:
             expander.add_phase(item, _get_lines_below(document, location), {})
     if not expander.phases:
-        refuse(document.path, expander.errors)
-    return Document(
+        raise_if_errors(document.path, expander.errors)
+    return YamlDocument(
         document.path,
         {**data, _PHASES_KEY: expander.phases},
         expander.lines,
-        (*document.mistakes, *expander.errors),
+        (*document.errors, *expander.errors),
         expander.origins,
     )
 
@@ -54,7 +54,7 @@ def _is_include(item: object) -> bool:
     return isinstance(item, dict) and INCLUDE_KEY in item
 
 
-def _get_lines_below(document: Document, location: Place) -> dict[Place, int]:
+def _get_lines_below(document: YamlDocument, location: YamlPath) -> dict[YamlPath, int]:
     """Return the line numbers at and below `location`, keyed by relative location."""
     depth = len(location)
     return {subpath[depth:]: line for subpath, line in document.lines.items() if subpath[:depth] == location}
@@ -64,32 +64,36 @@ def _get_lines_below(document: Document, location: Place) -> dict[Place, int]:
 class _IncludeExpander:
     """Builds the expanded document phase by phase."""
 
-    document: Document
+    document: YamlDocument
     phases: list[object] = field(default_factory=list)
-    lines: dict[Place, int] = field(default_factory=dict)
-    origins: dict[Place, Origin] = field(default_factory=dict)
-    errors: list[Mistake] = field(default_factory=list)
+    lines: dict[YamlPath, int] = field(default_factory=dict)
+    origins: dict[YamlPath, IncludeOrigin] = field(default_factory=dict)
+    errors: list[FileError] = field(default_factory=list)
 
-    def add_phase(self, phase: object, lines: Mapping[Place, int], origins: Mapping[Place, Origin]) -> None:
+    def add_phase(
+        self, phase: object, lines: Mapping[YamlPath, int], origins: Mapping[YamlPath, IncludeOrigin]
+    ) -> None:
         """Append a phase. Locations are relative to it."""
         location = (_PHASES_KEY, len(self.phases))
         self.phases.append(phase)
         self.lines.update({(*location, *subpath): line for subpath, line in lines.items()})
         self.origins.update({(*location, *subpath): origin for subpath, origin in origins.items()})
 
-    def include_phases(self, location: Place, item: Mapping[str, object]) -> None:
+    def include_phases(self, location: YamlPath, item: Mapping[str, object]) -> None:
         """Append the phases that `item` includes, with its overrides applied."""
         included = self._read_included_file((*location, INCLUDE_KEY), item[INCLUDE_KEY])
         if included is None:
             return
-        self.errors += [Mistake(error.line, error.message, included.path) for error in included.mistakes]
+        self.errors += [FileError(error.line, error.message, included.path) for error in included.errors]
         overrides = {key: value for key, value in item.items() if key not in (INCLUDE_KEY, INCLUDE_FILTER_KEY)}
         override_lines = {
             subpath: n
             for subpath, n in _get_lines_below(self.document, location).items()
             if subpath[:1] and subpath[0] in overrides
         }
-        origin = Origin(included.path, f"{self.document.path}:{self.document.line((*location, INCLUDE_KEY))}")
+        origin = IncludeOrigin(
+            included.path, f"{self.document.path}:{self.document.find_line((*location, INCLUDE_KEY))}"
+        )
         for source_location, phase in self._select_phases(location, item.get(INCLUDE_FILTER_KEY), included):
             included_lines = {
                 subpath: n
@@ -100,7 +104,7 @@ class _IncludeExpander:
                 {**phase, **overrides}, {**included_lines, **override_lines}, dict.fromkeys(included_lines, origin)
             )
 
-    def _read_included_file(self, location: Place, name: object) -> Document | None:
+    def _read_included_file(self, location: YamlPath, name: object) -> YamlDocument | None:
         if not isinstance(name, str):
             self.add_error(location, f"`{INCLUDE_KEY}` must be the name of a phase file")
             return None
@@ -112,8 +116,8 @@ class _IncludeExpander:
         return read_yaml(path)
 
     def _select_phases(
-        self, location: Place, requested: object, included: Document
-    ) -> Iterator[tuple[Place, dict[str, object]]]:
+        self, location: YamlPath, requested: object, included: YamlDocument
+    ) -> Iterator[tuple[YamlPath, dict[str, object]]]:
         """Yield the requested phases of the included file, or all of them by default."""
         phases = dict(self._iter_phases(included))
         names = {str(phase.get("name")): subpath for subpath, phase in phases.items()}
@@ -127,11 +131,11 @@ class _IncludeExpander:
                 hint = did_you_mean(str(name), names)
                 self.add_error((*location, INCLUDE_FILTER_KEY, index), f"{included.path} has no phase `{name}`{hint}")
 
-    def _iter_phases(self, included: Document) -> Iterator[tuple[Place, dict[str, object]]]:
+    def _iter_phases(self, included: YamlDocument) -> Iterator[tuple[YamlPath, dict[str, object]]]:
         """Yield the phases defined in the included file. Nested includes are errors."""
         items = included.data.get(_PHASES_KEY) if isinstance(included.data, dict) else None
         if not isinstance(items, list) or not items:
-            self.errors.append(Mistake(1, "has no `phases` to include", included.path))
+            self.errors.append(FileError(1, "has no `phases` to include", included.path))
             return
         for index, phase in enumerate(items):
             location = (_PHASES_KEY, index)
@@ -139,7 +143,7 @@ class _IncludeExpander:
                 yield location, phase
             else:
                 text = "nested includes are not supported: an included file must define its phases directly"
-                self.errors.append(Mistake(included.line(location), text, included.path))
+                self.errors.append(FileError(included.find_line(location), text, included.path))
 
-    def add_error(self, location: Place, message: str) -> None:
-        self.errors.append(self.document.mistake(location, message))
+    def add_error(self, location: YamlPath, message: str) -> None:
+        self.errors.append(self.document.make_error(location, message))

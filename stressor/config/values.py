@@ -8,10 +8,10 @@ import re
 from collections.abc import Callable, Mapping, Sequence
 from urllib.parse import urlsplit
 
-from stressor.config.yamlfile import Opaque
+from stressor.config.yamlfile import TaggedValue
 from stressor.model import Transport
 
-Reader = Callable[[object], object]
+ValueParser = Callable[[object], object]
 _CLUSTER = re.compile(r"[a-z0-9]([-a-z0-9.]{0,61}[a-z0-9])?")
 _FINGERPRINT = re.compile(r"SHA256:[A-Za-z0-9+/]{43}")
 _UID = re.compile(r"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}")
@@ -20,7 +20,7 @@ INLINE_COMMENT = re.compile(r"\s[#;]")
 _TRUE, _FALSE = frozenset({"true", "yes", "on", "1"}), frozenset({"false", "no", "off", "0"})
 
 
-class Several(ValueError):
+class MultipleValueErrors(ValueError):
     """Several errors in one value."""
 
     def __init__(self, messages: Sequence[str]) -> None:
@@ -28,13 +28,13 @@ class Several(ValueError):
         self.messages = tuple(messages)
 
 
-def told(error: ValueError) -> tuple[str, ...]:
-    return error.messages if isinstance(error, Several) else (str(error),)
+def list_error_messages(error: ValueError) -> tuple[str, ...]:
+    return error.messages if isinstance(error, MultipleValueErrors) else (str(error),)
 
 
-def plain(value: object) -> object:
+def require_literal(value: object) -> object:
     """Return `value` unless it is tagged, a template or missing."""
-    if isinstance(value, Opaque):
+    if isinstance(value, TaggedValue):
         raise ValueError(f"a value tagged `{value.tag}` is not supported: stressor has no vault key")
     if isinstance(value, str) and ("{{" in value or "{%" in value):
         raise ValueError(f"`{value}` is a Jinja template, which is not supported: use a literal value")
@@ -43,25 +43,25 @@ def plain(value: object) -> object:
     return value
 
 
-def text(value: object) -> str:
+def parse_text(value: object) -> str:
     """Parse non-empty text."""
-    value = plain(value)
+    value = require_literal(value)
     if not isinstance(value, str) or not value.strip():
         raise ValueError(f"`{value}` must be text (put it in quotes if it is)")
     return value.strip()
 
 
-def user_name(value: object) -> str:
+def parse_user_name(value: object) -> str:
     """Parse a login name. Directory service names may contain `@`, a backslash or a space."""
-    value = text(value)
+    value = parse_text(value)
     if INLINE_COMMENT.search(value) or not value.isprintable():
         raise ValueError(f"`{value}` is not a valid user name: write the name alone, without a comment")
     return value
 
 
-def address(value: object) -> str:
+def parse_ip_address(value: object) -> str:
     """Parse an IP address. Host names are rejected because abort must work without DNS."""
-    value = text(value)
+    value = parse_text(value)
     try:
         return str(ipaddress.ip_address(value))
     except ValueError as error:
@@ -69,80 +69,80 @@ def address(value: object) -> str:
         raise ValueError(f"`{value}` {remedy}") from error
 
 
-def port(value: object) -> int:
+def parse_port(value: object) -> int:
     """Parse a TCP port from a number or text."""
-    value = plain(value)
+    value = require_literal(value)
     number = int(value) if isinstance(value, str) and value.isdecimal() else value
     if isinstance(number, bool) or not isinstance(number, int) or not 0 < number < 65536:
         raise ValueError(f"`{value}` is not a valid port: use 1 to 65535")
     return number
 
 
-def flag(value: object) -> bool:
+def parse_bool(value: object) -> bool:
     """Parse a boolean in any spelling that Ansible accepts."""
-    value = plain(value)
-    word = str(value).lower()
-    if word not in _TRUE | _FALSE:
+    value = require_literal(value)
+    spelling = str(value).lower()
+    if spelling not in _TRUE | _FALSE:
         raise ValueError(f"`{value}` must be true or false")
-    return word in _TRUE
+    return spelling in _TRUE
 
 
-def host_path(value: object) -> str:
+def parse_host_path(value: object) -> str:
     """Parse an absolute path on a host."""
-    value = text(value)
+    value = parse_text(value)
     if not value.startswith("/"):
         raise ValueError(f"`{value}` must be an absolute path on the host")
     return value
 
 
-def url(value: object) -> str:
+def parse_url(value: object) -> str:
     """Parse an HTTP(S) URL whose host is an IP address."""
-    value = text(value)
+    value = parse_text(value)
     parts = urlsplit(value)
     if parts.scheme not in ("http", "https") or not parts.hostname:
         raise ValueError(f"`{value}` must look like http://127.0.0.1:2381/metrics")
-    address(parts.hostname)
+    parse_ip_address(parts.hostname)
     if parts.username is not None:
         raise ValueError("credentials in a URL are not supported: remove them")
     return value
 
 
-def cluster_name(value: object) -> str:
+def parse_cluster_name(value: object) -> str:
     """Parse a name that is valid both as a file name and as a label value."""
-    value = text(value)
+    value = parse_text(value)
     if not _CLUSTER.fullmatch(value):
         raise ValueError(f"`{value}` must be lower-case letters, digits, dashes and dots, at most 63")
     return value
 
 
-def cluster_uid(value: object) -> str:
+def parse_cluster_uid(value: object) -> str:
     """Parse the UID of the kube-system namespace, which identifies a cluster."""
-    value = text(value).lower()
+    value = parse_text(value).lower()
     if not _UID.fullmatch(value):
         remedy = "kubectl get ns kube-system -o jsonpath={.metadata.uid}"
         raise ValueError(f"`{value}` is not a UID: get it with {remedy}")
     return value
 
 
-def server_id(value: object) -> str:
+def parse_server_id(value: object) -> str:
     """Parse an OpenStack server ID. Names are rejected because they can be reused."""
-    value = text(value).lower()
+    value = parse_text(value).lower()
     if not _UID.fullmatch(value):
         raise ValueError(f"`{value}` is not a server ID: get it with openstack server list")
     return value
 
 
-def plain_name(value: object) -> str:
+def parse_plain_name(value: object) -> str:
     """Parse a name that is passed to another program and must not look like an option."""
-    value = text(value)
+    value = parse_text(value)
     if not _NAME.fullmatch(value):
         raise ValueError(f"`{value}` must be letters, digits, dots, dashes and underscores")
     return value
 
 
-def host_key(value: object) -> str:
+def parse_host_key(value: object) -> str:
     """Parse a known_hosts public key (dropping its comment) or SHA256 fingerprints."""
-    parts = text(value).split()
+    parts = parse_text(value).split()
     if parts and all(_FINGERPRINT.fullmatch(part) for part in parts):
         return " ".join(parts)
     if len(parts) < 2 or not parts[0].startswith(("ssh-", "ecdsa-", "sk-")):
@@ -150,48 +150,48 @@ def host_key(value: object) -> str:
     return " ".join(parts[:2])
 
 
-def transport(value: object) -> Transport:
+def parse_transport(value: object) -> Transport:
     """Parse the name of an SSH backend."""
-    value = text(value)
+    value = parse_text(value)
     if value not in tuple(Transport):
         raise ValueError(f"`{value}` is not a transport: use one of {', '.join(Transport)}")
     return Transport(value)
 
 
-HOST_VARIABLES: Mapping[str, Reader] = {
-    "ansible_host": address,
-    "ansible_port": port,
-    "ansible_user": user_name,
-    "ansible_become": flag,
-    "ansible_ssh_private_key_file": text,
-    "stressor_host_key": host_key,
-    "stressor_known_hosts": text,
-    "stressor_transport": transport,
-    "etcd_metrics_url": url,
-    "etcd_data_dir": host_path,
-    "stressor_etcd_none": text,
-    "scratch_dir": host_path,
-    "apiserver_url": url,
-    "stressor_hypervisor": text,
-    "stressor_openstack_server": server_id,
-    "stressor_openstack_cloud": plain_name,
+HOST_VARIABLES: Mapping[str, ValueParser] = {
+    "ansible_host": parse_ip_address,
+    "ansible_port": parse_port,
+    "ansible_user": parse_user_name,
+    "ansible_become": parse_bool,
+    "ansible_ssh_private_key_file": parse_text,
+    "stressor_host_key": parse_host_key,
+    "stressor_known_hosts": parse_text,
+    "stressor_transport": parse_transport,
+    "etcd_metrics_url": parse_url,
+    "etcd_data_dir": parse_host_path,
+    "stressor_etcd_none": parse_text,
+    "scratch_dir": parse_host_path,
+    "apiserver_url": parse_url,
+    "stressor_hypervisor": parse_text,
+    "stressor_openstack_server": parse_server_id,
+    "stressor_openstack_cloud": parse_plain_name,
 }
-CLUSTER_VARIABLES: Mapping[str, Reader] = {
-    "stressor_cluster": cluster_name,
-    "stressor_kubeconfig": text,
-    "stressor_context": text,
-    "stressor_cluster_uid": cluster_uid,
-    "stressor_load_image": text,
-    "stressor_bystanders_none": text,
-    "stressor_ceph_conf": text,
-    "stressor_ceph_user": plain_name,
-    "stressor_ceph_cluster_id": text,
-    "disposable": flag,
-    "protected": flag,
-    "stressor_recover_unattended": flag,
+CLUSTER_VARIABLES: Mapping[str, ValueParser] = {
+    "stressor_cluster": parse_cluster_name,
+    "stressor_kubeconfig": parse_text,
+    "stressor_context": parse_text,
+    "stressor_cluster_uid": parse_cluster_uid,
+    "stressor_load_image": parse_text,
+    "stressor_bystanders_none": parse_text,
+    "stressor_ceph_conf": parse_text,
+    "stressor_ceph_user": parse_plain_name,
+    "stressor_ceph_cluster_id": parse_text,
+    "disposable": parse_bool,
+    "protected": parse_bool,
+    "stressor_recover_unattended": parse_bool,
 }
 _KEYS_ONLY = "passwords are not supported: use an SSH key and passwordless sudo (`sudo -n`)"
-REFUSED: Mapping[str, str] = {
+UNSUPPORTED_VARIABLES: Mapping[str, str] = {
     "ansible_ssh_args": "is not supported, and would change how the host is reached",
     "ansible_ssh_host": "is an old name: use `ansible_host`",
     "ansible_ssh_port": "is an old name: use `ansible_port`",
@@ -205,7 +205,7 @@ REFUSED: Mapping[str, str] = {
     "ansible_become_password": _KEYS_ONLY,
     "ansible_group_priority": "is not supported: set the value on the host",
 }
-ONLY: Mapping[str, tuple[str, ...]] = {
+RESTRICTED_VARIABLES: Mapping[str, tuple[str, ...]] = {
     "ansible_become_method": ("sudo",),
     "ansible_become_user": ("root",),
     "ansible_connection": ("ssh", "smart", "paramiko", "paramiko_ssh"),

@@ -4,15 +4,15 @@ import re
 from difflib import get_close_matches
 from functools import lru_cache
 
-from stressor.config.routes import HOST_VARIABLES
-from stressor.config.values import CLUSTER_VARIABLES, ONLY, REFUSED, flag
+from stressor.config.routes import ALL_HOST_VARIABLES
+from stressor.config.values import CLUSTER_VARIABLES, RESTRICTED_VARIABLES, UNSUPPORTED_VARIABLES, parse_bool
 from stressor.config.yamlfile import did_you_mean
 
 PROTECTED = "protected"
-KNOWN_VARIABLES = (*HOST_VARIABLES, *CLUSTER_VARIABLES)
+KNOWN_VARIABLES = (*ALL_HOST_VARIABLES, *CLUSTER_VARIABLES)
 
 _SEPARATORS = re.compile(r"[\W_]+")
-_OWN_PREFIX = re.compile(r"\s*stressor[\W_]", re.IGNORECASE)
+_STRESSOR_PREFIX = re.compile(r"\s*stressor[\W_]", re.IGNORECASE)
 _UNRELATED = frozenset({"projected", "ansiblescpextraargs", "ansiblesftpextraargs"})
 """Similar to a known name but not misspelled: a Kubernetes volume type and two Ansible variables."""
 _PROTECTION_WORDS = re.compile(r"(is|stressor|cluster)*prot{1,2}ec?t(|s|ed|et|ion)(cluster)?")
@@ -20,19 +20,19 @@ _PROTECTION_WORDS = re.compile(r"(is|stressor|cluster)*prot{1,2}ec?t(|s|ed|et|io
 
 def describe_misspelling(name: str, value: object) -> str | None:
     """The error for a variable that was meant for stressor and is not read. Otherwise None."""
-    if name in KNOWN_VARIABLES or name in REFUSED or name in ONLY:
+    if name in KNOWN_VARIABLES or name in UNSUPPORTED_VARIABLES or name in RESTRICTED_VARIABLES:
         return None
     intended = PROTECTED if means_protection(name, value) else _find_intended(name)
     if intended is not None:
         return f"unknown variable `{name}` (did you mean `{intended}`?)"
-    if _OWN_PREFIX.match(name):
+    if _STRESSOR_PREFIX.match(name):
         return f"unknown variable `{name}`{did_you_mean(name.lower(), KNOWN_VARIABLES)}"
     return None
 
 
 def is_other_ansible_name(name: str) -> bool:
     """Whether the name has Ansible's prefix and is more than a known one in another case."""
-    return name.startswith("ansible_") and _normalize(name) not in _index_known_variables()
+    return name.startswith("ansible_") and _normalize_name(name) not in _index_known_variables()
 
 
 def means_protection(name: str, value: object) -> bool:
@@ -40,15 +40,15 @@ def means_protection(name: str, value: object) -> bool:
     counts only with a true value."""
     if _find_intended(name) == PROTECTED:
         return True
-    return bool(_PROTECTION_WORDS.fullmatch(_normalize(name))) and parse_flag(value) is True
+    return bool(_PROTECTION_WORDS.fullmatch(_normalize_name(name))) and try_parse_bool(value) is True
 
 
-def parse_flag(value: object) -> bool | None:
+def try_parse_bool(value: object) -> bool | None:
     """The boolean that the value spells, or None."""
     if not isinstance(value, str | int):
         return None
     try:
-        return flag(value)
+        return parse_bool(value)
     except ValueError:
         return None
 
@@ -56,25 +56,25 @@ def parse_flag(value: object) -> bool | None:
 @lru_cache(maxsize=4096)
 def _find_intended(name: str) -> str | None:
     """The known variable that differs only in case, separators or a typing error."""
-    word = _normalize(name)
-    if word in _UNRELATED:
+    normalized = _normalize_name(name)
+    if normalized in _UNRELATED:
         return None
-    by_word = _index_known_variables()
-    if word in by_word:
-        return by_word[word]
-    for known_word, known in by_word.items():
+    by_normalized = _index_known_variables()
+    if normalized in by_normalized:
+        return by_normalized[normalized]
+    for known_normalized, known in by_normalized.items():
         # Ansible has many similar variable names, so one edit proves nothing there.
-        if not known.startswith("ansible_") and _is_one_edit_apart(word, known_word):
+        if not known.startswith("ansible_") and _is_one_edit_apart(normalized, known_normalized):
             return known
     return next(iter(get_close_matches(name, KNOWN_VARIABLES, n=1, cutoff=0.9)), None)
 
 
 @lru_cache(maxsize=1)
 def _index_known_variables() -> dict[str, str]:
-    return {_normalize(name): name for name in KNOWN_VARIABLES}
+    return {_normalize_name(name): name for name in KNOWN_VARIABLES}
 
 
-def _normalize(name: str) -> str:
+def _normalize_name(name: str) -> str:
     return _SEPARATORS.sub("", name).casefold()
 
 

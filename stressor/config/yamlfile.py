@@ -13,20 +13,20 @@ import yaml
 from stressor import userfile
 from stressor.errors import ConfigError
 
-Place = tuple[str | int, ...]
+YamlPath = tuple[str | int, ...]
 _PLAIN_TAGS = frozenset(f"tag:yaml.org,2002:{name}" for name in ("int", "float", "bool", "null"))
 _TEXT_TAGS = frozenset(f"tag:yaml.org,2002:{name}" for name in ("str", "timestamp", "value"))
 
 
 @dataclass(frozen=True, slots=True)
-class Opaque:
+class TaggedValue:
     """A value with a custom tag, such as an Ansible vault, that stressor cannot read."""
 
     tag: str
 
 
 @dataclass(frozen=True, slots=True)
-class Mistake:
+class FileError:
     """A validation error. `line` is 1-based, or 0 if unknown. `path` is set if it is in another file."""
 
     line: int
@@ -35,99 +35,99 @@ class Mistake:
 
 
 @dataclass(frozen=True, slots=True)
-class Origin:
+class IncludeOrigin:
     """The source of included content: the file `path`, included at `included_at` ("suite.yaml:5")."""
 
     path: str
-    taker: str
+    included_at: str
 
 
 @dataclass(frozen=True, slots=True)
-class Document:
+class YamlDocument:
     """Parsed YAML data with line numbers. `origins` holds the locations included from other files."""
 
     path: str
     data: object
-    lines: Mapping[Place, int]
-    mistakes: tuple[Mistake, ...] = ()
-    origins: Mapping[Place, Origin] = field(default_factory=dict)
+    lines: Mapping[YamlPath, int]
+    errors: tuple[FileError, ...] = ()
+    origins: Mapping[YamlPath, IncludeOrigin] = field(default_factory=dict)
 
-    def line(self, place: Place) -> int:
+    def find_line(self, location: YamlPath) -> int:
         """Return the line of `location`, or of its nearest ancestor."""
-        return self.lines.get(self._written(place), 1)
+        return self.lines.get(self._find_nearest_location(location), 1)
 
-    def mistake(self, place: Place, message: str) -> Mistake:
+    def make_error(self, location: YamlPath, message: str) -> FileError:
         """Build an error at `location`, naming the including file if there is one."""
-        origin = self.origins.get(self._written(place))
+        origin = self.origins.get(self._find_nearest_location(location))
         if origin is None:
-            return Mistake(self.line(place), message)
-        return Mistake(self.line(place), f"{message}; included from {origin.taker}", origin.path)
+            return FileError(self.find_line(location), message)
+        return FileError(self.find_line(location), f"{message}; included from {origin.included_at}", origin.path)
 
-    def where(self, place: Place) -> str:
-        origin = self.origins.get(self._written(place))
-        line = self.line(place)
+    def describe_location(self, location: YamlPath) -> str:
+        origin = self.origins.get(self._find_nearest_location(location))
+        line = self.find_line(location)
         return f"on line {line}" if origin is None else f"in {origin.path}:{line}"
 
-    def _written(self, place: Place) -> Place:
-        while place and place not in self.lines:
-            place = place[:-1]
-        return place
+    def _find_nearest_location(self, location: YamlPath) -> YamlPath:
+        while location and location not in self.lines:
+            location = location[:-1]
+        return location
 
-    def opaque(self) -> Iterator[tuple[Place, Opaque]]:
-        yield from _opaque_in(self.data, ())
+    def find_tagged_values(self) -> Iterator[tuple[YamlPath, TaggedValue]]:
+        yield from _walk_tagged_values(self.data, ())
 
 
-def refuse(path: str, mistakes: Iterable[Mistake]) -> None:
+def raise_if_errors(path: str, errors: Iterable[FileError]) -> None:
     """Raise ConfigError with the distinct errors, sorted by line, those of other files last."""
-    told = sorted(set(mistakes), key=lambda one: (one.path, one.line, one.message))
-    if told:
-        lines = (f"{one.path or path}{_colon(one.line)}: {one.message}" for one in told)
+    unique = sorted(set(errors), key=lambda error: (error.path, error.line, error.message))
+    if unique:
+        lines = (f"{error.path or path}{_format_line_suffix(error.line)}: {error.message}" for error in unique)
         raise ConfigError(tuple(lines))
 
 
-def _colon(line: int) -> str:
+def _format_line_suffix(line: int) -> str:
     return f":{line}" if line else ""
 
 
-def did_you_mean(word: str, known: Iterable[str]) -> str:
+def did_you_mean(word: str, candidates: Iterable[str]) -> str:
     """Return ` (did you mean X?)` for the closest candidate, or an empty string."""
-    near = difflib.get_close_matches(word, sorted(known), n=1, cutoff=0.6)
-    return f" (did you mean `{near[0]}`?)" if near else ""
+    matches = difflib.get_close_matches(word, sorted(candidates), n=1, cutoff=0.6)
+    return f" (did you mean `{matches[0]}`?)" if matches else ""
 
 
-def read_yaml(path: Path) -> Document:
+def read_yaml(path: Path) -> YamlDocument:
     """Load a file. Raises ConfigError if it is missing, invalid or empty."""
     return parse_yaml(str(path), userfile.load_text(path))
 
 
-def parse_yaml(shown: str, text: str) -> Document:
+def parse_yaml(display_path: str, text: str) -> YamlDocument:
     """Parse `text` like `read_yaml`. Errors are reported against `display_path`."""
-    userfile.check_yaml(shown, text)
+    userfile.check_yaml(display_path, text)
     try:
         if "*" in text:
-            _refuse_aliases(shown, text)
+            _reject_aliases(display_path, text)
         root = yaml.compose(text, Loader=yaml.SafeLoader)
     except yaml.YAMLError as error:
-        raise ConfigError((_syntax_mistake(shown, text, error),)) from error
+        raise ConfigError((_describe_syntax_error(display_path, text, error),)) from error
     if root is None:
-        raise ConfigError((f"{shown}:1: the file is empty",))
-    reading = _Reading()
-    data = reading.value(root, ())
-    return Document(shown, data, reading.lines, tuple(reading.mistakes))
+        raise ConfigError((f"{display_path}:1: the file is empty",))
+    converter = _NodeConverter()
+    data = converter.convert_node(root, ())
+    return YamlDocument(display_path, data, converter.lines, tuple(converter.errors))
 
 
-def _refuse_aliases(path: str, text: str) -> None:
-    refuse(
+def _reject_aliases(path: str, text: str) -> None:
+    raise_if_errors(
         path,
         (
-            Mistake(_line(event.start_mark), f"alias `*{event.anchor}` is not supported: repeat the value")
+            FileError(_get_mark_line(event.start_mark), f"alias `*{event.anchor}` is not supported: repeat the value")
             for event in yaml.parse(text, Loader=yaml.SafeLoader)
             if isinstance(event, yaml.AliasEvent)
         ),
     )
 
 
-def _line(mark: object) -> int:
+def _get_mark_line(mark: object) -> int:
     line = getattr(mark, "line", 0)
     return line + 1 if isinstance(line, int) else 1
 
@@ -145,67 +145,67 @@ def suggest_syntax_fix(text: str, line: int) -> str:
     return ""
 
 
-def _syntax_mistake(path: str, text: str, error: yaml.YAMLError) -> str:
+def _describe_syntax_error(path: str, text: str, error: yaml.YAMLError) -> str:
     if isinstance(error, yaml.MarkedYAMLError):
-        line = _line(error.problem_mark or error.context_mark)
-        what = error.problem or error.context or "cannot be parsed"
-        return f"{path}:{line}: not valid YAML: {what}{suggest_syntax_fix(text, line)}"
+        line = _get_mark_line(error.problem_mark or error.context_mark)
+        problem = error.problem or error.context or "cannot be parsed"
+        return f"{path}:{line}: not valid YAML: {problem}{suggest_syntax_fix(text, line)}"
     position = getattr(error, "position", 0)
     line = text.count("\n", 0, position if isinstance(position, int) else 0) + 1
     return f"{path}:{line}: not valid YAML: {getattr(error, 'reason', 'cannot be parsed')}"
 
 
-def _opaque_in(value: object, place: Place) -> Iterator[tuple[Place, Opaque]]:
-    if isinstance(value, Opaque):
-        yield place, value
+def _walk_tagged_values(value: object, location: YamlPath) -> Iterator[tuple[YamlPath, TaggedValue]]:
+    if isinstance(value, TaggedValue):
+        yield location, value
     elif isinstance(value, dict):
         for key, inner in value.items():
-            yield from _opaque_in(inner, (*place, key))
+            yield from _walk_tagged_values(inner, (*location, key))
     elif isinstance(value, list):
         for index, inner in enumerate(value):
-            yield from _opaque_in(inner, (*place, index))
+            yield from _walk_tagged_values(inner, (*location, index))
 
 
 @dataclass(slots=True)
-class _Reading:
+class _NodeConverter:
     """Converts a YAML node tree to plain data, collecting line numbers and errors."""
 
-    lines: dict[Place, int] = field(default_factory=dict)
-    mistakes: list[Mistake] = field(default_factory=list)
+    lines: dict[YamlPath, int] = field(default_factory=dict)
+    errors: list[FileError] = field(default_factory=list)
 
-    def value(self, node: yaml.Node, place: Place) -> object:
-        self.lines.setdefault(place, node.start_mark.line + 1)
+    def convert_node(self, node: yaml.Node, location: YamlPath) -> object:
+        self.lines.setdefault(location, node.start_mark.line + 1)
         if isinstance(node, yaml.ScalarNode):
-            return self._scalar(node)
+            return self._convert_scalar(node)
         if not node.tag.startswith("tag:yaml.org,2002:"):
-            return Opaque(node.tag)
+            return TaggedValue(node.tag)
         if isinstance(node, yaml.SequenceNode):
-            return [self.value(item, (*place, index)) for index, item in enumerate(node.value)]
-        return self._mapping(node, place)
+            return [self.convert_node(item, (*location, index)) for index, item in enumerate(node.value)]
+        return self._convert_mapping(node, location)
 
-    def _scalar(self, node: yaml.ScalarNode) -> object:
+    def _convert_scalar(self, node: yaml.ScalarNode) -> object:
         if node.tag in _TEXT_TAGS:
             return node.value
         if node.tag not in _PLAIN_TAGS:
-            return Opaque(node.tag)
+            return TaggedValue(node.tag)
         try:
             return yaml.SafeLoader("").construct_object(node)
         except (LookupError, ValueError):
-            self._mistake(node, f"`{node.value}` is not a valid YAML value")
+            self._add_error(node, f"`{node.value}` is not a valid YAML value")
             return None
 
-    def _mapping(self, node: yaml.Node, place: Place) -> dict[str, object]:
+    def _convert_mapping(self, node: yaml.Node, location: YamlPath) -> dict[str, object]:
         data: dict[str, object] = {}
         for key_node, value_node in node.value:
             if not isinstance(key_node, yaml.ScalarNode) or key_node.value == "<<":
-                self._mistake(key_node, "merge keys and non-text keys are not supported")
+                self._add_error(key_node, "merge keys and non-text keys are not supported")
             elif key_node.value in data:
-                first = self.lines[(*place, key_node.value)]
-                self._mistake(key_node, f"duplicate key `{key_node.value}` (first on line {first})")
+                first = self.lines[(*location, key_node.value)]
+                self._add_error(key_node, f"duplicate key `{key_node.value}` (first on line {first})")
             else:
-                self.lines[(*place, key_node.value)] = key_node.start_mark.line + 1
-                data[key_node.value] = self.value(value_node, (*place, key_node.value))
+                self.lines[(*location, key_node.value)] = key_node.start_mark.line + 1
+                data[key_node.value] = self.convert_node(value_node, (*location, key_node.value))
         return data
 
-    def _mistake(self, node: yaml.Node, message: str) -> None:
-        self.mistakes.append(Mistake(node.start_mark.line + 1, message))
+    def _add_error(self, node: yaml.Node, message: str) -> None:
+        self.errors.append(FileError(node.start_mark.line + 1, message))

@@ -18,20 +18,20 @@ _NSPAWN_CGROUPS = ("payload", "supervisor")
 
 
 @dataclass(frozen=True, slots=True)
-class Hierarchy:
+class CgroupHierarchy:
     """A mounted cgroup hierarchy. `current` is this process's cgroup in it."""
 
     controllers: str
     """Comma-separated as in /proc/self/cgroup; empty for version 2."""
-    own: Path
+    current: Path
     mount: Path
 
     @property
-    def unified(self) -> bool:
+    def is_unified(self) -> bool:
         return self.controllers == ""
 
 
-def parse(cgroup: str, mountinfo: str) -> tuple[Hierarchy, ...]:
+def parse_hierarchies(cgroup: str, mountinfo: str) -> tuple[CgroupHierarchy, ...]:
     """Parse the contents of /proc/self/cgroup and /proc/self/mountinfo."""
     mounts: dict[str, tuple[Path, str]] = {}
     for line in mountinfo.splitlines():
@@ -43,56 +43,56 @@ def parse(cgroup: str, mountinfo: str) -> tuple[Hierarchy, ...]:
         elif kind == "cgroup":
             names = [o for o in options.split(",") if o not in {"rw", "ro", "xattr"}]
             mounts.setdefault(",".join(sorted(names)), (Path(point), root))
-    found = []
+    result = []
     for line in cgroup.splitlines():
         _, controllers, path = line.split(":", 2)
-        place = mounts.get(",".join(sorted(controllers.split(","))) if controllers else "")
-        if place:
-            inner = os.path.relpath(path, place[1]) if place[1] != "/" else path.lstrip("/")
-            found.append(Hierarchy(controllers, place[0] / inner, place[0]))
-    return tuple(found)
+        mount = mounts.get(",".join(sorted(controllers.split(","))) if controllers else "")
+        if mount:
+            inner = os.path.relpath(path, mount[1]) if mount[1] != "/" else path.lstrip("/")
+            result.append(CgroupHierarchy(controllers, mount[0] / inner, mount[0]))
+    return tuple(result)
 
 
-def hierarchies() -> tuple[Hierarchy, ...]:
-    return parse(Path("/proc/self/cgroup").read_text(), Path("/proc/self/mountinfo").read_text())
+def read_hierarchies() -> tuple[CgroupHierarchy, ...]:
+    return parse_hierarchies(Path("/proc/self/cgroup").read_text(), Path("/proc/self/mountinfo").read_text())
 
 
-def legacy(found: tuple[Hierarchy, ...]) -> bool:
-    return any(not entry.unified and "=" not in entry.controllers for entry in found)
+def is_cgroup_v1(mounted: tuple[CgroupHierarchy, ...]) -> bool:
+    return any(not entry.is_unified and "=" not in entry.controllers for entry in mounted)
 
 
-def folders(found: tuple[Hierarchy, ...], name: str) -> tuple[Path, ...]:
+def list_tree_paths(mounted: tuple[CgroupHierarchy, ...], name: str) -> tuple[Path, ...]:
     """Return the path of tree `name` in each hierarchy.
 
     On pure cgroup v2 it is under /stressor-lab, because a cgroup with processes cannot delegate controllers.
     """
-    if legacy(found):
-        return tuple(entry.own / name for entry in found)
-    return tuple(entry.mount / "stressor-lab" / name for entry in found)
+    if is_cgroup_v1(mounted):
+        return tuple(entry.current / name for entry in mounted)
+    return tuple(entry.mount / "stressor-lab" / name for entry in mounted)
 
 
-def copies(found: tuple[Hierarchy, ...], name: str) -> tuple[Path, ...]:
+def list_mirror_paths(mounted: tuple[CgroupHierarchy, ...], name: str) -> tuple[Path, ...]:
     """Return the duplicates of tree `name` that systemd-nspawn creates on cgroup v1.
 
     It mirrors paths between the unified and the name=systemd hierarchy.
     """
-    two = [entry for entry in found if entry.controllers in ("", "name=systemd")]
-    if len(two) < 2 or not legacy(found):
+    systemd_hierarchies = [entry for entry in mounted if entry.controllers in ("", "name=systemd")]
+    if len(systemd_hierarchies) < 2 or not is_cgroup_v1(mounted):
         return ()
-    one, other = two
+    first, second = systemd_hierarchies
     return (
-        one.mount / other.own.relative_to(other.mount) / name,
-        other.mount / one.own.relative_to(one.mount) / name,
+        first.mount / second.current.relative_to(second.mount) / name,
+        second.mount / first.current.relative_to(first.mount) / name,
     )
 
 
-def make(folder: Path) -> None:
+def create_tree(folder: Path) -> None:
     """Create a tree's top cgroup and prepare it to accept processes."""
     if (folder.parent.parent / "cgroup.controllers").exists() and folder.parent.name == ("stressor-lab"):
         folder.parent.mkdir(exist_ok=True)
-        for above in (folder.parent.parent, folder.parent):
-            names = (above / "cgroup.controllers").read_text().split()
-            (above / "cgroup.subtree_control").write_text(" ".join(f"+{n}" for n in names))
+        for ancestor in (folder.parent.parent, folder.parent):
+            names = (ancestor / "cgroup.controllers").read_text().split()
+            (ancestor / "cgroup.subtree_control").write_text(" ".join(f"+{n}" for n in names))
     folder.mkdir(exist_ok=True)
     for name in ("cpuset.cpus", "cpuset.mems"):
         # On v1, a new cpuset rejects processes until it has CPUs and memory nodes.
@@ -100,7 +100,7 @@ def make(folder: Path) -> None:
             (folder / name).write_text((folder.parent / name).read_text())
 
 
-def place(pid: int, trees: tuple[Path, ...]) -> None:
+def add_process(pid: int, trees: tuple[Path, ...]) -> None:
     for folder in trees:
         (folder / "cgroup.procs").write_text(str(pid))
 
@@ -114,32 +114,32 @@ def limit_memory(trees: tuple[Path, ...], limit_bytes: int) -> None:
                     (folder / name).write_text(str(limit_bytes))
 
 
-def pids(folder: Path) -> frozenset[int]:
+def list_pids(folder: Path) -> frozenset[int]:
     """Return every pid in the tree, in this process's pid namespace."""
-    found: set[int] = set()
-    for where, _, files in os.walk(folder):
+    result: set[int] = set()
+    for parent, _, files in os.walk(folder):
         if "cgroup.procs" in files:
             with suppress(OSError):
-                found.update(map(int, (Path(where) / "cgroup.procs").read_text().split()))
-    return frozenset(found - {0})
+                result.update(map(int, (Path(parent) / "cgroup.procs").read_text().split()))
+    return frozenset(result - {0})
 
 
-def freeze(folder: Path, frozen: bool) -> None:
+def set_frozen(folder: Path, frozen: bool) -> None:
     """Freeze or thaw the tree if it is a freezer. On v1, a thaw also reaches separately frozen descendants."""
     state, switch = folder / "freezer.state", folder / "cgroup.freeze"
     if state.exists():
         if not frozen:
-            for where, _, files in os.walk(folder):
+            for parent, _, files in os.walk(folder):
                 if "freezer.state" in files:
                     with suppress(OSError):
-                        (Path(where) / "freezer.state").write_text("THAWED")
+                        (Path(parent) / "freezer.state").write_text("THAWED")
         else:
             state.write_text("FROZEN")
     elif switch.exists():
         switch.write_text("1" if frozen else "0")
 
 
-def freezer_of(trees: tuple[Path, ...]) -> Path | None:
+def find_freezer(trees: tuple[Path, ...]) -> Path | None:
     """Return the v1 freezer tree, or else the v2 tree."""
     for name in ("freezer.state", "cgroup.freeze"):
         for folder in trees:
@@ -148,25 +148,25 @@ def freezer_of(trees: tuple[Path, ...]) -> Path | None:
     return None
 
 
-def remove_build_leftovers(mounted: tuple[Hierarchy, ...]) -> None:
+def remove_build_leftovers(mounted: tuple[CgroupHierarchy, ...]) -> None:
     """Remove the cgroups that the container of `lab build` leaves below this process's own.
 
     The kernel refuses to remove one that has a process or a child, so one in use stays.
     """
     for name in _NSPAWN_CGROUPS:
-        for folder in (*(entry.own / name for entry in mounted), *copies(mounted, name)):
+        for folder in (*(entry.current / name for entry in mounted), *list_mirror_paths(mounted, name)):
             with suppress(OSError):
                 folder.rmdir()
 
 
-def remove(folder: Path) -> bool:
+def remove_tree(folder: Path) -> bool:
     """Delete an empty tree, deepest first. Return whether it is gone."""
-    limit = time.monotonic() + _NO_PROCESSES_WAIT_S
+    deadline = time.monotonic() + _NO_PROCESSES_WAIT_S
     while folder.exists():
-        for where, _, _ in os.walk(folder, topdown=False):
+        for parent, _, _ in os.walk(folder, topdown=False):
             with suppress(OSError):
-                Path(where).rmdir()
-        if time.monotonic() > limit:
+                Path(parent).rmdir()
+        if time.monotonic() > deadline:
             return False
         time.sleep(0.02)
     return True

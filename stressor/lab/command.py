@@ -17,41 +17,41 @@ from stressor.lab import incident
 from stressor.lab import places as p
 from stressor.lab.errors import LabError, LabRefused
 from stressor.lab.flavours import Flavour
-from stressor.lab.ledger import Ledger, exclusive
+from stressor.lab.ledger import LabState, hold_lab_lock
 from stressor.lab.profiles import PROFILES, ProfileName
 
 _F = TypeVar("_F", bound=Callable[..., Any])
 
 
-def _narrator() -> Callable[[str], None]:
+def _make_progress_printer() -> Callable[[str], None]:
     """Return a function that prints a line with the elapsed seconds."""
-    began = time.monotonic()
+    started = time.monotonic()
 
-    def say(text: str) -> None:
-        click.echo(f"[{time.monotonic() - began:6.1f} s] {text}", err=True)
+    def print_progress(text: str) -> None:
+        click.echo(f"[{time.monotonic() - started:6.1f} s] {text}", err=True)
 
-    return say
+    return print_progress
 
 
-def _verb(function: _F) -> _F:
+def _handle_lab_errors(function: _F) -> _F:
     """Turn lab errors into a message on stderr and their exit code."""
 
     @functools.wraps(function)
     def wrapped(*args: Any, **kwargs: Any) -> Any:
         try:
             return function(*args, **kwargs)
-        except LabError as failed:
-            click.echo(f"stressor lab: {failed}", err=True)
-            raise click.exceptions.Exit(int(failed.exit_code)) from failed
+        except LabError as error:
+            click.echo(f"stressor lab: {error}", err=True)
+            raise click.exceptions.Exit(int(error.exit_code)) from error
 
     return wrapped  # type: ignore[return-value]
 
 
-def _running(places: p.Places) -> Ledger:
-    ledger = Ledger.load(places.ledger)
-    if ledger is None or ledger.record.phase != "up":
-        raise LabRefused(f"no lab is up under {places.state}: run `stressor lab up` first")
-    return ledger
+def _load_running_lab(paths: p.LabPaths) -> LabState:
+    state = LabState.load(paths.state_file)
+    if state is None or state.record.phase != "up":
+        raise LabRefused(f"no lab is up under {paths.state}: run `stressor lab up` first")
+    return state
 
 
 @click.group()
@@ -63,119 +63,119 @@ def lab() -> None:
 @click.option("--nodes", type=click.IntRange(1, 5), default=3, show_default=True, help="Number of control-plane nodes.")
 @click.option(
     "--flavour",
-    type=click.Choice([one.value for one in Flavour]),
+    type=click.Choice([member.value for member in Flavour]),
     help="Distribution whose paths and units to imitate. Default: the running lab's, or the new profile's.",
 )
 @click.option(
     "--profile",
-    type=click.Choice([one.value for one in ProfileName]),
+    type=click.Choice([member.value for member in ProfileName]),
     help="Preset to use (see `lab profile`). Default: the running lab's.",
 )
-@_verb
-def up(nodes: int, flavour: str | None, profile: str | None) -> None:
+@_handle_lab_errors
+def start_lab(nodes: int, flavour: str | None, profile: str | None) -> None:
     """Start the lab, or check its health if it is running. The first start builds its components.
 
     \b
     Example:
       stressor lab up --profile plain
     """
-    _bring_up(nodes, flavour, profile)
+    _start_and_report(nodes, flavour, profile)
 
 
 @lab.command("profile")
-@click.argument("name", required=False, type=click.Choice([one.value for one in ProfileName]))
-@_verb
-def profile(name: str | None) -> None:
+@click.argument("name", required=False, type=click.Choice([member.value for member in ProfileName]))
+@_handle_lab_errors
+def select_profile(name: str | None) -> None:
     """List the lab's profiles, or start the lab with profile NAME.
 
     `lab profile NAME` equals `lab up --profile NAME`. It replaces a lab that has another profile.
     """
     if name is not None:
-        _bring_up(3, None, name)
+        _start_and_report(3, None, name)
         return
-    for one, said in PROFILES.items():
-        click.echo(f"{one}: {said.about[0]}")
-        for line in said.about[1:]:
+    for profile_name, preset in PROFILES.items():
+        click.echo(f"{profile_name}: {preset.description[0]}")
+        for line in preset.description[1:]:
             click.echo(f"    {line}")
 
 
-def _bring_up(nodes: int, flavour: str | None, profile: str | None) -> None:
-    from stressor.lab.up import Shape, bring_up
+def _start_and_report(nodes: int, flavour: str | None, profile: str | None) -> None:
+    from stressor.lab.up import LabSpec, bring_up
 
-    places = p.places()
-    say = _narrator()
-    shape = Shape(
+    paths = p.resolve_lab_paths()
+    progress = _make_progress_printer()
+    shape = LabSpec(
         nodes,
         Flavour(flavour) if flavour else None,
         ProfileName(profile) if profile else None,
     )
-    with exclusive(places.state):
-        record = bring_up(places, shape, say)
-    say("the lab is up and healthy")
+    with hold_lab_lock(paths.state):
+        record = bring_up(paths, shape, progress)
+    progress("the lab is up and healthy")
     for name in ("inventory", "kubeconfig"):
         click.echo(f"{name} {record.facts[name]}")
 
 
 @lab.command("build", hidden=True)
 @click.option("--vm", is_flag=True, help="Build only the virtual machine's boot files.")
-@_verb
-def build(vm: bool) -> None:
+@_handle_lab_errors
+def build_lab(vm: bool) -> None:
     """Build the binaries, root filesystem and images without starting the lab."""
     from stressor.lab import build as building
     from stressor.lab import requirements, vm_image
 
-    places = p.places()
-    with exclusive(places.state):
+    paths = p.resolve_lab_paths()
+    with hold_lab_lock(paths.state):
         if vm:
-            click.echo(f"virtual machine {vm_image.build(places, _narrator())}")
+            click.echo(f"virtual machine {vm_image.build_vm_image(paths, _make_progress_printer())}")
             return
-        requirements.check(places, building.cold(places))
-        kit = building.build(places, _narrator())
-    click.echo(f"load image {kit.load_image}")
+        requirements.check_requirements(paths, building.is_cache_cold(paths))
+        artifacts = building.build_artifacts(paths, _make_progress_printer())
+    click.echo(f"load image {artifacts.load_image}")
 
 
 @lab.command("status")
 @click.option("-o", "--output", type=click.Choice(["text", "json"]), default="text", help="Output format.")
-@_verb
-def status(output: str) -> None:
+@_handle_lab_errors
+def show_status(output: str) -> None:
     """Show the lab's health and active faults. Exits with 7 if it is unhealthy."""
-    from stressor.lab.up import health
+    from stressor.lab.up import find_lab_problems
 
-    places = p.places()
-    ledger = Ledger.load(places.ledger)
-    found = ("no lab is up",) if ledger is None else health(ledger, places)
-    broken = faulting.load(places.breaks)
+    paths = p.resolve_lab_paths()
+    state = LabState.load(paths.state_file)
+    problems = ("no lab is up",) if state is None else find_lab_problems(state, paths)
+    active_faults = faulting.load_active_faults(paths.faults_file)
     if output == "json":
-        record = None if ledger is None else wire.to_dict(ledger.record)
-        shown = {
+        record = None if state is None else wire.to_dict(state.record)
+        document = {
             "schema_version": 1,
-            "healthy": not found,
-            "wrong": found,
-            "breaks": [wire.to_dict(entry) for entry in broken],
+            "healthy": not problems,
+            "wrong": problems,
+            "breaks": [wire.to_dict(entry) for entry in active_faults],
             "record": record,
         }
-        click.echo(json.dumps(shown, indent=1))
+        click.echo(json.dumps(document, indent=1))
     else:
-        for entry in broken:
+        for entry in active_faults:
             click.echo(f"injected fault: {entry}")
-        for line in found:
+        for line in problems:
             click.echo(f"problem: {line}")
-        if ledger is not None and ledger.record.profile != ProfileName.PLAIN:
-            slow = "intentionally slow: " if ledger.profile.is_slow else ""
-            click.echo(f"{slow}profile {ledger.record.profile}")
-        click.echo(f"state {places.state}")
-        click.echo("healthy" if not found else "not healthy")
-    if found:
+        if state is not None and state.record.profile != ProfileName.PLAIN:
+            slow = "intentionally slow: " if state.profile.is_slow else ""
+            click.echo(f"{slow}profile {state.record.profile}")
+        click.echo(f"state {paths.state}")
+        click.echo("healthy" if not problems else "not healthy")
+    if problems:
         raise click.exceptions.Exit(7)
 
 
 @lab.command("break")
-@click.argument("fault", type=click.Choice([*(one.value for one in faulting.Fault), incident.NAME]))
+@click.argument("fault", type=click.Choice([*(member.value for member in faulting.LabFault), incident.INCIDENT_NAME]))
 @click.argument("node", required=False)
 @click.option("--ms", type=click.FloatRange(0, 60_000), help="Flush latency in milliseconds, for `spindle`.")
 @click.option("--frozen", is_flag=True, help="Suspend the component (SIGSTOP) instead of killing it.")
-@_verb
-def break_(fault: str, node: str | None, ms: float | None, frozen: bool) -> None:
+@_handle_lab_errors
+def break_lab(fault: str, node: str | None, ms: float | None, frozen: bool) -> None:
     """Inject FAULT on NODE (`all`: every Kubernetes node) until `lab heal`.
 
     \b
@@ -197,23 +197,23 @@ def break_(fault: str, node: str | None, ms: float | None, frozen: bool) -> None
     lock NODE        restart the member while another process locks its db
     incident-003     shared-disk load causes a lasting quorum loss (takes 5 s)
     """
-    places = p.places()
-    with exclusive(places.state):
-        bench = faulting.Bench(_running(places), places)
-        if fault == incident.NAME:
-            incident.play(bench, _narrator())
+    paths = p.resolve_lab_paths()
+    with hold_lab_lock(paths.state):
+        running_lab = faulting.RunningLab(_load_running_lab(paths), paths)
+        if fault == incident.INCIDENT_NAME:
+            incident.reproduce_incident(running_lab, _make_progress_printer())
         else:
-            faulting.break_(bench, faulting.Fault(fault), node, ms, frozen=frozen)
+            faulting.inject_fault(running_lab, faulting.LabFault(fault), node, ms, frozen=frozen)
     click.echo(f"broken: {fault} {node or ''}{'' if ms is None else f'{ms:g} ms'}".rstrip())
 
 
 @lab.command("heal")
-@_verb
-def heal() -> None:
+@_handle_lab_errors
+def heal_lab() -> None:
     """Undo all injected faults."""
-    places = p.places()
-    with exclusive(places.state):
-        healed = faulting.heal(faulting.Bench(_running(places), places))
+    paths = p.resolve_lab_paths()
+    with hold_lab_lock(paths.state):
+        healed = faulting.heal_faults(faulting.RunningLab(_load_running_lab(paths), paths))
     for entry in healed:
         click.echo(f"healed: {entry}")
     if not healed:
@@ -221,15 +221,15 @@ def heal() -> None:
 
 
 @lab.command("down")
-@_verb
-def down() -> None:
+@_handle_lab_errors
+def stop_lab() -> None:
     """Stop the lab and remove everything except its caches and keys."""
     from stressor.lab import vm
     from stressor.lab.down import take_down
 
-    places = p.places()
-    say = _narrator()
-    with exclusive(places.state):
-        vm.end_leftover(places)
-        there = take_down(places, say)
-    click.echo("the lab is down" if there else f"no lab under {Path(places.state)}")
+    paths = p.resolve_lab_paths()
+    progress = _make_progress_printer()
+    with hold_lab_lock(paths.state):
+        vm.stop_orphaned_vms(paths)
+        existed = take_down(paths, progress)
+    click.echo("the lab is down" if existed else f"no lab under {Path(paths.state)}")

@@ -13,7 +13,7 @@ from stressor.lab import host as hosting
 from stressor.lab import places as p
 from stressor.lab.errors import LabError
 from stressor.lab.launch import signal_process
-from stressor.lab.ledger import Ledger, Process, start_time
+from stressor.lab.ledger import LabProcess, LabState, read_start_time
 
 
 class Component(StrEnum):
@@ -33,55 +33,55 @@ EXECUTABLES: Mapping[Component, str] = MappingProxyType(
         Component.CONTAINERD: "containerd",
     }
 )
-_ASIDE = "etc/kubernetes/stressor-broken"
+_DISABLED_MANIFESTS_DIR = "etc/kubernetes/stressor-broken"
 
 
 @dataclass(frozen=True, slots=True)
-class Site:
+class LabNode:
     """A host of a running lab."""
 
-    ledger: Ledger
-    places: p.Places
-    host: p.Host
+    state: LabState
+    paths: p.LabPaths
+    host: p.LabHost
 
-    def processes(self, component: Component) -> tuple[Process, ...]:
+    def find_processes(self, component: Component) -> tuple[LabProcess, ...]:
         """Find the component's processes by executable, not by process title."""
-        found = []
-        for pid in hosting.pids(self.ledger, self.host):
-            started = start_time(pid)
-            if _executable(pid) == EXECUTABLES[component] and started is not None:
-                found.append(Process(f"{self.host.name} {component}", pid, started))
-        return tuple(found)
+        matches = []
+        for pid in hosting.list_host_pids(self.state, self.host):
+            started = read_start_time(pid)
+            if _read_executable_name(pid) == EXECUTABLES[component] and started is not None:
+                matches.append(LabProcess(f"{self.host.name} {component}", pid, started))
+        return tuple(matches)
 
-    def stop(self, component: Component) -> None:
+    def stop_component(self, component: Component) -> None:
         """Stop a component and keep it down. A static pod's manifest is removed before it is killed."""
-        if unit := self.unit(component):
-            self._unit("stop", unit)
+        if unit := self.get_unit(component):
+            self._run_systemctl("stop", unit)
             return
-        self._move(self._get_manifest_source(component), _ASIDE, component)
-        installed = f"{self._manifests}/{EXECUTABLES[component]}.yaml"
-        (self.places.root(self.host) / installed).unlink(missing_ok=True)
-        for process in self.processes(component):
+        self._move_manifest(self._get_manifest_source(component), _DISABLED_MANIFESTS_DIR, component)
+        installed = f"{self._manifests_dir}/{EXECUTABLES[component]}.yaml"
+        (self.paths.get_root(self.host) / installed).unlink(missing_ok=True)
+        for process in self.find_processes(component):
             signal_process(process, signal.SIGKILL)
 
-    def start(self, component: Component) -> None:
+    def start_component(self, component: Component) -> None:
         """Start a stopped component. Idempotent.
 
         Also restarts the kubelet, which otherwise takes 30 s to notice the manifest, and for etcd the API server, on
         which the kubelet would block. Containers keep running.
         """
-        if unit := self.unit(component):
-            self._unit("start", unit)
+        if unit := self.get_unit(component):
+            self._run_systemctl("start", unit)
             return
-        self._move(_ASIDE, self._get_manifest_source(component), component)
+        self._move_manifest(_DISABLED_MANIFESTS_DIR, self._get_manifest_source(component), component)
         if component is Component.ETCD:
-            for process in self.processes(Component.APISERVER):
+            for process in self.find_processes(Component.APISERVER):
                 signal_process(process, signal.SIGKILL)
-        self._unit("restart", self.ledger.layout.kubelet_unit)
+        self._run_systemctl("restart", self.state.layout.kubelet_unit)
 
-    def unit(self, component: Component) -> str:
+    def get_unit(self, component: Component) -> str:
         """Return the systemd unit that runs the component; empty for a static pod."""
-        layout = self.ledger.layout
+        layout = self.state.layout
         return {
             Component.APISERVER: "",
             Component.ETCD: layout.etcd_unit,
@@ -90,39 +90,39 @@ class Site:
         }[component]
 
     @property
-    def _manifests(self) -> str:
-        return self.ledger.layout.manifests.lstrip("/")
+    def _manifests_dir(self) -> str:
+        return self.state.layout.manifests.lstrip("/")
 
     def _get_manifest_source(self, component: Component) -> str:
         """The directory from which the static pod comes back after a restart of the unit."""
-        templates = self.ledger.layout.apiserver_template_dir.lstrip("/")
-        return templates if templates and component is Component.APISERVER else self._manifests
+        templates = self.state.layout.apiserver_template_dir.lstrip("/")
+        return templates if templates and component is Component.APISERVER else self._manifests_dir
 
-    def _unit(self, verb: str, unit: str) -> None:
+    def _run_systemctl(self, action: str, unit: str) -> None:
         """Do not wait for a unit whose readiness needs etcd quorum, which may be lost."""
-        patience = ["--no-block"] if self.ledger.layout.waits and verb != "stop" else []
-        hosting.inside(self.ledger, self.host, ["systemctl", *patience, verb, unit], timeout_s=60)
+        flags = ["--no-block"] if self.state.layout.has_supervisor and action != "stop" else []
+        hosting.run_in_host(self.state, self.host, ["systemctl", *flags, action, unit], timeout_s=60)
 
-    def _move(self, source: str, target: str, component: Component) -> None:
-        root, name = self.places.root(self.host), f"{EXECUTABLES[component]}.yaml"
+    def _move_manifest(self, source: str, target: str, component: Component) -> None:
+        root, name = self.paths.get_root(self.host), f"{EXECUTABLES[component]}.yaml"
         (root / target).mkdir(parents=True, exist_ok=True)
         if (root / source / name).exists():
             (root / source / name).replace(root / target / name)
 
 
-def freeze(processes: tuple[Process, ...]) -> None:
+def suspend_processes(processes: tuple[LabProcess, ...]) -> None:
     """Send SIGSTOP to each process. Raises LabError if none exists."""
     sent = [signal_process(process, signal.SIGSTOP) for process in processes]
     if not any(sent):
         raise LabError("nothing to freeze: no such process")
 
 
-def thaw(processes: tuple[Process, ...]) -> None:
+def resume_processes(processes: tuple[LabProcess, ...]) -> None:
     for process in processes:
         signal_process(process, signal.SIGCONT)
 
 
-def _executable(pid: int) -> str:
+def _read_executable_name(pid: int) -> str:
     try:
         return os.path.basename(os.readlink(f"/proc/{pid}/exe"))
     except OSError:

@@ -22,7 +22,7 @@ import yaml
 from stressor import shipped
 from stressor.errors import ExitCode, StressorError
 from stressor.lab import places as p
-from stressor.lab.simulated import show
+from stressor.lab.simulated import run_simulated_demo
 from stressor.lifeline import get_state_dir
 
 SLOW_DISK_MS = 20
@@ -39,27 +39,27 @@ class DemoFailed(StressorError):
 
 
 @dataclass(frozen=True, slots=True)
-class Stage:
+class DemoRunner:
     """Runs the demo's commands."""
 
     phases: Path
-    places: p.Places
+    paths: p.LabPaths
     env: Mapping[str, str]
 
-    def stressor(self, *words: str, expect: int = 0) -> str:
+    def run_stressor(self, *args: str, expect: int = 0) -> str:
         """Run a stressor command and return its stdout. Raises DemoFailed."""
-        _say(f"$ stressor {' '.join(words)}")
-        done = subprocess.run(
-            (sys.executable, "-m", "stressor", *words),
+        _print_line(f"$ stressor {' '.join(args)}")
+        result = subprocess.run(
+            (sys.executable, "-m", "stressor", *args),
             env=dict(self.env),
             stdout=subprocess.PIPE,
             timeout=STEP_TIMEOUT_S,
             check=False,
         )
-        output = done.stdout.decode("utf-8", "replace")
-        if done.returncode != expect:
+        output = result.stdout.decode("utf-8", "replace")
+        if result.returncode != expect:
             click.echo(output)
-            raise DemoFailed(f"`stressor {words[0]}` exited with {done.returncode}, expected {expect}")
+            raise DemoFailed(f"`stressor {args[0]}` exited with {result.returncode}, expected {expect}")
         return output
 
 
@@ -79,80 +79,80 @@ def demo(phases: Path, simulated: bool) -> None:
       stressor demo --simulated
     """
     if simulated:
-        show(get_state_dir(os.environ))
+        run_simulated_demo(get_state_dir(os.environ))
         return
-    began_s = time.monotonic()
-    places = p.places()
-    env = {**os.environ, "STRESSOR_INVENTORY": str(places.inventory)}
-    stage = Stage(phases, places, env)
-    _title("1. A real three-node Kubernetes, and another cluster's etcd on the same disk")
-    stage.stressor("lab", "up", "--profile", "plain")
-    stage.stressor("lab", "heal")
-    _title("2. Test every abort method on a harmless sleep process, before any load")
-    click.echo(stage.stressor("drill"), nl=False)
-    _refusal(stage)
-    _cpu(stage)
-    aborted = _disk(stage)
-    _title("6. Check both etcd clusters and look for leftovers")
-    _etcd(aborted)
-    stage.stressor("lab", "break", "spindle", "--ms", str(LAB_DEFAULT_MS))
-    click.echo(stage.stressor("lab", "status"), nl=False)
-    click.echo(stage.stressor("cleanup", "--run", aborted["run"]), nl=False)
-    _title(f"Done in {time.monotonic() - began_s:.0f} s. Try next")
-    for line in _next_steps(aborted["run"], places):
-        _say(line)
+    started_s = time.monotonic()
+    paths = p.resolve_lab_paths()
+    env = {**os.environ, "STRESSOR_INVENTORY": str(paths.inventory)}
+    runner = DemoRunner(phases, paths, env)
+    _print_heading("1. A real three-node Kubernetes, and another cluster's etcd on the same disk")
+    runner.run_stressor("lab", "up", "--profile", "plain")
+    runner.run_stressor("lab", "heal")
+    _print_heading("2. Test every abort method on a harmless sleep process, before any load")
+    click.echo(runner.run_stressor("drill"), nl=False)
+    _run_refusal_step(runner)
+    _run_cpu_step(runner)
+    aborted = _run_disk_step(runner)
+    _print_heading("6. Check both etcd clusters and look for leftovers")
+    _verify_quorum_held(aborted)
+    runner.run_stressor("lab", "break", "spindle", "--ms", str(LAB_DEFAULT_MS))
+    click.echo(runner.run_stressor("lab", "status"), nl=False)
+    click.echo(runner.run_stressor("cleanup", "--run", aborted["run"]), nl=False)
+    _print_heading(f"Done in {time.monotonic() - started_s:.0f} s. Try next")
+    for line in _list_next_steps(aborted["run"], paths):
+        _print_line(line)
 
 
-def _refusal(stage: Stage) -> None:
-    _title("3. Storage load next to an etcd is refused unless the cluster is disposable")
-    document = yaml.safe_load(stage.places.inventory.read_text())
+def _run_refusal_step(runner: DemoRunner) -> None:
+    _print_heading("3. Storage load next to an etcd is refused unless the cluster is disposable")
+    document = yaml.safe_load(runner.paths.inventory.read_text())
     document["all"]["vars"]["disposable"] = False
-    guarded = stage.places.state / "inventory-not-disposable.yaml"
-    guarded.write_text(yaml.safe_dump(document, sort_keys=False))
-    words = ("run", str(stage.phases / "demo-disk.yaml"), "--inventory", str(guarded))
+    strict_inventory = runner.paths.state / "inventory-not-disposable.yaml"
+    strict_inventory.write_text(yaml.safe_dump(document, sort_keys=False))
+    args = ("run", str(runner.phases / "demo-disk.yaml"), "--inventory", str(strict_inventory))
     # Otherwise preflight would refuse first, because there is no snapshot.
     reason = "snapshot=the lab is rebuilt, not restored"
-    stage.stressor(*words, "--accept", reason, expect=ExitCode.REFUSED)
-    _say("Refused, as expected. The lab's real inventory sets `disposable: true`, which allows")
-    _say("the disk phase below to start. Its report says so at the top.")
+    runner.run_stressor(*args, "--accept", reason, expect=ExitCode.REFUSED)
+    _print_line("Refused, as expected. The lab's real inventory sets `disposable: true`, which allows")
+    _print_line("the disk phase below to start. Its report says so at the top.")
 
 
-def _cpu(stage: Stage) -> None:
-    _title("4. A CPU phase: arm the guards, start the load, stop it and prove that it is gone")
-    stage.stressor("run", str(stage.phases / "demo-cpu.yaml"))
+def _run_cpu_step(runner: DemoRunner) -> None:
+    _print_heading("4. A CPU phase: arm the guards, start the load, stop it and prove that it is gone")
+    runner.run_stressor("run", str(runner.phases / "demo-cpu.yaml"))
 
 
-def _disk(stage: Stage) -> dict[str, Any]:
-    _title("5. A disk phase on the disk that two etcds share: a limit is breached and the run aborts")
-    stage.stressor("lab", "break", "spindle", "--ms", str(SLOW_DISK_MS))
-    stage.stressor("run", str(stage.phases / "demo-disk.yaml"), expect=ExitCode.BREACH)
-    click.echo(stage.stressor("report"), nl=False)
-    report: dict[str, Any] = json.loads(stage.stressor("report", "-o", "json"))
+def _run_disk_step(runner: DemoRunner) -> dict[str, Any]:
+    _print_heading("5. A disk phase on the disk that two etcds share: a limit is breached and the run aborts")
+    runner.run_stressor("lab", "break", "spindle", "--ms", str(SLOW_DISK_MS))
+    runner.run_stressor("run", str(runner.phases / "demo-disk.yaml"), expect=ExitCode.BREACH)
+    click.echo(runner.run_stressor("report"), nl=False)
+    report: dict[str, Any] = json.loads(runner.run_stressor("report", "-o", "json"))
     stop = report["stop"]
     sample_s, proofs = stop["sample_s"], [host["proven_s"] for host in stop["hosts"]]
     if sample_s is None or None in proofs or not proofs:
         raise DemoFailed("the report has no time for the breaching sample, or a host was not proven free of load")
     proven_s = max(proofs)
-    _say(f"sample arrived      {sample_s:8.3f} s")
-    _say(f"kill sent           {stop['ordered_s']:8.3f} s  (+{stop['ordered_s'] - sample_s:.3f})")
-    _say(f"last host proven    {proven_s:8.3f} s  (+{proven_s - sample_s:.3f})")
+    _print_line(f"sample arrived      {sample_s:8.3f} s")
+    _print_line(f"kill sent           {stop['ordered_s']:8.3f} s  (+{stop['ordered_s'] - sample_s:.3f})")
+    _print_line(f"last host proven    {proven_s:8.3f} s  (+{proven_s - sample_s:.3f})")
     return report
 
 
-def _etcd(report: Mapping[str, Any]) -> None:
+def _verify_quorum_held(report: Mapping[str, Any]) -> None:
     """Check that every etcd_has_leader sample was 1, and print how many samples arrived."""
     leaders = [s for s in report["signals"] if s["signal"] == "etcd_has_leader"]
     lost = [s["source"] for s in leaders if s["low"] != 1]
     if lost or not leaders:
         raise DemoFailed(f"etcd had no leader at times, according to {', '.join(lost) or 'no samples'}")
-    for one in leaders:
-        known = one["count"] - one["unknown"]
-        _say(f"etcd {one['source']:<10} had a leader in {known} of {one['count']} samples")
+    for series in leaders:
+        received = series["count"] - series["unknown"]
+        _print_line(f"etcd {series['source']:<10} had a leader in {received} of {series['count']} samples")
 
 
-def _next_steps(run: str, places: p.Places) -> tuple[str, ...]:
+def _list_next_steps(run: str, paths: p.LabPaths) -> tuple[str, ...]:
     return (
-        f"  export STRESSOR_INVENTORY={places.inventory}",
+        f"  export STRESSOR_INVENTORY={paths.inventory}",
         "  .venv/bin/stressor run phases/demo.yaml     and, from another terminal,",
         "  .venv/bin/stressor abort                    at any moment",
         f"  .venv/bin/stressor report {run} -o html > report.html",
@@ -161,10 +161,10 @@ def _next_steps(run: str, places: p.Places) -> tuple[str, ...]:
     )
 
 
-def _title(text: str) -> None:
-    _say("")
-    _say(f"=== {text}")
+def _print_heading(text: str) -> None:
+    _print_line("")
+    _print_line(f"=== {text}")
 
 
-def _say(text: str) -> None:
+def _print_line(text: str) -> None:
     click.echo(re.sub(r"\s+$", "", text), err=True)

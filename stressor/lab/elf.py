@@ -6,7 +6,7 @@ from pathlib import Path
 _PT_INTERP = 3
 
 
-def static(path: Path) -> bool:
+def is_static_binary(path: Path) -> bool:
     """Return whether `path` is a 64-bit little-endian ELF binary without an interpreter segment."""
     with path.open("rb") as handle:
         head = handle.read(64)

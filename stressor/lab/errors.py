@@ -15,7 +15,7 @@ class LabRefused(LabError, Refused):
     exit_code = ExitCode.REFUSED
 
 
-class LabSick(LabError):
+class LabUnhealthy(LabError):
     """The lab is running but unhealthy."""
 
     exit_code = ExitCode.FAILED

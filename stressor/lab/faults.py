@@ -11,13 +11,13 @@ from stressor import wire
 from stressor.lab import components, spindle
 from stressor.lab import host as hosting
 from stressor.lab import places as p
-from stressor.lab.components import Component, Site
+from stressor.lab.components import Component, LabNode
 from stressor.lab.errors import LabError, LabRefused
-from stressor.lab.harms import HARMS
-from stressor.lab.ledger import Ledger, Process, write_atomic
+from stressor.lab.harms import HOST_FAULTS
+from stressor.lab.ledger import LabProcess, LabState, write_atomic
 
 
-class Fault(StrEnum):
+class LabFault(StrEnum):
     """The faults that `lab break` can inject."""
 
     SPINDLE = "spindle"
@@ -38,21 +38,21 @@ class Fault(StrEnum):
     LOCK = "lock"
 
 
-_COMPONENTS = frozenset({Fault.APISERVER, Fault.ETCD, Fault.KUBELET, Fault.CONTAINERD})
-_ANYWHERE = frozenset({Fault.SSHD, Fault.FREEZE, Fault.CUT, Fault.DISKHANG})
+_COMPONENT_FAULTS = frozenset({LabFault.APISERVER, LabFault.ETCD, LabFault.KUBELET, LabFault.CONTAINERD})
+_ANY_HOST_FAULTS = frozenset({LabFault.SSHD, LabFault.FREEZE, LabFault.CUT, LabFault.DISKHANG})
 """Faults that also apply to a host without Kubernetes."""
-_ON_WORKERS = _ANYWHERE | {Fault.KUBELET, Fault.CONTAINERD, Fault.PARTITION, Fault.FSFREEZE}
+_WORKER_FAULTS = _ANY_HOST_FAULTS | {LabFault.KUBELET, LabFault.CONTAINERD, LabFault.PARTITION, LabFault.FSFREEZE}
 """Faults that need neither an etcd member nor an API server."""
 
 
 @wire.names("fault host processes frozen")
 @dataclass(frozen=True, slots=True)
-class Break:
+class ActiveFault:
     """An injected fault. `frozen` means suspended rather than killed; `processes` are the suspended ones."""
 
-    fault: Fault
+    fault: LabFault
     host: str = ""
-    processes: tuple[Process, ...] = ()
+    processes: tuple[LabProcess, ...] = ()
     frozen: bool = False
 
     def __str__(self) -> str:
@@ -60,104 +60,106 @@ class Break:
 
 
 @dataclass(frozen=True, slots=True)
-class Bench:
+class RunningLab:
     """The state and paths of a running lab."""
 
-    ledger: Ledger
-    places: p.Places
+    state: LabState
+    paths: p.LabPaths
 
-    def host(self, name: str) -> p.Host:
+    def get_host(self, name: str) -> p.LabHost:
         """Raises LabRefused for an unknown name."""
-        known = {host.name: host for host in self.ledger.record.hosts}
-        if name not in known:
-            raise LabRefused(f"no host {name!r} in the lab: it has {', '.join(known)}")
-        return known[name]
+        hosts = {host.name: host for host in self.state.record.hosts}
+        if name not in hosts:
+            raise LabRefused(f"no host {name!r} in the lab: it has {', '.join(hosts)}")
+        return hosts[name]
 
 
-def load(path: Path) -> tuple[Break, ...]:
+def load_active_faults(path: Path) -> tuple[ActiveFault, ...]:
     """Return the active faults, oldest first."""
     try:
         entries = json.loads(path.read_text())
     except FileNotFoundError:
         return ()
     return tuple(
-        Break(
-            Fault(entry["fault"]),
+        ActiveFault(
+            LabFault(entry["fault"]),
             entry["host"],
-            tuple(wire.from_dict(Process, process) for process in entry["processes"]),
+            tuple(wire.from_dict(LabProcess, process) for process in entry["processes"]),
             entry["frozen"],
         )
         for entry in entries
     )
 
 
-def _store(path: Path, breaks: tuple[Break, ...]) -> None:
-    if breaks:
-        write_atomic(path, json.dumps([wire.to_dict(entry) for entry in breaks], indent=1) + "\n")
+def _save_active_faults(path: Path, active: tuple[ActiveFault, ...]) -> None:
+    if active:
+        write_atomic(path, json.dumps([wire.to_dict(entry) for entry in active], indent=1) + "\n")
     else:
         path.unlink(missing_ok=True)
 
 
-def targets(bench: Bench, fault: Fault, name: str | None) -> tuple[p.Host, ...]:
+def select_fault_targets(lab: RunningLab, fault: LabFault, name: str | None) -> tuple[p.LabHost, ...]:
     """Return the host `name`, or for `all` every Kubernetes node that the fault applies to. Raises LabRefused."""
-    if fault is Fault.SPINDLE:
+    if fault is LabFault.SPINDLE:
         return ()
     if name is None:
         raise LabRefused(f"{fault} needs the name of a host, or `all`")
     if name == "all":
-        nodes = tuple(host for host in bench.ledger.record.hosts if host.kubernetes)
-        return nodes if fault in _ON_WORKERS else p.select_control_plane(nodes)
-    host = bench.host(name)
-    if not host.kubernetes and fault not in _ANYWHERE:
+        nodes = tuple(host for host in lab.state.record.hosts if host.is_node)
+        return nodes if fault in _WORKER_FAULTS else p.select_control_plane(nodes)
+    host = lab.get_host(name)
+    if not host.is_node and fault not in _ANY_HOST_FAULTS:
         raise LabRefused(f"{name} has no {fault}: it runs no Kubernetes")
-    if host.worker_only and fault not in _ON_WORKERS:
+    if host.worker_only and fault not in _WORKER_FAULTS:
         raise LabRefused(f"{name} is a worker: the fault {fault} needs a control-plane node")
     return (host,)
 
 
-def _sshd(bench: Bench, host: p.Host) -> Process:
+def _find_sshd_listener(lab: RunningLab, host: p.LabHost) -> LabProcess:
     """While the listener is suspended, the kernel still accepts connections, but they get no banner."""
     argv = ["systemctl", "show", "--property=MainPID", "--value", "ssh.service"]
-    inner = int(hosting.inside(bench.ledger, host, argv, timeout_s=10).strip() or 0)
-    return hosting.find(bench.ledger, host, inner)
+    inner_pid = int(hosting.run_in_host(lab.state, host, argv, timeout_s=10).strip() or 0)
+    return hosting.find_process_by_inner_pid(lab.state, host, inner_pid)
 
 
-def _site(bench: Bench, entry: Break) -> Site:
-    return Site(bench.ledger, bench.places, bench.host(entry.host))
+def _get_node(lab: RunningLab, entry: ActiveFault) -> LabNode:
+    return LabNode(lab.state, lab.paths, lab.get_host(entry.host))
 
 
-def _act(bench: Bench, entry: Break) -> None:
-    if entry.frozen or entry.fault is Fault.SSHD:
-        components.freeze(entry.processes)
-    elif entry.fault in _COMPONENTS:
-        _site(bench, entry).stop(Component(entry.fault))
+def _apply_fault(lab: RunningLab, entry: ActiveFault) -> None:
+    if entry.frozen or entry.fault is LabFault.SSHD:
+        components.suspend_processes(entry.processes)
+    elif entry.fault in _COMPONENT_FAULTS:
+        _get_node(lab, entry).stop_component(Component(entry.fault))
     else:
-        HARMS[entry.fault].act(_site(bench, entry))
+        HOST_FAULTS[entry.fault].inject(_get_node(lab, entry))
 
 
-def _undo(bench: Bench, entry: Break) -> None:
+def _revert_fault(lab: RunningLab, entry: ActiveFault) -> None:
     """Heal one fault. Idempotent."""
-    if entry.fault is Fault.SPINDLE:
-        spindle.set_delay_ms(bench.places.spindle_delay, bench.ledger.profile.flush_ms)
-    elif entry.frozen or entry.fault is Fault.SSHD:
-        components.thaw(entry.processes)
-    elif entry.fault in _COMPONENTS:
-        _site(bench, entry).start(Component(entry.fault))
+    if entry.fault is LabFault.SPINDLE:
+        spindle.set_delay_ms(lab.paths.slow_disk_delay_file, lab.state.profile.flush_ms)
+    elif entry.frozen or entry.fault is LabFault.SSHD:
+        components.resume_processes(entry.processes)
+    elif entry.fault in _COMPONENT_FAULTS:
+        _get_node(lab, entry).start_component(Component(entry.fault))
     else:
-        HARMS[entry.fault].undo(_site(bench, entry))
+        HOST_FAULTS[entry.fault].revert(_get_node(lab, entry))
 
 
-def _stopped(bench: Bench, fault: Fault, host: p.Host, frozen: bool) -> tuple[Process, ...]:
-    if fault is Fault.SSHD:
-        return (_sshd(bench, host),)
+def _find_processes_to_suspend(
+    lab: RunningLab, fault: LabFault, host: p.LabHost, frozen: bool
+) -> tuple[LabProcess, ...]:
+    if fault is LabFault.SSHD:
+        return (_find_sshd_listener(lab, host),)
     if frozen:
-        return Site(bench.ledger, bench.places, host).processes(Component(fault))
+        return LabNode(lab.state, lab.paths, host).find_processes(Component(fault))
     return ()
 
 
-def break_(
-    bench: Bench,
-    fault: Fault,
+def inject_fault(
+    lab: RunningLab,
+    fault: LabFault,
     name: str | None,
     delay_ms: float | None,
     *,
@@ -167,51 +169,51 @@ def break_(
 
     `frozen` suspends a component instead of killing it. Raises LabRefused for bad arguments, or LabError.
     """
-    if frozen and fault not in _COMPONENTS:
-        raise LabRefused(f"--frozen applies to {', '.join(sorted(_COMPONENTS))}, not to {fault}")
-    path = bench.places.breaks
-    breaks = load(path)
-    if fault is Fault.SPINDLE:
+    if frozen and fault not in _COMPONENT_FAULTS:
+        raise LabRefused(f"--frozen applies to {', '.join(sorted(_COMPONENT_FAULTS))}, not to {fault}")
+    path = lab.paths.faults_file
+    active = load_active_faults(path)
+    if fault is LabFault.SPINDLE:
         if delay_ms is None:
             raise LabRefused("spindle needs --ms, the milliseconds that each flush takes")
-        others = tuple(entry for entry in breaks if entry.fault is not fault)
-        slow = delay_ms != bench.ledger.profile.flush_ms
-        _store(path, (*others, Break(fault)) if slow else breaks)
-        spindle.set_delay_ms(bench.places.spindle_delay, delay_ms)
-        if not slow:
-            _store(path, others)
+        others = tuple(entry for entry in active if entry.fault is not fault)
+        differs = delay_ms != lab.state.profile.flush_ms
+        _save_active_faults(path, (*others, ActiveFault(fault)) if differs else active)
+        spindle.set_delay_ms(lab.paths.slow_disk_delay_file, delay_ms)
+        if not differs:
+            _save_active_faults(path, others)
         return
-    for host in targets(bench, fault, name):
-        if any(entry.fault is fault and entry.host == host.name for entry in breaks):
+    for host in select_fault_targets(lab, fault, name):
+        if any(entry.fault is fault and entry.host == host.name for entry in active):
             continue
-        entry = Break(fault, host.name, _stopped(bench, fault, host, frozen), frozen)
-        breaks = (*breaks, entry)
-        _store(path, breaks)
-        _act(bench, entry)
+        entry = ActiveFault(fault, host.name, _find_processes_to_suspend(lab, fault, host, frozen), frozen)
+        active = (*active, entry)
+        _save_active_faults(path, active)
+        _apply_fault(lab, entry)
 
 
-def _urgency(entry: Break) -> int:
+def _get_heal_priority(entry: ActiveFault) -> int:
     """Thaw first, because nothing else can be healed on a frozen host."""
     order = (
-        *(Fault.FSFREEZE, Fault.FREEZE, Fault.CUT, Fault.SPINDLE, Fault.DISKHANG),
-        *(Fault.PARTITION, Fault.TWIN, Fault.LOCK, Fault.LOGPIPE),
+        *(LabFault.FSFREEZE, LabFault.FREEZE, LabFault.CUT, LabFault.SPINDLE, LabFault.DISKHANG),
+        *(LabFault.PARTITION, LabFault.TWIN, LabFault.LOCK, LabFault.LOGPIPE),
     )
     return order.index(entry.fault) if entry.fault in order else len(order)
 
 
-def heal(bench: Bench) -> tuple[Break, ...]:
+def heal_faults(lab: RunningLab) -> tuple[ActiveFault, ...]:
     """Heal all active faults and return them. Any that fail stay recorded and are raised as LabError at the end."""
-    path = bench.places.breaks
-    breaks = load(path)
-    left: list[Break] = []
-    trouble: list[str] = []
-    for entry in sorted(breaks, key=_urgency):
+    path = lab.paths.faults_file
+    active = load_active_faults(path)
+    unhealed: list[ActiveFault] = []
+    errors: list[str] = []
+    for entry in sorted(active, key=_get_heal_priority):
         try:
-            _undo(bench, entry)
-        except LabError as failed:
-            left.append(entry)
-            trouble.append(f"{entry}: {failed}")
-    _store(path, tuple(left))
-    if trouble:
-        raise LabError("not healed: " + "; ".join(trouble))
-    return breaks
+            _revert_fault(lab, entry)
+        except LabError as error:
+            unhealed.append(entry)
+            errors.append(f"{entry}: {error}")
+    _save_active_faults(path, tuple(unhealed))
+    if errors:
+        raise LabError("not healed: " + "; ".join(errors))
+    return active

@@ -13,7 +13,7 @@ from types import MappingProxyType
 
 from stressor.lab import places as p
 
-_RKE2 = "/var/lib/rancher/rke2"
+_RKE2_DIR = "/var/lib/rancher/rke2"
 
 
 class Flavour(StrEnum):
@@ -25,7 +25,7 @@ class Flavour(StrEnum):
 
 
 @dataclass(frozen=True, slots=True)
-class Layout:
+class FlavourLayout:
     """The paths and units of a flavour, as seen on a node.
 
     `etcd_unit` is empty if etcd is a static pod. With `has_supervisor`, `kubelet_unit` is not ready until the API
@@ -40,13 +40,13 @@ class Layout:
     runtime_unit: str = "containerd.service"
     kubelet_unit: str = "kubelet.service"
     etcd_unit: str = ""
-    waits: bool = False
+    has_supervisor: bool = False
     gateway_port: int = 2379
     """The port of etcd's JSON gateway."""
     apiserver_template_dir: str = ""
     """Where the supervisor takes the API server's manifest from; empty without a supervisor."""
     etcd_flags: Mapping[str, str] = field(default_factory=dict)
-    paper_names: Mapping[str, str] = field(default_factory=dict)
+    certificate_aliases: Mapping[str, str] = field(default_factory=dict)
     """Alternative names for files in the `etcd` directory of `pki`, mapped to their targets."""
 
     @property
@@ -62,23 +62,23 @@ class Layout:
         )
 
 
-_LAYOUTS: Mapping[Flavour, Layout] = MappingProxyType(
+_LAYOUTS: Mapping[Flavour, FlavourLayout] = MappingProxyType(
     {
-        Flavour.KUBEADM: Layout(),
-        Flavour.RKE2: Layout(
-            pki=f"{_RKE2}/server/tls",
-            manifests=f"{_RKE2}/agent/pod-manifests",
-            etcd_data=f"{_RKE2}/server/db/etcd",
+        Flavour.KUBEADM: FlavourLayout(),
+        Flavour.RKE2: FlavourLayout(
+            pki=f"{_RKE2_DIR}/server/tls",
+            manifests=f"{_RKE2_DIR}/agent/pod-manifests",
+            etcd_data=f"{_RKE2_DIR}/server/db/etcd",
             runtime_socket="/run/k3s/containerd/containerd.sock",
-            runtime_root=f"{_RKE2}/agent/containerd",
+            runtime_root=f"{_RKE2_DIR}/agent/containerd",
             runtime_unit="rke2-server.service",
             kubelet_unit="rke2-server.service",
-            waits=True,
+            has_supervisor=True,
             gateway_port=2382,
             apiserver_template_dir="/usr/local/lib/stressor-lab/templates",
             # What k3s' and RKE2's etcd run with (k3s, pkg/etcd).
             etcd_flags={"heartbeat-interval": "500", "election-timeout": "5000"},
-            paper_names={
+            certificate_aliases={
                 "server-ca.crt": "ca.crt",
                 "server-client.crt": "server.crt",
                 "server-client.key": "server.key",
@@ -89,11 +89,11 @@ _LAYOUTS: Mapping[Flavour, Layout] = MappingProxyType(
                 "client.key": "healthcheck-client.key",
             },
         ),
-        Flavour.SYSTEMD: Layout(etcd_unit="etcd.service"),
+        Flavour.SYSTEMD: FlavourLayout(etcd_unit="etcd.service"),
     }
 )
 
 
-def layout(flavour: str) -> Layout:
+def get_layout(flavour: str) -> FlavourLayout:
     """Raises ValueError for an unknown flavour."""
     return _LAYOUTS[Flavour(flavour)]

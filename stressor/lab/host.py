@@ -12,50 +12,50 @@ from pathlib import Path
 
 from stressor.lab import cgroups, hostfiles, keys
 from stressor.lab import places as p
-from stressor.lab.build import Kit
+from stressor.lab.build import LabArtifacts
 from stressor.lab.errors import LabError
-from stressor.lab.flavours import Layout
-from stressor.lab.launch import launch
-from stressor.lab.ledger import Ledger, Process, start_time
-from stressor.lab.shell import run
+from stressor.lab.flavours import FlavourLayout
+from stressor.lab.launch import launch_recorded
+from stressor.lab.ledger import LabProcess, LabState, read_start_time
+from stressor.lab.shell import run_checked
 
-_CALLS = "@known add_key bpf keyctl perf_event_open request_key setns unshare"
+_EXTRA_SYSCALLS = "@known add_key bpf keyctl perf_event_open request_key setns unshare"
 """System calls that containerd, runc and the tools need beyond nspawn's defaults."""
 _BOOT_LIMIT_S = 30.0
 """A host answers on port 22 in under 2 s on an idle machine."""
 _FROZEN_MIB = 32
 
 
-def mount(ledger: Ledger, argv: Sequence[str], point: Path) -> None:
+def mount_recorded(state: LabState, argv: Sequence[str], point: Path) -> None:
     """Record the mount point in the state file, then mount it."""
     point.mkdir(parents=True, exist_ok=True)
-    ledger.append("mounts", str(point))
-    run(["mount", *argv, str(point)], timeout_s=20)
+    state.append("mounts", str(point))
+    run_checked(["mount", *argv, str(point)], timeout_s=20)
 
 
-def _overlay(ledger: Ledger, places: p.Places, host: p.Host, kit: Kit) -> Path:
-    folder = places.node(host)
+def _mount_root_overlay(state: LabState, paths: p.LabPaths, host: p.LabHost, artifacts: LabArtifacts) -> Path:
+    folder = paths.get_node_dir(host)
     for name in ("upper", "work"):
         (folder / name).mkdir(parents=True, exist_ok=True)
-    options = f"lowerdir={kit.root},upperdir={folder}/upper,workdir={folder}/work"
-    mount(ledger, ["-t", "overlay", "stressor-lab", "-o", options], places.root(host))
-    return places.root(host)
+    options = f"lowerdir={artifacts.root},upperdir={folder}/upper,workdir={folder}/work"
+    mount_recorded(state, ["-t", "overlay", "stressor-lab", "-o", options], paths.get_root(host))
+    return paths.get_root(host)
 
 
-def _write_files(ledger: Ledger, root: Path, host: p.Host, hosts: tuple[p.Host, ...], places: p.Places) -> None:
-    layout = ledger.layout
-    identity = hostfiles.Identity(
-        host_key=keys.host_key(places, host).read_text(),
-        authorized_key=keys.public(places.client_key),
+def _write_files(state: LabState, root: Path, host: p.LabHost, hosts: tuple[p.LabHost, ...], paths: p.LabPaths) -> None:
+    layout = state.layout
+    identity = hostfiles.SshIdentity(
+        host_key=keys.get_host_key_path(paths, host).read_text(),
+        authorized_key=keys.read_public_key(paths.client_key),
     )
-    for entry in hostfiles.host_files(host, hosts, identity, layout, ledger.profile):
+    for entry in hostfiles.list_host_files(host, hosts, identity, layout, state.profile):
         path = root / entry.path
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_text(entry.text)
         path.chmod(entry.mode)
     (root / "root/.ssh").chmod(0o700)
     (root / layout.manifests.lstrip("/")).mkdir(parents=True, exist_ok=True)
-    for name, target in hostfiles.links(host, layout):
+    for name, target in hostfiles.list_symlinks(host, layout):
         path = root / name
         path.parent.mkdir(parents=True, exist_ok=True)
         path.unlink(missing_ok=True)
@@ -77,119 +77,121 @@ def copy_seed(seed: Path, target: Path) -> None:
     shutil.copytree(seed, target, symlinks=True, copy_function=link_or_copy, dirs_exist_ok=True)
 
 
-def _pools(places: p.Places, host: p.Host) -> None:
+def _create_disk_dirs(paths: p.LabPaths, host: p.LabHost) -> None:
     """Create the host's directories on the slow disk. `scratch` is world-writable."""
     for name, mode in (("etcd", 0o700), ("scratch", 0o1777)):
-        folder = places.spindle_backing / host.name / name
+        folder = paths.slow_disk_backing / host.name / name
         folder.mkdir(parents=True, exist_ok=True)
         folder.chmod(mode)
 
 
-def _frozen_disk(ledger: Ledger, places: p.Places, host: p.Host) -> None:
+def _create_freezable_disk(state: LabState, paths: p.LabPaths, host: p.LabHost) -> None:
     """Mount a small ext4 loop device for `fsfreeze`, if loop devices work here."""
-    image = places.node(host) / "frozen.img"
-    point = places.frozen(host)
+    image = paths.get_node_dir(host) / "frozen.img"
+    point = paths.get_freezable_mount(host)
     point.mkdir(parents=True, exist_ok=True)
     with image.open("wb") as handle:
         handle.truncate(_FROZEN_MIB << 20)
     with suppress(LabError):
-        run(["mkfs.ext4", "-q", "-E", "lazy_itable_init=0", "-O", "^has_journal", str(image)])
-        mount(ledger, ["-o", "loop", str(image)], point)
+        run_checked(["mkfs.ext4", "-q", "-E", "lazy_itable_init=0", "-O", "^has_journal", str(image)])
+        mount_recorded(state, ["-o", "loop", str(image)], point)
     point.chmod(0o1777)
 
 
-def lay_out(ledger: Ledger, places: p.Places, host: p.Host, hosts: tuple[p.Host, ...], kit: Kit) -> None:
+def prepare_host(
+    state: LabState, paths: p.LabPaths, host: p.LabHost, hosts: tuple[p.LabHost, ...], artifacts: LabArtifacts
+) -> None:
     """Create everything on disk that `host` needs to boot."""
-    places.node(host).mkdir(parents=True, exist_ok=True)
-    root = _overlay(ledger, places, host, kit)
-    _write_files(ledger, root, host, hosts, places)
-    _pools(places, host)
-    if host.kubernetes:
-        copy_seed(kit.seed, places.node(host) / "containerd")
-        _frozen_disk(ledger, places, host)
+    paths.get_node_dir(host).mkdir(parents=True, exist_ok=True)
+    root = _mount_root_overlay(state, paths, host, artifacts)
+    _write_files(state, root, host, hosts, paths)
+    _create_disk_dirs(paths, host)
+    if host.is_node:
+        copy_seed(artifacts.seed, paths.get_node_dir(host) / "containerd")
+        _create_freezable_disk(state, paths, host)
 
 
-def _binds(places: p.Places, host: p.Host, kit: Kit, layout: Layout) -> list[str]:
-    pool = places.spindle_mount / host.name
+def _build_bind_args(paths: p.LabPaths, host: p.LabHost, artifacts: LabArtifacts, layout: FlavourLayout) -> list[str]:
+    pool = paths.slow_disk_mount / host.name
     read_only = {
-        kit.programs["etcdctl"]: "/usr/local/bin/etcdctl",
-        kit.programs["etcdutl"]: "/usr/local/bin/etcdutl",
-        kit.programs["etcd"]: "/usr/local/bin/etcd",
+        artifacts.programs["etcdctl"]: "/usr/local/bin/etcdctl",
+        artifacts.programs["etcdutl"]: "/usr/local/bin/etcdutl",
+        artifacts.programs["etcd"]: "/usr/local/bin/etcd",
     }
     writable = {
         Path("/dev/kmsg"): "/dev/kmsg",
         Path("/dev/fuse"): "/dev/fuse",
-        pool / "scratch": p.SCRATCH,
+        pool / "scratch": p.SCRATCH_DIR,
     }
     if not host.worker_only:
-        writable[pool / "etcd"] = layout.etcd_data if host.kubernetes else p.ETCD_DATA
-    if host.kubernetes:
-        writable[places.node(host) / "containerd"] = layout.runtime_root
-        writable[places.frozen(host)] = p.FROZEN
+        writable[pool / "etcd"] = layout.etcd_data if host.is_node else p.ETCD_DATA
+    if host.is_node:
+        writable[paths.get_node_dir(host) / "containerd"] = layout.runtime_root
+        writable[paths.get_freezable_mount(host)] = p.FREEZABLE_DIR
         for name in ("kubelet", "kubeadm", "kubectl"):
-            read_only[kit.programs[name]] = f"/usr/bin/{name}"
+            read_only[artifacts.programs[name]] = f"/usr/bin/{name}"
     return [
         *(f"--bind-ro={source}:{target}" for source, target in read_only.items()),
         *(f"--bind={source}:{target}" for source, target in writable.items()),
     ]
 
 
-def nspawn_argv(
-    places: p.Places, host: p.Host, kit: Kit, legacy: bool, layout: Layout
+def build_nspawn_command(
+    paths: p.LabPaths, host: p.LabHost, artifacts: LabArtifacts, is_cgroup_v1: bool, layout: FlavourLayout
 ) -> tuple[list[str], dict[str, str]]:
     """Return the command line and extra environment that boot `host`."""
     argv = [
         "systemd-nspawn", "--quiet", f"--machine={host.namespace}", "--register=no",
-        "--keep-unit", "--boot", "--console=pipe", "-D", str(places.root(host)),
+        "--keep-unit", "--boot", "--console=pipe", "-D", str(paths.get_root(host)),
         f"--network-namespace-path=/run/netns/{host.namespace}",
         f"--hostname={host.name}", "--resolv-conf=off", "--timezone=off", "--link-journal=no",
-        "--capability=all", f"--system-call-filter={_CALLS}",
-        *_binds(places, host, kit, layout),
+        "--capability=all", f"--system-call-filter={_EXTRA_SYSCALLS}",
+        *_build_bind_args(paths, host, artifacts, layout),
     ]  # fmt: skip
-    if legacy:
+    if is_cgroup_v1:
         argv.append("systemd.unified_cgroup_hierarchy=0")
-    unified = "0" if legacy else "1"
+    unified = "0" if is_cgroup_v1 else "1"
     return argv, {
         "SYSTEMD_NSPAWN_API_VFS_WRITABLE": "1",
         "SYSTEMD_NSPAWN_UNIFIED_HIERARCHY": unified,
     }
 
 
-def boot(ledger: Ledger, places: p.Places, host: p.Host, kit: Kit, memory_bytes: int) -> None:
+def boot_host(state: LabState, paths: p.LabPaths, host: p.LabHost, artifacts: LabArtifacts, memory_bytes: int) -> None:
     """Start `host` in separate cgroups, without waiting for it to boot."""
-    found = cgroups.hierarchies()
-    trees = cgroups.folders(found, host.cgroup_name)
-    ledger.append("cgroups", *map(str, trees))
-    ledger.append("cgroup_copies", *map(str, cgroups.copies(found, host.cgroup_name)))
-    for folder in trees:
-        cgroups.make(folder)
-    cgroups.limit_memory(trees, memory_bytes)
-    argv, env = nspawn_argv(places, host, kit, cgroups.legacy(found), ledger.layout)
-    launch(
-        ledger,
+    mounted = cgroups.read_hierarchies()
+    tree_paths = cgroups.list_tree_paths(mounted, host.cgroup_name)
+    state.append("cgroups", *map(str, tree_paths))
+    state.append("cgroup_copies", *map(str, cgroups.list_mirror_paths(mounted, host.cgroup_name)))
+    for folder in tree_paths:
+        cgroups.create_tree(folder)
+    cgroups.limit_memory(tree_paths, memory_bytes)
+    argv, env = build_nspawn_command(paths, host, artifacts, cgroups.is_cgroup_v1(mounted), state.layout)
+    launch_recorded(
+        state,
         f"host {host.name}",
         argv,
-        places.logs / f"{host.name}.log",
+        paths.logs / f"{host.name}.log",
         env=env,
-        prepare=lambda pid: cgroups.place(pid, trees),
+        prepare=lambda pid: cgroups.add_process(pid, tree_paths),
     )
 
 
-def trees(ledger: Ledger, host: p.Host) -> tuple[Path, ...]:
+def list_host_cgroups(state: LabState, host: p.LabHost) -> tuple[Path, ...]:
     """Return the host's cgroup in each hierarchy."""
-    names = map(Path, ledger.record.cgroups)
+    names = map(Path, state.record.cgroups)
     return tuple(path for path in names if path.name == host.cgroup_name)
 
 
-def pids(ledger: Ledger, host: p.Host) -> frozenset[int]:
+def list_host_pids(state: LabState, host: p.LabHost) -> frozenset[int]:
     """Return the pids in the host's cgroups, in this process's pid namespace."""
-    found: frozenset[int] = frozenset()
-    for folder in trees(ledger, host):
-        found |= cgroups.pids(folder)
-    return found
+    result: frozenset[int] = frozenset()
+    for folder in list_host_cgroups(state, host):
+        result |= cgroups.list_pids(folder)
+    return result
 
 
-def inner_pid(pid: int) -> tuple[int, ...]:
+def read_namespace_pids(pid: int) -> tuple[int, ...]:
     """Return the pid in each nested pid namespace, outermost first; empty if the process is gone."""
     with suppress(OSError):
         for line in Path(f"/proc/{pid}/status").read_text().splitlines():
@@ -198,70 +200,70 @@ def inner_pid(pid: int) -> tuple[int, ...]:
     return ()
 
 
-def init_pid(ledger: Ledger, host: p.Host) -> int:
+def find_init_pid(state: LabState, host: p.LabHost) -> int:
     """Return the outer pid of the host's init. Raises LabError if the host is not running."""
-    for pid in pids(ledger, host):
-        if inner_pid(pid)[1:] == (1,):
+    for pid in list_host_pids(state, host):
+        if read_namespace_pids(pid)[1:] == (1,):
             return pid
     raise LabError(f"{host.name} is not running")
 
 
 # Joins a cgroup, then execs the command.
-_STEP_IN = 'echo $$ >"$1" && shift && exec "$@"'
+_JOIN_CGROUP_SCRIPT = 'echo $$ >"$1" && shift && exec "$@"'
 
 
-def _guest_cgroup(ledger: Ledger, host: p.Host) -> Path:
+def _ensure_guest_cgroup(state: LabState, host: p.LabHost) -> Path:
     """Return the cgroup for commands run in `host`, so that `down` finds them too.
 
     At shutdown a host stops all its processes. `nsenter` then stops with its child and never reaps it, and the host's
     init waits forever. The v1 freezer is avoided, because a command there could not be killed.
     """
-    own = [tree for tree in trees(ledger, host) if not (tree / "freezer.state").exists()]
-    folder = own[-1] / "lab-guest"
+    candidates = [tree for tree in list_host_cgroups(state, host) if not (tree / "freezer.state").exists()]
+    folder = candidates[-1] / "lab-guest"
     folder.mkdir(exist_ok=True)
     for name in ("cpuset.cpus", "cpuset.mems"):
         if (folder / "cgroup.clone_children").exists() and (folder / name).exists():
-            (folder / name).write_text((own[-1] / name).read_text())
+            (folder / name).write_text((candidates[-1] / name).read_text())
     return folder
 
 
-def entering(ledger: Ledger, host: p.Host) -> tuple[str, ...]:
+def build_enter_prefix(state: LabState, host: p.LabHost) -> tuple[str, ...]:
     """Return an argv prefix that runs a command as root in the namespaces of `host`."""
-    pid = str(init_pid(ledger, host))
-    procs = str(_guest_cgroup(ledger, host) / "cgroup.procs")
-    spaces = ("--mount", "--uts", "--ipc", "--net", "--pid", "--cgroup")
+    pid = str(find_init_pid(state, host))
+    procs = str(_ensure_guest_cgroup(state, host) / "cgroup.procs")
+    namespaces = ("--mount", "--uts", "--ipc", "--net", "--pid", "--cgroup")
     path = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
-    step_in = ("/bin/sh", "-c", _STEP_IN, "lab-enter", procs)
-    return (*step_in, "nsenter", "--target", pid, *spaces, "--", "env", "-i", path)
+    join_cgroup = ("/bin/sh", "-c", _JOIN_CGROUP_SCRIPT, "lab-enter", procs)
+    return (*join_cgroup, "nsenter", "--target", pid, *namespaces, "--", "env", "-i", path)
 
 
-def inside(ledger: Ledger, host: p.Host, argv: Sequence[str], *, timeout_s: float = 30.0) -> str:
+def run_in_host(state: LabState, host: p.LabHost, argv: Sequence[str], *, timeout_s: float = 30.0) -> str:
     """Run `argv` as root in `host` and return its output. Raises LabError."""
-    return run([*entering(ledger, host), *argv], timeout_s=timeout_s)
+    return run_checked([*build_enter_prefix(state, host), *argv], timeout_s=timeout_s)
 
 
-def import_image(ledger: Ledger, places: p.Places, host: p.Host, tar: Path) -> None:
+def import_image(state: LabState, paths: p.LabPaths, host: p.LabHost, tar: Path) -> None:
     """Import an image into the containerd of a running node."""
     inner = f"var/tmp/{tar.name}"
-    shutil.copyfile(tar, places.root(host) / inner)
+    shutil.copyfile(tar, paths.get_root(host) / inner)
     try:
-        address = f"--address={ledger.layout.runtime_socket}"
+        address = f"--address={state.layout.runtime_socket}"
         argv = ["ctr", address, "-n", "k8s.io", "images", "import", f"/{inner}"]
-        inside(ledger, host, argv, timeout_s=120)
+        run_in_host(state, host, argv, timeout_s=120)
     finally:
-        (places.root(host) / inner).unlink()
+        (paths.get_root(host) / inner).unlink()
 
 
-def find(ledger: Ledger, host: p.Host, inner: int) -> Process:
+def find_process_by_inner_pid(state: LabState, host: p.LabHost, inner: int) -> LabProcess:
     """Raises LabError if `host` has no such process."""
-    for pid in pids(ledger, host):
-        started = start_time(pid)
-        if inner_pid(pid)[1:] == (inner,) and started is not None:
-            return Process(f"{host.name} pid {inner}", pid, started)
+    for pid in list_host_pids(state, host):
+        started = read_start_time(pid)
+        if read_namespace_pids(pid)[1:] == (inner,) and started is not None:
+            return LabProcess(f"{host.name} pid {inner}", pid, started)
     raise LabError(f"{host.name} has no process {inner}")
 
 
-def banner(host: p.Host, timeout_s: float) -> str:
+def read_ssh_banner(host: p.LabHost, timeout_s: float) -> str:
     """Return sshd's banner, or "" if it is silent or unreachable."""
     with suppress(OSError), socket.create_connection((host.address, 22), timeout_s) as peer:
         peer.settimeout(timeout_s)
@@ -269,12 +271,12 @@ def banner(host: p.Host, timeout_s: float) -> str:
     return ""
 
 
-def wait_booted(places: p.Places, host: p.Host) -> None:
+def wait_booted(paths: p.LabPaths, host: p.LabHost) -> None:
     """Wait for sshd; raises LabError that names the boot log after 30 s."""
-    limit = time.monotonic() + _BOOT_LIMIT_S
-    while not banner(host, 1.0).startswith("SSH-"):
-        if time.monotonic() > limit:
+    deadline = time.monotonic() + _BOOT_LIMIT_S
+    while not read_ssh_banner(host, 1.0).startswith("SSH-"):
+        if time.monotonic() > deadline:
             raise LabError(
-                f"{host.name} sent no SSH banner within {_BOOT_LIMIT_S:g} s: see {places.logs}/{host.name}.log"
+                f"{host.name} sent no SSH banner within {_BOOT_LIMIT_S:g} s: see {paths.logs}/{host.name}.log"
             )
         time.sleep(0.1)

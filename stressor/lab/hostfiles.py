@@ -7,10 +7,10 @@ import shlex
 from dataclasses import dataclass
 
 from stressor.lab import places as p
-from stressor.lab.flavours import Layout
-from stressor.lab.kubeadm import MANIFESTS
+from stressor.lab.flavours import FlavourLayout
+from stressor.lab.kubeadm import KUBEADM_MANIFESTS_DIR
 from stressor.lab.network import OVERLAY_MTU
-from stressor.lab.profiles import Profile
+from stressor.lab.profiles import LabProfile
 
 
 @dataclass(frozen=True, slots=True)
@@ -23,7 +23,7 @@ class HostFile:
 
 
 @dataclass(frozen=True, slots=True)
-class Identity:
+class SshIdentity:
     """A host's SSH host key and the client key that it authorises."""
 
     host_key: str
@@ -34,7 +34,7 @@ class Identity:
 # systemd-nspawn mounts the controllers read-only, but the kubelet must create cgroups. A plain remount fails with
 # "busy"; a bind remount works. The v2 hierarchy provides cgroup.kill, cgroup.freeze and pressure files, even without
 # controllers.
-_PREPARE = """\
+_PREPARE_SCRIPT = """\
 #!/bin/sh
 set -u
 for c in memory cpuacct cpuset cpu blkio pids freezer devices; do
@@ -62,7 +62,7 @@ ExecStart=/usr/local/lib/stressor-lab/prepare
 WantedBy=sysinit.target
 """
 
-SSHD = """\
+SSHD_CONFIG = """\
 UseDNS no
 PermitRootLogin prohibit-password
 PasswordAuthentication no
@@ -70,13 +70,13 @@ HostKey /etc/ssh/ssh_host_ed25519_key
 AuthorizedKeysFile .ssh/authorized_keys /etc/ssh/authorized_keys/%u
 """
 
-_SUDOERS = f"{p.OPERATOR} ALL=(ALL) NOPASSWD: ALL\n"
+_SUDOERS = f"{p.OPERATOR_USER} ALL=(ALL) NOPASSWD: ALL\n"
 
 _JOURNALD = "[Journal]\nStorage=volatile\nRuntimeMaxUse=32M\n"
 
 # restrict_oom_score_adj: without CAP_SYS_RESOURCE runc cannot set the -997 that critical pods ask
 # for, and dies with "can't get final child's PID from pipe".
-_CONTAINERD = f"""\
+_CONTAINERD_CONFIG = f"""\
 version = 2
 root = "{{root}}"
 state = "{{state}}"
@@ -90,7 +90,7 @@ state = "{{state}}"
     conf_dir = "/etc/cni/net.d"
 """
 
-_KUBELET = """\
+_KUBELET_COMMAND = """\
 /usr/bin/kubelet --bootstrap-kubeconfig=/etc/kubernetes/bootstrap-kubelet.conf \
 --kubeconfig=/etc/kubernetes/kubelet.conf --config=/var/lib/kubelet/config.yaml \
 $KUBELET_KUBEADM_ARGS"""
@@ -103,7 +103,7 @@ After=containerd.service
 ConditionPathExists=/var/lib/kubelet/config.yaml
 [Service]
 EnvironmentFile=-/var/lib/kubelet/kubeadm-flags.env
-ExecStart={_KUBELET}
+ExecStart={_KUBELET_COMMAND}
 Restart=always
 RestartSec=2
 [Install]
@@ -131,7 +131,7 @@ WantedBy=multi-user.target
 # As in RKE2, each start deletes the API server's manifest and writes it again once etcd answers,
 # which is tested every 5 s. The unit is ready when the API server is, so `systemctl start` blocks
 # for as long as there is no quorum. Workers have no template.
-_SUPERVISOR = f"""\
+_SUPERVISOR_SCRIPT = f"""\
 #!/bin/sh
 set -u
 own="setpriv --pdeathsig KILL"
@@ -151,7 +151,7 @@ until ctr --address {{socket}} version >/dev/null 2>&1 && [ -f /var/lib/kubelet/
 done
 while :; do
     . /var/lib/kubelet/kubeadm-flags.env
-    $own {_KUBELET} &
+    $own {_KUBELET_COMMAND} &
     wait $!
     sleep 1
 done
@@ -205,7 +205,7 @@ RestartSec=2
 [Install]
 WantedBy=multi-user.target
 """
-_WRITER = """\
+_WRITER_SCRIPT = """\
 while sleep 0.5; do
     curl -s -m 2 -o /dev/null -d '{"key":"bGl2ZQ==","value":"MQ=="}' http://127.0.0.1:2379/v3/kv/put
 done
@@ -214,7 +214,7 @@ done
 _RUNTIME_UNIT = "containerd.service"
 """The unit name in Debian's package."""
 
-IDLE_UNITS = (
+MASKED_UNITS = (
     "apt-daily.timer",
     "apt-daily-upgrade.timer",
     "dpkg-db-backup.timer",
@@ -241,7 +241,7 @@ exec /usr/lib/cni/bridge
 """
 
 
-def cni_config(host: p.Host, profile: Profile) -> str:
+def render_cni_config(host: p.LabHost, profile: LabProfile) -> str:
     """Render a bridge network that uses the host's /24. Other hosts have routes to it."""
     bridge = {
         "type": _SLOW_BRIDGE if profile.pod_start_s else "bridge",
@@ -259,31 +259,31 @@ def cni_config(host: p.Host, profile: Profile) -> str:
     return json.dumps(conflist, indent=1) + "\n"
 
 
-def hosts_file(hosts: tuple[p.Host, ...]) -> str:
+def render_etc_hosts(hosts: tuple[p.LabHost, ...]) -> str:
     lines = ["127.0.0.1 localhost", *(f"{h.address} {h.name}" for h in hosts)]
     return "\n".join(lines) + "\n"
 
 
-def _common(host: p.Host, hosts: tuple[p.Host, ...], identity: Identity) -> list[HostFile]:
+def _list_common_files(host: p.LabHost, hosts: tuple[p.LabHost, ...], identity: SshIdentity) -> list[HostFile]:
     return [
         HostFile("etc/hostname", f"{host.name}\n"),
-        HostFile("etc/hosts", hosts_file(hosts)),
+        HostFile("etc/hosts", render_etc_hosts(hosts)),
         # No name server: nothing in the lab may depend on one.
         HostFile("etc/resolv.conf", ""),
         HostFile("etc/ssh/ssh_host_ed25519_key", identity.host_key, 0o600),
-        HostFile("etc/ssh/sshd_config.d/stressor.conf", SSHD),
+        HostFile("etc/ssh/sshd_config.d/stressor.conf", SSHD_CONFIG),
         HostFile("root/.ssh/authorized_keys", identity.authorized_key + "\n", 0o600),
-        HostFile(f"etc/ssh/authorized_keys/{p.OPERATOR}", identity.authorized_key + "\n"),
-        HostFile(f"etc/sudoers.d/{p.OPERATOR}", _SUDOERS, 0o440),
+        HostFile(f"etc/ssh/authorized_keys/{p.OPERATOR_USER}", identity.authorized_key + "\n"),
+        HostFile(f"etc/sudoers.d/{p.OPERATOR_USER}", _SUDOERS, 0o440),
         HostFile("etc/systemd/journald.conf.d/stressor.conf", _JOURNALD),
-        HostFile("usr/local/lib/stressor-lab/prepare", _PREPARE, 0o755),
+        HostFile("usr/local/lib/stressor-lab/prepare", _PREPARE_SCRIPT, 0o755),
         HostFile("etc/systemd/system/stressor-prepare.service", _PREPARE_UNIT),
     ]
 
 
-def _member_unit(host: p.Host, hosts: tuple[p.Host, ...], layout: Layout) -> str:
+def _render_etcd_unit(host: p.LabHost, hosts: tuple[p.LabHost, ...], layout: FlavourLayout) -> str:
     """Render the unit of a systemd-managed etcd member."""
-    peers = (f"{one.name}=https://{one.address}:2380" for one in p.select_control_plane(hosts))
+    peers = (f"{peer.name}=https://{peer.address}:2380" for peer in p.select_control_plane(hosts))
     return _MEMBER_UNIT.format(
         name=host.name,
         address=host.address,
@@ -293,19 +293,21 @@ def _member_unit(host: p.Host, hosts: tuple[p.Host, ...], layout: Layout) -> str
     )
 
 
-def _node(host: p.Host, hosts: tuple[p.Host, ...], layout: Layout, profile: Profile) -> list[HostFile]:
-    state = layout.runtime_socket.rpartition("/")[0]
-    containerd = _CONTAINERD.format(root=layout.runtime_root, state=state, socket=layout.runtime_socket)
+def _list_node_files(
+    host: p.LabHost, hosts: tuple[p.LabHost, ...], layout: FlavourLayout, profile: LabProfile
+) -> list[HostFile]:
+    state_dir = layout.runtime_socket.rpartition("/")[0]
+    containerd = _CONTAINERD_CONFIG.format(root=layout.runtime_root, state=state_dir, socket=layout.runtime_socket)
     files = [
         HostFile("etc/containerd/config.toml", containerd),
-        HostFile("etc/cni/net.d/10-stressor.conflist", cni_config(host, profile)),
+        HostFile("etc/cni/net.d/10-stressor.conflist", render_cni_config(host, profile)),
     ]
     if profile.pod_start_s:
         plugin = _SLOW_BRIDGE_SCRIPT.format(pod_start_s=profile.pod_start_s)
         files.append(HostFile(f"usr/lib/cni/{_SLOW_BRIDGE}", plugin, 0o755))
-    if layout.waits:
+    if layout.has_supervisor:
         api_address = hosts[0].address if host.worker_only else "127.0.0.1"
-        script = _SUPERVISOR.format(
+        script = _SUPERVISOR_SCRIPT.format(
             socket=layout.runtime_socket,
             api_address=api_address,
             template_dir=layout.apiserver_template_dir,
@@ -319,38 +321,38 @@ def _node(host: p.Host, hosts: tuple[p.Host, ...], layout: Layout, profile: Prof
     else:
         files.append(HostFile(f"etc/systemd/system/{layout.kubelet_unit}", _KUBELET_UNIT))
     if layout.etcd_unit and host.is_control_plane:
-        unit = _member_unit(host, hosts, layout)
+        unit = _render_etcd_unit(host, hosts, layout)
         files.append(HostFile(f"etc/systemd/system/{layout.etcd_unit}", unit))
     return files
 
 
-def host_files(
-    host: p.Host, hosts: tuple[p.Host, ...], identity: Identity, layout: Layout, profile: Profile
+def list_host_files(
+    host: p.LabHost, hosts: tuple[p.LabHost, ...], identity: SshIdentity, layout: FlavourLayout, profile: LabProfile
 ) -> tuple[HostFile, ...]:
-    files = _common(host, hosts, identity)
-    if host.kubernetes:
-        files += _node(host, hosts, layout, profile)
+    files = _list_common_files(host, hosts, identity)
+    if host.is_node:
+        files += _list_node_files(host, hosts, layout, profile)
     else:
         files += [
             HostFile("etc/systemd/system/etcd.service", _ETCD_UNIT),
             HostFile("etc/systemd/system/etcd-writer.service", _WRITER_UNIT),
-            HostFile("usr/local/lib/stressor-lab/write", _WRITER),
+            HostFile("usr/local/lib/stressor-lab/write", _WRITER_SCRIPT),
         ]
     return tuple(files)
 
 
-def links(host: p.Host, layout: Layout) -> tuple[tuple[str, str], ...]:
+def list_symlinks(host: p.LabHost, layout: FlavourLayout) -> tuple[tuple[str, str], ...]:
     """Return the (path, target) symlinks that enable and mask units."""
     system = "etc/systemd/system"
     wants = f"{system}/multi-user.target.wants"
-    units = (layout.kubelet_unit,) if host.kubernetes else ("etcd.service", "etcd-writer.service")
+    units = (layout.kubelet_unit,) if host.is_node else ("etcd.service", "etcd-writer.service")
     prepare = f"{system}/sysinit.target.wants/stressor-prepare.service"
-    carried = not host.kubernetes or layout.runtime_unit != _RUNTIME_UNIT
-    idle = [*IDLE_UNITS, *([_RUNTIME_UNIT] if carried else [])]
-    elsewhere = host.kubernetes and layout.manifests != f"/{MANIFESTS}"
+    mask_runtime = not host.is_node or layout.runtime_unit != _RUNTIME_UNIT
+    masked = [*MASKED_UNITS, *([_RUNTIME_UNIT] if mask_runtime else [])]
+    redirect_manifests = host.is_node and layout.manifests != f"/{KUBEADM_MANIFESTS_DIR}"
     return (
-        *(((MANIFESTS, layout.manifests),) if elsewhere else ()),
+        *(((KUBEADM_MANIFESTS_DIR, layout.manifests),) if redirect_manifests else ()),
         (prepare, "/etc/systemd/system/stressor-prepare.service"),
         *((f"{wants}/{unit}", f"/etc/systemd/system/{unit}") for unit in units),
-        *((f"{system}/{name}", "/dev/null") for name in idle),
+        *((f"{system}/{name}", "/dev/null") for name in masked),
     )

@@ -16,7 +16,7 @@ from pathlib import Path
 
 from stressor.lab import places as p
 from stressor.lab.errors import LabError
-from stressor.lab.shell import run
+from stressor.lab.shell import run_checked
 
 ETCD_TAG = f"{p.ETCD_VERSION}-0"
 ENTRY_POINT = "/usr/local/bin/stressor-entry"
@@ -25,14 +25,14 @@ LOAD_TOOLS = (
     "wc sync dd df stat id nproc sort tr cut seq touch true false cp mv mktemp tee grep sed "
     "busybox curl"
 ).split()
-_DIRECTORIES = {"tmp": 0o1777, "run": 0o755, "etc": 0o755, "root": 0o700, "var/tmp": 0o1777}
+_LOAD_DIRECTORIES = {"tmp": 0o1777, "run": 0o755, "etc": 0o755, "root": 0o700, "var/tmp": 0o1777}
 _PASSWD = "root:x:0:0:root:/root:/bin/sh\nnobody:x:65534:65534:nobody:/:/bin/false\n"
 _GROUP = "root:x:0:\nnogroup:x:65534:\n"
-_MERGED = {"bin": "usr/bin", "sbin": "usr/sbin", "lib": "usr/lib", "lib64": "usr/lib64"}
+_USR_MERGE_LINKS = {"bin": "usr/bin", "sbin": "usr/sbin", "lib": "usr/lib", "lib64": "usr/lib64"}
 
 
 @dataclass(frozen=True, slots=True)
-class Image:
+class ImageSpec:
     """The contents of an image, keyed by path without a leading slash."""
 
     name: str
@@ -48,10 +48,10 @@ class Image:
         return self.name.replace("/", "_").replace(":", "_") + ".tar"
 
 
-def program_image(name: str, tag: str, programs: dict[str, Path]) -> Image:
+def define_program_image(name: str, tag: str, programs: dict[str, Path]) -> ImageSpec:
     """Define an image of static binaries on PATH, as kubeadm's manifests expect."""
     files = {f"usr/local/bin/{program}": path for program, path in programs.items()}
-    return Image(
+    return ImageSpec(
         name=f"{p.IMAGE_REPOSITORY}/{name}:{tag}",
         files=files,
         directories={"tmp": 0o1777},
@@ -60,8 +60,8 @@ def program_image(name: str, tag: str, programs: dict[str, Path]) -> Image:
     )
 
 
-def pause_image(program: Path) -> Image:
-    return Image(
+def define_pause_image(program: Path) -> ImageSpec:
+    return ImageSpec(
         name=f"{p.IMAGE_REPOSITORY}/pause:{p.PAUSE_TAG}",
         files={"pause": program},
         executable=frozenset({"pause"}),
@@ -69,28 +69,28 @@ def pause_image(program: Path) -> Image:
     )
 
 
-def inside(root: Path, path: str) -> Path:
+def resolve_rootfs_file(root: Path, path: str) -> Path:
     """Resolve `path` to a regular file, following symlinks within `root`. Raises LabError if it is missing."""
-    place = Path(path.lstrip("/"))
+    current = Path(path.lstrip("/"))
     for _ in range(40):
         walked = Path()
-        for part in place.parts:
+        for part in current.parts:
             step = walked / part
             if (root / step).is_symlink():
                 target = Path((root / step).readlink())
-                rest = place.relative_to(step)
+                rest = current.relative_to(step)
                 base = Path(str(target).lstrip("/")) if target.is_absolute() else walked / target
-                place = _normal(base / rest)
+                current = _normalize_path(base / rest)
                 break
             walked = step
         else:
-            if (root / place).is_file():
-                return root / place
+            if (root / current).is_file():
+                return root / current
             break
     raise LabError(f"{path} is missing in the root filesystem {root}")
 
 
-def _normal(path: Path) -> Path:
+def _normalize_path(path: Path) -> Path:
     parts: list[str] = []
     for part in path.parts:
         if part == "..":
@@ -100,28 +100,28 @@ def _normal(path: Path) -> Path:
     return Path(*parts)
 
 
-def libraries(root: Path, programs: Iterable[str]) -> frozenset[str]:
+def find_shared_libraries(root: Path, programs: Iterable[str]) -> frozenset[str]:
     """Return the shared libraries of `programs`, as resolved by `ldd` inside `root`."""
-    said = run(["chroot", str(root), "ldd", *programs], timeout_s=60)
-    words = (word for line in said.splitlines() for word in line.split())
-    return frozenset(word for word in words if word.startswith("/") and not word.endswith(":"))
+    output = run_checked(["chroot", str(root), "ldd", *programs], timeout_s=60)
+    fields = (field_text for line in output.splitlines() for field_text in line.split())
+    return frozenset(field_text for field_text in fields if field_text.startswith("/") and not field_text.endswith(":"))
 
 
-def _merged(path: str) -> str:
+def _apply_usr_merge(path: str) -> str:
     """Map `/lib/x` to `usr/lib/x`, because the top-level directories are symlinks in the image."""
     first, _, rest = path.lstrip("/").partition("/")
-    return f"{_MERGED[first]}/{rest}" if first in _MERGED else path.lstrip("/")
+    return f"{_USR_MERGE_LINKS[first]}/{rest}" if first in _USR_MERGE_LINKS else path.lstrip("/")
 
 
-def load_image(root: Path, image_folder: Path | None) -> Image:
+def define_load_image(root: Path, image_folder: Path | None) -> ImageSpec:
     """Define the load image: tools and libraries from `root`, plus stressor's entry point."""
     tools = [f"/usr/bin/{name}" for name in LOAD_TOOLS]
-    files = {path.lstrip("/"): inside(root, path) for path in tools}
+    files = {path.lstrip("/"): resolve_rootfs_file(root, path) for path in tools}
     executable = set(files)
     dynamic = [path for path in tools if not path.endswith("busybox")]
-    for path in libraries(root, dynamic):
-        files[_merged(path)] = inside(root, path)
-        executable.add(_merged(path))
+    for path in find_shared_libraries(root, dynamic):
+        files[_apply_usr_merge(path)] = resolve_rootfs_file(root, path)
+        executable.add(_apply_usr_merge(path))
     if image_folder:
         for source in sorted(image_folder.rglob("*")):
             if source.is_file():
@@ -130,17 +130,17 @@ def load_image(root: Path, image_folder: Path | None) -> Image:
         if entry.is_file():
             files[ENTRY_POINT.lstrip("/")] = entry
             executable.add(ENTRY_POINT.lstrip("/"))
-    return Image(
-        name=load_name(root, image_folder),
+    return ImageSpec(
+        name=compute_load_image_name(root, image_folder),
         files=files,
         texts={"etc/passwd": _PASSWD, "etc/group": _GROUP},
-        links={**_MERGED, "usr/bin/sh": "dash"},
-        directories=_DIRECTORIES,
+        links={**_USR_MERGE_LINKS, "usr/bin/sh": "dash"},
+        directories=_LOAD_DIRECTORIES,
         executable=frozenset(executable),
     )
 
 
-def load_name(root: Path, image_folder: Path | None) -> str:
+def compute_load_image_name(root: Path, image_folder: Path | None) -> str:
     """Return the load image's name. The tag hashes the root filesystem, the tool list and `image/`."""
     digest = hashlib.sha256(" ".join([root.name, *LOAD_TOOLS]).encode())
     for source in sorted(image_folder.rglob("*")) if image_folder else ():
@@ -149,38 +149,38 @@ def load_name(root: Path, image_folder: Path | None) -> str:
     return f"{p.IMAGE_REPOSITORY}/load:{digest.hexdigest()[:12]}"
 
 
-def _entry(name: str, mode: int) -> tarfile.TarInfo:
+def _make_tar_info(name: str, mode: int) -> tarfile.TarInfo:
     info = tarfile.TarInfo(name)
     info.mode = mode
     return info
 
 
-def _layer(image: Image) -> bytes:
+def _build_layer(image: ImageSpec) -> bytes:
     buffer = io.BytesIO()
     with tarfile.open(fileobj=buffer, mode="w", format=tarfile.USTAR_FORMAT) as layer:
         for name, mode in sorted(image.directories.items()):
-            info = _entry(name, mode)
+            info = _make_tar_info(name, mode)
             info.type = tarfile.DIRTYPE
             layer.addfile(info)
         for name, target in sorted(image.links.items()):
-            info = _entry(name, 0o777)
+            info = _make_tar_info(name, 0o777)
             info.type, info.linkname = tarfile.SYMTYPE, target
             layer.addfile(info)
         for name, text in sorted(image.texts.items()):
-            _add(layer, name, 0o644, text.encode())
+            _add_file(layer, name, 0o644, text.encode())
         for name, path in sorted(image.files.items()):
             mode = 0o755 if name in image.executable else 0o644
-            _add(layer, name, mode, path.read_bytes())
+            _add_file(layer, name, mode, path.read_bytes())
     return buffer.getvalue()
 
 
-def _add(archive: tarfile.TarFile, name: str, mode: int, content: bytes) -> None:
-    info = _entry(name, mode)
+def _add_file(archive: tarfile.TarFile, name: str, mode: int, content: bytes) -> None:
+    info = _make_tar_info(name, mode)
     info.size = len(content)
     archive.addfile(info, io.BytesIO(content))
 
 
-def _config(image: Image, layer_digest: str) -> bytes:
+def _build_image_config(image: ImageSpec, layer_digest: str) -> bytes:
     config = {
         "architecture": "amd64",
         "os": "linux",
@@ -194,19 +194,19 @@ def _config(image: Image, layer_digest: str) -> bytes:
     return json.dumps(config, sort_keys=True).encode()
 
 
-def write(image: Image, target: Path) -> None:
+def write_image(image: ImageSpec, target: Path) -> None:
     """Write `image` atomically as a docker-archive."""
-    layer = _layer(image)
+    layer = _build_layer(image)
     layer_digest = hashlib.sha256(layer).hexdigest()
-    config = _config(image, layer_digest)
+    config = _build_image_config(image, layer_digest)
     config_name = f"{hashlib.sha256(config).hexdigest()}.json"
     layer_name = f"{layer_digest}/layer.tar"
     manifest = [{"Config": config_name, "RepoTags": [image.name], "Layers": [layer_name]}]
-    draft = target.with_name(f".{target.name}.part")
+    partial = target.with_name(f".{target.name}.part")
     with suppress(FileNotFoundError):
-        draft.unlink()
-    with tarfile.open(draft, "w", format=tarfile.USTAR_FORMAT) as archive:
-        _add(archive, config_name, 0o644, config)
-        _add(archive, layer_name, 0o644, layer)
-        _add(archive, "manifest.json", 0o644, json.dumps(manifest).encode())
-    draft.rename(target)
+        partial.unlink()
+    with tarfile.open(partial, "w", format=tarfile.USTAR_FORMAT) as archive:
+        _add_file(archive, config_name, 0o644, config)
+        _add_file(archive, layer_name, 0o644, layer)
+        _add_file(archive, "manifest.json", 0o644, json.dumps(manifest).encode())
+    partial.rename(target)

@@ -8,47 +8,47 @@ import yaml
 
 from stressor.lab import keys
 from stressor.lab import places as p
-from stressor.lab.flavours import Layout
+from stressor.lab.flavours import FlavourLayout
 
-CLUSTER = "lab"
+LAB_CLUSTER_NAME = "lab"
 _NO_BYSTANDERS = "this lab profile has no other cluster"
 
 
-def _variables(places: p.Places, host: p.Host, layout: Layout) -> dict[str, Any]:
+def _build_host_variables(paths: p.LabPaths, host: p.LabHost, layout: FlavourLayout) -> dict[str, Any]:
     variables = {
         "ansible_host": host.address,
         "ansible_port": 22,
-        "stressor_host_key": keys.public(keys.host_key(places, host)),
-        "scratch_dir": p.SCRATCH,
+        "stressor_host_key": keys.read_public_key(keys.get_host_key_path(paths, host)),
+        "scratch_dir": p.SCRATCH_DIR,
     }
     if not host.worker_only:
         variables["etcd_metrics_url"] = p.METRICS_URL
-        variables["etcd_data_dir"] = layout.etcd_data if host.kubernetes else p.ETCD_DATA
+        variables["etcd_data_dir"] = layout.etcd_data if host.is_node else p.ETCD_DATA
     if host.is_control_plane:
         variables["apiserver_url"] = host.api_url
     return variables
 
 
-def document(
-    places: p.Places,
-    hosts: tuple[p.Host, ...],
+def build_lab_inventory(
+    paths: p.LabPaths,
+    hosts: tuple[p.LabHost, ...],
     load_image: str,
-    layout: Layout,
+    layout: FlavourLayout,
     hypervisor: str = "",
 ) -> dict[str, Any]:
     """Return the inventory as plain data. `hypervisor`, if set, applies to all hosts."""
-    variables = {host: _variables(places, host, layout) for host in hosts}
+    variables = {host: _build_host_variables(paths, host, layout) for host in hosts}
     control_plane = {host.name: variables[host] for host in hosts if host.is_control_plane}
     workers = {host.name: variables[host] for host in hosts if host.worker_only}
-    bystanders = {host.name: variables[host] for host in hosts if not host.kubernetes}
+    bystanders = {host.name: variables[host] for host in hosts if not host.is_node}
     return {
         "all": {
             "vars": {
                 "ansible_user": "root",
-                "ansible_ssh_private_key_file": str(places.client_key),
+                "ansible_ssh_private_key_file": str(paths.client_key),
                 "ansible_python_interpreter": "/usr/bin/python3",
-                "stressor_cluster": CLUSTER,
-                "stressor_kubeconfig": str(places.kubeconfig),
+                "stressor_cluster": LAB_CLUSTER_NAME,
+                "stressor_kubeconfig": str(paths.kubeconfig),
                 "stressor_load_image": load_image,
                 # Tests may break this cluster.
                 "disposable": True,
@@ -65,12 +65,12 @@ def document(
     }
 
 
-def text(
-    places: p.Places,
-    hosts: tuple[p.Host, ...],
+def render_lab_inventory(
+    paths: p.LabPaths,
+    hosts: tuple[p.LabHost, ...],
     load_image: str,
-    layout: Layout,
+    layout: FlavourLayout,
     hypervisor: str = "",
 ) -> str:
-    found = document(places, hosts, load_image, layout, hypervisor)
-    return yaml.safe_dump(found, sort_keys=False)
+    inventory = build_lab_inventory(paths, hosts, load_image, layout, hypervisor)
+    return yaml.safe_dump(inventory, sort_keys=False)

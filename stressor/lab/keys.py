@@ -5,36 +5,36 @@ from __future__ import annotations
 from pathlib import Path
 
 from stressor.lab import places as p
-from stressor.lab.shell import run
+from stressor.lab.shell import run_checked
 
 
-def pair(path: Path, comment: str) -> None:
+def ensure_key_pair(path: Path, comment: str) -> None:
     if path.exists():
         return
-    draft = path.with_name(f".{path.name}.part")
-    for stale in (draft, draft.with_name(f"{draft.name}.pub")):
+    partial = path.with_name(f".{path.name}.part")
+    for stale in (partial, partial.with_name(f"{partial.name}.pub")):
         stale.unlink(missing_ok=True)
-    run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-C", comment, "-f", str(draft)])
-    draft.with_name(f"{draft.name}.pub").rename(path.with_name(f"{path.name}.pub"))
-    draft.rename(path)
+    run_checked(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-C", comment, "-f", str(partial)])
+    partial.with_name(f"{partial.name}.pub").rename(path.with_name(f"{path.name}.pub"))
+    partial.rename(path)
 
 
-def host_key(places: p.Places, host: p.Host) -> Path:
-    return places.keys / f"{host.name}_ed25519"
+def get_host_key_path(paths: p.LabPaths, host: p.LabHost) -> Path:
+    return paths.keys / f"{host.name}_ed25519"
 
 
-def public(path: Path) -> str:
+def read_public_key(path: Path) -> str:
     """Return the public key for the private key at `path`, without its comment."""
-    words = path.with_name(f"{path.name}.pub").read_text().split()
-    return " ".join(words[:2])
+    fields = path.with_name(f"{path.name}.pub").read_text().split()
+    return " ".join(fields[:2])
 
 
-def make(places: p.Places, hosts: tuple[p.Host, ...]) -> None:
+def ensure_ssh_keys(paths: p.LabPaths, hosts: tuple[p.LabHost, ...]) -> None:
     """Generate missing keys and pin all host keys in `known_hosts`."""
-    places.keys.mkdir(parents=True, exist_ok=True, mode=0o700)
-    places.keys.chmod(0o700)
-    pair(places.client_key, "stressor-lab")
+    paths.keys.mkdir(parents=True, exist_ok=True, mode=0o700)
+    paths.keys.chmod(0o700)
+    ensure_key_pair(paths.client_key, "stressor-lab")
     for host in hosts:
-        pair(host_key(places, host), host.name)
-    lines = [f"{host.address} {public(host_key(places, host))}\n" for host in hosts]
-    places.known_hosts.write_text("".join(lines))
+        ensure_key_pair(get_host_key_path(paths, host), host.name)
+    lines = [f"{host.address} {read_public_key(get_host_key_path(paths, host))}\n" for host in hosts]
+    paths.known_hosts.write_text("".join(lines))

@@ -9,18 +9,18 @@ import yaml
 
 from stressor.lab import images
 from stressor.lab import places as p
-from stressor.lab.flavours import Layout
-from stressor.lab.profiles import Profile
+from stressor.lab.flavours import FlavourLayout
+from stressor.lab.profiles import LabProfile
 
-DISCOVERY = "etc/kubernetes/discovery.conf"
-MANIFESTS = "etc/kubernetes/manifests"
+DISCOVERY_FILE = "etc/kubernetes/discovery.conf"
+KUBEADM_MANIFESTS_DIR = "etc/kubernetes/manifests"
 """kubeadm always writes here, whatever the kubelet's staticPodPath is."""
 _GIB = 1 << 30
 _API = {"apiVersion": "kubeadm.k8s.io/v1beta4"}
 
 
 @dataclass(frozen=True, slots=True)
-class Capacity:
+class MachineCapacity:
     """The machine's resources, all of which each kubelet reports as its capacity."""
 
     memory_bytes: int
@@ -32,16 +32,18 @@ def memory_share_bytes(total_bytes: int, nodes: int) -> int:
     return max(2 * _GIB, (total_bytes - 4 * _GIB) // nodes)
 
 
-def _reserved(whole: Capacity, nodes: int, profile: Profile) -> dict[str, str]:
+def _compute_reserved(capacity: MachineCapacity, nodes: int, profile: LabProfile) -> dict[str, str]:
     """Return systemReserved: the other nodes' memory, and the CPU that the profile withholds from pods."""
-    memory = max(0, whole.memory_bytes - memory_share_bytes(whole.memory_bytes, nodes))
+    memory = max(0, capacity.memory_bytes - memory_share_bytes(capacity.memory_bytes, nodes))
     reserved = {"memory": f"{memory >> 20}Mi"}
     if profile.pods_cpu_m is not None:
-        reserved["cpu"] = f"{max(0, 1000 * whole.cpus - profile.pods_cpu_m)}m"
+        reserved["cpu"] = f"{max(0, 1000 * capacity.cpus - profile.pods_cpu_m)}m"
     return reserved
 
 
-def kubelet_config(whole: Capacity, nodes: int, layout: Layout, profile: Profile) -> dict[str, Any]:
+def build_kubelet_config(
+    capacity: MachineCapacity, nodes: int, layout: FlavourLayout, profile: LabProfile
+) -> dict[str, Any]:
     return {
         "apiVersion": "kubelet.config.k8s.io/v1beta1",
         "kind": "KubeletConfiguration",
@@ -50,7 +52,7 @@ def kubelet_config(whole: Capacity, nodes: int, layout: Layout, profile: Profile
         "failCgroupV1": False,
         "resolvConf": "",
         "staticPodPath": layout.manifests,
-        "systemReserved": _reserved(whole, nodes, profile),
+        "systemReserved": _compute_reserved(capacity, nodes, profile),
         "evictionHard": dict(profile.eviction_hard),
         # Images cannot be pulled again, so garbage collection must never delete one.
         "imageGCHighThresholdPercent": 100,
@@ -58,7 +60,7 @@ def kubelet_config(whole: Capacity, nodes: int, layout: Layout, profile: Profile
     }
 
 
-def _registration(host: p.Host, layout: Layout, profile: Profile) -> dict[str, Any]:
+def _build_registration(host: p.LabHost, layout: FlavourLayout, profile: LabProfile) -> dict[str, Any]:
     """Without a `taints` key, kubeadm taints a control-plane node and leaves a worker untainted."""
     return {
         "criSocket": f"unix://{layout.runtime_socket}",
@@ -69,24 +71,24 @@ def _registration(host: p.Host, layout: Layout, profile: Profile) -> dict[str, A
     }
 
 
-def _arguments(flags: dict[str, str]) -> list[dict[str, str]]:
+def _build_extra_args(flags: dict[str, str]) -> list[dict[str, str]]:
     return [{"name": name, "value": value} for name, value in flags.items()]
 
 
-def _alone() -> list[dict[str, str]]:
+def _disable_leader_election() -> list[dict[str, str]]:
     """The scheduler and controller manager run on the first node only.
 
     With leader election they exit when the API is down, and the kubelet's back-off kept them down for over a minute
     after a heal.
     """
-    return _arguments({"leader-elect": "false"})
+    return _build_extra_args({"leader-elect": "false"})
 
 
-def _etcd(nodes: tuple[p.Host, ...], layout: Layout) -> dict[str, Any]:
+def _build_etcd_section(nodes: tuple[p.LabHost, ...], layout: FlavourLayout) -> dict[str, Any]:
     """Return local (static pod) or external (systemd unit) etcd settings."""
     if not layout.etcd_unit:
         local = {"dataDir": layout.etcd_data, "imageTag": images.ETCD_TAG}
-        return {"local": {**local, "extraArgs": _arguments(dict(layout.etcd_flags))}}
+        return {"local": {**local, "extraArgs": _build_extra_args(dict(layout.etcd_flags))}}
     client = f"{layout.pki}/apiserver-etcd-client"
     return {
         "external": {
@@ -98,12 +100,12 @@ def _etcd(nodes: tuple[p.Host, ...], layout: Layout) -> dict[str, Any]:
     }
 
 
-def init_config(
-    host: p.Host,
-    nodes: tuple[p.Host, ...],
-    whole: Capacity,
-    layout: Layout,
-    profile: Profile,
+def render_init_config(
+    host: p.LabHost,
+    nodes: tuple[p.LabHost, ...],
+    capacity: MachineCapacity,
+    layout: FlavourLayout,
+    profile: LabProfile,
     *,
     certificates: bool = False,
 ) -> str:
@@ -119,30 +121,30 @@ def init_config(
         "controlPlaneEndpoint": f"{nodes[0].address}:{p.API_PORT}",
         "imageRepository": p.IMAGE_REPOSITORY,
         "certificatesDir": layout.pki,
-        "etcd": {"local": {"dataDir": layout.etcd_data}} if certificates else _etcd(nodes, layout),
-        "controllerManager": {"extraArgs": _alone()},
-        "scheduler": {"extraArgs": _alone()},
+        "etcd": {"local": {"dataDir": layout.etcd_data}} if certificates else _build_etcd_section(nodes, layout),
+        "controllerManager": {"extraArgs": _disable_leader_election()},
+        "scheduler": {"extraArgs": _disable_leader_election()},
     }
     init = {
         **_API,
         "kind": "InitConfiguration",
         "localAPIEndpoint": {"advertiseAddress": host.address, "bindPort": p.API_PORT},
-        "nodeRegistration": _registration(host, layout, profile),
+        "nodeRegistration": _build_registration(host, layout, profile),
         "skipPhases": ["addon", "preflight"],
     }
-    kubelet = kubelet_config(whole, len(nodes), layout, profile)
+    kubelet = build_kubelet_config(capacity, len(nodes), layout, profile)
     return yaml.safe_dump_all([init, cluster, kubelet])
 
 
-def join_config(host: p.Host, layout: Layout, profile: Profile) -> str:
+def render_join_config(host: p.LabHost, layout: FlavourLayout, profile: LabProfile) -> str:
     """Render the `kubeadm join` configuration for a control-plane node or a worker."""
     endpoint = {"localAPIEndpoint": {"advertiseAddress": host.address, "bindPort": p.API_PORT}}
     join = {
         **_API,
         "kind": "JoinConfiguration",
-        "discovery": {"file": {"kubeConfigPath": f"/{DISCOVERY}"}},
+        "discovery": {"file": {"kubeConfigPath": f"/{DISCOVERY_FILE}"}},
         **({"controlPlane": endpoint} if host.is_control_plane else {}),
-        "nodeRegistration": _registration(host, layout, profile),
+        "nodeRegistration": _build_registration(host, layout, profile),
         "skipPhases": ["preflight"],
     }
     return yaml.safe_dump(join)

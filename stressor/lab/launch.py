@@ -14,25 +14,25 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 
 from stressor.lab.errors import LabError
-from stressor.lab.ledger import Ledger, Process, alive, start_time
+from stressor.lab.ledger import LabProcess, LabState, is_alive, read_start_time
 
-_GATE = 'read -r word && [ "$word" = go ] && exec "$@" </dev/null'
+_WAIT_THEN_EXEC = 'read -r word && [ "$word" = go ] && exec "$@" </dev/null'
 
 
-def launch(
-    ledger: Ledger,
+def launch_recorded(
+    state: LabState,
     role: str,
     argv: Sequence[str],
     log: Path,
     *,
     env: Mapping[str, str] | None = None,
     prepare: Callable[[int], None] = lambda pid: None,
-) -> Process:
+) -> LabProcess:
     """Start `argv` in a new session with its output in `log`. `prepare` gets the pid before the exec."""
     log.parent.mkdir(parents=True, exist_ok=True)
     with log.open("ab") as output:
         child = subprocess.Popen(
-            ["/bin/sh", "-c", _GATE, "lab-gate", *argv],
+            ["/bin/sh", "-c", _WAIT_THEN_EXEC, "lab-gate", *argv],
             stdin=subprocess.PIPE,
             stdout=output,
             stderr=subprocess.STDOUT,
@@ -40,18 +40,18 @@ def launch(
             env={**os.environ, **(env or {})},
             cwd="/",
         )
-    started = start_time(child.pid)
+    started = read_start_time(child.pid)
     if started is None or child.stdin is None:
         raise LabError(f"{role}: the new process exited immediately; see {log}")
-    process = Process(role, child.pid, started)
-    ledger.enter(process)
+    process = LabProcess(role, child.pid, started)
+    state.add_process(process)
     prepare(child.pid)
     child.stdin.write(b"go\n")
     child.stdin.close()
     return process
 
 
-def signal_process(process: Process, number: signal.Signals) -> bool:
+def signal_process(process: LabProcess, number: signal.Signals) -> bool:
     """Signal the process, guarding against pid reuse. Return False if it is gone."""
     if not hasattr(os, "pidfd_open"):
         return _signal_by_pid(process, number)
@@ -60,7 +60,7 @@ def signal_process(process: Process, number: signal.Signals) -> bool:
     except ProcessLookupError:
         return False
     try:
-        if not alive(process):
+        if not is_alive(process):
             return False
         signal.pidfd_send_signal(handle, number)
         return True
@@ -70,17 +70,17 @@ def signal_process(process: Process, number: signal.Signals) -> bool:
         os.close(handle)
 
 
-def _signal_by_pid(process: Process, number: signal.Signals) -> bool:
+def _signal_by_pid(process: LabProcess, number: signal.Signals) -> bool:
     """Fallback for Python builds without pidfd (conda-forge). The check and the signal can race."""
     try:
-        if there := alive(process):
+        if is_running := is_alive(process):
             os.kill(process.pid, number)
     except ProcessLookupError:
         return False
-    return there
+    return is_running
 
 
-def reap() -> None:
+def reap_children() -> None:
     """Reap exited children, so that zombies do not look alive."""
     while True:
         try:
@@ -90,12 +90,12 @@ def reap() -> None:
             return
 
 
-def wait_ended(processes: Sequence[Process], timeout_s: float) -> tuple[Process, ...]:
+def wait_for_exit(processes: Sequence[LabProcess], timeout_s: float) -> tuple[LabProcess, ...]:
     """Wait for all processes to exit. Return those still running after `timeout_s`."""
-    limit = time.monotonic() + timeout_s
+    deadline = time.monotonic() + timeout_s
     while True:
-        reap()
-        left = tuple(process for process in processes if alive(process))
-        if not left or time.monotonic() > limit:
-            return left
+        reap_children()
+        remaining = tuple(process for process in processes if is_alive(process))
+        if not remaining or time.monotonic() > deadline:
+            return remaining
         time.sleep(0.05)

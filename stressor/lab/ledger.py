@@ -17,16 +17,16 @@ from typing import Any
 
 from stressor import wire
 from stressor.lab.errors import LabError
-from stressor.lab.flavours import Layout, layout
-from stressor.lab.places import Host
-from stressor.lab.profiles import Profile, ProfileName, profile
+from stressor.lab.flavours import FlavourLayout, get_layout
+from stressor.lab.places import LabHost
+from stressor.lab.profiles import LabProfile, ProfileName, get_profile
 
 SCHEMA_VERSION = 1
 
 
 @wire.names("role pid start_time")
 @dataclass(frozen=True, slots=True)
-class Process:
+class LabProcess:
     """A process of the lab. The start time guards against pid reuse."""
 
     role: str
@@ -40,7 +40,7 @@ class Process:
     "cgroup_copies folders facts",
 )
 @dataclass(frozen=True, slots=True)
-class Record:
+class LabRecord:
     """The contents of lab.json."""
 
     boot_id: str
@@ -50,7 +50,7 @@ class Record:
     """Control-plane nodes; the profile adds workers or a bystander."""
     flavour: str = ""
     profile: str = ProfileName.PLAIN.value
-    processes: tuple[Process, ...] = ()
+    processes: tuple[LabProcess, ...] = ()
     namespaces: tuple[str, ...] = ()
     interfaces: tuple[str, ...] = ()
     """Interfaces in the root namespace. The others are deleted with their namespaces."""
@@ -66,8 +66,8 @@ class Record:
     """Versions, addresses, image names and paths, for other tools to read."""
 
     @property
-    def hosts(self) -> tuple[Host, ...]:
-        return profile(self.profile).list_hosts(self.nodes)
+    def hosts(self) -> tuple[LabHost, ...]:
+        return get_profile(self.profile).list_hosts(self.nodes)
 
     @property
     def cgroups_to_empty(self) -> tuple[Path, ...]:
@@ -75,12 +75,12 @@ class Record:
         return tuple(map(Path, (*self.cgroups, *self.cgroup_copies)))
 
 
-def boot_id() -> str:
+def read_boot_id() -> str:
     """Return the kernel's boot ID. Process start times are comparable only within one boot."""
     return Path("/proc/sys/kernel/random/boot_id").read_text().strip()
 
 
-def start_time(pid: int) -> int | None:
+def read_start_time(pid: int) -> int | None:
     """Start time of `pid` in clock ticks after boot, or None when there is no such process."""
     try:
         text = Path(f"/proc/{pid}/stat").read_text(errors="replace")
@@ -90,103 +90,103 @@ def start_time(pid: int) -> int | None:
     return None if fields[0] in "ZX" else int(fields[19])
 
 
-def alive(process: Process) -> bool:
+def is_alive(process: LabProcess) -> bool:
     """Return whether the recorded process is running. A zombie is not."""
-    return start_time(process.pid) == process.start_time
+    return read_start_time(process.pid) == process.start_time
 
 
 def write_atomic(path: Path, text: str, mode: int = 0o644) -> None:
     """Replace `path` atomically, with an fsync before the rename."""
     path.parent.mkdir(parents=True, exist_ok=True)
-    draft = path.with_name(f".{path.name}.{os.getpid()}.{threading.get_ident()}")
-    descriptor = os.open(draft, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, mode)
+    partial = path.with_name(f".{path.name}.{os.getpid()}.{threading.get_ident()}")
+    descriptor = os.open(partial, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, mode)
     with os.fdopen(descriptor, "w") as handle:
         handle.write(text)
         handle.flush()
         os.fsync(handle.fileno())
-    draft.replace(path)
+    partial.replace(path)
 
 
-def to_json(record: Record) -> str:
+def encode_record(record: LabRecord) -> str:
     return json.dumps({"schema_version": SCHEMA_VERSION, **wire.to_dict(record)}, indent=1) + "\n"
 
 
-def from_json(text: str) -> Record:
+def decode_record(text: str) -> LabRecord:
     """Raises LabError on anything but a record of this schema version."""
     try:
         data = json.loads(text)
         if data.pop("schema_version") != SCHEMA_VERSION:
             raise LabError("lab.json was written by another version of stressor")
-        processes = tuple(wire.from_dict(Process, entry) for entry in data.pop("processes"))
+        processes = tuple(wire.from_dict(LabProcess, entry) for entry in data.pop("processes"))
         lists: dict[str, Any] = {
             name: tuple(value) if isinstance(value, list) else value for name, value in data.items()
         }
-        return wire.from_dict(Record, {**lists, "processes": processes})
-    except (ValueError, KeyError, TypeError, AttributeError) as broken:
-        raise LabError(f"lab.json cannot be read: {broken}") from broken
+        return wire.from_dict(LabRecord, {**lists, "processes": processes})
+    except (ValueError, KeyError, TypeError, AttributeError) as error:
+        raise LabError(f"lab.json cannot be read: {error}") from error
 
 
-class Ledger:
+class LabState:
     """The lab's state file. Thread-safe."""
 
-    def __init__(self, path: Path, record: Record) -> None:
+    def __init__(self, path: Path, record: LabRecord) -> None:
         self._path = path
         self._record = record
-        self._turn = threading.Lock()
+        self._lock = threading.Lock()
 
     @classmethod
-    def load(cls, path: Path) -> Ledger | None:
+    def load(cls, path: Path) -> LabState | None:
         """Load the state file, or return None if it does not exist."""
         try:
             text = path.read_text()
         except FileNotFoundError:
             return None
-        return cls(path, from_json(text))
+        return cls(path, decode_record(text))
 
     @property
-    def record(self) -> Record:
+    def record(self) -> LabRecord:
         return self._record
 
     @property
-    def layout(self) -> Layout:
-        return layout(self._record.flavour)
+    def layout(self) -> FlavourLayout:
+        return get_layout(self._record.flavour)
 
     @property
-    def profile(self) -> Profile:
-        return profile(self._record.profile)
+    def profile(self) -> LabProfile:
+        return get_profile(self._record.profile)
 
     def update(self, **changes: Any) -> None:
         """Replace the values of these keys of lab.json."""
-        with self._turn:
-            self._record = replace(self._record, **wire.to_arguments(Record, changes))
-            write_atomic(self._path, to_json(self._record))
+        with self._lock:
+            self._record = replace(self._record, **wire.to_arguments(LabRecord, changes))
+            write_atomic(self._path, encode_record(self._record))
 
     def append(self, kind: str, *names: str) -> None:
         """Add the new `names` to the list `kind`. Call this before creating them."""
-        with self._turn:
-            known: tuple[str, ...] = wire.to_shallow_dict(self._record)[kind]
-            new = tuple(name for name in names if name not in known)
-            changes = wire.to_arguments(Record, {kind: known + new})
+        with self._lock:
+            existing: tuple[str, ...] = wire.to_shallow_dict(self._record)[kind]
+            new = tuple(name for name in names if name not in existing)
+            changes = wire.to_arguments(LabRecord, {kind: existing + new})
             self._record = replace(self._record, **changes)
-            write_atomic(self._path, to_json(self._record))
+            write_atomic(self._path, encode_record(self._record))
 
-    def enter(self, process: Process) -> None:
-        with self._turn:
+    def add_process(self, process: LabProcess) -> None:
+        with self._lock:
             entries = (*self._record.processes, process)
             self._record = replace(self._record, processes=entries)
-            write_atomic(self._path, to_json(self._record))
+            write_atomic(self._path, encode_record(self._record))
 
     def remove(self) -> None:
         self._path.unlink(missing_ok=True)
 
-    def process(self, role: str) -> Process | None:
+    def find_process(self, role: str) -> LabProcess | None:
         """Return the newest process recorded with `role`, running or not."""
-        found = [entry for entry in self._record.processes if entry.role == role]
-        return found[-1] if found else None
+        matches = [entry for entry in self._record.processes if entry.role == role]
+        return matches[-1] if matches else None
 
 
 @contextmanager
-def exclusive(state: Path) -> Iterator[None]:
+def hold_lab_lock(state: Path) -> Iterator[None]:
     """Hold the lab's lock file: one `up`, `down`, `break` or `heal` at a time.
 
     Raises LabError when another process holds it.
@@ -197,6 +197,6 @@ def exclusive(state: Path) -> Iterator[None]:
     with (state / "lock").open("w") as handle:
         try:
             fcntl.flock(handle, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except BlockingIOError as held:
-            raise LabError(f"another lab command is running (it holds {state}/lock)") from held
+        except BlockingIOError as error:
+            raise LabError(f"another lab command is running (it holds {state}/lock)") from error
         yield

@@ -22,27 +22,27 @@ CONTROL_INTERFACE = "stressor0"
 SWITCH_NAMESPACE = "stressor-lab"
 METRICS_URL = "http://127.0.0.1:2381/metrics"
 ETCD_DATA = "/var/lib/etcd"
-SCRATCH = "/var/lib/stressor-scratch"
-OPERATOR = "oncall"
+SCRATCH_DIR = "/var/lib/stressor-scratch"
+OPERATOR_USER = "oncall"
 """A non-root user with sudo on every host, which is how most operators log in."""
-FROZEN = "/var/lib/stressor-frozen"
+FREEZABLE_DIR = "/var/lib/stressor-frozen"
 API_PORT = 6443
 
 
 @dataclass(frozen=True, slots=True)
-class Host:
+class LabHost:
     """A lab host: a booted system in a separate network namespace."""
 
     name: str
     number: int
     """Last octet of the address; also orders the hosts."""
-    kubernetes: bool
+    is_node: bool
     worker_only: bool = False
     """A Kubernetes node that runs neither etcd nor an API server."""
 
     @property
     def is_control_plane(self) -> bool:
-        return self.kubernetes and not self.worker_only
+        return self.is_node and not self.worker_only
 
     @property
     def address(self) -> str:
@@ -70,44 +70,44 @@ class Host:
         return f"https://{self.address}:{API_PORT}"
 
 
-def hosts(nodes: int) -> tuple[Host, ...]:
+def list_default_hosts(nodes: int) -> tuple[LabHost, ...]:
     """Return the nodes `node1`… and the bystander, in start order."""
-    members = tuple(Host(f"node{i}", 10 + i, kubernetes=True) for i in range(1, nodes + 1))
-    return (*members, Host("bystander", 21, kubernetes=False))
+    members = tuple(LabHost(f"node{i}", 10 + i, is_node=True) for i in range(1, nodes + 1))
+    return (*members, LabHost("bystander", 21, is_node=False))
 
 
-def list_stock_hosts(control_plane_count: int) -> tuple[Host, ...]:
+def list_stock_hosts(control_plane_count: int) -> tuple[LabHost, ...]:
     """The control-plane nodes `cp-a`… and two workers, in the order in which they start."""
     letters = enumerate(ascii_lowercase[:control_plane_count])
     return (
-        *(Host(f"cp-{letter}", 11 + index, kubernetes=True) for index, letter in letters),
-        Host("worker-a", 31, kubernetes=True, worker_only=True),
-        Host("worker-b", 32, kubernetes=True, worker_only=True),
+        *(LabHost(f"cp-{letter}", 11 + index, is_node=True) for index, letter in letters),
+        LabHost("worker-a", 31, is_node=True, worker_only=True),
+        LabHost("worker-b", 32, is_node=True, worker_only=True),
     )
 
 
-def select_control_plane(hosts: tuple[Host, ...]) -> tuple[Host, ...]:
+def select_control_plane(hosts: tuple[LabHost, ...]) -> tuple[LabHost, ...]:
     """The hosts that run an API server and a member of the cluster's etcd."""
     return tuple(host for host in hosts if host.is_control_plane)
 
 
 @dataclass(frozen=True, slots=True)
-class Places:
+class LabPaths:
     """The directories and files of one lab."""
 
     cache: Path
     state: Path
-    cache_chosen: bool
+    is_cache_explicit: bool
     """True when STRESSOR_CACHE is set: Go's caches then live below it as well."""
     image_folder: Path | None
     """The checkout's `image/` folder, copied into the load image; None outside a checkout."""
 
     @property
-    def ledger(self) -> Path:
+    def state_file(self) -> Path:
         return self.state / "lab.json"
 
     @property
-    def breaks(self) -> Path:
+    def faults_file(self) -> Path:
         return self.state / "breaks.json"
 
     @property
@@ -139,42 +139,42 @@ class Places:
         return self.state / "nodes"
 
     @property
-    def spindle_mount(self) -> Path:
+    def slow_disk_mount(self) -> Path:
         return self.state / "spindle" / "mount"
 
     @property
-    def spindle_backing(self) -> Path:
+    def slow_disk_backing(self) -> Path:
         return self.state / "spindle" / "backing"
 
     @property
-    def spindle_delay(self) -> Path:
+    def slow_disk_delay_file(self) -> Path:
         return self.state / "spindle" / "delay_ms"
 
-    def node(self, host: Host) -> Path:
+    def get_node_dir(self, host: LabHost) -> Path:
         return self.nodes / host.name
 
-    def root(self, host: Host) -> Path:
+    def get_root(self, host: LabHost) -> Path:
         """Return the host's mounted root filesystem, as seen from this machine."""
-        return self.node(host) / "root"
+        return self.get_node_dir(host) / "root"
 
-    def frozen(self, host: Host) -> Path:
+    def get_freezable_mount(self, host: LabHost) -> Path:
         """Return the mount point of the host's small filesystem for `fsfreeze`."""
-        return self.node(host) / "frozen"
+        return self.get_node_dir(host) / "frozen"
 
 
-def _base(environ: Mapping[str, str], xdg: str, fallback: str) -> Path:
+def _get_xdg_dir(environ: Mapping[str, str], xdg: str, fallback: str) -> Path:
     root = environ.get(xdg) or str(Path(environ.get("HOME", "/root")) / fallback)
     return Path(root) / "stressor"
 
 
-def places(environ: Mapping[str, str] | None = None) -> Places:
+def resolve_lab_paths(environ: Mapping[str, str] | None = None) -> LabPaths:
     """Derive the paths from STRESSOR_CACHE and STRESSOR_STATE, or else from the XDG directories."""
     env = os.environ if environ is None else environ
     cache = env.get("STRESSOR_CACHE")
     state = env.get("STRESSOR_STATE")
-    return Places(
-        cache=Path(cache).absolute() if cache else _base(env, "XDG_CACHE_HOME", ".cache"),
-        state=(Path(state).absolute() if state else _base(env, "XDG_STATE_HOME", ".local/state")) / "lab",
-        cache_chosen=bool(cache),
+    return LabPaths(
+        cache=Path(cache).absolute() if cache else _get_xdg_dir(env, "XDG_CACHE_HOME", ".cache"),
+        state=(Path(state).absolute() if state else _get_xdg_dir(env, "XDG_STATE_HOME", ".local/state")) / "lab",
+        is_cache_explicit=bool(cache),
         image_folder=shipped.get_data_dir("image"),
     )

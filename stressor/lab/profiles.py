@@ -25,7 +25,7 @@ _EVICTION = MappingProxyType({"memory.available": "100Mi", "nodefs.available": "
 
 
 @dataclass(frozen=True, slots=True)
-class Profile:
+class LabProfile:
     """The hosts of a lab and their intentional slowness.
 
     `flavour` is the default flavour. `pods_cpu_m` is the allocatable CPU per node in millicores (None: all).
@@ -34,7 +34,7 @@ class Profile:
     `taint_control_plane` keeps kubeadm's `NoSchedule` taint.
     """
 
-    about: tuple[str, ...]
+    description: tuple[str, ...]
     flavour: Flavour = Flavour.KUBEADM
     flush_ms: float = DEFAULT_DELAY_MS
     eviction_hard: Mapping[str, str] = field(default_factory=lambda: _EVICTION)
@@ -42,7 +42,7 @@ class Profile:
     pod_start_s: float = 0.0
     overlay: bool = False
     hypervisor: str = ""
-    list_hosts: Callable[[int], tuple[p.Host, ...]] = p.hosts
+    list_hosts: Callable[[int], tuple[p.LabHost, ...]] = p.list_default_hosts
     taint_control_plane: bool = False
 
     @property
@@ -51,11 +51,11 @@ class Profile:
         return self.flush_ms > DEFAULT_DELAY_MS or self.pod_start_s > 0
 
 
-PROFILES: Mapping[ProfileName, Profile] = MappingProxyType(
+PROFILES: Mapping[ProfileName, LabProfile] = MappingProxyType(
     {
-        ProfileName.PLAIN: Profile(about=("a small healthy cluster with 1 ms flushes",)),
-        ProfileName.STOCK: Profile(
-            about=(
+        ProfileName.PLAIN: LabProfile(description=("a small healthy cluster with 1 ms flushes",)),
+        ProfileName.STOCK: LabProfile(
+            description=(
                 "a cluster as kubeadm installs it by default:",
                 "control-plane nodes cp-a, cp-b and cp-c with the NoSchedule taint",
                 "workers worker-a and worker-b, and no bystander",
@@ -63,8 +63,8 @@ PROFILES: Mapping[ProfileName, Profile] = MappingProxyType(
             list_hosts=p.list_stock_hosts,
             taint_control_plane=True,
         ),
-        ProfileName.REPORT_003: Profile(
-            about=(
+        ProfileName.REPORT_003: LabProfile(
+            description=(
                 "a model of a production cluster whose bottleneck is its storage:",
                 "all etcd members share one disk with serialised 20 ms flushes",
                 "RKE2's kubelet defaults: no eviction under memory pressure",
@@ -89,6 +89,6 @@ PROFILES: Mapping[ProfileName, Profile] = MappingProxyType(
 )
 
 
-def profile(name: str) -> Profile:
+def get_profile(name: str) -> LabProfile:
     """Raises ValueError for an unknown profile."""
     return PROFILES[ProfileName(name)]

@@ -15,9 +15,9 @@ from typing import Any
 
 import yaml
 
-from stressor.lab.cluster import below
-from stressor.lab.components import Component, Site
-from stressor.lab.flavours import Layout
+from stressor.lab.cluster import resolve_in_root
+from stressor.lab.components import Component, LabNode
+from stressor.lab.flavours import FlavourLayout
 from stressor.lab.launch import signal_process
 
 _TEXT_FLAGS = (
@@ -36,7 +36,7 @@ _PROBES = ("startupProbe", "livenessProbe", "readinessProbe")
 _TOKEN_FILE = "probe-token.csv"
 
 
-def convert_etcd_manifest(manifest: str, layout: Layout) -> tuple[str, str]:
+def convert_etcd_manifest(manifest: str, layout: FlavourLayout) -> tuple[str, str]:
     """Return kubeadm's etcd manifest without its flags, and the file that replaces them."""
     pod = yaml.safe_load(manifest)
     container = pod["spec"]["containers"][0]
@@ -57,7 +57,7 @@ def convert_etcd_manifest(manifest: str, layout: Layout) -> tuple[str, str]:
     return yaml.safe_dump(pod), yaml.safe_dump(config)
 
 
-def _build_tls_section(layout: Layout, certificate: str, authority: str) -> dict[str, Any]:
+def _build_tls_section(layout: FlavourLayout, certificate: str, authority: str) -> dict[str, Any]:
     directory = f"{layout.pki}/etcd"
     return {
         "cert-file": f"{directory}/{certificate}.crt",
@@ -67,7 +67,7 @@ def _build_tls_section(layout: Layout, certificate: str, authority: str) -> dict
     }
 
 
-def convert_apiserver_manifest(manifest: str, layout: Layout, token: str) -> str:
+def convert_apiserver_manifest(manifest: str, layout: FlavourLayout, token: str) -> str:
     """Return kubeadm's API server manifest with anonymous authentication off.
 
     RKE2's probes run kubectl with a client certificate. The lab's image has no kubectl, so its
@@ -83,28 +83,28 @@ def convert_apiserver_manifest(manifest: str, layout: Layout, token: str) -> str
     return yaml.safe_dump(pod)
 
 
-def convert_control_plane(nodes: Sequence[Site]) -> None:
+def convert_control_plane(nodes: Sequence[LabNode]) -> None:
     """Rewrite the static pods of all control-plane nodes and restart them. Does not wait."""
     for node in nodes:
-        node.stop(Component.KUBELET)
+        node.stop_component(Component.KUBELET)
         _write_configuration(node)
     for node in nodes:
-        for process in (*node.processes(Component.APISERVER), *node.processes(Component.ETCD)):
+        for process in (*node.find_processes(Component.APISERVER), *node.find_processes(Component.ETCD)):
             signal_process(process, signal.SIGKILL)
     for node in nodes:
-        node.start(Component.KUBELET)
+        node.start_component(Component.KUBELET)
 
 
-def _write_configuration(node: Site) -> None:
-    layout, root = node.ledger.layout, node.places.root(node.host)
-    manifests = below(root, layout.manifests)
+def _write_configuration(node: LabNode) -> None:
+    layout, root = node.state.layout, node.paths.get_root(node.host)
+    manifests = resolve_in_root(root, layout.manifests)
     manifest, config = convert_etcd_manifest((manifests / "etcd.yaml").read_text(), layout)
-    (node.places.spindle_mount / node.host.name / "etcd" / "config").write_text(config)
+    (node.paths.slow_disk_mount / node.host.name / "etcd" / "config").write_text(config)
     (manifests / "etcd.yaml").write_text(manifest)
 
     token = secrets.token_hex(16)
-    (below(root, layout.pki) / _TOKEN_FILE).write_text(f"{token},kubelet-probe,kubelet-probe\n")
+    (resolve_in_root(root, layout.pki) / _TOKEN_FILE).write_text(f"{token},kubelet-probe,kubelet-probe\n")
     original = (manifests / "kube-apiserver.yaml").read_text()
-    template = below(root, layout.apiserver_template_dir) / "kube-apiserver.yaml"
+    template = resolve_in_root(root, layout.apiserver_template_dir) / "kube-apiserver.yaml"
     template.parent.mkdir(parents=True, exist_ok=True)
     template.write_text(convert_apiserver_manifest(original, layout, token))

@@ -10,7 +10,7 @@ from pathlib import Path
 
 from stressor.lab import places as p
 from stressor.lab.errors import LabError
-from stressor.lab.shell import attempt, run
+from stressor.lab.shell import run_checked, run_unchecked
 
 SUITE = "bookworm"
 PACKAGES = (
@@ -20,20 +20,20 @@ PACKAGES = (
 ).split()
 """Packages for the kubelet, the load image and the guards."""
 _LIMIT_S = 1800.0
-_RECIPE = "3"
+_ROOTFS_VERSION = "3"
 """Part of the cache key. Increment it when `_finalize_rootfs` changes."""
 
 
-def folder(places: p.Places) -> Path:
-    text = " ".join([_RECIPE, SUITE, *PACKAGES])
-    return places.cache / "lab" / f"rootfs-{hashlib.sha256(text.encode()).hexdigest()[:12]}"
+def get_rootfs_path(paths: p.LabPaths) -> Path:
+    text = " ".join([_ROOTFS_VERSION, SUITE, *PACKAGES])
+    return paths.cache / "lab" / f"rootfs-{hashlib.sha256(text.encode()).hexdigest()[:12]}"
 
 
-def mirror() -> str | None:
+def find_apt_mirror() -> str | None:
     """Return the mirror that this machine already uses for the suite, if any."""
-    shown = "$(REPO_URI) $(CREATED_BY) $(RELEASE) $(COMPONENT)"
+    output_format = "$(REPO_URI) $(CREATED_BY) $(RELEASE) $(COMPONENT)"
     with suppress(LabError):
-        listed = attempt(["apt-get", "indextargets", "--format", shown], timeout_s=20).stdout
+        listed = run_unchecked(["apt-get", "indextargets", "--format", output_format], timeout_s=20).stdout
         for line in listed.splitlines():
             uri, *kind = line.split()
             if kind == ["Packages", SUITE, "main"] and uri.startswith("http"):
@@ -46,34 +46,34 @@ def _unmount_inside(root: Path) -> None:
     points = [line.split()[4] for line in Path("/proc/self/mountinfo").read_text().splitlines()]
     for point in reversed(points):
         if point.startswith(f"{root}/"):
-            attempt(["umount", "--lazy", point], timeout_s=10)
+            run_unchecked(["umount", "--lazy", point], timeout_s=10)
 
 
-def _finish(root: Path) -> None:
+def _finalize_rootfs(root: Path) -> None:
     """Remove per-host files (keys, resolver) and unused ones, and add the operator user."""
     for key in (root / "etc/ssh").glob("ssh_host_*"):
         key.unlink()
     for name in ("var/cache/apt/archives", "var/lib/apt/lists", "usr/share/man", "usr/share/doc"):
         shutil.rmtree(root / name, ignore_errors=True)
     (root / "etc/machine-id").write_text("")
-    run(["chroot", str(root), "useradd", "--create-home", "--shell=/bin/bash", p.OPERATOR])
+    run_checked(["chroot", str(root), "useradd", "--create-home", "--shell=/bin/bash", p.OPERATOR_USER])
     (root / "etc/resolv.conf").write_text("")
 
 
-def build(places: p.Places, say: Callable[[str], None]) -> Path:
+def build_rootfs(paths: p.LabPaths, progress: Callable[[str], None]) -> Path:
     """Build the root filesystem unless it is cached. Raises LabError with debootstrap's output."""
-    target = folder(places)
+    target = get_rootfs_path(paths)
     if target.exists():
         return target
-    say("root filesystem of the hosts (debootstrap): usually 2-3 min")
-    draft = target.with_name(f".{target.name}.part")
-    draft.parent.mkdir(parents=True, exist_ok=True)
-    _unmount_inside(draft)
-    shutil.rmtree(draft, ignore_errors=True)
+    progress("root filesystem of the hosts (debootstrap): usually 2-3 min")
+    partial = target.with_name(f".{target.name}.part")
+    partial.parent.mkdir(parents=True, exist_ok=True)
+    _unmount_inside(partial)
+    shutil.rmtree(partial, ignore_errors=True)
     argv = ["debootstrap", "--variant=minbase", f"--include={','.join(PACKAGES)}", SUITE]
-    source = mirror()
-    run([*argv, str(draft), *([source] if source else [])], timeout_s=_LIMIT_S, cwd=Path("/"))
-    _unmount_inside(draft)
-    _finish(draft)
-    draft.rename(target)
+    source = find_apt_mirror()
+    run_checked([*argv, str(partial), *([source] if source else [])], timeout_s=_LIMIT_S, cwd=Path("/"))
+    _unmount_inside(partial)
+    _finalize_rootfs(partial)
+    partial.rename(target)
     return target

@@ -8,11 +8,11 @@ from pathlib import Path
 
 from stressor.lab.errors import LabError
 
-_SHOWN_OUTPUT = 2000
+_MAX_ERROR_OUTPUT = 2000
 """Trailing characters of a failed program's output to quote in the error."""
 
 
-def attempt(
+def run_unchecked(
     argv: Sequence[str],
     *,
     timeout_s: float = 60.0,
@@ -34,13 +34,13 @@ def attempt(
             cwd=cwd,
             check=False,
         )
-    except subprocess.TimeoutExpired as late:
-        raise LabError(f"`{' '.join(argv)}` timed out after {timeout_s:g} s") from late
-    except OSError as missing:
-        raise LabError(f"`{argv[0]}` cannot be started: {missing}") from missing
+    except subprocess.TimeoutExpired as timeout:
+        raise LabError(f"`{' '.join(argv)}` timed out after {timeout_s:g} s") from timeout
+    except OSError as error:
+        raise LabError(f"`{argv[0]}` cannot be started: {error}") from error
 
 
-def run(
+def run_checked(
     argv: Sequence[str],
     *,
     timeout_s: float = 60.0,
@@ -49,8 +49,8 @@ def run(
     cwd: Path | None = None,
 ) -> str:
     """Run `argv` and return its stdout. Raises LabError with its output if it fails or times out."""
-    done = attempt(argv, timeout_s=timeout_s, stdin=stdin, env=env, cwd=cwd)
-    if done.returncode != 0:
-        said = (done.stdout + done.stderr).strip()[-_SHOWN_OUTPUT:]
-        raise LabError(f"`{' '.join(argv)}` exited with {done.returncode}: {said}")
-    return done.stdout
+    result = run_unchecked(argv, timeout_s=timeout_s, stdin=stdin, env=env, cwd=cwd)
+    if result.returncode != 0:
+        output = (result.stdout + result.stderr).strip()[-_MAX_ERROR_OUTPUT:]
+        raise LabError(f"`{' '.join(argv)}` exited with {result.returncode}: {output}")
+    return result.stdout

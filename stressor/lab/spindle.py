@@ -23,7 +23,7 @@ MAX_DELAY_MS = 60_000.0
 _THREADS = 256
 """libfuse 3 allows 10 threads by default; 64 sleeping flushes of one fio job would stop reads."""
 
-HELD_S = 0.05
+HOLD_POLL_S = 0.05
 """How often a held flush checks whether it is released."""
 
 _STAT_FIELDS = (
@@ -41,7 +41,7 @@ def read_delay_ms(path: Path) -> float:
     return value if 0.0 <= value <= MAX_DELAY_MS else DEFAULT_DELAY_MS
 
 
-class Spindle:
+class SlowDiskOperations:
     """FUSE operations. Paths are relative to the mount point."""
 
     use_ns = True
@@ -58,20 +58,20 @@ class Spindle:
         self._caller = caller
         self._sleep = sleep
         # Not `lock`: FUSE would take that name for its record-locking operation.
-        self._turn = threading.Lock()
+        self._flush_lock = threading.Lock()
 
-    def _real(self, path: str) -> str:
+    def _to_backing_path(self, path: str) -> str:
         return self._backing + path
 
-    def _give(self, path: str) -> None:
+    def _chown_to_caller(self, path: str) -> None:
         uid, gid, _ = self._caller()
-        os.lchown(self._real(path), uid, gid)
+        os.lchown(self._to_backing_path(path), uid, gid)
 
-    def _flush(self, path: str | None, sync: Callable[[int], None], handle: int) -> int:
+    def _flush_slowly(self, path: str | None, sync: Callable[[int], None], handle: int) -> int:
         host = (path or "").strip("/").partition("/")[0]
-        while host and _hold_file(self._delay_file, host).exists():
-            self._sleep(HELD_S)
-        with self._turn:
+        while host and _get_hold_file(self._delay_file, host).exists():
+            self._sleep(HOLD_POLL_S)
+        with self._flush_lock:
             self._sleep(read_delay_ms(self._delay_file) / 1000.0)
             sync(handle)
         return 0
@@ -83,80 +83,80 @@ class Spindle:
         """Nothing to finish; every write went straight through."""
 
     def getattr(self, path: str, fh: int | None = None) -> dict[str, Any]:
-        state = os.lstat(self._real(path)) if fh is None else os.fstat(fh)
-        fields = {name: getattr(state, name) for name in _STAT_FIELDS}
+        stat_result = os.lstat(self._to_backing_path(path)) if fh is None else os.fstat(fh)
+        fields = {name: getattr(stat_result, name) for name in _STAT_FIELDS}
         for name in ("st_atime", "st_ctime", "st_mtime"):
             fields[name] = fields.pop(f"{name}_ns")
         return fields
 
     def statfs(self, path: str) -> dict[str, int]:
-        state = os.statvfs(self._real(path))
-        return {name: getattr(state, name) for name in _STATVFS_FIELDS}
+        stat_result = os.statvfs(self._to_backing_path(path))
+        return {name: getattr(stat_result, name) for name in _STATVFS_FIELDS}
 
     def readdir(self, path: str, fh: int) -> Iterator[str]:
         yield from (".", "..")
-        yield from os.listdir(self._real(path))
+        yield from os.listdir(self._to_backing_path(path))
 
     def readlink(self, path: str) -> str:
-        return os.readlink(self._real(path))
+        return os.readlink(self._to_backing_path(path))
 
     def mkdir(self, path: str, mode: int) -> int:
-        os.mkdir(self._real(path), mode)
-        self._give(path)
+        os.mkdir(self._to_backing_path(path), mode)
+        self._chown_to_caller(path)
         return 0
 
     def mknod(self, path: str, mode: int, dev: int) -> int:
-        os.mknod(self._real(path), mode, dev)
-        self._give(path)
+        os.mknod(self._to_backing_path(path), mode, dev)
+        self._chown_to_caller(path)
         return 0
 
     def symlink(self, target: str, source: str) -> int:
-        os.symlink(source, self._real(target))
-        self._give(target)
+        os.symlink(source, self._to_backing_path(target))
+        self._chown_to_caller(target)
         return 0
 
     def link(self, target: str, source: str) -> int:
-        os.link(self._real(source), self._real(target))
+        os.link(self._to_backing_path(source), self._to_backing_path(target))
         return 0
 
     def unlink(self, path: str) -> int:
-        os.unlink(self._real(path))
+        os.unlink(self._to_backing_path(path))
         return 0
 
     def rmdir(self, path: str) -> int:
-        os.rmdir(self._real(path))
+        os.rmdir(self._to_backing_path(path))
         return 0
 
     def rename(self, old: str, new: str) -> int:
-        os.rename(self._real(old), self._real(new))
+        os.rename(self._to_backing_path(old), self._to_backing_path(new))
         return 0
 
     def chmod(self, path: str, mode: int) -> int:
-        os.chmod(self._real(path), mode)
+        os.chmod(self._to_backing_path(path), mode)
         return 0
 
     def chown(self, path: str, uid: int, gid: int) -> int:
         keep = 0xFFFFFFFF
         owner = tuple(-1 if value in (keep, -1) else value for value in (uid, gid))
-        os.lchown(self._real(path), *owner)
+        os.lchown(self._to_backing_path(path), *owner)
         return 0
 
     def utimens(self, path: str, times: tuple[int, int] | None = None) -> int:
         if times is None:
-            os.utime(self._real(path), follow_symlinks=False)
+            os.utime(self._to_backing_path(path), follow_symlinks=False)
         else:
-            os.utime(self._real(path), ns=times, follow_symlinks=False)
+            os.utime(self._to_backing_path(path), ns=times, follow_symlinks=False)
         return 0
 
     def create(self, path: str, mode: int, fi: int | None = None) -> int:
-        handle = os.open(self._real(path), os.O_RDWR | os.O_CREAT, mode)
-        self._give(path)
+        handle = os.open(self._to_backing_path(path), os.O_RDWR | os.O_CREAT, mode)
+        self._chown_to_caller(path)
         return handle
 
     def open(self, path: str, flags: int) -> int:
         # O_APPEND would make pwrite ignore offsets; the kernel already computed them. O_DIRECT is
         # handled by the kernel; here it would refuse Python's buffers, which are not aligned.
-        return os.open(self._real(path), flags & ~(os.O_APPEND | os.O_DIRECT))
+        return os.open(self._to_backing_path(path), flags & ~(os.O_APPEND | os.O_DIRECT))
 
     def read(self, path: str, size: int, offset: int, fh: int) -> bytes:
         return os.pread(fh, size, offset)
@@ -165,7 +165,7 @@ class Spindle:
         return os.pwrite(fh, data, offset)
 
     def truncate(self, path: str, length: int, fh: int | None = None) -> int:
-        os.truncate(self._real(path) if fh is None else fh, length)
+        os.truncate(self._to_backing_path(path) if fh is None else fh, length)
         return 0
 
     def fallocate(self, path: str, mode: int, offset: int, size: int, fh: int) -> int:
@@ -184,21 +184,21 @@ class Spindle:
         return 0
 
     def fsync(self, path: str, datasync: int, fh: int) -> int:
-        return self._flush(path, os.fdatasync if datasync else os.fsync, fh)
+        return self._flush_slowly(path, os.fdatasync if datasync else os.fsync, fh)
 
     def fsyncdir(self, path: str, datasync: int, fh: int) -> int:
-        handle = os.open(self._real(path), os.O_RDONLY | os.O_DIRECTORY)
+        handle = os.open(self._to_backing_path(path), os.O_RDONLY | os.O_DIRECTORY)
         try:
-            return self._flush(path, os.fsync, handle)
+            return self._flush_slowly(path, os.fsync, handle)
         finally:
             os.close(handle)
 
 
-def library_present() -> bool:
+def has_libfuse() -> bool:
     return bool(ctypes.util.find_library("fuse") or ctypes.util.find_library("fuse3"))
 
 
-def serve(backing: Path, mount: Path, delay_file: Path) -> None:
+def serve_slow_disk(backing: Path, mount: Path, delay_file: Path) -> None:
     """Serve until unmounted or signalled. Needs root."""
     import mfusepy
 
@@ -207,7 +207,7 @@ def serve(backing: Path, mount: Path, delay_file: Path) -> None:
     if mfusepy.fuse_version_major >= 3:
         options["max_threads"] = _THREADS
     mfusepy.FUSE(
-        Spindle(backing, delay_file, mfusepy.fuse_get_context),
+        SlowDiskOperations(backing, delay_file, mfusepy.fuse_get_context),
         os.fspath(mount),
         foreground=True,
         fsname="stressor-spindle",
@@ -219,23 +219,23 @@ def set_delay_ms(path: Path, delay_ms: float) -> None:
     """Change the delay of a running disk. Raises ValueError outside 0 to 60,000 ms."""
     if not 0.0 <= delay_ms <= MAX_DELAY_MS:
         raise ValueError(f"a delay of {delay_ms:g} ms is not within 0…{MAX_DELAY_MS:g}")
-    draft = path.with_name(f".{path.name}.{os.getpid()}")
-    draft.write_text(f"{delay_ms:g}\n")
-    draft.replace(path)
+    partial = path.with_name(f".{path.name}.{os.getpid()}")
+    partial.write_text(f"{delay_ms:g}\n")
+    partial.replace(path)
 
 
-def _hold_file(delay_file: Path, host: str) -> Path:
+def _get_hold_file(delay_file: Path, host: str) -> Path:
     return delay_file.with_name(f"held-{host}")
 
 
-def hold(delay_file: Path, host: str, held: bool) -> None:
+def set_flushes_held(delay_file: Path, host: str, held: bool) -> None:
     """Hold or release all flushes of one host. Other hosts are not affected."""
     if held:
-        _hold_file(delay_file, host).touch()
+        _get_hold_file(delay_file, host).touch()
     else:
-        _hold_file(delay_file, host).unlink(missing_ok=True)
+        _get_hold_file(delay_file, host).unlink(missing_ok=True)
 
 
 if __name__ == "__main__":
     with contextlib.suppress(KeyboardInterrupt):
-        serve(Path(sys.argv[1]), Path(sys.argv[2]), Path(sys.argv[3]))
+        serve_slow_disk(Path(sys.argv[1]), Path(sys.argv[2]), Path(sys.argv[3]))

@@ -26,24 +26,24 @@ from stressor.lab import (
 )
 from stressor.lab import host as hosting
 from stressor.lab import places as p
-from stressor.lab.components import Site
+from stressor.lab.components import LabNode
 from stressor.lab.down import take_down
-from stressor.lab.errors import LabError, LabSick
+from stressor.lab.errors import LabError, LabUnhealthy
 from stressor.lab.flavours import Flavour
-from stressor.lab.launch import launch
-from stressor.lab.ledger import Ledger, Record, alive, boot_id, write_atomic
-from stressor.lab.profiles import ProfileName, profile
+from stressor.lab.launch import launch_recorded
+from stressor.lab.ledger import LabRecord, LabState, is_alive, read_boot_id, write_atomic
+from stressor.lab.profiles import ProfileName, get_profile
 
 _MOUNT_LIMIT_S = 15.0
-_SIZE = "size=4g"
+_TMPFS_SIZE = "size=4g"
 """Four etcds take 0.3 GiB, and the largest load of the demo 0.5 GiB."""
 _RECOVERY_LIMIT_S = 60.0
 """How long a running lab may take to become healthy, e.g. after `heal`, before it is replaced."""
-Say = Callable[[str], None]
+ProgressCallback = Callable[[str], None]
 
 
 @dataclass(frozen=True, slots=True)
-class Shape:
+class LabSpec:
     """The options of `lab up`."""
 
     nodes: int = 3
@@ -52,208 +52,216 @@ class Shape:
     profile: ProfileName | None = None
     """None: the existing lab's, or else plain."""
 
-    def settled(self, record: Record | None) -> Shape:
-        known = None if record is None else ProfileName(record.profile)
-        name = self.profile or known or ProfileName.PLAIN
-        usual = profile(name).flavour
-        if record is not None and name is known:
-            usual = Flavour(record.flavour)
-        return replace(self, profile=name, flavour=self.flavour or usual)
+    def resolve_defaults(self, record: LabRecord | None) -> LabSpec:
+        existing = None if record is None else ProfileName(record.profile)
+        name = self.profile or existing or ProfileName.PLAIN
+        default_flavour = get_profile(name).flavour
+        if record is not None and name is existing:
+            default_flavour = Flavour(record.flavour)
+        return replace(self, profile=name, flavour=self.flavour or default_flavour)
 
 
-def _capacity() -> kubeadm.Capacity:
+def _read_capacity() -> kubeadm.MachineCapacity:
     memory_bytes = os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES")
-    return kubeadm.Capacity(memory_bytes, os.sysconf("SC_NPROCESSORS_ONLN"))
+    return kubeadm.MachineCapacity(memory_bytes, os.sysconf("SC_NPROCESSORS_ONLN"))
 
 
-def _facts(places: p.Places, hosts: tuple[p.Host, ...], kit: building.Kit) -> dict[str, Any]:
+def _collect_facts(paths: p.LabPaths, hosts: tuple[p.LabHost, ...], artifacts: building.LabArtifacts) -> dict[str, Any]:
     return {
         "kubernetes": p.KUBERNETES_VERSION,
         "etcd": p.ETCD_VERSION,
-        "load_image": kit.load_image,
-        "images": list(kit.images),
-        "programs": {name: str(path) for name, path in kit.programs.items()},
-        "kubeconfig": str(places.kubeconfig),
-        "inventory": str(places.inventory),
-        "known_hosts": str(places.known_hosts),
-        "client_key": str(places.client_key),
-        "spindle_delay_file": str(places.spindle_delay),
+        "load_image": artifacts.load_image,
+        "images": list(artifacts.images),
+        "programs": {name: str(path) for name, path in artifacts.programs.items()},
+        "kubeconfig": str(paths.kubeconfig),
+        "inventory": str(paths.inventory),
+        "known_hosts": str(paths.known_hosts),
+        "client_key": str(paths.client_key),
+        "spindle_delay_file": str(paths.slow_disk_delay_file),
         "api_endpoints": [host.api_url for host in p.select_control_plane(hosts)],
         "addresses": {host.name: host.address for host in hosts},
     }
 
 
-def _in_memory(ledger: Ledger, places: p.Places) -> None:
+def _mount_backing_tmpfs(state: LabState, paths: p.LabPaths) -> None:
     """Back the slow disk with memory, so that only the configured delay counts.
 
     On the machine's disk, an idle etcd saw flushes over 0.5 s whenever other programs wrote.
     """
-    hosting.mount(ledger, ["-t", "tmpfs", "-o", _SIZE, "stressor-lab"], places.spindle_backing)
+    hosting.mount_recorded(state, ["-t", "tmpfs", "-o", _TMPFS_SIZE, "stressor-lab"], paths.slow_disk_backing)
 
 
-def _spin(ledger: Ledger, places: p.Places) -> None:
+def _start_slow_disk(state: LabState, paths: p.LabPaths) -> None:
     """Start the shared slow disk and wait until it is mounted."""
-    places.spindle_mount.mkdir(parents=True, exist_ok=True)
-    spindle.set_delay_ms(places.spindle_delay, spindle.DEFAULT_DELAY_MS)
-    ledger.append("mounts", str(places.spindle_mount))
-    places_argv = map(str, (places.spindle_backing, places.spindle_mount, places.spindle_delay))
-    argv = [sys.executable, "-m", "stressor.lab.spindle", *places_argv]
+    paths.slow_disk_mount.mkdir(parents=True, exist_ok=True)
+    spindle.set_delay_ms(paths.slow_disk_delay_file, spindle.DEFAULT_DELAY_MS)
+    state.append("mounts", str(paths.slow_disk_mount))
+    path_args = map(str, (paths.slow_disk_backing, paths.slow_disk_mount, paths.slow_disk_delay_file))
+    argv = [sys.executable, "-m", "stressor.lab.spindle", *path_args]
     package_root = str(Path(__file__).resolve().parents[2])
     env = {"PYTHONPATH": package_root, "PYTHONDONTWRITEBYTECODE": "1"}
-    process = launch(ledger, "spindle", argv, places.logs / "spindle.log", env=env)
-    limit = time.monotonic() + _MOUNT_LIMIT_S
-    while not os.path.ismount(places.spindle_mount):
-        if not alive(process) or time.monotonic() > limit:
-            raise LabError(f"the slow disk did not mount: see {places.logs}/spindle.log")
+    process = launch_recorded(state, "spindle", argv, paths.logs / "spindle.log", env=env)
+    deadline = time.monotonic() + _MOUNT_LIMIT_S
+    while not os.path.ismount(paths.slow_disk_mount):
+        if not is_alive(process) or time.monotonic() > deadline:
+            raise LabError(f"the slow disk did not mount: see {paths.logs}/spindle.log")
         time.sleep(0.05)
 
 
-def _all(work: Callable[[p.Host], None], hosts: Iterable[p.Host]) -> None:
+def _run_in_parallel(work: Callable[[p.LabHost], None], hosts: Iterable[p.LabHost]) -> None:
     """Run `work` for all hosts. Raises the first error after all have finished."""
     with ThreadPoolExecutor(max_workers=8) as pool:
-        for done in [pool.submit(work, host) for host in hosts]:
-            done.result()
+        for future in [pool.submit(work, host) for host in hosts]:
+            future.result()
 
 
-def _without_offloads(ledger: Ledger, node: p.Host) -> None:
+def _disable_tunnel_offloads(state: LabState, node: p.LabHost) -> None:
     for argv in network.NO_TUNNEL_OFFLOADS:
-        hosting.inside(ledger, node, argv)
+        hosting.run_in_host(state, node, argv)
 
 
-def _start(ledger: Ledger, places: p.Places, hosts: tuple[p.Host, ...], kit: building.Kit, say: Say) -> None:
-    nodes = tuple(host for host in hosts if host.kubernetes)
-    whole = _capacity()
-    share = kubeadm.memory_share_bytes(whole.memory_bytes, len(nodes))
-    say("slow disk, network and host folders: usually 2 s")
-    network.wire(ledger, hosts)
-    _in_memory(ledger, places)
-    _all(lambda host: hosting.lay_out(ledger, places, host, hosts, kit), hosts)
-    _spin(ledger, places)
-    say(f"{len(hosts)} hosts: usually 3 s")
-    _all(lambda host: hosting.boot(ledger, places, host, kit, share), hosts)
-    _all(lambda host: hosting.wait_booted(places, host), hosts)
-    if ledger.profile.overlay:
-        _all(lambda node: _without_offloads(ledger, node), nodes)
-    if ledger.layout.etcd_unit:
-        say("etcd as a unit on each control-plane node: usually 3 s")
-        cluster.start_members(ledger, places, p.select_control_plane(nodes), whole)
-    say(f"kubeadm init on {nodes[0].name}: usually 8 s")
-    cluster.init(ledger, places, nodes, whole)
+def _start_cluster(
+    state: LabState,
+    paths: p.LabPaths,
+    hosts: tuple[p.LabHost, ...],
+    artifacts: building.LabArtifacts,
+    progress: ProgressCallback,
+) -> None:
+    nodes = tuple(host for host in hosts if host.is_node)
+    capacity = _read_capacity()
+    share = kubeadm.memory_share_bytes(capacity.memory_bytes, len(nodes))
+    progress("slow disk, network and host folders: usually 2 s")
+    network.create_network(state, hosts)
+    _mount_backing_tmpfs(state, paths)
+    _run_in_parallel(lambda host: hosting.prepare_host(state, paths, host, hosts, artifacts), hosts)
+    _start_slow_disk(state, paths)
+    progress(f"{len(hosts)} hosts: usually 3 s")
+    _run_in_parallel(lambda host: hosting.boot_host(state, paths, host, artifacts, share), hosts)
+    _run_in_parallel(lambda host: hosting.wait_booted(paths, host), hosts)
+    if state.profile.overlay:
+        _run_in_parallel(lambda node: _disable_tunnel_offloads(state, node), nodes)
+    if state.layout.etcd_unit:
+        progress("etcd as a unit on each control-plane node: usually 3 s")
+        cluster.start_etcd_units(state, paths, p.select_control_plane(nodes), capacity)
+    progress(f"kubeadm init on {nodes[0].name}: usually 8 s")
+    cluster.init_cluster(state, paths, nodes, capacity)
     for node in p.select_control_plane(nodes)[1:]:
-        say(f"kubeadm join of {node.name}: usually 10-20 s")
-        cluster.join(ledger, places, nodes[0], node)
+        progress(f"kubeadm join of {node.name}: usually 10-20 s")
+        cluster.join_node(state, paths, nodes[0], node)
     if workers := tuple(node for node in nodes if node.worker_only):
-        say(f"kubeadm join of {len(workers)} workers: usually 3 s")
-        _all(lambda worker: cluster.join(ledger, places, nodes[0], worker), workers)
-    if ledger.record.flavour == Flavour.RKE2:
-        say("restarting the control plane as an imitation of RKE2: usually 45 s")
+        progress(f"kubeadm join of {len(workers)} workers: usually 3 s")
+        _run_in_parallel(lambda worker: cluster.join_node(state, paths, nodes[0], worker), workers)
+    if state.record.flavour == Flavour.RKE2:
+        progress("restarting the control plane as an imitation of RKE2: usually 45 s")
         control_plane = p.select_control_plane(nodes)
-        rke2.convert_control_plane([Site(ledger, places, node) for node in control_plane])
-    say("waiting until all nodes are Ready and all etcd members healthy")
-    cluster.wait_healthy(ledger, places, kit.programs["kubectl"], hosts)
+        rke2.convert_control_plane([LabNode(state, paths, node) for node in control_plane])
+    progress("waiting until all nodes are Ready and all etcd members healthy")
+    cluster.wait_healthy(state, paths, artifacts.programs["kubectl"], hosts)
     # Not earlier: on a slow disk a join would take minutes.
-    spindle.set_delay_ms(places.spindle_delay, ledger.profile.flush_ms)
+    spindle.set_delay_ms(paths.slow_disk_delay_file, state.profile.flush_ms)
 
 
-def health(ledger: Ledger, places: p.Places) -> tuple[str, ...]:
+def find_lab_problems(state: LabState, paths: p.LabPaths) -> tuple[str, ...]:
     """Return the lab's problems; empty if it is healthy. Never raises."""
-    record = ledger.record
-    if record.boot_id != boot_id():
+    record = state.record
+    if record.boot_id != read_boot_id():
         return ("the machine has rebooted since the lab started",)
     if record.phase != "up":
         return (f"the lab is {record.phase}",)
-    dead = [entry.role for entry in record.processes if not alive(entry)]
+    dead = [entry.role for entry in record.processes if not is_alive(entry)]
     if dead:
         return (f"processes exited: {', '.join(dead)}",)
-    return cluster.faults(ledger, places, Path(record.facts["programs"]["kubectl"]), record.hosts)
+    return cluster.find_cluster_problems(state, paths, Path(record.facts["programs"]["kubectl"]), record.hosts)
 
 
-def _wait_well(ledger: Ledger, places: p.Places, say: Say, found: tuple[str, ...]) -> tuple[str, ...]:
+def _wait_for_recovery(
+    state: LabState, paths: p.LabPaths, progress: ProgressCallback, problems: tuple[str, ...]
+) -> tuple[str, ...]:
     """Return the problems that remain after up to 60 s. Members and leases take time to recover."""
-    say("the lab is running but not healthy yet: " + "; ".join(found))
-    limit = time.monotonic() + _RECOVERY_LIMIT_S
-    while found and time.monotonic() < limit:
+    progress("the lab is running but not healthy yet: " + "; ".join(problems))
+    deadline = time.monotonic() + _RECOVERY_LIMIT_S
+    while problems and time.monotonic() < deadline:
         time.sleep(1.0)
-        found = health(ledger, places)
-    return found
+        problems = find_lab_problems(state, paths)
+    return problems
 
 
-def _refresh(ledger: Ledger, places: p.Places, shape: Shape, say: Say) -> bool:
+def _can_reuse_lab(state: LabState, paths: p.LabPaths, spec: LabSpec, progress: ProgressCallback) -> bool:
     """Return whether the existing lab matches `spec` and is healthy."""
-    record = ledger.record
-    known = (record.nodes, record.flavour, record.profile)
-    if record.phase == "up" and known != (shape.nodes, shape.flavour, shape.profile):
-        say(f"replacing the lab with {record.nodes} nodes ({record.flavour}, {record.profile})")
+    record = state.record
+    existing = (record.nodes, record.flavour, record.profile)
+    if record.phase == "up" and existing != (spec.nodes, spec.flavour, spec.profile):
+        progress(f"replacing the lab with {record.nodes} nodes ({record.flavour}, {record.profile})")
         return False
-    found = health(ledger, places)
-    if not found:
+    problems = find_lab_problems(state, paths)
+    if not problems:
         return True
-    running = record.boot_id == boot_id() and all(map(alive, record.processes))
+    running = record.boot_id == read_boot_id() and all(map(is_alive, record.processes))
     if record.phase == "up" and running:
-        if places.breaks.exists():
-            raise LabSick("the lab has injected faults; run `stressor lab heal` first: " + found[0])
-        found = _wait_well(ledger, places, say, found)
-        if not found:
+        if paths.faults_file.exists():
+            raise LabUnhealthy("the lab has injected faults; run `stressor lab heal` first: " + problems[0])
+        problems = _wait_for_recovery(state, paths, progress, problems)
+        if not problems:
             return True
-    say("cleaning up an earlier lab: " + "; ".join(found))
+    progress("cleaning up an earlier lab: " + "; ".join(problems))
     return False
 
 
-def _write_inventory(ledger: Ledger, places: p.Places, hosts: tuple[p.Host, ...], load_image: str) -> None:
-    hypervisor = ledger.profile.hypervisor
-    text = inventory.text(places, hosts, load_image, ledger.layout, hypervisor)
-    write_atomic(places.inventory, text)
+def _write_inventory(state: LabState, paths: p.LabPaths, hosts: tuple[p.LabHost, ...], load_image: str) -> None:
+    hypervisor = state.profile.hypervisor
+    text = inventory.render_lab_inventory(paths, hosts, load_image, state.layout, hypervisor)
+    write_atomic(paths.inventory, text)
 
 
-def _renew_load_image(ledger: Ledger, places: p.Places, say: Say) -> None:
+def _renew_load_image(state: LabState, paths: p.LabPaths, progress: ProgressCallback) -> None:
     """Import a new load image into the running nodes if `image/` has changed."""
-    facts = ledger.record.facts
-    image = building.load_image(places)
+    facts = state.record.facts
+    image = building.describe_load_image(paths)
     if image.name == facts["load_image"]:
         return
-    say(f"importing {image.name} into the running nodes: usually 5 s")
-    hosts = ledger.record.hosts
-    tar = places.state / image.file_name
-    images.write(image, tar)
-    nodes = tuple(host for host in hosts if host.kubernetes)
-    _all(lambda host: hosting.import_image(ledger, places, host, tar), nodes)
+    progress(f"importing {image.name} into the running nodes: usually 5 s")
+    hosts = state.record.hosts
+    tar = paths.state / image.file_name
+    images.write_image(image, tar)
+    nodes = tuple(host for host in hosts if host.is_node)
+    _run_in_parallel(lambda host: hosting.import_image(state, paths, host, tar), nodes)
     tar.unlink()
-    _write_inventory(ledger, places, hosts, image.name)
-    ledger.update(facts={**facts, "load_image": image.name})
+    _write_inventory(state, paths, hosts, image.name)
+    state.update(facts={**facts, "load_image": image.name})
 
 
-def bring_up(places: p.Places, shape: Shape, say: Say) -> Record:
+def bring_up(paths: p.LabPaths, spec: LabSpec, progress: ProgressCallback) -> LabRecord:
     """Start the lab unless it is already healthy, and return its record.
 
     Raises LabRefused (requirements not met, names in use), LabUnhealthy or LabError.
     """
-    ledger = Ledger.load(places.ledger)
-    shape = shape.settled(None if ledger is None else ledger.record)
-    if ledger is not None:
-        if _refresh(ledger, places, shape, say):
-            _renew_load_image(ledger, places, say)
-            return ledger.record
-        take_down(places, say)
-    wanted = profile(str(shape.profile))
-    requirements.check(places, building.cold(places), overlay=wanted.overlay)
-    hosts = wanted.list_hosts(shape.nodes)
-    network.require_free(hosts)
-    kit = building.build(places, say)
-    keys.make(places, hosts)
-    record = Record(
-        boot_id=boot_id(),
+    state = LabState.load(paths.state_file)
+    spec = spec.resolve_defaults(None if state is None else state.record)
+    if state is not None:
+        if _can_reuse_lab(state, paths, spec, progress):
+            _renew_load_image(state, paths, progress)
+            return state.record
+        take_down(paths, progress)
+    lab_profile = get_profile(str(spec.profile))
+    requirements.check_requirements(paths, building.is_cache_cold(paths), overlay=lab_profile.overlay)
+    hosts = lab_profile.list_hosts(spec.nodes)
+    network.require_names_free(hosts)
+    artifacts = building.build_artifacts(paths, progress)
+    keys.ensure_ssh_keys(paths, hosts)
+    record = LabRecord(
+        boot_id=read_boot_id(),
         phase="starting",
-        nodes=shape.nodes,
-        flavour=str(shape.flavour),
-        profile=str(shape.profile),
-        folders=(str(places.nodes), str(places.spindle_backing.parent)),
-        facts=_facts(places, hosts, kit),
+        nodes=spec.nodes,
+        flavour=str(spec.flavour),
+        profile=str(spec.profile),
+        folders=(str(paths.nodes), str(paths.slow_disk_backing.parent)),
+        facts=_collect_facts(paths, hosts, artifacts),
     )
-    ledger = Ledger(places.ledger, record)
-    ledger.update()
-    _write_inventory(ledger, places, hosts, kit.load_image)
+    state = LabState(paths.state_file, record)
+    state.update()
+    _write_inventory(state, paths, hosts, artifacts.load_image)
     # This is a new cluster with the old name, so forget the old cluster's identity.
-    known_clusters.get_uid_path(places.state.parent, inventory.CLUSTER).unlink(missing_ok=True)
-    _start(ledger, places, hosts, kit, say)
-    ledger.update(phase="up")
-    return ledger.record
+    known_clusters.get_uid_path(paths.state.parent, inventory.LAB_CLUSTER_NAME).unlink(missing_ok=True)
+    _start_cluster(state, paths, hosts, artifacts, progress)
+    state.update(phase="up")
+    return state.record

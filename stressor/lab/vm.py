@@ -19,21 +19,21 @@ from pathlib import Path
 from stressor.lab import cpio, hostfiles, keys, vm_image
 from stressor.lab import places as p
 from stressor.lab.errors import LabError, LabRefused
-from stressor.lab.launch import launch, signal_process, wait_ended
-from stressor.lab.ledger import Ledger, Process, Record, alive, boot_id, exclusive, start_time
+from stressor.lab.launch import launch_recorded, signal_process, wait_for_exit
+from stressor.lab.ledger import LabProcess, LabRecord, LabState, hold_lab_lock, is_alive, read_boot_id, read_start_time
 from stressor.model import Host, Route
 
-PROGRAM = "qemu-system-x86_64"
-OUTSIDE = "10.0.2.100"
+QEMU_PROGRAM = "qemu-system-x86_64"
+GUEST_FORWARD_ADDRESS = "10.0.2.100"
 """The address at which a guest reaches its allowed ports. qemu intercepts it."""
 MEMORY_MIB = 1024
 _TRANSLATED_MIB = 256
 """qemu's translation cache, in addition to guest memory. The default is 1 GiB."""
 _BOOT_LIMIT_S = 180.0
 """sshd answers after 15 to 40 s on two idle cores."""
-_OWNER = "owner"
-_IDLE = (
-    *hostfiles.IDLE_UNITS,
+_OWNER_ROLE = "owner"
+_VM_MASKED_UNITS = (
+    *hostfiles.MASKED_UNITS,
     *("containerd.service", "serial-getty@.service", "modprobe@.service"),
     *("systemd-sysusers.service", "systemd-journal-catalog-update.service", "ldconfig.service"),
     *("dev-hugepages.mount", "dev-mqueue.mount", "sys-kernel-debug.mount"),
@@ -41,12 +41,12 @@ _IDLE = (
 )
 """Units that no test needs, and that take 30 s to start under emulation."""
 _CPU = "max,la57=off,erms=off,fsrm=off"
-_KERNEL_WORDS = "console=ttyS0 random.trust_cpu=on mitigations=off norandmaps init_on_alloc=0"
+_KERNEL_ARGS = "console=ttyS0 random.trust_cpu=on mitigations=off norandmaps init_on_alloc=0"
 """These and the CPU flags cut program start time to a third. The emulator retranslates code for every load address, and
 copies byte by byte if the CPU advertises fast string operations."""
 
 _FIRST_BOOT = "linux /vmlinuz {words}\ninitrd /initrd.img\nboot\n"
-_GRUB = """\
+_GRUB_DEFAULTS = """\
 GRUB_TIMEOUT=0
 GRUB_TERMINAL=console
 GRUB_DISABLE_RECOVERY=true
@@ -54,11 +54,11 @@ GRUB_DISABLE_SUBMENU=true
 GRUB_CMDLINE_LINUX="{words}"
 """
 
-Say = Callable[[str], None]
+VmProgressCallback = Callable[[str], None]
 
 
 @dataclass(frozen=True, slots=True)
-class Machine:
+class VmSpec:
     """A virtual machine.
 
     `psi` is the initial kernel setting. `files` overlay its disk. `exposed_ports` listen on the lab's CONTROL_ADDRESS.
@@ -69,124 +69,124 @@ class Machine:
     psi: bool = True
     cpus: int = 2
     life_s: int = 900
-    files: tuple[cpio.Entry, ...] = ()
-    serves: tuple[int, ...] = ()
-    reaches: tuple[tuple[str, int], ...] = ()
+    files: tuple[cpio.CpioEntry, ...] = ()
+    exposed_ports: tuple[int, ...] = ()
+    allowed_targets: tuple[tuple[str, int], ...] = ()
 
 
-def _home(places: p.Places) -> Path:
-    return places.state / "vm"
+def _get_vms_dir(paths: p.LabPaths) -> Path:
+    return paths.state / "vm"
 
 
-def _ledger(places: p.Places, name: str) -> Path:
-    return _home(places) / f"{name}.json"
+def _get_state_file(paths: p.LabPaths, name: str) -> Path:
+    return _get_vms_dir(paths) / f"{name}.json"
 
 
-def _files(places: p.Places, name: str) -> Path:
+def _get_vm_dir(paths: p.LabPaths, name: str) -> Path:
     """Return the directory for one VM's keys, seed and log, which is deleted when it stops."""
-    return _home(places) / name
+    return _get_vms_dir(paths) / name
 
 
-def end_leftover(places: p.Places) -> None:
+def stop_orphaned_vms(paths: p.LabPaths) -> None:
     """Stop the VMs whose owner process has exited."""
-    for path in sorted(_home(places).glob("*.json")):
-        ledger = Ledger.load(path)
-        if ledger is None:
+    for path in sorted(_get_vms_dir(paths).glob("*.json")):
+        state = LabState.load(path)
+        if state is None:
             continue
-        owner = ledger.process(_OWNER)
-        if ledger.record.boot_id != boot_id():
-            ledger.update(processes=())
-        elif owner is not None and alive(owner):
+        owner = state.find_process(_OWNER_ROLE)
+        if state.record.boot_id != read_boot_id():
+            state.update(processes=())
+        elif owner is not None and is_alive(owner):
             continue
-        _end(ledger, _files(places, path.stem))
+        _stop_vm(state, _get_vm_dir(paths, path.stem))
 
 
-def _end(ledger: Ledger, here: Path) -> None:
-    machine = tuple(entry for entry in ledger.record.processes if entry.role != _OWNER)
+def _stop_vm(state: LabState, vm_dir: Path) -> None:
+    processes = tuple(entry for entry in state.record.processes if entry.role != _OWNER_ROLE)
     for number in (signal.SIGTERM, signal.SIGKILL):
-        for process in machine:
+        for process in processes:
             signal_process(process, number)
-        if not (left := wait_ended(machine, 10.0)):
+        if not (remaining := wait_for_exit(processes, 10.0)):
             break
     else:
-        raise LabError(f"the virtual machine did not stop: process {left[0].pid}")
-    shutil.rmtree(here, ignore_errors=True)
-    ledger.remove()
+        raise LabError(f"the virtual machine did not stop: process {remaining[0].pid}")
+    shutil.rmtree(vm_dir, ignore_errors=True)
+    state.remove()
 
 
-def _claim(places: p.Places, name: str) -> Ledger:
+def _claim_vm_name(paths: p.LabPaths, name: str) -> LabState:
     """Create the state file of a new VM. Raises LabRefused if the name is in use."""
-    with exclusive(_home(places)):
-        end_leftover(places)
-        if (taken := Ledger.load(_ledger(places, name))) is not None:
-            raise LabRefused(f"a virtual machine is in use: {taken.record.processes}")
-        ledger = Ledger(_ledger(places, name), Record(boot_id(), "starting"))
-        ledger.enter(Process(_OWNER, os.getpid(), start_time(os.getpid()) or 0))
-        return ledger
+    with hold_lab_lock(_get_vms_dir(paths)):
+        stop_orphaned_vms(paths)
+        if (existing := LabState.load(_get_state_file(paths, name))) is not None:
+            raise LabRefused(f"a virtual machine is in use: {existing.record.processes}")
+        state = LabState(_get_state_file(paths, name), LabRecord(read_boot_id(), "starting"))
+        state.add_process(LabProcess(_OWNER_ROLE, os.getpid(), read_start_time(os.getpid()) or 0))
+        return state
 
 
-def _own_files(machine: Machine, here: Path) -> bytes:
+def _build_seed_archive(machine: VmSpec, vm_dir: Path) -> bytes:
     """Archive the VM's host name, keys, boot configuration and unit masks."""
-    words = f"{_KERNEL_WORDS} psi={machine.psi:d}"
+    kernel_args = f"{_KERNEL_ARGS} psi={machine.psi:d}"
     texts = {
         "etc/hostname": f"{machine.name}\n",
         "etc/hosts": f"127.0.0.1 localhost {machine.name}\n",
         "etc/machine-id": f"{os.urandom(16).hex()}\n",
-        "boot/grub/grub.cfg": _FIRST_BOOT.format(words=words),
-        "etc/default/grub": _GRUB.format(words=words),
-        "etc/ssh/sshd_config.d/stressor.conf": hostfiles.SSHD,
-        "root/.ssh/authorized_keys": keys.public(here / "login") + "\n",
+        "boot/grub/grub.cfg": _FIRST_BOOT.format(words=kernel_args),
+        "etc/default/grub": _GRUB_DEFAULTS.format(words=kernel_args),
+        "etc/ssh/sshd_config.d/stressor.conf": hostfiles.SSHD_CONFIG,
+        "root/.ssh/authorized_keys": keys.read_public_key(vm_dir / "login") + "\n",
     }
-    return cpio.archive(
+    return cpio.build_cpio_archive(
         [
-            *(cpio.Entry(path, text.encode()) for path, text in texts.items()),
-            cpio.secret("etc/ssh/ssh_host_ed25519_key", (here / "host").read_bytes()),
-            *(cpio.link(f"etc/systemd/system/{unit}", "/dev/null") for unit in _IDLE),
+            *(cpio.CpioEntry(path, text.encode()) for path, text in texts.items()),
+            cpio.make_private_entry("etc/ssh/ssh_host_ed25519_key", (vm_dir / "host").read_bytes()),
+            *(cpio.make_symlink_entry(f"etc/systemd/system/{unit}", "/dev/null") for unit in _VM_MASKED_UNITS),
             *machine.files,
         ]
     )
 
 
-def _network(machine: Machine, ssh_port: int) -> str:
-    ways = ["user,id=lan,restrict=on", f"hostfwd=tcp:127.0.0.1:{ssh_port}-:22"]
-    ways += (f"hostfwd=tcp:{p.CONTROL_ADDRESS}:{port}-:{port}" for port in machine.serves)
-    for address, port in machine.reaches:
-        ways.append(f"guestfwd=tcp:{OUTSIDE}:{port}-cmd:busybox nc {address} {port}")
-    return ",".join(ways)
+def _build_netdev(machine: VmSpec, ssh_port: int) -> str:
+    options = ["user,id=lan,restrict=on", f"hostfwd=tcp:127.0.0.1:{ssh_port}-:22"]
+    options += (f"hostfwd=tcp:{p.CONTROL_ADDRESS}:{port}-:{port}" for port in machine.exposed_ports)
+    for address, port in machine.allowed_targets:
+        options.append(f"guestfwd=tcp:{GUEST_FORWARD_ADDRESS}:{port}-cmd:busybox nc {address} {port}")
+    return ",".join(options)
 
 
-def _argv(machine: Machine, image: Path, seed: Path, port: int) -> tuple[str, ...]:
+def _build_qemu_command(machine: VmSpec, image: Path, seed: Path, port: int) -> tuple[str, ...]:
     """Run qemu under `timeout`, so that it dies with `timeout` however that exits."""
     disk = "format=raw,if=virtio,cache=unsafe,snapshot=on"
     return (
         *("timeout", "--kill-after=5", str(machine.life_s), "setpriv", "--pdeathsig", "KILL"),
-        *(PROGRAM, "-nodefaults", "-no-user-config", "-display", "none", "-serial", "stdio"),
+        *(QEMU_PROGRAM, "-nodefaults", "-no-user-config", "-display", "none", "-serial", "stdio"),
         *("-accel", f"tcg,thread=multi,tb-size={_TRANSLATED_MIB}", "-cpu", _CPU),
         *("-smp", str(machine.cpus), "-m", str(MEMORY_MIB), "-kernel", str(image / "loader")),
         *("-drive", f"file={image}/disk,{disk}", "-drive", f"file={seed},{disk}"),
-        *("-netdev", _network(machine, port), "-device", "virtio-net-pci,netdev=lan,romfile="),
+        *("-netdev", _build_netdev(machine, port), "-device", "virtio-net-pci,netdev=lan,romfile="),
     )
 
 
-def _free_port() -> int:
+def _find_free_port() -> int:
     with socket.socket() as probe:
         probe.bind(("127.0.0.1", 0))
         port: int = probe.getsockname()[1]
         return port
 
 
-def _start(ledger: Ledger, machine: Machine, here: Path, image: Path) -> Route:
-    here.mkdir(mode=0o700)
+def _start_vm(state: LabState, machine: VmSpec, vm_dir: Path, image: Path) -> Route:
+    vm_dir.mkdir(mode=0o700)
     for name in ("host", "login"):
-        keys.pair(here / name, f"{machine.name} {name}")
-    (here / "seed").write_bytes(_own_files(machine, here))
-    port = _free_port()
-    launch(ledger, PROGRAM, _argv(machine, image, here / "seed", port), here / "log")
-    host_key = keys.public(here / "host")
-    return Route("127.0.0.1", port, "root", key_path=str(here / "login"), host_key=host_key)
+        keys.ensure_key_pair(vm_dir / name, f"{machine.name} {name}")
+    (vm_dir / "seed").write_bytes(_build_seed_archive(machine, vm_dir))
+    port = _find_free_port()
+    launch_recorded(state, QEMU_PROGRAM, _build_qemu_command(machine, image, vm_dir / "seed", port), vm_dir / "log")
+    host_key = keys.read_public_key(vm_dir / "host")
+    return Route("127.0.0.1", port, "root", key_path=str(vm_dir / "login"), host_key=host_key)
 
 
-def _banner(port: int) -> bytes:
+def _read_banner(port: int) -> bytes:
     """Return sshd's banner. qemu accepts immediately, but is silent until the guest listens."""
     with suppress(OSError), socket.create_connection(("127.0.0.1", port), 2.0) as peer:
         peer.settimeout(2.0)
@@ -194,32 +194,32 @@ def _banner(port: int) -> bytes:
     return b""
 
 
-def _wait_booted(ledger: Ledger, here: Path, route: Route) -> None:
-    machine = ledger.process(PROGRAM)
+def _wait_booted(state: LabState, vm_dir: Path, route: Route) -> None:
+    machine = state.find_process(QEMU_PROGRAM)
     until_s = time.monotonic() + _BOOT_LIMIT_S
-    while not _banner(route.port).startswith(b"SSH-"):
-        late = time.monotonic() > until_s
-        if late or machine is None or not alive(machine):
-            said = (here / "log").read_text(errors="replace")[-2000:]
-            raise LabError(f"the virtual machine {'did not boot in time' if late else 'exited'}: {said}")
+    while not _read_banner(route.port).startswith(b"SSH-"):
+        timed_out = time.monotonic() > until_s
+        if timed_out or machine is None or not is_alive(machine):
+            log_tail = (vm_dir / "log").read_text(errors="replace")[-2000:]
+            raise LabError(f"the virtual machine {'did not boot in time' if timed_out else 'exited'}: {log_tail}")
         time.sleep(0.2)
 
 
 @contextmanager
-def running(places: p.Places, say: Say, machine: Machine) -> Iterator[Host]:
+def run_vm(paths: p.LabPaths, progress: VmProgressCallback, machine: VmSpec) -> Iterator[Host]:
     """Boot a VM, yield it as a host with a root login and a pinned key, and remove it afterwards.
 
     Raises LabRefused (qemu is missing, or the name is in use) or LabError.
     """
-    if shutil.which(PROGRAM) is None:
-        raise LabRefused(f"program {PROGRAM} is missing: apt-get install qemu-system-x86")
-    image = vm_image.build(places, say)
-    ledger, here = _claim(places, machine.name), _files(places, machine.name)
+    if shutil.which(QEMU_PROGRAM) is None:
+        raise LabRefused(f"program {QEMU_PROGRAM} is missing: apt-get install qemu-system-x86")
+    image = vm_image.build_vm_image(paths, progress)
+    state, vm_dir = _claim_vm_name(paths, machine.name), _get_vm_dir(paths, machine.name)
     try:
-        say("virtual machine, emulated: usually 20-40 s")
-        route = _start(ledger, machine, here, image)
-        _wait_booted(ledger, here, route)
-        ledger.update(phase="up")
+        progress("virtual machine, emulated: usually 20-40 s")
+        route = _start_vm(state, machine, vm_dir, image)
+        _wait_booted(state, vm_dir, route)
+        state.update(phase="up")
         yield Host(machine.name, (route,))
     finally:
-        _end(ledger, here)
+        _stop_vm(state, vm_dir)

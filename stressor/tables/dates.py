@@ -60,8 +60,8 @@ def to_unix_time(date: datetime) -> float:
 
 
 def _parse_day(text: str, order: DateOrder) -> datetime:
-    words = re.findall(r"[^\s,./-]+", re.sub(r"(?<=\d)(st|nd|rd|th)\b", "", text))
-    first, second, third = (word for word in words if word not in _FILLERS)
+    fields = re.findall(r"[^\s,./-]+", re.sub(r"(?<=\d)(st|nd|rd|th)\b", "", text))
+    first, second, third = (field_text for field_text in fields if field_text not in _FILLERS)
     if first in _MONTHS:
         month, day, year = first, second, third
     elif len(first) == 4 or (order is DateOrder.YEAR_FIRST and second not in _MONTHS):

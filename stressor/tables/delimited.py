@@ -8,7 +8,7 @@ from collections.abc import Iterator, Sequence
 from itertools import pairwise
 from typing import NamedTuple
 
-from stressor.tables.model import Problem, Row, Table, TableError, check_row_count, count_required
+from stressor.tables.model import Row, Table, TableError, TableProblem, check_row_count, count_required
 
 DELIMITERS = {",": "commas", ";": "semicolons", "\t": "tabs"}
 MAX_TITLE_LINES = 100
@@ -32,7 +32,7 @@ def parse_delimited(text: str, required: Sequence[Sequence[str]]) -> Table:
     check_row_count(text.count("\n"))
     lines = [f"{line}\n" for line in text.split("\n")]
     start, delimiter = _find_header(lines, required)
-    problems: list[Problem] = []
+    problems: list[TableProblem] = []
     records = _read_records(lines, start, delimiter, problems)
     header_line, header = next(records, (0, []))
     if not header:
@@ -50,11 +50,11 @@ def parse_delimited(text: str, required: Sequence[Sequence[str]]) -> Table:
         if is_comment or cells == header or (not rows and _is_units_row(cells)):
             continue
         if delimiter == "," and len(cells) == len(header) and _is_number_split(cells, width):
-            problems.append(Problem(line, _explain_split(width)))
+            problems.append(TableProblem(line, _explain_split(width)))
         elif len(cells) == len(header) or (len(cells) >= width and not any(cells[width:])):
             rows.append(Row(line, dict(zip(names, cells, strict=False))))
         elif not cells[0].startswith("#"):
-            problems.append(Problem(line, _explain_width(len(cells), len(header), delimiter)))
+            problems.append(TableProblem(line, _explain_width(len(cells), len(header), delimiter)))
     while rows and _is_summary(rows[-1], rows[:-1], required):
         rows.pop()
     unnamed = {name for name, original in zip(names, header, strict=True) if not original}
@@ -105,7 +105,7 @@ def _split_line(line: str, delimiter: str) -> list[str]:
 
 
 def _read_records(
-    lines: Sequence[str], start: int, delimiter: str, problems: list[Problem]
+    lines: Sequence[str], start: int, delimiter: str, problems: list[TableProblem]
 ) -> Iterator[tuple[int, list[str]]]:
     """Yield the non-empty records from line index `start` on, with their line numbers."""
     reader = csv.reader(lines[start:], delimiter=delimiter, strict=True, skipinitialspace=True)
@@ -118,7 +118,7 @@ def _read_records(
                 yield line, cells
             line = start + reader.line_num + 1
     except csv.Error as error:
-        problems.append(Problem(line, f"cannot be read as CSV: {error}. Check the quotes"))
+        problems.append(TableProblem(line, f"cannot be read as CSV: {error}. Check the quotes"))
 
 
 def _name_columns(header: Sequence[str]) -> list[str]:
@@ -170,11 +170,11 @@ def _is_summary(row: Row, others: Sequence[Row], required: Sequence[Sequence[str
     """Whether the last row is a spreadsheet's totals row. A host, run or metric may be named
     `total`, so the word must be new, be the only cell that is not a number, and stand in the place
     of the time or host (the first of `required`) unless that is empty."""
-    words = [str(cell) for cell in row.cells.values() if re.search(r"[^\d\s.,eE+-]", str(cell))]
-    if len(words) != 1 or not _SUMMARY.fullmatch(words[0]):
+    labels = [str(cell) for cell in row.cells.values() if re.search(r"[^\d\s.,eE+-]", str(cell))]
+    if len(labels) != 1 or not _SUMMARY.fullmatch(labels[0]):
         return False
-    column = next(name for name, cell in row.cells.items() if cell == words[0])
-    is_new = all(other.cells.get(column) != words[0] for other in others)
+    column = next(name for name, cell in row.cells.items() if cell == labels[0])
+    is_new = all(other.cells.get(column) != labels[0] for other in others)
     filled = [name for name, cell in row.cells.items() if cell and name != column]
     has_key = count_required(filled, required[:1]) > 0
     return is_new and not has_key and not _has_all(row, required)

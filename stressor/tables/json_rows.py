@@ -8,13 +8,13 @@ from itertools import islice
 from stressor.tables.model import (
     MAX_ROWS,
     Cell,
-    Problem,
     Row,
     Table,
     TableError,
+    TableProblem,
     check_row_count,
     normalize_name,
-    quote,
+    quote_value,
 )
 from stressor.userfile import MAX_DEPTH
 from stressor.userfile import parse_json as check_depth
@@ -26,10 +26,10 @@ _SEPARATOR = re.compile(r"[\s,]*")
 
 def parse_json(text: str) -> Table:
     """Parse a sequence of JSON objects or arrays of objects. Raises TableError."""
-    problems: list[Problem] = []
+    problems: list[TableProblem] = []
     items = list(islice(_read_items(text, problems), MAX_ROWS + 1))
     if len(items) == 1:
-        items = _unwrap(items[0])
+        items = _unwrap_rows(items[0])
     check_row_count(len(items))
     spellings: dict[str, str] = {}
     metrics: set[str] = set()
@@ -45,7 +45,7 @@ def parse_json(text: str) -> Table:
                 cells.pop("is_changepoint", None)
             rows.append(Row(line, {**cells, **measured}))
         else:
-            problems.append(Problem(line, "expected a JSON object. Write one object per row"))
+            problems.append(TableProblem(line, "expected a JSON object. Write one object per row"))
     return Table(
         columns=tuple(dict.fromkeys(name for row in rows for name in row.cells)),
         rows=tuple(rows),
@@ -55,12 +55,12 @@ def parse_json(text: str) -> Table:
     )
 
 
-def _read_items(text: str, problems: list[Problem]) -> Iterator[Cell]:
+def _read_items(text: str, problems: list[TableProblem]) -> Iterator[Cell]:
     """Yield each top-level value, or each element of a top-level array, with its line. Stops at
     the first syntax error."""
     position = counted = 0
     line, is_in_array = 1, False
-    while (position := _skip(_SEPARATOR if is_in_array else _SPACE, text, position)) < len(text):
+    while (position := _skip_pattern(_SEPARATOR if is_in_array else _SPACE, text, position)) < len(text):
         line += text.count("\n", counted, position)
         counted = position
         if text[position] == ("]" if is_in_array else "["):
@@ -73,7 +73,7 @@ def _read_items(text: str, problems: list[Problem]) -> Iterator[Cell]:
                 check_depth(text[counted:position])
         except json.JSONDecodeError as error:
             message = f"not valid JSON: {error.msg} (column {error.colno}). Fix the syntax"
-            problems.append(Problem(error.lineno, message))
+            problems.append(TableProblem(error.lineno, message))
             return
         except RecursionError as error:
             raise TableError(line, f"nested too deeply: the limit is {MAX_DEPTH} levels") from error
@@ -81,15 +81,15 @@ def _read_items(text: str, problems: list[Problem]) -> Iterator[Cell]:
             raise TableError(line, str(error).partition(";")[0]) from error
         yield Cell(line, value)
     if is_in_array:
-        problems.append(Problem(line, "the JSON array is not closed. Export the file again"))
+        problems.append(TableProblem(line, "the JSON array is not closed. Export the file again"))
 
 
-def _skip(pattern: re.Pattern[str], text: str, position: int) -> int:
+def _skip_pattern(pattern: re.Pattern[str], text: str, position: int) -> int:
     match = pattern.match(text, position)
     return match.end() if match else position
 
 
-def _unwrap(item: Cell) -> list[Cell]:
+def _unwrap_rows(item: Cell) -> list[Cell]:
     """Return the rows of a document such as `{"results": [...]}`."""
     if not isinstance(item.value, dict) or "value" in item.value:
         return [item]
@@ -99,7 +99,7 @@ def _unwrap(item: Cell) -> list[Cell]:
         if isinstance(value, list) and value and isinstance(value[0], dict)
     }
     if len(arrays) > 1:
-        first, second, *_ = map(quote, arrays)
+        first, second, *_ = map(quote_value, arrays)
         message = f"the JSON has {len(arrays)} tables, such as {first} and {second}"
         raise TableError(item.line, f"{message}. Extract one, for example with jq")
     return [Cell(item.line, row) for rows in arrays.values() for row in rows] or [item]

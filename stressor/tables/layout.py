@@ -10,7 +10,7 @@ from collections.abc import Collection
 from dataclasses import dataclass
 from itertools import pairwise
 
-from stressor.tables.model import Cell, Table, TableError, normalize_name, quote
+from stressor.tables.model import Cell, Table, TableError, normalize_name, quote_value
 from stressor.tables.numbers import DecimalMark, is_missing, is_numeric, list_readings
 
 TIME_NAMES = ("time", "timestamp", "datetime", "date", "start_time", "started_at")
@@ -32,7 +32,7 @@ _CLOCK_ONLY = re.compile(r"\d\d?:\d\d.*")
 
 
 @dataclass(frozen=True, slots=True)
-class Layout:
+class TableLayout:
     """Column names by role; None where the table has no such column. The long form has `metric`,
     and its one column of values in `values`. `time` has two columns if date and clock are apart."""
 
@@ -46,13 +46,13 @@ class Layout:
     labels: tuple[str, ...]
 
 
-def detect_layout(table: Table, metrics: Collection[str] = (), labels: Collection[str] = ()) -> Layout:
+def detect_layout(table: Table, metrics: Collection[str] = (), labels: Collection[str] = ()) -> TableLayout:
     """Assign a role to each column. `metrics` and `labels` name columns of the wide form whose role
     the user has chosen. Raises TableError."""
     for name in labels:
         if name not in table.columns:
-            message = f"--label {quote(name)} matches no column"
-            raise TableError(0, f"{message}. Use one of {', '.join(map(quote, table.columns))}")
+            message = f"--label {quote_value(name)} matches no column"
+            raise TableError(0, f"{message}. Use one of {', '.join(map(quote_value, table.columns))}")
     metric, value = _find_long_form(table)
     time = _find_time(table, is_wide=metric is None)
     run = table.find_column("run") if metric else table.find_column("run", "uuid", "run_id")
@@ -73,17 +73,17 @@ def detect_layout(table: Table, metrics: Collection[str] = (), labels: Collectio
         table.require_unique(name)
     used.update(values)
     label_columns = tuple(name for name in others if name not in used)
-    return Layout(time, metric, tuple(values), run, build_url, worse, precision, label_columns)
+    return TableLayout(time, metric, tuple(values), run, build_url, worse, precision, label_columns)
 
 
-def get_time_cells(table: Table, layout: Layout) -> list[Cell]:
+def get_time_cells(table: Table, layout: TableLayout) -> list[Cell]:
     """Return the time of each row, with date and clock joined."""
     if len(layout.time) == 1:
         return table.get_cells(layout.time[0])
     return [Cell(row.line, " ".join(str(row.cells.get(name, "")) for name in layout.time)) for row in table.rows]
 
 
-def list_unread_measurements(table: Table, layout: Layout) -> list[str]:
+def list_unread_measurements(table: Table, layout: TableLayout) -> list[str]:
     """Return the labels of the wide form that look like measurements: numbers with units, numbers
     among mostly text, or nested JSON. A regression in them would go unnoticed."""
     if layout.metric or table.metrics:
@@ -109,7 +109,7 @@ def _find_long_form(table: Table) -> tuple[str | None, str | None]:
     value = table.find_column("value")
     metric = table.find_column(*METRIC_NAMES, *(["name"] if value else []))
     if metric and not value:
-        message = f"there is a column {quote(metric)} but no column `value`"
+        message = f"there is a column {quote_value(metric)} but no column `value`"
         raise TableError(table.header_line, f"{message}. Name the column of measurements `value`")
     return (metric, value) if metric else (None, None)
 

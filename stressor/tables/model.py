@@ -12,7 +12,7 @@ MAX_ROWS = 2_000_000
 MAX_QUOTED_LENGTH = 40
 
 
-class Problem(NamedTuple):
+class TableProblem(NamedTuple):
     """An error in a table. Lines count from 1; 0 stands for the whole file."""
 
     line: int
@@ -24,7 +24,7 @@ class TableError(Exception):
 
     def __init__(self, line: int, message: str) -> None:
         super().__init__(message)
-        self.problem = Problem(line, message)
+        self.problem = TableProblem(line, message)
 
 
 class Cell(NamedTuple):
@@ -50,7 +50,7 @@ class Table:
 
     columns: tuple[str, ...]
     rows: tuple[Row, ...]
-    problems: tuple[Problem, ...] = ()
+    problems: tuple[TableProblem, ...] = ()
     header_line: int = 1
     delimiter: str = ""
     repeated: frozenset[str] = frozenset()
@@ -72,7 +72,7 @@ class Table:
     def require_unique(self, column: str) -> None:
         """Raise TableError if the header has the column twice."""
         if column in self.repeated:
-            message = f"the header has the column {quote(column)} twice. Rename or remove one"
+            message = f"the header has the column {quote_value(column)} twice. Rename or remove one"
             raise TableError(self.header_line, message)
 
     def get_cells(self, column: str) -> list[Cell]:
@@ -103,7 +103,7 @@ def count_required(names: Iterable[str], required: Sequence[Sequence[str]]) -> i
     return sum(any(normalize_name(name) in keys for name in aliases) for aliases in required)
 
 
-def quote(value: object) -> str:
+def quote_value(value: object) -> str:
     """Format a value from the file for a message: short, escaped and on one line."""
     text = ascii(str(value))[1:-1] if isinstance(value, str | int | float) else type(value).__name__
     return f"`{text[:MAX_QUOTED_LENGTH]}{'...' * (len(text) > MAX_QUOTED_LENGTH)}`"

@@ -5,7 +5,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import StrEnum
 
-from stressor.tables.model import Cell, Problem, TableError, quote
+from stressor.tables.model import Cell, TableError, TableProblem, quote_value
 
 MISSING = frozenset({"", "null", "none", "na", "n/a", "#n/a", "#nv", "<na>", "-", "–", "—"})
 """Spellings of "not measured", in lower case."""
@@ -34,12 +34,12 @@ _WITH_UNIT = re.compile(r"[+-]?\d[\d.,]*\s*(%|[nuµμm]?s)")
 
 
 @dataclass(slots=True)
-class Numbers:
+class ParsedNumbers:
     """The converted series, one value per cell. None: not measured, or listed in `problems`.
     NaN and infinity are left to the caller."""
 
     values: dict[str, list[float | None]] = field(default_factory=dict)
-    problems: list[Problem] = field(default_factory=list)
+    problems: list[TableProblem] = field(default_factory=list)
     warnings: list[str] = field(default_factory=list)
 
 
@@ -70,10 +70,12 @@ def list_readings(value: object) -> dict[DecimalMark, float]:
     }
 
 
-def parse_numbers(series: Mapping[str, Sequence[Cell]], delimiter: str, mark: DecimalMark | None = None) -> Numbers:
+def parse_numbers(
+    series: Mapping[str, Sequence[Cell]], delimiter: str, mark: DecimalMark | None = None
+) -> ParsedNumbers:
     """Convert every series of a table. Without `mark`, a cell such as `1,234` follows the other
     cells of its series, then those of the table. Raises TableError if they do not decide it."""
-    result = Numbers()
+    result = ParsedNumbers()
     table_marks: set[DecimalMark] = set()
     undecided: list[str] = []
     # Readings take much memory, so they are held for one series at a time.
@@ -83,23 +85,23 @@ def parse_numbers(series: Mapping[str, Sequence[Cell]], delimiter: str, mark: De
         table_marks |= marks
         if mark or marks:
             chosen = mark or _choose_mark(cells, readings, marks, delimiter, result.warnings)
-            result.values[name] = _convert(cells, readings, chosen, mark, result.problems)
+            result.values[name] = _convert_cells(cells, readings, chosen, mark, result.problems)
         else:
             undecided.append(name)
     for name in undecided:
         cells = series[name]
         readings = [list_readings(cell.value) for cell in cells]
         chosen = _choose_mark(cells, readings, table_marks, delimiter, result.warnings)
-        result.values[name] = _convert(cells, readings, chosen, mark, result.problems)
+        result.values[name] = _convert_cells(cells, readings, chosen, mark, result.problems)
     return result
 
 
-def _convert(
+def _convert_cells(
     cells: Sequence[Cell],
     readings: Sequence[Mapping[DecimalMark, float]],
     chosen: DecimalMark,
     forced: DecimalMark | None,
-    problems: list[Problem],
+    problems: list[TableProblem],
 ) -> list[float | None]:
     values = []
     for cell, reading in zip(cells, readings, strict=True):
@@ -107,7 +109,7 @@ def _convert(
         if value is None and forced is None:
             value = next(iter(reading.values()), None)
         if value is None and not is_missing(cell.value):
-            problems.append(Problem(cell.line, _explain_invalid(cell, forced)))
+            problems.append(TableProblem(cell.line, _explain_invalid(cell, forced)))
         values.append(value)
     return values
 
@@ -138,12 +140,12 @@ def _choose_mark(
     if with_comma or evidence or delimiter == ";" or (delimiter == "\t" and has_hundreds):
         raise TableError(
             cell.line,
-            f"value {quote(cell.value)} is ambiguous: it can mean {point} or {comma}. Pass "
+            f"value {quote_value(cell.value)} is ambiguous: it can mean {point} or {comma}. Pass "
             f"--decimal point for {point}, or --decimal comma for {comma}",
         )
     if has_hundreds:
         warnings.append(
-            f"value {quote(cell.value)} on line {cell.line} is read as {point}. If it means "
+            f"value {quote_value(cell.value)} on line {cell.line} is read as {point}. If it means "
             f"{comma}, pass --decimal comma"
         )
     return DecimalMark.POINT
@@ -152,6 +154,6 @@ def _choose_mark(
 def _explain_invalid(cell: Cell, mark: DecimalMark | None) -> str:
     expected = f"a number with a decimal {mark}" if mark else "a number"
     return (
-        f"value {quote(cell.value)} is not {expected}. Write a number without a unit, "
+        f"value {quote_value(cell.value)} is not {expected}. Write a number without a unit, "
         "or leave it empty if nothing was measured"
     )

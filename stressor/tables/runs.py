@@ -12,7 +12,7 @@ MAX_GAP_SHARE = 0.25
 
 
 @dataclass(slots=True)
-class Measurement:
+class MetricCell:
     """One value of one metric, with the labels of its row. None: not measured."""
 
     line: int
@@ -29,7 +29,7 @@ class RunRows:
     last_s: float
     name: str = ""
     build_url: str = ""
-    measurements: dict[str, Measurement] = field(default_factory=dict)
+    measurements: dict[str, MetricCell] = field(default_factory=dict)
 
 
 def merge_runs(parts: Iterable[RunRows]) -> list[RunRows]:

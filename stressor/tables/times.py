@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from datetime import datetime
 
 from stressor.tables.dates import DateOrder, parse_date, to_unix_time
-from stressor.tables.model import Cell, Problem, TableError, quote
+from stressor.tables.model import Cell, TableError, TableProblem, quote_value
 
 UNIX = "unix"
 NAMED_FORMATS = (*DateOrder, UNIX)
@@ -27,23 +27,23 @@ Converted = Mapping[str, float | None]
 
 
 @dataclass(slots=True)
-class Times:
+class ParsedTimes:
     """Unix time per cell; None where the cell is listed in `problems`. `is_calendar` is false for
     small numbers, such as build numbers, that only put the rows in order."""
 
     values: list[float | None] = field(default_factory=list)
-    problems: list[Problem] = field(default_factory=list)
+    problems: list[TableProblem] = field(default_factory=list)
     is_calendar: bool = True
 
 
-def parse_times(cells: Sequence[Cell], time_format: str | None = None) -> Times:
+def parse_times(cells: Sequence[Cell], time_format: str | None = None) -> ParsedTimes:
     """Convert a column. `time_format` is one of NAMED_FORMATS or a strptime pattern.
     Raises TableError if the column has more than one reading."""
     texts = [str(cell.value).strip() for cell in cells]
     lines: dict[str, int] = {}
     for text, cell in zip(texts, cells, strict=True):
         lines.setdefault(text, cell.line)
-    result = Times()
+    result = ParsedTimes()
     if time_format is None or time_format in NAMED_FORMATS:
         numbers = {text: line for text, line in lines.items() if _NUMBER.fullmatch(text)}
         dates = {text: line for text, line in lines.items() if text not in numbers}
@@ -59,8 +59,8 @@ def parse_times(cells: Sequence[Cell], time_format: str | None = None) -> Times:
         at_s = converted[text]
         if at_s is None or not 0 <= at_s < YEAR_10000_S:
             at_s = None
-            what = "is empty" if cell.value in ("", None) else f"{quote(cell.value)} is not a date"
-            result.problems.append(Problem(cell.line, f"time {what}. {hint}"))
+            problem = "is empty" if cell.value in ("", None) else f"{quote_value(cell.value)} is not a date"
+            result.problems.append(TableProblem(cell.line, f"time {problem}. {hint}"))
         result.values.append(at_s)
     return result
 
@@ -111,7 +111,7 @@ def _reject_unclear_digits(lines: Mapping[str, int]) -> None:
     ]
     if patterns:
         options = " or ".join(f"--time-format {name}" for name in (*patterns, UNIX))
-        message = f"time {quote(first)} is ambiguous: it can be a date or seconds since 1970"
+        message = f"time {quote_value(first)} is ambiguous: it can be a date or seconds since 1970"
         raise TableError(line, f"{message}. Pass {options}")
 
 
@@ -128,7 +128,7 @@ def _convert_dates(lines: Mapping[str, int], time_format: str | None) -> Convert
         return {text: parse_date(text, DateOrder(str(time_format))) for text in lines}
     readings = {order: {text: parse_date(text, order) for text in lines} for order in DateOrder}
     day_first, month_first, year_first = readings.values()
-    open_texts = [text for text in lines if len({one[text] for one in readings.values()}) > 1]
+    open_texts = [text for text in lines if len({candidate[text] for candidate in readings.values()}) > 1]
     if not open_texts:
         return day_first
     counts = {order: sum(reading[text] is not None for text in open_texts) for order, reading in readings.items()}
@@ -141,12 +141,12 @@ def _convert_dates(lines: Mapping[str, int], time_format: str | None) -> Convert
     for text in open_texts:
         if len({readings[order][text] for order in orders}) > 1:
             options = " or ".join(f"--time-format {order}" for order in orders)
-            message = f"time {quote(text)} is ambiguous: the order of day and month is not clear"
+            message = f"time {quote_value(text)} is ambiguous: the order of day and month is not clear"
             raise TableError(lines[text], f"{message} from the file. Pass {options}")
     chosen = readings[orders[0]]
     for text in open_texts:
         if chosen[text] is None:
-            message = f"time {quote(text)} is not {orders[0]}, as the other dates are"
+            message = f"time {quote_value(text)} is not {orders[0]}, as the other dates are"
             raise TableError(lines[text], f"{message}. Write all dates in the same order")
     return chosen
 

@@ -9,7 +9,7 @@ from stressor.kube.transport import KubeRequest
 _VERBS = {"POST": "create", "PUT": "update", "PATCH": "patch", "DELETE": "delete"}
 
 
-def question_of(request: KubeRequest) -> AccessQuery | None:
+def derive_access_attributes(request: KubeRequest) -> AccessQuery | None:
     """Return the access that `request` needs, or None for public paths (/apis, /readyz).
 
     A Namespace object counts as inside itself (apiserver/pkg/endpoints/request).
@@ -32,14 +32,14 @@ def question_of(request: KubeRequest) -> AccessQuery | None:
     return AccessQuery(verb, resource, group, subresource, namespace, name)
 
 
-def reviewed(review: Mapping[str, Any], may: Callable[[AccessQuery], bool | None]) -> dict[str, Any]:
+def answer_access_review(review: Mapping[str, Any], is_allowed: Callable[[AccessQuery], bool | None]) -> dict[str, Any]:
     """Fill in the status of a SelfSubjectAccessReview. `is_allowed` returns None for an authorizer error."""
     path = review["spec"].get("nonResourceAttributes")
     if path is None:
         question = AccessQuery(**review["spec"]["resourceAttributes"])
     else:
         question = AccessQuery(path["verb"], path["path"])
-    allowed = may(question)
+    allowed = is_allowed(question)
     status: dict[str, Any] = {"allowed": bool(allowed)}
     if allowed is None:
         status["evaluationError"] = "webhook authorizer: connection refused"

@@ -16,19 +16,19 @@ NEIGHBOUR = "mgmt-1"
 WORKERS = ("work-1", "work-2")
 SLOWEST_FSYNC_S = 1.258
 ELECTION_TIMEOUT_S = 1.0
-GROWTH = 1.75
+FSYNC_GROWTH = 1.75
 """Growth factor of the neighbour's fsync latency per second of load. The limit is reached after about 8 s."""
 SEED = 3
 
 
-class Incident(SimCluster):
+class SimulatedIncident(SimCluster):
     """A cluster whose neighbour's fsync latency grows once load starts."""
 
-    def reading(self, signal: str, source: str) -> float | None:
-        ages_s = (self.at_s - h.started_s for h in self._hosts.values() if h.loaded(self.at_s))
+    def read_signal(self, signal: str, source: str) -> float | None:
+        ages_s = (self.at_s - h.started_s for h in self._hosts.values() if h.has_load(self.at_s))
         loaded_s = max(ages_s, default=0.0) if source in (NEIGHBOUR, *WORKERS) else 0.0
         fsync_s, noise = (
-            min(SLOWEST_FSYNC_S, 0.006 * math.pow(GROWTH, loaded_s)),
+            min(SLOWEST_FSYNC_S, 0.006 * math.pow(FSYNC_GROWTH, loaded_s)),
             self.rng.uniform(1.0, 1.3),
         )
         return {
@@ -40,15 +40,15 @@ class Incident(SimCluster):
         }.get(signal, 0.0)
 
 
-def incident(run: str) -> Incident:
+def create_incident(run: str) -> SimulatedIncident:
     """Create the deterministic incident, ready to run."""
-    return Incident(SEED, random.Random(SEED), _plan(run))
+    return SimulatedIncident(SEED, random.Random(SEED), _build_incident_plan(run))
 
 
-def _plan(run: str) -> Plan:
-    plane, url = frozenset({Role.CONTROL_PLANE}), "simulated"
+def _build_incident_plan(run: str) -> Plan:
+    control_plane, url = frozenset({Role.CONTROL_PLANE}), "simulated"
     hosts = (
-        Host("cp-1", (), plane, etcd_metrics_url=url, apiserver_url=url),
+        Host("cp-1", (), control_plane, etcd_metrics_url=url, apiserver_url=url),
         Host(NEIGHBOUR, (), frozenset({Role.BYSTANDER}), etcd_metrics_url=url),
         *(Host(name, (), frozenset({Role.WORKER})) for name in WORKERS),
     )

@@ -14,13 +14,13 @@ from stressor.errors import KubeError
 from stressor.kube.base import AccessQuery
 from stressor.kube.transport import KubeRequest, KubeResponse
 from stressor.kube.verbs import ApiKube
-from stressor.testing.access import question_of, reviewed
+from stressor.testing.access import answer_access_review, derive_access_attributes
 
 Object = dict[str, Any]
 
 
 @dataclass(frozen=True, slots=True)
-class Fault:
+class ApiFault:
     """A fault for the next `times` requests of `method` whose path contains `path`.
 
     `status` 0 means no response (KubeError). With `is_applied`, the request still takes effect, and dry runs are
@@ -31,11 +31,11 @@ class Fault:
     path: str
     status: int = 0
     times: int = 1
-    lands: bool = False
+    is_applied: bool = False
 
     def matches(self, request: KubeRequest) -> bool:
-        spared = self.lands and "dryRun" in request.query
-        return self.method == request.method and self.path in request.path and not spared
+        is_exempt = self.is_applied and "dryRun" in request.query
+        return self.method == request.method and self.path in request.path and not is_exempt
 
 
 class MemoryApi:
@@ -51,32 +51,32 @@ class MemoryApi:
         self.requests: list[KubeRequest] = []
         self.objects: dict[str, Object] = {}
         self.logs: dict[tuple[str, str], bytes] = {}
-        self.kept: set[str] = set()
+        self.stuck_kinds: set[str] = set()
         self.denied: set[tuple[str, str]] = set()
-        self.unsure: set[tuple[str, str]] = set()
-        self.refusals: dict[str, tuple[int, str]] = {}
+        self.authorizer_errors: set[tuple[str, str]] = set()
+        self.rejections: dict[str, tuple[int, str]] = {}
         self.warnings: dict[str, tuple[str, ...]] = {}
         self.configz: dict[str, Object] = {}
         self.cadvisor: dict[str, bytes] = {}
         self.groups = {"authorization.k8s.io", "batch", "coordination.k8s.io", "storage.k8s.io"}
-        self._faults: list[Fault] = []
+        self._faults: list[ApiFault] = []
         self._lock = threading.RLock()
         self._versions = itertools.count(1)
         self._addresses = itertools.count(2)
         for name in ("kube-system", "default"):
-            self._add("/api/v1/namespaces", {"kind": "Namespace", "metadata": {"name": name}})
+            self._store_object("/api/v1/namespaces", {"kind": "Namespace", "metadata": {"name": name}})
 
-    def fail(self, fault: Fault) -> None:
+    def inject_fault(self, fault: ApiFault) -> None:
         """Queue `fault`. Faults are consumed in order."""
         self._faults.append(fault)
 
-    def keep(self, kind: str) -> None:
+    def block_deletion(self, kind: str) -> None:
         """Leave deleted objects of `kind` in Terminating, as a stuck finalizer does."""
-        self.kept.add(kind)
+        self.stuck_kinds.add(kind)
 
-    def add(self, path: str, thing: Object) -> None:
+    def add_object(self, path: str, obj: Object) -> None:
         """Add an object to the collection at `path`, bypassing admission."""
-        self._add(path, thing)
+        self._store_object(path, obj)
 
     def add_node(
         self,
@@ -107,132 +107,134 @@ class MemoryApi:
         }
         self.configz[name] = {"kubeletconfig": {"failSwapOn": True}}
         self.cadvisor[name] = b'container_last_seen{container="",id="/",pod=""} 1\n'
-        self._add("/api/v1/nodes", node)
+        self._store_object("/api/v1/nodes", node)
 
-    def finish(self, job_name: str, *, exit_code: int, log: str = "", reason: str = "", evicted: str = "") -> None:
+    def finish_job(self, job_name: str, *, exit_code: int, log: str = "", reason: str = "", evicted: str = "") -> None:
         """Terminate a Job and its load container. `evicted` is the kubelet's eviction message."""
-        for pod in self._pods_of(job_name):
-            ended = {"exitCode": exit_code, "reason": reason or _ended(exit_code)}
+        for pod in self._find_job_pods(job_name):
+            terminated = {"exitCode": exit_code, "reason": reason or _termination_reason(exit_code)}
             pod["status"] = {
                 "phase": "Failed" if exit_code else "Succeeded",
-                "containerStatuses": [{"name": "load", "state": {"terminated": ended}}],
+                "containerStatuses": [{"name": "load", "state": {"terminated": terminated}}],
             }
             if evicted:
                 pod["status"] |= {"reason": "Evicted", "message": evicted}
             key = (pod["metadata"]["namespace"], pod["metadata"]["name"])
             self.logs[key] = log.encode()
-        for job in self._named("Job", job_name):
+        for job in self._find_by_name("Job", job_name):
             condition = {"type": "Failed" if exit_code else "Complete", "status": "True"}
-            counted = {"failed": 1} if exit_code else {"succeeded": 1}
-            job["status"] = {"active": 0, **counted, "conditions": [condition]}
+            counts = {"failed": 1} if exit_code else {"succeeded": 1}
+            job["status"] = {"active": 0, **counts, "conditions": [condition]}
 
     def send(self, request: KubeRequest, *, deadline_s: float) -> KubeResponse:
         with self._lock:
-            return self._send(request, deadline_s)
+            return self._send_locked(request, deadline_s)
 
-    def _send(self, request: KubeRequest, deadline_s: float) -> KubeResponse:
+    def _send_locked(self, request: KubeRequest, deadline_s: float) -> KubeResponse:
         self.requests.append(request)
         fault = self._next_fault(request)
         if fault is None:
-            return self._answer(request)
-        if fault.lands:
-            self._answer(request)
+            return self._handle_request(request)
+        if fault.is_applied:
+            self._handle_request(request)
         if fault.status == 0:
             raise KubeError(f"{request}: no answer within {deadline_s:g} s")
-        return self._response(fault.status, _status(fault.status, "scripted"))
+        return self._build_response(fault.status, _failure_status(fault.status, "scripted"))
 
-    def _next_fault(self, request: KubeRequest) -> Fault | None:
+    def _next_fault(self, request: KubeRequest) -> ApiFault | None:
         for index, fault in enumerate(self._faults):
             if fault.matches(request):
-                left = fault.times - 1
-                rest = [Fault(fault.method, fault.path, fault.status, left, fault.lands)]
-                self._faults[index : index + 1] = rest if left else []
+                remaining = fault.times - 1
+                rest = [ApiFault(fault.method, fault.path, fault.status, remaining, fault.is_applied)]
+                self._faults[index : index + 1] = rest if remaining else []
                 return fault
         return None
 
-    def _response(self, status: int, body: Object) -> KubeResponse:
+    def _build_response(self, status: int, body: Object) -> KubeResponse:
         return KubeResponse(status, json.dumps(body).encode(), self.unix_s)
 
-    def _answer(self, request: KubeRequest) -> KubeResponse:
-        question = question_of(request)
-        if question is not None and self._may(question) is not True:
-            return self._response(403, _status(403, f"forbidden: {question}"))
-        text = {"log": self._log, "cadvisor": self._cadvisor}.get(request.path.split("/")[-1])
-        if text is not None:
-            return text(request)
+    def _handle_request(self, request: KubeRequest) -> KubeResponse:
+        question = derive_access_attributes(request)
+        if question is not None and self._is_allowed(question) is not True:
+            return self._build_response(403, _failure_status(403, f"forbidden: {question}"))
+        text_handler = {"log": self._get_pod_log, "cadvisor": self._get_cadvisor_metrics}.get(
+            request.path.split("/")[-1]
+        )
+        if text_handler is not None:
+            return text_handler(request)
         methods: dict[str, Callable[[KubeRequest], tuple[int, Object]]] = {
-            "GET": self._get,
-            "POST": self._post,
-            "PUT": self._put,
-            "PATCH": self._patch,
-            "DELETE": self._delete,
+            "GET": self._handle_get,
+            "POST": self._handle_post,
+            "PUT": self._handle_put,
+            "PATCH": self._handle_patch,
+            "DELETE": self._handle_delete,
         }
         status, body = methods[request.method](request)
         posted = request.method == "POST" and status == 201
-        told = self.warnings.get(body.get("kind", ""), ()) if posted else ()
-        return KubeResponse(status, json.dumps(body).encode(), self.unix_s, told)
+        warnings = self.warnings.get(body.get("kind", ""), ()) if posted else ()
+        return KubeResponse(status, json.dumps(body).encode(), self.unix_s, warnings)
 
-    def _may(self, question: AccessQuery) -> bool | None:
+    def _is_allowed(self, question: AccessQuery) -> bool | None:
         """Return None if the authorizer fails."""
         resource = "/".join(filter(None, (question.resource, question.subresource)))
-        if (question.verb, resource) in self.unsure:
+        if (question.verb, resource) in self.authorizer_errors:
             return None
         return (question.verb, resource) not in self.denied
 
-    def _log(self, request: KubeRequest) -> KubeResponse:
+    def _get_pod_log(self, request: KubeRequest) -> KubeResponse:
         parts = request.path.split("/")
         text = self.logs.get((parts[4], parts[6]))
         if text is None:
-            return self._response(404, _status(404, "no such pod"))
+            return self._build_response(404, _failure_status(404, "no such pod"))
         return KubeResponse(200, text[: int(request.query["limitBytes"])], self.unix_s)
 
-    def _cadvisor(self, request: KubeRequest) -> KubeResponse:
+    def _get_cadvisor_metrics(self, request: KubeRequest) -> KubeResponse:
         page = self.cadvisor.get(request.path.split("/")[4])
-        silent = self._response(503, _status(503, "error trying to reach service"))
-        return silent if page is None else KubeResponse(200, page, self.unix_s)
+        unavailable = self._build_response(503, _failure_status(503, "error trying to reach service"))
+        return unavailable if page is None else KubeResponse(200, page, self.unix_s)
 
-    def _get(self, request: KubeRequest) -> tuple[int, Object]:
+    def _handle_get(self, request: KubeRequest) -> tuple[int, Object]:
         if request.path in self.objects:
             return 200, self.objects[request.path]
         if request.path == "/apis":
             groups = [{"name": name} for name in sorted(self.groups)]
             return 200, {"kind": "APIGroupList", "groups": groups}
-        question = question_of(request)
+        question = derive_access_attributes(request)
         if question is not None and question.subresource == "proxy":
-            told = self.configz.get(question.name)
-            return (200, told) if told else (503, _status(503, "error trying to reach service"))
+            config = self.configz.get(question.name)
+            return (200, config) if config else (503, _failure_status(503, "error trying to reach service"))
         served = question is None or question.group in {"", *self.groups}
         if not served or not _is_collection(request.path):
-            return 404, _status(404, f"{request.path} not found")
+            return 404, _failure_status(404, f"{request.path} not found")
         start = int(request.query.get("continue", "0"))
         end = start + int(request.query.get("limit", "500"))
-        found = [thing for thing in self._in(request.path) if _selected(thing, request)]
-        following = {"continue": str(end)} if end < len(found) else {}
-        return 200, {"kind": "List", "metadata": following, "items": found[start:end]}
+        items = [obj for obj in self._list_collection(request.path) if _matches_selectors(obj, request)]
+        metadata = {"continue": str(end)} if end < len(items) else {}
+        return 200, {"kind": "List", "metadata": metadata, "items": items[start:end]}
 
-    def _post(self, request: KubeRequest) -> tuple[int, Object]:
+    def _handle_post(self, request: KubeRequest) -> tuple[int, Object]:
         body: Object = json.loads(json.dumps(request.body))
         if body["kind"] == "SelfSubjectAccessReview":
-            return 201, reviewed(body, self._may)
-        if body["kind"] in self.refusals:
-            status, message = self.refusals[body["kind"]]
-            return status, _status(status, message)
+            return 201, answer_access_review(body, self._is_allowed)
+        if body["kind"] in self.rejections:
+            status, message = self.rejections[body["kind"]]
+            return status, _failure_status(status, message)
         if f"{request.path}/{body['metadata']['name']}" in self.objects:
-            return 409, _status(409, "already exists")
+            return 409, _failure_status(409, "already exists")
         namespace = body["metadata"].get("namespace")
         if namespace and f"/api/v1/namespaces/{namespace}" not in self.objects:
-            return 404, _status(404, f"namespace {namespace} not found")
+            return 404, _failure_status(404, f"namespace {namespace} not found")
         if request.query.get("dryRun") == "All":
             return 201, body
-        return 201, self._add(request.path, body)
+        return 201, self._store_object(request.path, body)
 
-    def _put(self, request: KubeRequest) -> tuple[int, Object]:
+    def _handle_put(self, request: KubeRequest) -> tuple[int, Object]:
         current = self.objects.get(request.path)
         if current is None:
-            return 404, _status(404, "not found")
+            return 404, _failure_status(404, "not found")
         body: Object = json.loads(json.dumps(request.body))
-        if not _bound(body["metadata"], current):
-            return 409, _status(409, "the object has been modified")
+        if not _meets_preconditions(body["metadata"], current):
+            return 409, _failure_status(409, "the object has been modified")
         body["metadata"] |= {key: current["metadata"][key] for key in ("uid", "resourceVersion")}
         if body != current:
             # As on a real server, a no-op update does not change the resourceVersion.
@@ -240,13 +242,13 @@ class MemoryApi:
         self.objects[request.path] = body
         return 200, body
 
-    def _patch(self, request: KubeRequest) -> tuple[int, Object]:
+    def _handle_patch(self, request: KubeRequest) -> tuple[int, Object]:
         current = self.objects.get(request.path)
         body: Mapping[str, Any] = request.body or {}
         if current is None:
-            return 404, _status(404, "not found")
-        if not _bound(body.get("metadata") or {}, current):
-            return 409, _status(409, "Precondition failed: UID in precondition")
+            return 404, _failure_status(404, "not found")
+        if not _meets_preconditions(body.get("metadata") or {}, current):
+            return 409, _failure_status(409, "Precondition failed: UID in precondition")
         current["spec"].update(body["spec"])
         current["metadata"]["resourceVersion"] = str(next(self._versions))
         if current["spec"].get("suspend"):
@@ -254,31 +256,31 @@ class MemoryApi:
             current["status"] = {"conditions": [{"type": "Suspended", "status": "True"}]}
         return 200, current
 
-    def _delete(self, request: KubeRequest) -> tuple[int, Object]:
+    def _handle_delete(self, request: KubeRequest) -> tuple[int, Object]:
         current = self.objects.get(request.path)
         if current is None:
-            return 404, _status(404, "not found")
+            return 404, _failure_status(404, "not found")
         preconditions: Any = (request.body or {}).get("preconditions") or {}
-        if not _bound(preconditions, current):
-            return 409, _status(409, "Precondition failed")
-        self._remove(request.path)
+        if not _meets_preconditions(preconditions, current):
+            return 409, _failure_status(409, "Precondition failed")
+        self._remove_object(request.path)
         return 200, {"kind": "Status", "status": "Success"}
 
-    def _add(self, path: str, thing: Object) -> Object:
+    def _store_object(self, path: str, obj: Object) -> Object:
         version = str(next(self._versions))
-        thing["metadata"] |= {"uid": f"uid-{version}", "resourceVersion": version}
-        self.objects[f"{path}/{thing['metadata']['name']}"] = thing
-        if thing["kind"] == "Namespace":
+        obj["metadata"] |= {"uid": f"uid-{version}", "resourceVersion": version}
+        self.objects[f"{path}/{obj['metadata']['name']}"] = obj
+        if obj["kind"] == "Namespace":
             account = {"kind": "ServiceAccount", "metadata": {"name": "default"}}
-            self._add(f"{path}/{thing['metadata']['name']}/serviceaccounts", account)
-        elif thing["kind"] == "ResourceQuota":
-            thing["status"] = {"hard": thing["spec"]["hard"]}
-        elif thing["kind"] == "Job":
-            pods = thing["spec"]["parallelism"]
-            thing["status"] = {"active": pods}
+            self._store_object(f"{path}/{obj['metadata']['name']}/serviceaccounts", account)
+        elif obj["kind"] == "ResourceQuota":
+            obj["status"] = {"hard": obj["spec"]["hard"]}
+        elif obj["kind"] == "Job":
+            pods = obj["spec"]["parallelism"]
+            obj["status"] = {"active": pods}
             for index in range(pods):
-                self._start_pod(thing, "pod" if pods == 1 else str(index))
-        return thing
+                self._start_pod(obj, "pod" if pods == 1 else str(index))
+        return obj
 
     def _start_pod(self, job: Object, name: str) -> None:
         meta, template = job["metadata"], job["spec"]["template"]
@@ -300,43 +302,43 @@ class MemoryApi:
             },
         }
         self.logs[meta["namespace"], pod["metadata"]["name"]] = b""
-        self._add(f"/api/v1/namespaces/{meta['namespace']}/pods", pod)
+        self._store_object(f"/api/v1/namespaces/{meta['namespace']}/pods", pod)
 
-    def _remove(self, path: str) -> None:
+    def _remove_object(self, path: str) -> None:
         """Delete an object and its dependents: a Job's pods, a namespace's contents."""
-        thing = self.objects[path]
-        if thing["kind"] in self.kept:
-            thing["metadata"] |= {"deletionTimestamp": "2027-01-15T08:00:00Z"}
+        obj = self.objects[path]
+        if obj["kind"] in self.stuck_kinds:
+            obj["metadata"] |= {"deletionTimestamp": "2027-01-15T08:00:00Z"}
             return
         del self.objects[path]
-        if thing["kind"] == "Job":
-            self._remove_pods(thing["metadata"]["name"])
-        elif thing["kind"] == "Namespace":
-            name = thing["metadata"]["name"]
+        if obj["kind"] == "Job":
+            self._remove_pods(obj["metadata"]["name"])
+        elif obj["kind"] == "Namespace":
+            name = obj["metadata"]["name"]
             for inner in [p for p in self.objects if f"/namespaces/{name}/" in p]:
                 if inner in self.objects:
-                    self._remove(inner)
+                    self._remove_object(inner)
 
     def _remove_pods(self, job_name: str) -> None:
-        for pod in list(self._pods_of(job_name)):
+        for pod in list(self._find_job_pods(job_name)):
             meta = pod["metadata"]
-            self._remove(f"/api/v1/namespaces/{meta['namespace']}/pods/{meta['name']}")
+            self._remove_object(f"/api/v1/namespaces/{meta['namespace']}/pods/{meta['name']}")
 
-    def _pods_of(self, job_name: str) -> Iterator[Object]:
+    def _find_job_pods(self, job_name: str) -> Iterator[Object]:
         key = "batch.kubernetes.io/job-name"
-        pods = (thing for thing in self.objects.values() if thing["kind"] == "Pod")
+        pods = (obj for obj in self.objects.values() if obj["kind"] == "Pod")
         return (pod for pod in pods if pod["metadata"].get("labels", {}).get(key) == job_name)
 
-    def _named(self, kind: str, name: str) -> Iterator[Object]:
-        things = (thing for thing in self.objects.values() if thing["kind"] == kind)
-        return (thing for thing in things if thing["metadata"]["name"] == name)
+    def _find_by_name(self, kind: str, name: str) -> Iterator[Object]:
+        objects = (obj for obj in self.objects.values() if obj["kind"] == kind)
+        return (obj for obj in objects if obj["metadata"]["name"] == name)
 
-    def _in(self, collection: str) -> list[Object]:
+    def _list_collection(self, collection: str) -> list[Object]:
         """List a collection, in one namespace or across all of them."""
         group, _, plural = collection.rpartition("/")
         return [
-            thing
-            for path, thing in sorted(self.objects.items())
+            obj
+            for path, obj in sorted(self.objects.items())
             if path.startswith(f"{group}/") and path.split("/")[-2] == plural
         ]
 
@@ -349,11 +351,11 @@ class FakeKube(ApiKube):
         super().__init__(self.api)
 
 
-def _ended(exit_code: int) -> str:
+def _termination_reason(exit_code: int) -> str:
     return "Error" if exit_code else "Completed"
 
 
-def _status(code: int, message: str) -> Object:
+def _failure_status(code: int, message: str) -> Object:
     return {"kind": "Status", "status": "Failure", "code": code, "message": message}
 
 
@@ -364,32 +366,32 @@ def _is_collection(path: str) -> bool:
     return len(inside) == 1
 
 
-def _selected(thing: Object, request: KubeRequest) -> bool:
+def _matches_selectors(obj: Object, request: KubeRequest) -> bool:
     """Match label selectors (`key`, `key=value`) and field selectors (`path=value`, `path!=value`)."""
-    labels = thing["metadata"].get("labels", {})
+    labels = obj["metadata"].get("labels", {})
     key, equals, value = request.query.get("labelSelector", "").partition("=")
-    fields = (one for one in request.query.get("fieldSelector", "").split(",") if one)
+    fields = (selector for selector in request.query.get("fieldSelector", "").split(",") if selector)
     return (
         (not key or key in labels)
         and (not equals or labels.get(key) == value)
-        and all(_fits(thing, one) for one in fields)
+        and all(_matches_field(obj, selector) for selector in fields)
     )
 
 
-def _fits(thing: Object, field: str) -> bool:
+def _matches_field(obj: Object, field: str) -> bool:
     path, _, value = field.partition("=")
     if path.endswith("!"):
-        return _field(thing, path[:-1]) != value
-    return _field(thing, path) == value
+        return _get_field(obj, path[:-1]) != value
+    return _get_field(obj, path) == value
 
 
-def _field(thing: Object, path: str) -> object:
-    found: Any = thing
+def _get_field(obj: Object, path: str) -> object:
+    value: Any = obj
     for part in path.split("."):
-        found = found.get(part, {})
-    return found
+        value = value.get(part, {})
+    return value
 
 
-def _bound(wanted: Mapping[str, Any], current: Object) -> bool:
+def _meets_preconditions(wanted: Mapping[str, Any], current: Object) -> bool:
     keys = ("uid", "resourceVersion")
     return all(wanted.get(key) in (None, current["metadata"].get(key)) for key in keys)

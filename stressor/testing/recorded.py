@@ -6,7 +6,7 @@ from stressor.journal import JournalRecord, encode_value, get_record_kind
 from stressor.testing.sim import SimCluster
 
 
-def records(sim: SimCluster) -> Iterator[JournalRecord]:
+def to_journal_records(sim: SimCluster) -> Iterator[JournalRecord]:
     """Yield the journal records of a finished simulation. As in a real run, ticks and heartbeats are omitted."""
     at_s = 0.0
     for family, item in (("note", sim.plan), *sim.history):

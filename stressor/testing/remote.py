@@ -21,9 +21,9 @@ from stressor.remote.base import (
 from stressor.remote.lines import encode_line
 from stressor.remote.readable import SelectableEvent
 
-Command = Callable[[tuple[str, ...], bytes], CommandOutcome]
-Answer = Callable[[str], Sequence[str]]
-Serve = Callable[[bytes], bytes]
+CommandHandler = Callable[[tuple[str, ...], bytes], CommandOutcome]
+LineHandler = Callable[[str], Sequence[str]]
+PortHandler = Callable[[bytes], bytes]
 Scripted = TypeVar("Scripted")
 
 
@@ -48,9 +48,9 @@ class FakeHost:
     """
 
     host: Host
-    commands: Mapping[tuple[str, ...], CommandOutcome | Command] = field(default_factory=dict)
-    channels: Mapping[tuple[str, ...], Answer] = field(default_factory=dict)
-    ports: Mapping[int, Serve] = field(default_factory=dict)
+    commands: Mapping[tuple[str, ...], CommandOutcome | CommandHandler] = field(default_factory=dict)
+    channels: Mapping[tuple[str, ...], LineHandler] = field(default_factory=dict)
+    ports: Mapping[int, PortHandler] = field(default_factory=dict)
     files: dict[str, bytes] = field(default_factory=dict)
     modes: dict[str, int] = field(default_factory=dict)
     forwards: bool = True
@@ -62,7 +62,7 @@ class FakeHost:
     def drop_channels(self) -> None:
         """Close every open channel from the host's side, as when sshd dies."""
         for channel in self.opened:
-            channel.end()
+            channel.close_peer()
 
 
 class FakeRemote:
@@ -79,19 +79,19 @@ class FakeRemote:
         if not argv:
             raise ValueError("an empty argv names no command")
         self._machine.calls.append(tuple(argv))
-        fault = self._fault(deadline_s)
-        return fault or self._scripted(tuple(argv), stdin)
+        fault = self._simulate_fault(deadline_s)
+        return fault or self._run_scripted(tuple(argv), stdin)
 
     def put(self, data: bytes, path: str, *, mode: int, deadline_s: float) -> CommandOutcome:
         self._machine.calls.append(("put", path))
-        fault = self._fault(deadline_s)
+        fault = self._simulate_fault(deadline_s)
         if fault is None:
             self._machine.files[path], self._machine.modes[path] = data, mode
         return fault or Completed(0, b"", b"", 0.0)
 
     def get(self, path: str, *, deadline_s: float) -> CommandOutcome:
         self._machine.calls.append(("get", path))
-        fault = self._fault(deadline_s)
+        fault = self._simulate_fault(deadline_s)
         if fault is not None:
             return fault
         if path not in self._machine.files:
@@ -101,59 +101,59 @@ class FakeRemote:
     def open_channel(self, argv: Sequence[str], *, deadline_s: float) -> Channel | Unreachable | TimedOut:
         """Open a scripted channel. Returns a PROTOCOL failure if none matches."""
         self._machine.calls.append(tuple(argv))
-        fault = self._fault(deadline_s)
+        fault = self._simulate_fault(deadline_s)
         if isinstance(fault, Unreachable | TimedOut):
             return fault
-        answer = _longest(self._machine.channels, tuple(argv))
+        answer = _match_longest_prefix(self._machine.channels, tuple(argv))
         if answer is None:
-            return self._unreachable(UnreachableReason.PROTOCOL, f"nothing answers to {argv[0]}")
+            return self._build_unreachable(UnreachableReason.PROTOCOL, f"nothing answers to {argv[0]}")
         channel = FakeChannel(self._machine, answer)
         self._machine.opened.append(channel)
         return channel
 
     def forward(self, port: int, *, deadline_s: float, address: str = LOOPBACK) -> Stream | Unreachable | TimedOut:
         """Open a stream to a scripted port on `address`."""
-        fault = self._fault(deadline_s)
+        fault = self._simulate_fault(deadline_s)
         if isinstance(fault, Unreachable | TimedOut):
             return fault
         if not self._machine.forwards:
-            return self._unreachable(UnreachableReason.FORBIDDEN, "forwarding is forbidden")
+            return self._build_unreachable(UnreachableReason.FORBIDDEN, "forwarding is forbidden")
         if port not in self._machine.ports or address != self._machine.address:
-            return self._unreachable(UnreachableReason.REFUSED, f"nothing listens on {port}")
+            return self._build_unreachable(UnreachableReason.REFUSED, f"nothing listens on {port}")
         return FakeStream(self._machine.ports[port])
 
     def close(self) -> None:
         """Do nothing: no connection is held."""
 
-    def _fault(self, deadline_s: float) -> CommandOutcome | None:
+    def _simulate_fault(self, deadline_s: float) -> CommandOutcome | None:
         match self._machine.fault:
             case FakeFault.NONE:
                 return None
             case FakeFault.UNREACHABLE:
-                return self._unreachable(UnreachableReason.SILENT, "no answer")
+                return self._build_unreachable(UnreachableReason.SILENT, "no answer")
             case FakeFault.KEY_CHANGED:
-                return self._unreachable(UnreachableReason.KEY_CHANGED, "shows another key")
+                return self._build_unreachable(UnreachableReason.KEY_CHANGED, "shows another key")
             case FakeFault.FROZEN:
                 return TimedOut(self.host.name, deadline_s)
             case FakeFault.LYING:
                 return Completed(0, b"", b"", 0.0)
 
-    def _scripted(self, argv: tuple[str, ...], stdin: bytes) -> CommandOutcome:
-        scripted = _longest(self._machine.commands, argv)
+    def _run_scripted(self, argv: tuple[str, ...], stdin: bytes) -> CommandOutcome:
+        scripted = _match_longest_prefix(self._machine.commands, argv)
         if scripted is None:
             return Completed(127, b"", f"{argv[0]}: not found\n".encode(), 0.0)
         if isinstance(scripted, Completed | Unreachable | TimedOut):
             return scripted
         return scripted(argv, stdin)
 
-    def _unreachable(self, reason: UnreachableReason, detail: str) -> Unreachable:
+    def _build_unreachable(self, reason: UnreachableReason, detail: str) -> Unreachable:
         return Unreachable(self.host.name, reason, detail)
 
 
 class FakeChannel:
     """A channel with a scripted peer. If the host is frozen or unreachable, sends succeed but get no reply."""
 
-    def __init__(self, machine: FakeHost, answer: Answer) -> None:
+    def __init__(self, machine: FakeHost, answer: LineHandler) -> None:
         self._machine, self._answer = machine, answer
         self._lock = threading.RLock()
         self._readable = SelectableEvent()
@@ -173,7 +173,7 @@ class FakeChannel:
                 raise ChannelClosed("the channel is closed")
             self.sent.append(line)
             if self._machine.fault in (FakeFault.NONE, FakeFault.LYING):
-                self.say(*self._answer(line))
+                self.push_lines(*self._answer(line))
 
     def receive(self) -> tuple[str, ...]:
         """Return the queued lines. Raises ChannelClosed after the last one."""
@@ -185,14 +185,14 @@ class FakeChannel:
                 self._readable.clear()
             return lines
 
-    def say(self, *lines: str) -> None:
+    def push_lines(self, *lines: str) -> None:
         """Queue unsolicited lines from the peer."""
         with self._lock:
             self._lines += lines
             if lines:
                 self._readable.set()
 
-    def end(self) -> None:
+    def close_peer(self) -> None:
         with self._lock:
             self._ended = True
             self._readable.set()
@@ -207,7 +207,7 @@ class FakeChannel:
 class FakeStream:
     """A stream to a scripted port. Each `sendall` is one request."""
 
-    def __init__(self, serve: Serve) -> None:
+    def __init__(self, serve: PortHandler) -> None:
         self._serve = serve
         self._unread = b""
 
@@ -225,6 +225,6 @@ class FakeStream:
         """Do nothing."""
 
 
-def _longest(table: Mapping[tuple[str, ...], Scripted], argv: tuple[str, ...]) -> Scripted | None:
-    fitting = [start for start in table if argv[: len(start)] == start]
-    return table[max(fitting, key=len)] if fitting else None
+def _match_longest_prefix(table: Mapping[tuple[str, ...], Scripted], argv: tuple[str, ...]) -> Scripted | None:
+    prefixes = [prefix for prefix in table if argv[: len(prefix)] == prefix]
+    return table[max(prefixes, key=len)] if prefixes else None

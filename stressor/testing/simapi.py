@@ -6,18 +6,18 @@ from dataclasses import dataclass
 
 from stressor.core import events as ev
 from stressor.model import LoadResult, Step, Verdict
-from stressor.testing.simhost import Fault
+from stressor.testing.simhost import SimFault
 
-VOID_S = 2.0
+CANCEL_WINDOW_S = 2.0
 """A create request slower than this has been sent and cannot be cancelled."""
-GIVEN_UP_S = 5.0
+API_TIMEOUT_S = 5.0
 POD_UID = "0b5f6a0e-3c1d-4e7a-9f20-5d8c7b6a4e31"
-DEAD = frozenset({Fault.API_REFUSES, Fault.API_SILENT, Fault.API_HALF_OPEN})
+API_DOWN_FAULTS = frozenset({SimFault.API_REFUSES, SimFault.API_SILENT, SimFault.API_HALF_OPEN})
 """Faults under which cleanup fails."""
 
 
 @dataclass(frozen=True, slots=True)
-class Creation:
+class JobCreation:
     """The outcome of creating Jobs: those of `nodes` are stored after `after_s`, plus at most `stored_s`.
 
     `problem` is the client's error, "" for success, or None if no response arrives.
@@ -28,24 +28,24 @@ class Creation:
     problem: str | None = ""
     stored_s: float = 0.0
 
-    def word(self, at_s: float, step: int) -> ev.Event | None:
+    def to_event(self, at_s: float, step: int) -> ev.Event | None:
         """Return the event that the controller receives, if any."""
         if self.problem:
             return ev.StartDropped(at_s, step, self.problem, len(self.nodes))
         return None if self.problem is None else ev.LoadCreated(at_s, step)
 
 
-def creation(nodes: tuple[str, ...], faults: Set[Fault], rng: random.Random) -> Creation:
-    slow = faults & {Fault.API_SILENT, Fault.API_SLOW}
-    after_s = rng.uniform(VOID_S, 20.0) if slow else rng.uniform(0.1, 0.8)
-    if Fault.API_REFUSES in faults:
-        return Creation(after_s, (), "refused")
-    if Fault.API_HALF_OPEN in faults:
+def simulate_job_creation(nodes: tuple[str, ...], faults: Set[SimFault], rng: random.Random) -> JobCreation:
+    slow = faults & {SimFault.API_SILENT, SimFault.API_SLOW}
+    after_s = rng.uniform(CANCEL_WINDOW_S, 20.0) if slow else rng.uniform(0.1, 0.8)
+    if SimFault.API_REFUSES in faults:
+        return JobCreation(after_s, (), "refused")
+    if SimFault.API_HALF_OPEN in faults:
         sent = nodes[: rng.randint(1, len(nodes))]
-        return Creation(GIVEN_UP_S, sent, "timed out", stored_s=60.0)
-    if Fault.API_THROTTLES in faults and (taken := rng.randint(0, len(nodes))) < len(nodes):
-        return Creation(after_s, nodes[:taken], "429 Too Many Requests")
-    return Creation(after_s, nodes, None if Fault.API_SILENT in faults else "")
+        return JobCreation(API_TIMEOUT_S, sent, "timed out", stored_s=60.0)
+    if SimFault.API_THROTTLES in faults and (accepted := rng.randint(0, len(nodes))) < len(nodes):
+        return JobCreation(after_s, nodes[:accepted], "429 Too Many Requests")
+    return JobCreation(after_s, nodes, None if SimFault.API_SILENT in faults else "")
 
 
 def block_pod(step: int, node: str, at_s: float, rng: random.Random) -> tuple[int, list[ev.PodsPending]]:
@@ -64,15 +64,15 @@ def check_pod(at_s: float, step: int, node: str, *, unmarked: bool) -> ev.PodsCh
     return ev.PodsChecked(at_s, step, node, ev.PodFinding.MARKED)
 
 
-def result_after_s(faults: Set[Fault], rng: random.Random) -> float | None:
+def draw_result_delay_s(faults: Set[SimFault], rng: random.Random) -> float | None:
     """Return the delay until a pod list shows the pod's exit, or None if it never does."""
-    if Fault.API_HALF_OPEN in faults:
+    if SimFault.API_HALF_OPEN in faults:
         return None
-    failing = faults & {Fault.API_THROTTLES, Fault.API_GONE}
+    failing = faults & {SimFault.API_THROTTLES, SimFault.API_GONE}
     return rng.expovariate(0.2) if failing else 0.0
 
 
-def nonsense(step: Step, rng: random.Random) -> Iterator[tuple[float, int, LoadResult]]:
+def generate_bogus_results(step: Step, rng: random.Random) -> Iterator[tuple[float, int, LoadResult]]:
     """Yield (delay, step, result) for results that are early, repeated, conflicting or for unknown nodes."""
     for _ in range(rng.randint(1, 12)):
         index = rng.choice((step.index, step.index, step.index - 1, step.index + 1, 99))

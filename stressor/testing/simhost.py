@@ -7,12 +7,12 @@ from enum import StrEnum
 from stressor.core import events as ev
 from stressor.model import HostProof, HostState, Survivor
 
-PROCESSES = 4
+LOAD_PROCESSES = 4
 """Load processes per host."""
 SURVIVOR = Survivor(4711, "fio", "D", "blk_mq_get_tag", 9.0)
 
 
-class Fault(StrEnum):
+class SimFault(StrEnum):
     """Faults that a simulated run can have, up to three at a time."""
 
     SLOW_FSYNC = "slow_fsync"
@@ -58,15 +58,15 @@ class SimHost:
     """
 
     name: str
-    held: bool = False
+    has_stale_guard: bool = False
     armed: bool = False
     tombstone: bool = False
     quit: bool = False
-    beat_s: float = 0.0
+    heartbeat_s: float = 0.0
     load_until_s: float | None = None
     started_s: float = 0.0
     deadline_s: float = 0.0
-    looked_s: float = 0.0
+    scanned_s: float = 0.0
     stuck_until_s: float = 0.0
     frozen_until_s: float = 0.0
     channel_frozen_s: float | None = None
@@ -77,23 +77,23 @@ class SimHost:
     unmarked: bool = False
     booted_s: float = -86400.0
 
-    def suffer(self, fault: Fault, at_s: float, rng: random.Random) -> None:
+    def apply_fault(self, fault: SimFault, at_s: float, rng: random.Random) -> None:
         """Apply a fault that produces no event."""
         match fault:
-            case Fault.CHANNEL_FROZEN:
+            case SimFault.CHANNEL_FROZEN:
                 self.channel_frozen_s = at_s
-            case Fault.HOST_FROZEN:
+            case SimFault.HOST_FROZEN:
                 self.frozen_until_s = at_s + rng.uniform(1.0, 90.0)
-            case Fault.D_STATE:
+            case SimFault.D_STATE:
                 self.stuck_until_s = at_s + rng.uniform(1.0, 60.0)
-            case Fault.PROOF_LATE:
+            case SimFault.PROOF_LATE:
                 self.proof_delay_s = rng.uniform(0.5, 15.0)
-            case Fault.PROOF_CUT:
+            case SimFault.PROOF_CUT:
                 self.cuts_proofs = True
-            case Fault.CLOCK_SKEWED:
+            case SimFault.CLOCK_SKEWED:
                 # A clock further behind would start load after the last proof (docs/reliability.md).
                 self.clock_ahead_s = rng.choice((-2.0, 30.0, 3600.0))
-            case Fault.HOST_REBOOTS:
+            case SimFault.HOST_REBOOTS:
                 # The guard, tombstone and timer were in memory. A pending pod may still start.
                 self.armed = self.tombstone = False
                 self.load_until_s, self.frozen_until_s = None, at_s + rng.uniform(10.0, 200.0)
@@ -101,14 +101,14 @@ class SimHost:
             case _:
                 pass
 
-    def inherited(self, at_s: float) -> "SimHost":
+    def copy_for_next_run(self, at_s: float) -> "SimHost":
         """Return this host as seen by a process that starts at `at_s`, with times relative to that.
 
         Its load counts as marked: a run that dies before it sends a pod's UID is not simulated.
         """
         return SimHost(
             self.name,
-            held=self.armed and not self.quit,
+            has_stale_guard=self.armed and not self.quit,
             tombstone=self.tombstone,
             load_until_s=None if self.load_until_s is None else self.load_until_s - at_s,
             deadline_s=self.deadline_s - at_s,
@@ -119,47 +119,47 @@ class SimHost:
 
     def arm(self, at_s: float) -> ev.Event:
         """Return the host's response to an arm request."""
-        if self.frozen(at_s) or not self.channel_open:
+        if self.is_frozen(at_s) or not self.channel_open:
             return ev.GuardRefused(at_s, self.name, "unreachable")
-        if self.held:
+        if self.has_stale_guard:
             return ev.GuardRefused(at_s, self.name, "held", lock_holder="earlier")
         if self.tombstone:
             return ev.GuardRefused(at_s, self.name, "tombstone")
-        self.armed, self.beat_s = True, at_s
+        self.armed, self.heartbeat_s = True, at_s
         return ev.GuardArmed(at_s, self.name, ())
 
-    def proof(self, at_s: float, *, kill: bool, cold: bool) -> HostProof:
+    def make_proof(self, at_s: float, *, kill: bool, cold: bool) -> HostProof:
         """Return the host's response to a kill or scan, without its duration."""
-        return replace(self._scan(at_s, kill=kill, cold=cold), uptime_s=at_s - self.booted_s)
+        return replace(self._scan_load(at_s, kill=kill, cold=cold), uptime_s=at_s - self.booted_s)
 
-    def _scan(self, at_s: float, *, kill: bool, cold: bool) -> HostProof:
-        had = kill and self.kill(at_s)
+    def _scan_load(self, at_s: float, *, kill: bool, cold: bool) -> HostProof:
+        had_load = kill and self.kill(at_s)
         if self.cuts_proofs and not cold:
             return HostProof(self.name, HostState.UNVERIFIED, detail="half a line")
-        if self.loaded(at_s) and not self.unmarked:
-            return HostProof(self.name, HostState.SURVIVORS, PROCESSES * had, (SURVIVOR,))
-        return HostProof(self.name, HostState.STOPPED if had else HostState.CLEAN, PROCESSES * had)
+        if self.has_load(at_s) and not self.unmarked:
+            return HostProof(self.name, HostState.SURVIVORS, LOAD_PROCESSES * had_load, (SURVIVOR,))
+        return HostProof(self.name, HostState.STOPPED if had_load else HostState.CLEAN, LOAD_PROCESSES * had_load)
 
-    def loaded(self, at_s: float) -> bool:
+    def has_load(self, at_s: float) -> bool:
         """Return whether load is alive, including frozen or stuck load."""
         return self.load_until_s is not None and (
-            at_s < self.load_until_s or at_s < self.stuck_until_s or self.frozen(at_s)
+            at_s < self.load_until_s or at_s < self.stuck_until_s or self.is_frozen(at_s)
         )
 
-    def frozen(self, at_s: float) -> bool:
+    def is_frozen(self, at_s: float) -> bool:
         return at_s < self.frozen_until_s
 
-    def reachable(self, at_s: float) -> bool:
+    def is_reachable(self, at_s: float) -> bool:
         """Return whether the guard responds on the armed channel."""
         silent = self.channel_frozen_s is not None and at_s >= self.channel_frozen_s
-        return self.armed and self.channel_open and not silent and not self.frozen(at_s)
+        return self.armed and self.channel_open and not silent and not self.is_frozen(at_s)
 
     def kill(self, at_s: float) -> bool:
         """Kill the load if possible. Return whether there was any."""
         self.tombstone = True
-        had = self.load_until_s is not None and not self.unmarked
-        if had and at_s >= self.stuck_until_s:
+        had_load = self.load_until_s is not None and not self.unmarked
+        if had_load and at_s >= self.stuck_until_s:
             self.load_until_s = None
-        elif had:
+        elif had_load:
             self.load_until_s = self.stuck_until_s
-        return had
+        return had_load

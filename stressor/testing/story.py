@@ -21,27 +21,27 @@ from stressor.model import (
     Verdict,
 )
 
-FSYNC = Gate("fsync_p99_s", Comparison.ABOVE, 0.1)
-LOAD = Gate("load_1m", Comparison.ABOVE, 8.0)
-WARN = Gate("fsync_p99_s", Comparison.ABOVE, 0.01, action=GateAction.WARN)
+FSYNC_GATE = Gate("fsync_p99_s", Comparison.ABOVE, 0.1)
+LOAD_GATE = Gate("load_1m", Comparison.ABOVE, 8.0)
+WARN_GATE = Gate("fsync_p99_s", Comparison.ABOVE, 0.01, action=GateAction.WARN)
 HOSTS = ("cp", "n1", "n2")
 NODES = ("n1", "n2")
 
 
-def one_step(index: int = 0, **changes: object) -> Step:
+def make_step(index: int = 0, **changes: object) -> Step:
     """Build a step on two nodes, with a 60 s deadline and one stopping gate."""
-    plain = Step(index, "disk", "disk", NODES, {}, 0.0, 30.0, 2.0, 60.0, (FSYNC,))
-    return replace(plain, **changes)  # type: ignore[arg-type]
+    default = Step(index, "disk", "disk", NODES, {}, 0.0, 30.0, 2.0, 60.0, (FSYNC_GATE,))
+    return replace(default, **changes)  # type: ignore[arg-type]
 
 
-def a_plan(*steps: Step, **changes: object) -> Plan:
+def make_plan(*steps: Step, **changes: object) -> Plan:
     """Build a plan with three guarded hosts and one fsync sample per second from the first."""
-    plain = Plan(
+    default = Plan(
         run="r1",
         cluster="c",
         suite="s",
         baseline_s=2.0,
-        steps=steps or (one_step(),),
+        steps=steps or (make_step(),),
         guarded=HOSTS,
         sources={"fsync_p99_s": ("cp",), "load_1m": ("n1",)},
         periods_s={"fsync_p99_s": 1.0, "load_1m": 1.0},
@@ -49,86 +49,86 @@ def a_plan(*steps: Step, **changes: object) -> Plan:
         namespace="stressor-r1",
         image="load:1",
     )
-    return replace(plain, **changes)  # type: ignore[arg-type]
+    return replace(default, **changes)  # type: ignore[arg-type]
 
 
 @dataclass(slots=True)
-class Story:
+class ControllerScenario:
     """Drives the controller. `effects` holds all effects, and `last_effects` those of the last event."""
 
-    plan: Plan = field(default_factory=a_plan)
+    plan: Plan = field(default_factory=make_plan)
     at_s: float = 0.0
     state: RunState = field(init=False)
-    said: list[fx.Effect] = field(init=False)
-    last: tuple[fx.Effect, ...] = field(init=False)
+    effects: list[fx.Effect] = field(init=False)
+    last_effects: tuple[fx.Effect, ...] = field(init=False)
 
     def __post_init__(self) -> None:
-        self.state, self.last = start_run(self.plan)
-        self.said = list(self.last)
+        self.state, self.last_effects = start_run(self.plan)
+        self.effects = list(self.last_effects)
 
-    def tell(self, *events: ev.Event) -> "Story":
+    def send_events(self, *events: ev.Event) -> "ControllerScenario":
         for event in events:
-            self.state, self.last = handle_event(self.state, event)
-            self.said.extend(self.last)
+            self.state, self.last_effects = handle_event(self.state, event)
+            self.effects.extend(self.last_effects)
         return self
 
-    def tick(self, after_s: float = 0.25, lateness_s: float = 0.0) -> "Story":
+    def tick(self, after_s: float = 0.25, lateness_s: float = 0.0) -> "ControllerScenario":
         self.at_s += after_s
-        return self.tell(ev.Tick(self.at_s, lateness_s))
+        return self.send_events(ev.Tick(self.at_s, lateness_s))
 
-    def quiet(self, span_s: float, silent: Iterable[str] = (), fsync_s: float = 0.005) -> "Story":
+    def run_healthy(self, span_s: float, silent: Iterable[str] = (), fsync_s: float = 0.005) -> "ControllerScenario":
         """Tick for `span_s` with good samples and acknowledgements from all guards except `silent`."""
         for _ in range(round(span_s / 0.25)):
             for host in self.plan.guarded:
                 if host not in silent:
-                    self.tell(ev.GuardAcknowledged(self.at_s, host, "beat", 0.01))
+                    self.send_events(ev.GuardAcknowledged(self.at_s, host, "beat", 0.01))
             for signal, sources in self.plan.sources.items():
                 for source in sources:
-                    self.sample(fsync_s, signal, source)
+                    self.send_sample(fsync_s, signal, source)
             self.tick()
         return self
 
-    def sample(self, value: float | None, signal: str = "fsync_p99_s", source: str = "cp") -> "Story":
-        return self.tell(ev.SampleTaken(self.at_s, Sample(self.at_s, signal, source, value)))
+    def send_sample(self, value: float | None, signal: str = "fsync_p99_s", source: str = "cp") -> "ControllerScenario":
+        return self.send_events(ev.SampleTaken(self.at_s, Sample(self.at_s, signal, source, value)))
 
-    def arm(self, *hosts: str) -> "Story":
-        return self.tell(*(ev.GuardArmed(self.at_s, h, ()) for h in hosts or self.plan.guarded))
+    def arm_guards(self, *hosts: str) -> "ControllerScenario":
+        return self.send_events(*(ev.GuardArmed(self.at_s, h, ()) for h in hosts or self.plan.guarded))
 
-    def to_starting(self) -> "Story":
-        return self.arm().quiet(2.25)
+    def advance_to_starting(self) -> "ControllerScenario":
+        return self.arm_guards().run_healthy(2.25)
 
-    def created(self, index: int = 0, *, listed: bool = True) -> "Story":
+    def report_created(self, index: int = 0, *, listed: bool = True) -> "ControllerScenario":
         """Report that the Jobs exist. With `listed`, the API has also shown their marked pods."""
         for node in self.state.step.nodes if listed else ():
-            self.tell(ev.PodsChecked(self.at_s, index, node, ev.PodFinding.MARKED))
-        return self.tell(ev.LoadCreated(self.at_s, index))
+            self.send_events(ev.PodsChecked(self.at_s, index, node, ev.PodFinding.MARKED))
+        return self.send_events(ev.LoadCreated(self.at_s, index))
 
-    def seen(self, *nodes: str) -> "Story":
-        return self.tell(*(ev.LoadSeen(self.at_s, n, 4, ("fio",)) for n in nodes or NODES))
+    def report_load_seen(self, *nodes: str) -> "ControllerScenario":
+        return self.send_events(*(ev.LoadSeen(self.at_s, n, 4, ("fio",)) for n in nodes or NODES))
 
-    def to_loading(self) -> "Story":
-        return self.to_starting().created().seen()
+    def advance_to_loading(self) -> "ControllerScenario":
+        return self.advance_to_starting().report_created().report_load_seen()
 
-    def finished(self, *nodes: str, index: int = 0, verdict: Verdict = Verdict.PASS) -> "Story":
+    def report_finished(self, *nodes: str, index: int = 0, verdict: Verdict = Verdict.PASS) -> "ControllerScenario":
         results = (LoadResult(n, verdict) for n in nodes or NODES)
-        return self.tell(*(ev.LoadFinished(self.at_s, index, r) for r in results))
+        return self.send_events(*(ev.LoadFinished(self.at_s, index, r) for r in results))
 
-    def proven(
+    def report_proofs(
         self,
         *hosts: str,
         state: HostState = HostState.CLEAN,
         took_s: float | None = 0.0,
         uptime_s: float | None = None,
-    ) -> "Story":
+    ) -> "ControllerScenario":
         names = hosts or self.plan.guarded
         proofs = (HostProof(name, state, took_s=took_s, uptime_s=uptime_s) for name in names)
-        return self.tell(*(ev.HostProven(self.at_s, p) for p in proofs))
+        return self.send_events(*(ev.HostProven(self.at_s, p) for p in proofs))
 
-    def stop(self, reason: StopReason = StopReason.OPERATOR) -> "Story":
-        return self.tell(ev.StopRequested(self.at_s, reason, "by hand"))
+    def request_stop(self, reason: StopReason = StopReason.OPERATOR) -> "ControllerScenario":
+        return self.send_events(ev.StopRequested(self.at_s, reason, "by hand"))
 
-    def cleaned(self) -> "Story":
-        return self.tell(ev.CleanupDone(self.at_s, True, ""))
+    def report_cleaned(self) -> "ControllerScenario":
+        return self.send_events(ev.CleanupDone(self.at_s, True, ""))
 
     @property
     def stage(self) -> Stage:
@@ -139,8 +139,8 @@ class Story:
 
     @property
     def exit_code(self) -> int | None:
-        codes = [e.exit_code for e in self.said if isinstance(e, fx.Finish)]
+        codes = [e.exit_code for e in self.effects if isinstance(e, fx.Finish)]
         return codes[0] if codes else None
 
-    def count(self, kind: type[fx.Effect]) -> int:
-        return sum(isinstance(e, kind) for e in self.said)
+    def count_effects(self, kind: type[fx.Effect]) -> int:
+        return sum(isinstance(e, kind) for e in self.effects)

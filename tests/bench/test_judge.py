@@ -2,115 +2,115 @@
 
 from typing import Any
 
-from bench.abort.judge import best_cold, targets, typical, worst
+from bench.abort.judge import compute_typical_ms, compute_worst_ms, evaluate_targets, find_best_cold_client
 
 Trial = dict[str, Any]
 
 
-def spread(median_ms: float | None, p99_ms: float | None, *, missing: int = 0) -> Trial:
+def make_spread(median_ms: float | None, p99_ms: float | None, *, missing: int = 0) -> Trial:
     return {"median_ms": median_ms, "p99_ms": p99_ms, "max_ms": p99_ms, "missing": missing}
 
 
-def trial(acked: Trial, emptied: Trial) -> Trial:
+def make_trial(acked: Trial, emptied: Trial) -> Trial:
     return {"acked": acked, "emptied": emptied, "proven": None}
 
 
-def client(kind: str, *trials: Trial) -> Trial:
+def make_client(kind: str, *trials: Trial) -> Trial:
     return {"kind": kind, "trials": list(trials)}
 
 
-def document(count: str, **clients: Trial) -> Trial:
+def make_results(count: str, **clients: Trial) -> Trial:
     names = {"paramiko": "stressor, armed, paramiko", "command": "ansible command"}
-    size = {names.get(name, name): one for name, one in clients.items()}
+    size = {names.get(name, name): item for name, item in clients.items()}
     return {"sizes": {count: size}, "scenarios": {}, "cost": {}}
 
 
-def judged(found: Trial, what: str) -> list[bool | None]:
-    return [one.met for one in targets(found) if what in f"{one.what} {one.wanted}"]
+def list_outcomes(results: Trial, label: str) -> list[bool | None]:
+    return [target.met for target in evaluate_targets(results) if label in f"{target.label} {target.goal}"]
 
 
-QUICK = trial(spread(2.0, 4.0), spread(20.0, 40.0))
+QUICK = make_trial(make_spread(2.0, 4.0), make_spread(20.0, 40.0))
 
 
-def test_times_of_several_trials_are_typical_by_median_and_worst_by_maximum() -> None:
-    trials = [trial(spread(m, p), spread(1, 1)) for m, p in ((1, 9), (2, 3), (8, 10))]
-    assert typical(trials) == 2
-    assert worst(trials) == 10
+def test_typical_is_the_median_and_worst_is_the_maximum() -> None:
+    trials = [make_trial(make_spread(m, p), make_spread(1, 1)) for m, p in ((1, 9), (2, 3), (8, 10))]
+    assert compute_typical_ms(trials) == 2
+    assert compute_worst_ms(trials) == 10
 
 
 def test_a_trial_that_lacks_a_host_has_no_worst_time() -> None:
-    lame = trial(spread(1.0, 2.0, missing=1), spread(1.0, 2.0))
-    assert worst([QUICK, lame]) is None
-    assert typical([QUICK, lame]) == 2.0
+    incomplete = make_trial(make_spread(1.0, 2.0, missing=1), make_spread(1.0, 2.0))
+    assert compute_worst_ms([QUICK, incomplete]) is None
+    assert compute_typical_ms([QUICK, incomplete]) == 2.0
 
 
-def test_a_trial_that_failed_is_no_time_at_all() -> None:
-    assert worst([QUICK, {"error": "cut off"}]) is None
-    assert typical([{"error": "cut off"}]) is None
+def test_failed_trial_has_no_time() -> None:
+    assert compute_worst_ms([QUICK, {"error": "cut off"}]) is None
+    assert compute_typical_ms([{"error": "cut off"}]) is None
 
 
 def test_the_best_cold_peer_is_neither_warm_nor_stressor_itself() -> None:
     size = {
-        "ssh": client("cold", trial(spread(150, 160), spread(1, 1))),
-        "asyncssh": client("cold", trial(spread(120, 130), spread(1, 1))),
-        "ssh, ControlMaster": client("warm", trial(spread(20, 30), spread(1, 1))),
-        "stressor abort, cold": client("cold", trial(spread(1, 1), spread(1, 1))),
+        "ssh": make_client("cold", make_trial(make_spread(150, 160), make_spread(1, 1))),
+        "asyncssh": make_client("cold", make_trial(make_spread(120, 130), make_spread(1, 1))),
+        "ssh, ControlMaster": make_client("warm", make_trial(make_spread(20, 30), make_spread(1, 1))),
+        "stressor abort, cold": make_client("cold", make_trial(make_spread(1, 1), make_spread(1, 1))),
     }
-    assert best_cold(size) == ("asyncssh", 120)
+    assert find_best_cold_client(size) == ("asyncssh", 120)
 
 
-def test_twenty_times_faster_than_the_best_cold_client() -> None:
-    cold = client("cold", trial(spread(40.0, 50.0), spread(1, 1)))
-    slow = client("cold", trial(spread(39.0, 50.0), spread(1, 1)))
-    armed = client("armed", QUICK)
-    assert judged(document("3", paramiko=armed, ssh=cold), "paramiko, 3 hosts at least 20") == [True]
-    assert judged(document("3", paramiko=armed, ssh=slow), "paramiko, 3 hosts at least 20") == [False]
-    assert judged(document("3", paramiko=armed), "paramiko, 3 hosts at least 20") == [None]
+def test_target_requires_20x_the_best_cold_client() -> None:
+    cold = make_client("cold", make_trial(make_spread(40.0, 50.0), make_spread(1, 1)))
+    slow = make_client("cold", make_trial(make_spread(39.0, 50.0), make_spread(1, 1)))
+    armed = make_client("armed", QUICK)
+    assert list_outcomes(make_results("3", paramiko=armed, ssh=cold), "paramiko, 3 hosts at least 20") == [True]
+    assert list_outcomes(make_results("3", paramiko=armed, ssh=slow), "paramiko, 3 hosts at least 20") == [False]
+    assert list_outcomes(make_results("3", paramiko=armed), "paramiko, 3 hosts at least 20") == [None]
 
 
-def test_a_hundred_times_faster_than_ansible_is_asked_at_64_hosts() -> None:
-    cold = client("cold", trial(spread(190.0, 200.0), spread(1, 1)))
-    found = document("64", paramiko=client("armed", QUICK), command=cold)
-    assert judged(found, "at least 100") == [False, None]
+def test_target_requires_100x_ansible_at_64_hosts() -> None:
+    cold = make_client("cold", make_trial(make_spread(190.0, 200.0), make_spread(1, 1)))
+    results = make_results("64", paramiko=make_client("armed", QUICK), command=cold)
+    assert list_outcomes(results, "at least 100") == [False, None]
 
 
-def test_beyond_16_hosts_the_floor_of_the_same_run_is_the_measure() -> None:
-    armed = client("armed", trial(spread(2, 4), spread(500, 600)))
-    near = client("floor", trial(spread(1, 1), spread(200, 300)))
-    far = client("floor", trial(spread(1, 1), spread(200, 299)))
-    words = "paramiko, 64 hosts: load gone"
-    assert judged(document("64", paramiko=armed, floor=near), words) == [True]
-    assert judged(document("64", paramiko=armed, floor=far), words) == [False]
-    assert judged(document("16", paramiko=armed, floor=near), "16 hosts: load gone") == [
+def test_above_16_hosts_target_is_relative_to_the_floor() -> None:
+    armed = make_client("armed", make_trial(make_spread(2, 4), make_spread(500, 600)))
+    near = make_client("floor", make_trial(make_spread(1, 1), make_spread(200, 300)))
+    far = make_client("floor", make_trial(make_spread(1, 1), make_spread(200, 299)))
+    label = "paramiko, 64 hosts: load gone"
+    assert list_outcomes(make_results("64", paramiko=armed, floor=near), label) == [True]
+    assert list_outcomes(make_results("64", paramiko=armed, floor=far), label) == [False]
+    assert list_outcomes(make_results("16", paramiko=armed, floor=near), "16 hosts: load gone") == [
         False,
         None,
     ]
 
 
-def test_what_was_not_measured_is_neither_met_nor_missed() -> None:
+def test_unmeasured_target_is_neither_met_nor_missed() -> None:
     nothing: Trial = {"sizes": {}, "scenarios": {}, "cost": {}}
-    assert {one.met for one in targets(nothing)} == {None}
+    assert {item.met for item in evaluate_targets(nothing)} == {None}
 
 
 def test_a_frozen_host_that_silences_a_healthy_one_is_a_miss() -> None:
-    silent = trial(spread(2, 4, missing=1), spread(20, 40))
+    silent = make_trial(make_spread(2, 4, missing=1), make_spread(20, 40))
     frozen = {"all_well": [QUICK], "two_frozen": [silent]}
-    found = document("16")
-    found["scenarios"]["two_frozen_hosts"] = {"clients": {"stressor, armed, paramiko": frozen}}
-    assert judged(found, "paramiko: two frozen") == [False]
+    results = make_results("16")
+    results["scenarios"]["two_frozen_hosts"] = {"clients": {"stressor, armed, paramiko": frozen}}
+    assert list_outcomes(results, "paramiko: two frozen") == [False]
 
 
-def test_costs_are_held_against_their_limits() -> None:
-    found = document("3")
-    one = {"client": {"core_share": 0.051, "pss_mib": 149.0, "sent": 9, "answered": 9}}
+def test_costs_are_compared_with_their_limits() -> None:
+    results = make_results("3")
+    item = {"client": {"core_share": 0.051, "pss_mib": 149.0, "sent": 9, "answered": 9}}
     guard = {"guard_core_share": 0.009, "guard_pss_mib": 4.1}
-    found["cost"] = {"hosts": 200, "all": {"paramiko": one}, "one_host": guard}
-    assert judged(found, "paramiko, 200 hosts, one heartbeat") == [False, True]
-    assert judged(found, "a guard's") == [True, False]
+    results["cost"] = {"hosts": 200, "all": {"paramiko": item}, "one_host": guard}
+    assert list_outcomes(results, "paramiko, 200 hosts, one heartbeat") == [False, True]
+    assert list_outcomes(results, "a guard's") == [True, False]
 
 
-def test_beats_without_an_answer_are_no_measure_of_their_cost() -> None:
-    one = {"client": {"core_share": 0.01, "pss_mib": 149.0, "sent": 9, "answered": 8}}
-    found = document("3")
-    found["cost"] = {"hosts": 200, "all": {"openssh": one}, "one_host": None}
-    assert judged(found, "openssh, 200 hosts, one heartbeat") == [None, True]
+def test_cpu_cost_is_unknown_if_heartbeats_went_unanswered() -> None:
+    item = {"client": {"core_share": 0.01, "pss_mib": 149.0, "sent": 9, "answered": 8}}
+    results = make_results("3")
+    results["cost"] = {"hosts": 200, "all": {"openssh": item}, "one_host": None}
+    assert list_outcomes(results, "openssh, 200 hosts, one heartbeat") == [None, True]

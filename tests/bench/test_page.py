@@ -7,9 +7,9 @@ from pathlib import Path
 import pytest
 
 from bench.abort import results
-from bench.abort.judge import typical
+from bench.abort.judge import compute_typical_ms
 from bench.abort.table import render
-from bench.section import placed, section_of
+from bench.section import read_section, replace_section
 
 
 @pytest.fixture
@@ -18,13 +18,13 @@ def document():
 
 
 def test_the_page_shows_the_recorded_results(document):
-    shown = section_of(results.PAGE.read_text(), "abort")
-    assert shown == render(document), "regenerate it: python -m bench.abort table"
+    section = read_section(results.PAGE.read_text(), "abort")
+    assert section == render(document), "regenerate it: python -m bench.abort table"
 
 
 def test_the_readme_quotes_the_recorded_results(document):
     readme = " ".join((results.ROOT / "README.md").read_text().split())
-    median_ms = {name: typical(client["trials"]) for name, client in document["sizes"]["64"].items()}
+    median_ms = {name: compute_typical_ms(client["trials"]) for name, client in document["sizes"]["64"].items()}
     assert f"acknowledge a kill in {median_ms['stressor, armed, paramiko']:.0f} ms" in readme
     assert f"{median_ms['asyncssh'] / 1000:.1f} s with asyncssh" in readme
     assert f"{median_ms['ansible raw'] / 1000:.1f} s with Ansible" in readme
@@ -65,12 +65,12 @@ def test_a_page_without_markers_is_reported_and_kept(tmp_path: Path, capsys):
 
 def test_a_section_replaces_only_the_text_between_its_markers():
     text = "before\n<!-- bench: abort -->\nold\n<!-- /bench: abort -->\nafter\n"
-    written = placed(text, "abort", "new\n")
+    written = replace_section(text, "abort", "new\n")
     assert written is not None
-    assert section_of(written, "abort") == "new\n"
+    assert read_section(written, "abort") == "new\n"
     assert written.startswith("before\n")
     assert written.endswith("\nafter\n")
-    assert placed("no markers", "abort", "new\n") is None
+    assert replace_section("no markers", "abort", "new\n") is None
 
 
 def test_the_abort_latency_is_quoted_as_recorded():

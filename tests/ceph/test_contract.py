@@ -17,7 +17,7 @@ from stressor.engine.backing import query_storage
 from stressor.model import Host, Inventory
 from stressor.probes.csi import CsiVolume, PoolChoice
 from tests.ceph.cluster import run_cluster
-from tests.engine.clients import CEPH, FIXTURES, FSID, RBD, install
+from tests.engine.clients import CEPH, FIXTURES, FSID, RBD, install_fake_programs
 
 SHARED, DISJOINT, UNKNOWN = Isolation.SHARED, Isolation.DISJOINT, Isolation.UNKNOWN
 LIVE = (pytest.mark.evidence, pytest.mark.timeout(900))
@@ -45,7 +45,7 @@ class CephEnvironment:
         self.directory, self.patch, self.fsid = directory, patch, fsid
         self.scripts = {"ceph": ceph, "rbd": rbd}
         self.inventory = Inventory("c", (), ceph_conf_path=conf, ceph_user="stressor", bystanders_none_reason="none")
-        install(directory, patch, **self.scripts)
+        install_fake_programs(directory, patch, **self.scripts)
 
     def set_disk_ids(self, prefix):
         (self.directory / "add_ids.py").write_text(ADD_DISK_IDS)
@@ -54,7 +54,7 @@ class CephEnvironment:
             f"answer() {{\n{self.scripts['ceph']}\n}}\n"
             f'case "$*" in *" osd metadata") answer "$@" | {add_ids} ;; *) answer "$@" ;; esac'
         )
-        install(self.directory, self.patch, ceph=script)
+        install_fake_programs(self.directory, self.patch, ceph=script)
 
     def attach_volumes(self, **images):
         """Return hosts whose servers each boot from the Cinder volume that is POOL/IMAGE."""
@@ -72,7 +72,7 @@ class CephEnvironment:
         (self.directory / "json.json").write_text(json.dumps(rows))
         # Each command ends in an id, except the list of backends, which ends in `-f json`.
         openstack = f'for last; do :; done; cat "{self.directory}/$last.json"'
-        install(self.directory, self.patch, openstack=openstack)
+        install_fake_programs(self.directory, self.patch, openstack=openstack)
         return [Host(name, (), openstack_server=name, openstack_cloud="c") for name in images]
 
     def evaluate_isolation(self, load, etcd):

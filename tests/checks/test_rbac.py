@@ -19,7 +19,7 @@ from stressor.kube import load
 from stressor.kube.base import AccessQuery, Kube
 from stressor.kube.transport import KubeRequest
 from stressor.model import ApiVerb, Step
-from stressor.testing.access import question_of
+from stressor.testing.access import derive_access_attributes
 from stressor.testing.kube import FakeKube, MemoryApi
 from stressor.workloads.job import build_job_manifest, build_namespace_manifests
 from stressor.workloads.needs import LoadRequirements
@@ -133,7 +133,7 @@ def collect_all_requests() -> list[KubeRequest]:
     manifest = {"kind": "ConfigMap", "metadata": {"name": "one", "namespace": NAMESPACE}}
     loads = (load.build_request(verb, manifest) for verb in ApiVerb)
     requests = (*api.requests, *DIRECT_REQUESTS, *loads)
-    return [item for item in requests if question_of(item) != NEVER_REQUIRED]
+    return [item for item in requests if derive_access_attributes(item) != NEVER_REQUIRED]
 
 
 def is_granted(permission: Permission, query: AccessQuery) -> bool:
@@ -151,7 +151,7 @@ def test_every_kube_method_is_exercised() -> None:
 
 def test_every_request_has_a_permission() -> None:
     for request in collect_all_requests():
-        query = question_of(request)
+        query = derive_access_attributes(request)
         if query is None:
             assert request.path in NOT_A_RESOURCE
             continue
@@ -159,7 +159,7 @@ def test_every_request_has_a_permission() -> None:
 
 
 def test_every_permission_is_used_by_a_request() -> None:
-    queries = [a for a in map(question_of, collect_all_requests()) if a is not None]
+    queries = [a for a in map(derive_access_attributes, collect_all_requests()) if a is not None]
     for permission in ALL_PERMISSIONS:
         assert any(is_granted(permission, item) for item in queries), permission
 
@@ -168,7 +168,7 @@ def test_every_permission_is_used_by_a_request() -> None:
 def test_removing_any_permission_leaves_a_request_uncovered(permission: Permission) -> None:
     """No permission is redundant."""
     rest = [item for item in ALL_PERMISSIONS if item != permission]
-    queries = [a for a in map(question_of, collect_all_requests()) if a is not None]
+    queries = [a for a in map(derive_access_attributes, collect_all_requests()) if a is not None]
     assert not all(any(is_granted(item, a) for item in rest) for a in queries)
 
 

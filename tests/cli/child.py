@@ -9,7 +9,7 @@ from pathlib import Path
 ROOT = Path(__file__).parents[2]
 
 
-def run(
+def run_isolated(
     *argv: str,
     state: Path,
     executable: str | None = None,
@@ -17,11 +17,11 @@ def run(
     **env: str,
 ) -> subprocess.CompletedProcess[str]:
     """Run `argv` with `state` as the state directory, and without the caller's cluster settings."""
-    kept = {k: v for k, v in os.environ.items() if not k.startswith(("STRESSOR_", "KUBE"))}
+    inherited = {k: v for k, v in os.environ.items() if not k.startswith(("STRESSOR_", "KUBE"))}
     return subprocess.run(
         argv,
         executable=executable,
-        env={**kept, "STRESSOR_STATE": str(state), **env},
+        env={**inherited, "STRESSOR_STATE": str(state), **env},
         capture_output=True,
         text=True,
         timeout=limit_s,
@@ -29,9 +29,9 @@ def run(
     )
 
 
-def run_as(program: str, *words: str, state: Path) -> subprocess.CompletedProcess[str]:
+def run_as(program: str, *args: str, state: Path) -> subprocess.CompletedProcess[str]:
     """Run this Python with `args`, with `program` as its argv[0]."""
     python = os.path.realpath(sys.executable)
     path = os.pathsep.join((str(ROOT), sysconfig.get_paths()["purelib"]))
     home = {"PYTHONHOME": sys.base_prefix, "PYTHONPATH": path}
-    return run(program, *words, state=state, executable=python, limit_s=50.0, **home)
+    return run_isolated(program, *args, state=state, executable=python, limit_s=50.0, **home)

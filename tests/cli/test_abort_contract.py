@@ -28,8 +28,8 @@ from stressor.engine.control_server import ControlServer
 from stressor.lifeline import Lifeline, RunEntry
 from stressor.model import Host, HostProof, HostState, Route, StopReason, Transport
 from stressor.testing.clock import ManualClock
-from stressor.testing.story import a_plan
-from tests.cli.child import run, run_as
+from stressor.testing.story import make_plan
+from tests.cli.child import run_as, run_isolated
 from tests.disks import hanging_program
 from tests.sshd import Sshd, running_sshd
 
@@ -123,7 +123,7 @@ def test_closed_terminal_does_not_stop_abort(state: Path) -> None:
 @pytest.mark.slow
 @pytest.mark.ci
 def test_log_path_is_printed_and_log_matches_output(state: Path) -> None:
-    done = run(*ABORT, "--budget", "1", state=state)
+    done = run_isolated(*ABORT, "--budget", "1", state=state)
     assert done.returncode == 4
     lines = done.stdout.splitlines()
     (named,) = (line for line in lines if line.startswith("log "))
@@ -138,7 +138,7 @@ def test_log_path_is_printed_and_log_matches_output(state: Path) -> None:
 @pytest.mark.ci
 def test_unwritable_log_is_reported_and_abort_continues(state: Path) -> None:
     (state / "aborts").write_text("in the way")
-    done = run(*ABORT, "--budget", "1", state=state)
+    done = run_isolated(*ABORT, "--budget", "1", state=state)
     assert done.returncode == 4
     assert "log    not written: File exists" in done.stdout.splitlines()
 
@@ -225,7 +225,7 @@ def test_frozen_run_delays_ssh_kill_only_by_head_start(state: Path) -> None:
     with socket.socket(socket.AF_UNIX) as frozen:
         frozen.bind(str(path))
         frozen.listen(1)
-        done = run(*ABORT, "--budget", "3", state=state)
+        done = run_isolated(*ABORT, "--budget", "3", state=state)
     assert done.returncode == 4
     # The limit allows for a busy machine. Waiting for the run would take the whole budget.
     assert 0.4 < find_line_time_s(done.stdout, "new SSH connections to 1 hosts") < 2.5
@@ -237,7 +237,7 @@ def test_dead_control_socket_causes_no_delay(state: Path) -> None:
     path = get_socket_path(state / "runs" / RUN / "journal.jsonl")
     with socket.socket(socket.AF_UNIX) as dead:
         dead.bind(str(path))
-    done = run(*ABORT, "--budget", "1", state=state)
+    done = run_isolated(*ABORT, "--budget", "1", state=state)
     gone = find_line_time_s(done.stdout, "run process: Connection refused")
     assert find_line_time_s(done.stdout, "new SSH connections to") < gone + 0.4
 
@@ -251,8 +251,8 @@ def test_relayed_proof_is_used_when_ssh_login_fails(state: Path) -> None:
         with subprocess.Popen(args, env=make_env(state), stdout=subprocess.PIPE, text=True) as process:
             order = control.events.get(timeout=LONG_S)
             watch = control.wrap_observer(lambda _state, _event, _effects: None)
-            watch(start_run(a_plan())[0], ev.GuardAcknowledged(0.0, "node1", "kill", 0.0), ())
-            watch(start_run(a_plan())[0], ev.HostProven(0.0, proof), ())
+            watch(start_run(make_plan())[0], ev.GuardAcknowledged(0.0, "node1", "kill", 0.0), ())
+            watch(start_run(make_plan())[0], ev.HostProven(0.0, proof), ())
             output, _ = process.communicate(timeout=LONG_S)
     assert isinstance(order, ev.StopRequested)
     assert order.reason is StopReason.ABORTED_ELSEWHERE
@@ -270,7 +270,7 @@ def test_print_commands_prints_ssh_commands_without_running(tmp_path: Path) -> N
     key = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIIJ3yLQ8p5T8y5v3m0r0bq4e2Vd4r7vI8m3d2b1c0a9Z"
     hosts = (Host("n 1", (Route("10.0.0.1", 2222, "ops", "/k 1", key),), become=True), CLOSED_PORT_HOST)
     write_lifeline_with(tmp_path, *hosts)
-    done = run(*ABORT, "--print-commands", "--run", RUN, state=tmp_path)
+    done = run_isolated(*ABORT, "--print-commands", "--run", RUN, state=tmp_path)
     assert done.returncode == 0, done.stderr
     lines = done.stdout.splitlines()
     assert lines[0] == "# n 1"
@@ -320,7 +320,7 @@ def test_concurrent_and_repeated_aborts_report_clean(tmp_path: Path, sshd: Sshd)
     both = [subprocess.Popen(args, env=make_env(tmp_path), stdout=subprocess.PIPE, text=True) for _ in range(2)]
     outputs = [process.communicate(timeout=LONG_S)[0] for process in both]
     assert [process.returncode for process in both] == [0, 0], outputs
-    repeated = run(*args, state=tmp_path)
+    repeated = run_isolated(*args, state=tmp_path)
     assert repeated.returncode == 0
     for output in (*outputs, repeated.stdout):
         assert "CLEAN    nothing to stop; all 1 hosts proven clean" in output
@@ -344,7 +344,7 @@ def test_guard_kill_count_is_added_to_direct_proof(tmp_path: Path, sshd: Sshd) -
         with subprocess.Popen(args, env=make_env(tmp_path), stdout=subprocess.PIPE, text=True) as process:
             control.events.get(timeout=LONG_S)
             watch = control.wrap_observer(lambda _state, _event, _effects: None)
-            watch(start_run(a_plan())[0], ev.HostProven(0.0, proof), ())
+            watch(start_run(make_plan())[0], ev.HostProven(0.0, proof), ())
             output, _ = process.communicate(timeout=LONG_S)
     assert process.returncode == 0, output
     assert re.search(r"node1 +CLEAN +no load found", output)
@@ -358,10 +358,10 @@ def test_printed_command_reaches_host(tmp_path: Path, sshd: Sshd) -> None:
     write_lifeline_with(tmp_path, Host("loop", (sshd.route(), jumped)))
     run_name = f"t{os.urandom(4).hex()}"
     args = (*ABORT, "--print-commands", "--run", run_name, "--cluster", "lab")
-    comment, *lines = run(*args, state=tmp_path).stdout.splitlines()
+    comment, *lines = run_isolated(*args, state=tmp_path).stdout.splitlines()
     assert (comment, len(lines)) == ("# loop", 2)
     for line in lines:
-        done = run("sh", "-c", line, state=tmp_path)
+        done = run_isolated("sh", "-c", line, state=tmp_path)
         assert f"/run/stressor/{run_name}/kill.sh" in done.stderr, done.stderr
         assert done.returncode in (2, 127)
 
@@ -370,7 +370,7 @@ def test_printed_command_reaches_host(tmp_path: Path, sshd: Sshd) -> None:
 def test_printed_command_rejects_wrong_host_key(tmp_path: Path, sshd: Sshd) -> None:
     other = (tmp_path / "sshd" / "client.pub").read_text()
     write_lifeline_with(tmp_path, Host("loop", (sshd.route(host_key=other),)))
-    lines = run(*ABORT, "--print-commands", state=tmp_path).stdout.splitlines()
-    done = run("sh", "-c", lines[1], state=tmp_path)
+    lines = run_isolated(*ABORT, "--print-commands", state=tmp_path).stdout.splitlines()
+    done = run_isolated("sh", "-c", lines[1], state=tmp_path)
     assert done.returncode == 255
     assert "verification failed" in done.stderr

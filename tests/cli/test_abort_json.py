@@ -13,7 +13,7 @@ from stressor.cli.abort_json import AbortResult, format_abort_json
 from stressor.errors import ExitCode
 from stressor.lifeline import Lifeline, RunEntry
 from stressor.model import Host, HostProof, HostState, Route, Survivor, Transport
-from tests.cli.child import run
+from tests.cli.child import run_isolated
 from tests.sshd import running_sshd
 
 CLOSED_PORT_HOST = Host("node1", (Route("127.0.0.1", 1),))
@@ -28,7 +28,7 @@ def state(tmp_path: Path) -> Path:
 
 
 def _run_abort(state: Path, *args: str) -> subprocess.CompletedProcess[str]:
-    return run(sys.executable, "-m", "stressor", *ABORT, *args, state=state)
+    return run_isolated(sys.executable, "-m", "stressor", *ABORT, *args, state=state)
 
 
 def test_json_goes_to_stdout_and_progress_to_stderr(state: Path) -> None:
@@ -59,7 +59,7 @@ def test_closed_or_full_stream_does_not_stop_abort(state: Path, output: str, str
     args = (sys.executable, "-m", "stressor", *ABORT, "-o", output)
     # Unbuffered streams would hide what is left in a buffer at the end.
     script = f'unset PYTHONUNBUFFERED; "$@" {streams}'
-    done = run("sh", "-c", script, "sh", *args, state=state)
+    done = run_isolated("sh", "-c", script, "sh", *args, state=state)
     assert done.returncode == 4, done.stdout + done.stderr
     if output == "json" and ">&-" not in streams.split() and ">/dev/full" not in streams.split():
         assert json.loads(done.stdout)["exit_code"] == 4
@@ -114,8 +114,8 @@ def test_proven_abort_reports_pass_and_next_command(tmp_path: Path) -> None:
         entry = RunEntry("t0000000", 1.0, 2.0, "/j", "n", None, (host.name,))
         lifeline.write_lifeline(tmp_path, Lifeline("loop", 1.0, (host,), (entry,)))
         args = ("abort", "--budget", "20", "-o", "json", "--run")
-        done = run(sys.executable, "-m", "stressor", *args, "t0000000", state=tmp_path)
-        misspelt = run(sys.executable, "-m", "stressor", *args, "t0000001", state=tmp_path)
+        done = run_isolated(sys.executable, "-m", "stressor", *args, "t0000000", state=tmp_path)
+        misspelt = run_isolated(sys.executable, "-m", "stressor", *args, "t0000001", state=tmp_path)
     document = json.loads(done.stdout)
     assert (done.returncode, document["verdict"], document["exit_code"]) == (0, "pass", 0), done.stderr
     assert document["next_command"] == "stressor cleanup --run t0000000"

@@ -13,7 +13,7 @@ import pytest
 from stressor import lifeline
 from stressor.lifeline import Lifeline, RunEntry
 from stressor.model import Host, Route, Transport
-from tests.cli.child import run
+from tests.cli.child import run_isolated
 from tests.disks import frozen_disk
 from tests.paths import ROOT
 from tests.sshd import running_sshd
@@ -38,7 +38,7 @@ def test_i6_abort_imports_no_heavy_library(tmp_path: Path) -> None:
         host: Host = sshd.host(Transport.PARAMIKO)
         entry = RunEntry("t0000000", 1.0, 2.0, "/j", "n", None, (host.name,))
         lifeline.write_lifeline(tmp_path, Lifeline("loop", 1.0, (host,), (entry,)))
-        done = run(sys.executable, "-c", ABORT, state=tmp_path)
+        done = run_isolated(sys.executable, "-c", ABORT, state=tmp_path)
     assert "CLEAN" in done.stdout, done.stdout + done.stderr
     report = json.loads(done.stdout.splitlines()[-1])
     assert report["code"] == 0
@@ -60,13 +60,13 @@ def test_abort_help_takes_under_three_times_click_import(tmp_path: Path) -> None
 
 def _cpu_s(argv: tuple[str, ...], state: Path) -> float:
     before = getrusage(RUSAGE_CHILDREN)
-    assert run(*argv, state=state).returncode == 0
+    assert run_isolated(*argv, state=state).returncode == 0
     after = getrusage(RUSAGE_CHILDREN)
     return after.ru_utime + after.ru_stime - before.ru_utime - before.ru_stime
 
 
 def test_abort_without_lifeline_file_exits_2(tmp_path: Path) -> None:
-    done = run(sys.executable, "-m", "stressor", "abort", state=tmp_path)
+    done = run_isolated(sys.executable, "-m", "stressor", "abort", state=tmp_path)
     assert done.returncode == 2
     assert "no lifeline file" in done.stderr
 
@@ -77,14 +77,14 @@ def test_complaint_16_abort_without_run_targets_all_runs(tmp_path: Path) -> None
     end_unix_s = time.time() + 600.0
     runs = tuple(RunEntry(r, 1.0, end_unix_s, "", "ns", None, ("n1",)) for r in ("r1", "r2"))
     lifeline.write_lifeline(tmp_path, Lifeline("c", 1.0, (host,), runs))
-    done = run(sys.executable, "-m", "stressor", "abort", "--budget", "1", state=tmp_path)
+    done = run_isolated(sys.executable, "-m", "stressor", "abort", "--budget", "1", state=tmp_path)
     assert done.stdout.startswith("ABORT  all runs  cluster c\n")
     assert done.returncode == 4
 
 
 def test_i5_abort_without_hosts_is_not_reported_clean(tmp_path: Path) -> None:
     lifeline.write_lifeline(tmp_path, Lifeline("a", 1.0, ()))
-    done = run(sys.executable, "-m", "stressor", "abort", state=tmp_path)
+    done = run_isolated(sys.executable, "-m", "stressor", "abort", state=tmp_path)
     assert done.returncode == 2
     assert "lists no hosts" in done.stderr
     assert "CLEAN" not in done.stdout
@@ -93,7 +93,7 @@ def test_i5_abort_without_hosts_is_not_reported_clean(tmp_path: Path) -> None:
 def test_ambiguous_cluster_prints_one_command_each(tmp_path: Path) -> None:
     for name in ("a", "b"):
         lifeline.write_lifeline(tmp_path, Lifeline(name, 1.0, ()))
-    done = run(sys.executable, "-m", "stressor", "abort", state=tmp_path)
+    done = run_isolated(sys.executable, "-m", "stressor", "abort", state=tmp_path)
     assert done.returncode == 2
     assert "stressor abort --cluster a\n" in done.stderr
     assert "stressor abort --cluster b\n" in done.stderr
@@ -103,7 +103,7 @@ def test_ten_phase_file_errors_print_ten_lines_and_exit_2(tmp_path: Path) -> Non
     phases = Path(__file__).parent / "ten-mistakes.yaml"
     inventory = Path(__file__).parent / "inventory.yaml"
     args = ("run", str(phases), "--inventory", str(inventory))
-    done = run(sys.executable, "-m", "stressor", *args, state=tmp_path)
+    done = run_isolated(sys.executable, "-m", "stressor", *args, state=tmp_path)
     assert done.returncode == 2, done.stderr
     lines = [line for line in done.stderr.splitlines() if "ten-mistakes.yaml:" in line]
     assert len(lines) == 10, done.stderr
@@ -131,5 +131,5 @@ def test_abort_completes_with_hung_local_disk(transport: Transport) -> None:
         hang = 'mount --bind "$1" "$2" && mount --rbind "$0" /tmp && shift 2 && unset TMPDIR'
         mounts = ("sh", "-c", f'{hang} && exec "$@"', *map(str, (state.parent, ROOT, checkout)))
         argv = (*mounts, sys.executable, "-m", "stressor", "abort")
-        done = run("unshare", "--mount", *argv, state=state)
+        done = run_isolated("unshare", "--mount", *argv, state=state)
     assert done.returncode == 0, done.stdout + done.stderr

@@ -17,7 +17,7 @@ from stressor.engine.control import (
 )
 from stressor.engine.sweep import KillProgress
 from stressor.model import Host, HostProof, HostState, Survivor
-from tests.threads import no_threads
+from tests.threads import exhaust_threads
 
 WAIT_S = 20.0
 HOSTS = (Host("a", ()), Host("b", ()), Host("c", ()))
@@ -232,6 +232,6 @@ def test_guard_kill_count_is_kept() -> None:
 def test_ssh_kill_runs_when_no_thread_is_available() -> None:
     sweep = FakeClusterKill(tuple(final_result(make_clean_proof(host.name)) for host in HOSTS))
     race = AbortRace(sweep, (lambda _hear: pytest.fail("the run was contacted"),), lambda: 0.0, 60.0)
-    with no_threads():
+    with exhaust_threads():
         events = list(race.run(HOSTS))
     assert [line for line in events if isinstance(line, KillProgress)] == list(sweep.lines)

@@ -26,13 +26,13 @@ from stressor.lifeline import Lifeline
 from stressor.model import Host, HostState, Inventory, Plan, Role, Route, Sample, StopReason
 from stressor.report.facts import RecoveryFact
 from stressor.report.fold import build_report
-from stressor.testing.story import HOSTS, Story, a_plan
-from tests.cli.child import run
+from stressor.testing.story import HOSTS, ControllerScenario, make_plan
+from tests.cli.child import run_isolated
 
 PLANE = frozenset({Role.CONTROL_PLANE})
 MEMBERS = tuple(Host(name, (Route("127.0.0.1", 1),), PLANE) for name in HOSTS)
 INVENTORY = Inventory("c", MEMBERS, recover_unattended=True)
-PLAN = a_plan(periods_s={"fsync_p99_s": 1.0, "load_1m": 1.0, HAS_LEADER_SIGNAL: 2.0, WAL_FSYNC_SIGNAL: 2.0})
+PLAN = make_plan(periods_s={"fsync_p99_s": 1.0, "load_1m": 1.0, HAS_LEADER_SIGNAL: 2.0, WAL_FSYNC_SIGNAL: 2.0})
 RECOVERED = {
     "verdict": "recovered",
     "exit_code": 0,
@@ -44,15 +44,15 @@ RECOVERED = {
 
 
 @dataclass(slots=True)
-class ObservedStory(Story):
+class ObservedStory(ControllerScenario):
     """A controller run whose events also reach a RunObserver."""
 
     observer: EtcdHealthObserver = field(default_factory=EtcdHealthObserver)
 
-    def tell(self, *events: ev.Event) -> "ObservedStory":
+    def send_events(self, *events: ev.Event) -> "ObservedStory":
         for event in events:
-            Story.tell(self, event)
-            self.observer.record_event(event, self.last)
+            ControllerScenario.send_events(self, event)
+            self.observer.record_event(event, self.last_effects)
         return self
 
     def report_leaders(self, value: float | None, *, at_s: float | None = None) -> "ObservedStory":
@@ -60,22 +60,22 @@ class ObservedStory(Story):
         at_s = self.at_s if at_s is None else at_s
         for host in HOSTS:
             for signal, sample_value in ((HAS_LEADER_SIGNAL, value), (WAL_FSYNC_SIGNAL, 0.002)):
-                self.tell(ev.SampleTaken(self.at_s, Sample(at_s, signal, host, sample_value)))
+                self.send_events(ev.SampleTaken(self.at_s, Sample(at_s, signal, host, sample_value)))
         return self
 
     def finish_run(self, state: HostState = HostState.CLEAN) -> Finish:
         """Send the proofs and the cleanup, and return the final effect."""
-        self.proven("cp", "n1").proven("n2", state=state)
-        while not (self.last and isinstance(self.last[-1], Finish)):
+        self.report_proofs("cp", "n1").report_proofs("n2", state=state)
+        while not (self.last_effects and isinstance(self.last_effects[-1], Finish)):
             self.tick()
-            self.tell(ev.CleanupDone(self.at_s, True, ""))
-        return self.last[-1]
+            self.send_events(ev.CleanupDone(self.at_s, True, ""))
+        return self.last_effects[-1]
 
 
 def run_until_breach(plan: Plan = PLAN) -> ObservedStory:
     story = ObservedStory(plan)
-    story.to_loading()
-    story.sample(0.5)
+    story.advance_to_loading()
+    story.send_sample(0.5)
     return story
 
 
@@ -170,8 +170,8 @@ def test_recovery_is_left_to_the_operator(reason: str) -> None:
     story, harness = run_until_breach(replace(PLAN, recover_s=600.0)), RecoveryHarness()
     if reason == "Ctrl-C":
         story = ObservedStory(PLAN)
-        story.to_loading()
-        story.tell(ev.StopRequested(story.at_s, StopReason.OPERATOR, "Ctrl-C"))
+        story.advance_to_loading()
+        story.send_events(ev.StopRequested(story.at_s, StopReason.OPERATOR, "Ctrl-C"))
     finish = story.finish_run(HostState.UNREACHABLE if reason == "alive" else HostState.CLEAN)
     late = {"afterwards": StopReason.OPERATOR, "abort": StopReason.ABORTED_ELSEWHERE}
     if reason in late:
@@ -251,7 +251,7 @@ import stressor.cli.run
 names = ("cli.recover", "engine.recover", "engine.recover_crew", "engine.diagnose", "core.recovery")
 print([name for name in names if f"stressor.{name}" in sys.modules])
 """
-    assert run(sys.executable, "-c", code, state=tmp_path).stdout == "[]\n"
+    assert run_isolated(sys.executable, "-c", code, state=tmp_path).stdout == "[]\n"
 
 
 class RecordingScreen:

@@ -7,11 +7,11 @@ import pytest
 
 from stressor import lifeline
 from stressor.cli.errand import run_subcommand
-from stressor.lab.places import places
+from stressor.lab.places import resolve_lab_paths
 from stressor.lifeline import Lifeline
 from stressor.model import Host, Route, Transport
 from tests.cli.test_aftercare import PLANE, RecoveryHarness, run_until_breach
-from tests.etcds import binary, running_etcds
+from tests.etcds import find_etcd_binary, running_etcds
 
 HERE = (Route("127.0.0.1"),)
 pytestmark = [pytest.mark.lab, pytest.mark.no_cluster, pytest.mark.timeout(170)]
@@ -19,7 +19,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.no_cluster, pytest.mark.timeout(170)]
 
 def test_real_diagnosis_prints_the_recovery_plan(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("STRESSOR_STATE", str(tmp_path))
-    with running_etcds(binary(places().cache), tmp_path / "etcds") as etcds:
+    with running_etcds(find_etcd_binary(resolve_lab_paths().cache), tmp_path / "etcds") as etcds:
         hosts = tuple(
             Host(member_process.name, HERE, PLANE, transport=Transport.LOCAL, etcd_data_dir=str(member_process.data))
             for member_process in etcds.members

@@ -17,7 +17,7 @@ from stressor.lifeline import Lifeline, RunEntry
 from stressor.model import Host, Route
 from stressor.testing.kube import FakeKube, MemoryApi
 from stressor.workloads.job import build_namespace_manifests
-from tests.cli.child import run
+from tests.cli.child import run_isolated
 from tests.contract.kube.conftest import serve
 
 pytestmark = [pytest.mark.slow, pytest.mark.ci]
@@ -52,7 +52,7 @@ class CleanupEnv:
         lifeline.write_lifeline(self.state, Lifeline("c", 1.0, (UNREACHABLE_HOST,), (entry,)))
 
     def run_stressor(self, *args: str) -> subprocess.CompletedProcess[str]:
-        return run(sys.executable, "-m", "stressor", *args, state=self.state)
+        return run_isolated(sys.executable, "-m", "stressor", *args, state=self.state)
 
 
 @pytest.fixture
@@ -131,7 +131,7 @@ def test_cleanup_started_by_the_run_keeps_the_lock(cleanup_env: CleanupEnv) -> N
     lease_args = {"holder": "ann@desk", "run": "r1", "abort_command": "stressor abort"}
     kube.acquire_lease(**lease_args, expires_s=60, deadline_s=5.0)
     command = _build_cleanup_command("r1", suspend_only=False)
-    assert run(*command, state=cleanup_env.state).returncode == 0
+    assert run_isolated(*command, state=cleanup_env.state).returncode == 0
     assert kube.read_lease(deadline_s=5.0) is not None
     assert cleanup_env.run_stressor("cleanup", "--run", "r1").returncode == 0
     assert kube.read_lease(deadline_s=5.0) is None
@@ -194,7 +194,7 @@ def test_broken_config_file_does_not_block_cleanup(cleanup_env: CleanupEnv, args
     broken.write_text("inventroy: x\n")
     env = ("env", f"STRESSOR_CONFIG={broken}")
     call = (sys.executable, "-m", "stressor", "cleanup", "--run", "r1", *args)
-    done = run(*env, *call, state=cleanup_env.state)
+    done = run_isolated(*env, *call, state=cleanup_env.state)
     assert done.returncode == 0, done.stderr
     warned = f"WARNING  {broken}:1: unknown key `inventroy`" in done.stderr
     assert warned is not bool(args), "cleanup --suspend reads no config file"

@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from stressor.cli.config import strangers
+from stressor.cli.config import find_misspelled_variables
 
 
-class Desk:
+class Workspace:
     """A project directory and a home directory. Each command runs in a child process."""
 
     def __init__(self, path: Path) -> None:
@@ -23,13 +23,13 @@ class Desk:
             folder.mkdir(parents=True)
         (path / "project" / ".git").mkdir()
 
-    def stressor(self, *words: str, **env: str) -> subprocess.CompletedProcess[str]:
+    def run_stressor(self, *args: str, **env: str) -> subprocess.CompletedProcess[str]:
         clean = {k: v for k, v in os.environ.items() if not k.startswith(("STRESSOR_", "XDG_"))}
-        own = {"HOME": str(self.home), "STRESSOR_STATE": str(self.path / "state"), **env}
+        overrides = {"HOME": str(self.home), "STRESSOR_STATE": str(self.path / "state"), **env}
         return subprocess.run(
-            (sys.executable, "-m", "stressor", *words),
+            (sys.executable, "-m", "stressor", *args),
             cwd=self.cwd,
-            env={"PYTHONPATH": os.pathsep.join(sys.path), **clean, **own},
+            env={"PYTHONPATH": os.pathsep.join(sys.path), **clean, **overrides},
             capture_output=True,
             text=True,
             timeout=50,
@@ -38,96 +38,96 @@ class Desk:
 
 
 @pytest.fixture
-def desk(tmp_path: Path) -> Desk:
-    return Desk(tmp_path)
+def workspace(tmp_path: Path) -> Workspace:
+    return Workspace(tmp_path)
 
 
-def test_view_lists_every_key_with_its_value(desk: Desk) -> None:
-    desk.project.write_text("inventory: site.yaml\n")
-    desk.user.write_text("inventory: /mine.yaml\n")
-    done = desk.stressor("config", "view")
-    assert (done.returncode, done.stderr) == (0, "")
-    assert done.stdout.splitlines() == [
+def test_view_lists_every_key_with_its_value(workspace: Workspace) -> None:
+    workspace.project.write_text("inventory: site.yaml\n")
+    workspace.user.write_text("inventory: /mine.yaml\n")
+    result = workspace.run_stressor("config", "view")
+    assert (result.returncode, result.stderr) == (0, "")
+    assert result.stdout.splitlines() == [
         "election_timeout = 1s",
         "history = (history.db in the state directory)",
         "image = (stressor_load_image of the inventory)",
-        f"inventory = {desk.project.parent}/site.yaml",
+        f"inventory = {workspace.project.parent}/site.yaml",
         "log_file = (none)",
         "log_level = warning",
-        f"state = {desk.path}/state",
+        f"state = {workspace.path}/state",
     ]
 
 
-def test_show_origin_names_file_and_line_and_what_was_overridden(desk: Desk) -> None:
-    desk.project.write_text("# ours\ninventory: site.yaml\n")
-    desk.user.write_text("inventory: /mine.yaml\nelection_timeout: 1500ms\n")
-    done = desk.stressor("-vv", "config", "view", "--show-origin", STRESSOR_IMAGE="load:2")
-    assert (done.returncode, done.stderr) == (0, "")
-    rows, files = done.stdout.split("\n\n")
+def test_show_origin_names_file_and_line_and_what_was_overridden(workspace: Workspace) -> None:
+    workspace.project.write_text("# ours\ninventory: site.yaml\n")
+    workspace.user.write_text("inventory: /mine.yaml\nelection_timeout: 1500ms\n")
+    result = workspace.run_stressor("-vv", "config", "view", "--show-origin", STRESSOR_IMAGE="load:2")
+    assert (result.returncode, result.stderr) == (0, "")
+    rows, files = result.stdout.split("\n\n")
     assert [line.split(maxsplit=1) for line in rows.splitlines() if "-v" not in line] == [
-        [f"{desk.user}:2", "election_timeout = 1.5s"],
+        [f"{workspace.user}:2", "election_timeout = 1.5s"],
         ["default", "overrides 1s"],
         ["default", "history = (history.db in the state directory)"],
         ["$STRESSOR_IMAGE", "image = load:2"],
-        [f"{desk.project}:2", f"inventory = {desk.project.parent}/site.yaml"],
-        [f"{desk.user}:1", "overrides /mine.yaml"],
+        [f"{workspace.project}:2", f"inventory = {workspace.project.parent}/site.yaml"],
+        [f"{workspace.user}:1", "overrides /mine.yaml"],
         ["default", "log_file = (none)"],
         ["default", "overrides warning"],
-        ["$STRESSOR_STATE", f"state = {desk.path}/state"],
+        ["$STRESSOR_STATE", f"state = {workspace.path}/state"],
     ]
     assert any(line.startswith("-v, -q ") and "log_level = debug" in line for line in rows.split("\n"))
-    found = dict(line.split(maxsplit=1) for line in files.splitlines())
-    assert found["project"] == str(desk.project)
-    assert found["user"] == str(desk.user)
-    assert found["system"].startswith("/etc/stressor/config.yaml")
+    paths = dict(line.split(maxsplit=1) for line in files.splitlines())
+    assert paths["project"] == str(workspace.project)
+    assert paths["user"] == str(workspace.user)
+    assert paths["system"].startswith("/etc/stressor/config.yaml")
 
 
-def test_json_carries_what_every_json_does_and_the_same_facts(desk: Desk) -> None:
-    desk.project.write_text("inventory: site.yaml\n")
-    done = desk.stressor("-v", "--log-file", "a.log", "config", "view", "-o", "json")
-    said = json.loads(done.stdout)
-    assert list(said)[:4] == ["schema_version", "verdict", "exit_code", "next_command"]
-    assert (said["verdict"], said["exit_code"]) == ("pass", 0)
-    assert said["next_command"] == "stressor preflight"
-    keys = {one["key"]: one for one in said["settings"]}
+def test_json_has_the_common_envelope_and_all_settings(workspace: Workspace) -> None:
+    workspace.project.write_text("inventory: site.yaml\n")
+    result = workspace.run_stressor("-v", "--log-file", "a.log", "config", "view", "-o", "json")
+    document = json.loads(result.stdout)
+    assert list(document)[:4] == ["schema_version", "verdict", "exit_code", "next_command"]
+    assert (document["verdict"], document["exit_code"]) == ("pass", 0)
+    assert document["next_command"] == "stressor preflight"
+    keys = {item["key"]: item for item in document["settings"]}
     assert keys["inventory"] == {
         "key": "inventory",
-        "value": f"{desk.project.parent}/site.yaml",
+        "value": f"{workspace.project.parent}/site.yaml",
         "layer": "project",
-        "origin": f"{desk.project}:1",
-        "file": str(desk.project),
+        "origin": f"{workspace.project}:1",
+        "file": str(workspace.project),
         "line": 1,
         "overrides": [],
     }
-    assert [one["value"] for one in keys["log_level"]["overrides"]] == ["warning"]
+    assert [item["value"] for item in keys["log_level"]["overrides"]] == ["warning"]
     assert (keys["log_file"]["value"], keys["log_file"]["layer"]) == ("a.log", "flag")
     assert (keys["image"]["value"], keys["image"]["file"]) == (None, None)
     assert keys["election_timeout"]["value"] == 1.0
     assert keys["state"]["origin"] == "$STRESSOR_STATE"
-    assert [one["layer"] for one in said["files"]] == ["project", "user", "system"]
-    assert not (desk.cwd / "a.log").exists(), "viewing opens no log"
+    assert [item["layer"] for item in document["files"]] == ["project", "user", "system"]
+    assert not (workspace.cwd / "a.log").exists(), "viewing opens no log"
 
 
-def test_json_without_an_inventory_says_how_to_name_one(desk: Desk) -> None:
-    said = json.loads(desk.stressor("config", "view", "-o", "json").stdout)
-    assert said["next_command"] == "export STRESSOR_INVENTORY=FILE"
-    assert said["files"][0] == {"layer": "project", "path": None, "exists": False}
+def test_json_without_an_inventory_says_how_to_name_one(workspace: Workspace) -> None:
+    document = json.loads(workspace.run_stressor("config", "view", "-o", "json").stdout)
+    assert document["next_command"] == "export STRESSOR_INVENTORY=FILE"
+    assert document["files"][0] == {"layer": "project", "path": None, "exists": False}
 
 
-def test_mistakes_are_exit_2_with_file_and_line(desk: Desk) -> None:
-    desk.project.write_text("inventroy: site.yaml\n")
-    done = desk.stressor("config", "view", "-o", "json")
-    assert (done.returncode, done.stdout) == (2, "")
-    assert f"{desk.project}:1: unknown key `inventroy` (did you mean `inventory`?)" in done.stderr
+def test_invalid_file_exits_2_with_file_and_line(workspace: Workspace) -> None:
+    workspace.project.write_text("inventroy: site.yaml\n")
+    result = workspace.run_stressor("config", "view", "-o", "json")
+    assert (result.returncode, result.stdout) == (2, "")
+    assert f"{workspace.project}:1: unknown key `inventroy` (did you mean `inventory`?)" in result.stderr
 
 
-def test_verbose_and_quiet_contradict_each_other(desk: Desk) -> None:
-    done = desk.stressor("-v", "-q", "config", "view")
-    assert done.returncode == 2
-    assert "--verbose and --quiet contradict each other" in done.stderr
+def test_verbose_and_quiet_contradict_each_other(workspace: Workspace) -> None:
+    result = workspace.run_stressor("-v", "-q", "config", "view")
+    assert result.returncode == 2
+    assert "--verbose and --quiet contradict each other" in result.stderr
 
 
-def test_a_misspelt_variable_is_named_and_a_foreign_one_is_not(desk: Desk) -> None:
+def test_misspelled_variable_warns_and_unrelated_one_does_not(workspace: Workspace) -> None:
     env = {
         "STRESSOR_INVENTROY": "x",
         "STRESSOR_INVENTORY": "x",
@@ -136,6 +136,6 @@ def test_a_misspelt_variable_is_named_and_a_foreign_one_is_not(desk: Desk) -> No
         "INVENTORY": "x",
     }
     line = "$STRESSOR_INVENTROY is not a known variable (did you mean $STRESSOR_INVENTORY?)"
-    assert list(strangers(env)) == [line]
-    done = desk.stressor("config", "view", STRESSOR_INVENTROY="x")
-    assert done.stderr == f"WARNING  {line}\n"
+    assert list(find_misspelled_variables(env)) == [line]
+    result = workspace.run_stressor("config", "view", STRESSOR_INVENTROY="x")
+    assert result.stderr == f"WARNING  {line}\n"

@@ -24,7 +24,7 @@ from stressor.lifeline import get_journal_path
 from stressor.model import Verdict
 from stressor.report.fold import build_report
 from stressor.report.screen.frame import Viewport
-from tests.lab.turns import LOAD_IS_THERE, TURNS, await_record, targets, turn_of
+from tests.lab.turns import LOAD_SEEN, RECORD_KINDS, await_record, classify_record, list_kill_points
 
 pytestmark = pytest.mark.timeout(300)
 RUN = "r965ee5"
@@ -42,8 +42,8 @@ def split_in_half(line: bytes) -> tuple[bytes, bytes]:
 
 def iter_truncated_journals() -> Iterator[bytes]:
     """Cut within and after the first record of each kind; never the complete journal."""
-    kinds = [turn_of(line) for line in read_passed_run()]
-    for index in map(kinds.index, TURNS):
+    kinds = [classify_record(line) for line in read_passed_run()]
+    for index in map(kinds.index, RECORD_KINDS):
         before = b"".join(read_passed_run()[:index])
         yield before + split_in_half(read_passed_run()[index])[0]
         yield before + read_passed_run()[index].removesuffix(b"\n" if index == len(kinds) - 1 else b"")
@@ -96,9 +96,9 @@ def test_i8_no_command_reports_a_killed_run_as_passed(tmp_path: Path) -> None:
 
 
 def test_lab_kill_points_cover_every_record_kind() -> None:
-    others = {turn_of(line) for line in read_passed_run()} ^ set(TURNS)
+    others = {classify_record(line) for line in read_passed_run()} ^ set(RECORD_KINDS)
     assert others == {"event.SampleTaken", "note.Versions", "note.ByHand"}
-    assert 20 <= len(set(targets())) <= 24
+    assert 20 <= len(set(list_kill_points())) <= 24
 
 
 def test_await_record_waits_for_complete_line(tmp_path: Path) -> None:
@@ -111,4 +111,4 @@ def test_await_record_waits_for_complete_line(tmp_path: Path) -> None:
     assert await_record(path, "effect.ArmGuards", append_piece, 30.0) == (4, "effect.ArmGuards")
     assert path.read_bytes() == b"".join(read_passed_run()[:5])
     assert await_record(path, 6, append_piece, 30.0) == (6, "event.SampleTaken")
-    assert await_record(path, LOAD_IS_THERE, append_piece, 30.0) is None
+    assert await_record(path, LOAD_SEEN, append_piece, 30.0) is None

@@ -11,7 +11,7 @@ from stressor.cli.diagnose import require_etcd_hosts
 from stressor.errors import ConfigError
 from stressor.lifeline import Lifeline
 from stressor.model import Host, Role, Route
-from tests.cli.child import run
+from tests.cli.child import run_isolated
 
 DATA = "/var/lib/etcd"
 
@@ -22,7 +22,7 @@ def make_host(name: str, role: Role, data_dir: str | None = None) -> Host:
 
 
 def run_diagnose(state: Path, *args: str) -> tuple[int, str, str]:
-    process = run(sys.executable, "-m", "stressor", "diagnose", *args, state=state)
+    process = run_isolated(sys.executable, "-m", "stressor", "diagnose", *args, state=state)
     return process.returncode, process.stdout, process.stderr
 
 

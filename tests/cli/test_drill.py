@@ -23,7 +23,7 @@ from stressor.engine.sleeper import CanaryIsolation
 from stressor.errors import ExitCode
 from stressor.lifeline import DrillEntry
 from stressor.model import Host, HostState, Inventory, Route
-from tests.cli.child import run
+from tests.cli.child import run_isolated
 from tests.cli.test_preflight import write_inventory
 from tests.guard.trees import eventually, is_alive
 from tests.sshd import Sshd, free_port, make_key, running_sshd
@@ -41,7 +41,7 @@ BAD = KillResult(
 
 def run_drill(path: Path, state: Path, *args: str) -> subprocess.CompletedProcess[str]:
     argv = (sys.executable, "-m", "stressor", "drill", "--inventory", str(path), *args)
-    return run(*argv, state=state)
+    return run_isolated(*argv, state=state)
 
 
 def test_only_hosts_with_all_methods_proven_get_a_date() -> None:
@@ -129,11 +129,11 @@ def test_i1_complete_drill_is_recorded_and_passes_preflight(tmp_path: Path) -> N
         document = json.loads(done.stdout)
         assert (done.returncode, document["verdict"]) == (0, "pass"), done.stderr
         check = ("preflight", "--inventory", str(path), "--only", "drill")
-        assert run(sys.executable, "-m", "stressor", *check, state=tmp_path).returncode == 0
+        assert run_isolated(sys.executable, "-m", "stressor", *check, state=tmp_path).returncode == 0
         # A different key is an untested route.
         other = write_inventory(tmp_path, sshd.port, str(tmp_path / "other"), sshd.host_key)
         assert other == path
-        assert run(sys.executable, "-m", "stressor", *check, state=tmp_path).returncode == 3
+        assert run_isolated(sys.executable, "-m", "stressor", *check, state=tmp_path).returncode == 3
     assert [(kill["way"], kill["proven"]) for kill in document["trials"]] == [(method, True) for method in KillMethod]
     (entry,) = lifeline.read_lifeline(lifeline.get_lifeline_path(tmp_path, "c")).drills
     assert isinstance(entry, DrillEntry)
@@ -191,7 +191,7 @@ def test_drill_abort_runs_the_drill_and_exports_the_script(
     path = write_inventory(tmp_path, free_port(), str(tmp_path / "k"), make_key(tmp_path / "k"))
     (tmp_path / "usb").mkdir()
     args = ("drill", "abort", "--inventory", str(path), "--export-sh", str(tmp_path / "usb"))
-    done = run(sys.executable, "-m", "stressor", *args, state=tmp_path)
+    done = run_isolated(sys.executable, "-m", "stressor", *args, state=tmp_path)
     assert done.returncode == 4, done.stderr
     assert "0 of 3 proven" in done.stdout
     exported = tmp_path / "usb" / "abort-c.sh"
@@ -207,7 +207,7 @@ def test_host_only_drill_does_not_import_kubernetes(tmp_path: Path) -> None:
         "try: main(['drill', '--inventory', sys.argv[1]])\n"
         "except SystemExit as end: print(end.code, sorted(set(sys.modules) & {'kubernetes'}))\n"
     )
-    done = run(sys.executable, "-c", program, str(path), state=tmp_path)
+    done = run_isolated(sys.executable, "-c", program, str(path), state=tmp_path)
     assert done.stdout.splitlines()[-1] == "4 []", done.stderr
 
 

@@ -14,7 +14,7 @@ from stressor import lifeline
 from stressor.cli.drill_lifeline import find_lifeline_changes
 from stressor.lifeline import Lifeline
 from stressor.model import Host, Inventory, Route
-from tests.cli.child import run
+from tests.cli.child import run_isolated
 from tests.cli.test_preflight import write_inventory
 from tests.sshd import free_port, make_key, running_sshd
 
@@ -24,7 +24,7 @@ STORED = Lifeline("c", 1.0, (HOST,))
 
 def run_drill_lifeline(state: Path, *args: str) -> subprocess.CompletedProcess[str]:
     argv = (sys.executable, "-m", "stressor", "drill", "lifeline", *args)
-    return run(*argv, state=state)
+    return run_isolated(*argv, state=state)
 
 
 def test_differences_from_the_inventory_are_reported() -> None:

@@ -17,7 +17,7 @@ from stressor.errors import ExitCode
 from stressor.model import Host
 from stressor.report.etcd import render_maintenance_plans, render_status_json, render_status_text
 from stressor.report.recovery import WIDTH
-from tests.cli.child import run
+from tests.cli.child import run_isolated
 from tests.core.members import make_counters
 from tests.recovery import clusters as c
 
@@ -28,7 +28,7 @@ PLANS = preview_maintenance(MaintenanceOperation.DEFRAG, HEALTHY, c.diagnose_fac
 
 
 def run_etcd(state: Path, *args: str) -> tuple[int, str, str]:
-    done = run(sys.executable, "-m", "stressor", "etcd", *args, state=state)
+    done = run_isolated(sys.executable, "-m", "stressor", "etcd", *args, state=state)
     return done.returncode, done.stdout, done.stderr
 
 
@@ -59,7 +59,7 @@ import sys
 import stressor.main, stressor.cli.etcd, stressor.cli.etcd_flow, stressor.cli.etcd_chores
 print(sorted(set(sys.modules) & set({HEAVY!r}.split())))
 """
-    assert run(sys.executable, "-c", code, state=state).stdout == "[]\n"
+    assert run_isolated(sys.executable, "-c", code, state=state).stdout == "[]\n"
 
 
 def test_status_shows_db_usage_in_text_and_json() -> None:

@@ -13,7 +13,7 @@ from stressor.core.effects import Finish
 from stressor.errors import RemoteError
 from stressor.model import ParamValue
 from stressor.remote.deadline import DeadlineExceeded
-from stressor.testing.story import a_plan, one_step
+from stressor.testing.story import make_plan, make_step
 
 STATUS = {"members": [{"host": "n1", "db_size_bytes": 13, "db_in_use_bytes": 12}]}
 
@@ -40,7 +40,7 @@ class FakeSubcommands:
         return SubcommandResult(code, json.dumps(STATUS).encode())
 
     def reclaim_after(self, exit_code: int, **params: ParamValue) -> "FakeSubcommands":
-        plan = a_plan(one_step(kind="control_plane", nodes=("n1",), params=params))
+        plan = make_plan(make_step(kind="control_plane", nodes=("n1",), params=params))
         note = lambda *fact: self.notes.append(fact)  # noqa: E731
         SpaceReclaimer(plan, note, self.lines.append, self.run_child).reclaim_space(Finish(exit_code, ""))
         return self

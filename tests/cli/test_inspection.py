@@ -28,7 +28,7 @@ from stressor.engine.snapshot_notes import get_snapshot_dir, record_snapshot
 from stressor.errors import ConfigError, Refused
 from stressor.lifeline import Lifeline
 from stressor.model import Host, Inventory, Phase, Role, Route, Suite, Transport
-from stressor.testing.story import a_plan, one_step
+from stressor.testing.story import make_plan, make_step
 from tests.sshd import free_port
 
 
@@ -150,8 +150,8 @@ def test_node_config_is_checked_without_an_api(monkeypatch: pytest.MonkeyPatch, 
 @pytest.mark.parametrize(("held", "fits"), [("1MiB", True), ("16TiB", False)])
 def test_memory_load_larger_than_the_node_is_refused(held: str, *, fits: bool) -> None:
     """The step with the most memory decides."""
-    steps = (one_step(i, kind="memory", nodes=("cp1",), params={"bytes": b}) for i, b in enumerate(("1MiB", held)))
-    request = replace(make_request("memory", "memory-room"), plan=a_plan(*steps))
+    steps = (make_step(i, kind="memory", nodes=("cp1",), params={"bytes": b}) for i, b in enumerate(("1MiB", held)))
+    request = replace(make_request("memory", "memory-room"), plan=make_plan(*steps))
     host = replace(request.inventory.hosts[0], routes=(Route("127.0.0.1"),))
     local_request = replace(request, inventory=replace(request.inventory, hosts=(host,)))
     if fits:
@@ -163,15 +163,15 @@ def test_memory_load_larger_than_the_node_is_refused(held: str, *, fits: bool) -
 
 def test_fsync_probe_is_refused_if_disk_capacity_is_unknown() -> None:
     steps = (
-        one_step(0, kind="disk", params={"profile": "fsync", "rate_iops": 2}),
-        one_step(1, kind="disk", params={"profile": "fsync"}),
-        one_step(2, kind="disk", params={"profile": "sync", "rate_iops": 500}),
+        make_step(0, kind="disk", params={"profile": "fsync", "rate_iops": 2}),
+        make_step(1, kind="disk", params={"profile": "fsync"}),
+        make_step(2, kind="disk", params={"profile": "sync", "rate_iops": 500}),
     )
-    assert get_probe_rates_per_s(a_plan(*steps)) == {steps[0].phase: 20}
-    request = replace(make_request("disk", "probe-pace"), plan=a_plan(*steps))
+    assert get_probe_rates_per_s(make_plan(*steps)) == {steps[0].phase: 20}
+    request = replace(make_request("disk", "probe-pace"), plan=make_plan(*steps))
     assert "probe-pace" not in CHECKED_BY_RUN
     with pytest.raises(Refused, match="probe-pace: unknown"):
         run_with_accepts(request)
     (note_text,) = run_with_accepts(request, "probe-pace=separate disk")
     assert note_text.endswith("accepted: separate disk")
-    assert run_with_accepts(replace(request, plan=a_plan(steps[2]))) == ()
+    assert run_with_accepts(replace(request, plan=make_plan(steps[2]))) == ()

@@ -11,7 +11,7 @@ from stressor.cli.isolation import list_load_locations, locate_class_volumes, qu
 from stressor.model import Host, Inventory, ParamValue, Phase, Role, Suite, Transport
 from stressor.probes.csi import CsiVolume, PoolChoice
 from stressor.testing.kube import FakeKube, MemoryApi
-from tests.engine.clients import CEPH, install, make_host_root
+from tests.engine.clients import CEPH, install_fake_programs, make_host_root
 
 DISKS = {"findmnt": 'echo "252:1 /dev/vda1"', "lsblk": "echo vda1; echo vda"}
 
@@ -56,7 +56,7 @@ def check_isolation(hosts: Inventory) -> list[tuple[CheckLevel, str]]:
 def test_storage_load_is_allowed_if_ceph_shows_all_etcds_disjoint(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    install(tmp_path, monkeypatch, ceph=CEPH, **DISKS)
+    install_fake_programs(tmp_path, monkeypatch, ceph=CEPH, **DISKS)
     apart = "by Ceph's CRUSH rules pool bench can only be on osd.2, osd.3, osd.4, pool"
     assert check_isolation(make_inventory(*HOSTS)) == [
         (
@@ -72,7 +72,7 @@ def test_storage_load_is_allowed_if_ceph_shows_all_etcds_disjoint(
 
 
 def test_bystander_with_unknown_storage_forbids_storage_load(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    install(tmp_path, monkeypatch, ceph=CEPH, **DISKS)
+    install_fake_programs(tmp_path, monkeypatch, ceph=CEPH, **DISKS)
     silent = make_inventory(*HOSTS[:2], replace(HOSTS[2], ceph_pools=()))
     assert [level for level, _ in check_isolation(silent)] == [CheckLevel.PASS, CheckLevel.FAIL]
     (refusal,) = query_storage_isolation(list_load_locations(make_disk_suite()), silent, None).decision.refusals
@@ -80,7 +80,7 @@ def test_bystander_with_unknown_storage_forbids_storage_load(tmp_path: Path, mon
 
 
 def test_pools_on_shared_osds_are_refused_despite_a_reason(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    install(tmp_path, monkeypatch, ceph=CEPH, **DISKS)
+    install_fake_programs(tmp_path, monkeypatch, ceph=CEPH, **DISKS)
     seed = make_inventory(replace(HOSTS[0], ceph_pools=("vms",)), *HOSTS[1:])
     decision = query_storage_isolation(list_load_locations(make_disk_suite()), seed, "two pools").decision
     assert len(decision.refusals) == 2
@@ -96,12 +96,12 @@ def test_class_resolves_to_provisioned_and_unclaimed_volumes() -> None:
         ("cinder", "cinder.csi.openstack.org", {"type": "ceph"}),
     ):
         manifest = {"metadata": {"name": name}, "provisioner": driver, "parameters": parameters}
-        api.add("/apis/storage.k8s.io/v1/storageclasses", {"kind": "StorageClass", **manifest})
+        api.add_object("/apis/storage.k8s.io/v1/storageclasses", {"kind": "StorageClass", **manifest})
     static_attributes = {**rbd, "staticVolume": "true"}
     csi = {"driver": "rbd.csi.ceph.com", "volumeHandle": "v", "volumeAttributes": static_attributes}
     spec = {"storageClassName": "static", "csi": csi}
     volume = {"metadata": {"name": "pv"}, "spec": spec, "status": {"phase": "Available"}}
-    api.add("/api/v1/persistentvolumes", {"kind": "PersistentVolume", **volume})
+    api.add_object("/api/v1/persistentvolumes", {"kind": "PersistentVolume", **volume})
     pool = (PoolChoice("bench"),)
     assert locate_class_volumes(("fast", "static", "cinder", "gone"), FakeKube(api)) == {
         "fast": (CsiVolume("rook-ceph", pool),),
@@ -112,7 +112,7 @@ def test_class_resolves_to_provisioned_and_unclaimed_volumes() -> None:
 
 
 def test_i4_without_an_api_a_class_is_unknown(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    install(tmp_path, monkeypatch, ceph=CEPH, **DISKS)
+    install_fake_programs(tmp_path, monkeypatch, ceph=CEPH, **DISKS)
     monkeypatch.setenv("KUBECONFIG", str(tmp_path / "none"))
     result = query_storage_isolation(
         list_load_locations(make_disk_suite(storage_class="fast")), make_inventory(*HOSTS), "a reason"

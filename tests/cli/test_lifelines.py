@@ -12,7 +12,7 @@ from stressor.cli.runs import find_run_entry
 from stressor.errors import ConfigError
 from stressor.lifeline import CLOCK_SLACK_S, Lifeline, RunEntry
 from stressor.model import Host, Route
-from tests.cli.child import run
+from tests.cli.child import run_isolated
 
 NOW = 1_790_000_000.0
 HOSTS = (Host("node1", (Route("127.0.0.1", 1),)),)
@@ -120,7 +120,7 @@ def test_run_lookup_ignores_other_damaged_files(tmp_path: Path, monkeypatch: pyt
 def test_abort_warns_about_damaged_cluster(tmp_path: Path) -> None:
     damage_cluster(tmp_path, "a")
     write_cluster(tmp_path, "b", OPEN)
-    done = run(sys.executable, "-m", "stressor", "abort", "--budget", "1", state=tmp_path)
+    done = run_isolated(sys.executable, "-m", "stressor", "abort", "--budget", "1", state=tmp_path)
     assert done.returncode == 4, done.stderr
     lines = done.stdout.splitlines()
     assert lines[0] == "ABORT  run ra  cluster b"

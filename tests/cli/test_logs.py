@@ -10,7 +10,7 @@ from stressor.cli import logs
 from stressor.config.settings import Settings
 from stressor.log import LogLevel
 
-CHOSEN = Settings(Path("/s"), Path("/i"), "--inventory", None, 1.0, None, LogLevel.WARNING)
+SETTINGS = Settings(Path("/s"), Path("/i"), "--inventory", None, 1.0, None, LogLevel.WARNING)
 
 
 @pytest.mark.parametrize(
@@ -27,17 +27,17 @@ def test_log_appears_beside_progress_output_only_when_verbose(
     level: LogLevel, has_progress: bool, is_logged: bool, capsys: pytest.CaptureFixture[str]
 ) -> None:
     screen = sys.stderr if has_progress else None
-    with logs.start(replace(CHOSEN, log_level=level), screen) as log:
+    with logs.start_logging(replace(SETTINGS, log_level=level), screen) as log:
         log.error("x")
     assert ("event=x" in capsys.readouterr().err) is is_logged
 
 
-def test_the_file_has_the_log_of_a_narrated_verb_too(tmp_path: Path) -> None:
+def test_log_file_is_written_when_progress_is_shown(tmp_path: Path) -> None:
     file = tmp_path / "x.log"
-    with logs.start(replace(CHOSEN, log_file=file), sys.stderr) as log:
+    with logs.start_logging(replace(SETTINGS, log_file=file), sys.stderr) as log:
         log.info("x")
     assert "event=x" in file.read_text()
 
 
-def test_outside_of_a_command_no_option_was_given() -> None:
-    assert logs.given() == {}
+def test_global_flags_are_empty_outside_a_command() -> None:
+    assert logs.get_global_flags() == {}

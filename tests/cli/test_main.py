@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.cli.child import run
+from tests.cli.child import run_isolated
 
 LIMITS = """\
 import json, resource
@@ -23,5 +23,5 @@ def test_open_file_limit_is_raised_to_hard_limit(tmp_path: Path, hard: int) -> N
     """200 hosts armed over OpenSSH need 600 descriptors."""
     script = f'ulimit -Sn 256 && ulimit -Hn {hard} && exec "$@"'
     args = ("bash", "-c", script, "bash", sys.executable, "-c", LIMITS)
-    done = run(*args, state=tmp_path)
+    done = run_isolated(*args, state=tmp_path)
     assert json.loads(done.stdout.splitlines()[-1]) == [hard, hard], done.stderr

@@ -16,7 +16,7 @@ from stressor.cli.manual import walk_commands
 from stressor.cli.output import OUTPUT_FORMATS, output_option
 from stressor.errors import ConfigError, ExitCode, StressorError
 from stressor.main import LazyCommandGroup, stressor
-from tests.cli.child import run
+from tests.cli.child import run_isolated
 
 
 def run_cli(*args: str) -> str:
@@ -73,9 +73,9 @@ def test_misplaced_global_option_gets_a_hint() -> None:
 def test_config_option_before_the_command_selects_the_file(tmp_path: Path) -> None:
     (config := tmp_path / "mine.yaml").write_text("image: mine:1\n")
     args = (sys.executable, "-m", "stressor", "-c", str(config), "config", "view")
-    assert "mine:1" in run(*args, state=tmp_path, STRESSOR_CONFIG="/dev/null").stdout
+    assert "mine:1" in run_isolated(*args, state=tmp_path, STRESSOR_CONFIG="/dev/null").stdout
     config.unlink()
-    result = run(*args, state=tmp_path)
+    result = run_isolated(*args, state=tmp_path)
     assert (result.returncode, "mine.yaml" in result.stderr) == (2, True)
 
 
@@ -84,7 +84,7 @@ def test_config_option_before_the_command_selects_the_file(tmp_path: Path) -> No
 def test_first_output_precedes_importing_the_command(tmp_path: Path, command: str) -> None:
     """It then costs only the startup of Python and click, 60 to 80 ms. `abort` has a separate test."""
     probe = str(Path(__file__).with_name("first_output.py"))
-    result = run(sys.executable, "-P", probe, command, state=tmp_path, TERM="xterm", CI="")
+    result = run_isolated(sys.executable, "-P", probe, command, state=tmp_path, TERM="xterm", CI="")
     imported = {name for name in result.stdout.split() if name.startswith("stressor")}
     assert imported == {"stressor", "stressor.errors", "stressor.main"}, result.stderr
 
@@ -95,7 +95,7 @@ def test_bash_completes_commands_and_choices(tmp_path: Path, line: str, offered:
     script = """eval "$(stressor completion bash)"; COMP_WORDS=(stressor "$@") COMP_CWORD=$#
         _stressor_completion stressor; echo "${COMPREPLY[@]}" """
     path = f"{Path(sys.executable).parent}:/usr/bin:/bin"
-    result = run("bash", "-c", script, "bash", *line.split(), state=tmp_path, PATH=path)
+    result = run_isolated("bash", "-c", script, "bash", *line.split(), state=tmp_path, PATH=path)
     assert result.stdout.strip() == offered, result.stderr
 
 
@@ -103,7 +103,7 @@ def test_bash_completes_commands_and_choices(tmp_path: Path, line: str, offered:
 def test_file_name_completion_is_left_to_the_shell(tmp_path: Path) -> None:
     line = ("COMP_WORDS=stressor etcd status --key id", "COMP_CWORD=4")
     args = ("env", *line, sys.executable, "-m", "stressor")
-    result = run(*args, state=tmp_path, _STRESSOR_COMPLETE="bash_complete")
+    result = run_isolated(*args, state=tmp_path, _STRESSOR_COMPLETE="bash_complete")
     assert result.stdout == "file,id\n", result.stderr
 
 
@@ -137,5 +137,5 @@ def test_unexpected_error_shows_a_traceback_only_with_debug() -> None:
 @pytest.mark.parametrize(("term", "expect_notice"), [("xterm", True), ("dumb", False)])
 def test_terminal_shows_a_notice_while_the_command_loads(tmp_path: Path, term: str, expect_notice: bool) -> None:
     line = shlex.join((sys.executable, "-X", "importtime", "-m", "stressor", "plan", "--help"))
-    output = run("script", "-qec", line, "/dev/null", state=tmp_path, TERM=term, CI="").stdout
+    output = run_isolated("script", "-qec", line, "/dev/null", state=tmp_path, TERM=term, CI="").stdout
     assert ("plan ..." in output[: output.index("stressor.cli")], "\x1b[K" in output) == (expect_notice, expect_notice)

@@ -9,7 +9,7 @@ from click.testing import CliRunner, Result
 from stressor.cli.metrics import metrics_command, parse_timestamp
 from stressor.core.over_time import NO_SERIES
 from stressor.errors import ConfigError
-from tests.prometheuses import Played, playing, recorded
+from tests.prometheuses import FakePrometheus, load_recorded_response, serve_prometheus
 from tests.report.journals import HEADER, build_passed_run, encode_journal
 
 PROFILE = """\
@@ -21,16 +21,16 @@ queries:
   - {name: nothing, query: nothing}
 """
 ANSWERS = {
-    'max(db{job=~"etcd"})': (200, recorded("gap")),
-    'max(db{job=~"k3s"})': (200, recorded("gap")),
-    "nothing": (200, recorded("empty")),
+    'max(db{job=~"etcd"})': (200, load_recorded_response("gap")),
+    'max(db{job=~"k3s"})': (200, load_recorded_response("gap")),
+    "nothing": (200, load_recorded_response("empty")),
 }
 
 
-def invoke_metrics(tmp_path: Path, *args: str) -> tuple[Result, Played]:
+def invoke_metrics(tmp_path: Path, *args: str) -> tuple[Result, FakePrometheus]:
     path = tmp_path / "profile.yaml"
     path.write_text(PROFILE)
-    with playing(Played(ANSWERS)) as server:
+    with serve_prometheus(FakePrometheus(ANSWERS)) as server:
         environment = {"STRESSOR_STATE": str(tmp_path)}
         call = [str(path), "--prometheus", server.url, *args]
         return CliRunner().invoke(metrics_command, call, env=environment), server
@@ -48,7 +48,7 @@ def test_latest_run_phases_are_queried_by_default(tmp_path: Path) -> None:
         ["values for 9 of 30 times"],
         [NO_SERIES],
     ]
-    assert float(server.asked[1][1]["start"]) == HEADER.anchor_unix_s + 7.5
+    assert float(server.requests[1][1]["start"]) == HEADER.anchor_unix_s + 7.5
 
 
 def test_explicit_time_range_is_queried(tmp_path: Path) -> None:
@@ -58,7 +58,7 @@ def test_explicit_time_range_is_queried(tmp_path: Path) -> None:
     assert "INVALID   nothing: no series" in result.stdout
     assert "UNKNOWN   1 of 2 queries have a valid answer" in result.stdout
     assert "NEXT" not in result.stdout
-    request = server.asked[1][1]
+    request = server.requests[1][1]
     assert (request["query"], float(request["end"]) - float(request["start"])) == (
         'max(db{job=~"k3s"})',
         24.0,
@@ -84,7 +84,7 @@ def test_invalid_options_exit_2_without_querying(tmp_path: Path, args: list[str]
     result, server = invoke_metrics(tmp_path, *args)
     assert result.exit_code == 2
     assert reason in " ".join(result.stderr.split())
-    assert server.asked == []
+    assert server.requests == []
 
 
 def test_no_run_and_no_time_range_is_an_error(tmp_path: Path) -> None:

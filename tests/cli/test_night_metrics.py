@@ -28,7 +28,7 @@ from stressor.report import night_junit, night_markdown
 from stressor.report.night import NightlyResult
 from tests.cli.nights import FIRST_START_S, build_journal_with_iops, write_journal
 from tests.cli.test_night_again import FAKE_RUN_SCRIPT
-from tests.prometheuses import Played, playing, recorded
+from tests.prometheuses import FakePrometheus, load_recorded_response, serve_prometheus
 
 PROFILE = """\
 profile: small
@@ -48,7 +48,7 @@ def build_vector_response(*values: float) -> tuple[int, bytes]:
 @dataclass
 class NightlyFixture:
     folder: Path
-    server: Played
+    server: FakePrometheus
 
     @property
     def env(self) -> dict[str, str]:
@@ -61,7 +61,7 @@ class NightlyFixture:
     def run_night(self, day: int, answer: tuple[int, bytes], *phases: str) -> NightlyResult:
         ran = ChildRunResult(0, f"r{day:02}", 60.0)
         write_journal(self.folder, ran.run, build_journal_with_iops(812.5 + day % 3), FIRST_START_S + 86400 * day)
-        self.server.answers = {"cpu": answer}
+        self.server.responses = {"cpu": answer}
         unmeasured = night_metrics.query_run_metrics(self.build_options(*phases), self.env, ran)
         store_path, rules = str(self.folder / "history.db"), RuleOverrides.from_options((), (), 0.0001)
         return replace(evaluate_nightly_run(ran, store_path, rules, (), self.env), unmeasured=unmeasured)
@@ -74,7 +74,7 @@ class NightlyFixture:
 @pytest.fixture
 def nightly_env(tmp_path: Path) -> Iterator[NightlyFixture]:
     (tmp_path / "small.yaml").write_text(PROFILE)
-    with playing(Played()) as server:
+    with serve_prometheus(FakePrometheus()) as server:
         yield NightlyFixture(tmp_path, server)
 
 
@@ -107,7 +107,7 @@ def test_kubelet_cpu_regression_is_confirmed_also_after_reimport(nightly_env: Ni
 @pytest.mark.parametrize(
     ("answer", "phases", "name", "reason"),
     [
-        ((200, recorded("empty")), (), CPU, NO_SERIES),
+        ((200, load_recorded_response("empty")), (), CPU, NO_SERIES),
         ((503, b"no"), (), CPU, "503"),
         (build_vector_response(0.25), ("dsik",), CPU.replace("disk", "dsik"), "the run has no such phase"),
     ],
@@ -126,9 +126,9 @@ def test_new_query_without_value_is_reported_and_does_not_pass(
 
 @pytest.mark.slow
 def test_missing_query_value_alone_exits_6(nightly_env: NightlyFixture) -> None:
-    codes = [nightly_env.run_night(day, (200, recorded("empty"))).exit_code for day in range(11)]
+    codes = [nightly_env.run_night(day, (200, load_recorded_response("empty"))).exit_code for day in range(11)]
     assert codes[-1] == 6
-    assert replace(nightly_env.run_night(11, (200, recorded("empty"))), unmeasured={}).exit_code == 0
+    assert replace(nightly_env.run_night(11, (200, load_recorded_response("empty"))), unmeasured={}).exit_code == 0
 
 
 def test_prometheus_is_not_queried_after_stop_or_interrupt(nightly_env: NightlyFixture) -> None:
@@ -142,7 +142,7 @@ def test_prometheus_is_not_queried_after_stop_or_interrupt(nightly_env: NightlyF
         )
     late = ChildRunResult(0, "r1", 1.0, was_signalled=True)
     assert "was interrupted" in night_metrics.query_run_metrics(nightly_env.build_options(), nightly_env.env, late)[CPU]
-    assert nightly_env.server.asked == []
+    assert nightly_env.server.requests == []
 
 
 def test_unreadable_or_unwritable_results_file_is_reported(nightly_env: NightlyFixture) -> None:
@@ -169,7 +169,7 @@ def test_rerun_is_also_queried(nightly_env: NightlyFixture) -> None:
     (nightly_env.folder / "stressor" / "__init__.py").touch()
     (nightly_env.folder / "stressor" / "__main__.py").write_text(FAKE_RUN_SCRIPT)
     (nightly_env.folder / "demo.yaml").write_text("suite: demo\nphases: [{name: disk}]\n")
-    nightly_env.server.answers = {"cpu": build_vector_response(0.32)}
+    nightly_env.server.responses = {"cpu": build_vector_response(0.32)}
     args = ("--metrics", "small.yaml", "--prometheus", nightly_env.server.url, "--confirm-within", "5m")
     with chdir(nightly_env.folder):
         env = {**nightly_env.env, "PLAY": "0 0 0"}

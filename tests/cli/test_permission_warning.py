@@ -9,7 +9,7 @@ import pytest
 from stressor import lifeline
 from stressor.lifeline import Lifeline
 from stressor.model import Host, Route
-from tests.cli.child import run
+from tests.cli.child import run_isolated
 
 WARNING = "WARNING  lifeline file is open to others: chmod 600 it"
 CLOSED_PORT_HOST = Host("node1", (Route("127.0.0.1", 1),))
@@ -17,7 +17,7 @@ CLOSED_PORT_HOST = Host("node1", (Route("127.0.0.1", 1),))
 
 
 def _run_stressor(*args: str, state: Path) -> subprocess.CompletedProcess[str]:
-    return run(sys.executable, "-m", "stressor", *args, state=state)
+    return run_isolated(sys.executable, "-m", "stressor", *args, state=state)
 
 
 def _run_invalid_phase_file(state: Path) -> subprocess.CompletedProcess[str]:

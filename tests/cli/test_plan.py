@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from stressor.workloads import disk
-from tests.cli.child import run
+from tests.cli.child import run_isolated
 
 pytestmark = [pytest.mark.slow, pytest.mark.ci]
 HERE = Path(__file__).parent
@@ -78,7 +78,7 @@ def run_plan(tmp_path: Path, phases: str, *args: str, inventory: str = INVENTORY
     (tmp_path / "inventory.yaml").write_text(inventory)
     argv = (sys.executable, "-m", "stressor", "plan", str(tmp_path / "phases.yaml"))
     inventory_args = ("--inventory", str(tmp_path / "inventory.yaml"))
-    done = run(*argv, *inventory_args, *args, state=tmp_path)
+    done = run_isolated(*argv, *inventory_args, *args, state=tmp_path)
     return done.returncode, done.stdout + done.stderr
 
 

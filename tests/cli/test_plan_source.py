@@ -18,7 +18,7 @@ from stressor.config.planfile import PlanFile, read_plan, write_plan
 from stressor.core.drift import PlannedCluster
 from stressor.errors import ConfigError, Refused
 from stressor.model import Inventory
-from stressor.testing.kube import FakeKube, Fault
+from stressor.testing.kube import ApiFault, FakeKube
 from tests.cli.test_plan import DISK, make_inventory_without_bystanders
 
 KEY = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIA=="
@@ -325,7 +325,7 @@ def test_changed_cluster_is_refused(folder: PlanDirectory) -> None:
 def test_i4_unreachable_cluster_is_refused(folder: PlanDirectory) -> None:
     kube = make_cluster()
     folder.write_plan_file(cluster=fetch_cluster_state(kube))
-    kube.api.fail(Fault("GET", "/", times=9))
+    kube.api.inject_fault(ApiFault("GET", "/", times=9))
     with pytest.raises(Refused, match="the current state cannot be read"):
         refuse_cluster_drift(folder.load_saved_plan(), kube, 1.0)
 

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from stressor.testing.kube import MemoryApi
-from tests.cli.child import run
+from tests.cli.child import run_isolated
 from tests.cli.test_plan import CPU, INVENTORY
 from tests.contract.kube.conftest import serve
 
@@ -44,10 +44,10 @@ class Workspace:
 
     def run_plan(self, *args: str) -> subprocess.CompletedProcess[str]:
         named = ("plan", str(self.phases), "--inventory", str(self.inventory))
-        return run(sys.executable, "-c", AUDIT_SCRIPT, *named, *args, state=self.path / "state")
+        return run_isolated(sys.executable, "-c", AUDIT_SCRIPT, *named, *args, state=self.path / "state")
 
     def run_stressor(self, *args: str) -> subprocess.CompletedProcess[str]:
-        return run(sys.executable, "-m", "stressor", *args, state=self.path / "state")
+        return run_isolated(sys.executable, "-m", "stressor", *args, state=self.path / "state")
 
 
 @pytest.fixture

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.cli.child import run
+from tests.cli.child import run_isolated
 from tests.sshd import Sshd, make_key, running_sshd
 
 
@@ -41,7 +41,7 @@ all:
 def run_preflight(folder: Path, path: Path, *only: str) -> tuple[int, list[dict[str, str]]]:
     args = [arg for name in only for arg in ("--only", name)]
     argv = (sys.executable, "-m", "stressor", "preflight", "--inventory", str(path))
-    done = run(*argv, *args, "-o", "json", state=folder)
+    done = run_isolated(*argv, *args, "-o", "json", state=folder)
     document = json.loads(done.stdout)
     assert document["exit_code"] == done.returncode, done.stderr
     return done.returncode, document["findings"]
@@ -106,7 +106,7 @@ def test_a_healthy_host_answers_every_check(tmp_path: Path) -> None:
 def test_unknown_check_name_is_a_usage_error(tmp_path: Path) -> None:
     path = write_inventory(tmp_path, 22, "/none", make_key(tmp_path / "k"))
     argv = (sys.executable, "-m", "stressor", "preflight", "--inventory", str(path))
-    done = run(*argv, "--only", "clok", state=tmp_path)
+    done = run_isolated(*argv, "--only", "clok", state=tmp_path)
     assert done.returncode == 2
     assert "unknown check clok; choose from: " in done.stderr
 
@@ -130,7 +130,7 @@ def test_phases_option_leaves_out_a_phase_that_lacks_hosts(tmp_path, sshd):
 
     def preflight(*args):
         options = ("--inventory", str(path), "--only", "bystanders", *args)
-        return run(sys.executable, "-m", "stressor", "preflight", *options, state=tmp_path)
+        return run_isolated(sys.executable, "-m", "stressor", "preflight", *options, state=tmp_path)
 
     assert "leave the phase out with --phases a" in preflight(str(suite)).stderr
     result = preflight(str(suite), "--phases", "a")

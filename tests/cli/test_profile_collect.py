@@ -23,7 +23,7 @@ from stressor.manifests.rbac import RbacProfile
 from stressor.model import Host, Route
 from stressor.profiles.collection import ProfileCollection, ProfileRecording, RecordingState
 from stressor.profiles.components import KubeComponent
-from stressor.testing.access import question_of
+from stressor.testing.access import derive_access_attributes
 from stressor.testing.kube import MemoryApi
 from tests.cli.test_profile_when import PROVE, SEEN, START, write_run
 from tests.contract.kube.test_kube_client import read_request
@@ -198,8 +198,8 @@ def test_pprof_role_grants_every_request(cluster: FakeCluster) -> None:
     cluster.collect_profiles(kubelet="before", api="before")
     # Any user may read /version.
     for path in {*cluster.requested_paths} - {"/version"}:
-        question = question_of(KubeRequest("GET", path)) or AccessQuery("get", path)
-        assert guarded._may(question), path
+        question = derive_access_attributes(KubeRequest("GET", path)) or AccessQuery("get", path)
+        assert guarded._is_allowed(question), path
 
 
 def test_failed_component_is_reported_and_the_rest_is_stored(cluster: FakeCluster) -> None:

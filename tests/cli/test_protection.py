@@ -10,7 +10,7 @@ from stressor.cli.manual import walk_commands
 from stressor.config.inventory import load_inventory
 from stressor.engine.lifeline_update import publish_lifeline
 from stressor.main import main, stressor
-from tests.cli.child import run
+from tests.cli.child import run_isolated
 
 PHASES = "suite: s\nphases: [{name: p, kind: cpu, placement: {nodes: [node1]}, hold: 5s, deadline: 60s}]"
 MUTATING = {
@@ -85,7 +85,7 @@ def test_i11_plan_reports_protection_and_writes_no_plan_file(output, capsys) -> 
 def test_i6_emergency_commands_do_not_validate_the_inventory(command, tmp_path) -> None:
     """They take their hosts from the lifeline file, or pass the inventory to Ansible unread."""
     script = f"import sys, {command}, stressor.cli.by_ansible; print(*sys.modules)"
-    modules = run(sys.executable, "-c", script, state=tmp_path).stdout.split()
+    modules = run_isolated(sys.executable, "-c", script, state=tmp_path).stdout.split()
     assert command in modules
     assert not {"stressor.config.inventory", "stressor.config.inventory_outline"} & set(modules)
 
@@ -94,7 +94,7 @@ def test_i6_emergency_commands_do_not_validate_the_inventory(command, tmp_path) 
 @pytest.mark.usefixtures("protected")
 def test_nightly_is_refused(tmp_path: Path) -> None:
     args = (sys.executable, "-m", "stressor", "nightly", *MUTATING["run"].split())
-    done = run(*args, "--inventory", "inventory.yaml", state=tmp_path)
+    done = run_isolated(*args, "--inventory", "inventory.yaml", state=tmp_path)
     assert (done.returncode, "cluster c is protected" in done.stderr) == (3, True)
 
 

@@ -10,7 +10,7 @@ from click.testing import CliRunner
 from stressor.cli.psi import psi
 from stressor.errors import ConfigError
 from stressor.testing.kube import MemoryApi
-from tests.cadvisors import page
+from tests.cadvisors import render_cadvisor_metrics
 from tests.contract.kube.conftest import login, serve
 
 
@@ -48,7 +48,7 @@ def write_inventory(tmp_path: Path) -> Iterator[Callable[[str], str]]:
     """Write an inventory with this machine as node w-1 of an API on loopback, plus one extra line."""
     api = MemoryApi()
     api.add_node("w-1")
-    api.cadvisor["w-1"] = page("crio", pressure=0.0)
+    api.cadvisor["w-1"] = render_cadvisor_metrics("crio", pressure=0.0)
     server = serve(api)
     config = dict(login(f"http://127.0.0.1:{server.server_port}").document)
     (tmp_path / "kubeconfig").write_text(json.dumps(config))

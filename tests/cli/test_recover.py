@@ -42,7 +42,7 @@ from stressor.errors import ConfigError, ExitCode
 from stressor.model import Host, Route
 from stressor.remote.base import Completed
 from stressor.report.recovery import WIDTH, format_recovery_next_step, render_decisions, wrap_command
-from tests.cli.child import run
+from tests.cli.child import run_isolated
 from tests.core.members import MEMBER_LIST, make_status
 from tests.recovery import clusters as c
 
@@ -52,7 +52,7 @@ HEALTHY = tuple(c.healthy(host) for host in c.HOSTS)
 
 
 def run_recover(state: Path, *words: str) -> tuple[int, str, str]:
-    process = run(sys.executable, "-m", "stressor", "recover", *words, state=state)
+    process = run_isolated(sys.executable, "-m", "stressor", "recover", *words, state=state)
     return process.returncode, process.stdout, process.stderr
 
 
@@ -97,7 +97,7 @@ import sys
 import stressor.main, stressor.cli.recover, stressor.cli.recover_flow, stressor.cli.by_ansible
 print(sorted(set(sys.modules) & set({HEAVY!r}.split())))
 """
-    assert run(sys.executable, "-c", code, state=state).stdout == "[]\n"
+    assert run_isolated(sys.executable, "-c", code, state=state).stdout == "[]\n"
 
 
 @pytest.mark.parametrize("distro", Distro)

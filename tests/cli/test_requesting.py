@@ -14,12 +14,12 @@ from stressor.core import effects as fx
 from stressor.core import events as ev
 from stressor.engine.clock import BootClock
 from stressor.model import Host, Inventory, Route, Verdict
-from stressor.testing.story import a_plan, one_step
+from stressor.testing.story import make_plan, make_step
 from tests.contract.kube.test_kube_client import read_request
 from tests.contract.kube.test_readyz import GOOD, OK, login, serve_tls
 from tests.probes.test_apiserver_metrics import FIXTURES
 
-STEP = one_step(kind="api", nodes=("cp",), params={"requests_per_s": 20, "clients": 3}, hold_s=1.0)
+STEP = make_step(kind="api", nodes=("cp",), params={"requests_per_s": 20, "clients": 3}, hold_s=1.0)
 
 
 @dataclass(slots=True)
@@ -55,7 +55,7 @@ def test_driver_authenticates_and_records_server_metrics(tmp_path: Path) -> None
         inventory = Inventory("c", (host,))
         credentials = login(GOOD, server=url, user={"token": "secret"})
         adapters = (inventory, credentials, clock, events, lambda step, topic, data: facts.append(data))
-        driver = build_api_driver(a_plan(STEP), *adapters)
+        driver = build_api_driver(make_plan(STEP), *adapters)
         assert driver.start(STEP, "cp", threading.Event(), clock.unix_s()) is None
         driver.grant(fx.GrantRequests(0, 20, clock.now_s() + 30.0, last=True))
         event = events.get(timeout=30.0)

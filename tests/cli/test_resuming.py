@@ -13,7 +13,7 @@ from stressor.errors import ConfigError, Refused
 from stressor.model import Verdict
 from stressor.report.facts import RunReport, StepFact
 from stressor.report.fold import build_report
-from tests.cli.child import run
+from tests.cli.child import run_isolated
 from tests.cli.test_plan import make_inventory_without_bystanders
 from tests.report.journals import build_aborted_run, build_journal
 
@@ -95,6 +95,6 @@ def test_removed_phase_is_an_error_unless_phases_are_selected(tmp_path: Path) ->
 def test_an_unknown_run_touches_nothing(tmp_path: Path) -> None:
     load_source(tmp_path)
     args = ("run", str(tmp_path / "phases.yaml"), "--inventory", str(tmp_path / "inventory.yaml"))
-    done = run(sys.executable, "-m", "stressor", *args, "--resume", "r9", state=tmp_path)
+    done = run_isolated(sys.executable, "-m", "stressor", *args, "--resume", "r9", state=tmp_path)
     assert done.returncode == 2
     assert "no run `r9`" in done.stderr

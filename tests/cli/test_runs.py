@@ -7,12 +7,12 @@ import sys
 from pathlib import Path
 
 from stressor.lifeline import get_journal_path
-from tests.cli.child import run
+from tests.cli.child import run_isolated
 from tests.report.journals import build_passed_run, encode_journal
 
 
 def _run_report(*args: str, state: Path) -> subprocess.CompletedProcess[str]:
-    return run(sys.executable, "-m", "stressor", "report", *args, state=state)
+    return run_isolated(sys.executable, "-m", "stressor", "report", *args, state=state)
 
 
 def _write_journal(state: Path, name: str, written_unix_s: float) -> None:

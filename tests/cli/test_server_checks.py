@@ -8,7 +8,7 @@ from stressor.cli.planning import make_plan
 from stressor.cli.server_checks import check_plan_on_server, fetch_cluster_state
 from stressor.core.drift import detect_cluster_drift
 from stressor.model import Host, Inventory, Phase, Plan, Role, Route, Suite
-from stressor.testing.kube import FakeKube, Fault
+from stressor.testing.kube import ApiFault, FakeKube
 
 BOTH = frozenset({Role.CONTROL_PLANE, Role.WORKER})
 INVENTORY = Inventory(
@@ -71,7 +71,7 @@ def test_another_cluster_than_the_pinned_one_fails() -> None:
 
 def test_i4_unreachable_api_is_an_unknown_failure() -> None:
     kube = make_cluster()
-    kube.api.fail(Fault("GET", "/", times=9))
+    kube.api.inject_fault(ApiFault("GET", "/", times=9))
     findings = find_problems(kube)
     assert [(finding.check, finding.level, finding.unknown) for finding in findings] == [
         ("cluster", CheckLevel.FAIL, True),

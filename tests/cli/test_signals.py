@@ -13,7 +13,7 @@ from stressor.core.state import Stage
 from stressor.errors import ExitCode
 from stressor.model import StopReason
 from stressor.testing.clock import ManualClock
-from stressor.testing.story import Story
+from stressor.testing.story import ControllerScenario
 
 
 @pytest.fixture(autouse=True)
@@ -78,10 +78,10 @@ def test_sighup_is_ignored_and_ctrl_c_still_works() -> None:
 )
 def test_every_stop_reason_aborts_and_the_first_is_kept(reason: StopReason, code: ExitCode) -> None:
     """For example, Ctrl-C after a laptop has resumed."""
-    story = Story().to_loading().stop(reason)
+    story = ControllerScenario().advance_to_loading().request_stop(reason)
     assert story.is_at(Stage.ABORTING)
-    story.stop(StopReason.OPERATOR if reason is not StopReason.OPERATOR else StopReason.TERMINATED)
+    story.request_stop(StopReason.OPERATOR if reason is not StopReason.OPERATOR else StopReason.TERMINATED)
     assert story.state.stop is not None
     assert story.state.stop.reason is reason
-    story.proven().cleaned()
-    assert (story.exit_code, story.count(fx.StartLoad)) == (code, 1)
+    story.report_proofs().report_cleaned()
+    assert (story.exit_code, story.count_effects(fx.StartLoad)) == (code, 1)

@@ -11,7 +11,7 @@ from stressor.cli.status import render_status_json
 from stressor.journal import Journal
 from stressor.lifeline import get_journal_path
 from stressor.report.fold import build_report
-from tests.cli.child import run
+from tests.cli.child import run_isolated
 from tests.report.journals import (
     build_aborted_run,
     build_armed_run,
@@ -81,6 +81,6 @@ def test_status_needs_only_the_journal(tmp_path: Path) -> None:
     path = get_journal_path(tmp_path, "7f3a")
     path.parent.mkdir(parents=True)
     path.write_bytes(encode_journal(build_passed_run()))
-    result = run(sys.executable, "-m", "stressor", "status", "-o", "json", state=tmp_path)
+    result = run_isolated(sys.executable, "-m", "stressor", "status", "-o", "json", state=tmp_path)
     assert (result.returncode, result.stderr) == (0, "")
     assert json.loads(result.stdout)["run"] == "7f3a"

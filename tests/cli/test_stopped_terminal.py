@@ -6,12 +6,12 @@ import sys
 import termios
 
 
-def test_no_verb_waits_for_the_terminal_to_say_its_name() -> None:
-    ours, theirs = os.openpty()
+def test_startup_message_does_not_block_on_a_paused_terminal() -> None:
+    master, terminal = os.openpty()
     try:
-        termios.tcflow(theirs, termios.TCOOFF)
+        termios.tcflow(terminal, termios.TCOOFF)
         argv = (sys.executable, "-c", "from stressor.main import _show; _show('recover ...')")
-        assert subprocess.run(argv, stderr=theirs, timeout=30, check=False).returncode == 0
+        assert subprocess.run(argv, stderr=terminal, timeout=30, check=False).returncode == 0
     finally:
-        os.close(ours)
-        os.close(theirs)
+        os.close(master)
+        os.close(terminal)

@@ -15,8 +15,8 @@ from stressor.cli.nightly import nightly_command
 from stressor.cli.telling import Notifier
 from stressor.lifeline import get_journal_path
 from stressor.report.night import NightlyResult
-from tests.alertmanagers import Alertmanager
-from tests.inboxes import Inbox, Received, answer, inbox
+from tests.alertmanagers import FakeAlertmanager
+from tests.inboxes import HttpRecorder, RecordedRequest, build_response, serve_recorder
 from tests.report.journals import HEADER, build_aborted_run, build_passed_run, encode_journal
 
 HOOK = """\
@@ -45,11 +45,11 @@ def test_breach_is_sent_to_chat_and_annotated_in_grafana(folder: Path) -> None:
     path = get_journal_path(folder, HEADER.run)
     path.parent.mkdir(parents=True)
     path.write_bytes(encode_journal(build_passed_run()))
-    with inbox() as box:
+    with serve_recorder() as box:
         build_notifier(folder, box.url).send(NightlyResult(99, 60.0, HEADER.run), ("night.yaml", "--reason", "a b"))
-    got = sorted(box.got, key=lambda item: item.path)
+    got = sorted(box.requests, key=lambda item: item.path)
     assert [item.path for item in got] == ["/api/annotations"] * 2 + ["/s3cret"]
-    assert [item.login for item in got] == ["Bearer s3cret"] * 2 + [None]
+    assert [item.authorization for item in got] == ["Bearer s3cret"] * 2 + [None]
     assert [item.json["tags"][-1] for item in got[:2]] == ["run", "phase:disk"]
     assert "a limit was breached and the load was stopped" in got[2].json["text"]
     assert "arguments: night.yaml --reason 'a b'" in got[2].json["text"]
@@ -62,16 +62,16 @@ def test_unproven_load_notifies_only_webhooks_within_urgent_budget(
 ) -> None:
     monkeypatch.setattr(telling, "URGENT_SEND_BUDGET_S", 1.0)
 
-    def never_respond(box: Inbox, _: Received) -> bytes:
+    def never_respond(box: HttpRecorder, _: RecordedRequest) -> bytes:
         box.closing.wait(10)
         return b""
 
     began_s = time.monotonic()
-    with inbox(never_respond) as box:
+    with serve_recorder(never_respond) as box:
         build_notifier(folder, box.url).send(NightlyResult(code, 60.0, HEADER.run), ())
         assert time.monotonic() - began_s < 4.0
-        assert "LOAD MAY BE ALIVE" in box.got[0].json["text"]
-        assert len(box.got) == 1
+        assert "LOAD MAY BE ALIVE" in box.requests[0].json["text"]
+        assert len(box.requests) == 1
     stderr = capsys.readouterr().err
     assert stderr.startswith("NOTIFY  webhook chat: 1 message(s) may not have arrived: ")
     assert stderr.count("\n") == 1, "the journal must not be read"
@@ -79,14 +79,14 @@ def test_unproven_load_notifies_only_webhooks_within_urgent_budget(
 
 
 def test_unreadable_journal_does_not_block_webhooks(folder: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    with inbox() as box:
+    with serve_recorder() as box:
         build_notifier(folder, box.url).send(NightlyResult(99, 60.0, "gone"), ())
-    assert [item.path for item in box.got] == ["/s3cret"]
+    assert [item.path for item in box.requests] == ["/s3cret"]
     assert "NOTIFY  Grafana: nothing was sent: " in capsys.readouterr().err
 
 
 def test_unexpected_exception_is_only_a_warning(folder: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    with inbox() as box:
+    with serve_recorder() as box:
         broken = NightlyResult(0, 60.0, evaluations={"no such metric": None})  # type: ignore[dict-item]
         build_notifier(folder, box.url).send(broken, ())
     assert capsys.readouterr().err == "NOTIFY  some notifications were not sent: AttributeError\n"
@@ -94,13 +94,13 @@ def test_unexpected_exception_is_only_a_warning(folder: Path, capsys: pytest.Cap
 
 @pytest.mark.slow
 def test_rejected_run_is_notified_and_keeps_its_exit_code(folder: Path) -> None:
-    with inbox(lambda _, __: answer(500)) as box:
+    with serve_recorder(lambda _, __: build_response(500)) as box:
         build_notifier(folder, box.url)
         args = ("phases/nightly.yaml", "--inventory", "none", "--notify")
         env = {"STRESSOR_CONFIG": "/dev/null"}
         result = CliRunner().invoke(nightly_command, (*args, str(folder / "notify.yaml")), env=env)
     assert result.exit_code == 2
-    got, retry = box.got
+    got, retry = box.requests
     assert retry == got
     text = json.loads(got.body)["text"]
     assert "arguments: phases/nightly.yaml --inventory none" in text
@@ -125,14 +125,14 @@ sys.exit(int(pathlib.Path("code").read_text()))
 
 
 def invoke_nightly(
-    respond: Callable[[Inbox, Received], bytes],
+    respond: Callable[[HttpRecorder, RecordedRequest], bytes],
     code: int,
     folder: Path,
     monkeypatch: pytest.MonkeyPatch,
 ) -> Result:
     """Run `nightly` with a fake run that exits with `code` once its silence exists."""
 
-    def record_and_respond(box: Inbox, got: Received) -> bytes:
+    def record_and_respond(box: HttpRecorder, got: RecordedRequest) -> bytes:
         if got.path == "/api/v2/silences":
             (folder / "silenced").touch()
         return respond(box, got)
@@ -144,7 +144,7 @@ def invoke_nightly(
     (folder / "journal").write_bytes(encode_journal(build_aborted_run()).replace(HEADER.run.encode(), b"r1"))
     monkeypatch.chdir(folder)
     monkeypatch.delenv("PYTHONSAFEPATH", raising=False)
-    with inbox(record_and_respond) as box:
+    with serve_recorder(record_and_respond) as box:
         config = f"silence: {{alertmanager: {box.url}, matchers: [cluster=staging]}}"
         (folder / "notify.yaml").write_text(config)
         return CliRunner().invoke(nightly_command, ("x.yaml", "--notify", "notify.yaml"))
@@ -152,23 +152,23 @@ def invoke_nightly(
 
 @pytest.mark.slow
 def test_alerts_are_silenced_while_nightly_has_a_run(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    manager = Alertmanager()
-    result = invoke_nightly(manager.say, 99, folder, monkeypatch)
+    manager = FakeAlertmanager()
+    result = invoke_nightly(manager.handle_request, 99, folder, monkeypatch)
     assert result.exit_code == 99
     assert [item["comment"] for item in manager.silences] == ["stressor run r1: suite demo on lab"]
-    assert manager.ended == ["s1"]
+    assert manager.expired_ids == ["s1"]
     assert "NOTIFY  alerts are silenced until 2026-09-21T14:17:55Z" in result.stderr
 
 
 @pytest.mark.slow
 def test_interrupt_while_ending_silence_keeps_exit_code_98(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    def interrupt_on_delete(box: Inbox, got: Received) -> bytes:
+    def interrupt_on_delete(box: HttpRecorder, got: RecordedRequest) -> bytes:
         if got.method == "DELETE":
             # By then nothing else is left to do.
             time.sleep(0.5)
             os.kill(os.getpid(), signal.SIGINT)
             box.closing.wait(10)
-        return Alertmanager().say(box, got)
+        return FakeAlertmanager().handle_request(box, got)
 
     result = invoke_nightly(interrupt_on_delete, 98, folder, monkeypatch)
     assert result.exit_code == 98

@@ -15,8 +15,8 @@ from stressor.cli.unlock import CLOCK_SKEW_S, UnlockResult, _check_hosts, _forma
 from stressor.errors import ExitCode, KubeError
 from stressor.lifeline import Lifeline, RunEntry
 from stressor.model import Host, Transport
-from stressor.testing.kube import FakeKube, Fault
-from tests.cli.child import run
+from stressor.testing.kube import ApiFault, FakeKube
+from tests.cli.child import run_isolated
 from tests.guard.trees import new_run_id
 from tests.sshd import running_sshd
 
@@ -114,7 +114,7 @@ def test_i5_lease_that_survives_deletion_stays_locked() -> None:
     """A live holder renews between the read and the delete, so the API refuses the delete."""
     kube = FakeKube()
     acquire_lock(kube)
-    kube.api.fail(Fault("DELETE", "/leases/", status=409))
+    kube.api.inject_fault(ApiFault("DELETE", "/leases/", status=409))
     outcome = _release_lease("r1", kube, kube.api.unix_s)
     assert outcome.code is ExitCode.LOCK_HELD
     assert "still active" in outcome.text
@@ -148,7 +148,7 @@ ENTRY = RunEntry("r1", 1.0, 2.0, "/j", "ns", "/none/kubeconfig", ("loop", "gone"
 def test_i5_host_without_a_route_is_not_free(tmp_path: Path) -> None:
     """Runs the whole command. One host is missing from the lifeline file, and the other has no route."""
     lifeline.write_lifeline(tmp_path, Lifeline("c", 1.0, (Host("loop", ()),), runs=(ENTRY,)))
-    done = run(sys.executable, "-m", "stressor", "unlock", "r1", "-o", "json", state=tmp_path)
+    done = run_isolated(sys.executable, "-m", "stressor", "unlock", "r1", "-o", "json", state=tmp_path)
     assert done.returncode == 4, done.stderr
     document = json.loads(done.stdout)
     assert document["hosts"] == {"loop": "unknown", "gone": "unknown"}
@@ -162,7 +162,7 @@ def test_dead_api_reports_host_status_and_lease_expiry(tmp_path: Path) -> None:
     with running_sshd(tmp_path / "sshd") as sshd:
         hosts = (sshd.host(Transport.PARAMIKO),)
         lifeline.write_lifeline(tmp_path, Lifeline("c", 1.0, hosts, runs=(entry,)))
-        done = run(sys.executable, "-m", "stressor", "unlock", name, state=tmp_path)
+        done = run_isolated(sys.executable, "-m", "stressor", "unlock", name, state=tmp_path)
     assert done.returncode == 4, done.stderr
     output = " ".join(done.stdout.split())
     assert output.startswith("loop free ")

@@ -17,7 +17,7 @@ from stressor.lifeline import get_journal_path
 from stressor.model import Host, Inventory, Role, Route, Step
 from stressor.report.fold import build_report
 from stressor.testing.kube import FakeKube
-from stressor.testing.story import HOSTS, a_plan, one_step
+from stressor.testing.story import HOSTS, make_plan, make_step
 from tests.contract.kube.test_readyz import GOOD, login
 
 pytestmark = pytest.mark.slow
@@ -40,7 +40,7 @@ def build_request(step: Step) -> RunRequest:
     hosts = tuple(Host(name, routes, role, apiserver_url=NOWHERE) for name in HOSTS)
     members = HOSTS if step.leader else ()
     return RunRequest(
-        plan=a_plan(step, members=members),
+        plan=make_plan(step, members=members),
         inventory=Inventory("c", hosts),
         api=ApiConnection(FakeKube(), login(GOOD, server=NOWHERE), "k", "c"),
         hostnames={name: name for name in HOSTS},
@@ -56,9 +56,9 @@ def build_request(step: Step) -> RunRequest:
 @pytest.mark.parametrize(
     "step",
     [
-        one_step(kind="cpu", params={"workers": 1, "load": "10%"}),
-        one_step(kind="cpu", params={"workers": 1, "load": "10%"}, leader="cp"),
-        one_step(kind="api", nodes=("cp",)),
+        make_step(kind="cpu", params={"workers": 1, "load": "10%"}),
+        make_step(kind="cpu", params={"workers": 1, "load": "10%"}, leader="cp"),
+        make_step(kind="api", nodes=("cp",)),
     ],
     ids=["plain", "led", "api"],
 )
@@ -83,7 +83,7 @@ def test_run_ends_before_load_if_hosts_cannot_be_armed(
 
 def test_report_shows_the_exit_code_of_a_run_that_found_the_lock_held(state, monkeypatch):
     monkeypatch.setenv("STRESSOR_STATE", str(state))
-    request = build_request(one_step(kind="cpu"))
+    request = build_request(make_step(kind="cpu"))
     request.api.kube.acquire_lease(holder="other", run="r0", abort_command="", expires_s=60, deadline_s=1.0)
     with pytest.raises(LockHeld):
         execute_run(request)

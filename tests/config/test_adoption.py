@@ -4,9 +4,9 @@ from pathlib import Path
 
 import pytest
 
-from stressor.config.adoption import Adopted, Chosen, adopt
+from stressor.config.adoption import GroupOverrides, ImportedInventory, import_ansible_inventory
 from stressor.config.ansible import read_groups
-from stressor.config.hostlist import Described
+from stressor.config.hostlist import HostEntry
 from stressor.config.yamlfile import parse_yaml
 from stressor.errors import ConfigError
 from stressor.model import Role
@@ -29,18 +29,18 @@ all:
 """
 
 
-def adopted(text: str, chosen: Chosen | None = None) -> Adopted:
+def import_text(text: str, overrides: GroupOverrides | None = None) -> ImportedInventory:
     groups = read_groups(parse_yaml("t", text))
-    return adopt(Path("/site/hosts.yaml"), groups, chosen or Chosen())
+    return import_ansible_inventory(Path("/site/hosts.yaml"), groups, overrides or GroupOverrides())
 
 
-def by_name(found: Adopted) -> dict[str, Described]:
-    return {host.name: host for host in found.hosts}
+def index_by_name(imported: ImportedInventory) -> dict[str, HostEntry]:
+    return {host.name: host for host in imported.hosts}
 
 
-def test_an_inventory_of_kubespray() -> None:
-    found = adopted(KUBESPRAY)
-    hosts = by_name(found)
+def test_kubespray_inventory_gives_roles_variables_and_jumps() -> None:
+    imported = import_text(KUBESPRAY)
+    hosts = index_by_name(imported)
     assert {name: host.roles for name, host in hosts.items()} == {
         "node1": {CP},
         "node2": {CP, WORKER},
@@ -54,11 +54,11 @@ def test_an_inventory_of_kubespray() -> None:
         "stressor_jumps": [{"address": "10.0.0.9", "user": "ops"}],
     }
     assert hosts["node1"].origin == "/site/hosts.yaml:4"
-    assert (hosts["node3"].address, hosts["node3"].told_address) == (None, "node3.example")
+    assert (hosts["node3"].address, hosts["node3"].raw_address) == (None, "node3.example")
 
 
-def test_how_groups_were_understood_is_said() -> None:
-    assert adopted(KUBESPRAY).notes[:3] == (
+def test_notes_report_the_group_mapping() -> None:
+    assert import_text(KUBESPRAY).notes[:3] == (
         "control plane: group kube_control_plane of /site/hosts.yaml",
         "worker: group kube_node of /site/hosts.yaml",
         "etcd: group etcd of /site/hosts.yaml",
@@ -66,10 +66,10 @@ def test_how_groups_were_understood_is_said() -> None:
 
 
 def test_a_secret_is_named_once_and_never_shown() -> None:
-    found = adopted(KUBESPRAY)
-    (note,) = [one for one in found.notes if "ansible_become_pass" in one]
+    imported = import_text(KUBESPRAY)
+    (note,) = [line for line in imported.notes if "ansible_become_pass" in line]
     assert note.startswith("left out: `ansible_become_pass` of node1, node2, node3 and 1 more: ")
-    assert "sesame" not in repr(found)
+    assert "sesame" not in repr(imported)
 
 
 @pytest.mark.parametrize(
@@ -83,30 +83,30 @@ def test_a_secret_is_named_once_and_never_shown() -> None:
         ("master", "node"),
     ],
 )
-def test_groups_of_the_usual_playbooks(control_plane: str, worker: str) -> None:
+def test_group_names_of_common_playbooks_are_recognised(control_plane: str, worker: str) -> None:
     text = f"{control_plane}: {{hosts: {{10.0.0.1: }}}}\n{worker}: {{hosts: {{10.0.0.2: }}}}\n"
-    hosts = by_name(adopted(text))
+    hosts = index_by_name(import_text(text))
     assert [hosts["10.0.0.1"].roles, hosts["10.0.0.2"].roles] == [{CP}, {WORKER}]
     assert hosts["10.0.0.1"].address == "10.0.0.1"
 
 
 def test_masters_of_openshift_are_in_nodes_and_carry_no_load() -> None:
     text = "masters: {hosts: {10.0.0.1: }}\nnodes: {hosts: {10.0.0.1: , 10.0.0.2: }}\n"
-    hosts = by_name(adopted(text))
+    hosts = index_by_name(import_text(text))
     assert [hosts["10.0.0.1"].roles, hosts["10.0.0.2"].roles] == [{CP}, {WORKER}]
-    both = by_name(adopted(text, Chosen(workers=("nodes",))))
+    both = index_by_name(import_text(text, GroupOverrides(workers=("nodes",))))
     assert both["10.0.0.1"].roles == {CP, WORKER}
 
 
-def test_groups_that_were_named_count_alone() -> None:
+def test_explicit_groups_replace_the_well_known_names() -> None:
     text = "masters: {hosts: {10.0.0.1: }}\ncore: {hosts: {10.0.0.2: }}\nws: {hosts: {10.0.0.3: }}\n"
-    hosts = by_name(adopted(text, Chosen(("core",), ("ws",))))
+    hosts = index_by_name(import_text(text, GroupOverrides(("core",), ("ws",))))
     assert [host.roles for host in hosts.values()] == [frozenset(), {CP}, {WORKER}]
 
 
-def test_a_group_that_is_not_there_is_a_mistake() -> None:
+def test_unknown_explicit_group_is_an_error() -> None:
     with pytest.raises(ConfigError) as error:
-        adopted(KUBESPRAY, Chosen(("kube_control_plan",), ("x",)))
+        import_text(KUBESPRAY, GroupOverrides(("kube_control_plan",), ("x",)))
     assert error.value.problems == (
         "--control-plane-group: /site/hosts.yaml has no group `kube_control_plan` (did you mean `kube_control_plane`?)",
         "--worker-group: /site/hosts.yaml has no group `x`",
@@ -124,9 +124,9 @@ masters:
       ansible_port: x
       stressor_fense: [a]
 """
-    found = adopted(text)
-    assert found.hosts[0].variables == {}
-    named = {one.split("`")[1] for one in found.notes if one.startswith("left out")}
+    imported = import_text(text)
+    assert imported.hosts[0].variables == {}
+    named = {line.split("`")[1] for line in imported.notes if line.startswith("left out")}
     assert named == {
         "ansible_connection",
         "ansible_ssh_extra_args",
@@ -146,7 +146,7 @@ masters:
       stressor_fence: [cut, it]
       stressor_ceph_pools: {data: [vms], parents: [images]}
 """
-    assert adopted(text).hosts[0].variables == {
+    assert import_text(text).hosts[0].variables == {
         "ansible_ssh_common_args": "-o ProxyJump=ops@10.0.0.9",
         "stressor_routes": [
             {
@@ -160,18 +160,18 @@ masters:
     }
 
 
-def test_variables_of_the_cluster_come_along() -> None:
+def test_cluster_variables_are_imported() -> None:
     text = """\
 all: {vars: {stressor_cluster: lab, stressor_kubeconfig: kc, disposable: true}}
 control_plane: {hosts: {10.0.0.1: }}
 """
-    assert adopted(text).cluster == {
+    assert import_text(text).cluster == {
         "stressor_cluster": "lab",
         "stressor_kubeconfig": "/site/kc",
         "disposable": True,
     }
 
 
-def test_mistakes_of_the_inventory_are_told_with_their_lines() -> None:
+def test_structural_errors_are_reported_with_their_lines() -> None:
     with pytest.raises(ConfigError, match=r"^/site/hosts.yaml:1: "):
-        adopted("masters: {hosts: {a: , a: }}\n")
+        import_text("masters: {hosts: {a: , a: }}\n")

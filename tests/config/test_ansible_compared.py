@@ -17,8 +17,8 @@ from typing import Any
 import pytest
 import yaml
 
-from stressor.config.ansible_inventory import ansible_groups, read_inventory
-from stressor.config.inventory import inventory_of, load_inventory
+from stressor.config.ansible_inventory import read_groups_with_ansible, read_inventory
+from stressor.config.inventory import build_inventory, load_inventory
 from stressor.errors import ConfigError
 from stressor.model import Host, Inventory, Role
 from stressor.playbooks import AnsibleInstallation, ProgramOutput, find_ansible
@@ -46,83 +46,83 @@ ROLES = {
 
 
 @dataclass
-class Tree:
+class GeneratedInventory:
     """A generated inventory, with its group_vars and host_vars files by path."""
 
     vars: dict[str, dict[str, object]] = field(default_factory=dict)
     hosts: dict[str, dict[str, dict[str, object]]] = field(default_factory=dict)
     children: dict[str, list[str]] = field(default_factory=dict)
-    beside: dict[str, dict[str, object]] = field(default_factory=dict)
+    vars_files: dict[str, dict[str, object]] = field(default_factory=dict)
 
-    def groups(self) -> list[str]:
+    def list_groups(self) -> list[str]:
         return list(dict.fromkeys((*self.vars, *self.hosts, *self.children)))
 
 
-def some(chance: random.Random, share: float = 0.3) -> dict[str, object]:
-    return {name: chance.choice(values) for name, values in VALUES.items() if chance.random() < share}
+def draw_variables(rng: random.Random, share: float = 0.3) -> dict[str, object]:
+    return {name: rng.choice(values) for name, values in VALUES.items() if rng.random() < share}
 
 
-def generate(chance: random.Random, *, ranges: bool, beside: bool) -> Tree:
-    tree = Tree(vars={"all": {"stressor_cluster": "gen", **some(chance)}})
-    cluster = _cluster_groups(chance, tree)
-    for index in range(chance.randint(2, 5)):
-        _put(chance, tree, chance.choice(cluster), f"10.0.{index}.", ranges=ranges)
-    _put(chance, tree, "control_plane", "10.0.7.", ranges=ranges)
-    _put(chance, tree, "bystanders", "192.0.2.", ranges=ranges)
-    _put(chance, tree, "loose", "10.0.8.", ranges=False)
-    named = {"ansible_host": f"10.0.9.{chance.randint(1, 200)}", **some(chance)}
+def generate_inventory(rng: random.Random, *, ranges: bool, vars_files: bool) -> GeneratedInventory:
+    tree = GeneratedInventory(vars={"all": {"stressor_cluster": "gen", **draw_variables(rng)}})
+    cluster = _add_cluster_groups(rng, tree)
+    for index in range(rng.randint(2, 5)):
+        _add_host(rng, tree, rng.choice(cluster), f"10.0.{index}.", ranges=ranges)
+    _add_host(rng, tree, "control_plane", "10.0.7.", ranges=ranges)
+    _add_host(rng, tree, "bystanders", "192.0.2.", ranges=ranges)
+    _add_host(rng, tree, "loose", "10.0.8.", ranges=False)
+    named = {"ansible_host": f"10.0.9.{rng.randint(1, 200)}", **draw_variables(rng)}
     tree.hosts.setdefault("workers", {})["named-1"] = named
-    _mention_again(chance, tree, cluster)
-    if beside:
-        _beside(chance, tree)
+    _mention_again(rng, tree, cluster)
+    if vars_files:
+        _add_vars_files(rng, tree)
     return tree
 
 
-def _cluster_groups(chance: random.Random, tree: Tree) -> list[str]:
+def _add_cluster_groups(rng: random.Random, tree: GeneratedInventory) -> list[str]:
     """The role groups and some below and above them, each with variables or without."""
-    racks = [f"rack{index}" for index in range(chance.randint(1, 4))]
+    racks = [f"rack{index}" for index in range(rng.randint(1, 4))]
     below = ["control_plane", "workers"]
     for rack in racks:
-        for parent in chance.sample(below, chance.randint(1, 2)):
+        for parent in rng.sample(below, rng.randint(1, 2)):
             tree.children.setdefault(parent, []).append(rack)
-        if chance.random() < 0.5:
+        if rng.random() < 0.5:
             below.append(rack)
-    if chance.random() < 0.7:
+    if rng.random() < 0.7:
         tree.children["kubernetes"] = ["control_plane", "workers"]
     for group in (*tree.children, *racks, "bystanders"):
-        if chance.random() < 0.7:
-            tree.vars[group] = some(chance)
+        if rng.random() < 0.7:
+            tree.vars[group] = draw_variables(rng)
     return ["control_plane", "workers", *racks]
 
 
-def _put(chance: random.Random, tree: Tree, group: str, prefix: str, *, ranges: bool) -> None:
-    first = chance.randint(1, 9)
-    name = f"{prefix}[{first}:{first + chance.randint(0, 3)}]" if ranges else f"{prefix}{first}"
-    tree.hosts.setdefault(group, {})[name] = some(chance, 0.2)
+def _add_host(rng: random.Random, tree: GeneratedInventory, group: str, prefix: str, *, ranges: bool) -> None:
+    first = rng.randint(1, 9)
+    name = f"{prefix}[{first}:{first + rng.randint(0, 3)}]" if ranges else f"{prefix}{first}"
+    tree.hosts.setdefault(group, {})[name] = draw_variables(rng, 0.2)
 
 
-def _mention_again(chance: random.Random, tree: Tree, cluster: list[str]) -> None:
+def _mention_again(rng: random.Random, tree: GeneratedInventory, cluster: list[str]) -> None:
     """Add a host to a second group with more variables. The later definition wins."""
     mine = sorted({name for group in cluster for name in tree.hosts.get(group, {})} - {"named-1"})
-    name = chance.choice(mine)
-    tree.hosts.setdefault(chance.choice(cluster), {}).setdefault(name, some(chance, 0.2))
+    name = rng.choice(mine)
+    tree.hosts.setdefault(rng.choice(cluster), {}).setdefault(name, draw_variables(rng, 0.2))
 
 
-def _beside(chance: random.Random, tree: Tree) -> None:
-    for group in tree.groups():
-        if chance.random() < 0.5:
-            form = chance.choice(("{}.yml", "{}", "{}/a.yaml", "{}.json"))
-            tree.beside["group_vars/" + form.format(group)] = some(chance)
-    tree.beside["host_vars/named-1.yml"] = some(chance)
-    tree.beside["host_vars/10.0.0.1.yml"] = some(chance)
-    if chance.random() < 0.5:
-        chance_group = chance.choice([group for group in tree.vars if group != "all"])
-        tree.vars[chance_group]["ansible_group_priority"] = 10
+def _add_vars_files(rng: random.Random, tree: GeneratedInventory) -> None:
+    for group in tree.list_groups():
+        if rng.random() < 0.5:
+            form = rng.choice(("{}.yml", "{}", "{}/a.yaml", "{}.json"))
+            tree.vars_files["group_vars/" + form.format(group)] = draw_variables(rng)
+    tree.vars_files["host_vars/named-1.yml"] = draw_variables(rng)
+    tree.vars_files["host_vars/10.0.0.1.yml"] = draw_variables(rng)
+    if rng.random() < 0.5:
+        priority_group = rng.choice([group for group in tree.vars if group != "all"])
+        tree.vars[priority_group]["ansible_group_priority"] = 10
 
 
-def as_yaml(tree: Tree) -> str:
+def render_yaml(tree: GeneratedInventory) -> str:
     data: dict[str, Any] = {}
-    for group in tree.groups():
+    for group in tree.list_groups():
         parts = {
             "vars": tree.vars.get(group),
             "hosts": tree.hosts.get(group),
@@ -132,14 +132,14 @@ def as_yaml(tree: Tree) -> str:
     return yaml.safe_dump(data, sort_keys=False)
 
 
-def as_ini(tree: Tree) -> str:
+def render_ini(tree: GeneratedInventory) -> str:
     lines: list[str] = []
     # Ansible refuses sections about a group that no section of hosts made.
     below = (child for children in tree.children.values() for child in children)
-    for group in dict.fromkeys((*tree.groups(), *below)):
+    for group in dict.fromkeys((*tree.list_groups(), *below)):
         lines.append(f"[{group}]")
-        for host, own in tree.hosts.get(group, {}).items():
-            lines.append(" ".join((host, *(f"{k}={_quoted(v)}" for k, v in own.items()))))
+        for host, host_vars in tree.hosts.get(group, {}).items():
+            lines.append(" ".join((host, *(f"{k}={_quote_value(v)}" for k, v in host_vars.items()))))
         if group in tree.vars:
             lines.append(f"[{group}:vars]")
             lines += (f"{name}={value}" for name, value in tree.vars[group].items())
@@ -148,64 +148,64 @@ def as_ini(tree: Tree) -> str:
     return "\n".join(lines) + "\n"
 
 
-def _quoted(value: object) -> str:
+def _quote_value(value: object) -> str:
     return f"'{value}'" if " " in str(value) else str(value)
 
 
-def write(folder: Path, form: str, seed: int) -> Path:
-    chance = random.Random(f"{form} {seed}")
-    tree = generate(chance, ranges=form != "plain", beside=form != "plain")
+def write_inventory(folder: Path, form: str, seed: int) -> Path:
+    rng = random.Random(f"{form} {seed}")
+    tree = generate_inventory(rng, ranges=form != "plain", vars_files=form != "plain")
     path = folder / ("site.ini" if form == "ini" else "site.yaml")
-    path.write_text(as_ini(tree) if form == "ini" else as_yaml(tree))
-    for name, variables in tree.beside.items():
+    path.write_text(render_ini(tree) if form == "ini" else render_yaml(tree))
+    for name, variables in tree.vars_files.items():
         file = folder / name
         file.parent.mkdir(parents=True, exist_ok=True)
         file.write_text(json.dumps(variables))
     return path
 
 
-def installed() -> AnsibleInstallation:
-    found = find_ansible(sys.executable, os.environ.get("PATH"))
-    assert found is not None, "ansible-core is part of the set-up: pip install 'stressor[ansible]'"
-    return found
+def require_ansible() -> AnsibleInstallation:
+    ansible = find_ansible(sys.executable, os.environ.get("PATH"))
+    assert ansible is not None, "ansible-core is part of the set-up: pip install 'stressor[ansible]'"
+    return ansible
 
 
-def ansible_inventory(path: Path) -> dict[str, Any]:
-    argv = (str(installed().folder / "ansible-inventory"), "-i", str(path), "--list")
-    done = subprocess.run(argv, stdin=subprocess.DEVNULL, capture_output=True, timeout=50)
-    assert done.returncode == 0, done.stderr
-    answer: dict[str, Any] = json.loads(done.stdout)
+def run_ansible_inventory(path: Path) -> dict[str, Any]:
+    argv = (str(require_ansible().folder / "ansible-inventory"), "-i", str(path), "--list")
+    result = subprocess.run(argv, stdin=subprocess.DEVNULL, capture_output=True, timeout=50)
+    assert result.returncode == 0, result.stderr
+    answer: dict[str, Any] = json.loads(result.stdout)
     return answer
 
 
-def members(answer: Mapping[str, Any], group: str) -> set[str]:
+def list_members(answer: Mapping[str, Any], group: str) -> set[str]:
     body = answer.get(group, {})
-    below = (members(answer, child) for child in body.get("children", ()))
+    below = (list_members(answer, child) for child in body.get("children", ()))
     return set(body.get("hosts", ())).union(*below)
 
 
-def expected(answer: Mapping[str, Any], folder: Path) -> dict[str, dict[str, object]]:
+def summarize_listing(answer: Mapping[str, Any], folder: Path) -> dict[str, dict[str, object]]:
     hostvars = answer["_meta"]["hostvars"]
-    found = {}
-    for name in members(answer, "all") | set(hostvars):
-        own = hostvars.get(name, {})
-        key = own.get("ansible_ssh_private_key_file")
-        found[name] = {
-            "address": own.get("ansible_host", name),
-            "port": int(own.get("ansible_port", 22)),
-            "user": own.get("ansible_user", "root"),
+    summary = {}
+    for name in list_members(answer, "all") | set(hostvars):
+        host_vars = hostvars.get(name, {})
+        key = host_vars.get("ansible_ssh_private_key_file")
+        summary[name] = {
+            "address": host_vars.get("ansible_host", name),
+            "port": int(host_vars.get("ansible_port", 22)),
+            "user": host_vars.get("ansible_user", "root"),
             "key": key and os.path.normpath(folder / os.path.expanduser(key)),
-            "become": str(own.get("ansible_become", False)) == "True",
-            "etcd_data_dir": own.get("etcd_data_dir"),
-            "scratch_dir": own.get("scratch_dir"),
-            "metrics": own.get("etcd_metrics_url"),
-            "transport": own.get("stressor_transport", "paramiko"),
-            "roles": {role for group, role in ROLES.items() if name in members(answer, group)},
+            "become": str(host_vars.get("ansible_become", False)) == "True",
+            "etcd_data_dir": host_vars.get("etcd_data_dir"),
+            "scratch_dir": host_vars.get("scratch_dir"),
+            "metrics": host_vars.get("etcd_metrics_url"),
+            "transport": host_vars.get("stressor_transport", "paramiko"),
+            "roles": {role for group, role in ROLES.items() if name in list_members(answer, group)},
         }
-    return found
+    return summary
 
 
-def used(host: Host) -> dict[str, object]:
+def summarize_host(host: Host) -> dict[str, object]:
     (route,) = host.routes
     return {
         "address": route.address,
@@ -221,32 +221,32 @@ def used(host: Host) -> dict[str, object]:
     }
 
 
-def by_name(inventory: Inventory) -> dict[str, dict[str, object]]:
-    return {host.name: used(host) for host in inventory.hosts}
+def summarize_inventory(inventory: Inventory) -> dict[str, dict[str, object]]:
+    return {host.name: summarize_host(host) for host in inventory.hosts}
 
 
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize("form", FORMS)
-def test_what_is_used_is_what_ansible_inventory_answers(tmp_path: Path, form: str, seed: int) -> None:
-    path = write(tmp_path, form, seed)
-    ask = installed().run_program
+def test_loaded_inventory_matches_ansible_inventory(tmp_path: Path, form: str, seed: int) -> None:
+    path = write_inventory(tmp_path, form, seed)
+    ask = require_ansible().run_program
     inventory = read_inventory(path, ask, tmp_path)
-    answer = ansible_inventory(path)
-    assert by_name(inventory) == expected(answer, tmp_path), path.read_text()
+    answer = run_ansible_inventory(path)
+    assert summarize_inventory(inventory) == summarize_listing(answer, tmp_path), path.read_text()
     if form == "plain":
         assert inventory == load_inventory(path)
-        again = ProgramOutput(0, json.dumps(answer).encode(), b"")
-        told = inventory_of(path, ansible_groups(path, lambda *_: again))
-        assert sorted(told.hosts, key=str) == sorted(inventory.hosts, key=str)
+        recorded = ProgramOutput(0, json.dumps(answer).encode(), b"")
+        via_ansible = build_inventory(path, read_groups_with_ansible(path, lambda *_: recorded))
+        assert sorted(via_ansible.hosts, key=str) == sorted(inventory.hosts, key=str)
 
 
-def test_the_generated_files_hold_what_they_are_for(tmp_path: Path) -> None:
+def test_generated_inventories_cover_the_intended_features(tmp_path: Path) -> None:
     texts = {}
     for form in FORMS:
         for seed in SEEDS:
             folder = tmp_path / f"{form}{seed}"
             folder.mkdir()
-            texts[form, seed] = write(folder, form, seed).read_text()
+            texts[form, seed] = write_inventory(folder, form, seed).read_text()
     assert len(set(texts.values())) >= 30
     ranges = [form for (form, _), text in texts.items() if ":" in text and ".[" in text]
     assert {form: ranges.count(form) for form in FORMS} == {"ini": 12, "yaml": 12, "plain": 0}
@@ -267,12 +267,12 @@ ansible_port={{ 2200 + 22 }}
 """
 
 
-def _secrets(folder: Path) -> Path:
+def _write_vault_inventory(folder: Path) -> Path:
     """Write an inventory with templates and a vault value, and the vault's password file."""
     (folder / "password").write_text("a word\n")
-    program = str(installed().folder / "ansible-vault")
+    program = str(require_ansible().folder / "ansible-vault")
     argv = (program, "encrypt_string", "--vault-password-file", "password", "--name")
-    done = subprocess.run(
+    result = subprocess.run(
         (*argv, "ansible_host", "10.3.0.9"),
         cwd=folder,
         stdin=subprocess.DEVNULL,
@@ -281,7 +281,7 @@ def _secrets(folder: Path) -> Path:
         check=True,
     )
     (folder / "host_vars").mkdir()
-    (folder / "host_vars" / "w1.yml").write_bytes(done.stdout)
+    (folder / "host_vars" / "w1.yml").write_bytes(result.stdout)
     path = folder / "site.ini"
     path.write_text(SECRETS)
     return path
@@ -292,19 +292,19 @@ def with_setting(folder: Path, setting: str) -> AnsibleInstallation:
     folder.mkdir()
     for name in ("ansible", "ansible-inventory"):
         program = folder / name
-        program.write_text(f'#!/bin/sh\n{setting} exec {installed().folder / name} "$@"\n')
+        program.write_text(f'#!/bin/sh\n{setting} exec {require_ansible().folder / name} "$@"\n')
         program.chmod(0o755)
     return AnsibleInstallation(folder)
 
 
-def test_templates_and_vault_values_are_resolved_by_the_operators_own_settings(
+def test_templates_and_vault_values_use_the_operators_settings(
     tmp_path: Path,
 ) -> None:
-    path = _secrets(tmp_path)
-    with pytest.raises(ConfigError) as told:
-        read_inventory(path, installed().run_program, tmp_path)
-    assert all(" host `w1`: Ansible cannot resolve " in one for one in told.value.problems)
-    assert "`ansible_host`" in told.value.problems[0]
+    path = _write_vault_inventory(tmp_path)
+    with pytest.raises(ConfigError) as error:
+        read_inventory(path, require_ansible().run_program, tmp_path)
+    assert all(" host `w1`: Ansible cannot resolve " in message for message in error.value.problems)
+    assert "`ansible_host`" in error.value.problems[0]
     setting = f"ANSIBLE_VAULT_PASSWORD_FILE='{tmp_path / 'password'}'"
     operators = with_setting(tmp_path / "programs", setting)
     inventory = read_inventory(path, operators.run_program, tmp_path)
@@ -317,8 +317,8 @@ def test_templates_and_vault_values_are_resolved_by_the_operators_own_settings(
     assert {host.routes[0].port for host in inventory.hosts} == {2222}
 
 
-def test_a_wish_for_a_password_prompt_is_an_error_and_not_a_wait(tmp_path: Path) -> None:
-    path = _secrets(tmp_path)
+def test_vault_password_prompt_fails_instead_of_blocking(tmp_path: Path) -> None:
+    path = _write_vault_inventory(tmp_path)
     operators = with_setting(tmp_path / "programs", "ANSIBLE_ASK_VAULT_PASS=True")
     with pytest.raises(ConfigError, match=r"ansible-inventory failed: .*prompt"):
         read_inventory(path, operators.run_program, tmp_path)
@@ -336,4 +336,4 @@ def test_a_wish_for_a_password_prompt_is_an_error_and_not_a_wait(tmp_path: Path)
 def test_what_ansible_would_skip_is_an_error(tmp_path: Path, name: str, text: str) -> None:
     (tmp_path / name).write_text(text)
     with pytest.raises(ConfigError, match=r"Ansible warns|ansible-inventory failed"):
-        read_inventory(tmp_path / name, installed().run_program, tmp_path)
+        read_inventory(tmp_path / name, require_ansible().run_program, tmp_path)

@@ -7,13 +7,13 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from stressor.config.distros import distro_of
-from stressor.config.draft import Draft, inventory_text, read_back, settings_text
+from stressor.config.distros import detect_distro_from_versions
+from stressor.config.draft import InventoryDraft, render_inventory, render_settings, validate_draft
 from stressor.config.draft_hosts import DraftHost
-from stressor.config.draft_values import cluster_name, readable
-from stressor.config.draft_yaml import comment, scalar
-from stressor.config.hostlist import name_flaw
-from stressor.config.layers import KEY_NAMES, ConfigFile, Layer, read_file
+from stressor.config.draft_values import derive_cluster_name, parse_as_variables
+from stressor.config.draft_yaml import format_yaml_value, render_comment
+from stressor.config.hostlist import validate_host_name
+from stressor.config.layers import KEY_NAMES, ConfigFile, ConfigLayer, read_config_file
 from stressor.config.values import INLINE_COMMENT
 from stressor.config.yamlfile import parse_yaml
 from stressor.core.member import Distro
@@ -31,26 +31,26 @@ HOSTILE = (
 )  # fmt: skip
 
 
-def cp(name: str = "cp1", address: str = "192.0.2.1", /, **more: object) -> DraftHost:
-    return DraftHost(name, address, CP, etcd=True, apiserver=True, variables=more)
+def make_control_plane_host(name: str = "cp1", address: str = "192.0.2.1", /, **variables: object) -> DraftHost:
+    return DraftHost(name, address, CP, etcd=True, apiserver=True, variables=variables)
 
 
-def draft(*hosts: DraftHost, **more: object) -> Draft:
-    return replace(Draft("c", hosts or (cp(),)), **more)  # type: ignore[arg-type]
+def make_draft(*hosts: DraftHost, **changes: object) -> InventoryDraft:
+    return replace(InventoryDraft("c", hosts or (make_control_plane_host(),)), **changes)  # type: ignore[arg-type]
 
 
-def read(one: Draft) -> Inventory:
-    return read_back(one, inventory_text(one), Path("/d"))
+def load_draft(sample: InventoryDraft) -> Inventory:
+    return validate_draft(sample, render_inventory(sample), Path("/d"))
 
 
-def told(one: Draft) -> str:
+def flatten_inventory(sample: InventoryDraft) -> str:
     """Render the inventory on one line, without comment markers."""
-    return " ".join(inventory_text(one).replace("#", " ").split())
+    return " ".join(render_inventory(sample).replace("#", " ").split())
 
 
-def test_a_draft_is_the_inventory_that_was_meant() -> None:
-    one = draft(
-        cp(ansible_user="ops", ansible_port=2222, ansible_become=True),
+def test_rendered_draft_loads_back_with_the_same_values() -> None:
+    sample = make_draft(
+        make_control_plane_host(ansible_user="ops", ansible_port=2222, ansible_become=True),
         DraftHost("w1", "192.0.2.2", WORKER),
         DraftHost("both", "2001:db8::1", BOTH, apiserver=True),
         DraftHost("m", "198.51.100.1", frozenset({Role.BYSTANDER})),
@@ -59,7 +59,7 @@ def test_a_draft_is_the_inventory_that_was_meant() -> None:
         context="ctx",
         uid=UID,
     )
-    inventory = read(one)
+    inventory = load_draft(sample)
     assert [(host.name, host.roles) for host in inventory.hosts] == [
         ("cp1", CP),
         ("both", BOTH),
@@ -87,79 +87,83 @@ def test_a_draft_is_the_inventory_that_was_meant() -> None:
         (Distro.K3S, "/var/lib/rancher/k3s/server/db/etcd"),
     ],
 )
-def test_a_distribution_is_a_guess_that_says_so(distro: Distro, folder: str) -> None:
-    one = draft(distro=distro, distro_reason="kubelet v1")
-    host = read(one).get_host("cp1")
+def test_distro_defaults_are_marked_as_guesses(distro: Distro, folder: str) -> None:
+    sample = make_draft(distro=distro, distro_reason="kubelet v1")
+    host = load_draft(sample).get_host("cp1")
     assert (host.etcd_data_dir, host.etcd_metrics_url) == (folder, "http://127.0.0.1:2381/metrics")
-    said = f"Guessed from the etcd defaults of {distro} (kubelet v1), as seen from the host."
-    assert f"{said} Preflight verifies them." in told(one)
+    expected = f"Guessed from the etcd defaults of {distro} (kubelet v1), as seen from the host."
+    assert f"{expected} Preflight verifies them." in flatten_inventory(sample)
 
 
-def test_i4_an_unknown_distribution_is_no_kubeadm() -> None:
-    one = draft(distro_reason="no node was seen")
-    host = read(one).get_host("cp1")
+def test_i4_unknown_distro_gets_no_kubeadm_defaults() -> None:
+    sample = make_draft(distro_reason="no node was seen")
+    host = load_draft(sample).get_host("cp1")
     assert (host.etcd_data_dir, host.etcd_metrics_url) == (None, None)
-    assert "etcd location unknown: no node was seen." in inventory_text(one)
+    assert "etcd location unknown: no node was seen." in render_inventory(sample)
 
 
-def test_where_not_every_host_has_an_etcd_the_guess_stands_with_those_that_have() -> None:
-    one = draft(cp(), replace(cp("cp2", "192.0.2.2"), etcd=False), distro=Distro.K3S)
-    found = read(one)
-    assert found.get_host("cp1").etcd_data_dir == "/var/lib/rancher/k3s/server/db/etcd"
-    assert found.get_host("cp2").etcd_data_dir is None
+def test_etcd_guess_applies_only_to_hosts_with_etcd() -> None:
+    sample = make_draft(
+        make_control_plane_host(), replace(make_control_plane_host("cp2", "192.0.2.2"), etcd=False), distro=Distro.K3S
+    )
+    inventory = load_draft(sample)
+    assert inventory.get_host("cp1").etcd_data_dir == "/var/lib/rancher/k3s/server/db/etcd"
+    assert inventory.get_host("cp2").etcd_data_dir is None
 
 
-def test_a_source_that_knows_where_its_etcd_is_is_not_guessed_over() -> None:
-    own = {"etcd_data_dir": "/data", "etcd_metrics_url": "http://127.0.0.1:9/metrics"}
-    one = draft(cp(**own), distro=Distro.KUBEADM)
-    host = read(one).get_host("cp1")
-    assert (host.etcd_data_dir, host.etcd_metrics_url) == tuple(own.values())
-    assert "Guessed" not in inventory_text(one)
+def test_explicit_etcd_variables_are_not_replaced_by_guesses() -> None:
+    variables = {"etcd_data_dir": "/data", "etcd_metrics_url": "http://127.0.0.1:9/metrics"}
+    sample = make_draft(make_control_plane_host(**variables), distro=Distro.KUBEADM)
+    host = load_draft(sample).get_host("cp1")
+    assert (host.etcd_data_dir, host.etcd_metrics_url) == tuple(variables.values())
+    assert "Guessed" not in render_inventory(sample)
 
 
-def test_nobodys_answer_about_bystanders_is_invented() -> None:
-    text = inventory_text(draft())
+def test_bystander_question_stays_open_until_answered() -> None:
+    text = render_inventory(make_draft())
     assert "# QUESTION" in text
     assert "    # example: stressor_bystanders_none:" in text
-    assert read(draft()).bystanders_none_reason is None
-    answered = draft(cluster_variables={"stressor_bystanders_none": "its own: disks"})
-    assert read(answered).bystanders_none_reason == "its own: disks"
-    assert "QUESTION" not in inventory_text(answered)
+    assert load_draft(make_draft()).bystanders_none_reason is None
+    answered = make_draft(cluster_variables={"stressor_bystanders_none": "its own: disks"})
+    assert load_draft(answered).bystanders_none_reason == "its own: disks"
+    assert "QUESTION" not in render_inventory(answered)
 
 
-def test_who_may_recover_unattended_is_not_forgotten() -> None:
-    assert not read(draft()).recover_unattended
-    assert read(draft(cluster_variables={"stressor_recover_unattended": True})).recover_unattended
+def test_recover_unattended_is_carried_over() -> None:
+    assert not load_draft(make_draft()).recover_unattended
+    assert load_draft(make_draft(cluster_variables={"stressor_recover_unattended": True})).recover_unattended
 
 
 def test_an_external_etcd_host_does_not_answer_the_bystander_question() -> None:
     outside = DraftHost("etcd1", "192.0.2.9", frozenset({Role.ETCD}), etcd=True)
-    one = draft(replace(cp(), etcd=False), outside, distro=Distro.KUBEADM)
-    assert one.bystanders_asked
-    assert read(one).get_host("etcd1").etcd_data_dir == "/var/lib/etcd"
-    assert read(one).get_host("cp1").etcd_data_dir is None
+    sample = make_draft(replace(make_control_plane_host(), etcd=False), outside, distro=Distro.KUBEADM)
+    assert sample.needs_bystander_answer
+    assert load_draft(sample).get_host("etcd1").etcd_data_dir == "/var/lib/etcd"
+    assert load_draft(sample).get_host("cp1").etcd_data_dir is None
 
 
 def test_i4_a_cluster_that_is_not_pinned_says_why_and_what_to_type() -> None:
-    one = draft(uid_problem="the API gave no answer (time-out)")
-    text = inventory_text(one)
-    assert read(one).cluster_uid is None
+    sample = make_draft(uid_problem="the API gave no answer (time-out)")
+    text = render_inventory(sample)
+    assert load_draft(sample).cluster_uid is None
     assert "    # The cluster is not pinned: the API gave no answer (time-out).\n" in text
     assert "    # kubectl get ns kube-system -o jsonpath={.metadata.uid}\n" in text
 
 
-def test_what_all_hosts_have_alike_stands_once() -> None:
+def test_variables_common_to_all_hosts_are_written_once() -> None:
     login = {"ansible_user": "ops", "ansible_port": 2222}
-    one = draft(cp(**login), cp("cp2", "192.0.2.2", **login))
-    assert inventory_text(one).count("ansible_user: ops\n") == 1
-    assert {host.routes[0].user for host in read(one).hosts} == {"ops"}
-    apart = draft(cp(**login), cp("cp2", "192.0.2.2"), login={"ansible_user": "root"})
-    assert [host.routes[0].user for host in read(apart).hosts] == ["ops", "root"]
-    assert [host.routes[0].port for host in read(apart).hosts] == [2222, 22]
+    sample = make_draft(make_control_plane_host(**login), make_control_plane_host("cp2", "192.0.2.2", **login))
+    assert render_inventory(sample).count("ansible_user: ops\n") == 1
+    assert {host.routes[0].user for host in load_draft(sample).hosts} == {"ops"}
+    apart = make_draft(
+        make_control_plane_host(**login), make_control_plane_host("cp2", "192.0.2.2"), login={"ansible_user": "root"}
+    )
+    assert [host.routes[0].user for host in load_draft(apart).hosts] == ["ops", "root"]
+    assert [host.routes[0].port for host in load_draft(apart).hosts] == [2222, 22]
 
 
-def test_examples_mean_nothing_and_are_marked() -> None:
-    for text in (inventory_text(draft()), settings_text(draft())):
+def test_examples_are_comments_that_hold_valid_yaml() -> None:
+    for text in (render_inventory(make_draft()), render_settings(make_draft())):
         parse_yaml("t", text)
         samples = [line for line in text.splitlines() if "# example: " in line]
         assert samples
@@ -169,12 +173,12 @@ def test_examples_mean_nothing_and_are_marked() -> None:
 
 
 @pytest.mark.parametrize("name", ["stressor_routes", "stressor_jumps", "stressor_fence", "stressor_hypervisor"])
-def test_what_only_the_operator_knows_is_an_example_that_the_reader_takes(name: str) -> None:
-    text = inventory_text(draft())
-    (line,) = [one for one in text.splitlines() if one.startswith(f"# example: {name}:")]
+def test_host_variable_example_loads_when_uncommented(name: str) -> None:
+    text = render_inventory(make_draft())
+    (line,) = [candidate for candidate in text.splitlines() if candidate.startswith(f"# example: {name}:")]
     written = line.removeprefix("# example: ")
     filled = text.replace("      ansible_host:", f"      {written}\n      ansible_host:")
-    host = read_back(draft(), filled, Path("/d")).get_host("cp1")
+    host = validate_draft(make_draft(), filled, Path("/d")).get_host("cp1")
     assert (len(host.routes) > 1, host.routes[0].jumps, host.fence, host.hypervisor) != (
         False,
         (),
@@ -185,42 +189,42 @@ def test_what_only_the_operator_knows_is_an_example_that_the_reader_takes(name: 
 
 def test_the_settings_name_the_inventory_and_nothing_else(tmp_path: Path) -> None:
     path = tmp_path / "stressor.yaml"
-    path.write_text(settings_text(draft()))
-    file = ConfigFile(Layer.PROJECT, path, exists=True)
-    (setting,) = read_file(file, {}).items()
+    path.write_text(render_settings(make_draft()))
+    file = ConfigFile(ConfigLayer.PROJECT, path, exists=True)
+    (setting,) = read_config_file(file, {}).items()
     assert (setting[0], setting[1].value) == ("inventory", str(tmp_path / "inventory.yaml"))
 
 
-def test_every_setting_is_an_example_that_its_reader_takes(tmp_path: Path) -> None:
+def test_every_setting_has_an_example_that_loads(tmp_path: Path) -> None:
     path = tmp_path / "stressor.yaml"
-    path.write_text(settings_text(draft(distro=Distro.RKE2)).replace("# example: ", ""))
-    given = read_file(ConfigFile(Layer.PROJECT, path, exists=True), {})
+    path.write_text(render_settings(make_draft(distro=Distro.RKE2)).replace("# example: ", ""))
+    given = read_config_file(ConfigFile(ConfigLayer.PROJECT, path, exists=True), {})
     assert sorted(given) == sorted(KEY_NAMES)
     assert given["election_timeout"].value == 5.0
-    assert "# example: election_timeout: 1s\n" in settings_text(draft())
+    assert "# example: election_timeout: 1s\n" in render_settings(make_draft())
 
 
 @pytest.mark.parametrize("word", HOSTILE)
-def test_every_word_is_text(word: str) -> None:
-    assert parse_yaml("t", f"{scalar(word)}: [{scalar(word)}]").data == {word: [word]}
+def test_yaml_lookalike_strings_stay_strings(word: str) -> None:
+    assert parse_yaml("t", f"{format_yaml_value(word)}: [{format_yaml_value(word)}]").data == {word: [word]}
 
 
 @given(st.text(), st.text())
-def test_any_text_stays_what_it_is(key: str, value: str) -> None:
-    written = f"{scalar(f'k{key}')}: {{v: [{scalar(value)}, 1, true]}}"
+def test_any_text_round_trips_through_yaml(key: str, value: str) -> None:
+    written = f"{format_yaml_value(f'k{key}')}: {{v: [{format_yaml_value(value)}, 1, true]}}"
     assert parse_yaml("t", written).data == {f"k{key}": {"v": [value, 1, True]}}
 
 
 @given(st.text())
 def test_a_comment_never_becomes_a_line(text: str) -> None:
-    lines = "\n".join(comment(text, 2))
+    lines = "\n".join(render_comment(text, 2))
     assert parse_yaml("t", f"a: 1\n{lines}\nb: 2\n").data == {"a": 1, "b": 2}
 
 
 names = st.one_of(st.sampled_from(HOSTILE), st.text(min_size=1, max_size=30)).filter(
-    lambda name: name_flaw(name) is None
+    lambda name: validate_host_name(name) is None
 )
-words = st.one_of(st.sampled_from(HOSTILE), st.text(min_size=1)).filter(
+texts = st.one_of(st.sampled_from(HOSTILE), st.text(min_size=1)).filter(
     lambda word: word.strip() == word and not any(sign in word for sign in ("{{", "{%", "{#"))
 )
 
@@ -228,18 +232,18 @@ words = st.one_of(st.sampled_from(HOSTILE), st.text(min_size=1)).filter(
 @settings(deadline=None)
 @given(
     hosts=st.lists(names, min_size=1, max_size=4, unique=True),
-    user=words.filter(lambda word: word.isprintable() and not INLINE_COMMENT.search(word)),
-    context=words,
-    fence=st.lists(words, min_size=1),
+    user=texts.filter(lambda word: word.isprintable() and not INLINE_COMMENT.search(word)),
+    context=texts,
+    fence=st.lists(texts, min_size=1),
     notes=st.lists(st.text(), max_size=2),
 )
-def test_any_host_list_is_read_as_it_was_meant(
+def test_any_host_list_round_trips(
     hosts: list[str], user: str, context: str, fence: list[str], notes: list[str]
 ) -> None:
-    one = draft(
+    sample = make_draft(
         *(
             replace(
-                cp(name, f"192.0.2.{number}", ansible_user=user, stressor_fence=fence),
+                make_control_plane_host(name, f"192.0.2.{number}", ansible_user=user, stressor_fence=fence),
                 roles=BOTH if number % 2 else WORKER,
                 notes=tuple(notes),
             )
@@ -252,17 +256,17 @@ def test_any_host_list_is_read_as_it_was_meant(
         distro=Distro.KUBEADM,
         unlisted=(DraftHost("".join(notes), "", CP),),
     )
-    inventory = read(one)
+    inventory = load_draft(sample)
     assert inventory.context == context
-    found = {host.name: (host.routes[0].address, host.routes[0].user) for host in inventory.hosts}
-    assert found == {name: (f"192.0.2.{n}", user) for n, name in enumerate(hosts, start=1)}
+    logins = {host.name: (host.routes[0].address, host.routes[0].user) for host in inventory.hosts}
+    assert logins == {name: (f"192.0.2.{n}", user) for n, name in enumerate(hosts, start=1)}
     assert {host.fence for host in inventory.hosts} == {tuple(fence)}
 
 
-def test_a_draft_that_would_be_refused_is_never_text() -> None:
-    twice = draft(cp(), cp("cp2"))
+def test_draft_with_duplicate_addresses_fails_validation() -> None:
+    twice = make_draft(make_control_plane_host(), make_control_plane_host("cp2"))
     with pytest.raises(ConfigError, match=r"\(draft, not written\):\d+: hosts `cp1` and"):
-        read(twice)
+        load_draft(twice)
 
 
 @pytest.mark.parametrize(
@@ -279,7 +283,7 @@ def test_a_draft_that_would_be_refused_is_never_text() -> None:
     ],
 )
 def test_distro_is_detected_from_kubelet_versions(versions: list[str], expected: Distro | None) -> None:
-    assert distro_of(versions) is expected
+    assert detect_distro_from_versions(versions) is expected
 
 
 @pytest.mark.parametrize(
@@ -294,20 +298,20 @@ def test_distro_is_detected_from_kubelet_versions(versions: list[str], expected:
     ],
 )
 def test_cluster_name_is_sanitised_for_use_as_a_file_name(kubeconfig_name: str, name: str) -> None:
-    derived, _ = cluster_name(kubeconfig_name, UID)
+    derived, _ = derive_cluster_name(kubeconfig_name, UID)
     assert derived == name
-    assert readable((("x", "stressor_cluster", derived),)) == {"stressor_cluster": name}
+    assert parse_as_variables((("x", "stressor_cluster", derived),)) == {"stressor_cluster": name}
 
 
 @pytest.mark.parametrize("kubeconfig_name", ["default", "___", None])
 def test_unusable_cluster_name_requires_the_cluster_option(kubeconfig_name: str | None) -> None:
     with pytest.raises(ConfigError, match="--cluster NAME"):
-        cluster_name(kubeconfig_name, None)
+        derive_cluster_name(kubeconfig_name, None)
 
 
-def test_what_was_typed_is_refused_by_its_option() -> None:
+def test_invalid_option_value_is_reported_with_its_option() -> None:
     with pytest.raises(ConfigError) as error:
-        readable((("--user", "ansible_user", "{{ u }}"), ("--key", "ansible_port", "x")))
-    assert [one.split(":")[0] for one in error.value.problems] == ["--user", "--key"]
+        parse_as_variables((("--user", "ansible_user", "{{ u }}"), ("--key", "ansible_port", "x")))
+    assert [message.split(":")[0] for message in error.value.problems] == ["--user", "--key"]
     with pytest.raises(ConfigError, match="begins or ends with a space"):
-        readable((("context", "stressor_context", " c"),))
+        parse_as_variables((("context", "stressor_context", " c"),))

@@ -6,13 +6,18 @@ from pathlib import Path
 import pytest
 
 from stressor.config.ansible_inventory import read_inventory
-from stressor.config.draft import Draft, inventory_text
+from stressor.config.draft import InventoryDraft, render_inventory
 from stressor.config.draft_hosts import DraftHost
-from stressor.config.hostlist import name_flaw
+from stressor.config.hostlist import validate_host_name
 from stressor.config.values import INLINE_COMMENT
 from stressor.core.member import Distro
 from stressor.model import Role
-from tests.config.test_ansible_compared import ansible_inventory, by_name, expected, installed
+from tests.config.test_ansible_compared import (
+    require_ansible,
+    run_ansible_inventory,
+    summarize_inventory,
+    summarize_listing,
+)
 from tests.config.test_draft import HOSTILE
 
 pytestmark = pytest.mark.slow
@@ -21,8 +26,8 @@ BOTH = frozenset({Role.CONTROL_PLANE, Role.WORKER})
 PLAIN = DraftHost("cp1", "192.0.2.1", BOTH, etcd=True, apiserver=True)
 
 
-def hosts() -> tuple[DraftHost, ...]:
-    named = [name for name in HOSTILE if name_flaw(name) is None]
+def make_hostile_hosts() -> tuple[DraftHost, ...]:
+    named = [name for name in HOSTILE if validate_host_name(name) is None]
     return tuple(
         replace(
             PLAIN,
@@ -43,16 +48,16 @@ def hosts() -> tuple[DraftHost, ...]:
 @pytest.mark.parametrize(
     "draft",
     [
-        Draft("c", (PLAIN,)),
-        Draft("c", (PLAIN,), login={"ansible_user": "no", "ansible_become": True}),
-        Draft("c", (PLAIN, *hosts()), context="yes", distro=Distro.K3S, sources=HOSTILE),
+        InventoryDraft("c", (PLAIN,)),
+        InventoryDraft("c", (PLAIN,), login={"ansible_user": "no", "ansible_become": True}),
+        InventoryDraft("c", (PLAIN, *make_hostile_hosts()), context="yes", distro=Distro.K3S, sources=HOSTILE),
     ],
     ids=["one host", "a login for all", "hostile names"],
 )
-def test_a_draft_means_the_same_to_ansible(tmp_path: Path, draft: Draft) -> None:
+def test_a_draft_means_the_same_to_ansible(tmp_path: Path, draft: InventoryDraft) -> None:
     path = tmp_path / "inventory.yaml"
-    path.write_text(inventory_text(draft))
+    path.write_text(render_inventory(draft))
     inventory = read_inventory(path, None, tmp_path)
-    assert by_name(inventory) == expected(ansible_inventory(path), tmp_path)
+    assert summarize_inventory(inventory) == summarize_listing(run_ansible_inventory(path), tmp_path)
     assert {host.name for host in inventory.hosts} == {host.name for host in draft.hosts}
-    assert read_inventory(path, installed().run_program, tmp_path) == inventory
+    assert read_inventory(path, require_ansible().run_program, tmp_path) == inventory

@@ -4,8 +4,8 @@ import sys
 
 import pytest
 
-from stressor.cli.init import make
-from stressor.cli.init_facts import Asked
+from stressor.cli.init import generate_files
+from stressor.cli.init_facts import InitOptions
 from stressor.config.inventory import load_inventory
 from stressor.model import Route
 from stressor.playbooks import find_ansible
@@ -21,8 +21,8 @@ def draft(tmp_path, text, option="from_ansible", name="source.yaml", ask=None):
     """Return the drafted inventory as it is read back, and the notes."""
     source = tmp_path / name
     source.write_text(text)
-    options = Asked(offline=True, cluster="c", out=tmp_path, **{option: source})
-    drafted = make(options, {"HOME": str(tmp_path)}, None, ask)
+    options = InitOptions(offline=True, cluster="c", out=tmp_path, **{option: source})
+    drafted = generate_files(options, {"HOME": str(tmp_path)}, None, ask)
     (tmp_path / "inventory.yaml").write_text(drafted.inventory)
     return load_inventory(tmp_path / "inventory.yaml"), "\n".join(drafted.notes)
 

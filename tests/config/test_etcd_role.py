@@ -9,8 +9,8 @@ from stressor import lifeline
 from stressor.checks.base import CheckLevel
 from stressor.checks.cluster import ClusterNode, check_bystanders, check_nodes
 from stressor.cli import maintenance, psi_cluster
-from stressor.cli.init import make
-from stressor.cli.init_facts import Asked, distro_of_nodes
+from stressor.cli.init import generate_files
+from stressor.cli.init_facts import InitOptions, detect_distro
 from stressor.config.inventory import load_inventory
 from stressor.core.member import Distro
 from stressor.core.placement import check_bystanders_declared, list_etcd_locations
@@ -46,8 +46,8 @@ def load_inventory_text(tmp_path, text):
 def draft_inventory(tmp_path, text, option="from_ansible", **options):
     source = tmp_path / "source.yaml"
     source.write_text(text)
-    init_options = Asked(offline=True, cluster="c", out=tmp_path, **{option: source}, **options)
-    drafted = make(init_options, {"HOME": str(tmp_path)}, None, None)
+    init_options = InitOptions(offline=True, cluster="c", out=tmp_path, **{option: source}, **options)
+    drafted = generate_files(init_options, {"HOME": str(tmp_path)}, None, None)
     return load_inventory_text(tmp_path, drafted.inventory), drafted
 
 
@@ -149,7 +149,7 @@ def test_an_etcd_only_node_that_is_not_in_the_inventory_fails(tmp_path):
     ],
 )
 def test_the_node_os_decides_where_the_kubelet_version_has_no_suffix(changes, distro):
-    assert distro_of_nodes(None, (NODE, replace(NODE, **changes)))[0] is distro
+    assert detect_distro(None, (NODE, replace(NODE, **changes)))[0] is distro
 
 
 def test_an_openshift_draft_has_its_real_metrics_url_and_says_that_run_is_refused(tmp_path):

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from stressor.config.guard_rules import beat_s, trip_limits
+from stressor.config.guard_rules import parse_heartbeat_timeout, parse_trip_limits
 from stressor.config.phases import load_suite
 from stressor.core.schedule import build_plan
 from stressor.errors import ConfigError
@@ -19,20 +19,20 @@ phases:
 """
 
 
-def suite(tmp_path: Path, guard: str) -> Suite:
+def load_with_guard(tmp_path: Path, guard: str) -> Suite:
     path = tmp_path / "phase.yaml"
     path.write_text(FILE.format(guard=guard))
     return load_suite(path, inventory=None)
 
 
-def test_limits_hold_unless_the_file_says_otherwise(tmp_path: Path) -> None:
-    assert suite(tmp_path, "").guard == GuardRules(5.0, TRIP_LIMITS)
-    said = suite(
+def test_default_limits_apply_unless_overridden(tmp_path: Path) -> None:
+    assert load_with_guard(tmp_path, "").guard == GuardRules(5.0, TRIP_LIMITS)
+    rules = load_with_guard(
         tmp_path,
         "guard: {beat: 30s, limits: {psi_io_full: off, flush: {above: 250ms}, psi_cpu_some: {above: 90%, window: 1m}}}",
     ).guard
-    assert said.beat_timeout_s == 30.0
-    assert {limit.trip: (limit.above, limit.window_s) for limit in said.limits} == {
+    assert rules.beat_timeout_s == 30.0
+    assert {limit.trip: (limit.above, limit.window_s) for limit in rules.limits} == {
         Trip.PSI_MEMORY_FULL: (0.6, 30.0),
         Trip.FLUSH: (0.25, 5.0),
         Trip.ETCD_FSYNC: (None, 30.0),
@@ -46,9 +46,9 @@ def test_no_limit_on_the_cpu_by_default() -> None:
 
 
 @pytest.mark.parametrize("beat", ["1s", "31s", 5, "soon"])
-def test_a_beat_outside_of_its_bounds_is_refused(beat: object) -> None:
+def test_out_of_range_heartbeat_timeout_is_rejected(beat: object) -> None:
     with pytest.raises(ValueError, match="is not"):
-        beat_s(beat)
+        parse_heartbeat_timeout(beat)
 
 
 @pytest.mark.parametrize(
@@ -67,22 +67,22 @@ def test_a_beat_outside_of_its_bounds_is_refused(beat: object) -> None:
 )
 def test_invalid_limit_is_rejected(limits: object, expected: str) -> None:
     with pytest.raises(ValueError, match=expected):
-        trip_limits(limits)
+        parse_trip_limits(limits)
 
 
-def test_mistakes_stand_with_their_line(tmp_path: Path) -> None:
+def test_errors_are_reported_with_their_line(tmp_path: Path) -> None:
     with pytest.raises(ConfigError) as error:
-        suite(tmp_path, "guard: {beat: 1s, limits: {nope: off, flush: {above: 5}}, x: 1}")
-    told = "\n".join(error.value.problems)
-    assert told.count("phase.yaml:2:") == 3
-    assert "`beat`: 1s is not between 2s and 30s" in told
-    assert "unknown limit `nope`" in told
-    assert "unknown key `x`" in told
+        load_with_guard(tmp_path, "guard: {beat: 1s, limits: {nope: off, flush: {above: 5}}, x: 1}")
+    errors = "\n".join(error.value.problems)
+    assert errors.count("phase.yaml:2:") == 3
+    assert "`beat`: 1s is not between 2s and 30s" in errors
+    assert "unknown limit `nope`" in errors
+    assert "unknown key `x`" in errors
 
 
-def test_the_plan_holds_them_with_etcds_own_time_out(tmp_path: Path) -> None:
-    made = build_plan(
-        suite(tmp_path, "guard: {beat: 2s, limits: {flush: off}}"),
+def test_plan_gets_the_limits_and_the_etcd_fsync_threshold(tmp_path: Path) -> None:
+    result = build_plan(
+        load_with_guard(tmp_path, "guard: {beat: 2s, limits: {flush: off}}"),
         Inventory("c", ()),
         run="r",
         image="i",
@@ -90,6 +90,6 @@ def test_the_plan_holds_them_with_etcds_own_time_out(tmp_path: Path) -> None:
         safety_gates=(),
         slow_fsync_s=2.5,
     )
-    assert made.beat_timeout_s == 2.0
-    assert made.limits[-1] == TripLimit(Trip.ETCD_FSYNC, 2.5, 30.0)
-    assert [limit.trip for limit in made.limits][:-1] == [Trip.PSI_IO_FULL, Trip.PSI_MEMORY_FULL]
+    assert result.beat_timeout_s == 2.0
+    assert result.limits[-1] == TripLimit(Trip.ETCD_FSYNC, 2.5, 30.0)
+    assert [limit.trip for limit in result.limits][:-1] == [Trip.PSI_IO_FULL, Trip.PSI_MEMORY_FULL]

@@ -4,19 +4,19 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from stressor.config.hostlist import Described, name_flaw, parse_hosts
+from stressor.config.hostlist import HostEntry, parse_hosts, validate_host_name
 from stressor.errors import ConfigError
 from stressor.model import Role
 
 PUBLIC = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIA=="
 
 
-def one(line: str) -> Described:
+def parse_line(line: str) -> HostEntry:
     (host,) = parse_hosts("h", line)
     return host
 
 
-def wrong(text: str) -> tuple[str, ...]:
+def collect_errors(text: str) -> tuple[str, ...]:
     with pytest.raises(ConfigError) as error:
         parse_hosts("hosts.txt", text)
     return error.value.problems
@@ -65,26 +65,28 @@ def wrong(text: str) -> tuple[str, ...]:
         ),
     ],
 )
-def test_what_a_line_means(line: str, name: str, address: str, variables: dict[str, object]) -> None:
-    host = one(line)
+def test_line_gives_name_address_and_variables(
+    line: str, name: str, address: str, variables: dict[str, object]
+) -> None:
+    host = parse_line(line)
     assert (host.name, host.address, dict(host.variables)) == (name, address, variables)
     assert (host.roles, host.origin) == (frozenset(), "h:1")
 
 
-def test_comments_empty_lines_and_windows_line_ends_mean_nothing() -> None:
+def test_comments_blank_lines_and_crlf_are_ignored() -> None:
     text = "# the cluster\r\n\r\n  \r\ncp1 192.0.2.1\r\n   # end\r\n"
     assert [host.name for host in parse_hosts("h", text)] == ["cp1"]
 
 
 def test_a_group_is_a_role() -> None:
-    assert one("a 192.0.2.1 group=control_plane,workers").roles == {
+    assert parse_line("a 192.0.2.1 group=control_plane,workers").roles == {
         Role.CONTROL_PLANE,
         Role.WORKER,
     }
-    assert one("a 192.0.2.1 group=bystanders").roles == {Role.BYSTANDER}
+    assert parse_line("a 192.0.2.1 group=bystanders").roles == {Role.BYSTANDER}
 
 
-def test_every_mistake_of_every_line_is_told_at_once() -> None:
+def test_all_errors_of_all_lines_are_reported_together() -> None:
     text = """\
 cp1 192.0.2.1
 cp1 192.0.2.2
@@ -99,7 +101,7 @@ cp8 192.0.2.8 "ops
 group=workers
 cp9 192.0.2.9 ops ansible_user=ops group=workers,bystanders
 """
-    assert wrong(text) == (
+    assert collect_errors(text) == (
         "hosts.txt:2: host `cp1` is already defined on line 1",
         "hosts.txt:3: 192.0.2.1 is already used on line 1",
         "hosts.txt:4: `cp3` needs an IP address, because abort must work without DNS",
@@ -119,37 +121,37 @@ cp9 192.0.2.9 ops ansible_user=ops group=workers,bystanders
 
 
 @pytest.mark.parametrize("line", ['"cp1 192.0.2.1', "cp1 192.0.2.1 o'ps", 'cp1 192.0.2.1 a="b" "'])
-def test_a_quote_that_is_not_closed_is_a_mistake(line: str) -> None:
-    assert wrong(line) == ("hosts.txt:1: a quote is not closed",)
+def test_unclosed_quote_is_an_error(line: str) -> None:
+    assert collect_errors(line) == ("hosts.txt:1: a quote is not closed",)
 
 
 def test_one_address_with_two_ports_is_two_hosts() -> None:
     assert len(parse_hosts("h", "a 192.0.2.1\nb 192.0.2.1:2222\n")) == 2
-    assert wrong("a 192.0.2.1\nb 192.0.2.1:22\n")
+    assert collect_errors("a 192.0.2.1\nb 192.0.2.1:22\n")
 
 
-def test_a_list_without_a_host_is_a_mistake() -> None:
-    assert wrong("# nothing\n") == ("hosts.txt:1: no hosts: add one `name address` line per host",)
+def test_empty_list_is_an_error() -> None:
+    assert collect_errors("# nothing\n") == ("hosts.txt:1: no hosts: add one `name address` line per host",)
 
 
 def test_a_password_is_never_repeated_in_a_message() -> None:
-    assert "sesame" not in "".join(wrong("a 192.0.2.1 ansible_password=sesame"))
+    assert "sesame" not in "".join(collect_errors("a 192.0.2.1 ansible_password=sesame"))
 
 
 @pytest.mark.parametrize("name", ["", " a", "n[1:3]", "a:22", "{{ x }}", "workers", "all", "<<", "a\nb", "a\x1b"])
-def test_names_that_no_inventory_can_hold(name: str) -> None:
-    assert name_flaw(name) is not None
+def test_invalid_host_names_are_rejected(name: str) -> None:
+    assert validate_host_name(name) is not None
 
 
 @given(st.text())
-def test_any_text_is_hosts_or_mistakes_with_a_line(text: str) -> None:
-    hosts, told = told_of(text)
-    assert hosts or told
-    assert all(line.startswith("h:") for line in told)
-    assert [host.name for host in hosts if name_flaw(host.name)] == []
+def test_any_text_gives_hosts_or_errors_with_a_line(text: str) -> None:
+    hosts, errors = parse_or_collect_errors(text)
+    assert hosts or errors
+    assert all(line.startswith("h:") for line in errors)
+    assert [host.name for host in hosts if validate_host_name(host.name)] == []
 
 
-def told_of(text: str) -> tuple[tuple[Described, ...], tuple[str, ...]]:
+def parse_or_collect_errors(text: str) -> tuple[tuple[HostEntry, ...], tuple[str, ...]]:
     try:
         return parse_hosts("h", text), ()
     except ConfigError as error:

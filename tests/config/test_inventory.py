@@ -46,20 +46,20 @@ bystanders:
 """
 
 
-def load(folder: Path, text: str) -> Inventory:
+def load_text(folder: Path, text: str) -> Inventory:
     path = folder / "inv.yaml"
     path.write_text(text)
     return load_inventory(path)
 
 
-def mistakes(folder: Path, text: str) -> list[str]:
-    with pytest.raises(ConfigError) as told:
-        load(folder, text)
-    return [line.removeprefix(f"{folder}/") for line in told.value.problems]
+def collect_errors(folder: Path, text: str) -> list[str]:
+    with pytest.raises(ConfigError) as error:
+        load_text(folder, text)
+    return [line.removeprefix(f"{folder}/") for line in error.value.problems]
 
 
 def test_a_good_file_becomes_the_hosts_it_describes(tmp_path: Path) -> None:
-    inventory = load(tmp_path, GOOD)
+    inventory = load_text(tmp_path, GOOD)
     assert inventory.cluster == "lab"
     assert inventory.kubeconfig_path == str(tmp_path / "admin.conf")
     assert inventory.load_image == "registry.example/load:1"
@@ -110,7 +110,7 @@ def test_a_good_file_becomes_the_hosts_it_describes(tmp_path: Path) -> None:
 
 def test_a_group_named_twice_is_merged_and_no_host_is_lost(tmp_path: Path) -> None:
     more = GOOD + "workers:\n  hosts:\n    node9: {ansible_host: 10.0.0.9}\n"
-    inventory = load(tmp_path, more)
+    inventory = load_text(tmp_path, more)
     assert [h.name for h in inventory.list_hosts_with_role(Role.WORKER)] == ["node2", "10.0.0.3", "node9"]
 
 
@@ -119,7 +119,7 @@ def test_defaults_are_root_port_22_and_paramiko(tmp_path: Path) -> None:
 all: {vars: {stressor_cluster: a, stressor_bystanders_none: "own disks"}}
 control_plane: {hosts: {10.1.1.1: }}
 """
-    inventory = load(tmp_path, text)
+    inventory = load_text(tmp_path, text)
     (host,) = inventory.hosts
     assert host.routes == (Route("10.1.1.1", 22, "root"),)
     assert (host.become, host.transport) == (False, Transport.PARAMIKO)
@@ -128,9 +128,9 @@ control_plane: {hosts: {10.1.1.1: }}
 
 
 def test_home_and_relative_paths_become_absolute(tmp_path: Path) -> None:
-    key = load(tmp_path, GOOD.replace("/keys/id", "~/id")).hosts[0].routes[0].key_path
+    key = load_text(tmp_path, GOOD.replace("/keys/id", "~/id")).hosts[0].routes[0].key_path
     assert key == str(Path.home() / "id")
-    key = load(tmp_path, GOOD.replace("/keys/id", "../id")).hosts[0].routes[0].key_path
+    key = load_text(tmp_path, GOOD.replace("/keys/id", "../id")).hosts[0].routes[0].key_path
     assert key == str(tmp_path.parent / "id")
 
 
@@ -257,35 +257,35 @@ def test_home_and_relative_paths_become_absolute(tmp_path: Path) -> None:
 def test_invalid_value_is_reported_with_its_line(tmp_path: Path, old: str, new: str, expected: str) -> None:
     assert old in GOOD
     text = GOOD.replace("2222", "2223") if new == "10.0.0.3" else GOOD
-    found = mistakes(tmp_path, text.replace(old, new, 1))
-    assert any(line.startswith(expected) for line in found), found
+    errors = collect_errors(tmp_path, text.replace(old, new, 1))
+    assert any(line.startswith(expected) for line in errors), errors
 
 
-def test_all_mistakes_are_told_at_once(tmp_path: Path) -> None:
+def test_all_errors_are_reported_together(tmp_path: Path) -> None:
     text = GOOD.replace("ansible_user: ops", "ansible_user: 7").replace("fd00::1", "far.example")
-    assert mistakes(tmp_path, text) == [
+    assert collect_errors(tmp_path, text) == [
         "inv.yaml:7: `ansible_user`: `7` must be text (put it in quotes if it is)",
         "inv.yaml:34: `ansible_host`: `far.example` must be an IP address, because abort must work without DNS",
     ]
 
 
-def test_variables_in_files_beside_the_inventory_do_not_pass_in_silence(tmp_path: Path) -> None:
-    beside = tmp_path / "group_vars" / "all" / "ssh.yml"
-    beside.parent.mkdir(parents=True)
-    beside.write_text("ntp: 1\n")
-    assert len(load(tmp_path, GOOD).hosts) == 4
-    beside.write_text("ntp: 1\nansible_user: other\n")
-    assert mistakes(tmp_path, GOOD) == [
+def test_needed_variable_in_group_vars_is_an_error(tmp_path: Path) -> None:
+    vars_file = tmp_path / "group_vars" / "all" / "ssh.yml"
+    vars_file.parent.mkdir(parents=True)
+    vars_file.write_text("ntp: 1\n")
+    assert len(load_text(tmp_path, GOOD).hosts) == 4
+    vars_file.write_text("ntp: 1\nansible_user: other\n")
+    assert collect_errors(tmp_path, GOOD) == [
         "inv.yaml:1: `ansible_user` is set in group_vars/all/ssh.yml, which is not read: move it into this file"
     ]
 
 
-def test_no_inventory_at_all_says_so(tmp_path: Path) -> None:
-    assert "inv.yaml:1: an inventory must be a mapping of groups" in mistakes(tmp_path, "- a\n")
+def test_document_that_is_not_a_mapping_is_an_error(tmp_path: Path) -> None:
+    assert "inv.yaml:1: an inventory must be a mapping of groups" in collect_errors(tmp_path, "- a\n")
 
 
-def test_the_ceph_that_may_be_asked_is_one_for_the_cluster(tmp_path: Path) -> None:
-    own = "stressor_cluster: lab\n    stressor_ceph_conf: ceph.conf\n    stressor_ceph_user: reader"
-    found = load(tmp_path, GOOD.replace("stressor_cluster: lab", own))
-    assert (found.ceph_conf_path, found.ceph_user) == (str(tmp_path / "ceph.conf"), "reader")
-    assert load(tmp_path, GOOD).ceph_conf_path is None
+def test_ceph_conf_and_user_are_cluster_variables(tmp_path: Path) -> None:
+    ceph_vars = "stressor_cluster: lab\n    stressor_ceph_conf: ceph.conf\n    stressor_ceph_user: reader"
+    inventory = load_text(tmp_path, GOOD.replace("stressor_cluster: lab", ceph_vars))
+    assert (inventory.ceph_conf_path, inventory.ceph_user) == (str(tmp_path / "ceph.conf"), "reader")
+    assert load_text(tmp_path, GOOD).ceph_conf_path is None

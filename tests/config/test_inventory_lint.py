@@ -32,7 +32,7 @@ def format_yaml(**parts):
     return YAML % ({"all": "", "group": "", "host": "", "empty_group": "", "name": "n1"} | parts)
 
 
-def load(folder, files, **listed):
+def load_files(folder, files, **listed):
     """The first file is the inventory. A stand-in for Ansible lists n1 with `listed`."""
     write_files(folder, files)
     variables = {"ansible_host": "192.0.2.1", "stressor_cluster": "lab", **listed}
@@ -45,7 +45,7 @@ def load(folder, files, **listed):
 @pytest.mark.parametrize("name", ["Protected", "PROTECTED", "portected", "protekted", "protect", "is_protected"])
 def test_i11_misspelled_protection_is_refused_at_every_level(tmp_path, level, name):
     with pytest.raises(ConfigError) as error:
-        load(tmp_path, {"inv.yaml": format_yaml(**{level: f"{name}: true"})})
+        load_files(tmp_path, {"inv.yaml": format_yaml(**{level: f"{name}: true"})})
     (message,) = error.value.problems
     assert message.endswith(f"unknown variable `{name}` (did you mean `protected`?)")
 
@@ -64,12 +64,12 @@ def test_i11_misspelled_protection_is_refused_at_every_level(tmp_path, level, na
 )
 def test_i11_misspelled_variable_in_a_vars_file_is_refused(tmp_path, file, name, intended):
     with pytest.raises(ConfigError, match=f"{file}:2: unknown variable `{name}`.*`{intended}`"):
-        load(tmp_path, {"inv.yaml": format_yaml(), file: f"ntp: pool\n{name}: true\n"})
+        load_files(tmp_path, {"inv.yaml": format_yaml(), file: f"ntp: pool\n{name}: true\n"})
 
 
 def test_i11_misspelling_that_only_ansible_can_see_is_refused(tmp_path):
     with pytest.raises(ConfigError, match="host `n1`: unknown variable `Protected`"):
-        load(tmp_path, {"inv.ini": INI % ""}, Protected=True)
+        load_files(tmp_path, {"inv.ini": INI % ""}, Protected=True)
 
 
 @pytest.mark.parametrize(
@@ -87,13 +87,13 @@ def test_i11_misspelling_that_only_ansible_can_see_is_refused(tmp_path):
 )
 def test_i11_protection_that_has_no_effect_is_refused(tmp_path, files):
     with pytest.raises(ConfigError, match=rf"{list(files)[-1]}:\d+: `.rotected` has no effect"):
-        load(tmp_path, files)
+        load_files(tmp_path, files)
 
 
 @pytest.mark.parametrize("value", ["", "maybe", "[true]", "2", "'true # prod'"])
 def test_i11_protection_that_is_no_boolean_is_refused(tmp_path, value):
     with pytest.raises(ConfigError, match=r"`protected`: .*(true or false|has no value)"):
-        load(tmp_path, {"inv.yaml": format_yaml(all=f"protected: {value}")})
+        load_files(tmp_path, {"inv.yaml": format_yaml(all=f"protected: {value}")})
 
 
 @pytest.mark.parametrize("parts", [{"all": "Protected: true"}, {"group": "protected: true"}])
@@ -105,12 +105,12 @@ def test_i11_init_does_not_drop_protection(tmp_path, parts):
 
 def test_inventories_may_share_group_vars(tmp_path):
     files = {"staging.ini": INI % "", "prod.ini": "[prod]\n", "group_vars/prod": "protected: true"}
-    assert not load(tmp_path, files).hosts[0].protected
+    assert not load_files(tmp_path, files).hosts[0].protected
 
 
 def test_default_for_all_may_be_overridden(tmp_path):
     files = {"inv.ini": INI % "protected=true", "group_vars/control_plane": "protected: false"}
-    assert not load(tmp_path, files, protected=False).hosts[0].protected
+    assert not load_files(tmp_path, files, protected=False).hosts[0].protected
 
 
 def test_unrelated_variables_are_accepted(tmp_path):
@@ -121,7 +121,7 @@ def test_unrelated_variables_are_accepted(tmp_path):
     )
     files = {"inv.yaml": format_yaml(all=variables), "group_vars/all.yml": f"{{{variables}}}"}
     files["host_vars/n1.yml"] = "ansible_users: [ops]"
-    assert load(tmp_path, files).cluster == "lab"
+    assert load_files(tmp_path, files).cluster == "lab"
 
 
 @pytest.mark.parametrize(
@@ -133,18 +133,18 @@ def test_unrelated_variables_are_accepted(tmp_path):
 )
 def test_comment_in_an_ini_vars_value_is_refused(tmp_path, line, message):
     with pytest.raises(ConfigError, match=f"inv.ini:3: {message}: in a :vars section a comment"):
-        load(tmp_path, {"inv.ini": INI % line})
+        load_files(tmp_path, {"inv.ini": INI % line})
 
 
 def test_comment_that_ansible_drops_is_accepted(tmp_path):
     lines = 'ansible_port=22 # ssh\nansible_user="ops" # ours\nstressor_bystanders_none=ticket #7'
-    inventory = load(tmp_path, {"inv.ini": INI % lines}, ansible_user="CORP\\ops team")
+    inventory = load_files(tmp_path, {"inv.ini": INI % lines}, ansible_user="CORP\\ops team")
     assert inventory.hosts[0].routes[0].user == "CORP\\ops team"
 
 
 def test_ini_inventory_with_a_byte_order_mark_is_refused_by_name(tmp_path):
     with pytest.raises(ConfigError, match=r"inv\.ini:1: has a byte order mark"):
-        load(tmp_path, {"inv.ini": "\ufeff" + INI % ""})
+        load_files(tmp_path, {"inv.ini": "\ufeff" + INI % ""})
 
 
 @pytest.mark.parametrize(
@@ -157,7 +157,7 @@ def test_ini_inventory_with_a_byte_order_mark_is_refused_by_name(tmp_path):
 )
 def test_syntax_error_names_a_cause_that_is_hard_to_see(tmp_path, text, hint):
     with pytest.raises(ConfigError, match=hint):
-        load(tmp_path, {"inv.yaml": text})
+        load_files(tmp_path, {"inv.yaml": text})
 
 
 @pytest.mark.parametrize("end", ["\n", "\r\n", "\r"])
@@ -169,17 +169,17 @@ def test_host_list_keeps_every_host_with_any_line_ending(end):
 @pytest.mark.parametrize("name", ["=1+1", "+n1", "-n1", "@n1"])
 def test_host_name_that_is_a_formula_is_refused(tmp_path, name):
     with pytest.raises(ConfigError, match=r"inv.yaml:6: host name .* read as a formula"):
-        load(tmp_path, {"inv.yaml": format_yaml(name=f"'{name}'")})
+        load_files(tmp_path, {"inv.yaml": format_yaml(name=f"'{name}'")})
     with pytest.raises(ConfigError, match="hosts:1: "):
         parse_hosts("hosts", f"{name} 192.0.2.1")
 
 
 @pytest.mark.parametrize("name", ["web-1", "_db", "n1@rack+2", "1st.example.org"])
 def test_other_host_names_still_load(tmp_path, name):
-    assert load(tmp_path, {"inv.yaml": format_yaml(name=name)}).hosts[0].name == name
+    assert load_files(tmp_path, {"inv.yaml": format_yaml(name=name)}).hosts[0].name == name
 
 
 def test_another_tools_protection_flag_is_accepted_when_false(tmp_path):
     """Proxmox and Hetzner call their deletion lock `protection`."""
-    inventory = load(tmp_path, {"inv.yaml": format_yaml(host="protection: false")})
+    inventory = load_files(tmp_path, {"inv.yaml": format_yaml(host="protection: false")})
     assert not inventory.hosts[0].protected

@@ -26,8 +26,8 @@ from cryptography.x509.oid import NameOID
 from stressor.config.kubeconfig import Kubeconfig, load_kubeconfig
 from stressor.config.kubeconfig_file import KubeconfigCluster, KubeconfigContext, KubeconfigUser
 from stressor.errors import ConfigError
-from stressor.lab.places import KUBERNETES_VERSION, places
-from tests.config.kubeconfig_maker import EVERY_FILE, NAMES, ODD_TEXTS, Maker
+from stressor.lab.places import KUBERNETES_VERSION, resolve_lab_paths
+from tests.config.kubeconfig_maker import EVERY_FILE, NAMES, ODD_TEXTS, KubeconfigGenerator
 
 SEEDS = range(48)
 CONNECT_ERRORS = ("connection refused", "was refused", "proxyconnect", "socks connect")
@@ -49,7 +49,7 @@ class KubeconfigScenario:
 
 @pytest.fixture(scope="module")
 def kubectl() -> str:
-    built = sorted(places().cache.glob(f"lab/kubernetes-{KUBERNETES_VERSION}-*/kubectl"))
+    built = sorted(resolve_lab_paths().cache.glob(f"lab/kubernetes-{KUBERNETES_VERSION}-*/kubectl"))
     path = str(built[-1]) if built else shutil.which("kubectl")
     assert path, "no kubectl: `stressor lab build` makes one, or put one on PATH"
     return path
@@ -74,19 +74,19 @@ def pair() -> tuple[bytes, bytes]:
     )
 
 
-def generate_scenario(folder: Path, maker: Maker, pair: tuple[bytes, bytes]) -> KubeconfigScenario:
+def generate_scenario(folder: Path, maker: KubeconfigGenerator, pair: tuple[bytes, bytes]) -> KubeconfigScenario:
     paths = []
-    for number in range(maker.draw.randint(1, 3)):
+    for number in range(maker.rng.randint(1, 3)):
         home = folder / f"d{number}"
         write_pki(home, number, pair)
-        paths.append(f"{home}/config" if maker.chance(0.7) else f"d{number}/config")
-        if not maker.chance(0.08):
-            (home / "config").write_text(maker.file())
+        paths.append(f"{home}/config" if maker.happens(0.7) else f"d{number}/config")
+        if not maker.happens(0.08):
+            (home / "config").write_text(maker.make_file())
     env = {"HOME": str(folder / "home"), "PATH": "/usr/bin:/bin"}
-    if maker.chance(0.2):
+    if maker.happens(0.2):
         return KubeconfigScenario(folder, env, paths[0])
-    more: list[str] = maker.draw.choice(([], [""], [paths[0]]))
-    listed = maker.draw.choice(("", ":")) + os.pathsep.join((*paths, *more))
+    more: list[str] = maker.rng.choice(([], [""], [paths[0]]))
+    listed = maker.rng.choice(("", ":")) + os.pathsep.join((*paths, *more))
     return KubeconfigScenario(folder, env | {"KUBECONFIG": listed}, None)
 
 
@@ -240,7 +240,7 @@ def get_single_entry(config: Any, key: str) -> Any:
 def test_generated_kubeconfig_matches_kubectl(
     seed: int, kubectl: str, pair: tuple[bytes, bytes], tmp_path: Path
 ) -> None:
-    compare_with_kubectl(kubectl, generate_scenario(tmp_path, Maker(seed, pair), pair))
+    compare_with_kubectl(kubectl, generate_scenario(tmp_path, KubeconfigGenerator(seed, pair), pair))
 
 
 @pytest.mark.parametrize("text", ODD_TEXTS)
@@ -322,6 +322,6 @@ def assert_same_paths(loaded: Kubeconfig, flat: Any, output: str) -> None:
 
 def test_generated_cases_include_valid_and_invalid_configs(pair: tuple[bytes, bytes], tmp_path: Path) -> None:
     """The comparison is only useful if enough cases are accepted and enough rejected."""
-    scenarios = [generate_scenario(tmp_path / str(seed), Maker(seed, pair), pair) for seed in SEEDS]
+    scenarios = [generate_scenario(tmp_path / str(seed), KubeconfigGenerator(seed, pair), pair) for seed in SEEDS]
     results = [isinstance(load_with_stressor(scenario, name), Kubeconfig) for scenario in scenarios for name in NAMES]
     assert min(results.count(True), results.count(False)) > 40

@@ -7,7 +7,7 @@ import pytest
 
 from stressor.config.phases import load_suite
 from stressor.config.planfile import _validate_inputs
-from stressor.config.recover_rules import recover_s
+from stressor.config.recover_rules import parse_recover_budget
 from stressor.errors import ConfigError
 from stressor.model import Host, Inventory, Role, Suite
 from tests.footings import INVENTORY, PLAN_INPUTS
@@ -50,7 +50,7 @@ def test_recover_is_off_unless_a_time_limit_is_given(tmp_path: Path) -> None:
 )
 def test_invalid_recover_value_is_rejected(value: object, message: str) -> None:
     with pytest.raises(ValueError, match=message):
-        recover_s(value)
+        parse_recover_budget(value)
 
 
 def test_error_names_the_line(tmp_path: Path) -> None:

@@ -25,31 +25,31 @@ all:
 """
 
 
-def read(folder: Path, *lines: str) -> Host:
+def load_host(folder: Path, *lines: str) -> Host:
     path = folder / "inv.yaml"
     body = "".join(f"          {line}\n" for line in lines)
     path.write_text(HEAD.replace("KEY", KEY) + body)
     return load_inventory(path).hosts[0]
 
 
-OWN = Route("10.0.0.1", 2201, "ops", "/keys/id", KEY, "/keys/known")
+PRIMARY = Route("10.0.0.1", 2201, "ops", "/keys/id", KEY, "/keys/known")
 
 
-def test_without_them_there_is_one_route_and_no_fence(tmp_path: Path) -> None:
-    host = read(tmp_path)
-    assert host.routes == (OWN,)
+def test_default_is_one_route_and_no_fence(tmp_path: Path) -> None:
+    host = load_host(tmp_path)
+    assert host.routes == (PRIMARY,)
     assert (host.fence, host.hypervisor) == ((), None)
 
 
-def test_further_routes_come_after_and_take_over_what_they_do_not_say(tmp_path: Path) -> None:
-    host = read(
+def test_fallback_routes_follow_and_inherit_omitted_fields(tmp_path: Path) -> None:
+    host = load_host(
         tmp_path,
         "stressor_routes:",
         "  - {address: 192.0.2.1}",
         f"  - {{address: 'fd00::1', port: 23, user: rescue, key: k2, host_key: {KEY}, jumps: []}}",
     )
     assert host.routes == (
-        OWN,
+        PRIMARY,
         Route("192.0.2.1", 22, "ops", "/keys/id", None, "/keys/known"),
         Route("fd00::1", 23, "rescue", str(tmp_path / "k2"), KEY, "/keys/known"),
     )
@@ -70,8 +70,8 @@ def test_further_routes_come_after_and_take_over_what_they_do_not_say(tmp_path: 
         "ansible_ssh_extra_args: -o proxyjump=gate@192.0.2.9:2222,ops@[fd00::9]",
     ],
 )
-def test_jumps_stand_before_every_route_that_has_none_of_its_own(tmp_path: Path, line: str) -> None:
-    host = read(tmp_path, line, "stressor_routes: [{address: 192.0.2.1}, {address: 192.0.2.2, jumps: []}]")
+def test_host_jumps_apply_to_every_route_without_jumps(tmp_path: Path, line: str) -> None:
+    host = load_host(tmp_path, line, "stressor_routes: [{address: 192.0.2.1}, {address: 192.0.2.2, jumps: []}]")
     jumps = (
         Route("192.0.2.9", 2222, "gate", "/keys/id", None, "/keys/known"),
         Route("fd00::9", 22, "ops", "/keys/id", None, "/keys/known"),
@@ -80,21 +80,21 @@ def test_jumps_stand_before_every_route_that_has_none_of_its_own(tmp_path: Path,
 
 
 def test_fence_and_hypervisor_are_kept_as_written(tmp_path: Path) -> None:
-    host = read(tmp_path, "stressor_fence: [openstack, server, stop, 'node 1']", "stressor_hypervisor: r1")
+    host = load_host(tmp_path, "stressor_fence: [openstack, server, stop, 'node 1']", "stressor_hypervisor: r1")
     assert host.fence == ("openstack", "server", "stop", "node 1")
     assert host.hypervisor == "r1"
 
 
-def test_the_harmless_form_of_the_fence_is_kept_and_must_not_be_the_fence(tmp_path: Path) -> None:
+def test_fence_check_is_kept_and_must_differ_from_the_fence(tmp_path: Path) -> None:
     fence = "stressor_fence: [ipmitool, power, 'off']"
-    host = read(tmp_path, fence, "stressor_fence_check: [ipmitool, power, status]")
+    host = load_host(tmp_path, fence, "stressor_fence_check: [ipmitool, power, status]")
     assert host.fence_check == ("ipmitool", "power", "status")
     with pytest.raises(ConfigError, match="equals the fence command"):
-        read(tmp_path, fence, "stressor_fence_check: [ipmitool, power, 'off']")
+        load_host(tmp_path, fence, "stressor_fence_check: [ipmitool, power, 'off']")
 
 
 @pytest.mark.parametrize(
-    ("line", "said"),
+    ("line", "expected"),
     [
         ("stressor_fence: openstack server stop node1", "list of arguments"),
         ("stressor_fence: []", "is empty"),
@@ -122,16 +122,16 @@ def test_the_harmless_form_of_the_fence_is_kept_and_must_not_be_the_fence(tmp_pa
         ('stressor_fence: "it\'s off"', "list of arguments"),
     ],
 )
-def test_what_cannot_be_honoured_is_told_and_never_dropped(tmp_path: Path, line: str, said: str) -> None:
+def test_unsupported_value_is_reported_with_its_line(tmp_path: Path, line: str, expected: str) -> None:
     with pytest.raises(ConfigError) as caught:
-        read(tmp_path, line)
-    assert said in str(caught.value)
+        load_host(tmp_path, line)
+    assert expected in str(caught.value)
     assert "inv.yaml:13: " in str(caught.value)
 
 
-def test_all_mistakes_in_routes_and_jumps_are_told_at_once(tmp_path: Path) -> None:
+def test_all_route_and_jump_errors_are_reported_together(tmp_path: Path) -> None:
     with pytest.raises(ConfigError) as caught:
-        read(
+        load_host(
             tmp_path,
             "stressor_routes:",
             "  - {address: node9, port: 0, usr: x}",
@@ -139,8 +139,8 @@ def test_all_mistakes_in_routes_and_jumps_are_told_at_once(tmp_path: Path) -> No
             "  - {address: 10.0.0.3, jumps: [gate, 'x@10.0.0.9']}",
             "stressor_jumps: [{user: x}, 'ops@10.0.0.8:x']",
         )
-    said = [line.partition("inv.yaml:")[2] for line in str(caught.value).splitlines()]
-    assert [line.split(": ", 2)[:2] for line in said] == [["13", "`stressor_routes`"]] * 5 + [
+    messages = [line.partition("inv.yaml:")[2] for line in str(caught.value).splitlines()]
+    assert [line.split(": ", 2)[:2] for line in messages] == [["13", "`stressor_routes`"]] * 5 + [
         ["17", "`stressor_jumps`"]
     ] * 2
     for part in (
@@ -152,7 +152,7 @@ def test_all_mistakes_in_routes_and_jumps_are_told_at_once(tmp_path: Path) -> No
         "jump 1: a route or jump needs an `address`",
         "jump 2: `ops@10.0.0.8:x` is not a jump host",
     ):
-        assert any(part in line for line in said), part
+        assert any(part in line for line in messages), part
 
 
 @pytest.mark.parametrize(
@@ -165,21 +165,21 @@ def test_all_mistakes_in_routes_and_jumps_are_told_at_once(tmp_path: Path) -> No
 )
 def test_two_variables_that_name_different_jumps_are_refused(tmp_path: Path, first: str, second: str) -> None:
     with pytest.raises(ConfigError) as caught:
-        read(tmp_path, first, second)
-    one, other = second.partition(":")[0], first.partition(":")[0]
-    assert f"inv.yaml:14: `{one}` and `{other}` name different jump hosts" in str(caught.value)
+        load_host(tmp_path, first, second)
+    later, earlier = second.partition(":")[0], first.partition(":")[0]
+    assert f"inv.yaml:14: `{later}` and `{earlier}` name different jump hosts" in str(caught.value)
 
 
 def test_the_same_jumps_may_be_named_twice_and_none_means_none(tmp_path: Path) -> None:
-    same = read(tmp_path, "stressor_jumps: [10.0.0.8]", "ansible_ssh_extra_args: -J 10.0.0.8")
+    same = load_host(tmp_path, "stressor_jumps: [10.0.0.8]", "ansible_ssh_extra_args: -J 10.0.0.8")
     assert [jump.address for jump in same.routes[0].jumps] == ["10.0.0.8"]
-    none = read(tmp_path, "ansible_ssh_common_args: -o ProxyJump=none")
+    none = load_host(tmp_path, "ansible_ssh_common_args: -o ProxyJump=none")
     assert none.routes[0].jumps == ()
 
 
-def test_where_to_ask_about_storage_is_kept(tmp_path: Path) -> None:
+def test_ceph_pools_and_openstack_ids_are_loaded(tmp_path: Path) -> None:
     number = "0A1B2C3D-1111-4222-8333-444455556666"
-    host = read(
+    host = load_host(
         tmp_path,
         "stressor_ceph_pools: [vms, .images]",
         f"stressor_openstack_server: {number}",
@@ -190,7 +190,7 @@ def test_where_to_ask_about_storage_is_kept(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("line", "said"),
+    ("line", "expected"),
     [
         ("stressor_ceph_pools: vms", "must be a list"),
         ("stressor_ceph_pools: []", "is empty"),
@@ -202,16 +202,16 @@ def test_where_to_ask_about_storage_is_kept(tmp_path: Path) -> None:
         ("stressor_openstack_cloud: --debug", "must be letters"),
     ],
 )
-def test_nothing_becomes_an_option_of_another_program(tmp_path: Path, line: str, said: str) -> None:
-    with pytest.raises(ConfigError, match=said):
-        read(tmp_path, line)
+def test_invalid_or_option_like_storage_values_are_rejected(tmp_path: Path, line: str, expected: str) -> None:
+    with pytest.raises(ConfigError, match=expected):
+        load_host(tmp_path, line)
 
 
 def test_pools_of_other_disks_are_not_data_pools(tmp_path: Path) -> None:
-    host = read(tmp_path, "stressor_ceph_pools: {other: [vms], data: [bench]}")
+    host = load_host(tmp_path, "stressor_ceph_pools: {other: [vms], data: [bench]}")
     assert (host.ceph_pools, host.ceph_secondary_pools) == (("bench",), ("vms",))
 
 
 def test_ceph_pools_may_be_declared_by_purpose(tmp_path: Path) -> None:
-    host = read(tmp_path, "stressor_ceph_pools: {data: [ec], parents: [images], metadata: [vms]}")
+    host = load_host(tmp_path, "stressor_ceph_pools: {data: [ec], parents: [images], metadata: [vms]}")
     assert (host.ceph_pools, host.ceph_secondary_pools) == (("ec",), ("images", "vms"))

@@ -6,7 +6,7 @@ import pytest
 
 from stressor.config.inventory import load_inventory
 from stressor.config.phases import load_suite
-from stressor.config.routes import HOST_VARIABLES
+from stressor.config.routes import ALL_HOST_VARIABLES
 from stressor.config.values import CLUSTER_VARIABLES
 from stressor.core import schedule
 from stressor.core.pulses import plan_pulse_rounds
@@ -66,7 +66,7 @@ def test_a_burst_of_pods_needs_a_deadline_that_waits_for_the_last(tmp_path: Path
         load_suite(short, inventory=LAB)
 
 
-def test_the_arms_of_the_pulses_come_in_an_order_drawn_by_lot() -> None:
+def test_isolation_arms_follow_the_seeded_random_order() -> None:
     (phase,) = load_suite(ROOT / "phases" / "isolation.yaml", inventory=LAB).phases
     drawn = [str(arm) for arms in plan_pulse_rounds(7) for arm in arms]
     assert [step["arm"] for step in phase.steps] == drawn
@@ -79,13 +79,13 @@ def test_no_phase_file_is_left_untested() -> None:
         assert load_suite(path, inventory=None).phases
 
 
-def test_the_example_inventory_is_one() -> None:
+def test_example_inventory_loads() -> None:
     inventory = load_inventory(ROOT / "inventories" / "example.yaml")
     assert [len(inventory.list_hosts_with_role(role)) for role in Role] == [3, 2, 1, 0]
     assert not inventory.disposable
 
 
-@pytest.mark.parametrize("name", [*HOST_VARIABLES, *CLUSTER_VARIABLES])
-def test_every_variable_that_is_read_is_explained(name: str) -> None:
+@pytest.mark.parametrize("name", [*ALL_HOST_VARIABLES, *CLUSTER_VARIABLES])
+def test_every_inventory_variable_is_documented(name: str) -> None:
     page = (ROOT / "docs" / "inventory.md").read_text()
     assert f"| `{name}` |" in page

@@ -1,11 +1,11 @@
 """Published time series with known change points."""
 
 
-def _numbers(text: str) -> tuple[float, ...]:
+def _parse_numbers(text: str) -> tuple[float, ...]:
     return tuple(map(float, text.split()))
 
 
-TIGERBEETLE = _numbers("""
+TIGERBEETLE = _parse_numbers("""
     26705 26475 26641 26806 26835 26911 26564 26812 26874 26682 15672 26745 26460 26977 26851
     23412 23547 23674 23519 23670 23662 23462 23750 23717 23524 23588 23687 23793 23937 23715
     23570 23730 23690 23699 23670 23860 23988 23652 23681 23798 23728 23604 23523 23412 23685
@@ -35,7 +35,7 @@ TIGERBEETLE = _numbers("""
 """Throughput of TigerBeetle over 365 commits: `tests/tigerbeetle_test.py` of Apache Otava 0.8.0,
 Copyright 2020-2025 The Apache Software Foundation, Apache-2.0."""
 
-NILE = _numbers("""
+NILE = _parse_numbers("""
     1120 1160 963 1210 1160 1160 813 1230 1370 1140 995 935 1110 994 1020 960 1180 799 958
     1140 1100 1210 1150 1250 1260 1220 1030 1100 774 840 874 694 940 833 701 916 692 1020 1050
     969 831 726 456 824 702 1120 1100 832 764 821 768 845 864 862 698 845 744 796 1040 759 781

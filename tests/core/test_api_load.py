@@ -11,19 +11,19 @@ from stressor.core.api_load import GRANT_LIFETIME_S, build_request_mix
 from stressor.core.state import Stage
 from stressor.errors import ExitCode
 from stressor.model import ApiVerb, StopReason, Verdict
-from stressor.testing.story import NODES, Story, a_plan, one_step
+from stressor.testing.story import NODES, ControllerScenario, make_plan, make_step
 
-STEP = one_step(kind="api", params={"requests_per_s": 10}, hold_s=6.0)
+STEP = make_step(kind="api", params={"requests_per_s": 10}, hold_s=6.0)
 
 
-def start_loading() -> Story:
-    story = Story(a_plan(STEP)).to_starting().created()
+def start_loading() -> ControllerScenario:
+    story = ControllerScenario(make_plan(STEP)).advance_to_starting().report_created()
     assert story.is_at(Stage.LOADING)
     return story
 
 
-def list_grants(story: Story) -> list[fx.GrantRequests]:
-    return [grant for grant in story.said if isinstance(grant, fx.GrantRequests)]
+def list_grants(story: ControllerScenario) -> list[fx.GrantRequests]:
+    return [grant for grant in story.effects if isinstance(grant, fx.GrantRequests)]
 
 
 def test_i2_ticks_grant_requests_until_the_step_ends() -> None:
@@ -31,56 +31,56 @@ def test_i2_ticks_grant_requests_until_the_step_ends() -> None:
     assert list_grants(story) == []
     story.tick()
     assert list_grants(story) == [fx.GrantRequests(0, 2, story.at_s + GRANT_LIFETIME_S)]
-    story.quiet(10.0)
+    story.run_healthy(10.0)
     granted = list_grants(story)
     assert sum(grant.count for grant in granted) == 60
     assert [grant.last for grant in granted] == [False] * (len(granted) - 1) + [True]
     assert max(grant.count for grant in granted) <= 3
     assert story.is_at(Stage.LOADING)
-    assert story.finished().proven().quiet(3.0).cleaned().exit_code == ExitCode.PASS
+    assert story.report_finished().report_proofs().run_healthy(3.0).report_cleaned().exit_code == ExitCode.PASS
 
 
 def test_requests_missed_by_a_late_tick_are_dropped() -> None:
     story = start_loading().tick(2.0)
     assert [grant.count for grant in list_grants(story)] == [10]
-    assert sum(grant.count for grant in list_grants(story.quiet(6.0))) == 50
+    assert sum(grant.count for grant in list_grants(story.run_healthy(6.0))) == 50
 
 
 def test_i3_stop_ends_grants_without_waiting_for_late_load() -> None:
-    story = start_loading().quiet(1.0).stop()
+    story = start_loading().run_healthy(1.0).request_stop()
     before = len(list_grants(story))
     assert before == 4
     # API load cannot start late, so the first proof is final.
-    assert story.quiet(1.0).proven().is_at(Stage.CLEANING)
-    assert len(list_grants(story.quiet(5.0).cleaned())) == before
+    assert story.run_healthy(1.0).report_proofs().is_at(Stage.CLEANING)
+    assert len(list_grants(story.run_healthy(5.0).report_cleaned())) == before
     assert story.exit_code == ExitCode.INTERRUPTED
 
 
 def test_endless_load_is_stopped_at_its_deadline() -> None:
-    story = start_loading().quiet(60.5)
+    story = start_loading().run_healthy(60.5)
     assert story.state.stop is not None
     assert story.state.stop.reason is StopReason.DEADLINE
 
 
 def test_clients_that_fail_before_start_are_not_awaited() -> None:
     """For example, no thread could be started for them."""
-    story = Story(a_plan(STEP)).to_starting().finished(verdict=Verdict.UNKNOWN)
-    assert story.created().is_at(Stage.PROVING)
-    assert story.proven().quiet(3.0).cleaned().exit_code == ExitCode.INCONCLUSIVE
+    story = ControllerScenario(make_plan(STEP)).advance_to_starting().report_finished(verdict=Verdict.UNKNOWN)
+    assert story.report_created().is_at(Stage.PROVING)
+    assert story.report_proofs().run_healthy(3.0).report_cleaned().exit_code == ExitCode.INCONCLUSIVE
 
 
 def test_nothing_is_granted_before_start_or_for_pod_load() -> None:
-    assert list_grants(Story(a_plan(STEP)).to_starting().quiet(5.0)) == []
-    assert list_grants(Story().to_loading().quiet(5.0)) == []
+    assert list_grants(ControllerScenario(make_plan(STEP)).advance_to_starting().run_healthy(5.0)) == []
+    assert list_grants(ControllerScenario().advance_to_loading().run_healthy(5.0)) == []
 
 
 @pytest.mark.parametrize("seed", range(40))
 def test_i2_i3_random_events_never_exceed_grants_or_grant_after_stop(seed: int) -> None:
     rng = random.Random(seed)
-    second = one_step(1, kind="api", params={"requests_per_s": 40}, hold_s=2.0)
-    story = Story(a_plan(STEP, second)).arm()
+    second = make_step(1, kind="api", params={"requests_per_s": 40}, hold_s=2.0)
+    story = ControllerScenario(make_plan(STEP, second)).arm_guards()
     for _ in range(400):
-        story.quiet(rng.choice((0.25, 0.25, 1.0)))
+        story.run_healthy(rng.choice((0.25, 0.25, 1.0)))
         index = story.state.step_index
         event: ev.Event = rng.choice(
             (
@@ -92,13 +92,13 @@ def test_i2_i3_random_events_never_exceed_grants_or_grant_after_stop(seed: int) 
                 else ev.Tick(story.at_s, 0.0),
             )
         )
-        story.tell(event)
+        story.send_events(event)
         if story.is_at(Stage.LOADING) and rng.random() < 0.1:
-            story.finished(index=index)
+            story.report_finished(index=index)
         if story.is_at(Stage.PROVING):
-            story.proven()
+            story.report_proofs()
         if story.state.stop is not None:
-            assert not any(isinstance(grant, fx.GrantRequests) for grant in story.last)
+            assert not any(isinstance(grant, fx.GrantRequests) for grant in story.last_effects)
     for step, limit in ((0, 60), (1, 80)):
         assert sum(grant.count for grant in list_grants(story) if grant.step == step) <= limit
 

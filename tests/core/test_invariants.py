@@ -25,10 +25,10 @@ from stressor.model import (
     StopReason,
     Verdict,
 )
-from stressor.testing.story import HOSTS, NODES, WARN, Story, a_plan, one_step
+from stressor.testing.story import HOSTS, NODES, WARN_GATE, ControllerScenario, make_plan, make_step
 
-PLAN = a_plan(one_step(deadline_s=20.0), one_step(1, deadline_s=20.0))
-LEADER_PLAN = a_plan(one_step(leader="cp"), one_step(1, leader="n1"), members=("cp", "n1"))
+PLAN = make_plan(make_step(deadline_s=20.0), make_step(1, deadline_s=20.0))
+LEADER_PLAN = make_plan(make_step(leader="cp"), make_step(1, leader="n1"), members=("cp", "n1"))
 hosts = st.sampled_from((*HOSTS, "stranger"))
 indexes = st.integers(0, 2)
 durations = st.sampled_from((None, 0.0, 0.2, 30.0))
@@ -63,23 +63,23 @@ event_sequences = st.lists(st.tuples(spans, event_strategy), max_size=8)
 STAGE_COUNT = 6
 
 
-def apply_event(story: Story, event_spec: TimedEvent) -> None:
+def apply_event(story: ControllerScenario, event_spec: TimedEvent) -> None:
     """Advance the clock, then deliver the event."""
     after_s, (kind, *rest) = event_spec
     story.at_s += after_s
-    story.tell(kind(story.at_s, *rest))
+    story.send_events(kind(story.at_s, *rest))
 
 
-def build_story(stages: int, event_specs: list[TimedEvent], plan: Plan = PLAN) -> Story:
+def build_story(stages: int, event_specs: list[TimedEvent], plan: Plan = PLAN) -> ControllerScenario:
     """Advance a healthy run by `stages`, then apply arbitrary events."""
-    story = Story(plan)
+    story = ControllerScenario(plan)
     transitions = (
-        story.to_starting,
-        story.created,
-        story.seen,
-        story.finished,
-        story.proven,
-        lambda: story.quiet(2.0),
+        story.advance_to_starting,
+        story.report_created,
+        story.report_load_seen,
+        story.report_finished,
+        story.report_proofs,
+        lambda: story.run_healthy(2.0),
     )
     for advance in transitions[:stages]:
         advance()
@@ -92,19 +92,19 @@ stories = st.builds(build_story, st.integers(0, STAGE_COUNT), event_sequences, s
 
 
 def test_i1_no_start_before_all_guards_and_gates_are_ready() -> None:
-    story = Story().arm("cp", "n1").quiet(10.0)
-    assert story.count(fx.StartLoad) == 0
-    story.arm("n2")
+    story = ControllerScenario().arm_guards("cp", "n1").run_healthy(10.0)
+    assert story.count_effects(fx.StartLoad) == 0
+    story.arm_guards("n2")
     for _ in range(10):
-        story.sample(None).tick()
-    assert story.count(fx.StartLoad) == 0
-    assert story.sample(0.005).tick().count(fx.StartLoad) == 1
+        story.send_sample(None).tick()
+    assert story.count_effects(fx.StartLoad) == 0
+    assert story.send_sample(0.005).tick().count_effects(fx.StartLoad) == 1
 
 
 @settings(max_examples=30, deadline=None)
 @given(stories)
-def test_i1_holds_after_any_events(story: Story) -> None:
-    if story.count(fx.StartLoad):
+def test_i1_holds_after_any_events(story: ControllerScenario) -> None:
+    if story.count_effects(fx.StartLoad):
         assert story.state.armed >= frozenset(HOSTS)
 
 
@@ -113,62 +113,75 @@ STARTING_EFFECTS = fx.StartLoad | fx.ArmGuards | fx.SendHeartbeat | fx.MoveLeade
 
 @settings(max_examples=40, deadline=None)
 @given(stories, event_sequences)
-def test_i3_aborting_is_absorbing(story: Story, event_specs: list[TimedEvent]) -> None:
-    story.stop()
+def test_i3_aborting_is_absorbing(story: ControllerScenario, event_specs: list[TimedEvent]) -> None:
+    story.request_stop()
     if story.state.stop is None:
         return
     for event_spec in event_specs:
         apply_event(story, event_spec)
-        assert not [e for e in story.last if isinstance(e, STARTING_EFFECTS)]
+        assert not [e for e in story.last_effects if isinstance(e, STARTING_EFFECTS)]
         assert story.stage in STOPPED_STAGES
 
 
 def test_i4_stale_fires_like_a_breach() -> None:
-    story = Story().to_loading()
+    story = ControllerScenario().advance_to_loading()
     last_valid_s = story.at_s - 0.25
     while not story.is_at(Stage.ABORTING):
-        _ack_heartbeats(story).sample(None).tick()
+        _ack_heartbeats(story).send_sample(None).tick()
     assert 3.0 < story.at_s - last_valid_s <= 3.25
     assert story.state.stop is not None
     assert story.state.stop.reason is StopReason.STALE
 
 
 def test_many_hosts_have_longer_to_arm() -> None:
-    story = Story(a_plan(guarded=tuple(f"n{number}" for number in range(200))))
+    story = ControllerScenario(make_plan(guarded=tuple(f"n{number}" for number in range(200))))
     assert (story.tick(99.0).exit_code, story.tick(2.0).exit_code) == (None, ExitCode.REFUSED)
 
 
 def test_i4_run_without_observed_load_is_inconclusive() -> None:
-    story = Story().to_starting().created().finished().quiet(63.0).proven().quiet(2.5).cleaned()
+    story = (
+        ControllerScenario()
+        .advance_to_starting()
+        .report_created()
+        .report_finished()
+        .run_healthy(63.0)
+        .report_proofs()
+        .run_healthy(2.5)
+        .report_cleaned()
+    )
     assert story.exit_code == ExitCode.INCONCLUSIVE
 
 
 @pytest.mark.parametrize(("pods", "seen"), [(1, ("n1",)), (3, ("n1", "n2"))])
 def test_i5_pod_reported_as_ended_may_still_start(pods: int, seen: tuple[str, ...]) -> None:
-    story = Story().to_starting().tell(ev.LoadCreated(2.25, 0, pods)).seen(*seen)
-    story.finished(verdict=Verdict.UNKNOWN).quiet(5.0).seen("n1").proven().quiet(45.0)
-    assert (story.stage, story.count(fx.ProveClean)) == (Stage.PROVING, 0)
+    story = (
+        ControllerScenario().advance_to_starting().send_events(ev.LoadCreated(2.25, 0, pods)).report_load_seen(*seen)
+    )
+    story.report_finished(verdict=Verdict.UNKNOWN).run_healthy(5.0).report_load_seen("n1").report_proofs().run_healthy(
+        45.0
+    )
+    assert (story.stage, story.count_effects(fx.ProveClean)) == (Stage.PROVING, 0)
     detail = "load is still running on n2, although the API reports it as ended"
-    assert story.seen("n2").last[0] == fx.StopLoad(StopReason.LEFTOVERS, detail, None)
+    assert story.report_load_seen("n2").last_effects[0] == fx.StopLoad(StopReason.LEFTOVERS, detail, None)
 
 
 @settings(max_examples=40, deadline=None)
 @given(stories)
-def test_i5_no_exit_0_or_99_without_proof_of_every_guarded_host(story: Story) -> None:
+def test_i5_no_exit_0_or_99_without_proof_of_every_guarded_host(story: ControllerScenario) -> None:
     if story.exit_code in (ExitCode.PASS, ExitCode.BREACH):
         states = {story.state.proofs[h].state for h in HOSTS}
         assert states <= PROVEN
 
 
 def test_i10_running_load_is_scanned_rarely() -> None:
-    story = Story().to_loading()
-    before = story.count(fx.WatchLoad)
-    assert story.quiet(11.0).count(fx.WatchLoad) - before in (1, 2)
+    story = ControllerScenario().advance_to_loading()
+    before = story.count_effects(fx.WatchLoad)
+    assert story.run_healthy(11.0).count_effects(fx.WatchLoad) - before in (1, 2)
 
 
 @settings(max_examples=30, deadline=None)
 @given(stories, event_strategy)
-def test_i9_event_handling_is_deterministic(story: Story, event_spec: tuple[Any, ...]) -> None:
+def test_i9_event_handling_is_deterministic(story: ControllerScenario, event_spec: tuple[Any, ...]) -> None:
     event = event_spec[0](story.at_s, *event_spec[1:])
     before: RunState = replace(story.state)
     assert handle_event(story.state, event) == handle_event(before, event)
@@ -177,68 +190,74 @@ def test_i9_event_handling_is_deterministic(story: Story, event_spec: tuple[Any,
 
 @settings(max_examples=30, deadline=None)
 @given(stories)
-def test_complaint_47_ticks_alone_end_a_run_from_any_state(story: Story) -> None:
+def test_complaint_47_ticks_alone_end_a_run_from_any_state(story: ControllerScenario) -> None:
     for _ in range(300):
         story.tick(0.5)
     assert story.is_at(Stage.ENDED)
 
 
 def test_a_pass_needs_load_that_was_seen_and_died() -> None:
-    story = Story().to_loading().quiet(5.0).finished().proven().quiet(2.5)
-    assert (story.stage, fx.CleanUp(suspend_only=False) in story.said) == (Stage.CLEANING, True)
-    assert story.cleaned().exit_code == ExitCode.PASS
-    assert story.last[0] == fx.Disarm()
+    story = (
+        ControllerScenario().advance_to_loading().run_healthy(5.0).report_finished().report_proofs().run_healthy(2.5)
+    )
+    assert (story.stage, fx.CleanUp(suspend_only=False) in story.effects) == (Stage.CLEANING, True)
+    assert story.report_cleaned().exit_code == ExitCode.PASS
+    assert story.last_effects[0] == fx.Disarm()
 
 
 def test_a_lost_guard_before_load_is_a_refusal() -> None:
-    story = Story().arm().tell(ev.GuardLost(1.0, "n1", "eof"))
-    assert (story.exit_code, story.count(fx.StopLoad)) == (ExitCode.REFUSED, 0)
+    story = ControllerScenario().arm_guards().send_events(ev.GuardLost(1.0, "n1", "eof"))
+    assert (story.exit_code, story.count_effects(fx.StopLoad)) == (ExitCode.REFUSED, 0)
 
 
 @pytest.mark.parametrize(("prove", "code"), [(True, 99), (False, 98)])
 def test_a_lost_guard_under_load_is_a_kill(prove: bool, code: int) -> None:
-    story = Story().to_loading()
-    story.tell(ev.GuardLost(story.at_s, "n1", "eof"))
-    assert story.count(fx.StopLoad) == 1
+    story = ControllerScenario().advance_to_loading()
+    story.send_events(ev.GuardLost(story.at_s, "n1", "eof"))
+    assert story.count_effects(fx.StopLoad) == 1
     if prove:
-        story.proven()
-    assert story.quiet(ABORT_BUDGET_S + 1).cleaned().exit_code == code
+        story.report_proofs()
+    assert story.run_healthy(ABORT_BUDGET_S + 1).report_cleaned().exit_code == code
 
 
 def test_held_lock_exits_with_lock_held() -> None:
-    story = Story().tell(ev.GuardRefused(1.0, "n1", "busy", lock_holder="r0"))
+    story = ControllerScenario().send_events(ev.GuardRefused(1.0, "n1", "busy", lock_holder="r0"))
     assert story.exit_code == ExitCode.LOCK_HELD
 
 
 def test_a_late_tick_stops_load_but_not_arming() -> None:
-    assert Story().tick(lateness_s=30.0).is_at(Stage.ARMING)
-    assert Story().to_loading().tick(lateness_s=1.0).is_at(Stage.LOADING)
-    story = Story().to_loading().tick(lateness_s=1.01)
+    assert ControllerScenario().tick(lateness_s=30.0).is_at(Stage.ARMING)
+    assert ControllerScenario().advance_to_loading().tick(lateness_s=1.0).is_at(Stage.LOADING)
+    story = ControllerScenario().advance_to_loading().tick(lateness_s=1.01)
     assert story.state.stop is not None
     assert story.state.stop.reason is StopReason.LATE_TICK
 
 
 @pytest.mark.parametrize(("index", "created", "code"), [(0, 0, ExitCode.REFUSED), (0, 1, None), (1, 0, None)])
 def test_a_dropped_start_is_a_refusal_only_if_no_job_ever_existed(index: int, created: int, code: int | None) -> None:
-    story = Story(PLAN).to_starting()
+    story = ControllerScenario(PLAN).advance_to_starting()
     if index:
-        story.created().seen().finished().proven().quiet(2.5)
-    story.tell(ev.StartDropped(story.at_s, index, "late", created))
+        story.report_created().report_load_seen().report_finished().report_proofs().run_healthy(2.5)
+    story.send_events(ev.StartDropped(story.at_s, index, "late", created))
     assert (story.exit_code, story.is_at(Stage.ABORTING)) == (code, code is None)
 
 
 def test_complaint_25_ctrl_c_ends_every_wait_at_once() -> None:
-    waiting = [Story(), Story().arm(), Story(LEADER_PLAN).to_starting()]
+    waiting = [
+        ControllerScenario(),
+        ControllerScenario().arm_guards(),
+        ControllerScenario(LEADER_PLAN).advance_to_starting(),
+    ]
     waiting += [build_story(stages, []) for stages in range(1, STAGE_COUNT)]
     assert {story.stage for story in waiting} == set(Stage) - STOPPED_STAGES
     for story in waiting:
-        assert story.stop().stage in STOPPED_STAGES
+        assert story.request_stop().stage in STOPPED_STAGES
 
 
-STOP_TRIGGERS: Mapping[StopReason, Callable[[Story], Story]] = {
-    StopReason.OPERATOR: lambda story: story.stop(),
-    StopReason.THRESHOLD: lambda story: story.sample(0.5),
-    StopReason.GUARD_LOST: lambda story: story.tell(ev.GuardLost(story.at_s, "n1", "eof")),
+STOP_TRIGGERS: Mapping[StopReason, Callable[[ControllerScenario], ControllerScenario]] = {
+    StopReason.OPERATOR: lambda story: story.request_stop(),
+    StopReason.THRESHOLD: lambda story: story.send_sample(0.5),
+    StopReason.GUARD_LOST: lambda story: story.send_events(ev.GuardLost(story.at_s, "n1", "eof")),
     StopReason.LATE_TICK: lambda story: story.tick(lateness_s=5.0),
 }
 
@@ -247,88 +266,88 @@ STOP_TRIGGERS: Mapping[StopReason, Callable[[Story], Story]] = {
 def test_complaint_27_every_stop_reason_kills_and_cleans_up(
     reason: StopReason,
 ) -> None:
-    story = STOP_TRIGGERS[reason](Story().to_loading())
-    assert [e.reason for e in story.last if isinstance(e, fx.StopLoad)] == [reason]
-    assert story.proven().last == (fx.CleanUp(suspend_only=True),)
-    assert story.cleaned().is_at(Stage.ENDED)
+    story = STOP_TRIGGERS[reason](ControllerScenario().advance_to_loading())
+    assert [e.reason for e in story.last_effects if isinstance(e, fx.StopLoad)] == [reason]
+    assert story.report_proofs().last_effects == (fx.CleanUp(suspend_only=True),)
+    assert story.report_cleaned().is_at(Stage.ENDED)
 
 
 def test_ctrl_c_before_load_is_130() -> None:
-    assert Story().arm().stop().exit_code == ExitCode.INTERRUPTED
+    assert ControllerScenario().arm_guards().request_stop().exit_code == ExitCode.INTERRUPTED
 
 
 @pytest.mark.parametrize(("prove", "code"), [(True, 130), (False, 98)])
 def test_ctrl_c_under_load_is_130_only_with_proof(prove: bool, code: int) -> None:
-    story = Story().to_loading().stop()
+    story = ControllerScenario().advance_to_loading().request_stop()
     if prove:
-        story.proven()
-    assert story.quiet(ABORT_BUDGET_S + 1).cleaned().exit_code == code
+        story.report_proofs()
+    assert story.run_healthy(ABORT_BUDGET_S + 1).report_cleaned().exit_code == code
 
 
 def test_frozen_guard_gets_repeated_ssh_kills_within_the_budget() -> None:
-    story = Story().to_loading().stop().proven("cp", "n2")
+    story = ControllerScenario().advance_to_loading().request_stop().report_proofs("cp", "n2")
     stopped_s, kill_times_s = story.at_s, []
     while story.is_at(Stage.ABORTING):
         story.tick()
-        kill_times_s += [story.at_s - stopped_s for e in story.last if e == fx.KillOverSsh("n1")]
+        kill_times_s += [story.at_s - stopped_s for e in story.last_effects if e == fx.KillOverSsh("n1")]
     assert SSH_KILL_AFTER_S < kill_times_s[0] <= SSH_KILL_AFTER_S + 0.25
     assert all(SSH_KILL_RETRY_S < b - a <= SSH_KILL_RETRY_S + 0.5 for a, b in pairwise(kill_times_s))
     assert len(kill_times_s) == 4
     assert ABORT_BUDGET_S < story.at_s - stopped_s <= ABORT_BUDGET_S + 0.25
-    assert story.cleaned().exit_code == ExitCode.NOT_PROVEN_DEAD
+    assert story.report_cleaned().exit_code == ExitCode.NOT_PROVEN_DEAD
 
 
 def test_survivors_replace_a_proof_but_silence_does_not() -> None:
-    story = Story().to_loading().stop().proven("n1")
-    assert "n1" not in story.proven("n1", state=HostState.UNREACHABLE).state.list_unproven(HOSTS)
-    assert "n1" in story.proven("n1", state=HostState.SURVIVORS).state.list_unproven(HOSTS)
+    story = ControllerScenario().advance_to_loading().request_stop().report_proofs("n1")
+    assert "n1" not in story.report_proofs("n1", state=HostState.UNREACHABLE).state.list_unproven(HOSTS)
+    assert "n1" in story.report_proofs("n1", state=HostState.SURVIVORS).state.list_unproven(HOSTS)
 
 
 def test_warning_is_emitted_once_and_does_not_stop() -> None:
-    story = Story(a_plan(one_step(gates=(*PLAN.steps[0].gates, WARN)))).to_loading()
-    story.sample(0.05).sample(0.05)
-    assert (story.count(fx.WarnOperator), story.is_at(Stage.LOADING)) == (1, True)
+    story = ControllerScenario(make_plan(make_step(gates=(*PLAN.steps[0].gates, WARN_GATE)))).advance_to_loading()
+    story.send_sample(0.05).send_sample(0.05)
+    assert (story.count_effects(fx.WarnOperator), story.is_at(Stage.LOADING)) == (1, True)
 
 
 def test_load_past_its_deadline_is_stopped() -> None:
-    story = Story().to_loading().quiet(60.5)
+    story = ControllerScenario().advance_to_loading().run_healthy(60.5)
     assert story.state.stop is not None
     assert story.state.stop.reason is StopReason.DEADLINE
 
 
 def test_complaint_45_load_that_never_appears_is_stopped() -> None:
-    story = Story().to_starting().created().seen(NODES[0]).quiet(45.5)
+    story = ControllerScenario().advance_to_starting().report_created().report_load_seen(NODES[0]).run_healthy(45.5)
     assert story.state.stop is not None
     assert story.state.stop.reason is StopReason.START_FAILED
     assert "n2" in story.state.stop.detail
 
 
-def _ack_heartbeats(story: Story) -> Story:
-    return story.tell(*(ev.GuardAcknowledged(story.at_s, h, "beat", 0.01) for h in HOSTS))
+def _ack_heartbeats(story: ControllerScenario) -> ControllerScenario:
+    return story.send_events(*(ev.GuardAcknowledged(story.at_s, h, "beat", 0.01) for h in HOSTS))
 
 
 def test_i5_several_pods_per_node_need_a_proof_after_the_start_deadline() -> None:
-    story = Story().to_starting()
-    story.tell(ev.LoadCreated(story.at_s, 0, 8)).seen()
+    story = ControllerScenario().advance_to_starting()
+    story.send_events(ev.LoadCreated(story.at_s, 0, 8)).report_load_seen()
     assert story.is_at(Stage.LOADING)
     until_s = story.state.arrivals_until_s
     assert until_s is not None
-    story.stop()
-    assert fx.CleanUp(suspend_only=True) in story.last
-    story.proven()
+    story.request_stop()
+    assert fx.CleanUp(suspend_only=True) in story.last_effects
+    story.report_proofs()
     while story.at_s < until_s:
         assert story.is_at(Stage.ABORTING)
         story.tick(5.0)
     # Every node is asked again, even if it was clean.
-    assert fx.ProveClean(NODES) in story.said
+    assert fx.ProveClean(NODES) in story.effects
     assert story.state.list_unproven(HOSTS) == NODES
     story.at_s += 1.0
-    story.proven().cleaned()
+    story.report_proofs().report_cleaned()
     assert story.exit_code == ExitCode.INTERRUPTED
 
 
 def test_late_pods_are_not_awaited_after_the_start_deadline() -> None:
-    story = Story(a_plan(one_step(hold_s=80.0, deadline_s=200.0))).to_starting()
-    story.tell(ev.LoadCreated(story.at_s, 0, 8)).seen().quiet(63.0)
+    story = ControllerScenario(make_plan(make_step(hold_s=80.0, deadline_s=200.0))).advance_to_starting()
+    story.send_events(ev.LoadCreated(story.at_s, 0, 8)).report_load_seen().run_healthy(63.0)
     assert story.is_at(Stage.LOADING)
     assert story.state.arrivals_until_s is None

@@ -8,7 +8,7 @@ from stressor.core.leadership import LEADER_CHANGES_SIGNAL, LEADER_SETTLE_S, TRA
 from stressor.core.state import Stage
 from stressor.errors import ExitCode
 from stressor.model import Comparison, Gate, HostState, Plan
-from stressor.testing.story import FSYNC, NODES, Story, a_plan, one_step
+from stressor.testing.story import FSYNC_GATE, NODES, ControllerScenario, make_plan, make_step
 
 CHANGE = Gate(LEADER_CHANGES_SIGNAL, Comparison.ABOVE, 1.0, window_s=300.0)
 MEMBERS = ("cp", "n1", "n2")
@@ -16,9 +16,9 @@ MEMBERS = ("cp", "n1", "n2")
 
 def build_leader_plan(*leaders: str, phases: str = "") -> Plan:
     """One step per leader, all in one phase unless `phases` gives each a letter."""
-    return a_plan(
+    return make_plan(
         *(
-            one_step(i, leader=leader, gates=(FSYNC, CHANGE), phase=(phases or "p" * 9)[i])
+            make_step(i, leader=leader, gates=(FSYNC_GATE, CHANGE), phase=(phases or "p" * 9)[i])
             for i, leader in enumerate(leaders)
         ),
         members=MEMBERS,
@@ -27,34 +27,36 @@ def build_leader_plan(*leaders: str, phases: str = "") -> Plan:
     )
 
 
-def report_transfer(story: Story, previous: str | None, current: str | None, problem: str = "") -> Story:
+def report_transfer(
+    story: ControllerScenario, previous: str | None, current: str | None, problem: str = ""
+) -> ControllerScenario:
     """Deliver the result of the last requested transfer."""
     to = list_transfers(story)[-1]
-    return story.tell(ev.LeaderMoved(story.at_s, to, previous, current, problem))
+    return story.send_events(ev.LeaderMoved(story.at_s, to, previous, current, problem))
 
 
-def list_transfers(story: Story) -> list[str]:
-    return [effect.to for effect in story.said if isinstance(effect, fx.MoveLeader)]
+def list_transfers(story: ControllerScenario) -> list[str]:
+    return [effect.to for effect in story.effects if isinstance(effect, fx.MoveLeader)]
 
 
-def count_starts(story: Story) -> int:
-    return story.count(fx.StartLoad)
+def count_starts(story: ControllerScenario) -> int:
+    return story.count_effects(fx.StartLoad)
 
 
-def run_healthy(story: Story, span_s: float) -> Story:
+def run_healthy(story: ControllerScenario, span_s: float) -> ControllerScenario:
     """Advance with healthy samples and no leader change."""
-    return story.quiet(span_s, fsync_s=0.0)
+    return story.run_healthy(span_s, fsync_s=0.0)
 
 
-def complete_step(story: Story) -> Story:
+def complete_step(story: ControllerScenario) -> ControllerScenario:
     """Run the step that has just started, up to its proof."""
     index = story.state.step_index
-    story.created(index).seen().finished(index=index).proven()
+    story.report_created(index).report_load_seen().report_finished(index=index).report_proofs()
     return run_healthy(story, 2.5)
 
 
-def start_story(plan: Plan) -> Story:
-    return run_healthy(Story(plan).arm(), 2.25)
+def start_story(plan: Plan) -> ControllerScenario:
+    return run_healthy(ControllerScenario(plan).arm_guards(), 2.25)
 
 
 def test_load_starts_after_the_new_leader_has_settled() -> None:
@@ -70,19 +72,19 @@ def test_load_starts_after_the_new_leader_has_settled() -> None:
 def test_transfer_waits_for_proof_and_leader_is_restored_at_the_end() -> None:
     story = start_story(build_leader_plan("n1", "n2"))
     run_healthy(report_transfer(story, "cp", "n1"), LEADER_SETTLE_S)
-    story.created().seen()
-    assert list_transfers(run_healthy(story, 5.0).finished()) == ["n1"], "not before its death is proven"
-    assert list_transfers(run_healthy(story.proven(), 2.5)) == ["n1", "n2"]
+    story.report_created().report_load_seen()
+    assert list_transfers(run_healthy(story, 5.0).report_finished()) == ["n1"], "not before its death is proven"
+    assert list_transfers(run_healthy(story.report_proofs(), 2.5)) == ["n1", "n2"]
     complete_step(run_healthy(report_transfer(story, "n1", "n2"), LEADER_SETTLE_S))
     assert (list_transfers(story), story.stage) == (["n1", "n2", "cp"], Stage.MOVING)
     run_healthy(report_transfer(story, "n2", "cp"), LEADER_SETTLE_S)
     assert story.is_at(Stage.CLEANING)
-    assert story.cleaned().exit_code == ExitCode.PASS
+    assert story.report_cleaned().exit_code == ExitCode.PASS
     assert get_summary(story).endswith("pass; etcd leader is cp, as before")
 
 
-def get_summary(story: Story) -> str:
-    (text,) = [effect.summary for effect in story.said if isinstance(effect, fx.Finish)]
+def get_summary(story: ControllerScenario) -> str:
+    (text,) = [effect.summary for effect in story.effects if isinstance(effect, fx.Finish)]
     return text
 
 
@@ -90,7 +92,7 @@ def test_failed_restore_is_reported_and_inconclusive() -> None:
     story = start_story(build_leader_plan("n1"))
     complete_step(run_healthy(report_transfer(story, "cp", "n1"), LEADER_SETTLE_S))
     report_transfer(story, "n1", "n1", "refused")
-    assert run_healthy(story, 1.0).cleaned().exit_code == ExitCode.INCONCLUSIVE
+    assert run_healthy(story, 1.0).report_cleaned().exit_code == ExitCode.INCONCLUSIVE
     assert list_transfers(story) == ["n1", "cp"], "once"
     assert get_summary(story).endswith("; etcd leader is now n1 (cp was leader before this run)")
 
@@ -112,13 +114,13 @@ def test_refused_or_unconfirmed_transfer_skips_the_phase(
         run_healthy(story, TRANSFER_TIMEOUT_S + 0.5)
     else:
         report_transfer(story, "cp", "cp", "bad leader transferee")
-    (skipped,) = [effect for effect in story.said if isinstance(effect, fx.SkipPhase)]
+    (skipped,) = [effect for effect in story.effects if isinstance(effect, fx.SkipPhase)]
     reason = f"no transfer result within {TRANSFER_TIMEOUT_S:.0f} s" if silent else "bad leader transferee"
     assert (skipped.phase, skipped.reason) == ("a", f"etcd leader transfer to n1 failed: {reason}")
     assert count_starts(story) == 0
     complete_step(run_healthy(story, 2.5))
-    assert [effect.step.index for effect in story.said if isinstance(effect, fx.StartLoad)] == [2]
-    assert story.cleaned().exit_code == ExitCode.INCONCLUSIVE
+    assert [effect.step.index for effect in story.effects if isinstance(effect, fx.StartLoad)] == [2]
+    assert story.report_cleaned().exit_code == ExitCode.INCONCLUSIVE
 
 
 def test_run_is_refused_if_no_phase_could_start() -> None:
@@ -132,8 +134,8 @@ def test_dropped_first_start_after_a_skipped_phase_is_a_refusal() -> None:
     story = start_story(build_leader_plan("n1", "", phases="ab"))
     run_healthy(report_transfer(story, "cp", "cp", "refused"), 2.5)
     assert count_starts(story) == 1
-    story.tell(ev.StartDropped(story.at_s, 1, "no thread", 0))
-    assert (story.exit_code, story.count(fx.StopLoad)) == (ExitCode.REFUSED, 0)
+    story.send_events(ev.StartDropped(story.at_s, 1, "no thread", 0))
+    assert (story.exit_code, story.count_effects(fx.StopLoad)) == (ExitCode.REFUSED, 0)
 
 
 def test_requested_leader_change_is_no_breach_but_others_are() -> None:
@@ -141,17 +143,17 @@ def test_requested_leader_change_is_no_breach_but_others_are() -> None:
     story = start_story(build_leader_plan("n1", "n2"))
     for previous, current in (("cp", "n1"), ("n1", "n2")):
         for member in MEMBERS:
-            story.sample(1.0, LEADER_CHANGES_SIGNAL, member)
+            story.send_sample(1.0, LEADER_CHANGES_SIGNAL, member)
         complete_step(run_healthy(report_transfer(story, previous, current), LEADER_SETTLE_S))
     assert story.state.stop is None
     story = start_story(build_leader_plan("n1", "n2"))
     for _ in range(3):
-        story.sample(1.0, LEADER_CHANGES_SIGNAL, "n1")
+        story.send_sample(1.0, LEADER_CHANGES_SIGNAL, "n1")
     assert story.state.stop is not None
     story = (
         start_story(build_leader_plan("n1", "n2"))
-        .sample(1.0, LEADER_CHANGES_SIGNAL, "far")
-        .sample(1.0, LEADER_CHANGES_SIGNAL, "far")
+        .send_sample(1.0, LEADER_CHANGES_SIGNAL, "far")
+        .send_sample(1.0, LEADER_CHANGES_SIGNAL, "far")
     )
     assert story.state.stop is not None, "a bystander's leader changes are never discounted"
 
@@ -169,7 +171,7 @@ def test_no_change_is_discounted_without_a_transfer_or_under_load() -> None:
 def test_unrequested_change_counts_if_the_transfer_moved_nothing(previous: str | None, problem: str) -> None:
     """The change happened between the request and the leader query."""
     story = start_story(build_leader_plan("n1", "n2"))
-    story.sample(1.0, LEADER_CHANGES_SIGNAL, "cp").sample(1.0, LEADER_CHANGES_SIGNAL, "cp")
+    story.send_sample(1.0, LEADER_CHANGES_SIGNAL, "cp").send_sample(1.0, LEADER_CHANGES_SIGNAL, "cp")
     assert story.is_at(Stage.MOVING)
     report_transfer(story, previous, previous, problem).tick()
     assert "etcd_leader_changes_count at cp is 2" in get_summary(story)
@@ -178,21 +180,21 @@ def test_unrequested_change_counts_if_the_transfer_moved_nothing(previous: str |
 def test_abort_transfers_nothing_and_reports_the_leader() -> None:
     story = start_story(build_leader_plan("n1", "n2"))
     run_healthy(report_transfer(story, "cp", "n1"), LEADER_SETTLE_S)
-    story.created().seen().stop().proven().cleaned()
+    story.report_created().report_load_seen().request_stop().report_proofs().report_cleaned()
     assert (story.exit_code, list_transfers(story)) == (ExitCode.INTERRUPTED, ["n1"])
     assert get_summary(story).endswith("by hand; etcd leader is now n1 (cp was leader before this run)")
 
 
 def test_abort_does_not_wait_for_a_transfer() -> None:
     story = start_story(build_leader_plan("n1", "n2"))
-    assert story.stop().exit_code == ExitCode.INTERRUPTED
+    assert story.request_stop().exit_code == ExitCode.INTERRUPTED
     assert get_summary(story) == "nothing was started: by hand; etcd leader may now be n1"
-    assert report_transfer(story, "cp", "n1").last == ()
+    assert report_transfer(story, "cp", "n1").last_effects == ()
 
 
 def test_result_of_another_transfer_is_ignored() -> None:
     story = start_story(build_leader_plan("n1"))
-    story.tell(ev.LeaderMoved(story.at_s, "n2", "cp", "n2"))
+    story.send_events(ev.LeaderMoved(story.at_s, "n2", "cp", "n2"))
     assert run_healthy(story, LEADER_SETTLE_S + 1.0).is_at(Stage.MOVING)
 
 
@@ -200,4 +202,4 @@ def test_load_found_during_a_transfer_stops_the_run() -> None:
     story = start_story(build_leader_plan("n1", "n2"))
     complete_step(run_healthy(report_transfer(story, "cp", "n1"), LEADER_SETTLE_S))
     assert story.is_at(Stage.MOVING)
-    assert story.proven(NODES[0], state=HostState.SURVIVORS).is_at(Stage.ABORTING)
+    assert story.report_proofs(NODES[0], state=HostState.SURVIVORS).is_at(Stage.ABORTING)

@@ -5,15 +5,15 @@ import pytest
 from stressor.core import effects as fx
 from stressor.core.api_load import is_apiserver_load
 from stressor.core.write_capacity import WriteTimings, explain_client_bottleneck
-from stressor.testing.story import Story, a_plan, one_step
+from stressor.testing.story import ControllerScenario, make_plan, make_step
 
-STEP = one_step(kind="control_plane", params={"client": "gateway"}, hold_s=60.0, deadline_s=150.0)
+STEP = make_step(kind="control_plane", params={"client": "gateway"}, hold_s=60.0, deadline_s=150.0)
 NEAR, FAR = (0.002,) * 500, (0.45,) * 100
 
 
 def test_i2_writes_are_granted_at_the_rate_of_check_perf_and_no_more() -> None:
-    story = Story(a_plan(STEP)).to_starting().created().quiet(70.0)
-    counts = [effect.count for effect in story.said if isinstance(effect, fx.GrantRequests)]
+    story = ControllerScenario(make_plan(STEP)).advance_to_starting().report_created().run_healthy(70.0)
+    counts = [effect.count for effect in story.effects if isinstance(effect, fx.GrantRequests)]
     assert sum(counts) == 9000
     assert max(counts) <= 150
     assert not is_apiserver_load(STEP)

@@ -10,19 +10,19 @@ from stressor.core.run import APPEARING_LIMIT_S
 from stressor.core.state import Stage
 from stressor.core.stopping import START_BY_S
 from stressor.model import HostState, StopReason
-from stressor.testing.story import Story, a_plan, one_step
+from stressor.testing.story import ControllerScenario, make_plan, make_step
 
 TAINTED = ev.PendingPod("n2", "Unschedulable", "untolerated taint.", "tolerate it", blocked=True)
 
 
 def report_for(story, seconds, *pods, step=0):
     for _ in range(seconds):
-        story.tell(ev.PodsPending(story.at_s, step, pods)).quiet(1.0)
+        story.send_events(ev.PodsPending(story.at_s, step, pods)).run_healthy(1.0)
     return story
 
 
 def start_step():
-    return Story().to_starting().created().seen("n1")
+    return ControllerScenario().advance_to_starting().report_created().report_load_seen("n1")
 
 
 def test_blocked_pod_stops_the_run_after_the_grace_period():
@@ -30,22 +30,24 @@ def test_blocked_pod_stops_the_run_after_the_grace_period():
     assert story.is_at(Stage.APPEARING)
     report_for(story, 1, TAINTED, replace(TAINTED, node="n1"))
     detail = "pod cannot start on n2: Unschedulable: untolerated taint. To fix: tolerate it"
-    assert fx.StopLoad(StopReason.START_FAILED, detail) in story.said
+    assert fx.StopLoad(StopReason.START_FAILED, detail) in story.effects
 
 
 def test_blocked_server_pod_stops_the_run_before_all_jobs_exist():
-    story = report_for(Story().to_starting(), 11, TAINTED, replace(TAINTED, node="n1"))
+    story = report_for(ControllerScenario().advance_to_starting(), 11, TAINTED, replace(TAINTED, node="n1"))
     assert story.state.stop.detail.endswith("Also blocked: n1 (Unschedulable)")
 
 
 def test_grace_period_restarts_when_the_pod_makes_progress():
     story = report_for(report_for(start_step(), 9, TAINTED), 1)
-    assert report_for(story, 9, TAINTED).seen("n2").is_at(Stage.LOADING)
+    assert report_for(story, 9, TAINTED).report_load_seen("n2").is_at(Stage.LOADING)
 
 
 def test_grace_period_does_not_carry_over_to_the_next_step():
-    story = Story(a_plan(one_step(), one_step(1))).to_starting().created()
-    report_for(story, 9, TAINTED).seen().finished().proven().quiet(2.5).created(1)
+    story = ControllerScenario(make_plan(make_step(), make_step(1))).advance_to_starting().report_created()
+    report_for(story, 9, TAINTED).report_load_seen().report_finished().report_proofs().run_healthy(2.5).report_created(
+        1
+    )
     assert report_for(story, 9, TAINTED, step=1).is_at(Stage.APPEARING)
 
 
@@ -58,16 +60,16 @@ def test_report_about_a_loaded_node_or_another_step_is_ignored(node, step):
 @pytest.mark.parametrize(("reports", "blocked"), [(1, True), (40, False)])
 def test_silent_api_and_slow_pod_keep_the_normal_limit(reports, blocked):
     story = report_for(start_step(), reports, replace(TAINTED, blocked=blocked))
-    assert story.quiet(APPEARING_LIMIT_S - reports).is_at(Stage.APPEARING)
-    detail = story.quiet(0.5).state.stop.detail
+    assert story.run_healthy(APPEARING_LIMIT_S - reports).is_at(Stage.APPEARING)
+    detail = story.run_healthy(0.5).state.stop.detail
     assert detail.startswith("no load process appeared on n2 within 45 s; last status on n2: Unsch")
 
 
 def test_i5_blocked_node_needs_a_proof_from_after_the_last_possible_start():
-    story = report_for(start_step(), 11, TAINTED).proven().quiet(START_BY_S - 12.0)
+    story = report_for(start_step(), 11, TAINTED).report_proofs().run_healthy(START_BY_S - 12.0)
     assert story.is_at(Stage.ABORTING)
-    assert story.count(fx.Disarm) == 0
-    assert fx.ProveClean(("n2",)) in story.quiet(1.5).said
-    assert story.proven("n2", state=HostState.SURVIVORS).quiet(1.0).exit_code is None
-    assert fx.KillOverSsh("n2") in story.said
-    assert story.proven("n2", state=HostState.STOPPED).cleaned().exit_code == 99
+    assert story.count_effects(fx.Disarm) == 0
+    assert fx.ProveClean(("n2",)) in story.run_healthy(1.5).effects
+    assert story.report_proofs("n2", state=HostState.SURVIVORS).run_healthy(1.0).exit_code is None
+    assert fx.KillOverSsh("n2") in story.effects
+    assert story.report_proofs("n2", state=HostState.STOPPED).report_cleaned().exit_code == 99

@@ -12,7 +12,7 @@ from stressor.errors import ExitCode
 from stressor.journal import JournalRecord, encode_value
 from stressor.model import Host, HostProof, HostState, Survivor
 from stressor.report.proofs import ProofTracker
-from stressor.testing.story import Story
+from stressor.testing.story import ControllerScenario
 
 FIO = Survivor(4711, "fio", "D", "io_schedule", 2.0)
 SURVIVORS = HostProof("n1", HostState.SURVIVORS, 0, (FIO,), took_s=5.0, uptime_s=904.0)
@@ -33,10 +33,10 @@ CASES = [
 
 
 def stop_with_reports(*proofs):
-    story = Story().to_loading().stop().proven("cp", "n2").tick(5.0)
+    story = ControllerScenario().advance_to_loading().request_stop().report_proofs("cp", "n2").tick(5.0)
     for proof in proofs:
-        story.tick(1.0).tell(ev.HostProven(story.at_s, proof))
-    return story.tick(31.0).cleaned().tick(41.0).exit_code
+        story.tick(1.0).send_events(ev.HostProven(story.at_s, proof))
+    return story.tick(31.0).report_cleaned().tick(41.0).exit_code
 
 
 def fold_reports(*proofs):

@@ -13,15 +13,15 @@ _DIST = "package/test_dist.py"
 _CHECKED = "playbooks/test_checked.py"
 _LOGIN = "lab/test_manifests.py::test_a_login_may_do_what_it_needs_and_nothing_else"
 RUN_BY = {
-    r"make demo|stressor demo$": "lab/test_runbooks.py::test_the_demo_comes_to_its_end",
-    r"stressor demo --simulated": ("live/test_verbs.py::test_the_simulated_demo_is_no_run_among_the_real_ones"),
+    r"make demo|stressor demo$": "lab/test_runbooks.py::test_demo_completes",
+    r"stressor demo --simulated": ("live/test_verbs.py::test_simulated_demo_is_not_listed_as_a_real_run"),
     r"make lab-up|stressor lab (up$|down)": ("lab_env/test_down.py::test_down_from_a_broken_lab_that_up_cleaned_first"),
     r"stressor lab (profile|up --profile|break spindle)": (
         "lab/test_report_003.py::test_etcd_takes_less_than_the_least_and_gives_its_room_back"
     ),
-    r"stressor lab heal": ("lab/test_replace.py::test_a_member_with_a_damaged_log_makes_way_for_a_new_one"),
+    r"stressor lab heal": ("lab/test_replace.py::test_member_with_a_damaged_log_is_replaced"),
     r"stressor profile collect .*--phase ": (
-        "cli/test_profile_collect.py::test_a_night_has_the_name_of_its_phase_only_if_the_load_outlived_it"
+        "cli/test_profile_collect.py::test_phase_collection_is_stored_only_if_the_load_outlasts_it"
     ),
     r"stressor watch --serve": "docs/test_shells.py::test_the_page_of_a_run_is_served",
     r"stressor exporter serve|curl ": "docs/test_shells.py::test_curl_gets_the_metrics",
@@ -30,11 +30,11 @@ RUN_BY = {
     r"(loops|treatment)=|if cat /proc/pressure|for turn|done$": (
         "docs/test_shells.py::test_the_script_of_a_crossover_writes_its_rows"
     ),
-    r"sh abort-CLUSTER\.sh": ("engine/test_abort_script.py::test_a_real_host_proves_that_nothing_runs"),
-    r"ansible-playbook .*/(etcd-diagnose|host-audit)": f"{_CHECKED}::test_a_check_changes_nothing",
-    r"ansible-playbook .*/host-prepare": (f"{_CHECKED}::test_preparing_is_repeatable_and_can_be_taken_back"),
+    r"sh abort-CLUSTER\.sh": ("engine/test_abort_script.py::test_real_host_is_proven_clean"),
+    r"ansible-playbook .*/(etcd-diagnose|host-audit)": f"{_CHECKED}::test_check_mode_changes_nothing",
+    r"ansible-playbook .*/host-prepare": (f"{_CHECKED}::test_host_prepare_is_idempotent_and_can_be_undone"),
     r"ansible-playbook .*/etcd-recover": (
-        "playbooks/test_recover_played.py::test_i7_a_played_plan_ends_only_the_proven_etcds"
+        "playbooks/test_recover_played.py::test_i7_playbook_kills_only_the_verified_etcds"
     ),
     r"kubectl (apply -f rbac|create token)": _LOGIN,
     r"pipx install": f"{_DIST}::test_pipx_installs_it_and_it_works_without_a_network",
@@ -65,12 +65,12 @@ _COMMAND = re.compile(rf"({_PROGRAMS.replace(' ', '|')}|\S*/bin/\S+|\./\S+) |\(|
 """Indented blocks also hold output and files. A command is recognised by its program or by `$`."""
 
 
-def shown() -> Iterator[str]:
+def list_documented_commands() -> Iterator[str]:
     """Yield the commands that neither test_typed.py nor the console blocks cover."""
     for page in (ROOT / "README.md", *(ROOT / "docs").rglob("*.md")):
         text = re.sub(r"(?ms)^```.*?^```$", "", page.read_text())
-        for prompt, whole in re.findall(r"(?m)^ {4}(\$ )?(\S.*)", text):
-            line = re.split(r" +# ", whole)[0].replace(".venv/bin/stressor", "stressor")
+        for prompt, raw_line in re.findall(r"(?m)^ {4}(\$ )?(\S.*)", text):
+            line = re.split(r" +# ", raw_line)[0].replace(".venv/bin/stressor", "stressor")
             if line.startswith("stressor "):
                 is_elsewhere = re.match(r"stressor (lab|demo)", line) or ELSEWHERE.match(line)
                 yield from (line,) if is_elsewhere else ()

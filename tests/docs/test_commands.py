@@ -8,48 +8,51 @@ from pathlib import Path
 
 import click
 
-from scripts.pages.names import names
+from scripts.pages.names import render_names
 from stressor.main import stressor
-from tests.docs.commands import NOT_RUN, RUN_BY, shown
+from tests.docs.commands import NOT_RUN, RUN_BY, list_documented_commands
 from tests.paths import ROOT
 
 _COMMAND = re.compile(r"(?:`|^ {4}|^\$ )stressor ((?:[^\s`|#>]+ ?)+)", re.MULTILINE)
 
 
-def unknown(line: str) -> Iterator[str]:
+def find_unknown_arguments(line: str) -> Iterator[str]:
     command: click.Command = stressor
-    for word in re.sub(r"'.*|-o \w+", "", line).split():
+    for argument in re.sub(r"'.*|-o \w+", "", line).split():
         ctx = click.Context(command)
-        if word.startswith("--") and word != "--":
+        if argument.startswith("--") and argument != "--":
             options = (name for param in command.get_params(ctx) for name in param.opts)
             passes_on = command.context_settings.get("ignore_unknown_options")
-            if word.partition("=")[0] not in options and not passes_on:
-                yield word
-        elif isinstance(command, click.Group) and re.fullmatch(r"[a-z][a-z-]+", word):
-            below = command.get_command(ctx, word)
-            yield from (word,) if below is None else ()
-            command = below or command
+            if argument.partition("=")[0] not in options and not passes_on:
+                yield argument
+        elif isinstance(command, click.Group) and re.fullmatch(r"[a-z][a-z-]+", argument):
+            subcommand = command.get_command(ctx, argument)
+            yield from (argument,) if subcommand is None else ()
+            command = subcommand or command
 
 
-def test_what_does_not_exist_is_noticed() -> None:
-    assert [*unknown("etcd shrink"), *unknown("abort --run r1 --force")] == ["shrink", "--force"]
+def test_unknown_subcommand_and_option_are_detected() -> None:
+    assert [*find_unknown_arguments("etcd shrink"), *find_unknown_arguments("abort --run r1 --force")] == [
+        "shrink",
+        "--force",
+    ]
 
 
 def test_every_command_in_the_docs_exists() -> None:
     pages = (ROOT / "README.md", *(ROOT / "docs").rglob("*.md"))
     lines = {(page.name, line) for page in pages for line in _COMMAND.findall(page.read_text())}
     assert len(lines) > 200
-    assert sorted(one for one in lines if any(unknown(one[1]))) == []
+    assert sorted(item for item in lines if any(find_unknown_arguments(item[1]))) == []
 
 
 def test_the_reference_is_what_help_prints() -> None:
     """Uses a child process, because a command that a test has invoked directly loses its `-h` option."""
-    said = subprocess.check_output((sys.executable, "-m", "scripts.pages.reference"), cwd=ROOT)
-    assert (ROOT / "docs" / "cli.md").read_bytes() == said, "make docs"
+    output = subprocess.check_output((sys.executable, "-m", "scripts.pages.reference"), cwd=ROOT)
+    assert (ROOT / "docs" / "cli.md").read_bytes() == output, "make docs"
 
 
 def test_the_names_are_those_of_the_code() -> None:
-    assert (ROOT / "docs" / "names.md").read_text() == names(), "make docs"
+    assert (ROOT / "docs" / "names.md").read_text() == render_names(), "make docs"
 
 
 def test_every_page_is_on_the_site() -> None:
@@ -58,9 +61,9 @@ def test_every_page_is_on_the_site() -> None:
 
 
 def test_each_command_is_run_by_a_test_or_has_its_reason() -> None:
-    lines, known = set(shown()), (*RUN_BY, *NOT_RUN)
-    assert [line for line in lines if not any(re.match(one, line) for one in known)] == []
-    assert [one for one in known if not any(re.match(one, line) for line in lines)] == []
+    lines, patterns = set(list_documented_commands()), (*RUN_BY, *NOT_RUN)
+    assert [line for line in lines if not any(re.match(item, line) for item in patterns)] == []
+    assert [item for item in patterns if not any(re.match(item, line) for line in lines)] == []
 
 
 def test_the_tests_that_run_commands_exist() -> None:
@@ -69,32 +72,32 @@ def test_the_tests_that_run_commands_exist() -> None:
         assert f"\ndef {name}(" in (ROOT / "tests" / file).read_text(), node
 
 
-def prose(page: Path) -> str:
+def read_prose(page: Path) -> str:
     return re.sub(r"(?ms)^```.*?^```$", "", page.read_text())
 
 
-def anchors(page: Path) -> set[str]:
+def list_anchors(page: Path) -> set[str]:
     """Derive anchors from headings as Python-Markdown does."""
-    titles = re.findall(r"(?m)^#+ (.*)", re.sub(r"\]\(.*?\)", "", prose(page)))
+    titles = re.findall(r"(?m)^#+ (.*)", re.sub(r"\]\(.*?\)", "", read_prose(page)))
     bare = (re.sub(r"(?a)[^\w\s-]", "", title).strip().lower() for title in titles)
     return {re.sub(r"[-\s]+", "-", title) for title in bare}
 
 
 def test_every_link_in_the_readme_resolves() -> None:
     readme = ROOT / "README.md"
-    links = re.findall(r"\]\(([^\s)#:]*)(?:#([^\s)]+))?\)", prose(readme))
+    links = re.findall(r"\]\(([^\s)#:]*)(?:#([^\s)]+))?\)", read_prose(readme))
     assert links
     for file, anchor in links:
         target = ROOT / file if file else readme
         assert target.exists(), file
-        assert not anchor or anchor in anchors(target), (file, anchor)
+        assert not anchor or anchor in list_anchors(target), (file, anchor)
 
 
-def test_every_link_leads_to_a_place_on_the_site() -> None:
+def test_every_link_on_the_site_resolves() -> None:
     """Checks what `mkdocs build --strict` does, without mkdocs."""
     for page in (ROOT / "docs").rglob("*.md"):
-        for file, anchor in re.findall(r"\]\(([^\s)#:]*)(?:#([^\s)]+))?\)", prose(page)):
+        for file, anchor in re.findall(r"\]\(([^\s)#:]*)(?:#([^\s)]+))?\)", read_prose(page)):
             target = (page.parent / file).resolve() if file else page
             assert target.exists(), (page.name, file)
             assert target.is_relative_to(ROOT / "docs"), (page.name, file)
-            assert not anchor or anchor in anchors(target), (page.name, file, anchor)
+            assert not anchor or anchor in list_anchors(target), (page.name, file, anchor)

@@ -16,67 +16,67 @@ _COMPLAINT = re.compile(r"[a-z][a-z0-9-]*#\d+")
 
 
 @dataclass(frozen=True, slots=True)
-class Row:
+class ComplaintRow:
     number: int
-    where: str
-    wrong: str
-    here: str
-    shown: str
+    sources: str
+    problem: str
+    handling: str
+    test_cell: str
 
     @property
     def tests(self) -> frozenset[str]:
-        return frozenset(re.findall(r"`(test_\w+)`", self.shown))
+        return frozenset(re.findall(r"`(test_\w+)`", self.test_cell))
 
 
 @cache
-def rows() -> tuple[Row, ...]:
+def read_rows() -> tuple[ComplaintRow, ...]:
     lines = (line for line in PAGE.read_text().splitlines() if re.match(r"\| \d", line))
     cells = ([cell.strip() for cell in line.strip("|").split("|")] for line in lines)
-    return tuple(Row(int(number), *rest) for number, *rest in cells)
+    return tuple(ComplaintRow(int(number), *rest) for number, *rest in cells)
 
 
 @cache
-def functions() -> frozenset[str]:
-    return frozenset(name for path in (ROOT / "tests").rglob("test_*.py") for name in _named(path))
+def list_test_functions() -> frozenset[str]:
+    return frozenset(name for path in (ROOT / "tests").rglob("test_*.py") for name in _list_tests_in(path))
 
 
-def _named(path: Path) -> Iterator[str]:
+def _list_tests_in(path: Path) -> Iterator[str]:
     for node in ast.walk(ast.parse(path.read_text())):
         if isinstance(node, ast.FunctionDef) and node.name.startswith("test_"):
             yield node.name
 
 
-def numbers(test: str) -> frozenset[int]:
+def extract_complaint_numbers(test: str) -> frozenset[int]:
     return frozenset(int(number) for number in _NUMBER.findall(test))
 
 
 def test_each_complaint_has_its_row_and_its_source() -> None:
-    assert [row.number for row in rows()] == list(NUMBERS)
-    for row in rows():
-        assert all(_COMPLAINT.fullmatch(one) for one in row.where.split(", ")), row
-        assert row.wrong, row
+    assert [row.number for row in read_rows()] == list(NUMBERS)
+    for row in read_rows():
+        assert all(_COMPLAINT.fullmatch(source) for source in row.sources.split(", ")), row
+        assert row.problem, row
 
 
 def test_each_row_shows_a_test_or_says_why_there_is_none() -> None:
-    for row in rows():
-        assert row.tests or row.here.startswith("Does not apply"), row
+    for row in read_rows():
+        assert row.tests or row.handling.startswith("Does not apply"), row
 
 
 def test_the_page_names_no_test_that_does_not_exist() -> None:
     named = frozenset(re.findall(r"`(test_\w+)`", PAGE.read_text()))
-    assert named <= functions(), sorted(named - functions())
+    assert named <= list_test_functions(), sorted(named - list_test_functions())
 
 
 def test_a_row_with_tests_has_one_that_carries_its_number() -> None:
-    carried = {row.number for row in rows() for name in row.tests if row.number in numbers(name)}
-    assert carried == {row.number for row in rows() if row.tests}
+    carried = {row.number for row in read_rows() for name in row.tests if row.number in extract_complaint_numbers(name)}
+    assert carried == {row.number for row in read_rows() if row.tests}
 
 
-def test_each_test_that_carries_a_number_stands_in_its_row() -> None:
+def test_each_numbered_test_is_listed_in_its_row() -> None:
     missing = {
         (name, number)
-        for name in functions()
-        for number in numbers(name)
-        if not any(row.number == number and name in row.tests for row in rows())
+        for name in list_test_functions()
+        for number in extract_complaint_numbers(name)
+        if not any(row.number == number and name in row.tests for row in read_rows())
     }
     assert missing == set()

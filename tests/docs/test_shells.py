@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.cli.child import run
+from tests.cli.child import run_isolated
 from tests.live.test_verbs import STRESSOR, open_terminal, write_journal
 from tests.paths import ROOT
 from tests.report import journals
@@ -39,46 +39,46 @@ def test_a_shell_completes(tmp_path: Path, shell: str) -> None:
     assert SHELLS[shell] in (ROOT / "docs" / "install.md").read_text()
     (tmp_path / "phases.yaml").touch()
     (tmp_path / "inventory.yaml").touch()
-    with open_terminal(*shell.split(), HOME=str(tmp_path), PATH=PATH) as shown:
+    with open_terminal(*shell.split(), HOME=str(tmp_path), PATH=PATH) as session:
 
-        def heard(keys: str) -> str:
+        def type_and_read(keys: str) -> str:
             """Type `keys` and return the resulting line. Ctrl-A inserts a printf before it."""
-            os.write(shown.fd, f"{keys}\x01printf '%s ' BE''GIN \x05 E''ND\n".encode())
-            shown.read_until("BEGIN ")
-            return shown.read_until(" END")
+            os.write(session.fd, f"{keys}\x01printf '%s ' BE''GIN \x05 E''ND\n".encode())
+            session.read_until("BEGIN ")
+            return session.read_until(" END")
 
-        heard("ready")
-        heard(f"; cd; {SHELLS[shell]}; echo x")
-        found = {typed: heard(f"stressor {typed}\t") for typed in COMPLETED}
-    assert found == {typed: f"stressor {whole}" for typed, whole in COMPLETED.items()}
+        type_and_read("ready")
+        type_and_read(f"; cd; {SHELLS[shell]}; echo x")
+        completed = {prefix: type_and_read(f"stressor {prefix}\t") for prefix in COMPLETED}
+    assert completed == {prefix: f"stressor {expected}" for prefix, expected in COMPLETED.items()}
 
 
-def block(page: str, first: str) -> str:
+def read_code_block(page: str, first: str) -> str:
     """Return the indented block of a page that starts with `first`."""
-    found = re.search(rf"(?m)^    {first}.*\n(    .*\n)*", (ROOT / "docs" / page).read_text())
-    assert found is not None
-    return textwrap.dedent(found[0])
+    match = re.search(rf"(?m)^    {first}.*\n(    .*\n)*", (ROOT / "docs" / page).read_text())
+    assert match is not None
+    return textwrap.dedent(match[0])
 
 
-def typed(script: str, folder: Path, *words: str) -> str:
+def run_script(script: str, folder: Path, *args: str) -> str:
     """Run a script in new network, mount and pid namespaces."""
-    alone = ("unshare", "--net", "--mount", "--pid", "--kill-child", "--mount-proc")
-    argv = (*alone, "sh", "-ec", f'ip link set lo up; cd "$HOME"\n{script}', "sh", *words)
-    done = run(*argv, state=folder, limit_s=180.0, PATH=PATH, HOME=str(folder))
-    assert done.returncode == 0, done.stderr
-    return done.stdout
+    unshare = ("unshare", "--net", "--mount", "--pid", "--kill-child", "--mount-proc")
+    argv = (*unshare, "sh", "-ec", f'ip link set lo up; cd "$HOME"\n{script}', "sh", *args)
+    result = run_isolated(*argv, state=folder, limit_s=180.0, PATH=PATH, HOME=str(folder))
+    assert result.returncode == 0, result.stderr
+    return result.stdout
 
 
 def test_curl_gets_the_metrics(tmp_path: Path) -> None:
     (tmp_path / ".curlrc").write_text("fail\nretry-connrefused\nretry 150\nretry-delay 1\n")
-    assert "# TYPE stressor_" in typed(block("exporter.md", "stressor exporter serve"), tmp_path)
+    assert "# TYPE stressor_" in run_script(read_code_block("exporter.md", "stressor exporter serve"), tmp_path)
 
 
 def test_the_page_of_a_run_is_served(tmp_path: Path) -> None:
     path = write_journal(tmp_path, journals.build_loading_run(), -100.0)
-    with open_terminal(*STRESSOR, "watch", "--serve", str(path)) as shown:
-        shown.read_until("PAGE      ")
-        with urllib.request.urlopen(shown.read_until("\r"), timeout=60.0) as page:
+    with open_terminal(*STRESSOR, "watch", "--serve", str(path)) as session:
+        session.read_until("PAGE      ")
+        with urllib.request.urlopen(session.read_until("\r"), timeout=60.0) as page:
             assert "7f3a" in page.read().decode()
 
 
@@ -86,14 +86,14 @@ def test_systemd_takes_the_units(tmp_path: Path) -> None:
     """In an empty /etc/systemd/system. Nothing is started: the systemd that runs is not ours."""
     shutil.copy(Path(__file__).with_name("desk") / "inventory.yaml", tmp_path)
     shutil.copy(ROOT / "phases" / "demo.yaml", tmp_path / "phases.yaml")
-    lines = block("manifests.md", "stressor manifests systemd service").replace("sudo ", "")
+    lines = read_code_block("manifests.md", "stressor manifests systemd service").replace("sudo ", "")
     lines = lines.replace("systemctl daemon-reload", "").replace("--now", "--root=/")
     script = f"""mount -t tmpfs none /etc/systemd/system; {lines}
         systemd-analyze verify /etc/systemd/system/nightly.* 2>&1
         ls /etc/systemd/system/timers.target.wants"""
-    assert typed(script, tmp_path) == "nightly.timer\n"
+    assert run_script(script, tmp_path) == "nightly.timer\n"
 
 
 def test_the_script_of_a_crossover_writes_its_rows(tmp_path: Path) -> None:
-    script = block("crossover.md", "loops=").replace("loops=1000000", "loops=1000")
-    assert re.fullmatch(r"([^,]+,7,2,(no)?psi,\d[\d.]*\n){5}", typed(script, tmp_path, "2", "7"))
+    script = read_code_block("crossover.md", "loops=").replace("loops=1000000", "loops=1000")
+    assert re.fullmatch(r"([^,]+,7,2,(no)?psi,\d[\d.]*\n){5}", run_script(script, tmp_path, "2", "7"))

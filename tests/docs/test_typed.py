@@ -30,7 +30,7 @@ from tests.report import journals
 
 pytestmark = [pytest.mark.evidence, pytest.mark.timeout(200)]
 SHOWN_LINES = 30
-MORE = (
+INLINE_COMMANDS = (
     "status",
     "exit-codes",
     "completion fish",
@@ -40,14 +40,14 @@ MORE = (
     "report -o junit",
 )
 """Commands that the docs mention only inside sentences."""
-HOPELESS = frozenset({"init"})
+EXPECT_EXIT_2 = frozenset({"init"})
 """Without a host list, `init` needs the API, so it exits with 2."""
 VARYING = re.compile(
     r"[\d-]{8,}T[\d:.]+Z?(-\d+)?|\b[rm]?[\da-f]{6,}\b(-\d+)?|-?\d+\.\d+(?= ?s\b|,?$)|\d\d:\d\d:\d\d"
     r"|(?<=node)\d|(?<=192\.0\.2\.)\d",
     re.MULTILINE,
 )
-MEANT = {
+PLACEHOLDERS = {
     "PHASEFILE": "phases.yaml",
     "CLUSTER": "lab",
     "RUN": "r4f09c2",
@@ -64,7 +64,7 @@ MEANT = {
 }
 
 
-def typed() -> list[str]:
+def list_command_lines() -> list[str]:
     pages = (ROOT / "README.md", *(ROOT / "docs").rglob("*.md"))
     text = re.sub(
         r" \\\n +",
@@ -74,13 +74,13 @@ def typed() -> list[str]:
         ),
     )
     lines = re.findall(r"(?m)^(?: {4})?(?:\$ )?(?:\.venv/bin/)?stressor (\S.*)", text)
-    bare = {re.split(r"  | [#>|&\[]| \.\.\.", line)[0] for line in (*lines, *MORE)}
-    ours = (one for one in bare if one.split()[0] in (*COMMANDS, "-v", "-c"))
-    return sorted(one for one in ours if not ELSEWHERE.match(f"stressor {one}"))
+    bare = {re.split(r"  | [#>|&\[]| \.\.\.", line)[0] for line in (*lines, *INLINE_COMMANDS)}
+    ours = (item for item in bare if item.split()[0] in (*COMMANDS, "-v", "-c"))
+    return sorted(item for item in ours if not ELSEWHERE.match(f"stressor {item}"))
 
 
 @pytest.fixture
-def desk(tmp_path: Path) -> Path:
+def workspace(tmp_path: Path) -> Path:
     shutil.copytree(Path(__file__).with_name("desk"), tmp_path, dirs_exist_ok=True)
     shutil.copytree(ROOT / "phases", tmp_path / "phases")
     shutil.copy(ROOT / "phases" / "demo.yaml", tmp_path / "phases.yaml")
@@ -89,9 +89,9 @@ def desk(tmp_path: Path) -> Path:
     subprocess.run(("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", key), check=True)
     shutil.copy(key, key.with_name("staging"))
     publish_lifeline(tmp_path / "state", "lab", load_inventory(tmp_path / "inventory.yaml").hosts, 1.0)
-    for run, story in (("r4f09c2", journals.build_passed_run()), ("r81d3aa", journals.build_aborted_run())):
+    for run, records in (("r4f09c2", journals.build_passed_run()), ("r81d3aa", journals.build_aborted_run())):
         (path := get_journal_path(tmp_path / "state", run)).parent.mkdir(parents=True)
-        path.write_bytes(journals.encode_journal(story).replace(journals.HEADER.run.encode(), run.encode()))
+        path.write_bytes(journals.encode_journal(records).replace(journals.HEADER.run.encode(), run.encode()))
         record_run(
             tmp_path / "state",
             "lab",
@@ -100,13 +100,13 @@ def desk(tmp_path: Path) -> Path:
     return tmp_path
 
 
-def said(line: str, desk: Path) -> str:
+def run_command_line(line: str, desk: Path) -> str:
     """Run without a network, and with only the workspace writable, mounted at /mnt."""
-    for word, meant in MEANT.items():
-        line = re.sub(rf"(?<!\S){word}(?!\S)", meant, line)
+    for placeholder, value in PLACEHOLDERS.items():
+        line = re.sub(rf"(?<!\S){placeholder}(?!\S)", value, line)
     script = """set -e; mount --bind . /mnt; cd /mnt; mount -t tmpfs none /tmp
         mount -o remount,bind,ro /; exec "$@" 2>&1"""
-    alone = (
+    unshare = (
         "unshare",
         "--net",
         "--mount",
@@ -121,37 +121,37 @@ def said(line: str, desk: Path) -> str:
     env = {"HOME": "/mnt", "STRESSOR_STATE": "/mnt/state", "STRESSOR_INVENTORY": "inventory.yaml"}
     env |= {"ANSIBLE_REMOTE_TMP": "/tmp", "PYTHONPATH": str(ROOT)}
     env["PATH"] = f"{Path(sys.executable).parent}:{os.defpath}"
-    argv = (*alone, "stressor", *shlex.split(line.replace("~", "/mnt")))
-    done = subprocess.run(argv, cwd=desk, env=env, input="", capture_output=True, text=True, check=False)
-    text = VARYING.sub("#", done.stdout.replace(str(ROOT), "."))
-    return f"exit {done.returncode}\n{re.sub(r'(?m) +(?=#)| +$', ' ', text)}"
+    argv = (*unshare, "stressor", *shlex.split(line.replace("~", "/mnt")))
+    result = subprocess.run(argv, cwd=desk, env=env, input="", capture_output=True, text=True, check=False)
+    text = VARYING.sub("#", result.stdout.replace(str(ROOT), "."))
+    return f"exit {result.returncode}\n{re.sub(r'(?m) +(?=#)| +$', ' ', text)}"
 
 
-def with_workers(desk: Path) -> None:
+def add_workers(desk: Path) -> None:
     text = (desk / "inventory.yaml").read_text()
     more = "w1: {ansible_host: 192.0.2.4}, w2: {ansible_host: 192.0.2.5}, node1: {}"
     (desk / "inventory.yaml").write_text(text.replace("node1: {}", more))
 
 
-def with_profiles(desk: Path) -> None:
+def add_profiles(desk: Path) -> None:
     """Add the profiles of two runs, in October and November 2026."""
-    found = (ProfileRecording(KubeComponent.KUBELET, "node1", RecordingState.RECORDED, "a.pb.gz"),)
+    recordings = (ProfileRecording(KubeComponent.KUBELET, "node1", RecordingState.RECORDED, "a.pb.gz"),)
     for at_s, name in ((1_791_000_000.0, "before"), (1_794_000_000.0, "mix")):
         data = {"a.pb.gz": (desk / f"{name}.pb.gz").read_bytes()}
         store_collection(
-            get_profiles_root(desk / "state", "lab"), ProfileCollection("lab", at_s, 30, "", "cpu", found), data
+            get_profiles_root(desk / "state", "lab"), ProfileCollection("lab", at_s, 30, "", "cpu", recordings), data
         )
 
 
-def with_a_suite_half_done(desk: Path) -> None:
-    left = replace(journals.STEP, index=1, phase="memory", kind="memory", params={})
-    plan = replace(journals.PLAN, suite="staging-full", steps=(journals.STEP, left))
+def add_interrupted_suite(desk: Path) -> None:
+    remaining_step = replace(journals.STEP, index=1, phase="memory", kind="memory", params={})
+    plan = replace(journals.PLAN, suite="staging-full", steps=(journals.STEP, remaining_step))
     raw = journals.encode_journal([(0.0, "note.Plan", plan), *journals.build_aborted_run()[1:]])
     raw = raw.replace(b'"demo"', b'"staging-full"').replace(b"7f3a", b"r4f09c2")
     get_journal_path(desk / "state", "r4f09c2").write_bytes(raw)
 
 
-def prepare(line: str, desk: Path) -> None:
+def prepare_workspace(line: str, desk: Path) -> None:
     """Create what the docs assume to exist for this command."""
     if "sync_p99_s" in line:
         path = get_journal_path(desk / "state", "r4f09c2")
@@ -164,32 +164,32 @@ def prepare(line: str, desk: Path) -> None:
         (desk / "state" / "lab").mkdir()
         shutil.copy(desk / "inventory.yaml", desk / "state" / "lab")
     if "--host w1" in line:
-        with_workers(desk)
+        add_workers(desk)
     if line.startswith("profile since"):
-        with_profiles(desk)
+        add_profiles(desk)
     if "ca-bundle.crt" in line:
         shutil.copy(certifi.where(), desk / "ca-bundle.crt")
     if "--resume" in line:
-        with_a_suite_half_done(desk)
+        add_interrupted_suite(desk)
     if line.startswith(("history show", "history list", "changepoints")):
-        said("history import", desk)
+        run_command_line("history import", desk)
     if line == "run night.plan":
-        said("plan phases/nightly.yaml --phases cpu-ramp --out night.plan", desk)
+        run_command_line("plan phases/nightly.yaml --phases cpu-ramp --out night.plan", desk)
     if line.startswith("init") and "--from-ansible" not in line:
         (desk / "inventory.yaml").unlink()
 
 
-@pytest.mark.parametrize("line", typed(), ids=lambda line: line[:100])
-def test_it_says(line: str, desk: Path, snapshot: SnapshotAssertion) -> None:
-    prepare(line, desk)
-    text = said(line, desk)
+@pytest.mark.parametrize("line", list_command_lines(), ids=lambda line: line[:100])
+def test_command_output_matches_snapshot(line: str, workspace: Path, snapshot: SnapshotAssertion) -> None:
+    prepare_workspace(line, workspace)
+    text = run_command_line(line, workspace)
     assert not text.startswith("exit 127\n"), "/tmp is hidden here: use a checkout outside it"
-    assert text.startswith("exit 2\n") == (line in HOPELESS), text
+    assert text.startswith("exit 2\n") == (line in EXPECT_EXIT_2), text
     assert not re.search("Traceback|unforeseen|No such (option|command)|Missing option", text), text
     # Hosts respond, and drill methods finish, in any order.
-    lines = dict.fromkeys(one[:160].rstrip() for one in text.splitlines())
+    lines = dict.fromkeys(item[:160].rstrip() for item in text.splitlines())
     assert "\n".join((sorted(lines) if line.startswith("drill") else list(lines))[:SHOWN_LINES]) == snapshot
 
 
-def test_no_verb_is_left_out() -> None:
-    assert set(COMMANDS) - {line.split()[0] for line in typed()} == {"demo", "lab"}
+def test_every_subcommand_is_covered() -> None:
+    assert set(COMMANDS) - {line.split()[0] for line in list_command_lines()} == {"demo", "lab"}

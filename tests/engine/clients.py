@@ -45,7 +45,7 @@ cat "$fixtures/openstack/$f.json"
 """
 
 
-def install(folder: Path, patch: pytest.MonkeyPatch, **programs: str) -> Path:
+def install_fake_programs(folder: Path, patch: pytest.MonkeyPatch, **programs: str) -> Path:
     """Put shell scripts first on PATH. Return the file in which they log their arguments."""
     calls = folder / "calls"
     calls.touch()

@@ -6,14 +6,14 @@ from pathlib import Path
 import pytest
 
 from tests.engine.ward import RecoveryCluster
-from tests.etcds import Etcds
+from tests.etcds import EtcdCluster
 
 
 @pytest.fixture
-def ward(etcds: Etcds, tmp_path: Path) -> Iterator[RecoveryCluster]:
-    made = RecoveryCluster(etcds, tmp_path / "hosts")
+def ward(etcds: EtcdCluster, tmp_path: Path) -> Iterator[RecoveryCluster]:
+    result = RecoveryCluster(etcds, tmp_path / "hosts")
     try:
-        yield made
+        yield result
     finally:
-        for site in made.sites.values():
+        for site in result.sites.values():
             site.stop_all()

@@ -20,9 +20,9 @@ from stressor import lifeline
 from stressor.core.member import MemberState
 from stressor.lifeline import Lifeline
 from stressor.model import Host, Role
-from tests.cli.child import run
-from tests.etcd_loads import Ground, Load, drawn, hand_over, under
-from tests.etcds import Etcds
+from tests.cli.child import run_isolated
+from tests.etcd_loads import EtcdLoad, EtcdTestbed, apply_loads, draw_loads, transfer_leadership
+from tests.etcds import EtcdCluster
 from tests.sshd import Sshd
 
 SEED = 20261217
@@ -70,7 +70,7 @@ class Case:
     """One run. Only with `prove` can timeouts alone prove a wedge."""
 
     number: int
-    loads: tuple[Load, ...]
+    loads: tuple[EtcdLoad, ...]
     prove: bool
     wedge: Wedge | None = None
 
@@ -92,25 +92,25 @@ def list_cases() -> tuple[Case, ...]:
 def _build_case(number: int, wedge: Wedge | None) -> Case:
     rng = Random(f"{SEED} {number}")
     spared = frozenset({WEDGED_INDEX}) if wedge else frozenset()
-    return Case(number, drawn(rng, spared), rng.random() < 0.25, wedge)
+    return Case(number, draw_loads(rng, spared), rng.random() < 0.25, wedge)
 
 
-def build_hosts(etcds: Etcds, sshd: Sshd) -> tuple[Host, ...]:
+def build_hosts(etcds: EtcdCluster, sshd: Sshd) -> tuple[Host, ...]:
     """Return one host per member."""
     role = frozenset({Role.CONTROL_PLANE})
     return tuple(Host(member.name, (sshd.route(),), role, etcd_data_dir=str(member.data)) for member in etcds.members)
 
 
-def run_case(cluster: Ground, sshd: Sshd, state: Path, case: Case) -> dict[str, Any]:
+def run_case(cluster: EtcdTestbed, sshd: Sshd, state: Path, case: Case) -> dict[str, Any]:
     """Run one case and return its result. Raises RuntimeError if a member does not serve by itself afterwards."""
     lifeline.write_lifeline(state, Lifeline("loop", 1.0, build_hosts(cluster.etcds, sshd)))
     began_s = time.monotonic()
-    with wedge_member(cluster, case.wedge), under(cluster, case.loads):
+    with wedge_member(cluster, case.wedge), apply_loads(cluster, case.loads):
         time.sleep(_WARMUP_S)
         diagnose_start_s = time.monotonic()
         members = _run_diagnose(state, prove=case.prove)
         took_s = time.monotonic() - diagnose_start_s
-    cluster.rest()
+    cluster.wait_recovered()
     result = {"run": str(case), "wedge": case.wedge, "took_s": round(took_s, 1)}
     result["whole_s"] = round(time.monotonic() - began_s, 1)
     return result | {"loads": sorted({load.kind for load in case.loads})} | evaluate_states(members, case.wedge)
@@ -120,7 +120,7 @@ def _run_diagnose(state: Path, *, prove: bool) -> Sequence[Mapping[str, Any]]:
     """Return the members from `stressor diagnose -o json`, or nothing if it did not finish."""
     argv = [sys.executable, "-m", "stressor", "diagnose", "-o", "json", *["--prove"] * prove]
     try:
-        done = run(*argv, state=state, limit_s=(60.0 if prove else 20.0) + _LATE_S)
+        done = run_isolated(*argv, state=state, limit_s=(60.0 if prove else 20.0) + _LATE_S)
         members: Sequence[Mapping[str, Any]] = json.loads(done.stdout)["members"]
     except (subprocess.TimeoutExpired, json.JSONDecodeError):
         return ()
@@ -145,7 +145,7 @@ def _is_reported_wedged(member: Mapping[str, Any]) -> bool:
 
 
 @contextmanager
-def wedge_member(cluster: Ground, how: Wedge | None) -> Iterator[None]:
+def wedge_member(cluster: EtcdTestbed, how: Wedge | None) -> Iterator[None]:
     """Wedge the target member inside the context, unless `how` is None."""
     member = cluster.etcds.members[WEDGED_INDEX]
     match how:
@@ -158,28 +158,28 @@ def wedge_member(cluster: Ground, how: Wedge | None) -> Iterator[None]:
             finally:
                 member.signal(signal.SIGCONT)
         case Wedge.DISK:
-            cluster.disks[WEDGED_INDEX](1000.0 * _HANG_S)
+            cluster.disk_delay_setters[WEDGED_INDEX](1000.0 * _HANG_S)
             try:
                 yield
             finally:
-                cluster.disks[WEDGED_INDEX](0.0)
+                cluster.disk_delay_setters[WEDGED_INDEX](0.0)
         case Wedge.LOG_PIPE:
             with _fill_log_pipe(cluster):
                 yield
 
 
 @contextmanager
-def _fill_log_pipe(cluster: Ground) -> Iterator[None]:
+def _fill_log_pipe(cluster: EtcdTestbed) -> Iterator[None]:
     """Fill the log pipe, then provoke log lines with a rejected client and an election."""
     member = cluster.etcds.members[WEDGED_INDEX]
     member.signal(signal.SIGKILL)
     try:
-        with cluster.etcds.started_again(member, pipe=True) as full:
-            cluster.rest()
+        with cluster.etcds.restarted(member, pipe=True) as full:
+            cluster.wait_recovered()
             full()
-            cluster.etcds.provoke_a_line(member)
+            cluster.etcds.provoke_log_line(member)
             with suppress(OSError):
-                hand_over(cluster.etcds, Random(0), member.name)
+                transfer_leadership(cluster.etcds, Random(0), member.name)
             yield
     finally:
         cluster.start(member)

@@ -9,7 +9,7 @@ from stressor.engine.abort import SshKiller
 from stressor.engine.drill_crew import DrillWorkers
 from stressor.model import Host, Role, Route
 from stressor.remote.base import Channel, CommandOutcome, Completed, Remote, TimedOut, Unreachable
-from stressor.testing.remote import Command, FakeHost, FakeRemote
+from stressor.testing.remote import CommandHandler, FakeHost, FakeRemote
 
 PROOF = "! proof {} state={} stopped={} scans=2 took_ms=300 detail=grep"
 HOST = Host("n1", (Route("10.0.0.1"),), frozenset({Role.WORKER}))
@@ -71,7 +71,7 @@ class FakeDrillHost:
 
     def connect(self, host: Host, route: int = 0) -> Remote:
         del route
-        commands: dict[tuple[str, ...], CommandOutcome | Command] = {
+        commands: dict[tuple[str, ...], CommandOutcome | CommandHandler] = {
             ("id", "-u"): Completed(0, b"0\n", b"", 0.0),
             ("sh",): self._run_command,
             ("systemctl",): self._systemctl,

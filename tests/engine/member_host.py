@@ -6,7 +6,7 @@ import time
 from pathlib import Path
 
 from stressor.remote.base import Completed
-from stressor.testing.remote import Command
+from stressor.testing.remote import CommandHandler
 
 EXEC_AFTER_OPTIONS = 'while :; do case $1 in -*) shift ;; *) break ;; esac; done; exec "$@"'
 """Skips its options and execs the rest, like systemd-run."""
@@ -20,7 +20,7 @@ def write_fake_program(folder: Path, name: str, body: str) -> Path:
     return path
 
 
-def make_local_runner(folder: Path, took_s: float | None = None) -> Command:
+def make_local_runner(folder: Path, took_s: float | None = None) -> CommandHandler:
     """Return a Command that runs locally. `took_s` overrides the reported duration."""
     path = f"{folder}:{os.environ['PATH']}"
 

@@ -14,7 +14,7 @@ from stressor.engine.accounts import MAX_MEMORY_RECORDS, ServerStatsRecorder
 from stressor.findings import by_verb, evaluate_phase
 from stressor.probes import apiserver_metrics, etcd
 from stressor.probes.apiserver_metrics import ApiScrape
-from stressor.testing.story import Story, a_plan, one_step
+from stressor.testing.story import ControllerScenario, make_plan, make_step
 from tests.findings.phases import build_phase, build_step
 from tests.findings.test_api import build_api_step, evaluate_steps
 from tests.findings.test_cpu import build_ramp
@@ -36,7 +36,7 @@ class StatsHarness:
     def __post_init__(self) -> None:
         self.recorder = ServerStatsRecorder(lambda: self.at_s, self.record_fact)
         self.read = self.recorder.wrap_apiserver_scraper("n1", lambda _: self.page)
-        self.state = Story(a_plan(one_step(kind=self.kind, hold_s=self.hold_s))).state
+        self.state = ControllerScenario(make_plan(make_step(kind=self.kind, hold_s=self.hold_s))).state
 
     def record_fact(self, _: int, topic: str, data: Mapping[str, object]) -> None:
         self.facts.append(StepFact(self.at_s, topic, json.loads(json.dumps(data, allow_nan=False))))

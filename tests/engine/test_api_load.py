@@ -17,10 +17,10 @@ from stressor.kube.transport import KubeRequest
 from stressor.model import LoadResult, Verdict
 from stressor.probes.api_requests import ApiMetricsScrape
 from stressor.testing.clock import ManualClock
-from stressor.testing.story import a_plan, one_step
-from tests.threads import no_threads
+from stressor.testing.story import make_plan, make_step
+from tests.threads import exhaust_threads
 
-STEP = one_step(kind="api", nodes=("cp",), params={"requests_per_s": 20, "clients": 4}, hold_s=1.0)
+STEP = make_step(kind="api", nodes=("cp",), params={"requests_per_s": 20, "clients": 4}, hold_s=1.0)
 EMPTY = ApiMetricsScrape({}, {}, 0, 7.0)
 
 
@@ -77,7 +77,7 @@ class Harness:
 
     def __post_init__(self) -> None:
         self.driver = ApiLoadDriver(
-            a_plan(STEP),
+            make_plan(STEP),
             self.clock,
             self.events,
             lambda node: lambda: self.server,
@@ -220,5 +220,5 @@ def test_peak_length_of_each_queue_is_recorded() -> None:
 
 def test_start_fails_when_no_thread_is_available() -> None:
     harness = Harness()
-    with no_threads():
+    with exhaust_threads():
         assert harness.start() == "this machine has no thread left"

@@ -14,12 +14,12 @@ from stressor.kube.load import ApiReply
 from stressor.kube.transport import KubeRequest
 from stressor.model import HostProof, HostState, Sample
 from stressor.testing.clock import ManualClock
-from stressor.testing.story import a_plan, one_step
+from stressor.testing.story import make_plan, make_step
 from tests.sim.test_loop import ClockAdvancingQueue
 
 CLIENTS = 2
-STEP = one_step(kind="api", nodes=("n1",), params={"requests_per_s": 8, "clients": CLIENTS}, hold_s=5.0)
-PLAN = replace(a_plan(STEP), baseline_s=0.0)
+STEP = make_step(kind="api", nodes=("n1",), params={"requests_per_s": 8, "clients": CLIENTS}, hold_s=5.0)
+PLAN = replace(make_plan(STEP), baseline_s=0.0)
 
 
 @dataclass(slots=True)

@@ -12,8 +12,8 @@ from stressor.engine.backing import query_storage
 from stressor.engine.openstack import query_hypervisors
 from stressor.model import Host, Inventory
 from stressor.probes.csi import CsiVolume, PoolChoice
-from stressor.testing.story import a_plan, one_step
-from tests.engine.clients import CEPH, FIXTURES, FSID, OPENSTACK, RBD, install
+from stressor.testing.story import make_plan, make_step
+from tests.engine.clients import CEPH, FIXTURES, FSID, OPENSTACK, RBD, install_fake_programs
 
 SERVER = "0a1b2c3d-1111-4222-8333-444455556666"
 BENCH = Host("w1", (), ceph_pools=("bench",))
@@ -34,13 +34,13 @@ def compare_hosts(storage: StorageTopology, load: str, etcd: str) -> tuple[Isola
 
 
 def test_nothing_is_queried_unless_inventory_names_it(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    calls = install(tmp_path, monkeypatch, ceph=CEPH, rbd=RBD, openstack=OPENSTACK)
+    calls = install_fake_programs(tmp_path, monkeypatch, ceph=CEPH, rbd=RBD, openstack=OPENSTACK)
     assert query_storage(build_inventory(Host("cp1", ()), conf=None), {}) == StorageTopology()
     assert calls.read_text() == ""
 
 
 def test_ceph_is_queried_with_fixed_command_line(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    calls = install(tmp_path, monkeypatch, ceph=CEPH)
+    calls = install_fake_programs(tmp_path, monkeypatch, ceph=CEPH)
     storage = query_storage(build_inventory(BENCH, RANCHER), {})
     assert compare_hosts(storage, "w1", "mgmt")[0] is Isolation.DISJOINT
     lines = calls.read_text().splitlines()
@@ -50,14 +50,14 @@ def test_ceph_is_queried_with_fixed_command_line(tmp_path: Path, monkeypatch: py
 
 
 def test_cinder_volume_resolves_to_its_pool_and_parent_pools(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    install(tmp_path, monkeypatch, ceph=CEPH, rbd=RBD, openstack=OPENSTACK)
+    install_fake_programs(tmp_path, monkeypatch, ceph=CEPH, rbd=RBD, openstack=OPENSTACK)
     storage = query_storage(build_inventory(NOVA, BENCH), {})
     parents = frozenset({"images", "images-ec"})
     assert storage.hosts["cp1"] == StorageBacking((BackingDisk("volumes", STORE),), parents)
 
 
 def test_same_cinder_backend_is_shared_without_ceph(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    install(tmp_path, monkeypatch, openstack=OPENSTACK)
+    install_fake_programs(tmp_path, monkeypatch, openstack=OPENSTACK)
     storage = query_storage(build_inventory(NOVA, replace(NOVA, name="w1"), conf=None), {})
     assert compare_hosts(storage, "w1", "cp1") == (Isolation.SHARED, f"both on {STORE}")
 
@@ -71,7 +71,7 @@ def build_server_script(folder: Path, **change: object) -> str:
 
 def test_nova_local_disks_on_one_hypervisor_are_shared(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     local = build_server_script(tmp_path, image="debian-12 (c3f6c1b8)", volumes_attached=[])
-    install(tmp_path, monkeypatch, openstack=local)
+    install_fake_programs(tmp_path, monkeypatch, openstack=local)
     storage = query_storage(build_inventory(NOVA, replace(NOVA, name="w1"), conf=None), {})
     isolation, reason = compare_hosts(storage, "w1", "cp1")
     assert isolation is Isolation.SHARED
@@ -80,7 +80,7 @@ def test_nova_local_disks_on_one_hypervisor_are_shared(tmp_path: Path, monkeypat
 
 def test_declared_pools_are_used_for_nova_local_disks(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     local = build_server_script(tmp_path, image="debian-12 (c3f6c1b8)", volumes_attached=[])
-    install(tmp_path, monkeypatch, ceph=CEPH, openstack=local)
+    install_fake_programs(tmp_path, monkeypatch, ceph=CEPH, openstack=local)
     undeclared = query_storage(build_inventory(NOVA, BENCH), {})
     assert compare_hosts(undeclared, "w1", "cp1") == (
         Isolation.UNKNOWN,
@@ -91,7 +91,7 @@ def test_declared_pools_are_used_for_nova_local_disks(tmp_path: Path, monkeypatc
 
 
 def test_declared_and_discovered_pools_both_count(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    install(tmp_path, monkeypatch, ceph=CEPH, rbd=RBD, openstack=OPENSTACK)
+    install_fake_programs(tmp_path, monkeypatch, ceph=CEPH, rbd=RBD, openstack=OPENSTACK)
     declared = query_storage(build_inventory(replace(NOVA, ceph_pools=("bench",))), {}).hosts["cp1"]
     assert declared.pools == {"bench", "volumes", "images", "images-ec"}
 
@@ -103,7 +103,7 @@ def test_cinder_pool_counts_when_image_is_unreadable(tmp_path: Path, monkeypatch
         ("parent", failing_parent, {"volumes", "images"}),
     ):
         (tmp_path / folder).mkdir()
-        install(tmp_path / folder, monkeypatch, ceph=CEPH, rbd=rbd, openstack=OPENSTACK)
+        install_fake_programs(tmp_path / folder, monkeypatch, ceph=CEPH, rbd=rbd, openstack=OPENSTACK)
         declared = query_storage(build_inventory(replace(NOVA, ceph_pools=("bench",))), {}).hosts["cp1"]
         assert declared.pools == {"bench"} | expected
 
@@ -112,7 +112,7 @@ def test_i4_journaled_image_leaves_a_gap(tmp_path: Path, monkeypatch: pytest.Mon
     image = json.loads((FIXTURES / "ceph" / "clone.json").read_text()) | {"journal": "5e2c"}
     (tmp_path / "image.json").write_text(json.dumps(image | {"data_pool": "volumes-ec"}))
     rbd = f'cat "{tmp_path}/image.json"'
-    install(tmp_path, monkeypatch, ceph=CEPH, rbd=rbd, openstack=OPENSTACK)
+    install_fake_programs(tmp_path, monkeypatch, ceph=CEPH, rbd=rbd, openstack=OPENSTACK)
     undeclared = query_storage(build_inventory(NOVA), {}).hosts["cp1"]
     assert ("has a journal" in undeclared.gap, undeclared.query_failed) == (True, False)
     declared = query_storage(build_inventory(replace(NOVA, ceph_pools=("bench",))), {}).hosts["cp1"]
@@ -138,14 +138,14 @@ def test_declared_pools_do_not_override_foreign_backend(
     (pool,) = json.loads((FIXTURES / "openstack" / "backend-pools.json").read_text())
     (tmp_path / "pools.json").write_text(json.dumps([pool | change]))
     moved = f'case "$*" in *" pool list "*) cat "{tmp_path}/pools.json"; exit ;; esac\n{OPENSTACK}'
-    install(tmp_path, monkeypatch, ceph=CEPH, rbd=RBD, openstack=moved)
+    install_fake_programs(tmp_path, monkeypatch, ceph=CEPH, rbd=RBD, openstack=moved)
     storage = query_storage(build_inventory(replace(NOVA, ceph_pools=("vms",)), BENCH), {})
     assert compare_hosts(storage, "w1", "cp1") == (Isolation.UNKNOWN, f"etcd's disks: {reason}")
 
 
 def test_non_admin_cinder_account_is_a_failed_query(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     hidden = 'case "$*" in *\' volume show \'*) echo \'{"id": "70a07aa6"}\'; exit ;; esac\n'
-    install(tmp_path, monkeypatch, ceph=CEPH, rbd=RBD, openstack=hidden + OPENSTACK)
+    install_fake_programs(tmp_path, monkeypatch, ceph=CEPH, rbd=RBD, openstack=hidden + OPENSTACK)
     backing = query_storage(build_inventory(NOVA), {}).hosts["cp1"]
     assert ("only to an administrator of staging" in backing.gap, backing.query_failed) == (
         True,
@@ -158,7 +158,7 @@ def test_i11_after_a_failed_openstack_query_declared_pools_prove_only_shared(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, query: str
 ) -> None:
     failing = f'case "$*" in *" {query} "*) exit 1 ;; esac\n{OPENSTACK}'
-    install(tmp_path, monkeypatch, ceph=CEPH, rbd=RBD, openstack=failing)
+    install_fake_programs(tmp_path, monkeypatch, ceph=CEPH, rbd=RBD, openstack=failing)
     hosts = (replace(NOVA, name=pool, ceph_pools=(pool,)) for pool in ("bench", "vms"))
     storage = query_storage(build_inventory(*hosts, RANCHER), {})
     isolation, reason = compare_hosts(storage, "bench", "mgmt")
@@ -168,7 +168,7 @@ def test_i11_after_a_failed_openstack_query_declared_pools_prove_only_shared(
 
 def test_an_old_openstack_client_is_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     old = """case "$*" in *" pool list "*) echo '[{"Name": "ctl@ceph#RBD"}]'; exit ;; esac\n"""
-    install(tmp_path, monkeypatch, ceph=CEPH, rbd=RBD, openstack=old + OPENSTACK)
+    install_fake_programs(tmp_path, monkeypatch, ceph=CEPH, rbd=RBD, openstack=old + OPENSTACK)
     storage = query_storage(build_inventory(replace(NOVA, ceph_pools=("bench",)), RANCHER), {})
     isolation, reason = compare_hosts(storage, "cp1", "mgmt")
     assert (isolation, "python-openstackclient 6.6 or newer" in reason) == (Isolation.UNKNOWN, True)
@@ -185,19 +185,19 @@ def test_an_old_openstack_client_is_named(tmp_path: Path, monkeypatch: pytest.Mo
 def test_i4_failed_or_malformed_ceph_output_is_unknown(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, script: str, reason: str
 ) -> None:
-    install(tmp_path, monkeypatch, ceph=script)
+    install_fake_programs(tmp_path, monkeypatch, ceph=script)
     isolation, actual_reason = compare_hosts(query_storage(build_inventory(BENCH, RANCHER), {}), "w1", "mgmt")
     assert (isolation, reason in actual_reason) == (Isolation.UNKNOWN, True), actual_reason
 
 
 def test_i4_hanging_ceph_query_is_recorded_as_timeout(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    install(tmp_path, monkeypatch, ceph=f"case $* in *metadata) exec sleep 9;; esac\n{CEPH}")
+    install_fake_programs(tmp_path, monkeypatch, ceph=f"case $* in *metadata) exec sleep 9;; esac\n{CEPH}")
     errors = query_storage(build_inventory(BENCH), {}, timeout_s=0.2).ceph.errors
     assert errors["osds"] == "`ceph` timed out"
 
 
 def test_missing_clients_leave_storage_unknown(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    install(tmp_path, monkeypatch)
+    install_fake_programs(tmp_path, monkeypatch)
     storage = query_storage(build_inventory(NOVA, BENCH), {})
     assert "`ceph` could not be started" in storage.ceph.errors["pools"]
     assert "`openstack` could not be started" in compare_hosts(storage, "w1", "cp1")[1]
@@ -205,7 +205,7 @@ def test_missing_clients_leave_storage_unknown(tmp_path: Path, monkeypatch: pyte
 
 def test_storage_class_resolves_only_in_the_queried_cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     config = 'case "$*" in *" config dump") cat "$fixtures/ceph/config.json"; exit ;; esac\n'
-    install(tmp_path, monkeypatch, ceph=config + CEPH, rbd=RBD)
+    install_fake_programs(tmp_path, monkeypatch, ceph=config + CEPH, rbd=RBD)
     pool = IN_BENCH
     classes = {
         "own": (CsiVolume(FSID, pool),),
@@ -232,7 +232,7 @@ def test_storage_class_resolves_only_in_the_queried_cluster(tmp_path: Path, monk
 
 def test_i4_failed_config_dump_leaves_new_volumes_unknown(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """A default data pool may differ from the pool that the class names."""
-    install(tmp_path, monkeypatch, ceph=f"case $* in *config*dump) exit 13;; esac\n{CEPH}")
+    install_fake_programs(tmp_path, monkeypatch, ceph=f"case $* in *config*dump) exit 13;; esac\n{CEPH}")
     backing = query_storage(build_inventory(), {"fast": (CsiVolume(FSID, IN_BENCH),)}).classes["fast"]
     assert (backing.query_failed, "config dump" in backing.gap) == (True, True)
 
@@ -243,23 +243,23 @@ def test_pool_level_default_data_pool_is_used(tmp_path: Path, monkeypatch: pytes
     settings[1] |= {"value": "rancher", "source": "pool"}
     (tmp_path / "own.json").write_text(json.dumps(settings))
     rbd = f'case "$*" in *" config pool list --format=json bench") cat "{tmp_path}/own.json" ;; esac'
-    install(tmp_path, monkeypatch, ceph=CEPH, rbd=rbd)
+    install_fake_programs(tmp_path, monkeypatch, ceph=CEPH, rbd=rbd)
     fast = {"fast": (CsiVolume(FSID, IN_BENCH),)}
     assert query_storage(build_inventory(), fast).classes["fast"] == StorageBacking(
         (BackingDisk("rancher"),), frozenset({"bench"})
     )
     (tmp_path / "silent").mkdir()
-    install(tmp_path / "silent", monkeypatch, ceph=CEPH, rbd="exit 2")
+    install_fake_programs(tmp_path / "silent", monkeypatch, ceph=CEPH, rbd="exit 2")
     assert query_storage(build_inventory(), fast).classes["fast"].query_failed
 
 
 def test_hypervisors_are_queried_only_for_network_load(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    calls = install(tmp_path, monkeypatch, openstack=OPENSTACK)
-    plan = a_plan(one_step(kind="network", nodes=("cp1", "w1"), params={}))
+    calls = install_fake_programs(tmp_path, monkeypatch, openstack=OPENSTACK)
+    plan = make_plan(make_step(kind="network", nodes=("cp1", "w1"), params={}))
     unnamed = replace(NOVA, name="w1", openstack_cloud=None)
     warnings = list[str]()
     hypervisors = query_hypervisors(plan, (NOVA, unnamed, replace(NOVA, name="w2")), warnings.append)
     assert hypervisors["cp1"]["cloud staging"] == "compute1.example.org"
     assert warnings == ["NOTE  the hypervisor of w1 is unknown: stressor_openstack_cloud is not set"]
     assert len(calls.read_text().splitlines()) == 1
-    assert query_hypervisors(a_plan(one_step(kind="cpu", nodes=("cp1",))), (NOVA,), warnings.append) == {}
+    assert query_hypervisors(make_plan(make_step(kind="cpu", nodes=("cp1",))), (NOVA,), warnings.append) == {}

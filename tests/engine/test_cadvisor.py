@@ -7,8 +7,8 @@ from stressor.engine.cadvisor import TIME_LIMIT_REACHED, count_node_cgroups, que
 from stressor.engine.cadvisor import fetch_cadvisor_page as page_of
 from stressor.errors import KubeError
 from stressor.remote.deadline import Deadline
-from stressor.testing.kube import FakeKube, Fault, MemoryApi
-from tests.cadvisors import page
+from stressor.testing.kube import ApiFault, FakeKube, MemoryApi
+from tests.cadvisors import render_cadvisor_metrics
 
 
 @pytest.fixture
@@ -16,10 +16,10 @@ def api() -> MemoryApi:
     memory_api = MemoryApi()
     for name, runtime in (("w-1", "crio"), ("w-2", "containerd")):
         memory_api.add_node(name)
-        memory_api.cadvisor[name] = page(runtime, pressure=None)
+        memory_api.cadvisor[name] = render_cadvisor_metrics(runtime, pressure=None)
     spec = {"nodeName": "w-2", "containers": [{"name": "a"}, {"name": "b"}]}
     pod = {"kind": "Pod", "metadata": {"name": "p"}, "spec": spec, "status": {"phase": "Running"}}
-    memory_api.add("/api/v1/namespaces/default/pods", pod)
+    memory_api.add_object("/api/v1/namespaces/default/pods", pod)
     return memory_api
 
 
@@ -60,7 +60,7 @@ def test_i4_expired_deadline_is_reported_without_a_request(api: MemoryApi) -> No
 
 @pytest.mark.parametrize("status", [0, 500])
 def test_failing_kubelet_is_estimated_with_the_reason(api: MemoryApi, status: int) -> None:
-    api.fail(Fault("GET", "w-2/proxy", status))
+    api.inject_fault(ApiFault("GET", "w-2/proxy", status))
     first, second = count_node_cgroups(FakeKube(api), 5.0)
     assert (first.is_counted, second.is_counted, second.cgroups) == (True, False, 8)
     assert "w-2/proxy/metrics/cadvisor" in second.problem
@@ -72,6 +72,6 @@ def test_response_without_cgroups_is_a_problem(api: MemoryApi) -> None:
 
 
 def test_failure_to_list_nodes_is_an_error(api: MemoryApi) -> None:
-    api.fail(Fault("GET", "/nodes"))
+    api.inject_fault(ApiFault("GET", "/nodes"))
     with pytest.raises(KubeError):
         count_node_cgroups(FakeKube(api), 5.0)

@@ -10,7 +10,7 @@ from stressor.core import events as ev
 from stressor.engine.clock import BootClock
 from stressor.engine.start import LoadLauncher
 from stressor.testing.kube import FakeKube
-from stressor.testing.story import NODES, a_plan
+from stressor.testing.story import NODES, make_plan
 from tests.engine.test_start import STEP, LauncherHarness
 
 
@@ -19,7 +19,7 @@ def read_job_deadlines(clock: BootClock) -> dict[str, float]:
     bench, kube, events = LauncherHarness(), FakeKube(), queue.SimpleQueue[ev.Event]()
     for node in NODES:
         kube.api.add_node(node)
-    starter = LoadLauncher(a_plan(STEP), clock, events, bench, bench, kube, str)
+    starter = LoadLauncher(make_plan(STEP), clock, events, bench, bench, kube, str)
     starter.start(fx.StartLoad(STEP, clock.now_s()))
     assert isinstance(events.get(timeout=10.0), ev.LoadCreated)
     job = next(o for path, o in kube.api.objects.items() if "/jobs/" in path)

@@ -16,7 +16,7 @@ from stressor.remote.base import CommandOutcome, Completed, Remote, TimedOut, Un
 from stressor.remote.base import UnreachableReason as Why
 from stressor.testing.clock import ManualClock
 from stressor.testing.remote import FakeFault, FakeHost, FakeRemote
-from tests.threads import no_threads
+from tests.threads import exhaust_threads
 
 CLEAN = b"! hello kill r1 boot=1.0\n! proof 0 state=CLEAN stopped=0 scans=2 took_ms=400 detail=x\n"
 STOPPED = CLEAN.replace(b"state=CLEAN stopped=0", b"state=STOPPED stopped=3")
@@ -341,7 +341,7 @@ def test_refused_logins_are_retried_slowly() -> None:
 
 def test_kill_runs_when_no_thread_is_available() -> None:
     healthy = FakeHost(make_host(), commands={("sh",): Completed(0, STOPPED, b"", 0.1)})
-    with no_threads():
+    with exhaust_threads():
         assert make_killer(healthy).kill(healthy.host, "r1", "test", 0.0).state is HostState.STOPPED
 
 
@@ -350,7 +350,7 @@ def test_cluster_kill_waits_for_threads_and_covers_all_hosts() -> None:
         FakeHost(make_host(f"n{index}"), commands={("sh",): Completed(0, STOPPED, b"", 0.1)}) for index in range(3)
     ]
     with ExitStack() as stack:
-        stack.enter_context(no_threads())
+        stack.enter_context(exhaust_threads())
         readings = iter((0.0, 1.0))
 
         def now_s() -> float:

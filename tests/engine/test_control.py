@@ -29,13 +29,13 @@ from stressor.engine.control import (
 from stressor.engine.control_server import ControlServer
 from stressor.model import HostProof, HostState, StopReason, Survivor
 from stressor.testing.clock import ManualClock
-from stressor.testing.story import a_plan
+from stressor.testing.story import make_plan
 from tests.disks import frozen_disk
-from tests.threads import no_threads
+from tests.threads import exhaust_threads
 
 WAIT_S = 10.0
 REQUEST = AbortRequest("ann", "ssh 10.0.0.9 desk pts/3", "paged")
-STATE = start_run(a_plan())[0]
+STATE = start_run(make_plan())[0]
 DEAD = HostProof("node1", HostState.STOPPED, 5, (), 0.4)
 
 
@@ -129,7 +129,7 @@ def test_end_of_run_is_reported(run: ControlServer, tmp_path: Path) -> None:
 
 def test_server_survives_thread_exhaustion(run: ControlServer, tmp_path: Path) -> None:
     messages = list[ControlMessage]()
-    with no_threads():
+    with exhaust_threads():
         request_abort(tmp_path / "control.sock", "r1", REQUEST, WAIT_S, messages.append)
     assert [type(message) for message in messages] == [ControlClosed]
     assert BackgroundClient(tmp_path / "control.sock").next_message() == RequestAccepted()

@@ -27,7 +27,7 @@ from stressor.remote.base import (
 )
 from stressor.remote.deadline import Deadline
 from stressor.remote.endpoint import HostEndpoint
-from stressor.testing.remote import FakeFault, FakeHost, FakeRemote, Serve
+from stressor.testing.remote import FakeFault, FakeHost, FakeRemote, PortHandler
 
 RECORDED = Path(__file__).parents[1] / "probes" / "fixtures" / "member"
 LOOK = re.sub(
@@ -146,7 +146,7 @@ def test_a_metrics_url_that_the_gates_cannot_read_does_not_break_the_diagnosis(u
     assert [finding.state for finding in diagnosis.members] == [MemberState.HEALTHY] * 3
 
 
-def add_progress(serve: Serve) -> Serve:
+def add_progress(serve: PortHandler) -> PortHandler:
     """Wrap `serve` so that the applied index advances."""
     index = count(9)
 

@@ -25,16 +25,16 @@ from stressor.core.member import (
 )
 from stressor.core.recovery import preview_recovery
 from stressor.engine.diagnose import EtcdDiagnoser
-from stressor.lab.places import places
+from stressor.lab.places import resolve_lab_paths
 from stressor.lifeline import Lifeline
 from stressor.model import Host, Role, Transport
 from stressor.probes.played import PlaybookQuery, build_query_command
 from stressor.probes.played import parse_playbook_member as played
 from stressor.remote.base import Completed
 from stressor.remote.connect import connect_with_fallback
-from tests.cli.child import run
-from tests.disks import frozen_disk, in_memory, slow_disk
-from tests.etcds import Etcds, Member, binary, issued, running_etcds
+from tests.cli.child import run_isolated
+from tests.disks import frozen_disk, mount_tmpfs, slow_disk
+from tests.etcds import EtcdCluster, EtcdMember, find_etcd_binary, issue_certificate, running_etcds
 from tests.sshd import Sshd, running_sshd
 
 pytestmark = [pytest.mark.lab, pytest.mark.no_cluster, pytest.mark.timeout(150)]
@@ -50,15 +50,17 @@ def sshd(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Sshd]:
 
 
 @pytest.fixture
-def start(tmp_path: Path) -> Iterator[Callable[..., Etcds]]:
+def start(tmp_path: Path) -> Iterator[Callable[..., EtcdCluster]]:
     """Return a function that starts a cluster, and stop it after the test."""
     from contextlib import ExitStack
 
     with ExitStack() as stack:
-        yield lambda *options: stack.enter_context(running_etcds(binary(places().cache), tmp_path / "etcd", *options))
+        yield lambda *options: stack.enter_context(
+            running_etcds(find_etcd_binary(resolve_lab_paths().cache), tmp_path / "etcd", *options)
+        )
 
 
-def build_hosts(etcds: Etcds, sshd: Sshd) -> tuple[Host, ...]:
+def build_hosts(etcds: EtcdCluster, sshd: Sshd) -> tuple[Host, ...]:
     """Return one host per member."""
     return tuple(
         Host(
@@ -72,7 +74,7 @@ def build_hosts(etcds: Etcds, sshd: Sshd) -> tuple[Host, ...]:
     )
 
 
-def diagnose_etcds(etcds: Etcds, sshd: Sshd, *, prove: bool = False) -> Diagnosis:
+def diagnose_etcds(etcds: EtcdCluster, sshd: Sshd, *, prove: bool = False) -> Diagnosis:
     diagnoser = EtcdDiagnoser(lambda host, n: connect_with_fallback(host, route=n), prove, budget_s=BUDGET_S)
     return diagnoser.diagnose(build_hosts(etcds, sshd))[0]
 
@@ -86,7 +88,7 @@ def get_second_finding(diagnosis: Diagnosis) -> MemberFinding:
 
 
 def test_healthy_members_are_healthy_and_nothing_heavy_is_imported(
-    start: Callable[..., Etcds], sshd: Sshd, tmp_path: Path
+    start: Callable[..., EtcdCluster], sshd: Sshd, tmp_path: Path
 ) -> None:
     etcds = start()
     lifeline.write_lifeline(tmp_path, Lifeline("loop", 1.0, build_hosts(etcds, sshd)))
@@ -96,7 +98,7 @@ def test_healthy_members_are_healthy_and_nothing_heavy_is_imported(
         "except SystemExit as ended:\n    code = ended.code\n"
         "print(json.dumps([code, sorted(sys.modules)]))\n"
     )
-    done = run(sys.executable, "-c", script, state=tmp_path)
+    done = run_isolated(sys.executable, "-c", script, state=tmp_path)
     answer, modules = done.stdout.strip().rsplit("\n", 1)
     code, names = json.loads(modules)
     document = json.loads(answer)
@@ -107,7 +109,7 @@ def test_healthy_members_are_healthy_and_nothing_heavy_is_imported(
 
 
 @pytest.mark.ci
-def test_a_stopped_member_is_wedged_and_its_neighbours_are_not(start: Callable[..., Etcds], sshd: Sshd) -> None:
+def test_a_stopped_member_is_wedged_and_its_neighbours_are_not(start: Callable[..., EtcdCluster], sshd: Sshd) -> None:
     etcds = start()
     etcds.members[1].signal(signal.SIGSTOP)
     diagnosis = diagnose_etcds(etcds, sshd)
@@ -117,7 +119,7 @@ def test_a_stopped_member_is_wedged_and_its_neighbours_are_not(start: Callable[.
     assert not any(str(item).startswith("wedged") for item in list_states(diagnosis)[::2])
 
 
-def test_killed_members_are_down_and_two_lose_the_quorum(start: Callable[..., Etcds], sshd: Sshd) -> None:
+def test_killed_members_are_down_and_two_lose_the_quorum(start: Callable[..., EtcdCluster], sshd: Sshd) -> None:
     etcds = start()
     etcds.members[1].signal(signal.SIGKILL)
     diagnosis = diagnose_etcds(etcds, sshd)
@@ -129,7 +131,7 @@ def test_killed_members_are_down_and_two_lose_the_quorum(start: Callable[..., Et
     assert diagnosis.cluster is ClusterState.NO_QUORUM
 
 
-def test_wrong_data_dir_gives_unknown_instead_of_down(start: Callable[..., Etcds], sshd: Sshd) -> None:
+def test_wrong_data_dir_gives_unknown_instead_of_down(start: Callable[..., EtcdCluster], sshd: Sshd) -> None:
     etcds = start()
     diagnoser = EtcdDiagnoser(lambda host, n: connect_with_fallback(host, route=n), budget_s=BUDGET_S)
     moved = [replace(host, etcd_data_dir="/var/lib/elsewhere") for host in build_hosts(etcds, sshd)]
@@ -141,31 +143,31 @@ def test_wrong_data_dir_gives_unknown_instead_of_down(start: Callable[..., Etcds
     assert isinstance(refused, RecoveryRefusal)
 
 
-def test_a_full_quota_is_named(start: Callable[..., Etcds], sshd: Sshd) -> None:
+def test_a_full_quota_is_named(start: Callable[..., EtcdCluster], sshd: Sshd) -> None:
     etcds = start("--quota-backend-bytes=200000")
     with pytest.raises(OSError, match="429"):
-        etcds.fill(etcds.members[0])
+        etcds.fill_quota(etcds.members[0])
     diagnosis = diagnose_etcds(etcds, sshd)
     assert MemberState.NOSPACE in list_states(diagnosis)
     assert diagnosis.cluster is ClusterState.READ_ONLY
     assert any("quota" in cause for cause in diagnosis.causes)
 
 
-def test_a_member_that_waits_for_its_peers_is_starting(start: Callable[..., Etcds], sshd: Sshd) -> None:
+def test_a_member_that_waits_for_its_peers_is_starting(start: Callable[..., EtcdCluster], sshd: Sshd) -> None:
     etcds = start()
     for member in etcds.members:
         member.signal(signal.SIGKILL)
-    with etcds.started_again(etcds.members[0]):
+    with etcds.restarted(etcds.members[0]):
         diagnosis = diagnose_etcds(etcds, sshd)
     assert list_states(diagnosis) == [MemberState.STARTING, MemberState.DOWN, MemberState.DOWN]
     assert diagnosis.members[0].kill_evidence == ()
 
 
-def test_a_slow_disk_is_never_called_a_wedge(start: Callable[..., Etcds], sshd: Sshd, tmp_path: Path) -> None:
+def test_a_slow_disk_is_never_called_a_wedge(start: Callable[..., EtcdCluster], sshd: Sshd, tmp_path: Path) -> None:
     """Each fsync takes 1.5 s."""
-    with in_memory(tmp_path / "etcd"), slow_disk(tmp_path / "etcd" / "n2") as delay_ms:
+    with mount_tmpfs(tmp_path / "etcd"), slow_disk(tmp_path / "etcd" / "n2") as delay_ms:
         etcds = start()
-        with etcds.written_to(etcds.members[0]):
+        with etcds.background_writes(etcds.members[0]):
             delay_ms(1500.0)
             diagnosis = diagnose_etcds(etcds, sshd)
             delay_ms(0.0)
@@ -177,13 +179,13 @@ def test_a_slow_disk_is_never_called_a_wedge(start: Callable[..., Etcds], sshd: 
     assert "wedged: its counters advance" in get_second_finding(diagnosis).excluded
 
 
-def test_frozen_disk_is_reported_as_hung(start: Callable[..., Etcds], sshd: Sshd, tmp_path: Path) -> None:
+def test_frozen_disk_is_reported_as_hung(start: Callable[..., EtcdCluster], sshd: Sshd, tmp_path: Path) -> None:
     with (
-        in_memory(tmp_path / "etcd"),
+        mount_tmpfs(tmp_path / "etcd"),
         frozen_disk(tmp_path / "etcd" / "n2", size_mib=256) as freeze,
     ):
         etcds = start()
-        with etcds.written_to(etcds.members[0]):
+        with etcds.background_writes(etcds.members[0]):
             freeze()
             diagnosis = diagnose_etcds(etcds, sshd)
         # The process exits once its disk is thawed.
@@ -197,42 +199,42 @@ def test_frozen_disk_is_reported_as_hung(start: Callable[..., Etcds], sshd: Sshd
     assert "storage" in get_second_finding(diagnosis).next_command
 
 
-def test_leftover_twin_is_reported_with_the_lock_holder(start: Callable[..., Etcds], sshd: Sshd) -> None:
+def test_leftover_twin_is_reported_with_the_lock_holder(start: Callable[..., EtcdCluster], sshd: Sshd) -> None:
     """The new process uses other ports; otherwise it would exit immediately."""
     etcds = start()
     old = etcds.members[1].process
     assert old is not None
-    with etcds.started_again(etcds.members[1], *etcds.other_ports(etcds.members[1])):
+    with etcds.restarted(etcds.members[1], *etcds.make_free_port_flags(etcds.members[1])):
         diagnosis = diagnose_etcds(etcds, sshd)
         old.signal(signal.SIGKILL)
     assert get_second_finding(diagnosis).state is MemberState.LEFTOVER_TWIN
     assert f"pid {old.pid} holds the lock on the db" in get_second_finding(diagnosis).evidence
 
 
-def test_expired_certificate_is_reported(start: Callable[..., Etcds], sshd: Sshd) -> None:
+def test_expired_certificate_is_reported(start: Callable[..., EtcdCluster], sshd: Sshd) -> None:
     etcds = start()
-    expired = issued(etcds.folder, "ended", etcds.authority, days=-1)
+    expired = issue_certificate(etcds.folder, "ended", etcds.ca, days=-1)
     etcds.members[1].signal(signal.SIGKILL)
     options = (f"--cert-file={expired.cert}", f"--key-file={expired.key}")
-    with etcds.started_again(etcds.members[1], *options):
+    with etcds.restarted(etcds.members[1], *options):
         diagnosis = diagnose_etcds(etcds, sshd)
     assert get_second_finding(diagnosis).state is MemberState.CERTIFICATE_EXPIRED
     assert "rotate" in diagnosis.next_command
 
 
-def test_a_full_log_pipe_is_seen_in_the_thread_that_writes(start: Callable[..., Etcds], sshd: Sshd) -> None:
+def test_a_full_log_pipe_is_seen_in_the_thread_that_writes(start: Callable[..., EtcdCluster], sshd: Sshd) -> None:
     etcds = start()
     etcds.members[1].signal(signal.SIGKILL)
-    with etcds.started_again(etcds.members[1], pipe=True) as full:
+    with etcds.restarted(etcds.members[1], pipe=True) as full:
         etcds.wait_for_leader()
         full()
-        etcds.provoke_a_line(etcds.members[1])
+        etcds.provoke_log_line(etcds.members[1])
         diagnosis = diagnose_etcds(etcds, sshd)
     assert get_second_finding(diagnosis).state in (MemberState.LATENT_LOG_PIPE, MemberState.WEDGED_LOG_PIPE)
     assert get_second_finding(diagnosis).kill_evidence == (WedgeEvidence.PIPE_WRITE,)
 
 
-def collect_via_playbook_commands(member: Member) -> MemberFacts:
+def collect_via_playbook_commands(member: EtcdMember) -> MemberFacts:
     """Collect the member's facts as playbooks/etcd-diagnose.yml does."""
     texts, data = dict[str, str](), str(member.data)
     for question in PlaybookQuery:
@@ -241,7 +243,7 @@ def collect_via_playbook_commands(member: Member) -> MemberFacts:
     return played(member.name, texts, (), data)
 
 
-def test_playbook_commands_give_the_same_diagnosis(start: Callable[..., Etcds]) -> None:
+def test_playbook_commands_give_the_same_diagnosis(start: Callable[..., EtcdCluster]) -> None:
     etcds = start()
     with ThreadPoolExecutor() as pool:
         healthy = diagnose_cluster(list(pool.map(collect_via_playbook_commands, etcds.members)), now_unix_s=time.time())
@@ -267,7 +269,9 @@ exec unshare --mount sh -c '
 """
 
 
-def test_diagnosis_works_with_sudo_and_without_curl_or_python(start: Callable[..., Etcds], tmp_path: Path) -> None:
+def test_diagnosis_works_with_sudo_and_without_curl_or_python(
+    start: Callable[..., EtcdCluster], tmp_path: Path
+) -> None:
     wrapper, sudoers = tmp_path / "door", tmp_path / "sudoers"
     sudoers.write_text("nobody ALL=(root) NOPASSWD: ALL\n")
     sudoers.chmod(0o440)

@@ -10,11 +10,11 @@ from typing import Any
 
 import pytest
 
-from stressor.lab.places import places
+from stressor.lab.places import resolve_lab_paths
 from tests.checkpoints import load_checkpoint, save_checkpoint
 from tests.engine.diagnosis_runs import RUNS, SEED, Case, list_cases, run_case
-from tests.etcd_loads import Ground, ground
-from tests.etcds import binary
+from tests.etcd_loads import EtcdTestbed, run_testbed
+from tests.etcds import find_etcd_binary
 from tests.sshd import Sshd, running_sshd
 
 pytestmark = [pytest.mark.lab, pytest.mark.no_cluster, pytest.mark.timeout(240)]
@@ -32,7 +32,7 @@ def sshd(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Sshd]:
 
 @pytest.mark.parametrize("case", SAMPLED, ids=lambda case: str(case.number))
 def test_sampled_run_has_no_false_positive(sshd: Sshd, tmp_path: Path, case: Case) -> None:
-    with ground(binary(places().cache), tmp_path / "etcds") as cluster:
+    with run_testbed(find_etcd_binary(resolve_lab_paths().cache), tmp_path / "etcds") as cluster:
         result = run_case(cluster, sshd, tmp_path / "state", case)
     assert result["accused"] == [], result["run"]
     assert result["named"] in (True, None), result["states"]
@@ -46,7 +46,7 @@ def test_evidence_diagnosis(sshd: Sshd, tmp_path: Path, record: Callable[[object
     The cluster is replaced if a member does not come back. A later call resumes, and repeats the runs for which the
     machine was too busy.
     """
-    folder, end_s = places().state / "evidence", time.monotonic() + LIMIT_S
+    folder, end_s = resolve_lab_paths().state / "evidence", time.monotonic() + LIMIT_S
     done = load_checkpoint(folder, "diagnosis")
     with hold_cluster(tmp_path) as current:
         for case in list_cases():
@@ -69,12 +69,12 @@ class ClusterHolder:
 
     def __init__(self, folder: Path, stack: ExitStack) -> None:
         self._folder, self._stack, self._count = folder, stack, 0
-        self._cluster: Ground | None = None
+        self._cluster: EtcdTestbed | None = None
 
-    def get_cluster(self) -> Ground:
+    def get_cluster(self) -> EtcdTestbed:
         if self._cluster is None:
             self._count += 1
-            made = ground(binary(places().cache), self._folder / f"etcds{self._count}")
+            made = run_testbed(find_etcd_binary(resolve_lab_paths().cache), self._folder / f"etcds{self._count}")
             self._cluster = self._stack.enter_context(made)
         return self._cluster
 

@@ -19,7 +19,7 @@ from stressor.engine.sleeper import Canary, CanaryIsolation
 from stressor.model import Host, HostProof, HostState, Role, Route, Transport
 from stressor.remote.base import CommandOutcome, Completed, Remote
 from stressor.remote.connect import connect
-from stressor.testing.remote import Command, FakeFault, FakeHost, FakeRemote
+from stressor.testing.remote import CommandHandler, FakeFault, FakeHost, FakeRemote
 from tests.guard.trees import eventually, is_alive, new_run_id
 from tests.sshd import running_sshd
 
@@ -111,7 +111,7 @@ class FakeHosts:
     def connect(self, host: Host, route: int = 0) -> Remote:
         del route
         identity = Completed(0, b"0\n", b"", 0.0)
-        command: dict[tuple[str, ...], CommandOutcome | Command] = {
+        command: dict[tuple[str, ...], CommandOutcome | CommandHandler] = {
             ("id", "-u"): identity,
             ("sh",): self._build_command_handler(host),
         }
@@ -135,7 +135,7 @@ class FakeHosts:
             return (f"! watch {number} processes={self.sees} cgroups=1 comms=sleep",)
         return (PROOF.format(number),) if guard_command == "kill" else ()
 
-    def _build_command_handler(self, host: Host) -> Command:
+    def _build_command_handler(self, host: Host) -> CommandHandler:
         def answer(argv: tuple[str, ...], stdin: bytes) -> Completed:
             del stdin
             if argv[3] == "stressor-tidy":

@@ -10,7 +10,7 @@ from stressor.engine.drill_job import EXPIRING_STEP, KILLED_STEP, JobDrill, JobD
 from stressor.engine.drill_trial import Backstop, BackstopResult, DrillVerdict
 from stressor.kube.base import Kube
 from stressor.model import Host, Route
-from stressor.testing.kube import FakeKube, Fault
+from stressor.testing.kube import ApiFault, FakeKube
 from stressor.workloads.job import build_job_name
 from tests.engine.drill_site import HOST, FakeDrillHost, SequentialPool
 from tests.tolerations import list_posted_tolerations
@@ -41,7 +41,7 @@ class FakeCluster:
             self.fake_host.dies_at_s.append(self.fake_host.clock.at_s + 75.0)
         if self.exit_code is not None and self.fake_host.clock.at_s > QUICK.entry_s:
             expiring_job = build_job_name(RUN, EXPIRING_STEP, "node-1")
-            self.kube.api.finish(expiring_job, exit_code=self.exit_code)
+            self.kube.api.finish_job(expiring_job, exit_code=self.exit_code)
 
     def build_drill(self, **changes: object) -> JobDrill:
         drill = JobDrill(
@@ -116,7 +116,7 @@ def test_i1_without_a_guard_no_job_is_made(cluster: FakeCluster) -> None:
 
 @pytest.mark.parametrize("status", [0, 403, 500])
 def test_i4_api_error_or_timeout_is_unknown(cluster: FakeCluster, status: int) -> None:
-    cluster.kube.api.fail(Fault("POST", "/jobs", status, times=9))
+    cluster.kube.api.inject_fault(ApiFault("POST", "/jobs", status, times=9))
     results = cluster.run_drill()
     assert {result.verdict for result in results.values()} == {DrillVerdict.UNKNOWN}
     assert all(result.detail.startswith("not tested: API: ") for result in results.values())
@@ -179,7 +179,7 @@ def test_a_kill_that_proves_nothing_is_a_failure(cluster: FakeCluster) -> None:
 
 
 def test_leftover_namespace_fails_even_a_proven_kill(cluster: FakeCluster) -> None:
-    cluster.kube.api.keep("Namespace")
+    cluster.kube.api.block_deletion("Namespace")
     results = cluster.run_drill(timeouts=replace(QUICK, delete_s=0.2))
     assert results[Backstop.JOB].verdict is DrillVerdict.FAILED
     assert "its namespace was not removed" in results[Backstop.JOB].detail

@@ -14,7 +14,7 @@ from stressor.kube.facts import parse_pod
 from stressor.model import LoadResult, Verdict
 from stressor.testing.clock import ManualClock
 from stressor.testing.kube import FakeKube
-from stressor.testing.story import a_plan, one_step
+from stressor.testing.story import make_plan, make_step
 from stressor.workloads import cpu
 from stressor.workloads.job import build_job_manifest, build_job_name, build_namespace_manifests
 from stressor.workloads.needs import LoadRequirements
@@ -78,7 +78,7 @@ def test_disruption_condition_is_used_if_the_pod_has_no_reason() -> None:
 
 @pytest.mark.slow
 def test_job_watcher_reports_each_termination_cause() -> None:
-    plan = a_plan(one_step(kind="cpu", nodes=("n1", "n2"), hold_s=2.0))
+    plan = make_plan(make_step(kind="cpu", nodes=("n1", "n2"), hold_s=2.0))
     kube, run, space = FakeKube(), plan.run, plan.namespace
     spaces = build_namespace_manifests(run=run, namespace=space, jobs=2, host_path=False)
     kube.apply_namespace(spaces, deadline_s=1.0)
@@ -96,8 +96,8 @@ def test_job_watcher_reports_each_termination_cause() -> None:
             needs=LoadRequirements(),
         )
         kube.create_job(manifest, deadline_s=1.0)
-    kube.api.finish(build_job_name(run, 0, "n1"), exit_code=0, log=NORMAL, reason="OOMKilled")
-    kube.api.finish(build_job_name(run, 0, "n2"), exit_code=137, evicted=LOW)
+    kube.api.finish_job(build_job_name(run, 0, "n1"), exit_code=0, log=NORMAL, reason="OOMKilled")
+    kube.api.finish_job(build_job_name(run, 0, "n2"), exit_code=137, evicted=LOW)
     events: queue.SimpleQueue[ev.Event] = queue.SimpleQueue()
 
     def ignore(*_: object) -> None: ...

@@ -36,15 +36,15 @@ from stressor.engine.snapshot_notes import find_latest_snapshot_time
 from stressor.engine.upkeep import MaintenanceResult, execute_maintenance
 from stressor.errors import NoSnapshot, Refused
 from stressor.journal import JournalHeader
-from stressor.lab.places import places
+from stressor.lab.places import resolve_lab_paths
 from stressor.lifeline import Lifeline
 from stressor.model import Host, Role
 from stressor.remote.connect import connect, connect_with_fallback
 from stressor.report.etcd import render_status_json
-from tests.cli.child import run
+from tests.cli.child import run_isolated
 from tests.engine.recover_site import SimulatedRemote
 from tests.engine.ward import RecoveryCluster
-from tests.etcds import Etcds, binary, running_etcds
+from tests.etcds import EtcdCluster, find_etcd_binary, running_etcds
 from tests.sshd import free_port, running_sshd
 
 pytestmark = [pytest.mark.lab, pytest.mark.no_cluster, pytest.mark.timeout(170)]
@@ -57,13 +57,13 @@ def b64(text: str) -> str:
 
 
 @pytest.fixture
-def etcds(tmp_path: Path) -> Iterator[Etcds]:
+def etcds(tmp_path: Path) -> Iterator[EtcdCluster]:
     """A cluster with acknowledged keys and about 20 MB of history."""
-    with running_etcds(binary(places().cache), tmp_path / "etcds") as cluster:
+    with running_etcds(find_etcd_binary(resolve_lab_paths().cache), tmp_path / "etcds") as cluster:
         for _ in range(20):
-            cluster.ask(cluster.members[0], "/v3/kv/put", {"key": "YmlnCg==", "value": VALUE})
+            cluster.request(cluster.members[0], "/v3/kv/put", {"key": "YmlnCg==", "value": VALUE})
         for key, value in ACKNOWLEDGED.items():
-            cluster.ask(cluster.members[0], "/v3/kv/put", {"key": b64(key), "value": b64(value)})
+            cluster.request(cluster.members[0], "/v3/kv/put", {"key": b64(key), "value": b64(value)})
         yield cluster
 
 
@@ -101,9 +101,9 @@ def read_all(url: str) -> dict[str, str]:
             time.sleep(0.1)
 
 
-def get_leader_name(etcds: Etcds) -> str:
+def get_leader_name(etcds: EtcdCluster) -> str:
     for member in etcds.members:
-        response = etcds.ask(member, "/v3/maintenance/status", {})
+        response = etcds.request(member, "/v3/maintenance/status", {})
         header = response["header"]
         assert isinstance(header, dict)
         if response["leader"] == header["member_id"]:
@@ -111,7 +111,7 @@ def get_leader_name(etcds: Etcds) -> str:
     raise AssertionError("no leader")
 
 
-def test_snapshot_over_ssh_is_verified_and_restores_all_keys(etcds: Etcds, tmp_path: Path) -> None:
+def test_snapshot_over_ssh_is_verified_and_restores_all_keys(etcds: EtcdCluster, tmp_path: Path) -> None:
     """Runs the whole command, with etcdutl on the path."""
     state, role = tmp_path / "state", frozenset({Role.CONTROL_PLANE})
     with running_sshd(tmp_path / "sshd") as sshd:
@@ -119,7 +119,7 @@ def test_snapshot_over_ssh_is_verified_and_restores_all_keys(etcds: Etcds, tmp_p
         lifeline.write_lifeline(state, Lifeline("loop", 1.0, hosts))
         path = f"{etcds.program.parent}:{os.environ['PATH']}"
         argv = (sys.executable, "-m", "stressor", "etcd", "snapshot", "-o", "json")
-        done = run(*argv, state=state, PATH=path)
+        done = run_isolated(*argv, state=state, PATH=path)
     assert done.returncode == 0, done.stderr
     response = json.loads(done.stdout)
     file = Path(response["path"])
@@ -134,7 +134,7 @@ def test_snapshot_over_ssh_is_verified_and_restores_all_keys(etcds: Etcds, tmp_p
         assert read_all(url) == ACKNOWLEDGED
 
 
-def test_status_has_each_members_db_and_the_leader(etcds: Etcds) -> None:
+def test_status_has_each_members_db_and_the_leader(etcds: EtcdCluster) -> None:
     hosts = [RecoveryCluster.build_host(item) for item in etcds.members]
     diagnoser = EtcdDiagnoser(lambda host, route: connect(host, route=route), budget_s=40.0)
     response = json.loads(render_status_json(*diagnoser.diagnose(hosts), "loop"))
@@ -147,7 +147,7 @@ def test_status_has_each_members_db_and_the_leader(etcds: Etcds) -> None:
 ProgressCallback = Callable[[int, int], None]
 
 
-def collect_local_member(etcds: Etcds, number: int) -> tuple[Host, MemberFacts]:
+def collect_local_member(etcds: EtcdCluster, number: int) -> tuple[Host, MemberFacts]:
     """Return a member as a local host, with its facts."""
     ward_host = RecoveryCluster.build_host(etcds.members[number])
     diagnoser = EtcdDiagnoser(lambda host, route: connect(host, route=route))
@@ -158,7 +158,7 @@ def make_downloader(on_progress: ProgressCallback = lambda done, total: None) ->
     return SnapshotDownloader(lambda host, route: connect_with_fallback(host, route=route), on_progress)
 
 
-def test_failed_snapshot_leaves_no_file(etcds: Etcds, tmp_path: Path) -> None:
+def test_failed_snapshot_leaves_no_file(etcds: EtcdCluster, tmp_path: Path) -> None:
     """Covers a member that dies during the download, and a file that is truncated later."""
     host, facts = collect_local_member(etcds, 1)
     (tmp_path / "out").mkdir()
@@ -196,8 +196,8 @@ def run_operation(
     return execute_maintenance(executor, operation, lambda plan: None, lambda: False)
 
 
-def get_db_sizes(etcds: Etcds) -> list[int]:
-    response = (etcds.ask(item, "/v3/maintenance/status", {}) for item in etcds.members)
+def get_db_sizes(etcds: EtcdCluster) -> list[int]:
+    response = (etcds.request(item, "/v3/maintenance/status", {}) for item in etcds.members)
     return [int(str(item["dbSize"])) for item in response]
 
 
@@ -212,7 +212,7 @@ def test_compact_and_defrag_shrink_the_db_with_the_leader_last(ward: RecoveryClu
     assert sorted(order) == ["n1", "n2", "n3"]
     assert order[-1] == first
     assert all(new < old / 2 for new, old in zip(get_db_sizes(etcds), before, strict=True))
-    rows = etcds.ask(etcds.members[0], "/v3/kv/range", {"key": b64("key-7")})["kvs"]
+    rows = etcds.request(etcds.members[0], "/v3/kv/range", {"key": b64("key-7")})["kvs"]
     assert isinstance(rows, list)
     assert rows[0]["value"] == b64("value-7")
 

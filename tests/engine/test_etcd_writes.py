@@ -16,28 +16,28 @@ from stressor.engine.diagnose import EtcdDiagnoser
 from stressor.engine.etcdctl import Etcdctl, delete_keys, locate_etcdctl
 from stressor.engine.gateway_load import GatewayLoadDriver
 from stressor.engine.host_load import EtcdctlLoadDriver
-from stressor.lab.places import places
+from stressor.lab.places import resolve_lab_paths
 from stressor.model import Verdict
 from stressor.remote.connect import connect
 from stressor.testing.clock import ManualClock
 from stressor.testing.remote import FakeHost, FakeRemote
-from stressor.testing.story import a_plan
+from stressor.testing.story import make_plan
 from tests.engine.member_host import EXEC_AFTER_OPTIONS, make_local_runner, write_fake_program
 from tests.engine.test_host_load import STEP
 from tests.engine.ward import RecoveryCluster
-from tests.etcds import Etcds, binary, running_etcds
+from tests.etcds import EtcdCluster, find_etcd_binary, running_etcds
 
 pytestmark = [pytest.mark.lab, pytest.mark.no_cluster, pytest.mark.timeout(170)]
 
 
 @pytest.fixture
-def etcds(tmp_path: Path) -> Iterator[Etcds]:
-    with running_etcds(binary(places().cache), tmp_path / "etcds") as cluster:
+def etcds(tmp_path: Path) -> Iterator[EtcdCluster]:
+    with running_etcds(find_etcd_binary(resolve_lab_paths().cache), tmp_path / "etcds") as cluster:
         yield cluster
 
 
 @pytest.fixture
-def machine(etcds: Etcds, tmp_path: Path) -> FakeHost:
+def machine(etcds: EtcdCluster, tmp_path: Path) -> FakeHost:
     """The host of the first member, with a guard for run r1."""
     (tmp_path / "r1").mkdir()
     (tmp_path / "r1" / "guard.pid").write_text("1 1\n")
@@ -55,7 +55,7 @@ def find_etcdctl(machine: FakeHost) -> Etcdctl:
 
 
 @pytest.mark.evidence
-def test_check_perf_grows_db_and_leaves_no_keys(etcds: Etcds, machine: FakeHost, tmp_path: Path) -> None:
+def test_check_perf_grows_db_and_leaves_no_keys(etcds: EtcdCluster, machine: FakeHost, tmp_path: Path) -> None:
     ctl, events = find_etcdctl(machine), queue.SimpleQueue[ev.Event]()
     notes: dict[str, Mapping[str, object]] = {}
 
@@ -63,7 +63,7 @@ def test_check_perf_grows_db_and_leaves_no_keys(etcds: Etcds, machine: FakeHost,
         notes[topic] = data
 
     clock = ManualClock(epoch_s=time.time())
-    arguments = (a_plan(STEP), clock, events, {"n1": ctl}, (machine.host,))
+    arguments = (make_plan(STEP), clock, events, {"n1": ctl}, (machine.host,))
     driver = EtcdctlLoadDriver(*arguments, lambda host: FakeRemote(machine), note, str(tmp_path))
     assert driver.start(STEP, "n1", threading.Event(), time.time()) is None
     event = events.get(timeout=150.0)
@@ -73,7 +73,7 @@ def test_check_perf_grows_db_and_leaves_no_keys(etcds: Etcds, machine: FakeHost,
     assert notes["etcd_keys"]["left"] == 0
     assert get_largest_db_size(notes["etcd_db_after"]) > get_largest_db_size(notes["etcd_db_before"])
     everything = {"key": "AQ==", "range_end": "AA=="}
-    assert "kvs" not in etcds.ask(etcds.members[1], "/v3/kv/range", everything)
+    assert "kvs" not in etcds.request(etcds.members[1], "/v3/kv/range", everything)
 
 
 def get_largest_db_size(note: Mapping[str, object]) -> int:
@@ -84,29 +84,29 @@ def get_largest_db_size(note: Mapping[str, object]) -> int:
     return max(int(member["size_bytes"]) for member in members)
 
 
-def test_cleanup_deletes_only_the_runs_keys(etcds: Etcds, machine: FakeHost) -> None:
+def test_cleanup_deletes_only_the_runs_keys(etcds: EtcdCluster, machine: FakeHost) -> None:
     ctl, first = find_etcdctl(machine), etcds.members[0]
     for key in ("L3N0cmVzc29yL3IxL2E=", "L3N0cmVzc29yL3IxL2I=", "L3N0cmVzc29yL3IxMi9h"):
         # /stressor/r1/a, /stressor/r1/b and /stressor/r12/a
-        etcds.ask(first, "/v3/kv/put", {"key": key, "value": "AAAA"})
+        etcds.request(first, "/v3/kv/put", {"key": key, "value": "AAAA"})
     assert delete_keys(FakeRemote(machine), ctl, "/stressor/r1/") == 0
     everything = {"key": "AQ==", "range_end": "AA=="}
-    remaining = etcds.ask(first, "/v3/kv/range", everything)["kvs"]
+    remaining = etcds.request(first, "/v3/kv/range", everything)["kvs"]
     assert isinstance(remaining, list)
     assert [entry["key"] for entry in remaining] == ["L3N0cmVzc29yL3IxMi9h"]
 
 
 def test_gateway_client_writes_and_deletes_only_its_keys(
-    etcds: Etcds,
+    etcds: EtcdCluster,
 ) -> None:
     first, host = etcds.members[0], RecoveryCluster.build_host(etcds.members[0])
-    etcds.ask(first, "/v3/kv/put", {"key": "L3N0cmVzc29yL3IxMi9h", "value": "AAAA"})
+    etcds.request(first, "/v3/kv/put", {"key": "L3N0cmVzc29yL3IxMi9h", "value": "AAAA"})
     (member,) = EtcdDiagnoser(lambda host, route: connect(host, route=route)).collect_facts([host])
     located = gateway.locate_gateway(connect(host), member)
     assert isinstance(located, gateway.EtcdGateway), located
     step, events = replace(STEP, params={"client": "gateway"}), queue.SimpleQueue[ev.Event]()
     notes, clock = dict[str, Mapping[str, object]](), ManualClock()
-    arguments = (a_plan(step), clock, events, {"n1": located}, connect)
+    arguments = (make_plan(step), clock, events, {"n1": located}, connect)
     driver = GatewayLoadDriver(*arguments, lambda _, topic, data: notes.update({topic: data}))
     assert driver.start(step, "n1", threading.Event(), clock.unix_s()) is None
     driver.grant(fx.GrantRequests(step.index, 12, 1.0, last=True))
@@ -116,7 +116,7 @@ def test_gateway_client_writes_and_deletes_only_its_keys(
     assert not [entry for entry in event.result.problems if "keys" in entry or "failed after" in entry]
     assert notes["etcd_keys"]["left"] == 0
     assert notes["etcd_db_after"]["members"]
-    remaining = etcds.ask(first, "/v3/kv/range", {"key": "AQ==", "range_end": "AA=="})["kvs"]
+    remaining = etcds.request(first, "/v3/kv/range", {"key": "AQ==", "range_end": "AA=="})["kvs"]
     assert isinstance(remaining, list)
     assert [entry["key"] for entry in remaining] == ["L3N0cmVzc29yL3IxMi9h"]
 

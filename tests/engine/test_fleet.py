@@ -22,7 +22,7 @@ from stressor.remote.base import Channel, CommandOutcome, Completed, Remote, Tim
 from stressor.remote.base import UnreachableReason as Why
 from stressor.testing.clock import ManualClock
 from stressor.testing.remote import FakeChannel, FakeFault, FakeHost, FakeRemote
-from tests.threads import no_threads
+from tests.threads import exhaust_threads
 
 HOST = Host("n1", (Route("127.0.0.1"),))
 
@@ -253,7 +253,7 @@ def test_a_silent_route_leaves_half_of_the_time_to_the_next() -> None:
 
 
 def test_host_is_refused_when_no_thread_is_available() -> None:
-    with no_threads():
+    with exhaust_threads():
         event, _ = arm_host(None)
     assert isinstance(event, ev.GuardRefused)
     assert event.reason == "cannot start a thread on this machine"
@@ -316,7 +316,7 @@ def test_i1_reader_failure_reports_guard_lost(
         remote.may_open.set()
         assert isinstance(pool.events.get(timeout=30.0), ev.GuardArmed)
         monkeypatch.setattr(machine.opened[0], "receive", lambda: 1 / 0)
-        machine.opened[0].say("2 ok beat")
+        machine.opened[0].push_lines("2 ok beat")
         event = pool.events.get(timeout=30.0)
     assert isinstance(event, ev.GuardLost)
     assert event.reason == "guard reader thread failed: ZeroDivisionError: division by zero"
@@ -339,7 +339,7 @@ def test_i1_reply_to_earlier_heartbeat_does_not_count() -> None:
         machine.fault = FakeFault.FROZEN
         pool.send_command("beat")
         advance_clock(pool, 1.0)
-        machine.opened[0].say("2 ok beat")
+        machine.opened[0].push_lines("2 ok beat")
         assert isinstance(pool.events.get(timeout=30.0), ev.GuardAcknowledged)
         assert pool.find_unresponsive_hosts(("n1",), 0.1) == ("n1",)
         machine.fault = FakeFault.NONE
@@ -353,7 +353,7 @@ def test_i5_delayed_proof_is_dated_to_its_command() -> None:
         machine.fault = FakeFault.FROZEN
         pool.send_command("prove")
         advance_clock(pool, 7.0)
-        machine.opened[0].say("! proof 2 state=CLEAN stopped=0 scans=2 took_ms=400 detail=grep")
+        machine.opened[0].push_lines("! proof 2 state=CLEAN stopped=0 scans=2 took_ms=400 detail=grep")
         event = pool.events.get(timeout=30.0)
     assert isinstance(event, ev.HostProven)
     assert event.proof.took_s == 7.0

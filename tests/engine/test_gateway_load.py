@@ -21,11 +21,11 @@ from stressor.model import Host, LoadResult, Route, Verdict
 from stressor.remote.base import Remote, TimedOut, Unreachable, UnreachableReason
 from stressor.remote.endpoint import HostEndpoint
 from stressor.testing.clock import ManualClock
-from stressor.testing.story import a_plan, one_step
+from stressor.testing.story import make_plan, make_step
 
 HOST = Host("n1", (Route("10.0.0.1"),))
 GATEWAY = EtcdGateway(HOST, HostEndpoint("127.0.0.1", 2379))
-STEP = one_step(kind="control_plane", nodes=("n1",), params={"client": "gateway"}, hold_s=0.02, deadline_s=150.0)
+STEP = make_step(kind="control_plane", nodes=("n1",), params={"client": "gateway"}, hold_s=0.02, deadline_s=150.0)
 OTHERS = {b"/stressor/r1", b"/stressor/r10", b"/stressor/r12/a", b"/registry/a"}
 OK_RESPONSE = {"header": {"revision": "7"}}
 
@@ -114,7 +114,7 @@ class Harness:
     driver: GatewayLoadDriver = field(init=False)
 
     def start(self) -> str | None:
-        arguments = (a_plan(STEP), self.clock, self.events, {"n1": GATEWAY}, self.etcd.connect)
+        arguments = (make_plan(STEP), self.clock, self.events, {"n1": GATEWAY}, self.etcd.connect)
         self.driver = GatewayLoadDriver(*arguments, lambda _, topic, data: self.notes.update({topic: data}))
         return self.driver.start(STEP, "n1", self.halted, self.clock.unix_s())
 

@@ -11,13 +11,13 @@ import pytest
 from stressor.core.ladder import NoActionNeeded, RecoveryLevel, StepAction
 from stressor.core.member import MemberState
 from stressor.engine.recover import RecoveryResult
-from stressor.lab.places import places
+from stressor.lab.places import resolve_lab_paths
 from tests.disks import stalling_disk
 from tests.engine.test_recover_etcd import KEY
 from tests.engine.test_states_etcd import stop_member
 from tests.engine.ward import RecoveryCluster
-from tests.etcd_loads import hand_over
-from tests.etcds import Member, binary, running_etcds
+from tests.etcd_loads import transfer_leadership
+from tests.etcds import EtcdMember, find_etcd_binary, running_etcds
 
 pytestmark = [pytest.mark.lab, pytest.mark.no_cluster, pytest.mark.timeout(300)]
 PATIENT_S = 45.0
@@ -27,8 +27,8 @@ PATIENT_S = 45.0
 @contextmanager
 def start_cluster(folder: Path) -> Iterator[RecoveryCluster]:
     """Start three members with an acknowledged key, as recovery hosts."""
-    with running_etcds(binary(places().cache), folder / "etcds") as etcds:
-        etcds.ask(etcds.members[0], "/v3/kv/put", KEY | {"value": "eWVz"})
+    with running_etcds(find_etcd_binary(resolve_lab_paths().cache), folder / "etcds") as etcds:
+        etcds.request(etcds.members[0], "/v3/kv/put", KEY | {"value": "eWVz"})
         ward = RecoveryCluster(etcds, folder / "hosts")
         try:
             yield ward
@@ -43,7 +43,7 @@ def ward(tmp_path: Path) -> Iterator[RecoveryCluster]:
         yield made
 
 
-def kill_member(ward: RecoveryCluster, member: Member) -> None:
+def kill_member(ward: RecoveryCluster, member: EtcdMember) -> None:
     """Kill the member and mark its unit as failed."""
     stop_member(member, signal.SIGKILL)
     (ward.sites[member.name].folder / "unit").write_text("failed\n")
@@ -55,40 +55,40 @@ def list_applied_levels(result: RecoveryResult) -> list[tuple[RecoveryLevel, tup
 
 
 def test_dead_peers_are_started_and_the_survivor_is_untouched(ward: RecoveryCluster) -> None:
-    data_before, (first, *others) = ward.etcds.data(), ward.etcds.members
+    data_before, (first, *others) = ward.etcds.fingerprint_data(), ward.etcds.members
     process = first.process
     for member in others:
         kill_member(ward, member)
     assert list_applied_levels(ward.recover()) == [(RecoveryLevel.RESTART_ALL, ("n2", "n3"))]
     assert first.process == process
     assert ward.sites["n1"].read_systemctl_log() == []
-    assert ward.etcds.data() == data_before
+    assert ward.etcds.fingerprint_data() == data_before
 
 
 def test_peers_of_a_starting_member_are_started(ward: RecoveryCluster) -> None:
-    data_before, first = ward.etcds.data(), ward.etcds.members[0]
+    data_before, first = ward.etcds.fingerprint_data(), ward.etcds.members[0]
     for member in ward.etcds.members:
         kill_member(ward, member)
     (ward.sites["n1"].folder / "unit").write_text("active\n")
-    with ward.etcds.started_again(first):
+    with ward.etcds.restarted(first):
         assert list_applied_levels(ward.recover()) == [(RecoveryLevel.RESTART_ALL, ("n2", "n3"))]
         assert ward.sites["n1"].read_systemctl_log() == []
-        assert ward.etcds.data() == data_before
+        assert ward.etcds.fingerprint_data() == data_before
 
 
 def test_member_wedged_on_its_log_pipe_recovers_after_draining(ward: RecoveryCluster) -> None:
     etcds, second = ward.etcds, ward.etcds.members[1]
-    data_before = etcds.data()
+    data_before = etcds.fingerprint_data()
     stop_member(second, signal.SIGKILL)
-    with etcds.started_again(second, pipe=True) as full:
+    with etcds.restarted(second, pipe=True) as full:
         etcds.wait_for_leader()
         # It may be the leader again, and would serve no requests once its log pipe is full.
-        hand_over(etcds, Random(0), "n2")
+        transfer_leadership(etcds, Random(0), "n2")
         full()
-        etcds.provoke_a_line(second)
-        hand_over(etcds, Random(0), "n2")
+        etcds.provoke_log_line(second)
+        transfer_leadership(etcds, Random(0), "n2")
         assert list_applied_levels(ward.recover()) == [(RecoveryLevel.REVIVE, ("n2",))]
-        assert ward.etcds.data() == data_before
+        assert ward.etcds.fingerprint_data() == data_before
         ward.sites["n2"].stop_all()
 
 
@@ -106,9 +106,9 @@ def start_on_stalling_disk(folder: Path) -> Iterator[tuple[RecoveryCluster, Call
 def test_member_with_hung_disk_is_not_killed_and_recovers_with_it(tmp_path: Path) -> None:
     """A restart would stall on the same disk, so the storage is probed first."""
     with start_on_stalling_disk(tmp_path) as (ward, stall_ms):
-        data_before, process = ward.etcds.data(), ward.etcds.members[1].process
+        data_before, process = ward.etcds.fingerprint_data(), ward.etcds.members[1].process
         ward.thorough_s = PATIENT_S
-        with ward.etcds.written_to(ward.etcds.members[0]):
+        with ward.etcds.background_writes(ward.etcds.members[0]):
             stall_ms(200_000.0)
             result = ward.recover()
         assert not isinstance(result.decision, NoActionNeeded)
@@ -118,4 +118,4 @@ def test_member_with_hung_disk_is_not_killed_and_recovers_with_it(tmp_path: Path
         ward.etcds.wait_for_leader()
         assert list_applied_levels(ward.recover()) == []
         assert ward.etcds.members[1].process == process
-        assert ward.etcds.data() == data_before
+        assert ward.etcds.fingerprint_data() == data_before

@@ -22,7 +22,7 @@ from stressor.remote.base import CommandOutcome, Completed, Remote, Unreachable,
 from stressor.report.evidence import collect_evidence
 from stressor.testing.clock import ManualClock
 from stressor.testing.remote import FakeHost, FakeRemote
-from stressor.testing.story import a_plan, one_step
+from stressor.testing.story import make_plan, make_step
 from tests.engine.member_host import EXEC_AFTER_OPTIONS, make_local_runner, write_fake_program
 from tests.engine.test_start_peer import ClockAdvancingEvent
 from tests.probes.test_etcdctl import build_status_output
@@ -35,7 +35,7 @@ PASS: Stddev is 0.011084s
 PASS
 """
 NONE, SOME = '{"header":{"revision":9}}\n', '{"header":{"revision":9},"kvs":[{}],"count":3}\n'
-STEP = one_step(kind="control_plane", nodes=("n1",), hold_s=60.0, deadline_s=150.0)
+STEP = make_step(kind="control_plane", nodes=("n1",), hold_s=60.0, deadline_s=150.0)
 HOST = Host("n1", (Route("10.0.0.1"),), frozenset({Role.CONTROL_PLANE}))
 
 
@@ -89,7 +89,7 @@ class Harness:
 
     def build_driver(self) -> EtcdctlLoadDriver:
         ctl = Etcdctl(HOST, (str(self.folder / "etcdctl"), "--endpoints=https://127.0.0.1:2379"))
-        arguments = (a_plan(STEP), self.clock, self.events, {"n1": ctl}, (HOST,))
+        arguments = (make_plan(STEP), self.clock, self.events, {"n1": ctl}, (HOST,))
         return EtcdctlLoadDriver(*arguments, self.connect, self.note, str(self.folder))
 
     def run_step(self) -> LoadResult:
@@ -343,19 +343,19 @@ def test_invalid_run_id_has_no_key_prefix(run: str) -> None:
         (replace(STEP, hold_s=30.0), ["`check perf` writes for 60 s"]),
         (replace(STEP, warm_up_s=5.0), ["`check perf` writes for 60 s"]),
         (replace(STEP, deadline_s=149.0), ["`deadline` must be 150 s or more"]),
-        (one_step(hold_s=30.0), []),
+        (make_step(hold_s=30.0), []),
     ],
 )
 def test_plan_validation_reports_unusable_steps(step: Step, expected: list[str]) -> None:
     third = replace(HOST, name="n3")
     hosts = (HOST, Host("n2", (), frozenset({Role.WORKER})), third)
-    errors = list(validate_etcd_write_plan(a_plan(step), Inventory("c", hosts, bystanders_none_reason="own disks")))
+    errors = list(validate_etcd_write_plan(make_plan(step), Inventory("c", hosts, bystanders_none_reason="own disks")))
     assert len(errors) == len(expected)
     assert all(text in line for text, line in zip(expected, errors, strict=True))
 
 
 def test_etcd_writes_require_declared_bystanders() -> None:
     """The disk may be shared with another cluster's etcd, which would not be monitored."""
-    (error,) = validate_etcd_write_plan(a_plan(STEP), Inventory("c", (HOST,)))
+    (error,) = validate_etcd_write_plan(make_plan(STEP), Inventory("c", (HOST,)))
     assert "no bystanders are listed" in error
-    assert not list(validate_etcd_write_plan(a_plan(one_step()), Inventory("c", (HOST,))))
+    assert not list(validate_etcd_write_plan(make_plan(make_step()), Inventory("c", (HOST,))))

@@ -15,7 +15,7 @@ from stressor.engine.leadership import CONFIRM_TIMEOUT_S, EtcdLeaderMover
 from stressor.model import Host
 from stressor.remote.base import CommandOutcome, Completed, Remote, TimedOut
 from stressor.testing.clock import ManualClock
-from stressor.testing.remote import Command, FakeFault, FakeHost, FakeRemote
+from stressor.testing.remote import CommandHandler, FakeFault, FakeHost, FakeRemote
 
 MEMBERS = ("n1", "n2", "n3")
 ID = {"n1": 0xA1, "n2": 0xA2, "n3": 0xFFFFFFFFFFFFFFA3}
@@ -54,7 +54,7 @@ class FakeEtcd:
     def __post_init__(self) -> None:
         self.hosts = {name: FakeHost(Host(name, ()), {("env",): self._build_handler(name)}) for name in MEMBERS}
 
-    def _build_handler(self, name: str) -> Command:
+    def _build_handler(self, name: str) -> CommandHandler:
         def run(argv: tuple[str, ...], _: bytes) -> CommandOutcome:
             self.clock.advance(1.0)
             return self._answer_move(name, argv[-1]) if "move-leader" in argv else self._answer_status(name)

@@ -21,7 +21,7 @@ from stressor.engine.leadership import EtcdLeaderMover
 from stressor.engine.loop import EventLoop, EventQueue
 from stressor.engine.sampler import EtcdReader, Sampler
 from stressor.errors import ExitCode
-from stressor.lab.places import places
+from stressor.lab.places import resolve_lab_paths
 from stressor.model import (
     BlockDesign,
     Host,
@@ -43,7 +43,7 @@ from stressor.testing.remote import FakeHost, FakeRemote
 from stressor.workloads.gates import build_safety_gates
 from tests.engine.member_host import make_local_runner
 from tests.engine.test_leadership import HealthyJournal
-from tests.etcds import Etcds, Member, binary, running_etcds
+from tests.etcds import EtcdCluster, EtcdMember, find_etcd_binary, running_etcds
 from tests.report.journals import Item, build_journal
 
 NAMES = ("n1", "n2", "n3")
@@ -54,11 +54,11 @@ pytestmark = [pytest.mark.lab, pytest.mark.no_cluster, pytest.mark.timeout(170)]
 class EtcdTestbed:
     """Three members, each with a separate etcdctl."""
 
-    etcds: Etcds
+    etcds: EtcdCluster
     folder: Path
 
-    def build_etcdctl(self, member: Member) -> Etcdctl:
-        certificates, ca = self.etcds.papers, self.etcds.authority
+    def build_etcdctl(self, member: EtcdMember) -> Etcdctl:
+        certificates, ca = self.etcds.key_pair, self.etcds.ca
         args = (
             str(self.etcds.program.with_name("etcdctl")),
             f"--endpoints=https://127.0.0.1:{member.client_port}",
@@ -87,7 +87,7 @@ class EtcdTestbed:
     def count_leader_changes(self) -> list[int | None]:
         return [parse_etcd_metrics(self.fetch_metrics(item)).leader_changes for item in self.etcds.members]
 
-    def fetch_metrics(self, member: Member) -> bytes:
+    def fetch_metrics(self, member: EtcdMember) -> bytes:
         with urllib.request.urlopen(member.metrics_url, timeout=10) as response:
             body: bytes = response.read()
             return body
@@ -95,7 +95,7 @@ class EtcdTestbed:
 
 @pytest.fixture
 def testbed(tmp_path: Path) -> Iterator[EtcdTestbed]:
-    with running_etcds(binary(places().cache), tmp_path / "etcds") as etcds:
+    with running_etcds(find_etcd_binary(resolve_lab_paths().cache), tmp_path / "etcds") as etcds:
         yield EtcdTestbed(etcds, tmp_path)
 
 
@@ -199,7 +199,7 @@ def test_phase_with_transfers_trips_no_gate_and_stays_valid(testbed: EtcdTestbed
     for item in testbed.etcds.members:
         reader = EtcdReader(item.name, lambda _, item=item: testbed.fetch_metrics(item), 0.5)  # type: ignore[misc]
         sampler.start(item.name, reader.read)
-    with testbed.etcds.written_to(testbed.etcds.members[0]):
+    with testbed.etcds.background_writes(testbed.etcds.members[0]):
         finish = PunctualLoop(plan, clock, events, fakes, fakes, lambda *_: None).run()
     sampler.stop()
     assert (finish.exit_code, first) == (ExitCode.PASS, "n3"), finish

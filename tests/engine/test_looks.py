@@ -20,12 +20,12 @@ from stressor.findings.readiness import STARTS_AFTER_TOPIC, STARTS_BEFORE_TOPIC
 from stressor.journal import encode_value
 from stressor.model import Host, Verdict
 from stressor.remote.base import Completed, Remote
-from stressor.testing.kube import FakeKube, Fault
+from stressor.testing.kube import ApiFault, FakeKube
 from stressor.testing.remote import FakeFault, FakeHost, FakeRemote
-from stressor.testing.story import Story, a_plan, one_step
+from stressor.testing.story import ControllerScenario, make_plan, make_step
 from tests.findings.phases import build_phase, build_series, build_step
 
-STEP = one_step(kind="memory", nodes=("n1",), params={"bytes": "1GiB"})
+STEP = make_step(kind="memory", nodes=("n1",), params={"bytes": "1GiB"})
 FIXTURES = Path(__file__).parents[1] / "probes" / "fixtures" / "node_config"
 Facts = dict[str, list[Mapping[str, object]]]
 
@@ -64,7 +64,7 @@ class Harness:
         about = {"kind": kind, "name": name}
         fields = {"metadata": {"name": f"{name}.{reason}"}, "reason": reason, "message": message}
         resource = {**fields, "kind": "Event", "involvedObject": about, "count": count}
-        self.kube.api.add("/api/v1/namespaces/default/events", resource)
+        self.kube.api.add_object("/api/v1/namespaces/default/events", resource)
 
 
 @pytest.fixture
@@ -76,25 +76,30 @@ def harness() -> Harness:
 
 
 def test_collection_point_follows_run_stage() -> None:
-    story = Story(a_plan(STEP))
+    story = ControllerScenario(make_plan(STEP))
     assert get_due_collection_point(story.state, story.at_s) is None
-    story.to_starting()
+    story.advance_to_starting()
     assert get_due_collection_point(story.state, story.at_s) is CollectionPoint.BEFORE
-    story.created().seen("n1")
+    story.report_created().report_load_seen("n1")
     assert get_due_collection_point(story.state, story.at_s) is None
     assert get_due_collection_point(story.state, story.at_s + STEP.hold_s / 2) is CollectionPoint.HELD
-    story.finished("n1")
+    story.report_finished("n1")
     assert story.is_at(Stage.PROVING)
     assert get_due_collection_point(story.state, story.at_s) is CollectionPoint.AFTER
-    assert get_due_collection_point(story.proven().state, story.at_s) is None
+    assert get_due_collection_point(story.report_proofs().state, story.at_s) is None
 
 
 def test_nothing_is_collected_for_other_kinds() -> None:
-    assert get_due_collection_point(Story(a_plan(one_step(kind="cpu"))).to_starting().state, 3.0) is None
+    assert (
+        get_due_collection_point(ControllerScenario(make_plan(make_step(kind="cpu"))).advance_to_starting().state, 3.0)
+        is None
+    )
 
 
 def test_nothing_is_collected_after_stop() -> None:
-    story = Story(a_plan(STEP)).to_starting().created().seen("n1").stop()
+    story = (
+        ControllerScenario(make_plan(STEP)).advance_to_starting().report_created().report_load_seen("n1").request_stop()
+    )
     assert get_due_collection_point(story.state, story.at_s + 60.0) is None
 
 
@@ -153,7 +158,8 @@ def test_api_server_processes_are_recorded_before_and_after(harness: Harness) ->
 @pytest.mark.parametrize("kind", ["soak", "soak_disk"])
 def test_memory_facts_are_collected_for_soaks(kind: str) -> None:
     assert (
-        get_due_collection_point(Story(a_plan(one_step(kind=kind))).to_starting().state, 3.0) is CollectionPoint.BEFORE
+        get_due_collection_point(ControllerScenario(make_plan(make_step(kind=kind))).advance_to_starting().state, 3.0)
+        is CollectionPoint.BEFORE
     )
 
 
@@ -167,7 +173,7 @@ def test_forbidden_event_list_is_unknown(harness: Harness) -> None:
 
 
 def test_one_failed_api_query_does_not_affect_later_ones(harness: Harness) -> None:
-    harness.kube.api.fail(Fault("GET", "/api/v1/nodes"))
+    harness.kube.api.inject_fault(ApiFault("GET", "/api/v1/nodes"))
     collector = harness.build_collector()
     collector.collect_from_api(STEP, CollectionPoint.HELD)
     collector.collect_from_api(STEP, CollectionPoint.AFTER)
@@ -175,7 +181,7 @@ def test_one_failed_api_query_does_not_affect_later_ones(harness: Harness) -> No
 
 
 def test_observer_starts_each_query_once_without_blocking(harness: Harness) -> None:
-    story, connected = Story(a_plan(STEP)).to_starting(), queue.SimpleQueue[str]()
+    story, connected = ControllerScenario(make_plan(STEP)).advance_to_starting(), queue.SimpleQueue[str]()
     held = threading.Event()
 
     def connect(host: Host) -> Remote:

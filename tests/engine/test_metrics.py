@@ -10,7 +10,7 @@ from stressor.core.promql import MetricsProfile, PromQuery
 from stressor.engine.metrics import run_queries
 from stressor.errors import RemoteError
 from stressor.remote.http import HttpResponse
-from tests.prometheuses import clock, recorded
+from tests.prometheuses import build_time_response, load_recorded_response
 
 PROFILE = MetricsProfile(
     "p",
@@ -30,7 +30,7 @@ class FakePrometheus:
 
     def request(self, path: str, params: Mapping[str, str], deadline_s: float) -> HttpResponse:
         if params["query"] == "time()":
-            return HttpResponse(200, clock(time.time() + self.ahead_s), reusable=False)
+            return HttpResponse(200, build_time_response(time.time() + self.ahead_s), reusable=False)
         self.requests.append((path, params))
         if self.body is None:
             raise RemoteError("no answer")
@@ -42,7 +42,7 @@ def run_profile(server: FakePrometheus, *spans: TimeSpan, timeout_s: float = 60.
 
 
 def test_range_and_instant_queries_send_expected_parameters() -> None:
-    server = FakePrometheus(recorded("vector"))
+    server = FakePrometheus(load_recorded_response("vector"))
     cpu, restarts = run_profile(server)
     assert server.requests == [
         (
@@ -64,7 +64,7 @@ def test_range_and_instant_queries_send_expected_parameters() -> None:
 
 
 def test_very_short_span_makes_range_queries_invalid() -> None:
-    cpu, restarts = run_profile(FakePrometheus(recorded("vector")), TimeSpan("cpu", 1000.0, 1000.5))
+    cpu, restarts = run_profile(FakePrometheus(load_recorded_response("vector")), TimeSpan("cpu", 1000.0, 1000.5))
     assert cpu.problems[0].startswith("the query looks back 120 s")
     assert restarts.problems[0].startswith("the query looks back 1 s, but the span is only 0 s")
 
@@ -86,7 +86,7 @@ def test_every_query_gets_a_result_despite_errors() -> None:
 
 
 def test_queries_after_the_timeout_are_reported_as_not_sent() -> None:
-    server = FakePrometheus(recorded("vector"))
+    server = FakePrometheus(load_recorded_response("vector"))
     assert {result.problems for result in run_profile(server, timeout_s=0.0)} == {
         ("not sent: the time limit was reached (--timeout)",)
     }
@@ -96,10 +96,10 @@ def test_queries_after_the_timeout_are_reported_as_not_sent() -> None:
 def test_clock_skew_above_one_step_invalidates_all_queries() -> None:
     """The spans and the samples would use different clocks."""
     for ahead_s in (-40.0, 40.0, math.nan):
-        server = FakePrometheus(recorded("vector"), ahead_s)
+        server = FakePrometheus(load_recorded_response("vector"), ahead_s)
         assert all("clock skew" in result.problems[0] for result in run_profile(server))
         assert server.requests == []
-    assert run_profile(FakePrometheus(recorded("vector"), 20.0))[1].problems == ()
+    assert run_profile(FakePrometheus(load_recorded_response("vector"), 20.0))[1].problems == ()
 
 
 def test_unreachable_server_gets_only_one_request() -> None:
@@ -119,10 +119,10 @@ def test_too_many_points_names_the_step_that_fits():
             if "step" in params:
                 length_s = float(params["end"]) - float(params["start"])
                 if length_s // int(params["step"].removesuffix("s")) > 11_000:
-                    return HttpResponse(400, recorded("points"), reusable=False)
+                    return HttpResponse(400, load_recorded_response("points"), reusable=False)
             return super().request(path, params, deadline_s)
 
-    server, week = LimitedServer(recorded("vector")), TimeSpan("soak", 0.0, 7 * 86400.0)
+    server, week = LimitedServer(load_recorded_response("vector")), TimeSpan("soak", 0.0, 7 * 86400.0)
     cpu, _ = run_queries(PROFILE, (week,), server, 60.0)
     assert "needs 20,157 points per series" in cpu.problems[0]
     assert "use --step 55s" in cpu.problems[0]

@@ -19,14 +19,14 @@ from stressor.journal import encode_value
 from stressor.kube import calico
 from stressor.model import Host, Route, Step
 from stressor.remote.base import CommandOutcome, Completed
-from stressor.testing.kube import FakeKube, Fault
+from stressor.testing.kube import ApiFault, FakeKube
 from stressor.testing.remote import FakeFault, FakeHost, FakeRemote
-from stressor.testing.story import NODES, Story, a_plan, one_step
+from stressor.testing.story import NODES, ControllerScenario, make_plan, make_step
 from stressor.workloads.job import RUN_LABEL, build_job_name
 from tests.findings import phases
 
 FIXTURES = Path(__file__).parents[1] / "probes" / "fixtures" / "network"
-STEP = one_step(kind="network", params={})
+STEP = make_step(kind="network", params={})
 
 
 def read_fixture(name: str) -> bytes:
@@ -64,7 +64,7 @@ class Harness:
 
     def build_collector(self, hold_s: float = 0.0) -> NetworkCollector:
         return NetworkCollector(
-            a_plan(replace(STEP, hold_s=hold_s)),
+            make_plan(replace(STEP, hold_s=hold_s)),
             {name: machine.host for name, machine in self.machines.items()},
             str,
             self.kube,
@@ -98,7 +98,7 @@ def test_each_node_is_queried_for_routes_to_its_peer() -> None:
         node["status"]["addresses"] = [{"type": "InternalIP", "address": f"10.0.0.{number}"}]
         job = {RUN_LABEL: "r1", "batch.kubernetes.io/job-name": build_job_name("r1", 0, name)}
         pod = {"metadata": {"name": name, "labels": job}, "status": {"podIP": f"10.244.0.{number}"}}
-        harness.kube.api.add("/api/v1/namespaces/x/pods", {"kind": "Pod", **pod})
+        harness.kube.api.add_object("/api/v1/namespaces/x/pods", {"kind": "Pod", **pod})
     harness.collect_nodes()
     assert harness.machines["n1"].calls[0][-2:] == ("10.0.0.2", "10.244.0.2")
     assert harness.machines["n2"].calls[1][-2:] == ("10.0.0.1", "10.244.0.1")
@@ -118,7 +118,7 @@ def test_i4_unresponsive_node_is_omitted() -> None:
 
 def test_i4_nodes_are_queried_even_if_api_fails() -> None:
     harness = Harness()
-    harness.kube.api.fail(Fault("GET", "/nodes"))
+    harness.kube.api.inject_fault(ApiFault("GET", "/nodes"))
     assert len(harness.collect_nodes()) == 2
 
 
@@ -133,7 +133,7 @@ def test_stopped_run_keeps_first_snapshot() -> None:
 def test_only_network_steps_are_collected_once_each() -> None:
     harness = Harness()
     collector = harness.build_collector()
-    for step in (one_step(0, kind="cpu"), replace(STEP, index=1), replace(STEP, index=1)):
+    for step in (make_step(0, kind="cpu"), replace(STEP, index=1), replace(STEP, index=1)):
         collector.start_collection(replace(step, hold_s=0.0))
     assert harness.written.get(timeout=10.0)[0] == 1
     assert harness.written.empty()
@@ -153,14 +153,14 @@ class RecordingCollector(NetworkCollector):
 def test_collection_starts_when_load_runs_on_all_nodes() -> None:
     observed = list[ev.Event]()
     harness = Harness()
-    plan, halted = a_plan(STEP), threading.Event()
+    plan, halted = make_plan(STEP), threading.Event()
     collector = RecordingCollector(plan, {}, str, harness.kube, harness.connect, harness.fact, halted)
     watch = collector.wrap_observer(lambda _state, event, _effects: observed.append(event))
-    story = Story(a_plan(STEP)).to_starting().created().seen(NODES[0])
+    story = ControllerScenario(make_plan(STEP)).advance_to_starting().report_created().report_load_seen(NODES[0])
     tick = ev.Tick(story.at_s, 0.0)
     watch(story.state, tick, ())
     assert collector.started == []
-    watch(story.seen().state, tick, ())
+    watch(story.report_load_seen().state, tick, ())
     assert collector.started == [STEP]
     assert observed == [tick, tick]
 
@@ -177,7 +177,7 @@ def test_felix_settings_are_per_node_or_unknown(lacks: str) -> None:
     }
     for name, spec in specs.items():
         resource = {"kind": "FelixConfiguration", "metadata": {"name": name}, "spec": spec}
-        harness.kube.api.add(calico.FELIX_PATH, resource)
+        harness.kube.api.add_object(calico.FELIX_PATH, resource)
     if lacks != "calico":
         harness.kube.api.groups.add(calico.CALICO_GROUP)
     if lacks == "right":

@@ -8,7 +8,7 @@ from stressor.checks.base import CheckLevel, ScriptOutput, evaluate_check
 from stressor.core.node_config import KubeletConfig
 from stressor.engine.node_config import NodeConfigCheck, fetch_kubelet_configs
 from stressor.model import Host, Inventory
-from stressor.testing.kube import FakeKube, Fault, MemoryApi
+from stressor.testing.kube import ApiFault, FakeKube, MemoryApi
 
 INVENTORY = Inventory("c", (Host("w-1", ()), Host("w-2", ()), Host("db-1", ())))
 HARD = {"memory.available": "200Mi"}
@@ -43,7 +43,7 @@ def test_wrong_cluster_uid_returns_no_configs(api: MemoryApi) -> None:
 
 @pytest.mark.parametrize(("path", "remaining"), [("w-1/proxy", ["w-2"]), ("/nodes", []), ("kube-system", [])])
 def test_failed_query_omits_only_affected_nodes(api: MemoryApi, path: str, remaining: list[str]) -> None:
-    api.fail(Fault("GET", path))
+    api.inject_fault(ApiFault("GET", path))
     assert list(fetch_kubelet_configs(FakeKube(api), INVENTORY, 5.0)) == remaining
 
 

@@ -7,7 +7,7 @@ import pytest
 
 from stressor.engine.own_clients import StorageQueryError, run_client_query
 from stressor.remote.deadline import Deadline
-from tests.engine.clients import install
+from tests.engine.clients import install_fake_programs
 
 
 def run_query(*argv: str, seconds: float = 10.0) -> str:
@@ -15,7 +15,7 @@ def run_query(*argv: str, seconds: float = 10.0) -> str:
 
 
 def test_stdout_is_returned_and_arguments_are_not_expanded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    install(tmp_path, monkeypatch, ceph='echo warning >&2; printf "%s\\n" "$2"')
+    install_fake_programs(tmp_path, monkeypatch, ceph='echo warning >&2; printf "%s\\n" "$2"')
     assert run_query("ceph", "osd", "$(reboot); a b") == "$(reboot); a b"
 
 
@@ -30,7 +30,7 @@ def test_stdout_is_returned_and_arguments_are_not_expanded(tmp_path: Path, monke
 def test_failure_or_empty_output_raises_query_error(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, script: str, message: str
 ) -> None:
-    install(tmp_path, monkeypatch, ceph=script)
+    install_fake_programs(tmp_path, monkeypatch, ceph=script)
     with pytest.raises(StorageQueryError) as raised:
         run_query("ceph", "osd", "tree")
     assert str(raised.value) == message
@@ -38,7 +38,7 @@ def test_failure_or_empty_output_raises_query_error(
 
 def test_client_output_is_not_included_in_error(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """A parser may quote the offending line of ceph.conf or clouds.yaml."""
-    install(tmp_path, monkeypatch, ceph='echo "line 3: key = AQBsecret==" | tee /dev/stderr; exit 1')
+    install_fake_programs(tmp_path, monkeypatch, ceph='echo "line 3: key = AQBsecret==" | tee /dev/stderr; exit 1')
     with pytest.raises(StorageQueryError) as raised:
         run_query("ceph", "osd", "tree")
     assert "AQB" not in str(raised.value)
@@ -46,7 +46,7 @@ def test_client_output_is_not_included_in_error(tmp_path: Path, monkeypatch: pyt
 
 def test_hanging_client_is_killed_with_its_children(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     pid, seconds = tmp_path / "pid", 0.2
-    install(
+    install_fake_programs(
         tmp_path,
         monkeypatch,
         ceph=f'sleep 60 & echo $! > "{pid}.new"; mv "{pid}.new" "{pid}"; wait',
@@ -64,6 +64,6 @@ def test_hanging_client_is_killed_with_its_children(tmp_path: Path, monkeypatch:
 
 
 def test_a_program_that_is_not_installed_is_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    install(tmp_path, monkeypatch)
+    install_fake_programs(tmp_path, monkeypatch)
     with pytest.raises(StorageQueryError, match="`openstack` could not be started: No such file"):
         run_query("openstack", "server", "list")

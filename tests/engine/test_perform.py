@@ -12,8 +12,8 @@ from stressor.model import Host, HostState, Route
 from stressor.remote.base import CommandOutcome, Completed
 from stressor.testing.clock import ManualClock
 from stressor.testing.remote import FakeHost, FakeRemote
-from stressor.testing.story import a_plan
-from tests.threads import no_threads
+from stressor.testing.story import make_plan
+from tests.threads import exhaust_threads
 
 HOST = Host("n1", (Route("127.0.0.1"),))
 CLEAN = b"! proof 0 state=CLEAN stopped=0 scans=2 took_ms=400 detail=grep\n"
@@ -23,7 +23,7 @@ def build_executor(clock: ManualClock, killer: SshKiller, events: EventQueue) ->
     """Return an executor that can only kill over SSH."""
     none = cast(Any, None)
     hosts = {HOST.name: HOST}
-    return EffectExecutor(a_plan(), hosts, clock, events, none, none, killer, none, none)
+    return EffectExecutor(make_plan(), hosts, clock, events, none, none, killer, none, none)
 
 
 def test_i5_ssh_kill_proof_is_dated_from_its_request() -> None:
@@ -45,7 +45,7 @@ def test_i5_ssh_kill_proof_is_dated_from_its_request() -> None:
 def test_ssh_kill_without_a_thread_reports_unreachable() -> None:
     killer = SshKiller(lambda _host, _route: FakeRemote(FakeHost(HOST)))
     executor = build_executor(ManualClock(), killer, cast(EventQueue, queue.SimpleQueue()))
-    with no_threads():
+    with exhaust_threads():
         executor.execute_effect(fx.KillOverSsh("n1"))
         executor.execute_effect(fx.CleanUp(suspend_only=True))
     event = executor.events.get_nowait()

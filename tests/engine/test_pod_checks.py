@@ -13,8 +13,8 @@ from stressor.errors import ExitCode, KubeError
 from stressor.journal import get_record_kind
 from stressor.model import HostProof, HostState
 from stressor.report.fold import build_report
-from stressor.testing.kube import Fault
-from stressor.testing.story import Story, a_plan, one_step
+from stressor.testing.kube import ApiFault
+from stressor.testing.story import ControllerScenario, make_plan, make_step
 from stressor.workloads import WORKLOADS, is_podless_step
 from stressor.workloads.job import build_job_name
 from tests.engine.test_pod_monitor import TAINT, unschedulable
@@ -25,17 +25,17 @@ JOB = build_job_name("r1", 0, "n2")
 UID = "0b5f6a0e-3c1d-4e7a-9f20-5d8c7b6a4e31"
 
 
-class RecordedStory(Story):
+class RecordedStory(ControllerScenario):
     def __post_init__(self):
         super().__post_init__()
         self.records = [(0.0, "note.Plan", self.plan)]
 
-    def tell(self, *events):
+    def send_events(self, *events):
         for event in events:
-            super().tell(event)
+            super().send_events(event)
             if isinstance(event, ev.HostProven | ev.PodsChecked):
                 self.records.append((self.at_s, get_record_kind("event", event), event))
-            effects = (effect for effect in self.last if effect != fx.SendHeartbeat())
+            effects = (effect for effect in self.last_effects if effect != fx.SendHeartbeat())
             self.records += [(self.at_s, get_record_kind("effect", effect), effect) for effect in effects]
         return self
 
@@ -44,9 +44,9 @@ class Run:
     """A step whose load is seen on n1 only. Every scan of every host comes back clean."""
 
     def __init__(self):
-        plan = a_plan(one_step(kind="cpu"))
+        plan = make_plan(make_step(kind="cpu"))
         self.bench, self.story = WatcherHarness(plan), RecordedStory(plan)
-        self.story.to_starting().created(listed=False).seen("n1")
+        self.story.advance_to_starting().report_created(listed=False).report_load_seen("n1")
         self.bench.clock.advance(self.story.at_s)
         self.api = self.bench.kube.api
         self.job = self.api.objects[f"/apis/batch/v1/namespaces/n/jobs/{JOB}"]
@@ -63,23 +63,23 @@ class Run:
         for _ in range(seconds):
             bench.clock.advance(1.0)
             story.at_s += 0.75
-            story.quiet(0.25)
+            story.run_healthy(0.25)
             bench.watcher.monitor.observe_state(story.state)
             with suppress(KubeError):
                 bench.watcher.poll_pods(bench.loads, bench.startups)
             while not bench.events.empty():
-                story.tell(bench.events.get())
+                story.send_events(bench.events.get())
             if story.is_at(Stage.ABORTING) or story.is_at(Stage.PROVING):
-                story.proven()
+                story.report_proofs()
         return self
 
     def finish(self):
         while self.story.exit_code is None:
-            self.poll(1).story.cleaned()
+            self.poll(1).story.report_cleaned()
         return self.story.exit_code
 
     def get_last_kill(self):
-        return [e for e in self.story.said if isinstance(e, fx.KillOverSsh) and e.host == "n2"][-1]
+        return [e for e in self.story.effects if isinstance(e, fx.KillOverSsh) and e.host == "n2"][-1]
 
 
 def test_i11_pod_without_marks_stops_the_run_and_leaves_its_host_unproven():
@@ -89,7 +89,7 @@ def test_i11_pod_without_marks_stops_the_run_and_leaves_its_host_unproven():
     assert (run.get_last_kill().pod_uids, run.get_last_kill().unverified_s) == ((UID,), 0.0)
     run.delete_pod()
     assert run.finish() == ExitCode.NOT_PROVEN_DEAD
-    assert run.story.count(fx.Disarm) == 0
+    assert run.story.count_effects(fx.Disarm) == 0
     proofs = {proof.host: proof for proof in build_report(build_journal(run.story.records)).proofs}
     assert (proofs["n1"].state, proofs["n2"].state) == (HostState.CLEAN, HostState.UNVERIFIED)
     assert f"pod n/{JOB}-pod" in proofs["n2"].detail
@@ -99,7 +99,7 @@ def test_i11_a_marked_pod_does_not_vouch_for_an_unmarked_one():
     run = Run()
     run.container["env"].append({"name": "STRESSOR_RUN", "value": "other"})
     run.pod["spec"]["volumes"] = [{"name": "stressor-r1", "hostPath": {"path": "/tmp"}}]
-    run.story.seen("n2")
+    run.story.report_load_seen("n2")
     assert run.finish() == ExitCode.NOT_PROVEN_DEAD
 
 
@@ -107,7 +107,7 @@ def test_i11_a_marked_pod_does_not_vouch_for_an_unmarked_one():
 def test_i11_abort_just_after_the_start_is_proven_if_the_pod_has_a_mark(lost):
     run = Run()
     run.container.pop(lost, None)
-    run.story.stop()
+    run.story.request_stop()
     run.poll(1).delete_pod()
     assert run.finish() == ExitCode.INTERRUPTED
 
@@ -115,7 +115,7 @@ def test_i11_abort_just_after_the_start_is_proven_if_the_pod_has_a_mark(lost):
 def test_i11_abort_before_any_pod_exists_is_proven():
     run = Run()
     run.delete_pod()
-    run.story.stop()
+    run.story.request_stop()
     assert run.finish() == ExitCode.INTERRUPTED
 
 
@@ -128,9 +128,9 @@ def test_i11_pod_that_cannot_start_keeps_exit_99():
 
 def test_i11_load_that_only_the_kill_found_was_seen():
     run = Run()
-    run.api.fail(Fault("GET", "/pods", times=999))
+    run.api.inject_fault(ApiFault("GET", "/pods", times=999))
     killed = HostProof("n2", HostState.STOPPED, 4, took_s=0.0)
-    run.story.stop().tell(ev.HostProven(run.story.at_s, killed))
+    run.story.request_stop().send_events(ev.HostProven(run.story.at_s, killed))
     assert run.finish() == ExitCode.INTERRUPTED
 
 
@@ -142,8 +142,8 @@ def test_i11_load_that_only_the_kill_found_was_seen():
 def test_i11_missing_list_is_no_evidence_that_no_pod_ran(path, failures):
     run = Run()
     run.delete_pod()
-    run.api.fail(Fault("GET", path, times=failures))
-    run.story.stop()
+    run.api.inject_fault(ApiFault("GET", path, times=failures))
+    run.story.request_stop()
     assert run.finish() == ExitCode.NOT_PROVEN_DEAD
     assert run.get_last_kill().unverified_s > 0
 
@@ -166,23 +166,23 @@ def test_i11_pod_that_lost_its_label_leaves_its_host_unproven():
 def test_i11_marked_pod_out_of_the_guards_sight_is_not_proven(change, seconds, cause):
     run = Run()
     run.pod["spec"] |= change
-    run.poll(seconds).api.finish(JOB, exit_code=0)
-    run.api.finish(build_job_name("r1", 0, "n1"), exit_code=0)
+    run.poll(seconds).api.finish_job(JOB, exit_code=0)
+    run.api.finish_job(build_job_name("r1", 0, "n1"), exit_code=0)
     assert run.finish() == ExitCode.NOT_PROVEN_DEAD
-    assert cause in run.story.said[-1].summary
+    assert cause in run.story.effects[-1].summary
     assert run.get_last_kill().unverified_s > 0
 
 
 def test_runtime_class_is_accepted_where_the_guard_sees_the_load():
     run = Run()
     run.pod["spec"]["runtimeClassName"] = "nvidia"
-    run.poll(2).story.seen("n2").stop()
+    run.poll(2).story.report_load_seen("n2").request_stop()
     assert run.finish() == ExitCode.INTERRUPTED
 
 
 @pytest.mark.parametrize("kind", [workload.KIND for workload in WORKLOADS])
 def test_controller_and_workloads_agree_on_which_steps_have_pods(kind):
-    step = one_step(kind=kind, params={})
+    step = make_step(kind=kind, params={})
     assert has_pods(step) != is_podless_step(step)
 
 
@@ -207,5 +207,5 @@ def test_i11_marked_copy_is_no_evidence_for_the_jobs_own_pod():
     run = Run()
     copy_pod(run, [])["status"] = {"phase": "Pending"}
     run.delete_pod(active=1)
-    run.story.stop()
+    run.story.request_stop()
     assert run.finish() == ExitCode.NOT_PROVEN_DEAD

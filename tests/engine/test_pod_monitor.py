@@ -7,8 +7,8 @@ import pytest
 from stressor.core import events as ev
 from stressor.core.state import Stage
 from stressor.engine.pod_monitor import JobInspector
-from stressor.testing.kube import Fault
-from stressor.testing.story import Story, a_plan, one_step
+from stressor.testing.kube import ApiFault
+from stressor.testing.story import ControllerScenario, make_plan, make_step
 from stressor.workloads.job import build_job_name
 from tests.engine.test_results import WatcherHarness
 
@@ -32,10 +32,10 @@ class Cluster:
     """A step whose load runs on n1, and whose Job on n2 the test changes."""
 
     def __init__(self, kind="cpu", nodes=("n1", "n2"), **params):
-        plan = a_plan(one_step(kind=kind, nodes=nodes, params=params))
+        plan = make_plan(make_step(kind=kind, nodes=nodes, params=params))
         self.bench = WatcherHarness(plan)
         self.api = self.bench.kube.api
-        self.story = Story(plan).to_starting().created().seen("n1")
+        self.story = ControllerScenario(plan).advance_to_starting().report_created().report_load_seen("n1")
         self.bench.clock.advance(self.story.at_s)
         self.job = self.api.objects[f"/apis/batch/v1/namespaces/n/jobs/{JOB}"]
         self.pods = {path: pod for path, pod in self.api.objects.items() if f"pods/{JOB}" in path}
@@ -58,7 +58,7 @@ class Cluster:
             "metadata": {"name": f"e{len(self.api.objects)}"},
             "involvedObject": {"name": name},
         }
-        self.api.add("/api/v1/namespaces/n/events", event)
+        self.api.add_object("/api/v1/namespaces/n/events", event)
         return self
 
     def poll(self, seconds):
@@ -66,10 +66,10 @@ class Cluster:
         bench = self.bench
         for _ in range(seconds):
             bench.clock.advance(1.0)
-            bench.watcher.monitor.observe_state(self.story.quiet(1.0).state)
+            bench.watcher.monitor.observe_state(self.story.run_healthy(1.0).state)
             bench.watcher.poll_pods(bench.loads, bench.startups)
             while not bench.events.empty():
-                self.story.tell(bench.events.get())
+                self.story.send_events(bench.events.get())
         return self.story.state.stop and self.story.state.stop.detail
 
     def count_requests(self, resource):
@@ -159,7 +159,7 @@ def test_job_status_is_used_where_events_are_forbidden(status, stops):
 @pytest.mark.parametrize("status", [0, 500])
 def test_failing_api_keeps_the_normal_limit(resource, status):
     cluster = Cluster().remove_pods(startTime="t").add_event("FailedCreate", "exceeded quota")
-    cluster.api.fail(Fault("GET", resource, status, times=1000))
+    cluster.api.inject_fault(ApiFault("GET", resource, status, times=1000))
     assert cluster.poll(45) is None
 
 
@@ -197,12 +197,12 @@ def test_full_node_is_not_blocked_while_an_earlier_step_holds_its_resources():
     monitor, (old,) = cluster.bench.watcher.monitor, cluster.pods.values()
     labels = old["metadata"]["labels"] | {"batch.kubernetes.io/job-name": build_job_name("r1", 1, "n2")}
     pod = {"kind": "Pod", "metadata": {"name": "new", "labels": labels}}
-    cluster.api.add("/api/v1/namespaces/n/pods", pod | {"status": unschedulable(FULL)})
-    plan = a_plan(one_step(kind="cpu"), one_step(1, kind="cpu"))
+    cluster.api.add_object("/api/v1/namespaces/n/pods", pod | {"status": unschedulable(FULL)})
+    plan = make_plan(make_step(kind="cpu"), make_step(1, kind="cpu"))
     monitor.observe_state(replace(cluster.story.state, plan=plan, step_index=1))
     monitor.report_pods(cluster.bench.kube.list_pods("r1", deadline_s=1.0))
     assert cluster.bench.events.empty()
-    cluster.api.finish(JOB, exit_code=0)
+    cluster.api.finish_job(JOB, exit_code=0)
     monitor.report_pods(cluster.bench.kube.list_pods("r1", deadline_s=1.0))
     event = cluster.bench.events.get_nowait()
     assert isinstance(event, ev.PodsPending)

@@ -5,19 +5,19 @@ from pathlib import Path
 import pytest
 
 from stressor.engine.profiling import ProfileRecorder, ProfileTarget, RawProfile
-from stressor.lab.places import places
+from stressor.lab.places import resolve_lab_paths
 from stressor.model import Host, Role, Route, Transport
 from stressor.profiles.components import KubeComponent, ProfileProblem
 from stressor.profiles.decode import decode_profile
 from stressor.remote.connect import connect_with_fallback
-from tests.etcds import binary, running_etcds
+from tests.etcds import find_etcd_binary, running_etcds
 
 pytestmark = [pytest.mark.lab, pytest.mark.no_cluster, pytest.mark.timeout(90)]
 
 
 def profile_etcd(folder: Path, *options: str) -> RawProfile | ProfileProblem:
     """Profile etcd while it receives writes."""
-    with running_etcds(binary(places().cache), folder, *options, names=("n1",)) as etcds:
+    with running_etcds(find_etcd_binary(resolve_lab_paths().cache), folder, *options, names=("n1",)) as etcds:
         (member,) = etcds.members
         host = Host(
             "n1",
@@ -27,7 +27,7 @@ def profile_etcd(folder: Path, *options: str) -> RawProfile | ProfileProblem:
             etcd_data_dir=str(member.data),
         )
         record = ProfileRecorder("no API", lambda host, route: connect_with_fallback(host, route=route), 2)
-        with etcds.written_to(member):
+        with etcds.background_writes(member):
             return record.record_target(ProfileTarget(KubeComponent.ETCD, host))
 
 

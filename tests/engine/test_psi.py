@@ -12,7 +12,7 @@ from stressor.remote.base import Completed
 from stressor.remote.gate import HandshakeLimited, grant_slot_immediately
 from stressor.testing.kube import FakeKube, MemoryApi
 from stressor.testing.remote import FakeFault, FakeHost, FakeRemote
-from tests.cadvisors import page
+from tests.cadvisors import render_cadvisor_metrics
 
 RECORDED = Path(__file__).parents[1] / "probes" / "fixtures" / "psi_support"
 HYBRID, REFUSED = ((RECORDED / f"{name}.txt").read_text() for name in ("hybrid", "refused"))
@@ -24,7 +24,7 @@ def api() -> MemoryApi:
     memory_api = MemoryApi()
     for name, pressure in (("w-1", 1.5), ("w-2", 0.0)):
         memory_api.add_node(name)
-        memory_api.cadvisor[name] = page("containerd", pressure=pressure)
+        memory_api.cadvisor[name] = render_cadvisor_metrics("containerd", pressure=pressure)
     for node in memory_api.objects.values():
         if node["kind"] == "Node":
             node["status"]["nodeInfo"]["kubeletVersion"] = "v1.34.2"
@@ -61,7 +61,7 @@ def test_working_node_passes_and_node_with_zeros_fails(api: MemoryApi) -> None:
 
 def test_feature_gate_is_read_from_configz(api: MemoryApi) -> None:
     api.configz["w-2"] = {"kubeletconfig": {"featureGates": {"KubeletPSI": False}}}
-    api.cadvisor["w-2"] = page("containerd", pressure=None)
+    api.cadvisor["w-2"] = render_cadvisor_metrics("containerd", pressure=None)
     _, second = collect_statuses(api, V2, V2)
     assert get_states_by_check(second)["kubelet"] is PsiState.NO
 

@@ -14,8 +14,8 @@ from stressor.engine.image_looks import ImagePullCollector
 from stressor.engine.pull import ImagePuller, PullResult
 from stressor.errors import KubeError, LockHeld, Refused
 from stressor.model import Host, Inventory, Role, Route
-from stressor.testing.kube import FakeKube, Fault
-from stressor.testing.story import Story, a_plan, one_step
+from stressor.testing.kube import ApiFault, FakeKube
+from stressor.testing.story import ControllerScenario, make_plan, make_step
 from stressor.workloads.job import build_job_name
 from tests.tolerations import list_posted_tolerations
 
@@ -27,7 +27,7 @@ NODES = {"n1": "n1", "n2": "n2"}
 def add_event(kube: FakeKube, namespace: str, pod: str, reason: str, message: str = "") -> None:
     about = {"involvedObject": {"kind": "Pod", "name": pod}, "reason": reason, "message": message}
     event = {"kind": "Event", "metadata": {"name": f"{pod}.{reason}"}, **about}
-    kube.api.add(f"/api/v1/namespaces/{namespace}/events", event)
+    kube.api.add_object(f"/api/v1/namespaces/{namespace}/events", event)
 
 
 @dataclass(slots=True)
@@ -56,7 +56,7 @@ class FakeKubelets:
                 thing = self.kube.api.objects[f"/api/v1/namespaces/stressor-p1/pods/{pod.name}"]
                 thing["status"]["containerStatuses"][0]["state"] = state
                 continue
-            self.kube.api.finish(pod.job, exit_code=0)
+            self.kube.api.finish_job(pod.job, exit_code=0)
             if pod.node in self.pulled_messages:
                 add_event(self.kube, pod.namespace, pod.name, "Pulled", self.pulled_messages[pod.node])
 
@@ -116,7 +116,7 @@ def test_pull_names_a_refused_pod_without_waiting_for_its_timeout() -> None:
 
 def test_objects_are_deleted_after_an_api_failure() -> None:
     kubelets = FakeKubelets({})
-    kubelets.kube.api.fail(Fault("POST", "/jobs", lands=True))
+    kubelets.kube.api.inject_fault(ApiFault("POST", "/jobs", is_applied=True))
     with pytest.raises(KubeError):
         kubelets.run_pull()
     assert kubelets.is_clean()
@@ -139,7 +139,7 @@ def test_pull_is_refused_during_a_run_and_on_non_nodes() -> None:
         select_pull_nodes(Inventory("c", hosts), (), kubelets.kube)
 
 
-PLAN = a_plan(one_step(kind="density", params={}))
+PLAN = make_plan(make_step(kind="density", params={}))
 
 
 def build_burst_collector(kube: FakeKube) -> tuple[ImagePullCollector, "queue.SimpleQueue[Any]"]:
@@ -176,10 +176,10 @@ def test_images_are_checked_at_burst_start_and_when_pods_run() -> None:
     kube = FakeKube()
     collector, facts = build_burst_collector(kube)
     add_event(kube, PLAN.namespace, f"{build_job_name(PLAN.run, 0, 'n2')}-0-x", "Pulling")
-    observer, story = collector.wrap_observer(lambda *_: None), Story(PLAN).to_starting()
+    observer, story = collector.wrap_observer(lambda *_: None), ControllerScenario(PLAN).advance_to_starting()
     observer(story.state, ev.Tick(story.at_s, 0.0), ())
     assert [facts.get(timeout=10.0) for _ in range(2)][-1] == {"n1": "there"}
-    observer(story.created().seen().state, ev.Tick(story.at_s, 0.0), ())
+    observer(story.report_created().report_load_seen().state, ev.Tick(story.at_s, 0.0), ())
     assert facts.get(timeout=10.0) == {"n2": "pulled"}
 
 

@@ -12,10 +12,10 @@ import pytest
 from stressor.core.aftermath import find_recovery_problems
 from stressor.core.ladder import NoActionNeeded, RecoveryLevel
 from stressor.core.member import USER_HZ
-from stressor.lab.places import places
+from stressor.lab.places import resolve_lab_paths
 from tests.engine.recover_site import read_process_info
 from tests.engine.ward import RecoveryCluster
-from tests.etcds import Etcds, binary, running_etcds
+from tests.etcds import EtcdCluster, find_etcd_binary, running_etcds
 
 pytestmark = [pytest.mark.lab, pytest.mark.no_cluster, pytest.mark.timeout(170)]
 
@@ -28,19 +28,19 @@ def options() -> tuple[str, ...]:
 
 
 @pytest.fixture
-def etcds(tmp_path: Path, options: tuple[str, ...]) -> Iterator[Etcds]:
-    with running_etcds(binary(places().cache), tmp_path / "etcds", *options) as cluster:
-        cluster.ask(cluster.members[0], "/v3/kv/put", KEY | {"value": "eWVz"})
+def etcds(tmp_path: Path, options: tuple[str, ...]) -> Iterator[EtcdCluster]:
+    with running_etcds(find_etcd_binary(resolve_lab_paths().cache), tmp_path / "etcds", *options) as cluster:
+        cluster.request(cluster.members[0], "/v3/kv/put", KEY | {"value": "eWVz"})
         yield cluster
 
 
-def read_acknowledged_key(etcds: Etcds) -> list[object]:
+def read_acknowledged_key(etcds: EtcdCluster) -> list[object]:
     """Return the acknowledged key from each member."""
-    responses = [etcds.ask(item, "/v3/kv/range", KEY | {"serializable": True}) for item in etcds.members]
+    responses = [etcds.request(item, "/v3/kv/range", KEY | {"serializable": True}) for item in etcds.members]
     return [item["kvs"] for item in responses]
 
 
-Break = Callable[[Etcds], None]
+Break = Callable[[EtcdCluster], None]
 
 
 @pytest.mark.parametrize("without_reviving", [False, True])
@@ -71,7 +71,7 @@ def test_full_quota_is_repaired(ward: RecoveryCluster, tool: str) -> None:
     etcds, value = ward.etcds, base64.b64encode(b"x" * 1_000_000).decode()
     with contextlib.suppress(urllib.error.HTTPError):
         for _ in range(40):
-            etcds.ask(etcds.members[0], "/v3/kv/put", {"key": "ZnVsbA==", "value": value})
+            etcds.request(etcds.members[0], "/v3/kv/put", {"key": "ZnVsbA==", "value": value})
     for site in ward.sites.values():
         if tool == "openssl":
             site.hide_program("curl")
@@ -80,7 +80,7 @@ def test_full_quota_is_repaired(ward: RecoveryCluster, tool: str) -> None:
     assert failed == []
     assert [(item.plan.level, item.is_complete) for item in result.plan_results] == [(RecoveryLevel.REPAIR, True)]
     assert isinstance(result.decision, NoActionNeeded), result.decision
-    etcds.ask(etcds.members[0], "/v3/kv/put", KEY | {"value": "eWVz"})
+    etcds.request(etcds.members[0], "/v3/kv/put", KEY | {"value": "eWVz"})
 
 
 def test_a_dead_member_is_started_while_the_others_carry_on(ward: RecoveryCluster) -> None:
@@ -111,10 +111,10 @@ def test_three_dead_members_are_started_at_the_same_time(ward: RecoveryCluster) 
 def test_a_full_log_pipe_is_drained_and_its_bytes_are_kept(ward: RecoveryCluster) -> None:
     etcds, member = ward.etcds, ward.etcds.members[1]
     member.signal(signal.SIGKILL)
-    with etcds.started_again(member, pipe=True) as full:
+    with etcds.restarted(member, pipe=True) as full:
         etcds.wait_for_leader()
         full()
-        etcds.provoke_a_line(member)
+        etcds.provoke_log_line(member)
         result = ward.recover()
         assert isinstance(result.decision, NoActionNeeded), result.decision
         assert [(item.plan.level, item.plan.hosts) for item in result.plan_results] == [(RecoveryLevel.REVIVE, ("n2",))]

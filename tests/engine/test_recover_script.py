@@ -31,7 +31,7 @@ from tests.engine.recover_site import (
     read_process_info,
     wait_until,
 )
-from tests.etcds import authority, issued
+from tests.etcds import create_ca, issue_certificate
 from tests.sshd import is_alive
 
 SHELLS = {"dash": ("dash",), "busybox": ("busybox", "sh"), "bash": ("bash", "--posix")}
@@ -384,8 +384,8 @@ class _Ready(BaseHTTPRequestHandler):
 def test_ready_step_checks_the_local_api_server(
     site: SimulatedHost, run_step: RunStep, tmp_path: Path, tool: str
 ) -> None:
-    ca = authority(tmp_path)
-    certificate = issued(tmp_path, "server", ca)
+    ca = create_ca(tmp_path)
+    certificate = issue_certificate(tmp_path, "server", ca)
     tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     tls.load_cert_chain(certificate.cert, certificate.key)
     tls.load_verify_locations(ca.cert)

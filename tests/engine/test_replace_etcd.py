@@ -19,14 +19,14 @@ import pytest
 from stressor.core.ladder import NoActionNeeded, RecoveryLevel
 from stressor.core.member import Distro, MemberFacts
 from stressor.core.replacing import find_replacement_problems
-from stressor.lab.places import places
+from stressor.lab.places import resolve_lab_paths
 from stressor.probes.etcd_api import MEMBER_LIST_PATH
 from tests.engine import replace_site as r
 from tests.engine.recover_site import SimulatedRemote, wait_until
 from tests.engine.test_recover_etcd import KEY, read_acknowledged_key
 from tests.engine.ward import RecoveryCluster
-from tests.etcd_loads import hand_over
-from tests.etcds import Etcds, Member, binary, running_etcds
+from tests.etcd_loads import transfer_leadership
+from tests.etcds import EtcdCluster, EtcdMember, find_etcd_binary, running_etcds
 from tests.sshd import is_alive
 
 pytestmark = [pytest.mark.lab, pytest.mark.no_cluster, pytest.mark.timeout(170)]
@@ -48,10 +48,10 @@ echo $! >>"$SITE/groups"
 class ReplacementCluster(RecoveryCluster):
     """Three hosts, of which n2 starts its member from a manifest or a unit."""
 
-    def __init__(self, etcds: Etcds, folder: Path, distro: Distro) -> None:
+    def __init__(self, etcds: EtcdCluster, folder: Path, distro: Distro) -> None:
         super().__init__(etcds, folder)
         self.distro, self.damaged_member = distro, etcds.members[1]
-        kept = [one for one in etcds.argv(self.damaged_member)[1:] if "initial-cluster" not in one]
+        kept = [one for one in etcds.build_command(self.damaged_member)[1:] if "initial-cluster" not in one]
         alone = f"--initial-cluster=n2=https://127.0.0.1:{self.damaged_member.peer_port}"
         start = START.format(program=etcds.program, log=self.damaged_member.log)
         r.configure_host(self.sites["n2"], distro, (*kept, alone), start, self.damaged_member.data)
@@ -96,17 +96,17 @@ class ReplacementCluster(RecoveryCluster):
         shutil.copytree(self.damaged_member.data, old / "old")
         pid = self.start()
         self.etcds.wait_for_leader()
-        hand_over(self.etcds, Random(1), spared=self.damaged_member.name)
+        transfer_leadership(self.etcds, Random(1), spared=self.damaged_member.name)
         self.etcds.wait_for_leader()
         for _ in range(20):
-            self.etcds.ask(self.damaged_member, "/v3/kv/put", KEY | {"value": "eWVz"})
+            self.etcds.request(self.damaged_member, "/v3/kv/put", KEY | {"value": "eWVz"})
         self._stop(self.damaged_member, pid)
         self.damaged_member.data.rename(old / "lost")
         (old / "old").rename(self.damaged_member.data)
         return self.start()
 
     @staticmethod
-    def _stop(member: Member, pid: int | None = None) -> None:
+    def _stop(member: EtcdMember, pid: int | None = None) -> None:
         known = pid or (member.process.pid if member.process else 0)
         os.kill(known, signal.SIGKILL)
         wait_until(lambda: not is_alive(known))
@@ -114,8 +114,8 @@ class ReplacementCluster(RecoveryCluster):
 
 @pytest.fixture(params=[Distro.KUBEADM, Distro.SYSTEMD])
 def cluster(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[ReplacementCluster]:
-    with running_etcds(binary(places().cache), tmp_path / "etcds") as etcds:
-        etcds.ask(etcds.members[0], "/v3/kv/put", KEY | {"value": "eWVz"})
+    with running_etcds(find_etcd_binary(resolve_lab_paths().cache), tmp_path / "etcds") as etcds:
+        etcds.request(etcds.members[0], "/v3/kv/put", KEY | {"value": "eWVz"})
         made = ReplacementCluster(etcds, tmp_path / "hosts", request.param)
         try:
             yield made
@@ -133,7 +133,7 @@ def test_damaged_member_is_replaced_and_its_data_is_kept(cluster: ReplacementClu
     assert isinstance(result.decision, NoActionNeeded), result.decision
     assert [(one.plan.level, one.is_complete) for one in result.plan_results] == [(RecoveryLevel.REPLACE, True)]
     assert find_replacement_problems(cluster.observations[0], cluster.observations[-1]) == ()
-    lists = [etcds.ask(one, MEMBER_LIST_PATH, {})["members"] for one in etcds.members]
+    lists = [etcds.request(one, MEMBER_LIST_PATH, {})["members"] for one in etcds.members]
     assert lists[0] == lists[1] == lists[2]
     values = read_acknowledged_key(etcds)
     assert values[0] == values[1] == values[2]

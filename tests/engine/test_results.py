@@ -19,13 +19,13 @@ from stressor.kube.pods import NodeRequests
 from stressor.model import LoadResult, Plan, Verdict
 from stressor.report.evidence import collect_evidence
 from stressor.testing.clock import ManualClock
-from stressor.testing.kube import FakeKube, Fault, Object
-from stressor.testing.story import NODES, a_plan, one_step
+from stressor.testing.kube import ApiFault, FakeKube, Object
+from stressor.testing.story import NODES, make_plan, make_step
 from stressor.workloads import get_workload
 from stressor.workloads.job import build_job_manifest, build_job_name, build_namespace_manifests
 from tests.report import journals
 
-STEP = one_step(kind="density", params={"pods": 3})
+STEP = make_step(kind="density", params={"pods": 3})
 PLACED = {
     "type": "PodScheduled",
     "status": "True",
@@ -38,7 +38,7 @@ GOOD = {"exitCode": 0, "startedAt": "2027-01-15T08:00:09Z"}
 class WatcherHarness:
     """In-memory Jobs that are polled on demand. `facts` are (topic, data) pairs."""
 
-    plan: Plan = field(default_factory=lambda: a_plan(STEP))
+    plan: Plan = field(default_factory=lambda: make_plan(STEP))
     kube: FakeKube = field(default_factory=FakeKube)
     clock: ManualClock = field(default_factory=ManualClock)
     events: queue.SimpleQueue[ev.Event] = field(default_factory=queue.SimpleQueue)
@@ -158,7 +158,7 @@ def test_finished_nodes_are_reported_if_jobs_cannot_be_listed() -> None:
         name = f"{build_job_name(bench.plan.run, 0, 'n2')}-{index}"
         del bench.kube.api.objects[f"/api/v1/namespaces/n/pods/{name}"]
     bench.finish_pod("n2", 0)
-    bench.kube.api.fail(Fault("GET", "/jobs"))
+    bench.kube.api.inject_fault(ApiFault("GET", "/jobs"))
     with pytest.raises(KubeError):
         bench.poll_once()
     reported = bench.events.get_nowait()
@@ -221,7 +221,7 @@ def test_node_pod_capacity_is_recorded_before_its_pods() -> None:
 
 
 def test_capacity_is_not_queried_for_one_pod_per_node() -> None:
-    bench = WatcherHarness(plan=a_plan(replace(STEP, kind="cpu", params={})))
+    bench = WatcherHarness(plan=make_plan(replace(STEP, kind="cpu", params={})))
     requested = [request.path for request in bench.kube.api.requests]
     assert "/api/v1/nodes" not in requested
 

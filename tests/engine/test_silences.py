@@ -14,10 +14,10 @@ from stressor.core.alert_silence import AlertMatcher
 from stressor.engine import silences
 from stressor.engine.silences import AlertmanagerClient, is_live_child, read_started_run, silence_alerts
 from stressor.remote.web import WebClient, parse_server_url
-from tests.alertmanagers import Alertmanager
-from tests.inboxes import Inbox, Received, answer, inbox
+from tests.alertmanagers import FakeAlertmanager
+from tests.inboxes import HttpRecorder, RecordedRequest, build_response, serve_recorder
 from tests.report.journals import HEADER, PLAN, build_passed_run, encode_journal
-from tests.threads import no_threads
+from tests.threads import exhaust_threads
 
 
 @pytest.fixture(autouse=True)
@@ -59,8 +59,8 @@ def build_client(url: str) -> AlertmanagerClient:
 def test_child_run_is_silenced_until_it_ends(tmp_path: Path) -> None:
     """The silence expires at the run's deadline, and other processes' runs get none."""
     messages: list[str] = []
-    manager = Alertmanager()
-    with inbox(manager.say) as box, start_child() as run:
+    manager = FakeAlertmanager()
+    with serve_recorder(manager.handle_request) as box, start_child() as run:
         # In a container, every nightly run may have the same PID.
         write_journal(tmp_path, "before", run.pid)
         with silence_alerts(build_client(box.url), tmp_path, messages.append):
@@ -68,32 +68,32 @@ def test_child_run_is_silenced_until_it_ends(tmp_path: Path) -> None:
             time.sleep(5 * silences.POLL_INTERVAL_S)
             write_journal(tmp_path, "ours", run.pid)
             wait_for(lambda: messages)
-            assert manager.ended == []
+            assert manager.expired_ids == []
             run.communicate()
-            wait_for(lambda: manager.ended)
+            wait_for(lambda: manager.expired_ids)
     (silence,) = manager.silences
     assert [item["isEqual"] for item in silence["matchers"]] == [True, False]
     assert silence["endsAt"] == "2026-09-21T14:17:55.000+00:00", "the plan's deadline"
     assert silence["comment"] == "stressor run ours: suite demo on lab"
-    assert manager.ended == ["s1"]
+    assert manager.expired_ids == ["s1"]
     assert messages == ["alerts are silenced until 2026-09-21T14:17:55Z at the latest: silence s1"]
 
 
 def test_silence_ends_with_the_block_while_run_continues(tmp_path: Path) -> None:
     messages: list[str] = []
-    manager = Alertmanager()
-    with inbox(manager.say) as box, start_child() as run:
+    manager = FakeAlertmanager()
+    with serve_recorder(manager.handle_request) as box, start_child() as run:
         with silence_alerts(build_client(box.url), tmp_path, messages.append):
             write_journal(tmp_path, "ours", run.pid)
             wait_for(lambda: messages)
-        assert manager.ended == ["s1"]
+        assert manager.expired_ids == ["s1"]
 
 
 def test_old_alertmanager_gets_no_silence(tmp_path: Path) -> None:
     messages: list[str] = []
-    manager = Alertmanager(version="0.21.0")
+    manager = FakeAlertmanager(version="0.21.0")
     with (
-        inbox(manager.say) as box,
+        serve_recorder(manager.handle_request) as box,
         silence_alerts(build_client(box.url), tmp_path, messages.append),
         start_child() as run,
     ):
@@ -106,38 +106,38 @@ def test_old_alertmanager_gets_no_silence(tmp_path: Path) -> None:
 def test_unresponsive_alertmanager_does_not_delay_exit(tmp_path: Path) -> None:
     messages: list[str] = []
 
-    def never_respond(box: Inbox, _: Received) -> bytes:
+    def never_respond(box: HttpRecorder, _: RecordedRequest) -> bytes:
         box.closing.wait(10)
         return b""
 
-    with inbox(never_respond) as box, start_child() as run:
+    with serve_recorder(never_respond) as box, start_child() as run:
         with silence_alerts(build_client(box.url), tmp_path, messages.append):
             write_journal(tmp_path, "ours", run.pid)
-            wait_for(lambda: box.got)
+            wait_for(lambda: box.requests)
             began_s = time.monotonic()
         assert time.monotonic() - began_s < 4.0
         assert messages == ["Alertmanager did not respond: alerts may stay silenced until the run's deadline"]
 
 
-def echo_token_in_body(_: Inbox, got: Received) -> bytes:
+def echo_token_in_body(_: HttpRecorder, got: RecordedRequest) -> bytes:
     if got.method == "GET":
-        return Alertmanager().say(_, got)
-    return answer(403, f"not with {got.login}".encode())
+        return FakeAlertmanager().handle_request(_, got)
+    return build_response(403, f"not with {got.authorization}".encode())
 
 
-def echo_token_as_status(_: Inbox, got: Received) -> bytes:
-    return f"{got.login}\r\n\r\n".encode()
+def echo_token_as_status(_: HttpRecorder, got: RecordedRequest) -> bytes:
+    return f"{got.authorization}\r\n\r\n".encode()
 
 
 @pytest.mark.parametrize("respond", [echo_token_in_body, echo_token_as_status])
-def test_echoed_token_is_not_printed(tmp_path: Path, respond: Callable[[Inbox, Received], bytes]) -> None:
+def test_echoed_token_is_not_printed(tmp_path: Path, respond: Callable[[HttpRecorder, RecordedRequest], bytes]) -> None:
     messages: list[str] = []
-    with inbox(respond) as box, start_child() as run:
+    with serve_recorder(respond) as box, start_child() as run:
         web = replace(build_client(box.url).web, token="s3cret")
         with silence_alerts(AlertmanagerClient(web, MATCHERS), tmp_path, messages.append):
             write_journal(tmp_path, "ours", run.pid)
             wait_for(lambda: messages)
-        assert box.got[-1].login == "Bearer s3cret"
+        assert box.requests[-1].authorization == "Bearer s3cret"
     (line,) = messages
     assert line.startswith("could not silence alerts (any silence that was created ends at 2026-09-21T14:17:55Z): ")
     assert "s3cret" not in line
@@ -147,9 +147,9 @@ def test_run_without_deadline_gets_a_warning_and_no_silence(
     tmp_path: Path,
 ) -> None:
     messages: list[str] = []
-    manager = Alertmanager()
+    manager = FakeAlertmanager()
     with (
-        inbox(manager.say) as box,
+        serve_recorder(manager.handle_request) as box,
         start_child() as run,
         silence_alerts(build_client(box.url), tmp_path, messages.append),
     ):
@@ -162,11 +162,11 @@ def test_run_without_deadline_gets_a_warning_and_no_silence(
 def test_failed_expiry_prints_the_silence_id(tmp_path: Path) -> None:
     messages: list[str] = []
 
-    def fail_delete(box: Inbox, got: Received) -> bytes:
-        return answer(500) if got.method == "DELETE" else Alertmanager().say(box, got)
+    def fail_delete(box: HttpRecorder, got: RecordedRequest) -> bytes:
+        return build_response(500) if got.method == "DELETE" else FakeAlertmanager().handle_request(box, got)
 
     with (
-        inbox(fail_delete) as box,
+        serve_recorder(fail_delete) as box,
         start_child() as run,
         silence_alerts(build_client(box.url), tmp_path, messages.append),
     ):
@@ -178,7 +178,7 @@ def test_failed_expiry_prints_the_silence_id(tmp_path: Path) -> None:
 
 def test_thread_start_failure_is_only_a_warning(tmp_path: Path) -> None:
     messages: list[str] = []
-    with no_threads(), silence_alerts(build_client("http://127.0.0.1:9"), tmp_path, messages.append):
+    with exhaust_threads(), silence_alerts(build_client("http://127.0.0.1:9"), tmp_path, messages.append):
         pass
     assert messages == ["alerts are not silenced: cannot start a thread"]
 

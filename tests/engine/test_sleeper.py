@@ -14,7 +14,7 @@ from stressor.engine import sleeper as sleeping
 from stressor.engine.sleeper import Canary, CanaryIsolation, is_canary_gone, start_canary
 from stressor.model import Host
 from stressor.remote.base import Completed, TimedOut, Unreachable, UnreachableReason
-from stressor.testing.remote import Command, FakeFault, FakeHost, FakeRemote
+from stressor.testing.remote import CommandHandler, FakeFault, FakeHost, FakeRemote
 from tests.guard.trees import eventually, is_alive
 from tests.sshd import list_descendants
 
@@ -24,7 +24,7 @@ EXEC_ARGUMENTS = 'while :; do case $1 in -*) shift ;; *) break ;; esac; done; ex
 """A script that skips its options and runs the rest, as systemd-run and unshare do."""
 
 
-def build_local_runner(programs: Path) -> Command:
+def build_local_runner(programs: Path) -> CommandHandler:
     """Run a host's commands on this machine, with `programs` first in PATH."""
 
     def run(argv: tuple[str, ...], stdin: bytes) -> Completed:

@@ -14,7 +14,7 @@ from stressor.remote.base import LOOPBACK, Stream, TimedOut, Unreachable, Unreac
 from stressor.remote.http import HttpError, stream_post_lines
 from stressor.remote.local import LocalRemote
 from stressor.testing.remote import FakeStream
-from tests.etcds import authority, issued
+from tests.etcds import create_ca, issue_certificate
 from tests.recovery import clusters as c
 
 HOST = Host("n2", (), transport=Transport.LOCAL)
@@ -35,8 +35,8 @@ def take_snapshot(folder: Path, files: ClientFiles, distro: Distro = Distro.KUBE
 
 
 def test_forbidden_forwarding_suggests_the_etcdctl_command(tmp_path: Path) -> None:
-    ca = authority(tmp_path)
-    certificate = issued(tmp_path, "client", ca)
+    ca = create_ca(tmp_path)
+    certificate = issue_certificate(tmp_path, "client", ca)
     files = ClientFiles(str(ca.cert), str(certificate.cert), str(certificate.key))
     (tmp_path / "out").mkdir()
     with pytest.raises(NoSnapshot, match=f"forbidden(.|\n)*--cert {certificate.cert} (.*) snapshot save"):
@@ -45,8 +45,8 @@ def test_forbidden_forwarding_suggests_the_etcdctl_command(tmp_path: Path) -> No
 
 
 def test_openshift_certificates_are_read_through_the_process_root(tmp_path: Path) -> None:
-    ca = authority(tmp_path)
-    client = issued(tmp_path, "client", ca)
+    ca = create_ca(tmp_path)
+    client = issue_certificate(tmp_path, "client", ca)
     inside = [f"/{path.relative_to(tmp_path)}" for path in (ca.cert, client.cert, client.key)]
     files = ClientFiles(*inside, root=str(tmp_path))
     with pytest.raises(NoSnapshot, match=f"forbidden(.|\n)*--cert {client.cert} "):

@@ -15,11 +15,11 @@ from stressor.engine.start import JOB_EXIT_MARGIN_S, LoadLauncher
 from stressor.kube.base import JobFacts
 from stressor.model import Plan, Step
 from stressor.testing.clock import ManualClock
-from stressor.testing.kube import FakeKube, Fault
-from stressor.testing.story import NODES, a_plan, one_step
-from tests.threads import no_threads
+from stressor.testing.kube import ApiFault, FakeKube
+from stressor.testing.story import NODES, make_plan, make_step
+from tests.threads import exhaust_threads
 
-STEP = one_step(params={"workers": 1, "load": "10%"}, kind="cpu")
+STEP = make_step(params={"workers": 1, "load": "10%"}, kind="cpu")
 
 
 @dataclass(slots=True)
@@ -43,7 +43,7 @@ class LauncherHarness:
     synced: bool = True
     silent: tuple[str, ...] = ()
     slow_s: float = 0.0
-    plan: Plan = field(default_factory=lambda: a_plan(STEP))
+    plan: Plan = field(default_factory=lambda: make_plan(STEP))
     kube: FakeKube = field(default_factory=FakeKube)
     clock: ManualClock = field(default_factory=ManualClock)
     events: queue.SimpleQueue[ev.Event] = field(default_factory=queue.SimpleQueue)
@@ -83,7 +83,7 @@ def test_one_job_is_created_per_node() -> None:
 
 def test_several_pods_share_one_job_with_a_shorter_deadline() -> None:
     burst = replace(STEP, kind="density", params={"pods": 4}, hold_s=20.0, deadline_s=300.0)
-    bench = LauncherHarness(plan=a_plan(burst))
+    bench = LauncherHarness(plan=make_plan(burst))
     assert bench.start() == ev.LoadCreated(0.0, 0, 4)
     assert bench.count_jobs() == len(NODES)
     pods = bench.kube.list_pods(bench.plan.run, deadline_s=1.0)
@@ -97,7 +97,7 @@ def test_several_pods_share_one_job_with_a_shorter_deadline() -> None:
 
 def test_namespace_is_created_even_if_earlier_steps_were_skipped() -> None:
     """For example, after a failed leader transfer."""
-    bench = LauncherHarness(plan=a_plan(STEP, replace(STEP, index=1), replace(STEP, index=2)))
+    bench = LauncherHarness(plan=make_plan(STEP, replace(STEP, index=1), replace(STEP, index=2)))
     launcher = LoadLauncher(bench.plan, bench.clock, bench.events, bench, bench, bench.kube, str)
     for step in bench.plan.steps[1:]:
         launcher.start(fx.StartLoad(step, 0.0))
@@ -153,7 +153,7 @@ def test_complaint_06_a_stop_in_the_middle_of_a_start_creates_no_further_job() -
 def test_i4_a_job_that_may_exist_is_counted(status: int, created: int) -> None:
     """A refused Job does not exist. After no answer or a timeout, it may."""
     bench = LauncherHarness()
-    bench.kube.api.fail(Fault("POST", "/jobs", status, lands=status != 403))
+    bench.kube.api.inject_fault(ApiFault("POST", "/jobs", status, is_applied=status != 403))
     assert isinstance(dropped := bench.start(), ev.StartDropped)
     assert (dropped.created, bench.count_jobs()) == (created, created)
 
@@ -161,18 +161,18 @@ def test_i4_a_job_that_may_exist_is_counted(status: int, created: int) -> None:
 @pytest.mark.parametrize("status", [408, 499, 409], ids=["timeout", "cut-off", "exists-unreadable"])
 def test_i11_job_that_was_stored_despite_a_4xx_answer_is_counted(status):
     bench = LauncherHarness()
-    bench.kube.api.fail(Fault("POST", "/jobs", status, lands=True))
-    bench.kube.api.fail(Fault("GET", "/jobs/", 429))
+    bench.kube.api.inject_fault(ApiFault("POST", "/jobs", status, is_applied=True))
+    bench.kube.api.inject_fault(ApiFault("GET", "/jobs/", 429))
     assert (bench.start().created, bench.count_jobs()) == (1, 1)
 
 
 def test_host_load_creates_no_job_and_has_the_same_preconditions() -> None:
-    step = one_step(kind="control_plane", nodes=("n1",))
-    bench = LauncherHarness(plan=a_plan(step), host_load=FakeHostLoad())
+    step = make_step(kind="control_plane", nodes=("n1",))
+    bench = LauncherHarness(plan=make_plan(step), host_load=FakeHostLoad())
     assert bench.start() == ev.LoadCreated(0.0, 0)
     assert (bench.host_load.started, bench.count_jobs()) == ([(step, "n1")], 0)
     for changes in ({"synced": False}, {"silent": ("n1",)}, {"slow_s": 2.1}):
-        bench = LauncherHarness(plan=a_plan(step), host_load=FakeHostLoad(), **changes)
+        bench = LauncherHarness(plan=make_plan(step), host_load=FakeHostLoad(), **changes)
         assert isinstance(bench.start(), ev.StartDropped)
         assert bench.host_load.started == []
 
@@ -189,8 +189,8 @@ class FakeRequestLoad(FakeHostLoad):
 
 
 def test_i3_api_load_gets_no_grant_after_a_stop() -> None:
-    step = one_step(kind="api", nodes=("n1",))
-    bench, clients = LauncherHarness(plan=a_plan(step)), FakeRequestLoad()
+    step = make_step(kind="api", nodes=("n1",))
+    bench, clients = LauncherHarness(plan=make_plan(step)), FakeRequestLoad()
     args = (bench.plan, bench.clock, bench.events, bench, bench, bench.kube, str)
     launcher = LoadLauncher(*args, halted=bench.halted, host_load=bench.host_load, api_load=clients)
     launcher.start(fx.StartLoad(step, 0.0))
@@ -204,14 +204,14 @@ def test_i3_api_load_gets_no_grant_after_a_stop() -> None:
 
 
 def test_host_load_error_is_the_drop_reason() -> None:
-    bench = LauncherHarness(plan=a_plan(one_step(kind="control_plane")), host_load=FakeHostLoad("no etcdctl"))
+    bench = LauncherHarness(plan=make_plan(make_step(kind="control_plane")), host_load=FakeHostLoad("no etcdctl"))
     assert isinstance(dropped := bench.start(), ev.StartDropped)
     assert dropped.reason == "no etcdctl"
 
 
 def test_start_by_never_passes_the_end() -> None:
     """A deadline shorter than the margin: the entry point needs a start before its end."""
-    bench = LauncherHarness(plan=a_plan(replace(STEP, deadline_s=40.0, hold_s=10.0)))
+    bench = LauncherHarness(plan=make_plan(replace(STEP, deadline_s=40.0, hold_s=10.0)))
     assert isinstance(bench.start(), ev.LoadCreated)
 
 
@@ -230,7 +230,7 @@ def test_namespace_annotations_name_owner_end_and_abort_command() -> None:
 
 def test_start_is_dropped_if_no_thread_is_available() -> None:
     bench = LauncherHarness()
-    with no_threads():
+    with exhaust_threads():
         event = bench.start()
     assert isinstance(event, ev.StartDropped)
     assert (event.reason, event.created, bench.count_jobs()) == (NO_THREAD, 0, 0)

@@ -13,15 +13,15 @@ from stressor.engine.start import PEER_LIMIT_S
 from stressor.kube.base import PodFacts
 from stressor.model import ParamValue, Plan, Toleration, Verdict
 from stressor.testing.clock import ManualClock
-from stressor.testing.kube import FakeKube, Fault
-from stressor.testing.story import NODES, Story, a_plan, one_step
+from stressor.testing.kube import ApiFault, FakeKube
+from stressor.testing.story import NODES, ControllerScenario, make_plan, make_step
 from stressor.workloads.network import SERVER_IDLE_TIMEOUT_S
 from tests.engine.test_start import LauncherHarness
 from tests.tolerations import list_posted_tolerations
 
 
 def build_network_plan(**params: ParamValue) -> Plan:
-    return a_plan(one_step(kind="network", params=params))
+    return make_plan(make_step(kind="network", params=params))
 
 
 def get_pod_spec(bench: LauncherHarness, job: int) -> Any:
@@ -141,10 +141,10 @@ def test_i3_a_stop_ends_the_wait_for_an_address() -> None:
 
 def test_refused_client_invalidates_its_step_but_not_the_run() -> None:
     """No guard ever sees the client, and the server waits until its idle timeout."""
-    story = Story(build_network_plan()).to_starting().created().seen("n1")
-    story.finished("n2", verdict=Verdict.UNKNOWN).quiet(SERVER_IDLE_TIMEOUT_S + 5.0)
+    story = ControllerScenario(build_network_plan()).advance_to_starting().report_created().report_load_seen("n1")
+    story.report_finished("n2", verdict=Verdict.UNKNOWN).run_healthy(SERVER_IDLE_TIMEOUT_S + 5.0)
     assert story.is_at(Stage.APPEARING)
-    assert story.finished("n1", verdict=Verdict.UNKNOWN).is_at(Stage.PROVING)
+    assert story.report_finished("n1", verdict=Verdict.UNKNOWN).is_at(Stage.PROVING)
 
 
 class GuardSilencingKube(FakeKube):
@@ -168,15 +168,15 @@ def test_i1_no_client_starts_after_a_guard_fell_silent() -> None:
 @pytest.mark.parametrize("status", [0, 500])
 def test_failed_pod_list_is_retried(status: int) -> None:
     kube = FakeKube()
-    kube.api.fail(Fault("GET", "/pods", status, times=2))
+    kube.api.inject_fault(ApiFault("GET", "/pods", status, times=2))
     bench = HarnessFactory().build_harness(kube)
     assert isinstance(bench.start(), ev.LoadCreated)
     assert bench.clock.now_s() == 2.0
 
 
 def test_only_the_job_on_the_control_plane_tolerates_its_taints():
-    step = one_step(kind="network", tolerations=(Toleration("gpu", "Exists"),), control_plane_nodes=NODES[:1])
-    bench = LauncherHarness(plan=a_plan(step))
+    step = make_step(kind="network", tolerations=(Toleration("gpu", "Exists"),), control_plane_nodes=NODES[:1])
+    bench = LauncherHarness(plan=make_plan(step))
     assert isinstance(bench.start(), ev.LoadCreated)
     server, client = list_posted_tolerations(bench.kube)
     assert client == [{"key": "gpu", "operator": "Exists"}]

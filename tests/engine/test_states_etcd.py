@@ -25,15 +25,15 @@ from stressor.core.member import (
 )
 from stressor.core.recovery import plan_recovery
 from stressor.engine.diagnose import EtcdDiagnoser
-from stressor.lab.places import places
+from stressor.lab.places import resolve_lab_paths
 from stressor.model import Host
 from stressor.remote.base import CommandOutcome, Remote
 from stressor.remote.connect import connect
 from stressor.remote.local import LocalRemote
 from tests.disks import slow_disk
 from tests.engine.ward import RecoveryCluster
-from tests.etcd_loads import hand_over
-from tests.etcds import Etcds, Member, binary, issued, running_etcds
+from tests.etcd_loads import transfer_leadership
+from tests.etcds import EtcdCluster, EtcdMember, find_etcd_binary, issue_certificate, running_etcds
 from tests.sshd import free_port, is_alive
 
 pytestmark = [pytest.mark.lab, pytest.mark.no_cluster, pytest.mark.timeout(170)]
@@ -46,8 +46,8 @@ Connect = Callable[[Host, int], Remote]
 
 
 @pytest.fixture
-def etcds(tmp_path: Path) -> Iterator[Etcds]:
-    with running_etcds(binary(places().cache), tmp_path / "etcds") as cluster:
+def etcds(tmp_path: Path) -> Iterator[EtcdCluster]:
+    with running_etcds(find_etcd_binary(resolve_lab_paths().cache), tmp_path / "etcds") as cluster:
         yield cluster
 
 
@@ -56,7 +56,7 @@ def connect_local(host: Host, route: int) -> Remote:
 
 
 def diagnose_members(
-    members: Sequence[Member],
+    members: Sequence[EtcdMember],
     connector: Connect = connect_local,
     *,
     prove: bool = False,
@@ -77,7 +77,7 @@ def expect_refusal(result: Diagnosis, facts: Sequence[MemberFacts]) -> RecoveryR
     return decision
 
 
-def stop_member(member: Member, number: signal.Signals = signal.SIGTERM) -> None:
+def stop_member(member: EtcdMember, number: signal.Signals = signal.SIGTERM) -> None:
     """Signal the member and wait until its process has exited."""
     assert member.process is not None
     member.signal(number)
@@ -87,17 +87,17 @@ def stop_member(member: Member, number: signal.Signals = signal.SIGTERM) -> None
         time.sleep(0.02)
 
 
-def test_a_member_whose_data_was_altered_is_corrupt(etcds: Etcds) -> None:
+def test_a_member_whose_data_was_altered_is_corrupt(etcds: EtcdCluster) -> None:
     """Simulates silent disk corruption, which etcd itself does not notice."""
     first, second, _ = etcds.members
     value = base64.b64encode(ACKNOWLEDGED).decode()
-    etcds.ask(first, "/v3/kv/put", KEY | {"value": value})
+    etcds.request(first, "/v3/kv/put", KEY | {"value": value})
     stop_member(second)
     db = second.data / "member/snap/db"
     written = db.read_bytes()
     assert ACKNOWLEDGED in written
     db.write_bytes(written.replace(ACKNOWLEDGED, ACKNOWLEDGED.upper()))
-    with etcds.started_again(second):
+    with etcds.restarted(second):
         etcds.wait_for_leader()
         result, facts = diagnose_members(etcds.members)
     assert list_states(result) == [MemberState.HEALTHY, MemberState.CORRUPT, MemberState.HEALTHY], [
@@ -120,18 +120,18 @@ class InPod(LocalRemote):
         return super().run(words, deadline_s=deadline_s, stdin=stdin)
 
 
-def test_member_with_rolled_back_data_has_a_bad_raft_log(etcds: Etcds, tmp_path: Path) -> None:
+def test_member_with_rolled_back_data_has_a_bad_raft_log(etcds: EtcdCluster, tmp_path: Path) -> None:
     """An old copy of the data directory is restored (etcd #13509), so the member panics at each start."""
     first, second, _ = etcds.members
     stop_member(second)
     shutil.copytree(second.data, old := etcds.folder / "old")
-    with etcds.started_again(second):
+    with etcds.restarted(second):
         etcds.wait_for_leader()
         # The same leader must stay in office: a new one would send the missing entries.
-        hand_over(etcds, Random(0), "n2")
+        transfer_leadership(etcds, Random(0), "n2")
         etcds.wait_for_leader()
         for _ in range(20):
-            etcds.ask(first, "/v3/kv/put", KEY | {"value": "AAAA"})
+            etcds.request(first, "/v3/kv/put", KEY | {"value": "AAAA"})
         stop_member(second, signal.SIGKILL)
     second.data.rename(etcds.folder / "newer")
     old.rename(second.data)
@@ -148,10 +148,12 @@ def test_member_with_rolled_back_data_has_a_bad_raft_log(etcds: Etcds, tmp_path:
     assert "restarted 1 times" in result.members[1].evidence
 
 
-def run_until_panic(etcds: Etcds, member: Member, log: Path) -> None:
+def run_until_panic(etcds: EtcdCluster, member: EtcdMember, log: Path) -> None:
     """Start the member and wait until it crashes."""
     with log.open("wb") as file:
-        done = subprocess.run(etcds.argv(member), stdin=subprocess.DEVNULL, stdout=file, stderr=file, timeout=60)
+        done = subprocess.run(
+            etcds.build_command(member), stdin=subprocess.DEVNULL, stdout=file, stderr=file, timeout=60
+        )
     assert done.returncode != 0
 
 
@@ -163,7 +165,7 @@ class SkewedRemote(LocalRemote):
         return super().run(ahead, deadline_s=deadline_s, stdin=stdin)
 
 
-def test_clock_skew_is_reported_only_for_the_skewed_member(etcds: Etcds) -> None:
+def test_clock_skew_is_reported_only_for_the_skewed_member(etcds: EtcdCluster) -> None:
     def by(host: Host, route: int) -> Remote:
         return SkewedRemote(host) if host.name == "n2" else connect_local(host, route)
 
@@ -173,7 +175,7 @@ def test_clock_skew_is_reported_only_for_the_skewed_member(etcds: Etcds) -> None
     assert "set the clock of n2" in expect_refusal(result, facts).next_command
 
 
-def test_a_member_of_another_cluster_is_a_split(etcds: Etcds, tmp_path: Path) -> None:
+def test_a_member_of_another_cluster_is_a_split(etcds: EtcdCluster, tmp_path: Path) -> None:
     """As after a lost data directory and `initial-cluster-state=new` (kubespray #13261)."""
     program = etcds.program
     with running_etcds(program, tmp_path / "others", names=("n3",)) as others:
@@ -183,12 +185,12 @@ def test_a_member_of_another_cluster_is_a_split(etcds: Etcds, tmp_path: Path) ->
     assert expect_refusal(result, facts).code == "cluster-split"
 
 
-def add_member(etcds: Etcds, body: object) -> None:
+def add_member(etcds: EtcdCluster, body: object) -> None:
     """Add a member. etcd rejects that until all members have been connected for 5 s."""
     end_s = time.monotonic() + 30.0
     while True:
         try:
-            etcds.ask(etcds.members[0], "/v3/cluster/member/add", body)
+            etcds.request(etcds.members[0], "/v3/cluster/member/add", body)
         except HTTPError:
             if time.monotonic() > end_s:
                 raise
@@ -197,7 +199,7 @@ def add_member(etcds: Etcds, body: object) -> None:
             return
 
 
-def test_a_mistyped_member_that_took_the_quorum_is_named(etcds: Etcds) -> None:
+def test_a_mistyped_member_that_took_the_quorum_is_named(etcds: EtcdCluster) -> None:
     """Two members are a majority of three but not of four, and no restart changes that."""
     address = "https://127.0.0.1:1"
     add_member(etcds, {"peerURLs": [address]})
@@ -211,13 +213,13 @@ def test_a_mistyped_member_that_took_the_quorum_is_named(etcds: Etcds) -> None:
     assert any(item.endswith("never started, and took the quorum") for item in result.causes)
 
 
-def test_a_learner_that_follows_is_healthy_and_has_no_vote(etcds: Etcds, tmp_path: Path) -> None:
+def test_a_learner_that_follows_is_healthy_and_has_no_vote(etcds: EtcdCluster, tmp_path: Path) -> None:
     ports = (free_port(), free_port(), free_port())
-    learner = Member("n4", *ports, tmp_path / "n4", tmp_path / "n4.log")
+    learner = EtcdMember("n4", *ports, tmp_path / "n4", tmp_path / "n4.log")
     url = f"https://127.0.0.1:{learner.peer_port}"
     add_member(etcds, {"peerURLs": [url], "isLearner": True})
     grown = replace(etcds, members=(*etcds.members, learner))
-    with grown.started_again(learner, "--initial-cluster-state=existing"):
+    with grown.restarted(learner, "--initial-cluster-state=existing"):
         wait_until_following(grown, learner)
         result, _ = diagnose_members(grown.members)
     assert list_states(result) == [MemberState.HEALTHY] * 4
@@ -225,25 +227,25 @@ def test_a_learner_that_follows_is_healthy_and_has_no_vote(etcds: Etcds, tmp_pat
     assert any(item.endswith("(n4) is a learner: no vote") for item in result.causes)
 
 
-def make_leader(etcds: Etcds, target: Member) -> None:
-    status = etcds.ask(target, "/v3/maintenance/status", {})
+def make_leader(etcds: EtcdCluster, target: EtcdMember) -> None:
+    status = etcds.request(target, "/v3/maintenance/status", {})
     assert isinstance(status["header"], dict)
     body = {"targetID": status["header"]["member_id"]}
     for member in etcds.members:
         # Only the leader accepts the request.
         with suppress(HTTPError):
-            etcds.ask(member, "/v3/maintenance/transfer-leadership", body)
+            etcds.request(member, "/v3/maintenance/transfer-leadership", body)
 
 
-def test_a_broken_path_between_two_followers_is_named(etcds: Etcds) -> None:
+def test_a_broken_path_between_two_followers_is_named(etcds: EtcdCluster) -> None:
     """n1 and n3 accept only the certificate of n2, so each reaches n2 and not the other."""
     first, middle, last = etcds.members
     with ExitStack() as stack:
         for member in (first, last):
-            certificate = issued(etcds.folder, member.name, etcds.authority)
+            certificate = issue_certificate(etcds.folder, member.name, etcds.ca)
             options = (f"--peer-cert-file={certificate.cert}", f"--peer-key-file={certificate.key}")
             stop_member(member)
-            stack.enter_context(etcds.started_again(member, *options, "--peer-cert-allowed-cn=member"))
+            stack.enter_context(etcds.restarted(member, *options, "--peer-cert-allowed-cn=member"))
             etcds.wait_for_leader()
             make_leader(etcds, middle)
         diagnosis, _ = diagnose_members(etcds.members)
@@ -253,12 +255,12 @@ def test_a_broken_path_between_two_followers_is_named(etcds: Etcds) -> None:
     assert [check.is_safe for check in diagnosis.pause_checks] == [True, False, True]
 
 
-def wait_until_following(etcds: Etcds, member: Member) -> None:
+def wait_until_following(etcds: EtcdCluster, member: EtcdMember) -> None:
     """Wait until the member has a leader. A learner serves no read that would show it."""
     end_s = time.monotonic() + 30.0
     while True:
         try:
-            if etcds.ask(member, "/v3/maintenance/status", {}).get("leader", "0") != "0":
+            if etcds.request(member, "/v3/maintenance/status", {}).get("leader", "0") != "0":
                 return
         except OSError:
             pass
@@ -266,29 +268,29 @@ def wait_until_following(etcds: Etcds, member: Member) -> None:
         time.sleep(0.1)
 
 
-def test_a_full_log_pipe_wedges_at_the_next_election(etcds: Etcds) -> None:
+def test_a_full_log_pipe_wedges_at_the_next_election(etcds: EtcdCluster) -> None:
     second = etcds.members[1]
     stop_member(second, signal.SIGKILL)
-    with etcds.started_again(second, pipe=True) as full:
+    with etcds.restarted(second, pipe=True) as full:
         etcds.wait_for_leader()
         # On a busy machine it may be the leader by now, and would serve no requests once its log pipe is full.
-        hand_over(etcds, Random(0), "n2")
+        transfer_leadership(etcds, Random(0), "n2")
         full()
-        etcds.provoke_a_line(second)
-        hand_over(etcds, Random(0), "n2")
-        with etcds.written_to(etcds.members[0]):
+        etcds.provoke_log_line(second)
+        transfer_leadership(etcds, Random(0), "n2")
+        with etcds.background_writes(etcds.members[0]):
             result, _ = diagnose_members(etcds.members)
     assert list_states(result) == [MemberState.HEALTHY, MemberState.WEDGED_LOG_PIPE, MemberState.HEALTHY]
     assert result.members[1].kill_evidence == (WedgeEvidence.PIPE_WRITE,)
 
 
 @contextmanager
-def start_with_losable_storage(folder: Path) -> Iterator[tuple[Etcds, Callable[[], None]]]:
+def start_with_losable_storage(folder: Path) -> Iterator[tuple[EtcdCluster, Callable[[], None]]]:
     """Start a cluster whose second member's fsyncs can be made to hang, on a file system without disk statistics."""
     folder.mkdir()
     with ExitStack() as stack:
         delay_ms = stack.enter_context(slow_disk(folder / "n2"))
-        cluster = stack.enter_context(running_etcds(binary(places().cache), folder))
+        cluster = stack.enter_context(running_etcds(find_etcd_binary(resolve_lab_paths().cache), folder))
         # Do not wait for its exit, which the last flush delays.
         assert cluster.members[1].process is not None
         stack.callback(cluster.members[1].process.signal, signal.SIGKILL)
@@ -299,7 +301,7 @@ def start_with_losable_storage(folder: Path) -> Iterator[tuple[Etcds, Callable[[
 @pytest.mark.evidence
 def test_disk_without_statistics_is_reported_hung_only_with_prove(tmp_path: Path) -> None:
     """The default 20 s cannot distinguish it from a slow disk."""
-    with start_with_losable_storage(tmp_path / "etcds") as (etcds, lose), etcds.written_to(etcds.members[0]):
+    with start_with_losable_storage(tmp_path / "etcds") as (etcds, lose), etcds.background_writes(etcds.members[0]):
         lose()
         suspected, _ = diagnose_members(etcds.members, budget_s=20.0)
         proven, _ = diagnose_members(etcds.members, prove=True)

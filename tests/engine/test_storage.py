@@ -8,7 +8,7 @@ from stressor.core.placement import Mount, StorageLocation
 from stressor.engine.storage import read_load_mounts
 from stressor.model import Host, Transport
 from stressor.remote.connect import connect_with_fallback
-from tests.engine.clients import install
+from tests.engine.clients import install_fake_programs
 
 HERE = Host("cp1", (), transport=Transport.LOCAL)
 
@@ -19,7 +19,7 @@ def read_mount(path: str = "/var/lib/etcd") -> Mount | None:
 
 
 def test_mount_lists_all_underlying_devices(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    calls = install(
+    calls = install_fake_programs(
         tmp_path,
         monkeypatch,
         findmnt='echo "253:0   /dev/mapper/vg-etcd[/sub]"',
@@ -34,12 +34,12 @@ def test_mount_lists_all_underlying_devices(tmp_path: Path, monkeypatch: pytest.
 
 
 def test_network_mount_has_no_underlying_devices(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    install(tmp_path, monkeypatch, findmnt='echo "0:40 nas:/pool"', lsblk="echo vda")
+    install_fake_programs(tmp_path, monkeypatch, findmnt='echo "0:40 nas:/pool"', lsblk="echo vda")
     assert read_mount() == Mount("0:40", "nas:/pool")
 
 
 def test_i4_unreadable_mount_or_devices_are_unknown(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    install(tmp_path, monkeypatch, findmnt='echo "252:1 /dev/vda1"', lsblk="exit 32")
+    install_fake_programs(tmp_path, monkeypatch, findmnt='echo "252:1 /dev/vda1"', lsblk="exit 32")
     assert read_mount() == Mount("252:1", "/dev/vda1")
-    install(tmp_path, monkeypatch, findmnt="exit 1")
+    install_fake_programs(tmp_path, monkeypatch, findmnt="exit 1")
     assert read_mount() is None

@@ -8,13 +8,13 @@ from stressor.core.run import LATENESS_LIMIT_S
 from stressor.errors import ExitCode
 from stressor.model import StopReason
 from stressor.testing.sim import SimCluster
-from stressor.testing.simhost import Fault
+from stressor.testing.simhost import SimFault
 
 
 def simulate_suspend(seed: int) -> SimCluster:
     """Pause the controller during load, for 0.5 to 20 s."""
-    sim = SimCluster.seeded(seed)
-    sim.faults = {Fault.DECIDER_PAUSED: 7.0}
+    sim = SimCluster.from_seed(seed)
+    sim.faults = {SimFault.DECIDER_PAUSED: 7.0}
     return sim
 
 

@@ -17,7 +17,7 @@ from stressor.journal import JournalHeader
 from stressor.model import Host, Route, Transport
 from stressor.remote.connect import connect
 from tests.engine.recover_site import SimulatedHost, SimulatedRemote
-from tests.etcds import Etcds, Member
+from tests.etcds import EtcdCluster, EtcdMember
 
 LOCAL_ROUTES = (Route("127.0.0.1"),)
 
@@ -27,22 +27,22 @@ class RecoveryCluster:
 
     thorough_s = 2 * BUDGET_S
 
-    def __init__(self, etcds: Etcds, folder: Path) -> None:
+    def __init__(self, etcds: EtcdCluster, folder: Path) -> None:
         self.etcds, self.folder = etcds, folder
         self.sites = {etcd_member.name: self._create_host(etcd_member) for etcd_member in etcds.members}
         self.hosts = [self.build_host(etcd_member) for etcd_member in etcds.members]
         self.observations: list[tuple[MemberFacts, ...]] = []
 
     @staticmethod
-    def build_host(member: Member) -> Host:
+    def build_host(member: EtcdMember) -> Host:
         """Return the member's host, which is this machine."""
         return Host(member.name, LOCAL_ROUTES, transport=Transport.LOCAL, etcd_data_dir=str(member.data))
 
-    def _create_host(self, member: Member) -> SimulatedHost:
+    def _create_host(self, member: EtcdMember) -> SimulatedHost:
         site = SimulatedHost(self.folder / member.name, member.name)
         (site.folder / "etcd.pid").write_text(f"{member.process.pid if member.process else 0}\n")
         kubelet = site.folder / "bin/kubelet"
-        line = shlex.join(self.etcds.argv(member))
+        line = shlex.join(self.etcds.build_command(member))
         text = kubelet.read_text().partition("db=")[0]
         kubelet.write_text(
             f'{text}setsid {line} >>{member.log} 2>&1 </dev/null &\necho $! >"$SITE/etcd.pid"\n'

@@ -19,14 +19,14 @@ from stressor.guard.script import GuardShell
 from stressor.model import Host, HostState, LoadResult, Verdict
 from stressor.testing.clock import ManualClock
 from stressor.testing.remote import FakeHost, FakeRemote
-from stressor.testing.story import a_plan, one_step
+from stressor.testing.story import make_plan, make_step
 from tests.engine.member_host import EXEC_AFTER_OPTIONS, make_local_runner, write_fake_program
 from tests.guard.client import GuardClient, start_guard
 from tests.guard.trees import eventually, new_run_id
 
 pytestmark = pytest.mark.slow
 HOST = Host("n1", ())
-STEP = one_step(kind="control_plane", nodes=("n1",), hold_s=60.0, deadline_s=50.0)
+STEP = make_step(kind="control_plane", nodes=("n1",), hold_s=60.0, deadline_s=50.0)
 
 
 def count_load_processes(client: GuardClient, number: int) -> int:
@@ -47,7 +47,7 @@ def test_i3_guard_kills_host_load_and_tombstone_blocks_restart(state: Path, tmp_
     machine = FakeHost(HOST, {("sh",): here, ("env",): here, ("systemd-run",): here})
     events = queue.SimpleQueue[ev.Event]()
     loads = EtcdctlLoadDriver(
-        a_plan(STEP, run=run),
+        make_plan(STEP, run=run),
         ManualClock(epoch_s=time.time()),
         events,
         {"n1": Etcdctl(HOST, (str(etcdctl), "--endpoints=one"))},

@@ -55,10 +55,10 @@ def fuzz_api_call(call: Callable[[ApiKube], object]) -> None:
     bench = LauncherHarness()
     bench.start()
     api = bench.kube.api
-    api.finish(bench.kube.list_jobs("r1", deadline_s=9.0)[0].name, exit_code=1, evicted="no memory")
+    api.finish_job(bench.kube.list_jobs("r1", deadline_s=9.0)[0].name, exit_code=1, evicted="no memory")
     api.groups.add("quota.openshift.io")
     for name, path in RECORDED.items():
-        api.add(path, json.loads((ROOT / f"tests/contract/kube/fixtures/{name}.json").read_text()))
+        api.add_object(path, json.loads((ROOT / f"tests/contract/kube/fixtures/{name}.json").read_text()))
     call(bench.kube)
 
     def run_trial(rng: random.Random) -> None:

@@ -11,7 +11,7 @@ from stressor import lifeline
 from stressor.config import kubeconfig_file, planfile
 from stressor.config.acks import parse_acks
 from stressor.config.inventory import load_inventory
-from stressor.config.layers import ConfigFile, Layer, read_file
+from stressor.config.layers import ConfigFile, ConfigLayer, read_config_file
 from stressor.config.metrics import load_metrics_profile
 from stressor.config.notify import load_notify_config
 from stressor.config.yamlfile import read_yaml
@@ -77,7 +77,7 @@ FILES: Mapping[str, tuple[Callable[[Path], str], Callable[[Path], object]]] = {
     ),
     "settings": (
         lambda _: "inventory: a.yaml\nelection_timeout: 2s\nlog_level: info\n",
-        lambda path: read_file(ConfigFile(Layer.USER, path, True, True), {}),
+        lambda path: read_config_file(ConfigFile(ConfigLayer.USER, path, True, True), {}),
     ),
     "metrics": (make_fixture_reader("phases/metrics/psi-cost.yaml"), lambda path: load_metrics_profile(path, {})),
     "notify": (make_fixture_reader("tests/docs/desk/notify.yaml"), lambda path: load_notify_config(path, {})),

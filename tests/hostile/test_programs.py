@@ -17,8 +17,8 @@ from stressor.engine import control
 from stressor.errors import ConfigError
 from stressor.model import HostProof, HostState, Survivor
 from stressor.probes.papers import parse_certificates
-from tests.certificates import certificate
-from tests.config.test_ansible_inventory import RECORDED, listing, read
+from tests.certificates import write_certificate
+from tests.config.test_ansible_inventory import RECORDED, load_with_results, make_result
 from tests.hostile.damage import corrupt_text
 from tests.hostile.test_parsers import SEEDS, run_each_seed
 
@@ -28,14 +28,14 @@ pytestmark = [pytest.mark.slow, pytest.mark.timeout(60 + len(SEEDS))]
 @pytest.mark.parametrize("which", ["site.json", "site_values.txt"])
 def test_corrupted_ansible_output_is_read_or_refused(tmp_path: Path, which: str) -> None:
     hosts, values = ((RECORDED / name).read_text() for name in ("site.json", "site_values.txt"))
-    assert read(tmp_path, listing(hosts), listing(values)).hosts
+    assert load_with_results(tmp_path, make_result(hosts), make_result(values)).hosts
 
     def run_trial(rng: random.Random) -> None:
         first = corrupt_text(hosts, rng) if which == "site.json" else hosts
         second = corrupt_text(values, rng) if which == "site_values.txt" else values
         with suppress(ConfigError):
             # If one variable fails, each is queried separately.
-            read(tmp_path, listing(first), *[listing(second)] * 50)
+            load_with_results(tmp_path, make_result(first), *[make_result(second)] * 50)
 
     run_each_seed(run_trial)
 
@@ -43,7 +43,7 @@ def test_corrupted_ansible_output_is_read_or_refused(tmp_path: Path, which: str)
 @pytest.mark.filterwarnings("ignore::UserWarning")
 def test_corrupted_certificate_raises_nothing(tmp_path: Path) -> None:
     """Corrupt the DER bytes, because damage to the PEM text is rejected immediately."""
-    text = certificate(tmp_path / "own", "CN=ann,O=system:masters", 60).read_text()
+    text = write_certificate(tmp_path / "own", "CN=ann,O=system:masters", 60).read_text()
     valid = base64.b64decode(text.split("-----")[2])
     assert parse_certificates("own", ssl.DER_cert_to_PEM_cert(valid))
 

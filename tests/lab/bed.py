@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import TypeVar
 
 from stressor.config.inventory import load_inventory
-from stressor.lab.places import IMAGE_REPOSITORY, PAUSE_TAG, places
+from stressor.lab.places import IMAGE_REPOSITORY, PAUSE_TAG, resolve_lab_paths
 from stressor.lifeline import get_journal_path, get_state_dir
 from stressor.model import Inventory, Role
 from stressor.remote.base import Completed
@@ -99,7 +99,7 @@ class LabHarness:
 
     def heal(self) -> None:
         """Undo all faults and wait until pods start again. A Ready kubelet can lag after an API outage."""
-        if not places().breaks.exists():
+        if not resolve_lab_paths().faults_file.exists():
             return
         healed = self.stressor("lab", "heal").stdout
         up = self.stressor("lab", "up", timeout_s=300)
@@ -120,7 +120,7 @@ class LabHarness:
         return done.stdout
 
     def _kubectl(self, argv: Sequence[str], stdin: str | None) -> subprocess.CompletedProcess[str]:
-        lab = places()
+        lab = resolve_lab_paths()
         program = json.loads((lab.state / "lab.json").read_text())["facts"]["programs"]["kubectl"]
         return subprocess.run(
             (program, "--kubeconfig", str(lab.kubeconfig), *argv),

@@ -6,10 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from stressor.lab.places import SCRATCH
+from stressor.lab.places import SCRATCH_DIR
 from tests.lab.bed import LabHarness, RunProcess
 
-PATIENT = "    gates: [{signal: etcd_wal_fsync_slow_count, above: 20, action: stop}]\n"
+LENIENT_GATE = "    gates: [{signal: etcd_wal_fsync_slow_count, above: 20, action: stop}]\n"
 """Three nodes share two CPUs, so one slow fsync of an idle etcd must not stop an unrelated test."""
 CPU = (
     """\
@@ -23,7 +23,7 @@ phases:
     deadline: DEADLINE
     params: {workers: 1, load: 30%}
 """
-    + PATIENT
+    + LENIENT_GATE
 )
 DISK = (
     """\
@@ -37,7 +37,7 @@ phases:
     deadline: DEADLINE
     params: {host_path: FOLDER, jobs: JOBS, block: 4KiB, size: 16MiB}
 """
-    + PATIENT
+    + LENIENT_GATE
 )
 API = (
     """\
@@ -51,17 +51,17 @@ phases:
     deadline: DEADLINE
     steps: [{requests_per_s: 5}]
 """
-    + PATIENT
+    + LENIENT_GATE
 )
 NO_LIMITS = "guard: {limits: {psi_io_full: off, psi_memory_full: off, flush: off, etcd_fsync: off}}\n"
 """Disables all of the guards' limits."""
 
 
-def cpu_phases(*, hold: str, deadline: str) -> str:
-    return _filled(CPU, baseline="3s", hold=hold, deadline=deadline)
+def render_cpu_phases(*, hold: str, deadline: str) -> str:
+    return _fill_template(CPU, baseline="3s", hold=hold, deadline=deadline)
 
 
-def _filled(text: str, *, baseline: str, hold: str, deadline: str) -> str:
+def _fill_template(text: str, *, baseline: str, hold: str, deadline: str) -> str:
     return text.replace("BASELINE", baseline).replace("HOLD", hold).replace("DEADLINE", deadline)
 
 
@@ -78,12 +78,12 @@ def launch(bed: LabHarness, tmp_path: Path) -> Iterator[Callable[..., RunProcess
 
     With `patient=False`, the first slow fsync stops the run, as it does by default.
     """
-    with launching(bed, tmp_path) as start:
+    with open_launcher(bed, tmp_path) as start:
         yield start
 
 
 @contextmanager
-def launching(bed: LabHarness, folder: Path) -> Iterator[Callable[..., RunProcess]]:
+def open_launcher(bed: LabHarness, folder: Path) -> Iterator[Callable[..., RunProcess]]:
     """Like `launch`, for part of a test. Heals the lab and releases it on exit."""
     runs: list[RunProcess] = []
 
@@ -97,12 +97,12 @@ def launching(bed: LabHarness, folder: Path) -> Iterator[Callable[..., RunProces
         nodes: str = "node1, node2",
         own_limits: bool = True,
         patient: bool = True,
-        host_path: str = SCRATCH,
+        host_path: str = SCRATCH_DIR,
         more: str = "",
     ) -> RunProcess:
         text = {"cpu": CPU, "disk": DISK, "api": API}[kind] + ("" if own_limits else NO_LIMITS) + more
-        text = text if patient else text.replace(PATIENT, "")
-        text = _filled(text, baseline=baseline, hold=hold, deadline=deadline)
+        text = text if patient else text.replace(LENIENT_GATE, "")
+        text = _fill_template(text, baseline=baseline, hold=hold, deadline=deadline)
         text = text.replace("JOBS", str(jobs)).replace("NODES", nodes).replace("FOLDER", host_path)
         phases = folder / f"{kind}-{len(runs)}.yaml"
         phases.write_text(text)

@@ -13,9 +13,9 @@ from dataclasses import dataclass, field
 
 from stressor.lab import host as hosting
 from stressor.lab import places as p
-from stressor.lab.components import Component, Site
+from stressor.lab.components import Component, LabNode
 from stressor.lab.launch import signal_process
-from stressor.lab.ledger import Ledger
+from stressor.lab.ledger import LabState
 from tests.lab.bed import LabHarness
 
 KEY = "stressor-evidence"
@@ -44,7 +44,7 @@ class Recovered:
 class QuorumProbe:
     """Polls every member with a linearizable read until one succeeds."""
 
-    sites: Sequence[Site]
+    sites: Sequence[LabNode]
     began_s: float = field(default_factory=time.monotonic)
     back_s: float | None = field(default=None, init=False)
     _over: threading.Event = field(default_factory=threading.Event, init=False)
@@ -61,27 +61,27 @@ class QuorumProbe:
         for thread in self._asking:
             thread.join()
 
-    def _ask(self, site: Site) -> None:
+    def _ask(self, site: LabNode) -> None:
         while not self._over.is_set() and self.back_s is None:
             if can_read(site):
                 self.back_s = self.back_s or round(time.monotonic() - self.began_s, 1)
             self._over.wait(0.2)
 
 
-def can_read(site: Site) -> bool:
+def can_read(site: LabNode) -> bool:
     """Return whether this member serves a linearizable read."""
-    get = (*site.ledger.layout.etcdctl, "--command-timeout=2s", "get", KEY)
-    argv = (*hosting.entering(site.ledger, site.host), *get)
+    get = (*site.state.layout.etcdctl, "--command-timeout=2s", "get", KEY)
+    argv = (*hosting.build_enter_prefix(site.state, site.host), *get)
     return subprocess.run(argv, capture_output=True, timeout=30, check=False).returncode == 0
 
 
-def list_nodes() -> tuple[Site, ...]:
+def list_nodes() -> tuple[LabNode, ...]:
     """Return the nodes of the running lab."""
-    places = p.places()
-    ledger = Ledger.load(places.ledger)
+    places = p.resolve_lab_paths()
+    ledger = LabState.load(places.state_file)
     assert ledger is not None, "no lab is up"
-    nodes = (host for host in p.hosts(ledger.record.nodes) if host.kubernetes)
-    return tuple(Site(ledger, places, node) for node in nodes)
+    nodes = (host for host in p.list_default_hosts(ledger.record.nodes) if host.is_node)
+    return tuple(LabNode(ledger, places, node) for node in nodes)
 
 
 def run_lab(bed: LabHarness, *args: str) -> None:
@@ -90,17 +90,17 @@ def run_lab(bed: LabHarness, *args: str) -> None:
     assert done.returncode == 0, done.stderr
 
 
-def etcdctl(site: Site, *args: str) -> str:
-    return hosting.inside(site.ledger, site.host, [*site.ledger.layout.etcdctl, *args])
+def etcdctl(site: LabNode, *args: str) -> str:
+    return hosting.run_in_host(site.state, site.host, [*site.state.layout.etcdctl, *args])
 
 
-def get_data_inodes(nodes: Sequence[Site]) -> list[int]:
+def get_data_inodes(nodes: Sequence[LabNode]) -> list[int]:
     """Return the inodes of the members' data directories, which change if a directory is replaced."""
-    data = (site.places.spindle_backing / site.host.name / "etcd" / "member" for site in nodes)
+    data = (site.paths.slow_disk_backing / site.host.name / "etcd" / "member" for site in nodes)
     return [path.stat().st_ino for path in data]
 
 
-def get_data_hashes(nodes: Sequence[Site]) -> set[int]:
+def get_data_hashes(nodes: Sequence[LabNode]) -> set[int]:
     """Return the distinct data hashes at one revision."""
     now = json.loads(etcdctl(nodes[0], "endpoint", "status", "-w", "json"))
     revision = str(now[0]["Status"]["header"]["revision"])
@@ -108,9 +108,9 @@ def get_data_hashes(nodes: Sequence[Site]) -> set[int]:
     return {item["HashKV"]["hash"] for item in json.loads(etcdctl(nodes[0], *ask))}
 
 
-def list_units(site: Site) -> list[str]:
+def list_units(site: LabNode) -> list[str]:
     """Return the node's Kubernetes units."""
-    return sorted({unit for item in Component if (unit := site.unit(item))})
+    return sorted({unit for item in Component if (unit := site.get_unit(item))})
 
 
 def cause_incident(bed: LabHarness) -> None:
@@ -122,8 +122,8 @@ def kill_all_members(_: LabHarness) -> None:
     """Stop the units and kill every etcd."""
     nodes = list_nodes()
     for site in nodes:
-        hosting.inside(site.ledger, site.host, ["systemctl", "stop", *list_units(site)])
-    for process in (item for site in nodes for item in site.processes(Component.ETCD)):
+        hosting.run_in_host(site.state, site.host, ["systemctl", "stop", *list_units(site)])
+    for process in (item for site in nodes for item in site.find_processes(Component.ETCD)):
         signal_process(process, signal.SIGKILL)
 
 
@@ -149,21 +149,21 @@ def measure_recovery(bed: LabHarness, lose: Callable[[LabHarness], None], end: E
     return result
 
 
-def start_units(nodes: Sequence[Site]) -> None:
+def start_units(nodes: Sequence[LabNode]) -> None:
     """Start every unit on the nodes."""
     for site in nodes:
         argv = ["systemctl", "start", "--no-block", *list_units(site)]
-        hosting.inside(site.ledger, site.host, argv)
+        hosting.run_in_host(site.state, site.host, argv)
 
 
-def kill_log_readers(nodes: Sequence[Site]) -> None:
+def kill_log_readers(nodes: Sequence[LabNode]) -> None:
     """Kill the log readers that a recovery left, so that the incident can be reproduced again.
 
     `systemctl stop` would wait 90 s, because systemd gets no empty-cgroup notification here.
     """
     for site in nodes:
         argv = ["systemctl", "kill", "--signal=KILL", "stressor-drain-*.service"]
-        hosting.inside(site.ledger, site.host, argv)
+        hosting.run_in_host(site.state, site.host, argv)
 
 
 def recover_with_stressor(bed: LabHarness) -> tuple[str, ...]:
@@ -179,7 +179,7 @@ def recover_with_rolling_restart(bed: LabHarness) -> tuple[str, ...]:
     nodes = list_nodes()
     for site in nodes:
         bed.ssh(site.host.name, "systemctl", "stop", *list_units(site), deadline_s=60)
-        for process in site.processes(Component.ETCD):
+        for process in site.find_processes(Component.ETCD):
             signal_process(process, signal.SIGKILL)
         patient = ("timeout", f"{PATIENCE_S:.0f}", "systemctl", "start", *list_units(site))
         bed.ssh(site.host.name, *patient, deadline_s=PATIENCE_S + 30)
@@ -191,7 +191,7 @@ def recover_with_rolling_restart(bed: LabHarness) -> tuple[str, ...]:
 
 def _read_last_step_s() -> float:
     """Return when the last modifying step finished, from the newest recovery journal."""
-    folder = p.places().state.parent / "recover" / "lab"
+    folder = p.resolve_lab_paths().state.parent / "recover" / "lab"
     newest = max(folder.glob("*.jsonl"), key=lambda path: path.stat().st_mtime)
     records = [json.loads(line) for line in newest.read_text().splitlines()[1:]]
     acts: list[float] = [

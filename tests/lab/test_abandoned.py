@@ -15,23 +15,23 @@ Launch = Callable[..., RunProcess]
 BEAT_TIMEOUT_S = 5.0
 RECORDS_S = 1.0
 """Between two samples, and so between two records of a quiet run."""
-LOOK_S = 1.5
+POLL_S = 1.5
 """Time to poll two hosts over new connections on two busy cores."""
 
 
 @pytest.mark.ci
-def test_i2_sigkill_of_the_run_ends_the_load_within_the_beat_time_out(bed: LabHarness, launch: Launch) -> None:
+def test_i2_sigkill_of_run_ends_load_within_heartbeat_timeout(bed: LabHarness, launch: Launch) -> None:
     run = launch("disk", jobs=2)
     run.wait_loading()
     run.signal(signal.SIGKILL)
-    run.wait_gone(("node1", "node2"), BEAT_TIMEOUT_S + 1.0 + LOOK_S)
+    run.wait_gone(("node1", "node2"), BEAT_TIMEOUT_S + 1.0 + POLL_S)
 
 
-def test_i2_a_hung_decider_stops_beating_and_the_load_ends(bed: LabHarness, launch: Launch) -> None:
+def test_i2_hung_controller_stops_heartbeats_and_load_ends(bed: LabHarness, launch: Launch) -> None:
     run = launch("disk", "--debug-hang-after", "25", jobs=2)
     run.wait_loading()
     last_s = wait_until_hung(run)
-    limit_s = RECORDS_S + BEAT_TIMEOUT_S + 1.0 + LOOK_S
+    limit_s = RECORDS_S + BEAT_TIMEOUT_S + 1.0 + POLL_S
     run.wait_gone(("node1", "node2"), limit_s - (time.monotonic() - last_s))
     assert run.process.poll() is None, "the controller should hang, not exit"
 
@@ -41,9 +41,9 @@ def wait_until_hung(run: RunProcess) -> float:
     count, last_s = 0, time.monotonic()
     end_s = last_s + 60
     while time.monotonic() < end_s:
-        found = len(run.list_kinds())
-        if found != count:
-            count, last_s = found, time.monotonic()
+        record_count = len(run.list_kinds())
+        if record_count != count:
+            count, last_s = record_count, time.monotonic()
         elif time.monotonic() - last_s > 3 * RECORDS_S:
             return last_s
         time.sleep(0.3)

@@ -26,12 +26,12 @@ def disable_guards(bed: LabHarness, run: str) -> None:
             "kill -9 $all; sleep 0.2; "
             'if [ -d "/proc/$pid" ]; then echo alive; else echo dead; fi'
         )
-        said = bed.ssh(host.name, "sh", "-c", script, "sh", run).split()
-        assert said == ["dead"], f"{host.name}: {said}"
+        output = bed.ssh(host.name, "sh", "-c", script, "sh", run).split()
+        assert output == ["dead"], f"{host.name}: {output}"
 
 
 @pytest.mark.ci
-def test_the_minimum_acceptance(bed: LabHarness, launch: Launch) -> None:
+def test_abort_alone_kills_load_with_api_kubelet_and_guards_down(bed: LabHarness, launch: Launch) -> None:
     """The run is SIGKILLed during fio and all backstops are disabled, so abort must kill and prove by itself."""
     run = launch("disk", jobs=2)
     run.wait_loading()
@@ -42,7 +42,7 @@ def test_the_minimum_acceptance(bed: LabHarness, launch: Launch) -> None:
         broken = bed.stressor("lab", "break", fault, "all")
         assert broken.returncode == 0, broken.stderr
     alive = {host: bed.list_marked_processes(host, run.name) for host in ("node1", "node2")}
-    assert all(any("fio" in name for name in found) for found in alive.values()), alive
+    assert all(any("fio" in name for name in processes) for processes in alive.values()), alive
     env = {k: v for k, v in os.environ.items() if k not in ("KUBECONFIG", "STRESSOR_INVENTORY")}
     first = bed.stressor("abort", env=env)
     assert first.returncode == 0, first.stdout + first.stderr
@@ -66,7 +66,7 @@ def test_abort_while_the_run_lives_is_seen_by_the_run(bed: LabHarness, launch: L
     assert "aborted_elsewhere" in run.read_output() or "tombstone" in run.read_output()
 
 
-def test_abort_while_the_run_is_stopped(bed: LabHarness, launch: Launch) -> None:
+def test_abort_kills_load_while_the_run_is_suspended(bed: LabHarness, launch: Launch) -> None:
     run = launch("cpu")
     run.wait_loading()
     run.signal(signal.SIGSTOP)
@@ -92,7 +92,7 @@ def test_i3_a_kubelet_that_comes_back_starts_nothing(bed: LabHarness, launch: La
     assert run.wait_for_exit() == 99, run.read_output()
 
 
-def test_an_unreachable_host_is_said_as_such(bed: LabHarness, launch: Launch) -> None:
+def test_unreachable_host_is_reported_with_exit_4(bed: LabHarness, launch: Launch) -> None:
     """One node's network is cut: exit 4, that host UNREACHABLE, the others proven."""
     run = launch("cpu")
     run.wait_loading()
@@ -100,10 +100,10 @@ def test_an_unreachable_host_is_said_as_such(bed: LabHarness, launch: Launch) ->
     bed.stressor("lab", "break", "cut", "node3")
     aborted = bed.stressor("abort", "--run", run.name, "--budget", "12")
     assert aborted.returncode == 4, aborted.stdout
-    said = {line.split()[1]: line for line in aborted.stdout.splitlines() if "node" in line}
+    lines_by_host = {line.split()[1]: line for line in aborted.stdout.splitlines() if "node" in line}
     assert "UNREACHABLE" in aborted.stdout
     assert any("node3" in line and "UNREACHABLE" in line for line in aborted.stdout.splitlines())
-    assert "node1" in said
+    assert "node1" in lines_by_host
     bed.stressor("lab", "heal")
     assert bed.stressor("abort", "--run", run.name).returncode == 0
 
@@ -143,7 +143,7 @@ def start_sleepers(bed: LabHarness, host: str) -> str:
     return bed.ssh(host, "systemctl", "show", "-p", "MainPID", "--value", "tenant-plain.service").strip()
 
 
-def test_abort_help_needs_nothing(tmp_path: Path, lab: LabHarness) -> None:
+def test_abort_without_a_lifeline_file_exits_2(tmp_path: Path, lab: LabHarness) -> None:
     env = lab.make_env(STRESSOR_STATE=str(tmp_path))
     empty = lab.stressor("abort", env=env)
     assert empty.returncode == 2

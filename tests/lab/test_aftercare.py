@@ -10,9 +10,7 @@ from tests.lab.bed import LabHarness, RunProcess
 pytestmark = [pytest.mark.lab, pytest.mark.evidence, pytest.mark.timeout(600)]
 
 
-def test_a_breach_without_a_quorum_is_recovered_while_nobody_looks(
-    bed: LabHarness, launch: Callable[..., RunProcess]
-) -> None:
+def test_quorum_loss_after_a_breach_is_recovered_unattended(bed: LabHarness, launch: Callable[..., RunProcess]) -> None:
     run = launch("cpu", hold="120s", deadline="180s", nodes="node1", more="recover: {auto: 3m}\n")
     run.wait_loading()
     for node in ("node2", "node3"):
@@ -27,5 +25,5 @@ def test_a_breach_without_a_quorum_is_recovered_while_nobody_looks(
     recovery = report["recovery"]
     # 4: the quorum is back, and a member is slow, as one may be on two processors.
     assert recovery["exit_code"] in (0, 4), run.read_output()
-    assert any(rung.startswith("R2 ") and rung.endswith(": done") for rung in recovery["rungs"])
+    assert any(level.startswith("R2 ") and level.endswith(": done") for level in recovery["rungs"])
     assert bed.kubectl("get", "nodes", "-o", "name").split()

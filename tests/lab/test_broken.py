@@ -9,16 +9,16 @@ import pytest
 
 from tests.lab import broken
 from tests.lab.bed import LabHarness
-from tests.lab.broken import FAULTY, Fault, Site
+from tests.lab.broken import FAULTY_HOST, LabSetup, Misconfiguration
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(180)]
 
 
 @dataclass(frozen=True, slots=True)
-class Wanted:
+class ExpectedFinding:
     """The finding that a fault must cause. `code` is a prefix; `remedy` and `text` are substrings."""
 
-    fault: Fault
+    fault: Misconfiguration
     check: str
     host: str
     level: str
@@ -28,75 +28,119 @@ class Wanted:
 
 
 CASES = {
-    "key refused": Wanted(broken.key_refused, "login", FAULTY, "fail", "login-auth", "authorized_keys"),
-    "sudo asks for a password": Wanted(broken.sudo_asks, "login", FAULTY, "fail", "login-sudo", "NOPASSWD"),
-    "a slow .bashrc": Wanted(broken.bashrc("sleep 5"), "login", FAULTY, "warn", "login-slow", ".bashrc"),
-    "a .bashrc that prints": Wanted(
-        broken.bashrc("echo welcome"), "login", FAULTY, "warn", "login-prints-output", ".bashrc"
+    "key refused": ExpectedFinding(
+        broken.use_unauthorized_key, "login", FAULTY_HOST, "fail", "login-auth", "authorized_keys"
     ),
-    "UseDNS and a dead resolver": Wanted(broken.dead_resolver, "sshd", FAULTY, "warn", "sshd-use-dns", "UseDNS no"),
-    "host key changed": Wanted(broken.host_key_changed, "login", FAULTY, "fail", "login-key-changed", "find out why"),
-    "port open, sshd silent": Wanted(broken.sshd_silent, "login", FAULTY, "fail", "login-silent", "hangs"),
-    "a jump host is needed": Wanted(broken.behind_a_jump, "login", FAULTY, "fail", "login-no-route", "stressor_jumps"),
-    "forwarding forbidden on the jump host": Wanted(
-        broken.forwarding_forbidden, "login", FAULTY, "fail", "login-forbidden", "AllowTcpForward"
+    "sudo asks for a password": ExpectedFinding(
+        broken.require_sudo_password, "login", FAULTY_HOST, "fail", "login-sudo", "NOPASSWD"
     ),
-    "clock off by 5.5 s": Wanted(broken.clock_off, "clock", FAULTY, "fail", "clock-offset-too-large", "sync", "+5."),
-    "no systemd-run": Wanted(
-        broken.no_systemd_run, "host-timer", FAULTY, "warn", "host-timer-unavailable", "systemd", "systemd-run"
+    "a slow .bashrc": ExpectedFinding(
+        broken.prepend_to_bashrc("sleep 5"), "login", FAULTY_HOST, "warn", "login-slow", ".bashrc"
     ),
-    "PSI off": Wanted(broken.psi_off, "psi", FAULTY, "warn", "psi-unavailable", "psi=1"),
-    "read-only /run": Wanted(broken.read_only_run, "run-folder", FAULTY, "fail", "run-dir-not-writable", "remount,rw"),
-    "disk 99 % full": Wanted(broken.disk_full, "free-disk", FAULTY, "fail", "disk-space-low", "free up", "99 % used"),
-    "node missing from the inventory": Wanted(
-        broken.node_missing, "nodes", "", "fail", "control-plane-node-not-listed", "control_plane", "node3"
+    "a .bashrc that prints": ExpectedFinding(
+        broken.prepend_to_bashrc("echo welcome"), "login", FAULTY_HOST, "warn", "login-prints-output", ".bashrc"
     ),
-    "a host that is not a node": Wanted(broken.stranger, "nodes", FAULTY, "fail", "host-not-a-node", "bystanders"),
-    "wrong cluster": Wanted(broken.wrong_cluster, "pin", "", "fail", "cluster-uid-mismatch", "context"),
-    "RBAC one verb short": Wanted(
-        broken.one_verb_short, "rbac", "", "fail", "permission-denied", "--verb=delete --resource=jobs.batch"
+    "UseDNS and a dead resolver": ExpectedFinding(
+        broken.use_dead_resolver, "sshd", FAULTY_HOST, "warn", "sshd-use-dns", "UseDNS no"
     ),
-    "API through a proxy path": Wanted(
-        broken.proxy_path, "access-path", "", "warn", "api-behind-management-proxy", "stressor_context"
+    "host key changed": ExpectedFinding(
+        broken.pin_wrong_host_key, "login", FAULTY_HOST, "fail", "login-key-changed", "find out why"
     ),
-    "expired token": Wanted(broken.token_expired, "pin", "", "fail", "api-unauthorized", "log in again", "401"),
-    "image missing on one node": Wanted(
-        broken.image_missing, "images", "node3", "fail", "image-missing", "import it on the node"
+    "port open, sshd silent": ExpectedFinding(
+        broken.suspend_sshd, "login", FAULTY_HOST, "fail", "login-silent", "hangs"
     ),
-    "namespace terminating": Wanted(
-        broken.namespace_terminating, "leftover-runs", "", "warn", "leftover-namespace", "cleanup --run", "Terminating"
+    "a jump host is needed": ExpectedFinding(
+        broken.use_unroutable_address, "login", FAULTY_HOST, "fail", "login-no-route", "stressor_jumps"
     ),
-    "quota": Wanted(broken.quota, "quotas", "", "warn", "default-quota-", "exempt namespaces", "limits.cpu"),
-    "no StorageClass": Wanted(
-        broken.no_storage_class, "storage-class", "", "fail", "storage-class-missing", "available:", "fast"
+    "forwarding forbidden on the jump host": ExpectedFinding(
+        broken.forbid_forwarding, "login", FAULTY_HOST, "fail", "login-forbidden", "AllowTcpForward"
     ),
-    "leftovers of a killed run": Wanted(
-        broken.killed_run, "leftovers", FAULTY, "warn", "guard-lost", "stressor abort --run"
+    "clock off by 5.5 s": ExpectedFinding(
+        broken.skew_clock, "clock", FAULTY_HOST, "fail", "clock-offset-too-large", "sync", "+5."
     ),
-    "apiserver down on one of three": Wanted(
-        broken.apiserver_down, "api", "node2", "fail", "apiserver-", "kube-apiserver", "/readyz"
+    "no systemd-run": ExpectedFinding(
+        broken.remove_systemd_run, "host-timer", FAULTY_HOST, "warn", "host-timer-unavailable", "systemd", "systemd-run"
+    ),
+    "PSI off": ExpectedFinding(broken.disable_psi, "psi", FAULTY_HOST, "warn", "psi-unavailable", "psi=1"),
+    "read-only /run": ExpectedFinding(
+        broken.make_run_read_only, "run-folder", FAULTY_HOST, "fail", "run-dir-not-writable", "remount,rw"
+    ),
+    "disk 99 % full": ExpectedFinding(
+        broken.fill_disk, "free-disk", FAULTY_HOST, "fail", "disk-space-low", "free up", "99 % used"
+    ),
+    "node missing from the inventory": ExpectedFinding(
+        broken.omit_node, "nodes", "", "fail", "control-plane-node-not-listed", "control_plane", "node3"
+    ),
+    "a host that is not a node": ExpectedFinding(
+        broken.list_bystander_as_node, "nodes", FAULTY_HOST, "fail", "host-not-a-node", "bystanders"
+    ),
+    "wrong cluster": ExpectedFinding(broken.pin_wrong_cluster, "pin", "", "fail", "cluster-uid-mismatch", "context"),
+    "RBAC one verb short": ExpectedFinding(
+        broken.omit_rbac_verb, "rbac", "", "fail", "permission-denied", "--verb=delete --resource=jobs.batch"
+    ),
+    "API through a proxy path": ExpectedFinding(
+        broken.use_proxy_path, "access-path", "", "warn", "api-behind-management-proxy", "stressor_context"
+    ),
+    "expired token": ExpectedFinding(
+        broken.use_expired_token, "pin", "", "fail", "api-unauthorized", "log in again", "401"
+    ),
+    "image missing on one node": ExpectedFinding(
+        broken.use_image_missing_on_node3, "images", "node3", "fail", "image-missing", "import it on the node"
+    ),
+    "namespace terminating": ExpectedFinding(
+        broken.leave_terminating_namespace,
+        "leftover-runs",
+        "",
+        "warn",
+        "leftover-namespace",
+        "cleanup --run",
+        "Terminating",
+    ),
+    "quota": ExpectedFinding(
+        broken.add_tenant_quotas, "quotas", "", "warn", "default-quota-", "exempt namespaces", "limits.cpu"
+    ),
+    "no StorageClass": ExpectedFinding(
+        broken.request_missing_storage_class, "storage-class", "", "fail", "storage-class-missing", "available:", "fast"
+    ),
+    "leftovers of a killed run": ExpectedFinding(
+        broken.leave_killed_run, "leftovers", FAULTY_HOST, "warn", "guard-lost", "stressor abort --run"
+    ),
+    "apiserver down on one of three": ExpectedFinding(
+        broken.stop_apiserver, "api", "node2", "fail", "apiserver-", "kube-apiserver", "/readyz"
     ),
 }
 
 
 @pytest.mark.parametrize("name", CASES)
-def test_what_is_broken_is_named(lab: LabHarness, tmp_path: Path, name: str) -> None:
-    wanted = CASES[name]
-    site = Site.of(lab, tmp_path)
-    with site.undo:
-        wanted.fault(site)
-        done = lab.stressor("preflight", "--inventory", str(site.write()), "-o", "json", *site.words)
-    document = json.loads(done.stdout)
-    own = [one for one in document["findings"] if (one["check"], one["host"]) == (wanted.check, wanted.host)]
-    matches = [one for one in own if one.get("code", "").startswith(wanted.code) and wanted.text in one["text"]]
-    assert [one["level"] for one in matches if wanted.remedy in one["remedy"]] == [wanted.level], own
+def test_preflight_reports_the_misconfiguration(lab: LabHarness, tmp_path: Path, name: str) -> None:
+    expected = CASES[name]
+    lab_setup = LabSetup.from_bed(lab, tmp_path)
+    with lab_setup.undo:
+        expected.fault(lab_setup)
+        result = lab.stressor(
+            "preflight", "--inventory", str(lab_setup.write_inventory()), "-o", "json", *lab_setup.extra_args
+        )
+    document = json.loads(result.stdout)
+    findings = [
+        finding
+        for finding in document["findings"]
+        if (finding["check"], finding["host"]) == (expected.check, expected.host)
+    ]
+    matches = [
+        finding
+        for finding in findings
+        if finding.get("code", "").startswith(expected.code) and expected.text in finding["text"]
+    ]
+    assert [finding["level"] for finding in matches if expected.remedy in finding["remedy"]] == [expected.level], (
+        findings
+    )
     assert (document["exit_code"] == 3) is (document["verdict"] == "fail")
-    assert done.returncode == document["exit_code"]
+    assert result.returncode == document["exit_code"]
 
 
 def test_preflight_of_the_lab_takes_less_than_ten_seconds(bed: LabHarness) -> None:
     """The target is for three hosts; the lab has four."""
-    began_s = time.monotonic()
-    done = bed.stressor("preflight")
-    assert done.returncode == 0, done.stdout
-    assert time.monotonic() - began_s < 10
+    started_s = time.monotonic()
+    result = bed.stressor("preflight")
+    assert result.returncode == 0, result.stdout
+    assert time.monotonic() - started_s < 10

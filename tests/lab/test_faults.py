@@ -19,22 +19,22 @@ import pytest
 import yaml
 from cryptography import x509
 
-from bench.abort.processes import Started
+from bench.abort.processes import ProcessHandle
 from stressor.lab import build, cgroups
 from stressor.lab import host as hosting
-from stressor.lab.ledger import Ledger
-from stressor.lab.places import hosts, places
-from tests.certificates import certificate, expiring
+from stressor.lab.ledger import LabState
+from stressor.lab.places import list_default_hosts, resolve_lab_paths
+from tests.certificates import resign_token_with_expiry, write_certificate
 from tests.lab.bed import LabHarness, RunProcess, wait_for
-from tests.lab.broken import Site
-from tests.lab.conftest import cpu_phases
-from tests.lab.test_own_troubles import NODES, moved
-from tests.lab.toxiproxy import proxy
-from tests.lab.webhook import rewriting
+from tests.lab.broken import LabSetup
+from tests.lab.conftest import render_cpu_phases
+from tests.lab.test_own_troubles import NODES, relocate_state
+from tests.lab.toxiproxy import run_proxy
+from tests.lab.webhook import serve_mutating_webhook
 
 pytestmark = [pytest.mark.lab, pytest.mark.evidence, pytest.mark.timeout(400)]
-SHORT = cpu_phases(hold="10s", deadline="25s")
-LONG = cpu_phases(hold="200s", deadline="230s")
+SHORT = render_cpu_phases(hold="10s", deadline="25s")
+LONG = render_cpu_phases(hold="200s", deadline="230s")
 SLEEP = """\
 #include <errno.h>
 #include <sys/syscall.h>
@@ -47,18 +47,18 @@ int clock_nanosleep(int clock, int flags, const void *until, void *left) {
 
 
 @pytest.fixture
-def site(bed: LabHarness, tmp_path: Path) -> Site:
+def lab_setup(bed: LabHarness, tmp_path: Path) -> LabSetup:
     """The lab with a private inventory and state directory."""
     (tmp_path / "state").mkdir()
     document = yaml.safe_load(bed.inventory_path.read_text())
-    return Site(moved(bed, tmp_path / "state"), tmp_path, document)
+    return LabSetup(relocate_state(bed, tmp_path / "state"), tmp_path, document)
 
 
 @contextmanager
-def loading(site: Site, phases: str = SHORT) -> Iterator[RunProcess]:
-    (path := site.folder / "phases.yaml").write_text(phases)
-    log, bed = site.folder / "run.log", site.bed
-    run = bed.start(path, "--inventory", str(site.write()), log=log, nodes=NODES)
+def run_until_loaded(lab_setup: LabSetup, phases: str = SHORT) -> Iterator[RunProcess]:
+    (path := lab_setup.folder / "phases.yaml").write_text(phases)
+    log, bed = lab_setup.folder / "run.log", lab_setup.bed
+    run = bed.start(path, "--inventory", str(lab_setup.write_inventory()), log=log, nodes=NODES)
     try:
         run.wait_loading()
         yield run
@@ -75,178 +75,186 @@ def loading(site: Site, phases: str = SHORT) -> Iterator[RunProcess]:
 
 
 @pytest.mark.parametrize("fault", ["slow", "reset", "half-open", "cut"])
-def test_the_way_to_the_api(site: Site, fault: str) -> None:
+def test_faulty_api_connection_ends_with_a_correct_verdict(lab_setup: LabSetup, fault: str) -> None:
     """If no result arrives, the step's deadline ends the run."""
-    kubeconfig = site.kubeconfig()
+    kubeconfig = lab_setup.load_kubeconfig()
     cluster = kubeconfig["clusters"][0]["cluster"]
-    with proxy(cluster["server"].removeprefix("https://")) as way:
-        cluster |= {"server": f"https://127.0.0.1:{way.port}", "tls-server-name": "kubernetes"}
-        site.use_kubeconfig(kubeconfig)
-        with loading(site) as run, way.being(fault):
+    with run_proxy(cluster["server"].removeprefix("https://")) as tcp_proxy:
+        cluster |= {"server": f"https://127.0.0.1:{tcp_proxy.port}", "tls-server-name": "kubernetes"}
+        lab_setup.use_kubeconfig(kubeconfig)
+        with run_until_loaded(lab_setup) as run, tcp_proxy.with_fault(fault):
             assert run.wait_for_exit(120.0) == (0 if fault == "slow" else 99), run.read_output()
             assert fault == "slow" or "results cannot be read" in run.read_output(), run.read_output()
 
 
 @pytest.mark.parametrize("fault", ["reset", "half-open"])
-def test_i5_the_way_to_a_host(site: Site, fault: str) -> None:
+def test_i5_broken_ssh_connection_ends_not_proven_dead(lab_setup: LabSetup, fault: str) -> None:
     """The load dies on the host, but the run cannot know that."""
-    node = site.group("control_plane")["node1"]
-    with proxy(f"{node['ansible_host']}:22") as way:
-        node |= {"ansible_host": "127.0.0.1", "ansible_port": way.port}
-        drilled = site.bed.stressor("drill", "--inventory", str(site.write()), "--host", "node1")
+    node = lab_setup.get_group("control_plane")["node1"]
+    with run_proxy(f"{node['ansible_host']}:22") as tcp_proxy:
+        node |= {"ansible_host": "127.0.0.1", "ansible_port": tcp_proxy.port}
+        drilled = lab_setup.bed.stressor("drill", "--inventory", str(lab_setup.write_inventory()), "--host", "node1")
         assert drilled.returncode == 0, drilled.stdout
-        with loading(site, cpu_phases(hold="90s", deadline="120s")) as run, way.being(fault):
+        with (
+            run_until_loaded(lab_setup, render_cpu_phases(hold="90s", deadline="120s")) as run,
+            tcp_proxy.with_fault(fault),
+        ):
             run.wait_gone(NODES, 15.0)
             assert run.wait_for_exit(120.0) == 98, run.read_output()
             assert "NOT PROVEN DEAD on node1:" in run.read_output()
 
 
 @pytest.mark.parametrize("jump_s", [3600, -3600])
-def test_the_clock_jumps(site: Site, monkeypatch: pytest.MonkeyPatch, jump_s: int) -> None:
+def test_run_survives_a_wall_clock_jump(lab_setup: LabSetup, monkeypatch: pytest.MonkeyPatch, jump_s: int) -> None:
     """Only the run's clock jumps, before the second step's start and end times are set."""
-    authority = site.kubeconfig()["clusters"][0]["cluster"]["certificate-authority-data"]
+    authority = lab_setup.load_kubeconfig()["clusters"][0]["cluster"]["certificate-authority-data"]
     valid_from = x509.load_pem_x509_certificate(base64.b64decode(authority)).not_valid_before_utc
-    (offset := site.folder / "offset").write_text("+0")
+    (offset := lab_setup.folder / "offset").write_text("+0")
     (library,) = Path("/usr/lib").glob("*/faketime/libfaketimeMT.so.1")
-    sleep = site.folder / "sleep.so"
+    sleep = lab_setup.folder / "sleep.so"
     subprocess.run(("cc", "-shared", "-fPIC", "-xc", "-o", sleep, "-"), input=SLEEP.encode(), check=True)
     monkeypatch.setenv("LD_PRELOAD", f"{sleep} {library}")
     monkeypatch.setenv("FAKETIME_TIMESTAMP_FILE", str(offset))
     monkeypatch.setenv("FAKETIME_CACHE_DURATION", "1")
     monkeypatch.setenv("FAKETIME_DONT_FAKE_MONOTONIC", "1")
-    with loading(site, SHORT + "    steps: [{}, {}]\n") as run:
+    with run_until_loaded(lab_setup, SHORT + "    steps: [{}, {}]\n") as run:
         offset.write_text(f"{jump_s:+}")
-        told_s = float(subprocess.check_output(("date", "+%s")))
-        assert told_s - offset.stat().st_mtime == pytest.approx(jump_s, abs=30)
+        faked_s = float(subprocess.check_output(("date", "+%s")))
+        assert faked_s - offset.stat().st_mtime == pytest.approx(jump_s, abs=30)
         monkeypatch.undo()
         # An hour ago the certificates of a young lab were not valid yet, which stops a run.
-        too_early = told_s < valid_from.timestamp()
+        too_early = faked_s < valid_from.timestamp()
         assert run.wait_for_exit() == (99 if too_early else 0), run.read_output()
         assert ("certificate is not yet valid" in run.read_output()) == too_early
 
 
-def test_a_quota_refuses_the_second_step(site: Site) -> None:
-    with loading(site, SHORT + "    steps: [{}, {}]\n") as run:
+def test_a_quota_refuses_the_second_step(lab_setup: LabSetup) -> None:
+    with run_until_loaded(lab_setup, SHORT + "    steps: [{}, {}]\n") as run:
         quota = ("create", "quota", "two", "--hard=count/jobs.batch=2")
-        site.kubectl(*quota, "-n", f"stressor-{run.name}")
+        lab_setup.kubectl(*quota, "-n", f"stressor-{run.name}")
         assert run.wait_for_exit(150.0) == 99, run.read_output()
         assert "exceeded quota" in run.read_output()
 
 
-def test_the_image_is_gone_from_one_node_before_the_second_step(site: Site) -> None:
+def test_the_image_is_gone_from_one_node_before_the_second_step(lab_setup: LabSetup) -> None:
     """As after a kubelet's image garbage collection that follows preflight."""
-    image, spare = site.bed.inventory.load_image, "registry.invalid/stressor/load:spare"
+    image, spare = lab_setup.bed.inventory.load_image, "registry.invalid/stressor/load:spare"
     images = "ctr -n k8s.io images"
-    with site.undo, loading(site, SHORT + "    steps: [{}, {}]\n") as run:
-        site.change("node2", f"{images} tag --force {image} {spare}", f"{images} rm {spare}")
-        site.change("node2", f"{images} rm {image}", f"{images} tag --force {spare} {image}")
+    with lab_setup.undo, run_until_loaded(lab_setup, SHORT + "    steps: [{}, {}]\n") as run:
+        lab_setup.change_host("node2", f"{images} tag --force {image} {spare}", f"{images} rm {spare}")
+        lab_setup.change_host("node2", f"{images} rm {image}", f"{images} tag --force {spare} {image}")
         assert run.wait_for_exit(200.0) == 99, run.read_output()
         assert "pod is not starting on node2: ErrImagePull" in run.read_output(), run.read_output()
 
 
-def test_i2_admission_rewrites_the_second_step(site: Site) -> None:
-    with loading(site, SHORT + "    steps: [{}, {}]\n") as run, rewriting(site):
+def test_i2_job_rewritten_by_admission_stops_the_run(lab_setup: LabSetup) -> None:
+    with run_until_loaded(lab_setup, SHORT + "    steps: [{}, {}]\n") as run, serve_mutating_webhook(lab_setup):
         assert run.wait_for_exit() == 99, run.read_output()
         assert "rewrites the Job's activeDeadlineSeconds, restartPolicy" in run.read_output()
-        assert site.kubectl("get", "jobs", "-A", "-l", "stressor.dev/step=1", "-o", "name") == ""
+        assert lab_setup.kubectl("get", "jobs", "-A", "-l", "stressor.dev/step=1", "-o", "name") == ""
 
 
-def test_i11_admission_removes_both_marks_from_the_pods_of_the_second_step(site: Site) -> None:
-    with loading(site, SHORT + "    steps: [{}, {}]\n") as run, rewriting(site, "pods"):
+def test_i11_admission_removes_both_marks_from_the_pods_of_the_second_step(lab_setup: LabSetup) -> None:
+    with run_until_loaded(lab_setup, SHORT + "    steps: [{}, {}]\n") as run, serve_mutating_webhook(lab_setup, "pods"):
         assert run.wait_for_exit(200.0) == 98, run.read_output()
         assert "admission removed STRESSOR_RUN" in run.read_output()
         for node in NODES:
-            commands = site.bed.ssh(node, "sh", "-c", "cat /proc/[0-9]*/cmdline 2>/dev/null; :")
+            commands = lab_setup.bed.ssh(node, "sh", "-c", "cat /proc/[0-9]*/cmdline 2>/dev/null; :")
             assert "sleep\x00171" not in commands
 
 
 @pytest.mark.parametrize("what", ["token", "certificate"])
-def test_the_login_expires(site: Site, what: str) -> None:
+def test_expired_credentials_stop_the_run(lab_setup: LabSetup, what: str) -> None:
     """Expires after 30 s. The API server allows a token one minute of leeway."""
-    pki, kubeconfig = places().root(hosts(3)[0]) / "etc/kubernetes/pki", site.kubeconfig()
+    pki, kubeconfig = (
+        resolve_lab_paths().get_root(list_default_hosts(3)[0]) / "etc/kubernetes/pki",
+        lab_setup.load_kubeconfig(),
+    )
     if what == "token":
         role = ("--clusterrole=cluster-admin", "--serviceaccount=default:default")
-        site.kubectl("create", "clusterrolebinding", "expiring", *role)
-        site.undo.callback(site.kubectl, "delete", "clusterrolebinding", "expiring")
-        site.use_token(expiring(site.kubectl("create", "token", "default"), time.time() - 30, pki))
+        lab_setup.kubectl("create", "clusterrolebinding", "expiring", *role)
+        lab_setup.undo.callback(lab_setup.kubectl, "delete", "clusterrolebinding", "expiring")
+        lab_setup.use_token(
+            resign_token_with_expiry(lab_setup.kubectl("create", "token", "default"), time.time() - 30, pki)
+        )
     else:
-        own = str(certificate(site.folder / "own", "CN=ann,O=system:masters", 30, pki=pki))
-        kubeconfig["users"][0]["user"] = {"client-certificate": own, "client-key": own}
-        site.use_kubeconfig(kubeconfig)
-    with site.undo, loading(site, LONG) as run:
+        certificate_path = str(write_certificate(lab_setup.folder / "own", "CN=ann,O=system:masters", 30, pki=pki))
+        kubeconfig["users"][0]["user"] = {"client-certificate": certificate_path, "client-key": certificate_path}
+        lab_setup.use_kubeconfig(kubeconfig)
+    with lab_setup.undo, run_until_loaded(lab_setup, LONG) as run:
         try:
             assert run.wait_for_exit() == 99, run.read_output()
         finally:
-            site.use_kubeconfig(site.kubeconfig())
+            lab_setup.use_kubeconfig(lab_setup.load_kubeconfig())
         assert "401 Unauthorized" in run.read_output(), run.read_output()
 
 
-def test_i6_the_name_server_is_silent(site: Site) -> None:
-    (resolver := site.folder / "resolv.conf").write_text("nameserver 127.0.53.53\n")
+def test_i6_the_name_server_is_silent(lab_setup: LabSetup) -> None:
+    (resolver := lab_setup.folder / "resolv.conf").write_text("nameserver 127.0.53.53\n")
     script = 'mount --bind "$0" /etc/resolv.conf && exec "$@"'
-    site.bed.wrapper = ("unshare", "--mount", "sh", "-c", script, str(resolver))
+    lab_setup.bed.wrapper = ("unshare", "--mount", "sh", "-c", script, str(resolver))
     with socket.socket(type=socket.SOCK_DGRAM) as server:
         server.bind(("127.0.53.53", 53))
-        with loading(site, LONG) as run:
-            assert (site.bed.stressor("abort").returncode, run.wait_for_exit()) == (0, 99), run.read_output()
+        with run_until_loaded(lab_setup, LONG) as run:
+            assert (lab_setup.bed.stressor("abort").returncode, run.wait_for_exit()) == (0, 99), run.read_output()
         assert not select.select([server], [], [], 0)[0], server.recv(512)
-        subprocess.run((*site.bed.wrapper, "timeout", "1", "getent", "hosts", "a.test"), check=False)
+        subprocess.run((*lab_setup.bed.wrapper, "timeout", "1", "getent", "hosts", "a.test"), check=False)
         assert select.select([server], [], [], 0)[0], "a DNS query would not have been noticed"
 
 
-def test_its_disk_turns_read_only(site: Site) -> None:
+def test_read_only_state_disk_stops_the_run(lab_setup: LabSetup) -> None:
     """As ext4 does after an error. The journal ends there, and its report says so."""
-    image, state = site.folder / "disk", site.folder / "state"
+    image, state = lab_setup.folder / "disk", lab_setup.folder / "state"
     subprocess.run(("mkfs.ext4", "-q", "-d", state, image, "64M"), check=True)
     subprocess.run(("mount", "-o", "loop", image, state), check=True)
-    with site.undo:
-        site.undo.callback(subprocess.run, ("umount", "--lazy", state), check=True)
-        (phases := site.folder / "phases.yaml").write_text(LONG)
-        run = site.bed.start(phases, log=site.folder / "run.log", nodes=NODES)
-        site.undo.callback(run.clean_up)
+    with lab_setup.undo:
+        lab_setup.undo.callback(subprocess.run, ("umount", "--lazy", state), check=True)
+        (phases := lab_setup.folder / "phases.yaml").write_text(LONG)
+        run = lab_setup.bed.start(phases, log=lab_setup.folder / "run.log", nodes=NODES)
+        lab_setup.undo.callback(run.clean_up)
         run.wait_loading()
         subprocess.run(("mount", "-o", "remount,abort", state), check=True)
         assert run.wait_for_exit() == 99, run.read_output()
         run.wait_gone(NODES, 0.0)
         assert "the journal could not be written" in run.read_output()
-        assert site.bed.stressor("abort").returncode == 0
-        assert json.loads(site.bed.stressor("report", "-o", "json").stdout)["verdict"] == "unknown"
-        for words in (("run", str(phases)), ("history", "import")):
-            done = site.bed.stressor(*words)
-            print(f"\n{words[0]}: exit {done.returncode}: {done.stderr}")
-            assert done.returncode != 0
-            assert str(state) in done.stderr
-            assert "unforeseen" not in done.stderr
+        assert lab_setup.bed.stressor("abort").returncode == 0
+        assert json.loads(lab_setup.bed.stressor("report", "-o", "json").stdout)["verdict"] == "unknown"
+        for args in (("run", str(phases)), ("history", "import")):
+            result = lab_setup.bed.stressor(*args)
+            print(f"\n{args[0]}: exit {result.returncode}: {result.stderr}")
+            assert result.returncode != 0
+            assert str(state) in result.stderr
+            assert "unforeseen" not in result.stderr
 
 
-def test_no_secret_is_written_or_shown(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_no_secret_is_written_or_shown(lab_setup: LabSetup, monkeypatch: pytest.MonkeyPatch) -> None:
     """Written files must also be private."""
-    kubeconfig, log = site.kubeconfig(), site.folder / "debug.log"
+    kubeconfig, log = lab_setup.load_kubeconfig(), lab_setup.folder / "debug.log"
     user = kubeconfig["users"][0]["user"]
     user["token"] = "planted-as-a-token"
-    site.use_kubeconfig(kubeconfig)
-    keys = (base64.b64decode(user["client-key-data"]).decode(), places().client_key.read_text())
+    lab_setup.use_kubeconfig(kubeconfig)
+    keys = (base64.b64decode(user["client-key-data"]).decode(), resolve_lab_paths().client_key.read_text())
     secrets = ["planted-", user["client-key-data"][200:240], *(k.splitlines()[4] for k in keys)]
     monkeypatch.setenv("OS_PASSWORD", "planted-in-the-environment")
     monkeypatch.setenv("STRESSOR_LOG_LEVEL", "debug")
     monkeypatch.setenv("STRESSOR_LOG_FILE", str(log))
-    with loading(site, cpu_phases(hold="60s", deadline="120s")) as run:
-        shown = [*_command_lines(), site.kubectl("get", "jobs,pods,leases", "-A", "-o", "json")]
-        shown.append(site.bed.stressor("abort", "--run", run.name).stdout)
+    with run_until_loaded(lab_setup, render_cpu_phases(hold="60s", deadline="120s")) as run:
+        outputs = [*_read_command_lines(), lab_setup.kubectl("get", "jobs,pods,leases", "-A", "-o", "json")]
+        outputs.append(lab_setup.bed.stressor("abort", "--run", run.name).stdout)
         assert run.wait_for_exit() == 99
-    shown += [site.bed.stressor("report", "-o", form).stdout for form in ("text", "html")]
-    state = site.folder / "state"
+    outputs += [lab_setup.bed.stressor("report", "-o", form).stdout for form in ("text", "html")]
+    state = lab_setup.folder / "state"
     files = [
         log,
         *(p for name in ("runs", "lifeline", "aborts") for p in (state / name).rglob("*")),
     ]
-    shown += [run.read_output(), *(path.read_text() for path in files if path.is_file())]
-    assert sum(run.name in text for text in shown) > 6
-    assert [n for n, secret in enumerate(secrets) if any(secret in text for text in shown)] == []
+    outputs += [run.read_output(), *(path.read_text() for path in files if path.is_file())]
+    assert sum(run.name in text for text in outputs) > 6
+    assert [n for n, secret in enumerate(secrets) if any(secret in text for text in outputs)] == []
     assert [path for path in files if stat.S_IMODE(path.stat().st_mode) & 0o077] == []
 
 
-def _command_lines() -> Iterator[str]:
+def _read_command_lines() -> Iterator[str]:
     for path in Path("/proc").glob("[0-9]*/cmdline"):
         with suppress(FileNotFoundError, ProcessLookupError):
             yield path.read_text(errors="replace")
@@ -254,27 +262,29 @@ def _command_lines() -> Iterator[str]:
 
 # The rebooted node keeps running, recorded in the lab's state file.
 @pytest.mark.filterwarnings("ignore:subprocess .* is still running:ResourceWarning")
-def test_a_node_loses_power_and_comes_back(site: Site) -> None:
+def test_rebooted_node_does_not_restart_the_load(lab_setup: LabSetup) -> None:
     """The reboot loses guard, tombstone and timer. Afterwards `lab up` considers the lab broken."""
-    ledger, node = Ledger.load(places().ledger), hosts(3)[1]
-    assert ledger is not None
-    kit = build.build(places(), print)
-    with loading(site, LONG) as run:
-        Started.of(hosting.init_pid(ledger, node)).signal(signal.SIGKILL)
+    state, node = LabState.load(resolve_lab_paths().state_file), list_default_hosts(3)[1]
+    assert state is not None
+    artifacts = build.build_artifacts(resolve_lab_paths(), print)
+    with run_until_loaded(lab_setup, LONG) as run:
+        ProcessHandle.from_pid(hosting.find_init_pid(state, node)).signal(signal.SIGKILL)
         assert run.wait_for_exit() == 98, run.read_output()
         assert "NOT PROVEN DEAD on node2:" in run.read_output()
-        assert all(map(cgroups.remove, hosting.trees(ledger, node)))
-        hosting.boot(ledger, places(), node, kit, 2**32)
-        hosting.wait_booted(places(), node)
+        assert all(map(cgroups.remove_tree, hosting.list_host_cgroups(state, node)))
+        hosting.boot_host(state, resolve_lab_paths(), node, artifacts, 2**32)
+        hosting.wait_booted(resolve_lab_paths(), node)
         pods = ("get", "pods", "-n", f"stressor-{run.name}", "-o", "jsonpath={..status.phase}")
         alive = ("pgrep", "-x", "kube-apiserver")
-        wait_for(lambda: site.bed.ssh(node.name, *alive) or None, 90.0, run.read_output)
-        wait_for(lambda: "Running" not in site.kubectl(*pods) or None, 90.0, run.read_output)
-        aborted = site.bed.stressor("abort", "--run", run.name)
+        wait_for(lambda: lab_setup.bed.ssh(node.name, *alive) or None, 90.0, run.read_output)
+        wait_for(lambda: "Running" not in lab_setup.kubectl(*pods) or None, 90.0, run.read_output)
+        aborted = lab_setup.bed.stressor("abort", "--run", run.name)
         assert (aborted.returncode, "nothing to stop" in aborted.stdout) == (0, True), aborted.stdout
 
 
-def test_the_holder_of_the_lock_is_dead(bed: LabHarness, launch: Callable[..., RunProcess], tmp_path: Path) -> None:
+def test_suggested_commands_release_a_dead_runs_lock(
+    bed: LabHarness, launch: Callable[..., RunProcess], tmp_path: Path
+) -> None:
     """The guards still watch for late pods, and the Lease has most of a minute left."""
     first = launch("cpu")
     first.wait_loading()

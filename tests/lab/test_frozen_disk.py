@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterator
 
 import pytest
 
-from stressor.lab.places import FROZEN
+from stressor.lab.places import FREEZABLE_DIR
 from tests.lab.bed import LabHarness, RunProcess
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
@@ -17,9 +17,9 @@ BUDGET_S = 12
 @pytest.fixture
 def small_disk(bed: LabHarness) -> Iterator[str]:
     """A small filesystem on NODE that can be frozen. Cleanup does not search it (docs/limitations.md)."""
-    yield FROZEN
+    yield FREEZABLE_DIR
     bed.stressor("lab", "heal")
-    bed.ssh(NODE, "find", FROZEN, "-maxdepth", "1", "-name", "stressor-*", "-delete")
+    bed.ssh(NODE, "find", FREEZABLE_DIR, "-maxdepth", "1", "-name", "stressor-*", "-delete")
 
 
 def test_writers_on_a_frozen_file_system_are_survivors_until_it_thaws(

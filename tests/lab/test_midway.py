@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from stressor.lab.ledger import Ledger
-from stressor.lab.places import SCRATCH, places
+from stressor.lab.ledger import LabState
+from stressor.lab.places import SCRATCH_DIR, resolve_lab_paths
 from stressor.workloads import WORKLOADS
 from tests.lab.bed import LabHarness, RunProcess, wait_for
 
@@ -18,15 +18,15 @@ LIGHT = {"workers": 1, "load": "20%"}
 PHASE_OVERRIDES: Mapping[str, Mapping[str, object]] = {
     "cpu": {"params": LIGHT},
     "memory": {"params": {"bytes": "64MiB"}},
-    "disk": {"params": {"host_path": SCRATCH, "size": "8MiB", "rate_iops": 20}},
-    "isolation": {"params": {"host_path": SCRATCH, "arm": "pulse"}},
+    "disk": {"params": {"host_path": SCRATCH_DIR, "size": "8MiB", "rate_iops": 20}},
+    "isolation": {"params": {"host_path": SCRATCH_DIR, "arm": "pulse"}},
     "network": {"placement": {"nodes": ["node1", "node2"]}},
     "api": {"params": {"requests_per_s": 5}},
     # An etcdctl step takes a minute, so the first one is aborted.
     "control_plane": {"hold": "60s", "steps": [{}]},
     "density": {"params": {"pods": 2}},
     "soak": {"params": {**LIGHT, "bytes": "64MiB"}},
-    "soak_disk": {"params": {**LIGHT, "bytes": "64MiB", "host_path": SCRATCH}},
+    "soak_disk": {"params": {**LIGHT, "bytes": "64MiB", "host_path": SCRATCH_DIR}},
 }
 
 
@@ -69,12 +69,12 @@ def test_aborted_run_keeps_results_leaves_nothing_and_can_rerun(bed: LabHarness,
 
 def _list_leftovers(bed: LabHarness) -> tuple[str, ...]:
     """List run objects, load files, and etcd keys that are not Kubernetes'."""
-    ledger = Ledger.load(places().ledger)
+    ledger = LabState.load(resolve_lab_paths().state_file)
     assert ledger is not None
     keys = bed.ssh("node1", *ledger.layout.etcdctl, "get", "/", "--prefix", "--keys-only").split()
     assert keys
     return (
         bed.kubectl("get", "namespaces,jobs,pods", "-A", "-l", "stressor.dev/run", "-o", "name"),
-        bed.ssh("node1", "ls", "-A", SCRATCH),
+        bed.ssh("node1", "ls", "-A", SCRATCH_DIR),
         *(key for key in keys if not key.startswith("/registry/")),
     )

@@ -7,7 +7,7 @@ from collections.abc import Callable
 import pytest
 
 from scripts.pages import nightly as page
-from stressor.lab.places import places
+from stressor.lab.places import resolve_lab_paths
 from tests.checkpoints import load_checkpoint, locate_checkpoint, save_checkpoint
 from tests.lab.bed import LabHarness
 from tests.lab.nights import (
@@ -30,7 +30,7 @@ LIMIT_S = 60.0 * float(os.environ.get("STRESSOR_EVIDENCE_MIN", "55"))
 def test_evidence_nightly(bed: LabHarness, record: Callable[[object], None]) -> None:
     """Runs for up to an hour; a second call at the same commit resumes. The kubelets are throttled
     once at the start and the page is rendered after each night, so that faults show up early."""
-    folder, end_s = places().state / "evidence", time.monotonic() + LIMIT_S
+    folder, end_s = resolve_lab_paths().state / "evidence", time.monotonic() + LIMIT_S
     done = load_checkpoint(folder, "nightly")
     store = locate_checkpoint(folder, "nightly").with_suffix(".db")
     with throttle_kubelets(bed) as share:
@@ -40,14 +40,16 @@ def test_evidence_nightly(bed: LabHarness, record: Callable[[object], None]) -> 
             done[str(len(done))] = night = run_nightly(bed, store, plan)
             save_checkpoint(folder, "nightly", done)
             print(len(done), {**night, "told": len(night["told"])}, flush=True)
-            assert not (why := find_reason_to_stop([*done.values()])), why
+            assert not (problem := find_reason_to_stop([*done.values()])), problem
             if night["figures"]:
-                known = collect_evidence([*done.values()], store)
-                page.render({"date": "", "revision": "", "machine": "m", "figures": known})
+                interim = collect_evidence([*done.values()], store)
+                page.render({"date": "", "revision": "", "machine": "m", "figures": interim})
     assert plan is None, "more runs are needed: run the experiment again"
-    found = collect_evidence([*done.values()], store)
-    record(found)
-    assert [one.metric for one in page.slower(found) if one.confirmed is not None]
-    wrong = [one.metric for one in page.wrong(found) if one.confirmed is not None]
-    assert len(wrong) <= 1, wrong
-    assert [name for name in wrong if name not in page.WHY] == [], "add the reason to WHY in scripts/pages/nightly.py"
+    results = collect_evidence([*done.values()], store)
+    record(results)
+    assert [change.metric for change in page.list_kubelet_regressions(results) if change.confirmed is not None]
+    false_alarms = [change.metric for change in page.list_false_alarms(results) if change.confirmed is not None]
+    assert len(false_alarms) <= 1, false_alarms
+    assert [name for name in false_alarms if name not in page.WHY] == [], (
+        "add the reason to WHY in scripts/pages/nightly.py"
+    )

@@ -12,30 +12,30 @@ from tests.lab.bed import LabHarness
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(120)]
 
 
-def night(lab: LabHarness) -> dict[str, Any]:
-    done = lab.stressor("profile", "collect", "--seconds", "2", "-o", "json")
+def collect_profiles(lab: LabHarness) -> dict[str, Any]:
+    result = lab.stressor("profile", "collect", "--seconds", "2", "-o", "json")
     # The lab's etcd runs without --enable-pprof.
-    assert done.returncode == 6, done.stderr
-    found: dict[str, Any] = json.loads(done.stdout)
-    return found
+    assert result.returncode == 6, result.stderr
+    collection: dict[str, Any] = json.loads(result.stdout)
+    return collection
 
 
 def test_each_component_is_recorded_where_it_runs(lab: LabHarness, tmp_path: Path) -> None:
-    found = night(replace(lab, state=tmp_path))
+    collection = collect_profiles(replace(lab, state=tmp_path))
     states: dict[str, dict[str, str]] = {}
-    for one in found["recordings"]:
-        states.setdefault(one["component"], {})[one["host"]] = one["state"]
-    everywhere = set(lab.load_hosts)
+    for recording in collection["recordings"]:
+        states.setdefault(recording["component"], {})[recording["host"]] = recording["state"]
+    all_nodes = set(lab.load_hosts)
     for component in ("kubelet", "kube-apiserver"):
-        assert set(states[component]) == everywhere
-        assert set(states[component].values()) <= {"recorded", "idle"}, found
+        assert set(states[component]) == all_nodes
+        assert set(states[component].values()) <= {"recorded", "idle"}, collection
     for component in ("kube-controller-manager", "kube-scheduler"):
         # They run on the first node only.
-        assert sorted(states[component].values())[:2] == ["absent", "absent"], found
-        assert set(states[component].values()) & {"recorded", "idle"}, found
-    assert {one["why"] for one in found["recordings"] if one["component"] == "etcd"} == {
+        assert sorted(states[component].values())[:2] == ["absent", "absent"], collection
+        assert set(states[component].values()) & {"recorded", "idle"}, collection
+    assert {recording["why"] for recording in collection["recordings"] if recording["component"] == "etcd"} == {
         "profiling is disabled: it runs without --enable-pprof"
     }
-    following = lab.stressor("profile", "diff", found["folder"], found["folder"], "-o", "json")
+    diff = lab.stressor("profile", "diff", collection["folder"], collection["folder"], "-o", "json")
     # Two seconds of an idle cluster are too few samples to say that nothing became slower.
-    assert json.loads(following.stdout)["verdict"] == "unknown", following.stderr
+    assert json.loads(diff.stdout)["verdict"] == "unknown", diff.stderr

@@ -66,7 +66,7 @@ def _switch_flavour(before: LabHarness, flavour: Flavour) -> LabHarness:
 def test_rke2_imitation_is_recovered_only_when_its_api_servers_answer(any_lab: LabHarness) -> None:
     bed = _switch_flavour(any_lab, Flavour.RKE2)
     nodes = list_nodes()
-    (etcd,) = nodes[0].processes(Component.ETCD)
+    (etcd,) = nodes[0].find_processes(Component.ETCD)
     assert b"--config-file=" in Path(f"/proc/{etcd.pid}/cmdline").read_bytes()
     anonymous = ("curl", "-sk", "-o", "/dev/null", "-w", "%{http_code}")
     assert bed.ssh("node1", *anonymous, "https://127.0.0.1:6443/readyz") == "401"

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from stressor.lab.places import SCRATCH
+from stressor.lab.places import SCRATCH_DIR
 from tests.lab.bed import LabHarness, RunProcess, wait_for
 from tests.lab.recovery import run_lab as verb
 from tests.paths import ROOT
@@ -35,7 +35,7 @@ def replica(lab: LabHarness) -> Iterator[LabHarness]:
         verb(lab, "up", "--profile", "plain")
 
 
-def judged(
+def run_phase(
     bed: LabHarness,
     folder: Path,
     phase: str,
@@ -52,27 +52,29 @@ def judged(
         run.clean_up()
     report = json.loads(bed.stressor("report", run.name, "-o", "json").stdout)
     print(phase, json.dumps(report["phases"], indent=1), flush=True)
-    (found,) = (one for one in report["phases"] if one["phase"] == phase)
-    assert isinstance(found, dict)
-    return found
+    (phase_result,) = (item for item in report["phases"] if item["phase"] == phase)
+    assert isinstance(phase_result, dict)
+    return phase_result
 
 
-def figures(found: Mapping[str, Any]) -> dict[str, Any]:
-    return {one["name"]: one["value"] for one in found["figures"]}
+def index_measurements(phase_result: Mapping[str, Any]) -> dict[str, Any]:
+    return {item["name"]: item["value"] for item in phase_result["figures"]}
 
 
-def findings(found: Mapping[str, Any], severity: str) -> str:
-    return "\n".join(one["text"] for one in found["findings"] if one["severity"] == severity)
+def join_findings(phase_result: Mapping[str, Any], severity: str) -> str:
+    return "\n".join(item["text"] for item in phase_result["findings"] if item["severity"] == severity)
 
 
-def test_what_is_wrong_at_rest_is_said_before_any_load(replica: LabHarness) -> None:
-    done = replica.stressor("preflight", "-o", "json")
-    said: dict[str, list[str]] = {}
-    for one in json.loads(done.stdout)["findings"]:
-        said.setdefault(one["check"], []).append(f"{one['level']} {one['text']}")
-    assert any("no StorageClass exists" in one for one in said["storage-class"]), said
-    assert any("on compute1: losing it loses quorum" in one for one in said["failure-domain"]), said
-    assert any("no memory.available" in one for one in said["node-config"]), said
+def test_preflight_reports_problems_before_any_load(replica: LabHarness) -> None:
+    result = replica.stressor("preflight", "-o", "json")
+    texts_by_check: dict[str, list[str]] = {}
+    for item in json.loads(result.stdout)["findings"]:
+        texts_by_check.setdefault(item["check"], []).append(f"{item['level']} {item['text']}")
+    assert any("no StorageClass exists" in item for item in texts_by_check["storage-class"]), texts_by_check
+    assert any("on compute1: losing it loses quorum" in item for item in texts_by_check["failure-domain"]), (
+        texts_by_check
+    )
+    assert any("no memory.available" in item for item in texts_by_check["node-config"]), texts_by_check
 
 
 def test_a_phase_that_wants_a_volume_is_refused_and_does_not_hang(replica: LabHarness, tmp_path: Path) -> None:
@@ -82,9 +84,9 @@ def test_a_phase_that_wants_a_volume_is_refused_and_does_not_hang(replica: LabHa
         " hold: 5s, deadline: 60s, params: {storage_class: standard}}\n"
     )
     reason = ("--accept-unknown-storage", "this lab may be broken")
-    done = replica.stressor("run", str(path), *OPTIONS, *reason)
-    assert done.returncode == 3, done.stderr
-    assert "no StorageClass standard" in done.stdout + done.stderr
+    result = replica.stressor("run", str(path), *OPTIONS, *reason)
+    assert result.returncode == 3, result.stderr
+    assert "no StorageClass standard" in result.stdout + result.stderr
 
 
 def test_the_disk_part_of_a_soak_is_refused(replica: LabHarness, tmp_path: Path) -> None:
@@ -93,12 +95,12 @@ def test_the_disk_part_of_a_soak_is_refused(replica: LabHarness, tmp_path: Path)
     written = replica.inventory_path.read_text()
     inventory.write_text(written.replace("disposable: true", "disposable: false"))
     soak = SERIES.with_name("soak.yaml").read_text().replace("kind: soak", "kind: soak_disk")
-    path.write_text(soak.replace("params: {", f"params: {{host_path: {SCRATCH}, "))
+    path.write_text(soak.replace("params: {", f"params: {{host_path: {SCRATCH_DIR}, "))
     reason = ("--accept-unknown-storage", "it is another pool")
-    done = replica.stressor("run", str(path), *OPTIONS, *reason, "--inventory", str(inventory))
-    print(done.stdout, done.stderr)
-    assert done.returncode == 3
-    assert "shared" in done.stdout + done.stderr
+    result = replica.stressor("run", str(path), *OPTIONS, *reason, "--inventory", str(inventory))
+    print(result.stdout, result.stderr)
+    assert result.returncode == 3
+    assert "shared" in result.stdout + result.stderr
 
 
 def test_an_api_server_that_flaps_under_the_burst_is_named(replica: LabHarness, tmp_path: Path) -> None:
@@ -110,10 +112,10 @@ def test_an_api_server_that_flaps_under_the_burst_is_named(replica: LabHarness, 
         time.sleep(3.0)
         verb(replica, "heal")
 
-    found = judged(replica, tmp_path, "density", stall)
-    flaps = [one["text"] for one in found["findings"] if one["text"].startswith("API servers")]
-    assert found["verdict"] != "pass"
-    assert any("node3" in text for text in flaps), found
+    phase_result = run_phase(replica, tmp_path, "density", stall)
+    flaps = [item["text"] for item in phase_result["findings"] if item["text"].startswith("API servers")]
+    assert phase_result["verdict"] != "pass"
+    assert any("node3" in text for text in flaps), phase_result
 
 
 def test_load_beside_the_leader_is_compared_with_its_interval(replica: LabHarness, tmp_path: Path) -> None:
@@ -121,33 +123,33 @@ def test_load_beside_the_leader_is_compared_with_its_interval(replica: LabHarnes
     path = tmp_path / "placement.yaml"
     written = SERIES.with_name("cpu-placement.yaml").read_text().replace("turns: 6", "turns: 3")
     path.write_text(written + "    gates: [{signal: etcd_wal_fsync_p99_s, above: 256ms, hold: 10s}]")
-    found = judged(replica, tmp_path, "cpu-placement", series=path)
-    (ratio,) = (one for one in found["figures"] if one["name"] == "leader_against_spread_ratio")
+    phase_result = run_phase(replica, tmp_path, "cpu-placement", series=path)
+    (ratio,) = (item for item in phase_result["figures"] if item["name"] == "leader_against_spread_ratio")
     assert ratio["low"] < ratio["value"] < ratio["high"]
-    assert found["verdict"] == "unknown"
-    assert "6 are needed" in " ".join(found["reasons"])
+    assert phase_result["verdict"] == "unknown"
+    assert "6 are needed" in " ".join(phase_result["reasons"])
 
 
 def test_the_control_plane_is_storage_bound(replica: LabHarness, tmp_path: Path) -> None:
-    found = judged(replica, tmp_path, "fsync")
-    assert found["verdict"] == "fail"
-    assert "the control plane is storage-bound" in findings(found, "fail")
+    phase_result = run_phase(replica, tmp_path, "fsync")
+    assert phase_result["verdict"] == "fail"
+    assert "the control plane is storage-bound" in join_findings(phase_result, "fail")
     # The report's disk made 23; etcd's makers want 50.
-    assert 10 < figures(found)["fsyncs_per_s"] < 50
+    assert 10 < index_measurements(phase_result)["fsyncs_per_s"] < 50
 
 
 def test_a_node_without_memory_is_left_to_the_kernel(replica: LabHarness, tmp_path: Path) -> None:
-    found = judged(replica, tmp_path, "memory")
-    assert "no memory.available" in findings(found, "fail")
+    phase_result = run_phase(replica, tmp_path, "memory")
+    assert "no memory.available" in join_findings(phase_result, "fail")
 
 
 def test_the_tunnel_costs_most_of_the_network_and_the_fabric_was_not_measured(
     replica: LabHarness, tmp_path: Path
 ) -> None:
-    found = judged(replica, tmp_path, "network")
-    assert (found["verdict"], found["binds"]) == ("fail", "offload")
-    assert figures(found)["pod_of_host_tcp_1_ratio"] < 0.45
-    assert "fabric not measured" in findings(found, "unknown")
+    phase_result = run_phase(replica, tmp_path, "network")
+    assert (phase_result["verdict"], phase_result["binds"]) == ("fail", "offload")
+    assert index_measurements(phase_result)["pod_of_host_tcp_1_ratio"] < 0.45
+    assert "fabric not measured" in join_findings(phase_result, "unknown")
 
 
 def test_etcd_takes_less_than_the_least_and_gives_its_room_back(replica: LabHarness, tmp_path: Path) -> None:
@@ -158,17 +160,17 @@ def test_etcd_takes_less_than_the_least_and_gives_its_room_back(replica: LabHarn
         wait_for(lambda: ends & {*run.list_kinds()} or None, 400.0, run.read_output)
         verb(replica, "heal")
 
-    found = judged(replica, tmp_path, "etcd-writes", busy)
-    assert found["verdict"] == "fail"
-    assert "etcd did not sustain 150 writes/s" in findings(found, "fail")
-    assert found["binds"].startswith("etcd's disk")
-    assert figures(found)["etcd_db_given_back_bytes"] > 0
+    phase_result = run_phase(replica, tmp_path, "etcd-writes", busy)
+    assert phase_result["verdict"] == "fail"
+    assert "etcd did not sustain 150 writes/s" in join_findings(phase_result, "fail")
+    assert phase_result["binds"].startswith("etcd's disk")
+    assert index_measurements(phase_result)["etcd_db_given_back_bytes"] > 0
 
 
 def test_pods_wait_for_the_kubelet_not_for_the_scheduler(replica: LabHarness, tmp_path: Path) -> None:
-    found = judged(replica, tmp_path, "density")
-    assert found["verdict"] == "fail"
-    assert "kubelet, runtime and network: p50" in findings(found, "fail")
-    known = figures(found)
-    assert known["scheduler_p50_s"] <= 5 < known["kubelet_p50_s"]
-    assert found["binds"].startswith("CPU requests")
+    phase_result = run_phase(replica, tmp_path, "density")
+    assert phase_result["verdict"] == "fail"
+    assert "kubelet, runtime and network: p50" in join_findings(phase_result, "fail")
+    values = index_measurements(phase_result)
+    assert values["scheduler_p50_s"] <= 5 < values["kubelet_p50_s"]
+    assert phase_result["binds"].startswith("CPU requests")

@@ -75,10 +75,10 @@ def freeze_channel(bed: LabHarness, host: str, run: str) -> str:
 
 @pytest.mark.ci
 def test_complaint_13_a_breach_stops_the_disk_phase_within_three_seconds(bed: LabHarness, launch: Launch) -> None:
-    assert abort_latency_s(bed, launch) < 3.0
+    assert measure_abort_latency_s(bed, launch) < 3.0
 
 
-def abort_latency_s(bed: LabHarness, launch: Launch) -> float:
+def measure_abort_latency_s(bed: LabHarness, launch: Launch) -> float:
     """Return the seconds from the breaching sample to the last host proven clean. Quorum must hold.
 
     The guards' limits are off, because they watch the same etcds and sometimes fire first.
@@ -102,9 +102,9 @@ def abort_latency_s(bed: LabHarness, launch: Launch) -> float:
 @pytest.mark.timeout(1200)
 def test_evidence_abort_latency(bed: LabHarness, launch: Launch, record: Callable[[object], None]) -> None:
     """Median and maximum of five."""
-    figures_s = [round(abort_latency_s(bed, launch), 3) for _ in range(5)]
-    record({"abort_latency_s": figures_s, "median_s": statistics.median(figures_s)})
-    assert max(figures_s) < 3.0, figures_s
+    latencies_s = [round(measure_abort_latency_s(bed, launch), 3) for _ in range(5)]
+    record({"abort_latency_s": latencies_s, "median_s": statistics.median(latencies_s)})
+    assert max(latencies_s) < 3.0, latencies_s
 
 
 def test_ctrl_c_stops_and_verifies(bed: LabHarness, launch: Launch) -> None:

@@ -9,8 +9,8 @@ import pytest
 
 from stressor.cli.live.terminal import LEAVE_ALT_SCREEN
 from tests.lab.bed import LabHarness, wait_for
-from tests.lab.conftest import cpu_phases
-from tests.lab.tutorial import Operator, difference, exchanges
+from tests.lab.conftest import render_cpu_phases
+from tests.lab.tutorial import Operator, describe_mismatch, parse_exchanges
 from tests.live.test_verbs import STRESSOR, open_terminal
 from tests.paths import ROOT
 
@@ -20,17 +20,17 @@ pytestmark = [pytest.mark.lab, pytest.mark.evidence, pytest.mark.timeout(600)]
 def follow_runbook(bed: LabHarness, name: str, **env: str) -> None:
     path = f"{Path(sys.executable).parent}:/usr/bin:/bin"
     operator = Operator(0, ROOT, bed.make_env(PATH=path, **env))
-    steps = list(exchanges((ROOT / "docs" / "runbooks" / f"{name}.md").read_text()))
+    steps = list(parse_exchanges((ROOT / "docs" / "runbooks" / f"{name}.md").read_text()))
     assert steps
     for step in steps:
-        output = operator.type(step.command, timeout_s=300)
+        output = operator.run_command(step.command, timeout_s=300)
         print(f"$ {step.command}{output}")
-        assert difference(step.output, output) is None, step
+        assert describe_mismatch(step.output, output) is None, step
 
 
 @pytest.fixture
 def phases(tmp_path: Path) -> str:
-    (tmp_path / "cpu.yaml").write_text(cpu_phases(hold="90s", deadline="120s"))
+    (tmp_path / "cpu.yaml").write_text(render_cpu_phases(hold="90s", deadline="120s"))
     return str(tmp_path / "cpu.yaml")
 
 

@@ -16,7 +16,7 @@ from stressor.guard.script import build_kill_command
 from stressor.lifeline import get_journal_path, get_lifeline_path, get_state_dir, read_lifeline
 from stressor.remote.connect import connect
 from tests.lab.bed import LabHarness, RunProcess, wait_for
-from tests.lab.turns import SEED, await_record, targets
+from tests.lab.turns import SEED, await_record, list_kill_points
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(2400)]
 
@@ -122,11 +122,11 @@ def kill_at_record(bed: LabHarness, launch: Launch, target: str | int) -> dict[s
 def test_evidence_sigkill(bed: LabHarness, launch: Launch, record: Callable[[object], None]) -> None:
     """A gate may stop a run before it has come to its record: that one is tried once more."""
     kills = []
-    for target in targets():
+    for target in list_kill_points():
         seen = kill_at_record(bed, launch, target) or kill_at_record(bed, launch, target)
         assert seen is not None, f"two runs ended without {target}"
         kills.append(seen)
-    record({"seed": SEED, "of": len(targets()), "kills": kills})
+    record({"seed": SEED, "of": len(list_kill_points()), "kills": kills})
 
 
 def test_cleanup_during_late_scan_leaves_no_unit(bed: LabHarness) -> None:

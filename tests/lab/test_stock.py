@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from stressor.lab.places import SCRATCH, places
+from stressor.lab.places import SCRATCH_DIR, resolve_lab_paths
 from stressor.workloads import WORKLOADS
 from tests.lab.bed import LabHarness
 
@@ -27,10 +27,10 @@ LIGHT = {"workers": 1, "load": "20%", "bytes": "64MiB"}
 ON_WORKER = {"placement": {"role": "worker", "count": 1}, "hold": "4s", "deadline": "60s"}
 ON_MEMBER = {"placement": {"role": "control_plane", "count": 1}, "deadline": "150s"}
 OTHER_KINDS = {
-    "disk": {**ON_WORKER, "params": {"host_path": SCRATCH, "size": "8MiB", "rate_iops": 20}},
-    "isolation": {**ON_WORKER, "params": {"host_path": SCRATCH, "arm": "pulse"}},
+    "disk": {**ON_WORKER, "params": {"host_path": SCRATCH_DIR, "size": "8MiB", "rate_iops": 20}},
+    "isolation": {**ON_WORKER, "params": {"host_path": SCRATCH_DIR, "arm": "pulse"}},
     "soak": {**ON_WORKER, "params": LIGHT},
-    "soak_disk": {**ON_WORKER, "params": {**LIGHT, "host_path": SCRATCH}},
+    "soak_disk": {**ON_WORKER, "params": {**LIGHT, "host_path": SCRATCH_DIR}},
     "api": {**ON_MEMBER, "hold": "4s", "params": {"requests_per_s": 5}},
     "control_plane": {**ON_MEMBER, "hold": "60s"},
 }
@@ -79,10 +79,10 @@ def user(tmp_path_factory):
     subprocess.run((*up, "--flavour", "kubeadm"), check=True, timeout=1500)
     home = tmp_path_factory.mktemp("home")
     (home / ".ssh").mkdir(mode=0o700)
-    shutil.copy(places().known_hosts, home / ".ssh")
+    shutil.copy(resolve_lab_paths().known_hosts, home / ".ssh")
     user = User(home, LabHarness.from_lab())
-    login = ("--user", "oncall", "--key", str(places().client_key), "--become")
-    user.succeed("init", "--kubeconfig", str(places().kubeconfig), *login)
+    login = ("--user", "oncall", "--key", str(resolve_lab_paths().client_key), "--become")
+    user.succeed("init", "--kubeconfig", str(resolve_lab_paths().kubeconfig), *login)
     user.succeed("drill")
     user.succeed("preflight")
     return user

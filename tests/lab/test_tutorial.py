@@ -10,24 +10,24 @@ from pathlib import Path
 
 import pytest
 
-from stressor.lab.places import places
+from stressor.lab.places import resolve_lab_paths
 from tests.lab.bed import LabHarness
-from tests.lab.tutorial import Exchange, Operator, difference, exchanges
+from tests.lab.tutorial import Exchange, Operator, describe_mismatch, parse_exchanges
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(900)]
 ROOT = Path(__file__).resolve().parents[2]
 PAGE = ROOT / "docs" / "tutorial.md"
-NOBODY = 65534
+UNPRIVILEGED_UID = 65534
 
 
 def test_a_page_is_read_as_commands_and_their_output() -> None:
     page = "text\n```console\n$ a <<E\n> b\n> E\nout 1\nout 2\n$ c\n```\n```\n$ no\n```\n"
-    assert list(exchanges(page)) == [
+    assert list(parse_exchanges(page)) == [
         Exchange("a <<E\nb\nE\n", "out 1\nout 2\n"),
         Exchange("c\n", ""),
     ]
-    assert difference("one ... three\n", "one two three\n") is None
-    assert difference("one two\n", "one three\n") is not None
+    assert describe_mismatch("one ... three\n", "one two three\n") is None
+    assert describe_mismatch("one two\n", "one three\n") is not None
 
 
 @pytest.fixture
@@ -36,19 +36,19 @@ def operator(lab: LabHarness) -> Iterator[Operator]:
     with tempfile.TemporaryDirectory(dir="/var/tmp", prefix="stressor-tutorial-") as name:
         folder = Path(name)
         folder.chmod(0o755)
-        _install(folder / "venv")
+        _install_wheel(folder / "venv")
         home = folder / "home"
         home.mkdir()
-        image = _hand_over(home)
+        image = _copy_credentials(home)
         assert image == lab.inventory.load_image
         # Flush the installation's writes, which would otherwise slow the lab's etcds.
         os.sync()
         env = {"PATH": f"{folder / 'venv' / 'bin'}:/usr/bin:/bin", "HOME": str(home), "USER": "me"}
         env |= {"LC_ALL": "C.UTF-8", "COLUMNS": "80", "LOAD_IMAGE": image}
-        yield Operator(NOBODY, home, env)
+        yield Operator(UNPRIVILEGED_UID, home, env)
 
 
-def _install(venv: Path) -> None:
+def _install_wheel(venv: Path) -> None:
     """The wheel, and what it needs in the versions of requirements.lock."""
     wheels = venv.with_name("wheels")
     build = (sys.executable, "-m", "pip", "wheel", "-q", "--no-deps", "--no-build-isolation")
@@ -65,19 +65,19 @@ def _install(venv: Path) -> None:
     subprocess.run((*pip, "-c", pins, wheel), check=True, timeout=400, env=bare)
 
 
-def _hand_over(home: Path) -> str:
+def _copy_credentials(home: Path) -> str:
     """Run the tutorial's administrator commands, and return the load image."""
     (block,) = re.findall(r"(?ms)^```sh\n(.*?)^```$", PAGE.read_text())
-    env = {"PATH": os.defpath, "HOME": str(home), "LAB": str(places().state)}
+    env = {"PATH": os.defpath, "HOME": str(home), "LAB": str(resolve_lab_paths().state)}
     argv = ("sh", "-ec", f'{block}echo "$LOAD_IMAGE"')
     image = subprocess.check_output(argv, cwd=home, env=env, text=True, timeout=30)
     for path in (home, *home.rglob("*")):
-        os.chown(path, NOBODY, NOBODY)
+        os.chown(path, UNPRIVILEGED_UID, UNPRIVILEGED_UID)
     return image.strip()
 
 
 def test_the_tutorial_is_what_happens(operator: Operator) -> None:
-    for exchange in exchanges(PAGE.read_text()):
-        got = operator.type(exchange.command, timeout_s=300)
-        found = difference(exchange.output, got)
-        assert found is None, f"$ {exchange.command}\n{found}"
+    for exchange in parse_exchanges(PAGE.read_text()):
+        output = operator.run_command(exchange.command, timeout_s=300)
+        mismatch = describe_mismatch(exchange.output, output)
+        assert mismatch is None, f"$ {exchange.command}\n{mismatch}"

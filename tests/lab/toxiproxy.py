@@ -22,12 +22,12 @@ TOXICS = {
 
 
 @dataclass(frozen=True, slots=True)
-class Proxy:
+class FaultyProxy:
     control: int
     port: int
 
     @contextmanager
-    def being(self, name: str) -> Iterator[None]:
+    def with_fault(self, name: str) -> Iterator[None]:
         kind, attributes = TOXICS[name]
         _post(self.control, "/proxies/one/toxics", {"type": kind, "attributes": attributes})
         try:
@@ -37,29 +37,29 @@ class Proxy:
 
 
 @contextmanager
-def proxy(upstream: str) -> Iterator[Proxy]:
+def run_proxy(upstream: str) -> Iterator[FaultyProxy]:
     with socket.create_server(("127.0.0.1", 0)) as free:
         control = free.getsockname()[1]
     argv = (ROOT / "build" / "toxiproxy" / "server", "-host", "127.0.0.1", "-port", str(control))
     with subprocess.Popen(argv, stdout=subprocess.DEVNULL) as server:
         try:
-            wanted = {"name": "one", "listen": "127.0.0.1:0", "upstream": upstream}
-            wait_for(lambda: _listens(control), 20.0, lambda: "no toxiproxy")
-            made = _post(control, "/proxies", wanted)
-            yield Proxy(control, int(made["listen"].rpartition(":")[2]))
+            spec = {"name": "one", "listen": "127.0.0.1:0", "upstream": upstream}
+            wait_for(lambda: _is_listening(control), 20.0, lambda: "no toxiproxy")
+            created = _post(control, "/proxies", spec)
+            yield FaultyProxy(control, int(created["listen"].rpartition(":")[2]))
         finally:
             server.kill()
 
 
-def _listens(port: int) -> bool | None:
-    with socket.socket() as knock:
-        return knock.connect_ex(("127.0.0.1", port)) == 0 or None
+def _is_listening(port: int) -> bool | None:
+    with socket.socket() as probe:
+        return probe.connect_ex(("127.0.0.1", port)) == 0 or None
 
 
 def _post(port: int, path: str, body: object) -> Any:
     with closing(http.client.HTTPConnection("127.0.0.1", port, timeout=30)) as connection:
         connection.request("POST", path, json.dumps(body))
         answer = connection.getresponse()
-        said = answer.read()
-    assert answer.status < 300, said
-    return json.loads(said or b"null")
+        response_body = answer.read()
+    assert answer.status < 300, response_body
+    return json.loads(response_body or b"null")

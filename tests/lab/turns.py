@@ -7,9 +7,9 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 SEED = 20261201
-LOAD_IS_THERE = "event.LoadSeen with load"
+LOAD_SEEN = "event.LoadSeen with load"
 """The guards' first scans find no process yet."""
-TURNS = (
+RECORD_KINDS = (
     "header",
     "note.Plan",
     "effect.ArmGuards",
@@ -20,7 +20,7 @@ TURNS = (
     "effect.WatchLoad",
     "event.LoadSeen",
     "note.Fact",
-    LOAD_IS_THERE,
+    LOAD_SEEN,
     "event.LoadFinished",
     "effect.ProveClean",
     "event.HostProven",
@@ -32,39 +32,41 @@ TURNS = (
 )
 """Every record kind of a passing run, except samples and the plan's notes."""
 SEEDED = 3
-FEWEST = 900
+MIN_RECORDS = 900
 """A lower bound for such a run on the lab, which had 966 records six seconds before its end."""
-LOOK_S = 0.002
+POLL_S = 0.002
 
 
-def targets() -> tuple[str | int, ...]:
+def list_kill_points() -> tuple[str | int, ...]:
     """Return each record kind, and one seeded record number from each part of the run."""
-    seeded, part = random.Random(SEED), FEWEST // SEEDED
-    return (*TURNS, *(at + seeded.randrange(part) for at in range(0, FEWEST, part)))
+    seeded, part = random.Random(SEED), MIN_RECORDS // SEEDED
+    return (*RECORD_KINDS, *(at + seeded.randrange(part) for at in range(0, MIN_RECORDS, part)))
 
 
-def turn_of(line: bytes) -> str:
+def classify_record(line: bytes) -> str:
     record = json.loads(line)
-    there = record["kind"] == "event.LoadSeen" and record["data"]["processes"]
-    return LOAD_IS_THERE if there else str(record["kind"])
+    has_load = record["kind"] == "event.LoadSeen" and record["data"]["processes"]
+    return LOAD_SEEN if has_load else str(record["kind"])
 
 
-def await_record(journal: Path, target: str | int, lives: Callable[[], bool], limit_s: float) -> tuple[int, str] | None:
+def await_record(
+    journal: Path, target: str | int, is_running: Callable[[], bool], limit_s: float
+) -> tuple[int, str] | None:
     """Wait for the record, and return its number (header: 0) and kind. None if the run ends first."""
-    for number, line in enumerate(_growing(journal, lives, time.monotonic() + limit_s)):
-        if target in (number, turn := turn_of(line)):
-            return number, turn
+    for number, line in enumerate(_follow_journal(journal, is_running, time.monotonic() + limit_s)):
+        if target in (number, kind := classify_record(line)):
+            return number, kind
     return None
 
 
-def _growing(journal: Path, lives: Callable[[], bool], end_s: float) -> Iterator[bytes]:
-    done = 0
-    while lives():
+def _follow_journal(journal: Path, is_running: Callable[[], bool], end_s: float) -> Iterator[bytes]:
+    offset = 0
+    while is_running():
         assert time.monotonic() < end_s, f"{journal}: the run neither ends nor gets there"
         if journal.exists():
             with journal.open("rb") as file:
-                file.seek(done)
-                *whole, _ = file.read().split(b"\n")
-            done += sum(len(line) + 1 for line in whole)
-            yield from whole
-        time.sleep(LOOK_S)
+                file.seek(offset)
+                *lines, _ = file.read().split(b"\n")
+            offset += sum(len(line) + 1 for line in lines)
+            yield from lines
+        time.sleep(POLL_S)

@@ -23,7 +23,7 @@ class Exchange:
     output: str
 
 
-def exchanges(page: str) -> Iterator[Exchange]:
+def parse_exchanges(page: str) -> Iterator[Exchange]:
     """Every command of the page, in order. Lines that begin with `> ` belong to the command."""
     for block in _BLOCK.findall(page):
         for part in re.split(r"^\$ ", block, flags=re.MULTILINE)[1:]:
@@ -41,9 +41,9 @@ class Operator:
     folder: Path
     env: Mapping[str, str]
 
-    def type(self, command: str, *, timeout_s: float) -> str:
+    def run_command(self, command: str, *, timeout_s: float) -> str:
         """Run a command and return stdout and stderr, interleaved."""
-        done = subprocess.run(
+        result = subprocess.run(
             ("/bin/sh", "-c", command),
             cwd=self.folder,
             env=dict(self.env),
@@ -57,11 +57,11 @@ class Operator:
             timeout=timeout_s,
             check=False,
         )
-        return done.stdout
+        return result.stdout
 
 
-def difference(wanted: str, got: str) -> str | None:
+def describe_mismatch(expected: str, actual: str) -> str | None:
     """Return None if the output matches, and otherwise both texts."""
-    if doctest.OutputChecker().check_output(wanted, got, OPTIONS):
+    if doctest.OutputChecker().check_output(expected, actual, OPTIONS):
         return None
-    return f"--- the page\n{wanted}--- the command\n{got}"
+    return f"--- the page\n{expected}--- the command\n{actual}"

@@ -9,8 +9,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from http.server import BaseHTTPRequestHandler, HTTPServer
 
-from tests.certificates import certificate
-from tests.lab.broken import Site
+from tests.certificates import write_certificate
+from tests.lab.broken import LabSetup
 
 PATCH = [
     {"op": "remove", "path": "/spec/activeDeadlineSeconds"},
@@ -25,11 +25,11 @@ UNMARK = [
 _RESOURCES = {"jobs": ("batch", PATCH), "pods": ("", UNMARK)}
 
 
-class _Patching(BaseHTTPRequestHandler):
+class _PatchHandler(BaseHTTPRequestHandler):
     def do_POST(self) -> None:
         review = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
         _, changes = _RESOURCES[review["request"]["resource"]["resource"]]
-        patch = {"patchType": "JSONPatch", "patch": _packed(json.dumps(changes))}
+        patch = {"patchType": "JSONPatch", "patch": _encode_base64(json.dumps(changes))}
         review["response"] = {"uid": review.pop("request")["uid"], "allowed": True, **patch}
         body = json.dumps(review).encode()
         self.send_response_only(200)
@@ -39,33 +39,35 @@ class _Patching(BaseHTTPRequestHandler):
 
 
 @contextmanager
-def rewriting(site: Site, resource: str = "jobs") -> Iterator[None]:
+def serve_mutating_webhook(lab_setup: LabSetup, resource: str = "jobs") -> Iterator[None]:
     """Remove Jobs' deadline and make them restart, or remove both marks from pods."""
-    with socket.socket(type=socket.SOCK_DGRAM) as way:
-        way.connect((site.group("control_plane")["node1"]["ansible_host"], 9))
-        here = way.getsockname()[0]
-    own, tls = (
-        certificate(site.folder / "hook", "CN=hook", 900, here),
+    with socket.socket(type=socket.SOCK_DGRAM) as probe:
+        probe.connect((lab_setup.get_group("control_plane")["node1"]["ansible_host"], 9))
+        local_address = probe.getsockname()[0]
+    certificate_path, tls = (
+        write_certificate(lab_setup.folder / "hook", "CN=hook", 900, local_address),
         ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER),
     )
-    tls.load_cert_chain(own)
-    with HTTPServer((here, 0), _Patching) as server:
+    tls.load_cert_chain(certificate_path)
+    with HTTPServer((local_address, 0), _PatchHandler) as server:
         server.socket = tls.wrap_socket(server.socket, server_side=True)
         threading.Thread(target=server.serve_forever, daemon=True).start()
-        hook = _configuration(f"https://{here}:{server.server_port}", own.read_text(), resource)
-        site.kubectl("apply", "-f", "-", stdin=hook)
+        hook = _render_webhook_config(
+            f"https://{local_address}:{server.server_port}", certificate_path.read_text(), resource
+        )
+        lab_setup.kubectl("apply", "-f", "-", stdin=hook)
         try:
             yield
         finally:
-            site.kubectl("delete", "-f", "-", stdin=hook)
+            lab_setup.kubectl("delete", "-f", "-", stdin=hook)
             server.shutdown()
 
 
-def _configuration(url: str, trusted: str, resource: str) -> str:
+def _render_webhook_config(url: str, trusted: str, resource: str) -> str:
     rule = {"apiGroups": [_RESOURCES[resource][0]], "apiVersions": ["v1"], "resources": [resource]}
     hook = {
         "name": "rewriting.stressor.invalid",
-        "clientConfig": {"url": url, "caBundle": _packed(trusted)},
+        "clientConfig": {"url": url, "caBundle": _encode_base64(trusted)},
         "rules": [{**rule, "operations": ["CREATE"]}],
         "objectSelector": {"matchLabels": {"app.kubernetes.io/name": "stressor"}},
         "sideEffects": "None",
@@ -76,5 +78,5 @@ def _configuration(url: str, trusted: str, resource: str) -> str:
     return json.dumps({**head, "metadata": {"name": "rewriting"}, "webhooks": [hook]})
 
 
-def _packed(text: str) -> str:
+def _encode_base64(text: str) -> str:
     return base64.b64encode(text.encode()).decode()

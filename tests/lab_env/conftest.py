@@ -13,14 +13,14 @@ from pathlib import Path
 import pytest
 
 from stressor.lab import places as p
-from stressor.lab.ledger import Ledger, start_time
+from stressor.lab.ledger import LabState, read_start_time
 
 UP_LIMIT_S = 3600
 """A cold build takes 15 minutes on 2 cores; a warm start under 90 s."""
 
 
 @dataclass(frozen=True, slots=True)
-class Traces:
+class MachineSnapshot:
     """Resources that a lab could leave behind, by kind."""
 
     processes: frozenset[str]
@@ -31,9 +31,9 @@ class Traces:
     loops: frozenset[str]
 
 
-def _processes() -> frozenset[str]:
+def _list_lab_processes() -> frozenset[str]:
     """List processes in the lab's cgroups, its slow disk and systemd-nspawn."""
-    found = set()
+    processes = set()
     for entry in Path("/proc").iterdir():
         if entry.name.isdigit():
             try:
@@ -43,114 +43,114 @@ def _processes() -> frozenset[str]:
                 continue
             started_by_lab = command.startswith("systemd-nspawn ") or "stressor.lab." in command
             # A zombie holds no resources.
-            running = start_time(int(entry.name)) is not None
+            running = read_start_time(int(entry.name)) is not None
             if running and ("/lab-" in groups or started_by_lab):
-                found.add(f"{entry.name} {command}")
-    return frozenset(found)
+                processes.add(f"{entry.name} {command}")
+    return frozenset(processes)
 
 
-def _cgroups() -> frozenset[str]:
+def _list_lab_cgroups() -> frozenset[str]:
     return frozenset(
-        where
-        for where, _, _ in os.walk("/sys/fs/cgroup")
-        if any(part.startswith(("lab-", "stressor-lab")) for part in Path(where).parts)
+        cgroup
+        for cgroup, _, _ in os.walk("/sys/fs/cgroup")
+        if any(part.startswith(("lab-", "stressor-lab")) for part in Path(cgroup).parts)
     )
 
 
-def _mounts(grounds: tuple[str, ...]) -> frozenset[str]:
+def _list_mounts(prefixes: tuple[str, ...]) -> frozenset[str]:
     points = (line.split()[4] for line in Path("/proc/self/mountinfo").read_text().splitlines())
-    return frozenset(point for point in points if point.startswith(grounds))
+    return frozenset(point for point in points if point.startswith(prefixes))
 
 
-def _loops(grounds: tuple[str, ...]) -> frozenset[str]:
+def _list_loop_devices(prefixes: tuple[str, ...]) -> frozenset[str]:
     argv = ("losetup", "--list", "--noheadings", "--output", "BACK-FILE")
     listed = subprocess.run(argv, capture_output=True, text=True).stdout.splitlines()
-    return frozenset(line for line in listed if line.strip().startswith(grounds))
+    return frozenset(line for line in listed if line.strip().startswith(prefixes))
 
 
-def traces() -> Traces:
+def snapshot_machine() -> MachineSnapshot:
     """Snapshot the machine. Only mounts and loop devices under the lab's paths count, as other tests make their own."""
     netns = Path("/run/netns")
-    places = p.places()
-    grounds = (str(places.state), str(places.cache), "/run/netns/stressor-", "/run/systemd/nspawn")
-    return Traces(
-        processes=_processes(),
+    paths = p.resolve_lab_paths()
+    prefixes = (str(paths.state), str(paths.cache), "/run/netns/stressor-", "/run/systemd/nspawn")
+    return MachineSnapshot(
+        processes=_list_lab_processes(),
         namespaces=frozenset(os.listdir(netns)) if netns.exists() else frozenset(),
-        mounts=_mounts(grounds),
-        cgroups=_cgroups(),
+        mounts=_list_mounts(prefixes),
+        cgroups=_list_lab_cgroups(),
         interfaces=frozenset(os.listdir("/sys/class/net")),
-        loops=_loops(grounds),
+        loops=_list_loop_devices(prefixes),
     )
 
 
 @dataclass(frozen=True, slots=True)
-class Lab:
+class LabDriver:
     """Runs the lab's commands and reads its state."""
 
-    places: p.Places
+    paths: p.LabPaths
 
-    def verb(self, *words: str, check: bool = True) -> subprocess.CompletedProcess[str]:
-        argv = (sys.executable, "-m", "stressor.lab", *words)
-        done = subprocess.run(argv, capture_output=True, text=True, timeout=UP_LIMIT_S)
-        assert done.returncode == 0 or not check, done.stdout + done.stderr
-        return done
-
-    @property
-    def ledger(self) -> Ledger:
-        found = Ledger.load(self.places.ledger)
-        assert found is not None
-        return found
+    def run_command(self, *args: str, check: bool = True) -> subprocess.CompletedProcess[str]:
+        argv = (sys.executable, "-m", "stressor.lab", *args)
+        result = subprocess.run(argv, capture_output=True, text=True, timeout=UP_LIMIT_S)
+        assert result.returncode == 0 or not check, result.stdout + result.stderr
+        return result
 
     @property
-    def hosts(self) -> tuple[p.Host, ...]:
-        return self.ledger.record.hosts
+    def state(self) -> LabState:
+        state = LabState.load(self.paths.state_file)
+        assert state is not None
+        return state
 
-    def host(self, name: str) -> p.Host:
+    @property
+    def hosts(self) -> tuple[p.LabHost, ...]:
+        return self.state.record.hosts
+
+    def get_host(self, name: str) -> p.LabHost:
         return next(host for host in self.hosts if host.name == name)
 
     def is_up(self) -> bool:
-        found = Ledger.load(self.places.ledger)
-        return found is not None and found.record.phase == "up"
+        state = LabState.load(self.paths.state_file)
+        return state is not None and state.record.phase == "up"
 
-    def ssh(self, host: p.Host, command: str, limit_s: float = 10.0) -> str:
+    def ssh(self, host: p.LabHost, command: str, limit_s: float = 10.0) -> str:
         options = (
-            f"-oUserKnownHostsFile={self.places.known_hosts}",
+            f"-oUserKnownHostsFile={self.paths.known_hosts}",
             "-oStrictHostKeyChecking=yes",
             "-oBatchMode=yes",
-            f"-i{self.places.client_key}",
+            f"-i{self.paths.client_key}",
         )
         argv = ("ssh", *options, f"root@{host.address}", command)
-        done = subprocess.run(argv, capture_output=True, text=True, timeout=limit_s)
-        return done.stdout
+        result = subprocess.run(argv, capture_output=True, text=True, timeout=limit_s)
+        return result.stdout
 
-    def kubectl(self, *words: str) -> str:
-        program = self.ledger.record.facts["programs"]["kubectl"]
-        argv = (program, f"--kubeconfig={self.places.kubeconfig}", *words)
-        done = subprocess.run(argv, capture_output=True, text=True, timeout=60)
-        assert done.returncode == 0, done.stderr
-        return done.stdout
+    def kubectl(self, *args: str) -> str:
+        program = self.state.record.facts["programs"]["kubectl"]
+        argv = (program, f"--kubeconfig={self.paths.kubeconfig}", *args)
+        result = subprocess.run(argv, capture_output=True, text=True, timeout=60)
+        assert result.returncode == 0, result.stderr
+        return result.stdout
 
 
-def wait_until(true: Callable[[], bool], limit_s: float, what: str) -> None:
+def wait_until(condition: Callable[[], bool], limit_s: float, description: str) -> None:
     """Poll every 100 ms, and fail with `description` after `limit_s`."""
-    limit = time.monotonic() + limit_s
-    while not true():
-        assert time.monotonic() < limit, f"not within {limit_s:g} s: {what}"
+    deadline = time.monotonic() + limit_s
+    while not condition():
+        assert time.monotonic() < deadline, f"not within {limit_s:g} s: {description}"
         time.sleep(0.1)
 
 
 @pytest.fixture(scope="session")
-def lab_as_found() -> Iterator[Lab]:
+def lab_as_found() -> Iterator[LabDriver]:
     """The lab in whatever state it is. That state is restored at the end."""
-    lab = Lab(p.places())
+    lab = LabDriver(p.resolve_lab_paths())
     was_up = lab.is_up()
     yield lab
-    lab.verb("up" if was_up else "down")
+    lab.run_command("up" if was_up else "down")
 
 
 @pytest.fixture
-def lab(lab_as_found: Lab) -> Iterator[Lab]:
+def lab(lab_as_found: LabDriver) -> Iterator[LabDriver]:
     """The lab, healthy before the test and healed after it."""
-    lab_as_found.verb("up")
+    lab_as_found.run_command("up")
     yield lab_as_found
-    lab_as_found.verb("heal")
+    lab_as_found.run_command("heal")

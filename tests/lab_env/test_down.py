@@ -9,7 +9,7 @@ import time
 
 import pytest
 
-from tests.lab_env.conftest import Lab, traces
+from tests.lab_env.conftest import LabDriver, snapshot_machine
 
 pytestmark = [pytest.mark.lab(profile=None), pytest.mark.timeout(4000)]
 
@@ -21,37 +21,37 @@ def _kill_up_after(line: str, delay_s: float) -> None:
     argv = (sys.executable, "-m", "stressor.lab", "up")
     with subprocess.Popen(argv, stderr=subprocess.PIPE, stdout=subprocess.DEVNULL, text=True) as up:
         assert up.stderr is not None
-        for said in up.stderr:
-            if line in said:
+        for progress_line in up.stderr:
+            if line in progress_line:
                 break
         time.sleep(delay_s)
         up.send_signal(signal.SIGKILL)
 
 
-def test_down_leaves_nothing_wherever_up_was_killed(lab_as_found: Lab) -> None:
-    lab_as_found.verb("down")
-    clean = traces()
+def test_down_leaves_nothing_wherever_up_was_killed(lab_as_found: LabDriver) -> None:
+    lab_as_found.run_command("down")
+    clean = snapshot_machine()
     assert not clean.processes
     assert not clean.cgroups
     for line, delay_s in zip(STOPS, (0.2, 1.5, 3.0), strict=True):
         _kill_up_after(line, delay_s)
-        assert traces() != clean, "up was killed before it had made anything"
-        lab_as_found.verb("down")
-        assert traces() == clean, line
-    lab_as_found.verb("down")
-    assert traces() == clean
+        assert snapshot_machine() != clean, "up was killed before it had made anything"
+        lab_as_found.run_command("down")
+        assert snapshot_machine() == clean, line
+    lab_as_found.run_command("down")
+    assert snapshot_machine() == clean
 
 
-def test_down_from_a_broken_lab_that_up_cleaned_first(lab_as_found: Lab) -> None:
+def test_down_from_a_broken_lab_that_up_cleaned_first(lab_as_found: LabDriver) -> None:
     """An interrupted `up`, a full `up`, faults that suspend processes, then `down`."""
-    lab_as_found.verb("down")
-    clean = traces()
+    lab_as_found.run_command("down")
+    clean = snapshot_machine()
     _kill_up_after("hosts: usually", 1.0)
-    lab_as_found.verb("up")
-    lab_as_found.verb("break", "freeze", "node2")
-    lab_as_found.verb("break", "sshd", "node3")
-    lab_as_found.verb("break", "cut", "node3")
-    lab_as_found.verb("break", "fsfreeze", "node1", check=False)
-    lab_as_found.verb("down")
-    assert traces() == clean
-    assert not lab_as_found.places.breaks.exists()
+    lab_as_found.run_command("up")
+    lab_as_found.run_command("break", "freeze", "node2")
+    lab_as_found.run_command("break", "sshd", "node3")
+    lab_as_found.run_command("break", "cut", "node3")
+    lab_as_found.run_command("break", "fsfreeze", "node1", check=False)
+    lab_as_found.run_command("down")
+    assert snapshot_machine() == clean
+    assert not lab_as_found.paths.faults_file.exists()

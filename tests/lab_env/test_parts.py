@@ -26,11 +26,11 @@ from stressor.lab import (
     spindle,
 )
 from stressor.lab import places as p
-from stressor.lab.down import mounted_below
+from stressor.lab.down import find_mounts_below
 from stressor.lab.errors import LabError
-from stressor.lab.flavours import Flavour, layout
-from stressor.lab.ledger import Ledger, Process, Record, alive, start_time
-from stressor.lab.profiles import profile
+from stressor.lab.flavours import Flavour, get_layout
+from stressor.lab.ledger import LabProcess, LabRecord, LabState, is_alive, read_start_time
+from stressor.lab.profiles import get_profile
 from stressor.lab.spindle import DEFAULT_DELAY_MS, read_delay_ms, set_delay_ms
 from tests import etcds
 
@@ -42,10 +42,10 @@ HYBRID = """\
 """
 
 
-def test_trees_stand_below_the_own_cgroup_of_every_hierarchy() -> None:
-    found = cgroups.parse("9:name=systemd:/\n4:memory:/here\n0::/\n", HYBRID)
-    assert cgroups.legacy(found)
-    trees = {str(folder) for folder in cgroups.folders(found, "lab-node1")}
+def test_host_trees_are_below_the_current_cgroup_in_each_hierarchy() -> None:
+    mounted = cgroups.parse_hierarchies("9:name=systemd:/\n4:memory:/here\n0::/\n", HYBRID)
+    assert cgroups.is_cgroup_v1(mounted)
+    trees = {str(folder) for folder in cgroups.list_tree_paths(mounted, "lab-node1")}
     assert trees == {
         "/sys/fs/cgroup/systemd/lab-node1",
         "/sys/fs/cgroup/memory/here/lab-node1",
@@ -53,73 +53,73 @@ def test_trees_stand_below_the_own_cgroup_of_every_hierarchy() -> None:
     }
 
 
-def test_the_hosts_launcher_repeats_one_path_in_another_hierarchy() -> None:
+def test_nspawn_mirror_paths_are_listed() -> None:
     """`down` has to remove those, too."""
-    found = cgroups.parse("9:name=systemd:/\n4:memory:/here\n0::/there\n", HYBRID)
-    assert set(map(str, cgroups.copies(found, "lab-node1"))) == {
+    mounted = cgroups.parse_hierarchies("9:name=systemd:/\n4:memory:/here\n0::/there\n", HYBRID)
+    assert set(map(str, cgroups.list_mirror_paths(mounted, "lab-node1"))) == {
         "/sys/fs/cgroup/systemd/there/lab-node1",
         "/sys/fs/cgroup/unified/lab-node1",
     }
 
 
-def test_what_may_never_come_to_be_is_no_cgroup_of_a_host(tmp_path: Path) -> None:
+def test_mirror_cgroups_are_not_listed_as_host_cgroups(tmp_path: Path) -> None:
     """Commands join a host cgroup, so `up` would fail on a mirror that does not exist."""
-    ledger = Ledger(tmp_path / "lab.json", Record(boot_id="b", phase="starting", nodes=1))
-    ledger.append("cgroups", "/own/lab-node1", "/own/lab-node2")
-    ledger.append("cgroup_copies", "/other/lab-node1")
-    assert host.trees(ledger, p.hosts(1)[0]) == (Path("/own/lab-node1"),)
+    state = LabState(tmp_path / "lab.json", LabRecord(boot_id="b", phase="starting", nodes=1))
+    state.append("cgroups", "/own/lab-node1", "/own/lab-node2")
+    state.append("cgroup_copies", "/other/lab-node1")
+    assert host.list_host_cgroups(state, p.list_default_hosts(1)[0]) == (Path("/own/lab-node1"),)
 
 
 def test_version_2_alone_is_not_legacy() -> None:
-    found = cgroups.parse("0::/user.slice\n", "33 30 0:41 / /sys/fs/cgroup rw - cgroup2 cgroup2 rw\n")
-    assert not cgroups.legacy(found)
-    assert cgroups.copies(found, "lab-node1") == ()
+    mounted = cgroups.parse_hierarchies("0::/user.slice\n", "33 30 0:41 / /sys/fs/cgroup rw - cgroup2 cgroup2 rw\n")
+    assert not cgroups.is_cgroup_v1(mounted)
+    assert cgroups.list_mirror_paths(mounted, "lab-node1") == ()
 
 
-def test_the_ledger_survives_a_round_trip_and_names_other_versions(tmp_path: Path) -> None:
-    ledger = Ledger(tmp_path / "lab.json", Record(boot_id="b", phase="starting", nodes=3))
-    ledger.append("mounts", "/a", "/b")
-    ledger.append("mounts", "/a")
-    ledger.enter(Process("spindle", 1, 2))
-    again = Ledger.load(tmp_path / "lab.json")
-    assert again is not None
-    assert again.record == ledger.record
-    assert again.record.mounts == ("/a", "/b")
+def test_state_file_round_trips_and_rejects_other_versions(tmp_path: Path) -> None:
+    state = LabState(tmp_path / "lab.json", LabRecord(boot_id="b", phase="starting", nodes=3))
+    state.append("mounts", "/a", "/b")
+    state.append("mounts", "/a")
+    state.add_process(LabProcess("spindle", 1, 2))
+    reloaded = LabState.load(tmp_path / "lab.json")
+    assert reloaded is not None
+    assert reloaded.record == state.record
+    assert reloaded.record.mounts == ("/a", "/b")
     (tmp_path / "lab.json").write_text('{"schema_version": 99}')
     with pytest.raises(LabError, match="another version"):
-        Ledger.load(tmp_path / "lab.json")
+        LabState.load(tmp_path / "lab.json")
 
 
-def test_a_pid_with_another_start_time_is_a_stranger() -> None:
+def test_reused_pid_is_not_alive() -> None:
     import os
 
-    started = start_time(os.getpid())
+    started = read_start_time(os.getpid())
     assert started is not None
-    assert alive(Process("me", os.getpid(), started))
-    assert not alive(Process("before me", os.getpid(), started - 1))
+    assert is_alive(LabProcess("me", os.getpid(), started))
+    assert not is_alive(LabProcess("before me", os.getpid(), started - 1))
 
 
-def test_mounts_are_undone_innermost_first_and_strangers_stay() -> None:
+def test_mounts_are_listed_innermost_first_without_unrelated_ones() -> None:
     text = "1 0 8:1 / /s/a rw - x x rw\n2 1 8:1 / /s/a/b\\040c rw - x x rw\n3 0 8:1 / /s/ab rw - x x\n"
-    assert mounted_below(("/s/a",), text) == ("/s/a/b c", "/s/a")
+    assert find_mounts_below(("/s/a",), text) == ("/s/a/b c", "/s/a")
 
 
-def test_an_unreadable_knob_is_the_default(tmp_path: Path) -> None:
-    knob = tmp_path / "delay_ms"
-    assert read_delay_ms(knob) == DEFAULT_DELAY_MS
-    set_delay_ms(knob, 20)
-    assert read_delay_ms(knob) == 20
-    knob.write_text("-3")
-    assert read_delay_ms(knob) == DEFAULT_DELAY_MS
+def test_unreadable_delay_file_gives_the_default(tmp_path: Path) -> None:
+    delay_file = tmp_path / "delay_ms"
+    assert read_delay_ms(delay_file) == DEFAULT_DELAY_MS
+    set_delay_ms(delay_file, 20)
+    assert read_delay_ms(delay_file) == 20
+    delay_file.write_text("-3")
+    assert read_delay_ms(delay_file) == DEFAULT_DELAY_MS
     with pytest.raises(ValueError, match="-1 ms"):
-        set_delay_ms(knob, -1)
+        set_delay_ms(delay_file, -1)
 
 
-def test_every_node_knows_the_way_to_the_others_pods() -> None:
-    from stressor.lab.network import host_commands
+def test_each_node_has_routes_to_other_nodes_pods() -> None:
+    from stressor.lab.network import build_host_commands
 
-    hosts = p.hosts(3)
-    assert [line for line in host_commands(hosts[0], hosts) if "10.244" in line] == [
+    hosts = p.list_default_hosts(3)
+    assert [line for line in build_host_commands(hosts[0], hosts) if "10.244" in line] == [
         "route add 10.244.12.0/24 via 10.203.77.12",
         "route add 10.244.13.0/24 via 10.203.77.13",
     ]
@@ -127,42 +127,44 @@ def test_every_node_knows_the_way_to_the_others_pods() -> None:
 
 def test_kubelets_leave_memory_to_each_other() -> None:
     total = 24 << 30
-    whole = kubeadm.Capacity(total, 2)
-    config = kubeadm.kubelet_config(whole, 3, layout("kubeadm"), profile("plain"))
+    capacity = kubeadm.MachineCapacity(total, 2)
+    config = kubeadm.build_kubelet_config(capacity, 3, get_layout("kubeadm"), get_profile("plain"))
     reserved = int(config["systemReserved"]["memory"].removesuffix("Mi")) << 20
     assert 3 * (total - reserved) <= total - (4 << 30) + 3 * (1 << 20)
 
 
-def test_health_answers_are_read_with_suspicion() -> None:
-    well = json.dumps([{"endpoint": str(i), "health": True} for i in range(3)])
-    assert cluster.sick_members(well, 3) == ""
-    assert "2 of 3" in cluster.sick_members(json.dumps(json.loads(well)[:2]), 3)
-    assert cluster.sick_members("", 3) != ""
-    assert cluster.sick_members("no json", 3) != ""
+def test_incomplete_or_invalid_etcd_health_is_unhealthy() -> None:
+    healthy = json.dumps([{"endpoint": str(i), "health": True} for i in range(3)])
+    assert cluster.describe_unhealthy_members(healthy, 3) == ""
+    assert "2 of 3" in cluster.describe_unhealthy_members(json.dumps(json.loads(healthy)[:2]), 3)
+    assert cluster.describe_unhealthy_members("", 3) != ""
+    assert cluster.describe_unhealthy_members("no json", 3) != ""
 
 
 @pytest.mark.parametrize("flavour", Flavour)
 def test_configuration_for_kubeadm_parses(flavour: Flavour) -> None:
-    nodes, where = p.hosts(2)[:2], layout(flavour)
-    whole = kubeadm.Capacity(8 << 30, 2)
-    init = kubeadm.init_config(nodes[0], nodes, whole, where, profile("plain"))
-    documents = {one["kind"]: one for one in yaml.safe_load_all(init)}
+    nodes, flavour_layout = p.list_default_hosts(2)[:2], get_layout(flavour)
+    capacity = kubeadm.MachineCapacity(8 << 30, 2)
+    init = kubeadm.render_init_config(nodes[0], nodes, capacity, flavour_layout, get_profile("plain"))
+    documents = {document["kind"]: document for document in yaml.safe_load_all(init)}
     assert list(documents) == ["InitConfiguration", "ClusterConfiguration", "KubeletConfiguration"]
-    assert documents["KubeletConfiguration"]["staticPodPath"] == where.manifests
+    assert documents["KubeletConfiguration"]["staticPodPath"] == flavour_layout.manifests
     assert list(documents["ClusterConfiguration"]["etcd"]) == ["external" if flavour is Flavour.SYSTEMD else "local"]
-    registration = yaml.safe_load(kubeadm.join_config(nodes[1], where, profile("plain")))["nodeRegistration"]
+    registration = yaml.safe_load(kubeadm.render_join_config(nodes[1], flavour_layout, get_profile("plain")))[
+        "nodeRegistration"
+    ]
     assert registration["name"] == "node2"
-    assert registration["criSocket"] == f"unix://{where.runtime_socket}"
+    assert registration["criSocket"] == f"unix://{flavour_layout.runtime_socket}"
 
 
 def test_an_expired_certificate_differs_in_its_dates_alone(tmp_path: Path) -> None:
-    authority = etcds.authority(tmp_path)
-    good = etcds.issued(tmp_path, "server", authority)
+    authority = etcds.create_ca(tmp_path)
+    good = etcds.issue_certificate(tmp_path, "server", authority)
     now = datetime.datetime.now(tz=datetime.UTC)
     served = good.cert.read_bytes()
     old, new = map(
         x509.load_pem_x509_certificate,
-        (served, papers.expired(served, authority.key.read_bytes(), now)),
+        (served, papers.make_expired_certificate(served, authority.key.read_bytes(), now)),
     )
     assert new.not_valid_after_utc < now < old.not_valid_after_utc
     assert new.public_key() == old.public_key()
@@ -170,42 +172,42 @@ def test_an_expired_certificate_differs_in_its_dates_alone(tmp_path: Path) -> No
     new.verify_directly_issued_by(x509.load_pem_x509_certificate(authority.cert.read_bytes()))
 
 
-def test_a_pipe_that_nobody_reads_is_filled_and_one_that_is_read_is_not() -> None:
+def test_unread_pipe_fills_and_drained_pipe_raises() -> None:
     reader, writer = os.pipe()
     os.set_blocking(writer, False)
-    assert harms.fill(writer) >= 1 << 15
+    assert harms.fill_pipe(writer) >= 1 << 15
     with open("/dev/null", "wb", buffering=0) as never_full:
         seconds = itertools.count(step=0.6)
         with pytest.raises(LabError, match="still reading it"):
-            harms.fill(never_full.fileno(), lambda: next(seconds))
+            harms.fill_pipe(never_full.fileno(), lambda: next(seconds))
     os.close(reader)
     os.close(writer)
 
 
-def test_held_flushes_hang_for_one_host_and_go_on(tmp_path: Path) -> None:
+def test_held_flushes_block_one_host_until_released(tmp_path: Path) -> None:
     delay = tmp_path / "delay_ms"
     spindle.set_delay_ms(delay, 0.0)
-    spindle.hold(delay, "node1", True)
+    spindle.set_flushes_held(delay, "node1", True)
     slept: list[float] = []
 
     def sleep(seconds: float) -> None:
         slept.append(seconds)
         if len(slept) == 3:
-            spindle.hold(delay, "node1", False)
+            spindle.set_flushes_held(delay, "node1", False)
 
-    disk = spindle.Spindle(tmp_path, delay, lambda: (0, 0, 0), sleep)
+    disk = spindle.SlowDiskOperations(tmp_path, delay, lambda: (0, 0, 0), sleep)
     with (tmp_path / "wal").open("wb") as file:
         assert disk.fsync("/node2/etcd/wal", 1, file.fileno()) == 0
         assert slept == [0.0]
         assert disk.fsync("/node1/etcd/wal", 1, file.fileno()) == 0
-    assert slept[1:3] == [spindle.HELD_S] * 2
+    assert slept[1:3] == [spindle.HOLD_POLL_S] * 2
     assert len(slept) == 4
 
 
-def test_reads_past_the_page_cache_are_served(tmp_path: Path) -> None:
+def test_direct_io_is_served(tmp_path: Path) -> None:
     """The kernel opens the backing file as the reader asked; Python's buffers are not aligned."""
     (tmp_path / "data").write_bytes(b"x" * 8192)
-    disk = spindle.Spindle(tmp_path, tmp_path / "delay", lambda: (0, 0, 0))
+    disk = spindle.SlowDiskOperations(tmp_path, tmp_path / "delay", lambda: (0, 0, 0))
     handle = disk.open("/data", os.O_RDWR | os.O_DIRECT)
     assert disk.read("/data", 4096, 4096, handle) == b"x" * 4096
     assert disk.write("/data", b"y" * 100, 0, handle) == 100
@@ -216,7 +218,7 @@ def test_images_are_the_same_bytes_every_time(tmp_path: Path) -> None:
     program = tmp_path / "pause"
     program.write_bytes(b"x")
     for name in ("one.tar", "two.tar"):
-        images.write(images.pause_image(program), tmp_path / name)
+        images.write_image(images.define_pause_image(program), tmp_path / name)
     assert (tmp_path / "one.tar").read_bytes() == (tmp_path / "two.tar").read_bytes()
 
 
@@ -226,25 +228,25 @@ def test_links_in_a_root_are_followed_within_it(tmp_path: Path) -> None:
     (tmp_path / "usr/lib/real.so.1").symlink_to("real.so.1.2")
     (tmp_path / "lib").symlink_to("usr/lib")
     (tmp_path / "usr/lib/absolute").symlink_to("/lib/real.so.1")
-    found = images.inside(tmp_path, "/lib/absolute")
-    assert found == tmp_path / "usr/lib/real.so.1.2"
+    resolved = images.resolve_rootfs_file(tmp_path, "/lib/absolute")
+    assert resolved == tmp_path / "usr/lib/real.so.1.2"
     with pytest.raises(LabError, match="missing"):
-        images.inside(tmp_path, "/lib/nothing")
+        images.resolve_rootfs_file(tmp_path, "/lib/nothing")
 
 
 def test_missing_programs_are_named_with_their_package() -> None:
-    lacking = requirements.lacking_programs(lambda name: None if name == "gcc" else name)
-    assert lacking == ["program gcc is missing: apt-get install gcc"]
+    problems = requirements.check_programs(lambda name: None if name == "gcc" else name)
+    assert problems == ["program gcc is missing: apt-get install gcc"]
 
 
-def test_the_toolchain_is_as_new_as_the_pins_ask() -> None:
-    assert golang.wanted_go() >= (1, 24)
+def test_minimum_go_version_comes_from_the_pins() -> None:
+    assert golang.read_min_go_version() >= (1, 24)
 
 
 def test_hosts_have_no_name_server_and_one_key_each() -> None:
-    hosts = p.hosts(3)
-    identity = hostfiles.Identity("PRIVATE", "ssh-ed25519 AAAA")
-    written = hostfiles.host_files(hosts[0], hosts, identity, layout("rke2"), profile("plain"))
+    hosts = p.list_default_hosts(3)
+    identity = hostfiles.SshIdentity("PRIVATE", "ssh-ed25519 AAAA")
+    written = hostfiles.list_host_files(hosts[0], hosts, identity, get_layout("rke2"), get_profile("plain"))
     files = {f.path: f for f in written}
     assert files["etc/resolv.conf"].text == ""
     assert files["etc/ssh/ssh_host_ed25519_key"].mode == 0o600
@@ -252,9 +254,9 @@ def test_hosts_have_no_name_server_and_one_key_each() -> None:
     assert "KillMode=process" in files["etc/systemd/system/rke2-server.service"].text
 
 
-def test_places_follow_the_environment() -> None:
-    places = p.places({"HOME": "/h"})
-    assert str(places.cache) == "/h/.cache/stressor"
-    assert str(places.state) == "/h/.local/state/stressor/lab"
-    chosen = p.places({"STRESSOR_CACHE": "/c", "STRESSOR_STATE": "/s"})
-    assert (str(chosen.cache), str(chosen.state), chosen.cache_chosen) == ("/c", "/s/lab", True)
+def test_lab_paths_follow_the_environment() -> None:
+    paths = p.resolve_lab_paths({"HOME": "/h"})
+    assert str(paths.cache) == "/h/.cache/stressor"
+    assert str(paths.state) == "/h/.local/state/stressor/lab"
+    chosen = p.resolve_lab_paths({"STRESSOR_CACHE": "/c", "STRESSOR_STATE": "/s"})
+    assert (str(chosen.cache), str(chosen.state), chosen.is_cache_explicit) == ("/c", "/s/lab", True)

@@ -3,11 +3,11 @@
 import yaml
 
 from stressor.lab import rke2
-from stressor.lab.flavours import layout
+from stressor.lab.flavours import get_layout
 from stressor.probes.etcd_flags import parse_etcd_config
 from stressor.probes.identity import find_gateway
 
-LAYOUT = layout("rke2")
+LAYOUT = get_layout("rke2")
 
 
 def build_manifest(*command, **fields):
@@ -32,7 +32,7 @@ def test_etcd_is_started_from_a_config_file_with_its_gateway_on_2382():
     assert flags.get("initial-cluster") == "node1=https://10.203.77.11:2380"
     for name in ("cert-file", "key-file", "trusted-ca-file"):
         for prefix in ("", "peer-"):
-            assert flags.get(prefix + name).rpartition("/")[2] in LAYOUT.paper_names
+            assert flags.get(prefix + name).rpartition("/")[2] in LAYOUT.certificate_aliases
 
 
 def test_the_api_server_rejects_anonymous_requests_and_its_probes_log_in():

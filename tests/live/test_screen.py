@@ -14,17 +14,17 @@ from stressor.model import HostProof, HostState, StopReason
 from stressor.report.fold import build_report
 from stressor.report.screen.board import DashboardState
 from stressor.report.screen.frame import LineStyle, ScreenLine, Viewport, render_frame, render_progress_line
-from stressor.testing.incident import incident
-from stressor.testing.recorded import records
+from stressor.testing.incident import create_incident
+from stressor.testing.recorded import to_journal_records
 from tests.paths import ROOT
 from tests.report import journals as j
 
 
 @cache
 def load_incident_records() -> tuple[JournalRecord, ...]:
-    sim = incident("r1")
+    sim = create_incident("r1")
     assert sim.run() == 99
-    return tuple(records(sim))
+    return tuple(to_journal_records(sim))
 
 
 def build_state_at(now_s: float) -> DashboardState:

@@ -25,7 +25,7 @@ from stressor.cli.live.serving import LivePage, serve_page
 from stressor.cli.live.terminal import ENTER_ALT_SCREEN, LEAVE_ALT_SCREEN
 from stressor.cli.run import run as run_verb
 from stressor.main import stressor
-from tests.cli.child import run
+from tests.cli.child import run_isolated
 from tests.report import journals as j
 
 pytestmark = pytest.mark.slow
@@ -119,14 +119,14 @@ def test_dumb_terminal_and_ci_get_plain_lines(tmp_path: Path, env: dict[str, str
 @pytest.mark.ci
 def test_i5_dead_run_exits_with_98(tmp_path: Path) -> None:
     path = write_journal(tmp_path, j.build_loading_run(), 100.0)
-    done = run(*STRESSOR, "watch", str(path), "--exit-code", "-o", "jsonl", state=tmp_path)
+    done = run_isolated(*STRESSOR, "watch", str(path), "--exit-code", "-o", "jsonl", state=tmp_path)
     records = [json.loads(line) for line in done.stdout.splitlines()]
     assert (done.returncode, records[-1]["exit_code"]) == (98, 98)
 
 
 def test_once_on_a_finished_run_points_to_the_report(tmp_path: Path) -> None:
     path = write_journal(tmp_path, j.build_passed_run(), 100.0)
-    done = run(*STRESSOR, "watch", str(path), "--once", state=tmp_path)
+    done = run_isolated(*STRESSOR, "watch", str(path), "--once", state=tmp_path)
     assert "NEXT      stressor report" in done.stdout
 
 
@@ -211,14 +211,14 @@ def test_detached_run_receives_all_arguments() -> None:
 
 
 def test_refused_detached_run_prints_the_error(tmp_path: Path) -> None:
-    done = run(*STRESSOR, "run", "-d", __file__, "--accept", "nothing", state=tmp_path)
+    done = run_isolated(*STRESSOR, "run", "-d", __file__, "--accept", "nothing", state=tmp_path)
     assert (done.returncode, done.stdout) == (2, "")
     assert "--accept" in done.stderr
 
 
 def test_simulated_demo_is_not_listed_as_a_real_run(tmp_path: Path) -> None:
-    done = run(*STRESSOR, "demo", "--simulated", state=tmp_path)
+    done = run_isolated(*STRESSOR, "demo", "--simulated", state=tmp_path)
     assert done.returncode == 0, done.stderr
     assert "ABORT etcd_wal_fsync_slow_count at mgmt-1" in done.stdout
     assert "SIMULATED" in next(tmp_path.rglob("report.html")).read_text()
-    assert "no run in" in run(*STRESSOR, "report", state=tmp_path).stderr
+    assert "no run in" in run_isolated(*STRESSOR, "report", state=tmp_path).stderr

@@ -14,7 +14,7 @@ import structlog
 from stressor import log
 from stressor.errors import ConfigError
 from stressor.log import LogLevel, NullLogger
-from tests.cli.child import run
+from tests.cli.child import run_isolated
 
 STAMP = re.compile(r"timestamp=\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{6}Z ")
 
@@ -176,7 +176,7 @@ print(json.dumps(sorted(sys.modules)))
 
 
 def test_i6_emergency_command_imports_no_log_and_no_settings(tmp_path: Path) -> None:
-    result = run(sys.executable, "-c", HELP, state=tmp_path)
+    result = run_isolated(sys.executable, "-c", HELP, state=tmp_path)
     assert result.returncode == 0, result.stderr
     loaded = set(re.findall(r'"([^"]+)"', result.stdout.splitlines()[-1]))
     assert "stressor.cli.abort" in loaded
@@ -187,4 +187,4 @@ def test_i6_emergency_command_imports_no_log_and_no_settings(tmp_path: Path) -> 
 def test_importing_the_log_module_does_not_import_structlog(tmp_path: Path) -> None:
     """The settings import the log levels, which must not import structlog."""
     code = "import sys, stressor.log; print('structlog' in sys.modules)"
-    assert run(sys.executable, "-c", code, state=tmp_path).stdout == "False\n"
+    assert run_isolated(sys.executable, "-c", code, state=tmp_path).stdout == "False\n"

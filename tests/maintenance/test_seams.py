@@ -25,7 +25,7 @@ from stressor.journal import JournalWriter, read_journal
 from stressor.kube.kubectl import Kubectl
 from stressor.model import StopReason
 from stressor.probes import boot
-from tests.prometheuses import Played, clock, playing
+from tests.prometheuses import FakePrometheus, build_time_response, serve_prometheus
 from tests.report.journals import HEADER
 
 LOCAL_BOOT_ID = Path("/proc/sys/kernel/random/boot_id").read_text().strip()
@@ -128,16 +128,16 @@ def test_i5_exit_code_is_never_better_than_the_runs() -> None:
     assert [map_run_exit_code(ChildRunResult(code, "", 0.0)) for code in (3, 98, 99, 137)] == [7, 98, 99, 98]
 
 
-class EmptyPrometheus(Played):
+class EmptyPrometheus(FakePrometheus):
     """A Prometheus without any series."""
 
-    def answer(self, query: str) -> tuple[int, bytes]:
-        return super().answer(query) if query == "time()" else EMPTY_RESULT
+    def respond(self, query: str) -> tuple[int, bytes]:
+        return super().respond(query) if query == "time()" else EMPTY_RESULT
 
 
 @pytest.mark.slow
 def test_missing_baseline_data_halts_before_any_reboot() -> None:
-    with playing(EmptyPrometheus()) as prometheus:
+    with serve_prometheus(EmptyPrometheus()) as prometheus:
         monitor = ExperimentMonitor.from_options(MetricsSourceOptions(prometheus.url, None, None, None, (), None))
         assert "no series" in monitor.find_current_gaps()["prometheus_rss_bytes"]
         with pytest.raises(MaintenanceHalted, match="prometheus_rss_bytes: before: no series"):
@@ -145,8 +145,11 @@ def test_missing_baseline_data_halts_before_any_reboot() -> None:
 
 
 def test_estimate_uses_counts_from_prometheus() -> None:
-    counts = {psi_stored.CGROUP_COUNT_QUERY: (200, clock(1500)), psi_stored.HEAD_SERIES_QUERY: (200, clock(2e5))}
-    with playing(Played(counts)) as prometheus, playing(EmptyPrometheus()) as empty:
+    counts = {
+        psi_stored.CGROUP_COUNT_QUERY: (200, build_time_response(1500)),
+        psi_stored.HEAD_SERIES_QUERY: (200, build_time_response(2e5)),
+    }
+    with serve_prometheus(FakePrometheus(counts)) as prometheus, serve_prometheus(EmptyPrometheus()) as empty:
         good, bad = (
             CliRunner().invoke(psi, ["estimate", "--prometheus", server.url]) for server in (prometheus, empty)
         )

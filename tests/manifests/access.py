@@ -55,7 +55,7 @@ class RbacApi(MemoryApi):
         super().__init__()
         self.manifests, self.account = manifests, account
 
-    def _may(self, question: AccessQuery) -> bool | None:
+    def _is_allowed(self, question: AccessQuery) -> bool | None:
         return any(_is_allowed(rule, question) for rule in self._list_rules(question.namespace))
 
     def _list_rules(self, namespace: str) -> Iterator[Mapping[str, Any]]:

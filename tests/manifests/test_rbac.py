@@ -15,12 +15,12 @@ from stressor.kube.base import AccessQuery
 from stressor.kube.transport import KubeRequest
 from stressor.manifests.rbac import ExtraPermissions, RbacProfile
 from stressor.model import Host, Inventory, Phase, Role, Route, Suite
-from stressor.testing.access import question_of
+from stressor.testing.access import derive_access_attributes
 from stressor.testing.kube import FakeKube, MemoryApi
 from tests.checks.test_rbac import collect_all_requests
 from tests.checks.test_rbac import make_namespace as namespace
 from tests.manifests.access import ALL_EXTRAS, RbacApi, build_expected_access, find_access_mismatches
-from tests.manifests.schema import understood
+from tests.manifests.schema import keep_known_fields
 
 OPTIONS = {
     ALL_EXTRAS: ("--api-load", "--ceph", "--openshift"),
@@ -50,7 +50,7 @@ def test_profile_grants_what_it_needs_and_nothing_else(profile: RbacProfile, ext
 def list_access_reviews(requests: list[KubeRequest]) -> Iterator[AccessQuery]:
     """Yield the access reviews for `requests`, except dry runs, which need a run's permissions."""
     for request in requests:
-        question = question_of(request)
+        question = derive_access_attributes(request)
         if question is not None and "dryRun" not in request.query:
             yield question
 
@@ -58,7 +58,7 @@ def list_access_reviews(requests: list[KubeRequest]) -> Iterator[AccessQuery]:
 def test_every_request_of_a_run_is_granted() -> None:
     api = RbacApi(generate_rbac(RbacProfile.RUN), "stressor-run")
     for question in list_access_reviews(collect_all_requests()):
-        assert api._may(question), question
+        assert api._is_allowed(question), question
 
 
 def record_preflight_requests() -> list[KubeRequest]:
@@ -79,7 +79,7 @@ def test_readonly_profile_matches_preflight_requests_exactly() -> None:
     requested = set(list_access_reviews(record_preflight_requests()))
     roles = generate_rbac(RbacProfile.READONLY)
     api = RbacApi(roles, "stressor-readonly")
-    assert [question for question in requested if not api._may(question)] == []
+    assert [question for question in requested if not api._is_allowed(question)] == []
     granted = {
         (verb, resource)
         for role in roles
@@ -94,7 +94,7 @@ def test_readonly_profile_matches_preflight_requests_exactly() -> None:
 @pytest.mark.parametrize("profile", RbacProfile)
 def test_an_api_server_knows_every_field(profile: RbacProfile) -> None:
     for manifest in generate_rbac(profile):
-        assert understood(manifest) == manifest
+        assert keep_known_fields(manifest) == manifest
 
 
 def test_invalid_namespace_is_refused() -> None:

@@ -15,9 +15,9 @@ from stressor.cli.inspection import parse_accept_options
 from stressor.cli.manifests import manifests
 from stressor.cli.nightly import nightly_command
 from stressor.cli.run import run
-from stressor.config.recover_rules import MOST_S
+from stressor.config.recover_rules import RECOVER_MAX_S
 from stressor.core.stopping import ABORT_BUDGET_S, CLEANING_LIMIT_S, START_BY_S
-from tests.manifests.schema import understood
+from tests.manifests.schema import keep_known_fields
 
 CRONJOB = {
     "--image": "registry.example/stressor:1",
@@ -27,7 +27,7 @@ CRONJOB = {
 }
 SERVICE = {"--inventory": "site.yaml", "--max-duration": "2h"}
 STOPPING_S = START_BY_S + ABORT_BUDGET_S + CLEANING_LIMIT_S
-LONGEST_S = 7200 + STOPPING_S + MOST_S + RECOVERY_OVERRUN_S
+LONGEST_S = 7200 + STOPPING_S + RECOVER_MAX_S + RECOVERY_OVERRUN_S
 """Two hours of load, a breach at their end, and the longest recovery that a phase file allows."""
 
 
@@ -56,7 +56,7 @@ def cronjob() -> dict[str, Any]:
 def test_cronjob_has_only_fields_that_the_api_knows() -> None:
     """The client takes seconds to build its model of a pod."""
     for manifest in yaml.safe_load_all(render_manifest("cronjob", *flatten_options(CRONJOB))):
-        assert understood(manifest) == manifest
+        assert keep_known_fields(manifest) == manifest
 
 
 def parse_run_options(args: list[str], folder: Path) -> dict[str, Any]:

@@ -12,9 +12,9 @@ import pytest
 
 from stressor.cli.live.serving import LivePage, serve_page
 from stressor.journal import Journal
-from stressor.lab.simulated import header
+from stressor.lab.simulated import build_simulated_header
 from stressor.report.page.render import render_html_report
-from stressor.testing.incident import incident
+from stressor.testing.incident import create_incident
 from tests.live.test_screen import load_incident_records
 from tests.live.test_verbs import append_records, write_journal
 from tests.page.soak import build_soak_journal
@@ -37,7 +37,11 @@ def inspect_page(journal: Journal, folder: Path, *pictures: Path) -> dict[str, A
 
 
 def test_incident_page_supports_hover_zoom_and_save(tmp_path: Path) -> None:
-    journal = Journal(header(incident("r1").plan, 1_790_000_000.0, 0.0), load_incident_records(), is_truncated=False)
+    journal = Journal(
+        build_simulated_header(create_incident("r1").plan, 1_790_000_000.0, 0.0),
+        load_incident_records(),
+        is_truncated=False,
+    )
     observed = inspect_page(journal, tmp_path, tmp_path / "report")
     assert (observed["without_script"], observed["saved"]) == ("FAIL exit code 99", "fail")
     assert observed["tip"] == "0:08  14:13:27Z\ncp-1: about 0\nmgmt-1: about 0"

@@ -21,7 +21,7 @@ from stressor.engine.recover_crew import SshStepRunner
 from stressor.model import Host, Route
 from stressor.probes.played import PlaybookQuery, build_query_command
 from stressor.remote.base import CommandOutcome, Completed
-from stressor.testing.remote import Command, FakeHost, FakeRemote
+from stressor.testing.remote import CommandHandler, FakeHost, FakeRemote
 from tests.engine.test_diagnose import FRAMES, make_host
 from tests.playbooks.hosts import ROOT
 from tests.recovery import clusters as c
@@ -49,7 +49,7 @@ def record_ssh_commands(plan: RecoveryPlan) -> dict[str, list[list[str]]]:
         del argv
         return Completed(0, b"", b"", 0.0)
 
-    commands: Mapping[tuple[str, ...], CommandOutcome | Command] = {
+    commands: Mapping[tuple[str, ...], CommandOutcome | CommandHandler] = {
         ("mkdir",): Completed(0, b"", b"", 0.0),
         ("sh", SCRIPT_PATH): succeed,
     }

@@ -7,23 +7,29 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from stressor.probes.cadvisor import CadvisorCounts, parse_cadvisor_metrics
-from tests.cadvisors import cgroups, page
+from tests.cadvisors import list_cgroup_labels, render_cadvisor_metrics
 
 
 def test_pod_level_cgroups_are_counted_for_both_runtimes() -> None:
     """containerd's sandbox has no container name; CRI-O's is named POD."""
-    assert parse_cadvisor_metrics(page("containerd")) == CadvisorCounts(9, pod_level=3, pressure=54, nonzero=54)
-    assert parse_cadvisor_metrics(page("crio")) == CadvisorCounts(5, pod_level=2, pressure=30, nonzero=30)
+    assert parse_cadvisor_metrics(render_cadvisor_metrics("containerd")) == CadvisorCounts(
+        9, pod_level=3, pressure=54, nonzero=54
+    )
+    assert parse_cadvisor_metrics(render_cadvisor_metrics("crio")) == CadvisorCounts(
+        5, pod_level=2, pressure=30, nonzero=30
+    )
 
 
 def test_cgroups_are_counted_without_pressure_series() -> None:
-    assert parse_cadvisor_metrics(page("crio", pressure=None)) == CadvisorCounts(5, 2, pressure=0, nonzero=0)
+    assert parse_cadvisor_metrics(render_cadvisor_metrics("crio", pressure=None)) == CadvisorCounts(
+        5, 2, pressure=0, nonzero=0
+    )
 
 
 def test_zero_series_are_counted_separately() -> None:
-    result = parse_cadvisor_metrics(page("crio", pressure=0.0))
+    result = parse_cadvisor_metrics(render_cadvisor_metrics("crio", pressure=0.0))
     assert isinstance(result, CadvisorCounts)
-    assert (result.pressure, result.nonzero) == (6 * len(cgroups("crio")), 0)
+    assert (result.pressure, result.nonzero) == (6 * len(list_cgroup_labels("crio")), 0)
 
 
 @pytest.mark.parametrize(
@@ -43,7 +49,7 @@ def test_i4_invalid_page_returns_a_reason(text: bytes, reason: str) -> None:
 
 def test_a_page_is_not_copied() -> None:
     """A page may be 100 MB, and four are read at once."""
-    text = page("crio") * 60
+    text = render_cadvisor_metrics("crio") * 60
     tracemalloc.start()
     try:
         parse_cadvisor_metrics(text)
@@ -53,6 +59,6 @@ def test_a_page_is_not_copied() -> None:
     assert peak_bytes < len(text) / 4
 
 
-@given(st.lists(st.sampled_from((*page("crio").split(b" ")[:40], b"\n", b"} ", b"{", b"\xff"))))
+@given(st.lists(st.sampled_from((*render_cadvisor_metrics("crio").split(b" ")[:40], b"\n", b"} ", b"{", b"\xff"))))
 def test_arbitrary_input_raises_nothing(pieces: list[bytes]) -> None:
     assert isinstance(parse_cadvisor_metrics(b" ".join(pieces)), CadvisorCounts | str)

@@ -8,39 +8,40 @@ from hypothesis import strategies as st
 
 from stressor.core.over_time import summarize_response
 from stressor.probes.prometheus_api import parse_query_response
-from tests.prometheuses import recorded
+from tests.prometheuses import load_recorded_response
 
 
 def test_failed_scrapes_leave_a_gap() -> None:
-    parsed = summarize_response("db", "", "", parse_query_response(200, recorded("gap")), 13)
+    parsed = summarize_response("db", "", "", parse_query_response(200, load_recorded_response("gap")), 13)
     assert (parsed.n, parsed.expected, parsed.problems) == (9, 13, ())
     assert parsed.stats[0].max == 53248.0
 
 
 @pytest.mark.parametrize("name", ["nan", "inf"])
 def test_i4_nan_and_infinity_are_unknown(name: str) -> None:
-    response = parse_query_response(200, recorded(name))
+    response = parse_query_response(200, load_recorded_response(name))
     assert {value for series in response.series for _, value in series.values} == {None}
 
 
 def test_vector_has_labels_and_values() -> None:
     parsed = {
-        series.labels["node"]: series.values[0][1] for series in parse_query_response(200, recorded("vector")).series
+        series.labels["node"]: series.values[0][1]
+        for series in parse_query_response(200, load_recorded_response("vector")).series
     }
     assert parsed == {"w-1": 1.0, "w-2": 0.0, "cp-1": 1.0}
 
 
 def test_a_scalar_is_a_series_without_labels() -> None:
-    (series,) = parse_query_response(200, recorded("scalar")).series
+    (series,) = parse_query_response(200, load_recorded_response("scalar")).series
     assert (series.labels, series.values[0][1]) == ({}, 7.0)
 
 
 def test_empty_result_is_not_a_parse_error() -> None:
-    assert parse_query_response(200, recorded("empty")).series == ()
+    assert parse_query_response(200, load_recorded_response("empty")).series == ()
 
 
 def test_partial_response_has_a_warning() -> None:
-    (warning,) = parse_query_response(200, recorded("warnings")).warnings
+    (warning,) = parse_query_response(200, load_recorded_response("warnings")).warnings
     assert warning.startswith("remote_read: error sending request")
 
 
@@ -54,7 +55,7 @@ def test_promql_info_is_not_a_warning() -> None:
 
 
 def test_invalid_value_is_not_quoted_in_the_error() -> None:
-    body = recorded("scalar").replace(b'"7"', b'"' + b"x" * 10_000 + b'"')
+    body = load_recorded_response("scalar").replace(b'"7"', b'"' + b"x" * 10_000 + b'"')
     with pytest.raises(ValueError, match=r"^incomplete Prometheus response$"):
         parse_query_response(200, body)
 
@@ -62,13 +63,13 @@ def test_invalid_value_is_not_quoted_in_the_error() -> None:
 @pytest.mark.parametrize(
     ("status", "body", "message"),
     [
-        (400, recorded("syntax"), "unclosed left parenthesis"),
-        (400, recorded("points"), "11,000 points"),
-        (200, recorded("string"), "yields a string"),
+        (400, load_recorded_response("syntax"), "unclosed left parenthesis"),
+        (400, load_recorded_response("points"), "11,000 points"),
+        (200, load_recorded_response("string"), "yields a string"),
         (401, b"", "token that may run queries"),
         (302, b"<a>", "redirects are not followed"),
         (200, b"<html>", "not a Prometheus API response"),
-        (502, recorded("scalar"), "HTTP 502: .* a gateway cannot reach it"),
+        (502, load_recorded_response("scalar"), "HTTP 502: .* a gateway cannot reach it"),
         (503, b"Service Unavailable", "HTTP 503: Prometheus is not ready"),
         (504, b"<html>", "HTTP 504: a gateway timed out"),
         (429, b"", "HTTP 429: a gateway limits the request rate"),

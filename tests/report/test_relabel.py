@@ -10,7 +10,7 @@ import yaml
 from stressor.probes.cadvisor import CadvisorCounts, parse_cadvisor_metrics
 from stressor.report.lines import WIDTH
 from stressor.report.relabel import ScrapeSetup, render_relabel_snippet
-from tests.cadvisors import PRESSURE, RUNTIMES, cgroups, page
+from tests.cadvisors import PRESSURE, RUNTIMES, list_cgroup_labels, render_cadvisor_metrics
 
 CONTAINER_ONLY_RULE = {
     "sourceLabels": ["__name__", "container"],
@@ -38,7 +38,7 @@ def is_kept(rules: Sequence[Mapping[str, Any]], series: Mapping[str, str]) -> bo
 
 
 def list_kept_series(rules: Sequence[Mapping[str, Any]], runtime: str, name: str) -> list[dict[str, str]]:
-    return [labels for labels in cgroups(runtime) if is_kept(rules, {**labels, "__name__": name})]
+    return [labels for labels in list_cgroup_labels(runtime) if is_kept(rules, {**labels, "__name__": name})]
 
 
 def load_rules(setup: ScrapeSetup) -> list[dict[str, Any]]:
@@ -55,7 +55,7 @@ def load_rules(setup: ScrapeSetup) -> list[dict[str, Any]]:
 @pytest.mark.parametrize("runtime", RUNTIMES)
 @pytest.mark.parametrize("setup", ScrapeSetup)
 def test_rule_keeps_containers_and_node_and_drops_pod_level_series(setup: ScrapeSetup, runtime: str) -> None:
-    counted = parse_cadvisor_metrics(page(runtime))
+    counted = parse_cadvisor_metrics(render_cadvisor_metrics(runtime))
     assert isinstance(counted, CadvisorCounts)
     for name in PRESSURE:
         remaining = list_kept_series(load_rules(setup), runtime, name)
@@ -70,7 +70,7 @@ def test_rule_keeps_containers_and_node_and_drops_pod_level_series(setup: Scrape
 def test_container_only_rule_loses_the_node_and_its_slices(runtime: str) -> None:
     remaining = list_kept_series([CONTAINER_ONLY_RULE], runtime, PRESSURE[0])
     assert len(remaining) == CONTAINERS[runtime]
-    lost = [labels["id"] for labels in cgroups(runtime) if labels not in remaining and not labels["pod"]]
+    lost = [labels["id"] for labels in list_cgroup_labels(runtime) if labels not in remaining and not labels["pod"]]
     assert len(lost) == NODE[runtime]
     assert "/" in lost
 
@@ -78,7 +78,7 @@ def test_container_only_rule_loses_the_node_and_its_slices(runtime: str) -> None
 @pytest.mark.parametrize("setup", ScrapeSetup)
 def test_other_metrics_are_left_alone(setup: ScrapeSetup) -> None:
     for name in ("container_memory_working_set_bytes", "container_cpu_usage_seconds_total"):
-        assert list_kept_series(load_rules(setup), "crio", name) == cgroups("crio")
+        assert list_kept_series(load_rules(setup), "crio", name) == list_cgroup_labels("crio")
 
 
 def test_openshift_snippet_explains_that_the_rule_is_rejected() -> None:

@@ -9,22 +9,22 @@ from pathlib import Path
 
 import pytest
 
-from tests.scale.fleet import cost
+from tests.scale.fleet import measure_cost
 
 
 @pytest.mark.evidence
 @pytest.mark.timeout(3000)
 def test_evidence_scale(record: Callable[[object], None], tmp_path: Path) -> None:
-    costs = [cost(10, 3600, tmp_path / "hour")]
-    costs += [cost(count, 20, tmp_path / str(count)) for count in (50, 200, 500, 1000)]
-    hour, day = cost(3, 3600, tmp_path / "short"), cost(3, 24 * 3600, tmp_path / "day")
-    report = {name: _reported(tmp_path / name) for name in ("hour", "day")}
+    costs = [measure_cost(10, 3600, tmp_path / "hour")]
+    costs += [measure_cost(count, 20, tmp_path / str(count)) for count in (50, 200, 500, 1000)]
+    hour, day = measure_cost(3, 3600, tmp_path / "short"), measure_cost(3, 24 * 3600, tmp_path / "day")
+    report = {name: _measure_report(tmp_path / name) for name in ("hour", "day")}
     (tmp_path / "day").unlink()
     assert day.state_bytes < 1.5 * hour.state_bytes
-    record({"costs": [asdict(one) for one in (hour, day, *costs)], "report": report})
+    record({"costs": [asdict(item) for item in (hour, day, *costs)], "report": report})
 
 
-def _reported(journal: Path) -> dict[str, float]:
+def _measure_report(journal: Path) -> dict[str, float]:
     argv = (sys.executable, "-m", "stressor", "report", str(journal))
     with subprocess.Popen(argv, stdout=subprocess.DEVNULL) as child:
         _, status, used = os.wait4(child.pid, 0)

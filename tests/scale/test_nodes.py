@@ -30,7 +30,7 @@ from stressor.model import Plan
 from tests.engine.test_start import LauncherHarness
 from tests.lab.bed import wait_for
 from tests.paths import ROOT
-from tests.scale.plane import Plane, plane
+from tests.scale.plane import LocalControlPlane, run_control_plane
 
 LOADED = 100
 STAGES = ("node/fast/node-initialize", "pod/fast/pod-ready")
@@ -39,57 +39,57 @@ STAGES = ("node/fast/node-initialize", "pod/fast/pod-ready")
 @pytest.mark.evidence
 @pytest.mark.timeout(1500)
 def test_evidence_nodes(record: Callable[[object], None], tmp_path: Path) -> None:
-    record([trial(tmp_path / str(count), count) for count in (500, 2000)])
+    record([run_trial(tmp_path / str(count), count) for count in (500, 2000)])
 
 
-def trial(folder: Path, count: int) -> dict[str, float]:
+def run_trial(folder: Path, count: int) -> dict[str, float]:
     names = [f"n{number}" for number in range(count)]
-    with plane(folder) as api:
-        inventory, phases = _files(api, names)
-        site = load_inventory(inventory)
-        _join(api, kube := open_cluster(site), names)
+    with run_control_plane(folder) as api:
+        inventory, phases = _write_inputs(api, names)
+        inventory_data = load_inventory(inventory)
+        _create_nodes(api, kube := open_cluster(inventory_data), names)
         argv = (sys.executable, "-m", "stressor", "plan", phases, "--inventory", inventory)
         env = {**os.environ, "STRESSOR_STATE": str(folder)}
-        plan_s = _took_s(lambda: subprocess.check_output((*argv, "--dry-run=server"), env=env, timeout=300))
-        suite = load_suite(phases, inventory=site)
-        plan = make_plan(suite, site, run="r1", image=None, election_timeout_s=1.0)
-        seen = {"nodes": count, "plan_s": plan_s, **_burst(api, kube, plan, count)}
-    print(seen)
-    return seen
+        plan_s = _time_call(lambda: subprocess.check_output((*argv, "--dry-run=server"), env=env, timeout=300))
+        suite = load_suite(phases, inventory=inventory_data)
+        plan = make_plan(suite, inventory_data, run="r1", image=None, election_timeout_s=1.0)
+        result = {"nodes": count, "plan_s": plan_s, **_measure_burst(api, kube, plan, count)}
+    print(result)
+    return result
 
 
-def _burst(api: Plane, kube: Kube, plan: Plan, count: int) -> dict[str, float]:
+def _measure_burst(api: LocalControlPlane, kube: Kube, plan: Plan, count: int) -> dict[str, float]:
     facts, events, clock = list[tuple[str, Any]](), queue.SimpleQueue[ev.Event](), BootClock.start()
 
-    def fact(_step: int, topic: str, data: Mapping[str, object]) -> None:
+    def record_fact(_step: int, topic: str, data: Mapping[str, object]) -> None:
         facts.append((topic, data))
 
-    def all_run() -> bool | None:
+    def are_all_running() -> bool | None:
         time.sleep(3.0)
-        said = api.kubectl("get", "jobs", "-A", "-o", "jsonpath={..status.ready}") or ""
-        return sum(map(int, said.split())) == count or None
+        output = api.kubectl("get", "jobs", "-A", "-o", "jsonpath={..status.ready}") or ""
+        return sum(map(int, output.split())) == count or None
 
     startups, results = (
-        PodStartupRecorder(plan, kube, str, fact),
-        JobWatcher(plan, clock, events, kube, str, print, fact),
+        PodStartupRecorder(plan, kube, str, record_fact),
+        JobWatcher(plan, clock, events, kube, str, print, record_fact),
     )
-    seen, willing = {"ceilings_s": _took_s(startups.read_capacity)}, LauncherHarness(plan=plan)
+    result, stub = {"ceilings_s": _time_call(startups.read_capacity)}, LauncherHarness(plan=plan)
     order = fx.StartLoad(plan.steps[0], clock.now_s())
-    LoadLauncher(plan, clock, events, willing, willing, kube, str).start(order)
+    LoadLauncher(plan, clock, events, stub, stub, kube, str).start(order)
     created = events.get(timeout=120.0)
     assert isinstance(created, ev.LoadCreated), created
-    seen["create_s"] = round(created.at_s - order.issued_at_s, 2)
-    wait_for(all_run, 300.0, lambda: str(api.folder))
-    seen["look_s"] = _took_s(lambda: results.poll_pods(results.list_expected_jobs(), startups))
+    result["create_s"] = round(created.at_s - order.issued_at_s, 2)
+    wait_for(are_all_running, 300.0, lambda: str(api.folder))
+    result["look_s"] = _time_call(lambda: results.poll_pods(results.list_expected_jobs(), startups))
     pods = [pod for topic, data in facts if topic == PODS_TOPIC for pod in data["pods"].values()]
-    seen["pods"] = sum("started_unix_s" in pod for pod in pods)
-    assert seen["pods"] == count
+    result["pods"] = sum("started_unix_s" in pod for pod in pods)
+    assert result["pods"] == count
     # Eight cores, and 100m for each pod.
     assert [data["pods"] for topic, data in facts if topic == CAPACITY_TOPIC] == [80] * LOADED
-    return seen
+    return result
 
 
-def _files(api: Plane, names: list[str]) -> tuple[Path, Path]:
+def _write_inputs(api: LocalControlPlane, names: list[str]) -> tuple[Path, Path]:
     hosts = {name: {"ansible_host": f"127.1.{n // 250}.{n % 250 + 1}"} for n, name in enumerate(names)}
     urls = {"etcd_metrics_url": f"{api.etcd_url}/metrics", "apiserver_url": api.api_url}
     common = {"stressor_cluster": "c", "stressor_load_image": "load:1"}
@@ -102,26 +102,26 @@ def _files(api: Plane, names: list[str]) -> tuple[Path, Path]:
     return inventory, phases
 
 
-def _join(api: Plane, kube: Kube, names: list[str]) -> None:
+def _create_nodes(api: LocalControlPlane, kube: Kube, names: list[str]) -> None:
     kwok = ROOT / "build" / "kwok"
     stages = ((kwok / "stage" / f"{name}.yaml").read_text() for name in STAGES)
     (config := api.folder / "stages.yaml").write_text("\n---\n".join(stages))
     flags = {"manage_all_nodes": "true", "node_lease_duration_seconds": 120, "cidr": "10.0.0.1/16"}
     api.start(kwok / "kwok", kubeconfig=api.kubeconfig, config=config, **flags)
-    room = {"cpu": "8", "memory": "64Gi", "pods": "110", "ephemeral-storage": "1Ti"}
-    node = {"apiVersion": "v1", "kind": "Node", "status": {"allocatable": room, "capacity": room}}
-    about = ({"name": name, "labels": {"kubernetes.io/hostname": name}} for name in names)
-    nodes = "\n".join(json.dumps({**node, "metadata": one}) for one in about)
+    resources = {"cpu": "8", "memory": "64Gi", "pods": "110", "ephemeral-storage": "1Ti"}
+    node = {"apiVersion": "v1", "kind": "Node", "status": {"allocatable": resources, "capacity": resources}}
+    node_metadata = ({"name": name, "labels": {"kubernetes.io/hostname": name}} for name in names)
+    nodes = "\n".join(json.dumps({**node, "metadata": item}) for item in node_metadata)
     assert api.kubectl("create", "--validate=false", "-f", "-", stdin=nodes)
 
-    def all_ready() -> bool | None:
+    def are_all_ready() -> bool | None:
         time.sleep(2.0)
-        return all(one.ready and not one.taints for one in kube.list_nodes(deadline_s=60.0)) or None
+        return all(item.ready and not item.taints for item in kube.list_nodes(deadline_s=60.0)) or None
 
-    wait_for(all_ready, 300.0, lambda: str(api.folder))
+    wait_for(are_all_ready, 300.0, lambda: str(api.folder))
 
 
-def _took_s(work: Callable[[], object]) -> float:
-    began_s = time.monotonic()
+def _time_call(work: Callable[[], object]) -> float:
+    started_s = time.monotonic()
     work()
-    return round(time.monotonic() - began_s, 2)
+    return round(time.monotonic() - started_s, 2)

@@ -7,7 +7,7 @@ import pytest
 
 from scripts.pages.diagnosis import render
 from tests.engine.diagnosis_runs import RUNS, WEDGED_INDEX, WEDGED_RUNS, Wedge, evaluate_states, list_cases
-from tests.etcd_loads import BOUNDS, Kind, drawn
+from tests.etcd_loads import BOUNDS, LoadKind, draw_loads
 
 HEALTHY_RUN = {
     "run": "0: slow fsyncs n1: 1.2 s at most",
@@ -47,8 +47,8 @@ def _build_document(*runs: object) -> dict[str, object]:
 
 def test_load_is_the_same_each_time_and_bounded() -> None:
     assert list_cases() == list_cases()
-    loads = [load for seed in range(300) for load in drawn(Random(seed))]
-    assert {load.kind for load in loads} == set(Kind)
+    loads = [load for seed in range(300) for load in draw_loads(Random(seed))]
+    assert {load.kind for load in loads} == set(LoadKind)
     for load in loads:
         low, high, _ = BOUNDS[load.kind]
         assert low * 0.99 <= load.amount <= high, load

@@ -13,8 +13,8 @@ from tests.paths import ROOT
 
 
 def list_test_paths():
-    words = (word for entry in load_experiments().values() for word in shlex.split(entry.pytest))
-    return {ROOT / word.partition("::")[0] for word in words if word.startswith("tests/")}
+    args = (arg for entry in load_experiments().values() for arg in shlex.split(entry.pytest))
+    return {ROOT / arg.partition("::")[0] for arg in args if arg.startswith("tests/")}
 
 
 def test_table_names_existing_tests():

@@ -10,37 +10,37 @@ from stressor.core import events as ev
 from stressor.core.stopping import START_BY_S
 from stressor.errors import ExitCode
 from stressor.testing.sim import SimCluster
-from stressor.testing.simhost import Fault
-from stressor.testing.story import a_plan, one_step
+from stressor.testing.simhost import SimFault
+from stressor.testing.story import make_plan, make_step
 
 SEEDS = range(5)
-STEP = one_step(deadline_s=90.0, hold_s=8.0)
+STEP = make_step(deadline_s=90.0, hold_s=8.0)
 
 
 class BurstCluster(SimCluster):
     """Each node gets a second pod up to 55 s after the first. Its load ends when both have ended."""
 
-    def _start(self, effect: fx.StartLoad) -> None:
+    def _start_load(self, effect: fx.StartLoad) -> None:
         self.ended: Counter[str] = Counter()
-        super()._start(effect)
+        super()._start_load(effect)
         last_s = effect.issued_at_s + START_BY_S
         for node in effect.step.nodes:
-            late = partial(self._appear, node, effect, last_s)
-            self._later(self.rng.uniform(7.0, 55.0), late)
+            late = partial(self._start_pod_load, node, effect, last_s)
+            self._schedule(self.rng.uniform(7.0, 55.0), late)
 
-    def _tell(self, event: ev.Event) -> None:
-        super()._tell(replace(event, pods=2) if isinstance(event, ev.LoadCreated) else event)
+    def _dispatch_event(self, event: ev.Event) -> None:
+        super()._dispatch_event(replace(event, pods=2) if isinstance(event, ev.LoadCreated) else event)
 
-    def _ended(self, name: str, effect: fx.StartLoad) -> None:
+    def _end_pod_load(self, name: str, effect: fx.StartLoad) -> None:
         self.ended[name] += 1
         if self.ended[name] == 2:
-            super()._ended(name, effect)
+            super()._end_pod_load(name, effect)
 
 
-def build_burst(seed: int, *faults: Fault) -> SimCluster:
+def build_burst(seed: int, *faults: SimFault) -> SimCluster:
     rng = random.Random(seed)
     fault_times = {fault: round(rng.uniform(5.0, 40.0), 2) for fault in faults}
-    return BurstCluster(seed, rng, a_plan(STEP), fault_times)
+    return BurstCluster(seed, rng, make_plan(STEP), fault_times)
 
 
 def test_burst_passes_after_its_last_pod_ends() -> None:
@@ -51,5 +51,5 @@ def test_burst_passes_after_its_last_pod_ends() -> None:
 def test_i5_host_is_never_clean_while_a_pod_may_still_start() -> None:
     """Holds whether or not the API can suspend the late pods."""
     for seed in SEEDS:
-        stopped = build_burst(seed, Fault.OPERATOR_STOPS, Fault.API_REFUSES)
+        stopped = build_burst(seed, SimFault.OPERATOR_STOPS, SimFault.API_REFUSES)
         assert stopped.run() in (ExitCode.INTERRUPTED, ExitCode.NOT_PROVEN_DEAD, ExitCode.PASS)

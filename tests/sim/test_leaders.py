@@ -31,8 +31,8 @@ from stressor.model import (
 from stressor.report.evidence import collect_evidence
 from stressor.report.phases import evaluate_phases
 from stressor.testing.sim import SimCluster
-from stressor.testing.simhost import Fault
-from stressor.testing.story import FSYNC, HOSTS
+from stressor.testing.simhost import SimFault
+from stressor.testing.story import FSYNC_GATE, HOSTS
 from tests.report.journals import build_journal
 
 CHANGE = Gate(LEADER_CHANGES_SIGNAL, Comparison.ABOVE, 1.0, window_s=300.0)
@@ -48,7 +48,7 @@ def build_leader_plan(blocks: int = 2) -> Plan:
         run="r1",
         image="load:1",
         signals=[SignalSpec(name, SignalSubject.ETCD, 1.0, "") for name in ("fsync_p99_s", LEADER_CHANGES_SIGNAL)],
-        safety_gates=(FSYNC, CHANGE),
+        safety_gates=(FSYNC_GATE, CHANGE),
     )
 
 
@@ -59,25 +59,25 @@ class LeaderCluster(SimCluster):
     failure_rate: float = 0.0
     transfers_allowed: int = 999
 
-    def _act_further(self, effect: fx.Effect) -> None:
+    def _apply_other_effect(self, effect: fx.Effect) -> None:
         if not isinstance(effect, fx.MoveLeader):
-            super()._act_further(effect)
+            super()._apply_other_effect(effect)
             return
-        if self.stop_sent or any(host.loaded(self.at_s) for host in self._hosts.values()):
-            self._fail("the leader was moved under load, or after a stop")
+        if self.stop_sent or any(host.has_load(self.at_s) for host in self._hosts.values()):
+            self._raise_violation("the leader was moved under load, or after a stop")
         self.transfers_allowed -= 1
         refused = self.transfers_allowed < 0 or self.rng.random() < self.failure_rate
         if refused and self.rng.random() < 0.5:
             return
-        self._later(self.rng.uniform(0.2, 3.0), partial(self._apply_transfer, effect.to, refused))
+        self._schedule(self.rng.uniform(0.2, 3.0), partial(self._apply_transfer, effect.to, refused))
 
     def _apply_transfer(self, to: str, refused: bool) -> None:
         previous, self.leader = self.leader, self.leader if refused else to
         if previous != self.leader:
             for member in HOSTS:
-                self._tell(ev.SampleTaken(self.at_s, Sample(self.at_s, LEADER_CHANGES_SIGNAL, member, 1.0)))
+                self._dispatch_event(ev.SampleTaken(self.at_s, Sample(self.at_s, LEADER_CHANGES_SIGNAL, member, 1.0)))
         problem = "refused" if refused else ""
-        self._tell(ev.LeaderMoved(self.at_s, to, previous, self.leader, problem))
+        self._dispatch_event(ev.LeaderMoved(self.at_s, to, previous, self.leader, problem))
 
 
 def test_every_step_gets_its_leader_and_the_original_is_restored() -> None:
@@ -96,7 +96,7 @@ def test_every_step_gets_its_leader_and_the_original_is_restored() -> None:
 def test_i3_no_seed_moves_a_leader_under_load_or_after_a_stop(first: int) -> None:
     for seed in range(first, first + 20):
         rng = random.Random(seed)
-        faults = {item: rng.uniform(0.0, 90.0) for item in rng.sample(tuple(Fault), seed % 3)}
+        faults = {item: rng.uniform(0.0, 90.0) for item in rng.sample(tuple(SimFault), seed % 3)}
         sim = LeaderCluster(seed, rng, build_leader_plan(), faults)
         sim.failure_rate = 0.15
         code = sim.run()

@@ -13,7 +13,7 @@ from stressor.engine.loop import EventLoop
 from stressor.errors import ExitCode, NotProvenDead
 from stressor.model import Sample, StopReason
 from stressor.testing.clock import ManualClock
-from stressor.testing.story import a_plan
+from stressor.testing.story import make_plan
 
 
 class ClockAdvancingQueue(queue.SimpleQueue[ev.Event]):
@@ -52,7 +52,7 @@ class LoopHarness:
 
     def run(self) -> int:
         loop = EventLoop(
-            a_plan(),
+            make_plan(),
             self.clock,
             self.events,
             self,

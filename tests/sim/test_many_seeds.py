@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from stressor.lab.places import places
+from stressor.lab.places import resolve_lab_paths
 from tests.checkpoints import load_checkpoint, save_checkpoint
-from tests.mutants import MUTANTS, caught
+from tests.mutants import MUTANTS, find_catching_seed
 from tests.simulations import run_seed
 
 BATCH = 200
@@ -19,7 +19,7 @@ BATCH = 200
 @pytest.mark.evidence
 @pytest.mark.timeout(0)
 def test_evidence_sim(record: Callable[[object], None], tmp_path: Path) -> None:
-    folder = places().cache / "evidence"
+    folder = resolve_lab_paths().cache / "evidence"
     done = load_checkpoint(folder, "sim").get("all", {"seeds": 0, "took_s": 0.0, "ends": {}})
     end_s = time.monotonic() + 60 * float(os.environ["STRESSOR_SIM_MINUTES"])
     while (began_s := time.monotonic()) < end_s:
@@ -32,6 +32,6 @@ def test_evidence_sim(record: Callable[[object], None], tmp_path: Path) -> None:
             "ends": ends + Counter(done["ends"]),
         }
         save_checkpoint(folder, "sim", {"all": done})
-    mutants = {name: caught(name, tmp_path / str(n)) for n, name in enumerate(MUTANTS)}
+    mutants = {name: find_catching_seed(name, tmp_path / str(n)) for n, name in enumerate(MUTANTS)}
     assert all(mutants.values()), mutants
     record({**done, "mutants": mutants})

@@ -4,11 +4,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.mutants import MUTANTS, caught
+from tests.mutants import MUTANTS, find_catching_seed
 
 
 @pytest.mark.slow
 @pytest.mark.timeout(240)
 @pytest.mark.parametrize("name", MUTANTS)
 def test_injected_controller_bug_is_caught(name: str, tmp_path: Path) -> None:
-    assert caught(name, tmp_path).startswith("seed ")
+    assert find_catching_seed(name, tmp_path).startswith("seed ")

@@ -16,9 +16,9 @@ from stressor.findings import evaluate_phase
 from stressor.journal import get_record_kind
 from stressor.model import BlockDesign, Host, Inventory, Phase, Role, SignalSpec, SignalSubject, Suite, Verdict
 from stressor.report.evidence import collect_evidence
-from stressor.testing.sim import SimCluster, Violation
-from stressor.testing.simhost import Fault
-from stressor.testing.story import FSYNC, HOSTS, a_plan
+from stressor.testing.sim import InvariantViolation, SimCluster
+from stressor.testing.simhost import SimFault
+from stressor.testing.story import FSYNC_GATE, HOSTS, make_plan
 from tests.report.journals import build_journal
 from tests.sim_aborts import simulate_abort
 from tests.simulations import restart_run, run_seed
@@ -35,7 +35,7 @@ def test_no_seed_breaks_an_invariant(first: int) -> None:
         run_seed(seed)
 
 
-def run_simulation(seed: int, faults: dict[Fault, float]) -> SimCluster:
+def run_simulation(seed: int, faults: dict[SimFault, float]) -> SimCluster:
     sim = SimCluster(seed, random.Random(seed), faults=faults)
     sim.run()
     return sim
@@ -43,39 +43,39 @@ def run_simulation(seed: int, faults: dict[Fault, float]) -> SimCluster:
 
 def test_i5_survivors_during_cleanup_get_an_ssh_kill() -> None:
     """Found by about one seed in ten thousand."""
-    faults = {Fault.API_SAYS_ENDED: 13.34, Fault.PROOF_REPEATED: 11.66, Fault.ARMING_SLOW: 3.51}
+    faults = {SimFault.API_SAYS_ENDED: 13.34, SimFault.PROOF_REPEATED: 11.66, SimFault.ARMING_SLOW: 3.51}
     assert any(isinstance(item, fx.KillOverSsh) for _, item in run_simulation(1, faults).history)
 
 
 def test_i2_overrunning_load_reported_as_ended_is_killed_at_deadline() -> None:
     """Found by about one seed in ten thousand."""
-    sim = run_simulation(0, {Fault.API_SAYS_ENDED: 21.54, Fault.LOAD_OVERRUNS: 0.0})
+    sim = run_simulation(0, {SimFault.API_SAYS_ENDED: 21.54, SimFault.LOAD_OVERRUNS: 0.0})
     assert sim.exit_code == ExitCode.BREACH
 
 
 def test_i2_overrunning_load_that_no_scan_finds_is_killed() -> None:
     """One seed in fifty thousand."""
-    faults = {Fault.API_SAYS_ENDED: 22.87, Fault.LOAD_OVERRUNS: 0.0, Fault.LOAD_NEVER_SEEN: 0.0}
+    faults = {SimFault.API_SAYS_ENDED: 22.87, SimFault.LOAD_OVERRUNS: 0.0, SimFault.LOAD_NEVER_SEEN: 0.0}
     assert run_simulation(0, faults).exit_code == ExitCode.BREACH
 
 
 def test_i3_restart_of_a_run_killed_under_load_is_refused() -> None:
-    sim = run_simulation(0, {Fault.ORCHESTRATOR_KILLED: 10.0})
+    sim = run_simulation(0, {SimFault.ORCHESTRATOR_KILLED: 10.0})
     assert restart_run(sim).exit_code == ExitCode.LOCK_HELD
-    sim.left = tuple(replace(host, held=False, tombstone=True) for host in sim.left)
+    sim.leftover_hosts = tuple(replace(host, has_stale_guard=False, tombstone=True) for host in sim.leftover_hosts)
     assert restart_run(sim).exit_code == ExitCode.REFUSED
-    sim.left = tuple(replace(host, tombstone=False) for host in sim.left)
+    sim.leftover_hosts = tuple(replace(host, tombstone=False) for host in sim.leftover_hosts)
     with pytest.raises(AssertionError, match="started load again"):
         restart_run(sim)
 
 
 def test_run_killed_before_arming_can_be_restarted() -> None:
-    sim = run_simulation(0, {Fault.ORCHESTRATOR_KILLED: 0.0, Fault.ARMING_SLOW: 40.0})
+    sim = run_simulation(0, {SimFault.ORCHESTRATOR_KILLED: 0.0, SimFault.ARMING_SLOW: 40.0})
     assert restart_run(sim).exit_code == ExitCode.PASS
 
 
 def test_i5_a_job_whose_request_timed_out_is_waited_for() -> None:
-    sim = run_simulation(0, {Fault.API_HALF_OPEN: 0.0})
+    sim = run_simulation(0, {SimFault.API_HALF_OPEN: 0.0})
     (dropped,) = (item for _, item in sim.history if isinstance(item, ev.StartDropped))
     assert dropped.created > 0
     assert (sim.ended_s or 0.0) > 60.0
@@ -86,7 +86,7 @@ def test_i3_pod_that_starts_after_it_was_given_up_is_killed() -> None:
     Here the API refuses the clean-up, so that nothing but the guards holds a late pod back."""
     late_starts = 0
     for seed in range(20):
-        sim = run_simulation(seed, {Fault.POD_BLOCKED: 0.0, Fault.API_REFUSES: 10.0})
+        sim = run_simulation(seed, {SimFault.POD_BLOCKED: 0.0, SimFault.API_REFUSES: 10.0})
         stop = sim._state.stop
         if stop is not None and stop.detail.startswith("pod cannot start"):
             assert sim.exit_code == ExitCode.BREACH
@@ -97,7 +97,7 @@ def test_i3_pod_that_starts_after_it_was_given_up_is_killed() -> None:
 def test_blocked_pod_stops_the_run_within_15_s_unless_it_recovers() -> None:
     codes = set()
     for seed in range(20):
-        sim = SimCluster(seed, random.Random(seed), a_plan(), {Fault.POD_BLOCKED: 0.0})
+        sim = SimCluster(seed, random.Random(seed), make_plan(), {SimFault.POD_BLOCKED: 0.0})
         sim.run()
         stop = sim._state.stop
         reports = [e for _, e in sim.history if isinstance(e, ev.PodsPending)]
@@ -110,41 +110,41 @@ def test_blocked_pod_stops_the_run_within_15_s_unless_it_recovers() -> None:
 
 def test_i11_delayed_clean_proof_does_not_end_a_run_with_survivors() -> None:
     """The simulation fails a run that ends with any code but 98 while load is alive."""
-    faults = {Fault.PROOFS_REORDERED: 0.0, Fault.OPERATOR_STOPS: 12.0}
+    faults = {SimFault.PROOFS_REORDERED: 0.0, SimFault.OPERATOR_STOPS: 12.0}
     codes = {run_simulation(seed, faults).exit_code for seed in range(6)}
     assert codes == {ExitCode.NOT_PROVEN_DEAD, ExitCode.INTERRUPTED}
 
 
-@pytest.mark.parametrize("api", [{}, {Fault.API_HALF_OPEN: 0.0}], ids=["listed", "not-listed"])
+@pytest.mark.parametrize("api", [{}, {SimFault.API_HALF_OPEN: 0.0}], ids=["listed", "not-listed"])
 def test_i11_unmarked_pod_ends_the_run_with_98(api) -> None:
     for seed in range(3):
-        assert run_simulation(seed, {Fault.POD_UNMARKED: 0.0, **api}).exit_code == ExitCode.NOT_PROVEN_DEAD
+        assert run_simulation(seed, {SimFault.POD_UNMARKED: 0.0, **api}).exit_code == ExitCode.NOT_PROVEN_DEAD
 
 
 def test_same_seed_gives_the_same_history() -> None:
-    first, other = SimCluster.seeded(11), SimCluster.seeded(11)
+    first, other = SimCluster.from_seed(11), SimCluster.from_seed(11)
     assert (first.run(), first.history) == (other.run(), other.history)
     assert len(first.history) > 20
 
 
 def test_seeds_reach_every_kind_of_end() -> None:
-    codes = Counter(SimCluster.seeded(seed).run() for seed in range(150))
+    codes = Counter(SimCluster.from_seed(seed).run() for seed in range(150))
     assert {None, 0, 3, 6, 98, 99, 130} <= set(codes)
     assert {simulate_abort(seed) for seed in range(20)} == {0, 4}
 
 
 def test_a_run_without_faults_passes() -> None:
-    sim = SimCluster.seeded(0)
+    sim = SimCluster.from_seed(0)
     sim.faults = {}
     assert sim.run() == ExitCode.PASS
     starts = [e for _, e in sim.history if isinstance(e, fx.StartLoad)]
     assert [s.step.index for s in starts] == [0, 1]
 
 
-@pytest.mark.parametrize("fault", Fault)
-def test_each_single_fault_under_load_keeps_the_invariants(fault: Fault) -> None:
+@pytest.mark.parametrize("fault", SimFault)
+def test_each_single_fault_under_load_keeps_the_invariants(fault: SimFault) -> None:
     for seed in range(4):
-        sim = SimCluster.seeded(seed)
+        sim = SimCluster.from_seed(seed)
         sim.faults = {fault: 7.0}
         sim.run()
 
@@ -154,14 +154,14 @@ def test_each_single_fault_under_load_keeps_the_invariants(fault: Fault) -> None
 def test_i5_old_proof_does_not_replace_a_missing_one() -> None:
     """The extra runs of the mutation test, without a mutation."""
     for seed in range(500, 550):
-        sim = SimCluster.seeded(seed)
-        sim.faults = {Fault.PROOF_REPEATED: 0.0, Fault.PROOF_CUT: 22.0}
+        sim = SimCluster.from_seed(seed)
+        sim.faults = {SimFault.PROOF_REPEATED: 0.0, SimFault.PROOF_CUT: 22.0}
         sim.run()
 
 
 def test_complaint_13_a_slow_disk_is_stopped_within_two_seconds() -> None:
-    sim = SimCluster.seeded(1)
-    sim.faults = {Fault.SLOW_FSYNC: 7.0}
+    sim = SimCluster.from_seed(1)
+    sim.faults = {SimFault.SLOW_FSYNC: 7.0}
     assert sim.run() == ExitCode.BREACH
     at_s = [i for i, (_, e) in enumerate(sim.history) if isinstance(e, fx.StopLoad)]
     before = [e for _, e in sim.history[: at_s[0]] if isinstance(e, ev.SampleTaken)]
@@ -170,15 +170,15 @@ def test_complaint_13_a_slow_disk_is_stopped_within_two_seconds() -> None:
 
 @pytest.mark.parametrize("seed", range(8))
 def test_complaint_12_load_is_killed_while_the_api_refuses_everything(seed: int) -> None:
-    sim = SimCluster.seeded(seed)
-    sim.faults = {Fault.API_REFUSES: 7.0, Fault.OPERATOR_STOPS: 9.0}
+    sim = SimCluster.from_seed(seed)
+    sim.faults = {SimFault.API_REFUSES: 7.0, SimFault.OPERATOR_STOPS: 9.0}
     assert sim.run() == ExitCode.INTERRUPTED, "130 needs proof of every host"
     cleaned = [e.ok for _, e in sim.history if isinstance(e, ev.CleanupDone)]
     assert set(cleaned) == {False}
 
 
-@pytest.mark.parametrize("fault", [None, Fault.HOST_FROZEN, Fault.PROOF_LATE])
-def test_turns_run_as_they_were_planned(fault: Fault | None) -> None:
+@pytest.mark.parametrize("fault", [None, SimFault.HOST_FROZEN, SimFault.PROOF_LATE])
+def test_turns_run_as_they_were_planned(fault: SimFault | None) -> None:
     """Each host alone and all together: two blocks of eight steps."""
     hosts = tuple(Host(name, (), frozenset({Role.CONTROL_PLANE}), etcd_metrics_url="u") for name in HOSTS)
     phase = Phase("p", "cpu", HOSTS, 3.0, 20.0, cool_down_s=1.0, turns=BlockDesign(2, 5, {}))
@@ -188,7 +188,7 @@ def test_turns_run_as_they_were_planned(fault: Fault | None) -> None:
         run="r1",
         image="load:1",
         signals=[SignalSpec("fsync_p99_s", SignalSubject.ETCD, 1.0, "")],
-        safety_gates=(FSYNC,),
+        safety_gates=(FSYNC_GATE,),
     )
     for seed in range(4):
         sim = SimCluster(seed, random.Random(seed), plan, {} if fault is None else {fault: 30.0})
@@ -204,7 +204,7 @@ def test_turns_run_as_they_were_planned(fault: Fault | None) -> None:
 
 
 def test_a_violation_names_its_seed_and_how_to_replay_it() -> None:
-    sim = SimCluster.seeded(3)
+    sim = SimCluster.from_seed(3)
     sim.stop_sent = True
-    with pytest.raises(Violation, match=r"after the stop .*\n.*seed 3(.|\n)*STRESSOR_SIM_SEEDS=3:4"):
+    with pytest.raises(InvariantViolation, match=r"after the stop .*\n.*seed 3(.|\n)*STRESSOR_SIM_SEEDS=3:4"):
         sim.run()

@@ -3,10 +3,10 @@
 import pytest
 
 from stressor.tables.model import Cell, TableError
-from stressor.tables.numbers import DecimalMark, Numbers, parse_numbers
+from stressor.tables.numbers import DecimalMark, ParsedNumbers, parse_numbers
 
 
-def parse(*series: list[object], delimiter: str = ",", mark: DecimalMark | None = None) -> Numbers:
+def parse(*series: list[object], delimiter: str = ",", mark: DecimalMark | None = None) -> ParsedNumbers:
     columns = {
         f"m{index}": [Cell(line, value) for line, value in enumerate(values, 2)] for index, values in enumerate(series)
     }
@@ -18,11 +18,11 @@ def parse(*series: list[object], delimiter: str = ",", mark: DecimalMark | None 
     [1234.5, "1234.5", "1234,5", "1,234.5", "1.234,5", "1\u00a0234,5", "1’234.5", "1,2345E+03"],
 )
 def test_spellings_of_one_number(value: object) -> None:
-    assert parse([value]) == Numbers({"m0": [1234.5]})
+    assert parse([value]) == ParsedNumbers({"m0": [1234.5]})
 
 
 def test_missing_values_are_not_zero() -> None:
-    assert parse(["", None, "N/A", "#N/A", "-"]) == Numbers({"m0": [None] * 5})
+    assert parse(["", None, "N/A", "#N/A", "-"]) == ParsedNumbers({"m0": [None] * 5})
 
 
 @pytest.mark.parametrize("value", ["5_23", "1,23,4", "12 ms", "1.2.3", "10²", True, [1]])

@@ -5,13 +5,13 @@ from datetime import UTC, datetime
 import pytest
 
 from stressor.tables.model import Cell, TableError
-from stressor.tables.times import Times, parse_times
+from stressor.tables.times import ParsedTimes, parse_times
 
 MIDNIGHT = datetime(2026, 3, 17, tzinfo=UTC).timestamp()
 DAY_S = 86400
 
 
-def parse(*values: object, time_format: str | None = None) -> Times:
+def parse(*values: object, time_format: str | None = None) -> ParsedTimes:
     return parse_times([Cell(line, value) for line, value in enumerate(values, 2)], time_format)
 
 
@@ -39,7 +39,7 @@ def parse(*values: object, time_format: str | None = None) -> Times:
     ],
 )
 def test_spellings_of_one_time(value: object) -> None:
-    assert parse(value) == Times([MIDNIGHT + 7200])
+    assert parse(value) == ParsedTimes([MIDNIGHT + 7200])
 
 
 @pytest.mark.parametrize(

@@ -14,7 +14,7 @@ def guest() -> Iterator[Guest]:
     def print_progress(text: str) -> None:
         print(text, file=sys.stderr)
 
-    with vm.running(places.places(), print_progress, vm.Machine()) as host:
+    with vm.run_vm(places.resolve_lab_paths(), print_progress, vm.VmSpec()) as host:
         yield Guest(host)
 
 

@@ -16,8 +16,8 @@ import yaml
 from stressor.config.inventory import load_inventory
 from stressor.lab import cpio, hostfiles, vm, vm_image
 from stressor.lab import places as p
-from stressor.lab.flavours import layout
-from stressor.lab.profiles import profile
+from stressor.lab.flavours import get_layout
+from stressor.lab.profiles import get_profile
 from tests.lab.bed import LabHarness
 
 KUBELET_PORT, METRICS_PORT, EXPORTER_PORT = 20250, 20255, 29100
@@ -37,7 +37,7 @@ _PREPARE = f"""\
 ip address replace {p.CONTROL_ADDRESS}/32 dev eth0
 ip route flush table local {p.CONTROL_ADDRESS}
 sysctl -qw net.ipv4.conf.all.accept_local=1
-ip route replace {p.SUBNET}.0/{p.PREFIX_LENGTH} via 10.0.2.2 src {vm_image.ADDRESS}
+ip route replace {p.SUBNET}.0/{p.PREFIX_LENGTH} via 10.0.2.2 src {vm_image.GUEST_ADDRESS}
 for image in /images/*; do
     [ ! -e "$image" ] || ctr -n k8s.io images import "$image"
 done
@@ -63,57 +63,57 @@ _KUBELET = {
 
 def find_lab_program(name: str) -> Path:
     """Return the path of a program that the lab was built with."""
-    return Path(json.loads((p.places().state / "lab.json").read_text())["facts"]["programs"][name])
+    return Path(json.loads((p.resolve_lab_paths().state / "lab.json").read_text())["facts"]["programs"][name])
 
 
-def define_node_machine(lab: LabHarness, name: str) -> vm.Machine:
+def define_node_machine(lab: LabHarness, name: str) -> vm.VmSpec:
     """Define a machine without PSI whose kubelet joins the lab, and that runs node_exporter."""
-    return vm.Machine(
+    return vm.VmSpec(
         name,
         psi=False,
         life_s=LIFE_S,
         files=(*_list_program_files(), *_list_config_files(name)),
-        serves=(KUBELET_PORT, METRICS_PORT, EXPORTER_PORT),
-        reaches=((lab.inventory.get_host("node1").routes[0].address, p.API_PORT),),
+        exposed_ports=(KUBELET_PORT, METRICS_PORT, EXPORTER_PORT),
+        allowed_targets=((lab.inventory.get_host("node1").routes[0].address, p.API_PORT),),
     )
 
 
-def _list_program_files() -> Iterator[cpio.Entry]:
+def _list_program_files() -> Iterator[cpio.CpioEntry]:
     for path in (find_lab_program("kubelet"), Path(shutil.which("prometheus-node-exporter") or "")):
-        yield cpio.program(f"usr/bin/{path.name}", path.read_bytes())
-    for image in (p.places().cache / "lab" / "images").iterdir():
+        yield cpio.make_executable_entry(f"usr/bin/{path.name}", path.read_bytes())
+    for image in (p.resolve_lab_paths().cache / "lab" / "images").iterdir():
         if "pause" in image.name:
-            yield cpio.Entry(f"images/{image.name}", image.read_bytes())
-    yield cpio.program("prepare", _PREPARE.encode())
+            yield cpio.CpioEntry(f"images/{image.name}", image.read_bytes())
+    yield cpio.make_executable_entry("prepare", _PREPARE.encode())
     for name, text in _UNITS.items():
         unit = f"{name}.service"
-        yield cpio.Entry(f"etc/systemd/system/{unit}", _UNIT.format(text).encode())
-        yield cpio.link(f"etc/systemd/system/multi-user.target.wants/{unit}", f"../{unit}")
+        yield cpio.CpioEntry(f"etc/systemd/system/{unit}", _UNIT.format(text).encode())
+        yield cpio.make_symlink_entry(f"etc/systemd/system/multi-user.target.wants/{unit}", f"../{unit}")
 
 
-def _list_config_files(name: str) -> Iterator[cpio.Entry]:
-    kubeconfig = yaml.safe_load(p.places().kubeconfig.read_text())
+def _list_config_files(name: str) -> Iterator[cpio.CpioEntry]:
+    kubeconfig = yaml.safe_load(p.resolve_lab_paths().kubeconfig.read_text())
     for entry in kubeconfig["clusters"]:
-        entry["cluster"]["server"] = f"https://{vm.OUTSIDE}:{p.API_PORT}"
+        entry["cluster"]["server"] = f"https://{vm.GUEST_FORWARD_ADDRESS}:{p.API_PORT}"
         entry["cluster"]["tls-server-name"] = "kubernetes"
     authority = kubeconfig["clusters"][0]["cluster"]["certificate-authority-data"]
-    yield cpio.Entry("ca.crt", base64.b64decode(authority))
-    yield cpio.secret("kubeconfig", json.dumps(kubeconfig).encode())
-    yield cpio.Entry("kubelet.yaml", json.dumps(_KUBELET).encode())
-    host, keys = p.Host(name, 9, kubernetes=True), hostfiles.Identity("", "")
-    for file in hostfiles.host_files(host, (host,), keys, layout("kubeadm"), profile("plain")):
+    yield cpio.CpioEntry("ca.crt", base64.b64decode(authority))
+    yield cpio.make_private_entry("kubeconfig", json.dumps(kubeconfig).encode())
+    yield cpio.CpioEntry("kubelet.yaml", json.dumps(_KUBELET).encode())
+    host, keys = p.LabHost(name, 9, is_node=True), hostfiles.SshIdentity("", "")
+    for file in hostfiles.list_host_files(host, (host,), keys, get_layout("kubeadm"), get_profile("plain")):
         if file.path.startswith(("etc/containerd/", "etc/cni/")):
-            yield cpio.Entry(file.path, file.text.encode())
+            yield cpio.CpioEntry(file.path, file.text.encode())
 
 
 @contextmanager
-def add_vm_workers(lab: LabHarness, folder: Path, *machines: vm.Machine) -> Iterator[LabHarness]:
+def add_vm_workers(lab: LabHarness, folder: Path, *machines: vm.VmSpec) -> Iterator[LabHarness]:
     """Yield the lab with these machines as workers in its inventory, and a separate state directory."""
     inventory = yaml.safe_load(lab.inventory_path.read_text())
     with ExitStack() as stack:
         for machine in machines:
             stack.callback(lab.kubectl, "delete", "node", machine.name, "--ignore-not-found")
-            (route,) = stack.enter_context(vm.running(p.places(), print, machine)).routes
+            (route,) = stack.enter_context(vm.run_vm(p.resolve_lab_paths(), print, machine)).routes
             inventory["all"]["children"]["workers"]["hosts"][machine.name] = {
                 "ansible_host": route.address,
                 "ansible_port": route.port,

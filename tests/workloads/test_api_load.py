@@ -3,11 +3,11 @@
 import pytest
 
 from stressor.model import ParamValue
-from stressor.testing.story import one_step
+from stressor.testing.story import make_step
 from stressor.workloads import api
 from stressor.workloads.job import RUN_LABEL, STEP_LABEL
 
-STEP = one_step(3, kind="api")
+STEP = make_step(3, kind="api")
 
 
 @pytest.mark.parametrize(

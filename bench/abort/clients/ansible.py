@@ -4,8 +4,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from functools import partial
 
-from bench.abort.clients.base import Fire, Task, run_commands
-from bench.abort.peers import peers_bin
+from bench.abort.clients.base import KillFunction, KillTask, run_commands
+from bench.abort.peers import get_peers_bin
 
 _CONFIG = """\
 [defaults]
@@ -22,14 +22,14 @@ ssh_args = -F {folder}/ssh_config -o ControlMaster=no -o ControlPath=none
 """
 
 
-def named(line: str) -> str | None:
+def parse_changed_host(line: str) -> str | None:
     """The host of `h001 | CHANGED | rc=0 | …`."""
     name, mark, rest = line.partition(" | ")
     return name if mark and rest.startswith("CHANGED") else None
 
 
 @contextmanager
-def ready(task: Task, module: str) -> Iterator[Fire]:
+def prepare_client(task: KillTask, module: str) -> Iterator[KillFunction]:
     """Cold, with one fork per host, pipelining, no facts and an explicit interpreter."""
     bed = task.bed
     (bed.folder / "ansible.cfg").write_text(_CONFIG.format(folder=bed.folder))
@@ -40,7 +40,7 @@ def ready(task: Task, module: str) -> Iterator[Fire]:
         "LC_ALL": "C.UTF-8",
     }
     argv = (
-        *(str(peers_bin() / "ansible"), "all", "-o", "-f", str(len(bed.hosts))),
+        *(str(get_peers_bin() / "ansible"), "all", "-o", "-f", str(len(bed.hosts))),
         *("-m", module, "-a", f"/bin/sh {bed.kill_path}"),
     )
-    yield partial(run_commands, [argv], env=env, named=named)
+    yield partial(run_commands, [argv], env=env, parse_host=parse_changed_host)

@@ -5,30 +5,37 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
-from bench.abort.clients.resident import Answer, cpu_s, now_s, resident, serve, shot
+from bench.abort.clients.resident import (
+    ClientMessage,
+    build_kill_response,
+    now_s,
+    read_own_cpu_s,
+    serve_commands,
+    start_resident_client,
+)
 
 if TYPE_CHECKING:
-    from bench.abort.clients.base import Fire, Task
+    from bench.abort.clients.base import KillFunction, KillTask
 
 
 @contextmanager
-def ready(task: "Task") -> "Iterator[Fire]":
+def prepare_client(task: "KillTask") -> "Iterator[KillFunction]":
     """The process is up and the library imported; nothing is connected."""
-    from bench.abort.clients.libraries import fire_of, job_of
-    from bench.abort.peers import peers_bin
+    from bench.abort.clients.libraries import build_library_job, make_kill_function
+    from bench.abort.peers import get_peers_bin
 
-    argv = (str(peers_bin() / "python"), "-m", "bench.abort.clients.asyncssh_client")
-    with resident(argv, job_of(task)) as ask:
-        yield fire_of(ask)
+    argv = (str(get_peers_bin() / "python"), "-m", "bench.abort.clients.asyncssh_client")
+    with start_resident_client(argv, build_library_job(task)) as request:
+        yield make_kill_function(request)
 
 
-def prepare(job: Answer) -> Callable[[str], Answer]:
+def prepare_handler(job: ClientMessage) -> Callable[[str], ClientMessage]:
     import asyncssh
 
     key = asyncssh.read_private_key(job["key"])
     acked: dict[str, float] = {}
 
-    async def one(name: str, address: str) -> None:
+    async def kill_host(name: str, address: str) -> None:
         async with asyncssh.connect(
             address,
             job["port"],
@@ -41,23 +48,23 @@ def prepare(job: Answer) -> Callable[[str], Answer]:
             connect_timeout=60,
             login_timeout=60,
         ) as connection:
-            said = await connection.run(job["command"])
-            if str(said.stdout).startswith("done"):
+            result = await connection.run(job["command"])
+            if str(result.stdout).startswith("done"):
                 acked[name] = now_s()
 
-    async def all_hosts() -> None:
-        tasks = [one(name, address) for name, address in job["hosts"].items()]
+    async def kill_all_hosts() -> None:
+        tasks = [kill_host(name, address) for name, address in job["hosts"].items()]
         await asyncio.gather(*tasks, return_exceptions=True)
 
-    def answer(word: str) -> Answer:
-        if word == "end":
+    def handle_request(command: str) -> ClientMessage:
+        if command == "end":
             return {}
-        before_s, started_s = cpu_s(), now_s()
-        asyncio.run(asyncio.wait_for(all_hosts(), 120))
-        return shot(started_s, acked, before_s)
+        before_s, started_s = read_own_cpu_s(), now_s()
+        asyncio.run(asyncio.wait_for(kill_all_hosts(), 120))
+        return build_kill_response(started_s, acked, before_s)
 
-    return answer
+    return handle_request
 
 
 if __name__ == "__main__":
-    serve(prepare)
+    serve_commands(prepare_handler)

@@ -4,11 +4,11 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from functools import partial
 
-from bench.abort.clients.base import Fire, Task, run_commands
+from bench.abort.clients.base import KillFunction, KillTask, run_commands
 
 
 @contextmanager
-def ready(task: Task) -> Iterator[Fire]:
+def prepare_client(task: KillTask) -> Iterator[KillFunction]:
     """Cold."""
     bed = task.bed
     names = ",".join(host.name for host in bed.hosts)

@@ -9,8 +9,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import replace
 
-from bench.abort.clients.base import Fire, Task, run_commands
-from bench.abort.clocks import Shot
+from bench.abort.clients.base import KillFunction, KillTask, run_commands
+from bench.abort.clocks import KillResult
 from bench.abort.hosts import PORT
 from stressor.remote.trust import parse_pin
 
@@ -18,30 +18,30 @@ _PROVEN = re.compile(r" *[\d.]+s (\S+) +(?:CLEAN|STOPPED) ")
 BUDGET_S = 120
 
 
-def proven_address(line: str) -> str | None:
+def parse_proven_address(line: str) -> str | None:
     """Return the host of a CLEAN or STOPPED line."""
-    found = _PROVEN.match(line)
-    return found[1] if found else None
+    match = _PROVEN.match(line)
+    return match[1] if match else None
 
 
 @contextmanager
-def ready(task: Task) -> Iterator[Fire]:
+def prepare_client(task: KillTask) -> Iterator[KillFunction]:
     bed = task.bed
     names = {host.address: host.name for host in bed.hosts}
-    words = [
-        *(word for at in names for word in ("--host", at)),
-        *(word for h in bed.hosts for word in ("--host-key", parse_pin(h.host_key).fingerprints[0])),
+    args = [
+        *(arg for address in names for arg in ("--host", address)),
+        *(arg for h in bed.hosts for arg in ("--host-key", parse_pin(h.host_key).fingerprints[0])),
         *("--port", str(PORT), "--key", str(bed.key_path), "--run", task.run),
         *("--budget", str(BUDGET_S), "--reason", "bench"),
     ]
-    argv = (sys.executable, "-m", "stressor", "abort", *words)
+    argv = (sys.executable, "-m", "stressor", "abort", *args)
 
-    def named(line: str) -> str | None:
-        return names.get(proven_address(line) or "")
+    def parse_host(line: str) -> str | None:
+        return names.get(parse_proven_address(line) or "")
 
-    def fire() -> Shot:
+    def kill_load() -> KillResult:
         env = {"XDG_STATE_HOME": str(bed.folder / "state")}
-        shot = run_commands([argv], env=env, named=named)
+        shot = run_commands([argv], env=env, parse_host=parse_host)
         return replace(shot, acked={}, proven=shot.acked)
 
-    yield fire
+    yield kill_load

@@ -2,13 +2,13 @@
 
 from collections.abc import Callable
 
-from bench.abort.clients.base import Fire, Task
-from bench.abort.clients.resident import Answer
-from bench.abort.clocks import Shot
+from bench.abort.clients.base import KillFunction, KillTask
+from bench.abort.clients.resident import ClientMessage
+from bench.abort.clocks import KillResult
 from bench.abort.hosts import PORT
 
 
-def job_of(task: Task) -> Answer:
+def build_library_job(task: KillTask) -> ClientMessage:
     """Addresses, keys and the command."""
     bed = task.bed
     return {
@@ -20,12 +20,12 @@ def job_of(task: Task) -> Answer:
     }
 
 
-def fire_of(ask: Callable[[str], Answer]) -> Fire:
-    return lambda: shot_of(ask("fire"))
+def make_kill_function(request: Callable[[str], ClientMessage]) -> KillFunction:
+    return lambda: parse_kill_result(request("fire"))
 
 
-def shot_of(answer: Answer) -> Shot:
-    return Shot(
+def parse_kill_result(answer: ClientMessage) -> KillResult:
+    return KillResult(
         answer["started_s"],
         answer["acked"],
         answer.get("proven", {}),

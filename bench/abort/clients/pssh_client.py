@@ -4,34 +4,41 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any
 
-from bench.abort.clients.resident import Answer, cpu_s, now_s, resident, serve, shot
+from bench.abort.clients.resident import (
+    ClientMessage,
+    build_kill_response,
+    now_s,
+    read_own_cpu_s,
+    serve_commands,
+    start_resident_client,
+)
 
 if TYPE_CHECKING:
-    from bench.abort.clients.base import Fire, Task
+    from bench.abort.clients.base import KillFunction, KillTask
 
 
 @contextmanager
-def ready(task: "Task") -> "Iterator[Fire]":
+def prepare_client(task: "KillTask") -> "Iterator[KillFunction]":
     """The process is up and the library imported; nothing is connected."""
-    from bench.abort.clients.libraries import fire_of, job_of
-    from bench.abort.peers import peers_bin
+    from bench.abort.clients.libraries import build_library_job, make_kill_function
+    from bench.abort.peers import get_peers_bin
 
-    argv = (str(peers_bin() / "python"), "-m", "bench.abort.clients.pssh_client")
-    with resident(argv, job_of(task)) as ask:
-        yield fire_of(ask)
+    argv = (str(get_peers_bin() / "python"), "-m", "bench.abort.clients.pssh_client")
+    with start_resident_client(argv, build_library_job(task)) as request:
+        yield make_kill_function(request)
 
 
-def prepare(job: Answer) -> Callable[[str], Answer]:
+def prepare_handler(job: ClientMessage) -> Callable[[str], ClientMessage]:
     """The library cannot check host keys against a file, so they are not checked."""
     from gevent.pool import Pool
     from pssh.clients import ParallelSSHClient
 
     names = {address: name for name, address in job["hosts"].items()}
 
-    def answer(word: str) -> Answer:
-        if word == "end":
+    def handle_request(command: str) -> ClientMessage:
+        if command == "end":
             return {}
-        before_s, started_s = cpu_s(), now_s()
+        before_s, started_s = read_own_cpu_s(), now_s()
         acked: dict[str, float] = {}
         client = ParallelSSHClient(
             list(names),
@@ -52,10 +59,10 @@ def prepare(job: Answer) -> Callable[[str], Answer]:
 
         outputs = client.run_command(job["command"], stop_on_errors=False)
         Pool(len(names)).map(read, outputs)
-        return shot(started_s, acked, before_s)
+        return build_kill_response(started_s, acked, before_s)
 
-    return answer
+    return handle_request
 
 
 if __name__ == "__main__":
-    serve(prepare)
+    serve_commands(prepare_handler)

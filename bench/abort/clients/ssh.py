@@ -7,22 +7,22 @@ from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 
-from bench.abort.clients.base import Fire, Task, run_commands
-from bench.abort.hosts import Bed
-from bench.abort.processes import eventually
+from bench.abort.clients.base import KillFunction, KillTask, run_commands
+from bench.abort.hosts import BenchCluster
+from bench.abort.processes import poll_until
 
 MASTERS_AT_ONCE = 32
 
 
 @contextmanager
-def ready(task: Task) -> Iterator[Fire]:
+def prepare_client(task: KillTask) -> Iterator[KillFunction]:
     """Cold: a connection each."""
     bed = task.bed
-    yield partial(run_commands, [_ssh(bed, h.name, "none") for h in bed.hosts])
+    yield partial(run_commands, [_build_ssh_command(bed, h.name, "none") for h in bed.hosts])
 
 
 @contextmanager
-def ready_multiplexed(task: Task) -> Iterator[Fire]:
+def prepare_multiplexed_client(task: KillTask) -> Iterator[KillFunction]:
     """Warm: a session on a master each."""
     bed = task.bed
     folder = bed.folder / "mux"
@@ -31,10 +31,10 @@ def ready_multiplexed(task: Task) -> Iterator[Fire]:
     try:
         for start in range(0, len(bed.hosts), MASTERS_AT_ONCE):
             names = [host.name for host in bed.hosts[start : start + MASTERS_AT_ONCE]]
-            masters += [_master(bed, name, folder / name) for name in names]
-            if not eventually(lambda n=names: all((folder / x).exists() for x in n), within_s=60):  # type: ignore[misc]
+            masters += [_start_master(bed, name, folder / name) for name in names]
+            if not poll_until(lambda n=names: all((folder / x).exists() for x in n), within_s=60):  # type: ignore[misc]
                 raise RuntimeError("a master did not come up")
-        commands = [_ssh(bed, host.name, str(folder / host.name)) for host in bed.hosts]
+        commands = [_build_ssh_command(bed, host.name, str(folder / host.name)) for host in bed.hosts]
         yield partial(run_commands, commands)
     finally:
         for master in masters:
@@ -45,12 +45,12 @@ def ready_multiplexed(task: Task) -> Iterator[Fire]:
                 path.unlink()
 
 
-def _ssh(bed: Bed, name: str, control: str) -> tuple[str, ...]:
+def _build_ssh_command(bed: BenchCluster, name: str, control: str) -> tuple[str, ...]:
     head = ("ssh", "-F", str(bed.config_path), "-S", control, "-T", name)
     return (*head, "/bin/sh", str(bed.kill_path))
 
 
-def _master(bed: Bed, name: str, control: Path) -> subprocess.Popen[bytes]:
+def _start_master(bed: BenchCluster, name: str, control: Path) -> subprocess.Popen[bytes]:
     argv = ("ssh", "-F", str(bed.config_path), "-M", "-N", "-S", str(control), name)
     null = subprocess.DEVNULL
     return subprocess.Popen(argv, stdin=null, stdout=null, stderr=null, start_new_session=True)

@@ -8,7 +8,7 @@ from stressor.errors import KubeError, LockHeld
 from stressor.kube.base import KubeRefused, Lease
 from stressor.kube.transport import KubeRequest, KubeResponse, parse_response
 from stressor.model import Step
-from stressor.testing.kube import FakeKube, Fault, MemoryApi
+from stressor.testing.kube import ApiFault, FakeKube, MemoryApi
 from stressor.workloads.job import build_job_manifest, build_namespace_manifests
 from stressor.workloads.needs import LoadRequirements
 
@@ -43,7 +43,7 @@ def acquire_lock(kube: FakeKube, holder: str = "ann", run: str = RUN) -> Lease:
 
 
 def test_an_error_names_verb_object_status_and_deadline(kube: FakeKube) -> None:
-    kube.api.fail(Fault("POST", "jobs", status=403))
+    kube.api.inject_fault(ApiFault("POST", "jobs", status=403))
     with pytest.raises(KubeRefused) as refused:
         kube.create_job(make_job(), deadline_s=7.0)
     assert refused.value.status == 403
@@ -52,13 +52,13 @@ def test_an_error_names_verb_object_status_and_deadline(kube: FakeKube) -> None:
 
 def test_no_response_is_an_error_not_an_empty_list(kube: FakeKube) -> None:
     for method in (kube.list_pods, kube.list_jobs, kube.list_leftovers, kube.delete_run):
-        kube.api.fail(Fault("GET", "/"))
+        kube.api.inject_fault(ApiFault("GET", "/"))
         with pytest.raises(KubeError, match="no answer"):
             method(RUN, deadline_s=1.0)
 
 
 def test_creation_can_be_repeated_after_a_lost_response(kube: FakeKube) -> None:
-    kube.api.fail(Fault("POST", "jobs", lands=True))
+    kube.api.inject_fault(ApiFault("POST", "jobs", is_applied=True))
     with pytest.raises(KubeError):
         kube.create_job(make_job(), deadline_s=1.0)
     again = kube.create_job(make_job(), deadline_s=1.0)
@@ -85,10 +85,10 @@ def test_a_list_that_expired_half_way_is_read_again(kube: FakeKube, api: MemoryA
     for number in range(600):
         api.add_node(f"n-{number:04}")
     seen = len(api.requests)
-    api.fail(Fault("GET", "/api/v1/nodes", status=410))
+    api.inject_fault(ApiFault("GET", "/api/v1/nodes", status=410))
     assert len(kube.list_nodes(deadline_s=5.0)) == 601
     assert len(api.requests) - seen == 3
-    api.fail(Fault("GET", "/api/v1/nodes", status=410, times=2))
+    api.inject_fault(ApiFault("GET", "/api/v1/nodes", status=410, times=2))
     with pytest.raises(KubeRefused):
         kube.list_nodes(deadline_s=5.0)
 
@@ -97,7 +97,7 @@ def test_finished_pod_reports_exit_code_and_log(kube: FakeKube, api: MemoryApi) 
     name = kube.create_job(make_job(), deadline_s=1.0).name
     (running,) = kube.list_pods(RUN, deadline_s=1.0)
     assert (running.container_state, running.exit_code, running.node) == ("running", None, "w-1")
-    api.finish(name, exit_code=137, log="some words", reason="OOMKilled")
+    api.finish_job(name, exit_code=137, log="some words", reason="OOMKilled")
     (pod,) = kube.list_pods(RUN, deadline_s=1.0)
     assert (pod.phase, pod.container_state, pod.exit_code) == ("Failed", "terminated", 137)
     assert pod.reason == "OOMKilled"
@@ -109,14 +109,14 @@ def test_finished_pod_reports_exit_code_and_log(kube: FakeKube, api: MemoryApi) 
 def test_one_failed_suspend_does_not_block_other_jobs(kube: FakeKube, api: MemoryApi) -> None:
     for index in range(3):
         kube.create_job(make_job(index), deadline_s=1.0)
-    api.fail(Fault("PATCH", "jobs", status=500))
+    api.inject_fault(ApiFault("PATCH", "jobs", status=500))
     with pytest.raises(KubeError, match="suspended 2, failed 1"):
         kube.suspend_jobs(RUN, deadline_s=1.0)
     assert sorted(j.suspended for j in kube.list_jobs(RUN, deadline_s=1.0)) == [False, True, True]
 
 
 def test_a_finished_job_is_not_suspended(kube: FakeKube, api: MemoryApi) -> None:
-    api.finish(kube.create_job(make_job(), deadline_s=1.0).name, exit_code=0)
+    api.finish_job(kube.create_job(make_job(), deadline_s=1.0).name, exit_code=0)
     assert kube.suspend_jobs(RUN, deadline_s=1.0) == ()
 
 
@@ -124,7 +124,7 @@ def test_pods_are_deleted_without_the_job_controller(kube: FakeKube, api: Memory
     """Without its controller a Job keeps its pod, and the pod's kubelet may come back."""
     kube.create_job(make_job(0), deadline_s=1.0)
     ended = kube.create_job(make_job(1), deadline_s=1.0).name
-    api.finish(ended, exit_code=0)
+    api.finish_job(ended, exit_code=0)
     (waiting,) = (pod for pod in kube.list_pods(RUN, deadline_s=1.0) if not pod.finished)
     assert kube.delete_pods(RUN, deadline_s=1.0) == (waiting.name,)
     assert [pod.job for pod in kube.list_pods(RUN, deadline_s=1.0)] == [ended]
@@ -133,7 +133,7 @@ def test_pods_are_deleted_without_the_job_controller(kube: FakeKube, api: Memory
 def test_one_failed_deletion_does_not_block_other_pods(kube: FakeKube, api: MemoryApi) -> None:
     for index in range(3):
         kube.create_job(make_job(index), deadline_s=1.0)
-    api.fail(Fault("DELETE", "pods", status=500))
+    api.inject_fault(ApiFault("DELETE", "pods", status=500))
     with pytest.raises(KubeError, match="1 of 3 failed"):
         kube.delete_pods(RUN, deadline_s=1.0)
     assert len(kube.list_pods(RUN, deadline_s=1.0)) == 1
@@ -142,8 +142,8 @@ def test_one_failed_deletion_does_not_block_other_pods(kube: FakeKube, api: Memo
 @pytest.mark.slow
 def test_remaining_objects_are_reported_with_their_cause(kube: FakeKube, api: MemoryApi) -> None:
     kube.create_job(make_job(), deadline_s=1.0)
-    api.keep("Namespace")
-    api.fail(Fault("DELETE", "/jobs/", status=403, times=9))
+    api.block_deletion("Namespace")
+    api.inject_fault(ApiFault("DELETE", "/jobs/", status=403, times=9))
     deletion = kube.delete_run(RUN, deadline_s=0.5)
     assert deletion.object_count == 3
     details = {item.kind: item.detail for item in deletion.remaining}
@@ -164,12 +164,12 @@ def test_deletions_have_uid_preconditions(kube: FakeKube, api: MemoryApi) -> Non
 
 @pytest.mark.slow
 def test_a_namespace_is_ready_when_pods_can_start_in_it(api: MemoryApi) -> None:
-    api.fail(Fault("GET", "serviceaccounts", status=404, times=2))
+    api.inject_fault(ApiFault("GET", "serviceaccounts", status=404, times=2))
     FakeKube(api).apply_namespace(
         build_namespace_manifests(run=RUN, namespace="n", jobs=1, host_path=False), deadline_s=2.0
     )
     assert len([r for r in api.requests if "serviceaccounts" in r.path]) == 3
-    api.fail(Fault("GET", "serviceaccounts", status=404, times=99))
+    api.inject_fault(ApiFault("GET", "serviceaccounts", status=404, times=99))
     with pytest.raises(KubeError, match=r"not ready in 0\.3 s"):
         FakeKube(api).apply_namespace(
             build_namespace_manifests(run=RUN, namespace="m", jobs=1, host_path=False), deadline_s=0.3
@@ -199,7 +199,7 @@ def test_a_lock_without_a_readable_end_never_expires(kube: FakeKube, api: Memory
 
 
 def test_lock_can_be_reacquired_after_a_lost_response(kube: FakeKube, api: MemoryApi) -> None:
-    api.fail(Fault("POST", "leases", lands=True))
+    api.inject_fault(ApiFault("POST", "leases", is_applied=True))
     with pytest.raises(KubeError):
         acquire_lock(kube)
     assert acquire_lock(kube).holder == "ann"
@@ -208,7 +208,7 @@ def test_lock_can_be_reacquired_after_a_lost_response(kube: FakeKube, api: Memor
 def test_losing_the_creation_race_reports_the_winner(kube: FakeKube, api: MemoryApi) -> None:
     acquire_lock(kube, "bob", "r2")
     # The loser saw no lock, so its creation conflicts with the winner's.
-    api.fail(Fault("GET", "leases", status=404))
+    api.inject_fault(ApiFault("GET", "leases", status=404))
     with pytest.raises(LockHeld, match="bob for run r2"):
         acquire_lock(kube)
 
@@ -231,9 +231,9 @@ def test_losing_the_race_for_an_expired_lock_reports_the_winner(kube: FakeKube, 
 
 def test_release_ignores_a_conflict_but_not_other_errors(kube: FakeKube, api: MemoryApi) -> None:
     lease = acquire_lock(kube)
-    api.fail(Fault("DELETE", "leases", status=409))
+    api.inject_fault(ApiFault("DELETE", "leases", status=409))
     kube.release_lease(lease, deadline_s=1.0)
-    api.fail(Fault("DELETE", "leases", status=403))
+    api.inject_fault(ApiFault("DELETE", "leases", status=403))
     with pytest.raises(KubeRefused):
         kube.release_lease(lease, deadline_s=1.0)
 
@@ -266,9 +266,9 @@ def test_an_unknown_node_state_is_unknown(kube: FakeKube, api: MemoryApi) -> Non
 
 
 def test_injected_fault_repeats_the_given_number_of_times() -> None:
-    fault = Fault("GET", "x", 500, times=3)
+    fault = ApiFault("GET", "x", 500, times=3)
     api = MemoryApi()
-    api.fail(fault)
+    api.inject_fault(fault)
     request = KubeRequest("GET", "/x/y/z/x")
     statuses = [api.send(request, deadline_s=1.0).status for _ in range(4)]
     assert statuses[:3] == [500] * 3

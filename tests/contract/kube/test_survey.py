@@ -17,7 +17,7 @@ from stressor.kube.survey_facts import (
 )
 from stressor.kube.transport import KubeRequest
 from stressor.kube.volumes import FreeVolume
-from stressor.testing.kube import FakeKube, Fault, MemoryApi
+from stressor.testing.kube import ApiFault, FakeKube, MemoryApi
 from stressor.workloads.job import build_namespace_manifests
 
 from .conftest import login
@@ -65,13 +65,13 @@ def test_denied_permission_is_reported_and_enforced(kube: FakeKube, api: MemoryA
 
 
 def test_i4_denial_with_authorizer_error_is_unknown(kube: FakeKube, api: MemoryApi) -> None:
-    api.unsure.add(("list", "pods"))
+    api.authorizer_errors.add(("list", "pods"))
     assert check_access(kube) == (None, "webhook authorizer: connection refused")
 
 
 @pytest.mark.parametrize("status", [0, 403, 500])
 def test_i4_failed_access_review_is_unknown(kube: FakeKube, api: MemoryApi, status: int) -> None:
-    api.fail(Fault("POST", "selfsubjectaccessreviews", status=status))
+    api.inject_fault(ApiFault("POST", "selfsubjectaccessreviews", status=status))
     result, reason = check_access(kube)
     assert (result, "selfsubjectaccessreviews" in reason) == (None, True)
 
@@ -82,7 +82,7 @@ def test_i4_reviews_past_the_deadline_are_unknown(kube: FakeKube) -> None:
 
 
 def test_rejected_dry_run_carries_the_servers_message(kube: FakeKube, api: MemoryApi) -> None:
-    api.refusals["Namespace"] = (403, 'admission webhook "validate.kyverno.svc" denied the request')
+    api.rejections["Namespace"] = (403, 'admission webhook "validate.kyverno.svc" denied the request')
     (result,) = kube.dry_run((NAMESPACE,), deadline_s=1.0)
     assert result.accepted is False
     assert "denied the request" in result.message
@@ -100,13 +100,13 @@ def test_rejected_dry_run_carries_the_servers_message(kube: FakeKube, api: Memor
 def test_i4_error_before_admission_leaves_dry_run_undecided(
     kube: FakeKube, api: MemoryApi, status: int, message: str
 ) -> None:
-    api.refusals["Namespace"] = (status, message)
+    api.rejections["Namespace"] = (status, message)
     (result,) = kube.dry_run((NAMESPACE,), deadline_s=1.0)
     assert (result.accepted, message in result.message) == (None, True)
 
 
 def test_i4_timeout_affects_only_one_dry_run(kube: FakeKube, api: MemoryApi) -> None:
-    api.fail(Fault("POST", "namespaces"))
+    api.inject_fault(ApiFault("POST", "namespaces"))
     result = kube.dry_run((NAMESPACE, NAMESPACE), deadline_s=1.0)
     assert [item.accepted for item in result] == [None, True]
 
@@ -142,8 +142,8 @@ def test_storage_classes_are_described(kube: FakeKube, api: MemoryApi) -> None:
         "volumeBindingMode": "WaitForFirstConsumer",
         "parameters": {"pool": "bench"},
     }
-    api.add(path, fast)
-    api.add(path, {**fast, "metadata": {"name": "bare"}, "volumeBindingMode": None})
+    api.add_object(path, fast)
+    api.add_object(path, {**fast, "metadata": {"name": "bare"}, "volumeBindingMode": None})
     bare, parsed = kube.list_storage_classes(deadline_s=1.0)
     assert (bare.name, bare.binding, bare.default) == ("bare", "", False)
     assert (parsed.name, parsed.provisioner, parsed.binding, parsed.reclaim, parsed.default) == (
@@ -168,7 +168,7 @@ def test_only_available_unclaimed_volumes_are_free(kube: FakeKube, api: MemoryAp
         ("left", "Released", {}),
     ):
         volume = {"metadata": {"name": name}, "spec": spec | more, "status": {"phase": phase}}
-        api.add("/api/v1/persistentvolumes", {"kind": "PersistentVolume", **volume})
+        api.add_object("/api/v1/persistentvolumes", {"kind": "PersistentVolume", **volume})
     assert kube.list_free_volumes(deadline_s=1.0) == (
         FreeVolume("a", "fast", "", {}),
         FreeVolume("b", "fast", "rbd.csi.ceph.com", attributes),
@@ -217,7 +217,7 @@ def test_cluster_quotas_are_listed_only_if_the_api_group_exists(kube: FakeKube, 
     with pytest.raises(KubeRefused):
         kube.list_cluster_quotas({}, deadline_s=1.0)
     api.denied.clear()
-    api.add("/apis/quota.openshift.io/v1/clusterresourcequotas", cluster_quota())
+    api.add_object("/apis/quota.openshift.io/v1/clusterresourcequotas", cluster_quota())
     (parsed,) = kube.list_cluster_quotas({}, deadline_s=1.0)
     assert (parsed.namespace, parsed.hard, parsed.used) == (
         "",
@@ -285,7 +285,7 @@ def test_terminating_namespace_reports_what_blocks_it(kube: FakeKube, api: Memor
             ],
         },
     }
-    api.keep("Namespace")
+    api.block_deletion("Namespace")
     api.send(KubeRequest("DELETE", "/api/v1/namespaces/n"), deadline_s=1.0)
     assert kube.list_run_namespaces(deadline_s=1.0) == (
         RunNamespace(
@@ -370,6 +370,6 @@ def test_finished_and_unscheduled_pods_are_not_counted(kube: FakeKube, api: Memo
         meta = {"name": f"p-{number}", "namespace": "default"}
         spec = {"nodeName": node, "containers": [make_container("1", "2Mi")]}
         manifest = {"kind": "Pod", "metadata": meta, "spec": spec, "status": {"phase": phase}}
-        api.add("/api/v1/namespaces/default/pods", manifest)
+        api.add_object("/api/v1/namespaces/default/pods", manifest)
     expected = NodeRequests("w-1", 2.0, float(4 << 20), pods=2, addresses=2, containers=2)
     assert kube.list_node_requests(deadline_s=1.0) == (expected,)

@@ -24,7 +24,7 @@ def read_fixture(name: str) -> Any:
 def make_kube_with(path: str, name: str) -> FakeKube:
     api = MemoryApi()
     api.groups.add("quota.openshift.io")
-    api.add(path, read_fixture(name))
+    api.add_object(path, read_fixture(name))
     return FakeKube(api)
 
 

@@ -16,7 +16,7 @@ from stressor.remote.base import Remote, TimedOut
 from stressor.remote.endpoint import HostEndpoint, TlsFilePaths, fetch_peer_certificate, request_endpoint
 from stressor.remote.scrape import FetchedPage, FetchFailed, FetchMethod
 from stressor.remote.tls import TlsError, create_client_context
-from tests.etcds import Paper, authority, issued
+from tests.etcds import KeyPair, create_ca, issue_certificate
 from tests.sshd import Sshd
 
 pytestmark = pytest.mark.ssh
@@ -58,15 +58,15 @@ class _Server(ThreadingHTTPServer):
 
 
 @pytest.fixture(scope="module")
-def certificates(tmp_path_factory: pytest.TempPathFactory) -> tuple[Paper, Paper, Paper]:
+def certificates(tmp_path_factory: pytest.TempPathFactory) -> tuple[KeyPair, KeyPair, KeyPair]:
     """A CA, a client certificate, and a server certificate that expired yesterday."""
     folder = tmp_path_factory.mktemp("papers")
-    ca = authority(folder)
-    return ca, issued(folder, "client", ca), issued(folder, "server", ca, days=-1)
+    ca = create_ca(folder)
+    return ca, issue_certificate(folder, "client", ca), issue_certificate(folder, "server", ca, days=-1)
 
 
 @pytest.fixture
-def port(certificates: tuple[Paper, Paper, Paper]) -> Iterator[int]:
+def port(certificates: tuple[KeyPair, KeyPair, KeyPair]) -> Iterator[int]:
     """A server that requires a client certificate and presents an expired one."""
     ca, _, server = certificates
     tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
@@ -83,7 +83,7 @@ def port(certificates: tuple[Paper, Paper, Paper]) -> Iterator[int]:
 
 
 def make_endpoint(
-    port: int, certificates: tuple[Paper, Paper, Paper], *, with_client_cert: bool = True
+    port: int, certificates: tuple[KeyPair, KeyPair, KeyPair], *, with_client_cert: bool = True
 ) -> HostEndpoint:
     ca, client, _ = certificates
     client_credentials = (client.cert.read_text(), client.key.read_text()) if with_client_cert else ()
@@ -92,7 +92,7 @@ def make_endpoint(
 
 
 def test_request_with_body_and_client_certificate_succeeds(
-    ssh_remote: Remote, port: int, certificates: tuple[Paper, Paper, Paper]
+    ssh_remote: Remote, port: int, certificates: tuple[KeyPair, KeyPair, KeyPair]
 ) -> None:
     body = b"x" * 200_000
     result = request_endpoint(ssh_remote, make_endpoint(port, certificates), "/v3", body, deadline_s=10)
@@ -104,7 +104,7 @@ def test_request_with_body_and_client_certificate_succeeds(
 
 
 def test_request_without_client_certificate_fails(
-    ssh_remote: Remote, port: int, certificates: tuple[Paper, Paper, Paper]
+    ssh_remote: Remote, port: int, certificates: tuple[KeyPair, KeyPair, KeyPair]
 ) -> None:
     result = request_endpoint(ssh_remote, make_endpoint(port, certificates, with_client_cert=False), "/", deadline_s=10)
     assert isinstance(result, FetchFailed), result
@@ -112,16 +112,16 @@ def test_request_without_client_certificate_fails(
 
 
 def test_server_from_other_ca_is_rejected(
-    ssh_remote: Remote, port: int, certificates: tuple[Paper, Paper, Paper], tmp_path: Path
+    ssh_remote: Remote, port: int, certificates: tuple[KeyPair, KeyPair, KeyPair], tmp_path: Path
 ) -> None:
-    other_ca = create_client_context(authority(tmp_path).cert.read_text())
+    other_ca = create_client_context(create_ca(tmp_path).cert.read_text())
     result = request_endpoint(ssh_remote, HostEndpoint("127.0.0.1", port, other_ca), "/", deadline_s=10)
     assert isinstance(result, FetchFailed), result
     assert "verify failed" in result.detail
 
 
 def test_expired_certificate_can_be_inspected(
-    ssh_remote: Remote, port: int, certificates: tuple[Paper, Paper, Paper]
+    ssh_remote: Remote, port: int, certificates: tuple[KeyPair, KeyPair, KeyPair]
 ) -> None:
     result = fetch_peer_certificate(ssh_remote, make_endpoint(port, certificates), deadline_s=10)
     assert result is not None
@@ -129,7 +129,9 @@ def test_expired_certificate_can_be_inspected(
     assert "server" in result.subject
 
 
-def test_slow_server_returns_timed_out(ssh_remote: Remote, port: int, certificates: tuple[Paper, Paper, Paper]) -> None:
+def test_slow_server_returns_timed_out(
+    ssh_remote: Remote, port: int, certificates: tuple[KeyPair, KeyPair, KeyPair]
+) -> None:
     result = request_endpoint(ssh_remote, make_endpoint(port, certificates), "/slow", b"{}", deadline_s=2)
     assert isinstance(result, TimedOut), result
     assert 1.9 <= result.after_s < 4
@@ -144,7 +146,7 @@ def test_curl_is_used_when_forwarding_is_forbidden(
     no_forwarding_sshd: Sshd,
     open_remote: Callable[[Host], Remote],
     port: int,
-    certificates: tuple[Paper, Paper, Paper],
+    certificates: tuple[KeyPair, KeyPair, KeyPair],
     tmp_path: Path,
 ) -> None:
     """curl rejects expired certificates, so the second request uses plain HTTP."""

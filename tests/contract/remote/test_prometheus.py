@@ -14,7 +14,7 @@ from stressor.remote.prometheus import create_prometheus_client
 from stressor.remote.web import MAX_RESPONSE_BYTES
 from tests.contract.kube.test_kube_client import ANSWER_S, SOON_S, repeat_send
 from tests.contract.kube.test_readyz import GOOD, OTHER_NAME, respond_with, serve_tls
-from tests.prometheuses import Played, playing, recorded
+from tests.prometheuses import FakePrometheus, load_recorded_response, serve_prometheus
 
 QUERY = {"query": 'up{a="ä & b"}'}
 OK = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
@@ -27,25 +27,25 @@ def write_file(path: Path, text: bytes) -> Path:
 
 def test_query_and_token_arrive_unchanged(tmp_path: Path) -> None:
     token = write_file(tmp_path / "token", b"s3cret\n")
-    with playing(Played({QUERY["query"]: (200, recorded("scalar"))})) as fake:
+    with serve_prometheus(FakePrometheus({QUERY["query"]: (200, load_recorded_response("scalar"))})) as fake:
         server = create_prometheus_client(f"{fake.url}/proxy/", token)
         answer = server.request("/api/v1/query", QUERY, ANSWER_S)
-    assert (answer.status, answer.body) == (200, recorded("scalar"))
-    assert fake.asked == [("/proxy/api/v1/query", QUERY)]
-    assert fake.logins == ["Bearer s3cret"]
+    assert (answer.status, answer.body) == (200, load_recorded_response("scalar"))
+    assert fake.requests == [("/proxy/api/v1/query", QUERY)]
+    assert fake.authorizations == ["Bearer s3cret"]
     assert "s3cret" not in repr(server)
 
 
 def test_a_redirect_is_not_followed_with_the_token(tmp_path: Path) -> None:
     token = write_file(tmp_path / "token", b"s3cret")
-    with playing(Played({QUERY["query"]: (302, b"")})) as fake:
+    with serve_prometheus(FakePrometheus({QUERY["query"]: (302, b"")})) as fake:
         assert create_prometheus_client(fake.url, token).request("/x", QUERY, ANSWER_S).status == 302
-    assert len(fake.asked) == 1
+    assert len(fake.requests) == 1
 
 
 def test_oversized_response_raises() -> None:
     with (
-        playing(Played({QUERY["query"]: (200, b" " * (MAX_RESPONSE_BYTES + 1))})) as fake,
+        serve_prometheus(FakePrometheus({QUERY["query"]: (200, b" " * (MAX_RESPONSE_BYTES + 1))})) as fake,
         pytest.raises(RemoteError, match="longer than"),
     ):
         create_prometheus_client(fake.url).request("/x", QUERY, 5.0)
