@@ -220,9 +220,7 @@ def record_run(state: Path, cluster: str, entry: RunEntry) -> Path:
 def close_run(state: Path, cluster: str, run: str, now_unix_s: float) -> Path:
     """Mark the run as proven stopped. An unknown run is ignored."""
     return _update_runs(
-        state,
-        cluster,
-        lambda runs: tuple(replace(r, closed_unix_s=now_unix_s) if r.run == run else r for r in runs),
+        state, cluster, lambda runs: tuple(replace(r, closed_unix_s=now_unix_s) if r.run == run else r for r in runs)
     )
 
 

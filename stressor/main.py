@@ -22,53 +22,29 @@ if TYPE_CHECKING:
 COMMANDS: Mapping[str, tuple[str, str]] = MappingProxyType(
     {
         "abort": ("stressor.cli.abort:abort", "Stop all load over SSH and verify that it is gone"),
-        "changepoints": (
-            "stressor.cli.changepoints:changepoints_command",
-            "Find the run in which a metric regressed",
-        ),
+        "changepoints": ("stressor.cli.changepoints:changepoints_command", "Find the run in which a metric regressed"),
         "cleanup": ("stressor.cli.cleanup:cleanup", "Remove a run's Jobs, namespace and host files"),
         "compare": ("stressor.cli.compare:compare_command", "Compare the results of two runs"),
         "completion": ("stressor.cli.manual:completion", "Print a completion script for bash, zsh or fish"),
         "config": ("stressor.cli.config:config", "Show the effective settings and their sources"),
-        "crossover": (
-            "stressor.cli.crossover:crossover",
-            "Analyse an A/B test of a host setting",
-        ),
+        "crossover": ("stressor.cli.crossover:crossover", "Analyse an A/B test of a host setting"),
         "demo": ("stressor.lab.demo:demo", "Run a demo on the local lab, or --simulated in 20 s"),
         "diagnose": ("stressor.cli.diagnose:diagnose", "Diagnose etcd over SSH, without the Kubernetes API"),
         "drill": ("stressor.cli.drill:drill", "Test every abort mechanism with harmless processes"),
         "etcd": ("stressor.cli.etcd:etcd", "Check, snapshot, compact or defragment etcd"),
         "examples": ("stressor.cli.manual:examples", "Copy the example phase files and playbooks"),
         "exit-codes": ("stressor.cli.manual:exit_codes", "List the exit codes"),
-        "exporter": (
-            "stressor.cli.exporter:exporter",
-            "Serve run metrics to Prometheus",
-        ),
+        "exporter": ("stressor.cli.exporter:exporter", "Serve run metrics to Prometheus"),
         "history": ("stressor.cli.history:history", "Store and query results across runs"),
         "init": ("stressor.cli.init:init", "Generate an inventory for a cluster"),
         "lab": ("stressor.lab.command:lab", "Run a local Kubernetes cluster and inject faults"),
         "man": ("stressor.cli.manual:man", "Write man pages"),
-        "manifests": (
-            "stressor.cli.manifests:manifests",
-            "Print RBAC, schedule, alert and dashboard manifests",
-        ),
-        "metrics": (
-            "stressor.cli.metrics:metrics_command",
-            "Query Prometheus for the time range of a run",
-        ),
-        "nightly": (
-            "stressor.cli.nightly:nightly_command",
-            "Run a suite and report regressions from earlier runs",
-        ),
+        "manifests": ("stressor.cli.manifests:manifests", "Print RBAC, schedule, alert and dashboard manifests"),
+        "metrics": ("stressor.cli.metrics:metrics_command", "Query Prometheus for the time range of a run"),
+        "nightly": ("stressor.cli.nightly:nightly_command", "Run a suite and report regressions from earlier runs"),
         "plan": ("stressor.cli.plan:plan", "Show what a phase file would do, without running it"),
-        "preflight": (
-            "stressor.cli.preflight:preflight",
-            "Check that load can be started and stopped safely",
-        ),
-        "psi": (
-            "stressor.cli.psi:psi",
-            "Check kubelet PSI metrics and measure their overhead",
-        ),
+        "preflight": ("stressor.cli.preflight:preflight", "Check that load can be started and stopped safely"),
+        "psi": ("stressor.cli.psi:psi", "Check kubelet PSI metrics and measure their overhead"),
         "profile": ("stressor.cli.profile:profile", "Collect and compare Go CPU profiles (pprof)"),
         "pull": ("stressor.cli.pull:pull", "Pull the load image onto the nodes and time it"),
         "recover": ("stressor.cli.recover:recover", "Restore etcd quorum over SSH"),
@@ -166,20 +142,12 @@ class LazyCommandGroup(click.Group):
 @click.option("-v", "--verbose", count=True, help="Log progress to stderr. Use -vv for debug output.")
 @click.option("-q", "--quiet", is_flag=True, help="Log errors only.")
 @click.option(
-    "--log-file",
-    shell_complete=click.Path().shell_complete,
-    metavar="FILE",
-    help="Also append the log to FILE.",
+    "--log-file", shell_complete=click.Path().shell_complete, metavar="FILE", help="Also append the log to FILE."
 )
 @click.option("--debug", is_flag=True, help="Show the traceback of an unexpected error.")
 @click.pass_context
 def stressor(
-    ctx: click.Context,
-    config: str | None,
-    verbose: int,
-    quiet: bool,
-    log_file: str | None,
-    debug: bool,
+    ctx: click.Context, config: str | None, verbose: int, quiet: bool, log_file: str | None, debug: bool
 ) -> None:
     """Load-test a Kubernetes cluster and stop the load before etcd or the API servers fail.
 

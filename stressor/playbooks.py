@@ -129,12 +129,7 @@ class PlaybookRunner:
             timeout_s = max(1, round(deadline_s))
             (env / "settings").write_text(json.dumps({"job_timeout": timeout_s}))
             started_s = time.monotonic()
-            project_args = (
-                "--project-dir",
-                str(Path.cwd()),
-                "--inventory",
-                str(self.inventory.absolute()),
-            )
+            project_args = ("--project-dir", str(Path.cwd()), "--inventory", str(self.inventory.absolute()))
             playbook_args = ("-p", str(self.folder / f"{name}.yml"), "--forks", str(max(5, hosts)))
             returncode, stdout = self._invoke_runner(("run", private_dir, *project_args, *playbook_args), deadline_s)
         output = stdout.decode("utf-8", "replace")

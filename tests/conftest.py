@@ -33,11 +33,7 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> Generator[None]:
 @pytest.fixture(scope="session")
 def lab() -> LabHarness:
     """Start and heal the lab. It stays up for later tests."""
-    for args in (
-        ("up", "--profile", DEFAULT_PROFILE),
-        ("heal",),
-        ("break", "spindle", "--ms", DEFAULT_SPINDLE_MS),
-    ):
+    for args in (("up", "--profile", DEFAULT_PROFILE), ("heal",), ("break", "spindle", "--ms", DEFAULT_SPINDLE_MS)):
         subprocess.run((sys.executable, "-m", "stressor", "lab", *args), check=True, timeout=1500)
     bed = LabHarness.from_lab()
     # Runs require a drill, which is valid for a month.

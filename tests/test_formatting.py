@@ -34,8 +34,7 @@ def test_format_number(value, digits, text):
 
 @pytest.mark.parametrize("render", [format_duration, _format_latency, format_latency])
 @pytest.mark.parametrize(
-    ("seconds", "text"),
-    [(2.05, "2.05 s"), (0.9997, "1 s"), (0.038, "38 ms"), (0.00042, "0.42 ms"), (1800, "1800 s")],
+    ("seconds", "text"), [(2.05, "2.05 s"), (0.9997, "1 s"), (0.038, "38 ms"), (0.00042, "0.42 ms"), (1800, "1800 s")]
 )
 def test_durations_change_unit_at_one_second(render, seconds, text):
     assert render(seconds) == text

@@ -43,12 +43,7 @@ def save_scenario(path: Path, name: str, result: Document) -> None:
 def save_client(path: Path, count: int, client: BenchClient, trials: list[Document]) -> None:
     document = read_results(path)
     size = document["sizes"].setdefault(str(count), {})
-    size[client.name] = {
-        "kind": str(client.kind),
-        "note": client.note,
-        "made": make_stamp(),
-        "trials": trials,
-    }
+    size[client.name] = {"kind": str(client.kind), "note": client.note, "made": make_stamp(), "trials": trials}
     _write_results(path, document)
 
 

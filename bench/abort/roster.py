@@ -2,17 +2,7 @@
 
 from functools import partial
 
-from bench.abort.clients import (
-    ansible,
-    armed,
-    asyncssh_client,
-    clush,
-    cold,
-    floor,
-    pdsh,
-    pssh_client,
-    ssh,
-)
+from bench.abort.clients import ansible, armed, asyncssh_client, clush, cold, floor, pdsh, pssh_client, ssh
 from bench.abort.clients.base import BenchClient, ClientKind
 from stressor.model import Transport
 

@@ -27,11 +27,7 @@ shown, and an abort after the network was restored found every host clean.
 def render(document: Mapping[str, Any]) -> str:
     """The page for an evidence document: a summary for each reason, then every case."""
     cases = document["figures"]["cases"]
-    head = HEAD.format(
-        provenance=format_provenance("abort", document),
-        played=len(cases),
-        of=document["figures"]["of"],
-    )
+    head = HEAD.format(provenance=format_provenance("abort", document), played=len(cases), of=document["figures"]["of"])
     return "\n".join([head, *_render_summary(cases), "", *_render_cases(cases), *_render_problems(cases)]) + "\n"
 
 

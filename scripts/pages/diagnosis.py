@@ -50,14 +50,7 @@ def render(document: Mapping[str, Any]) -> str:
 
 
 def _render_load_table(runs: Sequence[Mapping[str, Any]]) -> Iterator[str]:
-    columns = (
-        "Load",
-        "Runs",
-        "Reported states",
-        "False positives",
-        "Inconclusive",
-        "Median time",
-    )
+    columns = ("Load", "Runs", "Reported states", "False positives", "Inconclusive", "Median time")
     yield f"| {' | '.join(columns)} | Slowest |"
     yield "|---|---|---|---|---|---|---|"
     for kind in sorted({kind for result in runs for kind in result["loads"]}):

@@ -53,13 +53,7 @@ def _render_soak(data: dict[str, Any]) -> Iterator[str]:
 
 
 def _render_nodes(data: list[dict[str, Any]]) -> Iterator[str]:
-    head = (
-        "Nodes",
-        "Pods accounted for",
-        "Plan with a dry run",
-        "Capacity check",
-        "100 Jobs made",
-    )
+    head = ("Nodes", "Pods accounted for", "Plan with a dry run", "Capacity check", "100 Jobs made")
     times = ("plan_s", "ceilings_s", "create_s", "look_s")
     rows = [[f"{entry['nodes']:,}", f"{entry['pods']:,}", *(f"{entry[name]} s" for name in times)] for entry in data]
     yield from render_markdown_table((*head, "One pod poll"), rows)
@@ -89,11 +83,7 @@ def _draw_scale_curves(data: dict[str, Any]) -> str:
 
 
 def _draw_hosts_curves(data: list[dict[str, Any]]) -> str:
-    titles = {
-        "cores": "CPU, cores",
-        "arming_s": "Armed after, s",
-        "proven_p99_s": "Proven dead, p99, s",
-    }
+    titles = {"cores": "CPU, cores", "arming_s": "Armed after, s", "proven_p99_s": "Proven dead, p99, s"}
     return _draw_curves(data, "hosts", titles)
 
 

@@ -56,12 +56,7 @@ def _evaluate_window(host: str, samples: Sequence[Sample]) -> tuple[CheckFinding
 
 
 def _find_problems(host: str, values: dict[str, Sample]) -> Iterator[CheckFinding]:
-    required = (
-        "etcd_has_leader",
-        "etcd_wal_fsync_slow_count",
-        "etcd_wal_fsync_p99_s",
-        "etcd_wal_fsync_mean_s",
-    )
+    required = ("etcd_has_leader", "etcd_wal_fsync_slow_count", "etcd_wal_fsync_p99_s", "etcd_wal_fsync_mean_s")
     for signal in required:
         sample = values.get(signal)
         if sample is None or sample.value is None:
@@ -78,12 +73,7 @@ def _find_problems(host: str, values: dict[str, Sample]) -> Iterator[CheckFindin
 def _check_limits(host: str, values: dict[str, Sample]) -> Iterator[CheckFinding]:
     leader, slow, p99, mean = (
         values[signal].value or 0.0
-        for signal in (
-            "etcd_has_leader",
-            "etcd_wal_fsync_slow_count",
-            "etcd_wal_fsync_p99_s",
-            "etcd_wal_fsync_mean_s",
-        )
+        for signal in ("etcd_has_leader", "etcd_wal_fsync_slow_count", "etcd_wal_fsync_p99_s", "etcd_wal_fsync_mean_s")
     )
     if leader < 1:
         yield CheckFinding(

@@ -294,12 +294,7 @@ def _check_range_item(limit: LimitRangeItem, step: StepDemand) -> Iterator[_Viol
 
 
 def _compare_with_bound(
-    prefix: str,
-    value: float,
-    rule: Mapping[str, float | None],
-    name: str,
-    *,
-    lower: bool = False,
+    prefix: str, value: float, rule: Mapping[str, float | None], name: str, *, lower: bool = False
 ) -> Iterator[_Violation]:
     if name not in rule:
         return

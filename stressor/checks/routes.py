@@ -30,11 +30,7 @@ class RouteValidity:
 
 
 def check_route_validity(
-    host: str,
-    validities: Sequence[RouteValidity],
-    *,
-    worst_case_end_unix_s: float,
-    now_unix_s: float | None = None,
+    host: str, validities: Sequence[RouteValidity], *, worst_case_end_unix_s: float, now_unix_s: float | None = None
 ) -> tuple[CheckFinding, ...]:
     """FAIL if no route works unattended from `now_unix_s` (None: not checked) until the worst-case end + 24 h.
 

@@ -127,14 +127,7 @@ def _report_and_exit(console: AbortConsole, target: AbortTarget, race: AbortRace
     if console.as_json:
         command = _choose_next_command(target, summary)
         result = abort_json.AbortResult(
-            summary.code,
-            target.cluster,
-            target.run,
-            proofs,
-            took_s,
-            suspended,
-            command,
-            summary.late_until_unix_s,
+            summary.code, target.cluster, target.run, proofs, took_s, suspended, command, summary.late_until_unix_s
         )
         console.print_json(abort_json.format_abort_json(result))
     console.drain(max(DRAIN_S, target.budget_s - console.now_s()))

@@ -13,13 +13,7 @@ REVISION_VARIABLES = (
     "GIT_COMMIT",
 )
 """In order: stressor's override, GitHub, GitLab, Buildkite, CircleCI, Jenkins."""
-BUILD_URL_VARIABLES = (
-    "STRESSOR_BUILD_URL",
-    "CI_JOB_URL",
-    "BUILDKITE_BUILD_URL",
-    "CIRCLE_BUILD_URL",
-    "BUILD_URL",
-)
+BUILD_URL_VARIABLES = ("STRESSOR_BUILD_URL", "CI_JOB_URL", "BUILDKITE_BUILD_URL", "CIRCLE_BUILD_URL", "BUILD_URL")
 """In order: stressor's override, GitLab, Buildkite, CircleCI, Jenkins. GitHub has no such variable."""
 _GITHUB_URL_VARIABLES = ("GITHUB_SERVER_URL", "GITHUB_REPOSITORY", "GITHUB_RUN_ID")
 

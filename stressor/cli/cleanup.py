@@ -122,12 +122,7 @@ def _suspend_run(cluster: str, entry: RunEntry, timeout: float, output: str) -> 
         click.echo(f"{len(names)} jobs suspended, {len(pods)} pods deleted")
         return
     next_command = f"stressor abort --cluster {cluster} --run {entry.run}"
-    data = {
-        "cluster": cluster,
-        "run": entry.run,
-        "suspended": list(names),
-        "pods_deleted": list(pods),
-    }
+    data = {"cluster": cluster, "run": entry.run, "suspended": list(names), "pods_deleted": list(pods)}
     click.echo(_format_document("unknown", ExitCode.PASS, next_command, data), nl=False)
 
 
@@ -232,10 +227,5 @@ def format_cleanup_json(outcome: CleanupResult) -> str:
 
 
 def _format_document(verdict: str, code: ExitCode, next_command: str, data: Mapping[str, object]) -> str:
-    head = {
-        "schema_version": SCHEMA_VERSION,
-        "verdict": verdict,
-        "exit_code": int(code),
-        "next_command": next_command,
-    }
+    head = {"schema_version": SCHEMA_VERSION, "verdict": verdict, "exit_code": int(code), "next_command": next_command}
     return json.dumps({**head, **data}, indent=2, allow_nan=False) + "\n"

@@ -27,11 +27,7 @@ def run_detached_write(argv: tuple[str, ...], wait_s: float) -> bool | None:
 
     def run_writer() -> bool:
         child = subprocess.Popen(
-            argv,
-            stdin=subprocess.DEVNULL,
-            stdout=subprocess.DEVNULL,
-            stderr=subprocess.DEVNULL,
-            start_new_session=True,
+            argv, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL, start_new_session=True
         )
         return child.wait() == 0
 

@@ -16,13 +16,7 @@ from stressor.report.document import render_json_document
 from stressor.report.lines import escape_to_ascii
 
 VARIABLE_PREFIX = "STRESSOR_"
-OTHER_VARIABLES = (
-    "STRESSOR_BUILD_URL",
-    "STRESSOR_CACHE",
-    "STRESSOR_CONFIG",
-    "STRESSOR_REVISION",
-    "STRESSOR_STATE",
-)
+OTHER_VARIABLES = ("STRESSOR_BUILD_URL", "STRESSOR_CACHE", "STRESSOR_CONFIG", "STRESSOR_REVISION", "STRESSOR_STATE")
 """stressor's environment variables that have no config file key."""
 
 

@@ -118,11 +118,7 @@ def diagnose(
 
 
 def print_diagnosis_and_exit(
-    result: "Diagnosis",
-    facts: "Sequence[MemberFacts]",
-    cluster: str | None,
-    output: str,
-    took_s: float,
+    result: "Diagnosis", facts: "Sequence[MemberFacts]", cluster: str | None, output: str, took_s: float
 ) -> NoReturn:
     """Print the diagnosis and exit with its exit code."""
     # Imported late to keep --help fast.

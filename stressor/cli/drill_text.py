@@ -81,10 +81,7 @@ def _is_failure(code: ExitCode) -> bool:
 
 
 def format_drill_json(
-    inventory: Inventory,
-    kills: Sequence[KillResult],
-    code: ExitCode,
-    backstops: Sequence[BackstopResult] = (),
+    inventory: Inventory, kills: Sequence[KillResult], code: ExitCode, backstops: Sequence[BackstopResult] = ()
 ) -> str:
     """`hosts` holds the duration in seconds of every test on each host."""
     data = {

@@ -62,11 +62,7 @@ def save_snapshot(target: EtcdTarget, out: Path | None, as_json: bool) -> ExitCo
 
 
 def _download_snapshot(target: EtcdTarget, source: MemberFacts, path: Path) -> EtcdSnapshot:
-    downloader = SnapshotDownloader(
-        connect_host,
-        SnapshotProgress().report_progress,
-        shutil.which("etcdutl"),
-    )
+    downloader = SnapshotDownloader(connect_host, SnapshotProgress().report_progress, shutil.which("etcdutl"))
     host = next(candidate for candidate in target.hosts if candidate.name == source.host)
     return downloader.download_snapshot(host, source, path.absolute())
 

@@ -302,10 +302,7 @@ def _check_routes(request: PreflightRequest) -> tuple[CheckFinding, ...]:
         finding
         for host in hosts
         for finding in routes.check_route_validity(
-            host.name,
-            read_route_validities(host),
-            worst_case_end_unix_s=now_unix_s + load_s,
-            now_unix_s=now_unix_s,
+            host.name, read_route_validities(host), worst_case_end_unix_s=now_unix_s + load_s, now_unix_s=now_unix_s
         )
     ]
     return (*routes.check_shared_dependencies(hosts), *findings)

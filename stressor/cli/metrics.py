@@ -28,11 +28,7 @@ _PATH = click.Path(path_type=Path)
 @click.option("--start", metavar="TIME", help="Query a time range instead, from 2026-08-31T10:00:00Z for example.")
 @click.option("--end", metavar="TIME", help="End of the time range (with --start).  [default: now]")
 @click.option(
-    "--set",
-    "assignments",
-    multiple=True,
-    metavar="NAME=VALUE",
-    help="Override a variable of FILE. Repeatable.",
+    "--set", "assignments", multiple=True, metavar="NAME=VALUE", help="Override a variable of FILE. Repeatable."
 )
 @click.option("--step", metavar="TIME", help="Query resolution, such as 15s.  [default: from FILE]")
 @click.option("--token-file", type=_PATH, help="File with a bearer token, which is never printed.")

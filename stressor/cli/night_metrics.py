@@ -28,17 +28,11 @@ QUERIES_TIMEOUT_S = 300.0
 _PATH = click.Path(path_type=Path)
 _OPTIONS = (
     click.option(
-        "--metrics",
-        type=_PATH,
-        metavar="FILE",
-        help="Also store and evaluate the queries of this metrics profile.",
+        "--metrics", type=_PATH, metavar="FILE", help="Also store and evaluate the queries of this metrics profile."
     ),
     click.option("--prometheus", metavar="URL", help="Prometheus base URL (with --metrics)."),
     click.option(
-        "--metrics-phase",
-        multiple=True,
-        metavar="NAME",
-        help="Query only this phase. Repeatable.  [default: all]",
+        "--metrics-phase", multiple=True, metavar="NAME", help="Query only this phase. Repeatable.  [default: all]"
     ),
     click.option(
         "--set", multiple=True, metavar="NAME=VALUE", help="Set a variable of the metrics profile. Repeatable."

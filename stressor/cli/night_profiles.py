@@ -62,10 +62,7 @@ _OPTIONS = (
         help="Profile only this component. Repeatable.  [default: all]",
     ),
     click.option(
-        "--profile-node",
-        multiple=True,
-        metavar="HOST",
-        help="Profile only this host. Repeatable.  [default: all]",
+        "--profile-node", multiple=True, metavar="HOST", help="Profile only this host. Repeatable.  [default: all]"
     ),
 )
 

@@ -11,15 +11,7 @@ from typing import Any
 
 import click
 
-from stressor.cli import (
-    logs,
-    night_again,
-    night_metrics,
-    night_profiles,
-    nights_kept,
-    nights_store,
-    prom_file,
-)
+from stressor.cli import logs, night_again, night_metrics, night_profiles, nights_kept, nights_store, prom_file
 from stressor.cli.changepoints import RuleOverrides, ack_option, load_acks, rule_options
 from stressor.cli.ci import detect_ci_job
 from stressor.cli.night_run import ChildRunResult, build_run_command, preserve_exit_code, print_warning, supervise_run
@@ -37,13 +29,7 @@ from stressor.report.night import COMPLETED_CODES, NightlyResult
 
 
 @click.command("nightly", context_settings={"ignore_unknown_options": True})
-@click.argument(
-    "run_args",
-    nargs=-1,
-    required=True,
-    type=click.UNPROCESSED,
-    metavar="PHASEFILE|PLAN [RUN OPTION]...",
-)
+@click.argument("run_args", nargs=-1, required=True, type=click.UNPROCESSED, metavar="PHASEFILE|PLAN [RUN OPTION]...")
 @night_metrics.metrics_options
 @night_profiles.profile_options
 @notify_option

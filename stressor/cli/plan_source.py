@@ -8,13 +8,7 @@ from pathlib import Path
 
 from stressor.cli.inventories import open_inventory
 from stressor.cli.levels import apply_levels_from_runs
-from stressor.cli.planning import (
-    collect_plan_inputs,
-    make_plan,
-    parse_max_duration,
-    parse_phase_names,
-    select_phases,
-)
+from stressor.cli.planning import collect_plan_inputs, make_plan, parse_max_duration, parse_phase_names, select_phases
 from stressor.cli.server_checks import fetch_cluster_state
 from stressor.config.layers import ELECTION_TIMEOUT_S
 from stressor.config.phases import load_suite
@@ -101,10 +95,7 @@ class PlanSource:
 
 
 def load_plan_source(
-    path: Path,
-    options: PlanOptions,
-    env: Mapping[str, str],
-    on_inventory: Callable[[Inventory], None] = lambda _: None,
+    path: Path, options: PlanOptions, env: Mapping[str, str], on_inventory: Callable[[Inventory], None] = lambda _: None
 ) -> PlanSource:
     """Load a phase file or plan file, detected by content.
 
@@ -185,11 +176,7 @@ def _build_source(
 
 def _load_plan_settings(options: PlanOptions, env: Mapping[str, str]) -> Settings:
     """Load settings. Config files apply to phase files, never to saved plans."""
-    given = {
-        "inventory": options.inventory,
-        "image": options.image,
-        "election_timeout": options.election_timeout_s,
-    }
+    given = {"inventory": options.inventory, "image": options.image, "election_timeout": options.election_timeout_s}
     return load_settings(env, flags=given)
 
 

@@ -112,12 +112,7 @@ def parse_max_duration(text: str | None) -> float | None:
 
 
 def collect_plan_inputs(
-    suite: Suite,
-    inventory: Inventory,
-    plan: Plan,
-    *,
-    election_timeout_s: float,
-    cluster: PlannedCluster | None = None,
+    suite: Suite, inventory: Inventory, plan: Plan, *, election_timeout_s: float, cluster: PlannedCluster | None = None
 ) -> PlanInputs:
     """Collect everything that `plan` depends on. Reads known_hosts files."""
     return PlanInputs(

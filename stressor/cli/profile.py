@@ -65,18 +65,11 @@ def profile() -> None:
     help="Recording duration. All components are recorded in parallel.",
 )
 @click.option(
-    "--phase",
-    default="",
-    help="Wait for a run on this machine to reach the load of this phase, then record.",
+    "--phase", default="", help="Wait for a run on this machine to reach the load of this phase, then record."
 )
 @output_option
 def collect_command(
-    inventory: str | None,
-    components: tuple[str, ...],
-    nodes: tuple[str, ...],
-    seconds: int,
-    phase: str,
-    output: str,
+    inventory: str | None, components: tuple[str, ...], nodes: tuple[str, ...], seconds: int, phase: str, output: str
 ) -> None:
     """Record CPU profiles of the cluster's components for later comparison.
 

@@ -85,10 +85,7 @@ def _restrict_to_saved_steps(run: str, source: PlanSource, remaining: tuple[str,
 
 def _require_same_suite(report: RunReport, source: PlanSource, names: tuple[str, ...]) -> None:
     available = {phase.name for phase in source.suite.phases}
-    pairs = (
-        ("cluster", report.cluster, source.inventory.cluster),
-        ("suite", report.suite, source.suite.name),
-    )
+    pairs = (("cluster", report.cluster, source.inventory.cluster), ("suite", report.suite, source.suite.name))
     errors = [f"used {field} {previous}, not {current}" for field, previous, current in pairs if previous != current]
     if not source.phases:  # With --phases, the user chose which phases to keep.
         missing = (name for name in names if name not in available)

@@ -93,10 +93,7 @@ class RunOptions:
     help="Allow disk load although storage isolation from etcd is unverified. State why it is safe.",
 )
 @click.option(
-    "--accept",
-    multiple=True,
-    metavar="CHECK=REASON",
-    help="Start although this preflight check fails. Repeatable.",
+    "--accept", multiple=True, metavar="CHECK=REASON", help="Start although this preflight check fails. Repeatable."
 )
 @click.option(
     "--election-timeout", type=float, help=f"etcd election timeout in seconds. Default: {ELECTION_TIMEOUT_S:g}."

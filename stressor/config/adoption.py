@@ -35,11 +35,7 @@ _WORKER_GROUPS = (
     "agent", "nodes", "node",
 )  # fmt: skip
 KNOWN_GROUPS: Mapping[Role, tuple[str, ...]] = MappingProxyType(
-    {
-        Role.CONTROL_PLANE: _CONTROL_PLANE_GROUPS,
-        Role.WORKER: _WORKER_GROUPS,
-        Role.BYSTANDER: ("bystanders",),
-    }
+    {Role.CONTROL_PLANE: _CONTROL_PLANE_GROUPS, Role.WORKER: _WORKER_GROUPS, Role.BYSTANDER: ("bystanders",)}
 )
 """Group names of kubespray, k3s-ansible, the RKE2 roles of lablabs and Rancher, openshift-ansible;
 `-` counts as `_`."""
@@ -47,12 +43,7 @@ _ETCD_GROUPS = ("etcd", "etcd_nodes")
 _KUBESPRAY_CONTROL_PLANE = ("kube_control_plane", "kube_master")
 _ALL_NODES_GROUP = "nodes"
 """In openshift-ansible this group also holds the masters, which run no ordinary pods."""
-_PATH_VARIABLES = (
-    "ansible_ssh_private_key_file",
-    "stressor_known_hosts",
-    "stressor_kubeconfig",
-    "stressor_ceph_conf",
-)
+_PATH_VARIABLES = ("ansible_ssh_private_key_file", "stressor_known_hosts", "stressor_kubeconfig", "stressor_ceph_conf")
 _MAX_LISTED_OWNERS = 3
 _HOP_PATH_KEYS = ("key", "known_hosts")
 
@@ -99,10 +90,7 @@ def import_ansible_inventory(path: Path, groups: InventoryGroups, overrides: Gro
 
 
 def _find_unknown_groups(path: Path, groups: InventoryGroups, overrides: GroupOverrides) -> Iterator[str]:
-    for option, names in (
-        ("--control-plane-group", overrides.control_plane),
-        ("--worker-group", overrides.workers),
-    ):
+    for option, names in (("--control-plane-group", overrides.control_plane), ("--worker-group", overrides.workers)):
         for name in names:
             if name not in groups.groups:
                 hint = did_you_mean(name, groups.groups)

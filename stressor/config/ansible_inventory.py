@@ -15,11 +15,7 @@ from pathlib import Path
 from stressor.config.ansible import InventoryGroup, InventoryGroups, InventoryVariable, read_groups
 from stressor.config.ansible_needs import RESOLVED_VARIABLES, find_ansible_requirements, is_unresolved
 from stressor.config.inventory import build_inventory, find_unread_variables
-from stressor.config.inventory_lint import (
-    find_ignored_protection,
-    find_inline_comments,
-    find_misspellings,
-)
+from stressor.config.inventory_lint import find_ignored_protection, find_inline_comments, find_misspellings
 from stressor.config.inventory_outline import InventoryOutline, outline_inventory
 from stressor.config.values import CLUSTER_VARIABLES
 from stressor.config.yamlfile import FileError, TaggedValue, raise_if_errors, read_yaml

@@ -7,13 +7,7 @@ from pathlib import Path
 import yaml
 
 from stressor.config.ansible import InventoryGroups, InventoryVariable, has_port, is_range, read_groups
-from stressor.config.inventory_files import (
-    OTHER_SUFFIXES,
-    VARS_FOLDERS,
-    YAML_SUFFIXES,
-    is_program,
-    read_regular_file,
-)
+from stressor.config.inventory_files import OTHER_SUFFIXES, VARS_FOLDERS, YAML_SUFFIXES, is_program, read_regular_file
 from stressor.config.routes import ALL_HOST_VARIABLES
 from stressor.config.values import CLUSTER_VARIABLES, RESTRICTED_VARIABLES, UNSUPPORTED_VARIABLES
 from stressor.config.yamlfile import FileError, TaggedValue, YamlDocument, read_yaml

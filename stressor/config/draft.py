@@ -207,14 +207,8 @@ def _render_bystander_question(draft: InventoryDraft) -> Iterator[str]:
 
 _LOGIN_EXAMPLES: Mapping[str, tuple[str, str]] = {
     "ansible_user": ("The SSH user. Default: root.", "ansible_user: ops"),
-    "ansible_become": (
-        "Run commands under `sudo -n`. Default: false.",
-        "ansible_become: true",
-    ),
-    "ansible_ssh_private_key_file": (
-        "The SSH private key.",
-        "ansible_ssh_private_key_file: ~/.ssh/staging",
-    ),
+    "ansible_become": ("Run commands under `sudo -n`. Default: false.", "ansible_become: true"),
+    "ansible_ssh_private_key_file": ("The SSH private key.", "ansible_ssh_private_key_file: ~/.ssh/staging"),
     "stressor_known_hosts": (
         "The file of trusted host keys. For a host that is not in it, set stressor_host_key to the fingerprint "
         f"that this prints at its console: {_KEY_COMMAND}",
@@ -268,10 +262,7 @@ def _render_group_etcd_guesses(draft: InventoryDraft) -> Iterator[str]:
             "set it here (these are kubeadm's defaults):",
             2,
         )
-        yield render_example(
-            2,
-            "vars: {etcd_metrics_url: http://127.0.0.1:2381/metrics, etcd_data_dir: /var/lib/etcd}",
-        )
+        yield render_example(2, "vars: {etcd_metrics_url: http://127.0.0.1:2381/metrics, etcd_data_dir: /var/lib/etcd}")
 
 
 def _describe_guess(draft: InventoryDraft) -> str:

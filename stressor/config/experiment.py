@@ -54,10 +54,7 @@ _PeriodEntries = Sequence[_Entry]
 
 
 def parse_experiment(
-    file_name: str,
-    text: str,
-    baseline: str | None = None,
-    decimal: DecimalMark | None = None,
+    file_name: str, text: str, baseline: str | None = None, decimal: DecimalMark | None = None
 ) -> CrossoverData:
     """Parse the text of `file_name`. The default `baseline` is the first treatment in the file.
 
@@ -108,10 +105,7 @@ def _find_columns(table: Table) -> dict[str, str]:
 
 
 def _read_entries(
-    table: Table,
-    columns: Mapping[str, str],
-    decimal: DecimalMark | None,
-    errors: list[FileError],
+    table: Table, columns: Mapping[str, str], decimal: DecimalMark | None, errors: list[FileError]
 ) -> Iterator[_Entry]:
     cells = table.get_cells(columns["value"]) if table.rows and columns else []
     numbers = parse_numbers({"value": cells}, table.delimiter, decimal)

@@ -156,13 +156,7 @@ def _parse_host_line(tokens: tuple[str, ...], origin: str) -> HostEntry:
     has_etcd = Role.ETCD in roles
     ambiguous_user = (user or "") if name == endpoint.address and endpoint.user is None else ""
     return HostEntry(
-        name,
-        endpoint.address,
-        roles - {Role.ETCD},
-        has_etcd,
-        variables,
-        origin,
-        ambiguous_user=ambiguous_user,
+        name, endpoint.address, roles - {Role.ETCD}, has_etcd, variables, origin, ambiguous_user=ambiguous_user
     )
 
 

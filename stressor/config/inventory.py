@@ -187,9 +187,7 @@ def _prefix_host_name(name: str, error: FileError) -> FileError:
 
 
 def _parse_variables(
-    variables: Mapping[str, InventoryVariable],
-    parsers: Mapping[str, ValueParser],
-    errors: list[FileError],
+    variables: Mapping[str, InventoryVariable], parsers: Mapping[str, ValueParser], errors: list[FileError]
 ) -> Iterator[tuple[str, object]]:
     for name, parse in parsers.items():
         if name not in variables:

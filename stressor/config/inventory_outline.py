@@ -19,12 +19,7 @@ import yaml
 
 from stressor import userfile
 from stressor.config.ansible import InventoryGroup, InventoryGroups
-from stressor.config.inventory_files import (
-    OTHER_SUFFIXES,
-    YAML_SUFFIXES,
-    InventoryFile,
-    read_inventory_files,
-)
+from stressor.config.inventory_files import OTHER_SUFFIXES, YAML_SUFFIXES, InventoryFile, read_inventory_files
 from stressor.errors import ConfigError
 
 MAX_HOSTS = 10_000

@@ -11,14 +11,7 @@ from enum import StrEnum
 from pathlib import Path
 from typing import Annotated
 
-from pydantic import (
-    AfterValidator,
-    BaseModel,
-    BeforeValidator,
-    Field,
-    ValidationError,
-    ValidationInfo,
-)
+from pydantic import AfterValidator, BaseModel, BeforeValidator, Field, ValidationError, ValidationInfo
 
 from stressor.config.schema import Name, StrictModel, describe_validation_error
 from stressor.config.yamlfile import YamlPath, raise_if_errors, read_yaml

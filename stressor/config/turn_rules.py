@@ -16,12 +16,7 @@ MAX_TURN_STEPS = 200
 
 
 def build_turns(
-    kind: str,
-    params: Mapping[str, ParamValue],
-    nodes: int,
-    blocks: int,
-    seed: int,
-    move_leader: bool = False,
+    kind: str, params: Mapping[str, ParamValue], nodes: int, blocks: int, seed: int, move_leader: bool = False
 ) -> BlockDesign:
     """Split the load across nodes. Raises ValueError if the kind or node count does not allow it.
 

@@ -8,15 +8,7 @@ from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 
 from stressor.core import etcd_log, symptoms
-from stressor.core.member import (
-    Alarm,
-    Cause,
-    CauseKind,
-    Distro,
-    ListedMember,
-    MemberFacts,
-    MemberState,
-)
+from stressor.core.member import Alarm, Cause, CauseKind, Distro, ListedMember, MemberFacts, MemberState
 from stressor.core.member_ids import format_member_id
 from stressor.core.membership import (
     HostPair,
@@ -74,9 +66,7 @@ def find_causes(
 
 
 def _find_member_list_causes(
-    facts: Sequence[MemberFacts],
-    states: Mapping[str, MemberState],
-    matches: Mapping[str, ListedMember],
+    facts: Sequence[MemberFacts], states: Mapping[str, MemberState], matches: Mapping[str, ListedMember]
 ) -> Iterator[Cause]:
     host_by_id = {entry.member_id: host for host, entry in matches.items()}
     # A host that could not be queried may run any of the members that have no match.
@@ -98,10 +88,7 @@ def _find_member_list_causes(
 
 
 def _describe_unstarted_voter(
-    entry: ListedMember,
-    hosts: tuple[str, ...],
-    facts: Sequence[MemberFacts],
-    states: Mapping[str, MemberState],
+    entry: ListedMember, hosts: tuple[str, ...], facts: Sequence[MemberFacts], states: Mapping[str, MemberState]
 ) -> Cause:
     voters = [listed for listed in symptoms.get_member_list(facts) or () if not listed.is_learner]
     started_count, quorum = sum(bool(voter.name) for voter in voters), len(voters) // 2 + 1

@@ -2,12 +2,7 @@ from collections.abc import Sequence
 
 from stressor.core.killable import KillTarget, get_distro_layout, list_kernel_evidence, match_program
 from stressor.core.ladder import Barrier, RecoveryLevel, RecoveryPlan, RecoveryStage, RecoveryStep
-from stressor.core.member import (
-    Alarm,
-    ClientFiles,
-    ProcessInfo,
-    WedgeEvidence,
-)
+from stressor.core.member import Alarm, ClientFiles, ProcessInfo, WedgeEvidence
 from stressor.core.scene import ClusterView, MemberView
 from stressor.core.steps import StepBuilder
 
@@ -115,9 +110,7 @@ def plan_joint_restart(view: ClusterView, members: Sequence[MemberView]) -> Reco
         RecoveryStage("kill API servers whose etcd is gone", api_kill_steps),
         RecoveryStage("move dead runtime sockets aside", sockets),
         RecoveryStage(
-            "start all units at once",
-            tuple(builder.start_unit(facts) for facts in member_facts),
-            always=True,
+            "start all units at once", tuple(builder.start_unit(facts) for facts in member_facts), always=True
         ),
         build_serving_stage(builder, tuple(view.list_included()), Barrier.QUORUM, limit_s),
         RecoveryStage("release the hosts", tuple(builder.release_host(facts) for facts in member_facts), always=True),

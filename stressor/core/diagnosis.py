@@ -2,15 +2,7 @@ from collections.abc import Sequence
 
 from stressor.core import symptoms as s
 from stressor.core.causes import find_causes
-from stressor.core.member import (
-    Cause,
-    CauseKind,
-    ClusterState,
-    Diagnosis,
-    MemberFacts,
-    MemberFinding,
-    MemberState,
-)
+from stressor.core.member import Cause, CauseKind, ClusterState, Diagnosis, MemberFacts, MemberFinding, MemberState
 from stressor.core.member_ids import format_member_id
 from stressor.core.membership import check_pause, is_split
 from stressor.core.next_step import add_next_steps, get_default_step
@@ -18,12 +10,7 @@ from stressor.core.peer_paths import find_down_paths
 from stressor.core.rows import RULES, RuleInput, RuleMatch, _describe_unknown_state, describe_counters
 
 WEDGED_STATES = frozenset(
-    {
-        MemberState.WEDGED,
-        MemberState.WEDGED_STOPPED,
-        MemberState.WEDGED_LOG_PIPE,
-        MemberState.WEDGED_DISK,
-    }
+    {MemberState.WEDGED, MemberState.WEDGED_STOPPED, MemberState.WEDGED_LOG_PIPE, MemberState.WEDGED_DISK}
 )
 """States in which a member is proven not to recover without intervention."""
 SERVING_STATES = frozenset(

@@ -12,8 +12,7 @@ REMOVED = re.compile(
     re.IGNORECASE,
 )
 WRONG_CLUSTER = re.compile(
-    r"has already been bootstrapped|member count is unequal|error validating peerURLs",
-    re.IGNORECASE,
+    r"has already been bootstrapped|member count is unequal|error validating peerURLs", re.IGNORECASE
 )
 DAMAGED_DATA = re.compile(
     r"crc mismatch|wal: (?:file not found|max entry size limit exceeded|snapshot not found)"

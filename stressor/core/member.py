@@ -98,10 +98,7 @@ class MemberCounters:
     peers: tuple[PeerLink, ...] = ()
 
 
-@wire.names(
-    "cluster_id member_id leader raft_term raft_index applied_index version is_learner errors",
-    "revision",
-)
+@wire.names("cluster_id member_id leader raft_term raft_index applied_index version is_learner errors", "revision")
 @dataclass(frozen=True, slots=True)
 class MemberStatus:
     """The response of /v3/maintenance/status. Ids are decimal, as the gateway returns them."""

@@ -128,11 +128,7 @@ def add_next_steps(diagnosis: Diagnosis, facts: Sequence[MemberFacts]) -> Diagno
     def rank_finding(finding: MemberFinding) -> tuple[bool, bool, int]:
         is_restartable = finding.state in _RESTARTABLE
         is_deferred = diagnosis.can_restart_help(finding.host) == needs_manual_work
-        return (
-            finding.state in _PASSIVE,
-            is_restartable and is_deferred,
-            _STATES_BY_URGENCY.index(finding.state),
-        )
+        return (finding.state in _PASSIVE, is_restartable and is_deferred, _STATES_BY_URGENCY.index(finding.state))
 
     steps = [(finding.next_command, finding.next_code) for finding in sorted(findings, key=rank_finding)]
     steps += [(cause.next_step, cause.next_code) for cause in diagnosis.cause_details]

@@ -68,10 +68,7 @@ class StoredPhase:
     measurements: tuple[StoredMeasurement, ...] = ()
 
 
-@wire.names(
-    "run cluster suite started_unix_s verdict exit_code plan version judged_by job versions",
-    "phases setup",
-)
+@wire.names("run cluster suite started_unix_s verdict exit_code plan version judged_by job versions", "phases setup")
 @dataclass(frozen=True, slots=True)
 class StoredRun:
     """A stored run. `exit_code` is None if it did not finish.

@@ -20,14 +20,7 @@ from stressor.core.ladder import (
     RecoveryRefusal,
     list_attempted_levels,
 )
-from stressor.core.member import (
-    CauseKind,
-    ClusterState,
-    Diagnosis,
-    MemberFacts,
-    MemberState,
-    WedgeEvidence,
-)
+from stressor.core.member import CauseKind, ClusterState, Diagnosis, MemberFacts, MemberState, WedgeEvidence
 from stressor.core.places import VENDOR_COMMANDS
 from stressor.core.scene import WAITING_STATES, ClusterView, MemberView
 

@@ -22,14 +22,7 @@ from stressor.core.ladder import (
     RecoveryRefusal,
     RecoveryStage,
 )
-from stressor.core.member import (
-    CauseKind,
-    ClientFiles,
-    ListedMember,
-    MemberFacts,
-    MemberIdentity,
-    MemberState,
-)
+from stressor.core.member import CauseKind, ClientFiles, ListedMember, MemberFacts, MemberIdentity, MemberState
 from stressor.core.member_ids import format_member_id
 from stressor.core.membership import match_members
 from stressor.core.replace_steps import ReplacementStepBuilder, StartConfig, find_start_config

@@ -172,14 +172,8 @@ def _build_force_new_cluster(facts: MemberFacts, suffix: str) -> Iterator[Manual
     yield ManualCommand(f"{_ALL_HOSTS}; wait until etcd has exited", stop)
     yield ManualCommand(f"{host}: keep a copy", shlex.join(("cp", "-a", data, f"{data}.{suffix}")))
     yield ManualCommand(f"{host}: add this flag in {flags}; it keeps the data", "--force-new-cluster")
-    yield ManualCommand(
-        f"{host}: once etcd answers, remove the flag again, or each restart drops the others",
-        start,
-    )
-    yield ManualCommand(
-        "every other etcd host",
-        shlex.join(("mv", f"{data}/member", f"{data}/member.{suffix}")),
-    )
+    yield ManualCommand(f"{host}: once etcd answers, remove the flag again, or each restart drops the others", start)
+    yield ManualCommand("every other etcd host", shlex.join(("mv", f"{data}/member", f"{data}/member.{suffix}")))
     yield ManualCommand(
         f"{host}, for one other host at a time: start that one with the flags that this prints, "
         "then promote it with `etcdctl member promote ID`",

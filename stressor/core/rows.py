@@ -173,12 +173,7 @@ def _check_down(context: RuleInput) -> RuleMatch | None:
         return None
     has_unit_state = context.member.unit is not None and context.member.unit_state is not None
     unit = f"unit {context.member.unit} is {context.member.unit_state}" if has_unit_state else ""
-    lines = (
-        "no listener on its ports",
-        "no etcd process",
-        *_as_lines(unit),
-        *_describe_exit(context.member),
-    )
+    lines = ("no listener on its ports", "no etcd process", *_as_lines(unit), *_describe_exit(context.member))
     return RuleMatch(MemberState.DOWN, lines, excluded=("wedged: there is no process",))
 
 

@@ -21,12 +21,7 @@ from stressor.core.stopping import Decision
 from stressor.core.thresholds import GateMonitor, apply_sample, apply_sample_to_all, detect_breach
 from stressor.core.trips import describe_trip_reason
 from stressor.core.verdict import merge_load_result
-from stressor.model import (
-    GateAction,
-    Plan,
-    Sample,
-    StopReason,
-)
+from stressor.model import GateAction, Plan, Sample, StopReason
 
 ARMING_LIMIT_S = 45.0
 """Allows two attempts, each a 15 s handshake and a round trip. A slower host counts as unreachable."""

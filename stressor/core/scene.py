@@ -19,14 +19,7 @@ from stressor.core.killable import (
     verify_kill_target,
 )
 from stressor.core.ladder import RecoveryLevel, RecoveryOptions
-from stressor.core.member import (
-    CauseKind,
-    Diagnosis,
-    MemberFacts,
-    MemberFinding,
-    MemberState,
-    ProcessInfo,
-)
+from stressor.core.member import CauseKind, Diagnosis, MemberFacts, MemberFinding, MemberState, ProcessInfo
 
 WAITING_STATES = frozenset({MemberState.NO_LEADER, MemberState.STARTING, MemberState.PARTITIONED})
 """States in which a member serves again once enough peers do. It is never killed."""

@@ -8,16 +8,7 @@ from stressor.core.events import PendingPod, PodsChecked
 from stressor.core.leadership import LeaderState
 from stressor.core.proof_order import ScanTime, has_survivors
 from stressor.core.thresholds import GateMonitor, build_monitors
-from stressor.model import (
-    PROVEN,
-    Gate,
-    HostProof,
-    LoadResult,
-    Plan,
-    Step,
-    StopReason,
-    Verdict,
-)
+from stressor.model import PROVEN, Gate, HostProof, LoadResult, Plan, Step, StopReason, Verdict
 
 
 class Stage(StrEnum):

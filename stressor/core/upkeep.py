@@ -20,14 +20,7 @@ from stressor.core.ladder import (
     RecoveryStage,
     list_attempted_levels,
 )
-from stressor.core.member import (
-    ClientFiles,
-    ClusterState,
-    Diagnosis,
-    Distro,
-    MemberFacts,
-    MemberState,
-)
+from stressor.core.member import ClientFiles, ClusterState, Diagnosis, Distro, MemberFacts, MemberState
 from stressor.core.recovery import build_cluster_view
 from stressor.core.room import FREE_SPACE_FACTOR, format_db_usage, get_db_usage
 from stressor.core.scene import ClusterView, MemberView

@@ -29,11 +29,7 @@ def merge_load_result(results: tuple[LoadResult, ...], new: LoadResult) -> tuple
 
 def verdict_to_exit_code(verdict: Verdict) -> ExitCode:
     """Return the exit code of a run that finished normally with all hosts proven clean."""
-    return {
-        Verdict.PASS: ExitCode.PASS,
-        Verdict.FAIL: ExitCode.FAILED,
-        Verdict.UNKNOWN: ExitCode.INCONCLUSIVE,
-    }[verdict]
+    return {Verdict.PASS: ExitCode.PASS, Verdict.FAIL: ExitCode.FAILED, Verdict.UNKNOWN: ExitCode.INCONCLUSIVE}[verdict]
 
 
 def exit_code_to_verdict(code: int | None) -> Verdict:

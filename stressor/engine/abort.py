@@ -21,14 +21,7 @@ from stressor.engine.reach import DETOUR_REASONS, RouteCandidate, get_openssh_fa
 from stressor.guard import protocol
 from stressor.guard.script import build_kill_command
 from stressor.model import PROVEN, Host, HostProof, HostState
-from stressor.remote.base import (
-    CommandOutcome,
-    Completed,
-    Remote,
-    TimedOut,
-    Unreachable,
-    UnreachableReason,
-)
+from stressor.remote.base import CommandOutcome, Completed, Remote, TimedOut, Unreachable, UnreachableReason
 from stressor.remote.gate import HandshakeLimited
 
 KILL_DEADLINE_S = 8.0

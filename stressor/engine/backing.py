@@ -89,10 +89,7 @@ class _CephCluster:
 
 
 def _resolve_hosts(
-    hosts: list[Host],
-    servers: Mapping[str, NovaServer | str],
-    cluster: _CephCluster | None,
-    deadline: Deadline,
+    hosts: list[Host], servers: Mapping[str, NovaServer | str], cluster: _CephCluster | None, deadline: Deadline
 ) -> Mapping[str, StorageBacking]:
     clouds = {host.openstack_cloud for host in hosts if host.openstack_server}
     backends = {name: _list_backends(OpenStackClient(name, deadline)) for name in clouds if name and cluster}

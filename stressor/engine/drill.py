@@ -93,10 +93,7 @@ class AbortDrill:
             yield from self._kill_and_verify(method, canaries, kill)
 
     def _kill_and_verify(
-        self,
-        method: KillMethod,
-        canaries: Sequence[Canary],
-        kill: Callable[[Sequence[Canary], KillCallback], None],
+        self, method: KillMethod, canaries: Sequence[Canary], kill: Callable[[Sequence[Canary], KillCallback], None]
     ) -> Iterator[KillResult]:
         """Yield one result per canary. A hung host does not delay the others."""
         waiting = {canary.host.name: canary for canary in canaries}

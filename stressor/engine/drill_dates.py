@@ -5,13 +5,7 @@ from stressor.engine.drill_trial import Backstop, BackstopResult, DrillVerdict, 
 from stressor.lifeline import DrillEntry, VerifiedMechanism, compute_access_digest, compute_route_digest
 from stressor.model import Host, Role, Transport
 
-_COMMON_BACKSTOPS = (
-    Backstop.DEAD_MAN,
-    Backstop.DEADLINE,
-    Backstop.TIMER,
-    Backstop.CONSOLE,
-    Backstop.LATE,
-)
+_COMMON_BACKSTOPS = (Backstop.DEAD_MAN, Backstop.DEADLINE, Backstop.TIMER, Backstop.CONSOLE, Backstop.LATE)
 _LOAD_HOST_BACKSTOPS = (Backstop.JOB, Backstop.ENTRY)
 
 
@@ -41,10 +35,7 @@ def get_backstop_key(result: BackstopResult) -> str:
 
 
 def build_drill_entries(
-    hosts: Sequence[Host],
-    kills: Sequence[KillResult],
-    backstops: Sequence[BackstopResult],
-    now_unix_s: float,
+    hosts: Sequence[Host], kills: Sequence[KillResult], backstops: Sequence[BackstopResult], now_unix_s: float
 ) -> tuple[DrillEntry, ...]:
     """Build each host's new record. Kill methods get a date only if all were proven, so that a partial drill never
     replaces a complete one."""

@@ -163,12 +163,7 @@ class JobDrill:
         return ends[EXPIRING_STEP]
 
     def _create_job(
-        self,
-        index: int,
-        host: Host,
-        now_unix_s: int,
-        end_by_unix_s: int,
-        tolerations: tuple[Toleration, ...],
+        self, index: int, host: Host, now_unix_s: int, end_by_unix_s: int, tolerations: tuple[Toleration, ...]
     ) -> None:
         node = self.hostname[host.name]
         load_s = self.timeouts.load_s

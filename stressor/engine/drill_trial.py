@@ -95,15 +95,7 @@ def evaluate_kill(method: KillMethod, kill: KillReport, gone: bool | None, canar
     if pid is not None:
         problem += f"; pid {pid} expires within {CANARY_LIFETIME_S} s"
     return KillResult(
-        proof.host,
-        method,
-        not problem,
-        proof.state,
-        proof.stopped,
-        kill.took_s,
-        problem,
-        canary.isolation,
-        pid,
+        proof.host, method, not problem, proof.state, proof.stopped, kill.took_s, problem, canary.isolation, pid
     )
 
 

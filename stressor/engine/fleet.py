@@ -116,12 +116,7 @@ class GuardPool:
         threading.Thread(target=self._run_reader, name="guards", daemon=True).start()
 
     def arm(
-        self,
-        hosts: Iterable[Host],
-        *,
-        left_s: float,
-        heartbeat_timeout_s: float,
-        limits: tuple[TripLimit, ...] = (),
+        self, hosts: Iterable[Host], *, left_s: float, heartbeat_timeout_s: float, limits: tuple[TripLimit, ...] = ()
     ) -> None:
         """Verify and arm each host in a separate thread.
 

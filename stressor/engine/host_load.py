@@ -24,14 +24,7 @@ from stressor.engine.etcdctl import ETCDCTL_ENVIRONMENT, Etcdctl, delete_keys, q
 from stressor.engine.loop import EventQueue
 from stressor.guard.script import STATE_DIR
 from stressor.model import Host, Inventory, LoadResult, Plan, Step, Verdict
-from stressor.remote.base import (
-    CommandOutcome,
-    Completed,
-    Remote,
-    TimedOut,
-    Unreachable,
-    UnreachableReason,
-)
+from stressor.remote.base import CommandOutcome, Completed, Remote, TimedOut, Unreachable, UnreachableReason
 from stressor.workloads import control_plane, get_workload
 from stressor.workloads.job import validate_run_id
 
@@ -151,13 +144,7 @@ class EtcdctlLoadDriver:
         start_by, end_by = compute_load_bounds_unix_s(ordered_unix_s, step.deadline_s)
         runtime_s = max(1, end_by - int(self.clock.unix_s()))
         run = self.plan.run
-        scope = (
-            "systemd-run",
-            "--quiet",
-            "--collect",
-            "--scope",
-            f"--unit=stressor-{run}_{step.index}",
-        )
+        scope = ("systemd-run", "--quiet", "--collect", "--scope", f"--unit=stressor-{run}_{step.index}")
         properties = (f"--property=RuntimeMaxSec={runtime_s}", *ETCDCTL_ENVIRONMENT, f"STRESSOR_RUN={run}")
         entry = ("sh", "-c", ENTRY_SCRIPT, "stressor-load", f"{self.state_dir}/{run}")
         times = (str(start_by), str(end_by))

@@ -9,14 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from stressor.core.stored_hosts import (
-    KeepReason,
-    RunHosts,
-    SshLogin,
-    list_logins,
-    list_logins_to_verify,
-    merge_hosts,
-)
+from stressor.core.stored_hosts import KeepReason, RunHosts, SshLogin, list_logins, list_logins_to_verify, merge_hosts
 from stressor.engine.abort_script import list_hosts_with_changed_keys, write_script
 from stressor.lifeline import CLOCK_SLACK_S, Lifeline, lock_lifeline, read_or_create_lifeline, write_lifeline
 from stressor.model import Host
@@ -42,11 +35,7 @@ class LifelineUpdate:
 
 
 def publish_lifeline(
-    state: Path,
-    cluster: str,
-    hosts: Sequence[Host],
-    now_unix_s: float,
-    working: Collection[SshLogin] = (),
+    state: Path, cluster: str, hosts: Sequence[Host], now_unix_s: float, working: Collection[SshLogin] = ()
 ) -> LifelineUpdate:
     """Write both files without any login. New hosts are added; a stored route is replaced only by
     one in `working`. Raises ConfigError if the lifeline file is damaged or cannot be written."""

@@ -26,13 +26,7 @@ _PULL_FAILURES = frozenset(
     }
 )
 _CONTAINER_FAILURES = frozenset(
-    {
-        "CreateContainerConfigError",
-        "CreateContainerError",
-        "RunContainerError",
-        "StartError",
-        "ContainerCannotRun",
-    }
+    {"CreateContainerConfigError", "CreateContainerError", "RunContainerError", "StartError", "ContainerCannotRun"}
 )
 _VOLUME_PENDING = re.compile(r"persistent ?volume|ephemeral volume|VolumeBinding", re.IGNORECASE)
 _NO_CAPACITY = re.compile(r"Insufficient |Too many pods")

@@ -34,14 +34,7 @@ from stressor.guard import protocol
 from stressor.guard.limits import format_limit_args
 from stressor.guard.script import build_guard_command
 from stressor.model import Host, Route, Transport, TripLimit
-from stressor.remote.base import (
-    CommandOutcome,
-    Completed,
-    Remote,
-    TimedOut,
-    Unreachable,
-    UnreachableReason,
-)
+from stressor.remote.base import CommandOutcome, Completed, Remote, TimedOut, Unreachable, UnreachableReason
 from stressor.remote.command import extract_command_output, get_last_line, wrap_with_begin_marker
 from stressor.remote.knock import probe_ssh_banner
 
@@ -223,10 +216,7 @@ class HostInspector:
             return RouteResult(replace(attempt_template, reason=failure.value))
         # Log in without sudo, so that the login and sudo are timed separately.
         connect = self.connect
-        with (
-            self.login_slots.acquire_slot() as alive,
-            closing(connect(replace(host, become=False), route)) as remote,
-        ):
+        with self.login_slots.acquire_slot() as alive, closing(connect(replace(host, become=False), route)) as remote:
             attempt = _time_login(remote, attempt_template, budget)
             if attempt.reason == UnreachableReason.AUTH and has_locked_key(route_info):
                 return RouteResult(replace(attempt, reason=login.KEY_LOCKED))

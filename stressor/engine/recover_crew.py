@@ -118,11 +118,7 @@ class SshStepRunner:
             remote.close()
 
     def _run_into_queue(
-        self,
-        answers: "queue.SimpleQueue[tuple[int, StepResult]]",
-        number: int,
-        step: RecoveryStep,
-        remaining_s: float,
+        self, answers: "queue.SimpleQueue[tuple[int, StepResult]]", number: int, step: RecoveryStep, remaining_s: float
     ) -> None:
         try:
             answers.put((number, self._run_with_retry(step, remaining_s)))

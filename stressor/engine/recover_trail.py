@@ -59,10 +59,7 @@ class RecoveryJournal:
     """
 
     def __init__(
-        self,
-        writer: JournalWriter | None,
-        now_s: Callable[[], float],
-        warn: Callable[[str], None] = lambda _: None,
+        self, writer: JournalWriter | None, now_s: Callable[[], float], warn: Callable[[str], None] = lambda _: None
     ) -> None:
         self._writer, self._now_s, self._warn = writer, now_s, warn
         self._has_failed = writer is None

@@ -152,9 +152,7 @@ def _measure_writes(valid_steps: Sequence[tuple[StepEvidence, WritePerf]]) -> It
 
 
 def _collect_findings(
-    phase: PhaseEvidence,
-    valid_steps: Sequence[tuple[StepEvidence, WritePerf]],
-    ready: Sequence[Finding],
+    phase: PhaseEvidence, valid_steps: Sequence[tuple[StepEvidence, WritePerf]], ready: Sequence[Finding]
 ) -> Iterator[Finding]:
     smallest = min((perf.target_per_s for _, perf in valid_steps), default=0)
     for step, perf in valid_steps:

@@ -11,15 +11,7 @@ from statistics import fmean, median
 
 from stressor.core.evidence import PhaseEvidence, SignalSeries, StepEvidence, TimeWindow
 from stressor.core.findings import Finding, Measurement, PhaseResult
-from stressor.core.knee import (
-    MIN_SAMPLES,
-    SLO_RATIO,
-    InconclusiveRamp,
-    Knee,
-    NoKnee,
-    RampStep,
-    find_knee,
-)
+from stressor.core.knee import MIN_SAMPLES, SLO_RATIO, InconclusiveRamp, Knee, NoKnee, RampStep, find_knee
 from stressor.core.validity import (
     describe_leader_change,
     describe_missing_readings,

@@ -45,10 +45,7 @@ def evaluate_disk_phase(phase: PhaseEvidence) -> PhaseResult:
         bottleneck="the disk" if verdict is Verdict.FAIL else "",
         confidence=_format_confidence(parts),
         measurements=tuple(measurement for part in parts for measurement in part.measurements),
-        reasons=(
-            *format_step_reasons(invalid),
-            *(part.reason for part in parts if part.reason),
-        ),
+        reasons=(*format_step_reasons(invalid), *(part.reason for part in parts if part.reason)),
         findings=sort_findings(findings),
     )
 

@@ -7,20 +7,7 @@ from dataclasses import dataclass, replace
 from operator import itemgetter
 from typing import Any
 
-from sqlalchemy import (
-    ColumnElement,
-    Connection,
-    Engine,
-    Row,
-    Select,
-    Table,
-    and_,
-    delete,
-    func,
-    insert,
-    or_,
-    select,
-)
+from sqlalchemy import ColumnElement, Connection, Engine, Row, Select, Table, and_, delete, func, insert, or_, select
 
 from stressor import wire
 from stressor.core.findings import Measurement
@@ -210,11 +197,7 @@ def _select_points(metric: HistoryMetric, last: int | None) -> Select[tuple[obje
     return (
         select(RUNS.c.run, RUNS.c.started_unix_s, *values, PHASES.c["doubt"], RUNS.c.plan)
         .select_from(joined)
-        .where(
-            RUNS.c.cluster == metric.cluster,
-            RUNS.c.suite == metric.suite,
-            PHASES.c.phase == metric.phase,
-        )
+        .where(RUNS.c.cluster == metric.cluster, RUNS.c.suite == metric.suite, PHASES.c.phase == metric.phase)
         .order_by(RUNS.c.started_unix_s.desc(), RUNS.c.run.desc())
         .limit(last)
     )

@@ -18,8 +18,7 @@ MAX_IN_MEMORY_BYTES = 2**22
 
 
 @wire.names(
-    "run cluster suite anchor_unix_s anchor_boot_s who host argv reason pid schema whence version",
-    "revision build_url",
+    "run cluster suite anchor_unix_s anchor_boot_s who host argv reason pid schema whence version", "revision build_url"
 )
 @dataclass(frozen=True, slots=True)
 class JournalHeader:

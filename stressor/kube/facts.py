@@ -15,13 +15,7 @@ from stressor.kube.pods import PodTimes
 from stressor.kube.rewritten import has_run_marker
 from stressor.model import Taint
 from stressor.quantity import parse_quantity
-from stressor.workloads.job import (
-    ABORT_ANNOTATION,
-    CONTAINER,
-    NODE_ANNOTATION,
-    RUN_LABEL,
-    STEP_LABEL,
-)
+from stressor.workloads.job import ABORT_ANNOTATION, CONTAINER, NODE_ANNOTATION, RUN_LABEL, STEP_LABEL
 
 ApiObject = Mapping[str, Any]
 
@@ -140,13 +134,7 @@ def parse_leftover(kind: str, resource: ApiObject) -> Leftover:
         for condition in status.get("conditions") or []
         if kind == "Namespace" and condition.get("status") == "True" and condition.get("message")
     ]
-    return Leftover(
-        kind,
-        meta.get("namespace", ""),
-        meta.get("name", ""),
-        meta.get("uid", ""),
-        "; ".join(details),
-    )
+    return Leftover(kind, meta.get("namespace", ""), meta.get("name", ""), meta.get("uid", ""), "; ".join(details))
 
 
 def parse_lease(resource: ApiObject) -> Lease:

@@ -76,11 +76,7 @@ def fetch_readyz(endpoint_url: str, credentials: ApiServerCredentials, deadline_
 
 @contextmanager
 def open_response(
-    endpoint_url: str,
-    path: str,
-    credentials: ApiServerCredentials,
-    deadline_s: float,
-    accept: str = "text/plain",
+    endpoint_url: str, path: str, credentials: ApiServerCredentials, deadline_s: float, accept: str = "text/plain"
 ) -> Iterator[http.client.HTTPResponse]:
     """GET `path` and yield the response. The connection closes when the block ends.
 

@@ -6,14 +6,7 @@ from typing import Any, TypeVar
 
 from stressor.errors import KubeError
 from stressor.kube import facts, survey_facts
-from stressor.kube.base import (
-    AccessQuery,
-    AccessResult,
-    DryRunResult,
-    KubeRefused,
-    NodeImages,
-    RunNamespace,
-)
+from stressor.kube.base import AccessQuery, AccessResult, DryRunResult, KubeRefused, NodeImages, RunNamespace
 from stressor.kube.calico import FELIX_PATH, FelixFacts, parse_felix_config
 from stressor.kube.calls import NOT_FOUND, ApiReader, RequestBudget
 from stressor.kube.events import EventFacts

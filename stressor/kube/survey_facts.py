@@ -202,10 +202,7 @@ def _is_system_pod(pod: ApiObject) -> bool:
 
 
 def _list_images(pod: ApiObject) -> list[tuple[str, str]]:
-    namespace, containers = (
-        get_metadata(pod).get("namespace"),
-        (pod.get("spec") or {}).get("containers"),
-    )
+    namespace, containers = (get_metadata(pod).get("namespace"), (pod.get("spec") or {}).get("containers"))
     return [(f"{namespace}/{c.get('name')}", str(c.get("image"))) for c in _filter_objects(containers)]
 
 

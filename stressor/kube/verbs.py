@@ -11,15 +11,7 @@ from typing import Any
 
 from stressor.errors import KubeError, LockHeld
 from stressor.kube import facts
-from stressor.kube.base import (
-    DeletionResult,
-    JobFacts,
-    KubeRefused,
-    Lease,
-    Leftover,
-    NodeFacts,
-    PodFacts,
-)
+from stressor.kube.base import DeletionResult, JobFacts, KubeRefused, Lease, Leftover, NodeFacts, PodFacts
 from stressor.kube.calls import CONFLICT, NOT_FOUND, RequestBudget
 from stressor.kube.paths import (
     JOBS_PATH,

@@ -107,8 +107,7 @@ def run_kubectl(paths: p.LabPaths, program: Path, *argv: str, timeout_s: float =
     """Run kubectl with the operator's kubeconfig. Raises LabError."""
     timeout_flag = f"--request-timeout={timeout_s:g}s"
     return run_checked(
-        [str(program), "--kubeconfig", str(paths.kubeconfig), timeout_flag, *argv],
-        timeout_s=timeout_s + 5,
+        [str(program), "--kubeconfig", str(paths.kubeconfig), timeout_flag, *argv], timeout_s=timeout_s + 5
     )
 
 

@@ -104,11 +104,7 @@ def _start_and_report(nodes: int, flavour: str | None, profile: str | None) -> N
 
     paths = p.resolve_lab_paths()
     progress = _make_progress_printer()
-    shape = LabSpec(
-        nodes,
-        Flavour(flavour) if flavour else None,
-        ProfileName(profile) if profile else None,
-    )
+    shape = LabSpec(nodes, Flavour(flavour) if flavour else None, ProfileName(profile) if profile else None)
     with hold_lab_lock(paths.state):
         record = bring_up(paths, shape, progress)
     progress("the lab is up and healthy")

@@ -158,12 +158,7 @@ def _find_processes_to_suspend(
 
 
 def inject_fault(
-    lab: RunningLab,
-    fault: LabFault,
-    name: str | None,
-    delay_ms: float | None,
-    *,
-    frozen: bool = False,
+    lab: RunningLab, fault: LabFault, name: str | None, delay_ms: float | None, *, frozen: bool = False
 ) -> None:
     """Inject `fault` on the hosts selected by `name`, skipping those that already have it.
 

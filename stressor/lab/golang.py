@@ -65,12 +65,7 @@ def _build_link_flags(program: GoProgram) -> str:
     if program.module != "kubernetes":
         return "-s -w"
     major, minor = p.KUBERNETES_VERSION.lstrip("v").split(".")[:2]
-    stamps = {
-        "gitVersion": p.KUBERNETES_VERSION,
-        "gitMajor": major,
-        "gitMinor": minor,
-        "gitTreeState": "clean",
-    }
+    stamps = {"gitVersion": p.KUBERNETES_VERSION, "gitMajor": major, "gitMinor": minor, "gitTreeState": "clean"}
     return " ".join(["-s -w", *(f"-X {_VERSION_PACKAGE}.{k}={v}" for k, v in stamps.items())])
 
 

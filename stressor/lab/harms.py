@@ -176,14 +176,12 @@ HOST_FAULTS: Mapping[str, HostFault] = MappingProxyType(
     {
         "freeze": HostFault(lambda node: _set_host_frozen(node, True), lambda node: _set_host_frozen(node, False)),
         "cut": HostFault(
-            lambda node: network.set_link_state(node.host, False),
-            lambda node: network.set_link_state(node.host, True),
+            lambda node: network.set_link_state(node.host, False), lambda node: network.set_link_state(node.host, True)
         ),
         "partition": HostFault(lambda node: _set_partitioned(node, True), lambda node: _set_partitioned(node, False)),
         "fsfreeze": HostFault(_freeze_filesystem, _thaw_filesystem),
         "diskhang": HostFault(
-            _hang_disk,
-            lambda node: spindle.set_flushes_held(node.paths.slow_disk_delay_file, node.host.name, False),
+            _hang_disk, lambda node: spindle.set_flushes_held(node.paths.slow_disk_delay_file, node.host.name, False)
         ),
         "logpipe": HostFault(_block_log_pipe, _unblock_log_pipe),
         "nospace": HostFault(_raise_nospace_alarm, _disarm_alarms),

@@ -45,8 +45,7 @@ def _mount_root_overlay(state: LabState, paths: p.LabPaths, host: p.LabHost, art
 def _write_files(state: LabState, root: Path, host: p.LabHost, hosts: tuple[p.LabHost, ...], paths: p.LabPaths) -> None:
     layout = state.layout
     identity = hostfiles.SshIdentity(
-        host_key=keys.get_host_key_path(paths, host).read_text(),
-        authorized_key=keys.read_public_key(paths.client_key),
+        host_key=keys.get_host_key_path(paths, host).read_text(), authorized_key=keys.read_public_key(paths.client_key)
     )
     for entry in hostfiles.list_host_files(host, hosts, identity, layout, state.profile):
         path = root / entry.path
@@ -118,11 +117,7 @@ def _build_bind_args(paths: p.LabPaths, host: p.LabHost, artifacts: LabArtifacts
         artifacts.programs["etcdutl"]: "/usr/local/bin/etcdutl",
         artifacts.programs["etcd"]: "/usr/local/bin/etcd",
     }
-    writable = {
-        Path("/dev/kmsg"): "/dev/kmsg",
-        Path("/dev/fuse"): "/dev/fuse",
-        pool / "scratch": p.SCRATCH_DIR,
-    }
+    writable = {Path("/dev/kmsg"): "/dev/kmsg", Path("/dev/fuse"): "/dev/fuse", pool / "scratch": p.SCRATCH_DIR}
     if not host.worker_only:
         writable[pool / "etcd"] = layout.etcd_data if host.is_node else p.ETCD_DATA
     if host.is_node:
@@ -151,10 +146,7 @@ def build_nspawn_command(
     if is_cgroup_v1:
         argv.append("systemd.unified_cgroup_hierarchy=0")
     unified = "0" if is_cgroup_v1 else "1"
-    return argv, {
-        "SYSTEMD_NSPAWN_API_VFS_WRITABLE": "1",
-        "SYSTEMD_NSPAWN_UNIFIED_HIERARCHY": unified,
-    }
+    return argv, {"SYSTEMD_NSPAWN_API_VFS_WRITABLE": "1", "SYSTEMD_NSPAWN_UNIFIED_HIERARCHY": unified}
 
 
 def boot_host(state: LabState, paths: p.LabPaths, host: p.LabHost, artifacts: LabArtifacts, memory_bytes: int) -> None:

@@ -249,11 +249,7 @@ def render_cni_config(host: p.LabHost, profile: LabProfile) -> str:
         "bridge": "cni0",
         "isGateway": True,
         "ipMasq": False,
-        "ipam": {
-            "type": "host-local",
-            "ranges": [[{"subnet": host.pod_subnet}]],
-            "routes": [{"dst": "0.0.0.0/0"}],
-        },
+        "ipam": {"type": "host-local", "ranges": [[{"subnet": host.pod_subnet}]], "routes": [{"dst": "0.0.0.0/0"}]},
     }
     conflist = {"cniVersion": "0.4.0", "name": "stressor-lab", "plugins": [bridge]}
     return json.dumps(conflist, indent=1) + "\n"
@@ -285,11 +281,7 @@ def _render_etcd_unit(host: p.LabHost, hosts: tuple[p.LabHost, ...], layout: Fla
     """Render the unit of a systemd-managed etcd member."""
     peers = (f"{peer.name}=https://{peer.address}:2380" for peer in p.select_control_plane(hosts))
     return _MEMBER_UNIT.format(
-        name=host.name,
-        address=host.address,
-        data=layout.etcd_data,
-        cluster=",".join(peers),
-        pki=f"{layout.pki}/etcd",
+        name=host.name, address=host.address, data=layout.etcd_data, cluster=",".join(peers), pki=f"{layout.pki}/etcd"
     )
 
 

@@ -30,11 +30,7 @@ def _build_host_variables(paths: p.LabPaths, host: p.LabHost, layout: FlavourLay
 
 
 def build_lab_inventory(
-    paths: p.LabPaths,
-    hosts: tuple[p.LabHost, ...],
-    load_image: str,
-    layout: FlavourLayout,
-    hypervisor: str = "",
+    paths: p.LabPaths, hosts: tuple[p.LabHost, ...], load_image: str, layout: FlavourLayout, hypervisor: str = ""
 ) -> dict[str, Any]:
     """Return the inventory as plain data. `hypervisor`, if set, applies to all hosts."""
     variables = {host: _build_host_variables(paths, host, layout) for host in hosts}
@@ -66,11 +62,7 @@ def build_lab_inventory(
 
 
 def render_lab_inventory(
-    paths: p.LabPaths,
-    hosts: tuple[p.LabHost, ...],
-    load_image: str,
-    layout: FlavourLayout,
-    hypervisor: str = "",
+    paths: p.LabPaths, hosts: tuple[p.LabHost, ...], load_image: str, layout: FlavourLayout, hypervisor: str = ""
 ) -> str:
     inventory = build_lab_inventory(paths, hosts, load_image, layout, hypervisor)
     return yaml.safe_dump(inventory, sort_keys=False)

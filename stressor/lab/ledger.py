@@ -36,8 +36,7 @@ class LabProcess:
 
 
 @wire.names(
-    "boot_id phase nodes flavour profile processes namespaces interfaces mounts cgroups",
-    "cgroup_copies folders facts",
+    "boot_id phase nodes flavour profile processes namespaces interfaces mounts cgroups", "cgroup_copies folders facts"
 )
 @dataclass(frozen=True, slots=True)
 class LabRecord:

@@ -19,10 +19,7 @@ _OVERLAY = "vx0"
 OVERLAY_MTU = 1450
 """1500 minus 50 bytes of VXLAN overhead."""
 NO_TUNNEL_OFFLOADS = (
-    (
-        *("ethtool", "-K", "eth0"),
-        *("tx-udp_tnl-segmentation", "off", "tx-udp_tnl-csum-segmentation", "off"),
-    ),
+    (*("ethtool", "-K", "eth0"), *("tx-udp_tnl-segmentation", "off", "tx-udp_tnl-csum-segmentation", "off")),
     ("ethtool", "-K", _OVERLAY, "tx", "off", "tso", "off"),
 )
 """Commands that make the CPU segment and checksum tunnelled packets, as Calico does on virtio NICs.
@@ -109,10 +106,7 @@ def create_network(state: LabState, hosts: tuple[p.LabHost, ...]) -> None:
     switch = [f"link add name {_BRIDGE} type bridge", f"link set {_BRIDGE} up"]
     for host in hosts:
         peer = f"peer name eth0 netns {host.namespace}"
-        switch += [
-            f"link add name {host.port_name} type veth {peer}",
-            f"link set {host.port_name} master {_BRIDGE} up",
-        ]
+        switch += [f"link add name {host.port_name} type veth {peer}", f"link set {host.port_name} master {_BRIDGE} up"]
     _run_batch(p.SWITCH_NAMESPACE, switch)
     uplink = f"peer name uplink netns {p.SWITCH_NAMESPACE}"
     _run_batch(

@@ -13,17 +13,7 @@ from typing import Any
 
 from stressor import known_clusters
 from stressor.lab import build as building
-from stressor.lab import (
-    cluster,
-    images,
-    inventory,
-    keys,
-    kubeadm,
-    network,
-    requirements,
-    rke2,
-    spindle,
-)
+from stressor.lab import cluster, images, inventory, keys, kubeadm, network, requirements, rke2, spindle
 from stressor.lab import host as hosting
 from stressor.lab import places as p
 from stressor.lab.components import LabNode

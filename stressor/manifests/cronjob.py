@@ -113,10 +113,7 @@ def _build_container(name: str, image: str, command: list[str]) -> Manifest:
             *({"name": key, "value": value} for key, value in _ENV.items()),
             *(_build_secret_env_var(variable, key) for variable, key in _HISTORY_SECRET_KEYS.items()),
         ],
-        "resources": {
-            "requests": {"cpu": "500m", "memory": "256Mi"},
-            "limits": {"cpu": "2", "memory": "1Gi"},
-        },
+        "resources": {"requests": {"cpu": "500m", "memory": "256Mi"}, "limits": {"cpu": "2", "memory": "1Gi"}},
         "securityContext": {
             "allowPrivilegeEscalation": False,
             "capabilities": {"drop": ["ALL"]},

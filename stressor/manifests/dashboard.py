@@ -115,13 +115,7 @@ PANELS: Sequence[GrafanaPanel] = (
         height=5,
     ),
     GrafanaPanel("Regressions", "table", f"{_REGRESSION_QUERY} == 1", "", width=12),
-    GrafanaPanel(
-        "Phase verdicts",
-        "table",
-        f"stressor_phase_verdict{{{_PHASE_MATCHERS}}} == 1",
-        "",
-        width=12,
-    ),
+    GrafanaPanel("Phase verdicts", "table", f"stressor_phase_verdict{{{_PHASE_MATCHERS}}} == 1", "", width=12),
     GrafanaPanel(
         "Measurements: durations",
         "timeseries",
@@ -224,11 +218,7 @@ def render_dashboard() -> str:
     return json.dumps(document, indent=2) + "\n"
 
 
-_VARIABLES = (
-    ("cluster", "stressor_run_info"),
-    ("suite", "stressor_run_info"),
-    ("phase", "stressor_phase_verdict"),
-)
+_VARIABLES = (("cluster", "stressor_run_info"), ("suite", "stressor_run_info"), ("phase", "stressor_phase_verdict"))
 
 
 def _build_variable(name: str, metric: str) -> Manifest:

@@ -55,11 +55,7 @@ def build_rbac_manifests(profile: RbacProfile, extras: ExtraPermissions, namespa
     scopes = dict.fromkeys(permission.namespace for permission in permissions)
     return (
         {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": namespace}},
-        {
-            "apiVersion": "v1",
-            "kind": "ServiceAccount",
-            "metadata": {"name": name, "namespace": namespace},
-        },
+        {"apiVersion": "v1", "kind": "ServiceAccount", "metadata": {"name": name, "namespace": namespace}},
         *(manifest for scope in sorted(scopes) for manifest in _build_role(name, scope, permissions, account)),
     )
 
@@ -77,12 +73,7 @@ def _build_role(
         return
     kind = "Role" if namespace else "ClusterRole"
     metadata = {"name": name, **({"namespace": namespace} if namespace else {})}
-    yield {
-        "apiVersion": f"{_RBAC_GROUP}/v1",
-        "kind": kind,
-        "metadata": metadata,
-        "rules": list(_build_rules(scoped)),
-    }
+    yield {"apiVersion": f"{_RBAC_GROUP}/v1", "kind": kind, "metadata": metadata, "rules": list(_build_rules(scoped))}
     yield {
         "apiVersion": f"{_RBAC_GROUP}/v1",
         "kind": f"{kind}Binding",

@@ -21,12 +21,7 @@ def build_silence_body(matchers: Iterable[AlertMatcher], comment: str, from_unix
     """Build a silence that starts now and expires at `to_unix_s`."""
     document = {
         "matchers": [
-            {
-                "name": matcher.label,
-                "value": matcher.value,
-                "isRegex": matcher.is_regex,
-                "isEqual": matcher.is_equal,
-            }
+            {"name": matcher.label, "value": matcher.value, "isRegex": matcher.is_regex, "isEqual": matcher.is_equal}
             for matcher in matchers
         ],
         "startsAt": _format_timestamp(from_unix_s - START_BACKDATE_S),

@@ -12,10 +12,7 @@ busy local machine. The signal goes stale after 6 s."""
 
 READYZ_SIGNALS = (
     SignalSpec(
-        "apiserver_ready",
-        SignalSubject.APISERVER,
-        READYZ_PERIOD_S,
-        "1 if /readyz returned 200, 0 for any other status",
+        "apiserver_ready", SignalSubject.APISERVER, READYZ_PERIOD_S, "1 if /readyz returned 200, 0 for any other status"
     ),
     SignalSpec("apiserver_readyz_s", SignalSubject.APISERVER, READYZ_PERIOD_S, "response time of /readyz"),
 )
@@ -26,10 +23,7 @@ _ACCESS_DENIED_STATUSES = frozenset({401, 403, 404})
 
 def parse_readyz(status: int, body: bytes | str, took_s: float, *, source: str, at_s: float) -> tuple[Sample, ...]:
     """Convert a /readyz response to its two samples."""
-    return (
-        _build_ready_sample(status, body, source, at_s),
-        Sample(at_s, "apiserver_readyz_s", source, took_s, 1),
-    )
+    return (_build_ready_sample(status, body, source, at_s), Sample(at_s, "apiserver_readyz_s", source, took_s, 1))
 
 
 def build_unknown_readyz_samples(source: str, at_s: float, detail: str) -> tuple[Sample, ...]:

@@ -163,13 +163,7 @@ def _to_bool(value: float | None) -> bool | None:
 
 
 def _get_fsync_histogram(scrape: EtcdScrape) -> Histogram:
-    return Histogram(
-        _FSYNC,
-        scrape.fsync_buckets,
-        scrape.fsync_sum_s,
-        scrape.fsync_count,
-        scrape.process_start_s,
-    )
+    return Histogram(_FSYNC, scrape.fsync_buckets, scrape.fsync_sum_s, scrape.fsync_count, scrape.process_start_s)
 
 
 def _build_slow_count_sample(window: HistogramWindow, source: str, at_s: float, slow_above_s: float) -> Sample:

@@ -22,10 +22,7 @@ from stressor.probes.host_scripts import load_scripts
 
 SCRIPT_NAME = "node-config"
 K3S_DROP_INS = "/var/lib/rancher/k3s/agent/etc/kubelet.conf.d"
-K3S_FLAGS: Mapping[str, str] = {
-    "eviction-hard": "imagefs.available<5%,nodefs.available<5%",
-    "fail-swap-on": "false",
-}
+K3S_FLAGS: Mapping[str, str] = {"eviction-hard": "imagefs.available<5%,nodefs.available<5%", "fail-swap-on": "false"}
 """The flags that k3s passes to its kubelet when it has no drop-in directory (before 1.32)."""
 _KUBEADM_PATHS = ("/etc/kubernetes/bootstrap-kubelet.conf", "/var/lib/kubelet/config.yaml")
 _MAP_FLAGS = {

@@ -14,18 +14,8 @@ PSI_SIGNALS = (
     SignalSpec("psi_cpu_some_ratio", SignalSubject.HOST, 1.0, "share of time in which a task waited for a CPU"),
     SignalSpec("psi_io_some_ratio", SignalSubject.HOST, 1.0, "share of time in which a task waited for I/O"),
     SignalSpec("psi_io_full_ratio", SignalSubject.HOST, 1.0, "share of time in which all tasks waited for I/O"),
-    SignalSpec(
-        "psi_memory_some_ratio",
-        SignalSubject.HOST,
-        1.0,
-        "share of time in which a task waited for memory",
-    ),
-    SignalSpec(
-        "psi_memory_full_ratio",
-        SignalSubject.HOST,
-        1.0,
-        "share of time in which all tasks waited for memory",
-    ),
+    SignalSpec("psi_memory_some_ratio", SignalSubject.HOST, 1.0, "share of time in which a task waited for memory"),
+    SignalSpec("psi_memory_full_ratio", SignalSubject.HOST, 1.0, "share of time in which all tasks waited for memory"),
 )
 
 _TOTAL = re.compile(r"^(some|full) .*\btotal=(\d{1,20})$", re.MULTILINE)
@@ -77,13 +67,7 @@ def build_unknown_psi_samples(source: str, at_s: float, detail: str) -> tuple[Sa
 
 
 def _list_totals(totals: PsiTotals) -> tuple[int | None, ...]:
-    return (
-        totals.cpu_some_us,
-        totals.io_some_us,
-        totals.io_full_us,
-        totals.memory_some_us,
-        totals.memory_full_us,
-    )
+    return (totals.cpu_some_us, totals.io_some_us, totals.io_full_us, totals.memory_some_us, totals.memory_full_us)
 
 
 def _build_ratio_sample(

@@ -10,10 +10,7 @@ from stressor.probes.processes import ScannedEtcd
 RKE2_MANIFEST = "/var/lib/rancher/rke2/agent/pod-manifests/etcd.yaml"
 OPENSHIFT_MANIFEST = "/etc/kubernetes/manifests/etcd-pod.yaml"
 API_MANIFESTS = frozenset(
-    {
-        "/etc/kubernetes/manifests/kube-apiserver.yaml",
-        "/var/lib/rancher/rke2/agent/pod-manifests/kube-apiserver.yaml",
-    }
+    {"/etc/kubernetes/manifests/kube-apiserver.yaml", "/var/lib/rancher/rke2/agent/pod-manifests/kube-apiserver.yaml"}
 )
 _RKE2, _K3S = "/var/lib/rancher/rke2", "/var/lib/rancher/k3s"
 DISTRO_UNITS: Mapping[Distro, str] = {

@@ -160,8 +160,7 @@ def find_unverifiable(
     for entry in candidates:
         was, now = old.get(entry.name, FunctionTime()), new.get(entry.name, FunctionTime())
         cumulative = scale.compute_change(
-            was.cumulative_ns + hidden_before[entry.name],
-            now.cumulative_ns + hidden_after[entry.name],
+            was.cumulative_ns + hidden_before[entry.name], now.cumulative_ns + hidden_after[entry.name]
         )
         self_change = scale.compute_change(was.self_ns, now.self_ns)
         if cumulative * entry.change <= 0 and self_change * entry.change <= 0:

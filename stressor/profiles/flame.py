@@ -42,12 +42,7 @@ _COLOURS = {
     "p5": ("#e8cfc0", "#5e4a3f"),
 }
 """Fills for the light and dark theme. The `p` classes are for packages."""
-_LEGEND = (
-    ("up3", "grew"),
-    ("down3", "shrank"),
-    ("new", "new"),
-    ("same", "unchanged, or explained by noise or load"),
-)
+_LEGEND = (("up3", "grew"), ("down3", "shrank"), ("new", "new"), ("same", "unchanged, or explained by noise or load"))
 
 
 def render_flame_graph(profile: CpuProfile, heading: Sequence[str]) -> str:

@@ -12,15 +12,7 @@ from typing import assert_never
 from stressor import USER_AGENT
 from stressor.errors import RemoteError
 from stressor.framing import format_host_port
-from stressor.remote.base import (
-    LOOPBACK,
-    Completed,
-    Remote,
-    Stream,
-    TimedOut,
-    Unreachable,
-    UnreachableReason,
-)
+from stressor.remote.base import LOOPBACK, Completed, Remote, Stream, TimedOut, Unreachable, UnreachableReason
 from stressor.remote.deadline import Deadline
 from stressor.remote.http import http_get, http_post, stream_post_lines
 from stressor.remote.scrape import FetchedPage, FetchFailed, FetchMethod, FetchResult, Scraper

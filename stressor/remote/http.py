@@ -33,13 +33,7 @@ class HttpError(RemoteError):
 
 
 def http_get(
-    stream: Stream,
-    path: str,
-    *,
-    host: str,
-    deadline_s: float,
-    limit_bytes: int,
-    headers: Headers = (),
+    stream: Stream, path: str, *, host: str, deadline_s: float, limit_bytes: int, headers: Headers = ()
 ) -> HttpResponse:
     """Send a GET with `host` as the Host header.
 
@@ -49,27 +43,14 @@ def http_get(
 
 
 def http_post(
-    stream: Stream,
-    path: str,
-    body: bytes,
-    *,
-    host: str,
-    deadline_s: float,
-    limit_bytes: int,
-    headers: Headers = (),
+    stream: Stream, path: str, body: bytes, *, host: str, deadline_s: float, limit_bytes: int, headers: Headers = ()
 ) -> HttpResponse:
     """Like `http_get`, but POST a JSON body."""
     return _perform_request(stream, f"POST {path}", body, host, deadline_s, limit_bytes, headers)
 
 
 def http_delete(
-    stream: Stream,
-    path: str,
-    *,
-    host: str,
-    deadline_s: float,
-    limit_bytes: int,
-    headers: Headers = (),
+    stream: Stream, path: str, *, host: str, deadline_s: float, limit_bytes: int, headers: Headers = ()
 ) -> HttpResponse:
     """Like `http_get`, but send DELETE."""
     return _perform_request(stream, f"DELETE {path}", b"", host, deadline_s, limit_bytes, headers)

@@ -4,15 +4,7 @@ import socket
 from collections.abc import Sequence
 
 from stressor.model import Host
-from stressor.remote.base import (
-    LOOPBACK,
-    Channel,
-    CommandOutcome,
-    Stream,
-    TimedOut,
-    Unreachable,
-    UnreachableReason,
-)
+from stressor.remote.base import LOOPBACK, Channel, CommandOutcome, Stream, TimedOut, Unreachable, UnreachableReason
 from stressor.remote.child import PipeChannel, await_begin, kill_child, run_child, start_child
 from stressor.remote.command import (
     FileTransferMixin,

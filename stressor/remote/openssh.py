@@ -18,15 +18,7 @@ from typing import TypeVar
 
 from stressor.framing import format_host_port
 from stressor.model import Host, Route
-from stressor.remote.base import (
-    LOOPBACK,
-    Channel,
-    CommandOutcome,
-    Stream,
-    TimedOut,
-    Unreachable,
-    UnreachableReason,
-)
+from stressor.remote.base import LOOPBACK, Channel, CommandOutcome, Stream, TimedOut, Unreachable, UnreachableReason
 from stressor.remote.child import (
     ChildProcess,
     ChildStartup,

@@ -11,10 +11,7 @@ _ERROR_PATTERNS: tuple[tuple[re.Pattern[str], Reason], ...] = tuple(
         (r"HOST IDENTIFICATION HAS CHANGED|REVOKED HOST KEY|marked as revoked", Reason.KEY_CHANGED),
         (r"No \S+ host key is known for|Host key verification failed", Reason.KEY_UNKNOWN),
         (r"administratively prohibited|forwarding disabled", Reason.FORBIDDEN),
-        (
-            r"Permission denied|Too many authentication failures|no such identity|Load key",
-            Reason.AUTH,
-        ),
+        (r"Permission denied|Too many authentication failures|no such identity|Load key", Reason.AUTH),
         (r"Connection refused", Reason.REFUSED),
         (r"No route to host|Network is unreachable|Host is down", Reason.NO_ROUTE),
         (r"timed out|Timeout, server", Reason.SILENT),

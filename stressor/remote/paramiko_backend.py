@@ -12,15 +12,7 @@ from typing import TypeVar
 import paramiko
 
 from stressor.model import Host, Route
-from stressor.remote.base import (
-    LOOPBACK,
-    Channel,
-    CommandOutcome,
-    Stream,
-    TimedOut,
-    Unreachable,
-    UnreachableReason,
-)
+from stressor.remote.base import LOOPBACK, Channel, CommandOutcome, Stream, TimedOut, Unreachable, UnreachableReason
 from stressor.remote.command import (
     FileTransferMixin,
     build_outcome,

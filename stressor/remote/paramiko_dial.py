@@ -35,13 +35,7 @@ _IDLE_POLL_S = 5.0
 still wake it immediately."""
 _RSA_NAMES = ("rsa-sha2-512", "rsa-sha2-256")
 
-_HOST_KEY_TYPES = (
-    "ssh-ed25519",
-    "ecdsa-sha2-nistp256",
-    "ssh-rsa",
-    "ecdsa-sha2-nistp384",
-    "ecdsa-sha2-nistp521",
-)
+_HOST_KEY_TYPES = ("ssh-ed25519", "ecdsa-sha2-nistp256", "ssh-rsa", "ecdsa-sha2-nistp384", "ecdsa-sha2-nistp521")
 """Host key types, most common first, so that an ed25519 fingerprint needs one handshake."""
 
 PrivateKeys = Mapping[str, paramiko.PKey]

@@ -9,14 +9,7 @@ from urllib.parse import urlsplit
 
 from stressor import USER_AGENT
 from stressor.errors import RemoteError
-from stressor.remote.base import (
-    Completed,
-    Remote,
-    Stream,
-    TimedOut,
-    Unreachable,
-    UnreachableReason,
-)
+from stressor.remote.base import Completed, Remote, Stream, TimedOut, Unreachable, UnreachableReason
 from stressor.remote.deadline import Deadline
 from stressor.remote.http import HttpError, HttpResponse, http_get, read_response
 

@@ -46,10 +46,7 @@ def _get_sustained_cores(phase: PhaseResult) -> _AmountAndReason:
         top = cpu.get_load_without_knee(phase)
         if top is None:
             return None, "its highest load is unknown"
-        return (
-            CPU_SHARE * top,
-            f"{CPU_SHARE:.0%} of {format_number(top, 2)} busy cores per node, with no knee",
-        )
+        return (CPU_SHARE * top, f"{CPU_SHARE:.0%} of {format_number(top, 2)} busy cores per node, with no knee")
     description = f"the knee at {format_number(knee.value, 2)} busy cores per node"
     if knee.low and knee.low < CPU_SHARE * knee.value:
         return knee.low, f"the highest step below {description}"

@@ -36,11 +36,7 @@ MAX_NAMED_METRICS = 5
 """Per reason, in text output. JSON lists all."""
 MAX_SHOWN_RATIO = 1000
 """Above this ratio the old level was nearly zero, so the absolute change is shown."""
-_EXIT_CODES = {
-    Verdict.PASS: ExitCode.PASS,
-    Verdict.UNKNOWN: ExitCode.INCONCLUSIVE,
-    Verdict.FAIL: ExitCode.REGRESSION,
-}
+_EXIT_CODES = {Verdict.PASS: ExitCode.PASS, Verdict.UNKNOWN: ExitCode.INCONCLUSIVE, Verdict.FAIL: ExitCode.REGRESSION}
 _DIRECTION_LABELS = {
     WorseDirection.HIGHER: "higher is worse",
     WorseDirection.LOWER: "lower is worse",

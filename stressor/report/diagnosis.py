@@ -8,14 +8,7 @@ from typing import Any
 
 from stressor import wire
 from stressor.core import symptoms
-from stressor.core.member import (
-    ClusterState,
-    Diagnosis,
-    MemberFacts,
-    MemberFinding,
-    MemberState,
-    WedgeEvidence,
-)
+from stressor.core.member import ClusterState, Diagnosis, MemberFacts, MemberFinding, MemberState, WedgeEvidence
 from stressor.core.member_ids import format_member_id
 from stressor.errors import ExitCode
 
@@ -108,11 +101,7 @@ def _render_member(finding: MemberFinding, member: MemberFacts) -> Iterator[str]
 def _wrap_line(prefix: str, line: str, max_lines: int | None = _EVIDENCE_LINES) -> list[str]:
     """Wrap `line` with a hanging indent after `prefix`. Text beyond `max_lines` is cut."""
     parts = textwrap.wrap(
-        _sanitize_text(line),
-        WIDTH - len(prefix),
-        max_lines=max_lines,
-        placeholder=" ...",
-        break_on_hyphens=False,
+        _sanitize_text(line), WIDTH - len(prefix), max_lines=max_lines, placeholder=" ...", break_on_hyphens=False
     )
     return [(prefix if index == 0 else " " * len(prefix)) + part for index, part in enumerate(parts)]
 

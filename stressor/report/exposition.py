@@ -121,11 +121,7 @@ def is_load_unproven(exit_code: int | None, is_open: bool | None) -> bool | None
 
 
 def add_run_info(
-    families: MetricFamilies,
-    run_labels: Mapping[str, str],
-    run: str,
-    version: str,
-    started_unix_s: float | None,
+    families: MetricFamilies, run_labels: Mapping[str, str], run: str, version: str, started_unix_s: float | None
 ) -> None:
     """Add the series that every started run has."""
     families.add("stressor_run_info", 1, run=run, version=version, **run_labels)

@@ -30,14 +30,7 @@ from stressor.report.facts import (
 from stressor.report.leaders import describe_final_leader
 from stressor.report.phases import NOT_RUN, evaluate_phases, list_inherited_phases
 from stressor.report.proofs import ProofTracker
-from stressor.report.verdict import (
-    RULES_KIND,
-    VERDICT_KIND,
-    RunVerdict,
-    evaluate_run,
-    prefer_recorded,
-    read_verdict,
-)
+from stressor.report.verdict import RULES_KIND, VERDICT_KIND, RunVerdict, evaluate_run, prefer_recorded, read_verdict
 
 _AFTER_STOP = frozenset({"cleaning", "ended"})
 

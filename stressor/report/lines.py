@@ -40,11 +40,7 @@ def format_item(text: str, indent: int = 2) -> list[str]:
 def _wrap_text(text: str, first_indent: str, next_indent: str) -> list[str]:
     """Wrap to WIDTH. Blank text gives no lines."""
     return textwrap.wrap(
-        escape_to_ascii(text),
-        WIDTH,
-        initial_indent=first_indent,
-        subsequent_indent=next_indent,
-        break_on_hyphens=False,
+        escape_to_ascii(text), WIDTH, initial_indent=first_indent, subsequent_indent=next_indent, break_on_hyphens=False
     )
 
 

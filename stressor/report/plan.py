@@ -15,15 +15,7 @@ from stressor.errors import ExitCode
 from stressor.formatting import format_number
 from stressor.journal import encode_value
 from stressor.kube.verbs import LOCK_NAMESPACE
-from stressor.model import (
-    Comparison,
-    Gate,
-    Host,
-    Inventory,
-    Plan,
-    Step,
-    Transport,
-)
+from stressor.model import Comparison, Gate, Host, Inventory, Plan, Step, Transport
 from stressor.report.document import render_json_document
 from stressor.report.later import describe_deferred_phases, describe_soak_levels
 from stressor.report.leaders import LEADERSHIP_RESTORE_NOTE, describe_leader_moves

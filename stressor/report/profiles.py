@@ -127,11 +127,7 @@ def render_profile_json(named: NamedProfile, scale: ProfileScale) -> str:
         {"name": name, "self": spent.self_ns / available_ns, "cumulative": spent.cumulative_ns / available_ns}
         for name, spent in _rank_functions(named.profile)
     ]
-    facts = {
-        "shares": scale.unit,
-        "profile": _serialize_profile(named, scale.after),
-        "functions": functions,
-    }
+    facts = {"shares": scale.unit, "profile": _serialize_profile(named, scale.after), "functions": functions}
     return render_json_document("pass", ExitCode.PASS, None, facts)
 
 

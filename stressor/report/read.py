@@ -12,15 +12,7 @@ from stressor.core.findings import Finding, Measurement, PhaseResult
 from stressor.core.levels import SustainedLoad
 from stressor.core.needs import ResumedRun
 from stressor.model import DeferredPhase, HostState, Verdict
-from stressor.report.facts import (
-    BreachFact,
-    GateFact,
-    PlanFact,
-    ProofFact,
-    RecordData,
-    RecoveryFact,
-    ResultFact,
-)
+from stressor.report.facts import BreachFact, GateFact, PlanFact, ProofFact, RecordData, RecoveryFact, ResultFact
 
 
 def get_number(data: RecordData, key: str) -> float | None:

@@ -22,10 +22,7 @@ def _compile_pattern(mark: str, separators: str) -> re.Pattern[str]:
     return re.compile(rf"[+-]?(?:{digits})(?:[eE][+-]?\d+)?")
 
 
-_PATTERNS = {
-    DecimalMark.POINT: _compile_pattern(".", ","),
-    DecimalMark.COMMA: _compile_pattern(",", "."),
-}
+_PATTERNS = {DecimalMark.POINT: _compile_pattern(".", ","), DecimalMark.COMMA: _compile_pattern(",", ".")}
 _NOT_FINITE = re.compile(r"[+-]?(nan|inf|infinity)", re.IGNORECASE)
 _PLAIN = re.compile(r"-?[0-9]+(\.(?![0-9]{3}$)[0-9]+)?")
 """The usual case, with a fast path: an integer, or a point that cannot separate thousands."""

@@ -27,10 +27,7 @@ class SimulatedIncident(SimCluster):
     def read_signal(self, signal: str, source: str) -> float | None:
         ages_s = (self.at_s - h.started_s for h in self._hosts.values() if h.has_load(self.at_s))
         loaded_s = max(ages_s, default=0.0) if source in (NEIGHBOUR, *WORKERS) else 0.0
-        fsync_s, noise = (
-            min(SLOWEST_FSYNC_S, 0.006 * math.pow(FSYNC_GROWTH, loaded_s)),
-            self.rng.uniform(1.0, 1.3),
-        )
+        fsync_s, noise = (min(SLOWEST_FSYNC_S, 0.006 * math.pow(FSYNC_GROWTH, loaded_s)), self.rng.uniform(1.0, 1.3))
         return {
             "etcd_wal_fsync_slow_count": float(fsync_s > compute_slow_fsync_s(ELECTION_TIMEOUT_S)),
             "etcd_wal_fsync_p99_s": fsync_s * noise,

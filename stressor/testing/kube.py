@@ -79,12 +79,7 @@ class MemoryApi:
         self._store_object(path, obj)
 
     def add_node(
-        self,
-        name: str,
-        *,
-        ready: str = "True",
-        control_plane: bool = False,
-        images: tuple[tuple[str, ...], ...] = (),
+        self, name: str, *, ready: str = "True", control_plane: bool = False, images: tuple[tuple[str, ...], ...] = ()
     ) -> None:
         """Add a node; `ready` is its condition's status, `images` are the names of each image."""
         labels = {"kubernetes.io/hostname": name}
@@ -95,10 +90,7 @@ class MemoryApi:
             "metadata": {"name": name, "labels": labels},
             "spec": {},
             "status": {
-                "conditions": [
-                    {"type": "MemoryPressure", "status": "False"},
-                    {"type": "Ready", "status": ready},
-                ],
+                "conditions": [{"type": "MemoryPressure", "status": "False"}, {"type": "Ready", "status": ready}],
                 "addresses": [{"type": "InternalIP", "address": "10.0.0.1"}],
                 "allocatable": {"cpu": "1900m", "memory": "4Gi", "pods": "110"},
                 "nodeInfo": {"kubeletVersion": "v1.36.0"},

@@ -307,8 +307,7 @@ class SimCluster:
         host = self._hosts[name]
         if host.is_frozen(self.at_s):
             self._schedule(
-                max(0.1, host.frozen_until_s - self.at_s),
-                partial(self._start_pod_load, name, effect, last_s),
+                max(0.1, host.frozen_until_s - self.at_s), partial(self._start_pod_load, name, effect, last_s)
             )
             return
         if self.at_s + host.clock_ahead_s > last_s or self._api_suspended:

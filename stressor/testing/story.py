@@ -114,11 +114,7 @@ class ControllerScenario:
         return self.send_events(*(ev.LoadFinished(self.at_s, index, r) for r in results))
 
     def report_proofs(
-        self,
-        *hosts: str,
-        state: HostState = HostState.CLEAN,
-        took_s: float | None = 0.0,
-        uptime_s: float | None = None,
+        self, *hosts: str, state: HostState = HostState.CLEAN, took_s: float | None = 0.0, uptime_s: float | None = None
     ) -> "ControllerScenario":
         names = hosts or self.plan.guarded
         proofs = (HostProof(name, state, took_s=took_s, uptime_s=uptime_s) for name in names)

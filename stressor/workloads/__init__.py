@@ -3,32 +3,10 @@
 from collections.abc import Callable, Iterable, Mapping
 
 from stressor.model import ParamValue, Step
-from stressor.workloads import (
-    api,
-    control_plane,
-    cpu,
-    density,
-    disk,
-    isolation,
-    memory,
-    network,
-    soak,
-    soak_disk,
-)
+from stressor.workloads import api, control_plane, cpu, density, disk, isolation, memory, network, soak, soak_disk
 from stressor.workloads.base import Workload
 
-WORKLOADS: tuple[Workload, ...] = (
-    cpu,
-    disk,
-    isolation,
-    memory,
-    network,
-    control_plane,
-    api,
-    density,
-    soak,
-    soak_disk,
-)
+WORKLOADS: tuple[Workload, ...] = (cpu, disk, isolation, memory, network, control_plane, api, density, soak, soak_disk)
 
 
 def get_workload(kind: str) -> Workload:

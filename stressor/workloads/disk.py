@@ -40,12 +40,7 @@ class DiskProfile(StrEnum):
 
 
 KIND = "disk"
-DEFAULTS: Mapping[str, ParamValue] = {
-    "profile": "sync",
-    "size": "64MiB",
-    "block": "4KiB",
-    "jobs": 1,
-}
+DEFAULTS: Mapping[str, ParamValue] = {"profile": "sync", "size": "64MiB", "block": "4KiB", "jobs": 1}
 touches_storage = True
 
 PROBE_BLOCK_BYTES = 2300
@@ -218,10 +213,7 @@ def _build_layout_job(merged: Mapping[str, ParamValue]) -> tuple[str, ...]:
 def _build_file_options(merged: Mapping[str, ParamValue]) -> tuple[str, ...]:
     """fio names its files after the job."""
     has_volume = "host_path" in merged or "storage_class" in merged
-    return (
-        "--name=stressor-$(STRESSOR_RUN)",
-        f"--directory={SCRATCH_MOUNT if has_volume else MARK_MOUNT}",
-    )
+    return ("--name=stressor-$(STRESSOR_RUN)", f"--directory={SCRATCH_MOUNT if has_volume else MARK_MOUNT}")
 
 
 def _get_io_pattern(profile: DiskProfile) -> str:

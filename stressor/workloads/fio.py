@@ -8,11 +8,7 @@ from stressor.core.histogram import P99_MIN_COUNT
 from stressor.model import LoadResult, Verdict
 from stressor.workloads.output import describe_exit_code, describe_overrun, get_json_number, iter_json_objects
 
-_EXIT_MESSAGES = {
-    1: "fio reported an error",
-    128: "terminated by a signal",
-    129: "hung up (SIGHUP)",
-}
+_EXIT_MESSAGES = {1: "fio reported an error", 128: "terminated by a signal", 129: "hung up (SIGHUP)"}
 _TIMING_SLACK_S = 1.0
 _PERCENTILES = {"p50_s": "50.000000", "p95_s": "95.000000"}
 _IO_ERRORS = "the storage returned I/O errors: check the node's kernel log and the volume"

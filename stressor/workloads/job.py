@@ -144,11 +144,7 @@ def build_namespace_manifests(
     """
     level = get_security_level(host_path=host_path, host_network=host_network)
     security = dict.fromkeys((ENFORCE_LABEL, WARN_LABEL), level)
-    hard = {
-        "pods": str(jobs if pods is None else pods),
-        "count/jobs.batch": str(jobs),
-        "services": "0",
-    }
+    hard = {"pods": str(jobs if pods is None else pods), "count/jobs.batch": str(jobs), "services": "0"}
     return (
         {
             "apiVersion": "v1",
@@ -189,14 +185,7 @@ def get_ephemeral_limit_bytes(needs: LoadRequirements) -> int:
 
 
 def build_lease_manifest(
-    *,
-    namespace: str,
-    holder: str,
-    run: str,
-    abort_command: str,
-    duration_s: int,
-    acquired: str,
-    renewed: str,
+    *, namespace: str, holder: str, run: str, abort_command: str, duration_s: int, acquired: str, renewed: str
 ) -> Manifest:
     """Build the cluster lock. `acquired` and `renewed` are RFC 3339 with microseconds, in UTC."""
     return {
@@ -268,12 +257,7 @@ def _build_claim(run: str, storage_class: str, size_bytes: int) -> Manifest:
 
 
 def _build_container(
-    run: str,
-    image: str,
-    argv: Sequence[str],
-    start_by_unix_s: int,
-    end_by_unix_s: int,
-    needs: LoadRequirements,
+    run: str, image: str, argv: Sequence[str], start_by_unix_s: int, end_by_unix_s: int, needs: LoadRequirements
 ) -> Manifest:
     environment: Mapping[str, str] = {
         "STRESSOR_RUN": run,
@@ -300,10 +284,7 @@ def _build_container(
 
 def _build_resources(needs: LoadRequirements) -> Manifest:
     return {
-        "requests": {
-            "cpu": f"{math.ceil(needs.cpu_request_cores * 1000)}m",
-            "memory": str(needs.memory_request_bytes),
-        },
+        "requests": {"cpu": f"{math.ceil(needs.cpu_request_cores * 1000)}m", "memory": str(needs.memory_request_bytes)},
         "limits": {
             "cpu": f"{math.ceil(needs.cpu_limit_cores * 1000)}m",
             "memory": str(needs.memory_limit_bytes),

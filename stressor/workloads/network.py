@@ -27,13 +27,7 @@ from stressor.workloads.params import (
 )
 
 KIND = "network"
-DEFAULTS: Mapping[str, ParamValue] = {
-    "path": "pod",
-    "protocol": "tcp",
-    "streams": 1,
-    "datagram": "64B",
-    "port": 5201,
-}
+DEFAULTS: Mapping[str, ParamValue] = {"path": "pod", "protocol": "tcp", "streams": 1, "datagram": "64B", "port": 5201}
 touches_storage = False
 
 OMIT_S = 1

@@ -6,11 +6,7 @@ MAX_METRIC_VALUE = 1e30
 controller."""
 OVERRUN_SLACK_S = 2.0
 """Durations are rounded to whole seconds, and a tool finishes its last operation."""
-_COMMON_EXIT_MESSAGES = {
-    124: "reached its time limit",
-    137: "killed (SIGKILL)",
-    143: "terminated (SIGTERM)",
-}
+_COMMON_EXIT_MESSAGES = {124: "reached its time limit", 137: "killed (SIGKILL)", 143: "terminated (SIGTERM)"}
 
 
 def iter_json_objects(text: str) -> Iterator[Mapping[str, object]]:

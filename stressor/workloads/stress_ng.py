@@ -12,8 +12,7 @@ from stressor.workloads import output
 # "metrc: [pid] stressor, bogo ops, real time, user time, system time, bogo ops per s of real time"
 # Older versions print the same columns after "info: ".
 _METRIC = re.compile(
-    r"(?:metrc|info): +\[\d+\] (\S+) +(\d{1,20})" + 4 * r" +(\d{1,20}(?:\.\d+)?)" + r" +[\d.]+[ \r]*$",
-    re.MULTILINE,
+    r"(?:metrc|info): +\[\d+\] (\S+) +(\d{1,20})" + 4 * r" +(\d{1,20}(?:\.\d+)?)" + r" +[\d.]+[ \r]*$", re.MULTILINE
 )
 _STRESS_NG_EXIT_MESSAGES = {
     1: "stress-ng rejected its options or lacked a resource",

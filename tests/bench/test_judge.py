@@ -81,10 +81,7 @@ def test_above_16_hosts_target_is_relative_to_the_floor() -> None:
     label = "paramiko, 64 hosts: load gone"
     assert list_outcomes(make_results("64", paramiko=armed, floor=near), label) == [True]
     assert list_outcomes(make_results("64", paramiko=armed, floor=far), label) == [False]
-    assert list_outcomes(make_results("16", paramiko=armed, floor=near), "16 hosts: load gone") == [
-        False,
-        None,
-    ]
+    assert list_outcomes(make_results("16", paramiko=armed, floor=near), "16 hosts: load gone") == [False, None]
 
 
 def test_unmeasured_target_is_neither_met_nor_missed() -> None:

@@ -40,10 +40,7 @@ def test_each_result_records_its_commit_and_date(document):
 
 def test_a_partial_rerun_adds_its_commit_and_date(document):
     original = document["cost"]["made"]
-    document["scenarios"]["cannot_fork"]["made"] = {
-        "revision": "fffffff",
-        "at": "2099-01-02T03:04Z",
-    }
+    document["scenarios"]["cannot_fork"]["made"] = {"revision": "fffffff", "at": "2099-01-02T03:04Z"}
     expected = f"| {original['revision']}, fffffff | {original['at'][:10]}, 2099-01-02 |"
     assert expected in render(document)
 

@@ -23,13 +23,7 @@ LIBRARIES = PACKAGES / "usr/lib" / ARCH
 START_LIMIT_S = 400
 
 OSDS = [("ceph1", "hdd"), ("ceph1", "hdd"), ("ceph2", "ssd"), ("ceph2", "ssd"), ("ceph3", "ssd")]
-REPLICATED_POOLS = {
-    "vms": "slow",
-    "rancher": "slow",
-    "slowdata": "slow",
-    "bench": "fast",
-    "templates": "fast",
-}
+REPLICATED_POOLS = {"vms": "slow", "rancher": "slow", "slowdata": "slow", "bench": "fast", "templates": "fast"}
 READ_ONLY_CAPS = {"mon": "allow r", "mgr": "allow r", "osd": "profile rbd-read-only"}
 """The permissions that the inventory reference documents."""
 CAPS = {

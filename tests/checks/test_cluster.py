@@ -3,13 +3,7 @@
 import pytest
 
 from stressor.checks.base import CheckFinding, CheckLevel
-from stressor.checks.cluster import (
-    ClusterNode,
-    ReadyzResult,
-    check_api_servers,
-    check_bystanders,
-    check_nodes,
-)
+from stressor.checks.cluster import ClusterNode, ReadyzResult, check_api_servers, check_bystanders, check_nodes
 from stressor.model import Host, Inventory, Role, Route
 
 

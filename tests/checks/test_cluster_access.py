@@ -126,10 +126,7 @@ TAINTED = ControlPlaneNode("cp-1", (Taint("node-role.kubernetes.io/control-plane
     ("node", "level"),
     [
         (TAINTED, CheckLevel.PASS),
-        (
-            ControlPlaneNode("cp-1", (Taint("CriticalAddonsOnly", "NoExecute"),), unschedulable=False),
-            CheckLevel.PASS,
-        ),
+        (ControlPlaneNode("cp-1", (Taint("CriticalAddonsOnly", "NoExecute"),), unschedulable=False), CheckLevel.PASS),
         (ControlPlaneNode("cp-1", (), unschedulable=True), CheckLevel.PASS),
         (ControlPlaneNode("cp-1", (), unschedulable=False), CheckLevel.WARN),
         (ControlPlaneNode("cp-1", (Taint("busy", "PreferNoSchedule"),), unschedulable=False), CheckLevel.WARN),

@@ -136,11 +136,7 @@ def start_imitation(tmp_path):
         shutil.copy("/bin/sh", program)
         (tmp_path / command).write_text("echo ready; read -r line\n")
         process = subprocess.Popen(
-            [program, command, *arguments],
-            cwd=tmp_path,
-            env=variables,
-            stdin=subprocess.PIPE,
-            stdout=subprocess.PIPE,
+            [program, command, *arguments], cwd=tmp_path, env=variables, stdin=subprocess.PIPE, stdout=subprocess.PIPE
         )
         processes.append(process)
         assert process.stdout.readline() == b"ready\n"

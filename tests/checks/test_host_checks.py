@@ -230,8 +230,7 @@ def test_live_guard_fails_and_dead_guard_warns() -> None:
 
 
 @pytest.mark.parametrize(
-    ("old", "new"),
-    [("29826 1840372", "29826 1840371"), ("1840372 R", "1840372 Z"), (" 1840372 R", "")],
+    ("old", "new"), [("29826 1840372", "29826 1840371"), ("1840372 R", "1840372 Z"), (" 1840372 R", "")]
 )
 def test_reused_pid_or_zombie_is_not_a_live_guard(old: str, new: str) -> None:
     results = evaluate_output("leftovers", read_fixture("leftovers-guard").replace(old, new))
@@ -281,11 +280,7 @@ def test_read_only_run_dir_fails() -> None:
         (("name=n1", "hosts=read", "known=myhostname", "resolver=x"), PASS, "without DNS"),
         (("name=n1", "hosts=read"), PASS, "no resolver to wait for"),
         (("name=n1", "hosts=read", "resolver=192.0.2.1"), WARN, "sudo depends on resolver 192.0.2.1"),
-        (
-            ("name=n1", "known=hosts", "hosts=read", "lookup=slow"),
-            WARN,
-            "looking up n1 takes more than 3 s",
-        ),
+        (("name=n1", "known=hosts", "hosts=read", "lookup=slow"), WARN, "looking up n1 takes more than 3 s"),
         (("name=n1", "hosts=read", "lookup=slow", "resolver=x"), WARN, "which delays sudo -n"),
         (("name=n1",), WARN, "unknown: the hostname"),
         (("hosts=read",), WARN, "unknown: the hostname"),

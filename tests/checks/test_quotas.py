@@ -133,9 +133,7 @@ def test_a_scope_decides_whether_load_counts(scopes: tuple[str, ...], level: Che
 
 
 @pytest.mark.parametrize("values", [(None, 0.0), (9.0, None)])
-def test_i4_a_quota_that_cannot_be_read_is_unknown(
-    values: tuple[float | None, float | None],
-) -> None:
+def test_i4_a_quota_that_cannot_be_read_is_unknown(values: tuple[float | None, float | None]) -> None:
     (finding,) = with_quota(cluster_quota(pods=values))
     assert (finding.level, finding.unknown) == (CheckLevel.WARN, True)
 

@@ -26,11 +26,7 @@ SHELLS = {"sh": ["sh"], "dash": ["dash"], "bash": ["bash"], "busybox": ["busybox
 def test_a_script_is_clean_posix_sh(name: str) -> None:
     shellcheck = Path(sys.executable).parent / "shellcheck"
     checked = subprocess.run(
-        [shellcheck, "-s", "sh", "-"],
-        input=SCRIPTS[name][2],
-        capture_output=True,
-        text=True,
-        timeout=30,
+        [shellcheck, "-s", "sh", "-"], input=SCRIPTS[name][2], capture_output=True, text=True, timeout=30
     )
     assert (checked.stdout, checked.returncode) == ("", 0)
 

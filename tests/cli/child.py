@@ -10,11 +10,7 @@ ROOT = Path(__file__).parents[2]
 
 
 def run_isolated(
-    *argv: str,
-    state: Path,
-    executable: str | None = None,
-    limit_s: float = 50.0,
-    **env: str,
+    *argv: str, state: Path, executable: str | None = None, limit_s: float = 50.0, **env: str
 ) -> subprocess.CompletedProcess[str]:
     """Run `argv` with `state` as the state directory, and without the caller's cluster settings."""
     inherited = {k: v for k, v in os.environ.items() if not k.startswith(("STRESSOR_", "KUBE"))}

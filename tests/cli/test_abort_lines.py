@@ -76,9 +76,7 @@ def test_docs_example_matches_output(capfd: pytest.CaptureFixture[str]) -> None:
     assert all(len(line) <= 64 for line in lines)
 
 
-def test_unchanged_state_is_printed_first_and_last_only(
-    capfd: pytest.CaptureFixture[str],
-) -> None:
+def test_unchanged_state_is_printed_first_and_last_only(capfd: pytest.CaptureFixture[str]) -> None:
     retries = [(float(n), KillProgress(float(n), SILENT, n, last=n == 9)) for n in range(1, 10)]
     lines = capture_output(capfd, *retries, with_summary=False)
     assert len([line for line in lines if "UNREACHABLE" in line]) == 2

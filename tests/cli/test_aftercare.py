@@ -214,10 +214,7 @@ def test_i7_recovery_never_goes_beyond_r4() -> None:
 @pytest.mark.parametrize(
     ("result", "verdict"),
     [
-        (
-            SubcommandResult(5, b"", "stressor: another recovery of c runs"),
-            "stressor: another recovery of c runs",
-        ),
+        (SubcommandResult(5, b"", "stressor: another recovery of c runs"), "stressor: another recovery of c runs"),
         (SubcommandResult(130, b"", "run the command again", interrupted=True), "interrupted"),
         (SubcommandResult(None, b'{"verdict": "re'), "no output"),
     ],

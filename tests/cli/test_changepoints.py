@@ -83,10 +83,7 @@ def test_short_history_is_inconclusive(file: Path) -> None:
         (("--precision", "cpi=3"), "no run has measured 'cpi'\navailable metrics: 'cpu', 'room'"),
         (("--metric", "cpi"), "no run has measured 'cpi'\navailable metrics: 'cpu', 'room'"),
         (("--since", "monday"), "--since monday: time `monday` is not a date"),
-        (
-            ("--since", "2025-06-14"),
-            "--since 2025-06-14: no run matches; the latest started at 2025-06-13T00:00:00Z",
-        ),
+        (("--since", "2025-06-14"), "--since 2025-06-14: no run matches; the latest started at 2025-06-13T00:00:00Z"),
     ],
 )
 def test_invalid_option_raises_config_error(file: Path, args: tuple[str, ...], message: str) -> None:
@@ -155,10 +152,7 @@ def test_label_with_directions_gets_a_warning() -> None:
     assert "name it `worse`" in invoke_changepoints("-", stdin=text).stderr
 
 
-@pytest.mark.parametrize(
-    ("newest", "code"),
-    [(["+Inf"] * 7 + [25.0], 6), ([25.0, "inf"], 6), (["inf", 25.0], 0)],
-)
+@pytest.mark.parametrize(("newest", "code"), [(["+Inf"] * 7 + [25.0], 6), ([25.0, "inf"], 6), (["inf", 25.0], 0)])
 def test_i11_infinite_values_are_reported(newest: list[object], code: int) -> None:
     result = invoke_changepoints("-", stdin=build_table("time,p99", [*CPU[:10], *newest]))
     assert result.exit_code == code

@@ -70,18 +70,12 @@ def list_changes(output_json: dict[str, Any]) -> list[tuple[str, str, str]]:
 def test_slower_pod_startup_is_suspected_then_confirmed(store: StoreWriter) -> None:
     store_path = store(iter_nightly_runs(SLOWER))
     first = get_json_output(store_path)
-    assert list_changes(first) == [
-        (CPU, f"r{SLOWER}", "suspect"),
-        (READY, f"r{SLOWER}", "suspect"),
-    ]
+    assert list_changes(first) == [(CPU, f"r{SLOWER}", "suspect"), (READY, f"r{SLOWER}", "suspect")]
     assert first["exit_code"] == 0
     store((build_nightly_run(SLOWER + 1),))
     output_json = get_json_output(store_path)
     assert output_json["exit_code"] == 8
-    assert list_changes(output_json) == [
-        (CPU, f"r{SLOWER}", "confirmed"),
-        (READY, f"r{SLOWER}", "confirmed"),
-    ]
+    assert list_changes(output_json) == [(CPU, f"r{SLOWER}", "confirmed"), (READY, f"r{SLOWER}", "confirmed")]
     (change,) = output_json["metrics"][1]["changes"]
     assert change["causes"]["upgrades"] == [
         {"component": "kubelet", "before": OLD, "after": NEW, "nodes": ["node1", "node2"]}
@@ -226,9 +220,4 @@ def test_resolution_is_reported_once(store: StoreWriter, tmp_path: Path) -> None
         reported.append(
             [item for item in list_changes(get_json_output(store_path, "--ack", ack_file)) if item[0] == READY]
         )
-    assert reported == [
-        [(READY, f"r{SLOWER}", "resolved"), (READY, f"r{FIXED}", "confirmed")],
-        [],
-        [],
-        [],
-    ]
+    assert reported == [[(READY, f"r{SLOWER}", "resolved"), (READY, f"r{FIXED}", "confirmed")], [], [], []]

@@ -115,10 +115,7 @@ def test_json_reports_fail_for_unproven_host(cleanup_env: CleanupEnv) -> None:
     document = json.loads(done.stdout)
     assert (done.returncode, document["verdict"], document["exit_code"]) == (4, "fail", 4)
     assert document["next_command"] == "stressor cleanup --run r1"
-    assert [(host["host"], host["tidied"]) for host in document["hosts"]] == [
-        ("node1", False),
-        ("lost", False),
-    ]
+    assert [(host["host"], host["tidied"]) for host in document["hosts"]] == [("node1", False), ("lost", False)]
     assert "UNREACHABLE" in document["hosts"][0]["detail"]
     assert "no route in the lifeline file" in document["hosts"][1]["detail"]
     assert lifeline.read_lifeline(lifeline.get_lifeline_path(cleanup_env.state, "c")).open_runs != ()

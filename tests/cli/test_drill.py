@@ -185,9 +185,7 @@ def test_options_before_the_subcommand_are_rejected(tmp_path: Path) -> None:
     assert "put options after the subcommand: drill abort" in done.stderr
 
 
-def test_drill_abort_runs_the_drill_and_exports_the_script(
-    tmp_path: Path,
-) -> None:
+def test_drill_abort_runs_the_drill_and_exports_the_script(tmp_path: Path) -> None:
     path = write_inventory(tmp_path, free_port(), str(tmp_path / "k"), make_key(tmp_path / "k"))
     (tmp_path / "usb").mkdir()
     args = ("drill", "abort", "--inventory", str(path), "--export-sh", str(tmp_path / "usb"))

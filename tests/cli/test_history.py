@@ -83,10 +83,7 @@ def test_unreadable_journal_does_not_block_other_imports(call: Call, state: Path
     assert (result.exit_code, document["verdict"]) == (6, "unknown")
     assert [item["run"] for item in document["runs"]] == [None, "r1", "r2"]
     assert document["runs"][0]["problem"] == f"{path}:2: damaged: not JSON"
-    assert [item["run"] for item in _parse_output(call(history, "list", "-o", "json"))["runs"]] == [
-        "r1",
-        "r2",
-    ]
+    assert [item["run"] for item in _parse_output(call(history, "list", "-o", "json"))["runs"]] == ["r1", "r2"]
 
 
 def test_ci_job_is_recorded_only_for_a_single_run(call: Call) -> None:

@@ -52,10 +52,7 @@ def test_leader_transfer_needs_etcdctl_on_every_member() -> None:
     plan = replace(PLAN, members=("node1", "node2"))
     with pytest.raises(Refused) as refused:
         require_etcdctls(plan, Inventory("c", members))
-    assert [line.split(":")[0].strip() for line in str(refused.value).splitlines()[1:]] == [
-        "node1",
-        "node2",
-    ]
+    assert [line.split(":")[0].strip() for line in str(refused.value).splitlines()[1:]] == ["node1", "node2"]
     assert require_etcdctls(PLAN, Inventory("c", members)) == {}
 
 

@@ -263,10 +263,7 @@ def test_every_host_list_error_is_reported_with_its_line(workspace: InitWorkspac
     workspace.hosts.write_text("cp1\nw1 192.0.2.2 group=wrokers\n")
     with pytest.raises(ConfigError) as error:
         workspace.generate(hosts=workspace.hosts)
-    assert [item.split(" ")[0] for item in error.value.problems] == [
-        f"{workspace.hosts}:1:",
-        f"{workspace.hosts}:2:",
-    ]
+    assert [item.split(" ")[0] for item in error.value.problems] == [f"{workspace.hosts}:1:", f"{workspace.hosts}:2:"]
     with pytest.raises(ConfigError, match="cannot be read"):
         workspace.generate(hosts=workspace.path / "missing")
 

@@ -59,10 +59,7 @@ def test_storage_load_is_allowed_if_ceph_shows_all_etcds_disjoint(
     install_fake_programs(tmp_path, monkeypatch, ceph=CEPH, **DISKS)
     apart = "by Ceph's CRUSH rules pool bench can only be on osd.2, osd.3, osd.4, pool"
     assert check_isolation(make_inventory(*HOSTS)) == [
-        (
-            CheckLevel.PASS,
-            f"load on w1, etcd on {etcd}: disjoint ({apart} {pool} can only be on osd.0, osd.1)",
-        )
+        (CheckLevel.PASS, f"load on w1, etcd on {etcd}: disjoint ({apart} {pool} can only be on osd.0, osd.1)")
         for etcd, pool in (("cp1", "vms"), ("mgmt", "rancher"))
     ]
     assert (

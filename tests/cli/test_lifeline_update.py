@@ -76,8 +76,7 @@ def context(tmp_path, monkeypatch, capsys):
 
 
 @pytest.mark.parametrize(
-    ("command", "code"),
-    [pytest.param(PREFLIGHT, 3, marks=pytest.mark.ci), ("run cpu", 3), ("drill", 4)],
+    ("command", "code"), [pytest.param(PREFLIGHT, 3, marks=pytest.mark.ci), ("run cpu", 3), ("drill", 4)]
 )
 def test_i11_a_failed_login_keeps_the_working_lifeline_file_and_script(context, command, code):
     before = context.read_stored()

@@ -25,9 +25,7 @@ def capture_line(capsys: pytest.CaptureFixture[str], text: str, *, fold: bool) -
     return capsys.readouterr().err.splitlines()
 
 
-def test_terminal_lines_wrap_at_word_boundaries(
-    capsys: pytest.CaptureFixture[str],
-) -> None:
+def test_terminal_lines_wrap_at_word_boundaries(capsys: pytest.CaptureFixture[str]) -> None:
     lines = capture_line(capsys, f"guard  bystander armed: {FACTS}", fold=True)
     assert lines[0].startswith("00:00:01Z    1.13s  guard  bystander armed: cgroup=v1 ")
     assert all(line.startswith(" " * 27) for line in lines[1:])
@@ -56,9 +54,7 @@ def capture_events(capsys: pytest.CaptureFixture[str], stage: Stage, *events: ev
     return [line for line in capsys.readouterr().err.splitlines() if "ARMED" not in line]
 
 
-def test_leader_transfer_result_and_problem_are_printed(
-    capsys: pytest.CaptureFixture[str],
-) -> None:
+def test_leader_transfer_result_and_problem_are_printed(capsys: pytest.CaptureFixture[str]) -> None:
     seen = ev.LeaderMoved(1.0, "n1", "n2", "n1")
     refused = ev.LeaderMoved(2.0, "n1", "n2", None, "no answer")
     assert [line.split("s  ", 1)[1] for line in capture_events(capsys, Stage.MOVING, seen, refused)] == [

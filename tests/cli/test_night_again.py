@@ -168,11 +168,7 @@ def run_nightly(suspect_result: NightlyResult, tmp_path: Path) -> NightlyRunner:
     (tmp_path / "demo.yaml").write_text("suite: demo\nphases: [{name: cpu}, {name: disk}]\n")
 
     def invoke_nightly(first: int, second: int, number: int) -> tuple[int, int]:
-        env = {
-            "STRESSOR_STATE": str(tmp_path),
-            "STRESSOR_CONFIG": "/dev/null",
-            "PLAY": f"{first} {second} {number}",
-        }
+        env = {"STRESSOR_STATE": str(tmp_path), "STRESSOR_CONFIG": "/dev/null", "PLAY": f"{first} {second} {number}"}
         with chdir(tmp_path):
             result = CliRunner().invoke(nightly_command, ("demo.yaml", "--confirm-within", "5m"), env=env)
         return result.exit_code, len((tmp_path / "calls").read_text().splitlines())

@@ -59,9 +59,7 @@ def build_suspect_result(folder: Path) -> NightlyResult:
 
 
 @pytest.mark.slow
-def test_regression_reports_slower_function_and_flame_graph(
-    tmp_path: Path,
-) -> None:
+def test_regression_reports_slower_function_and_flame_graph(tmp_path: Path) -> None:
     env, first = {"STRESSOR_STATE": str(tmp_path)}, build_suspect_result(tmp_path)
     store_profile(tmp_path, 9, "before")
     store_profile(tmp_path, 11, "allocated")
@@ -106,11 +104,7 @@ def test_stopped_run_exits_without_waiting_for_profiles(tmp_path: Path) -> None:
     ("collector_output", "code", "expected"),
     [
         ('{"folder": "/p", "recordings": []}', 0, "saved in /p"),
-        (
-            '{"recordings": [{"component": "etcd", "state": "missing", "why": "x"}]}',
-            6,
-            "none; no etcd: x",
-        ),
+        ('{"recordings": [{"component": "etcd", "state": "missing", "why": "x"}]}', 6, "none; no etcd: x"),
         ("REFUSED: too\n late", 3, "none: REFUSED: too late"),
     ],
 )
@@ -124,12 +118,7 @@ def test_collector_outcome_is_printed(
 
 
 def test_collector_uses_the_inventory_of_the_run() -> None:
-    given = {
-        "profile_phase": "disk",
-        "profile_seconds": None,
-        "profile_component": ("kubelet",),
-        "profile_node": (),
-    }
+    given = {"profile_phase": "disk", "profile_seconds": None, "profile_component": ("kubelet",), "profile_node": ()}
     options = parse_profile_options(given, ("x.yaml", "--inventory", "site.yaml"))
     assert options is not None
     params = collect_command.make_context("collect", list(options.argv[5:])).params

@@ -64,9 +64,7 @@ def test_killed_child_exits_128_plus_signal() -> None:
 
 
 @pytest.mark.slow
-def test_run_options_are_passed_on_and_usage_error_is_reported(
-    tmp_path: Path,
-) -> None:
+def test_run_options_are_passed_on_and_usage_error_is_reported(tmp_path: Path) -> None:
     env = {"STRESSOR_STATE": str(tmp_path), "STRESSOR_CONFIG": "/dev/null"}
     (tmp_path / "summary.md").write_text("earlier step\n")
     reports = ("--junit", str(tmp_path / "junit.xml"), "--markdown", str(tmp_path / "summary.md"))
@@ -117,11 +115,7 @@ def test_broken_store_keeps_run_exit_code_and_does_not_pass(evaluate_day: Nightl
     (tmp_path / "history.db").write_text("no database" * 99)
     assert [
         evaluate_day(day, encode_journal(build_passed_run()), code).exit_code for day, code in enumerate((0, 7, 99))
-    ] == [
-        6,
-        7,
-        99,
-    ]
+    ] == [6, 7, 99]
     # The line breaks depend on the length of the store's path.
     assert "not evaluated: " in " ".join(
         report.render_nightly_text(evaluate_day(4, encode_journal(build_passed_run()), 0)).split()

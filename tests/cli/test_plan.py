@@ -119,9 +119,7 @@ def test_storage_class_is_shown_with_its_volume(tmp_path: Path) -> None:
     assert "Namespace stressor-RUN (restricted)" in text_line
 
 
-def test_host_network_load_shows_server_and_privileged_level(
-    tmp_path: Path,
-) -> None:
+def test_host_network_load_shows_server_and_privileged_level(tmp_path: Path) -> None:
     phases = f"{CPU.replace('cpu', 'network')}    params: {{path: host}}\n"
     code, output = run_plan(tmp_path, phases)
     assert code == 0, output

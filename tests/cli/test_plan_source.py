@@ -255,9 +255,7 @@ def test_unknown_phases_are_all_named_with_a_suggestion(folder: PlanDirectory) -
         folder.load_phase_file(PlanOptions(phases=" , "))
 
 
-def test_complaint_48_plan_over_max_duration_is_refused(
-    folder: PlanDirectory,
-) -> None:
+def test_complaint_48_plan_over_max_duration_is_refused(folder: PlanDirectory) -> None:
     # 60 s to settle, 5 s of baseline before each of two steps of 60 + 60 s, and 30 s for an abort.
     fits = folder.load_phase_file(PlanOptions(max_duration="340s"))
     assert fits.plan.deadline_s == 340.0

@@ -184,11 +184,7 @@ def test_collection_is_stored_in_the_state_directory(cluster: FakeCluster) -> No
     (folder,) = cluster.profiles_root.iterdir()
     assert f"SAVED IN  {folder}\n" in result.stdout
     names = sorted(path.name for path in folder.iterdir())
-    assert names == [
-        "collection.json",
-        f"kube-apiserver-w-1-{folder.name}.pb.gz",
-        f"kubelet-w-1-{folder.name}.pb.gz",
-    ]
+    assert names == ["collection.json", f"kube-apiserver-w-1-{folder.name}.pb.gz", f"kubelet-w-1-{folder.name}.pb.gz"]
 
 
 def test_pprof_role_grants_every_request(cluster: FakeCluster) -> None:

@@ -288,9 +288,7 @@ def test_recovery_runs_its_steps_through_the_given_transport(tmp_path: Path) -> 
     assert transport.actions == [StepAction.CONTINUE, StepAction.CONTINUE, *[StepAction.READY] * 3]
 
 
-def test_replacement_passes_with_a_new_id_and_fails_with_a_missing_voter(
-    tmp_path: Path,
-) -> None:
+def test_replacement_passes_with_a_new_id_and_fails_with_a_missing_voter(tmp_path: Path) -> None:
     """The voter count, the cluster id and the data must be unchanged after a replacement."""
     before = (c.with_certificate("n1"), c.damaged("n2"), c.with_certificate("n3"))
     new = replace(MEMBER_LIST[1], member_id="77")

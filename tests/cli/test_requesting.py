@@ -63,10 +63,7 @@ def test_driver_authenticates_and_records_server_metrics(tmp_path: Path) -> None
     assert (event.result.verdict, event.result.problems) == (Verdict.PASS, ())
     (fact,) = facts
     assert fact["answers"] == {"200": 20}
-    assert {verb: latencies.count for verb, latencies in fact["served"].verbs.items()} == {
-        "create": 40,
-        "delete": 40,
-    }
+    assert {verb: latencies.count for verb, latencies in fact["served"].verbs.items()} == {"create": 40, "delete": 40}
     assert api.requests["GET configmaps"] == 14
     assert api.requests["GET metrics"] == 2
     assert api.tokens == {b"Bearer secret"}

@@ -10,15 +10,7 @@ from stressor.core import effects as fx
 from stressor.core import events as ev
 from stressor.core.state import RunState, Stage
 from stressor.log import LogLevel
-from stressor.model import (
-    Breach,
-    HostProof,
-    HostState,
-    LoadResult,
-    Sample,
-    StopReason,
-    Verdict,
-)
+from stressor.model import Breach, HostProof, HostState, LoadResult, Sample, StopReason, Verdict
 from tests.report.journals import PLAN, SLOW, STEP
 
 NOTHING: tuple[fx.Effect, ...] = ()
@@ -47,20 +39,14 @@ def _capture_log(stage: Stage, event: ev.Event, *effects: fx.Effect, level: LogL
             ev.LoadFinished(1.0, 0, LoadResult("n1", Verdict.PASS, {})),
             'info event="load finished" node=n1 step=0 verdict=pass',
         ),
-        (
-            ev.StartDropped(1.0, 0, "late", 0),
-            'error event="start dropped" step=0 created=0 reason=late',
-        ),
+        (ev.StartDropped(1.0, 0, "late", 0), 'error event="start dropped" step=0 created=0 reason=late'),
         (
             ev.StopRequested(1.0, StopReason.OPERATOR, "Ctrl-C"),
             'warning event="stop requested" reason=operator detail=Ctrl-C',
         ),
         (ev.CleanupDone(1.0, False, "down"), 'warning event="api not cleaned" detail=down'),
         (ev.CleanupDone(1.0, True, "gone"), 'info event="api cleaned" detail=gone'),
-        (
-            ev.LeaderMoved(1.0, "n1", "n2", "n1"),
-            'info event="etcd leader transfer" to=n1 was=n2 now=n1 problem=',
-        ),
+        (ev.LeaderMoved(1.0, "n1", "n2", "n1"), 'info event="etcd leader transfer" to=n1 was=n2 now=n1 problem='),
         (
             ev.LeaderMoved(1.0, "n1", "n2", None, "refused"),
             'warning event="etcd leader transfer" to=n1 was=n2 now=? problem=refused',

@@ -13,10 +13,7 @@ from stressor.testing.kube import ApiFault, FakeKube
 BOTH = frozenset({Role.CONTROL_PLANE, Role.WORKER})
 INVENTORY = Inventory(
     "c",
-    (
-        Host("cp1", (Route("10.9.0.1"),), BOTH),
-        Host("w1", (Route("10.9.0.2"),), frozenset({Role.WORKER})),
-    ),
+    (Host("cp1", (Route("10.9.0.1"),), BOTH), Host("w1", (Route("10.9.0.2"),), frozenset({Role.WORKER}))),
     load_image="image:1",
 )
 PHASE = Phase("warm", "cpu", ("w1",), 10.0, 60.0)

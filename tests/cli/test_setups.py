@@ -125,11 +125,7 @@ def test_imported_snapshots_are_diffed_by_compare(tmp_path: Path) -> None:
         path.parent.mkdir(parents=True)
         text = encode_journal([(0.0, "note.Setup", serialize_snapshot(snapshot)), *build_passed_run()])
         path.write_bytes(text.replace(HEADER.run.encode(), run.encode()))
-    env = {
-        "STRESSOR_STATE": str(tmp_path),
-        "STRESSOR_CONFIG": "/dev/null",
-        "STRESSOR_HISTORY": None,
-    }
+    env = {"STRESSOR_STATE": str(tmp_path), "STRESSOR_CONFIG": "/dev/null", "STRESSOR_HISTORY": None}
     runner = CliRunner(env=env)
     assert runner.invoke(history, ["import"]).exit_code == 0
     for run in ("r1", "r2"):

@@ -15,15 +15,11 @@ from stressor.testing.kube import FakeKube
 
 IMAGE = "localhost/load:1"
 KUBEADM = "node-role.kubernetes.io/control-plane:NoSchedule"
-ROLES = {
-    **dict.fromkeys(("cp1", "cp2", "cp3"), Role.CONTROL_PLANE),
-    **dict.fromkeys(("w1", "w2"), Role.WORKER),
-}
+ROLES = {**dict.fromkeys(("cp1", "cp2", "cp3"), Role.CONTROL_PLANE), **dict.fromkeys(("w1", "w2"), Role.WORKER)}
 HOSTS = tuple(Host(name, (Route("10.9.0.1"),), frozenset({role})) for name, role in ROLES.items())
 STOCK = Inventory("c", HOSTS, load_image=IMAGE)
 CP1_IS_WORKER = replace(
-    STOCK,
-    hosts=(replace(HOSTS[0], roles=frozenset({Role.CONTROL_PLANE, Role.WORKER})), *HOSTS[1:]),
+    STOCK, hosts=(replace(HOSTS[0], roles=frozenset({Role.CONTROL_PLANE, Role.WORKER})), *HOSTS[1:])
 )
 
 
@@ -131,8 +127,7 @@ def test_the_line_in_the_remedy_fixes_the_failure(plan_phase):
 
 def test_node_conditions_are_reported_once_and_without_a_toleration(plan_phase):
     kube = make_cluster(
-        w1="node.kubernetes.io/unschedulable:NoSchedule",
-        w2="node.kubernetes.io/disk-pressure:NoSchedule",
+        w1="node.kubernetes.io/unschedulable:NoSchedule", w2="node.kubernetes.io/disk-pressure:NoSchedule"
     )
     get_spec(kube, "w1")["unschedulable"] = True
     assert [failure.remedy for failure in find_failures(kube, plan_phase("role: worker"))] == [

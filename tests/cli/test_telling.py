@@ -125,10 +125,7 @@ sys.exit(int(pathlib.Path("code").read_text()))
 
 
 def invoke_nightly(
-    respond: Callable[[HttpRecorder, RecordedRequest], bytes],
-    code: int,
-    folder: Path,
-    monkeypatch: pytest.MonkeyPatch,
+    respond: Callable[[HttpRecorder, RecordedRequest], bytes], code: int, folder: Path, monkeypatch: pytest.MonkeyPatch
 ) -> Result:
     """Run `nightly` with a fake run that exits with `code` once its silence exists."""
 

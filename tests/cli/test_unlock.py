@@ -34,14 +34,8 @@ def build_reading(**facts: tuple[str, ...]) -> HostReading:
         ({"folder": ("read",)}, HostHold.FREE),
         ({}, None),
         ({"folder": ("read",), "run": ("r1",), "tombstone": ("r1",)}, HostHold.UNPROVEN),
-        (
-            {"folder": ("read",), "run": ("r1",), "tombstone": ("r1",), "unproven": ("r1",)},
-            HostHold.UNPROVEN,
-        ),
-        (
-            {"folder": ("read",), "run": ("r1",), "tombstone": ("r1",), "proven": ("r1",)},
-            HostHold.FREE,
-        ),
+        ({"folder": ("read",), "run": ("r1",), "tombstone": ("r1",), "unproven": ("r1",)}, HostHold.UNPROVEN),
+        ({"folder": ("read",), "run": ("r1",), "tombstone": ("r1",), "proven": ("r1",)}, HostHold.FREE),
         (
             {
                 "folder": ("read",),
@@ -129,12 +123,7 @@ def test_i4_unreachable_api_is_unknown() -> None:
 
 
 @pytest.mark.parametrize(
-    ("code", "verdict"),
-    [
-        (ExitCode.PASS, "pass"),
-        (ExitCode.LOCK_HELD, "fail"),
-        (ExitCode.UNVERIFIED_HOSTS, "unknown"),
-    ],
+    ("code", "verdict"), [(ExitCode.PASS, "pass"), (ExitCode.LOCK_HELD, "fail"), (ExitCode.UNVERIFIED_HOSTS, "unknown")]
 )
 def test_json_verdict_distinguishes_fail_from_unknown(code: ExitCode, verdict: str) -> None:
     document = json.loads(_format_json("r1", {"n1": None}, UnlockResult(code, "why", "next")))

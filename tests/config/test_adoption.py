@@ -149,11 +149,7 @@ masters:
     assert import_text(text).hosts[0].variables == {
         "ansible_ssh_common_args": "-o ProxyJump=ops@10.0.0.9",
         "stressor_routes": [
-            {
-                "address": "10.0.1.1",
-                "key": "/site/k/x",
-                "jumps": [{"address": "10.0.1.2", "key": "~/y"}],
-            }
+            {"address": "10.0.1.1", "key": "/site/k/x", "jumps": [{"address": "10.0.1.2", "key": "~/y"}]}
         ],
         "stressor_fence": ["cut", "it"],
         "stressor_ceph_pools": {"data": ["vms"], "parents": ["images"]},

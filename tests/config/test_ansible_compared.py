@@ -38,11 +38,7 @@ VALUES: Mapping[str, tuple[object, ...]] = {
     "etcd_metrics_url": ("http://127.0.0.1:2381/metrics", "https://10.0.0.9:2379/metrics"),
     "other": (1, "two", "x y"),
 }
-ROLES = {
-    "control_plane": Role.CONTROL_PLANE,
-    "workers": Role.WORKER,
-    "bystanders": Role.BYSTANDER,
-}
+ROLES = {"control_plane": Role.CONTROL_PLANE, "workers": Role.WORKER, "bystanders": Role.BYSTANDER}
 
 
 @dataclass
@@ -297,9 +293,7 @@ def with_setting(folder: Path, setting: str) -> AnsibleInstallation:
     return AnsibleInstallation(folder)
 
 
-def test_templates_and_vault_values_use_the_operators_settings(
-    tmp_path: Path,
-) -> None:
+def test_templates_and_vault_values_use_the_operators_settings(tmp_path: Path) -> None:
     path = _write_vault_inventory(tmp_path)
     with pytest.raises(ConfigError) as error:
         read_inventory(path, require_ansible().run_program, tmp_path)

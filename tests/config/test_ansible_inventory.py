@@ -77,12 +77,7 @@ def test_recorded_listing_gives_the_expected_hosts(tmp_path: Path) -> None:
     assert inventory.kubeconfig_path == str(tmp_path / "admin.conf")
     assert sorted(inventory.hosts, key=lambda host: host.name) == [
         *(make_control_plane_host(f"10.0.0.{n}") for n in (1, 2, 3)),
-        Host(
-            "far1",
-            (Route("192.0.2.1", 22, "ops"),),
-            frozenset({Role.BYSTANDER}),
-            transport=Transport.OPENSSH,
-        ),
+        Host("far1", (Route("192.0.2.1", 22, "ops"),), frozenset({Role.BYSTANDER}), transport=Transport.OPENSSH),
         make_worker("w1", Route("10.0.1.11", 2222, "ops")),
         make_worker("w2", Route("10.0.1.12", 2223, "ops")),
     ]
@@ -104,9 +99,7 @@ def test_ansible_runs_without_a_shell_and_with_a_deadline(tmp_path: Path) -> Non
     assert "motd" not in arguments[-1]
 
 
-def test_undecryptable_vault_value_is_reported_by_host_and_variable(
-    tmp_path: Path,
-) -> None:
+def test_undecryptable_vault_value_is_reported_by_host_and_variable(tmp_path: Path) -> None:
     errors = collect_errors(
         tmp_path,
         load_recorded("site.json"),

@@ -72,11 +72,7 @@ def test_rendered_draft_loads_back_with_the_same_values() -> None:
     assert first.apiserver_url == "https://192.0.2.1:6443"
     assert inventory.get_host("both").apiserver_url == "https://[2001:db8::1]:6443"
     assert inventory.get_host("w1").apiserver_url is None
-    assert (inventory.kubeconfig_path, inventory.context, inventory.cluster_uid) == (
-        "/k",
-        "ctx",
-        UID,
-    )
+    assert (inventory.kubeconfig_path, inventory.context, inventory.cluster_uid) == ("/k", "ctx", UID)
 
 
 @pytest.mark.parametrize(
@@ -179,12 +175,7 @@ def test_host_variable_example_loads_when_uncommented(name: str) -> None:
     written = line.removeprefix("# example: ")
     filled = text.replace("      ansible_host:", f"      {written}\n      ansible_host:")
     host = validate_draft(make_draft(), filled, Path("/d")).get_host("cp1")
-    assert (len(host.routes) > 1, host.routes[0].jumps, host.fence, host.hypervisor) != (
-        False,
-        (),
-        (),
-        None,
-    )
+    assert (len(host.routes) > 1, host.routes[0].jumps, host.fence, host.hypervisor) != (False, (), (), None)
 
 
 def test_the_settings_name_the_inventory_and_nothing_else(tmp_path: Path) -> None:

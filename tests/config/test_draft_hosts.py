@@ -16,12 +16,7 @@ TAINT = (Taint("node-role.kubernetes.io/control-plane", "NoSchedule"),)
 
 
 def make_node(
-    name: str,
-    address: str,
-    *,
-    control_plane: bool = False,
-    taints: tuple[Taint, ...] = (),
-    roles: tuple[str, ...] = (),
+    name: str, address: str, *, control_plane: bool = False, taints: tuple[Taint, ...] = (), roles: tuple[str, ...] = ()
 ) -> NodeFacts:
     return NodeFacts(
         name=name,
@@ -74,14 +69,8 @@ def test_a_node_without_an_internal_address_needs_a_list() -> None:
         (W1, WORKER),
         (CP1, CP),
         (make_node("a", "10.0.0.3", control_plane=True), CP | WORKER),
-        (
-            make_node("a", "10.0.0.3", control_plane=True, taints=(Taint("x", "PreferNoSchedule"),)),
-            CP | WORKER,
-        ),
-        (
-            make_node("a", "10.0.0.3", taints=(Taint("CriticalAddonsOnly", "NoExecute"),), roles=("etcd",)),
-            CP,
-        ),
+        (make_node("a", "10.0.0.3", control_plane=True, taints=(Taint("x", "PreferNoSchedule"),)), CP | WORKER),
+        (make_node("a", "10.0.0.3", taints=(Taint("CriticalAddonsOnly", "NoExecute"),), roles=("etcd",)), CP),
         (make_node("a", "10.0.0.3", taints=(Taint("dedicated", "NoSchedule"),)), WORKER),
         (make_node("a", "10.0.0.3", taints=TAINT, roles=("master",)), CP),
         (make_node("a", "10.0.0.3", taints=TAINT, roles=("controlplane",)), CP),
@@ -178,19 +167,13 @@ def test_rke2_and_k3s_label_the_nodes_that_carry_an_etcd() -> None:
         make_node("e", "10.0.0.2", taints=TAINT, roles=("etcd",)),
     )
     hosts = match_hosts_to_nodes(convert_nodes_to_entries(split), split, Distro.RKE2).hosts
-    assert [(h.etcd, h.apiserver, h.roles) for h in hosts] == [
-        (False, True, CP),
-        (True, False, CP),
-    ]
+    assert [(h.etcd, h.apiserver, h.roles) for h in hosts] == [(False, True, CP), (True, False, CP)]
 
 
 def test_an_etcd_outside_of_the_cluster_is_watched_and_never_loaded() -> None:
     etcd = HostEntry("etcd1", "10.0.0.9", etcd=True, origin="i")
     matched = match_hosts_to_nodes((make_entry("cp1", "10.0.0.1", Role.CONTROL_PLANE), etcd), (CP1,))
-    assert [(h.roles, h.etcd) for h in matched.hosts] == [
-        (CP, False),
-        (frozenset({Role.ETCD}), True),
-    ]
+    assert [(h.roles, h.etcd) for h in matched.hosts] == [(CP, False), (frozenset({Role.ETCD}), True)]
     assert matched.notes == ()
 
 

@@ -54,10 +54,7 @@ def test_the_kubespray_bastion_becomes_a_jump_host(tmp_path, template):
         ('-o ProxyCommand="ssh -W %h:%p hop@gate"', [f"hop@{GATE}:22"]),
         ('-o ProxyCommand="ssh -W %h:%p hop@2001:db8::9"', ["hop@2001:db8::9:22"]),
         (f"-o StrictHostKeyChecking=no -J hop@{GATE}:2222", [f"hop@{GATE}:2222"]),
-        (
-            f'-o ProxyCommand="ssh -J a@203.0.113.1 -W %h:%p b@{GATE}"',
-            ["a@203.0.113.1:22", f"b@{GATE}:22"],
-        ),
+        (f'-o ProxyCommand="ssh -J a@203.0.113.1 -W %h:%p b@{GATE}"', ["a@203.0.113.1:22", f"b@{GATE}:22"]),
     ],
 )
 def test_ssh_arguments_become_jump_hosts(tmp_path, arguments, jumps):

@@ -73,9 +73,7 @@ def test_init_drafts_external_etcd_as_guarded_members_and_not_as_bystanders(tmp_
 
 
 @pytest.mark.parametrize(
-    ("group", "members"),
-    [("cp1: ", ["cp1"]), ("cp1: , e2: ", ["cp1", "e2"])],
-    ids=["stacked", "mixed"],
+    ("group", "members"), [("cp1: ", ["cp1"]), ("cp1: , e2: ", ["cp1", "e2"])], ids=["stacked", "mixed"]
 )
 def test_only_hosts_of_the_etcd_group_get_its_data_directory(tmp_path, group, members):
     inventory, _ = draft_inventory(tmp_path, KUBESPRAY.replace("e1: , e2: ", group))
@@ -121,10 +119,7 @@ def test_the_lifeline_file_keeps_the_role_in_a_form_that_version_1_readers_accep
     assert lifeline.read_lifeline(path).hosts == hosts
     stored = json.loads(path.read_text())
     assert stored["schema"] == 1
-    assert {role for host in stored["hosts"] for role in host["roles"]} == {
-        "control_plane",
-        "worker",
-    }
+    assert {role for host in stored["hosts"] for role in host["roles"]} == {"control_plane", "worker"}
 
 
 def test_an_etcd_only_node_that_is_not_in_the_inventory_fails(tmp_path):
@@ -132,10 +127,7 @@ def test_an_etcd_only_node_that_is_not_in_the_inventory_fails(tmp_path):
     members = [ClusterNode(name, (), name == "cp1", True) for name in ("cp1", "w1")]
     members.append(ClusterNode(node.name, (), node.is_control_plane_or_etcd, True))
     (finding,) = check_nodes(load_inventory_text(tmp_path, NATIVE), members)
-    assert (finding.level, finding.remedy) == (
-        CheckLevel.FAIL,
-        "add etcd-node to the group control_plane",
-    )
+    assert (finding.level, finding.remedy) == (CheckLevel.FAIL, "add etcd-node to the group control_plane")
 
 
 @pytest.mark.parametrize(

@@ -106,23 +106,11 @@ def test_errors_of_all_lines_are_reported_together() -> None:
             "host,period,treatment,valeu\n",
             ["m.csv:1: there is no column `value` (did you mean `valeu`?). Add or rename it"],
         ),
-        (
-            f"{HEADER},host\n",
-            ["m.csv:1: the header has the column `host` twice. Rename or remove one"],
-        ),
+        (f"{HEADER},host\n", ["m.csv:1: the header has the column `host` twice. Rename or remove one"]),
         (f"{HEADER}\n", ["m.csv:1: has no line with a value: write host, period, treatment, value"]),
-        (
-            f"{HEADER}\na,1,on,5\n",
-            ["m.csv:1: has one treatment only, `on`: nothing to compare it with"],
-        ),
-        (
-            f'{HEADER}\n"a,1,on,5\n',
-            ["m.csv:2: cannot be read as CSV: unexpected end of data. Check the quotes"],
-        ),
-        (
-            '{"host": 1, "period": 1, "value": 1}\n7',
-            ["m.csv:1: there is no column `treatment`. Add or rename it"],
-        ),
+        (f"{HEADER}\na,1,on,5\n", ["m.csv:1: has one treatment only, `on`: nothing to compare it with"]),
+        (f'{HEADER}\n"a,1,on,5\n', ["m.csv:2: cannot be read as CSV: unexpected end of data. Check the quotes"]),
+        ('{"host": 1, "period": 1, "value": 1}\n7', ["m.csv:1: there is no column `treatment`. Add or rename it"]),
     ],
 )
 def test_invalid_table_is_rejected_with_the_reason(text: str, errors: list[str]) -> None:

@@ -28,41 +28,21 @@ def collect_errors(text: str) -> tuple[str, ...]:
         ("cp1 192.0.2.1", "cp1", "192.0.2.1", {}),
         ("cp1\t192.0.2.1  ops", "cp1", "192.0.2.1", {"ansible_user": "ops"}),
         ("cp1 192.0.2.1 2222", "cp1", "192.0.2.1", {"ansible_port": 2222}),
-        (
-            "cp1 192.0.2.1 ops 2222 # the first",
-            "cp1",
-            "192.0.2.1",
-            {"ansible_user": "ops", "ansible_port": 2222},
-        ),
-        (
-            "ops@192.0.2.1:2222",
-            "192.0.2.1",
-            "192.0.2.1",
-            {"ansible_user": "ops", "ansible_port": 2222},
-        ),
+        ("cp1 192.0.2.1 ops 2222 # the first", "cp1", "192.0.2.1", {"ansible_user": "ops", "ansible_port": 2222}),
+        ("ops@192.0.2.1:2222", "192.0.2.1", "192.0.2.1", {"ansible_user": "ops", "ansible_port": 2222}),
         ("cp1 ops@192.0.2.1", "cp1", "192.0.2.1", {"ansible_user": "ops"}),
         ("192.0.2.1", "192.0.2.1", "192.0.2.1", {}),
         ("cp1 2001:DB8:0::1", "cp1", "2001:db8::1", {}),
         ("2001:db8::22", "2001:db8::22", "2001:db8::22", {}),
         ("cp1 [2001:db8::1]:22", "cp1", "2001:db8::1", {"ansible_port": 22}),
-        (
-            "ops@2001:db8::1",
-            "2001:db8::1",
-            "2001:db8::1",
-            {"ansible_user": "ops"},
-        ),
+        ("ops@2001:db8::1", "2001:db8::1", "2001:db8::1", {"ansible_user": "ops"}),
         (
             "no 192.0.2.1 ansible_become=yes scratch_dir='/a b#c'",
             "no",
             "192.0.2.1",
             {"ansible_become": True, "scratch_dir": "/a b#c"},
         ),
-        (
-            f'a#b 192.0.2.1 stressor_host_key="{PUBLIC} a comment"',
-            "a#b",
-            "192.0.2.1",
-            {"stressor_host_key": PUBLIC},
-        ),
+        (f'a#b 192.0.2.1 stressor_host_key="{PUBLIC} a comment"', "a#b", "192.0.2.1", {"stressor_host_key": PUBLIC}),
     ],
 )
 def test_line_gives_name_address_and_variables(
@@ -79,10 +59,7 @@ def test_comments_blank_lines_and_crlf_are_ignored() -> None:
 
 
 def test_a_group_is_a_role() -> None:
-    assert parse_line("a 192.0.2.1 group=control_plane,workers").roles == {
-        Role.CONTROL_PLANE,
-        Role.WORKER,
-    }
+    assert parse_line("a 192.0.2.1 group=control_plane,workers").roles == {Role.CONTROL_PLANE, Role.WORKER}
     assert parse_line("a 192.0.2.1 group=bystanders").roles == {Role.BYSTANDER}
 
 

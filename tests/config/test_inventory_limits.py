@@ -98,8 +98,7 @@ def test_anchors_slices_and_large_programs_are_within_the_limits(tmp_path):
 
 
 @pytest.mark.parametrize(
-    ("pattern", "count"),
-    [("n1", 1), ("n[:9]", 10), ("n[01:10:3]", 4), ("r[a:c]n[1:5]", 15), ("[2001:db8::1]:22", 1)],
+    ("pattern", "count"), [("n1", 1), ("n[:9]", 10), ("n[01:10:3]", 4), ("r[a:c]n[1:5]", 15), ("[2001:db8::1]:22", 1)]
 )
 def test_ranges_are_counted_without_expansion(pattern, count):
     assert count_hosts(pattern) == count

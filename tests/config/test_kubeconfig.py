@@ -171,11 +171,7 @@ def test_missing_current_context_is_an_error(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("old", "new", "expected"),
     [
-        (
-            "ca.crt",
-            "no.crt",
-            ":4: cluster `c`: certificate-authority {0}/no.crt cannot be read: No",
-        ),
+        ("ca.crt", "no.crt", ":4: cluster `c`: certificate-authority {0}/no.crt cannot be read: No"),
         ("ca.crt", "ca.crt, proxy-url: 'ftp://x'", ":4: cluster `c`: proxy-url must begin with"),
         ("ca.crt", "ca.crt, insecure-skip-tls-verify: true", ":4: cluster `c`: insecure-skip-"),
         ("ca.crt", "ca.crt, certificate-authority-data: eA==", ":4: cluster `c`: certificate-auth"),
@@ -198,8 +194,7 @@ def test_config_that_kubectl_rejects_is_an_error(tmp_path: Path, old: str, new: 
 
 
 @pytest.mark.parametrize(
-    ("written", "command"),
-    [("aws", "aws"), ("./bin/login", "{0}/bin/login"), ("../x", "{1}/x"), ("/opt/x", "/opt/x")],
+    ("written", "command"), [("aws", "aws"), ("./bin/login", "{0}/bin/login"), ("../x", "{1}/x"), ("/opt/x", "/opt/x")]
 )
 def test_plugin_path_with_a_slash_is_relative_to_the_file(tmp_path: Path, written: str, command: str) -> None:
     kubeconfig = load_text(tmp_path, EXEC.replace("CMD", written).replace("VERSION", "v1beta1"))

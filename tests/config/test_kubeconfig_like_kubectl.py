@@ -68,9 +68,7 @@ def pair() -> tuple[bytes, bytes]:
         .sign(key, hashes.SHA256())
     )
     return certificate.public_bytes(serialization.Encoding.PEM), key.private_bytes(
-        serialization.Encoding.PEM,
-        serialization.PrivateFormat.PKCS8,
-        serialization.NoEncryption(),
+        serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
     )
 
 
@@ -255,10 +253,7 @@ def test_unusual_first_file_matches_kubectl(text: str, kubectl: str, tmp_path: P
 def test_tls_only_rules_match_kubectl(server: str, kubectl: str, pair: tuple[bytes, bytes], tmp_path: Path) -> None:
     authority = f", insecure-skip-tls-verify: true, certificate-authority-data: {b64(pair[0])}"
     plain = EVERY_FILE.replace('"https://127.0.0.1:1"', f'"{server}"')
-    texts = (
-        plain.replace('127.0.0.1:1"', f'127.0.0.1:1"{authority}'),
-        plain.replace("token: t", "tokenFile: gone"),
-    )
+    texts = (plain.replace('127.0.0.1:1"', f'127.0.0.1:1"{authority}'), plain.replace("token: t", "tokenFile: gone"))
     for number, text in enumerate(texts):
         (tmp_path / str(number)).write_text(text)
         env = {"HOME": str(tmp_path), "PATH": "/usr/bin:/bin", "KUBECONFIG": str(number)}

@@ -31,9 +31,7 @@ def test_paths_become_absolute_and_names_are_kept(tmp_path: Path) -> None:
         (tmp_path / name).write_text("x")
     user = {"client-certificate": "me.pem", "client-key": "me.key"}
     login = make_login(
-        tmp_path,
-        user,
-        **{"certificate-authority": "ca.pem", "tls-server-name": "api", "proxy-url": "http://p:1"},
+        tmp_path, user, **{"certificate-authority": "ca.pem", "tls-server-name": "api", "proxy-url": "http://p:1"}
     )
     assert login.cluster == {
         "server": HTTPS,
@@ -41,10 +39,7 @@ def test_paths_become_absolute_and_names_are_kept(tmp_path: Path) -> None:
         "tls-server-name": "api",
         "proxy-url": "http://p:1",
     }
-    assert login.user == {
-        "client-certificate": str(tmp_path / "me.pem"),
-        "client-key": str(tmp_path / "me.key"),
-    }
+    assert login.user == {"client-certificate": str(tmp_path / "me.pem"), "client-key": str(tmp_path / "me.key")}
     assert login.description == f"context c of {tmp_path}/config"
 
 
@@ -64,13 +59,7 @@ def test_a_key_without_a_certificate_is_left_out(tmp_path: Path) -> None:
 
 
 def test_impersonation_becomes_headers(tmp_path: Path) -> None:
-    user = {
-        "token": "t",
-        "as": "ann",
-        "as-uid": "7",
-        "as-groups": ["a", "b"],
-        "as-user-extra": {"scopes": ["x"]},
-    }
+    user = {"token": "t", "as": "ann", "as-uid": "7", "as-groups": ["a", "b"], "as-user-extra": {"scopes": ["x"]}}
     assert make_login(tmp_path, user).headers == (
         ("Impersonate-User", "ann"),
         ("Impersonate-Uid", "7"),
@@ -97,10 +86,7 @@ def test_exec_plugin_is_passed_through(tmp_path: Path) -> None:
     ("user", "message"),
     [
         ({"auth-provider": {"name": "oidc"}}, "auth-provider is not supported"),
-        (
-            {"exec": {"apiVersion": "v1", "command": "x", "interactiveMode": "Always"}},
-            "Always is not supported",
-        ),
+        ({"exec": {"apiVersion": "v1", "command": "x", "interactiveMode": "Always"}}, "Always is not supported"),
     ],
 )
 def test_auth_provider_and_interactive_plugin_are_refused(tmp_path: Path, user: dict[str, Any], message: str) -> None:

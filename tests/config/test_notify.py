@@ -59,10 +59,7 @@ def test_secrets_are_loaded_and_hidden_from_repr(folder: Path) -> None:
     assert slack.web.tls is not None
     assert tickets.web.address.path == "/s3cret?key=s3cret"
     assert config.silence is not None
-    assert [str(item) for item in config.silence.matchers] == [
-        'cluster="staging"',
-        *PROTECTED_MATCHERS,
-    ]
+    assert [str(item) for item in config.silence.matchers] == ['cluster="staging"', *PROTECTED_MATCHERS]
     assert config.grafana is not None
     assert (config.grafana.token, config.grafana.address.path) == ("s3cret", "/g")
     assert "s3cret" not in repr(config)
@@ -131,11 +128,7 @@ annotations:
     ("old", "new", "message"),
     [
         ("tickets", "team-chat", "5: `team-chat` is already defined"),
-        (
-            """'cluster="staging"'""",
-            """'severity="critical"'""",
-            '11: `matchers`: severity="critical" is protected',
-        ),
+        ("""'cluster="staging"'""", """'severity="critical"'""", '11: `matchers`: severity="critical" is protected'),
         ("9093/", "9093/?a=1", "10: `alertmanager`: must not have a query string"),
         ("https://grafana", "http://grafana", "14: `token`: it would be sent unencrypted"),
     ],

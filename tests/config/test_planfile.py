@@ -10,14 +10,7 @@ from typing import Any
 
 import pytest
 
-from stressor.config.planfile import (
-    PlanFile,
-    _compute_digest,
-    _validate_inputs,
-    is_plan_file,
-    read_plan,
-    write_plan,
-)
+from stressor.config.planfile import PlanFile, _compute_digest, _validate_inputs, is_plan_file, read_plan, write_plan
 from stressor.core.drift import detect_drift
 from stressor.errors import ConfigError
 from stressor.model import BlockDesign, Host, Role, Route
@@ -194,11 +187,7 @@ def test_missing_nested_key_is_refused(tmp_path: Path) -> None:
             "`workers`: 1 cannot be shared equally by 2 nodes: write 2",
         ),
         (
-            {
-                "nodes": ("node3", "node4"),
-                "params": {"workers": 4},
-                "turns": BlockDesign(2, 0, {"workers": 4}),
-            },
+            {"nodes": ("node3", "node4"), "params": {"workers": 4}, "turns": BlockDesign(2, 0, {"workers": 4})},
             "its nodes do not share the load equally",
         ),
         (
@@ -231,12 +220,7 @@ def test_duplicate_key_and_nan_are_refused(tmp_path: Path) -> None:
 
 def test_phase_files_and_json_output_are_not_plan_files(tmp_path: Path) -> None:
     path = tmp_path / "some"
-    for text in (
-        "suite: s\nphases: []\n",
-        '{"suite": "s", "phases": []}',
-        "",
-        "stressor_plan: 1\n",
-    ):
+    for text in ("suite: s\nphases: []\n", '{"suite": "s", "phases": []}', "", "stressor_plan: 1\n"):
         path.write_text(text)
         assert not is_plan_file(path)
     path.write_text('{"schema_version": 1, "plan": {}}')

@@ -5,12 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from stressor.config.layers import (
-    SETTING_KEYS,
-    ConfigLayer,
-    check_file_permissions,
-    find_project_file,
-)
+from stressor.config.layers import SETTING_KEYS, ConfigLayer, check_file_permissions, find_project_file
 from stressor.config.settings import ResolvedSettings, Settings, load_settings, resolve_settings
 from stressor.errors import ConfigError
 from stressor.log import LogLevel
@@ -52,10 +47,7 @@ def test_a_flag_beats_the_environment(dirs: ConfigDirs) -> None:
     result = dirs.load("/flag.yaml", **ENV)
     assert (result.inventory_path, result.inventory_origin) == (Path("/flag.yaml"), "--inventory")
     result = dirs.load(**ENV)
-    assert (result.inventory_path, result.inventory_origin) == (
-        Path("/env.yaml"),
-        "$STRESSOR_INVENTORY",
-    )
+    assert (result.inventory_path, result.inventory_origin) == (Path("/env.yaml"), "$STRESSOR_INVENTORY")
     assert result.state_dir == Path("/state")
 
 
@@ -233,10 +225,7 @@ def test_root_rejects_a_file_owned_by_a_user(dirs: ConfigDirs) -> None:
 
 def test_the_state_folder_comes_from_the_environment_alone(dirs: ConfigDirs) -> None:
     result = dirs.resolve()
-    assert (result.state_dir, str(result.state_origin)) == (
-        Path(dirs.env["STRESSOR_STATE"]),
-        "$STRESSOR_STATE",
-    )
+    assert (result.state_dir, str(result.state_origin)) == (Path(dirs.env["STRESSOR_STATE"]), "$STRESSOR_STATE")
     del dirs.env["STRESSOR_STATE"]
     assert str(dirs.resolve({"XDG_STATE_HOME": "/x"}).state_origin) == "$XDG_STATE_HOME"
     assert str(dirs.resolve({"XDG_STATE_HOME": "x"}).state_origin) == "default"

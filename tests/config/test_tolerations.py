@@ -87,8 +87,7 @@ def test_from_inherits_tolerations_and_can_replace_them(tmp_path):
 
 
 @pytest.mark.parametrize(
-    ("tolerations", "role", "version"),
-    [("", "worker", 1), ("{key: k}", "worker", 2), ("", "control_plane", 2)],
+    ("tolerations", "role", "version"), [("", "worker", 1), ("{key: k}", "worker", 2), ("", "control_plane", 2)]
 )
 def test_plan_file_keeps_tolerations_without_drift(tmp_path, tolerations, role, version):
     source = plan_suite(write_suite(tmp_path, tolerations, role))

@@ -83,32 +83,16 @@ def test_load_is_not_split_without_an_inventory(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("old", "new", "expected"),
     [
-        (
-            "workers: 6",
-            "workers: 4",
-            "8: `workers`: 4 cannot be shared equally by 3 nodes: write 6",
-        ),
+        ("workers: 6", "workers: 4", "8: `workers`: 4 cannot be shared equally by 3 nodes: write 6"),
         ("{workers: 6, load: 30%}", "{}", "5: `workers`: 1 cannot be shared equally by 3 nodes"),
         ("turns: 6", "turns: 0", "5: `turns` must be at least 1"),
         ("turns: 6", "turns: many", "5: `turns` must be a whole number"),
         ("turns: 6", "turns: 13", "5: `turns` is 13 (limit 12)"),
-        (
-            "turns: 6",
-            "turns: 6, count: 1",
-            "5: `turns` compares nodes: it needs at least 2, but the phase has 1",
-        ),
+        ("turns: 6", "turns: 6, count: 1", "5: `turns` compares nodes: it needs at least 2, but the phase has 1"),
         ("role: control_plane", "role: bystander", "5: cannot place load on role `bystander`"),
         ("turns: 6", "seed: 6", "5: `seed` requires `turns`"),
-        (
-            "kind: cpu",
-            "kind: disk",
-            "5: `turns`: load of kind `disk` cannot be split across nodes (supported:",
-        ),
-        (
-            "    hold",
-            "    steps: [{}]\n    hold",
-            "6: `steps` cannot be used with `turns`",
-        ),
+        ("kind: cpu", "kind: disk", "5: `turns`: load of kind `disk` cannot be split across nodes (supported:"),
+        ("    hold", "    steps: [{}]\n    hold", "6: `steps` cannot be used with `turns`"),
         (
             "role: control_plane",
             "role: worker, count: 30",

@@ -50,14 +50,7 @@ def test_matching_unprotected_alerts_are_muted() -> None:
 
 
 @pytest.mark.parametrize(
-    "requested",
-    [
-        [],
-        ['cluster=~".+"'],
-        ['cluster=~".*"', 'namespace!="x"'],
-        ['cluster=""'],
-        ['alertname!="Watchdog"'],
-    ],
+    "requested", [[], ['cluster=~".+"'], ['cluster=~".*"', 'namespace!="x"'], ['cluster=""'], ['alertname!="Watchdog"']]
 )
 def test_matchers_without_exact_value_can_match_all(requested: list[str]) -> None:
     assert can_match_all_alerts([parse_matcher(item) for item in requested])

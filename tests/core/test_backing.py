@@ -68,9 +68,7 @@ def test_mount_on_non_local_source_is_unknown(source: str) -> None:
         "tcp",
     ],
 )
-def test_network_attached_disk_under_lvm_is_unknown(
-    below: str,
-) -> None:
+def test_network_attached_disk_under_lvm_is_unknown(below: str) -> None:
     storage = StorageTopology({"w1": build_backing("bench"), "cp1": build_backing("rancher")}, ceph=CEPH)
     lvm = Mount("253:0", "/dev/mapper/vg-etcd", ("/sys/devices/virtual/block/dm-0", below))
     finding = compare_pair(storage, etcd=lvm)

@@ -106,10 +106,7 @@ def test_i11_learner_does_not_stand_in_for_an_unstarted_voter():
 
 def test_i11_two_hosts_with_one_id_count_once():
     diagnosis = evaluate(make_member("n1"), make_member("n2"), make_member("n3", status=(make_status("n2"),)))
-    assert set(list_kinds(diagnosis)) == {
-        CauseKind.DUPLICATE_MEMBER_ID,
-        CauseKind.VOTER_NOT_QUERIED,
-    }
+    assert set(list_kinds(diagnosis)) == {CauseKind.DUPLICATE_MEMBER_ID, CauseKind.VOTER_NOT_QUERIED}
     assert not diagnosis.get_pause_check("n1").is_safe
 
 
@@ -132,8 +129,7 @@ def test_defrag_of_a_single_member_warns_of_the_outage():
 
 
 @pytest.mark.parametrize(
-    ("distro", "reset"),
-    [(Distro.KUBEADM, "--force-new-cluster"), (Distro.RKE2, "rke2 server --cluster-reset")],
+    ("distro", "reset"), [(Distro.KUBEADM, "--force-new-cluster"), (Distro.RKE2, "rke2 server --cluster-reset")]
 )
 @pytest.mark.parametrize("others", [(), (make_down("n2", has_db=False),)])
 def test_member_add_that_took_the_quorum_prints_both_ways_out(distro, reset, others):
@@ -160,10 +156,7 @@ def test_restart_helps_when_the_started_voters_can_form_a_quorum():
     ("changes", "kind"),
     [
         ({"has_db": False}, CauseKind.EMPTY_DATA_DIR),
-        (
-            {"log_tail": ("the member has been permanently removed from the cluster",)},
-            CauseKind.MEMBER_REMOVED,
-        ),
+        ({"log_tail": ("the member has been permanently removed from the cluster",)}, CauseKind.MEMBER_REMOVED),
         ({"log_tail": ("fatal: member 21 has already been bootstrapped",)}, CauseKind.CANNOT_JOIN),
         ({"log_tail": ("fatal: walpb: crc mismatch",)}, CauseKind.DAMAGED_DATA),
         ({"log_tail": ("flag provided but not defined: -x",)}, CauseKind.BAD_CONFIGURATION),
@@ -325,8 +318,7 @@ def test_late_heartbeats_and_recent_restarts_are_reported():
 
 
 @pytest.mark.parametrize(
-    ("alarm", "state"),
-    [(Alarm.NOSPACE, ClusterState.READ_ONLY), (Alarm.CORRUPT, ClusterState.CORRUPT)],
+    ("alarm", "state"), [(Alarm.NOSPACE, ClusterState.READ_ONLY), (Alarm.CORRUPT, ClusterState.CORRUPT)]
 )
 def test_i11_alarm_counts_behind_a_twin_and_for_a_member_that_is_gone(alarm, state):
     twins = (ProcessInfo(812, "/usr/bin/etcd", 1000), ProcessInfo(990, "/usr/bin/etcd", 9000))

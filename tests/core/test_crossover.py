@@ -209,8 +209,7 @@ def test_few_hosts_and_one_swap_cannot_show_a_small_p(group_size: int, p: float)
 
 # Two-sided 5 % and 1 % points, from the tables of any textbook.
 @pytest.mark.parametrize(
-    ("df", "t_95", "t_99"),
-    [(1, 12.706, 63.657), (2, 4.303, 9.925), (11, 2.201, 3.106), (120, 1.980, 2.617)],
+    ("df", "t_95", "t_99"), [(1, 12.706, 63.657), (2, 4.303, 9.925), (11, 2.201, 3.106), (120, 1.980, 2.617)]
 )
 def test_student_t_matches_the_tables(df: int, t_95: float, t_99: float) -> None:
     assert (find_critical_t(0.95, df), find_critical_t(0.99, df)) == pytest.approx((t_95, t_99), abs=5e-4)

@@ -91,9 +91,7 @@ def test_unknown_listeners_are_not_down() -> None:
 
 def test_young_unresponsive_process_is_starting_and_not_killable() -> None:
     young = make_unresponsive_member(
-        uptime_ticks=1000 + 30 * 100,
-        listeners=(Listener(2379, 4, 812),),
-        queued_again=(Listener(2379, 9, 812),),
+        uptime_ticks=1000 + 30 * 100, listeners=(Listener(2379, 4, 812),), queued_again=(Listener(2379, 9, 812),)
     )
     result = diagnose_member(young)
     assert (result.state, result.kill_evidence) == (MemberState.STARTING, ())
@@ -121,10 +119,7 @@ def test_old_process_with_growing_accept_queue_is_wedged() -> None:
 
 def test_growing_accept_queue_with_disk_io_is_not_killable() -> None:
     """A swapping process can be unresponsive for minutes and still be alive."""
-    full: dict[str, Any] = {
-        "listeners": (Listener(2380, 7, 812),),
-        "queued_again": (Listener(2380, 24, 812),),
-    }
+    full: dict[str, Any] = {"listeners": (Listener(2380, 7, 812),), "queued_again": (Listener(2380, 24, 812),)}
     swaps = diagnose_member(make_unresponsive_member(**full, io_bytes=(10_000, 90_000)))
     assert (swaps.state, swaps.kill_evidence) == (MemberState.WEDGED_UNPROVEN, ())
     assert "it still does disk I/O: the host may be swapping" in swaps.evidence
@@ -391,15 +386,10 @@ def test_kill_evidence_is_dropped_when_a_required_fact_is_missing(wedge: int, lo
 @settings(max_examples=30, deadline=None)
 def test_slow_is_never_called_wedged(took_s: list[float], fsyncs: int, in_d: bool) -> None:
     """A member that progresses and responds is not wedged, however slowly it does so."""
-    moving = (
-        make_counters(0.0),
-        make_counters(5.0, fsync_count=1000 + fsyncs, fsync_sum_s=2.0 + 4.9),
-    )
+    moving = (make_counters(0.0), make_counters(5.0, fsync_count=1000 + fsyncs, fsync_sum_s=2.0 + 4.9))
     threads = (ThreadState(812, "S"), ThreadState(815, "D" if in_d else "S", "folio_wait_bit" * in_d))
     facts = make_member(
-        threads=threads,
-        counters=moving,
-        linearizable=tuple(RequestResult(True, duration_s) for duration_s in took_s),
+        threads=threads, counters=moving, linearizable=tuple(RequestResult(True, duration_s) for duration_s in took_s)
     )
     result = diagnose_member(facts)
     assert not str(result.state).startswith("wedged")

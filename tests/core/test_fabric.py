@@ -15,10 +15,7 @@ SECOND = MachineIdentity("n2", "boot-2", virtual=True)
 def test_throughput_above_line_rate_is_not_a_fabric_measurement() -> None:
     """13.4 Gbit/s on a 10 Gbit/s line means that both nodes are on one compute host."""
     result = evaluate_fabric(FIRST, SECOND, FAST, 10e9)
-    assert (result.measured, result.evidence) == (
-        False,
-        ("13.4 Gbit/s exceeds the line rate of 10 Gbit/s",),
-    )
+    assert (result.measured, result.evidence) == (False, ("13.4 Gbit/s exceeds the line rate of 10 Gbit/s",))
     assert "unknown" in evaluate_fabric(FIRST, SECOND, FAST, 25e9).evidence[0]
 
 

@@ -15,16 +15,7 @@ from stressor.core.run import handle_event
 from stressor.core.state import STOPPED_STAGES, RunState, Stage
 from stressor.core.stopping import ABORT_BUDGET_S, SSH_KILL_AFTER_S, SSH_KILL_RETRY_S
 from stressor.errors import ExitCode
-from stressor.model import (
-    PROVEN,
-    HostProof,
-    HostState,
-    LoadResult,
-    Plan,
-    Sample,
-    StopReason,
-    Verdict,
-)
+from stressor.model import PROVEN, HostProof, HostState, LoadResult, Plan, Sample, StopReason, Verdict
 from stressor.testing.story import HOSTS, NODES, WARN_GATE, ControllerScenario, make_plan, make_step
 
 PLAN = make_plan(make_step(deadline_s=20.0), make_step(1, deadline_s=20.0))
@@ -263,9 +254,7 @@ STOP_TRIGGERS: Mapping[StopReason, Callable[[ControllerScenario], ControllerScen
 
 
 @pytest.mark.parametrize("reason", STOP_TRIGGERS)
-def test_complaint_27_every_stop_reason_kills_and_cleans_up(
-    reason: StopReason,
-) -> None:
+def test_complaint_27_every_stop_reason_kills_and_cleans_up(reason: StopReason) -> None:
     story = STOP_TRIGGERS[reason](ControllerScenario().advance_to_loading())
     assert [e.reason for e in story.last_effects if isinstance(e, fx.StopLoad)] == [reason]
     assert story.report_proofs().last_effects == (fx.CleanUp(suspend_only=True),)

@@ -151,11 +151,7 @@ def test_timeouts_count_as_slow_responses() -> None:
 
 
 @settings(max_examples=25, deadline=None)
-@given(
-    st.lists(st.floats(0.8, 4.0), min_size=2, max_size=6),
-    st.integers(-10, 10),
-    st.randoms(use_true_random=False),
-)
+@given(st.lists(st.floats(0.8, 4.0), min_size=2, max_size=6), st.integers(-10, 10), st.randoms(use_true_random=False))
 def test_neither_unit_nor_order_of_the_steps_matters(ratios: list[float], power: int, rng: random.Random) -> None:
     # By powers of two, so that no rounding moves a step across the limit.
     steps = build_ramp(*ratios)

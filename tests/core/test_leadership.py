@@ -106,9 +106,7 @@ def test_leader_is_restored_before_an_unrelated_phase() -> None:
 
 
 @pytest.mark.parametrize("silent", [True, False])
-def test_refused_or_unconfirmed_transfer_skips_the_phase(
-    silent: bool,
-) -> None:
+def test_refused_or_unconfirmed_transfer_skips_the_phase(silent: bool) -> None:
     story = start_story(build_leader_plan("n1", "n2", "", phases="aab"))
     if silent:
         run_healthy(story, TRANSFER_TIMEOUT_S + 0.5)

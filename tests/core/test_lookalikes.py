@@ -181,10 +181,7 @@ def test_late_error_from_a_progressing_member_is_slow() -> None:
 
 def test_a_log_line_does_not_make_a_hanging_disk_a_slow_one() -> None:
     """As on the lab, a minute after `lab break diskhang`."""
-    late, log = (
-        (RequestResult(False, 8.6, "etcdserver: request timed out"),),
-        ("apply request took too long",),
-    )
+    late, log = ((RequestResult(False, 8.6, "etcdserver: request timed out"),), ("apply request took too long",))
     member_facts = make_member(linearizable=late, counters=make_frozen_counters(), log_tail=log, threads=WAITS)
     result = diagnose_member(replace(member_facts, disk=None, watched_s=15.9))
     assert (result.state, result.kill_evidence) == (MemberState.WEDGED_UNPROVEN, ())

@@ -68,7 +68,4 @@ def test_confirmed_regressions_come_first() -> None:
         {name: MetricSeries(entry, rules) for name, entry in values.items()},
     )
     updates = find_regression_updates(history, evaluate_regressions(history, ()).evaluations, ())
-    assert [(item.metric, item.change.status) for item in updates] == [
-        ("b", "confirmed"),
-        ("a", "suspect"),
-    ]
+    assert [(item.metric, item.change.status) for item in updates] == [("b", "confirmed"), ("a", "suspect")]

@@ -17,12 +17,7 @@ from stressor.core.node_fixes import KubeletConfigSource
 
 GOOD, NOTE, MINOR = SettingSeverity.GOOD, SettingSeverity.NOTE, SettingSeverity.MINOR
 SERIOUS, UNKNOWN = SettingSeverity.SERIOUS, SettingSeverity.UNKNOWN
-WANTED = {
-    "vm.overcommit_memory": 1,
-    "vm.panic_on_oom": 0,
-    "kernel.panic": 10,
-    "kernel.panic_on_oops": 1,
-}
+WANTED = {"vm.overcommit_memory": 1, "vm.panic_on_oom": 0, "kernel.panic": 10, "kernel.panic_on_oops": 1}
 GOOD_KUBELET = KubeletConfig(UPSTREAM_EVICTION_HARD, {"memory.available": "300Mi"}, system_reserved={"memory": "1Gi"})
 NODE = NodeConfig(1, GOOD_KUBELET, KubeletConfigSource(Distro.KUBEADM), swap_kib=0, sysctls=WANTED)
 RANCHER = {"imagefs.available": "5%", "nodefs.available": "5%"}
@@ -56,10 +51,7 @@ def test_rke2_default_without_memory_eviction_is_serious() -> None:
         " kind: KubeletConfiguration, evictionHard: {memory.available: 100Mi,"
         " nodefs.inodesFree: 5%, imagefs.inodesFree: 5%}}; restart rke2-server or rke2-agent"
     )
-    assert [finding.severity for finding in rest if finding.setting in ("swap", "vm.overcommit_memory")] == [
-        NOTE,
-        GOOD,
-    ]
+    assert [finding.severity for finding in rest if finding.setting in ("swap", "vm.overcommit_memory")] == [NOTE, GOOD]
 
 
 @pytest.mark.parametrize("none", ["0%", "100%"])
@@ -68,8 +60,7 @@ def test_disabled_threshold_counts_as_missing(none: str) -> None:
 
 
 @pytest.mark.parametrize(
-    ("threshold", "severity"),
-    [("100Mi", GOOD), ("1Gi", GOOD), ("5%", GOOD), ("99Mi", MINOR), ("10000", MINOR)],
+    ("threshold", "severity"), [("100Mi", GOOD), ("1Gi", GOOD), ("5%", GOOD), ("99Mi", MINOR), ("10000", MINOR)]
 )
 def test_memory_threshold_below_upstream_is_minor(threshold: str, severity: SettingSeverity) -> None:
     assert audit_eviction({**UPSTREAM_EVICTION_HARD, "memory.available": threshold}).severity is severity
@@ -103,10 +94,7 @@ FLAGGED = frozenset({"eviction-hard"})
 @pytest.mark.parametrize(
     ("origin", "fix_prefix"),
     [
-        (
-            KubeletConfigSource(Distro.KUBEADM),
-            "kubectl edit -n kube-system configmap kubelet-config: evictionHard",
-        ),
+        (KubeletConfigSource(Distro.KUBEADM), "kubectl edit -n kube-system configmap kubelet-config: evictionHard"),
         (KubeletConfigSource(Distro.KUBEADM, flags=FLAGGED), 'add to the kubelet command line: "--eviction-hard='),
         (KubeletConfigSource(Distro.RKE2), '/etc/rancher/rke2/config.yaml, to kubelet-arg: "eviction-hard='),
         (KubeletConfigSource(Distro.K3S, "/d", FLAGGED), '/etc/rancher/k3s/config.yaml, to kubelet-arg: "evict'),

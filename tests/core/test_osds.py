@@ -107,16 +107,10 @@ def test_same_virtual_disk_id_on_two_machines_is_unknown(disk: str) -> None:
         ({"pools": {"rancher": CEPH.pools["rancher"]}}, "has no pool bench"),
         ({"pools": {**CEPH.pools, "bench": CephPool(3, 2, 4, tiered=True)}}, "has a cache tier"),
         ({"placements": {2: CEPH.placements[2]}}, "placement groups of pool bench"),
-        (
-            {"placements": {**CEPH.placements, 3: PoolPlacement(3, frozenset({2}))}},
-            "placement groups of pool bench",
-        ),
+        ({"placements": {**CEPH.placements, 3: PoolPlacement(3, frozenset({2}))}}, "placement groups of pool bench"),
         ({"rules": {1: CEPH.rules[1]}}, "CRUSH rule 2 of pool bench"),
         ({"rules": {**CEPH.rules, 2: (CrushTake("gone"),)}}, "CRUSH rule 2 of pool bench"),
-        (
-            {"rules": {**CEPH.rules, 2: (*CEPH.rules[2], CrushTake("gone"))}},
-            "CRUSH rule 2 of pool bench",
-        ),
+        ({"rules": {**CEPH.rules, 2: (*CEPH.rules[2], CrushTake("gone"))}}, "CRUSH rule 2 of pool bench"),
         ({"osds": {}}, "ceph osd metadata does not list osd.2, osd.4"),
         ({"tree": {n: node for n, node in CEPH.tree.items() if n != -5}}, "CRUSH rule 2"),
     ],

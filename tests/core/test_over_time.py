@@ -42,13 +42,7 @@ def test_a_span_that_is_too_short_for_its_range_is_refused(step_s: float) -> Non
 def test_stats_match_known_values() -> None:
     """1 to 200, with nearest-rank percentiles as in Kubernetes' load tests."""
     (stats,) = summarize_values(*map(float, range(200, 0, -1))).stats
-    assert (stats.n, stats.min, stats.p50, stats.p99, stats.max) == (
-        200,
-        1,
-        100,
-        198,
-        200,
-    )
+    assert (stats.n, stats.min, stats.p50, stats.p99, stats.max) == (200, 1, 100, 198, 200)
     assert stats.mean == pytest.approx(100.5)
 
 

@@ -147,10 +147,7 @@ def test_i4_missing_throughput_gives_unknown_cause() -> None:
 
 def test_spread_across_threshold_gives_unknown_cause() -> None:
     diagnosis = diagnose_overlay(build_throughput(10, 0.3), build_throughput(4, 0.3), NO_NIC_OFFLOAD)
-    assert (diagnosis.cause, diagnosis.evidence[-1]) == (
-        OverlayCause.UNKNOWN,
-        "the spread is too wide to decide",
-    )
+    assert (diagnosis.cause, diagnosis.evidence[-1]) == (OverlayCause.UNKNOWN, "the spread is too wide to decide")
 
 
 def diagnose_with_felix(

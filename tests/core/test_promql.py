@@ -48,8 +48,7 @@ def test_dollar_in_a_string_or_comment_is_not_a_variable() -> None:
 
 
 @pytest.mark.parametrize(
-    ("query", "message"),
-    [('a{b="$x}', "not terminated"), ("a{b='\\'", "not terminated"), ("a + $", "a variable name")],
+    ("query", "message"), [('a{b="$x}', "not terminated"), ("a{b='\\'", "not terminated"), ("a + $", "a variable name")]
 )
 def test_ambiguous_query_is_refused(query: str, message: str) -> None:
     with pytest.raises(ValueError, match=message):

@@ -22,13 +22,7 @@ from stressor.model import (
 
 def build_host(name: str, *roles: Role, etcd: bool = False, api: bool = False) -> Host:
     url = "http://127.0.0.1:2381"
-    return Host(
-        name,
-        (),
-        frozenset(roles),
-        etcd_metrics_url=url if etcd else None,
-        apiserver_url=url if api else None,
-    )
+    return Host(name, (), frozenset(roles), etcd_metrics_url=url if etcd else None, apiserver_url=url if api else None)
 
 
 INVENTORY = Inventory(
@@ -63,11 +57,7 @@ def test_guarded_hosts_are_control_plane_bystanders_and_load_hosts() -> None:
 
 
 def test_sources_are_the_guarded_hosts_that_can_report() -> None:
-    assert make_test_plan().sources == {
-        "fsync_s": ("mgmt", "cp"),
-        "ready": ("cp",),
-        "psi": ("mgmt", "w1", "cp"),
-    }
+    assert make_test_plan().sources == {"fsync_s": ("mgmt", "cp"), "ready": ("cp",), "psi": ("mgmt", "w1", "cp")}
 
 
 def test_steps_override_parameters_and_are_numbered_across_phases() -> None:
@@ -123,9 +113,4 @@ def test_cooldown_between_phases_is_at_least_the_baseline() -> None:
     phase = replace(PHASE, steps=({},))
     short, long = replace(phase, name="a"), replace(phase, name="b", cool_down_s=60.0)
     steps = make_test_plan(replace(short, steps=({}, {})), long, replace(short, name="c")).steps
-    assert [(step.phase, step.cool_down_s) for step in steps] == [
-        ("a", 5.0),
-        ("a", 10.0),
-        ("b", 60.0),
-        ("c", 5.0),
-    ]
+    assert [(step.phase, step.cool_down_s) for step in steps] == [("a", 5.0), ("a", 10.0), ("b", 60.0), ("c", 5.0)]

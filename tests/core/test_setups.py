@@ -95,8 +95,7 @@ def test_long_values_are_truncated_and_too_many_are_unknown() -> None:
 
 
 @pytest.mark.parametrize(
-    "damage",
-    [{"topic": "later"}, {"on": [9, -1, "a", []]}, {"settings": {"x": 1}}, {"settings": None}],
+    "damage", [{"topic": "later"}, {"on": [9, -1, "a", []]}, {"settings": {"x": 1}}, {"settings": None}]
 )
 def test_a_damaged_group_is_left_out(damage: dict[str, object]) -> None:
     data = json.loads(json.dumps(serialize_snapshot((NODES,))))

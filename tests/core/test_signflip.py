@@ -33,9 +33,7 @@ def test_p_counts_every_choice_of_signs(pairs: list[tuple[float, float]]) -> Non
 
 
 @given(st.lists(st.tuples(LATENCY, LATENCY), min_size=6, max_size=9))
-def test_the_interval_and_the_test_never_contradict_each_other(
-    pairs: list[tuple[float, float]],
-) -> None:
+def test_the_interval_and_the_test_never_contradict_each_other(pairs: list[tuple[float, float]]) -> None:
     result = compare_pairs(pairs)
     assert result is not None
     assert result.confidence >= 1 - ALPHA

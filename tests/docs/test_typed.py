@@ -92,11 +92,7 @@ def workspace(tmp_path: Path) -> Path:
     for run, records in (("r4f09c2", journals.build_passed_run()), ("r81d3aa", journals.build_aborted_run())):
         (path := get_journal_path(tmp_path / "state", run)).parent.mkdir(parents=True)
         path.write_bytes(journals.encode_journal(records).replace(journals.HEADER.run.encode(), run.encode()))
-        record_run(
-            tmp_path / "state",
-            "lab",
-            RunEntry(run, 1.0, 2.0, str(path), run, None, ("node1",), 2.0),
-        )
+        record_run(tmp_path / "state", "lab", RunEntry(run, 1.0, 2.0, str(path), run, None, ("node1",), 2.0))
     return tmp_path
 
 
@@ -106,18 +102,7 @@ def run_command_line(line: str, desk: Path) -> str:
         line = re.sub(rf"(?<!\S){placeholder}(?!\S)", value, line)
     script = """set -e; mount --bind . /mnt; cd /mnt; mount -t tmpfs none /tmp
         mount -o remount,bind,ro /; exec "$@" 2>&1"""
-    unshare = (
-        "unshare",
-        "--net",
-        "--mount",
-        "--pid",
-        "--kill-child",
-        "--mount-proc",
-        "sh",
-        "-c",
-        script,
-        "sh",
-    )
+    unshare = ("unshare", "--net", "--mount", "--pid", "--kill-child", "--mount-proc", "sh", "-c", script, "sh")
     env = {"HOME": "/mnt", "STRESSOR_STATE": "/mnt/state", "STRESSOR_INVENTORY": "inventory.yaml"}
     env |= {"ANSIBLE_REMOTE_TMP": "/tmp", "PYTHONPATH": str(ROOT)}
     env["PATH"] = f"{Path(sys.executable).parent}:{os.defpath}"

@@ -206,10 +206,7 @@ def test_i5_script_and_python_parse_proofs_identically(tmp_path: Path, shell: li
         'n=0; while [ -e "$SAID/$n.out" ]; do answer "$SAID/$n.out"; '
         'printf "%s %s\\n" "${STATE:--}" "$STOPPED"; n=$((n + 1)); done'
     )
-    argv, env = (
-        (*shell, "-c", f"{head}\n{loop}", "abort", "r1"),
-        {**os.environ, "SAID": str(tmp_path)},
-    )
+    argv, env = ((*shell, "-c", f"{head}\n{loop}", "abort", "r1"), {**os.environ, "SAID": str(tmp_path)})
     done = subprocess.run(argv, env=env, capture_output=True, text=True, timeout=40, check=False)
     states = [line.split(" ")[0] for line in done.stdout.splitlines()]
     assert len(states) == len(transcripts), done.stderr
@@ -273,11 +270,7 @@ def test_script_is_written_beside_lifeline_with_mode_0700(tmp_path: Path) -> Non
     script = get_abort_script_path(tmp_path, "lab")
     assert script.parent == path.parent
     assert stat.S_IMODE(script.stat().st_mode) == 0o700
-    assert sorted(entry.name for entry in path.parent.iterdir()) == [
-        "abort-lab.sh",
-        "lab.json",
-        "lab.lock",
-    ]
+    assert sorted(entry.name for entry in path.parent.iterdir()) == ["abort-lab.sh", "lab.json", "lab.lock"]
     assert lifeline.list_known_clusters(tmp_path) == ("lab",)
 
 

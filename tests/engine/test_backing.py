@@ -98,10 +98,7 @@ def test_declared_and_discovered_pools_both_count(tmp_path: Path, monkeypatch: p
 
 def test_cinder_pool_counts_when_image_is_unreadable(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     failing_parent = f'case "$*" in *--pool=images*) exit 1 ;; esac\n{RBD}'
-    for folder, rbd, expected in (
-        ("all", "exit 1", {"volumes"}),
-        ("parent", failing_parent, {"volumes", "images"}),
-    ):
+    for folder, rbd, expected in (("all", "exit 1", {"volumes"}), ("parent", failing_parent, {"volumes", "images"})):
         (tmp_path / folder).mkdir()
         install_fake_programs(tmp_path / folder, monkeypatch, ceph=CEPH, rbd=rbd, openstack=OPENSTACK)
         declared = query_storage(build_inventory(replace(NOVA, ceph_pools=("bench",))), {}).hosts["cp1"]
@@ -122,10 +119,7 @@ def test_i4_journaled_image_leaves_a_gap(tmp_path: Path, monkeypatch: pytest.Mon
 @pytest.mark.parametrize(
     ("change", "reason"),
     [
-        (
-            {"Capabilities": {"storage_protocol": "iSCSI"}},
-            "Cinder backend ctl@ceph#RBD is not Ceph",
-        ),
+        ({"Capabilities": {"storage_protocol": "iSCSI"}}, "Cinder backend ctl@ceph#RBD is not Ceph"),
         (
             {"Capabilities": {"storage_protocol": "ceph", "location_info": "c:f:0000:u:volumes"}},
             "Cinder backend ctl@ceph#RBD is in another Ceph cluster",
@@ -147,10 +141,7 @@ def test_non_admin_cinder_account_is_a_failed_query(tmp_path: Path, monkeypatch:
     hidden = 'case "$*" in *\' volume show \'*) echo \'{"id": "70a07aa6"}\'; exit ;; esac\n'
     install_fake_programs(tmp_path, monkeypatch, ceph=CEPH, rbd=RBD, openstack=hidden + OPENSTACK)
     backing = query_storage(build_inventory(NOVA), {}).hosts["cp1"]
-    assert ("only to an administrator of staging" in backing.gap, backing.query_failed) == (
-        True,
-        True,
-    )
+    assert ("only to an administrator of staging" in backing.gap, backing.query_failed) == (True, True)
 
 
 @pytest.mark.parametrize("query", ["server show", "volume show", "volume backend pool list"])

@@ -163,8 +163,7 @@ def test_listen_failure_is_returned_not_raised(tmp_path: Path, clock: ManualCloc
 
 
 @pytest.mark.parametrize(
-    "payload",
-    [b"", b"\n", b"hello\n", b'{"abort": 1}\n', b"[" * 100_000, b"x" * 10_000, b'{"stop": {}}\n'],
+    "payload", [b"", b"\n", b"hello\n", b'{"abort": 1}\n', b"[" * 100_000, b"x" * 10_000, b'{"stop": {}}\n']
 )
 def test_invalid_request_does_not_stop_run(run: ControlServer, tmp_path: Path, payload: bytes) -> None:
     with socket.socket(socket.AF_UNIX) as caller:
@@ -325,9 +324,7 @@ print(json.dumps([type(asked).__name__, taken]))
 """
 
 
-def test_i6_abort_request_needs_no_import_or_open_complaint_43(
-    tmp_path: Path,
-) -> None:
+def test_i6_abort_request_needs_no_import_or_open_complaint_43(tmp_path: Path) -> None:
     path = tmp_path / "c"
     argv = (sys.executable, "-c", ARMED_RUN, str(path))
     with subprocess.Popen(argv, stdout=subprocess.PIPE) as armed:

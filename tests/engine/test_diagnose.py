@@ -16,15 +16,7 @@ from stressor.engine.etcd_asks import MemberClient
 from stressor.engine.sheet import ResponseStore
 from stressor.model import Host, Role, Route
 from stressor.probes.member_facts import HostResponses
-from stressor.remote.base import (
-    LOOPBACK,
-    CommandOutcome,
-    Completed,
-    Remote,
-    Stream,
-    TimedOut,
-    Unreachable,
-)
+from stressor.remote.base import LOOPBACK, CommandOutcome, Completed, Remote, Stream, TimedOut, Unreachable
 from stressor.remote.deadline import Deadline
 from stressor.remote.endpoint import HostEndpoint
 from stressor.testing.remote import FakeFault, FakeHost, FakeRemote, PortHandler
@@ -118,11 +110,7 @@ def diagnose_hosts(
         return UnresponsiveRemote(machine) if host.name == unresponsive else FakeRemote(machine)
 
     diagnoser = EtcdDiagnoser(
-        connect,
-        prove,
-        now_s=lambda: float(next(clock)),
-        unix_s=lambda: 1797502100.5,
-        sleep=lambda _span_s: None,
+        connect, prove, now_s=lambda: float(next(clock)), unix_s=lambda: 1797502100.5, sleep=lambda _span_s: None
     )
     return diagnoser.diagnose([fake.host for fake in machines])
 
@@ -136,8 +124,7 @@ def test_members_are_reached_over_their_second_route() -> None:
 
 
 @pytest.mark.parametrize(
-    "url",
-    ["https://127.0.0.1:9978/metrics", "http://[::1]:2381/metrics", "http://127.0.0.1:99999/x"],
+    "url", ["https://127.0.0.1:9978/metrics", "http://[::1]:2381/metrics", "http://127.0.0.1:99999/x"]
 )
 def test_a_metrics_url_that_the_gates_cannot_read_does_not_break_the_diagnosis(url):
     member = make_host(1)

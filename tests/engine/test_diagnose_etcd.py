@@ -15,14 +15,7 @@ import pytest
 from stressor import lifeline
 from stressor.core.diagnosis import diagnose_cluster
 from stressor.core.ladder import RecoveryOptions, RecoveryRefusal
-from stressor.core.member import (
-    ClusterState,
-    Diagnosis,
-    MemberFacts,
-    MemberFinding,
-    MemberState,
-    WedgeEvidence,
-)
+from stressor.core.member import ClusterState, Diagnosis, MemberFacts, MemberFinding, MemberState, WedgeEvidence
 from stressor.core.recovery import preview_recovery
 from stressor.engine.diagnose import EtcdDiagnoser
 from stressor.lab.places import resolve_lab_paths
@@ -180,10 +173,7 @@ def test_a_slow_disk_is_never_called_a_wedge(start: Callable[..., EtcdCluster], 
 
 
 def test_frozen_disk_is_reported_as_hung(start: Callable[..., EtcdCluster], sshd: Sshd, tmp_path: Path) -> None:
-    with (
-        mount_tmpfs(tmp_path / "etcd"),
-        frozen_disk(tmp_path / "etcd" / "n2", size_mib=256) as freeze,
-    ):
+    with mount_tmpfs(tmp_path / "etcd"), frozen_disk(tmp_path / "etcd" / "n2", size_mib=256) as freeze:
         etcds = start()
         with etcds.background_writes(etcds.members[0]):
             freeze()

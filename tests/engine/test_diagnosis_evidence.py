@@ -92,13 +92,7 @@ def hold_cluster(folder: Path) -> Iterator[ClusterHolder]:
 
 def try_case(current: ClusterHolder, sshd: Sshd, state: Path, case: Case) -> dict[str, Any]:
     """Return the result of a run. If it fails, record the error and drop the cluster."""
-    nothing: dict[str, Any] = {
-        "wedge": case.wedge,
-        "answered": False,
-        "named": None,
-        "accused": [],
-        "states": {},
-    }
+    nothing: dict[str, Any] = {"wedge": case.wedge, "answered": False, "named": None, "accused": [], "states": {}}
     defaults = {"run": str(case), "problem": None, "loads": [], **nothing}
     try:
         return defaults | run_case(current.get_cluster(), sshd, state, case)

@@ -94,8 +94,7 @@ def make_routes(*jumps: Route) -> Iterator[Route]:
 
 
 @pytest.mark.parametrize(
-    ("jumps", "limit"),
-    [((), MAX_HANDSHAKES), ((GATE,), MAX_JUMP_HANDSHAKES), ((GATE, OTHER), MAX_JUMP_HANDSHAKES)],
+    ("jumps", "limit"), [((), MAX_HANDSHAKES), ((GATE,), MAX_JUMP_HANDSHAKES), ((GATE, OTHER), MAX_JUMP_HANDSHAKES)]
 )
 def test_concurrent_handshakes_are_limited(jumps: tuple[Route, ...], limit: int) -> None:
     limiter = HandshakeLimiter(frozen_clock)

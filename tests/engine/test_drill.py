@@ -60,10 +60,7 @@ def test_canary_that_may_be_alive_is_named_by_pid(gone: bool | None) -> None:
 
 def test_guard_that_never_saw_the_canary_is_not_proven() -> None:
     result = evaluate_kill(KillMethod.GUARD, KillReport(STOPPED, 1.0, seen=False), True, CANARY)
-    assert (result.proven, result.detail) == (
-        False,
-        "the guard did not see the canary before the kill",
-    )
+    assert (result.proven, result.detail) == (False, "the guard did not see the canary before the kill")
 
 
 def test_only_well_formed_script_lines_count() -> None:

@@ -11,13 +11,7 @@ from stressor.model import HostProof, HostState
 from tests.engine.drill_site import HOST, FakeDrillHost, SequentialPool
 
 QUICK = BackstopTimeouts(arm_s=0.2, see_s=0.2)
-ALL = (
-    Backstop.DEAD_MAN,
-    Backstop.DEADLINE,
-    Backstop.TIMER,
-    Backstop.CONSOLE,
-    Backstop.LATE,
-)
+ALL = (Backstop.DEAD_MAN, Backstop.DEADLINE, Backstop.TIMER, Backstop.CONSOLE, Backstop.LATE)
 
 
 def run_backstops(fake_host: FakeDrillHost, workers: DrillWorkers | None = None) -> dict[Backstop, BackstopResult]:

@@ -21,10 +21,7 @@ def build_result(backstop: Backstop, evidence: DrillVerdict = DrillVerdict.PROVE
 
 def test_expected_backstops_depend_on_role_routes_and_fence() -> None:
     names = [name for name, _ in list_expected_backstops(HOST)]
-    assert names[:2] == [
-        "route root@10.0.0.1:22",
-        "route root@10.9.9.9:2222 > ops@[fd00::1]:22",
-    ]
+    assert names[:2] == ["route root@10.0.0.1:22", "route root@10.9.9.9:2222 > ops@[fd00::1]:22"]
     assert {"dead-man", "deadline", "timer", "console", "late", "job", "entry"} < set(names)
     plain = Host("n2", ROUTES[:1])
     assert not any(name.startswith("route") for name, _ in list_expected_backstops(plain))
@@ -63,9 +60,7 @@ def record_drill(state: Path, kills: tuple[KillResult, ...], *results: BackstopR
     )
 
 
-def test_backstop_dates_survive_other_drills_until_a_failure(
-    tmp_path: Path,
-) -> None:
+def test_backstop_dates_survive_other_drills_until_a_failure(tmp_path: Path) -> None:
     lifeline.write_lifeline(tmp_path, Lifeline("c", 1.0, (HOST,)))
     path = lifeline.get_lifeline_path(tmp_path, "c")
     both = (build_result(Backstop.TIMER), build_result(Backstop.LATE))
@@ -73,10 +68,7 @@ def test_backstop_dates_survive_other_drills_until_a_failure(
     record_drill(tmp_path, ALL_METHODS_PROVEN, at_unix_s=20.0)
     (stored,) = lifeline.read_lifeline(path).drills
     assert stored.at_unix_s == 20.0
-    assert [(item.mechanism, item.at_unix_s) for item in stored.verified] == [
-        ("timer", 10.0),
-        ("late", 10.0),
-    ]
+    assert [(item.mechanism, item.at_unix_s) for item in stored.verified] == [("timer", 10.0), ("late", 10.0)]
     # A partial drill keeps the complete one's date, and revokes the failed timer's.
     record_drill(tmp_path, (), build_result(Backstop.TIMER, DrillVerdict.FAILED), at_unix_s=30.0)
     (stored,) = lifeline.read_lifeline(path).drills
@@ -84,9 +76,7 @@ def test_backstop_dates_survive_other_drills_until_a_failure(
     assert [item.mechanism for item in stored.verified] == ["late"]
 
 
-def test_backstops_without_proven_methods_are_not_a_complete_drill(
-    tmp_path: Path,
-) -> None:
+def test_backstops_without_proven_methods_are_not_a_complete_drill(tmp_path: Path) -> None:
     lifeline.write_lifeline(tmp_path, Lifeline("c", 1.0, (HOST,)))
     record_drill(tmp_path, ALL_METHODS_PROVEN[:2], build_result(Backstop.TIMER), at_unix_s=10.0)
     (stored,) = lifeline.read_lifeline(lifeline.get_lifeline_path(tmp_path, "c")).drills

@@ -15,9 +15,7 @@ PLAIN = Host("node1", (Route("10.0.0.1", 22, "root", "/keys/id", "ssh-ed25519 AA
 
 
 @pytest.mark.slow
-def test_script_is_written_under_the_lifeline_lock(
-    tmp_path: Path,
-) -> None:
+def test_script_is_written_under_the_lifeline_lock(tmp_path: Path) -> None:
     """A drill that ends while another publishes must not overwrite the script with an older one."""
     publish_lifeline(tmp_path, "lab", (PLAIN,), 1.0)
     with lock_lifeline(tmp_path, "lab"), pytest.raises(ConfigError, match="another process holds"):

@@ -96,9 +96,7 @@ def test_cleanup_deletes_only_the_runs_keys(etcds: EtcdCluster, machine: FakeHos
     assert [entry["key"] for entry in remaining] == ["L3N0cmVzc29yL3IxMi9h"]
 
 
-def test_gateway_client_writes_and_deletes_only_its_keys(
-    etcds: EtcdCluster,
-) -> None:
+def test_gateway_client_writes_and_deletes_only_its_keys(etcds: EtcdCluster) -> None:
     first, host = etcds.members[0], RecoveryCluster.build_host(etcds.members[0])
     etcds.request(first, "/v3/kv/put", {"key": "L3N0cmVzc29yL3IxMi9h", "value": "AAAA"})
     (member,) = EtcdDiagnoser(lambda host, route: connect(host, route=route)).collect_facts([host])

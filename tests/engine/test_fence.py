@@ -132,8 +132,7 @@ MEMBER = frozenset({Role.CONTROL_PLANE})
 
 
 @pytest.mark.parametrize(
-    ("members", "down", "critical"),
-    [(1, 1, 1), (2, 1, 1), (3, 1, 0), (3, 2, 2), (5, 2, 0), (5, 3, 3)],
+    ("members", "down", "critical"), [(1, 1, 1), (2, 1, 1), (3, 1, 0), (3, 2, 2), (5, 2, 0), (5, 3, 3)]
 )
 def test_hosts_needed_for_quorum_are_critical(members: int, down: int, critical: int) -> None:
     hosts = [make_host(f"n{n}", roles=MEMBER) for n in range(members)] + [make_host("w1"), make_host("w2")]

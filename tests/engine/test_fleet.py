@@ -32,12 +32,7 @@ def arm_host(route_error: str | None) -> tuple[ev.Event, FakeHost]:
     events: EventQueue = queue.SimpleQueue()
     machine = FakeHost(HOST)
     pool = GuardPool(
-        "r1",
-        ManualClock(),
-        events,
-        lambda _host: FakeRemote(machine),
-        lambda _host: route_error,
-        ("guard",),
+        "r1", ManualClock(), events, lambda _host: FakeRemote(machine), lambda _host: route_error, ("guard",)
     )
     pool.arm((HOST,), left_s=60.0, heartbeat_timeout_s=5.0)
     return events.get(timeout=10.0), machine
@@ -95,13 +90,7 @@ def start_pool(machine: FakeNetwork) -> Iterator[tuple[GuardPool, SshKiller, Eve
     events: EventQueue = queue.SimpleQueue()
     killer = SshKiller(machine.connect)
     pool = GuardPool(
-        "r1",
-        ManualClock(),
-        events,
-        machine.connect,
-        killer.verify_abort_route,
-        ("guard",),
-        dialer=killer.dialer,
+        "r1", ManualClock(), events, machine.connect, killer.verify_abort_route, ("guard",), dialer=killer.dialer
     )
     pool.start()
     try:
@@ -164,9 +153,7 @@ def send_premature_proof(line: str) -> tuple[str, ...]:
 def test_i5_proof_for_unsent_command_is_ignored() -> None:
     host = Host("n1", (Route("127.0.0.1"),))
     machine = FakeHost(
-        host,
-        commands={("id", "-u"): Completed(0, b"0\n", b"", 0.1)},
-        channels={("guard",): send_premature_proof},
+        host, commands={("id", "-u"): Completed(0, b"0\n", b"", 0.1)}, channels={("guard",): send_premature_proof}
     )
     events: EventQueue = queue.SimpleQueue()
     killer = SshKiller(lambda _host, _route: FakeRemote(machine))
@@ -309,9 +296,7 @@ def test_close_closes_connection_of_lost_guard() -> None:
         assert remote.closed.is_set()
 
 
-def test_i1_reader_failure_reports_guard_lost(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
+def test_i1_reader_failure_reports_guard_lost(monkeypatch: pytest.MonkeyPatch) -> None:
     with start_arming() as (pool, remote, machine):
         remote.may_open.set()
         assert isinstance(pool.events.get(timeout=30.0), ev.GuardArmed)
@@ -415,10 +400,7 @@ def test_arm_command_includes_limits() -> None:
     assert [event.facts[:2] for event in replies if isinstance(event, ev.GuardArmed)] == [facts, facts]
     fsync = "etcd_fsync=4.096:10:http://127.0.0.1:2381/metrics"
     sent = [machine.opened[0].sent for machine in machines.values()]
-    assert sent == [
-        [f"1 arm r1 60 5 ann@ops:7 flush=500:5 {fsync}"],
-        ["1 arm r1 60 5 ann@ops:7 flush=500:5"],
-    ]
+    assert sent == [[f"1 arm r1 60 5 ann@ops:7 flush=500:5 {fsync}"], ["1 arm r1 60 5 ann@ops:7 flush=500:5"]]
 
 
 @pytest.mark.parametrize(("output", "late_s"), [("late_s=598", {"n1": 598.0}), ("late_s=none", {"n1": 0.0}), ("", {})])

@@ -238,8 +238,7 @@ class CloseSignallingRemote(FakeRemote):
 
 
 @pytest.mark.parametrize(
-    ("ended", "halted"),
-    [(Completed(-9, b"", b"", 12.0), False), (Completed(0, GOOD.encode(), b"", 60.2), True)],
+    ("ended", "halted"), [(Completed(-9, b"", b"", 12.0), False), (Completed(0, GOOD.encode(), b"", 60.2), True)]
 )
 def test_keys_are_not_deleted_after_kill_or_stop(harness: Harness, ended: Completed, halted: bool) -> None:
     """etcd may be in trouble, so the keys are left for `stressor cleanup`. A guard kills before its report arrives."""
@@ -307,8 +306,7 @@ def test_i4_complete_output_after_short_run_is_unknown(harness: Harness) -> None
 
 
 @pytest.mark.parametrize(
-    ("reason", "waits_s"),
-    [(UnreachableReason.LOST, START_MARGIN_S), (UnreachableReason.REFUSED, 0)],
+    ("reason", "waits_s"), [(UnreachableReason.LOST, START_MARGIN_S), (UnreachableReason.REFUSED, 0)]
 )
 def test_i5_lost_connection_waits_until_load_cannot_start(
     harness: Harness, reason: UnreachableReason, waits_s: float

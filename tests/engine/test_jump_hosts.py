@@ -36,8 +36,7 @@ def inspect_through_jump(
 
 @pytest.mark.parametrize("transport", BACKENDS)
 @pytest.mark.parametrize(
-    "become",
-    [False, pytest.param(True, marks=pytest.mark.skipif(not which("sudo"), reason="no sudo"))],
+    "become", [False, pytest.param(True, marks=pytest.mark.skipif(not which("sudo"), reason="no sudo"))]
 )
 @pytest.mark.ci
 def test_host_behind_a_jump_host_is_checked_through_it(tmp_path: Path, transport: Transport, become: bool) -> None:

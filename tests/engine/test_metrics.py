@@ -13,9 +13,7 @@ from stressor.remote.http import HttpResponse
 from tests.prometheuses import build_time_response, load_recorded_response
 
 PROFILE = MetricsProfile(
-    "p",
-    30.0,
-    (PromQuery("cpu", "rate(cpu[120s])", False), PromQuery("restarts", "changes(up[$elapsed])", True)),
+    "p", 30.0, (PromQuery("cpu", "rate(cpu[120s])", False), PromQuery("restarts", "changes(up[$elapsed])", True))
 )
 SPAN = TimeSpan("soak", 1000.0, 1300.5)
 
@@ -47,18 +45,9 @@ def test_range_and_instant_queries_send_expected_parameters() -> None:
     assert server.requests == [
         (
             "/api/v1/query_range",
-            {
-                "query": "rate(cpu[120s])",
-                "timeout": "30s",
-                "start": "1120.000",
-                "end": "1300.500",
-                "step": "30s",
-            },
+            {"query": "rate(cpu[120s])", "timeout": "30s", "start": "1120.000", "end": "1300.500", "step": "30s"},
         ),
-        (
-            "/api/v1/query",
-            {"query": "changes(up[300s])", "timeout": "30s", "time": "1300.500"},
-        ),
+        ("/api/v1/query", {"query": "changes(up[300s])", "timeout": "30s", "time": "1300.500"}),
     ]
     assert (cpu.expected, restarts.expected, restarts.query) == (7, 1, "changes(up[300s])")
 

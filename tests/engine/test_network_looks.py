@@ -169,10 +169,7 @@ def test_collection_starts_when_load_runs_on_all_nodes() -> None:
 def test_felix_settings_are_per_node_or_unknown(lacks: str) -> None:
     harness = Harness()
     specs = {
-        "default": {
-            "featureDetectOverride": "SNATFullyRandom=true,ChecksumOffloadBroken=true",
-            "vxlanMTU": 1450,
-        },
+        "default": {"featureDetectOverride": "SNATFullyRandom=true,ChecksumOffloadBroken=true", "vxlanMTU": 1450},
         "node.n2": {"featureDetectOverride": "ChecksumOffloadBroken=false", "vxlanMTU": "odd"},
     }
     for name, spec in specs.items():

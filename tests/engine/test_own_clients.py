@@ -46,11 +46,7 @@ def test_client_output_is_not_included_in_error(tmp_path: Path, monkeypatch: pyt
 
 def test_hanging_client_is_killed_with_its_children(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     pid, seconds = tmp_path / "pid", 0.2
-    install_fake_programs(
-        tmp_path,
-        monkeypatch,
-        ceph=f'sleep 60 & echo $! > "{pid}.new"; mv "{pid}.new" "{pid}"; wait',
-    )
+    install_fake_programs(tmp_path, monkeypatch, ceph=f'sleep 60 & echo $! > "{pid}.new"; mv "{pid}.new" "{pid}"; wait')
     while not pid.exists() and seconds < 60:  # A busy machine takes longer to start it.
         with pytest.raises(StorageQueryError, match="timed out"):
             run_query("ceph", seconds=seconds)

@@ -54,10 +54,7 @@ class Cluster:
 
     def add_event(self, reason, message, name=JOB):
         event = {"kind": "Event", "reason": reason, "message": message}
-        event |= {
-            "metadata": {"name": f"e{len(self.api.objects)}"},
-            "involvedObject": {"name": name},
-        }
+        event |= {"metadata": {"name": f"e{len(self.api.objects)}"}, "involvedObject": {"name": name}}
         self.api.add_object("/api/v1/namespaces/n/events", event)
         return self
 

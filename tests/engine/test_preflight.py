@@ -12,14 +12,7 @@ from stressor.checks.blast_radius import LocalMachine
 from stressor.engine.preflight import HOST_DEADLINE_S, MAX_CONCURRENT_LOGINS, HostInspector, count_hosts_behind_jumps
 from stressor.engine.turns import ConcurrencyLimiter
 from stressor.model import Host, Route, Transport
-from stressor.remote.base import (
-    CommandOutcome,
-    Completed,
-    Remote,
-    TimedOut,
-    Unreachable,
-    UnreachableReason,
-)
+from stressor.remote.base import CommandOutcome, Completed, Remote, TimedOut, Unreachable, UnreachableReason
 from stressor.testing.clock import ManualClock
 from stressor.testing.remote import FakeFault, FakeHost, FakeRemote
 from tests.checks.test_key_life import run_keygen
@@ -144,10 +137,7 @@ def test_each_jump_host_is_listed_with_its_host_count() -> None:
         replace(HOST, name="n2", routes=(Route("10.0.0.3", jumps=(JUMP,)),), become=True),
     )
     jumps = {host.name: (host.routes, behind) for host, behind in count_hosts_behind_jumps(hosts).items()}
-    assert jumps == {
-        "jump 192.0.2.1": ((JUMP,), 2),
-        "jump 192.0.2.2": ((replace(INNER, jumps=(JUMP,)),), 1),
-    }
+    assert jumps == {"jump 192.0.2.1": ((JUMP,), 2), "jump 192.0.2.2": ((replace(INNER, jumps=(JUMP,)),), 1)}
     assert count_hosts_behind_jumps((HOST,)) == {}
 
 
@@ -219,12 +209,7 @@ def with_boot_id(boot: str) -> dict[tuple[str, ...], CommandOutcome]:
 
 @pytest.mark.parametrize(
     ("boot", "disposable", "warns", "fails"),
-    [
-        ("b-1", False, True, True),
-        ("b-1", True, True, False),
-        ("b-2", False, False, False),
-        ("", False, False, False),
-    ],
+    [("b-1", False, True, True), ("b-1", True, True, False), ("b-2", False, False, False), ("", False, False, False)],
 )
 def test_jump_host_that_is_a_node_under_another_address_is_reported(
     boot: str, disposable: bool, warns: bool, fails: bool

@@ -77,9 +77,7 @@ def test_manual_collections_do_not_displace_nightly_ones(tmp_path: Path) -> None
     assert len(list(tmp_path.iterdir())) == 3
 
 
-def test_prune_removes_partial_collections_but_no_outside_files(
-    tmp_path: Path,
-) -> None:
+def test_prune_removes_partial_collections_but_no_outside_files(tmp_path: Path) -> None:
     half, hostile, _ = store_daily_collections(tmp_path, 3)
     (half / NAME).unlink()
     other = tmp_path / "other.pb.gz"

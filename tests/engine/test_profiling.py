@@ -25,12 +25,7 @@ from tests.sshd import free_port
 PROFILE = (FIXTURES / "before.pb.gz").read_bytes()
 PPROF_PATH = "/debug/pprof/profile?seconds=1"
 KUBELET_PATH = f"/api/v1/nodes/w-1/proxy{PPROF_PATH}"
-HOST = Host(
-    "w-1",
-    (Route("10.0.0.1"),),
-    frozenset({Role.CONTROL_PLANE, Role.WORKER}),
-    transport=Transport.LOCAL,
-)
+HOST = Host("w-1", (Route("10.0.0.1"),), frozenset({Role.CONTROL_PLANE, Role.WORKER}), transport=Transport.LOCAL)
 SELF_SIGNED = make_key_pair(LOOPBACK)
 """A self-signed certificate."""
 

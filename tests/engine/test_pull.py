@@ -86,10 +86,7 @@ def test_i4_without_an_event_a_pull_has_no_time() -> None:
 
 @pytest.mark.parametrize(
     ("reason", "problem"),
-    [
-        ("ErrImagePull", "ErrImagePull"),
-        ("ContainerCreating", "not started within 5 s: ContainerCreating"),
-    ],
+    [("ErrImagePull", "ErrImagePull"), ("ContainerCreating", "not started within 5 s: ContainerCreating")],
 )
 def test_no_other_node_is_tried_after_a_failure(reason: str, problem: str) -> None:
     kubelets = FakeKubelets({}, {"n1": reason})

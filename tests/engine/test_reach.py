@@ -136,11 +136,7 @@ def test_detour_keeps_openssh_of_jump_host() -> None:
     [
         (make_direct(TWO), "", ("transport=paramiko", "route=1")),
         (make_direct(TWO, 1), "via route 2, 10.9.0.1", ("transport=paramiko", "route=2")),
-        (
-            make_openssh_fallback(make_direct(TWO)),
-            "using openssh",
-            ("transport=openssh", "route=1", "fell-back=auth"),
-        ),
+        (make_openssh_fallback(make_direct(TWO)), "using openssh", ("transport=openssh", "route=1", "fell-back=auth")),
         (
             make_openssh_fallback(make_direct(TWO, 1)),
             "via route 2, 10.9.0.1, using openssh",

@@ -114,13 +114,7 @@ def arm_pool(hosts: Sequence[Host]) -> Iterator[tuple[GuardPool, EventQueue]]:
     events: EventQueue = queue.SimpleQueue()
     killer = SshKiller(lambda host, route: connect(host, route=route))
     pool = GuardPool(
-        "rtest",
-        BootClock.start(),
-        events,
-        connect,
-        killer.verify_abort_route,
-        GUARD,
-        dialer=killer.dialer,
+        "rtest", BootClock.start(), events, connect, killer.verify_abort_route, GUARD, dialer=killer.dialer
     )
     pool.start()
     try:
@@ -186,13 +180,7 @@ def test_host_paramiko_cannot_reach_is_armed_and_killed_by_openssh(tmp_path: Pat
         host, events = sshd.host(Transport.PARAMIKO), EventQueue()
         killer = SshKiller(dial)
         pool = GuardPool(
-            "rtest",
-            BootClock.start(),
-            events,
-            dial,
-            killer.verify_abort_route,
-            GUARD,
-            dialer=killer.dialer,
+            "rtest", BootClock.start(), events, dial, killer.verify_abort_route, GUARD, dialer=killer.dialer
         )
         pool.start()
         try:
@@ -280,10 +268,7 @@ def occupy_startup_slot(sshd: Sshd) -> socket.socket:
 
 def test_verification_retries_when_sshd_drops_connections(tmp_path: Path, transport: Transport) -> None:
     """An idle connection holds sshd's only startup slot until the first retry delay."""
-    with (
-        running_sshd(tmp_path / "full", "MaxStartups 1:100:1") as sshd,
-        occupy_startup_slot(sshd) as squatter,
-    ):
+    with running_sshd(tmp_path / "full", "MaxStartups 1:100:1") as sshd, occupy_startup_slot(sshd) as squatter:
         pauses = list[float]()
 
         def pause(span_s: float) -> None:

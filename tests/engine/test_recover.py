@@ -160,10 +160,7 @@ def test_hung_disk_on_one_host_does_not_block_the_others(cluster: FakeCluster) -
     back = [c.stopped("n1"), *HEALTHY[1:]]
     result = cluster.create_executor(broken, broken, broken, back).run()
     plans = [(item.plan.level, item.plan.hosts, item.is_complete) for item in result.plan_results][1:3]
-    assert plans == [
-        (RecoveryLevel.RESTART_ALL, ("n1", "n2"), False),
-        (RecoveryLevel.RESTART_ALL, ("n2",), True),
-    ]
+    assert plans == [(RecoveryLevel.RESTART_ALL, ("n1", "n2"), False), (RecoveryLevel.RESTART_ALL, ("n2",), True)]
     assert "start" in cluster.list_actions("n2")
     assert not {"hold", "stop", "end"} & set(cluster.list_actions("n1"))
 

@@ -29,10 +29,7 @@ from tests.engine.recover_site import SimulatedHost, SimulatedRemote
 from tests.engine.test_recover_killed import KillingRemote
 from tests.recovery import clusters as c
 
-STEPS = (
-    *("probe", "hold", "prepare", "halt", "remove", "aside"),
-    *("add", "start", "promote", "finish", "release"),
-)
+STEPS = (*("probe", "hold", "prepare", "halt", "remove", "aside"), *("add", "start", "promote", "finish", "release"))
 CONFIG_STEPS = ("prepare", "aside", "finish")
 """Steps that differ between a unit and a static pod."""
 URL = MEMBER_LIST[1].peer_urls[0]
@@ -120,11 +117,7 @@ def assert_replaced(hosts: ReplacementHosts) -> None:
     """Assert one new voter, the old data kept next to the new, and no step done twice."""
     assert hosts.list_changes() == ["remove", "add", "promote"]
     rows = r.read_members(hosts.cluster)
-    assert [(item.member_id, item.is_learner) for item in rows] == [
-        ("11", False),
-        ("33", False),
-        ("77", False),
-    ]
+    assert [(item.member_id, item.is_learner) for item in rows] == [("11", False), ("33", False), ("77", False)]
     site, data = hosts.damaged_host, hosts.damaged_host.folder / "db"
     assert not (site.folder / "second-cluster").exists()
     aside = [item for item in data.glob("member.stressor-*") if (item / "damaged").exists()]
@@ -148,10 +141,7 @@ def test_member_is_replaced_after_a_snapshot(hosts: ReplacementHosts) -> None:
 
 @pytest.mark.parametrize(
     ("distro", "verb"),
-    [
-        *((Distro.KUBEADM, verb) for verb in STEPS),
-        *((Distro.SYSTEMD, verb) for verb in CONFIG_STEPS),
-    ],
+    [*((Distro.KUBEADM, verb) for verb in STEPS), *((Distro.SYSTEMD, verb) for verb in CONFIG_STEPS)],
 )
 @pytest.mark.ci
 def test_i7_replacement_killed_after_any_step_completes_on_rerun(hosts: ReplacementHosts, verb: str) -> None:

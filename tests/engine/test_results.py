@@ -26,11 +26,7 @@ from stressor.workloads.job import build_job_manifest, build_job_name, build_nam
 from tests.report import journals
 
 STEP = make_step(kind="density", params={"pods": 3})
-PLACED = {
-    "type": "PodScheduled",
-    "status": "True",
-    "lastTransitionTime": "2027-01-15T08:00:01Z",
-}
+PLACED = {"type": "PodScheduled", "status": "True", "lastTransitionTime": "2027-01-15T08:00:01Z"}
 GOOD = {"exitCode": 0, "startedAt": "2027-01-15T08:00:09Z"}
 
 
@@ -143,10 +139,7 @@ def test_failed_job_counts_its_deleted_pods() -> None:
     ended = [{"type": "Failed", "status": "True"}]
     bench.kube.api.objects[f"/apis/batch/v1/namespaces/n/jobs/{job}"]["status"] = {"conditions": ended}
     (event,) = bench.poll_once()
-    assert event.result.problems == (
-        "1 of 3 pods: ended with 137",
-        "2 of 3 pods: deleted before it finished",
-    )
+    assert event.result.problems == ("1 of 3 pods: ended with 137", "2 of 3 pods: deleted before it finished")
 
 
 def test_finished_nodes_are_reported_if_jobs_cannot_be_listed() -> None:
@@ -178,10 +171,7 @@ def test_pod_timestamps_are_recorded_once_and_kept_after_exit() -> None:
     bench.poll_once()
     bench.poll_once()
     network = {"type": "PodReadyToStartContainers", "status": "True"}
-    pod_object["status"]["conditions"] = [
-        PLACED,
-        network | {"lastTransitionTime": "2027-01-15T08:00:07Z"},
-    ]
+    pod_object["status"]["conditions"] = [PLACED, network | {"lastTransitionTime": "2027-01-15T08:00:07Z"}]
     bench.poll_once()
     bench.finish_pod("n1", 0)
     pod_object["status"]["conditions"] = [network | {"status": "False", "lastTransitionTime": "2027-01-15T08:00:30Z"}]
@@ -255,8 +245,7 @@ def test_free_addresses_come_from_the_pod_cidr() -> None:
 
 
 @pytest.mark.parametrize(
-    ("reason", "reported"),
-    [("ErrImagePull", True), ("CreateContainerError", True), ("ContainerCreating", False)],
+    ("reason", "reported"), [("ErrImagePull", True), ("CreateContainerError", True), ("ContainerCreating", False)]
 )
 def test_waiting_reason_is_reported_once_per_node(reason: str, *, reported: bool) -> None:
     bench, node = WatcherHarness(), STEP.nodes[0]

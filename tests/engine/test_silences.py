@@ -143,9 +143,7 @@ def test_echoed_token_is_not_printed(tmp_path: Path, respond: Callable[[HttpReco
     assert "s3cret" not in line
 
 
-def test_run_without_deadline_gets_a_warning_and_no_silence(
-    tmp_path: Path,
-) -> None:
+def test_run_without_deadline_gets_a_warning_and_no_silence(tmp_path: Path) -> None:
     messages: list[str] = []
     manager = FakeAlertmanager()
     with (

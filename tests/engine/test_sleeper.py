@@ -89,9 +89,7 @@ def test_i2_canary_runs_in_a_time_limited_scope_named_after_the_run(programs: Pa
     assert "--scope --unit=stressor-dtestc --property=RuntimeMaxSec=20 env STRESSOR_RUN=" in used
 
 
-def test_second_canary_gets_another_scope_of_the_same_run(
-    programs: Path,
-) -> None:
+def test_second_canary_gets_another_scope_of_the_same_run(programs: Path) -> None:
     """Guards also treat stressor-RUN_*.scope as the run's (guard/marks.sh)."""
     write_program(programs, "systemd-run", EXEC_ARGUMENTS)
     canary = start_canary(build_remote(programs), "dtestc", seconds=SECONDS, is_second=True)

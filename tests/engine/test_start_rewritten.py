@@ -56,8 +56,7 @@ def test_job_changed_only_on_real_creation_stops_the_start() -> None:
 
 
 @pytest.mark.parametrize(
-    ("old", "more"),
-    [('"image": "', "mirror/"), ('"env": [', '{"name": "TZ"}, '), ('"containers": [', "{}, ")],
+    ("old", "more"), [('"image": "', "mirror/"), ('"env": [', '{"name": "TZ"}, '), ('"containers": [', "{}, ")]
 )
 def test_mirrors_extra_variables_and_sidecars_are_allowed(old: str, more: str) -> None:
     assert start_with_rewrite(old, old + more) == (ev.LoadCreated(0.0, 0), 2)

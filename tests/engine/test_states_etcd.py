@@ -15,14 +15,7 @@ from urllib.error import HTTPError
 import pytest
 
 from stressor.core.ladder import RecoveryOptions, RecoveryRefusal
-from stressor.core.member import (
-    CauseKind,
-    ClusterState,
-    Diagnosis,
-    MemberFacts,
-    MemberState,
-    WedgeEvidence,
-)
+from stressor.core.member import CauseKind, ClusterState, Diagnosis, MemberFacts, MemberState, WedgeEvidence
 from stressor.core.recovery import plan_recovery
 from stressor.engine.diagnose import EtcdDiagnoser
 from stressor.lab.places import resolve_lab_paths

@@ -20,10 +20,7 @@ def read_mount(path: str = "/var/lib/etcd") -> Mount | None:
 
 def test_mount_lists_all_underlying_devices(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     calls = install_fake_programs(
-        tmp_path,
-        monkeypatch,
-        findmnt='echo "253:0   /dev/mapper/vg-etcd[/sub]"',
-        lsblk="echo no-dm-0; echo no-sdb",
+        tmp_path, monkeypatch, findmnt='echo "253:0   /dev/mapper/vg-etcd[/sub]"', lsblk="echo no-dm-0; echo no-sdb"
     )
     below = ("/sys/class/block/no-dm-0", "/sys/class/block/no-sdb")
     (tmp_path / "a b").mkdir()

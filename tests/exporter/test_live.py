@@ -80,9 +80,7 @@ def test_a_guard_that_is_lost_is_not_armed() -> None:
 
 
 @pytest.mark.parametrize("is_open", [True, False, None])
-def test_i5_killed_run_takes_load_state_from_lifeline_file(
-    is_open: bool | None,
-) -> None:
+def test_i5_killed_run_takes_load_state_from_lifeline_file(is_open: bool | None) -> None:
     series = scrape_live(build_loading_run(), 60.0, is_open)
     assert get_value(series, "stressor_run_running") == 0
     assert get_value(series, "stressor_run_exit_code") is None

@@ -97,8 +97,7 @@ def test_a_file_that_cannot_be_written_leaves_the_old_one(tmp_path: Path) -> Non
 
 
 @pytest.mark.parametrize(
-    ("name", "reason"),
-    [("a.txt", "files that end in .prom"), (".a.prom", "end in"), ("no/a.prom", "does not exist")],
+    ("name", "reason"), [("a.txt", "files that end in .prom"), (".a.prom", "end in"), ("no/a.prom", "does not exist")]
 )
 def test_a_file_that_node_exporter_would_not_read_is_refused(state: Path, name: str, reason: str) -> None:
     write_journal(state, build_passed_run())
@@ -221,9 +220,7 @@ def test_newer_run_does_not_hide_unproven_load(state: Path, items: list[Item], n
     assert get_value(series, "stressor_run_load_unproven") == (1 if name == HEADER.run else None)
 
 
-def test_i4_damaged_lifeline_file_makes_killed_run_unproven(
-    state: Path,
-) -> None:
+def test_i4_damaged_lifeline_file_makes_killed_run_unproven(state: Path) -> None:
     write_lifeline(state, build_entry(write_journal(state, build_loading_run()), closed_unix_s=5.0))
     assert get_value(scrape_collector(), "stressor_run_load_unproven") == 0
     lifeline.get_lifeline_path(state, "lab").write_text("{")

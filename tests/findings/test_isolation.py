@@ -41,10 +41,7 @@ def test_etcd_slowed_by_pulses_fails_as_shared() -> None:
 
 @pytest.mark.parametrize(
     ("slowest_s", "reason"),
-    [
-        ({}, "does not prove separate disks"),
-        ({"pulse": 0.032, "sham": 0.032}, "CPU work alone"),
-    ],
+    [({}, "does not prove separate disks"), ({"pulse": 0.032, "sham": 0.032}, "CPU work alone")],
 )
 def test_no_distinct_pulse_effect_is_unknown(slowest_s: dict[str, float], reason: str) -> None:
     result = evaluate_phase(build_pulse_phase(build_tail_series("far1", STEPS, **slowest_s)))

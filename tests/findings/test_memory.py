@@ -80,10 +80,7 @@ def test_held_memory_without_kill_or_eviction_passes() -> None:
     [
         ({"memory_pressure": True}, "n1 came under MemoryPressure"),
         ({"ready": False}, "n1 is no longer ready"),
-        (
-            {"oom_kills": 4, "killed": ["node etcd[9]"]},
-            "n1: out of memory: the kernel killed etcd[9]",
-        ),
+        ({"oom_kills": 4, "killed": ["node etcd[9]"]}, "n1: out of memory: the kernel killed etcd[9]"),
     ],
 )
 def test_a_node_that_ran_out_fails_the_phase(after: Data, message: str) -> None:
@@ -132,10 +129,7 @@ def test_load_that_was_evicted_fails_the_phase_and_not_only_its_step() -> None:
 def test_stopped_run_reports_only_the_stop() -> None:
     memory_step = replace(build_memory_step(omit_topics("events")), stopped=True)
     result = evaluate_phase(build_phase("memory", [memory_step], [build_latency_series()]))
-    assert (result.verdict, result.reasons) == (
-        Verdict.UNKNOWN,
-        ("step 0: the run was stopped during this step",),
-    )
+    assert (result.verdict, result.reasons) == (Verdict.UNKNOWN, ("step 0: the run was stopped during this step",))
 
 
 def test_oom_killed_load_is_unknown() -> None:
@@ -186,10 +180,7 @@ def test_less_memory_written_than_requested_is_unknown() -> None:
             tuple(replace(f, at_s=31.0) if f.data.get("when") == "before" else f for f in FACTS),
             "OOM kills on n1 are unknown: the query timed out",
         ),
-        (
-            (*FACTS, *build_node_facts("n1", {"oom_kills": 0})),
-            "OOM kills on n1 are unknown: the query timed out",
-        ),
+        ((*FACTS, *build_node_facts("n1", {"oom_kills": 0})), "OOM kills on n1 are unknown: the query timed out"),
     ],
     ids=["load", "events", "forbidden", "silent", "late", "rebooted"],
 )
@@ -247,10 +238,7 @@ def test_findings_are_sorted_by_severity() -> None:
 def test_leader_change_invalidates_step() -> None:
     moves = build_series("etcd_leader_changes_count", "n1", {40.0: 1.0})
     result = evaluate_phase(build_memory_phase(FACTS, build_latency_series(), moves))
-    assert (result.verdict, result.reasons) == (
-        Verdict.UNKNOWN,
-        ("step 0: etcd's leader changed",),
-    )
+    assert (result.verdict, result.reasons) == (Verdict.UNKNOWN, ("step 0: etcd's leader changed",))
 
 
 def without_latency(facts=FACTS):

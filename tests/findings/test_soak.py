@@ -157,10 +157,7 @@ def test_an_api_server_that_flaps_is_not_stable() -> None:
 def test_a_restarted_api_server_is_not_stable_however_quick_it_was() -> None:
     facts = (*FACTS[:-1], StepFact(212.0, STARTS_AFTER_TOPIC, {**PROCESSES, "n2": "9 4200"}))
     result = evaluate_phase(build_soak(facts=facts))
-    assert (result.verdict, list_failure_texts(result)) == (
-        Verdict.FAIL,
-        ["API servers were restarted: n2"],
-    )
+    assert (result.verdict, list_failure_texts(result)) == (Verdict.FAIL, ["API servers were restarted: n2"])
 
 
 def test_i4_readiness_gap_without_process_facts_is_unknown() -> None:
@@ -200,20 +197,14 @@ def test_load_that_ended_early_is_unknown() -> None:
     early = LoadResult("n1", Verdict.UNKNOWN, {}, ("ended early: ran 2.0 s of 180.0 s",))
     evidence = build_soak()
     result = evaluate_phase(replace_step(evidence, results=(early, evidence.steps[0].results[1])))
-    assert (result.verdict, result.reasons) == (
-        Verdict.UNKNOWN,
-        ("step 0: n1: ended early: ran 2.0 s of 180.0 s",),
-    )
+    assert (result.verdict, result.reasons) == (Verdict.UNKNOWN, ("step 0: n1: ended early: ran 2.0 s of 180.0 s",))
 
 
 def test_i4_missing_signal_is_unknown() -> None:
     evidence = build_soak()
     blind = replace(evidence, series={key: s for key, s in evidence.series.items() if "etcd" not in key[0]})
     result = evaluate_phase(blind)
-    assert (result.verdict, result.reasons) == (
-        Verdict.UNKNOWN,
-        ("no readings for fsyncs of the etcd",),
-    )
+    assert (result.verdict, result.reasons) == (Verdict.UNKNOWN, ("no readings for fsyncs of the etcd",))
 
 
 def test_long_soak_warns_that_eviction_events_expire() -> None:

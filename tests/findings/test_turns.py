@@ -23,10 +23,7 @@ def build_steps(blocks: int) -> list[StepEvidence]:
     order = [nodes for block in arms.order_arms(placements, blocks, seed=3) for nodes in block]
     return [
         build_step(
-            index,
-            nodes,
-            {"workers": 3 // len(nodes)},
-            {"cpu_time_s": HOLD_S * 3 / len(nodes), "wall_s": HOLD_S},
+            index, nodes, {"workers": 3 // len(nodes)}, {"cpu_time_s": HOLD_S * 3 / len(nodes), "wall_s": HOLD_S}
         )
         for index, nodes in enumerate(order)
     ]

@@ -27,10 +27,7 @@ def test_step_with_complete_load_is_valid() -> None:
         (replace(GOOD, held=None), "no load was held"),
         (replace(GOOD, results=GOOD.results[:1]), "no result from n2"),
         (replace(GOOD, seen={"n1": 3}), "n2: no guard saw the load"),
-        (
-            replace(GOOD, results=(GOOD.results[0], LoadResult("n2", Verdict.UNKNOWN, {}, ("x",)))),
-            "n2: x",
-        ),
+        (replace(GOOD, results=(GOOD.results[0], LoadResult("n2", Verdict.UNKNOWN, {}, ("x",)))), "n2: x"),
     ],
 )
 def test_step_without_load_is_invalid(bad: StepEvidence, reason: str) -> None:

@@ -22,14 +22,7 @@ TIME_LIMIT = ("timeout", "-s", "KILL", "60")
 class GuardClient:
     """A guard process and its output."""
 
-    def __init__(
-        self,
-        state: Path,
-        shell: GuardShell,
-        *,
-        into: Path | None = None,
-        login: Sequence[str] = (),
-    ) -> None:
+    def __init__(self, state: Path, shell: GuardShell, *, into: Path | None = None, login: Sequence[str] = ()) -> None:
         self.state = state
         self.lines: list[str] = []
         self._rest = b""

@@ -111,10 +111,7 @@ def start_bystanders(host: SandboxHost, layout: Layout) -> Mapping[str, SandboxP
     }
     static = hashlib.md5(layout.name.encode(), usedforsecurity=False).hexdigest()
     tenant = _make_names(layout.name, "tenant")
-    for role, comm, names in (
-        ("tenant", LOAD, tenant),
-        ("static", "etcd", {**tenant, "uid": static, "uid_": static}),
-    ):
+    for role, comm, names in (("tenant", LOAD, tenant), ("static", "etcd", {**tenant, "uid": static, "uid_": static})):
         path = layout.container.format(**names)
         processes[role] = host.start(comm, dict.fromkeys(host.roots, path))
     return processes

@@ -337,8 +337,7 @@ def start_sandbox_host(view: CgroupView) -> Iterator[SandboxHost]:
         host = [*unshare_command, "--propagation", "private", "sh", "-c", HOST, "init", view, f"{scratch}/up"]
         procs = [str(root / "cgroup.procs") for root in roots.values()]
         launcher = subprocess.Popen(
-            ["timeout", "-s", "KILL", "60", "sh", "-c", INTO_ROOT, "sh", *procs, "--", *host],
-            start_new_session=True,
+            ["timeout", "-s", "KILL", "60", "sh", "-c", INTO_ROOT, "sh", *procs, "--", *host], start_new_session=True
         )
         stack.callback(_kill_launcher, launcher)
         assert _wait_until((scratch / "up").exists), "the sandbox host did not start"

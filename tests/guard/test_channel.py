@@ -51,12 +51,7 @@ def test_other_user_cannot_reach_guard(state: Path, shell: GuardShell) -> None:
         assert {name: mode for name, mode in modes.items() if mode & 0o077} == {}
         script = 'for way; do echo "9 quit" >"$way" && echo "$way"; done; echo tried'
         tried = subprocess.run(
-            ("sh", "-c", script, "sh", *pipes),
-            user=NOBODY,
-            cwd="/",
-            capture_output=True,
-            timeout=20,
-            check=False,
+            ("sh", "-c", script, "sh", *pipes), user=NOBODY, cwd="/", capture_output=True, timeout=20, check=False
         )
         assert tried.stdout == b"tried\n"
         assert client.request("2 beat") == "2 ok beat"

@@ -102,9 +102,7 @@ def test_complaint_08_every_workload_exits_alone_and_on_kill(state: Path, kind: 
         assert (code, load.pids) == (0, [])
 
 
-def test_complaint_09_kill_is_proven_only_when_load_is_gone(
-    state: Path,
-) -> None:
+def test_complaint_09_kill_is_proven_only_when_load_is_gone(state: Path) -> None:
     """The parent cgroup is frozen, so SIGKILL takes effect only after the thaw. One command is enough."""
     run = new_run_id()
     with temporary_cgroup(FREEZER) as group:
@@ -170,9 +168,7 @@ def assert_load_killed(state: Path, names: Sequence[str]) -> None:
     assert (report.proof.state in PROVEN, gone) == (True, ())
 
 
-def test_complaint_22_load_is_killed_after_its_services_exit(
-    state: Path,
-) -> None:
+def test_complaint_22_load_is_killed_after_its_services_exit(state: Path) -> None:
     assert_load_killed(state, ("rke2", "containerd", "kubelet"))
 
 

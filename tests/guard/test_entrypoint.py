@@ -24,14 +24,7 @@ def run_entrypoint(
     for name, value in given.items():
         if value != "":
             env[name] = later if value is None else value
-    return subprocess.run(
-        [*shell, str(ENTRY), *argv],
-        env=env,
-        capture_output=True,
-        text=True,
-        timeout=20,
-        check=False,
-    )
+    return subprocess.run([*shell, str(ENTRY), *argv], env=env, capture_output=True, text=True, timeout=20, check=False)
 
 
 @pytest.mark.parametrize("shell", SHELLS, ids=" ".join)

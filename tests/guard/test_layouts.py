@@ -162,10 +162,7 @@ def test_complaint_31_load_dies_and_other_processes_survive(
         assert (killed.load, killed.others) == ((False,) * count, ())
         assert killed.report.proof.state in PROVEN
         if killed.report.is_first:
-            assert (killed.report.proof.state, killed.report.proof.stopped) == (
-                HostState.STOPPED,
-                count,
-            )
+            assert (killed.report.proof.state, killed.report.proof.stopped) == (HostState.STOPPED, count)
     assert result.one_shot_exit == 0
 
 

@@ -38,10 +38,7 @@ def test_a_kill_that_is_cut_off_leaves_nothing_frozen(state: Path) -> None:
     last = "case $0 in\nstressor-guard)"
     assert argv[5].count(last) == 1
     argv[5] = argv[5].replace(last, f'kill_pids() {{ [ -z "$FROZEN" ] || pause 30; }}\n{last}')
-    with (
-        temporary_cgroup(FREEZER) as group,
-        start_process_tree(env_run=run, volume_run=run, cgroups=[group]) as load,
-    ):
+    with temporary_cgroup(FREEZER) as group, start_process_tree(env_run=run, volume_run=run, cgroups=[group]) as load:
         done = subprocess.run([*TIME_LIMIT, *argv], capture_output=True, timeout=30, check=False)
         assert b"detail=no-scan-answer" in done.stdout
         assert load.pids != []

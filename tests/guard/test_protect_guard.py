@@ -117,9 +117,7 @@ def get_policy(pid: str) -> tuple[int, bool]:
 
 
 @pytest.mark.parametrize("shell", SHELLS, ids=" ".join)
-def test_cgroup_kill_uses_fifo_with_reset_on_fork(
-    shell: tuple[str, ...],
-) -> None:
+def test_cgroup_kill_uses_fifo_with_reset_on_fork(shell: tuple[str, ...]) -> None:
     with start_sleeper() as main, start_sleeper() as ticker:
         assert run_guard_functions(PRIORITY, shell, "cgroup.kill", main, ticker) == "fifo\n"
         assert get_policy(main) == get_policy(ticker) == (os.SCHED_FIFO, True)
@@ -137,8 +135,7 @@ def test_busy_loop_kill_never_uses_fifo(shell: tuple[str, ...], how: str) -> Non
 
 @pytest.mark.parametrize("shell", SHELLS, ids=" ".join)
 @pytest.mark.parametrize(
-    ("before", "reason"),
-    [("command() { return 1; }", "no-chrt"), ("chrt() { return 1; }; LIMIT=''", "fifo-eperm")],
+    ("before", "reason"), [("command() { return 1; }", "no-chrt"), ("chrt() { return 1; }; LIMIT=''", "fifo-eperm")]
 )
 def test_priority_refusal_is_reported(shell: tuple[str, ...], before: str, reason: str) -> None:
     script = PRIORITY.replace("\npriority\n", f"\n{before}\npriority\n")

@@ -33,10 +33,7 @@ PROOF = "! proof 7 state=STOPPED stopped=3 scans=2 took_ms=510 detail=grep"
         ("1 ok arm cgroup=v1 kill=freezer", Ack(1, "arm", ("cgroup=v1", "kill=freezer"))),
         ("1 err arm held other-run", GuardRefusal(1, "arm", "held other-run")),
         ("4 err beat tripped deadline", GuardRefusal(4, "beat", "tripped deadline")),
-        (
-            "! watch 4 processes=3 cgroups=1 comms=fio,stress-ng",
-            WatchReport(4, 3, 1, ("fio", "stress-ng")),
-        ),
+        ("! watch 4 processes=3 cgroups=1 comms=fio,stress-ng", WatchReport(4, 3, 1, ("fio", "stress-ng"))),
         ("! watch 4 processes=- cgroups=- comms=-", WatchReport(4, None, None, ())),
         (
             "! survivor 6 pid=41 comm=fio state=D wchan=wait_on_page age_s=12",

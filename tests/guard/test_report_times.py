@@ -29,13 +29,7 @@ DIR=$1
     ],
 )
 def test_survivors_are_reported_at_250_ms_and_1_s(
-    shell: tuple[str, ...],
-    tmp_path: Path,
-    began: int,
-    dies: int,
-    state: str,
-    least_ms: int,
-    most_ms: int,
+    shell: tuple[str, ...], tmp_path: Path, began: int, dies: int, state: str, least_ms: int, most_ms: int
 ) -> None:
     """`began` and `dies` are the centiseconds after the command at which the scan starts and the load exits."""
     output = run_guard_functions(f"{CLOCK}\nDIES={dies}; job kill 0", shell, str(tmp_path), str(began))
@@ -46,8 +40,7 @@ def test_survivors_are_reported_at_250_ms_and_1_s(
 
 @pytest.mark.parametrize("shell", SHELLS, ids=" ".join)
 @pytest.mark.parametrize(
-    ("now", "expected"),
-    [(30, ["order kill 9 0", "REPORT_AT="]), (110, ["REPORT_AT=500"]), (560, ["REPORT_AT="])],
+    ("now", "expected"), [(30, ["order kill 9 0", "REPORT_AT="]), (110, ["REPORT_AT=500"]), (560, ["REPORT_AT="])]
 )
 def test_kill_continues_immediately_after_first_report(
     shell: tuple[str, ...], tmp_path: Path, now: int, expected: list[str]

@@ -121,10 +121,7 @@ def test_i4_a_limit_that_cannot_be_read_is_refused(
 ) -> None:
     (tmp_path / "stats").write_text(text)
     before = f"DISKSTATS={tmp_path}/stats; psi_total() {{ return 1; }}"
-    assert check_limit(shell, "flush=500:5", before=before) == [
-        f"facts limit_flush=refused:{reason}",
-        " at 0",
-    ]
+    assert check_limit(shell, "flush=500:5", before=before) == [f"facts limit_flush=refused:{reason}", " at 0"]
     output = check_limit(shell, "psi_io_full=95:30", "100", ":", "900", ":", before=before)
     assert output == ["facts limit_psi_io_full=refused:no-psi", " at 900"]
 

@@ -97,12 +97,7 @@ class StoreContract:
             raw_values = tuple((item.started_unix_s, item.value) for item in newest)
             assert raw_values == tuple(zip(starts[2:], (9.0, None), strict=True))
             points = store.list_points(P99)
-        assert [item.invalid_reason for item in points] == [
-            "",
-            "the API was away",
-            "etcd's leader moved",
-            NOT_MEASURED,
-        ]
+        assert [item.invalid_reason for item in points] == ["", "the API was away", "etcd's leader moved", NOT_MEASURED]
         assert [item.value for item in points] == [0.0, None, 9.0, None]
 
     def test_changing_worst_host_keeps_one_series(self, location: str) -> None:

@@ -8,12 +8,7 @@ DAY_S = 86_400.0
 
 
 def build_measurement(
-    name: str,
-    value: float | None,
-    host: str = "node1",
-    *,
-    low: float | None = None,
-    high: float | None = None,
+    name: str, value: float | None, host: str = "node1", *, low: float | None = None, high: float | None = None
 ) -> StoredMeasurement:
     """Build an fio measurement from one host."""
     return StoredMeasurement(Measurement(name, value, f"fio on {host}", 90, 100, low, high), "fio on *")

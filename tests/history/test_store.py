@@ -68,8 +68,7 @@ def test_old_schema_is_migrated_with_its_runs(location: str, raw_connection: sql
 
 
 @pytest.mark.parametrize(
-    ("filesystem", "refused"),
-    [("nfs4", True), ("cifs", True), ("fuse.sshfs", True), ("ext4", False), ("tmpfs", False)],
+    ("filesystem", "refused"), [("nfs4", True), ("cifs", True), ("fuse.sshfs", True), ("ext4", False), ("tmpfs", False)]
 )
 def test_network_filesystem_is_refused(tmp_path: Path, filesystem: str, refused: bool) -> None:
     mounts = tmp_path / "mountinfo"
@@ -117,9 +116,7 @@ def test_orphaned_wal_file_is_refused(tmp_path: Path) -> None:
     assert list(tmp_path.iterdir()) == [log]
 
 
-def test_dangling_symlink_creates_private_store_at_its_target(
-    tmp_path: Path,
-) -> None:
+def test_dangling_symlink_creates_private_store_at_its_target(tmp_path: Path) -> None:
     link, store = tmp_path / "history.db", tmp_path / "disk" / "history.db"
     link.symlink_to(store)
     with open_store(str(link)) as opened:

@@ -10,20 +10,7 @@ from typing import Any
 HOSTILE_TOKENS = (
     *("", "-1", "0", "NaN", "nan", ".nan", ".inf", "+Inf", "-Infinity", "1e999", "1e308", "²", "٣"),
     *("9" * 400, "9" * 5000, "0x", "0b_", "null", "true", "[]", "{}", "[" * 3000, '"', "'", "\\"),
-    *(
-        "\0",
-        "\n",
-        "\x1b[2J",
-        "\u2028",
-        "\ufffd",
-        "$(id)",
-        "../..",
-        "&a",
-        "*a",
-        "!!int x",
-        "- ",
-        ": ",
-    ),
+    *("\0", "\n", "\x1b[2J", "\u2028", "\ufffd", "$(id)", "../..", "&a", "*a", "!!int x", "- ", ": "),
 )
 HOSTILE_VALUES: tuple[object, ...] = (
     *(None, True, -1, 0, 1.5, 1e308, 10**400, float("nan"), float("inf")),

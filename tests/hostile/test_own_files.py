@@ -71,10 +71,7 @@ FILES: Mapping[str, tuple[Callable[[Path], str], Callable[[Path], object]]] = {
     "plan": (build_plan_text, lambda path: planfile.is_plan_file(path) and planfile.read_plan(path)),
     "snapshot-note": (build_snapshot_note, lambda path: snapshot_notes.find_latest_snapshot_time(path.parent)),
     "kubeconfig": (lambda _: KUBECONFIG, lambda path: kubeconfig_file.read_kubeconfig_file(str(path))),
-    "known-hosts": (
-        lambda _: KNOWN_HOSTS,
-        lambda path: parse_known_hosts(path.read_text(), "10.0.0.1", 22),
-    ),
+    "known-hosts": (lambda _: KNOWN_HOSTS, lambda path: parse_known_hosts(path.read_text(), "10.0.0.1", 22)),
     "settings": (
         lambda _: "inventory: a.yaml\nelection_timeout: 2s\nlog_level: info\n",
         lambda path: read_config_file(ConfigFile(ConfigLayer.USER, path, True, True), {}),

@@ -100,10 +100,7 @@ PARSERS: Mapping[str, tuple[str, Callable[[str], object]]] = {
     "proc": (f"{PROBES}/member/look*.txt", ignore_value_errors(processes.parse_process_scan)),
     "site": (f"{PROBES}/member/site*.txt", site.parse_installation),
     "place": (f"{PROBES}/member/place.txt", papers.parse_data_dir_info),
-    "etcd-log": (
-        f"{PROBES}/member/log.txt",
-        lambda s: papers.parse_log_tail(s, since_unix_s=1.0, now_unix_s=2e9),
-    ),
+    "etcd-log": (f"{PROBES}/member/log.txt", lambda s: papers.parse_log_tail(s, since_unix_s=1.0, now_unix_s=2e9)),
     "network": (f"{PROBES}/network/*.txt", lambda s: network.parse_network_snapshot("n1", s)),
     "node-config": (f"{PROBES}/node_config/*.txt", parse_node_config_output),
     "psi": (f"{PROBES}/psi/*.txt", lambda s: psi.parse_psi_totals({"io": s, "cpu": s}, boot_s=1.0)),

@@ -50,9 +50,7 @@ pytestmark = [
     pytest.mark.filterwarnings("ignore::stressor.wire.MissingNameWarning"),
 ]
 BOOT = frame_facts(
-    "boot",
-    "boot_id=0f8fad5b-d9cb-469f-a165-70867728950e",
-    *("uid=0", "program=grubby", "has=systemd", "has=etcd"),
+    "boot", "boot_id=0f8fad5b-d9cb-469f-a165-70867728950e", *("uid=0", "program=grubby", "has=systemd", "has=etcd")
 )
 MEMORY = frame_facts(
     "memory",
@@ -182,10 +180,7 @@ PARSER_CASES: Mapping[str, tuple[tuple[str, ...], Callable[[str], object]]] = {
     "setup-host": ((HOST,), lambda s: setups.parse_host_settings(parse_frame("host", s))),
     "setup-etcd": ((ETCD,), lambda s: setups.parse_etcd_settings(s.encode())),
     "setup-api": (('{"gitVersion": "v1.34.4"}',), lambda s: setups.parse_apiserver_version(s.encode())),
-    "resident": (
-        ("process_resident_memory_bytes 3.2e+07\n",),
-        lambda s: etcd.parse_resident_bytes(s.encode()),
-    ),
+    "resident": (("process_resident_memory_bytes 3.2e+07\n",), lambda s: etcd.parse_resident_bytes(s.encode())),
     "waiting": (('x{priority_level="a"} 3\n',), lambda s: api_requests.parse_queue_lengths(split_lines(s))),
     "readyz": (
         (read_fixture("apiserver/etcd_failed.txt"),),

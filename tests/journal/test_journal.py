@@ -260,10 +260,7 @@ def test_run_exits_with_its_code_while_the_journal_disk_hangs(tmp_path: Path) ->
     with frozen_disk(tmp_path / "disk") as freeze:
         path = tmp_path / "disk" / "j"
         with subprocess.Popen(
-            (sys.executable, "-c", EXIT_SCRIPT, str(path)),
-            stdin=subprocess.PIPE,
-            stdout=subprocess.PIPE,
-            text=True,
+            (sys.executable, "-c", EXIT_SCRIPT, str(path)), stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
         ) as process:
             assert process.stdout is not None
             assert process.stdout.readline() == "True\n"

@@ -226,14 +226,7 @@ def omit_rbac_verb(lab_setup: LabSetup) -> None:
     lab_setup.undo.callback(lab_setup.kubectl, "delete", "--ignore-not-found", "-n", "default", "serviceaccount", name)
     lab_setup.kubectl("apply", "-f", "-", stdin=json.dumps(role))
     lab_setup.kubectl("create", "serviceaccount", "-n", "default", name)
-    lab_setup.kubectl(
-        "create",
-        "clusterrolebinding",
-        name,
-        "--clusterrole",
-        name,
-        f"--serviceaccount=default:{name}",
-    )
+    lab_setup.kubectl("create", "clusterrolebinding", name, "--clusterrole", name, f"--serviceaccount=default:{name}")
     lab_setup.use_token(lab_setup.kubectl("create", "token", "-n", "default", name).strip())
 
 

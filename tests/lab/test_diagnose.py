@@ -22,10 +22,7 @@ def test_kubeadm_members_are_healthy_and_fully_identified(bed: LabHarness) -> No
         assert (facts["distro"], facts["unit"]) == ("kubeadm", "kubelet.service")
         assert facts["lock_owner"] == facts["processes"][0]["pid"]
         assert facts["shim"]["exe"].rpartition("/")[2].startswith("containerd-shim")
-        assert facts["runtime_socket"] == {
-            "path": "/run/containerd/containerd.sock",
-            "served": True,
-        }
+        assert facts["runtime_socket"] == {"path": "/run/containerd/containerd.sock", "served": True}
         assert facts["client_files"]["cert"].endswith("/healthcheck-client.crt")
     assert len({str(member["facts"]["hashes"]) for member in document["members"]}) == 1
 

@@ -244,10 +244,7 @@ def test_no_secret_is_written_or_shown(lab_setup: LabSetup, monkeypatch: pytest.
         assert run.wait_for_exit() == 99
     outputs += [lab_setup.bed.stressor("report", "-o", form).stdout for form in ("text", "html")]
     state = lab_setup.folder / "state"
-    files = [
-        log,
-        *(p for name in ("runs", "lifeline", "aborts") for p in (state / name).rglob("*")),
-    ]
+    files = [log, *(p for name in ("runs", "lifeline", "aborts") for p in (state / name).rglob("*"))]
     outputs += [run.read_output(), *(path.read_text() for path in files if path.is_file())]
     assert sum(run.name in text for text in outputs) > 6
     assert [n for n, secret in enumerate(secrets) if any(secret in text for text in outputs)] == []

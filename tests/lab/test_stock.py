@@ -14,11 +14,7 @@ from stressor.lab.places import SCRATCH_DIR, resolve_lab_paths
 from stressor.workloads import WORKLOADS
 from tests.lab.bed import LabHarness
 
-pytestmark = [
-    pytest.mark.lab(profile="stock"),
-    pytest.mark.ci,
-    pytest.mark.timeout(600, func_only=True),
-]
+pytestmark = [pytest.mark.lab(profile="stock"), pytest.mark.ci, pytest.mark.timeout(600, func_only=True)]
 
 CONTROL_PLANE, WORKERS = ["cp-a", "cp-b", "cp-c"], ["worker-a", "worker-b"]
 SMOKE_KINDS = ["cpu", "memory", "network", "density"]

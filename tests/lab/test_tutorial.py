@@ -22,10 +22,7 @@ UNPRIVILEGED_UID = 65534
 
 def test_a_page_is_read_as_commands_and_their_output() -> None:
     page = "text\n```console\n$ a <<E\n> b\n> E\nout 1\nout 2\n$ c\n```\n```\n$ no\n```\n"
-    assert list(parse_exchanges(page)) == [
-        Exchange("a <<E\nb\nE\n", "out 1\nout 2\n"),
-        Exchange("c\n", ""),
-    ]
+    assert list(parse_exchanges(page)) == [Exchange("a <<E\nb\nE\n", "out 1\nout 2\n"), Exchange("c\n", "")]
     assert describe_mismatch("one ... three\n", "one two three\n") is None
     assert describe_mismatch("one two\n", "one three\n") is not None
 

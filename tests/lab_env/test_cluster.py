@@ -15,12 +15,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.timeout(4000)]
 
 def _make_pod(name: str, node: str, image: str, command: list[str]) -> dict[str, object]:
     container = {"name": "main", "image": image, "command": command}
-    spec = {
-        "nodeName": node,
-        "restartPolicy": "Never",
-        "terminationGracePeriodSeconds": 0,
-        "containers": [container],
-    }
+    spec = {"nodeName": node, "restartPolicy": "Never", "terminationGracePeriodSeconds": 0, "containers": [container]}
     return {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name}, "spec": spec}
 
 

@@ -114,11 +114,7 @@ OTHER = LabRecord("b", "up", 3, flavour="systemd")
         (LabSpec(profile=ProfileName.PLAIN), RUNNING, ("plain", "kubeadm")),
         (LabSpec(profile=ProfileName.PLAIN), OTHER, ("plain", "systemd")),
         (LabSpec(flavour=Flavour.KUBEADM), RUNNING, ("report-003", "kubeadm")),
-        (
-            LabSpec(profile=ProfileName.REPORT_003, flavour=Flavour.KUBEADM),
-            None,
-            ("report-003", "kubeadm"),
-        ),
+        (LabSpec(profile=ProfileName.REPORT_003, flavour=Flavour.KUBEADM), None, ("report-003", "kubeadm")),
     ],
 )
 def test_lab_keeps_its_profile_until_another_is_requested(

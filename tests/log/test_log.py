@@ -131,10 +131,7 @@ def test_unopenable_file_is_an_error_before_the_block_starts(tmp_path: Path) -> 
     pipe = tmp_path / "pipe"
     os.mkfifo(pipe)
     for file in (tmp_path / "none" / "x.log", tmp_path, pipe):
-        with (
-            pytest.raises(ConfigError, match=f"{file}: cannot open the log file: "),
-            log.open_log(LogLevel.INFO, file),
-        ):
+        with pytest.raises(ConfigError, match=f"{file}: cannot open the log file: "), log.open_log(LogLevel.INFO, file):
             pytest.fail("started")
 
 

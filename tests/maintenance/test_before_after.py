@@ -59,10 +59,7 @@ def test_first_span_without_head_truncation_is_unusable() -> None:
 def test_memory_increase_is_reported_with_its_interval() -> None:
     """Three of five steps are 2e7: q = 2.4e14 / 800 s; t(10) = 2.228; over 6600 s that is 99e6."""
     summary = summarize_before_after(compare_with({}))
-    assert (summary.exit_code, summary.result) == (
-        0,
-        "Prometheus used 1.3G bytes more (1.201G to 1.399G)",
-    )
+    assert (summary.exit_code, summary.result) == (0, "Prometheus used 1.3G bytes more (1.201G to 1.399G)")
     document = json.loads(summary.render_json())
     assert (document["churned"], document["truncations"]) == (150_000, [1, 1])
     marked = {name: row["marks"] for name, row in document["rows"].items() if row["marks"]}
@@ -75,10 +72,7 @@ def test_memory_increase_is_reported_with_its_interval() -> None:
         ({b.PROMETHEUS_START: build_step(1000, 9000)}, "another reason: restart"),
         ({b.PROMETHEUS_START: [None] * 12}, "another reason: restart"),
         ({b.TRUNCATIONS: [3] * 9 + [4] * 3}, "another reason: head"),
-        (
-            {b.MEMORY: [3e9 + 1e8 * (index + 1.5 * (index > 5)) for index in range(12)]},
-            "another reason: drift",
-        ),
+        ({b.MEMORY: [3e9 + 1e8 * (index + 1.5 * (index > 5)) for index in range(12)]}, "another reason: drift"),
         ({b.CONTAINERS: build_step(500, 540)}, "number of containers also changed"),
         ({"kubelet_cpu_cores": [None] * 12}, "1.399G); rows without a value: 1"),
         ({b.MEASURING: build_step(0, 0)}, "active PSI series did not increase"),

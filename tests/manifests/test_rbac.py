@@ -22,10 +22,7 @@ from tests.checks.test_rbac import make_namespace as namespace
 from tests.manifests.access import ALL_EXTRAS, RbacApi, build_expected_access, find_access_mismatches
 from tests.manifests.schema import keep_known_fields
 
-OPTIONS = {
-    ALL_EXTRAS: ("--api-load", "--ceph", "--openshift"),
-    ExtraPermissions(): (),
-}
+OPTIONS = {ALL_EXTRAS: ("--api-load", "--ceph", "--openshift"), ExtraPermissions(): ()}
 INVENTORY = Inventory("c", (Host("w1", (Route("10.9.0.2"),), frozenset({Role.WORKER})),), load_image="image:1")
 
 

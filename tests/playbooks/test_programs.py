@@ -90,10 +90,7 @@ RECAP = "\r\n\r\nPLAY RECAP ***\r\nh : ok=0 failed=1\r\n"
         ("fatal: [h]: FAILED! => \r\n    rc: 1\r\n    msg: disk full", "h failed: disk full"),
         ('failed: [h] (item=a) => {"msg": "no a"}', "h failed: no a"),
         ('fatal: [h]: FAILED! => {"rc": 3}', 'h failed: FAILED! => {"rc": 3}'),
-        (
-            'fatal: [h]: FAILED! => {"msg": "real"}\nfatal: [g]: FAILED! => {}\n...ignoring',
-            "h failed: real",
-        ),
+        ('fatal: [h]: FAILED! => {"msg": "real"}\nfatal: [g]: FAILED! => {}\n...ignoring', "h failed: real"),
         ("ERROR! Attempting to decrypt\r\n\r\n   ^ here", "Attempting to decrypt"),
         ("[ERROR]: YAML parsing failed\r\nOrigin: x.yml", "YAML parsing failed"),
         ("ok: [h]", ""),

@@ -139,9 +139,7 @@ def test_i7_both_routes_stop_at_the_same_barrier(tmp_path: Path) -> None:
     assert direct["n2"] == ["probe", "hold", "stop", "end", "start", "release"]
 
 
-def test_a_host_that_cannot_be_reached_stops_the_plan_before_anything_is_touched(
-    tmp_path: Path,
-) -> None:
+def test_a_host_that_cannot_be_reached_stops_the_plan_before_anything_is_touched(tmp_path: Path) -> None:
     with create_hosts(tmp_path) as sites:
         stale = {name: site.start_etcd() for name, site in sites.items()}
         with serve_over_sshd(tmp_path, {"n1": sites["n1"]}) as path:

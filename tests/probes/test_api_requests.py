@@ -67,9 +67,7 @@ def test_only_namespaced_configmap_requests_are_counted() -> None:
     noise = [line for labels in OTHERS for line in histogram(DURATION, labels, (9.0,) * 5)]
     before = parse_scrape(*histogram(DURATION, LIST, (0.001,)), *noise[: len(noise) // 4])
     after = parse_scrape(
-        *histogram(DURATION, LIST, (0.001, 0.02, 0.02, 0.07)),
-        *histogram(DURATION, POST, (0.2,)),
-        *noise,
+        *histogram(DURATION, LIST, (0.001, 0.02, 0.02, 0.07)), *histogram(DURATION, POST, (0.2,)), *noise
     )
     result = diff_scrapes(before, after).verbs
     summary = {verb: (entry.count, entry.p99_s, entry.above_s) for verb, entry in result.items()}

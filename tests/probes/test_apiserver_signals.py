@@ -11,12 +11,7 @@ FAILED = (Path(__file__).parent / "fixtures" / "apiserver" / "etcd_failed.txt").
 
 def test_status_200_is_ready() -> None:
     ready, took = parse_readyz(200, b"ok", 0.012, source="cp-1", at_s=3.0)
-    assert (ready.signal, ready.value, ready.source, ready.at_s) == (
-        "apiserver_ready",
-        1.0,
-        "cp-1",
-        3.0,
-    )
+    assert (ready.signal, ready.value, ready.source, ready.at_s) == ("apiserver_ready", 1.0, "cp-1", 3.0)
     assert (took.signal, took.value) == ("apiserver_readyz_s", 0.012)
 
 

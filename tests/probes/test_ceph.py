@@ -161,14 +161,5 @@ def test_i4_image_that_may_use_other_pools_has_limitation(change: object) -> Non
 def test_i4_truncated_or_malformed_output_is_none(name: str) -> None:
     complete = read_fixture(name)
     assert PARSERS[name](complete) is not None
-    for output in (
-        "",
-        "null",
-        "3",
-        "[3]",
-        '"x"',
-        '{"nodes": 1}',
-        complete[: len(complete) // 2],
-        "[" * 9999,
-    ):
+    for output in ("", "null", "3", "[3]", '"x"', '{"nodes": 1}', complete[: len(complete) // 2], "[" * 9999):
         assert PARSERS[name](output) is None, output[:20]

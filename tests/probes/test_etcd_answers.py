@@ -23,12 +23,7 @@ def build_status(**changes: object) -> bytes:
 
 def test_all_flag_syntaxes_are_parsed() -> None:
     flags = parse_etcd_args(["etcd", "--name", "n1", "-data-dir=/d", "--client-cert-auth", "--debug=false"])
-    assert dict(flags.values) == {
-        "name": "n1",
-        "data-dir": "/d",
-        "client-cert-auth": "true",
-        "debug": "false",
-    }
+    assert dict(flags.values) == {"name": "n1", "data-dir": "/d", "client-cert-auth": "true", "debug": "false"}
 
 
 def test_flag_overrides_environment_variable() -> None:

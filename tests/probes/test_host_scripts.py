@@ -66,10 +66,7 @@ def test_files_are_returned_separately(shell: str, tmp_path: Path) -> None:
     last.write_text("END\n")
     paths = (str(first), str(tmp_path / "none"), str(last))
     text = run_script(shell, build_read_files_command("", paths))
-    assert papers.parse_files(text, paths) == {
-        paths[0]: "client-transport-security:\ncert-file: /x=",
-        paths[2]: "END",
-    }
+    assert papers.parse_files(text, paths) == {paths[0]: "client-transport-security:\ncert-file: /x=", paths[2]: "END"}
     assert papers.extract_config_text(text) == "client-transport-security:\n  cert-file: /x="
 
 

@@ -34,9 +34,7 @@ def build_kill_line(limit: str, task: str, pid: int) -> str:
 
 def test_sizes_are_converted_to_bytes() -> None:
     memory = parse_lines(
-        "meminfo=MemTotal:       24683596 kB",
-        "meminfo=MemAvailable:   24063120 kB",
-        "vmstat=oom_kill 27",
+        "meminfo=MemTotal:       24683596 kB", "meminfo=MemAvailable:   24063120 kB", "vmstat=oom_kill 27"
     )
     assert memory == HostMemory(24683596 * 1024, 24063120 * 1024, 27)
 
@@ -81,10 +79,6 @@ def test_script_reports_this_machines_memory(shell: str) -> None:
 def test_the_script_is_clean_posix_sh() -> None:
     shellcheck = Path(sys.executable).parent / "shellcheck"
     done = subprocess.run(
-        [shellcheck, "-s", "sh", "-"],
-        input=probe.build_memory_command()[2],
-        capture_output=True,
-        text=True,
-        timeout=30,
+        [shellcheck, "-s", "sh", "-"], input=probe.build_memory_command()[2], capture_output=True, text=True, timeout=30
     )
     assert (done.stdout, done.returncode) == ("", 0)

@@ -137,11 +137,7 @@ def test_kubelet_count_is_unknown_with_hidepid() -> None:
 
 @pytest.mark.parametrize(
     ("lines", "swap_kib"),
-    [
-        ("swap=Filename Type Size\nswap=/dev/a\\040b partition 1048572 0 -2", 1048572),
-        ("swap=none", 0),
-        ("x=", None),
-    ],
+    [("swap=Filename Type Size\nswap=/dev/a\\040b partition 1048572 0 -2", 1048572), ("swap=none", 0), ("x=", None)],
 )
 def test_swap_size_is_read_from_proc_swaps(lines: str, swap_kib: int | None) -> None:
     assert parse_output(f"stressor-facts node-config\n{lines}\nend node-config\n").swap_kib == swap_kib

@@ -72,10 +72,7 @@ def test_only_ceph_backends_map_to_rbd_pools() -> None:
     lvm = {"Name": "ctl@lvm#LVM", "Capabilities": {"storage_protocol": "iSCSI"}}
     down = {"Name": "ctl@down#RBD", "Capabilities": {"storage_protocol": "ceph"}}
     pools = openstack.parse_rbd_backends(json.dumps([*json.loads(text), lvm, down]))
-    assert pools == {
-        "ctl@ceph#RBD": RbdPool("2a0e1996-8aa5-495c-8bdd-02439f539d47", "volumes"),
-        "ctl@lvm#LVM": None,
-    }
+    assert pools == {"ctl@ceph#RBD": RbdPool("2a0e1996-8aa5-495c-8bdd-02439f539d47", "volumes"), "ctl@lvm#LVM": None}
 
 
 @pytest.mark.parametrize("output", ["", "null", "[]x", "[3]", '{"name": "cp1"}'])

@@ -220,11 +220,7 @@ def test_listeners_of_another_etcd_are_excluded() -> None:
 def test_client_certificates_are_sought_next_to_the_server_certificate() -> None:
     flags = EtcdFlags({"cert-file": "/pki/etcd/server.crt", "key-file": "/pki/etcd/server.key"})
     names = [item.cert for item in list_client_certificates(flags)]
-    assert names == [
-        "/pki/etcd/healthcheck-client.crt",
-        "/pki/etcd/client.crt",
-        "/pki/etcd/server.crt",
-    ]
+    assert names == ["/pki/etcd/healthcheck-client.crt", "/pki/etcd/client.crt", "/pki/etcd/server.crt"]
     assert list_client_certificates(EtcdFlags()) == ()
 
 

@@ -79,8 +79,7 @@ def test_colours_show_grown_shrunk_and_new_frames() -> None:
 
 
 @pytest.mark.parametrize(
-    ("samples", "colour"),
-    [(1900, "same"), (2300, "up1"), (3500, "up2"), (4500, "up3"), (900, "down3")],
+    ("samples", "colour"), [(1900, "same"), (2300, "up1"), (3500, "up2"), (4500, "up3"), (900, "down3")]
 )
 def test_the_more_of_a_frame_is_growth_the_stronger_its_colour(samples: int, colour: str) -> None:
     """`rest` compensates, so that the program's total CPU time is unchanged."""

@@ -63,8 +63,7 @@ def test_removed_k3s_server_gets_join_steps_without_a_second_removal():
 
 @pytest.mark.parametrize("with_empty_host", [False, True])
 @pytest.mark.parametrize(
-    ("distro", "reset"),
-    [(Distro.KUBEADM, "--force-new-cluster"), (Distro.RKE2, "rke2 server --cluster-reset")],
+    ("distro", "reset"), [(Distro.KUBEADM, "--force-new-cluster"), (Distro.RKE2, "rke2 server --cluster-reset")]
 )
 def test_member_add_that_took_the_quorum_prints_two_options(distro, reset, with_empty_host):
     facts = [c.leaderless("n1", distro, members=(MEMBER_LIST[0], UNSTARTED))]

@@ -14,14 +14,7 @@ from stressor.core.ladder import (
     RecoveryRefusal,
     StepAction,
 )
-from stressor.core.member import (
-    Distro,
-    FilesystemSpace,
-    KeyValueHash,
-    ListedMember,
-    MemberFacts,
-    MemberIdentity,
-)
+from stressor.core.member import Distro, FilesystemSpace, KeyValueHash, ListedMember, MemberFacts, MemberIdentity
 from stressor.core.replacing import find_replacement_problems
 from tests.core.members import MEMBER_LIST, make_status
 from tests.recovery import clusters as c
@@ -85,9 +78,7 @@ ALL_STEPS = [
 
 
 @pytest.mark.parametrize("distro", [Distro.KUBEADM, Distro.SYSTEMD])
-def test_steps_run_in_the_order_verify_remove_move_add(
-    distro: Distro,
-) -> None:
+def test_steps_run_in_the_order_verify_remove_move_add(distro: Distro) -> None:
     facts = (
         c.with_certificate("n1", distro),
         make_damaged(distro, client_files=FILES),
@@ -210,12 +201,7 @@ def test_new_member_joins_with_the_future_member_list() -> None:
     argv = next(step.argv for step in plan.steps if step.action is StepAction.ASIDE)
     urls = {f"n{n}=https://10.0.0.{n}:2380" for n in (1, 2, 3)}
     assert set(argv[-1].split(",")) == urls
-    assert argv[4:8] == (
-        "pod",
-        "/etc/kubernetes/manifests/etcd.yaml",
-        "/etc/kubernetes/stressor",
-        "/var/lib/etcd",
-    )
+    assert argv[4:8] == ("pod", "/etc/kubernetes/manifests/etcd.yaml", "/etc/kubernetes/stressor", "/var/lib/etcd")
 
 
 def test_promotion_wait_grows_with_the_db_size() -> None:
@@ -270,10 +256,7 @@ def test_marker_is_ignored_before_the_removal() -> None:
 
 def test_fault_on_another_member_comes_before_resuming() -> None:
     """One of five members was removed and has no data. A fault on another member takes priority."""
-    rows = (
-        MEMBER_LIST[0],
-        *(ListedMember(str(n), f"n{n}", (f"https://10.0.0.{n}:2380",)) for n in (3, 4, 5)),
-    )
+    rows = (MEMBER_LIST[0], *(ListedMember(str(n), f"n{n}", (f"https://10.0.0.{n}:2380",)) for n in (3, 4, 5)))
     ids = {"n1": "11", "n3": "3", "n4": "4", "n5": "5"}
     healthy = [
         c.with_certificate(name, members=rows, status=(make_status(name, member_id=ident, version="3.6.5"),))

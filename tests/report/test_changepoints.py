@@ -83,18 +83,9 @@ def test_links_are_unwrapped_and_other_lines_fit() -> None:
         (CPU[:13], "cpu_percent +28.9% in 2025-07-01T07:00:00Z only: run it again to confirm"),
         ((*CPU, *CPU[:10]), "resolved by 2025-07-04T07:00:00Z"),
         ((*CPU[:10], 12.0, 12.1, 11.9), "10  2025-06-29T07:00:00Z  12     better          -52.1%"),
-        (
-            (*(0.0 for _ in CPU), 5.0, 5.1, 5.0),
-            "15  2025-07-04T07:00:00Z  5      regression      +5",
-        ),
-        (
-            (*(1e-17 for _ in CPU), 5.0, 5.1, 5.0),
-            "15  2025-07-04T07:00:00Z  5      regression      +5",
-        ),
-        (
-            (*(-20.0 for _ in CPU), -10.0, -10.0),
-            "15  2025-07-04T07:00:00Z  -10    regression      +10",
-        ),
+        ((*(0.0 for _ in CPU), 5.0, 5.1, 5.0), "15  2025-07-04T07:00:00Z  5      regression      +5"),
+        ((*(1e-17 for _ in CPU), 5.0, 5.1, 5.0), "15  2025-07-04T07:00:00Z  5      regression      +5"),
+        ((*(-20.0 for _ in CPU), -10.0, -10.0), "15  2025-07-04T07:00:00Z  -10    regression      +10"),
     ],
 )
 def test_each_kind_of_change_is_described(values: tuple[float | None, ...], message: str) -> None:

@@ -26,10 +26,7 @@ def render_lines(*facts: MemberFacts) -> list[str]:
 
 def test_the_verdict_and_the_next_command_come_last() -> None:
     lines = render_lines(make_member("n1"), STOPPED, make_member("n3"))
-    assert lines[-2:] == [
-        "VERDICT degraded: quorum holds, 3 voters",
-        "next    stressor recover --cluster lab",
-    ]
+    assert lines[-2:] == ["VERDICT degraded: quorum holds, 3 voters", "next    stressor recover --cluster lab"]
     assert "n2  wedged: stopped" in lines
     assert "    safe to kill: all its threads are stopped (T)" in lines
 

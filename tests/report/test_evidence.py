@@ -147,9 +147,7 @@ def test_killed_run_has_no_load_window() -> None:
 
 
 @pytest.mark.parametrize("landed", ["node1", "node3"])
-def test_load_on_wrong_node_is_invalid_although_tool_passed(
-    landed: str,
-) -> None:
+def test_load_on_wrong_node_is_invalid_although_tool_passed(landed: str) -> None:
     """node2's load lands on node1, or on a host that should have none."""
     moved = [
         (at_s, kind, replace(data, host=landed))

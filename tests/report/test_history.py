@@ -50,13 +50,7 @@ def test_several_metrics_get_a_line_each(snapshot: SnapshotAssertion) -> None:
 
 @pytest.mark.parametrize(
     ("values", "drawn"),
-    [
-        ((), ""),
-        ((None,), "?"),
-        ((5.0, 5.0), "00"),
-        ((0.0, 4.5, None, 9.0), "04?9"),
-        ((-1.7e308, 0.0, 1.7e308), "049"),
-    ],
+    [((), ""), ((None,), "?"), ((5.0, 5.0), "00"), ((0.0, 4.5, None, 9.0), "04?9"), ((-1.7e308, 0.0, 1.7e308), "049")],
 )
 def test_i4_sparkline_marks_unknown_values(values: tuple[float | None, ...], drawn: str) -> None:
     assert render_sparkline(build_points(*values)) == drawn
@@ -80,7 +74,7 @@ def test_import_line_counts_valid_measurements() -> None:
         build_measurement("sync_iops", 1.0), name="pods", invalid_reason="step 1: etcd's leader moved"
     )
     assert render_import_result(build_run(1, half, invalid), "") == [
-        "r1  2026-09-22T14:13:20Z pass, 1 of 3 measurements valid",
+        "r1  2026-09-22T14:13:20Z pass, 1 of 3 measurements valid"
     ]
     assert re.match("FAILED +not imported: damaged", render_import_result(None, "damaged")[0])
 

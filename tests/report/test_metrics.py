@@ -35,10 +35,7 @@ def test_stats_are_shown_with_their_sample_count() -> None:
     output = render_lines(build_result("cpu_cores", [stats]))
     assert output[2] == "SPAN      cpu: 2026-09-21T14:13:20Z, 300 s"
     assert output[4].split() == ["cpu_cores", "1.25", "1", "3", "4", "9", "of", "11"]
-    assert output[-2:] == [
-        "PASS      1 of 1 queries have a valid result",
-        "NEXT      stressor report 7f3a",
-    ]
+    assert output[-2:] == ["PASS      1 of 1 queries have a valid result", "NEXT      stressor report 7f3a"]
 
 
 def test_small_numbers_fit_their_columns() -> None:
@@ -104,11 +101,7 @@ def test_hostile_labels_do_not_reach_the_terminal() -> None:
 
 def test_json_has_every_series_and_the_query_as_sent() -> None:
     document = json.loads(render_metrics_json(build_report(build_result("a", [build_stats(1, node="a")]))))
-    assert (document["verdict"], document["exit_code"], document["schema_version"]) == (
-        "pass",
-        0,
-        1,
-    )
+    assert (document["verdict"], document["exit_code"], document["schema_version"]) == ("pass", 0, 1)
     assert document["next_command"] == "stressor report 7f3a"
     (query,) = document["queries"]
     assert (query["asked"], query["figures"][0]["labels"]) == ("q", {"node": "a"})

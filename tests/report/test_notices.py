@@ -47,10 +47,7 @@ def test_each_change_is_a_notification_with_its_first_build() -> None:
     cpu = next(item for item in notifications if item.change["metric"] == CPU)
     assert cpu.event is NotificationEvent.CONFIRMED
     assert cpu.link == f"https://ci.example.org/{SLOWER}"
-    assert cpu.lines[:2] == (
-        f"{CPU} +28.6%: 0.25 -> 0.3215",
-        f"since run r{SLOWER}, 2026-10-19T14:13:20Z, p < 1e-15",
-    )
+    assert cpu.lines[:2] == (f"{CPU} +28.6%: 0.25 -> 0.3215", f"since run r{SLOWER}, 2026-10-19T14:13:20Z, p < 1e-15")
     assert "changed: kubelet v1.33.4 -> v1.34.0 on node1, node2" in cpu.lines
 
 

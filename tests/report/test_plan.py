@@ -169,22 +169,14 @@ def test_each_guarded_host_is_listed_with_its_routes() -> None:
     assert "  mgmt (root@192.0.2.9:22, paramiko): bystander\n" in output
     assert "  w2 (" not in output
     guards = json.loads(render_plan_json(make_preview(CPU)))["guards"]
-    assert [(g["name"], g["load"]) for g in guards] == [
-        ("cp1", True),
-        ("w1", True),
-        ("mgmt", False),
-    ]
+    assert [(g["name"], g["load"]) for g in guards] == [("cp1", True), ("w1", True), ("mgmt", False)]
 
 
 def test_steps_end_in_order_before_the_plan_deadline() -> None:
     document = json.loads(render_plan_json(make_preview()))
     ends_s = [step["gone_by_s"] for step in document["steps"]]
     assert ends_s == sorted(ends_s)
-    assert ends_s == [
-        60 + 30 + 60 + 900,
-        60 + 30 + 60 + 900 + 30 + 60 + 900,
-        60 + 30 + 2 * (60 + 900 + 30) + 60 + 120,
-    ]
+    assert ends_s == [60 + 30 + 60 + 900, 60 + 30 + 60 + 900 + 30 + 60 + 900, 60 + 30 + 2 * (60 + 900 + 30) + 60 + 120]
     assert ends_s[-1] < document["plan"]["deadline_s"]
     assert "1050 s (17m30s) after the run starts" in render_plan_text(make_preview())
 

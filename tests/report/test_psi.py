@@ -79,13 +79,7 @@ def test_a_cluster_without_nodes_costs_nothing_and_explains_nothing() -> None:
 
 @pytest.mark.parametrize(
     ("size_bytes", "text"),
-    [
-        (None, "?"),
-        (0, "0 kB"),
-        (999_400, "999 kB"),
-        (999_600_000, "1 GB"),
-        (1_272_000_000, "1.27 GB"),
-    ],
+    [(None, "?"), (0, "0 kB"), (999_400, "999 kB"), (999_600_000, "1 GB"), (1_272_000_000, "1.27 GB")],
 )
 def test_sizes_have_three_digits(size_bytes: int | None, text: str) -> None:
     assert format_size(size_bytes) == text

@@ -42,10 +42,7 @@ def test_rpm_ostree_snippet_removes_the_opposite_value(on: bool) -> None:
 @on_and_off
 def test_openshift_gets_a_machine_config(on: bool) -> None:
     manifest = yaml.safe_load(render_switch_snippet(PsiPlatform.OPENSHIFT, on=on))
-    assert (manifest["kind"], manifest["spec"]) == (
-        "MachineConfig",
-        {"kernelArguments": [f"psi={int(on)}"]},
-    )
+    assert (manifest["kind"], manifest["spec"]) == ("MachineConfig", {"kernelArguments": [f"psi={int(on)}"]})
 
 
 @on_and_off

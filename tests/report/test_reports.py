@@ -58,12 +58,7 @@ def test_text_report_matches_snapshot(name: str, snapshot: SnapshotAssertion) ->
 def test_json_report_matches_snapshot(name: str, snapshot: SnapshotAssertion) -> None:
     output = json.render_json_report(build_report(RUNS[name]))
     assert output == snapshot
-    assert list(stdjson.loads(output))[:4] == [
-        "schema_version",
-        "verdict",
-        "exit_code",
-        "next_command",
-    ]
+    assert list(stdjson.loads(output))[:4] == ["schema_version", "verdict", "exit_code", "next_command"]
 
 
 @pytest.mark.parametrize(("name", "now_s"), [("clean", 70.0), ("killed", 12.0), ("killed", 99.0)])

@@ -9,11 +9,7 @@ HEADER = ("name", "what", "note")
 
 def test_a_small_table_is_as_narrow_as_its_cells() -> None:
     rows = [("a", "one two", "x"), ("bcdefg", "three", "y")]
-    assert list(render_table(HEADER, rows)) == [
-        "name    what     note",
-        "a       one two  x",
-        "bcdefg  three    y",
-    ]
+    assert list(render_table(HEADER, rows)) == ["name    what     note", "a       one two  x", "bcdefg  three    y"]
 
 
 def test_empty_column_is_omitted() -> None:

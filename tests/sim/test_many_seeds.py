@@ -26,11 +26,7 @@ def test_evidence_sim(record: Callable[[object], None], tmp_path: Path) -> None:
         codes = (run_seed(done["seeds"] + n).exit_code for n in range(BATCH))
         ends = Counter("killed" if code is None else f"exit {code}" for code in codes)
         took_s = round(done["took_s"] + time.monotonic() - began_s, 1)
-        done = {
-            "seeds": done["seeds"] + BATCH,
-            "took_s": took_s,
-            "ends": ends + Counter(done["ends"]),
-        }
+        done = {"seeds": done["seeds"] + BATCH, "took_s": took_s, "ends": ends + Counter(done["ends"])}
         save_checkpoint(folder, "sim", {"all": done})
     mutants = {name: find_catching_seed(name, tmp_path / str(n)) for n, name in enumerate(MUTANTS)}
     assert all(mutants.values()), mutants

@@ -14,8 +14,7 @@ def parse(*series: list[object], delimiter: str = ",", mark: DecimalMark | None 
 
 
 @pytest.mark.parametrize(
-    "value",
-    [1234.5, "1234.5", "1234,5", "1,234.5", "1.234,5", "1\u00a0234,5", "1’234.5", "1,2345E+03"],
+    "value", [1234.5, "1234.5", "1234,5", "1,234.5", "1.234,5", "1\u00a0234,5", "1’234.5", "1,2345E+03"]
 )
 def test_spellings_of_one_number(value: object) -> None:
     assert parse([value]) == ParsedNumbers({"m0": [1234.5]})

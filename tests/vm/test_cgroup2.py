@@ -147,11 +147,7 @@ def test_the_guard_has_a_real_time_priority_and_does_not_spin(guest: Guest, meas
         initial = read_cpu_ticks(guest, pids)
         time.sleep(5)
         spent = [after - before for before, after in zip(initial, read_cpu_ticks(guest, pids), strict=True)]
-        assert {name: facts[name] for name in ("sched", "sshd", "oom")} == {
-            "sched": "fifo",
-            "sshd": "ok",
-            "oom": "ok",
-        }
+        assert {name: facts[name] for name in ("sched", "sshd", "oom")} == {"sched": "fifo", "sshd": "ok", "oom": "ok"}
         # All but the worker, and the sshd process of the session.
         assert policies.count("SCHED_FIFO|SCHED_RESET_ON_FORK") == len(pids)
         assert policies.count("SCHED_OTHER") == 1

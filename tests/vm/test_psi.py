@@ -131,10 +131,7 @@ def render_state_metrics(bed: LabHarness) -> str:
 def test_evidence_psi(bed: LabHarness, tmp_path: Path, record: Callable[[object], None]) -> None:
     (tmp_path / "load.yaml").write_text(LOAD)
     kubelet = f"{p.CONTROL_ADDRESS}:{METRICS_PORT}/metrics"
-    jobs = {
-        "kubelet": [kubelet, f"{kubelet}/cadvisor"],
-        "node": [f"{p.CONTROL_ADDRESS}:{EXPORTER_PORT}/metrics"],
-    }
+    jobs = {"kubelet": [kubelet, f"{kubelet}/cadvisor"], "node": [f"{p.CONTROL_ADDRESS}:{EXPORTER_PORT}/metrics"]}
     before = wait_for_tenant(bed)
     with (
         serve_page(partial(render_state_metrics, bed)) as state,

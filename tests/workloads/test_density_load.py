@@ -44,18 +44,8 @@ def test_a_pod_sleeps_and_ends_by_itself() -> None:
     ("output", "code", "verdict", "problem"),
     [
         ("", 0, Verdict.PASS, ()),
-        (
-            "stressor-entry: not started: 7 s too late\n",
-            78,
-            Verdict.FAIL,
-            ("came up too late to start",),
-        ),
-        (
-            "stressor-entry: not started: the clock cannot be read\n",
-            78,
-            Verdict.UNKNOWN,
-            ("exited with status 78",),
-        ),
+        ("stressor-entry: not started: 7 s too late\n", 78, Verdict.FAIL, ("came up too late to start",)),
+        ("stressor-entry: not started: the clock cannot be read\n", 78, Verdict.UNKNOWN, ("exited with status 78",)),
         ("", 137, Verdict.UNKNOWN, ("exited with status 137",)),
         ("", None, Verdict.UNKNOWN, ("the exit code is not known",)),
     ],

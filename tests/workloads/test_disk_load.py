@@ -27,39 +27,21 @@ def read_fixture(name: str) -> str:
         ({"jobs": -1}, "`jobs` must be 1 to 64: -1"),
         ({"rate_iops": 0}, "`rate_iops` must be 1 to 1000000: 0"),
         ({"rate_iop": 5}, "unknown parameter `rate_iop` (did you mean `rate_iops`?)"),
-        (
-            {"profile": "randreed"},
-            "`profile` must be one of fsync, sync, read, write, randread, randwrite: 'randreed'",
-        ),
+        ({"profile": "randreed"}, "`profile` must be one of fsync, sync, read, write, randread, randwrite: 'randreed'"),
         (
             {"profile": "fsync", "jobs": 2},
             "`jobs` cannot be set with profile fsync, which uses one writer and etcd's block size",
         ),
-        (
-            {"profile": "fsync", "rate_iops": 21},
-            "`rate_iops` must be 1 to 20 for fsync: 21",
-        ),
-        (
-            {"profile": "randwrite", "block": "2300B"},
-            "`block` must be a multiple of 4KiB for randwrite: '2300B'",
-        ),
-        (
-            {"profile": "read", "size": "1500KiB"},
-            "`size` must be a multiple of 1MiB for read: '1500KiB'",
-        ),
-        (
-            {"profile": "read", "size": 3},
-            "`size` is not a size: 3; write it like 4KiB, 64MiB or 2GiB",
-        ),
+        ({"profile": "fsync", "rate_iops": 21}, "`rate_iops` must be 1 to 20 for fsync: 21"),
+        ({"profile": "randwrite", "block": "2300B"}, "`block` must be a multiple of 4KiB for randwrite: '2300B'"),
+        ({"profile": "read", "size": "1500KiB"}, "`size` must be a multiple of 1MiB for read: '1500KiB'"),
+        ({"profile": "read", "size": 3}, "`size` is not a size: 3; write it like 4KiB, 64MiB or 2GiB"),
         ({"host_path": "data"}, "`host_path` must be an absolute path: 'data'"),
         ({"host_path": 3}, "`host_path` must be an absolute path: 3"),
         ({"storage_class": ""}, "`storage_class` must be the name of a StorageClass: ''"),
         ({"storage_class": "Fast"}, "`storage_class` must be the name of a StorageClass: 'Fast'"),
         ({"storage_class": True}, "`storage_class` must be the name of a StorageClass: True"),
-        (
-            {"storage_class": "fast", "host_path": "/d"},
-            "`storage_class` and `host_path` are mutually exclusive",
-        ),
+        ({"storage_class": "fast", "host_path": "/d"}, "`storage_class` and `host_path` are mutually exclusive"),
     ],
 )
 def test_invalid_parameters_are_reported(params: dict[str, ParamValue], text: str) -> None:
@@ -230,10 +212,7 @@ def test_terminated_run_is_unknown_and_keeps_metrics() -> None:
     assert not text.startswith("{")
     result = disk.parse_result(text, 128, 10.0, "w-1")
     assert result.verdict is Verdict.UNKNOWN
-    assert result.problems[:2] == (
-        "exit code 128: terminated by a signal",
-        "ended early: ran 1.2 s of 10.0 s",
-    )
+    assert result.problems[:2] == ("exit code 128: terminated by a signal", "ended early: ran 1.2 s of 10.0 s")
     assert result.metrics["fdatasync_count"] > 0
 
 

@@ -32,10 +32,7 @@ def test_pulse_rate_stays_below_probe_rate() -> None:
         ({"arm": "pules"}, "`arm` must be one of rest, sham, pulse: 'pules'"),
         ({"rate_iops": 3}, "`rate_iops` must be 1 to 2: 3"),
         ({"host_path": "data"}, "`host_path` must be an absolute path: 'data'"),
-        (
-            {"jobs": 9},
-            "unknown parameter `jobs` (known: `arm`, `rate_iops`, `host_path`, `storage_class`)",
-        ),
+        ({"jobs": 9}, "unknown parameter `jobs` (known: `arm`, `rate_iops`, `host_path`, `storage_class`)"),
     ],
 )
 def test_invalid_parameters_are_reported(params: dict[str, ParamValue], text: str) -> None:

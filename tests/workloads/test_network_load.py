@@ -61,10 +61,7 @@ def test_udp_bitrate_follows_packet_rate() -> None:
 
 def test_server_is_one_off_with_idle_timeout() -> None:
     needs = network.get_requirements({"port": 6000, "streams": 8})
-    assert needs.server == (
-        *TOOL,
-        *("--server", "--port", "6000", "--one-off", "--idle-timeout", "30"),
-    )
+    assert needs.server == (*TOOL, *("--server", "--port", "6000", "--one-off", "--idle-timeout", "30"))
     assert (needs.cpu_limit_cores, needs.host_network) == (9.0, False)
 
 

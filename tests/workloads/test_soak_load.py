@@ -59,10 +59,7 @@ def test_missing_cpu_or_memory_metrics_give_unknown() -> None:
 
 def test_early_end_is_reported_once() -> None:
     result = soak.parse_result(read_fixture("soak-normal"), 0, 60.0, "w-1")
-    assert (result.verdict, result.problems) == (
-        Verdict.UNKNOWN,
-        ("ended early: ran 7.0 s of 60.0 s",),
-    )
+    assert (result.verdict, result.problems) == (Verdict.UNKNOWN, ("ended early: ran 7.0 s of 60.0 s",))
 
 
 def test_only_soak_disk_touches_storage() -> None:

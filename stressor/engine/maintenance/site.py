@@ -16,14 +16,7 @@ from stressor.errors import KubeError
 from stressor.kube.base import Kube, NodeFacts
 from stressor.model import Host
 from stressor.probes import boot
-from stressor.remote.base import (
-    CommandOutcome,
-    Completed,
-    Remote,
-    TimedOut,
-    Unreachable,
-    UnreachableReason,
-)
+from stressor.remote.base import CommandOutcome, Completed, Remote, TimedOut, Unreachable, UnreachableReason
 from stressor.remote.command import get_last_line
 
 PROBE_TIMEOUT_S = 20.0

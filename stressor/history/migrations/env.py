@@ -5,8 +5,6 @@ from alembic import context
 from stressor.history.tables import METADATA, REVISION_TABLE
 
 context.configure(
-    connection=context.config.attributes["connection"],
-    target_metadata=METADATA,
-    version_table=REVISION_TABLE,
+    connection=context.config.attributes["connection"], target_metadata=METADATA, version_table=REVISION_TABLE
 )
 context.run_migrations()

@@ -142,10 +142,7 @@ class DashboardState:
 
     def on_sample(self, record: JournalRecord) -> None:
         data = read.get_mapping(record.data, "sample")
-        key, value = (
-            (read.get_text(data, "signal"), read.get_text(data, "source")),
-            read.get_number(data, "value"),
-        )
+        key, value = ((read.get_text(data, "signal"), read.get_text(data, "source")), read.get_number(data, "value"))
         if key not in self.watched or value is None:
             return
         taken = Sample(read.get_number(data, "at_s") or record.t, *key, value)

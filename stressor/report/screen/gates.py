@@ -84,11 +84,7 @@ def _build_gate_row(dashboard: DashboardState, watch: GateMonitor, now_s: float)
     """Keep showing STOP for the gate that stopped the run, with its current value."""
     state, cause, gate = _get_display_state(watch, now_s), dashboard.cause, watch.gate
     value = None if state is GateDisplayState.STALE else watch.value
-    if cause and (cause.signal, cause.source, cause.limit) == (
-        gate.signal,
-        watch.source,
-        gate.limit,
-    ):
+    if cause and (cause.signal, cause.source, cause.limit) == (gate.signal, watch.source, gate.limit):
         state = GateDisplayState.STOP
     return GateRow(gate, watch.source, value, state)
 

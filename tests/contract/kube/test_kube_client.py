@@ -92,9 +92,7 @@ def trickling() -> Iterator[tuple[str, list[int]]]:
 
 @pytest.mark.slow
 @pytest.mark.ci
-def test_complaint_39_a_silent_server_costs_the_deadline_once(
-    silent: tuple[str, list[int]],
-) -> None:
+def test_complaint_39_a_silent_server_costs_the_deadline_once(silent: tuple[str, list[int]]) -> None:
     url, seen = silent
     kube = connect_cluster(login(url))
     started_s = time.monotonic()

@@ -55,11 +55,7 @@ def poll_until(fetch: Callable[[], T], is_done: Callable[[T], bool]) -> T:
 
 def acquire_lock(kube: Kube, holder: str, run: str, expires_s: int = 30) -> Lease:
     return kube.acquire_lease(
-        holder=holder,
-        run=run,
-        abort_command=f"stressor abort --run {run}",
-        expires_s=expires_s,
-        deadline_s=BUDGET_S,
+        holder=holder, run=run, abort_command=f"stressor abort --run {run}", expires_s=expires_s, deadline_s=BUDGET_S
     )
 
 

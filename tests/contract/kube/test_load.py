@@ -41,11 +41,7 @@ def open_connection(
             requests.append(text)
             respond(stream)
 
-    headers = (
-        ("Authorization", "Bearer t"),
-        ("Impersonate-Group", "a"),
-        ("Impersonate-Group", "b"),
-    )
+    headers = (("Authorization", "Bearer t"), ("Impersonate-Group", "a"), ("Impersonate-Group", "b"))
     with server(GOOD, tmp_path, serve) as url:
         connection = HttpsApiConnection(url, load_credentials(login(GOOD)), headers)
         try:

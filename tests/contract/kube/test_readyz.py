@@ -255,10 +255,7 @@ def test_unusable_login_is_named_in_the_error(document: dict[str, object]) -> No
 def test_authority_and_token_are_read_from_their_files(tmp_path: Path) -> None:
     (tmp_path / "ca.pem").write_bytes(GOOD.certificate)
     (tmp_path / "token").write_text("open\n")
-    by_file = {
-        "certificate-authority-data": None,
-        "certificate-authority": str(tmp_path / "ca.pem"),
-    }
+    by_file = {"certificate-authority-data": None, "certificate-authority": str(tmp_path / "ca.pem")}
     server_credentials = load_credentials(login(GOOD, cluster=by_file, user={"tokenFile": str(tmp_path / "token")}))
     assert server_credentials.token == "open"
     with serve_tls(GOOD, tmp_path, respond_with(OK)) as url:

@@ -195,14 +195,8 @@ def cluster_quota(**selector: object) -> dict[str, Any]:
         ({"labels": {"matchExpressions": [{"key": LABEL, "operator": "Exists"}]}}, True),
         ({"labels": {"matchExpressions": [{"key": "team", "operator": "Exists"}]}}, False),
         ({"labels": {"matchExpressions": [{"key": "team", "operator": "DoesNotExist"}]}}, True),
-        (
-            {"labels": {"matchExpressions": [{"key": LABEL, "operator": "In", "values": ["r1"]}]}},
-            True,
-        ),
-        (
-            {"labels": {"matchExpressions": [{"key": "t", "operator": "NotIn", "values": ["r1"]}]}},
-            True,
-        ),
+        ({"labels": {"matchExpressions": [{"key": LABEL, "operator": "In", "values": ["r1"]}]}}, True),
+        ({"labels": {"matchExpressions": [{"key": "t", "operator": "NotIn", "values": ["r1"]}]}}, True),
         ({"labels": {"matchExpressions": [{"key": "t", "operator": "Near"}]}}, True),
     ],
 )
@@ -219,11 +213,7 @@ def test_cluster_quotas_are_listed_only_if_the_api_group_exists(kube: FakeKube, 
     api.denied.clear()
     api.add_object("/apis/quota.openshift.io/v1/clusterresourcequotas", cluster_quota())
     (parsed,) = kube.list_cluster_quotas({}, deadline_s=1.0)
-    assert (parsed.namespace, parsed.hard, parsed.used) == (
-        "",
-        {"limits.cpu": 1.5},
-        {"limits.cpu": 1.0},
-    )
+    assert (parsed.namespace, parsed.hard, parsed.used) == ("", {"limits.cpu": 1.5}, {"limits.cpu": 1.0})
 
 
 def test_i4_response_without_api_groups_is_an_error(kube: FakeKube, api: MemoryApi) -> None:

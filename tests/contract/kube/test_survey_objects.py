@@ -64,10 +64,7 @@ def test_a_limit_range_has_bounds_for_containers_and_claims() -> None:
     (parsed,) = make_kube_with("/api/v1/namespaces/team-a/limitranges", "limitrange").list_limit_ranges(deadline_s=1.0)
     assert parsed.limits == (
         LimitFacts(
-            "Container",
-            {"cpu": 2.0, "memory": 4 * GIB},
-            {"cpu": 0.01, "memory": float(16 << 20)},
-            {"cpu": 10.0},
+            "Container", {"cpu": 2.0, "memory": 4 * GIB}, {"cpu": 0.01, "memory": float(16 << 20)}, {"cpu": 10.0}
         ),
         LimitFacts("PersistentVolumeClaim", {"storage": 50 * GIB}, {"storage": GIB}, {}),
     )
@@ -78,10 +75,7 @@ def test_cluster_quota_applies_only_to_selected_namespaces() -> None:
     kube = make_kube_with(path, "clusterresourcequota")
     (parsed,) = kube.list_cluster_quotas({"app.kubernetes.io/name": "stressor"}, deadline_s=1.0)
     assert (parsed.name, parsed.namespace) == ("load-tests", "")
-    assert (parsed.hard, parsed.used) == (
-        {"limits.cpu": 8.0, "pods": 20.0},
-        {"limits.cpu": 2.0, "pods": 1.0},
-    )
+    assert (parsed.hard, parsed.used) == ({"limits.cpu": 8.0, "pods": 20.0}, {"limits.cpu": 2.0, "pods": 1.0})
     assert kube.list_cluster_quotas({"app.kubernetes.io/name": "other"}, deadline_s=1.0) == ()
 
 
@@ -94,11 +88,7 @@ def test_storage_class_is_parsed() -> None:
             binding="Immediate",
             reclaim="Delete",
             default=True,
-            parameters={
-                "clusterID": "rook-ceph",
-                "imageFeatures": "layering",
-                "pool": "replicapool",
-            },
+            parameters={"clusterID": "rook-ceph", "imageFeatures": "layering", "pool": "replicapool"},
         ),
     )
 

@@ -93,10 +93,7 @@ def test_frozen_host_accepts_lines_and_never_replies() -> None:
 
 @pytest.mark.parametrize(
     ("fault", "reason"),
-    [
-        (FakeFault.UNREACHABLE, UnreachableReason.SILENT),
-        (FakeFault.KEY_CHANGED, UnreachableReason.KEY_CHANGED),
-    ],
+    [(FakeFault.UNREACHABLE, UnreachableReason.SILENT), (FakeFault.KEY_CHANGED, UnreachableReason.KEY_CHANGED)],
 )
 def test_unreachable_host_fails_every_method(fault: FakeFault, reason: UnreachableReason) -> None:
     host = make_fake_host()

@@ -97,11 +97,7 @@ def test_expired_certificate_gives_auth_error(transport: Transport, open_remote:
 
 
 @pytest.mark.parametrize(
-    "option",
-    [
-        "Ciphers chacha20-poly1305@openssh.com",
-        "KexAlgorithms sntrup761x25519-sha512@openssh.com",
-    ],
+    "option", ["Ciphers chacha20-poly1305@openssh.com", "KexAlgorithms sntrup761x25519-sha512@openssh.com"]
 )
 def test_algorithm_unknown_to_paramiko_works_with_openssh(open_remote: Open, tmp_path: Path, option: str) -> None:
     with running_sshd(tmp_path / "sshd", option) as sshd:
@@ -182,11 +178,7 @@ def serve_forever_banner(chunks: Sequence[bytes], pause_s: float) -> Iterator[in
 
 @pytest.mark.parametrize(
     ("chunks", "pause_s"),
-    [
-        ([b"SSH-2.0-hung\r\n"], 3600.0),
-        ([b"SSH-2.0-", b"x"], 0.1),
-        ([b"this host is watched\r\n"], 0.1),
-    ],
+    [([b"SSH-2.0-hung\r\n"], 3600.0), ([b"SSH-2.0-", b"x"], 0.1), ([b"this host is watched\r\n"], 0.1)],
     ids=["hangs after its first line", "drips", "talks for ever"],
 )
 def test_stalling_sshd_times_out_at_deadline(
