@@ -111,3 +111,11 @@ class JournalError(StressorError):
 
 class HistoryError(StressorError):
     """The history database could not be written or read."""
+
+
+COMPLETED_CODES = (ExitCode.PASS, ExitCode.INCONCLUSIVE, ExitCode.FAILED)
+"""Exit codes of a completed run. Any other code is passed on unchanged."""
+SIGNAL_EXIT_BASE = 128
+"""Shells add this to the number of the signal that ended a process."""
+NOT_STARTED_CODES = (ExitCode.USAGE, ExitCode.REFUSED, ExitCode.LOCK_HELD)
+"""Exit codes of a run that never started load, although it may have an ID and a journal."""

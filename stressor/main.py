@@ -26,7 +26,7 @@ COMMANDS: Mapping[str, tuple[str, str]] = MappingProxyType(
         "cleanup": ("stressor.cli.cleanup:cleanup", "Remove a run's Jobs, namespace and host files"),
         "compare": ("stressor.cli.compare:compare_command", "Compare the results of two runs"),
         "completion": ("stressor.cli.manual:completion", "Print a completion script for bash, zsh or fish"),
-        "config": ("stressor.cli.config:config", "Show the effective settings and their sources"),
+        "config": ("stressor.config.cli:config", "Show the effective settings and their sources"),
         "crossover": ("stressor.cli.crossover:crossover", "Analyse an A/B test of a host setting"),
         "demo": ("stressor.lab.demo:demo", "Run a demo on the local lab, or --simulated in 20 s"),
         "diagnose": ("stressor.cli.diagnose:diagnose", "Diagnose etcd over SSH, without the Kubernetes API"),
@@ -75,7 +75,7 @@ class LazyCommandGroup(click.Group):
         command = getattr(importlib.import_module(module), name)
         assert isinstance(command, click.Command)
         if ctx.resilient_parsing:
-            from stressor.cli.completing import enable_file_completion
+            from stressor.common.completion import enable_file_completion
 
             enable_file_completion(command)
         return command

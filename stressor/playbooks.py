@@ -11,14 +11,18 @@ import re
 import shutil
 import signal
 import subprocess
+import sys
 import time
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from tempfile import TemporaryDirectory
+from typing import TypeVar
 
 from stressor import shipped
-from stressor.supervisor import build_supervised_argv
+from stressor.common import userfile
+from stressor.common.supervisor import build_supervised_argv
+from stressor.errors import ConfigError
 
 INVENTORY_PROGRAM = "ansible-inventory"
 TEMPLATE_PROGRAM = "ansible"
@@ -220,3 +224,20 @@ def _kill_process_group(child: subprocess.Popen[bytes]) -> bytes:
         return child.communicate(timeout=_REAP_TIMEOUT_S)[1]
     except subprocess.TimeoutExpired:
         return b""
+
+
+T = TypeVar("T")
+
+
+def read_playbook_results(path: str, parse: Callable[[str], T]) -> T:
+    """Read a playbook's results from `path` (`-` for stdin) and parse them. Raises ConfigError."""
+    try:
+        if path == "-":
+            content = userfile.read_stream(sys.stdin.buffer, userfile.MAX_DATA_BYTES)
+        else:
+            content = userfile.read_bytes(path, userfile.MAX_DATA_BYTES)
+        return parse(userfile.decode_text(content))
+    except OSError as error:
+        raise ConfigError((f"{path}: cannot read the playbook results: {error.strerror}",)) from error
+    except (ValueError, KeyError, RecursionError) as error:
+        raise ConfigError((f"{path}: not valid playbook results: {error}",)) from error

@@ -9,7 +9,7 @@ from stressor.engine.abort import SshKiller
 from stressor.engine.sweep import ClusterKiller
 from stressor.guard.script import build_kill_command
 from stressor.model import PROVEN, Host, HostProof, Route
-from stressor.remote import base
+from stressor.ssh import base as ssh_base
 from stressor.testing.clock import ManualClock
 from stressor.testing.remote import FakeHost, FakeRemote
 from stressor.testing.simhost import SimFault, SimHost
@@ -39,13 +39,13 @@ class ScriptedHost:
     rng: random.Random
     clock: ManualClock = field(default_factory=ManualClock)
 
-    def answer(self, _argv: tuple[str, ...], _stdin: bytes) -> base.CommandOutcome:
+    def answer(self, _argv: tuple[str, ...], _stdin: bytes) -> ssh_base.CommandOutcome:
         if self.behaviour == "key":
-            return base.Unreachable(self.host.name, base.UnreachableReason.KEY_CHANGED, "")
+            return ssh_base.Unreachable(self.host.name, ssh_base.UnreachableReason.KEY_CHANGED, "")
         if self.host.is_frozen(self.clock.at_s):
-            return base.TimedOut(self.host.name, 8.0)
+            return ssh_base.TimedOut(self.host.name, 8.0)
         output = _LIES[self.behaviour] if self.behaviour in _LIES else self._kill_load()
-        return base.Completed(0, output.encode(), b"", 0.4)
+        return ssh_base.Completed(0, output.encode(), b"", 0.4)
 
     def _kill_load(self) -> str:
         proof = self.host.make_proof(self.clock.at_s, kill=True, cold=True)

@@ -5,11 +5,10 @@ import math
 import pytest
 
 from stressor.checks.baseline import _format_latency
+from stressor.common.text import format_compact, format_signal_value
+from stressor.common.units import format_duration, format_number
 from stressor.findings.part import format_latency
-from stressor.formatting import format_duration, format_number
-from stressor.report.lines import format_compact
 from stressor.report.psi import format_size
-from stressor.report.units import format_signal_value
 
 
 @pytest.mark.parametrize(

@@ -9,7 +9,7 @@ import sys
 
 import pytest
 
-from stressor.supervisor import build_prefix, build_supervised_argv
+from stressor.common.supervisor import build_prefix, build_supervised_argv
 
 TIMEOUT_S = 20
 # The grandchild is an orphan in a separate session and ignores SIGTERM.

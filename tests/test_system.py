@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from stressor.system import create_memory_file, path_exists
+from stressor.common.fs import create_memory_file, path_exists
 
 
 def test_path_exists_raises_if_stat_fails_for_another_reason(tmp_path: Path) -> None:

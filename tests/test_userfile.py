@@ -6,7 +6,7 @@ import threading
 
 import pytest
 
-from stressor import userfile
+from stressor.common import userfile
 from stressor.errors import ConfigError
 
 

@@ -13,9 +13,10 @@ import pytest
 from pydantic import TypeAdapter
 
 import stressor
-from stressor import lifeline, wire
+from stressor import wire
 from stressor.core import effects, events, ladder
 from stressor.journal import encode_value, get_record_kind
+from stressor.state import lifeline
 from tests.compat.workspace import RELEASE
 
 PACKAGE = Path(stressor.__file__).parent

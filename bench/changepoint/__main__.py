@@ -14,7 +14,7 @@ from bench.changepoint.night import measure_nightly_cost
 from bench.changepoint.page import render
 from bench.changepoint.series import KINDS, LEVEL
 from bench.section import replace_section
-from stressor.core.changepoint import DetectionRules
+from stressor.stats.changepoint import DetectionRules
 
 PATH = Path(__file__).with_name("results.json")
 PAGE = ROOT / "docs" / "changepoint.md"

@@ -18,7 +18,7 @@ from stressor.checks import (
     snapshot,
     tools,
 )
-from stressor.checks.base import HostCheck
+from stressor.common.checks import HostCheck
 
 HOST_CHECKS: tuple[HostCheck, ...] = (
     leftovers,

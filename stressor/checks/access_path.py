@@ -5,7 +5,7 @@ import ipaddress
 from collections.abc import Iterator
 from urllib.parse import SplitResult, urlsplit
 
-from stressor.checks.base import CheckFinding, CheckLevel, make_unknown_finding
+from stressor.common.checks import CheckFinding, CheckLevel, make_unknown_finding
 
 ACCESS_PATH_CHECK = "access-path"
 _RANCHER_PATH = "/k8s/clusters/"

@@ -8,7 +8,7 @@ namespace.
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
-from stressor.checks.base import CheckFinding, CheckLevel, make_unknown_finding
+from stressor.common.checks import CheckFinding, CheckLevel, make_unknown_finding
 
 ADMISSION_CHECK = "admission"
 SECURITY_LEVELS = ("privileged", "baseline", "restricted")

@@ -5,7 +5,7 @@ Abort does not need them. Starting Jobs, watching the API servers and cleaning u
 
 from datetime import UTC, datetime
 
-from stressor.checks.base import CheckFinding, CheckLevel
+from stressor.common.checks import CheckFinding, CheckLevel
 
 NAME = "api-credentials"
 CLEANUP_MARGIN_S = 600.0

@@ -7,7 +7,7 @@ import shlex
 from collections.abc import Iterator, Mapping, Sequence
 
 from stressor.checks import HOST_CHECKS, clock, free_disk, snapshot, sshd
-from stressor.checks.base import (
+from stressor.common.checks import (
     CheckFinding,
     CheckLevel,
     HostCheck,

@@ -2,8 +2,8 @@
 
 from collections.abc import Iterator, Sequence
 
-from stressor.checks.base import CheckFinding, CheckLevel, make_unknown_finding
-from stressor.formatting import format_duration
+from stressor.common.checks import CheckFinding, CheckLevel, make_unknown_finding
+from stressor.common.units import format_duration
 from stressor.model import Sample
 
 BASELINE_CHECK = "etcd-baseline"

@@ -1,7 +1,7 @@
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from stressor.checks.base import CheckFinding, CheckLevel, make_unknown_finding
+from stressor.common.checks import CheckFinding, CheckLevel, make_unknown_finding
 
 DRILL_CHECK = "drill"
 MAX_DRILL_AGE_S = 30 * 24 * 3600.0

@@ -6,7 +6,7 @@ The `etcd-baseline` check tests whether the URL responds.
 import re
 from collections.abc import Sequence
 
-from stressor.checks.base import CheckFinding, CheckLevel, make_unknown_finding
+from stressor.common.checks import CheckFinding, CheckLevel, make_unknown_finding
 from stressor.core.etcd_coverage import EtcdProcess, find_coverage_gap, is_assumed_member, is_watched, suggest_variables
 from stressor.model import Host, Inventory, Role
 

@@ -1,4 +1,4 @@
-from stressor.checks.base import CheckFinding, CheckLevel, make_unknown_finding
+from stressor.common.checks import CheckFinding, CheckLevel, make_unknown_finding
 from stressor.core.room import DbUsage, format_db_usage
 
 DB_SIZE_CHECK = "etcd-room"

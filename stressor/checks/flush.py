@@ -1,6 +1,6 @@
 """Check that /proc/diskstats counts flushes, which the guard's disk latency limit needs."""
 
-from stressor.checks.base import CheckFinding, CheckLevel, HostReading, build_script_argv, make_unknown_finding
+from stressor.common.checks import CheckFinding, CheckLevel, HostReading, build_script_argv, make_unknown_finding
 from stressor.model import Host
 
 NAME = "flush-count"

@@ -1,7 +1,7 @@
 """Check free space and inodes where the guard, kubelet, etcd and load write."""
 
-from stressor.checks.base import CheckFinding, CheckLevel, HostReading, build_script_argv, make_unknown_finding
-from stressor.framing import parse_unsigned_int
+from stressor.common.checks import CheckFinding, CheckLevel, HostReading, build_script_argv, make_unknown_finding
+from stressor.common.framing import parse_unsigned_int
 from stressor.model import Host
 
 NAME = "free-disk"

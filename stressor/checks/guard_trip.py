@@ -7,7 +7,7 @@ exits. It leaves nothing behind. Arming takes the host's lock, so only the drill
 from collections.abc import Iterator
 from types import MappingProxyType
 
-from stressor.checks.base import CheckFinding, CheckLevel, make_unknown_finding
+from stressor.common.checks import CheckFinding, CheckLevel, make_unknown_finding
 
 GUARD_CHECK = "guard"
 SLOW_START_S = 2.0

@@ -3,7 +3,7 @@ together."""
 
 from collections.abc import Iterator, Sequence
 
-from stressor.checks.base import CheckFinding, CheckLevel
+from stressor.common.checks import CheckFinding, CheckLevel
 from stressor.core.placement import FAILED_QUERY_HINT, Isolation, check_bystanders_declared
 from stressor.core.placement import IsolationFinding as Pair
 from stressor.model import Inventory

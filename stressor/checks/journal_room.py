@@ -1,4 +1,4 @@
-from stressor.checks.base import CheckFinding, CheckLevel, make_unknown_finding
+from stressor.common.checks import CheckFinding, CheckLevel, make_unknown_finding
 from stressor.model import Plan
 
 JOURNAL_CHECK = "journal-room"

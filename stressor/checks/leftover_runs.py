@@ -5,7 +5,7 @@ import re
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
-from stressor.checks.base import CheckFinding, CheckLevel, make_unknown_finding
+from stressor.common.checks import CheckFinding, CheckLevel, make_unknown_finding
 
 LEFTOVER_RUNS_CHECK = "leftover-runs"
 _RUN = re.compile(r"[a-z0-9]([-a-z0-9]{0,38}[a-z0-9])?")

@@ -7,7 +7,7 @@ GSSAPIAuthentication and sudo's hostname lookup each add 5 to 60 s.
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-from stressor.checks.base import CheckFinding, CheckLevel, make_unknown_finding
+from stressor.common.checks import CheckFinding, CheckLevel, make_unknown_finding
 
 LOGIN_CHECK = "login"
 LOGIN_FAIL_S = 7.0

@@ -4,8 +4,8 @@ plan is refused regardless of the kubelet's eviction settings."""
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from stressor.checks.base import CheckFinding, CheckLevel, HostReading, build_script_argv, make_unknown_finding
-from stressor.framing import parse_unsigned_int
+from stressor.common.checks import CheckFinding, CheckLevel, HostReading, build_script_argv, make_unknown_finding
+from stressor.common.framing import parse_unsigned_int
 from stressor.model import Host
 
 MEMORY_CHECK = "memory-room"

@@ -3,7 +3,7 @@ defaults."""
 
 from dataclasses import replace
 
-from stressor.checks.base import CheckFinding, CheckLevel, make_unknown_finding
+from stressor.common.checks import CheckFinding, CheckLevel, make_unknown_finding
 from stressor.core import node_config as core
 from stressor.core.node_config import KubeletConfig, NodeConfig, SettingSeverity
 

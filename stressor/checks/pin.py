@@ -4,7 +4,7 @@ Context names and addresses get reused, but the UID of the kube-system namespace
 it in the inventory prevents a wrong context from sending load to another cluster.
 """
 
-from stressor.checks.base import CheckFinding, CheckLevel, make_unknown_finding
+from stressor.common.checks import CheckFinding, CheckLevel, make_unknown_finding
 
 PIN_CHECK = "pin"
 PIN_REMEDY = "check stressor_kubeconfig, stressor_context and the API server address"

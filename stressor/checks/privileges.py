@@ -1,6 +1,6 @@
 """Check the guard's privileges: root, OOM killer exemption and a higher priority than the load."""
 
-from stressor.checks.base import CheckFinding, CheckLevel, HostReading, build_script_argv, make_unknown_finding
+from stressor.common.checks import CheckFinding, CheckLevel, HostReading, build_script_argv, make_unknown_finding
 from stressor.model import Host
 
 NAME = "privileges"

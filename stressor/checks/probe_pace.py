@@ -1,7 +1,7 @@
 import math
 from collections.abc import Mapping, Sequence
 
-from stressor.checks.base import CheckFinding, CheckLevel, make_unknown_finding
+from stressor.common.checks import CheckFinding, CheckLevel, make_unknown_finding
 from stressor.core.etcd_disk import (
     MAX_PROBE_SHARE,
     compute_safe_probe_rate,

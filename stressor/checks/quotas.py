@@ -9,9 +9,9 @@ from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
-from stressor.checks.base import CheckFinding, CheckLevel, make_unknown_finding
+from stressor.common.checks import CheckFinding, CheckLevel, make_unknown_finding
+from stressor.common.units import format_number
 from stressor.core.ceilings import FreeResources, compute_pod_capacity
-from stressor.formatting import format_number
 
 QUOTA_CHECK = "quotas"
 DEFAULT_QUOTA_MIN_COPIES = 3

@@ -1,6 +1,6 @@
 """Check that the guard can write its state to /run, and that /run is in memory."""
 
-from stressor.checks.base import CheckFinding, CheckLevel, HostReading, build_script_argv, make_unknown_finding
+from stressor.common.checks import CheckFinding, CheckLevel, HostReading, build_script_argv, make_unknown_finding
 from stressor.model import Host
 
 NAME = "run-folder"

@@ -7,8 +7,8 @@ import json
 from collections.abc import Iterator, Sequence
 from typing import Protocol
 
-from stressor.checks.base import CheckFinding, CheckLevel
-from stressor.core import taints
+from stressor.common.checks import CheckFinding, CheckLevel
+from stressor.core import taints as core_taints
 from stressor.model import Host, Role, Step, Taint
 
 SCHEDULING_CHECK = "placement"
@@ -31,8 +31,8 @@ def check_step_scheduling(host: Host, node: SchedulableNode, steps: Sequence[Ste
     """A FAIL for everything that keeps the pods of `steps` off the node; empty if nothing does."""
     phases_by_taints: dict[tuple[Taint, ...], list[str]] = {}
     for step in {step.phase: step for step in steps}.values():
-        tolerations = taints.list_tolerations(step, host.name)
-        blocking = taints.find_blocking_taints(node.taints, tolerations, cordoned=node.unschedulable)
+        tolerations = core_taints.list_tolerations(step, host.name)
+        blocking = core_taints.find_blocking_taints(node.taints, tolerations, cordoned=node.unschedulable)
         phases_by_taints.setdefault(blocking, []).append(step.phase)
     problems = (
         problem
@@ -47,7 +47,7 @@ def check_step_scheduling(host: Host, node: SchedulableNode, steps: Sequence[Ste
 
 def check_worker_scheduling(host: Host, node: SchedulableNode) -> tuple[CheckFinding, ...]:
     """Without a phase file: a WARN for everything that would keep a `role: worker` phase off."""
-    blocking = taints.find_blocking_taints(node.taints, (), cordoned=node.unschedulable)
+    blocking = core_taints.find_blocking_taints(node.taints, (), cordoned=node.unschedulable)
     problems = _describe_problems(host, node, blocking, "a phase with `role: worker`")
     return tuple(
         CheckFinding(SCHEDULING_CHECK, host.name, CheckLevel.WARN, text, remedy, code=code)
@@ -60,16 +60,16 @@ def _describe_problems(
 ) -> Iterator[tuple[str, str, str]]:
     """Yield the text, remedy and code of each problem."""
     for taint in blocking:
-        if taint == taints.CORDON:
+        if taint == core_taints.CORDON:
             yield f"node {node.name} is cordoned", f"kubectl uncordon {node.name}", "node-cordoned"
-        elif taints.is_node_condition(taint.key):
+        elif core_taints.is_node_condition(taint.key):
             yield (
-                f"node {node.name} is unhealthy: it has the taint {taints.format_taint(taint)}",
+                f"node {node.name} is unhealthy: it has the taint {core_taints.format_taint(taint)}",
                 f"fix the node first: kubectl describe node {node.name}",
                 "node-unhealthy",
             )
-    if tolerable := [taint for taint in blocking if not taints.is_node_condition(taint.key)]:
-        listed = ", ".join(map(taints.format_taint, tolerable))
+    if tolerable := [taint for taint in blocking if not core_taints.is_node_condition(taint.key)]:
+        listed = ", ".join(map(core_taints.format_taint, tolerable))
         yield (
             f"{subject} does not tolerate the taint {listed} of node {node.name}",
             f"{_suggest_other_hosts(host)}, or add to the phase: {_format_phase_line(tolerable)}",
@@ -89,7 +89,7 @@ def _suggest_other_hosts(host: Host) -> str:
 def _format_phase_line(blocking: Sequence[Taint]) -> str:
     """Keys and values are quoted, because YAML would read `true` or `1` as other types."""
     items = []
-    for toleration in taints.build_tolerations(blocking):
+    for toleration in core_taints.build_tolerations(blocking):
         value = f" value: {json.dumps(toleration.value)}," if toleration.value else ""
         items.append(f"{{key: {json.dumps(toleration.key)},{value} effect: {toleration.effect}}}")
     return f"tolerations: [{', '.join(items)}]"

@@ -5,10 +5,10 @@ etcd's member/snap directory is part of the live data and does not count.
 
 from collections.abc import Iterable
 
-from stressor.checks.base import CheckFinding, CheckLevel, HostReading, build_script_argv, make_unknown_finding
-from stressor.framing import parse_unsigned_int
+from stressor.common.checks import CheckFinding, CheckLevel, HostReading, build_script_argv, make_unknown_finding
+from stressor.common.framing import parse_unsigned_int
+from stressor.common.server_config import PRINT_SERVER_SETTINGS
 from stressor.model import Host, Role
-from stressor.server_config import PRINT_SERVER_SETTINGS
 
 NAME = "snapshot"
 MAX_SNAPSHOT_AGE_S = 24 * 3600.0

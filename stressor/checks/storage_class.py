@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
-from stressor.checks.base import CheckFinding, CheckLevel, make_unknown_finding
+from stressor.common.checks import CheckFinding, CheckLevel, make_unknown_finding
 
 STORAGE_CLASS_CHECK = "storage-class"
 NO_PROVISIONER = "kubernetes.io/no-provisioner"

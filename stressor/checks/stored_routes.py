@@ -1,6 +1,6 @@
 from collections.abc import Mapping, Sequence
 
-from stressor.checks.base import CheckFinding, CheckLevel
+from stressor.common.checks import CheckFinding, CheckLevel
 from stressor.core.stored_hosts import KeepReason
 
 LIFELINE_CHECK = "lifeline"

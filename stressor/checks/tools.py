@@ -1,6 +1,6 @@
 """Check for the programs that the guard and scrapes need on the host."""
 
-from stressor.checks.base import CheckFinding, CheckLevel, HostReading, build_script_argv, make_unknown_finding
+from stressor.common.checks import CheckFinding, CheckLevel, HostReading, build_script_argv, make_unknown_finding
 from stressor.model import Host
 
 NAME = "tools"

@@ -12,13 +12,13 @@ from pathlib import Path
 
 import click
 
-from stressor.cli.abort_hosts import SshOptions, build_hosts_from_options, require_usable_keys
 from stressor.cli.abort_screen import DRAIN_S, WIDTH, AbortConsole, AbortLog, get_abort_log_path
 from stressor.cli.abort_task import AbortTarget, FenceMode, list_target_names
 from stressor.cli.abort_task import resolve_target_hosts as routes_of
-from stressor.cli.lifelines import LifelineSelection, list_possibly_active_runs, select_lifeline
 from stressor.errors import ConfigError, StressorError
-from stressor.lifeline import Lifeline, check_file_permissions, get_state_dir
+from stressor.ssh.options import SshOptions, build_hosts_from_options, require_usable_keys
+from stressor.state.lifeline import Lifeline, check_file_permissions, get_state_dir
+from stressor.state.lookup import LifelineSelection, list_possibly_active_runs, select_lifeline
 
 _RUN_ID_PATTERN = re.compile(r"[a-z0-9][a-z0-9-]{0,62}")
 """Must match `run_id` in guard/lib.sh."""

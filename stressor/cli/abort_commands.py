@@ -10,9 +10,9 @@ from collections.abc import Iterator
 
 from stressor.guard.script import STATE_DIR
 from stressor.model import Host, Route, Transport
-from stressor.remote.command import wrap_with_sudo
-from stressor.remote.fault import SshError, list_hops
-from stressor.remote.trust import require_trusted_keys
+from stressor.ssh.base import SshError, list_hops
+from stressor.ssh.command import wrap_with_sudo
+from stressor.ssh.host_keys import require_trusted_keys
 
 _KILL_ALL_SCRIPT = f'set -- {STATE_DIR}/*/kill.sh; exec sh "$1" all'
 """Given `all`, the kill script of any run kills the load of every run."""

@@ -10,8 +10,8 @@ from dataclasses import dataclass
 
 from stressor.cli.abort_lines import format_survivor
 from stressor.errors import ExitCode
-from stressor.lifeline import Lifeline, RunEntry
 from stressor.model import PROVEN, HostProof, HostState, StopReason
+from stressor.state.lifeline import Lifeline, RunEntry
 
 DEADMAN_SLACK_S = 1.5
 """Heartbeats may continue for HEAD_START_S after the abort begins, and guards check once a second."""

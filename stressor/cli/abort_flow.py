@@ -23,10 +23,10 @@ from stressor.cli.abort_lines import AfterKillTrigger, ProgressPrinter
 from stressor.cli.abort_race import AbortRace
 from stressor.cli.abort_screen import DRAIN_S, WIDTH, AbortConsole
 from stressor.cli.abort_task import AbortTarget, resolve_target_hosts
-from stressor.cli.closing import mark_runs_ended
-from stressor.engine.dialling import try_start_thread
-from stressor.lifeline import get_state_dir
 from stressor.model import PROVEN, Host, HostProof
+from stressor.ssh.dialer import try_start_thread
+from stressor.state.lifeline import get_state_dir
+from stressor.state.mark_ended import mark_runs_ended
 
 SUSPEND_WAIT_S = 2.0
 """How long to wait for Job suspension after the kill. It never changes the verdict."""

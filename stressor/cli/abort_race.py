@@ -23,9 +23,9 @@ from stressor.engine.control import (
     RelayedProof,
     RequestAccepted,
 )
-from stressor.engine.dialling import try_start_thread
 from stressor.engine.sweep import KillProgress
 from stressor.model import PROVEN, Host, HostProof, HostState
+from stressor.ssh.dialer import try_start_thread
 
 RELAYED_DETAIL = "reported by its guard; new SSH login failed"
 BUDGET_SLACK_S = 0.5

@@ -17,7 +17,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TextIO
 
-from stressor.remote.child import ChildProcess
+from stressor.ssh.process import ChildProcess
 
 WIDTH = 64
 """Columns that fit on a phone screen."""

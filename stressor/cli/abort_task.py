@@ -4,8 +4,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from enum import StrEnum
 
-from stressor.lifeline import Lifeline, RunEntry
 from stressor.model import PROVEN, Host, HostProof, HostState
+from stressor.state.lifeline import Lifeline, RunEntry
 
 
 class FenceMode(StrEnum):

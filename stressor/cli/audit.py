@@ -6,15 +6,14 @@ import click
 
 from stressor.checks import sshd
 from stressor.checks.audit import build_audit_commands, evaluate_audit_outputs
-from stressor.checks.base import CheckFinding, CheckLevel, get_worst_level, select_problems
-from stressor.cli.answers import read_playbook_results
+from stressor.common.checks import CheckFinding, CheckLevel, get_worst_level, render_finding, select_problems
 from stressor.engine.node_config import NodeConfigCheck
 from stressor.engine.played import parse_playbook_outcomes
 from stressor.engine.preflight import CONCURRENT_HANDSHAKES, CONCURRENT_SESSIONS
 from stressor.errors import ExitCode
 from stressor.model import Transport
-from stressor.remote.base import Completed, Unreachable
-from stressor.report.preflight import render_finding
+from stressor.playbooks import read_playbook_results
+from stressor.ssh.base import Completed, Unreachable
 
 AUDIT_SSHD_DEMAND = sshd.SshdDemand(CONCURRENT_HANDSHAKES, CONCURRENT_SESSIONS[Transport.PARAMIKO])
 AUDIT_EXTRA_CHECKS = (NodeConfigCheck(),)

@@ -11,12 +11,11 @@ from typing import NoReturn
 
 import click
 
-from stressor.cli.answers import read_playbook_results
 from stressor.cli.diagnose import print_diagnosis_and_exit
 from stressor.core.diagnosis import diagnose_cluster as diagnose_facts
 from stressor.engine.played import AnsibleTransport, build_playbook_command, parse_playbook_members
 from stressor.errors import ConfigError
-from stressor.playbooks import RUNNER_PROGRAM, PlaybookRunner, find_ansible
+from stressor.playbooks import RUNNER_PROGRAM, PlaybookRunner, find_ansible, read_playbook_results
 
 
 def create_ansible_transport(inventory: str | None) -> AnsibleTransport:

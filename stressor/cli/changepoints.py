@@ -10,21 +10,20 @@ from typing import Any, TypeVar
 import click
 
 from stressor.cli import nights_file, nights_store
-from stressor.cli.options import combine_options
-from stressor.cli.output import output_option
 from stressor.cli.stores import open_existing_store, store_option
-from stressor.cli.table_file import decimal_option, print_warning, read_table_text
+from stressor.common.options import combine_options, output_option
+from stressor.common.text import format_timestamp
 from stressor.config.acks import parse_acks
-from stressor.config.yamlfile import read_yaml
-from stressor.core.changepoint import MAX_P, DetectionRules, MetricEvaluation, WorseDirection
+from stressor.config.yaml_loader import read_yaml
 from stressor.core.nights import MetricSeries, RunHistory, evaluate_history, flag_infinite_values
 from stressor.core.past import StoredRun
 from stressor.core.tonight import Ack, evaluate_regressions, find_unmatched_acks
 from stressor.errors import ConfigError
 from stressor.report import changepoints as report
-from stressor.report.lines import format_timestamp
+from stressor.stats.changepoint import MAX_P, DetectionRules, MetricEvaluation, WorseDirection
 from stressor.tables.model import normalize_text
 from stressor.tables.numbers import DecimalMark
+from stressor.tables.options import decimal_option, print_warning, read_table_text
 from stressor.tables.times import NAMED_FORMATS
 
 T = TypeVar("T")

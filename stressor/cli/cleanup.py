@@ -12,18 +12,18 @@ import click
 
 from stressor.cli import wiring_ssh
 from stressor.cli.clusters import open_run_cluster
-from stressor.cli.logs import start_logging_best_effort
-from stressor.cli.output import output_option
-from stressor.cli.runs import find_run_entry
+from stressor.common.log import Logger
+from stressor.common.options import output_option
+from stressor.common.text import escape_to_ascii
+from stressor.config.cli import start_logging_best_effort
 from stressor.engine.tidy import clean_up_host
 from stressor.errors import ConfigError, ExitCode, KubeError
-from stressor.known_clusters import get_uid_path, read_known_uid
 from stressor.kube.base import Kube
-from stressor.lifeline import RunEntry, close_run, get_lifeline_path, get_state_dir, read_lifeline
-from stressor.log import Logger
 from stressor.model import PROVEN, Host
-from stressor.remote.connect import connect_with_fallback as connect
-from stressor.report.lines import escape_to_ascii
+from stressor.ssh.connect import connect_with_fallback as connect
+from stressor.state.known_clusters import get_uid_path, read_known_uid
+from stressor.state.lifeline import RunEntry, close_run, get_lifeline_path, get_state_dir, read_lifeline
+from stressor.state.lookup import find_run_entry
 
 API_DEADLINE_S = 5.0
 SCHEMA_VERSION = 1

@@ -22,11 +22,11 @@ from stressor.checks import (
     scheduling,
     storage_class,
 )
-from stressor.checks.base import CheckFinding, CheckLevel, make_unknown_finding
 from stressor.cli import demand
 from stressor.cli.clusters import load_inventory_credentials
 from stressor.cli.server_checks import list_pod_placements
 from stressor.cli.setups import ConfigCollector
+from stressor.common.checks import CheckFinding, CheckLevel, make_unknown_finding
 from stressor.core.api_load import is_apiserver_load
 from stressor.core.nodes import match_nodes
 from stressor.core.quorum import list_etcd_hosts

@@ -7,8 +7,8 @@ from stressor.config.login import build_login
 from stressor.kube.base import Kube
 from stressor.kube.client import connect_cluster
 from stressor.kube.login import KubeLogin
-from stressor.lifeline import RunEntry
 from stressor.model import Inventory
+from stressor.state.lifeline import RunEntry
 
 
 def load_inventory_kubeconfig(inventory: Inventory) -> Kubeconfig:

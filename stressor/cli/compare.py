@@ -1,15 +1,14 @@
 import click
 
-from stressor.cli.output import table_output_option
 from stressor.cli.stores import load_run, record_to_dict, store_option
+from stressor.common.options import table_output_option
+from stressor.common.text import get_table_width, render_json_document
+from stressor.common.verdict import exit_code_to_verdict
 from stressor.core import setups
 from stressor.core.comparison import DifferenceStatus, find_version_changes
 from stressor.core.comparison import compare_runs as compare_runs
-from stressor.core.verdict import exit_code_to_verdict
 from stressor.errors import ExitCode
 from stressor.report.comparison import render_comparison
-from stressor.report.document import render_json_document
-from stressor.report.table import get_table_width
 
 
 @click.command("compare")

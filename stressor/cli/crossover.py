@@ -1,11 +1,11 @@
 import click
 
-from stressor.cli.output import output_option
-from stressor.cli.table_file import decimal_option, read_table_text
+from stressor.common.options import output_option
 from stressor.config.experiment import parse_experiment
 from stressor.core.crossover import analyze_crossover
 from stressor.report.crossover import get_crossover_exit_code, render_crossover_json, render_crossover_text
 from stressor.tables.numbers import DecimalMark
+from stressor.tables.options import decimal_option, read_table_text
 
 
 @click.command("crossover")

@@ -12,13 +12,13 @@ from typing import TYPE_CHECKING, NoReturn
 
 import click
 
-from stressor.cli.abort_hosts import SshOptions, build_hosts_from_options, require_usable_keys
-from stressor.cli.lifelines import select_lifeline
-from stressor.cli.output import output_option
+from stressor.common.options import output_option
 from stressor.core.quorum import list_etcd_hosts
 from stressor.errors import ConfigError
-from stressor.lifeline import Lifeline, check_file_permissions, get_state_dir
 from stressor.model import Host
+from stressor.ssh.options import SshOptions, build_hosts_from_options, require_usable_keys
+from stressor.state.lifeline import Lifeline, check_file_permissions, get_state_dir
+from stressor.state.lookup import select_lifeline
 
 if TYPE_CHECKING:
     from stressor.core.member import Diagnosis, MemberFacts
@@ -122,15 +122,15 @@ def print_diagnosis_and_exit(
 ) -> NoReturn:
     """Print the diagnosis and exit with its exit code."""
     # Imported late to keep --help fast.
-    from stressor.report import diagnosis
+    from stressor.report import diagnosis as report_diagnosis
 
     if output == "json":
-        click.echo(diagnosis.render_diagnosis_json(result, facts, cluster, took_s), nl=False)
+        click.echo(report_diagnosis.render_diagnosis_json(result, facts, cluster, took_s), nl=False)
     else:
-        click.echo(diagnosis.render_diagnosis_text(result, facts, cluster), nl=False)
+        click.echo(report_diagnosis.render_diagnosis_text(result, facts, cluster), nl=False)
     sys.stdout.flush()
     # Threads that wait for a hung host are daemons and do not delay the exit.
-    raise SystemExit(int(diagnosis.get_diagnosis_exit_code(result)))
+    raise SystemExit(int(report_diagnosis.get_diagnosis_exit_code(result)))
 
 
 def _resolve_lifeline_target(cluster: str | None, names: tuple[str, ...], ssh_options: SshOptions) -> DiagnosisTarget:

@@ -22,14 +22,14 @@ from stressor.cli.drill_lifeline import drill_lifeline
 from stressor.cli.holder import get_lock_holder_id
 from stressor.cli.inventories import open_inventory
 from stressor.cli.lifeline_update import refuse_outdated_routes, update_lifeline
-from stressor.cli.output import output_option
-from stressor.cli.protection import refuse_protected
+from stressor.common.clock import BootClock
+from stressor.common.options import output_option
+from stressor.common.text import escape_to_ascii, format_row
 from stressor.config.settings import load_settings
 from stressor.core.stored_hosts import KeepReason
 from stressor.engine import drill_fence, fence
 from stressor.engine import sleeper as sleeping
 from stressor.engine.abort_script import export_script, get_abort_script_path
-from stressor.engine.clock import BootClock
 from stressor.engine.drill import AbortDrill
 from stressor.engine.drill_backstops import BackstopDrill
 from stressor.engine.drill_crew import DrillWorkers
@@ -40,11 +40,11 @@ from stressor.engine.lifeline_update import publish_lifeline
 from stressor.engine.lock import verify_hosts_unlocked
 from stressor.engine.sleeper import CANARY_LIFETIME_S, Canary
 from stressor.errors import ConfigError, ExitCode
-from stressor.lifeline import record_drills
 from stressor.model import PROVEN, Host, HostProof, Inventory
-from stressor.remote.connect import connect_with_fallback as connect
-from stressor.remote.connect import preload_abort_modules
-from stressor.report.lines import escape_to_ascii, format_row
+from stressor.ssh.connect import connect_with_fallback as connect
+from stressor.ssh.connect import preload_abort_modules
+from stressor.state.lifeline import record_drills
+from stressor.state.protection import refuse_protected
 
 
 @dataclass(frozen=True, slots=True)

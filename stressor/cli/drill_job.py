@@ -6,13 +6,13 @@ from stressor.cli.holder import get_lock_holder_id
 from stressor.cli.identity import verify_cluster_identity
 from stressor.cli.wiring import fetch_hostname_labels
 from stressor.cli.wiring_ssh import create_ssh_killer
-from stressor.engine.clock import BootClock
+from stressor.common.clock import BootClock
 from stressor.engine.drill_crew import DrillWorkers
 from stressor.engine.drill_job import JobDrill, build_untested_results
 from stressor.engine.drill_trial import BackstopResult
 from stressor.errors import ConfigError, KubeError, Refused
 from stressor.model import Host, Inventory, Role
-from stressor.remote.connect import connect
+from stressor.ssh.connect import connect
 
 API_DEADLINE_S = 5.0
 

@@ -12,18 +12,18 @@ import click
 
 from stressor import wire
 from stressor.cli.inventories import open_inventory
-from stressor.cli.lifelines import select_lifeline
-from stressor.cli.output import output_option
 from stressor.cli.wiring_ssh import create_ssh_killer
+from stressor.common.clock import BootClock
+from stressor.common.options import output_option
+from stressor.common.text import RULE, escape_to_ascii, format_row
 from stressor.config.settings import load_settings
-from stressor.engine.clock import BootClock
 from stressor.engine.drill_crew import DrillWorkers
 from stressor.engine.drill_routes import RouteLogin, check_route_logins
 from stressor.errors import ConfigError, ExitCode
-from stressor.lifeline import Lifeline, check_file_permissions, compute_access_digest, get_state_dir
 from stressor.model import Host, Inventory
-from stressor.remote.connect import preload_abort_modules
-from stressor.report.lines import RULE, escape_to_ascii, format_row
+from stressor.ssh.connect import preload_abort_modules
+from stressor.state.lifeline import Lifeline, check_file_permissions, compute_access_digest, get_state_dir
+from stressor.state.lookup import select_lifeline
 
 SCHEMA_VERSION = 1
 

@@ -3,13 +3,13 @@
 import json
 from collections.abc import Sequence
 
+from stressor.common.text import RULE, escape_to_ascii, format_row
 from stressor.engine.drill_dates import get_backstop_key
 from stressor.engine.drill_trial import BackstopResult, DrillVerdict, KillMethod, KillResult
 from stressor.engine.sleeper import CanaryIsolation
 from stressor.errors import ExitCode
 from stressor.journal import encode_value
 from stressor.model import Host, Inventory
-from stressor.report.lines import RULE, escape_to_ascii, format_row
 
 SCHEMA_VERSION = 1
 _VERDICT_LABELS = {

@@ -8,9 +8,9 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 
-from stressor.remote.child import ChildProcess, kill_child, read_available, start_child
-from stressor.remote.deadline import Deadline, TimedCall
-from stressor.remote.lines import LineBuffer
+from stressor.common.concurrency import Deadline, TimedCall
+from stressor.ssh.base import LineBuffer
+from stressor.ssh.process import ChildProcess, kill_child, read_available, start_child
 
 SPAWN_LIMIT_S = 5.0
 """A healthy disk starts an interpreter in a hundredth of this."""

@@ -9,11 +9,11 @@ from typing import Any
 
 import click
 
-from stressor.cli.abort_hosts import SshOptions
-from stressor.cli.output import output_option
-from stressor.cli.protection import refuse_protected
 from stressor.cli.recover import EtcdTarget, F, add_host_options, resolve_etcd_target
+from stressor.common.options import output_option
 from stressor.errors import ConfigError, ExitCode
+from stressor.ssh.options import SshOptions
+from stressor.state.protection import refuse_protected
 
 _CLUSTER = click.option("--cluster", help="Cluster name. Required only if several clusters are known.")
 _CONFIRM = click.option(

@@ -19,9 +19,7 @@ from stressor.engine.recover_trail import acquire_recovery_lock
 from stressor.engine.upkeep import MaintenanceResult, execute_maintenance
 from stressor.errors import ExitCode, LockHeld
 from stressor.journal import encode_value
-from stressor.lifeline import get_state_dir
 from stressor.model import Host
-from stressor.remote.connect import connect_with_fallback
 from stressor.report.etcd import (
     build_json_header,
     format_confirm_command,
@@ -31,6 +29,8 @@ from stressor.report.etcd import (
     wrap_line,
 )
 from stressor.report.recovery import format_recovery_next_step, get_preview_exit_code
+from stressor.ssh.connect import connect_with_fallback
+from stressor.state.lifeline import get_state_dir
 
 MAINTENANCE_BUDGET_S = 3600.0
 """Time limit for all members. One defragmentation may take 120 s."""

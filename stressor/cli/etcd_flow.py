@@ -16,9 +16,9 @@ from stressor.core.upkeep import choose_snapshot_source
 from stressor.engine.snapshot import EtcdSnapshot, SnapshotDownloader, require_unused_path
 from stressor.engine.snapshot_notes import get_snapshot_dir, record_snapshot
 from stressor.errors import ExitCode, Refused
-from stressor.lifeline import get_state_dir
 from stressor.report import diagnosis as diagnosed
 from stressor.report.etcd import build_json_header, render_status_json, render_status_text, wrap_line
+from stressor.state.lifeline import get_state_dir
 
 PROGRESS_INTERVAL_S = 5.0
 

@@ -10,20 +10,19 @@ from prometheus_client import CollectorRegistry
 
 from stressor.cli import nights_store, prom_file
 from stressor.cli.changepoints import RuleOverrides, ack_option, load_acks, rule_options
-from stressor.cli.page_server import create_metrics_server
-from stressor.cli.runs import find_journal
 from stressor.cli.served_runs import LiveRunCollector, is_run_open
 from stressor.cli.stores import resolve_store_location, store_exists, store_option
 from stressor.core.past import StoredRun
 from stressor.core.tonight import Ack, RegressionStatus, evaluate_regressions
-from stressor.errors import ConfigError
+from stressor.errors import NOT_STARTED_CODES, ConfigError
 from stressor.history.store import open_store
 from stressor.journal import Journal, read_journal
-from stressor.remote.web import is_loopback
-from stressor.report.night import NOT_STARTED_CODES
+from stressor.net.client import is_loopback
+from stressor.net.server import create_metrics_server
 from stressor.report.past import build_stored_run
 from stressor.report.status import JOURNAL_SILENCE_S
 from stressor.report.textfile import build_finished_run_metrics
+from stressor.state.lookup import find_journal
 
 DEFAULT_LISTEN_ADDRESS = "127.0.0.1:10380"
 """Outside the range of registered Prometheus exporter ports, which is full."""

@@ -7,12 +7,12 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 
 from stressor.cli.errand import SubcommandResult, run_subcommand
+from stressor.common.concurrency import DeadlineExceeded
 from stressor.core.effects import Finish
 from stressor.engine.host_load import list_etcd_write_steps
 from stressor.errors import ExitCode, StressorError
 from stressor.findings.etcd_room import DB_RECLAIMED_TOPIC
 from stressor.model import Plan
-from stressor.remote.deadline import DeadlineExceeded
 from stressor.report import read
 
 MAINTENANCE_LIMIT_S = 900.0

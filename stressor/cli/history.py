@@ -8,8 +8,6 @@ from pathlib import Path
 
 import click
 
-from stressor.cli.ci import detect_ci_job
-from stressor.cli.output import output_option, table_output_option
 from stressor.cli.stores import (
     load_run_from_journal,
     open_existing_store,
@@ -17,15 +15,15 @@ from stressor.cli.stores import (
     resolve_store_location,
     store_option,
 )
-from stressor.core.past import CiJob, HistoryMetric, HistoryPoint, StoredRun
-from stressor.core.verdict import exit_code_to_verdict
+from stressor.common.ci import CiJob, detect_ci_job
+from stressor.common.options import output_option, table_output_option
+from stressor.common.text import escape_to_ascii, get_table_width, render_json_document
+from stressor.common.verdict import exit_code_to_verdict
+from stressor.core.past import HistoryMetric, HistoryPoint, StoredRun
 from stressor.errors import ConfigError, ExitCode, JournalError
 from stressor.history.store import NO_JOB, open_store
-from stressor.lifeline import get_journal_path, get_runs_dir, get_state_dir
 from stressor.report import history as shown
-from stressor.report.document import render_json_document
-from stressor.report.lines import escape_to_ascii
-from stressor.report.table import get_table_width
+from stressor.state.lifeline import get_journal_path, get_runs_dir, get_state_dir
 
 JOURNAL_FILE_NAME = "journal.jsonl"
 

@@ -6,7 +6,7 @@ from contextlib import closing
 from pathlib import Path
 from typing import TypeVar
 
-from stressor.checks.base import CheckFinding, CheckLevel
+from stressor.common.checks import CheckFinding, CheckLevel
 from stressor.core.member import MemberFacts
 from stressor.core.quorum import list_etcd_hosts
 from stressor.core.write_capacity import is_gateway_client
@@ -18,9 +18,9 @@ from stressor.errors import JournalError, Refused
 from stressor.findings.etcd_room import count_leftover_keys
 from stressor.journal import parse_journal
 from stressor.model import Host, Inventory, Plan
-from stressor.remote.base import Remote
-from stressor.remote.connect import connect_with_fallback
 from stressor.report.evidence import collect_evidence
+from stressor.ssh.base import Remote
+from stressor.ssh.connect import connect_with_fallback
 from stressor.workloads import control_plane
 
 T = TypeVar("T")

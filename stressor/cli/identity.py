@@ -3,12 +3,12 @@
 from pathlib import Path
 
 from stressor.checks import pin
-from stressor.checks.base import CheckLevel
+from stressor.common.checks import CheckLevel
 from stressor.core.nodes import match_nodes
 from stressor.errors import Refused
-from stressor.known_clusters import get_uid_path, read_uid_unless_pinned, write_known_uid
 from stressor.kube.base import Kube
 from stressor.model import Inventory
+from stressor.state.known_clusters import get_uid_path, read_uid_unless_pinned, write_known_uid
 
 API_DEADLINE_S = 5.0
 

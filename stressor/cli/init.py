@@ -26,7 +26,8 @@ from stressor.cli.init_facts import (
     read_known_hosts_files,
     resolve_cluster_uid,
 )
-from stressor.cli.output import output_option
+from stressor.common.options import output_option
+from stressor.common.text import escape_to_ascii
 from stressor.config.ansible_inventory import AnsibleRunner
 from stressor.config.distros import DISTROS_BY_NAME, ETCD_DEFAULTS
 from stressor.config.draft import (
@@ -44,7 +45,6 @@ from stressor.errors import ConfigError, ExitCode
 from stressor.kube.base import Kube
 from stressor.kube.login import KubeLogin
 from stressor.playbooks import find_ansible
-from stressor.report.lines import escape_to_ascii
 
 SCHEMA_VERSION = 1
 

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from urllib.parse import urlsplit
 
-from stressor import userfile
+from stressor.common import userfile
 from stressor.config.adoption import GroupOverrides, import_ansible_inventory
 from stressor.config.ansible_inventory import AnsibleRunner, read_foreign_groups
 from stressor.config.distros import API_PORT, DISTROS_BY_NAME, detect_distro_from_versions, detect_node_os
@@ -24,7 +24,7 @@ from stressor.core.member import Distro
 from stressor.errors import ConfigError, KubeError
 from stressor.kube.base import Kube, NodeFacts
 from stressor.kube.login import KubeLogin
-from stressor.lifeline import get_state_dir
+from stressor.state.lifeline import get_state_dir
 
 API_DEADLINE_S = 10.0
 """Timeout for one API request."""

@@ -24,7 +24,6 @@ from stressor.checks import (
     guard_trip,
     isolation,
     journal_room,
-    login,
     memory_room,
     node_config,
     pin,
@@ -34,7 +33,7 @@ from stressor.checks import (
     sshd,
     stored_routes,
 )
-from stressor.checks.base import CheckFinding, CheckLevel, make_unknown_finding, sort_by_host
+from stressor.checks import login as checks_login
 from stressor.cli import cluster_asks, demand, hosted
 from stressor.cli.cluster_asks import ClusterChecker
 from stressor.cli.clusters import load_inventory_credentials, load_inventory_kubeconfig, open_cluster
@@ -43,6 +42,8 @@ from stressor.cli.lifeline_update import list_findings, update_lifeline
 from stressor.cli.planning import has_soak_phase, list_storage_kinds
 from stressor.cli.readers import build_etcd_scraper
 from stressor.cli.setups import ConfigCollector
+from stressor.common.checks import CheckFinding, CheckLevel, make_unknown_finding, render_finding, sort_by_host
+from stressor.common.text import format_row
 from stressor.config.credentials import list_credential_expiries
 from stressor.core.node_config import KubeletConfig
 from stressor.core.placement import touches_storage
@@ -59,14 +60,12 @@ from stressor.engine.orchestrator import read_free_bytes, read_local_machine
 from stressor.engine.preflight import HostInspector
 from stressor.engine.snapshot_notes import find_latest_snapshot_time, get_snapshot_dir
 from stressor.errors import ConfigError, KubeError, Refused, RemoteError
-from stressor.known_clusters import read_uid_unless_pinned
 from stressor.kube.readyz import ApiServerCredentials, fetch_readyz, load_credentials
-from stressor.lifeline import Lifeline, compute_access_digest, get_state_dir
 from stressor.model import TRIP_LIMITS, Host, Inventory, Plan, Role, Suite, Transport, TripLimit
 from stressor.probes import counters, setups
-from stressor.remote.connect import connect_with_fallback as connect
-from stressor.report.lines import format_row
-from stressor.report.preflight import render_finding
+from stressor.ssh.connect import connect_with_fallback as connect
+from stressor.state.known_clusters import read_uid_unless_pinned
+from stressor.state.lifeline import Lifeline, compute_access_digest, get_state_dir
 
 API_DEADLINE_S = 5.0
 MAX_CONCURRENT_CHECKS = 16
@@ -74,7 +73,7 @@ HOST_CHECK_NAMES = (
     *(check.NAME for check in HOST_CHECKS),
     etcd_metrics.NAME,
     guard_trip.GUARD_CHECK,
-    login.LOGIN_CHECK,
+    checks_login.LOGIN_CHECK,
     memory_room.MEMORY_CHECK,
     node_config.NODE_CONFIG_CHECK,
     sshd.NAME,

@@ -14,7 +14,7 @@ from stressor.errors import ConfigError, KubeError
 from stressor.kube.base import Kube
 from stressor.model import Inventory, Role, Suite
 from stressor.probes.csi import CsiVolume, parse_persistent_volume, parse_storage_class
-from stressor.remote.connect import connect_with_fallback as connect
+from stressor.ssh.connect import connect_with_fallback as connect
 from stressor.workloads import get_workload
 
 KUBELET_DIR = "/var/lib/kubelet"

@@ -8,16 +8,16 @@ from dataclasses import replace
 from pathlib import Path
 
 from stressor import wire
-from stressor.cli.closing import run_detached_write
 from stressor.cli.errand import SubcommandResult, run_subcommand
+from stressor.common.concurrency import DeadlineExceeded
+from stressor.common.results import PhaseResult
+from stressor.common.verdict import exit_code_to_verdict
 from stressor.core.effects import Finish
-from stressor.core.findings import PhaseResult
-from stressor.core.verdict import exit_code_to_verdict
 from stressor.errors import ExitCode, StressorError
-from stressor.remote.deadline import DeadlineExceeded
 from stressor.report import read
 from stressor.report.json import SCHEMA_VERSION
 from stressor.report.verdict import COMPLETED, VERDICT_KIND, RunVerdict
+from stressor.state.mark_ended import run_detached_write
 
 RECORD_LIMIT_S = 5.0
 _REPORT_ERRORS = (StressorError, DeadlineExceeded, OSError, RuntimeError, ValueError, LookupError, TypeError)
@@ -57,7 +57,7 @@ def record_verdict(journal: Path, finish: Finish) -> bool:
     if finish.exit_code not in COMPLETED:
         return True
     data = json.dumps(wire.to_dict(RunVerdict(int(finish.exit_code), finish.summary)))
-    argv = (sys.executable, "-m", "stressor.cli.append_record", str(journal), VERDICT_KIND, data)
+    argv = (sys.executable, "-m", "stressor.journal.append", str(journal), VERDICT_KIND, data)
     return run_detached_write(argv, RECORD_LIMIT_S) is True
 
 

@@ -1,7 +1,6 @@
 from collections.abc import Sequence
 from dataclasses import replace
 
-from stressor.cli.runs import find_journal
 from stressor.core.levels import apply_sustained_levels, select_level_sources
 from stressor.core.needs import find_skip_reason
 from stressor.errors import ConfigError, Refused
@@ -11,6 +10,7 @@ from stressor.report.borne import list_sustained_loads
 from stressor.report.facts import RunReport
 from stressor.report.fold import build_report
 from stressor.report.scorecard import list_all_phases
+from stressor.state.lookup import find_journal
 from stressor.workloads import SOAK_KINDS
 
 

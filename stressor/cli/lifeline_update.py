@@ -2,14 +2,13 @@ import time
 from collections.abc import Collection
 from pathlib import Path
 
-from stressor.checks.base import CheckFinding, CheckLevel
 from stressor.checks.stored_routes import check_stored_routes
 from stressor.cli.wiring_ssh import create_ssh_killer
+from stressor.common.checks import CheckFinding, CheckLevel, render_finding
 from stressor.core.stored_hosts import SshLogin
 from stressor.engine.lifeline_update import LifelineUpdate, verify_and_publish
 from stressor.errors import Refused
 from stressor.model import Inventory
-from stressor.report.preflight import render_finding
 
 
 def update_lifeline(state: Path, inventory: Inventory, failed: Collection[SshLogin] = ()) -> LifelineUpdate:

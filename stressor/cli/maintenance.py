@@ -20,15 +20,15 @@ from stressor.cli.identity import verify_cluster_identity
 from stressor.cli.inventories import open_inventory
 from stressor.cli.lifeline_update import list_findings, refuse_outdated_routes, update_lifeline
 from stressor.cli.night_run import print_warning
-from stressor.cli.protection import refuse_protected
 from stressor.cli.psi_cluster import open_pinned_cluster
 from stressor.cli.psi_options import RebootOptions
 from stressor.cli.wiring_etcd import connect_host, create_diagnoser
 from stressor.cli.wiring_ssh import describe_origin, get_user_name
+from stressor.common.clock import BootClock
+from stressor.common.text import wrap_hanging
 from stressor.config.settings import load_settings
 from stressor.core import events as ev
 from stressor.core.reboots import BootLoader, BootState
-from stressor.engine.clock import BootClock
 from stressor.engine.control import get_socket_path
 from stressor.engine.control_server import ControlServer
 from stressor.engine.lock import verify_hosts_unlocked
@@ -39,11 +39,11 @@ from stressor.engine.maintenance.site import SshHostOperations
 from stressor.errors import ConfigError, ExitCode, KubeError, Refused, StressorError
 from stressor.journal import JournalHeader, JournalWriter
 from stressor.kube.kubectl import Kubectl
-from stressor.lifeline import RunEntry, close_run, record_run
 from stressor.model import Host, Inventory, Role, StopReason
-from stressor.remote.connect import connect_with_fallback, preload_abort_modules
-from stressor.report.lines import wrap_hanging
 from stressor.report.maintenance import MaintenanceResult, format_switch_plan
+from stressor.ssh.connect import connect_with_fallback, preload_abort_modules
+from stressor.state.lifeline import RunEntry, close_run, record_run
+from stressor.state.protection import refuse_protected
 
 _JOURNAL_FILE = "journal.jsonl"
 _CLOSE_TIMEOUT_S = 2.0

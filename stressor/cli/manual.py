@@ -11,10 +11,9 @@ import click
 from click.shell_completion import get_completion_class
 
 from stressor import __version__, shipped
-from stressor.cli.output import output_option
+from stressor.common.options import output_option
+from stressor.common.text import render_json_document, render_table
 from stressor.errors import EXIT_CODE_DESCRIPTIONS, ConfigError, ExitCode
-from stressor.report.document import render_json_document
-from stressor.report.table import render_table
 
 COMPINIT = "(( $+functions[compdef] )) || { autoload -Uz compinit && compinit -i }"
 """zsh has no `compdef` until `compinit` has run, and a new account does not run it."""

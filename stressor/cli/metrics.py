@@ -1,23 +1,20 @@
 """`stressor metrics`: run a profile of Prometheus queries over the phases of a run."""
 
-import contextlib
 import sys
 import time
 from collections.abc import Sequence
-from datetime import datetime
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 import click
 
-from stressor.cli.output import output_option
+from stressor.common.options import output_option, parse_timestamp
 from stressor.errors import ConfigError
 
 if TYPE_CHECKING:
     from stressor.core.over_time import TimeSpan
 
-_MIN_UNIX_S, _MAX_UNIX_S = 1e9, 1e11
-"""Smaller numbers (before 2001) are dates without dashes; larger ones are milliseconds."""
+
 _PATH = click.Path(path_type=Path)
 
 
@@ -100,25 +97,12 @@ def _resolve_spans(run: str | None, start: str | None, end: str | None) -> tuple
 
 def load_phase_spans(run: str | None) -> tuple[str, "tuple[TimeSpan, ...]"]:
     """Return the ID of `run` (default: the latest) and its phases' load times. Raises ConfigError."""
-    from stressor.cli.runs import find_journal
     from stressor.journal import read_journal
     from stressor.report.spans import get_phase_spans
+    from stressor.state.lookup import find_journal
 
     path = find_journal(run)
     phase_spans = get_phase_spans(read_journal(path))
     if not phase_spans:
         raise ConfigError((f"{path}: this run has no planned phases. Give a time range with --start.",))
     return path.parent.name, phase_spans
-
-
-def parse_timestamp(text: str) -> float:
-    """Parse Unix seconds, or RFC 3339 with a time zone. Raises UsageError."""
-    with contextlib.suppress(ValueError):
-        seconds = float(text)
-        if _MIN_UNIX_S < seconds < _MAX_UNIX_S:
-            return seconds
-    with contextlib.suppress(ValueError):
-        parsed = datetime.fromisoformat(text)
-        if parsed.tzinfo is not None:
-            return parsed.timestamp()
-    raise click.UsageError(f"`{text}` is not a time with a time zone. Write it like 2026-08-31T10:00:00Z")

@@ -11,16 +11,15 @@ from dataclasses import dataclass, field
 from typing import TextIO
 
 from stressor.cli.abort_screen import DRAIN_S, start_stream_writer
+from stressor.common.log import TextStream
+from stressor.common.text import escape_to_ascii, format_elapsed, wrap_hanging
+from stressor.common.units import format_duration, format_number
 from stressor.core import effects as fx
 from stressor.core import events as ev
 from stressor.core.remaining import estimate_remaining_time
 from stressor.core.state import RunState, Stage
 from stressor.core.thresholds import GateState, evaluate_gate
-from stressor.formatting import format_duration, format_number
-from stressor.log import TextStream
 from stressor.model import Breach
-from stressor.report.lines import escape_to_ascii, wrap_hanging
-from stressor.report.units import format_elapsed
 from stressor.workloads import is_podless_step
 
 STATUS_INTERVAL_S = 5.0

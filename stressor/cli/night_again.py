@@ -8,20 +8,20 @@ from pathlib import Path
 import click
 from click.core import ParameterSource
 
-from stressor.cli.ci import detect_ci_job
 from stressor.cli.night_run import ChildRunResult, build_run_command, preserve_exit_code, print_warning, supervise_run
-from stressor.cli.private import open_private
 from stressor.cli.stores import load_run_from_journal
+from stressor.common.ci import detect_ci_job
+from stressor.common.fs import open_private
+from stressor.common.units import parse_duration
 from stressor.config.again import build_rerun_phase_file
 from stressor.config.planfile import is_plan_file
-from stressor.config.units import parse_duration
 from stressor.core.again import classify_rerun, find_suspects
 from stressor.core.nights import get_data_points
 from stressor.core.past import StoredRun
-from stressor.errors import ConfigError, StressorError
+from stressor.errors import COMPLETED_CODES, ConfigError, StressorError
 from stressor.history.store import open_store
-from stressor.lifeline import get_journal_path, get_state_dir
-from stressor.report.night import COMPLETED_CODES, NightlyResult, RerunCheck
+from stressor.report.night import NightlyResult, RerunCheck
+from stressor.state.lifeline import get_journal_path, get_state_dir
 
 RERUN_OPTION = "--confirm-within"
 _NOT_INHERITED = frozenset({"phasefile", "phases", "max_duration", "resume", "reason", "output"})

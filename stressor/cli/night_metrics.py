@@ -10,18 +10,17 @@ import click
 from stressor.cli import queried_file
 from stressor.cli.metrics import parse_assignments
 from stressor.cli.night_run import ChildRunResult
-from stressor.cli.options import combine_options
+from stressor.common.options import combine_options
 from stressor.config.metrics import load_metrics_profile
 from stressor.core.over_time import QueryResult, TimeSpan
 from stressor.core.promql import MetricsProfile
 from stressor.core.queried import PhaseQueryResult, get_query_problems, summarize_query
 from stressor.engine.metrics import PrometheusServer, run_queries
-from stressor.errors import StressorError
+from stressor.errors import COMPLETED_CODES, StressorError
 from stressor.journal import read_journal
-from stressor.lifeline import get_journal_path, get_state_dir
 from stressor.remote.prometheus import create_prometheus_client
-from stressor.report.night import COMPLETED_CODES
 from stressor.report.spans import get_phase_spans
+from stressor.state.lifeline import get_journal_path, get_state_dir
 
 QUERIES_TIMEOUT_S = 300.0
 """For all queries of a run together; the default of `stressor metrics`."""

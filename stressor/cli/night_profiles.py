@@ -20,23 +20,22 @@ import click
 
 from stressor.cli import profile_nights
 from stressor.cli.night_run import ChildRunResult, print_warning
-from stressor.cli.options import combine_options
-from stressor.cli.private import open_private
 from stressor.cli.profile import MAX_RECORDING_S
+from stressor.common.fs import create_memory_file, open_private
+from stressor.common.options import combine_options
+from stressor.common.supervisor import build_supervised_argv
+from stressor.common.text import escape_to_ascii
 from stressor.config.planfile import is_plan_file, read_plan
 from stressor.engine.profile_folder import find_run_collection, get_profiles_root
-from stressor.errors import ExitCode, StressorError
-from stressor.lifeline import get_journal_path, get_state_dir
+from stressor.errors import COMPLETED_CODES, ExitCode, StressorError
 from stressor.profiles.components import KubeComponent
 from stressor.profiles.flame import render_differential_graph
 from stressor.report import read
 from stressor.report.collected import ComponentComparison
-from stressor.report.lines import escape_to_ascii
-from stressor.report.night import COMPLETED_CODES, NightlyResult
+from stressor.report.night import NightlyResult
 from stressor.report.profiles import format_diff_headings
 from stressor.report.slower import ProfileRegression, summarize_comparison
-from stressor.supervisor import build_supervised_argv
-from stressor.system import create_memory_file
+from stressor.state.lifeline import get_journal_path, get_state_dir
 
 DEFAULT_PROFILE_S = 15
 """The shipped density phase holds its load for 20 s. In 15 s a kubelet at 0.25 cores gives 375 samples: enough to

@@ -15,9 +15,9 @@ from dataclasses import dataclass, field
 
 import click
 
+from stressor.common.fs import create_memory_file
+from stressor.errors import COMPLETED_CODES, SIGNAL_EXIT_BASE
 from stressor.report import read
-from stressor.report.night import COMPLETED_CODES, SIGNAL_EXIT_BASE
-from stressor.system import create_memory_file
 
 FORWARDED_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGQUIT)
 _POLL_S = 0.2

@@ -11,21 +11,22 @@ from typing import Any
 
 import click
 
-from stressor.cli import logs, night_again, night_metrics, night_profiles, nights_kept, nights_store, prom_file
+from stressor.cli import night_again, night_metrics, night_profiles, nights_kept, nights_store, prom_file
 from stressor.cli.changepoints import RuleOverrides, ack_option, load_acks, rule_options
-from stressor.cli.ci import detect_ci_job
 from stressor.cli.night_run import ChildRunResult, build_run_command, preserve_exit_code, print_warning, supervise_run
-from stressor.cli.output import output_option
 from stressor.cli.stores import load_run_from_journal, resolve_store_location, store_option
 from stressor.cli.telling import Notifier, notify_option
+from stressor.common.ci import detect_ci_job
+from stressor.common.options import output_option
+from stressor.config import cli as config_cli
 from stressor.core.tonight import Ack, evaluate_regressions, find_unmatched_acks
-from stressor.errors import ExitCode, StressorError
+from stressor.errors import COMPLETED_CODES, ExitCode, StressorError
 from stressor.history.store import open_store
-from stressor.lifeline import get_journal_path, get_state_dir
 from stressor.report import night as report
 from stressor.report import night_junit, night_markdown
 from stressor.report.changepoints import RegressionContext
-from stressor.report.night import COMPLETED_CODES, NightlyResult
+from stressor.report.night import NightlyResult
+from stressor.state.lifeline import get_journal_path, get_state_dir
 
 
 @click.command("nightly", context_settings={"ignore_unknown_options": True})
@@ -151,7 +152,7 @@ def export_nightly_metrics(path: Path, outcome: ChildRunResult, nightly: Nightly
 
 def _build_logging_env() -> dict[str, str]:
     """Pass the global logging options to the child as environment variables."""
-    given = {key: value for key, value in logs.get_global_flags().items() if value is not None}
+    given = {key: value for key, value in config_cli.get_global_flags().items() if value is not None}
     return {f"STRESSOR_{key.upper()}": str(value) for key, value in given.items()}
 
 

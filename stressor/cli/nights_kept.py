@@ -9,16 +9,17 @@ from pathlib import Path
 from typing import Any
 
 from stressor import wire
-from stressor.core import changepoint, edivisive, kept, outliers, student
-from stressor.core.changepoint import ChangePoint, ChangeStatus, DetectionCheckpoint, MetricEvaluation
+from stressor.core import kept
 from stressor.core.kept import CachedEvaluation
 from stressor.core.past import StoredRun
 from stressor.errors import HistoryError
 from stressor.history import columns
 from stressor.history.columns import EMPTY_COLUMN_CACHE, ColumnCache
 from stressor.history.store import HistoryStore
+from stressor.stats import changepoint, edivisive, inference
+from stressor.stats.changepoint import ChangePoint, ChangeStatus, DetectionCheckpoint, MetricEvaluation
 
-DETECTION_MODULES = (changepoint, edivisive, kept, outliers, student)
+DETECTION_MODULES = (changepoint, edivisive, kept, edivisive, inference)
 """A change in any of these modules invalidates the cache."""
 
 

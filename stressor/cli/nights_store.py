@@ -8,13 +8,13 @@ from statistics import median
 
 from stressor.core import again, past
 from stressor.core.between import RunDiff, diff_runs
-from stressor.core.changepoint import MIN_DATA_POINTS, DetectionRules, MetricEvaluation
 from stressor.core.nights import HistoryRun, MetricSeries, RunHistory
 from stressor.core.past import StoredPhase, StoredRun
 from stressor.errors import ConfigError
 from stressor.findings.direction import SPREAD_MEASUREMENTS, infer_worse_direction
 from stressor.history.columns import EMPTY_COLUMN_CACHE, ColumnCache, StoredSeries
 from stressor.history.store import HistoryStore
+from stressor.stats.changepoint import MIN_DATA_POINTS, DetectionRules, MetricEvaluation
 
 MIN_CHANGE_RATIO = 0.1
 """By default, a change below this share of the level is ignored. With dozens of metrics, small drifts would otherwise

@@ -5,7 +5,7 @@ from typing import Any
 import click
 
 from stressor.config.builtin_suites import list_builtin_suites, resolve_phase_file
-from stressor.config.yamlfile import did_you_mean
+from stressor.config.yaml_loader import did_you_mean
 
 
 class PhaseFileType(click.Path):

@@ -8,23 +8,23 @@ from pathlib import Path
 
 import click
 
-from stressor.checks.base import CheckFinding, CheckLevel, make_unknown_finding
 from stressor.cli import server_checks
-from stressor.cli.output import output_option
 from stressor.cli.phase_file_argument import PHASE_FILE
 from stressor.cli.plan_source import PlanOptions, PlanSource, load_plan_source
 from stressor.cli.planning import has_soak_phase, list_storage_kinds
-from stressor.cli.protection import describe_protection
-from stressor.config.layers import ELECTION_TIMEOUT_S
+from stressor.common.checks import CheckFinding, CheckLevel, make_unknown_finding
+from stressor.common.options import output_option
 from stressor.config.planfile import PlanFile, write_plan
+from stressor.config.settings import ELECTION_TIMEOUT_S
 from stressor.core import placement, schedule
 from stressor.core.drift import PlannedCluster, detect_cluster_drift
 from stressor.core.etcd_coverage import list_coverage_gaps
 from stressor.engine import api_load, host_load
 from stressor.errors import ConfigError, KubeError
-from stressor.known_clusters import read_uid_unless_pinned
-from stressor.lifeline import get_state_dir
 from stressor.report import plan as planned
+from stressor.state.known_clusters import read_uid_unless_pinned
+from stressor.state.lifeline import get_state_dir
+from stressor.state.protection import describe_protection
 
 
 @click.command()

@@ -10,10 +10,11 @@ from stressor.cli.inventories import open_inventory
 from stressor.cli.levels import apply_levels_from_runs
 from stressor.cli.planning import collect_plan_inputs, make_plan, parse_max_duration, parse_phase_names, select_phases
 from stressor.cli.server_checks import fetch_cluster_state
-from stressor.config.layers import ELECTION_TIMEOUT_S
+from stressor.common.text import escape_to_ascii
+from stressor.common.units import format_number
 from stressor.config.phases import load_suite
 from stressor.config.planfile import PlanFile, is_plan_file, read_plan
-from stressor.config.settings import Settings, load_settings
+from stressor.config.settings import ELECTION_TIMEOUT_S, Settings, load_settings
 from stressor.core.drift import (
     PlanDifference,
     PlanInputs,
@@ -25,10 +26,8 @@ from stressor.core.drift import (
 from stressor.core.levels import override_levels
 from stressor.core.schedule import validate_plan_duration
 from stressor.errors import ConfigError, KubeError, Refused
-from stressor.formatting import format_number
 from stressor.kube.base import Kube
 from stressor.model import Inventory, Plan, Suite
-from stressor.report.lines import escape_to_ascii
 
 PLACEHOLDER_RUN_ID = "planned"
 """Placeholder for the run ID, which `run` generates."""

@@ -7,16 +7,16 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
 
 from stressor import __version__
-from stressor.config.units import parse_duration
-from stressor.config.yamlfile import did_you_mean
+from stressor.common.units import parse_duration
+from stressor.config.yaml_loader import did_you_mean
 from stressor.core import schedule
 from stressor.core.drift import PlanInputs, PlannedCluster
 from stressor.core.needs import split_deferred_phases
 from stressor.errors import ConfigError
 from stressor.model import Inventory, Plan, Route, Suite
 from stressor.probes import SIGNALS
-from stressor.remote.fault import SshError, list_hops
-from stressor.remote.trust import load_trusted_keys
+from stressor.ssh.base import SshError, list_hops
+from stressor.ssh.host_keys import load_trusted_keys
 from stressor.workloads import SOAK_KINDS, WORKLOADS, get_workload
 from stressor.workloads.gates import build_safety_gates, compute_slow_fsync_s
 

@@ -9,22 +9,21 @@ from pathlib import Path
 
 import click
 
-from stressor.checks.base import CheckFinding
 from stressor.cli import audit
 from stressor.cli.inspection import ALL_CHECK_NAMES, PreflightRequest, run_preflight
 from stressor.cli.inventories import open_inventory
-from stressor.cli.output import output_option_with
 from stressor.cli.phase_file_argument import PHASE_FILE
 from stressor.cli.plan_source import PlanOptions, load_plan_source
-from stressor.config.layers import ELECTION_TIMEOUT_S
-from stressor.config.settings import load_settings
+from stressor.common.checks import CheckFinding
+from stressor.common.options import output_option_with
+from stressor.config.settings import ELECTION_TIMEOUT_S, load_settings
 from stressor.engine.abort_script import list_manual_abort_commands
 from stressor.engine.lifeline_update import publish_lifeline
 from stressor.errors import ConfigError
-from stressor.lifeline import get_state_dir
 from stressor.model import Inventory, Plan, Suite
 from stressor.report import preflight as preflight_report
 from stressor.report.quorum import describe_recovery_policy
+from stressor.state.lifeline import get_state_dir
 from stressor.workloads.gates import compute_slow_fsync_s
 
 

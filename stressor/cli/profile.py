@@ -8,16 +8,16 @@ from typing import Any
 import click
 
 from stressor import __version__
-from stressor.cli.output import output_option, output_option_with
+from stressor.common.options import output_option, output_option_with
 from stressor.engine.profile_folder import read_profile, read_profile_program
 from stressor.errors import ConfigError
-from stressor.lifeline import get_state_dir
 from stressor.profiles.change import build_scale
 from stressor.profiles.components import KubeComponent
 from stressor.profiles.flame import render_differential_graph, render_flame_graph
 from stressor.profiles.stacks import format_folded_stacks, render_speedscope
 from stressor.report import profiles as profile_report
 from stressor.report.profiles import NamedProfile
+from stressor.state.lifeline import get_state_dir
 
 _FILE = click.Path(exists=True, dir_okay=False, path_type=Path)
 _FILE_OR_DIR = click.Path(exists=True, path_type=Path)
@@ -169,8 +169,8 @@ def since_command(time: str, phase: str | None, cluster: str | None, output: str
 
     TIME is that of the first bad run, as `stressor changepoints` shows it: 2026-10-19T14:13:20Z.
     """
-    from stressor.cli.metrics import parse_timestamp
     from stressor.cli.profile_nights import find_collections_around
+    from stressor.common.options import parse_timestamp
 
     _print_collection_diff(
         *find_collections_around(get_state_dir(os.environ), cluster, parse_timestamp(time), phase), output

@@ -14,17 +14,17 @@ from stressor.cli.inventories import open_inventory
 from stressor.cli.profile_when import find_active_run, wait_for_phase_load
 from stressor.cli.psi_cluster import open_pinned_cluster
 from stressor.config.settings import load_settings
-from stressor.config.yamlfile import did_you_mean
+from stressor.config.yaml_loader import did_you_mean
 from stressor.engine import profile_folder
 from stressor.engine.api_page import ApiAccess, build_api_access
 from stressor.engine.profiling import ProfileRecorder, ProfileTarget, RawProfile, select_targets
 from stressor.errors import ConfigError, KubeError, ProfileError
-from stressor.lifeline import get_state_dir
 from stressor.model import Inventory
 from stressor.profiles.collection import NO_SAMPLES, ProfileCollection, ProfileRecording, RecordingState
 from stressor.profiles.components import KubeComponent, ProfileProblem
 from stressor.profiles.decode import decode_profile
-from stressor.remote.connect import connect_with_fallback
+from stressor.ssh.connect import connect_with_fallback
+from stressor.state.lifeline import get_state_dir
 
 MAX_PARALLEL_PROFILES = 64
 """Profiles recorded at once. Each may take 8 MiB of memory until it is written."""

@@ -5,6 +5,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from urllib.parse import unquote
 
+from stressor.common.text import format_timestamp
 from stressor.engine.profile_folder import (
     find_pair_around,
     format_stamp,
@@ -23,7 +24,6 @@ from stressor.profiles.collection import (
 )
 from stressor.profiles.components import KubeComponent
 from stressor.report.collected import ComponentComparison
-from stressor.report.lines import format_timestamp
 from stressor.report.profiles import NamedProfile, build_svg_command, diff_profiles
 
 

@@ -11,10 +11,10 @@ from enum import StrEnum
 from pathlib import Path
 
 from stressor.cli.following import LineTail
-from stressor.cli.lifelines import list_possibly_active_runs
+from stressor.common.fs import path_exists
 from stressor.errors import Refused
-from stressor.lifeline import RunEntry, get_lifeline_path, read_lifeline
-from stressor.system import path_exists
+from stressor.state.lifeline import RunEntry, get_lifeline_path, read_lifeline
+from stressor.state.lookup import list_possibly_active_runs
 
 RUN_START_TIMEOUT_S = 900.0
 """How long `--phase` waits for a run to start. The run may do a drill and preflight first."""

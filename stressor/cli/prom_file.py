@@ -7,14 +7,14 @@ from prometheus_client import generate_latest
 
 from stressor.cli.night_run import ChildRunResult
 from stressor.cli.served_runs import is_run_open
+from stressor.common.verdict import exit_code_to_verdict
 from stressor.core.past import StoredRun
-from stressor.core.verdict import exit_code_to_verdict
-from stressor.errors import ConfigError
+from stressor.errors import NOT_STARTED_CODES, ConfigError
 from stressor.journal import JournalHeader, parse_journal
-from stressor.lifeline import get_journal_path, get_runs_dir, get_state_dir
 from stressor.report.exposition import MetricFamilies
-from stressor.report.night import NOT_STARTED_CODES, NightlyResult
+from stressor.report.night import NightlyResult
 from stressor.report.textfile import build_finished_run_metrics
+from stressor.state.lifeline import get_journal_path, get_runs_dir, get_state_dir
 
 TEXTFILE_SUFFIX = ".prom"
 

@@ -15,7 +15,7 @@ from stressor.errors import ConfigError, KubeError
 from stressor.kube.base import Kube
 from stressor.kube.client import connect_cluster
 from stressor.model import Inventory, Role
-from stressor.remote.connect import connect_with_fallback
+from stressor.ssh.connect import connect_with_fallback
 
 _API_DEADLINE_S = 5.0
 

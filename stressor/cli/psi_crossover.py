@@ -11,9 +11,7 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
-from stressor import userfile
 from stressor.checks import drill
-from stressor.checks.base import CheckLevel
 from stressor.cli.holder import get_lock_holder_id
 from stressor.cli.maintenance import (
     ActiveMaintenance,
@@ -23,9 +21,12 @@ from stressor.cli.maintenance import (
     run_maintenance,
 )
 from stressor.cli.night_run import print_warning
-from stressor.cli.private import open_private
 from stressor.cli.psi_options import CrossoverOptions, RebootOptions
 from stressor.cli.wiring_ssh import create_ssh_killer
+from stressor.common import userfile
+from stressor.common.checks import CheckLevel
+from stressor.common.fs import open_private
+from stressor.common.text import format_row
 from stressor.config.experiment import parse_experiment
 from stressor.core.crossover import CrossoverData
 from stressor.core.etcd_coverage import list_coverage_gaps
@@ -38,13 +39,12 @@ from stressor.engine.maintenance.crossover import CrossoverDesign, CrossoverRunn
 from stressor.engine.maintenance.guarded import GuardedBenchmarks, compute_armed_time_s
 from stressor.errors import ConfigError, Refused
 from stressor.guard.script import build_guard_command
-from stressor.lifeline import compute_access_digest, get_lifeline_path, read_lifeline
 from stressor.model import TRIP_LIMITS, Host, Role
 from stressor.probes.outcomes import Benchmark, build_sched_pipe_benchmark
-from stressor.remote.base import CommandOutcome
-from stressor.remote.connect import connect_with_fallback
-from stressor.report.lines import format_row
 from stressor.report.maintenance import MaintenanceResult, format_crossover_plan, summarize_crossovers
+from stressor.ssh.base import CommandOutcome
+from stressor.ssh.connect import connect_with_fallback
+from stressor.state.lifeline import compute_access_digest, get_lifeline_path, read_lifeline
 from stressor.tables.formulas import escape_formula
 
 SLOW_FSYNC_S = 0.5

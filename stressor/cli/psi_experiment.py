@@ -10,9 +10,11 @@ from importlib.resources import files
 from pathlib import Path
 
 from stressor.cli.maintenance import ActiveMaintenance, map_psi_by_host, open_maintenance_context, run_maintenance
-from stressor.cli.metrics import load_phase_spans, parse_assignments, parse_timestamp
+from stressor.cli.metrics import load_phase_spans, parse_assignments
 from stressor.cli.night_run import ChildRunResult, build_run_command, print_warning, supervise_run
 from stressor.cli.psi_options import ExperimentOptions, MetricsSourceOptions, RebootOptions
+from stressor.common.options import parse_timestamp
+from stressor.common.text import format_row, format_timestamp
 from stressor.config.metrics import load_metrics_profile
 from stressor.config.phases import load_suite
 from stressor.core import before_after
@@ -23,7 +25,6 @@ from stressor.engine.metrics import PrometheusServer, run_queries
 from stressor.errors import ConfigError, ExitCode, Refused
 from stressor.remote.prometheus import create_prometheus_client
 from stressor.report.before_after import summarize_before_after
-from stressor.report.lines import format_row, format_timestamp
 from stressor.report.maintenance import MaintenanceResult, format_switch_plan
 
 QUERIES_TIMEOUT_S = 600.0

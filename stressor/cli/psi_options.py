@@ -7,8 +7,8 @@ from typing import Any, TypeVar
 
 import click
 
-from stressor.cli.options import CommandFunction, combine_options
-from stressor.config.units import parse_duration
+from stressor.common.options import CommandFunction, combine_options
+from stressor.common.units import parse_duration
 
 BOOT_LOADERS = ("grub", "grubby", "rpm-ostree")
 _PATH_TYPE = click.Path(path_type=Path)

@@ -5,8 +5,8 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from stressor import wire
-from stressor.cli.private import open_private
-from stressor.core.findings import Measurement
+from stressor.common.fs import open_private
+from stressor.common.results import Measurement
 from stressor.core.queried import PROMETHEUS_SOURCE, PhaseQueryResult
 from stressor.errors import JournalError
 from stressor.report import read

@@ -4,16 +4,16 @@ from collections.abc import Callable, Iterable, Mapping
 from contextlib import closing
 from functools import partial
 
+from stressor.common.metrics_url import find_url_problem
 from stressor.engine.accounts import ServerStatsRecorder
 from stressor.engine.sampler import ApiMetricsReader, EtcdReader, ReadyzReader, RequestSlots, Sampler
 from stressor.errors import RemoteError
 from stressor.kube.metrics import stream_metrics
 from stressor.kube.readyz import ApiServerCredentials, fetch_readyz
-from stressor.metrics_url import find_url_problem
 from stressor.model import Host
+from stressor.net import tunnel
 from stressor.probes import api_requests, apiserver_metrics
-from stressor.remote import scrape
-from stressor.remote.connect import connect_with_fallback
+from stressor.ssh.connect import connect_with_fallback
 
 
 def start_monitors(
@@ -45,15 +45,15 @@ def build_etcd_scraper(host: Host) -> Callable[[float], bytes]:
     """Return a function that fetches this host's etcd metrics within a deadline, or raises RemoteError."""
     assert host.etcd_metrics_url is not None
     problem = find_url_problem(host.etcd_metrics_url)
-    scraper = None if problem else scrape.Scraper(connect_with_fallback(host), host.etcd_metrics_url)
+    scraper = None if problem else tunnel.Scraper(connect_with_fallback(host), host.etcd_metrics_url)
 
     def fetch_metrics(deadline_s: float) -> bytes:
         if scraper is None:
             raise RemoteError(f"{host.etcd_metrics_url} cannot be read: {problem}")
         fetched = scraper.fetch(deadline_s=deadline_s)
-        if isinstance(fetched, scrape.FetchedPage) and fetched.status == 200:
+        if isinstance(fetched, tunnel.FetchedPage) and fetched.status == 200:
             return fetched.body
-        if isinstance(fetched, scrape.FetchedPage):
+        if isinstance(fetched, tunnel.FetchedPage):
             raise RemoteError(f"{host.etcd_metrics_url} returned HTTP {fetched.status}")
         raise RemoteError(f"{host.name}: {fetched}")
 

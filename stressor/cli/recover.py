@@ -12,15 +12,15 @@ from typing import Any, TypeVar
 
 import click
 
-from stressor.cli.abort_hosts import SshOptions, build_hosts_from_options, require_usable_keys
 from stressor.cli.diagnose import require_etcd_hosts
-from stressor.cli.lifelines import list_possibly_active_runs, select_lifeline
-from stressor.cli.output import output_option
-from stressor.cli.protection import refuse_protected
+from stressor.common.options import output_option
 from stressor.core.ladder import RecoveryOptions
 from stressor.errors import ConfigError
-from stressor.lifeline import check_file_permissions, get_state_dir
 from stressor.model import Host
+from stressor.ssh.options import SshOptions, build_hosts_from_options, require_usable_keys
+from stressor.state.lifeline import check_file_permissions, get_state_dir
+from stressor.state.lookup import list_possibly_active_runs, select_lifeline
+from stressor.state.protection import refuse_protected
 
 F = TypeVar("F", bound=Callable[..., Any])
 ABORT_COMMAND = (sys.executable, "-m", "stressor", "abort", "--cluster")

@@ -5,15 +5,15 @@ from functools import partial
 
 import click
 
-from stressor.cli.output import WIDE_HELP, output_option_with
-from stressor.cli.runs import find_journal
+from stressor.common.options import WIDE_HELP, output_option_with
+from stressor.common.text import get_table_width
 from stressor.journal import read_journal
 from stressor.report import json as as_json
 from stressor.report import junit as as_junit
 from stressor.report import markdown as as_markdown
 from stressor.report import text as as_text
 from stressor.report.fold import build_report
-from stressor.report.table import get_table_width
+from stressor.state.lookup import find_journal
 
 
 @click.command("report")

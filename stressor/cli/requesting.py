@@ -3,9 +3,9 @@ from contextlib import closing
 from functools import partial
 
 from stressor.cli.giving_back import FactRecorder
+from stressor.common.clock import Clock
 from stressor.engine.api_clients import ApiConnection as Client
 from stressor.engine.api_load import METRICS_TIMEOUT_S, ApiLoadDriver
-from stressor.engine.clock import Clock
 from stressor.engine.loop import EventQueue
 from stressor.kube.client import get_auth_headers
 from stressor.kube.load import HttpsApiConnection

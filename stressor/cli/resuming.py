@@ -8,7 +8,6 @@ import shlex
 from dataclasses import replace
 
 from stressor.cli.plan_source import PlanSource, build_plan_args, restrict_to_phases
-from stressor.cli.runs import find_journal
 from stressor.core.levels import SustainedLoad, apply_sustained_levels
 from stressor.core.needs import ResumedRun, list_remaining_phases, select_runnable_phases
 from stressor.errors import ConfigError, Refused
@@ -17,6 +16,7 @@ from stressor.report.borne import list_sustained_loads
 from stressor.report.facts import RunReport
 from stressor.report.fold import build_report
 from stressor.report.scorecard import list_all_phases
+from stressor.state.lookup import find_journal
 from stressor.workloads import SOAK_KINDS
 
 

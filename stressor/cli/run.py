@@ -10,7 +10,7 @@ from typing import Any
 
 import click
 
-from stressor.cli import isolation, logs, wiring
+from stressor.cli import isolation, wiring
 from stressor.cli.clusters import load_inventory_kubeconfig
 from stressor.cli.hosted import require_etcdctls, require_gateways
 from stressor.cli.identity import verify_cluster_identity
@@ -26,7 +26,6 @@ from stressor.cli.live.detach import run_detached
 from stressor.cli.live.relay import open_live_screen
 from stressor.cli.live.terminal import is_interactive_terminal
 from stressor.cli.narrate import NonBlockingStream
-from stressor.cli.output import output_option
 from stressor.cli.phase_file_argument import PHASE_FILE
 from stressor.cli.plan_source import (
     PlanOptions,
@@ -36,12 +35,13 @@ from stressor.cli.plan_source import (
     refuse_cluster_drift,
 )
 from stressor.cli.planning import list_storage_kinds, make_plan
-from stressor.cli.protection import refuse_protected
 from stressor.cli.resuming import build_resume_command, resume_run
 from stressor.cli.setups import ConfigCollector
-from stressor.config.layers import ELECTION_TIMEOUT_S
+from stressor.common.options import output_option
+from stressor.common.text import format_row
+from stressor.config import cli as config_cli
 from stressor.config.login import build_login
-from stressor.config.settings import resolve_settings
+from stressor.config.settings import ELECTION_TIMEOUT_S, resolve_settings
 from stressor.core import placement
 from stressor.core.effects import Finish
 from stressor.core.needs import ResumedRun
@@ -51,14 +51,14 @@ from stressor.engine.lock import verify_hosts_unlocked
 from stressor.errors import Refused
 from stressor.kube.base import Kube, NodeFacts
 from stressor.kube.client import connect_cluster as connect_kube
-from stressor.lifeline import check_file_permissions, get_journal_path, get_lifeline_path, get_state_dir
 from stressor.model import Inventory, Plan, Suite
-from stressor.remote.connect import connect_with_fallback as connect
 from stressor.report.ending import render_run_summary
 from stressor.report.facts import RecoveryFact
 from stressor.report.later import describe_deferred_phases, describe_soak_levels
-from stressor.report.lines import format_row
 from stressor.report.quorum import describe_recovery_policy
+from stressor.ssh.connect import connect_with_fallback as connect
+from stressor.state.lifeline import check_file_permissions, get_journal_path, get_lifeline_path, get_state_dir
+from stressor.state.protection import refuse_protected
 from stressor.workloads.gates import compute_slow_fsync_s
 
 API_DEADLINE_S = 10.0
@@ -150,7 +150,7 @@ def _execute_with_display(
             journal = get_journal_path(get_state_dir(os.environ), request.plan.run)
             screen = stack.enter_context(open_live_screen(journal, screen))
         log = stack.enter_context(
-            logs.start_logging(resolve_settings(os.environ, flags=logs.get_global_flags()), screen)
+            config_cli.start_logging(resolve_settings(os.environ, flags=config_cli.get_global_flags()), screen)
         )
         return wiring.execute_run(replace(request, screen=screen, log=log))
 

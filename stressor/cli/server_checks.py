@@ -2,8 +2,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 
 from stressor.checks import pin, scheduling
-from stressor.checks.base import CheckFinding, CheckLevel, make_unknown_finding
 from stressor.checks.cluster import ClusterNode, check_nodes
+from stressor.common.checks import CheckFinding, CheckLevel, make_unknown_finding
 from stressor.core.drift import PlannedCluster, PlannedNode
 from stressor.core.nodes import match_nodes
 from stressor.errors import KubeError

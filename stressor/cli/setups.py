@@ -10,6 +10,7 @@ from dataclasses import dataclass, field
 from http import HTTPStatus
 
 from stressor.cli.clusters import load_inventory_credentials
+from stressor.common.concurrency import Deadline
 from stressor.core.nodes import match_nodes
 from stressor.core.setups import (
     CLUSTER_SCOPE,
@@ -27,7 +28,6 @@ from stressor.kube.pods import NodeRequests
 from stressor.kube.readyz import ApiServerCredentials, load_credentials, open_response
 from stressor.model import Inventory
 from stressor.probes import setups as probe
-from stressor.remote.deadline import Deadline
 
 API_DEADLINE_S = 5.0
 COLLECTION_GRACE_S = 0.25

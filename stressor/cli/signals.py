@@ -2,8 +2,8 @@ import signal
 import threading
 from collections.abc import Callable
 
+from stressor.common.clock import Clock
 from stressor.core import events as ev
-from stressor.engine.clock import Clock
 from stressor.engine.loop import EventQueue
 from stressor.model import StopReason
 

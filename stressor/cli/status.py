@@ -3,12 +3,12 @@ import time
 
 import click
 
-from stressor.cli.output import output_option
-from stressor.cli.runs import find_journal
+from stressor.common.options import output_option
 from stressor.journal import Journal, encode_value, read_journal
 from stressor.report import status as live
 from stressor.report.facts import RunReport
 from stressor.report.fold import build_report
+from stressor.state.lookup import find_journal
 
 STATUS_SCHEMA_VERSION = 1
 

@@ -8,15 +8,15 @@ from pathlib import Path
 import click
 
 from stressor.cli import queried_file
+from stressor.common.fs import path_exists
 from stressor.config.settings import resolve_settings
 from stressor.core.past import StoredRun
 from stressor.core.queried import add_query_results
 from stressor.errors import ConfigError, JournalError
 from stressor.history.store import HistoryStore, open_store
 from stressor.journal import encode_value, read_journal
-from stressor.lifeline import get_journal_path, get_state_dir
 from stressor.report.past import build_stored_run
-from stressor.system import path_exists
+from stressor.state.lifeline import get_journal_path, get_state_dir
 
 store_option = click.option(
     "--store", metavar="FILE", help="History database. Default: history.db in the state directory."

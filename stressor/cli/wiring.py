@@ -13,8 +13,6 @@ from pathlib import Path
 
 from stressor import __version__
 from stressor.cli.aftercare import EtcdHealthObserver, PostRunRecovery
-from stressor.cli.ci import detect_ci_job
-from stressor.cli.closing import mark_runs_ended
 from stressor.cli.giving_back import FactRecorder, SpaceReclaimer
 from stressor.cli.holder import get_lock_holder_id
 from stressor.cli.narrate import ProgressPrinter, describe_late_load_killers
@@ -23,6 +21,9 @@ from stressor.cli.requesting import build_api_driver
 from stressor.cli.run_log import wrap_with_logging
 from stressor.cli.signals import install_signal_handlers
 from stressor.cli.wiring_ssh import create_ssh_killer, describe_origin
+from stressor.common.ci import detect_ci_job
+from stressor.common.clock import BootClock
+from stressor.common.log import Logger, NullLogger, TextStream
 from stressor.core.effects import Finish
 from stressor.core.needs import ResumedRun
 from stressor.core.nodes import match_nodes
@@ -30,7 +31,6 @@ from stressor.core.quorum import list_etcd_hosts
 from stressor.core.setups import ConfigSnapshot, serialize_snapshot
 from stressor.engine.abort_script import list_manual_abort_commands
 from stressor.engine.accounts import ServerStatsRecorder
-from stressor.engine.clock import BootClock
 from stressor.engine.control import get_socket_path
 from stressor.engine.control_server import ControlServer
 from stressor.engine.etcdctl import Etcdctl
@@ -54,12 +54,12 @@ from stressor.journal import JournalHeader, JournalWriter
 from stressor.kube.base import Kube
 from stressor.kube.login import KubeLogin
 from stressor.kube.readyz import load_credentials
-from stressor.lifeline import RunEntry, get_journal_path, get_state_dir, record_run
-from stressor.log import Logger, NullLogger, TextStream
 from stressor.model import Inventory, Plan, Role, Taint
-from stressor.remote.connect import connect, connect_with_fallback, preload_abort_modules
 from stressor.report.facts import RecoveryFact
 from stressor.report.verdict import RULES_KIND, RULES_VERSION, VERDICT_KIND, RunVerdict
+from stressor.ssh.connect import connect, connect_with_fallback, preload_abort_modules
+from stressor.state.lifeline import RunEntry, get_journal_path, get_state_dir, record_run
+from stressor.state.mark_ended import mark_runs_ended
 
 JOURNAL_CLOSE_S = 5.0
 CONTROL_CLOSE_S = 0.5

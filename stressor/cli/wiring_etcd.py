@@ -1,7 +1,7 @@
 from stressor.engine.diagnose import EtcdDiagnoser
 from stressor.model import Host
-from stressor.remote.base import Remote
-from stressor.remote.connect import connect_with_fallback
+from stressor.ssh.base import Remote
+from stressor.ssh.connect import connect_with_fallback
 
 
 def connect_host(host: Host, route: int) -> Remote:

@@ -11,20 +11,20 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from stressor.engine.abort import SshKiller
-from stressor.engine.dialling import try_start_thread
 from stressor.engine.sweep import ClusterKiller, KillProgress
-from stressor.lifeline import RunEntry
 from stressor.model import Host, Transport
-from stressor.remote.base import Remote
-from stressor.remote.connect import connect
+from stressor.ssh.base import Remote
+from stressor.ssh.connect import connect
+from stressor.ssh.dialer import try_start_thread
+from stressor.state.lifeline import RunEntry
 
 if TYPE_CHECKING:
     from stressor.engine.control import ControlCallback
 
 _BACKENDS: Mapping[Transport, str] = {
-    Transport.LOCAL: "stressor.remote.local",
-    Transport.OPENSSH: "stressor.remote.openssh",
-    Transport.PARAMIKO: "stressor.remote.paramiko_backend",
+    Transport.LOCAL: "stressor.ssh.local",
+    Transport.OPENSSH: "stressor.ssh.openssh",
+    Transport.PARAMIKO: "stressor.ssh.paramiko_backend",
 }
 
 

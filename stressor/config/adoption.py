@@ -20,7 +20,7 @@ from stressor.config.values import (
     parse_port,
     require_literal,
 )
-from stressor.config.yamlfile import did_you_mean, raise_if_errors
+from stressor.config.yaml_loader import did_you_mean, raise_if_errors
 from stressor.errors import ConfigError
 from stressor.model import Role
 

@@ -4,7 +4,7 @@ from pathlib import Path
 import yaml
 
 from stressor.config.taken import expand_includes
-from stressor.config.yamlfile import read_yaml
+from stressor.config.yaml_loader import read_yaml
 from stressor.core.again import get_rerun_suite_name
 from stressor.errors import ConfigError
 

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from graphlib import CycleError, TopologicalSorter
 
-from stressor.config.yamlfile import FileError, YamlDocument, YamlPath, did_you_mean
+from stressor.config.yaml_loader import FileError, YamlDocument, YamlPath, did_you_mean
 
 _GROUP_KEYS = ("hosts", "vars", "children")
 _RANGE = re.compile(r"\[[^\]]*:[^\]]*\]")

@@ -18,7 +18,7 @@ from stressor.config.inventory import build_inventory, find_unread_variables
 from stressor.config.inventory_lint import find_ignored_protection, find_inline_comments, find_misspellings
 from stressor.config.inventory_outline import InventoryOutline, outline_inventory
 from stressor.config.values import CLUSTER_VARIABLES
-from stressor.config.yamlfile import FileError, TaggedValue, raise_if_errors, read_yaml
+from stressor.config.yaml_loader import FileError, TaggedValue, raise_if_errors, read_yaml
 from stressor.errors import ConfigError
 from stressor.model import Inventory
 from stressor.playbooks import INVENTORY_PROGRAM, TEMPLATE_PROGRAM, ProgramOutput

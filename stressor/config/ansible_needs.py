@@ -10,7 +10,7 @@ from stressor.config.ansible import InventoryGroups, InventoryVariable, has_port
 from stressor.config.inventory_files import OTHER_SUFFIXES, VARS_FOLDERS, YAML_SUFFIXES, is_program, read_regular_file
 from stressor.config.routes import ALL_HOST_VARIABLES
 from stressor.config.values import CLUSTER_VARIABLES, RESTRICTED_VARIABLES, UNSUPPORTED_VARIABLES
-from stressor.config.yamlfile import FileError, TaggedValue, YamlDocument, read_yaml
+from stressor.config.yaml_loader import FileError, TaggedValue, YamlDocument, read_yaml
 from stressor.errors import ConfigError
 
 RESOLVED_VARIABLES = (*ALL_HOST_VARIABLES, *CLUSTER_VARIABLES, *RESTRICTED_VARIABLES)

@@ -4,7 +4,7 @@ import base64
 import json
 from dataclasses import dataclass
 
-from stressor import userfile
+from stressor.common import userfile
 from stressor.config.kubeconfig import Kubeconfig
 
 _MAX_EXPIRY_S = 253402300800.0

@@ -10,9 +10,9 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from types import MappingProxyType
 
+from stressor.common.metrics_url import DEFAULT_URL
 from stressor.core.member import Distro
 from stressor.kube.base import NodeFacts
-from stressor.metrics_url import DEFAULT_URL
 
 API_PORT = 6443
 """The default kube-apiserver port of kubeadm, RKE2 and k3s."""

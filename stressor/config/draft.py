@@ -8,17 +8,17 @@ from dataclasses import dataclass, field
 from ipaddress import ip_address
 from pathlib import Path
 
+from stressor.common.metrics_url import DEFAULT_URL
 from stressor.config.ansible import read_groups
 from stressor.config.distros import API_PORT, ETCD_DEFAULTS
 from stressor.config.draft_hosts import DraftHost
 from stressor.config.draft_trust import is_trusted
 from stressor.config.draft_yaml import format_yaml_value, render_comment, render_entry, render_example
 from stressor.config.inventory import build_inventory
-from stressor.config.layers import ELECTION_TIMEOUT_S, PROJECT_FILE
 from stressor.config.routes import ALL_HOST_VARIABLES
-from stressor.config.yamlfile import parse_yaml
+from stressor.config.settings import ELECTION_TIMEOUT_S, PROJECT_FILE
+from stressor.config.yaml_loader import parse_yaml
 from stressor.core.member import Distro
-from stressor.metrics_url import DEFAULT_URL
 from stressor.model import Inventory, Role
 
 INVENTORY_NAME = "inventory.yaml"
@@ -106,7 +106,7 @@ def render_settings(draft: InventoryDraft) -> str:
         *render_comment("etcd's election timeout: 1s by default, 5s on RKE2, k3s, kubespray."),
         render_example(0, f"election_timeout: {timeout_s:g}s"),
         *render_comment("stressor's diagnostic log. Run results are in the journal, not here."),
-        render_example(0, "log_file: stressor.log"),
+        render_example(0, "log_file: stressor.common.log"),
         render_example(0, "log_level: info"),
         *render_comment("The results database of `stressor history`. Do not put it on NFS."),
         render_example(0, "history: history.db"),

@@ -5,7 +5,7 @@ from dataclasses import dataclass, replace
 
 from stressor.config.draft_hosts import DraftHost
 from stressor.model import Transport
-from stressor.remote.trust import TrustedKeys, parse_known_hosts
+from stressor.ssh.host_keys import TrustedKeys, parse_known_hosts
 
 _HOST_KEY_VARIABLES = ("stressor_host_key", "stressor_known_hosts")
 

@@ -14,7 +14,7 @@ from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
-from stressor.config.yamlfile import FileError, did_you_mean, raise_if_errors
+from stressor.config.yaml_loader import FileError, did_you_mean, raise_if_errors
 from stressor.core.crossover import CrossoverData, PeriodPair
 from stressor.tables.formulas import unescape_formula
 from stressor.tables.model import Table, TableError, quote_value

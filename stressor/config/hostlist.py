@@ -20,7 +20,7 @@ from stressor.config.ansible import describe_unsafe_name, has_port, is_range
 from stressor.config.inventory import ROLES
 from stressor.config.inventory_outline import MAX_HOSTS
 from stressor.config.values import HOST_VARIABLES, UNSUPPORTED_VARIABLES
-from stressor.config.yamlfile import FileError, did_you_mean, raise_if_errors
+from stressor.config.yaml_loader import FileError, did_you_mean, raise_if_errors
 from stressor.model import Role
 
 _TOKEN = re.compile(r"""(?:[^\s"']|"[^"]*"|'[^']*')+""")

@@ -10,7 +10,7 @@ from dataclasses import dataclass, replace
 from difflib import get_close_matches
 from pathlib import Path
 
-from stressor import userfile
+from stressor.common import userfile
 from stressor.config import routes
 from stressor.config.ansible import InventoryGroups, InventoryVariable, describe_unsafe_name, read_groups
 from stressor.config.routes import ALL_HOST_VARIABLES, CephPools
@@ -24,7 +24,7 @@ from stressor.config.values import (
     require_literal,
 )
 from stressor.config.variable_names import describe_misspelling
-from stressor.config.yamlfile import FileError, did_you_mean, raise_if_errors, read_yaml
+from stressor.config.yaml_loader import FileError, did_you_mean, raise_if_errors, read_yaml
 from stressor.model import Host, Inventory, Role, Route, Transport
 
 ROLES: Mapping[str, Role] = {

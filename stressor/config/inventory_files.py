@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
-from stressor import userfile
+from stressor.common import userfile
 from stressor.errors import ConfigError
 
 MAX_FILES = 20_000

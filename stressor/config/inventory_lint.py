@@ -19,7 +19,7 @@ from stressor.config.variable_names import (
     means_protection,
     try_parse_bool,
 )
-from stressor.config.yamlfile import FileError
+from stressor.config.yaml_loader import FileError
 
 _FREE_TEXT = ("stressor_bystanders_none", "stressor_etcd_none", "stressor_host_key")
 

@@ -17,7 +17,7 @@ from pathlib import Path
 
 import yaml
 
-from stressor import userfile
+from stressor.common import userfile
 from stressor.config.ansible import InventoryGroup, InventoryGroups
 from stressor.config.inventory_files import OTHER_SUFFIXES, YAML_SUFFIXES, InventoryFile, read_inventory_files
 from stressor.errors import ConfigError

@@ -19,7 +19,7 @@ from stressor.config.kubeconfig_file import (
     KubeconfigUser,
     read_kubeconfig_file,
 )
-from stressor.config.yamlfile import did_you_mean
+from stressor.config.yaml_loader import did_you_mean
 from stressor.errors import ConfigError
 
 T = TypeVar("T")

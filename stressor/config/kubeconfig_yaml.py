@@ -11,8 +11,8 @@ from collections.abc import Mapping
 
 import yaml
 
-from stressor import userfile
-from stressor.config.yamlfile import suggest_syntax_fix
+from stressor.common import userfile
+from stressor.config.yaml_loader import suggest_syntax_fix
 from stressor.errors import ConfigError
 
 Fields = Mapping[str, yaml.Node]

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from importlib.util import find_spec
 from typing import Any
 
-from stressor import userfile
+from stressor.common import userfile
 from stressor.config.kubeconfig import Kubeconfig
 from stressor.config.kubeconfig_file import EXEC_EXTENSION, ExecPlugin, Impersonation, KubeconfigCluster, KubeconfigUser
 from stressor.errors import ConfigError

@@ -11,13 +11,13 @@ from typing import Annotated
 
 from pydantic import BaseModel, BeforeValidator, Field, ValidationError
 
+from stressor.common.units import parse_duration
 from stressor.config.schema import Name, StrictModel, describe_validation_error
-from stressor.config.units import parse_duration
-from stressor.config.yamlfile import FileError, YamlDocument, did_you_mean, raise_if_errors, read_yaml
+from stressor.config.yaml_loader import FileError, YamlDocument, did_you_mean, raise_if_errors, read_yaml
 from stressor.core import promql
-from stressor.core.changepoint import WorseDirection
 from stressor.core.promql import ELAPSED, MetricsProfile, PromQuery, VariableKind
 from stressor.errors import ConfigError
+from stressor.stats.changepoint import WorseDirection
 
 MIN_STEP_S = 1.0
 """Scrape intervals are usually 15 to 60 s, so a shorter step would only repeat values."""

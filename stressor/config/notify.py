@@ -14,7 +14,7 @@ from typing import Annotated
 from pydantic import AfterValidator, BaseModel, BeforeValidator, Field, ValidationError, ValidationInfo
 
 from stressor.config.schema import Name, StrictModel, describe_validation_error
-from stressor.config.yamlfile import YamlPath, raise_if_errors, read_yaml
+from stressor.config.yaml_loader import YamlPath, raise_if_errors, read_yaml
 from stressor.core.alert_silence import (
     PROTECTED_ALERTS,
     AlertMatcher,
@@ -23,8 +23,8 @@ from stressor.core.alert_silence import (
     find_ineffective_matchers,
     parse_matcher,
 )
-from stressor.remote.http import is_visible_ascii
-from stressor.remote.web import ServerUrl, WebClient, create_trust_context, parse_server_url, read_secret
+from stressor.net.client import ServerUrl, WebClient, create_trust_context, parse_server_url, read_secret
+from stressor.net.http import is_visible_ascii
 
 _SECRET_SOURCES = ("file", "variable")
 

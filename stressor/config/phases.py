@@ -11,6 +11,7 @@ from typing import Protocol
 
 from pydantic import ValidationError
 
+from stressor.common.units import format_number, parse_duration, parse_signal_limit
 from stressor.config import turn_rules
 from stressor.config.node_selection import (
     LOAD_ROLES,
@@ -19,7 +20,6 @@ from stressor.config.node_selection import (
     select_control_plane_nodes,
     select_nodes,
 )
-from stressor.config.recover_rules import describe_recover_not_allowed, parse_recover_budget
 from stressor.config.schema import (
     DEADLINE_LIMIT_S,
     GateEntry,
@@ -27,12 +27,13 @@ from stressor.config.schema import (
     PlacementEntry,
     SuiteEntry,
     TolerationEntry,
+    describe_recover_not_allowed,
     describe_validation_error,
+    parse_recover_budget,
 )
 from stressor.config.taken import expand_includes
 from stressor.config.toleration_rules import validate_toleration
-from stressor.config.units import parse_duration, parse_signal_limit
-from stressor.config.yamlfile import (
+from stressor.config.yaml_loader import (
     FileError,
     TaggedValue,
     YamlDocument,
@@ -43,7 +44,6 @@ from stressor.config.yamlfile import (
 )
 from stressor.core.quorum import can_recover_unattended
 from stressor.errors import ConfigError
-from stressor.formatting import format_number
 from stressor.model import (
     BlockDesign,
     Comparison,

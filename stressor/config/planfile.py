@@ -17,11 +17,18 @@ from pathlib import Path
 
 from pydantic import TypeAdapter, ValidationError
 
-from stressor import userfile, wire
-from stressor.config.guard_rules import HEARTBEAT_MAX_S, HEARTBEAT_MIN_S
+from stressor import wire
+from stressor.common import userfile
+from stressor.common.fs import path_exists
 from stressor.config.node_selection import LOAD_ROLES
-from stressor.config.recover_rules import RECOVER_MAX_S, RECOVER_MIN_S, describe_recover_not_allowed
-from stressor.config.schema import DEADLINE_LIMIT_S
+from stressor.config.schema import (
+    DEADLINE_LIMIT_S,
+    HEARTBEAT_MAX_S,
+    HEARTBEAT_MIN_S,
+    RECOVER_MAX_S,
+    RECOVER_MIN_S,
+    describe_recover_not_allowed,
+)
 from stressor.config.toleration_rules import validate_toleration
 from stressor.config.turn_rules import validate_phase_turns as turn_flaws
 from stressor.core.drift import PlanInputs
@@ -29,7 +36,6 @@ from stressor.core.quorum import can_recover_unattended
 from stressor.errors import ConfigError
 from stressor.model import Host, Inventory, Phase, Role
 from stressor.probes import SIGNALS
-from stressor.system import path_exists
 from stressor.workloads import WORKLOADS
 
 SCHEMAS = (1, 2, 3)

@@ -23,7 +23,7 @@ from stressor.config.values import (
     parse_text,
     require_literal,
 )
-from stressor.config.yamlfile import did_you_mean
+from stressor.config.yaml_loader import did_you_mean
 from stressor.model import Route
 
 _HOP_PARSERS: Mapping[str, ValueParser] = {

@@ -1,25 +1,297 @@
-from collections.abc import Mapping
+"""Resolve settings from options, STRESSOR_* variables, the project, user and system files, and defaults.
+
+The project file selects the cluster that gets load. A file that other users can write is therefore rejected, not
+skipped: skipping it would silently select another inventory.
+
+Emergency commands never import this module, which is why the state directory cannot be set in a file.
+"""
+
+import os
+import re
+import stat
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
+from enum import StrEnum
 from pathlib import Path
 from types import MappingProxyType
 
-from stressor.config.layers import (
-    SETTING_KEYS,
-    SYSTEM_FILE,
-    ConfigFile,
-    ConfigLayer,
-    SettingKey,
-    SettingOrigin,
-    SettingValue,
-    SourcedValue,
-    check_group_writable,
-    locate_config_files,
-    parse_flag,
-    read_config_file,
-)
+from stressor.common import userfile
+from stressor.common.fs import path_exists
+from stressor.common.log import LogLevel
+from stressor.common.units import format_number, parse_duration
+from stressor.config.values import parse_text, require_literal
+from stressor.config.yaml_loader import FileError, YamlDocument, did_you_mean, parse_yaml, raise_if_errors
 from stressor.errors import ConfigError
-from stressor.lifeline import get_state_dir
-from stressor.log import LogLevel
+from stressor.state.lifeline import get_state_dir
+
+PROJECT_FILE = "stressor.yaml"
+SYSTEM_FILE = Path("/etc/stressor/config.yaml")
+CONFIG_VARIABLE = "STRESSOR_CONFIG"
+"""Names the project file explicitly. That file's permissions are not checked."""
+ELECTION_TIMEOUT_S = 1.0
+"""etcd's default, as kubeadm leaves it."""
+_PASSWORD = re.compile(r"://[^:/]*:[^@]*@|://.*[?&](ssl)?password=", re.DOTALL)
+"""Matches a password in a SQLAlchemy URL (any characters) or in a libpq parameter."""
+STATE_KEY_ERROR = (
+    "`state` cannot be set in a file, because `stressor abort` reads no config files: export STRESSOR_STATE=FOLDER"
+)
+
+SettingValue = str | float
+"""Seconds for a duration, otherwise text."""
+
+
+class ConfigLayer(StrEnum):
+    """Sources of settings, highest precedence first."""
+
+    FLAG = "flag"
+    ENVIRONMENT = "environment"
+    PROJECT = "project"
+    USER = "user"
+    SYSTEM = "system"
+    DEFAULT = "default"
+
+
+@dataclass(frozen=True, slots=True)
+class SettingOrigin:
+    """The source of a value: an option, `$VARIABLE`, or a file and line (0 if none)."""
+
+    layer: ConfigLayer
+    name: str = ""
+    line: int = 0
+
+    def __str__(self) -> str:
+        if self.layer is ConfigLayer.DEFAULT:
+            return "default"
+        return f"{self.name}:{self.line}" if self.line else self.name
+
+
+@dataclass(frozen=True, slots=True)
+class SourcedValue:
+    """A value and its source. None means unset, with no default."""
+
+    value: SettingValue | None
+    origin: SettingOrigin
+
+
+@dataclass(frozen=True, slots=True)
+class SettingKey:
+    """Definition of a setting. `parse` raises ValueError. `unset_meaning` describes the behaviour when unset."""
+
+    name: str
+    flag: str
+    parse: Callable[[object], SettingValue]
+    default: SettingValue | None = None
+    unset_meaning: str = ""
+    is_path: bool = False
+
+    @property
+    def variable(self) -> str:
+        """The environment variable of the key."""
+        return f"STRESSOR_{self.name.upper()}"
+
+    def format_value(self, value: SettingValue | None) -> str:
+        """Format the value as in a config file."""
+        if value is None:
+            return f"({self.unset_meaning})"
+        return f"{format_number(value, 15)}s" if isinstance(value, float) else value
+
+
+def _parse_timeout(value: object) -> float:
+    return _require_positive(parse_duration(require_literal(value)))
+
+
+def _require_positive(seconds: float) -> float:
+    if not 0 < seconds < float("inf"):
+        raise ValueError(f"timeout is {seconds:g} s: it must be above 0")
+    return seconds
+
+
+def _parse_log_level(value: object) -> str:
+    level = parse_text(value)
+    if level not in tuple(LogLevel):
+        raise ValueError(f"`{level}` is not a log level: use one of {', '.join(LogLevel)}")
+    return level
+
+
+def _parse_store(value: object) -> str:
+    """Reject passwords, because the URL appears in process lists, logs and `config view`."""
+    location = parse_text(value)
+    if _PASSWORD.search(location):
+        raise ValueError("the URL contains a password: move it to ~/.pgpass, or set PGPASSWORD")
+    return location
+
+
+SETTING_KEYS = (
+    SettingKey("election_timeout", "--election-timeout", _parse_timeout, ELECTION_TIMEOUT_S),
+    SettingKey("history", "--store", _parse_store, unset_meaning="history.db in the state directory", is_path=True),
+    SettingKey("image", "--image", parse_text, unset_meaning="stressor_load_image of the inventory"),
+    SettingKey("inventory", "--inventory", parse_text, unset_meaning="not set", is_path=True),
+    SettingKey("log_file", "--log-file", parse_text, unset_meaning="none", is_path=True),
+    SettingKey("log_level", "-v, -q", _parse_log_level, LogLevel.WARNING.value),
+)
+"""Every key that a config file may set."""
+KEY_NAMES = tuple(key.name for key in SETTING_KEYS)
+
+
+def parse_flag(key: SettingKey, value: object) -> SettingValue:
+    """Parse an option's value. A bare number means seconds here; files and variables need a unit."""
+    return _require_positive(value) if isinstance(value, float) else key.parse(value)
+
+
+@dataclass(frozen=True, slots=True)
+class ConfigFile:
+    """A candidate config file. `path` is None if no project file was found. `trusted` skips the permission check,
+    because the operator named the file."""
+
+    layer: ConfigLayer
+    path: Path | None
+    exists: bool
+    trusted: bool = False
+
+
+def locate_config_files(env: Mapping[str, str], cwd: Path | None, system: Path = SYSTEM_FILE) -> tuple[ConfigFile, ...]:
+    """Return the project, user and system files. Raises ConfigError if a path is inaccessible."""
+    user = _locate_user_file(env)
+    return (
+        _locate_project_file(env.get(CONFIG_VARIABLE), cwd),
+        ConfigFile(ConfigLayer.USER, user, _file_exists(user)),
+        ConfigFile(ConfigLayer.SYSTEM, system, _file_exists(system)),
+    )
+
+
+def find_project_file(cwd: Path) -> Path | None:
+    """Find the nearest `stressor.yaml` in `cwd` or above, stopping at a directory that holds `.git`.
+
+    Inaccessible directories are skipped.
+    """
+    for folder in (cwd, *cwd.parents):
+        try:
+            if (folder / PROJECT_FILE).is_file():
+                return folder / PROJECT_FILE
+            if (folder / ".git").exists():
+                return None
+        except OSError:
+            continue
+    return None
+
+
+def _locate_project_file(explicit_path: str | None, cwd: Path | None) -> ConfigFile:
+    if explicit_path:
+        path = Path(explicit_path) if cwd is None else cwd / explicit_path
+        return ConfigFile(ConfigLayer.PROJECT, path, exists=True, trusted=True)
+    project_file = None if cwd is None else find_project_file(cwd)
+    return ConfigFile(ConfigLayer.PROJECT, project_file, project_file is not None)
+
+
+def _locate_user_file(env: Mapping[str, str]) -> Path:
+    """Ignore a relative XDG_CONFIG_HOME, as the XDG Base Directory Specification requires."""
+    base = env.get("XDG_CONFIG_HOME", "")
+    folder = Path(base) if base.startswith("/") else get_home_dir(env) / ".config"
+    return folder / "stressor" / "config.yaml"
+
+
+def get_home_dir(env: Mapping[str, str]) -> Path:
+    return Path(env["HOME"]) if env.get("HOME") else Path("~").expanduser()
+
+
+def _file_exists(path: Path) -> bool:
+    try:
+        return path_exists(path)
+    except OSError as error:
+        raise ConfigError((f"{path}: cannot be read: {error.strerror}",)) from error
+
+
+def check_file_permissions(owner_uid: int, mode: int, folder_mode: int, current_uid: int) -> str | None:
+    """Return why a config file is untrusted, as text to follow its path, or None."""
+    if owner_uid not in (0, current_uid):
+        return (
+            f"is owned by uid {owner_uid}, who could choose the cluster that gets load: "
+            f"chown it to yourself, or trust it with export {CONFIG_VARIABLE}=FILE"
+        )
+    if mode & stat.S_IWOTH:
+        return "is world-writable: chmod o-w it"
+    if folder_mode & stat.S_IWOTH and not folder_mode & stat.S_ISVTX:
+        return "is in a world-writable directory: chmod o-w the directory"
+    return None
+
+
+def check_group_writable(file: ConfigFile) -> str | None:
+    """Return a warning for a group-writable file. Not an error, because per-user groups are common."""
+    if file.path is None or file.trusted or not file.exists:
+        return None
+    if file.path.stat().st_mode & stat.S_IWGRP:
+        return f"{file.path}: is group-writable: chmod g-w it"
+    return None
+
+
+def read_config_file(file: ConfigFile, env: Mapping[str, str]) -> dict[str, SourcedValue]:
+    """Return the values that a file sets, by key. Raises ConfigError that lists every error."""
+    path = file.path
+    if path is None or not file.exists:
+        return {}
+    if not file.trusted:
+        _require_safe_permissions(path)
+    text = userfile.load_text(path)
+    if _is_blank(text):
+        return {}
+    document = parse_yaml(str(path), text)
+    values: dict[str, SourcedValue] = {}
+    errors = list(_collect_values(document, file, env, values))
+    raise_if_errors(str(path), (*document.errors, *errors))
+    return values
+
+
+def _require_safe_permissions(path: Path) -> None:
+    try:
+        file_stat, dir_stat = path.stat(), path.parent.stat()
+    except OSError as error:
+        raise ConfigError((f"{path}: cannot be read: {error.strerror}",)) from error
+    problem = check_file_permissions(file_stat.st_uid, file_stat.st_mode, dir_stat.st_mode, os.geteuid())
+    if problem is not None:
+        raise ConfigError((f"{path}: {problem}",))
+
+
+def _is_blank(text: str) -> bool:
+    return all(not line.strip() or line.lstrip().startswith("#") for line in text.splitlines())
+
+
+def _collect_values(
+    document: YamlDocument, file: ConfigFile, env: Mapping[str, str], values: dict[str, SourcedValue]
+) -> Iterator[FileError]:
+    """Add valid entries to `values`, and yield an error for each invalid one."""
+    if not isinstance(document.data, dict):
+        yield FileError(document.find_line(()), "the file must be a mapping of names to values")
+        return
+    keys = {key.name: key for key in SETTING_KEYS}
+    for name, value in document.data.items():
+        line = document.find_line((name,))
+        if name not in keys:
+            yield FileError(line, _describe_unknown_key(str(name)))
+            continue
+        try:
+            parsed = keys[name].parse(value)
+        except ValueError as error:
+            yield FileError(line, f"`{name}`: {error}")
+            continue
+        if keys[name].is_path:
+            parsed = _resolve_path(document.path, str(parsed), env)
+        values[name] = SourcedValue(parsed, SettingOrigin(file.layer, document.path, line))
+
+
+def _describe_unknown_key(name: str) -> str:
+    if name == "state":
+        return STATE_KEY_ERROR
+    return f"unknown key `{name}`{did_you_mean(name, KEY_NAMES)}"
+
+
+def _resolve_path(config_path: str, path: str, env: Mapping[str, str]) -> str:
+    """Resolve a path relative to the config file and expand `~/`. URLs are unchanged."""
+    if "://" in path:
+        return path
+    if path.startswith("~/"):
+        return str(get_home_dir(env) / path[2:])
+    return str(Path(config_path).parent / path)
+
 
 NO_INVENTORY_ERROR = (
     "no inventory: pass --inventory FILE, set $STRESSOR_INVENTORY, or add `inventory: FILE` to stressor.yaml"

@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from stressor.config.builtin_suites import resolve_phase_file
-from stressor.config.yamlfile import (
+from stressor.config.yaml_loader import (
     FileError,
     IncludeOrigin,
     YamlDocument,

@@ -8,7 +8,7 @@ import re
 from collections.abc import Callable, Mapping, Sequence
 from urllib.parse import urlsplit
 
-from stressor.config.yamlfile import TaggedValue
+from stressor.config.yaml_loader import TaggedValue
 from stressor.model import Transport
 
 ValueParser = Callable[[object], object]

@@ -6,7 +6,7 @@ from functools import lru_cache
 
 from stressor.config.routes import ALL_HOST_VARIABLES
 from stressor.config.values import CLUSTER_VARIABLES, RESTRICTED_VARIABLES, UNSUPPORTED_VARIABLES, parse_bool
-from stressor.config.yamlfile import did_you_mean
+from stressor.config.yaml_loader import did_you_mean
 
 PROTECTED = "protected"
 KNOWN_VARIABLES = (*ALL_HOST_VARIABLES, *CLUSTER_VARIABLES)

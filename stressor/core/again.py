@@ -8,7 +8,7 @@ change, and is not a separate data point (Hurlbert, "Pseudoreplication and the d
 from collections.abc import Mapping, Sequence
 from enum import StrEnum
 
-from stressor.core.changepoint import (
+from stressor.stats.changepoint import (
     ChangePoint,
     ChangeStatus,
     DataPoint,

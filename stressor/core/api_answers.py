@@ -4,8 +4,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 
 from stressor import wire
-from stressor.core import histogram
-from stressor.core.histogram import P99_MIN_COUNT, HistogramWindow
+from stressor.stats import histogram
+from stressor.stats.histogram import P99_MIN_COUNT, HistogramWindow
 
 
 @wire.names("count p50_s p99_s above_s")

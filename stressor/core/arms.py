@@ -8,8 +8,14 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import TypeVar
 
-from stressor.core.chance import draw_permutations
-from stressor.core.signflip import ALPHA, PairedRatio, compare_pairs, count_pairs_needed, get_min_p_value
+from stressor.stats.inference import (
+    ALPHA,
+    PairedRatio,
+    compare_pairs,
+    count_pairs_needed,
+    draw_permutations,
+    get_min_p_value,
+)
 
 _T = TypeVar("_T")
 

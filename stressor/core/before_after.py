@@ -13,9 +13,9 @@ from itertools import pairwise
 from statistics import fmean, linear_regression, variance
 
 from stressor import wire
-from stressor.core import student
 from stressor.core.over_time import QueryResult, SeriesStats, TimeSpan
-from stressor.core.signflip import ALPHA, CONFIDENCE
+from stressor.stats import inference
+from stressor.stats.inference import ALPHA, CONFIDENCE
 
 BATCHES = 6
 """Chosen so that a two-hour span has batches of 20 minutes, or ten rate windows."""
@@ -200,7 +200,7 @@ def _compute_random_walk_margin(spans: tuple[TimeSpan, TimeSpan], *sides: Sequen
     )
     gap_s = max(0.0, spans[1].from_unix_s - spans[0].to_unix_s)
     apart_s = gap_s + sum(span.length_s for span in spans) / 3
-    return student.find_critical_t(CONFIDENCE, 2 * (BATCHES - 1)) * math.sqrt(q * apart_s)
+    return inference.find_critical_t(CONFIDENCE, 2 * (BATCHES - 1)) * math.sqrt(q * apart_s)
 
 
 def _has_prior_trend(spans: tuple[TimeSpan, TimeSpan], means: Sequence[float], value: float) -> bool:
@@ -211,7 +211,7 @@ def _has_prior_trend(spans: tuple[TimeSpan, TimeSpan], means: Sequence[float], v
     error = math.sqrt(residual / (BATCHES - 2) / (variance(indexes) * (BATCHES - 1)))
     first_s, last_s = (span.from_unix_s + span.length_s / 2 for span in spans)
     explained = slope * BATCHES * (last_s - first_s) / spans[0].length_s / value
-    return explained >= 0.5 and (not error or student.compute_t_p_value(slope / error, BATCHES - 2) <= ALPHA)
+    return explained >= 0.5 and (not error or inference.compute_t_p_value(slope / error, BATCHES - 2) <= ALPHA)
 
 
 def _find_problems(rows: Mapping[str, MeanDifference | str]) -> Iterator[str]:

@@ -7,7 +7,7 @@ from enum import StrEnum
 from math import isfinite
 
 from stressor import wire
-from stressor.core.findings import Measurement
+from stressor.common.results import Measurement
 from stressor.core.past import NOT_MEASURED, StoredMeasurement, StoredPhase, StoredRun
 
 MeasurementKey = tuple[str, str, str]

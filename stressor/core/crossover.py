@@ -12,8 +12,8 @@ from dataclasses import dataclass
 from enum import StrEnum
 from itertools import combinations
 
-from stressor.core import signflip, student
-from stressor.core.signflip import ALPHA, CONFIDENCE
+from stressor.stats import inference
+from stressor.stats.inference import ALPHA, CONFIDENCE
 
 _MAX_PERMUTATIONS = 200_000
 """Choosing 10 of 20 hosts has 184,756 combinations, which take 0.1 s."""
@@ -154,7 +154,7 @@ def analyze_crossover(pairs: Sequence[PeriodPair]) -> CrossoverResult | None:
     groups = _split_groups(blocks)
     if groups is not None:
         min_p = compute_min_permutation_p(len(groups[0]), len(groups[1]))
-        if min_p <= max(ALPHA, signflip.get_min_p_value(len(blocks))):
+        if min_p <= max(ALPHA, inference.get_min_p_value(len(blocks))):
             return _analyze_by_host(*groups, min_p)
     return _analyze_by_block(blocks)
 
@@ -247,8 +247,8 @@ def _analyze_by_block(blocks: Sequence[_Pairs]) -> CrossoverResult:
         ),
         carry_over=None,
         df=len(blocks) - 1,
-        exact_p=signflip.compute_sign_flip_p_value(gains, tolerance * len(gains)),
-        min_p=signflip.get_min_p_value(len(blocks)),
+        exact_p=inference.compute_sign_flip_p_value(gains, tolerance * len(gains)),
+        min_p=inference.get_min_p_value(len(blocks)),
     )
 
 
@@ -283,8 +283,8 @@ def _estimate_mean(values: Sequence[float], tolerance: float) -> EffectEstimate:
 def _build_estimate(value: float, error: float, df: int, tolerance: float) -> EffectEstimate:
     if error <= tolerance:
         return EffectEstimate(value, None)
-    margin, t = student.find_critical_t(CONFIDENCE, df) * error, value / error
-    return EffectEstimate(value, TTest(value - margin, value + margin, t, student.compute_t_p_value(t, df)))
+    margin, t = inference.find_critical_t(CONFIDENCE, df) * error, value / error
+    return EffectEstimate(value, TTest(value - margin, value + margin, t, inference.compute_t_p_value(t, df)))
 
 
 def _compute_permutation_p(group_a: Sequence[float], group_b: Sequence[float], tolerance: float) -> float | None:

@@ -3,8 +3,8 @@
 from collections.abc import Iterator
 from dataclasses import dataclass
 
+from stressor.common.metrics_url import DEFAULT_URL, find_url_problem
 from stressor.core.quorum import list_etcd_hosts
-from stressor.metrics_url import DEFAULT_URL, find_url_problem
 from stressor.model import Host, Inventory, Role
 
 

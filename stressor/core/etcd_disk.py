@@ -1,7 +1,7 @@
 from collections.abc import Mapping
 
-from stressor.core.histogram import P99_MIN_COUNT
 from stressor.model import Verdict
+from stressor.stats.histogram import P99_MIN_COUNT
 
 ETCD_FSYNC_P99_LIMIT_S = 0.010
 """The etcd FAQ's limit for the p99 of WAL fsyncs."""

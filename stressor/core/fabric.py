@@ -5,8 +5,8 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 
 from stressor import wire
+from stressor.common.units import format_number
 from stressor.core.overlay import Throughput
-from stressor.formatting import format_number
 
 
 @wire.names("host boot_id virtual hypervisor host_id maker seats")

@@ -7,9 +7,9 @@ from enum import StrEnum
 from itertools import pairwise
 from statistics import median
 
-from stressor.core.knee import MIN_SAMPLES, SLO_RATIO
+from stressor.common.units import format_number
 from stressor.core.thresholds import STALE_PERIODS
-from stressor.formatting import format_number
+from stressor.stats.knee import MIN_SAMPLES, SLO_RATIO
 
 
 class LatencyRecoveryState(StrEnum):

@@ -7,7 +7,7 @@ from math import nan
 from struct import pack
 
 from stressor import wire
-from stressor.core.changepoint import DataPoint, DetectionRules, MetricEvaluation, detect_changes
+from stressor.stats.changepoint import DataPoint, DetectionRules, MetricEvaluation, detect_changes
 
 
 @wire.names("nights digest judgement")

@@ -5,7 +5,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from stressor import wire
-from stressor.literals import try_parse_percent
+from stressor.common.units import try_parse_percent
 from stressor.model import ParamValue, Phase, SoakLevel
 
 CPU, MEMORY = "cpu", "memory"

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 
 from stressor import wire
-from stressor.framing import format_host_port
+from stressor.common.framing import format_host_port
 
 
 class Distro(StrEnum):

@@ -8,10 +8,10 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
 from stressor import wire
+from stressor.common.results import PhaseResult
+from stressor.common.verdict import merge_verdicts
 from stressor.core.effects import SkipPhase
-from stressor.core.findings import PhaseResult
 from stressor.core.levels import SustainedLoad
-from stressor.core.verdict import merge_verdicts
 from stressor.model import DeferredPhase, Phase, Plan, Verdict
 
 _VERDICT_TEXT = {Verdict.UNKNOWN: "was not valid", Verdict.FAIL: "failed"}

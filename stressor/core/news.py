@@ -3,9 +3,9 @@
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
-from stressor.core.changepoint import ChangePoint, ChangeStatus, MetricEvaluation, detect_changes, is_open_regression
 from stressor.core.nights import RunHistory, get_data_points
 from stressor.core.tonight import Ack, AcknowledgedRegression, is_new_change
+from stressor.stats.changepoint import ChangePoint, ChangeStatus, MetricEvaluation, detect_changes, is_open_regression
 
 
 @dataclass(frozen=True, slots=True)

@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 
-from stressor.core.changepoint import MIN_DATA_POINTS, DataPoint, DetectionRules, MetricEvaluation, detect_changes
+from stressor.stats.changepoint import MIN_DATA_POINTS, DataPoint, DetectionRules, MetricEvaluation, detect_changes
 
 
 @dataclass(frozen=True, slots=True)

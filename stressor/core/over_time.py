@@ -6,8 +6,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
 from stressor import wire
-from stressor.core.validity import MIN_READINGS_RATIO
-from stressor.formatting import format_number
+from stressor.common.results import MIN_READINGS_RATIO
+from stressor.common.units import format_number
 
 NO_SERIES = "no series; check the job and label names (--set)"
 

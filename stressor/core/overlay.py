@@ -9,7 +9,7 @@ from enum import StrEnum
 from types import MappingProxyType
 
 from stressor import wire
-from stressor.formatting import format_number
+from stressor.common.units import format_number
 
 MIN_OVERLAY_RATIO = 0.45
 """Halfway between the measured share of the underlay with all offloads (0.70 and 0.88) and without the NIC's (0.18 and

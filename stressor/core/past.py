@@ -5,7 +5,8 @@ from dataclasses import dataclass
 from types import MappingProxyType
 
 from stressor import wire
-from stressor.core.findings import Measurement
+from stressor.common.ci import CiJob
+from stressor.common.results import Measurement
 from stressor.core.setups import ConfigSnapshot
 from stressor.model import Verdict
 
@@ -22,15 +23,6 @@ UNITS: Mapping[str, str] = MappingProxyType(
     }
 )
 """Keyed by name suffix, longer suffixes first. Ratios and counts have no unit."""
-
-
-@wire.names("revision build_url")
-@dataclass(frozen=True, slots=True)
-class CiJob:
-    """The git revision and URL of the CI job that started a run; empty if unknown."""
-
-    revision: str = ""
-    build_url: str = ""
 
 
 @wire.names("node component version")

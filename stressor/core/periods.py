@@ -2,9 +2,9 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from itertools import count
 
-from stressor.core import signflip
-from stressor.core.chance import draw_permutations, draw_uniform
 from stressor.core.crossover import compute_min_permutation_p
+from stressor.stats import inference
+from stressor.stats.inference import draw_permutations, draw_uniform
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,9 +40,9 @@ def count_reboots(periods: Sequence[CrossoverPeriod], treated: frozenset[str]) -
 
 def compute_best_p(hosts: int, blocks: int) -> float:
     """Return the smallest p that this design can give."""
-    return min(compute_min_permutation_p(hosts // 2, hosts - hosts // 2), signflip.get_min_p_value(blocks))
+    return min(compute_min_permutation_p(hosts // 2, hosts - hosts // 2), inference.get_min_p_value(blocks))
 
 
 def count_blocks_needed(hosts: int) -> int:
     """Return the fewest blocks with which this many hosts can give a significant result."""
-    return next(blocks for blocks in count(1) if compute_best_p(hosts, blocks) <= signflip.ALPHA)
+    return next(blocks for blocks in count(1) if compute_best_p(hosts, blocks) <= inference.ALPHA)

@@ -10,7 +10,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from enum import StrEnum
 
-from stressor.core.changepoint import WorseDirection
+from stressor.stats.changepoint import WorseDirection
 
 ELAPSED = "elapsed"
 """The built-in variable with the length of the queried span."""

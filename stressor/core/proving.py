@@ -6,6 +6,7 @@ to have run, no proof counts before its start deadline.
 
 from dataclasses import replace
 
+from stressor.common.verdict import merge_verdicts
 from stressor.core import effects as fx
 from stressor.core import events as ev
 from stressor.core.needs import skip_blocked_phases
@@ -13,7 +14,6 @@ from stressor.core.proof_order import has_survivors
 from stressor.core.state import RunState, Stage
 from stressor.core.stopping import PROOF_AFTER_S, Decision, stop_run
 from stressor.core.unseen import describe_unseen_load, find_unseen_load
-from stressor.core.verdict import merge_verdicts
 from stressor.model import PROVEN, HostProof, HostState, StopReason, Verdict
 
 PROVING_LIMIT_S = 10.0

@@ -6,9 +6,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from enum import StrEnum
 
-from stressor.core.chance import draw_permutations
 from stressor.core.placement import Isolation
-from stressor.core.signflip import ALPHA, PairedRatio, compare_pairs, count_pairs_needed
+from stressor.stats.inference import ALPHA, PairedRatio, compare_pairs, count_pairs_needed, draw_permutations
 
 PULSE_ROUNDS = 6
 """Enough for a two-sided p of 0.05. The test is one-sided, so one round may be lost."""

@@ -6,10 +6,10 @@ from dataclasses import dataclass, replace
 from types import MappingProxyType
 
 from stressor import wire
-from stressor.core.changepoint import WorseDirection
-from stressor.core.findings import Measurement
+from stressor.common.results import Measurement
 from stressor.core.over_time import QueryResult
 from stressor.core.past import StoredMeasurement, StoredPhase, StoredRun
+from stressor.stats.changepoint import WorseDirection
 
 PROMETHEUS_SOURCE = "Prometheus"
 PROMETHEUS_PREFIXES: Mapping[WorseDirection, str] = MappingProxyType(

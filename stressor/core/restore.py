@@ -7,13 +7,13 @@ later writes. No command deletes anything. The sources are listed in docs/recove
 import shlex
 from collections.abc import Iterator
 
+from stressor.common.framing import format_host_port
 from stressor.core import symptoms
 from stressor.core.diagnosis import SERVING_STATES
 from stressor.core.ladder import ManualCommand
 from stressor.core.member import CauseKind, Distro, MemberFacts, MemberState
 from stressor.core.places import DISTRO_LAYOUTS
 from stressor.core.scene import WAITING_STATES, ClusterView, MemberView
-from stressor.framing import format_host_port
 
 _UNUSABLE_STATES = frozenset(
     {MemberState.BAD_RAFT_LOG, MemberState.CORRUPT, MemberState.WEDGED_DISK, MemberState.UNKNOWN}

@@ -11,6 +11,7 @@ from collections.abc import Iterable
 from dataclasses import replace
 from typing import assert_never
 
+from stressor.common.verdict import merge_load_result
 from stressor.core import api_load, leadership, pod_start, proving, stopping, unseen
 from stressor.core import effects as fx
 from stressor.core import events as ev
@@ -20,7 +21,6 @@ from stressor.core.state import STOPPED_STAGES, RunState, Stage
 from stressor.core.stopping import Decision
 from stressor.core.thresholds import GateMonitor, apply_sample, apply_sample_to_all, detect_breach
 from stressor.core.trips import describe_trip_reason
-from stressor.core.verdict import merge_load_result
 from stressor.model import GateAction, Plan, Sample, StopReason
 
 ARMING_LIMIT_S = 45.0

@@ -8,10 +8,10 @@ from dataclasses import dataclass, replace
 from itertools import pairwise
 from types import MappingProxyType
 
+from stressor.common.units import format_number
 from stressor.core import arms, leadership
 from stressor.core.quorum import list_etcd_hosts
 from stressor.core.stopping import ABORT_BUDGET_S
-from stressor.formatting import format_number
 from stressor.model import (
     Gate,
     GateAction,

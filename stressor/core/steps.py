@@ -6,10 +6,10 @@ A step is a subcommand of recover.sh with its arguments, time limit and expected
 from collections.abc import Mapping, Sequence
 from types import MappingProxyType
 
+from stressor.common.framing import format_host_port
 from stressor.core.killable import KillTarget, get_distro_layout, get_valid_unit, match_program
 from stressor.core.ladder import FAILSAFE_S, RecoveryLevel, RecoveryOptions, RecoveryStep, StepAction
 from stressor.core.member import ClientFiles, Distro, MemberFacts, ProcessInfo, WedgeEvidence
-from stressor.framing import format_host_port
 
 STOP_S = 120.0
 """Time limit for `systemctl stop`. RKE2 takes seconds; a kubelet that waits for its API server up to two minutes."""

@@ -6,14 +6,14 @@ After it, load may exist, so hosts are killed and proven clean first. API cleanu
 
 from dataclasses import replace
 
+from stressor.common.units import format_number
+from stressor.common.verdict import get_refusal_exit_code, get_stop_exit_code, merge_verdicts, verdict_to_exit_code
 from stressor.core import effects as fx
 from stressor.core import events as ev
 from stressor.core import unseen
 from stressor.core.proof_order import has_survivors
 from stressor.core.state import RunState, Stage, StopCause
-from stressor.core.verdict import get_refusal_exit_code, get_stop_exit_code, merge_verdicts, verdict_to_exit_code
 from stressor.errors import ExitCode
-from stressor.formatting import format_number
 from stressor.model import PROVEN, Breach, HostProof, StopReason, Verdict
 
 Decision = tuple[RunState, tuple[fx.Effect, ...]]

@@ -5,9 +5,9 @@ from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from types import MappingProxyType
 
-from stressor.core.changepoint import ChangePoint, ChangeStatus, MetricEvaluation, detect_changes
 from stressor.core.kept import CachedEvaluation, cache_evaluation, detect_changes_cached
 from stressor.core.nights import RunHistory, get_data_points
+from stressor.stats.changepoint import ChangePoint, ChangeStatus, MetricEvaluation, detect_changes
 
 ACK_TOLERANCE_RUNS = 3
 """How far a change point may move as runs are added. With 1, 6 of 160 acks stopped matching; with 3, none (steps of 15

@@ -2,11 +2,9 @@
 
 from collections.abc import Iterator
 
+from stressor.common.results import MIN_READINGS_RATIO
 from stressor.core.evidence import PhaseEvidence, SignalSeries, StepEvidence, TimeWindow
 from stressor.model import Verdict
-
-MIN_READINGS_RATIO = 0.5
-"""Of the expected readings. With fewer, the missing ones could change any median."""
 
 
 def find_invalid_reasons(phase: PhaseEvidence, step: StepEvidence, *, guard_visible: bool = True) -> tuple[str, ...]:

@@ -8,7 +8,7 @@ from statistics import fmean, pstdev
 from types import MappingProxyType
 
 from stressor import wire
-from stressor.formatting import format_duration
+from stressor.common.units import format_duration
 
 PERF_DURATION_S = 60.0
 MIN_THROUGHPUT_RATIO = 0.9

@@ -9,20 +9,13 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
 from typing import assert_never
 
-from stressor.engine.dialling import (
-    STAGGER_S,
-    Dialer,
-    RouteProgress,
-    RouteRace,
-    can_retry_arming,
-    compute_retry_delay_s,
-)
-from stressor.engine.reach import DETOUR_REASONS, RouteCandidate, get_openssh_fallback, list_detours, list_direct_routes
 from stressor.guard import protocol
 from stressor.guard.script import build_kill_command
 from stressor.model import PROVEN, Host, HostProof, HostState
-from stressor.remote.base import CommandOutcome, Completed, Remote, TimedOut, Unreachable, UnreachableReason
-from stressor.remote.gate import HandshakeLimited
+from stressor.ssh.base import CommandOutcome, Completed, Remote, TimedOut, Unreachable, UnreachableReason
+from stressor.ssh.dialer import STAGGER_S, Dialer, RouteProgress, RouteRace, can_retry_arming, compute_retry_delay_s
+from stressor.ssh.handshake_limit import HandshakeLimited
+from stressor.ssh.routing import DETOUR_REASONS, RouteCandidate, get_openssh_fallback, list_detours, list_direct_routes
 
 KILL_DEADLINE_S = 8.0
 """Covers the login, the kill, and the survivor reports at 1 s and 5 s."""

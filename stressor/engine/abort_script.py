@@ -15,13 +15,12 @@ from pathlib import Path
 
 from stressor.errors import ConfigError
 from stressor.guard.script import build_kill_command
-from stressor.lifeline import Lifeline, get_lifeline_path
 from stressor.model import Host, Route, Transport
-from stressor.remote.base import UnreachableReason
-from stressor.remote.command import wrap_with_sudo
-from stressor.remote.fault import SshError, list_hops, require_ip_addresses
-from stressor.remote.openssh_config import format_known_hosts, format_portable_config
-from stressor.remote.trust import list_fingerprints, require_trusted_keys
+from stressor.ssh.base import SshError, UnreachableReason, list_hops, require_ip_addresses
+from stressor.ssh.command import wrap_with_sudo
+from stressor.ssh.host_keys import list_fingerprints, require_trusted_keys
+from stressor.ssh.openssh_config import format_known_hosts, format_portable_config
+from stressor.state.lifeline import Lifeline, get_lifeline_path
 
 _KILL_ARGS_TAIL = ("all", "script", "0.00")
 """The last arguments of the kill command, which the script replaces with its run and duration."""

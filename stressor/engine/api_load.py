@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 from functools import partial
 
+from stressor.common.clock import Clock
 from stressor.core import effects as fx
 from stressor.core import events as ev
 from stressor.core.api_answers import ServedRequests
@@ -23,14 +24,13 @@ from stressor.engine.api_clients import (
     RequestGrants,
     RequestOutcome,
 )
-from stressor.engine.clock import Clock
-from stressor.engine.dialling import NO_THREAD, try_start_thread
 from stressor.engine.loop import EventQueue
 from stressor.errors import KubeError
 from stressor.findings.api_facts import API_SERVED_TOPIC
 from stressor.model import Inventory, LoadResult, Plan, Step, Verdict
 from stressor.probes import api_requests
 from stressor.probes.api_requests import ApiMetricsScrape
+from stressor.ssh.dialer import NO_THREAD, try_start_thread
 from stressor.workloads import api
 
 METRICS_TIMEOUT_S = 5.0

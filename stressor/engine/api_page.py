@@ -7,6 +7,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from urllib.parse import urlsplit
 
+from stressor.common.concurrency import Deadline
 from stressor.core.nodes import match_nodes
 from stressor.errors import KubeError, RemoteError
 from stressor.kube.base import Kube, NodeFacts
@@ -14,9 +15,8 @@ from stressor.kube.client import get_auth_headers
 from stressor.kube.login import KubeLogin
 from stressor.kube.readyz import ApiServerCredentials, connect_tls, load_credentials
 from stressor.model import Host
-from stressor.remote.deadline import Deadline
-from stressor.remote.http import Headers, HttpResponse, http_get
-from stressor.remote.streams import SocketStream
+from stressor.net.http import Headers, HttpResponse, http_get
+from stressor.ssh.base import SocketStream
 
 LIST_NODES_TIMEOUT_S = 5.0
 

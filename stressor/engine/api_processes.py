@@ -6,9 +6,9 @@ Matching by name is safe, because nothing is killed. k3s embeds its API server a
 from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 
-from stressor.framing import build_script_argv, parse_facts
+from stressor.common.framing import build_script_argv, parse_facts
 from stressor.model import Host
-from stressor.remote.base import Completed, Remote
+from stressor.ssh.base import Completed, Remote
 
 PROCESS_QUERY_TIMEOUT_S = 8.0
 """Includes the SSH login."""

@@ -5,6 +5,7 @@ from collections.abc import Iterable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, replace
 
+from stressor.common.concurrency import Deadline
 from stressor.core.backing import BackingDisk, StorageBacking, StorageTopology, merge_backings
 from stressor.core.osds import CephState
 from stressor.engine import openstack
@@ -14,7 +15,6 @@ from stressor.engine.own_clients import StorageQueryError
 from stressor.model import Host, Inventory
 from stressor.probes.csi import CsiVolume
 from stressor.probes.openstack import CinderVolume, NovaServer, RbdPool
-from stressor.remote.deadline import Deadline
 
 STORAGE_QUERY_TIMEOUT_S = 60.0
 """For all queries together. Each `openstack` call uses a core for two seconds."""

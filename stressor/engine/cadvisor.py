@@ -3,12 +3,12 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from typing import TypeVar
 
+from stressor.common.concurrency import Deadline
 from stressor.core.psi_cost import NodeCgroups, estimate_node_cgroups
 from stressor.errors import KubeError
 from stressor.kube.base import AccessQuery, Kube, NodeFacts
 from stressor.kube.pods import NodeRequests
 from stressor.probes.cadvisor import CadvisorCounts, parse_cadvisor_metrics
-from stressor.remote.deadline import Deadline
 
 MAX_PARALLEL_KUBELETS = 4
 """A cAdvisor page may be tens of MB, and all of them pass through the API server."""

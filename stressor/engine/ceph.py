@@ -6,11 +6,11 @@ from dataclasses import dataclass
 from functools import partial
 from typing import TypeVar
 
+from stressor.common.concurrency import Deadline
 from stressor.core.backing import BackingDisk, StorageBacking
 from stressor.core.osds import CephState
 from stressor.engine.own_clients import StorageQueryError, run_client_query
 from stressor.probes import ceph as probe
-from stressor.remote.deadline import Deadline
 
 CEPH_CONNECT_TIMEOUT_S = 10
 """By default `ceph` waits 300 s for unresponsive monitors (client_mount_timeout)."""

@@ -11,11 +11,12 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from stressor import wire
+from stressor.common.clock import Clock
+from stressor.common.concurrency import Deadline, DeadlineExceeded, TimedCall
 from stressor.core import effects as fx
 from stressor.core import events as ev
 from stressor.core.proof_order import has_survivors
 from stressor.core.state import RunState
-from stressor.engine.clock import Clock
 from stressor.engine.control import (
     AbortRequest,
     decode_message,
@@ -26,8 +27,7 @@ from stressor.engine.control import (
 )
 from stressor.engine.loop import EventQueue
 from stressor.model import StopReason
-from stressor.remote.child import run_child
-from stressor.remote.deadline import Deadline, DeadlineExceeded, TimedCall
+from stressor.ssh.process import run_child
 
 REQUEST_LIMIT_BYTES = 4096
 SEND_LIMIT_S = 2.0

@@ -9,16 +9,16 @@ from dataclasses import dataclass
 from functools import partial
 from threading import Event
 
+from stressor.common.concurrency import Deadline, now_s
+from stressor.common.metrics_url import parse_port
 from stressor.core.diagnosis import diagnose_cluster
 from stressor.core.member import Diagnosis, MemberFacts
 from stressor.engine.etcd_asks import MAX_HASH_BYTES, MIN_REQUEST_S
 from stressor.engine.examine import HostCollector
 from stressor.engine.sheet import ResponseStore
-from stressor.metrics_url import parse_port
 from stressor.model import Host
 from stressor.probes.member_facts import HostResponses, build_member_facts
-from stressor.remote.base import Remote
-from stressor.remote.deadline import Deadline, now_s
+from stressor.ssh.base import Remote
 
 BUDGET_S = 20.0
 """Time limit per host, including the login."""

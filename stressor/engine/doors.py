@@ -8,7 +8,7 @@ from concurrent.futures import Future
 
 from stressor.checks.routes import SshEndpoint, iter_route_hops
 from stressor.model import Route
-from stressor.remote.base import UnreachableReason
+from stressor.ssh.base import UnreachableReason
 
 SshProbe = Callable[[Route, float], UnreachableReason | None]
 

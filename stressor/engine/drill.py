@@ -12,10 +12,10 @@ from concurrent import futures
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from stressor.common.clock import Clock
 from stressor.core import events as ev
 from stressor.engine import sleeper as sleeping
 from stressor.engine.abort import SshKiller
-from stressor.engine.clock import Clock
 from stressor.engine.drill_crew import INTERRUPTED_DETAIL, DrillWorkers
 from stressor.engine.drill_script import parse_script_line, parse_script_output, stream_script_output
 from stressor.engine.drill_trial import (
@@ -32,7 +32,7 @@ from stressor.engine.sleeper import CANARY_LIFETIME_S, Canary
 from stressor.engine.tidy import clean_up_host
 from stressor.guard.script import build_guard_command
 from stressor.model import PROVEN, Host
-from stressor.remote.base import Remote
+from stressor.ssh.base import Remote
 
 HEARTBEAT_TIMEOUT_S = float(CANARY_LIFETIME_S)
 """Drills send no heartbeats, so a guard trips if the drill takes longer than this."""

@@ -10,10 +10,10 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 
-from stressor.checks.base import build_script_argv, parse_facts
+from stressor.common.checks import build_script_argv, parse_facts
+from stressor.common.clock import Clock
 from stressor.engine import sleeper as sleeping
 from stressor.engine.abort import KILL_DEADLINE_S, SshKiller, evaluate_kill_outcome
-from stressor.engine.clock import Clock
 from stressor.engine.drill_crew import INTERRUPTED_DETAIL, DrillWorkers
 from stressor.engine.drill_guard import DETECT_TIMEOUT_S, DrillGuard, NotTestedError, arm_drill_guard
 from stressor.engine.drill_trial import Backstop, BackstopResult, DrillVerdict, KillReport, find_kill_problem
@@ -21,7 +21,7 @@ from stressor.engine.sleeper import CANARY_LIFETIME_S, Canary
 from stressor.engine.tidy import clean_up_host
 from stressor.guard.script import STATE_DIR
 from stressor.model import PROVEN, Host
-from stressor.remote.base import Completed, Remote
+from stressor.ssh.base import Completed, Remote
 
 POLL_INTERVAL_S = 0.3
 END_DEADLINE_S = 10.0

@@ -11,7 +11,7 @@ from typing import TypeVar
 
 from stressor.engine.sleeper import Canary
 from stressor.model import Host, HostProof, HostState
-from stressor.remote.base import Remote
+from stressor.ssh.base import Remote
 
 MAX_PARALLEL_LOGINS = 32
 """The same limit as an abort uses to protect a jump host."""

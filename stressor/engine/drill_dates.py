@@ -2,8 +2,8 @@ from collections.abc import Iterable, Sequence
 
 from stressor.engine.drill_routes import format_route
 from stressor.engine.drill_trial import Backstop, BackstopResult, DrillVerdict, KillMethod, KillResult
-from stressor.lifeline import DrillEntry, VerifiedMechanism, compute_access_digest, compute_route_digest
 from stressor.model import Host, Role, Transport
+from stressor.state.lifeline import DrillEntry, VerifiedMechanism, compute_access_digest, compute_route_digest
 
 _COMMON_BACKSTOPS = (Backstop.DEAD_MAN, Backstop.DEADLINE, Backstop.TIMER, Backstop.CONSOLE, Backstop.LATE)
 _LOAD_HOST_BACKSTOPS = (Backstop.JOB, Backstop.ENTRY)

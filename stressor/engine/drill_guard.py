@@ -5,13 +5,13 @@ from collections import deque
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 
-from stressor.engine.clock import Clock
+from stressor.common.clock import Clock
 from stressor.engine.fleet import ARM_DEADLINE_S
 from stressor.errors import ChannelClosed
 from stressor.guard import protocol
 from stressor.guard.script import build_guard_command
 from stressor.model import PROVEN, HostProof, Survivor
-from stressor.remote.base import Channel, Remote, TimedOut, Unreachable
+from stressor.ssh.base import Channel, Remote, TimedOut, Unreachable
 
 DETECT_TIMEOUT_S = 6.0
 """Three scans. A guard answers each within 2 s."""

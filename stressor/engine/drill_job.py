@@ -10,9 +10,9 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass, field, replace
 
+from stressor.common.clock import Clock
 from stressor.core.pod_start import describe_cause
 from stressor.engine.abort import SshKiller
-from stressor.engine.clock import Clock
 from stressor.engine.drill_crew import INTERRUPTED_DETAIL, DrillWorkers
 from stressor.engine.drill_guard import DrillGuard, NotTestedError, arm_drill_guard
 from stressor.engine.drill_trial import Backstop, BackstopResult, DrillVerdict, KillReport, find_kill_problem
@@ -23,7 +23,7 @@ from stressor.engine.tidy import clean_up_host
 from stressor.errors import KubeError, LockHeld
 from stressor.kube.base import Kube, PodFacts
 from stressor.model import PROVEN, Host, HostState, Step, Toleration
-from stressor.remote.base import Remote
+from stressor.ssh.base import Remote
 from stressor.workloads.job import build_job_manifest, build_job_name, build_namespace_manifests
 from stressor.workloads.needs import LoadRequirements
 

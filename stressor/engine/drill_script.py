@@ -8,7 +8,7 @@ from stressor.engine.abort_script import sanitize_ascii
 from stressor.engine.drill_trial import build_unverified_proof
 from stressor.errors import ChannelClosed, RemoteError
 from stressor.model import HostProof, HostState
-from stressor.remote import child
+from stressor.ssh import process
 
 SCRIPT_POLL_S = 0.25
 """How often the remaining time is checked. It drops to zero on an interrupt."""
@@ -37,7 +37,7 @@ def stream_script_output(argv: Sequence[str], get_remaining_s: Callable[[], floa
     Raises RemoteError if it cannot be started.
     """
     try:
-        channel = child.PipeChannel(child.start_child(argv), kill=True)
+        channel = process.PipeChannel(process.start_child(argv), kill=True)
     except OSError as error:
         raise RemoteError(f"{argv[0]} cannot be started: {error.strerror}") from error
     try:

@@ -1,6 +1,6 @@
 from dataclasses import replace
 
-from stressor.core.verdict import merge_verdicts
+from stressor.common.verdict import merge_verdicts
 from stressor.kube.base import PodFacts
 from stressor.model import LoadResult, Verdict
 

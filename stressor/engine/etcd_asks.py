@@ -7,16 +7,23 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from urllib.parse import urlsplit
 
+from stressor.common.metrics_url import parse_port
 from stressor.core.member import Certificate, RequestResult
 from stressor.core.symptoms import TIMEOUT_MARGIN_S, is_disk_state_unclear
 from stressor.engine.sheet import ResponseStore
-from stressor.metrics_url import parse_port
+from stressor.net.tunnel import (
+    FetchedPage,
+    FetchFailed,
+    FetchResult,
+    HostEndpoint,
+    TlsFilePaths,
+    fetch_peer_certificate,
+    request_endpoint,
+)
 from stressor.probes import counters, etcd_api
 from stressor.probes.identity import choose_url
 from stressor.probes.member_facts import build_member_facts
-from stressor.remote.base import Completed, Remote, TimedOut, Unreachable
-from stressor.remote.endpoint import HostEndpoint, TlsFilePaths, fetch_peer_certificate, request_endpoint
-from stressor.remote.scrape import FetchedPage, FetchFailed, FetchResult
+from stressor.ssh.base import Completed, Remote, TimedOut, Unreachable
 
 FAST_REQUEST_S = 3.0
 """Timeout for requests that a member serves from memory (docs/diagnosis.md)."""

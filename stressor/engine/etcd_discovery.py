@@ -1,8 +1,8 @@
 from dataclasses import dataclass
 
 from stressor.checks import etcd_metrics
-from stressor.checks.base import CheckFinding, HostReading, build_script_argv
 from stressor.checks.etcd_metrics import NAME
+from stressor.common.checks import CheckFinding, HostReading, build_script_argv
 from stressor.model import Host, Inventory
 from stressor.probes.etcd_discovery import parse_etcd_servers
 from stressor.probes.host_scripts import load_scripts

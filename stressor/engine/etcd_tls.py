@@ -3,10 +3,10 @@
 import ssl
 
 from stressor.core.member import ClientFiles, Distro
+from stressor.net.http import TlsError, create_client_context
 from stressor.probes.host_scripts import build_read_files_command
 from stressor.probes.papers import parse_files
-from stressor.remote.base import Remote, TimedOut, Unreachable
-from stressor.remote.tls import TlsError, create_client_context
+from stressor.ssh.base import Remote, TimedOut, Unreachable
 
 LOGIN_S = 14.0
 

@@ -5,13 +5,13 @@ then take etcd for load (guard/marks.sh)."""
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 
+from stressor.common.framing import build_script_argv, format_host_port, parse_facts
 from stressor.core.member import MemberFacts
 from stressor.core.write_capacity import DbSize
 from stressor.engine.etcd_tls import resolve_host_paths
-from stressor.framing import build_script_argv, format_host_port, parse_facts
 from stressor.model import Host
 from stressor.probes import etcdctl
-from stressor.remote.base import CommandOutcome, Completed, Remote
+from stressor.ssh.base import CommandOutcome, Completed, Remote
 
 LOCATE_TIMEOUT_S = 20.0
 """An SSH login, plus 5 s for each command that may hang."""

@@ -16,11 +16,10 @@ from stressor.core.symptoms import (
     is_stopped,
     is_unresponsive,
 )
-from stressor.engine.dialling import STAGGER_S, HandshakeLimiter, RouteProgress, RouteRace
 from stressor.engine.etcd_asks import RESERVE_S, SAMPLE_INTERVAL_S, MemberClient
-from stressor.engine.reach import RouteCandidate, list_direct_routes
 from stressor.engine.sheet import ResponseStore
 from stressor.model import Host
+from stressor.net.http import TlsError, create_client_context
 from stressor.probes import papers, processes, site
 from stressor.probes.etcd_flags import parse_etcd_config
 from stressor.probes.host_scripts import (
@@ -32,8 +31,9 @@ from stressor.probes.host_scripts import (
 )
 from stressor.probes.identity import list_client_certificates, list_config_paths
 from stressor.probes.member_facts import build_member_facts, get_process_start_unix_s
-from stressor.remote.base import CommandOutcome, Completed, Remote, TimedOut, Unreachable
-from stressor.remote.tls import TlsError, create_client_context
+from stressor.ssh.base import CommandOutcome, Completed, Remote, TimedOut, Unreachable
+from stressor.ssh.dialer import STAGGER_S, HandshakeLimiter, RouteProgress, RouteRace
+from stressor.ssh.routing import RouteCandidate, list_direct_routes
 
 LOGIN_S = 14.0
 """Longer than an abort's login timeout: nothing else can be queried meanwhile, and the next route is tried in parallel.

@@ -12,11 +12,11 @@ from dataclasses import dataclass, replace
 from functools import partial
 from queue import Empty, SimpleQueue
 
+from stressor.common.concurrency import Deadline
 from stressor.core.quorum import list_etcd_hosts
-from stressor.engine.dialling import try_start_thread
 from stressor.model import PROVEN, Host, HostProof, HostState, Role, Transport
-from stressor.remote.child import run_child
-from stressor.remote.deadline import Deadline
+from stressor.ssh.dialer import try_start_thread
+from stressor.ssh.process import run_child
 
 FENCE_DEADLINE_S = 30.0
 """ipmitool retries 4 times, and cloud clients start an interpreter and fetch a token. 20 s is common."""

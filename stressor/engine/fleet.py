@@ -13,19 +13,18 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field, replace
 from functools import partial
 
+from stressor.common.clock import Clock
+from stressor.common.concurrency import WakeupPipe
 from stressor.core import events as ev
-from stressor.engine.clock import Clock
-from stressor.engine.dialling import NO_THREAD, Dialer, try_start_thread
 from stressor.engine.loop import EventQueue
-from stressor.engine.opening import ChannelOpener
-from stressor.engine.reach import RouteCandidate
 from stressor.engine.reports import GuardTranslator
-from stressor.engine.wakeup import WakeupPipe
 from stressor.errors import ChannelClosed
 from stressor.guard import protocol
 from stressor.guard.limits import format_limit_args
 from stressor.model import Host, TripLimit
-from stressor.remote.base import Channel, Remote
+from stressor.ssh.base import Channel, Remote
+from stressor.ssh.dialer import NO_THREAD, ChannelOpener, Dialer, try_start_thread
+from stressor.ssh.routing import RouteCandidate
 
 ARM_DEADLINE_S = 20.0
 """Covers the handshake, sudo and the guard's first reply. A slower host is refused."""

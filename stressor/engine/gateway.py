@@ -16,12 +16,11 @@ from stressor.engine.etcd_tls import load_client_tls
 from stressor.engine.etcdctl import EtcdAccessProblem
 from stressor.errors import RemoteError
 from stressor.model import Host
+from stressor.net.http import TlsStream
+from stressor.net.tunnel import FetchedPage, HostEndpoint, request_endpoint
 from stressor.probes import etcd_kv
 from stressor.probes.etcd_api import RANGE_PATH, STATUS_PATH
-from stressor.remote.base import Remote, Stream, TimedOut, Unreachable
-from stressor.remote.endpoint import HostEndpoint, request_endpoint
-from stressor.remote.scrape import FetchedPage
-from stressor.remote.tls import TlsStream
+from stressor.ssh.base import Remote, Stream, TimedOut, Unreachable
 
 GATEWAY_QUERY_TIMEOUT_S = 6.0
 """For one query, including the SSH login."""

@@ -11,11 +11,11 @@ from functools import partial
 
 from stressor.core.write_capacity import ECHO_PERIOD_S, WriteTimings
 from stressor.engine.api_clients import RequestGrants
-from stressor.engine.dialling import NO_THREAD, try_start_thread
 from stressor.errors import RemoteError
+from stressor.net.http import http_get, http_post
 from stressor.probes import etcd_kv
-from stressor.remote.base import LOOPBACK, Stream
-from stressor.remote.http import http_get, http_post
+from stressor.ssh.base import LOOPBACK, Stream
+from stressor.ssh.dialer import NO_THREAD, try_start_thread
 
 WRITE_TIMEOUT_S = 10.0
 """With the default election timeout, etcd itself rejects a write after 7 s."""

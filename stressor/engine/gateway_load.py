@@ -9,21 +9,21 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 
 from stressor import wire
+from stressor.common.clock import Clock
 from stressor.core import effects as fx
 from stressor.core import events as ev
 from stressor.core.write_capacity import PERF_LOADS, WriteTimings, explain_client_bottleneck, get_load_name
 from stressor.engine import gateway
 from stressor.engine.api_clients import RequestGrants
 from stressor.engine.api_processes import identify_api_servers
-from stressor.engine.clock import Clock
-from stressor.engine.dialling import NO_THREAD, try_start_thread
 from stressor.engine.gateway import EtcdGateway
 from stressor.engine.gateway_clients import GatewayWriters
 from stressor.engine.host_load import build_key_prefix
 from stressor.engine.loop import EventQueue
 from stressor.findings.etcd_room import KEYS_TOPIC
 from stressor.model import Host, LoadResult, Plan, Step, Verdict
-from stressor.remote.base import Remote, Stream
+from stressor.ssh.base import Remote, Stream
+from stressor.ssh.dialer import NO_THREAD, try_start_thread
 
 CONNECT_ALL_TIMEOUT_S = 20.0
 """For opening all connections before the measurement: two round trips each."""

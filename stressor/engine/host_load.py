@@ -12,19 +12,19 @@ from dataclasses import dataclass
 from functools import partial
 
 from stressor import wire
+from stressor.common.clock import Clock
 from stressor.core import events as ev
 from stressor.core.placement import check_bystanders_declared
 from stressor.core.quorum import list_etcd_hosts
 from stressor.core.schedule import compute_load_bounds_unix_s
 from stressor.core.write_capacity import PERF_DURATION_S
 from stressor.engine.api_processes import identify_api_servers
-from stressor.engine.clock import Clock
-from stressor.engine.dialling import NO_THREAD, try_start_thread
 from stressor.engine.etcdctl import ETCDCTL_ENVIRONMENT, Etcdctl, delete_keys, query_db_sizes
 from stressor.engine.loop import EventQueue
 from stressor.guard.script import STATE_DIR
 from stressor.model import Host, Inventory, LoadResult, Plan, Step, Verdict
-from stressor.remote.base import CommandOutcome, Completed, Remote, TimedOut, Unreachable, UnreachableReason
+from stressor.ssh.base import CommandOutcome, Completed, Remote, TimedOut, Unreachable, UnreachableReason
+from stressor.ssh.dialer import NO_THREAD, try_start_thread
 from stressor.workloads import control_plane, get_workload
 from stressor.workloads.job import validate_run_id
 

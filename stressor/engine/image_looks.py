@@ -11,11 +11,11 @@ from stressor.core import effects as fx
 from stressor.core import events as ev
 from stressor.core.pulls import IMAGE_TOPIC, PULLED, PULLING, ImageState, classify_pulled_event
 from stressor.core.state import RunState, Stage
-from stressor.engine.dialling import try_start_thread
 from stressor.engine.looks import FactRecorder, RunObserver
 from stressor.errors import KubeError
 from stressor.kube.base import Kube
 from stressor.model import Plan, Step
+from stressor.ssh.dialer import try_start_thread
 from stressor.workloads import density
 from stressor.workloads.job import build_job_name
 

@@ -1,8 +1,8 @@
 from pathlib import Path
 
-from stressor.checks.key_life import UNKNOWN_VALIDITY, KeyValidity, parse_key_validity
 from stressor.checks.routes import RouteValidity, iter_route_hops
 from stressor.model import Host, Route
+from stressor.ssh.key_lifetime import UNKNOWN_VALIDITY, KeyValidity, parse_key_validity
 
 MAX_KEY_FILE_BYTES = 64 * 1024
 

@@ -10,17 +10,17 @@ from contextlib import ExitStack
 from dataclasses import dataclass, field
 from functools import partial
 
+from stressor.common.clock import Clock
 from stressor.core import effects as fx
 from stressor.core import events as ev
 from stressor.core.leadership import TRANSFER_EXPIRY_S
-from stressor.engine.clock import Clock
-from stressor.engine.dialling import NO_THREAD, try_start_thread
 from stressor.engine.etcdctl import Etcdctl, query_member_status, run_etcdctl
 from stressor.engine.loop import EventQueue
 from stressor.engine.start import START_AGE_LIMIT_S, SyncableJournal
 from stressor.model import Host
 from stressor.probes.etcdctl import MemberLeaderStatus
-from stressor.remote.base import CommandOutcome, Completed, Remote
+from stressor.ssh.base import CommandOutcome, Completed, Remote
+from stressor.ssh.dialer import NO_THREAD, try_start_thread
 
 MOVE_LEADER_TIMEOUT_S = 5
 """etcdctl's default. etcd abandons a transfer after one election timeout and refuses writes until then (leadTransferee

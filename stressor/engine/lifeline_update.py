@@ -11,8 +11,8 @@ from pathlib import Path
 
 from stressor.core.stored_hosts import KeepReason, RunHosts, SshLogin, list_logins, list_logins_to_verify, merge_hosts
 from stressor.engine.abort_script import list_hosts_with_changed_keys, write_script
-from stressor.lifeline import CLOCK_SLACK_S, Lifeline, lock_lifeline, read_or_create_lifeline, write_lifeline
 from stressor.model import Host
+from stressor.state.lifeline import CLOCK_SLACK_S, Lifeline, lock_lifeline, read_or_create_lifeline, write_lifeline
 
 MAX_PARALLEL_LOGINS = 32
 

@@ -9,11 +9,11 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 
 from stressor.checks import leftovers
-from stressor.checks.base import HostReading, ScriptOutput, parse_reading
+from stressor.common.checks import HostReading, ScriptOutput, parse_reading
 from stressor.errors import LockHeld, StressorError
 from stressor.kube.base import Kube, Lease
 from stressor.model import Host
-from stressor.remote.base import Completed, Remote
+from stressor.ssh.base import Completed, Remote
 
 EXPIRES_S = 60
 RENEW_S = 15.0

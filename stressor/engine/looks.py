@@ -8,6 +8,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from functools import partial
 
+from stressor.common.framing import join_scripts, parse_facts
 from stressor.core import effects as fx
 from stressor.core import events as ev
 from stressor.core import node_config
@@ -15,16 +16,15 @@ from stressor.core.node_config import SettingSeverity
 from stressor.core.shortage import EVENTS_TOPIC, LOAD_TOPIC, NODE_TOPIC, SETUP_TOPIC, CollectionPoint
 from stressor.core.state import RunState, Stage
 from stressor.engine.api_processes import identify_api_servers
-from stressor.engine.dialling import try_start_thread
 from stressor.errors import KubeError
-from stressor.framing import join_scripts, parse_facts
 from stressor.journal import encode_value
 from stressor.kube.base import Kube
 from stressor.kube.events import EventFacts
 from stressor.model import Host, Step
 from stressor.probes import memory as probe
 from stressor.probes import node_config as config_probe
-from stressor.remote.base import Completed, Remote
+from stressor.ssh.base import Completed, Remote
+from stressor.ssh.dialer import try_start_thread
 from stressor.workloads import SOAK_KINDS, get_workload, memory
 
 MEMORY_KINDS = frozenset({memory.KIND}) | SOAK_KINDS

@@ -13,11 +13,11 @@ from dataclasses import dataclass, field
 from typing import Protocol
 
 from stressor import wire
+from stressor.common.clock import Clock
 from stressor.core import effects as fx
 from stressor.core import events as ev
 from stressor.core.run import handle_event, start_run
 from stressor.core.state import RunState
-from stressor.engine.clock import Clock
 from stressor.errors import NotProvenDead, StressorError
 from stressor.model import Plan, StopReason
 

@@ -5,6 +5,8 @@ import time
 from collections.abc import Iterable, Mapping
 from typing import Protocol
 
+from stressor.common.concurrency import Deadline
+from stressor.common.text import format_timestamp
 from stressor.core.over_time import EvaluationGrid, QueryResult, TimeSpan, build_evaluation_grid, summarize_response
 from stressor.core.promql import (
     ELAPSED,
@@ -15,10 +17,8 @@ from stressor.core.promql import (
     substitute_variables,
 )
 from stressor.errors import RemoteError
+from stressor.net.http import HttpResponse
 from stressor.probes import prometheus_api
-from stressor.remote.deadline import Deadline
-from stressor.remote.http import HttpResponse
-from stressor.report.lines import format_timestamp
 
 QUERY_TIMEOUT_S = 30.0
 """Heavier queries would take capacity from the cluster's monitoring."""

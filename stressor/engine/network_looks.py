@@ -14,14 +14,14 @@ from stressor.core import effects as fx
 from stressor.core import events as ev
 from stressor.core.overlay import FelixSettings
 from stressor.core.state import RunState, Stage
-from stressor.engine.dialling import try_start_thread
 from stressor.errors import KubeError
 from stressor.kube import calico
 from stressor.kube.base import Kube, KubeRefused, NodeFacts
 from stressor.model import Host, Plan, Step
 from stressor.probes import network as probe
 from stressor.probes.network import NetworkSnapshot
-from stressor.remote.base import Completed, Remote
+from stressor.ssh.base import Completed, Remote
+from stressor.ssh.dialer import try_start_thread
 from stressor.workloads import network
 from stressor.workloads.job import build_job_name
 

@@ -5,7 +5,8 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 
 from stressor.checks import node_config as check
-from stressor.checks.base import CheckFinding, HostReading
+from stressor.common.checks import CheckFinding, HostReading
+from stressor.common.concurrency import Deadline
 from stressor.core.node_config import KubeletConfig
 from stressor.core.nodes import match_nodes
 from stressor.core.setups import ConfigTopic
@@ -14,7 +15,6 @@ from stressor.kube.base import AccessQuery, Kube
 from stressor.model import Host, Inventory
 from stressor.probes import node_config as probe
 from stressor.probes import setups
-from stressor.remote.deadline import Deadline
 
 MAX_CONCURRENT_QUERIES = 8
 _NODE_PROXY_ACCESS = AccessQuery("get", "nodes", subresource="proxy")

@@ -5,11 +5,11 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from functools import partial
 
+from stressor.common.concurrency import Deadline
 from stressor.engine.own_clients import StorageQueryError, run_client_query
 from stressor.model import Host, Plan
 from stressor.probes import openstack as probe
 from stressor.probes.openstack import CinderVolume, NovaServer, RbdPool
-from stressor.remote.deadline import Deadline
 from stressor.workloads import network
 
 OPENSTACK_CONCURRENCY = 4

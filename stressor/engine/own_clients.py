@@ -5,9 +5,9 @@ import shlex
 from collections.abc import Callable, Sequence
 from typing import TypeVar
 
-from stressor.remote.child import run_child
-from stressor.remote.deadline import Deadline
-from stressor.supervisor import build_supervised_argv
+from stressor.common.concurrency import Deadline
+from stressor.common.supervisor import build_supervised_argv
+from stressor.ssh.process import run_child
 
 Parsed = TypeVar("Parsed")
 

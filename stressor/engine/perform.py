@@ -10,17 +10,17 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Protocol, assert_never
 
+from stressor.common.clock import Clock
 from stressor.core import effects as fx
 from stressor.core import events as ev
 from stressor.engine.abort import SshKiller
-from stressor.engine.clock import Clock
-from stressor.engine.dialling import NO_THREAD, try_start_thread
 from stressor.engine.fleet import GuardPool
 from stressor.engine.loop import EventQueue
 from stressor.engine.reports import backdate_proof
 from stressor.engine.start import LoadLauncher
 from stressor.guard.script import build_unseen_args
 from stressor.model import Breach, Host, HostProof, HostState, Plan
+from stressor.ssh.dialer import NO_THREAD, try_start_thread
 
 DISARM_DEADLINE_S = 3.0
 """After a kill, a guard first starts its late-load loop through PID 1, which takes a moment."""

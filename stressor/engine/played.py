@@ -19,7 +19,7 @@ from stressor.engine.recover_crew import SshStepRunner, StepResult, evaluate_ste
 from stressor.errors import RemoteError
 from stressor.model import Host
 from stressor.probes import played
-from stressor.remote.base import CommandOutcome, Completed, TimedOut, Unreachable, UnreachableReason
+from stressor.ssh.base import CommandOutcome, Completed, TimedOut, Unreachable, UnreachableReason
 
 SCHEMA_VERSION = 1
 PLAN_VALID_S = 600.0

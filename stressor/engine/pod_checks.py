@@ -7,12 +7,12 @@ an answer it reports nothing, and the host stays unproven.
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 
+from stressor.common.clock import Clock
 from stressor.core import events as ev
 from stressor.core.events import PodFinding
 from stressor.core.state import RunState, Stage
 from stressor.core.stopping import START_BY_S
 from stressor.core.unseen import has_pods
-from stressor.engine.clock import Clock
 from stressor.engine.loop import EventQueue
 from stressor.errors import KubeError
 from stressor.guard.script import is_pod_uid

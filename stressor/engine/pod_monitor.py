@@ -8,12 +8,12 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from http import HTTPStatus
 
+from stressor.common.clock import Clock
 from stressor.core import effects as fx
 from stressor.core import events as ev
 from stressor.core.pod_start import list_awaited_nodes
 from stressor.core.state import RunState
 from stressor.engine import pod_causes
-from stressor.engine.clock import Clock
 from stressor.engine.looks import RunObserver
 from stressor.engine.loop import EventQueue
 from stressor.engine.pod_checks import PodChecker

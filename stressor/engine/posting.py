@@ -7,9 +7,9 @@ from datetime import UTC
 from email.utils import parsedate_to_datetime
 from http import HTTPStatus
 
+from stressor.common.concurrency import Deadline
 from stressor.errors import RemoteError, StressorError
-from stressor.remote.deadline import Deadline
-from stressor.remote.web import WebClient
+from stressor.net.client import WebClient
 
 POST_TIMEOUT_S = 5.0
 MIN_POST_INTERVAL_S = 1.0

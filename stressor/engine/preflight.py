@@ -12,7 +12,9 @@ from dataclasses import dataclass, field, replace
 from typing import TypeGuard, TypeVar
 
 from stressor.checks import HOST_CHECKS, blast_radius, clock, guard_trip, login, sshd
-from stressor.checks.base import (
+from stressor.checks.blast_radius import LocalMachine
+from stressor.checks.routes import SshEndpoint, check_routes_through_cluster, find_inventory_host
+from stressor.common.checks import (
     CheckFinding,
     CheckLevel,
     HostCheck,
@@ -23,20 +25,18 @@ from stressor.checks.base import (
     make_unknown_finding,
     parse_reading,
 )
-from stressor.checks.blast_radius import LocalMachine
-from stressor.checks.routes import SshEndpoint, check_routes_through_cluster, find_inventory_host
+from stressor.common.concurrency import ConcurrencyLimiter
 from stressor.core.stored_hosts import SshLogin, list_logins
 from stressor.engine.abort import KILL_DEADLINE_S
 from stressor.engine.doors import SshProbe, SshProbeCache
 from stressor.engine.keys import has_locked_key
-from stressor.engine.turns import ConcurrencyLimiter
 from stressor.guard import protocol
 from stressor.guard.limits import format_limit_args
 from stressor.guard.script import build_guard_command
 from stressor.model import Host, Route, Transport, TripLimit
-from stressor.remote.base import CommandOutcome, Completed, Remote, TimedOut, Unreachable, UnreachableReason
-from stressor.remote.command import extract_command_output, get_last_line, wrap_with_begin_marker
-from stressor.remote.knock import probe_ssh_banner
+from stressor.ssh.base import CommandOutcome, Completed, Remote, TimedOut, Unreachable, UnreachableReason
+from stressor.ssh.command import extract_command_output, get_last_line, wrap_with_begin_marker
+from stressor.ssh.tcp_probe import probe_ssh_banner
 
 SCRIPT_DEADLINE_S = 8.0
 """Deadline for one script."""

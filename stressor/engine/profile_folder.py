@@ -13,7 +13,8 @@ from pathlib import Path
 from typing import TypeVar
 from urllib.parse import quote
 
-from stressor import userfile
+from stressor.common import userfile
+from stressor.common.fs import path_exists
 from stressor.errors import ConfigError, ProfileError
 from stressor.profiles.collection import (
     INDEX_FILE,
@@ -26,7 +27,6 @@ from stressor.profiles.collection import (
 from stressor.profiles.decode import CpuProfile, decode_profile
 from stressor.profiles.program import read_program_name
 from stressor.profiles.wire import MAX_PROFILE_BYTES
-from stressor.system import path_exists
 
 T = TypeVar("T")
 

@@ -14,22 +14,20 @@ from functools import partial
 from typing import assert_never
 from urllib.parse import quote
 
+from stressor.common.concurrency import Deadline
+from stressor.common.framing import format_host_port
 from stressor.core.quorum import list_etcd_hosts
 from stressor.engine.api_page import ApiAccess, fetch_api_path
 from stressor.engine.diagnose import EtcdDiagnoser
 from stressor.engine.etcd_tls import load_client_tls, resolve_host_paths
 from stressor.errors import KubeError, RemoteError
-from stressor.framing import format_host_port
 from stressor.model import Host, Role
+from stressor.net.http import HttpResponse, TlsStream, http_get
+from stressor.net.tunnel import FetchedPage, FetchFailed, HostEndpoint, TlsFilePaths, request_endpoint
 from stressor.probes import port_owner
 from stressor.profiles.components import KubeComponent, ProfileProblem, explain_http_error
 from stressor.profiles.wire import MAX_GZIP_BYTES
-from stressor.remote.base import CommandOutcome, Completed, Remote, Stream, TimedOut, Unreachable
-from stressor.remote.deadline import Deadline
-from stressor.remote.endpoint import HostEndpoint, TlsFilePaths, request_endpoint
-from stressor.remote.http import HttpResponse, http_get
-from stressor.remote.scrape import FetchedPage, FetchFailed
-from stressor.remote.tls import TlsStream
+from stressor.ssh.base import CommandOutcome, Completed, Remote, Stream, TimedOut, Unreachable
 
 PPROF_PATH = "/debug/pprof/profile"
 SECURE_PORTS: Mapping[KubeComponent, int] = {KubeComponent.CONTROLLERS: 10257, KubeComponent.SCHEDULER: 10259}

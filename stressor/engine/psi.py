@@ -6,18 +6,18 @@ from contextlib import closing
 from functools import partial
 from typing import Any
 
+from stressor.common.concurrency import Deadline
 from stressor.core.nodes import match_nodes
 from stressor.core.psi_status import HostPsiSupport, KubeletPsiState, NodePsiStatus, evaluate_psi_status
 from stressor.engine import cadvisor
-from stressor.engine.dialling import HandshakeLimiter
 from stressor.errors import KubeError
 from stressor.kube.base import Kube, NodeFacts
 from stressor.model import Host
 from stressor.probes import psi_support
 from stressor.probes.cadvisor import CadvisorCounts
-from stressor.remote.base import Completed, Remote, Unreachable
-from stressor.remote.deadline import Deadline
-from stressor.remote.gate import HandshakeLimited
+from stressor.ssh.base import Completed, Remote, Unreachable
+from stressor.ssh.dialer import HandshakeLimiter
+from stressor.ssh.handshake_limit import HandshakeLimited
 
 MAX_PARALLEL_HOSTS = 16
 HOST_DEADLINE_S = 15.0

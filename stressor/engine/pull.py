@@ -10,10 +10,10 @@ from contextlib import suppress
 from dataclasses import dataclass
 
 from stressor import wire
+from stressor.common.clock import Clock
 from stressor.core.events import PendingPod
 from stressor.core.pod_start import GRACE_S, describe_cause
 from stressor.core.pulls import PULLED, ImageState, classify_pulled_event, parse_pull_duration_s
-from stressor.engine.clock import Clock
 from stressor.engine.node_tolerations import fetch_node_tolerations
 from stressor.engine.pod_causes import is_pull_failure
 from stressor.engine.pod_monitor import JobInspector

@@ -12,12 +12,12 @@ from importlib.resources import files
 from typing import Protocol, assert_never
 
 from stressor import wire
+from stressor.common.concurrency import now_s
 from stressor.core.ladder import RecoveryStep, StepAction
-from stressor.engine.dialling import try_start_thread
 from stressor.model import Host, Transport
-from stressor.remote.base import CommandOutcome, Completed, Remote, TimedOut, Unreachable
-from stressor.remote.command import get_last_line
-from stressor.remote.deadline import now_s
+from stressor.ssh.base import CommandOutcome, Completed, Remote, TimedOut, Unreachable
+from stressor.ssh.command import get_last_line
+from stressor.ssh.dialer import try_start_thread
 
 LOCAL_HOST = Host("", (), transport=Transport.LOCAL)
 """The local machine, for steps that have no host."""

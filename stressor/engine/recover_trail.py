@@ -19,8 +19,8 @@ from stressor.core.ladder import (
 from stressor.engine.recover_crew import LOCAL_HOST, StepResult, StepState
 from stressor.errors import JournalError, LockHeld
 from stressor.journal import Journal, JournalHeader, JournalRecord, JournalWriter, encode_value, read_journal
-from stressor.remote.base import Completed
-from stressor.remote.local import LocalRemote
+from stressor.ssh.base import Completed
+from stressor.ssh.local import LocalRemote
 
 SYNC_S = 2.0
 """Longest wait for the local disk while units are stopped on the hosts."""

@@ -9,10 +9,10 @@ from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 
+from stressor.common.clock import Clock
+from stressor.common.verdict import merge_verdicts
 from stressor.core import events as ev
 from stressor.core.pod_start import describe_blocked_pods
-from stressor.core.verdict import merge_verdicts
-from stressor.engine.clock import Clock
 from stressor.engine.ends import apply_termination_causes
 from stressor.engine.loop import EventQueue
 from stressor.engine.pod_monitor import JobInspector, PodMonitor

@@ -7,8 +7,8 @@ import threading
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
+from stressor.common.clock import Clock
 from stressor.core import events as ev
-from stressor.engine.clock import Clock
 from stressor.engine.loop import EventQueue
 from stressor.errors import StressorError
 from stressor.model import Sample

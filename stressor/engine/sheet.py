@@ -3,9 +3,9 @@ from collections.abc import Callable
 from dataclasses import replace
 from typing import Any
 
-from stressor.engine.dialling import try_start_thread
+from stressor.common.concurrency import Deadline
 from stressor.probes.member_facts import HostResponses
-from stressor.remote.deadline import Deadline
+from stressor.ssh.dialer import try_start_thread
 
 
 class ResponseStore:

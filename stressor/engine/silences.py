@@ -11,13 +11,13 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
+from stressor.common.text import escape_to_ascii, format_timestamp
 from stressor.core.alert_silence import AlertMatcher
 from stressor.errors import JournalError, RemoteError
 from stressor.journal import JournalHeader, read_journal
+from stressor.net.client import WebClient
 from stressor.probes import alertmanager_api as api
-from stressor.remote.web import WebClient
 from stressor.report import read as facts
-from stressor.report.lines import escape_to_ascii, format_timestamp
 
 POLL_INTERVAL_S = 0.5
 REQUEST_TIMEOUT_S = 5.0

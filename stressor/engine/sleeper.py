@@ -7,9 +7,9 @@ in a transient systemd scope with RuntimeMaxSec (I2), so it expires whatever hap
 from dataclasses import dataclass
 from enum import StrEnum
 
-from stressor.checks.base import build_script_argv, parse_facts
+from stressor.common.checks import build_script_argv, parse_facts
 from stressor.model import Host
-from stressor.remote.base import CommandOutcome, Completed, Remote, TimedOut, Unreachable
+from stressor.ssh.base import CommandOutcome, Completed, Remote, TimedOut, Unreachable
 
 CANARY_LIFETIME_S = 60
 """Longer than the slowest path from a drill's first canary to its kill."""

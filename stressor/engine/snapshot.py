@@ -17,19 +17,19 @@ from pathlib import Path
 from typing import BinaryIO
 
 from stressor import wire
+from stressor.common.fs import path_exists
 from stressor.core.member import ClientFiles, MemberFacts
 from stressor.core.room import FREE_SPACE_FACTOR
 from stressor.engine.etcd_tls import load_client_tls, resolve_host_paths
 from stressor.engine.recover_crew import LOCAL_HOST
 from stressor.errors import NoSnapshot, Refused, RemoteError
 from stressor.model import Host
+from stressor.net.tunnel import HostEndpoint, stream_endpoint_lines
 from stressor.probes import etcd_snapshot
 from stressor.probes.etcd_snapshot import SnapshotChunk, is_valid_snapshot_size, parse_snapshot_chunk
-from stressor.remote.base import Completed, Remote
-from stressor.remote.command import get_last_line
-from stressor.remote.endpoint import HostEndpoint, stream_endpoint_lines
-from stressor.remote.local import LocalRemote
-from stressor.system import path_exists
+from stressor.ssh.base import Completed, Remote
+from stressor.ssh.command import get_last_line
+from stressor.ssh.local import LocalRemote
 
 DOWNLOAD_BUDGET_S = 3600.0
 """Time limit for the download: 8 GiB, etcd's suggested maximum db size, at 3 MiB/s."""

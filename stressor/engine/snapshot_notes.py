@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from stressor import wire
-from stressor.lifeline import replace_file
+from stressor.state.lifeline import replace_file
 
 if TYPE_CHECKING:
     from stressor.engine.snapshot import EtcdSnapshot

@@ -13,18 +13,18 @@ from functools import partial
 from http import HTTPStatus
 from typing import Protocol
 
+from stressor.common.clock import Clock
 from stressor.core import effects as fx
 from stressor.core import events as ev
 from stressor.core.schedule import START_MARGIN_S, compute_load_bounds_unix_s
 from stressor.core.taints import list_tolerations
 from stressor.core.write_capacity import is_gateway_client
-from stressor.engine.clock import Clock
-from stressor.engine.dialling import NO_THREAD, try_start_thread
 from stressor.engine.loop import EventQueue
 from stressor.errors import KubeError
 from stressor.kube.base import Kube, KubeRefused, PodFacts
 from stressor.kube.survey import NO_DRY_RUN
 from stressor.model import Plan, Step, Taint
+from stressor.ssh.dialer import NO_THREAD, try_start_thread
 from stressor.workloads import count_step_pods, get_workload, is_podless_step
 from stressor.workloads.job import (
     Manifest,

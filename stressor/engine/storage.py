@@ -8,7 +8,7 @@ from typing import Literal
 from stressor.core.placement import Mount, StorageLocation
 from stressor.model import Host
 from stressor.probes.mounts import build_mounts_command, parse_mounts
-from stressor.remote.base import Completed, Remote
+from stressor.ssh.base import Completed, Remote
 
 READ_DEADLINE_S = 15.0
 _Records = list[tuple[str, Mount | None]]

@@ -5,8 +5,8 @@ from dataclasses import dataclass
 from functools import partial
 
 from stressor.engine.abort import SshKiller
-from stressor.engine.dialling import compute_retry_delay_s, try_start_thread
 from stressor.model import PROVEN, Host, HostProof
+from stressor.ssh.dialer import compute_retry_delay_s, try_start_thread
 
 THREADS_PER_LOGIN = 4
 """Threads per login: one each for the host, the route, the call and the connection."""

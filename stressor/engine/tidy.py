@@ -4,7 +4,7 @@ Only names that contain the run ID are touched. Callers must first prove that th
 """
 
 from stressor.model import Host
-from stressor.remote.base import Completed, Remote
+from stressor.ssh.base import Completed, Remote
 
 CLEANUP_DEADLINE_S = 15.0
 

@@ -2,8 +2,8 @@
 
 from collections.abc import Callable, Mapping
 
+from stressor.common.results import PhaseResult
 from stressor.core.evidence import PhaseEvidence
-from stressor.core.findings import PhaseResult
 from stressor.findings import (
     afterwards,
     api,

@@ -3,8 +3,8 @@
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
 
+from stressor.common.results import Finding, Measurement, PhaseResult
 from stressor.core.evidence import PhaseEvidence, SignalSeries, TimeWindow
-from stressor.core.findings import Finding, Measurement, PhaseResult
 from stressor.core.hysteresis import LatencyRecovery, LatencyRecoveryState, evaluate_latency_recovery
 from stressor.findings.order import sort_findings
 from stressor.model import Verdict

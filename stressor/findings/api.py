@@ -3,12 +3,12 @@
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
+from stressor.common.results import Finding, Measurement, PhaseResult
+from stressor.common.verdict import merge_verdicts
 from stressor.core.api_answers import ServedRequests
 from stressor.core.api_load import DEFAULT_RATE_PER_S
 from stressor.core.evidence import PhaseEvidence, StepEvidence
-from stressor.core.findings import Finding, Measurement, PhaseResult
 from stressor.core.validity import describe_leader_change, find_invalid_reasons
-from stressor.core.verdict import merge_verdicts
 from stressor.findings import by_verb
 from stressor.findings.api_facts import ApiServerStats, read_server_stats
 from stressor.findings.api_figures import describe_throttling, find_exempting_servers, measure_api_step

@@ -2,9 +2,9 @@
 
 from collections.abc import Iterator, Sequence
 
+from stressor.common.results import Measurement
 from stressor.core.api_answers import PriorityLevelStats, RequestLatencies
 from stressor.core.evidence import StepEvidence
-from stressor.core.findings import Measurement
 from stressor.findings.api_facts import ApiServerStats
 from stressor.findings.part import format_latency
 from stressor.model import ApiVerb, LoadResult

@@ -10,9 +10,9 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from stressor.core import histogram
+from stressor.common.results import Measurement
 from stressor.core.evidence import PhaseEvidence, TimeWindow
-from stressor.core.findings import Measurement
+from stressor.stats import histogram
 
 API_VERBS_TOPIC = "api_verbs"
 VERB_LATENCY_SOURCE = "the API servers' own histograms"

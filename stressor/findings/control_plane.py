@@ -3,10 +3,11 @@ readiness."""
 
 from collections.abc import Iterator, Sequence
 
+from stressor.common.results import Finding, Measurement, PhaseResult
+from stressor.common.units import format_duration
+from stressor.common.verdict import merge_verdicts
 from stressor.core.evidence import PhaseEvidence, StepEvidence
-from stressor.core.findings import Finding, Measurement, PhaseResult
 from stressor.core.validity import find_etcd_leaders, find_invalid_reasons
-from stressor.core.verdict import merge_verdicts
 from stressor.core.write_capacity import (
     MAX_WRITE_LATENCY_S,
     MIN_THROUGHPUT_RATIO,
@@ -19,7 +20,6 @@ from stressor.core.write_capacity import (
 from stressor.findings import etcd_room
 from stressor.findings.order import format_step_reasons, sort_findings
 from stressor.findings.readiness import ApiReadiness, evaluate_readiness
-from stressor.formatting import format_duration
 from stressor.model import Verdict
 
 SLOW_MEAN_FSYNC_S = 0.010

@@ -9,9 +9,9 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from statistics import fmean, median
 
+from stressor.common.results import Finding, Measurement, PhaseResult
+from stressor.common.units import format_number, try_parse_percent
 from stressor.core.evidence import PhaseEvidence, SignalSeries, StepEvidence, TimeWindow
-from stressor.core.findings import Finding, Measurement, PhaseResult
-from stressor.core.knee import MIN_SAMPLES, SLO_RATIO, InconclusiveRamp, Knee, NoKnee, RampStep, find_knee
 from stressor.core.validity import (
     describe_leader_change,
     describe_missing_readings,
@@ -19,9 +19,8 @@ from stressor.core.validity import (
     find_invalid_reasons,
 )
 from stressor.findings import afterwards, by_verb, led_turns, plain, turns
-from stressor.formatting import format_number
-from stressor.literals import try_parse_percent
 from stressor.model import Verdict
+from stressor.stats.knee import MIN_SAMPLES, SLO_RATIO, InconclusiveRamp, Knee, NoKnee, RampStep, find_knee
 
 CLIENT_LATENCY_SIGNAL = "apiserver_readyz_s"
 CPU_PRESSURE_SIGNAL = "psi_cpu_some_ratio"

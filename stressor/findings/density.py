@@ -6,8 +6,10 @@ Each stage has a separate verdict, so a slow kubelet or network is never blamed 
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 
+from stressor.common.results import Finding, Measurement, PhaseResult
+from stressor.common.units import format_number
+from stressor.common.verdict import merge_verdicts
 from stressor.core.evidence import PhaseEvidence, StepEvidence, TimeWindow
-from stressor.core.findings import Finding, Measurement, PhaseResult
 from stressor.core.pulls import IMAGE_TOPIC, ImageState
 from stressor.core.startups import (
     MAX_CLOCK_OFFSET_S,
@@ -21,9 +23,7 @@ from stressor.core.startups import (
     split_kubelet_stage,
 )
 from stressor.core.validity import describe_leader_change
-from stressor.core.verdict import merge_verdicts
 from stressor.findings.readiness import evaluate_readiness
-from stressor.formatting import format_number
 from stressor.model import Verdict
 
 STARTUP_LIMIT_S = 5.0

@@ -2,8 +2,8 @@
 
 import re
 
-from stressor.core.changepoint import WorseDirection
 from stressor.core.queried import PROMETHEUS_PREFIXES
+from stressor.stats.changepoint import WorseDirection
 
 SPREAD_MEASUREMENTS = frozenset({"node_pods_per_s"})
 """Measurements whose interval is the spread across hosts, not an uncertainty."""

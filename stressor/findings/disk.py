@@ -2,10 +2,10 @@
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 
+from stressor.common.results import Finding, Measurement, PhaseResult
+from stressor.common.verdict import merge_verdicts
 from stressor.core.evidence import PhaseEvidence, StepEvidence
-from stressor.core.findings import Finding, Measurement, PhaseResult
 from stressor.core.validity import find_invalid_reasons
-from stressor.core.verdict import merge_verdicts
 from stressor.findings import fsync
 from stressor.findings.order import format_step_reasons, sort_findings
 from stressor.findings.part import NodeStepResult, format_step_rate

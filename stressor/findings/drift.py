@@ -10,11 +10,10 @@ from dataclasses import dataclass
 from statistics import median
 
 from stressor.core.evidence import SignalSeries, TimeWindow
-from stressor.core.knee import SLO_RATIO
-from stressor.core.neighbours import split_into_batches
-from stressor.core.signflip import ALPHA, PairedRatio, compare_pairs, count_pairs_needed
 from stressor.core.validity import describe_missing_readings
 from stressor.model import Verdict
+from stressor.stats.inference import ALPHA, PairedRatio, compare_pairs, count_pairs_needed, split_into_batches
+from stressor.stats.knee import SLO_RATIO
 
 MAX_PAIRS = 12
 """The most that the sign-flip test handles."""

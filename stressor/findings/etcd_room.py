@@ -2,8 +2,8 @@
 
 from collections.abc import Iterator, Mapping, Sequence
 
+from stressor.common.results import Finding, Measurement
 from stressor.core.evidence import PhaseEvidence, StepEvidence
-from stressor.core.findings import Finding, Measurement
 from stressor.core.write_capacity import DbGrowth, DbSize, compute_db_growth, is_gateway_client
 from stressor.model import Verdict
 

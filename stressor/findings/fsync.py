@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator, Mapping
 
+from stressor.common.results import Finding, Measurement
 from stressor.core.etcd_disk import (
     BUSY_COMMITS_PER_S,
     ETCD_FSYNC_P99_LIMIT_S,
@@ -15,7 +16,6 @@ from stressor.core.etcd_disk import (
     evaluate_fsync_latency,
 )
 from stressor.core.evidence import StepEvidence
-from stressor.core.findings import Finding, Measurement
 from stressor.findings.part import NodeStepResult, format_latency, format_step_rate
 from stressor.model import LoadResult, Verdict
 

@@ -6,8 +6,8 @@ needs proof from the storage system.
 
 from collections.abc import Iterator, Mapping, Sequence
 
+from stressor.common.results import Finding, PhaseResult
 from stressor.core.evidence import PhaseEvidence, SignalSeries, StepEvidence
-from stressor.core.findings import Finding, PhaseResult
 from stressor.core.placement import Isolation
 from stressor.core.pulses import FsyncTail, PulseArm, PulseResult, PulseRound
 from stressor.core.pulses import evaluate_pulse_rounds as judged

@@ -6,11 +6,11 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import pairwise
 
+from stressor.common.results import Finding, Measurement
 from stressor.core.evidence import StepEvidence, TimeWindow
-from stressor.core.findings import Finding, Measurement
-from stressor.core.knee import SLO_RATIO
 from stressor.core.shortage import get_number
 from stressor.model import Verdict
+from stressor.stats.knee import SLO_RATIO
 
 RESIDENT_BYTES_TOPIC = "resident_bytes"
 ETCD_PROGRAM, APISERVER_PROGRAM = "etcd", "apiserver"

@@ -4,18 +4,19 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from statistics import median
 
-from stressor.core import knee, shortage
+from stressor.common.results import Finding, Measurement, PhaseResult
+from stressor.common.units import format_number
+from stressor.common.verdict import merge_verdicts
+from stressor.core import shortage
 from stressor.core.evidence import PhaseEvidence, SignalSeries, StepEvidence, TimeWindow
-from stressor.core.findings import Finding, Measurement, PhaseResult
 from stressor.core.hysteresis import LatencyRecoveryState
-from stressor.core.knee import SLO_RATIO, InconclusiveRamp, Knee, RampStep
 from stressor.core.shortage import SETUP_TOPIC, CollectionPoint, get_node_state, get_number
 from stressor.core.validity import describe_missing_readings, find_invalid_reasons
-from stressor.core.verdict import merge_verdicts
 from stressor.findings import afterwards
 from stressor.findings.order import format_step_reasons, sort_findings
-from stressor.formatting import format_number
 from stressor.model import Verdict
+from stressor.stats import knee
+from stressor.stats.knee import SLO_RATIO, InconclusiveRamp, Knee, RampStep
 
 CLIENT_LATENCY_SIGNAL = "apiserver_readyz_s"
 LIMIT_WITHOUT_LATENCY = "no OOM kill or eviction"

@@ -8,10 +8,12 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from statistics import median
 
+from stressor.common.results import Finding, Measurement, PhaseResult
+from stressor.common.units import format_number
+from stressor.common.verdict import merge_verdicts
 from stressor.core import fabric
 from stressor.core.evidence import PhaseEvidence, StepEvidence
 from stressor.core.fabric import FabricResult, MachineIdentity
-from stressor.core.findings import Finding, Measurement, PhaseResult
 from stressor.core.overlay import (
     MIN_OVERLAY_RATIO,
     NodeNetwork,
@@ -20,13 +22,11 @@ from stressor.core.overlay import (
     Throughput,
     diagnose_overlay,
 )
-from stressor.core.signflip import CONFIDENCE, PairedRatio, compare_pairs
 from stressor.core.validity import find_invalid_reasons
-from stressor.core.verdict import merge_verdicts
 from stressor.findings.network_facts import read_node_facts
 from stressor.findings.order import format_step_reasons, sort_findings
-from stressor.formatting import format_number
 from stressor.model import Verdict
+from stressor.stats.inference import CONFIDENCE, PairedRatio, compare_pairs
 
 MIN_PAIRS = 2
 """One sequence of host, pod, pod, host."""

@@ -1,6 +1,6 @@
 from collections.abc import Iterable, Mapping
 
-from stressor.core.findings import Finding
+from stressor.common.results import Finding
 from stressor.model import Verdict
 
 _SEVERITY_ORDER = (Verdict.FAIL, Verdict.UNKNOWN, Verdict.PASS)

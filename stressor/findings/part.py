@@ -1,7 +1,7 @@
 from dataclasses import dataclass
 
-from stressor.core.findings import Finding, Measurement
-from stressor.formatting import format_duration, format_number
+from stressor.common.results import Finding, Measurement
+from stressor.common.units import format_duration, format_number
 from stressor.model import Verdict
 
 

@@ -1,5 +1,5 @@
+from stressor.common.results import PhaseResult
 from stressor.core.evidence import PhaseEvidence
-from stressor.core.findings import PhaseResult
 from stressor.core.validity import find_invalid_reasons
 from stressor.findings.order import format_step_reasons
 from stressor.model import Verdict

@@ -4,14 +4,13 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from statistics import median
 
+from stressor.common.results import Finding
 from stressor.core.evidence import PhaseEvidence, SignalSeries, TimeWindow
-from stressor.core.findings import Finding
-from stressor.core.knee import SLO_RATIO
-from stressor.core.neighbours import split_into_batches
-from stressor.core.signflip import ALPHA, compute_sign_flip_p_value
 from stressor.core.validity import describe_missing_readings
 from stressor.findings.drift import MAX_PAIRS, MIN_GROUP_SIZE, get_outer_thirds
 from stressor.model import Verdict
+from stressor.stats.inference import ALPHA, compute_sign_flip_p_value, split_into_batches
+from stressor.stats.knee import SLO_RATIO
 
 PRESSURE_RESOURCES: Mapping[str, str] = {
     "psi_cpu_some_ratio": "a CPU",

@@ -5,8 +5,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from statistics import median
 
+from stressor.common.results import Finding, Measurement
 from stressor.core.evidence import PhaseEvidence, SignalSeries, StepFact, TimeWindow
-from stressor.core.findings import Finding, Measurement
 from stressor.core.flaps import OUTAGE_POLL_COUNT, ReadinessFlap, find_flaps, select_flaps_started_in
 from stressor.core.validity import describe_missing_readings
 from stressor.findings.part import format_latency

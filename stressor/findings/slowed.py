@@ -6,11 +6,11 @@ from dataclasses import dataclass
 from math import comb
 from statistics import median
 
+from stressor.common.results import Finding
 from stressor.core.evidence import PhaseEvidence, SignalSeries, StepEvidence, TimeWindow
-from stressor.core.findings import Finding
-from stressor.core.signflip import ALPHA
 from stressor.findings.part import format_latency
 from stressor.model import Verdict
+from stressor.stats.inference import ALPHA
 
 FSYNC_MEAN_SIGNAL = "etcd_wal_fsync_mean_s"
 MIN_SLOWDOWN = 2.0

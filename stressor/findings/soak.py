@@ -9,20 +9,20 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from statistics import median
 
+from stressor.common.results import Finding, Measurement, PhaseResult
+from stressor.common.units import format_number
+from stressor.common.verdict import merge_verdicts
 from stressor.core import shortage
 from stressor.core.evidence import PhaseEvidence, SignalSeries, StepEvidence, TimeWindow
-from stressor.core.findings import Finding, Measurement, PhaseResult
 from stressor.core.flaps import find_flaps, select_flaps_started_in
-from stressor.core.knee import SLO_RATIO
 from stressor.core.validity import describe_leader_change, find_invalid_reasons
-from stressor.core.verdict import merge_verdicts
 from stressor.findings import afterwards, leaks, memory, pressure
 from stressor.findings.drift import LatencyDrift, get_outer_thirds, measure_drift
 from stressor.findings.order import format_step_reasons, sort_findings
 from stressor.findings.part import format_latency
 from stressor.findings.readiness import ApiReadiness, evaluate_readiness, find_restarted_servers
-from stressor.formatting import format_number
 from stressor.model import Verdict
+from stressor.stats.knee import SLO_RATIO
 
 CLIENT_LATENCY_SIGNAL, FSYNC_MEAN_SIGNAL = "apiserver_readyz_s", "etcd_wal_fsync_mean_s"
 DRIFT_SIGNALS: Mapping[str, str] = {

@@ -11,12 +11,12 @@ from dataclasses import dataclass
 from enum import StrEnum
 from statistics import fmean, median
 
+from stressor.common.results import Finding, Measurement, PhaseResult
 from stressor.core.arms import ArmComparison, ArmSample, compare_arms, format_arm_comparison
 from stressor.core.evidence import PhaseEvidence, SignalSeries, StepEvidence, TimeWindow
-from stressor.core.findings import Finding, Measurement, PhaseResult
-from stressor.core.signflip import count_pairs_needed
 from stressor.core.validity import find_etcd_leaders
 from stressor.model import Verdict
+from stressor.stats.inference import count_pairs_needed
 
 MIN_READINGS = 3
 """Per server and step: the median of three tolerates one outlier."""

@@ -1,6 +1,6 @@
 from collections.abc import Iterable, Iterator
 
-from stressor.metrics_url import find_url_problem
+from stressor.common.metrics_url import find_url_problem
 from stressor.model import Trip, TripLimit
 
 FSYNC_BUCKETS_S = tuple(0.001 * 2**n for n in range(14))

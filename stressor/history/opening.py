@@ -16,9 +16,9 @@ from sqlalchemy import URL, Connection, Engine, create_engine, event, inspect, m
 from sqlalchemy.exc import ArgumentError, SQLAlchemyError
 
 from stressor.checks.blast_radius import find_mount, is_network_filesystem
+from stressor.common.fs import path_exists
 from stressor.errors import ConfigError, HistoryError
 from stressor.history.tables import REVISION_TABLE, REVISIONS
-from stressor.system import path_exists
 
 BUSY_TIMEOUT_S = 30.0
 """How long a writer waits for another. Writing a run takes milliseconds."""

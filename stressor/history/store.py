@@ -10,10 +10,10 @@ from typing import Any
 from sqlalchemy import ColumnElement, Connection, Engine, Row, Select, Table, and_, delete, func, insert, or_, select
 
 from stressor import wire
-from stressor.core.findings import Measurement
+from stressor.common.ci import CiJob
+from stressor.common.results import Measurement
 from stressor.core.past import (
     NOT_MEASURED,
-    CiJob,
     ComponentVersion,
     HistoryMetric,
     HistoryPoint,

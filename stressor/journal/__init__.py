@@ -7,8 +7,8 @@ writes to a child process, because a thread blocked on a hung disk would prevent
 code.
 """
 
-from stressor.journal.reading import JOURNAL_SCHEMA, Journal, JournalHeader, JournalRecord, parse_journal, read_journal
-from stressor.journal.writing import JournalWriter, encode_value, get_record_kind
+from stressor.journal.reader import JOURNAL_SCHEMA, Journal, JournalHeader, JournalRecord, parse_journal, read_journal
+from stressor.journal.writer import JournalWriter, encode_value, get_record_kind
 
 __all__ = [
     "JOURNAL_SCHEMA",

@@ -2,7 +2,7 @@
 
 import sys
 
-from stressor.journal.writing import serve_writes
+from stressor.journal.writer import serve_writes
 
 if __name__ == "__main__":
     serve_writes(int(sys.argv[1]))

@@ -19,13 +19,13 @@ import urllib3
 from urllib3.exceptions import HTTPError
 
 from stressor import USER_AGENT
+from stressor.common.supervisor import build_prefix
+from stressor.common.units import format_number
 from stressor.errors import KubeError
-from stressor.formatting import format_number
 from stressor.kube.base import Kube
 from stressor.kube.login import KubeLogin
 from stressor.kube.transport import KubeRequest, KubeResponse
 from stressor.kube.verbs import ApiKube
-from stressor.supervisor import build_prefix
 
 _WARNING = re.compile(r'299 \S+ "((?:[^"\\]|\\.)*)"')
 _CLIENT_LOCK = threading.Lock()

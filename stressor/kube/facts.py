@@ -10,11 +10,11 @@ from collections.abc import Iterable, Mapping
 from datetime import datetime
 from typing import Any
 
+from stressor.common.units import parse_quantity
 from stressor.kube.base import JobFacts, Lease, Leftover, NodeFacts, PodFacts
 from stressor.kube.pods import PodTimes
 from stressor.kube.rewritten import has_run_marker
 from stressor.model import Taint
-from stressor.quantity import parse_quantity
 from stressor.workloads.job import ABORT_ANNOTATION, CONTAINER, NODE_ANNOTATION, RUN_LABEL, STEP_LABEL
 
 ApiObject = Mapping[str, Any]

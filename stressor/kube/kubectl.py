@@ -7,8 +7,8 @@ import time
 from collections.abc import Callable
 from dataclasses import dataclass
 
+from stressor.common.supervisor import build_supervised_argv
 from stressor.errors import KubeError
-from stressor.supervisor import build_supervised_argv
 
 SLACK_S = 30.0
 """Added to kubectl's timeout, which does not cover authentication and its first requests."""

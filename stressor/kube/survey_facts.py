@@ -1,13 +1,13 @@
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
+from stressor.common.units import parse_quantity
 from stressor.kube.base import AccessQuery, AccessResult, NodeImages, RunNamespace
 from stressor.kube.events import EventFacts
 from stressor.kube.facts import ApiObject, get_annotations, get_labels, get_metadata, parse_job
 from stressor.kube.limits import LimitFacts, LimitRangeFacts, QuotaFacts
 from stressor.kube.pods import NodeRequests
 from stressor.kube.volumes import FreeVolume, StorageClassFacts
-from stressor.quantity import parse_quantity
 from stressor.workloads.job import RUN_LABEL
 
 _DEFAULT_CLASS_ANNOTATIONS = (

@@ -23,7 +23,7 @@ from stressor import shipped
 from stressor.errors import ExitCode, StressorError
 from stressor.lab import places as p
 from stressor.lab.simulated import run_simulated_demo
-from stressor.lifeline import get_state_dir
+from stressor.state.lifeline import get_state_dir
 
 SLOW_DISK_MS = 20
 """With 32 synced writers on a disk with 20 ms flushes, an etcd fsync exceeds the immediate gate's 0.5 s limit. Without

@@ -12,13 +12,13 @@ from pathlib import Path
 import click
 
 from stressor import __version__
-from stressor.engine.clock import BootClock
+from stressor.common.clock import BootClock
+from stressor.common.supervisor import build_supervised_argv
+from stressor.common.text import format_row
 from stressor.errors import StressorError
 from stressor.journal import JournalHeader, JournalRecord, JournalWriter, read_journal
 from stressor.model import Plan
-from stressor.report.lines import format_row
 from stressor.report.page.render import render_html_report
-from stressor.supervisor import build_supervised_argv
 from stressor.testing.incident import NEIGHBOUR, create_incident
 from stressor.testing.recorded import to_journal_records
 

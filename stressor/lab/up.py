@@ -11,7 +11,6 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
-from stressor import known_clusters
 from stressor.lab import build as building
 from stressor.lab import cluster, images, inventory, keys, kubeadm, network, requirements, rke2, spindle
 from stressor.lab import host as hosting
@@ -23,6 +22,7 @@ from stressor.lab.flavours import Flavour
 from stressor.lab.launch import launch_recorded
 from stressor.lab.ledger import LabRecord, LabState, is_alive, read_boot_id, write_atomic
 from stressor.lab.profiles import ProfileName, get_profile
+from stressor.state import known_clusters
 
 _MOUNT_LIMIT_S = 15.0
 _TMPFS_SIZE = "size=4g"

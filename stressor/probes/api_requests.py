@@ -9,10 +9,10 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 
-from stressor.core import histogram
 from stressor.core.api_answers import PriorityLevelStats, RequestLatencies, ServedRequests
-from stressor.core.histogram import Histogram
 from stressor.model import ApiVerb
+from stressor.stats import histogram
+from stressor.stats.histogram import Histogram
 
 _DURATION = b"apiserver_request_duration_seconds"
 _TOTAL = b"apiserver_request_total"

@@ -18,10 +18,10 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from enum import StrEnum
 
-from stressor.core import histogram
-from stressor.core.histogram import Histogram, HistogramWindow
 from stressor.model import Sample, SignalSpec, SignalSubject
 from stressor.probes import etcd
+from stressor.stats import histogram
+from stressor.stats.histogram import Histogram, HistogramWindow
 
 METRICS_PERIOD_S = 15.0
 """Scraped every 10 s, and a response may take 5 s."""

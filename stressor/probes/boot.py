@@ -2,9 +2,9 @@ import re
 from collections.abc import Mapping
 from types import MappingProxyType
 
+from stressor.common.framing import build_script_argv, join_scripts, parse_facts
 from stressor.core.psi_status import is_psi_enabled
 from stressor.core.reboots import BootLoader, BootState
-from stressor.framing import build_script_argv, join_scripts, parse_facts
 from stressor.probes import psi_support
 
 _BOOT_ID = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")

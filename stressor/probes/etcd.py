@@ -9,9 +9,9 @@ import re
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-from stressor.core import histogram
-from stressor.core.histogram import Histogram, HistogramWindow
 from stressor.model import Sample, SignalSpec, SignalSubject
+from stressor.stats import histogram
+from stressor.stats.histogram import Histogram, HistogramWindow
 
 _FSYNC = "etcd_disk_wal_fsync_duration_seconds"
 _METRIC_PREFIXES = (

@@ -7,8 +7,8 @@ from collections.abc import Sequence
 from functools import cache
 from importlib.resources import files
 
-from stressor.framing import build_script_argv, join_scripts
-from stressor.server_config import PRINT_SERVER_SETTINGS
+from stressor.common.framing import build_script_argv, join_scripts
+from stressor.common.server_config import PRINT_SERVER_SETTINGS
 
 
 @cache

@@ -9,6 +9,7 @@ import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 
+from stressor.common.framing import parse_int
 from stressor.core.member import (
     Alarm,
     Certificate,
@@ -23,7 +24,6 @@ from stressor.core.member import (
     ProcessInfo,
     RequestResult,
 )
-from stressor.framing import parse_int
 from stressor.probes import etcd_api
 from stressor.probes.etcd_flags import EtcdFlags, parse_etcd_args
 from stressor.probes.identity import DiscoveredMember, find_gateway, identify_member, list_member_listeners

@@ -5,7 +5,7 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 
 from stressor import wire
-from stressor.framing import ScriptFacts, build_script_argv, parse_unsigned_int
+from stressor.common.framing import ScriptFacts, build_script_argv, parse_unsigned_int
 
 SCRIPT_NAME = "memory"
 _SCRIPT = """\

@@ -5,9 +5,9 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
+from stressor.common.framing import ScriptFacts, build_script_argv, parse_facts
 from stressor.core.fabric import MachineIdentity
 from stressor.core.overlay import TUNNELS, NetworkDevice, NodeNetwork, NodeTraffic, QdiscStats
-from stressor.framing import ScriptFacts, build_script_argv, parse_facts
 from stressor.probes.host_scripts import load_scripts
 
 SCRIPT_NAME = "network"

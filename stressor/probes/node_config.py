@@ -11,12 +11,12 @@ from typing import Any
 
 import yaml
 
-from stressor import userfile
+from stressor.common import userfile
+from stressor.common.framing import ScriptFacts, build_script_argv, parse_int
 from stressor.core.member import Distro
 from stressor.core.node_config import UPSTREAM_EVICTION_HARD, KubeletConfig, NodeConfig
 from stressor.core.node_fixes import KubeletConfigSource
 from stressor.errors import ConfigError
-from stressor.framing import ScriptFacts, build_script_argv, parse_int
 from stressor.probes.etcd_flags import parse_etcd_args
 from stressor.probes.host_scripts import load_scripts
 

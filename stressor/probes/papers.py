@@ -4,8 +4,8 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
 
+from stressor.common.framing import parse_facts, parse_int
 from stressor.core.member import Certificate, FilesystemSpace, MemberIdentity
-from stressor.framing import parse_facts, parse_int
 
 LOG_SPAN_S = 900.0
 """Maximum age of a log line: three times the kubelet's longest restart back-off of 5 min."""

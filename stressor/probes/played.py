@@ -10,9 +10,9 @@ from dataclasses import replace
 from enum import StrEnum
 from urllib.parse import SplitResult
 
+from stressor.common.framing import ScriptFacts, format_host_port, join_scripts, parse_facts
 from stressor.core.member import MemberCounters, MemberFacts, MemberStatus, RequestResult
 from stressor.core.symptoms import TIMEOUT_MARGIN_S
-from stressor.framing import ScriptFacts, format_host_port, join_scripts, parse_facts
 from stressor.probes import counters, etcd_api, papers, processes, site
 from stressor.probes.etcd_flags import parse_etcd_config
 from stressor.probes.host_scripts import (

@@ -8,8 +8,8 @@ import re
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 
+from stressor.common.framing import ScriptFacts, parse_facts
 from stressor.core.member import USER_HZ, DeviceCounters, ProcessInfo, ThreadState
-from stressor.framing import ScriptFacts, parse_facts
 from stressor.probes.etcd_flags import parse_etcd_args
 
 _TASK = re.compile(r"/proc/\d+/task/(\d+)/(stat|wchan):(.*)")

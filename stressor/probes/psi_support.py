@@ -1,7 +1,7 @@
 import re
 
+from stressor.common.framing import ScriptFacts, build_script_argv, parse_facts
 from stressor.core.psi_status import RESOURCES, HostPsiSupport
-from stressor.framing import ScriptFacts, build_script_argv, parse_facts
 from stressor.probes.host_scripts import load_scripts
 
 SUPPORT_PROBE_NAME = "psi-support"

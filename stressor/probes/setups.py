@@ -4,8 +4,8 @@ import json
 import re
 from collections.abc import Iterable, Iterator, Mapping
 
+from stressor.common.framing import ScriptFacts
 from stressor.core.setups import UNSET, ConfigTopic
-from stressor.framing import ScriptFacts
 from stressor.probes import etcd
 
 SYSCTLS = (

@@ -2,8 +2,8 @@ import re
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 
+from stressor.common.framing import parse_facts, parse_int
 from stressor.core.member import Distro, RuntimeSocket
-from stressor.framing import parse_facts, parse_int
 from stressor.probes.etcd_flags import EtcdFlags, parse_etcd_args
 from stressor.probes.processes import ScannedEtcd
 

@@ -9,7 +9,8 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import Any, TypeVar, get_origin
 
-from stressor import userfile, wire
+from stressor import wire
+from stressor.common import userfile
 from stressor.errors import ProfileError
 from stressor.profiles.components import KubeComponent
 from stressor.profiles.decode import MAX_STACKS, CpuProfile, Stack

@@ -6,8 +6,8 @@ from pathlib import Path
 from urllib.parse import urlencode
 
 from stressor.errors import ConfigError, RemoteError
-from stressor.remote.http import HttpResponse
-from stressor.remote.web import UntrustedServerError, WebClient, create_trust_context, parse_server_url, read_secret
+from stressor.net.client import UntrustedServerError, WebClient, create_trust_context, parse_server_url, read_secret
+from stressor.net.http import HttpResponse
 
 _CREDENTIALS_HINT = "pass a token with --token-file"
 

@@ -3,11 +3,10 @@
 from collections.abc import Iterator, Mapping, Sequence
 
 from stressor import wire
+from stressor.common.text import format_compact, format_row, format_timestamp, render_table
 from stressor.core.before_after import MEMORY, BeforeAfterComparison, Confounder, MeanDifference
 from stressor.errors import ExitCode
-from stressor.report.lines import format_compact, format_row, format_timestamp
 from stressor.report.maintenance import MaintenanceResult
-from stressor.report.table import render_table
 
 _CONFOUNDER_NOTES: Mapping[Confounder, str] = {
     Confounder.RESTART: "the process restarted or may have; a new process uses less memory",

@@ -2,11 +2,10 @@
 
 from collections.abc import Iterator, Sequence
 
-from stressor.core.findings import PhaseResult
+from stressor.common.results import PhaseResult
+from stressor.common.units import format_number, try_parse_size
 from stressor.core.levels import CPU, CPU_SHARE, MEMORY, SustainedLoad
 from stressor.findings import cpu
-from stressor.formatting import format_number
-from stressor.literals import try_parse_size
 from stressor.model import Verdict
 from stressor.report.facts import RunReport, StepFact
 from stressor.workloads import memory

@@ -8,8 +8,25 @@ from types import MappingProxyType
 from typing import Any
 
 from stressor import wire
+from stressor.common.text import (
+    RULE,
+    escape_to_ascii,
+    format_compact,
+    format_item,
+    format_row,
+    format_timestamp,
+    render_json_document,
+    render_table,
+)
+from stressor.common.verdict import merge_verdicts
 from stressor.core.between import RunDiff
-from stressor.core.changepoint import (
+from stressor.core.nights import MetricSeries, RunHistory, find_changed_labels
+from stressor.core.tonight import AckMismatch, AcknowledgedRegression, UnmatchedAck
+from stressor.errors import ExitCode
+from stressor.model import Verdict
+from stressor.report import setups, slower
+from stressor.report.comparison import COMPARISON_WARNINGS, format_version_change
+from stressor.stats.changepoint import (
     MIN_BASELINE_RUNS,
     MIN_DATA_POINTS,
     ChangePoint,
@@ -18,16 +35,6 @@ from stressor.core.changepoint import (
     WorseDirection,
     is_open_regression,
 )
-from stressor.core.nights import MetricSeries, RunHistory, find_changed_labels
-from stressor.core.tonight import AckMismatch, AcknowledgedRegression, UnmatchedAck
-from stressor.core.verdict import merge_verdicts
-from stressor.errors import ExitCode
-from stressor.model import Verdict
-from stressor.report import setups, slower
-from stressor.report.comparison import COMPARISON_WARNINGS, format_version_change
-from stressor.report.document import render_json_document
-from stressor.report.lines import RULE, escape_to_ascii, format_compact, format_item, format_row, format_timestamp
-from stressor.report.table import render_table
 
 TABLE_COLUMNS = ("ID", "timestamp", "value", "is_changepoint", "delta")
 MIN_SHOWN_P = 1e-15

@@ -3,14 +3,21 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from stressor import wire
+from stressor.common.text import (
+    RULE,
+    escape_to_ascii,
+    format_row,
+    format_timestamp,
+    render_json_document,
+    render_table,
+    wrap_command,
+    wrap_hanging,
+)
 from stressor.errors import ExitCode
 from stressor.profiles.collection import ProfileCollection, ProfileRecording, RecordingState
 from stressor.profiles.components import KubeComponent
 from stressor.profiles.names import format_share
-from stressor.report.document import render_json_document
-from stressor.report.lines import RULE, escape_to_ascii, format_row, format_timestamp, wrap_command, wrap_hanging
 from stressor.report.profiles import ProfileDiff, format_diff_verdict, serialize_diff
-from stressor.report.table import render_table
 
 _COLLECTION_HEADER = ("COMPONENT", "HOST", "PROFILE")
 

@@ -3,12 +3,11 @@
 from collections.abc import Iterator, Sequence
 
 from stressor import wire
+from stressor.common.text import WIDTH, format_compact, format_item, format_row, format_timestamp, render_table
 from stressor.core.comparison import ComparedValue, DifferenceStatus, MeasurementDifference, VersionChange
 from stressor.core.past import StoredRun
 from stressor.core.setups import diff_snapshots
 from stressor.report import setups
-from stressor.report.lines import WIDTH, format_compact, format_item, format_row, format_timestamp
-from stressor.report.table import render_table
 
 COMPARISON_WARNINGS = {
     "cluster": "the runs used different clusters",

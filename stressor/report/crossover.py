@@ -3,13 +3,11 @@
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
 
-from stressor.core import signflip
+from stressor.common.text import format_compact, format_row, render_json_document, render_table
+from stressor.common.verdict import exit_code_to_verdict
 from stressor.core.crossover import CrossoverData, CrossoverResult, EffectEstimate, ObservationUnit, count_hosts_needed
-from stressor.core.verdict import exit_code_to_verdict
 from stressor.errors import ExitCode
-from stressor.report.document import render_json_document
-from stressor.report.lines import format_compact, format_row
-from stressor.report.table import render_table
+from stressor.stats import inference
 
 _MAX_NAMES = 5
 _SMALLEST_P = 1e-6
@@ -48,7 +46,7 @@ def render_crossover_json(experiment: CrossoverData, result: CrossoverResult | N
         "incomplete": [{"host": host, "block": block} for host, block in experiment.incomplete],
         "not_counted": [{"host": host, "block": block} for host, block in _find_unused_pairs(experiment, result)],
         "ignored_columns": list(experiment.ignored),
-        "needed": {"hosts_a_side": count_hosts_needed(), "blocks": signflip.count_pairs_needed()},
+        "needed": {"hosts_a_side": count_hosts_needed(), "blocks": inference.count_pairs_needed()},
     }
     return render_json_document(exit_code_to_verdict(code), code, "", facts)
 
@@ -62,7 +60,7 @@ def _serialize_result(result: CrossoverResult) -> dict[str, Any]:
         "effects": {name: _serialize_effect(effect) for name, effect in _list_effects(result)},
         "df": result.df,
         "p": result.p,
-        "beyond_chance": result.p <= signflip.ALPHA if result.can_detect_effect and result.p is not None else None,
+        "beyond_chance": result.p <= inference.ALPHA if result.can_detect_effect and result.p is not None else None,
         "exact": result.exact_p is not None,
         "least_p": result.min_p,
     }
@@ -147,15 +145,15 @@ def _describe_result(experiment: CrossoverData, result: CrossoverResult | None) 
     if result.has_fixed_order:
         return (
             f"unknown: the same hosts had {experiment.treatment} first in every block, so a time effect on them "
-            f"looks the same. Randomize the order in each block, and use at least {signflip.count_pairs_needed()} blocks"
+            f"looks the same. Randomize the order in each block, and use at least {inference.count_pairs_needed()} blocks"
         )
-    if result.min_p > signflip.ALPHA:
+    if result.min_p > inference.ALPHA:
         return f"unknown: {_describe_small_design(result)}"
     if result.p is None:
         return "unknown: all hosts have exactly the same difference; measure with more digits"
     method = "exact" if result.exact_p is not None else "by the t-test"
     p = f"p = {_format_p(result.p)}, {method}"
-    if result.p > signflip.ALPHA:
+    if result.p > inference.ALPHA:
         size = "; the interval shows how large it may be" if result.treatment.test else ""
         return f"no significant difference ({p}){size}"
     scope = "for hosts like these" if result.unit is ObservationUnit.HOST else "for these hosts"
@@ -179,7 +177,7 @@ def _describe_small_design(result: CrossoverResult) -> str:
         design = f"with {'one host' if size_a == 1 else f'{size_a} hosts'} per group"
     else:
         design = f"with {size_a} and {size_b} hosts"
-    needed = f"{count_hosts_needed()} hosts per group, or {signflip.count_pairs_needed()} blocks"
+    needed = f"{count_hosts_needed()} hosts per group, or {inference.count_pairs_needed()} blocks"
     return f"{design} {limit}. Use at least {needed}"
 
 

@@ -2,12 +2,12 @@
 
 from collections.abc import Iterator, Sequence
 
+from stressor.common.results import PhaseResult
+from stressor.common.text import RULE, escape_to_ascii, format_row
+from stressor.common.verdict import exit_code_to_verdict
 from stressor.core.effects import Finish
-from stressor.core.findings import PhaseResult
-from stressor.core.verdict import exit_code_to_verdict
 from stressor.errors import ExitCode
 from stressor.report.facts import RecoveryFact
-from stressor.report.lines import RULE, escape_to_ascii, format_row
 from stressor.report.phases import NOT_RUN
 from stressor.report.quorum import render_recovery_outcome
 from stressor.report.scorecard import render_short_scorecard as scored

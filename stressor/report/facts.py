@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 from stressor import wire
-from stressor.core.findings import PhaseResult
+from stressor.common.results import PhaseResult
 from stressor.core.needs import ResumedRun
 from stressor.model import PROVEN, HostState, Verdict
 

@@ -7,9 +7,9 @@ the verdict; a run without an end never passes (I5).
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 
-from stressor.core.findings import PhaseResult
+from stressor.common.results import PhaseResult
+from stressor.common.verdict import merge_verdicts
 from stressor.core.needs import ResumedRun
-from stressor.core.verdict import merge_verdicts
 from stressor.errors import ExitCode
 from stressor.journal import Journal, JournalRecord
 from stressor.model import HostState, Verdict

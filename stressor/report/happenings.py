@@ -3,11 +3,11 @@
 from collections.abc import Callable, Mapping
 from types import MappingProxyType
 
+from stressor.common.text import format_compact
 from stressor.journal import JournalRecord
 from stressor.model import HostState
 from stressor.report import read
 from stressor.report.facts import RecordData
-from stressor.report.lines import format_compact
 from stressor.report.planned import parse_step
 
 

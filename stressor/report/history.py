@@ -5,8 +5,7 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from itertools import groupby, pairwise
 
-from stressor.core.past import HistoryMetric, HistoryPoint, StoredRun
-from stressor.report.lines import (
+from stressor.common.text import (
     WIDTH,
     escape_to_ascii,
     format_compact,
@@ -14,8 +13,9 @@ from stressor.report.lines import (
     format_row,
     format_sample_count,
     format_timestamp,
+    render_table,
 )
-from stressor.report.table import render_table
+from stressor.core.past import HistoryMetric, HistoryPoint, StoredRun
 
 SPARKLINE_LEVELS = "0123456789"
 """Digits read the same on every terminal, in logs and with a screen reader."""

@@ -2,11 +2,11 @@
 
 from xml.etree import ElementTree
 
-from stressor.core.findings import PhaseResult
+from stressor.common.results import PhaseResult
+from stressor.common.text import escape_to_ascii
 from stressor.errors import ExitCode
 from stressor.model import Verdict
 from stressor.report.facts import RunReport
-from stressor.report.lines import escape_to_ascii
 from stressor.report.scorecard import list_all_phases
 
 _JUNIT_ELEMENTS = {Verdict.FAIL: "failure", Verdict.UNKNOWN: "error"}

@@ -4,14 +4,13 @@ import json
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 
-from stressor.core import signflip
+from stressor.common.text import RULE, format_row, render_json_document, wrap_command
+from stressor.common.verdict import exit_code_to_verdict
 from stressor.core.crossover import CrossoverData, analyze_crossover
 from stressor.core.periods import CrossoverPeriod, compute_best_p, count_blocks_needed, count_reboots
-from stressor.core.verdict import exit_code_to_verdict
 from stressor.errors import ExitCode
 from stressor.report import crossover
-from stressor.report.document import render_json_document
-from stressor.report.lines import RULE, format_row, wrap_command
+from stressor.stats import inference
 
 _RESULT_LABELS = {ExitCode.PASS: "PASS", ExitCode.INCONCLUSIVE: "UNKNOWN", ExitCode.REFUSED: "REFUSED"}
 
@@ -64,7 +63,7 @@ def format_crossover_plan(
         yield from format_row(f"BLOCK {period.block}", f"psi=1 on {first}; then on {later}")
     count = count_reboots(periods, frozenset(host for host, psi in psi_by_host.items() if psi))
     yield from format_row("REBOOTS", f"{count}, one host at a time, including the restore (--seed {seed})")
-    if (min_p := compute_best_p(len(psi_by_host), len(periods) // 2)) > signflip.ALPHA:
+    if (min_p := compute_best_p(len(psi_by_host), len(periods) // 2)) > inference.ALPHA:
         needed = f"{len(psi_by_host)} hosts need --blocks {count_blocks_needed(len(psi_by_host))}"
         yield from format_row("WARNING", f"no p below {round(min_p, 3)} is possible: {needed}")
 

@@ -4,11 +4,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
 from stressor import wire
-from stressor.core.over_time import QueryResult, SeriesStats, TimeSpan
-from stressor.errors import ExitCode
-from stressor.formatting import format_number
-from stressor.report.document import render_json_document
-from stressor.report.lines import (
+from stressor.common.text import (
     RULE,
     escape_to_ascii,
     format_compact,
@@ -16,7 +12,11 @@ from stressor.report.lines import (
     format_row,
     format_sample_count,
     format_timestamp,
+    render_json_document,
 )
+from stressor.common.units import format_number
+from stressor.core.over_time import QueryResult, SeriesStats, TimeSpan
+from stressor.errors import ExitCode
 
 MAX_SERIES_SHOWN = 10
 """Series shown per query in text; a cluster may have thousands. JSON has all of them."""

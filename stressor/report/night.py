@@ -5,24 +5,17 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from stressor import wire
+from stressor.common.text import RULE, format_compact, format_row, render_json_document
+from stressor.common.verdict import exit_code_to_verdict
 from stressor.core.again import RerunOutcome
-from stressor.core.changepoint import MetricEvaluation
 from stressor.core.nights import RunHistory
 from stressor.core.past import StoredRun
-from stressor.core.verdict import exit_code_to_verdict
-from stressor.errors import ExitCode
+from stressor.errors import COMPLETED_CODES, NOT_STARTED_CODES, SIGNAL_EXIT_BASE, ExitCode
 from stressor.report import changepoints
 from stressor.report.changepoints import EMPTY_CONTEXT, RegressionContext
-from stressor.report.document import render_json_document
 from stressor.report.history import count_valid_measurements
-from stressor.report.lines import RULE, format_compact, format_row
+from stressor.stats.changepoint import MetricEvaluation
 
-COMPLETED_CODES = (ExitCode.PASS, ExitCode.INCONCLUSIVE, ExitCode.FAILED)
-"""Exit codes of a completed run. Any other code is passed on unchanged."""
-SIGNAL_EXIT_BASE = 128
-"""Shells add this to the number of the signal that ended a process."""
-NOT_STARTED_CODES = (ExitCode.USAGE, ExitCode.REFUSED, ExitCode.LOCK_HELD)
-"""Exit codes of a run that never started load, although it may have an ID and a journal."""
 _WORST_FIRST = (ExitCode.REGRESSION, ExitCode.FAILED, ExitCode.INCONCLUSIVE, ExitCode.PASS)
 _EXIT_REASONS: Mapping[int, str] = {
     ExitCode.USAGE: "invalid options or files; nothing was started",

@@ -4,11 +4,10 @@ from collections.abc import Iterator
 from itertools import chain
 from xml.etree import ElementTree
 
-from stressor.core.changepoint import MetricEvaluation, is_open_regression
+from stressor.common.text import escape_to_ascii, format_compact, format_timestamp
 from stressor.errors import ExitCode
 from stressor.model import Verdict
 from stressor.report.changepoints import describe_causes, format_ack_expiry, format_change_delta, render_verdict_reasons
-from stressor.report.lines import escape_to_ascii, format_compact, format_timestamp
 from stressor.report.night import (
     NightlyResult,
     describe_rerun_checks,
@@ -16,6 +15,7 @@ from stressor.report.night import (
     format_rerun_headline,
     format_run_headline,
 )
+from stressor.stats.changepoint import MetricEvaluation, is_open_regression
 
 _JUNIT_COUNTERS = {"failure": "failures", "error": "errors", "skipped": "skipped"}
 

@@ -3,9 +3,9 @@
 import re
 from collections.abc import Iterable, Iterator, Sequence
 
-from stressor.core.changepoint import ChangePoint, is_open_regression
+from stressor.common.text import format_compact, format_timestamp
+from stressor.common.verdict import exit_code_to_verdict
 from stressor.core.tonight import AcknowledgedRegression
-from stressor.core.verdict import exit_code_to_verdict
 from stressor.report.changepoints import (
     describe_causes,
     format_ack_expiry,
@@ -14,7 +14,6 @@ from stressor.report.changepoints import (
     format_p_value,
     mark_change_runs,
 )
-from stressor.report.lines import format_compact, format_timestamp
 from stressor.report.markdown import escape_markdown, render_markdown_table
 from stressor.report.night import (
     NightlyResult,
@@ -24,6 +23,7 @@ from stressor.report.night import (
     format_run_headline,
     suggest_next_command,
 )
+from stressor.stats.changepoint import ChangePoint, is_open_regression
 
 MAX_SUMMARY_BYTES = 900_000
 """GitHub rejects a step summary above 1 MiB (docs.github.com, "Workflow commands")."""

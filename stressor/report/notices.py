@@ -10,12 +10,10 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import StrEnum
 
-from stressor.core.changepoint import ChangeStatus
+from stressor.common.text import SCHEMA_VERSION, escape_to_ascii, format_compact, format_timestamp
 from stressor.core.news import RegressionUpdate, find_regression_updates
 from stressor.core.nights import HistoryRun
 from stressor.report.changepoints import describe_causes, format_change_delta, format_p_value
-from stressor.report.document import SCHEMA_VERSION
-from stressor.report.lines import escape_to_ascii, format_compact, format_timestamp
 from stressor.report.night import (
     NightlyResult,
     describe_run_problem,
@@ -24,6 +22,7 @@ from stressor.report.night import (
     suggest_next_command,
 )
 from stressor.report.night_markdown import SAFE_URL
+from stressor.stats.changepoint import ChangeStatus
 
 MAX_METRIC_NOTIFICATIONS = 10
 """Per nightly run; one more notification counts the rest."""

@@ -8,8 +8,9 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 
 from stressor import __version__, wire
-from stressor.core.findings import Measurement, PhaseResult
-from stressor.core.past import CiJob, ComponentVersion, StoredMeasurement, StoredPhase, StoredRun
+from stressor.common.ci import CiJob
+from stressor.common.results import Measurement, PhaseResult
+from stressor.core.past import ComponentVersion, StoredMeasurement, StoredPhase, StoredRun
 from stressor.core.setups import deserialize_snapshot
 from stressor.errors import JournalError
 from stressor.journal import Journal

@@ -3,9 +3,9 @@
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, replace
 
-from stressor.core.findings import Finding, PhaseResult
+from stressor.common.results import Finding, PhaseResult
+from stressor.common.verdict import merge_verdicts
 from stressor.core.needs import ResumedRun, select_runnable_phases
-from stressor.core.verdict import merge_verdicts
 from stressor.findings import evaluate_phase
 from stressor.journal import Journal
 from stressor.model import DeferredPhase, Verdict

@@ -6,21 +6,20 @@ from collections.abc import Iterator
 from dataclasses import dataclass, replace
 
 from stressor import wire
-from stressor.checks.base import CheckFinding, CheckLevel, select_problems
+from stressor.common.checks import CheckFinding, CheckLevel, select_problems
+from stressor.common.text import RULE, escape_to_ascii, format_compact, format_item, format_row, render_json_document
+from stressor.common.units import format_number
 from stressor.core.drift import PlannedCluster
 from stressor.core.nodes import is_same_node
 from stressor.core.schedule import compute_step_deadlines_s
 from stressor.core.taints import CONTROL_PLANE_TOLERATIONS, format_toleration, list_tolerations
 from stressor.errors import ExitCode
-from stressor.formatting import format_number
 from stressor.journal import encode_value
 from stressor.kube.verbs import LOCK_NAMESPACE
 from stressor.model import Comparison, Gate, Host, Inventory, Plan, Step, Transport
-from stressor.report.document import render_json_document
 from stressor.report.later import describe_deferred_phases, describe_soak_levels
 from stressor.report.leaders import LEADERSHIP_RESTORE_NOTE, describe_leader_moves
 from stressor.report.limits import describe_guard_limit
-from stressor.report.lines import RULE, escape_to_ascii, format_compact, format_item, format_row
 from stressor.report.podless import list_podless_objects, render_podless_step
 from stressor.report.quorum import describe_recovery_policy
 from stressor.workloads import count_step_pods, get_workload, is_podless_step

@@ -1,9 +1,9 @@
 from collections.abc import Iterable, Iterator
 
+from stressor.common.text import format_item
 from stressor.core.api_load import GRANT_LIFETIME_S, count_step_requests, get_request_rate, is_apiserver_load
 from stressor.core.write_capacity import PERF_LOADS, get_load_name, is_gateway_client
 from stressor.model import Step
-from stressor.report.lines import format_item
 from stressor.workloads import api
 
 

@@ -8,11 +8,17 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from xml.etree import ElementTree
 
-from stressor.checks.base import CheckFinding, CheckLevel, get_worst_level, select_problems, sort_by_host
+from stressor.common.checks import (
+    CheckFinding,
+    CheckLevel,
+    get_worst_level,
+    render_finding,
+    select_problems,
+    sort_by_host,
+)
+from stressor.common.text import RULE, escape_to_ascii, format_row, render_json_document, wrap_command
 from stressor.errors import ExitCode
 from stressor.journal import encode_value
-from stressor.report.document import render_json_document
-from stressor.report.lines import RULE, escape_to_ascii, format_item, format_row, wrap_command
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,13 +83,6 @@ def _render_summary(result: PreflightResult) -> Iterator[str]:
         yield from format_row("RECOVER", result.recover)
     yield from format_row(result.verdict.upper(), f"cluster {result.cluster}: {summary}")
     yield from format_row("NEXT", result.next_command)
-
-
-def render_finding(finding: CheckFinding) -> Iterator[str]:
-    """Render a finding and its remedy."""
-    prefix = f"{finding.host}: " if finding.host else ""
-    yield from format_row(finding.level.upper(), f"{prefix}{finding.check}: {finding.text}")
-    yield from format_item(f"-> {finding.remedy}", 10)
 
 
 def render_preflight_json(result: PreflightResult) -> str:

@@ -7,6 +7,16 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from stressor import wire
+from stressor.common.text import (
+    WIDTH,
+    escape_to_ascii,
+    format_item,
+    format_seconds,
+    format_timestamp,
+    render_json_document,
+    wrap_command,
+    wrap_hanging,
+)
 from stressor.errors import ExitCode
 from stressor.profiles.change import (
     MAX_DETECTION_LIMIT,
@@ -22,16 +32,6 @@ from stressor.profiles.names import format_share, shorten_function_name
 from stressor.profiles.renamed import apply_renames, detect_renames
 from stressor.profiles.stacks import FunctionTime, aggregate_by_function
 from stressor.profiles.truncation import MAX_RECORDED_DEPTH
-from stressor.report.document import render_json_document
-from stressor.report.lines import (
-    WIDTH,
-    escape_to_ascii,
-    format_item,
-    format_seconds,
-    format_timestamp,
-    wrap_command,
-    wrap_hanging,
-)
 
 MAX_TABLE_ROWS = 15
 MAX_SHRUNK_ROWS = 5

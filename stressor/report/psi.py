@@ -4,12 +4,11 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
 from stressor import wire
+from stressor.common.text import RULE, escape_to_ascii, format_item, format_row, render_json_document, wrap_hanging
+from stressor.common.units import format_number
 from stressor.core.psi_cost import MAX_SERIES_BYTES, SERIES_PER_CGROUP, MemoryEstimate, NodeCgroups, PsiCost
 from stressor.core.psi_status import ENABLE_COMMAND, NodePsiStatus, PsiState
 from stressor.errors import ExitCode
-from stressor.formatting import format_number
-from stressor.report.document import render_json_document
-from stressor.report.lines import RULE, escape_to_ascii, format_item, format_row, wrap_hanging
 
 _STATE_LABELS = {PsiState.YES: "ok", PsiState.NO: "NO", PsiState.UNKNOWN: "unknown"}
 RELABEL_COMMAND = "stressor psi relabel --for prometheus"

@@ -2,9 +2,9 @@
 
 from collections.abc import Iterator
 
+from stressor.common.text import format_item, format_row
 from stressor.core.quorum import QuorumStatus
 from stressor.report.facts import RecoveryFact
-from stressor.report.lines import format_item, format_row
 
 _QUORUM_LABELS = {QuorumStatus.LOST: "no quorum", QuorumStatus.UNKNOWN: "quorum unknown"}
 _RECOVERY_UNFINISHED_NOTE = (

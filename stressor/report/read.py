@@ -7,8 +7,8 @@ import sys
 from collections.abc import Mapping
 from dataclasses import replace
 
+from stressor.common.results import Finding, Measurement, PhaseResult
 from stressor.core.effects import SkipPhase
-from stressor.core.findings import Finding, Measurement, PhaseResult
 from stressor.core.levels import SustainedLoad
 from stressor.core.needs import ResumedRun
 from stressor.model import DeferredPhase, HostState, Verdict

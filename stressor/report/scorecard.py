@@ -3,13 +3,12 @@
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 
-from stressor.core.findings import Finding, PhaseResult
+from stressor.common.results import Finding, PhaseResult
+from stressor.common.text import WIDTH, escape_to_ascii, format_item, format_row, render_table
 from stressor.core.placement import is_isolation_proof
 from stressor.model import Verdict
 from stressor.report.facts import RunReport
-from stressor.report.lines import WIDTH, escape_to_ascii, format_item, format_row
 from stressor.report.phases import NOT_RUN, list_inherited_phases
-from stressor.report.table import render_table
 
 SCORECARD_COLUMNS = ("phase", "measured", "limit", "verdict", "bottleneck", "confidence")
 SEVERITY_LABELS = {Verdict.FAIL: "FAIL", Verdict.UNKNOWN: "UNKNOWN", Verdict.PASS: "note"}

@@ -2,8 +2,8 @@
 
 from collections.abc import Iterator
 
+from stressor.common.text import RULE, format_compact, format_item, format_row, format_seconds
 from stressor.report.facts import GateFact, RunReport, SignalFact
-from stressor.report.lines import RULE, format_compact, format_item, format_row, format_seconds
 from stressor.report.quorum import render_recovery_outcome
 from stressor.report.text import UNFINISHED_NOTE
 

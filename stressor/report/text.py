@@ -5,10 +5,8 @@ The verdict and next command come last, so that they stay on screen.
 
 from collections.abc import Iterator
 
-from stressor.core.findings import Measurement
-from stressor.model import Verdict
-from stressor.report.facts import BreachFact, GuardFact, ProofFact, RunReport, StepFact, StopFact
-from stressor.report.lines import (
+from stressor.common.results import Measurement
+from stressor.common.text import (
     RULE,
     WIDTH,
     format_compact,
@@ -19,6 +17,8 @@ from stressor.report.lines import (
     format_timestamp,
     wrap_command,
 )
+from stressor.model import Verdict
+from stressor.report.facts import BreachFact, GuardFact, ProofFact, RunReport, StepFact, StopFact
 from stressor.report.quorum import render_recovery_details, render_recovery_outcome
 from stressor.report.scorecard import render_phase_lines, render_scorecard
 

@@ -3,8 +3,6 @@
 from collections import Counter
 from collections.abc import Mapping, Sequence, Set
 
-from stressor.core import changepoint
-from stressor.core.changepoint import ChangeStatus, MetricEvaluation
 from stressor.core.past import StoredMeasurement, StoredPhase, StoredRun
 from stressor.core.tonight import AcknowledgedRegression
 from stressor.report.exposition import (
@@ -15,6 +13,8 @@ from stressor.report.exposition import (
     add_verdict,
     is_load_unproven,
 )
+from stressor.stats import changepoint
+from stressor.stats.changepoint import ChangeStatus, MetricEvaluation
 
 MAX_SOURCES = 50
 """Cardinality limit per measurement and phase. Per-host values above it appear only in the report."""

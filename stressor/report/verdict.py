@@ -8,9 +8,9 @@ from collections.abc import Iterable
 from dataclasses import dataclass, replace
 
 from stressor import wire
-from stressor.core.findings import PhaseResult
+from stressor.common.results import PhaseResult
+from stressor.common.verdict import exit_code_to_verdict, merge_verdicts, verdict_to_exit_code
 from stressor.core.needs import ResumedRun
-from stressor.core.verdict import exit_code_to_verdict, merge_verdicts, verdict_to_exit_code
 from stressor.errors import ExitCode
 from stressor.journal import JournalRecord
 from stressor.model import Verdict

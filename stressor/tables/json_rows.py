@@ -5,6 +5,8 @@ import re
 from collections.abc import Iterator, Mapping
 from itertools import islice
 
+from stressor.common.userfile import MAX_DEPTH
+from stressor.common.userfile import parse_json as check_depth
 from stressor.tables.model import (
     MAX_ROWS,
     Cell,
@@ -16,8 +18,6 @@ from stressor.tables.model import (
     normalize_name,
     quote_value,
 )
-from stressor.userfile import MAX_DEPTH
-from stressor.userfile import parse_json as check_depth
 
 _DECODER = json.JSONDecoder()
 _SPACE = re.compile(r"\s*")

@@ -6,9 +6,10 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import TypeVar
 
+from stressor.common.concurrency import SelectableEvent
 from stressor.errors import ChannelClosed
 from stressor.model import Host
-from stressor.remote.base import (
+from stressor.ssh.base import (
     LOOPBACK,
     Channel,
     CommandOutcome,
@@ -17,9 +18,8 @@ from stressor.remote.base import (
     TimedOut,
     Unreachable,
     UnreachableReason,
+    encode_line,
 )
-from stressor.remote.lines import encode_line
-from stressor.remote.readable import SelectableEvent
 
 CommandHandler = Callable[[tuple[str, ...], bytes], CommandOutcome]
 LineHandler = Callable[[str], Sequence[str]]

@@ -4,8 +4,8 @@ import re
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from stressor.core.histogram import P99_MIN_COUNT
 from stressor.model import LoadResult, Verdict
+from stressor.stats.histogram import P99_MIN_COUNT
 from stressor.workloads.output import describe_exit_code, describe_overrun, get_json_number, iter_json_objects
 
 _EXIT_MESSAGES = {1: "fio reported an error", 128: "terminated by a signal", 129: "hung up (SIGHUP)"}

@@ -4,7 +4,7 @@ loader can point at the line."""
 import difflib
 from collections.abc import Callable, Iterable, Iterator, Mapping
 
-from stressor import literals
+from stressor.common import units
 from stressor.model import ParamValue
 
 ParamValidator = Callable[[ParamValue], str | None]
@@ -13,7 +13,7 @@ ParamValidator = Callable[[ParamValue], str | None]
 
 def parse_size_param(value: ParamValue) -> int:
     """Parse a size such as `64MiB`. Raise ValueError if it is invalid."""
-    size = literals.try_parse_size(value)
+    size = units.try_parse_size(value)
     if size is None:
         raise ValueError(f"is not a size: {value!r}; write it like 4KiB, 64MiB or 2GiB")
     return size
@@ -21,7 +21,7 @@ def parse_size_param(value: ParamValue) -> int:
 
 def parse_ratio_param(value: ParamValue) -> float:
     """Parse a percentage: `40%` gives 0.4. Raise ValueError if it is invalid."""
-    share = literals.try_parse_percent(value)
+    share = units.try_parse_percent(value)
     if share is None:
         raise ValueError(f"is not a percentage: {value!r}; write it like 40%")
     return share

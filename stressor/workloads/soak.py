@@ -5,7 +5,7 @@ It never writes to disk. That is a separate kind, `soak_disk`, because storage i
 
 from collections.abc import Mapping
 
-from stressor.core.verdict import merge_verdicts
+from stressor.common.verdict import merge_verdicts
 from stressor.model import Gate, LoadResult, ParamValue
 from stressor.workloads import cpu, memory, stress_ng
 from stressor.workloads.needs import LoadRequirements

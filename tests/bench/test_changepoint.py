@@ -7,7 +7,7 @@ from bench.changepoint.measure import count_alarms, measure_false_alarms, measur
 from bench.changepoint.page import render
 from bench.changepoint.series import generate_stable
 from bench.section import read_section
-from stressor.core.changepoint import DetectionRules
+from stressor.stats.changepoint import DetectionRules
 
 ROOT = Path(__file__).resolve().parents[2]
 

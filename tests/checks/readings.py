@@ -3,7 +3,7 @@
 from pathlib import Path
 
 from stressor.checks import get_host_check
-from stressor.checks.base import (
+from stressor.common.checks import (
     CheckFinding,
     CheckLevel,
     HostReading,

@@ -5,12 +5,12 @@ from dataclasses import replace
 import pytest
 
 from stressor.checks import login, routes, sshd
-from stressor.checks.base import CheckFinding, CheckLevel
 from stressor.checks.login import LoginAttempt, check_login
 from stressor.checks.routes import RouteValidity, check_route_validity, check_shared_dependencies
 from stressor.checks.sshd import SshdDemand
+from stressor.common.checks import CheckFinding, CheckLevel
 from stressor.model import Host, Role, Route
-from stressor.remote.base import UnreachableReason
+from stressor.ssh.base import UnreachableReason
 from tests.checks.readings import MAX_MESSAGE_CHARS, frame_facts, make_reading, read_fixture
 
 PASS, WARN, FAIL = CheckLevel.PASS, CheckLevel.WARN, CheckLevel.FAIL

@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from stressor.checks.admission import AdmissionDryRun, check_admission
-from stressor.checks.base import CheckFinding, CheckLevel
+from stressor.common.checks import CheckFinding, CheckLevel
 
 NAMESPACE = AdmissionDryRun("Namespace", "", "stressor-r1", True, security_level="restricted")
 JOB = AdmissionDryRun("Job", "stressor-r1", "stressor-r1-0-0a", True)

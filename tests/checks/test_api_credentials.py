@@ -9,10 +9,10 @@ import pytest
 import yaml
 
 from stressor.checks import api_credentials
-from stressor.checks.base import CheckLevel
 from stressor.cli.inspection import PreflightRequest, run_preflight
-from stressor.lifeline import Lifeline
+from stressor.common.checks import CheckLevel
 from stressor.model import Inventory
+from stressor.state.lifeline import Lifeline
 
 HOUR_S = 3600.0
 

@@ -5,7 +5,7 @@ from itertools import pairwise
 import pytest
 
 from stressor.checks import HOST_CHECKS, get_host_check
-from stressor.checks.base import (
+from stressor.common.checks import (
     CheckFinding,
     CheckLevel,
     HostCheck,

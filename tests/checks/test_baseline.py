@@ -3,7 +3,7 @@
 import pytest
 
 from stressor.checks import baseline
-from stressor.checks.base import CheckLevel
+from stressor.common.checks import CheckLevel
 from stressor.engine.baseline import BaselineSampler
 from stressor.errors import RemoteError
 from stressor.model import Sample

@@ -7,7 +7,6 @@ from pathlib import Path
 import pytest
 
 from stressor.checks import blast_radius
-from stressor.checks.base import CheckLevel, HostReading, ScriptFacts
 from stressor.checks.blast_radius import (
     LocalMachine,
     MountEntry,
@@ -16,6 +15,7 @@ from stressor.checks.blast_radius import (
     check_separate_machine,
     find_mount,
 )
+from stressor.common.checks import CheckLevel, HostReading, ScriptFacts
 from stressor.engine.orchestrator import list_backing_disks, read_local_machine
 from stressor.model import Host, Role, Route
 

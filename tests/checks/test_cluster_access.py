@@ -3,9 +3,9 @@
 import pytest
 
 from stressor.checks import access_path, failure_domain, leftover_runs, pin
-from stressor.checks.base import CheckFinding, CheckLevel
 from stressor.checks.failure_domain import ControlPlaneNode
 from stressor.checks.leftover_runs import LeftoverNamespace
+from stressor.common.checks import CheckFinding, CheckLevel
 from stressor.model import Host, Taint
 
 UID = "9d3c5c1e-5a4e-4f0e-9a35-0d4c5c1b7f10"

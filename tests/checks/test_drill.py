@@ -5,8 +5,8 @@ from dataclasses import replace
 import pytest
 
 from stressor.checks import drill
-from stressor.checks.base import CheckLevel
 from stressor.checks.drill import CurrentAccess, LastDrill, TestedBackstop
+from stressor.common.checks import CheckLevel
 
 DAY_S = 86400.0
 NOW_S = 1_800_000_000.0

@@ -7,7 +7,7 @@ from pathlib import PurePosixPath
 import pytest
 
 from stressor.checks import clock, etcd_room, free_disk, snapshot
-from stressor.checks.base import CheckFinding, CheckLevel
+from stressor.common.checks import CheckFinding, CheckLevel
 from stressor.core.ladder import SCRIPT_PATH
 from stressor.core.room import DbUsage
 from stressor.model import Host, Role

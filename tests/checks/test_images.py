@@ -2,8 +2,8 @@
 
 import pytest
 
-from stressor.checks.base import CheckFinding, CheckLevel
 from stressor.checks.images import MAX_LISTED_IMAGES, LoadNodeImages, check_images
+from stressor.common.checks import CheckFinding, CheckLevel
 
 REMOTE = "registry.example/team/stressor-load:1"
 PAUSE = ("registry.k8s.io/pause:3.9", "registry.k8s.io/pause@sha256:70")

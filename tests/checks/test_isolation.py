@@ -3,7 +3,7 @@
 from dataclasses import replace
 
 from stressor.checks import isolation
-from stressor.checks.base import CheckLevel
+from stressor.common.checks import CheckLevel
 from stressor.core.placement import Isolation, IsolationFinding
 from stressor.model import Inventory
 

@@ -8,8 +8,10 @@ from pathlib import Path
 import pytest
 
 from stressor.checks import routes
-from stressor.checks.base import CheckLevel
-from stressor.checks.key_life import (
+from stressor.common.checks import CheckLevel
+from stressor.engine.keys import read_route_validities
+from stressor.model import Host, Route
+from stressor.ssh.key_lifetime import (
     FOREVER,
     KeyValidity,
     PrivateKeyType,
@@ -17,8 +19,6 @@ from stressor.checks.key_life import (
     parse_key_validity,
     parse_private_key_type,
 )
-from stressor.engine.keys import read_route_validities
-from stressor.model import Host, Route
 from tests.sshd import make_key
 
 

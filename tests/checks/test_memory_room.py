@@ -5,8 +5,8 @@ import subprocess
 
 import pytest
 
-from stressor.checks.base import CheckFinding, CheckLevel, ScriptOutput, evaluate_check, parse_facts
 from stressor.checks.memory_room import MEMORY_CHECK, MemoryCheck
+from stressor.common.checks import CheckFinding, CheckLevel, ScriptOutput, evaluate_check, parse_facts
 from stressor.model import Host
 from tests.checks.readings import MAX_MESSAGE_CHARS, frame_facts
 

@@ -1,7 +1,7 @@
 """The node-config preflight check: at most warnings, and the live configuration takes precedence."""
 
-from stressor.checks.base import CheckLevel
 from stressor.checks.node_config import check_node_config
+from stressor.common.checks import CheckLevel
 from stressor.core.member import Distro
 from stressor.core.node_config import UPSTREAM_EVICTION_HARD, KubeletConfig, NodeConfig
 from stressor.core.node_fixes import KubeletConfigSource

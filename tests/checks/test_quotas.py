@@ -5,7 +5,6 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.checks.base import CheckFinding, CheckLevel
 from stressor.checks.quotas import (
     LimitRange,
     LimitRangeItem,
@@ -17,6 +16,7 @@ from stressor.checks.quotas import (
     check_quotas,
     report_unreadable_quotas,
 )
+from stressor.common.checks import CheckFinding, CheckLevel
 from stressor.core.ceilings import FreeResources
 
 GIB = 1 << 30

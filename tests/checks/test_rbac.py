@@ -13,8 +13,8 @@ import pytest
 
 import stressor.kube
 from stressor.checks import rbac
-from stressor.checks.base import CheckLevel
 from stressor.checks.rbac import Permission, PermissionResult, check_permissions, list_run_permissions
+from stressor.common.checks import CheckLevel
 from stressor.kube import load
 from stressor.kube.base import AccessQuery, Kube
 from stressor.kube.transport import KubeRequest

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from stressor.checks import HOST_CHECKS, snapshot, sshd
-from stressor.checks.base import build_script_argv, join_scripts, parse_facts
+from stressor.common.checks import build_script_argv, join_scripts, parse_facts
 from stressor.model import Host, Role, Route
 
 HOST = Host(

@@ -4,9 +4,9 @@ from pathlib import Path
 
 import pytest
 
-from stressor import lifeline
-from stressor.lifeline import Lifeline
 from stressor.model import Host, Role, Route
+from stressor.state import lifeline
+from stressor.state.lifeline import Lifeline
 
 
 @pytest.fixture

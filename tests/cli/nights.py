@@ -6,8 +6,8 @@ from pathlib import Path
 from stressor.cli.changepoints import RuleOverrides
 from stressor.cli.night_run import ChildRunResult
 from stressor.cli.nightly import evaluate_nightly_run
-from stressor.lifeline import get_journal_path
 from stressor.report.night import NightlyResult
+from stressor.state.lifeline import get_journal_path
 from tests.report.journals import HEADER, build_passed_run, encode_journal
 
 FIRST_START_S = 1_790_000_000

@@ -19,14 +19,14 @@ from pathlib import Path
 
 import pytest
 
-from stressor import lifeline
 from stressor.cli.abort_screen import BackgroundWriter, start_stream_writer
 from stressor.core import events as ev
 from stressor.core.run import start_run
 from stressor.engine.control import get_socket_path
 from stressor.engine.control_server import ControlServer
-from stressor.lifeline import Lifeline, RunEntry
 from stressor.model import Host, HostProof, HostState, Route, StopReason, Transport
+from stressor.state import lifeline
+from stressor.state.lifeline import Lifeline, RunEntry
 from stressor.testing.clock import ManualClock
 from stressor.testing.story import make_plan
 from tests.cli.child import run_as, run_isolated

@@ -14,8 +14,8 @@ from stressor.cli.abort_ending import (
     list_guarded_runs,
 )
 from stressor.errors import ExitCode
-from stressor.lifeline import Lifeline, RunEntry
 from stressor.model import Host, HostProof, HostState, Route, Survivor
+from stressor.state.lifeline import Lifeline, RunEntry
 
 NOW = 1_790_000_000.0
 """14:13:20 UTC."""

@@ -12,8 +12,8 @@ from pathlib import Path
 
 import pytest
 
-from stressor.cli.abort_hosts import SshOptions, build_hosts_from_options
 from stressor.errors import ConfigError
+from stressor.ssh.options import SshOptions, build_hosts_from_options
 from tests.cli.test_abort_path import HEAVY
 from tests.sshd import make_key, running_sshd
 

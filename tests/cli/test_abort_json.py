@@ -8,11 +8,11 @@ from pathlib import Path
 
 import pytest
 
-from stressor import lifeline
 from stressor.cli.abort_json import AbortResult, format_abort_json
 from stressor.errors import ExitCode
-from stressor.lifeline import Lifeline, RunEntry
 from stressor.model import Host, HostProof, HostState, Route, Survivor, Transport
+from stressor.state import lifeline
+from stressor.state.lifeline import Lifeline, RunEntry
 from tests.cli.child import run_isolated
 from tests.sshd import running_sshd
 

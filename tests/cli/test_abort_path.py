@@ -10,9 +10,9 @@ from tempfile import TemporaryDirectory
 
 import pytest
 
-from stressor import lifeline
-from stressor.lifeline import Lifeline, RunEntry
 from stressor.model import Host, Route, Transport
+from stressor.state import lifeline
+from stressor.state.lifeline import Lifeline, RunEntry
 from tests.cli.child import run_isolated
 from tests.disks import frozen_disk
 from tests.paths import ROOT

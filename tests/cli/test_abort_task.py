@@ -11,8 +11,8 @@ from stressor.cli.abort import select_abort_target
 from stressor.cli.abort_flow import MAX_SUSPENDED_RUNS, JobSuspender
 from stressor.cli.abort_screen import AbortConsole
 from stressor.cli.abort_task import AbortTarget, FenceMode
-from stressor.lifeline import Lifeline, RunEntry
 from stressor.model import Host, HostProof, HostState, Route
+from stressor.state.lifeline import Lifeline, RunEntry
 
 HOSTS = tuple(Host(name, (Route("127.0.0.1", 1),)) for name in ("a", "b"))
 NOW = time.time()

@@ -10,22 +10,22 @@ from typing import Any
 
 import pytest
 
-from stressor import lifeline
 from stressor.cli import wiring
 from stressor.cli.aftercare import EtcdHealthObserver, PostRunRecovery, build_recover_command, summarize_recovery
 from stressor.cli.errand import SubcommandResult, run_subcommand
 from stressor.cli.recover import recover as verb
+from stressor.common.clock import BootClock
 from stressor.core import events as ev
 from stressor.core.effects import Finish
 from stressor.core.quorum import HAS_LEADER_SIGNAL, WAL_FSYNC_SIGNAL
-from stressor.engine.clock import BootClock
 from stressor.engine.loop import EventQueue
 from stressor.journal import JournalHeader, JournalWriter
 from stressor.journal import read_journal as read_journal
-from stressor.lifeline import Lifeline
 from stressor.model import Host, HostState, Inventory, Plan, Role, Route, Sample, StopReason
 from stressor.report.facts import RecoveryFact
 from stressor.report.fold import build_report
+from stressor.state import lifeline
+from stressor.state.lifeline import Lifeline
 from stressor.testing.story import HOSTS, ControllerScenario, make_plan
 from tests.cli.child import run_isolated
 

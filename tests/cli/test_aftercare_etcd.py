@@ -5,11 +5,11 @@ from pathlib import Path
 
 import pytest
 
-from stressor import lifeline
 from stressor.cli.errand import run_subcommand
 from stressor.lab.places import resolve_lab_paths
-from stressor.lifeline import Lifeline
 from stressor.model import Host, Route, Transport
+from stressor.state import lifeline
+from stressor.state.lifeline import Lifeline
 from tests.cli.test_aftercare import PLANE, RecoveryHarness, run_until_breach
 from tests.etcds import find_etcd_binary, running_etcds
 

@@ -14,8 +14,8 @@ from stressor.engine.lifeline_update import publish_lifeline
 from stressor.errors import ConfigError, HistoryError, JournalError
 from stressor.history.store import open_store
 from stressor.journal import JournalWriter, read_journal
-from stressor.lifeline import get_journal_path
 from stressor.model import Host, Route
+from stressor.state.lifeline import get_journal_path
 from tests.history.runs import build_run
 from tests.report.journals import HEADER
 

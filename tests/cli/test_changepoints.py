@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner, Result
 
-from stressor import userfile
 from stressor.cli.changepoints import changepoints_command
+from stressor.common import userfile
 from stressor.errors import ConfigError
 
 CPU = (25.1, 24.6, 25.4, 24.9, 25.3, 24.7, 25.0, 25.2, 24.8, 25.1, 32.3, 31.9, 32.4)

@@ -9,12 +9,12 @@ from pathlib import Path
 
 import pytest
 
-from stressor import lifeline
 from stressor.cli.cleanup import CleanupResult, format_cleanup_json, format_cleanup_text
 from stressor.cli.wiring import _build_cleanup_command
 from stressor.kube.verbs import ApiKube
-from stressor.lifeline import Lifeline, RunEntry
 from stressor.model import Host, Route
+from stressor.state import lifeline
+from stressor.state.lifeline import Lifeline, RunEntry
 from stressor.testing.kube import FakeKube, MemoryApi
 from stressor.workloads.job import build_namespace_manifests
 from tests.cli.child import run_isolated
@@ -173,7 +173,7 @@ def test_text_ends_with_verdict_or_next_command() -> None:
 
 def test_log_records_each_host_and_the_api(cleanup_env: CleanupEnv) -> None:
     cleanup_env.record_run("node1")
-    file = cleanup_env.path / "stressor.log"
+    file = cleanup_env.path / "stressor.common.log"
     done = cleanup_env.run_stressor("-v", "--log-file", str(file), "cleanup", "--run", "r1")
     scanned, cleaned = file.read_text().splitlines()
     assert 'level=info event="host scanned" run=r1 node=node1 state=UNREACHABLE' in scanned

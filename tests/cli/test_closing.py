@@ -5,9 +5,9 @@ import time
 from dataclasses import replace
 from pathlib import Path
 
-from stressor.cli.closing import mark_runs_ended
-from stressor.lifeline import Lifeline, RunEntry, get_lifeline_path, read_lifeline, record_run, write_lifeline
 from stressor.model import Host, Route
+from stressor.state.lifeline import Lifeline, RunEntry, get_lifeline_path, read_lifeline, record_run, write_lifeline
+from stressor.state.mark_ended import mark_runs_ended
 from tests.cli.child import run_as
 from tests.disks import hanging_program
 
@@ -51,7 +51,7 @@ def test_locked_file_times_out(tmp_path: Path) -> None:
 def test_hung_interpreter_start_times_out(tmp_path: Path) -> None:
     """`run` calls this last, so a hang would delay its exit code."""
     write_open_run(tmp_path)
-    code = "from pathlib import Path; import sys, time; import stressor.cli.closing as c;"
+    code = "from pathlib import Path; import sys, time; import stressor.state.mark_ended as c;"
     code += "began = time.monotonic(); said = c.mark_runs_ended(Path(sys.argv[1]), 'lab', 'r1');"
     code += "print(said, time.monotonic() - began < 10)"
     with hanging_program(tmp_path / "python") as python:

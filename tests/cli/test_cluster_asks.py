@@ -4,8 +4,8 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.checks.base import CheckLevel
 from stressor.cli.cluster_asks import API_CHECK_NAMES, ClusterChecker
+from stressor.common.checks import CheckLevel
 from stressor.errors import KubeError
 from stressor.kube.base import Kube, KubeRefused
 from stressor.kube.volumes import StorageClassFacts

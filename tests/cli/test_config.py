@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from stressor.cli.config import find_misspelled_variables
+from stressor.config.cli import find_misspelled_variables
 
 
 class Workspace:

@@ -20,10 +20,10 @@ from stressor.cli.report import report_command
 from stressor.cli.status import render_status_json, status_command
 from stressor.cli.watch import watch
 from stressor.journal import Journal, parse_journal
-from stressor.lifeline import get_journal_path
 from stressor.model import Verdict
 from stressor.report.fold import build_report
 from stressor.report.screen.frame import Viewport
+from stressor.state.lifeline import get_journal_path
 from tests.lab.turns import LOAD_SEEN, RECORD_KINDS, await_record, classify_record, list_kill_points
 
 pytestmark = pytest.mark.timeout(300)

@@ -6,11 +6,11 @@ from pathlib import Path
 
 import pytest
 
-from stressor import lifeline
 from stressor.cli.diagnose import require_etcd_hosts
 from stressor.errors import ConfigError
-from stressor.lifeline import Lifeline
 from stressor.model import Host, Role, Route
+from stressor.state import lifeline
+from stressor.state.lifeline import Lifeline
 from tests.cli.child import run_isolated
 
 DATA = "/var/lib/etcd"

@@ -13,7 +13,6 @@ from pathlib import Path
 
 import pytest
 
-from stressor import lifeline
 from stressor.cli import drill_text
 from stressor.cli.drill_text import format_drill_json as as_document
 from stressor.cli.drill_text import format_kill_result
@@ -21,8 +20,9 @@ from stressor.engine.drill_dates import build_drill_entries
 from stressor.engine.drill_trial import Backstop, BackstopResult, DrillVerdict, KillMethod, KillResult
 from stressor.engine.sleeper import CanaryIsolation
 from stressor.errors import ExitCode
-from stressor.lifeline import DrillEntry
 from stressor.model import Host, HostState, Inventory, Route
+from stressor.state import lifeline
+from stressor.state.lifeline import DrillEntry
 from tests.cli.child import run_isolated
 from tests.cli.test_preflight import write_inventory
 from tests.guard.trees import eventually, is_alive

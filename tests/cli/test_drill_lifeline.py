@@ -10,10 +10,10 @@ from pathlib import Path
 
 import pytest
 
-from stressor import lifeline
 from stressor.cli.drill_lifeline import find_lifeline_changes
-from stressor.lifeline import Lifeline
 from stressor.model import Host, Inventory, Route
+from stressor.state import lifeline
+from stressor.state.lifeline import Lifeline
 from tests.cli.child import run_isolated
 from tests.cli.test_preflight import write_inventory
 from tests.sshd import free_port, make_key, running_sshd

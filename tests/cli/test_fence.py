@@ -13,12 +13,12 @@ from pathlib import Path
 
 import pytest
 
-from stressor import lifeline
 from stressor.cli.abort_task import FenceMode
 from stressor.cli.fence import WIDTH, apply_fencing, print_fence_commands, wrap_shell_command
 from stressor.engine.fence import find_fence_blocker
-from stressor.lifeline import Lifeline
 from stressor.model import Host, HostProof, HostState, Role, Route
+from stressor.state import lifeline
+from stressor.state.lifeline import Lifeline
 from tests.sshd import free_port, make_key
 
 WORKER = frozenset({Role.WORKER})

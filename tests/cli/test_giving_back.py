@@ -9,10 +9,10 @@ import pytest
 from stressor.cli.errand import SubcommandResult
 from stressor.cli.etcd import etcd
 from stressor.cli.giving_back import SpaceReclaimer
+from stressor.common.concurrency import DeadlineExceeded
 from stressor.core.effects import Finish
 from stressor.errors import RemoteError
 from stressor.model import ParamValue
-from stressor.remote.deadline import DeadlineExceeded
 from stressor.testing.story import make_plan, make_step
 
 STATUS = {"members": [{"host": "n1", "db_size_bytes": 13, "db_in_use_bytes": 12}]}

@@ -12,9 +12,9 @@ from stressor.cli.identity import verify_cluster_identity
 from stressor.config.inventory import load_inventory
 from stressor.engine.drill_crew import DrillWorkers
 from stressor.errors import ConfigError, Refused
-from stressor.known_clusters import get_uid_path, read_known_uid, write_known_uid
 from stressor.main import main
 from stressor.model import Host, Inventory, Role, Route
+from stressor.state.known_clusters import get_uid_path, read_known_uid, write_known_uid
 from stressor.testing.kube import FakeKube
 from tests.cli.test_cleanup import CleanupEnv
 from tests.cli.test_protection import PHASES

@@ -18,8 +18,8 @@ from stressor.kube.login import KubeLogin
 from stressor.lab import inventory as lab_inventory
 from stressor.lab import places as lab_places
 from stressor.lab.flavours import get_layout
-from stressor.lifeline import get_state_dir
 from stressor.model import Inventory, Role
+from stressor.state.lifeline import get_state_dir
 from stressor.testing.kube import ApiFault, FakeKube
 from tests.cli.child import run_isolated
 

@@ -10,7 +10,6 @@ from threading import Thread
 import pytest
 
 from stressor.checks import cluster, etcd_room, snapshot
-from stressor.checks.base import CheckLevel
 from stressor.cli.demand import get_probe_rates_per_s
 from stressor.cli.inspection import (
     ACCEPTABLE_CHECKS,
@@ -22,12 +21,13 @@ from stressor.cli.inspection import (
     run_preflight,
 )
 from stressor.cli.setups import ConfigCollector
+from stressor.common.checks import CheckLevel
 from stressor.core.setups import ConfigTopic
 from stressor.engine.snapshot import EtcdSnapshot
 from stressor.engine.snapshot_notes import get_snapshot_dir, record_snapshot
 from stressor.errors import ConfigError, Refused
-from stressor.lifeline import Lifeline
 from stressor.model import Host, Inventory, Phase, Role, Route, Suite, Transport
+from stressor.state.lifeline import Lifeline
 from stressor.testing.story import make_plan, make_step
 from tests.sshd import free_port
 

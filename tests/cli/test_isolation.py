@@ -6,8 +6,8 @@ from pathlib import Path
 import pytest
 
 from stressor.checks import isolation
-from stressor.checks.base import CheckLevel
 from stressor.cli.isolation import list_load_locations, locate_class_volumes, query_storage_isolation
+from stressor.common.checks import CheckLevel
 from stressor.model import Host, Inventory, ParamValue, Phase, Role, Suite, Transport
 from stressor.probes.csi import CsiVolume, PoolChoice
 from stressor.testing.kube import FakeKube, MemoryApi

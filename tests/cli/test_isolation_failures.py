@@ -18,8 +18,8 @@ from stressor.cli import isolation
 from stressor.core.placement import Isolation, StorageLocation
 from stressor.errors import KubeError
 from stressor.model import Host, Inventory, Role
-from stressor.remote.base import Completed
-from stressor.remote.child import ProcessResult
+from stressor.ssh.base import Completed
+from stressor.ssh.process import ProcessResult
 from tests.engine.clients import FIXTURES, FSID
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(200)]

@@ -6,11 +6,11 @@ import pytest
 
 from stressor.cli.errand import SubcommandResult
 from stressor.cli.judging import evaluate_run, fetch_json_report
+from stressor.common.concurrency import DeadlineExceeded
+from stressor.common.results import PhaseResult
 from stressor.core.effects import Finish
-from stressor.core.findings import PhaseResult
 from stressor.errors import RemoteError
 from stressor.model import Verdict
-from stressor.remote.deadline import DeadlineExceeded
 
 COMPLETED_RUN = Finish(0, "all steps completed")
 PHASE = {"phase": "cpu", "verdict": "unknown", "measured": "1 of 2 steps carried"}

@@ -9,9 +9,9 @@ from stressor.cli.levels import apply_levels_from_reports
 from stressor.cli.plan import _build_plan_file
 from stressor.cli.plan_source import PlanOptions, PlanSource, load_plan_source, restrict_to_phases
 from stressor.cli.resuming import build_resume_command, resume_from_report
+from stressor.common.results import PhaseResult
 from stressor.config.planfile import write_plan
 from stressor.core.effects import Finish
-from stressor.core.findings import PhaseResult
 from stressor.core.levels import SustainedLoad, apply_sustained_levels
 from stressor.errors import ConfigError, Refused
 from stressor.findings import evaluate_phase

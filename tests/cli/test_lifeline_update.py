@@ -13,8 +13,8 @@ import yaml
 
 from stressor.checks import pin
 from stressor.engine.lifeline_update import publish_lifeline
-from stressor.lifeline import CLOCK_SLACK_S, RunEntry, close_run, get_lifeline_path, read_lifeline, record_run
 from stressor.main import main
+from stressor.state.lifeline import CLOCK_SLACK_S, RunEntry, close_run, get_lifeline_path, read_lifeline, record_run
 from tests.sshd import Sshd, make_key, running_sshd
 
 pytestmark = pytest.mark.ssh

@@ -6,12 +6,11 @@ from pathlib import Path
 
 import pytest
 
-from stressor import lifeline
-from stressor.cli.lifelines import list_possibly_active_runs, select_lifeline
-from stressor.cli.runs import find_run_entry
 from stressor.errors import ConfigError
-from stressor.lifeline import CLOCK_SLACK_S, Lifeline, RunEntry
 from stressor.model import Host, Route
+from stressor.state import lifeline
+from stressor.state.lifeline import CLOCK_SLACK_S, Lifeline, RunEntry
+from stressor.state.lookup import find_run_entry, list_possibly_active_runs, select_lifeline
 from tests.cli.child import run_isolated
 
 NOW = 1_790_000_000.0

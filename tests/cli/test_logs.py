@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from stressor.cli import logs
+from stressor.common.log import LogLevel
+from stressor.config import cli as config_cli
 from stressor.config.settings import Settings
-from stressor.log import LogLevel
 
 SETTINGS = Settings(Path("/s"), Path("/i"), "--inventory", None, 1.0, None, LogLevel.WARNING)
 
@@ -27,17 +27,17 @@ def test_log_appears_beside_progress_output_only_when_verbose(
     level: LogLevel, has_progress: bool, is_logged: bool, capsys: pytest.CaptureFixture[str]
 ) -> None:
     screen = sys.stderr if has_progress else None
-    with logs.start_logging(replace(SETTINGS, log_level=level), screen) as log:
+    with config_cli.start_logging(replace(SETTINGS, log_level=level), screen) as log:
         log.error("x")
     assert ("event=x" in capsys.readouterr().err) is is_logged
 
 
 def test_log_file_is_written_when_progress_is_shown(tmp_path: Path) -> None:
     file = tmp_path / "x.log"
-    with logs.start_logging(replace(SETTINGS, log_file=file), sys.stderr) as log:
+    with config_cli.start_logging(replace(SETTINGS, log_file=file), sys.stderr) as log:
         log.info("x")
     assert "event=x" in file.read_text()
 
 
 def test_global_flags_are_empty_outside_a_command() -> None:
-    assert logs.get_global_flags() == {}
+    assert config_cli.get_global_flags() == {}

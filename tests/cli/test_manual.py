@@ -13,7 +13,7 @@ import yaml
 from click.testing import CliRunner
 
 from stressor.cli.manual import walk_commands
-from stressor.cli.output import OUTPUT_FORMATS, output_option
+from stressor.common.options import OUTPUT_FORMATS, output_option
 from stressor.errors import ConfigError, ExitCode, StressorError
 from stressor.main import LazyCommandGroup, stressor
 from tests.cli.child import run_isolated

@@ -6,7 +6,8 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner, Result
 
-from stressor.cli.metrics import metrics_command, parse_timestamp
+from stressor.cli.metrics import metrics_command
+from stressor.common.options import parse_timestamp
 from stressor.core.over_time import NO_SERIES
 from stressor.errors import ConfigError
 from tests.prometheuses import FakePrometheus, load_recorded_response, serve_prometheus

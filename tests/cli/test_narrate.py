@@ -7,13 +7,12 @@ from dataclasses import replace
 import pytest
 
 from stressor.cli.narrate import NonBlockingStream, ProgressPrinter, describe_late_load_killers
+from stressor.common.text import WIDTH, format_elapsed
 from stressor.core import events as ev
 from stressor.core.effects import SkipPhase
 from stressor.core.run import start_run
 from stressor.core.state import Stage
 from stressor.model import HostProof, HostState, Survivor
-from stressor.report.lines import WIDTH
-from stressor.report.units import format_elapsed
 from tests.cli.test_abort_contract import open_blocked_output
 from tests.report.journals import PLAN
 

@@ -16,16 +16,16 @@ from stressor.cli.night_run import ChildRunResult
 from stressor.cli.nightly import evaluate_nightly_run, nightly_command
 from stressor.cli.stores import load_run_from_journal
 from stressor.config.metrics import load_metrics_profile
-from stressor.core.changepoint import WorseDirection
 from stressor.core.over_time import NO_SERIES, QueryResult, SeriesStats
 from stressor.core.queried import summarize_query
 from stressor.errors import ConfigError, JournalError
 from stressor.findings.direction import infer_worse_direction
-from stressor.lifeline import get_journal_path
 from stressor.remote.prometheus import create_prometheus_client
 from stressor.report import night as report
 from stressor.report import night_junit, night_markdown
 from stressor.report.night import NightlyResult
+from stressor.state.lifeline import get_journal_path
+from stressor.stats.changepoint import WorseDirection
 from tests.cli.nights import FIRST_START_S, build_journal_with_iops, write_journal
 from tests.cli.test_night_again import FAKE_RUN_SCRIPT
 from tests.prometheuses import FakePrometheus, load_recorded_response, serve_prometheus

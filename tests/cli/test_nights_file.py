@@ -8,9 +8,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from stressor.cli import nights_file
-from stressor.core.changepoint import DetectionRules, WorseDirection
 from stressor.core.nights import HistoryRun, RunHistory
 from stressor.errors import ConfigError
+from stressor.stats.changepoint import DetectionRules, WorseDirection
 
 HEAD = "time,metric,value\n"
 DEFAULTS = DetectionRules(5.0, WorseDirection.LOWER)

@@ -6,10 +6,11 @@ import grimp
 import pytest
 
 from stressor.cli import nights_kept, nights_store
-from stressor.core import changepoint, kept
-from stressor.core.changepoint import DetectionRules
+from stressor.core import kept
 from stressor.core.tonight import evaluate_regressions
 from stressor.history.store import open_store
+from stressor.stats import changepoint
+from stressor.stats.changepoint import DetectionRules
 from tests.history.nights import FIXED, SLOWER, build_nightly_run
 
 RULES = DetectionRules()

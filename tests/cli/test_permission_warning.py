@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from stressor import lifeline
-from stressor.lifeline import Lifeline
 from stressor.model import Host, Route
+from stressor.state import lifeline
+from stressor.state.lifeline import Lifeline
 from tests.cli.child import run_isolated
 
 WARNING = "WARNING  lifeline file is open to others: chmod 600 it"

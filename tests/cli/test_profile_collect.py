@@ -12,17 +12,17 @@ from urllib.parse import parse_qsl, urlsplit
 import pytest
 from click.testing import CliRunner, Result
 
-from stressor import lifeline
 from stressor.cli.profile import profile
 from stressor.engine.profile_folder import store_collection
 from stressor.errors import ConfigError, ProfileError, Refused
 from stressor.kube.base import AccessQuery
 from stressor.kube.transport import KubeRequest
-from stressor.lifeline import Lifeline, RunEntry
 from stressor.manifests.rbac import RbacProfile
 from stressor.model import Host, Route
 from stressor.profiles.collection import ProfileCollection, ProfileRecording, RecordingState
 from stressor.profiles.components import KubeComponent
+from stressor.state import lifeline
+from stressor.state.lifeline import Lifeline, RunEntry
 from stressor.testing.access import derive_access_attributes
 from stressor.testing.kube import MemoryApi
 from tests.cli.test_profile_when import PROVE, SEEN, START, write_run

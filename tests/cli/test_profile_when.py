@@ -9,13 +9,13 @@ from pathlib import Path
 
 import pytest
 
-from stressor import lifeline
 from stressor.cli.profile_when import PhaseLoadState, PhaseLoadTracker, find_active_run, wait_for_phase_load
 from stressor.core import effects as fx
 from stressor.core import events as ev
 from stressor.errors import Refused
-from stressor.lifeline import RunEntry
 from stressor.model import StopReason
+from stressor.state import lifeline
+from stressor.state.lifeline import RunEntry
 from tests.report.journals import PLAN, STEP, Item, build_effect_item, build_event_item, encode_journal
 
 START = build_effect_item(1.0, fx.StartLoad(replace(STEP, warm_up_s=0.1), 1.0))

@@ -40,8 +40,8 @@ from stressor.engine.recover_crew import (
 from stressor.engine.recover_watch import MonitoringResult
 from stressor.errors import ConfigError, ExitCode
 from stressor.model import Host, Route
-from stressor.remote.base import Completed
 from stressor.report.recovery import WIDTH, format_recovery_next_step, render_decisions, wrap_command
+from stressor.ssh.base import Completed
 from tests.cli.child import run_isolated
 from tests.core.members import MEMBER_LIST, make_status
 from tests.recovery import clusters as c

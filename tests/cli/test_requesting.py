@@ -10,9 +10,9 @@ from pathlib import Path
 from typing import Any
 
 from stressor.cli.requesting import build_api_driver
+from stressor.common.clock import BootClock
 from stressor.core import effects as fx
 from stressor.core import events as ev
-from stressor.engine.clock import BootClock
 from stressor.model import Host, Inventory, Route, Verdict
 from stressor.testing.story import make_plan, make_step
 from tests.contract.kube.test_kube_client import read_request

@@ -8,7 +8,7 @@ import pytest
 
 from stressor.cli.plan_source import PlanOptions, PlanSource, load_plan_source
 from stressor.cli.resuming import resume_from_report
-from stressor.core.findings import PhaseResult
+from stressor.common.results import PhaseResult
 from stressor.errors import ConfigError, Refused
 from stressor.model import Verdict
 from stressor.report.facts import RunReport, StepFact

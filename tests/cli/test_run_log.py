@@ -4,12 +4,12 @@ import io
 
 import pytest
 
-from stressor import log
 from stressor.cli.run_log import wrap_with_logging
+from stressor.common import log
+from stressor.common.log import LogLevel
 from stressor.core import effects as fx
 from stressor.core import events as ev
 from stressor.core.state import RunState, Stage
-from stressor.log import LogLevel
 from stressor.model import Breach, HostProof, HostState, LoadResult, Sample, StopReason, Verdict
 from tests.report.journals import PLAN, SLOW, STEP
 

@@ -6,7 +6,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from stressor.lifeline import get_journal_path
+from stressor.state.lifeline import get_journal_path
 from tests.cli.child import run_isolated
 from tests.report.journals import build_passed_run, encode_journal
 

@@ -2,10 +2,10 @@
 
 from dataclasses import replace
 
-from stressor.checks.base import CheckFinding, CheckLevel
 from stressor.cli.demand import build_dry_run_manifests, list_step_demands
 from stressor.cli.planning import make_plan
 from stressor.cli.server_checks import check_plan_on_server, fetch_cluster_state
+from stressor.common.checks import CheckFinding, CheckLevel
 from stressor.core.drift import detect_cluster_drift
 from stressor.model import Host, Inventory, Phase, Plan, Role, Route, Suite
 from stressor.testing.kube import ApiFault, FakeKube

@@ -11,20 +11,20 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from stressor.checks.base import HostReading
 from stressor.cli import setups
 from stressor.cli.compare import compare_command
 from stressor.cli.history import history
 from stressor.cli.setups import ConfigCollector
+from stressor.common.checks import HostReading
+from stressor.common.framing import ScriptFacts
 from stressor.core.between import diff_runs
 from stressor.core.setups import CLUSTER_SCOPE, ConfigSnapshot, ConfigTopic, SettingsGroup, serialize_snapshot
 from stressor.engine.node_config import NodeConfigCheck, fetch_kubelet_configs
-from stressor.framing import ScriptFacts
 from stressor.kube.base import NodeFacts
 from stressor.kube.survey_facts import sum_node_requests
-from stressor.lifeline import get_journal_path
 from stressor.model import Host, Inventory, Route
 from stressor.report import changepoints, night_markdown
+from stressor.state.lifeline import get_journal_path
 from stressor.testing.kube import FakeKube, MemoryApi
 from tests.contract.kube.test_kube_client import read_request
 from tests.contract.kube.test_readyz import GOOD, login, serve_tls

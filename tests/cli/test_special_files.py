@@ -4,7 +4,7 @@ import os
 
 import pytest
 
-from stressor import userfile
+from stressor.common import userfile
 from stressor.main import main
 
 

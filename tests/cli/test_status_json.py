@@ -9,8 +9,8 @@ import pytest
 
 from stressor.cli.status import render_status_json
 from stressor.journal import Journal
-from stressor.lifeline import get_journal_path
 from stressor.report.fold import build_report
+from stressor.state.lifeline import get_journal_path
 from tests.cli.child import run_isolated
 from tests.report.journals import (
     build_aborted_run,

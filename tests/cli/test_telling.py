@@ -13,8 +13,8 @@ from click.testing import CliRunner, Result
 from stressor.cli import telling
 from stressor.cli.nightly import nightly_command
 from stressor.cli.telling import Notifier
-from stressor.lifeline import get_journal_path
 from stressor.report.night import NightlyResult
+from stressor.state.lifeline import get_journal_path
 from tests.alertmanagers import FakeAlertmanager
 from tests.inboxes import HttpRecorder, RecordedRequest, build_response, serve_recorder
 from tests.report.journals import HEADER, build_aborted_run, build_passed_run, encode_journal

@@ -8,13 +8,13 @@ from pathlib import Path
 
 import pytest
 
-from stressor import lifeline
-from stressor.checks.base import HostReading, ScriptFacts, ScriptOutput, parse_reading
 from stressor.checks.leftovers import NAME, HostHold, build_command, evaluate_reading, get_host_hold
 from stressor.cli.unlock import CLOCK_SKEW_S, UnlockResult, _check_hosts, _format_json, _release_lease
+from stressor.common.checks import HostReading, ScriptFacts, ScriptOutput, parse_reading
 from stressor.errors import ExitCode, KubeError
-from stressor.lifeline import Lifeline, RunEntry
 from stressor.model import Host, Transport
+from stressor.state import lifeline
+from stressor.state.lifeline import Lifeline, RunEntry
 from stressor.testing.kube import ApiFault, FakeKube
 from tests.cli.child import run_isolated
 from tests.guard.trees import new_run_id

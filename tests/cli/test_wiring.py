@@ -13,9 +13,9 @@ from stressor.core.setups import ConfigTopic, SettingsGroup, deserialize_snapsho
 from stressor.engine.etcdctl import Etcdctl
 from stressor.errors import ExitCode, LockHeld
 from stressor.journal import read_journal
-from stressor.lifeline import get_journal_path
 from stressor.model import Host, Inventory, Role, Route, Step
 from stressor.report.fold import build_report
+from stressor.state.lifeline import get_journal_path
 from stressor.testing.kube import FakeKube
 from stressor.testing.story import HOSTS, make_plan, make_step
 from tests.contract.kube.test_readyz import GOOD, login

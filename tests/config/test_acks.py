@@ -7,7 +7,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from stressor.config.acks import ACK_KEYS, parse_acks
-from stressor.config.yamlfile import parse_yaml
+from stressor.config.yaml_loader import parse_yaml
 from stressor.core.tonight import Ack
 from stressor.errors import ConfigError
 from stressor.tables.model import normalize_text

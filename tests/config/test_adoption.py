@@ -7,7 +7,7 @@ import pytest
 from stressor.config.adoption import GroupOverrides, ImportedInventory, import_ansible_inventory
 from stressor.config.ansible import read_groups
 from stressor.config.hostlist import HostEntry
-from stressor.config.yamlfile import parse_yaml
+from stressor.config.yaml_loader import parse_yaml
 from stressor.errors import ConfigError
 from stressor.model import Role
 

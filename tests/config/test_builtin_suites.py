@@ -11,10 +11,10 @@ from stressor import shipped
 from stressor.config.builtin_suites import list_builtin_suites, resolve_phase_file
 from stressor.config.inventory import load_inventory
 from stressor.config.phases import load_suite
-from stressor.core.knee import MIN_SAMPLES
-from stressor.core.signflip import count_pairs_needed
 from stressor.findings import density, drift, network
 from stressor.main import stressor
+from stressor.stats.inference import count_pairs_needed
+from stressor.stats.knee import MIN_SAMPLES
 
 LAB_SUITES = {"demo", "demo-cpu", "demo-disk", "report-003"}
 PORTABLE = sorted(set(list_builtin_suites()) - LAB_SUITES)

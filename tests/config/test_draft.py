@@ -13,9 +13,9 @@ from stressor.config.draft_hosts import DraftHost
 from stressor.config.draft_values import derive_cluster_name, parse_as_variables
 from stressor.config.draft_yaml import format_yaml_value, render_comment
 from stressor.config.hostlist import validate_host_name
-from stressor.config.layers import KEY_NAMES, ConfigFile, ConfigLayer, read_config_file
+from stressor.config.settings import KEY_NAMES, ConfigFile, ConfigLayer, read_config_file
 from stressor.config.values import INLINE_COMMENT
-from stressor.config.yamlfile import parse_yaml
+from stressor.config.yaml_loader import parse_yaml
 from stressor.core.member import Distro
 from stressor.errors import ConfigError
 from stressor.model import Inventory, Role

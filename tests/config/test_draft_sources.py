@@ -9,8 +9,8 @@ from stressor.cli.init_facts import InitOptions
 from stressor.config.inventory import load_inventory
 from stressor.model import Route
 from stressor.playbooks import find_ansible
-from stressor.remote.fault import SshError
-from stressor.remote.trust import require_trusted_keys
+from stressor.ssh.base import SshError
+from stressor.ssh.host_keys import require_trusted_keys
 
 AUTHORITY = "@cert-authority 192.0.2.* ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIA== ca\n"
 MASTERS = "masters: {hosts: {cp1: {ansible_host: 192.0.2.11, ansible_user: ops}}}\n"

@@ -5,12 +5,11 @@ from dataclasses import replace
 
 import pytest
 
-from stressor import lifeline
-from stressor.checks.base import CheckLevel
 from stressor.checks.cluster import ClusterNode, check_bystanders, check_nodes
 from stressor.cli import maintenance, psi_cluster
 from stressor.cli.init import generate_files
 from stressor.cli.init_facts import InitOptions, detect_distro
+from stressor.common.checks import CheckLevel
 from stressor.config.inventory import load_inventory
 from stressor.core.member import Distro
 from stressor.core.placement import check_bystanders_declared, list_etcd_locations
@@ -20,6 +19,7 @@ from stressor.engine import played
 from stressor.errors import ConfigError
 from stressor.kube.base import NodeFacts
 from stressor.model import Role
+from stressor.state import lifeline
 
 KUBESPRAY = """\
 all:

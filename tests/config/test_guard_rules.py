@@ -4,8 +4,8 @@ from pathlib import Path
 
 import pytest
 
-from stressor.config.guard_rules import parse_heartbeat_timeout, parse_trip_limits
 from stressor.config.phases import load_suite
+from stressor.config.schema import parse_heartbeat_timeout, parse_trip_limits
 from stressor.core.schedule import build_plan
 from stressor.errors import ConfigError
 from stressor.model import TRIP_LIMITS, GuardRules, Inventory, Suite, Trip, TripLimit

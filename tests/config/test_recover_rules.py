@@ -7,7 +7,7 @@ import pytest
 
 from stressor.config.phases import load_suite
 from stressor.config.planfile import _validate_inputs
-from stressor.config.recover_rules import parse_recover_budget
+from stressor.config.schema import parse_recover_budget
 from stressor.errors import ConfigError
 from stressor.model import Host, Inventory, Role, Suite
 from tests.footings import INVENTORY, PLAN_INPUTS

@@ -5,10 +5,18 @@ from pathlib import Path
 
 import pytest
 
-from stressor.config.layers import SETTING_KEYS, ConfigLayer, check_file_permissions, find_project_file
-from stressor.config.settings import ResolvedSettings, Settings, load_settings, resolve_settings
+from stressor.common.log import LogLevel
+from stressor.config.settings import (
+    SETTING_KEYS,
+    ConfigLayer,
+    ResolvedSettings,
+    Settings,
+    check_file_permissions,
+    find_project_file,
+    load_settings,
+    resolve_settings,
+)
 from stressor.errors import ConfigError
-from stressor.log import LogLevel
 
 ENV = {"STRESSOR_STATE": "/state", "STRESSOR_INVENTORY": "/env.yaml"}
 
@@ -95,7 +103,7 @@ def test_file_paths_are_relative_to_the_file_and_option_paths_unchanged(dirs: Co
     dirs.project.write_text("inventory: inventories/a.yaml\nlog_file: ~/stressor.log\n")
     result = dirs.resolve()
     assert result.get_effective("inventory").value == str(dirs.root / "inventories/a.yaml")
-    assert result.log_file == dirs.user.parents[2] / "stressor.log"
+    assert result.log_file == dirs.user.parents[2] / "stressor.common.log"
     assert dirs.resolve(inventory="b.yaml").get_effective("inventory").value == "b.yaml"
     assert dirs.resolve({"STRESSOR_LOG_FILE": "c.log"}).log_file == Path("c.log")
 

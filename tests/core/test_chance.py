@@ -6,7 +6,7 @@ from itertools import permutations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from stressor.core.chance import draw_permutations, draw_uniform
+from stressor.stats.inference import draw_permutations, draw_uniform
 
 
 @given(st.integers(), st.integers(0, 50))

@@ -10,7 +10,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from stressor.core.changepoint import (
+from stressor.model import Verdict
+from stressor.stats.changepoint import (
     ChangePoint,
     ChangeStatus,
     DataPoint,
@@ -20,7 +21,6 @@ from stressor.core.changepoint import (
     WorseDirection,
     detect_changes,
 )
-from stressor.model import Verdict
 from tests.core.series import NILE
 
 DAY_S = 86400.0

@@ -4,6 +4,7 @@ from dataclasses import replace
 
 import pytest
 
+from stressor.common.results import Measurement
 from stressor.core.comparison import (
     DifferenceStatus,
     MeasurementDifference,
@@ -11,7 +12,6 @@ from stressor.core.comparison import (
     compare_runs,
     find_version_changes,
 )
-from stressor.core.findings import Measurement
 from stressor.core.past import NOT_MEASURED, ComponentVersion, StoredMeasurement, StoredPhase, StoredRun, get_unit
 from stressor.model import Verdict
 

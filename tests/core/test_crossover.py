@@ -15,7 +15,7 @@ from stressor.core.crossover import (
     compute_min_permutation_p,
     count_hosts_needed,
 )
-from stressor.core.student import compute_t_p_value, find_critical_t
+from stressor.stats.inference import compute_t_p_value, find_critical_t
 
 # Peak expiratory flow of 13 children in two periods: Senn, Cross-over Trials in Clinical Research,
 # 2nd ed., chapter 3; also example "AB/BA Crossover Design" of SAS' PROC TTEST.

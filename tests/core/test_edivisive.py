@@ -8,8 +8,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from stressor.core import edivisive, student
-from stressor.core.edivisive import SearchState, Segment
+from stressor.stats import edivisive, inference
+from stressor.stats.edivisive import SearchState, Segment
 from tests.core.series import NILE, TIGERBEETLE
 
 # From Otava's tests of its analysis and of its series.
@@ -113,7 +113,7 @@ def compute_otava_p_value(before: Segment, after: Segment) -> float:
     if df < 1:
         return 1.0
     error = math.sqrt(sum(squares) / df * (1 / before.count + 1 / after.count))
-    return student.compute_t_p_value((after.mean - before.mean) / error, df) if error else 0.0
+    return inference.compute_t_p_value((after.mean - before.mean) / error, df) if error else 0.0
 
 
 def merge_like_otava(levels: Sequence[Segment], max_p: float, size: edivisive.StepSizeFunction) -> list[int]:

@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from stressor.core.hinge import MIN_HINGE_F, MIN_HINGE_LOADS, find_hinge, fit_bend
+from stressor.stats.knee import MIN_HINGE_F, MIN_HINGE_LOADS, find_hinge, fit_bend
 
 LOADS = tuple(float(load) for load in range(8))
 

@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from stressor.core.histogram import (
+from stressor.stats.histogram import (
     P99_MIN_COUNT,
     HistogramWindow,
     LatencyEstimate,

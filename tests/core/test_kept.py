@@ -7,7 +7,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from stressor.core.changepoint import (
+from stressor.core.kept import CachedEvaluation, cache_evaluation, detect_changes_cached
+from stressor.stats.changepoint import (
     DataPoint,
     DetectionCheckpoint,
     DetectionRules,
@@ -15,7 +16,6 @@ from stressor.core.changepoint import (
     WorseDirection,
     detect_changes,
 )
-from stressor.core.kept import CachedEvaluation, cache_evaluation, detect_changes_cached
 
 RULES = DetectionRules(1.0, WorseDirection.HIGHER)
 SENTINEL = MetricEvaluation((), (), "from the cache", DetectionCheckpoint())

@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from stressor.core.knee import MIN_SAMPLES, InconclusiveRamp, Knee, NoKnee, RampStep, find_knee
+from stressor.stats.knee import MIN_SAMPLES, InconclusiveRamp, Knee, NoKnee, RampStep, find_knee
 
 
 def build_ramp(*ratios: float, samples: int = MIN_SAMPLES) -> list[RampStep]:

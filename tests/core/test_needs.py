@@ -4,8 +4,8 @@ from dataclasses import replace
 
 import pytest
 
+from stressor.common.results import PhaseResult
 from stressor.core import effects as fx
-from stressor.core.findings import PhaseResult
 from stressor.core.needs import describe_unmet_needs, list_remaining_phases, select_runnable_phases
 from stressor.core.state import Stage
 from stressor.errors import ExitCode

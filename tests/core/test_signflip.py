@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from stressor.core.signflip import ALPHA, compare_pairs, count_pairs_needed, get_min_p_value
+from stressor.stats.inference import ALPHA, compare_pairs, count_pairs_needed, get_min_p_value
 
 LATENCY = st.integers(1, 60).map(lambda tenths: tenths / 10)
 PAIRS = st.lists(st.tuples(LATENCY, LATENCY), min_size=1, max_size=7)

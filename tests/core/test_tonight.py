@@ -2,9 +2,9 @@
 
 import pytest
 
-from stressor.core.changepoint import DetectionRules, WorseDirection, is_open_regression
 from stressor.core.nights import HistoryRun, MetricSeries, RunHistory
 from stressor.core.tonight import Ack, evaluate_regressions
+from stressor.stats.changepoint import DetectionRules, WorseDirection, is_open_regression
 
 
 def list_open_regressions(levels: str, acked: int) -> list[int]:

@@ -20,10 +20,10 @@ from syrupy.assertion import SnapshotAssertion
 from stressor.config.inventory import load_inventory
 from stressor.engine.lifeline_update import publish_lifeline
 from stressor.engine.profile_folder import get_profiles_root, store_collection
-from stressor.lifeline import RunEntry, get_journal_path, record_run
 from stressor.main import COMMANDS
 from stressor.profiles.collection import ProfileCollection, ProfileRecording, RecordingState
 from stressor.profiles.components import KubeComponent
+from stressor.state.lifeline import RunEntry, get_journal_path, record_run
 from tests.docs.commands import ELSEWHERE
 from tests.paths import ROOT
 from tests.report import journals

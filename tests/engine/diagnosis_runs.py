@@ -16,10 +16,10 @@ from pathlib import Path
 from random import Random
 from typing import Any
 
-from stressor import lifeline
 from stressor.core.member import MemberState
-from stressor.lifeline import Lifeline
 from stressor.model import Host, Role
+from stressor.state import lifeline
+from stressor.state.lifeline import Lifeline
 from tests.cli.child import run_isolated
 from tests.etcd_loads import EtcdLoad, EtcdTestbed, apply_loads, draw_loads, transfer_leadership
 from tests.etcds import EtcdCluster

@@ -8,7 +8,7 @@ from typing import TypeVar
 from stressor.engine.abort import SshKiller
 from stressor.engine.drill_crew import DrillWorkers
 from stressor.model import Host, Role, Route
-from stressor.remote.base import Channel, CommandOutcome, Completed, Remote, TimedOut, Unreachable
+from stressor.ssh.base import Channel, CommandOutcome, Completed, Remote, TimedOut, Unreachable
 from stressor.testing.remote import CommandHandler, FakeHost, FakeRemote
 
 PROOF = "! proof {} state={} stopped={} scans=2 took_ms=300 detail=grep"

@@ -19,8 +19,8 @@ from typing import Any
 from stressor.core.ladder import SCRIPT_PATH
 from stressor.core.member import Distro, Listener, MemberFacts, ProcessInfo
 from stressor.model import Host, Transport
-from stressor.remote.base import CommandOutcome
-from stressor.remote.local import LocalRemote
+from stressor.ssh.base import CommandOutcome
+from stressor.ssh.local import LocalRemote
 from tests.recovery import clusters as c
 from tests.sshd import free_port
 

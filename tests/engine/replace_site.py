@@ -12,7 +12,7 @@ from stressor.core.member import Distro, ListedMember
 from stressor.probes.etcd_api import parse_member_list
 from stressor.probes.host_scripts import build_data_dir_command
 from stressor.probes.papers import DataDirInfo, parse_data_dir_info
-from stressor.remote.base import Completed
+from stressor.ssh.base import Completed
 from tests.core.members import MEMBER_LIST
 from tests.engine.recover_site import SimulatedHost, SimulatedRemote
 

@@ -13,13 +13,13 @@ from pathlib import Path
 
 import pytest
 
-from stressor import lifeline
 from stressor.engine.abort import evaluate_kill_outcome
 from stressor.engine.abort_script import build_abort_script, get_abort_script_path, list_manual_abort_commands
 from stressor.engine.lifeline_update import publish_lifeline
-from stressor.lifeline import Lifeline
 from stressor.model import Host, HostState, Route, Transport
-from stressor.remote.base import Completed
+from stressor.ssh.base import Completed
+from stressor.state import lifeline
+from stressor.state.lifeline import Lifeline
 from tests.sshd import make_key, running_sshd
 
 KEY = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIIJ3yLQ8p5T8y5v3m0r0bq4e2Vd4r7vI8m3d2b1c0a9Z"

@@ -6,9 +6,9 @@ from dataclasses import dataclass, field, replace
 
 import pytest
 
+from stressor.common.results import Measurement
 from stressor.core import events as ev
 from stressor.core.evidence import StepFact, TimeWindow
-from stressor.core.findings import Measurement
 from stressor.core.state import Stage
 from stressor.engine.accounts import MAX_MEMORY_RECORDS, ServerStatsRecorder
 from stressor.findings import by_verb, evaluate_phase

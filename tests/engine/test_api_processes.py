@@ -9,7 +9,7 @@ import pytest
 
 from stressor.engine.api_processes import identify_api_servers
 from stressor.model import Host, Transport
-from stressor.remote.connect import connect
+from stressor.ssh.connect import connect
 from stressor.testing.remote import FakeFault, FakeHost, FakeRemote
 
 HERE = Host("n1", (), transport=Transport.LOCAL)

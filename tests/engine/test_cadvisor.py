@@ -2,11 +2,11 @@
 
 import pytest
 
+from stressor.common.concurrency import Deadline
 from stressor.core.psi_cost import NodeCgroups
 from stressor.engine.cadvisor import TIME_LIMIT_REACHED, count_node_cgroups, query_kubelets
 from stressor.engine.cadvisor import fetch_cadvisor_page as page_of
 from stressor.errors import KubeError
-from stressor.remote.deadline import Deadline
 from stressor.testing.kube import ApiFault, FakeKube, MemoryApi
 from tests.cadvisors import render_cadvisor_metrics
 

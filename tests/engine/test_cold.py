@@ -8,12 +8,12 @@ from itertools import pairwise
 import pytest
 
 from stressor.engine.abort import SshKiller, evaluate_kill_outcome, summarize_attempt
-from stressor.engine.dialling import AUTH_RETRY_S, Dialer
-from stressor.engine.reach import RouteCandidate, list_direct_routes
 from stressor.engine.sweep import ClusterKiller, KillProgress
 from stressor.model import Host, HostState, Route, Transport
-from stressor.remote.base import CommandOutcome, Completed, Remote, TimedOut, Unreachable
-from stressor.remote.base import UnreachableReason as Why
+from stressor.ssh.base import CommandOutcome, Completed, Remote, TimedOut, Unreachable
+from stressor.ssh.base import UnreachableReason as Why
+from stressor.ssh.dialer import AUTH_RETRY_S, Dialer
+from stressor.ssh.routing import RouteCandidate, list_direct_routes
 from stressor.testing.clock import ManualClock
 from stressor.testing.remote import FakeFault, FakeHost, FakeRemote
 from tests.threads import exhaust_threads

@@ -10,15 +10,15 @@ from typing import Any
 
 import pytest
 
+from stressor.common.concurrency import Deadline
 from stressor.core.member import ClusterState, Diagnosis, MemberFacts, MemberState, RequestResult, WedgeEvidence
 from stressor.engine.diagnose import EtcdDiagnoser
 from stressor.engine.etcd_asks import MemberClient
 from stressor.engine.sheet import ResponseStore
 from stressor.model import Host, Role, Route
+from stressor.net.tunnel import HostEndpoint
 from stressor.probes.member_facts import HostResponses
-from stressor.remote.base import LOOPBACK, CommandOutcome, Completed, Remote, Stream, TimedOut, Unreachable
-from stressor.remote.deadline import Deadline
-from stressor.remote.endpoint import HostEndpoint
+from stressor.ssh.base import LOOPBACK, CommandOutcome, Completed, Remote, Stream, TimedOut, Unreachable
 from stressor.testing.remote import FakeFault, FakeHost, FakeRemote, PortHandler
 
 RECORDED = Path(__file__).parents[1] / "probes" / "fixtures" / "member"

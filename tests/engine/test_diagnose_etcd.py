@@ -12,19 +12,19 @@ from pathlib import Path
 
 import pytest
 
-from stressor import lifeline
 from stressor.core.diagnosis import diagnose_cluster
 from stressor.core.ladder import RecoveryOptions, RecoveryRefusal
 from stressor.core.member import ClusterState, Diagnosis, MemberFacts, MemberFinding, MemberState, WedgeEvidence
 from stressor.core.recovery import preview_recovery
 from stressor.engine.diagnose import EtcdDiagnoser
 from stressor.lab.places import resolve_lab_paths
-from stressor.lifeline import Lifeline
 from stressor.model import Host, Role, Transport
 from stressor.probes.played import PlaybookQuery, build_query_command
 from stressor.probes.played import parse_playbook_member as played
-from stressor.remote.base import Completed
-from stressor.remote.connect import connect_with_fallback
+from stressor.ssh.base import Completed
+from stressor.ssh.connect import connect_with_fallback
+from stressor.state import lifeline
+from stressor.state.lifeline import Lifeline
 from tests.cli.child import run_isolated
 from tests.disks import frozen_disk, mount_tmpfs, slow_disk
 from tests.etcds import EtcdCluster, EtcdMember, find_etcd_binary, issue_certificate, running_etcds

@@ -7,7 +7,9 @@ from contextlib import ExitStack
 
 import pytest
 
-from stressor.engine.dialling import (
+from stressor.model import Host, Route
+from stressor.ssh.base import UnreachableReason as Why
+from stressor.ssh.dialer import (
     ARMING_TRIES,
     AUTH_RETRY_S,
     JITTER,
@@ -21,9 +23,7 @@ from stressor.engine.dialling import (
     can_retry_arming,
     compute_retry_delay_s,
 )
-from stressor.engine.reach import RouteCandidate, list_direct_routes
-from stressor.model import Host, Route
-from stressor.remote.base import UnreachableReason as Why
+from stressor.ssh.routing import RouteCandidate, list_direct_routes
 
 GATE, OTHER = Route("192.0.2.1"), Route("192.0.2.2")
 PENALTY_S, SHUT_OUT_S = 5.0, 15.0

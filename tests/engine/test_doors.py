@@ -6,7 +6,7 @@ import pytest
 
 from stressor.engine.doors import SshProbeCache
 from stressor.model import Route
-from stressor.remote.base import UnreachableReason
+from stressor.ssh.base import UnreachableReason
 
 JUMP = Route("192.0.2.1", 2222)
 SILENT = UnreachableReason.SILENT

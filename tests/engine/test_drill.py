@@ -8,17 +8,17 @@ from pathlib import Path
 
 import pytest
 
+from stressor.common.clock import BootClock
 from stressor.engine.abort import SshKiller
 from stressor.engine.abort_script import get_abort_script_path
-from stressor.engine.clock import BootClock
 from stressor.engine.drill import AbortDrill
 from stressor.engine.drill_script import parse_script_output, stream_script_output
 from stressor.engine.drill_trial import KillMethod, KillReport, KillResult, evaluate_kill
 from stressor.engine.lifeline_update import publish_lifeline
 from stressor.engine.sleeper import Canary, CanaryIsolation
 from stressor.model import Host, HostProof, HostState, Role, Route, Transport
-from stressor.remote.base import CommandOutcome, Completed, Remote
-from stressor.remote.connect import connect
+from stressor.ssh.base import CommandOutcome, Completed, Remote
+from stressor.ssh.connect import connect
 from stressor.testing.remote import CommandHandler, FakeFault, FakeHost, FakeRemote
 from tests.guard.trees import eventually, is_alive, new_run_id
 from tests.sshd import running_sshd

@@ -3,12 +3,12 @@
 from dataclasses import replace
 from pathlib import Path
 
-from stressor import lifeline
 from stressor.engine.drill_dates import build_drill_entries, collect_failed_backstops, list_expected_backstops
 from stressor.engine.drill_routes import format_route
 from stressor.engine.drill_trial import Backstop, BackstopResult, DrillVerdict, KillMethod, KillResult
-from stressor.lifeline import Lifeline, compute_access_digest, compute_route_digest, record_drills
 from stressor.model import Host, HostState, Role, Route, Transport
+from stressor.state import lifeline
+from stressor.state.lifeline import Lifeline, compute_access_digest, compute_route_digest, record_drills
 
 ROUTES = (Route("10.0.0.1"), Route("fd00::1", user="ops", jumps=(Route("10.9.9.9", port=2222),)))
 HOST = Host("n1", ROUTES, frozenset({Role.WORKER}))

@@ -4,13 +4,13 @@ from pathlib import Path
 
 import pytest
 
+from stressor.common.clock import BootClock
 from stressor.engine.abort import SshKiller
-from stressor.engine.clock import BootClock
 from stressor.engine.drill_backstops import BackstopDrill
 from stressor.engine.drill_routes import RouteDrill
 from stressor.engine.drill_trial import Backstop, DrillVerdict
 from stressor.model import Host
-from stressor.remote.connect import connect
+from stressor.ssh.connect import connect
 from tests.guard.trees import new_run_id
 from tests.sshd import free_port, running_sshd
 

@@ -9,7 +9,7 @@ from stressor.engine.drill_crew import DrillWorkers
 from stressor.engine.drill_routes import RouteDrill, check_route_logins, format_route
 from stressor.engine.drill_trial import DrillVerdict
 from stressor.model import Host, Route, Transport
-from stressor.remote.base import Completed, Remote
+from stressor.ssh.base import Completed, Remote
 from stressor.testing.remote import FakeFault, FakeHost, FakeRemote
 from tests.engine.drill_site import HOST, FakeDrillHost, SequentialPool
 

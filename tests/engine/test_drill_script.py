@@ -8,8 +8,8 @@ import pytest
 from stressor.engine.abort_script import export_script
 from stressor.engine.lifeline_update import publish_lifeline
 from stressor.errors import ConfigError
-from stressor.lifeline import lock_lifeline
 from stressor.model import Host, Route
+from stressor.state.lifeline import lock_lifeline
 
 PLAIN = Host("node1", (Route("10.0.0.1", 22, "root", "/keys/id", "ssh-ed25519 AAAA"),))
 

@@ -16,7 +16,6 @@ from pathlib import Path
 
 import pytest
 
-from stressor import lifeline
 from stressor.core.ladder import (
     SCRIPT_PATH,
     NoActionNeeded,
@@ -37,10 +36,11 @@ from stressor.engine.upkeep import MaintenanceResult, execute_maintenance
 from stressor.errors import NoSnapshot, Refused
 from stressor.journal import JournalHeader
 from stressor.lab.places import resolve_lab_paths
-from stressor.lifeline import Lifeline
 from stressor.model import Host, Role
-from stressor.remote.connect import connect, connect_with_fallback
 from stressor.report.etcd import render_status_json
+from stressor.ssh.connect import connect, connect_with_fallback
+from stressor.state import lifeline
+from stressor.state.lifeline import Lifeline
 from tests.cli.child import run_isolated
 from tests.engine.recover_site import SimulatedRemote
 from tests.engine.ward import RecoveryCluster

@@ -18,7 +18,7 @@ from stressor.engine.gateway_load import GatewayLoadDriver
 from stressor.engine.host_load import EtcdctlLoadDriver
 from stressor.lab.places import resolve_lab_paths
 from stressor.model import Verdict
-from stressor.remote.connect import connect
+from stressor.ssh.connect import connect
 from stressor.testing.clock import ManualClock
 from stressor.testing.remote import FakeHost, FakeRemote
 from stressor.testing.story import make_plan

@@ -9,7 +9,7 @@ import pytest
 from stressor.core.member import ClientFiles, MemberFacts, ProcessInfo
 from stressor.engine.etcdctl import EtcdAccessProblem, Etcdctl, delete_keys, locate_etcdctl
 from stressor.model import Host
-from stressor.remote.base import Completed
+from stressor.ssh.base import Completed
 from stressor.testing.remote import FakeFault, FakeHost, FakeRemote
 from tests.core.members import make_member
 from tests.engine.member_host import EXEC_AFTER_OPTIONS, make_local_runner, write_fake_program

@@ -11,15 +11,14 @@ import pytest
 
 from stressor.core import events as ev
 from stressor.engine.abort import SshKiller
-from stressor.engine.dialling import Dialer
 from stressor.engine.fleet import GuardConnection, GuardPool
 from stressor.engine.loop import EventQueue
-from stressor.engine.opening import ChannelOpener, OpenChannel
-from stressor.engine.reach import RouteCandidate
 from stressor.engine.reports import GuardTranslator
 from stressor.model import Host, Route, Transport, Trip, TripLimit
-from stressor.remote.base import Channel, CommandOutcome, Completed, Remote, TimedOut, Unreachable
-from stressor.remote.base import UnreachableReason as Why
+from stressor.ssh.base import Channel, CommandOutcome, Completed, Remote, TimedOut, Unreachable
+from stressor.ssh.base import UnreachableReason as Why
+from stressor.ssh.dialer import ChannelOpener, Dialer, OpenChannel
+from stressor.ssh.routing import RouteCandidate
 from stressor.testing.clock import ManualClock
 from stressor.testing.remote import FakeChannel, FakeFault, FakeHost, FakeRemote
 from tests.threads import exhaust_threads

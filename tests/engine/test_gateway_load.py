@@ -18,8 +18,8 @@ from stressor.engine.gateway_clients import WRITE_TIMEOUT_S
 from stressor.engine.gateway_load import GatewayLoadDriver
 from stressor.errors import RemoteError
 from stressor.model import Host, LoadResult, Route, Verdict
-from stressor.remote.base import Remote, TimedOut, Unreachable, UnreachableReason
-from stressor.remote.endpoint import HostEndpoint
+from stressor.net.tunnel import HostEndpoint
+from stressor.ssh.base import Remote, TimedOut, Unreachable, UnreachableReason
 from stressor.testing.clock import ManualClock
 from stressor.testing.story import make_plan, make_step
 

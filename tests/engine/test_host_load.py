@@ -18,8 +18,8 @@ from stressor.engine.etcdctl import Etcdctl
 from stressor.engine.host_load import EtcdctlLoadDriver, build_key_prefix, validate_etcd_write_plan
 from stressor.findings import evaluate_phase
 from stressor.model import Host, Inventory, LoadResult, Role, Route, Step, Verdict
-from stressor.remote.base import CommandOutcome, Completed, Remote, Unreachable, UnreachableReason
 from stressor.report.evidence import collect_evidence
+from stressor.ssh.base import CommandOutcome, Completed, Remote, Unreachable, UnreachableReason
 from stressor.testing.clock import ManualClock
 from stressor.testing.remote import FakeHost, FakeRemote
 from stressor.testing.story import make_plan, make_step

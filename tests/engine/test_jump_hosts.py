@@ -5,11 +5,11 @@ from shutil import which
 
 import pytest
 
-from stressor.checks.base import CheckFinding, CheckLevel, get_worst_level
 from stressor.checks.blast_radius import LocalMachine
+from stressor.common.checks import CheckFinding, CheckLevel, get_worst_level
 from stressor.engine.preflight import HostInspector
 from stressor.model import Host, Transport
-from stressor.remote.connect import connect
+from stressor.ssh.connect import connect
 from tests.sshd import running_sshd
 
 pytestmark = [pytest.mark.ssh, pytest.mark.timeout(120)]

@@ -13,7 +13,7 @@ from stressor.core.leadership import TRANSFER_EXPIRY_S
 from stressor.engine.etcdctl import Etcdctl
 from stressor.engine.leadership import CONFIRM_TIMEOUT_S, EtcdLeaderMover
 from stressor.model import Host
-from stressor.remote.base import CommandOutcome, Completed, Remote, TimedOut
+from stressor.ssh.base import CommandOutcome, Completed, Remote, TimedOut
 from stressor.testing.clock import ManualClock
 from stressor.testing.remote import CommandHandler, FakeFault, FakeHost, FakeRemote
 

@@ -10,12 +10,12 @@ from pathlib import Path
 
 import pytest
 
+from stressor.common.clock import BootClock, Clock
 from stressor.core import effects as fx
 from stressor.core import events as ev
 from stressor.core import schedule
 from stressor.core.leadership import LEADER_SETTLE_S
 from stressor.core.validity import find_etcd_leaders, find_invalid_reasons
-from stressor.engine.clock import BootClock, Clock
 from stressor.engine.etcdctl import Etcdctl
 from stressor.engine.leadership import EtcdLeaderMover
 from stressor.engine.loop import EventLoop, EventQueue
@@ -36,8 +36,8 @@ from stressor.model import (
     Verdict,
 )
 from stressor.probes.etcd import ETCD_SIGNALS, parse_etcd_metrics
-from stressor.remote.base import Remote
 from stressor.report.evidence import collect_evidence
+from stressor.ssh.base import Remote
 from stressor.testing.clock import ManualClock
 from stressor.testing.remote import FakeHost, FakeRemote
 from stressor.workloads.gates import build_safety_gates

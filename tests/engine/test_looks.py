@@ -19,7 +19,7 @@ from stressor.findings import evaluate_phase
 from stressor.findings.readiness import STARTS_AFTER_TOPIC, STARTS_BEFORE_TOPIC
 from stressor.journal import encode_value
 from stressor.model import Host, Verdict
-from stressor.remote.base import Completed, Remote
+from stressor.ssh.base import Completed, Remote
 from stressor.testing.kube import ApiFault, FakeKube
 from stressor.testing.remote import FakeFault, FakeHost, FakeRemote
 from stressor.testing.story import ControllerScenario, make_plan, make_step

@@ -11,10 +11,10 @@ from pathlib import Path
 
 import pytest
 
-from stressor.checks.base import CheckLevel
+from stressor.common.checks import CheckLevel
 from stressor.engine.preflight import MAX_CONCURRENT_LOGINS, HostInspector
 from stressor.model import Host, Role
-from stressor.remote.connect import connect
+from stressor.ssh.connect import connect
 from tests.sshd import running_sshd
 
 pytestmark = [pytest.mark.ssh, pytest.mark.slow, pytest.mark.timeout(120), pytest.mark.serial]

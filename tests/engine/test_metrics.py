@@ -9,7 +9,7 @@ from stressor.core.over_time import QueryResult, TimeSpan
 from stressor.core.promql import MetricsProfile, PromQuery
 from stressor.engine.metrics import run_queries
 from stressor.errors import RemoteError
-from stressor.remote.http import HttpResponse
+from stressor.net.http import HttpResponse
 from tests.prometheuses import build_time_response, load_recorded_response
 
 PROFILE = MetricsProfile(

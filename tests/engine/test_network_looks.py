@@ -18,7 +18,7 @@ from stressor.findings.network_facts import read_node_facts as facts_of
 from stressor.journal import encode_value
 from stressor.kube import calico
 from stressor.model import Host, Route, Step
-from stressor.remote.base import CommandOutcome, Completed
+from stressor.ssh.base import CommandOutcome, Completed
 from stressor.testing.kube import ApiFault, FakeKube
 from stressor.testing.remote import FakeFault, FakeHost, FakeRemote
 from stressor.testing.story import NODES, ControllerScenario, make_plan, make_step

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.checks.base import CheckLevel, ScriptOutput, evaluate_check
+from stressor.common.checks import CheckLevel, ScriptOutput, evaluate_check
 from stressor.core.node_config import KubeletConfig
 from stressor.engine.node_config import NodeConfigCheck, fetch_kubelet_configs
 from stressor.model import Host, Inventory

@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
+from stressor.common.concurrency import Deadline
 from stressor.engine.own_clients import StorageQueryError, run_client_query
-from stressor.remote.deadline import Deadline
 from tests.engine.clients import install_fake_programs
 
 

@@ -9,7 +9,7 @@ from stressor.engine.abort import SshKiller
 from stressor.engine.loop import EventQueue
 from stressor.engine.perform import EffectExecutor
 from stressor.model import Host, HostState, Route
-from stressor.remote.base import CommandOutcome, Completed
+from stressor.ssh.base import CommandOutcome, Completed
 from stressor.testing.clock import ManualClock
 from stressor.testing.remote import FakeHost, FakeRemote
 from stressor.testing.story import make_plan

@@ -12,7 +12,7 @@ from stressor.engine.played import AnsibleTransport, build_playbook_command, par
 from stressor.engine.recover_crew import SshStepRunner, StepResult, StepState
 from stressor.errors import RemoteError
 from stressor.model import Host
-from stressor.remote.base import Remote
+from stressor.ssh.base import Remote
 from tests.recovery import clusters as c
 
 BUILDER = StepBuilder(RecoveryOptions("prod", "r1"), RecoveryLevel.RESTART_ALL)

@@ -12,7 +12,7 @@ import pytest
 from stressor import __version__
 from stressor.engine import posting
 from stressor.engine.posting import PostBatch, parse_retry_after, post_batches
-from stressor.remote.web import WebClient, parse_server_url
+from stressor.net.client import WebClient, parse_server_url
 from tests.inboxes import HttpRecorder, RecordedRequest, build_response, serve_recorder
 from tests.threads import exhaust_threads
 

@@ -7,12 +7,12 @@ from pathlib import Path
 import pytest
 
 from stressor.checks import HOST_CHECKS
-from stressor.checks.base import CheckFinding, CheckLevel
 from stressor.checks.blast_radius import LocalMachine
+from stressor.common.checks import CheckFinding, CheckLevel
+from stressor.common.concurrency import ConcurrencyLimiter
 from stressor.engine.preflight import HOST_DEADLINE_S, MAX_CONCURRENT_LOGINS, HostInspector, count_hosts_behind_jumps
-from stressor.engine.turns import ConcurrencyLimiter
 from stressor.model import Host, Route, Transport
-from stressor.remote.base import CommandOutcome, Completed, Remote, TimedOut, Unreachable, UnreachableReason
+from stressor.ssh.base import CommandOutcome, Completed, Remote, TimedOut, Unreachable, UnreachableReason
 from stressor.testing.clock import ManualClock
 from stressor.testing.remote import FakeFault, FakeHost, FakeRemote
 from tests.checks.test_key_life import run_keygen

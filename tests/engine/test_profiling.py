@@ -14,8 +14,8 @@ from stressor.engine.api_page import ApiAccess, build_api_access
 from stressor.engine.profiling import ProfileRecorder, ProfileTarget, RawProfile, select_targets
 from stressor.model import Host, Role, Route, Transport
 from stressor.profiles.components import RBAC_COMMAND, KubeComponent, ProfileProblem
-from stressor.remote.base import CommandOutcome, Completed
-from stressor.remote.local import LocalRemote
+from stressor.ssh.base import CommandOutcome, Completed
+from stressor.ssh.local import LocalRemote
 from stressor.testing.kube import FakeKube, MemoryApi
 from tests.contract.kube.test_kube_client import read_request
 from tests.contract.kube.test_readyz import GOOD, LOOPBACK, login, make_key_pair, serve_tls

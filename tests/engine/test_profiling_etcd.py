@@ -9,7 +9,7 @@ from stressor.lab.places import resolve_lab_paths
 from stressor.model import Host, Role, Route, Transport
 from stressor.profiles.components import KubeComponent, ProfileProblem
 from stressor.profiles.decode import decode_profile
-from stressor.remote.connect import connect_with_fallback
+from stressor.ssh.connect import connect_with_fallback
 from tests.etcds import find_etcd_binary, running_etcds
 
 pytestmark = [pytest.mark.lab, pytest.mark.no_cluster, pytest.mark.timeout(90)]

@@ -8,8 +8,8 @@ from stressor.core.psi_status import NodePsiStatus, PsiState
 from stressor.engine.cadvisor import TIME_LIMIT_REACHED
 from stressor.engine.psi import collect_psi_statuses
 from stressor.model import Host, Route
-from stressor.remote.base import Completed
-from stressor.remote.gate import HandshakeLimited, grant_slot_immediately
+from stressor.ssh.base import Completed
+from stressor.ssh.handshake_limit import HandshakeLimited, grant_slot_immediately
 from stressor.testing.kube import FakeKube, MemoryApi
 from stressor.testing.remote import FakeFault, FakeHost, FakeRemote
 from tests.cadvisors import render_cadvisor_metrics

@@ -4,7 +4,10 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.engine.reach import (
+from stressor.model import Host, Route, Transport
+from stressor.ssh.base import UnreachableReason as Why
+from stressor.ssh.connect import FALLBACK_REASONS
+from stressor.ssh.routing import (
     DETOUR_REASONS,
     MAX_DETOURS,
     RouteCache,
@@ -13,9 +16,6 @@ from stressor.engine.reach import (
     list_detours,
     list_direct_routes,
 )
-from stressor.model import Host, Route, Transport
-from stressor.remote.base import UnreachableReason as Why
-from stressor.remote.fallback import FALLBACK_REASONS
 
 GATE = Route("192.0.2.1", user="ops", key_path="/k/gate", host_key="ssh-ed25519 GATE")
 

@@ -16,18 +16,18 @@ from pathlib import Path
 
 import pytest
 
+from stressor.common.clock import BootClock
 from stressor.core import events as ev
 from stressor.engine.abort import KILL_DEADLINE_S, SshKiller
-from stressor.engine.clock import BootClock
-from stressor.engine.dialling import Dialer
 from stressor.engine.fleet import GuardPool
 from stressor.engine.loop import EventQueue
 from stressor.engine.sweep import ClusterKiller, KillProgress
 from stressor.model import PROVEN, Host, HostState, Role, Route, Transport
-from stressor.remote.base import CommandOutcome, Remote
-from stressor.remote.connect import connect
-from stressor.remote.openssh import OpenSshRemote
-from stressor.remote.paramiko_backend import ParamikoRemote
+from stressor.ssh.base import CommandOutcome, Remote
+from stressor.ssh.connect import connect
+from stressor.ssh.dialer import Dialer
+from stressor.ssh.openssh import OpenSshRemote
+from stressor.ssh.paramiko_backend import ParamikoRemote
 from tests.sshd import Sshd, free_port, running_sshd
 
 pytestmark = [pytest.mark.ssh, pytest.mark.timeout(180)]

@@ -29,7 +29,7 @@ from stressor.engine.recover_trail import (
 from stressor.errors import LockHeld
 from stressor.journal import JournalHeader, JournalWriter
 from stressor.model import Host, Route
-from stressor.remote.base import CommandOutcome, Completed, Remote, Unreachable, UnreachableReason
+from stressor.ssh.base import CommandOutcome, Completed, Remote, Unreachable, UnreachableReason
 from stressor.testing.remote import FakeFault, FakeHost, FakeRemote
 from tests.recovery import clusters as c
 

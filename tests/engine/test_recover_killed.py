@@ -16,7 +16,7 @@ from stressor.engine.recover_crew import SshStepRunner
 from stressor.engine.recover_trail import load_checkpoint, open_recovery_journal
 from stressor.journal import JournalHeader
 from stressor.model import Host
-from stressor.remote.base import CommandOutcome
+from stressor.ssh.base import CommandOutcome
 from tests.engine.recover_site import CURL, SimulatedHost, SimulatedRemote, read_process_info, wait_until
 from tests.recovery import clusters as c
 from tests.sshd import is_alive

@@ -21,8 +21,8 @@ from stressor.engine.recover_crew import LOCAL_HOST, SshStepRunner
 from stressor.engine.recover_trail import load_checkpoint, open_recovery_journal
 from stressor.journal import JournalHeader
 from stressor.model import Host
-from stressor.remote.base import Remote
-from stressor.remote.local import LocalRemote
+from stressor.ssh.base import Remote
+from stressor.ssh.local import LocalRemote
 from tests.core.members import MEMBER_LIST, make_status
 from tests.engine import replace_site as r
 from tests.engine.recover_site import SimulatedHost, SimulatedRemote

@@ -13,7 +13,7 @@ import pytest
 from stressor.core.alert_silence import AlertMatcher
 from stressor.engine import silences
 from stressor.engine.silences import AlertmanagerClient, is_live_child, read_started_run, silence_alerts
-from stressor.remote.web import WebClient, parse_server_url
+from stressor.net.client import WebClient, parse_server_url
 from tests.alertmanagers import FakeAlertmanager
 from tests.inboxes import HttpRecorder, RecordedRequest, build_response, serve_recorder
 from tests.report.journals import HEADER, PLAN, build_passed_run, encode_journal

@@ -13,7 +13,7 @@ import pytest
 from stressor.engine import sleeper as sleeping
 from stressor.engine.sleeper import Canary, CanaryIsolation, is_canary_gone, start_canary
 from stressor.model import Host
-from stressor.remote.base import Completed, TimedOut, Unreachable, UnreachableReason
+from stressor.ssh.base import Completed, TimedOut, Unreachable, UnreachableReason
 from stressor.testing.remote import CommandHandler, FakeFault, FakeHost, FakeRemote
 from tests.guard.trees import eventually, is_alive
 from tests.sshd import list_descendants

@@ -10,9 +10,9 @@ from stressor.core.member import ClientFiles, Distro
 from stressor.engine.snapshot import SnapshotDownloader, verify_snapshot
 from stressor.errors import NoSnapshot, Refused
 from stressor.model import Host, Transport
-from stressor.remote.base import LOOPBACK, Stream, TimedOut, Unreachable, UnreachableReason
-from stressor.remote.http import HttpError, stream_post_lines
-from stressor.remote.local import LocalRemote
+from stressor.net.http import HttpError, stream_post_lines
+from stressor.ssh.base import LOOPBACK, Stream, TimedOut, Unreachable, UnreachableReason
+from stressor.ssh.local import LocalRemote
 from stressor.testing.remote import FakeStream
 from tests.etcds import create_ca, issue_certificate
 from tests.recovery import clusters as c

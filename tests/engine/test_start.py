@@ -10,10 +10,10 @@ import pytest
 from stressor.core import effects as fx
 from stressor.core import events as ev
 from stressor.core.schedule import START_MARGIN_S
-from stressor.engine.dialling import NO_THREAD
 from stressor.engine.start import JOB_EXIT_MARGIN_S, LoadLauncher
 from stressor.kube.base import JobFacts
 from stressor.model import Plan, Step
+from stressor.ssh.dialer import NO_THREAD
 from stressor.testing.clock import ManualClock
 from stressor.testing.kube import ApiFault, FakeKube
 from stressor.testing.story import NODES, make_plan, make_step

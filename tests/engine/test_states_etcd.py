@@ -20,9 +20,9 @@ from stressor.core.recovery import plan_recovery
 from stressor.engine.diagnose import EtcdDiagnoser
 from stressor.lab.places import resolve_lab_paths
 from stressor.model import Host
-from stressor.remote.base import CommandOutcome, Remote
-from stressor.remote.connect import connect
-from stressor.remote.local import LocalRemote
+from stressor.ssh.base import CommandOutcome, Remote
+from stressor.ssh.connect import connect
+from stressor.ssh.local import LocalRemote
 from tests.disks import slow_disk
 from tests.engine.ward import RecoveryCluster
 from tests.etcd_loads import transfer_leadership

@@ -7,7 +7,7 @@ import pytest
 from stressor.core.placement import Mount, StorageLocation
 from stressor.engine.storage import read_load_mounts
 from stressor.model import Host, Transport
-from stressor.remote.connect import connect_with_fallback
+from stressor.ssh.connect import connect_with_fallback
 from tests.engine.clients import install_fake_programs
 
 HERE = Host("cp1", (), transport=Transport.LOCAL)

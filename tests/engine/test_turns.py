@@ -5,7 +5,7 @@ from contextlib import ExitStack
 
 import pytest
 
-from stressor.engine.turns import ConcurrencyLimiter
+from stressor.common.concurrency import ConcurrencyLimiter
 
 FOREVER_S = 3600.0
 

@@ -15,7 +15,7 @@ from stressor.engine.recover_crew import SshStepRunner
 from stressor.engine.recover_trail import open_recovery_journal
 from stressor.journal import JournalHeader
 from stressor.model import Host, Route, Transport
-from stressor.remote.connect import connect
+from stressor.ssh.connect import connect
 from tests.engine.recover_site import SimulatedHost, SimulatedRemote
 from tests.etcds import EtcdCluster, EtcdMember
 

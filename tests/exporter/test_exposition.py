@@ -5,7 +5,6 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.core.changepoint import ChangePoint, ChangeStatus, DetectionCheckpoint, MetricEvaluation
 from stressor.core.past import StoredRun
 from stressor.core.tonight import Ack, AcknowledgedRegression
 from stressor.errors import ExitCode
@@ -19,6 +18,7 @@ from stressor.report.exposition import (
 )
 from stressor.report.past import build_stored_run
 from stressor.report.textfile import MAX_SOURCES, build_finished_run_metrics
+from stressor.stats.changepoint import ChangePoint, ChangeStatus, DetectionCheckpoint, MetricEvaluation
 from tests.exporter.pages import get_value, lint_metric_name, scrape_families
 from tests.history.runs import build_measurement, build_phase, build_run
 from tests.report.journals import build_aborted_run, build_journal, build_passed_run, build_unproven_run

@@ -21,9 +21,9 @@ from stressor.cli.night_run import ChildRunResult
 from stressor.cli.nightly import evaluate_nightly_run, export_nightly_metrics
 from stressor.core import events as ev
 from stressor.journal import encode_value
-from stressor.lifeline import get_journal_path
 from stressor.model import Sample
 from stressor.report.night import NightlyResult
+from stressor.state.lifeline import get_journal_path
 from tests.exporter.test_verbs import serve_exporter
 from tests.manifests.test_monitoring import load_dashboard, load_rules, render_manifest
 from tests.report.journals import (

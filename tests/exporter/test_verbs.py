@@ -19,21 +19,21 @@ import pytest
 from click.testing import CliRunner, Result
 from prometheus_client import CollectorRegistry, generate_latest
 
-from stressor import lifeline
 from stressor.cli import prom_file
 from stressor.cli.exporter import exporter
 from stressor.cli.following import READ_CHUNK_BYTES, RunStatusTail
 from stressor.cli.night_run import ChildRunResult
 from stressor.cli.nightly import export_nightly_metrics
-from stressor.cli.page_server import CLIENT_TIMEOUT_S, MAX_CONNECTIONS, create_metrics_server
 from stressor.cli.served_runs import LiveRunCollector
 from stressor.core import effects as fx
 from stressor.errors import ConfigError, JournalError
 from stressor.journal import encode_value
-from stressor.lifeline import Lifeline, RunEntry, get_journal_path
 from stressor.model import Host, Route
+from stressor.net.server import CLIENT_TIMEOUT_S, MAX_CONNECTIONS, create_metrics_server
 from stressor.report.exposition import MetricFamilies
 from stressor.report.night import NightlyResult
+from stressor.state import lifeline
+from stressor.state.lifeline import Lifeline, RunEntry, get_journal_path
 from tests.cli.child import ROOT
 from tests.exporter.pages import Series, get_value, parse_exposition
 from tests.report.journals import (

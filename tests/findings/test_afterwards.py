@@ -4,8 +4,8 @@ from dataclasses import replace
 
 import pytest
 
+from stressor.common.results import Finding
 from stressor.core.evidence import PhaseEvidence, TimeWindow
-from stressor.core.findings import Finding
 from stressor.findings import EVALUATORS, evaluate_phase
 from stressor.model import Verdict
 from tests.findings.phases import build_phase, build_step

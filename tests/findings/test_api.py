@@ -5,9 +5,9 @@ from dataclasses import replace
 
 import pytest
 
+from stressor.common.results import PhaseResult
 from stressor.core.api_answers import PriorityLevelStats, RequestLatencies, ServedRequests
 from stressor.core.evidence import SignalSeries, StepEvidence, StepFact
-from stressor.core.findings import PhaseResult
 from stressor.findings.api import evaluate_api_phase
 from stressor.journal import encode_value
 from stressor.model import LoadResult, Verdict

@@ -3,8 +3,8 @@
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
+from stressor.common.results import PhaseResult
 from stressor.core.evidence import SignalSeries, StepEvidence, StepFact
-from stressor.core.findings import PhaseResult
 from stressor.findings import evaluate_phase
 from stressor.model import LoadResult, Verdict
 from tests.findings.phases import build_phase, build_series, build_step

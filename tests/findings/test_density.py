@@ -5,8 +5,8 @@ from dataclasses import replace
 
 import pytest
 
+from stressor.common.results import Measurement, PhaseResult
 from stressor.core.evidence import PhaseEvidence, SignalSeries, StepEvidence, StepFact
-from stressor.core.findings import Measurement, PhaseResult
 from stressor.findings import evaluate_phase
 from stressor.model import LoadResult, Verdict
 from tests.findings.phases import build_phase, build_series, build_step

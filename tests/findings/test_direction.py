@@ -2,8 +2,8 @@
 
 import pytest
 
-from stressor.core.changepoint import WorseDirection
 from stressor.findings.direction import infer_worse_direction
+from stressor.stats.changepoint import WorseDirection
 
 
 @pytest.mark.parametrize(

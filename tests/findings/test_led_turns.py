@@ -4,9 +4,9 @@ from dataclasses import replace
 
 import pytest
 
+from stressor.common.results import PhaseResult
 from stressor.core import arms
 from stressor.core.evidence import PhaseEvidence, StepEvidence, TimeWindow
-from stressor.core.findings import PhaseResult
 from stressor.findings import evaluate_phase
 from stressor.model import Verdict
 from tests.findings.phases import BASELINE_S, GAP_S, HOLD_S, build_phase, build_series, build_step

@@ -6,9 +6,9 @@ from dataclasses import replace
 
 import pytest
 
+from stressor.common.results import Measurement, PhaseResult
 from stressor.core.evidence import StepEvidence, StepFact
 from stressor.core.fabric import MachineIdentity
-from stressor.core.findings import Measurement, PhaseResult
 from stressor.core.overlay import NetworkDevice, NodeNetwork, NodeTraffic, QdiscStats
 from stressor.findings import evaluate_phase
 from stressor.findings.network_facts import read_node_facts

@@ -13,7 +13,7 @@ import pytest
 from stressor.engine.abort import evaluate_kill_outcome
 from stressor.guard.script import GuardShell, build_kill_command
 from stressor.model import PROVEN, HostState
-from stressor.remote.base import Completed
+from stressor.ssh.base import Completed
 from stressor.workloads import WORKLOADS, get_workload
 from stressor.workloads.job import MARK_MOUNT
 from stressor.workloads.needs import PEER

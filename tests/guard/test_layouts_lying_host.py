@@ -11,7 +11,7 @@ from stressor.engine.reports import GuardTranslator
 from stressor.guard.protocol import parse_guard_line, parse_kill_output
 from stressor.guard.script import GuardShell, build_guard_command, build_kill_command
 from stressor.model import PROVEN, HostState
-from stressor.remote.base import Completed, TimedOut
+from stressor.ssh.base import Completed, TimedOut
 from tests.guard.client import TIME_LIMIT, GuardClient, for_all_shells
 from tests.guard.played import (
     CgroupView,

@@ -13,8 +13,8 @@ import pytest
 
 from stressor.guard.script import GuardShell, build_guard_command, build_guard_script, build_kill_command
 from stressor.model import Transport
-from stressor.remote.base import Channel, TimedOut, Unreachable
-from stressor.remote.connect import connect
+from stressor.ssh.base import Channel, TimedOut, Unreachable
+from stressor.ssh.connect import connect
 from tests.guard.client import TIME_LIMIT, start_guard
 from tests.guard.test_reading import SHELLS, run_guard_functions
 from tests.guard.trees import eventually, new_run_id, start_process_tree, temporary_cgroup

@@ -7,7 +7,8 @@ from threading import Timer
 
 import pytest
 
-from stressor.core.past import NOT_MEASURED, CiJob, ComponentVersion, HistoryMetric
+from stressor.common.ci import CiJob
+from stressor.core.past import NOT_MEASURED, ComponentVersion, HistoryMetric
 from stressor.core.setups import ConfigTopic, SettingsGroup
 from stressor.history.columns import ColumnCache, parse_column_cache
 from stressor.history.store import HistoryStore, open_store

@@ -3,8 +3,9 @@
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
-from stressor.core.findings import Measurement
-from stressor.core.past import CiJob, ComponentVersion, StoredMeasurement, StoredPhase, StoredRun
+from stressor.common.ci import CiJob
+from stressor.common.results import Measurement
+from stressor.core.past import ComponentVersion, StoredMeasurement, StoredPhase, StoredRun
 from stressor.model import Verdict
 from tests.history.runs import build_run
 

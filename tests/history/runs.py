@@ -1,6 +1,6 @@
 """Builders for stored runs."""
 
-from stressor.core.findings import Measurement
+from stressor.common.results import Measurement
 from stressor.core.past import StoredMeasurement, StoredPhase, StoredRun
 from stressor.model import Verdict
 

@@ -7,18 +7,18 @@ from pathlib import Path
 
 import pytest
 
-from stressor import lifeline
 from stressor.config import kubeconfig_file, planfile
 from stressor.config.acks import parse_acks
 from stressor.config.inventory import load_inventory
-from stressor.config.layers import ConfigFile, ConfigLayer, read_config_file
 from stressor.config.metrics import load_metrics_profile
 from stressor.config.notify import load_notify_config
-from stressor.config.yamlfile import read_yaml
+from stressor.config.settings import ConfigFile, ConfigLayer, read_config_file
+from stressor.config.yaml_loader import read_yaml
 from stressor.engine import abort_script, snapshot_notes
 from stressor.errors import ConfigError
-from stressor.lifeline import Lifeline, RunEntry
-from stressor.remote.trust import parse_known_hosts
+from stressor.ssh.host_keys import parse_known_hosts
+from stressor.state import lifeline
+from stressor.state.lifeline import Lifeline, RunEntry
 from tests.config.test_planfile import PLAN
 from tests.hostile.damage import corrupt_text
 from tests.hostile.test_parsers import SEEDS, read_fixtures, run_each_seed

@@ -13,10 +13,10 @@ from pathlib import Path
 
 import pytest
 
+from stressor.common.framing import parse_facts
 from stressor.config.inventory import load_inventory
 from stressor.config.phases import load_suite
 from stressor.errors import ConfigError, JournalError
-from stressor.framing import parse_facts
 from stressor.journal import encode_value, parse_journal
 from stressor.probes import (
     api_requests,

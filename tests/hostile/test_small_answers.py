@@ -12,11 +12,12 @@ from contextlib import suppress
 import pytest
 
 from stressor.checks import HOST_CHECKS, sshd
-from stressor.checks.base import HostReading, ScriptOutput, evaluate_check
 from stressor.checks.memory_room import MemoryCheck
+from stressor.common.checks import HostReading, ScriptOutput, evaluate_check
+from stressor.common.framing import ScriptFacts, parse_facts
 from stressor.core.diagnosis import diagnose_cluster
-from stressor.framing import ScriptFacts, parse_facts
 from stressor.journal import encode_value
+from stressor.net import http
 from stressor.probes import (
     alertmanager_api,
     api_requests,
@@ -37,7 +38,6 @@ from stressor.probes import (
     psi,
     setups,
 )
-from stressor.remote import http
 from tests.checks.readings import frame_facts
 from tests.hostile.damage import corrupt_text
 from tests.hostile.test_parsers import PROBES, SEEDS, ignore_value_errors, read_fixtures, run_each_seed, split_lines

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from stressor.checks import journal_room
-from stressor.checks.base import CheckLevel
+from stressor.common.checks import CheckLevel
 from stressor.errors import JournalError
 from stressor.journal import read_journal
 from stressor.report.fold import build_report

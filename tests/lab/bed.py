@@ -15,10 +15,10 @@ from typing import TypeVar
 
 from stressor.config.inventory import load_inventory
 from stressor.lab.places import IMAGE_REPOSITORY, PAUSE_TAG, resolve_lab_paths
-from stressor.lifeline import get_journal_path, get_state_dir
 from stressor.model import Inventory, Role
-from stressor.remote.base import Completed
-from stressor.remote.connect import connect
+from stressor.ssh.base import Completed
+from stressor.ssh.connect import connect
+from stressor.state.lifeline import get_journal_path, get_state_dir
 
 T = TypeVar("T")
 

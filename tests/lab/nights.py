@@ -8,9 +8,9 @@ from pathlib import Path
 from typing import Any
 
 from stressor.cli import nights_store
-from stressor.core.changepoint import DetectionRules
 from stressor.core.past import StoredRun
 from stressor.history.store import open_store
+from stressor.stats.changepoint import DetectionRules
 from tests.lab.bed import LabHarness
 from tests.paths import ROOT
 

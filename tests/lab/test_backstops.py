@@ -7,8 +7,8 @@ from collections.abc import Iterator
 import pytest
 
 from stressor.guard.script import build_guard_command
-from stressor.remote.base import Channel, Remote, TimedOut, Unreachable
-from stressor.remote.connect import connect
+from stressor.ssh.base import Channel, Remote, TimedOut, Unreachable
+from stressor.ssh.connect import connect
 from tests.lab.bed import LabHarness, wait_for
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(120), pytest.mark.ci]

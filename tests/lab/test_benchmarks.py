@@ -21,7 +21,7 @@ from stressor.engine.maintenance.site import SshHostOperations, get_stdout
 from stressor.engine.tidy import clean_up_host
 from stressor.guard.script import build_guard_command
 from stressor.model import Host, StopReason
-from stressor.remote.connect import connect_with_fallback
+from stressor.ssh.connect import connect_with_fallback
 from stressor.testing.kube import FakeKube
 from tests.guard.trees import new_run_id
 from tests.lab.bed import LabHarness, wait_for

@@ -13,8 +13,8 @@ import pytest
 
 from stressor.engine.tidy import clean_up_host
 from stressor.guard.script import build_kill_command
-from stressor.lifeline import get_journal_path, get_lifeline_path, get_state_dir, read_lifeline
-from stressor.remote.connect import connect
+from stressor.ssh.connect import connect
+from stressor.state.lifeline import get_journal_path, get_lifeline_path, get_state_dir, read_lifeline
 from tests.lab.bed import LabHarness, RunProcess, wait_for
 from tests.lab.turns import SEED, await_record, list_kill_points
 

@@ -8,12 +8,12 @@ from pathlib import Path
 
 import pytest
 
-from stressor import lifeline
 from stressor.core.stored_hosts import list_logins
 from stressor.engine.lifeline_update import publish_lifeline
 from stressor.errors import ConfigError
-from stressor.lifeline import DrillEntry, Lifeline, RunEntry, VerifiedMechanism
 from stressor.model import Host, Role, Route, Transport
+from stressor.state import lifeline
+from stressor.state.lifeline import DrillEntry, Lifeline, RunEntry, VerifiedMechanism
 
 FULL_ROUTE = Route(
     "10.0.0.1",

@@ -11,9 +11,9 @@ from pathlib import Path
 import pytest
 import structlog
 
-from stressor import log
+from stressor.common import log
+from stressor.common.log import LogLevel, NullLogger
 from stressor.errors import ConfigError
-from stressor.log import LogLevel, NullLogger
 from tests.cli.child import run_isolated
 
 STAMP = re.compile(r"timestamp=\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{6}Z ")
@@ -55,7 +55,7 @@ def test_host_output_is_escaped_to_one_line_of_ascii() -> None:
 
 
 def test_stderr_uses_the_level_and_the_file_at_least_info(tmp_path: Path) -> None:
-    file = tmp_path / "stressor.log"
+    file = tmp_path / "stressor.common.log"
     for level, on_screen, in_file in (
         (LogLevel.ERROR, ["e"], ["i", "w", "e"]),
         (LogLevel.INFO, ["i", "w", "e"], ["i", "w", "e"]),
@@ -74,7 +74,7 @@ def test_stderr_uses_the_level_and_the_file_at_least_info(tmp_path: Path) -> Non
 
 
 def test_the_file_is_private_and_appended_to(tmp_path: Path) -> None:
-    file = tmp_path / "stressor.log"
+    file = tmp_path / "stressor.common.log"
     for word in ("first", "second"):
         with log.open_log(LogLevel.WARNING, file) as logger:
             logger.info(word)
@@ -136,7 +136,7 @@ def test_unopenable_file_is_an_error_before_the_block_starts(tmp_path: Path) -> 
 
 
 def test_closed_terminal_does_not_stop_file_logging(tmp_path: Path) -> None:
-    file = tmp_path / "stressor.log"
+    file = tmp_path / "stressor.common.log"
     closed = io.StringIO()
     closed.close()
     for screen in (GoneTerminal(), closed):
@@ -177,11 +177,11 @@ def test_i6_emergency_command_imports_no_log_and_no_settings(tmp_path: Path) -> 
     assert result.returncode == 0, result.stderr
     loaded = set(re.findall(r'"([^"]+)"', result.stdout.splitlines()[-1]))
     assert "stressor.cli.abort" in loaded
-    forbidden = {"structlog", "yaml", "pydantic", "stressor.log", "stressor.config.settings"}
+    forbidden = {"structlog", "yaml", "pydantic", "stressor.common.log", "stressor.config.settings"}
     assert loaded & forbidden == set()
 
 
 def test_importing_the_log_module_does_not_import_structlog(tmp_path: Path) -> None:
     """The settings import the log levels, which must not import structlog."""
-    code = "import sys, stressor.log; print('structlog' in sys.modules)"
+    code = "import sys, stressor.common.log; print('structlog' in sys.modules)"
     assert run_isolated(sys.executable, "-c", code, state=tmp_path).stdout == "False\n"

@@ -16,8 +16,8 @@ from stressor.engine.maintenance.crossover import CrossoverRunner
 from stressor.errors import ConfigError
 from stressor.model import Host
 from stressor.probes.outcomes import build_sched_pipe_benchmark, compute_cpu_busy_ratio
-from stressor.remote.base import CommandOutcome, Completed
 from stressor.report.maintenance import format_crossover_plan, summarize_crossovers
+from stressor.ssh.base import CommandOutcome, Completed
 from tests.maintenance.world import W1, W2, FakeRebootCluster, build_success
 
 OPTIONS = CrossoverOptions(None, None, washout_s=60.0, hold_s=60.0, loops=10**6, probes=(), repeats=2)

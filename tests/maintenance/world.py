@@ -13,7 +13,7 @@ from stressor.engine.maintenance.rolling import RollingReboot
 from stressor.errors import ExitCode, KubeError
 from stressor.model import Host, Role, Route
 from stressor.probes.boot import build_reboot_argv, build_set_psi_argv
-from stressor.remote.base import CommandOutcome, Completed, Unreachable, UnreachableReason
+from stressor.ssh.base import CommandOutcome, Completed, Unreachable, UnreachableReason
 
 HOSTS = tuple(
     Host(name, (Route(f"10.0.0.{at}"),), frozenset({Role.CONTROL_PLANE if at < 3 else Role.WORKER}))

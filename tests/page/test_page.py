@@ -6,9 +6,9 @@ from dataclasses import replace
 
 import pytest
 
+from stressor.common.results import Measurement, PhaseResult
 from stressor.core import effects as fx
 from stressor.core import events as ev
-from stressor.core.findings import Measurement, PhaseResult
 from stressor.core.needs import ResumedRun
 from stressor.journal import Journal, parse_journal
 from stressor.model import Sample, Verdict

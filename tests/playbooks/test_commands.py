@@ -20,7 +20,7 @@ from stressor.engine.played import PLAN_VALID_S, render_playbook_plan
 from stressor.engine.recover_crew import SshStepRunner
 from stressor.model import Host, Route
 from stressor.probes.played import PlaybookQuery, build_query_command
-from stressor.remote.base import CommandOutcome, Completed
+from stressor.ssh.base import CommandOutcome, Completed
 from stressor.testing.remote import CommandHandler, FakeHost, FakeRemote
 from tests.engine.test_diagnose import FRAMES, make_host
 from tests.playbooks.hosts import ROOT

@@ -20,7 +20,7 @@ from stressor.engine.recover_trail import open_recovery_journal
 from stressor.journal import JournalHeader
 from stressor.model import Host
 from stressor.playbooks import PlaybookRunner, find_ansible
-from stressor.remote.base import Remote
+from stressor.ssh.base import Remote
 from tests.engine.recover_site import (
     SimulatedHost,
     SimulatedRemote,

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from stressor.framing import parse_facts
+from stressor.common.framing import parse_facts
 from stressor.probes import papers, processes, site
 from stressor.probes.host_scripts import (
     build_data_dir_command,

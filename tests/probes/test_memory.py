@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from stressor.framing import parse_facts
+from stressor.common.framing import parse_facts
 from stressor.probes import memory as probe
 from stressor.probes.memory import HostMemory
 

@@ -9,9 +9,9 @@ from typing import Any
 
 import pytest
 
+from stressor.common.framing import parse_facts
 from stressor.core.member import Distro
 from stressor.core.node_config import UPSTREAM_EVICTION_HARD, KubeletConfig, NodeConfig
-from stressor.framing import parse_facts
 from stressor.probes import node_config as probe
 from stressor.probes.host_scripts import load_scripts
 

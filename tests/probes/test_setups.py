@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
+from stressor.common.framing import ScriptFacts, parse_facts
 from stressor.core.setups import UNSET, ConfigTopic
-from stressor.framing import ScriptFacts, parse_facts
 from stressor.probes import node_config
 from stressor.probes import setups as probe
 

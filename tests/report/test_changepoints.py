@@ -6,11 +6,11 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.core.changepoint import DetectionRules, WorseDirection
+from stressor.common.text import WIDTH
 from stressor.core.nights import HistoryRun, MetricSeries, RunHistory, evaluate_history
 from stressor.errors import ExitCode
 from stressor.report import changepoints as report
-from stressor.report.lines import WIDTH
+from stressor.stats.changepoint import DetectionRules, WorseDirection
 
 FIRST_START_S = 1750316400.0
 RULES = DetectionRules(worse=WorseDirection.HIGHER)

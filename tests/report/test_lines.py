@@ -2,7 +2,7 @@
 
 import pytest
 
-from stressor.report.lines import format_compact, format_sample_count
+from stressor.common.text import format_compact, format_sample_count
 
 
 @pytest.mark.parametrize(

@@ -7,13 +7,13 @@ from xml.etree import ElementTree
 import pytest
 
 from stressor.core.between import diff_runs
-from stressor.core.changepoint import DetectionRules, WorseDirection
 from stressor.core.nights import HistoryRun, MetricSeries, RunHistory
 from stressor.core.past import StoredRun
 from stressor.core.tonight import Ack, evaluate_regressions
 from stressor.report import night_junit, night_markdown
 from stressor.report.changepoints import RegressionContext
 from stressor.report.night import NightlyResult
+from stressor.stats.changepoint import DetectionRules, WorseDirection
 from tests.history.nights import CPU, READY, SLOWER, iter_nightly_runs
 
 HOSTILE = "x\x1b[2J|<script>`"

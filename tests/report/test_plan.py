@@ -7,12 +7,12 @@ from dataclasses import replace
 import pytest
 from syrupy.assertion import SnapshotAssertion
 
-from stressor.checks.base import CheckFinding, CheckLevel, make_unknown_finding
+from stressor.common.checks import CheckFinding, CheckLevel, make_unknown_finding
+from stressor.common.text import WIDTH
 from stressor.core import schedule
 from stressor.core.drift import PlannedCluster
 from stressor.model import BlockDesign, Host, Inventory, Phase, Plan, Role, Route, Suite, Transport
 from stressor.probes import SIGNALS
-from stressor.report.lines import WIDTH
 from stressor.report.plan import PlanPreview, render_plan_json, render_plan_text
 from stressor.workloads.gates import build_safety_gates
 from stressor.workloads.job import build_job_name

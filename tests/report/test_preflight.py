@@ -4,8 +4,8 @@ import json
 from dataclasses import replace
 from xml.etree import ElementTree
 
-from stressor.checks.base import CheckFinding, CheckLevel, make_unknown_finding
-from stressor.report.lines import WIDTH
+from stressor.common.checks import CheckFinding, CheckLevel, make_unknown_finding
+from stressor.common.text import WIDTH
 from stressor.report.preflight import (
     PreflightResult,
     format_host_line,

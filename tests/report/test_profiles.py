@@ -5,9 +5,9 @@ from dataclasses import replace
 
 import pytest
 
+from stressor.common.text import WIDTH
 from stressor.profiles.change import build_scale
 from stressor.profiles.decode import decode_profile
-from stressor.report.lines import WIDTH
 from stressor.report.profiles import (
     NamedProfile,
     ProfileDiff,

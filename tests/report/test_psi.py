@@ -4,9 +4,9 @@ import json
 
 import pytest
 
+from stressor.common.text import WIDTH
 from stressor.core.psi_cost import NodeCgroups, PsiCost, estimate_node_cgroups
 from stressor.core.psi_status import ENABLE_COMMAND, NodePsiStatus, PsiCheck, PsiState
-from stressor.report.lines import WIDTH
 from stressor.report.psi import (
     SeriesCounts,
     format_size,

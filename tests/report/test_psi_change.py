@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from stressor.report.lines import WIDTH
+from stressor.common.text import WIDTH
 from stressor.report.psi_change import PsiPlatform, render_switch_snippet
 
 on_and_off = pytest.mark.parametrize("on", [True, False])

@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 import yaml
 
+from stressor.common.text import WIDTH
 from stressor.probes.cadvisor import CadvisorCounts, parse_cadvisor_metrics
-from stressor.report.lines import WIDTH
 from stressor.report.relabel import ScrapeSetup, render_relabel_snippet
 from tests.cadvisors import PRESSURE, RUNTIMES, list_cgroup_labels, render_cadvisor_metrics
 

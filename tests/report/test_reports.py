@@ -9,13 +9,13 @@ import pytest
 from syrupy.assertion import SnapshotAssertion
 
 from stressor import wire
+from stressor.common.text import wrap_command
 from stressor.core import effects as fx
 from stressor.core import events as ev
 from stressor.journal import Journal, parse_journal
 from stressor.model import HostProof, HostState, LoadResult, StopReason, Verdict
 from stressor.report import json, status, text
 from stressor.report.fold import build_report
-from stressor.report.lines import wrap_command
 from tests.report.journals import (
     HOSTS,
     STEP,

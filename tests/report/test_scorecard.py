@@ -6,9 +6,9 @@ from dataclasses import replace
 import pytest
 from syrupy.assertion import SnapshotAssertion
 
+from stressor.common.results import Finding, Measurement, PhaseResult
 from stressor.core import effects as fx
 from stressor.core.effects import Finish, SkipPhase
-from stressor.core.findings import Finding, Measurement, PhaseResult
 from stressor.core.needs import ResumedRun
 from stressor.model import StopReason, Verdict
 from stressor.report import json, markdown, text

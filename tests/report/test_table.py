@@ -2,7 +2,7 @@
 
 import pytest
 
-from stressor.report.table import render_table
+from stressor.common.text import render_table
 
 HEADER = ("name", "what", "note")
 

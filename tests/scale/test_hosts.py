@@ -27,10 +27,10 @@ from stressor.checks.journal_room import estimate_journal_bytes
 from stressor.cli.planning import make_plan
 from stressor.engine.lifeline_update import publish_lifeline
 from stressor.journal import Journal, read_journal
-from stressor.lifeline import get_journal_path
 from stressor.model import Inventory, Phase, Plan, Role, StopReason, Suite, Transport
 from stressor.report.fold import build_report
 from stressor.report.read import get_mapping
+from stressor.state.lifeline import get_journal_path
 from tests.lab.bed import wait_for
 from tests.scale.plane import LocalControlPlane, run_control_plane
 

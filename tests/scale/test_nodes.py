@@ -17,11 +17,11 @@ import pytest
 
 from stressor.cli.clusters import open_cluster
 from stressor.cli.planning import make_plan
+from stressor.common.clock import BootClock
 from stressor.config.inventory import load_inventory
 from stressor.config.phases import load_suite
 from stressor.core import effects as fx
 from stressor.core import events as ev
-from stressor.engine.clock import BootClock
 from stressor.engine.results import JobWatcher
 from stressor.engine.start import LoadLauncher
 from stressor.engine.startups import CAPACITY_TOPIC, PODS_TOPIC, PodStartupRecorder

@@ -9,13 +9,13 @@ import pytest
 
 from scripts.pages import nightly as page
 from stressor.cli import nights_store
-from stressor.core.changepoint import DetectionRules
 from stressor.core.past import StoredPhase, StoredRun
 from stressor.core.tonight import evaluate_regressions
 from stressor.history.store import open_store
 from stressor.model import Verdict
 from stressor.report import night as report
 from stressor.report.changepoints import RegressionContext
+from stressor.stats.changepoint import DetectionRules
 from tests.history.runs import build_measurement, build_run
 from tests.lab.nights import (
     BASELINE_RUNS,

@@ -9,8 +9,8 @@ from dataclasses import dataclass
 from stressor.guard.protocol import ProofLine, parse_guard_line
 from stressor.guard.script import GuardShell, build_guard_command
 from stressor.model import PROVEN, Host
-from stressor.remote.base import Channel, Completed, Remote, TimedOut, Unreachable
-from stressor.remote.connect import connect
+from stressor.ssh.base import Channel, Completed, Remote, TimedOut, Unreachable
+from stressor.ssh.connect import connect
 from tests.guard.trees import new_run_id
 
 LOADS = "/sys/fs/cgroup/kubepods"

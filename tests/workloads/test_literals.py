@@ -2,8 +2,7 @@
 
 import pytest
 
-from stressor import literals
-from stressor.config import units
+from stressor.common import units
 from stressor.workloads import params
 
 SIZES = {
@@ -25,22 +24,22 @@ ENDLESS = "9" * 400
 
 def test_a_size_is_the_same_for_a_parameter_and_a_limit() -> None:
     for text, size in SIZES.items():
-        read = {literals.try_parse_size(text), params.parse_size_param(text), units.parse_size(text)}
+        read = {units.try_parse_size(text), params.parse_size_param(text), units.parse_size(text)}
         assert read == {size}, text
 
 
 def test_a_share_is_the_same_for_a_parameter_and_a_limit() -> None:
     for text, share in {"40%": 0.4, "0%": 0.0, "12.5 %": 0.125, "250%": 2.5}.items():
-        assert {literals.try_parse_percent(text), params.parse_ratio_param(text), units.parse_percent(text)} == {
-            share
-        }, text
+        assert {units.try_parse_percent(text), params.parse_ratio_param(text), units.parse_percent(text)} == {share}, (
+            text
+        )
 
 
 def test_invalid_literal_is_none() -> None:
     for value in (*NO_SIZES, ENDLESS + "TiB"):
-        assert literals.try_parse_size(value) is None, value
+        assert units.try_parse_size(value) is None, value
     for no_share in (*NO_SHARES, ENDLESS + "%"):
-        assert literals.try_parse_percent(no_share) is None, no_share
+        assert units.try_parse_percent(no_share) is None, no_share
 
 
 def test_parameter_and_limit_parsers_explain_invalid_values() -> None:

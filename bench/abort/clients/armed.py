@@ -29,7 +29,7 @@ from stressor.engine.fleet import GuardPool
 from stressor.engine.loop import EventQueue
 from stressor.guard.script import build_guard_command
 from stressor.model import PROVEN, Host, Route, Transport
-from stressor.remote.connect import connect, preload_abort_modules
+from stressor.ssh.connect import connect, preload_abort_modules
 
 AT_ONCE = 32
 """Hosts that are armed at the same time: a run refuses slow logins, and all share two cores."""

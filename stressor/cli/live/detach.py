@@ -13,8 +13,8 @@ from dataclasses import dataclass
 
 import click
 
+from stressor.common.text import render_json_document
 from stressor.errors import ExitCode
-from stressor.report.document import render_json_document
 
 _RUN_LINE = re.compile(r"RUN (\S+)  suite ")
 _ARMED_LINE = re.compile(r"\S+ +\S+s  ARMED  ")

@@ -13,9 +13,9 @@ from http.server import BaseHTTPRequestHandler
 from pathlib import Path
 
 from stressor.cli.following import JournalTail
-from stressor.cli.page_server import CLIENT_TIMEOUT_S, BoundedServer
 from stressor.errors import ConfigError, JournalError
 from stressor.journal import JournalRecord, read_journal
+from stressor.net.server import CLIENT_TIMEOUT_S, BoundedServer
 from stressor.report.live import CompactedJournal
 from stressor.report.page.render import render_html_report, render_live_page
 from stressor.report.page.timeline import Timeline

@@ -5,8 +5,8 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Protocol
 
+from stressor.common.clock import Clock
 from stressor.core import events as ev
-from stressor.engine.clock import Clock
 from stressor.engine.loop import EventQueue
 from stressor.errors import ExitCode, StressorError
 from stressor.journal import JournalWriter

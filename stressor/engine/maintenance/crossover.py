@@ -10,7 +10,7 @@ from stressor.engine.maintenance.rolling import RollingReboot
 from stressor.engine.maintenance.site import PROBE_TIMEOUT_S, describe_failure, get_stdout, map_hosts
 from stressor.model import Host
 from stressor.probes.outcomes import CPU_ARGV, CPU_OUTCOME, Benchmark, compute_cpu_busy_ratio
-from stressor.remote.base import CommandOutcome
+from stressor.ssh.base import CommandOutcome
 
 RunAll = Callable[[Sequence[Host], Sequence[Sequence[str]]], Sequence[Mapping[Host, CommandOutcome]]]
 """See `GuardedBenchmarks.run`."""

@@ -11,7 +11,6 @@ from functools import partial
 from stressor.core import events as ev
 from stressor.core.schedule import START_MARGIN_S
 from stressor.engine.abort import SshKiller
-from stressor.engine.dialling import NO_THREAD, try_start_thread
 from stressor.engine.drill import ARM_WAIT_S, PROOF_WAIT_S, QUIT_WAIT_S
 from stressor.engine.fleet import GuardPool
 from stressor.engine.host_load import ENTRY_SCRIPT
@@ -21,7 +20,8 @@ from stressor.engine.tidy import clean_up_host
 from stressor.errors import ExitCode
 from stressor.guard.script import STATE_DIR
 from stressor.model import PROVEN, Host, TripLimit
-from stressor.remote.base import CommandOutcome
+from stressor.ssh.base import CommandOutcome
+from stressor.ssh.dialer import NO_THREAD, try_start_thread
 
 BENCHMARK_TIMEOUT_S = 60
 """A benchmark is killed after this time."""

@@ -16,8 +16,8 @@ from stressor.errors import KubeError
 from stressor.kube.base import Kube, NodeFacts
 from stressor.model import Host
 from stressor.probes import boot
-from stressor.remote.base import CommandOutcome, Completed, Remote, TimedOut, Unreachable, UnreachableReason
-from stressor.remote.command import get_last_line
+from stressor.ssh.base import CommandOutcome, Completed, Remote, TimedOut, Unreachable, UnreachableReason
+from stressor.ssh.command import get_last_line
 
 PROBE_TIMEOUT_S = 20.0
 """For a login and a few reads, as in `diagnose`."""

@@ -8,10 +8,10 @@ import math
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 
+from stressor.common.text import format_signal_value
 from stressor.model import Comparison, Gate, Plan
 from stressor.probes import SIGNALS
 from stressor.report.page.timeline import Bucket, Timeline, TimelineMark
-from stressor.report.units import format_signal_value
 
 VALUE_STEPS = 400
 """Resolution of the value axis; finer than its pixels."""

@@ -2,12 +2,11 @@
 
 from dataclasses import dataclass
 
-from stressor.core.findings import Measurement, PhaseResult
+from stressor.common.results import Measurement, PhaseResult
+from stressor.common.text import format_compact, format_signal_value
 from stressor.findings.cpu import HINGE_CORES, KNEE_CORES, get_ramp_latencies_s
 from stressor.findings.density import STAGE_MEASUREMENTS
-from stressor.report.lines import format_compact
 from stressor.report.page.charts import round_up_axis
-from stressor.report.units import format_signal_value
 
 
 @dataclass(frozen=True, slots=True)

@@ -13,19 +13,24 @@ from importlib.resources import files
 import jinja2
 
 from stressor import __version__
+from stressor.common.text import (
+    format_compact,
+    format_elapsed,
+    format_sample_count,
+    format_signal_value,
+    format_timestamp,
+)
 from stressor.journal import Journal
 from stressor.report import json as as_json
 from stressor.report import scorecard
 from stressor.report.facts import RunReport
 from stressor.report.fold import build_report
-from stressor.report.lines import format_compact, format_sample_count, format_timestamp
 from stressor.report.live import LiveRunStatus
 from stressor.report.page import charts, figures
 from stressor.report.page.timeline import Timeline
 from stressor.report.screen.board import DashboardState
 from stressor.report.screen.frame import Viewport, render_frame
 from stressor.report.text import UNFINISHED_NOTE
-from stressor.report.units import format_elapsed, format_signal_value
 
 
 def render_html_report(journal: Journal) -> str:

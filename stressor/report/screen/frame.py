@@ -8,11 +8,11 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from enum import StrEnum
 
+from stressor.common.text import escape_to_ascii, format_elapsed, format_signal_value, format_timestamp
 from stressor.core.run import SILENCE_LIMIT_S
 from stressor.core.state import STOPPED_STAGES, Stage
 from stressor.journal import JournalHeader
 from stressor.model import Comparison
-from stressor.report.lines import escape_to_ascii, format_timestamp
 from stressor.report.screen.board import SPARKLINE_WINDOW_S, DashboardState
 from stressor.report.screen.gates import (
     GateDisplayState,
@@ -22,7 +22,6 @@ from stressor.report.screen.gates import (
     select_worst_rows,
 )
 from stressor.report.screen.pace import format_step_params
-from stressor.report.units import format_elapsed, format_signal_value
 
 SPARKLINE_WIDTH = 12
 MIN_FULL_WIDTH = 74

@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from stressor.model import Host, Transport
-from stressor.remote.base import Remote
-from stressor.remote.connect import connect
+from stressor.ssh.base import Remote
+from stressor.ssh.connect import connect
 from tests.sshd import Sshd, running_sshd
 
 SSH = (Transport.PARAMIKO, Transport.OPENSSH)

@@ -11,7 +11,7 @@ import pytest
 
 from stressor.errors import ChannelClosed
 from stressor.model import Host, Transport
-from stressor.remote.base import Channel, Remote, TimedOut, Unreachable
+from stressor.ssh.base import Channel, Remote, TimedOut, Unreachable
 from tests.sshd import Sshd
 
 DEADLINE_S = 15.0

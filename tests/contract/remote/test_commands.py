@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from stressor.model import Host
-from stressor.remote.base import Completed, Remote, TimedOut
-from stressor.remote.command import OUTPUT_LIMIT_BYTES
+from stressor.ssh.base import Completed, Remote, TimedOut
+from stressor.ssh.command import OUTPUT_LIMIT_BYTES
 
 DEADLINE_S = 15.0
 LATE_S = 10.0

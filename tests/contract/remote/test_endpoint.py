@@ -12,10 +12,17 @@ from pathlib import Path
 import pytest
 
 from stressor.model import Host, Transport
-from stressor.remote.base import Remote, TimedOut
-from stressor.remote.endpoint import HostEndpoint, TlsFilePaths, fetch_peer_certificate, request_endpoint
-from stressor.remote.scrape import FetchedPage, FetchFailed, FetchMethod
-from stressor.remote.tls import TlsError, create_client_context
+from stressor.net.http import TlsError, create_client_context
+from stressor.net.tunnel import (
+    FetchedPage,
+    FetchFailed,
+    FetchMethod,
+    HostEndpoint,
+    TlsFilePaths,
+    fetch_peer_certificate,
+    request_endpoint,
+)
+from stressor.ssh.base import Remote, TimedOut
 from tests.etcds import KeyPair, create_ca, issue_certificate
 from tests.sshd import Sshd
 

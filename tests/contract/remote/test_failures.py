@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 from stressor.model import Host, Transport
-from stressor.remote.base import Completed, Remote, TimedOut, Unreachable, UnreachableReason
+from stressor.ssh.base import Completed, Remote, TimedOut, Unreachable, UnreachableReason
 from tests.contract.remote.test_commands import LATE_S
 from tests.sshd import Sshd, free_port, make_key, running_sshd
 

@@ -6,8 +6,8 @@ import pytest
 
 from stressor.errors import ChannelClosed
 from stressor.model import Host
-from stressor.remote.base import Completed, Remote, TimedOut, Unreachable, UnreachableReason
-from stressor.remote.scrape import FetchedPage, FetchFailed, FetchMethod, Scraper
+from stressor.net.tunnel import FetchedPage, FetchFailed, FetchMethod, Scraper
+from stressor.ssh.base import Completed, Remote, TimedOut, Unreachable, UnreachableReason
 from stressor.testing.remote import FakeChannel, FakeFault, FakeHost, FakeRemote
 
 ANSWER = b"HTTP/1.1 200 OK\r\nContent-Length: 3\r\n\r\nup\n"

@@ -5,10 +5,9 @@ from pathlib import Path
 import pytest
 
 from stressor.model import Host, Route, Transport
-from stressor.remote.base import CommandOutcome, Completed, TimedOut, Unreachable
-from stressor.remote.base import UnreachableReason as Why
-from stressor.remote.connect import connect_with_fallback
-from stressor.remote.fallback import FALLBACK_REASONS, FallbackRemote
+from stressor.ssh.base import CommandOutcome, Completed, TimedOut, Unreachable
+from stressor.ssh.base import UnreachableReason as Why
+from stressor.ssh.connect import FALLBACK_REASONS, FallbackRemote, connect_with_fallback
 from stressor.testing.remote import FakeHost, FakeRemote
 from tests.contract.remote.conftest import CountingServer
 from tests.sshd import running_sshd

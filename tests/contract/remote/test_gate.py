@@ -7,9 +7,9 @@ from dataclasses import dataclass, field
 import pytest
 
 from stressor.model import Host, Route, Transport
-from stressor.remote.base import Completed, Remote, TimedOut, Unreachable, UnreachableReason
-from stressor.remote.connect import connect_with_fallback
-from stressor.remote.gate import HandshakeLimited
+from stressor.ssh.base import Completed, Remote, TimedOut, Unreachable, UnreachableReason
+from stressor.ssh.connect import connect_with_fallback
+from stressor.ssh.handshake_limit import HandshakeLimited
 from tests.sshd import Sshd, free_port
 
 pytestmark = pytest.mark.ssh

@@ -8,8 +8,8 @@ from contextlib import contextmanager
 import pytest
 
 from stressor.model import Route
-from stressor.remote.base import UnreachableReason
-from stressor.remote.knock import probe_ssh_banner
+from stressor.ssh.base import UnreachableReason
+from stressor.ssh.tcp_probe import probe_ssh_banner
 from tests.sshd import free_port
 
 

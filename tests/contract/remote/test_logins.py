@@ -17,8 +17,8 @@ from tempfile import TemporaryDirectory
 import pytest
 
 from stressor.model import Host, Transport
-from stressor.remote.base import CommandOutcome, Completed, Remote, Unreachable, UnreachableReason
-from stressor.remote.openssh_config import (
+from stressor.ssh.base import CommandOutcome, Completed, Remote, Unreachable, UnreachableReason
+from stressor.ssh.openssh_config import (
     CONNECT_TIMEOUT_S,
     KEX_ALGORITHMS,
     TARGET_ALIAS,
@@ -224,7 +224,7 @@ KILLED_CLIENT = """\
 import os, signal, sys
 from pathlib import Path
 from stressor.model import Host, Route, Transport
-from stressor.remote.connect import connect
+from stressor.ssh.connect import connect
 port, key, host_key = sys.argv[1:]
 route = Route("127.0.0.1", int(port), "root", key, host_key)
 said = connect(Host("h", (route,), transport=Transport.OPENSSH)).run(["true"], deadline_s=30.0)

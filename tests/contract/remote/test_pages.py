@@ -6,9 +6,9 @@ from pathlib import Path
 import pytest
 
 from stressor.model import Host, Transport
-from stressor.remote.base import Remote, Stream, TimedOut, Unreachable, UnreachableReason
-from stressor.remote.http import HttpError, http_get
-from stressor.remote.scrape import FetchedPage, FetchFailed, FetchMethod, Scraper
+from stressor.net.http import HttpError, http_get
+from stressor.net.tunnel import FetchedPage, FetchFailed, FetchMethod, Scraper
+from stressor.ssh.base import Remote, Stream, TimedOut, Unreachable, UnreachableReason
 from tests.contract.remote.conftest import CountingServer
 from tests.sshd import Sshd, free_port, running_sshd
 

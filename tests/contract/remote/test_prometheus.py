@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 
 from stressor.errors import ConfigError, RemoteError
+from stressor.net.client import MAX_RESPONSE_BYTES
 from stressor.remote.prometheus import create_prometheus_client
-from stressor.remote.web import MAX_RESPONSE_BYTES
 from tests.contract.kube.test_kube_client import ANSWER_S, SOON_S, repeat_send
 from tests.contract.kube.test_readyz import GOOD, OTHER_NAME, respond_with, serve_tls
 from tests.prometheuses import FakePrometheus, load_recorded_response, serve_prometheus

@@ -10,7 +10,7 @@ import paramiko
 import pytest
 
 from stressor.model import Host, Transport
-from stressor.remote.base import Completed, Remote, TimedOut, Unreachable
+from stressor.ssh.base import Completed, Remote, TimedOut, Unreachable
 from tests.sshd import Sshd, running_sshd
 
 pytestmark = pytest.mark.ssh

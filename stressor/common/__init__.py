@@ -1,0 +1,1 @@
+"""Helpers that every package may use: units, text, clocks, files, logging and shared options."""

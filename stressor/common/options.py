@@ -1,0 +1,113 @@
+"""Shared click options, including `-o`. Keep the imports light: every `--help` loads this module."""
+
+import contextlib
+import io
+import json
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, redirect_stdout, suppress
+from datetime import datetime
+from functools import wraps
+from typing import Any, TypeVar, cast
+
+import click
+
+_MIN_UNIX_S, _MAX_UNIX_S = 1e9, 1e11
+"""Smaller numbers (before 2001) are dates without dashes; larger ones are milliseconds."""
+
+
+def parse_timestamp(text: str) -> float:
+    """Parse Unix seconds, or RFC 3339 with a time zone. Raises UsageError."""
+    with contextlib.suppress(ValueError):
+        seconds = float(text)
+        if _MIN_UNIX_S < seconds < _MAX_UNIX_S:
+            return seconds
+    with contextlib.suppress(ValueError):
+        parsed = datetime.fromisoformat(text)
+        if parsed.tzinfo is not None:
+            return parsed.timestamp()
+    raise click.UsageError(f"`{text}` is not a time with a time zone. Write it like 2026-08-31T10:00:00Z")
+
+
+CommandFunction = Callable[..., None]
+
+
+def combine_options(
+    *options: Callable[[CommandFunction], CommandFunction],
+) -> Callable[[CommandFunction], CommandFunction]:
+    """Combine option decorators into one. `--help` lists them in this order."""
+
+    def apply_options(command: CommandFunction) -> CommandFunction:
+        for option in reversed(options):
+            command = option(command)
+        return command
+
+    return apply_options
+
+
+# The `-o` option. Commands print text or JSON; YAML and JSON lines are converted from the JSON here.
+
+CommandT = TypeVar("CommandT", bound=Callable[..., Any])
+OUTPUT_FORMATS = ("text", "table", "wide", "json", "jsonl", "yaml")
+"""`table` is an alias of `text`, as in kubectl. So is `wide`, unless a command implements it."""
+WIDE_HELP = "Output format. wide keeps each table row on one line."
+
+
+def output_option_with(*extra_formats: str, help_text: str | None = None) -> Callable[[CommandT], CommandT]:
+    """Add `-o` with OUTPUT_FORMATS and `extra_formats`. The command receives `text`, `json` or an extra format."""
+    choice = click.Choice(list(dict.fromkeys((*OUTPUT_FORMATS, *extra_formats))))
+    option = click.option("-o", "--output", type=choice, default="text", help=help_text or "Output format.")
+    return lambda command: option(_wrap_with_conversion(command, {"table", "wide"}.difference(extra_formats)))
+
+
+def output_option(command: CommandT) -> CommandT:
+    """Add `-o` with the standard formats."""
+    return output_option_with()(command)
+
+
+def table_output_option(command: CommandT) -> CommandT:
+    """Add `-o` for a command that prints a table."""
+    return output_option_with("wide", help_text=WIDE_HELP)(command)
+
+
+def _wrap_with_conversion(command: CommandT, text_aliases: set[str]) -> CommandT:
+    @wraps(command)
+    def run_command(*args: Any, output: str, **kwargs: Any) -> Any:
+        if output not in ("jsonl", "yaml"):
+            return command(*args, output="text" if output in text_aliases else output, **kwargs)
+        with _convert_stdout(_get_serializer(output)):
+            return command(*args, output="json", **kwargs)
+
+    return cast(CommandT, run_command)
+
+
+def _get_serializer(output_format: str) -> Callable[[object], str]:
+    if output_format == "jsonl":
+        return lambda value: json.dumps(value, separators=(",", ":")) + "\n"
+    # Import now: the disk may hang by the end of a run.
+    import yaml
+
+    return lambda value: yaml.safe_dump(value, sort_keys=False)
+
+
+@contextmanager
+def _convert_stdout(dump: Callable[[object], str]) -> Iterator[None]:
+    """Capture stdout and convert it from JSON. Other output, such as a requested script, passes through.
+
+    If the command raises to set an exit code, an output error does not replace that code.
+    """
+    captured = io.BytesIO()
+    stream = io.TextIOWrapper(captured, encoding="utf-8", write_through=True)
+    try:
+        with redirect_stdout(stream):
+            yield
+    except BaseException:
+        with suppress(OSError):
+            _print_converted(captured.getvalue().decode(), dump)
+        raise
+    _print_converted(captured.getvalue().decode(), dump)
+
+
+def _print_converted(text: str, dump: Callable[[object], str]) -> None:
+    with suppress(json.JSONDecodeError):
+        text = dump(json.loads(text))
+    click.echo(text, nl=False)

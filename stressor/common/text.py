@@ -1,0 +1,204 @@
+"""Plain-text output: wrapped lines, tables, numbers, and the JSON envelope of every command.
+
+Text is printable ASCII of at most 80 columns. Host and tool output is untrusted and must pass through here: control
+characters could move the cursor, and other characters may not display.
+"""
+
+import json
+import math
+import shlex
+import textwrap
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from datetime import UTC, datetime
+
+from stressor.common.units import format_duration, format_number
+
+WIDTH = 80
+RULE = "-" * 62
+_SI_PREFIXES, _SI_PREFIX_THRESHOLD = "kMGT", 99999.5
+
+
+def escape_to_ascii(text: str) -> str:
+    """Return `text` on one line, with everything but printable ASCII escaped."""
+    flat = " ".join(text.splitlines())
+    escaped = flat.encode("ascii", "backslashreplace").decode("ascii")
+    return "".join(c if c.isprintable() else f"\\x{ord(c):02x}" for c in escaped)
+
+
+def format_row(label: str, text: str) -> list[str]:
+    """Format a label of up to nine columns, followed by `text` wrapped in a column."""
+    return _wrap_text(text, f"{label:<9} ", " " * 10) or [label]
+
+
+def wrap_hanging(text: str, indent: int) -> list[str]:
+    """Wrap `text`, indenting continuation lines by `indent`."""
+    return _wrap_text(text, "", " " * indent)
+
+
+def format_item(text: str, indent: int = 2) -> list[str]:
+    """Format an indented line whose continuation lines are indented further."""
+    return _wrap_text(text, " " * indent, " " * (indent + 4))
+
+
+def _wrap_text(text: str, first_indent: str, next_indent: str) -> list[str]:
+    """Wrap to WIDTH. Blank text gives no lines."""
+    return textwrap.wrap(
+        escape_to_ascii(text), WIDTH, initial_indent=first_indent, subsequent_indent=next_indent, break_on_hyphens=False
+    )
+
+
+def format_compact(value: float | None) -> str:
+    """Format with four significant digits or as an integer; from 100,000 up, with k, M, G or T.
+
+    An unknown value is `?`, never zero (I4).
+    """
+    if value is None:
+        return "?"
+    text = f"{value:.4g}"
+    if "e+" not in text:
+        return format_number(value, 4)
+    if abs(value) < _SI_PREFIX_THRESHOLD:
+        return f"{value:.0f}"
+    digits, _, exponent = text.partition("e+")
+    power, rest = divmod(int(exponent), 3)
+    return f"{float(digits) * 10**rest:g}{_SI_PREFIXES[power - 1]}" if power <= len(_SI_PREFIXES) else text
+
+
+def format_sample_count(n: int | None, expected: int | None) -> str:
+    """Format a sample count as `5 of 7`, or as the count alone if it exceeds the expected one."""
+    if n is None:
+        return ""
+    return str(n) if expected is None or n > expected else f"{n} of {expected}"
+
+
+def format_seconds(value: float | None) -> str:
+    """Format as `12.34 s`, or `?` if unknown."""
+    return "?" if value is None else f"{value:.2f} s"
+
+
+def format_timestamp(unix_s: float | None) -> str:
+    """Format a Unix time in UTC to the second, or `?` if unknown."""
+    if unix_s is None:
+        return "?"
+    try:
+        return datetime.fromtimestamp(unix_s, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
+    except (ValueError, OverflowError, OSError):
+        return "?"
+
+
+def wrap_command(line: str) -> list[str]:
+    """Wrap a command line with backslashes so that it can be pasted. Invalid shell syntax is wrapped as text."""
+    try:
+        args = shlex.split(escape_to_ascii(line))
+    except ValueError:
+        return format_item(line)
+    lines = ["  "]
+    for arg in map(shlex.quote, args):
+        if len(lines[-1]) + len(arg) > WIDTH - 2 and lines[-1].strip():
+            lines[-1] += "\\"
+            lines.append("    ")
+        lines[-1] += f"{arg} "
+    return [part.rstrip(" ") for part in lines]
+
+
+COLUMN_GAP = 2
+"""Spaces between columns."""
+BROKEN_WORD_PENALTY = 100
+"""How many lines a table may grow by to avoid breaking a word."""
+
+
+def get_table_width(output: str) -> float:
+    """Return the maximum table width for this value of `-o`."""
+    return math.inf if output == "wide" else WIDTH
+
+
+def render_table(header: Sequence[str], rows: Sequence[Sequence[str]], width: float = WIDTH) -> Iterator[str]:
+    """Render a table within `width`, wrapping cells that do not fit. Empty columns are omitted."""
+    used_columns = [index for index in range(len(header)) if any(row[index].strip() for row in rows)]
+    cells = [[escape_to_ascii(row[index]) for index in used_columns] for row in (header, *rows)]
+    widths = _fit_column_widths(cells, width - COLUMN_GAP * (len(used_columns) - 1))
+    for row in cells:
+        yield from _render_table_row(row, widths)
+
+
+def _fit_column_widths(cells: Sequence[Sequence[str]], max_width: float) -> list[int]:
+    """Start with each column's longest cell, then narrow the column that adds the fewest lines (on ties, the
+    widest)."""
+    columns = [_Column(column) for column in zip(*cells, strict=True)]
+    widths = [max(map(len, column.cells)) for column in columns]
+
+    def estimate_cost(index: int) -> tuple[int, int]:
+        candidate = [width - (other == index) for other, width in enumerate(widths)]
+        rows = zip(*(column.measure_heights(w) for column, w in zip(columns, candidate, strict=True)), strict=True)
+        return sum(map(max, rows)), -widths[index]
+
+    while sum(widths) > max_width:
+        widths[min((index for index, width in enumerate(widths) if width > 1), key=estimate_cost)] -= 1
+    return widths
+
+
+@dataclass(slots=True)
+class _Column:
+    """The cells of a column, with their heights cached per width."""
+
+    cells: Sequence[str]
+    _heights_by_width: dict[int, tuple[int, ...]] = field(default_factory=dict)
+
+    def measure_heights(self, width: int) -> tuple[int, ...]:
+        """Return the number of lines of each cell, plus a penalty if a word must be broken."""
+        if width not in self._heights_by_width:
+            self._heights_by_width[width] = tuple(
+                len(_wrap_cell(cell, width)) + BROKEN_WORD_PENALTY * any(len(word) > width for word in cell.split())
+                for cell in self.cells
+            )
+        return self._heights_by_width[width]
+
+
+def _wrap_cell(cell: str, width: int) -> list[str]:
+    return textwrap.wrap(cell, width, break_on_hyphens=False)
+
+
+def _render_table_row(cells: Sequence[str], widths: Sequence[int]) -> Iterator[str]:
+    wrapped = [_wrap_cell(cell, width) for cell, width in zip(cells, widths, strict=True)]
+    for line in range(max(map(len, wrapped), default=0)):
+        parts = (part[line] if line < len(part) else "" for part in wrapped)
+        padded = (f"{part:<{width}}" for part, width in zip(parts, widths, strict=True))
+        yield (" " * COLUMN_GAP).join(padded).rstrip()
+
+
+def format_signal_value(name: str, value: float | None) -> str:
+    """Format a value in the unit that its signal's name ends in: `38 ms`, `1.26 s`, `4.1 %`; `?` if unknown."""
+    if value is None:
+        return "?"
+    if name.endswith("_ratio"):
+        return f"{format_number(value * 100, 3)} %"
+    if name.endswith("_s") and not name.endswith("_per_s"):
+        return format_duration(value) if abs(value) < 0.9995 else f"{format_compact(round(value, 2))} s"
+    return format_compact(value)
+
+
+def format_elapsed(span_s: float) -> str:
+    """Format as `3:07`, or `1:03:07` from one hour up."""
+    if not math.isfinite(span_s):
+        return "?"
+    minutes, seconds = divmod(round(span_s), 60)
+    hours, minutes = divmod(minutes, 60)
+    return f"{hours}:{minutes:02}:{seconds:02}" if hours else f"{minutes}:{seconds:02}"
+
+
+SCHEMA_VERSION = 1
+
+
+def render_json_document(verdict: str, exit_code: int, next_command: str | None, fields: Mapping[str, object]) -> str:
+    """Render a command's JSON output: four standard keys, then `fields`, then a newline.
+
+    Raises ValueError for NaN or infinity, which JSON cannot represent.
+    """
+    envelope = {
+        "schema_version": SCHEMA_VERSION,
+        "verdict": verdict,
+        "exit_code": int(exit_code),
+        "next_command": next_command,
+    }
+    return json.dumps({**envelope, **fields}, indent=2, allow_nan=False) + "\n"

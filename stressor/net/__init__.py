@@ -1,0 +1,1 @@
+"""HTTP clients and servers, direct or through an SSH tunnel."""

@@ -1,0 +1,187 @@
+"""An HTTP client for servers that are reached directly, with an optional bearer token.
+
+Redirects are not followed, because credentials would go with them, and proxy environment variables are ignored. Errors
+never contain a token or a path: a webhook URL is a secret.
+"""
+
+import ipaddress
+import socket
+import ssl
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from pathlib import Path
+from urllib.parse import urlsplit
+
+from stressor.common import userfile
+from stressor.common.concurrency import Deadline, DeadlineExceeded, TimedCall
+from stressor.common.units import format_number
+from stressor.errors import RemoteError
+from stressor.net.http import (
+    HttpError,
+    HttpResponse,
+    build_bearer_headers,
+    http_delete,
+    http_get,
+    http_post,
+    is_visible_ascii,
+)
+from stressor.ssh.base import SocketStream
+
+MAX_RESPONSE_BYTES = 16 * 2**20
+"""Size limit of one response: an hour of 4,000 series at a 30 s step."""
+DEFAULT_PORTS = {"http": 80, "https": 443}
+RequestFunction = Callable[..., HttpResponse]
+"""`http_get`, `http_post` or `http_delete`."""
+_INVALID_URL = "not a valid URL: write it like https://server.example:9090"
+
+
+class UntrustedServerError(RemoteError):
+    """The server's certificate is not trusted or is for another name. Nothing was sent."""
+
+
+@dataclass(frozen=True, slots=True)
+class ServerUrl:
+    """A parsed server URL. `netloc` is the host and port as written; `path` may include a query."""
+
+    scheme: str
+    host: str
+    port: int
+    netloc: str
+    path: str = field(repr=False)
+
+    @property
+    def is_private(self) -> bool:
+        """Whether traffic is encrypted or stays on this machine, as with `kubectl port-forward`."""
+        return self.scheme == "https" or is_loopback(self.host)
+
+
+@dataclass(frozen=True, slots=True)
+class WebClient:
+    """A client for one server. Errors refer to it as `name`. If `tls` is None it uses plain HTTP."""
+
+    name: str
+    address: ServerUrl
+    tls: ssl.SSLContext | None = None
+    token: str = field(default="", repr=False)
+
+    def get(self, path: str, deadline_s: float) -> HttpResponse:
+        """GET `path`, relative to the base URL, and return the response whatever its status.
+
+        Raises RemoteError if no complete response arrives within `deadline_s`, including DNS and the handshake.
+        """
+        return self._send_request(http_get, (self._join_path(path),), deadline_s)
+
+    def post(self, path: str, body: bytes, deadline_s: float) -> HttpResponse:
+        """Like `get`, but POST a JSON body."""
+        return self._send_request(http_post, (self._join_path(path), body), deadline_s)
+
+    def delete(self, path: str, deadline_s: float) -> HttpResponse:
+        """Like `get`, but send DELETE."""
+        return self._send_request(http_delete, (self._join_path(path),), deadline_s)
+
+    def _join_path(self, path: str) -> str:
+        return self.address.path + path or "/"
+
+    def _send_request(self, method: RequestFunction, args: tuple[str | bytes, ...], deadline_s: float) -> HttpResponse:
+        deadline = Deadline.after(deadline_s)
+        try:
+            return TimedCall(lambda: self._connect_and_send(method, args, deadline)).wait(deadline)
+        except (DeadlineExceeded, TimeoutError) as error:
+            raise RemoteError(f"{self.name} did not respond within {format_number(deadline_s, 3)} s") from error
+        except ssl.SSLCertVerificationError as error:
+            reason = error.verify_message.replace(f"'{self.address.host}'", "its address")
+            raise UntrustedServerError(f"{self.name} is not trusted: {reason}") from error
+        except HttpError as error:
+            # A chained error quotes the server, and some servers echo the request: a secret URL or a token.
+            reason = "incomplete HTTP response" if error.__cause__ else str(error)
+            raise RemoteError(f"{self.name}: {reason}") from None
+        except OSError as error:
+            raise RemoteError(f"{self.name}: {error.strerror or error}") from error
+
+    def _connect_and_send(
+        self, method: RequestFunction, args: tuple[str | bytes, ...], deadline: Deadline
+    ) -> HttpResponse:
+        stream = SocketStream(self._open_socket(deadline), lambda: None)
+        try:
+            return method(
+                stream,
+                *args,
+                host=self.address.netloc,
+                deadline_s=deadline.remaining_s(),
+                limit_bytes=MAX_RESPONSE_BYTES,
+                headers=build_bearer_headers(self.token),
+            )
+        finally:
+            stream.close()
+
+    def _open_socket(self, deadline: Deadline) -> socket.socket:
+        address = (self.address.host, self.address.port)
+        raw = socket.create_connection(address, timeout=_get_socket_timeout_s(deadline))
+        if self.tls is None:
+            return raw
+        try:
+            raw.settimeout(_get_socket_timeout_s(deadline))
+            return self.tls.wrap_socket(raw, server_hostname=self.address.host)
+        except BaseException:
+            raw.close()
+            raise
+
+
+def is_loopback(host: str) -> bool:
+    """Return whether `host` is localhost or a loopback address."""
+    try:
+        return ipaddress.ip_address(host).is_loopback
+    except ValueError:
+        return host == "localhost"
+
+
+def _get_socket_timeout_s(deadline: Deadline) -> float:
+    """Never return 0, which would make the socket non-blocking."""
+    return max(0.001, deadline.remaining_s())
+
+
+def parse_server_url(url: str, credentials_hint: str) -> ServerUrl:
+    """Parse a server URL. Raises ValueError, without quoting the URL, if it is invalid.
+
+    Credentials in the URL are rejected; `credentials_hint` tells the user what to do instead.
+    """
+    try:
+        parts = urlsplit(url)
+        host, port = parts.hostname, parts.port
+    except ValueError:
+        raise ValueError(_INVALID_URL) from None
+    if parts.scheme not in DEFAULT_PORTS or not host or not is_visible_ascii(url):
+        raise ValueError(_INVALID_URL)
+    if "@" in parts.netloc or parts.fragment:
+        raise ValueError(f"the URL must not contain credentials or a fragment; {credentials_hint}")
+    path = f"{parts.path or '/'}?{parts.query}" if parts.query else parts.path
+    return ServerUrl(parts.scheme, host, port or DEFAULT_PORTS[parts.scheme], parts.netloc, path)
+
+
+def read_secret(path: Path, kind: str) -> str:
+    """Read a single-word secret of the given `kind`. Raises ValueError, which never quotes the content."""
+    try:
+        secret = userfile.decode_text(userfile.read_bytes(path)).strip()
+    except OSError as error:
+        raise ValueError(str(error.strerror)) from None
+    except ValueError:
+        # The original error would quote the secret.
+        raise ValueError(f"is not a valid {kind}: expected one ASCII word") from None
+    if not secret or not is_visible_ascii(secret):
+        raise ValueError(f"is not a valid {kind}: expected one ASCII word")
+    return secret
+
+
+def create_trust_context(ca_file: Path | None) -> ssl.SSLContext:
+    """Create a TLS context that trusts the CAs in a PEM file, or else the system's.
+
+    Raises ValueError if the file has no certificates.
+    """
+    try:
+        if ca_file is None:
+            return ssl.create_default_context()
+        # Never empty: that would select the system's certificate authorities.
+        pem = userfile.read_bytes(ca_file).decode("ascii", "ignore") + "\n"
+        return ssl.create_default_context(cadata=pem)
+    except OSError as error:
+        raise ValueError(f"cannot load PEM certificates: {error.strerror or error}") from error

@@ -1,0 +1,311 @@
+"""HTTP/1.1 and TLS over a Stream, bounded in time and size, for servers on a host's loopback."""
+
+import http.client
+import io
+import math
+import ssl
+from collections.abc import Callable, Generator, Sequence
+from dataclasses import dataclass
+from functools import partial
+from typing import TypeVar
+
+from stressor import USER_AGENT
+from stressor.common.concurrency import Deadline
+from stressor.common.fs import create_memory_file
+from stressor.errors import RemoteError
+from stressor.ssh.base import Stream
+
+_CHUNK_BYTES = 65536
+_MAX_LINE_BYTES = 8 * 2**20
+
+Headers = Sequence[tuple[str, str]]
+"""Header names and values. A name may repeat."""
+
+
+@dataclass(frozen=True, slots=True)
+class HttpResponse:
+    """An HTTP response. `reusable` means keep-alive; `retry_after` is the raw header, or empty."""
+
+    status: int
+    body: bytes
+    reusable: bool
+    retry_after: str = ""
+
+
+class HttpError(RemoteError):
+    """The response is not HTTP, is truncated, or exceeds the size limit."""
+
+
+def http_get(
+    stream: Stream, path: str, *, host: str, deadline_s: float, limit_bytes: int, headers: Headers = ()
+) -> HttpResponse:
+    """Send a GET with `host` as the Host header.
+
+    Raises TimeoutError after `deadline_s`, HttpError, or RemoteError if the stream breaks.
+    """
+    return _perform_request(stream, f"GET {path}", b"", host, deadline_s, limit_bytes, headers)
+
+
+def http_post(
+    stream: Stream, path: str, body: bytes, *, host: str, deadline_s: float, limit_bytes: int, headers: Headers = ()
+) -> HttpResponse:
+    """Like `http_get`, but POST a JSON body."""
+    return _perform_request(stream, f"POST {path}", body, host, deadline_s, limit_bytes, headers)
+
+
+def http_delete(
+    stream: Stream, path: str, *, host: str, deadline_s: float, limit_bytes: int, headers: Headers = ()
+) -> HttpResponse:
+    """Like `http_get`, but send DELETE."""
+    return _perform_request(stream, f"DELETE {path}", b"", host, deadline_s, limit_bytes, headers)
+
+
+def stream_post_lines(
+    stream: Stream, path: str, body: bytes, *, host: str, deadline_s: float, silence_s: float
+) -> Generator[bytes, None, None]:
+    """Send a POST and yield the lines of a response that is too large to buffer.
+
+    Raises TimeoutError after `deadline_s`, or `silence_s` without data; HttpError for an error status or a truncated
+    response; RemoteError if the stream breaks.
+    """
+    reader = _StreamReader(stream, Deadline.after(deadline_s), silence_s)
+    _write_request(stream, f"POST {path}", body, host, min(deadline_s, silence_s))
+    rest = b""
+    response = _create_response(io.BufferedReader(reader))
+    try:
+        response.begin()
+        if response.status != 200:
+            error_body = response.read(_MAX_LINE_BYTES).decode("utf-8", "replace")
+            raise HttpError(f"the server returned HTTP {response.status}: {' '.join(error_body.split())[:200]}")
+        while data := response.read1(_CHUNK_BYTES):
+            *lines, rest = (rest + data).split(b"\n")
+            yield from lines
+            if len(rest) > _MAX_LINE_BYTES:
+                raise HttpError(f"a line is longer than {_MAX_LINE_BYTES} bytes")
+        _require_complete_body(response)
+    except (http.client.HTTPException, ValueError) as error:
+        raise HttpError(f"incomplete HTTP response: {error!r}") from error
+    finally:
+        response.close()
+    if rest:
+        yield rest
+
+
+def _perform_request(
+    stream: Stream,
+    request_line: str,
+    body: bytes,
+    host: str,
+    deadline_s: float,
+    limit_bytes: int,
+    headers: Headers = (),
+) -> HttpResponse:
+    reader = _StreamReader(stream, Deadline.after(deadline_s))
+    _write_request(stream, request_line, body, host, deadline_s, headers)
+    return read_response(io.BufferedReader(reader), limit_bytes=limit_bytes)
+
+
+def build_bearer_headers(token: str) -> Headers:
+    """Build the Authorization header, or no header if `token` is empty."""
+    return (("Authorization", f"Bearer {token}"),) if token else ()
+
+
+def is_visible_ascii(text: str) -> bool:
+    """Return whether `text` is printable ASCII without spaces, and so cannot break a request line or header."""
+    return all(32 < ord(char) < 127 for char in text)
+
+
+def _write_request(
+    stream: Stream, request_line: str, body: bytes, host: str, deadline_s: float, headers: Headers = ()
+) -> None:
+    method, _, path = request_line.partition(" ")
+    if not is_visible_ascii(path + host):
+        raise ValueError(f"invalid HTTP request path: {path!r}")
+    stream.settimeout(deadline_s)
+    head = f"{request_line} HTTP/1.1\r\nHost: {host}\r\nUser-Agent: {USER_AGENT}\r\nAccept: */*\r\n"
+    for name, value in headers:
+        # The value may be a secret: no error quotes it.
+        if not all(map(is_visible_ascii, (name, *value.split(" ")))):
+            raise ValueError(f"invalid HTTP header: {name!r}")
+        head += f"{name}: {value}\r\n"
+    if method == "POST":
+        head += f"Content-Type: application/json\r\nContent-Length: {len(body)}\r\n"
+    stream.sendall(f"{head}\r\n".encode() + body)
+
+
+def read_response(file: io.BufferedIOBase, *, limit_bytes: int) -> HttpResponse:
+    """Read one response, headers and body. Raises HttpError."""
+    response = _create_response(file)
+    try:
+        response.begin()
+        body = response.read(limit_bytes + 1)
+        if len(body) > limit_bytes:
+            raise HttpError(f"the body is longer than {limit_bytes} bytes")
+        _require_complete_body(response)
+        retry_after = response.headers.get("Retry-After", "")
+        return HttpResponse(response.status, body, not response.will_close, retry_after)
+    except (http.client.HTTPException, ValueError) as error:
+        raise HttpError(f"incomplete HTTP response: {error!r}") from error
+    finally:
+        response.close()
+
+
+def _create_response(file: io.BufferedIOBase) -> http.client.HTTPResponse:
+    """The caller must close it: Python 3.13 warns if the garbage collector closes its file first."""
+    # The stub requires a socket, but only `makefile` is called.
+    return http.client.HTTPResponse(_SocketAdapter(file), method="GET")  # type: ignore[arg-type]
+
+
+def _require_complete_body(response: http.client.HTTPResponse) -> None:
+    # A sized `read` returns partial data if the peer disconnects early, so half a metrics page would look complete.
+    if not response.chunked and response.length:
+        raise HttpError(f"the response ended {response.length} bytes early")
+    if response.chunked and not response.isclosed() and response.read(1):
+        raise HttpError("the chunked response was not terminated")
+
+
+class _SocketAdapter:
+    """The part of the socket interface that HTTPResponse uses."""
+
+    def __init__(self, file: io.BufferedIOBase) -> None:
+        self._file = file
+
+    def makefile(self, *_: object) -> io.BufferedIOBase:
+        return self._file
+
+
+class _StreamReader(io.RawIOBase):
+    """A Stream as a readable raw file, with an overall deadline and a timeout for each read."""
+
+    def __init__(self, stream: Stream, deadline: Deadline, silence_s: float = math.inf) -> None:
+        super().__init__()
+        self._stream, self._deadline, self._silence_s = stream, deadline, silence_s
+
+    def readable(self) -> bool:
+        return True
+
+    def readinto(self, buffer: memoryview) -> int:  # type: ignore[override]
+        if self._deadline.is_expired():
+            raise TimeoutError("the response did not complete before the deadline")
+        self._stream.settimeout(min(self._deadline.remaining_s(), self._silence_s))
+        data = self._stream.recv(len(buffer))
+        buffer[: len(data)] = data
+        return len(data)
+
+
+# TLS for servers that require a client certificate. The certificate and key come from the host as text and stay in
+# memory: `ssl` loads them only from a file, so an anonymous one is used (memfd_create(2)).
+
+T = TypeVar("T")
+
+_NO_CHECK_TIME = ssl.VerifyFlags(0x200000)
+"""OpenSSL's X509_V_FLAG_NO_CHECK_TIME. An expired certificate must be diagnosed, not fail the connection."""
+_TLS_CHUNK_BYTES = 65536
+
+
+class TlsError(RemoteError):
+    """The handshake failed, or the server rejected it afterwards. The message is OpenSSL's."""
+
+
+@dataclass(frozen=True, slots=True)
+class PeerCertificate:
+    """A server certificate's validity period in Unix seconds, and its subject."""
+
+    not_before_unix_s: float
+    not_after_unix_s: float
+    subject: str
+
+
+def create_client_context(authorities: str, certificate: str = "", key: str = "") -> ssl.SSLContext:
+    """Create a client context from PEM texts. Raises TlsError if they are invalid.
+
+    It trusts only `authorities`, which may be the server's own certificate, and presents `certificate` if given. Dates
+    and host names are not checked: the stream ends on the host where it was opened.
+    """
+    tls_context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    tls_context.check_hostname = False
+    tls_context.verify_flags |= _NO_CHECK_TIME | ssl.VERIFY_X509_PARTIAL_CHAIN
+    try:
+        tls_context.load_verify_locations(cadata=authorities)
+        if certificate:
+            _load_client_certificate(tls_context, f"{certificate}\n{key}\n".encode())
+    except (ssl.SSLError, ValueError, OSError) as error:
+        raise TlsError(f"invalid certificate or key: {_describe_ssl_error(error)}") from error
+    return tls_context
+
+
+def _load_client_certificate(tls_context: ssl.SSLContext, pem: bytes) -> None:
+    with open(create_memory_file("stressor"), "wb") as file:
+        file.write(pem)
+        file.flush()
+        tls_context.load_cert_chain(f"/proc/self/fd/{file.fileno()}")
+
+
+class TlsStream:
+    """A TLS Stream on top of another Stream. Raises TimeoutError or RemoteError."""
+
+    def __init__(self, stream: Stream, tls_context: ssl.SSLContext) -> None:
+        self._stream = stream
+        self._in, self._out = ssl.MemoryBIO(), ssl.MemoryBIO()
+        self._tls = tls_context.wrap_bio(self._in, self._out)
+
+    def do_handshake(self) -> PeerCertificate:
+        """Perform the handshake. With TLS 1.3, a client certificate may still be rejected later."""
+        self._pump_until_done(self._tls.do_handshake)
+        certificate = self._tls.getpeercert() or {}
+        names = [f"{k}={v}" for part in certificate.get("subject", ()) for k, v in part]  # type: ignore[str-unpack]
+        not_before, not_after = str(certificate.get("notBefore")), str(certificate.get("notAfter"))
+        seconds = ssl.cert_time_to_seconds
+        return PeerCertificate(float(seconds(not_before)), float(seconds(not_after)), ", ".join(names))
+
+    def settimeout(self, timeout: float | None) -> None:
+        self._stream.settimeout(timeout)
+
+    def sendall(self, data: bytes) -> None:
+        view = memoryview(data)
+        while view:
+            view = view[self._pump_until_done(partial(self._tls.write, view)) :]
+
+    def recv(self, size: int) -> bytes:
+        try:
+            return self._pump_until_done(lambda: self._tls.read(size))
+        except _ConnectionClosed:
+            return b""
+
+    def close(self) -> None:
+        """Close the underlying stream without waiting for a TLS shutdown."""
+        self._stream.close()
+
+    def _pump_until_done(self, step: Callable[[], T]) -> T:
+        """Repeat `step` until it needs nothing more from the peer."""
+        while True:
+            try:
+                result = step()
+            except ssl.SSLWantReadError:
+                self._send_pending()
+                data = self._stream.recv(_TLS_CHUNK_BYTES)
+                if not data:
+                    raise _ConnectionClosed("the server closed the connection") from None
+                self._in.write(data)
+            except ssl.SSLZeroReturnError as error:
+                raise _ConnectionClosed("the server closed the connection") from error
+            except ssl.SSLError as error:
+                self._send_pending()
+                raise TlsError(_describe_ssl_error(error)) from error
+            else:
+                self._send_pending()
+                return result
+
+    def _send_pending(self) -> None:
+        if self._out.pending:
+            self._stream.sendall(self._out.read())
+
+
+class _ConnectionClosed(TlsError):
+    """The peer closed the connection."""
+
+
+def _describe_ssl_error(error: Exception) -> str:
+    """Return OpenSSL's message without its source file and line."""
+    text = str(error)
+    return text.partition("] ")[2].partition(" (_ssl")[0] or text

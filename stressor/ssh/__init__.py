@@ -1,0 +1,1 @@
+"""SSH transport: routes, host keys, and the paramiko and OpenSSH backends."""

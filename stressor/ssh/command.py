@@ -1,0 +1,131 @@
+"""Converts an argv to an SSH command string, and the session's output back to an outcome.
+
+A fixed wrapper prints BEGIN on stdout and stderr and then execs the command. Output before BEGIN comes from shell
+startup files or sudo and is discarded. A missing BEGIN shows that the command never started, whatever the locale.
+"""
+
+import shlex
+from abc import ABC, abstractmethod
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+from stressor.model import Host
+from stressor.ssh.base import CommandOutcome, Completed, SshError, UnreachableReason
+
+OUTPUT_LIMIT_BYTES = 8 * 1024 * 1024
+"""Limit per output stream. Further output is read and discarded so that the command can finish."""
+
+BEGIN = b"stressor-begin\n"
+BEGIN_SCRIPT = "printf 'stressor-begin\\n'; printf 'stressor-begin\\n' >&2; exec \"$@\""
+_NOISE_LIMIT_BYTES = 64 * 1024
+
+_PUT_SCRIPT = """\
+case "$1" in /*) ;; *) echo "not an absolute path: $1" >&2; exit 2 ;; esac
+if [ -d "$1" ]; then echo "is a directory: $1" >&2; exit 2; fi
+umask 077
+temp="$1.stressor-$$"
+trap 'rm -f -- "$temp"' EXIT
+set -C
+cat > "$temp" || exit 1
+size=$(wc -c < "$temp") || exit 1
+if [ "$size" -ne "$3" ]; then echo "got $size of $3 bytes" >&2; exit 1; fi
+chmod -- "$2" "$temp" && mv -f -- "$temp" "$1"
+"""
+
+
+def build_put_command(path: str, *, mode: int, size: int) -> tuple[str, ...]:
+    """Build a command that writes stdin to `path` atomically, with `mode`.
+
+    It checks the size, because a dropped connection looks like a normal end of input.
+    """
+    return ("sh", "-c", _PUT_SCRIPT, "sh", path, format(mode, "o"), str(size))
+
+
+def build_get_command(path: str) -> tuple[str, ...]:
+    return ("cat", "--", path)
+
+
+class FileTransferMixin(ABC):
+    """Implements `put` and `get` in terms of `run`."""
+
+    @abstractmethod
+    def run(self, argv: Sequence[str], *, deadline_s: float, stdin: bytes = b"") -> CommandOutcome:
+        """See Remote.run."""
+
+    def put(self, data: bytes, path: str, *, mode: int, deadline_s: float) -> CommandOutcome:
+        """See Remote.put."""
+        argv = build_put_command(path, mode=mode, size=len(data))
+        return self.run(argv, deadline_s=deadline_s, stdin=data)
+
+    def get(self, path: str, *, deadline_s: float) -> CommandOutcome:
+        """See Remote.get."""
+        return self.run(build_get_command(path), deadline_s=deadline_s)
+
+
+def wrap_with_sudo(host: Host, argv: Sequence[str]) -> tuple[str, ...]:
+    """Prefix `argv` with non-interactive sudo if the host requires it."""
+    if not argv:
+        raise ValueError("argv must not be empty")
+    return ("sudo", "-n", "--", *argv) if host.become else tuple(argv)
+
+
+def wrap_with_begin_marker(host: Host, argv: Sequence[str]) -> tuple[str, ...]:
+    """Wrap `argv` in the script that prints BEGIN."""
+    if not argv:
+        raise ValueError("argv must not be empty")
+    return wrap_with_sudo(host, ("sh", "-c", BEGIN_SCRIPT, "sh", *argv))
+
+
+def format_remote_command(host: Host, argv: Sequence[str]) -> str:
+    """Return the quoted string for the remote login shell."""
+    return shlex.join(wrap_with_begin_marker(host, argv))
+
+
+def extract_command_output(raw: bytes) -> bytes | None:
+    """Return the output after BEGIN, up to the limit, or None if the command never started."""
+    _, marker, output = raw.partition(BEGIN)
+    return output[:OUTPUT_LIMIT_BYTES] if marker else None
+
+
+def build_outcome(host: Host, returncode: int, out: bytes, err: bytes, took_s: float) -> CommandOutcome:
+    """Build the outcome of a session that exited."""
+    stdout = extract_command_output(out)
+    if stdout is None:
+        return explain_start_failure(host, returncode, err).to_unreachable(host)
+    command_err = extract_command_output(err)
+    stderr = err[:OUTPUT_LIMIT_BYTES] if command_err is None else command_err
+    return Completed(returncode, stdout, stderr, took_s, noise_bytes=out.index(BEGIN))
+
+
+def explain_start_failure(host: Host, returncode: int, err: bytes) -> SshError:
+    """Explain why a session exited before the command started: sudo, or else the login shell."""
+    error_line = get_last_line(err)
+    if host.become:
+        return SshError(UnreachableReason.SUDO, error_line or f"sudo -n exited {returncode}")
+    problem = f"the login shell exited {returncode} before the command started"
+    return SshError(UnreachableReason.PROTOCOL, f"{problem}: {error_line}" if error_line else problem)
+
+
+def get_last_line(text: bytes) -> str:
+    """Return the last non-empty line."""
+    lines = [line.strip() for line in text.decode("utf-8", "replace").splitlines()]
+    return next((line for line in reversed(lines) if line), "")
+
+
+@dataclass(slots=True)
+class OutputBuffer:
+    """A size-limited buffer for one output stream."""
+
+    content: bytearray
+
+    @classmethod
+    def empty(cls) -> "OutputBuffer":
+        return cls(bytearray())
+
+    def add(self, data: bytes) -> None:
+        """Append as much as fits. Login shell output has a separate allowance."""
+        capacity = OUTPUT_LIMIT_BYTES + _NOISE_LIMIT_BYTES - len(self.content)
+        self.content += data[:capacity]
+
+    def to_bytes(self) -> bytes:
+        return bytes(self.content)

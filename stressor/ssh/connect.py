@@ -1,0 +1,171 @@
+"""Selects the backend for a host, with an optional fallback from paramiko to OpenSSH.
+
+Backends are imported on demand, because importing paramiko takes 0.2 s. `preload_abort_modules` imports them all before
+any guard is armed (I6).
+"""
+
+import importlib
+import threading
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+from typing import assert_never
+
+from stressor.common.concurrency import Deadline
+from stressor.model import Host, Transport
+from stressor.ssh.base import (
+    LOOPBACK,
+    Channel,
+    CommandOutcome,
+    Remote,
+    Stream,
+    TimedOut,
+    Unreachable,
+    UnreachableReason,
+)
+from stressor.ssh.command import FileTransferMixin
+from stressor.ssh.handshake_limit import HandshakeLimited, grant_slot_immediately
+
+# Kills and guards choose and record their transport in `ssh.routing`. All other callers use this fallback, so that one
+# unsupported cipher does not end a test.
+
+FALLBACK_REASONS = frozenset({UnreachableReason.AUTH, UnreachableReason.PROTOCOL, UnreachableReason.LOST})
+"""Failures that OpenSSH may avoid: hardware keys, ciphers or key exchanges that paramiko lacks, and banner errors
+(which paramiko reports as a lost connection)."""
+
+
+_PROBE_COMMAND = ("true",)
+
+
+class FallbackRemote(FileTransferMixin, HandshakeLimited):
+    """Uses `first`, or `second` if only that one can log in.
+
+    The choice is made by running `true`, so a real command never runs twice. If the first command is `true` (to time a
+    login), that result is reused. If both logins are refused, `first` is kept, to avoid more failed logins.
+    """
+
+    def __init__(self, host: Host, first: Remote, second: Callable[[], Remote]) -> None:
+        self._host, self._first, self._second = host, first, second
+        self.handshake_slot = grant_slot_immediately
+        self._selection_lock = threading.Lock()
+        self._selected: Remote | None = None
+        self._probe_outcome: CommandOutcome | None = None
+
+    @property
+    def host(self) -> Host:
+        return self._host
+
+    def run(self, argv: Sequence[str], *, deadline_s: float, stdin: bytes = b"") -> CommandOutcome:
+        """See Remote.run."""
+        deadline = Deadline.after(deadline_s)
+        remote = self._get_backend(deadline)
+        if isinstance(remote, Unreachable | TimedOut):
+            return remote
+        probe_outcome, self._probe_outcome = self._probe_outcome, None
+        if probe_outcome is not None and tuple(argv) == _PROBE_COMMAND:
+            return probe_outcome
+        return remote.run(argv, deadline_s=deadline.remaining_s(), stdin=stdin)
+
+    def open_channel(self, argv: Sequence[str], *, deadline_s: float) -> Channel | Unreachable | TimedOut:
+        """See Remote.open_channel."""
+        deadline = Deadline.after(deadline_s)
+        remote = self._get_backend(deadline)
+        if isinstance(remote, Unreachable | TimedOut):
+            return remote
+        return remote.open_channel(argv, deadline_s=deadline.remaining_s())
+
+    def forward(self, port: int, *, deadline_s: float, address: str = LOOPBACK) -> Stream | Unreachable | TimedOut:
+        """See Remote.forward."""
+        deadline = Deadline.after(deadline_s)
+        remote = self._get_backend(deadline)
+        if isinstance(remote, Unreachable | TimedOut):
+            return remote
+        return remote.forward(port, deadline_s=deadline.remaining_s(), address=address)
+
+    def close(self) -> None:
+        """See Remote.close."""
+        selected = self._selected
+        self._first.close()
+        if selected is not None and selected is not self._first:
+            selected.close()
+
+    def _get_backend(self, deadline: Deadline) -> Remote | Unreachable | TimedOut:
+        if self._selected is not None:
+            return self._selected
+        if not self._selection_lock.acquire(timeout=deadline.remaining_s()):
+            detail = "another call is still logging in"
+            return Unreachable(self._host.name, UnreachableReason.SILENT, detail)
+        try:
+            return self._selected or self._select_backend(deadline)
+        finally:
+            self._selection_lock.release()
+
+    def _select_backend(self, deadline: Deadline) -> Remote | Unreachable | TimedOut:
+        self._share_handshake_limit(self._first)
+        first_outcome = self._first.run(_PROBE_COMMAND, deadline_s=deadline.remaining_s())
+        if isinstance(first_outcome, Unreachable) and first_outcome.reason in FALLBACK_REASONS:
+            return self._fall_back(first_outcome, deadline)
+        if isinstance(first_outcome, Unreachable | TimedOut):
+            return first_outcome
+        self._selected, self._probe_outcome = self._first, first_outcome
+        return self._first
+
+    def _fall_back(self, first_outcome: Unreachable, deadline: Deadline) -> Remote | Unreachable:
+        second = self._second()
+        self._share_handshake_limit(second)
+        probe_outcome = second.run(_PROBE_COMMAND, deadline_s=deadline.remaining_s())
+        if isinstance(probe_outcome, Unreachable | TimedOut):
+            second.close()
+            if first_outcome.reason is not UnreachableReason.LOST:
+                self._selected = self._first
+            return first_outcome
+        self._first.close()
+        self._selected, self._probe_outcome = second, probe_outcome
+        return second
+
+    def _share_handshake_limit(self, remote: Remote) -> None:
+        if isinstance(remote, HandshakeLimited):
+            remote.handshake_slot = self.handshake_slot
+
+
+_ABORT_MODULES = (
+    "stressor.ssh.connect",
+    "stressor.ssh.local",
+    "stressor.ssh.openssh",
+    "stressor.ssh.paramiko_backend",
+    "stressor.net.tunnel",
+)
+
+
+def connect(host: Host, *, route: int = 0) -> Remote:
+    """Return the backend for the host's route with index `route`. It connects on first use. Raises IndexError."""
+    match host.transport:
+        case Transport.LOCAL:
+            from stressor.ssh.local import LocalRemote
+
+            return LocalRemote(host)
+        case Transport.OPENSSH:
+            from stressor.ssh.openssh import OpenSshRemote
+
+            return OpenSshRemote(host, host.routes[route])
+        case Transport.PARAMIKO:
+            from stressor.ssh.paramiko_backend import ParamikoRemote
+
+            return ParamikoRemote(host, host.routes[route])
+        case _:
+            assert_never(host.transport)
+
+
+def connect_with_fallback(host: Host, *, route: int = 0) -> Remote:
+    """Like `connect`, but use OpenSSH if paramiko cannot log in."""
+    if host.transport is not Transport.PARAMIKO:
+        return connect(host, route=route)
+
+    openssh_host = replace(host, transport=Transport.OPENSSH)
+    first = connect(host, route=route)
+    return FallbackRemote(host, first, lambda: connect(openssh_host, route=route))
+
+
+def preload_abort_modules() -> None:
+    """Import every module that a backend may need later."""
+    for name in _ABORT_MODULES:
+        importlib.import_module(name)

@@ -1,0 +1,171 @@
+"""Host key verification against a pinned key or a known_hosts file.
+
+A pin is a public key (`ssh-ed25519 AAAA…`) or one or more fingerprints (`SHA256:…`, as printed by `ssh-keygen -l`).
+
+known_hosts is parsed as in sshd(8): plain and `[host]:port` names, lists, `*` and `?`, negation, hashed names and
+`@revoked`. `@cert-authority` lines are not trusted, because neither backend verifies host certificates.
+"""
+
+import base64
+import binascii
+import fnmatch
+import hashlib
+import hmac
+import re
+from dataclasses import dataclass
+
+from stressor.common import userfile
+from stressor.model import Route
+from stressor.ssh.base import SshError, UnreachableReason
+
+_MAX_BYTES = 64 * 2**20
+"""Above the usual limit: a fleet's known_hosts file is large, and an abort depends on it."""
+_PIPE_TIMEOUT_S = 1.0
+_FINGERPRINT = re.compile(r"SHA256:[A-Za-z0-9+/]{43}")
+"""A SHA-256 digest in base64 without padding, as ssh-keygen(1) shows it."""
+
+
+@dataclass(frozen=True, slots=True)
+class HostKey:
+    """A public key: its type ("ssh-ed25519") and its blob in base64."""
+
+    kind: str
+    blob: str
+
+    def compute_fingerprint(self) -> str:
+        """Return the fingerprint in the format of `ssh-keygen -l`."""
+        digest = hashlib.sha256(base64.b64decode(self.blob)).digest()
+        return "SHA256:" + base64.b64encode(digest).decode().rstrip("=")
+
+
+@dataclass(frozen=True, slots=True)
+class TrustedKeys:
+    """The accepted and revoked keys of a host, and accepted fingerprints for which the key is not known."""
+
+    keys: tuple[HostKey, ...]
+    revoked: tuple[HostKey, ...] = ()
+    pinned_fingerprints: tuple[str, ...] = ()
+    has_authority: bool = False
+    """known_hosts has a `@cert-authority` line for the host. It is reported, but not trusted."""
+
+    @property
+    def fingerprints(self) -> tuple[str, ...]:
+        """The fingerprints of all trusted keys."""
+        return (*(key.compute_fingerprint() for key in self.keys), *self.pinned_fingerprints)
+
+    def verify_key(self, presented: HostKey, address: str) -> None:
+        """Raise SshError (KEY_CHANGED) unless `presented` is trusted. A key of another type counts as changed."""
+        description = f"{presented.kind} {presented.compute_fingerprint()}"
+        if presented in self.revoked:
+            raise SshError(UnreachableReason.KEY_CHANGED, f"{address} presented revoked key {description}")
+        if presented not in self.keys and presented.compute_fingerprint() not in self.pinned_fingerprints:
+            raise SshError(UnreachableReason.KEY_CHANGED, f"{address} presented untrusted key {description}")
+
+
+def build_unknown_key_error(address: str, *, only_authority: bool = False) -> SshError:
+    """Build the error for a host without a known key. `only_authority`: known_hosts has only a CA for it."""
+    if only_authority:
+        reason = "host certificates (@cert-authority) are not supported"
+        return SshError(UnreachableReason.KEY_UNKNOWN, f"{reason}: set stressor_host_key for {address}")
+    detail = f"unknown host key for {address}: set stressor_host_key or stressor_known_hosts"
+    return SshError(UnreachableReason.KEY_UNKNOWN, detail)
+
+
+def load_trusted_keys(route: Route) -> TrustedKeys:
+    """Return a hop's trusted keys: the pin if there is one, else the known_hosts entries.
+
+    Raises SshError: PROTOCOL for an invalid pin, KEY_UNKNOWN for an unreadable file.
+    """
+    if route.host_key is not None:
+        return parse_pin(route.host_key)
+    if route.known_hosts_path is None:
+        return TrustedKeys(())
+    try:
+        content = userfile.read_bytes(route.known_hosts_path, _MAX_BYTES, timeout_s=_PIPE_TIMEOUT_S)
+        text = userfile.decode_text(content, "replace")
+        return parse_known_hosts(text, route.address, route.port)
+    except OSError as error:
+        detail = f"cannot read {route.known_hosts_path}: {error.strerror}"
+        raise SshError(UnreachableReason.KEY_UNKNOWN, detail) from error
+
+
+def require_trusted_keys(route: Route) -> TrustedKeys:
+    """Like `load_trusted_keys`, but raise SshError (KEY_UNKNOWN) if there are none."""
+    trust = load_trusted_keys(route)
+    if not trust.fingerprints:
+        raise build_unknown_key_error(route.address, only_authority=trust.has_authority)
+    return trust
+
+
+def parse_known_hosts(text: str, address: str, port: int) -> TrustedKeys:
+    """Return the known_hosts entries for this address and port."""
+    name = address if port == 22 else f"[{address}]:{port}"
+    lines = [line.split() for line in text.splitlines() if not line.lstrip().startswith("#")]
+    revoked = [
+        _parse_key(fields[2:])
+        for fields in lines
+        if fields[:1] == ["@revoked"] and fields[3:] and _matches_host_field(fields[1], name)
+    ]
+    keys = [
+        _parse_key(fields[1:])
+        for fields in lines
+        if fields[2:] and not fields[0].startswith("@") and _matches_host_field(fields[0], name)
+    ]
+    has_authority = any(
+        fields[:1] == ["@cert-authority"] and fields[3:] and _matches_host_field(fields[1], name) for fields in lines
+    )
+    return TrustedKeys(tuple(filter(None, keys)), tuple(filter(None, revoked)), (), has_authority)
+
+
+def parse_pin(text: str) -> TrustedKeys:
+    """Parse a pinned key or fingerprints. Raises SshError (PROTOCOL) if `text` is neither."""
+    fields = text.split()
+    if fields and all(_FINGERPRINT.fullmatch(token) for token in fields):
+        return TrustedKeys((), pinned_fingerprints=tuple(fields))
+    key = _parse_key(fields)
+    if key is None or fields[0].startswith("SHA256:"):
+        detail = "the pinned host key is neither `type base64` nor SHA256:…"
+        raise SshError(UnreachableReason.PROTOCOL, detail)
+    return TrustedKeys((key,))
+
+
+def list_fingerprints(route: Route) -> tuple[str, ...]:
+    """Return the trusted, unrevoked fingerprints of the route's last hop, if any."""
+    try:
+        trust = load_trusted_keys(route)
+    except SshError:
+        return ()
+    revoked = {key.compute_fingerprint() for key in trust.revoked}
+    return tuple(fingerprint for fingerprint in trust.fingerprints if fingerprint not in revoked)
+
+
+def _parse_key(fields: list[str]) -> HostKey | None:
+    if len(fields) < 2:
+        return None
+    try:
+        base64.b64decode(fields[1], validate=True)
+    except ValueError:
+        return None
+    return HostKey(fields[0], fields[1])
+
+
+def _matches_host_field(field: str, name: str) -> bool:
+    if field.startswith("|1|"):
+        return _matches_hashed_name(field, name)
+    patterns = field.split(",")
+    if any(_matches_pattern(pattern[1:], name) for pattern in patterns if pattern.startswith("!")):
+        return False
+    return any(_matches_pattern(pattern, name) for pattern in patterns)
+
+
+def _matches_pattern(pattern: str, name: str) -> bool:
+    translated = re.sub(r"([\[\]])", lambda match: f"[{match[1]}]", pattern)
+    return fnmatch.fnmatchcase(name, translated)
+
+
+def _matches_hashed_name(field: str, name: str) -> bool:
+    try:
+        salt, digest = (base64.b64decode(part) for part in field.split("|")[2:4])
+    except (ValueError, binascii.Error):
+        return False
+    return hmac.compare_digest(hmac.new(salt, name.encode(), "sha1").digest(), digest)

@@ -1,0 +1,141 @@
+"""Generates the ssh_config and known_hosts files of one route. User and system configuration is not read.
+
+DNS, prompts, the agent and other keys are disabled. Each hop has a host key alias, so hashed names and ports do not
+matter.
+"""
+
+import re
+from collections.abc import Mapping
+from pathlib import Path
+
+from stressor.model import Route
+from stressor.ssh.base import SshError, UnreachableReason
+from stressor.ssh.host_keys import TrustedKeys
+
+TARGET_ALIAS = "stressor-target"
+
+KEX_ALGORITHMS = (
+    "curve25519-sha256",
+    "curve25519-sha256@libssh.org",
+    "ecdh-sha2-nistp256",
+    "ecdh-sha2-nistp384",
+    "ecdh-sha2-nistp521",
+    "diffie-hellman-group16-sha512",
+    "diffie-hellman-group14-sha256",
+)
+"""Fast algorithms first. OpenSSH 9.2's default, sntrup761x25519, took 118 ms of client CPU against 16 ms for
+curve25519, so connecting to 200 hosts took 14 s instead of 4 s."""
+
+CONNECT_TIMEOUT_S = 20
+"""Equal to the arming deadline. Callers enforce their own deadlines. This one ends orphaned ssh processes, including
+those that ssh starts for jump hosts."""
+
+_KEX_PREFERENCE = f"""\
+Host *
+  KexAlgorithms ^{",".join(KEX_ALGORITHMS)}
+"""
+"""Prefer the fast key exchanges but allow all others, for hosts that offer only post-quantum ones (`^`, OpenSSH
+8.0+)."""
+
+_OPTIONS: Mapping[str, str] = {
+    "BatchMode": "yes",
+    "StrictHostKeyChecking": "yes",
+    "GlobalKnownHostsFile": "/dev/null",
+    "UpdateHostKeys": "no",
+    "CheckHostIP": "no",
+    "VerifyHostKeyDNS": "no",
+    "CanonicalizeHostname": "no",
+    "IdentitiesOnly": "yes",
+    "IdentityAgent": "none",
+    "PreferredAuthentications": "publickey",
+    "PasswordAuthentication": "no",
+    "KbdInteractiveAuthentication": "no",
+    "GSSAPIAuthentication": "no",
+    "HostbasedAuthentication": "no",
+    "ForwardAgent": "no",
+    "ForwardX11": "no",
+    "PermitLocalCommand": "no",
+    "ControlMaster": "no",
+    "ConnectionAttempts": "1",
+    "ConnectTimeout": str(CONNECT_TIMEOUT_S),
+    "ServerAliveInterval": "1",
+    "ServerAliveCountMax": "3",
+    "RequestTTY": "no",
+    "EscapeChar": "none",
+    "LogLevel": "VERBOSE",
+    "KexAlgorithms": ",".join(KEX_ALGORITHMS),
+}
+
+_QUOTABLE = re.compile(r"[^\"\\\x00-\x1f\x7f]+")
+
+
+def get_hop_alias(index: int, count: int) -> str:
+    """Return a hop's alias in the generated files. The last hop is the target."""
+    return TARGET_ALIAS if index == count - 1 else f"stressor-hop-{index}"
+
+
+def format_ssh_config(hops: tuple[Route, ...], folder: Path) -> str:
+    """Generate the route's ssh_config. Raises SshError (PROTOCOL) for a value that cannot be quoted."""
+    known_hosts_line = f"  UserKnownHostsFile {_quote_value(str(folder / 'known_hosts'))}\n"
+    return _KEX_PREFERENCE + format_portable_config(hops) + known_hosts_line
+
+
+def format_portable_config(hops: tuple[Route, ...]) -> str:
+    """Generate the ssh_config without the known_hosts path, for use when the directory is not yet known."""
+    common = "".join(f"  {name} {value}\n" for name, value in _OPTIONS.items())
+    blocks = [_format_host_block(hops, index) for index in range(len(hops))]
+    return "".join(blocks) + "Host *\n" + common
+
+
+def format_known_hosts(trusts: tuple[TrustedKeys, ...]) -> str:
+    """Generate a known_hosts file that lists each hop under its alias."""
+    lines: list[str] = []
+    for index, trust in enumerate(trusts):
+        name = get_hop_alias(index, len(trusts))
+        lines += [f"{name} {key.kind} {key.blob}\n" for key in trust.keys]
+        lines += [f"@revoked {name} {key.kind} {key.blob}\n" for key in trust.revoked]
+    return "".join(lines)
+
+
+KNOWN_HOSTS_SCRIPT = """\
+# Called by ssh (KnownHostsCommand) with the key that a host shows: is it a pinned one?
+while read -r known; do [ "$known" = "$2" ] && echo "$5 $3 $4" && exit 0; done <"$1"
+exit 0
+"""
+
+
+def get_fingerprint_file_name(index: int) -> str:
+    return f"prints-{index}"
+
+
+def format_fingerprint_config(trusts: tuple[TrustedKeys, ...], folder: Path) -> str:
+    """Generate KnownHostsCommand blocks (OpenSSH 8.5 or later) for the hops that are pinned by fingerprint."""
+    lines: list[str] = []
+    for index, trust in enumerate(trusts):
+        if trust.pinned_fingerprints:
+            paths = (folder / "known.sh", folder / get_fingerprint_file_name(index))
+            quoted = " ".join(_quote_value(str(path)) for path in paths)
+            lines += [f"Host {get_hop_alias(index, len(trusts))}\n"]
+            lines += [f"  KnownHostsCommand /bin/sh {quoted} %f %t %K %H\n"]
+    return "".join(lines)
+
+
+def _format_host_block(hops: tuple[Route, ...], index: int) -> str:
+    hop, name = hops[index], get_hop_alias(index, len(hops))
+    key = "none" if hop.key_path is None else _quote_value(hop.key_path)
+    values = {
+        "HostName": hop.address,
+        "Port": str(hop.port),
+        "User": _quote_value(hop.user),
+        "HostKeyAlias": name,
+        "IdentityFile": key,
+        "ProxyJump": get_hop_alias(index - 1, len(hops)) if index else "none",
+    }
+    return f"Host {name}\n" + "".join(f"  {option} {value}\n" for option, value in values.items())
+
+
+def _quote_value(value: str) -> str:
+    if not _QUOTABLE.fullmatch(value):
+        detail = f"{value!r} cannot be written into an ssh_config"
+        raise SshError(UnreachableReason.PROTOCOL, detail)
+    return '"' + value.replace("%", "%%") + '"'

@@ -1,0 +1,250 @@
+"""The Remote backend that uses paramiko: one shared connection per host, plus one per long-running channel.
+
+A call that times out retires the shared connection, which closes once the other calls on it have finished.
+"""
+
+import contextlib
+import threading
+from collections.abc import Callable, Sequence
+from contextlib import ExitStack
+from typing import TypeVar
+
+import paramiko
+
+from stressor.common.concurrency import Deadline, DeadlineExceeded, TimedCall
+from stressor.model import Host, Route
+from stressor.ssh.base import (
+    LOOPBACK,
+    Channel,
+    CommandOutcome,
+    SshError,
+    Stream,
+    TimedOut,
+    Unreachable,
+    UnreachableReason,
+    list_hops,
+    require_ip_addresses,
+)
+from stressor.ssh.command import (
+    FileTransferMixin,
+    build_outcome,
+    explain_start_failure,
+    extract_command_output,
+    format_remote_command,
+)
+from stressor.ssh.handshake_limit import HandshakeLimited, grant_slot_immediately
+from stressor.ssh.host_keys import TrustedKeys, require_trusted_keys
+from stressor.ssh.paramiko_channel import PARAMIKO_ERRORS, ParamikoChannel, ParamikoSession, ParamikoStream
+from stressor.ssh.paramiko_connection import ConnectionLease, ParamikoConnection, PrivateKeys, connect_route, load_keys
+
+T = TypeVar("T")
+
+_MAX_SESSIONS = 8
+"""Concurrent sessions per connection. sshd's MaxSessions defaults to 10."""
+
+_RETRYABLE_REASONS = frozenset({UnreachableReason.LOST, UnreachableReason.SILENT})
+
+
+class _Credentials:
+    """The private keys and trusted host keys of a route, read from disk once."""
+
+    def __init__(self, route: Route) -> None:
+        chain = list_hops(route)
+        require_ip_addresses(hop.address for hop in chain)
+        self.trusts: tuple[TrustedKeys, ...] = tuple(require_trusted_keys(hop) for hop in chain)
+        self.keys: PrivateKeys = load_keys(route)
+
+
+class ParamikoRemote(FileTransferMixin, HandshakeLimited):
+    """A Remote that uses paramiko. Thread-safe."""
+
+    def __init__(self, host: Host, route: Route) -> None:
+        self._host, self._route = host, route
+        self.handshake_slot = grant_slot_immediately
+        self._state_lock = threading.Lock()
+        self._connect_lock = threading.Lock()
+        self._sessions = threading.BoundedSemaphore(_MAX_SESSIONS)
+        self._credentials: _Credentials | None = None
+        self._connection: ParamikoConnection | None = None
+        self._retired: list[ParamikoConnection] = []
+
+    @property
+    def host(self) -> Host:
+        return self._host
+
+    def run(self, argv: Sequence[str], *, deadline_s: float, stdin: bytes = b"") -> CommandOutcome:
+        """See Remote.run. A command killed by a signal gives return code 255, as with ssh."""
+        command, deadline = format_remote_command(self._host, argv), Deadline.after(deadline_s)
+        lease = ConnectionLease()
+        attempt = TimedCall(lambda: self._run_in_session(command, stdin, deadline, lease))
+        try:
+            return attempt.wait(deadline)
+        except SshError as fault:
+            return fault.to_unreachable(self._host)
+        except DeadlineExceeded:
+            self._abandon_call(lease)
+            return TimedOut(self._host.name, deadline.elapsed_s())
+
+    def open_channel(self, argv: Sequence[str], *, deadline_s: float) -> Channel | Unreachable | TimedOut:
+        """See Remote.open_channel. Returns once the process has started."""
+        command, deadline = format_remote_command(self._host, argv), Deadline.after(deadline_s)
+        connection = ParamikoConnection()
+        attempt = TimedCall(lambda: self._open_channel(command, connection, deadline), _close_late_channel)
+        try:
+            return attempt.wait(deadline)
+        except SshError as fault:
+            connection.close()
+            return fault.to_unreachable(self._host)
+        except DeadlineExceeded:
+            connection.close()
+            return TimedOut(self._host.name, deadline.elapsed_s())
+
+    def forward(self, port: int, *, deadline_s: float, address: str = LOOPBACK) -> Stream | Unreachable | TimedOut:
+        """See Remote.forward."""
+        deadline, lease = Deadline.after(deadline_s), ConnectionLease()
+        attempt = TimedCall(lambda: self._open_forward(address, port, deadline, lease), ParamikoStream.close)
+        try:
+            return attempt.wait(deadline)
+        except SshError as fault:
+            return fault.to_unreachable(self._host)
+        except DeadlineExceeded:
+            self._abandon_call(lease)
+            return TimedOut(self._host.name, deadline.elapsed_s())
+
+    def close(self) -> None:
+        """Close the connection even if it is in use. The next call reconnects."""
+        with self._state_lock:
+            connections, self._connection, self._retired = [*self._retired, self._connection], None, []
+        for connection in connections:
+            if connection is not None:
+                connection.close()
+
+    def _abandon_call(self, lease: ConnectionLease) -> None:
+        """Retire the connection of a call stuck in paramiko. Closing it, once other calls finish, frees the thread."""
+        connection = lease.connection
+        if connection is not None:
+            self._retire_connection(connection)
+        lease.release()
+
+    def _run_in_session(self, command: str, stdin: bytes, deadline: Deadline, lease: ConnectionLease) -> CommandOutcome:
+        if not self._sessions.acquire(timeout=deadline.remaining_s()):
+            raise SshError(UnreachableReason.SILENT, f"{_MAX_SESSIONS} sessions are still busy")
+        try:
+            channel = self._open_shared_channel(ParamikoConnection.open_session, deadline, lease)
+            try:
+                return self._execute_command(channel, command, stdin, deadline)
+            finally:
+                with contextlib.suppress(*PARAMIKO_ERRORS):
+                    channel.close()
+        finally:
+            lease.release()
+            self._sessions.release()
+
+    def _execute_command(
+        self, channel: paramiko.Channel, command: str, stdin: bytes, deadline: Deadline
+    ) -> CommandOutcome:
+        session = ParamikoSession(channel, deadline)
+        session.start_command(command)
+        result = session.wait_for_exit(stdin)
+        took_s = deadline.elapsed_s()
+        if result.returncode is None:
+            return TimedOut(self._host.name, took_s, extract_command_output(result.stdout) or b"")
+        return build_outcome(self._host, result.returncode, result.stdout, result.stderr, took_s)
+
+    def _open_channel(
+        self, command: str, connection: ParamikoConnection, deadline: Deadline
+    ) -> ParamikoChannel | TimedOut:
+        self._connect_route(connection, deadline)
+        channel = connection.open_session(deadline.remaining_s(), armed=True)
+        session = ParamikoSession(channel, deadline)
+        session.start_command(command)
+        if session.wait_for_begin():
+            connection.slow_polling()
+            return ParamikoChannel(connection, channel)
+        returncode = session.wait_for_status()
+        connection.close()
+        channel.close()
+        if returncode is None:
+            return TimedOut(self._host.name, deadline.elapsed_s())
+        raise explain_start_failure(self._host, returncode, session.err.to_bytes())
+
+    def _open_forward(self, address: str, port: int, deadline: Deadline, lease: ConnectionLease) -> ParamikoStream:
+        def open_direct(connection: ParamikoConnection, timeout_s: float) -> paramiko.Channel:
+            return connection.open_direct(address, port, timeout_s)
+
+        try:
+            return ParamikoStream(self._open_shared_channel(open_direct, deadline, lease), lease.release)
+        except BaseException:
+            lease.release()
+            raise
+
+    def _open_shared_channel(
+        self, open_: Callable[[ParamikoConnection, float], paramiko.Channel], deadline: Deadline, lease: ConnectionLease
+    ) -> paramiko.Channel:
+        """Open a channel on the shared connection.
+
+        A reused connection that is dead, or silent for half of the remaining time, is replaced once. No command has
+        been sent at that point.
+        """
+        connection, fresh = self._lease_connection(deadline, lease)
+        remaining_s = deadline.remaining_s()
+        try:
+            return open_(connection, remaining_s if fresh else remaining_s / 2)
+        except SshError as fault:
+            if fault.reason not in _RETRYABLE_REASONS:
+                raise
+            self._retire_connection(connection)
+            if fresh:
+                raise
+        connection, _ = self._lease_connection(deadline, lease)
+        return open_(connection, deadline.remaining_s())
+
+    def _lease_connection(self, deadline: Deadline, lease: ConnectionLease) -> tuple[ParamikoConnection, bool]:
+        if not self._connect_lock.acquire(timeout=deadline.remaining_s()):
+            raise SshError(UnreachableReason.SILENT, "another call is still logging in")
+        try:
+            connection = self._connection
+            if connection is not None and connection.is_alive():
+                lease.acquire(connection)
+                return connection, False
+            return self._reconnect(deadline, lease), True
+        finally:
+            self._connect_lock.release()
+
+    def _reconnect(self, deadline: Deadline, lease: ConnectionLease) -> ParamikoConnection:
+        connection = ParamikoConnection()
+        lease.acquire(connection)
+        with self._state_lock:
+            previous, self._connection = self._connection, connection
+        if previous is not None:
+            previous.close()
+        try:
+            self._connect_route(connection, deadline)
+        except SshError:
+            self._retire_connection(connection)
+            raise
+        return connection
+
+    def _retire_connection(self, connection: ParamikoConnection) -> None:
+        """Stop using the connection for new calls. Running sessions continue, because the host may only be busy."""
+        with self._state_lock:
+            if self._connection is connection:
+                self._connection = None
+            self._retired = [retired for retired in self._retired if retired.is_alive()] + [connection]
+        connection.retire()
+
+    def _connect_route(self, connection: ParamikoConnection, deadline: Deadline) -> None:
+        with self._state_lock:
+            credentials = self._credentials
+        if credentials is None:
+            credentials = _Credentials(self._route)
+            with self._state_lock:
+                self._credentials = credentials
+        with ExitStack() as stack:
+            self._acquire_slot(stack, self._route, deadline)
+            connect_route(self._route, connection, credentials.trusts, credentials.keys, deadline)
+
+
+def _close_late_channel(result: ParamikoChannel | TimedOut) -> None:
+    if isinstance(result, ParamikoChannel):
+        result.close()

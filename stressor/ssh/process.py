@@ -1,0 +1,269 @@
+"""Child processes with a deadline, and line-based channels to long-running ones."""
+
+import contextlib
+import os
+import selectors
+import signal
+import subprocess
+import threading
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from typing import IO
+
+from stressor.common.concurrency import Deadline
+from stressor.errors import ChannelClosed
+from stressor.ssh.base import LineBuffer, encode_line, require_buffer_space
+from stressor.ssh.command import BEGIN, OutputBuffer
+
+# exec can block on a disk. With vfork(2), Python before 3.11.4 (Debian 12 has 3.11.2) then blocks all threads. With
+# fork(2), only the caller blocks.
+subprocess._USE_VFORK = False  # type: ignore[misc]  # documented as a switch
+
+ChildProcess = subprocess.Popen[bytes]
+
+_CHUNK_BYTES = 65536
+_TAIL_BYTES = 4096
+_REAP_S = 0.05
+
+
+@dataclass(frozen=True, slots=True)
+class ProcessResult:
+    """The output of a child. `returncode` is None if it was killed at the deadline."""
+
+    returncode: int | None
+    stdout: bytes
+    stderr: bytes
+
+
+def start_child(argv: Sequence[str]) -> ChildProcess:
+    """Start a child with non-blocking pipes, in a new session so that Ctrl-C does not reach it. Raises OSError."""
+    pipe = subprocess.PIPE
+    child = subprocess.Popen(argv, stdin=pipe, stdout=pipe, stderr=pipe, start_new_session=True, bufsize=0)
+    for child_pipe in _list_pipes(child):
+        os.set_blocking(child_pipe.fileno(), False)
+    return child
+
+
+def run_child(argv: Sequence[str], stdin: bytes, deadline: Deadline) -> ProcessResult:
+    """Run a child to completion, or kill its process group at the deadline. Raises OSError."""
+    child = start_child(argv)
+    try:
+        pump = _PipePump(child, stdin)
+        in_time = pump.run(deadline) and _wait_for_exit(child, deadline)
+        returncode = child.returncode if in_time else None
+        return ProcessResult(returncode, pump.out.to_bytes(), pump.err.to_bytes())
+    finally:
+        kill_child(child)
+
+
+def kill_child(child: ChildProcess) -> None:
+    """Close the child's pipes and kill its process group, without waiting for a process stuck in the kernel."""
+    for pipe in _list_pipes(child):
+        pipe.close()
+    if child.poll() is not None:
+        return
+    with contextlib.suppress(ProcessLookupError, PermissionError):
+        os.killpg(child.pid, signal.SIGKILL)
+    reap_child(child)
+
+
+def reap_child(child: ChildProcess) -> None:
+    """Collect the child's exit status, now or on a daemon thread."""
+    try:
+        child.wait(_REAP_S)
+    except subprocess.TimeoutExpired:
+        threading.Thread(target=child.wait, name="stressor-reap", daemon=True).start()
+
+
+def _list_pipes(child: ChildProcess) -> tuple[IO[bytes], ...]:
+    return tuple(pipe for pipe in (child.stdin, child.stdout, child.stderr) if pipe is not None)
+
+
+def _get_standard_pipes(child: ChildProcess) -> tuple[IO[bytes], IO[bytes], IO[bytes]]:
+    if child.stdin is None or child.stdout is None or child.stderr is None:
+        raise ValueError("the child was not started with three pipes")
+    return child.stdin, child.stdout, child.stderr
+
+
+def _wait_for_exit(child: ChildProcess, deadline: Deadline) -> bool:
+    try:
+        child.wait(max(_REAP_S, deadline.remaining_s()))
+    except subprocess.TimeoutExpired:
+        return False
+    return True
+
+
+class _PipePump:
+    """Writes stdin and reads both outputs concurrently, so that a full pipe cannot block the child."""
+
+    def __init__(self, child: ChildProcess, stdin: bytes) -> None:
+        self.out, self.err = OutputBuffer.empty(), OutputBuffer.empty()
+        self._stdin, stdout, stderr = _get_standard_pipes(child)
+        self._unsent = memoryview(stdin)
+        self._selector = selectors.DefaultSelector()
+        self._selector.register(stdout, selectors.EVENT_READ, self.out)
+        self._selector.register(stderr, selectors.EVENT_READ, self.err)
+        self._selector.register(self._stdin, selectors.EVENT_WRITE, None)
+
+    def run(self, deadline: Deadline) -> bool:
+        """Return True if both outputs closed before the deadline."""
+        with self._selector:
+            while self._selector.get_map():
+                for key, _ in self._selector.select(deadline.remaining_s()):
+                    self._handle_ready(key)
+                if deadline.is_expired():
+                    return not self._selector.get_map()
+        return True
+
+    def _handle_ready(self, key: selectors.SelectorKey) -> None:
+        if key.data is None:
+            self._feed_stdin()
+            return
+        data = read_available(key.fd)
+        if data is None:
+            return
+        key.data.add(data)
+        if not data:
+            self._selector.unregister(key.fileobj)
+
+    def _feed_stdin(self) -> None:
+        try:
+            self._unsent = self._unsent[os.write(self._stdin.fileno(), self._unsent) :]
+        except BlockingIOError:
+            return
+        except BrokenPipeError:
+            self._unsent = self._unsent[:0]
+        if not self._unsent:
+            self._selector.unregister(self._stdin)
+            self._stdin.close()
+
+
+def read_available(fd: int, size: int = _CHUNK_BYTES) -> bytes | None:
+    """Read from a non-blocking descriptor. Return None if there is no data yet, or b"" at EOF."""
+    try:
+        return os.read(fd, size)
+    except BlockingIOError:
+        return None
+    except OSError:
+        return b""
+
+
+class PipeChannel:
+    """A Channel over the pipes of a child process."""
+
+    def __init__(self, child: ChildProcess, *, kill: bool) -> None:
+        self._child, self._kill = child, kill
+        self._stdin, self._stdout, self._stderr = (pipe.fileno() for pipe in _get_standard_pipes(child))
+        self._buffer, self._unsent, self._tail = LineBuffer(), b"", b""
+        self._lock = threading.Lock()
+        self._closed = False
+
+    def fileno(self) -> int:
+        return self._stdout
+
+    def send(self, line: str) -> None:
+        """Queue one line without blocking. Raises ChannelClosed."""
+        data = encode_line(line)
+        with self._lock:
+            self._require_open()
+            self._flush()
+            require_buffer_space(len(self._unsent), len(data))
+            self._unsent += data
+            self._flush()
+
+    def receive(self) -> tuple[str, ...]:
+        """Return the complete lines received so far. Raises ChannelClosed at EOF."""
+        with self._lock:
+            self._require_open()
+            self._flush_quietly()
+            self._drain_stderr()
+            return self._read_lines()
+
+    def close(self) -> None:
+        """Close the pipes. An ssh child is also killed, whereas a local process only sees EOF."""
+        with self._lock:
+            if self._closed:
+                return
+            self._closed = True
+        if self._kill:
+            kill_child(self._child)
+            return
+        for pipe in _list_pipes(self._child):
+            pipe.close()
+        reap_child(self._child)
+
+    def _read_lines(self) -> tuple[str, ...]:
+        data = read_available(self._stdout)
+        if data is None:
+            return ()
+        if not data:
+            self._drain_stderr()
+            raise ChannelClosed("the peer closed the channel" + self._format_stderr_tail())
+        return self._buffer.feed(data)
+
+    def _require_open(self) -> None:
+        if self._closed:
+            raise ChannelClosed("the channel was closed locally")
+
+    def _flush(self) -> None:
+        try:
+            while self._unsent:
+                self._unsent = self._unsent[os.write(self._stdin, self._unsent) :]
+        except BlockingIOError:
+            return
+        except OSError as error:
+            raise ChannelClosed("the peer closed the channel" + self._format_stderr_tail()) from error
+
+    def _flush_quietly(self) -> None:
+        # Deliver the peer's remaining output first. The next read reports the closure.
+        with contextlib.suppress(ChannelClosed):
+            self._flush()
+
+    def _drain_stderr(self) -> None:
+        while data := read_available(self._stderr):
+            self._tail = (self._tail + data)[-_TAIL_BYTES:]
+
+    def _format_stderr_tail(self) -> str:
+        lines = self._tail.decode("utf-8", "replace").strip().splitlines()
+        return f": {lines[-1]}" if lines else ""
+
+
+@dataclass(frozen=True, slots=True)
+class ChildStartup:
+    """Whether a long-running child printed BEGIN, its stderr so far, and whether it exited."""
+
+    begun: bool
+    stderr: bytes
+    exited: bool
+
+
+def await_begin(child: ChildProcess, deadline: Deadline) -> ChildStartup:
+    """Read until BEGIN, exit or the deadline. Later data stays unread, so that the descriptor remains readable."""
+    _, stdout, stderr = _get_standard_pipes(child)
+    out, err = OutputBuffer.empty(), OutputBuffer.empty()
+    with selectors.DefaultSelector() as selector:
+        selector.register(stdout, selectors.EVENT_READ, (out, 1))
+        selector.register(stderr, selectors.EVENT_READ, (err, _CHUNK_BYTES))
+        while not out.content.endswith(BEGIN) and selector.get_map() and not deadline.is_expired():
+            _read_ready(selector, deadline.remaining_s())
+        exited = not selector.get_map() and _wait_for_exit(child, deadline)
+    return ChildStartup(out.content.endswith(BEGIN), err.to_bytes(), exited)
+
+
+def _read_ready(selector: selectors.BaseSelector, timeout_s: float) -> None:
+    for key, _ in selector.select(timeout_s):
+        output, size = key.data
+        data = read_available(key.fd, size)
+        if data:
+            output.add(data)
+        elif data is not None:
+            selector.unregister(key.fileobj)
+
+
+def wait_until(condition: Callable[[], bool], deadline: Deadline, pause: Callable[[], object]) -> bool:
+    """Poll `condition`, calling `pause` in between. Return False if the deadline passes first."""
+    while not condition():
+        if deadline.is_expired():
+            return False
+        pause()
+    return True

@@ -1,0 +1,44 @@
+"""Checks for an SSH banner over TCP, which finds dead hosts without the CPU cost of a handshake."""
+
+import errno
+import socket
+import time
+
+from stressor.model import Route
+from stressor.ssh.base import UnreachableReason, list_hops
+
+BANNER = b"SSH-"
+_LIMIT_BYTES = 8192
+"""sshd may send other lines before the banner (RFC 4253, section 4.2)."""
+_NO_ROUTE = frozenset({errno.EHOSTUNREACH, errno.ENETUNREACH, errno.EHOSTDOWN, errno.ENETDOWN})
+
+
+def probe_ssh_banner(route: Route, deadline_s: float) -> UnreachableReason | None:
+    """Return None if the route's first hop sends an SSH banner within `deadline_s`, else the failure reason."""
+    first, end_s = list_hops(route)[0], time.monotonic() + deadline_s
+    try:
+        with socket.create_connection((first.address, first.port), timeout=deadline_s) as stream:
+            return _read_banner(stream, end_s)
+    except TimeoutError:
+        return UnreachableReason.SILENT
+    except ConnectionRefusedError:
+        return UnreachableReason.REFUSED
+    except OSError as error:
+        lost = error.errno not in _NO_ROUTE
+        return UnreachableReason.LOST if lost else UnreachableReason.NO_ROUTE
+
+
+def _read_banner(stream: socket.socket, end_s: float) -> UnreachableReason | None:
+    received = b""
+    while len(received) < _LIMIT_BYTES:
+        remaining_s = end_s - time.monotonic()
+        if remaining_s <= 0:
+            return UnreachableReason.SILENT
+        stream.settimeout(remaining_s)
+        chunk = stream.recv(512)
+        if not chunk:
+            return UnreachableReason.LOST
+        received += chunk
+        if any(line.startswith(BANNER) for line in received.split(b"\n")):
+            return None
+    return UnreachableReason.PROTOCOL

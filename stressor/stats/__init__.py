@@ -1,0 +1,1 @@
+"""Statistics: histograms, inference, knee detection and change-point detection."""

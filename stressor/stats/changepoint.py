@@ -1,0 +1,349 @@
+"""Detect changes in the level of a metric over a history of runs.
+
+`stats.edivisive` finds the boundaries between levels; this module handles missing values and outliers. A change is
+suspected after one run and confirmed when a second run shows it. bench/changepoint measures the error rates.
+"""
+
+import math
+from bisect import bisect_left
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, replace
+from enum import StrEnum
+from functools import cache
+from hashlib import blake2b
+from itertools import pairwise
+from statistics import median
+from struct import pack
+from typing import NamedTuple
+
+from stressor import wire
+from stressor.model import Verdict
+from stressor.stats import edivisive
+from stressor.stats.edivisive import SearchState, Segment, compute_p_value
+
+MIN_DATA_POINTS = 10
+"""Shorter histories are not evaluated. Orion once reported a change at the second run (orion#263)."""
+MIN_BASELINE_RUNS = 3
+"""Runs that a level needs before a later level is compared with it. The t-test pools the variance,
+so a long level after two unusual runs would make any difference significant."""
+MAX_P = 0.0001
+"""Otava's default of 0.001 gives up to ten times as many false positives (docs/changepoint.md). Candidate boundaries
+use ten times this value."""
+SEARCH_WINDOW = 50
+"""Points that are searched at a time; Otava's default."""
+RESOLVED_MIN_P = 0.01
+"""A regression is resolved if the remaining difference has at least this p. With MAX_P, two runs after a partial fix
+would count as a full one."""
+MAX_VALUE = 1e100
+"""A larger value is not a measurement, and its square could overflow."""
+
+
+class DataPoint(NamedTuple):
+    """A run's start (Unix time) and value; None if missing or invalid."""
+
+    at_s: float
+    value: float | None
+
+
+class WorseDirection(StrEnum):
+    """The direction in which a metric gets worse. EITHER: any change is a regression."""
+
+    HIGHER = "higher"
+    LOWER = "lower"
+    EITHER = "either"
+
+
+@wire.names("precision worse max_p")
+@dataclass(frozen=True, slots=True)
+class DetectionRules:
+    """What counts as a change.
+
+    `precision` is the smallest difference that counts, in the metric's unit. It should be at least the measurement's
+    resolution (1000 for milliseconds from whole-second timestamps). `max_p` is the significance level.
+    """
+
+    precision: float = 0.0
+    worse: WorseDirection = WorseDirection.EITHER
+    max_p: float = MAX_P
+
+
+class ChangeStatus(StrEnum):
+    """SUSPECT: only one recent run shows it. RESOLVED: a regression whose recovery is confirmed."""
+
+    SUSPECT = "suspect"
+    CONFIRMED = "confirmed"
+    RESOLVED = "resolved"
+
+
+@wire.names("last_before first_after before after ratio p standing regression resolved_by")
+@dataclass(frozen=True, slots=True)
+class ChangePoint:
+    """A change of level between the history positions `last_before` and `first_after`.
+
+    Runs between them are missing or outliers. `before` and `after` are the levels' medians. `ratio` is after / before;
+    None unless before > 0 and after >= 0. `p` is from Student's t-test. `resolved_by` is the first run of the level
+    that resolved a regression.
+    """
+
+    last_before: int
+    first_after: int
+    before: float
+    after: float
+    ratio: float | None
+    p: float
+    status: ChangeStatus
+    regression: bool
+    resolved_by: int | None = None
+
+
+@wire.names("nights outliers start borders digest")
+@dataclass(frozen=True, slots=True)
+class DetectionCheckpoint:
+    """The part of a search that later runs cannot change, so that the next evaluation can resume from it.
+
+    `point_count` counts measured points, and `outliers` are positions among them. `start` and `boundaries` are the
+    search state over the rest. `digest` covers the values and rules.
+    """
+
+    point_count: int = 0
+    outliers: tuple[int, ...] = ()
+    start: int = 0
+    boundaries: tuple[int, ...] = ()
+    digest: str = ""
+
+
+@wire.names("changes outliers unknown settled short_baseline?")
+@dataclass(frozen=True, slots=True)
+class MetricEvaluation:
+    """The changes of one metric.
+
+    `outliers` and `short_baseline` are the positions of excluded runs: outliers, and levels too short for a baseline.
+    `unknown` says why the latest run was not evaluated.
+    """
+
+    changes: tuple[ChangePoint, ...]
+    outliers: tuple[int, ...]
+    unknown: str
+    checkpoint: DetectionCheckpoint
+    short_baseline: tuple[int, ...] = ()
+
+    def get_verdict(self, since: int = 0) -> Verdict:
+        """FAIL if an open regression starts at position `since` or later. A suspect does not fail."""
+        if any(is_open_regression(change) and change.first_after >= since for change in self.changes):
+            return Verdict.FAIL
+        return Verdict.UNKNOWN if self.unknown else Verdict.PASS
+
+
+def is_open_regression(change: ChangePoint) -> bool:
+    """Return whether the change is a confirmed, unresolved regression."""
+    return change.regression and change.status is ChangeStatus.CONFIRMED
+
+
+def detect_changes(
+    points: Sequence[DataPoint], rules: DetectionRules, checkpoint: DetectionCheckpoint = DetectionCheckpoint()
+) -> MetricEvaluation:
+    """Return every change, oldest first. Raises ValueError for unordered points or a rule out of range.
+
+    `checkpoint` comes from evaluating a prefix of this history. It only saves time, and is ignored if the values or
+    rules have changed.
+    """
+    if not (0 <= rules.precision < math.inf and 0 < rules.max_p < 1):
+        raise ValueError(f"precision {rules.precision}, max_p {rules.max_p}")
+    starts_s = [point.at_s for point in points]
+    if starts_s != sorted(starts_s):
+        raise ValueError("the data points are not in time order")
+    measured = {
+        index: point.value
+        for index, point in enumerate(points)
+        if point.value is not None and abs(point.value) <= MAX_VALUE
+    }
+    positions, values = list(measured), list(measured.values())
+    if len(values) < MIN_DATA_POINTS:
+        reason = f"measured by {len(values)} runs; {MIN_DATA_POINTS} are needed"
+        return MetricEvaluation((), (), reason, DetectionCheckpoint())
+    if checkpoint.digest != _hash_inputs(values[: checkpoint.point_count], rules):
+        checkpoint = DetectionCheckpoint()
+    outlier_indexes = (*checkpoint.outliers, *edivisive.find_outliers(values, rules.precision, checkpoint.point_count))
+    excluded = frozenset(outlier_indexes)
+    included = [index for index in range(len(values)) if index not in excluded]
+    detector = _ChangeDetector([values[index] for index in included], rules)
+    final = edivisive.count_final_values(len(values))
+    final_outliers = tuple(index for index in outlier_indexes if index < final)
+    boundaries, search_state = detector.find_boundaries(final - len(final_outliers), checkpoint)
+    changes, short_baseline = detector.evaluate_boundaries(boundaries, [positions[index] for index in included])
+    return MetricEvaluation(
+        changes,
+        tuple(positions[index] for index in outlier_indexes),
+        "" if positions[-1] == len(points) - 1 else "not measured in the latest run",
+        DetectionCheckpoint(
+            final,
+            final_outliers,
+            search_state.start,
+            tuple(sorted(search_state.boundaries)),
+            _hash_inputs(values[:final], rules),
+        ),
+        short_baseline,
+    )
+
+
+def _hash_inputs(values: Sequence[float], rules: DetectionRules) -> str:
+    parameters = (SEARCH_WINDOW, edivisive.OUTLIER_RADIUS, edivisive.OUTLIER_MIN_MADS, rules.precision, rules.max_p)
+    packed = pack(f"{len(parameters) + len(values)}d", *parameters, *values)
+    return blake2b(packed, digest_size=16).hexdigest()
+
+
+class _ChangeDetector:
+    """Detects changes in a metric's measured values, without outliers."""
+
+    def __init__(self, values: Sequence[float], rules: DetectionRules) -> None:
+        self._values, self._rules = values, rules
+        self._get_median: Callable[[Segment], float] = cache(self._compute_median)
+        self._get_p_value: edivisive.PValueFunction = cache(compute_p_value)
+        self._is_supported: Callable[[Segment, Segment], bool] = cache(self._check_support)
+
+    def find_boundaries(self, final: int, checkpoint: DetectionCheckpoint) -> tuple[frozenset[int], SearchState]:
+        """Search for candidate boundaries, resuming from `checkpoint`."""
+        return edivisive.find_boundaries(
+            self._values,
+            window=SEARCH_WINDOW,
+            max_p=10 * self._rules.max_p,
+            final=final,
+            state=SearchState(checkpoint.start, frozenset(checkpoint.boundaries)),
+        )
+
+    def evaluate_boundaries(
+        self, boundaries: frozenset[int], positions: Sequence[int]
+    ) -> tuple[tuple[ChangePoint, ...], tuple[int, ...]]:
+        """Return the changes, and the positions of the runs that are too few for a baseline.
+        `positions` has the position of each value in the history."""
+        detector, skipped = self, list[int]()
+        while True:
+            changes = detector.list_changes(boundaries, positions)
+            short = _find_short_baselines(changes, positions)
+            if not short:
+                return changes, tuple(sorted(skipped))
+            skipped += short
+            remaining = [index for index, position in enumerate(positions) if position not in short]
+            detector = _ChangeDetector([detector._values[index] for index in remaining], self._rules)
+            boundaries = frozenset(bisect_left(remaining, boundary) for boundary in boundaries) - {0}
+            positions = [positions[index] for index in remaining]
+
+    def list_changes(self, boundaries: frozenset[int], positions: Sequence[int]) -> tuple[ChangePoint, ...]:
+        """Return the changes at significant boundaries. `positions` maps values to the history."""
+        candidates = _merge_single_points(edivisive.split_segments(self._values, boundaries))
+        levels = edivisive.merge_segments(candidates, self._rules.max_p, self._measure_step, self._score_boundary)
+        changes: list[ChangePoint] = []
+        for before, after in pairwise(levels):
+            change = self._build_change(before, after, positions)
+            undone = self._find_undone(changes, levels, change.after > change.before)
+            if change.status is ChangeStatus.CONFIRMED:
+                for index in undone:
+                    resolved_by = change.first_after
+                    changes[index] = replace(changes[index], status=ChangeStatus.RESOLVED, resolved_by=resolved_by)
+            # A return to the old level is not a regression, even if EITHER direction is worse.
+            changes.append(replace(change, regression=False) if undone else change)
+        return tuple(changes)
+
+    def _find_undone(self, changes: Sequence[ChangePoint], levels: Sequence[Segment], up: bool) -> list[int]:
+        """Return the open regressions that the next change reverses, to a level no worse than before them.
+
+        The level before `changes[i]` is `levels[i]`.
+        """
+        next_level, max_p = levels[len(changes) + 1], max(RESOLVED_MIN_P, self._rules.max_p)
+        return [
+            index
+            for index, change in enumerate(changes)
+            if is_open_regression(change)
+            and (change.after > change.before) != up
+            and not self._is_worse(levels[index], next_level, max_p)
+        ]
+
+    def _build_change(self, before: Segment, after: Segment, positions: Sequence[int]) -> ChangePoint:
+        old, new = self._get_median(before), self._get_median(after)
+        return ChangePoint(
+            last_before=positions[after.start - 1],
+            first_after=positions[after.start],
+            before=old,
+            after=new,
+            # A ratio to zero or less is meaningless: -10 is half of -20, yet larger.
+            ratio=new / old if old > 0 and 0 <= new / old < math.inf else None,
+            p=self._get_p_value(before, after),
+            status=ChangeStatus.CONFIRMED if self._is_supported(before, after) else ChangeStatus.SUSPECT,
+            regression=self._is_worse(before, after, self._rules.max_p),
+        )
+
+    def _score_boundary(self, before: Segment, after: Segment) -> float:
+        """Return the p-value, plus 1 if the boundary is insignificant or rests on one run other than the latest.
+
+        The order is preserved, so such a run merges with its most similar neighbour.
+        """
+        p = self._get_p_value(before, after)
+        is_newest = after.start + after.count == len(self._values)
+        is_significant = p < self._rules.max_p and self._is_supported(after, before)
+        return p if is_significant and (is_newest or self._is_supported(before, after)) else 1 + p
+
+    def _check_support(self, other: Segment, level: Segment) -> bool:
+        """Return whether `level` still differs from `other` without its most extreme value."""
+        values = sorted(self._values[level.start : level.start + level.count])
+        values.pop(-1 if values[-1] - other.mean > other.mean - values[0] else 0)
+        if not values:
+            return False
+        return compute_p_value(other, edivisive.build_segment(values, 0, len(values))) <= 10 * self._rules.max_p
+
+    def _measure_step(self, before: Segment, after: Segment) -> float:
+        """Return the distance in multiples of the precision.
+
+        It uses medians: with means, one rounded value could shrink a one-second step below one second.
+        """
+        old, new = self._get_median(before), self._get_median(after)
+        # Allow for floating-point differences from the order of operations.
+        if math.isclose(old, new, rel_tol=1e-12):
+            return 0.0
+        if self._rules.precision == 0:
+            return math.inf
+        # 0.3 - 0.2 is a little less than 0.1.
+        return abs(new - old) / self._rules.precision * (1 + 1e-9)
+
+    def _is_worse(self, before: Segment, after: Segment, max_p: float) -> bool:
+        """Return whether going from `before` to `after` would be a regression."""
+        higher = self._get_median(after) > self._get_median(before)
+        if self._rules.worse is not WorseDirection.EITHER and higher != (self._rules.worse is WorseDirection.HIGHER):
+            return False
+        return self._measure_step(before, after) >= 1 and self._get_p_value(before, after) < max_p
+
+    def _compute_median(self, level: Segment) -> float:
+        return median(self._values[level.start : level.start + level.count])
+
+
+def _find_short_baselines(changes: Sequence[ChangePoint], positions: Sequence[int]) -> set[int]:
+    """Return the positions of the runs in levels that are too short to be a baseline: the first
+    level, and a brief improvement whose end would count as a regression. A brief fix of a
+    regression is not one of them, because the level before that regression supports it."""
+    fixes = {change.resolved_by for change in changes}
+    short: set[int] = set()
+    for previous, change in zip((None, *changes), changes, strict=False):
+        start = bisect_left(positions, previous.first_after) if previous else 0
+        level = positions[start : bisect_left(positions, change.first_after)]
+        if len(level) < MIN_BASELINE_RUNS and (
+            previous is None
+            or (
+                not previous.regression
+                and previous.first_after not in fixes
+                and change.regression
+                and change.status is not ChangeStatus.SUSPECT
+            )
+        ):
+            short.update(level)
+    return short
+
+
+def _merge_single_points(levels: Sequence[Segment]) -> list[Segment]:
+    """Merge each one-point level, except the latest, into its nearer neighbour."""
+    merged, index = list(levels), 0
+    while index < len(merged) - 1:
+        if merged[index].count == 1:
+            distances = [abs(merged[neighbour].mean - merged[index].mean) for neighbour in (index - 1, index + 1)]
+            index -= index > 0 and distances[0] <= distances[1]
+            merged[index : index + 2] = [edivisive.combine_segments(merged[index], merged[index + 1])]
+        index += 1
+    return merged

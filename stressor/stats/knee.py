@@ -1,0 +1,299 @@
+"""Find the knee of a ramp: the load at which latency starts to rise.
+
+The knee is the first load whose latency exceeds a multiple of the baseline, confirmed by a second measurement. An
+invalid step never counts as fast: it makes the result inconclusive, unless the knee is visible without it.
+"""
+
+import math
+from bisect import bisect_left, bisect_right
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import dataclass
+from itertools import groupby
+from statistics import fmean, median
+
+from stressor.common.units import format_duration, format_number
+from stressor.stats.inference import draw_uniform, split_into_batches
+
+# Fit a hinge: flat latency up to a load, then a linear rise.
+#
+# Such a fit always bends somewhere, so it counts only if it explains far more than chance. kneed 0.9.0, which always
+# answers, found a knee in 99 of 100 flat ramps.
+
+MIN_HINGE_F = 10.0
+"""F of the hinge against a flat line. One in 100 flat ramps (6 to 11 loads, 8 to 30 % noise) exceeds it, and every ramp
+that doubled after its knee did (200 each, medians of five). An F table does not apply, because the bend is fitted."""
+MIN_HINGE_LOADS = 5
+"""The fit has three parameters, and needs residual degrees of freedom."""
+_ROUNDING_TOLERANCE = 1e-12
+"""Sums of squares below this share of their total are rounding error."""
+_RESAMPLES = 1000
+_MAX_RESAMPLE_VALUES = 25
+"""Per load. More values are batched, because correlated samples would overstate the precision."""
+
+
+@dataclass(frozen=True, slots=True)
+class Hinge:
+    """The load `at` which the rise starts, its 95 % interval from within-load variation, and the F statistic."""
+
+    at: float
+    low: float
+    high: float
+    f: float
+
+
+def find_hinge(loads: Sequence[float], latencies_s: Sequence[Sequence[float]], *, seed: int) -> Hinge | None:
+    """Fit the medians of ascending `loads`. Return None if a flat line fits as well.
+
+    The interval is a bootstrap percentile interval (Efron & Tibshirani, An Introduction to the Bootstrap, chapter 13),
+    seeded with `seed`.
+    """
+    if len(loads) < MIN_HINGE_LOADS:
+        return None
+    fit = fit_bend(loads, [median(values) for values in latencies_s])
+    if fit is None or fit[1] <= MIN_HINGE_F:
+        return None
+    at, f = fit
+    refits = (fit_bend(loads, medians) for medians in _resample_medians(latencies_s, seed))
+    positions = sorted(other[0] for other in refits if other is not None) or [at]
+    cut = len(positions) // 40
+    return Hinge(at, min(at, positions[cut]), max(at, positions[-1 - cut]), f)
+
+
+def fit_bend(loads: Sequence[float], medians: Sequence[float]) -> tuple[float, float] | None:
+    """Return the best bend and its F, or None if no fit rises. Needs at least MIN_HINGE_LOADS ascending loads.
+
+    The bend is at a load, or where the flat line on the left meets the free line on the right (Hudson, Fitting
+    segmented curves whose join points have to be estimated, JASA 61, 1966). At least two loads must be on the rise.
+    """
+    candidates = (*loads[:-2], *_find_intersections(loads, medians))
+    explained, at = max((_compute_explained_squares(loads, medians, candidate), candidate) for candidate in candidates)
+    mean = fmean(medians)
+    total = math.fsum((value - mean) ** 2 for value in medians)
+    if explained <= 0 or total <= _ROUNDING_TOLERANCE * mean**2:
+        return None
+    residual = total - explained
+    return at, math.inf if residual <= _ROUNDING_TOLERANCE * total else explained / 2 / (residual / (len(loads) - 3))
+
+
+def _find_intersections(loads: Sequence[float], medians: Sequence[float]) -> Iterator[float]:
+    for count in range(1, len(loads) - 1):
+        products, squares = _compute_moments(loads[count:], medians[count:])
+        if products > 0:
+            above = fmean(medians[count:]) - fmean(medians[:count])
+            position = fmean(loads[count:]) - above * squares / products
+            if loads[count - 1] < position < loads[count]:
+                yield position
+
+
+def _compute_explained_squares(loads: Sequence[float], medians: Sequence[float], position: float) -> float:
+    """Return the sum of squares explained by a rise from `position`; 0 if it falls."""
+    products, squares = _compute_moments([max(0.0, load - position) for load in loads], medians)
+    return products**2 / squares if products > 0 else 0.0
+
+
+def _compute_moments(xs: Sequence[float], values: Sequence[float]) -> tuple[float, float]:
+    """Return the centred sums of products and squares, whose quotient is the slope."""
+    mean = sum(xs) / len(xs)
+    centred = [x - mean for x in xs]
+    return sum(x * y for x, y in zip(centred, values, strict=True)), sum(x * x for x in centred)
+
+
+def _resample_medians(latencies_s: Sequence[Sequence[float]], seed: int) -> Iterator[list[float]]:
+    """Yield each load's median after resampling with replacement."""
+    drawn = [[median(batch) for batch in split_into_batches(values, _MAX_RESAMPLE_VALUES)] for values in latencies_s]
+    uniform = iter(draw_uniform(seed, _RESAMPLES * sum(map(len, drawn))))
+    for _ in range(_RESAMPLES):
+        yield [median([batch[int(next(uniform) * len(batch))] for _ in batch]) for batch in drawn]
+
+
+SLO_RATIO = 1.5
+"""A step above this multiple of the baseline is slow. Ramps with 8 % noise never reach it by chance; a real cluster
+rose 2.6 times at its knee."""
+MIN_SAMPLES = 5
+"""Per step. These rules were tested on synthetic ramps with medians of five."""
+
+MIN_RISE_Z = 3.0
+"""The required rank-sum z of slow over fast latencies. Of 3,200 flat ramps with noise factors of 1.2 to 2.7, 43 had two
+slow steps in a row by chance, and 4 of those reached it. Five fast and ten slow samples can reach it."""
+
+
+LoadFormatter = Callable[[float], str]
+"""Formats a load with its unit."""
+
+
+@dataclass(frozen=True, slots=True)
+class RampStep:
+    """One measured step of a ramp, without its warm-up.
+
+    `load` is in any unit, such as workers per node. The lowest load is the baseline, and loads may repeat.
+    `latencies_s` are values of one kind in time order (single probes, or a quantile per window); None is a timeout.
+    """
+
+    load: float
+    latencies_s: tuple[float | None, ...]
+    invalid_reasons: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class Knee:
+    """From `load` on, latency stays high, starting at `ratio` times the baseline.
+
+    `flat_up_to` is the next lower valid load. `hinge` is where the rise starts, if a piecewise linear fit describes the
+    ramp.
+    """
+
+    load: float
+    flat_up_to: float
+    ratio: float
+    baseline_s: float
+    hinge: Hinge | None
+
+
+@dataclass(frozen=True, slots=True)
+class NoKnee:
+    """No knee up to the load `up_to`. The slowest step had `ratio` times the baseline latency."""
+
+    up_to: float
+    ratio: float
+    baseline_s: float
+
+
+@dataclass(frozen=True, slots=True)
+class InconclusiveRamp:
+    """Why the ramp has no answer. There was no knee up to `flat_up_to`, if that is known."""
+
+    reasons: tuple[str, ...]
+    flat_up_to: float | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class _LoadLevel:
+    """All valid steps at one load: their pooled latencies and each step's median."""
+
+    load: float
+    latencies_s: tuple[float, ...]
+    medians_s: tuple[float, ...]
+    ratio: float
+
+
+def find_knee(
+    steps: Sequence[RampStep],
+    *,
+    seed: int,
+    slo_ratio: float = SLO_RATIO,
+    format_load: LoadFormatter = lambda load: f"load {format_number(load)}",
+) -> Knee | NoKnee | InconclusiveRamp:
+    """Find the knee in steps of any order. `seed` is for the hinge's interval."""
+    invalid = {step: f"{format_load(step.load)}: {problem}" for step in steps if (problem := _get_invalid_reason(step))}
+    levels = _group_by_load(step for step in steps if step not in invalid)
+    if not levels or levels[0].load > min(step.load for step in steps):
+        return InconclusiveRamp((*invalid.values(), "the ramp has no baseline"))
+    if confound := _detect_confound(levels, slo_ratio, format_load):
+        return InconclusiveRamp((*invalid.values(), confound))
+    slow = _find_first_slow(levels, slo_ratio)
+    if slow is None:
+        return _conclude_without_knee(levels, invalid, slo_ratio, format_load)
+    knee_level, below = levels[slow], levels[slow - 1]
+    if _compute_rise_z(levels, slow) < MIN_RISE_Z:
+        reason = f"{format_load(knee_level.load)}: the latency rise is within the noise; use longer steps"
+        return InconclusiveRamp((*invalid.values(), reason))
+    baseline_s = median(levels[0].latencies_s)
+    return Knee(knee_level.load, below.load, knee_level.ratio, baseline_s, _fit_hinge(levels, seed))
+
+
+def _get_invalid_reason(step: RampStep) -> str:
+    answered = [latency for latency in step.latencies_s if latency is not None]
+    if step.invalid_reasons:
+        return "; ".join(step.invalid_reasons)
+    if not all(0 < latency < math.inf for latency in answered):
+        return "a latency is not a positive number"
+    if len(step.latencies_s) < MIN_SAMPLES:
+        return f"{len(step.latencies_s)} samples are too few: {MIN_SAMPLES} are needed"
+    if 2 * len(answered) <= len(step.latencies_s):
+        return f"only {len(answered)} of {len(step.latencies_s)} requests were answered in time"
+    return ""
+
+
+def _group_by_load(steps: Iterable[RampStep]) -> list[_LoadLevel]:
+    """Group steps by ascending load, each with its ratio to the lowest."""
+    levels: list[_LoadLevel] = []
+    for load, same in groupby(sorted(steps, key=_get_load), key=_get_load):
+        per_step = [_fill_timeouts(step) for step in same]
+        latencies_s = tuple(latency for step_latencies in per_step for latency in step_latencies)
+        baseline_s = median(levels[0].latencies_s if levels else latencies_s)
+        ratio = median(latencies_s) / baseline_s
+        levels.append(_LoadLevel(load, latencies_s, tuple(map(median, per_step)), ratio))
+    return levels
+
+
+def _get_load(step: RampStep) -> float:
+    return step.load
+
+
+def _fill_timeouts(step: RampStep) -> tuple[float, ...]:
+    """Count a timeout as the slowest response. Dropping it would make a cluster that times out look faster."""
+    slowest = max(latency for latency in step.latencies_s if latency is not None)
+    return tuple(slowest if latency is None else latency for latency in step.latencies_s)
+
+
+def _detect_confound(levels: Sequence[_LoadLevel], slo_ratio: float, format_load: LoadFormatter) -> str:
+    """Return a reason if something other than the load moves the latency: it fell as much as a knee rises."""
+    if len(levels) < 2:
+        return "the ramp has only one load level"
+    lowest, highest = min(levels[0].medians_s), max(levels[0].medians_s)
+    if highest > slo_ratio * lowest:
+        return f"the baseline latency varied from {format_duration(lowest)} to {format_duration(highest)}"
+    top = levels[0]
+    for level in levels:
+        if top.ratio > slo_ratio * level.ratio:
+            fell = f"from {format_number(top.ratio, 2)} to {format_number(level.ratio, 2)} times the baseline"
+            return f"latency fell {fell} while load grew: {format_load(top.load)}, {format_load(level.load)}"
+        top = max(top, level, key=lambda candidate: candidate.ratio)
+    return ""
+
+
+def _find_first_slow(levels: Sequence[_LoadLevel], slo_ratio: float) -> int | None:
+    """Return the first slow level that the next level or a repeat confirms."""
+    limit_s = slo_ratio * median(levels[0].latencies_s)
+    for index, level in enumerate(levels):
+        is_repeated = sum(median_s > limit_s for median_s in level.medians_s) > 1
+        is_next_slow = index + 1 < len(levels) and levels[index + 1].ratio > slo_ratio
+        if level.ratio > slo_ratio and (is_repeated or is_next_slow):
+            return index
+    return None
+
+
+def _compute_rise_z(levels: Sequence[_LoadLevel], slow: int) -> float:
+    """Return the rank-sum z of the latencies from `levels[slow]` on against those below.
+
+    Mann & Whitney, Annals of Mathematical Statistics 18 (1947). Without a tie correction it is conservative.
+    """
+    below = sorted(latency for level in levels[:slow] for latency in level.latencies_s)
+    above = [latency for level in levels[slow:] for latency in level.latencies_s]
+    wins = sum(bisect_left(below, latency_s) + bisect_right(below, latency_s) for latency_s in above) / 2
+    pairs = len(below) * len(above)
+    return (wins - pairs / 2) / math.sqrt(pairs * (len(below) + len(above) + 1) / 12)
+
+
+def _fit_hinge(levels: Sequence[_LoadLevel], seed: int) -> Hinge | None:
+    loads = [level.load for level in levels]
+    return find_hinge(loads, [level.latencies_s for level in levels], seed=seed)
+
+
+def _conclude_without_knee(
+    levels: Sequence[_LoadLevel], invalid: dict[RampStep, str], slo_ratio: float, format_load: LoadFormatter
+) -> NoKnee | InconclusiveRamp:
+    """Without a confirmed rise, return NoKnee only if the highest load was valid and fast."""
+    top, below = levels[-1], levels[-2]
+    if top.ratio > slo_ratio:
+        # Two slow steps of one load would have been a knee.
+        count = len(top.medians_s)
+        caveat = "and nothing confirms it" if count == 1 else f"but only 1 of {count} steps was slow"
+        rise = f"{format_load(top.load)}: {format_number(top.ratio, 2)} times the baseline latency"
+        reason = f"{rise}, {caveat}: repeat the step, or add a higher one"
+        return InconclusiveRamp((*invalid.values(), reason), below.load)
+    above = {step: problem for step, problem in invalid.items() if step.load > top.load}
+    if above:
+        return InconclusiveRamp(tuple(above.values()), top.load)
+    ratio = max(level.ratio for level in levels)
+    return NoKnee(top.load, ratio, median(levels[0].latencies_s))
