@@ -2,9 +2,9 @@
 
 import random
 
-from stressor.core import effects as fx
-from stressor.core import events as ev
-from stressor.core.run import handle_event, start_run
+from stressor.controller import effects as fx
+from stressor.controller import events as ev
+from stressor.controller.machine import handle_event, start_run
 from stressor.errors import ExitCode
 from stressor.journal import Journal
 from stressor.model import Verdict

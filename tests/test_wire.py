@@ -14,7 +14,8 @@ from pydantic import TypeAdapter
 
 import stressor
 from stressor import wire
-from stressor.core import effects, events, ladder
+from stressor.controller import effects, events
+from stressor.core import ladder
 from stressor.journal import encode_value, get_record_kind
 from stressor.state import lifeline
 from tests.compat.workspace import RELEASE

@@ -6,12 +6,12 @@ from typing import Any, get_args
 
 from stressor import wire
 from stressor.config import schema, values
-from stressor.core.effects import Effect
-from stressor.core.events import Event
+from stressor.controller.effects import Effect
+from stressor.controller.events import Event
 from stressor.errors import EXIT_CODE_DESCRIPTIONS
 from stressor.guard.protocol import GuardMessage
-from stressor.probes import SIGNALS
 from stressor.report.exposition import HELP
+from stressor.signals.registry import SIGNALS
 from stressor.workloads import WORKLOADS
 
 HEAD = "# Names\n\nAs the code has them; `make docs` writes this page. Each heading leads to more.\n"

@@ -2,8 +2,8 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 
 from stressor.common.checks import CheckFinding, CheckLevel, make_unknown_finding
-from stressor.core.etcd_coverage import is_watched, suggest_variables
-from stressor.core.nodes import is_same_node
+from stressor.controller.etcd_coverage import is_watched, suggest_variables
+from stressor.kube.nodes import is_same_node
 from stressor.model import Host, Inventory, Role
 
 NODES_CHECK = "nodes"

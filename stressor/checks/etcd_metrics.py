@@ -7,7 +7,13 @@ import re
 from collections.abc import Sequence
 
 from stressor.common.checks import CheckFinding, CheckLevel, make_unknown_finding
-from stressor.core.etcd_coverage import EtcdProcess, find_coverage_gap, is_assumed_member, is_watched, suggest_variables
+from stressor.controller.etcd_coverage import (
+    EtcdProcess,
+    find_coverage_gap,
+    is_assumed_member,
+    is_watched,
+    suggest_variables,
+)
 from stressor.model import Host, Inventory, Role
 
 NAME = "etcd-metrics"

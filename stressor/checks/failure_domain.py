@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
 from stressor.common.checks import CheckFinding, CheckLevel, make_unknown_finding
-from stressor.core.taints import find_blocking_taints
+from stressor.kube.taints import find_blocking_taints
 from stressor.model import Host, Taint
 
 FAILURE_DOMAIN_CHECK = "failure-domain"

@@ -9,11 +9,11 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
 from stressor.common.checks import CheckFinding, CheckLevel, make_unknown_finding
+from stressor.kube.images import _DOCKER, _ImageReference, _parse_reference, has_image
 
 IMAGES_CHECK = "images"
 MAX_LISTED_IMAGES = 50
 """The kubelet's default nodeStatusMaxImages: it reports the largest images only."""
-_DOCKER = "docker.io"
 # The grammar of github.com/distribution/reference. Kubelets reject other names.
 _REGISTRY = re.compile(r"(?:[A-Za-z0-9.-]+|\[[0-9A-Fa-f:]+\])(?::[0-9]+)?")
 _REPOSITORY = re.compile(r"[a-z0-9]+(?:(?:[._/]|__|-+)[a-z0-9]+)*")
@@ -29,30 +29,6 @@ class LoadNodeImages:
     node: str
     names: tuple[str, ...]
     listed: int
-
-
-@dataclass(frozen=True, slots=True)
-class _ImageReference:
-    """A parsed image reference. `digest` takes precedence over `tag`."""
-
-    registry: str
-    repository: str
-    tag: str
-    digest: str
-    is_short: bool
-
-    def is_satisfied_by(self, other: "_ImageReference") -> bool:
-        """Return whether a node's image satisfies this reference.
-
-        A short name also matches images built on the node (localhost/ in podman and CRI-O).
-        """
-        registries = {self.registry} | ({"localhost"} if self.is_short else set())
-        repositories = {self.repository, self.repository.removeprefix("library/")}
-        if other.registry not in registries or other.repository not in repositories:
-            return False
-        if self.digest:
-            return other.digest == self.digest
-        return bool(other.tag) and other.tag == self.tag
 
 
 def check_images(image: str, pull_policy: str, nodes: Sequence[LoadNodeImages]) -> tuple[CheckFinding, ...]:
@@ -80,11 +56,6 @@ def check_images(image: str, pull_policy: str, nodes: Sequence[LoadNodeImages]) 
             ),
         )
     return tuple(_check_node_image(image, pull_policy, node) for node in nodes)
-
-
-def has_image(image: str, names: Sequence[str]) -> bool:
-    reference = _parse_reference(image)
-    return any(reference.is_satisfied_by(_parse_reference(name)) for name in names)
 
 
 def _check_node_image(image: str, policy: str, node: LoadNodeImages) -> CheckFinding:
@@ -146,21 +117,3 @@ def _is_valid_image_name(image: str) -> bool:
         and (_DIGEST.fullmatch(reference.digest) or not at_sign)
         and not name.endswith(":")
     )
-
-
-def _parse_reference(image: str) -> _ImageReference:
-    """Parse a reference as containerd does.
-
-    The first component is a registry if it has a dot or colon or is localhost. Otherwise the registry is docker.io,
-    where single-word names are in library/.
-    """
-    name, _, digest = image.partition("@")
-    head, slash, tail = name.rpartition("/")
-    last, _, tag = tail.partition(":")
-    first, inner, rest = f"{head}{slash}{last}".partition("/")
-    has_registry = bool(inner) and ("." in first or ":" in first or first == "localhost")
-    registry, repository = (first, rest) if has_registry else (_DOCKER, f"{first}{inner}{rest}")
-    if registry == _DOCKER and "/" not in repository:
-        repository = f"library/{repository}"
-    # A digest without a tag does not imply "latest".
-    return _ImageReference(registry, repository, tag or ("" if digest else "latest"), digest, not has_registry)

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 
 from stressor.common.checks import CheckFinding, CheckLevel, make_unknown_finding
 from stressor.common.units import format_number
-from stressor.core.ceilings import FreeResources, compute_pod_capacity
+from stressor.kube.capacity import FreeResources, compute_pod_capacity
 
 QUOTA_CHECK = "quotas"
 DEFAULT_QUOTA_MIN_COPIES = 3

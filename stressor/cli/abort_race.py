@@ -13,7 +13,7 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import assert_never
 
-from stressor.core.proof_order import ScanTime, has_survivors
+from stressor.controller.proof_order import ScanTime, has_survivors
 from stressor.engine.control import (
     HEAD_START_S,
     ControlCallback,

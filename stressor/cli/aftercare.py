@@ -11,11 +11,17 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 
 from stressor.cli.errand import SubcommandResult, run_subcommand
-from stressor.core import effects as fx
-from stressor.core import events as ev
-from stressor.core.effects import Finish
-from stressor.core.quorum import QuorumAssessment, QuorumStatus, assess_quorum, can_recover_unattended, list_etcd_hosts
-from stressor.core.state import RunState
+from stressor.controller import effects as fx
+from stressor.controller import events as ev
+from stressor.controller.effects import Finish
+from stressor.controller.quorum import (
+    QuorumAssessment,
+    QuorumStatus,
+    assess_quorum,
+    can_recover_unattended,
+    list_etcd_hosts,
+)
+from stressor.controller.state import RunState
 from stressor.errors import ExitCode
 from stressor.model import Inventory, Plan, Sample, StopReason
 from stressor.report import read

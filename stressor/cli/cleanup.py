@@ -18,7 +18,7 @@ from stressor.common.text import escape_to_ascii
 from stressor.config.cli import start_logging_best_effort
 from stressor.engine.tidy import clean_up_host
 from stressor.errors import ConfigError, ExitCode, KubeError
-from stressor.kube.base import Kube
+from stressor.kube.model import Kube
 from stressor.model import PROVEN, Host
 from stressor.ssh.connect import connect_with_fallback as connect
 from stressor.state.known_clusters import get_uid_path, read_known_uid

@@ -19,7 +19,6 @@ from stressor.checks import (
     pin,
     quotas,
     rbac,
-    scheduling,
     storage_class,
 )
 from stressor.cli import demand
@@ -27,17 +26,18 @@ from stressor.cli.clusters import load_inventory_credentials
 from stressor.cli.server_checks import list_pod_placements
 from stressor.cli.setups import ConfigCollector
 from stressor.common.checks import CheckFinding, CheckLevel, make_unknown_finding
-from stressor.core.api_load import is_apiserver_load
-from stressor.core.nodes import match_nodes
-from stressor.core.quorum import list_etcd_hosts
+from stressor.controller.quorum import list_etcd_hosts
+from stressor.controller.rate_limit import is_apiserver_load
 from stressor.engine.startups import compute_free_capacity
 from stressor.errors import ConfigError, KubeError
-from stressor.kube import calico
-from stressor.kube.base import AccessQuery, DryRunResult, Kube, KubeRefused, NodeFacts
+from stressor.kube import model as kube_model
+from stressor.kube import scheduling
 from stressor.kube.client import connect_cluster
+from stressor.kube.job import ENFORCE_LABEL, IMAGE_PULL_POLICY
+from stressor.kube.model import AccessQuery, DryRunResult, Kube, KubeRefused, NodeFacts
+from stressor.kube.nodes import match_nodes
 from stressor.model import Inventory, Plan, Role
 from stressor.workloads import network
-from stressor.workloads.job import ENFORCE_LABEL, IMAGE_PULL_POLICY
 
 API_DEADLINE_S = 5.0
 MAX_CONCURRENT_CHECKS = 12
@@ -156,7 +156,7 @@ class ClusterChecker:
             "" if plan is None else plan.namespace,
             storage_class=plan is not None and bool(demand.list_required_storage_classes(plan)),
             cluster_quotas=OPENSHIFT_QUOTAS in groups,
-            calico=calico.CALICO_GROUP in groups and network.KIND in kinds,
+            calico=kube_model.CALICO_GROUP in groups and network.KIND in kinds,
             api_load=plan is not None and any(map(is_apiserver_load, plan.steps)),
             ceph=self.inventory.ceph_conf_path is not None,
         )

@@ -2,11 +2,9 @@
 
 import os
 
-from stressor.config.kubeconfig import Kubeconfig, load_kubeconfig
-from stressor.config.login import build_login
-from stressor.kube.base import Kube
 from stressor.kube.client import connect_cluster
-from stressor.kube.login import KubeLogin
+from stressor.kube.kubeconfig import Kubeconfig, build_login, load_kubeconfig
+from stressor.kube.model import Kube, KubeLogin
 from stressor.model import Inventory
 from stressor.state.lifeline import RunEntry
 

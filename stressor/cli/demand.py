@@ -1,11 +1,10 @@
 from collections.abc import Iterator, Mapping
 
 from stressor.checks.quotas import PodDemand, StepDemand
-from stressor.core.taints import list_tolerations
+from stressor.kube.job import LoadRequirements, build_job_manifest, build_namespace_manifests, get_ephemeral_limit_bytes
+from stressor.kube.taints import list_tolerations
 from stressor.model import Plan, Step, Taint
 from stressor.workloads import count_step_pods, disk, get_workload, is_podless_step
-from stressor.workloads.job import build_job_manifest, build_namespace_manifests, get_ephemeral_limit_bytes
-from stressor.workloads.needs import LoadRequirements
 
 DRY_RUN_WINDOW_S = 3600
 

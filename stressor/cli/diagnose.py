@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, NoReturn
 import click
 
 from stressor.common.options import output_option
-from stressor.core.quorum import list_etcd_hosts
+from stressor.controller.quorum import list_etcd_hosts
 from stressor.errors import ConfigError
 from stressor.model import Host
 from stressor.ssh.options import SshOptions, build_hosts_from_options, require_usable_keys

@@ -20,7 +20,6 @@ from stressor.checks.stored_routes import check_stored_routes
 from stressor.cli import drill_text, wiring_ssh
 from stressor.cli.drill_lifeline import drill_lifeline
 from stressor.cli.holder import get_lock_holder_id
-from stressor.cli.inventories import open_inventory
 from stressor.cli.lifeline_update import refuse_outdated_routes, update_lifeline
 from stressor.common.clock import BootClock
 from stressor.common.options import output_option
@@ -40,6 +39,7 @@ from stressor.engine.lifeline_update import publish_lifeline
 from stressor.engine.lock import verify_hosts_unlocked
 from stressor.engine.sleeper import CANARY_LIFETIME_S, Canary
 from stressor.errors import ConfigError, ExitCode
+from stressor.inventory.loader import open_inventory
 from stressor.model import PROVEN, Host, HostProof, Inventory
 from stressor.ssh.connect import connect_with_fallback as connect
 from stressor.ssh.connect import preload_abort_modules

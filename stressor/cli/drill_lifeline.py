@@ -11,7 +11,6 @@ from pathlib import Path
 import click
 
 from stressor import wire
-from stressor.cli.inventories import open_inventory
 from stressor.cli.wiring_ssh import create_ssh_killer
 from stressor.common.clock import BootClock
 from stressor.common.options import output_option
@@ -20,6 +19,7 @@ from stressor.config.settings import load_settings
 from stressor.engine.drill_crew import DrillWorkers
 from stressor.engine.drill_routes import RouteLogin, check_route_logins
 from stressor.errors import ConfigError, ExitCode
+from stressor.inventory.loader import open_inventory
 from stressor.model import Host, Inventory
 from stressor.ssh.connect import preload_abort_modules
 from stressor.state.lifeline import Lifeline, check_file_permissions, compute_access_digest, get_state_dir

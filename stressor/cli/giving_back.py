@@ -8,7 +8,7 @@ from dataclasses import dataclass
 
 from stressor.cli.errand import SubcommandResult, run_subcommand
 from stressor.common.concurrency import DeadlineExceeded
-from stressor.core.effects import Finish
+from stressor.controller.effects import Finish
 from stressor.engine.host_load import list_etcd_write_steps
 from stressor.errors import ExitCode, StressorError
 from stressor.findings.etcd_room import DB_RECLAIMED_TOPIC

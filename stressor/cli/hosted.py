@@ -7,9 +7,9 @@ from pathlib import Path
 from typing import TypeVar
 
 from stressor.common.checks import CheckFinding, CheckLevel
+from stressor.controller.quorum import list_etcd_hosts
+from stressor.controller.rate_limit import is_gateway_client
 from stressor.core.member import MemberFacts
-from stressor.core.quorum import list_etcd_hosts
-from stressor.core.write_capacity import is_gateway_client
 from stressor.engine import api_load, gateway
 from stressor.engine.etcdctl import EtcdAccessProblem, Etcdctl, delete_keys, locate_etcdctl
 from stressor.engine.gateway import EtcdGateway

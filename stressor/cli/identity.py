@@ -4,9 +4,9 @@ from pathlib import Path
 
 from stressor.checks import pin
 from stressor.common.checks import CheckLevel
-from stressor.core.nodes import match_nodes
 from stressor.errors import Refused
-from stressor.kube.base import Kube
+from stressor.kube.model import Kube
+from stressor.kube.nodes import match_nodes
 from stressor.model import Inventory
 from stressor.state.known_clusters import get_uid_path, read_uid_unless_pinned, write_known_uid
 

@@ -28,7 +28,6 @@ from stressor.cli.init_facts import (
 )
 from stressor.common.options import output_option
 from stressor.common.text import escape_to_ascii
-from stressor.config.ansible_inventory import AnsibleRunner
 from stressor.config.distros import DISTROS_BY_NAME, ETCD_DEFAULTS
 from stressor.config.draft import (
     INVENTORY_NAME,
@@ -42,8 +41,8 @@ from stressor.config.draft_hosts import convert_nodes_to_entries, match_hosts_to
 from stressor.config.draft_trust import add_known_host_key, describe_authorities
 from stressor.config.draft_values import derive_cluster_name, make_path_absolute, parse_as_variables
 from stressor.errors import ConfigError, ExitCode
-from stressor.kube.base import Kube
-from stressor.kube.login import KubeLogin
+from stressor.inventory.loader import AnsibleRunner
+from stressor.kube.model import Kube, KubeLogin
 from stressor.playbooks import find_ansible
 
 SCHEMA_VERSION = 1

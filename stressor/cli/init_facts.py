@@ -11,19 +11,17 @@ from urllib.parse import urlsplit
 
 from stressor.common import userfile
 from stressor.config.adoption import GroupOverrides, import_ansible_inventory
-from stressor.config.ansible_inventory import AnsibleRunner, read_foreign_groups
 from stressor.config.distros import API_PORT, DISTROS_BY_NAME, detect_distro_from_versions, detect_node_os
 from stressor.config.draft_hosts import DraftHost
 from stressor.config.draft_trust import KnownHostsFile
 from stressor.config.draft_values import parse_as_variables
 from stressor.config.hostlist import HostEntry, describe_ambiguous_users, parse_hosts
-from stressor.config.kubeconfig import Kubeconfig, load_kubeconfig
-from stressor.config.login import build_login
 from stressor.config.values import parse_cluster_uid
 from stressor.core.member import Distro
 from stressor.errors import ConfigError, KubeError
-from stressor.kube.base import Kube, NodeFacts
-from stressor.kube.login import KubeLogin
+from stressor.inventory.loader import AnsibleRunner, read_foreign_groups
+from stressor.kube.kubeconfig import Kubeconfig, build_login, load_kubeconfig
+from stressor.kube.model import Kube, KubeLogin, NodeFacts
 from stressor.state.lifeline import get_state_dir
 
 API_DEADLINE_S = 10.0

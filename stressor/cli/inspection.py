@@ -40,16 +40,14 @@ from stressor.cli.clusters import load_inventory_credentials, load_inventory_kub
 from stressor.cli.isolation import list_load_locations, list_possible_load_locations, query_storage_isolation
 from stressor.cli.lifeline_update import list_findings, update_lifeline
 from stressor.cli.planning import has_soak_phase, list_storage_kinds
-from stressor.cli.readers import build_etcd_scraper
 from stressor.cli.setups import ConfigCollector
 from stressor.common.checks import CheckFinding, CheckLevel, make_unknown_finding, render_finding, sort_by_host
 from stressor.common.text import format_row
-from stressor.config.credentials import list_credential_expiries
+from stressor.controller.quorum import list_etcd_hosts
+from stressor.controller.schedule import resolve_trip_limits
 from stressor.core.node_config import KubeletConfig
 from stressor.core.placement import touches_storage
-from stressor.core.quorum import list_etcd_hosts
 from stressor.core.room import DbUsage, get_db_usage
-from stressor.core.schedule import resolve_trip_limits
 from stressor.core.setups import ConfigTopic
 from stressor.engine.baseline import BaselineSampler
 from stressor.engine.drill_dates import list_expected_backstops
@@ -60,9 +58,11 @@ from stressor.engine.orchestrator import read_free_bytes, read_local_machine
 from stressor.engine.preflight import HostInspector
 from stressor.engine.snapshot_notes import find_latest_snapshot_time, get_snapshot_dir
 from stressor.errors import ConfigError, KubeError, Refused, RemoteError
-from stressor.kube.readyz import ApiServerCredentials, fetch_readyz, load_credentials
+from stressor.kube.apiserver import ApiServerCredentials, fetch_readyz, load_credentials
+from stressor.kube.kubeconfig import list_credential_expiries
 from stressor.model import TRIP_LIMITS, Host, Inventory, Plan, Role, Suite, Transport, TripLimit
 from stressor.probes import counters, setups
+from stressor.signals.sampler import build_etcd_scraper
 from stressor.ssh.connect import connect_with_fallback as connect
 from stressor.state.known_clusters import read_uid_unless_pinned
 from stressor.state.lifeline import Lifeline, compute_access_digest, get_state_dir

@@ -11,7 +11,7 @@ from stressor.core import backing, placement
 from stressor.engine import backing as storage
 from stressor.engine.storage import read_etcd_mounts, read_load_mounts
 from stressor.errors import ConfigError, KubeError
-from stressor.kube.base import Kube
+from stressor.kube.model import Kube
 from stressor.model import Inventory, Role, Suite
 from stressor.probes.csi import CsiVolume, parse_persistent_volume, parse_storage_class
 from stressor.ssh.connect import connect_with_fallback as connect

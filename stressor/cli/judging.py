@@ -12,7 +12,7 @@ from stressor.cli.errand import SubcommandResult, run_subcommand
 from stressor.common.concurrency import DeadlineExceeded
 from stressor.common.results import PhaseResult
 from stressor.common.verdict import exit_code_to_verdict
-from stressor.core.effects import Finish
+from stressor.controller.effects import Finish
 from stressor.errors import ExitCode, StressorError
 from stressor.report import read
 from stressor.report.json import SCHEMA_VERSION

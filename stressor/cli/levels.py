@@ -1,8 +1,7 @@
 from collections.abc import Sequence
 from dataclasses import replace
 
-from stressor.core.levels import apply_sustained_levels, select_level_sources
-from stressor.core.needs import find_skip_reason
+from stressor.controller.dependencies import apply_sustained_levels, find_skip_reason, select_level_sources
 from stressor.errors import ConfigError, Refused
 from stressor.journal import read_journal
 from stressor.model import Suite

@@ -17,7 +17,6 @@ from stressor.cli.by_ansible import create_ansible_transport
 from stressor.cli.clusters import load_inventory_kubeconfig
 from stressor.cli.holder import get_lock_holder_id
 from stressor.cli.identity import verify_cluster_identity
-from stressor.cli.inventories import open_inventory
 from stressor.cli.lifeline_update import list_findings, refuse_outdated_routes, update_lifeline
 from stressor.cli.night_run import print_warning
 from stressor.cli.psi_cluster import open_pinned_cluster
@@ -27,7 +26,7 @@ from stressor.cli.wiring_ssh import describe_origin, get_user_name
 from stressor.common.clock import BootClock
 from stressor.common.text import wrap_hanging
 from stressor.config.settings import load_settings
-from stressor.core import events as ev
+from stressor.controller import events as ev
 from stressor.core.reboots import BootLoader, BootState
 from stressor.engine.control import get_socket_path
 from stressor.engine.control_server import ControlServer
@@ -37,8 +36,9 @@ from stressor.engine.maintenance.mandate import MaintenancePermit
 from stressor.engine.maintenance.rolling import RollingReboot, survey_hosts
 from stressor.engine.maintenance.site import SshHostOperations
 from stressor.errors import ConfigError, ExitCode, KubeError, Refused, StressorError
+from stressor.inventory.loader import open_inventory
 from stressor.journal import JournalHeader, JournalWriter
-from stressor.kube.kubectl import Kubectl
+from stressor.kube.drain import Kubectl
 from stressor.model import Host, Inventory, Role, StopReason
 from stressor.report.maintenance import MaintenanceResult, format_switch_plan
 from stressor.ssh.connect import connect_with_fallback, preload_abort_modules

@@ -14,11 +14,10 @@ from stressor.cli.abort_screen import DRAIN_S, start_stream_writer
 from stressor.common.log import TextStream
 from stressor.common.text import escape_to_ascii, format_elapsed, wrap_hanging
 from stressor.common.units import format_duration, format_number
-from stressor.core import effects as fx
-from stressor.core import events as ev
-from stressor.core.remaining import estimate_remaining_time
-from stressor.core.state import RunState, Stage
-from stressor.core.thresholds import GateState, evaluate_gate
+from stressor.controller import effects as fx
+from stressor.controller import events as ev
+from stressor.controller.state import RunState, Stage, estimate_remaining_time
+from stressor.controller.thresholds import GateState, evaluate_gate
 from stressor.model import Breach
 from stressor.workloads import is_podless_step
 

@@ -16,9 +16,10 @@ from stressor.common.checks import CheckFinding, CheckLevel, make_unknown_findin
 from stressor.common.options import output_option
 from stressor.config.planfile import PlanFile, write_plan
 from stressor.config.settings import ELECTION_TIMEOUT_S
-from stressor.core import placement, schedule
+from stressor.controller import schedule
+from stressor.controller.etcd_coverage import list_coverage_gaps
+from stressor.core import placement
 from stressor.core.drift import PlannedCluster, detect_cluster_drift
-from stressor.core.etcd_coverage import list_coverage_gaps
 from stressor.engine import api_load, host_load
 from stressor.errors import ConfigError, KubeError
 from stressor.report import plan as planned

@@ -6,7 +6,6 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from stressor.cli.inventories import open_inventory
 from stressor.cli.levels import apply_levels_from_runs
 from stressor.cli.planning import collect_plan_inputs, make_plan, parse_max_duration, parse_phase_names, select_phases
 from stressor.cli.server_checks import fetch_cluster_state
@@ -15,6 +14,8 @@ from stressor.common.units import format_number
 from stressor.config.phases import load_suite
 from stressor.config.planfile import PlanFile, is_plan_file, read_plan
 from stressor.config.settings import ELECTION_TIMEOUT_S, Settings, load_settings
+from stressor.controller.dependencies import override_levels
+from stressor.controller.schedule import validate_plan_duration
 from stressor.core.drift import (
     PlanDifference,
     PlanInputs,
@@ -23,10 +24,9 @@ from stressor.core.drift import (
     detect_drift,
     detect_suite_drift,
 )
-from stressor.core.levels import override_levels
-from stressor.core.schedule import validate_plan_duration
 from stressor.errors import ConfigError, KubeError, Refused
-from stressor.kube.base import Kube
+from stressor.inventory.loader import open_inventory
+from stressor.kube.model import Kube
 from stressor.model import Inventory, Plan, Suite
 
 PLACEHOLDER_RUN_ID = "planned"

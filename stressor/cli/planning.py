@@ -9,12 +9,12 @@ from dataclasses import replace
 from stressor import __version__
 from stressor.common.units import parse_duration
 from stressor.config.yaml_loader import did_you_mean
-from stressor.core import schedule
+from stressor.controller import schedule
+from stressor.controller.dependencies import split_deferred_phases
 from stressor.core.drift import PlanInputs, PlannedCluster
-from stressor.core.needs import split_deferred_phases
 from stressor.errors import ConfigError
 from stressor.model import Inventory, Plan, Route, Suite
-from stressor.probes import SIGNALS
+from stressor.signals.registry import SIGNALS
 from stressor.ssh.base import SshError, list_hops
 from stressor.ssh.host_keys import load_trusted_keys
 from stressor.workloads import SOAK_KINDS, WORKLOADS, get_workload

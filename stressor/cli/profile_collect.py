@@ -10,7 +10,6 @@ from pathlib import Path
 from urllib.parse import quote
 
 from stressor.cli.clusters import load_inventory_credentials
-from stressor.cli.inventories import open_inventory
 from stressor.cli.profile_when import find_active_run, wait_for_phase_load
 from stressor.cli.psi_cluster import open_pinned_cluster
 from stressor.config.settings import load_settings
@@ -19,6 +18,7 @@ from stressor.engine import profile_folder
 from stressor.engine.api_page import ApiAccess, build_api_access
 from stressor.engine.profiling import ProfileRecorder, ProfileTarget, RawProfile, select_targets
 from stressor.errors import ConfigError, KubeError, ProfileError
+from stressor.inventory.loader import open_inventory
 from stressor.model import Inventory
 from stressor.profiles.collection import NO_SAMPLES, ProfileCollection, ProfileRecording, RecordingState
 from stressor.profiles.components import KubeComponent, ProfileProblem

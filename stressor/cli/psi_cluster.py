@@ -3,17 +3,16 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from stressor.cli.clusters import open_cluster
-from stressor.cli.inventories import open_inventory
-from stressor.config.kubeconfig import load_kubeconfig
-from stressor.config.login import build_login
 from stressor.config.settings import load_settings, resolve_settings
 from stressor.core.psi_cost import NodeCgroups
 from stressor.core.psi_status import NodePsiStatus
 from stressor.engine.cadvisor import count_node_cgroups
 from stressor.engine.psi import collect_psi_statuses
 from stressor.errors import ConfigError, KubeError
-from stressor.kube.base import Kube
+from stressor.inventory.loader import open_inventory
 from stressor.kube.client import connect_cluster
+from stressor.kube.kubeconfig import build_login, load_kubeconfig
+from stressor.kube.model import Kube
 from stressor.model import Inventory, Role
 from stressor.ssh.connect import connect_with_fallback
 

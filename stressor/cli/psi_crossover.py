@@ -28,11 +28,11 @@ from stressor.common.checks import CheckLevel
 from stressor.common.fs import open_private
 from stressor.common.text import format_row
 from stressor.config.experiment import parse_experiment
+from stressor.controller.etcd_coverage import list_coverage_gaps
+from stressor.controller.schedule import list_guarded_hosts, resolve_trip_limits
 from stressor.core.crossover import CrossoverData
-from stressor.core.etcd_coverage import list_coverage_gaps
 from stressor.core.periods import CrossoverPeriod, assign_periods, count_blocks_needed
 from stressor.core.reboots import BootState
-from stressor.core.schedule import list_guarded_hosts, resolve_trip_limits
 from stressor.engine.fleet import GuardPool
 from stressor.engine.maintenance.course import MaintenanceHalted, wait_until_clear
 from stressor.engine.maintenance.crossover import CrossoverDesign, CrossoverRunner, OutcomeValue

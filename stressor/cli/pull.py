@@ -11,17 +11,17 @@ from stressor import wire
 from stressor.cli.clusters import open_cluster
 from stressor.cli.holder import get_lock_holder_id
 from stressor.cli.identity import verify_cluster_identity
-from stressor.cli.inventories import open_inventory
 from stressor.common.clock import BootClock
 from stressor.common.options import output_option
 from stressor.common.text import RULE, format_row
 from stressor.config.settings import load_settings
-from stressor.core.nodes import match_nodes
 from stressor.core.pulls import ImageState
 from stressor.engine.lock import ClusterLock
 from stressor.engine.pull import API_DEADLINE_S, ImagePuller, PullResult
 from stressor.errors import ConfigError, ExitCode, Refused
-from stressor.kube.base import Kube
+from stressor.inventory.loader import open_inventory
+from stressor.kube.model import Kube
+from stressor.kube.nodes import match_nodes
 from stressor.model import Inventory, Role
 from stressor.state.protection import refuse_protected
 

@@ -4,16 +4,19 @@ from collections.abc import Callable, Iterable, Mapping
 from contextlib import closing
 from functools import partial
 
-from stressor.common.metrics_url import find_url_problem
 from stressor.engine.accounts import ServerStatsRecorder
-from stressor.engine.sampler import ApiMetricsReader, EtcdReader, ReadyzReader, RequestSlots, Sampler
-from stressor.errors import RemoteError
-from stressor.kube.metrics import stream_metrics
-from stressor.kube.readyz import ApiServerCredentials, fetch_readyz
+from stressor.kube.apiserver import ApiServerCredentials, fetch_readyz, stream_metrics
 from stressor.model import Host
-from stressor.net import tunnel
-from stressor.probes import api_requests, apiserver_metrics
-from stressor.ssh.connect import connect_with_fallback
+from stressor.probes import api_requests
+from stressor.signals import apiserver_metrics
+from stressor.signals.sampler import (
+    ApiMetricsReader,
+    EtcdReader,
+    ReadyzReader,
+    RequestSlots,
+    Sampler,
+    build_etcd_scraper,
+)
 
 
 def start_monitors(
@@ -39,25 +42,6 @@ def start_monitors(
                 host.name, recorder.wrap_apiserver_scraper(host.name, scrape_api), schedule
             )
             sampler.start(f"api-metrics-{host.name}", metrics_reader.read)
-
-
-def build_etcd_scraper(host: Host) -> Callable[[float], bytes]:
-    """Return a function that fetches this host's etcd metrics within a deadline, or raises RemoteError."""
-    assert host.etcd_metrics_url is not None
-    problem = find_url_problem(host.etcd_metrics_url)
-    scraper = None if problem else tunnel.Scraper(connect_with_fallback(host), host.etcd_metrics_url)
-
-    def fetch_metrics(deadline_s: float) -> bytes:
-        if scraper is None:
-            raise RemoteError(f"{host.etcd_metrics_url} cannot be read: {problem}")
-        fetched = scraper.fetch(deadline_s=deadline_s)
-        if isinstance(fetched, tunnel.FetchedPage) and fetched.status == 200:
-            return fetched.body
-        if isinstance(fetched, tunnel.FetchedPage):
-            raise RemoteError(f"{host.etcd_metrics_url} returned HTTP {fetched.status}")
-        raise RemoteError(f"{host.name}: {fetched}")
-
-    return fetch_metrics
 
 
 def _build_readyz_probe(url: str, login: ApiServerCredentials) -> Callable[[float], tuple[int, bytes, float]]:

@@ -4,14 +4,13 @@ from functools import partial
 
 from stressor.cli.giving_back import FactRecorder
 from stressor.common.clock import Clock
+from stressor.controller.events import EventQueue
 from stressor.engine.api_clients import ApiConnection as Client
 from stressor.engine.api_load import METRICS_TIMEOUT_S, ApiLoadDriver
-from stressor.engine.loop import EventQueue
+from stressor.kube.apiserver import load_credentials, stream_metrics
 from stressor.kube.client import get_auth_headers
 from stressor.kube.load import HttpsApiConnection
-from stressor.kube.login import KubeLogin
-from stressor.kube.metrics import stream_metrics
-from stressor.kube.readyz import load_credentials
+from stressor.kube.model import KubeLogin
 from stressor.model import Inventory, Plan
 from stressor.probes import api_requests
 from stressor.probes.api_requests import ApiMetricsScrape

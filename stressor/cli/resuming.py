@@ -8,8 +8,13 @@ import shlex
 from dataclasses import replace
 
 from stressor.cli.plan_source import PlanSource, build_plan_args, restrict_to_phases
-from stressor.core.levels import SustainedLoad, apply_sustained_levels
-from stressor.core.needs import ResumedRun, list_remaining_phases, select_runnable_phases
+from stressor.controller.dependencies import (
+    ResumedRun,
+    SustainedLoad,
+    apply_sustained_levels,
+    list_remaining_phases,
+    select_runnable_phases,
+)
 from stressor.errors import ConfigError, Refused
 from stressor.journal import read_journal
 from stressor.report.borne import list_sustained_loads

@@ -40,17 +40,17 @@ from stressor.cli.setups import ConfigCollector
 from stressor.common.options import output_option
 from stressor.common.text import format_row
 from stressor.config import cli as config_cli
-from stressor.config.login import build_login
 from stressor.config.settings import ELECTION_TIMEOUT_S, resolve_settings
+from stressor.controller.dependencies import ResumedRun
+from stressor.controller.effects import Finish
 from stressor.core import placement
-from stressor.core.effects import Finish
-from stressor.core.needs import ResumedRun
 from stressor.engine import openstack
 from stressor.engine.lifeline_update import publish_lifeline
 from stressor.engine.lock import verify_hosts_unlocked
 from stressor.errors import Refused
-from stressor.kube.base import Kube, NodeFacts
 from stressor.kube.client import connect_cluster as connect_kube
+from stressor.kube.kubeconfig import build_login
+from stressor.kube.model import Kube, NodeFacts
 from stressor.model import Inventory, Plan, Suite
 from stressor.report.ending import render_run_summary
 from stressor.report.facts import RecoveryFact

@@ -5,9 +5,9 @@ from collections.abc import Callable
 
 from stressor.common.log import Logger
 from stressor.common.units import format_number
-from stressor.core import effects as fx
-from stressor.core import events as ev
-from stressor.core.state import RunState, Stage
+from stressor.controller import effects as fx
+from stressor.controller import events as ev
+from stressor.controller.state import RunState, Stage
 from stressor.model import PROVEN, Breach
 
 Watch = Callable[[RunState, ev.Event, tuple[fx.Effect, ...]], None]

@@ -1,13 +1,14 @@
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 
-from stressor.checks import pin, scheduling
+from stressor.checks import pin
 from stressor.checks.cluster import ClusterNode, check_nodes
 from stressor.common.checks import CheckFinding, CheckLevel, make_unknown_finding
 from stressor.core.drift import PlannedCluster, PlannedNode
-from stressor.core.nodes import match_nodes
 from stressor.errors import KubeError
-from stressor.kube.base import Kube, NodeFacts
+from stressor.kube import scheduling
+from stressor.kube.model import Kube, NodeFacts
+from stressor.kube.nodes import match_nodes
 from stressor.model import Host, Inventory, Plan, Role, Step
 from stressor.workloads import get_workload, is_podless_step
 

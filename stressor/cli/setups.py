@@ -11,7 +11,6 @@ from http import HTTPStatus
 
 from stressor.cli.clusters import load_inventory_credentials
 from stressor.common.concurrency import Deadline
-from stressor.core.nodes import match_nodes
 from stressor.core.setups import (
     CLUSTER_SCOPE,
     ConfigSnapshot,
@@ -22,10 +21,9 @@ from stressor.core.setups import (
     normalize_settings,
 )
 from stressor.errors import ConfigError, KubeError
-from stressor.kube.base import NodeFacts
-from stressor.kube.metrics import stream_metrics
-from stressor.kube.pods import NodeRequests
-from stressor.kube.readyz import ApiServerCredentials, load_credentials, open_response
+from stressor.kube.apiserver import ApiServerCredentials, load_credentials, open_response, stream_metrics
+from stressor.kube.model import NodeFacts, NodeRequests
+from stressor.kube.nodes import match_nodes
 from stressor.model import Inventory
 from stressor.probes import setups as probe
 

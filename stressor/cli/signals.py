@@ -3,8 +3,8 @@ import threading
 from collections.abc import Callable
 
 from stressor.common.clock import Clock
-from stressor.core import events as ev
-from stressor.engine.loop import EventQueue
+from stressor.controller import events as ev
+from stressor.controller.events import EventQueue
 from stressor.model import StopReason
 
 

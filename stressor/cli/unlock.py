@@ -18,12 +18,12 @@ import click
 
 from stressor.checks.leftovers import HostHold
 from stressor.cli.clusters import open_cluster, open_run_cluster
-from stressor.cli.inventories import open_inventory
 from stressor.common.options import output_option
 from stressor.common.text import RULE, escape_to_ascii, format_row, format_timestamp
 from stressor.engine.lock import API_DEADLINE_S, EXPIRES_S, query_host_locks
 from stressor.errors import ConfigError, ExitCode, KubeError
-from stressor.kube.base import Kube, Lease
+from stressor.inventory.loader import open_inventory
+from stressor.kube.model import Kube, Lease
 from stressor.model import Host
 from stressor.ssh.connect import connect_with_fallback as connect
 from stressor.state.lifeline import get_lifeline_path, get_state_dir, read_lifeline

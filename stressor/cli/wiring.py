@@ -24,10 +24,10 @@ from stressor.cli.wiring_ssh import create_ssh_killer, describe_origin
 from stressor.common.ci import detect_ci_job
 from stressor.common.clock import BootClock
 from stressor.common.log import Logger, NullLogger, TextStream
-from stressor.core.effects import Finish
-from stressor.core.needs import ResumedRun
-from stressor.core.nodes import match_nodes
-from stressor.core.quorum import list_etcd_hosts
+from stressor.controller.dependencies import ResumedRun
+from stressor.controller.effects import Finish
+from stressor.controller.events import EventQueue
+from stressor.controller.quorum import list_etcd_hosts
 from stressor.core.setups import ConfigSnapshot, serialize_snapshot
 from stressor.engine.abort_script import list_manual_abort_commands
 from stressor.engine.accounts import ServerStatsRecorder
@@ -42,21 +42,21 @@ from stressor.engine.image_looks import ImagePullCollector
 from stressor.engine.leadership import EtcdLeaderMover
 from stressor.engine.lock import ClusterLock
 from stressor.engine.looks import MemoryCollector, RunObserver
-from stressor.engine.loop import EventLoop, EventQueue
+from stressor.engine.loop import EventLoop
 from stressor.engine.network_looks import NetworkCollector
 from stressor.engine.perform import EffectExecutor
 from stressor.engine.results import JobWatcher
-from stressor.engine.sampler import Sampler
 from stressor.engine.start import LoadLauncher
 from stressor.errors import ExitCode, StressorError
 from stressor.guard.script import build_guard_command
 from stressor.journal import JournalHeader, JournalWriter
-from stressor.kube.base import Kube
-from stressor.kube.login import KubeLogin
-from stressor.kube.readyz import load_credentials
+from stressor.kube.apiserver import load_credentials
+from stressor.kube.model import Kube, KubeLogin
+from stressor.kube.nodes import match_nodes
 from stressor.model import Inventory, Plan, Role, Taint
 from stressor.report.facts import RecoveryFact
 from stressor.report.verdict import RULES_KIND, RULES_VERSION, VERDICT_KIND, RunVerdict
+from stressor.signals.sampler import Sampler
 from stressor.ssh.connect import connect, connect_with_fallback, preload_abort_modules
 from stressor.state.lifeline import RunEntry, get_journal_path, get_state_dir, record_run
 from stressor.state.mark_ended import mark_runs_ended

@@ -8,10 +8,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from types import MappingProxyType
 
-from stressor.config.ansible import InventoryGroups, InventoryVariable
 from stressor.config.draft_jumps import JumpConverter
 from stressor.config.hostlist import HostEntry
-from stressor.config.routes import ALL_HOST_VARIABLES, CephPools
 from stressor.config.values import (
     CLUSTER_VARIABLES,
     RESTRICTED_VARIABLES,
@@ -22,6 +20,8 @@ from stressor.config.values import (
 )
 from stressor.config.yaml_loader import did_you_mean, raise_if_errors
 from stressor.errors import ConfigError
+from stressor.inventory.parse import InventoryGroups, InventoryVariable
+from stressor.inventory.routes import ALL_HOST_VARIABLES, CephPools
 from stressor.model import Role
 
 _CONTROL_PLANE_GROUPS = (

@@ -12,7 +12,7 @@ from types import MappingProxyType
 
 from stressor.common.metrics_url import DEFAULT_URL
 from stressor.core.member import Distro
-from stressor.kube.base import NodeFacts
+from stressor.kube.model import NodeFacts
 
 API_PORT = 6443
 """The default kube-apiserver port of kubeadm, RKE2 and k3s."""

@@ -9,16 +9,16 @@ from ipaddress import ip_address
 from pathlib import Path
 
 from stressor.common.metrics_url import DEFAULT_URL
-from stressor.config.ansible import read_groups
 from stressor.config.distros import API_PORT, ETCD_DEFAULTS
 from stressor.config.draft_hosts import DraftHost
 from stressor.config.draft_trust import is_trusted
 from stressor.config.draft_yaml import format_yaml_value, render_comment, render_entry, render_example
-from stressor.config.inventory import build_inventory
-from stressor.config.routes import ALL_HOST_VARIABLES
 from stressor.config.settings import ELECTION_TIMEOUT_S, PROJECT_FILE
 from stressor.config.yaml_loader import parse_yaml
 from stressor.core.member import Distro
+from stressor.inventory.parse import read_groups
+from stressor.inventory.routes import ALL_HOST_VARIABLES
+from stressor.inventory.schema import build_inventory
 from stressor.model import Inventory, Role
 
 INVENTORY_NAME = "inventory.yaml"

@@ -9,9 +9,9 @@ from dataclasses import dataclass, field
 
 from stressor.config.hostlist import HostEntry, validate_host_name
 from stressor.core.member import Distro
-from stressor.core.taints import find_blocking_taints
 from stressor.errors import ConfigError
-from stressor.kube.base import NodeFacts
+from stressor.kube.model import NodeFacts
+from stressor.kube.taints import find_blocking_taints
 from stressor.model import Role
 
 _EMBEDDED_ETCD_DISTROS = (Distro.RKE2, Distro.K3S)

@@ -3,10 +3,10 @@
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
-from stressor.config.ansible import InventoryGroups
 from stressor.config.hostlist import HostEntry
-from stressor.config.routes import parse_jumps
 from stressor.config.ssh_arguments import Jump, parse_ssh_arguments
+from stressor.inventory.parse import InventoryGroups
+from stressor.inventory.routes import parse_jumps
 
 _BASTION = "bastion"
 """kubespray reaches all other hosts through the host, or the group, of this name."""

@@ -4,9 +4,9 @@ import os
 import re
 from collections.abc import Iterable, Mapping
 
-from stressor.config.routes import ALL_HOST_VARIABLES
 from stressor.config.values import CLUSTER_VARIABLES
 from stressor.errors import ConfigError
+from stressor.inventory.routes import ALL_HOST_VARIABLES
 
 _GENERIC_CLUSTER_NAMES = frozenset({"kubernetes", "default", "local", "cluster", "k3s", "rke2"})
 """Default names of kubeadm, k3s and RKE2. Two clusters with one name would share a lifeline file."""

@@ -16,11 +16,11 @@ import re
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 
-from stressor.config.ansible import describe_unsafe_name, has_port, is_range
-from stressor.config.inventory import ROLES
-from stressor.config.inventory_outline import MAX_HOSTS
 from stressor.config.values import HOST_VARIABLES, UNSUPPORTED_VARIABLES
 from stressor.config.yaml_loader import FileError, did_you_mean, raise_if_errors
+from stressor.inventory.outline import MAX_HOSTS
+from stressor.inventory.parse import describe_unsafe_name, has_port, is_range
+from stressor.inventory.schema import ROLES
 from stressor.model import Role
 
 _TOKEN = re.compile(r"""(?:[^\s"']|"[^"]*"|'[^']*')+""")

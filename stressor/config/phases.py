@@ -42,7 +42,7 @@ from stressor.config.yaml_loader import (
     raise_if_errors,
     read_yaml,
 )
-from stressor.core.quorum import can_recover_unattended
+from stressor.controller.quorum import can_recover_unattended
 from stressor.errors import ConfigError
 from stressor.model import (
     BlockDesign,
@@ -58,7 +58,7 @@ from stressor.model import (
     Suite,
     Toleration,
 )
-from stressor.probes import SIGNALS
+from stressor.signals.registry import SIGNALS
 from stressor.workloads import STARTUP_ALLOWANCES_S, WORKLOADS
 
 

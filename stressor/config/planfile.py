@@ -31,11 +31,11 @@ from stressor.config.schema import (
 )
 from stressor.config.toleration_rules import validate_toleration
 from stressor.config.turn_rules import validate_phase_turns as turn_flaws
+from stressor.controller.quorum import can_recover_unattended
 from stressor.core.drift import PlanInputs
-from stressor.core.quorum import can_recover_unattended
 from stressor.errors import ConfigError
 from stressor.model import Host, Inventory, Phase, Role
-from stressor.probes import SIGNALS
+from stressor.signals.registry import SIGNALS
 from stressor.workloads import WORKLOADS
 
 SCHEMAS = (1, 2, 3)

@@ -3,7 +3,7 @@
 import re
 from collections.abc import Iterator
 
-from stressor.core.taints import EFFECTS, NODE_CONDITION_PREFIX, is_node_condition
+from stressor.kube.taints import EFFECTS, NODE_CONDITION_PREFIX, is_node_condition
 from stressor.model import Toleration
 
 _NAME = re.compile(r"[A-Za-z0-9]([-_.A-Za-z0-9]{0,61}[A-Za-z0-9])?")

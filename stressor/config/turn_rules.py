@@ -3,9 +3,9 @@
 from collections.abc import Iterable, Iterator, Mapping
 
 from stressor.config.schema import DEADLINE_LIMIT_S
-from stressor.core import leadership
-from stressor.core.quorum import list_etcd_hosts
-from stressor.core.schedule import STEP_OVERHEAD_S
+from stressor.controller import leader_transfer
+from stressor.controller.quorum import list_etcd_hosts
+from stressor.controller.schedule import STEP_OVERHEAD_S
 from stressor.model import BlockDesign, Host, ParamValue, Phase
 from stressor.workloads import LOAD_DIVIDERS
 
@@ -44,7 +44,7 @@ def validate_turn_limits(
         yield f"`turns` is {blocks} (limit {MAX_TURN_BLOCKS}): more blocks add no precision"
     steps = 2 * blocks * (nodes + 1)
     summary = f"`turns`: {blocks} blocks on {nodes} node{'s' if nodes > 1 else ''} are {steps} steps"
-    transfer_s = leadership.MAX_TRANSFER_S if move_leader else 0.0
+    transfer_s = leader_transfer.MAX_TRANSFER_S if move_leader else 0.0
     worst_s = steps * (STEP_OVERHEAD_S + transfer_s + deadline_s + cool_down_s)
     if steps > MAX_TURN_STEPS:
         yield f"{summary} (limit {MAX_TURN_STEPS}): choose fewer nodes or blocks"

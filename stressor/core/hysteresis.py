@@ -8,7 +8,7 @@ from itertools import pairwise
 from statistics import median
 
 from stressor.common.units import format_number
-from stressor.core.thresholds import STALE_PERIODS
+from stressor.controller.thresholds import STALE_PERIODS
 from stressor.stats.knee import MIN_SAMPLES, SLO_RATIO
 
 

@@ -8,9 +8,9 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from enum import StrEnum
 
+from stressor.controller.quorum import list_etcd_hosts
 from stressor.core.member import ClusterState, Diagnosis
-from stressor.core.nodes import is_same_node, match_nodes
-from stressor.core.quorum import list_etcd_hosts
+from stressor.kube.nodes import is_same_node, match_nodes
 from stressor.model import Host, Role
 
 

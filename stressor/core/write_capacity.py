@@ -5,10 +5,10 @@ import math
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from statistics import fmean, pstdev
-from types import MappingProxyType
 
 from stressor import wire
 from stressor.common.units import format_duration
+from stressor.controller.rate_limit import PERF_LOADS
 
 PERF_DURATION_S = 60.0
 MIN_THROUGHPUT_RATIO = 0.9
@@ -18,34 +18,8 @@ MAX_WRITE_LATENCY_S = 0.5
 MAX_WRITE_STDDEV_S = 0.1
 KEY_BYTES, VALUE_BYTES = 256, 1024
 """Per write, not counting the prefix."""
-ETCDCTL, GATEWAY = "etcdctl", "gateway"
-"""Values of the `client` parameter."""
 ECHO_PERIOD_S = 0.1
 """The interval between round-trip probes to the gateway. A stall this short may be missed."""
-
-
-@dataclass(frozen=True, slots=True)
-class PerfLoad:
-    """One `--load` setting."""
-
-    writes_per_s: int
-    clients: int
-
-
-PERF_LOADS: Mapping[str, PerfLoad] = MappingProxyType(
-    {"s": PerfLoad(150, 50), "m": PerfLoad(1000, 200), "l": PerfLoad(8000, 500), "xl": PerfLoad(15000, 1000)}
-)
-"""`s` is etcd's minimum for any cluster. By etcd's hardware guide it suits up to 50 nodes, `m` 250, `l` 1000 and `xl`
-3000."""
-
-
-def get_load_name(params: Mapping[str, object]) -> str:
-    return str(params.get("load", "s"))
-
-
-def is_gateway_client(params: Mapping[str, object]) -> bool:
-    """Whether the step uses the built-in client instead of etcdctl."""
-    return params.get("client") == GATEWAY
 
 
 @dataclass(frozen=True, slots=True)

@@ -10,13 +10,13 @@ from collections import deque
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 
-from stressor.core import effects as fx
-from stressor.core import events as ev
-from stressor.core.state import RunState, Stage
+from stressor.controller import effects as fx
+from stressor.controller import events as ev
+from stressor.controller.state import RunState, Stage
 from stressor.engine.looks import FactRecorder, RunObserver
 from stressor.findings import by_verb, leaks
-from stressor.probes import apiserver_metrics, etcd
-from stressor.probes.apiserver_metrics import ApiScrape
+from stressor.signals import apiserver_metrics, etcd
+from stressor.signals.apiserver_metrics import ApiScrape
 from stressor.workloads import SOAK_KINDS, api, cpu
 
 VERB_STATISTICS_KINDS = frozenset({api.KIND, cpu.KIND})

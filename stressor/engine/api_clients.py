@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Protocol
 
-from stressor.core import effects as fx
+from stressor.controller import effects as fx
 from stressor.errors import KubeError
 from stressor.kube.load import ApiReply, build_request
 from stressor.kube.transport import KubeRequest

@@ -11,10 +11,11 @@ from dataclasses import dataclass, field
 from functools import partial
 
 from stressor.common.clock import Clock
-from stressor.core import effects as fx
-from stressor.core import events as ev
+from stressor.controller import effects as fx
+from stressor.controller import events as ev
+from stressor.controller.events import EventQueue
+from stressor.controller.rate_limit import count_step_requests, is_apiserver_load
 from stressor.core.api_answers import ServedRequests
-from stressor.core.api_load import count_step_requests, is_apiserver_load
 from stressor.core.placement import check_bystanders_declared
 from stressor.engine.api_clients import (
     STOP_POLL_PERIOD_S,
@@ -24,7 +25,6 @@ from stressor.engine.api_clients import (
     RequestGrants,
     RequestOutcome,
 )
-from stressor.engine.loop import EventQueue
 from stressor.errors import KubeError
 from stressor.findings.api_facts import API_SERVED_TOPIC
 from stressor.model import Inventory, LoadResult, Plan, Step, Verdict

@@ -8,12 +8,11 @@ from dataclasses import dataclass, field
 from urllib.parse import urlsplit
 
 from stressor.common.concurrency import Deadline
-from stressor.core.nodes import match_nodes
 from stressor.errors import KubeError, RemoteError
-from stressor.kube.base import Kube, NodeFacts
+from stressor.kube.apiserver import ApiServerCredentials, connect_tls, load_credentials
 from stressor.kube.client import get_auth_headers
-from stressor.kube.login import KubeLogin
-from stressor.kube.readyz import ApiServerCredentials, connect_tls, load_credentials
+from stressor.kube.model import Kube, KubeLogin, NodeFacts
+from stressor.kube.nodes import match_nodes
 from stressor.model import Host
 from stressor.net.http import Headers, HttpResponse, http_get
 from stressor.ssh.base import SocketStream

@@ -6,8 +6,8 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 
 from stressor.checks.baseline import is_window_healthy
-from stressor.engine.sampler import EtcdReader
 from stressor.model import Sample
+from stressor.signals.sampler import EtcdReader
 
 WINDOW_S = 2.0
 """An idle cluster writes about once per second (leases)."""

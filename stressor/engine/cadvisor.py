@@ -6,8 +6,7 @@ from typing import TypeVar
 from stressor.common.concurrency import Deadline
 from stressor.core.psi_cost import NodeCgroups, estimate_node_cgroups
 from stressor.errors import KubeError
-from stressor.kube.base import AccessQuery, Kube, NodeFacts
-from stressor.kube.pods import NodeRequests
+from stressor.kube.model import AccessQuery, Kube, NodeFacts, NodeRequests
 from stressor.probes.cadvisor import CadvisorCounts, parse_cadvisor_metrics
 
 MAX_PARALLEL_KUBELETS = 4

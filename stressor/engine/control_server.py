@@ -13,10 +13,11 @@ from pathlib import Path
 from stressor import wire
 from stressor.common.clock import Clock
 from stressor.common.concurrency import Deadline, DeadlineExceeded, TimedCall
-from stressor.core import effects as fx
-from stressor.core import events as ev
-from stressor.core.proof_order import has_survivors
-from stressor.core.state import RunState
+from stressor.controller import effects as fx
+from stressor.controller import events as ev
+from stressor.controller.events import EventQueue
+from stressor.controller.proof_order import has_survivors
+from stressor.controller.state import RunState
 from stressor.engine.control import (
     AbortRequest,
     decode_message,
@@ -25,7 +26,6 @@ from stressor.engine.control import (
     read_lines,
     shorten_socket_path,
 )
-from stressor.engine.loop import EventQueue
 from stressor.model import StopReason
 from stressor.ssh.process import run_child
 

@@ -13,7 +13,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from stressor.common.clock import Clock
-from stressor.core import events as ev
+from stressor.controller import events as ev
+from stressor.controller.events import EventQueue
 from stressor.engine import sleeper as sleeping
 from stressor.engine.abort import SshKiller
 from stressor.engine.drill_crew import INTERRUPTED_DETAIL, DrillWorkers
@@ -27,7 +28,6 @@ from stressor.engine.drill_trial import (
     evaluate_kill,
 )
 from stressor.engine.fleet import GuardPool
-from stressor.engine.loop import EventQueue
 from stressor.engine.sleeper import CANARY_LIFETIME_S, Canary
 from stressor.engine.tidy import clean_up_host
 from stressor.guard.script import build_guard_command

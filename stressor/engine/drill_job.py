@@ -11,21 +11,20 @@ from contextlib import ExitStack
 from dataclasses import dataclass, field, replace
 
 from stressor.common.clock import Clock
-from stressor.core.pod_start import describe_cause
+from stressor.controller.pod_start import describe_cause
 from stressor.engine.abort import SshKiller
 from stressor.engine.drill_crew import INTERRUPTED_DETAIL, DrillWorkers
 from stressor.engine.drill_guard import DrillGuard, NotTestedError, arm_drill_guard
 from stressor.engine.drill_trial import Backstop, BackstopResult, DrillVerdict, KillReport, find_kill_problem
 from stressor.engine.lock import ClusterLock
-from stressor.engine.node_tolerations import fetch_node_tolerations
-from stressor.engine.pod_monitor import JobInspector
 from stressor.engine.tidy import clean_up_host
 from stressor.errors import KubeError, LockHeld
-from stressor.kube.base import Kube, PodFacts
+from stressor.kube.job import LoadRequirements, build_job_manifest, build_job_name, build_namespace_manifests
+from stressor.kube.job_inspector import JobInspector
+from stressor.kube.model import Kube, PodFacts
+from stressor.kube.taints import fetch_node_tolerations
 from stressor.model import PROVEN, Host, HostState, Step, Toleration
 from stressor.ssh.base import Remote
-from stressor.workloads.job import build_job_manifest, build_job_name, build_namespace_manifests
-from stressor.workloads.needs import LoadRequirements
 
 KILLED_STEP, EXPIRING_STEP = 0, 1
 """Step indexes of the Job that is killed and of the Job that its entry point ends."""

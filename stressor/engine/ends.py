@@ -1,7 +1,7 @@
 from dataclasses import replace
 
 from stressor.common.verdict import merge_verdicts
-from stressor.kube.base import PodFacts
+from stressor.kube.model import PodFacts
 from stressor.model import LoadResult, Verdict
 
 _NORMAL_EXIT_REASONS = frozenset({"", "Completed", "Error"})

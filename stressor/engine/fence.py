@@ -13,7 +13,7 @@ from functools import partial
 from queue import Empty, SimpleQueue
 
 from stressor.common.concurrency import Deadline
-from stressor.core.quorum import list_etcd_hosts
+from stressor.controller.quorum import list_etcd_hosts
 from stressor.model import PROVEN, Host, HostProof, HostState, Role, Transport
 from stressor.ssh.dialer import try_start_thread
 from stressor.ssh.process import run_child

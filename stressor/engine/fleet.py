@@ -15,8 +15,8 @@ from functools import partial
 
 from stressor.common.clock import Clock
 from stressor.common.concurrency import WakeupPipe
-from stressor.core import events as ev
-from stressor.engine.loop import EventQueue
+from stressor.controller import events as ev
+from stressor.controller.events import EventQueue
 from stressor.engine.reports import GuardTranslator
 from stressor.errors import ChannelClosed
 from stressor.guard import protocol

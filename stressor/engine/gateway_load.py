@@ -10,16 +10,17 @@ from functools import partial
 
 from stressor import wire
 from stressor.common.clock import Clock
-from stressor.core import effects as fx
-from stressor.core import events as ev
-from stressor.core.write_capacity import PERF_LOADS, WriteTimings, explain_client_bottleneck, get_load_name
+from stressor.controller import effects as fx
+from stressor.controller import events as ev
+from stressor.controller.events import EventQueue
+from stressor.controller.rate_limit import PERF_LOADS, get_load_name
+from stressor.core.write_capacity import WriteTimings, explain_client_bottleneck
 from stressor.engine import gateway
 from stressor.engine.api_clients import RequestGrants
 from stressor.engine.api_processes import identify_api_servers
 from stressor.engine.gateway import EtcdGateway
 from stressor.engine.gateway_clients import GatewayWriters
 from stressor.engine.host_load import build_key_prefix
-from stressor.engine.loop import EventQueue
 from stressor.findings.etcd_room import KEYS_TOPIC
 from stressor.model import Host, LoadResult, Plan, Step, Verdict
 from stressor.ssh.base import Remote, Stream

@@ -13,20 +13,20 @@ from functools import partial
 
 from stressor import wire
 from stressor.common.clock import Clock
-from stressor.core import events as ev
+from stressor.controller import events as ev
+from stressor.controller.events import EventQueue
+from stressor.controller.quorum import list_etcd_hosts
+from stressor.controller.schedule import compute_load_bounds_unix_s
 from stressor.core.placement import check_bystanders_declared
-from stressor.core.quorum import list_etcd_hosts
-from stressor.core.schedule import compute_load_bounds_unix_s
 from stressor.core.write_capacity import PERF_DURATION_S
 from stressor.engine.api_processes import identify_api_servers
 from stressor.engine.etcdctl import ETCDCTL_ENVIRONMENT, Etcdctl, delete_keys, query_db_sizes
-from stressor.engine.loop import EventQueue
 from stressor.guard.script import STATE_DIR
+from stressor.kube.job import validate_run_id
 from stressor.model import Host, Inventory, LoadResult, Plan, Step, Verdict
 from stressor.ssh.base import CommandOutcome, Completed, Remote, TimedOut, Unreachable, UnreachableReason
 from stressor.ssh.dialer import NO_THREAD, try_start_thread
 from stressor.workloads import control_plane, get_workload
-from stressor.workloads.job import validate_run_id
 
 SSH_SLACK_S = 5.0
 """Added to the load's deadline, for the SSH login and the final output."""

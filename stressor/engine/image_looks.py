@@ -6,18 +6,18 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
 
-from stressor.checks.images import has_image
-from stressor.core import effects as fx
-from stressor.core import events as ev
+from stressor.controller import effects as fx
+from stressor.controller import events as ev
+from stressor.controller.state import RunState, Stage
 from stressor.core.pulls import IMAGE_TOPIC, PULLED, PULLING, ImageState, classify_pulled_event
-from stressor.core.state import RunState, Stage
 from stressor.engine.looks import FactRecorder, RunObserver
 from stressor.errors import KubeError
-from stressor.kube.base import Kube
+from stressor.kube.images import has_image
+from stressor.kube.job import build_job_name
+from stressor.kube.model import Kube
 from stressor.model import Plan, Step
 from stressor.ssh.dialer import try_start_thread
 from stressor.workloads import density
-from stressor.workloads.job import build_job_name
 
 API_DEADLINE_S = 5.0
 _STAGES = (Stage.STARTING, Stage.LOADING, Stage.PROVING)

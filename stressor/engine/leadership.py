@@ -11,11 +11,11 @@ from dataclasses import dataclass, field
 from functools import partial
 
 from stressor.common.clock import Clock
-from stressor.core import effects as fx
-from stressor.core import events as ev
-from stressor.core.leadership import TRANSFER_EXPIRY_S
+from stressor.controller import effects as fx
+from stressor.controller import events as ev
+from stressor.controller.events import EventQueue
+from stressor.controller.leader_transfer import TRANSFER_EXPIRY_S
 from stressor.engine.etcdctl import Etcdctl, query_member_status, run_etcdctl
-from stressor.engine.loop import EventQueue
 from stressor.engine.start import START_AGE_LIMIT_S, SyncableJournal
 from stressor.model import Host
 from stressor.probes.etcdctl import MemberLeaderStatus

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from stressor.checks import leftovers
 from stressor.common.checks import HostReading, ScriptOutput, parse_reading
 from stressor.errors import LockHeld, StressorError
-from stressor.kube.base import Kube, Lease
+from stressor.kube.model import Kube, Lease
 from stressor.model import Host
 from stressor.ssh.base import Completed, Remote
 

@@ -9,17 +9,16 @@ from dataclasses import dataclass, field
 from functools import partial
 
 from stressor.common.framing import join_scripts, parse_facts
-from stressor.core import effects as fx
-from stressor.core import events as ev
+from stressor.controller import effects as fx
+from stressor.controller import events as ev
+from stressor.controller.state import RunState, Stage
 from stressor.core import node_config
 from stressor.core.node_config import SettingSeverity
 from stressor.core.shortage import EVENTS_TOPIC, LOAD_TOPIC, NODE_TOPIC, SETUP_TOPIC, CollectionPoint
-from stressor.core.state import RunState, Stage
 from stressor.engine.api_processes import identify_api_servers
 from stressor.errors import KubeError
 from stressor.journal import encode_value
-from stressor.kube.base import Kube
-from stressor.kube.events import EventFacts
+from stressor.kube.model import EventFacts, Kube
 from stressor.model import Host, Step
 from stressor.probes import memory as probe
 from stressor.probes import node_config as config_probe

@@ -14,10 +14,11 @@ from typing import Protocol
 
 from stressor import wire
 from stressor.common.clock import Clock
-from stressor.core import effects as fx
-from stressor.core import events as ev
-from stressor.core.run import handle_event, start_run
-from stressor.core.state import RunState
+from stressor.controller import effects as fx
+from stressor.controller import events as ev
+from stressor.controller.events import EventQueue
+from stressor.controller.machine import handle_event, start_run
+from stressor.controller.state import RunState
 from stressor.errors import NotProvenDead, StressorError
 from stressor.model import Plan, StopReason
 
@@ -26,8 +27,6 @@ TICK_S = 0.25
 HEARTBEAT_INTERVAL_S = 1.0
 JOURNAL_LIMIT_S = 2.0
 """The run stops if a journal write takes longer."""
-
-EventQueue = queue.SimpleQueue[ev.Event]
 
 
 class Executor(Protocol):

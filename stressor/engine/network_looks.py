@@ -10,20 +10,20 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from http import HTTPStatus
 
-from stressor.core import effects as fx
-from stressor.core import events as ev
+from stressor.controller import effects as fx
+from stressor.controller import events as ev
+from stressor.controller.state import RunState, Stage
 from stressor.core.overlay import FelixSettings
-from stressor.core.state import RunState, Stage
 from stressor.errors import KubeError
-from stressor.kube import calico
-from stressor.kube.base import Kube, KubeRefused, NodeFacts
+from stressor.kube import model as kube_model
+from stressor.kube.job import build_job_name
+from stressor.kube.model import Kube, KubeRefused, NodeFacts
 from stressor.model import Host, Plan, Step
 from stressor.probes import network as probe
 from stressor.probes.network import NetworkSnapshot
 from stressor.ssh.base import Completed, Remote
 from stressor.ssh.dialer import try_start_thread
 from stressor.workloads import network
-from stressor.workloads.job import build_job_name
 
 TOPIC = "network"
 SNAPSHOT_TIMEOUT_S = 5.0
@@ -62,7 +62,7 @@ class NetworkCollector:
     halted: threading.Event
     hypervisors: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
     _collected: set[int] = field(default_factory=set, init=False)
-    _felix: tuple[calico.FelixFacts, ...] | None = field(default=None, init=False)
+    _felix: tuple[kube_model.FelixFacts, ...] | None = field(default=None, init=False)
 
     def wrap_observer(self, watch: RunObserver) -> RunObserver:
         """Wrap `watch` to start collecting once the load is running on all nodes of a step."""
@@ -135,9 +135,9 @@ def _get_labels_and_name(node: NodeFacts | None) -> tuple[Mapping[str, str], str
     return ({}, "") if node is None else (node.labels, node.name)
 
 
-def _resolve_felix_settings(node: str, configs: tuple[calico.FelixFacts, ...]) -> FelixSettings | None:
+def _resolve_felix_settings(node: str, configs: tuple[kube_model.FelixFacts, ...]) -> FelixSettings | None:
     """Without the node's name, per-node overrides cannot be resolved."""
-    settings = calico.resolve_felix_config(node, configs) if node else None
+    settings = kube_model.resolve_felix_config(node, configs) if node else None
     return None if settings is None else FelixSettings(settings.offload_broken, settings.vxlan_mtu)
 
 

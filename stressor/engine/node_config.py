@@ -8,10 +8,10 @@ from stressor.checks import node_config as check
 from stressor.common.checks import CheckFinding, HostReading
 from stressor.common.concurrency import Deadline
 from stressor.core.node_config import KubeletConfig
-from stressor.core.nodes import match_nodes
 from stressor.core.setups import ConfigTopic
 from stressor.errors import KubeError
-from stressor.kube.base import AccessQuery, Kube
+from stressor.kube.model import AccessQuery, Kube
+from stressor.kube.nodes import match_nodes
 from stressor.model import Host, Inventory
 from stressor.probes import node_config as probe
 from stressor.probes import setups

@@ -11,11 +11,11 @@ from functools import partial
 from typing import Protocol, assert_never
 
 from stressor.common.clock import Clock
-from stressor.core import effects as fx
-from stressor.core import events as ev
+from stressor.controller import effects as fx
+from stressor.controller import events as ev
+from stressor.controller.events import EventQueue
 from stressor.engine.abort import SshKiller
 from stressor.engine.fleet import GuardPool
-from stressor.engine.loop import EventQueue
 from stressor.engine.reports import backdate_proof
 from stressor.engine.start import LoadLauncher
 from stressor.guard.script import build_unseen_args

@@ -8,16 +8,15 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 
 from stressor.common.clock import Clock
-from stressor.core import events as ev
-from stressor.core.events import PodFinding
-from stressor.core.state import RunState, Stage
-from stressor.core.stopping import START_BY_S
-from stressor.core.unseen import has_pods
-from stressor.engine.loop import EventQueue
+from stressor.controller import events as ev
+from stressor.controller.events import EventQueue, PodFinding
+from stressor.controller.pod_coverage import has_pods
+from stressor.controller.state import RunState, Stage
+from stressor.controller.stop import START_BY_S
 from stressor.errors import KubeError
 from stressor.guard.script import is_pod_uid
-from stressor.kube.base import Kube, PodFacts
-from stressor.workloads.job import RUN_LABEL, build_job_name
+from stressor.kube.job import RUN_LABEL, build_job_name
+from stressor.kube.model import Kube, PodFacts
 
 JOB_LIST_DEADLINE_S = 2.0
 INVISIBLE_AFTER_S = 10.0

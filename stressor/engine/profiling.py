@@ -16,7 +16,7 @@ from urllib.parse import quote
 
 from stressor.common.concurrency import Deadline
 from stressor.common.framing import format_host_port
-from stressor.core.quorum import list_etcd_hosts
+from stressor.controller.quorum import list_etcd_hosts
 from stressor.engine.api_page import ApiAccess, fetch_api_path
 from stressor.engine.diagnose import EtcdDiagnoser
 from stressor.engine.etcd_tls import load_client_tls, resolve_host_paths

@@ -7,11 +7,11 @@ from functools import partial
 from typing import Any
 
 from stressor.common.concurrency import Deadline
-from stressor.core.nodes import match_nodes
 from stressor.core.psi_status import HostPsiSupport, KubeletPsiState, NodePsiStatus, evaluate_psi_status
 from stressor.engine import cadvisor
 from stressor.errors import KubeError
-from stressor.kube.base import Kube, NodeFacts
+from stressor.kube.model import Kube, NodeFacts
+from stressor.kube.nodes import match_nodes
 from stressor.model import Host
 from stressor.probes import psi_support
 from stressor.probes.cadvisor import CadvisorCounts

@@ -11,17 +11,16 @@ from dataclasses import dataclass
 
 from stressor import wire
 from stressor.common.clock import Clock
-from stressor.core.events import PendingPod
-from stressor.core.pod_start import GRACE_S, describe_cause
+from stressor.controller.events import PendingPod
+from stressor.controller.pod_start import GRACE_S, describe_cause
 from stressor.core.pulls import PULLED, ImageState, classify_pulled_event, parse_pull_duration_s
-from stressor.engine.node_tolerations import fetch_node_tolerations
-from stressor.engine.pod_causes import is_pull_failure
-from stressor.engine.pod_monitor import JobInspector
 from stressor.errors import KubeError
-from stressor.kube.base import Kube, PodFacts
+from stressor.kube.job import LoadRequirements, build_job_manifest, build_job_name, build_namespace_manifests
+from stressor.kube.job_inspector import JobInspector
+from stressor.kube.model import Kube, PodFacts
+from stressor.kube.pod_causes import is_pull_failure
+from stressor.kube.taints import fetch_node_tolerations
 from stressor.model import Step, Toleration
-from stressor.workloads.job import build_job_manifest, build_job_name, build_namespace_manifests
-from stressor.workloads.needs import LoadRequirements
 
 API_DEADLINE_S = 10.0
 DELETE_S = 60.0

@@ -2,10 +2,10 @@ import shlex
 from dataclasses import dataclass, field, replace
 from typing import assert_never
 
-from stressor.core import events as ev
+from stressor.controller import events as ev
 from stressor.guard import protocol
 from stressor.model import HostProof, Survivor
-from stressor.probes import psi
+from stressor.signals import psi
 
 SentCommand = tuple[str, float] | None
 """The name and send time of the command that a reply answers; None if it is unsolicited."""

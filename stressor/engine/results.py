@@ -11,17 +11,18 @@ from dataclasses import dataclass, field, replace
 
 from stressor.common.clock import Clock
 from stressor.common.verdict import merge_verdicts
-from stressor.core import events as ev
-from stressor.core.pod_start import describe_blocked_pods
+from stressor.controller import events as ev
+from stressor.controller.events import EventQueue
+from stressor.controller.pod_start import describe_blocked_pods
 from stressor.engine.ends import apply_termination_causes
-from stressor.engine.loop import EventQueue
-from stressor.engine.pod_monitor import JobInspector, PodMonitor
+from stressor.engine.pod_monitor import PodMonitor
 from stressor.engine.startups import FactRecorder, PodStartupRecorder
 from stressor.errors import KubeError
-from stressor.kube.base import Kube, PodFacts
+from stressor.kube.job import build_job_name
+from stressor.kube.job_inspector import JobInspector
+from stressor.kube.model import Kube, PodFacts
 from stressor.model import LoadResult, Plan, Step, Verdict
 from stressor.workloads import get_workload
-from stressor.workloads.job import build_job_name
 
 POLL_S = 1.0
 POLL_DEADLINE_S = 2.0

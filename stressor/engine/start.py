@@ -14,26 +14,27 @@ from http import HTTPStatus
 from typing import Protocol
 
 from stressor.common.clock import Clock
-from stressor.core import effects as fx
-from stressor.core import events as ev
-from stressor.core.schedule import START_MARGIN_S, compute_load_bounds_unix_s
-from stressor.core.taints import list_tolerations
-from stressor.core.write_capacity import is_gateway_client
-from stressor.engine.loop import EventQueue
+from stressor.controller import effects as fx
+from stressor.controller import events as ev
+from stressor.controller.events import EventQueue
+from stressor.controller.rate_limit import is_gateway_client
+from stressor.controller.schedule import START_MARGIN_S, compute_load_bounds_unix_s
 from stressor.errors import KubeError
-from stressor.kube.base import Kube, KubeRefused, PodFacts
-from stressor.kube.survey import NO_DRY_RUN
-from stressor.model import Plan, Step, Taint
-from stressor.ssh.dialer import NO_THREAD, try_start_thread
-from stressor.workloads import count_step_pods, get_workload, is_podless_step
-from stressor.workloads.job import (
+from stressor.kube.api import NO_DRY_RUN
+from stressor.kube.job import (
+    PEER,
+    LoadRequirements,
     Manifest,
     build_job_manifest,
     build_job_name,
     build_namespace_manifests,
     build_run_annotations,
 )
-from stressor.workloads.needs import PEER, LoadRequirements
+from stressor.kube.model import Kube, KubeRefused, PodFacts
+from stressor.kube.taints import list_tolerations
+from stressor.model import Plan, Step, Taint
+from stressor.ssh.dialer import NO_THREAD, try_start_thread
+from stressor.workloads import count_step_pods, get_workload, is_podless_step
 
 START_AGE_LIMIT_S = 2.0
 """An older start effect is dropped, because the state that it was based on may have changed."""

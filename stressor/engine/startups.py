@@ -8,12 +8,11 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 
 from stressor import wire
-from stressor.core.ceilings import FreeResources, PodCapacity, compute_pod_capacity
-from stressor.kube.base import Kube, NodeFacts, PodFacts
-from stressor.kube.pods import NodeRequests
+from stressor.kube.capacity import FreeResources, PodCapacity, compute_pod_capacity
+from stressor.kube.job import LoadRequirements
+from stressor.kube.model import Kube, NodeFacts, NodeRequests, PodFacts
 from stressor.model import Plan, Step
 from stressor.workloads import get_workload
-from stressor.workloads.needs import LoadRequirements
 
 DEADLINE_S = 5.0
 PODS_TOPIC, CAPACITY_TOPIC = "pods", "ceiling"

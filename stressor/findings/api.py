@@ -5,8 +5,8 @@ from dataclasses import dataclass
 
 from stressor.common.results import Finding, Measurement, PhaseResult
 from stressor.common.verdict import merge_verdicts
+from stressor.controller.rate_limit import DEFAULT_RATE_PER_S
 from stressor.core.api_answers import ServedRequests
-from stressor.core.api_load import DEFAULT_RATE_PER_S
 from stressor.core.evidence import PhaseEvidence, StepEvidence
 from stressor.core.validity import describe_leader_change, find_invalid_reasons
 from stressor.findings import by_verb

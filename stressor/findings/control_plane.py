@@ -6,17 +6,10 @@ from collections.abc import Iterator, Sequence
 from stressor.common.results import Finding, Measurement, PhaseResult
 from stressor.common.units import format_duration
 from stressor.common.verdict import merge_verdicts
+from stressor.controller.rate_limit import PERF_LOADS, get_load_name, is_gateway_client
 from stressor.core.evidence import PhaseEvidence, StepEvidence
 from stressor.core.validity import find_etcd_leaders, find_invalid_reasons
-from stressor.core.write_capacity import (
-    MAX_WRITE_LATENCY_S,
-    MIN_THROUGHPUT_RATIO,
-    PERF_LOADS,
-    WritePerf,
-    describe_missed_limits,
-    get_load_name,
-    is_gateway_client,
-)
+from stressor.core.write_capacity import MAX_WRITE_LATENCY_S, MIN_THROUGHPUT_RATIO, WritePerf, describe_missed_limits
 from stressor.findings import etcd_room
 from stressor.findings.order import format_step_reasons, sort_findings
 from stressor.findings.readiness import ApiReadiness, evaluate_readiness

@@ -3,8 +3,9 @@
 from collections.abc import Iterator, Mapping, Sequence
 
 from stressor.common.results import Finding, Measurement
+from stressor.controller.rate_limit import is_gateway_client
 from stressor.core.evidence import PhaseEvidence, StepEvidence
-from stressor.core.write_capacity import DbGrowth, DbSize, compute_db_growth, is_gateway_client
+from stressor.core.write_capacity import DbGrowth, DbSize, compute_db_growth
 from stressor.model import Verdict
 
 DB_BEFORE_TOPIC, DB_AFTER_TOPIC = "etcd_db_before", "etcd_db_after"

@@ -4,7 +4,7 @@ like one with a busy node, so the idle time before each step is compared too."""
 from collections.abc import Iterator, Sequence
 
 from stressor.common.results import Finding, PhaseResult
-from stressor.core.arms import ArmComparison, ArmSample, compare_arms, format_arm_comparison
+from stressor.controller.schedule import ArmComparison, ArmSample, compare_arms, format_arm_comparison
 from stressor.core.evidence import PhaseEvidence, StepEvidence
 from stressor.findings.turns import (
     PLACEMENT_ADVICE,

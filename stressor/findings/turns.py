@@ -12,7 +12,7 @@ from enum import StrEnum
 from statistics import fmean, median
 
 from stressor.common.results import Finding, Measurement, PhaseResult
-from stressor.core.arms import ArmComparison, ArmSample, compare_arms, format_arm_comparison
+from stressor.controller.schedule import ArmComparison, ArmSample, compare_arms, format_arm_comparison
 from stressor.core.evidence import PhaseEvidence, SignalSeries, StepEvidence, TimeWindow
 from stressor.core.validity import find_etcd_leaders
 from stressor.model import Verdict

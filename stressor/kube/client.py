@@ -22,10 +22,9 @@ from stressor import USER_AGENT
 from stressor.common.supervisor import build_prefix
 from stressor.common.units import format_number
 from stressor.errors import KubeError
-from stressor.kube.base import Kube
-from stressor.kube.login import KubeLogin
+from stressor.kube.api import ApiKube
+from stressor.kube.model import Kube, KubeLogin
 from stressor.kube.transport import KubeRequest, KubeResponse
-from stressor.kube.verbs import ApiKube
 
 _WARNING = re.compile(r'299 \S+ "((?:[^"\\]|\\.)*)"')
 _CLIENT_LOCK = threading.Lock()

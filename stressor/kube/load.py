@@ -15,8 +15,8 @@ from urllib.parse import urlencode, urlsplit
 
 from stressor import USER_AGENT
 from stressor.errors import KubeError
-from stressor.kube.paths import get_collection_path, get_object_path
-from stressor.kube.readyz import ApiServerCredentials, DeadlineSocket, connect_tls
+from stressor.kube.apiserver import ApiServerCredentials, DeadlineSocket, connect_tls
+from stressor.kube.parse import get_collection_path, get_object_path
 from stressor.kube.transport import KubeRequest
 from stressor.model import ApiVerb
 

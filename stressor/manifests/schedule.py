@@ -3,7 +3,7 @@
 import math
 from dataclasses import dataclass
 
-from stressor.core.stopping import ABORT_BUDGET_S, CLEANING_LIMIT_S, START_BY_S
+from stressor.controller.stop import ABORT_BUDGET_S, CLEANING_LIMIT_S, START_BY_S
 
 DRILL_TIMEOUT_S = 900
 """Three abort routes of at most 3 minutes each (docs/drill.md), plus setup and teardown."""

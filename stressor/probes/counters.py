@@ -2,7 +2,7 @@ import re
 
 from stressor.core.member import MemberCounters, PeerLink
 from stressor.core.member_ids import parse_hex_member_id
-from stressor.probes import etcd
+from stressor.signals import etcd
 
 _SCALAR_METRICS = (
     "etcd_server_proposals_applied_total",

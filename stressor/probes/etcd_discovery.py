@@ -1,7 +1,7 @@
 """The output of etcd_discovery.sh: the etcd servers that run on a host."""
 
 from stressor.common.framing import ScriptFacts, parse_unsigned_int
-from stressor.core.etcd_coverage import EtcdProcess
+from stressor.controller.etcd_coverage import EtcdProcess
 from stressor.probes.etcd_flags import EtcdFlags, parse_etcd_args, parse_etcd_config
 
 _FLAGS = ("data-dir", "listen-metrics-urls")

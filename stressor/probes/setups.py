@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator, Mapping
 
 from stressor.common.framing import ScriptFacts
 from stressor.core.setups import UNSET, ConfigTopic
-from stressor.probes import etcd
+from stressor.signals import etcd
 
 SYSCTLS = (
     "fs.aio-max-nr",

@@ -4,7 +4,7 @@ from collections.abc import Iterator, Sequence
 
 from stressor.common.results import PhaseResult
 from stressor.common.units import format_number, try_parse_size
-from stressor.core.levels import CPU, CPU_SHARE, MEMORY, SustainedLoad
+from stressor.controller.dependencies import CPU, CPU_SHARE, MEMORY, SustainedLoad
 from stressor.findings import cpu
 from stressor.model import Verdict
 from stressor.report.facts import RunReport, StepFact

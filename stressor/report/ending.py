@@ -5,7 +5,7 @@ from collections.abc import Iterator, Sequence
 from stressor.common.results import PhaseResult
 from stressor.common.text import RULE, escape_to_ascii, format_row
 from stressor.common.verdict import exit_code_to_verdict
-from stressor.core.effects import Finish
+from stressor.controller.effects import Finish
 from stressor.errors import ExitCode
 from stressor.report.facts import RecoveryFact
 from stressor.report.phases import NOT_RUN

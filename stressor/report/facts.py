@@ -8,7 +8,7 @@ from dataclasses import dataclass
 
 from stressor import wire
 from stressor.common.results import PhaseResult
-from stressor.core.needs import ResumedRun
+from stressor.controller.dependencies import ResumedRun
 from stressor.model import PROVEN, HostState, Verdict
 
 RecordData = Mapping[str, object]

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field, replace
 
 from stressor.common.results import PhaseResult
 from stressor.common.verdict import merge_verdicts
-from stressor.core.needs import ResumedRun
+from stressor.controller.dependencies import ResumedRun
 from stressor.errors import ExitCode
 from stressor.journal import Journal, JournalRecord
 from stressor.model import HostState, Verdict

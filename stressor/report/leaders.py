@@ -2,8 +2,8 @@
 
 from itertools import pairwise
 
-from stressor.core.events import LeaderMoved
-from stressor.core.leadership import LeaderState
+from stressor.controller.events import LeaderMoved
+from stressor.controller.leader_transfer import LeaderState
 from stressor.journal import Journal
 from stressor.model import Plan
 from stressor.report import read

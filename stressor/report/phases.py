@@ -5,7 +5,7 @@ from dataclasses import dataclass, field, replace
 
 from stressor.common.results import Finding, PhaseResult
 from stressor.common.verdict import merge_verdicts
-from stressor.core.needs import ResumedRun, select_runnable_phases
+from stressor.controller.dependencies import ResumedRun, select_runnable_phases
 from stressor.findings import evaluate_phase
 from stressor.journal import Journal
 from stressor.model import DeferredPhase, Verdict

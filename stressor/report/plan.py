@@ -9,13 +9,14 @@ from stressor import wire
 from stressor.common.checks import CheckFinding, CheckLevel, select_problems
 from stressor.common.text import RULE, escape_to_ascii, format_compact, format_item, format_row, render_json_document
 from stressor.common.units import format_number
+from stressor.controller.schedule import compute_step_deadlines_s
 from stressor.core.drift import PlannedCluster
-from stressor.core.nodes import is_same_node
-from stressor.core.schedule import compute_step_deadlines_s
-from stressor.core.taints import CONTROL_PLANE_TOLERATIONS, format_toleration, list_tolerations
 from stressor.errors import ExitCode
 from stressor.journal import encode_value
-from stressor.kube.verbs import LOCK_NAMESPACE
+from stressor.kube.job import LEASE_NAME, MARK_MOUNT, MIB, PEER, SCRATCH_MOUNT, LoadRequirements, build_job_name
+from stressor.kube.model import LOCK_NAMESPACE
+from stressor.kube.nodes import is_same_node
+from stressor.kube.taints import CONTROL_PLANE_TOLERATIONS, format_toleration, list_tolerations
 from stressor.model import Comparison, Gate, Host, Inventory, Plan, Step, Transport
 from stressor.report.later import describe_deferred_phases, describe_soak_levels
 from stressor.report.leaders import LEADERSHIP_RESTORE_NOTE, describe_leader_moves
@@ -23,8 +24,6 @@ from stressor.report.limits import describe_guard_limit
 from stressor.report.podless import list_podless_objects, render_podless_step
 from stressor.report.quorum import describe_recovery_policy
 from stressor.workloads import count_step_pods, get_workload, is_podless_step
-from stressor.workloads.job import LEASE_NAME, MARK_MOUNT, SCRATCH_MOUNT, build_job_name
-from stressor.workloads.needs import MIB, PEER, LoadRequirements
 
 
 @dataclass(frozen=True, slots=True)

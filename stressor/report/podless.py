@@ -1,8 +1,15 @@
 from collections.abc import Iterable, Iterator
 
 from stressor.common.text import format_item
-from stressor.core.api_load import GRANT_LIFETIME_S, count_step_requests, get_request_rate, is_apiserver_load
-from stressor.core.write_capacity import PERF_LOADS, get_load_name, is_gateway_client
+from stressor.controller.rate_limit import (
+    GRANT_LIFETIME_S,
+    PERF_LOADS,
+    count_step_requests,
+    get_load_name,
+    get_request_rate,
+    is_apiserver_load,
+    is_gateway_client,
+)
 from stressor.model import Step
 from stressor.workloads import api
 

@@ -4,8 +4,8 @@ import math
 from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
 
-from stressor.core.proof_order import ScanTime
-from stressor.core.state import PROOF_ROUNDING_S
+from stressor.controller.proof_order import ScanTime
+from stressor.controller.state import PROOF_ROUNDING_S
 from stressor.journal import JournalRecord
 from stressor.model import PROVEN, HostState
 from stressor.report import read

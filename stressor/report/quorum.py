@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 
 from stressor.common.text import format_item, format_row
-from stressor.core.quorum import QuorumStatus
+from stressor.controller.quorum import QuorumStatus
 from stressor.report.facts import RecoveryFact
 
 _QUORUM_LABELS = {QuorumStatus.LOST: "no quorum", QuorumStatus.UNKNOWN: "quorum unknown"}

@@ -8,9 +8,8 @@ from collections.abc import Mapping
 from dataclasses import replace
 
 from stressor.common.results import Finding, Measurement, PhaseResult
-from stressor.core.effects import SkipPhase
-from stressor.core.levels import SustainedLoad
-from stressor.core.needs import ResumedRun
+from stressor.controller.dependencies import ResumedRun, SustainedLoad
+from stressor.controller.effects import SkipPhase
 from stressor.model import DeferredPhase, HostState, Verdict
 from stressor.report.facts import BreachFact, GateFact, PlanFact, ProofFact, RecordData, RecoveryFact, ResultFact
 

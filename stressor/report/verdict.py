@@ -10,7 +10,7 @@ from dataclasses import dataclass, replace
 from stressor import wire
 from stressor.common.results import PhaseResult
 from stressor.common.verdict import exit_code_to_verdict, merge_verdicts, verdict_to_exit_code
-from stressor.core.needs import ResumedRun
+from stressor.controller.dependencies import ResumedRun
 from stressor.errors import ExitCode
 from stressor.journal import JournalRecord
 from stressor.model import Verdict

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from stressor.kube.base import AccessQuery
+from stressor.kube.model import AccessQuery
 from stressor.kube.transport import KubeRequest
 
 _VERBS = {"POST": "create", "PUT": "update", "PATCH": "patch", "DELETE": "delete"}

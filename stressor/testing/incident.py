@@ -6,9 +6,9 @@ All readings are synthetic, except that the slowest fsync is from the real outag
 import math
 import random
 
-from stressor.core import schedule
+from stressor.controller import schedule
 from stressor.model import Host, Inventory, Phase, Plan, Role, Suite
-from stressor.probes import SIGNALS
+from stressor.signals.registry import SIGNALS
 from stressor.testing.sim import SimCluster
 from stressor.workloads.gates import build_safety_gates, compute_slow_fsync_s
 

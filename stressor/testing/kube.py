@@ -11,9 +11,9 @@ from dataclasses import dataclass
 from typing import Any
 
 from stressor.errors import KubeError
-from stressor.kube.base import AccessQuery
+from stressor.kube.api import ApiKube
+from stressor.kube.model import AccessQuery
 from stressor.kube.transport import KubeRequest, KubeResponse
-from stressor.kube.verbs import ApiKube
 from stressor.testing.access import answer_access_review, derive_access_attributes
 
 Object = dict[str, Any]

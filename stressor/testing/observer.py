@@ -8,8 +8,8 @@ import math
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 
-from stressor.core import effects as fx
-from stressor.core import events as ev
+from stressor.controller import effects as fx
+from stressor.controller import events as ev
 from stressor.errors import ExitCode
 from stressor.model import Comparison, Gate, GateAction, HostProof, HostState, Plan, Sample, Step
 

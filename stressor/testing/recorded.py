@@ -1,7 +1,7 @@
 from collections.abc import Iterator
 
-from stressor.core import effects as fx
-from stressor.core import events as ev
+from stressor.controller import effects as fx
+from stressor.controller import events as ev
 from stressor.journal import JournalRecord, encode_value, get_record_kind
 from stressor.testing.sim import SimCluster
 

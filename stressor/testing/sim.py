@@ -10,11 +10,11 @@ from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 from functools import partial
 
-from stressor.core import effects as fx
-from stressor.core import events as ev
-from stressor.core.run import handle_event, start_run
-from stressor.core.schedule import START_MARGIN_S
-from stressor.core.state import STOPPED_STAGES, RunState
+from stressor.controller import effects as fx
+from stressor.controller import events as ev
+from stressor.controller.machine import handle_event, start_run
+from stressor.controller.schedule import START_MARGIN_S
+from stressor.controller.state import STOPPED_STAGES, RunState
 from stressor.errors import ExitCode
 from stressor.model import HostProof, LoadResult, Plan, Sample, StopReason, Verdict
 from stressor.testing import simapi

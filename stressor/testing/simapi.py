@@ -4,7 +4,7 @@ import random
 from collections.abc import Iterator, Set
 from dataclasses import dataclass
 
-from stressor.core import events as ev
+from stressor.controller import events as ev
 from stressor.model import LoadResult, Step, Verdict
 from stressor.testing.simhost import SimFault
 

@@ -4,7 +4,7 @@ import random
 from dataclasses import dataclass, replace
 from enum import StrEnum
 
-from stressor.core import events as ev
+from stressor.controller import events as ev
 from stressor.model import HostProof, HostState, Survivor
 
 LOAD_PROCESSES = 4

@@ -3,10 +3,10 @@
 from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
 
-from stressor.core import effects as fx
-from stressor.core import events as ev
-from stressor.core.run import handle_event, start_run
-from stressor.core.state import RunState, Stage
+from stressor.controller import effects as fx
+from stressor.controller import events as ev
+from stressor.controller.machine import handle_event, start_run
+from stressor.controller.state import RunState, Stage
 from stressor.model import (
     Comparison,
     Gate,

@@ -5,11 +5,10 @@ stressor sends the requests itself, without a pod or an external tool.
 
 from collections.abc import Mapping
 
-from stressor.core.api_load import API_KIND as _KIND
-from stressor.core.api_load import DEFAULT_RATE_PER_S, build_request_mix
+from stressor.controller.rate_limit import API_KIND as _KIND
+from stressor.controller.rate_limit import DEFAULT_RATE_PER_S, build_request_mix
+from stressor.kube.job import RUN_LABEL, STEP_LABEL, LoadRequirements, build_job_name, validate_run_id
 from stressor.model import ApiVerb, Gate, LoadResult, ParamValue, Step, Verdict
-from stressor.workloads.job import RUN_LABEL, STEP_LABEL, build_job_name, validate_run_id
-from stressor.workloads.needs import LoadRequirements
 from stressor.workloads.params import (
     ParamValidator,
     find_param_errors,

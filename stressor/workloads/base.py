@@ -3,8 +3,8 @@
 from collections.abc import Mapping
 from typing import Protocol
 
+from stressor.kube.job import LoadRequirements
 from stressor.model import Gate, LoadResult, ParamValue
-from stressor.workloads.needs import LoadRequirements
 
 
 class Workload(Protocol):

@@ -8,9 +8,9 @@ import math
 import re
 from collections.abc import Iterator, Mapping
 
-from stressor.core.write_capacity import ETCDCTL, GATEWAY, PERF_LOADS, get_load_name, is_gateway_client
+from stressor.controller.rate_limit import ETCDCTL, GATEWAY, PERF_LOADS, get_load_name, is_gateway_client
+from stressor.kube.job import LoadRequirements
 from stressor.model import Gate, LoadResult, ParamValue, Verdict
-from stressor.workloads.needs import LoadRequirements
 from stressor.workloads.params import ParamValidator, find_param_errors, require_choice, validate_bool
 
 KIND = "control_plane"

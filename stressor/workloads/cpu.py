@@ -2,9 +2,9 @@
 
 from collections.abc import Mapping
 
+from stressor.kube.job import LoadRequirements
 from stressor.model import Gate, LoadResult, ParamValue, Verdict
 from stressor.workloads import stress_ng
-from stressor.workloads.needs import LoadRequirements
 from stressor.workloads.output import describe_overrun
 from stressor.workloads.params import (
     ParamValidator,

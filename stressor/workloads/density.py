@@ -6,8 +6,8 @@ Startup latency comes from the pods' timestamps, not their output.
 from collections.abc import Mapping
 
 from stressor.common.units import parse_quantity
+from stressor.kube.job import MIB, LoadRequirements
 from stressor.model import Gate, LoadResult, ParamValue, Verdict
-from stressor.workloads.needs import MIB, LoadRequirements
 from stressor.workloads.params import (
     ParamValidator,
     find_param_errors,

@@ -13,10 +13,9 @@ from collections.abc import Mapping
 from enum import StrEnum
 
 from stressor.core.etcd_disk import MAX_PROBE_PER_S
+from stressor.kube.job import MARK_MOUNT, MIB, SCRATCH_MOUNT, LoadRequirements
 from stressor.model import Comparison, Gate, GateAction, LoadResult, ParamValue
 from stressor.workloads import fio
-from stressor.workloads.job import MARK_MOUNT, SCRATCH_MOUNT
-from stressor.workloads.needs import MIB, LoadRequirements
 from stressor.workloads.params import (
     ParamValidator,
     find_param_errors,

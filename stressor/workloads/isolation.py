@@ -7,9 +7,9 @@ differ. A pulse's writers sync at the same moments, so an etcd on the same disk 
 from collections.abc import Mapping
 
 from stressor.core.pulses import PulseArm
+from stressor.kube.job import LoadRequirements
 from stressor.model import Gate, LoadResult, ParamValue
 from stressor.workloads import disk, fio
-from stressor.workloads.needs import LoadRequirements
 from stressor.workloads.params import ParamValidator, find_param_errors, parse_int_param, require_choice, require_range
 
 KIND = "isolation"

@@ -7,9 +7,9 @@ stress-ng restarts it and still exits with 0; only `--verbose` shows that.
 import re
 from collections.abc import Mapping
 
+from stressor.kube.job import MIB, LoadRequirements
 from stressor.model import Gate, LoadResult, ParamValue, Verdict
 from stressor.workloads import stress_ng
-from stressor.workloads.needs import MIB, LoadRequirements
 from stressor.workloads.output import describe_overrun
 from stressor.workloads.params import ParamValidator, find_param_errors, parse_size_param, require_range, validate_bool
 

@@ -7,9 +7,8 @@ its JSON. Before 3.16 one thread sends all streams, so iperf3 itself may be the 
 import re
 from collections.abc import Iterator, Mapping
 
+from stressor.kube.job import MARK_MOUNT, PEER, LoadRequirements
 from stressor.model import Gate, LoadResult, ParamValue, Verdict
-from stressor.workloads.job import MARK_MOUNT
-from stressor.workloads.needs import PEER, LoadRequirements
 from stressor.workloads.output import (
     describe_exit_code,
     describe_overrun,

@@ -6,9 +6,9 @@ It never writes to disk. That is a separate kind, `soak_disk`, because storage i
 from collections.abc import Mapping
 
 from stressor.common.verdict import merge_verdicts
+from stressor.kube.job import LoadRequirements
 from stressor.model import Gate, LoadResult, ParamValue
 from stressor.workloads import cpu, memory, stress_ng
-from stressor.workloads.needs import LoadRequirements
 from stressor.workloads.params import ParamValidator, find_param_errors
 
 KIND = "soak"

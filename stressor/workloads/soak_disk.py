@@ -8,9 +8,9 @@ import re
 from collections.abc import Mapping
 from dataclasses import replace
 
+from stressor.kube.job import LoadRequirements
 from stressor.model import Gate, LoadResult, ParamValue, Verdict
 from stressor.workloads import disk, soak
-from stressor.workloads.needs import LoadRequirements
 from stressor.workloads.params import ParamValidator, find_param_errors
 
 KIND = "soak_disk"

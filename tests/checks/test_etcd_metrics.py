@@ -8,16 +8,16 @@ import pytest
 
 from stressor.checks import cluster, etcd_metrics
 from stressor.cli.inspection import ACCEPTABLE_CHECKS, CHECKED_BY_RUN, PreflightRequest, require_preflight
-from stressor.cli.readers import build_etcd_scraper
 from stressor.common.checks import CheckLevel, ScriptOutput, evaluate_check, parse_facts
 from stressor.common.metrics_url import DEFAULT_URL, parse_port
-from stressor.core.etcd_coverage import EtcdProcess, list_coverage_gaps
+from stressor.controller.etcd_coverage import EtcdProcess, list_coverage_gaps
 from stressor.core.placement import list_etcd_locations
 from stressor.engine.etcd_discovery import EtcdMetricsCheck
 from stressor.errors import Refused, RemoteError
 from stressor.guard.limits import format_limit_args
 from stressor.model import Host, Inventory, Role, Route, Transport, Trip, TripLimit
 from stressor.probes.etcd_discovery import parse_etcd_servers
+from stressor.signals.sampler import build_etcd_scraper
 from stressor.state.lifeline import Lifeline
 
 CP = Host("cp1", (), frozenset({Role.CONTROL_PLANE}), etcd_metrics_url=DEFAULT_URL)

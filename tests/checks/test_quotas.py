@@ -17,7 +17,7 @@ from stressor.checks.quotas import (
     report_unreadable_quotas,
 )
 from stressor.common.checks import CheckFinding, CheckLevel
-from stressor.core.ceilings import FreeResources
+from stressor.kube.capacity import FreeResources
 
 GIB = 1 << 30
 RUN_NAMESPACE = "stressor-r1"

@@ -16,13 +16,12 @@ from stressor.checks import rbac
 from stressor.checks.rbac import Permission, PermissionResult, check_permissions, list_run_permissions
 from stressor.common.checks import CheckLevel
 from stressor.kube import load
-from stressor.kube.base import AccessQuery, Kube
+from stressor.kube.job import LoadRequirements, build_job_manifest, build_namespace_manifests
+from stressor.kube.model import AccessQuery, Kube
 from stressor.kube.transport import KubeRequest
 from stressor.model import ApiVerb, Step
 from stressor.testing.access import derive_access_attributes
 from stressor.testing.kube import FakeKube, MemoryApi
-from stressor.workloads.job import build_job_manifest, build_namespace_manifests
-from stressor.workloads.needs import LoadRequirements
 
 RUN, NAMESPACE = "r1", "stressor-r1"
 KUBE = Path(stressor.kube.__file__).parent

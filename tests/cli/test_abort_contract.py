@@ -20,8 +20,8 @@ from pathlib import Path
 import pytest
 
 from stressor.cli.abort_screen import BackgroundWriter, start_stream_writer
-from stressor.core import events as ev
-from stressor.core.run import start_run
+from stressor.controller import events as ev
+from stressor.controller.machine import start_run
 from stressor.engine.control import get_socket_path
 from stressor.engine.control_server import ControlServer
 from stressor.model import Host, HostProof, HostState, Route, StopReason, Transport

@@ -15,10 +15,10 @@ from stressor.cli.aftercare import EtcdHealthObserver, PostRunRecovery, build_re
 from stressor.cli.errand import SubcommandResult, run_subcommand
 from stressor.cli.recover import recover as verb
 from stressor.common.clock import BootClock
-from stressor.core import events as ev
-from stressor.core.effects import Finish
-from stressor.core.quorum import HAS_LEADER_SIGNAL, WAL_FSYNC_SIGNAL
-from stressor.engine.loop import EventQueue
+from stressor.controller import events as ev
+from stressor.controller.effects import Finish
+from stressor.controller.events import EventQueue
+from stressor.controller.quorum import HAS_LEADER_SIGNAL, WAL_FSYNC_SIGNAL
 from stressor.journal import JournalHeader, JournalWriter
 from stressor.journal import read_journal as read_journal
 from stressor.model import Host, HostState, Inventory, Plan, Role, Route, Sample, StopReason

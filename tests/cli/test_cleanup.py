@@ -11,12 +11,12 @@ import pytest
 
 from stressor.cli.cleanup import CleanupResult, format_cleanup_json, format_cleanup_text
 from stressor.cli.wiring import _build_cleanup_command
-from stressor.kube.verbs import ApiKube
+from stressor.kube.api import ApiKube
+from stressor.kube.job import build_namespace_manifests
 from stressor.model import Host, Route
 from stressor.state import lifeline
 from stressor.state.lifeline import Lifeline, RunEntry
 from stressor.testing.kube import FakeKube, MemoryApi
-from stressor.workloads.job import build_namespace_manifests
 from tests.cli.child import run_isolated
 from tests.contract.kube.conftest import serve
 

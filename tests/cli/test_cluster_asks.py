@@ -7,8 +7,7 @@ import pytest
 from stressor.cli.cluster_asks import API_CHECK_NAMES, ClusterChecker
 from stressor.common.checks import CheckLevel
 from stressor.errors import KubeError
-from stressor.kube.base import Kube, KubeRefused
-from stressor.kube.volumes import StorageClassFacts
+from stressor.kube.model import Kube, KubeRefused, StorageClassFacts
 from stressor.model import Host, Inventory, Role, Route
 from stressor.testing.kube import FakeKube
 

@@ -10,7 +10,7 @@ from stressor.cli.errand import SubcommandResult
 from stressor.cli.etcd import etcd
 from stressor.cli.giving_back import SpaceReclaimer
 from stressor.common.concurrency import DeadlineExceeded
-from stressor.core.effects import Finish
+from stressor.controller.effects import Finish
 from stressor.errors import RemoteError
 from stressor.model import ParamValue
 from stressor.testing.story import make_plan, make_step

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from stressor.cli.hosted import remove_leftover_keys, require_etcdctls
-from stressor.core import effects as fx
+from stressor.controller import effects as fx
 from stressor.errors import Refused
 from stressor.model import Host, Inventory, Route
 from tests.report.journals import (

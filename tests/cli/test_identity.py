@@ -9,9 +9,9 @@ import pytest
 
 from stressor.cli.drill_job import run_job_drill
 from stressor.cli.identity import verify_cluster_identity
-from stressor.config.inventory import load_inventory
 from stressor.engine.drill_crew import DrillWorkers
 from stressor.errors import ConfigError, Refused
+from stressor.inventory.schema import load_inventory
 from stressor.main import main
 from stressor.model import Host, Inventory, Role, Route
 from stressor.state.known_clusters import get_uid_path, read_known_uid, write_known_uid

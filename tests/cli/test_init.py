@@ -11,10 +11,9 @@ import pytest
 
 from stressor.cli.init import GeneratedFiles, generate_files
 from stressor.cli.init_facts import InitOptions, read_host_source
-from stressor.config.inventory import load_inventory
 from stressor.errors import ConfigError, KubeError
-from stressor.kube.base import Kube
-from stressor.kube.login import KubeLogin
+from stressor.inventory.schema import load_inventory
+from stressor.kube.model import Kube, KubeLogin
 from stressor.lab import inventory as lab_inventory
 from stressor.lab import places as lab_places
 from stressor.lab.flavours import get_layout

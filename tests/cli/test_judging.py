@@ -8,7 +8,7 @@ from stressor.cli.errand import SubcommandResult
 from stressor.cli.judging import evaluate_run, fetch_json_report
 from stressor.common.concurrency import DeadlineExceeded
 from stressor.common.results import PhaseResult
-from stressor.core.effects import Finish
+from stressor.controller.effects import Finish
 from stressor.errors import RemoteError
 from stressor.model import Verdict
 

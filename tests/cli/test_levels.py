@@ -11,8 +11,8 @@ from stressor.cli.plan_source import PlanOptions, PlanSource, load_plan_source, 
 from stressor.cli.resuming import build_resume_command, resume_from_report
 from stressor.common.results import PhaseResult
 from stressor.config.planfile import write_plan
-from stressor.core.effects import Finish
-from stressor.core.levels import SustainedLoad, apply_sustained_levels
+from stressor.controller.dependencies import SustainedLoad, apply_sustained_levels
+from stressor.controller.effects import Finish
 from stressor.errors import ConfigError, Refused
 from stressor.findings import evaluate_phase
 from stressor.model import DeferredPhase, Plan, Verdict

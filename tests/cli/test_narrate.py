@@ -8,10 +8,10 @@ import pytest
 
 from stressor.cli.narrate import NonBlockingStream, ProgressPrinter, describe_late_load_killers
 from stressor.common.text import WIDTH, format_elapsed
-from stressor.core import events as ev
-from stressor.core.effects import SkipPhase
-from stressor.core.run import start_run
-from stressor.core.state import Stage
+from stressor.controller import events as ev
+from stressor.controller.effects import SkipPhase
+from stressor.controller.machine import start_run
+from stressor.controller.state import Stage
 from stressor.model import HostProof, HostState, Survivor
 from tests.cli.test_abort_contract import open_blocked_output
 from tests.report.journals import PLAN

@@ -15,7 +15,7 @@ from click.testing import CliRunner, Result
 from stressor.cli.profile import profile
 from stressor.engine.profile_folder import store_collection
 from stressor.errors import ConfigError, ProfileError, Refused
-from stressor.kube.base import AccessQuery
+from stressor.kube.model import AccessQuery
 from stressor.kube.transport import KubeRequest
 from stressor.manifests.rbac import RbacProfile
 from stressor.model import Host, Route

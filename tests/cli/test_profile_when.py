@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 
 from stressor.cli.profile_when import PhaseLoadState, PhaseLoadTracker, find_active_run, wait_for_phase_load
-from stressor.core import effects as fx
-from stressor.core import events as ev
+from stressor.controller import effects as fx
+from stressor.controller import events as ev
 from stressor.errors import Refused
 from stressor.model import StopReason
 from stressor.state import lifeline

@@ -7,8 +7,8 @@ import click
 import pytest
 
 from stressor.cli.manual import walk_commands
-from stressor.config.inventory import load_inventory
 from stressor.engine.lifeline_update import publish_lifeline
+from stressor.inventory.schema import load_inventory
 from stressor.main import main, stressor
 from tests.cli.child import run_isolated
 
@@ -87,7 +87,7 @@ def test_i6_emergency_commands_do_not_validate_the_inventory(command, tmp_path) 
     script = f"import sys, {command}, stressor.cli.by_ansible; print(*sys.modules)"
     modules = run_isolated(sys.executable, "-c", script, state=tmp_path).stdout.split()
     assert command in modules
-    assert not {"stressor.config.inventory", "stressor.config.inventory_outline"} & set(modules)
+    assert not {"stressor.inventory.schema", "stressor.inventory.outline"} & set(modules)
 
 
 @pytest.mark.slow

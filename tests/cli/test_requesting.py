@@ -11,8 +11,8 @@ from typing import Any
 
 from stressor.cli.requesting import build_api_driver
 from stressor.common.clock import BootClock
-from stressor.core import effects as fx
-from stressor.core import events as ev
+from stressor.controller import effects as fx
+from stressor.controller import events as ev
 from stressor.model import Host, Inventory, Route, Verdict
 from stressor.testing.story import make_plan, make_step
 from tests.contract.kube.test_kube_client import read_request

@@ -7,9 +7,9 @@ import pytest
 from stressor.cli.run_log import wrap_with_logging
 from stressor.common import log
 from stressor.common.log import LogLevel
-from stressor.core import effects as fx
-from stressor.core import events as ev
-from stressor.core.state import RunState, Stage
+from stressor.controller import effects as fx
+from stressor.controller import events as ev
+from stressor.controller.state import RunState, Stage
 from stressor.model import Breach, HostProof, HostState, LoadResult, Sample, StopReason, Verdict
 from tests.report.journals import PLAN, SLOW, STEP
 

@@ -20,8 +20,8 @@ from stressor.common.framing import ScriptFacts
 from stressor.core.between import diff_runs
 from stressor.core.setups import CLUSTER_SCOPE, ConfigSnapshot, ConfigTopic, SettingsGroup, serialize_snapshot
 from stressor.engine.node_config import NodeConfigCheck, fetch_kubelet_configs
-from stressor.kube.base import NodeFacts
-from stressor.kube.survey_facts import sum_node_requests
+from stressor.kube.model import NodeFacts
+from stressor.kube.parse import sum_node_requests
 from stressor.model import Host, Inventory, Route
 from stressor.report import changepoints, night_markdown
 from stressor.state.lifeline import get_journal_path

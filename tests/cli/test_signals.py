@@ -7,9 +7,9 @@ from collections.abc import Iterator
 import pytest
 
 from stressor.cli.signals import install_signal_handlers
-from stressor.core import effects as fx
-from stressor.core import events as ev
-from stressor.core.state import Stage
+from stressor.controller import effects as fx
+from stressor.controller import events as ev
+from stressor.controller.state import Stage
 from stressor.errors import ExitCode
 from stressor.model import StopReason
 from stressor.testing.clock import ManualClock

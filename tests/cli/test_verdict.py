@@ -16,8 +16,8 @@ from stressor.cli.report import report_command
 from stressor.cli.status import status_command
 from stressor.cli.watch import watch
 from stressor.common.results import PhaseResult
-from stressor.core import effects as fx
-from stressor.core import events as ev
+from stressor.controller import effects as fx
+from stressor.controller import events as ev
 from stressor.journal import read_journal
 from stressor.model import HostState, LoadResult, StopReason, Verdict
 from stressor.report.exposition import MetricFamilies

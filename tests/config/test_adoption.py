@@ -5,10 +5,10 @@ from pathlib import Path
 import pytest
 
 from stressor.config.adoption import GroupOverrides, ImportedInventory, import_ansible_inventory
-from stressor.config.ansible import read_groups
 from stressor.config.hostlist import HostEntry
 from stressor.config.yaml_loader import parse_yaml
 from stressor.errors import ConfigError
+from stressor.inventory.parse import read_groups
 from stressor.model import Role
 
 CP, WORKER = Role.CONTROL_PLANE, Role.WORKER

@@ -17,9 +17,9 @@ from typing import Any
 import pytest
 import yaml
 
-from stressor.config.ansible_inventory import read_groups_with_ansible, read_inventory
-from stressor.config.inventory import build_inventory, load_inventory
 from stressor.errors import ConfigError
+from stressor.inventory.loader import read_groups_with_ansible, read_inventory
+from stressor.inventory.schema import build_inventory, load_inventory
 from stressor.model import Host, Inventory, Role
 from stressor.playbooks import AnsibleInstallation, ProgramOutput, find_ansible
 

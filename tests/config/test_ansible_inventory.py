@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from stressor.config.ansible_inventory import ANSIBLE_DEADLINE_S, read_inventory
-from stressor.config.inventory import load_inventory
 from stressor.errors import ConfigError
+from stressor.inventory.loader import ANSIBLE_DEADLINE_S, read_inventory
+from stressor.inventory.schema import load_inventory
 from stressor.model import Host, Inventory, Role, Route, Transport
 from stressor.playbooks import ProgramOutput
 

@@ -9,9 +9,9 @@ from click.testing import CliRunner
 
 from stressor import shipped
 from stressor.config.builtin_suites import list_builtin_suites, resolve_phase_file
-from stressor.config.inventory import load_inventory
 from stressor.config.phases import load_suite
 from stressor.findings import density, drift, network
+from stressor.inventory.schema import load_inventory
 from stressor.main import stressor
 from stressor.stats.inference import count_pairs_needed
 from stressor.stats.knee import MIN_SAMPLES

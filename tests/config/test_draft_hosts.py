@@ -7,7 +7,7 @@ from stressor.config.draft_trust import KnownHostsFile, add_known_host_key, is_t
 from stressor.config.hostlist import HostEntry
 from stressor.core.member import Distro
 from stressor.errors import ConfigError
-from stressor.kube.base import NodeFacts
+from stressor.kube.model import NodeFacts
 from stressor.model import Role, Taint
 
 CP = frozenset({Role.CONTROL_PLANE})

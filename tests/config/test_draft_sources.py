@@ -6,7 +6,7 @@ import pytest
 
 from stressor.cli.init import generate_files
 from stressor.cli.init_facts import InitOptions
-from stressor.config.inventory import load_inventory
+from stressor.inventory.schema import load_inventory
 from stressor.model import Route
 from stressor.playbooks import find_ansible
 from stressor.ssh.base import SshError

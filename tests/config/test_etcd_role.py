@@ -10,14 +10,14 @@ from stressor.cli import maintenance, psi_cluster
 from stressor.cli.init import generate_files
 from stressor.cli.init_facts import InitOptions, detect_distro
 from stressor.common.checks import CheckLevel
-from stressor.config.inventory import load_inventory
+from stressor.controller.quorum import list_etcd_hosts
+from stressor.controller.schedule import list_guarded_hosts
 from stressor.core.member import Distro
 from stressor.core.placement import check_bystanders_declared, list_etcd_locations
-from stressor.core.quorum import list_etcd_hosts
-from stressor.core.schedule import list_guarded_hosts
 from stressor.engine import played
 from stressor.errors import ConfigError
-from stressor.kube.base import NodeFacts
+from stressor.inventory.schema import load_inventory
+from stressor.kube.model import NodeFacts
 from stressor.model import Role
 from stressor.state import lifeline
 

@@ -6,7 +6,7 @@ import pytest
 
 from stressor.config.phases import load_suite
 from stressor.config.schema import parse_heartbeat_timeout, parse_trip_limits
-from stressor.core.schedule import build_plan
+from stressor.controller.schedule import build_plan
 from stressor.errors import ConfigError
 from stressor.model import TRIP_LIMITS, GuardRules, Inventory, Suite, Trip, TripLimit
 

@@ -4,8 +4,8 @@ from pathlib import Path
 
 import pytest
 
-from stressor.config.inventory import load_inventory
 from stressor.errors import ConfigError
+from stressor.inventory.schema import load_inventory
 from stressor.model import Host, Inventory, Role, Route, Transport
 
 GOOD = """\

@@ -4,11 +4,12 @@ import os
 
 import pytest
 
-from stressor.config import inventory_files, inventory_outline
-from stressor.config.ansible_inventory import read_inventory
 from stressor.config.hostlist import parse_hosts
-from stressor.config.inventory_outline import count_hosts, outline_inventory
 from stressor.errors import ConfigError
+from stressor.inventory import files as inventory_files
+from stressor.inventory import outline
+from stressor.inventory.loader import read_inventory
+from stressor.inventory.outline import count_hosts, outline_inventory
 from tests.config.test_inventory_lint import format_yaml, write_files
 from tests.test_userfile import nest_aliases
 
@@ -65,8 +66,8 @@ def test_pipe_device_and_large_file_are_refused(tmp_path, name, kind):
 
 
 def test_hosts_are_counted_before_the_file_is_composed(tmp_path, monkeypatch):
-    monkeypatch.setattr(inventory_outline, "MAX_HOSTS", 2)
-    monkeypatch.setattr(inventory_outline, "compose_yaml", fail_if_started)
+    monkeypatch.setattr(outline, "MAX_HOSTS", 2)
+    monkeypatch.setattr(outline, "compose_yaml", fail_if_started)
     text = "all:\n  vars: {hosts: {x: 1, y: 2, z: 3}}\n  children:\n    a:\n      hosts:\n"
     text += "".join(f"        h{n}: {{k: [1, 2, 3], l: m}}\n" for n in range(3))
     write_files(tmp_path, {"inv.yaml": text})
@@ -118,7 +119,7 @@ def test_host_list_with_an_overlong_line_is_refused():
 
 
 def test_lines_of_an_encrypted_inventory_are_not_counted_as_hosts(tmp_path):
-    lines = "".join(f"{n:080x}\n" for n in range(inventory_outline.MAX_HOSTS + 1))
+    lines = "".join(f"{n:080x}\n" for n in range(outline.MAX_HOSTS + 1))
     write_files(tmp_path, {"inv.yaml": "$ANSIBLE_VAULT;1.1;AES256\n" + lines})
     assert outline_inventory(tmp_path / "inv.yaml", ()).hosts == {}
 

@@ -4,9 +4,9 @@ import json
 
 import pytest
 
-from stressor.config.ansible_inventory import read_foreign_groups, read_inventory
 from stressor.config.hostlist import parse_hosts
 from stressor.errors import ConfigError
+from stressor.inventory.loader import read_foreign_groups, read_inventory
 from stressor.playbooks import ProgramOutput
 
 YAML = """\

@@ -10,15 +10,17 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
-from stressor.config.credentials import (
+from stressor.errors import ConfigError
+from stressor.kube.kubeconfig import (
     CredentialExpiry,
+    Kubeconfig,
     find_earliest_expiry,
+    is_management_proxy,
     list_credential_expiries,
+    load_kubeconfig,
     parse_certificate_expiry,
     parse_token_expiry,
 )
-from stressor.config.kubeconfig import Kubeconfig, is_management_proxy, load_kubeconfig
-from stressor.errors import ConfigError
 
 GOOD = """\
 current-context: one

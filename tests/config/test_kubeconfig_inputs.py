@@ -4,10 +4,9 @@ import os
 
 import pytest
 
-from stressor.config import login
-from stressor.config.kubeconfig import load_kubeconfig
 from stressor.errors import ConfigError
-from stressor.kube import client
+from stressor.kube import client, kubeconfig
+from stressor.kube.kubeconfig import load_kubeconfig
 from tests.test_userfile import nest_aliases
 
 KUBECONFIG = """\
@@ -28,7 +27,7 @@ esac
 
 def load_login(folder, cluster="", user="", more=""):
     (folder / "config").write_text(KUBECONFIG % (cluster, user) + more)
-    return login.build_login(load_kubeconfig(str(folder / "config"), {}))
+    return kubeconfig.build_login(load_kubeconfig(str(folder / "config"), {}))
 
 
 @pytest.mark.slow
@@ -43,10 +42,10 @@ def test_credential_plugin_gets_the_exec_extension(tmp_path):
 
 def test_socks_proxy_needs_pysocks(tmp_path, monkeypatch):
     proxy = "proxy-url: 'socks5://127.0.0.1:1'"
-    monkeypatch.setattr(login, "find_spec", lambda _name: None)
+    monkeypatch.setattr(kubeconfig, "find_spec", lambda _name: None)
     with pytest.raises(ConfigError, match=r"config:3: cluster `c`: proxy-url .* PySocks"):
         load_login(tmp_path, proxy)
-    monkeypatch.setattr(login, "find_spec", lambda _name: object())
+    monkeypatch.setattr(kubeconfig, "find_spec", lambda _name: object())
     assert load_login(tmp_path, proxy).cluster["proxy-url"] == "socks5://127.0.0.1:1"
 
 

@@ -23,9 +23,9 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import NameOID
 
-from stressor.config.kubeconfig import Kubeconfig, load_kubeconfig
-from stressor.config.kubeconfig_file import KubeconfigCluster, KubeconfigContext, KubeconfigUser
 from stressor.errors import ConfigError
+from stressor.kube.kubeconfig import Kubeconfig, load_kubeconfig
+from stressor.kube.kubeconfig_parse import KubeconfigCluster, KubeconfigContext, KubeconfigUser
 from stressor.lab.places import KUBERNETES_VERSION, resolve_lab_paths
 from tests.config.kubeconfig_maker import EVERY_FILE, NAMES, ODD_TEXTS, KubeconfigGenerator
 

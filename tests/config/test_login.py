@@ -6,10 +6,9 @@ from typing import Any
 import pytest
 import yaml
 
-from stressor.config.kubeconfig import load_kubeconfig
-from stressor.config.login import build_login
 from stressor.errors import ConfigError
-from stressor.kube.login import KubeLogin
+from stressor.kube.kubeconfig import build_login, load_kubeconfig
+from stressor.kube.model import KubeLogin
 
 HTTPS = "https://10.0.0.1:6443"
 

@@ -4,8 +4,8 @@ from pathlib import Path
 
 import pytest
 
-from stressor.config.inventory import load_inventory
 from stressor.errors import ConfigError
+from stressor.inventory.schema import load_inventory
 from stressor.model import Host, Route
 
 KEY = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIIJ3yLQ8p5T8y5v3m0r0bq4e2Vd4r7vI8m3d2b1c0a9Z"

@@ -4,13 +4,13 @@ from pathlib import Path
 
 import pytest
 
-from stressor.config.inventory import load_inventory
 from stressor.config.phases import load_suite
-from stressor.config.routes import ALL_HOST_VARIABLES
 from stressor.config.values import CLUSTER_VARIABLES
-from stressor.core import schedule
+from stressor.controller import schedule
 from stressor.core.pulses import plan_pulse_rounds
 from stressor.errors import ConfigError
+from stressor.inventory.routes import ALL_HOST_VARIABLES
+from stressor.inventory.schema import load_inventory
 from stressor.model import Host, Inventory, Role, Route
 
 ROOT = Path(__file__).parents[2]

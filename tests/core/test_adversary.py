@@ -4,11 +4,11 @@ import math
 
 import pytest
 
-from stressor.core import effects as fx
-from stressor.core import events as ev
-from stressor.core.run import STARTING_LIMIT_S
-from stressor.core.state import Stage
-from stressor.core.stopping import ABORT_BUDGET_S, START_BY_S
+from stressor.controller import effects as fx
+from stressor.controller import events as ev
+from stressor.controller.machine import STARTING_LIMIT_S
+from stressor.controller.state import Stage
+from stressor.controller.stop import ABORT_BUDGET_S, START_BY_S
 from stressor.errors import ExitCode
 from stressor.model import HostState, Plan, StopReason, Verdict
 from stressor.testing.story import FSYNC_GATE, LOAD_GATE, NODES, ControllerScenario, make_plan, make_step

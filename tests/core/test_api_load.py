@@ -5,10 +5,10 @@ from itertools import pairwise
 
 import pytest
 
-from stressor.core import effects as fx
-from stressor.core import events as ev
-from stressor.core.api_load import GRANT_LIFETIME_S, build_request_mix
-from stressor.core.state import Stage
+from stressor.controller import effects as fx
+from stressor.controller import events as ev
+from stressor.controller.rate_limit import GRANT_LIFETIME_S, build_request_mix
+from stressor.controller.state import Stage
 from stressor.errors import ExitCode
 from stressor.model import ApiVerb, StopReason, Verdict
 from stressor.testing.story import NODES, ControllerScenario, make_plan, make_step

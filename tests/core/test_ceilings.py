@@ -2,7 +2,7 @@
 
 from dataclasses import replace
 
-from stressor.core.ceilings import FreeResources, PodCapacity, compute_pod_capacity
+from stressor.kube.capacity import FreeResources, PodCapacity, compute_pod_capacity
 
 GIB = 1 << 30
 FREE = FreeResources(cpu_cores=2.7, memory_bytes=6.5 * GIB, pods=98, addresses=240)

@@ -1,9 +1,9 @@
 """When and how often the controller kills over a new SSH connection."""
 
-from stressor.core import effects as fx
-from stressor.core import events as ev
-from stressor.core.state import Stage
-from stressor.core.stopping import ABORT_BUDGET_S, CLEANING_LIMIT_S, SSH_KILL_RETRY_S
+from stressor.controller import effects as fx
+from stressor.controller import events as ev
+from stressor.controller.state import Stage
+from stressor.controller.stop import ABORT_BUDGET_S, CLEANING_LIMIT_S, SSH_KILL_RETRY_S
 from stressor.errors import ExitCode
 from stressor.model import HostProof, HostState
 from stressor.testing.story import HOSTS, ControllerScenario, make_plan

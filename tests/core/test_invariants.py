@@ -9,11 +9,11 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from stressor.core import effects as fx
-from stressor.core import events as ev
-from stressor.core.run import handle_event
-from stressor.core.state import STOPPED_STAGES, RunState, Stage
-from stressor.core.stopping import ABORT_BUDGET_S, SSH_KILL_AFTER_S, SSH_KILL_RETRY_S
+from stressor.controller import effects as fx
+from stressor.controller import events as ev
+from stressor.controller.machine import handle_event
+from stressor.controller.state import STOPPED_STAGES, RunState, Stage
+from stressor.controller.stop import ABORT_BUDGET_S, SSH_KILL_AFTER_S, SSH_KILL_RETRY_S
 from stressor.errors import ExitCode
 from stressor.model import PROVEN, HostProof, HostState, LoadResult, Plan, Sample, StopReason, Verdict
 from stressor.testing.story import HOSTS, NODES, WARN_GATE, ControllerScenario, make_plan, make_step

@@ -2,10 +2,10 @@
 
 import pytest
 
-from stressor.core import effects as fx
-from stressor.core import events as ev
-from stressor.core.leadership import LEADER_CHANGES_SIGNAL, LEADER_SETTLE_S, TRANSFER_TIMEOUT_S
-from stressor.core.state import Stage
+from stressor.controller import effects as fx
+from stressor.controller import events as ev
+from stressor.controller.leader_transfer import LEADER_CHANGES_SIGNAL, LEADER_SETTLE_S, TRANSFER_TIMEOUT_S
+from stressor.controller.state import Stage
 from stressor.errors import ExitCode
 from stressor.model import Comparison, Gate, HostState, Plan
 from stressor.testing.story import FSYNC_GATE, NODES, ControllerScenario, make_plan, make_step

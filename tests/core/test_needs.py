@@ -5,9 +5,9 @@ from dataclasses import replace
 import pytest
 
 from stressor.common.results import PhaseResult
-from stressor.core import effects as fx
-from stressor.core.needs import describe_unmet_needs, list_remaining_phases, select_runnable_phases
-from stressor.core.state import Stage
+from stressor.controller import effects as fx
+from stressor.controller.dependencies import describe_unmet_needs, list_remaining_phases, select_runnable_phases
+from stressor.controller.state import Stage
 from stressor.errors import ExitCode
 from stressor.model import Phase, Plan, Verdict
 from stressor.testing.story import LOAD_GATE, ControllerScenario, make_plan, make_step

@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from stressor.core.nodes import is_same_node, match_nodes
+from stressor.kube.nodes import is_same_node, match_nodes
 from stressor.model import Host, Route
 
 ADDRESSES = st.lists(st.sampled_from("abcdef"), max_size=2, unique=True)

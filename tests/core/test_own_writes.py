@@ -2,8 +2,8 @@
 
 import pytest
 
-from stressor.core import effects as fx
-from stressor.core.api_load import is_apiserver_load
+from stressor.controller import effects as fx
+from stressor.controller.rate_limit import is_apiserver_load
 from stressor.core.write_capacity import WriteTimings, explain_client_bottleneck
 from stressor.testing.story import ControllerScenario, make_plan, make_step
 

@@ -4,11 +4,11 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.core import effects as fx
-from stressor.core import events as ev
-from stressor.core.run import APPEARING_LIMIT_S
-from stressor.core.state import Stage
-from stressor.core.stopping import START_BY_S
+from stressor.controller import effects as fx
+from stressor.controller import events as ev
+from stressor.controller.machine import APPEARING_LIMIT_S
+from stressor.controller.state import Stage
+from stressor.controller.stop import START_BY_S
 from stressor.model import HostState, StopReason
 from stressor.testing.story import ControllerScenario, make_plan, make_step
 

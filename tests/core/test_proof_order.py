@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from stressor.cli.abort_race import AbortRace
-from stressor.core import events as ev
+from stressor.controller import events as ev
 from stressor.engine.control import ControlClosed, RelayedProof
 from stressor.engine.sweep import KillProgress
 from stressor.errors import ExitCode

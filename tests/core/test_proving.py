@@ -2,8 +2,8 @@
 
 import pytest
 
-from stressor.core import effects as fx
-from stressor.core.state import Stage
+from stressor.controller import effects as fx
+from stressor.controller.state import Stage
 from stressor.errors import ExitCode
 from stressor.model import HostState, StopReason
 from stressor.testing.story import ControllerScenario, make_plan, make_step

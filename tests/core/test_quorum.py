@@ -2,7 +2,7 @@
 
 import pytest
 
-from stressor.core.quorum import (
+from stressor.controller.quorum import (
     HAS_LEADER_SIGNAL,
     WAL_FSYNC_SIGNAL,
     QuorumStatus,

@@ -1,8 +1,8 @@
 """Estimates of the remaining time of a phase and a run."""
 
-from stressor.core import events as ev
-from stressor.core.leadership import LEADER_SETTLE_S
-from stressor.core.remaining import RemainingTime, estimate_remaining_time
+from stressor.controller import events as ev
+from stressor.controller.leader_transfer import LEADER_SETTLE_S
+from stressor.controller.state import RemainingTime, estimate_remaining_time
 from stressor.model import Verdict
 from stressor.testing.story import ControllerScenario, make_plan, make_step
 

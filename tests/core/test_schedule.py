@@ -2,8 +2,8 @@
 
 from dataclasses import replace
 
-from stressor.core.schedule import build_plan, compute_run_deadline_s, validate_plan
-from stressor.core.stopping import ABORT_BUDGET_S
+from stressor.controller.schedule import build_plan, compute_run_deadline_s, validate_plan
+from stressor.controller.stop import ABORT_BUDGET_S
 from stressor.model import (
     BlockDesign,
     Comparison,

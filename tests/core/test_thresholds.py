@@ -4,7 +4,14 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.core.thresholds import GateMonitor, GateState, apply_sample, build_monitors, detect_breach, evaluate_gate
+from stressor.controller.thresholds import (
+    GateMonitor,
+    GateState,
+    apply_sample,
+    build_monitors,
+    detect_breach,
+    evaluate_gate,
+)
 from stressor.model import Comparison, Gate, Sample
 
 ABOVE = Gate("x_s", Comparison.ABOVE, 1.0)

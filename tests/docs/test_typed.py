@@ -17,9 +17,9 @@ import certifi
 import pytest
 from syrupy.assertion import SnapshotAssertion
 
-from stressor.config.inventory import load_inventory
 from stressor.engine.lifeline_update import publish_lifeline
 from stressor.engine.profile_folder import get_profiles_root, store_collection
+from stressor.inventory.schema import load_inventory
 from stressor.main import COMMANDS
 from stressor.profiles.collection import ProfileCollection, ProfileRecording, RecordingState
 from stressor.profiles.components import KubeComponent

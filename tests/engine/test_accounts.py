@@ -7,13 +7,13 @@ from dataclasses import dataclass, field, replace
 import pytest
 
 from stressor.common.results import Measurement
-from stressor.core import events as ev
+from stressor.controller import events as ev
+from stressor.controller.state import Stage
 from stressor.core.evidence import StepFact, TimeWindow
-from stressor.core.state import Stage
 from stressor.engine.accounts import MAX_MEMORY_RECORDS, ServerStatsRecorder
 from stressor.findings import by_verb, evaluate_phase
-from stressor.probes import apiserver_metrics, etcd
-from stressor.probes.apiserver_metrics import ApiScrape
+from stressor.signals import apiserver_metrics, etcd
+from stressor.signals.apiserver_metrics import ApiScrape
 from stressor.testing.story import ControllerScenario, make_plan, make_step
 from tests.findings.phases import build_phase, build_step
 from tests.findings.test_api import build_api_step, evaluate_steps

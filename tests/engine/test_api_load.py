@@ -8,8 +8,8 @@ from dataclasses import dataclass, field
 
 import pytest
 
-from stressor.core import effects as fx
-from stressor.core import events as ev
+from stressor.controller import effects as fx
+from stressor.controller import events as ev
 from stressor.engine.api_load import ApiLoadDriver
 from stressor.errors import KubeError
 from stressor.kube.load import ApiReply

@@ -4,9 +4,9 @@ import threading
 import time
 from dataclasses import dataclass, field, replace
 
-from stressor.core import effects as fx
-from stressor.core import events as ev
-from stressor.core.state import RunState
+from stressor.controller import effects as fx
+from stressor.controller import events as ev
+from stressor.controller.state import RunState
 from stressor.engine.api_load import ApiLoadDriver
 from stressor.engine.loop import EventLoop
 from stressor.errors import ExitCode

@@ -6,8 +6,8 @@ import time
 import pytest
 
 from stressor.common.clock import BootClock
-from stressor.core import effects as fx
-from stressor.core import events as ev
+from stressor.controller import effects as fx
+from stressor.controller import events as ev
 from stressor.engine.start import LoadLauncher
 from stressor.testing.kube import FakeKube
 from stressor.testing.story import NODES, make_plan

@@ -14,8 +14,8 @@ from pathlib import Path
 
 import pytest
 
-from stressor.core import events as ev
-from stressor.core.run import start_run
+from stressor.controller import events as ev
+from stressor.controller.machine import start_run
 from stressor.engine import control
 from stressor.engine.control import (
     AbortRequest,
@@ -303,7 +303,7 @@ ARMED_RUN = """\
 import json, queue, sys
 from pathlib import Path
 from stressor.core import events as ev
-from stressor.core.run import begin
+from stressor.controller.machine import begin
 from stressor.engine.control_server import Control
 from stressor.model import HostProof, HostState
 from stressor.testing.clock import ManualClock

@@ -8,10 +8,10 @@ import pytest
 
 from stressor.engine.drill_job import EXPIRING_STEP, KILLED_STEP, JobDrill, JobDrillTimeouts
 from stressor.engine.drill_trial import Backstop, BackstopResult, DrillVerdict
-from stressor.kube.base import Kube
+from stressor.kube.job import build_job_name
+from stressor.kube.model import Kube
 from stressor.model import Host, Route
 from stressor.testing.kube import ApiFault, FakeKube
-from stressor.workloads.job import build_job_name
 from tests.engine.drill_site import HOST, FakeDrillHost, SequentialPool
 from tests.tolerations import list_posted_tolerations
 

@@ -6,18 +6,17 @@ from typing import Any
 
 import pytest
 
-from stressor.core import events as ev
+from stressor.controller import events as ev
 from stressor.engine.ends import apply_termination_causes, list_termination_causes
 from stressor.engine.results import JobWatcher
-from stressor.kube.base import PodFacts
-from stressor.kube.facts import parse_pod
+from stressor.kube.job import LoadRequirements, build_job_manifest, build_job_name, build_namespace_manifests
+from stressor.kube.model import PodFacts
+from stressor.kube.parse import parse_pod
 from stressor.model import LoadResult, Verdict
 from stressor.testing.clock import ManualClock
 from stressor.testing.kube import FakeKube
 from stressor.testing.story import make_plan, make_step
 from stressor.workloads import cpu
-from stressor.workloads.job import build_job_manifest, build_job_name, build_namespace_manifests
-from stressor.workloads.needs import LoadRequirements
 
 NORMAL = (Path(__file__).parents[1] / "workloads/fixtures/stress_ng/normal.txt").read_text()
 LOW = "The node was low on resource: memory. Threshold quantity: 100Mi, available: 98Mi."

@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from stressor.core import effects as fx
-from stressor.core import events as ev
+from stressor.controller import effects as fx
+from stressor.controller import events as ev
 from stressor.engine import gateway
 from stressor.engine.diagnose import EtcdDiagnoser
 from stressor.engine.etcdctl import Etcdctl, delete_keys, locate_etcdctl

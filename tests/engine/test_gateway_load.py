@@ -11,8 +11,8 @@ from typing import cast
 
 import pytest
 
-from stressor.core import effects as fx
-from stressor.core import events as ev
+from stressor.controller import effects as fx
+from stressor.controller import events as ev
 from stressor.engine.gateway import EtcdGateway, delete_gateway_keys
 from stressor.engine.gateway_clients import WRITE_TIMEOUT_S
 from stressor.engine.gateway_load import GatewayLoadDriver

@@ -11,9 +11,9 @@ from pathlib import Path
 
 import pytest
 
-from stressor.core import effects as fx
-from stressor.core import events as ev
-from stressor.core.schedule import START_MARGIN_S
+from stressor.controller import effects as fx
+from stressor.controller import events as ev
+from stressor.controller.schedule import START_MARGIN_S
 from stressor.engine.etcdctl import Etcdctl
 from stressor.engine.host_load import EtcdctlLoadDriver, build_key_prefix, validate_etcd_write_plan
 from stressor.findings import evaluate_phase

@@ -7,9 +7,9 @@ from dataclasses import dataclass, field
 
 import pytest
 
-from stressor.core import effects as fx
-from stressor.core import events as ev
-from stressor.core.leadership import TRANSFER_EXPIRY_S
+from stressor.controller import effects as fx
+from stressor.controller import events as ev
+from stressor.controller.leader_transfer import TRANSFER_EXPIRY_S
 from stressor.engine.etcdctl import Etcdctl
 from stressor.engine.leadership import CONFIRM_TIMEOUT_S, EtcdLeaderMover
 from stressor.model import Host

@@ -11,15 +11,15 @@ from pathlib import Path
 import pytest
 
 from stressor.common.clock import BootClock, Clock
-from stressor.core import effects as fx
-from stressor.core import events as ev
-from stressor.core import schedule
-from stressor.core.leadership import LEADER_SETTLE_S
+from stressor.controller import effects as fx
+from stressor.controller import events as ev
+from stressor.controller import schedule
+from stressor.controller.events import EventQueue
+from stressor.controller.leader_transfer import LEADER_SETTLE_S
 from stressor.core.validity import find_etcd_leaders, find_invalid_reasons
 from stressor.engine.etcdctl import Etcdctl
 from stressor.engine.leadership import EtcdLeaderMover
-from stressor.engine.loop import EventLoop, EventQueue
-from stressor.engine.sampler import EtcdReader, Sampler
+from stressor.engine.loop import EventLoop
 from stressor.errors import ExitCode
 from stressor.lab.places import resolve_lab_paths
 from stressor.model import (
@@ -35,8 +35,9 @@ from stressor.model import (
     Suite,
     Verdict,
 )
-from stressor.probes.etcd import ETCD_SIGNALS, parse_etcd_metrics
 from stressor.report.evidence import collect_evidence
+from stressor.signals.etcd import ETCD_SIGNALS, parse_etcd_metrics
+from stressor.signals.sampler import EtcdReader, Sampler
 from stressor.ssh.base import Remote
 from stressor.testing.clock import ManualClock
 from stressor.testing.remote import FakeHost, FakeRemote

@@ -10,10 +10,10 @@ from pathlib import Path
 
 import pytest
 
-from stressor.core import events as ev
+from stressor.controller import events as ev
+from stressor.controller.state import Stage
 from stressor.core.evidence import StepFact
 from stressor.core.shortage import CollectionPoint
-from stressor.core.state import Stage
 from stressor.engine.looks import MemoryCollector, get_due_collection_point
 from stressor.findings import evaluate_phase
 from stressor.findings.readiness import STARTS_AFTER_TOPIC, STARTS_BEFORE_TOPIC

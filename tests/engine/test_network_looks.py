@@ -10,19 +10,19 @@ from typing import Any
 
 import pytest
 
-from stressor.core import events as ev
+from stressor.controller import events as ev
 from stressor.core.evidence import StepFact
 from stressor.core.overlay import FelixSettings
 from stressor.engine.network_looks import NetworkCollector
 from stressor.findings.network_facts import read_node_facts as facts_of
 from stressor.journal import encode_value
-from stressor.kube import calico
+from stressor.kube import model as kube_model
+from stressor.kube.job import RUN_LABEL, build_job_name
 from stressor.model import Host, Route, Step
 from stressor.ssh.base import CommandOutcome, Completed
 from stressor.testing.kube import ApiFault, FakeKube
 from stressor.testing.remote import FakeFault, FakeHost, FakeRemote
 from stressor.testing.story import NODES, ControllerScenario, make_plan, make_step
-from stressor.workloads.job import RUN_LABEL, build_job_name
 from tests.findings import phases
 
 FIXTURES = Path(__file__).parents[1] / "probes" / "fixtures" / "network"
@@ -174,9 +174,9 @@ def test_felix_settings_are_per_node_or_unknown(lacks: str) -> None:
     }
     for name, spec in specs.items():
         resource = {"kind": "FelixConfiguration", "metadata": {"name": name}, "spec": spec}
-        harness.kube.api.add_object(calico.FELIX_PATH, resource)
+        harness.kube.api.add_object(kube_model.FELIX_PATH, resource)
     if lacks != "calico":
-        harness.kube.api.groups.add(calico.CALICO_GROUP)
+        harness.kube.api.groups.add(kube_model.CALICO_GROUP)
     if lacks == "right":
         harness.kube.api.denied.add(("list", "felixconfigurations"))
     collector = harness.build_collector()
@@ -185,4 +185,4 @@ def test_felix_settings_are_per_node_or_unknown(lacks: str) -> None:
     fact = StepFact(1.0, *harness.written.get(timeout=10.0)[1:])
     settings = [end.felix for end, _ in facts_of(replace(phases.build_step(0, NODES), facts=(fact,)))]
     assert settings == ([None, None] if lacks else [FelixSettings(True, 1450), FelixSettings(False, 1450)])
-    assert sum(request.path == calico.FELIX_PATH for request in harness.kube.api.requests) == 1
+    assert sum(request.path == kube_model.FELIX_PATH for request in harness.kube.api.requests) == 1

@@ -1,6 +1,6 @@
 """The component versions that a node reports."""
 
-from stressor.kube.facts import parse_node
+from stressor.kube.parse import parse_node
 
 
 def test_versions_include_only_reported_components() -> None:

@@ -5,18 +5,18 @@ from copy import deepcopy
 
 import pytest
 
-from stressor.core import effects as fx
-from stressor.core import events as ev
-from stressor.core.state import Stage
-from stressor.core.unseen import has_pods
+from stressor.controller import effects as fx
+from stressor.controller import events as ev
+from stressor.controller.pod_coverage import has_pods
+from stressor.controller.state import Stage
 from stressor.errors import ExitCode, KubeError
 from stressor.journal import get_record_kind
+from stressor.kube.job import build_job_name
 from stressor.model import HostProof, HostState
 from stressor.report.fold import build_report
 from stressor.testing.kube import ApiFault
 from stressor.testing.story import ControllerScenario, make_plan, make_step
 from stressor.workloads import WORKLOADS, is_podless_step
-from stressor.workloads.job import build_job_name
 from tests.engine.test_pod_monitor import TAINT, unschedulable
 from tests.engine.test_results import WatcherHarness
 from tests.report.journals import build_journal

@@ -4,12 +4,12 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.core import events as ev
-from stressor.core.state import Stage
-from stressor.engine.pod_monitor import JobInspector
+from stressor.controller import events as ev
+from stressor.controller.state import Stage
+from stressor.kube.job import build_job_name
+from stressor.kube.job_inspector import JobInspector
 from stressor.testing.kube import ApiFault
 from stressor.testing.story import ControllerScenario, make_plan, make_step
-from stressor.workloads.job import build_job_name
 from tests.engine.test_results import WatcherHarness
 
 JOB = build_job_name("r1", 0, "n2")

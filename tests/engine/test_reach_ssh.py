@@ -17,10 +17,10 @@ from pathlib import Path
 import pytest
 
 from stressor.common.clock import BootClock
-from stressor.core import events as ev
+from stressor.controller import events as ev
+from stressor.controller.events import EventQueue
 from stressor.engine.abort import KILL_DEADLINE_S, SshKiller
 from stressor.engine.fleet import GuardPool
-from stressor.engine.loop import EventQueue
 from stressor.engine.sweep import ClusterKiller, KillProgress
 from stressor.model import PROVEN, Host, HostState, Role, Route, Transport
 from stressor.ssh.base import CommandOutcome, Remote

@@ -1,6 +1,6 @@
 """Conversion of guard lines to controller events."""
 
-from stressor.core import events as ev
+from stressor.controller import events as ev
 from stressor.engine.reports import GuardTranslator, SentCommand
 from stressor.guard import protocol
 from stressor.model import HostState

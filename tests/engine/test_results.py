@@ -7,22 +7,21 @@ from typing import Any
 
 import pytest
 
-from stressor.core import effects as fx
-from stressor.core import events as ev
-from stressor.core.ceilings import FreeResources
+from stressor.controller import effects as fx
+from stressor.controller import events as ev
 from stressor.engine.results import JobProgress, JobWatcher, merge_pod_results
 from stressor.engine.startups import PodStartupRecorder, compute_free_capacity
 from stressor.errors import KubeError
 from stressor.findings import evaluate_phase
-from stressor.kube.base import NodeFacts
-from stressor.kube.pods import NodeRequests
+from stressor.kube.capacity import FreeResources
+from stressor.kube.job import build_job_manifest, build_job_name, build_namespace_manifests
+from stressor.kube.model import NodeFacts, NodeRequests
 from stressor.model import LoadResult, Plan, Verdict
 from stressor.report.evidence import collect_evidence
 from stressor.testing.clock import ManualClock
 from stressor.testing.kube import ApiFault, FakeKube, Object
 from stressor.testing.story import NODES, make_plan, make_step
 from stressor.workloads import get_workload
-from stressor.workloads.job import build_job_manifest, build_job_name, build_namespace_manifests
 from tests.report import journals
 
 STEP = make_step(kind="density", params={"pods": 3})

@@ -4,11 +4,11 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.engine.sampler import METRICS_EVERY, ApiMetricsReader, ReadyzReader, RequestSlots
 from stressor.errors import KubeError
 from stressor.model import Sample
-from stressor.probes import apiserver_metrics
-from stressor.probes.apiserver_metrics import ApiScrape
+from stressor.signals import apiserver_metrics
+from stressor.signals.apiserver_metrics import ApiScrape
+from stressor.signals.sampler import METRICS_EVERY, ApiMetricsReader, ReadyzReader, RequestSlots
 
 LABELS = b'{verb="GET",scope="resource"'
 

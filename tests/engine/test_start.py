@@ -7,11 +7,11 @@ from dataclasses import dataclass, field, replace
 
 import pytest
 
-from stressor.core import effects as fx
-from stressor.core import events as ev
-from stressor.core.schedule import START_MARGIN_S
+from stressor.controller import effects as fx
+from stressor.controller import events as ev
+from stressor.controller.schedule import START_MARGIN_S
 from stressor.engine.start import JOB_EXIT_MARGIN_S, LoadLauncher
-from stressor.kube.base import JobFacts
+from stressor.kube.model import JobFacts
 from stressor.model import Plan, Step
 from stressor.ssh.dialer import NO_THREAD
 from stressor.testing.clock import ManualClock

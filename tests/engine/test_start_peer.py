@@ -6,11 +6,11 @@ from typing import Any
 
 import pytest
 
-from stressor.core import events as ev
-from stressor.core.state import Stage
-from stressor.core.stopping import START_BY_S
+from stressor.controller import events as ev
+from stressor.controller.state import Stage
+from stressor.controller.stop import START_BY_S
 from stressor.engine.start import PEER_LIMIT_S
-from stressor.kube.base import PodFacts
+from stressor.kube.model import PodFacts
 from stressor.model import ParamValue, Plan, Toleration, Verdict
 from stressor.testing.clock import ManualClock
 from stressor.testing.kube import ApiFault, FakeKube

@@ -5,7 +5,7 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.core import events as ev
+from stressor.controller import events as ev
 from stressor.kube.transport import KubeRequest, KubeResponse
 from stressor.testing.kube import FakeKube, MemoryApi
 from tests.engine.test_start import LauncherHarness

@@ -2,9 +2,9 @@
 
 import pytest
 
-from stressor.core import effects as fx
-from stressor.core import events as ev
-from stressor.core.run import LATENESS_LIMIT_S
+from stressor.controller import effects as fx
+from stressor.controller import events as ev
+from stressor.controller.machine import LATENESS_LIMIT_S
 from stressor.errors import ExitCode
 from stressor.model import StopReason
 from stressor.testing.sim import SimCluster

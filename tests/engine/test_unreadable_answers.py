@@ -8,8 +8,8 @@ import pytest
 
 from stressor.engine import sleeper
 from stressor.errors import KubeError
+from stressor.kube.api import ApiKube
 from stressor.kube.transport import KubeResponse
-from stressor.kube.verbs import ApiKube
 
 
 class FixedTransport:

@@ -8,7 +8,6 @@ import pytest
 from stressor.core.past import StoredRun
 from stressor.core.tonight import Ack, AcknowledgedRegression
 from stressor.errors import ExitCode
-from stressor.probes import SIGNALS
 from stressor.report.exposition import (
     MEASUREMENT_PREFIX,
     SIGNAL_PREFIX,
@@ -18,6 +17,7 @@ from stressor.report.exposition import (
 )
 from stressor.report.past import build_stored_run
 from stressor.report.textfile import MAX_SOURCES, build_finished_run_metrics
+from stressor.signals.registry import SIGNALS
 from stressor.stats.changepoint import ChangePoint, ChangeStatus, DetectionCheckpoint, MetricEvaluation
 from tests.exporter.pages import get_value, lint_metric_name, scrape_families
 from tests.history.runs import build_measurement, build_phase, build_run

@@ -5,7 +5,7 @@ from itertools import chain
 
 import pytest
 
-from stressor.core import events as ev
+from stressor.controller import events as ev
 from stressor.report.exposition import MetricFamilies
 from stressor.report.fold import build_report
 from stressor.report.live import MAX_SAMPLE_AGE_S, STAGES, CompactedJournal, add_live_metrics

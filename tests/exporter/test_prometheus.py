@@ -19,7 +19,7 @@ import pytest
 from stressor.cli.changepoints import RuleOverrides
 from stressor.cli.night_run import ChildRunResult
 from stressor.cli.nightly import evaluate_nightly_run, export_nightly_metrics
-from stressor.core import events as ev
+from stressor.controller import events as ev
 from stressor.journal import encode_value
 from stressor.model import Sample
 from stressor.report.night import NightlyResult

@@ -25,7 +25,7 @@ from stressor.cli.following import READ_CHUNK_BYTES, RunStatusTail
 from stressor.cli.night_run import ChildRunResult
 from stressor.cli.nightly import export_nightly_metrics
 from stressor.cli.served_runs import LiveRunCollector
-from stressor.core import effects as fx
+from stressor.controller import effects as fx
 from stressor.errors import ConfigError, JournalError
 from stressor.journal import encode_value
 from stressor.model import Host, Route

@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from stressor.common.results import PhaseResult
-from stressor.core import arms
+from stressor.controller import schedule
 from stressor.core.evidence import PhaseEvidence, StepEvidence, TimeWindow
 from stressor.findings import evaluate_phase
 from stressor.model import Verdict
@@ -19,7 +19,7 @@ def build_steps(blocks: int) -> list[StepEvidence]:
     """Build steps as planned: the other leader alternates between blocks."""
     order = [
         LOADED_NODE if beside else OTHERS[number % 2]
-        for number, block in enumerate(arms.order_arms((True, False), blocks, seed=3))
+        for number, block in enumerate(schedule.order_arms((True, False), blocks, seed=3))
         for beside in block
     ]
     return [_build_step(index, leader) for index, leader in enumerate(order)]

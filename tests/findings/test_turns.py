@@ -6,7 +6,7 @@ from dataclasses import replace
 import pytest
 
 from stressor.common.results import PhaseResult
-from stressor.core import arms
+from stressor.controller import schedule
 from stressor.core.evidence import PhaseEvidence, StepEvidence
 from stressor.findings import evaluate_phase
 from stressor.model import Verdict
@@ -20,7 +20,7 @@ PERIOD_S = HOLD_S + GAP_S
 def build_steps(blocks: int) -> list[StepEvidence]:
     """Build steps as planned: three workers on one node, or one on each of three."""
     placements = [*((node,) for node in NODES), NODES]
-    order = [nodes for block in arms.order_arms(placements, blocks, seed=3) for nodes in block]
+    order = [nodes for block in schedule.order_arms(placements, blocks, seed=3) for nodes in block]
     return [
         build_step(
             index, nodes, {"workers": 3 // len(nodes)}, {"cpu_time_s": HOLD_S * 3 / len(nodes), "wall_s": HOLD_S}

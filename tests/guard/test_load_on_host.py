@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from stressor.core import events as ev
+from stressor.controller import events as ev
 from stressor.engine.etcdctl import Etcdctl
 from stressor.engine.host_load import EtcdctlLoadDriver
 from stressor.guard.protocol import WatchReport, parse_guard_line

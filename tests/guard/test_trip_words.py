@@ -2,7 +2,7 @@
 
 import pytest
 
-from stressor.core.trips import describe_trip_reason
+from stressor.controller.machine import describe_trip_reason
 from stressor.guard.limits import format_limit_args
 from stressor.guard.protocol import Tripped, parse_guard_line
 from stressor.model import TRIP_LIMITS, Trip, TripLimit

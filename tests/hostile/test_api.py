@@ -10,8 +10,8 @@ import pytest
 
 from stressor.errors import KubeError, LockHeld
 from stressor.journal import encode_value
+from stressor.kube.api import ApiKube
 from stressor.kube.transport import KubeRequest, KubeResponse
-from stressor.kube.verbs import ApiKube
 from stressor.testing.kube import MemoryApi
 from tests.engine.test_start import LauncherHarness
 from tests.hostile.damage import corrupt_text

@@ -14,17 +14,15 @@ from pathlib import Path
 import pytest
 
 from stressor.common.framing import parse_facts
-from stressor.config.inventory import load_inventory
 from stressor.config.phases import load_suite
 from stressor.errors import ConfigError, JournalError
+from stressor.inventory.schema import load_inventory
 from stressor.journal import encode_value, parse_journal
 from stressor.probes import (
     api_requests,
-    apiserver_metrics,
     cadvisor,
     ceph,
     counters,
-    etcd,
     etcd_api,
     etcd_flags,
     etcdctl,
@@ -34,7 +32,6 @@ from stressor.probes import (
     papers,
     processes,
     prometheus_api,
-    psi,
     psi_support,
     site,
 )
@@ -44,6 +41,7 @@ from stressor.report.fold import build_report
 from stressor.report.page.render import render_html_report
 from stressor.report.screen.board import DashboardState
 from stressor.report.screen.frame import Viewport, render_frame, render_progress_line
+from stressor.signals import apiserver_metrics, etcd, psi
 from stressor.workloads import get_workload
 from tests.hostile.damage import corrupt_text
 from tests.paths import ROOT

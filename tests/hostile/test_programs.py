@@ -12,9 +12,9 @@ from pathlib import Path
 import pytest
 
 from stressor.cli.abort_lines import format_survivor
-from stressor.config.credentials import parse_certificate_expiry
 from stressor.engine import control
 from stressor.errors import ConfigError
+from stressor.kube.kubeconfig import parse_certificate_expiry
 from stressor.model import HostProof, HostState, Survivor
 from stressor.probes.papers import parse_certificates
 from tests.certificates import write_certificate

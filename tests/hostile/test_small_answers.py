@@ -21,12 +21,9 @@ from stressor.net import http
 from stressor.probes import (
     alertmanager_api,
     api_requests,
-    apiserver,
-    apiserver_metrics,
     boot,
     ceph,
     csi,
-    etcd,
     etcd_api,
     etcd_kv,
     etcd_snapshot,
@@ -35,9 +32,9 @@ from stressor.probes import (
     outcomes,
     played,
     port_owner,
-    psi,
     setups,
 )
+from stressor.signals import apiserver, apiserver_metrics, etcd, psi
 from tests.checks.readings import frame_facts
 from tests.hostile.damage import corrupt_text
 from tests.hostile.test_parsers import PROBES, SEEDS, ignore_value_errors, read_fixtures, run_each_seed, split_lines

@@ -16,8 +16,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from stressor.core.effects import StopLoad
-from stressor.core.events import HostProven, SampleTaken, Tick
+from stressor.controller.effects import StopLoad
+from stressor.controller.events import HostProven, SampleTaken, Tick
 from stressor.errors import JournalError
 from stressor.journal import JournalHeader, JournalWriter, encode_value, get_record_kind, parse_journal, read_journal
 from stressor.model import HostProof, HostState, Sample, StopReason

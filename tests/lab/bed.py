@@ -13,7 +13,7 @@ from functools import partial
 from pathlib import Path
 from typing import TypeVar
 
-from stressor.config.inventory import load_inventory
+from stressor.inventory.schema import load_inventory
 from stressor.lab.places import IMAGE_REPOSITORY, PAUSE_TAG, resolve_lab_paths
 from stressor.model import Inventory, Role
 from stressor.ssh.base import Completed

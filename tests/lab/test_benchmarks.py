@@ -12,7 +12,7 @@ import pytest
 from stressor.cli.clusters import open_cluster
 from stressor.cli.wiring_etcd import connect_host, create_diagnoser
 from stressor.cli.wiring_ssh import create_ssh_killer
-from stressor.core import events as ev
+from stressor.controller import events as ev
 from stressor.engine.fleet import GuardPool
 from stressor.engine.maintenance.course import JournaledSession, MaintenanceHalted
 from stressor.engine.maintenance.guarded import GuardedBenchmarks

@@ -7,9 +7,8 @@ from typing import Any
 
 import pytest
 
+from stressor.kube.job import MARK_MOUNT, LoadRequirements, build_job_manifest, build_namespace_manifests
 from stressor.model import Step
-from stressor.workloads.job import MARK_MOUNT, build_job_manifest, build_namespace_manifests
-from stressor.workloads.needs import LoadRequirements
 from tests.lab.bed import LabHarness, wait_for
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(180)]

@@ -6,10 +6,9 @@ from dataclasses import dataclass, replace
 
 import pytest
 
-from stressor.config.kubeconfig import load_kubeconfig
-from stressor.config.login import build_login
-from stressor.kube.base import Kube
 from stressor.kube.client import connect_cluster
+from stressor.kube.kubeconfig import build_login, load_kubeconfig
+from stressor.kube.model import Kube
 from stressor.manifests.rbac import ExtraPermissions, RbacProfile
 from tests.checks.test_rbac import make_job, make_namespace
 from tests.lab.bed import LabHarness, wait_for

@@ -9,7 +9,7 @@ import pytest
 
 from scripts.pages.results import format_provenance
 from stressor.config.phases import load_suite
-from stressor.core.needs import select_runnable_phases
+from stressor.controller.dependencies import select_runnable_phases
 from stressor.model import Verdict
 from stressor.report.phases import NOT_RUN
 from tests.lab.bed import LabHarness

@@ -11,9 +11,9 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from stressor.config.inventory import load_inventory
 from stressor.core.member import Distro
 from stressor.core.node_config import DISTRO_EVICTION_HARD
+from stressor.inventory.schema import load_inventory
 from stressor.lab import faults, hostfiles, inventory, kubeadm, network, requirements, spindle
 from stressor.lab import places as p
 from stressor.lab.command import lab

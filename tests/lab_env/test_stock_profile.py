@@ -3,7 +3,7 @@
 import pytest
 import yaml
 
-from stressor.config.inventory import load_inventory
+from stressor.inventory.schema import load_inventory
 from stressor.lab import cgroups, faults, inventory, keys, kubeadm
 from stressor.lab import places as p
 from stressor.lab.down import take_down

@@ -7,8 +7,8 @@ import pytest
 from syrupy.assertion import SnapshotAssertion
 
 from stressor.cli.live.terminal import encode_frame
-from stressor.core import effects as fx
-from stressor.core import events as ev
+from stressor.controller import effects as fx
+from stressor.controller import events as ev
 from stressor.journal import JournalRecord
 from stressor.model import HostProof, HostState, StopReason
 from stressor.report.fold import build_report

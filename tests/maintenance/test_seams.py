@@ -15,14 +15,14 @@ from stressor.cli.psi import psi
 from stressor.cli.psi_experiment import ExperimentMonitor, map_run_exit_code, observe_and_compare, resolve_span
 from stressor.cli.psi_options import MetricsSourceOptions
 from stressor.common.clock import BootClock
-from stressor.core import events as ev
+from stressor.controller import events as ev
 from stressor.core.over_time import TimeSpan
 from stressor.core.reboots import BootLoader, BootState
 from stressor.engine import psi_stored
 from stressor.engine.maintenance.course import JournaledSession, MaintenanceHalted
 from stressor.errors import ConfigError, KubeError, Refused
 from stressor.journal import JournalWriter, read_journal
-from stressor.kube.kubectl import Kubectl
+from stressor.kube.drain import Kubectl
 from stressor.model import StopReason
 from stressor.probes import boot
 from tests.prometheuses import FakePrometheus, build_time_response, serve_prometheus

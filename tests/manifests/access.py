@@ -4,7 +4,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import astuple
 from typing import Any
 
-from stressor.kube.base import AccessQuery, Kube
+from stressor.kube.model import AccessQuery, Kube
 from stressor.manifests.rbac import ExtraPermissions, RbacProfile, list_permissions
 from stressor.testing.kube import MemoryApi
 

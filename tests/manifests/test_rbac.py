@@ -11,7 +11,7 @@ from stressor.cli.cluster_asks import OPENSHIFT_QUOTAS, ClusterChecker
 from stressor.cli.isolation import locate_class_volumes
 from stressor.cli.manifests import manifests
 from stressor.cli.planning import make_plan
-from stressor.kube.base import AccessQuery
+from stressor.kube.model import AccessQuery
 from stressor.kube.transport import KubeRequest
 from stressor.manifests.rbac import ExtraPermissions, RbacProfile
 from stressor.model import Host, Inventory, Phase, Role, Route, Suite

@@ -16,7 +16,7 @@ from stressor.cli.manifests import manifests
 from stressor.cli.nightly import nightly_command
 from stressor.cli.run import run
 from stressor.config.schema import RECOVER_MAX_S
-from stressor.core.stopping import ABORT_BUDGET_S, CLEANING_LIMIT_S, START_BY_S
+from stressor.controller.stop import ABORT_BUDGET_S, CLEANING_LIMIT_S, START_BY_S
 from tests.manifests.schema import keep_known_fields
 
 CRONJOB = {

@@ -7,7 +7,7 @@ import random
 from collections.abc import Iterator
 
 from stressor.journal import Journal, JournalRecord
-from stressor.probes import SIGNALS
+from stressor.signals.registry import SIGNALS
 from tests.report import journals as j
 
 

@@ -7,9 +7,9 @@ from dataclasses import replace
 import pytest
 
 from stressor.common.results import Measurement, PhaseResult
-from stressor.core import effects as fx
-from stressor.core import events as ev
-from stressor.core.needs import ResumedRun
+from stressor.controller import effects as fx
+from stressor.controller import events as ev
+from stressor.controller.dependencies import ResumedRun
 from stressor.journal import Journal, parse_journal
 from stressor.model import Sample, Verdict
 from stressor.report import json as as_json

@@ -17,7 +17,7 @@ import pytest
 from stressor.cli import watch
 from stressor.cli.live import relay
 from stressor.cli.live.watched import RunFollower
-from stressor.core import events as ev
+from stressor.controller import events as ev
 from stressor.errors import ConfigError
 from stressor.report.screen.frame import Viewport
 from stressor.state.lookup import find_journal

@@ -12,7 +12,7 @@ import pytest
 import yaml
 
 from stressor.model import Sample
-from stressor.probes.apiserver_metrics import (
+from stressor.signals.apiserver_metrics import (
     LATENCY_SIGNALS,
     ApiScrape,
     build_unknown_latency_samples,

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from stressor.probes.apiserver import READYZ_SIGNALS, build_unknown_readyz_samples, parse_readyz
+from stressor.signals.apiserver import READYZ_SIGNALS, build_unknown_readyz_samples, parse_readyz
 
 FAILED = (Path(__file__).parent / "fixtures" / "apiserver" / "etcd_failed.txt").read_bytes()
 

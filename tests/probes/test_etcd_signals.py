@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from stressor.model import Sample
-from stressor.probes.etcd import (
+from stressor.signals.etcd import (
     ETCD_SIGNALS,
     EtcdScrape,
     build_unknown_etcd_samples,

@@ -6,7 +6,13 @@ from pathlib import Path
 import pytest
 
 from stressor.model import Sample
-from stressor.probes.psi import PSI_SIGNALS, PsiTotals, build_unknown_psi_samples, compute_psi_samples, parse_psi_totals
+from stressor.signals.psi import (
+    PSI_SIGNALS,
+    PsiTotals,
+    build_unknown_psi_samples,
+    compute_psi_samples,
+    parse_psi_totals,
+)
 
 FIXTURES = Path(__file__).parent / "fixtures" / "psi"
 TEXTS = {name: (FIXTURES / f"{name}.txt").read_text() for name in ("cpu", "io", "memory")}

@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from stressor.probes import SIGNALS, get_signal_spec
+from stressor.signals.registry import SIGNALS, get_signal_spec
 
 
 def test_names_are_unique_and_end_in_a_unit() -> None:

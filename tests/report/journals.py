@@ -3,8 +3,8 @@
 import json
 from collections.abc import Iterable
 
-from stressor.core import effects as fx
-from stressor.core import events as ev
+from stressor.controller import effects as fx
+from stressor.controller import events as ev
 from stressor.journal import Journal, JournalHeader, encode_value, get_record_kind, parse_journal
 from stressor.model import (
     Breach,

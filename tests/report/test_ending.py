@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.core.effects import Finish
+from stressor.controller.effects import Finish
 from stressor.report.ending import render_run_summary
 from stressor.report.facts import RecoveryFact
 

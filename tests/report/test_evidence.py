@@ -4,8 +4,8 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.core import effects as fx
-from stressor.core import events as ev
+from stressor.controller import effects as fx
+from stressor.controller import events as ev
 from stressor.core.evidence import StepFact, TimeWindow
 from stressor.findings import evaluate_phase
 from stressor.model import LoadResult, Verdict

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from stressor import __version__
 from stressor.common.ci import CiJob
 from stressor.common.results import Measurement, PhaseResult
-from stressor.core import events as ev
+from stressor.controller import events as ev
 from stressor.core.past import ComponentVersion
 from stressor.errors import JournalError
 from stressor.journal import Journal, parse_journal

@@ -9,13 +9,13 @@ from syrupy.assertion import SnapshotAssertion
 
 from stressor.common.checks import CheckFinding, CheckLevel, make_unknown_finding
 from stressor.common.text import WIDTH
-from stressor.core import schedule
+from stressor.controller import schedule
 from stressor.core.drift import PlannedCluster
+from stressor.kube.job import build_job_name
 from stressor.model import BlockDesign, Host, Inventory, Phase, Plan, Role, Route, Suite, Transport
-from stressor.probes import SIGNALS
 from stressor.report.plan import PlanPreview, render_plan_json, render_plan_text
+from stressor.signals.registry import SIGNALS
 from stressor.workloads.gates import build_safety_gates
-from stressor.workloads.job import build_job_name
 from tests.footings import NODE
 
 ETCD, API = "http://127.0.0.1:2381/metrics", "https://192.0.2.1:6443"

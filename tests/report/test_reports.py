@@ -10,8 +10,8 @@ from syrupy.assertion import SnapshotAssertion
 
 from stressor import wire
 from stressor.common.text import wrap_command
-from stressor.core import effects as fx
-from stressor.core import events as ev
+from stressor.controller import effects as fx
+from stressor.controller import events as ev
 from stressor.journal import Journal, parse_journal
 from stressor.model import HostProof, HostState, LoadResult, StopReason, Verdict
 from stressor.report import json, status, text

@@ -7,9 +7,9 @@ import pytest
 from syrupy.assertion import SnapshotAssertion
 
 from stressor.common.results import Finding, Measurement, PhaseResult
-from stressor.core import effects as fx
-from stressor.core.effects import Finish, SkipPhase
-from stressor.core.needs import ResumedRun
+from stressor.controller import effects as fx
+from stressor.controller.dependencies import ResumedRun
+from stressor.controller.effects import Finish, SkipPhase
 from stressor.model import StopReason, Verdict
 from stressor.report import json, markdown, text
 from stressor.report.ending import render_run_summary

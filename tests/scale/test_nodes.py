@@ -18,14 +18,14 @@ import pytest
 from stressor.cli.clusters import open_cluster
 from stressor.cli.planning import make_plan
 from stressor.common.clock import BootClock
-from stressor.config.inventory import load_inventory
 from stressor.config.phases import load_suite
-from stressor.core import effects as fx
-from stressor.core import events as ev
+from stressor.controller import effects as fx
+from stressor.controller import events as ev
 from stressor.engine.results import JobWatcher
 from stressor.engine.start import LoadLauncher
 from stressor.engine.startups import CAPACITY_TOPIC, PODS_TOPIC, PodStartupRecorder
-from stressor.kube.base import Kube
+from stressor.inventory.schema import load_inventory
+from stressor.kube.model import Kube
 from stressor.model import Plan
 from tests.engine.test_start import LauncherHarness
 from tests.lab.bed import wait_for

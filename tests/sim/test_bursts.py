@@ -5,9 +5,9 @@ from collections import Counter
 from dataclasses import replace
 from functools import partial
 
-from stressor.core import effects as fx
-from stressor.core import events as ev
-from stressor.core.stopping import START_BY_S
+from stressor.controller import effects as fx
+from stressor.controller import events as ev
+from stressor.controller.stop import START_BY_S
 from stressor.errors import ExitCode
 from stressor.testing.sim import SimCluster
 from stressor.testing.simhost import SimFault

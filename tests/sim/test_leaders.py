@@ -7,10 +7,10 @@ from functools import partial
 
 import pytest
 
-from stressor.core import effects as fx
-from stressor.core import events as ev
-from stressor.core import schedule
-from stressor.core.leadership import LEADER_CHANGES_SIGNAL, LEADER_SETTLE_S, MAX_TRANSFER_S
+from stressor.controller import effects as fx
+from stressor.controller import events as ev
+from stressor.controller import schedule
+from stressor.controller.leader_transfer import LEADER_CHANGES_SIGNAL, LEADER_SETTLE_S, MAX_TRANSFER_S
 from stressor.errors import ExitCode
 from stressor.journal import get_record_kind
 from stressor.model import (

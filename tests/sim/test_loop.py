@@ -6,9 +6,9 @@ from dataclasses import dataclass, field
 
 import pytest
 
-from stressor.core import effects as fx
-from stressor.core import events as ev
-from stressor.core.state import RunState
+from stressor.controller import effects as fx
+from stressor.controller import events as ev
+from stressor.controller.state import RunState
 from stressor.engine.loop import EventLoop
 from stressor.errors import ExitCode, NotProvenDead
 from stressor.model import Sample, StopReason

@@ -8,9 +8,9 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.core import effects as fx
-from stressor.core import events as ev
-from stressor.core import schedule
+from stressor.controller import effects as fx
+from stressor.controller import events as ev
+from stressor.controller import schedule
 from stressor.errors import ExitCode
 from stressor.findings import evaluate_phase
 from stressor.journal import get_record_kind

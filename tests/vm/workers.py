@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from stressor.config.inventory import load_inventory
+from stressor.inventory.schema import load_inventory
 from stressor.lab import cpio, hostfiles, vm, vm_image
 from stressor.lab import places as p
 from stressor.lab.flavours import get_layout

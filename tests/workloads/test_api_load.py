@@ -2,10 +2,10 @@
 
 import pytest
 
+from stressor.kube.job import RUN_LABEL, STEP_LABEL
 from stressor.model import ParamValue
 from stressor.testing.story import make_step
 from stressor.workloads import api
-from stressor.workloads.job import RUN_LABEL, STEP_LABEL
 
 STEP = make_step(3, kind="api")
 

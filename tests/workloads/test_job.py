@@ -7,9 +7,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from stressor.model import Step
-from stressor.workloads import WORKLOADS, get_workload
-from stressor.workloads.job import (
+from stressor.kube.job import (
+    LoadRequirements,
     Manifest,
     build_job_manifest,
     build_job_name,
@@ -17,7 +16,8 @@ from stressor.workloads.job import (
     build_namespace_manifests,
     get_ephemeral_limit_bytes,
 )
-from stressor.workloads.needs import LoadRequirements
+from stressor.model import Step
+from stressor.workloads import WORKLOADS, get_workload
 
 IN_PODS = [module.KIND for module in WORKLOADS if not module.get_requirements(module.DEFAULTS).on_host]
 STEP = Step(3, "disk ramp", "disk", ("w-1",), {}, 0.0, 10.0, 0.0, 60.0, ())

@@ -4,9 +4,9 @@ from pathlib import Path
 
 import pytest
 
+from stressor.kube.job import PEER
 from stressor.model import ParamValue, Verdict
 from stressor.workloads import network
-from stressor.workloads.needs import PEER
 
 FIXTURES = Path(__file__).parent / "fixtures" / "iperf3"
 TOOL = ("env", "TMPDIR=/stressor", "iperf3", "--json", "--interval", "0")

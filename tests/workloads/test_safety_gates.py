@@ -1,7 +1,7 @@
 """The gates that every step has."""
 
 from stressor.model import GateAction
-from stressor.probes import get_signal_spec
+from stressor.signals.registry import get_signal_spec
 from stressor.workloads import WORKLOADS
 from stressor.workloads.gates import build_safety_gates, compute_slow_fsync_s
 

@@ -21,7 +21,7 @@ from stressor.cli.abort_screen import DRAIN_S
 from stressor.cli.live.terminal import FRAME_S, LEAVE_ALT_SCREEN, encode_frame, get_terminal_view, use_alternate_screen
 from stressor.cli.live.watched import RunFollower
 from stressor.cli.narrate import NonBlockingStream
-from stressor.core.state import STOPPED_STAGES
+from stressor.controller.state import STOPPED_STAGES
 from stressor.errors import JournalError
 
 KEY_HINTS = "Ctrl-C: abort and verify     from another terminal: stressor abort"

@@ -6,8 +6,8 @@ from dataclasses import dataclass, field
 from typing import Protocol
 
 from stressor.common.clock import Clock
-from stressor.core import events as ev
-from stressor.engine.loop import EventQueue
+from stressor.controller import events as ev
+from stressor.controller.events import EventQueue
 from stressor.errors import ExitCode, StressorError
 from stressor.journal import JournalWriter
 from stressor.model import StopReason

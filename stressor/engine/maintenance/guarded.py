@@ -8,8 +8,8 @@ from contextlib import closing
 from dataclasses import dataclass, field
 from functools import partial
 
-from stressor.core import events as ev
-from stressor.core.schedule import START_MARGIN_S
+from stressor.controller import events as ev
+from stressor.controller.schedule import START_MARGIN_S
 from stressor.engine.abort import SshKiller
 from stressor.engine.drill import ARM_WAIT_S, PROOF_WAIT_S, QUIT_WAIT_S
 from stressor.engine.fleet import GuardPool

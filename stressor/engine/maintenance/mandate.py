@@ -9,7 +9,7 @@ from stressor.engine.maintenance.course import MaintenanceHalted
 from stressor.engine.maintenance.site import PROBE_TIMEOUT_S, HostOperations, describe_failure, get_stdout, map_hosts
 from stressor.errors import ExitCode, KubeError
 from stressor.guard.script import STATE_DIR
-from stressor.kube.base import Kube
+from stressor.kube.model import Kube
 from stressor.model import Host
 from stressor.probes.boot import build_abort_probe_argv
 

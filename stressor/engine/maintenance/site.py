@@ -8,12 +8,12 @@ from contextlib import closing
 from dataclasses import dataclass
 from typing import Protocol, TypeVar
 
+from stressor.controller.quorum import list_etcd_hosts
 from stressor.core.member import Diagnosis, MemberFacts
-from stressor.core.quorum import list_etcd_hosts
 from stressor.core.reboots import BootState, NodeBootStatus, RebootClusterView
 from stressor.engine.played import AnsibleTransport, parse_playbook_outcomes
 from stressor.errors import KubeError
-from stressor.kube.base import Kube, NodeFacts
+from stressor.kube.model import Kube, NodeFacts
 from stressor.model import Host
 from stressor.probes import boot
 from stressor.ssh.base import CommandOutcome, Completed, Remote, TimedOut, Unreachable, UnreachableReason

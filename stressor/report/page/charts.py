@@ -10,8 +10,8 @@ from dataclasses import dataclass
 
 from stressor.common.text import format_signal_value
 from stressor.model import Comparison, Gate, Plan
-from stressor.probes import SIGNALS
 from stressor.report.page.timeline import Bucket, Timeline, TimelineMark
+from stressor.signals.registry import SIGNALS
 
 VALUE_STEPS = 400
 """Resolution of the value axis; finer than its pixels."""

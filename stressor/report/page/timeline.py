@@ -6,8 +6,8 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from itertools import groupby
 
-from stressor.core.leadership import LEADER_CHANGES_SIGNAL
-from stressor.core.thresholds import STALE_PERIODS
+from stressor.controller.leader_transfer import LEADER_CHANGES_SIGNAL
+from stressor.controller.thresholds import STALE_PERIODS
 from stressor.journal import JournalRecord
 from stressor.model import Plan
 from stressor.report import read

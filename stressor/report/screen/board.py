@@ -7,13 +7,12 @@ from collections import deque
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 
-from stressor.core import leadership
-from stressor.core.effects import Finish
-from stressor.core.events import LeaderMoved
-from stressor.core.remaining import RemainingTime, estimate_remaining_time
-from stressor.core.run import ARMING_LIMIT_S
-from stressor.core.state import STOPPED_STAGES, RunState, Stage
-from stressor.core.thresholds import GateMonitor, apply_sample, build_monitors
+from stressor.controller import leader_transfer
+from stressor.controller.effects import Finish
+from stressor.controller.events import LeaderMoved
+from stressor.controller.machine import ARMING_LIMIT_S
+from stressor.controller.state import STOPPED_STAGES, RemainingTime, RunState, Stage, estimate_remaining_time
+from stressor.controller.thresholds import GateMonitor, apply_sample, build_monitors
 from stressor.errors import ExitCode
 from stressor.journal import JournalRecord
 from stressor.model import Gate, Plan, Sample, Step
@@ -54,7 +53,7 @@ class DashboardState:
     timings: StepTimings = field(default_factory=StepTimings)
     events: deque[tuple[float, str]] = field(default_factory=lambda: deque(maxlen=MAX_EVENTS))
     event_count: int = 0
-    _leadership: leadership.LeaderState = field(default_factory=leadership.LeaderState)
+    _leadership: leader_transfer.LeaderState = field(default_factory=leader_transfer.LeaderState)
 
     def apply_records(self, records: Iterable[JournalRecord]) -> None:
         for record in records:
@@ -146,7 +145,7 @@ class DashboardState:
         if key not in self.watched or value is None:
             return
         taken = Sample(read.get_number(data, "at_s") or record.t, *key, value)
-        self._leadership, sample = leadership.discount_requested_change(self._leadership, taken)
+        self._leadership, sample = leader_transfer.discount_requested_change(self._leadership, taken)
         self.watched[key] = [apply_sample(watch, sample) for watch in self.watched[key]]
         recent = self.recent_values.setdefault(key, deque())
         recent.append((record.t, value))

@@ -9,8 +9,8 @@ from dataclasses import dataclass
 from enum import StrEnum
 
 from stressor.common.text import escape_to_ascii, format_elapsed, format_signal_value, format_timestamp
-from stressor.core.run import SILENCE_LIMIT_S
-from stressor.core.state import STOPPED_STAGES, Stage
+from stressor.controller.machine import SILENCE_LIMIT_S
+from stressor.controller.state import STOPPED_STAGES, Stage
 from stressor.journal import JournalHeader
 from stressor.model import Comparison
 from stressor.report.screen.board import SPARKLINE_WINDOW_S, DashboardState

@@ -4,7 +4,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from enum import StrEnum
 
-from stressor.core.thresholds import GateMonitor, GateState, evaluate_gate
+from stressor.controller.thresholds import GateMonitor, GateState, evaluate_gate
 from stressor.model import Comparison, Gate, GateAction
 from stressor.report.screen.board import SPARKLINE_WINDOW_S, DashboardState
 

@@ -1,6 +1,6 @@
 from dataclasses import dataclass, field
 
-from stressor.core.leadership import LEADER_SETTLE_S
+from stressor.controller.leader_transfer import LEADER_SETTLE_S
 from stressor.model import Plan, Step
 
 

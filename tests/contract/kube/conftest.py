@@ -11,12 +11,10 @@ from urllib.parse import parse_qsl, urlsplit
 
 import pytest
 
-from stressor.config.kubeconfig import load_kubeconfig
-from stressor.config.login import build_login
 from stressor.errors import KubeError
-from stressor.kube.base import Kube
 from stressor.kube.client import connect_cluster
-from stressor.kube.login import KubeLogin
+from stressor.kube.kubeconfig import build_login, load_kubeconfig
+from stressor.kube.model import Kube, KubeLogin
 from stressor.kube.transport import KubeRequest
 from stressor.testing.kube import FakeKube, MemoryApi
 from tests.lab.bed import LabHarness

@@ -15,7 +15,7 @@ import pytest
 
 from stressor.errors import KubeError
 from stressor.kube.client import connect_cluster
-from stressor.kube.login import KubeLogin
+from stressor.kube.model import KubeLogin
 
 from .conftest import login
 

@@ -8,10 +8,9 @@ from typing import Any, TypeVar
 import pytest
 
 from stressor.errors import LockHeld
-from stressor.kube.base import Kube, KubeRefused, Lease
+from stressor.kube.job import LoadRequirements, build_job_manifest, build_job_name, build_namespace_manifests
+from stressor.kube.model import Kube, KubeRefused, Lease
 from stressor.model import Step
-from stressor.workloads.job import build_job_manifest, build_job_name, build_namespace_manifests
-from stressor.workloads.needs import LoadRequirements
 
 from .conftest import Cluster
 

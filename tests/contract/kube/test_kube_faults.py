@@ -5,12 +5,11 @@ import math
 import pytest
 
 from stressor.errors import KubeError, LockHeld
-from stressor.kube.base import KubeRefused, Lease
+from stressor.kube.job import LoadRequirements, build_job_manifest, build_namespace_manifests
+from stressor.kube.model import KubeRefused, Lease
 from stressor.kube.transport import KubeRequest, KubeResponse, parse_response
 from stressor.model import Step
 from stressor.testing.kube import ApiFault, FakeKube, MemoryApi
-from stressor.workloads.job import build_job_manifest, build_namespace_manifests
-from stressor.workloads.needs import LoadRequirements
 
 RUN = "r1"
 

@@ -12,8 +12,8 @@ import pytest
 
 from stressor.errors import KubeError
 from stressor.kube import load
+from stressor.kube.apiserver import load_credentials
 from stressor.kube.load import HttpsApiConnection, build_request
-from stressor.kube.readyz import load_credentials
 from stressor.model import ApiVerb
 
 from .test_kube_client import ANSWER_S, read_request

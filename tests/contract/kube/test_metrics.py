@@ -8,8 +8,7 @@ from pathlib import Path
 import pytest
 
 from stressor.errors import KubeError
-from stressor.kube.metrics import stream_metrics
-from stressor.kube.readyz import load_credentials
+from stressor.kube.apiserver import load_credentials, stream_metrics
 
 from .test_kube_client import ANSWER_S, SOON_S, go_on, read_request
 from .test_readyz import GOOD, keep_silent, login, say, server

@@ -20,8 +20,8 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import NameOID
 
 from stressor.errors import KubeError
-from stressor.kube.login import KubeLogin
-from stressor.kube.readyz import fetch_readyz, load_credentials
+from stressor.kube.apiserver import fetch_readyz, load_credentials
+from stressor.kube.model import KubeLogin
 
 from .test_kube_client import ANSWER_S, LONG_S, SOON_S, go_on, read_request
 

@@ -5,10 +5,10 @@ from typing import Any
 import pytest
 
 from stressor.errors import KubeError
-from stressor.kube.base import AccessQuery, KubeRefused, RunNamespace
 from stressor.kube.client import connect_cluster
-from stressor.kube.pods import NodeRequests
-from stressor.kube.survey_facts import (
+from stressor.kube.job import build_namespace_manifests
+from stressor.kube.model import AccessQuery, FreeVolume, KubeRefused, NodeRequests, RunNamespace
+from stressor.kube.parse import (
     is_selected_by_quota,
     parse_limit_range,
     parse_quota,
@@ -16,9 +16,7 @@ from stressor.kube.survey_facts import (
     sum_node_requests,
 )
 from stressor.kube.transport import KubeRequest
-from stressor.kube.volumes import FreeVolume
 from stressor.testing.kube import ApiFault, FakeKube, MemoryApi
-from stressor.workloads.job import build_namespace_manifests
 
 from .conftest import login
 

@@ -1,7 +1,7 @@
 """The contract of the read-only `Kube` methods: the fake, the real client over HTTP, and the lab."""
 
-from stressor.kube.base import AccessQuery
-from stressor.workloads.job import build_namespace_manifests
+from stressor.kube.job import build_namespace_manifests
+from stressor.kube.model import AccessQuery
 
 from .conftest import Cluster
 from .test_kube_contract import BUDGET_S, job_of, namespace_of, prepare

@@ -6,10 +6,8 @@ from typing import Any
 
 import pytest
 
-from stressor.kube.base import AccessQuery, RunNamespace
-from stressor.kube.limits import LimitFacts
-from stressor.kube.survey_facts import parse_access_review
-from stressor.kube.volumes import StorageClassFacts
+from stressor.kube.model import AccessQuery, LimitFacts, RunNamespace, StorageClassFacts
+from stressor.kube.parse import parse_access_review
 from stressor.testing.kube import FakeKube, MemoryApi
 
 FIXTURES = Path(__file__).parent / "fixtures"

@@ -1,0 +1,240 @@
+"""Inputs of the controller.
+
+`at_s` is the arrival time, in boot-time seconds since the run's anchor. The journal stores events unchanged, so a run
+can be replayed.
+"""
+
+import queue
+from dataclasses import dataclass
+from enum import StrEnum
+
+from stressor import wire
+from stressor.model import HostProof, LoadResult, Sample, StopReason
+
+
+@wire.names("at_s lateness_s", tag="Tick")
+@dataclass(frozen=True, slots=True)
+class Tick:
+    """The event loop's periodic timer. `lateness_s` is its delay."""
+
+    at_s: float
+    lateness_s: float
+
+
+@wire.names("at_s sample", tag="SampleTaken")
+@dataclass(frozen=True, slots=True)
+class SampleTaken:
+    """A probe's reading arrived."""
+
+    at_s: float
+    sample: Sample
+
+
+@wire.names("at_s host facts", tag="GuardArmed")
+@dataclass(frozen=True, slots=True)
+class GuardArmed:
+    """A host acknowledged arming; `facts` is its list of trips and backstops in force."""
+
+    at_s: float
+    host: str
+    facts: tuple[str, ...]
+
+
+@wire.names("at_s host reason lock_holder", tag="GuardRefused")
+@dataclass(frozen=True, slots=True)
+class GuardRefused:
+    """A host could not be armed. `lock_holder` names the run that holds the host, if one does."""
+
+    at_s: float
+    host: str
+    reason: str
+    lock_holder: str | None = None
+
+
+@wire.names("at_s host verb round_trip_s", tag="GuardAcknowledged")
+@dataclass(frozen=True, slots=True)
+class GuardAcknowledged:
+    """A guard acknowledged `command`, `round_trip_s` after it was sent."""
+
+    at_s: float
+    host: str
+    command: str
+    round_trip_s: float
+
+
+@wire.names("at_s host reason", tag="GuardLost")
+@dataclass(frozen=True, slots=True)
+class GuardLost:
+    """A guard's channel broke. The host's dead-man switch is expected to kill the load there."""
+
+    at_s: float
+    host: str
+    reason: str
+
+
+@wire.names("at_s host reason", tag="GuardTripped")
+@dataclass(frozen=True, slots=True)
+class GuardTripped:
+    """A guard killed the load itself: missed heartbeat, deadline, local limit or tombstone."""
+
+    at_s: float
+    host: str
+    reason: str
+
+
+@wire.names("at_s step pods", tag="LoadCreated")
+@dataclass(frozen=True, slots=True)
+class LoadCreated:
+    """The API accepted all Jobs of a step. `pods` is the number per node."""
+
+    at_s: float
+    step: int
+    pods: int = 1
+
+
+@wire.names("at_s step reason created", tag="StartDropped")
+@dataclass(frozen=True, slots=True)
+class StartDropped:
+    """A start was abandoned after `created` Jobs had been created."""
+
+    at_s: float
+    step: int
+    reason: str
+    created: int
+
+
+@wire.names("node reason message remedy blocked")
+@dataclass(frozen=True, slots=True)
+class PendingPod:
+    """Why no pod has started on `node`. `reason` and `message` are Kubernetes' own where it gives
+    any. `blocked`: waiting is not expected to help."""
+
+    node: str
+    reason: str
+    message: str
+    remedy: str
+    blocked: bool
+
+
+@wire.names("at_s step pods", tag="PodsPending")
+@dataclass(frozen=True, slots=True)
+class PodsPending:
+    """The nodes of a step whose pods are blocked or slow to start. Replaces the previous report."""
+
+    at_s: float
+    step: int
+    pods: tuple[PendingPod, ...]
+
+
+class PodFinding(StrEnum):
+    """Whether a guard can find a node's pods. INVISIBLE: they have a mark, but run where the guard
+    has not seen them. NO_POD: the Job had none while load could still start."""
+
+    MARKED = "marked"
+    UNMARKED = "unmarked"
+    INVISIBLE = "invisible"
+    NO_POD = "no_pod"
+
+
+@wire.names("at_s step node finding pod_uids detail", tag="PodsChecked")
+@dataclass(frozen=True, slots=True)
+class PodsChecked:
+    """The stored pods of a node were compared with the request. Replaces the previous finding."""
+
+    at_s: float
+    step: int
+    node: str
+    finding: PodFinding
+    pod_uids: tuple[str, ...] = ()
+    detail: str = ""
+
+
+@wire.names("at_s host processes commands", tag="LoadSeen")
+@dataclass(frozen=True, slots=True)
+class LoadSeen:
+    """A guard's scan found `processes` live marked processes on the host."""
+
+    at_s: float
+    host: str
+    processes: int
+    commands: tuple[str, ...]
+
+
+@wire.names("at_s step result", tag="LoadFinished")
+@dataclass(frozen=True, slots=True)
+class LoadFinished:
+    """The load of a step ended on a node by itself, and its output was parsed."""
+
+    at_s: float
+    step: int
+    result: LoadResult
+
+
+@wire.names("at_s to was now problem", tag="LeaderMoved")
+@dataclass(frozen=True, slots=True)
+class LeaderMoved:
+    """The result of a leader transfer to `to`.
+
+    `previous` and `current` are the leaders before and after, or None if the members disagreed. `problem` is empty if
+    `to` is confirmed as leader.
+    """
+
+    at_s: float
+    to: str
+    previous: str | None
+    current: str | None
+    problem: str = ""
+
+
+@wire.names("at_s proof cold", tag="HostProven")
+@dataclass(frozen=True, slots=True)
+class HostProven:
+    """A host's scan result after a kill or a proof request."""
+
+    at_s: float
+    proof: HostProof
+    over_new_connection: bool = False
+
+
+@wire.names("at_s reason detail", tag="StopRequested")
+@dataclass(frozen=True, slots=True)
+class StopRequested:
+    """A stop was requested by something other than a gate."""
+
+    at_s: float
+    reason: StopReason
+    detail: str
+
+
+@wire.names("at_s ok detail", tag="CleanupDone")
+@dataclass(frozen=True, slots=True)
+class CleanupDone:
+    """API cleanup finished or failed. It is never part of the proof that load has stopped."""
+
+    at_s: float
+    ok: bool
+    detail: str
+
+
+Event = (
+    Tick
+    | SampleTaken
+    | GuardArmed
+    | GuardRefused
+    | GuardAcknowledged
+    | GuardLost
+    | GuardTripped
+    | LoadCreated
+    | StartDropped
+    | PodsPending
+    | PodsChecked
+    | LoadSeen
+    | LoadFinished
+    | LeaderMoved
+    | HostProven
+    | StopRequested
+    | CleanupDone
+)
+
+
+EventQueue = queue.SimpleQueue[Event]

@@ -1,0 +1,351 @@
+"""Build a plan from a suite and an inventory: every step, host, signal source and deadline.
+
+All times are relative to the run's anchor.
+"""
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from itertools import pairwise
+from types import MappingProxyType
+from typing import TypeVar
+
+from stressor.common.units import format_number
+from stressor.controller import leader_transfer
+from stressor.controller.quorum import list_etcd_hosts
+from stressor.controller.stop import ABORT_BUDGET_S
+from stressor.model import (
+    Gate,
+    GateAction,
+    Host,
+    Inventory,
+    ParamValue,
+    Phase,
+    Plan,
+    Role,
+    SignalSpec,
+    SignalSubject,
+    Step,
+    Suite,
+    TripLimit,
+)
+from stressor.stats.inference import (
+    ALPHA,
+    PairedRatio,
+    compare_pairs,
+    count_pairs_needed,
+    draw_permutations,
+    get_min_p_value,
+)
+
+# Counterbalanced comparison of load placements (arms): on the leader, on a follower, or spread over all nodes.
+#
+# A block runs every arm twice, in random order and then reversed (ABBA, ABCCBA), so steady drift affects all arms
+# equally. Each block yields one pair, whatever the number of samples.
+
+_T = TypeVar("_T")
+
+
+@dataclass(frozen=True, slots=True)
+class ArmSample:
+    """One arm's latency in one round. None if invalid, for example because the leader changed."""
+
+    arm: str
+    latency_s: float | None
+
+
+@dataclass(frozen=True, slots=True)
+class ArmComparison:
+    """`arm` relative to `reference`. `ratio` is None if every block was invalid."""
+
+    arm: str
+    reference: str
+    ratio: PairedRatio | None
+    invalid_blocks: int
+
+    @property
+    def is_significant(self) -> bool:
+        return self.ratio is not None and self.ratio.p <= ALPHA
+
+
+def order_arms(arms: Sequence[_T], blocks: int, seed: int) -> tuple[tuple[_T, ...], ...]:
+    """Return the order of arms in each block. The same seed gives the same order."""
+    return tuple((*order, *reversed(order)) for order in draw_permutations(arms, blocks, seed))
+
+
+def compare_arms(blocks: Sequence[Sequence[ArmSample]], arm: str, reference: str) -> ArmComparison:
+    """Estimate how many times slower `arm` is than `reference`, from the blocks in which both are valid.
+
+    Use it for one planned comparison only: there is no correction for multiple comparisons.
+    """
+    candidates = [_pair_latencies(block, arm, reference) for block in blocks]
+    pairs = [pair for pair in candidates if pair is not None]
+    return ArmComparison(arm, reference, compare_pairs(pairs), len(candidates) - len(pairs))
+
+
+def format_arm_comparison(comparison: ArmComparison) -> str:
+    """Format the ratio, its confidence interval and its significance as one line."""
+    ratio, names = comparison.ratio, f"{comparison.arm} against {comparison.reference}"
+    invalid = f"; {comparison.invalid_blocks} invalid" if comparison.invalid_blocks else ""
+    if ratio is None:
+        return f"{names}: unknown, no valid block{invalid}"
+    text = f"{names}: {ratio.ratio:.2f} times, {ratio.low:.2f} to {ratio.high:.2f}"
+    statistics = f"{ratio.confidence:.0%} confidence, p = {ratio.p:.2g} from {ratio.pairs} blocks{invalid}"
+    return f"{text} ({statistics}); {_describe_significance(comparison, ratio)}"
+
+
+def _describe_significance(comparison: ArmComparison, ratio: PairedRatio) -> str:
+    min_p = get_min_p_value(ratio.pairs)
+    if min_p > ALPHA:
+        needed = count_pairs_needed()
+        return f"too few blocks for p below {min_p:.2g}: {needed} are needed"
+    return "significant" if comparison.is_significant else "not significant"
+
+
+def _pair_latencies(block: Sequence[ArmSample], arm: str, reference: str) -> tuple[float, float] | None:
+    arm_s, reference_s = _compute_arm_latency(block, arm), _compute_arm_latency(block, reference)
+    return None if arm_s is None or reference_s is None else (arm_s, reference_s)
+
+
+def _compute_arm_latency(block: Sequence[ArmSample], arm: str) -> float | None:
+    """Return the geometric mean of the arm's two samples, which cancels multiplicative drift."""
+    latencies = [sample.latency_s for sample in block if sample.arm == arm]
+    if len(latencies) != 2:
+        return None
+    first, second = latencies
+    return None if first is None or second is None else (first * second) ** 0.5
+
+
+START_MARGIN_S = 60.0
+"""Time from the start request to the last moment at which the entry point may start load."""
+STEP_OVERHEAD_S = 60.0
+"""Worst case per step for arming, appearing and proving (see the limits in `controller.machine`)."""
+
+
+def build_plan(
+    suite: Suite,
+    inventory: Inventory,
+    *,
+    run: str,
+    image: str,
+    signals: Iterable[SignalSpec],
+    safety_gates: tuple[Gate, ...],
+    kind_gates: Mapping[str, tuple[Gate, ...]] = MappingProxyType({}),
+    storage_notes: tuple[str, ...] = (),
+    slow_fsync_s: float = 0.5,
+) -> Plan:
+    """Build the plan. `safety_gates` apply to every phase and `kind_gates` to phases of that kind, unless the phase has
+    a gate with the same signal and action. `slow_fsync_s` is half of etcd's election timeout (default 1 s)."""
+    specs = tuple(signals)
+    members = tuple(host.name for host in list_etcd_hosts(inventory.hosts))
+    placements = ((phase, placement) for phase in suite.phases for placement in _list_placements(phase, members))
+    steps = tuple(
+        _build_step(index, phase, load, (*safety_gates, *kind_gates.get(phase.kind, ())))
+        for index, (phase, load) in enumerate(placements)
+    )
+    guarded = list_guarded_hosts(inventory, (n for step in steps for n in step.nodes))
+    steps = _extend_phase_cooldowns(steps, suite.baseline_s)
+    return Plan(
+        run=run,
+        cluster=inventory.cluster,
+        suite=suite.name,
+        baseline_s=suite.baseline_s,
+        steps=steps,
+        guarded=guarded,
+        sources=map_signal_sources(specs, inventory, guarded),
+        periods_s={spec.name: spec.period_s for spec in specs},
+        deadline_s=compute_run_deadline_s(suite.baseline_s, steps),
+        namespace=f"stressor-{run}",
+        image=image,
+        storage_notes=storage_notes,
+        beat_timeout_s=suite.guard.beat_timeout_s,
+        limits=resolve_trip_limits(suite.guard.limits, slow_fsync_s),
+        recover_s=suite.recover_s,
+        needs={phase.name: phase.needs for phase in suite.phases if phase.needs},
+        members=members if any(step.leader for step in steps) else (),
+    )
+
+
+def _extend_phase_cooldowns(steps: tuple[Step, ...], baseline_s: float) -> tuple[Step, ...]:
+    """Give every phase an idle period as long as the baseline, to compare its measurements with."""
+    extended = (
+        replace(step, cool_down_s=max(step.cool_down_s, baseline_s)) if step.phase != following.phase else step
+        for step, following in pairwise(steps)
+    )
+    return (*extended, *steps[-1:])
+
+
+def resolve_trip_limits(limits: Iterable[TripLimit], slow_fsync_s: float) -> tuple[TripLimit, ...]:
+    """Use `slow_fsync_s` for limits without a value."""
+    return tuple(replace(limit, above=slow_fsync_s) if limit.above is None else limit for limit in limits)
+
+
+def list_guarded_hosts(inventory: Inventory, load_nodes: Iterable[str]) -> tuple[str, ...]:
+    """Control plane, etcd hosts, bystanders and load hosts, in inventory order (I1)."""
+    wanted = set(load_nodes)
+    for role in (Role.CONTROL_PLANE, Role.ETCD, Role.BYSTANDER):
+        wanted |= {host.name for host in inventory.list_hosts_with_role(role)}
+    return tuple(host.name for host in inventory.hosts if host.name in wanted)
+
+
+def map_signal_sources(
+    signals: Iterable[SignalSpec], inventory: Inventory, guarded: tuple[str, ...]
+) -> Mapping[str, tuple[str, ...]]:
+    """Return the guarded hosts that must report each signal."""
+    hosts = [host for host in inventory.hosts if host.name in guarded]
+    return {spec.name: tuple(h.name for h in hosts if _is_signal_source(h, spec.subject)) for spec in signals}
+
+
+def compute_run_deadline_s(baseline_s: float, steps: Iterable[Step]) -> float:
+    """Return the latest time at which load can end. Guards and host timers are armed for it (I2)."""
+    all_steps = tuple(steps)
+    spans = (step.deadline_s + step.cool_down_s for step in all_steps)
+    restore_s = leader_transfer.MAX_TRANSFER_S if all_steps and all_steps[-1].leader else 0.0
+    return (
+        STEP_OVERHEAD_S + baseline_s + sum(_list_step_overheads_s(all_steps)) + sum(spans) + restore_s + ABORT_BUDGET_S
+    )
+
+
+def compute_step_deadlines_s(baseline_s: float, steps: Sequence[Step]) -> tuple[float, ...]:
+    """Return the latest time at which each step's load ends. The run's deadline adds the abort budget to the last."""
+    ends_s = []
+    at_s = STEP_OVERHEAD_S + baseline_s
+    for step, before_s in zip(steps, _list_step_overheads_s(steps), strict=True):
+        at_s += before_s + step.deadline_s
+        ends_s.append(at_s)
+        at_s += step.cool_down_s
+    return tuple(ends_s)
+
+
+def _list_step_overheads_s(steps: Sequence[Step]) -> Iterator[float]:
+    """Yield the worst-case overhead before each step, including a leader transfer or restore."""
+    previous_moved_leader = False
+    for step in steps:
+        yield STEP_OVERHEAD_S + (leader_transfer.MAX_TRANSFER_S if step.leader or previous_moved_leader else 0.0)
+        previous_moved_leader = bool(step.leader)
+
+
+def compute_load_bounds_unix_s(requested_unix_s: float, deadline_s: float) -> tuple[int, int]:
+    """Return the latest start and the end of a step's load.
+
+    Both count from the controller's start request, because the controller treats clean scans as final
+    `controller.stop.START_BY_S` after that request.
+    """
+    end_by = int(requested_unix_s + deadline_s)
+    return min(int(requested_unix_s + START_MARGIN_S), end_by - 1), end_by
+
+
+def validate_plan_duration(plan: Plan, max_duration_s: float | None) -> tuple[str, ...]:
+    """Return an error if the plan's worst-case duration exceeds `max_duration_s`."""
+    if max_duration_s is None or plan.deadline_s <= max_duration_s:
+        return ()
+    over_s = plan.deadline_s - max_duration_s
+    return (
+        f"the worst-case end is {format_number(plan.deadline_s)} s after the start,"
+        f" --max-duration allows {format_number(max_duration_s)} s:"
+        f" {format_number(over_s)} s over the limit; select fewer --phases or shorten their deadlines",
+    )
+
+
+def validate_plan(plan: Plan) -> tuple[str, ...]:
+    """Return the reasons why the plan's load could not be monitored or stopped (I1).
+
+    Plans can come from files, so every run validates its plan again.
+    """
+    if not plan.steps:
+        return ("the plan has no steps",)
+    return tuple(
+        f"step {position} ({step.phase}): {error}"
+        for position, step in enumerate(plan.steps)
+        for error in (*_validate_step(plan, position, step), *_validate_gates(plan, step))
+    )
+
+
+def _validate_step(plan: Plan, position: int, step: Step) -> Iterable[str]:
+    if step.index != position:
+        yield f"its index is {step.index}"
+    if not step.nodes:
+        yield "it has no nodes"
+    for node in step.nodes:
+        if node not in plan.guarded:
+            yield f"{node} would run load but has no guard"
+
+
+def _validate_gates(plan: Plan, step: Step) -> Iterable[str]:
+    stops = [gate for gate in step.gates if gate.action is GateAction.STOP]
+    if not stops:
+        yield "no gate can stop it"
+    for gate in stops:
+        if not plan.sources.get(gate.signal):
+            yield f"the stopping gate {gate.signal} has no source; set its URL on a host in the inventory"
+    for gate in step.gates:
+        if plan.sources.get(gate.signal) and gate.signal not in plan.periods_s:
+            yield f"{gate.signal} has no sampling period"
+
+
+def _is_signal_source(host: Host, subject: SignalSubject) -> bool:
+    match subject:
+        case SignalSubject.ETCD:
+            return host.etcd_metrics_url is not None
+        case SignalSubject.APISERVER:
+            return host.apiserver_url is not None
+        case SignalSubject.HOST:
+            return True
+
+
+@dataclass(frozen=True, slots=True)
+class _Placement:
+    """A step's nodes, its parameter overrides and the etcd leader that it needs."""
+
+    nodes: tuple[str, ...]
+    params: Mapping[str, ParamValue]
+    leader: str = ""
+
+
+def _list_placements(phase: Phase, members: Sequence[str]) -> Iterator[_Placement]:
+    """Yield one placement per step of the phase. `members` are the etcd hosts."""
+    if phase.turns is None:
+        yield from (_Placement(phase.nodes, step) for step in phase.steps)
+        return
+    if phase.turns.move_leader:
+        yield from _list_leader_placements(phase, members)
+        return
+    alone = (_Placement((node,), phase.steps[0]) for node in phase.nodes)
+    placements = (*alone, _Placement(phase.nodes, phase.turns.share))
+    for block in order_arms(placements, phase.turns.blocks, phase.turns.seed):
+        yield from block
+
+
+def _list_leader_placements(phase: Phase, members: Sequence[str]) -> Iterator[_Placement]:
+    """Alternate the leader between the load's node and another member.
+
+    The other member rotates by block, so that no single member's speed biases the result. Phase validation guarantees
+    that one exists.
+    """
+    (load_node,), rounds = phase.nodes, phase.turns
+    assert rounds is not None
+    others = [member for member in members if member != load_node]
+    for number, block in enumerate(order_arms((True, False), rounds.blocks, rounds.seed)):
+        other = others[number % len(others)]
+        yield from (
+            _Placement(phase.nodes, phase.steps[0], load_node if is_colocated else other) for is_colocated in block
+        )
+
+
+def _build_step(index: int, phase: Phase, placement: _Placement, safety_gates: tuple[Gate, ...]) -> Step:
+    overridden = {(gate.signal, gate.action) for gate in phase.gates}
+    added = tuple(g for g in safety_gates if (g.signal, g.action) not in overridden)
+    return Step(
+        index=index,
+        phase=phase.name,
+        kind=phase.kind,
+        nodes=placement.nodes,
+        params={**phase.params, **placement.params},
+        warm_up_s=phase.warm_up_s,
+        hold_s=phase.hold_s,
+        cool_down_s=phase.cool_down_s,
+        deadline_s=phase.deadline_s,
+        gates=(*phase.gates, *added),
+        leader=placement.leader,
+        tolerations=phase.tolerations,
+        control_plane_nodes=tuple(n for n in placement.nodes if n in phase.control_plane_nodes),
+    )

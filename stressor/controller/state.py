@@ -1,0 +1,204 @@
+"""The controller's immutable state, and the estimate of a run's remaining time."""
+
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field, replace
+from enum import StrEnum
+
+from stressor.controller.events import PendingPod, PodsChecked
+from stressor.controller.leader_transfer import LEADER_SETTLE_S, LeaderState
+from stressor.controller.proof_order import ScanTime, has_survivors
+from stressor.controller.thresholds import GateMonitor, build_monitors
+from stressor.model import PROVEN, Gate, HostProof, LoadResult, Plan, Step, StopReason, Verdict
+
+
+class Stage(StrEnum):
+    """The stages of a run. Only CLEANING and ENDED can follow ABORTING (I3)."""
+
+    ARMING = "arming"
+    BASELINE = "baseline"
+    MOVING = "moving"
+    STARTING = "starting"
+    APPEARING = "appearing"
+    LOADING = "loading"
+    PROVING = "proving"
+    COOLING = "cooling"
+    ABORTING = "aborting"
+    CLEANING = "cleaning"
+    ENDED = "ended"
+
+
+PROOF_ROUNDING_S = 0.01
+"""Rounding of `took_s` in reports. Far less than the interval between two requests to one host."""
+
+STOPPED_STAGES = frozenset({Stage.ABORTING, Stage.CLEANING, Stage.ENDED})
+
+
+@dataclass(frozen=True, slots=True)
+class StopCause:
+    """When and why the load was stopped."""
+
+    at_s: float
+    reason: StopReason
+    detail: str
+
+
+@dataclass(frozen=True, slots=True)
+class UnseenLoad:
+    """Load that a scan for marks may miss. `is_findable`: a scan for `pod_uids` does find it."""
+
+    reason: str
+    pod_uids: tuple[str, ...] = ()
+    is_findable: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class RunState:
+    """The complete state of the controller.
+
+    `started`: a StartLoad was issued, so only proof can show that no load exists.
+    `seen`: nodes of this step whose guard saw the load; all of its nodes for API load.
+    `finished`: this step's results. `verdicts`: one per step so far, UNKNOWN if skipped.
+    `proofs_since_s`: proofs requested earlier do not cover the current load.
+    `survivor_scans`: by host, the scans that found survivors since its last clean proof.
+    `arrivals_until_s`: load may still start until then. None if all was seen or none was created.
+    `pods`: pods per node in this step. `granted`: requests granted per server so far.
+    `pending_pods`: the API's last report on pods that have not started.
+    `blocked_since_s`: when each node's pod was first reported as blocked.
+    `unseen`: nodes that may have a pod that no scan or kill has found.
+    `pod_checks`: what the API showed of those pods. `unseen_load`: hosts that stay unproven.
+    `ssh_kill_sent_s`: when each host was last sent a kill over a new SSH connection.
+    `cleaned`: the last API cleanup has ended.
+    """
+
+    plan: Plan
+    stage: Stage
+    stage_since_s: float
+    step_index: int = 0
+    started: bool = False
+    armed: frozenset[str] = frozenset()
+    last_ack_s: Mapping[str, float] = field(default_factory=dict)
+    monitors: tuple[GateMonitor, ...] = ()
+    warned: frozenset[tuple[str, str]] = frozenset()
+    load_since_s: float | None = None
+    last_scan_s: float | None = None
+    seen: frozenset[str] = frozenset()
+    finished: tuple[LoadResult, ...] = ()
+    verdicts: tuple[Verdict, ...] = ()
+    proofs: Mapping[str, HostProof] = field(default_factory=dict)
+    proofs_since_s: float = 0.0
+    survivor_scans: Mapping[str, tuple[ScanTime, ...]] = field(default_factory=dict)
+    arrivals_until_s: float | None = None
+    pods: int = 1
+    pending_pods: tuple[PendingPod, ...] = ()
+    blocked_since_s: Mapping[str, float] = field(default_factory=dict)
+    unseen: frozenset[str] = frozenset()
+    pod_checks: Mapping[str, PodsChecked] = field(default_factory=dict)
+    unseen_load: Mapping[str, UnseenLoad] = field(default_factory=dict)
+    granted: int = 0
+    kill_acked: frozenset[str] = frozenset()
+    ssh_kill_sent_s: Mapping[str, float] = field(default_factory=dict)
+    ssh_kills_pending: frozenset[str] = frozenset()
+    cleaned: bool = False
+    stop: StopCause | None = None
+    leader_state: LeaderState = field(default_factory=LeaderState)
+
+    @property
+    def step(self) -> Step:
+        """The step that is running or comes next."""
+        return self.plan.steps[min(self.step_index, len(self.plan.steps) - 1)]
+
+    @property
+    def next_step_index(self) -> int:
+        """Index of the next step without a verdict. No step runs twice."""
+        return max(self.step_index + 1, len(self.verdicts))
+
+    @property
+    def upcoming_steps(self) -> tuple[Step, ...]:
+        """The next step, or an empty tuple after the last."""
+        return self.plan.steps[self.next_step_index : self.next_step_index + 1]
+
+    def enter_stage(self, stage: Stage, at_s: float) -> "RunState":
+        return replace(self, stage=stage, stage_since_s=at_s)
+
+    def monitor_gates(self, gates: tuple[Gate, ...], at_s: float) -> "RunState":
+        """Switch to these gates. Gates that were already monitored keep their history."""
+        sources, periods_s = dict(self.plan.sources), dict(self.plan.periods_s)
+        return replace(self, monitors=build_monitors(gates, sources, periods_s, at_s, self.monitors))
+
+    def list_silent_hosts(self, since_s: float) -> tuple[str, ...]:
+        """Return the hosts whose guards have not answered since `since_s`."""
+        return tuple(h for h in self.plan.guarded if self.last_ack_s.get(h, 0.0) < since_s)
+
+    def is_valid_evidence(self, proof: HostProof, at_s: float) -> bool:
+        """Whether a proof applies to the current load. A failure always does; a clean result only if it was requested
+        late enough."""
+        if proof.state not in PROVEN:
+            return True
+        if proof.took_s is None:
+            return False
+        fresh = at_s - proof.took_s >= self.proofs_since_s - PROOF_ROUNDING_S
+        return fresh and not self.is_outdated(proof, at_s)
+
+    def is_outdated(self, proof: HostProof, at_s: float) -> bool:
+        """Whether a clean proof may have been observed before a report of survivors (I11)."""
+        scan, survivors = ScanTime.from_proof(proof, at_s), self.survivor_scans.get(proof.host, ())
+        return proof.state in PROVEN and not all(map(scan.is_after, survivors))
+
+    def record_proof(self, proof: HostProof, at_s: float) -> "RunState":
+        """Store `proof`, received at `at_s`, as its host's current status."""
+        scans = () if proof.state in PROVEN else self.survivor_scans.get(proof.host, ())
+        if has_survivors(proof):
+            scans = (*scans, ScanTime.from_proof(proof, at_s))
+        proofs = {**self.proofs, proof.host: proof}
+        return replace(self, proofs=proofs, survivor_scans={**self.survivor_scans, proof.host: scans})
+
+    def list_unproven(self, hosts: tuple[str, ...]) -> tuple[str, ...]:
+        """Return those of `hosts` without proof that their load is dead (I5)."""
+        return tuple(h for h in hosts if h in self.unseen_load or not self._has_clean_scan(h))
+
+    def _has_clean_scan(self, host: str) -> bool:
+        return host in self.proofs and self.proofs[host].state in PROVEN
+
+
+@dataclass(frozen=True, slots=True)
+class RemainingTime:
+    """Planned seconds until the end of the current phase and of the run. Excludes leader transfers, load startup and
+    proving."""
+
+    phase_s: float
+    run_s: float
+
+
+def estimate_remaining_time(state: RunState, at_s: float) -> RemainingTime | None:
+    """Return None while arming and after a stop."""
+    if state.stage is Stage.ARMING or state.stage in STOPPED_STAGES:
+        return None
+    current_s = _estimate_step_remaining_s(state, at_s)
+    later_steps = state.plan.steps[max(state.step_index + 1, len(state.verdicts)) :]
+    same_phase = (step for step in later_steps if step.phase == state.step.phase)
+    return RemainingTime(current_s + _sum_planned_s(same_phase), current_s + _sum_planned_s(later_steps))
+
+
+def _estimate_step_remaining_s(state: RunState, at_s: float) -> float:
+    """Include the rest of the baseline if the step has not started."""
+    step, elapsed_s = state.step, at_s - state.stage_since_s
+    load_s = step.warm_up_s + step.hold_s
+    match state.stage:
+        case Stage.BASELINE:
+            return max(0.0, state.plan.baseline_s - elapsed_s) + _sum_planned_s((step,))
+        case Stage.MOVING:  # A restore comes after the step.
+            return 0.0 if state.leader_state.is_restoring else _sum_planned_s((step,))
+        case Stage.LOADING:
+            return max(0.0, load_s - elapsed_s) + step.cool_down_s
+        case Stage.PROVING:
+            return step.cool_down_s
+        case Stage.COOLING:
+            return max(0.0, step.cool_down_s - elapsed_s)
+        case _:
+            return load_s + step.cool_down_s
+
+
+def _sum_planned_s(steps: Iterable[Step]) -> float:
+    return sum(
+        step.warm_up_s + step.hold_s + step.cool_down_s + (LEADER_SETTLE_S if step.leader else 0.0) for step in steps
+    )

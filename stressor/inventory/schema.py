@@ -1,0 +1,294 @@
+"""Validate an Ansible inventory and convert it to the hosts of a cluster and its bystanders.
+
+The same file works with `ansible-playbook`. Anything that stressor needs but cannot read is an error with a line
+number, so that no host is dropped silently.
+"""
+
+import os
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import dataclass, replace
+from difflib import get_close_matches
+from pathlib import Path
+
+from stressor.common import userfile
+from stressor.config.values import (
+    CLUSTER_VARIABLES,
+    RESTRICTED_VARIABLES,
+    UNSUPPORTED_VARIABLES,
+    ValueParser,
+    list_error_messages,
+    parse_ip_address,
+    require_literal,
+)
+from stressor.config.yaml_loader import FileError, did_you_mean, raise_if_errors, read_yaml
+from stressor.inventory import routes
+from stressor.inventory.parse import InventoryGroups, InventoryVariable, describe_unsafe_name, read_groups
+from stressor.inventory.routes import ALL_HOST_VARIABLES, CephPools
+from stressor.inventory.variables import describe_misspelling
+from stressor.model import Host, Inventory, Role, Route, Transport
+
+ROLES: Mapping[str, Role] = {
+    "control_plane": Role.CONTROL_PLANE,
+    "workers": Role.WORKER,
+    "bystanders": Role.BYSTANDER,
+    "etcd": Role.ETCD,
+}
+"""The groups that stressor recognises. Membership includes child groups."""
+
+_SPELL_CHECKED_GROUPS = tuple(name for name in ROLES if name != "etcd")
+"""Groups such as `etcd1` or `etcds` are common, and are not misspellings of `etcd`."""
+_PARSED_VARIABLES = (*ALL_HOST_VARIABLES, *CLUSTER_VARIABLES)
+_VARS_DIRS = ("group_vars", "host_vars")
+
+
+def load_inventory(path: Path) -> Inventory:
+    """Load a plain YAML inventory. Raises ConfigError with every error.
+
+    `ansible_user` defaults to root. Local paths may start with `~` or be relative to the inventory.
+    """
+    document = read_yaml(path)
+    groups = read_groups(document)
+    return build_inventory(path, groups, find_unread_variables(path))
+
+
+def build_inventory(path: Path, groups: InventoryGroups, extra_errors: Iterable[FileError] = ()) -> Inventory:
+    """Build the inventory from `groups`. Raises ConfigError with their errors, `extra_errors` and its own."""
+    builder = _InventoryBuilder(path, groups)
+    errors = [*groups.errors, *extra_errors]
+    cluster = builder.parse_cluster_variables(errors)
+    hosts = tuple(builder.build_host(name, errors) for name in groups.host_lines)
+    errors += _validate_hosts(groups, hosts, cluster)
+    raise_if_errors(str(path), errors)
+    return Inventory(
+        cluster=str(cluster["stressor_cluster"]),
+        hosts=tuple(replace(host, protected=cluster.get("protected") is True) for host in hosts),
+        kubeconfig_path=builder.resolve_path(cluster.get("stressor_kubeconfig")),
+        context=_to_optional_str(cluster.get("stressor_context")),
+        cluster_uid=_to_optional_str(cluster.get("stressor_cluster_uid")),
+        load_image=_to_optional_str(cluster.get("stressor_load_image")),
+        disposable=cluster.get("disposable") is True,
+        recover_unattended=cluster.get("stressor_recover_unattended") is True,
+        bystanders_none_reason=_to_optional_str(cluster.get("stressor_bystanders_none")),
+        ceph_conf_path=builder.resolve_path(cluster.get("stressor_ceph_conf")),
+        ceph_user=_to_optional_str(cluster.get("stressor_ceph_user")),
+        ceph_cluster_id=_to_optional_str(cluster.get("stressor_ceph_cluster_id")),
+        source_path=str(path),
+    )
+
+
+@dataclass(frozen=True, slots=True)
+class _InventoryBuilder:
+    """Converts variables to model values. Methods return what is valid and append the rest to `errors`."""
+
+    path: Path
+    groups: InventoryGroups
+
+    def parse_cluster_variables(self, errors: list[FileError]) -> dict[str, object]:
+        global_vars = self.groups.groups["all"].vars if "all" in self.groups.groups else {}
+        parsed = dict(_parse_variables(global_vars, CLUSTER_VARIABLES, errors))
+        if "stressor_cluster" not in global_vars:
+            line = self.groups.group_lines.get("all", self.groups.top_line)
+            errors.append(FileError(line, "missing `stressor_cluster` in the vars of `all`"))
+        errors += _find_misplaced_cluster_variables(self.groups)
+        return parsed
+
+    def build_host(self, name: str, errors: list[FileError]) -> Host:
+        variables = self.groups.merge_variables(name)
+        host_errors = list(_find_unsupported_variables(variables))
+        parsed = dict(_parse_variables(variables, ALL_HOST_VARIABLES, host_errors))
+        conflict = routes.find_conflicting_variable(parsed)
+        if conflict is not None:
+            host_errors.append(FileError(variables[conflict[0]].line, conflict[1]))
+        errors += (_prefix_host_name(name, error) for error in host_errors)
+        if "ansible_host" not in variables:
+            parsed["ansible_host"] = self._parse_name_as_address(name, errors)
+        transport = parsed.get("stressor_transport", Transport.PARAMIKO)
+        fence, check = parsed.get("stressor_fence", ()), parsed.get("stressor_fence_check", ())
+        declared = parsed.get("stressor_ceph_pools")
+        pools = declared if isinstance(declared, CephPools) else CephPools()
+        return Host(
+            name=name,
+            routes=self._build_routes(parsed),
+            roles=self._resolve_roles(name),
+            become=parsed.get("ansible_become") is True,
+            transport=transport if isinstance(transport, Transport) else Transport.PARAMIKO,
+            etcd_metrics_url=_to_optional_str(parsed.get("etcd_metrics_url")),
+            etcd_data_dir=_to_optional_str(parsed.get("etcd_data_dir")),
+            scratch_dir=_to_optional_str(parsed.get("scratch_dir")),
+            apiserver_url=_to_optional_str(parsed.get("apiserver_url")),
+            fence=fence if isinstance(fence, tuple) else (),
+            hypervisor=_to_optional_str(parsed.get("stressor_hypervisor")),
+            fence_check=check if isinstance(check, tuple) else (),
+            ceph_pools=pools.data,
+            ceph_secondary_pools=pools.secondary,
+            openstack_server=_to_optional_str(parsed.get("stressor_openstack_server")),
+            openstack_cloud=_to_optional_str(parsed.get("stressor_openstack_cloud")),
+            no_etcd_reason=_to_optional_str(parsed.get("stressor_etcd_none")),
+        )
+
+    def _resolve_roles(self, name: str) -> frozenset[Role]:
+        """The group `etcd` gives no role to a bystander, whose etcd is another cluster's, and none
+        at all when every member is a control-plane host (stacked etcd)."""
+        members = self.groups.list_members
+        roles = frozenset(role for group, role in ROLES.items() if name in members(group))
+        if Role.ETCD not in roles:
+            return roles
+        external = members("etcd") - members("control_plane") - members("bystanders")
+        return roles if external and Role.BYSTANDER not in roles else roles - {Role.ETCD}
+
+    def resolve_path(self, value: object) -> str | None:
+        """Make a local path absolute, because abort may run in another directory."""
+        if value is None:
+            return None
+        folder = self.path if self.path.is_dir() else self.path.parent
+        return os.path.abspath(folder / os.path.expanduser(str(value)))
+
+    def _build_routes(self, parsed: Mapping[str, object]) -> tuple[Route, ...]:
+        """Return the route from Ansible's variables, then the fallback routes in order."""
+        primary = self._build_primary_route(parsed)
+        primary = replace(primary, jumps=self._build_jumps(routes.get_jumps(parsed), primary))
+        fallbacks = parsed.get("stressor_routes", ())
+        assert isinstance(fallbacks, tuple)
+        return (primary, *(self._build_fallback_route(spec, primary) for spec in fallbacks))
+
+    def _build_fallback_route(self, spec: routes.RouteSpec, primary: Route) -> Route:
+        jumps = primary.jumps if spec.jumps is None else self._build_jumps(spec.jumps, primary)
+        return routes.build_route(spec.endpoint, replace(primary, port=22), self.resolve_path, jumps)
+
+    def _build_jumps(self, hops: object, primary: Route) -> tuple[Route, ...]:
+        assert isinstance(hops, tuple)
+        # The port and the host key are specific to a machine, so they are not inherited.
+        default = replace(primary, port=22)
+        return tuple(routes.build_route(hop, default, self.resolve_path, ()) for hop in hops)
+
+    def _build_primary_route(self, parsed: Mapping[str, object]) -> Route:
+        port = parsed.get("ansible_port", 22)
+        return Route(
+            address=str(parsed.get("ansible_host", "")),
+            port=port if isinstance(port, int) else 22,
+            user=str(parsed.get("ansible_user", "root")),
+            key_path=self.resolve_path(parsed.get("ansible_ssh_private_key_file")),
+            host_key=_to_optional_str(parsed.get("stressor_host_key")),
+            known_hosts_path=self.resolve_path(parsed.get("stressor_known_hosts")),
+        )
+
+    def _parse_name_as_address(self, name: str, errors: list[FileError]) -> str:
+        try:
+            return parse_ip_address(name)
+        except ValueError:
+            line = self.groups.host_lines[name]
+            errors.append(FileError(line, f"host `{name}` needs `ansible_host`, an IP address"))
+            return ""
+
+
+def _prefix_host_name(name: str, error: FileError) -> FileError:
+    """Add the host's name to an error that has no line number."""
+    return error if error.line else FileError(0, f"host `{name}`: {error.message}")
+
+
+def _parse_variables(
+    variables: Mapping[str, InventoryVariable], parsers: Mapping[str, ValueParser], errors: list[FileError]
+) -> Iterator[tuple[str, object]]:
+    for name, parse in parsers.items():
+        if name not in variables:
+            continue
+        try:
+            yield name, parse(variables[name].value)
+        except ValueError as error:
+            line = variables[name].line
+            errors += (FileError(line, f"`{name}`: {message}") for message in list_error_messages(error))
+
+
+def _find_unsupported_variables(variables: Mapping[str, InventoryVariable]) -> Iterator[FileError]:
+    """Yield errors for unsupported connection variables and for misspelled names."""
+    for name, variable in variables.items():
+        if name in _PARSED_VARIABLES:
+            continue
+        if name in UNSUPPORTED_VARIABLES:
+            yield FileError(variable.line, f"`{name}` {UNSUPPORTED_VARIABLES[name]}")
+        elif name in RESTRICTED_VARIABLES:
+            yield from _validate_restricted(name, variable)
+        elif (message := describe_misspelling(name, variable.value)) is not None:
+            yield FileError(variable.line, message)
+
+
+def _validate_restricted(name: str, variable: InventoryVariable) -> Iterator[FileError]:
+    try:
+        value = require_literal(variable.value)
+    except ValueError as error:
+        yield FileError(variable.line, f"`{name}`: {error}")
+        return
+    if value not in RESTRICTED_VARIABLES[name]:
+        message = f"`{name}` is `{value}`: stressor only supports {', '.join(RESTRICTED_VARIABLES[name])}"
+        yield FileError(variable.line, message)
+
+
+def _find_misplaced_cluster_variables(groups: InventoryGroups) -> Iterator[FileError]:
+    scopes = [g.vars for name, g in groups.groups.items() if name != "all"]
+    for variables in (*scopes, *groups.host_vars.values()):
+        for name in CLUSTER_VARIABLES:
+            if name in variables:
+                message = f"`{name}` applies to the whole cluster: set it in the vars of `all`"
+                yield FileError(variables[name].line, message)
+
+
+def _validate_hosts(
+    groups: InventoryGroups, hosts: tuple[Host, ...], cluster: Mapping[str, object]
+) -> Iterator[FileError]:
+    """Run the checks that span all hosts."""
+    if not any(Role.CONTROL_PLANE in host.roles for host in hosts):
+        yield FileError(groups.top_line, "no host is in group `control_plane`: add one, or nothing can be monitored")
+    for name in groups.groups:
+        if name not in ROLES and get_close_matches(name, _SPELL_CHECKED_GROUPS, n=1, cutoff=0.8):
+            hint = did_you_mean(name, ROLES)
+            yield FileError(groups.group_lines[name], f"group `{name}` is not a recognised group{hint}")
+    for host in hosts:
+        if (problem := describe_unsafe_name(host.name)) is not None:
+            yield FileError(groups.host_lines[host.name], f"host name `{host.name}` {problem}")
+        if Role.BYSTANDER in host.roles and len(host.roles) > 1:
+            message = f"host `{host.name}` is a bystander and part of the cluster: choose one"
+            yield FileError(groups.host_lines[host.name], message)
+        if host.no_etcd_reason and (host.etcd_metrics_url or Role.ETCD in host.roles):
+            conflict = "has `etcd_metrics_url`" if host.etcd_metrics_url else "is in group `etcd`"
+            message = f"host `{host.name}` has `stressor_etcd_none` and {conflict}: keep one"
+            yield FileError(groups.host_lines[host.name], message)
+    if any(Role.BYSTANDER in h.roles for h in hosts) and "stressor_bystanders_none" in cluster:
+        line = groups.groups["all"].vars["stressor_bystanders_none"].line
+        yield FileError(line, "`stressor_bystanders_none` is set, but bystanders are listed: keep one")
+    yield from _find_duplicate_addresses(groups, hosts)
+
+
+def _find_duplicate_addresses(groups: InventoryGroups, hosts: tuple[Host, ...]) -> Iterator[FileError]:
+    seen: dict[tuple[str, int], str] = {}
+    for host in hosts:
+        route = host.routes[0]
+        first = seen.setdefault((route.address, route.port), host.name)
+        if route.address and first != host.name:
+            message = f"hosts `{first}` and `{host.name}` have the same address, {route.address}"
+            yield FileError(groups.host_lines[host.name], message)
+
+
+def find_unread_variables(path: Path) -> Iterator[FileError]:
+    """Yield an error for each file in group_vars/ or host_vars/ that sets a variable that stressor needs.
+
+    Ansible reads those directories; the plain YAML loader does not.
+    """
+    for folder in _VARS_DIRS:
+        for file in sorted((path.parent / folder).rglob("*")):
+            needed = _find_needed_variable(file) if file.is_file() else None
+            if needed is not None:
+                location = f"`{needed}` is set in {folder}/{file.relative_to(path.parent / folder)}"
+                yield FileError(1, f"{location}, which is not read: move it into this file")
+
+
+def _find_needed_variable(file: Path) -> str | None:
+    try:
+        lines = userfile.decode_text(userfile.read_bytes(file), "replace").splitlines()
+    except OSError:
+        return None
+    names = {line.split(":", 1)[0].strip() for line in lines}
+    return next((name for name in (*_PARSED_VARIABLES, *UNSUPPORTED_VARIABLES) if name in names), None)
+
+
+def _to_optional_str(value: object) -> str | None:
+    return None if value is None else str(value)

@@ -1,0 +1,488 @@
+"""Implement the `Kube` interface on top of an HTTP transport.
+
+Every write has a UID or resourceVersion precondition, so it cannot affect a newer object with the same name.
+"""
+
+import time
+from collections import defaultdict
+from collections.abc import Callable, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
+from datetime import UTC, datetime
+from functools import partial
+from typing import Any, TypeVar
+
+from stressor.errors import KubeError, LockHeld
+from stressor.kube import parse as kube_parse
+from stressor.kube.job import LEASE_NAME, RUN_LABEL, build_lease_manifest, describe_admission_changes, validate_run_id
+from stressor.kube.model import (
+    FELIX_PATH,
+    LOCK_NAMESPACE,
+    AccessQuery,
+    AccessResult,
+    DeletionResult,
+    DryRunResult,
+    EventFacts,
+    FelixFacts,
+    FreeVolume,
+    JobFacts,
+    KubeRefused,
+    Lease,
+    Leftover,
+    LimitRangeFacts,
+    NodeFacts,
+    NodeImages,
+    NodeRequests,
+    PodFacts,
+    QuotaFacts,
+    RunNamespace,
+    StorageClassFacts,
+    parse_felix_config,
+)
+from stressor.kube.parse import (
+    EVENTS_PATH,
+    JOBS_PATH,
+    NAMESPACES_PATH,
+    NODES_PATH,
+    PODS_PATH,
+    get_collection_path,
+    get_kind_path,
+    get_object_path,
+)
+from stressor.kube.transport import (
+    CONFLICT,
+    NOT_FOUND,
+    ApiReader,
+    KubeRequest,
+    KubeResponse,
+    RequestBudget,
+    parse_response,
+    raise_for_status,
+)
+
+MAX_CONCURRENT_REVIEWS = 4
+"""Concurrent access reviews. Kept low because the cluster may be in use."""
+CLUSTER_QUOTAS = "quota.openshift.io"
+
+_REVIEW = "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews"
+_ACTIVE_PODS_SELECTOR = ",".join(f"status.phase!={phase}" for phase in kube_parse.FINISHED_PHASES)
+_REQUEST_TIMEOUT, _TOO_MANY, _SERVER_ERROR = 408, 429, 500
+_NODES_AND_EVICTIONS = ("involvedObject.kind=Node", "reason=Evicted")
+"""Field selectors that avoid listing all events, which can number tens of thousands per hour."""
+NO_DRY_RUN = "does not support dry run"
+"""The API server's HTTP 400 message for a webhook with side effects, which it did not call."""
+
+T = TypeVar("T")
+
+
+class ReadOnlyKube(ApiReader):
+    """The read-only methods of `Kube`. Access reviews and dry runs are posted but never stored."""
+
+    def read_configz(self, node: str, *, deadline_s: float) -> Mapping[str, object]:
+        request = KubeRequest("GET", f"{NODES_PATH}/{node}/proxy/configz")
+        return self._request_json(request, RequestBudget("read configz", deadline_s))
+
+    def read_cadvisor(self, node: str, *, deadline_s: float) -> bytes:
+        request = KubeRequest("GET", f"{NODES_PATH}/{node}/proxy/metrics/cadvisor")
+        left_s = RequestBudget("read cadvisor", deadline_s).get_remaining_s()
+        response = self._transport.send(request, deadline_s=left_s)
+        raise_for_status(request, response, deadline_s=deadline_s)
+        return response.body
+
+    def list_node_events(self, *, deadline_s: float) -> tuple[EventFacts, ...]:
+        budget, selectors = RequestBudget("list events", deadline_s), _NODES_AND_EVICTIONS
+        events = (event for fields in selectors for event in self._list_items(EVENTS_PATH, "", budget, fields=fields))
+        return tuple({event.uid: event for event in map(kube_parse.parse_event, events)}.values())
+
+    def list_events(self, namespace: str, reason: str, *, deadline_s: float) -> tuple[EventFacts, ...]:
+        path, budget = f"{NAMESPACES_PATH}/{namespace}/events", RequestBudget("list events", deadline_s)
+        return tuple(map(kube_parse.parse_event, self._list_items(path, "", budget, fields=f"reason={reason}")))
+
+    def list_felix_configs(self, *, deadline_s: float) -> tuple[FelixFacts, ...]:
+        return tuple(
+            self._list_parsed(FELIX_PATH, parse_felix_config, RequestBudget("list FelixConfigurations", deadline_s))
+        )
+
+    def list_api_groups(self, *, deadline_s: float) -> frozenset[str]:
+        return self._list_groups(RequestBudget("list API groups", deadline_s))
+
+    def review_access(self, queries: Sequence[AccessQuery], *, deadline_s: float) -> tuple[AccessResult, ...]:
+        budget = RequestBudget("review access", deadline_s)
+        with ThreadPoolExecutor(MAX_CONCURRENT_REVIEWS, thread_name_prefix="review") as pool:
+            return tuple(pool.map(partial(self._review_one_access, budget), queries))
+
+    def dry_run(self, manifests: Sequence[Mapping[str, object]], *, deadline_s: float) -> tuple[DryRunResult, ...]:
+        budget = RequestBudget("dry run", deadline_s)
+        return tuple(self._dry_run_manifest(manifest, budget) for manifest in manifests)
+
+    def list_node_images(self, *, deadline_s: float) -> tuple[NodeImages, ...]:
+        nodes = self._list_items(NODES_PATH, "", RequestBudget("list images", deadline_s))
+        return tuple(sorted(map(kube_parse.parse_node_images, nodes), key=lambda node: node.node))
+
+    def list_node_requests(self, *, deadline_s: float) -> tuple[NodeRequests, ...]:
+        pods = self._list_items(PODS_PATH, "", RequestBudget("list requests", deadline_s), fields=_ACTIVE_PODS_SELECTOR)
+        pods_by_node: dict[str, list[Mapping[str, Any]]] = defaultdict(list)
+        for pod in pods:
+            pods_by_node[(pod.get("spec") or {}).get("nodeName") or ""].append(pod)
+        # Ignore pods that are not scheduled yet.
+        pods_by_node.pop("", None)
+        return tuple(kube_parse.sum_node_requests(node, pods_by_node[node]) for node in sorted(pods_by_node))
+
+    def list_storage_classes(self, *, deadline_s: float) -> tuple[StorageClassFacts, ...]:
+        path, budget = "/apis/storage.k8s.io/v1/storageclasses", "list storage classes"
+        classes = self._list_parsed(path, kube_parse.parse_storage_class, RequestBudget(budget, deadline_s))
+        return tuple(sorted(classes, key=lambda item: item.name))
+
+    def list_free_volumes(self, *, deadline_s: float) -> tuple[FreeVolume, ...]:
+        budget = RequestBudget("list persistent volumes", deadline_s)
+        volumes = self._list_items("/api/v1/persistentvolumes", "", budget)
+        free = (kube_parse.parse_volume(resource) for resource in volumes if kube_parse.is_volume_free(resource))
+        return tuple(sorted(free, key=lambda item: item.name))
+
+    def list_quotas(self, *, deadline_s: float) -> tuple[QuotaFacts, ...]:
+        budget = RequestBudget("list quotas", deadline_s)
+        quotas = self._list_parsed("/api/v1/resourcequotas", kube_parse.parse_quota, budget)
+        return tuple(sorted(quotas, key=lambda item: (item.namespace, item.name)))
+
+    def list_cluster_quotas(self, labels: Mapping[str, str], *, deadline_s: float) -> tuple[QuotaFacts, ...]:
+        budget = RequestBudget("list cluster quotas", deadline_s)
+        # Check the API group first: RBAC refuses the list even if the resource does not exist.
+        if CLUSTER_QUOTAS not in self._list_groups(budget):
+            return ()
+        resources = self._list_items(f"/apis/{CLUSTER_QUOTAS}/v1/clusterresourcequotas", "", budget)
+        matching = (
+            kube_parse.parse_cluster_quota(resource)
+            for resource in resources
+            if kube_parse.is_selected_by_quota(resource, labels)
+        )
+        return tuple(sorted(matching, key=lambda item: item.name))
+
+    def list_limit_ranges(self, *, deadline_s: float) -> tuple[LimitRangeFacts, ...]:
+        budget = RequestBudget("list limit ranges", deadline_s)
+        ranges = self._list_parsed("/api/v1/limitranges", kube_parse.parse_limit_range, budget)
+        return tuple(sorted(ranges, key=lambda item: (item.namespace, item.name)))
+
+    def list_run_namespaces(self, *, deadline_s: float) -> tuple[RunNamespace, ...]:
+        budget = RequestBudget("list run namespaces", deadline_s)
+        namespaces = self._list_items(NAMESPACES_PATH, RUN_LABEL, budget)
+        jobs = self._list_items(JOBS_PATH, RUN_LABEL, budget) if namespaces else []
+        return tuple(sorted((kube_parse.parse_run_namespace(s, jobs) for s in namespaces), key=lambda item: item.name))
+
+    def _list_parsed(self, path: str, parse: Callable[[Mapping[str, Any]], T], budget: RequestBudget) -> list[T]:
+        return [parse(resource) for resource in self._list_items(path, "", budget)]
+
+    def _list_groups(self, budget: RequestBudget) -> frozenset[str]:
+        groups = self._request_json(KubeRequest("GET", "/apis"), budget).get("groups")
+        if not isinstance(groups, list):
+            raise KubeError(f"{budget.operation}: /apis returned no API groups")
+        return frozenset(str(group.get("name")) for group in groups)
+
+    def _review_one_access(self, budget: RequestBudget, question: AccessQuery) -> AccessResult:
+        review = {
+            "apiVersion": "authorization.k8s.io/v1",
+            "kind": "SelfSubjectAccessReview",
+            "spec": _build_review_spec(question),
+        }
+        try:
+            response = self._request_json(KubeRequest("POST", _REVIEW, {}, review), budget)
+        except KubeError as error:
+            return AccessResult(question, None, str(error))
+        return kube_parse.parse_access_review(question, response)
+
+    def _dry_run_manifest(self, manifest: Mapping[str, Any], budget: RequestBudget) -> DryRunResult:
+        request = KubeRequest("POST", get_collection_path(manifest), {"dryRun": "All"}, manifest)
+        meta = kube_parse.get_metadata(manifest)
+        kind, namespace, name = manifest["kind"], meta.get("namespace", ""), meta.get("name", "")
+        try:
+            response = self._transport.send(request, deadline_s=budget.get_remaining_s())
+            resource = parse_response(request, response, deadline_s=budget.deadline_s)
+        except KubeRefused as error:
+            accepted = None if _is_undecided(error) else False
+            return DryRunResult(kind, namespace, name, accepted, str(error))
+        except KubeError as error:
+            return DryRunResult(kind, namespace, name, None, str(error))
+        if changes := describe_admission_changes(manifest, resource):
+            return DryRunResult(kind, namespace, name, False, changes)
+        warnings, labels = response.warnings, dict(kube_parse.get_labels(resource))
+        return DryRunResult(kind, namespace, name, True, "", warnings, labels)
+
+
+def _build_review_spec(question: AccessQuery) -> dict[str, dict[str, str]]:
+    """Build the spec of an access review. A resource that starts with "/" is a non-resource URL."""
+    if question.resource.startswith("/"):
+        return {"nonResourceAttributes": {"verb": question.verb, "path": question.resource}}
+    attributes = {
+        "verb": question.verb,
+        "group": question.group,
+        "resource": question.resource,
+        "subresource": question.subresource,
+        "namespace": question.namespace,
+        "name": question.name,
+    }
+    return {"resourceAttributes": {key: value for key, value in attributes.items() if value}}
+
+
+def _is_undecided(error: KubeRefused) -> bool:
+    """Return whether admission was not reached: missing namespace, skipped webhook or server error."""
+    return (
+        error.status in (NOT_FOUND, _REQUEST_TIMEOUT, _TOO_MANY)
+        or error.status >= _SERVER_ERROR
+        or NO_DRY_RUN in str(error)
+    )
+
+
+_LEASES = f"/apis/coordination.k8s.io/v1/namespaces/{LOCK_NAMESPACE}/leases"
+_LEASE = f"{_LEASES}/{LEASE_NAME}"
+
+
+class ApiKube(ReadOnlyKube):
+    """`Kube` over any transport: the Kubernetes client's connection pool, or an in-memory fake."""
+
+    def get_cluster_uid(self, *, deadline_s: float) -> str:
+        budget = RequestBudget("read namespace kube-system", deadline_s)
+        namespace = self._request_json(KubeRequest("GET", f"{NAMESPACES_PATH}/kube-system"), budget)
+        uid = kube_parse.get_metadata(namespace).get("uid")
+        if not isinstance(uid, str) or not uid:
+            raise KubeError("read namespace kube-system: the response has no UID")
+        return uid
+
+    def list_nodes(self, *, deadline_s: float) -> tuple[NodeFacts, ...]:
+        budget = RequestBudget("list nodes", deadline_s)
+        nodes = map(kube_parse.parse_node, self._list_items("/api/v1/nodes", "", budget))
+        return tuple(sorted(nodes, key=lambda node: node.name))
+
+    def apply_namespace(self, manifests: Sequence[Mapping[str, object]], *, deadline_s: float) -> None:
+        budget = RequestBudget("create namespace", deadline_s)
+        for manifest in manifests:
+            self._create_or_adopt(manifest, budget)
+        for namespace_manifest in manifests:
+            if namespace_manifest.get("kind") == "Namespace":
+                name = kube_parse.get_metadata(namespace_manifest)["name"]
+                self._wait_until_ready(f"{NAMESPACES_PATH}/{name}/serviceaccounts/default", _is_present, budget)
+        for manifest in manifests:
+            # Until its status is filled in, a quota refuses every pod.
+            if manifest.get("kind") == "ResourceQuota":
+                self._wait_until_ready(get_object_path(manifest), _is_quota_active, budget)
+
+    def create_job(self, manifest: Mapping[str, object], *, deadline_s: float) -> JobFacts:
+        budget = RequestBudget("create job", deadline_s)
+        stored = self._create_or_adopt(manifest, budget)
+        if changes := describe_admission_changes(manifest, stored):
+            raise KubeError(changes)
+        return kube_parse.parse_job(stored)
+
+    def list_jobs(self, run: str, *, deadline_s: float) -> tuple[JobFacts, ...]:
+        jobs = map(kube_parse.parse_job, self._list_run_objects(JOBS_PATH, run, RequestBudget("list jobs", deadline_s)))
+        return tuple(sorted(jobs, key=lambda job: (job.namespace, job.name)))
+
+    def list_pods(self, run: str, *, deadline_s: float) -> tuple[PodFacts, ...]:
+        pods = map(kube_parse.parse_pod, self._list_run_objects(PODS_PATH, run, RequestBudget("list pods", deadline_s)))
+        return tuple(sorted(pods, key=lambda pod: (pod.namespace, pod.name)))
+
+    def read_pod_log(self, namespace: str, name: str, *, limit_bytes: int, deadline_s: float) -> str:
+        path = f"{NAMESPACES_PATH}/{namespace}/pods/{name}/log"
+        request = KubeRequest("GET", path, {"limitBytes": str(limit_bytes)})
+        response = self._transport.send(request, deadline_s=deadline_s)
+        raise_for_status(request, response, deadline_s=deadline_s)
+        return response.body[:limit_bytes].decode("utf-8", "replace")
+
+    def suspend_jobs(self, run: str, *, deadline_s: float) -> tuple[str, ...]:
+        budget = RequestBudget("suspend jobs", deadline_s)
+        suspended, problems = [], []
+        for job in map(kube_parse.parse_job, self._list_run_objects(JOBS_PATH, run, budget)):
+            if job.condition in ("Complete", "Failed"):
+                continue
+            patch = {"metadata": {"uid": job.uid}, "spec": {"suspend": True}}
+            path = f"/apis/batch/v1/namespaces/{job.namespace}/jobs/{job.name}"
+            request = KubeRequest("PATCH", path, {}, patch, "application/merge-patch+json")
+            try:
+                self._request_json(request, budget)
+                suspended.append(job.name)
+            except KubeError as error:
+                problems.append(error)
+        if problems:
+            done = f"suspended {len(suspended)}, failed {len(problems)}"
+            raise KubeError(f"suspend jobs: {done}: {problems[0]}") from problems[0]
+        return tuple(suspended)
+
+    def delete_pods(self, run: str, *, deadline_s: float) -> tuple[str, ...]:
+        budget = RequestBudget("delete pods", deadline_s)
+        objects = self._list_run_objects(PODS_PATH, run, budget)
+        pods = [kube_parse.parse_leftover("Pod", pod) for pod in objects if not kube_parse.parse_pod(pod).finished]
+        problems = [error for pod in pods if (error := self._delete_object(pod, budget))]
+        if problems:
+            raise KubeError(f"delete pods: {len(problems)} of {len(pods)} failed: {problems[0]}")
+        return tuple(pod.name for pod in pods)
+
+    def delete_run(self, run: str, *, deadline_s: float) -> DeletionResult:
+        budget = RequestBudget("delete run", deadline_s)
+        objects = self._list_leftovers(run, budget)
+        problems = {resource.uid: error for resource in objects if (error := self._delete_object(resource, budget))}
+        remaining = objects
+        while remaining:
+            remaining = self._list_leftovers(run, budget)
+            if not remaining or not budget.wait_for_next_poll():
+                break
+        leftovers = (replace(resource, detail=problems.get(resource.uid, resource.detail)) for resource in remaining)
+        return DeletionResult(len(objects), tuple(leftovers))
+
+    def list_leftovers(self, run: str, *, deadline_s: float) -> tuple[Leftover, ...]:
+        return self._list_leftovers(run, RequestBudget("list leftovers", deadline_s))
+
+    def read_lease(self, *, deadline_s: float) -> Lease | None:
+        return self._fetch_lease(RequestBudget("read lock", deadline_s))[0]
+
+    def acquire_lease(self, *, holder: str, run: str, abort_command: str, expires_s: int, deadline_s: float) -> Lease:
+        budget = RequestBudget("acquire lock", deadline_s)
+        current, now_s = self._fetch_lease(budget)
+        manifest = build_lease_manifest(
+            namespace=LOCK_NAMESPACE,
+            holder=holder,
+            run=validate_run_id(run),
+            abort_command=abort_command,
+            duration_s=expires_s,
+            acquired=_format_micro_time(now_s),
+            renewed=_format_micro_time(now_s),
+        )
+        if current is not None and not _can_acquire(current, holder, run, now_s):
+            raise _make_lock_error(current)
+        return self._write_lease(manifest, current, budget)
+
+    def renew_lease(self, lease: Lease, *, expires_s: int, deadline_s: float) -> Lease:
+        budget = RequestBudget("renew lock", deadline_s)
+        request = KubeRequest("GET", _LEASE)
+        response = self._transport.send(request, deadline_s=budget.get_remaining_s())
+        resource = parse_response(request, response, deadline_s=deadline_s)
+        current = kube_parse.parse_lease(resource)
+        if (current.holder, current.run) != (lease.holder, lease.run):
+            raise _make_lock_error(current)
+        renewal = {"renewTime": _format_micro_time(_get_server_time_s(response)), "leaseDurationSeconds": expires_s}
+        spec = {**resource["spec"], **renewal}
+        return self._write_lease({**resource, "spec": spec}, current, budget)
+
+    def release_lease(self, lease: Lease, *, deadline_s: float) -> None:
+        budget = RequestBudget("release lock", deadline_s)
+        current, _ = self._fetch_lease(budget)
+        if current is None or (current.holder, current.run) != (lease.holder, lease.run):
+            return
+        options = {"preconditions": {"uid": current.uid, "resourceVersion": current.version}}
+        try:
+            self._request_json(KubeRequest("DELETE", _LEASE, {}, options), budget)
+        except KubeRefused as error:
+            # The lease was taken over or removed after the read, so there is nothing to release.
+            if error.status not in (CONFLICT, NOT_FOUND):
+                raise
+
+    def _list_run_objects(self, path: str, run: str, budget: RequestBudget) -> list[dict[str, Any]]:
+        return self._list_items(path, f"{RUN_LABEL}={validate_run_id(run)}", budget)
+
+    def _list_leftovers(self, run: str, budget: RequestBudget) -> tuple[Leftover, ...]:
+        kinds = (("Job", JOBS_PATH), ("Pod", PODS_PATH), ("Namespace", NAMESPACES_PATH))
+        return tuple(
+            kube_parse.parse_leftover(kind, resource)
+            for kind, path in kinds
+            for resource in self._list_run_objects(path, run, budget)
+        )
+
+    def _delete_object(self, resource: Leftover, budget: RequestBudget) -> str:
+        """Delete an object and return the error, or "". An object that is gone or replaced is not an error."""
+        options: dict[str, object] = {"preconditions": {"uid": resource.uid}}
+        options["propagationPolicy"] = "Background"
+        if resource.kind == "Pod":
+            options["gracePeriodSeconds"] = 0
+        path = get_kind_path(resource.kind, resource.namespace) + f"/{resource.name}"
+        try:
+            self._request_json(KubeRequest("DELETE", path, {}, options), budget)
+        except KubeRefused as error:
+            return "" if error.status in (NOT_FOUND, CONFLICT) else str(error)
+        except KubeError as error:
+            return str(error)
+        return ""
+
+    def _create_or_adopt(self, manifest: Mapping[str, object], budget: RequestBudget) -> dict[str, Any]:
+        request = KubeRequest("POST", get_collection_path(manifest), {}, manifest)
+        try:
+            return self._request_json(request, budget)
+        except KubeRefused as error:
+            if error.status != CONFLICT:
+                raise
+            existing = self._read_existing(manifest, budget)
+            if kube_parse.get_labels(existing).get(RUN_LABEL) != kube_parse.get_labels(manifest).get(RUN_LABEL):
+                raise
+            return existing
+
+    def _read_existing(self, manifest: Mapping[str, object], budget: RequestBudget) -> dict[str, Any]:
+        """Read the existing object. Never raises KubeRefused, which callers take to mean "not created"."""
+        try:
+            return self._request_json(KubeRequest("GET", get_object_path(manifest)), budget)
+        except KubeRefused as error:
+            raise KubeError(f"{budget.operation}: the object exists but cannot be read: {error}") from error
+
+    def _wait_until_ready(
+        self, path: str, is_ready: Callable[[Mapping[str, Any]], bool], budget: RequestBudget
+    ) -> None:
+        while True:
+            try:
+                if is_ready(self._request_json(KubeRequest("GET", path), budget)):
+                    return
+            except KubeRefused as error:
+                if error.status != NOT_FOUND:
+                    raise
+            if not budget.wait_for_next_poll():
+                raise KubeError(f"{budget.operation}: {path} not ready in {budget.deadline_s:g} s")
+
+    def _fetch_lease(self, budget: RequestBudget) -> tuple[Lease | None, float]:
+        """Return the lock, if any, and the API server's Unix time."""
+        request = KubeRequest("GET", _LEASE)
+        response = self._transport.send(request, deadline_s=budget.get_remaining_s())
+        now_s = _get_server_time_s(response)
+        if response.status == NOT_FOUND:
+            return None, now_s
+        return kube_parse.parse_lease(parse_response(request, response, deadline_s=budget.deadline_s)), now_s
+
+    def _write_lease(self, manifest: Mapping[str, Any], current: Lease | None, budget: RequestBudget) -> Lease:
+        """Create the lock, or replace the version that was read. Raises LockHeld if another client wins."""
+        request = KubeRequest("POST", _LEASES, {}, manifest)
+        if current is not None:
+            preconditions = {"uid": current.uid, "resourceVersion": current.version}
+            body = {**manifest, "metadata": {**manifest["metadata"], **preconditions}}
+            request = KubeRequest("PUT", _LEASE, {}, body)
+        try:
+            return kube_parse.parse_lease(self._request_json(request, budget))
+        except KubeRefused as error:
+            winner = self._fetch_lease(budget)[0] if error.status == CONFLICT else None
+            if winner is None:
+                raise
+            raise _make_lock_error(winner) from error
+
+
+def _can_acquire(lease: Lease, holder: str, run: str, now_s: float) -> bool:
+    is_ours = (lease.holder, lease.run) == (holder, run)
+    return is_ours or not lease.holder or lease.expires_unix_s <= now_s
+
+
+def _make_lock_error(lease: Lease) -> LockHeld:
+    until = "with no expiry"
+    if lease.expires_unix_s != float("inf"):
+        until = "until " + _format_micro_time(lease.expires_unix_s)
+    abort_hint = f"; abort it with: {lease.abort_command}" if lease.abort_command else ""
+    holder = f"{lease.holder or 'an unknown holder'} for run {lease.run or '(unnamed)'}"
+    return LockHeld(f"the cluster is locked by {holder} {until}{abort_hint}")
+
+
+def _get_server_time_s(response: KubeResponse) -> float:
+    """Return the API server's clock, because operators' clocks can differ by more than a lease duration."""
+    return time.time() if response.server_unix_s is None else response.server_unix_s
+
+
+def _format_micro_time(unix_s: float) -> str:
+    moment = datetime.fromtimestamp(unix_s, UTC)
+    return moment.strftime("%Y-%m-%dT%H:%M:%S.%fZ")
+
+
+def _is_present(_: Mapping[str, Any]) -> bool:
+    return True
+
+
+def _is_quota_active(quota: Mapping[str, Any]) -> bool:
+    return bool((quota.get("status") or {}).get("hard"))

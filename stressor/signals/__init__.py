@@ -1,0 +1,1 @@
+"""The health signals that gates watch: etcd, the API servers and PSI."""

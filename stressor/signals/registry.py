@@ -1,0 +1,22 @@
+"""The signals that gates can use: pure parsers from host and server output to samples, and their sampler.
+
+Each signal source has one module here and one folder of recorded fixtures.
+"""
+
+from stressor.model import SignalSpec
+from stressor.signals import apiserver, apiserver_metrics, etcd, psi
+
+SIGNALS: tuple[SignalSpec, ...] = (
+    *etcd.ETCD_SIGNALS,
+    *apiserver.READYZ_SIGNALS,
+    *apiserver_metrics.LATENCY_SIGNALS,
+    *psi.PSI_SIGNALS,
+)
+
+
+def get_signal_spec(name: str) -> SignalSpec:
+    """Raises KeyError for an unknown signal."""
+    for spec in SIGNALS:
+        if spec.name == name:
+            return spec
+    raise KeyError(name)

@@ -1,0 +1,193 @@
+"""Sampler threads: one per endpoint, each with its own deadline, delivering samples as events.
+
+A read error becomes a sample with a reason and no value. The controller handles missing data (I4).
+"""
+
+import threading
+from collections.abc import Callable
+from dataclasses import dataclass, field
+
+from stressor.common.clock import Clock
+from stressor.common.metrics_url import find_url_problem
+from stressor.controller import events as ev
+from stressor.controller.events import EventQueue
+from stressor.errors import RemoteError, StressorError
+from stressor.model import Host, Sample
+from stressor.net import tunnel
+from stressor.signals import apiserver, apiserver_metrics, etcd
+from stressor.signals.apiserver_metrics import ApiScrape
+from stressor.ssh.connect import connect_with_fallback
+
+
+def build_etcd_scraper(host: Host) -> Callable[[float], bytes]:
+    """Return a function that fetches this host's etcd metrics within a deadline, or raises RemoteError."""
+    assert host.etcd_metrics_url is not None
+    problem = find_url_problem(host.etcd_metrics_url)
+    scraper = None if problem else tunnel.Scraper(connect_with_fallback(host), host.etcd_metrics_url)
+
+    def fetch_metrics(deadline_s: float) -> bytes:
+        if scraper is None:
+            raise RemoteError(f"{host.etcd_metrics_url} cannot be read: {problem}")
+        fetched = scraper.fetch(deadline_s=deadline_s)
+        if isinstance(fetched, tunnel.FetchedPage) and fetched.status == 200:
+            return fetched.body
+        if isinstance(fetched, tunnel.FetchedPage):
+            raise RemoteError(f"{host.etcd_metrics_url} returned HTTP {fetched.status}")
+        raise RemoteError(f"{host.name}: {fetched}")
+
+    return fetch_metrics
+
+
+SCRAPE_DEADLINE_S = 1.0
+"""A slower scrape counts as no response."""
+SCRAPE_PERIOD_S = 1.0
+"""At most one request a second per endpoint (I10)."""
+METRICS_DEADLINE_S = 5.0
+"""For an API server's /metrics, which is megabytes and may pass through a tunnel. Nothing blocks on it."""
+METRICS_EVERY = 10
+"""One in this many requests to an API server fetches /metrics, which costs more than /readyz."""
+METRICS_BYTES = 4_000_000
+"""Larger responses are fetched less often. A megabyte costs the server 17 to 20 ms of CPU, so this much per ten seconds
+is 0.8 % of a core; nine /readyz requests are 0.2 % (I10)."""
+MAX_METRICS_BACKOFF_SLOTS = 5
+"""The most slots skipped after failed scrapes, whose cost to the server is unknown."""
+
+SampleReader = Callable[[float], tuple[Sample, ...]]
+
+
+@dataclass(slots=True)
+class EtcdReader:
+    """Reads one etcd member. `scrape` returns the metrics or raises StressorError within its deadline. `slow_above_s`
+    is half the election timeout."""
+
+    source: str
+    scrape: Callable[[float], bytes]
+    slow_above_s: float
+    _before: etcd.EtcdScrape | None = field(default=None, init=False)
+
+    def read(self, at_s: float) -> tuple[Sample, ...]:
+        """Return the samples for the window since the last successful scrape."""
+        try:
+            after = etcd.parse_etcd_metrics(self.scrape(SCRAPE_DEADLINE_S))
+        except StressorError as error:
+            return etcd.build_unknown_etcd_samples(self.source, at_s, str(error))
+        before, self._before = self._before, after
+        if before is None:
+            return etcd.build_unknown_etcd_samples(self.source, at_s, "first scrape: a window needs two")
+        return etcd.compute_etcd_samples(before, after, source=self.source, at_s=at_s, slow_above_s=self.slow_above_s)
+
+
+@dataclass(slots=True)
+class RequestSlots:
+    """Shares an API server's one request per second between /readyz and /metrics (I10). The /readyz thread never waits.
+
+    /metrics gets the second slot, so that its first window completes early in a run.
+    """
+
+    _slot: int = field(default=METRICS_EVERY - 2, init=False)
+    _metrics_due: threading.Event = field(default_factory=threading.Event, init=False)
+
+    def claim_for_readyz(self) -> bool:
+        """Take the next slot, unless it belongs to /metrics."""
+        self._slot = (self._slot + 1) % METRICS_EVERY
+        if self._slot == 0:
+            self._metrics_due.set()
+        return self._slot != 0
+
+    def claim_for_metrics(self) -> bool:
+        """Take the slot reserved for /metrics, if there is one."""
+        if not self._metrics_due.is_set():
+            return False
+        self._metrics_due.clear()
+        return True
+
+
+@dataclass(slots=True)
+class ReadyzReader:
+    """Polls one API server's /readyz. `probe` returns status, body and seconds, or raises.
+
+    It gives up no slot while the server is unready or silent, because a gate may be counting seconds.
+    """
+
+    source: str
+    probe: Callable[[float], tuple[int, bytes, float]]
+    slots: RequestSlots
+    _is_healthy: bool = field(default=True, init=False)
+
+    def read(self, at_s: float) -> tuple[Sample, ...]:
+        """Return both samples, or none in a slot that belongs to /metrics."""
+        if self._is_healthy and not self.slots.claim_for_readyz():
+            return ()
+        self._is_healthy = False
+        try:
+            status, body, took_s = self.probe(SCRAPE_DEADLINE_S)
+        except StressorError as error:
+            return apiserver.build_unknown_readyz_samples(self.source, at_s, str(error))
+        ready, took = apiserver.parse_readyz(status, body, took_s, source=self.source, at_s=at_s)
+        self._is_healthy = ready.value != 0.0
+        return ready, took
+
+
+@dataclass(slots=True)
+class ApiMetricsReader:
+    """Reads one API server's latency metrics. `scrape` returns the parsed response or an error message, or raises
+    StressorError. Backs off after large responses and after failures."""
+
+    source: str
+    scrape: Callable[[float], ApiScrape | str]
+    slots: RequestSlots
+    _before: ApiScrape | None = field(default=None, init=False)
+    _failures: int = field(default=0, init=False)
+    _skip_slots: int = field(default=0, init=False)
+
+    def read(self, at_s: float) -> tuple[Sample, ...]:
+        """Return the samples for the window since the last successful scrape, or none without a slot."""
+        if not self.slots.claim_for_metrics():
+            return ()
+        if self._skip_slots:
+            self._skip_slots -= 1
+            return ()
+        try:
+            after = self.scrape(METRICS_DEADLINE_S)
+        except StressorError as error:
+            after = str(error)
+        if isinstance(after, str):
+            self._failures = min(self._failures + 1, MAX_METRICS_BACKOFF_SLOTS)
+            self._skip_slots = self._failures
+            return apiserver_metrics.build_unknown_latency_samples(self.source, at_s, after)
+        self._failures, self._skip_slots = 0, after.size_bytes // METRICS_BYTES
+        before, self._before = self._before, after
+        if before is None:
+            detail = "first scrape: a window needs two"
+            return apiserver_metrics.build_unknown_latency_samples(self.source, at_s, detail)
+        return apiserver_metrics.compute_apiserver_samples(before, after, source=self.source, at_s=at_s)
+
+
+@dataclass(slots=True)
+class Sampler:
+    """Runs each reader in its own thread and queues its samples as events."""
+
+    clock: Clock
+    events: EventQueue
+    stopping: threading.Event = field(default_factory=threading.Event)
+    _threads: list[threading.Thread] = field(default_factory=list, init=False)
+
+    def start(self, name: str, read: SampleReader) -> None:
+        """Call `read` about once a second until `stop`."""
+        thread = threading.Thread(target=self._sample_periodically, args=(read,), name=name, daemon=True)
+        self._threads.append(thread)
+        thread.start()
+
+    def stop(self) -> None:
+        """Ask the daemon threads to stop, without waiting."""
+        self.stopping.set()
+
+    def _sample_periodically(self, read: SampleReader) -> None:
+        due_s = self.clock.now_s()
+        while not self.stopping.is_set():
+            samples = read(self.clock.now_s())
+            arrived_s = self.clock.now_s()
+            for sample in samples:
+                self.events.put(ev.SampleTaken(arrived_s, sample))
+            due_s = max(due_s + SCRAPE_PERIOD_S, arrived_s)
+            self.stopping.wait(due_s - arrived_s)
