@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 COMMANDS: Mapping[str, tuple[str, str]] = MappingProxyType(
     {
-        "abort": ("stressor.cli.abort:abort", "Stop all load over SSH and verify that it is gone"),
+        "abort": ("stressor.abort.cli:abort", "Stop all load over SSH and verify that it is gone"),
         "changepoints": ("stressor.cli.changepoints:changepoints_command", "Find the run in which a metric regressed"),
         "cleanup": ("stressor.cli.cleanup:cleanup", "Remove a run's Jobs, namespace and host files"),
         "compare": ("stressor.cli.compare:compare_command", "Compare the results of two runs"),

@@ -4,9 +4,8 @@ import random
 from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
 
-from stressor.cli.abort_ending import AbortSummary
-from stressor.engine.abort import SshKiller
-from stressor.engine.sweep import ClusterKiller
+from stressor.abort.kill import ClusterKiller, SshKiller
+from stressor.abort.render import AbortSummary
 from stressor.guard.script import build_kill_command
 from stressor.model import PROVEN, Host, HostProof, Route
 from stressor.ssh import base as ssh_base

@@ -10,7 +10,6 @@ from stressor.checks import (
     flush,
     free_disk,
     host_timer,
-    leftovers,
     own_name,
     pressure,
     privileges,
@@ -19,6 +18,7 @@ from stressor.checks import (
     tools,
 )
 from stressor.common.checks import HostCheck
+from stressor.guard import leftovers
 
 HOST_CHECKS: tuple[HostCheck, ...] = (
     leftovers,

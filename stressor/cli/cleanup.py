@@ -10,14 +10,14 @@ from pathlib import Path
 
 import click
 
-from stressor.cli import wiring_ssh
-from stressor.cli.clusters import open_run_cluster
+from stressor.abort import factory as abort_factory
+from stressor.cluster.connect import open_run_cluster
 from stressor.common.log import Logger
 from stressor.common.options import output_option
 from stressor.common.text import escape_to_ascii
 from stressor.config.cli import start_logging_best_effort
-from stressor.engine.tidy import clean_up_host
 from stressor.errors import ConfigError, ExitCode, KubeError
+from stressor.guard.cleanup import clean_up_host
 from stressor.kube.model import Kube
 from stressor.model import PROVEN, Host
 from stressor.ssh.connect import connect_with_fallback as connect
@@ -153,7 +153,7 @@ def _clean_up_hosts(cluster: str, entry: RunEntry, log: Logger) -> dict[str, str
 
 def _clean_up_host(host: Host, run: str, log: Logger) -> str | None:
     host_log = log.bind(node=host.name)
-    proof = wiring_ssh.create_ssh_killer().kill(host, run, "cleanup", 0.0)
+    proof = abort_factory.create_ssh_killer().kill(host, run, "cleanup", 0.0)
     host_log.info("host scanned", state=proof.state, stopped=proof.stopped, took_s=proof.took_s)
     if proof.state not in PROVEN:
         return f"{host.name} {proof.state}: {proof.detail}; not cleaned up"

@@ -9,22 +9,12 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, replace
 from http import HTTPStatus
 
-from stressor.checks import (
-    access_path,
-    admission,
-    cluster,
-    failure_domain,
-    images,
-    leftover_runs,
-    pin,
-    quotas,
-    rbac,
-    storage_class,
-)
+from stressor.checks import access_path, admission, failure_domain, images, leftover_runs, quotas, rbac, storage_class
 from stressor.cli import demand
-from stressor.cli.clusters import load_inventory_credentials
 from stressor.cli.server_checks import list_pod_placements
-from stressor.cli.setups import ConfigCollector
+from stressor.cluster import checks as cluster_checks
+from stressor.cluster.config_collector import ConfigCollector
+from stressor.cluster.connect import load_inventory_credentials
 from stressor.common.checks import CheckFinding, CheckLevel, make_unknown_finding
 from stressor.controller.quorum import list_etcd_hosts
 from stressor.controller.rate_limit import is_apiserver_load
@@ -48,8 +38,8 @@ NODE_CAPACITY_QUERY = f"{quotas.QUOTA_CHECK}: room"
 OPENSHIFT_QUOTAS = "quota.openshift.io"
 API_CHECK_NAMES = (
     access_path.ACCESS_PATH_CHECK,
-    pin.PIN_CHECK,
-    cluster.NODES_CHECK,
+    cluster_checks.PIN_CHECK,
+    cluster_checks.NODES_CHECK,
     scheduling.SCHEDULING_CHECK,
     rbac.RBAC_CHECK,
     failure_domain.FAILURE_DOMAIN_CHECK,
@@ -84,7 +74,12 @@ class ClusterChecker:
         except (ConfigError, KubeError) as error:
             return (
                 make_unknown_finding(
-                    pin.PIN_CHECK, "", CheckLevel.FAIL, str(error), _KUBECONFIG_REMEDY, code="kubeconfig-unusable"
+                    cluster_checks.PIN_CHECK,
+                    "",
+                    CheckLevel.FAIL,
+                    str(error),
+                    _KUBECONFIG_REMEDY,
+                    code="kubeconfig-unusable",
                 ),
             )
         return (*self._check_access_path(access_path.ACCESS_PATH_CHECK, server), *self.check_cluster(kube))
@@ -95,22 +90,22 @@ class ClusterChecker:
             uid = kube.get_cluster_uid(deadline_s=API_DEADLINE_S)
         except KubeError as error:
             return (_report_unreadable_uid(error), *self._report_skipped())
-        pinned = pin.check_cluster_uid(uid, self.inventory.cluster_uid, remembered=self.known_uid)
+        pinned = cluster_checks.check_cluster_uid(uid, self.inventory.cluster_uid, remembered=self.known_uid)
         if pinned[0].level is CheckLevel.FAIL:
             return (*pinned, *self._report_skipped())
-        return (*(pinned if self.is_selected(pin.PIN_CHECK) else ()), *self._run_remaining_checks(kube))
+        return (*(pinned if self.is_selected(cluster_checks.PIN_CHECK) else ()), *self._run_remaining_checks(kube))
 
     def _check_access_path(self, name: str, server: str) -> tuple[CheckFinding, ...]:
         return access_path.check_api_access_path(server) if self.is_selected(name) else ()
 
     def _report_skipped(self) -> tuple[CheckFinding, ...]:
-        text = f"the other API checks were skipped: see {pin.PIN_CHECK}"
+        text = f"the other API checks were skipped: see {cluster_checks.PIN_CHECK}"
         return (CheckFinding("api", "", CheckLevel.SKIP, text),)
 
     def _run_remaining_checks(self, kube: Kube) -> tuple[CheckFinding, ...]:
         """Run the remaining checks concurrently."""
         checks: Mapping[str, Callable[[Kube], tuple[CheckFinding, ...]]] = {
-            cluster.NODES_CHECK: self._check_nodes,
+            cluster_checks.NODES_CHECK: self._check_nodes,
             scheduling.SCHEDULING_CHECK: self._check_scheduling,
             rbac.RBAC_CHECK: self._check_rbac,
             failure_domain.FAILURE_DOMAIN_CHECK: self._check_failure_domains,
@@ -130,8 +125,8 @@ class ClusterChecker:
 
     def _check_nodes(self, kube: Kube) -> tuple[CheckFinding, ...]:
         nodes = kube.list_nodes(deadline_s=API_DEADLINE_S)
-        members = (cluster.ClusterNode(n.name, n.addresses, n.is_control_plane_or_etcd, n.ready) for n in nodes)
-        return cluster.check_nodes(self.inventory, tuple(members))
+        members = (cluster_checks.ClusterNode(n.name, n.addresses, n.is_control_plane_or_etcd, n.ready) for n in nodes)
+        return cluster_checks.check_nodes(self.inventory, tuple(members))
 
     def _check_scheduling(self, kube: Kube) -> tuple[CheckFinding, ...]:
         """Check the plan's nodes or, without a plan, the workers."""
@@ -312,7 +307,7 @@ def _report_unreadable_uid(error: KubeError) -> CheckFinding:
     remedy = "the token or certificate is expired or invalid: log in again" if refused else _KUBECONFIG_REMEDY
     code = "api-unauthorized" if refused else "api-unreachable"
     return make_unknown_finding(
-        pin.PIN_CHECK, "", CheckLevel.FAIL, f"cannot read the cluster UID: {error}", remedy, code=code
+        cluster_checks.PIN_CHECK, "", CheckLevel.FAIL, f"cannot read the cluster UID: {error}", remedy, code=code
     )
 
 

@@ -1,10 +1,10 @@
 import click
 
 from stressor.cli.stores import load_run, record_to_dict, store_option
+from stressor.cluster import config_snapshot
 from stressor.common.options import table_output_option
 from stressor.common.text import get_table_width, render_json_document
 from stressor.common.verdict import exit_code_to_verdict
-from stressor.core import setups
 from stressor.core.comparison import DifferenceStatus, find_version_changes
 from stressor.core.comparison import compare_runs as compare_runs
 from stressor.errors import ExitCode
@@ -35,7 +35,7 @@ def compare_command(ctx: click.Context, a: str, b: str, store: str | None, outpu
             "a": before.run,
             "b": after.run,
             "upgrades": [record_to_dict(entry) for entry in version_changes],
-            "setup": record_to_dict(setups.diff_snapshots(before.config_snapshot, after.config_snapshot)),
+            "setup": record_to_dict(config_snapshot.diff_snapshots(before.config_snapshot, after.config_snapshot)),
             "figures": [{**record_to_dict(entry), "ratio": entry.ratio} for entry in measurements],
         }
         click.echo(render_json_document(exit_code_to_verdict(code), code, "stressor history show", payload), nl=False)

@@ -16,27 +16,27 @@ from typing import Any
 
 import click
 
-from stressor.checks.stored_routes import check_stored_routes
-from stressor.cli import drill_text, wiring_ssh
+from stressor.abort import factory as abort_factory
+from stressor.abort import fencing
+from stressor.abort.shell_script import export_script, get_abort_script_path
+from stressor.cli import drill_text
 from stressor.cli.drill_lifeline import drill_lifeline
-from stressor.cli.holder import get_lock_holder_id
-from stressor.cli.lifeline_update import refuse_outdated_routes, update_lifeline
+from stressor.cluster.host_merge import KeepReason
+from stressor.cluster.lifeline_update import publish_lifeline, refuse_outdated_routes, update_lifeline
+from stressor.cluster.lock import get_lock_holder_id, verify_hosts_unlocked
+from stressor.cluster.stored_routes import check_stored_routes
 from stressor.common.clock import BootClock
 from stressor.common.options import output_option
 from stressor.common.text import escape_to_ascii, format_row
 from stressor.config.settings import load_settings
-from stressor.core.stored_hosts import KeepReason
-from stressor.engine import drill_fence, fence
+from stressor.engine import drill_fence
 from stressor.engine import sleeper as sleeping
-from stressor.engine.abort_script import export_script, get_abort_script_path
 from stressor.engine.drill import AbortDrill
 from stressor.engine.drill_backstops import BackstopDrill
 from stressor.engine.drill_crew import DrillWorkers
 from stressor.engine.drill_dates import build_drill_entries, collect_failed_backstops
 from stressor.engine.drill_routes import RouteDrill
 from stressor.engine.drill_trial import BackstopResult, KillResult
-from stressor.engine.lifeline_update import publish_lifeline
-from stressor.engine.lock import verify_hosts_unlocked
 from stressor.engine.sleeper import CANARY_LIFETIME_S, Canary
 from stressor.errors import ConfigError, ExitCode
 from stressor.inventory.loader import open_inventory
@@ -182,7 +182,7 @@ def _run_tests(
     backstops: bool,
 ) -> None:
     name = f"d{secrets.token_hex(3)}"
-    killer, clock, script = wiring_ssh.create_ssh_killer(), BootClock.start(), get_abort_script_path
+    killer, clock, script = abort_factory.create_ssh_killer(), BootClock.start(), get_abort_script_path
     abort_drill = AbortDrill(
         name, connect, killer, clock, get_lock_holder_id(), script(state_dir, inventory.cluster), workers=workers
     )
@@ -194,7 +194,7 @@ def _run_tests(
         return
     for result in BackstopDrill(name, connect, killer, clock, get_lock_holder_id(), workers).run(hosts):
         results.add_backstop(result)
-    for result in drill_fence.run_fence_drill(hosts, fence.check_fence_command, workers):
+    for result in drill_fence.run_fence_drill(hosts, fencing.check_fence_command, workers):
         results.add_backstop(result)
     # Imported late because it loads the Kubernetes client.
     from stressor.cli.drill_job import run_job_drill
@@ -249,7 +249,7 @@ def _handle_interrupt(workers: DrillWorkers) -> None:
     """Kill the canaries and report any that may remain. A second interrupt exits immediately."""
     try:
         _print_stderr("INTERRUPTED: killing the canaries; interrupt again to exit immediately")
-        for host, proof in workers.interrupt_all(wiring_ssh.create_ssh_killer().kill, _kill_over_new_connection):
+        for host, proof in workers.interrupt_all(abort_factory.create_ssh_killer().kill, _kill_over_new_connection):
             _print_stderr(_format_interrupt_result(host, proof))
     except KeyboardInterrupt:
         _print_stderr(f"exiting: remaining canaries expire within {CANARY_LIFETIME_S} s")

@@ -1,11 +1,10 @@
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 
-from stressor.cli.clusters import open_cluster
-from stressor.cli.holder import get_lock_holder_id
-from stressor.cli.identity import verify_cluster_identity
-from stressor.cli.wiring import fetch_hostname_labels
-from stressor.cli.wiring_ssh import create_ssh_killer
+from stressor.abort.factory import create_ssh_killer
+from stressor.cluster.connect import fetch_hostname_labels, open_cluster
+from stressor.cluster.identity import verify_cluster_identity
+from stressor.cluster.lock import get_lock_holder_id
 from stressor.common.clock import BootClock
 from stressor.engine.drill_crew import DrillWorkers
 from stressor.engine.drill_job import JobDrill, build_untested_results

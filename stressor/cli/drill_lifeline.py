@@ -11,7 +11,7 @@ from pathlib import Path
 import click
 
 from stressor import wire
-from stressor.cli.wiring_ssh import create_ssh_killer
+from stressor.abort.factory import create_ssh_killer
 from stressor.common.clock import BootClock
 from stressor.common.options import output_option
 from stressor.common.text import RULE, escape_to_ascii, format_row

@@ -9,10 +9,10 @@ from stressor import wire
 from stressor.cli.recover import ABORT_COMMAND, EtcdTarget, create_recovery_id
 from stressor.cli.recover_flow import RecoveryRequest, print_progress, print_stage_result, start_recovery_journal
 from stressor.cli.wiring_etcd import connect_host, create_diagnoser
+from stressor.cluster.lock import verify_hosts_unlocked
 from stressor.core.ladder import NoActionNeeded, RecoveryDecision, RecoveryOptions, RecoveryPlan, RecoveryRefusal
 from stressor.core.member import MemberFacts
 from stressor.core.upkeep import MaintenanceOperation, preview_maintenance
-from stressor.engine.lock import verify_hosts_unlocked
 from stressor.engine.recover import RecoveryExecutor
 from stressor.engine.recover_crew import SshStepRunner, StepState
 from stressor.engine.recover_trail import acquire_recovery_lock

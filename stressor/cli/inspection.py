@@ -16,7 +16,6 @@ from stressor.checks import (
     api_credentials,
     baseline,
     blast_radius,
-    cluster,
     drill,
     etcd_metrics,
     etcd_room,
@@ -26,21 +25,21 @@ from stressor.checks import (
     journal_room,
     memory_room,
     node_config,
-    pin,
     probe_pace,
     routes,
     snapshot,
     sshd,
-    stored_routes,
 )
 from stressor.checks import login as checks_login
 from stressor.cli import cluster_asks, demand, hosted
 from stressor.cli.cluster_asks import ClusterChecker
-from stressor.cli.clusters import load_inventory_credentials, load_inventory_kubeconfig, open_cluster
 from stressor.cli.isolation import list_load_locations, list_possible_load_locations, query_storage_isolation
-from stressor.cli.lifeline_update import list_findings, update_lifeline
 from stressor.cli.planning import has_soak_phase, list_storage_kinds
-from stressor.cli.setups import ConfigCollector
+from stressor.cluster import checks, config_snapshot, stored_routes
+from stressor.cluster.config_collector import ConfigCollector
+from stressor.cluster.config_snapshot import ConfigTopic
+from stressor.cluster.connect import load_inventory_credentials, load_inventory_kubeconfig, open_cluster
+from stressor.cluster.lifeline_update import list_findings, update_lifeline
 from stressor.common.checks import CheckFinding, CheckLevel, make_unknown_finding, render_finding, sort_by_host
 from stressor.common.text import format_row
 from stressor.controller.quorum import list_etcd_hosts
@@ -48,7 +47,6 @@ from stressor.controller.schedule import resolve_trip_limits
 from stressor.core.node_config import KubeletConfig
 from stressor.core.placement import touches_storage
 from stressor.core.room import DbUsage, get_db_usage
-from stressor.core.setups import ConfigTopic
 from stressor.engine.baseline import BaselineSampler
 from stressor.engine.drill_dates import list_expected_backstops
 from stressor.engine.etcd_discovery import EtcdMetricsCheck
@@ -61,7 +59,7 @@ from stressor.errors import ConfigError, KubeError, Refused, RemoteError
 from stressor.kube.apiserver import ApiServerCredentials, fetch_readyz, load_credentials
 from stressor.kube.kubeconfig import list_credential_expiries
 from stressor.model import TRIP_LIMITS, Host, Inventory, Plan, Role, Suite, Transport, TripLimit
-from stressor.probes import counters, setups
+from stressor.probes import counters
 from stressor.signals.sampler import build_etcd_scraper
 from stressor.ssh.connect import connect_with_fallback as connect
 from stressor.state.known_clusters import read_uid_unless_pinned
@@ -83,13 +81,13 @@ CLUSTER_CHECK_NAMES = (
     blast_radius.ORCHESTRATOR_CHECK,
     journal_room.JOURNAL_CHECK,
     drill.DRILL_CHECK,
-    cluster.BYSTANDERS_CHECK,
+    checks.BYSTANDERS_CHECK,
     isolation.ISOLATION_CHECK,
     baseline.BASELINE_CHECK,
     probe_pace.PROBE_RATE_CHECK,
     etcd_room.DB_SIZE_CHECK,
     hosted.ETCDCTL_CHECK,
-    cluster.API_CHECK,
+    checks.API_CHECK,
     api_credentials.NAME,
     stored_routes.LIFELINE_CHECK,
     *cluster_asks.API_CHECK_NAMES,
@@ -176,12 +174,12 @@ def run_preflight(request: PreflightRequest) -> Iterator[tuple[str, tuple[CheckF
 
 def _is_other_cluster(findings: Iterable[CheckFinding]) -> bool:
     """Return whether the inventory points at another cluster of the same name. Its routes must not be stored."""
-    return any(f.check == pin.PIN_CHECK and f.level is CheckLevel.FAIL and not f.unknown for f in findings)
+    return any(f.check == checks.PIN_CHECK and f.level is CheckLevel.FAIL and not f.unknown for f in findings)
 
 
 def _select_host_checks(request: PreflightRequest) -> frozenset[str]:
     """`--only bystanders` includes the host check that verifies `stressor_etcd_none`."""
-    if cluster.BYSTANDERS_CHECK in request.only and request.inventory.list_hosts_with_role(Role.BYSTANDER):
+    if checks.BYSTANDERS_CHECK in request.only and request.inventory.list_hosts_with_role(Role.BYSTANDER):
         return request.only | {etcd_metrics.NAME}
     return request.only
 
@@ -260,13 +258,13 @@ def _build_cluster_checks(request: PreflightRequest) -> Mapping[str, ClusterChec
         blast_radius.ORCHESTRATOR_CHECK: lambda: _check_orchestrator(hosts),
         journal_room.JOURNAL_CHECK: lambda: journal_room.check_journal_space(request.plan, read_free_bytes(state)),
         drill.DRILL_CHECK: lambda: _check_drills(request),
-        cluster.BYSTANDERS_CHECK: lambda: cluster.check_bystanders(hosts, required=has_soak_phase(request.suite)),
+        checks.BYSTANDERS_CHECK: lambda: checks.check_bystanders(hosts, required=has_soak_phase(request.suite)),
         isolation.ISOLATION_CHECK: lambda: _check_storage(request),
         baseline.BASELINE_CHECK: lambda: _check_baseline(request),
         probe_pace.PROBE_RATE_CHECK: lambda: _check_probe_rate(request),
         etcd_room.DB_SIZE_CHECK: lambda: _check_db_sizes(hosts, request.note),
         hosted.ETCDCTL_CHECK: lambda: hosted.check_etcd_access(request.plan, hosts),
-        cluster.API_CHECK: lambda: cluster.check_api_servers(_probe_api_servers(hosts)),
+        checks.API_CHECK: lambda: checks.check_api_servers(_probe_api_servers(hosts)),
         api_credentials.NAME: lambda: _check_api_credentials(request),
     }
 
@@ -382,7 +380,7 @@ def _read_db_usage(host: Host, note: SettingsRecorder | None) -> DbUsage | None:
     except RemoteError:
         return None
     if note is not None:
-        note(ConfigTopic.ETCD, host.name, setups.parse_etcd_settings(metrics))
+        note(ConfigTopic.ETCD, host.name, config_snapshot.parse_etcd_settings(metrics))
     return get_db_usage(counters.parse_counters(metrics, at_s=0.0))
 
 
@@ -397,20 +395,20 @@ def _check_snapshot(request: PreflightRequest, host_findings: Iterable[CheckFind
     return snapshot.check_cluster_snapshot(host_findings, taken_unix_s, time.time(), needed=needed)
 
 
-def _probe_api_servers(hosts: Inventory) -> tuple[cluster.ReadyzResult, ...]:
+def _probe_api_servers(hosts: Inventory) -> tuple[checks.ReadyzResult, ...]:
     """Probe all API servers concurrently."""
     urls = {host.name: host.apiserver_url for host in hosts.hosts if host.apiserver_url}
     try:
         login = load_credentials(load_inventory_credentials(hosts))
     except (ConfigError, KubeError) as error:
-        return tuple(cluster.ReadyzResult(name, None, problem=str(error)) for name in urls)
+        return tuple(checks.ReadyzResult(name, None, problem=str(error)) for name in urls)
     with ThreadPoolExecutor(max_workers=MAX_CONCURRENT_CHECKS) as pool:
         return tuple(pool.map(lambda name: _probe_api_server(name, urls[name], login), urls))
 
 
-def _probe_api_server(name: str, url: str, login: ApiServerCredentials) -> cluster.ReadyzResult:
+def _probe_api_server(name: str, url: str, login: ApiServerCredentials) -> checks.ReadyzResult:
     try:
         response = fetch_readyz(url, login, API_DEADLINE_S)
     except KubeError as error:
-        return cluster.ReadyzResult(name, None, problem=str(error))
-    return cluster.ReadyzResult(name, response.status, response.took_s)
+        return checks.ReadyzResult(name, None, problem=str(error))
+    return checks.ReadyzResult(name, response.status, response.took_s)

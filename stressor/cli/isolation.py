@@ -5,8 +5,8 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, replace
 
 from stressor.checks.storage_class import NO_PROVISIONER
-from stressor.cli.clusters import open_cluster
 from stressor.cli.planning import list_storage_kinds
+from stressor.cluster.connect import open_cluster
 from stressor.core import backing, placement
 from stressor.engine import backing as storage
 from stressor.engine.storage import read_etcd_mounts, read_load_mounts

@@ -13,24 +13,22 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import NoReturn
 
+from stressor.abort.control_client import get_socket_path
+from stressor.abort.factory import describe_origin, get_user_name
 from stressor.cli.by_ansible import create_ansible_transport
-from stressor.cli.clusters import load_inventory_kubeconfig
-from stressor.cli.holder import get_lock_holder_id
-from stressor.cli.identity import verify_cluster_identity
-from stressor.cli.lifeline_update import list_findings, refuse_outdated_routes, update_lifeline
 from stressor.cli.night_run import print_warning
-from stressor.cli.psi_cluster import open_pinned_cluster
 from stressor.cli.psi_options import RebootOptions
 from stressor.cli.wiring_etcd import connect_host, create_diagnoser
-from stressor.cli.wiring_ssh import describe_origin, get_user_name
+from stressor.cluster.connect import load_inventory_kubeconfig, open_pinned_cluster
+from stressor.cluster.identity import verify_cluster_identity
+from stressor.cluster.lifeline_update import list_findings, refuse_outdated_routes, update_lifeline
+from stressor.cluster.lock import get_lock_holder_id, verify_hosts_unlocked
 from stressor.common.clock import BootClock
 from stressor.common.text import wrap_hanging
 from stressor.config.settings import load_settings
 from stressor.controller import events as ev
 from stressor.core.reboots import BootLoader, BootState
-from stressor.engine.control import get_socket_path
 from stressor.engine.control_server import ControlServer
-from stressor.engine.lock import verify_hosts_unlocked
 from stressor.engine.maintenance.course import JournaledSession
 from stressor.engine.maintenance.mandate import MaintenancePermit
 from stressor.engine.maintenance.rolling import RollingReboot, survey_hosts

@@ -10,7 +10,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import TextIO
 
-from stressor.cli.abort_screen import DRAIN_S, start_stream_writer
+from stressor.abort.console import DRAIN_S, start_stream_writer
 from stressor.common.log import TextStream
 from stressor.common.text import escape_to_ascii, format_elapsed, wrap_hanging
 from stressor.common.units import format_duration, format_number

@@ -84,7 +84,7 @@ def plan(
 def _check_against_server(source: PlanSource) -> tuple[tuple[CheckFinding, ...], PlannedCluster | None]:
     """Check the plan against the API. An unreachable API gives a single FAIL."""
     # Imported here because urllib3 opens a socket on import, and an offline plan must open none.
-    from stressor.cli.clusters import open_cluster
+    from stressor.cluster.connect import open_cluster
 
     try:
         kube = open_cluster(source.inventory)

@@ -9,15 +9,15 @@ from pathlib import Path
 
 import click
 
+from stressor.abort.shell_script import list_manual_abort_commands
 from stressor.cli import audit
 from stressor.cli.inspection import ALL_CHECK_NAMES, PreflightRequest, run_preflight
 from stressor.cli.phase_file_argument import PHASE_FILE
 from stressor.cli.plan_source import PlanOptions, load_plan_source
+from stressor.cluster.lifeline_update import publish_lifeline
 from stressor.common.checks import CheckFinding
 from stressor.common.options import output_option_with
 from stressor.config.settings import ELECTION_TIMEOUT_S, load_settings
-from stressor.engine.abort_script import list_manual_abort_commands
-from stressor.engine.lifeline_update import publish_lifeline
 from stressor.errors import ConfigError
 from stressor.inventory.loader import open_inventory
 from stressor.model import Inventory, Plan, Suite

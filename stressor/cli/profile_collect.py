@@ -9,9 +9,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from urllib.parse import quote
 
-from stressor.cli.clusters import load_inventory_credentials
 from stressor.cli.profile_when import find_active_run, wait_for_phase_load
-from stressor.cli.psi_cluster import open_pinned_cluster
+from stressor.cluster.connect import load_inventory_credentials, open_pinned_cluster
 from stressor.config.settings import load_settings
 from stressor.config.yaml_loader import did_you_mean
 from stressor.engine import profile_folder

@@ -1,8 +1,10 @@
+"""TODO"""
+
 import os
 from dataclasses import dataclass
 from pathlib import Path
 
-from stressor.cli.clusters import open_cluster
+from stressor.cluster.connect import open_pinned_cluster
 from stressor.config.settings import load_settings, resolve_settings
 from stressor.core.psi_cost import NodeCgroups
 from stressor.core.psi_status import NodePsiStatus
@@ -13,10 +15,8 @@ from stressor.inventory.loader import open_inventory
 from stressor.kube.client import connect_cluster
 from stressor.kube.kubeconfig import build_login, load_kubeconfig
 from stressor.kube.model import Kube
-from stressor.model import Inventory, Role
+from stressor.model import Role
 from stressor.ssh.connect import connect_with_fallback
-
-_API_DEADLINE_S = 5.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,14 +57,3 @@ def _open_selected_cluster(selection: ClusterSelection) -> Kube:
         kubeconfig = load_kubeconfig(selection.kubeconfig, os.environ, context=selection.context)
         return connect_cluster(build_login(kubeconfig))
     return open_pinned_cluster(open_inventory(Path(str(path))))
-
-
-def open_pinned_cluster(hosts: Inventory) -> Kube:
-    """Connect to the inventory's API. Raises ConfigError if the cluster UID differs from the pinned one."""
-    kube = open_cluster(hosts)
-    if hosts.cluster_uid is not None:
-        uid = kube.get_cluster_uid(deadline_s=_API_DEADLINE_S)
-        if uid != hosts.cluster_uid:
-            message = f"stressor_cluster_uid is {hosts.cluster_uid}, but the API reports cluster {uid}"
-            raise ConfigError((f"{hosts.source_path}: {message}",))
-    return kube

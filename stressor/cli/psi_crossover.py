@@ -11,8 +11,8 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
+from stressor.abort.factory import create_ssh_killer
 from stressor.checks import drill
-from stressor.cli.holder import get_lock_holder_id
 from stressor.cli.maintenance import (
     ActiveMaintenance,
     MaintenanceContext,
@@ -22,7 +22,7 @@ from stressor.cli.maintenance import (
 )
 from stressor.cli.night_run import print_warning
 from stressor.cli.psi_options import CrossoverOptions, RebootOptions
-from stressor.cli.wiring_ssh import create_ssh_killer
+from stressor.cluster.lock import get_lock_holder_id
 from stressor.common import userfile
 from stressor.common.checks import CheckLevel
 from stressor.common.fs import open_private
@@ -33,11 +33,11 @@ from stressor.controller.schedule import list_guarded_hosts, resolve_trip_limits
 from stressor.core.crossover import CrossoverData
 from stressor.core.periods import CrossoverPeriod, assign_periods, count_blocks_needed
 from stressor.core.reboots import BootState
-from stressor.engine.fleet import GuardPool
 from stressor.engine.maintenance.course import MaintenanceHalted, wait_until_clear
 from stressor.engine.maintenance.crossover import CrossoverDesign, CrossoverRunner, OutcomeValue
 from stressor.engine.maintenance.guarded import GuardedBenchmarks, compute_armed_time_s
 from stressor.errors import ConfigError, Refused
+from stressor.guard.pool import GuardPool
 from stressor.guard.script import build_guard_command
 from stressor.model import TRIP_LIMITS, Host, Role
 from stressor.probes.outcomes import Benchmark, build_sched_pipe_benchmark

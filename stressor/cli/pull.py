@@ -8,15 +8,14 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 import click
 
 from stressor import wire
-from stressor.cli.clusters import open_cluster
-from stressor.cli.holder import get_lock_holder_id
-from stressor.cli.identity import verify_cluster_identity
+from stressor.cluster.connect import open_cluster
+from stressor.cluster.identity import verify_cluster_identity
+from stressor.cluster.lock import ClusterLock, get_lock_holder_id
 from stressor.common.clock import BootClock
 from stressor.common.options import output_option
 from stressor.common.text import RULE, format_row
 from stressor.config.settings import load_settings
 from stressor.core.pulls import ImageState
-from stressor.engine.lock import ClusterLock
 from stressor.engine.pull import API_DEADLINE_S, ImagePuller, PullResult
 from stressor.errors import ConfigError, ExitCode, Refused
 from stressor.inventory.loader import open_inventory

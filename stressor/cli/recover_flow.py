@@ -14,6 +14,7 @@ from hashlib import sha256
 from pathlib import Path
 from typing import Protocol
 
+from stressor.abort.factory import describe_origin, get_user_name
 from stressor.cli.recover_ending import (
     evaluate_recovery,
     render_preview_json,
@@ -23,7 +24,6 @@ from stressor.cli.recover_ending import (
     render_stage_progress,
 )
 from stressor.cli.wiring_etcd import connect_host, create_diagnoser
-from stressor.cli.wiring_ssh import describe_origin, get_user_name
 from stressor.core.diagnosis import diagnose_cluster
 from stressor.core.given_up import resolve_exclusions
 from stressor.core.ladder import FAILSAFE_S, RecoveryDecision, RecoveryLevel, RecoveryOptions, RecoveryStage

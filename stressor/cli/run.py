@@ -11,9 +11,7 @@ from typing import Any
 import click
 
 from stressor.cli import isolation, wiring
-from stressor.cli.clusters import load_inventory_kubeconfig
 from stressor.cli.hosted import require_etcdctls, require_gateways
-from stressor.cli.identity import verify_cluster_identity
 from stressor.cli.inspection import (
     ALL_CHECK_NAMES,
     CHECKED_BY_RUN,
@@ -36,7 +34,12 @@ from stressor.cli.plan_source import (
 )
 from stressor.cli.planning import list_storage_kinds, make_plan
 from stressor.cli.resuming import build_resume_command, resume_run
-from stressor.cli.setups import ConfigCollector
+from stressor.cluster import connect as cluster_connect
+from stressor.cluster.config_collector import ConfigCollector
+from stressor.cluster.connect import load_inventory_kubeconfig
+from stressor.cluster.identity import verify_cluster_identity
+from stressor.cluster.lifeline_update import publish_lifeline
+from stressor.cluster.lock import verify_hosts_unlocked
 from stressor.common.options import output_option
 from stressor.common.text import format_row
 from stressor.config import cli as config_cli
@@ -45,8 +48,6 @@ from stressor.controller.dependencies import ResumedRun
 from stressor.controller.effects import Finish
 from stressor.core import placement
 from stressor.engine import openstack
-from stressor.engine.lifeline_update import publish_lifeline
-from stressor.engine.lock import verify_hosts_unlocked
 from stressor.errors import Refused
 from stressor.kube.client import connect_cluster as connect_kube
 from stressor.kube.kubeconfig import build_login
@@ -247,7 +248,7 @@ def _check_storage_isolation(
 
 def _check_load_nodes(suite: Suite, inventory: Inventory, kube: Kube) -> tuple[dict[str, str], tuple[NodeFacts, ...]]:
     """Refuse load hosts that are not Ready nodes. Return each host's hostname label, and all nodes."""
-    names = wiring.fetch_hostname_labels(inventory, kube, API_DEADLINE_S)
+    names = cluster_connect.fetch_hostname_labels(inventory, kube, API_DEADLINE_S)
     load_hosts = {node for phase in suite.phases for node in phase.nodes}
     missing = sorted(load_hosts - names.keys())
     if missing:

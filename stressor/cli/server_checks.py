@@ -1,8 +1,8 @@
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 
-from stressor.checks import pin
-from stressor.checks.cluster import ClusterNode, check_nodes
+from stressor.cluster import checks
+from stressor.cluster.checks import ClusterNode, check_nodes
 from stressor.common.checks import CheckFinding, CheckLevel, make_unknown_finding
 from stressor.core.drift import PlannedCluster, PlannedNode
 from stressor.errors import KubeError
@@ -54,10 +54,10 @@ def _check_cluster_uid(inventory: Inventory, kube: Kube, known_uid: str | None) 
         uid = kube.get_cluster_uid(deadline_s=API_DEADLINE_S)
     except KubeError as error:
         yield make_unknown_finding(
-            CLUSTER_CHECK, "", CheckLevel.FAIL, str(error), pin.PIN_REMEDY, code="cluster-uid-unknown"
+            CLUSTER_CHECK, "", CheckLevel.FAIL, str(error), checks.PIN_REMEDY, code="cluster-uid-unknown"
         )
         return
-    yield replace(pin.check_cluster_uid(uid, inventory.cluster_uid, remembered=known_uid)[0], check=CLUSTER_CHECK)
+    yield replace(checks.check_cluster_uid(uid, inventory.cluster_uid, remembered=known_uid)[0], check=CLUSTER_CHECK)
 
 
 def _check_nodes(plan: Plan, inventory: Inventory, kube: Kube) -> Iterator[CheckFinding]:

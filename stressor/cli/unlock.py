@@ -16,12 +16,12 @@ from types import MappingProxyType
 
 import click
 
-from stressor.checks.leftovers import HostHold
-from stressor.cli.clusters import open_cluster, open_run_cluster
+from stressor.cluster.connect import open_cluster, open_run_cluster
+from stressor.cluster.lock import API_DEADLINE_S, EXPIRES_S, query_host_locks
 from stressor.common.options import output_option
 from stressor.common.text import RULE, escape_to_ascii, format_row, format_timestamp
-from stressor.engine.lock import API_DEADLINE_S, EXPIRES_S, query_host_locks
 from stressor.errors import ConfigError, ExitCode, KubeError
+from stressor.guard.leftovers import HostHold
 from stressor.inventory.loader import open_inventory
 from stressor.kube.model import Kube, Lease
 from stressor.model import Host

@@ -12,15 +12,18 @@ from functools import partial
 from pathlib import Path
 
 from stressor import __version__
+from stressor.abort.control_client import get_socket_path
+from stressor.abort.factory import create_ssh_killer, describe_origin
+from stressor.abort.shell_script import list_manual_abort_commands
 from stressor.cli.aftercare import EtcdHealthObserver, PostRunRecovery
 from stressor.cli.giving_back import FactRecorder, SpaceReclaimer
-from stressor.cli.holder import get_lock_holder_id
 from stressor.cli.narrate import ProgressPrinter, describe_late_load_killers
 from stressor.cli.readers import start_monitors
 from stressor.cli.requesting import build_api_driver
 from stressor.cli.run_log import wrap_with_logging
 from stressor.cli.signals import install_signal_handlers
-from stressor.cli.wiring_ssh import create_ssh_killer, describe_origin
+from stressor.cluster.config_snapshot import ConfigSnapshot, serialize_snapshot
+from stressor.cluster.lock import ClusterLock, get_lock_holder_id
 from stressor.common.ci import detect_ci_job
 from stressor.common.clock import BootClock
 from stressor.common.log import Logger, NullLogger, TextStream
@@ -28,19 +31,14 @@ from stressor.controller.dependencies import ResumedRun
 from stressor.controller.effects import Finish
 from stressor.controller.events import EventQueue
 from stressor.controller.quorum import list_etcd_hosts
-from stressor.core.setups import ConfigSnapshot, serialize_snapshot
-from stressor.engine.abort_script import list_manual_abort_commands
 from stressor.engine.accounts import ServerStatsRecorder
-from stressor.engine.control import get_socket_path
 from stressor.engine.control_server import ControlServer
 from stressor.engine.etcdctl import Etcdctl
-from stressor.engine.fleet import GuardPool
 from stressor.engine.gateway import EtcdGateway
 from stressor.engine.gateway_load import GatewayLoadDriver
 from stressor.engine.host_load import EtcdctlLoadDriver
 from stressor.engine.image_looks import ImagePullCollector
 from stressor.engine.leadership import EtcdLeaderMover
-from stressor.engine.lock import ClusterLock
 from stressor.engine.looks import MemoryCollector, RunObserver
 from stressor.engine.loop import EventLoop
 from stressor.engine.network_looks import NetworkCollector
@@ -48,12 +46,12 @@ from stressor.engine.perform import EffectExecutor
 from stressor.engine.results import JobWatcher
 from stressor.engine.start import LoadLauncher
 from stressor.errors import ExitCode, StressorError
+from stressor.guard.pool import GuardPool
 from stressor.guard.script import build_guard_command
 from stressor.journal import JournalHeader, JournalWriter
 from stressor.kube.apiserver import load_credentials
 from stressor.kube.model import Kube, KubeLogin
-from stressor.kube.nodes import match_nodes
-from stressor.model import Inventory, Plan, Role, Taint
+from stressor.model import Inventory, Plan, Taint
 from stressor.report.facts import RecoveryFact
 from stressor.report.verdict import RULES_KIND, RULES_VERSION, VERDICT_KIND, RunVerdict
 from stressor.signals.sampler import Sampler
@@ -377,10 +375,3 @@ def _build_cleanup_command(run: str, suspend_only: bool) -> tuple[str, ...]:
     argv = (sys.executable, "-m", "stressor", "cleanup", "--run", run)
     flags = ("--suspend", "--timeout", "20") if suspend_only else ("--keep-lock", "--timeout", "30")
     return (*argv, *flags)
-
-
-def fetch_hostname_labels(inventory: Inventory, kube: Kube, deadline_s: float) -> dict[str, str]:
-    """Return the kubernetes.io/hostname label of each host that is a node, matched by address or name."""
-    hosts = (host for host in inventory.hosts if host.roles & {Role.CONTROL_PLANE, Role.WORKER})
-    nodes = match_nodes(hosts, kube.list_nodes(deadline_s=deadline_s))
-    return {name: node.hostname for name, node in nodes.items()}

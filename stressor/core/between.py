@@ -2,9 +2,9 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 
 from stressor import wire
+from stressor.cluster.config_snapshot import NO_CONFIG_CHANGES, ConfigDiff, diff_snapshots
 from stressor.core.comparison import VersionChange, find_version_changes
 from stressor.core.past import StoredRun
-from stressor.core.setups import NO_CONFIG_CHANGES, ConfigDiff, diff_snapshots
 
 
 @wire.names("upgrades revision plan unknown setup")

@@ -5,9 +5,9 @@ from dataclasses import dataclass
 from types import MappingProxyType
 
 from stressor import wire
+from stressor.cluster.config_snapshot import ConfigSnapshot
 from stressor.common.ci import CiJob
 from stressor.common.results import Measurement
-from stressor.core.setups import ConfigSnapshot
 from stressor.model import Verdict
 
 NOT_MEASURED = "not measured"

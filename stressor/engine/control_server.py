@@ -11,14 +11,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from stressor import wire
-from stressor.common.clock import Clock
-from stressor.common.concurrency import Deadline, DeadlineExceeded, TimedCall
-from stressor.controller import effects as fx
-from stressor.controller import events as ev
-from stressor.controller.events import EventQueue
-from stressor.controller.proof_order import has_survivors
-from stressor.controller.state import RunState
-from stressor.engine.control import (
+from stressor.abort.control_client import (
     AbortRequest,
     decode_message,
     encode_message,
@@ -26,6 +19,13 @@ from stressor.engine.control import (
     read_lines,
     shorten_socket_path,
 )
+from stressor.common.clock import Clock
+from stressor.common.concurrency import Deadline, DeadlineExceeded, TimedCall
+from stressor.controller import effects as fx
+from stressor.controller import events as ev
+from stressor.controller.events import EventQueue
+from stressor.controller.proof_order import has_survivors
+from stressor.controller.state import RunState
 from stressor.model import StopReason
 from stressor.ssh.process import run_child
 

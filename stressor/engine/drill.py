@@ -12,11 +12,11 @@ from concurrent import futures
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from stressor.abort.kill import SshKiller
 from stressor.common.clock import Clock
 from stressor.controller import events as ev
 from stressor.controller.events import EventQueue
 from stressor.engine import sleeper as sleeping
-from stressor.engine.abort import SshKiller
 from stressor.engine.drill_crew import INTERRUPTED_DETAIL, DrillWorkers
 from stressor.engine.drill_script import parse_script_line, parse_script_output, stream_script_output
 from stressor.engine.drill_trial import (
@@ -27,9 +27,9 @@ from stressor.engine.drill_trial import (
     build_unverified_proof,
     evaluate_kill,
 )
-from stressor.engine.fleet import GuardPool
 from stressor.engine.sleeper import CANARY_LIFETIME_S, Canary
-from stressor.engine.tidy import clean_up_host
+from stressor.guard.cleanup import clean_up_host
+from stressor.guard.pool import GuardPool
 from stressor.guard.script import build_guard_command
 from stressor.model import PROVEN, Host
 from stressor.ssh.base import Remote

@@ -10,15 +10,15 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 
+from stressor.abort.kill import KILL_DEADLINE_S, SshKiller, evaluate_kill_outcome
 from stressor.common.checks import build_script_argv, parse_facts
 from stressor.common.clock import Clock
 from stressor.engine import sleeper as sleeping
-from stressor.engine.abort import KILL_DEADLINE_S, SshKiller, evaluate_kill_outcome
 from stressor.engine.drill_crew import INTERRUPTED_DETAIL, DrillWorkers
 from stressor.engine.drill_guard import DETECT_TIMEOUT_S, DrillGuard, NotTestedError, arm_drill_guard
 from stressor.engine.drill_trial import Backstop, BackstopResult, DrillVerdict, KillReport, find_kill_problem
 from stressor.engine.sleeper import CANARY_LIFETIME_S, Canary
-from stressor.engine.tidy import clean_up_host
+from stressor.guard.cleanup import clean_up_host
 from stressor.guard.script import STATE_DIR
 from stressor.model import PROVEN, Host
 from stressor.ssh.base import Completed, Remote

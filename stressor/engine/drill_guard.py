@@ -6,9 +6,9 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 
 from stressor.common.clock import Clock
-from stressor.engine.fleet import ARM_DEADLINE_S
 from stressor.errors import ChannelClosed
 from stressor.guard import protocol
+from stressor.guard.pool import ARM_DEADLINE_S
 from stressor.guard.script import build_guard_command
 from stressor.model import PROVEN, HostProof, Survivor
 from stressor.ssh.base import Channel, Remote, TimedOut, Unreachable

@@ -10,15 +10,15 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass, field, replace
 
+from stressor.abort.kill import SshKiller
+from stressor.cluster.lock import ClusterLock
 from stressor.common.clock import Clock
 from stressor.controller.pod_start import describe_cause
-from stressor.engine.abort import SshKiller
 from stressor.engine.drill_crew import INTERRUPTED_DETAIL, DrillWorkers
 from stressor.engine.drill_guard import DrillGuard, NotTestedError, arm_drill_guard
 from stressor.engine.drill_trial import Backstop, BackstopResult, DrillVerdict, KillReport, find_kill_problem
-from stressor.engine.lock import ClusterLock
-from stressor.engine.tidy import clean_up_host
 from stressor.errors import KubeError, LockHeld
+from stressor.guard.cleanup import clean_up_host
 from stressor.kube.job import LoadRequirements, build_job_manifest, build_job_name, build_namespace_manifests
 from stressor.kube.job_inspector import JobInspector
 from stressor.kube.model import Kube, PodFacts

@@ -7,12 +7,12 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 
 from stressor import wire
+from stressor.abort.kill import SshKiller
 from stressor.common.clock import Clock
 from stressor.engine import sleeper as sleeping
-from stressor.engine.abort import SshKiller
 from stressor.engine.drill_crew import INTERRUPTED_DETAIL, DrillWorkers
 from stressor.engine.drill_trial import Backstop, BackstopResult, DrillVerdict, KillReport, find_kill_problem
-from stressor.engine.tidy import clean_up_host
+from stressor.guard.cleanup import clean_up_host
 from stressor.model import Host, Route, Transport
 from stressor.ssh.base import list_hops
 

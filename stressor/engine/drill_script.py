@@ -4,7 +4,7 @@ import re
 import selectors
 from collections.abc import Callable, Iterator, Sequence
 
-from stressor.engine.abort_script import sanitize_ascii
+from stressor.abort.shell_script import sanitize_ascii
 from stressor.engine.drill_trial import build_unverified_proof
 from stressor.errors import ChannelClosed, RemoteError
 from stressor.model import HostProof, HostState

@@ -5,16 +5,16 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 
 from stressor.checks import node_config as check
+from stressor.cluster import config_snapshot
+from stressor.cluster.config_snapshot import ConfigTopic
 from stressor.common.checks import CheckFinding, HostReading
 from stressor.common.concurrency import Deadline
 from stressor.core.node_config import KubeletConfig
-from stressor.core.setups import ConfigTopic
 from stressor.errors import KubeError
 from stressor.kube.model import AccessQuery, Kube
 from stressor.kube.nodes import match_nodes
 from stressor.model import Host, Inventory
 from stressor.probes import node_config as probe
-from stressor.probes import setups
 
 MAX_CONCURRENT_QUERIES = 8
 _NODE_PROXY_ACCESS = AccessQuery("get", "nodes", subresource="proxy")
@@ -39,13 +39,13 @@ class NodeConfigCheck:
         return (
             probe.build_node_config_command()
             if self.record is None
-            else probe.build_node_config_command(setups.SETTINGS_SCRIPT, *setups.SETTINGS_FILES)
+            else probe.build_node_config_command(config_snapshot.SETTINGS_SCRIPT, *config_snapshot.SETTINGS_FILES)
         )
 
     def evaluate_reading(self, reading: HostReading) -> tuple[CheckFinding, ...]:
         """Record and audit the settings in the command's output."""
         if self.record is not None:
-            for topic, values in setups.parse_host_settings(reading.facts).items():
+            for topic, values in config_snapshot.parse_host_settings(reading.facts).items():
                 self.record(topic, reading.host, values)
         return check.check_node_config(
             reading.host, probe.parse_node_config(reading.facts), self.get_live_config(reading.host)
@@ -84,5 +84,5 @@ def _fetch_kubelet_config(
     except KubeError:
         return None
     if record is not None:
-        record(ConfigTopic.KUBELET, host, setups.parse_kubelet_settings(document))
+        record(ConfigTopic.KUBELET, host, config_snapshot.parse_kubelet_settings(document))
     return probe.parse_configz(document)

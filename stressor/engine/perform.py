@@ -10,14 +10,13 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Protocol, assert_never
 
+from stressor.abort.kill import SshKiller
 from stressor.common.clock import Clock
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
 from stressor.controller.events import EventQueue
-from stressor.engine.abort import SshKiller
-from stressor.engine.fleet import GuardPool
-from stressor.engine.reports import backdate_proof
 from stressor.engine.start import LoadLauncher
+from stressor.guard.pool import GuardPool, backdate_proof
 from stressor.guard.script import build_unseen_args
 from stressor.model import Breach, Host, HostProof, HostState, Plan
 from stressor.ssh.dialer import NO_THREAD, try_start_thread

@@ -11,9 +11,11 @@ from contextlib import closing
 from dataclasses import dataclass, field, replace
 from typing import TypeGuard, TypeVar
 
+from stressor.abort.kill import KILL_DEADLINE_S
 from stressor.checks import HOST_CHECKS, blast_radius, clock, guard_trip, login, sshd
 from stressor.checks.blast_radius import LocalMachine
 from stressor.checks.routes import SshEndpoint, check_routes_through_cluster, find_inventory_host
+from stressor.cluster.host_merge import SshLogin, list_logins
 from stressor.common.checks import (
     CheckFinding,
     CheckLevel,
@@ -26,12 +28,10 @@ from stressor.common.checks import (
     parse_reading,
 )
 from stressor.common.concurrency import ConcurrencyLimiter
-from stressor.core.stored_hosts import SshLogin, list_logins
-from stressor.engine.abort import KILL_DEADLINE_S
 from stressor.engine.doors import SshProbe, SshProbeCache
 from stressor.engine.keys import has_locked_key
 from stressor.guard import protocol
-from stressor.guard.limits import format_limit_args
+from stressor.guard.protocol import format_limit_args
 from stressor.guard.script import build_guard_command
 from stressor.model import Host, Route, Transport, TripLimit
 from stressor.ssh.base import CommandOutcome, Completed, Remote, TimedOut, Unreachable, UnreachableReason

@@ -6,10 +6,11 @@ Noise, which is never evidence (I5). Missing required fields get no defaults.
 
 import math
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 
-from stressor.model import PROVEN, HostProof, HostState, Survivor
+from stressor.common.metrics_url import find_url_problem
+from stressor.model import PROVEN, HostProof, HostState, Survivor, Trip, TripLimit
 
 PROOF_STATES = frozenset({HostState.CLEAN, HostState.STOPPED, HostState.SURVIVORS, HostState.UNVERIFIED})
 _ANSWER = re.compile(r"(\d{1,9}) (ok|err) ([a-z-]+)(?: (.*))?")
@@ -278,3 +279,28 @@ def _parse_seconds(text: str | None) -> float | None:
         return None
     value = float(text)
     return value if math.isfinite(value) else None
+
+
+FSYNC_BUCKETS_S = tuple(0.001 * 2**n for n in range(14))
+"""The bounds of etcd's fsync histogram: 1 ms to 8.192 s, doubling (etcd's wal/metrics.go)."""
+
+
+def format_limit_args(limits: Iterable[TripLimit], etcd_metrics_url: str | None) -> tuple[str, ...]:
+    """Format the limits as `arm` arguments for one host.
+
+    The etcd fsync limit needs a usable metrics URL, and is rounded up to the next histogram bucket bound.
+    """
+    return tuple(arg for limit in limits for arg in _format_limit(limit, etcd_metrics_url))
+
+
+def _format_limit(limit: TripLimit, url: str | None) -> Iterator[str]:
+    if limit.above is None:
+        return
+    if limit.trip is Trip.FLUSH:
+        yield f"flush={limit.above * 1000:.0f}:{limit.window_s:g}"
+    elif limit.trip is not Trip.ETCD_FSYNC:
+        yield f"{limit.trip}={limit.above * 100:.0f}:{limit.window_s:g}"
+    elif url is not None and find_url_problem(url) is None:
+        bound = next((bucket_s for bucket_s in FSYNC_BUCKETS_S if bucket_s >= limit.above), None)
+        if bound is not None:
+            yield f"etcd_fsync={bound:g}:{limit.window_s:g}:{url}"

@@ -10,6 +10,7 @@ from typing import Any
 from sqlalchemy import ColumnElement, Connection, Engine, Row, Select, Table, and_, delete, func, insert, or_, select
 
 from stressor import wire
+from stressor.cluster.config_snapshot import ConfigSnapshot, deserialize_snapshot, serialize_snapshot
 from stressor.common.ci import CiJob
 from stressor.common.results import Measurement
 from stressor.core.past import (
@@ -21,7 +22,6 @@ from stressor.core.past import (
     StoredPhase,
     StoredRun,
 )
-from stressor.core.setups import ConfigSnapshot, deserialize_snapshot, serialize_snapshot
 from stressor.history import columns
 from stressor.history.columns import ColumnCache, StoredSeries
 from stressor.history.opening import get_database_name, open_engine, read_transaction, write_transaction

@@ -8,6 +8,7 @@ from types import MappingProxyType
 from typing import Any
 
 from stressor import wire
+from stressor.cluster import config_snapshot
 from stressor.common.text import (
     RULE,
     escape_to_ascii,
@@ -24,7 +25,7 @@ from stressor.core.nights import MetricSeries, RunHistory, find_changed_labels
 from stressor.core.tonight import AckMismatch, AcknowledgedRegression, UnmatchedAck
 from stressor.errors import ExitCode
 from stressor.model import Verdict
-from stressor.report import setups, slower
+from stressor.report import slower
 from stressor.report.comparison import COMPARISON_WARNINGS, format_version_change
 from stressor.stats.changepoint import (
     MIN_BASELINE_RUNS,
@@ -270,7 +271,7 @@ def _describe_run_diff(context: RegressionContext, name: str, change: ChangePoin
     if diff is None:
         return
     yield from (f"changed: {format_version_change(version_change)}" for version_change in diff.version_changes)
-    yield from (f"changed: {line}" for line in setups.format_config_changes(diff.config_changes))
+    yield from (f"changed: {line}" for line in config_snapshot.format_config_changes(diff.config_changes))
     if diff.revision:
         yield f"changed: revision {' -> '.join(diff.revision)}"
     if diff.plan_changed:
@@ -279,7 +280,7 @@ def _describe_run_diff(context: RegressionContext, name: str, change: ChangePoin
         yield "node versions are unknown for at least one of the runs"
     elif not (diff.version_changes or diff.config_changes.changed or diff.revision or diff.plan_changed):
         yield "no recorded version or setting changed between the runs"
-    yield from setups.format_unrecorded_topics(diff.config_changes)
+    yield from config_snapshot.format_unrecorded_topics(diff.config_changes)
 
 
 def format_p_value(p: float) -> str:

@@ -3,11 +3,11 @@
 from collections.abc import Iterator, Sequence
 
 from stressor import wire
+from stressor.cluster import config_snapshot
+from stressor.cluster.config_snapshot import diff_snapshots
 from stressor.common.text import WIDTH, format_compact, format_item, format_row, format_timestamp, render_table
 from stressor.core.comparison import ComparedValue, DifferenceStatus, MeasurementDifference, VersionChange
 from stressor.core.past import StoredRun
-from stressor.core.setups import diff_snapshots
-from stressor.report import setups
 
 COMPARISON_WARNINGS = {
     "cluster": "the runs used different clusters",
@@ -38,9 +38,9 @@ def render_comparison(
     if unknown:
         yield from format_row("NOTE", f"node versions are unknown for {' and '.join(unknown)}")
     config_changes = diff_snapshots(before.config_snapshot, after.config_snapshot)
-    for line in setups.format_unrecorded_topics(config_changes):
+    for line in config_snapshot.format_unrecorded_topics(config_changes):
         yield from format_row("NOTE", line)
-    for line in (*map(format_version_change, version_changes), *setups.format_config_changes(config_changes)):
+    for line in (*map(format_version_change, version_changes), *config_snapshot.format_config_changes(config_changes)):
         yield from format_row("CHANGED", line)
     yield ""
     if measurements:

@@ -8,10 +8,10 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 
 from stressor import __version__, wire
+from stressor.cluster.config_snapshot import deserialize_snapshot
 from stressor.common.ci import CiJob
 from stressor.common.results import Measurement, PhaseResult
 from stressor.core.past import ComponentVersion, StoredMeasurement, StoredPhase, StoredRun
-from stressor.core.setups import deserialize_snapshot
 from stressor.errors import JournalError
 from stressor.journal import Journal
 from stressor.model import Verdict

@@ -2,7 +2,7 @@
 
 import pytest
 
-from stressor.checks.cluster import ClusterNode, ReadyzResult, check_api_servers, check_bystanders, check_nodes
+from stressor.cluster.checks import ClusterNode, ReadyzResult, check_api_servers, check_bystanders, check_nodes
 from stressor.common.checks import CheckFinding, CheckLevel
 from stressor.model import Host, Inventory, Role, Route
 

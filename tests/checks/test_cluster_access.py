@@ -2,9 +2,10 @@
 
 import pytest
 
-from stressor.checks import access_path, failure_domain, leftover_runs, pin
+from stressor.checks import access_path, failure_domain, leftover_runs
 from stressor.checks.failure_domain import ControlPlaneNode
 from stressor.checks.leftover_runs import LeftoverNamespace
+from stressor.cluster import checks
 from stressor.common.checks import CheckFinding, CheckLevel
 from stressor.model import Host, Taint
 
@@ -16,27 +17,27 @@ def list_levels_and_texts(findings: tuple[CheckFinding, ...]) -> list[tuple[Chec
 
 
 def test_the_pinned_cluster_passes() -> None:
-    assert list_levels_and_texts(pin.check_cluster_uid(UID, UID)) == [
+    assert list_levels_and_texts(checks.check_cluster_uid(UID, UID)) == [
         (CheckLevel.PASS, f"its UID is the pinned one, {UID}")
     ]
 
 
 def test_another_cluster_is_a_failure() -> None:
-    (finding,) = pin.check_cluster_uid("another", UID)
+    (finding,) = checks.check_cluster_uid("another", UID)
     assert finding.level is CheckLevel.FAIL
     assert "another cluster" in finding.text
     assert UID in finding.text
 
 
 def test_unpinned_cluster_warns_with_the_setting_to_add() -> None:
-    (finding,) = pin.check_cluster_uid(UID, None)
+    (finding,) = checks.check_cluster_uid(UID, None)
     assert (finding.level, finding.remedy) == (CheckLevel.WARN, f"stressor_cluster_uid: {UID}")
 
 
 @pytest.mark.parametrize("uid", [None, ""])
 @pytest.mark.parametrize("pinned", [None, UID])
 def test_i4_a_cluster_without_a_uid_is_unknown(uid: str | None, pinned: str | None) -> None:
-    (finding,) = pin.check_cluster_uid(uid, pinned, "GET /api: no answer within 5 s")
+    (finding,) = checks.check_cluster_uid(uid, pinned, "GET /api: no answer within 5 s")
     assert (finding.level, finding.unknown) == (CheckLevel.FAIL, True)
     assert "no answer within 5 s" in finding.text
 

@@ -6,15 +6,16 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.checks import cluster, etcd_metrics
+from stressor.checks import etcd_metrics
 from stressor.cli.inspection import ACCEPTABLE_CHECKS, CHECKED_BY_RUN, PreflightRequest, require_preflight
+from stressor.cluster import checks
 from stressor.common.checks import CheckLevel, ScriptOutput, evaluate_check, parse_facts
 from stressor.common.metrics_url import DEFAULT_URL, parse_port
 from stressor.controller.etcd_coverage import EtcdProcess, list_coverage_gaps
 from stressor.core.placement import list_etcd_locations
 from stressor.engine.etcd_discovery import EtcdMetricsCheck
 from stressor.errors import Refused, RemoteError
-from stressor.guard.limits import format_limit_args
+from stressor.guard.protocol import format_limit_args
 from stressor.model import Host, Inventory, Role, Route, Transport, Trip, TripLimit
 from stressor.probes.etcd_discovery import parse_etcd_servers
 from stressor.signals.sampler import build_etcd_scraper
@@ -44,7 +45,7 @@ def evaluate(host, processes):
 def test_i11_a_bystander_without_a_metrics_url_is_not_called_watched():
     watched = replace(BYSTANDER, name="mgmt2", etcd_metrics_url=DEFAULT_URL)
     inventory = Inventory("c", (CP, BYSTANDER, watched))
-    passed, failed = cluster.check_bystanders(inventory)
+    passed, failed = checks.check_bystanders(inventory)
     assert (passed.level, passed.text) == (CheckLevel.PASS, "watched: mgmt2")
     assert (failed.level, "mgmt1" in failed.text) == (CheckLevel.FAIL, True)
     (gap,) = list_coverage_gaps(inventory)
@@ -98,7 +99,7 @@ def test_i11_an_unusable_url_is_a_clear_failure(url, problem):
     host = replace(BYSTANDER, etcd_metrics_url=url)
     finding = evaluate(host, ())
     assert (finding.level, problem in finding.text) == (CheckLevel.FAIL, True)
-    assert [f.level for f in cluster.check_bystanders(Inventory("c", (host,)))] == [CheckLevel.FAIL]
+    assert [f.level for f in checks.check_bystanders(Inventory("c", (host,)))] == [CheckLevel.FAIL]
     assert format_limit_args((TripLimit(Trip.ETCD_FSYNC, 0.5, 5.0),), url) == ()
     with pytest.raises(RemoteError, match=problem):
         build_etcd_scraper(host)(1.0)
@@ -122,7 +123,7 @@ def test_i11_a_missing_process_list_does_not_confirm_the_reason(output):
 
 
 def test_i11_run_makes_the_check_and_it_cannot_be_accepted():
-    assert {etcd_metrics.NAME, cluster.BYSTANDERS_CHECK}.isdisjoint({*ACCEPTABLE_CHECKS, *CHECKED_BY_RUN})
+    assert {etcd_metrics.NAME, checks.BYSTANDERS_CHECK}.isdisjoint({*ACCEPTABLE_CHECKS, *CHECKED_BY_RUN})
 
 
 @pytest.fixture
@@ -183,7 +184,7 @@ def test_i11_a_running_etcd_overrides_the_written_reason(start_imitation, tmp_pa
     monkeypatch.setenv("STRESSOR_STATE", str(tmp_path))
     start_imitation("etcd", "x")
     host = replace(WITHOUT_ETCD, routes=(Route("127.0.0.1"),), transport=Transport.LOCAL)
-    only = frozenset({cluster.BYSTANDERS_CHECK})
+    only = frozenset({checks.BYSTANDERS_CHECK})
     inspection = PreflightRequest(Inventory("c", (host,)), Lifeline("c", 1.0, (host,)), 0.5, only)
     with pytest.raises(Refused, match="stressor_etcd_none is set, but etcd runs"):
         require_preflight(inspection, {}, lambda text: None)

@@ -19,10 +19,10 @@ from pathlib import Path
 
 import pytest
 
-from stressor.cli.abort_screen import BackgroundWriter, start_stream_writer
+from stressor.abort.console import BackgroundWriter, start_stream_writer
+from stressor.abort.control_client import get_socket_path
 from stressor.controller import events as ev
 from stressor.controller.machine import start_run
-from stressor.engine.control import get_socket_path
 from stressor.engine.control_server import ControlServer
 from stressor.model import Host, HostProof, HostState, Route, StopReason, Transport
 from stressor.state import lifeline

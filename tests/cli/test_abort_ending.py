@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.cli.abort_ending import (
+from stressor.abort.render import (
     AbortSummary,
     Backstops,
     compute_backstops,

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from stressor.cli.abort_json import AbortResult, format_abort_json
+from stressor.abort.render import AbortResult, format_abort_json
 from stressor.errors import ExitCode
 from stressor.model import Host, HostProof, HostState, Route, Survivor, Transport
 from stressor.state import lifeline

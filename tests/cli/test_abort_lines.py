@@ -4,12 +4,11 @@ from pathlib import Path
 
 import pytest
 
-from stressor.cli.abort_ending import AbortSummary, Backstops, format_summary
-from stressor.cli.abort_lines import AfterKillTrigger, ProgressPrinter
-from stressor.cli.abort_race import AbortEvent, SshKillStarted
-from stressor.cli.abort_screen import AbortConsole
-from stressor.engine.control import ControlClosed, KillAcknowledged, RelayedProof, RequestAccepted
-from stressor.engine.sweep import KillProgress
+from stressor.abort.console import AbortConsole
+from stressor.abort.control_client import ControlClosed, KillAcknowledged, RelayedProof, RequestAccepted
+from stressor.abort.kill import KillProgress
+from stressor.abort.race import AbortEvent, SshKillStarted
+from stressor.abort.render import AbortSummary, AfterKillTrigger, Backstops, ProgressPrinter, format_summary
 from stressor.model import HostProof, HostState, Survivor
 
 PAGE = Path(__file__).parents[2] / "docs" / "abort.md"

@@ -6,8 +6,7 @@ from dataclasses import dataclass, field
 
 import pytest
 
-from stressor.cli.abort_race import RELAYED_DETAIL, AbortEvent, AbortRace, AbortRequester, SshKillStarted, merge_proofs
-from stressor.engine.control import (
+from stressor.abort.control_client import (
     HEAD_START_S,
     ControlCallback,
     ControlClosed,
@@ -15,7 +14,8 @@ from stressor.engine.control import (
     RelayedProof,
     RequestAccepted,
 )
-from stressor.engine.sweep import KillProgress
+from stressor.abort.kill import KillProgress
+from stressor.abort.race import RELAYED_DETAIL, AbortEvent, AbortRace, AbortRequester, SshKillStarted, merge_proofs
 from stressor.model import Host, HostProof, HostState, Survivor
 from tests.threads import exhaust_threads
 

@@ -6,11 +6,11 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.cli import wiring_ssh
-from stressor.cli.abort import select_abort_target
-from stressor.cli.abort_flow import MAX_SUSPENDED_RUNS, JobSuspender
-from stressor.cli.abort_screen import AbortConsole
-from stressor.cli.abort_task import AbortTarget, FenceMode
+from stressor.abort import factory as abort_factory
+from stressor.abort.cli import select_abort_target
+from stressor.abort.console import AbortConsole
+from stressor.abort.service import MAX_SUSPENDED_RUNS, JobSuspender
+from stressor.abort.target import AbortTarget, FenceMode
 from stressor.model import Host, HostProof, HostState, Route
 from stressor.state.lifeline import Lifeline, RunEntry
 
@@ -54,7 +54,7 @@ def test_jobs_of_latest_runs_are_suspended(monkeypatch: pytest.MonkeyPatch) -> N
         started.append(run)
         return subprocess.Popen(("true",))
 
-    monkeypatch.setattr(wiring_ssh, "start_job_suspension", start)
+    monkeypatch.setattr(abort_factory, "start_job_suspension", start)
     old = tuple(replace(TWIN, run=f"r{n}") for n in range(7))
     suspension, screen = JobSuspender(make_target(*old, CURRENT)), AbortConsole(time.monotonic())
     suspension.start()

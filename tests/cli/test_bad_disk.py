@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from stressor.engine.abort_script import export_script
-from stressor.engine.lifeline_update import publish_lifeline
+from stressor.abort.shell_script import export_script
+from stressor.cluster.lifeline_update import publish_lifeline
 from stressor.errors import ConfigError, HistoryError, JournalError
 from stressor.history.store import open_store
 from stressor.journal import JournalWriter, read_journal

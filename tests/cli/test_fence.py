@@ -13,9 +13,8 @@ from pathlib import Path
 
 import pytest
 
-from stressor.cli.abort_task import FenceMode
-from stressor.cli.fence import WIDTH, apply_fencing, print_fence_commands, wrap_shell_command
-from stressor.engine.fence import find_fence_blocker
+from stressor.abort.fencing import WIDTH, apply_fencing, find_fence_blocker, print_fence_commands, wrap_shell_command
+from stressor.abort.target import FenceMode
 from stressor.model import Host, HostProof, HostState, Role, Route
 from stressor.state import lifeline
 from stressor.state.lifeline import Lifeline

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from stressor.cli.drill_job import run_job_drill
-from stressor.cli.identity import verify_cluster_identity
+from stressor.cluster.identity import verify_cluster_identity
 from stressor.engine.drill_crew import DrillWorkers
 from stressor.errors import ConfigError, Refused
 from stressor.inventory.schema import load_inventory

@@ -9,7 +9,7 @@ from threading import Thread
 
 import pytest
 
-from stressor.checks import cluster, etcd_room, snapshot
+from stressor.checks import etcd_room, snapshot
 from stressor.cli.demand import get_probe_rates_per_s
 from stressor.cli.inspection import (
     ACCEPTABLE_CHECKS,
@@ -20,9 +20,10 @@ from stressor.cli.inspection import (
     require_preflight,
     run_preflight,
 )
-from stressor.cli.setups import ConfigCollector
+from stressor.cluster import checks
+from stressor.cluster.config_collector import ConfigCollector
+from stressor.cluster.config_snapshot import ConfigTopic
 from stressor.common.checks import CheckLevel
-from stressor.core.setups import ConfigTopic
 from stressor.engine.snapshot import EtcdSnapshot
 from stressor.engine.snapshot_notes import get_snapshot_dir, record_snapshot
 from stressor.errors import ConfigError, Refused
@@ -91,8 +92,8 @@ def test_storage_load_without_snapshot_is_refused_unless_accepted(
 def test_soak_needs_bystanders_and_disk_soak_needs_a_snapshot(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("STRESSOR_STATE", str(tmp_path))
     with pytest.raises(Refused, match="stressor_bystanders_none"):
-        run_with_accepts(make_request("soak", cluster.BYSTANDERS_CHECK))
-    assert run_with_accepts(make_request("cpu", cluster.BYSTANDERS_CHECK)) == ()
+        run_with_accepts(make_request("soak", checks.BYSTANDERS_CHECK))
+    assert run_with_accepts(make_request("cpu", checks.BYSTANDERS_CHECK)) == ()
     with pytest.raises(Refused, match="stressor etcd snapshot"):
         run_with_accepts(make_request("soak_disk", snapshot.NAME))
     assert run_with_accepts(make_request("soak", snapshot.NAME)) == ()

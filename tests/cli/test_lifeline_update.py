@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 import yaml
 
-from stressor.checks import pin
-from stressor.engine.lifeline_update import publish_lifeline
+from stressor.cluster import checks
+from stressor.cluster.lifeline_update import publish_lifeline
 from stressor.main import main
 from stressor.state.lifeline import CLOCK_SLACK_S, RunEntry, close_run, get_lifeline_path, read_lifeline, record_run
 from tests.sshd import Sshd, make_key, running_sshd
@@ -150,7 +150,7 @@ def test_an_added_host_key_reaches_the_abort_script(context):
 def test_i11_an_inventory_of_another_cluster_does_not_replace_the_routes(context, monkeypatch):
     before = context.read_stored()
     monkeypatch.setattr(
-        "stressor.cli.cluster_asks.ClusterChecker.run", lambda _: pin.check_cluster_uid("other", "pinned")
+        "stressor.cli.cluster_asks.ClusterChecker.run", lambda _: checks.check_cluster_uid("other", "pinned")
     )
     context.write_inventory(context.authorize_second_key())
     assert context.call("preflight --only pin") == 3

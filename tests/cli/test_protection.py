@@ -7,7 +7,7 @@ import click
 import pytest
 
 from stressor.cli.manual import walk_commands
-from stressor.engine.lifeline_update import publish_lifeline
+from stressor.cluster.lifeline_update import publish_lifeline
 from stressor.inventory.schema import load_inventory
 from stressor.main import main, stressor
 from tests.cli.child import run_isolated
@@ -81,7 +81,7 @@ def test_i11_plan_reports_protection_and_writes_no_plan_file(output, capsys) -> 
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("command", ["stressor.cli.abort", "stressor.cli.diagnose", "stressor.cli.recover"])
+@pytest.mark.parametrize("command", ["stressor.abort.cli", "stressor.cli.diagnose", "stressor.cli.recover"])
 def test_i6_emergency_commands_do_not_validate_the_inventory(command, tmp_path) -> None:
     """They take their hosts from the lifeline file, or pass the inventory to Ansible unread."""
     script = f"import sys, {command}, stressor.cli.by_ansible; print(*sys.modules)"

@@ -11,14 +11,20 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from stressor.cli import setups
 from stressor.cli.compare import compare_command
 from stressor.cli.history import history
-from stressor.cli.setups import ConfigCollector
+from stressor.cluster import config_collector
+from stressor.cluster.config_collector import ConfigCollector
+from stressor.cluster.config_snapshot import (
+    CLUSTER_SCOPE,
+    ConfigSnapshot,
+    ConfigTopic,
+    SettingsGroup,
+    serialize_snapshot,
+)
 from stressor.common.checks import HostReading
 from stressor.common.framing import ScriptFacts
 from stressor.core.between import diff_runs
-from stressor.core.setups import CLUSTER_SCOPE, ConfigSnapshot, ConfigTopic, SettingsGroup, serialize_snapshot
 from stressor.engine.node_config import NodeConfigCheck, fetch_kubelet_configs
 from stressor.kube.model import NodeFacts
 from stressor.kube.parse import sum_node_requests
@@ -69,7 +75,7 @@ def test_images_come_from_long_running_system_pods() -> None:
 
 
 def collect_from_server(respond: Responder, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> ConfigSnapshot:
-    monkeypatch.setattr(setups, "load_inventory_credentials", lambda _: login(GOOD))
+    monkeypatch.setattr(config_collector, "load_inventory_credentials", lambda _: login(GOOD))
     with serve_tls(GOOD, tmp_path, respond) as url:
         collector, inventory = ConfigCollector(), Inventory("c", (Host("cp", (), apiserver_url=url),))
         collector.query_api_servers(inventory)
@@ -92,14 +98,14 @@ def test_version_is_read_and_gates_only_from_a_complete_response(
             size = len(body) + missing_bytes
         stream.sendall(b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n%b" % (size, body))
 
-    monkeypatch.setattr(setups, "COLLECTION_GRACE_S", 30.0)
+    monkeypatch.setattr(config_collector, "COLLECTION_GRACE_S", 30.0)
     snapshot = collect_from_server(respond, tmp_path, monkeypatch)
     assert get_topic(snapshot, ConfigTopic.API_SERVER) == {("cp",): {"version": "v1.34.4"}}
     assert get_topic(snapshot, ConfigTopic.API_GATES) == ({} if missing_bytes else {("cp",): {"WatchList": "true"}})
 
 
 def test_silent_api_server_does_not_delay_the_run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(setups, "COLLECTION_GRACE_S", 0.01)
+    monkeypatch.setattr(config_collector, "COLLECTION_GRACE_S", 0.01)
     finished, began_s = threading.Event(), time.monotonic()
 
     def silent(_: ssl.SSLSocket) -> None:
@@ -107,7 +113,7 @@ def test_silent_api_server_does_not_delay_the_run(tmp_path: Path, monkeypatch: p
 
     snapshot = collect_from_server(silent, tmp_path, monkeypatch)
     finished.set()
-    assert time.monotonic() - began_s < setups.API_DEADLINE_S
+    assert time.monotonic() - began_s < config_collector.API_DEADLINE_S
     assert not get_topic(snapshot, ConfigTopic.API_SERVER)
 
 

@@ -9,7 +9,7 @@ import pytest
 
 from stressor import __version__
 from stressor.cli.wiring import ApiConnection, RunRequest, execute_run
-from stressor.core.setups import ConfigTopic, SettingsGroup, deserialize_snapshot
+from stressor.cluster.config_snapshot import ConfigTopic, SettingsGroup, deserialize_snapshot
 from stressor.engine.etcdctl import Etcdctl
 from stressor.errors import ExitCode, LockHeld
 from stressor.journal import read_journal

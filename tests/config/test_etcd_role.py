@@ -5,10 +5,10 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.checks.cluster import ClusterNode, check_bystanders, check_nodes
 from stressor.cli import maintenance, psi_cluster
 from stressor.cli.init import generate_files
 from stressor.cli.init_facts import InitOptions, detect_distro
+from stressor.cluster.checks import ClusterNode, check_bystanders, check_nodes
 from stressor.common.checks import CheckLevel
 from stressor.controller.quorum import list_etcd_hosts
 from stressor.controller.schedule import list_guarded_hosts

@@ -4,10 +4,10 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.cli.abort_race import AbortRace
+from stressor.abort.control_client import ControlClosed, RelayedProof
+from stressor.abort.kill import KillProgress
+from stressor.abort.race import AbortRace
 from stressor.controller import events as ev
-from stressor.engine.control import ControlClosed, RelayedProof
-from stressor.engine.sweep import KillProgress
 from stressor.errors import ExitCode
 from stressor.journal import JournalRecord, encode_value
 from stressor.model import Host, HostProof, HostState, Survivor

@@ -5,7 +5,7 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.core.setups import (
+from stressor.cluster.config_snapshot import (
     CLUSTER_SCOPE,
     MAX_CHANGES,
     MAX_SETTINGS,

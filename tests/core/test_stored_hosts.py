@@ -5,7 +5,7 @@ from dataclasses import replace
 from hypothesis import given
 from hypothesis import strategies as st
 
-from stressor.core.stored_hosts import KeepReason, RunHosts, list_logins, list_logins_to_verify, merge_hosts
+from stressor.cluster.host_merge import KeepReason, RunHosts, list_logins, list_logins_to_verify, merge_hosts
 from stressor.model import Host, Route
 
 OLD = Host("cp1", (Route("10.0.0.1", key_path="/old"),), fence=("power", "off", "old"))

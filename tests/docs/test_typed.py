@@ -17,7 +17,7 @@ import certifi
 import pytest
 from syrupy.assertion import SnapshotAssertion
 
-from stressor.engine.lifeline_update import publish_lifeline
+from stressor.cluster.lifeline_update import publish_lifeline
 from stressor.engine.profile_folder import get_profiles_root, store_collection
 from stressor.inventory.schema import load_inventory
 from stressor.main import COMMANDS

@@ -5,7 +5,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import TypeVar
 
-from stressor.engine.abort import SshKiller
+from stressor.abort.kill import SshKiller
 from stressor.engine.drill_crew import DrillWorkers
 from stressor.model import Host, Role, Route
 from stressor.ssh.base import Channel, CommandOutcome, Completed, Remote, TimedOut, Unreachable

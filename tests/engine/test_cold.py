@@ -7,8 +7,7 @@ from itertools import pairwise
 
 import pytest
 
-from stressor.engine.abort import SshKiller, evaluate_kill_outcome, summarize_attempt
-from stressor.engine.sweep import ClusterKiller, KillProgress
+from stressor.abort.kill import ClusterKiller, KillProgress, SshKiller, evaluate_kill_outcome, summarize_attempt
 from stressor.model import Host, HostState, Route, Transport
 from stressor.ssh.base import CommandOutcome, Completed, Remote, TimedOut, Unreachable
 from stressor.ssh.base import UnreachableReason as Why

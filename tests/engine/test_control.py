@@ -14,10 +14,8 @@ from pathlib import Path
 
 import pytest
 
-from stressor.controller import events as ev
-from stressor.controller.machine import start_run
-from stressor.engine import control
-from stressor.engine.control import (
+from stressor.abort import control_client
+from stressor.abort.control_client import (
     AbortRequest,
     ControlClosed,
     ControlMessage,
@@ -26,6 +24,8 @@ from stressor.engine.control import (
     RequestAccepted,
     request_abort,
 )
+from stressor.controller import events as ev
+from stressor.controller.machine import start_run
 from stressor.engine.control_server import ControlServer
 from stressor.model import HostProof, HostState, StopReason, Survivor
 from stressor.testing.clock import ManualClock
@@ -59,7 +59,7 @@ def clock() -> ManualClock:
 @pytest.fixture
 def run(tmp_path: Path, clock: ManualClock) -> Iterator[ControlServer]:
     server = ControlServer("r1", clock, queue.SimpleQueue())
-    assert server.listen(control.get_socket_path(tmp_path / "journal.jsonl")) is None
+    assert server.listen(control_client.get_socket_path(tmp_path / "journal.jsonl")) is None
     yield server
     server.close(WAIT_S)
 
@@ -272,8 +272,10 @@ def test_i5_invalid_proof_is_rejected(tmp_path: Path, change: dict[str, object])
 
 
 def test_overlong_line_closes_connection(tmp_path: Path) -> None:
-    long = HELLO + b"x" * (control.LINE_LIMIT_BYTES + 70_000)
-    assert collect_replies(tmp_path / "c", long)[-1] == ControlClosed(f"line exceeds {control.LINE_LIMIT_BYTES} bytes")
+    long = HELLO + b"x" * (control_client.LINE_LIMIT_BYTES + 70_000)
+    assert collect_replies(tmp_path / "c", long)[-1] == ControlClosed(
+        f"line exceeds {control_client.LINE_LIMIT_BYTES} bytes"
+    )
 
 
 OTHER_USER_SERVER = """\

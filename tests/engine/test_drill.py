@@ -8,13 +8,13 @@ from pathlib import Path
 
 import pytest
 
+from stressor.abort.kill import SshKiller
+from stressor.abort.shell_script import get_abort_script_path
+from stressor.cluster.lifeline_update import publish_lifeline
 from stressor.common.clock import BootClock
-from stressor.engine.abort import SshKiller
-from stressor.engine.abort_script import get_abort_script_path
 from stressor.engine.drill import AbortDrill
 from stressor.engine.drill_script import parse_script_output, stream_script_output
 from stressor.engine.drill_trial import KillMethod, KillReport, KillResult, evaluate_kill
-from stressor.engine.lifeline_update import publish_lifeline
 from stressor.engine.sleeper import Canary, CanaryIsolation
 from stressor.model import Host, HostProof, HostState, Role, Route, Transport
 from stressor.ssh.base import CommandOutcome, Completed, Remote

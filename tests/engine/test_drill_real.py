@@ -4,8 +4,8 @@ from pathlib import Path
 
 import pytest
 
+from stressor.abort.kill import SshKiller
 from stressor.common.clock import BootClock
-from stressor.engine.abort import SshKiller
 from stressor.engine.drill_backstops import BackstopDrill
 from stressor.engine.drill_routes import RouteDrill
 from stressor.engine.drill_trial import Backstop, DrillVerdict

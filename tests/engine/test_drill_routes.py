@@ -4,7 +4,7 @@ from collections.abc import Callable
 
 import pytest
 
-from stressor.engine.abort import SshKiller
+from stressor.abort.kill import SshKiller
 from stressor.engine.drill_crew import DrillWorkers
 from stressor.engine.drill_routes import RouteDrill, check_route_logins, format_route
 from stressor.engine.drill_trial import DrillVerdict

@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from stressor.engine.abort_script import export_script
-from stressor.engine.lifeline_update import publish_lifeline
+from stressor.abort.shell_script import export_script
+from stressor.cluster.lifeline_update import publish_lifeline
 from stressor.errors import ConfigError
 from stressor.model import Host, Route
 from stressor.state.lifeline import lock_lifeline

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from stressor.engine.fence import (
+from stressor.abort.fencing import (
     check_fence_command,
     fence_host,
     fence_hosts,

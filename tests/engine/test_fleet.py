@@ -9,11 +9,10 @@ from typing import Any
 
 import pytest
 
+from stressor.abort.kill import SshKiller
 from stressor.controller import events as ev
 from stressor.controller.events import EventQueue
-from stressor.engine.abort import SshKiller
-from stressor.engine.fleet import GuardConnection, GuardPool
-from stressor.engine.reports import GuardTranslator
+from stressor.guard.pool import GuardConnection, GuardPool, GuardTranslator
 from stressor.model import Host, Route, Transport, Trip, TripLimit
 from stressor.ssh.base import Channel, CommandOutcome, Completed, Remote, TimedOut, Unreachable
 from stressor.ssh.base import UnreachableReason as Why

@@ -3,10 +3,10 @@
 import queue
 from typing import Any, cast
 
+from stressor.abort.kill import SshKiller
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
 from stressor.controller.events import EventQueue
-from stressor.engine.abort import SshKiller
 from stressor.engine.perform import EffectExecutor
 from stressor.model import Host, HostState, Route
 from stressor.ssh.base import CommandOutcome, Completed

@@ -16,12 +16,11 @@ from pathlib import Path
 
 import pytest
 
+from stressor.abort.kill import KILL_DEADLINE_S, ClusterKiller, KillProgress, SshKiller
 from stressor.common.clock import BootClock
 from stressor.controller import events as ev
 from stressor.controller.events import EventQueue
-from stressor.engine.abort import KILL_DEADLINE_S, SshKiller
-from stressor.engine.fleet import GuardPool
-from stressor.engine.sweep import ClusterKiller, KillProgress
+from stressor.guard.pool import GuardPool
 from stressor.model import PROVEN, Host, HostState, Role, Route, Transport
 from stressor.ssh.base import CommandOutcome, Remote
 from stressor.ssh.connect import connect

@@ -1,8 +1,8 @@
 """Conversion of guard lines to controller events."""
 
 from stressor.controller import events as ev
-from stressor.engine.reports import GuardTranslator, SentCommand
 from stressor.guard import protocol
+from stressor.guard.pool import GuardTranslator, SentCommand
 from stressor.model import HostState
 
 

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from stressor.engine.abort import evaluate_kill_outcome
+from stressor.abort.kill import evaluate_kill_outcome
 from stressor.guard.script import GuardShell, build_kill_command
 from stressor.kube.job import MARK_MOUNT, PEER
 from stressor.model import PROVEN, HostState

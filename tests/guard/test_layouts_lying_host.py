@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from stressor.engine.abort import evaluate_kill_outcome
-from stressor.engine.reports import GuardTranslator
+from stressor.abort.kill import evaluate_kill_outcome
+from stressor.guard.pool import GuardTranslator
 from stressor.guard.protocol import parse_guard_line, parse_kill_output
 from stressor.guard.script import GuardShell, build_guard_command, build_kill_command
 from stressor.model import PROVEN, HostState

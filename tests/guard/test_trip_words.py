@@ -3,8 +3,7 @@
 import pytest
 
 from stressor.controller.machine import describe_trip_reason
-from stressor.guard.limits import format_limit_args
-from stressor.guard.protocol import Tripped, parse_guard_line
+from stressor.guard.protocol import Tripped, format_limit_args, parse_guard_line
 from stressor.model import TRIP_LIMITS, Trip, TripLimit
 
 URL = "http://127.0.0.1:2381/metrics"

@@ -7,9 +7,9 @@ from threading import Timer
 
 import pytest
 
+from stressor.cluster.config_snapshot import ConfigTopic, SettingsGroup
 from stressor.common.ci import CiJob
 from stressor.core.past import NOT_MEASURED, ComponentVersion, HistoryMetric
-from stressor.core.setups import ConfigTopic, SettingsGroup
 from stressor.history.columns import ColumnCache, parse_column_cache
 from stressor.history.store import HistoryStore, open_store
 from tests.history.runs import build_measurement, build_phase, build_run

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from stressor.cli import queried_file
-from stressor.engine.lifeline_update import publish_lifeline
+from stressor.cluster.lifeline_update import publish_lifeline
 from stressor.errors import ConfigError, JournalError
 from stressor.journal import JournalWriter
 from tests.report.journals import HEADER

@@ -7,13 +7,14 @@ from pathlib import Path
 
 import pytest
 
+from stressor.abort import shell_script
 from stressor.config import planfile
 from stressor.config.acks import parse_acks
 from stressor.config.metrics import load_metrics_profile
 from stressor.config.notify import load_notify_config
 from stressor.config.settings import ConfigFile, ConfigLayer, read_config_file
 from stressor.config.yaml_loader import read_yaml
-from stressor.engine import abort_script, snapshot_notes
+from stressor.engine import snapshot_notes
 from stressor.errors import ConfigError
 from stressor.inventory.schema import load_inventory
 from stressor.kube import kubeconfig_parse
@@ -58,7 +59,7 @@ def build_snapshot_note(folder: Path) -> str:
 def render_abort_commands(path: Path) -> object:
     """A lifeline file that can be read must also be usable for an abort."""
     stored = lifeline.read_lifeline(path)
-    return [[*abort_script.list_manual_abort_commands(host)] for host in stored.hosts], abort_script.build_abort_script(
+    return [[*shell_script.list_manual_abort_commands(host)] for host in stored.hosts], shell_script.build_abort_script(
         stored
     )
 

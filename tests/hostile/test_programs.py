@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from stressor.cli.abort_lines import format_survivor
-from stressor.engine import control
+from stressor.abort import control_client
+from stressor.abort.render import format_survivor
 from stressor.errors import ConfigError
 from stressor.kube.kubeconfig import parse_certificate_expiry
 from stressor.model import HostProof, HostState, Survivor
@@ -62,17 +62,17 @@ def test_corrupted_certificate_raises_nothing(tmp_path: Path) -> None:
 @pytest.mark.ci
 def test_i6_corrupted_control_message_does_not_break_an_abort(tmp_path: Path) -> None:
     proof = HostProof("n1", HostState.SURVIVORS, 1, (Survivor(7, "fio", "D", "-", 1.5),), 0.5)
-    valid = control.encode_message({"proof": asdict(proof)}).decode()
+    valid = control_client.encode_message({"proof": asdict(proof)}).decode()
     with socket.socket(socket.AF_UNIX) as server:
-        with control.shorten_socket_path(path := tmp_path / control.SOCKET_NAME) as name:
+        with control_client.shorten_socket_path(path := tmp_path / control_client.SOCKET_NAME) as name:
             server.bind(name)
         server.listen()
-        assert control.RelayedProof(proof) in _receive_messages(server, path, valid)
+        assert control_client.RelayedProof(proof) in _receive_messages(server, path, valid)
 
         def run_trial(rng: random.Random) -> None:
             *messages, last = _receive_messages(server, path, corrupt_text(valid, rng))
-            assert isinstance(last, control.ControlClosed)
-            for received in (item.proof for item in messages if isinstance(item, control.RelayedProof)):
+            assert isinstance(last, control_client.ControlClosed)
+            for received in (item.proof for item in messages if isinstance(item, control_client.RelayedProof)):
                 assert received.took_s is not None
                 assert 0 <= received.took_s < float("inf")
                 assert received.stopped >= 0
@@ -83,15 +83,15 @@ def test_i6_corrupted_control_message_does_not_break_an_abort(tmp_path: Path) ->
         run_each_seed(run_trial)
 
 
-def _receive_messages(server: socket.socket, path: Path, line: str) -> list[control.ControlMessage]:
+def _receive_messages(server: socket.socket, path: Path, line: str) -> list[control_client.ControlMessage]:
     """Return the messages that an abort parses from a run that accepts it, sends `line` and exits."""
-    messages = list[control.ControlMessage]()
-    request = control.AbortRequest("ann", "here", "why")
-    client = threading.Thread(target=control.request_abort, args=(path, "r1", request, 30.0, messages.append))
+    messages = list[control_client.ControlMessage]()
+    request = control_client.AbortRequest("ann", "here", "why")
+    client = threading.Thread(target=control_client.request_abort, args=(path, "r1", request, 30.0, messages.append))
     client.start()
     connection, _ = server.accept()
     with connection:
-        next(control.read_lines(connection, 4096))
-        connection.sendall(control.encode_message({"run": "r1"}) + line.encode() + b"\n")
+        next(control_client.read_lines(connection, 4096))
+        connection.sendall(control_client.encode_message({"run": "r1"}) + line.encode() + b"\n")
     client.join(30.0)
     return messages

@@ -13,6 +13,7 @@ import pytest
 
 from stressor.checks import HOST_CHECKS, sshd
 from stressor.checks.memory_room import MemoryCheck
+from stressor.cluster import config_snapshot
 from stressor.common.checks import HostReading, ScriptOutput, evaluate_check
 from stressor.common.framing import ScriptFacts, parse_facts
 from stressor.core.diagnosis import diagnose_cluster
@@ -32,7 +33,6 @@ from stressor.probes import (
     outcomes,
     played,
     port_owner,
-    setups,
 )
 from stressor.signals import apiserver, apiserver_metrics, etcd, psi
 from tests.checks.readings import frame_facts
@@ -173,10 +173,10 @@ PARSER_CASES: Mapping[str, tuple[tuple[str, ...], Callable[[str], object]]] = {
     "csi": ((POOLS,), parse_csi_volume),
     "rbd": (tuple(read_fixture(f"ceph/*{name}.json") for name in ("fsid", "config", "clone")), parse_rbd),
     "configz": ((CONFIGZ,), wrap_object_parser(node_config.parse_configz)),
-    "setup-kubelet": ((CONFIGZ,), wrap_object_parser(setups.parse_kubelet_settings)),
-    "setup-host": ((HOST,), lambda s: setups.parse_host_settings(parse_frame("host", s))),
-    "setup-etcd": ((ETCD,), lambda s: setups.parse_etcd_settings(s.encode())),
-    "setup-api": (('{"gitVersion": "v1.34.4"}',), lambda s: setups.parse_apiserver_version(s.encode())),
+    "setup-kubelet": ((CONFIGZ,), wrap_object_parser(config_snapshot.parse_kubelet_settings)),
+    "setup-host": ((HOST,), lambda s: config_snapshot.parse_host_settings(parse_frame("host", s))),
+    "setup-etcd": ((ETCD,), lambda s: config_snapshot.parse_etcd_settings(s.encode())),
+    "setup-api": (('{"gitVersion": "v1.34.4"}',), lambda s: config_snapshot.parse_apiserver_version(s.encode())),
     "resident": (("process_resident_memory_bytes 3.2e+07\n",), lambda s: etcd.parse_resident_bytes(s.encode())),
     "waiting": (('x{priority_level="a"} 3\n',), lambda s: api_requests.parse_queue_lengths(split_lines(s))),
     "readyz": (

@@ -9,16 +9,16 @@ from pathlib import Path
 
 import pytest
 
-from stressor.cli.clusters import open_cluster
+from stressor.abort.factory import create_ssh_killer
 from stressor.cli.wiring_etcd import connect_host, create_diagnoser
-from stressor.cli.wiring_ssh import create_ssh_killer
+from stressor.cluster.connect import open_cluster
 from stressor.controller import events as ev
-from stressor.engine.fleet import GuardPool
 from stressor.engine.maintenance.course import JournaledSession, MaintenanceHalted
 from stressor.engine.maintenance.guarded import GuardedBenchmarks
 from stressor.engine.maintenance.mandate import MaintenancePermit
 from stressor.engine.maintenance.site import SshHostOperations, get_stdout
-from stressor.engine.tidy import clean_up_host
+from stressor.guard.cleanup import clean_up_host
+from stressor.guard.pool import GuardPool
 from stressor.guard.script import build_guard_command
 from stressor.model import Host, StopReason
 from stressor.ssh.connect import connect_with_fallback

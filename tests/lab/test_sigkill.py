@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from stressor.engine.tidy import clean_up_host
+from stressor.guard.cleanup import clean_up_host
 from stressor.guard.script import build_kill_command
 from stressor.ssh.connect import connect
 from stressor.state.lifeline import get_journal_path, get_lifeline_path, get_state_dir, read_lifeline

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from stressor.core.stored_hosts import list_logins
-from stressor.engine.lifeline_update import publish_lifeline
+from stressor.cluster.host_merge import list_logins
+from stressor.cluster.lifeline_update import publish_lifeline
 from stressor.errors import ConfigError
 from stressor.model import Host, Role, Route, Transport
 from stressor.state import lifeline

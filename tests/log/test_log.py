@@ -176,7 +176,7 @@ def test_i6_emergency_command_imports_no_log_and_no_settings(tmp_path: Path) -> 
     result = run_isolated(sys.executable, "-c", HELP, state=tmp_path)
     assert result.returncode == 0, result.stderr
     loaded = set(re.findall(r'"([^"]+)"', result.stdout.splitlines()[-1]))
-    assert "stressor.cli.abort" in loaded
+    assert "stressor.abort.cli" in loaded
     forbidden = {"structlog", "yaml", "pydantic", "stressor.common.log", "stressor.config.settings"}
     assert loaded & forbidden == set()
 

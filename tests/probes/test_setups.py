@@ -5,18 +5,18 @@ from pathlib import Path
 
 import pytest
 
+from stressor.cluster import config_snapshot
+from stressor.cluster.config_snapshot import UNSET, ConfigTopic
 from stressor.common.framing import ScriptFacts, parse_facts
-from stressor.core.setups import UNSET, ConfigTopic
 from stressor.probes import node_config
-from stressor.probes import setups as probe
 
 
 @pytest.mark.slow
 def test_local_settings_are_read_inside_the_node_config_script() -> None:
-    argv = node_config.build_node_config_command(probe.SETTINGS_SCRIPT, *probe.SETTINGS_FILES)
+    argv = node_config.build_node_config_command(config_snapshot.SETTINGS_SCRIPT, *config_snapshot.SETTINGS_FILES)
     facts = parse_facts(node_config.SCRIPT_NAME, subprocess.check_output(argv, text=True, timeout=30))
     assert facts is not None
-    settings = probe.parse_host_settings(facts)
+    settings = config_snapshot.parse_host_settings(facts)
     pid_max = Path("/proc/sys/kernel/pid_max").read_text().strip()
     assert settings[ConfigTopic.SYSCTL]["kernel.pid_max"] == pid_max
     assert settings[ConfigTopic.MACHINE]["memory"].endswith("GiB")
@@ -25,13 +25,13 @@ def test_local_settings_are_read_inside_the_node_config_script() -> None:
 
 def test_only_listed_kernel_arguments_are_kept() -> None:
     line = "/proc/cmdline:root=UUID=1 rd.iscsi.password=hush psi=1 nosmt -- audit=1"
-    (boot,) = probe.parse_host_settings(ScriptFacts({"setting": (line,)})).values()
+    (boot,) = config_snapshot.parse_host_settings(ScriptFacts({"setting": (line,)})).values()
     assert {k: v for k, v in boot.items() if v != UNSET} == {"psi": "1", "nosmt": "(set)"}
-    assert probe.parse_host_settings(ScriptFacts({})) == {}
+    assert config_snapshot.parse_host_settings(ScriptFacts({})) == {}
 
 
 def test_small_memory_differences_round_to_the_same_size() -> None:
-    assert probe.format_gib(16374584 * 1024) == probe.format_gib(16374592 * 1024) == "15.6GiB"
+    assert config_snapshot.format_gib(16374584 * 1024) == config_snapshot.format_gib(16374592 * 1024) == "15.6GiB"
 
 
 def test_configz_is_flattened_without_secrets_or_per_node_keys() -> None:
@@ -44,14 +44,14 @@ def test_configz_is_flattened_without_secrets_or_per_node_keys() -> None:
         "staticPodURLHeader": {"Authorization": ["hush"]},
         "tracing": {"endpoint": "https://me:hush@there", "bearerToken": "hush"},
     }
-    assert probe.parse_kubelet_settings({"kubeletconfig": config}) == {
+    assert config_snapshot.parse_kubelet_settings({"kubeletconfig": config}) == {
         "featureGates.KubeletPSI": "true",
         "featureGates.SomeToken": "false",
         "clusterDNS.0": "10.96.0.10",
         "cpuManagerPolicy": "static",
         "tracing.endpoint": "(an address with a login)",
     }
-    assert probe.parse_kubelet_settings({"kubeletconfig": []}) is None
+    assert config_snapshot.parse_kubelet_settings({"kubeletconfig": []}) is None
 
 
 def test_etcd_version_quota_and_gates_are_parsed() -> None:
@@ -61,14 +61,14 @@ def test_etcd_version_quota_and_gates_are_parsed() -> None:
         b'etcd_server_version{server_version="3.6.5"} 1\n'
     )
     expected = {"version": "3.6.5", "quota": "2GiB", "gate LeaseCheckpoint": "false"}
-    assert probe.parse_etcd_settings(page) == expected
+    assert config_snapshot.parse_etcd_settings(page) == expected
 
 
 @pytest.mark.parametrize("body", [b"", b"[]", b"\xff", b'{"gitVersion": 1}', b"[" * 60_000], ids=len)
 def test_i4_unexpected_response_is_unknown(body: bytes) -> None:
     assert (
-        probe.parse_apiserver_version(body)
-        is probe.parse_etcd_settings(body)
-        is probe.parse_feature_gates([body])
+        config_snapshot.parse_apiserver_version(body)
+        is config_snapshot.parse_etcd_settings(body)
+        is config_snapshot.parse_feature_gates([body])
         is None
     )

@@ -5,7 +5,7 @@ import sys
 from pathlib import Path
 
 from stressor.cli import wiring
-from stressor.cli.clusters import load_inventory_credentials, open_cluster
+from stressor.cluster.connect import load_inventory_credentials, open_cluster
 from stressor.main import raise_descriptor_limit
 
 if __name__ == "__main__":

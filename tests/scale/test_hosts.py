@@ -25,7 +25,7 @@ from bench.abort.processes import clean_up, prioritize_client, read_cpu_s
 from bench.abort.trees import count_processes, run_trees
 from stressor.checks.journal_room import estimate_journal_bytes
 from stressor.cli.planning import make_plan
-from stressor.engine.lifeline_update import publish_lifeline
+from stressor.cluster.lifeline_update import publish_lifeline
 from stressor.journal import Journal, read_journal
 from stressor.model import Inventory, Phase, Plan, Role, StopReason, Suite, Transport
 from stressor.report.fold import build_report

@@ -15,8 +15,8 @@ from typing import Any
 
 import pytest
 
-from stressor.cli.clusters import open_cluster
 from stressor.cli.planning import make_plan
+from stressor.cluster.connect import open_cluster
 from stressor.common.clock import BootClock
 from stressor.config.phases import load_suite
 from stressor.controller import effects as fx

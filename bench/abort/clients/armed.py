@@ -26,7 +26,7 @@ from bench.abort.processes import list_descendants, read_pss_mib
 from bench.abort.processes import read_cpu_s as process_cpu_s
 from stressor.controller import events as ev
 from stressor.controller.events import EventQueue
-from stressor.engine.fleet import GuardPool
+from stressor.guard.pool import GuardPool
 from stressor.guard.script import build_guard_command
 from stressor.model import PROVEN, Host, Route, Transport
 from stressor.ssh.connect import connect, preload_abort_modules

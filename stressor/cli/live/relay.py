@@ -17,7 +17,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from stressor.cli.abort_screen import DRAIN_S
+from stressor.abort.console import DRAIN_S
 from stressor.cli.live.terminal import FRAME_S, LEAVE_ALT_SCREEN, encode_frame, get_terminal_view, use_alternate_screen
 from stressor.cli.live.watched import RunFollower
 from stressor.cli.narrate import NonBlockingStream

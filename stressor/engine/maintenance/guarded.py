@@ -8,16 +8,16 @@ from contextlib import closing
 from dataclasses import dataclass, field
 from functools import partial
 
+from stressor.abort.kill import SshKiller
 from stressor.controller import events as ev
 from stressor.controller.schedule import START_MARGIN_S
-from stressor.engine.abort import SshKiller
 from stressor.engine.drill import ARM_WAIT_S, PROOF_WAIT_S, QUIT_WAIT_S
-from stressor.engine.fleet import GuardPool
 from stressor.engine.host_load import ENTRY_SCRIPT
 from stressor.engine.maintenance.course import MaintenanceHalted, MaintenanceSession
 from stressor.engine.maintenance.site import PROBE_TIMEOUT_S, SshHostOperations, map_hosts
-from stressor.engine.tidy import clean_up_host
 from stressor.errors import ExitCode
+from stressor.guard.cleanup import clean_up_host
+from stressor.guard.pool import GuardPool
 from stressor.guard.script import STATE_DIR
 from stressor.model import PROVEN, Host, TripLimit
 from stressor.ssh.base import CommandOutcome

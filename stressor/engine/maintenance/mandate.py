@@ -4,7 +4,7 @@ between benchmarks, so its proof files on the hosts are checked before each step
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 
-from stressor.engine.lock import API_DEADLINE_S, ClusterLock
+from stressor.cluster.lock import API_DEADLINE_S, ClusterLock
 from stressor.engine.maintenance.course import MaintenanceHalted
 from stressor.engine.maintenance.site import PROBE_TIMEOUT_S, HostOperations, describe_failure, get_stdout, map_hosts
 from stressor.errors import ExitCode, KubeError

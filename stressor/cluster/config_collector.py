@@ -9,9 +9,8 @@ from contextlib import closing, suppress
 from dataclasses import dataclass, field
 from http import HTTPStatus
 
-from stressor.cli.clusters import load_inventory_credentials
-from stressor.common.concurrency import Deadline
-from stressor.core.setups import (
+from stressor.cluster import config_snapshot
+from stressor.cluster.config_snapshot import (
     CLUSTER_SCOPE,
     ConfigSnapshot,
     ConfigTopic,
@@ -20,12 +19,13 @@ from stressor.core.setups import (
     limit_snapshot_size,
     normalize_settings,
 )
+from stressor.cluster.connect import load_inventory_credentials
+from stressor.common.concurrency import Deadline
 from stressor.errors import ConfigError, KubeError
 from stressor.kube.apiserver import ApiServerCredentials, load_credentials, open_response, stream_metrics
 from stressor.kube.model import NodeFacts, NodeRequests
 from stressor.kube.nodes import match_nodes
 from stressor.model import Inventory
-from stressor.probes import setups as probe
 
 API_DEADLINE_S = 5.0
 COLLECTION_GRACE_S = 0.25
@@ -100,11 +100,11 @@ class ConfigCollector:
         with suppress(KubeError):
             with open_response(url, "/version", login, deadline.remaining_s(), "application/json") as response:
                 body = response.read(_VERSION_BYTES) if response.status == HTTPStatus.OK else b""
-            self.record_settings(ConfigTopic.API_SERVER, host, probe.parse_apiserver_version(body))
+            self.record_settings(ConfigTopic.API_SERVER, host, config_snapshot.parse_apiserver_version(body))
             if not self._closed.is_set():
                 with closing(stream_metrics(url, login, deadline.remaining_s())) as lines:
                     self.record_settings(
-                        ConfigTopic.API_GATES, host, probe.parse_feature_gates(self._read_until_closed(lines))
+                        ConfigTopic.API_GATES, host, config_snapshot.parse_feature_gates(self._read_until_closed(lines))
                     )
 
     def _read_until_closed(self, lines: Iterable[bytes]) -> Iterator[bytes]:
@@ -120,7 +120,7 @@ def _map_to_node_names(hosts: Iterable[str], names: Mapping[str, str]) -> tuple[
 
 
 def _extract_node_settings(node: NodeFacts) -> dict[str, str]:
-    memory = None if node.memory_bytes is None else probe.format_gib(node.memory_bytes)
+    memory = None if node.memory_bytes is None else config_snapshot.format_gib(node.memory_bytes)
     settings = {
         "allocatable cpu": None if node.cpu_cores is None else f"{node.cpu_cores:g}",
         "allocatable memory": memory,

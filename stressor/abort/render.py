@@ -3,15 +3,119 @@
 Lines fit in 64 columns. Times of day are UTC and include the time remaining.
 """
 
+import json
+import shlex
+import sys
 import time
 from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import dataclass
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from dataclasses import dataclass, field
 
-from stressor.cli.abort_lines import format_survivor
+from stressor import wire
+from stressor.abort.console import AbortConsole
+from stressor.abort.control_client import ControlClosed, KillAcknowledged, RelayedProof, RequestAccepted
+from stressor.abort.kill import KillProgress
+from stressor.abort.race import AbortEvent, SshKillStarted
 from stressor.errors import ExitCode
-from stressor.model import PROVEN, HostProof, HostState, StopReason
+from stressor.model import PROVEN, HostProof, HostState, StopReason, Survivor
 from stressor.state.lifeline import Lifeline, RunEntry
+
+_MAX_SURVIVORS_LISTED = 4
+INDENT = " " * 20
+
+
+@dataclass(slots=True)
+class ProgressPrinter:
+    """Prints abort progress. A host's state is printed when it changes or becomes final."""
+
+    console: AbortConsole
+    last_states: dict[str, tuple[HostState, str]] = field(default_factory=dict, init=False)
+
+    def print_event(self, event: AbortEvent) -> None:
+        print_line, timestamp = self.console.print_line, f"{self.console.now_s():5.1f}s"
+        match event:
+            case KillProgress():
+                self._print_progress(event)
+            case RequestAccepted():
+                print_line(f"{timestamp} run process: abort request received")
+            case ControlClosed():
+                self.console.print_wrapped(f"{timestamp} run process: ", event.reason)
+            case SshKillStarted():
+                if event.acknowledged:
+                    print_line(f"{timestamp} {event.acknowledged} guards acknowledged the kill")
+                print_line(f"{timestamp} opening new SSH connections to {event.acknowledged + event.others} hosts")
+            case RelayedProof():
+                proof = event.proof
+                text = f"{proof.state:<11} guard: {proof.stopped} killed"
+                self.console.print_wrapped(f"{timestamp} {self._format_host(proof)} ", text)
+            case KillAcknowledged():
+                pass
+
+    def _print_progress(self, progress: KillProgress) -> None:
+        proof = progress.proof
+        state = (proof.state, proof.detail)
+        if self.last_states.get(proof.host) == state and not progress.last:
+            return
+        self.last_states[proof.host] = state
+        head = f"{progress.at_s:5.1f}s {self._format_host(proof)} {proof.state:<11} "
+        self.console.print_wrapped(head, _describe_proof(proof))
+        for survivor in proof.survivors[:_MAX_SURVIVORS_LISTED]:
+            self.console.print_line(INDENT + format_survivor(survivor))
+        if not progress.last:
+            self.console.print_line(f"{INDENT}retrying until the budget expires")
+
+    def _format_host(self, proof: HostProof) -> str:
+        return f"{proof.host:<{self.console.column}.{self.console.column}}"
+
+
+def _describe_proof(proof: HostProof) -> str:
+    match proof.state:
+        case HostState.CLEAN:
+            return "no load found"
+        case HostState.STOPPED:
+            return f"{proof.stopped} processes killed, none left"
+        case HostState.SURVIVORS:
+            return f"{len(proof.survivors)} survived the kill"
+        case _:
+            return proof.detail
+
+
+def format_survivor(survivor: Survivor) -> str:
+    """Format a surviving process with its state and wait channel."""
+    wait_channel = f" in {survivor.wchan}" if survivor.wchan not in ("", "-", "0") else ""
+    return f"{survivor.pid} {survivor.comm} state {survivor.state}{wait_channel}"
+
+
+@dataclass(slots=True)
+class AfterKillTrigger:
+    """Calls `action` once, when every host has a direct result, or at the first event `limit_s` after those kills
+    began."""
+
+    action: Callable[[], None]
+    hosts: frozenset[str]
+    now_s: Callable[[], float]
+    limit_s: float
+    done: bool = field(default=False, init=False)
+    _kill_started_s: float | None = field(default=None, init=False)
+    _reported_hosts: set[str] = field(default_factory=set, init=False)
+
+    def observe_event(self, event: AbortEvent) -> None:
+        """Observe one abort event."""
+        if isinstance(event, SshKillStarted):
+            self._kill_started_s = self.now_s()
+        if isinstance(event, KillProgress):
+            self._reported_hosts.add(event.proof.host)
+        if self._kill_started_s is None:
+            return
+        if self._reported_hosts >= self.hosts or self.now_s() - self._kill_started_s > self.limit_s:
+            self.fire_once()
+
+    def fire_once(self) -> None:
+        """Call `action` unless it has been called."""
+        if not self.done:
+            self.done = True
+            self.action()
+
 
 DEADMAN_SLACK_S = 1.5
 """Heartbeats may continue for HEAD_START_S after the abort begins, and guards check once a second."""
@@ -204,3 +308,68 @@ def _format_backstops(backstops: Backstops, now_unix_s: float) -> Iterator[str]:
         yield "no known run on this host, so no known deadline"
     else:
         yield f"load deadline {format_time_of_day(backstops.deadline_unix_s, now_unix_s)}"
+
+
+SCHEMA_VERSION = 1
+
+
+@dataclass(frozen=True, slots=True)
+class AbortResult:
+    """The data of an abort's JSON result.
+
+    `cluster` is None with --host. `jobs_suspended` is None if the API was not asked or timed out. `late_until_unix_s`
+    is None if no host confirmed that it kills late-starting load.
+    """
+
+    code: ExitCode
+    cluster: str | None
+    run: str
+    proofs: Mapping[str, HostProof]
+    took_s: float
+    jobs_suspended: bool | None
+    next_command: str
+    late_until_unix_s: float | None = None
+
+
+def format_current_command() -> str:
+    """Return the command line that started this abort."""
+    return shlex.join(("stressor", *sys.argv[1:]))
+
+
+def format_command_without_run() -> str:
+    """Return the same command line without --run."""
+    args = sys.argv[1:]
+    remaining = [
+        arg
+        for previous, arg in zip(("", *args), args, strict=False)
+        if "--run" not in (arg, previous) and not arg.startswith("--run=")
+    ]
+    return shlex.join(("stressor", *remaining))
+
+
+def format_abort_json(result: AbortResult) -> str:
+    """Format the result as JSON.
+
+    The verdict is `fail` with survivors, `unknown` with any other unproven host or an unknown run, else `pass`. `run`
+    is null for all runs.
+    """
+    document = {
+        "schema_version": SCHEMA_VERSION,
+        "verdict": "unknown" if result.code is ExitCode.USAGE else _compute_verdict(result.proofs),
+        "exit_code": int(result.code),
+        "next_command": result.next_command,
+        "cluster": result.cluster,
+        "run": None if result.run == "all" else result.run,
+        "took_s": round(result.took_s, 3),
+        "jobs_suspended": result.jobs_suspended,
+        "late_until_unix_s": result.late_until_unix_s,
+        "hosts": [{**wire.to_dict(p), "proven": p.state in PROVEN} for p in result.proofs.values()],
+    }
+    return json.dumps(document, indent=2) + "\n"
+
+
+def _compute_verdict(proofs: Mapping[str, HostProof]) -> str:
+    states = {proof.state for proof in proofs.values()}
+    if HostState.SURVIVORS in states:
+        return "fail"
+    return "pass" if states and states <= PROVEN else "unknown"

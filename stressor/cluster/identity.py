@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from stressor.checks import pin
+from stressor.cluster import checks
 from stressor.common.checks import CheckLevel
 from stressor.errors import Refused
 from stressor.kube.model import Kube
@@ -20,14 +20,14 @@ def verify_cluster_identity(state_dir: Path, inventory: Inventory, kube: Kube) -
     remembered. Also raises KubeError and ConfigError.
     """
     uid, remembered = kube.get_cluster_uid(deadline_s=API_DEADLINE_S), read_uid_unless_pinned(state_dir, inventory)
-    (finding,) = pin.check_cluster_uid(uid, inventory.cluster_uid, remembered=remembered)
+    (finding,) = checks.check_cluster_uid(uid, inventory.cluster_uid, remembered=remembered)
     if finding.level is CheckLevel.FAIL:
         location = "" if inventory.cluster_uid else f"\n  Remembered in {get_uid_path(state_dir, inventory.cluster)}"
         raise Refused(f"REFUSED: {finding.text}\n  {finding.remedy}{location}")
     is_first_contact = inventory.cluster_uid is None and remembered is None
     if is_first_contact and not match_nodes(inventory.hosts, kube.list_nodes(deadline_s=API_DEADLINE_S)):
         raise Refused(
-            f"REFUSED: unknown cluster {uid}: its UID is not pinned and it has no inventory node\n  {pin.PIN_REMEDY}"
+            f"REFUSED: unknown cluster {uid}: its UID is not pinned and it has no inventory node\n  {checks.PIN_REMEDY}"
         )
     if uid != remembered:
         write_known_uid(state_dir, inventory.cluster, uid)

@@ -10,8 +10,7 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from stressor.engine.abort import SshKiller
-from stressor.engine.sweep import ClusterKiller, KillProgress
+from stressor.abort.kill import ClusterKiller, KillProgress, SshKiller
 from stressor.model import Host, Transport
 from stressor.ssh.base import Remote
 from stressor.ssh.connect import connect
@@ -19,7 +18,7 @@ from stressor.ssh.dialer import try_start_thread
 from stressor.state.lifeline import RunEntry
 
 if TYPE_CHECKING:
-    from stressor.engine.control import ControlCallback
+    from stressor.abort.control_client import ControlCallback
 
 _BACKENDS: Mapping[Transport, str] = {
     Transport.LOCAL: "stressor.ssh.local",
@@ -56,11 +55,11 @@ def build_abort_requests(
 ) -> "tuple[Callable[[ControlCallback], None], ...]":
     """Return one abort request function for each run that has a control socket."""
     # Imported late so that the first line of output does not wait for it.
-    from stressor.engine import control
+    from stressor.abort import control_client
 
-    request = control.AbortRequest(get_user_name(os.environ), describe_origin(os.environ), reason)
+    request = control_client.AbortRequest(get_user_name(os.environ), describe_origin(os.environ), reason)
     return tuple(
-        partial(control.request_abort, Path(run.control_path), run.run, request, limit_s)
+        partial(control_client.request_abort, Path(run.control_path), run.run, request, limit_s)
         for run in runs
         if run.control_path is not None
     )

@@ -4,14 +4,19 @@ A route in either file is replaced only after the new one has led to root (I11).
 `abort.host_merge`.
 """
 
+import time
 from collections.abc import Callable, Collection, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from stressor.core.stored_hosts import KeepReason, RunHosts, SshLogin, list_logins, list_logins_to_verify, merge_hosts
-from stressor.engine.abort_script import list_hosts_with_changed_keys, write_script
-from stressor.model import Host
+from stressor.abort.factory import create_ssh_killer
+from stressor.abort.shell_script import list_hosts_with_changed_keys, write_script
+from stressor.cluster.host_merge import KeepReason, RunHosts, SshLogin, list_logins, list_logins_to_verify, merge_hosts
+from stressor.cluster.stored_routes import check_stored_routes
+from stressor.common.checks import CheckFinding, CheckLevel, render_finding
+from stressor.errors import Refused
+from stressor.model import Host, Inventory
 from stressor.state.lifeline import CLOCK_SLACK_S, Lifeline, lock_lifeline, read_or_create_lifeline, write_lifeline
 
 MAX_PARALLEL_LOGINS = 32
@@ -94,3 +99,22 @@ def _list_run_hosts(lifeline: Lifeline, now_unix_s: float) -> RunHosts:
     active = (run for run in runs if now_unix_s < run.deadline_unix_s + CLOCK_SLACK_S)
     active_hosts = frozenset(name for run in active for name in run.hosts)
     return RunHosts(active_hosts, frozenset(n for run in runs for n in run.hosts) - active_hosts)
+
+
+def update_lifeline(state: Path, inventory: Inventory, failed: Collection[SshLogin] = ()) -> LifelineUpdate:
+    """Store the inventory's routes as far as they work. `failed`: logins that have just failed."""
+    verify = create_ssh_killer().verify_abort_route
+    return verify_and_publish(state, inventory.cluster, inventory.hosts, time.time(), verify, failed=failed)
+
+
+def list_findings(update: LifelineUpdate) -> tuple[CheckFinding, ...]:
+    """Report the hosts whose stored routes were not updated, as preflight findings."""
+    return check_stored_routes(update.keep_reasons, update.script_blockers)
+
+
+def refuse_outdated_routes(findings: Collection[CheckFinding]) -> None:
+    """Raise Refused if an abort would use other routes than the inventory's (I1)."""
+    lines = [line for f in findings if f.level is CheckLevel.FAIL for line in render_finding(f)]
+    if lines:
+        head = "REFUSED: the lifeline file lacks the inventory's routes. Nothing was started."
+        raise Refused("\n".join((head, *lines)))

@@ -1,7 +1,7 @@
 from collections.abc import Mapping, Sequence
 
+from stressor.cluster.host_merge import KeepReason
 from stressor.common.checks import CheckFinding, CheckLevel
-from stressor.core.stored_hosts import KeepReason
 
 LIFELINE_CHECK = "lifeline"
 LIFELINE_UP_TO_DATE = CheckFinding(

@@ -3,14 +3,17 @@
 The host lock still works when the API is down, so a failed Lease renewal is only logged.
 """
 
+import getpass
+import os
+import socket
 import threading
 from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 
-from stressor.checks import leftovers
 from stressor.common.checks import HostReading, ScriptOutput, parse_reading
 from stressor.errors import LockHeld, StressorError
+from stressor.guard import leftovers
 from stressor.kube.model import Kube, Lease
 from stressor.model import Host
 from stressor.ssh.base import Completed, Remote
@@ -110,3 +113,8 @@ class ClusterLock:
                 self.lease = self.kube.renew_lease(self.lease, expires_s=EXPIRES_S, deadline_s=API_DEADLINE_S)
             except StressorError as error:
                 self.note("lock", f"not renewed: {error}")
+
+
+def get_lock_holder_id() -> str:
+    """Return USER@HOST:PID, which is shown to anyone whom this process's locks block."""
+    return f"{getpass.getuser()}@{socket.gethostname()}:{os.getpid()}"

@@ -13,8 +13,7 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import assert_never
 
-from stressor.controller.proof_order import ScanTime, has_survivors
-from stressor.engine.control import (
+from stressor.abort.control_client import (
     HEAD_START_S,
     ControlCallback,
     ControlClosed,
@@ -23,7 +22,8 @@ from stressor.engine.control import (
     RelayedProof,
     RequestAccepted,
 )
-from stressor.engine.sweep import KillProgress
+from stressor.abort.kill import KillProgress
+from stressor.controller.proof_order import ScanTime, has_survivors
 from stressor.model import PROVEN, Host, HostProof, HostState
 from stressor.ssh.dialer import try_start_thread
 

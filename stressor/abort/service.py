@@ -9,20 +9,20 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import partial
 
-from stressor.cli import abort_json, wiring_ssh
-from stressor.cli import fence as fencing
-from stressor.cli.abort_ending import (
+from stressor.abort import factory, fencing, render
+from stressor.abort.console import DRAIN_S, WIDTH, AbortConsole
+from stressor.abort.race import AbortRace
+from stressor.abort.render import (
     AbortSummary,
+    AfterKillTrigger,
     Backstops,
+    ProgressPrinter,
     compute_backstops,
     format_summary,
     is_unknown_run,
     list_guarded_runs,
 )
-from stressor.cli.abort_lines import AfterKillTrigger, ProgressPrinter
-from stressor.cli.abort_race import AbortRace
-from stressor.cli.abort_screen import DRAIN_S, WIDTH, AbortConsole
-from stressor.cli.abort_task import AbortTarget, resolve_target_hosts
+from stressor.abort.target import AbortTarget, resolve_target_hosts
 from stressor.model import PROVEN, Host, HostProof
 from stressor.ssh.dialer import try_start_thread
 from stressor.state.lifeline import get_state_dir
@@ -56,7 +56,7 @@ class JobSuspender:
 
     def _suspend_run(self, run: str) -> None:
         try:
-            self._exit_codes.put(wiring_ssh.start_job_suspension(run).wait())
+            self._exit_codes.put(factory.start_job_suspension(run).wait())
         except OSError:
             self._exit_codes.put(-1)
 
@@ -89,11 +89,11 @@ def _kill_load(console: AbortConsole, target: AbortTarget, suspend_jobs: Callabl
     hosts, default_proofs = resolve_target_hosts(target)
     console.column = min(_MAX_HOST_WIDTH, max(console.column, *map(len, default_proofs)))
     left_s = target.remaining_s(time.time())
-    kill_hosts = wiring_ssh.create_cluster_kill(console.now_s, target.budget_s, target.run, target.reason, left_s)
-    requests = wiring_ssh.build_abort_requests(target.list_runs(), target.reason, target.budget_s)
+    kill_hosts = factory.create_cluster_kill(console.now_s, target.budget_s, target.run, target.reason, left_s)
+    requests = factory.build_abort_requests(target.list_runs(), target.reason, target.budget_s)
     # Proofs relayed by several runs do not prove that all runs are stopped.
     race = AbortRace(kill_hosts, requests, console.now_s, target.budget_s, trust_relayed=target.entry is not None)
-    wiring_ssh.preload_backends(hosts)
+    factory.preload_backends(hosts)
     _install_signal_handlers(race.interrupt)
     printer, names = ProgressPrinter(console), frozenset(host.name for host in hosts)
     trigger = AfterKillTrigger(suspend_jobs, names, console.now_s, SUSPEND_AFTER_S)
@@ -126,10 +126,10 @@ def _report_and_exit(console: AbortConsole, target: AbortTarget, race: AbortRace
     console.print_line(f"exit {int(summary.code)}   {took_s:.1f} s")
     if console.as_json:
         command = _choose_next_command(target, summary)
-        result = abort_json.AbortResult(
+        result = render.AbortResult(
             summary.code, target.cluster, target.run, proofs, took_s, suspended, command, summary.late_until_unix_s
         )
-        console.print_json(abort_json.format_abort_json(result))
+        console.print_json(render.format_abort_json(result))
     console.drain(max(DRAIN_S, target.budget_s - console.now_s()))
     sys.exit(int(summary.code))
 
@@ -159,10 +159,10 @@ def _build_summary(
 def _choose_next_command(target: AbortTarget, summary: AbortSummary) -> str:
     """Return a runnable command for the JSON result."""
     if summary.unproven:
-        return abort_json.format_current_command()
+        return render.format_current_command()
     if summary.unknown_run is None:
         return _format_cleanup_command(target)
-    return summary.retry_command if target.cluster is not None else abort_json.format_command_without_run()
+    return summary.retry_command if target.cluster is not None else render.format_command_without_run()
 
 
 def _suggest_other_run(target: AbortTarget, guarded_runs: tuple[str, ...]) -> str:
@@ -189,7 +189,7 @@ def _format_retry_command(target: AbortTarget) -> str:
     """Return the retry command. One with fingerprints would not fit, and is in the shell history anyway."""
     if target.cluster is None:
         return "run the same command again"
-    command = abort_json.format_current_command()
+    command = render.format_current_command()
     return command if len(command) <= WIDTH - 32 else "stressor abort"
 
 

@@ -12,9 +12,9 @@ from pathlib import Path
 
 import click
 
-from stressor.cli.abort_screen import DRAIN_S, WIDTH, AbortConsole, AbortLog, get_abort_log_path
-from stressor.cli.abort_task import AbortTarget, FenceMode, list_target_names
-from stressor.cli.abort_task import resolve_target_hosts as routes_of
+from stressor.abort.console import DRAIN_S, WIDTH, AbortConsole, AbortLog, get_abort_log_path
+from stressor.abort.target import AbortTarget, FenceMode, list_target_names
+from stressor.abort.target import resolve_target_hosts as routes_of
 from stressor.errors import ConfigError, StressorError
 from stressor.ssh.options import SshOptions, build_hosts_from_options, require_usable_keys
 from stressor.state.lifeline import Lifeline, check_file_permissions, get_state_dir
@@ -102,9 +102,9 @@ def abort(
         console.drain(DRAIN_S)
         raise
     # Imported late so that the first line of output does not wait for it.
-    from stressor.cli import abort_flow
+    from stressor.abort import service
 
-    abort_flow.run_abort(console, target)
+    service.run_abort(console, target)
 
 
 def _validate_hosts(options: SshOptions, target: AbortTarget) -> None:
@@ -145,10 +145,10 @@ def select_abort_target(
 
 def _print_commands(target: AbortTarget) -> None:
     """Print the equivalent ssh commands without running them."""
-    from stressor.cli import abort_commands
+    from stressor.abort import shell_script
 
     for host in routes_of(target)[0]:
-        for line in abort_commands.format_ssh_commands(host, target.run, target.remaining_s(time.time())):
+        for line in shell_script.format_ssh_commands(host, target.run, target.remaining_s(time.time())):
             click.echo(line)
 
 

@@ -2,11 +2,20 @@
 
 import os
 
+from stressor.errors import ConfigError
 from stressor.kube.client import connect_cluster
 from stressor.kube.kubeconfig import Kubeconfig, build_login, load_kubeconfig
 from stressor.kube.model import Kube, KubeLogin
-from stressor.model import Inventory
+from stressor.kube.nodes import match_nodes
+from stressor.model import Inventory, Role
 from stressor.state.lifeline import RunEntry
+
+
+def fetch_hostname_labels(inventory: Inventory, kube: Kube, deadline_s: float) -> dict[str, str]:
+    """Return the kubernetes.io/hostname label of each host that is a node, matched by address or name."""
+    hosts = (host for host in inventory.hosts if host.roles & {Role.CONTROL_PLANE, Role.WORKER})
+    nodes = match_nodes(hosts, kube.list_nodes(deadline_s=deadline_s))
+    return {name: node.hostname for name, node in nodes.items()}
 
 
 def load_inventory_kubeconfig(inventory: Inventory) -> Kubeconfig:
@@ -28,3 +37,17 @@ def open_run_cluster(entry: RunEntry) -> Kube:
     """Create a client for the cluster that a run used, whatever the current context. Raises as `open_cluster`."""
     env = {**os.environ, "KUBECONFIG": entry.kubeconfig_path or os.environ.get("KUBECONFIG", "")}
     return connect_cluster(build_login(load_kubeconfig(None, env, context=entry.context)))
+
+
+_API_DEADLINE_S = 5.0
+
+
+def open_pinned_cluster(hosts: Inventory) -> Kube:
+    """Connect to the inventory's API. Raises ConfigError if the cluster UID differs from the pinned one."""
+    kube = open_cluster(hosts)
+    if hosts.cluster_uid is not None:
+        uid = kube.get_cluster_uid(deadline_s=_API_DEADLINE_S)
+        if uid != hosts.cluster_uid:
+            message = f"stressor_cluster_uid is {hosts.cluster_uid}, but the API reports cluster {uid}"
+            raise ConfigError((f"{hosts.source_path}: {message}",))
+    return kube

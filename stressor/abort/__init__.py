@@ -1,0 +1,1 @@
+"""`stressor abort`: kill the load over SSH and prove that it is gone."""
