@@ -15,7 +15,7 @@ from pydantic import TypeAdapter
 import stressor
 from stressor import wire
 from stressor.controller import effects, events
-from stressor.core import ladder
+from stressor.etcd.recover import model as recover_model
 from stressor.journal import encode_value, get_record_kind
 from stressor.state import lifeline
 from tests.compat.workspace import RELEASE
@@ -130,7 +130,7 @@ def test_every_class_nested_in_a_persisted_class_is_declared(declarations):
     assert not undeclared, "add @wire.names to these classes"
 
 
-@pytest.mark.parametrize("union", [events.Event, effects.Effect, ladder.RecoveryDecision])
+@pytest.mark.parametrize("union", [events.Event, effects.Effect, recover_model.RecoveryDecision])
 def test_every_event_effect_and_decision_has_its_own_tag(union, declarations):
     tags = {cls: cls in declarations and declarations[cls].tag for cls in typing.get_args(union)}
     assert not [cls for cls, tag in tags.items() if not tag], "add @wire.names(..., tag=...)"

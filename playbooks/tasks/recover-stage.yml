@@ -1,5 +1,5 @@
 ---
-# One stage of a plan, as engine/recover.py does it.
+# One stage of a plan, as etcd/recover/executor.py does it.
 
 - name: See whose turn it is
   ansible.builtin.set_fact:

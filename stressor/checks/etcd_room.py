@@ -1,5 +1,5 @@
 from stressor.common.checks import CheckFinding, CheckLevel, make_unknown_finding
-from stressor.core.room import DbUsage, format_db_usage
+from stressor.etcd.model import DbUsage, format_db_usage
 
 DB_SIZE_CHECK = "etcd-room"
 

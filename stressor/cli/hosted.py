@@ -9,12 +9,12 @@ from typing import TypeVar
 from stressor.common.checks import CheckFinding, CheckLevel
 from stressor.controller.quorum import list_etcd_hosts
 from stressor.controller.rate_limit import is_gateway_client
-from stressor.core.member import MemberFacts
 from stressor.engine import api_load, gateway
 from stressor.engine.etcdctl import EtcdAccessProblem, Etcdctl, delete_keys, locate_etcdctl
 from stressor.engine.gateway import EtcdGateway
 from stressor.engine.host_load import build_key_prefix, list_etcd_write_steps, list_host_steps, validate_etcd_write_plan
 from stressor.errors import JournalError, Refused
+from stressor.etcd.model import MemberFacts
 from stressor.findings.etcd_room import count_leftover_keys
 from stressor.journal import parse_journal
 from stressor.model import Host, Inventory, Plan
@@ -148,7 +148,7 @@ def _map_members(hosts: Sequence[Host], find: Callable[[Remote, MemberFacts], T]
     if not hosts:
         return {}
     # Imported here so that other runs do not load the diagnosis code.
-    from stressor.cli.wiring_etcd import create_diagnoser
+    from stressor.etcd.diagnose.collector import create_diagnoser
 
     def find_on_host(host: Host, member: MemberFacts) -> T:
         with closing(connect_with_fallback(host)) as remote:

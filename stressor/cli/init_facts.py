@@ -17,8 +17,8 @@ from stressor.config.draft_trust import KnownHostsFile
 from stressor.config.draft_values import parse_as_variables
 from stressor.config.hostlist import HostEntry, describe_ambiguous_users, parse_hosts
 from stressor.config.values import parse_cluster_uid
-from stressor.core.member import Distro
 from stressor.errors import ConfigError, KubeError
+from stressor.etcd.model import Distro
 from stressor.inventory.loader import AnsibleRunner, read_foreign_groups
 from stressor.kube.kubeconfig import Kubeconfig, build_login, load_kubeconfig
 from stressor.kube.model import Kube, KubeLogin, NodeFacts

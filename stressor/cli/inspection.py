@@ -46,7 +46,6 @@ from stressor.controller.quorum import list_etcd_hosts
 from stressor.controller.schedule import resolve_trip_limits
 from stressor.core.node_config import KubeletConfig
 from stressor.core.placement import touches_storage
-from stressor.core.room import DbUsage, get_db_usage
 from stressor.engine.baseline import BaselineSampler
 from stressor.engine.drill_dates import list_expected_backstops
 from stressor.engine.etcd_discovery import EtcdMetricsCheck
@@ -54,12 +53,13 @@ from stressor.engine.keys import read_route_validities
 from stressor.engine.node_config import NodeConfigCheck, SettingsRecorder, fetch_kubelet_configs
 from stressor.engine.orchestrator import read_free_bytes, read_local_machine
 from stressor.engine.preflight import HostInspector
-from stressor.engine.snapshot_notes import find_latest_snapshot_time, get_snapshot_dir
 from stressor.errors import ConfigError, KubeError, Refused, RemoteError
+from stressor.etcd.maintenance.snapshot import find_latest_snapshot_time, get_snapshot_dir
+from stressor.etcd.model import DbUsage, get_db_usage
+from stressor.etcd.probes import api as probes_api
 from stressor.kube.apiserver import ApiServerCredentials, fetch_readyz, load_credentials
 from stressor.kube.kubeconfig import list_credential_expiries
 from stressor.model import TRIP_LIMITS, Host, Inventory, Plan, Role, Suite, Transport, TripLimit
-from stressor.probes import counters
 from stressor.signals.sampler import build_etcd_scraper
 from stressor.ssh.connect import connect_with_fallback as connect
 from stressor.state.known_clusters import read_uid_unless_pinned
@@ -381,7 +381,7 @@ def _read_db_usage(host: Host, note: SettingsRecorder | None) -> DbUsage | None:
         return None
     if note is not None:
         note(ConfigTopic.ETCD, host.name, config_snapshot.parse_etcd_settings(metrics))
-    return get_db_usage(counters.parse_counters(metrics, at_s=0.0))
+    return get_db_usage(probes_api.parse_counters(metrics, at_s=0.0))
 
 
 def _check_snapshot(request: PreflightRequest, host_findings: Iterable[CheckFinding]) -> tuple[CheckFinding, ...]:

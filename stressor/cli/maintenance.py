@@ -15,10 +15,8 @@ from typing import NoReturn
 
 from stressor.abort.control_client import get_socket_path
 from stressor.abort.factory import describe_origin, get_user_name
-from stressor.cli.by_ansible import create_ansible_transport
 from stressor.cli.night_run import print_warning
 from stressor.cli.psi_options import RebootOptions
-from stressor.cli.wiring_etcd import connect_host, create_diagnoser
 from stressor.cluster.connect import load_inventory_kubeconfig, open_pinned_cluster
 from stressor.cluster.identity import verify_cluster_identity
 from stressor.cluster.lifeline_update import list_findings, refuse_outdated_routes, update_lifeline
@@ -34,6 +32,8 @@ from stressor.engine.maintenance.mandate import MaintenancePermit
 from stressor.engine.maintenance.rolling import RollingReboot, survey_hosts
 from stressor.engine.maintenance.site import SshHostOperations
 from stressor.errors import ConfigError, ExitCode, KubeError, Refused, StressorError
+from stressor.etcd.cli.ansible import create_ansible_transport
+from stressor.etcd.diagnose.collector import connect_host, create_diagnoser
 from stressor.inventory.loader import open_inventory
 from stressor.journal import JournalHeader, JournalWriter
 from stressor.kube.drain import Kubectl

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from types import MappingProxyType
 
 from stressor.common.metrics_url import DEFAULT_URL
-from stressor.core.member import Distro
+from stressor.etcd.model import Distro
 from stressor.kube.model import NodeFacts
 
 API_PORT = 6443

@@ -15,7 +15,7 @@ from stressor.config.draft_trust import is_trusted
 from stressor.config.draft_yaml import format_yaml_value, render_comment, render_entry, render_example
 from stressor.config.settings import ELECTION_TIMEOUT_S, PROJECT_FILE
 from stressor.config.yaml_loader import parse_yaml
-from stressor.core.member import Distro
+from stressor.etcd.model import Distro
 from stressor.inventory.parse import read_groups
 from stressor.inventory.routes import ALL_HOST_VARIABLES
 from stressor.inventory.schema import build_inventory

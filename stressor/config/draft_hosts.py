@@ -8,8 +8,8 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 
 from stressor.config.hostlist import HostEntry, validate_host_name
-from stressor.core.member import Distro
 from stressor.errors import ConfigError
+from stressor.etcd.model import Distro
 from stressor.kube.model import NodeFacts
 from stressor.kube.taints import find_blocking_taints
 from stressor.model import Role

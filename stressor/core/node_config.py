@@ -11,8 +11,8 @@ from enum import StrEnum
 from types import MappingProxyType
 
 from stressor.common.units import parse_quantity
-from stressor.core.member import Distro
 from stressor.core.node_fixes import KubeletConfigSource, format_kubelet_fix, format_sysctl_fix
+from stressor.etcd.model import Distro
 
 UPSTREAM_EVICTION_HARD: Mapping[str, str] = MappingProxyType(
     {

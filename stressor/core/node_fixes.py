@@ -7,7 +7,7 @@ all thresholds or reservations at once.
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from stressor.core.member import Distro
+from stressor.etcd.model import Distro
 
 _KUBELET_CONFIG_HEADER = "apiVersion: kubelet.config.k8s.io/v1beta1, kind: KubeletConfiguration"
 _FLAG_BY_SETTING = {"evictionHard": ("eviction-hard", "<"), "systemReserved": ("system-reserved", "=")}

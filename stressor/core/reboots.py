@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 
 from stressor.controller.quorum import list_etcd_hosts
-from stressor.core.member import ClusterState, Diagnosis
+from stressor.etcd.model import ClusterState, Diagnosis
 from stressor.kube.nodes import is_same_node, match_nodes
 from stressor.model import Host, Role
 

@@ -3,9 +3,9 @@ from dataclasses import dataclass
 from stressor.checks import etcd_metrics
 from stressor.checks.etcd_metrics import NAME
 from stressor.common.checks import CheckFinding, HostReading, build_script_argv
+from stressor.etcd.probes.discovery import parse_etcd_servers
+from stressor.etcd.probes.scripts import load_scripts
 from stressor.model import Host, Inventory
-from stressor.probes.etcd_discovery import parse_etcd_servers
-from stressor.probes.host_scripts import load_scripts
 
 
 @dataclass(slots=True)

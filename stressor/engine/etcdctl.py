@@ -6,9 +6,9 @@ from collections.abc import Callable
 from dataclasses import dataclass, replace
 
 from stressor.common.framing import build_script_argv, format_host_port, parse_facts
-from stressor.core.member import MemberFacts
 from stressor.core.write_capacity import DbSize
-from stressor.engine.etcd_tls import resolve_host_paths
+from stressor.etcd.model import MemberFacts
+from stressor.etcd.tls import resolve_host_paths
 from stressor.model import Host
 from stressor.probes import etcdctl
 from stressor.ssh.base import CommandOutcome, Completed, Remote

@@ -10,16 +10,16 @@ from contextlib import closing
 from dataclasses import dataclass
 from functools import partial
 
-from stressor.core.member import MemberFacts
 from stressor.core.write_capacity import DbSize
-from stressor.engine.etcd_tls import load_client_tls
 from stressor.engine.etcdctl import EtcdAccessProblem
 from stressor.errors import RemoteError
+from stressor.etcd.model import MemberFacts
+from stressor.etcd.probes.api import RANGE_PATH, STATUS_PATH
+from stressor.etcd.tls import load_client_tls
 from stressor.model import Host
 from stressor.net.http import TlsStream
 from stressor.net.tunnel import FetchedPage, HostEndpoint, request_endpoint
 from stressor.probes import etcd_kv
-from stressor.probes.etcd_api import RANGE_PATH, STATUS_PATH
 from stressor.ssh.base import Remote, Stream, TimedOut, Unreachable
 
 GATEWAY_QUERY_TIMEOUT_S = 6.0

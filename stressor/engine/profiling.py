@@ -18,9 +18,9 @@ from stressor.common.concurrency import Deadline
 from stressor.common.framing import format_host_port
 from stressor.controller.quorum import list_etcd_hosts
 from stressor.engine.api_page import ApiAccess, fetch_api_path
-from stressor.engine.diagnose import EtcdDiagnoser
-from stressor.engine.etcd_tls import load_client_tls, resolve_host_paths
 from stressor.errors import KubeError, RemoteError
+from stressor.etcd.diagnose.collector import EtcdDiagnoser
+from stressor.etcd.tls import load_client_tls, resolve_host_paths
 from stressor.model import Host, Role
 from stressor.net.http import HttpResponse, TlsStream, http_get
 from stressor.net.tunnel import FetchedPage, FetchFailed, HostEndpoint, TlsFilePaths, request_endpoint

@@ -8,7 +8,7 @@ from dataclasses import replace
 from typing import Literal
 
 from stressor.core.placement import Mount
-from stressor.probes.host_scripts import load_scripts
+from stressor.etcd.probes.scripts import load_scripts
 
 HOST_ROOT = ""
 """The prefix of /proc, /etc and /var on the host."""

@@ -8,7 +8,7 @@ from typing import Any
 from stressor.common.framing import ScriptFacts, build_script_argv, parse_facts
 from stressor.core.fabric import MachineIdentity
 from stressor.core.overlay import TUNNELS, NetworkDevice, NodeNetwork, NodeTraffic, QdiscStats
-from stressor.probes.host_scripts import load_scripts
+from stressor.etcd.probes.scripts import load_scripts
 
 SCRIPT_NAME = "network"
 HOST_ID_LABEL = "topology.openstack.org/host-id"

@@ -13,12 +13,12 @@ import yaml
 
 from stressor.common import userfile
 from stressor.common.framing import ScriptFacts, build_script_argv, parse_int
-from stressor.core.member import Distro
 from stressor.core.node_config import UPSTREAM_EVICTION_HARD, KubeletConfig, NodeConfig
 from stressor.core.node_fixes import KubeletConfigSource
 from stressor.errors import ConfigError
-from stressor.probes.etcd_flags import parse_etcd_args
-from stressor.probes.host_scripts import load_scripts
+from stressor.etcd.model import Distro
+from stressor.etcd.probes.flags import parse_etcd_args
+from stressor.etcd.probes.scripts import load_scripts
 
 SCRIPT_NAME = "node-config"
 K3S_DROP_INS = "/var/lib/rancher/k3s/agent/etc/kubelet.conf.d"

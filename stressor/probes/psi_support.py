@@ -2,7 +2,7 @@ import re
 
 from stressor.common.framing import ScriptFacts, build_script_argv, parse_facts
 from stressor.core.psi_status import RESOURCES, HostPsiSupport
-from stressor.probes.host_scripts import load_scripts
+from stressor.etcd.probes.scripts import load_scripts
 
 SUPPORT_PROBE_NAME = "psi-support"
 _SOME_LINE = re.compile(r"some avg10=\S+ avg60=\S+ avg300=\S+ total=\d+")

@@ -15,9 +15,9 @@ from stressor.controller.etcd_coverage import EtcdProcess, list_coverage_gaps
 from stressor.core.placement import list_etcd_locations
 from stressor.engine.etcd_discovery import EtcdMetricsCheck
 from stressor.errors import Refused, RemoteError
+from stressor.etcd.probes.discovery import parse_etcd_servers
 from stressor.guard.protocol import format_limit_args
 from stressor.model import Host, Inventory, Role, Route, Transport, Trip, TripLimit
-from stressor.probes.etcd_discovery import parse_etcd_servers
 from stressor.signals.sampler import build_etcd_scraper
 from stressor.state.lifeline import Lifeline
 

@@ -8,8 +8,8 @@ import pytest
 
 from stressor.checks import clock, etcd_room, free_disk, snapshot
 from stressor.common.checks import CheckFinding, CheckLevel
-from stressor.core.ladder import SCRIPT_PATH
-from stressor.core.room import DbUsage
+from stressor.etcd.model import DbUsage
+from stressor.etcd.recover.model import SCRIPT_PATH
 from stressor.model import Host, Role
 from tests.checks.readings import (
     evaluate_output,

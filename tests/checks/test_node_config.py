@@ -2,9 +2,9 @@
 
 from stressor.checks.node_config import check_node_config
 from stressor.common.checks import CheckLevel
-from stressor.core.member import Distro
 from stressor.core.node_config import UPSTREAM_EVICTION_HARD, KubeletConfig, NodeConfig
 from stressor.core.node_fixes import KubeletConfigSource
+from stressor.etcd.model import Distro
 
 SYSCTLS = {"vm.overcommit_memory": 2, "vm.panic_on_oom": 0, "kernel.panic": 10}
 BAD = NodeConfig(1, KubeletConfig({"nodefs.available": "5%"}), KubeletConfigSource(Distro.RKE2), 0, SYSCTLS)

@@ -13,12 +13,12 @@ import pytest
 from stressor.cli import wiring
 from stressor.cli.aftercare import EtcdHealthObserver, PostRunRecovery, build_recover_command, summarize_recovery
 from stressor.cli.errand import SubcommandResult, run_subcommand
-from stressor.cli.recover import recover as verb
 from stressor.common.clock import BootClock
 from stressor.controller import events as ev
 from stressor.controller.effects import Finish
 from stressor.controller.events import EventQueue
 from stressor.controller.quorum import HAS_LEADER_SIGNAL, WAL_FSYNC_SIGNAL
+from stressor.etcd.cli.recover import recover as verb
 from stressor.journal import JournalHeader, JournalWriter
 from stressor.journal import read_journal as read_journal
 from stressor.model import Host, HostState, Inventory, Plan, Role, Route, Sample, StopReason

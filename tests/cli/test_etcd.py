@@ -7,16 +7,15 @@ from pathlib import Path
 
 import pytest
 
-from stressor.cli.etcd_chores import evaluate_maintenance
-from stressor.core.ladder import NoActionNeeded, RecoveryDecision, RecoveryPlan
-from stressor.core.member import FilesystemSpace
-from stressor.core.upkeep import MaintenanceOperation, plan_maintenance, preview_maintenance
-from stressor.engine.recover import PlanResult
-from stressor.engine.upkeep import MaintenanceResult
 from stressor.errors import ExitCode
+from stressor.etcd.maintenance.planner import MaintenanceOperation, plan_maintenance, preview_maintenance
+from stressor.etcd.maintenance.render import render_maintenance_plans, render_status_json, render_status_text
+from stressor.etcd.maintenance.service import MaintenanceResult, evaluate_maintenance
+from stressor.etcd.model import FilesystemSpace
+from stressor.etcd.recover.executor import PlanResult
+from stressor.etcd.recover.model import NoActionNeeded, RecoveryDecision, RecoveryPlan
+from stressor.etcd.recover.render import WIDTH
 from stressor.model import Host
-from stressor.report.etcd import render_maintenance_plans, render_status_json, render_status_text
-from stressor.report.recovery import WIDTH
 from tests.cli.child import run_isolated
 from tests.core.members import make_counters
 from tests.recovery import clusters as c
@@ -56,7 +55,7 @@ def test_error_suggests_a_command_with_the_full_subcommand(tmp_path: Path) -> No
 def test_i6_etcd_commands_import_nothing_heavy(state: Path) -> None:
     code = f"""
 import sys
-import stressor.main, stressor.cli.etcd, stressor.cli.etcd_flow, stressor.cli.etcd_chores
+import stressor.main, stressor.etcd.cli.maintenance, stressor.etcd.maintenance.service, stressor.etcd.maintenance.service
 print(sorted(set(sys.modules) & set({HEAVY!r}.split())))
 """
     assert run_isolated(sys.executable, "-c", code, state=state).stdout == "[]\n"

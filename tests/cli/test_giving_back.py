@@ -7,11 +7,11 @@ from dataclasses import dataclass, field
 import pytest
 
 from stressor.cli.errand import SubcommandResult
-from stressor.cli.etcd import etcd
 from stressor.cli.giving_back import SpaceReclaimer
 from stressor.common.concurrency import DeadlineExceeded
 from stressor.controller.effects import Finish
 from stressor.errors import RemoteError
+from stressor.etcd.cli.maintenance import etcd
 from stressor.model import ParamValue
 from stressor.testing.story import make_plan, make_step
 

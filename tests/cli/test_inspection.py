@@ -24,9 +24,8 @@ from stressor.cluster import checks
 from stressor.cluster.config_collector import ConfigCollector
 from stressor.cluster.config_snapshot import ConfigTopic
 from stressor.common.checks import CheckLevel
-from stressor.engine.snapshot import EtcdSnapshot
-from stressor.engine.snapshot_notes import get_snapshot_dir, record_snapshot
 from stressor.errors import ConfigError, Refused
+from stressor.etcd.maintenance.snapshot import EtcdSnapshot, get_snapshot_dir, record_snapshot
 from stressor.model import Host, Inventory, Phase, Role, Route, Suite, Transport
 from stressor.state.lifeline import Lifeline
 from stressor.testing.story import make_plan, make_step

@@ -81,10 +81,10 @@ def test_i11_plan_reports_protection_and_writes_no_plan_file(output, capsys) -> 
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("command", ["stressor.abort.cli", "stressor.cli.diagnose", "stressor.cli.recover"])
+@pytest.mark.parametrize("command", ["stressor.abort.cli", "stressor.etcd.cli.diagnose", "stressor.etcd.cli.recover"])
 def test_i6_emergency_commands_do_not_validate_the_inventory(command, tmp_path) -> None:
     """They take their hosts from the lifeline file, or pass the inventory to Ansible unread."""
-    script = f"import sys, {command}, stressor.cli.by_ansible; print(*sys.modules)"
+    script = f"import sys, {command}, stressor.etcd.cli.ansible; print(*sys.modules)"
     modules = run_isolated(sys.executable, "-c", script, state=tmp_path).stdout.split()
     assert command in modules
     assert not {"stressor.inventory.schema", "stressor.inventory.outline"} & set(modules)

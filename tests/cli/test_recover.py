@@ -12,12 +12,12 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from stressor.cli import recover_flow as flow
-from stressor.cli.recover import create_recovery_id
-from stressor.cli.recover import recover as command_line
-from stressor.cli.recover_ending import evaluate_recovery, render_result_json, render_result_text, render_stage_progress
-from stressor.cli.recover_flow import RecoveryRequest
-from stressor.core.ladder import (
+from stressor.errors import ConfigError, ExitCode
+from stressor.etcd.cli.recover import recover as command_line
+from stressor.etcd.model import Distro, MemberFacts
+from stressor.etcd.recover import service as recover_service
+from stressor.etcd.recover.executor import MonitoringResult, PlanResult, RecoveryResult
+from stressor.etcd.recover.model import (
     NoActionNeeded,
     RecoveryDecision,
     RecoveryLevel,
@@ -27,9 +27,15 @@ from stressor.core.ladder import (
     RecoveryStep,
     StepAction,
 )
-from stressor.core.member import Distro, MemberFacts
-from stressor.engine.recover import PlanResult, RecoveryResult
-from stressor.engine.recover_crew import (
+from stressor.etcd.recover.render import WIDTH, format_recovery_next_step, render_decisions, wrap_command
+from stressor.etcd.recover.service import (
+    RecoveryRequest,
+    evaluate_recovery,
+    render_result_json,
+    render_result_text,
+    render_stage_progress,
+)
+from stressor.etcd.recover.step_runner import (
     SshStepRunner,
     StepResult,
     StepRunner,
@@ -37,10 +43,8 @@ from stressor.engine.recover_crew import (
     evaluate_step,
     load_recovery_script,
 )
-from stressor.engine.recover_watch import MonitoringResult
-from stressor.errors import ConfigError, ExitCode
+from stressor.etcd.recover.target import create_recovery_id
 from stressor.model import Host, Route
-from stressor.report.recovery import WIDTH, format_recovery_next_step, render_decisions, wrap_command
 from stressor.ssh.base import Completed
 from tests.cli.child import run_isolated
 from tests.core.members import MEMBER_LIST, make_status
@@ -94,7 +98,7 @@ def test_script_option_prints_the_recovery_script() -> None:
 def test_i6_recover_imports_nothing_heavy(state: Path) -> None:
     code = f"""
 import sys
-import stressor.main, stressor.cli.recover, stressor.cli.recover_flow, stressor.cli.by_ansible
+import stressor.main, stressor.etcd.cli.recover, stressor.etcd.recover.service, stressor.etcd.cli.ansible
 print(sorted(set(sys.modules) & set({HEAVY!r}.split())))
 """
     assert run_isolated(sys.executable, "-c", code, state=state).stdout == "[]\n"
@@ -262,29 +266,34 @@ class FakeTransport:
         """Nothing is open."""
 
 
-def make_request(state: Path, transport: FakeTransport, plan_path: Path | None = None) -> flow.RecoveryRequest:
+def make_request(
+    state: Path, transport: FakeTransport, plan_path: Path | None = None
+) -> recover_service.RecoveryRequest:
     hosts = tuple(Host(name, ()) for name in c.HOSTS)
     path = None if plan_path is None else str(plan_path)
-    return flow.RecoveryRequest(hosts, c.OPTIONS, state, 60.0, 0.0, False, transport, path)
+    return recover_service.RecoveryRequest(hosts, c.OPTIONS, state, 60.0, 0.0, False, transport, path)
 
 
 def test_plan_file_is_private_and_never_overwritten(tmp_path: Path) -> None:
     path = tmp_path / "plan.json"
-    assert flow.show_recovery_plan(make_request(tmp_path, FakeTransport(NO_QUORUM), path), True) is ExitCode.PASS
+    assert (
+        recover_service.show_recovery_plan(make_request(tmp_path, FakeTransport(NO_QUORUM), path), True)
+        is ExitCode.PASS
+    )
     assert path.stat().st_mode & 0o777 == 0o600
     assert json.loads(path.read_text())["rung"] == "R2"
     with pytest.raises(ConfigError, match="File exists"):
-        flow.show_recovery_plan(make_request(tmp_path, FakeTransport(NO_QUORUM), path), True)
+        recover_service.show_recovery_plan(make_request(tmp_path, FakeTransport(NO_QUORUM), path), True)
 
 
 def test_without_a_plan_nothing_is_written(tmp_path: Path) -> None:
-    flow.show_recovery_plan(make_request(tmp_path, FakeTransport(HEALTHY), tmp_path / "plan.json"), True)
+    recover_service.show_recovery_plan(make_request(tmp_path, FakeTransport(HEALTHY), tmp_path / "plan.json"), True)
     assert not (tmp_path / "plan.json").exists()
 
 
 def test_recovery_runs_its_steps_through_the_given_transport(tmp_path: Path) -> None:
     transport = FakeTransport(NO_QUORUM, HEALTHY)
-    assert flow.run_recovery(make_request(tmp_path, transport), True) is ExitCode.PASS
+    assert recover_service.run_recovery(make_request(tmp_path, transport), True) is ExitCode.PASS
     assert transport.actions == [StepAction.CONTINUE, StepAction.CONTINUE, *[StepAction.READY] * 3]
 
 
@@ -301,7 +310,7 @@ def test_replacement_passes_with_a_new_id_and_fails_with_a_missing_voter(tmp_pat
         request = replace(
             make_request(tmp_path / code.name, transport), options=replace(c.OPTIONS, **c.REPLACE_OPTIONS)
         )
-        assert flow.run_recovery(request, True) is code
+        assert recover_service.run_recovery(request, True) is code
         assert transport.actions[0] is StepAction.SNAPSHOT
         assert [action for action in transport.actions if action is not StepAction.READY][-1] is StepAction.RELEASE
 
@@ -342,7 +351,7 @@ def test_full_or_hung_local_disk_does_not_block_recovery(
         (folder / "prod").mkdir(parents=True)
         os.mkfifo(folder / "prod" / "lock")
     transport = FakeTransport(NO_QUORUM, HEALTHY)
-    assert flow.run_recovery(make_request(tmp_path, transport), True) is ExitCode.PASS
+    assert recover_service.run_recovery(make_request(tmp_path, transport), True) is ExitCode.PASS
     assert transport.actions == [StepAction.CONTINUE, StepAction.CONTINUE, *[StepAction.READY] * 3]
     stderr = capsys.readouterr().err
     assert stderr.count("CANNOT BE RESUMED") == 1
@@ -352,7 +361,7 @@ def test_full_or_hung_local_disk_does_not_block_recovery(
 def test_api_servers_are_checked_after_monitoring(tmp_path: Path) -> None:
     healthy = tuple(c.healthy(host, serves_api=True) for host in c.HOSTS)
     transport = FakeTransport(NO_QUORUM, healthy)
-    assert flow.run_recovery(make_request(tmp_path, transport), True) is ExitCode.PASS
+    assert recover_service.run_recovery(make_request(tmp_path, transport), True) is ExitCode.PASS
     assert transport.actions == [StepAction.CONTINUE, StepAction.CONTINUE, *[StepAction.READY] * 3]
     (journal,) = (tmp_path / "recover" / "prod").glob("*.jsonl")
     assert '"event.Watched"' in journal.read_text()

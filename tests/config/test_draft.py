@@ -16,8 +16,8 @@ from stressor.config.hostlist import validate_host_name
 from stressor.config.settings import KEY_NAMES, ConfigFile, ConfigLayer, read_config_file
 from stressor.config.values import INLINE_COMMENT
 from stressor.config.yaml_loader import parse_yaml
-from stressor.core.member import Distro
 from stressor.errors import ConfigError
+from stressor.etcd.model import Distro
 from stressor.model import Inventory, Role
 
 UID = "3f2a9c1e-0000-4000-8000-000000000001"

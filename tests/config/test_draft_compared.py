@@ -9,7 +9,7 @@ from stressor.config.draft import InventoryDraft, render_inventory
 from stressor.config.draft_hosts import DraftHost
 from stressor.config.hostlist import validate_host_name
 from stressor.config.values import INLINE_COMMENT
-from stressor.core.member import Distro
+from stressor.etcd.model import Distro
 from stressor.inventory.loader import read_inventory
 from stressor.model import Role
 from tests.config.test_ansible_compared import (

@@ -12,10 +12,10 @@ from stressor.cluster.checks import ClusterNode, check_bystanders, check_nodes
 from stressor.common.checks import CheckLevel
 from stressor.controller.quorum import list_etcd_hosts
 from stressor.controller.schedule import list_guarded_hosts
-from stressor.core.member import Distro
 from stressor.core.placement import check_bystanders_declared, list_etcd_locations
-from stressor.engine import played
 from stressor.errors import ConfigError
+from stressor.etcd.model import Distro
+from stressor.etcd.recover import ansible
 from stressor.inventory.schema import load_inventory
 from stressor.kube.model import NodeFacts
 from stressor.model import Role
@@ -98,7 +98,7 @@ def test_a_data_directory_for_all_hosts_does_not_make_api_servers_members(tmp_pa
     assert list_members(load_inventory_text(tmp_path, NATIVE)) == ["e1", "e2"]
     hosts = {"cp1": {"etcd_data_dir": "/d"}, "e1": {"etcd_data_dir": "/d", "etcd_role": "etcd"}}
     answers = json.dumps({"schema_version": 1, "hosts": {}, "members": hosts})
-    assert [member.host for member in played.parse_playbook_members(answers, {})] == ["e1"]
+    assert [member.host for member in ansible.parse_playbook_members(answers, {})] == ["e1"]
 
 
 def test_stacked_members_and_bystanders_get_no_role_from_the_etcd_group(tmp_path):

@@ -3,7 +3,7 @@
 from dataclasses import replace
 from typing import Any
 
-from stressor.core.member import (
+from stressor.etcd.model import (
     DeviceCounters,
     Gateway,
     ListedMember,

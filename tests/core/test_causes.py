@@ -5,10 +5,11 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.core import upkeep
-from stressor.core.diagnosis import diagnose_cluster
-from stressor.core.ladder import RecoveryOptions, RecoveryPlan, RecoveryRefusal
-from stressor.core.member import (
+from stressor.errors import ExitCode
+from stressor.etcd.diagnose import render as diagnose_render
+from stressor.etcd.diagnose.diagnosis import diagnose_cluster
+from stressor.etcd.maintenance import planner as maintenance_planner
+from stressor.etcd.model import (
     Alarm,
     CauseKind,
     ClientFiles,
@@ -24,10 +25,10 @@ from stressor.core.member import (
     ProcessInfo,
     RequestResult,
     ThreadState,
+    format_member_id,
+    parse_member_id,
 )
-from stressor.core.member_ids import format_member_id, parse_member_id
-from stressor.errors import ExitCode
-from stressor.report import diagnosis as report
+from stressor.etcd.recover.model import RecoveryOptions, RecoveryPlan, RecoveryRefusal
 from tests.core.members import (
     IDS,
     MEMBER_LIST,
@@ -48,7 +49,7 @@ def evaluate(*facts):
 
 
 def render(*facts):
-    return " ".join(report.render_diagnosis_text(evaluate(*facts), facts, None).split())
+    return " ".join(diagnose_render.render_diagnosis_text(evaluate(*facts), facts, None).split())
 
 
 def list_kinds(diagnosis):
@@ -75,8 +76,8 @@ def make_linked(host, *, cut=(), **changes):
 def plan_defrag(*facts):
     extras = {"client_files": ClientFiles("/ca", "/crt", "/key"), "storage": FilesystemSpace(2**40)}
     facts = [replace(member_facts, **extras) for member_facts in facts]
-    return upkeep.plan_maintenance(
-        upkeep.MaintenanceOperation.DEFRAG, facts, evaluate(*facts), RecoveryOptions("prod", "r1")
+    return maintenance_planner.plan_maintenance(
+        maintenance_planner.MaintenanceOperation.DEFRAG, facts, evaluate(*facts), RecoveryOptions("prod", "r1")
     )
 
 
@@ -97,7 +98,7 @@ def test_i11_learner_does_not_stand_in_for_an_unstarted_voter():
     facts = (make_member("n1", members=listed), make_member("n2", members=listed), learner)
     diagnosis = evaluate(*facts)
     assert diagnosis.cluster is ClusterState.DEGRADED
-    assert report.get_diagnosis_exit_code(diagnosis) is ExitCode.FAILED
+    assert diagnose_render.get_diagnosis_exit_code(diagnosis) is ExitCode.FAILED
     assert [check.is_safe for check in diagnosis.pause_checks] == [False, False, True]
     assert f"etcdctl member remove {UNSTARTED_HEX}" in diagnosis.next_command
     assert "do not pause, restart or reboot n1 or n2" in render(*facts)
@@ -141,7 +142,7 @@ def test_member_add_that_took_the_quorum_prints_both_ways_out(distro, reset, oth
     assert reset in text
     assert UNSTARTED_HEX in text
     assert UNSTARTED.member_id not in text
-    assert "stressor recover" not in report.render_diagnosis_json(diagnosis, facts, None, 1.0)
+    assert "stressor recover" not in diagnose_render.render_diagnosis_json(diagnosis, facts, None, 1.0)
 
 
 def test_restart_helps_when_the_started_voters_can_form_a_quorum():
@@ -173,7 +174,7 @@ def test_recover_is_not_suggested_where_a_restart_cannot_help(changes, kind):
         assert list_kinds(diagnosis) == [kind]
         assert not diagnosis.can_restart_help("n3")
         assert "n3" in diagnosis.next_command
-        assert "stressor recover" not in report.render_diagnosis_json(diagnosis, facts, None, 1.0)
+        assert "stressor recover" not in diagnose_render.render_diagnosis_json(diagnosis, facts, None, 1.0)
 
 
 @pytest.mark.parametrize(
@@ -304,7 +305,7 @@ def test_peer_that_connects_between_two_scrapes_is_no_partition():
 )
 def test_rejected_client_is_named_and_the_cluster_stays_healthy(line, expected):
     diagnosis = evaluate(make_member("n1", log_tail=(line,)), make_member("n2"), make_member("n3"))
-    assert report.get_diagnosis_exit_code(diagnosis) is ExitCode.PASS
+    assert diagnose_render.get_diagnosis_exit_code(diagnosis) is ExitCode.PASS
     assert [cause.partition(" (")[0] for cause in diagnosis.causes] == [expected] * bool(expected)
 
 
@@ -338,7 +339,7 @@ def test_output_says_which_hashes_were_not_compared():
 
 def test_json_keeps_decimal_ids_and_adds_hex():
     facts = [make_member(host, members=(*MEMBER_LIST, UNSTARTED)) for host in IDS]
-    document = json.loads(report.render_diagnosis_json(evaluate(*facts), facts, None, 1.0))
+    document = json.loads(diagnose_render.render_diagnosis_json(evaluate(*facts), facts, None, 1.0))
     first = document["members"][0]
     assert first["facts"]["status"][0]["member_id"] == "11"
     assert first["facts"]["status"][0]["leader_hex"] == "b"

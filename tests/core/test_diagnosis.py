@@ -8,8 +8,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from stressor.core.diagnosis import diagnose_cluster
-from stressor.core.member import (
+from stressor.etcd.diagnose.diagnosis import diagnose_cluster
+from stressor.etcd.model import (
     Alarm,
     Certificate,
     ClusterState,

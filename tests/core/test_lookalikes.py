@@ -5,8 +5,8 @@ from typing import Any
 
 import pytest
 
-from stressor.core.diagnosis import diagnose_cluster
-from stressor.core.member import (
+from stressor.etcd.diagnose.diagnosis import diagnose_cluster
+from stressor.etcd.model import (
     Certificate,
     ClusterState,
     DeviceCounters,

@@ -4,7 +4,6 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.core.member import Distro
 from stressor.core.node_config import (
     UPSTREAM_EVICTION_HARD,
     KubeletConfig,
@@ -14,6 +13,7 @@ from stressor.core.node_config import (
     audit_node_config,
 )
 from stressor.core.node_fixes import KubeletConfigSource
+from stressor.etcd.model import Distro
 
 GOOD, NOTE, MINOR = SettingSeverity.GOOD, SettingSeverity.NOTE, SettingSeverity.MINOR
 SERIOUS, UNKNOWN = SettingSeverity.SERIOUS, SettingSeverity.UNKNOWN

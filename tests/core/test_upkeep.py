@@ -4,7 +4,23 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.core.ladder import (
+from stressor.etcd.maintenance.planner import (
+    MaintenanceOperation,
+    choose_snapshot_source,
+    plan_maintenance,
+    preview_maintenance,
+)
+from stressor.etcd.model import (
+    Alarm,
+    DbUsage,
+    Distro,
+    FilesystemSpace,
+    MemberFacts,
+    MemberState,
+    RequestResult,
+    format_db_usage,
+)
+from stressor.etcd.recover.model import (
     NoActionNeeded,
     RecoveryDecision,
     RecoveryOptions,
@@ -13,9 +29,6 @@ from stressor.core.ladder import (
     StepAction,
     list_attempted_levels,
 )
-from stressor.core.member import Alarm, Distro, FilesystemSpace, MemberFacts, MemberState, RequestResult
-from stressor.core.room import DbUsage, format_db_usage
-from stressor.core.upkeep import MaintenanceOperation, choose_snapshot_source, plan_maintenance, preview_maintenance
 from tests.core.members import make_status
 from tests.recovery import clusters as c
 

@@ -16,7 +16,7 @@ from pathlib import Path
 from random import Random
 from typing import Any
 
-from stressor.core.member import MemberState
+from stressor.etcd.model import MemberState
 from stressor.model import Host, Role
 from stressor.state import lifeline
 from stressor.state.lifeline import Lifeline

@@ -16,8 +16,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from stressor.core.ladder import SCRIPT_PATH
-from stressor.core.member import Distro, Listener, MemberFacts, ProcessInfo
+from stressor.etcd.model import Distro, Listener, MemberFacts, ProcessInfo
+from stressor.etcd.recover.model import SCRIPT_PATH
 from stressor.model import Host, Transport
 from stressor.ssh.base import CommandOutcome
 from stressor.ssh.local import LocalRemote

@@ -8,10 +8,10 @@ import json
 from collections.abc import Sequence
 from pathlib import Path
 
-from stressor.core.member import Distro, ListedMember
-from stressor.probes.etcd_api import parse_member_list
-from stressor.probes.host_scripts import build_data_dir_command
-from stressor.probes.papers import DataDirInfo, parse_data_dir_info
+from stressor.etcd.model import Distro, ListedMember
+from stressor.etcd.probes.api import parse_member_list
+from stressor.etcd.probes.host import DataDirInfo, parse_data_dir_info
+from stressor.etcd.probes.scripts import build_data_dir_command
 from stressor.ssh.base import Completed
 from tests.core.members import MEMBER_LIST
 from tests.engine.recover_site import SimulatedHost, SimulatedRemote

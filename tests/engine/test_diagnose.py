@@ -11,13 +11,11 @@ from typing import Any
 import pytest
 
 from stressor.common.concurrency import Deadline
-from stressor.core.member import ClusterState, Diagnosis, MemberFacts, MemberState, RequestResult, WedgeEvidence
-from stressor.engine.diagnose import EtcdDiagnoser
-from stressor.engine.etcd_asks import MemberClient
-from stressor.engine.sheet import ResponseStore
+from stressor.etcd.diagnose.collector import EtcdDiagnoser, MemberClient, ResponseStore
+from stressor.etcd.model import ClusterState, Diagnosis, MemberFacts, MemberState, RequestResult, WedgeEvidence
+from stressor.etcd.probes.facts import HostResponses
 from stressor.model import Host, Role, Route
 from stressor.net.tunnel import HostEndpoint
-from stressor.probes.member_facts import HostResponses
 from stressor.ssh.base import LOOPBACK, CommandOutcome, Completed, Remote, Stream, TimedOut, Unreachable
 from stressor.testing.remote import FakeFault, FakeHost, FakeRemote, PortHandler
 

@@ -12,15 +12,15 @@ from pathlib import Path
 
 import pytest
 
-from stressor.core.diagnosis import diagnose_cluster
-from stressor.core.ladder import RecoveryOptions, RecoveryRefusal
-from stressor.core.member import ClusterState, Diagnosis, MemberFacts, MemberFinding, MemberState, WedgeEvidence
-from stressor.core.recovery import preview_recovery
-from stressor.engine.diagnose import EtcdDiagnoser
+from stressor.etcd.diagnose.collector import EtcdDiagnoser
+from stressor.etcd.diagnose.diagnosis import diagnose_cluster
+from stressor.etcd.model import ClusterState, Diagnosis, MemberFacts, MemberFinding, MemberState, WedgeEvidence
+from stressor.etcd.probes.ansible import PlaybookQuery, build_query_command
+from stressor.etcd.probes.ansible import parse_playbook_member as played
+from stressor.etcd.recover.model import RecoveryOptions, RecoveryRefusal
+from stressor.etcd.recover.planner import preview_recovery
 from stressor.lab.places import resolve_lab_paths
 from stressor.model import Host, Role, Transport
-from stressor.probes.played import PlaybookQuery, build_query_command
-from stressor.probes.played import parse_playbook_member as played
 from stressor.ssh.base import Completed
 from stressor.ssh.connect import connect_with_fallback
 from stressor.state import lifeline

@@ -16,7 +16,16 @@ from pathlib import Path
 
 import pytest
 
-from stressor.core.ladder import (
+from stressor.errors import NoSnapshot, Refused
+from stressor.etcd.diagnose.collector import EtcdDiagnoser
+from stressor.etcd.maintenance.planner import MaintenanceOperation
+from stressor.etcd.maintenance.render import render_status_json
+from stressor.etcd.maintenance.service import MaintenanceResult, execute_maintenance
+from stressor.etcd.maintenance.snapshot import SnapshotDownloader, find_latest_snapshot_time, verify_snapshot
+from stressor.etcd.model import MemberFacts
+from stressor.etcd.recover.checkpoint import open_recovery_journal
+from stressor.etcd.recover.executor import RecoveryExecutor
+from stressor.etcd.recover.model import (
     SCRIPT_PATH,
     NoActionNeeded,
     RecoveryOptions,
@@ -24,20 +33,10 @@ from stressor.core.ladder import (
     RecoveryRefusal,
     RecoveryStage,
 )
-from stressor.core.member import MemberFacts
-from stressor.core.upkeep import MaintenanceOperation
-from stressor.engine.diagnose import EtcdDiagnoser
-from stressor.engine.recover import RecoveryExecutor
-from stressor.engine.recover_crew import SshStepRunner, StepResult
-from stressor.engine.recover_trail import open_recovery_journal
-from stressor.engine.snapshot import SnapshotDownloader, verify_snapshot
-from stressor.engine.snapshot_notes import find_latest_snapshot_time
-from stressor.engine.upkeep import MaintenanceResult, execute_maintenance
-from stressor.errors import NoSnapshot, Refused
+from stressor.etcd.recover.step_runner import SshStepRunner, StepResult
 from stressor.journal import JournalHeader
 from stressor.lab.places import resolve_lab_paths
 from stressor.model import Host, Role
-from stressor.report.etcd import render_status_json
 from stressor.ssh.connect import connect, connect_with_fallback
 from stressor.state import lifeline
 from stressor.state.lifeline import Lifeline

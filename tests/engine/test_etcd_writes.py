@@ -12,10 +12,10 @@ import pytest
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
 from stressor.engine import gateway
-from stressor.engine.diagnose import EtcdDiagnoser
 from stressor.engine.etcdctl import Etcdctl, delete_keys, locate_etcdctl
 from stressor.engine.gateway_load import GatewayLoadDriver
 from stressor.engine.host_load import EtcdctlLoadDriver
+from stressor.etcd.diagnose.collector import EtcdDiagnoser
 from stressor.lab.places import resolve_lab_paths
 from stressor.model import Verdict
 from stressor.ssh.connect import connect

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from stressor.core.member import ClientFiles, MemberFacts, ProcessInfo
 from stressor.engine.etcdctl import EtcdAccessProblem, Etcdctl, delete_keys, locate_etcdctl
+from stressor.etcd.model import ClientFiles, MemberFacts, ProcessInfo
 from stressor.model import Host
 from stressor.ssh.base import Completed
 from stressor.testing.remote import FakeFault, FakeHost, FakeRemote

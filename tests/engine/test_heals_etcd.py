@@ -8,9 +8,9 @@ from random import Random
 
 import pytest
 
-from stressor.core.ladder import NoActionNeeded, RecoveryLevel, StepAction
-from stressor.core.member import MemberState
-from stressor.engine.recover import RecoveryResult
+from stressor.etcd.model import MemberState
+from stressor.etcd.recover.executor import RecoveryResult
+from stressor.etcd.recover.model import NoActionNeeded, RecoveryLevel, StepAction
 from stressor.lab.places import resolve_lab_paths
 from tests.disks import stalling_disk
 from tests.engine.test_recover_etcd import KEY

@@ -6,11 +6,11 @@ from pathlib import Path
 
 import pytest
 
-from stressor.core.ladder import SCRIPT_PATH, RecoveryLevel, RecoveryOptions
-from stressor.core.steps import StepBuilder
-from stressor.engine.played import AnsibleTransport, build_playbook_command, parse_playbook_members
-from stressor.engine.recover_crew import SshStepRunner, StepResult, StepState
 from stressor.errors import RemoteError
+from stressor.etcd.recover.ansible import AnsibleTransport, build_playbook_command, parse_playbook_members
+from stressor.etcd.recover.model import SCRIPT_PATH, RecoveryLevel, RecoveryOptions
+from stressor.etcd.recover.step_runner import SshStepRunner, StepResult, StepState
+from stressor.etcd.recover.steps import StepBuilder
 from stressor.model import Host
 from stressor.ssh.base import Remote
 from tests.recovery import clusters as c

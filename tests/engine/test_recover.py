@@ -6,7 +6,17 @@ from pathlib import Path
 
 import pytest
 
-from stressor.core.ladder import (
+from stressor.errors import LockHeld
+from stressor.etcd.model import MemberFacts
+from stressor.etcd.recover.checkpoint import (
+    RecoveryCheckpoint,
+    RecoveryJournal,
+    acquire_recovery_lock,
+    load_checkpoint,
+    open_recovery_journal,
+)
+from stressor.etcd.recover.executor import PlanResult, RecoveryExecutor, RecoveryResult
+from stressor.etcd.recover.model import (
     SCRIPT_PATH,
     NoActionNeeded,
     RecoveryLevel,
@@ -16,17 +26,7 @@ from stressor.core.ladder import (
     RecoveryStep,
     StepAction,
 )
-from stressor.core.member import MemberFacts
-from stressor.engine.recover import PlanResult, RecoveryExecutor, RecoveryResult
-from stressor.engine.recover_crew import SshStepRunner, StepResult, StepState, load_recovery_script
-from stressor.engine.recover_trail import (
-    RecoveryCheckpoint,
-    RecoveryJournal,
-    acquire_recovery_lock,
-    load_checkpoint,
-    open_recovery_journal,
-)
-from stressor.errors import LockHeld
+from stressor.etcd.recover.step_runner import SshStepRunner, StepResult, StepState, load_recovery_script
 from stressor.journal import JournalHeader, JournalWriter
 from stressor.model import Host, Route
 from stressor.ssh.base import CommandOutcome, Completed, Remote, Unreachable, UnreachableReason

@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from stressor.core.aftermath import find_recovery_problems
-from stressor.core.ladder import NoActionNeeded, RecoveryLevel
-from stressor.core.member import USER_HZ
+from stressor.etcd.model import USER_HZ
+from stressor.etcd.recover.model import NoActionNeeded, RecoveryLevel
+from stressor.etcd.recover.planner import find_recovery_problems
 from stressor.lab.places import resolve_lab_paths
 from tests.engine.recover_site import read_process_info
 from tests.engine.ward import RecoveryCluster

@@ -9,11 +9,11 @@ from pathlib import Path
 
 import pytest
 
-from stressor.core.ladder import SCRIPT_PATH, NoActionNeeded, RecoveryLevel, RecoveryOptions, RecoveryPlan
-from stressor.core.member import ClientFiles, Distro, MemberFacts, ProcessInfo, RuntimeSocket
-from stressor.engine.recover import RecoveryExecutor, RecoveryResult
-from stressor.engine.recover_crew import SshStepRunner
-from stressor.engine.recover_trail import load_checkpoint, open_recovery_journal
+from stressor.etcd.model import ClientFiles, Distro, MemberFacts, ProcessInfo, RuntimeSocket
+from stressor.etcd.recover.checkpoint import load_checkpoint, open_recovery_journal
+from stressor.etcd.recover.executor import RecoveryExecutor, RecoveryResult
+from stressor.etcd.recover.model import SCRIPT_PATH, NoActionNeeded, RecoveryLevel, RecoveryOptions, RecoveryPlan
+from stressor.etcd.recover.step_runner import SshStepRunner
 from stressor.journal import JournalHeader
 from stressor.model import Host
 from stressor.ssh.base import CommandOutcome

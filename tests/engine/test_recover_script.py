@@ -17,11 +17,11 @@ from pathlib import Path
 
 import pytest
 
-from stressor.core.killable import verify_kill_target
-from stressor.core.ladder import SCRIPT_PATH, RecoveryLevel, RecoveryOptions, RecoveryStep
-from stressor.core.member import ClientFiles, Distro, MemberFacts, ProcessInfo, RuntimeSocket, WedgeEvidence
-from stressor.core.steps import StepBuilder
-from stressor.engine.recover_crew import SshStepRunner, StepResult, StepState, load_recovery_script
+from stressor.etcd.model import ClientFiles, Distro, MemberFacts, ProcessInfo, RuntimeSocket, WedgeEvidence
+from stressor.etcd.recover.cluster_view import verify_kill_target
+from stressor.etcd.recover.model import SCRIPT_PATH, RecoveryLevel, RecoveryOptions, RecoveryStep
+from stressor.etcd.recover.step_runner import SshStepRunner, StepResult, StepState, load_recovery_script
+from stressor.etcd.recover.steps import StepBuilder
 from tests.disks import frozen_disk
 from tests.engine.recover_site import (
     SimulatedHost,

@@ -16,11 +16,11 @@ from typing import Any
 
 import pytest
 
-from stressor.core.ladder import NoActionNeeded, RecoveryLevel
-from stressor.core.member import Distro, MemberFacts
-from stressor.core.replacing import find_replacement_problems
+from stressor.etcd.model import Distro, MemberFacts
+from stressor.etcd.probes.api import MEMBER_LIST_PATH
+from stressor.etcd.recover.model import NoActionNeeded, RecoveryLevel
+from stressor.etcd.recover.replace_member import find_replacement_problems
 from stressor.lab.places import resolve_lab_paths
-from stressor.probes.etcd_api import MEMBER_LIST_PATH
 from tests.engine import replace_site as r
 from tests.engine.recover_site import SimulatedRemote, wait_until
 from tests.engine.test_recover_etcd import KEY, read_acknowledged_key

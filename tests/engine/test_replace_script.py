@@ -6,10 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from stressor.core.ladder import SCRIPT_PATH, RecoveryLevel, RecoveryOptions, RecoveryStep
-from stressor.core.member import Distro, MemberFacts, MemberIdentity
-from stressor.core.replace_steps import ReplacementStepBuilder, StartConfig, find_start_config
-from stressor.engine.recover_crew import SshStepRunner, StepResult, StepState
+from stressor.etcd.model import Distro, MemberFacts, MemberIdentity
+from stressor.etcd.recover.model import SCRIPT_PATH, RecoveryLevel, RecoveryOptions, RecoveryStep
+from stressor.etcd.recover.replace_member import ReplacementStepBuilder, StartConfig, find_start_config
+from stressor.etcd.recover.step_runner import SshStepRunner, StepResult, StepState
 from tests.engine import replace_site as r
 from tests.engine.recover_site import SimulatedHost, SimulatedRemote
 from tests.engine.test_recover_script import INSTALLED_SHELLS, SHELLS

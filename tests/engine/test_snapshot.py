@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from stressor.core.member import ClientFiles, Distro
-from stressor.engine.snapshot import SnapshotDownloader, verify_snapshot
 from stressor.errors import NoSnapshot, Refused
+from stressor.etcd.maintenance.snapshot import SnapshotDownloader, verify_snapshot
+from stressor.etcd.model import ClientFiles, Distro
 from stressor.model import Host, Transport
 from stressor.net.http import HttpError, stream_post_lines
 from stressor.ssh.base import LOOPBACK, Stream, TimedOut, Unreachable, UnreachableReason

@@ -3,8 +3,12 @@
 from dataclasses import replace
 from pathlib import Path
 
-from stressor.engine.snapshot import EtcdSnapshot
-from stressor.engine.snapshot_notes import find_latest_snapshot_time, get_snapshot_dir, record_snapshot
+from stressor.etcd.maintenance.snapshot import (
+    EtcdSnapshot,
+    find_latest_snapshot_time,
+    get_snapshot_dir,
+    record_snapshot,
+)
 
 
 def make_snapshot(path: Path, at_unix_s: float) -> EtcdSnapshot:

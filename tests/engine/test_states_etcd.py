@@ -14,10 +14,10 @@ from urllib.error import HTTPError
 
 import pytest
 
-from stressor.core.ladder import RecoveryOptions, RecoveryRefusal
-from stressor.core.member import CauseKind, ClusterState, Diagnosis, MemberFacts, MemberState, WedgeEvidence
-from stressor.core.recovery import plan_recovery
-from stressor.engine.diagnose import EtcdDiagnoser
+from stressor.etcd.diagnose.collector import EtcdDiagnoser
+from stressor.etcd.model import CauseKind, ClusterState, Diagnosis, MemberFacts, MemberState, WedgeEvidence
+from stressor.etcd.recover.model import RecoveryOptions, RecoveryRefusal
+from stressor.etcd.recover.planner import plan_recovery
 from stressor.lab.places import resolve_lab_paths
 from stressor.model import Host
 from stressor.ssh.base import CommandOutcome, Remote

@@ -5,11 +5,11 @@ from pathlib import Path
 
 import pytest
 
-from stressor.core.ladder import NoActionNeeded, RecoveryPlan, RecoveryRefusal
-from stressor.core.member import FilesystemSpace, MemberFacts
-from stressor.core.upkeep import MaintenanceOperation
-from stressor.engine.recover_crew import StepState
-from stressor.engine.upkeep import MAX_HEALTH_CHECKS, MaintenanceResult, execute_maintenance
+from stressor.etcd.maintenance.planner import MaintenanceOperation
+from stressor.etcd.maintenance.service import MAX_HEALTH_CHECKS, MaintenanceResult, execute_maintenance
+from stressor.etcd.model import FilesystemSpace, MemberFacts
+from stressor.etcd.recover.model import NoActionNeeded, RecoveryPlan, RecoveryRefusal
+from stressor.etcd.recover.step_runner import StepState
 from tests.engine.test_recover import FakeCluster
 from tests.recovery import clusters as c
 

@@ -6,13 +6,13 @@ import time
 from dataclasses import replace
 from pathlib import Path
 
-from stressor.cli.recover_flow import QUICK_DIAGNOSIS_S
-from stressor.core.ladder import SCRIPT_PATH, AttemptedLevels, RecoveryOptions
-from stressor.core.member import Distro, MemberFacts
-from stressor.engine.diagnose import BUDGET_S, EtcdDiagnoser
-from stressor.engine.recover import RecoveryExecutor, RecoveryResult
-from stressor.engine.recover_crew import SshStepRunner
-from stressor.engine.recover_trail import open_recovery_journal
+from stressor.etcd.diagnose.collector import BUDGET_S, EtcdDiagnoser
+from stressor.etcd.model import Distro, MemberFacts
+from stressor.etcd.recover.checkpoint import open_recovery_journal
+from stressor.etcd.recover.executor import RecoveryExecutor, RecoveryResult
+from stressor.etcd.recover.model import SCRIPT_PATH, AttemptedLevels, RecoveryOptions
+from stressor.etcd.recover.service import QUICK_DIAGNOSIS_S
+from stressor.etcd.recover.step_runner import SshStepRunner
 from stressor.journal import JournalHeader
 from stressor.model import Host, Route, Transport
 from stressor.ssh.connect import connect

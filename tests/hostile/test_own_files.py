@@ -14,8 +14,8 @@ from stressor.config.metrics import load_metrics_profile
 from stressor.config.notify import load_notify_config
 from stressor.config.settings import ConfigFile, ConfigLayer, read_config_file
 from stressor.config.yaml_loader import read_yaml
-from stressor.engine import snapshot_notes
 from stressor.errors import ConfigError
+from stressor.etcd.maintenance import snapshot
 from stressor.inventory.schema import load_inventory
 from stressor.kube import kubeconfig_parse
 from stressor.ssh.host_keys import parse_known_hosts
@@ -71,7 +71,7 @@ def make_fixture_reader(pattern: str) -> Callable[[Path], str]:
 FILES: Mapping[str, tuple[Callable[[Path], str], Callable[[Path], object]]] = {
     "lifeline": (build_lifeline_text, render_abort_commands),
     "plan": (build_plan_text, lambda path: planfile.is_plan_file(path) and planfile.read_plan(path)),
-    "snapshot-note": (build_snapshot_note, lambda path: snapshot_notes.find_latest_snapshot_time(path.parent)),
+    "snapshot-note": (build_snapshot_note, lambda path: snapshot.find_latest_snapshot_time(path.parent)),
     "kubeconfig": (lambda _: KUBECONFIG, lambda path: kubeconfig_parse.read_kubeconfig_file(str(path))),
     "known-hosts": (lambda _: KNOWN_HOSTS, lambda path: parse_known_hosts(path.read_text(), "10.0.0.1", 22)),
     "settings": (

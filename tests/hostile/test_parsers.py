@@ -16,24 +16,21 @@ import pytest
 from stressor.common.framing import parse_facts
 from stressor.config.phases import load_suite
 from stressor.errors import ConfigError, JournalError
+from stressor.etcd.probes import api as probes_api
+from stressor.etcd.probes import discovery, flags
+from stressor.etcd.probes import host as probes_host
 from stressor.inventory.schema import load_inventory
 from stressor.journal import encode_value, parse_journal
 from stressor.probes import (
     api_requests,
     cadvisor,
     ceph,
-    counters,
-    etcd_api,
-    etcd_flags,
     etcdctl,
     network,
     node_config,
     openstack,
-    papers,
-    processes,
     prometheus_api,
     psi_support,
-    site,
 )
 from stressor.report import json as as_json
 from stressor.report import markdown, text
@@ -89,16 +86,16 @@ PARSERS: Mapping[str, tuple[str, Callable[[str], object]]] = {
     "etcdctl-seat": (f"{PROBES}/etcdctl/status.json", etcdctl.parse_member_status),
     "etcdctl-keys": (f"{PROBES}/etcdctl/get*.json", etcdctl.parse_key_count),
     "etcd-metrics": (f"{PROBES}/etcd/*.txt", etcd.parse_etcd_metrics),
-    "etcd-counters": (f"{PROBES}/etcd/*.txt", lambda s: counters.parse_counters(s.encode(), at_s=1.0)),
-    "etcd-status": (f"{PROBES}/member/status*.json", lambda s: etcd_api.parse_status(s.encode())),
-    "etcd-members": (f"{PROBES}/member/member*.json", lambda s: etcd_api.parse_member_list(s.encode())),
-    "etcd-hash": (f"{PROBES}/member/hashkv.json", lambda s: etcd_api.parse_hash(s.encode())),
-    "etcd-flags": (f"{PROBES}/member/*.yaml", etcd_flags.parse_etcd_config),
+    "etcd-counters": (f"{PROBES}/etcd/*.txt", lambda s: probes_api.parse_counters(s.encode(), at_s=1.0)),
+    "etcd-status": (f"{PROBES}/member/status*.json", lambda s: probes_api.parse_status(s.encode())),
+    "etcd-members": (f"{PROBES}/member/member*.json", lambda s: probes_api.parse_member_list(s.encode())),
+    "etcd-hash": (f"{PROBES}/member/hashkv.json", lambda s: probes_api.parse_hash(s.encode())),
+    "etcd-flags": (f"{PROBES}/member/*.yaml", flags.parse_etcd_config),
     # It requires numbers where the kernel prints them; `diagnose` reports the error as a problem.
-    "proc": (f"{PROBES}/member/look*.txt", ignore_value_errors(processes.parse_process_scan)),
-    "site": (f"{PROBES}/member/site*.txt", site.parse_installation),
-    "place": (f"{PROBES}/member/place.txt", papers.parse_data_dir_info),
-    "etcd-log": (f"{PROBES}/member/log.txt", lambda s: papers.parse_log_tail(s, since_unix_s=1.0, now_unix_s=2e9)),
+    "proc": (f"{PROBES}/member/look*.txt", ignore_value_errors(probes_host.parse_process_scan)),
+    "site": (f"{PROBES}/member/site*.txt", discovery.parse_installation),
+    "place": (f"{PROBES}/member/place.txt", probes_host.parse_data_dir_info),
+    "etcd-log": (f"{PROBES}/member/log.txt", lambda s: probes_host.parse_log_tail(s, since_unix_s=1.0, now_unix_s=2e9)),
     "network": (f"{PROBES}/network/*.txt", lambda s: network.parse_network_snapshot("n1", s)),
     "node-config": (f"{PROBES}/node_config/*.txt", parse_node_config_output),
     "psi": (f"{PROBES}/psi/*.txt", lambda s: psi.parse_psi_totals({"io": s, "cpu": s}, boot_s=1.0)),
@@ -225,5 +222,5 @@ def test_corrupted_journal_renders_in_every_format_or_is_refused() -> None:
 
 @pytest.mark.ci
 def test_i4_corrupted_etcd_number_is_not_zero() -> None:
-    assert etcd_api.parse_hash(b'{"hash": "x", "hash_revision": "7"}') is None
-    assert etcd_api.parse_status(b'{"header": {}, "version": "3.6", "raftIndex": 1e999}') is None
+    assert probes_api.parse_hash(b'{"hash": "x", "hash_revision": "7"}') is None
+    assert probes_api.parse_status(b'{"header": {}, "version": "3.6", "raftIndex": 1e999}') is None

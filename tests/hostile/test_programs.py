@@ -14,9 +14,9 @@ import pytest
 from stressor.abort import control_client
 from stressor.abort.render import format_survivor
 from stressor.errors import ConfigError
+from stressor.etcd.probes.host import parse_certificates
 from stressor.kube.kubeconfig import parse_certificate_expiry
 from stressor.model import HostProof, HostState, Survivor
-from stressor.probes.papers import parse_certificates
 from tests.certificates import write_certificate
 from tests.config.test_ansible_inventory import RECORDED, load_with_results, make_result
 from tests.hostile.damage import corrupt_text

@@ -16,7 +16,9 @@ from stressor.checks.memory_room import MemoryCheck
 from stressor.cluster import config_snapshot
 from stressor.common.checks import HostReading, ScriptOutput, evaluate_check
 from stressor.common.framing import ScriptFacts, parse_facts
-from stressor.core.diagnosis import diagnose_cluster
+from stressor.etcd.diagnose.diagnosis import diagnose_cluster
+from stressor.etcd.probes import ansible
+from stressor.etcd.probes import api as probes_api
 from stressor.journal import encode_value
 from stressor.net import http
 from stressor.probes import (
@@ -25,13 +27,10 @@ from stressor.probes import (
     boot,
     ceph,
     csi,
-    etcd_api,
     etcd_kv,
-    etcd_snapshot,
     memory,
     node_config,
     outcomes,
-    played,
     port_owner,
 )
 from stressor.signals import apiserver, apiserver_metrics, etcd, psi
@@ -139,13 +138,13 @@ def parse_gateway(output: str) -> object:
         etcd_kv.is_write_acknowledged,
         etcd_kv.is_etcd_error,
         etcd_kv.parse_gateway_key_count,
-        etcd_api.parse_error_message,
+        probes_api.parse_error_message,
     )
     return [*(read(body) for read in readers), etcd_kv.parse_gateway_db_size("m", body)]
 
 
 def parse_snapshot_chunk(output: str) -> None:
-    etcd_snapshot.parse_snapshot_chunk(output.encode())
+    probes_api.parse_snapshot_chunk(output.encode())
 
 
 def parse_rbd(output: str) -> object:
@@ -260,7 +259,7 @@ def test_diagnosis_survives_corrupted_playbook_results() -> None:
     def run_trial(rng: random.Random) -> None:
         name = rng.choice(tuple(valid))
         with suppress(ValueError):
-            member = played.parse_playbook_member("n1", {**valid, name: corrupt_text(valid[name], rng)}, ())
+            member = ansible.parse_playbook_member("n1", {**valid, name: corrupt_text(valid[name], rng)}, ())
             diagnose_cluster([member], now_unix_s=0.0)
 
     run_each_seed(run_trial)

@@ -10,13 +10,13 @@ from pathlib import Path
 import pytest
 
 from stressor.abort.factory import create_ssh_killer
-from stressor.cli.wiring_etcd import connect_host, create_diagnoser
 from stressor.cluster.connect import open_cluster
 from stressor.controller import events as ev
 from stressor.engine.maintenance.course import JournaledSession, MaintenanceHalted
 from stressor.engine.maintenance.guarded import GuardedBenchmarks
 from stressor.engine.maintenance.mandate import MaintenancePermit
 from stressor.engine.maintenance.site import SshHostOperations, get_stdout
+from stressor.etcd.diagnose.collector import connect_host, create_diagnoser
 from stressor.guard.cleanup import clean_up_host
 from stressor.guard.pool import GuardPool
 from stressor.guard.script import build_guard_command

@@ -2,10 +2,10 @@
 
 import yaml
 
+from stressor.etcd.probes.discovery import find_gateway
+from stressor.etcd.probes.flags import parse_etcd_config
 from stressor.lab import rke2
 from stressor.lab.flavours import get_layout
-from stressor.probes.etcd_flags import parse_etcd_config
-from stressor.probes.identity import find_gateway
 
 LAYOUT = get_layout("rke2")
 

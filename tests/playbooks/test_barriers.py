@@ -17,12 +17,12 @@ import yaml
 from jinja2 import Template
 from jinja2.nativetypes import NativeEnvironment
 
-from stressor.core.ladder import RecoveryPlan, RecoveryStep
-from stressor.core.member import Distro
-from stressor.engine.played import render_playbook_plan
-from stressor.engine.recover import RecoveryExecutor
-from stressor.engine.recover_crew import StepResult, StepState
-from stressor.engine.recover_trail import RecoveryJournal
+from stressor.etcd.model import Distro
+from stressor.etcd.recover.ansible import render_playbook_plan
+from stressor.etcd.recover.checkpoint import RecoveryJournal
+from stressor.etcd.recover.executor import RecoveryExecutor
+from stressor.etcd.recover.model import RecoveryPlan, RecoveryStep
+from stressor.etcd.recover.step_runner import StepResult, StepState
 from tests.playbooks.hosts import ROOT
 from tests.recovery import clusters as c
 

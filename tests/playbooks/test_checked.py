@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from stressor.core.member import Distro
-from stressor.engine.played import render_playbook_plan
+from stressor.etcd.model import Distro
+from stressor.etcd.recover.ansible import render_playbook_plan
 from tests.playbooks.hosts import run_playbook, write_inventory
 from tests.playbooks.test_commands import FAILURE_SCENARIOS, build_plans
 

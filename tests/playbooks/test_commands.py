@@ -13,13 +13,13 @@ import yaml
 
 from stressor.checks import HOST_CHECKS, clock, sshd
 from stressor.checks.audit import build_audit_commands as audit_commands
-from stressor.core.ladder import SCRIPT_PATH, Barrier, RecoveryPlan, StepAction
-from stressor.core.member import Distro, MemberFacts
-from stressor.engine.diagnose import EtcdDiagnoser
-from stressor.engine.played import PLAN_VALID_S, render_playbook_plan
-from stressor.engine.recover_crew import SshStepRunner
+from stressor.etcd.diagnose.collector import EtcdDiagnoser
+from stressor.etcd.model import Distro, MemberFacts
+from stressor.etcd.probes.ansible import PlaybookQuery, build_query_command
+from stressor.etcd.recover.ansible import PLAN_VALID_S, render_playbook_plan
+from stressor.etcd.recover.model import SCRIPT_PATH, Barrier, RecoveryPlan, StepAction
+from stressor.etcd.recover.step_runner import SshStepRunner
 from stressor.model import Host, Route
-from stressor.probes.played import PlaybookQuery, build_query_command
 from stressor.ssh.base import CommandOutcome, Completed
 from stressor.testing.remote import CommandHandler, FakeHost, FakeRemote
 from tests.engine.test_diagnose import FRAMES, make_host

@@ -11,12 +11,12 @@ from pathlib import Path
 
 import pytest
 
-from stressor.core.ladder import SCRIPT_PATH, RecoveryLevel, RecoveryPlan
-from stressor.core.member import ClientFiles, RuntimeSocket
-from stressor.engine.played import AnsibleTransport, parse_playbook_outcomes, render_playbook_plan
-from stressor.engine.recover import RecoveryExecutor
-from stressor.engine.recover_crew import SshStepRunner, StepState
-from stressor.engine.recover_trail import open_recovery_journal
+from stressor.etcd.model import ClientFiles, RuntimeSocket
+from stressor.etcd.recover.ansible import AnsibleTransport, parse_playbook_outcomes, render_playbook_plan
+from stressor.etcd.recover.checkpoint import open_recovery_journal
+from stressor.etcd.recover.executor import RecoveryExecutor
+from stressor.etcd.recover.model import SCRIPT_PATH, RecoveryLevel, RecoveryPlan
+from stressor.etcd.recover.step_runner import SshStepRunner, StepState
 from stressor.journal import JournalHeader
 from stressor.model import Host
 from stressor.playbooks import PlaybookRunner, find_ansible

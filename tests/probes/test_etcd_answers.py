@@ -5,10 +5,11 @@ from pathlib import Path
 
 import pytest
 
-from stressor.core.member import Alarm, KeyValueHash
-from stressor.probes import counters, etcd_api, papers
-from stressor.probes.etcd_flags import EtcdFlags, parse_etcd_args, parse_etcd_config
-from stressor.probes.identity import choose_url, find_gateway
+from stressor.etcd.model import Alarm, KeyValueHash
+from stressor.etcd.probes import api as probes_api
+from stressor.etcd.probes import host as probes_host
+from stressor.etcd.probes.discovery import choose_url, find_gateway
+from stressor.etcd.probes.flags import EtcdFlags, parse_etcd_args, parse_etcd_config
 
 FOLDER = Path(__file__).parent / "fixtures" / "member"
 
@@ -87,12 +88,12 @@ def test_rke2_gateway_uses_a_separate_port() -> None:
 
 
 def test_status_and_member_list_are_parsed() -> None:
-    parsed = etcd_api.parse_status(read_fixture("status.json"))
+    parsed = probes_api.parse_status(read_fixture("status.json"))
     assert parsed is not None
     assert (parsed.version, parsed.revision, parsed.errors) == ("3.6.16", 1, ())
     assert parsed.leader is not None
-    assert etcd_api.parse_alarms(parsed) == ()
-    rows = etcd_api.parse_member_list(read_fixture("member-list.json"))
+    assert probes_api.parse_alarms(parsed) == ()
+    rows = probes_api.parse_member_list(read_fixture("member-list.json"))
     assert rows is not None
     assert sorted(row.name for row in rows) == ["n1", "n2", "n3"]
 
@@ -101,32 +102,32 @@ def test_alarms_and_no_leader_are_in_the_status() -> None:
     errors = ["etcdserver: no leader", "memberID:1584805000031171858 alarm:NOSPACE "]
     data = json.loads(build_status(errors=errors))
     del data["leader"]
-    parsed = etcd_api.parse_status(json.dumps(data).encode())
+    parsed = probes_api.parse_status(json.dumps(data).encode())
     assert parsed is not None
     assert parsed.leader is None
-    assert etcd_api.parse_alarms(parsed) == (("1584805000031171858", Alarm.NOSPACE),)
+    assert probes_api.parse_alarms(parsed) == (("1584805000031171858", Alarm.NOSPACE),)
 
 
 def test_alarms_are_unknown_before_etcd_3_4() -> None:
-    parsed = etcd_api.parse_status(build_status(version="3.3.27"))
+    parsed = probes_api.parse_status(build_status(version="3.3.27"))
     assert parsed is not None
-    assert etcd_api.parse_alarms(parsed) is None
+    assert probes_api.parse_alarms(parsed) is None
 
 
 @pytest.mark.parametrize("answer", [b"", b"ok", b"[]", b'{"message": "no"}'])
 def test_invalid_response_parses_to_none(answer: bytes) -> None:
-    assert etcd_api.parse_status(answer) is None
-    assert etcd_api.parse_member_list(answer) is None
-    assert etcd_api.parse_hash(answer) is None
+    assert probes_api.parse_status(answer) is None
+    assert probes_api.parse_member_list(answer) is None
+    assert probes_api.parse_hash(answer) is None
 
 
 def test_a_hash_names_its_revision() -> None:
-    assert etcd_api.parse_hash(read_fixture("hashkv.json")) == KeyValueHash(1, 1084519789, -1)
-    assert etcd_api.parse_hash(b'{"hash": 5}') is None
+    assert probes_api.parse_hash(read_fixture("hashkv.json")) == KeyValueHash(1, 1084519789, -1)
+    assert probes_api.parse_hash(b'{"hash": 5}') is None
 
 
 def test_counters_are_parsed_from_real_metrics() -> None:
-    parsed = counters.parse_counters(read_fixture("metrics.txt"), at_s=3.0)
+    parsed = probes_api.parse_counters(read_fixture("metrics.txt"), at_s=3.0)
     assert parsed is not None
     assert (parsed.at_s, parsed.applied_index, parsed.has_leader) == (3.0, 8, True)
     assert parsed.fsync_count
@@ -134,12 +135,12 @@ def test_counters_are_parsed_from_real_metrics() -> None:
 
 
 def test_metrics_of_another_program_parse_to_none() -> None:
-    assert counters.parse_counters(b"process_start_time_seconds 1\n", at_s=0.0) is None
-    assert counters.parse_counters(b"<html>", at_s=0.0) is None
+    assert probes_api.parse_counters(b"process_start_time_seconds 1\n", at_s=0.0) is None
+    assert probes_api.parse_counters(b"<html>", at_s=0.0) is None
 
 
 def parse_recorded_log(since: float | None = None, now: float | None = None) -> tuple[str, ...]:
-    parsed = papers.parse_log_tail(read_fixture("log.txt").decode(), since_unix_s=since, now_unix_s=now)
+    parsed = probes_host.parse_log_tail(read_fixture("log.txt").decode(), since_unix_s=since, now_unix_s=now)
     assert parsed is not None
     return parsed.lines
 
@@ -160,17 +161,17 @@ def test_restarts_are_in_the_name_of_a_containers_log() -> None:
         "stressor-facts log\nsource=/var/log/pods/kube-system_etcd-a_1/etcd/12.log\n"
         "log=2026-12-17T11:00:00.1+02:00 stderr F panic: tocommit(107) is out of range\nend log\n"
     )
-    parsed = papers.parse_log_tail(text, since_unix_s=None, now_unix_s=None)
-    assert parsed == papers.LogTail(("panic: tocommit(107) is out of range",), 12)
+    parsed = probes_host.parse_log_tail(text, since_unix_s=None, now_unix_s=None)
+    assert parsed == probes_host.LogTail(("panic: tocommit(107) is out of range",), 12)
 
 
 def test_missing_log_is_unknown_instead_of_empty() -> None:
-    assert papers.parse_log_tail("stressor-facts log\nend log\n", since_unix_s=0, now_unix_s=0) is None
+    assert probes_host.parse_log_tail("stressor-facts log\nend log\n", since_unix_s=0, now_unix_s=0) is None
 
 
 def test_data_dir_info_is_parsed() -> None:
-    parsed = papers.parse_data_dir_info(read_fixture("place.txt").decode())
+    parsed = probes_host.parse_data_dir_info(read_fixture("place.txt").decode())
     assert parsed is not None
     assert parsed.db is not None
     assert (parsed.storage.device, parsed.storage.free_inodes) == ("tmpfs", 3085399)
-    assert papers.parse_data_dir_info("stressor-facts place\ndb=\nend place\n") is None
+    assert probes_host.parse_data_dir_info("stressor-facts place\ndb=\nend place\n") is None

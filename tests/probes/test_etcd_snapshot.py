@@ -5,7 +5,7 @@ import json
 
 import pytest
 
-from stressor.probes.etcd_snapshot import SnapshotChunk, is_valid_snapshot_size, parse_snapshot_chunk
+from stressor.etcd.probes.api import SnapshotChunk, is_valid_snapshot_size, parse_snapshot_chunk
 
 
 def build_line(**result: object) -> bytes:

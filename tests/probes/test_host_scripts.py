@@ -8,8 +8,9 @@ from pathlib import Path
 import pytest
 
 from stressor.common.framing import parse_facts
-from stressor.probes import papers, processes, site
-from stressor.probes.host_scripts import (
+from stressor.etcd.probes import discovery
+from stressor.etcd.probes import host as probes_host
+from stressor.etcd.probes.scripts import (
     build_data_dir_command,
     build_installation_command,
     build_log_command,
@@ -33,7 +34,7 @@ def run_script(shell: str, argv: tuple[str, ...]) -> str:
 @pytest.mark.slow
 @shells
 def test_scan_is_complete_and_has_the_time(shell: str) -> None:
-    parsed = processes.parse_process_scan(run_script(shell, build_scan_command()))
+    parsed = probes_host.parse_process_scan(run_script(shell, build_scan_command()))
     assert parsed is not None
     assert parsed.unix_s is not None
     assert parsed.uptime_s is not None
@@ -41,7 +42,7 @@ def test_scan_is_complete_and_has_the_time(shell: str) -> None:
 
 @shells
 def test_installation_output_is_complete(shell: str) -> None:
-    assert site.parse_installation(run_script(shell, build_installation_command(("x.service",)))) is not None
+    assert discovery.parse_installation(run_script(shell, build_installation_command(("x.service",)))) is not None
 
 
 @shells
@@ -50,11 +51,11 @@ def test_the_db_is_found_by_device_and_inode(shell: str, tmp_path: Path) -> None
     db.parent.mkdir(parents=True)
     db.write_bytes(b"x")
     db_stat = os.stat(db)
-    parsed = papers.parse_data_dir_info(run_script(shell, build_data_dir_command(str(tmp_path / "a b"), "")))
+    parsed = probes_host.parse_data_dir_info(run_script(shell, build_data_dir_command(str(tmp_path / "a b"), "")))
     assert parsed is not None
     assert parsed.db == (db_stat.st_dev, db_stat.st_ino)
     assert parsed.storage.free_bytes
-    below = papers.parse_data_dir_info(run_script(shell, build_data_dir_command("/a b", str(tmp_path))))
+    below = probes_host.parse_data_dir_info(run_script(shell, build_data_dir_command("/a b", str(tmp_path))))
     assert below is not None
     assert below.db == parsed.db, "a folder that only the process sees is found below its root"
 
@@ -66,8 +67,11 @@ def test_files_are_returned_separately(shell: str, tmp_path: Path) -> None:
     last.write_text("END\n")
     paths = (str(first), str(tmp_path / "none"), str(last))
     text = run_script(shell, build_read_files_command("", paths))
-    assert papers.parse_files(text, paths) == {paths[0]: "client-transport-security:\ncert-file: /x=", paths[2]: "END"}
-    assert papers.extract_config_text(text) == "client-transport-security:\n  cert-file: /x="
+    assert probes_host.parse_files(text, paths) == {
+        paths[0]: "client-transport-security:\ncert-file: /x=",
+        paths[2]: "END",
+    }
+    assert probes_host.extract_config_text(text) == "client-transport-security:\n  cert-file: /x="
 
 
 @shells

@@ -6,10 +6,12 @@ from pathlib import Path
 
 import pytest
 
-from stressor.core.member import Alarm, Distro, KeyValueHash, MemberStatus, PeerLink
-from stressor.probes import counters, etcd_api, papers, played
-from stressor.probes.etcd_flags import parse_etcd_config
-from stressor.probes.host_scripts import build_data_dir_command, build_log_command
+from stressor.etcd.model import Alarm, Distro, KeyValueHash, MemberStatus, PeerLink
+from stressor.etcd.probes import ansible
+from stressor.etcd.probes import api as probes_api
+from stressor.etcd.probes import host as probes_host
+from stressor.etcd.probes.flags import parse_etcd_config
+from stressor.etcd.probes.scripts import build_data_dir_command, build_log_command
 
 METRICS = (Path(__file__).parent / "fixtures" / "member" / "metrics.txt").read_text()
 K3S_UNIT = ("unit=Id=k3s.service", "unit=LoadState=loaded", "unit=NRestarts=9", "asked=yes")
@@ -38,7 +40,7 @@ def test_proxy_is_not_a_member(arguments):
     etcd = (10, "/usr/bin/etcd", ("etcd", "--name=gateway"))
     proxy = (11, "/usr/bin/etcd", ("etcd", *arguments))
     for running, pids in (((etcd, proxy), [10]), ((proxy,), [])):
-        facts = played.parse_playbook_member("n1", {"look": make_scan(*running)}, (), "/var/lib/etcd")
+        facts = ansible.parse_playbook_member("n1", {"look": make_scan(*running)}, (), "/var/lib/etcd")
         assert [process.pid for process in facts.processes] == pids
 
 
@@ -52,29 +54,29 @@ def test_proxy_is_not_a_member(arguments):
 )
 def test_k3s_with_a_custom_data_dir_is_identified(executable, data_dir):
     texts = {"look": make_scan((10, executable, ("k3s server",)))}
-    command = played.build_query_command(played.PlaybookQuery.CONFIG, texts, data_dir, "")
+    command = ansible.build_query_command(ansible.PlaybookQuery.CONFIG, texts, data_dir, "")
     assert "/srv/k/server/db/etcd/config" in command
     texts["config"] = make_frame("papers", "1=data-dir: /srv/k/server/db/etcd", "1=name: n1-ab")
-    assert played.parse_playbook_member("n1", texts, (), data_dir).member_name == "n1-ab"
+    assert ansible.parse_playbook_member("n1", texts, (), data_dir).member_name == "n1-ab"
 
 
 def test_stopped_k3s_with_a_custom_data_dir_has_its_unit_and_restart_count():
     texts = {"look": make_scan() + make_frame("site", *K3S_UNIT)}
-    facts = played.parse_playbook_member("n1", texts, (), "/srv/k/server/db/etcd")
+    facts = ansible.parse_playbook_member("n1", texts, (), "/srv/k/server/db/etcd")
     assert (facts.distro, facts.unit, facts.restarts) == (Distro.K3S, "k3s.service", 9)
 
 
 def test_lock_holder_is_named():
     lock = ("lock=1: FLOCK  ADVISORY  WRITE 4471 08:04:5001 0 EOF", "holder=4471 backup agent")
     place = make_frame("place", "folder=/d", "db=2052:5001")
-    facts = played.parse_playbook_member("n1", {"look": make_scan(extra=lock), "member": place}, (), "/d")
+    facts = ansible.parse_playbook_member("n1", {"look": make_scan(extra=lock), "member": place}, (), "/d")
     assert (facts.lock_owner, facts.lock_owner_name) == (4471, "backup agent")
 
 
 def test_empty_or_missing_data_dir_has_no_db_and_a_hung_one_is_unknown(tmp_path):
     for directory in (tmp_path, tmp_path / "missing"):
-        assert papers.parse_data_dir_info(run_script(build_data_dir_command(str(directory), ""))).has_db is False
-    assert papers.parse_data_dir_info(make_frame("place", "folder=/d", "db=")).has_db is None
+        assert probes_host.parse_data_dir_info(run_script(build_data_dir_command(str(directory), ""))).has_db is False
+    assert probes_host.parse_data_dir_info(make_frame("place", "folder=/d", "db=")).has_db is None
 
 
 def test_fatal_line_is_kept_behind_a_long_stack_trace(tmp_path):
@@ -82,8 +84,8 @@ def test_fatal_line_is_kept_behind_a_long_stack_trace(tmp_path):
     log = tmp_path / "0.log"
     log.write_text(json.dumps(fatal, separators=(",", ":")) + "\n" + "goroutine 1\n" * 200)
     output = run_script(build_log_command(str(log), ""))
-    stopped = papers.parse_log_tail(output, since_unix_s=None, now_unix_s=None)
-    running = papers.parse_log_tail(output, since_unix_s=1.0, now_unix_s=None)
+    stopped = probes_host.parse_log_tail(output, since_unix_s=None, now_unix_s=None)
+    running = probes_host.parse_log_tail(output, since_unix_s=1.0, now_unix_s=None)
     assert stopped.lines[0] == "fatal: cannot start error=boom"
     assert set(running.lines) == {"goroutine 1"}
 
@@ -94,7 +96,7 @@ def test_peer_links_are_read_from_the_metrics():
         'etcd_network_active_peers{Local="a",Remote="c"} 0\n'
         'etcd_network_peer_sent_failures_total{To="c"} 17\n'
     )
-    scrape = counters.parse_counters((METRICS + peers).encode(), at_s=0.0)
+    scrape = probes_api.parse_counters((METRICS + peers).encode(), at_s=0.0)
     assert scrape.peers == (PeerLink("11", True), PeerLink("12", False, 17))
 
 
@@ -107,13 +109,13 @@ def test_peer_links_are_read_from_the_metrics():
     ],
 )
 def test_alarm_is_read_in_every_spelling(error, alarm):
-    assert etcd_api.parse_alarms(MemberStatus("1", "7", "7", 1, 1, 1, "3.7.1", errors=(error,))) == (alarm,)
+    assert probes_api.parse_alarms(MemberStatus("1", "7", "7", 1, 1, 1, "3.7.1", errors=(error,))) == (alarm,)
 
 
 def test_hash_from_etcd_3_5_is_of_the_requested_revision():
     response = b'{"header": {"revision": "95"}, "hash": 123, "compact_revision": "40"}'
-    assert etcd_api.parse_hash(response, 90) == KeyValueHash(90, 123, 40)
-    assert etcd_api.parse_hash(b'{"message": "required revision has been compacted"}', 90) is None
+    assert probes_api.parse_hash(response, 90) == KeyValueHash(90, 123, 40)
+    assert probes_api.parse_hash(b'{"message": "required revision has been compacted"}', 90) is None
 
 
 @pytest.mark.parametrize("directory", ["", "missing"])
@@ -126,7 +128,7 @@ def test_i11_db_that_cannot_be_examined_is_not_missing(tmp_path, stat, directory
     # The script sets its own PATH, so the failing stat is called by its full path.
     argv = build_data_dir_command(str(tmp_path / directory), "")
     argv = [word.replace(" stat -L ", f" {tmp_path}/stat -L ") for word in argv]
-    place = papers.parse_data_dir_info(run_script(argv))
+    place = probes_host.parse_data_dir_info(run_script(argv))
     assert place is None or place.has_db is None
 
 
@@ -156,4 +158,4 @@ def test_unparsable_config_is_unknown_and_has_no_defaults(text):
 def test_mistyped_url_in_the_manifest_of_a_stopped_member_is_ignored(url):
     flags = (f"flag=--listen-{kind}-urls={url}" for kind in ("client", "peer", "metrics"))
     site = make_frame("site", "manifest=/etc/kubernetes/manifests/etcd.yaml", *flags, "asked=yes")
-    assert played.parse_playbook_member("n1", {"look": make_scan() + site}, (), "/d").processes == ()
+    assert ansible.parse_playbook_member("n1", {"look": make_scan() + site}, (), "/d").processes == ()

@@ -10,10 +10,10 @@ from typing import Any
 import pytest
 
 from stressor.common.framing import parse_facts
-from stressor.core.member import Distro
 from stressor.core.node_config import UPSTREAM_EVICTION_HARD, KubeletConfig, NodeConfig
+from stressor.etcd.model import Distro
+from stressor.etcd.probes.scripts import load_scripts
 from stressor.probes import node_config as probe
-from stressor.probes.host_scripts import load_scripts
 
 FIXTURES = Path(__file__).parent / "fixtures" / "node_config"
 RANCHER = {"imagefs.available": "5%", "nodefs.available": "5%"}

@@ -10,10 +10,10 @@ from pathlib import Path
 
 import pytest
 
-from stressor.core.diagnosis import diagnose_cluster
-from stressor.core.member import MemberFacts, MemberState, RequestResult
-from stressor.probes.papers import parse_data_dir_info
-from stressor.probes.played import PlaybookQuery, build_query_command, parse_playbook_member
+from stressor.etcd.diagnose.diagnosis import diagnose_cluster
+from stressor.etcd.model import MemberFacts, MemberState, RequestResult
+from stressor.etcd.probes.ansible import PlaybookQuery, build_query_command, parse_playbook_member
+from stressor.etcd.probes.host import parse_data_dir_info
 
 RECORDED = Path(__file__).parent / "fixtures" / "member"
 METRICS = (RECORDED / "metrics.txt").read_text()

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from stressor.core.member import (
+from stressor.etcd.model import (
     DeviceCounters,
     Distro,
     FilesystemSpace,
@@ -16,10 +16,11 @@ from stressor.core.member import (
     RequestResult,
     RuntimeSocket,
 )
-from stressor.probes import papers, processes, site
-from stressor.probes.etcd_flags import EtcdFlags, parse_etcd_config
-from stressor.probes.identity import identify_member, list_client_certificates, list_member_listeners
-from stressor.probes.member_facts import HostResponses, build_member_facts
+from stressor.etcd.probes import discovery
+from stressor.etcd.probes import host as probes_host
+from stressor.etcd.probes.discovery import identify_member, list_client_certificates, list_member_listeners
+from stressor.etcd.probes.facts import HostResponses, build_member_facts
+from stressor.etcd.probes.flags import EtcdFlags, parse_etcd_config
 
 FOLDER = Path(__file__).parent / "fixtures" / "member"
 
@@ -28,8 +29,8 @@ def read_fixture(name: str) -> str:
     return (FOLDER / name).read_text()
 
 
-def load_scan(name: str) -> processes.ProcessScan:
-    result = processes.parse_process_scan(read_fixture(f"look-{name}.txt"))
+def load_scan(name: str) -> probes_host.ProcessScan:
+    result = probes_host.parse_process_scan(read_fixture(f"look-{name}.txt"))
     assert result is not None
     return result
 
@@ -70,7 +71,7 @@ def test_etcd_on_the_members_ports_with_another_data_dir_is_reported() -> None:
     assert (member.processes, member.listeners, member.health) == (None, None, None)
     assert member.addresses == ("a",)
     mute = replace(
-        responses, scan=processes.parse_process_scan(re.sub("(?m)^argv:.*\n", "", read_fixture("look-healthy.txt")))
+        responses, scan=probes_host.parse_process_scan(re.sub("(?m)^argv:.*\n", "", read_fixture("look-healthy.txt")))
     )
     unread = build_member_facts("n2", mute)
     assert (unread.processes, unread.other_data_dir) == (None, None)
@@ -98,7 +99,7 @@ def test_unused_data_dir_has_no_process_and_no_listener() -> None:
 @pytest.mark.parametrize("line", ["", "user=root\nhidden=4711\n"])
 def test_incomplete_process_list_gives_unknown(line: str) -> None:
     """Without root, or as root in a container that cannot inspect other processes."""
-    scan = processes.parse_process_scan(read_fixture("look-healthy.txt").replace("user=root\n", line))
+    scan = probes_host.parse_process_scan(read_fixture("look-healthy.txt").replace("user=root\n", line))
     assert build_member_facts("n9", HostResponses("/srv/etcd/n9", scan)).processes is None
 
 
@@ -107,14 +108,14 @@ def test_lock_holder_is_the_member_regardless_of_its_flags() -> None:
     scan = load_scan("healthy")
     lock = next(item for item in scan.locks if item.pid == 811)
     minor_device = lock.device[0] * 256 + lock.device[1]
-    place = papers.DataDirInfo(FilesystemSpace(), (minor_device, lock.inode))
+    place = probes_host.DataDirInfo(FilesystemSpace(), (minor_device, lock.inode))
     result = identify_member(scan, None, {}, "/srv/elsewhere", place)
     assert (result.lock_owner, [item.info.pid for item in result.etcds or ()]) == (811, [811])
 
 
 def test_unread_command_line_gives_unknown_instead_of_absent() -> None:
     """The process memory may be locked or the host too busy, so only the first frame arrived."""
-    scan = processes.parse_process_scan(read_fixture("look-healthy.txt").partition("stressor-facts words")[0])
+    scan = probes_host.parse_process_scan(read_fixture("look-healthy.txt").partition("stressor-facts words")[0])
     member = build_member_facts("n1", HostResponses("/srv/etcd/n1", scan))
     assert (member.processes, member.listeners) == (None, None)
     assert "command lines could not be read" in member.problem
@@ -123,9 +124,9 @@ def test_unread_command_line_gives_unknown_instead_of_absent() -> None:
 def test_lock_on_another_device_counts_only_for_the_members_process() -> None:
     scan = load_scan("healthy")
     lock = next(item for item in scan.locks if item.pid == 811)
-    assert identify_member(scan, None, {}, None, papers.DataDirInfo(FilesystemSpace(), (1, 7))).lock_owner is None
+    assert identify_member(scan, None, {}, None, probes_host.DataDirInfo(FilesystemSpace(), (1, 7))).lock_owner is None
     # Some file systems report another device to stat(2). The inode then decides for the member's process.
-    same = papers.DataDirInfo(FilesystemSpace(), (9999, lock.inode))
+    same = probes_host.DataDirInfo(FilesystemSpace(), (9999, lock.inode))
     assert identify_member(scan, None, {}, "/srv/etcd/n1", same).lock_owner == 811
     # It does not decide for another etcd, whose db may have the same inode on another disk.
     elsewhere = identify_member(scan, None, {}, "/srv/elsewhere", same)
@@ -134,7 +135,7 @@ def test_lock_on_another_device_counts_only_for_the_members_process() -> None:
 
 def test_kubeadm_node_is_identified_without_an_inventory() -> None:
     answers = HostResponses(
-        None, load_scan("kubeadm"), installation=site.parse_installation(read_fixture("site-kubeadm.txt"))
+        None, load_scan("kubeadm"), installation=discovery.parse_installation(read_fixture("site-kubeadm.txt"))
     )
     member = build_member_facts("node1", answers)
     assert (member.distro, member.unit, member.unit_state) == (Distro.KUBEADM, "kubelet.service", "active")
@@ -152,10 +153,10 @@ def test_kubeadm_node_is_identified_without_an_inventory() -> None:
 
 def test_an_rke2_member_that_is_gone_is_known_by_its_manifest() -> None:
     path = "/var/lib/rancher/rke2/server/db/etcd/config"
-    gone = processes.parse_process_scan(re.sub("(?m)^(etcd|apiserver)=.*\n", "", read_fixture("look-kubeadm.txt")))
+    gone = probes_host.parse_process_scan(re.sub("(?m)^(etcd|apiserver)=.*\n", "", read_fixture("look-kubeadm.txt")))
     configs = {path: parse_etcd_config(read_fixture("config-rke2.yaml"))}
     answers = HostResponses(
-        None, gone, installation=site.parse_installation(read_fixture("site-rke2.txt")), configs=configs
+        None, gone, installation=discovery.parse_installation(read_fixture("site-rke2.txt")), configs=configs
     )
     member = build_member_facts("cp-1", answers)
     assert (member.distro, member.unit, member.kill_mode) == (Distro.RKE2, "rke2-server.service", "process")
@@ -165,12 +166,12 @@ def test_an_rke2_member_that_is_gone_is_known_by_its_manifest() -> None:
     assert member.runtime_socket == RuntimeSocket("/run/k3s/containerd/containerd.sock", served=False)
 
 
-def build_k3s_scan(cmdline: str) -> processes.ProcessScan:
+def build_k3s_scan(cmdline: str) -> probes_host.ProcessScan:
     """Return the recorded node with etcd inside k3s, whose command line is `cmdline`."""
     changed = read_fixture("look-kubeadm.txt").replace("/usr/local/bin/etcd", "/var/lib/rancher/k3s/bin/k3s")
     changed = re.sub("(?m)^argv:19027=.*\n", "", changed)
     argv = "".join(f"argv:19027={word}\n" for word in cmdline.split(" "))
-    result = processes.parse_process_scan(changed.replace("stressor-facts words\n", f"stressor-facts words\n{argv}"))
+    result = probes_host.parse_process_scan(changed.replace("stressor-facts words\n", f"stressor-facts words\n{argv}"))
     assert result is not None
     return result
 
@@ -189,14 +190,14 @@ def test_the_containerd_of_k3s_is_the_same_file_and_no_etcd() -> None:
 def test_without_command_lines_the_threads_are_known_all_the_same() -> None:
     """The memory of a stuck process may be locked, so the second frame never ends."""
     cut = read_fixture("look-stopped.txt").partition("stressor-facts words")[0]
-    result = processes.parse_process_scan(cut)
+    result = probes_host.parse_process_scan(cut)
     assert result is not None
     assert all(item.threads and not item.info.argv for item in result.etcds)
 
 
 @pytest.mark.parametrize("missing", ["end look", "looked=yes"])
 def test_incomplete_scan_parses_to_none(missing: str) -> None:
-    assert processes.parse_process_scan(read_fixture("look-stopped.txt").replace(missing, "")) is None
+    assert probes_host.parse_process_scan(read_fixture("look-stopped.txt").replace(missing, "")) is None
 
 
 def test_recycled_pid_does_not_match_in_the_rescan() -> None:
@@ -205,7 +206,7 @@ def test_recycled_pid_does_not_match_in_the_rescan() -> None:
     assert stat is not None
     fields = stat[0].split(" ")
     fields[21] = "99999999"
-    again = processes.parse_process_scan(other.replace(stat[0], " ".join(fields)))
+    again = probes_host.parse_process_scan(other.replace(stat[0], " ".join(fields)))
     member = build_member_facts("n2", HostResponses("/srv/etcd/n2", load_scan("stopped"), again))
     assert member.threads_again is None
     assert member.io_bytes is None
@@ -235,16 +236,16 @@ uncounted=/sys/block/nvme0n1/queue/iostats:0
 def test_only_devices_with_statistics_are_reported() -> None:
     """The rows are a partition, a device without busy time, and one with iostats off. The last two are unknown."""
     raw = read_fixture("look-healthy.txt").replace("looked=yes\n", f"{DISKS}looked=yes\n")
-    first = processes.parse_process_scan(raw)
-    again = processes.parse_process_scan(raw.replace("900 0 0 0 3", "907 0 0 0 2"))
+    first = probes_host.parse_process_scan(raw)
+    again = probes_host.parse_process_scan(raw.replace("900 0 0 0 3", "907 0 0 0 2"))
     assert first is not None
     assert again is not None
     assert first.disks == {(8, 2): DeviceCounters(70, 911, 3)}
-    place = papers.DataDirInfo(FilesystemSpace(), (os.makedev(8, 2), 7))
+    place = probes_host.DataDirInfo(FilesystemSpace(), (os.makedev(8, 2), 7))
     member = build_member_facts("n2", HostResponses("/srv/etcd/n2", first, again, data_dir_info=place))
     assert member.disk == (DeviceCounters(70, 911, 3), DeviceCounters(70, 918, 2))
     assert member.watched_s == 0.0
-    elsewhere = papers.DataDirInfo(FilesystemSpace(), (os.makedev(0, 44), 7))
+    elsewhere = probes_host.DataDirInfo(FilesystemSpace(), (os.makedev(0, 44), 7))
     assert build_member_facts("n2", HostResponses("/srv/etcd/n2", first, again, data_dir_info=elsewhere)).disk is None
 
 

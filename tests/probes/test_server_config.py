@@ -7,11 +7,11 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.core.member import ClientFiles, ProcessInfo
-from stressor.probes import site
-from stressor.probes.host_scripts import build_installation_command
-from stressor.probes.member_facts import HostResponses, build_member_facts
-from stressor.probes.processes import ProcessScan, ScannedEtcd
+from stressor.etcd.model import ClientFiles, ProcessInfo
+from stressor.etcd.probes import discovery
+from stressor.etcd.probes.facts import HostResponses, build_member_facts
+from stressor.etcd.probes.host import ProcessScan, ScannedEtcd
+from stressor.etcd.probes.scripts import build_installation_command
 
 RANCHER = "config.yaml.d/50-rancher.yaml"
 SECRET = "K10secret"
@@ -29,7 +29,7 @@ def read_facts(tmp_path, distro, files, shell=("sh",)):
     script = script.replace("$limit systemctl", "true")
     result = subprocess.run([*shell, flag, script, *arguments], capture_output=True, text=True, timeout=20, check=True)
     assert SECRET not in result.stdout + result.stderr
-    parsed = replace(site.parse_installation(result.stdout), manifest=None, existing_paths=frozenset())
+    parsed = replace(discovery.parse_installation(result.stdout), manifest=None, existing_paths=frozenset())
     return build_member_facts("n1", HostResponses(f"/var/lib/rancher/{distro}/server/db/etcd", installation=parsed))
 
 
@@ -67,7 +67,7 @@ def test_the_api_port_is_read_by_every_shell(tmp_path, shell):
 
 
 def test_a_stopped_k3s_with_its_own_data_directory_is_recognised():
-    host = site.EtcdInstallation(units={"k3s.service": site.SystemdUnit("k3s.service", "failed")})
+    host = discovery.EtcdInstallation(units={"k3s.service": discovery.SystemdUnit("k3s.service", "failed")})
     assert build_member_facts("n1", HostResponses("/opt/kdata/server/db/etcd", installation=host)).unit == "k3s.service"
 
 

@@ -3,9 +3,8 @@
 from dataclasses import replace
 from typing import Any
 
-from stressor.core.diagnosis import diagnose_cluster
-from stressor.core.ladder import RecoveryDecision, RecoveryOptions
-from stressor.core.member import (
+from stressor.etcd.diagnose.diagnosis import diagnose_cluster
+from stressor.etcd.model import (
     ClientFiles,
     Diagnosis,
     Distro,
@@ -17,7 +16,8 @@ from stressor.core.member import (
     RuntimeSocket,
     ThreadState,
 )
-from stressor.core.recovery import preview_recovery
+from stressor.etcd.recover.model import RecoveryDecision, RecoveryOptions
+from stressor.etcd.recover.planner import preview_recovery
 from tests.core.members import NOW_UNIX_S, make_frozen_counters, make_member, make_status, make_unresponsive_member
 
 HOSTS = ("n1", "n2", "n3")

@@ -2,8 +2,8 @@
 
 from collections.abc import Sequence
 
-from stressor.core.ladder import RecoveryDecision, RecoveryLevel, RecoveryOptions, RecoveryPlan, StepAction
-from stressor.core.member import MemberFacts, MemberFinding, MemberState, WedgeEvidence
+from stressor.etcd.model import MemberFacts, MemberFinding, MemberState, WedgeEvidence
+from stressor.etcd.recover.model import RecoveryDecision, RecoveryLevel, RecoveryOptions, RecoveryPlan, StepAction
 
 REPLACING = (
     StepAction.PREPARE,

@@ -6,13 +6,13 @@ from typing import Any
 
 import pytest
 
-from stressor.core.aftermath import find_recovery_problems
-from stressor.core.ladder import RecoveryLevel, RecoveryStep
-from stressor.core.member import Distro, KeyValueHash, MemberFacts
-from stressor.core.scene import evaluate_quorum
-from stressor.core.steps import StepBuilder
-from stressor.engine.recover_crew import StepResult, StepState
-from stressor.engine.recover_watch import MonitoringResult, monitor_quorum, verify_control_plane
+from stressor.etcd.model import Distro, KeyValueHash, MemberFacts
+from stressor.etcd.recover.cluster_view import evaluate_quorum
+from stressor.etcd.recover.executor import MonitoringResult, monitor_quorum, verify_control_plane
+from stressor.etcd.recover.model import RecoveryLevel, RecoveryStep
+from stressor.etcd.recover.planner import find_recovery_problems
+from stressor.etcd.recover.step_runner import StepResult, StepState
+from stressor.etcd.recover.steps import StepBuilder
 from tests.core.members import MEMBER_LIST, make_status
 from tests.recovery import clusters as c
 

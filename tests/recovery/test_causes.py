@@ -5,9 +5,9 @@ from itertools import product
 
 import pytest
 
-from stressor.core.given_up import resolve_exclusions
-from stressor.core.ladder import RecoveryLevel, RecoveryPlan, RecoveryRefusal
-from stressor.core.member import Alarm, Distro, FilesystemSpace, ListedMember
+from stressor.etcd.model import Alarm, Distro, FilesystemSpace, ListedMember
+from stressor.etcd.recover.cluster_view import resolve_exclusions
+from stressor.etcd.recover.model import RecoveryLevel, RecoveryPlan, RecoveryRefusal
 from tests.core.members import MEMBER_LIST, make_status
 from tests.recovery import clusters as c
 

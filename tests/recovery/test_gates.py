@@ -5,15 +5,7 @@ from typing import Any
 
 import pytest
 
-from stressor.core.ladder import (
-    NoActionNeeded,
-    RecoveryDecision,
-    RecoveryLevel,
-    RecoveryPlan,
-    RecoveryRefusal,
-    StepAction,
-)
-from stressor.core.member import (
+from stressor.etcd.model import (
     Alarm,
     Certificate,
     Distro,
@@ -26,7 +18,15 @@ from stressor.core.member import (
     ThreadState,
     WedgeEvidence,
 )
-from stressor.core.steps import STOP_S
+from stressor.etcd.recover.model import (
+    NoActionNeeded,
+    RecoveryDecision,
+    RecoveryLevel,
+    RecoveryPlan,
+    RecoveryRefusal,
+    StepAction,
+)
+from stressor.etcd.recover.steps import STOP_S
 from tests.core.members import MEMBER_LIST, NOW_UNIX_S, make_counters, make_frozen_counters, make_status
 from tests.recovery import clusters as c
 from tests.recovery.rules import find_violations
@@ -391,7 +391,7 @@ def test_only_the_shim_of_a_dead_runtime_is_killed() -> None:
 
 
 def test_no_step_outlasts_the_timer_that_starts_its_unit() -> None:
-    from stressor.core.ladder import FAILSAFE_S
+    from stressor.etcd.recover.model import FAILSAFE_S
 
     plans = [c.decide(*(c.stopped(host, distro) for host in c.HOSTS)) for distro in c.DISTRO_FACTS]
     steps = [s for each in plans for item in each if isinstance(item, RecoveryPlan) for s in item.steps]

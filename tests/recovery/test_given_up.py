@@ -4,9 +4,9 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.core.given_up import ExcludedMembers, resolve_exclusions
-from stressor.core.ladder import RecoveryLevel, RecoveryPlan, RecoveryRefusal
-from stressor.core.member import ListedMember, MemberFacts
+from stressor.etcd.model import ListedMember, MemberFacts
+from stressor.etcd.recover.cluster_view import ExcludedMembers, resolve_exclusions
+from stressor.etcd.recover.model import RecoveryLevel, RecoveryPlan, RecoveryRefusal
 from tests.recovery import clusters as c
 
 LIST = tuple(ListedMember(f"{n}{n}", f"etcd-{n}", (f"https://10.0.0.{n}:2380",)) for n in (1, 2, 3))

@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 import yaml
 
-from stressor.core.ladder import RecoveryDecision, RecoveryPlan
-from stressor.core.member import Alarm, Distro, MemberState
+from stressor.etcd.model import Alarm, Distro, MemberState
+from stressor.etcd.recover.model import RecoveryDecision, RecoveryPlan
 from tests.recovery import clusters as c
 
 PLANS = Path(__file__).parent / "plans"

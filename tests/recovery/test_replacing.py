@@ -5,7 +5,8 @@ from typing import Any
 
 import pytest
 
-from stressor.core.ladder import (
+from stressor.etcd.model import Distro, FilesystemSpace, KeyValueHash, ListedMember, MemberFacts, MemberIdentity
+from stressor.etcd.recover.model import (
     Barrier,
     NoActionNeeded,
     RecoveryDecision,
@@ -14,8 +15,7 @@ from stressor.core.ladder import (
     RecoveryRefusal,
     StepAction,
 )
-from stressor.core.member import Distro, FilesystemSpace, KeyValueHash, ListedMember, MemberFacts, MemberIdentity
-from stressor.core.replacing import find_replacement_problems
+from stressor.etcd.recover.replace_member import find_replacement_problems
 from tests.core.members import MEMBER_LIST, make_status
 from tests.recovery import clusters as c
 from tests.recovery.rules import find_violations

@@ -2,9 +2,9 @@
 
 import pytest
 
-from stressor.core.ladder import NoActionNeeded, RecoveryLevel
-from stressor.core.member import Distro, FilesystemSpace
-from stressor.report.recovery import WIDTH, render_decisions
+from stressor.etcd.model import Distro, FilesystemSpace
+from stressor.etcd.recover.model import NoActionNeeded, RecoveryLevel
+from stressor.etcd.recover.render import WIDTH, render_decisions
 from tests.core.members import make_status
 from tests.recovery import clusters as c
 

@@ -10,8 +10,7 @@ from typing import Any
 
 import pytest
 
-from stressor.core.ladder import RecoveryOptions, RecoveryPlan, RecoveryRefusal
-from stressor.core.member import (
+from stressor.etcd.model import (
     Alarm,
     Certificate,
     Distro,
@@ -21,7 +20,8 @@ from stressor.core.member import (
     RuntimeSocket,
     ThreadState,
 )
-from stressor.core.recovery import preview_recovery
+from stressor.etcd.recover.model import RecoveryOptions, RecoveryPlan, RecoveryRefusal
+from stressor.etcd.recover.planner import preview_recovery
 from tests.core.members import NOW_UNIX_S, make_status
 from tests.recovery import clusters as c
 from tests.recovery.rules import find_violations

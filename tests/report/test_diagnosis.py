@@ -4,10 +4,10 @@ import json
 
 import pytest
 
-from stressor.core.diagnosis import diagnose_cluster
-from stressor.core.member import Diagnosis, MemberFacts, RequestResult, ThreadState
 from stressor.errors import ExitCode
-from stressor.report.diagnosis import get_diagnosis_exit_code, render_diagnosis_json, render_diagnosis_text
+from stressor.etcd.diagnose.diagnosis import diagnose_cluster
+from stressor.etcd.diagnose.render import get_diagnosis_exit_code, render_diagnosis_json, render_diagnosis_text
+from stressor.etcd.model import Diagnosis, MemberFacts, RequestResult, ThreadState
 from tests.core.members import NOW_UNIX_S, make_counters, make_member, make_unresponsive_member
 
 LONG = "\x1b[2Jslow fdatasync: took longer than expected " * 9

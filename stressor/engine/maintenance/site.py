@@ -9,10 +9,10 @@ from dataclasses import dataclass
 from typing import Protocol, TypeVar
 
 from stressor.controller.quorum import list_etcd_hosts
-from stressor.core.member import Diagnosis, MemberFacts
 from stressor.core.reboots import BootState, NodeBootStatus, RebootClusterView
-from stressor.engine.played import AnsibleTransport, parse_playbook_outcomes
 from stressor.errors import KubeError
+from stressor.etcd.model import Diagnosis, MemberFacts
+from stressor.etcd.recover.ansible import AnsibleTransport, parse_playbook_outcomes
 from stressor.kube.model import Kube, NodeFacts
 from stressor.model import Host
 from stressor.probes import boot

@@ -1,0 +1,1 @@
+"""etcd diagnosis, quorum recovery and maintenance, over SSH and without Kubernetes."""

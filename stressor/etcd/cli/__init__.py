@@ -1,0 +1,1 @@
+"""The `diagnose`, `recover` and `etcd` commands."""

@@ -1,0 +1,1 @@
+"""Collects the state of each etcd member and classifies it."""

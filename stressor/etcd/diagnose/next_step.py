@@ -1,0 +1,187 @@
+"""Choose the operator's next step, for each etcd member and for the cluster.
+
+Each state has a default step. A fault that a restart cannot remove replaces it, so that `stressor recover` is suggested
+only where it has something to do.
+"""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from types import MappingProxyType
+
+from stressor.etcd.model import (
+    CauseKind,
+    ClusterState,
+    Diagnosis,
+    MemberFacts,
+    MemberFinding,
+    MemberState,
+    NextStepCode,
+)
+
+_RESTARTABLE = frozenset(
+    {
+        MemberState.DOWN,
+        MemberState.LATENT_LOG_PIPE,
+        MemberState.LEFTOVER_TWIN,
+        MemberState.WEDGED,
+        MemberState.WEDGED_DISK,
+        MemberState.WEDGED_LOG_PIPE,
+        MemberState.WEDGED_STOPPED,
+        MemberState.WEDGED_UNPROVEN,
+    }
+)
+_WAITING_FOR_PEERS = frozenset({MemberState.NO_LEADER, MemberState.STARTING, MemberState.PARTITIONED})
+_PASSIVE = _WAITING_FOR_PEERS | {MemberState.HEALTHY, MemberState.UNKNOWN}
+"""The step of a member in one of these states comes after that of any other."""
+_KEEPS_DEFAULT_STEP = frozenset({MemberState.SPLIT, MemberState.CORRUPT, MemberState.NOSPACE, MemberState.SLOW})
+_DEFAULT_STEPS: Mapping[MemberState, str] = MappingProxyType(
+    {
+        MemberState.HEALTHY: "",
+        MemberState.DOWN: "stressor recover",
+        MemberState.STARTING: "wait, and start its peers: stressor recover",
+        MemberState.BLOCKED: "stop the process that holds the db lock on {host}",
+        MemberState.PARTITIONED: "check the network between the members; no restart helps",
+        MemberState.WEDGED: "stressor recover --prove",
+        MemberState.WEDGED_STOPPED: "stressor recover",
+        MemberState.WEDGED_LOG_PIPE: "stressor recover",
+        MemberState.LATENT_LOG_PIPE: "stressor recover",
+        MemberState.WEDGED_DISK: "restore the storage of {host}, then: stressor recover",
+        MemberState.WEDGED_UNPROVEN: "stressor diagnose --prove",
+        MemberState.SLOW: "do not restart it; stop the load: stressor abort",
+        MemberState.NO_LEADER: "stressor recover",
+        MemberState.NOSPACE: "stressor recover",
+        MemberState.CORRUPT: "freeze changes; replace this member manually",
+        MemberState.BAD_RAFT_LOG: "stressor recover --yes",
+        MemberState.CERTIFICATE_EXPIRED: "rotate the certificates of {host}; no restart helps",
+        MemberState.CLOCK_SKEW: "set the clock of {host} (NTP); do not restart it",
+        MemberState.SPLIT: "compare the member lists; run no automatic recovery",
+        MemberState.LEFTOVER_TWIN: "stressor recover",
+        MemberState.UNSTARTED: "remove it manually: etcdctl member remove",
+        MemberState.UNKNOWN: "fix access to {host} (SSH, sudo, etcd certificates), then: stressor diagnose",
+    }
+)
+_DEFAULT_CODES: Mapping[MemberState, NextStepCode] = MappingProxyType(
+    {
+        MemberState.DOWN: NextStepCode.RECOVER,
+        MemberState.STARTING: NextStepCode.WAIT,
+        MemberState.WEDGED: NextStepCode.RECOVER,
+        MemberState.WEDGED_STOPPED: NextStepCode.RECOVER,
+        MemberState.WEDGED_LOG_PIPE: NextStepCode.RECOVER,
+        MemberState.LATENT_LOG_PIPE: NextStepCode.RECOVER,
+        MemberState.WEDGED_UNPROVEN: NextStepCode.DIAGNOSE,
+        MemberState.NO_LEADER: NextStepCode.RECOVER,
+        MemberState.NOSPACE: NextStepCode.RECOVER,
+        MemberState.BAD_RAFT_LOG: NextStepCode.RECOVER,
+        MemberState.LEFTOVER_TWIN: NextStepCode.RECOVER,
+    }
+)
+"""The code of each default step that is not manual work."""
+_CLUSTER_STEPS: Mapping[ClusterState, str] = MappingProxyType(
+    {
+        ClusterState.HEALTHY: "",
+        ClusterState.SPLIT: "compare the member lists; run no automatic recovery",
+        ClusterState.CORRUPT: "freeze changes; compare hashes at one revision",
+    }
+)
+_STATES_BY_URGENCY = (
+    MemberState.SPLIT,
+    MemberState.CORRUPT,
+    MemberState.CERTIFICATE_EXPIRED,
+    MemberState.CLOCK_SKEW,
+    MemberState.WEDGED_DISK,
+    MemberState.SLOW,
+    MemberState.WEDGED_STOPPED,
+    MemberState.WEDGED_LOG_PIPE,
+    MemberState.LATENT_LOG_PIPE,
+    MemberState.WEDGED,
+    MemberState.LEFTOVER_TWIN,
+    MemberState.DOWN,
+    MemberState.BLOCKED,
+    MemberState.PARTITIONED,
+    MemberState.NOSPACE,
+    MemberState.BAD_RAFT_LOG,
+    MemberState.UNSTARTED,
+    MemberState.WEDGED_UNPROVEN,
+    MemberState.STARTING,
+    MemberState.NO_LEADER,
+    MemberState.UNKNOWN,
+    MemberState.HEALTHY,
+)
+"""Priority order: faults that would defeat a restart, then members to kill or start, then those that follow."""
+
+
+def get_default_step(state: MemberState, host: str) -> str:
+    """Return the step for a member in `state` when no cause is known."""
+    return _DEFAULT_STEPS[state].format(host=host)
+
+
+def add_next_steps(diagnosis: Diagnosis, facts: Sequence[MemberFacts]) -> Diagnosis:
+    """Return the diagnosis with the next step of each member and of the cluster."""
+    member_steps = (_choose_member_step(finding, diagnosis, facts) for finding in diagnosis.members)
+    findings = tuple(
+        replace(finding, next_command=text, next_code=code)
+        for finding, (text, code) in zip(diagnosis.members, member_steps, strict=True)
+    )
+    # What a recovery can repair comes before manual work, unless the quorum needs that work.
+    needs_manual_work = _is_quorum_blocked(diagnosis)
+
+    def rank_finding(finding: MemberFinding) -> tuple[bool, bool, int]:
+        is_restartable = finding.state in _RESTARTABLE
+        is_deferred = diagnosis.can_restart_help(finding.host) == needs_manual_work
+        return (finding.state in _PASSIVE, is_restartable and is_deferred, _STATES_BY_URGENCY.index(finding.state))
+
+    steps = [(finding.next_command, finding.next_code) for finding in sorted(findings, key=rank_finding)]
+    steps += [(cause.next_step, cause.next_code) for cause in diagnosis.cause_details]
+    text, code = next((step for step in steps if step[0]), ("", NextStepCode.MANUAL))
+    if diagnosis.cluster in _CLUSTER_STEPS:
+        text, code = _CLUSTER_STEPS[diagnosis.cluster], NextStepCode.MANUAL
+    return replace(diagnosis, members=findings, next_command=text, next_code=code)
+
+
+def _is_quorum_blocked(diagnosis: Diagnosis) -> bool:
+    """Return whether the quorum stays lost even if every member that can be restarted is."""
+    blocked = {
+        cause.hosts or cause.member_id
+        for cause in diagnosis.cause_details
+        if cause.is_fault and cause.next_step and cause.kind is not CauseKind.PEER_PATH_DOWN
+    }
+    voter_count = max(diagnosis.voters or 0, len(diagnosis.members))
+    return diagnosis.cluster is ClusterState.NO_QUORUM and 2 * len(blocked) >= voter_count
+
+
+def _choose_member_step(
+    finding: MemberFinding, diagnosis: Diagnosis, facts: Sequence[MemberFacts]
+) -> tuple[str, NextStepCode]:
+    default = finding.next_command, _DEFAULT_CODES.get(finding.state, NextStepCode.MANUAL)
+    if finding.state in _KEEPS_DEFAULT_STEP:
+        return default
+    causes = diagnosis.get_restart_blockers(finding.host)
+    if not causes and finding.state in _WAITING_FOR_PEERS and not _can_recover(diagnosis, facts):
+        if diagnosis.cluster is ClusterState.NO_QUORUM:
+            causes = tuple(cause for cause in diagnosis.cause_details if cause.is_fault)
+        if finding.state is MemberState.NO_LEADER:
+            default = _describe_step_without_leader(diagnosis)
+    return next(((cause.next_step, cause.next_code) for cause in causes if cause.next_step), default)
+
+
+def _can_recover(diagnosis: Diagnosis, facts: Sequence[MemberFacts]) -> bool:
+    """Return whether a recovery has a member to restart, or a stopped unit to start."""
+    stopped = {member.host for member in facts if member.unit_state in ("inactive", "failed")}
+    return any(
+        diagnosis.can_restart_help(finding.host)
+        for finding in diagnosis.members
+        if finding.state in _RESTARTABLE or finding.host in stopped
+    )
+
+
+def _describe_step_without_leader(diagnosis: Diagnosis) -> tuple[str, NextStepCode]:
+    states = {finding.host: finding.state for finding in diagnosis.members}
+    if MemberState.STARTING in states.values():
+        return "wait for the members that are starting, then: stressor diagnose", NextStepCode.WAIT
+    missing = [host for host, state in states.items() if state is MemberState.UNKNOWN]
+    if missing or any(c.kind is CauseKind.VOTER_NOT_QUERIED for c in diagnosis.cause_details):
+        return (
+            f"bring back {', '.join(missing) or 'the other voters'}, then: stressor diagnose. "
+            "If the majority is permanently lost, see docs/recovery.md"
+        ), NextStepCode.MANUAL
+    return "check the network between the members, then: stressor diagnose", NextStepCode.MANUAL

@@ -1,0 +1,1 @@
+"""Snapshots, compaction and defragmentation of etcd's database."""

@@ -1,0 +1,335 @@
+"""Run `stressor etcd` status, snapshot, compact and defrag. Emergency commands (I6).
+
+Compaction and defragmentation use the steps, script and journal of a recovery, with a full diagnosis between members.
+They stop at the first failed step or unhealthy member.
+"""
+
+import json
+import os
+import shutil
+import sys
+import time
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+
+from stressor import wire
+from stressor.cluster.lock import verify_hosts_unlocked
+from stressor.errors import ExitCode, LockHeld, Refused
+from stressor.etcd.diagnose import render as diagnose_render
+from stressor.etcd.diagnose.collector import connect_host, create_diagnoser
+from stressor.etcd.diagnose.diagnosis import diagnose_cluster
+from stressor.etcd.maintenance.planner import (
+    MaintenanceOperation,
+    choose_snapshot_source,
+    plan_maintenance,
+    preview_maintenance,
+)
+from stressor.etcd.maintenance.render import (
+    build_json_header,
+    format_confirm_command,
+    format_preview_verdict,
+    list_db_usages,
+    render_maintenance_plans,
+    render_status_json,
+    render_status_text,
+    wrap_line,
+)
+from stressor.etcd.maintenance.snapshot import (
+    EtcdSnapshot,
+    SnapshotDownloader,
+    get_snapshot_dir,
+    record_snapshot,
+    require_unused_path,
+)
+from stressor.etcd.model import ClusterState, Diagnosis, MemberFacts
+from stressor.etcd.recover.checkpoint import acquire_recovery_lock
+from stressor.etcd.recover.executor import DIAGNOSIS_INTERVAL_S, PlanResult, RecoveryExecutor
+from stressor.etcd.recover.model import (
+    NoActionNeeded,
+    RecoveryDecision,
+    RecoveryOptions,
+    RecoveryPlan,
+    RecoveryRefusal,
+    list_attempted_levels,
+)
+from stressor.etcd.recover.render import format_recovery_next_step, get_preview_exit_code
+from stressor.etcd.recover.service import RecoveryRequest, print_progress, print_stage_result, start_recovery_journal
+from stressor.etcd.recover.step_runner import SshStepRunner, StepState
+from stressor.etcd.recover.target import ABORT_COMMAND, EtcdTarget, create_recovery_id
+from stressor.journal import encode_value
+from stressor.model import Host
+from stressor.ssh.connect import connect_with_fallback
+from stressor.state.lifeline import get_state_dir
+
+MAX_HEALTH_CHECKS = 3
+"""Diagnoses between two members before the cluster counts as unhealthy. A pause may cause an election."""
+
+
+@dataclass(frozen=True, slots=True)
+class MaintenanceResult:
+    """The result of a maintenance operation.
+
+    `decision` is NoActionNeeded on success, a refusal if a member was unhealthy, or the plan whose step failed.
+    `before` and `facts` are the first and last observations.
+    """
+
+    decision: RecoveryDecision
+    plan_results: tuple[PlanResult, ...]
+    before: tuple[MemberFacts, ...]
+    facts: tuple[MemberFacts, ...]
+    diagnosis: Diagnosis
+
+
+def execute_maintenance(
+    executor: RecoveryExecutor,
+    operation: MaintenanceOperation,
+    on_plan: Callable[[RecoveryPlan], None],
+    has_load: Callable[[], bool],
+) -> MaintenanceResult:
+    """Apply `operation` until it is complete or cannot continue. Exceptions of `executor.observe` propagate.
+
+    `on_plan` is called before each member. `has_load` is checked between members, for a run that started meanwhile.
+    """
+    plan_results, before = list[PlanResult](), tuple[MemberFacts, ...]()
+    options, check_count = executor.options, 0
+    while True:
+        facts = tuple(executor.observe(True))
+        before, check_count = before or facts, check_count + 1
+        diagnosis = diagnose_cluster(facts, now_unix_s=executor.unix_s())
+        decision = plan_maintenance(operation, facts, diagnosis, options)
+        if isinstance(decision, RecoveryPlan) and plan_results and has_load():
+            options = replace(options, abort=("stressor", "abort"))
+            decision = plan_maintenance(operation, facts, diagnosis, options)
+        if isinstance(decision, RecoveryRefusal) and plan_results and check_count < MAX_HEALTH_CHECKS:
+            executor.sleep(DIAGNOSIS_INTERVAL_S)
+            continue
+        if isinstance(decision, RecoveryPlan):
+            on_plan(decision)
+            plan_results.append(executor.execute_plan(decision))
+            options, check_count = replace(options, attempted=options.attempted | list_attempted_levels(decision)), 0
+            if plan_results[-1].is_complete:
+                continue
+            facts = tuple(executor.observe(True))
+            diagnosis = diagnose_cluster(facts, now_unix_s=executor.unix_s())
+        return MaintenanceResult(decision, tuple(plan_results), before, facts, diagnosis)
+
+
+MAINTENANCE_BUDGET_S = 3600.0
+"""Time limit for all members. One defragmentation may take 120 s."""
+
+
+def show_maintenance_plans(target: EtcdTarget, operation: MaintenanceOperation, as_json: bool) -> ExitCode:
+    """Print the plans without applying them."""
+    print_progress(f"ETCD      {target.cluster}  {len(target.hosts)} hosts over SSH, read-only")
+    options = _build_options(target)
+    diagnosis, facts = create_diagnoser(False).diagnose(target.hosts)
+    decisions = preview_maintenance(operation, facts, diagnosis, options)
+    first, code = decisions[0], get_preview_exit_code(decisions[0])
+    next_step = _format_next_step(first, options, operation)
+    if as_json:
+        details = {"decisions": [{wire.get_tag(decision): encode_value(decision)} for decision in decisions]}
+        _print_json(
+            {**build_json_header(format_preview_verdict(first), int(code), next_step, target.cluster), **details}
+        )
+    else:
+        _print_result(render_maintenance_plans(decisions), format_preview_verdict(first), next_step)
+    return code
+
+
+def run_maintenance(target: EtcdTarget, operation: MaintenanceOperation, as_json: bool) -> ExitCode:
+    """Apply the operation and print the result.
+
+    Raises LockHeld if a run or other work on this etcd is active, and JournalError, before anything is changed.
+    """
+    print_progress(f"ETCD      {target.cluster}  {len(target.hosts)} hosts over SSH, API not used")
+    options, state = _build_options(target), get_state_dir(os.environ)
+    folder = RecoveryRequest(target.hosts, options, state, MAINTENANCE_BUDGET_S, 0.0).folder
+    lock_fd = acquire_recovery_lock(folder)
+    try:
+        verify_hosts_unlocked(target.hosts, connect_with_fallback)
+        # Use a separate directory: a recovery would resume a journal that it finds in its own.
+        result = _execute_with_journal(target, operation, options, state / "etcd" / folder.name)
+    except KeyboardInterrupt:
+        print_progress("interrupted. An operation that has started on a member will finish. Check with:")
+        print_progress("stressor etcd status")
+        return ExitCode.INTERRUPTED
+    finally:
+        os.close(lock_fd)
+    code, verdict = evaluate_maintenance(result, target.hosts, operation)
+    next_step = "" if code is ExitCode.PASS else _format_next_step(result.decision, options, operation)
+    if as_json:
+        details = {
+            "performed": encode_value(result.plan_results),
+            "decision": {wire.get_tag(result.decision): encode_value(result.decision)},
+        }
+        _print_json({**build_json_header(verdict, int(code), next_step, target.cluster), **details})
+    else:
+        _print_result(_render_result(result), verdict, next_step)
+    return code
+
+
+def _format_next_step(decision: RecoveryDecision, options: RecoveryOptions, operation: MaintenanceOperation) -> str:
+    if isinstance(decision, RecoveryPlan):
+        return format_confirm_command(operation, options)
+    return format_recovery_next_step(decision, options)
+
+
+def _print_result(lines: Iterable[str], verdict: str, next_step: str) -> None:
+    footer = [*wrap_line("VERDICT ", verdict), *(wrap_line("next    ", next_step) if next_step else [])]
+    sys.stdout.write("\n".join((*lines, *footer)) + "\n")
+
+
+def _print_json(document: Mapping[str, object]) -> None:
+    sys.stdout.write(json.dumps(document, indent=2) + "\n")
+
+
+def evaluate_maintenance(
+    result: MaintenanceResult, hosts: Sequence[Host], operation: MaintenanceOperation
+) -> tuple[ExitCode, str]:
+    """Return the exit code and the verdict, based only on steps that the hosts confirmed."""
+    done = [plan_result.plan.hosts[0] for plan_result in result.plan_results if plan_result.is_complete]
+    if isinstance(result.decision, NoActionNeeded):
+        return ExitCode.PASS, f"{result.decision.reasons}: {', '.join(done)}"
+    if not result.plan_results:
+        return ExitCode.REFUSED, "refused, nothing was done"
+    remaining = [host.name for host in hosts if host.name not in done and operation is MaintenanceOperation.DEFRAG]
+    verdict = f"stopped before completion; done: {', '.join(done) or 'none'}"
+    return ExitCode.UNVERIFIED_HOSTS, verdict + (f"; not done: {', '.join(remaining)}" if remaining else "")
+
+
+def _render_result(result: MaintenanceResult) -> Iterator[str]:
+    """Yield each member's size change, then the reasons for stopping."""
+    sizes = zip(result.facts, list_db_usages(result.before), list_db_usages(result.facts), strict=True)
+    for member, before, after in sizes:
+        if result.plan_results and before.size is not None and after.size is not None:
+            change = f"{before.size / 2**20:.1f} MiB before, {after.size / 2**20:.1f} MiB now"
+            yield from wrap_line("    ", f"{member.host}: {change}")
+    for step in (step for plan_result in result.plan_results for step in plan_result.step_results):
+        if step.state is not StepState.DONE:
+            yield from wrap_line("    ! ", f"{step.host}: {step.action} {step.state}: {step.detail}")
+    if isinstance(result.decision, RecoveryRefusal):
+        for reason in result.decision.reasons:
+            yield from wrap_line("    ! ", reason)
+
+
+def _execute_with_journal(
+    target: EtcdTarget, operation: MaintenanceOperation, options: RecoveryOptions, folder: Path
+) -> MaintenanceResult:
+    journal = start_recovery_journal(folder, options, f"etcd {operation}")
+    runner = SshStepRunner(target.hosts, connect_host, options.script)
+
+    def collect_facts(_thorough: bool) -> tuple[MemberFacts, ...]:
+        return create_diagnoser(False).collect_facts(target.hosts)
+
+    try:
+        executor = RecoveryExecutor(runner, journal, options, collect_facts, MAINTENANCE_BUDGET_S, print_stage_result)
+        result = execute_maintenance(executor, operation, _announce_plan, lambda: _has_active_guard(target.hosts))
+        journal.close(evaluate_maintenance(result, target.hosts, operation)[1])
+        return result
+    finally:
+        runner.close()
+
+
+def _build_options(target: EtcdTarget) -> RecoveryOptions:
+    abort = (*ABORT_COMMAND, target.cluster) if target.may_have_load else ()
+    return RecoveryOptions(
+        target.cluster, create_recovery_id(time.time(), os.urandom(3)), target_args=target.cli_args, abort=abort
+    )
+
+
+def _has_active_guard(hosts: Sequence[Host]) -> bool:
+    """Return whether a run's guard is active on any of the hosts."""
+    try:
+        verify_hosts_unlocked(hosts, connect_with_fallback)
+    except LockHeld:
+        return True
+    return False
+
+
+def _announce_plan(plan: RecoveryPlan) -> None:
+    limit_s = max(step.limit_s for step in plan.stages[0].steps)
+    print_progress(f"    {plan.stages[0].name}, {limit_s:.0f} s at most ...")
+
+
+PROGRESS_INTERVAL_S = 5.0
+
+
+def show_status(target: EtcdTarget, as_json: bool) -> ExitCode:
+    """Diagnose all members and print the state of their databases."""
+    print_progress(f"ETCD      {target.cluster}  {len(target.hosts)} hosts over SSH, read-only")
+    diagnosis, facts = create_diagnoser(False).diagnose(target.hosts)
+    render = render_status_json if as_json else render_status_text
+    sys.stdout.write(render(diagnosis, facts, _get_cluster_name(target)))
+    return diagnose_render.get_diagnosis_exit_code(diagnosis)
+
+
+def save_snapshot(target: EtcdTarget, out: Path | None, as_json: bool) -> ExitCode:
+    """Take a snapshot and print its path. Raises Refused and NoSnapshot."""
+    if out is not None:
+        require_unused_path(out)
+    print_progress(f"SNAPSHOT  {target.cluster}  {len(target.hosts)} hosts over SSH, API not used")
+    diagnosis, facts = create_diagnoser(False).diagnose(target.hosts)
+    source = choose_snapshot_source(facts, diagnosis)
+    if isinstance(source, RecoveryRefusal):
+        raise Refused("\n".join(("REFUSED: no member to take a snapshot from", *source.reasons)))
+    if diagnosis.cluster is not ClusterState.HEALTHY:
+        print_progress(f"NOTE      the cluster is {diagnosis.cluster}: other members may have newer writes")
+    if target.may_have_load:
+        print_progress("NOTE      a run may be loading the cluster; reading the whole db adds to that load")
+    print_progress(f"from      {source.host}")
+    records_dir = get_snapshot_dir(get_state_dir(os.environ), target.cluster)
+    try:
+        saved = _download_snapshot(target, source, out or _create_default_path(records_dir))
+    except KeyboardInterrupt:
+        print_progress("interrupted: no snapshot was saved")
+        return ExitCode.INTERRUPTED
+    try:
+        record_snapshot(records_dir, saved)
+    except OSError as error:
+        print_progress(f"NOTE      preflight will not find this snapshot: cannot write {records_dir}: {error.strerror}")
+    document = {**build_json_header("taken and verified", 0, "", _get_cluster_name(target)), **wire.to_dict(saved)}
+    sys.stdout.write(f"{json.dumps(document, indent=2)}\n" if as_json else _render_snapshot(saved))
+    return ExitCode.PASS
+
+
+def _download_snapshot(target: EtcdTarget, source: MemberFacts, path: Path) -> EtcdSnapshot:
+    downloader = SnapshotDownloader(connect_host, SnapshotProgress().report_progress, shutil.which("etcdutl"))
+    host = next(candidate for candidate in target.hosts if candidate.name == source.host)
+    return downloader.download_snapshot(host, source, path.absolute())
+
+
+def _create_default_path(folder: Path) -> Path:
+    folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+    return folder / time.strftime("%Y%m%dT%H%M%SZ.db", time.gmtime())
+
+
+def _get_cluster_name(target: EtcdTarget) -> str | None:
+    """Return the name for `--cluster`, or None if the hosts were given with `--host`."""
+    return target.cluster if "--cluster" in target.cli_args else None
+
+
+def _render_snapshot(saved: EtcdSnapshot) -> str:
+    verification = "checksum matches" if saved.keys is None else "checksum matches, etcdutl can read it"
+    exact = "" if saved.keys is not None else " or later"
+    keys = "" if saved.keys is None else f", {saved.keys} keys with their history"
+    lines = [
+        saved.path,
+        *wrap_line("    ", f"{saved.size_bytes} bytes, revision {saved.revision}{exact}{keys}"),
+        *wrap_line("    ", f"sha256 of the db: {saved.sha256}"),
+        *wrap_line("VERDICT ", f"taken from {saved.host} and verified: {verification}"),
+        *wrap_line("        ", "the file contains every Secret of the cluster: store it securely"),
+    ]
+    return "\n".join(lines) + "\n"
+
+
+@dataclass(slots=True)
+class SnapshotProgress:
+    """Prints download progress at most once per PROGRESS_INTERVAL_S."""
+
+    _last_s: float = field(default_factory=time.monotonic)
+
+    def report_progress(self, done: int, total: int) -> None:
+        if time.monotonic() - self._last_s >= PROGRESS_INTERVAL_S:
+            self._last_s = time.monotonic()
+            print_progress(f"          {done / 2**20:.0f} of {total / 2**20:.0f} MiB")

@@ -1,0 +1,631 @@
+"""Data model for etcd members: collected facts, diagnosis results, database usage and ids.
+
+None always means unknown, never "no" (I4): an unreachable host has a `MemberFacts` full of None and a `problem`.
+Samples of a counter are all kept, because the rules use their difference.
+"""
+
+import re
+from dataclasses import dataclass
+from enum import StrEnum
+
+from stressor import wire
+from stressor.common.framing import format_host_port
+
+TIMEOUT_MARGIN_S = 2.0
+"""Added to etcd's request timeout. A working etcd returns an error by then, so only a longer wait is evidence."""
+
+
+class Distro(StrEnum):
+    """The distribution that manages etcd. `OPENSHIFT` and `TALOS` are detected but never modified."""
+
+    KUBEADM = "kubeadm"
+    RKE2 = "rke2"
+    K3S = "k3s"
+    SYSTEMD = "systemd"
+    OPENSHIFT = "openshift"
+    TALOS = "talos"
+
+
+USER_HZ = 100
+"""Clock ticks per second in /proc, on every Linux ABI (time(7))."""
+
+
+@wire.names("port queued pid")
+@dataclass(frozen=True, slots=True)
+class Listener:
+    """A listening TCP socket. `queued` is its accept queue (Recv-Q); `pid` is its owner, if known."""
+
+    port: int
+    queued: int
+    pid: int | None = None
+
+
+@wire.names("tid state wchan")
+@dataclass(frozen=True, slots=True)
+class ThreadState:
+    """An etcd thread: its state letter (proc_pid_stat(5)) and its kernel wait channel, empty if none or unknown."""
+
+    tid: int
+    state: str
+    wchan: str = ""
+
+
+@wire.names("pid exe start_ticks cgroup argv")
+@dataclass(frozen=True, slots=True)
+class ProcessInfo:
+    """A process, identified by its executable.
+
+    `start_ticks` is field 22 of /proc/PID/stat, in USER_HZ since boot, and detects a recycled pid. `cgroup` is from
+    /proc/PID/cgroup.
+    """
+
+    pid: int
+    exe: str
+    start_ticks: int
+    cgroup: str = ""
+    argv: tuple[str, ...] = ()
+
+
+@wire.names("member_id is_active send_failures")
+@dataclass(frozen=True, slots=True)
+class PeerLink:
+    """A member's connection to one peer, from its `etcd_network_*` metrics. The id is decimal."""
+
+    member_id: str
+    is_active: bool | None = None
+    send_failures: int | None = None
+
+
+@wire.names(
+    "at_s fsync_count fsync_sum_s fsync_buckets applied_index has_leader is_leader is_learner",
+    "process_start_unix_s slow_apply_count heartbeat_failures_count db_size_bytes db_in_use_bytes",
+    "quota_bytes peers?",
+)
+@dataclass(frozen=True, slots=True)
+class MemberCounters:
+    """The counters from one scrape of etcd's /metrics. `at_s` is on the collector's clock."""
+
+    at_s: float
+    fsync_count: int | None = None
+    fsync_sum_s: float | None = None
+    fsync_buckets: tuple[tuple[float, int], ...] = ()
+    applied_index: int | None = None
+    has_leader: bool | None = None
+    is_leader: bool | None = None
+    is_learner: bool | None = None
+    process_start_unix_s: float | None = None
+    slow_apply_count: int | None = None
+    heartbeat_failures_count: int | None = None
+    db_size_bytes: int | None = None
+    db_in_use_bytes: int | None = None
+    quota_bytes: int | None = None
+    peers: tuple[PeerLink, ...] = ()
+
+
+@wire.names("cluster_id member_id leader raft_term raft_index applied_index version is_learner errors", "revision")
+@dataclass(frozen=True, slots=True)
+class MemberStatus:
+    """The response of /v3/maintenance/status. Ids are decimal, as the gateway returns them."""
+
+    cluster_id: str
+    member_id: str
+    leader: str | None
+    raft_term: int
+    raft_index: int
+    applied_index: int
+    version: str = ""
+    is_learner: bool = False
+    errors: tuple[str, ...] = ()
+    revision: int = 0
+    """The key-value store revision; 0 if unknown."""
+
+
+@wire.names("member_id name peer_urls client_urls is_learner")
+@dataclass(frozen=True, slots=True)
+class ListedMember:
+    """One row of /v3/cluster/member/list. `name` is empty for a voter that never started."""
+
+    member_id: str
+    name: str
+    peer_urls: tuple[str, ...]
+    client_urls: tuple[str, ...] = ()
+    is_learner: bool = False
+
+
+@wire.names("member_id name peer_urls")
+@dataclass(frozen=True, slots=True)
+class MemberIdentity:
+    """The id, name and peer URLs of a member that is being replaced.
+
+    A replacement records them in the data directory before it removes the member.
+    """
+
+    member_id: str
+    name: str
+    peer_urls: tuple[str, ...]
+
+
+class Alarm(StrEnum):
+    """An etcd alarm type."""
+
+    NOSPACE = "NOSPACE"
+    CORRUPT = "CORRUPT"
+
+
+@wire.names("ok took_s detail")
+@dataclass(frozen=True, slots=True)
+class RequestResult:
+    """The result of one request. `ok` is False for an error response (`detail`), and None for a timeout."""
+
+    ok: bool | None
+    took_s: float
+    detail: str = ""
+
+
+@wire.names("revision hash compact_revision")
+@dataclass(frozen=True, slots=True)
+class KeyValueHash:
+    """A hashkv result. It is comparable only with another member's at the same revision."""
+
+    revision: int
+    hash: int
+    compact_revision: int = 0
+
+
+@wire.names("where begins_unix_s ends_unix_s subject")
+@dataclass(frozen=True, slots=True)
+class Certificate:
+    """A certificate's validity in Unix seconds. `where` is a path, or `served:PORT`."""
+
+    where: str
+    begins_unix_s: float
+    ends_unix_s: float
+    subject: str = ""
+
+
+@wire.names("free_bytes free_inodes device")
+@dataclass(frozen=True, slots=True)
+class FilesystemSpace:
+    """Free space and inodes on the data directory's file system, from df."""
+
+    free_bytes: int | None = None
+    free_inodes: int | None = None
+    device: str = ""
+
+
+@wire.names("read_count write_count in_flight_count")
+@dataclass(frozen=True, slots=True)
+class DeviceCounters:
+    """/proc/diskstats of the data device: reads and writes (with flushes) since boot, and requests in flight."""
+
+    read_count: int
+    write_count: int
+    in_flight_count: int
+
+
+@wire.names("path served")
+@dataclass(frozen=True, slots=True)
+class RuntimeSocket:
+    """The socket of the container runtime that runs etcd. `served` is whether a process listens on it."""
+
+    path: str
+    served: bool | None = None
+
+
+@wire.names("ca cert key root?")
+@dataclass(frozen=True, slots=True)
+class ClientFiles:
+    """Host paths of a client certificate that etcd accepts, its key and the CA."""
+
+    ca: str
+    cert: str
+    key: str
+    root: str = ""
+    """/proc/PID/root of etcd, for paths that exist only in its container."""
+
+
+@wire.names("address port")
+@dataclass(frozen=True, slots=True)
+class Gateway:
+    """The address of a member's JSON gateway, as seen from its host."""
+
+    address: str
+    port: int
+
+    def __str__(self) -> str:
+        return format_host_port(self.address, self.port)
+
+
+@wire.names(
+    "host problem addresses member_name distro distro_evidence data_dir other_data_dir unit",
+    "unit_state manifest client_port peer_port gateway processes threads threads_again listeners",
+    "queued_again lock_owner io_bytes disk watched_s psi_io_full_ratio storage counters health",
+    "livez readyz serializable linearizable status members alarms hashes certificates log_tail",
+    "clock_offset_s uptime_ticks election_timeout_s heartbeat_s initial_corrupt_check restarts",
+    "shim apiserver serves_api runtime_socket client_files kill_mode replacing",
+    "has_db? lock_owner_name?",
+    "api_port?",
+)
+@dataclass(frozen=True, slots=True)
+class MemberFacts:
+    """Everything that was collected about the member on one host.
+
+    `problem` explains missing data. `addresses` are the host's, and `member_name` is etcd's `--name`. `other_data_dir`
+    is set if no etcd uses `data_dir` and the one on its ports uses this directory; nothing else is then known.
+    `election_timeout_s` and `heartbeat_s` come from the member's flags. `lock_owner` is the pid that locks
+    `member/snap/db` (/proc/locks).
+
+    `serializable` and `linearizable` are read attempts in order. A linearizable read counts as timed out only after
+    `req_timeout_s` + 2 s. `io_bytes` holds two samples of read + write bytes from /proc/PID/io, and `disk` two of the
+    data device. `threads_again` and `queued_again` are from the last scan, `watched_s` after the first.
+
+    `log_tail` has only recent lines of the current process. `shim` is etcd's parent in the container runtime and
+    `apiserver` the host's API server, both identified by executable. `serves_api` is whether the host should run an API
+    server. `kill_mode` is the unit's (systemd.kill(5)).
+    """
+
+    host: str
+    problem: str = ""
+    addresses: tuple[str, ...] = ()
+    member_name: str | None = None
+    distro: Distro | None = None
+    distro_evidence: tuple[str, ...] = ()
+    data_dir: str | None = None
+    other_data_dir: str | None = None
+    unit: str | None = None
+    unit_state: str | None = None
+    manifest: str | None = None
+    client_port: int | None = None
+    peer_port: int | None = None
+    gateway: Gateway | None = None
+    processes: tuple[ProcessInfo, ...] | None = None
+    threads: tuple[ThreadState, ...] | None = None
+    threads_again: tuple[ThreadState, ...] | None = None
+    listeners: tuple[Listener, ...] | None = None
+    queued_again: tuple[Listener, ...] | None = None
+    lock_owner: int | None = None
+    io_bytes: tuple[int, int] | None = None
+    disk: tuple[DeviceCounters, DeviceCounters] | None = None
+    watched_s: float | None = None
+    psi_io_full_ratio: float | None = None
+    storage: FilesystemSpace | None = None
+    counters: tuple[MemberCounters, ...] = ()
+    health: RequestResult | None = None
+    livez: RequestResult | None = None
+    readyz: RequestResult | None = None
+    serializable: tuple[RequestResult, ...] = ()
+    linearizable: tuple[RequestResult, ...] = ()
+    status: tuple[MemberStatus, ...] = ()
+    members: tuple[ListedMember, ...] | None = None
+    alarms: tuple[tuple[str, Alarm], ...] | None = None
+    hashes: tuple[KeyValueHash, ...] = ()
+    certificates: tuple[Certificate, ...] = ()
+    log_tail: tuple[str, ...] | None = None
+    clock_offset_s: float | None = None
+    uptime_ticks: int | None = None
+    election_timeout_s: float | None = None
+    heartbeat_s: float | None = None
+    initial_corrupt_check: bool | None = None
+    restarts: int | None = None
+    shim: ProcessInfo | None = None
+    apiserver: ProcessInfo | None = None
+    serves_api: bool | None = None
+    runtime_socket: RuntimeSocket | None = None
+    client_files: ClientFiles | None = None
+    kill_mode: str | None = None
+    replacing: MemberIdentity | None = None
+    """The member being replaced, if a replacement was started here and not finished."""
+    has_db: bool | None = None
+    """Whether `member/snap/db` exists in the data directory."""
+    lock_owner_name: str | None = None
+    """The command name of `lock_owner`."""
+    api_port: int | None = None
+    """`https-listen-port` of k3s, if it is set."""
+
+    @property
+    def process(self) -> ProcessInfo | None:
+        """The etcd process that holds the db lock, or else the only one, or else None."""
+        processes = self.processes or ()
+        owners = [process for process in processes if process.pid == self.lock_owner]
+        if owners:
+            return owners[0]
+        return processes[0] if len(processes) == 1 else None
+
+    @property
+    def age_s(self) -> float | None:
+        """The age of the process, if known."""
+        if self.process is None or self.uptime_ticks is None:
+            return None
+        return (self.uptime_ticks - self.process.start_ticks) / USER_HZ
+
+    @property
+    def req_timeout_s(self) -> float:
+        """etcd's timeout for a linearizable request: 5 s + 2 x election timeout (server/config, ReqTimeout).
+
+        That is 7 s by default, and 15 s on RKE2 and k3s. With unknown flags the longer one is used, because a shorter
+        probe cannot distinguish slow from wedged.
+        """
+        election_s = 5.0 if self.election_timeout_s is None else self.election_timeout_s
+        return 5.0 + 2.0 * election_s
+
+
+class MemberState(StrEnum):
+    """The state of one member (docs/diagnosis.md)."""
+
+    HEALTHY = "healthy"
+    DOWN = "down"
+    STARTING = "starting"
+    BLOCKED = "blocked: db is locked"
+    PARTITIONED = "partitioned"
+    WEDGED_STOPPED = "wedged: stopped"
+    WEDGED_LOG_PIPE = "wedged: log pipe"
+    LATENT_LOG_PIPE = "log pipe full, not yet wedged"
+    WEDGED_DISK = "wedged: disk hangs"
+    WEDGED = "wedged"
+    WEDGED_UNPROVEN = "wedged, not yet proven"
+    SLOW = "slow"
+    NO_LEADER = "no leader"
+    NOSPACE = "no space: quota reached"
+    CORRUPT = "corrupt"
+    BAD_RAFT_LOG = "bad raft log"
+    CERTIFICATE_EXPIRED = "certificate expired"
+    CLOCK_SKEW = "clock skew"
+    SPLIT = "split"
+    LEFTOVER_TWIN = "leftover twin"
+    UNSTARTED = "voter that never started"
+    UNKNOWN = "unknown"
+
+
+class WedgeEvidence(StrEnum):
+    """Evidence that a member is wedged. A member is never killed without one of these."""
+
+    STOPPED = "T"
+    DISK_WAIT = "D"
+    PIPE_WRITE = "pipe_write"
+    QUEUE_GROWS = "Recv-Q grows"
+    THREE_TIMEOUTS = "three linearizable tries without an answer"
+
+
+class NextStepCode(StrEnum):
+    """What a suggested next step asks for. Programs use this instead of the step's text."""
+
+    MANUAL = "manual"
+    RECOVER = "recover"
+    DIAGNOSE = "diagnose"
+    WAIT = "wait"
+
+
+@wire.names("host state evidence signs next_command excluded next_code?")
+@dataclass(frozen=True, slots=True)
+class MemberFinding:
+    """The diagnosis of one member. It may be killed only if `kill_evidence` is not empty."""
+
+    host: str
+    state: MemberState
+    evidence: tuple[str, ...]
+    kill_evidence: tuple[WedgeEvidence, ...] = ()
+    next_command: str = ""
+    excluded: tuple[str, ...] = ()
+    """Similar states, each with the fact that rules it out."""
+    next_code: NextStepCode = NextStepCode.MANUAL
+
+
+class ClusterState(StrEnum):
+    """The state of the whole cluster."""
+
+    HEALTHY = "healthy"
+    DEGRADED = "degraded: quorum holds"
+    NO_QUORUM = "no quorum"
+    READ_ONLY = "read-only: no space"
+    SPLIT = "split: do not act"
+    CORRUPT = "corrupt: do not act"
+    UNKNOWN = "unknown"
+
+
+class CauseKind(StrEnum):
+    """The kinds of cause in docs/diagnosis.md. The values appear in JSON output."""
+
+    MEMBER_ADD_TOOK_QUORUM = "member_add_took_quorum"
+    UNSTARTED_VOTER = "unstarted_voter"
+    MEMBER_REMOVED = "member_removed"
+    REPLACEMENT_INTERRUPTED = "replacement_interrupted"
+    DUPLICATE_MEMBER_ID = "duplicate_member_id"
+    MEMBER_LIST_MISMATCH = "member_list_mismatch"
+    EMPTY_DATA_DIR = "empty_data_dir"
+    DB_LOCKED = "db_locked"
+    DISK_FULL = "disk_full"
+    DAMAGED_DATA = "damaged_data"
+    CANNOT_JOIN = "cannot_join"
+    BAD_CONFIGURATION = "bad_configuration"
+    CRASH_LOOP = "crash_loop"
+    PEER_PATH_DOWN = "peer_path_down"
+    CERTIFICATE_EXPIRED = "certificate_expired"
+    QUOTA_FULL = "quota_full"
+    CORRUPT_ALARM = "corrupt_alarm"
+    VOTER_NOT_QUERIED = "voter_not_queried"
+    LEARNER = "learner"
+    CERTIFICATE_FILE_EXPIRED = "certificate_file_expired"
+    CLIENT_REJECTED = "client_rejected"
+    LATE_HEARTBEATS = "late_heartbeats"
+    RECENT_RESTARTS = "recent_restarts"
+
+
+_NOTICES = frozenset(
+    {
+        CauseKind.VOTER_NOT_QUERIED,
+        CauseKind.LEARNER,
+        CauseKind.CERTIFICATE_FILE_EXPIRED,
+        CauseKind.CLIENT_REJECTED,
+        CauseKind.LATE_HEARTBEATS,
+        CauseKind.RECENT_RESTARTS,
+    }
+)
+
+
+@wire.names("kind message hosts member_id next_step pid")
+@dataclass(frozen=True, slots=True)
+class Cause:
+    """One cause, with the hosts that it concerns (none: the cluster) and what the operator does.
+
+    `member_id` is decimal. `pid` is the process that holds the db lock, for `DB_LOCKED`.
+    """
+
+    kind: CauseKind
+    message: str
+    hosts: tuple[str, ...] = ()
+    member_id: str | None = None
+    next_step: str = ""
+    pid: int | None = None
+
+    @property
+    def is_fault(self) -> bool:
+        """Whether the cluster is unhealthy because of it. No restart of `hosts` removes a fault."""
+        return self.kind not in _NOTICES
+
+    @property
+    def next_code(self) -> NextStepCode:
+        """What `next_step` asks for."""
+        return NextStepCode.RECOVER if self.kind is CauseKind.REPLACEMENT_INTERRUPTED else NextStepCode.MANUAL
+
+
+@dataclass(frozen=True, slots=True)
+class PauseCheck:
+    """Whether the quorum survives while the member on `host` is stopped, rebooted or defragmented.
+
+    `is_cluster_too_small`: every voter serves, but with one or two voters none can ever be spared.
+    """
+
+    host: str
+    is_safe: bool
+    reason: str
+    is_cluster_too_small: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class Diagnosis:
+    """The state of the cluster and of each member. `causes` are the messages of `cause_details`."""
+
+    cluster: ClusterState
+    members: tuple[MemberFinding, ...]
+    voters: int | None
+    causes: tuple[str, ...]
+    next_command: str
+    cause_details: tuple[Cause, ...] = ()
+    pause_checks: tuple[PauseCheck, ...] = ()
+    next_code: NextStepCode = NextStepCode.MANUAL
+
+    def get_restart_blockers(self, host: str) -> tuple[Cause, ...]:
+        """Return the faults that make a start or restart of the member on `host` useless."""
+        return tuple(
+            cause
+            for cause in self.cause_details
+            if cause.kind is CauseKind.MEMBER_ADD_TOOK_QUORUM or (cause.is_fault and host in cause.hosts)
+        )
+
+    def can_restart_help(self, host: str) -> bool:
+        """Return False if a known cause would outlast a restart of the member on `host`."""
+        return not self.get_restart_blockers(host)
+
+    def get_pause_check(self, host: str) -> PauseCheck:
+        """Return whether the member on `host` may be paused. An unknown host may not."""
+        missing = PauseCheck(host, False, "its member was not diagnosed")
+        return next((check for check in self.pause_checks if check.host == host), missing)
+
+
+FULL_RATIO = 0.95
+"""Fraction of the quota at which etcd's critical alert fires (contrib/mixin, etcdDatabaseQuotaLowSpace). At the quota,
+all writes are rejected."""
+FRAGMENTED_RATIO = 0.5
+"""In-use fraction below which etcd recommends defragmentation (contrib/mixin, etcdDatabaseHighFragmentationRatio)."""
+FRAGMENTED_MIN_BYTES = 100 * 2**20
+"""Minimum bytes in use for that recommendation: a small db is not worth pausing a member."""
+FREE_SPACE_FACTOR = 1.2
+"""Required free space as a multiple of the bytes to write. The db grows meanwhile, and etcd exits on a full disk."""
+_MIB = 2**20
+
+
+@wire.names("size in_use quota")
+@dataclass(frozen=True, slots=True)
+class DbUsage:
+    """Database size, bytes in use and quota. A `quota` of 0 or less means none (--quota-backend-bytes=-1)."""
+
+    size: int | None = None
+    in_use: int | None = None
+    quota: int | None = None
+
+    @property
+    def filled_ratio(self) -> float | None:
+        """Size as a fraction of the quota; None if unknown or unlimited."""
+        if self.size is None or self.quota is None or self.quota <= 0:
+            return None
+        return self.size / self.quota
+
+    @property
+    def used_ratio(self) -> float | None:
+        """The fraction of the file that is in use. Defragmentation releases the rest."""
+        return None if self.in_use is None or not self.size else self.in_use / self.size
+
+    @property
+    def is_nearly_full(self) -> bool:
+        """Whether the db is known to be close to its quota."""
+        return self.filled_ratio is not None and self.filled_ratio > FULL_RATIO
+
+    @property
+    def is_fragmented(self) -> bool:
+        """Whether the db is known to be worth defragmenting."""
+        used = self.used_ratio
+        large = self.in_use is not None and self.in_use > FRAGMENTED_MIN_BYTES
+        return large and used is not None and used < FRAGMENTED_RATIO
+
+
+def get_db_usage(counters: MemberCounters | None) -> DbUsage:
+    if counters is None:
+        return DbUsage()
+    return DbUsage(counters.db_size_bytes, counters.db_in_use_bytes, counters.quota_bytes)
+
+
+def format_db_usage(usage: DbUsage) -> str:
+    """Return one line, such as `db 120.0 MiB, 45% in use; 6% of its quota of 2048 MiB`."""
+    if usage.size is None:
+        return "db size unknown"
+    used = "use unknown" if usage.used_ratio is None else f"{usage.used_ratio:.0%} in use"
+    return f"db {usage.size / _MIB:.1f} MiB, {used}; {_format_quota(usage)}"
+
+
+def _format_quota(usage: DbUsage) -> str:
+    if usage.quota is None:
+        return "quota unknown"
+    if usage.filled_ratio is None:
+        return "no quota"
+    return f"{usage.filled_ratio:.0%} of its quota of {usage.quota / _MIB:.0f} MiB"
+
+
+# etcd member and cluster ids: decimal in stored data and JSON, hexadecimal in text.
+#
+# etcd's JSON gateway returns ids in decimal. etcdctl, etcd's log and its metrics use hexadecimal, and
+# etcdctl accepts nothing else.
+
+_DECIMAL = re.compile(r"[0-9]{1,20}")
+_HEX = re.compile(r"(?:0x)?([0-9a-f]{1,16})", re.IGNORECASE)
+
+
+def format_member_id(member_id: str) -> str:
+    """Return a decimal id as etcdctl prints it. Any other text is returned unchanged."""
+    return f"{int(member_id):x}" if _DECIMAL.fullmatch(member_id) else member_id
+
+
+def parse_hex_member_id(text: str) -> str | None:
+    """Return the decimal form of a hexadecimal id, or None if `text` is not one."""
+    match = _HEX.fullmatch(text.strip())
+    return None if match is None else str(int(match[1], 16))
+
+
+def parse_member_id(text: str) -> frozenset[str]:
+    """Return the decimal ids that `text` can mean: none, one, or two.
+
+    Up to 16 digits are valid in both bases. The caller decides by the member list.
+    """
+    text = text.strip()
+    is_decimal = _DECIMAL.fullmatch(text) is not None and int(text) < 2**64
+    candidates = (str(int(text)) if is_decimal else None, parse_hex_member_id(text))
+    return frozenset(candidate for candidate in candidates if candidate is not None)

@@ -1,0 +1,1 @@
+"""Host scripts that inspect an etcd member, and parsers of their output."""

@@ -1,0 +1,271 @@
+"""Combine a host's responses into `MemberFacts`.
+
+Responses arrive in any order or not at all; missing values stay None. A rescan counts only together with the first scan
+of the same process.
+"""
+
+import os
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass, field, replace
+
+from stressor.common.framing import parse_int
+from stressor.etcd.model import (
+    Alarm,
+    Certificate,
+    ClientFiles,
+    DeviceCounters,
+    Distro,
+    KeyValueHash,
+    ListedMember,
+    MemberCounters,
+    MemberFacts,
+    MemberStatus,
+    ProcessInfo,
+    RequestResult,
+)
+from stressor.etcd.probes import api
+from stressor.etcd.probes.discovery import (
+    API_MANIFESTS,
+    DISTRO_UNITS,
+    DiscoveredMember,
+    EtcdInstallation,
+    detect_distro,
+    find_gateway,
+    get_service_name,
+    identify_member,
+    list_member_listeners,
+)
+from stressor.etcd.probes.flags import EtcdFlags, parse_etcd_args
+from stressor.etcd.probes.host import DataDirInfo, LogTail, ProcessScan, ScannedEtcd, convert_to_ticks
+
+_TRUE = ("true", "t", "1", "yes", "on")
+"""Spellings of true in Go flags and in YAML."""
+
+
+@dataclass(frozen=True, slots=True)
+class HostResponses:
+    """The responses received from one host so far.
+
+    `configs` holds configuration files by path. `clock_offset_s` is the host's clock minus the local one. `problems`
+    explains missing data. `data_dir` and `metrics_port` come from the inventory.
+    """
+
+    data_dir: str | None = None
+    scan: ProcessScan | None = None
+    rescan: ProcessScan | None = None
+    installation: EtcdInstallation | None = None
+    data_dir_info: DataDirInfo | None = None
+    configs: Mapping[str, EtcdFlags] = field(default_factory=dict)
+    log: LogTail | None = None
+    client_files: ClientFiles | None = None
+    certificates: tuple[Certificate, ...] = ()
+    counters: tuple[MemberCounters, ...] = ()
+    health: RequestResult | None = None
+    livez: RequestResult | None = None
+    readyz: RequestResult | None = None
+    serializable: tuple[RequestResult, ...] = ()
+    linearizable: tuple[RequestResult, ...] = ()
+    status: tuple[MemberStatus, ...] = ()
+    members: tuple[ListedMember, ...] | None = None
+    hashes: tuple[KeyValueHash, ...] = ()
+    clock_offset_s: float | None = None
+    problems: tuple[str, ...] = ()
+    addresses: tuple[str, ...] = ()
+    metrics_port: int | None = None
+
+    @property
+    def identity(self) -> DiscoveredMember:
+        """The member, as identified from the responses so far."""
+        hints = (self.data_dir, self.data_dir_info, self.metrics_port)
+        return identify_member(self.scan, self.installation, self.configs, *hints)
+
+    @property
+    def distro(self) -> tuple[Distro | None, tuple[str, ...]]:
+        """The distribution and the evidence for it."""
+        identity = self.identity
+        return detect_distro(self.installation, identity.main, identity.data_dir)
+
+    @property
+    def unit(self) -> str | None:
+        """The systemd unit that starts the member."""
+        distro = self.distro[0]
+        return get_service_name(self.identity.main) or (DISTRO_UNITS.get(distro) if distro else None)
+
+
+def build_member_facts(host: str, responses: HostResponses) -> MemberFacts:
+    identity, installation = responses.identity, responses.installation or EtcdInstallation()
+    if identity.other_data_dir is not None:
+        # The responses may have come from another etcd.
+        responses = HostResponses(
+            responses.data_dir,
+            installation=responses.installation,
+            problems=responses.problems,
+            addresses=responses.addresses,
+        )
+    main = identity.main
+    distro, evidence = responses.distro
+    unit = installation.units.get(responses.unit or "")
+    rescan = _find_same_process(responses.rescan, main)
+    files = None if responses.client_files is None else replace(responses.client_files, root=identity.root)
+    return MemberFacts(
+        host,
+        problem="; ".join(dict.fromkeys((*responses.problems, *_describe_ambiguity(responses, identity)))),
+        addresses=responses.addresses,
+        member_name=identity.flags.get("name") or None,
+        distro=distro,
+        distro_evidence=evidence,
+        data_dir=identity.data_dir,
+        other_data_dir=identity.other_data_dir,
+        unit=responses.unit,
+        unit_state=None if unit is None else unit.state,
+        manifest=installation.manifest,
+        client_port=identity.client_port if identity.flags else None,
+        peer_port=identity.peer_port if identity.flags else None,
+        gateway=find_gateway(identity.flags),
+        processes=None if identity.etcds is None else tuple(process.info for process in identity.etcds),
+        threads=None if main is None else main.threads,
+        threads_again=None if rescan is None else rescan.threads,
+        listeners=None
+        if responses.scan is None or _has_unknown_ports(identity)
+        else list_member_listeners(responses.scan, identity),
+        queued_again=None if responses.rescan is None else list_member_listeners(responses.rescan, identity),
+        lock_owner=identity.lock_owner,
+        io_bytes=_pair_io_bytes(main, rescan),
+        disk=_pair_device_counters(responses),
+        watched_s=_get_scan_interval_s(responses.scan, responses.rescan),
+        psi_io_full_ratio=_compute_psi_ratio(responses.scan, responses.rescan),
+        storage=None if responses.data_dir_info is None else responses.data_dir_info.storage,
+        counters=responses.counters,
+        health=responses.health,
+        livez=responses.livez,
+        readyz=responses.readyz,
+        serializable=responses.serializable,
+        linearizable=responses.linearizable,
+        status=responses.status,
+        members=responses.members,
+        alarms=_get_alarms(responses),
+        hashes=responses.hashes,
+        certificates=responses.certificates,
+        log_tail=None if responses.log is None else responses.log.lines,
+        clock_offset_s=responses.clock_offset_s,
+        uptime_ticks=None if responses.scan is None else convert_to_ticks(responses.scan.uptime_s),
+        election_timeout_s=identity.flags.election_timeout_s,
+        heartbeat_s=identity.flags.heartbeat_s,
+        initial_corrupt_check=identity.flags.initial_corrupt_check,
+        restarts=_count_restarts(responses, unit.restarts if unit is not None else None),
+        shim=None if main is None else main.shim,
+        apiserver=None if responses.scan is None else responses.scan.apiserver,
+        serves_api=_should_serve_api(responses),
+        api_port=parse_int(installation.get_server_setting(distro, "https-listen-port")),
+        runtime_socket=installation.get_runtime_socket(_parse_shim_socket(None if main is None else main.shim)),
+        client_files=files,
+        kill_mode=None if unit is None else unit.kill_mode,
+        replacing=None if responses.data_dir_info is None else responses.data_dir_info.replacing,
+        has_db=None if responses.data_dir_info is None else responses.data_dir_info.has_db,
+        lock_owner_name=responses.scan.lock_holders.get(identity.lock_owner or 0) if responses.scan else None,
+    )
+
+
+def _should_serve_api(responses: HostResponses) -> bool | None:
+    """Whether this host should run an API server.
+
+    An RKE2 or k3s server does unless its configuration disables it. The manifest proves nothing
+    there: RKE2 deletes it at each start. Elsewhere the process or the manifest decides.
+    """
+    if responses.scan is not None and responses.scan.apiserver is not None:
+        return True
+    main, distro = responses.identity.main, responses.distro[0]
+    if distro in (Distro.RKE2, Distro.K3S):
+        setting = (responses.installation or EtcdInstallation()).get_server_setting(distro, "disable-apiserver")
+        flag = parse_etcd_args(() if main is None else main.info.argv).get("disable-apiserver")
+        return (flag or setting).lower() not in _TRUE
+    return (
+        None
+        if responses.installation is None or responses.scan is None
+        else bool(API_MANIFESTS & responses.installation.existing_paths)
+    )
+
+
+def _has_unknown_ports(identity: DiscoveredMember) -> bool:
+    """Return whether the member's ports are unknown because a command line could not be read."""
+    return identity.etcds is None or not all(process.info.argv for process in identity.etcds)
+
+
+def _describe_ambiguity(responses: HostResponses, identity: DiscoveredMember) -> tuple[str, ...]:
+    if responses.scan is None or not responses.scan.sees_all or identity.etcds is not None:
+        return ()
+    if not all(process.info.argv for process in responses.scan.etcds):
+        return ("several etcd processes run on the host, and their command lines could not be read",)
+    return ("several etcd processes run on the host: select one with etcd_data_dir or --data-dir",)
+
+
+def _get_alarms(responses: HostResponses) -> tuple[tuple[str, Alarm], ...] | None:
+    """Return the alarms from the status. Without one, a passing /health means that there are none."""
+    if responses.status:
+        return api.parse_alarms(responses.status[-1])
+    return () if responses.health is not None and responses.health.ok else None
+
+
+def get_process_start_unix_s(scan: ProcessScan | None, main: ScannedEtcd | None) -> float | None:
+    """Return when the process started, on the host's clock."""
+    if scan is None or main is None or scan.unix_s is None or scan.uptime_s is None:
+        return None
+    return scan.unix_s - scan.uptime_s + main.info.start_ticks / 100.0
+
+
+def _find_same_process(rescan: ProcessScan | None, main: ScannedEtcd | None) -> ScannedEtcd | None:
+    """Find the same process in the rescan. A recycled pid has a different start time."""
+    if rescan is None or main is None:
+        return None
+    key = (main.info.pid, main.info.start_ticks)
+    return next((process for process in rescan.etcds if (process.info.pid, process.info.start_ticks) == key), None)
+
+
+def _pair_io_bytes(main: ScannedEtcd | None, rescan: ScannedEtcd | None) -> tuple[int, int] | None:
+    if main is None or rescan is None or main.io_bytes is None or rescan.io_bytes is None:
+        return None
+    return main.io_bytes, rescan.io_bytes
+
+
+def _pair_device_counters(responses: HostResponses) -> tuple[DeviceCounters, DeviceCounters] | None:
+    """Return both samples of the device that holds the db."""
+    if (
+        responses.data_dir_info is None
+        or responses.data_dir_info.db is None
+        or not responses.scan
+        or not responses.rescan
+    ):
+        return None
+    device = responses.data_dir_info.db[0]
+    number = (os.major(device), os.minor(device))
+    first, last = responses.scan.disks.get(number), responses.rescan.disks.get(number)
+    return None if first is None or last is None else (first, last)
+
+
+def _get_scan_interval_s(first: ProcessScan | None, rescan: ProcessScan | None) -> float | None:
+    """Return the time between the scans, from the host's uptime."""
+    if first is None or rescan is None or first.uptime_s is None or rescan.uptime_s is None:
+        return None
+    return rescan.uptime_s - first.uptime_s
+
+
+def _compute_psi_ratio(first: ProcessScan | None, rescan: ProcessScan | None) -> float | None:
+    if first is None or rescan is None or first.psi_us is None or rescan.psi_us is None:
+        return None
+    span_s = _get_scan_interval_s(first, rescan)
+    return min(1.0, (rescan.psi_us - first.psi_us) / 1e6 / span_s) if span_s else None
+
+
+def _count_restarts(responses: HostResponses, by_unit: int | None) -> int | None:
+    """Return the container's restart count, or the unit's if the unit runs etcd directly."""
+    if responses.log is not None and responses.log.restarts is not None:
+        return responses.log.restarts
+    return by_unit if responses.distro[0] in (Distro.SYSTEMD, Distro.K3S) else None
+
+
+def _parse_shim_socket(shim: ProcessInfo | None) -> str | None:
+    """Return containerd's socket from the shim's `-address` argument."""
+    argv = () if shim is None else shim.argv
+    match = re.search(r"(?:^| )--?address[ =](\S+)", " ".join(argv))
+    return match[1] if match else None

@@ -1,0 +1,1 @@
+"""Plans and runs the recovery of etcd's quorum."""

@@ -1,0 +1,366 @@
+"""Execute a recovery: diagnose, plan one recovery level, apply it and repeat; then monitor the result.
+
+A failed stage ends its plan, except for the stages that restart stopped units. After SIGKILL, a new process resumes the
+plan from its checkpoint. Hosts whose fail-safe timers have fired refuse, and a new plan is made.
+"""
+
+import time
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field, replace
+
+from stressor import wire
+from stressor.etcd.diagnose.diagnosis import SERVING_STATES, diagnose_cluster
+from stressor.etcd.model import Diagnosis, Distro, MemberFacts
+from stressor.etcd.recover.checkpoint import CompletedSteps, RecoveryCheckpoint, RecoveryJournal
+from stressor.etcd.recover.cluster_view import evaluate_quorum, has_quorum
+from stressor.etcd.recover.model import (
+    AttemptedLevels,
+    Barrier,
+    RecoveryDecision,
+    RecoveryLevel,
+    RecoveryOptions,
+    RecoveryPlan,
+    RecoveryRefusal,
+    RecoveryStage,
+    RecoveryStep,
+    StepAction,
+    list_attempted_levels,
+)
+from stressor.etcd.recover.planner import count_elections, find_recovery_problems
+from stressor.etcd.recover.planner import plan_recovery as decide
+from stressor.etcd.recover.step_runner import StepResult, StepRunner, StepState
+
+POLL_INTERVAL_S = 0.5
+"""Interval between checks that etcd serves again."""
+DIAGNOSIS_INTERVAL_S = 5.0
+"""Interval between diagnoses while waiting for etcd to recover by itself."""
+
+CollectFacts = Callable[[bool], Sequence[MemberFacts]]
+"""Collects facts from all members: thoroughly for True, or with a short time limit for False."""
+StageCallback = Callable[[RecoveryStage, Sequence[StepResult]], None]
+
+
+@wire.names("plan ended whole")
+@dataclass(frozen=True, slots=True)
+class PlanResult:
+    """The result of one plan. `is_complete` is True if every step succeeded and every barrier was reached."""
+
+    plan: RecoveryPlan
+    step_results: tuple[StepResult, ...]
+    is_complete: bool
+
+
+@dataclass(frozen=True, slots=True)
+class RecoveryResult:
+    """The result of a recovery.
+
+    `decision` is the last one, and is a plan only if the time ran out. `before` and `facts` are the first and last
+    observations.
+    """
+
+    decision: RecoveryDecision
+    diagnosis: Diagnosis
+    before: tuple[MemberFacts, ...]
+    facts: tuple[MemberFacts, ...]
+    plan_results: tuple[PlanResult, ...]
+    is_within_budget: bool = True
+
+
+def _ignore_stage(_stage: RecoveryStage, _results: Sequence[StepResult]) -> None:
+    """Discard progress reports."""
+
+
+@dataclass(slots=True)
+class RecoveryExecutor:
+    """Executes one recovery within `budget_s`. `on_stage` is called after each stage."""
+
+    step_runner: StepRunner
+    journal: RecoveryJournal
+    options: RecoveryOptions
+    observe: CollectFacts
+    budget_s: float
+    on_stage: StageCallback = _ignore_stage
+    now_s: Callable[[], float] = time.monotonic
+    unix_s: Callable[[], float] = time.time
+    sleep: Callable[[float], None] = time.sleep
+    _plan_results: list[PlanResult] = field(default_factory=list)
+    _before: tuple[MemberFacts, ...] = ()
+    _start_s: float = 0.0
+    _wait_starts_s: dict[tuple[str, ...], float] = field(default_factory=dict)
+
+    def __post_init__(self) -> None:
+        self._start_s = self.now_s()
+
+    def run(self, checkpoint: RecoveryCheckpoint | None = None) -> RecoveryResult:
+        """Recover until the cluster is healthy, no level is left or the time is up. Exceptions of `observe`
+        propagate."""
+        self._start_s = self.now_s()
+        if checkpoint is not None:
+            self.options = replace(self.options, attempted=self.options.attempted | checkpoint.attempted)
+            if checkpoint.plan is not None:
+                self._resume_plan(checkpoint.plan, checkpoint.done)
+        while True:
+            facts, diagnosis = self._diagnose_members()
+            decision = self._plan_next(facts, diagnosis)
+            if isinstance(decision, RecoveryRefusal) or _is_wait_plan(decision):
+                # A quick diagnosis is enough to act on, but not to conclude that nothing can be done.
+                facts, diagnosis = self._diagnose_members(thorough=True)
+                decision = self._plan_next(facts, diagnosis)
+            if not isinstance(decision, RecoveryPlan) or self._get_remaining_s() <= 0.0:
+                in_time = not isinstance(decision, RecoveryPlan)
+                plan_results = tuple(self._plan_results)
+                return RecoveryResult(decision, diagnosis, self._before, facts, plan_results, in_time)
+            if _is_wait_plan(decision):
+                self.sleep(min(DIAGNOSIS_INTERVAL_S, self._get_remaining_s()))
+            else:
+                self._execute_and_record(decision)
+
+    def execute_plan(
+        self, plan: RecoveryPlan, done: CompletedSteps = frozenset(), *, is_intact: bool = True
+    ) -> PlanResult:
+        """Execute `plan`, skipping the steps in `done`.
+
+        After a failure or timeout, only the `always` stages run, on the hosts that were changed. With `is_intact`
+        False, that applies from the start.
+        """
+        self.journal.record_plan_start(plan, self.options.attempted, done)
+        step_results, is_ok = list[StepResult](), is_intact
+        touched = set(plan.hosts) if done else set[str]()
+        for number, stage in enumerate(plan.stages):
+            is_ok = is_ok and self._get_remaining_s() > 0.0
+            steps = [step for step in stage.steps if (number, step.host) not in done]
+            if not is_ok:
+                steps = [step for step in steps if stage.always and step.host in touched]
+            if not steps and (not is_ok or stage.barrier is Barrier.ANSWERED):
+                continue
+            self.journal.record_stage_start(number, stage)
+            touched |= {step.host for step in steps if step.changes_host}
+            try:
+                results, is_reached = self._execute_stage(plan, stage, steps)
+            except KeyboardInterrupt:
+                self._restart_stopped_units(plan, touched)
+                raise
+            self.journal.record_steps(number, stage, results)
+            step_results += results
+            self.on_stage(stage, results)
+            is_ok = is_ok and is_reached
+        self.journal.record_plan_end(is_complete=is_ok)
+        return PlanResult(plan, tuple(step_results), is_ok)
+
+    def _restart_stopped_units(self, plan: RecoveryPlan, touched: set[str]) -> None:
+        """Start the stopped units now. After a second interrupt, the hosts' fail-safe timers do it."""
+        for stage in plan.stages:
+            steps = [
+                step
+                for step in stage.steps
+                if step.action is StepAction.START and step.host in touched and stage.always
+            ]
+            if steps:
+                self.on_stage(stage, self.step_runner.run_steps(steps, steps[0].limit_s))
+
+    def _plan_next(self, facts: Sequence[MemberFacts], diagnosis: Diagnosis) -> RecoveryDecision:
+        """Return the next decision. A wait ends after its full duration, regardless of what was observed."""
+        decision = decide(facts, diagnosis, self.options)
+        if not isinstance(decision, RecoveryPlan) or not _is_wait_plan(decision):
+            return decision
+        since_s = self._wait_starts_s.setdefault(decision.hosts, self.now_s())
+        if self.now_s() - since_s < decision.stages[0].wait_s:
+            return decision
+        self._mark_attempted(decision)
+        return decide(facts, diagnosis, self.options)
+
+    def _execute_stage(
+        self, plan: RecoveryPlan, stage: RecoveryStage, steps: Sequence[RecoveryStep]
+    ) -> tuple[tuple[StepResult, ...], bool]:
+        """Return the step results and whether the barrier was reached."""
+        if stage.barrier is Barrier.ANSWERED:
+            results = self.step_runner.run_steps(steps, max(step.limit_s for step in steps))
+            return results, stage.barrier.is_reached([result.state is StepState.DONE for result in results])
+        end_s = self.now_s() + min(stage.wait_s, self._get_remaining_s())
+        while True:
+            results = self.step_runner.run_steps(steps, max(end_s - self.now_s(), 1.0)) if steps else ()
+            served = [result.state is StepState.DONE for result in results]
+            is_reached = (
+                stage.barrier.is_reached(served) if steps else self._check_barrier_by_diagnosis(plan, stage.barrier)
+            )
+            if is_reached or self.now_s() >= end_s:
+                return results, is_reached
+            self.sleep(POLL_INTERVAL_S if steps else DIAGNOSIS_INTERVAL_S)
+
+    def _check_barrier_by_diagnosis(self, plan: RecoveryPlan, barrier: Barrier) -> bool:
+        """Check the barrier with a full diagnosis, when no client certificate is known."""
+        facts, diagnosis = self._diagnose_members()
+        serving = {finding.host for finding in diagnosis.members if finding.state in SERVING_STATES}
+        return has_quorum(facts) if barrier is Barrier.QUORUM else set(plan.hosts) <= serving
+
+    def _execute_and_record(self, plan: RecoveryPlan, done: CompletedSteps = frozenset()) -> None:
+        result = self.execute_plan(plan, done)
+        self._plan_results.append(result)
+        if _is_held_by_other(result):
+            # Another recovery holds the hosts. The next diagnosis shows its effect.
+            self.sleep(max(0.0, min(DIAGNOSIS_INTERVAL_S, self._get_remaining_s())))
+        elif plan.level is RecoveryLevel.RESTART_ALL and (storage_failures := _list_storage_failures(result)):
+            # Nothing was stopped, and the other hosts may be enough for a quorum.
+            self.options = replace(self.options, attempted=self.options.attempted | storage_failures)
+        else:
+            self._mark_attempted(plan)
+
+    def _resume_plan(self, plan: RecoveryPlan, done: CompletedSteps) -> None:
+        """Resume an interrupted plan.
+
+        If the quorum has returned meanwhile, the rest of R4 would break it again, so only its cleanup runs. A
+        replacement is planned again from the member list.
+        """
+        if plan.level is RecoveryLevel.REPLACE:
+            return
+        facts, _ = self._diagnose_members()
+        if plan.level is RecoveryLevel.RESTART_ALL and has_quorum(facts):
+            self._plan_results.append(self.execute_plan(plan, done, is_intact=False))
+        else:
+            self._execute_and_record(plan, done)
+
+    def _mark_attempted(self, plan: RecoveryPlan) -> None:
+        self.options = replace(self.options, attempted=self.options.attempted | list_attempted_levels(plan))
+
+    def _diagnose_members(self, *, thorough: bool = False) -> tuple[tuple[MemberFacts, ...], Diagnosis]:
+        facts = tuple(self.observe(thorough))
+        self._before = self._before or facts
+        return facts, diagnose_cluster(facts, now_unix_s=self.unix_s())
+
+    def _get_remaining_s(self) -> float:
+        return self.budget_s - (self.now_s() - self._start_s)
+
+
+def _list_storage_failures(plan_result: PlanResult) -> AttemptedLevels:
+    """Return the level as attempted for only those hosts whose storage probe failed."""
+    failures = (
+        result
+        for result in plan_result.step_results
+        if result.action is StepAction.PROBE and result.state is not StepState.DONE
+    )
+    return frozenset((plan_result.plan.level, result.host) for result in failures)
+
+
+def _is_held_by_other(plan_result: PlanResult) -> bool:
+    """Return whether another recovery holds a host, in which case nothing was stopped."""
+    return any(
+        result.action is StepAction.HOLD and result.state is StepState.HELD for result in plan_result.step_results
+    )
+
+
+def _is_wait_plan(decision: RecoveryDecision) -> bool:
+    return isinstance(decision, RecoveryPlan) and decision.level is RecoveryLevel.WAIT
+
+
+# Read-only monitoring after a recovery: quorum stability and API server readiness.
+
+MONITOR_INTERVAL_S = 10.0
+API_READY_S = 60.0
+"""Time for API servers to become ready after the monitoring. The kubelet's back-off for one that crashed repeatedly is
+several minutes, most of which the monitoring covers."""
+
+PollFacts = Callable[[], Sequence[MemberFacts]]
+
+
+@wire.names("held_s complaints unseen_s servers")
+@dataclass(frozen=True, slots=True)
+class MonitoringResult:
+    """The result of monitoring after a recovery. `problems` is empty if the cluster stayed healthy.
+
+    `unobserved_s` is how long, at the end, the quorum was unknown. `servers` holds, per host, the API server's last
+    response (action `ready`) or an inactive unit (action `start`).
+    """
+
+    held_s: float
+    problems: tuple[str, ...]
+    unobserved_s: float = 0.0
+    servers: tuple[StepResult, ...] = ()
+
+    @property
+    def unready(self) -> tuple[StepResult, ...]:
+        """Hosts whose API server is not ready, or whose unit is not active."""
+        return tuple(result for result in self.servers if result.state is not StepState.DONE)
+
+
+def monitor_quorum(
+    before: Sequence[MemberFacts],
+    observe: PollFacts,
+    hold_s: float,
+    *,
+    now_s: Callable[[], float] = time.monotonic,
+    sleep: Callable[[float], None] = time.sleep,
+) -> MonitoringResult:
+    """Monitor the members for `hold_s`, at least once.
+
+    Stops at the first problem: a cluster id or member list that differs from `before`, a lost quorum, or a new
+    election. A poll without any response counts neither way.
+    """
+    start_s = seen_s = now_s()
+    first: Sequence[MemberFacts] = ()
+    while True:
+        facts = observe()
+        problems, at_s = find_recovery_problems(before, facts), now_s()
+        if evaluate_quorum(facts):
+            first, seen_s = first or facts, at_s
+        if count_elections(first, facts):
+            problems = (*problems, "a new leader election occurred")
+        held_s, unobserved_s = at_s - start_s, 0.0 if evaluate_quorum(facts) else at_s - seen_s
+        if problems or held_s >= hold_s:
+            return MonitoringResult(held_s, problems, unobserved_s)
+        sleep(min(MONITOR_INTERVAL_S, hold_s - held_s))
+
+
+def verify_control_plane(
+    before: Sequence[MemberFacts],
+    observe: PollFacts,
+    build_step: Callable[[MemberFacts], RecoveryStep | None],
+    run_steps: Callable[[Sequence[RecoveryStep]], Sequence[StepResult]],
+    *,
+    now_s: Callable[[], float] = time.monotonic,
+    sleep: Callable[[float], None] = time.sleep,
+) -> tuple[StepResult, ...]:
+    """Check the control plane of each host until all pass or API_READY_S has passed.
+
+    `build_step` builds the step that requests /readyz. A host's API server is checked unless the observations, `before`
+    included, agree that it has none. Its unit must be active as well.
+    """
+    history, end_s = list(before), now_s() + API_READY_S
+    hosts = sorted({facts.host for facts in before})
+    while True:
+        latest = {facts.host: facts for facts in observe() if facts.host in hosts}
+        history += latest.values()
+        expected = [host for host in hosts if _expects_api_server(host, history)]
+        steps = [step for host in expected if host in latest and (step := build_step(latest[host]))]
+        answers = {answer.host: answer for answer in run_steps(steps)} if steps else {}
+        results = []
+        for host in hosts:
+            facts = latest.get(host, MemberFacts(host))
+            result = answers.get(host, _report_missing_server(facts)) if host in expected else None
+            if result is None or result.state is StepState.DONE:
+                result = _check_unit(facts) or result
+            if result is not None:
+                results.append(result)
+        if all(result.state is StepState.DONE for result in results) or now_s() >= end_s:
+            return tuple(results)
+        sleep(MONITOR_INTERVAL_S)
+
+
+def _expects_api_server(host: str, history: Sequence[MemberFacts]) -> bool:
+    values = {facts.serves_api for facts in history if facts.host == host}
+    return True in values or False not in values
+
+
+def _report_missing_server(facts: MemberFacts) -> StepResult:
+    unknown = f"could not be checked: {facts.problem or 'the host did not answer'}"
+    detail = unknown if facts.serves_api is None else "no API server runs there"
+    return StepResult(facts.host, StepAction.READY, StepState.FAILED, detail)
+
+
+def _check_unit(facts: MemberFacts) -> StepResult | None:
+    """A failure if the unit is not active. RKE2 and k3s stay `activating` while their start-up is
+    stuck, even with an old API server still answering, so their state must be known."""
+    required = facts.distro in (Distro.RKE2, Distro.K3S)
+    if facts.unit_state == "active" or (facts.unit_state is None and not required):
+        return None
+    detail = f"{facts.unit} is {facts.unit_state or 'in an unknown state'}, expected active"
+    return StepResult(facts.host, StepAction.START, StepState.FAILED, detail)

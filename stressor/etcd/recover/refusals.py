@@ -1,0 +1,167 @@
+"""Refusals of the recovery planner: why nothing is done, and what the operator does next."""
+
+import shlex
+from collections.abc import Iterator
+
+from stressor.etcd.diagnose import symptoms
+from stressor.etcd.model import Cause, CauseKind, Distro, MemberState, NextStepCode, format_member_id
+from stressor.etcd.recover import cluster_view, replace_member, restore
+from stressor.etcd.recover.cluster_view import ClusterView, is_kill_allowed, verify_kill_target
+from stressor.etcd.recover.distros import VENDOR_COMMANDS
+from stressor.etcd.recover.model import ManualCommand, RecoveryRefusal
+
+_RECOVER = "stressor recover"
+_RESTORE_REQUIRED = "restore-required"
+_DIAGNOSE = "stressor diagnose"
+_NEEDS_NEW_MEMBER = frozenset({CauseKind.MEMBER_REMOVED, CauseKind.EMPTY_DATA_DIR, CauseKind.DAMAGED_DATA})
+
+
+def choose_next_step(view: ClusterView) -> str:
+    """Return the next step after a refusal. It is never the command that has just refused.
+
+    The diagnosis answers many states with a recovery or a wait. Steps with those codes are skipped.
+    """
+    diagnosis = view.diagnosis
+    steps = [
+        (diagnosis.next_command, diagnosis.next_code),
+        *((cause.next_step, cause.next_code) for cause in diagnosis.cause_details),
+        *((member.finding.next_command, member.finding.next_code) for member in view.list_included()),
+    ]
+    skipped = (NextStepCode.RECOVER, NextStepCode.WAIT)
+    manual = ((text, kind) for text, kind in steps if text and kind not in skipped)
+    step, code = next(manual, ("", NextStepCode.DIAGNOSE))
+    # A manual step may end in "then: stressor recover".
+    step = step.replace(_RECOVER, _DIAGNOSE)
+    if cluster_view.list_unproven_members(view) and code is NextStepCode.DIAGNOSE:
+        # Only a recovery that has made the long observation itself may kill an unresponsive member.
+        return _DIAGNOSE if view.options.prove else cluster_view.PROVE_COMMAND
+    unhealthy = [member for member in view.list_included() if member.finding.state is not MemberState.HEALTHY]
+    if step or not unhealthy:
+        return step or _DIAGNOSE
+    member = min(unhealthy, key=lambda member: member.finding.state is MemberState.NO_LEADER)
+    return f"read etcd's log on {member.host}: {cluster_view.format_log_command(member)}"
+
+
+def refuse_exhausted(view: ClusterView) -> RecoveryRefusal:
+    """Refuse because no automatic step applies, or all that apply have been tried."""
+    reasons = (*_describe_unhealthy_members(view), *list_obstacles(view))
+    steps = (*cluster_view.build_manual_restart_steps(view), *_build_rejoin_steps(view))
+    reasons = reasons or ("no automatic recovery step is left",)
+    return RecoveryRefusal(reasons, choose_next_step(view), steps, code="no-step-left")
+
+
+def list_obstacles(view: ClusterView) -> tuple[str, ...]:
+    """Return the known causes, and what is missing before a member may be restarted."""
+    return (*view.diagnosis.causes, *_explain_no_restart(view), *cluster_view.explain_missing_proof(view))
+
+
+def _describe_unhealthy_members(view: ClusterView) -> Iterator[str]:
+    for member in view.members:
+        if member.finding.state is not MemberState.HEALTHY:
+            yield ": ".join((member.host, member.finding.state, *member.finding.evidence[:1]))
+
+
+def _explain_no_restart(view: ClusterView) -> Iterator[str]:
+    for member in view.list_included():
+        check = view.diagnosis.get_pause_check(member.host)
+        if not view.diagnosis.can_restart_help(member.host):
+            yield f"{member.host} is not restarted: a restart cannot help"
+        elif is_kill_allowed(member.facts, member.finding) and isinstance(
+            missing := verify_kill_target(member.facts), str
+        ):
+            yield f"{member.host} is not killed: {missing}"
+        elif member.kill_target is not None and view.has_quorum and not check.is_safe:
+            yield f"{member.host} is not restarted: {check.reason}"
+
+
+def _build_rejoin_steps(view: ClusterView) -> tuple[ManualCommand, ...]:
+    """How to join one host as a new member, if the others keep the quorum meanwhile."""
+    for member in view.list_included():
+        kinds = view.get_blocker_kinds(member)
+        is_safe = view.has_quorum and view.diagnosis.get_pause_check(member.host).is_safe
+        if kinds and kinds <= _NEEDS_NEW_MEMBER and is_safe and member.facts.distro not in VENDOR_COMMANDS:
+            return replace_member.build_manual_replacement(view, member)
+    return ()
+
+
+def refuse_lost_majority(view: ClusterView, reasons: tuple[str, ...], code: str) -> RecoveryRefusal:
+    """Print the restore (R6) only if it is needed and the operator has asked for it.
+
+    It is needed when there is no quorum and too few voters are left for one. The operator asks with
+    `--majority-gone` and the cluster's name.
+    """
+    options, survivor = view.options, restore.choose_survivor(view)
+    steps = restore.build_restore_steps(view, survivor)
+    is_requested = options.majority_gone and options.confirmed_cluster == options.cluster
+    viable = restore.list_viable_voters(view)
+    if view.has_quorum:
+        reasons += ("the quorum holds: do not restore or reset etcd",)
+    elif len(viable) >= view.quorum_size:
+        repair = f"{', '.join(viable)} can form a quorum: do not restore or reset etcd"
+        reasons += (repair,) if is_requested else ()
+    elif steps and is_requested:
+        return RecoveryRefusal(
+            (*reasons, restore.describe_survivor(survivor)), manual_steps=steps, code=_RESTORE_REQUIRED
+        )
+    elif steps:
+        flags = f"--majority-gone --confirm {options.cluster}"
+        reasons += (f"if the majority is permanently lost, {flags} prints the restore procedure",)
+    return RecoveryRefusal(reasons, choose_next_step(view), cluster_view.build_manual_restart_steps(view), code=code)
+
+
+def refuse_vendor_managed(view: ClusterView, distro: Distro) -> RecoveryRefusal:
+    """OpenShift and Talos: read-only commands, and the restore under the usual conditions."""
+    reasons = (
+        f"{distro} manages this etcd, so stressor changes nothing",
+        *_describe_unhealthy_members(view),
+        *view.diagnosis.causes,
+    )
+    refusal = refuse_lost_majority(view, reasons, "vendor-managed")
+    if refusal.code == _RESTORE_REQUIRED:
+        return RecoveryRefusal(
+            refusal.reasons, manual_steps=(*VENDOR_COMMANDS[distro], *refusal.manual_steps), code=refusal.code
+        )
+    return RecoveryRefusal(
+        refusal.reasons, VENDOR_COMMANDS[distro][0].command, VENDOR_COMMANDS[distro], code=refusal.code
+    )
+
+
+def refuse_unstarted_voter(view: ClusterView, cause: Cause) -> RecoveryRefusal:
+    """`member add` has raised the quorum above the number of members that ever ran."""
+    member_id, survivor = format_member_id(cause.member_id or ""), restore.choose_survivor(view)
+    reasons = (
+        *view.diagnosis.causes,
+        "no restart can help, and `etcdctl member remove` needs the quorum that is missing",
+        f"option 1, no data at risk: start member {member_id} at its listed peer URL. If that "
+        "address was a mistake, assign it to a host temporarily, and remove the member once the "
+        "quorum is back",
+        f"option 2: reset {survivor.host if survivor else 'a surviving member'} to a cluster of "
+        "one. It keeps its data and drops all other members",
+    )
+    start = _describe_first_start(view, cause)
+    reset = restore.build_restore_steps(view, survivor, snapshot_fallback=False) if survivor else ()
+    steps = (
+        ManualCommand(f"option 1, {start.where}", start.command),
+        *(ManualCommand(f"option 2, {step.where}", step.command) for step in reset),
+    )
+    return RecoveryRefusal(reasons, cause.next_step, steps, code="unstarted-voter")
+
+
+def _describe_first_start(view: ClusterView, cause: Cause) -> ManualCommand:
+    """The flags with which etcd joins as the member that was added."""
+    entries = symptoms.get_member_list(member.facts for member in view.members) or ()
+    added = next(entry for entry in entries if entry.member_id == cause.member_id)
+    cluster = ",".join(
+        f"{entry.name or f'new-{format_member_id(entry.member_id)}'}={url}"
+        for entry in entries
+        for url in entry.peer_urls
+    )
+    flags = (
+        f"--name=new-{format_member_id(added.member_id)}",
+        f"--initial-advertise-peer-urls={','.join(added.peer_urls)}",
+        f"--initial-cluster={cluster}",
+        "--initial-cluster-state=existing",
+    )
+    host = ", ".join(cause.hosts) or "the host with that address"
+    where = f"{host}: start etcd with an empty data directory, peer certificates and these flags"
+    return ManualCommand(where, shlex.join(flags))

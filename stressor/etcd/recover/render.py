@@ -1,0 +1,146 @@
+"""Render recovery plans as 80-column text. Standard library only (I6).
+
+Commands are never truncated, and use line continuations so that they can be pasted into a shell.
+"""
+
+import re
+import shlex
+import textwrap
+from collections.abc import Iterator, Sequence
+
+from stressor.errors import ExitCode
+from stressor.etcd.recover.model import (
+    Barrier,
+    ManualCommand,
+    NoActionNeeded,
+    RecoveryDecision,
+    RecoveryLevel,
+    RecoveryOptions,
+    RecoveryPlan,
+    RecoveryRefusal,
+    RecoveryStage,
+)
+
+WIDTH = 80
+LEVEL_TITLES = {
+    RecoveryLevel.ABORT: "stop the load",
+    RecoveryLevel.WAIT: "wait for etcd to recover by itself",
+    RecoveryLevel.REVIVE: "revive members without a restart",
+    RecoveryLevel.RESTART_ONE: "restart one member while the quorum holds",
+    RecoveryLevel.RESTART_ALL: "restart the broken members together",
+    RecoveryLevel.REPAIR: "free space in the db",
+    RecoveryLevel.REPLACE: "replace one member while the quorum holds",
+    RecoveryLevel.RESTORE: "restore a snapshot",
+}
+_LEGEND = (
+    "A step succeeds only when its host confirms it. Any other result, or a timeout, ends the plan."
+    " Stopped units are then restarted by the plan or by a fail-safe timer on their host."
+)
+
+
+def get_preview_exit_code(decision: RecoveryDecision) -> ExitCode:
+    """Return the exit code for a decision that was only shown."""
+    return ExitCode.REFUSED if isinstance(decision, RecoveryRefusal) else ExitCode.PASS
+
+
+def format_recovery_next_step(decision: RecoveryDecision, options: RecoveryOptions) -> str:
+    """Return the next command, with this invocation's options added."""
+    extra_args = [arg for name in sorted(options.without) for arg in ("--without", name)]
+    extra_args += ["--yes"] if options.yes else []
+    extra_args += ["--prove"] if options.prove else []
+    extra_args += ["--accept", f"snapshot={options.no_snapshot}"] if options.no_snapshot else []
+
+    def add_options(match: re.Match[str]) -> str:
+        args = extra_args if match[1] == "recover" else ()
+        return shlex.join(("stressor", match[1], *options.target_args, *args))
+
+    match decision:
+        case RecoveryPlan():
+            argv = ("stressor", "recover", *options.target_args, *extra_args, "--confirm", options.cluster)
+            return shlex.join(argv)
+        case RecoveryRefusal(next_command=command):
+            return re.sub(r"\bstressor (\w+)", add_options, command)
+        case NoActionNeeded():
+            return ""
+
+
+def render_decisions(decisions: Sequence[RecoveryDecision]) -> str:
+    """Render the current decision, and those that would follow if it did not help."""
+    lines: list[str] = []
+    for number, decision in enumerate(decisions):
+        lines += ["", "Then, if that does not help:"] if number else []
+        lines += ["", *render_decision(decision)]
+    if isinstance(decisions[0], RecoveryPlan):
+        lines += ["", *_wrap_line("", _LEGEND)]
+        lines += _wrap_line("", "To run the steps manually, get the script with: stressor recover --script")
+    return "\n".join(lines[1:]) + "\n"
+
+
+def render_decision(decision: RecoveryDecision) -> Iterator[str]:
+    """Render one plan with its commands, or the reason why there is none."""
+    match decision:
+        case RecoveryPlan():
+            yield from _render_plan(decision)
+        case RecoveryRefusal(reasons=reasons, manual_steps=manual_steps):
+            yield "Refused. No automatic action is taken:"
+            for reason in reasons:
+                yield from _wrap_line("    ", reason)
+            yield from _render_manual_steps(manual_steps)
+        case NoActionNeeded(reasons=explanation):
+            yield from _wrap_line("", f"Nothing to do: {explanation}")
+
+
+def _render_plan(plan: RecoveryPlan) -> Iterator[str]:
+    yield f"{plan.level}  {LEVEL_TITLES[plan.level]}"
+    for line in plan.reasons:
+        yield from _wrap_line("    ", line)
+    for number, stage in enumerate(plan.stages, 1):
+        yield from _render_stage(number, stage)
+    for note in plan.notes:
+        yield from _wrap_line("  note  ", note)
+
+
+def _render_stage(number: int, stage: RecoveryStage) -> Iterator[str]:
+    yield from _wrap_line(f"  {number}. ", stage.name)
+    for step in stage.steps:
+        yield from _wrap_line("     ", f"{step.host or 'this machine'}, {step.limit_s:.0f} s at most:")
+        yield from wrap_command(step.argv)
+    if stage.steps and stage.steps[0].expects:
+        yield from _wrap_line("     -> ", f"expected: {stage.steps[0].expects}")
+    if stage.barrier is not Barrier.ANSWERED:
+        yield from _wrap_line("     until ", f"{stage.barrier}, for {stage.wait_s:.0f} s at most")
+
+
+def _render_manual_steps(steps: Sequence[ManualCommand]) -> Iterator[str]:
+    if steps:
+        yield "Manual steps. Review each command before you run it:"
+    for step in steps:
+        # Every line is a comment: a shell must not run the prose when the block is pasted.
+        yield from (f"    # {line[6:]}" for line in _wrap_line("    # ", step.where))
+        # Wrap between words, with line continuations, so that the command can be pasted.
+        width = WIDTH - len("     \\")
+        parts = textwrap.wrap(step.command, width, break_on_hyphens=False, break_long_words=False)
+        yield from (f"    {part} \\" for part in parts[:-1])
+        yield f"    {parts[-1]}"
+
+
+def wrap_command(argv: Sequence[str], indent: str = "       ") -> tuple[str, ...]:
+    """Wrap a command at WIDTH with line continuations. A word longer than a line continues in column 0."""
+    lines, line = list[str](), indent
+    for arg in map(shlex.quote, argv):
+        if line.strip() and len(line) + len(arg) + 3 > WIDTH:
+            lines.append(f"{line}\\")
+            line = indent
+        while len(line) + len(arg) + 3 > WIDTH and "'" not in arg:
+            cut = WIDTH - 1 - len(line)
+            lines.append(f"{line}{arg[:cut]}\\")
+            line, arg = "", arg[cut:]
+        line += f"{arg} "
+    return (*lines, line.rstrip())
+
+
+def _wrap_line(prefix: str, line: str) -> list[str]:
+    """Wrap `line` with a hanging indent after `prefix`. Terminal escape sequences in host output are removed."""
+    plain = "".join(char if char.isprintable() else "?" for char in line)
+    parts = textwrap.wrap(plain, WIDTH - len(prefix), break_on_hyphens=False) or [""]
+    return [(prefix if index == 0 else " " * len(prefix)) + part for index, part in enumerate(parts)]

@@ -1,0 +1,448 @@
+"""Plan R5b: replace a member whose raft log is damaged, while the others hold the quorum.
+
+The order is remove, move the data aside, add; otherwise a member that never starts would count for the quorum. The join
+flags are verified before the data is moved (docs/recovery.md). An interrupted replacement is detected by a marker file
+in the data directory, and resumed according to the member list. replace.sh implements the steps.
+"""
+
+import re
+import shlex
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+from stressor.etcd.diagnose import symptoms
+from stressor.etcd.diagnose.membership import match_members
+from stressor.etcd.model import (
+    FREE_SPACE_FACTOR,
+    CauseKind,
+    ClientFiles,
+    ListedMember,
+    MemberFacts,
+    MemberIdentity,
+    MemberState,
+    format_member_id,
+    get_db_usage,
+)
+from stressor.etcd.recover import steps as recover_steps
+from stressor.etcd.recover.cluster_view import ClusterView, MemberView, get_distro_layout, get_valid_unit
+from stressor.etcd.recover.model import (
+    Barrier,
+    ManualCommand,
+    RecoveryDecision,
+    RecoveryLevel,
+    RecoveryPlan,
+    RecoveryRefusal,
+    RecoveryStage,
+    RecoveryStep,
+    StepAction,
+)
+from stressor.etcd.recover.restore import format_join_setting
+from stressor.etcd.recover.steps import StepBuilder, build_gateway_args
+
+SNAPSHOT_S = 1800.0
+"""8 GiB, etcd's suggested maximum db size, at 5 MiB/s."""
+CRASH_WAIT_S = 20.0
+"""A damaged etcd exits at its leader's first heartbeat, a few seconds after it starts. The script waits for that before
+and after it stops the unit."""
+HALT_S = 105.0 + 2 * CRASH_WAIT_S
+"""Includes 100 s for stopping the unit."""
+MEMBERSHIP_CHANGE_S = 30.0
+"""Time for a membership change. etcd rejects one for 5 s after a peer connects (HealthInterval), and each attempt may
+take 5 s."""
+_DROP_IN_PATH = "/etc/systemd/system/{unit}.d/zz-stressor-replace"
+
+
+@dataclass(frozen=True, slots=True)
+class StartConfig:
+    """Where a member's start configuration is.
+
+    `kind` is "unit" or "pod". `source` is the unit or the manifest. `work_path` is the path of our drop-in files
+    without their extension, or a directory for manifest copies that the kubelet does not read.
+    """
+
+    kind: str
+    source: str
+    work_path: str
+
+
+def find_start_config(facts: MemberFacts) -> StartConfig | None:
+    """Return None if the configuration is unknown, or if the distribution regenerates it at each start."""
+    layout, unit = get_distro_layout(facts), get_valid_unit(facts)
+    if layout is None or layout.has_embedded_runtime or unit is None:
+        return None
+    if not layout.is_static_pod:
+        return StartConfig("unit", unit, _DROP_IN_PATH.format(unit=unit))
+    if facts.manifest is None or facts.manifest.count("/") < 3:
+        return None
+    return StartConfig("pod", facts.manifest, f"{facts.manifest.rsplit('/', 2)[0]}/stressor")
+
+
+class ReplacementStepBuilder(StepBuilder):
+    """Builds the steps of a member replacement. `cluster` is the value of --initial-cluster."""
+
+    def take_snapshot(self) -> RecoveryStep:
+        """Take a snapshot of a healthy member, from this machine."""
+        argv = self._options.snapshot
+        return RecoveryStep("", self._level, StepAction.SNAPSHOT, argv, "", SNAPSHOT_S)
+
+    def prepare_join(
+        self, facts: MemberFacts, start_config: StartConfig, identity: MemberIdentity, cluster: str
+    ) -> RecoveryStep:
+        """Verify that the member can be configured to join, and write the marker file. Nothing is stopped yet."""
+        args = _build_join_args(facts, start_config, identity, cluster)
+        return self._build_step(facts, StepAction.PREPARE, args, "done prepared", 30.0)
+
+    def halt_unit(self, facts: MemberFacts) -> RecoveryStep:
+        """Stop the unit. Nothing is killed: a process that keeps the db lock is not a damaged etcd."""
+        db = f"{(facts.data_dir or '').rstrip('/')}/member/snap/db"
+        args = (get_valid_unit(facts) or "", db, f"{CRASH_WAIT_S:.0f}")
+        return self._build_step(facts, StepAction.HALT, args, "done halted", HALT_S)
+
+    def remove_member(
+        self, peer: MemberFacts, files: ClientFiles, identity: MemberIdentity, count: int
+    ) -> RecoveryStep:
+        """Remove the member from a list of `count` members, after a read has shown that the quorum holds without it."""
+        args = (*build_gateway_args(peer, files), identity.member_id, str(count), identity.peer_urls[0])
+        return self._build_step(peer, StepAction.REMOVE, args, "done removed", MEMBERSHIP_CHANGE_S)
+
+    def move_data_aside(
+        self, facts: MemberFacts, start_config: StartConfig, identity: MemberIdentity, cluster: str
+    ) -> RecoveryStep:
+        """Move the data aside, after the join configuration is verified and synced to disk."""
+        args = _build_join_args(facts, start_config, identity, cluster)
+        return self._build_step(facts, StepAction.ASIDE, args, "done aside", 60.0)
+
+    def add_learner(self, peer: MemberFacts, files: ClientFiles, identity: MemberIdentity) -> RecoveryStep:
+        """Add the new member as a learner. Every etcd with this gateway supports learners (3.4)."""
+        args = (*build_gateway_args(peer, files), identity.member_id, *identity.peer_urls)
+        return self._build_step(peer, StepAction.ADD, args, "done added", MEMBERSHIP_CHANGE_S)
+
+    def promote_learner(self, peer: MemberFacts, files: ClientFiles, identity: MemberIdentity) -> RecoveryStep:
+        """Promote the learner. etcd refuses until it has caught up."""
+        args = (*build_gateway_args(peer, files), identity.peer_urls[0])
+        return self._build_step(peer, StepAction.PROMOTE, args, "done votes", 15.0)
+
+    def finish_join(self, facts: MemberFacts, start_config: StartConfig) -> RecoveryStep:
+        """Remove the configuration that only the first start needed."""
+        args = (start_config.kind, start_config.source, start_config.work_path, facts.data_dir or "")
+        return self._build_step(facts, StepAction.FINISH, args, "done finished", 10.0)
+
+
+def _build_join_args(
+    facts: MemberFacts, start_config: StartConfig, identity: MemberIdentity, cluster: str
+) -> tuple[str, ...]:
+    config_args = (start_config.kind, start_config.source, start_config.work_path, facts.data_dir or "")
+    return (*config_args, identity.member_id, identity.name, ",".join(identity.peer_urls), cluster)
+
+
+MIN_MEMBERS = 3
+"""With two members, neither can be stopped without losing the quorum."""
+PEERS_SERVING_S = 20.0
+"""Time for the other members to serve without it, including one election."""
+JOIN_S = 300.0
+"""Base time for the new member to start and catch up, including known delays."""
+JOIN_BYTES_PER_S = 10 * 2**20
+"""Assumed rate at which the leader sends the db."""
+_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,200}")
+_URL = re.compile(r"https?://[A-Za-z0-9.:\[\]_-]{1,200}")
+_ALREADY_ATTEMPTED = "only one replacement is attempted per recovery. Check its result, then run the command again"
+
+
+@dataclass(frozen=True, slots=True)
+class ReplacementInputs:
+    """The inputs of a replacement plan.
+
+    `others` are the healthy members, leader first. `is_removed`: the old member has left the list. `is_added`: the new
+    one is also in it.
+    """
+
+    identity: MemberIdentity
+    start_config: StartConfig
+    others: tuple[tuple[MemberFacts, ClientFiles], ...]
+    initial_cluster: str
+    size_bytes: int
+    is_removed: bool = False
+    is_added: bool = False
+
+
+def resume_replacement(view: ClusterView) -> RecoveryDecision | None:
+    """Resume a replacement that was interrupted after the old member was removed.
+
+    Before the removal nothing is lost, so the marker is ignored. It is also ignored while another member is unhealthy.
+    """
+    for member in view.list_included():
+        identity, rows = member.facts.replacing, _get_peer_member_list(view, member)
+        has_started = identity is not None and rows is not None and view.has_quorum
+        if has_started and not _list_unhealthy_peers(view, member) and not _is_listed(identity, rows):
+            return _decide_replacement(view, member, "its replacement was started and not finished")
+    return None
+
+
+def replace_damaged_member(view: ClusterView) -> RecoveryDecision | None:
+    """Replace a member whose raft log is damaged, if the quorum holds."""
+    damaged_members = [member for member in view.list_included() if member.finding.state is MemberState.BAD_RAFT_LOG]
+    if not damaged_members or not view.has_quorum:
+        return None
+    return _decide_replacement(view, damaged_members[0], "its raft log is damaged; it has to be replaced")
+
+
+def _decide_replacement(view: ClusterView, member: MemberView, cause: str) -> RecoveryDecision:
+    """Return the replacement plan, or a refusal with the manual steps."""
+    summary = f"{member.host}: {cause}"
+    if not view.options.yes:
+        return RecoveryRefusal((summary,), "stressor recover --yes", code="replacement-needs-yes")
+    if view.options.abort and not view.was_attempted(RecoveryLevel.ABORT):
+        return recover_steps.plan_abort(view)
+    if view.was_attempted(RecoveryLevel.REPLACE):
+        # In the middle of a replacement, the full manual procedure would undo the progress.
+        identity = member.facts.replacing
+        has_started = identity is not None and not _is_listed(identity, _get_peer_member_list(view, member))
+        manual_steps = () if has_started else build_manual_replacement(view, member)
+        return RecoveryRefusal(
+            (summary, _ALREADY_ATTEMPTED), "stressor recover --yes", manual_steps, code="replacement-already-attempted"
+        )
+    inputs = _gather_inputs(view, member)
+    if isinstance(inputs, str):
+        reasons = (summary, f"cannot be replaced automatically: {inputs}")
+        return RecoveryRefusal(
+            reasons, manual_steps=build_manual_replacement(view, member), code="replacement-unsupported"
+        )
+    return _build_plan(view, member, inputs, summary)
+
+
+def _gather_inputs(view: ClusterView, member: MemberView) -> ReplacementInputs | str:
+    """Return the inputs of the plan, or the reason why it cannot be made."""
+    start_config, facts = find_start_config(member.facts), member.facts
+    if start_config is None or facts.data_dir is None or not facts.data_dir.startswith("/"):
+        return _explain_unknown_start_config(facts)
+    others = [other for other in view.members if other is not member]
+    unhealthy = _list_unhealthy_peers(view, member)
+    if unhealthy or len(others) + 1 < MIN_MEMBERS:
+        if unhealthy:
+            return f"other members are unhealthy: {', '.join(unhealthy)}"
+        return f"the cluster has {len(others) + 1} members, and at least {MIN_MEMBERS} are needed"
+    rows, others_by_id = _get_peer_member_list(view, member) or (), _index_by_member_id(others)
+    if len(others_by_id) < len(others) or not others_by_id.keys() <= {row.member_id for row in rows}:
+        return "the ids or client certificates of the other members are unknown"
+    unclaimed = [row for row in rows if row.member_id not in others_by_id]
+    identity = _resolve_identity(facts, unclaimed)
+    if isinstance(identity, str):
+        return identity
+    remaining = [row for row in rows if row.member_id in others_by_id]
+    future: tuple[MemberIdentity | ListedMember, ...] = (*remaining, identity)
+    if any(row.is_learner for row in remaining) or not all(map(_has_safe_values, future)):
+        return "the member list has a learner, or a name or address with unsupported characters"
+    is_removed = not _is_listed(identity, rows)
+    is_added = is_removed and bool(unclaimed)
+    size = _get_max_db_size(others)
+    problem = (
+        "" if is_added else _check_free_space(facts, size) or ("" if is_removed else _check_snapshot_available(view))
+    )
+    if problem:
+        return problem
+    ranked = sorted(others, key=lambda other: (not other.claims_to_lead, other.host))
+    peers = tuple((other.facts, files) for other in ranked if (files := other.facts.client_files))
+    cluster = ",".join(f"{row.name}={url}" for row in future for url in row.peer_urls)
+    return ReplacementInputs(identity, start_config, peers, cluster, size or 0, is_removed, is_added)
+
+
+def _explain_unknown_start_config(facts: MemberFacts) -> str:
+    layout = get_distro_layout(facts)
+    if layout is not None and layout.has_embedded_runtime:
+        return f"{facts.distro} regenerates etcd's flags at each start, and joining is set in its config.yaml"
+    return "its unit, manifest or data directory is unknown"
+
+
+def _list_unhealthy_peers(view: ClusterView, member: MemberView) -> list[str]:
+    """Describe each other member that is not healthy."""
+    healthy = MemberState.HEALTHY
+    return [
+        f"{other.host} ({other.finding.state})"
+        for other in view.members
+        if other is not member and other.finding.state is not healthy
+    ]
+
+
+def _get_peer_member_list(view: ClusterView, member: MemberView) -> tuple[ListedMember, ...] | None:
+    """Return the member list according to the others. The damaged member's may be wrong."""
+    return symptoms.get_member_list(other.facts for other in view.members if other is not member)
+
+
+def _is_listed(identity: MemberIdentity | None, rows: Sequence[ListedMember] | None) -> bool:
+    return identity is not None and any(row.member_id == identity.member_id for row in rows or ())
+
+
+def _index_by_member_id(others: Sequence[MemberView]) -> dict[str, MemberView]:
+    """Return the members that report an id and have a usable gateway, by id."""
+    return {
+        other.facts.status[-1].member_id: other
+        for other in others
+        if other.facts.status and other.facts.client_files and other.facts.gateway
+    }
+
+
+def _resolve_identity(facts: MemberFacts, unclaimed: Sequence[ListedMember]) -> MemberIdentity | str:
+    """Return the identity to replace: the one in the marker file, or the only list entry that no other host has."""
+    recorded = facts.replacing
+    if recorded is not None and not _is_listed(recorded, unclaimed):
+        unclaimed_urls = [row.peer_urls for row in unclaimed]
+        changed = "the member list has changed since its replacement was started"
+        return recorded if unclaimed_urls in ([], [recorded.peer_urls]) else changed
+    if len(unclaimed) != 1 or unclaimed[0].is_learner:
+        return f"{len(unclaimed)} entries of the member list could belong to this host, expected 1 voter"
+    return MemberIdentity(unclaimed[0].member_id, unclaimed[0].name, unclaimed[0].peer_urls)
+
+
+def _has_safe_values(entry: MemberIdentity | ListedMember) -> bool:
+    """Return whether name, id and URLs are safe to put into a flag and a manifest."""
+    has_safe_name = _NAME.fullmatch(entry.name) is not None and entry.member_id.isdigit()
+    return has_safe_name and bool(entry.peer_urls) and all(map(_URL.fullmatch, entry.peer_urls))
+
+
+def _get_max_db_size(others: Sequence[MemberView]) -> int | None:
+    """Return the largest db size of any member. The new member gets a copy."""
+    usages = [get_db_usage(other.facts.counters[-1]) for other in others if other.facts.counters]
+    return max((usage.size for usage in usages if usage.size is not None), default=None)
+
+
+def _check_free_space(facts: MemberFacts, size: int | None) -> str:
+    """Return an error if the disk cannot hold a new db next to the old data."""
+    free = None if facts.storage is None else facts.storage.free_bytes
+    if size is None or free is None:
+        return "free disk space or db size is unknown; a second copy of the db must fit"
+    needed = size * FREE_SPACE_FACTOR
+    text = f"{free / 2**20:.0f} MiB free, {needed / 2**20:.0f} MiB needed"
+    return f"not enough disk space for a second copy of the db: {text}" if free < needed else ""
+
+
+def _check_snapshot_available(view: ClusterView) -> str:
+    if view.options.snapshot or view.options.no_snapshot:
+        return ""
+    return "no snapshot can be taken from this machine. To skip it, pass --accept 'snapshot=REASON'"
+
+
+def _build_plan(view: ClusterView, member: MemberView, inputs: ReplacementInputs, summary: str) -> RecoveryPlan:
+    builder, facts = ReplacementStepBuilder(view.options, RecoveryLevel.REPLACE), member.facts
+    peer, files = inputs.others[0]
+    wait_s = JOIN_S + inputs.size_bytes / JOIN_BYTES_PER_S
+    promote_steps = (builder.promote_learner(peer, files, inputs.identity),)
+    join_stages = (
+        RecoveryStage("start the new member", (builder.start_unit(facts),), always=True),
+        RecoveryStage("promote it once it has caught up", promote_steps, Barrier.VOTING, wait_s),
+        recover_steps.build_serving_stage(builder, (member,), Barrier.SERVING, recover_steps.START_S),
+        RecoveryStage("remove the temporary join configuration", (builder.finish_join(facts, inputs.start_config),)),
+        RecoveryStage("release the host", (builder.release_host(facts),), always=True),
+    )
+    hold_stage = RecoveryStage("arm the fail-safe timer that restarts the unit", (builder.hold_host(facts),))
+    before = (hold_stage,) if inputs.is_added else _build_removal_stages(view, facts, inputs, hold_stage)
+    notes = _build_notes(view, member, inputs)
+    return RecoveryPlan(
+        view.options.cluster, RecoveryLevel.REPLACE, (member.host,), (summary,), (*before, *join_stages), notes
+    )
+
+
+def _build_removal_stages(
+    view: ClusterView, facts: MemberFacts, inputs: ReplacementInputs, hold_stage: RecoveryStage
+) -> tuple[RecoveryStage, ...]:
+    """Return the stages up to adding the learner. Checks come first: nothing is lost until the member is removed."""
+    builder = ReplacementStepBuilder(view.options, RecoveryLevel.REPLACE)
+    identity, (peer, files) = inputs.identity, inputs.others[0]
+    reads = tuple(builder.read_linearizable(other, other_files) for other, other_files in inputs.others)
+    count = len(inputs.others) + 1
+    snapshot_steps = () if inputs.is_removed or view.options.no_snapshot else (builder.take_snapshot(),)
+    stages = (
+        RecoveryStage("take a snapshot of a healthy member", snapshot_steps),
+        RecoveryStage("check that its storage responds", (builder.probe_storage(facts),)),
+        hold_stage,
+        RecoveryStage(
+            "prepare the join configuration",
+            (builder.prepare_join(facts, inputs.start_config, identity, inputs.initial_cluster),),
+        ),
+        RecoveryStage("stop its unit", (builder.halt_unit(facts),)),
+        RecoveryStage("check that all other members serve without it", reads, Barrier.SERVING, PEERS_SERVING_S),
+        RecoveryStage("remove it from the member list", (builder.remove_member(peer, files, identity, count),)),
+        RecoveryStage(
+            "move its data aside",
+            (builder.move_data_aside(facts, inputs.start_config, identity, inputs.initial_cluster),),
+        ),
+        RecoveryStage("add the new member as a learner", (builder.add_learner(peer, files, identity),)),
+    )
+    return tuple(stage for stage in stages if stage.steps)
+
+
+def _build_notes(view: ClusterView, member: MemberView, inputs: ReplacementInputs) -> tuple[str, ...]:
+    """Return the risks, the files that are kept and the expected delays."""
+    spare = len(inputs.others) - (len(inputs.others) // 2 + 1)
+    risk = f"until it is promoted, the quorum tolerates the loss of {spare} more" if spare else ""
+    risk = risk or "until it is promoted, the loss of one more member costs the quorum"
+    data_note = f"its old data is kept as {member.facts.data_dir}/member.stressor-TIME"
+    reason = view.options.no_snapshot
+    snapshot_note = f"no snapshot is taken first: {reason}" if reason and not inputs.is_removed else ""
+    is_pod = inputs.start_config.kind == "pod"
+    manifest = (
+        f"the manifest change is permanent; the original is saved in {inputs.start_config.work_path}" if is_pod else ""
+    )
+    waits = "an API server left without etcd may delay the kubelet by 34 s" if is_pod else ""
+    return tuple(note for note in (risk, data_note, snapshot_note, manifest, waits) if note)
+
+
+def find_replacement_problems(before: Sequence[MemberFacts], after: Sequence[MemberFacts]) -> tuple[str, ...]:
+    """Return the problems after a replacement. Only one member id may have changed."""
+    problems = []
+    if symptoms.list_cluster_ids(before) and symptoms.list_cluster_ids(after) - symptoms.list_cluster_ids(before):
+        problems.append("the cluster id changed")
+    voters = [row for row in symptoms.get_member_list(after) or () if not row.is_learner]
+    if len(voters) != len(after):
+        problems.append(f"the cluster has {len(voters)} voters, expected {len(after)}")
+    if symptoms.find_divergent_hashes(after):
+        problems.append("the members' data differs")
+    return tuple(problems)
+
+
+def build_manual_replacement(view: ClusterView, member: MemberView) -> tuple[ManualCommand, ...]:
+    """Return the commands that replace a member manually. A removed member only has to join again."""
+    facts = member.facts
+    entry = match_members([other.facts for other in view.members]).get(member.host)
+    unit, data = facts.unit or "UNIT", (facts.data_dir or "DATA").rstrip("/")
+    steps = [ManualCommand(member.host, shlex.join(("systemctl", "stop", unit)))]
+    if CauseKind.MEMBER_REMOVED not in view.get_blocker_kinds(member):
+        where = "a healthy member" + ("" if entry else "; `etcdctl member list` shows the ID")
+        member_id = format_member_id(entry.member_id) if entry else "ID"
+        steps.append(ManualCommand(where, shlex.join(("etcdctl", "member", "remove", member_id))))
+    if facts.has_db is not False:
+        aside = f"{data}.stressor-{view.options.recovery_id}"
+        where = f"{member.host}, once no etcd process runs there"
+        steps.append(ManualCommand(where, shlex.join(("mv", data, aside))))
+    steps += _build_join_steps(view, member, entry)
+    steps.append(ManualCommand(member.host, shlex.join(("systemctl", "start", "--no-block", unit))))
+    layout = get_distro_layout(facts)
+    if layout is None or not layout.has_embedded_runtime:
+        where = "a healthy member, with the ID that `member add` printed"
+        steps.append(ManualCommand(where, "etcdctl member promote NEW_ID"))
+    return tuple(steps)
+
+
+def _build_join_steps(view: ClusterView, member: MemberView, entry: ListedMember | None) -> list[ManualCommand]:
+    """Keep a member without data from starting a second cluster (kubespray #13261)."""
+    facts, layout = member.facts, get_distro_layout(member.facts)
+    if layout is not None and layout.has_embedded_runtime:
+        addresses = (
+            address
+            for other in view.members
+            if other is not member and other.finding.state is MemberState.HEALTHY
+            for address in other.facts.addresses
+        )
+        where = (
+            f"{member.host}, in /etc/rancher/{facts.distro}/config.yaml or config.yaml.d, with the "
+            "cluster's `token:`; else it starts a new cluster"
+        )
+        return [ManualCommand(where, format_join_setting(facts, next(addresses, "A_HEALTHY_HOST")))]
+    name = facts.member_name or (entry.name if entry else "") or member.host
+    urls = ",".join(entry.peer_urls) if entry else "URL"
+    # A learner does not raise the quorum while it has not started.
+    add = shlex.join(("etcdctl", "member", "add", name, "--learner", f"--peer-urls={urls}"))
+    flags = "--initial-cluster-state=existing --initial-cluster=VALUE_FROM_MEMBER_ADD"
+    return [
+        ManualCommand("a healthy member", add),
+        ManualCommand(f"{member.host}, in etcd's flags: else it starts a new cluster", flags),
+    ]
