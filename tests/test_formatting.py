@@ -7,8 +7,8 @@ import pytest
 from stressor.checks.baseline import _format_latency
 from stressor.common.text import format_compact, format_signal_value
 from stressor.common.units import format_duration, format_number
-from stressor.findings.part import format_latency
 from stressor.report.psi import format_size
+from stressor.workloads.base.analysis import format_latency
 
 
 @pytest.mark.parametrize(

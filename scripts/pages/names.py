@@ -12,7 +12,7 @@ from stressor.errors import EXIT_CODE_DESCRIPTIONS
 from stressor.guard.protocol import GuardMessage
 from stressor.report.exposition import HELP
 from stressor.signals.registry import SIGNALS
-from stressor.workloads import WORKLOADS
+from stressor.workloads.registry import WORKLOADS
 
 HEAD = "# Names\n\nAs the code has them; `make docs` writes this page. Each heading leads to more.\n"
 PARTS: dict[str, type[schema.StrictModel]] = {

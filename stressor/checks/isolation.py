@@ -4,9 +4,9 @@ together."""
 from collections.abc import Iterator, Sequence
 
 from stressor.common.checks import CheckFinding, CheckLevel
-from stressor.core.placement import FAILED_QUERY_HINT, Isolation, check_bystanders_declared
-from stressor.core.placement import IsolationFinding as Pair
 from stressor.model import Inventory
+from stressor.storage.isolation import FAILED_QUERY_HINT, Isolation, check_bystanders_declared
+from stressor.storage.isolation import IsolationFinding as Pair
 
 ISOLATION_CHECK = "storage"
 _UNKNOWN_STORAGE_REMEDY = '`run --accept-unknown-storage "REASON"`, or place the load elsewhere'

@@ -2,13 +2,13 @@ import math
 from collections.abc import Mapping, Sequence
 
 from stressor.common.checks import CheckFinding, CheckLevel, make_unknown_finding
-from stressor.core.etcd_disk import (
+from stressor.model import Sample
+from stressor.workloads.disk.spec import (
     MAX_PROBE_SHARE,
     compute_safe_probe_rate,
     estimate_commits_per_s,
     estimate_probe_share,
 )
-from stressor.model import Sample
 
 PROBE_RATE_CHECK = "probe-pace"
 _MEAN_SIGNAL = "etcd_wal_fsync_mean_s"

@@ -7,10 +7,10 @@ import click
 from stressor.checks import sshd
 from stressor.checks.audit import build_audit_commands, evaluate_audit_outputs
 from stressor.common.checks import CheckFinding, CheckLevel, get_worst_level, render_finding, select_problems
-from stressor.engine.node_config import NodeConfigCheck
 from stressor.engine.preflight import CONCURRENT_HANDSHAKES, CONCURRENT_SESSIONS
 from stressor.errors import ExitCode
 from stressor.etcd.recover.ansible import parse_playbook_outcomes
+from stressor.kubelet.collector import NodeConfigCheck
 from stressor.model import Transport
 from stressor.playbooks import read_playbook_results
 from stressor.ssh.base import Completed, Unreachable

@@ -18,7 +18,6 @@ from stressor.cluster.connect import load_inventory_credentials
 from stressor.common.checks import CheckFinding, CheckLevel, make_unknown_finding
 from stressor.controller.quorum import list_etcd_hosts
 from stressor.controller.rate_limit import is_apiserver_load
-from stressor.engine.startups import compute_free_capacity
 from stressor.errors import ConfigError, KubeError
 from stressor.kube import model as kube_model
 from stressor.kube import scheduling
@@ -27,7 +26,8 @@ from stressor.kube.job import ENFORCE_LABEL, IMAGE_PULL_POLICY
 from stressor.kube.model import AccessQuery, DryRunResult, Kube, KubeRefused, NodeFacts
 from stressor.kube.nodes import match_nodes
 from stressor.model import Inventory, Plan, Role
-from stressor.workloads import network
+from stressor.workloads.network import spec as network_spec
+from stressor.workloads.pod_startup import compute_free_capacity
 
 API_DEADLINE_S = 5.0
 MAX_CONCURRENT_CHECKS = 12
@@ -151,7 +151,7 @@ class ClusterChecker:
             "" if plan is None else plan.namespace,
             storage_class=plan is not None and bool(demand.list_required_storage_classes(plan)),
             cluster_quotas=OPENSHIFT_QUOTAS in groups,
-            calico=kube_model.CALICO_GROUP in groups and network.KIND in kinds,
+            calico=kube_model.CALICO_GROUP in groups and network_spec.KIND in kinds,
             api_load=plan is not None and any(map(is_apiserver_load, plan.steps)),
             ceph=self.inventory.ceph_conf_path is not None,
         )

@@ -4,7 +4,8 @@ from stressor.checks.quotas import PodDemand, StepDemand
 from stressor.kube.job import LoadRequirements, build_job_manifest, build_namespace_manifests, get_ephemeral_limit_bytes
 from stressor.kube.taints import list_tolerations
 from stressor.model import Plan, Step, Taint
-from stressor.workloads import count_step_pods, disk, get_workload, is_podless_step
+from stressor.workloads.disk import spec as disk_spec
+from stressor.workloads.registry import count_step_pods, get_workload, is_podless_step
 
 DRY_RUN_WINDOW_S = 3600
 
@@ -54,7 +55,7 @@ def get_probe_rates_per_s(plan: Plan | None) -> Mapping[str, int]:
     """Return the highest fsync probe rate of each phase that has a probe."""
     rates: dict[str, int] = {}
     for step in () if plan is None else plan.steps:
-        if step.kind == disk.KIND and step.params.get("profile") == disk.DiskProfile.FSYNC:
+        if step.kind == disk_spec.KIND and step.params.get("profile") == disk_spec.DiskProfile.FSYNC:
             rates[step.phase] = max(rates.get(step.phase, 0), get_step_requirements(step).ios_per_s or 0)
     return rates
 

@@ -3,23 +3,23 @@ each after the previous one is healthy, and the leader last."""
 
 import json
 import sys
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
 from stressor.cli.errand import SubcommandResult, run_subcommand
 from stressor.common.concurrency import DeadlineExceeded
 from stressor.controller.effects import Finish
-from stressor.engine.host_load import list_etcd_write_steps
 from stressor.errors import ExitCode, StressorError
-from stressor.findings.etcd_room import DB_RECLAIMED_TOPIC
 from stressor.model import Plan
 from stressor.report import read
+from stressor.workloads.base.driver import FactRecorder
+from stressor.workloads.control_plane.analysis import DB_RECLAIMED_TOPIC
+from stressor.workloads.control_plane.etcdctl_driver import list_etcd_write_steps
 
 MAINTENANCE_LIMIT_S = 900.0
 """Per subcommand. After it no further member starts; one in progress finishes."""
 
 MaintenanceRunner = Callable[[tuple[str, ...], float, Callable[[str], None]], SubcommandResult]
-FactRecorder = Callable[[int, str, Mapping[str, object]], None]
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,19 +9,28 @@ from typing import TypeVar
 from stressor.common.checks import CheckFinding, CheckLevel
 from stressor.controller.quorum import list_etcd_hosts
 from stressor.controller.rate_limit import is_gateway_client
-from stressor.engine import api_load, gateway
-from stressor.engine.etcdctl import EtcdAccessProblem, Etcdctl, delete_keys, locate_etcdctl
-from stressor.engine.gateway import EtcdGateway
-from stressor.engine.host_load import build_key_prefix, list_etcd_write_steps, list_host_steps, validate_etcd_write_plan
 from stressor.errors import JournalError, Refused
 from stressor.etcd.model import MemberFacts
-from stressor.findings.etcd_room import count_leftover_keys
 from stressor.journal import parse_journal
 from stressor.model import Host, Inventory, Plan
 from stressor.report.evidence import collect_evidence
 from stressor.ssh.base import Remote
 from stressor.ssh.connect import connect_with_fallback
-from stressor.workloads import control_plane
+from stressor.workloads.api import driver as api_driver
+from stressor.workloads.control_plane import gateway_driver
+from stressor.workloads.control_plane import spec as control_plane_spec
+from stressor.workloads.control_plane.analysis import count_leftover_keys
+from stressor.workloads.control_plane.etcdctl_driver import (
+    EtcdAccessProblem,
+    Etcdctl,
+    build_key_prefix,
+    delete_keys,
+    list_etcd_write_steps,
+    list_host_steps,
+    locate_etcdctl,
+    validate_etcd_write_plan,
+)
+from stressor.workloads.control_plane.gateway_driver import EtcdGateway
 
 T = TypeVar("T")
 
@@ -34,7 +43,7 @@ def require_etcdctls(plan: Plan, inventory: Inventory) -> Mapping[str, Etcdctl]:
 
     Raises Refused if a host lacks a requirement, including those for API load.
     """
-    _refuse_if_any(api_load.validate_api_plan(plan, inventory))
+    _refuse_if_any(api_driver.validate_api_plan(plan, inventory))
     hosts = _list_etcdctl_hosts(plan, inventory)
     if not hosts:
         return {}
@@ -50,7 +59,7 @@ def require_gateways(plan: Plan, inventory: Inventory) -> Mapping[str, EtcdGatew
     if not nodes:
         return {}
     _refuse_if_any(validate_etcd_write_plan(plan, inventory))
-    clients = _map_members(list_etcd_hosts(inventory.hosts), gateway.locate_gateway)
+    clients = _map_members(list_etcd_hosts(inventory.hosts), gateway_driver.locate_gateway)
     _refuse_if_any(str(clients[node]) for node in nodes if isinstance(clients[node], EtcdAccessProblem))
     return {name: client for name, client in clients.items() if isinstance(client, EtcdGateway)}
 
@@ -60,7 +69,9 @@ def check_etcd_access(plan: Plan | None, inventory: Inventory) -> tuple[CheckFin
     if plan is None:
         return ()
     ctls = locate_etcdctls(_list_etcdctl_hosts(plan, inventory), _list_loaded_nodes(plan))
-    gateways = _map_members([inventory.get_host(node) for node in _list_gateway_nodes(plan)], gateway.locate_gateway)
+    gateways = _map_members(
+        [inventory.get_host(node) for node in _list_gateway_nodes(plan)], gateway_driver.locate_gateway
+    )
     return tuple(map(_make_finding, (*ctls.items(), *gateways.items())))
 
 
@@ -101,7 +112,9 @@ def remove_leftover_keys(run: str, journal: Path, hosts: Sequence[Host]) -> tupl
     lines = []
 
     def locate_client(remote: Remote, member: MemberFacts) -> Etcdctl | EtcdGateway | EtcdAccessProblem:
-        return gateway.locate_gateway(remote, member) if nodes[remote.host.name] else locate_etcdctl(remote, member)
+        return (
+            gateway_driver.locate_gateway(remote, member) if nodes[remote.host.name] else locate_etcdctl(remote, member)
+        )
 
     for name, ctl in _map_members(pending_hosts, locate_client).items():
         if isinstance(ctl, EtcdAccessProblem):
@@ -121,7 +134,7 @@ def _find_nodes_with_keys(journal: Path) -> Mapping[str, bool]:
         phases = collect_evidence(parse_journal(b"".join((header, *relevant)), str(journal)))
     except (JournalError, OSError, ValueError):
         return {}
-    steps = (step for phase in phases if phase.kind == control_plane.KIND for step in phase.steps)
+    steps = (step for phase in phases if phase.kind == control_plane_spec.KIND for step in phase.steps)
     unclean = (step for step in steps if count_leftover_keys(step) != 0)
     return {node: is_gateway_client(step.params) for step in unclean for node in step.nodes}
 
@@ -130,7 +143,7 @@ def _delete_prefix(ctl: Etcdctl | EtcdGateway, key_prefix: str) -> int | None:
     remote = connect_with_fallback(ctl.host)
     try:
         if isinstance(ctl, EtcdGateway):
-            return gateway.delete_gateway_keys(remote, ctl, key_prefix)
+            return gateway_driver.delete_gateway_keys(remote, ctl, key_prefix)
         return delete_keys(remote, ctl, key_prefix)
     finally:
         remote.close()

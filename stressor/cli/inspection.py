@@ -24,7 +24,6 @@ from stressor.checks import (
     isolation,
     journal_room,
     memory_room,
-    node_config,
     probe_pace,
     routes,
     snapshot,
@@ -44,13 +43,10 @@ from stressor.common.checks import CheckFinding, CheckLevel, make_unknown_findin
 from stressor.common.text import format_row
 from stressor.controller.quorum import list_etcd_hosts
 from stressor.controller.schedule import resolve_trip_limits
-from stressor.core.node_config import KubeletConfig
-from stressor.core.placement import touches_storage
 from stressor.engine.baseline import BaselineSampler
 from stressor.engine.drill_dates import list_expected_backstops
 from stressor.engine.etcd_discovery import EtcdMetricsCheck
 from stressor.engine.keys import read_route_validities
-from stressor.engine.node_config import NodeConfigCheck, SettingsRecorder, fetch_kubelet_configs
 from stressor.engine.orchestrator import read_free_bytes, read_local_machine
 from stressor.engine.preflight import HostInspector
 from stressor.errors import ConfigError, KubeError, Refused, RemoteError
@@ -59,11 +55,15 @@ from stressor.etcd.model import DbUsage, get_db_usage
 from stressor.etcd.probes import api as probes_api
 from stressor.kube.apiserver import ApiServerCredentials, fetch_readyz, load_credentials
 from stressor.kube.kubeconfig import list_credential_expiries
+from stressor.kubelet import audit
+from stressor.kubelet.audit import KubeletConfig
+from stressor.kubelet.collector import NodeConfigCheck, SettingsRecorder, fetch_kubelet_configs
 from stressor.model import TRIP_LIMITS, Host, Inventory, Plan, Role, Suite, Transport, TripLimit
 from stressor.signals.sampler import build_etcd_scraper
 from stressor.ssh.connect import connect_with_fallback as connect
 from stressor.state.known_clusters import read_uid_unless_pinned
 from stressor.state.lifeline import Lifeline, compute_access_digest, get_state_dir
+from stressor.storage.isolation import touches_storage
 
 API_DEADLINE_S = 5.0
 MAX_CONCURRENT_CHECKS = 16
@@ -73,7 +73,7 @@ HOST_CHECK_NAMES = (
     guard_trip.GUARD_CHECK,
     checks_login.LOGIN_CHECK,
     memory_room.MEMORY_CHECK,
-    node_config.NODE_CONFIG_CHECK,
+    audit.NODE_CONFIG_CHECK,
     sshd.NAME,
 )
 CLUSTER_CHECK_NAMES = (
@@ -137,7 +137,7 @@ def run_preflight(request: PreflightRequest) -> Iterator[tuple[str, tuple[CheckF
     if request.notebook is not None:
         request.notebook.query_api_servers(request.inventory)
     with ThreadPoolExecutor(max_workers=MAX_CONCURRENT_CHECKS, thread_name_prefix="cluster") as pool:
-        is_enabled = request.is_selected(node_config.NODE_CONFIG_CHECK)
+        is_enabled = request.is_selected(audit.NODE_CONFIG_CHECK)
         kubelets = pool.submit(_read_live_kubelets, request.inventory, request.note, is_enabled=is_enabled)
         memory_check = memory_room.MemoryCheck(demand.get_peak_memory_by_host(request.plan))
         inspector = HostInspector(

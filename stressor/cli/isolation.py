@@ -7,15 +7,15 @@ from dataclasses import dataclass, replace
 from stressor.checks.storage_class import NO_PROVISIONER
 from stressor.cli.planning import list_storage_kinds
 from stressor.cluster.connect import open_cluster
-from stressor.core import backing, placement
-from stressor.engine import backing as storage
-from stressor.engine.storage import read_etcd_mounts, read_load_mounts
 from stressor.errors import ConfigError, KubeError
 from stressor.kube.model import Kube
 from stressor.model import Inventory, Role, Suite
-from stressor.probes.csi import CsiVolume, parse_persistent_volume, parse_storage_class
 from stressor.ssh.connect import connect_with_fallback as connect
-from stressor.workloads import get_workload
+from stressor.storage import collector as storage_collector
+from stressor.storage import isolation
+from stressor.storage.collector import read_etcd_mounts, read_load_mounts
+from stressor.storage.parse import CsiVolume, parse_persistent_volume, parse_storage_class
+from stressor.workloads.registry import get_workload
 
 KUBELET_DIR = "/var/lib/kubelet"
 STORAGE_API_DEADLINE_S = 5.0
@@ -25,15 +25,15 @@ STORAGE_API_DEADLINE_S = 5.0
 class IsolationResult:
     """The comparison of each load location with each etcd, and the resulting decision."""
 
-    pairs: tuple[placement.IsolationFinding, ...]
-    decision: placement.StorageLoadDecision
+    pairs: tuple[isolation.IsolationFinding, ...]
+    decision: isolation.StorageLoadDecision
 
 
-def list_load_locations(suite: Suite) -> tuple[placement.StorageLocation, ...]:
+def list_load_locations(suite: Suite) -> tuple[isolation.StorageLocation, ...]:
     """List the locations that the suite's storage load writes to."""
     kinds = list_storage_kinds()
     return tuple(
-        placement.StorageLocation(node, needs.host_path, needs.storage_class)
+        isolation.StorageLocation(node, needs.host_path, needs.storage_class)
         for phase in suite.phases
         if phase.kind in kinds
         for step in phase.steps
@@ -42,28 +42,28 @@ def list_load_locations(suite: Suite) -> tuple[placement.StorageLocation, ...]:
     )
 
 
-def list_possible_load_locations(inventory: Inventory) -> tuple[placement.StorageLocation, ...]:
+def list_possible_load_locations(inventory: Inventory) -> tuple[isolation.StorageLocation, ...]:
     """List where storage load could write: each load node's scratch directory, or else the kubelet's."""
     nodes = (h for h in inventory.hosts if h.roles & {Role.WORKER, Role.CONTROL_PLANE})
-    return tuple(placement.StorageLocation(host.name, host.scratch_dir) for host in nodes)
+    return tuple(isolation.StorageLocation(host.name, host.scratch_dir) for host in nodes)
 
 
 def query_storage_isolation(
-    load: tuple[placement.StorageLocation, ...], inventory: Inventory, unknown_reason: str | None
+    load: tuple[isolation.StorageLocation, ...], inventory: Inventory, unknown_reason: str | None
 ) -> IsolationResult:
     """Compare load and etcd storage, using SSH and any configured storage backend. Unreadable facts are unknown."""
     with ThreadPoolExecutor(1, thread_name_prefix="backing") as pool:
         backends = pool.submit(_query_backends, load, inventory)
-        pairs = backing.compare_storage(
+        pairs = isolation.compare_storage(
             read_load_mounts(_default_to_kubelet_dir(load), inventory.hosts, connect),
-            read_etcd_mounts(placement.list_etcd_locations(inventory), inventory.hosts, connect),
+            read_etcd_mounts(isolation.list_etcd_locations(inventory), inventory.hosts, connect),
             backends.result(),
         )
-    decision = placement.decide_storage_load(pairs, inventory, unknown_reason=unknown_reason)
+    decision = isolation.decide_storage_load(pairs, inventory, unknown_reason=unknown_reason)
     return IsolationResult(pairs, decision)
 
 
-def locate_class_volumes(names: Iterable[str], kube: Kube) -> storage.VolumesByClass:
+def locate_class_volumes(names: Iterable[str], kube: Kube) -> storage_collector.VolumesByClass:
     """Locate the new and unclaimed volumes that a claim of each StorageClass could get. Raises KubeError."""
     classes = {item.name: item for item in kube.list_storage_classes(deadline_s=STORAGE_API_DEADLINE_S)}
     free = kube.list_free_volumes(deadline_s=STORAGE_API_DEADLINE_S)
@@ -81,25 +81,25 @@ def locate_class_volumes(names: Iterable[str], kube: Kube) -> storage.VolumesByC
     return volumes_by_class
 
 
-def _query_backends(load: tuple[placement.StorageLocation, ...], inventory: Inventory) -> backing.StorageTopology:
+def _query_backends(load: tuple[isolation.StorageLocation, ...], inventory: Inventory) -> isolation.StorageTopology:
     """Query the storage backends, only for hosts that run this load or etcd."""
     classes = dict.fromkeys(location.storage_class for location in load if location.storage_class)
     locations = (
         *(load_location for load_location in load if not load_location.storage_class),
-        *placement.list_etcd_locations(inventory),
+        *isolation.list_etcd_locations(inventory),
     )
     host_names = {location.host for location in locations}
     hosts = tuple(host for host in inventory.hosts if host.name in host_names)
     relevant = replace(inventory, hosts=hosts)
     if not classes or inventory.ceph_conf_path is None:
-        return storage.query_storage(relevant, {})
+        return storage_collector.query_storage(relevant, {})
     try:
-        return storage.query_storage(relevant, locate_class_volumes(classes, open_cluster(inventory)))
+        return storage_collector.query_storage(relevant, locate_class_volumes(classes, open_cluster(inventory)))
     except (ConfigError, KubeError) as error:
         gap = f"the Kubernetes API did not list StorageClasses and PersistentVolumes: {error}"
-        failed = backing.StorageBacking(gap=gap, query_failed=True)
-        return replace(storage.query_storage(relevant, {}), classes=dict.fromkeys(classes, failed))
+        failed = isolation.StorageBacking(gap=gap, query_failed=True)
+        return replace(storage_collector.query_storage(relevant, {}), classes=dict.fromkeys(classes, failed))
 
 
-def _default_to_kubelet_dir(locations: tuple[placement.StorageLocation, ...]) -> Iterator[placement.StorageLocation]:
+def _default_to_kubelet_dir(locations: tuple[isolation.StorageLocation, ...]) -> Iterator[isolation.StorageLocation]:
     return (replace(location, path=location.path or KUBELET_DIR) for location in locations)

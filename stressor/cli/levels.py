@@ -10,7 +10,7 @@ from stressor.report.facts import RunReport
 from stressor.report.fold import build_report
 from stressor.report.scorecard import list_all_phases
 from stressor.state.lookup import find_journal
-from stressor.workloads import SOAK_KINDS
+from stressor.workloads.registry import SOAK_KINDS
 
 
 def apply_levels_from_runs(runs: Sequence[str], suite: Suite, cluster: str) -> Suite:

@@ -12,7 +12,7 @@ from stressor.common.options import output_option, parse_timestamp
 from stressor.errors import ConfigError
 
 if TYPE_CHECKING:
-    from stressor.core.over_time import TimeSpan
+    from stressor.prometheus.query import TimeSpan
 
 
 _PATH = click.Path(path_type=Path)
@@ -56,10 +56,9 @@ def metrics_command(
     Example profiles are in phases/metrics. Exits 6 if a query fails or returns no data.
     """
     # Imported lazily to keep --help fast.
-    from stressor.config.metrics import load_metrics_profile
-    from stressor.engine.metrics import run_queries
-    from stressor.remote.prometheus import create_prometheus_client
-    from stressor.report.metrics import MetricsReport, render_metrics_json, render_metrics_text
+    from stressor.prometheus.client import create_prometheus_client, run_queries
+    from stressor.prometheus.profile import load_metrics_profile
+    from stressor.prometheus.render import MetricsReport, render_metrics_json, render_metrics_text
 
     loaded = load_metrics_profile(profile, parse_assignments(assignments), step)
     server = create_prometheus_client(url, token_file, ca_file)
@@ -80,7 +79,7 @@ def parse_assignments(pairs: Sequence[str]) -> dict[str, str]:
 
 def _resolve_spans(run: str | None, start: str | None, end: str | None) -> tuple[str, "tuple[TimeSpan, ...]"]:
     """Return the run ID (empty for an explicit time range) and the spans to query."""
-    from stressor.core.over_time import TimeSpan
+    from stressor.prometheus.query import TimeSpan
 
     if start is None:
         if end is not None:

@@ -19,7 +19,7 @@ from stressor.controller import events as ev
 from stressor.controller.state import RunState, Stage, estimate_remaining_time
 from stressor.controller.thresholds import GateState, evaluate_gate
 from stressor.model import Breach
-from stressor.workloads import is_podless_step
+from stressor.workloads.registry import is_podless_step
 
 STATUS_INTERVAL_S = 5.0
 LOG_STATUS_INTERVAL_S = 60.0

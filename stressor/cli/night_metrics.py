@@ -11,14 +11,12 @@ from stressor.cli import queried_file
 from stressor.cli.metrics import parse_assignments
 from stressor.cli.night_run import ChildRunResult
 from stressor.common.options import combine_options
-from stressor.config.metrics import load_metrics_profile
-from stressor.core.over_time import QueryResult, TimeSpan
-from stressor.core.promql import MetricsProfile
 from stressor.core.queried import PhaseQueryResult, get_query_problems, summarize_query
-from stressor.engine.metrics import PrometheusServer, run_queries
 from stressor.errors import COMPLETED_CODES, StressorError
 from stressor.journal import read_journal
-from stressor.remote.prometheus import create_prometheus_client
+from stressor.prometheus.client import PrometheusServer, create_prometheus_client, run_queries
+from stressor.prometheus.profile import load_metrics_profile
+from stressor.prometheus.query import MetricsProfile, QueryResult, TimeSpan
 from stressor.report.spans import get_phase_spans
 from stressor.state.lifeline import get_journal_path, get_state_dir
 

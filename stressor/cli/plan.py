@@ -18,14 +18,15 @@ from stressor.config.planfile import PlanFile, write_plan
 from stressor.config.settings import ELECTION_TIMEOUT_S
 from stressor.controller import schedule
 from stressor.controller.etcd_coverage import list_coverage_gaps
-from stressor.core import placement
 from stressor.core.drift import PlannedCluster, detect_cluster_drift
-from stressor.engine import api_load, host_load
 from stressor.errors import ConfigError, KubeError
 from stressor.report import plan as planned
 from stressor.state.known_clusters import read_uid_unless_pinned
 from stressor.state.lifeline import get_state_dir
 from stressor.state.protection import describe_protection
+from stressor.storage import isolation
+from stressor.workloads.api import driver as api_driver
+from stressor.workloads.control_plane import etcdctl_driver
 
 
 @click.command()
@@ -103,12 +104,15 @@ def _check_against_server(source: PlanSource) -> tuple[tuple[CheckFinding, ...],
 def _build_preview(
     source: PlanSource, options: PlanOptions, findings: tuple[CheckFinding, ...], cluster: PlannedCluster | None
 ) -> planned.PlanPreview:
-    storage = placement.touches_storage(source.suite, list_storage_kinds())
+    storage = isolation.touches_storage(source.suite, list_storage_kinds())
     needs_bystanders = storage or has_soak_phase(source.suite)
-    bystander_errors = placement.check_bystanders_declared(source.inventory) if needs_bystanders else ()
+    bystander_errors = isolation.check_bystanders_declared(source.inventory) if needs_bystanders else ()
     cluster_changes = detect_cluster_drift(source.planned_cluster, cluster) if cluster is not None else ()
     planned_load = (source.plan, source.inventory)
-    podless_errors = (*host_load.validate_etcd_write_plan(*planned_load), *api_load.validate_api_plan(*planned_load))
+    podless_errors = (
+        *etcdctl_driver.validate_etcd_write_plan(*planned_load),
+        *api_driver.validate_api_plan(*planned_load),
+    )
     gaps = list_coverage_gaps(source.inventory)
     errors = (
         *describe_protection(source.inventory.cluster, source.inventory.hosts),

@@ -17,8 +17,8 @@ from stressor.model import Inventory, Plan, Route, Suite
 from stressor.signals.registry import SIGNALS
 from stressor.ssh.base import SshError, list_hops
 from stressor.ssh.host_keys import load_trusted_keys
-from stressor.workloads import SOAK_KINDS, WORKLOADS, get_workload
-from stressor.workloads.gates import build_safety_gates, compute_slow_fsync_s
+from stressor.workloads.base.spec import build_safety_gates, compute_slow_fsync_s
+from stressor.workloads.registry import SOAK_KINDS, WORKLOADS, get_workload
 
 
 def make_plan(

@@ -24,7 +24,7 @@ from stressor.model import Inventory, Plan, Suite
 from stressor.report import preflight as preflight_report
 from stressor.report.quorum import describe_recovery_policy
 from stressor.state.lifeline import get_state_dir
-from stressor.workloads.gates import compute_slow_fsync_s
+from stressor.workloads.base.spec import compute_slow_fsync_s
 
 
 @click.command()

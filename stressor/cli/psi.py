@@ -263,7 +263,7 @@ def estimate_command(
     stored = None
     if url is not None:
         from stressor.engine.psi_stored import query_stored_counts
-        from stressor.remote.prometheus import create_prometheus_client
+        from stressor.prometheus.client import create_prometheus_client
 
         stored, head_series = query_stored_counts(create_prometheus_client(url, token_file, ca_file), timeout)
         churned = head_series if churned is None else churned

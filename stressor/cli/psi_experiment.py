@@ -15,15 +15,13 @@ from stressor.cli.night_run import ChildRunResult, build_run_command, print_warn
 from stressor.cli.psi_options import ExperimentOptions, MetricsSourceOptions, RebootOptions
 from stressor.common.options import parse_timestamp
 from stressor.common.text import format_row, format_timestamp
-from stressor.config.metrics import load_metrics_profile
 from stressor.config.phases import load_suite
 from stressor.core import before_after
-from stressor.core.over_time import QueryResult, TimeSpan
-from stressor.core.promql import MetricsProfile
 from stressor.engine.maintenance.course import MaintenanceHalted, wait_until_clear
-from stressor.engine.metrics import PrometheusServer, run_queries
 from stressor.errors import ConfigError, ExitCode, Refused
-from stressor.remote.prometheus import create_prometheus_client
+from stressor.prometheus.client import PrometheusServer, create_prometheus_client, run_queries
+from stressor.prometheus.profile import load_metrics_profile
+from stressor.prometheus.query import MetricsProfile, QueryResult, TimeSpan
 from stressor.report.before_after import summarize_before_after
 from stressor.report.maintenance import MaintenanceResult, format_switch_plan
 

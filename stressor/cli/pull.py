@@ -15,7 +15,6 @@ from stressor.common.clock import BootClock
 from stressor.common.options import output_option
 from stressor.common.text import RULE, format_row
 from stressor.config.settings import load_settings
-from stressor.core.pulls import ImageState
 from stressor.engine.pull import API_DEADLINE_S, ImagePuller, PullResult
 from stressor.errors import ConfigError, ExitCode, Refused
 from stressor.inventory.loader import open_inventory
@@ -23,6 +22,7 @@ from stressor.kube.model import Kube
 from stressor.kube.nodes import match_nodes
 from stressor.model import Inventory, Role
 from stressor.state.protection import refuse_protected
+from stressor.workloads.density.startup_latency import ImageState
 
 SCHEMA_VERSION = 1
 

@@ -7,7 +7,6 @@ from functools import partial
 from stressor.engine.accounts import ServerStatsRecorder
 from stressor.kube.apiserver import ApiServerCredentials, fetch_readyz, stream_metrics
 from stressor.model import Host
-from stressor.probes import api_requests
 from stressor.signals import apiserver_metrics
 from stressor.signals.sampler import (
     ApiMetricsReader,
@@ -17,6 +16,7 @@ from stressor.signals.sampler import (
     Sampler,
     build_etcd_scraper,
 )
+from stressor.workloads.api import parse as api_parse
 
 
 def start_monitors(
@@ -58,8 +58,8 @@ def _build_apiserver_scraper(
     def scrape_api(deadline_s: float) -> apiserver_metrics.ApiScrape | str:
         queues = list[bytes]()
         with closing(stream_metrics(url, login, deadline_s)) as lines:
-            parsed = apiserver_metrics.parse_apiserver_metrics(api_requests.tee_queue_lines(lines, queues))
-        on_queue_lengths(api_requests.parse_queue_lengths(queues))
+            parsed = apiserver_metrics.parse_apiserver_metrics(api_parse.tee_queue_lines(lines, queues))
+        on_queue_lengths(api_parse.parse_queue_lengths(queues))
         return parsed
 
     return scrape_api

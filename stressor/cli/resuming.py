@@ -22,7 +22,7 @@ from stressor.report.facts import RunReport
 from stressor.report.fold import build_report
 from stressor.report.scorecard import list_all_phases
 from stressor.state.lookup import find_journal
-from stressor.workloads import SOAK_KINDS
+from stressor.workloads.registry import SOAK_KINDS
 
 
 def resume_run(run: str | None, source: PlanSource) -> tuple[PlanSource, ResumedRun | None]:

@@ -46,8 +46,6 @@ from stressor.config import cli as config_cli
 from stressor.config.settings import ELECTION_TIMEOUT_S, resolve_settings
 from stressor.controller.dependencies import ResumedRun
 from stressor.controller.effects import Finish
-from stressor.core import placement
-from stressor.engine import openstack
 from stressor.errors import Refused
 from stressor.kube.client import connect_cluster as connect_kube
 from stressor.kube.kubeconfig import build_login
@@ -60,7 +58,9 @@ from stressor.report.quorum import describe_recovery_policy
 from stressor.ssh.connect import connect_with_fallback as connect
 from stressor.state.lifeline import check_file_permissions, get_journal_path, get_lifeline_path, get_state_dir
 from stressor.state.protection import refuse_protected
-from stressor.workloads.gates import compute_slow_fsync_s
+from stressor.storage import isolation as storage_isolation
+from stressor.workloads.base.spec import compute_slow_fsync_s
+from stressor.workloads.network import collector as network_collector
 
 API_DEADLINE_S = 10.0
 
@@ -199,7 +199,9 @@ def _prepare_request(options: RunOptions, screen: NonBlockingStream) -> tuple[wi
         election_timeout_s=source.election_timeout_s,
         storage_notes=storage.decision.notes,
     )
-    plan = replace(plan, accepted=accepted_failures, storage_apart=placement.collect_isolation_proofs(storage.pairs))
+    plan = replace(
+        plan, accepted=accepted_failures, storage_apart=storage_isolation.collect_isolation_proofs(storage.pairs)
+    )
     etcdctls, gateways = require_etcdctls(plan, inventory), require_gateways(plan, inventory)
     _print_plan(plan, resumed_from)
     api = wiring.ApiConnection(kube, login, os.pathsep.join(kubeconfig.paths), kubeconfig.context.name)
@@ -215,7 +217,7 @@ def _prepare_request(options: RunOptions, screen: NonBlockingStream) -> tuple[wi
         etcdctls=etcdctls,
         gateways=gateways,
         resumed_from=resumed_from,
-        hypervisors=openstack.query_hypervisors(plan, inventory.hosts, _print_stderr),
+        hypervisors=network_collector.query_hypervisors(plan, inventory.hosts, _print_stderr),
         versions={node.name: node.versions for node in nodes},
         config_snapshot=collector.close(inventory, nodes),
         taints={node.hostname: node.taints for node in nodes},
@@ -235,8 +237,8 @@ def _check_storage_isolation(
 ) -> isolation.IsolationResult:
     """Raise Refused if the suite has storage load that may share a device with etcd."""
     kinds = list_storage_kinds()
-    if not placement.touches_storage(suite, kinds):
-        return isolation.IsolationResult((), placement.StorageLoadDecision((), ()))
+    if not storage_isolation.touches_storage(suite, kinds):
+        return isolation.IsolationResult((), storage_isolation.StorageLoadDecision((), ()))
     result = isolation.query_storage_isolation(isolation.list_load_locations(suite), inventory, unknown_reason)
     for note in result.decision.notes:
         _print_stderr("\n".join(format_row("STORAGE", note)))

@@ -10,7 +10,7 @@ from stressor.kube import scheduling
 from stressor.kube.model import Kube, NodeFacts
 from stressor.kube.nodes import match_nodes
 from stressor.model import Host, Inventory, Plan, Role, Step
-from stressor.workloads import get_workload, is_podless_step
+from stressor.workloads.registry import get_workload, is_podless_step
 
 API_DEADLINE_S = 5.0
 CLUSTER_CHECK = "cluster"

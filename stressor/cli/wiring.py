@@ -16,10 +16,9 @@ from stressor.abort.control_client import get_socket_path
 from stressor.abort.factory import create_ssh_killer, describe_origin
 from stressor.abort.shell_script import list_manual_abort_commands
 from stressor.cli.aftercare import EtcdHealthObserver, PostRunRecovery
-from stressor.cli.giving_back import FactRecorder, SpaceReclaimer
+from stressor.cli.giving_back import SpaceReclaimer
 from stressor.cli.narrate import ProgressPrinter, describe_late_load_killers
 from stressor.cli.readers import start_monitors
-from stressor.cli.requesting import build_api_driver
 from stressor.cli.run_log import wrap_with_logging
 from stressor.cli.signals import install_signal_handlers
 from stressor.cluster.config_snapshot import ConfigSnapshot, serialize_snapshot
@@ -33,15 +32,8 @@ from stressor.controller.events import EventQueue
 from stressor.controller.quorum import list_etcd_hosts
 from stressor.engine.accounts import ServerStatsRecorder
 from stressor.engine.control_server import ControlServer
-from stressor.engine.etcdctl import Etcdctl
-from stressor.engine.gateway import EtcdGateway
-from stressor.engine.gateway_load import GatewayLoadDriver
-from stressor.engine.host_load import EtcdctlLoadDriver
-from stressor.engine.image_looks import ImagePullCollector
 from stressor.engine.leadership import EtcdLeaderMover
-from stressor.engine.looks import MemoryCollector, RunObserver
 from stressor.engine.loop import EventLoop
-from stressor.engine.network_looks import NetworkCollector
 from stressor.engine.perform import EffectExecutor
 from stressor.engine.results import JobWatcher
 from stressor.engine.start import LoadLauncher
@@ -58,6 +50,13 @@ from stressor.signals.sampler import Sampler
 from stressor.ssh.connect import connect, connect_with_fallback, preload_abort_modules
 from stressor.state.lifeline import RunEntry, get_journal_path, get_state_dir, record_run
 from stressor.state.mark_ended import mark_runs_ended
+from stressor.workloads.api.driver import build_api_driver
+from stressor.workloads.base.driver import FactRecorder, RunObserver
+from stressor.workloads.control_plane.etcdctl_driver import Etcdctl, EtcdctlLoadDriver
+from stressor.workloads.control_plane.gateway_driver import EtcdGateway, GatewayLoadDriver
+from stressor.workloads.density.collector import ImagePullCollector
+from stressor.workloads.memory.collector import MemoryCollector
+from stressor.workloads.network.collector import NetworkCollector
 
 JOURNAL_CLOSE_S = 5.0
 CONTROL_CLOSE_S = 0.5

@@ -59,7 +59,7 @@ from stressor.model import (
     Toleration,
 )
 from stressor.signals.registry import SIGNALS
-from stressor.workloads import STARTUP_ALLOWANCES_S, WORKLOADS
+from stressor.workloads.registry import STARTUP_ALLOWANCES_S, WORKLOADS
 
 
 class WorkloadValidator(Protocol):

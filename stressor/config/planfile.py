@@ -36,7 +36,7 @@ from stressor.core.drift import PlanInputs
 from stressor.errors import ConfigError
 from stressor.model import Host, Inventory, Phase, Role
 from stressor.signals.registry import SIGNALS
-from stressor.workloads import WORKLOADS
+from stressor.workloads.registry import WORKLOADS
 
 SCHEMAS = (1, 2, 3)
 """Version 2 adds tolerations; version 3 adds the etcd role, `no_etcd_reason` and

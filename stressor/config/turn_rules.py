@@ -7,7 +7,7 @@ from stressor.controller import leader_transfer
 from stressor.controller.quorum import list_etcd_hosts
 from stressor.controller.schedule import STEP_OVERHEAD_S
 from stressor.model import BlockDesign, Host, ParamValue, Phase
-from stressor.workloads import LOAD_DIVIDERS
+from stressor.workloads.registry import LOAD_DIVIDERS
 
 MAX_TURN_BLOCKS = 12
 """Twelve blocks give p = 0.0005; the sign-flip test gains nothing from more."""

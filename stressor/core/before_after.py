@@ -13,7 +13,7 @@ from itertools import pairwise
 from statistics import fmean, linear_regression, variance
 
 from stressor import wire
-from stressor.core.over_time import QueryResult, SeriesStats, TimeSpan
+from stressor.prometheus.query import QueryResult, SeriesStats, TimeSpan
 from stressor.stats import inference
 from stressor.stats.inference import ALPHA, CONFIDENCE
 

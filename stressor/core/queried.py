@@ -7,8 +7,8 @@ from types import MappingProxyType
 
 from stressor import wire
 from stressor.common.results import Measurement
-from stressor.core.over_time import QueryResult
 from stressor.core.past import StoredMeasurement, StoredPhase, StoredRun
+from stressor.prometheus.query import QueryResult
 from stressor.stats.changepoint import WorseDirection
 
 PROMETHEUS_SOURCE = "Prometheus"

@@ -13,13 +13,16 @@ from dataclasses import dataclass, field
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
 from stressor.controller.state import RunState, Stage
-from stressor.engine.looks import FactRecorder, RunObserver
-from stressor.findings import by_verb, leaks
 from stressor.signals import apiserver_metrics, etcd
 from stressor.signals.apiserver_metrics import ApiScrape
-from stressor.workloads import SOAK_KINDS, api, cpu
+from stressor.workloads.api import spec as api_spec
+from stressor.workloads.base import api_latency
+from stressor.workloads.base.driver import FactRecorder, RunObserver
+from stressor.workloads.cpu import spec as cpu_spec
+from stressor.workloads.registry import SOAK_KINDS
+from stressor.workloads.soak import trends
 
-VERB_STATISTICS_KINDS = frozenset({api.KIND, cpu.KIND})
+VERB_STATISTICS_KINDS = frozenset({api_spec.KIND, cpu_spec.KIND})
 MAX_PENDING_WINDOWS = 36
 """Windows buffered for a step that has not started: two minutes of three servers."""
 MAX_MEMORY_RECORDS = 120
@@ -46,7 +49,7 @@ class ServerStatsRecorder:
 
         def scrape_and_track(deadline_s: float) -> bytes:
             response = scrape(deadline_s)
-            self._track_memory(leaks.ETCD_PROGRAM, host, etcd.parse_resident_bytes(response))
+            self._track_memory(trends.ETCD_PROGRAM, host, etcd.parse_resident_bytes(response))
             return response
 
         return scrape_and_track
@@ -62,10 +65,10 @@ class ServerStatsRecorder:
             at_s, response = self.now_s(), scrape(deadline_s)
             if isinstance(response, str):
                 return response
-            self._track_memory(leaks.APISERVER_PROGRAM, host, response.resident_bytes)
+            self._track_memory(trends.APISERVER_PROGRAM, host, response.resident_bytes)
             if last is not None and (by_kind := apiserver_metrics.compute_windows_by_verb(last[1], response)):
                 with self._lock:
-                    self._pending.append((last[0], by_verb.build_verbs_fact(host, last[0], at_s, by_kind)))
+                    self._pending.append((last[0], api_latency.build_verbs_fact(host, last[0], at_s, by_kind)))
             last = at_s, response
             return response
 
@@ -101,7 +104,7 @@ class ServerStatsRecorder:
             self._pending = deque(later, MAX_PENDING_WINDOWS)
         for window in windows:
             if window not in later:
-                self.record_fact(state.step.index, by_verb.API_VERBS_TOPIC, window[1])
+                self.record_fact(state.step.index, api_latency.API_VERBS_TOPIC, window[1])
 
     def _record_memory(self, state: RunState, at_s: float) -> None:
         is_soaking = state.stage is Stage.LOADING and state.step.kind in SOAK_KINDS
@@ -111,4 +114,4 @@ class ServerStatsRecorder:
         with self._lock:
             minimums, self._min_memory, self._since_s = self._min_memory, {}, at_s
         if is_soaking and minimums:
-            self.record_fact(state.step.index, leaks.RESIDENT_BYTES_TOPIC, leaks.build_resident_bytes_fact(minimums))
+            self.record_fact(state.step.index, trends.RESIDENT_BYTES_TOPIC, trends.build_resident_bytes_fact(minimums))

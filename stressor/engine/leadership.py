@@ -15,12 +15,12 @@ from stressor.controller import effects as fx
 from stressor.controller import events as ev
 from stressor.controller.events import EventQueue
 from stressor.controller.leader_transfer import TRANSFER_EXPIRY_S
-from stressor.engine.etcdctl import Etcdctl, query_member_status, run_etcdctl
 from stressor.engine.start import START_AGE_LIMIT_S, SyncableJournal
 from stressor.model import Host
-from stressor.probes.etcdctl import MemberLeaderStatus
 from stressor.ssh.base import CommandOutcome, Completed, Remote
 from stressor.ssh.dialer import NO_THREAD, try_start_thread
+from stressor.workloads.control_plane.etcdctl_driver import Etcdctl, query_member_status, run_etcdctl
+from stressor.workloads.control_plane.parse import MemberLeaderStatus
 
 MOVE_LEADER_TIMEOUT_S = 5
 """etcdctl's default. etcd abandons a transfer after one election timeout and refuses writes until then (leadTransferee

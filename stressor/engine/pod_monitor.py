@@ -13,14 +13,14 @@ from stressor.controller import events as ev
 from stressor.controller.events import EventQueue
 from stressor.controller.pod_start import list_awaited_nodes
 from stressor.controller.state import RunState
-from stressor.engine.looks import RunObserver
 from stressor.engine.pod_checks import PodChecker
 from stressor.kube import pod_causes
 from stressor.kube.job import build_job_name
 from stressor.kube.job_inspector import JobInspector
 from stressor.kube.model import PodFacts
 from stressor.model import Plan, Step
-from stressor.workloads import get_workload, is_podless_step
+from stressor.workloads.base.driver import RunObserver
+from stressor.workloads.registry import get_workload, is_podless_step
 
 SLOW_START_S = 20.0
 """Pods that make progress are reported only after this long, to explain a later timeout."""

@@ -1,9 +1,8 @@
 import time
 
-from stressor.core.over_time import TimeSpan
-from stressor.core.promql import MetricsProfile, PromQuery
-from stressor.engine.metrics import PrometheusServer, run_queries
 from stressor.errors import Refused
+from stressor.prometheus.client import PrometheusServer, run_queries
+from stressor.prometheus.query import MetricsProfile, PromQuery, TimeSpan
 
 CGROUP_COUNT_QUERY = "count(container_memory_rss)"
 """This metric has one series per cgroup, and no other kubelet endpoint exposes it."""

@@ -13,7 +13,6 @@ from stressor import wire
 from stressor.common.clock import Clock
 from stressor.controller.events import PendingPod
 from stressor.controller.pod_start import GRACE_S, describe_cause
-from stressor.core.pulls import PULLED, ImageState, classify_pulled_event, parse_pull_duration_s
 from stressor.errors import KubeError
 from stressor.kube.job import LoadRequirements, build_job_manifest, build_job_name, build_namespace_manifests
 from stressor.kube.job_inspector import JobInspector
@@ -21,6 +20,7 @@ from stressor.kube.model import Kube, PodFacts
 from stressor.kube.pod_causes import is_pull_failure
 from stressor.kube.taints import fetch_node_tolerations
 from stressor.model import Step, Toleration
+from stressor.workloads.density.startup_latency import PULLED, ImageState, classify_pulled_event, parse_pull_duration_s
 
 API_DEADLINE_S = 10.0
 DELETE_S = 60.0

@@ -16,13 +16,13 @@ from stressor.controller.events import EventQueue
 from stressor.controller.pod_start import describe_blocked_pods
 from stressor.engine.ends import apply_termination_causes
 from stressor.engine.pod_monitor import PodMonitor
-from stressor.engine.startups import FactRecorder, PodStartupRecorder
 from stressor.errors import KubeError
 from stressor.kube.job import build_job_name
 from stressor.kube.job_inspector import JobInspector
 from stressor.kube.model import Kube, PodFacts
 from stressor.model import LoadResult, Plan, Step, Verdict
-from stressor.workloads import get_workload
+from stressor.workloads.pod_startup import FactRecorder, PodStartupRecorder
+from stressor.workloads.registry import get_workload
 
 POLL_S = 1.0
 POLL_DEADLINE_S = 2.0

@@ -34,7 +34,7 @@ from stressor.kube.model import Kube, KubeRefused, PodFacts
 from stressor.kube.taints import list_tolerations
 from stressor.model import Plan, Step, Taint
 from stressor.ssh.dialer import NO_THREAD, try_start_thread
-from stressor.workloads import count_step_pods, get_workload, is_podless_step
+from stressor.workloads.registry import count_step_pods, get_workload, is_podless_step
 
 START_AGE_LIMIT_S = 2.0
 """An older start effect is dropped, because the state that it was based on may have changed."""

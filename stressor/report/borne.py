@@ -5,10 +5,10 @@ from collections.abc import Iterator, Sequence
 from stressor.common.results import PhaseResult
 from stressor.common.units import format_number, try_parse_size
 from stressor.controller.dependencies import CPU, CPU_SHARE, MEMORY, SustainedLoad
-from stressor.findings import cpu
 from stressor.model import Verdict
 from stressor.report.facts import RunReport, StepFact
-from stressor.workloads import memory
+from stressor.workloads.cpu import analysis as cpu_analysis
+from stressor.workloads.memory import spec as memory_spec
 
 _AmountAndReason = tuple[float | None, str]
 
@@ -25,7 +25,7 @@ def list_sustained_loads(report: RunReport) -> tuple[SustainedLoad, ...]:
 def _iter_sustained_loads(report: RunReport) -> Iterator[SustainedLoad]:
     for phase in report.phases:
         steps = [step for step in report.steps if step.phase == phase.phase]
-        if steps and (phase.kind == MEMORY or (phase.kind == CPU and cpu.is_ramp_result(phase))):
+        if steps and (phase.kind == MEMORY or (phase.kind == CPU and cpu_analysis.is_ramp_result(phase))):
             identity = (report.run, phase.phase, phase.kind, steps[0].nodes)
             yield from (SustainedLoad(*identity, *entry) for entry in _iter_amounts(phase, steps))
 
@@ -35,14 +35,16 @@ def _iter_amounts(phase: PhaseResult, steps: Sequence[StepFact]) -> Iterator[_Am
         yield _get_sustained_cores(phase) if phase.kind == CPU else _get_sustained_bytes(steps)
         return
     yield None, "it failed" if phase.verdict is Verdict.FAIL else "it was inconclusive"
-    if any(measurement.name == cpu.KNEE_CORES and measurement.value for measurement in phase.measurements):
+    if any(measurement.name == cpu_analysis.KNEE_CORES and measurement.value for measurement in phase.measurements):
         yield _get_sustained_cores(phase)
 
 
 def _get_sustained_cores(phase: PhaseResult) -> _AmountAndReason:
-    knee = next((measurement for measurement in phase.measurements if measurement.name == cpu.KNEE_CORES), None)
+    knee = next(
+        (measurement for measurement in phase.measurements if measurement.name == cpu_analysis.KNEE_CORES), None
+    )
     if knee is None or knee.value is None:
-        top = cpu.get_load_without_knee(phase)
+        top = cpu_analysis.get_load_without_knee(phase)
         if top is None:
             return None, "its highest load is unknown"
         return (CPU_SHARE * top, f"{CPU_SHARE:.0%} of {format_number(top, 2)} busy cores per node, with no knee")
@@ -54,6 +56,6 @@ def _get_sustained_cores(phase: PhaseResult) -> _AmountAndReason:
 
 def _get_sustained_bytes(steps: Sequence[StepFact]) -> _AmountAndReason:
     """Every step of a passed phase is valid."""
-    sizes = [try_parse_size({**memory.DEFAULTS, **step.params}["bytes"]) for step in steps]
+    sizes = [try_parse_size({**memory_spec.DEFAULTS, **step.params}["bytes"]) for step in steps]
     largest = max((size for size in sizes if size), default=None)
     return largest, "the largest allocation that it sustained" if largest else "its allocation size is unknown"

@@ -7,11 +7,11 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any
 
-from stressor.core.evidence import PhaseEvidence, SignalSeries, StepEvidence, StepFact, TimeWindow
 from stressor.journal import Journal, JournalRecord
 from stressor.model import LoadResult
 from stressor.report import read
-from stressor.workloads import network
+from stressor.workloads.base.analysis import PhaseEvidence, SignalSeries, StepEvidence, StepFact, TimeWindow
+from stressor.workloads.network import spec as network_spec
 
 
 def collect_evidence(journal: Journal) -> tuple[PhaseEvidence, ...]:
@@ -107,7 +107,7 @@ class _EvidenceBuilder:
         if held is None and not set(step.nodes) - set(seen):
             from_s = record.t + warm_up_s
             held = TimeWindow(from_s, from_s)
-            if self.step_info[self.current_step][1] == network.KIND:
+            if self.step_info[self.current_step][1] == network_spec.KIND:
                 # The server starts first, waits for its client and ends with it.
                 self.until_s[self.current_step] = from_s + hold_s
         self.steps[self.current_step] = replace(step, seen=seen, held=held)

@@ -6,12 +6,12 @@ from dataclasses import dataclass, field, replace
 from stressor.common.results import Finding, PhaseResult
 from stressor.common.verdict import merge_verdicts
 from stressor.controller.dependencies import ResumedRun, select_runnable_phases
-from stressor.findings import evaluate_phase
 from stressor.journal import Journal
 from stressor.model import DeferredPhase, Verdict
 from stressor.report import read
 from stressor.report.evidence import collect_evidence
 from stressor.report.facts import RecordData
+from stressor.workloads.registry import evaluate_phase
 
 NOT_RUN = "not run"
 _SKIPPED_PREFIX = "skipped: "

@@ -23,7 +23,7 @@ from stressor.report.leaders import LEADERSHIP_RESTORE_NOTE, describe_leader_mov
 from stressor.report.limits import describe_guard_limit
 from stressor.report.podless import list_podless_objects, render_podless_step
 from stressor.report.quorum import describe_recovery_policy
-from stressor.workloads import count_step_pods, get_workload, is_podless_step
+from stressor.workloads.registry import count_step_pods, get_workload, is_podless_step
 
 
 @dataclass(frozen=True, slots=True)

@@ -11,7 +11,7 @@ from stressor.controller.rate_limit import (
     is_gateway_client,
 )
 from stressor.model import Step
-from stressor.workloads import api
+from stressor.workloads.api import spec as api_spec
 
 
 def render_podless_step(step: Step) -> Iterator[str]:
@@ -27,7 +27,7 @@ def list_podless_objects(steps: Iterable[Step]) -> Iterator[str]:
 
 
 def _count_config_maps(step: Step) -> int:
-    return len(step.nodes) * api.get_client_count(step.params)
+    return len(step.nodes) * api_spec.get_client_count(step.params)
 
 
 def _describe_etcd_load(step: Step) -> Iterator[str]:
@@ -45,18 +45,18 @@ def _describe_etcd_load(step: Step) -> Iterator[str]:
 
 
 def _describe_api_load(step: Step) -> Iterator[str]:
-    rate, clients = get_request_rate(step.params), api.get_client_count(step.params)
+    rate, clients = get_request_rate(step.params), api_spec.get_client_count(step.params)
     yield (
         f"sends {rate} requests/s to each of these API servers, {count_step_requests(step)} in total: "
-        f"{api.describe_request_mix(step.params)}"
+        f"{api_spec.describe_request_mix(step.params)}"
     )
     yield f"combined: {rate * len(step.nodes)} requests/s to the cluster"
     yield (
         "no pod: stressor sends the requests, subject to the controller's rate limit; requests not started "
         f"within {GRANT_LIFETIME_S:g} s are dropped, and none is retried"
     )
-    yield f"limit: {clients} concurrent requests per server, {api.REQUEST_TIMEOUT_S:g} s timeout each"
+    yield f"limit: {clients} concurrent requests per server, {api_spec.REQUEST_TIMEOUT_S:g} s timeout each"
     yield (
-        f"writes: at most {_count_config_maps(step)} ConfigMaps of {api.OBJECT_BYTES} bytes at a time, in "
+        f"writes: at most {_count_config_maps(step)} ConfigMaps of {api_spec.OBJECT_BYTES} bytes at a time, in "
         "the run's namespace; they are deleted with it"
     )

@@ -5,10 +5,10 @@ from collections.abc import Iterable, Iterator, Sequence
 
 from stressor.common.results import Finding, PhaseResult
 from stressor.common.text import WIDTH, escape_to_ascii, format_item, format_row, render_table
-from stressor.core.placement import is_isolation_proof
 from stressor.model import Verdict
 from stressor.report.facts import RunReport
 from stressor.report.phases import NOT_RUN, list_inherited_phases
+from stressor.storage.isolation import is_isolation_proof
 
 SCORECARD_COLUMNS = ("phase", "measured", "limit", "verdict", "bottleneck", "confidence")
 SEVERITY_LABELS = {Verdict.FAIL: "FAIL", Verdict.UNKNOWN: "UNKNOWN", Verdict.PASS: "note"}

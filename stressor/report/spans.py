@@ -2,11 +2,11 @@
 
 from collections.abc import Iterator
 
-from stressor.core.evidence import PhaseEvidence
-from stressor.core.over_time import TimeSpan
 from stressor.journal import Journal
+from stressor.prometheus.query import TimeSpan
 from stressor.report.evidence import collect_evidence
 from stressor.report.phases import evaluate_phases
+from stressor.workloads.base.analysis import PhaseEvidence
 
 
 def get_phase_spans(journal: Journal) -> tuple[TimeSpan, ...]:

@@ -10,7 +10,7 @@ from stressor.controller import schedule
 from stressor.model import Host, Inventory, Phase, Plan, Role, Suite
 from stressor.signals.registry import SIGNALS
 from stressor.testing.sim import SimCluster
-from stressor.workloads.gates import build_safety_gates, compute_slow_fsync_s
+from stressor.workloads.base.spec import build_safety_gates, compute_slow_fsync_s
 
 NEIGHBOUR = "mgmt-1"
 WORKERS = ("work-1", "work-2")

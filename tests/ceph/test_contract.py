@@ -11,11 +11,10 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.core.backing import compare_storage
-from stressor.core.placement import Isolation, Mount, StorageLocation, decide_storage_load
-from stressor.engine.backing import query_storage
 from stressor.model import Host, Inventory
-from stressor.probes.csi import CsiVolume, PoolChoice
+from stressor.storage.collector import query_storage
+from stressor.storage.isolation import Isolation, Mount, StorageLocation, compare_storage, decide_storage_load
+from stressor.storage.parse import CsiVolume, PoolChoice
 from tests.ceph.cluster import run_cluster
 from tests.engine.clients import CEPH, FIXTURES, FSID, RBD, install_fake_programs
 

@@ -7,7 +7,7 @@ from stressor.common.checks import CheckLevel
 from stressor.engine.baseline import BaselineSampler
 from stressor.errors import RemoteError
 from stressor.model import Sample
-from stressor.workloads.gates import FSYNC_P99_LIMIT_S
+from stressor.workloads.base.spec import FSYNC_P99_LIMIT_S
 
 GOOD = {
     "etcd_has_leader": 1.0,

@@ -12,7 +12,6 @@ from stressor.cluster import checks
 from stressor.common.checks import CheckLevel, ScriptOutput, evaluate_check, parse_facts
 from stressor.common.metrics_url import DEFAULT_URL, parse_port
 from stressor.controller.etcd_coverage import EtcdProcess, list_coverage_gaps
-from stressor.core.placement import list_etcd_locations
 from stressor.engine.etcd_discovery import EtcdMetricsCheck
 from stressor.errors import Refused, RemoteError
 from stressor.etcd.probes.discovery import parse_etcd_servers
@@ -20,6 +19,7 @@ from stressor.guard.protocol import format_limit_args
 from stressor.model import Host, Inventory, Role, Route, Transport, Trip, TripLimit
 from stressor.signals.sampler import build_etcd_scraper
 from stressor.state.lifeline import Lifeline
+from stressor.storage.isolation import list_etcd_locations
 
 CP = Host("cp1", (), frozenset({Role.CONTROL_PLANE}), etcd_metrics_url=DEFAULT_URL)
 BYSTANDER = Host("mgmt1", (), frozenset({Role.BYSTANDER}))

@@ -4,8 +4,8 @@ from dataclasses import replace
 
 from stressor.checks import isolation
 from stressor.common.checks import CheckLevel
-from stressor.core.placement import Isolation, IsolationFinding
 from stressor.model import Inventory
+from stressor.storage.isolation import Isolation, IsolationFinding
 
 INVENTORY = Inventory("c", (), bystanders_none_reason="alone in the rack")
 SHARED = tuple(

@@ -1,10 +1,14 @@
 """The node-config preflight check: at most warnings, and the live configuration takes precedence."""
 
-from stressor.checks.node_config import check_node_config
 from stressor.common.checks import CheckLevel
-from stressor.core.node_config import UPSTREAM_EVICTION_HARD, KubeletConfig, NodeConfig
-from stressor.core.node_fixes import KubeletConfigSource
 from stressor.etcd.model import Distro
+from stressor.kubelet.audit import (
+    UPSTREAM_EVICTION_HARD,
+    KubeletConfig,
+    KubeletConfigSource,
+    NodeConfig,
+    check_node_config,
+)
 
 SYSCTLS = {"vm.overcommit_memory": 2, "vm.panic_on_oom": 0, "kernel.panic": 10}
 BAD = NodeConfig(1, KubeletConfig({"nodefs.available": "5%"}), KubeletConfigSource(Distro.RKE2), 0, SYSCTLS)

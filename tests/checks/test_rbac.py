@@ -15,13 +15,13 @@ import stressor.kube
 from stressor.checks import rbac
 from stressor.checks.rbac import Permission, PermissionResult, check_permissions, list_run_permissions
 from stressor.common.checks import CheckLevel
-from stressor.kube import load
 from stressor.kube.job import LoadRequirements, build_job_manifest, build_namespace_manifests
 from stressor.kube.model import AccessQuery, Kube
 from stressor.kube.transport import KubeRequest
 from stressor.model import ApiVerb, Step
 from stressor.testing.access import derive_access_attributes
 from stressor.testing.kube import FakeKube, MemoryApi
+from stressor.workloads.api import client as api_client
 
 RUN, NAMESPACE = "r1", "stressor-r1"
 KUBE = Path(stressor.kube.__file__).parent
@@ -130,7 +130,7 @@ def collect_all_requests() -> list[KubeRequest]:
     for use in CALLS.values():
         use(kube, api)
     manifest = {"kind": "ConfigMap", "metadata": {"name": "one", "namespace": NAMESPACE}}
-    loads = (load.build_request(verb, manifest) for verb in ApiVerb)
+    loads = (api_client.build_request(verb, manifest) for verb in ApiVerb)
     requests = (*api.requests, *DIRECT_REQUESTS, *loads)
     return [item for item in requests if derive_access_attributes(item) != NEVER_REQUIRED]
 

@@ -9,7 +9,7 @@ from stressor.checks import isolation
 from stressor.cli.isolation import list_load_locations, locate_class_volumes, query_storage_isolation
 from stressor.common.checks import CheckLevel
 from stressor.model import Host, Inventory, ParamValue, Phase, Role, Suite, Transport
-from stressor.probes.csi import CsiVolume, PoolChoice
+from stressor.storage.parse import CsiVolume, PoolChoice
 from stressor.testing.kube import FakeKube, MemoryApi
 from tests.engine.clients import CEPH, install_fake_programs, make_host_root
 

@@ -15,11 +15,11 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from stressor.cli import isolation
-from stressor.core.placement import Isolation, StorageLocation
 from stressor.errors import KubeError
 from stressor.model import Host, Inventory, Role
 from stressor.ssh.base import Completed
 from stressor.ssh.process import ProcessResult
+from stressor.storage.isolation import Isolation, StorageLocation
 from tests.engine.clients import FIXTURES, FSID
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(200)]
@@ -219,8 +219,8 @@ class FakeStorage:
         )
         location = StorageLocation("load", "/data", self.layout.class_pool and "c")
         with pytest.MonkeyPatch.context() as patch:
-            patch.setattr("stressor.engine.own_clients.build_supervised_argv", tuple)
-            patch.setattr("stressor.engine.own_clients.run_child", self.run_child)
+            patch.setattr("stressor.storage.collector.build_supervised_argv", tuple)
+            patch.setattr("stressor.storage.collector.run_child", self.run_child)
             patch.setattr(isolation, "connect", self.connect)
             patch.setattr(isolation, "open_cluster", lambda inventory: self)
             inventory = Inventory("c", hosts, ceph_conf_path="ceph.conf")

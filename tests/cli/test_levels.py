@@ -14,12 +14,12 @@ from stressor.config.planfile import write_plan
 from stressor.controller.dependencies import SustainedLoad, apply_sustained_levels
 from stressor.controller.effects import Finish
 from stressor.errors import ConfigError, Refused
-from stressor.findings import evaluate_phase
 from stressor.model import DeferredPhase, Plan, Verdict
 from stressor.report import plan as planned
 from stressor.report.ending import render_run_summary
 from stressor.report.facts import RunReport, StepFact
 from stressor.report.fold import build_report
+from stressor.workloads.registry import evaluate_phase
 from tests.cli.test_plan import make_inventory_without_bystanders
 from tests.findings.test_cpu import build_ramp
 from tests.report.journals import PLAN, build_aborted_run, build_journal, build_passed_run

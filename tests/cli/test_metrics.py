@@ -8,8 +8,8 @@ from click.testing import CliRunner, Result
 
 from stressor.cli.metrics import metrics_command
 from stressor.common.options import parse_timestamp
-from stressor.core.over_time import NO_SERIES
 from stressor.errors import ConfigError
+from stressor.prometheus.query import NO_SERIES
 from tests.prometheuses import FakePrometheus, load_recorded_response, serve_prometheus
 from tests.report.journals import HEADER, build_passed_run, encode_journal
 

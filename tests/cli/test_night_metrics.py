@@ -15,12 +15,12 @@ from stressor.cli.history import history
 from stressor.cli.night_run import ChildRunResult
 from stressor.cli.nightly import evaluate_nightly_run, nightly_command
 from stressor.cli.stores import load_run_from_journal
-from stressor.config.metrics import load_metrics_profile
-from stressor.core.over_time import NO_SERIES, QueryResult, SeriesStats
 from stressor.core.queried import summarize_query
 from stressor.errors import ConfigError, JournalError
 from stressor.findings.direction import infer_worse_direction
-from stressor.remote.prometheus import create_prometheus_client
+from stressor.prometheus.client import create_prometheus_client
+from stressor.prometheus.profile import load_metrics_profile
+from stressor.prometheus.query import NO_SERIES, QueryResult, SeriesStats
 from stressor.report import night as report
 from stressor.report import night_junit, night_markdown
 from stressor.report.night import NightlyResult

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from stressor.workloads import disk
+from stressor.workloads.disk import spec as disk_spec
 from tests.cli.child import run_isolated
 
 pytestmark = [pytest.mark.slow, pytest.mark.ci]
@@ -105,7 +105,7 @@ def test_host_path_is_shown_with_privileged_level(tmp_path: Path) -> None:
     assert code == 0, output
     assert "privilege: uid 65534, no capabilities, hostPath /data" in output
     assert "privileged, for the hostPath of write" in output
-    assert f"runs: {disk.build_command({'host_path': '/data'}, 10.0)[0]} " in output
+    assert f"runs: {disk_spec.build_command({'host_path': '/data'}, 10.0)[0]} " in output
     assert "checks whether the load shares storage with etcd" in " ".join(output.split())
 
 

@@ -25,9 +25,9 @@ from stressor.cluster.config_snapshot import (
 from stressor.common.checks import HostReading
 from stressor.common.framing import ScriptFacts
 from stressor.core.between import diff_runs
-from stressor.engine.node_config import NodeConfigCheck, fetch_kubelet_configs
 from stressor.kube.model import NodeFacts
 from stressor.kube.parse import sum_node_requests
+from stressor.kubelet.collector import NodeConfigCheck, fetch_kubelet_configs
 from stressor.model import Host, Inventory, Route
 from stressor.report import changepoints, night_markdown
 from stressor.state.lifeline import get_journal_path

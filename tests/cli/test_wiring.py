@@ -10,7 +10,6 @@ import pytest
 from stressor import __version__
 from stressor.cli.wiring import ApiConnection, RunRequest, execute_run
 from stressor.cluster.config_snapshot import ConfigTopic, SettingsGroup, deserialize_snapshot
-from stressor.engine.etcdctl import Etcdctl
 from stressor.errors import ExitCode, LockHeld
 from stressor.journal import read_journal
 from stressor.model import Host, Inventory, Role, Route, Step
@@ -18,6 +17,7 @@ from stressor.report.fold import build_report
 from stressor.state.lifeline import get_journal_path
 from stressor.testing.kube import FakeKube
 from stressor.testing.story import HOSTS, make_plan, make_step
+from stressor.workloads.control_plane.etcdctl_driver import Etcdctl
 from tests.contract.kube.test_readyz import GOOD, login
 
 pytestmark = pytest.mark.slow

@@ -10,11 +10,13 @@ from click.testing import CliRunner
 from stressor import shipped
 from stressor.config.builtin_suites import list_builtin_suites, resolve_phase_file
 from stressor.config.phases import load_suite
-from stressor.findings import density, drift, network
 from stressor.inventory.schema import load_inventory
 from stressor.main import stressor
 from stressor.stats.inference import count_pairs_needed
 from stressor.stats.knee import MIN_SAMPLES
+from stressor.workloads.density import analysis as density_analysis
+from stressor.workloads.network import analysis as network_analysis
+from stressor.workloads.soak import trends
 
 LAB_SUITES = {"demo", "demo-cpu", "demo-disk", "report-003"}
 PORTABLE = sorted(set(list_builtin_suites()) - LAB_SUITES)
@@ -120,12 +122,12 @@ def list_missing_evidence(phase, baseline_s):
     compares_paths = phase.kind == "network" and len({path for *_, path in turns}) > 1
     problems = {
         "blocks": phase.turns is not None and phase.turns.blocks < count_pairs_needed(),
-        "pairs": compares_paths and min(turns.values()) < network.MIN_PAIRS,
+        "pairs": compares_paths and min(turns.values()) < network_analysis.MIN_PAIRS,
         "samples": (is_ramp or compares_memory) and min(baseline_s, phase.hold_s / 2) <= MIN_SAMPLES,
         "cool-down": compares_memory and phase.cool_down_s < 2 * MIN_SAMPLES,
-        "thirds": phase.kind == "soak" and phase.hold_s / 3 < drift.MIN_GROUP_SIZE * count_pairs_needed(),
+        "thirds": phase.kind == "soak" and phase.hold_s / 3 < trends.MIN_GROUP_SIZE * count_pairs_needed(),
         "limit": phase.kind == "density"
-        and steps[0].get("startup_limit_s", density.STARTUP_LIMIT_S) <= 2 * STAMP_ERROR_S,
+        and steps[0].get("startup_limit_s", density_analysis.STARTUP_LIMIT_S) <= 2 * STAMP_ERROR_S,
     }
     return [name for name, applies in problems.items() if applies]
 

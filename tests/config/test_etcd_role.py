@@ -12,7 +12,6 @@ from stressor.cluster.checks import ClusterNode, check_bystanders, check_nodes
 from stressor.common.checks import CheckLevel
 from stressor.controller.quorum import list_etcd_hosts
 from stressor.controller.schedule import list_guarded_hosts
-from stressor.core.placement import check_bystanders_declared, list_etcd_locations
 from stressor.errors import ConfigError
 from stressor.etcd.model import Distro
 from stressor.etcd.recover import ansible
@@ -20,6 +19,7 @@ from stressor.inventory.schema import load_inventory
 from stressor.kube.model import NodeFacts
 from stressor.model import Role
 from stressor.state import lifeline
+from stressor.storage.isolation import check_bystanders_declared, list_etcd_locations
 
 KUBESPRAY = """\
 all:

@@ -5,9 +5,9 @@ from pathlib import Path
 
 import pytest
 
-from stressor.config.metrics import load_metrics_profile
-from stressor.core.promql import MetricsProfile, PromQuery, find_lookback_s
 from stressor.errors import ConfigError
+from stressor.prometheus.profile import load_metrics_profile
+from stressor.prometheus.query import MetricsProfile, PromQuery, find_lookback_s
 
 ROOT = Path(__file__).parents[2]
 FILE = """\

@@ -7,11 +7,11 @@ import pytest
 from stressor.config.phases import load_suite
 from stressor.config.values import CLUSTER_VARIABLES
 from stressor.controller import schedule
-from stressor.core.pulses import plan_pulse_rounds
 from stressor.errors import ConfigError
 from stressor.inventory.routes import ALL_HOST_VARIABLES
 from stressor.inventory.schema import load_inventory
 from stressor.model import Host, Inventory, Role, Route
+from stressor.workloads.isolation.analysis import plan_pulse_rounds
 
 ROOT = Path(__file__).parents[2]
 LAB = Inventory(

@@ -2,16 +2,20 @@
 
 import pytest
 
-from stressor.core.backing import BackingDisk, StorageBacking, StorageTopology, compare_backings, compare_storage
-from stressor.core.placement import (
+from stressor.model import Host, Inventory, Role
+from stressor.storage.isolation import (
+    BackingDisk,
     Isolation,
     IsolationFinding,
     Mount,
+    StorageBacking,
     StorageLocation,
+    StorageTopology,
+    compare_backings,
+    compare_storage,
     decide_storage_load,
     list_etcd_locations,
 )
-from stressor.model import Host, Inventory, Role
 from tests.core.cephs import CEPH
 
 SHARED, DISJOINT, UNKNOWN = Isolation.SHARED, Isolation.DISJOINT, Isolation.UNKNOWN

@@ -4,8 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.core.fabric import MachineIdentity, evaluate_fabric
-from stressor.core.overlay import Throughput
+from stressor.workloads.network.overlay import MachineIdentity, Throughput, evaluate_fabric
 
 FAST = Throughput(13.4e9, 13.1e9, 13.6e9)
 FIRST = MachineIdentity("n1", "boot-1", virtual=True)

@@ -1,7 +1,7 @@
 """Readiness flaps from /readyz polls."""
 
-from stressor.core.evidence import SignalSeries, TimeWindow
-from stressor.core.flaps import ReadinessFlap, find_flaps, select_flaps_started_in
+from stressor.workloads.base.analysis import SignalSeries, TimeWindow
+from stressor.workloads.base.readiness import ReadinessFlap, find_flaps, select_flaps_started_in
 
 
 def build_ready_series(*values: float | None) -> SignalSeries:

@@ -2,7 +2,7 @@
 
 import pytest
 
-from stressor.core.hysteresis import LatencyRecovery, LatencyRecoveryState, evaluate_latency_recovery
+from stressor.workloads.base.api_latency import LatencyRecovery, LatencyRecoveryState, evaluate_latency_recovery
 
 BASELINE_S = (0.1,) * 10
 

@@ -4,16 +4,16 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.core.node_config import (
+from stressor.etcd.model import Distro
+from stressor.kubelet.audit import (
     UPSTREAM_EVICTION_HARD,
     KubeletConfig,
+    KubeletConfigSource,
     NodeConfig,
     SettingFinding,
     SettingSeverity,
     audit_node_config,
 )
-from stressor.core.node_fixes import KubeletConfigSource
-from stressor.etcd.model import Distro
 
 GOOD, NOTE, MINOR = SettingSeverity.GOOD, SettingSeverity.NOTE, SettingSeverity.MINOR
 SERIOUS, UNKNOWN = SettingSeverity.SERIOUS, SettingSeverity.UNKNOWN

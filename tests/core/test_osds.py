@@ -4,8 +4,17 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.core.osds import CephPool, CephState, CrushNode, CrushTake, Osd, PoolPlacement, compare_pools
-from stressor.core.placement import Isolation, IsolationVerdict
+from stressor.storage.isolation import (
+    CephPool,
+    CephState,
+    CrushNode,
+    CrushTake,
+    Isolation,
+    IsolationVerdict,
+    Osd,
+    PoolPlacement,
+    compare_pools,
+)
 from tests.core.cephs import CEPH, with_osd
 
 SHARED, DISJOINT, UNKNOWN = Isolation.SHARED, Isolation.DISJOINT, Isolation.UNKNOWN

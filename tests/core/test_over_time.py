@@ -2,7 +2,7 @@
 
 import pytest
 
-from stressor.core.over_time import (
+from stressor.prometheus.query import (
     NO_SERIES,
     EvaluationGrid,
     QueryResponse,

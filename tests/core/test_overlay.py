@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.core.overlay import (
+from stressor.workloads.network.overlay import (
     FelixSettings,
     NetworkDevice,
     NodeNetwork,

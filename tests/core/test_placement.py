@@ -4,7 +4,8 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.core.placement import (
+from stressor.model import Host, Inventory, Phase, Role, Suite
+from stressor.storage.isolation import (
     Isolation,
     IsolationFinding,
     Mount,
@@ -15,7 +16,6 @@ from stressor.core.placement import (
     list_etcd_locations,
     touches_storage,
 )
-from stressor.model import Host, Inventory, Phase, Role, Suite
 
 SDA, SDB = Mount("8:1", "/dev/sda1"), Mount("8:17", "/dev/sdb1")
 NFS = Mount("0:40", "nas:/pool")

@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from stressor.core.promql import (
+from stressor.prometheus.query import (
     find_lookback_s,
     find_variables,
     format_promql_duration,

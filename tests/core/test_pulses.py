@@ -6,8 +6,15 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from stressor.core.placement import Isolation
-from stressor.core.pulses import PULSE_ROUNDS, FsyncTail, PulseArm, PulseRound, evaluate_pulse_rounds, plan_pulse_rounds
+from stressor.storage.isolation import Isolation
+from stressor.workloads.isolation.analysis import (
+    PULSE_ROUNDS,
+    FsyncTail,
+    PulseArm,
+    PulseRound,
+    evaluate_pulse_rounds,
+    plan_pulse_rounds,
+)
 
 FSYNC_S = 0.005
 CEPH_PROOF = "by Ceph's CRUSH rules"

@@ -5,8 +5,8 @@ from bisect import bisect_left
 
 import pytest
 
-from stressor.core.placement import Isolation
-from stressor.core.pulses import FsyncTail, PulseArm, evaluate_pulse_rounds, plan_pulse_rounds
+from stressor.storage.isolation import Isolation
+from stressor.workloads.isolation.analysis import FsyncTail, PulseArm, evaluate_pulse_rounds, plan_pulse_rounds
 from tests.core.windows import EDGES_S
 
 SPAN_S = 4.5

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.core.write_capacity import DbGrowth, DbSize, WritePerf, compute_db_growth, describe_missed_limits
+from stressor.workloads.control_plane.spec import DbGrowth, DbSize, WritePerf, compute_db_growth, describe_missed_limits
 
 GOOD = WritePerf("s", 149.0, 0.087, 0.011, 0.0)
 

@@ -9,12 +9,13 @@ import pytest
 from stressor.common.results import Measurement
 from stressor.controller import events as ev
 from stressor.controller.state import Stage
-from stressor.core.evidence import StepFact, TimeWindow
 from stressor.engine.accounts import MAX_MEMORY_RECORDS, ServerStatsRecorder
-from stressor.findings import by_verb, evaluate_phase
 from stressor.signals import apiserver_metrics, etcd
 from stressor.signals.apiserver_metrics import ApiScrape
 from stressor.testing.story import ControllerScenario, make_plan, make_step
+from stressor.workloads.base import api_latency
+from stressor.workloads.base.analysis import StepFact, TimeWindow
+from stressor.workloads.registry import evaluate_phase
 from tests.findings.phases import build_phase, build_step
 from tests.findings.test_api import build_api_step, evaluate_steps
 from tests.findings.test_cpu import build_ramp
@@ -62,7 +63,7 @@ def scrape_requests(*times_s: float) -> StatsHarness:
 def compute_measurements(bench: StatsHarness, held: TimeWindow) -> dict[str, Measurement]:
     bench.tick()
     evidence = build_phase("cpu", [replace(build_step(0, ("n1",)), facts=tuple(bench.facts))])
-    return {item.name: item for item in by_verb.measure_verb_latencies(evidence, (held,))}
+    return {item.name: item for item in api_latency.measure_verb_latencies(evidence, (held,))}
 
 
 def test_recorded_window_is_split_by_verb_and_scope() -> None:
@@ -86,19 +87,19 @@ def test_windows_within_a_step_are_added_up() -> None:
     slow = by_name["apiserver_list_cluster_p50_s"]
     assert slow.value == pytest.approx(0.55)
     assert (slow.low, slow.high) == (0.1, 1.0)
-    assert slow.source == by_verb.VERB_LATENCY_SOURCE
+    assert slow.source == api_latency.VERB_LATENCY_SOURCE
 
 
 def test_short_step_has_the_same_measurement_source() -> None:
     """The history identifies a measurement by its source."""
     by_name = compute_measurements(scrape_requests(17.0, 27.0, 37.0, 47.0), TimeWindow(30.0, 38.0))
     item = by_name["apiserver_get_resource_p50_s"]
-    assert (item.n, item.source) == (10, by_verb.VERB_LATENCY_SOURCE)
+    assert (item.n, item.source) == (10, api_latency.VERB_LATENCY_SOURCE)
 
 
 def test_a_damaged_fact_is_left_out() -> None:
     bench = scrape_requests(30.0, 40.0)
-    bench.facts.append(StepFact(1.0, by_verb.API_VERBS_TOPIC, {"edges_s": [1], "verbs": {"x": {"counts": []}}}))
+    bench.facts.append(StepFact(1.0, api_latency.API_VERBS_TOPIC, {"edges_s": [1], "verbs": {"x": {"counts": []}}}))
     assert compute_measurements(bench, TimeWindow(30.0, 50.0))["apiserver_get_resource_p50_s"].n == 10
 
 
@@ -112,7 +113,7 @@ def test_cpu_ramp_and_api_load_report_latency_by_verb() -> None:
     assert counts["at 0.5 cores: apiserver_list_cluster_p50_s"] == 12
     result = evaluate_steps(replace(build_api_step(), facts=(*build_api_step().facts, *bench.facts)))
     (item,) = (f for f in result.measurements if f.name == "apiserver_get_resource_p50_s")
-    assert (item.n, item.source) == (20, f"{by_verb.VERB_LATENCY_SOURCE}, step 0")
+    assert (item.n, item.source) == (20, f"{api_latency.VERB_LATENCY_SOURCE}, step 0")
 
 
 def test_idle_windows_are_held_for_the_next_step() -> None:

@@ -10,14 +10,14 @@ import pytest
 
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
-from stressor.engine.api_load import ApiLoadDriver
 from stressor.errors import KubeError
-from stressor.kube.load import ApiReply
 from stressor.kube.transport import KubeRequest
 from stressor.model import LoadResult, Verdict
-from stressor.probes.api_requests import ApiMetricsScrape
 from stressor.testing.clock import ManualClock
 from stressor.testing.story import make_plan, make_step
+from stressor.workloads.api.client import ApiReply
+from stressor.workloads.api.driver import ApiLoadDriver
+from stressor.workloads.api.parse import ApiMetricsScrape
 from tests.threads import exhaust_threads
 
 STEP = make_step(kind="api", nodes=("cp",), params={"requests_per_s": 20, "clients": 4}, hold_s=1.0)

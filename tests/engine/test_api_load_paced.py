@@ -7,14 +7,14 @@ from dataclasses import dataclass, field, replace
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
 from stressor.controller.state import RunState
-from stressor.engine.api_load import ApiLoadDriver
 from stressor.engine.loop import EventLoop
 from stressor.errors import ExitCode
-from stressor.kube.load import ApiReply
 from stressor.kube.transport import KubeRequest
 from stressor.model import HostProof, HostState, Sample
 from stressor.testing.clock import ManualClock
 from stressor.testing.story import make_plan, make_step
+from stressor.workloads.api.client import ApiReply
+from stressor.workloads.api.driver import ApiLoadDriver
 from tests.sim.test_loop import ClockAdvancingQueue
 
 CLIENTS = 2

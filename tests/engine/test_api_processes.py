@@ -7,10 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from stressor.engine.api_processes import identify_api_servers
 from stressor.model import Host, Transport
 from stressor.ssh.connect import connect
 from stressor.testing.remote import FakeFault, FakeHost, FakeRemote
+from stressor.workloads.base.driver import identify_api_servers
 
 HERE = Host("n1", (), transport=Transport.LOCAL)
 

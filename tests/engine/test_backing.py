@@ -6,13 +6,20 @@ from pathlib import Path
 
 import pytest
 
-from stressor.core.backing import BackingDisk, StorageBacking, StorageTopology, compare_storage
-from stressor.core.placement import Isolation, Mount, StorageLocation
-from stressor.engine.backing import query_storage
-from stressor.engine.openstack import query_hypervisors
 from stressor.model import Host, Inventory
-from stressor.probes.csi import CsiVolume, PoolChoice
+from stressor.storage.collector import query_storage
+from stressor.storage.isolation import (
+    BackingDisk,
+    Isolation,
+    Mount,
+    StorageBacking,
+    StorageLocation,
+    StorageTopology,
+    compare_storage,
+)
+from stressor.storage.parse import CsiVolume, PoolChoice
 from stressor.testing.story import make_plan, make_step
+from stressor.workloads.network.collector import query_hypervisors
 from tests.engine.clients import CEPH, FIXTURES, FSID, OPENSTACK, RBD, install_fake_programs
 
 SERVER = "0a1b2c3d-1111-4222-8333-444455556666"

@@ -16,7 +16,7 @@ from stressor.model import LoadResult, Verdict
 from stressor.testing.clock import ManualClock
 from stressor.testing.kube import FakeKube
 from stressor.testing.story import make_plan, make_step
-from stressor.workloads import cpu
+from stressor.workloads.cpu import spec as cpu_spec
 
 NORMAL = (Path(__file__).parents[1] / "workloads/fixtures/stress_ng/normal.txt").read_text()
 LOW = "The node was low on resource: memory. Threshold quantity: 100Mi, available: 98Mi."
@@ -35,7 +35,7 @@ def build_pod(exit_code: int, cause: str, /, **status: Any) -> PodFacts:
 
 
 def evaluate_pod(facts: PodFacts) -> LoadResult:
-    return apply_termination_causes(cpu.parse_result(NORMAL, facts.exit_code, 2.0, "n1"), facts)
+    return apply_termination_causes(cpu_spec.parse_result(NORMAL, facts.exit_code, 2.0, "n1"), facts)
 
 
 def test_pod_that_exits_normally_is_evaluated_by_its_output() -> None:

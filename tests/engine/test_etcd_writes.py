@@ -11,10 +11,6 @@ import pytest
 
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
-from stressor.engine import gateway
-from stressor.engine.etcdctl import Etcdctl, delete_keys, locate_etcdctl
-from stressor.engine.gateway_load import GatewayLoadDriver
-from stressor.engine.host_load import EtcdctlLoadDriver
 from stressor.etcd.diagnose.collector import EtcdDiagnoser
 from stressor.lab.places import resolve_lab_paths
 from stressor.model import Verdict
@@ -22,6 +18,9 @@ from stressor.ssh.connect import connect
 from stressor.testing.clock import ManualClock
 from stressor.testing.remote import FakeHost, FakeRemote
 from stressor.testing.story import make_plan
+from stressor.workloads.control_plane import gateway_driver
+from stressor.workloads.control_plane.etcdctl_driver import Etcdctl, EtcdctlLoadDriver, delete_keys, locate_etcdctl
+from stressor.workloads.control_plane.gateway_driver import GatewayLoadDriver
 from tests.engine.member_host import EXEC_AFTER_OPTIONS, make_local_runner, write_fake_program
 from tests.engine.test_host_load import STEP
 from tests.engine.ward import RecoveryCluster
@@ -100,8 +99,8 @@ def test_gateway_client_writes_and_deletes_only_its_keys(etcds: EtcdCluster) -> 
     first, host = etcds.members[0], RecoveryCluster.build_host(etcds.members[0])
     etcds.request(first, "/v3/kv/put", {"key": "L3N0cmVzc29yL3IxMi9h", "value": "AAAA"})
     (member,) = EtcdDiagnoser(lambda host, route: connect(host, route=route)).collect_facts([host])
-    located = gateway.locate_gateway(connect(host), member)
-    assert isinstance(located, gateway.EtcdGateway), located
+    located = gateway_driver.locate_gateway(connect(host), member)
+    assert isinstance(located, gateway_driver.EtcdGateway), located
     step, events = replace(STEP, params={"client": "gateway"}), queue.SimpleQueue[ev.Event]()
     notes, clock = dict[str, Mapping[str, object]](), ManualClock()
     arguments = (make_plan(step), clock, events, {"n1": located}, connect)

@@ -13,15 +13,18 @@ import pytest
 
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
-from stressor.engine.gateway import EtcdGateway, delete_gateway_keys
-from stressor.engine.gateway_clients import WRITE_TIMEOUT_S
-from stressor.engine.gateway_load import GatewayLoadDriver
 from stressor.errors import RemoteError
 from stressor.model import Host, LoadResult, Route, Verdict
 from stressor.net.tunnel import HostEndpoint
 from stressor.ssh.base import Remote, TimedOut, Unreachable, UnreachableReason
 from stressor.testing.clock import ManualClock
 from stressor.testing.story import make_plan, make_step
+from stressor.workloads.control_plane.gateway_driver import (
+    WRITE_TIMEOUT_S,
+    EtcdGateway,
+    GatewayLoadDriver,
+    delete_gateway_keys,
+)
 
 HOST = Host("n1", (Route("10.0.0.1"),))
 GATEWAY = EtcdGateway(HOST, HostEndpoint("127.0.0.1", 2379))

@@ -14,15 +14,19 @@ import pytest
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
 from stressor.controller.schedule import START_MARGIN_S
-from stressor.engine.etcdctl import Etcdctl
-from stressor.engine.host_load import EtcdctlLoadDriver, build_key_prefix, validate_etcd_write_plan
-from stressor.findings import evaluate_phase
 from stressor.model import Host, Inventory, LoadResult, Role, Route, Step, Verdict
 from stressor.report.evidence import collect_evidence
 from stressor.ssh.base import CommandOutcome, Completed, Remote, Unreachable, UnreachableReason
 from stressor.testing.clock import ManualClock
 from stressor.testing.remote import FakeHost, FakeRemote
 from stressor.testing.story import make_plan, make_step
+from stressor.workloads.control_plane.etcdctl_driver import (
+    Etcdctl,
+    EtcdctlLoadDriver,
+    build_key_prefix,
+    validate_etcd_write_plan,
+)
+from stressor.workloads.registry import evaluate_phase
 from tests.engine.member_host import EXEC_AFTER_OPTIONS, make_local_runner, write_fake_program
 from tests.engine.test_start_peer import ClockAdvancingEvent
 from tests.probes.test_etcdctl import build_status_output

@@ -10,12 +10,12 @@ import pytest
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
 from stressor.controller.leader_transfer import TRANSFER_EXPIRY_S
-from stressor.engine.etcdctl import Etcdctl
 from stressor.engine.leadership import CONFIRM_TIMEOUT_S, EtcdLeaderMover
 from stressor.model import Host
 from stressor.ssh.base import CommandOutcome, Completed, Remote, TimedOut
 from stressor.testing.clock import ManualClock
 from stressor.testing.remote import CommandHandler, FakeFault, FakeHost, FakeRemote
+from stressor.workloads.control_plane.etcdctl_driver import Etcdctl
 
 MEMBERS = ("n1", "n2", "n3")
 ID = {"n1": 0xA1, "n2": 0xA2, "n3": 0xFFFFFFFFFFFFFFA3}

@@ -16,8 +16,6 @@ from stressor.controller import events as ev
 from stressor.controller import schedule
 from stressor.controller.events import EventQueue
 from stressor.controller.leader_transfer import LEADER_SETTLE_S
-from stressor.core.validity import find_etcd_leaders, find_invalid_reasons
-from stressor.engine.etcdctl import Etcdctl
 from stressor.engine.leadership import EtcdLeaderMover
 from stressor.engine.loop import EventLoop
 from stressor.errors import ExitCode
@@ -41,7 +39,9 @@ from stressor.signals.sampler import EtcdReader, Sampler
 from stressor.ssh.base import Remote
 from stressor.testing.clock import ManualClock
 from stressor.testing.remote import FakeHost, FakeRemote
-from stressor.workloads.gates import build_safety_gates
+from stressor.workloads.base.analysis import find_etcd_leaders, find_invalid_reasons
+from stressor.workloads.base.spec import build_safety_gates
+from stressor.workloads.control_plane.etcdctl_driver import Etcdctl
 from tests.engine.member_host import make_local_runner
 from tests.engine.test_leadership import HealthyJournal
 from tests.etcds import EtcdCluster, EtcdMember, find_etcd_binary, running_etcds

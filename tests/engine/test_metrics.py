@@ -5,11 +5,10 @@ import time
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 
-from stressor.core.over_time import QueryResult, TimeSpan
-from stressor.core.promql import MetricsProfile, PromQuery
-from stressor.engine.metrics import run_queries
 from stressor.errors import RemoteError
 from stressor.net.http import HttpResponse
+from stressor.prometheus.client import run_queries
+from stressor.prometheus.query import MetricsProfile, PromQuery, QueryResult, TimeSpan
 from tests.prometheuses import build_time_response, load_recorded_response
 
 PROFILE = MetricsProfile(

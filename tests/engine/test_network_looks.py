@@ -11,10 +11,6 @@ from typing import Any
 import pytest
 
 from stressor.controller import events as ev
-from stressor.core.evidence import StepFact
-from stressor.core.overlay import FelixSettings
-from stressor.engine.network_looks import NetworkCollector
-from stressor.findings.network_facts import read_node_facts as facts_of
 from stressor.journal import encode_value
 from stressor.kube import model as kube_model
 from stressor.kube.job import RUN_LABEL, build_job_name
@@ -23,6 +19,10 @@ from stressor.ssh.base import CommandOutcome, Completed
 from stressor.testing.kube import ApiFault, FakeKube
 from stressor.testing.remote import FakeFault, FakeHost, FakeRemote
 from stressor.testing.story import NODES, ControllerScenario, make_plan, make_step
+from stressor.workloads.base.analysis import StepFact
+from stressor.workloads.network.analysis import read_node_facts as facts_of
+from stressor.workloads.network.collector import NetworkCollector
+from stressor.workloads.network.overlay import FelixSettings
 from tests.findings import phases
 
 FIXTURES = Path(__file__).parents[1] / "probes" / "fixtures" / "network"

@@ -5,8 +5,8 @@ from dataclasses import replace
 import pytest
 
 from stressor.common.checks import CheckLevel, ScriptOutput, evaluate_check
-from stressor.core.node_config import KubeletConfig
-from stressor.engine.node_config import NodeConfigCheck, fetch_kubelet_configs
+from stressor.kubelet.audit import KubeletConfig
+from stressor.kubelet.collector import NodeConfigCheck, fetch_kubelet_configs
 from stressor.model import Host, Inventory
 from stressor.testing.kube import ApiFault, FakeKube, MemoryApi
 

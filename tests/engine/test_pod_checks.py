@@ -16,7 +16,7 @@ from stressor.model import HostProof, HostState
 from stressor.report.fold import build_report
 from stressor.testing.kube import ApiFault
 from stressor.testing.story import ControllerScenario, make_plan, make_step
-from stressor.workloads import WORKLOADS, is_podless_step
+from stressor.workloads.registry import WORKLOADS, is_podless_step
 from tests.engine.test_pod_monitor import TAINT, unschedulable
 from tests.engine.test_results import WatcherHarness
 from tests.report.journals import build_journal

@@ -9,14 +9,14 @@ import pytest
 
 from stressor.cli.pull import pull_under_lock, select_pull_nodes
 from stressor.controller import events as ev
-from stressor.core.pulls import ImageState, parse_pull_duration_s
-from stressor.engine.image_looks import ImagePullCollector
 from stressor.engine.pull import ImagePuller, PullResult
 from stressor.errors import KubeError, LockHeld, Refused
 from stressor.kube.job import build_job_name
 from stressor.model import Host, Inventory, Role, Route
 from stressor.testing.kube import ApiFault, FakeKube
 from stressor.testing.story import ControllerScenario, make_plan, make_step
+from stressor.workloads.density.collector import ImagePullCollector
+from stressor.workloads.density.startup_latency import ImageState, parse_pull_duration_s
 from tests.tolerations import list_posted_tolerations
 
 COLD = 'Successfully pulled image "i" in 1m2.5s (1m10s including waiting). Image size: 9 bytes.'

@@ -10,9 +10,7 @@ import pytest
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
 from stressor.engine.results import JobProgress, JobWatcher, merge_pod_results
-from stressor.engine.startups import PodStartupRecorder, compute_free_capacity
 from stressor.errors import KubeError
-from stressor.findings import evaluate_phase
 from stressor.kube.capacity import FreeResources
 from stressor.kube.job import build_job_manifest, build_job_name, build_namespace_manifests
 from stressor.kube.model import NodeFacts, NodeRequests
@@ -21,7 +19,8 @@ from stressor.report.evidence import collect_evidence
 from stressor.testing.clock import ManualClock
 from stressor.testing.kube import ApiFault, FakeKube, Object
 from stressor.testing.story import NODES, make_plan, make_step
-from stressor.workloads import get_workload
+from stressor.workloads.pod_startup import PodStartupRecorder, compute_free_capacity
+from stressor.workloads.registry import evaluate_phase, get_workload
 from tests.report import journals
 
 STEP = make_step(kind="density", params={"pods": 3})

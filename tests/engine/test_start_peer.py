@@ -15,7 +15,7 @@ from stressor.model import ParamValue, Plan, Toleration, Verdict
 from stressor.testing.clock import ManualClock
 from stressor.testing.kube import ApiFault, FakeKube
 from stressor.testing.story import NODES, ControllerScenario, make_plan, make_step
-from stressor.workloads.network import SERVER_IDLE_TIMEOUT_S
+from stressor.workloads.network.spec import SERVER_IDLE_TIMEOUT_S
 from tests.engine.test_start import LauncherHarness
 from tests.tolerations import list_posted_tolerations
 

@@ -4,10 +4,10 @@ from pathlib import Path
 
 import pytest
 
-from stressor.core.placement import Mount, StorageLocation
-from stressor.engine.storage import read_load_mounts
 from stressor.model import Host, Transport
 from stressor.ssh.connect import connect_with_fallback
+from stressor.storage.collector import read_load_mounts
+from stressor.storage.isolation import Mount, StorageLocation
 from tests.engine.clients import install_fake_programs
 
 HERE = Host("cp1", (), transport=Transport.LOCAL)

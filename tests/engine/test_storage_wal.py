@@ -13,8 +13,8 @@ from pathlib import Path
 import pytest
 
 from stressor.cli.isolation import query_storage_isolation
-from stressor.core.placement import Isolation, StorageLocation
 from stressor.model import Host, Inventory, Role, Transport
+from stressor.storage.isolation import Isolation, StorageLocation
 from tests.engine.clients import make_host_root
 
 WAL_FILE = "0000000000000000-0000000000000000.wal"

@@ -5,9 +5,9 @@ from dataclasses import replace
 import pytest
 
 from stressor.common.results import Finding
-from stressor.core.evidence import PhaseEvidence, TimeWindow
-from stressor.findings import EVALUATORS, evaluate_phase
 from stressor.model import Verdict
+from stressor.workloads.base.analysis import PhaseEvidence, TimeWindow
+from stressor.workloads.registry import EVALUATORS, evaluate_phase
 from tests.findings.phases import build_phase, build_step
 from tests.findings.test_cpu import build_latency_series, build_ramp
 

@@ -6,11 +6,11 @@ from dataclasses import replace
 import pytest
 
 from stressor.common.results import PhaseResult
-from stressor.core.api_answers import PriorityLevelStats, RequestLatencies, ServedRequests
-from stressor.core.evidence import SignalSeries, StepEvidence, StepFact
-from stressor.findings.api import evaluate_api_phase
 from stressor.journal import encode_value
 from stressor.model import LoadResult, Verdict
+from stressor.workloads.api.analysis import evaluate_api_phase
+from stressor.workloads.api.parse import PriorityLevelStats, RequestLatencies, ServedRequests
+from stressor.workloads.base.analysis import SignalSeries, StepEvidence, StepFact
 
 from .phases import phase, series, step
 

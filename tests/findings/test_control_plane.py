@@ -4,9 +4,9 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
 from stressor.common.results import PhaseResult
-from stressor.core.evidence import SignalSeries, StepEvidence, StepFact
-from stressor.findings import evaluate_phase
 from stressor.model import LoadResult, Verdict
+from stressor.workloads.base.analysis import SignalSeries, StepEvidence, StepFact
+from stressor.workloads.registry import evaluate_phase
 from tests.findings.phases import build_phase, build_series, build_step
 
 SECONDS = [float(second) for second in range(200)]

@@ -5,11 +5,11 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.core.evidence import PhaseEvidence, SignalSeries, StepEvidence
-from stressor.findings import evaluate_phase
-from stressor.findings.cpu import CPU_DEFAULTS, measure_busy_cores
 from stressor.model import Verdict
-from stressor.workloads import cpu
+from stressor.workloads.base.analysis import PhaseEvidence, SignalSeries, StepEvidence
+from stressor.workloads.cpu import spec as cpu_spec
+from stressor.workloads.cpu.analysis import CPU_DEFAULTS, measure_busy_cores
+from stressor.workloads.registry import evaluate_phase
 from tests.findings.phases import BASELINE_S, GAP_S, HOLD_S, build_phase, build_series, build_step
 
 NODES = ("n1", "n2", "n3")
@@ -217,4 +217,4 @@ def test_cores_are_workers_times_load(
 
 
 def test_analysis_defaults_equal_workload_defaults() -> None:
-    assert CPU_DEFAULTS == cpu.DEFAULTS
+    assert CPU_DEFAULTS == cpu_spec.DEFAULTS

@@ -6,9 +6,9 @@ from dataclasses import replace
 import pytest
 
 from stressor.common.results import Measurement, PhaseResult
-from stressor.core.evidence import PhaseEvidence, SignalSeries, StepEvidence, StepFact
-from stressor.findings import evaluate_phase
 from stressor.model import LoadResult, Verdict
+from stressor.workloads.base.analysis import PhaseEvidence, SignalSeries, StepEvidence, StepFact
+from stressor.workloads.registry import evaluate_phase
 from tests.findings.phases import build_phase, build_series, build_step
 
 NODES = ("n1", "n2", "n3")

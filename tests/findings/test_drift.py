@@ -4,10 +4,10 @@ import math
 
 import pytest
 
-from stressor.core.evidence import TimeWindow
-from stressor.findings.drift import get_outer_thirds, measure_drift
 from stressor.model import Verdict
 from stressor.stats.inference import draw_uniform
+from stressor.workloads.base.analysis import TimeWindow
+from stressor.workloads.soak.trends import get_outer_thirds, measure_drift
 from tests.findings.phases import build_series
 
 TRIALS = 100

@@ -4,10 +4,10 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.core.evidence import PhaseEvidence, SignalSeries, StepEvidence
-from stressor.core.pulses import PulseArm, plan_pulse_rounds
-from stressor.findings import evaluate_phase
 from stressor.model import Verdict
+from stressor.workloads.base.analysis import PhaseEvidence, SignalSeries, StepEvidence
+from stressor.workloads.isolation.analysis import PulseArm, plan_pulse_rounds
+from stressor.workloads.registry import evaluate_phase
 from tests.findings.phases import build_phase, build_series, build_step
 
 ARMS = [arm for arms in plan_pulse_rounds(7) for arm in arms]

@@ -6,9 +6,9 @@ import pytest
 
 from stressor.common.results import PhaseResult
 from stressor.controller import schedule
-from stressor.core.evidence import PhaseEvidence, StepEvidence, TimeWindow
-from stressor.findings import evaluate_phase
 from stressor.model import Verdict
+from stressor.workloads.base.analysis import PhaseEvidence, StepEvidence, TimeWindow
+from stressor.workloads.registry import evaluate_phase
 from tests.findings.phases import BASELINE_S, GAP_S, HOLD_S, build_phase, build_series, build_step
 
 LOADED_NODE, OTHERS = "n1", ("n2", "n3")

@@ -6,9 +6,9 @@ from dataclasses import replace
 import pytest
 
 from stressor.common.results import PhaseResult
-from stressor.core.evidence import PhaseEvidence, SignalSeries, StepEvidence, StepFact, TimeWindow
-from stressor.findings import evaluate_phase
 from stressor.model import LoadResult, Verdict
+from stressor.workloads.base.analysis import PhaseEvidence, SignalSeries, StepEvidence, StepFact, TimeWindow
+from stressor.workloads.registry import evaluate_phase
 from tests.findings.phases import BASELINE_S, GAP_S, HOLD_S, build_phase, build_series, build_step
 
 GIB = 2**30

@@ -7,13 +7,12 @@ from dataclasses import replace
 import pytest
 
 from stressor.common.results import Measurement, PhaseResult
-from stressor.core.evidence import StepEvidence, StepFact
-from stressor.core.fabric import MachineIdentity
-from stressor.core.overlay import NetworkDevice, NodeNetwork, NodeTraffic, QdiscStats
-from stressor.findings import evaluate_phase
-from stressor.findings.network_facts import read_node_facts
 from stressor.journal import encode_value
 from stressor.model import LoadResult, Verdict
+from stressor.workloads.base.analysis import StepEvidence, StepFact
+from stressor.workloads.network.analysis import read_node_facts
+from stressor.workloads.network.overlay import MachineIdentity, NetworkDevice, NodeNetwork, NodeTraffic, QdiscStats
+from stressor.workloads.registry import evaluate_phase
 from tests.findings.phases import build_phase, build_step
 
 NODES = ("n1", "n2")

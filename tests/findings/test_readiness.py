@@ -2,14 +2,14 @@
 
 from dataclasses import replace
 
-from stressor.core.evidence import PhaseEvidence, SignalSeries, StepFact
-from stressor.findings.readiness import (
+from stressor.model import Verdict
+from stressor.workloads.base.analysis import PhaseEvidence, SignalSeries, StepFact
+from stressor.workloads.base.readiness import (
     STARTS_AFTER_TOPIC,
     STARTS_BEFORE_TOPIC,
     evaluate_readiness,
     find_restarted_servers,
 )
-from stressor.model import Verdict
 from tests.findings.phases import build_phase, build_series, build_step
 
 SECONDS = [float(second) for second in range(90)]

@@ -6,11 +6,11 @@ from dataclasses import replace
 import pytest
 
 from stressor.common.results import PhaseResult
-from stressor.core.evidence import PhaseEvidence, SignalSeries, StepEvidence, StepFact, TimeWindow
-from stressor.findings import evaluate_phase
-from stressor.findings.readiness import STARTS_AFTER_TOPIC, STARTS_BEFORE_TOPIC
 from stressor.model import LoadResult, Verdict
 from stressor.stats.inference import draw_uniform
+from stressor.workloads.base.analysis import PhaseEvidence, SignalSeries, StepEvidence, StepFact, TimeWindow
+from stressor.workloads.base.readiness import STARTS_AFTER_TOPIC, STARTS_BEFORE_TOPIC
+from stressor.workloads.registry import evaluate_phase
 from tests.findings.phases import build_phase, build_series, build_step
 
 NODES = ("n1", "n2")

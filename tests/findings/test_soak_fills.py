@@ -5,9 +5,10 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.core.evidence import PhaseEvidence, SignalSeries, StepFact, TimeWindow
-from stressor.findings import evaluate_phase, leaks, pressure
 from stressor.model import Verdict
+from stressor.workloads.base.analysis import PhaseEvidence, SignalSeries, StepFact, TimeWindow
+from stressor.workloads.registry import evaluate_phase
+from stressor.workloads.soak import trends
 from tests.findings.phases import build_phase, build_series
 from tests.findings.test_soak import NODES, build_soak, list_failure_texts
 
@@ -24,10 +25,10 @@ def build_long_soak(mib: Curve = lambda _: 500.0, io: Curve = lambda _: 0.0, hol
         return replace(build_series(signal, source, signals), period_s=2.0)
 
     def build_memory_fact(part: float) -> StepFact:
-        sizes = {(leaks.ETCD_PROGRAM, "n1"): 90.0 * MIB, (leaks.APISERVER_PROGRAM, "n2"): (mib(part) or 0.0) * MIB}
-        return StepFact(30 + part * hold_s, leaks.RESIDENT_BYTES_TOPIC, leaks.build_resident_bytes_fact(sizes))
+        sizes = {(trends.ETCD_PROGRAM, "n1"): 90.0 * MIB, (trends.APISERVER_PROGRAM, "n2"): (mib(part) or 0.0) * MIB}
+        return StepFact(30 + part * hold_s, trends.RESIDENT_BYTES_TOPIC, trends.build_resident_bytes_fact(sizes))
 
-    steady = ("apiserver_readyz_s", "etcd_wal_fsync_mean_s", *pressure.PRESSURE_RESOURCES)
+    steady = ("apiserver_readyz_s", "etcd_wal_fsync_mean_s", *trends.PRESSURE_RESOURCES)
     signals = [sample_curve(signal, node, lambda _: 0.01) for signal in steady for node in NODES]
     signals += (sample_curve("apiserver_ready", node, lambda _: 1.0) for node in NODES)
     (soak_step,) = build_soak(held=TimeWindow(30.0, 30.0 + hold_s)).steps

@@ -7,9 +7,9 @@ import pytest
 
 from stressor.common.results import PhaseResult
 from stressor.controller import schedule
-from stressor.core.evidence import PhaseEvidence, StepEvidence
-from stressor.findings import evaluate_phase
 from stressor.model import Verdict
+from stressor.workloads.base.analysis import PhaseEvidence, StepEvidence
+from stressor.workloads.registry import evaluate_phase
 from tests.findings.phases import BASELINE_S, GAP_S, HOLD_S, build_phase, build_series, build_step
 
 NODES = ("n1", "n2", "n3")

@@ -4,10 +4,15 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.core.evidence import StepEvidence, TimeWindow
-from stressor.core.validity import describe_missing_readings, find_etcd_leaders, find_invalid_reasons
-from stressor.findings import evaluate_phase
 from stressor.model import LoadResult, Verdict
+from stressor.workloads.base.analysis import (
+    StepEvidence,
+    TimeWindow,
+    describe_missing_readings,
+    find_etcd_leaders,
+    find_invalid_reasons,
+)
+from stressor.workloads.registry import evaluate_phase
 from tests.findings.phases import build_phase, build_series, build_step
 
 GOOD = build_step(0, ["n1", "n2"])

@@ -15,7 +15,7 @@ from stressor.guard.script import GuardShell, build_kill_command
 from stressor.kube.job import MARK_MOUNT, PEER
 from stressor.model import PROVEN, HostState
 from stressor.ssh.base import Completed
-from stressor.workloads import WORKLOADS, get_workload
+from stressor.workloads.registry import WORKLOADS, get_workload
 from tests.guard.client import TIME_LIMIT, run_one_shot_kill, start_guard
 from tests.guard.layouts import load_layouts, start_bystanders, start_load
 from tests.guard.played import FinalReport, retry_if_disturbed, start_sandbox_host, wait_for_final_report

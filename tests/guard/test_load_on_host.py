@@ -12,14 +12,13 @@ from pathlib import Path
 import pytest
 
 from stressor.controller import events as ev
-from stressor.engine.etcdctl import Etcdctl
-from stressor.engine.host_load import EtcdctlLoadDriver
 from stressor.guard.protocol import WatchReport, parse_guard_line
 from stressor.guard.script import GuardShell
 from stressor.model import Host, HostState, LoadResult, Verdict
 from stressor.testing.clock import ManualClock
 from stressor.testing.remote import FakeHost, FakeRemote
 from stressor.testing.story import make_plan, make_step
+from stressor.workloads.control_plane.etcdctl_driver import Etcdctl, EtcdctlLoadDriver
 from tests.engine.member_host import EXEC_AFTER_OPTIONS, make_local_runner, write_fake_program
 from tests.guard.client import GuardClient, start_guard
 from tests.guard.trees import eventually, new_run_id

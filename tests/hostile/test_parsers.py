@@ -21,17 +21,9 @@ from stressor.etcd.probes import discovery, flags
 from stressor.etcd.probes import host as probes_host
 from stressor.inventory.schema import load_inventory
 from stressor.journal import encode_value, parse_journal
-from stressor.probes import (
-    api_requests,
-    cadvisor,
-    ceph,
-    etcdctl,
-    network,
-    node_config,
-    openstack,
-    prometheus_api,
-    psi_support,
-)
+from stressor.kubelet import parse as kubelet_parse
+from stressor.probes import cadvisor, psi_support
+from stressor.prometheus import query
 from stressor.report import json as as_json
 from stressor.report import markdown, text
 from stressor.report.fold import build_report
@@ -39,7 +31,11 @@ from stressor.report.page.render import render_html_report
 from stressor.report.screen.board import DashboardState
 from stressor.report.screen.frame import Viewport, render_frame, render_progress_line
 from stressor.signals import apiserver_metrics, etcd, psi
-from stressor.workloads import get_workload
+from stressor.storage import parse as storage_parse
+from stressor.workloads.api import parse as api_parse
+from stressor.workloads.control_plane import parse as control_plane_parse
+from stressor.workloads.network import parse as network_parse
+from stressor.workloads.registry import get_workload
 from tests.hostile.damage import corrupt_text
 from tests.paths import ROOT
 from tests.report import journals
@@ -67,8 +63,8 @@ def ignore_value_errors(parser: Callable[[str], object]) -> Callable[[str], None
 
 
 def parse_node_config_output(output: str) -> object:
-    facts = parse_facts(node_config.SCRIPT_NAME, output)
-    return None if facts is None else node_config.parse_node_config(facts)
+    facts = parse_facts(kubelet_parse.SCRIPT_NAME, output)
+    return None if facts is None else kubelet_parse.parse_node_config(facts)
 
 
 def load_phases(path: Path) -> object:
@@ -82,9 +78,9 @@ PARSERS: Mapping[str, tuple[str, Callable[[str], object]]] = {
     "fio": (f"{TOOLS}/fio/*.txt", make_tool_parser("disk")),
     "iperf3": (f"{TOOLS}/iperf3/*.txt", make_tool_parser("network")),
     "etcdctl-perf": (f"{TOOLS}/etcdctl/*.txt", make_tool_parser("control_plane")),
-    "etcdctl-sizes": (f"{PROBES}/etcdctl/status.json", etcdctl.parse_endpoint_sizes),
-    "etcdctl-seat": (f"{PROBES}/etcdctl/status.json", etcdctl.parse_member_status),
-    "etcdctl-keys": (f"{PROBES}/etcdctl/get*.json", etcdctl.parse_key_count),
+    "etcdctl-sizes": (f"{PROBES}/etcdctl/status.json", control_plane_parse.parse_endpoint_sizes),
+    "etcdctl-seat": (f"{PROBES}/etcdctl/status.json", control_plane_parse.parse_member_status),
+    "etcdctl-keys": (f"{PROBES}/etcdctl/get*.json", control_plane_parse.parse_key_count),
     "etcd-metrics": (f"{PROBES}/etcd/*.txt", etcd.parse_etcd_metrics),
     "etcd-counters": (f"{PROBES}/etcd/*.txt", lambda s: probes_api.parse_counters(s.encode(), at_s=1.0)),
     "etcd-status": (f"{PROBES}/member/status*.json", lambda s: probes_api.parse_status(s.encode())),
@@ -96,7 +92,7 @@ PARSERS: Mapping[str, tuple[str, Callable[[str], object]]] = {
     "site": (f"{PROBES}/member/site*.txt", discovery.parse_installation),
     "place": (f"{PROBES}/member/place.txt", probes_host.parse_data_dir_info),
     "etcd-log": (f"{PROBES}/member/log.txt", lambda s: probes_host.parse_log_tail(s, since_unix_s=1.0, now_unix_s=2e9)),
-    "network": (f"{PROBES}/network/*.txt", lambda s: network.parse_network_snapshot("n1", s)),
+    "network": (f"{PROBES}/network/*.txt", lambda s: network_parse.parse_network_snapshot("n1", s)),
     "node-config": (f"{PROBES}/node_config/*.txt", parse_node_config_output),
     "psi": (f"{PROBES}/psi/*.txt", lambda s: psi.parse_psi_totals({"io": s, "cpu": s}, boot_s=1.0)),
     "psi-support": (f"{PROBES}/psi_support/*.txt", psi_support.parse_psi_support),
@@ -104,28 +100,32 @@ PARSERS: Mapping[str, tuple[str, Callable[[str], object]]] = {
         f"{PROBES}/apiserver/metrics*",
         lambda s: apiserver_metrics.parse_apiserver_metrics(split_lines(s)),
     ),
-    "api-requests": (f"{PROBES}/apiserver/metrics*", lambda s: api_requests.parse_api_metrics(split_lines(s))),
+    "api-requests": (f"{PROBES}/apiserver/metrics*", lambda s: api_parse.parse_api_metrics(split_lines(s))),
     "cadvisor": (f"{PROBES}/cadvisor/*.txt", lambda s: cadvisor.parse_cadvisor_metrics(s.encode())),
     "prometheus": (
         f"{PROBES}/prometheus/*.json",
-        ignore_value_errors(lambda s: prometheus_api.parse_query_response(200, s.encode())),
+        ignore_value_errors(lambda s: query.parse_query_response(200, s.encode())),
     ),
     "ceph": (
         f"{PROBES}/ceph/*.json",
         lambda s: [
             parser(s)
             for parser in (
-                ceph.parse_pools,
-                ceph.parse_crush_rules,
-                ceph.parse_osd_tree,
-                ceph.parse_placements,
-                ceph.parse_osd_metadata,
+                storage_parse.parse_pools,
+                storage_parse.parse_crush_rules,
+                storage_parse.parse_osd_tree,
+                storage_parse.parse_placements,
+                storage_parse.parse_osd_metadata,
             )
         ],
     ),
     "openstack": (
         f"{PROBES}/openstack/*.json",
-        lambda s: (openstack.parse_server(s, "c"), openstack.parse_volume(s), openstack.parse_rbd_backends(s)),
+        lambda s: (
+            storage_parse.parse_server(s, "c"),
+            storage_parse.parse_volume(s),
+            storage_parse.parse_rbd_backends(s),
+        ),
     ),
 }
 

@@ -20,20 +20,14 @@ from stressor.etcd.diagnose.diagnosis import diagnose_cluster
 from stressor.etcd.probes import ansible
 from stressor.etcd.probes import api as probes_api
 from stressor.journal import encode_value
+from stressor.kubelet import parse as kubelet_parse
 from stressor.net import http
-from stressor.probes import (
-    alertmanager_api,
-    api_requests,
-    boot,
-    ceph,
-    csi,
-    etcd_kv,
-    memory,
-    node_config,
-    outcomes,
-    port_owner,
-)
+from stressor.probes import alertmanager_api, boot, outcomes, port_owner
 from stressor.signals import apiserver, apiserver_metrics, etcd, psi
+from stressor.storage import parse as storage_parse
+from stressor.workloads.api import parse as api_parse
+from stressor.workloads.control_plane import parse as control_plane_parse
+from stressor.workloads.memory import parse as memory_parse
 from tests.checks.readings import frame_facts
 from tests.hostile.damage import corrupt_text
 from tests.hostile.test_parsers import PROBES, SEEDS, ignore_value_errors, read_fixtures, run_each_seed, split_lines
@@ -116,7 +110,7 @@ def wrap_object_parser(parser: Callable[[dict[str, object]], object]) -> Callabl
 
 def parse_csi_volume(output: str) -> object:
     attributes = {"clusterID": "c", "imageName": "i", "topologyConstrainedPools": output}
-    parsed = csi.parse_storage_class(csi.RBD_DRIVER, attributes)
+    parsed = storage_parse.parse_storage_class(storage_parse.RBD_DRIVER, attributes)
     choices = () if parsed is None else parsed.choices
     assert all(isinstance(choice.pool + choice.data_pool, str) for choice in choices)
     return parsed
@@ -135,12 +129,12 @@ def parse_alertmanager(output: str) -> object:
 def parse_gateway(output: str) -> object:
     body = output.encode()
     readers = (
-        etcd_kv.is_write_acknowledged,
-        etcd_kv.is_etcd_error,
-        etcd_kv.parse_gateway_key_count,
+        control_plane_parse.is_write_acknowledged,
+        control_plane_parse.is_etcd_error,
+        control_plane_parse.parse_gateway_key_count,
         probes_api.parse_error_message,
     )
-    return [*(read(body) for read in readers), etcd_kv.parse_gateway_db_size("m", body)]
+    return [*(read(body) for read in readers), control_plane_parse.parse_gateway_db_size("m", body)]
 
 
 def parse_snapshot_chunk(output: str) -> None:
@@ -148,8 +142,8 @@ def parse_snapshot_chunk(output: str) -> None:
 
 
 def parse_rbd(output: str) -> object:
-    readers = (ceph.parse_fsid, ceph.parse_cluster_defaults, ceph.parse_pool_defaults)
-    return [*(read(output) for read in readers), ceph.parse_image_info(output, "p")]
+    readers = (storage_parse.parse_fsid, storage_parse.parse_cluster_defaults, storage_parse.parse_pool_defaults)
+    return [*(read(output) for read in readers), storage_parse.parse_image_info(output, "p")]
 
 
 def evaluate_sshd(output: str) -> object:
@@ -163,7 +157,7 @@ def evaluate_memory(output: str) -> object:
 
 PARSER_CASES: Mapping[str, tuple[tuple[str, ...], Callable[[str], object]]] = {
     "boot": (tuple(BOOT + s for s in read_fixtures(f"{PROBES}/psi_support/*.txt")), boot.parse_boot_state),
-    "memory": ((MEMORY,), lambda s: memory.parse_host_memory(parse_frame("memory", s))),
+    "memory": ((MEMORY,), lambda s: memory_parse.parse_host_memory(parse_frame("memory", s))),
     "listeners": ((LISTENER,), lambda s: port_owner.find_port_owner(s, 2379)),
     "cpu-busy": ((STAT,), lambda s: outcomes.compute_cpu_busy_ratio("cpu 1 1 1 1 1 1 1", s)),
     "benchmark": (("# x\n0.123\n",), outcomes.build_sched_pipe_benchmark(10).parse_output),
@@ -171,13 +165,13 @@ PARSER_CASES: Mapping[str, tuple[tuple[str, ...], Callable[[str], object]]] = {
     "snapshot": ((PIECE, '{"error": {"message": "no"}}'), parse_snapshot_chunk),
     "csi": ((POOLS,), parse_csi_volume),
     "rbd": (tuple(read_fixture(f"ceph/*{name}.json") for name in ("fsid", "config", "clone")), parse_rbd),
-    "configz": ((CONFIGZ,), wrap_object_parser(node_config.parse_configz)),
+    "configz": ((CONFIGZ,), wrap_object_parser(kubelet_parse.parse_configz)),
     "setup-kubelet": ((CONFIGZ,), wrap_object_parser(config_snapshot.parse_kubelet_settings)),
     "setup-host": ((HOST,), lambda s: config_snapshot.parse_host_settings(parse_frame("host", s))),
     "setup-etcd": ((ETCD,), lambda s: config_snapshot.parse_etcd_settings(s.encode())),
     "setup-api": (('{"gitVersion": "v1.34.4"}',), lambda s: config_snapshot.parse_apiserver_version(s.encode())),
     "resident": (("process_resident_memory_bytes 3.2e+07\n",), lambda s: etcd.parse_resident_bytes(s.encode())),
-    "waiting": (('x{priority_level="a"} 3\n',), lambda s: api_requests.parse_queue_lengths(split_lines(s))),
+    "waiting": (('x{priority_level="a"} 3\n',), lambda s: api_parse.parse_queue_lengths(split_lines(s))),
     "readyz": (
         (read_fixture("apiserver/etcd_failed.txt"),),
         lambda s: apiserver.parse_readyz(500, s, 0.1, source="n", at_s=1.0),
@@ -208,9 +202,7 @@ def diff_apiserver_pages(before: str, after: str) -> object:
 
 
 def diff_request_pages(before: str, after: str) -> object:
-    return api_requests.diff_api_metrics(
-        *(api_requests.parse_api_metrics(split_lines(page)) for page in (before, after))
-    )
+    return api_parse.diff_api_metrics(*(api_parse.parse_api_metrics(split_lines(page)) for page in (before, after)))
 
 
 def diff_psi_pages(before: str, after: str) -> object:

@@ -10,7 +10,7 @@ import pytest
 
 from stressor.lab.ledger import LabState
 from stressor.lab.places import SCRATCH_DIR, resolve_lab_paths
-from stressor.workloads import WORKLOADS
+from stressor.workloads.registry import WORKLOADS
 from tests.lab.bed import LabHarness, RunProcess, wait_for
 
 pytestmark = [pytest.mark.lab, pytest.mark.evidence, pytest.mark.timeout(400)]

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from stressor.lab.places import SCRATCH_DIR, resolve_lab_paths
-from stressor.workloads import WORKLOADS
+from stressor.workloads.registry import WORKLOADS
 from tests.lab.bed import LabHarness
 
 pytestmark = [pytest.mark.lab(profile="stock"), pytest.mark.ci, pytest.mark.timeout(600, func_only=True)]

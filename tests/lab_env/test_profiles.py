@@ -11,9 +11,9 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from stressor.core.node_config import DISTRO_EVICTION_HARD
 from stressor.etcd.model import Distro
 from stressor.inventory.schema import load_inventory
+from stressor.kubelet.audit import DISTRO_EVICTION_HARD
 from stressor.lab import faults, hostfiles, inventory, kubeadm, network, requirements, spindle
 from stressor.lab import places as p
 from stressor.lab.command import lab

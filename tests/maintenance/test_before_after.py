@@ -9,7 +9,7 @@ from statistics import fmean
 import pytest
 
 from stressor.core import before_after as b
-from stressor.core.over_time import QueryResult, SeriesStats, TimeSpan
+from stressor.prometheus.query import QueryResult, SeriesStats, TimeSpan
 from stressor.report.before_after import summarize_before_after
 
 SPANS = TimeSpan("before", 1.8e9, 1.8e9 + 7200), TimeSpan("after", 1.8e9 + 9000, 1.8e9 + 16200)

@@ -20,7 +20,7 @@ from click.testing import CliRunner
 from stressor.cli.psi import psi
 from stressor.cli.psi_experiment import ExperimentMonitor, observe_and_compare
 from stressor.cli.psi_options import MetricsSourceOptions
-from stressor.core.over_time import TimeSpan
+from stressor.prometheus.query import TimeSpan
 from tests.guard.trees import UNIFIED, temporary_cgroup
 from tests.maintenance.scraping import run_prometheus, serve_page
 

@@ -16,7 +16,6 @@ from stressor.cli.psi_experiment import ExperimentMonitor, map_run_exit_code, ob
 from stressor.cli.psi_options import MetricsSourceOptions
 from stressor.common.clock import BootClock
 from stressor.controller import events as ev
-from stressor.core.over_time import TimeSpan
 from stressor.core.reboots import BootLoader, BootState
 from stressor.engine import psi_stored
 from stressor.engine.maintenance.course import JournaledSession, MaintenanceHalted
@@ -25,6 +24,7 @@ from stressor.journal import JournalWriter, read_journal
 from stressor.kube.drain import Kubectl
 from stressor.model import StopReason
 from stressor.probes import boot
+from stressor.prometheus.query import TimeSpan
 from tests.prometheuses import FakePrometheus, build_time_response, serve_prometheus
 from tests.report.journals import HEADER
 

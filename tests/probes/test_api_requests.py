@@ -4,9 +4,11 @@ from collections.abc import Iterator
 
 import pytest
 
-from stressor.core.api_answers import PriorityLevelStats, RequestLatencies, ServedRequests
-from stressor.probes.api_requests import (
+from stressor.workloads.api.parse import (
     ApiMetricsScrape,
+    PriorityLevelStats,
+    RequestLatencies,
+    ServedRequests,
     diff_api_metrics,
     parse_api_metrics,
     parse_queue_lengths,

@@ -7,9 +7,9 @@ from typing import Any
 
 import pytest
 
-from stressor.core.osds import CephPool, CrushNode, CrushTake, Osd, PoolPlacement
-from stressor.probes import ceph
-from stressor.probes.ceph import ImageDefaults, RbdImage
+from stressor.storage import parse as storage_parse
+from stressor.storage.isolation import CephPool, CrushNode, CrushTake, Osd, PoolPlacement
+from stressor.storage.parse import ImageDefaults, RbdImage
 
 FIXTURES = Path(__file__).parent / "fixtures" / "ceph"
 
@@ -25,20 +25,23 @@ def edit_fixture(name: str, edit: Callable[[Any], object]) -> str:
 
 
 PARSERS: dict[str, Callable[[str], object]] = {
-    "fsid": ceph.parse_fsid,
-    "pools": ceph.parse_pools,
-    "rules": ceph.parse_crush_rules,
-    "tree": ceph.parse_osd_tree,
-    "pgs": ceph.parse_placements,
-    "osds": ceph.parse_osd_metadata,
-    "config": ceph.parse_cluster_defaults,
-    "pool-config": ceph.parse_pool_defaults,
-    "clone": lambda output: ceph.parse_image_info(output, "volumes"),
+    "fsid": storage_parse.parse_fsid,
+    "pools": storage_parse.parse_pools,
+    "rules": storage_parse.parse_crush_rules,
+    "tree": storage_parse.parse_osd_tree,
+    "pgs": storage_parse.parse_placements,
+    "osds": storage_parse.parse_osd_metadata,
+    "config": storage_parse.parse_cluster_defaults,
+    "pool-config": storage_parse.parse_pool_defaults,
+    "clone": lambda output: storage_parse.parse_image_info(output, "volumes"),
 }
 
 
 def test_pools_and_crush_rules_are_parsed() -> None:
-    pools, rules = ceph.parse_pools(read_fixture("pools")), ceph.parse_crush_rules(read_fixture("rules"))
+    pools, rules = (
+        storage_parse.parse_pools(read_fixture("pools")),
+        storage_parse.parse_crush_rules(read_fixture("rules")),
+    )
     assert pools is not None
     assert rules is not None
     assert pools["bench"] == CephPool(3, 2, 4)
@@ -52,20 +55,20 @@ def test_pools_and_crush_rules_are_parsed() -> None:
 
 @pytest.mark.parametrize("change", [{"tiers": [9]}, {"read_tier": 9}, {"tier_of": 9}])
 def test_pool_with_cache_tier_is_marked(change: dict[str, object]) -> None:
-    pools = ceph.parse_pools(edit_fixture("pools", lambda parsed: parsed[0].update(change)))
+    pools = storage_parse.parse_pools(edit_fixture("pools", lambda parsed: parsed[0].update(change)))
     assert pools is not None
     assert [name for name, pool in pools.items() if pool.tiered] == ["vms"]
 
 
 def test_the_tree_has_buckets_and_osds() -> None:
-    tree = ceph.parse_osd_tree(read_fixture("tree"))
+    tree = storage_parse.parse_osd_tree(read_fixture("tree"))
     assert tree is not None
     assert tree[-1] == CrushNode("default", (-7, -5, -3))
     assert tree[4] == CrushNode("osd.4", (), "ssd")
 
 
 def test_placement_groups_are_counted_by_pool() -> None:
-    placed = ceph.parse_placements(read_fixture("pgs"))
+    placed = storage_parse.parse_placements(read_fixture("pgs"))
     assert placed is not None
     assert placed[2] == PoolPlacement(4, frozenset({0, 1}))
     assert placed[3] == PoolPlacement(4, frozenset({2, 3, 4}))
@@ -75,20 +78,20 @@ def test_up_set_counts_and_missing_osd_does_not() -> None:
     def move(parsed: Any) -> None:
         parsed["pg_stats"][0] |= {"up": [0, 3], "acting": [0, 2147483647]}
 
-    placed = ceph.parse_placements(edit_fixture("pgs", move))
+    placed = storage_parse.parse_placements(edit_fixture("pgs", move))
     assert placed is not None
     assert placed[1].osds == {0, 1, 3}
 
 
 def test_i11_no_pool_is_complete_until_the_manager_is_ready() -> None:
-    placed = ceph.parse_placements(edit_fixture("pgs", lambda dump: dump.update(pg_ready=False)))
+    placed = storage_parse.parse_placements(edit_fixture("pgs", lambda dump: dump.update(pg_ready=False)))
     assert placed[1] == PoolPlacement(4, frozenset({0, 1}), complete=False)
     assert not any(pool.complete for pool in placed.values())
 
 
 def test_i11_a_group_without_osds_affects_only_its_pool() -> None:
     lost = {"up": [], "acting": [], "state": "unknown"}
-    placed = ceph.parse_placements(edit_fixture("pgs", lambda dump: dump["pg_stats"][0].update(lost)))
+    placed = storage_parse.parse_placements(edit_fixture("pgs", lambda dump: dump["pg_stats"][0].update(lost)))
     assert placed[1] == PoolPlacement(4, frozenset({0, 1}), complete=False)
     assert placed[2].complete
 
@@ -97,19 +100,21 @@ def test_i11_a_group_without_osds_affects_only_its_pool() -> None:
 def test_bare_non_finite_numbers_are_read(number: str) -> None:
     balance = f'"read_balance": {{"score_acting": {number}, "scores":[{number}]}}, "auid"'
     output = read_fixture("pools").replace('"auid"', balance).replace('"vms"', '"inf \\" nan"')
-    pools = ceph.parse_pools(output)
+    pools = storage_parse.parse_pools(output)
     assert pools['inf " nan'] == CephPool(1, 1, 4)
     assert pools["bench"] == CephPool(3, 2, 4)
 
 
 def test_an_osd_has_its_machine_and_its_disks() -> None:
-    osds = ceph.parse_osd_metadata(read_fixture("osds"))
+    osds = storage_parse.parse_osd_metadata(read_fixture("osds"))
     assert osds is not None
     assert osds[4] == Osd("ceph3", frozenset({"INTEL_SSDPE2KX020T8_PHLJ0003"}))
 
 
 def test_i4_one_device_without_an_id_makes_an_osds_disks_unknown() -> None:
-    osds = ceph.parse_osd_metadata(edit_fixture("osds", lambda parsed: parsed[0].update(devices="nvme1n1,sda")))
+    osds = storage_parse.parse_osd_metadata(
+        edit_fixture("osds", lambda parsed: parsed[0].update(devices="nvme1n1,sda"))
+    )
     assert osds is not None
     assert osds[0].disks == frozenset()
 
@@ -117,28 +122,28 @@ def test_i4_one_device_without_an_id_makes_an_osds_disks_unknown() -> None:
 def test_virtio_disk_id_is_marked_virtual() -> None:
     """The hypervisor assigns its id."""
     virtual = {"devices": "vdd,vde", "device_ids": "vdd=e8d89e2f-ffc6-4988-9,vde=2926ff77-7491"}
-    osds = ceph.parse_osd_metadata(edit_fixture("osds", lambda parsed: parsed[0].update(virtual)))
+    osds = storage_parse.parse_osd_metadata(edit_fixture("osds", lambda parsed: parsed[0].update(virtual)))
     assert osds is not None
     assert osds[0].disks == {"virtio-e8d89e2f-ffc6-4988-9", "virtio-2926ff77-7491"}
 
 
 def test_default_data_pool_is_read_from_config_dump() -> None:
-    assert ceph.parse_cluster_defaults(read_fixture("config")) == ImageDefaults(frozenset({"images-ec"}))
-    assert ceph.parse_cluster_defaults("[]") == ImageDefaults()
-    assert ceph.parse_cluster_defaults("{}") is None
+    assert storage_parse.parse_cluster_defaults(read_fixture("config")) == ImageDefaults(frozenset({"images-ec"}))
+    assert storage_parse.parse_cluster_defaults("[]") == ImageDefaults()
+    assert storage_parse.parse_cluster_defaults("{}") is None
 
 
 def test_a_data_pool_that_is_set_on_a_pool_is_enforced() -> None:
-    assert ceph.parse_pool_defaults(read_fixture("pool-config")) == ImageDefaults()
+    assert storage_parse.parse_pool_defaults(read_fixture("pool-config")) == ImageDefaults()
     output = edit_fixture("pool-config", lambda rows: rows[1].update(value="ec", source="pool"))
-    assert ceph.parse_pool_defaults(output) == ImageDefaults(frozenset({"ec"}), enforced=True)
-    assert ceph.parse_pool_defaults("[]") is None
+    assert storage_parse.parse_pool_defaults(output) == ImageDefaults(frozenset({"ec"}), enforced=True)
+    assert storage_parse.parse_pool_defaults("[]") is None
 
 
 def test_an_image_is_written_in_its_data_pool_and_reads_its_parent() -> None:
     parent = ("images", "c3f6c1b8-2d0f-4a52-9a3f-0f0c5d1e7a11")
-    assert ceph.parse_image_info(read_fixture("clone"), "volumes") == RbdImage("volumes", parent)
-    assert ceph.parse_image_info(read_fixture("image"), "images") == RbdImage("images-ec")
+    assert storage_parse.parse_image_info(read_fixture("clone"), "volumes") == RbdImage("volumes", parent)
+    assert storage_parse.parse_image_info(read_fixture("image"), "images") == RbdImage("images-ec")
 
 
 @pytest.mark.parametrize(
@@ -152,7 +157,7 @@ def test_an_image_is_written_in_its_data_pool_and_reads_its_parent() -> None:
 )
 def test_i4_image_that_may_use_other_pools_has_limitation(change: object) -> None:
     """A parent's name may be ambiguous, and a journal may be in another pool."""
-    parsed = ceph.parse_image_info(edit_fixture("clone", lambda parsed: parsed.update(change)), "volumes")
+    parsed = storage_parse.parse_image_info(edit_fixture("clone", lambda parsed: parsed.update(change)), "volumes")
     assert parsed is not None
     assert parsed.limitation
 

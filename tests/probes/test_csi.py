@@ -2,7 +2,7 @@
 
 import pytest
 
-from stressor.probes.csi import CsiVolume, PoolChoice, parse_persistent_volume, parse_storage_class
+from stressor.storage.parse import CsiVolume, PoolChoice, parse_persistent_volume, parse_storage_class
 
 CLASS = {"clusterID": "rook-ceph", "pool": "replicapool", "imageFeatures": "layering"}
 ZONES = '[{"poolName": "a", "domainSegments": []}, {"poolName": "b", "dataPool": "b-ec"}]'

@@ -5,14 +5,14 @@ from pathlib import Path
 
 import pytest
 
-from stressor.core.write_capacity import DbSize
-from stressor.probes.etcdctl import (
+from stressor.workloads.control_plane.parse import (
     MemberEndpoint,
     MemberLeaderStatus,
     parse_endpoint_sizes,
     parse_key_count,
     parse_member_status,
 )
+from stressor.workloads.control_plane.spec import DbSize
 
 FIXTURES = Path(__file__).parent / "fixtures" / "etcdctl"
 

@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from stressor.common.framing import parse_facts
-from stressor.probes import memory as probe
-from stressor.probes.memory import HostMemory
+from stressor.workloads.memory import parse as memory_parse
+from stressor.workloads.memory.parse import HostMemory
 
 SHELLS = {"dash": ["dash"], "bash": ["bash"], "busybox": ["busybox", "ash"]}
 POD = "/kubepods/burstable/pod0d5c1f1e-7a52-4b3a-9c3f-2f8b5d6f1a11"
@@ -17,9 +17,9 @@ SLICE = "/kubepods.slice/kubepods-burstable.slice/kubepods-burstable-pod0d5c1f1e
 
 
 def parse_lines(*lines: str) -> HostMemory:
-    facts = parse_facts(probe.SCRIPT_NAME, "\n".join(("stressor-facts memory", *lines, "end memory", "")))
+    facts = parse_facts(memory_parse.SCRIPT_NAME, "\n".join(("stressor-facts memory", *lines, "end memory", "")))
     assert facts is not None
-    return probe.parse_host_memory(facts)
+    return memory_parse.parse_host_memory(facts)
 
 
 def build_kill_line(limit: str, task: str, pid: int) -> str:
@@ -65,11 +65,11 @@ def test_task_name_may_contain_commas_and_spaces() -> None:
 
 @pytest.mark.parametrize("shell", [shell for shell in SHELLS if shutil.which(shell)])
 def test_script_reports_this_machines_memory(shell: str) -> None:
-    argv = [*SHELLS[shell], *probe.build_memory_command()[1:]]
+    argv = [*SHELLS[shell], *memory_parse.build_memory_command()[1:]]
     done = subprocess.run(argv, capture_output=True, text=True, timeout=20)
-    facts = parse_facts(probe.SCRIPT_NAME, done.stdout)
+    facts = parse_facts(memory_parse.SCRIPT_NAME, done.stdout)
     assert facts is not None
-    memory = probe.parse_host_memory(facts)
+    memory = memory_parse.parse_host_memory(facts)
     assert (done.stderr, memory.oom_kills is None) == ("", False)
     assert memory.total_bytes is not None
     assert memory.available_bytes is not None
@@ -79,6 +79,10 @@ def test_script_reports_this_machines_memory(shell: str) -> None:
 def test_the_script_is_clean_posix_sh() -> None:
     shellcheck = Path(sys.executable).parent / "shellcheck"
     done = subprocess.run(
-        [shellcheck, "-s", "sh", "-"], input=probe.build_memory_command()[2], capture_output=True, text=True, timeout=30
+        [shellcheck, "-s", "sh", "-"],
+        input=memory_parse.build_memory_command()[2],
+        capture_output=True,
+        text=True,
+        timeout=30,
     )
     assert (done.stdout, done.returncode) == ("", 0)

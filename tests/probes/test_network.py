@@ -8,9 +8,14 @@ from pathlib import Path
 
 import pytest
 
-from stressor.core.overlay import OverlayCause, QdiscStats, Throughput, diagnose_overlay
-from stressor.probes import network
-from stressor.probes.network import NetworkSnapshot, build_node_network, diff_network_snapshots, parse_network_snapshot
+from stressor.workloads.network import parse as network_parse
+from stressor.workloads.network.overlay import OverlayCause, QdiscStats, Throughput, diagnose_overlay
+from stressor.workloads.network.parse import (
+    NetworkSnapshot,
+    build_node_network,
+    diff_network_snapshots,
+    parse_network_snapshot,
+)
 
 FIXTURES = Path(__file__).parent / "fixtures" / "network"
 SHELLS = {"dash": ["dash"], "bash": ["bash"], "busybox": ["busybox", "ash"]}
@@ -127,7 +132,7 @@ def test_i4_a_host_without_the_tools_has_unknown_devices() -> None:
 
 
 def test_machine_identity_combines_inventory_labels_and_dmi() -> None:
-    labels = {network.HOST_ID_LABEL: "5f1c"}
+    labels = {network_parse.HOST_ID_LABEL: "5f1c"}
     result = parse_network_snapshot("n1", read_fixture("virtio"), hypervisor="rack-2", labels=labels)
     assert result is not None
     assert (result.machine.hypervisor, result.machine.host_id) == ("rack-2", "5f1c")
@@ -140,7 +145,7 @@ def test_machine_identity_combines_inventory_labels_and_dmi() -> None:
 
 @pytest.mark.parametrize("shell", [name for name in SHELLS if shutil.which(SHELLS[name][0])])
 def test_script_output_parses_in_every_shell(shell: str) -> None:
-    argv = [*SHELLS[shell], *network.build_network_command("127.0.0.1", "127.0.0.2")[1:]]
+    argv = [*SHELLS[shell], *network_parse.build_network_command("127.0.0.1", "127.0.0.2")[1:]]
     done = subprocess.run(argv, capture_output=True, text=True, timeout=30)
     assert (done.stderr, done.returncode) == ("", 0)
     result = parse_network_snapshot("n1", done.stdout)

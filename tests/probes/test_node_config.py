@@ -10,10 +10,10 @@ from typing import Any
 import pytest
 
 from stressor.common.framing import parse_facts
-from stressor.core.node_config import UPSTREAM_EVICTION_HARD, KubeletConfig, NodeConfig
 from stressor.etcd.model import Distro
 from stressor.etcd.probes.scripts import load_scripts
-from stressor.probes import node_config as probe
+from stressor.kubelet import parse as kubelet_parse
+from stressor.kubelet.audit import UPSTREAM_EVICTION_HARD, KubeletConfig, NodeConfig
 
 FIXTURES = Path(__file__).parent / "fixtures" / "node_config"
 RANCHER = {"imagefs.available": "5%", "nodefs.available": "5%"}
@@ -21,9 +21,9 @@ SHELLS = {"dash": ["dash"], "bash": ["bash"], "busybox": ["busybox", "ash"]}
 
 
 def parse_output(text: str) -> NodeConfig:
-    facts = parse_facts(probe.SCRIPT_NAME, text)
+    facts = parse_facts(kubelet_parse.SCRIPT_NAME, text)
     assert facts is not None
-    return probe.parse_node_config(facts)
+    return kubelet_parse.parse_node_config(facts)
 
 
 def load_config(name: str, *changes: tuple[str, str]) -> NodeConfig:
@@ -154,7 +154,7 @@ def test_swap_size_is_read_from_proc_swaps(lines: str, swap_kib: int | None) -> 
     ],
 )
 def test_configz_is_parsed_or_none(document: dict[str, Any], hard: dict[str, str] | None) -> None:
-    config = probe.parse_configz(document)
+    config = kubelet_parse.parse_configz(document)
     assert (None if config is None else config.eviction_hard) == hard
 
 
@@ -167,7 +167,7 @@ def test_the_script_finds_a_kubelet_and_its_files(shell: str, tmp_path: Path) ->
     (tmp_path / "a b" / "1.conf").write_text("evictionHard:\n  memory.available: 1Gi\n")
     (tmp_path / "c.yaml").write_text("kind: KubeletConfiguration\nfailSwapOn: false\n")
     args = ("--config", f"{tmp_path}/c.yaml", f"--config-dir={tmp_path}/a b")
-    argv = probe.build_node_config_command()
+    argv = kubelet_parse.build_node_config_command()
     script = argv[2].replace("'kubelet|", f"'{name}|")
     assert script != argv[2]
     with subprocess.Popen(

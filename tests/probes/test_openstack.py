@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from stressor.probes import openstack
-from stressor.probes.openstack import RbdPool
+from stressor.storage import parse as storage_parse
+from stressor.storage.parse import RbdPool
 
 FIXTURES = Path(__file__).parent / "fixtures" / "openstack"
 VOLUME = "70a07aa6-8cf1-4b74-9623-eefbf0bf6e2e"
@@ -19,7 +19,7 @@ def edit_fixture(name: str, **change: object) -> str:
 
 
 def test_server_has_hypervisor_and_volumes() -> None:
-    server = openstack.parse_server(edit_fixture("server"), "staging")
+    server = storage_parse.parse_server(edit_fixture("server"), "staging")
     assert server is not None
     assert server.hypervisors == {PROJECT: HOST_ID, "cloud staging": "compute1.example.org"}
     assert (server.volumes, server.has_local_disks) == ((VOLUME,), False)
@@ -27,7 +27,7 @@ def test_server_has_hypervisor_and_volumes() -> None:
 
 def test_non_admin_sees_only_project_host_id() -> None:
     output = edit_fixture("server", **{"OS-EXT-SRV-ATTR:hypervisor_hostname": None})
-    server = openstack.parse_server(output, "staging")
+    server = storage_parse.parse_server(output, "staging")
     assert server is not None
     assert server.hypervisors == {PROJECT: HOST_ID}
 
@@ -35,7 +35,7 @@ def test_non_admin_sees_only_project_host_id() -> None:
 def test_i4_unplaced_server_has_no_hypervisor() -> None:
     """For example, a shelved server."""
     output = edit_fixture("server", hostId="", **{"OS-EXT-SRV-ATTR:hypervisor_hostname": None})
-    server = openstack.parse_server(output, "staging")
+    server = storage_parse.parse_server(output, "staging")
     assert server is not None
     assert server.hypervisors == {}
 
@@ -50,19 +50,19 @@ def test_i4_unplaced_server_has_no_hypervisor() -> None:
     ],
 )
 def test_local_disks_follow_image_and_flavor(change: dict[str, object], has_local_disks: bool | None) -> None:
-    server = openstack.parse_server(edit_fixture("server", **change), "staging")
+    server = storage_parse.parse_server(edit_fixture("server", **change), "staging")
     assert server is not None
     assert server.has_local_disks is has_local_disks
 
 
 def test_volume_backend_is_visible_only_to_admins() -> None:
-    volume = openstack.parse_volume(edit_fixture("volume"))
+    volume = storage_parse.parse_volume(edit_fixture("volume"))
     assert volume is not None
     assert (volume.backend, volume.image) == ("ctl@ceph#RBD", f"volume-{VOLUME}")
-    hidden = openstack.parse_volume(edit_fixture("volume", **{"os-vol-host-attr:host": None}))
+    hidden = storage_parse.parse_volume(edit_fixture("volume", **{"os-vol-host-attr:host": None}))
     assert hidden is not None
     assert hidden.backend == ""
-    moved = openstack.parse_volume(edit_fixture("volume", **{"os-vol-mig-status-attr:name_id": "old"}))
+    moved = storage_parse.parse_volume(edit_fixture("volume", **{"os-vol-mig-status-attr:name_id": "old"}))
     assert moved is not None
     assert moved.image == "volume-old"
 
@@ -71,12 +71,12 @@ def test_only_ceph_backends_map_to_rbd_pools() -> None:
     text = (FIXTURES / "backend-pools.json").read_text()
     lvm = {"Name": "ctl@lvm#LVM", "Capabilities": {"storage_protocol": "iSCSI"}}
     down = {"Name": "ctl@down#RBD", "Capabilities": {"storage_protocol": "ceph"}}
-    pools = openstack.parse_rbd_backends(json.dumps([*json.loads(text), lvm, down]))
+    pools = storage_parse.parse_rbd_backends(json.dumps([*json.loads(text), lvm, down]))
     assert pools == {"ctl@ceph#RBD": RbdPool("2a0e1996-8aa5-495c-8bdd-02439f539d47", "volumes"), "ctl@lvm#LVM": None}
 
 
 @pytest.mark.parametrize("output", ["", "null", "[]x", "[3]", '{"name": "cp1"}'])
 def test_i4_malformed_output_is_none(output: str) -> None:
-    assert openstack.parse_server(output, "staging") is None
-    assert openstack.parse_volume(output) is None
-    assert openstack.parse_rbd_backends(output) is None
+    assert storage_parse.parse_server(output, "staging") is None
+    assert storage_parse.parse_volume(output) is None
+    assert storage_parse.parse_rbd_backends(output) is None

@@ -6,8 +6,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from stressor.core.over_time import summarize_response
-from stressor.probes.prometheus_api import parse_query_response
+from stressor.prometheus.query import parse_query_response, summarize_response
 from tests.prometheuses import load_recorded_response
 
 

@@ -8,19 +8,19 @@ import pytest
 from stressor.cluster import config_snapshot
 from stressor.cluster.config_snapshot import UNSET, ConfigTopic
 from stressor.common.framing import ScriptFacts, parse_facts
-from stressor.probes import node_config
+from stressor.kubelet import parse as kubelet_parse
 
 
 @pytest.mark.slow
 def test_local_settings_are_read_inside_the_node_config_script() -> None:
-    argv = node_config.build_node_config_command(config_snapshot.SETTINGS_SCRIPT, *config_snapshot.SETTINGS_FILES)
-    facts = parse_facts(node_config.SCRIPT_NAME, subprocess.check_output(argv, text=True, timeout=30))
+    argv = kubelet_parse.build_node_config_command(config_snapshot.SETTINGS_SCRIPT, *config_snapshot.SETTINGS_FILES)
+    facts = parse_facts(kubelet_parse.SCRIPT_NAME, subprocess.check_output(argv, text=True, timeout=30))
     assert facts is not None
     settings = config_snapshot.parse_host_settings(facts)
     pid_max = Path("/proc/sys/kernel/pid_max").read_text().strip()
     assert settings[ConfigTopic.SYSCTL]["kernel.pid_max"] == pid_max
     assert settings[ConfigTopic.MACHINE]["memory"].endswith("GiB")
-    assert node_config.parse_node_config(facts).sysctls
+    assert kubelet_parse.parse_node_config(facts).sysctls
 
 
 def test_only_listed_kernel_arguments_are_kept() -> None:

@@ -5,9 +5,9 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from stressor.common.text import WIDTH
-from stressor.core.over_time import QueryResult, SeriesStats, TimeSpan
 from stressor.errors import ExitCode
-from stressor.report.metrics import MetricsReport, render_metrics_json, render_metrics_text
+from stressor.prometheus.query import QueryResult, SeriesStats, TimeSpan
+from stressor.prometheus.render import MetricsReport, render_metrics_json, render_metrics_text
 
 SPAN = TimeSpan("cpu", 1_790_000_000.0, 1_790_000_300.0)
 

@@ -15,7 +15,7 @@ from stressor.kube.job import build_job_name
 from stressor.model import BlockDesign, Host, Inventory, Phase, Plan, Role, Route, Suite, Transport
 from stressor.report.plan import PlanPreview, render_plan_json, render_plan_text
 from stressor.signals.registry import SIGNALS
-from stressor.workloads.gates import build_safety_gates
+from stressor.workloads.base.spec import build_safety_gates
 from tests.footings import NODE
 
 ETCD, API = "http://127.0.0.1:2381/metrics", "https://192.0.2.1:6443"

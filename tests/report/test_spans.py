@@ -1,7 +1,7 @@
 """Wall-clock load times of phases."""
 
-from stressor.core.over_time import TimeSpan
 from stressor.journal import Journal
+from stressor.prometheus.query import TimeSpan
 from stressor.report.spans import get_phase_spans
 from tests.report.journals import (
     HEADER,

@@ -23,10 +23,10 @@ from stressor.controller import effects as fx
 from stressor.controller import events as ev
 from stressor.engine.results import JobWatcher
 from stressor.engine.start import LoadLauncher
-from stressor.engine.startups import CAPACITY_TOPIC, PODS_TOPIC, PodStartupRecorder
 from stressor.inventory.schema import load_inventory
 from stressor.kube.model import Kube
 from stressor.model import Plan
+from stressor.workloads.pod_startup import CAPACITY_TOPIC, PODS_TOPIC, PodStartupRecorder
 from tests.engine.test_start import LauncherHarness
 from tests.lab.bed import wait_for
 from tests.paths import ROOT

@@ -12,13 +12,13 @@ from stressor.controller import effects as fx
 from stressor.controller import events as ev
 from stressor.controller import schedule
 from stressor.errors import ExitCode
-from stressor.findings import evaluate_phase
 from stressor.journal import get_record_kind
 from stressor.model import BlockDesign, Host, Inventory, Phase, Role, SignalSpec, SignalSubject, Suite, Verdict
 from stressor.report.evidence import collect_evidence
 from stressor.testing.sim import InvariantViolation, SimCluster
 from stressor.testing.simhost import SimFault
 from stressor.testing.story import FSYNC_GATE, HOSTS, make_plan
+from stressor.workloads.registry import evaluate_phase
 from tests.report.journals import build_journal
 from tests.sim_aborts import simulate_abort
 from tests.simulations import restart_run, run_seed

@@ -5,7 +5,7 @@ import pytest
 from stressor.kube.job import RUN_LABEL, STEP_LABEL
 from stressor.model import ParamValue
 from stressor.testing.story import make_step
-from stressor.workloads import api
+from stressor.workloads.api import spec as api_spec
 
 STEP = make_step(3, kind="api")
 
@@ -23,19 +23,21 @@ STEP = make_step(3, kind="api")
     ],
 )
 def test_each_error_names_its_parameter(params: dict[str, ParamValue], text: str) -> None:
-    (error,) = api.validate_params(params)
+    (error,) = api_spec.validate_params(params)
     assert error.startswith(text)
 
 
 def test_defaults_are_valid() -> None:
-    assert api.validate_params(api.DEFAULTS) == ()
-    assert api.validate_params({"lists": "0%", "watches": "0%"}) == ()
-    assert api.describe_request_mix({}) == "60% list, 10% watch, 30% create or delete"
+    assert api_spec.validate_params(api_spec.DEFAULTS) == ()
+    assert api_spec.validate_params({"lists": "0%", "watches": "0%"}) == ()
+    assert api_spec.describe_request_mix({}) == "60% list, 10% watch, 30% create or delete"
 
 
 def test_config_maps_are_labelled_and_unique_per_client() -> None:
     config_maps = [
-        api.build_config_map("r1", "stressor-r1", STEP, node, client) for node in ("cp1", "cp2") for client in range(3)
+        api_spec.build_config_map("r1", "stressor-r1", STEP, node, client)
+        for node in ("cp1", "cp2")
+        for client in range(3)
     ]
     metas = [config_map["metadata"] for config_map in config_maps]
     assert len({meta["name"] for meta in metas}) == 6  # type: ignore[index]

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from stressor.model import LoadResult, ParamValue, Verdict
-from stressor.workloads import control_plane
+from stressor.workloads.control_plane import spec as control_plane_spec
 
 FIXTURES = Path(__file__).parent / "fixtures" / "etcdctl"
 GOOD = """\
@@ -27,7 +27,7 @@ def parse_fixture(name: str, exit_code: int | None) -> LoadResult:
 
 
 def parse_output(text: str, exit_code: int | None) -> LoadResult:
-    return control_plane.parse_result(text, exit_code, 60.0, "n1")
+    return control_plane_spec.parse_result(text, exit_code, 60.0, "n1")
 
 
 @pytest.mark.parametrize(
@@ -44,13 +44,13 @@ def parse_output(text: str, exit_code: int | None) -> LoadResult:
     ],
 )
 def test_invalid_parameters_are_reported(params: dict[str, ParamValue], text: str) -> None:
-    assert control_plane.validate_params(params) == (text,)
+    assert control_plane_spec.validate_params(params) == (text,)
 
 
 def test_valid_parameters_have_no_errors() -> None:
-    assert control_plane.validate_params(control_plane.DEFAULTS) == ()
-    assert control_plane.build_command({"load": "xl"}, 60.0) == ("etcdctl", "check", "perf", "--load=xl")
-    assert control_plane.get_requirements({}).on_host
+    assert control_plane_spec.validate_params(control_plane_spec.DEFAULTS) == ()
+    assert control_plane_spec.build_command({"load": "xl"}, 60.0) == ("etcdctl", "check", "perf", "--load=xl")
+    assert control_plane_spec.get_requirements({}).on_host
 
 
 def test_slow_etcd_still_gives_valid_load_result() -> None:

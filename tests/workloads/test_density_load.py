@@ -3,7 +3,7 @@
 import pytest
 
 from stressor.model import ParamValue, Verdict
-from stressor.workloads import density
+from stressor.workloads.density import spec as density_spec
 
 
 @pytest.mark.parametrize(
@@ -19,25 +19,25 @@ from stressor.workloads import density
     ],
 )
 def test_invalid_parameters_are_reported(params: dict[str, ParamValue], text: str) -> None:
-    assert density.validate_params(params) == (text,)
+    assert density_spec.validate_params(params) == (text,)
 
 
 def test_valid_parameters_have_no_errors() -> None:
-    assert density.validate_params(density.DEFAULTS) == ()
-    assert density.validate_params({"cpu_request": 0.25, "startup_limit_s": 30}) == ()
+    assert density_spec.validate_params(density_spec.DEFAULTS) == ()
+    assert density_spec.validate_params({"cpu_request": 0.25, "startup_limit_s": 30}) == ()
 
 
 def test_pods_use_configured_requests_and_minimum_limits() -> None:
-    needs = density.get_requirements({"pods": 7, "cpu_request": "20m", "beyond_ceiling": True})
+    needs = density_spec.get_requirements({"pods": 7, "cpu_request": "20m", "beyond_ceiling": True})
     assert (needs.pods, needs.cpu_request_cores, needs.may_wait) == (7, 0.02, True)
     assert needs.cpu_limit_cores == 0.1
-    assert density.get_requirements({"cpu_request": 2}).cpu_limit_cores == 2.0
-    assert not density.get_requirements({}).may_wait
+    assert density_spec.get_requirements({"cpu_request": 2}).cpu_limit_cores == 2.0
+    assert not density_spec.get_requirements({}).may_wait
 
 
 def test_a_pod_sleeps_and_ends_by_itself() -> None:
-    assert density.build_command({}, 20.0) == ("sleep", "20")
-    assert density.build_command({}, 0.2) == ("sleep", "1")
+    assert density_spec.build_command({}, 20.0) == ("sleep", "20")
+    assert density_spec.build_command({}, 0.2) == ("sleep", "1")
 
 
 @pytest.mark.parametrize(
@@ -53,5 +53,5 @@ def test_a_pod_sleeps_and_ends_by_itself() -> None:
 def test_pod_verdict_follows_exit_code_and_output(
     output: str, code: int | None, verdict: Verdict, problem: tuple[str, ...]
 ) -> None:
-    result = density.parse_result(output, code, 20.0, "n1")
+    result = density_spec.parse_result(output, code, 20.0, "n1")
     assert (result.node, result.verdict, result.problems) == ("n1", verdict, problem)

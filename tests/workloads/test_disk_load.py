@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from stressor.model import ParamValue, Verdict
-from stressor.workloads import disk
+from stressor.workloads.disk import spec as disk_spec
 
 FIXTURES = Path(__file__).parent / "fixtures" / "fio"
 MIB = 1024 * 1024
@@ -45,23 +45,23 @@ def read_fixture(name: str) -> str:
     ],
 )
 def test_invalid_parameters_are_reported(params: dict[str, ParamValue], text: str) -> None:
-    assert disk.validate_params(params) == (text,)
+    assert disk_spec.validate_params(params) == (text,)
 
 
 @pytest.mark.parametrize("path", ["/", "/a/../etc", "/a/", "//a", "/a/./b"])
 def test_host_path_must_be_normalized(path: str) -> None:
-    (text,) = disk.validate_params({"host_path": path})
+    (text,) = disk_spec.validate_params({"host_path": path})
     assert text.startswith("`host_path` must be a plain path")
 
 
 def test_valid_parameters_have_no_errors() -> None:
-    assert disk.validate_params({}) == ()
-    assert disk.validate_params(disk.DEFAULTS) == ()
-    assert disk.validate_params({"size": "2GiB", "rate_iops": 50, "host_path": "/var/scratch"}) == ()
+    assert disk_spec.validate_params({}) == ()
+    assert disk_spec.validate_params(disk_spec.DEFAULTS) == ()
+    assert disk_spec.validate_params({"size": "2GiB", "rate_iops": 50, "host_path": "/var/scratch"}) == ()
 
 
 def test_the_command_line_is_bounded_in_time_and_size() -> None:
-    line = disk.build_command({"size": "8MiB", "block": "2300B", "jobs": 2, "rate_iops": 50}, 30.0)
+    line = disk_spec.build_command({"size": "8MiB", "block": "2300B", "jobs": 2, "rate_iops": 50}, 30.0)
     assert line == (
         "fio",
         "--name=stressor-$(STRESSOR_RUN)",
@@ -83,24 +83,24 @@ def test_the_command_line_is_bounded_in_time_and_size() -> None:
 
 
 def test_the_probe_writes_as_etcd_does_and_no_faster_than_twenty_a_second() -> None:
-    line = disk.build_command({"profile": "fsync", "host_path": "/data"}, 30.0)
+    line = disk_spec.build_command({"profile": "fsync", "host_path": "/data"}, 30.0)
     wanted = {"--rw=write", "--fdatasync=1", "--bs=2300", "--numjobs=1", "--thinktime=50000"}
     assert wanted < set(line)
-    assert disk.get_requirements({"profile": "fsync"}).ios_per_s == 20
-    slower = disk.build_command({"profile": "fsync", "rate_iops": 2}, 30.0)
+    assert disk_spec.get_requirements({"profile": "fsync"}).ios_per_s == 20
+    slower = disk_spec.build_command({"profile": "fsync", "rate_iops": 2}, 30.0)
     assert {"--rate_iops=2", "--thinktime=500000"} < set(slower)
 
 
 @pytest.mark.parametrize("profile", ["write", "read", "randwrite", "randread"])
 def test_unsynced_profiles_use_direct_io(profile: str) -> None:
-    line = disk.build_command({"profile": profile}, 5.0)
+    line = disk_spec.build_command({"profile": profile}, 5.0)
     assert f"--rw={profile}" in line
     assert line.count("--direct=1") == line.count("--name=stressor-$(STRESSOR_RUN)")
     assert "--fdatasync=1" not in line
 
 
 def test_read_profile_lays_out_files_with_rate_limit() -> None:
-    line = disk.build_command({"profile": "randread", "size": "8MiB", "jobs": 4}, 5.0)
+    line = disk_spec.build_command({"profile": "randread", "size": "8MiB", "jobs": 4}, 5.0)
     first = line[: line.index("--rw=randread")]
     assert {"--rw=write", "--rate=1048576", f"--size={8 * MIB}", "--numjobs=4"} < set(first)
     assert "--unlink=1" not in first
@@ -108,44 +108,44 @@ def test_read_profile_lays_out_files_with_rate_limit() -> None:
 
 
 def test_a_rate_is_optional_and_a_runtime_is_not() -> None:
-    line = disk.build_command({}, 0.1)
+    line = disk_spec.build_command({}, 0.1)
     assert "--runtime=1" in line
     assert not [arg for arg in line if arg.startswith("--rate")]
 
 
 def test_a_host_path_is_written_to_and_mounted() -> None:
     params: dict[str, ParamValue] = {"host_path": "/var/scratch"}
-    assert "--directory=/scratch" in disk.build_command(params, 1.0)
-    assert disk.get_requirements(params).host_path == "/var/scratch"
+    assert "--directory=/scratch" in disk_spec.build_command(params, 1.0)
+    assert disk_spec.get_requirements(params).host_path == "/var/scratch"
 
 
 def test_the_volume_holds_the_files_of_all_jobs() -> None:
-    needs = disk.get_requirements({"size": "8MiB", "jobs": 3})
+    needs = disk_spec.get_requirements({"size": "8MiB", "jobs": 3})
     assert needs.host_path is None
     assert 24 * MIB < needs.scratch_bytes <= 48 * MIB
 
 
 def test_claim_is_larger_than_the_files() -> None:
     params: dict[str, ParamValue] = {"storage_class": "fast.ssd", "size": "4GiB", "jobs": 2}
-    assert disk.validate_params(params) == ()
-    assert "--directory=/scratch" in disk.build_command(params, 1.0)
-    needs = disk.get_requirements(params)
+    assert disk_spec.validate_params(params) == ()
+    assert "--directory=/scratch" in disk_spec.build_command(params, 1.0)
+    needs = disk_spec.get_requirements(params)
     assert (needs.storage_class, needs.host_path) == ("fast.ssd", None)
     assert needs.claim_file_bytes == 8192 * MIB
     assert 1.1 * needs.claim_file_bytes <= needs.claim_bytes <= 1.2 * needs.claim_file_bytes
 
 
 def test_claim_is_at_least_one_gib() -> None:
-    needs = disk.get_requirements({"storage_class": "fast", "size": "1MiB"})
+    needs = disk_spec.get_requirements({"storage_class": "fast", "size": "1MiB"})
     assert needs.claim_bytes == 1024 * MIB
 
 
 def test_disk_load_touches_storage() -> None:
-    assert disk.touches_storage is True
+    assert disk_spec.touches_storage is True
 
 
 def test_a_normal_end_passes() -> None:
-    result = disk.parse_result(read_fixture("normal"), 0, 2.0, "w-1")
+    result = disk_spec.parse_result(read_fixture("normal"), 0, 2.0, "w-1")
     assert (result.node, result.verdict) == ("w-1", Verdict.PASS)
     assert result.problems == ("no p99: only 100 fdatasyncs (minimum 500)",)
     assert result.metrics == {
@@ -163,7 +163,7 @@ def test_a_normal_end_passes() -> None:
 
 def test_a_p99_needs_many_samples() -> None:
     text = read_fixture("normal").replace('"N" : 100,', '"N" : 500,')
-    result = disk.parse_result(text, 0, 2.0, "w-1")
+    result = disk_spec.parse_result(text, 0, 2.0, "w-1")
     assert result.metrics["fdatasync_p99_s"] == pytest.approx(0.006979584)
     assert result.problems == ()
 
@@ -171,7 +171,7 @@ def test_a_p99_needs_many_samples() -> None:
 def test_read_profile_reports_read_latency() -> None:
     text = read_fixture("randread")
     assert not text.startswith("{"), "fio prints text before its JSON"
-    result = disk.parse_result(text, 0, 3.0, "w-1")
+    result = disk_spec.parse_result(text, 0, 3.0, "w-1")
     assert result.verdict is Verdict.PASS
     assert result.problems == ("no p99: only 300 reads (minimum 500)",)
     assert result.metrics == {
@@ -188,7 +188,7 @@ def test_read_profile_reports_read_latency() -> None:
 
 
 def test_direct_write_profile_reports_write_latency() -> None:
-    result = disk.parse_result(read_fixture("randwrite"), 0, 2.0, "w-1")
+    result = disk_spec.parse_result(read_fixture("randwrite"), 0, 2.0, "w-1")
     assert result.verdict is Verdict.PASS
     assert result.metrics["write_count"] == 101
     assert result.metrics["write_max_s"] == pytest.approx(0.0287735)
@@ -196,13 +196,13 @@ def test_direct_write_profile_reports_write_latency() -> None:
 
 
 def test_run_terminated_during_layout_is_unknown() -> None:
-    result = disk.parse_result(read_fixture("sigterm_layout"), 128, 1.0, "w-1")
+    result = disk_spec.parse_result(read_fixture("sigterm_layout"), 128, 1.0, "w-1")
     assert result.verdict is Verdict.UNKNOWN
     assert "no read finished" in result.problems
 
 
 def test_reads_of_files_that_could_not_be_written_fail() -> None:
-    result = disk.parse_result(read_fixture("error_layout"), 1, 1.0, "w-1")
+    result = disk_spec.parse_result(read_fixture("error_layout"), 1, 1.0, "w-1")
     assert result.verdict is Verdict.FAIL
     assert result.problems[1].endswith("lower `size` (fio reported error 27)")
 
@@ -210,66 +210,66 @@ def test_reads_of_files_that_could_not_be_written_fail() -> None:
 def test_terminated_run_is_unknown_and_keeps_metrics() -> None:
     text = read_fixture("sigterm")
     assert not text.startswith("{")
-    result = disk.parse_result(text, 128, 10.0, "w-1")
+    result = disk_spec.parse_result(text, 128, 10.0, "w-1")
     assert result.verdict is Verdict.UNKNOWN
     assert result.problems[:2] == ("exit code 128: terminated by a signal", "ended early: ran 1.2 s of 10.0 s")
     assert result.metrics["fdatasync_count"] > 0
 
 
 def test_exit_128_is_never_a_pass_even_at_full_length() -> None:
-    assert disk.parse_result(read_fixture("sigterm"), 128, 1.0, "w-1").verdict is Verdict.UNKNOWN
+    assert disk_spec.parse_result(read_fixture("sigterm"), 128, 1.0, "w-1").verdict is Verdict.UNKNOWN
 
 
 def test_a_killed_run_is_unknown() -> None:
-    result = disk.parse_result(read_fixture("sigkill"), 137, 5.0, "w-1")
+    result = disk_spec.parse_result(read_fixture("sigkill"), 137, 5.0, "w-1")
     assert (result.verdict, result.metrics) == (Verdict.UNKNOWN, {})
     assert result.problems[0] == "exit code 137: killed (SIGKILL)"
 
 
 def test_a_full_disk_fails() -> None:
-    result = disk.parse_result(read_fixture("enospc"), 1, 2.0, "w-1")
+    result = disk_spec.parse_result(read_fixture("enospc"), 1, 2.0, "w-1")
     assert result.verdict is Verdict.FAIL
     assert result.problems[1].startswith("the storage is full")
     assert result.problems[2].endswith("error=No space left on device")
 
 
 def test_error_in_json_fails_despite_exit_zero() -> None:
-    assert disk.parse_result(read_fixture("enospc"), 0, 0.0, "w-1").verdict is Verdict.FAIL
+    assert disk_spec.parse_result(read_fixture("enospc"), 0, 0.0, "w-1").verdict is Verdict.FAIL
 
 
 def test_an_early_end_with_exit_zero_is_unknown() -> None:
-    result = disk.parse_result(read_fixture("short"), 0, 2.0, "w-1")
+    result = disk_spec.parse_result(read_fixture("short"), 0, 2.0, "w-1")
     assert result.verdict is Verdict.UNKNOWN
     assert "ended early: ran 0.0 s of 2.0 s" in result.problems
 
 
 def test_of_several_documents_the_last_counts() -> None:
-    result = disk.parse_result(read_fixture("usr1"), 0, 3.0, "w-1")
+    result = disk_spec.parse_result(read_fixture("usr1"), 0, 3.0, "w-1")
     assert result.verdict is Verdict.PASS
     assert result.metrics["runtime_s"] == 3.001
 
 
 def test_invalid_directory_is_unknown() -> None:
-    result = disk.parse_result(read_fixture("baddir"), 1, 2.0, "w-1")
+    result = disk_spec.parse_result(read_fixture("baddir"), 1, 2.0, "w-1")
     assert result.verdict is Verdict.UNKNOWN
     assert result.problems[0] == "exit code 1: fio reported an error"
 
 
 def test_truncated_json_is_unknown() -> None:
     text = read_fixture("normal")
-    result = disk.parse_result(text[: len(text) // 2], 0, 2.0, "w-1")
+    result = disk_spec.parse_result(text[: len(text) // 2], 0, 2.0, "w-1")
     assert (result.verdict, result.metrics) == (Verdict.UNKNOWN, {})
 
 
 def test_an_unknown_exit_code_is_unknown() -> None:
-    result = disk.parse_result(read_fixture("normal"), None, 2.0, "w-1")
+    result = disk_spec.parse_result(read_fixture("normal"), None, 2.0, "w-1")
     assert result.verdict is Verdict.UNKNOWN
     assert result.problems[0] == "the exit code is not known"
 
 
 def test_a_run_without_any_sync_is_unknown() -> None:
     text = read_fixture("normal").replace('"N" : 100,', '"N" : 0,')
-    result = disk.parse_result(text, 0, 2.0, "w-1")
+    result = disk_spec.parse_result(text, 0, 2.0, "w-1")
     assert result.verdict is Verdict.UNKNOWN
     assert "no fdatasync finished" in result.problems
     assert "fdatasync_mean_s" not in result.metrics

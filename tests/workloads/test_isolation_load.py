@@ -2,13 +2,13 @@
 
 import pytest
 
-from stressor.core.pulses import PulseArm
 from stressor.model import ParamValue
-from stressor.workloads import isolation
+from stressor.workloads.isolation import spec as isolation_spec
+from stressor.workloads.isolation.analysis import PulseArm
 
 
 def build_arm_command(arm: PulseArm, **params: ParamValue) -> tuple[str, ...]:
-    return isolation.build_command({"arm": arm, "host_path": "/data", **params}, 4.0)
+    return isolation_spec.build_command({"arm": arm, "host_path": "/data", **params}, 4.0)
 
 
 def test_a_sham_differs_from_a_pulse_by_its_engine_alone() -> None:
@@ -22,8 +22,8 @@ def test_rest_uses_null_engine_at_minimum_rate() -> None:
 
 
 def test_pulse_rate_stays_below_probe_rate() -> None:
-    assert isolation.get_requirements({"arm": "pulse"}).ios_per_s == 16
-    assert isolation.get_requirements({"arm": "pulse", "rate_iops": 1}).ios_per_s == 8
+    assert isolation_spec.get_requirements({"arm": "pulse"}).ios_per_s == 16
+    assert isolation_spec.get_requirements({"arm": "pulse", "rate_iops": 1}).ios_per_s == 8
 
 
 @pytest.mark.parametrize(
@@ -36,9 +36,9 @@ def test_pulse_rate_stays_below_probe_rate() -> None:
     ],
 )
 def test_invalid_parameters_are_reported(params: dict[str, ParamValue], text: str) -> None:
-    assert isolation.validate_params(params) == (text,)
+    assert isolation_spec.validate_params(params) == (text,)
 
 
 def test_valid_parameters_have_no_errors() -> None:
-    assert isolation.validate_params({}) == ()
-    assert isolation.validate_params({"arm": "sham", "storage_class": "fast"}) == ()
+    assert isolation_spec.validate_params({}) == ()
+    assert isolation_spec.validate_params({"arm": "sham", "storage_class": "fast"}) == ()

@@ -17,7 +17,7 @@ from stressor.kube.job import (
     get_ephemeral_limit_bytes,
 )
 from stressor.model import Step
-from stressor.workloads import WORKLOADS, get_workload
+from stressor.workloads.registry import WORKLOADS, get_workload
 
 IN_PODS = [module.KIND for module in WORKLOADS if not module.get_requirements(module.DEFAULTS).on_host]
 STEP = Step(3, "disk ramp", "disk", ("w-1",), {}, 0.0, 10.0, 0.0, 60.0, ())

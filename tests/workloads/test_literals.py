@@ -3,7 +3,7 @@
 import pytest
 
 from stressor.common import units
-from stressor.workloads import params
+from stressor.workloads.base import spec as workload_spec
 
 SIZES = {
     "512B": 512,
@@ -24,15 +24,15 @@ ENDLESS = "9" * 400
 
 def test_a_size_is_the_same_for_a_parameter_and_a_limit() -> None:
     for text, size in SIZES.items():
-        read = {units.try_parse_size(text), params.parse_size_param(text), units.parse_size(text)}
+        read = {units.try_parse_size(text), workload_spec.parse_size_param(text), units.parse_size(text)}
         assert read == {size}, text
 
 
 def test_a_share_is_the_same_for_a_parameter_and_a_limit() -> None:
     for text, share in {"40%": 0.4, "0%": 0.0, "12.5 %": 0.125, "250%": 2.5}.items():
-        assert {units.try_parse_percent(text), params.parse_ratio_param(text), units.parse_percent(text)} == {share}, (
-            text
-        )
+        assert {units.try_parse_percent(text), workload_spec.parse_ratio_param(text), units.parse_percent(text)} == {
+            share
+        }, text
 
 
 def test_invalid_literal_is_none() -> None:
@@ -44,11 +44,11 @@ def test_invalid_literal_is_none() -> None:
 
 def test_parameter_and_limit_parsers_explain_invalid_values() -> None:
     with pytest.raises(ValueError, match=r"^is not a size: '1KB'; write it like 4KiB, 64MiB or"):
-        params.parse_size_param("1KB")
+        workload_spec.parse_size_param("1KB")
     with pytest.raises(ValueError, match=r"^`1KB` is not a size: write it like 4KiB, 16MiB or"):
         units.parse_size("1KB")
     with pytest.raises(ValueError, match=r"^is not a percentage: '40'; write it like 40%$"):
-        params.parse_ratio_param("40")
+        workload_spec.parse_ratio_param("40")
     with pytest.raises(ValueError, match=r"^`40` is not a share: write it like 40%$"):
         units.parse_percent("40")
 
@@ -56,6 +56,6 @@ def test_parameter_and_limit_parsers_explain_invalid_values() -> None:
 def test_zero_needs_a_unit_in_a_parameter_and_none_in_a_limit() -> None:
     assert (units.parse_size(0), units.parse_percent(0)) == (0, 0.0)
     with pytest.raises(ValueError, match="is not a size: 0"):
-        params.parse_size_param(0)
+        workload_spec.parse_size_param(0)
     with pytest.raises(ValueError, match="is not a percentage: 0"):
-        params.parse_ratio_param(0)
+        workload_spec.parse_ratio_param(0)

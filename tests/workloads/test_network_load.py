@@ -6,7 +6,7 @@ import pytest
 
 from stressor.kube.job import PEER
 from stressor.model import ParamValue, Verdict
-from stressor.workloads import network
+from stressor.workloads.network import spec as network_spec
 
 FIXTURES = Path(__file__).parent / "fixtures" / "iperf3"
 TOOL = ("env", "TMPDIR=/stressor", "iperf3", "--json", "--interval", "0")
@@ -32,46 +32,46 @@ def read_fixture(name: str) -> str:
     ],
 )
 def test_invalid_parameters_are_reported(params: dict[str, ParamValue], text: str) -> None:
-    assert network.validate_params(params) == (text,)
+    assert network_spec.validate_params(params) == (text,)
 
 
 def test_valid_parameters_have_no_errors() -> None:
-    assert network.validate_params({}) == ()
-    assert network.validate_params(network.DEFAULTS) == ()
-    assert network.validate_params({"protocol": "udp", "datagram": "100B", "rate_pps": 5}) == ()
+    assert network_spec.validate_params({}) == ()
+    assert network_spec.validate_params(network_spec.DEFAULTS) == ()
+    assert network_spec.validate_params({"protocol": "udp", "datagram": "100B", "rate_pps": 5}) == ()
 
 
 def test_tcp_sender_has_time_limit_and_omits_slow_start() -> None:
-    assert network.build_command({"streams": 8}, 6.0) == (
+    assert network_spec.build_command({"streams": 8}, 6.0) == (
         *TOOL,
         *("--client", PEER, "--port", "5201", "--connect-timeout", "10000"),
         *("--time", "5", "--parallel", "8", "--omit", "1"),
     )
-    assert "--time" in network.build_command({}, 0.1)
-    assert network.build_command({}, 0.1)[network.build_command({}, 0.1).index("--time") + 1] == "1"
+    assert "--time" in network_spec.build_command({}, 0.1)
+    assert network_spec.build_command({}, 0.1)[network_spec.build_command({}, 0.1).index("--time") + 1] == "1"
 
 
 def test_udp_bitrate_follows_packet_rate() -> None:
-    line = network.build_command({"protocol": "udp", "datagram": "64B", "rate_pps": 20_000}, 6.0)
+    line = network_spec.build_command({"protocol": "udp", "datagram": "64B", "rate_pps": 20_000}, 6.0)
     assert line[-5:] == ("--udp", "--length", "64", "--bitrate", "10240000")
     assert line[line.index("--time") + 1] == "6"
     # For iperf3, 0 means unlimited.
-    assert network.build_command({"protocol": "udp"}, 6.0)[-1] == "0"
+    assert network_spec.build_command({"protocol": "udp"}, 6.0)[-1] == "0"
 
 
 def test_server_is_one_off_with_idle_timeout() -> None:
-    needs = network.get_requirements({"port": 6000, "streams": 8})
+    needs = network_spec.get_requirements({"port": 6000, "streams": 8})
     assert needs.server == (*TOOL, *("--server", "--port", "6000", "--one-off", "--idle-timeout", "30"))
     assert (needs.cpu_limit_cores, needs.host_network) == (9.0, False)
 
 
 def test_only_host_path_uses_host_network() -> None:
-    assert network.get_requirements({"path": "host"}).host_network
-    assert not network.get_requirements({"path": "pod"}).host_network
+    assert network_spec.get_requirements({"path": "host"}).host_network
+    assert not network_spec.get_requirements({"path": "pod"}).host_network
 
 
 def test_sender_and_receiver_report_only_their_metrics() -> None:
-    sender = network.parse_result(read_fixture("tcp_client"), 0, 3.0, "n2")
+    sender = network_spec.parse_result(read_fixture("tcp_client"), 0, 3.0, "n2")
     assert (sender.verdict, sender.problems) == (Verdict.PASS, ())
     assert sender.metrics == {
         "ran_s": pytest.approx(2.991527),
@@ -82,7 +82,7 @@ def test_sender_and_receiver_report_only_their_metrics() -> None:
         "packets_per_s": pytest.approx(5038782964.0271 / 8 / 32768),
         "threads_count": 1.0,
     }
-    receiver = network.parse_result(read_fixture("tcp_server"), 0, 3.0, "n1")
+    receiver = network_spec.parse_result(read_fixture("tcp_server"), 0, 3.0, "n1")
     assert (receiver.verdict, receiver.problems) == (Verdict.PASS, ())
     assert receiver.metrics["received_bps"] == pytest.approx(4998536692.249372)
     assert not {"sent_bps", "retransmits_count", "lost_ratio"} & receiver.metrics.keys()
@@ -90,26 +90,26 @@ def test_sender_and_receiver_report_only_their_metrics() -> None:
 
 def test_receiver_gives_no_thread_warning() -> None:
     text = read_fixture("tcp_server").replace('"num_streams":	1', '"num_streams":	8')
-    result = network.parse_result(text, 0, 3.0, "n1")
+    result = network_spec.parse_result(text, 0, 3.0, "n1")
     assert (result.metrics["streams_count"], result.problems) == (8.0, ())
 
 
 def test_datagram_loss_is_counted_by_receiver() -> None:
-    receiver = network.parse_result(read_fixture("udp_server"), 0, 2.0, "n1")
+    receiver = network_spec.parse_result(read_fixture("udp_server"), 0, 2.0, "n1")
     assert receiver.verdict is Verdict.PASS
     assert receiver.metrics["lost_ratio"] == pytest.approx(2092 / 39780)
     assert receiver.metrics["packets_per_s"] == pytest.approx((39780 - 2092) / 2.011688)
-    sender = network.parse_result(read_fixture("udp_client"), 0, 2.0, "n2")
+    sender = network_spec.parse_result(read_fixture("udp_client"), 0, 2.0, "n2")
     assert sender.verdict is Verdict.PASS
     assert "lost_ratio" not in sender.metrics
 
 
 def test_old_iperf3_with_many_streams_gets_thread_warning() -> None:
-    result = network.parse_result(read_fixture("tcp8_client"), 0, 3.0, "n2")
+    result = network_spec.parse_result(read_fixture("tcp8_client"), 0, 3.0, "n2")
     assert result.verdict is Verdict.PASS
     assert (result.metrics["streams_count"], result.metrics["threads_count"]) == (8.0, 1.0)
     assert result.problems[0].startswith("one thread sent all 8 streams")
-    newer = network.parse_result(read_fixture("tcp8_client").replace("iperf 3.12", "iperf 3.16"), 0, 3.0, "n2")
+    newer = network_spec.parse_result(read_fixture("tcp8_client").replace("iperf 3.12", "iperf 3.16"), 0, 3.0, "n2")
     assert (newer.metrics["threads_count"], newer.problems) == (8.0, ())
 
 
@@ -125,37 +125,37 @@ def test_old_iperf3_with_many_streams_gets_thread_warning() -> None:
     ],
 )
 def test_i4_error_in_json_is_unknown_despite_exit_zero(name: str, error: str) -> None:
-    result = network.parse_result(read_fixture(name), 0, 1.0, "n1")
+    result = network_spec.parse_result(read_fixture(name), 0, 1.0, "n1")
     assert result.verdict is Verdict.UNKNOWN
     assert result.problems[0] == f"iperf3: {error}"
 
 
 def test_i4_server_without_client_is_unknown() -> None:
-    result = network.parse_result("", 0, 3.0, "n1")
+    result = network_spec.parse_result("", 0, 3.0, "n1")
     assert (result.verdict, result.metrics) == (Verdict.UNKNOWN, {})
     assert "no iperf3 metrics" in result.problems[0]
 
 
 def test_i4_an_early_end_without_an_error_is_unknown() -> None:
-    result = network.parse_result(read_fixture("tcp_client"), 0, 10.0, "n2")
+    result = network_spec.parse_result(read_fixture("tcp_client"), 0, 10.0, "n2")
     assert result.verdict is Verdict.UNKNOWN
     assert result.problems == ("ended early: ran 3.0 s of 10.0 s",)
 
 
 def test_text_around_the_document_does_no_harm() -> None:
     text = f"warning: something\n{read_fixture('tcp_client')}iperf3: done {{\n"
-    assert network.parse_result(text, 0, 3.0, "n2").verdict is Verdict.PASS
+    assert network_spec.parse_result(text, 0, 3.0, "n2").verdict is Verdict.PASS
 
 
 @pytest.mark.parametrize("share", [0.1, 0.5, 0.99])
 def test_i4_truncated_json_is_unknown(share: float) -> None:
     text = read_fixture("tcp_client")
-    result = network.parse_result(text[: int(len(text) * share)], 0, 3.0, "n2")
+    result = network_spec.parse_result(text[: int(len(text) * share)], 0, 3.0, "n2")
     assert (result.verdict, result.metrics) == (Verdict.UNKNOWN, {})
 
 
 @pytest.mark.parametrize(("code", "expected_text"), [(None, "is not known"), (137, "SIGKILL"), (7, "not")])
 def test_i4_an_exit_code_that_is_not_zero_is_no_pass(code: int | None, expected_text: str) -> None:
-    result = network.parse_result(read_fixture("tcp_client"), code, 3.0, "n2")
+    result = network_spec.parse_result(read_fixture("tcp_client"), code, 3.0, "n2")
     assert result.verdict is Verdict.UNKNOWN
     assert expected_text in result.problems[0]

@@ -2,8 +2,8 @@
 
 from stressor.model import GateAction
 from stressor.signals.registry import get_signal_spec
-from stressor.workloads import WORKLOADS
-from stressor.workloads.gates import build_safety_gates, compute_slow_fsync_s
+from stressor.workloads.base.spec import build_safety_gates, compute_slow_fsync_s
+from stressor.workloads.registry import WORKLOADS
 
 
 def test_a_slow_fsync_stops_at_once() -> None:

@@ -6,7 +6,10 @@ from pathlib import Path
 import pytest
 
 from stressor.model import Verdict
-from stressor.workloads import cpu, fio, memory, network
+from stressor.workloads.cpu import spec as cpu_spec
+from stressor.workloads.disk import fio
+from stressor.workloads.memory import spec as memory_spec
+from stressor.workloads.network import spec as network_spec
 
 FIXTURES = Path(__file__).parent / "fixtures"
 IO_ERROR = "fio: io_u error on file /d/t.0.0: Input/output error: write offset=4096, buflen=2300"
@@ -37,7 +40,7 @@ def test_fio_error_line_is_kept_when_the_json_is_missing():
 
 @pytest.mark.parametrize("count", [4294967294, 2**64 - 4, -4])
 def test_impossible_retransmits_are_unknown(count):
-    result = network.parse_result(edit_iperf3("tcp_client", "sum_sent", retransmits=count), 0, 3.0, "n1")
+    result = network_spec.parse_result(edit_iperf3("tcp_client", "sum_sent", retransmits=count), 0, 3.0, "n1")
     assert result.verdict is Verdict.PASS
     assert "retransmits_count" not in result.metrics
     assert result.metrics["sent_bps"] > 0
@@ -47,12 +50,12 @@ def test_impossible_retransmits_are_unknown(count):
 @pytest.mark.parametrize("lost", [-4, 4294967294])
 def test_impossible_datagram_loss_is_unknown(lost):
     output = edit_iperf3("udp_server", "sum_received", lost_packets=lost)
-    metrics = network.parse_result(output, 0, 2.0, "n1").metrics
+    metrics = network_spec.parse_result(output, 0, 2.0, "n1").metrics
     assert "received_bps" in metrics
     assert not {"lost_ratio", "packets_per_s"} & metrics.keys()
 
 
-@pytest.mark.parametrize(("workload", "name"), [(cpu, "normal"), (memory, "vm-normal")])
+@pytest.mark.parametrize(("workload", "name"), [(cpu_spec, "normal"), (memory_spec, "vm-normal")])
 def test_older_stress_ng_prints_its_table_after_info(workload, name):
     output = read_fixture(f"stress_ng/{name}")
     current = workload.parse_result(output, 0, 1.0, "n1")
@@ -63,14 +66,14 @@ def test_older_stress_ng_prints_its_table_after_info(workload, name):
 @pytest.mark.parametrize(
     ("workload", "name", "duration"),
     [
-        (cpu, "stress_ng/normal", "wall_s"),
-        (memory, "stress_ng/vm-normal", "wall_s"),
+        (cpu_spec, "stress_ng/normal", "wall_s"),
+        (memory_spec, "stress_ng/vm-normal", "wall_s"),
         (fio, "fio/normal", "runtime_s"),
-        (network, "iperf3/tcp_client", "ran_s"),
+        (network_spec, "iperf3/tcp_client", "ran_s"),
     ],
 )
 def test_an_overrun_is_noted_and_still_passes(workload, name, duration, monkeypatch):
-    monkeypatch.setattr("stressor.workloads.output.OVERRUN_SLACK_S", 0.5)
+    monkeypatch.setattr("stressor.workloads.base.stress_ng.OVERRUN_SLACK_S", 0.5)
     output = read_fixture(name)
     ran_s = workload.parse_result(output, 0, 1.0, "n1").metrics[duration]
     on_time, late = (workload.parse_result(output, 0, ran_s - extra_s, "n1") for extra_s in (0.4, 0.9))

@@ -12,7 +12,6 @@ from stressor.abort.kill import SshKiller
 from stressor.controller import events as ev
 from stressor.controller.schedule import START_MARGIN_S
 from stressor.engine.drill import ARM_WAIT_S, PROOF_WAIT_S, QUIT_WAIT_S
-from stressor.engine.host_load import ENTRY_SCRIPT
 from stressor.engine.maintenance.course import MaintenanceHalted, MaintenanceSession
 from stressor.engine.maintenance.site import PROBE_TIMEOUT_S, SshHostOperations, map_hosts
 from stressor.errors import ExitCode
@@ -22,6 +21,7 @@ from stressor.guard.script import STATE_DIR
 from stressor.model import PROVEN, Host, TripLimit
 from stressor.ssh.base import CommandOutcome
 from stressor.ssh.dialer import NO_THREAD, try_start_thread
+from stressor.workloads.control_plane.etcdctl_driver import ENTRY_SCRIPT
 
 BENCHMARK_TIMEOUT_S = 60
 """A benchmark is killed after this time."""

@@ -4,9 +4,9 @@ from dataclasses import dataclass
 
 from stressor.common.results import Measurement, PhaseResult
 from stressor.common.text import format_compact, format_signal_value
-from stressor.findings.cpu import HINGE_CORES, KNEE_CORES, get_ramp_latencies_s
-from stressor.findings.density import STAGE_MEASUREMENTS
 from stressor.report.page.charts import round_up_axis
+from stressor.workloads.cpu.analysis import HINGE_CORES, KNEE_CORES, get_ramp_latencies_s
+from stressor.workloads.density.analysis import STAGE_MEASUREMENTS
 
 
 @dataclass(frozen=True, slots=True)

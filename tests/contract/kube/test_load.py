@@ -11,10 +11,10 @@ from pathlib import Path
 import pytest
 
 from stressor.errors import KubeError
-from stressor.kube import load
 from stressor.kube.apiserver import load_credentials
-from stressor.kube.load import HttpsApiConnection, build_request
 from stressor.model import ApiVerb
+from stressor.workloads.api import client as api_client
+from stressor.workloads.api.client import HttpsApiConnection, build_request
 
 from .test_kube_client import ANSWER_S, read_request
 from .test_readyz import GOOD, login, server
@@ -150,7 +150,7 @@ def test_a_connection_that_has_failed_is_replaced_by_the_next_request(tmp_path: 
 def test_long_idle_connection_is_replaced(tmp_path: Path) -> None:
     with open_connection(tmp_path, lambda stream: stream.sendall(OK)) as (connection, connections):
         connection.send(build_request(ApiVerb.LIST, CONFIG_MAP), ANSWER_S)
-        connection._last_used_s -= load.MAX_IDLE_S + 1
+        connection._last_used_s -= api_client.MAX_IDLE_S + 1
         connection.send(build_request(ApiVerb.LIST, CONFIG_MAP), ANSWER_S)
     assert [len(item) for item in connections] == [1, 1]
 

@@ -11,7 +11,7 @@ import pytest
 
 from stressor.errors import ConfigError, RemoteError
 from stressor.net.client import MAX_RESPONSE_BYTES
-from stressor.remote.prometheus import create_prometheus_client
+from stressor.prometheus.client import create_prometheus_client
 from tests.contract.kube.test_kube_client import ANSWER_S, SOON_S, repeat_send
 from tests.contract.kube.test_readyz import GOOD, OTHER_NAME, respond_with, serve_tls
 from tests.prometheuses import FakePrometheus, load_recorded_response, serve_prometheus

@@ -1,0 +1,1 @@
+"""Audit of kubelet and kernel settings on a node."""

@@ -1,0 +1,1 @@
+"""Queries a Prometheus server for the metrics of a run."""

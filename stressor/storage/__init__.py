@@ -1,0 +1,1 @@
+"""Finds out whether volumes and etcd share disks, Ceph OSDs or hypervisors."""

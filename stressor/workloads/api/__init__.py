@@ -1,0 +1,1 @@
+"""The `api` workload: request load on the API servers."""

@@ -1,0 +1,377 @@
+"""Evaluate an API load phase: failed requests, server-side latency, and API Priority and Fairness."""
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any
+
+from stressor import wire
+from stressor.common.results import Finding, Measurement, PhaseResult
+from stressor.common.verdict import merge_verdicts
+from stressor.controller.rate_limit import DEFAULT_RATE_PER_S
+from stressor.model import ApiVerb, LoadResult, Verdict
+from stressor.workloads.api.parse import PriorityLevelStats, RequestLatencies, ServedRequests
+from stressor.workloads.base import api_latency
+from stressor.workloads.base.analysis import (
+    PhaseEvidence,
+    StepEvidence,
+    describe_leader_change,
+    find_invalid_reasons,
+    format_latency,
+    format_step_reasons,
+    sort_findings,
+)
+from stressor.workloads.base.readiness import evaluate_readiness
+
+API_SERVED_TOPIC = "api_served"
+
+
+@dataclass(frozen=True, slots=True)
+class ApiServerStats:
+    """One server's statistics for a step. If `served` is None, `error` says why.
+
+    `responses` counts what its clients received, by HTTP status. `inqueue` is the longest queue of each priority level
+    over `polls` polls, or None if it was never read.
+    """
+
+    server: str
+    served: ServedRequests | None
+    error: str = ""
+    responses: Mapping[str, int] | None = None
+    inqueue: Mapping[str, int] | None = None
+    polls: int = 0
+
+
+def read_server_stats(step: StepEvidence) -> Iterator[ApiServerStats]:
+    """Yield the statistics of each server. Missing or malformed facts are unknown."""
+    by_server = {fact.data.get("server"): fact.data for fact in step.facts if fact.topic == API_SERVED_TOPIC}
+    for server in step.nodes:
+        try:
+            yield _parse_server_stats(server, by_server[server])
+        except (AttributeError, KeyError, TypeError):
+            yield ApiServerStats(server, None, "its metrics were not read")
+
+
+def _parse_server_stats(server: str, data: Mapping[str, Any]) -> ApiServerStats:
+    served, inqueue = data["served"], data["inqueue"]
+    return ApiServerStats(
+        server,
+        None if served is None else _parse_served(served),
+        data["why"],
+        dict(data["answers"]),
+        None if inqueue is None else dict(inqueue),
+        data["looks"],
+    )
+
+
+def _parse_served(data: Mapping[str, Any]) -> ServedRequests:
+    verbs = {verb: wire.from_dict(RequestLatencies, latencies) for verb, latencies in data["verbs"].items()}
+    levels = data["levels"]
+    return ServedRequests(verbs, data["refused"], None if levels is None else tuple(map(_parse_priority_level, levels)))
+
+
+def _parse_priority_level(data: Mapping[str, Any]) -> PriorityLevelStats:
+    waits = data["waits"]
+    latencies = None if waits is None else wire.from_dict(RequestLatencies, waits)
+    return PriorityLevelStats(data["name"], latencies, data["rejected"])
+
+
+# Measurements of one step: latencies are those of the slowest server, and counts are summed over all.
+
+QUEUE_POLL_PERIOD_S = 10.0
+"""The shortest interval at which the sampler reads a server's queues."""
+MIN_QUEUE_WAIT_S = 0.005
+"""The first bucket of the flow control histogram: shorter waits are not resolved."""
+
+
+def measure_api_step(step: StepEvidence, server_stats: Sequence[ApiServerStats]) -> Iterator[Measurement]:
+    """Yield all measurements of a step."""
+    made, planned = (
+        int(sum(result.metrics.get(f"requests_{kind}_count", 0.0) for result in step.results))
+        for kind in ("made", "asked")
+    )
+    source = f"this run's clients, step {step.index}"
+    yield Measurement("requests_made_count", float(made), source, made, planned)
+    for verb in ApiVerb:
+        yield from _measure_server_latency(step, server_stats, verb)
+        yield from _measure_client_latency(step, verb)
+    yield _measure_rejections(step, server_stats)
+    yield from _measure_flow_control(step, server_stats)
+
+
+def describe_throttling(server_stats: Sequence[ApiServerStats]) -> Iterator[str]:
+    """Yield a message for each priority level that queued or rejected requests."""
+    for stats in server_stats:
+        for level in _get_priority_levels(stats):
+            waited = level.waits is not None and level.waits.above_s >= MIN_QUEUE_WAIT_S
+            if level.rejected:
+                yield f"{stats.server} rejected {level.rejected} requests at priority level {level.name}"
+            elif waited and level.waits is not None:
+                yield (
+                    f"on {stats.server} requests at priority level {level.name} waited up to "
+                    f"{format_latency(level.waits.p99_s)}"
+                )
+
+
+def find_exempting_servers(server_stats: Sequence[ApiServerStats]) -> Iterator[str]:
+    """Yield the servers that certainly exempted this run from flow control.
+
+    Flow control times every request except at the `exempt` level (apf_filter.go), so a server that timed fewer requests
+    than it answered for these clients exempted them.
+    """
+    for stats in server_stats:
+        answered = sum(n for status, n in (stats.responses or {}).items() if status.isdigit())
+        timed = sum(0 if level.waits is None else level.waits.count for level in _get_priority_levels(stats))
+        if stats.served is not None and stats.served.levels is not None and timed < answered:
+            yield stats.server
+
+
+def _measure_server_latency(
+    step: StepEvidence, server_stats: Sequence[ApiServerStats], verb: ApiVerb
+) -> Iterator[Measurement]:
+    """Yield server-side latencies. Watch durations are meaningless, so they are skipped."""
+    if verb is ApiVerb.WATCH:
+        return
+    by_server = [
+        (stats.server, stats.served.verbs[verb])
+        for stats in server_stats
+        if stats.served is not None and verb in stats.served.verbs
+    ]
+    server, latencies = max(by_server, key=lambda entry: entry[1].p99_s, default=("the API servers", None))
+    source = f"apiserver_request_duration_seconds of {server}, step {step.index}"
+    expected = next((_get_client_count(entry, verb) for entry in step.results if entry.node == server), None)
+    for name, value_s in _get_percentiles(latencies):
+        count = 0 if latencies is None else latencies.count
+        yield Measurement(f"api_{verb}_{name}", value_s, source, count, expected)
+
+
+def _get_percentiles(latencies: RequestLatencies | None) -> tuple[tuple[str, float | None], ...]:
+    if latencies is None:
+        return (("p50_s", None), ("p99_s", None))
+    return (("p50_s", latencies.p50_s), ("p99_s", latencies.p99_s))
+
+
+def _get_client_count(result: LoadResult, verb: ApiVerb) -> int | None:
+    count = result.metrics.get(f"client_{verb}_count")
+    return None if count is None else int(count)
+
+
+def _measure_client_latency(step: StepEvidence, verb: ApiVerb) -> Iterator[Measurement]:
+    """Yield the client-side latencies of the slowest server."""
+    results = [result for result in step.results if f"client_{verb}_p99_s" in result.metrics]
+    if not results:
+        return
+    slowest = max(results, key=lambda result: result.metrics[f"client_{verb}_p99_s"])
+    source = f"this run's clients of {slowest.node}, step {step.index}"
+    for name in (f"client_{verb}_p50_s", f"client_{verb}_p99_s"):
+        yield Measurement(name, slowest.metrics.get(name), source, _get_client_count(slowest, verb))
+
+
+def _measure_rejections(step: StepEvidence, server_stats: Sequence[ApiServerStats]) -> Measurement:
+    """Count 429 responses to all clients. The sum is unknown if any server does not report them."""
+    reported = [stats.served.throttled for stats in server_stats if stats.served is not None]
+    counts = [count for count in reported if count is not None]
+    total = float(sum(counts)) if counts and len(counts) == len(server_stats) else None
+    source = f"apiserver_request_total, step {step.index}"
+    return Measurement("api_429_count", total, source, len(counts), len(server_stats))
+
+
+def _measure_flow_control(step: StepEvidence, server_stats: Sequence[ApiServerStats]) -> Iterator[Measurement]:
+    names = sorted({level.name for stats in server_stats for level in _get_priority_levels(stats)})
+    if not names:
+        source = f"no API server tells of flow control, step {step.index}"
+        yield Measurement("queue_wait_p99_s", None, source, 0, len(server_stats))
+    for name in names:
+        yield from _measure_priority_level(step, server_stats, name)
+
+
+def _measure_priority_level(
+    step: StepEvidence, server_stats: Sequence[ApiServerStats], name: str
+) -> Iterator[Measurement]:
+    reporting = [entry for entry in server_stats if entry.served is not None and entry.served.levels is not None]
+    matching = [(entry.server, lv) for entry in reporting for lv in _get_priority_levels(entry) if lv.name == name]
+    waits = [(server, level.waits) for server, level in matching if level.waits is not None]
+    source = f"priority level {name}, step {step.index}"
+    if waits:
+        server, slowest = max(waits, key=lambda entry: entry[1].p99_s)
+        yield Measurement("queue_wait_p99_s", slowest.p99_s, f"{server}, {source}", slowest.count)
+    rejected = float(sum(level.rejected for _, level in matching))
+    complete = len(reporting) == len(server_stats)
+    yield Measurement("queue_rejected_count", rejected if complete else None, source, len(reporting), len(server_stats))
+    yield _measure_queue_length(step, server_stats, name, source)
+
+
+def _measure_queue_length(
+    step: StepEvidence, server_stats: Sequence[ApiServerStats], name: str, source: str
+) -> Measurement:
+    """Measure the longest queue that any poll saw."""
+    lengths = [stats.inqueue.get(name, 0) for stats in server_stats if stats.inqueue is not None]
+    held_s = 0.0 if step.held is None else step.held.length_s
+    polls, expected = sum(stats.polls for stats in server_stats), int(held_s / QUEUE_POLL_PERIOD_S)
+    longest = float(max(lengths)) if lengths else None
+    return Measurement("queue_inqueue_count", longest, source, polls, expected * len(server_stats))
+
+
+def _get_priority_levels(stats: ApiServerStats) -> tuple[PriorityLevelStats, ...]:
+    return () if stats.served is None else stats.served.levels or ()
+
+
+WRITE_LIMIT_S = 1.0
+"""The p99 limit for single-object writes: the Kubernetes API call latency SLO (sig-scalability). The SLO for lists is
+longer than the clients' timeout."""
+_WRITE_VERBS = (ApiVerb.CREATE, ApiVerb.DELETE)
+
+
+@dataclass(frozen=True, slots=True)
+class ApiStep:
+    """A step, with the statistics of each API server."""
+
+    step: StepEvidence
+    server_stats: tuple[ApiServerStats, ...]
+
+    @property
+    def rate_per_s(self) -> int:
+        """The configured request rate per server."""
+        rate = self.step.params.get("requests_per_s", DEFAULT_RATE_PER_S)
+        return rate if isinstance(rate, int) else DEFAULT_RATE_PER_S
+
+
+def evaluate_api_phase(phase: PhaseEvidence) -> PhaseResult:
+    """PASS if every step made all its requests, all succeeded, server-side write latency is within the limit, and every
+    server stayed ready.
+
+    An invalid step or missing server metrics give UNKNOWN. Failed requests count even if timeouts left the step short
+    of its request count.
+    """
+    invalid = {step.index: find_invalid_reasons(phase, step, guard_visible=False) for step in phase.steps}
+    valid_steps = [ApiStep(entry, tuple(read_server_stats(entry))) for entry in phase.steps if not invalid[entry.index]]
+    ready = evaluate_readiness(phase)
+    completed_steps = [
+        ApiStep(entry, tuple(read_server_stats(entry)))
+        for entry in phase.steps
+        if entry.held and not entry.stopped and not describe_leader_change(phase, entry.held)
+    ]
+    failed_steps = [(entry, lines) for entry in completed_steps if (lines := tuple(_describe_failures(entry)))]
+    missing_metrics = tuple(_describe_missing_metrics(valid_steps))
+    validity = Verdict.PASS if len(valid_steps) == len(phase.steps) and not missing_metrics else Verdict.UNKNOWN
+    sustained = Verdict.FAIL if failed_steps else Verdict.PASS
+    return PhaseResult(
+        phase=phase.phase,
+        kind=phase.kind,
+        verdict=merge_verdicts((sustained, validity, ready.verdict)),
+        measured=_summarize_best_rate([entry for entry in valid_steps if not any(_describe_failures(entry))]),
+        limit=f"no errors, write p99 under {WRITE_LIMIT_S:g} s, API ready",
+        bottleneck=_find_bottleneck(valid_steps),
+        confidence=f"{len(valid_steps)} of {len(phase.steps)} steps valid",
+        measurements=(
+            *(f for entry in valid_steps for f in _measure_step_and_verbs(phase, entry)),
+            *ready.measurements,
+        ),
+        reasons=(*format_step_reasons(invalid), *missing_metrics, *ready.reasons),
+        findings=sort_findings(
+            (
+                *_report_failures(failed_steps),
+                *_report_exemption(valid_steps),
+                *_report_throttling(valid_steps),
+                *ready.findings,
+            )
+        ),
+    )
+
+
+def _measure_step_and_verbs(phase: PhaseEvidence, api_step: ApiStep) -> Iterator[Measurement]:
+    """Yield measurements of this run's requests, then of all clients' requests."""
+    yield from measure_api_step(api_step.step, api_step.server_stats)
+    if api_step.step.held is not None:
+        yield from api_latency.measure_verb_latencies(
+            phase, (api_step.step.held,), source_suffix=f", step {api_step.step.index}"
+        )
+
+
+def _summarize_best_rate(sustained: Sequence[ApiStep]) -> str:
+    if not sustained:
+        return "no step was sustained"
+    best = max(sustained, key=lambda api_step: api_step.rate_per_s)
+    slowest = max(_list_write_latencies(best), default=None)
+    within = "" if slowest is None else f", write p99 {format_latency(slowest)}"
+    return f"{best.rate_per_s} requests/s to each API server{within}"
+
+
+def _list_write_latencies(api_step: ApiStep) -> Iterator[float]:
+    for stats in api_step.server_stats:
+        verbs = {} if stats.served is None else stats.served.verbs
+        yield from (verbs[verb].p99_s for verb in _WRITE_VERBS if verb in verbs)
+
+
+def _describe_failures(api_step: ApiStep) -> Iterator[str]:
+    """Yield a message for each rejection, failure or slow write."""
+    for result in api_step.step.results:
+        made = result.metrics.get("requests_made_count", 0.0)
+        if refused := result.metrics.get("requests_refused_count"):
+            yield f"{result.node} rejected {refused:.0f} of {made:.0f} requests (429)"
+        if failed := result.metrics.get("requests_failed_count"):
+            statuses = _format_error_statuses(api_step.server_stats, result.node)
+            yield f"{failed:.0f} of {made:.0f} requests to {result.node} failed{statuses}"
+    for stats in api_step.server_stats:
+        for verb, latencies in ({} if stats.served is None else stats.served.verbs).items():
+            if verb in _WRITE_VERBS and latencies.above_s >= WRITE_LIMIT_S:
+                yield f"{stats.server} took {format_latency(latencies.p99_s)} to {verb} an object (p99, limit {WRITE_LIMIT_S:g} s)"
+
+
+def _format_error_statuses(server_stats: Sequence[ApiServerStats], server: str) -> str:
+    """Format the server's unsuccessful responses by status."""
+    answers: Mapping[str, int] = next((a.responses or {} for a in server_stats if a.server == server), {})
+    bad = [f"{count} x {answer}" for answer, count in answers.items() if not answer.startswith("2")]
+    return f" ({', '.join(bad)})" if bad else ""
+
+
+def _describe_missing_metrics(api_steps: Sequence[ApiStep]) -> Iterator[str]:
+    for api_step in api_steps:
+        for stats in api_step.server_stats:
+            if stats.served is None:
+                yield f"step {api_step.step.index}: no request metrics from {stats.server}: {stats.error}"
+                continue
+            for verb in _find_untimed_verbs(api_step.step.results, stats.server, stats.served):
+                message = f"{stats.server} reports no latency for {verb} requests"
+                yield f"step {api_step.step.index}: {message}"
+
+
+def _find_untimed_verbs(results: Sequence[LoadResult], server: str, served: ServedRequests) -> Iterator[ApiVerb]:
+    """Yield the write verbs that clients completed but the server's metrics lack."""
+    metrics = [entry.metrics for entry in results if entry.node == server]
+    for verb in _WRITE_VERBS:
+        if verb not in served.verbs and any(entry.get(f"client_{verb}_count") for entry in metrics):
+            yield verb
+
+
+def _report_failures(failed_steps: Sequence[tuple[ApiStep, tuple[str, ...]]]) -> Iterator[Finding]:
+    for api_step, lines in failed_steps:
+        text = f"{api_step.rate_per_s} requests/s per API server was not sustained: {'; '.join(lines)}"
+        advice = "add API servers, give etcd faster disks, or reduce the clients that list and watch"
+        yield Finding(Verdict.FAIL, text, advice, code="api-rate-not-sustained")
+
+
+def _report_exemption(api_steps: Sequence[ApiStep]) -> Iterator[Finding]:
+    """Report once for all steps, because the cause is the credentials."""
+    servers = sorted({server for api_step in api_steps for server in find_exempting_servers(api_step.server_stats)})
+    if servers:
+        names = ", ".join(servers)
+        text = f"these credentials are exempt from flow control on {names}, so flow control was not tested"
+        advice = "use a kubeconfig whose user is not in the group system:masters"
+        yield Finding(Verdict.UNKNOWN, text, advice, code="api-flow-control-exempt")
+
+
+def _report_throttling(api_steps: Sequence[ApiStep]) -> Iterator[Finding]:
+    """Queuing is normal flow control, so it is informational."""
+    for api_step in api_steps:
+        for level in describe_throttling(api_step.server_stats):
+            text = f"at {api_step.rate_per_s} requests/s flow control throttled requests: {level}"
+            advice = "kubectl get --raw /debug/api_priority_and_fairness/dump_priority_levels"
+            yield Finding(Verdict.PASS, text, advice, code="api-flow-control-throttled")
+
+
+def _find_bottleneck(api_steps: Sequence[ApiStep]) -> str:
+    return (
+        "flow control"
+        if any(True for api_step in api_steps for _ in describe_throttling(api_step.server_stats))
+        else ""
+    )

@@ -1,0 +1,254 @@
+"""Clients that send API load to one server, as far as the controller grants it, and count the responses.
+
+A grant expires after a second, so no request starts once the controller hangs or stops (I2). A stop also cuts the
+connections, which frees a slow server of pending requests. Each client has at most one request and one object at a
+time, and never retries.
+"""
+
+import contextlib
+import http.client
+import json
+import socket
+import ssl
+import threading
+import time
+from collections import Counter, defaultdict
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field
+from enum import StrEnum
+from typing import NamedTuple, Protocol, assert_never
+from urllib.parse import urlencode, urlsplit
+
+from stressor import USER_AGENT
+from stressor.errors import KubeError
+from stressor.kube.apiserver import ApiServerCredentials, DeadlineSocket, connect_tls
+from stressor.kube.parse import get_collection_path, get_object_path
+from stressor.kube.transport import KubeRequest
+from stressor.model import ApiVerb
+from stressor.workloads.api.spec import REQUEST_TIMEOUT_S
+from stressor.workloads.base.driver import RequestGrants
+
+# Each request is sent once over a persistent connection and ends at its deadline. The next request replaces a failed
+# connection. TLS and credentials are handled as for /readyz.
+
+WATCH_TIMEOUT_S = 1
+"""The shortest timeoutSeconds that a watch can request."""
+MAX_IDLE_S = 30.0
+"""Reconnect well before the API server's idle timeout of 90 s."""
+_CHUNK_BYTES = 64 * 1024
+
+
+class ApiReply(NamedTuple):
+    """The HTTP status, and the seconds until the end of the response (for a watch, until its headers)."""
+
+    status: int
+    took_s: float
+
+
+def build_request(verb: ApiVerb, resource: Mapping[str, object]) -> KubeRequest:
+    """Build the request for `verb`. `resource` is created or deleted; its collection is listed or watched. Watches are
+    served from the watch cache, as for informers."""
+    match verb:
+        case ApiVerb.LIST:
+            return KubeRequest("GET", get_collection_path(resource), {"limit": "500"})
+        case ApiVerb.WATCH:
+            query = {"watch": "1", "resourceVersion": "0", "timeoutSeconds": str(WATCH_TIMEOUT_S)}
+            return KubeRequest("GET", get_collection_path(resource), query)
+        case ApiVerb.CREATE:
+            return KubeRequest("POST", get_collection_path(resource), {}, resource)
+        case ApiVerb.DELETE:
+            return KubeRequest("DELETE", get_object_path(resource))
+        case _:
+            assert_never(verb)
+
+
+@dataclass(slots=True)
+class HttpsApiConnection:
+    """A connection to `url` (https://address:port), for one thread. `headers` authenticate the client if no certificate
+    does."""
+
+    url: str
+    credentials: ApiServerCredentials
+    headers: Sequence[tuple[str, str]] = field(default=(), repr=False)
+    _stream: ssl.SSLSocket | None = field(default=None, init=False)
+    _last_used_s: float = field(default=0.0, init=False)
+    _is_aborted: bool = field(default=False, init=False)
+    _lock: threading.Lock = field(default_factory=threading.Lock, init=False)
+
+    def send(self, request: KubeRequest, deadline_s: float) -> ApiReply:
+        """Send once, and return any HTTP status. Raise KubeError if no complete response arrives within `deadline_s`,
+        including the connect; the request may still have taken effect."""
+        end_s = time.monotonic() + deadline_s
+        try:
+            return self._send_and_read(request, end_s)
+        except (OSError, ValueError, http.client.HTTPException) as error:
+            self.close()
+            detail = str(error) or type(error).__name__
+            raise KubeError(f"{request} at {self.url}: {detail} ({deadline_s:g} s)") from error
+
+    def close(self) -> None:
+        """Close the connection, if it is open."""
+        with self._lock, contextlib.suppress(OSError):
+            stream, self._stream = self._stream, None
+            if stream is not None:
+                stream.close()
+
+    def abort(self) -> None:
+        """Cut the connection from any thread, and send nothing more. A pending `send` raises KubeError, and the server
+        cancels its request."""
+        # Hold the lock: the descriptor of a socket that was just closed may have been reused.
+        with self._lock, contextlib.suppress(OSError):
+            self._is_aborted = True
+            if self._stream is not None:
+                # Bypass TLS, whose state belongs to the reading thread.
+                socket.socket.shutdown(self._stream, socket.SHUT_RDWR)
+
+    def _send_and_read(self, request: KubeRequest, end_s: float) -> ApiReply:
+        stream = self._ensure_connected(end_s)
+        started_s = time.monotonic()
+        response = self._write_request(stream, request, end_s)
+        answered_s = time.monotonic()
+        while response.read(_CHUNK_BYTES):
+            pass
+        if response.length:
+            raise ValueError("the response was truncated")
+        if response.will_close:
+            self.close()
+        self._last_used_s = time.monotonic()
+        finished_s = answered_s if "watch" in request.query else self._last_used_s
+        return ApiReply(response.status, finished_s - started_s)
+
+    def _ensure_connected(self, end_s: float) -> ssl.SSLSocket:
+        if time.monotonic() - self._last_used_s > MAX_IDLE_S:
+            self.close()
+        if self._stream is None:
+            url = urlsplit(self.url)
+            if url.scheme != "https" or url.hostname is None:
+                raise ValueError("not an https:// address")
+            self._stream = connect_tls(url.hostname, url.port or 443, self.credentials, end_s)
+        if self._is_aborted:
+            raise ValueError("the run was stopped")
+        return self._stream
+
+    def _write_request(self, stream: ssl.SSLSocket, request: KubeRequest, end_s: float) -> http.client.HTTPResponse:
+        url = urlsplit(self.url)
+        connection = http.client.HTTPConnection(url.hostname or "", url.port)
+        connection.sock = DeadlineSocket(stream, end_s)
+        query = f"?{urlencode(request.query)}" if request.query else ""
+        connection.putrequest(request.method, request.path + query)
+        connection.putheader("User-Agent", USER_AGENT)
+        # A header may repeat, as Impersonate-Group does.
+        for name, value in (("Accept", "application/json"), *self.headers):
+            connection.putheader(name, value)
+        body = None if request.body is None else json.dumps(request.body).encode()
+        if body is not None:
+            connection.putheader("Content-Type", request.content_type)
+            connection.putheader("Content-Length", str(len(body)))
+        connection.endheaders(body)
+        return connection.getresponse()
+
+
+_THROTTLED, _CONFLICT, _NOT_FOUND = 429, 409, 404
+_DENIED = (401, 403)
+
+
+class ApiConnection(Protocol):
+    """A client's connection to one API server."""
+
+    def send(self, request: KubeRequest, deadline_s: float) -> ApiReply: ...
+
+    def close(self) -> None: ...
+
+    def abort(self) -> None: ...
+
+
+class RequestOutcome(StrEnum):
+    SERVED = "served"
+    REFUSED = "refused"
+    DENIED = "denied"
+    FAILED = "failed"
+
+
+def classify_reply(verb: ApiVerb, reply: ApiReply | None) -> RequestOutcome:
+    """Classify a reply. REFUSED: 429 from flow control. DENIED: 401 or 403. FAILED: a timeout or another error.
+
+    A delete that gets 404, or a create that gets 409 after an unanswered one, counts as served.
+    """
+    if reply is None:
+        return RequestOutcome.FAILED
+    expected = {ApiVerb.CREATE: _CONFLICT, ApiVerb.DELETE: _NOT_FOUND}.get(verb)
+    if reply.status < 300 or reply.status == expected:
+        return RequestOutcome.SERVED
+    if reply.status == _THROTTLED:
+        return RequestOutcome.REFUSED
+    return RequestOutcome.DENIED if reply.status in _DENIED else RequestOutcome.FAILED
+
+
+@dataclass(slots=True)
+class ClientStats:
+    """The responses that one server's clients received. Latencies are rounded to two digits to bound memory."""
+
+    busy_s: float = 0.0
+    outcomes: Counter[RequestOutcome] = field(default_factory=Counter)
+    responses: Counter[str] = field(default_factory=Counter)
+    latencies_s: defaultdict[ApiVerb, Counter[float]] = field(default_factory=lambda: defaultdict(Counter))
+    leftover_objects: int = 0
+    _lock: threading.Lock = field(default_factory=threading.Lock)
+
+    def record_request(self, verb: ApiVerb, reply: ApiReply | None, elapsed_s: float) -> None:
+        """Count one request. `reply` is None if it timed out."""
+        with self._lock:
+            self.busy_s += elapsed_s
+            self.outcomes[classify_reply(verb, reply)] += 1
+            self.responses["no answer" if reply is None else str(reply.status)] += 1
+            if reply is not None and reply.status < 300:
+                self.latencies_s[verb][float(f"{reply.took_s:.1e}")] += 1
+
+    def record_client_exit(self, object_may_exist: bool) -> None:
+        """Record that a client has finished, and whether its object may still exist."""
+        with self._lock:
+            self.leftover_objects += object_may_exist
+
+    @property
+    def request_count(self) -> int:
+        """The number of requests sent."""
+        return self.outcomes.total()
+
+
+@dataclass(slots=True)
+class ApiLoadClient:
+    """Sends requests one at a time. `resource` is the object that it creates and deletes."""
+
+    resource: Mapping[str, object]
+    mix: tuple[ApiVerb | None, ...]
+    grants: RequestGrants
+    stats: ClientStats
+    connection: ApiConnection
+    now_s: Callable[[], float]
+
+    def run(self) -> None:
+        """Send requests until the grants end."""
+        object_may_exist = False
+        while (number := self.grants.acquire_request()) is not None:
+            write = ApiVerb.DELETE if object_may_exist else ApiVerb.CREATE
+            verb = self.mix[number % len(self.mix)] or write
+            reply = self._send_request(verb)
+            if verb is write:
+                object_may_exist = _may_object_exist(verb, reply)
+        self.stats.record_client_exit(object_may_exist)
+        self.connection.close()
+
+    def _send_request(self, verb: ApiVerb) -> ApiReply | None:
+        started_s = self.now_s()
+        reply = None
+        with contextlib.suppress(KubeError):
+            reply = self.connection.send(build_request(verb, self.resource), REQUEST_TIMEOUT_S)
+        self.stats.record_request(verb, reply, self.now_s() - started_s)
+        return reply
+
+
+def _may_object_exist(write: ApiVerb, reply: ApiReply | None) -> bool:
+    """Whether the client's object may exist after the write. A server error leaves that open."""
+    if write is ApiVerb.DELETE:
+        return classify_reply(write, reply) is not RequestOutcome.SERVED
+    return reply is None or reply.status >= 500 or classify_reply(write, reply) is RequestOutcome.SERVED

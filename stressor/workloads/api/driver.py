@@ -1,0 +1,242 @@
+"""Drive API load from threads of this process, at the rate that the controller grants.
+
+Each API server gets separate clients, and its metrics are read before and after the load.
+"""
+
+import math
+import threading
+from collections import Counter
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import closing
+from dataclasses import dataclass, field
+from functools import partial
+
+from stressor.common.clock import Clock
+from stressor.controller import effects as fx
+from stressor.controller import events as ev
+from stressor.controller.events import EventQueue
+from stressor.controller.rate_limit import count_step_requests, is_apiserver_load
+from stressor.errors import KubeError
+from stressor.kube.apiserver import load_credentials, stream_metrics
+from stressor.kube.client import get_auth_headers
+from stressor.kube.model import KubeLogin
+from stressor.model import Inventory, LoadResult, Plan, Step, Verdict
+from stressor.ssh.dialer import NO_THREAD, try_start_thread
+from stressor.storage.isolation import check_bystanders_declared
+from stressor.workloads.api import parse, spec
+from stressor.workloads.api.analysis import API_SERVED_TOPIC
+from stressor.workloads.api.client import ApiConnection, ApiLoadClient, ClientStats, HttpsApiConnection, RequestOutcome
+from stressor.workloads.api.client import ApiConnection as Client
+from stressor.workloads.api.parse import ApiMetricsScrape, ServedRequests
+from stressor.workloads.base.driver import STOP_POLL_PERIOD_S, FactRecorder, RequestGrants
+
+METRICS_TIMEOUT_S = 5.0
+"""The timeout for one server's metrics. Starting a step may take this long per server."""
+BUSY_RATIO = 0.8
+"""Clients that spent this share of their time waiting for responses were not limited by this machine."""
+
+
+def list_api_steps(plan: Plan) -> tuple[Step, ...]:
+    """Return the steps that make API load."""
+    return tuple(filter(is_apiserver_load, plan.steps))
+
+
+def validate_api_plan(plan: Plan, inventory: Inventory) -> Iterator[str]:
+    """Yield the reasons why the planned API load cannot run, without contacting the cluster."""
+    steps = list_api_steps(plan)
+    if steps:
+        # Every create and delete is synced to a disk that another cluster's etcd may share.
+        yield from check_bystanders_declared(inventory)
+    for step in steps:
+        label = f"step {step.index} ({step.phase}):"
+        if step.warm_up_s:
+            yield f"{label} API load does not support `warm_up`: remove it"
+        for node in step.nodes:
+            if inventory.get_host(node).apiserver_url is None:
+                yield f"{label} {node} has no API server: place it on `role: control_plane`"
+        # Metrics are read from each server in turn before the load, and the last responses may be late.
+        needed_s = step.hold_s + spec.REQUEST_TIMEOUT_S + METRICS_TIMEOUT_S * (len(step.nodes) + 1)
+        if step.deadline_s < needed_s:
+            yield f"{label} `deadline` must be {needed_s:g} s or more, to allow time to read the API servers' metrics"
+
+
+@dataclass(slots=True)
+class _QueuePeaks:
+    """The longest flow control queue of each priority level, over `polls` successful polls."""
+
+    longest: dict[str, int] = field(default_factory=dict)
+    polls: int = 0
+
+
+@dataclass(slots=True)
+class ApiLoadDriver:
+    """Runs the API load of one plan.
+
+    `make_connector` is called once per step and node, because tokens may be short-lived. It and `fetch_metrics` raise
+    KubeError. `record_fact` takes a step index, a topic and a record.
+    """
+
+    plan: Plan
+    clock: Clock
+    events: EventQueue
+    make_connector: Callable[[str], Callable[[], ApiConnection]]
+    fetch_metrics: Callable[[str], ApiMetricsScrape | str]
+    record_fact: Callable[[int, str, Mapping[str, object]], None]
+    _grants: dict[tuple[int, str], RequestGrants] = field(default_factory=dict, init=False)
+    _queues: dict[str, _QueuePeaks] = field(default_factory=dict, init=False)
+
+    def start(self, step: Step, node: str, halted: threading.Event, requested_unix_s: float) -> str | None:
+        """Start the clients for the server on `node`, or return an error message.
+
+        They wait for grants, and LoadFinished follows the last one. No request starts after `halted` is set or the
+        step's deadline passes. Pending requests are cut within STOP_POLL_PERIOD_S of a stop.
+        """
+        try:
+            connect = self.make_connector(node)
+        except KubeError as error:
+            return str(error)
+        before = self._read_metrics(node)
+        late_s = self.clock.unix_s() - requested_unix_s
+        grants = RequestGrants(self.clock.now_s, halted, self.clock.now_s() + step.deadline_s - late_s)
+        self._grants[step.index, node] = grants
+        self._queues[node] = _QueuePeaks()
+        work = partial(self._run_step, step, node, grants, connect, before)
+        return None if try_start_thread(work, f"api-load-{node}") else NO_THREAD
+
+    def grant(self, effect: fx.GrantRequests) -> None:
+        """Pass a grant to the step's clients, without blocking."""
+        for (step, _), grants in self._grants.items():
+            if step == effect.step:
+                grants.add_grant(effect)
+
+    def observe_queues(self, node: str, waiting: Mapping[str, int]) -> None:
+        """Record the queue lengths that the sampler read from a server. Empty means unknown."""
+        queues = self._queues.get(node)
+        if queues is not None and waiting:
+            queues.polls += 1
+            queues.longest |= {n: max(w, queues.longest.get(n, 0)) for n, w in waiting.items()}
+
+    def _read_metrics(self, node: str) -> ApiMetricsScrape | str:
+        try:
+            return self.fetch_metrics(node)
+        except KubeError as error:
+            return str(error)
+
+    def _run_step(
+        self,
+        step: Step,
+        node: str,
+        grants: RequestGrants,
+        connect: Callable[[], ApiConnection],
+        before: ApiMetricsScrape | str,
+    ) -> None:
+        stats = ClientStats()
+        mix, now_s = spec.build_verb_sequence(step.params), self.clock.now_s
+        run, namespace = self.plan.run, self.plan.namespace
+        clients = [
+            ApiLoadClient(spec.build_config_map(run, namespace, step, node, n), mix, grants, stats, connect(), now_s)
+            for n in range(spec.get_client_count(step.params))
+        ]
+        _run_clients(clients, grants.halted)
+        if grants.halted.is_set():
+            return
+        queues = self._queues[node]
+        served = parse.diff_api_metrics(before, self._read_metrics(node))
+        self.record_fact(step.index, API_SERVED_TOPIC, _build_fact(node, served, stats, queues))
+        self.events.put(ev.LoadFinished(self.clock.now_s(), step.index, build_api_result(step, node, stats)))
+
+
+def _run_clients(clients: list[ApiLoadClient], halted: threading.Event) -> None:
+    """Run the clients to completion, cutting their connections on a stop. If threads run out, the started clients
+    continue and the shortfall is reported."""
+    threads = []
+    for client in clients:
+        thread = threading.Thread(target=client.run, name="api-client", daemon=True)
+        try:
+            thread.start()
+        except RuntimeError:
+            break
+        threads.append(thread)
+    for thread in threads:
+        while thread.is_alive():
+            thread.join(STOP_POLL_PERIOD_S)
+            if halted.is_set():
+                for client in clients:
+                    client.connection.abort()
+
+
+def _build_fact(
+    node: str, served: ServedRequests | str, stats: ClientStats, queues: _QueuePeaks
+) -> Mapping[str, object]:
+    has_metrics = isinstance(served, ServedRequests)
+    return {
+        "server": node,
+        "why": "" if has_metrics else served,
+        "served": served if has_metrics else None,
+        "answers": dict(stats.responses),
+        "inqueue": dict(queues.longest) if queues.polls else None,
+        "looks": queues.polls,
+    }
+
+
+def build_api_result(step: Step, node: str, stats: ClientStats) -> LoadResult:
+    """Build one server's result. PASS means that all planned requests were sent, whatever the responses."""
+    problems = tuple(_find_problems(step, stats))
+    metrics = {
+        "requests_made_count": float(stats.request_count),
+        "requests_asked_count": float(count_step_requests(step)),
+        "requests_refused_count": float(stats.outcomes[RequestOutcome.REFUSED]),
+        "requests_failed_count": float(stats.outcomes[RequestOutcome.FAILED]),
+        "objects_left_count": float(stats.leftover_objects),
+        **dict(_summarize_latencies(stats)),
+    }
+    return LoadResult(node, Verdict.UNKNOWN if problems else Verdict.PASS, metrics, problems)
+
+
+def _find_problems(step: Step, stats: ClientStats) -> Iterator[str]:
+    planned, clients = count_step_requests(step), spec.get_client_count(step.params)
+    if denied := stats.outcomes[RequestOutcome.DENIED]:
+        yield f"{denied} of {stats.request_count} requests were denied (401 or 403): check the credentials' permissions"
+    if stats.request_count < planned:
+        busy = stats.busy_s / (clients * step.hold_s)
+        cause = "this machine was too slow"
+        if busy >= BUSY_RATIO:
+            cause = f"its {clients} clients were waiting for answers: increase `clients`"
+        yield f"the client was the limit: {stats.request_count} of {planned} requests made; {cause}"
+
+
+def _summarize_latencies(stats: ClientStats) -> Iterator[tuple[str, float]]:
+    """Yield client-side latencies, which include the network round trip."""
+    for verb, times in stats.latencies_s.items():
+        yield f"client_{verb}_count", float(times.total())
+        yield f"client_{verb}_p50_s", _compute_quantile(times, 0.5)
+        yield f"client_{verb}_p99_s", _compute_quantile(times, 0.99)
+
+
+def _compute_quantile(times: Counter[float], quantile: float) -> float:
+    """Return the nearest-rank quantile."""
+    late = times.total() - math.ceil(quantile * times.total())
+    for took_s in sorted(times, reverse=True):
+        late -= times[took_s]
+        if late < 0:
+            return took_s
+    raise ValueError("no answers")
+
+
+def build_api_driver(
+    plan: Plan, inventory: Inventory, login: KubeLogin, clock: Clock, events: EventQueue, record_fact: FactRecorder
+) -> ApiLoadDriver:
+    """Build the driver, which connects to each API server directly. Raise KubeError for unusable credentials."""
+    tls_credentials = load_credentials(login)
+
+    def get_url(node: str) -> str:
+        return inventory.get_host(node).apiserver_url or ""
+
+    def make_connector(node: str) -> Callable[[], Client]:
+        return partial(HttpsApiConnection, get_url(node), tls_credentials, get_auth_headers(login))
+
+    def fetch_metrics(node: str) -> ApiMetricsScrape | str:
+        with closing(stream_metrics(get_url(node), tls_credentials, METRICS_TIMEOUT_S)) as response:
+            return parse.parse_api_metrics(response)
+
+    return ApiLoadDriver(plan, clock, events, make_connector, fetch_metrics, record_fact)

@@ -1,0 +1,102 @@
+"""The `api` workload: list, watch, create and delete small ConfigMaps in the run's namespace.
+
+stressor sends the requests itself, without a pod or an external tool.
+"""
+
+from collections.abc import Mapping
+
+from stressor.controller.rate_limit import API_KIND as _KIND
+from stressor.controller.rate_limit import DEFAULT_RATE_PER_S, build_request_mix
+from stressor.kube.job import RUN_LABEL, STEP_LABEL, LoadRequirements, build_job_name, validate_run_id
+from stressor.model import ApiVerb, Gate, LoadResult, ParamValue, Step, Verdict
+from stressor.workloads.base.spec import (
+    ParamValidator,
+    find_param_errors,
+    parse_int_param,
+    parse_ratio_param,
+    require_range,
+)
+
+KIND = _KIND
+DEFAULTS: Mapping[str, ParamValue] = {
+    "requests_per_s": DEFAULT_RATE_PER_S,
+    "lists": "60%",
+    "watches": "10%",
+    "clients": 10,
+}
+touches_storage = False
+"""Writes go through etcd, and no faster than it accepts them."""
+REQUEST_TIMEOUT_S = 5.0
+"""For one request, including the connect. Half of the 10 s that a kubelet allows its heartbeats."""
+OBJECT_BYTES = 1024
+_CHECKS: Mapping[str, ParamValidator] = {
+    # Above this, the threads of one Python process become the bottleneck.
+    "requests_per_s": require_range(parse_int_param, "1", "100"),
+    "lists": require_range(parse_ratio_param, "0%", "100%"),
+    "watches": require_range(parse_ratio_param, "0%", "100%"),
+    "clients": require_range(parse_int_param, "1", "50"),
+}
+
+
+def validate_params(params: Mapping[str, ParamValue]) -> tuple[str, ...]:
+    """Return the errors in a step's merged parameters."""
+    errors = tuple(text for _, text in find_param_errors(params, _CHECKS))
+    if not errors and sum(_parse_shares(params)) > 1.0:
+        return ("`watches` and lists add up to more than 100%",)
+    return errors
+
+
+def get_default_gates() -> tuple[Gate, ...]:
+    """Return no gates: the safety gates already watch etcd and the API servers."""
+    return ()
+
+
+def get_requirements(params: Mapping[str, ParamValue]) -> LoadRequirements:
+    """Require no pod and no program on a node."""
+    return LoadRequirements(on_host=True, from_here=True)
+
+
+def build_command(params: Mapping[str, ParamValue], hold_s: float) -> tuple[str, ...]:
+    """Return no command: no tool is run."""
+    return ()
+
+
+def parse_result(stdout: str, exit_code: int | None, requested_s: float, node: str) -> LoadResult:
+    """Return UNKNOWN: there is no output to parse."""
+    return LoadResult(node, Verdict.UNKNOWN, {}, ("API load has no output",))
+
+
+def get_client_count(params: Mapping[str, ParamValue]) -> int:
+    """Return the maximum number of concurrent requests per server."""
+    return parse_int_param({**DEFAULTS, **params}["clients"])
+
+
+def build_verb_sequence(params: Mapping[str, ParamValue]) -> tuple[ApiVerb | None, ...]:
+    """Return the verbs of 100 consecutive requests. None means create or delete."""
+    return build_request_mix(*_parse_shares(params))
+
+
+def describe_request_mix(params: Mapping[str, ParamValue]) -> str:
+    """Describe the request mix in percentages."""
+    lists, watches = _parse_shares(params)
+    return f"{lists:.0%} list, {watches:.0%} watch, {1 - lists - watches:.0%} create or delete"
+
+
+def build_config_map(run: str, namespace: str, step: Step, node: str, client: int) -> dict[str, object]:
+    """Build the one object that a client repeatedly creates and deletes, which bounds leftovers to one per client."""
+    labels = {RUN_LABEL: validate_run_id(run), STEP_LABEL: str(step.index)}
+    return {
+        "apiVersion": "v1",
+        "kind": "ConfigMap",
+        "metadata": {
+            "name": f"{build_job_name(run, step.index, node)}-{client}",
+            "namespace": namespace,
+            "labels": {"app.kubernetes.io/name": "stressor", **labels},
+        },
+        "data": {"load": "x" * OBJECT_BYTES},
+    }
+
+
+def _parse_shares(params: Mapping[str, ParamValue]) -> tuple[float, float]:
+    merged = {**DEFAULTS, **params}
+    return parse_ratio_param(merged["lists"]), parse_ratio_param(merged["watches"])

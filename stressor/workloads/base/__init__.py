@@ -1,0 +1,1 @@
+"""Interfaces and analysis that the workload kinds share."""

@@ -1,0 +1,160 @@
+"""The interface of a workload kind, with parameter validation and the safety gates of every step."""
+
+import difflib
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from typing import Protocol
+
+from stressor.common import units
+from stressor.kube.job import LoadRequirements
+from stressor.model import Comparison, Gate, GateAction, LoadResult, ParamValue
+
+
+class Workload(Protocol):
+    """A kind of load, implemented by a module.
+
+    The other functions raise ValueError for parameters that `validate_params` rejects.
+    """
+
+    @property
+    def KIND(self) -> str:  # noqa: N802 - a module's constant
+        """The value of `kind` in a phase file."""
+        ...
+
+    @property
+    def DEFAULTS(self) -> Mapping[str, ParamValue]:  # noqa: N802 - a module's constant
+        """The default parameters."""
+        ...
+
+    @property
+    def touches_storage(self) -> bool:
+        """Whether it writes to storage on purpose, so that storage isolation must be proven."""
+        ...
+
+    def validate_params(self, params: Mapping[str, ParamValue]) -> tuple[str, ...]:
+        """Return the errors in a step's merged parameters. Each names its parameter in backticks."""
+        ...
+
+    def get_default_gates(self) -> tuple[Gate, ...]:
+        """Return the gates that this kind adds to the safety gates."""
+        ...
+
+    def get_requirements(self, params: Mapping[str, ParamValue]) -> LoadRequirements:
+        """Return the resources that the load needs."""
+        ...
+
+    def build_command(self, params: Mapping[str, ParamValue], hold_s: float) -> tuple[str, ...]:
+        """Return the tool's command line for `hold_s` seconds of load."""
+        ...
+
+    def parse_result(self, stdout: str, exit_code: int | None, requested_s: float, node: str) -> LoadResult:
+        """Parse the tool's output and exit code on `node`."""
+        ...
+
+
+# Parameters arrive as written (`40%`, `64MiB`). Every error names its parameter in backticks, so that the phase file
+# loader can point at the line.
+
+ParamValidator = Callable[[ParamValue], str | None]
+"""Returns an error message that follows the parameter's name, or None if the value is valid."""
+
+
+def parse_size_param(value: ParamValue) -> int:
+    """Parse a size such as `64MiB`. Raise ValueError if it is invalid."""
+    size = units.try_parse_size(value)
+    if size is None:
+        raise ValueError(f"is not a size: {value!r}; write it like 4KiB, 64MiB or 2GiB")
+    return size
+
+
+def parse_ratio_param(value: ParamValue) -> float:
+    """Parse a percentage: `40%` gives 0.4. Raise ValueError if it is invalid."""
+    share = units.try_parse_percent(value)
+    if share is None:
+        raise ValueError(f"is not a percentage: {value!r}; write it like 40%")
+    return share
+
+
+def parse_int_param(value: ParamValue) -> int:
+    """Return an integer. Raise ValueError for anything else, including a boolean."""
+    if isinstance(value, bool) or not isinstance(value, int):
+        raise ValueError(f"is not a whole number: {value!r}")
+    return value
+
+
+def require_range(parse: Callable[[ParamValue], float], low: str, high: str) -> ParamValidator:
+    """Return a validator for values from `low` to `high` inclusive, which are literals too."""
+    lowest, highest = parse(_parse_literal(low)), parse(_parse_literal(high))
+
+    def check(value: ParamValue) -> str | None:
+        try:
+            number = parse(value)
+        except ValueError as error:
+            return str(error)
+        return None if lowest <= number <= highest else f"must be {low} to {high}: {value!r}"
+
+    return check
+
+
+def require_choice(*choices: str) -> ParamValidator:
+    """Return a validator that accepts only `choices`."""
+
+    def check(value: ParamValue) -> str | None:
+        return None if value in choices else f"must be one of {', '.join(choices)}: {value!r}"
+
+    return check
+
+
+def validate_bool(value: ParamValue) -> str | None:
+    return None if isinstance(value, bool) else f"must be true or false: {value!r}"
+
+
+def find_param_errors(
+    params: Mapping[str, ParamValue], validators: Mapping[str, ParamValidator]
+) -> Iterator[tuple[str, str]]:
+    """Yield (name, message) for each unknown or invalid parameter."""
+    for name, value in params.items():
+        check = validators.get(name)
+        if check is None:
+            yield name, f"unknown parameter `{name}`{_suggest_param(name, validators)}"
+        elif (problem := check(value)) is not None:
+            yield name, f"`{name}` {problem}"
+
+
+def _parse_literal(text: str) -> ParamValue:
+    return int(text) if text.isdecimal() else text
+
+
+def _suggest_param(name: str, names: Iterable[str]) -> str:
+    close = difflib.get_close_matches(name, list(names), n=1)
+    if close:
+        return f" (did you mean `{close[0]}`?)"
+    return f" (known: {', '.join(f'`{candidate}`' for candidate in names)})"
+
+
+# Gate limits come from the etcd FAQ, the etcd mixin and measurements; the signal reference names each source.
+
+FSYNC_P99_LIMIT_S = 0.128
+"""About 100 ms, rounded up to a bucket bound of etcd's histogram. With few fsyncs the p99 is a bucket's upper bound,
+and 0.1 lies inside the 64 to 128 ms bucket, where slow but healthy disks fall."""
+
+
+def compute_slow_fsync_s(election_timeout_s: float) -> float:
+    """Return half the election timeout. A leader that waits longer for its disk is close to losing its followers."""
+    return election_timeout_s / 2
+
+
+def build_safety_gates(election_timeout_s: float) -> tuple[Gate, ...]:
+    """Return the gates that stop a run before etcd loses quorum, and two that only warn.
+
+    etcd's election timeout is 1 s by default, and 5 s on k3s and RKE2.
+    """
+    above, below = Comparison.ABOVE, Comparison.BELOW
+    return (
+        Gate("etcd_wal_fsync_slow_count", above, 0.0),
+        Gate("etcd_wal_fsync_p99_s", above, FSYNC_P99_LIMIT_S, hold_s=10.0),
+        Gate("etcd_has_leader", below, 1.0, hold_s=election_timeout_s + 2.0),
+        Gate("etcd_leader_changes_count", above, 1.0, window_s=300.0),
+        Gate("apiserver_ready", below, 1.0, hold_s=3.0),
+        Gate("psi_io_full_ratio", above, 0.4, hold_s=20.0, action=GateAction.WARN),
+        Gate("psi_memory_full_ratio", above, 0.2, hold_s=20.0, action=GateAction.WARN),
+    )

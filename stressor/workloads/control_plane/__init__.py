@@ -1,0 +1,1 @@
+"""The `control_plane` workload: write load on etcd."""

@@ -1,0 +1,1 @@
+"""The `cpu` workload: stress-ng CPU load."""

@@ -1,0 +1,348 @@
+"""Evaluate a CPU phase: the load at which the API slows down (a ramp), or the effect of load placement.
+
+The verdict uses client-side /readyz latency, polled once a second. Server-side latency, etcd fsyncs and CPU pressure
+are reported beside it.
+"""
+
+import re
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from statistics import fmean, median
+
+from stressor.common.results import Finding, Measurement, PhaseResult
+from stressor.common.units import format_number, try_parse_percent
+from stressor.model import Verdict
+from stressor.stats.knee import MIN_SAMPLES, SLO_RATIO, InconclusiveRamp, Knee, NoKnee, RampStep, find_knee
+from stressor.workloads.base import analysis as workload_analysis
+from stressor.workloads.base import api_latency
+from stressor.workloads.base.analysis import (
+    PhaseEvidence,
+    SignalSeries,
+    StepEvidence,
+    TimeWindow,
+    describe_leader_change,
+    describe_missing_readings,
+    find_etcd_leaders,
+    find_invalid_reasons,
+)
+from stressor.workloads.cpu import placement
+
+CLIENT_LATENCY_SIGNAL = "apiserver_readyz_s"
+CPU_PRESSURE_SIGNAL = "psi_cpu_some_ratio"
+RAMP_SIGNALS: Mapping[str, tuple[str, str]] = {
+    CLIENT_LATENCY_SIGNAL: ("apiserver_readyz_p50_s", "a client of {}"),
+    "apiserver_read_p99_s": ("apiserver_read_p99_s", "the API server of {} itself"),
+    "apiserver_write_p99_s": ("apiserver_write_p99_s", "the API server of {} itself"),
+    "etcd_wal_fsync_p99_s": ("etcd_wal_fsync_p99_s", "the etcd of {}"),
+    CPU_PRESSURE_SIGNAL: (CPU_PRESSURE_SIGNAL, "the kernel of {}"),
+}
+"""By signal, the name and source of the measurement that is reported at each load."""
+CPU_DEFAULTS: Mapping[str, object] = {"workers": 1, "load": "100%"}
+"""The same as the workload's defaults."""
+MIN_CPU_RATIO = 0.7
+"""Of the requested CPU time. At 40 % load stress-ng itself can fall this short (ColinIanKing/stress-ng#288); below it,
+the load is not comparable."""
+HINGE_SEED = 1
+"""Fixed, so that a journal always gives the same hinge interval."""
+
+KNEE_CORES, HINGE_CORES = "knee_cores", "hinge_cores"
+_LATENCY_AT = re.compile(rf"at (\d+(?:\.\d+)?(?:e[+-]\d\d)?) cores: {RAMP_SIGNALS[CLIENT_LATENCY_SIGNAL][0]}")
+_NO_KNEE = re.compile(r"no knee up to (\S+) busy cores (?:a|per) node")
+
+RampOutcome = Knee | NoKnee | InconclusiveRamp
+
+
+@dataclass(frozen=True, slots=True)
+class BusyCores:
+    """The busy cores per node that a step requested, and achieved (None: unknown)."""
+
+    requested: float
+    achieved: float | None
+
+    @property
+    def is_starved(self) -> bool:
+        """Whether the load got much less CPU than it requested."""
+        return self.achieved is not None and self.achieved < MIN_CPU_RATIO * self.requested
+
+    def __str__(self) -> str:
+        achieved = "?" if self.achieved is None else format_number(self.achieved, 2)
+        return f"the load got {achieved} of the {format_number(self.requested, 2)} requested cores per node"
+
+
+def evaluate_cpu_phase(phase: PhaseEvidence) -> PhaseResult:
+    """Evaluate a ramp, a leader rotation or a node rotation. A single load is only checked for having run."""
+    if is_ramp(phase):
+        return _evaluate_ramp(phase)
+    if any(step.leader for step in phase.steps):
+        return placement.evaluate_leader_rotation(
+            phase,
+            CLIENT_LATENCY_SIGNAL,
+            lambda step: (*find_invalid_reasons(phase, step), *_check_load_comparable(step)),
+        )
+    if len({step.nodes for step in phase.steps}) > 1:
+        return placement.evaluate_node_rotation(
+            phase,
+            CLIENT_LATENCY_SIGNAL,
+            lambda step: (*find_invalid_reasons(phase, step), *_check_load_comparable(step)),
+        )
+    return replace(workload_analysis.evaluate_load_only_phase(phase), findings=tuple(_report_starvation(phase)))
+
+
+def is_ramp(phase: PhaseEvidence) -> bool:
+    """Whether the load, and nothing else, changes between steps."""
+    steps = phase.steps
+    same = len({step.nodes for step in steps}) == 1 and not any(step.leader for step in steps)
+    return same and len({measure_busy_cores(step).requested for step in steps}) > 1
+
+
+def measure_busy_cores(step: StepEvidence) -> BusyCores:
+    """Compute busy cores from the CPU time of stress-ng's workers, averaged over the nodes."""
+    params = {**CPU_DEFAULTS, **step.params}
+    workers, load = params["workers"], try_parse_percent(params["load"])
+    requested = workers * load if isinstance(workers, int) and load else 0.0
+    times = [(result.metrics.get("cpu_time_s"), result.metrics.get("wall_s")) for result in step.results]
+    achieved = [cpu_s / wall_s for cpu_s, wall_s in times if cpu_s is not None and wall_s]
+    return BusyCores(requested, fmean(achieved) if achieved and len(achieved) == len(step.nodes) else None)
+
+
+def _check_load_comparable(step: StepEvidence) -> Iterator[str]:
+    """A step that got too little CPU is not comparable with the others."""
+    if measure_busy_cores(step).is_starved:
+        yield str(measure_busy_cores(step))
+
+
+def _evaluate_ramp(phase: PhaseEvidence) -> PhaseResult:
+    """Find a knee for each API server, because load may slow only the one beside it. The lowest counts."""
+    servers = phase.get_series(CLIENT_LATENCY_SIGNAL)
+    outcomes = {
+        entry.source: find_knee(tuple(_build_load_steps(phase, entry)), seed=HINGE_SEED, format_load=_format_load)
+        for entry in servers
+    }
+    achieved = _map_achieved_cores(phase)
+    server, outcome = _combine_outcomes(
+        {name: _restate_in_achieved_cores(entry, achieved) for name, entry in outcomes.items()}
+    )
+    recoveries = {entry.source: api_latency.evaluate_server_recovery(phase, entry) for entry in servers}
+    unrecovered = tuple(api_latency.describe_unrecovered_servers(recoveries))
+    invalid = (
+        f"step {step.index}: {reason}" for step in phase.steps for reason in _find_ramp_invalid_reasons(phase, step)
+    )
+    valid = not isinstance(outcome, InconclusiveRamp)
+    return PhaseResult(
+        phase=phase.phase,
+        kind=phase.kind,
+        verdict=Verdict.PASS if valid and not unrecovered else Verdict.UNKNOWN,
+        measured=_summarize_ramp(outcome),
+        limit=f"{SLO_RATIO:g} times the baseline latency",
+        bottleneck="CPU" if isinstance(outcome, Knee) else "",
+        confidence=_format_confidence(phase),
+        measurements=(
+            *_measure_knee(outcome, server),
+            *api_latency.measure_recovery_time(recoveries),
+            *_measure_signals(phase, achieved),
+        ),
+        reasons=(*(outcome.reasons if isinstance(outcome, InconclusiveRamp) else invalid), *unrecovered),
+        findings=(
+            *_report_knee(phase, server, outcome),
+            *_report_starvation(phase),
+            *api_latency.report_unconfirmed_recovery(recoveries),
+        ),
+    )
+
+
+def _format_load(load: float) -> str:
+    return f"{format_number(load, 2)} busy cores per node"
+
+
+def _find_ramp_invalid_reasons(phase: PhaseEvidence, step: StepEvidence) -> tuple[str, ...]:
+    """Return why a step is invalid. In a ramp, all steps must also have the same etcd leader."""
+    reasons = find_invalid_reasons(phase, step)
+    if reasons or step.held is None:
+        return reasons
+    windows = (phase.before, *(entry.held for entry in phase.steps))
+    first = next((hosts for entry in windows if entry and (hosts := find_etcd_leaders(phase, entry))), None)
+    new = find_etcd_leaders(phase, step.held) - first if first else None
+    return (f"the etcd leader is now {', '.join(sorted(new))}",) if new else ()
+
+
+def _build_load_steps(phase: PhaseEvidence, server: SignalSeries) -> Iterator[RampStep]:
+    """Yield the steps, with the baseline as load 0 if it has enough samples."""
+    if phase.before is not None and not describe_leader_change(phase, phase.before):
+        baseline = _get_values(server, phase.before)
+        if len(baseline) >= MIN_SAMPLES:
+            yield RampStep(0.0, baseline)
+    for step in phase.steps:
+        reasons, latencies_s = _find_ramp_invalid_reasons(phase, step), _get_values(server, step.held)
+        if step.held is not None and (gap := describe_missing_readings(server, step.held)):
+            reasons = (*reasons, gap)
+        yield RampStep(measure_busy_cores(step).requested, latencies_s, reasons)
+
+
+def _get_values(series: SignalSeries, window: TimeWindow | None) -> tuple[float | None, ...]:
+    return () if window is None else tuple(value for _, value in series.get_readings(window))
+
+
+def _combine_outcomes(outcomes: Mapping[str, RampOutcome]) -> tuple[str, RampOutcome]:
+    """Return the outcome of the whole ramp, and the server that had the knee, if any."""
+    knees = [(outcome.load, -outcome.ratio, name) for name, outcome in outcomes.items() if isinstance(outcome, Knee)]
+    if knees:
+        name = min(knees)[2]
+        return name, outcomes[name]
+    inconclusive = {name: outcome for name, outcome in outcomes.items() if isinstance(outcome, InconclusiveRamp)}
+    without_knee = [outcome for outcome in outcomes.values() if isinstance(outcome, NoKnee)]
+    if without_knee and not inconclusive:
+        return "", min(without_knee, key=lambda outcome: (outcome.up_to, -outcome.ratio))
+    sustained = [outcome.flat_up_to for outcome in inconclusive.values() if outcome.flat_up_to is not None]
+    is_complete = bool(sustained) and len(sustained) == len(inconclusive)
+    lowest = min((*sustained, *(outcome.up_to for outcome in without_knee))) if is_complete else None
+    return "", InconclusiveRamp(tuple(_merge_reasons(inconclusive)) or ("API latency was not measured",), lowest)
+
+
+def _merge_reasons(inconclusive: Mapping[str, InconclusiveRamp]) -> dict[str, None]:
+    """Deduplicate reasons, and prefix the server's name unless all servers share the reason."""
+    return dict.fromkeys(
+        reason if all(reason in other.reasons for other in inconclusive.values()) else f"{name}: {reason}"
+        for name, outcome in inconclusive.items()
+        for reason in outcome.reasons
+    )
+
+
+def _map_achieved_cores(phase: PhaseEvidence) -> Mapping[float | None, float]:
+    """Map requested cores to achieved cores, where those were much fewer."""
+    per_step = [measure_busy_cores(step) for step in phase.steps]
+    return {busy.requested: busy.achieved for busy in per_step if busy.is_starved and busy.achieved is not None}
+
+
+def _restate_in_achieved_cores(outcome: RampOutcome, achieved: Mapping[float | None, float]) -> RampOutcome:
+    """Restate the outcome in achieved rather than requested cores."""
+    match outcome:
+        case Knee(load=load, flat_up_to=sustained):
+            sustained = achieved.get(sustained, sustained)
+            return replace(outcome, load=achieved.get(load, load), flat_up_to=sustained)
+        case NoKnee(up_to=up_to):
+            return replace(outcome, up_to=achieved.get(up_to, up_to))
+        case InconclusiveRamp(flat_up_to=last_sustained):
+            return replace(outcome, flat_up_to=achieved.get(last_sustained, last_sustained))
+
+
+def _summarize_ramp(outcome: RampOutcome) -> str:
+    match outcome:
+        case Knee():
+            return f"API {outcome.ratio:.1f} times slower at {format_number(outcome.load, 2)} busy cores per node"
+        case NoKnee():
+            return f"no knee up to {format_number(outcome.up_to, 2)} busy cores per node"
+        case InconclusiveRamp(flat_up_to=None):
+            return "knee: inconclusive"
+        case InconclusiveRamp():
+            return f"knee: inconclusive above {format_number(outcome.flat_up_to, 2)} busy cores per node"
+
+
+def _format_confidence(phase: PhaseEvidence) -> str:
+    valid = sum(not _find_ramp_invalid_reasons(phase, step) for step in phase.steps)
+    return f"{valid} of {len(phase.steps)} steps, {len(phase.get_series(CLIENT_LATENCY_SIGNAL))} API servers"
+
+
+# Measurements and findings
+
+
+def get_ramp_latencies_s(result: PhaseResult) -> tuple[tuple[float, float], ...]:
+    """Return (busy cores, client latency) from a ramp's measurements, in ascending order."""
+    matches = ((_LATENCY_AT.fullmatch(measurement.name), measurement.value) for measurement in result.measurements)
+    return tuple(sorted((float(matched[1]), value) for matched, value in matches if matched and value is not None))
+
+
+def is_ramp_result(result: PhaseResult) -> bool:
+    """Whether a CPU phase was evaluated as a ramp, whatever the outcome."""
+    return result.measured.startswith(("knee: ", "no knee ")) or any(
+        measurement.name == KNEE_CORES for measurement in result.measurements
+    )
+
+
+def get_load_without_knee(result: PhaseResult) -> float | None:
+    """Return the highest load of a ramp that had no knee, or None for any other result."""
+    match = _NO_KNEE.fullmatch(result.measured)
+    return float(match[1]) if match else None
+
+
+def _measure_knee(outcome: RampOutcome, server: str) -> Iterator[Measurement]:
+    if not isinstance(outcome, Knee):
+        return
+    source = RAMP_SIGNALS[CLIENT_LATENCY_SIGNAL][1].format(server)
+    yield Measurement(KNEE_CORES, outcome.load, source, low=outcome.flat_up_to, high=outcome.load)
+    if outcome.hinge is not None:
+        hinge = outcome.hinge
+        yield Measurement(HINGE_CORES, hinge.at, source, low=hinge.low, high=hinge.high)
+
+
+def _measure_signals(phase: PhaseEvidence, achieved: Mapping[float | None, float]) -> Iterator[Measurement]:
+    """Yield each signal at each load for the worst host, then latencies by verb."""
+    spans: dict[float, list[TimeWindow]] = {} if phase.before is None else {0.0: [phase.before]}
+    for step in phase.steps:
+        if step.held is not None:
+            spans.setdefault(measure_busy_cores(step).requested, []).append(step.held)
+    hosts = {series.source for series in phase.get_series(CLIENT_LATENCY_SIGNAL)}.union(
+        *(step.nodes for step in phase.steps)
+    )
+    for load, windows in sorted(spans.items()):
+        for signal in RAMP_SIGNALS:
+            matching = [series for series in phase.get_series(signal) if series.source in hosts]
+            if matching:
+                yield _measure_worst_host(achieved.get(load, load), windows, matching)
+        yield from api_latency.measure_verb_latencies(
+            phase, windows, name_prefix=f"at {achieved.get(load, load):.2g} cores: "
+        )
+
+
+def _measure_worst_host(load: float, windows: Sequence[TimeWindow], candidates: Sequence[SignalSeries]) -> Measurement:
+    """Measure the highest per-host median."""
+    name, source = RAMP_SIGNALS[candidates[0].signal]
+    readings = {
+        entry.source: [v for window in windows for v in _get_values(entry, window) if v is not None]
+        for entry in candidates
+    }
+    medians = {host: median(values) for host, values in readings.items() if values}
+    host = max(medians, key=lambda entry: medians[entry]) if medians else candidates[0].source
+    expected = sum(int(window.length_s / candidates[0].period_s) for window in windows)
+    # The name is the key of a series in the history, so its format must not change.
+    name = f"at {load:.2g} cores: {name}"
+    return Measurement(name, medians.get(host), source.format(host), len(readings[host]), expected)
+
+
+def _report_knee(phase: PhaseEvidence, server: str, outcome: RampOutcome) -> Iterator[Finding]:
+    if not isinstance(outcome, Knee):
+        return
+    sustained = (
+        f"{format_number(outcome.flat_up_to, 2)} were sustained" if outcome.flat_up_to else "no lower load was tested"
+    )
+    text = (
+        f"at {format_number(outcome.load, 2)} or more busy cores per node,"
+        f" requests to {server} take {outcome.ratio:.1f} times as long; {sustained}"
+    )
+    nodes = ", ".join(phase.steps[0].nodes)
+    advice = f"keep pod CPU usage on {nodes} below that, with CPU limits, a quota or a taint"
+    yield Finding(Verdict.PASS, text, advice, code="cpu-knee-found")
+
+
+def _report_starvation(phase: PhaseEvidence) -> Iterator[Finding]:
+    """Report steps that got much less CPU than requested. If other work took it, tasks waited for at least the missing
+    share of the time."""
+    for step in phase.steps:
+        busy = measure_busy_cores(step)
+        if not busy.is_starved or busy.achieved is None or step.held is None:
+            continue
+        pressures = [series for series in phase.get_series(CPU_PRESSURE_SIGNAL) if series.source in step.nodes]
+        pressure = [v for series in pressures for v in _get_values(series, step.held) if v is not None]
+        yield Finding(
+            Verdict.UNKNOWN,
+            f"step {step.index}: {busy}; {_explain_starvation(busy, pressure)}",
+            code="cpu-load-starved",
+        )
+
+
+def _explain_starvation(busy: BusyCores, pressure: Sequence[float]) -> str:
+    if not pressure or busy.achieved is None:
+        return "the cause is unknown"
+    detail = f"tasks waited for a CPU {median(pressure):.0%} of the time"
+    if median(pressure) < (1 - busy.achieved / busy.requested) / 2:
+        return f"{detail}, so it was not other work: stress-ng itself fell short"
+    return f"{detail}: other work used the rest"

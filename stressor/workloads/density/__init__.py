@@ -1,0 +1,1 @@
+"""The `density` workload: pod startup latency as nodes fill up."""

@@ -1,0 +1,1 @@
+"""The `disk` workload: fio load on a volume."""

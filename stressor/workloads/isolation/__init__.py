@@ -1,0 +1,1 @@
+"""The `isolation` workload: does disk load elsewhere slow etcd's fsync?"""

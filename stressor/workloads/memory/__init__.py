@@ -1,0 +1,1 @@
+"""The `memory` workload: stress-ng memory pressure."""

@@ -1,0 +1,155 @@
+"""Collect memory facts from the nodes before, during and after a step. For a soak, also identify the API servers.
+
+The facts go to the journal for later analysis; the run never waits for them. Each query has a thread and a deadline,
+and a failure is recorded as such. A stopped step is not queried further.
+"""
+
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field
+from functools import partial
+
+from stressor.common.framing import join_scripts, parse_facts
+from stressor.controller import effects as fx
+from stressor.controller import events as ev
+from stressor.controller.state import RunState, Stage
+from stressor.errors import KubeError
+from stressor.journal import encode_value
+from stressor.kube.model import EventFacts, Kube
+from stressor.kubelet import audit
+from stressor.kubelet import parse as kubelet_parse
+from stressor.kubelet.audit import SettingSeverity
+from stressor.model import Host, Step
+from stressor.ssh.base import Completed, Remote
+from stressor.ssh.dialer import try_start_thread
+from stressor.workloads.base.driver import FactRecorder, RunObserver, identify_api_servers
+from stressor.workloads.memory import parse, spec
+from stressor.workloads.memory.parse import EVENTS_TOPIC, LOAD_TOPIC, NODE_TOPIC, SETUP_TOPIC, CollectionPoint
+from stressor.workloads.registry import SOAK_KINDS, get_workload
+
+MEMORY_KINDS = frozenset({spec.KIND}) | SOAK_KINDS
+"""Other kinds do not fill memory, and their measurements should not be disturbed."""
+HOST_DEADLINE_S = 5.0
+API_DEADLINE_S = 5.0
+MAX_EVENTS = 50
+"""Per step in the journal. More add no information."""
+
+
+@dataclass(slots=True)
+class MemoryCollector:
+    """Collects memory facts for one run. `hostname` returns the hostname label of a host's node."""
+
+    hosts: Mapping[str, Host]
+    hostname: Callable[[str], str]
+    kube: Kube
+    connect: Callable[[Host], Remote]
+    record_fact: FactRecorder
+    _done: set[tuple[int, CollectionPoint]] = field(default_factory=set, init=False)
+    _events: dict[int, Mapping[str, int]] = field(default_factory=dict, init=False)
+
+    def wrap_observer(self, watch: RunObserver) -> RunObserver:
+        """Wrap `watch` to start the queries that are due. They run in threads, so the controller never blocks."""
+
+        def observe_event(state: RunState, event: ev.Event, effects: tuple[fx.Effect, ...]) -> None:
+            when = get_due_collection_point(state, event.at_s)
+            if when is not None and (state.step.index, when) not in self._done:
+                self._done.add((state.step.index, when))
+                self._start_queries(state.step, when)
+            watch(state, event, effects)
+
+        return observe_event
+
+    def _start_queries(self, step: Step, when: CollectionPoint) -> None:
+        try_start_thread(partial(self.collect_from_api, step, when), f"look-{when}")
+        for name in step.nodes:
+            try_start_thread(partial(self.collect_from_host, step, when, self.hosts[name]), f"look-{name}")
+        if step.kind in SOAK_KINDS and when is not CollectionPoint.HELD:
+            try_start_thread(partial(self.collect_api_processes, step, when), "look-servers")
+
+    def collect_from_api(self, step: Step, when: CollectionPoint) -> None:
+        """Record every node's conditions, and new events."""
+        if when is CollectionPoint.BEFORE:
+            held_bytes = get_workload(step.kind).get_requirements(step.params).held_bytes
+            self.record_fact(step.index, LOAD_TOPIC, {"held_bytes": held_bytes})
+        names = {self.hostname(name): name for name in step.nodes}
+        try:
+            for node in self.kube.list_nodes(deadline_s=API_DEADLINE_S):
+                conditions = {"ready": node.ready, "memory_pressure": node.memory_pressure}
+                name = names.get(node.hostname, node.name)
+                self.record_fact(step.index, NODE_TOPIC, {"when": when, "node": name, **conditions})
+            if when is not CollectionPoint.HELD:
+                self._collect_events(step, when)
+        except KubeError as error:
+            self.record_fact(step.index, EVENTS_TOPIC, {"when": when, "found": None, "problem": str(error)})
+
+    def _collect_events(self, step: Step, when: CollectionPoint) -> None:
+        """Events last an hour, so only those since the start of the step count."""
+        events = self.kube.list_node_events(deadline_s=API_DEADLINE_S)
+        if when is CollectionPoint.BEFORE:
+            self._events[step.index] = {event.uid: event.count for event in events}
+        elif step.index in self._events:
+            before = self._events[step.index]
+            new = [_encode_event(event) for event in events if event.count > before.get(event.uid, 0)]
+            self.record_fact(step.index, EVENTS_TOPIC, {"when": when, "found": new[:MAX_EVENTS]})
+
+    def collect_api_processes(self, step: Step, when: CollectionPoint) -> None:
+        """Record the identity of each API server process."""
+        hosts = [host for host in self.hosts.values() if host.apiserver_url is not None]
+        servers = identify_api_servers(hosts, self.connect)
+        self.record_fact(step.index, f"apiserver_starts_{when}", servers)
+
+    def collect_from_host(self, step: Step, when: CollectionPoint, host: Host) -> None:
+        """Record the kernel's memory state and, before the load, the kubelet's configuration."""
+        is_first = when is CollectionPoint.BEFORE
+        argv = join_scripts(
+            (parse.build_memory_command(), *((kubelet_parse.build_node_config_command(),) if is_first else ()))
+        )
+        remote = self.connect(host)
+        try:
+            outcome = remote.run(argv, deadline_s=HOST_DEADLINE_S)
+        finally:
+            remote.close()
+        text = outcome.stdout.decode("utf-8", "replace") if isinstance(outcome, Completed) else ""
+        self.record_fact(step.index, NODE_TOPIC, {"when": when, "node": host.name, **_parse_kernel_facts(text)})
+        if is_first:
+            for finding in _audit_kubelet(text):
+                self.record_fact(step.index, SETUP_TOPIC, {"node": host.name, **finding})
+
+
+def get_due_collection_point(state: RunState, at_s: float) -> CollectionPoint | None:
+    """Return the collection point that is due, if any."""
+    if state.step.kind not in MEMORY_KINDS:
+        return None
+    if state.stage is Stage.STARTING:
+        return CollectionPoint.BEFORE
+    if state.stage is Stage.PROVING:
+        return CollectionPoint.AFTER
+    half_s = state.step.warm_up_s + state.step.hold_s / 2
+    if state.stage is Stage.LOADING and at_s - state.stage_since_s >= half_s:
+        return CollectionPoint.HELD
+    return None
+
+
+def _parse_kernel_facts(text: str) -> Mapping[str, object]:
+    facts = parse_facts(parse.SCRIPT_NAME, text)
+    if facts is None:
+        return {"problem": "the host did not respond"}
+    record = encode_value(parse.parse_host_memory(facts))
+    return record if isinstance(record, dict) else {}
+
+
+def _audit_kubelet(text: str) -> tuple[Mapping[str, object], ...]:
+    """Return the findings on memory eviction, and any serious ones."""
+    facts = parse_facts(kubelet_parse.SCRIPT_NAME, text)
+    findings = () if facts is None else audit.audit_node_config(kubelet_parse.parse_node_config(facts))
+    return tuple(
+        {"severity": finding.severity, "setting": finding.setting, "reason": finding.reason, "fix": finding.fix}
+        for finding in findings
+        if finding.severity is SettingSeverity.SERIOUS
+        or finding.setting == "kubelet"
+        or audit.MEMORY_SIGNAL in finding.reason
+    )
+
+
+def _encode_event(event: EventFacts) -> Mapping[str, object]:
+    name = "/".join(filter(None, (event.namespace, event.name)))
+    return {"reason": event.reason, "name": name, "message": event.message, "count": event.count}

@@ -1,0 +1,187 @@
+"""Parse a host's memory state, and decide from a step's facts whether a node ran out of memory."""
+
+import re
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import dataclass
+from enum import StrEnum
+
+from stressor import wire
+from stressor.common.framing import ScriptFacts, build_script_argv, parse_unsigned_int
+from stressor.workloads.base.analysis import StepEvidence
+
+SCRIPT_NAME = "memory"
+_SCRIPT = """\
+limit=''
+command -v timeout >/dev/null 2>&1 && limit='timeout -s KILL 3'
+grep -E '^Mem(Total|Available):' /proc/meminfo </dev/null | sed 's/^/meminfo=/'
+grep '^oom_kill ' /proc/vmstat </dev/null | sed 's/^/vmstat=/'
+$limit dmesg 2>/dev/null </dev/null | grep 'oom-kill:constraint=' | tail -n 50 | sed 's/^/kill=/'
+"""
+# [123.4] oom-kill:constraint=CONSTRAINT_MEMCG,…,oom_memcg=/a/b,task_memcg=/a/b/c,task=x,pid=7,uid=0
+# [123.4] oom-kill:constraint=CONSTRAINT_NONE,…,global_oom,task_memcg=/a/b/c,task=x,pid=7,uid=0
+_OOM_KILL_LINE = re.compile(r"oom-kill:constraint=.*,task=(.+),pid=(\d+),")
+_CGROUP_LIMIT = re.compile(r",oom_memcg=[^,]*(pod[0-9a-f]{8}|\.service|\.scope)")
+
+
+@wire.names("total_bytes available_bytes oom_kills killed")
+@dataclass(frozen=True, slots=True)
+class HostMemory:
+    """`oom_kills` counts OOM kills since boot (None: unknown). `killed` lists the latest: "own java[7]" hit its pod's
+    or service's limit, and "node etcd[9]" the limit of the node or of all pods together."""
+
+    total_bytes: int | None = None
+    available_bytes: int | None = None
+    oom_kills: int | None = None
+    killed: tuple[str, ...] = ()
+
+
+def build_memory_command() -> tuple[str, ...]:
+    """Return the command to run as root on the host."""
+    return build_script_argv(SCRIPT_NAME, _SCRIPT)
+
+
+def parse_host_memory(facts: ScriptFacts) -> HostMemory:
+    """Parse the script's output."""
+    sizes = dict(line.split()[:2] for line in facts.get_all("meminfo") if len(line.split()) == 3)
+    return HostMemory(
+        total_bytes=_parse_kib(sizes.get("MemTotal:")),
+        available_bytes=_parse_kib(sizes.get("MemAvailable:")),
+        oom_kills=parse_unsigned_int((facts.get_last("vmstat") or "").removeprefix("oom_kill ")),
+        killed=tuple(_parse_oom_kills(facts.get_all("kill"))),
+    )
+
+
+def _parse_kib(kib: str | None) -> int | None:
+    value = parse_unsigned_int(kib or "")
+    return None if value is None else value * 1024
+
+
+def _parse_oom_kills(lines: Iterable[str]) -> Iterator[str]:
+    """A kill at the kubelet's limit for all pods together counts as the node running out."""
+    for line in lines:
+        if match := _OOM_KILL_LINE.search(line):
+            scope = "own" if _CGROUP_LIMIT.search(line) else "node"
+            yield f"{scope} {match[1]}[{match[2]}]"
+
+
+# Fact topics: "node" is one node at one moment, from the API or the host; "events" are those since the step began;
+# "setup" is a node's eviction settings; "load" is the amount to hold. Anything absent is unknown.
+
+NODE_TOPIC, EVENTS_TOPIC, SETUP_TOPIC, LOAD_TOPIC = "node", "events", "setup", "load"
+OOM_EVENT_REASONS = frozenset({"SystemOOM", "OOMKilling"})
+"""Node events for an OOM kill, from the kubelet and from node-problem-detector."""
+EVICTED = "Evicted"
+
+
+class CollectionPoint(StrEnum):
+    """When facts are collected. HELD is the middle of the load."""
+
+    BEFORE = "before"
+    HELD = "held"
+    AFTER = "after"
+
+
+def get_node_state(step: StepEvidence, node: str, when: CollectionPoint) -> Mapping[str, object]:
+    """Merge all facts about a node at one point. Answers for BEFORE that arrived under load are ignored."""
+    state: dict[str, object] = {}
+    for fact in step.facts:
+        late = when is CollectionPoint.BEFORE and step.held is not None and fact.at_s > step.held.from_s
+        if (fact.topic, fact.data.get("node"), fact.data.get("when")) == (NODE_TOPIC, node, when):
+            present = {key: value for key, value in fact.data.items() if value is not None}
+            state |= {} if late else present
+    return state
+
+
+def get_requested_bytes(step: StepEvidence) -> float | None:
+    """Return the amount that each node's load was to hold."""
+    values = (get_number(fact.data, "held_bytes") for fact in step.facts if fact.topic == LOAD_TOPIC)
+    return next(values, None)
+
+
+def describe_memory_exhaustion(step: StepEvidence) -> tuple[str, ...]:
+    """Return the evidence, if any, that a node ran out of memory."""
+    problems = (problem for result in step.results for problem in result.problems)
+    evicted = (problem for problem in problems if EVICTED in problem and "memory" in problem)
+    evidence = (*_check_node_states(step), *(text for _, text in _iter_oom_events(step)), *evicted)
+    return tuple(dict.fromkeys(evidence))
+
+
+def describe_missing_memory_facts(step: StepEvidence) -> tuple[str, ...]:
+    """Return what is unknown about the step's nodes and the cluster's evictions."""
+    return tuple(_iter_missing_facts(step))
+
+
+def count_oom_kills(step: StepEvidence, node: str) -> int | None:
+    """Return the number of OOM kills on the node during the step, at any limit."""
+    before = get_number(get_node_state(step, node, CollectionPoint.BEFORE), "oom_kills")
+    after = get_number(get_node_state(step, node, CollectionPoint.AFTER), "oom_kills")
+    # The counter starts at boot, so a decrease means a reboot.
+    return None if before is None or after is None or after < before else int(after - before)
+
+
+def list_oom_victims(step: StepEvidence, node: str) -> tuple[str, ...]:
+    """Return the processes OOM-killed during the step that are still in the kernel log."""
+    before = get_strings(get_node_state(step, node, CollectionPoint.BEFORE), "killed")
+    return tuple(
+        victim
+        for victim in get_strings(get_node_state(step, node, CollectionPoint.AFTER), "killed")
+        if victim not in before
+    )
+
+
+def count_evictions(step: StepEvidence) -> int | None:
+    """Return the number of pods evicted for memory in the whole cluster, or None if unknown."""
+    event_lists = [fact.data.get("found") for fact in step.facts if fact.topic == EVENTS_TOPIC]
+    if not any(isinstance(events, list | tuple) for events in event_lists):
+        return None
+    return sum(reason == EVICTED for reason, _ in _iter_oom_events(step))
+
+
+def get_number(data: Mapping[str, object], key: str) -> float | None:
+    value = data.get(key)
+    return value if isinstance(value, int | float) and not isinstance(value, bool) else None
+
+
+def get_strings(data: Mapping[str, object], key: str) -> tuple[str, ...]:
+    value = data.get(key)
+    return tuple(map(str, value)) if isinstance(value, list | tuple) else ()
+
+
+def _check_node_states(step: StepEvidence) -> Iterator[str]:
+    names = (fact.data.get("node") for fact in step.facts if fact.topic == NODE_TOPIC)
+    for name in dict.fromkeys(map(str, names)):
+        before = get_node_state(step, name, CollectionPoint.BEFORE)
+        later = [get_node_state(step, name, when) for when in (CollectionPoint.HELD, CollectionPoint.AFTER)]
+        under_pressure = any(state.get("memory_pressure") is True for state in later)
+        if under_pressure and before.get("memory_pressure") is not True:
+            yield f"{name} came under MemoryPressure"
+        if any(state.get("ready") is False for state in later) and before.get("ready") is True:
+            yield f"{name} is no longer ready"
+        for victim in list_oom_victims(step, name):
+            if victim.startswith("node "):
+                yield f"{name}: out of memory: the kernel killed {victim.removeprefix('node ')}"
+
+
+def _iter_oom_events(step: StepEvidence) -> Iterator[tuple[str, str]]:
+    """Yield (reason, text) for each new out-of-memory event."""
+    for fact in step.facts:
+        events = fact.data.get("found") if fact.topic == EVENTS_TOPIC else None
+        for event in events if isinstance(events, list | tuple) else ():
+            if not isinstance(event, Mapping):
+                continue
+            reason, message = str(event.get("reason")), str(event.get("message"))
+            if reason in OOM_EVENT_REASONS or (reason == EVICTED and "memory" in message):
+                yield reason, f"{event.get('name')}: {reason}: {message}"
+
+
+def _iter_missing_facts(step: StepEvidence) -> Iterator[str]:
+    for node in step.nodes:
+        after = get_node_state(step, node, CollectionPoint.AFTER)
+        if count_oom_kills(step, node) is None:
+            problem = after.get("problem") or get_node_state(step, node, CollectionPoint.BEFORE).get("problem")
+            yield f"OOM kills on {node} are unknown: {problem or 'the query timed out'}"
+        if "memory_pressure" not in after:
+            yield f"whether {node} was under MemoryPressure is unknown"
+    if count_evictions(step) is None:
+        problems = (fact.data.get("problem") for fact in step.facts if fact.topic == EVENTS_TOPIC)
+        yield f"evictions are unknown: {next(filter(None, problems), 'events were not queried')}"

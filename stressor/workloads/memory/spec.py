@@ -1,0 +1,102 @@
+"""The `memory` workload: stress-ng keeps a fixed amount of memory resident on a node.
+
+Pages are rewritten every few seconds, so they stay resident without keeping a core busy. If a worker is OOM-killed,
+stress-ng restarts it and still exits with 0; only `--verbose` shows that.
+"""
+
+import re
+from collections.abc import Mapping
+
+from stressor.kube.job import MIB, LoadRequirements
+from stressor.model import Gate, LoadResult, ParamValue, Verdict
+from stressor.workloads.base import stress_ng
+from stressor.workloads.base.spec import (
+    ParamValidator,
+    find_param_errors,
+    parse_size_param,
+    require_range,
+    validate_bool,
+)
+from stressor.workloads.base.stress_ng import describe_overrun
+
+KIND = "memory"
+DEFAULTS: Mapping[str, ParamValue] = {"bytes": "256MiB"}
+touches_storage = False
+
+HANG_S = 5
+"""The interval between rewrites, which keeps the pages from being reclaimed."""
+BYTES_PER_BOGO_OP = MIB
+"""One bogo operation of the write64 method: 4096 times 32 words (stress-vm.c)."""
+_STRESSOR = "vm"
+_OOM_KILL_MARKER = "killed by OOM killer"
+_SIZE = require_range(parse_size_param, "1MiB", "16TiB")
+
+
+def _validate_bytes(value: ParamValue) -> str | None:
+    if isinstance(value, str) and value.strip().endswith("%"):
+        return f"must be absolute, like 4GiB: {value!r} would depend on each node's free memory at that moment"
+    return _SIZE(value)
+
+
+CHECKS: Mapping[str, ParamValidator] = {"bytes": _validate_bytes}
+"""Parameters of the load itself, which a soak takes too."""
+_VERDICT_CHECKS: Mapping[str, ParamValidator] = {"compare_latency": validate_bool}
+"""With `compare_latency: false` the verdict covers OOM kills and evictions, not API latency."""
+
+
+def validate_params(params: Mapping[str, ParamValue]) -> tuple[str, ...]:
+    """Return the errors in a step's merged parameters."""
+    return tuple(text for _, text in find_param_errors(params, {**CHECKS, **_VERDICT_CHECKS}))
+
+
+def get_default_gates() -> tuple[Gate, ...]:
+    """Return no gates: many kernels have PSI off, and a stopping gate would refuse their nodes. The safety gates warn
+    of memory stalls, and guards kill on them where PSI is on."""
+    return ()
+
+
+def get_requirements(params: Mapping[str, ParamValue]) -> LoadRequirements:
+    """Allow for stress-ng itself (a few MiB) and page tables (1/512). The request stays small, so that the load is
+    evicted and OOM-killed first."""
+    held_bytes = parse_size_param({**DEFAULTS, **params}["bytes"])
+    limit_bytes = held_bytes + held_bytes // 32 + 64 * MIB
+    return LoadRequirements(memory_limit_bytes=limit_bytes, held_bytes=held_bytes)
+
+
+def build_command(params: Mapping[str, ParamValue], hold_s: float) -> tuple[str, ...]:
+    """Return stress-ng's command line for `hold_s` seconds. `--verbose` reports killed workers."""
+    return ("stress-ng", *build_vm_options(params), *stress_ng.build_common_options(hold_s), "--verbose")
+
+
+def build_vm_options(params: Mapping[str, ParamValue]) -> tuple[str, ...]:
+    """Return the stress-ng options for this load. Without `--vm-madvise normal`, stress-ng picks random advice, which
+    may let the kernel merge or reclaim the pages."""
+    held_bytes = parse_size_param({**DEFAULTS, **params}["bytes"])
+    return (
+        *("--vm", "1"),
+        *("--vm-bytes", f"{held_bytes}b"),
+        *("--vm-method", "write64"),
+        *("--vm-madvise", "normal"),
+        "--vm-keep",
+        *("--vm-hang", str(HANG_S)),
+    )
+
+
+def parse_result(stdout: str, exit_code: int | None, requested_s: float, node: str) -> LoadResult:
+    """PASS needs exit code 0, work done, the requested wall time and no OOM kill. FAIL means that stress-ng reported a
+    failed stressor. Anything else is UNKNOWN."""
+    metrics = stress_ng.parse_stress_ng_metrics(stdout, _STRESSOR)
+    kills = len(re.findall(_OOM_KILL_MARKER, stdout))
+    problems = (
+        *((f"the stress-ng worker was OOM-killed ({kills}x)",) if kills else ()),
+        *stress_ng.describe_stress_ng_exit(exit_code),
+        *stress_ng.check_stress_ng_metrics(metrics, _STRESSOR, requested_s),
+    )
+    if metrics:
+        metrics["written_bytes"] = metrics["vm_bogo_ops_count"] * BYTES_PER_BOGO_OP
+        metrics["oom_kills_count"] = float(kills)
+    verdict = Verdict.UNKNOWN if problems else Verdict.PASS
+    if exit_code == 2:
+        verdict = Verdict.FAIL
+    notes = describe_overrun(metrics.get("wall_s"), requested_s)
+    return LoadResult(node, verdict, metrics, problems + notes)

@@ -1,0 +1,1 @@
+"""The `network` workload: iperf3 between nodes."""

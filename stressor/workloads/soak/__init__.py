@@ -1,0 +1,1 @@
+"""The `soak` workload: sustained load, checked for drift and leaks."""

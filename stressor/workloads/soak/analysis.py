@@ -1,0 +1,299 @@
+"""Evaluate whether the cluster stayed stable under a long, steady load.
+
+A soak is evaluated by change over time, never by absolute latency. So an etcd leader change is a finding here, and does
+not invalidate the step.
+"""
+
+import math
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from statistics import median
+
+from stressor.common.results import Finding, Measurement, PhaseResult
+from stressor.common.units import format_number
+from stressor.common.verdict import merge_verdicts
+from stressor.model import Verdict
+from stressor.stats.knee import SLO_RATIO
+from stressor.workloads.base import api_latency
+from stressor.workloads.base.analysis import (
+    PhaseEvidence,
+    SignalSeries,
+    StepEvidence,
+    TimeWindow,
+    describe_leader_change,
+    find_invalid_reasons,
+    format_latency,
+    format_step_reasons,
+    sort_findings,
+)
+from stressor.workloads.base.readiness import (
+    ApiReadiness,
+    evaluate_readiness,
+    find_flaps,
+    find_restarted_servers,
+    select_flaps_started_in,
+)
+from stressor.workloads.memory import analysis as memory_analysis
+from stressor.workloads.memory import parse as memory_parse
+from stressor.workloads.soak import trends as soak_trends
+from stressor.workloads.soak.trends import LatencyDrift, get_outer_thirds, measure_drift
+
+CLIENT_LATENCY_SIGNAL, FSYNC_MEAN_SIGNAL = "apiserver_readyz_s", "etcd_wal_fsync_mean_s"
+DRIFT_SIGNALS: Mapping[str, str] = {
+    CLIENT_LATENCY_SIGNAL: "answers of the API on {}",
+    FSYNC_MEAN_SIGNAL: "fsyncs of the etcd on {}",
+}
+"""The latencies that must not drift, with the source of their measurements."""
+SOAK_LIMIT_TEXT = f"no latency up by {SLO_RATIO:g}x, no flap, no restart, one leader"
+LONG_SOAK_LIMIT_TEXT = f"{SOAK_LIMIT_TEXT}, no leak, no rising pressure"
+EVENT_TTL_S = 3600.0
+"""The default --event-ttl of the API server."""
+_STABILITY_BY_VERDICT = {Verdict.PASS: "stable", Verdict.FAIL: "not stable", Verdict.UNKNOWN: "inconclusive"}
+
+
+@dataclass(frozen=True, slots=True)
+class _SignalDrift:
+    """The drift of one latency signal in one step."""
+
+    signal: str
+    drift: LatencyDrift
+
+    @property
+    def subject(self) -> str:
+        return DRIFT_SIGNALS[self.signal].format(self.drift.source)
+
+
+@dataclass(frozen=True, slots=True)
+class _ResourceTrends:
+    """Memory and pressure trends of one step. `is_conclusive`: it was long enough and all data was read."""
+
+    is_conclusive: bool
+    bottlenecks: tuple[str, ...]
+    measurements: tuple[Measurement, ...]
+    findings: tuple[Finding, ...]
+
+
+def evaluate_soak_phase(phase: PhaseEvidence) -> PhaseResult:
+    """PASS if everything is known and stable. FAIL on drift, a leak, a flap, a restart, a leader change or memory
+    exhaustion, even in a stopped step. Otherwise UNKNOWN.
+
+    If leaks and pressure could not be evaluated, a finding says so and the verdict covers the rest.
+    """
+    drifts = tuple(_iter_drifts(phase))
+    ready = evaluate_readiness(phase)
+    recoveries = {
+        entry.source: api_latency.evaluate_server_recovery(phase, entry)
+        for entry in phase.get_series(CLIENT_LATENCY_SIGNAL)
+    }
+    trends = [_evaluate_resource_trends(phase, step, step.held) for step in phase.steps if step.held is not None]
+    trend_findings = dict.fromkeys(finding for entry in trends for finding in entry.findings)
+    findings = (*_report_instability(phase, drifts), *ready.findings, *_collect_notes(phase, drifts), *trend_findings)
+    drifted = (entry.subject for entry in drifts if entry.drift.verdict is Verdict.FAIL)
+    reasons = (*_collect_reasons(phase, drifts), *ready.reasons, *api_latency.describe_unrecovered_servers(recoveries))
+    has_failure = any(entry.severity is Verdict.FAIL for entry in findings)
+    verdict = merge_verdicts(
+        (Verdict.FAIL if has_failure else Verdict.PASS, Verdict.UNKNOWN if reasons else Verdict.PASS)
+    )
+    return PhaseResult(
+        phase=phase.phase,
+        kind=phase.kind,
+        verdict=verdict,
+        measured=_summarize_stability(phase, verdict),
+        limit=LONG_SOAK_LIMIT_TEXT if any(entry.is_conclusive for entry in trends) else SOAK_LIMIT_TEXT,
+        bottleneck="; ".join((*drifted, *(bottleneck for entry in trends for bottleneck in entry.bottlenecks))),
+        confidence=_format_confidence(drifts),
+        measurements=(
+            *_collect_measurements(phase, drifts, ready),
+            *(measurement for entry in trends for measurement in entry.measurements),
+            *api_latency.measure_recovery_time(recoveries),
+        ),
+        reasons=reasons,
+        findings=sort_findings((*findings, *api_latency.report_unconfirmed_recovery(recoveries))),
+    )
+
+
+def _iter_drifts(phase: PhaseEvidence) -> Iterator[_SignalDrift]:
+    """Yield the drifts of every step that held load, including a stopped one."""
+    for step in phase.steps:
+        if step.held is None:
+            continue
+        for signal in DRIFT_SIGNALS:
+            missing_value = math.inf if signal == CLIENT_LATENCY_SIGNAL else None
+            for series in phase.get_series(signal):
+                yield _SignalDrift(signal, measure_drift(series, step.held, missing_value=missing_value))
+
+
+def _evaluate_resource_trends(phase: PhaseEvidence, step: StepEvidence, held: TimeWindow) -> _ResourceTrends:
+    memory_trends, pressure_rises = (
+        soak_trends.measure_memory_trends(step, held),
+        soak_trends.find_pressure_rises(phase, held),
+    )
+    measurements = tuple(soak_trends.measure_memory_growth(memory_trends))
+    # The measured window is a few seconds shorter than `hold`, because it ends with the first node.
+    if held.length_s < 0.95 * soak_trends.MIN_LEAK_HOLD_S:
+        text = f"{_format_hold_time(held.length_s)} is too short to detect a leak or rising pressure"
+        advice = f"set `hold` to at least {soak_trends.MIN_LEAK_HOLD_S / 60:g}m"
+        too_short = Finding(Verdict.PASS, text, advice, code="soak-too-short")
+        return _ResourceTrends(
+            False, (), measurements, (*soak_trends.report_pressure_rises(pressure_rises, long_enough=False), too_short)
+        )
+    leaking = (f"memory of {entry.subject}" for entry in memory_trends if entry.is_leak)
+    findings = (
+        *soak_trends.report_memory_trends(memory_trends),
+        *soak_trends.report_pressure_rises(pressure_rises, long_enough=True),
+        *soak_trends.report_unknown_pressure(phase, step.nodes, held),
+    )
+    is_complete = all(entry.severity is not Verdict.UNKNOWN for entry in findings)
+    return _ResourceTrends(
+        is_complete,
+        (*leaking, *(entry.subject for entry in pressure_rises if entry.is_significant)),
+        measurements,
+        findings,
+    )
+
+
+def _find_soak_invalid_reasons(phase: PhaseEvidence, step: StepEvidence) -> tuple[str, ...]:
+    """Return why a step is invalid, ignoring leader changes."""
+    leader_change = "" if step.held is None else describe_leader_change(phase, step.held)
+    return tuple(reason for reason in find_invalid_reasons(phase, step) if reason != leader_change)
+
+
+def _collect_reasons(phase: PhaseEvidence, drifts: Sequence[_SignalDrift]) -> Iterator[str]:
+    # Memory facts are not collected for a stopped step.
+    invalid = {
+        step.index: _find_soak_invalid_reasons(phase, step) or tuple(memory_analysis.find_oom_uncertainties(step))
+        for step in phase.steps
+    }
+    yield from format_step_reasons(invalid)
+    for signal, subject in DRIFT_SIGNALS.items():
+        if not phase.get_series(signal):
+            yield f"no readings for {subject.partition(' on ')[0]}"
+    unknown: dict[tuple[str, str], list[str]] = {}
+    for signal_drift in drifts:
+        if signal_drift.drift.verdict is Verdict.UNKNOWN:
+            unknown.setdefault((signal_drift.signal, _explain_unknown_drift(signal_drift.drift)), []).append(
+                signal_drift.drift.source
+            )
+    for (signal, reason), sources in unknown.items():
+        yield f"{DRIFT_SIGNALS[signal].format(', '.join(sources))}: {reason}"
+    if find_restarted_servers(phase) is None and _has_readiness_gaps(phase):
+        yield "API servers were briefly unavailable, and it is unknown whether one restarted"
+
+
+def _explain_unknown_drift(result: LatencyDrift) -> str:
+    if result.ratio is None:
+        return result.reason
+    low, high = result.ratio.low, result.ratio.high
+    return (
+        f"{format_number(low, 2)} to {format_number(high, 2)} times"
+        " as long at the end, which is inconclusive; use a longer `hold`"
+    )
+
+
+def _has_readiness_gaps(phase: PhaseEvidence) -> bool:
+    """Whether any /readyz poll failed under load. If none did, no server restarted."""
+    loaded = [step.held for step in phase.steps if step.held is not None]
+    gaps = (gap for series in phase.get_series("apiserver_ready") for gap in find_flaps(series))
+    return bool(select_flaps_started_in(gaps, loaded))
+
+
+# Findings
+
+
+def _report_instability(phase: PhaseEvidence, drifts: Sequence[_SignalDrift]) -> Iterator[Finding]:
+    for signal_drift in drifts:
+        if signal_drift.drift.verdict is Verdict.FAIL:
+            advice = "reduce the load, or find what is being exhausted: disk burst credit, a cache, a database"
+            yield Finding(
+                Verdict.FAIL, f"{_describe_drift(signal_drift)}, under the same load", advice, code="latency-drift"
+            )
+    for step in phase.steps:
+        if step.held is not None and (leader_change := describe_leader_change(phase, step.held)):
+            text = f"step {step.index}: {leader_change} under load"
+            advice = "unless it was moved on purpose, members missed its heartbeats: check disk and CPU"
+            yield Finding(Verdict.FAIL, text, advice, code="etcd-leader-changed")
+        for reason in memory_parse.describe_memory_exhaustion(step):
+            advice = "hold less memory, or give the node more memory"
+            yield Finding(Verdict.FAIL, f"step {step.index}: {reason}", advice, code="node-out-of-memory")
+    if servers := find_restarted_servers(phase):
+        text = f"API servers were restarted: {', '.join(sorted(servers))}"
+        yield Finding(Verdict.FAIL, text, "to find the cause, run kubectl logs --previous", code="apiserver-restarted")
+
+
+def _describe_drift(signal_drift: _SignalDrift) -> str:
+    ratio, first, last = signal_drift.drift.ratio, signal_drift.drift.first, signal_drift.drift.last
+    if ratio is None or first is None or last is None:
+        return signal_drift.subject
+    interval = f"{format_number(ratio.low, 2)} to {format_number(ratio.high, 2)}"
+    return (
+        f"{signal_drift.subject} took {format_number(ratio.ratio, 2)} times"
+        " as long in the last third as in the first "
+        f"({interval}; {format_latency(first)}, then {format_latency(last)})"
+    )
+
+
+def _collect_notes(phase: PhaseEvidence, drifts: Sequence[_SignalDrift]) -> Iterator[Finding]:
+    """Report drifts within the limit, and gaps in the eviction history."""
+    for entry in drifts:
+        if entry.drift.has_increased and entry.drift.verdict is Verdict.PASS:
+            yield Finding(
+                Verdict.PASS,
+                _describe_drift(entry),
+                "use a longer `hold` to see if it continues",
+                code="latency-drift-minor",
+            )
+    if any(entry.held and entry.held.length_s > EVENT_TTL_S for entry in phase.steps):
+        text = "evictions are known only for the last hour, because older events expire"
+        yield Finding(
+            Verdict.UNKNOWN, text, "look for evicted pods with kubectl get pods -A", code="eviction-events-expired"
+        )
+
+
+# Measurements
+
+
+def _summarize_stability(phase: PhaseEvidence, verdict: Verdict) -> str:
+    held_s = sum(step.held.length_s for step in phase.steps if step.held is not None)
+    return f"{_STABILITY_BY_VERDICT[verdict]} over {_format_hold_time(held_s)}" if held_s else "no load was held"
+
+
+def _format_hold_time(time_s: float) -> str:
+    if time_s < 600:
+        return f"{time_s:.0f} s"
+    return f"{time_s / 60:.0f} min" if time_s < 7200 else f"{time_s / 3600:.1f} h"
+
+
+def _format_confidence(drifts: Sequence[_SignalDrift]) -> str:
+    compared = sum(signal_drift.drift.verdict is not Verdict.UNKNOWN for signal_drift in drifts)
+    return f"{compared} of {len(drifts)} latencies compared" if drifts else ""
+
+
+def _collect_measurements(
+    phase: PhaseEvidence, drifts: Sequence[_SignalDrift], ready: ApiReadiness
+) -> Iterator[Measurement]:
+    for signal_drift in drifts:
+        result, name = signal_drift.drift, signal_drift.signal.removesuffix("_s")
+        ratio = result.ratio
+        limits = (None, None) if ratio is None else (ratio.low, ratio.high)
+        value = None if ratio is None else ratio.ratio
+        yield Measurement(f"{name}_drift_ratio", value, signal_drift.subject, result.n, None, *limits)
+        yield Measurement(f"first third: {signal_drift.signal}", result.first, signal_drift.subject, result.n)
+        yield Measurement(f"last third: {signal_drift.signal}", result.last, signal_drift.subject, result.n)
+    for held in (step.held for step in phase.steps if step.held is not None):
+        for signal in soak_trends.PRESSURE_RESOURCES:
+            if series := phase.get_series(signal):
+                first, last = get_outer_thirds(held)
+                yield _measure_pressure("first", series, first)
+                yield _measure_pressure("last", series, last)
+    yield from ready.measurements
+
+
+def _measure_pressure(third: str, candidates: Sequence[SignalSeries], window: TimeWindow) -> Measurement:
+    """Measure the host with the highest median pressure."""
+    readings = {
+        entry.source: [value for _, value in entry.get_readings(window) if value is not None] for entry in candidates
+    }
+    medians = {host: median(values) for host, values in readings.items() if values}
+    host = max(medians, key=lambda entry: medians[entry], default="")
+    name = f"{third} third: {candidates[0].signal}"
+    return Measurement(name, medians.get(host), f"the kernel of {host}", len(readings.get(host, ())))

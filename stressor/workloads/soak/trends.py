@@ -1,0 +1,305 @@
+"""Detect trends under a steady load: latency drift, rising pressure and memory leaks.
+
+The last third of the time is compared with the first. Adjacent readings are correlated, so they are reduced to group
+medians, and the groups of the two thirds are paired. One bad minute is then one pair of many.
+"""
+
+import math
+from collections import defaultdict
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from itertools import pairwise
+from statistics import median
+
+from stressor.common.results import Finding, Measurement
+from stressor.model import Verdict
+from stressor.stats.inference import (
+    ALPHA,
+    PairedRatio,
+    compare_pairs,
+    compute_sign_flip_p_value,
+    count_pairs_needed,
+    split_into_batches,
+)
+from stressor.stats.knee import SLO_RATIO
+from stressor.workloads.base.analysis import (
+    PhaseEvidence,
+    SignalSeries,
+    StepEvidence,
+    TimeWindow,
+    describe_missing_readings,
+)
+from stressor.workloads.memory.parse import get_number
+
+MAX_PAIRS = 12
+"""The most that the sign-flip test handles."""
+MIN_GROUP_SIZE = 3
+"""A median of three tolerates one outlier."""
+
+
+@dataclass(frozen=True, slots=True)
+class LatencyDrift:
+    """The medians of one signal in the first and last third, of at least `n` readings each. If `ratio` is None,
+    `reason` says why."""
+
+    source: str
+    first: float | None = None
+    last: float | None = None
+    n: int = 0
+    ratio: PairedRatio | None = None
+    reason: str = ""
+
+    @property
+    def verdict(self) -> Verdict:
+        """FAIL: significantly higher by the knee's factor. PASS: the whole interval is below that. Otherwise
+        UNKNOWN."""
+        if self.ratio is None:
+            return Verdict.UNKNOWN
+        if self.ratio.ratio >= SLO_RATIO and self.has_increased:
+            return Verdict.FAIL
+        return Verdict.PASS if self.ratio.high < SLO_RATIO else Verdict.UNKNOWN
+
+    @property
+    def has_increased(self) -> bool:
+        """Whether it is significantly higher at the end, by any amount."""
+        return self.ratio is not None and self.ratio.ratio > 1 and self.ratio.p <= ALPHA
+
+
+def get_outer_thirds(held: TimeWindow) -> tuple[TimeWindow, TimeWindow]:
+    """Return the first and the last third of a window."""
+    third_s = held.length_s / 3
+    return TimeWindow(held.from_s, held.from_s + third_s), TimeWindow(held.to_s - third_s, held.to_s)
+
+
+def measure_drift(series: SignalSeries, held: TimeWindow, *, missing_value: float | None = None) -> LatencyDrift:
+    """Compare the thirds. A failed reading counts as `missing_value`: None if there was nothing to measure, or infinity
+    for a timeout."""
+    spans = get_outer_thirds(held)
+    reason = "; ".join(filter(None, (describe_missing_readings(series, span) for span in spans)))
+    first, last = (_get_positive_values(series, span, missing_value) for span in spans)
+    pairs = min(len(first), len(last)) // MIN_GROUP_SIZE
+    if not reason and pairs < count_pairs_needed():
+        minimum = MIN_GROUP_SIZE * count_pairs_needed()
+        reason = f"only {min(len(first), len(last))} readings in a third of the time (minimum {minimum})"
+    if reason:
+        return LatencyDrift(series.source, reason=reason)
+    groups = [_compute_group_medians(values, min(pairs, MAX_PAIRS)) for values in (last, first)]
+    if math.inf in (*groups[0], *groups[1]):
+        return LatencyDrift(series.source, reason="most requests timed out for part of the time")
+    ratio = compare_pairs(tuple(zip(*groups, strict=True)))
+    n = min(len(first), len(last))
+    return LatencyDrift(series.source, median(first), median(last), n, ratio)
+
+
+def _get_positive_values(series: SignalSeries, window: TimeWindow, missing_value: float | None) -> list[float]:
+    values = (missing_value if value is None else value for _, value in series.get_readings(window))
+    return [value for value in values if value]
+
+
+def _compute_group_medians(values: Sequence[float], groups: int) -> list[float]:
+    return [median(group) for group in split_into_batches(values, groups)]
+
+
+# Pressure is often zero, so differences are compared instead of ratios.
+
+PRESSURE_RESOURCES: Mapping[str, str] = {
+    "psi_cpu_some_ratio": "a CPU",
+    "psi_io_some_ratio": "I/O",
+    "psi_memory_some_ratio": "memory",
+}
+MIN_PRESSURE_RISE = 0.1
+"""Our own choice: half of the memory pressure at which a safety gate warns."""
+_TIE_TOLERANCE = 1e-12
+
+
+@dataclass(frozen=True, slots=True)
+class PressureRise:
+    """A pressure on one host that rose by MIN_PRESSURE_RISE and by the knee's factor."""
+
+    signal: str
+    host: str
+    first: float
+    last: float
+    is_significant: bool
+
+    @property
+    def subject(self) -> str:
+        return f"waiting for {PRESSURE_RESOURCES[self.signal]} on {self.host}"
+
+    def __str__(self) -> str:
+        return (
+            f"tasks on {self.host} waited for {PRESSURE_RESOURCES[self.signal]} {self.last:.0%} of the time "
+            f"in the last third, and {self.first:.0%} in the first"
+        )
+
+
+def find_pressure_rises(phase: PhaseEvidence, held: TimeWindow) -> tuple[PressureRise, ...]:
+    """Return the rises of all hosts that have enough readings."""
+    candidates = (
+        _detect_rise(entry, held) for entry in _iter_pressure_series(phase) if _has_enough_readings(entry, held)
+    )
+    return tuple(entry for entry in candidates if entry is not None)
+
+
+def report_pressure_rises(pressure_rises: Sequence[PressureRise], *, long_enough: bool) -> Iterator[Finding]:
+    """Other work causes pressure too, so a rise is a failure only in a long soak."""
+    for rise in pressure_rises:
+        if long_enough and rise.is_significant:
+            advice = "find the growing consumer on that host: kubectl top pods -A, systemd-cgtop"
+            yield Finding(Verdict.FAIL, f"{rise}, under the same load", advice, code="pressure-rising")
+        else:
+            yield Finding(
+                Verdict.PASS, str(rise), "use a longer `hold` to see if it continues", code="pressure-rise-unconfirmed"
+            )
+
+
+def report_unknown_pressure(phase: PhaseEvidence, nodes: Sequence[str], held: TimeWindow) -> Iterator[Finding]:
+    """Report the loaded nodes whose pressure could not be compared."""
+    covered = {
+        (series.signal, series.source) for series in _iter_pressure_series(phase) if _has_enough_readings(series, held)
+    }
+    uncovered = [node for node in nodes if any((signal, node) not in covered for signal in PRESSURE_RESOURCES)]
+    if uncovered:
+        text = f"the pressure trend is unknown on {', '.join(uncovered)}: too few readings"
+        yield Finding(Verdict.UNKNOWN, text, "run `stressor psi status`", code="pressure-trend-unknown")
+
+
+def _iter_pressure_series(phase: PhaseEvidence) -> Iterator[SignalSeries]:
+    return (series for signal in PRESSURE_RESOURCES for series in phase.get_series(signal))
+
+
+def _has_enough_readings(series: SignalSeries, held: TimeWindow) -> bool:
+    return not any(describe_missing_readings(series, third) for third in get_outer_thirds(held))
+
+
+def _detect_rise(series: SignalSeries, held: TimeWindow) -> PressureRise | None:
+    early, late = ([v for _, v in series.get_readings(third) if v is not None] for third in get_outer_thirds(held))
+    first, last = median(early), median(late)
+    if last - first < MIN_PRESSURE_RISE or last < SLO_RATIO * first:
+        return None
+    pairs = min(MAX_PAIRS, min(len(early), len(late)) // MIN_GROUP_SIZE)
+    groups = zip(split_into_batches(early, pairs), split_into_batches(late, pairs), strict=True)
+    differences = [median(after) - median(before) for before, after in groups]
+    return PressureRise(
+        series.signal, series.source, first, last, compute_sign_flip_p_value(differences, _TIE_TOLERANCE) <= ALPHA
+    )
+
+
+# Leaks in etcd and the API servers. Go's memory use rises and falls with garbage collection, so the floor is
+# evaluated: the minimum in each sixth of the time.
+
+RESIDENT_BYTES_TOPIC = "resident_bytes"
+ETCD_PROGRAM, APISERVER_PROGRAM = "etcd", "apiserver"
+_PROGRAM_SOURCES = {ETCD_PROGRAM: "the etcd on {}", APISERVER_PROGRAM: "the API server on {}"}
+LEAK_INTERVALS = 6
+"""Six floors are in rising order by chance once in 720."""
+MIN_LEAK_HOLD_S = LEAK_INTERVALS * 300.0
+"""Memory grows until the API server compacts etcd, every five minutes (--etcd-compaction-interval). Each interval needs
+one compaction."""
+MIN_LEAK_BYTES = 128 * 2**20
+"""Our own choice: warming caches take tens of MiB, and less endangers no node."""
+REPORTED_GROWTH_RATIO = 1.1
+"""Our own choice: steady growth by this factor is reported, although it passes."""
+
+
+@dataclass(frozen=True, slots=True)
+class MemoryTrend:
+    """One program's memory on one host: the floors in bytes, from `n` records. Empty if an interval has no record."""
+
+    program: str
+    host: str
+    floors: tuple[float, ...]
+    n: int
+
+    @property
+    def subject(self) -> str:
+        return _PROGRAM_SOURCES[self.program].format(self.host)
+
+    @property
+    def ratio(self) -> float | None:
+        """The last floor divided by the first."""
+        return self.floors[-1] / self.floors[0] if self.floors else None
+
+    @property
+    def is_steady(self) -> bool:
+        """Whether every floor rose, the last by at least half the mean rise. A warming cache levels off."""
+        rises = [later - earlier for earlier, later in pairwise(self.floors)]
+        return bool(rises) and min(rises) > 0 and rises[-1] >= sum(rises) / len(rises) / 2
+
+    @property
+    def is_leak(self) -> bool:
+        """Whether it grew steadily, by the knee's factor and by MIN_LEAK_BYTES."""
+        if not self.is_steady:
+            return False
+        first, last = self.floors[0], self.floors[-1]
+        return last >= SLO_RATIO * first and last - first >= MIN_LEAK_BYTES
+
+
+def build_resident_bytes_fact(minimums: Mapping[tuple[str, str], float]) -> Mapping[str, object]:
+    """Build the fact of minimum resident bytes by program and host."""
+    return {
+        program: {host: int(size) for (owner, host), size in minimums.items() if owner == program}
+        for program in _PROGRAM_SOURCES
+    }
+
+
+def measure_memory_trends(step: StepEvidence, held: TimeWindow) -> tuple[MemoryTrend, ...]:
+    """Return the trend of each program that has records in the window."""
+    by_process = defaultdict[tuple[str, str], list[tuple[int, float]]](list)
+    for fact in step.facts:
+        if fact.topic == RESIDENT_BYTES_TOPIC and held.from_s <= fact.at_s < held.to_s:
+            part = int((fact.at_s - held.from_s) / held.length_s * LEAK_INTERVALS)
+            for key, size in _parse_resident_sizes(fact.data):
+                by_process[key].append((part, size))
+    return tuple(
+        MemoryTrend(*key, _compute_floors(records), len(records)) for key, records in sorted(by_process.items())
+    )
+
+
+def report_memory_trends(trends: Sequence[MemoryTrend]) -> Iterator[Finding]:
+    """Report leaks in a step that lasted at least MIN_LEAK_HOLD_S."""
+    for trend in trends:
+        if trend.is_leak:
+            advice = "find what accumulates (objects, watches, etcd's database), or take a heap profile"
+            yield Finding(Verdict.FAIL, _describe_growth(trend), advice, code="memory-leak")
+        elif trend.is_steady and (trend.ratio or 0.0) >= REPORTED_GROWTH_RATIO:
+            yield Finding(
+                Verdict.PASS,
+                _describe_growth(trend),
+                "use a longer `hold` to see if it continues",
+                code="memory-growth-minor",
+            )
+    unknown = [trend.subject for trend in trends if not trend.floors]
+    unread = {trend.program for trend in trends}.symmetric_difference(_PROGRAM_SOURCES)
+    unknown += (_PROGRAM_SOURCES[program].format("any host") for program in sorted(unread))
+    if unknown:
+        text = f"could not check {', '.join(unknown)} for memory leaks: metrics are missing"
+        yield Finding(
+            Verdict.UNKNOWN, text, "run `stressor preflight` to check access to them", code="memory-trend-unknown"
+        )
+
+
+def measure_memory_growth(trends: Sequence[MemoryTrend]) -> Iterator[Measurement]:
+    """Yield each program's last floor and its ratio to the first."""
+    for trend in trends:
+        last = trend.floors[-1] if trend.floors else None
+        yield Measurement(f"{trend.program}_resident_bytes", last, trend.subject, trend.n)
+        yield Measurement(f"{trend.program}_resident_growth_ratio", trend.ratio, trend.subject, trend.n)
+
+
+def _parse_resident_sizes(data: Mapping[str, object]) -> Iterator[tuple[tuple[str, str], float]]:
+    for program in _PROGRAM_SOURCES:
+        hosts = data.get(program)
+        if isinstance(hosts, Mapping):
+            sizes = ((host, get_number(hosts, host) or 0.0) for host in hosts)
+            yield from (((program, host), size) for host, size in sizes if size > 0)
+
+
+def _compute_floors(records: Sequence[tuple[int, float]]) -> tuple[float, ...]:
+    parts = [[size for index, size in records if index == part] for part in range(LEAK_INTERVALS)]
+    return tuple(min(sizes) for sizes in parts) if all(parts) else ()
+
+
+def _describe_growth(trend: MemoryTrend) -> str:
+    first, last = (f"{size / 2**20:.0f} MiB" for size in (trend.floors[0], trend.floors[-1]))
+    return f"the memory of {trend.subject} grew steadily from {first} to {last} under the same load"
