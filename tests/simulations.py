@@ -8,7 +8,7 @@ from stressor.controller.machine import handle_event, start_run
 from stressor.errors import ExitCode
 from stressor.journal import Journal
 from stressor.model import Verdict
-from stressor.report.fold import build_report
+from stressor.report.builder import build_report
 from stressor.testing.recorded import to_journal_records
 from stressor.testing.sim import SimCluster
 from tests.recovery.test_simulated_clusters import plan_for_seed

@@ -4,9 +4,9 @@ import math
 
 import pytest
 
-from stressor.checks.baseline import _format_latency
 from stressor.common.text import format_compact, format_signal_value
 from stressor.common.units import format_duration, format_number
+from stressor.preflight.checks.etcd import _format_latency
 from stressor.report.psi import format_size
 from stressor.workloads.base.analysis import format_latency
 

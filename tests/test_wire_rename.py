@@ -20,7 +20,7 @@ WRITER = """
 import sys
 from pathlib import Path
 from stressor import lifeline
-from stressor.config.planfile import read_plan, write_plan
+from stressor.plan.plan_file import read_plan, write_plan
 from stressor.testing.incident import incident
 from stressor.testing.recorded import records
 

@@ -10,7 +10,7 @@ from stressor.controller.effects import Effect
 from stressor.controller.events import Event
 from stressor.errors import EXIT_CODE_DESCRIPTIONS
 from stressor.guard.protocol import GuardMessage
-from stressor.report.exposition import HELP
+from stressor.report.prometheus import HELP
 from stressor.signals.registry import SIGNALS
 from stressor.workloads.registry import WORKLOADS
 

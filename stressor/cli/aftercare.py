@@ -24,8 +24,8 @@ from stressor.controller.quorum import (
 from stressor.controller.state import RunState
 from stressor.errors import ExitCode
 from stressor.model import Inventory, Plan, Sample, StopReason
-from stressor.report import read
-from stressor.report.facts import RecoveryFact
+from stressor.report import records
+from stressor.report.model import RecoveryFact
 
 DIAGNOSE_LIMIT_S = 60.0
 """A 20 s diagnosis, plus process startup and exit on a busy machine."""
@@ -119,11 +119,11 @@ class PostRunRecovery:
             "next_command": f"stressor {command} --cluster {self.plan.cluster}",
         }
         self.append_record("note.RecoveryBegun", data)
-        return read.parse_recovery_start(data)
+        return records.parse_recovery_start(data)
 
     def _record_end(self, fact: RecoveryFact, data: Mapping[str, object]) -> RecoveryFact:
         self.append_record("note.RecoveryEnded", data)
-        return read.parse_recovery_end(fact, data)
+        return records.parse_recovery_end(fact, data)
 
     def _run_recover(self, fact: RecoveryFact) -> Mapping[str, object]:
         budget_s = fact.budget_s
@@ -133,7 +133,7 @@ class PostRunRecovery:
         limit_s = DIAGNOSE_LIMIT_S if budget_s is None else budget_s + RECOVERY_OVERRUN_S
         result = self.run_child(build_recover_command(self.plan.cluster, budget_s), limit_s, self._relay_line)
         document = _parse_json_object(result.stdout)
-        self.print_text(f"\n{read.get_text(document, 'text')}\n" if "text" in document else "")
+        self.print_text(f"\n{records.get_text(document, 'text')}\n" if "text" in document else "")
         return summarize_recovery(result, document)
 
     def _relay_line(self, line: str) -> None:
@@ -154,23 +154,23 @@ def build_recover_command(cluster: str, budget_s: float | None) -> tuple[str, ..
 
 def summarize_recovery(result: SubcommandResult, document: Mapping[str, object]) -> dict[str, object]:
     """Return the journal record. Without JSON output, the child's last line serves as the verdict."""
-    members = read.get_mapping(document, "members")
+    members = records.get_mapping(document, "members")
     fallback = "interrupted" if result.interrupted else result.last_line or "no output"
     data: dict[str, object] = {
         "exit_code": result.exit_code,
-        "verdict": read.get_text(document, "verdict") or fallback,
+        "verdict": records.get_text(document, "verdict") or fallback,
         "members": [f"{host}: {state}" for host, state in members.items()],
-        "rungs": [_describe_recovery_step(step) for step in read.get_mappings(document, "performed")],
+        "rungs": [_describe_recovery_step(step) for step in records.get_mappings(document, "performed")],
     }
     # If the recovery did not finish, the command suggested at its start still applies.
     return {**data, "next_command": document["next_command"]} if "next_command" in document else data
 
 
 def _describe_recovery_step(performed: Mapping[str, object]) -> str:
-    plan = read.get_mapping(performed, "plan")
-    hosts = ", ".join(read.get_texts(plan, "hosts"))
+    plan = records.get_mapping(performed, "plan")
+    hosts = ", ".join(records.get_texts(plan, "hosts"))
     status = "done" if performed.get("whole") is True else "incomplete"
-    return f"{read.get_text(plan, 'rung')} {hosts}: {status}"
+    return f"{records.get_text(plan, 'rung')} {hosts}: {status}"
 
 
 def _parse_json_object(stdout: bytes) -> Mapping[str, object]:

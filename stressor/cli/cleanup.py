@@ -134,7 +134,7 @@ def _clean_up_run(cluster: str, entry: RunEntry, timeout: float, log: Logger, ke
     log.info("api cleaned", deleted=deleted, left=leftovers)
     hosts = read_lifeline(get_lifeline_path(get_state_dir(os.environ), cluster)).hosts
     # Imported late to keep `cleanup --suspend`, which abort calls, fast.
-    from stressor.cli.hosted import remove_leftover_keys
+    from stressor.preflight.etcd_access import remove_leftover_keys
 
     keys = remove_leftover_keys(entry.run, Path(entry.journal_path), hosts)
     return CleanupResult(cluster, entry.run, host_problems, deleted, (*leftovers, *keys))

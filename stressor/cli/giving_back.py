@@ -11,7 +11,7 @@ from stressor.common.concurrency import DeadlineExceeded
 from stressor.controller.effects import Finish
 from stressor.errors import ExitCode, StressorError
 from stressor.model import Plan
-from stressor.report import read
+from stressor.report import records
 from stressor.workloads.base.driver import FactRecorder
 from stressor.workloads.control_plane.analysis import DB_RECLAIMED_TOPIC
 from stressor.workloads.control_plane.etcdctl_driver import list_etcd_write_steps
@@ -63,9 +63,9 @@ def _parse_db_sizes(stdout: bytes) -> Iterator[dict[str, object]]:
         document = json.loads(stdout)
     except ValueError:
         return
-    for member in read.get_mappings(document if isinstance(document, dict) else {}, "members"):
+    for member in records.get_mappings(document if isinstance(document, dict) else {}, "members"):
         yield {
-            "member": read.get_text(member, "host"),
-            "size_bytes": read.get_int(member, "db_size_bytes"),
-            "in_use_bytes": read.get_int(member, "db_in_use_bytes"),
+            "member": records.get_text(member, "host"),
+            "size_bytes": records.get_int(member, "db_size_bytes"),
+            "in_use_bytes": records.get_int(member, "db_in_use_bytes"),
         }

@@ -14,7 +14,7 @@ from stressor.common.results import PhaseResult
 from stressor.common.verdict import exit_code_to_verdict
 from stressor.controller.effects import Finish
 from stressor.errors import ExitCode, StressorError
-from stressor.report import read
+from stressor.report import records
 from stressor.report.json import SCHEMA_VERSION
 from stressor.report.verdict import COMPLETED, VERDICT_KIND, RunVerdict
 from stressor.state.mark_ended import run_detached_write
@@ -41,8 +41,8 @@ def evaluate_run(
         report = json.loads(
             run_child(_build_report_command(run), REPORT_LIMIT_S + REPORT_LIMIT_SHARE * length_s, _discard_line).stdout
         )
-        code, phases = int(report["exit_code"]), tuple(map(read.parse_phase_result, report["phases"]))
-        summary = read.get_text(report, "summary") or finish.summary
+        code, phases = int(report["exit_code"]), tuple(map(records.parse_phase_result, report["phases"]))
+        summary = records.get_text(report, "summary") or finish.summary
         return replace(finish, exit_code=code, summary=summary), phases
     except _REPORT_ERRORS as error:
         detail = f"{finish.summary}; not evaluated: {type(error).__name__} {error}"

@@ -8,16 +8,16 @@ from collections.abc import Iterable
 import click
 import yaml
 
-from stressor.cli.planning import parse_max_duration
 from stressor.common.text import WIDTH, wrap_command
 from stressor.common.units import parse_duration
-from stressor.config.builtin_suites import resolve_phase_file
 from stressor.errors import ConfigError
 from stressor.manifests import alerts, cronjob, rbac, systemd
 from stressor.manifests.dashboard import render_dashboard
 from stressor.manifests.rbac import ExtraPermissions, Manifest, RbacProfile
 from stressor.manifests.schedule import NightlyArgs
 from stressor.manifests.systemd import is_safe_unit_path
+from stressor.plan.service import parse_max_duration
+from stressor.plan.suites import resolve_phase_file
 
 _DNS_LABEL = re.compile(r"[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?")
 """An RFC 1123 label, as Kubernetes requires for namespaces."""

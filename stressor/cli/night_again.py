@@ -14,12 +14,12 @@ from stressor.common.ci import detect_ci_job
 from stressor.common.fs import open_private
 from stressor.common.units import parse_duration
 from stressor.config.again import build_rerun_phase_file
-from stressor.config.planfile import is_plan_file
 from stressor.core.again import classify_rerun, find_suspects
 from stressor.core.nights import get_data_points
 from stressor.core.past import StoredRun
 from stressor.errors import COMPLETED_CODES, ConfigError, StressorError
 from stressor.history.store import open_store
+from stressor.plan.plan_file import is_plan_file
 from stressor.report.night import NightlyResult, RerunCheck
 from stressor.state.lifeline import get_journal_path, get_state_dir
 

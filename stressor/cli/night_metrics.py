@@ -8,7 +8,6 @@ from typing import Any
 import click
 
 from stressor.cli import queried_file
-from stressor.cli.metrics import parse_assignments
 from stressor.cli.night_run import ChildRunResult
 from stressor.common.options import combine_options
 from stressor.core.queried import PhaseQueryResult, get_query_problems, summarize_query
@@ -17,7 +16,8 @@ from stressor.journal import read_journal
 from stressor.prometheus.client import PrometheusServer, create_prometheus_client, run_queries
 from stressor.prometheus.profile import load_metrics_profile
 from stressor.prometheus.query import MetricsProfile, QueryResult, TimeSpan
-from stressor.report.spans import get_phase_spans
+from stressor.report.metrics_cli import parse_assignments
+from stressor.report.phases import get_phase_spans
 from stressor.state.lifeline import get_journal_path, get_state_dir
 
 QUERIES_TIMEOUT_S = 300.0

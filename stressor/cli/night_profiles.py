@@ -25,12 +25,12 @@ from stressor.common.fs import create_memory_file, open_private
 from stressor.common.options import combine_options
 from stressor.common.supervisor import build_supervised_argv
 from stressor.common.text import escape_to_ascii
-from stressor.config.planfile import is_plan_file, read_plan
 from stressor.engine.profile_folder import find_run_collection, get_profiles_root
 from stressor.errors import COMPLETED_CODES, ExitCode, StressorError
+from stressor.plan.plan_file import is_plan_file, read_plan
 from stressor.profiles.components import KubeComponent
 from stressor.profiles.flame import render_differential_graph
-from stressor.report import read
+from stressor.report import records
 from stressor.report.collected import ComponentComparison
 from stressor.report.night import NightlyResult
 from stressor.report.profiles import format_diff_headings
@@ -159,9 +159,9 @@ def _describe_collection(code: int | None, output: bytes) -> str:
     if code in (ExitCode.PASS, ExitCode.INCONCLUSIVE):
         with suppress(ValueError):
             document, _ = json.JSONDecoder().raw_decode(text, text.index("{"))
-            folder = read.get_text(document, "folder")
-            recordings = read.get_mappings(document, "recordings")
-            missing = (entry for entry in recordings if read.get_text(entry, "state") == "missing")
+            folder = records.get_text(document, "folder")
+            recordings = records.get_mappings(document, "recordings")
+            missing = (entry for entry in recordings if records.get_text(entry, "state") == "missing")
             reasons = dict.fromkeys(f"no {entry['component']}: {entry['why']}" for entry in missing)
             return "; ".join((f"saved in {folder}" if folder else "none", *reasons))
     return f"none: {' '.join(text.split()) or 'the collector had not finished when the run ended'}"

@@ -17,7 +17,7 @@ import click
 
 from stressor.common.fs import create_memory_file
 from stressor.errors import COMPLETED_CODES, SIGNAL_EXIT_BASE
-from stressor.report import read
+from stressor.report import records
 
 FORWARDED_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGQUIT)
 _POLL_S = 0.2
@@ -88,7 +88,7 @@ def _parse_run_name(report: bytes) -> str:
         document = json.loads(report)
     except (ValueError, RecursionError):
         return ""
-    return read.get_text(document, "run") if isinstance(document, dict) else ""
+    return records.get_text(document, "run") if isinstance(document, dict) else ""
 
 
 @dataclass(slots=True)

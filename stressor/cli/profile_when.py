@@ -10,9 +10,9 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from pathlib import Path
 
-from stressor.cli.following import LineTail
 from stressor.common.fs import path_exists
 from stressor.errors import Refused
+from stressor.report.tail import LineTail
 from stressor.state.lifeline import RunEntry, get_lifeline_path, read_lifeline
 from stressor.state.lookup import list_possibly_active_runs
 

@@ -11,8 +11,8 @@ from stressor.common.verdict import exit_code_to_verdict
 from stressor.core.past import StoredRun
 from stressor.errors import NOT_STARTED_CODES, ConfigError
 from stressor.journal import JournalHeader, parse_journal
-from stressor.report.exposition import MetricFamilies
 from stressor.report.night import NightlyResult
+from stressor.report.prometheus import MetricFamilies
 from stressor.report.textfile import build_finished_run_metrics
 from stressor.state.lifeline import get_journal_path, get_runs_dir, get_state_dir
 

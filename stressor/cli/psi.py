@@ -6,7 +6,6 @@ from typing import Any
 
 import click
 
-from stressor.cli.phase_file_argument import PHASE_FILE
 from stressor.cli.psi_options import (
     BOOT_LOADERS,
     CrossoverOptions,
@@ -20,6 +19,7 @@ from stressor.cli.psi_options import (
     reboot_options,
 )
 from stressor.common.options import output_option
+from stressor.plan.suites import PHASE_FILE
 
 _TIMEOUT_OPTION = click.option(
     "--timeout",

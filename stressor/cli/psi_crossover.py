@@ -12,7 +12,6 @@ from functools import partial
 from pathlib import Path
 
 from stressor.abort.factory import create_ssh_killer
-from stressor.checks import drill
 from stressor.cli.maintenance import (
     ActiveMaintenance,
     MaintenanceContext,
@@ -40,6 +39,7 @@ from stressor.errors import ConfigError, Refused
 from stressor.guard.pool import GuardPool
 from stressor.guard.script import build_guard_command
 from stressor.model import TRIP_LIMITS, Host, Role
+from stressor.preflight.checks import guard
 from stressor.probes.outcomes import Benchmark, build_sched_pipe_benchmark
 from stressor.report.maintenance import MaintenanceResult, format_crossover_plan, summarize_crossovers
 from stressor.ssh.base import CommandOutcome
@@ -107,9 +107,9 @@ def _require_drills(context: MaintenanceContext) -> None:
     """Allow no load on hosts without an abort drill (I1)."""
     path = get_lifeline_path(context.state, context.inventory.cluster)
     drills = read_lifeline(path).drills if path.exists() else ()
-    findings = drill.check_drills(
-        [drill.CurrentAccess(host.name, compute_access_digest(host)) for host in _list_guarded_hosts(context)],
-        [drill.LastDrill(record.host, record.at_unix_s, record.mechanisms, record.access) for record in drills],
+    findings = guard.check_drills(
+        [guard.CurrentAccess(host.name, compute_access_digest(host)) for host in _list_guarded_hosts(context)],
+        [guard.LastDrill(record.host, record.at_unix_s, record.mechanisms, record.access) for record in drills],
         now_unix_s=time.time(),
     )
     if reasons := [f"{f.host}: {f.text}: {f.remedy}" for f in findings if f.level is not CheckLevel.PASS]:

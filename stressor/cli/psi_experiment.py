@@ -10,20 +10,20 @@ from importlib.resources import files
 from pathlib import Path
 
 from stressor.cli.maintenance import ActiveMaintenance, map_psi_by_host, open_maintenance_context, run_maintenance
-from stressor.cli.metrics import load_phase_spans, parse_assignments
 from stressor.cli.night_run import ChildRunResult, build_run_command, print_warning, supervise_run
 from stressor.cli.psi_options import ExperimentOptions, MetricsSourceOptions, RebootOptions
 from stressor.common.options import parse_timestamp
 from stressor.common.text import format_row, format_timestamp
-from stressor.config.phases import load_suite
 from stressor.core import before_after
 from stressor.engine.maintenance.course import MaintenanceHalted, wait_until_clear
 from stressor.errors import ConfigError, ExitCode, Refused
+from stressor.plan.phase_file import load_suite
 from stressor.prometheus.client import PrometheusServer, create_prometheus_client, run_queries
 from stressor.prometheus.profile import load_metrics_profile
 from stressor.prometheus.query import MetricsProfile, QueryResult, TimeSpan
 from stressor.report.before_after import summarize_before_after
 from stressor.report.maintenance import MaintenanceResult, format_switch_plan
+from stressor.report.metrics_cli import load_phase_spans, parse_assignments
 
 QUERIES_TIMEOUT_S = 600.0
 """For about 170 sequential queries."""

@@ -9,8 +9,8 @@ from stressor.common.fs import open_private
 from stressor.common.results import Measurement
 from stressor.core.queried import PROMETHEUS_SOURCE, PhaseQueryResult
 from stressor.errors import JournalError
-from stressor.report import read
-from stressor.report.facts import RecordData
+from stressor.report import records
+from stressor.report.model import RecordData
 
 QUERY_RESULTS_FILE = "prometheus.json"
 QUERY_RESULTS_SCHEMA = 1
@@ -35,12 +35,16 @@ def load_query_results(journal: Path, run: str) -> tuple[PhaseQueryResult, ...]:
         raise JournalError(f"cannot read {QUERY_RESULTS_FILE} next to the journal: {type(error).__name__}") from error
     if not isinstance(document, dict) or document.get("schema") != QUERY_RESULTS_SCHEMA:
         raise JournalError(f"{QUERY_RESULTS_FILE} next to the journal is damaged or from another stressor version")
-    return tuple(map(_parse_query_result, read.get_mappings(document, "queries"))) if document.get("run") == run else ()
+    return (
+        tuple(map(_parse_query_result, records.get_mappings(document, "queries"))) if document.get("run") == run else ()
+    )
 
 
 def _parse_query_result(data: RecordData) -> PhaseQueryResult:
-    raw = read.get_mapping(data, "figure")
-    counts = read.get_int(raw, "n"), read.get_int(raw, "expected")
-    measurement = Measurement(read.get_text(raw, "name"), read.get_number(raw, "value"), PROMETHEUS_SOURCE, *counts)
-    details = read.get_text(data, "asked"), read.get_text(data, "problem")
-    return PhaseQueryResult(read.get_text(data, "phase"), measurement, *details)
+    raw = records.get_mapping(data, "figure")
+    counts = records.get_int(raw, "n"), records.get_int(raw, "expected")
+    measurement = Measurement(
+        records.get_text(raw, "name"), records.get_number(raw, "value"), PROMETHEUS_SOURCE, *counts
+    )
+    details = records.get_text(data, "asked"), records.get_text(data, "problem")
+    return PhaseQueryResult(records.get_text(data, "phase"), measurement, *details)

@@ -10,30 +10,12 @@ from typing import Any
 
 import click
 
-from stressor.cli import isolation, wiring
-from stressor.cli.hosted import require_etcdctls, require_gateways
-from stressor.cli.inspection import (
-    ALL_CHECK_NAMES,
-    CHECKED_BY_RUN,
-    PreflightRequest,
-    parse_accept_options,
-    require_preflight,
-)
+from stressor.cli import wiring
 from stressor.cli.judging import evaluate_run, fetch_json_report, record_verdict
 from stressor.cli.live.detach import run_detached
 from stressor.cli.live.relay import open_live_screen
 from stressor.cli.live.terminal import is_interactive_terminal
 from stressor.cli.narrate import NonBlockingStream
-from stressor.cli.phase_file_argument import PHASE_FILE
-from stressor.cli.plan_source import (
-    PlanOptions,
-    PlanSource,
-    enforce_max_duration,
-    load_plan_source,
-    refuse_cluster_drift,
-)
-from stressor.cli.planning import list_storage_kinds, make_plan
-from stressor.cli.resuming import build_resume_command, resume_run
 from stressor.cluster import connect as cluster_connect
 from stressor.cluster.config_collector import ConfigCollector
 from stressor.cluster.connect import load_inventory_kubeconfig
@@ -51,10 +33,29 @@ from stressor.kube.client import connect_cluster as connect_kube
 from stressor.kube.kubeconfig import build_login
 from stressor.kube.model import Kube, NodeFacts
 from stressor.model import Inventory, Plan, Suite
-from stressor.report.ending import render_run_summary
-from stressor.report.facts import RecoveryFact
-from stressor.report.later import describe_deferred_phases, describe_soak_levels
-from stressor.report.quorum import describe_recovery_policy
+from stressor.plan.render import describe_deferred_phases, describe_soak_levels
+from stressor.plan.resume import build_resume_command, resume_run
+from stressor.plan.service import (
+    PlanOptions,
+    PlanSource,
+    enforce_max_duration,
+    list_storage_kinds,
+    load_plan_source,
+    make_plan,
+    refuse_cluster_drift,
+)
+from stressor.plan.suites import PHASE_FILE
+from stressor.preflight import cluster_collector
+from stressor.preflight.etcd_access import require_etcdctls, require_gateways
+from stressor.preflight.service import (
+    ALL_CHECK_NAMES,
+    CHECKED_BY_RUN,
+    PreflightRequest,
+    parse_accept_options,
+    require_preflight,
+)
+from stressor.report.model import RecoveryFact
+from stressor.report.text import describe_recovery_policy, render_run_summary
 from stressor.ssh.connect import connect_with_fallback as connect
 from stressor.state.lifeline import check_file_permissions, get_journal_path, get_lifeline_path, get_state_dir
 from stressor.state.protection import refuse_protected
@@ -234,12 +235,14 @@ def _warn_about_lifeline_mode(path: Path) -> None:
 
 def _check_storage_isolation(
     suite: Suite, inventory: Inventory, unknown_reason: str | None
-) -> isolation.IsolationResult:
+) -> cluster_collector.IsolationResult:
     """Raise Refused if the suite has storage load that may share a device with etcd."""
     kinds = list_storage_kinds()
     if not storage_isolation.touches_storage(suite, kinds):
-        return isolation.IsolationResult((), storage_isolation.StorageLoadDecision((), ()))
-    result = isolation.query_storage_isolation(isolation.list_load_locations(suite), inventory, unknown_reason)
+        return cluster_collector.IsolationResult((), storage_isolation.StorageLoadDecision((), ()))
+    result = cluster_collector.query_storage_isolation(
+        cluster_collector.list_load_locations(suite), inventory, unknown_reason
+    )
     for note in result.decision.notes:
         _print_stderr("\n".join(format_row("STORAGE", note)))
     if result.decision.refusals:

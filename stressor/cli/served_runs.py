@@ -9,10 +9,10 @@ from pathlib import Path
 
 from prometheus_client.metrics_core import Metric
 
-from stressor.cli.following import RunStatusTail
 from stressor.errors import ConfigError, JournalError
-from stressor.report.exposition import MetricFamilies, is_load_unproven
 from stressor.report.live import LiveRunStatus, add_live_metrics
+from stressor.report.prometheus import MetricFamilies, is_load_unproven
+from stressor.report.tail import RunStatusTail
 from stressor.state.lifeline import get_state_dir
 from stressor.state.lookup import find_journal, read_all_lifelines
 

@@ -23,8 +23,8 @@ from stressor.cli.live.watched import RunFollower
 from stressor.cli.narrate import LOG_STATUS_INTERVAL_S
 from stressor.common.text import RULE, escape_to_ascii, format_row
 from stressor.errors import ExitCode
-from stressor.report.ending import render_run_summary
-from stressor.report.screen.frame import format_time_of_day, render_progress_line
+from stressor.report.text import render_run_summary
+from stressor.report.tui.render import format_time_of_day, render_progress_line
 from stressor.state.lookup import find_journal, format_run_argument
 
 KEY_HINTS = "to stop load: stressor abort     Ctrl-C: exit, the run continues"

@@ -44,7 +44,7 @@ from stressor.journal import JournalHeader, JournalWriter
 from stressor.kube.apiserver import load_credentials
 from stressor.kube.model import Kube, KubeLogin
 from stressor.model import Inventory, Plan, Taint
-from stressor.report.facts import RecoveryFact
+from stressor.report.model import RecoveryFact
 from stressor.report.verdict import RULES_KIND, RULES_VERSION, VERDICT_KIND, RunVerdict
 from stressor.signals.sampler import Sampler
 from stressor.ssh.connect import connect, connect_with_fallback, preload_abort_modules

@@ -3,10 +3,10 @@ from pathlib import Path
 
 import yaml
 
-from stressor.config.taken import expand_includes
 from stressor.config.yaml_loader import read_yaml
 from stressor.core.again import get_rerun_suite_name
 from stressor.errors import ConfigError
+from stressor.plan.phase_file import expand_includes
 
 
 class _NoAliasDumper(yaml.SafeDumper):

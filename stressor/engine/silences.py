@@ -17,7 +17,7 @@ from stressor.errors import JournalError, RemoteError
 from stressor.journal import JournalHeader, read_journal
 from stressor.net.client import WebClient
 from stressor.probes import alertmanager_api as api
-from stressor.report import read as facts
+from stressor.report import records
 
 POLL_INTERVAL_S = 0.5
 REQUEST_TIMEOUT_S = 5.0
@@ -141,7 +141,7 @@ def read_started_run(journal: Path) -> SilencedRun | None:
     except JournalError:
         return None
     plans = (record.data for record in contents.records if record.kind == "note.Plan")
-    deadline_s = facts.get_number(next(plans, {}), "deadline_s")
+    deadline_s = records.get_number(next(plans, {}), "deadline_s")
     if contents.header is None or deadline_s is None:
         return None
     return SilencedRun(contents.header, contents.header.anchor_unix_s + deadline_s)

@@ -15,10 +15,10 @@ from pathlib import Path
 from sqlalchemy import URL, Connection, Engine, create_engine, event, inspect, make_url, text
 from sqlalchemy.exc import ArgumentError, SQLAlchemyError
 
-from stressor.checks.blast_radius import find_mount, is_network_filesystem
 from stressor.common.fs import path_exists
 from stressor.errors import ConfigError, HistoryError
 from stressor.history.tables import REVISION_TABLE, REVISIONS
+from stressor.preflight.checks.routes import find_mount, is_network_filesystem
 
 BUSY_TIMEOUT_S = 30.0
 """How long a writer waits for another. Writing a run takes milliseconds."""

@@ -18,7 +18,7 @@ from stressor.common.text import format_row
 from stressor.errors import StressorError
 from stressor.journal import JournalHeader, JournalRecord, JournalWriter, read_journal
 from stressor.model import Plan
-from stressor.report.page.render import render_html_report
+from stressor.report.html.render import render_html_report
 from stressor.testing.incident import NEIGHBOUR, create_incident
 from stressor.testing.recorded import to_journal_records
 

@@ -5,7 +5,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from enum import StrEnum
 
-from stressor.checks.rbac import (
+from stressor.preflight.checks.rbac import (
     Permission,
     list_preflight_permissions,
     list_profiling_permissions,

@@ -3,7 +3,7 @@
 import json
 
 from stressor.journal import encode_value
-from stressor.report.facts import RunReport
+from stressor.report.model import RunReport
 
 SCHEMA_VERSION = 1
 

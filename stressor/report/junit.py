@@ -6,7 +6,7 @@ from stressor.common.results import PhaseResult
 from stressor.common.text import escape_to_ascii
 from stressor.errors import ExitCode
 from stressor.model import Verdict
-from stressor.report.facts import RunReport
+from stressor.report.model import RunReport
 from stressor.report.scorecard import list_all_phases
 
 _JUNIT_ELEMENTS = {Verdict.FAIL: "failure", Verdict.UNKNOWN: "error"}

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator, Sequence
 from stressor.common.results import Measurement, PhaseResult
 from stressor.common.text import escape_to_ascii, format_compact, format_sample_count, format_timestamp
 from stressor.model import Verdict
-from stressor.report.facts import RunReport
+from stressor.report.model import RunReport
 from stressor.report.scorecard import (
     SCORECARD_COLUMNS,
     SEVERITY_LABELS,

@@ -15,9 +15,9 @@ from stressor.core.past import ComponentVersion, StoredMeasurement, StoredPhase,
 from stressor.errors import JournalError
 from stressor.journal import Journal
 from stressor.model import Verdict
-from stressor.report import read
-from stressor.report.facts import RecordData, RunReport
-from stressor.report.fold import build_report
+from stressor.report import records
+from stressor.report.builder import build_report
+from stressor.report.model import RecordData, RunReport
 
 _TOLERATION_KEYS = ("tolerations", "control_plane_nodes")
 RUN_SPECIFIC_KEYS = ("run", "namespace", "storage_notes", "storage_apart", "accepted", "later", "levels")
@@ -30,7 +30,7 @@ _STEP = re.compile(r"(^|, )step (\d{1,9})(?=$|: )")
 def build_stored_run(journal: Journal) -> StoredRun:
     """Evaluate a journal with this version of stressor. Raises JournalError if it has no run ID."""
     header = {} if journal.header is None else wire.to_shallow_dict(journal.header)
-    run, started_unix_s = read.get_text(header, "run"), read.get_number(header, "anchor_unix_s")
+    run, started_unix_s = records.get_text(header, "run"), records.get_number(header, "anchor_unix_s")
     if not run or started_unix_s is None:
         raise JournalError("the journal header is missing or damaged; the run may have died at startup")
     report = build_report(journal)
@@ -38,15 +38,15 @@ def build_stored_run(journal: Journal) -> StoredRun:
     mask_hosts = _build_host_masker(plan)
     return StoredRun(
         run=run,
-        cluster=read.get_text(header, "cluster"),
-        suite=read.get_text(header, "suite"),
+        cluster=records.get_text(header, "cluster"),
+        suite=records.get_text(header, "suite"),
         started_unix_s=started_unix_s,
         verdict=report.verdict,
         exit_code=report.exit_code,
         plan=hash_plan(plan) if plan else "",
-        version=read.get_text(header, "version"),
+        version=records.get_text(header, "version"),
         evaluator_version=__version__,
-        job=CiJob(read.get_text(header, "revision"), read.get_text(header, "build_url")),
+        job=CiJob(records.get_text(header, "revision"), records.get_text(header, "build_url")),
         config_snapshot=deserialize_snapshot(_get_first_record_data(journal, "note.Setup")),
         versions=tuple(_parse_versions(_get_first_record_data(journal, "note.Versions"))),
         phases=tuple(build_stored_phase(phase, plan, report, mask_hosts) for phase in report.phases),
@@ -59,7 +59,7 @@ def hash_plan(plan: RecordData) -> str:
     Tolerations are left out: they do not change the load, so runs with and without them stay comparable.
     """
     stable = {name: value for name, value in plan.items() if name not in RUN_SPECIFIC_KEYS}
-    if steps := read.get_mappings(plan, "steps"):
+    if steps := records.get_mappings(plan, "steps"):
         stable["steps"] = [{key: value for key, value in step.items() if key not in _TOLERATION_KEYS} for step in steps]
     return hashlib.sha256(json.dumps(stable, sort_keys=True).encode("ascii")).hexdigest()
 
@@ -69,18 +69,18 @@ def _get_first_record_data(journal: Journal, kind: str) -> RecordData:
 
 
 def _parse_versions(data: RecordData) -> Iterator[ComponentVersion]:
-    nodes = read.get_mapping(data, "nodes")
+    nodes = records.get_mapping(data, "nodes")
     for node in filter(None, nodes):
-        components = read.get_mapping(nodes, node)
-        versions = ((component, read.get_text(components, component)) for component in components)
+        components = records.get_mapping(nodes, node)
+        versions = ((component, records.get_text(components, component)) for component in components)
         yield from (ComponentVersion(node, component, version) for component, version in versions if version)
 
 
 def _build_host_masker(plan: RecordData) -> Callable[[str], str]:
     """Return a function that replaces the plan's host names with `*`."""
-    steps = read.get_mappings(plan, "steps")
-    loaded = (node for step in steps for node in read.get_texts(step, "nodes"))
-    names = {*read.get_texts(plan, "guarded"), *loaded} - {""}
+    steps = records.get_mappings(plan, "steps")
+    loaded = (node for step in steps for node in records.get_texts(step, "nodes"))
+    names = {*records.get_texts(plan, "guarded"), *loaded} - {""}
     if not names:
         return str
     alternatives = "|".join(map(re.escape, sorted(names)))
@@ -91,8 +91,8 @@ def _build_host_masker(plan: RecordData) -> Callable[[str], str]:
 def build_stored_phase(
     result: PhaseResult, plan: RecordData, report: RunReport, mask_hosts: Callable[[str], str]
 ) -> StoredPhase:
-    steps = [step for step in read.get_mappings(plan, "steps") if read.get_text(step, "phase") == result.phase]
-    phase = _renumber_steps(result, read.get_int(steps[0], "index") or 0) if steps else result
+    steps = [step for step in records.get_mappings(plan, "steps") if records.get_text(step, "phase") == result.phase]
+    phase = _renumber_steps(result, records.get_int(steps[0], "index") or 0) if steps else result
     return StoredPhase(
         phase=phase.phase,
         kind=phase.kind,

@@ -1,17 +1,232 @@
 """Derive each phase's result, evidence, load times and sustained load from a journal."""
 
-from collections.abc import Iterator, Mapping
+import math
+from array import array
+from collections import defaultdict
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from typing import Any
 
 from stressor.common.results import Finding, PhaseResult
+from stressor.common.units import format_number, try_parse_size
 from stressor.common.verdict import merge_verdicts
-from stressor.controller.dependencies import ResumedRun, select_runnable_phases
-from stressor.journal import Journal
-from stressor.model import DeferredPhase, Verdict
-from stressor.report import read
-from stressor.report.evidence import collect_evidence
-from stressor.report.facts import RecordData
+from stressor.controller.dependencies import CPU, CPU_SHARE, MEMORY, ResumedRun, SustainedLoad, select_runnable_phases
+from stressor.journal import Journal, JournalRecord
+from stressor.model import DeferredPhase, LoadResult, Verdict
+from stressor.prometheus.query import TimeSpan
+from stressor.report import records
+from stressor.report.model import RecordData, RunReport
+from stressor.report.model import StepFact as ReportStepFact
+from stressor.workloads.base.analysis import PhaseEvidence, SignalSeries, StepEvidence, StepFact, TimeWindow
+from stressor.workloads.cpu import analysis as cpu_analysis
+from stressor.workloads.memory import spec as memory_spec
+from stressor.workloads.network import spec as network_spec
 from stressor.workloads.registry import evaluate_phase
+
+# Evidence is a separate pass over the journal: analysis needs every reading, and the report only summaries.
+
+
+def collect_evidence(journal: Journal) -> tuple[PhaseEvidence, ...]:
+    """Return the evidence of each phase that started, in order."""
+    builder = _EvidenceBuilder()
+    for record in journal.filter_records(_EVIDENCE_HANDLERS):
+        _EVIDENCE_HANDLERS[record.kind](builder, record)
+    # Notes can be written after monitoring has ended.
+    watched = (last.t for last in reversed(journal.records) if not last.kind.startswith("note."))
+    end_s = next(watched, 0.0)
+    return _build_all_evidence(builder, end_s)
+
+
+class _Readings(Sequence[float | None]):
+    """A series' values and times, packed: a day has millions, at 16 bytes each instead of 120. NaN encodes None."""
+
+    def __init__(self) -> None:
+        self.at_s, self._values = array("d"), array("d")
+
+    def add(self, at_s: float, value: float | None) -> None:
+        self.at_s.append(at_s)
+        self._values.append(math.nan if value is None else value)
+
+    def __len__(self) -> int:
+        return len(self._values)
+
+    def __getitem__(self, index: int | slice) -> Any:
+        if isinstance(index, slice):
+            return tuple(None if math.isnan(value) else value for value in self._values[index])
+        return None if math.isnan(value := self._values[index]) else value
+
+
+@dataclass(slots=True)
+class _EvidenceBuilder:
+    """`step_info` has each step's phase, kind, warm-up and hold. `until_s`: when its earliest load is due to end.
+
+    `clean_s`: when the hosts were last proven clean or armed. `led_s`: when the last requested leader took over.
+    `cleaning_s`: when the last cool-down ended.
+    """
+
+    periods_s: dict[str, float] = field(default_factory=dict)
+    storage_isolation: dict[str, str] = field(default_factory=dict)
+    steps: dict[int, StepEvidence] = field(default_factory=dict)
+    step_info: dict[int, tuple[str, str, float, float]] = field(default_factory=dict)
+    until_s: dict[int, float] = field(default_factory=dict)
+    idle_before: dict[int, TimeWindow] = field(default_factory=dict)
+    current_step: int | None = None
+    clean_s: float | None = None
+    stopped_s: float | None = None
+    led_s: float | None = None
+    cleaning_s: float = math.inf
+    readings: dict[tuple[str, str], _Readings] = field(default_factory=lambda: defaultdict(_Readings))
+
+    def on_plan(self, record: JournalRecord) -> None:
+        periods_s = records.get_mapping(record.data, "periods_s")
+        periods = {name: records.get_number(periods_s, name) for name in periods_s}
+        self.periods_s = {name: value for name, value in periods.items() if value}
+        isolation = records.get_mapping(record.data, "storage_apart")
+        self.storage_isolation = {host: records.get_text(isolation, host) for host in isolation}
+
+    def on_armed(self, record: JournalRecord) -> None:
+        if self.current_step is None:
+            self.clean_s = record.t
+
+    def on_start(self, record: JournalRecord) -> None:
+        step = records.get_mapping(record.data, "step")
+        index = records.get_int(step, "index")
+        if index is None:
+            return
+        if self.clean_s is not None:
+            self.idle_before[index] = TimeWindow(self.clean_s, record.t)
+        self.current_step, self.clean_s = index, None
+        warm_up_s, hold_s = records.get_number(step, "warm_up_s"), records.get_number(step, "hold_s")
+        spans_s = (warm_up_s or 0.0, math.inf if hold_s is None else hold_s)
+        self.step_info[index] = (records.get_text(step, "phase"), records.get_text(step, "kind"), *spans_s)
+        nodes, params = records.get_texts(step, "nodes"), records.get_mapping(step, "params")
+        leader = records.get_text(step, "leader")
+        baseline = TimeWindow(self.led_s, record.t) if leader and self.led_s is not None else None
+        self.steps[index] = StepEvidence(index, nodes, params, record.t, None, leader=leader, idle=baseline)
+
+    def on_leader_moved(self, record: JournalRecord) -> None:
+        self.led_s = None if records.get_text(record.data, "problem") else record.t
+
+    def on_seen(self, record: JournalRecord) -> None:
+        """The measured window starts when the last node shows its load."""
+        count = records.get_int(record.data, "processes")
+        if self.current_step is None or not count:
+            return
+        step, host = self.steps[self.current_step], records.get_text(record.data, "host")
+        seen = {**step.seen, host: max(count, step.seen.get(host, 0))}
+        held, (warm_up_s, hold_s) = step.held, self.step_info[self.current_step][2:]
+        self.until_s.setdefault(self.current_step, record.t + warm_up_s + hold_s)
+        if held is None and not set(step.nodes) - set(seen):
+            from_s = record.t + warm_up_s
+            held = TimeWindow(from_s, from_s)
+            if self.step_info[self.current_step][1] == network_spec.KIND:
+                # The server starts first, waits for its client and ends with it.
+                self.until_s[self.current_step] = from_s + hold_s
+        self.steps[self.current_step] = replace(step, seen=seen, held=held)
+
+    def on_granted(self, record: JournalRecord) -> None:
+        """API load starts with its first request; guards cannot see it."""
+        index = records.get_int(record.data, "step")
+        step = None if index is None else self.steps.get(index)
+        if index is None or step is None or step.held is not None:
+            return
+        self.until_s[index] = record.t + self.step_info[index][3]
+        self.steps[index] = replace(step, held=TimeWindow(record.t, record.t))
+
+    def on_finished(self, record: JournalRecord) -> None:
+        index = records.get_int(record.data, "step")
+        if index is None or index not in self.steps:
+            return
+        fact = records.parse_load_result(records.get_mapping(record.data, "result"))
+        result = LoadResult(fact.node, fact.verdict, fact.metrics, fact.problems)
+        self._end_step(index, record.t)
+        step = self.steps[index]
+        self.steps[index] = replace(step, results=(*step.results, result))
+
+    def _end_step(self, index: int, at_s: float) -> None:
+        """Close the step's window at its first end. Load that ends in its warm-up has no window.
+
+        A result arrives a second or two after its load ends.
+        """
+        step = self.steps[index]
+        if step.held is not None and not step.results and not step.stopped:
+            from_s = step.held.from_s
+            to_s = min(at_s, self.until_s[index])
+            held = TimeWindow(from_s, to_s) if to_s > from_s else None
+            self.steps[index] = replace(step, held=held)
+
+    def on_stop(self, record: JournalRecord) -> None:
+        self.stopped_s = record.t
+        if self.current_step is not None and self.clean_s is None:
+            self._end_step(self.current_step, record.t)
+            self.steps[self.current_step] = replace(self.steps[self.current_step], stopped=True)
+
+    def on_proven(self, record: JournalRecord) -> None:
+        """Ignore proofs from the cleanup: they belong to no step."""
+        is_running = self.stopped_s is None and record.t <= self.cleaning_s
+        if self.current_step is not None and self.steps[self.current_step].results and is_running:
+            self.clean_s = record.t
+
+    def on_cleaning(self, record: JournalRecord) -> None:
+        self.cleaning_s = min(self.cleaning_s, record.t)
+
+    def on_fact(self, record: JournalRecord) -> None:
+        index = records.get_int(record.data, "step")
+        if index in self.steps:
+            topic, data = records.get_text(record.data, "topic"), records.get_mapping(record.data, "data")
+            step = self.steps[index]
+            self.steps[index] = replace(step, facts=(*step.facts, StepFact(record.t, topic, data)))
+
+    def on_sample(self, record: JournalRecord) -> None:
+        sample = records.get_mapping(record.data, "sample")
+        key = (records.get_text(sample, "signal"), records.get_text(sample, "source"))
+        self.readings[key].add(record.t, records.get_number(sample, "value"))
+
+
+_EVIDENCE_HANDLERS: Mapping[str, Callable[[_EvidenceBuilder, JournalRecord], None]] = {
+    "note.Plan": _EvidenceBuilder.on_plan,
+    "note.Fact": _EvidenceBuilder.on_fact,
+    "event.GuardArmed": _EvidenceBuilder.on_armed,
+    "event.SampleTaken": _EvidenceBuilder.on_sample,
+    "event.LeaderMoved": _EvidenceBuilder.on_leader_moved,
+    "event.LoadSeen": _EvidenceBuilder.on_seen,
+    "effect.GrantRequests": _EvidenceBuilder.on_granted,
+    "event.LoadFinished": _EvidenceBuilder.on_finished,
+    "event.HostProven": _EvidenceBuilder.on_proven,
+    "effect.StartLoad": _EvidenceBuilder.on_start,
+    "effect.StopLoad": _EvidenceBuilder.on_stop,
+    "effect.CleanUp": _EvidenceBuilder.on_cleaning,
+}
+
+
+def _build_all_evidence(builder: _EvidenceBuilder, end_s: float) -> tuple[PhaseEvidence, ...]:
+    series = {key: _build_series(key, readings, builder.periods_s) for key, readings in builder.readings.items()}
+    names = dict.fromkeys(info[:2] for info in builder.step_info.values())
+    return tuple(_build_phase_evidence(builder, name, kind, series, end_s) for name, kind in names)
+
+
+def _build_phase_evidence(
+    builder: _EvidenceBuilder, name: str, kind: str, series: Mapping[tuple[str, str], SignalSeries], end_s: float
+) -> PhaseEvidence:
+    steps = tuple(
+        _drop_open_window(step) for index, step in builder.steps.items() if builder.step_info[index][:2] == (name, kind)
+    )
+    first, last = steps[0].index, steps[-1].index
+    after = builder.idle_before.get(last + 1)
+    if last == max(builder.steps) and builder.clean_s is not None:
+        after = TimeWindow(builder.clean_s, min(end_s, builder.cleaning_s))
+    return PhaseEvidence(name, kind, steps, series, builder.idle_before.get(first), after, builder.storage_isolation)
+
+
+def _drop_open_window(step: StepEvidence) -> StepEvidence:
+    """If the journal lacks the end of the load, its duration is unknown."""
+    return replace(step, held=None) if step.held and not step.held.length_s else step
+
+
+def _build_series(key: tuple[str, str], readings: _Readings, periods_s: Mapping[str, float]) -> SignalSeries:
+    signal, source = key
+    return SignalSeries(signal, source, periods_s.get(signal, 1.0), readings.at_s, readings)
+
 
 NOT_RUN = "not run"
 _SKIPPED_PREFIX = "skipped: "
@@ -63,33 +278,33 @@ class _PlanProgress:
         self.has_ended = True
 
     def on_plan(self, data: RecordData) -> None:
-        self.deferred = tuple(map(read.parse_deferred_phase, read.get_mappings(data, "later")))
-        levels = read.get_mapping(data, "levels")
-        self.levels = {phase: read.get_texts(levels, phase) for phase in levels}
-        for step in read.get_mappings(data, "steps"):
-            phase = read.get_text(step, "phase")
+        self.deferred = tuple(map(records.parse_deferred_phase, records.get_mappings(data, "later")))
+        levels = records.get_mapping(data, "levels")
+        self.levels = {phase: records.get_texts(levels, phase) for phase in levels}
+        for step in records.get_mappings(data, "steps"):
+            phase = records.get_text(step, "phase")
             self.steps[phase] = self.steps.get(phase, 0) + 1
-            self.kinds[phase] = read.get_text(step, "kind")
+            self.kinds[phase] = records.get_text(step, "kind")
 
     def on_start(self, data: RecordData) -> None:
-        phase = read.get_text(read.get_mapping(data, "step"), "phase")
+        phase = records.get_text(records.get_mapping(data, "step"), "phase")
         self.begun[phase] = self.begun.get(phase, 0) + 1
         self.last = phase
 
     def on_stop(self, data: RecordData) -> None:
         """A breached limit is FAIL; a stale signal or a manual stop is UNKNOWN."""
-        breach = read.parse_breach(read.get_mapping(data, "breach"))
+        breach = records.parse_breach(records.get_mapping(data, "breach"))
         is_breach = breach is not None and not breach.stale
         severity = Verdict.FAIL if is_breach else Verdict.UNKNOWN
-        self.stopped = Finding(severity, f"load was stopped: {read.get_text(data, 'detail')}", code="load-stopped")
+        self.stopped = Finding(severity, f"load was stopped: {records.get_text(data, 'detail')}", code="load-stopped")
 
     def on_skip(self, data: RecordData) -> None:
-        skip = read.parse_skipped_phase(data)
+        skip = records.parse_skipped_phase(data)
         self.skipped[skip.phase], self.kinds[skip.phase] = skip.reason, skip.kind
 
     def on_continued(self, data: RecordData) -> None:
-        self.inherited = {entry.phase: entry.verdict for entry in read.parse_resumed_run(data).phases}
-        for entry in read.get_mappings(data, "skipped"):
+        self.inherited = {entry.phase: entry.verdict for entry in records.parse_resumed_run(data).phases}
+        for entry in records.get_mappings(data, "skipped"):
             self.on_skip(entry)
 
 
@@ -142,3 +357,85 @@ def _complete_result(name: str, result: PhaseResult | None, progress: _PlanProgr
         return result
     verdict = merge_verdicts((result.verdict, progress.stopped.severity))
     return replace(result, verdict=verdict, findings=(progress.stopped, *result.findings))
+
+
+# Wall-clock load times of phases, for Prometheus queries.
+
+
+def get_phase_spans(journal: Journal) -> tuple[TimeSpan, ...]:
+    """Return a span for each planned phase, from its first step's hold to the end of its last.
+
+    A phase without load has a `problem` instead.
+    """
+    return tuple(_iter_spans(journal))
+
+
+def _iter_spans(journal: Journal) -> Iterator[TimeSpan]:
+    anchor_unix_s = journal.header.anchor_unix_s if journal.header else 0.0
+    begun = {phase.phase: phase for phase in collect_evidence(journal)}
+    for result in evaluate_phases(journal):
+        phase = begun.get(result.phase)
+        if phase is None:
+            yield TimeSpan(result.phase, 0.0, 0.0, result.measured)
+        else:
+            yield _get_load_span(phase, anchor_unix_s)
+
+
+def _get_load_span(phase: PhaseEvidence, anchor_unix_s: float) -> TimeSpan:
+    held = [step.held for step in phase.steps if step.held is not None]
+    if not held:
+        return TimeSpan(phase.phase, 0.0, 0.0, "the load never reached its hold, or the journal ends during it")
+    return TimeSpan(phase.phase, anchor_unix_s + held[0].from_s, anchor_unix_s + held[-1].to_s)
+
+
+# The load that ramps and memory phases sustained, from which soak levels are derived.
+
+_AmountAndReason = tuple[float | None, str]
+
+
+def list_sustained_loads(report: RunReport) -> tuple[SustainedLoad, ...]:
+    """Return the sustained loads of this run and of the runs that it resumes.
+
+    Only a passed phase gives an amount. An inconclusive ramp with a knee appears twice: without an amount, and with the
+    knee.
+    """
+    return (*(report.continued.sustained if report.continued else ()), *_iter_sustained_loads(report))
+
+
+def _iter_sustained_loads(report: RunReport) -> Iterator[SustainedLoad]:
+    for phase in report.phases:
+        steps = [step for step in report.steps if step.phase == phase.phase]
+        if steps and (phase.kind == MEMORY or (phase.kind == CPU and cpu_analysis.is_ramp_result(phase))):
+            identity = (report.run, phase.phase, phase.kind, steps[0].nodes)
+            yield from (SustainedLoad(*identity, *entry) for entry in _iter_amounts(phase, steps))
+
+
+def _iter_amounts(phase: PhaseResult, steps: Sequence[ReportStepFact]) -> Iterator[_AmountAndReason]:
+    if phase.verdict is Verdict.PASS:
+        yield _get_sustained_cores(phase) if phase.kind == CPU else _get_sustained_bytes(steps)
+        return
+    yield None, "it failed" if phase.verdict is Verdict.FAIL else "it was inconclusive"
+    if any(measurement.name == cpu_analysis.KNEE_CORES and measurement.value for measurement in phase.measurements):
+        yield _get_sustained_cores(phase)
+
+
+def _get_sustained_cores(phase: PhaseResult) -> _AmountAndReason:
+    knee = next(
+        (measurement for measurement in phase.measurements if measurement.name == cpu_analysis.KNEE_CORES), None
+    )
+    if knee is None or knee.value is None:
+        top = cpu_analysis.get_load_without_knee(phase)
+        if top is None:
+            return None, "its highest load is unknown"
+        return (CPU_SHARE * top, f"{CPU_SHARE:.0%} of {format_number(top, 2)} busy cores per node, with no knee")
+    description = f"the knee at {format_number(knee.value, 2)} busy cores per node"
+    if knee.low and knee.low < CPU_SHARE * knee.value:
+        return knee.low, f"the highest step below {description}"
+    return CPU_SHARE * knee.value, f"{CPU_SHARE:.0%} of {description}"
+
+
+def _get_sustained_bytes(steps: Sequence[ReportStepFact]) -> _AmountAndReason:
+    """Every step of a passed phase is valid."""
+    sizes = [try_parse_size({**memory_spec.DEFAULTS, **step.params}["bytes"]) for step in steps]
+    largest = max((size for size in sizes if size), default=None)
+    return largest, "the largest allocation that it sustained" if largest else "its allocation size is unknown"

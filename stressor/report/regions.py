@@ -6,8 +6,8 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 
 from stressor.journal import Journal
-from stressor.report.fold import build_report
-from stressor.report.spans import get_phase_spans
+from stressor.report.builder import build_report
+from stressor.report.phases import get_phase_spans
 
 ANNOTATION_TAG = "stressor"
 """The tag that dashboards filter on."""

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from stressor.common.results import Finding, PhaseResult
 from stressor.common.text import WIDTH, escape_to_ascii, format_item, format_row, render_table
 from stressor.model import Verdict
-from stressor.report.facts import RunReport
+from stressor.report.model import RunReport
 from stressor.report.phases import NOT_RUN, list_inherited_phases
 from stressor.storage.isolation import is_isolation_proof
 

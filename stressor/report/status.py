@@ -3,9 +3,8 @@
 from collections.abc import Iterator
 
 from stressor.common.text import RULE, format_compact, format_item, format_row, format_seconds
-from stressor.report.facts import GateFact, RunReport, SignalFact
-from stressor.report.quorum import render_recovery_outcome
-from stressor.report.text import UNFINISHED_NOTE
+from stressor.report.model import GateFact, RunReport, SignalFact
+from stressor.report.text import UNFINISHED_NOTE, render_recovery_outcome
 
 JOURNAL_SILENCE_S = 5.0
 """A live run writes records every second. This equals the guards' heartbeat timeout, so after this much silence they

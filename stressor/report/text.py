@@ -3,12 +3,13 @@
 The verdict and next command come last, so that they stay on screen.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
-from stressor.common.results import Measurement
+from stressor.common.results import Measurement, PhaseResult
 from stressor.common.text import (
     RULE,
     WIDTH,
+    escape_to_ascii,
     format_compact,
     format_item,
     format_row,
@@ -17,10 +18,55 @@ from stressor.common.text import (
     format_timestamp,
     wrap_command,
 )
+from stressor.common.verdict import exit_code_to_verdict
+from stressor.controller.effects import Finish
+from stressor.controller.quorum import QuorumStatus
+from stressor.errors import ExitCode
 from stressor.model import Verdict
-from stressor.report.facts import BreachFact, GuardFact, ProofFact, RunReport, StepFact, StopFact
-from stressor.report.quorum import render_recovery_details, render_recovery_outcome
+from stressor.report.model import BreachFact, GuardFact, ProofFact, RecoveryFact, RunReport, StepFact, StopFact
+from stressor.report.phases import NOT_RUN
 from stressor.report.scorecard import render_phase_lines, render_scorecard
+from stressor.report.scorecard import render_short_scorecard as scored
+
+# etcd quorum and recovery.
+
+_QUORUM_LABELS = {QuorumStatus.LOST: "no quorum", QuorumStatus.UNKNOWN: "quorum unknown"}
+_RECOVERY_UNFINISHED_NOTE = (
+    "recovery is running or was interrupted; if interrupted, hosts restart stopped units automatically"
+)
+
+
+def describe_recovery_policy(recover_s: float | None) -> str:
+    """Describe what a run may do if etcd loses quorum after a breach."""
+    if recover_s is None:
+        return "off: if etcd loses quorum after a breach, the recovery steps are only printed"
+    return (
+        "auto: if etcd loses quorum after a breach, recovery levels R0 to R4 of `stressor recover` "
+        f"run for up to {recover_s:g} s; they never modify data"
+    )
+
+
+def render_recovery_outcome(fact: RecoveryFact) -> Iterator[str]:
+    yield from format_row("ETCD", f"{_describe_quorum(fact)}; {fact.verdict or _RECOVERY_UNFINISHED_NOTE}")
+    for level in fact.levels:
+        yield from format_item(level, 10)
+
+
+def render_recovery_details(fact: RecoveryFact) -> Iterator[str]:
+    """Render the quorum state, recovery messages and member diagnosis."""
+    yield from format_row("ETCD", _describe_quorum(fact))
+    if fact.budget_s is not None:
+        yield from format_item(f"automatic recovery was allowed for {fact.budget_s:g} s")
+    for line in fact.messages:
+        yield from format_item(line, 4)
+    for line in fact.members:
+        yield from format_item(line)
+
+
+def _describe_quorum(fact: RecoveryFact) -> str:
+    label = next((text for quorum, text in _QUORUM_LABELS.items() if quorum == fact.quorum), "quorum unknown")
+    return f"{label} at the end of the run ({fact.reason})" if fact.reason else f"{label} at the end of the run"
+
 
 UNFINISHED_NOTE = "the run has not finished: its process was killed or is still running"
 
@@ -227,3 +273,36 @@ def _render_report_end(report: RunReport) -> Iterator[str]:
     code = "none" if report.exit_code is None else str(report.exit_code)
     yield from format_row("VERDICT", f"{report.verdict.upper()}  exit code {code}")
     yield from format_row("NEXT", report.next_command)
+
+
+# The final summary does not read the journal, so that a hung disk cannot delay the verdict.
+
+
+def render_run_summary(
+    run: str,
+    finish: Finish,
+    recovery: RecoveryFact | None = None,
+    phases: Sequence[PhaseResult] = (),
+    resume_command: str = "",
+) -> Iterator[str]:
+    """Render the phases, any etcd recovery, the verdict and the next command.
+
+    `resume_command` runs the phases that the plan deferred.
+    """
+    unproven = finish.exit_code == ExitCode.NOT_PROVEN_DEAD
+    yield RULE
+    if phases:
+        yield from scored(phases)
+        yield RULE
+    yield from format_row("summary", finish.summary)
+    if recovery is not None:
+        yield from render_recovery_outcome(recovery)
+    verdict = exit_code_to_verdict(finish.exit_code).upper()
+    yield from format_row("VERDICT", f"{verdict}  exit code {finish.exit_code}")
+    next_command = f"stressor {'abort --run' if unproven else 'report'} {run}"
+    if resume_command and any(phase.measured == NOT_RUN for phase in phases):
+        next_command = resume_command
+    if recovery is not None and recovery.next_command and not unproven:
+        next_command = recovery.next_command
+    # Not wrapped, so that it can be copied.
+    yield escape_to_ascii(f"{'NEXT':<9} {next_command}")

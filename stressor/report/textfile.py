@@ -5,7 +5,7 @@ from collections.abc import Mapping, Sequence, Set
 
 from stressor.core.past import StoredMeasurement, StoredPhase, StoredRun
 from stressor.core.tonight import AcknowledgedRegression
-from stressor.report.exposition import (
+from stressor.report.prometheus import (
     MEASUREMENT_PREFIX,
     MetricFamilies,
     add_in_base_units,

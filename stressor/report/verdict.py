@@ -14,7 +14,7 @@ from stressor.controller.dependencies import ResumedRun
 from stressor.errors import ExitCode
 from stressor.journal import JournalRecord
 from stressor.model import Verdict
-from stressor.report import read
+from stressor.report import records
 from stressor.report.phases import NOT_RUN, list_inherited_phases
 
 VERDICT_KIND = "note.Verdict"
@@ -40,8 +40,8 @@ class RunVerdict:
 
 def read_verdict(record: JournalRecord) -> RunVerdict | None:
     """The verdict in an `effect.Finish` or `note.Verdict` record; None if it has no exit code."""
-    code = read.get_int(record.data, "exit_code")
-    return None if code is None else RunVerdict(code, read.get_text(record.data, "summary"))
+    code = records.get_int(record.data, "exit_code")
+    return None if code is None else RunVerdict(code, records.get_text(record.data, "summary"))
 
 
 def evaluate_run(

@@ -2,7 +2,6 @@
 
 from pathlib import Path
 
-from stressor.checks import get_host_check
 from stressor.common.checks import (
     CheckFinding,
     CheckLevel,
@@ -12,6 +11,7 @@ from stressor.common.checks import (
     evaluate_check,
     parse_facts,
 )
+from stressor.preflight.checks.registry import get_host_check
 
 FIXTURES = Path(__file__).parent / "fixtures"
 MAX_MESSAGE_CHARS = 120

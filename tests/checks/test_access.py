@@ -4,12 +4,11 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.checks import login, routes, sshd
-from stressor.checks.login import LoginAttempt, check_login
-from stressor.checks.routes import RouteValidity, check_route_validity, check_shared_dependencies
-from stressor.checks.sshd import SshdDemand
 from stressor.common.checks import CheckFinding, CheckLevel
 from stressor.model import Host, Role, Route
+from stressor.preflight.checks import routes, ssh
+from stressor.preflight.checks.routes import RouteValidity, check_route_validity, check_shared_dependencies
+from stressor.preflight.checks.ssh import LoginAttempt, SshdDemand, check_login
 from stressor.ssh.base import UnreachableReason
 from tests.checks.readings import MAX_MESSAGE_CHARS, frame_facts, make_reading, read_fixture
 
@@ -83,7 +82,7 @@ def test_each_unreachable_reason_has_a_distinct_remedy() -> None:
 def check_settings(demand: SshdDemand, **changes: str) -> list[tuple[CheckLevel, str, str, bool]]:
     text = read_fixture("sshd-9.2").replace("end sshd\n", "")
     text += "".join(f"{key}={value}\n" for key, value in changes.items()) + "end sshd\n"
-    findings = assert_concise(sshd.evaluate_reading(make_reading("sshd", text), demand))
+    findings = assert_concise(ssh.evaluate_reading(make_reading("sshd", text), demand))
     return [(f.level, f.text, f.remedy, f.unknown) for f in findings]
 
 
@@ -170,7 +169,7 @@ def test_i4_unreadable_sshd_setting_is_unknown(changes: dict[str, str]) -> None:
 
 
 def test_i4_empty_sshd_output_is_unknown() -> None:
-    (finding,) = sshd.evaluate_reading(make_reading("sshd", frame_facts("sshd")), SshdDemand(2, 2))
+    (finding,) = ssh.evaluate_reading(make_reading("sshd", frame_facts("sshd")), SshdDemand(2, 2))
     assert (finding.level, finding.unknown) == (WARN, True)
 
 
@@ -317,6 +316,6 @@ def test_routes_without_a_named_key_share_the_default_one() -> None:
 
 
 def test_findings_carry_their_check_name() -> None:
-    assert {login.LOGIN_CHECK, sshd.NAME, routes.ROUTES_CHECK} == {"login", "sshd", "routes"}
-    assert check_login(GOOD)[0].check == login.LOGIN_CHECK
+    assert {ssh.LOGIN_CHECK, ssh.NAME, routes.ROUTES_CHECK} == {"login", "sshd", "routes"}
+    assert check_login(GOOD)[0].check == ssh.LOGIN_CHECK
     assert check_shared_dependencies(())[0].check == routes.ROUTES_CHECK

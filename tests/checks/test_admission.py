@@ -4,8 +4,8 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.checks.admission import AdmissionDryRun, check_admission
 from stressor.common.checks import CheckFinding, CheckLevel
+from stressor.preflight.checks.admission import AdmissionDryRun, check_admission
 
 NAMESPACE = AdmissionDryRun("Namespace", "", "stressor-r1", True, security_level="restricted")
 JOB = AdmissionDryRun("Job", "stressor-r1", "stressor-r1-0-0a", True)

@@ -8,10 +8,10 @@ from types import SimpleNamespace
 import pytest
 import yaml
 
-from stressor.checks import api_credentials
-from stressor.cli.inspection import PreflightRequest, run_preflight
 from stressor.common.checks import CheckLevel
 from stressor.model import Inventory
+from stressor.preflight.checks import credentials
+from stressor.preflight.service import PreflightRequest, run_preflight
 from stressor.state.lifeline import Lifeline
 
 HOUR_S = 3600.0
@@ -33,7 +33,7 @@ def check_user(tmp_path, user):
     (tmp_path / "kubeconfig").write_text(yaml.safe_dump(document))
     inventory = Inventory("c", (), str(tmp_path / "kubeconfig"))
     plan = SimpleNamespace(deadline_s=HOUR_S, steps=(), limits=())
-    only = frozenset({api_credentials.NAME})
+    only = frozenset({credentials.NAME})
     inspection = PreflightRequest(inventory, Lifeline("c", 0.0, ()), 0.5, only, plan=plan)
     (finding,) = (finding for _, findings in run_preflight(inspection) for finding in findings)
     return finding

@@ -4,7 +4,6 @@ from itertools import pairwise
 
 import pytest
 
-from stressor.checks import HOST_CHECKS, get_host_check
 from stressor.common.checks import (
     CheckFinding,
     CheckLevel,
@@ -19,6 +18,7 @@ from stressor.common.checks import (
     sort_by_host,
 )
 from stressor.model import Host, Route
+from stressor.preflight.checks.registry import HOST_CHECKS, get_host_check
 from tests.checks.readings import frame_facts, read_fixture
 
 HOST = Host("cp-1", (Route("10.0.0.1"),), scratch_dir="/srv/a b", etcd_data_dir="/var/lib/etcd")

@@ -2,11 +2,11 @@
 
 import pytest
 
-from stressor.checks import baseline
 from stressor.common.checks import CheckLevel
-from stressor.engine.baseline import BaselineSampler
 from stressor.errors import RemoteError
 from stressor.model import Sample
+from stressor.preflight.checks import etcd
+from stressor.preflight.etcd_baseline import BaselineSampler
 from stressor.workloads.base.spec import FSYNC_P99_LIMIT_S
 
 GOOD = {
@@ -26,7 +26,7 @@ def make_samples(**changes: float | None) -> tuple[Sample, ...]:
 
 
 def test_healthy_member_passes_with_its_latencies() -> None:
-    (finding,) = baseline.check_etcd_baseline("node1", [make_samples()])
+    (finding,) = etcd.check_etcd_baseline("node1", [make_samples()])
     assert finding.level is CheckLevel.PASS
     assert finding.text == "fsync mean 2 ms, p99 <=4 ms of 8, has a leader"
 
@@ -43,7 +43,7 @@ def test_healthy_member_passes_with_its_latencies() -> None:
     ],
 )
 def test_unhealthy_member_is_reported(changes: dict[str, float | None], level: CheckLevel, text: str) -> None:
-    (finding,) = baseline.check_etcd_baseline("node1", [make_samples(**changes)])
+    (finding,) = etcd.check_etcd_baseline("node1", [make_samples(**changes)])
     assert (finding.level, finding.host) == (level, "node1")
     assert text in finding.text
     assert finding.unknown is (None in changes.values())
@@ -66,19 +66,19 @@ SILENT: dict[str, float | None] = {"etcd_has_leader": None}
 def test_last_window_decides_and_earlier_failure_warns(
     windows: tuple[dict[str, float | None], ...], level: CheckLevel, text: str
 ) -> None:
-    (finding,) = baseline.check_etcd_baseline("node1", [make_samples(**changes) for changes in windows])
+    (finding,) = etcd.check_etcd_baseline("node1", [make_samples(**changes) for changes in windows])
     assert finding.level is level
     assert text in finding.text
 
 
 def test_no_samples_is_unknown() -> None:
-    (finding,) = baseline.check_etcd_baseline("node1", [])
+    (finding,) = etcd.check_etcd_baseline("node1", [])
     assert finding.unknown
     assert finding.level is CheckLevel.FAIL
 
 
 def test_p99_limit_equals_the_safety_gate() -> None:
-    assert baseline.FAIL_P99_S == FSYNC_P99_LIMIT_S
+    assert etcd.FAIL_P99_S == FSYNC_P99_LIMIT_S
 
 
 def render_metrics(count: int) -> bytes:
@@ -102,7 +102,7 @@ def test_idle_member_is_sampled_again_before_it_is_unknown() -> None:
     slept: list[float] = []
     sampler = BaselineSampler(0.5, slept.append, lambda: 0.0)
     read = sampler.read({"node1": lambda _: render_metrics(next(counts))})
-    (finding,) = baseline.check_etcd_baseline("node1", read["node1"])
+    (finding,) = etcd.check_etcd_baseline("node1", read["node1"])
     assert finding.level is CheckLevel.PASS
     assert len(slept) == 2
 
@@ -114,8 +114,8 @@ def test_a_member_that_never_syncs_or_answers_is_unknown() -> None:
     sampler = BaselineSampler(0.5, lambda _: None, lambda: 0.0)
     read = sampler.read({"still": lambda _: render_metrics(10), "down": refuses})
     still, down = (
-        baseline.check_etcd_baseline("still", read["still"]),
-        baseline.check_etcd_baseline("down", read["down"]),
+        etcd.check_etcd_baseline("still", read["still"]),
+        etcd.check_etcd_baseline("down", read["down"]),
     )
     assert still[0].unknown
     assert down[0].unknown

@@ -6,8 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from stressor.checks import blast_radius
-from stressor.checks.blast_radius import (
+from stressor.common.checks import CheckLevel, HostReading, ScriptFacts
+from stressor.model import Host, Role, Route
+from stressor.preflight.checks import routes
+from stressor.preflight.checks.routes import (
     LocalMachine,
     MountEntry,
     check_jump_hosts,
@@ -15,9 +17,7 @@ from stressor.checks.blast_radius import (
     check_separate_machine,
     find_mount,
 )
-from stressor.common.checks import CheckLevel, HostReading, ScriptFacts
-from stressor.engine.orchestrator import list_backing_disks, read_local_machine
-from stressor.model import Host, Role, Route
+from stressor.preflight.host_collector import list_backing_disks, read_local_machine
 
 LOCAL = LocalMachine("b-1", "ext4", "/dev/vda")
 NODE = frozenset({Role.CONTROL_PLANE})
@@ -147,4 +147,4 @@ def test_local_machine_facts_are_read(tmp_path: Path) -> None:
     assert machine.filesystem
     assert not machine.in_pod
     assert read_local_machine(tmp_path, {"KUBERNETES_SERVICE_HOST": "10.0.0.1"}).in_pod
-    assert blast_radius.ORCHESTRATOR_CHECK == "orchestrator"
+    assert routes.ORCHESTRATOR_CHECK == "orchestrator"

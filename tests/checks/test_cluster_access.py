@@ -2,12 +2,12 @@
 
 import pytest
 
-from stressor.checks import access_path, failure_domain, leftover_runs
-from stressor.checks.failure_domain import ControlPlaneNode
-from stressor.checks.leftover_runs import LeftoverNamespace
 from stressor.cluster import checks
 from stressor.common.checks import CheckFinding, CheckLevel
 from stressor.model import Host, Taint
+from stressor.preflight.checks import admission, routes, storage
+from stressor.preflight.checks.admission import LeftoverNamespace
+from stressor.preflight.checks.storage import ControlPlaneNode
 
 UID = "9d3c5c1e-5a4e-4f0e-9a35-0d4c5c1b7f10"
 
@@ -44,44 +44,44 @@ def test_i4_a_cluster_without_a_uid_is_unknown(uid: str | None, pinned: str | No
 
 @pytest.mark.parametrize("url", ["https://10.0.0.1:6443", "https://10.0.0.1:6443/", "https://[fd00::1]:6443"])
 def test_an_address_without_a_path_is_direct(url: str) -> None:
-    (finding,) = access_path.check_api_access_path(url)
+    (finding,) = routes.check_api_access_path(url)
     assert finding.level is CheckLevel.PASS
     assert ":6443" in finding.text
 
 
 def test_a_management_proxy_is_a_warning() -> None:
-    (finding,) = access_path.check_api_access_path("https://10.0.0.9/k8s/clusters/c-m-x7q2kz")
+    (finding,) = routes.check_api_access_path("https://10.0.0.9/k8s/clusters/c-m-x7q2kz")
     assert finding.level is CheckLevel.WARN
     assert "management proxy (/k8s/clusters/c-m-x7q2kz)" in finding.text
     assert "clean-up depend" in finding.text
 
 
 def test_any_other_path_is_a_warning_too() -> None:
-    (finding,) = access_path.check_api_access_path("https://10.0.0.9/api/proxy")
+    (finding,) = routes.check_api_access_path("https://10.0.0.9/api/proxy")
     assert finding.level is CheckLevel.WARN
     assert "a proxy answers at 10.0.0.9" in finding.text
 
 
 def test_dns_name_warns_that_api_access_needs_dns() -> None:
-    (finding,) = access_path.check_api_access_path("https://api.example:6443")
+    (finding,) = routes.check_api_access_path("https://api.example:6443")
     assert finding.level is CheckLevel.WARN
     assert (finding.code, finding.text.split()[0]) == ("api-needs-dns", "api.example")
     assert "abort does not" in finding.text
 
 
 def test_proxy_and_dns_name_are_both_reported() -> None:
-    findings = access_path.check_api_access_path("https://rancher.example/k8s/clusters/c-1")
+    findings = routes.check_api_access_path("https://rancher.example/k8s/clusters/c-1")
     assert [finding.level for finding in findings] == [CheckLevel.WARN, CheckLevel.WARN]
 
 
 def test_credentials_in_server_url_are_not_printed() -> None:
-    for finding in access_path.check_api_access_path("https://ann:secret@rancher.example/k8s/clusters/c-1"):
+    for finding in routes.check_api_access_path("https://ann:secret@rancher.example/k8s/clusters/c-1"):
         assert "secret" not in finding.text + finding.remedy
 
 
 @pytest.mark.parametrize("url", ["", "10.0.0.1:6443", "https://", "https://x:port", "https://[::1"])
 def test_i4_invalid_server_url_is_unknown(url: str) -> None:
-    (finding,) = access_path.check_api_access_path(url)
+    (finding,) = routes.check_api_access_path(url)
     assert (finding.level, finding.unknown) == (CheckLevel.FAIL, True)
 
 
@@ -108,15 +108,15 @@ def make_hosts(*hypervisors: str | None) -> list[Host]:
 def test_hypervisor_hosting_a_quorum_warns(
     hypervisors: tuple[str | None, ...], level: CheckLevel, unknown: bool, text: str
 ) -> None:
-    finding = failure_domain.check_hypervisors(make_hosts(*hypervisors))[0]
+    finding = storage.check_hypervisors(make_hosts(*hypervisors))[0]
     assert (finding.level, finding.unknown) == (level, unknown)
     assert text in finding.text
 
 
 def test_unknown_hypervisor_remedy_names_the_variable() -> None:
-    (finding,) = failure_domain.check_hypervisors(make_hosts(None, "b", "b"))
+    (finding,) = storage.check_hypervisors(make_hosts(None, "b", "b"))
     assert "b" in finding.text
-    (finding,) = failure_domain.check_hypervisors(make_hosts("a", "b", None))
+    (finding,) = storage.check_hypervisors(make_hosts("a", "b", None))
     assert finding.remedy.startswith("set stressor_hypervisor")
 
 
@@ -134,38 +134,38 @@ TAINTED = ControlPlaneNode("cp-1", (Taint("node-role.kubernetes.io/control-plane
     ],
 )
 def test_schedulable_control_plane_node_warns(node: ControlPlaneNode, level: CheckLevel) -> None:
-    (finding,) = failure_domain.check_control_plane_taints([node])
+    (finding,) = storage.check_control_plane_taints([node])
     assert finding.level is level
 
 
 def test_untainted_node_is_named_with_the_taint_command() -> None:
     untainted = ControlPlaneNode("cp-2", (), unschedulable=False)
-    (finding,) = failure_domain.check_control_plane_taints([TAINTED, untainted])
+    (finding,) = storage.check_control_plane_taints([TAINTED, untainted])
     assert finding.text == "control-plane node cp-2 accepts workloads"
     assert finding.remedy == ("kubectl taint node cp-2 node-role.kubernetes.io/control-plane:NoSchedule")
 
 
 def test_i4_no_control_plane_nodes_is_unknown() -> None:
-    findings = failure_domain.check_failure_domains(make_hosts("a", "b", "c"), [])
+    findings = storage.check_failure_domains(make_hosts("a", "b", "c"), [])
     assert [finding.level for finding in findings] == [CheckLevel.PASS, CheckLevel.WARN]
     assert findings[1].unknown
 
 
 def test_no_leftover_namespaces_passes() -> None:
-    assert list_levels_and_texts(leftover_runs.check_leftover_runs([])) == [
+    assert list_levels_and_texts(admission.check_leftover_runs([])) == [
         (CheckLevel.PASS, "no namespaces left from earlier runs")
     ]
 
 
 def test_a_namespace_with_live_jobs_is_a_failure() -> None:
-    (finding,) = leftover_runs.check_leftover_runs([LeftoverNamespace("stressor-r1", "r1", 2)])
+    (finding,) = admission.check_leftover_runs([LeftoverNamespace("stressor-r1", "r1", 2)])
     assert finding.level is CheckLevel.FAIL
     assert finding.text == "namespace stressor-r1 of run r1, 2 live Jobs"
     assert finding.remedy == "stressor cleanup --run r1"
 
 
 def test_a_namespace_without_live_jobs_is_a_warning() -> None:
-    (finding,) = leftover_runs.check_leftover_runs([LeftoverNamespace("stressor-r1", "r1", 0)])
+    (finding,) = admission.check_leftover_runs([LeftoverNamespace("stressor-r1", "r1", 0)])
     assert (finding.level, finding.remedy) == (CheckLevel.WARN, "stressor cleanup --run r1")
 
 
@@ -178,7 +178,7 @@ def test_terminating_namespace_reports_what_blocks_it() -> None:
         ("kubernetes",),
         ("Some resources are remaining: pods. has 1 resource instances",),
     )
-    (finding,) = leftover_runs.check_leftover_runs([leftover])
+    (finding,) = admission.check_leftover_runs([leftover])
     assert finding.level is CheckLevel.WARN
     assert finding.text == (
         "namespace stressor-r1 of run r1, no live Jobs; Terminating since 2026-11-30T08:00:00Z; "
@@ -188,16 +188,16 @@ def test_terminating_namespace_reports_what_blocks_it() -> None:
 
 
 def test_a_terminating_namespace_with_live_jobs_is_a_failure() -> None:
-    (finding,) = leftover_runs.check_leftover_runs([LeftoverNamespace("n", "r1", 1, "2026-11-30T08:00:00Z")])
+    (finding,) = admission.check_leftover_runs([LeftoverNamespace("n", "r1", 1, "2026-11-30T08:00:00Z")])
     assert finding.level is CheckLevel.FAIL
 
 
 @pytest.mark.parametrize("run", ["", "r1; reboot", "R1", "-x", "x" * 41])
 def test_invalid_run_label_is_not_put_into_a_command(run: str) -> None:
-    (finding,) = leftover_runs.check_leftover_runs([LeftoverNamespace("n", run, 0)])
+    (finding,) = admission.check_leftover_runs([LeftoverNamespace("n", run, 0)])
     assert finding.remedy == "kubectl get namespace n --output yaml"
 
 
 def test_i4_failed_namespace_list_is_unknown() -> None:
-    (finding,) = leftover_runs.check_leftover_runs(None, "GET: no answer")
+    (finding,) = admission.check_leftover_runs(None, "GET: no answer")
     assert (finding.level, finding.unknown) == (CheckLevel.FAIL, True)

@@ -4,9 +4,9 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.checks import drill
-from stressor.checks.drill import CurrentAccess, LastDrill, TestedBackstop
 from stressor.common.checks import CheckLevel
+from stressor.preflight.checks import guard
+from stressor.preflight.checks.guard import CurrentAccess, LastDrill, TestedBackstop
 
 DAY_S = 86400.0
 NOW_S = 1_800_000_000.0
@@ -27,7 +27,7 @@ FRESH = LastDrill("n1", NOW_S - 2 * DAY_S, ("cold", "guard", "script"), "aa")
     ],
 )
 def test_drill_must_be_recent_complete_and_match_current_access(entry: LastDrill, level: CheckLevel, text: str) -> None:
-    (finding,) = drill.check_drills((HOST,), (entry,), now_unix_s=NOW_S)
+    (finding,) = guard.check_drills((HOST,), (entry,), now_unix_s=NOW_S)
     assert finding.level is level
     assert text in finding.text
     assert level is CheckLevel.PASS or finding.remedy == "stressor drill"
@@ -52,15 +52,15 @@ def test_each_route_and_backstop_is_dated_separately(
     tested: tuple[TestedBackstop, ...], level: CheckLevel, text: str
 ) -> None:
     drilled = replace(FRESH, tested_backstops=tested)
-    (finding,) = drill.check_backstop_drills((HOST_WITH_BACKSTOPS,), (drilled,), now_unix_s=NOW_S)
+    (finding,) = guard.check_backstop_drills((HOST_WITH_BACKSTOPS,), (drilled,), now_unix_s=NOW_S)
     assert finding.level is level
     assert text in finding.text
     assert level is CheckLevel.PASS or finding.remedy == "stressor drill --backstops"
-    (main_finding,) = drill.check_drills((HOST_WITH_BACKSTOPS,), (drilled,), now_unix_s=NOW_S)
+    (main_finding,) = guard.check_drills((HOST_WITH_BACKSTOPS,), (drilled,), now_unix_s=NOW_S)
     assert main_finding.level is CheckLevel.PASS
 
 
 def test_undrilled_host_has_a_single_failure() -> None:
-    assert drill.check_backstop_drills((HOST_WITH_BACKSTOPS,), (), now_unix_s=NOW_S) == ()
-    (finding,) = drill.check_drills((HOST_WITH_BACKSTOPS,), (), now_unix_s=NOW_S)
+    assert guard.check_backstop_drills((HOST_WITH_BACKSTOPS,), (), now_unix_s=NOW_S) == ()
+    (finding,) = guard.check_drills((HOST_WITH_BACKSTOPS,), (), now_unix_s=NOW_S)
     assert finding.level is CheckLevel.FAIL

@@ -6,17 +6,17 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.checks import etcd_metrics
-from stressor.cli.inspection import ACCEPTABLE_CHECKS, CHECKED_BY_RUN, PreflightRequest, require_preflight
 from stressor.cluster import checks
 from stressor.common.checks import CheckLevel, ScriptOutput, evaluate_check, parse_facts
 from stressor.common.metrics_url import DEFAULT_URL, parse_port
 from stressor.controller.etcd_coverage import EtcdProcess, list_coverage_gaps
-from stressor.engine.etcd_discovery import EtcdMetricsCheck
 from stressor.errors import Refused, RemoteError
 from stressor.etcd.probes.discovery import parse_etcd_servers
 from stressor.guard.protocol import format_limit_args
 from stressor.model import Host, Inventory, Role, Route, Transport, Trip, TripLimit
+from stressor.preflight.checks import etcd_metrics
+from stressor.preflight.host_collector import EtcdMetricsCheck
+from stressor.preflight.service import ACCEPTABLE_CHECKS, CHECKED_BY_RUN, PreflightRequest, require_preflight
 from stressor.signals.sampler import build_etcd_scraper
 from stressor.state.lifeline import Lifeline
 from stressor.storage.isolation import list_etcd_locations

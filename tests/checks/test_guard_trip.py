@@ -1,7 +1,7 @@
 """The guard check: whether a guard responds, and which limits it can enforce."""
 
-from stressor.checks.guard_trip import SLOW_START_S, check_guard_start
 from stressor.common.checks import CheckLevel
+from stressor.preflight.checks.guard import SLOW_START_S, check_guard_start
 
 
 def check_limits(*limits: str, took_s: float = 0.1) -> list[tuple[CheckLevel, str]]:

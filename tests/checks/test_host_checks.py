@@ -6,11 +6,11 @@ from pathlib import PurePosixPath
 
 import pytest
 
-from stressor.checks import clock, etcd_room, free_disk, snapshot
 from stressor.common.checks import CheckFinding, CheckLevel
 from stressor.etcd.model import DbUsage
 from stressor.etcd.recover.model import SCRIPT_PATH
 from stressor.model import Host, Role
+from stressor.preflight.checks import clock_skew, etcd, etcd_snapshot, free_disk
 from tests.checks.readings import (
     evaluate_output,
     evaluate_single,
@@ -122,27 +122,27 @@ def test_nice_is_enough_where_real_time_is_refused() -> None:
 def test_clock_offset_level_allows_for_round_trip(offset_s: float, trip_s: float, level: CheckLevel) -> None:
     text = frame_facts("clock", f"unix={1.8e9 + trip_s / 2 + offset_s:.6f}")
     timed = replace(make_reading("clock", text), sent_unix_s=1.8e9, received_unix_s=1.8e9 + trip_s)
-    (finding,) = clock.evaluate_reading(timed)
+    (finding,) = clock_skew.evaluate_reading(timed)
     assert finding.level is level
     assert f"{offset_s:+.2f} s +- {trip_s / 2:.2f} s" in finding.text
 
 
 def test_a_slow_round_trip_leaves_the_offset_unknown() -> None:
     slow = replace(make_reading("clock", frame_facts("clock", "unix=1800000001.0")), sent_unix_s=1.8e9)
-    (finding,) = clock.evaluate_reading(replace(slow, received_unix_s=1.8e9 + 2.0))
+    (finding,) = clock_skew.evaluate_reading(replace(slow, received_unix_s=1.8e9 + 2.0))
     assert (finding.level, finding.unknown) == (WARN, True)
 
 
 def test_a_clock_without_fractions_is_half_a_second_uncertain() -> None:
     whole = replace(make_reading("clock", frame_facts("clock", "unix=1800000009.N")), sent_unix_s=1.8e9)
-    (finding,) = clock.evaluate_reading(replace(whole, received_unix_s=1.8e9))
+    (finding,) = clock_skew.evaluate_reading(replace(whole, received_unix_s=1.8e9))
     assert (finding.level, finding.code) == (FAIL, "clock-offset-too-large")
     assert "+9.50 s +- 0.50 s" in finding.text
 
 
 def test_local_clock_set_back_makes_offset_unknown() -> None:
     back = replace(make_reading("clock", read_fixture("clock-root")), received_unix_s=99.0)
-    (finding,) = clock.evaluate_reading(back)
+    (finding,) = clock_skew.evaluate_reading(back)
     assert (finding.level, finding.unknown) == (FAIL, True)
 
 
@@ -320,7 +320,7 @@ def test_missing_or_old_snapshot_warns(lines: tuple[str, ...], level: CheckLevel
     ],
 )
 def test_snapshots_are_searched_only_on_etcd_members(host: Host, is_searched: bool) -> None:
-    assert bool(snapshot.build_command(host)[4:]) is is_searched
+    assert bool(etcd_snapshot.build_command(host)[4:]) is is_searched
 
 
 NOW_S = 200_000.0
@@ -344,7 +344,7 @@ def test_storage_load_requires_a_recent_snapshot(
     on_hosts: tuple[CheckFinding, ...], taken_unix_s: float | None, needed: bool, levels: list[CheckLevel]
 ) -> None:
     """One recent snapshot anywhere is enough. A future date or missing output does not count."""
-    results = snapshot.check_cluster_snapshot(on_hosts, taken_unix_s, NOW_S, needed=needed)
+    results = etcd_snapshot.check_cluster_snapshot(on_hosts, taken_unix_s, NOW_S, needed=needed)
     assert [finding.level for finding in results] == levels
 
 
@@ -360,11 +360,11 @@ def test_storage_load_requires_a_recent_snapshot(
 def test_etcd_db_size_level_follows_quota_and_fragmentation(
     usage: DbUsage | None, level: CheckLevel, remedy: str
 ) -> None:
-    finding = etcd_room.check_etcd_db_size("n1", usage)
+    finding = etcd.check_etcd_db_size("n1", usage)
     assert (finding.level, finding.remedy) == (level, remedy)
 
 
 @pytest.mark.parametrize("usage", [None, DbUsage(2**20, 2**19, None), DbUsage(None, None, 2**31)])
 def test_i11_unknown_db_size_fails_like_a_full_db(usage):
-    finding = etcd_room.check_etcd_db_size("n1", usage)
+    finding = etcd.check_etcd_db_size("n1", usage)
     assert (finding.level, finding.unknown) == (FAIL, True)

@@ -2,8 +2,8 @@
 
 import pytest
 
-from stressor.checks.images import MAX_LISTED_IMAGES, LoadNodeImages, check_images
 from stressor.common.checks import CheckFinding, CheckLevel
+from stressor.preflight.checks.images import MAX_LISTED_IMAGES, LoadNodeImages, check_images
 
 REMOTE = "registry.example/team/stressor-load:1"
 PAUSE = ("registry.k8s.io/pause:3.9", "registry.k8s.io/pause@sha256:70")

@@ -7,10 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from stressor.checks import routes
 from stressor.common.checks import CheckLevel
-from stressor.engine.keys import read_route_validities
 from stressor.model import Host, Route
+from stressor.preflight.checks import routes
+from stressor.preflight.host_collector import read_route_validities
 from stressor.ssh.key_lifetime import (
     FOREVER,
     KeyValidity,

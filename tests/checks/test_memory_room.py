@@ -5,9 +5,9 @@ import subprocess
 
 import pytest
 
-from stressor.checks.memory_room import MEMORY_CHECK, MemoryCheck
 from stressor.common.checks import CheckFinding, CheckLevel, ScriptOutput, evaluate_check, parse_facts
 from stressor.model import Host
+from stressor.preflight.checks.capacity import MEMORY_CHECK, MemoryCheck
 from tests.checks.readings import MAX_MESSAGE_CHARS, frame_facts
 
 MIB = 2**20

@@ -2,8 +2,8 @@
 
 import pytest
 
-from stressor.checks.probe_pace import check_probe_rate
 from stressor.common.checks import CheckFinding, CheckLevel
+from stressor.preflight.checks.etcd import check_probe_rate
 from tests.checks.test_baseline import make_samples
 
 

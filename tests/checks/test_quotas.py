@@ -5,7 +5,9 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.checks.quotas import (
+from stressor.common.checks import CheckFinding, CheckLevel
+from stressor.kube.capacity import FreeResources
+from stressor.preflight.checks.capacity import (
     LimitRange,
     LimitRangeItem,
     NodeCapacity,
@@ -16,8 +18,6 @@ from stressor.checks.quotas import (
     check_quotas,
     report_unreadable_quotas,
 )
-from stressor.common.checks import CheckFinding, CheckLevel
-from stressor.kube.capacity import FreeResources
 
 GIB = 1 << 30
 RUN_NAMESPACE = "stressor-r1"

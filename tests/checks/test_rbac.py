@@ -12,13 +12,13 @@ from typing import Any
 import pytest
 
 import stressor.kube
-from stressor.checks import rbac
-from stressor.checks.rbac import Permission, PermissionResult, check_permissions, list_run_permissions
 from stressor.common.checks import CheckLevel
 from stressor.kube.job import LoadRequirements, build_job_manifest, build_namespace_manifests
 from stressor.kube.model import AccessQuery, Kube
 from stressor.kube.transport import KubeRequest
 from stressor.model import ApiVerb, Step
+from stressor.preflight.checks import rbac
+from stressor.preflight.checks.rbac import Permission, PermissionResult, check_permissions, list_run_permissions
 from stressor.testing.access import derive_access_attributes
 from stressor.testing.kube import FakeKube, MemoryApi
 from stressor.workloads.api import client as api_client

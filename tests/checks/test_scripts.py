@@ -7,9 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from stressor.checks import HOST_CHECKS, snapshot, sshd
 from stressor.common.checks import build_script_argv, join_scripts, parse_facts
 from stressor.model import Host, Role, Route
+from stressor.preflight.checks import etcd_snapshot, ssh
+from stressor.preflight.checks.registry import HOST_CHECKS
 
 HOST = Host(
     "cp-1",
@@ -18,7 +19,7 @@ HOST = Host(
     scratch_dir="/no such/folder",
     etcd_data_dir="/var/lib/etcd",
 )
-SCRIPTS = {**{check.NAME: check.build_command(HOST) for check in HOST_CHECKS}, sshd.NAME: sshd.build_command(HOST)}
+SCRIPTS = {**{check.NAME: check.build_command(HOST) for check in HOST_CHECKS}, ssh.NAME: ssh.build_command(HOST)}
 SHELLS = {"sh": ["sh"], "dash": ["dash"], "bash": ["bash"], "busybox": ["busybox", "ash"]}
 
 
@@ -109,7 +110,7 @@ def test_snapshots_are_found_in_rke2s_configured_directory(shell: str, quoted: s
     (tmp_path / "rke2" / "config.yaml").write_text(f"token: x\n{line}\n")
     (directory / "etcd-1.db").write_bytes(bytes(20480))
     (directory / "note").write_bytes(b"x")
-    assert len(run_script(shell, snapshot.NAME, rancher=str(tmp_path))["at"]) == 1
+    assert len(run_script(shell, etcd_snapshot.NAME, rancher=str(tmp_path))["at"]) == 1
 
 
 @pytest.mark.parametrize(
@@ -129,4 +130,4 @@ def test_snapshots_are_found_under_rancher_and_kubespray(config: str, text: str,
     for name, content in files.items():
         (tmp_path / name).parent.mkdir(parents=True)
         (tmp_path / name).write_bytes(content)
-    assert len(run_script("sh", snapshot.NAME, rancher=str(tmp_path), backups=str(tmp_path))["at"]) == 1
+    assert len(run_script("sh", etcd_snapshot.NAME, rancher=str(tmp_path), backups=str(tmp_path))["at"]) == 1

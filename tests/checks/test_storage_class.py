@@ -4,8 +4,8 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.checks.storage_class import StorageClass, check_storage_classes
 from stressor.common.checks import CheckLevel
+from stressor.preflight.checks.storage import StorageClass, check_storage_classes
 
 FAST = StorageClass("fast", "csi.example", "WaitForFirstConsumer", "Delete", default=False)
 DEFAULT_CLASS = replace(FAST, name="usual", default=True)

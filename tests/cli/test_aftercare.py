@@ -22,8 +22,8 @@ from stressor.etcd.cli.recover import recover as verb
 from stressor.journal import JournalHeader, JournalWriter
 from stressor.journal import read_journal as read_journal
 from stressor.model import Host, HostState, Inventory, Plan, Role, Route, Sample, StopReason
-from stressor.report.facts import RecoveryFact
-from stressor.report.fold import build_report
+from stressor.report.builder import build_report
+from stressor.report.model import RecoveryFact
 from stressor.state import lifeline
 from stressor.state.lifeline import Lifeline
 from stressor.testing.story import HOSTS, ControllerScenario, make_plan

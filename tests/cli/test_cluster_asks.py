@@ -4,11 +4,11 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.cli.cluster_asks import API_CHECK_NAMES, ClusterChecker
 from stressor.common.checks import CheckLevel
 from stressor.errors import KubeError
 from stressor.kube.model import Kube, KubeRefused, StorageClassFacts
 from stressor.model import Host, Inventory, Role, Route
+from stressor.preflight.cluster_collector import API_CHECK_NAMES, ClusterChecker
 from stressor.testing.kube import FakeKube
 
 NODE = Host("node1", (Route("10.0.0.1"),), frozenset({Role.CONTROL_PLANE, Role.WORKER}))

@@ -16,13 +16,12 @@ from click.testing import CliRunner, Result
 
 from stressor.cli.history import history
 from stressor.cli.live.watched import RunFollower
-from stressor.cli.report import report_command
-from stressor.cli.status import render_status_json, status_command
 from stressor.cli.watch import watch
 from stressor.journal import Journal, parse_journal
 from stressor.model import Verdict
-from stressor.report.fold import build_report
-from stressor.report.screen.frame import Viewport
+from stressor.report.builder import build_report
+from stressor.report.cli import render_status_json, report_command, status_command
+from stressor.report.tui.render import Viewport
 from stressor.state.lifeline import get_journal_path
 from tests.lab.turns import LOAD_SEEN, RECORD_KINDS, await_record, classify_record, list_kill_points
 

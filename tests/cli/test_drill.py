@@ -13,12 +13,11 @@ from pathlib import Path
 
 import pytest
 
-from stressor.cli import drill_text
-from stressor.cli.drill_text import format_drill_json as as_document
-from stressor.cli.drill_text import format_kill_result
-from stressor.engine.drill_dates import build_drill_entries
-from stressor.engine.drill_trial import Backstop, BackstopResult, DrillVerdict, KillMethod, KillResult
-from stressor.engine.sleeper import CanaryIsolation
+from stressor.drill import render as drill_render
+from stressor.drill.canary import CanaryIsolation
+from stressor.drill.model import Backstop, BackstopResult, DrillVerdict, KillMethod, KillResult, build_drill_entries
+from stressor.drill.render import format_drill_json as as_document
+from stressor.drill.render import format_kill_result
 from stressor.errors import ExitCode
 from stressor.model import Host, HostState, Inventory, Route
 from stressor.state import lifeline
@@ -159,8 +158,8 @@ BROKEN_ROUTE = BackstopResult("n2", Backstop.ROUTE, DrillVerdict.FAILED, detail=
 def test_i5_failure_outranks_unknown_and_unknown_outranks_pass(
     kills: tuple[KillResult, ...], backstops: tuple[BackstopResult, ...], code: ExitCode, verdict_line: str
 ) -> None:
-    assert drill_text.decide_drill_exit_code(NODES, kills, backstops) is code
-    output = drill_text.format_drill_summary(Inventory("c", NODES), kills, backstops, code)
+    assert drill_render.decide_drill_exit_code(NODES, kills, backstops) is code
+    output = drill_render.format_drill_summary(Inventory("c", NODES), kills, backstops, code)
     assert verdict_line in output
     document = json.loads(as_document(Inventory("c", NODES), kills, code, backstops))
     assert document["exit_code"] == int(code)
@@ -168,7 +167,7 @@ def test_i5_failure_outranks_unknown_and_unknown_outranks_pass(
 
 
 def test_result_lines_show_duration_and_reason() -> None:
-    lines = [drill_text.format_backstop_result(item) for item in (TIMER, UNTESTED, BROKEN_ROUTE)]
+    lines = [drill_render.format_backstop_result(item) for item in (TIMER, UNTESTED, BROKEN_ROUTE)]
     assert lines == [
         " 0.4s  n1             timer    PROVEN",
         "       n1             job      UNKNOWN not tested: API down",

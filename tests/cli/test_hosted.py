@@ -5,10 +5,10 @@ from pathlib import Path
 
 import pytest
 
-from stressor.cli.hosted import remove_leftover_keys, require_etcdctls
 from stressor.controller import effects as fx
 from stressor.errors import Refused
 from stressor.model import Host, Inventory, Route
+from stressor.preflight.etcd_access import remove_leftover_keys, require_etcdctls
 from tests.report.journals import (
     PLAN,
     STEP,

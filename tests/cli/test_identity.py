@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from stressor.cli.drill_job import run_job_drill
 from stressor.cluster.identity import verify_cluster_identity
-from stressor.engine.drill_crew import DrillWorkers
+from stressor.drill.canary import DrillWorkers
+from stressor.drill.job import run_job_drill
 from stressor.errors import ConfigError, Refused
 from stressor.inventory.schema import load_inventory
 from stressor.main import main

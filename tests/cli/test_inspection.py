@@ -9,9 +9,17 @@ from threading import Thread
 
 import pytest
 
-from stressor.checks import etcd_room, snapshot
-from stressor.cli.demand import get_probe_rates_per_s
-from stressor.cli.inspection import (
+from stressor.cluster import checks
+from stressor.cluster.config_collector import ConfigCollector
+from stressor.cluster.config_snapshot import ConfigTopic
+from stressor.common.checks import CheckLevel
+from stressor.errors import ConfigError, Refused
+from stressor.etcd.maintenance.snapshot import EtcdSnapshot, get_snapshot_dir, record_snapshot
+from stressor.model import Host, Inventory, Phase, Role, Route, Suite, Transport
+from stressor.preflight.checks import etcd as checks_etcd
+from stressor.preflight.checks import etcd_snapshot
+from stressor.preflight.checks.capacity import get_probe_rates_per_s
+from stressor.preflight.service import (
     ACCEPTABLE_CHECKS,
     ALL_CHECK_NAMES,
     CHECKED_BY_RUN,
@@ -20,13 +28,6 @@ from stressor.cli.inspection import (
     require_preflight,
     run_preflight,
 )
-from stressor.cluster import checks
-from stressor.cluster.config_collector import ConfigCollector
-from stressor.cluster.config_snapshot import ConfigTopic
-from stressor.common.checks import CheckLevel
-from stressor.errors import ConfigError, Refused
-from stressor.etcd.maintenance.snapshot import EtcdSnapshot, get_snapshot_dir, record_snapshot
-from stressor.model import Host, Inventory, Phase, Role, Route, Suite, Transport
 from stressor.state.lifeline import Lifeline
 from stressor.testing.story import make_plan, make_step
 from tests.sshd import free_port
@@ -77,15 +78,15 @@ def test_storage_load_without_snapshot_is_refused_unless_accepted(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("STRESSOR_STATE", str(tmp_path))
-    disk = make_request("disk", snapshot.NAME)
+    disk = make_request("disk", etcd_snapshot.NAME)
     with pytest.raises(Refused, match="stressor etcd snapshot"):
         run_with_accepts(disk)
     assert run_with_accepts(disk, "snapshot=test cluster") == (
         "cluster: snapshot: storage load needs an etcd snapshot from the last 24 h, and none was found;"
         " accepted: test cluster",
     )
-    assert run_with_accepts(make_request("cpu", snapshot.NAME)) == ()
-    assert run_with_accepts(make_request("disk", snapshot.NAME, disposable=True)) == ()
+    assert run_with_accepts(make_request("cpu", etcd_snapshot.NAME)) == ()
+    assert run_with_accepts(make_request("disk", etcd_snapshot.NAME, disposable=True)) == ()
 
 
 def test_soak_needs_bystanders_and_disk_soak_needs_a_snapshot(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -94,8 +95,8 @@ def test_soak_needs_bystanders_and_disk_soak_needs_a_snapshot(tmp_path: Path, mo
         run_with_accepts(make_request("soak", checks.BYSTANDERS_CHECK))
     assert run_with_accepts(make_request("cpu", checks.BYSTANDERS_CHECK)) == ()
     with pytest.raises(Refused, match="stressor etcd snapshot"):
-        run_with_accepts(make_request("soak_disk", snapshot.NAME))
-    assert run_with_accepts(make_request("soak", snapshot.NAME)) == ()
+        run_with_accepts(make_request("soak_disk", etcd_snapshot.NAME))
+    assert run_with_accepts(make_request("soak", etcd_snapshot.NAME)) == ()
 
 
 def test_recent_snapshot_taken_by_stressor_is_enough(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -103,11 +104,11 @@ def test_recent_snapshot_taken_by_stressor_is_enough(tmp_path: Path, monkeypatch
     file = tmp_path / "a.db"
     file.write_bytes(b"x")
     record_snapshot(get_snapshot_dir(tmp_path, "prod"), EtcdSnapshot(str(file), "cp1", time.time() - 60, 1, "ab", 7))
-    assert run_with_accepts(make_request("disk", snapshot.NAME)) == ()
+    assert run_with_accepts(make_request("disk", etcd_snapshot.NAME)) == ()
 
 
 def check_db_size(url: str) -> list[tuple[str, CheckLevel, str]]:
-    results = run_preflight(make_request("cpu", etcd_room.DB_SIZE_CHECK, url=url))
+    results = run_preflight(make_request("cpu", checks_etcd.DB_SIZE_CHECK, url=url))
     return [(finding.host, finding.level, finding.text) for _, findings in results for finding in findings]
 
 
@@ -117,7 +118,7 @@ def test_db_size_scrape_also_records_etcd_settings() -> None:
     with ThreadingHTTPServer(("127.0.0.1", 0), serve) as server:
         Thread(target=server.serve_forever, args=(0.01,)).start()
         url = f"http://127.0.0.1:{server.server_port}/metrics.txt"
-        request = replace(make_request("cpu", etcd_room.DB_SIZE_CHECK, url=url), notebook=notebook)
+        request = replace(make_request("cpu", checks_etcd.DB_SIZE_CHECK, url=url), notebook=notebook)
         list(run_preflight(request))
         server.shutdown()
     (etcd,) = (entry for entry in notebook.close(request.inventory, ()) if entry.topic is ConfigTopic.ETCD)

@@ -5,10 +5,10 @@ from pathlib import Path
 
 import pytest
 
-from stressor.checks import isolation
-from stressor.cli.isolation import list_load_locations, locate_class_volumes, query_storage_isolation
 from stressor.common.checks import CheckLevel
 from stressor.model import Host, Inventory, ParamValue, Phase, Role, Suite, Transport
+from stressor.preflight.checks import storage
+from stressor.preflight.cluster_collector import list_load_locations, locate_class_volumes, query_storage_isolation
 from stressor.storage.parse import CsiVolume, PoolChoice
 from stressor.testing.kube import FakeKube, MemoryApi
 from tests.engine.clients import CEPH, install_fake_programs, make_host_root
@@ -49,7 +49,7 @@ HOSTS = (
 
 def check_isolation(hosts: Inventory) -> list[tuple[CheckLevel, str]]:
     pairs = query_storage_isolation(list_load_locations(make_disk_suite()), hosts, None).pairs
-    findings = isolation.check_storage_isolation(pairs, hosts, needed=True, unknown_reason=None)
+    findings = storage.check_storage_isolation(pairs, hosts, needed=True, unknown_reason=None)
     return [(finding.level, finding.text) for finding in findings]
 
 

@@ -14,9 +14,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from stressor.cli import isolation
 from stressor.errors import KubeError
 from stressor.model import Host, Inventory, Role
+from stressor.preflight import cluster_collector
 from stressor.ssh.base import Completed
 from stressor.ssh.process import ProcessResult
 from stressor.storage.isolation import Isolation, StorageLocation
@@ -221,10 +221,10 @@ class FakeStorage:
         with pytest.MonkeyPatch.context() as patch:
             patch.setattr("stressor.storage.collector.build_supervised_argv", tuple)
             patch.setattr("stressor.storage.collector.run_child", self.run_child)
-            patch.setattr(isolation, "connect", self.connect)
-            patch.setattr(isolation, "open_cluster", lambda inventory: self)
+            patch.setattr(cluster_collector, "connect", self.connect)
+            patch.setattr(cluster_collector, "open_cluster", lambda inventory: self)
             inventory = Inventory("c", hosts, ceph_conf_path="ceph.conf")
-            return isolation.query_storage_isolation((location,), inventory, "a standing reason")
+            return cluster_collector.query_storage_isolation((location,), inventory, "a standing reason")
 
 
 def is_disjoint(result):

@@ -5,20 +5,25 @@ from pathlib import Path
 
 import pytest
 
-from stressor.cli.levels import apply_levels_from_reports
-from stressor.cli.plan import _build_plan_file
-from stressor.cli.plan_source import PlanOptions, PlanSource, load_plan_source, restrict_to_phases
-from stressor.cli.resuming import build_resume_command, resume_from_report
 from stressor.common.results import PhaseResult
-from stressor.config.planfile import write_plan
 from stressor.controller.dependencies import SustainedLoad, apply_sustained_levels
 from stressor.controller.effects import Finish
 from stressor.errors import ConfigError, Refused
 from stressor.model import DeferredPhase, Plan, Verdict
-from stressor.report import plan as planned
-from stressor.report.ending import render_run_summary
-from stressor.report.facts import RunReport, StepFact
-from stressor.report.fold import build_report
+from stressor.plan import render as plan_render
+from stressor.plan.cli import _build_plan_file
+from stressor.plan.plan_file import write_plan
+from stressor.plan.resume import build_resume_command, resume_from_report
+from stressor.plan.service import (
+    PlanOptions,
+    PlanSource,
+    apply_levels_from_reports,
+    load_plan_source,
+    restrict_to_phases,
+)
+from stressor.report.builder import build_report
+from stressor.report.model import RunReport, StepFact
+from stressor.report.text import render_run_summary
 from stressor.workloads.registry import evaluate_phase
 from tests.cli.test_plan import make_inventory_without_bystanders
 from tests.findings.test_cpu import build_ramp
@@ -73,8 +78,8 @@ def build_level_report(plan: Plan, records: list[tuple[float, str, object]]) -> 
 
 
 def render_plan(source: PlanSource) -> str:
-    preview = planned.PlanPreview(source.plan, source.inventory, source.path, (), False)
-    return " ".join(planned.render_plan_text(preview).split())
+    preview = plan_render.PlanPreview(source.plan, source.inventory, source.path, (), False)
+    return " ".join(plan_render.render_plan_text(preview).split())
 
 
 def save_and_reload(source: PlanSource, folder: Path) -> PlanSource:

@@ -150,7 +150,7 @@ def test_an_added_host_key_reaches_the_abort_script(context):
 def test_i11_an_inventory_of_another_cluster_does_not_replace_the_routes(context, monkeypatch):
     before = context.read_stored()
     monkeypatch.setattr(
-        "stressor.cli.cluster_asks.ClusterChecker.run", lambda _: checks.check_cluster_uid("other", "pinned")
+        "stressor.preflight.cluster_collector.ClusterChecker.run", lambda _: checks.check_cluster_uid("other", "pinned")
     )
     context.write_inventory(context.authorize_second_key())
     assert context.call("preflight --only pin") == 3

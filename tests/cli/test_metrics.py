@@ -6,10 +6,10 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner, Result
 
-from stressor.cli.metrics import metrics_command
 from stressor.common.options import parse_timestamp
 from stressor.errors import ConfigError
 from stressor.prometheus.query import NO_SERIES
+from stressor.report.metrics_cli import metrics_command
 from tests.prometheuses import FakePrometheus, load_recorded_response, serve_prometheus
 from tests.report.journals import HEADER, build_passed_run, encode_journal
 

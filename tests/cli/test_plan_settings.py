@@ -4,8 +4,8 @@ from pathlib import Path
 
 import pytest
 
-from stressor.cli.plan_source import PlanOptions, PlanSource, load_plan_source
 from stressor.errors import ConfigError
+from stressor.plan.service import PlanOptions, PlanSource, load_plan_source
 from tests.cli.test_plan_source import PlanDirectory
 
 

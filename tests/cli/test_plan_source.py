@@ -6,18 +6,18 @@ from pathlib import Path
 
 import pytest
 
-from stressor.cli.plan_source import (
+from stressor.errors import ConfigError, Refused
+from stressor.model import Inventory
+from stressor.plan.drift import PlannedCluster
+from stressor.plan.plan_file import PlanFile, read_plan, write_plan
+from stressor.plan.service import (
     PlanOptions,
     PlanSource,
     enforce_max_duration,
+    fetch_cluster_state,
     load_plan_source,
     refuse_cluster_drift,
 )
-from stressor.cli.server_checks import fetch_cluster_state
-from stressor.config.planfile import PlanFile, read_plan, write_plan
-from stressor.core.drift import PlannedCluster
-from stressor.errors import ConfigError, Refused
-from stressor.model import Inventory
 from stressor.testing.kube import ApiFault, FakeKube
 from tests.cli.test_plan import DISK, make_inventory_without_bystanders
 

@@ -6,13 +6,13 @@ from pathlib import Path
 
 import pytest
 
-from stressor.cli.plan_source import PlanOptions, PlanSource, load_plan_source
-from stressor.cli.resuming import resume_from_report
 from stressor.common.results import PhaseResult
 from stressor.errors import ConfigError, Refused
 from stressor.model import Verdict
-from stressor.report.facts import RunReport, StepFact
-from stressor.report.fold import build_report
+from stressor.plan.resume import resume_from_report
+from stressor.plan.service import PlanOptions, PlanSource, load_plan_source
+from stressor.report.builder import build_report
+from stressor.report.model import RunReport, StepFact
 from tests.cli.child import run_isolated
 from tests.cli.test_plan import make_inventory_without_bystanders
 from tests.report.journals import build_aborted_run, build_journal

@@ -7,9 +7,9 @@ from typing import Any
 
 import pytest
 
-from stressor.cli.status import render_status_json
 from stressor.journal import Journal
-from stressor.report.fold import build_report
+from stressor.report.builder import build_report
+from stressor.report.cli import render_status_json
 from stressor.state.lifeline import get_journal_path
 from tests.cli.child import run_isolated
 from tests.report.journals import (

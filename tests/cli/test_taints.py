@@ -4,13 +4,12 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.cli.cluster_asks import ClusterChecker
-from stressor.cli.demand import build_dry_run_manifests
-from stressor.cli.planning import make_plan
-from stressor.cli.server_checks import check_plan_on_server, fetch_cluster_state
 from stressor.common.checks import CheckLevel
-from stressor.config.phases import load_suite
 from stressor.model import Host, Inventory, Role, Route, Taint
+from stressor.plan.phase_file import load_suite
+from stressor.plan.service import check_plan_on_server, fetch_cluster_state, make_plan
+from stressor.preflight.checks.capacity import build_dry_run_manifests
+from stressor.preflight.cluster_collector import ClusterChecker
 from stressor.testing.kube import FakeKube
 
 IMAGE = "localhost/load:1"

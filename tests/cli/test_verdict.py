@@ -12,18 +12,17 @@ from click.testing import CliRunner
 
 from stressor.cli import run as run_command
 from stressor.cli.judging import record_verdict
-from stressor.cli.report import report_command
-from stressor.cli.status import status_command
 from stressor.cli.watch import watch
 from stressor.common.results import PhaseResult
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
 from stressor.journal import read_journal
 from stressor.model import HostState, LoadResult, StopReason, Verdict
-from stressor.report.exposition import MetricFamilies
-from stressor.report.fold import build_report
+from stressor.report.builder import build_report
+from stressor.report.cli import report_command, status_command
 from stressor.report.live import CompactedJournal, add_live_metrics
 from stressor.report.past import build_stored_run
+from stressor.report.prometheus import MetricFamilies
 from stressor.report.verdict import RunVerdict, evaluate_run
 from stressor.state.lifeline import get_journal_path
 from tests.cli.test_cut_journal import read_passed_run

@@ -13,7 +13,7 @@ from stressor.cluster.config_snapshot import ConfigTopic, SettingsGroup, deseria
 from stressor.errors import ExitCode, LockHeld
 from stressor.journal import read_journal
 from stressor.model import Host, Inventory, Role, Route, Step
-from stressor.report.fold import build_report
+from stressor.report.builder import build_report
 from stressor.state.lifeline import get_journal_path
 from stressor.testing.kube import FakeKube
 from stressor.testing.story import HOSTS, make_plan, make_step

@@ -8,10 +8,10 @@ import yaml
 from click.testing import CliRunner
 
 from stressor import shipped
-from stressor.config.builtin_suites import list_builtin_suites, resolve_phase_file
-from stressor.config.phases import load_suite
 from stressor.inventory.schema import load_inventory
 from stressor.main import stressor
+from stressor.plan.phase_file import load_suite
+from stressor.plan.suites import list_builtin_suites, resolve_phase_file
 from stressor.stats.inference import count_pairs_needed
 from stressor.stats.knee import MIN_SAMPLES
 from stressor.workloads.density import analysis as density_analysis

@@ -4,11 +4,11 @@ from pathlib import Path
 
 import pytest
 
-from stressor.config.phases import load_suite
 from stressor.config.schema import parse_heartbeat_timeout, parse_trip_limits
 from stressor.controller.schedule import build_plan
 from stressor.errors import ConfigError
 from stressor.model import TRIP_LIMITS, GuardRules, Inventory, Suite, Trip, TripLimit
+from stressor.plan.phase_file import load_suite
 
 FILE = """\
 suite: one

@@ -4,10 +4,10 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.cli.plan_source import PlanOptions, load_plan_source
-from stressor.config.phases import load_suite
 from stressor.errors import ConfigError
 from stressor.model import Host, Inventory, Role, Route
+from stressor.plan.phase_file import load_suite
+from stressor.plan.service import PlanOptions, load_plan_source
 
 
 def make_host(name, *roles):

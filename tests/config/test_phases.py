@@ -6,7 +6,6 @@ from pathlib import Path
 
 import pytest
 
-from stressor.config.phases import load_suite
 from stressor.errors import ConfigError
 from stressor.model import (
     Comparison,
@@ -21,6 +20,7 @@ from stressor.model import (
     SignalSubject,
     Suite,
 )
+from stressor.plan.phase_file import load_suite
 
 
 @dataclass(frozen=True, slots=True)

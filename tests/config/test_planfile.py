@@ -10,10 +10,10 @@ from typing import Any
 
 import pytest
 
-from stressor.config.planfile import PlanFile, _compute_digest, _validate_inputs, is_plan_file, read_plan, write_plan
-from stressor.core.drift import detect_drift
 from stressor.errors import ConfigError
 from stressor.model import BlockDesign, Host, Role, Route
+from stressor.plan.drift import detect_drift
+from stressor.plan.plan_file import PlanFile, _compute_digest, _validate_inputs, is_plan_file, read_plan, write_plan
 from tests.footings import GATE, INVENTORY, PHASE, PLAN_INPUTS, generate_changes
 
 PLAN = PlanFile(1_800_000_000.25, "/phases.yaml", "/inventory.yaml", ("warm",), 7200.0, PLAN_INPUTS)

@@ -5,11 +5,11 @@ from pathlib import Path
 
 import pytest
 
-from stressor.config.phases import load_suite
-from stressor.config.planfile import _validate_inputs
 from stressor.config.schema import parse_recover_budget
 from stressor.errors import ConfigError
 from stressor.model import Host, Inventory, Role, Suite
+from stressor.plan.phase_file import load_suite
+from stressor.plan.plan_file import _validate_inputs
 from tests.footings import INVENTORY, PLAN_INPUTS
 
 FILE = """\

@@ -4,13 +4,13 @@ from pathlib import Path
 
 import pytest
 
-from stressor.config.phases import load_suite
 from stressor.config.values import CLUSTER_VARIABLES
 from stressor.controller import schedule
 from stressor.errors import ConfigError
 from stressor.inventory.routes import ALL_HOST_VARIABLES
 from stressor.inventory.schema import load_inventory
 from stressor.model import Host, Inventory, Role, Route
+from stressor.plan.phase_file import load_suite
 from stressor.workloads.isolation.analysis import plan_pulse_rounds
 
 ROOT = Path(__file__).parents[2]

@@ -4,9 +4,9 @@ from pathlib import Path
 
 import pytest
 
-from stressor.config.phases import load_suite
 from stressor.errors import ConfigError
 from stressor.model import Host, Inventory, Role, Route, Suite
+from stressor.plan.phase_file import load_suite
 
 CPU = """\
 suite: cpu

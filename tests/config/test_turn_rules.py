@@ -5,9 +5,9 @@ from pathlib import Path
 
 import pytest
 
-from stressor.config.phases import load_suite
 from stressor.errors import ConfigError
 from stressor.model import BlockDesign, Host, Inventory, Phase, Role
+from stressor.plan.phase_file import load_suite
 
 INVENTORY = Inventory(
     "c",

@@ -6,8 +6,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from stressor.core.drift import PlanInputs, detect_cluster_drift, detect_drift, detect_suite_drift
 from stressor.model import Inventory, Route, Suite
+from stressor.plan.drift import PlanInputs, detect_cluster_drift, detect_drift, detect_suite_drift
 from tests.footings import INVENTORY, NODE, NODE3, NODE4, PHASE, PLAN_INPUTS, ROUTE, generate_changes
 
 CHANGED = dict(generate_changes(PLAN_INPUTS))

@@ -11,7 +11,7 @@ from stressor.controller import events as ev
 from stressor.errors import ExitCode
 from stressor.journal import JournalRecord, encode_value
 from stressor.model import Host, HostProof, HostState, Survivor
-from stressor.report.proofs import ProofTracker
+from stressor.report.builder import ProofTracker
 from stressor.testing.story import ControllerScenario
 
 FIO = Survivor(4711, "fio", "D", "io_schedule", 2.0)

@@ -4,8 +4,8 @@ import threading
 
 import pytest
 
-from stressor.engine.doors import SshProbeCache
 from stressor.model import Route
+from stressor.preflight.host_collector import SshProbeCache
 from stressor.ssh.base import UnreachableReason
 
 JUMP = Route("192.0.2.1", 2222)

@@ -12,10 +12,9 @@ from stressor.abort.kill import SshKiller
 from stressor.abort.shell_script import get_abort_script_path
 from stressor.cluster.lifeline_update import publish_lifeline
 from stressor.common.clock import BootClock
-from stressor.engine.drill import AbortDrill
-from stressor.engine.drill_script import parse_script_output, stream_script_output
-from stressor.engine.drill_trial import KillMethod, KillReport, KillResult, evaluate_kill
-from stressor.engine.sleeper import Canary, CanaryIsolation
+from stressor.drill.canary import Canary, CanaryIsolation
+from stressor.drill.model import KillMethod, KillReport, KillResult, evaluate_kill
+from stressor.drill.service import AbortDrill, parse_script_output, stream_script_output
 from stressor.model import Host, HostProof, HostState, Role, Route, Transport
 from stressor.ssh.base import CommandOutcome, Completed, Remote
 from stressor.ssh.connect import connect

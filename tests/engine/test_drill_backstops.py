@@ -4,9 +4,9 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.engine.drill_backstops import BackstopDrill, BackstopTimeouts
-from stressor.engine.drill_crew import DrillWorkers
-from stressor.engine.drill_trial import Backstop, BackstopResult, DrillVerdict
+from stressor.drill.backstops import BackstopDrill, BackstopTimeouts
+from stressor.drill.canary import DrillWorkers
+from stressor.drill.model import Backstop, BackstopResult, DrillVerdict
 from stressor.model import HostProof, HostState
 from tests.engine.drill_site import HOST, FakeDrillHost, SequentialPool
 

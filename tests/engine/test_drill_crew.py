@@ -4,8 +4,7 @@ import threading
 
 import pytest
 
-from stressor.engine.drill_crew import LATE_KILL_WINDOW_S, DrillWorkers
-from stressor.engine.sleeper import Canary
+from stressor.drill.canary import LATE_KILL_WINDOW_S, Canary, DrillWorkers
 from stressor.model import Host, HostProof, HostState
 from stressor.testing.remote import FakeHost, FakeRemote
 

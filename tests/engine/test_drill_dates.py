@@ -3,9 +3,17 @@
 from dataclasses import replace
 from pathlib import Path
 
-from stressor.engine.drill_dates import build_drill_entries, collect_failed_backstops, list_expected_backstops
-from stressor.engine.drill_routes import format_route
-from stressor.engine.drill_trial import Backstop, BackstopResult, DrillVerdict, KillMethod, KillResult
+from stressor.drill.model import (
+    Backstop,
+    BackstopResult,
+    DrillVerdict,
+    KillMethod,
+    KillResult,
+    build_drill_entries,
+    collect_failed_backstops,
+    format_route,
+    list_expected_backstops,
+)
 from stressor.model import Host, HostState, Role, Route, Transport
 from stressor.state import lifeline
 from stressor.state.lifeline import Lifeline, compute_access_digest, compute_route_digest, record_drills

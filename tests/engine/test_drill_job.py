@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
-from stressor.engine.drill_job import EXPIRING_STEP, KILLED_STEP, JobDrill, JobDrillTimeouts
-from stressor.engine.drill_trial import Backstop, BackstopResult, DrillVerdict
+from stressor.drill.job import EXPIRING_STEP, KILLED_STEP, JobDrill, JobDrillTimeouts
+from stressor.drill.model import Backstop, BackstopResult, DrillVerdict
 from stressor.kube.job import build_job_name
 from stressor.kube.model import Kube
 from stressor.model import Host, Route

@@ -6,9 +6,9 @@ import pytest
 
 from stressor.abort.kill import SshKiller
 from stressor.common.clock import BootClock
-from stressor.engine.drill_backstops import BackstopDrill
-from stressor.engine.drill_routes import RouteDrill
-from stressor.engine.drill_trial import Backstop, DrillVerdict
+from stressor.drill.backstops import BackstopDrill
+from stressor.drill.model import Backstop, DrillVerdict
+from stressor.drill.routes import RouteDrill
 from stressor.model import Host
 from stressor.ssh.connect import connect
 from tests.guard.trees import new_run_id

@@ -5,9 +5,9 @@ from collections.abc import Callable
 import pytest
 
 from stressor.abort.kill import SshKiller
-from stressor.engine.drill_crew import DrillWorkers
-from stressor.engine.drill_routes import RouteDrill, check_route_logins, format_route
-from stressor.engine.drill_trial import DrillVerdict
+from stressor.drill.canary import DrillWorkers
+from stressor.drill.model import DrillVerdict, format_route
+from stressor.drill.routes import RouteDrill, check_route_logins
 from stressor.model import Host, Route, Transport
 from stressor.ssh.base import Completed, Remote
 from stressor.testing.remote import FakeFault, FakeHost, FakeRemote

@@ -15,7 +15,7 @@ from stressor.controller import effects as fx
 from stressor.controller import events as ev
 from stressor.controller.schedule import START_MARGIN_S
 from stressor.model import Host, Inventory, LoadResult, Role, Route, Step, Verdict
-from stressor.report.evidence import collect_evidence
+from stressor.report.phases import collect_evidence
 from stressor.ssh.base import CommandOutcome, Completed, Remote, Unreachable, UnreachableReason
 from stressor.testing.clock import ManualClock
 from stressor.testing.remote import FakeHost, FakeRemote

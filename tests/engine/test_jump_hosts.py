@@ -5,10 +5,10 @@ from shutil import which
 
 import pytest
 
-from stressor.checks.blast_radius import LocalMachine
 from stressor.common.checks import CheckFinding, CheckLevel, get_worst_level
-from stressor.engine.preflight import HostInspector
 from stressor.model import Host, Transport
+from stressor.preflight.checks.routes import LocalMachine
+from stressor.preflight.host_collector import HostInspector
 from stressor.ssh.connect import connect
 from tests.sshd import running_sshd
 

@@ -33,7 +33,7 @@ from stressor.model import (
     Suite,
     Verdict,
 )
-from stressor.report.evidence import collect_evidence
+from stressor.report.phases import collect_evidence
 from stressor.signals.etcd import ETCD_SIGNALS, parse_etcd_metrics
 from stressor.signals.sampler import EtcdReader, Sampler
 from stressor.ssh.base import Remote

@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 
 from stressor.common.checks import CheckLevel
-from stressor.engine.preflight import MAX_CONCURRENT_LOGINS, HostInspector
 from stressor.model import Host, Role
+from stressor.preflight.host_collector import MAX_CONCURRENT_LOGINS, HostInspector
 from stressor.ssh.connect import connect
 from tests.sshd import running_sshd
 

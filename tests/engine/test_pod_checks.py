@@ -13,7 +13,7 @@ from stressor.errors import ExitCode, KubeError
 from stressor.journal import get_record_kind
 from stressor.kube.job import build_job_name
 from stressor.model import HostProof, HostState
-from stressor.report.fold import build_report
+from stressor.report.builder import build_report
 from stressor.testing.kube import ApiFault
 from stressor.testing.story import ControllerScenario, make_plan, make_step
 from stressor.workloads.registry import WORKLOADS, is_podless_step

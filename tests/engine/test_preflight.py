@@ -6,12 +6,17 @@ from pathlib import Path
 
 import pytest
 
-from stressor.checks import HOST_CHECKS
-from stressor.checks.blast_radius import LocalMachine
 from stressor.common.checks import CheckFinding, CheckLevel
 from stressor.common.concurrency import ConcurrencyLimiter
-from stressor.engine.preflight import HOST_DEADLINE_S, MAX_CONCURRENT_LOGINS, HostInspector, count_hosts_behind_jumps
 from stressor.model import Host, Route, Transport
+from stressor.preflight.checks.registry import HOST_CHECKS
+from stressor.preflight.checks.routes import LocalMachine
+from stressor.preflight.host_collector import (
+    HOST_DEADLINE_S,
+    MAX_CONCURRENT_LOGINS,
+    HostInspector,
+    count_hosts_behind_jumps,
+)
 from stressor.ssh.base import CommandOutcome, Completed, Remote, TimedOut, Unreachable, UnreachableReason
 from stressor.testing.clock import ManualClock
 from stressor.testing.remote import FakeFault, FakeHost, FakeRemote

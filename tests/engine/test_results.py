@@ -15,7 +15,7 @@ from stressor.kube.capacity import FreeResources
 from stressor.kube.job import build_job_manifest, build_job_name, build_namespace_manifests
 from stressor.kube.model import NodeFacts, NodeRequests
 from stressor.model import LoadResult, Plan, Verdict
-from stressor.report.evidence import collect_evidence
+from stressor.report.phases import collect_evidence
 from stressor.testing.clock import ManualClock
 from stressor.testing.kube import ApiFault, FakeKube, Object
 from stressor.testing.story import NODES, make_plan, make_step

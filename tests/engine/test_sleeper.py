@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from stressor.engine import sleeper as sleeping
-from stressor.engine.sleeper import Canary, CanaryIsolation, is_canary_gone, start_canary
+from stressor.drill import canary as drill_canary
+from stressor.drill.canary import Canary, CanaryIsolation, is_canary_gone, start_canary
 from stressor.model import Host
 from stressor.ssh.base import Completed, TimedOut, Unreachable, UnreachableReason
 from stressor.testing.remote import CommandHandler, FakeFault, FakeHost, FakeRemote
@@ -105,7 +105,7 @@ def test_kill_by_pid_includes_the_canarys_children(programs: Path) -> None:
     try:
         assert eventually(lambda: len(list_descendants(canary.pid)) == 1)
         (child,) = list_descendants(canary.pid)
-        assert sleeping.kill_canary(remote, canary) is True
+        assert drill_canary.kill_canary(remote, canary) is True
         assert eventually(lambda: not is_alive(child)), "timeout is gone, and its sleep is not"
     finally:
         with contextlib.suppress(ProcessLookupError):
@@ -116,7 +116,7 @@ def test_process_that_reused_the_pid_is_not_killed(programs: Path) -> None:
     remote = build_remote(programs)
     canary = start_test_canary(remote)
     try:
-        assert sleeping.kill_canary(remote, replace(canary, start="1")) is True
+        assert drill_canary.kill_canary(remote, replace(canary, start="1")) is True
         assert is_canary_gone(remote, canary) is False
     finally:
         kill_process(canary)

@@ -12,8 +12,8 @@ from pathlib import Path
 
 import pytest
 
-from stressor.cli.isolation import query_storage_isolation
 from stressor.model import Host, Inventory, Role, Transport
+from stressor.preflight.cluster_collector import query_storage_isolation
 from stressor.storage.isolation import Isolation, StorageLocation
 from tests.engine.clients import make_host_root
 

@@ -6,7 +6,7 @@ import subprocess
 
 import pytest
 
-from stressor.engine import sleeper
+from stressor.drill import canary
 from stressor.errors import KubeError
 from stressor.kube.api import ApiKube
 from stressor.kube.transport import KubeResponse
@@ -35,6 +35,6 @@ def test_empty_list_is_accepted(body):
 
 
 def test_i11_drill_does_not_call_a_process_gone_that_it_could_not_read():
-    script = f"cut() {{ return 137; }}\n{sleeper._CHECK_SCRIPT}"
+    script = f"cut() {{ return 137; }}\n{canary._CHECK_SCRIPT}"
     argv = ("sh", "-c", script, "sh", str(os.getpid()), "1")
     assert subprocess.check_output(argv, text=True, timeout=10) == "sleep=unknown\n"

@@ -8,14 +8,14 @@ import pytest
 from stressor.core.past import StoredRun
 from stressor.core.tonight import Ack, AcknowledgedRegression
 from stressor.errors import ExitCode
-from stressor.report.exposition import (
+from stressor.report.past import build_stored_run
+from stressor.report.prometheus import (
     MEASUREMENT_PREFIX,
     SIGNAL_PREFIX,
     MetricFamilies,
     is_load_unproven,
     to_prometheus_name,
 )
-from stressor.report.past import build_stored_run
 from stressor.report.textfile import MAX_SOURCES, build_finished_run_metrics
 from stressor.signals.registry import SIGNALS
 from stressor.stats.changepoint import ChangePoint, ChangeStatus, DetectionCheckpoint, MetricEvaluation

@@ -6,9 +6,9 @@ from itertools import chain
 import pytest
 
 from stressor.controller import events as ev
-from stressor.report.exposition import MetricFamilies
-from stressor.report.fold import build_report
+from stressor.report.builder import build_report
 from stressor.report.live import MAX_SAMPLE_AGE_S, STAGES, CompactedJournal, add_live_metrics
+from stressor.report.prometheus import MetricFamilies
 from tests.exporter.pages import Series, get_value, scrape_families
 from tests.report.journals import (
     HEADER,

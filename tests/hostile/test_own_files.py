@@ -8,7 +8,6 @@ from pathlib import Path
 import pytest
 
 from stressor.abort import shell_script
-from stressor.config import planfile
 from stressor.config.acks import parse_acks
 from stressor.config.notify import load_notify_config
 from stressor.config.settings import ConfigFile, ConfigLayer, read_config_file
@@ -17,6 +16,7 @@ from stressor.errors import ConfigError
 from stressor.etcd.maintenance import snapshot
 from stressor.inventory.schema import load_inventory
 from stressor.kube import kubeconfig_parse
+from stressor.plan import plan_file
 from stressor.prometheus.profile import load_metrics_profile
 from stressor.ssh.host_keys import parse_known_hosts
 from stressor.state import lifeline
@@ -47,7 +47,7 @@ def build_lifeline_text(folder: Path) -> str:
 
 
 def build_plan_text(folder: Path) -> str:
-    planfile.write_plan(folder / "plan.json", PLAN)
+    plan_file.write_plan(folder / "plan.json", PLAN)
     return (folder / "plan.json").read_text()
 
 
@@ -70,7 +70,7 @@ def make_fixture_reader(pattern: str) -> Callable[[Path], str]:
 
 FILES: Mapping[str, tuple[Callable[[Path], str], Callable[[Path], object]]] = {
     "lifeline": (build_lifeline_text, render_abort_commands),
-    "plan": (build_plan_text, lambda path: planfile.is_plan_file(path) and planfile.read_plan(path)),
+    "plan": (build_plan_text, lambda path: plan_file.is_plan_file(path) and plan_file.read_plan(path)),
     "snapshot-note": (build_snapshot_note, lambda path: snapshot.find_latest_snapshot_time(path.parent)),
     "kubeconfig": (lambda _: KUBECONFIG, lambda path: kubeconfig_parse.read_kubeconfig_file(str(path))),
     "known-hosts": (lambda _: KNOWN_HOSTS, lambda path: parse_known_hosts(path.read_text(), "10.0.0.1", 22)),

@@ -14,7 +14,6 @@ from pathlib import Path
 import pytest
 
 from stressor.common.framing import parse_facts
-from stressor.config.phases import load_suite
 from stressor.errors import ConfigError, JournalError
 from stressor.etcd.probes import api as probes_api
 from stressor.etcd.probes import discovery, flags
@@ -22,14 +21,15 @@ from stressor.etcd.probes import host as probes_host
 from stressor.inventory.schema import load_inventory
 from stressor.journal import encode_value, parse_journal
 from stressor.kubelet import parse as kubelet_parse
+from stressor.plan.phase_file import load_suite
 from stressor.probes import cadvisor, psi_support
 from stressor.prometheus import query
 from stressor.report import json as as_json
 from stressor.report import markdown, text
-from stressor.report.fold import build_report
-from stressor.report.page.render import render_html_report
-from stressor.report.screen.board import DashboardState
-from stressor.report.screen.frame import Viewport, render_frame, render_progress_line
+from stressor.report.builder import build_report
+from stressor.report.html.render import render_html_report
+from stressor.report.tui.render import Viewport, render_frame, render_progress_line
+from stressor.report.tui.state import DashboardState
 from stressor.signals import apiserver_metrics, etcd, psi
 from stressor.storage import parse as storage_parse
 from stressor.workloads.api import parse as api_parse

@@ -4,9 +4,9 @@ import shlex
 
 import pytest
 
-from stressor.checks import own_name
 from stressor.cli.unlock import _release_lease
 from stressor.errors import LockHeld
+from stressor.preflight.checks import hostname
 from stressor.testing.kube import FakeKube
 from tests.checks.readings import frame_facts, make_reading
 
@@ -14,7 +14,7 @@ from tests.checks.readings import frame_facts, make_reading
 @pytest.mark.parametrize("name", ["x';reboot;'", "$(reboot)", "ip-10-0-0-1.eu-west-1.compute.internal"])
 def test_host_name_is_complete_and_quoted_in_the_remedy(name: str) -> None:
     output = frame_facts("own-name", f"name={name}", "hosts=read", "resolver=10.0.0.53")
-    (finding,) = own_name.evaluate_reading(make_reading("own-name", output))
+    (finding,) = hostname.evaluate_reading(make_reading("own-name", output))
     assert finding.remedy == f"echo {shlex.quote(f'127.0.1.1 {name}')} >>/etc/hosts"
 
 

@@ -11,8 +11,6 @@ from contextlib import suppress
 
 import pytest
 
-from stressor.checks import HOST_CHECKS, sshd
-from stressor.checks.memory_room import MemoryCheck
 from stressor.cluster import config_snapshot
 from stressor.common.checks import HostReading, ScriptOutput, evaluate_check
 from stressor.common.framing import ScriptFacts, parse_facts
@@ -22,6 +20,9 @@ from stressor.etcd.probes import api as probes_api
 from stressor.journal import encode_value
 from stressor.kubelet import parse as kubelet_parse
 from stressor.net import http
+from stressor.preflight.checks import ssh
+from stressor.preflight.checks.capacity import MemoryCheck
+from stressor.preflight.checks.registry import HOST_CHECKS
 from stressor.probes import alertmanager_api, boot, outcomes, port_owner
 from stressor.signals import apiserver, apiserver_metrics, etcd, psi
 from stressor.storage import parse as storage_parse
@@ -53,7 +54,7 @@ HOST = frame_facts(
     *("has=model name : EPYC", "has=MemTotal: 8131584 kB"),
 )
 SSHD = frame_facts(
-    sshd.NAME,
+    ssh.NAME,
     *("port=22", "maxstartups=10:30:100", "persourcemaxstartups=8", "maxsessions=10"),
     "persourcepenalties=crash:90 authfail:5 noauth:1 min:15",
 )
@@ -147,8 +148,8 @@ def parse_rbd(output: str) -> object:
 
 
 def evaluate_sshd(output: str) -> object:
-    reading = HostReading("n", parse_frame(sshd.NAME, output), 9.0, 9.1)
-    return sshd.evaluate_reading(reading, sshd.SshdDemand(handshakes=20, sessions=3, is_jump=True))
+    reading = HostReading("n", parse_frame(ssh.NAME, output), 9.0, 9.1)
+    return ssh.evaluate_reading(reading, ssh.SshdDemand(handshakes=20, sessions=3, is_jump=True))
 
 
 def evaluate_memory(output: str) -> object:

@@ -5,11 +5,11 @@ from pathlib import Path
 
 import pytest
 
-from stressor.checks import journal_room
 from stressor.common.checks import CheckLevel
 from stressor.errors import JournalError
 from stressor.journal import read_journal
-from stressor.report.fold import build_report
+from stressor.preflight.checks import capacity
+from stressor.report.builder import build_report
 from tests.report.journals import build_aborted_run, encode_journal
 from tests.scale.fleet import build_plan, measure_cost
 
@@ -36,7 +36,7 @@ def test_damage_is_reported_when_the_journal_is_opened(tmp_path: Path) -> None:
 @pytest.mark.slow
 def test_journal_fits_its_size_estimate_and_is_read_in_less_memory(tmp_path: Path) -> None:
     size_bytes, plan = measure_cost(10, 120, tmp_path / "j").journal_bytes, build_plan(10, 120)
-    assert size_bytes < journal_room.estimate_journal_bytes(plan) * 120 / plan.deadline_s < 3 * size_bytes
+    assert size_bytes < capacity.estimate_journal_bytes(plan) * 120 / plan.deadline_s < 3 * size_bytes
     tracemalloc.start()
     try:
         build_report(read_journal(tmp_path / "j", max_in_memory_bytes=0))
@@ -46,5 +46,5 @@ def test_journal_fits_its_size_estimate_and_is_read_in_less_memory(tmp_path: Pat
 
 
 def test_day_long_run_fails_without_journal_space() -> None:
-    findings = [journal_room.check_journal_space(build_plan(10, 86400), free)[0] for free in (2**33, 2**30, None)]
+    findings = [capacity.check_journal_space(build_plan(10, 86400), free)[0] for free in (2**33, 2**30, None)]
     assert [finding.level for finding in findings] == [CheckLevel.PASS, CheckLevel.FAIL, CheckLevel.WARN]

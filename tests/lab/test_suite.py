@@ -8,9 +8,9 @@ from typing import Any
 import pytest
 
 from scripts.pages.results import format_provenance
-from stressor.config.phases import load_suite
 from stressor.controller.dependencies import select_runnable_phases
 from stressor.model import Verdict
+from stressor.plan.phase_file import load_suite
 from stressor.report.phases import NOT_RUN
 from tests.lab.bed import LabHarness
 from tests.paths import ROOT

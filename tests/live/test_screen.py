@@ -11,9 +11,9 @@ from stressor.controller import effects as fx
 from stressor.controller import events as ev
 from stressor.journal import JournalRecord
 from stressor.model import HostProof, HostState, StopReason
-from stressor.report.fold import build_report
-from stressor.report.screen.board import DashboardState
-from stressor.report.screen.frame import LineStyle, ScreenLine, Viewport, render_frame, render_progress_line
+from stressor.report.builder import build_report
+from stressor.report.tui.render import LineStyle, ScreenLine, Viewport, render_frame, render_progress_line
+from stressor.report.tui.state import DashboardState
 from stressor.testing.incident import create_incident
 from stressor.testing.recorded import to_journal_records
 from tests.paths import ROOT

@@ -11,7 +11,7 @@ from click.testing import CliRunner
 from stressor.cli.manifests import manifests
 from stressor.errors import ExitCode
 from stressor.main import COMMANDS
-from stressor.report.exposition import HELP, MEASUREMENT_PREFIX, SIGNAL_PREFIX, is_load_unproven
+from stressor.report.prometheus import HELP, MEASUREMENT_PREFIX, SIGNAL_PREFIX, is_load_unproven
 from stressor.report.regions import ANNOTATION_TAG
 
 _LABELS = {"cluster", "suite", "phase", "metric", "standing", "state", "stage", "verdict"}

@@ -7,14 +7,13 @@ import pytest
 import yaml
 from click.testing import CliRunner
 
-from stressor.cli.cluster_asks import OPENSHIFT_QUOTAS, ClusterChecker
-from stressor.cli.isolation import locate_class_volumes
 from stressor.cli.manifests import manifests
-from stressor.cli.planning import make_plan
 from stressor.kube.model import AccessQuery
 from stressor.kube.transport import KubeRequest
 from stressor.manifests.rbac import ExtraPermissions, RbacProfile
 from stressor.model import Host, Inventory, Phase, Role, Route, Suite
+from stressor.plan.service import make_plan
+from stressor.preflight.cluster_collector import OPENSHIFT_QUOTAS, ClusterChecker, locate_class_volumes
 from stressor.testing.access import derive_access_attributes
 from stressor.testing.kube import FakeKube, MemoryApi
 from tests.checks.test_rbac import collect_all_requests

@@ -13,7 +13,7 @@ import pytest
 from stressor.cli.live.serving import LivePage, serve_page
 from stressor.journal import Journal
 from stressor.lab.simulated import build_simulated_header
-from stressor.report.page.render import render_html_report
+from stressor.report.html.render import render_html_report
 from stressor.testing.incident import create_incident
 from tests.live.test_screen import load_incident_records
 from tests.live.test_verbs import append_records, write_journal

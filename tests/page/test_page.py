@@ -13,11 +13,10 @@ from stressor.controller.dependencies import ResumedRun
 from stressor.journal import Journal, parse_journal
 from stressor.model import Sample, Verdict
 from stressor.report import json as as_json
-from stressor.report.fold import build_report
-from stressor.report.page import figures
-from stressor.report.page.charts import SignalChart, build_signal_charts
-from stressor.report.page.render import render_html_report
-from stressor.report.page.timeline import MAX_BUCKETS, Timeline
+from stressor.report.builder import build_report
+from stressor.report.html import figures
+from stressor.report.html.charts import MAX_BUCKETS, SignalChart, Timeline, build_signal_charts
+from stressor.report.html.render import render_html_report
 from tests.page.soak import build_soak_journal
 from tests.report import journals as j
 

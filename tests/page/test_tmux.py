@@ -19,7 +19,7 @@ from stressor.cli.live import relay
 from stressor.cli.live.watched import RunFollower
 from stressor.controller import events as ev
 from stressor.errors import ConfigError
-from stressor.report.screen.frame import Viewport
+from stressor.report.tui.render import Viewport
 from stressor.state.lookup import find_journal
 from tests.live.test_verbs import FAKE_RUN, STRESSOR, append_records, write_journal
 from tests.page.test_browser import BROWSER

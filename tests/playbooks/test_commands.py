@@ -11,8 +11,6 @@ from typing import Any
 import pytest
 import yaml
 
-from stressor.checks import HOST_CHECKS, clock, sshd
-from stressor.checks.audit import build_audit_commands as audit_commands
 from stressor.etcd.diagnose.collector import EtcdDiagnoser
 from stressor.etcd.model import Distro, MemberFacts
 from stressor.etcd.probes.ansible import PlaybookQuery, build_query_command
@@ -20,6 +18,9 @@ from stressor.etcd.recover.ansible import PLAN_VALID_S, render_playbook_plan
 from stressor.etcd.recover.model import SCRIPT_PATH, Barrier, RecoveryPlan, StepAction
 from stressor.etcd.recover.step_runner import SshStepRunner
 from stressor.model import Host, Route
+from stressor.preflight.checks import clock_skew, ssh
+from stressor.preflight.checks.host_audit import build_audit_commands as audit_commands
+from stressor.preflight.checks.registry import HOST_CHECKS
 from stressor.ssh.base import CommandOutcome, Completed
 from stressor.testing.remote import CommandHandler, FakeHost, FakeRemote
 from tests.engine.test_diagnose import FRAMES, make_host
@@ -143,8 +144,8 @@ def _get_script_name(script: str) -> str:
 def test_an_audit_has_the_scripts_of_preflights_checks() -> None:
     everything = " ".join(audit_commands().values())
     for check in HOST_CHECKS:
-        assert (f"stressor-facts {check.NAME}" in everything) is (check is not clock)
-    assert f"stressor-facts {sshd.NAME}" in everything
+        assert (f"stressor-facts {check.NAME}" in everything) is (check is not clock_skew)
+    assert f"stressor-facts {ssh.NAME}" in everything
 
 
 def list_tasks(node: Any) -> Iterator[dict[str, Any]]:

@@ -5,8 +5,8 @@ from dataclasses import replace
 import pytest
 
 from stressor.controller.effects import Finish
-from stressor.report.ending import render_run_summary
-from stressor.report.facts import RecoveryFact
+from stressor.report.model import RecoveryFact
+from stressor.report.text import render_run_summary
 
 
 @pytest.mark.parametrize(

@@ -7,7 +7,7 @@ import pytest
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
 from stressor.model import LoadResult, Verdict
-from stressor.report.evidence import collect_evidence
+from stressor.report.phases import collect_evidence
 from stressor.workloads.base.analysis import StepFact, TimeWindow
 from stressor.workloads.registry import evaluate_phase
 from tests.report.journals import (

@@ -3,7 +3,7 @@
 import pytest
 
 from stressor.journal import JournalRecord
-from stressor.report.happenings import describe_record
+from stressor.report.records import describe_record
 
 
 @pytest.mark.parametrize(

@@ -7,7 +7,7 @@ import pytest
 
 from stressor.journal import Journal
 from stressor.model import Verdict
-from stressor.report.fold import build_report
+from stressor.report.builder import build_report
 from stressor.report.junit import render_junit_report
 from tests.report import journals as j
 

@@ -16,8 +16,8 @@ from stressor.core.past import ComponentVersion
 from stressor.errors import JournalError
 from stressor.journal import Journal, parse_journal
 from stressor.model import LoadResult, Verdict
-from stressor.report import read
-from stressor.report.fold import build_report
+from stressor.report import records
+from stressor.report.builder import build_report
 from stressor.report.past import build_stored_phase, build_stored_run
 from tests.report.journals import (
     HEADER,
@@ -159,7 +159,7 @@ def test_deeply_nested_unused_header_field_is_ignored() -> None:
 
 @pytest.mark.parametrize("count", [float("nan"), float("-inf"), 10**400])
 def test_i4_non_finite_or_huge_number_is_unknown(count: float) -> None:
-    assert read.get_int({"processes": count}, "processes") is None
+    assert records.get_int({"processes": count}, "processes") is None
 
 
 ODD = st.one_of(

@@ -10,10 +10,10 @@ from syrupy.assertion import SnapshotAssertion
 from stressor.common.checks import CheckFinding, CheckLevel, make_unknown_finding
 from stressor.common.text import WIDTH
 from stressor.controller import schedule
-from stressor.core.drift import PlannedCluster
 from stressor.kube.job import build_job_name
 from stressor.model import BlockDesign, Host, Inventory, Phase, Plan, Role, Route, Suite, Transport
-from stressor.report.plan import PlanPreview, render_plan_json, render_plan_text
+from stressor.plan.drift import PlannedCluster
+from stressor.plan.render import PlanPreview, render_plan_json, render_plan_text
 from stressor.signals.registry import SIGNALS
 from stressor.workloads.base.spec import build_safety_gates
 from tests.footings import NODE

@@ -6,14 +6,14 @@ from xml.etree import ElementTree
 
 from stressor.common.checks import CheckFinding, CheckLevel, make_unknown_finding
 from stressor.common.text import WIDTH
-from stressor.report.preflight import (
+from stressor.preflight.render import (
     PreflightResult,
     format_host_line,
     render_preflight_json,
     render_preflight_junit,
     render_preflight_text,
 )
-from stressor.report.quorum import describe_recovery_policy
+from stressor.report.text import describe_recovery_policy
 
 FINDINGS = (
     CheckFinding("psi", "n2", CheckLevel.PASS, "cpu, io and memory read"),

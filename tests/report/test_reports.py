@@ -15,7 +15,7 @@ from stressor.controller import events as ev
 from stressor.journal import Journal, parse_journal
 from stressor.model import HostProof, HostState, LoadResult, StopReason, Verdict
 from stressor.report import json, status, text
-from stressor.report.fold import build_report
+from stressor.report.builder import build_report
 from tests.report.journals import (
     HOSTS,
     STEP,

@@ -12,10 +12,10 @@ from stressor.controller.dependencies import ResumedRun
 from stressor.controller.effects import Finish, SkipPhase
 from stressor.model import StopReason, Verdict
 from stressor.report import json, markdown, text
-from stressor.report.ending import render_run_summary
-from stressor.report.facts import RunReport
-from stressor.report.fold import build_report
+from stressor.report.builder import build_report
+from stressor.report.model import RunReport
 from stressor.report.scorecard import list_overrides, rank_findings, render_scorecard
+from stressor.report.text import render_run_summary
 from tests.report.journals import (
     PLAN,
     STEP,

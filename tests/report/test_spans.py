@@ -2,7 +2,7 @@
 
 from stressor.journal import Journal
 from stressor.prometheus.query import TimeSpan
-from stressor.report.spans import get_phase_spans
+from stressor.report.phases import get_phase_spans
 from tests.report.journals import (
     HEADER,
     build_aborted_run,

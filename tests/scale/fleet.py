@@ -9,13 +9,13 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
-from stressor.cli.planning import make_plan
 from stressor.controller import events as ev
 from stressor.controller.effects import SendHeartbeat
 from stressor.controller.machine import handle_event, start_run
 from stressor.controller.state import Stage
 from stressor.journal import JournalWriter, get_record_kind
 from stressor.model import Host, Inventory, LoadResult, Phase, Plan, Role, Sample, Suite, Verdict
+from stressor.plan.service import make_plan
 from tests.report.journals import HEADER
 
 

@@ -23,13 +23,13 @@ import pytest
 from bench.abort.hosts import BenchCluster, run_hosts
 from bench.abort.processes import clean_up, prioritize_client, read_cpu_s
 from bench.abort.trees import count_processes, run_trees
-from stressor.checks.journal_room import estimate_journal_bytes
-from stressor.cli.planning import make_plan
 from stressor.cluster.lifeline_update import publish_lifeline
 from stressor.journal import Journal, read_journal
 from stressor.model import Inventory, Phase, Plan, Role, StopReason, Suite, Transport
-from stressor.report.fold import build_report
-from stressor.report.read import get_mapping
+from stressor.plan.service import make_plan
+from stressor.preflight.checks.capacity import estimate_journal_bytes
+from stressor.report.builder import build_report
+from stressor.report.records import get_mapping
 from stressor.state.lifeline import get_journal_path
 from tests.lab.bed import wait_for
 from tests.scale.plane import LocalControlPlane, run_control_plane

@@ -28,8 +28,7 @@ from stressor.model import (
     Suite,
     Verdict,
 )
-from stressor.report.evidence import collect_evidence
-from stressor.report.phases import evaluate_phases
+from stressor.report.phases import collect_evidence, evaluate_phases
 from stressor.testing.sim import SimCluster
 from stressor.testing.simhost import SimFault
 from stressor.testing.story import FSYNC_GATE, HOSTS

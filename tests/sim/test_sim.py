@@ -14,7 +14,7 @@ from stressor.controller import schedule
 from stressor.errors import ExitCode
 from stressor.journal import get_record_kind
 from stressor.model import BlockDesign, Host, Inventory, Phase, Role, SignalSpec, SignalSubject, Suite, Verdict
-from stressor.report.evidence import collect_evidence
+from stressor.report.phases import collect_evidence
 from stressor.testing.sim import InvariantViolation, SimCluster
 from stressor.testing.simhost import SimFault
 from stressor.testing.story import FSYNC_GATE, HOSTS, make_plan

@@ -12,14 +12,14 @@ from http import HTTPStatus
 from http.server import BaseHTTPRequestHandler
 from pathlib import Path
 
-from stressor.cli.following import JournalTail
 from stressor.errors import ConfigError, JournalError
 from stressor.journal import JournalRecord, read_journal
 from stressor.net.server import CLIENT_TIMEOUT_S, BoundedServer
+from stressor.report.html.charts import Timeline
+from stressor.report.html.render import render_html_report, render_live_page
 from stressor.report.live import CompactedJournal
-from stressor.report.page.render import render_html_report, render_live_page
-from stressor.report.page.timeline import Timeline
-from stressor.report.screen.board import DashboardState
+from stressor.report.tail import JournalTail
+from stressor.report.tui.state import DashboardState
 
 
 class LivePage:

@@ -9,7 +9,7 @@ from contextlib import contextmanager, suppress
 from types import MappingProxyType
 from typing import TextIO
 
-from stressor.report.screen.frame import LineStyle, ScreenLine, Viewport
+from stressor.report.tui.render import LineStyle, ScreenLine, Viewport
 
 FRAME_S = 1.0
 ENTER_ALT_SCREEN, LEAVE_ALT_SCREEN = "\x1b[?1049h", "\x1b[?1049l"

@@ -2,10 +2,10 @@ import time
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from stressor.cli.following import JournalTail
 from stressor.journal import JournalHeader
-from stressor.report.screen.board import DashboardState
-from stressor.report.screen.frame import ScreenLine, Viewport, render_frame
+from stressor.report.tail import JournalTail
+from stressor.report.tui.render import ScreenLine, Viewport, render_frame
+from stressor.report.tui.state import DashboardState
 
 
 @dataclass(slots=True)

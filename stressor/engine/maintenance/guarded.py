@@ -11,7 +11,7 @@ from functools import partial
 from stressor.abort.kill import SshKiller
 from stressor.controller import events as ev
 from stressor.controller.schedule import START_MARGIN_S
-from stressor.engine.drill import ARM_WAIT_S, PROOF_WAIT_S, QUIT_WAIT_S
+from stressor.drill.service import ARM_WAIT_S, PROOF_WAIT_S, QUIT_WAIT_S
 from stressor.engine.maintenance.course import MaintenanceHalted, MaintenanceSession
 from stressor.engine.maintenance.site import PROBE_TIMEOUT_S, SshHostOperations, map_hosts
 from stressor.errors import ExitCode

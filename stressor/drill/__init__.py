@@ -1,0 +1,1 @@
+"""`stressor drill`: tests every abort route with a harmless canary process."""

@@ -1,0 +1,1 @@
+"""`stressor plan`: reads phase files and turns them into a schedule of steps."""

@@ -1,0 +1,87 @@
+"""Tolerations: the API server's rules, plus a ban on those that are unsafe for load."""
+
+import re
+from collections.abc import Iterator, Sequence
+
+from stressor.config.schema import PlacementEntry
+from stressor.kube.taints import EFFECTS, NODE_CONDITION_PREFIX, is_node_condition
+from stressor.model import Host, Inventory, Role, Toleration
+
+ANY_ROLE = "any"
+LOAD_ROLES = (Role.CONTROL_PLANE, Role.WORKER)
+"""Roles that can run load. Bystanders belong to other clusters and never do."""
+PLACEMENT_ROLES = (*LOAD_ROLES, ANY_ROLE)
+
+
+def list_hosts(role: str, inventory: Inventory) -> tuple[Host, ...]:
+    """The hosts that one of PLACEMENT_ROLES stands for, in inventory order."""
+    roles = LOAD_ROLES if role == ANY_ROLE else (Role(role),)
+    return tuple(host for host in inventory.hosts if host.roles.intersection(roles))
+
+
+def select_nodes(placement: PlacementEntry, inventory: Inventory | None) -> tuple[str, ...]:
+    """The names of the hosts that carry the load. A role selects none without an inventory."""
+    if placement.nodes is not None:
+        return tuple(placement.nodes)
+    if inventory is None or placement.role is None:
+        return ()
+    hosts = list_hosts(placement.role, inventory)
+    if placement.avoid_etcd:
+        hosts = _prefer_hosts_without_etcd(hosts, placement.count)
+    return tuple(host.name for host in hosts[: placement.count or placement.max_count])
+
+
+def select_control_plane_nodes(placement: PlacementEntry, inventory: Inventory | None) -> tuple[str, ...]:
+    """The control-plane hosts that the placement asks for by role or by name. Their Jobs tolerate
+    the control-plane taints. `role: worker` asks for none, even if a worker has both roles."""
+    if inventory is None or placement.role == Role.WORKER:
+        return ()
+    control_plane = {host.name for host in inventory.list_hosts_with_role(Role.CONTROL_PLANE)}
+    return tuple(name for name in select_nodes(placement, inventory) if name in control_plane)
+
+
+def _prefer_hosts_without_etcd(hosts: Sequence[Host], count: int | None) -> tuple[Host, ...]:
+    """etcd hosts are used only to reach an exact `count`, or when there is no other host."""
+    preferred = tuple(host for host in hosts if not _is_possible_etcd_host(host))
+    if preferred and count is None:
+        return preferred
+    return (*preferred, *filter(_is_possible_etcd_host, hosts))
+
+
+def _is_possible_etcd_host(host: Host) -> bool:
+    """Broader than the quorum's list of etcd hosts: if unsure, keep load away from the host."""
+    roles = host.roles & {Role.CONTROL_PLANE, Role.ETCD}
+    return bool(roles or host.etcd_data_dir or host.etcd_metrics_url)
+
+
+_NAME = re.compile(r"[A-Za-z0-9]([-_.A-Za-z0-9]{0,61}[A-Za-z0-9])?")
+_NAME_RULE = "at most 63 letters, digits, `-`, `_` and `.`, with a letter or digit at each end"
+_DNS_SUBDOMAIN = re.compile(r"[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*")
+_MAX_PREFIX_LENGTH = 253
+
+
+def validate_toleration(toleration: Toleration) -> Iterator[tuple[str, str]]:
+    """Yield the field and the message of each error."""
+    key, value = toleration.key, toleration.value
+    if not key:
+        yield "key", "a toleration without a `key` would tolerate every taint: add the taint's key"
+    elif is_node_condition(key):
+        message = f"`{key}` cannot be tolerated: {NODE_CONDITION_PREFIX}* taints mark a node that"
+        yield "key", f"{message} is unhealthy or cordoned. Fix the node, or place load elsewhere"
+    elif not _is_qualified_name(key):
+        yield "key", f"`key` is `{key}`: use an optional DNS prefix and `/`, then {_NAME_RULE}"
+    if toleration.operator not in ("", "Equal", "Exists"):
+        yield "operator", f"`operator` is `{toleration.operator}`: use Equal or Exists"
+    if value and toleration.operator == "Exists":
+        yield "value", "`operator: Exists` matches any value: remove `value`, or use Equal"
+    elif value and not _NAME.fullmatch(value):
+        yield "value", f"`value` is `{value}`: use {_NAME_RULE}"
+    if toleration.effect not in ("", *EFFECTS):
+        yield "effect", f"`effect` is `{toleration.effect}`: use one of {', '.join(EFFECTS)}"
+
+
+def _is_qualified_name(key: str) -> bool:
+    prefix, slash, name = key.rpartition("/")
+    if slash and not (len(prefix) <= _MAX_PREFIX_LENGTH and _DNS_SUBDOMAIN.fullmatch(prefix)):
+        return False
+    return bool(_NAME.fullmatch(name))

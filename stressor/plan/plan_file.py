@@ -1,0 +1,269 @@
+"""Read and write the plan file that `stressor plan --out` saves for `stressor run`.
+
+It is one JSON object whose first key, `stressor_plan`, is the format version. Missing, unknown or mistyped fields are
+errors, and `sha256` detects truncation and edits. The digest is not a signature. The file has mode 0600 and contains
+addresses and key paths, but no private keys.
+"""
+
+import hashlib
+import json
+import math
+import os
+import re
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, is_dataclass
+from enum import Enum
+from pathlib import Path
+
+from pydantic import TypeAdapter, ValidationError
+
+from stressor import wire
+from stressor.common import userfile
+from stressor.common.fs import path_exists
+from stressor.config.schema import (
+    DEADLINE_LIMIT_S,
+    HEARTBEAT_MAX_S,
+    HEARTBEAT_MIN_S,
+    RECOVER_MAX_S,
+    RECOVER_MIN_S,
+    describe_recover_not_allowed,
+)
+from stressor.controller.quorum import can_recover_unattended
+from stressor.errors import ConfigError
+from stressor.model import Host, Inventory, Phase, Role
+from stressor.plan.drift import PlanInputs
+from stressor.plan.phase_file import validate_phase_turns as turn_flaws
+from stressor.plan.placement import LOAD_ROLES, validate_toleration
+from stressor.signals.registry import SIGNALS
+from stressor.workloads.registry import WORKLOADS
+
+SCHEMAS = (1, 2, 3)
+"""Version 2 adds tolerations; version 3 adds the etcd role, `no_etcd_reason` and
+`ceph_secondary_pools`. A plan is written with the lowest version that can hold it."""
+MARKER = "stressor_plan"
+_DIGEST = "sha256"
+_PLAN_PREFIX = re.compile(rb'\s*\{\s*"stressor_plan"\s*:')
+_REMEDY = "create a new plan with stressor plan PHASEFILE --out FILE"
+
+
+@wire.names("written_unix_s phasefile inventory_path phases max_duration_s footing levels_from")
+@dataclass(frozen=True, slots=True)
+class PlanFile:
+    """A saved plan. `inputs` holds its suite, steps and everything they depend on.
+
+    Paths are absolute. `phases` (empty: all), `max_duration_s` and `levels_from` record the command-line options.
+    `written_unix_s` uses the planning machine's clock.
+    """
+
+    written_unix_s: float
+    phasefile: str
+    inventory_path: str
+    phases: tuple[str, ...]
+    max_duration_s: float | None
+    inputs: PlanInputs
+    levels_from: tuple[str, ...] = ()
+
+
+def is_plan_file(path: Path) -> bool:
+    """Return whether the file is a plan, even a damaged one.
+
+    Raises ConfigError if it is unreadable or is the output of `stressor plan -o json`.
+    """
+    raw = _read_bytes(path)
+    if _PLAN_PREFIX.match(raw):
+        return True
+    document = _parse_json_object(raw)
+    if document is not None and "plan" in document and "schema_version" in document:
+        message = f"{path}: is the output of `stressor plan -o json`, not a plan file: {_REMEDY}"
+        raise ConfigError((message,))
+    return document is not None and MARKER in document
+
+
+def read_plan(path: Path) -> PlanFile:
+    """Read a plan. Raises ConfigError if it is damaged, was edited or has an unknown format."""
+    document = _parse_json_object(_read_bytes(path))
+    if document is None:
+        raise _make_damaged_error(path, "not JSON, or truncated")
+    schema = document.pop(MARKER, None)
+    if schema not in SCHEMAS or isinstance(schema, bool):
+        supported = f"{SCHEMAS[0]} to {SCHEMAS[-1]}"
+        message = f"{path}: unsupported plan format {schema!r} (supported: {supported}): {_REMEDY}"
+        raise ConfigError((message,))
+    digest = document.pop(_DIGEST, None)
+    if digest != _compute_digest(document):
+        raise _make_damaged_error(path, f"its content does not match its {_DIGEST}")
+    return _parse_plan(path, document)
+
+
+def write_plan(path: Path, plan: PlanFile, *, force: bool = False) -> None:
+    """Write the plan atomically with mode 0600.
+
+    Raises ConfigError if the write fails, or if `path` exists, unless `force` is set and it is a plan file.
+    """
+    if force and path_exists(path) and not is_plan_file(path):
+        # Do not overwrite a phase file given by accident.
+        raise ConfigError((f"{path}: is not a plan file and will not be replaced: choose another path",))
+    document = _to_json_value(plan)
+    assert isinstance(document, dict)
+    whole = {MARKER: _choose_schema(plan), **document, _DIGEST: _compute_digest(document)}
+    text = json.dumps(whole, indent=1, allow_nan=False) + "\n"
+    try:
+        _write_atomically(path, text.encode("ascii"), force)
+    except FileExistsError as error:
+        raise ConfigError((f"{path}: already exists: choose another path, or use --force",)) from error
+    except OSError as error:
+        raise ConfigError((f"{path}: cannot be written: {error.strerror}",)) from error
+
+
+def _choose_schema(plan: PlanFile) -> int:
+    if any(
+        Role.ETCD in host.roles or host.no_etcd_reason or host.ceph_secondary_pools
+        for host in plan.inputs.inventory.hosts
+    ):
+        return 3
+    phases = plan.inputs.suite.phases
+    return 2 if any(phase.tolerations or phase.control_plane_nodes for phase in phases) else 1
+
+
+def _parse_plan(path: Path, document: dict[str, object]) -> PlanFile:
+    text = json.dumps(document, allow_nan=False)
+    try:
+        plan = TypeAdapter(PlanFile).validate_json(text, strict=True)
+    except ValidationError as error:
+        first = error.errors(include_url=False)[0]
+        location = ".".join(str(part) for part in first["loc"])
+        raise _make_damaged_error(path, f"{location}: {first['msg']}") from error
+    # pydantic ignores unknown keys and fills in defaults, so compare the round trip.
+    if json.loads(json.dumps(_to_json_value(plan))) != document:
+        raise _make_damaged_error(path, "it has unknown or missing keys")
+    errors = tuple(_validate_inputs(plan.inputs))
+    if errors:
+        raise _make_damaged_error(path, "; ".join(errors))
+    return plan
+
+
+def _validate_inputs(inputs: PlanInputs) -> Iterator[str]:
+    """Repeat the phase file rules, because the plan file may have been produced by other means."""
+    if not HEARTBEAT_MIN_S <= inputs.suite.guard.beat_timeout_s <= HEARTBEAT_MAX_S:
+        yield f"the heartbeat timeout is not between {HEARTBEAT_MIN_S:g}s and {HEARTBEAT_MAX_S:g}s"
+    yield from _validate_recover(inputs.suite.recover_s, inputs.inventory)
+    hosts = {host.name: host for host in inputs.inventory.hosts}
+    for phase in inputs.suite.phases:
+        errors = (
+            *_validate_durations(phase),
+            *_validate_workload(phase),
+            *_validate_nodes(phase, hosts),
+            *_validate_tolerations(phase),
+            *turn_flaws(phase, hosts.values()),
+        )
+        yield from (f"phase {phase.name}: {text}" for text in errors)
+
+
+def _validate_recover(budget_s: float | None, inventory: Inventory) -> Iterator[str]:
+    if budget_s is not None and not RECOVER_MIN_S <= budget_s <= RECOVER_MAX_S:
+        yield f"the `recover` time limit is not between {RECOVER_MIN_S:g}s and {RECOVER_MAX_S:g}s"
+    if budget_s is not None and not can_recover_unattended(inventory):
+        yield describe_recover_not_allowed(inventory.cluster)
+
+
+def _validate_durations(phase: Phase) -> Iterator[str]:
+    if min(phase.warm_up_s, phase.cool_down_s) < 0 or phase.hold_s <= 0:
+        yield "a duration is below 0, or `hold` is 0"
+    if not phase.warm_up_s + phase.hold_s <= phase.deadline_s <= DEADLINE_LIMIT_S:
+        yield "`deadline` is shorter than warm_up + hold, or above 24h"
+
+
+def _validate_workload(phase: Phase) -> Iterator[str]:
+    kind = next((workload for workload in WORKLOADS if phase.kind == workload.KIND), None)
+    if kind is None:
+        yield f"unknown kind `{phase.kind}`"
+        return
+    for step in phase.steps:
+        yield from kind.validate_params({**phase.params, **step})
+    signal_names = {signal.name for signal in SIGNALS}
+    yield from (f"unknown signal `{g.signal}`" for g in phase.gates if g.signal not in signal_names)
+
+
+def _validate_nodes(phase: Phase, hosts: Mapping[str, Host]) -> Iterator[str]:
+    if not phase.nodes or len(set(phase.nodes)) < len(phase.nodes):
+        yield "its node list is empty or has duplicates"
+    for node in phase.nodes:
+        if node not in hosts or not hosts[node].roles.intersection(LOAD_ROLES):
+            yield f"cannot place load on `{node}`: not a control-plane or worker host"
+
+
+def _validate_tolerations(phase: Phase) -> Iterator[str]:
+    for toleration in phase.tolerations:
+        yield from (message for _, message in validate_toleration(toleration))
+
+
+def _compute_digest(document: Mapping[str, object]) -> str:
+    canonical = json.dumps(document, sort_keys=True, separators=(",", ":"))
+    return hashlib.sha256(canonical.encode("ascii")).hexdigest()
+
+
+def _to_json_value(value: object) -> object:
+    """Convert records to JSON values, keeping floats exact. Raises ValueError for other types."""
+    if isinstance(value, Enum):
+        return _to_json_value(value.value)
+    if value is None or isinstance(value, bool | int | str):
+        return value
+    if isinstance(value, float) and math.isfinite(value):
+        return value
+    if is_dataclass(value) and not isinstance(value, type):
+        return {key: _to_json_value(inner) for key, inner in wire.to_shallow_dict(value).items()}
+    if isinstance(value, Mapping):
+        return {str(key): _to_json_value(inner) for key, inner in value.items()}
+    if isinstance(value, tuple):
+        return [_to_json_value(item) for item in value]
+    if isinstance(value, frozenset):
+        return sorted((_to_json_value(item) for item in value), key=str)
+    raise ValueError(f"{value!r} cannot be stored in a plan file")
+
+
+def _write_atomically(path: Path, data: bytes, force: bool) -> None:
+    temporary = path.with_name(f".{path.name}.{os.getpid()}")
+    flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC
+    with open(os.open(temporary, flags, 0o600), "wb") as file:
+        try:
+            file.write(data)
+            file.flush()
+            os.fsync(file.fileno())
+            if force:
+                temporary.replace(path)
+            else:
+                # Unlike a rename, a link never replaces a file that another process just created.
+                os.link(temporary, path)
+        finally:
+            temporary.unlink(missing_ok=True)
+
+
+def _read_bytes(path: Path) -> bytes:
+    try:
+        return userfile.read_bytes(path, userfile.MAX_DATA_BYTES)
+    except OSError as error:
+        raise ConfigError((f"{path}: cannot be read: {error.strerror}",)) from error
+
+
+def _parse_json_object(raw: bytes) -> dict[str, object] | None:
+    """Return the JSON object in `raw`, or None if it is invalid or has NaN or duplicate keys."""
+    try:
+        value = userfile.parse_json(raw, object_pairs_hook=_reject_duplicate_keys, parse_constant=_reject_constant)
+    except ValueError:
+        return None
+    return value if isinstance(value, dict) else None
+
+
+def _reject_duplicate_keys(pairs: list[tuple[str, object]]) -> dict[str, object]:
+    mapping = dict(pairs)
+    if len(mapping) < len(pairs):
+        raise ValueError("duplicate key")
+    return mapping
+
+
+def _reject_constant(name: str) -> object:
+    raise ValueError(f"{name} is not allowed in a plan")
+
+
+def _make_damaged_error(path: Path, problem: str) -> ConfigError:
+    return ConfigError((f"{path}: damaged plan file ({problem}): {_REMEDY}",))

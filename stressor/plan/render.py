@@ -1,0 +1,477 @@
+"""Render a plan for review: objects, nodes, limits, privileges, gates, deadlines, and how to stop and undo it."""
+
+import math
+import shlex
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass, replace
+from types import MappingProxyType
+
+from stressor import wire
+from stressor.common.checks import CheckFinding, CheckLevel, select_problems
+from stressor.common.text import RULE, escape_to_ascii, format_compact, format_item, format_row, render_json_document
+from stressor.common.units import format_number
+from stressor.controller.rate_limit import (
+    GRANT_LIFETIME_S,
+    PERF_LOADS,
+    count_step_requests,
+    get_load_name,
+    get_request_rate,
+    is_apiserver_load,
+    is_gateway_client,
+)
+from stressor.controller.schedule import compute_step_deadlines_s
+from stressor.errors import ExitCode
+from stressor.journal import encode_value
+from stressor.kube.job import LEASE_NAME, MARK_MOUNT, MIB, PEER, SCRATCH_MOUNT, LoadRequirements, build_job_name
+from stressor.kube.model import LOCK_NAMESPACE
+from stressor.kube.nodes import is_same_node
+from stressor.kube.taints import CONTROL_PLANE_TOLERATIONS, format_toleration, list_tolerations
+from stressor.model import Comparison, Gate, Host, Inventory, Plan, Step, Transport, Trip, TripLimit
+from stressor.plan.drift import PlannedCluster
+from stressor.report.builder import LEADERSHIP_RESTORE_NOTE, describe_leader_moves
+from stressor.report.text import describe_recovery_policy
+from stressor.workloads.api import spec as api_spec
+from stressor.workloads.registry import count_step_pods, get_workload, is_podless_step
+
+
+def describe_soak_levels(plan: Plan) -> Iterator[str]:
+    """Describe the source of each soak level."""
+    return (f"{phase}: {text}" for phase, descriptions in plan.levels.items() for text in descriptions)
+
+
+def describe_deferred_phases(plan: Plan) -> Iterator[str]:
+    """Describe the phases that are deferred to a later run, if any."""
+    if plan.deferred:
+        first, names = plan.deferred[0], ", ".join(phase.name for phase in plan.deferred)
+        prerequisites = ", ".join(dict.fromkeys((*first.depends_on, *first.needs)))
+        yield f"not in this run: {names}; continue with --resume once {prerequisites} can be evaluated"
+
+
+_STALLS = MappingProxyType({"cpu": "CPU", "io": "I/O", "memory": "memory"})
+
+
+def describe_guard_limit(limit: TripLimit) -> str:
+    """Describe a guard limit as an item in the list of kill conditions."""
+    above, window_s = limit.above or 0.0, limit.window_s
+    if limit.trip is Trip.FLUSH:
+        return f"or a disk's mean flush latency exceeds {above:g} s over {window_s:g} s"
+    if limit.trip is Trip.ETCD_FSYNC:
+        stale = f"or its metrics stop for {window_s:g} s"
+        return f"or an etcd fsync takes over {above:g} s (rounded up to a histogram bucket), {stale}"
+    _, resource, kind = limit.trip.split("_")
+    tasks = "all tasks" if kind == "full" else "some tasks"
+    return f"or {tasks} stall on {_STALLS[resource]} for {above:.0%} of {window_s:g} s"
+
+
+def render_podless_step(step: Step) -> Iterator[str]:
+    """Render a step that has no pod: a program on a host, or requests sent by stressor itself."""
+    for text in _describe_api_load(step) if is_apiserver_load(step) else _describe_etcd_load(step):
+        yield from format_item(text)
+
+
+def list_podless_objects(steps: Iterable[Step]) -> Iterator[str]:
+    """List the objects that API load creates in the run's namespace."""
+    for step in filter(is_apiserver_load, steps):
+        yield f"up to {_count_config_maps(step)} ConfigMaps in it, each created and deleted repeatedly"
+
+
+def _count_config_maps(step: Step) -> int:
+    return len(step.nodes) * api_spec.get_client_count(step.params)
+
+
+def _describe_etcd_load(step: Step) -> Iterator[str]:
+    if is_gateway_client(step.params):
+        yield (
+            f"no pod: stressor writes to etcd's JSON gateway over SSH, {get_request_rate(step.params)} times per "
+            f"second, at most {count_step_requests(step)} in total and {PERF_LOADS[get_load_name(step.params)].clients} at once, "
+            "subject to the controller's rate limit"
+        )
+    else:
+        yield f"no pod: runs on the host as root, in stressor-RUN_{step.index}.scope"
+    yield "I/O: writes keys under /stressor/RUN/ in the cluster's etcd, and removes them"
+    if step.params.get("defrag"):
+        yield "after the run: etcd is compacted, and each member is defragmented, which pauses it"
+
+
+def _describe_api_load(step: Step) -> Iterator[str]:
+    rate, clients = get_request_rate(step.params), api_spec.get_client_count(step.params)
+    yield (
+        f"sends {rate} requests/s to each of these API servers, {count_step_requests(step)} in total: "
+        f"{api_spec.describe_request_mix(step.params)}"
+    )
+    yield f"combined: {rate * len(step.nodes)} requests/s to the cluster"
+    yield (
+        "no pod: stressor sends the requests, subject to the controller's rate limit; requests not started "
+        f"within {GRANT_LIFETIME_S:g} s are dropped, and none is retried"
+    )
+    yield f"limit: {clients} concurrent requests per server, {api_spec.REQUEST_TIMEOUT_S:g} s timeout each"
+    yield (
+        f"writes: at most {_count_config_maps(step)} ConfigMaps of {api_spec.OBJECT_BYTES} bytes at a time, in "
+        "the run's namespace; they are deleted with it"
+    )
+
+
+@dataclass(frozen=True, slots=True)
+class PlanPreview:
+    """A plan and the results of checking it.
+
+    `source` is the file that was read, and `args` are the options needed to run the same plan. `errors` are offline
+    reasons to refuse it. `findings` and `cluster` come from the API and are empty if it was not queried. `storage`
+    means that the load writes to disk, so a run checks isolation first. `written_to` is the saved plan file.
+    """
+
+    plan: Plan
+    inventory: Inventory
+    source: str
+    errors: tuple[str, ...]
+    storage: bool
+    args: tuple[str, ...] = ()
+    findings: tuple[CheckFinding, ...] = ()
+    cluster: PlannedCluster | None = None
+    written_to: str | None = None
+    notes: tuple[str, ...] = ()
+
+    @property
+    def is_refused(self) -> bool:
+        """Whether the checks so far would refuse a run of this plan."""
+        return bool(self.errors) or any(f.level is CheckLevel.FAIL for f in self.findings)
+
+    @property
+    def exit_code(self) -> ExitCode:
+        """3 when a run of this plan would be refused."""
+        return ExitCode.REFUSED if self.is_refused else ExitCode.PASS
+
+    @property
+    def next_command(self) -> str:
+        if self.written_to is not None and not self.is_refused:
+            return shlex.join(("stressor", "run", self.written_to))
+        command = "plan" if self.is_refused else "run"
+        return shlex.join(("stressor", command, self.source, *self.args))
+
+
+def render_plan_json(preview: PlanPreview) -> str:
+    """Render one JSON object with a trailing newline."""
+    plan = preview.plan
+    ends_s = compute_step_deadlines_s(plan.baseline_s, plan.steps)
+    facts = {
+        "flaws": list(preview.errors),
+        "notes": list(preview.notes),
+        "storage_is_compared_by_run": preview.storage,
+        "api_was_asked": bool(preview.findings),
+        "findings": [encode_value(finding) for finding in preview.findings],
+        "plan_file": preview.written_to,
+        "objects": list(_list_objects(preview)),
+        "node_names_are_of": "inventory" if preview.cluster is None else "api",
+        "steps": [_build_step_json(preview, s, e) for s, e in zip(plan.steps, ends_s, strict=True)],
+        "guards": [encode_value(host) for host in _list_guarded_hosts(preview)],
+        "abort_command": "stressor abort",
+        "undo_command": "stressor cleanup --run RUN",
+        "plan": encode_value(plan),
+    }
+    verdict = "refused" if preview.is_refused else "pass"
+    return render_json_document(verdict, preview.exit_code, preview.next_command, facts)
+
+
+def render_plan_text(preview: PlanPreview) -> str:
+    """Render the plan for a terminal, with the verdict and next command last."""
+    return "\n".join(_render_lines(preview)) + "\n"
+
+
+def _render_lines(preview: PlanPreview) -> Iterator[str]:
+    plan = preview.plan
+    yield from format_row("PLAN", f"suite {plan.suite}  cluster {plan.cluster}  ({preview.source})")
+    yield from format_row("image", plan.image)
+    yield from format_row("guarded", ", ".join(plan.guarded))
+    yield from format_row("baseline", f"{format_number(plan.baseline_s)} s of monitoring without load")
+    for step, end_s in zip(plan.steps, compute_step_deadlines_s(plan.baseline_s, plan.steps), strict=True):
+        first = next(other for other in plan.steps if replace(other, index=step.index) == step)
+        if first is step:
+            yield ""
+            yield from _render_step(preview, step, end_s)
+        else:
+            yield from format_row("STEP", f"{step.index} same as step {first.index}; ends by {_format_duration(end_s)}")
+    for text in describe_soak_levels(plan):
+        yield from format_row("LEVEL", text)
+    for text in describe_deferred_phases(plan):
+        yield from format_row("LATER", text)
+    yield ""
+    if plan.members:
+        yield from format_row("LEADER", describe_leader_moves(plan))
+        yield ""
+    yield from _render_guards(preview)
+    yield ""
+    yield from format_row("OBJECTS", "in the cluster; RUN is the ID assigned when the run starts")
+    for description in _list_objects(preview):
+        yield from format_item(description)
+    if preview.cluster is None:
+        # A Job's name ends with a hash of the node's hostname label.
+        yield from format_item("(Job names assume that node names match the inventory)")
+    yield ""
+    yield from format_row(
+        "END",
+        f"all load ({_format_step_count(len(plan.steps))}) ends at most {_format_duration(plan.deadline_s)} "
+        "after the start; guards and host timers enforce this even if everything else fails",
+    )
+    yield from format_row("STOP", "stressor abort   (from any terminal; does not need the API)")
+    yield from format_row("UNDO", "stressor cleanup --run RUN   (removes the namespace, its Jobs, and on hosts")
+    yield from format_item("/run/stressor/RUN and the host timer)", 10)
+    if plan.members:
+        yield from format_item(LEADERSHIP_RESTORE_NOTE, 10)
+    for warning in _list_cleanup_gaps(preview):
+        yield from format_item(warning, 10)
+    yield from format_row("RECOVER", describe_recovery_policy(plan.recover_s))
+    if preview.storage:
+        yield from format_row("STORAGE", "the run first checks whether the load shares storage with etcd")
+    yield from _render_verdict(preview)
+
+
+def _format_step_count(count: int) -> str:
+    return "1 step" if count == 1 else f"{count} steps"
+
+
+def _render_verdict(preview: PlanPreview) -> Iterator[str]:
+    yield RULE
+    for note in preview.notes:
+        yield from format_row("NOTE", note)
+    for finding in select_problems(preview.findings):
+        prefix = f"{finding.host}: " if finding.host else ""
+        yield from format_row(finding.level.upper(), f"{prefix}{finding.check}: {finding.text}")
+        yield from format_item(f"-> {finding.remedy}", 10)
+    for error in preview.errors:
+        yield from format_row("REFUSED", error)
+    if preview.is_refused and not preview.errors:
+        yield from format_row("REFUSED", "the plan failed its checks against the API")
+    if preview.written_to is not None:
+        yield from format_row("WRITTEN", preview.written_to)
+    if not preview.is_refused and preview.findings:
+        yield from format_row("PLANNED", "nothing was started; the API was read, no host was contacted")
+    elif not preview.is_refused:
+        yield from format_row("PLANNED", "nothing was started; no host or API was contacted")
+    # Not wrapped, so that it can be copied.
+    yield escape_to_ascii(f"{'NEXT':<9} {preview.next_command}")
+
+
+def _render_step(preview: PlanPreview, step: Step, end_s: float) -> Iterator[str]:
+    kind = get_workload(step.kind)
+    needs = kind.get_requirements(step.params)
+    yield from format_row("STEP", f"{step.index} {step.phase}: {step.kind} on {', '.join(step.nodes)}")
+    if step.phase in preview.plan.needs:
+        needed = ", ".join(preview.plan.needs[step.phase])
+        yield from format_item(f"skipped unless the load of {needed} was sustained")
+    if step.leader:
+        yield from format_item(f"etcd leadership is moved to {step.leader} first")
+    if argv := kind.build_command(step.params, step.warm_up_s + step.hold_s):
+        yield from format_item(f"runs: {' '.join(argv)}")
+    if needs.server:
+        yield from format_item(f"{step.nodes[0]} runs the server ({PEER}): {' '.join(needs.server)}")
+    yield from format_item(
+        f"duration: {format_number(step.warm_up_s)} s warm-up, {format_number(step.hold_s)} s hold, "
+        f"{format_number(step.cool_down_s)} s cool-down; deadline {format_number(step.deadline_s)} s"
+    )
+    yield from format_item(f"worst case: load ends {_format_duration(end_s)} after the run starts")
+    yield from render_podless_step(step) if needs.on_host else _render_pod(needs, kind.touches_storage)
+    if not needs.on_host:
+        yield from _render_tolerations(step)
+    for gate in step.gates:
+        yield from format_item(f"{gate.action}: {_format_gate(gate)} at {_format_sources(preview.plan, gate)}")
+
+
+def _render_tolerations(step: Step) -> Iterator[str]:
+    if step.tolerations:
+        yield from format_item(f"tolerates: {', '.join(map(format_toleration, step.tolerations))}")
+    if step.control_plane_nodes:
+        keys = ", ".join(toleration.key for toleration in CONTROL_PLANE_TOLERATIONS)
+        yield from format_item(f"tolerates on {', '.join(step.control_plane_nodes)}, if set: {keys}")
+
+
+def _render_pod(needs: LoadRequirements, touches_storage: bool) -> Iterator[str]:
+    if needs.pods > 1:
+        yield from format_item(f"pods: {needs.pods} at once on each node")
+    yield from format_item(f"each pod: {_format_limits(needs)}")
+    yield from format_item(f"requests: {_format_requests(needs)}; kept low so that other pods win under contention")
+    yield from format_item(f"I/O: {_format_io(needs, touches_storage)}")
+    yield from format_item(f"privilege: {_format_privileges(needs)}")
+    yield from format_item(f"volumes: {_format_volumes(needs)}")
+
+
+def _format_limits(needs: LoadRequirements) -> str:
+    return (
+        f"at most {format_number(needs.cpu_limit_cores)} CPU, {_format_mib(needs.memory_limit_bytes)} "
+        f"of memory, {_format_mib(needs.scratch_bytes)} of scratch"
+    )
+
+
+def _format_requests(needs: LoadRequirements) -> str:
+    return f"{format_number(needs.cpu_request_cores)} CPU, {_format_mib(needs.memory_request_bytes)} of memory"
+
+
+def _format_io(needs: LoadRequirements, touches_storage: bool) -> str:
+    if not touches_storage:
+        return "no disk load"
+    rate = needs.ios_per_s
+    speed = "unlimited rate" if rate is None else f"at most {rate} per second"
+    size_bytes = needs.host_path_bytes if needs.host_path else needs.scratch_bytes
+    size_bytes = needs.claim_file_bytes if needs.storage_class else size_bytes
+    return f"{speed}, repeatedly on the same {_format_mib(size_bytes)}"
+
+
+def _format_privileges(needs: LoadRequirements) -> str:
+    path = "no hostPath" if needs.host_path is None else f"hostPath {needs.host_path}"
+    network = "host network" if needs.host_network else "no host network"
+    return (
+        f"uid 65534, no capabilities, {path}; read-only root, seccomp RuntimeDefault, no service "
+        f"account token, {network}"
+    )
+
+
+def _format_volumes(needs: LoadRequirements) -> str:
+    marker = f"emptyDir stressor-RUN of {_format_mib(needs.scratch_bytes)} at {MARK_MOUNT}"
+    if needs.storage_class is not None:
+        claim = f"a volume of {_format_mib(needs.claim_bytes)} of StorageClass {needs.storage_class}"
+        return f"{marker}; {claim} at {SCRATCH_MOUNT}, deleted with its pod"
+    if needs.host_path is None:
+        return marker
+    usage = f"at most {_format_mib(needs.host_path_bytes)} in files stressor-RUN.*"
+    return f"{marker}; hostPath {needs.host_path} at {SCRATCH_MOUNT}, {usage}"
+
+
+def _format_gate(gate: Gate) -> str:
+    sign = ">" if gate.comparison is Comparison.ABOVE else "<"
+    hold = f" for {format_number(gate.hold_s)} s" if gate.hold_s else ""
+    window = f" within {format_number(gate.window_s)} s" if gate.window_s else ""
+    return f"{gate.signal} {sign} {format_compact(gate.limit)}{hold}{window}"
+
+
+def _format_sources(plan: Plan, gate: Gate) -> str:
+    return ", ".join(plan.sources.get(gate.signal, ())) or "no host"
+
+
+@wire.names("name login roles load signals")
+@dataclass(frozen=True, slots=True)
+class _GuardedHost:
+    """A host that gets a guard. `load`: it runs load. `signals`: what it must report."""
+
+    name: str
+    login: str
+    roles: tuple[str, ...]
+    load: bool
+    signals: tuple[str, ...]
+
+
+def _list_guarded_hosts(preview: PlanPreview) -> Iterator[_GuardedHost]:
+    plan = preview.plan
+    for host in preview.inventory.hosts:
+        if host.name in plan.guarded:
+            yield _GuardedHost(
+                name=host.name,
+                login=_format_routes(host),
+                roles=tuple(sorted(host.roles)),
+                load=any(host.name in step.nodes for step in plan.steps),
+                signals=tuple(s for s, hosts in plan.sources.items() if host.name in hosts),
+            )
+
+
+def _format_routes(host: Host) -> str:
+    """Describe the host's routes in the order in which they are tried."""
+    if host.transport is Transport.LOCAL:
+        return "this machine"
+    routes = ", ".join(f"{r.user}@{r.address}:{r.port}" for r in host.routes)
+    return f"{routes}, {host.transport}{', sudo' if host.become else ''}"
+
+
+def _render_guards(preview: PlanPreview) -> Iterator[str]:
+    yield from format_row(
+        "GUARDS",
+        "one on each host below, armed before any load. A guard kills the load if its connection closes, "
+        f"after {format_number(preview.plan.beat_timeout_s)} s without a heartbeat, at the worst-case end, "
+        "or if another process aborts the run",
+    )
+    for limit in preview.plan.limits:
+        yield from format_item(describe_guard_limit(limit))
+    if preview.plan.limits:
+        yield from format_item("each limit applies only if the host exposes its signal; preflight lists them")
+    for host in _list_guarded_hosts(preview):
+        roles = ", ".join((*host.roles, "runs load")) if host.load else ", ".join(host.roles)
+        yield from format_item(f"{host.name} ({host.login}): {roles}")
+        yield from format_item(f"must report: {', '.join(host.signals) or 'nothing'}", 6)
+        if reason := preview.inventory.get_host(host.name).no_etcd_reason:
+            yield from format_item(f"no etcd, which preflight verifies: {reason}", 6)
+
+
+def _list_objects(preview: PlanPreview) -> Iterator[str]:
+    """List the objects that the run creates. RUN is a placeholder for the run ID."""
+    plan = preview.plan
+    needs = ((step.phase, get_workload(step.kind).get_requirements(step.params)) for step in plan.steps)
+    privileged_reasons = dict.fromkeys(
+        f"the {need.privileged_feature} of {phase}" for phase, need in needs if need.privileged_feature
+    )
+    level = f"privileged, for {', '.join(privileged_reasons)}" if privileged_reasons else "restricted"
+    pod_steps = tuple(step for step in plan.steps if not is_podless_step(step))
+    jobs, pods = sum(len(step.nodes) for step in pod_steps), count_step_pods(pod_steps)
+    yield f"Namespace stressor-RUN ({level}) with a ResourceQuota"
+    yield f"ResourceQuota stressor-RUN/stressor: {pods} pods, {jobs} Jobs, nothing that restarts"
+    yield f"{jobs} Job{'s' if jobs != 1 else ''} in it, one per step and node, never restarted"
+    for step in pod_steps:
+        for node in step.nodes:
+            yield f"Job stressor-RUN/{_format_job_name(preview, step, node)}: step {step.index} on {node}"
+    yield from list_podless_objects(plan.steps)
+    yield f"Lease {LOCK_NAMESPACE}/{LEASE_NAME}, the cluster's lock"
+
+
+def _format_job_name(preview: PlanPreview, step: Step, node: str) -> str:
+    name = build_job_name("r", step.index, _find_hostname(preview, node))
+    return f"stressor-RUN-{name.removeprefix('stressor-r-')}"
+
+
+def _find_hostname(preview: PlanPreview, name: str) -> str:
+    """Return the node's hostname label if the API was queried, or else its inventory name."""
+    nodes = preview.cluster.nodes if preview.cluster else ()
+    host = preview.inventory.get_host(name)
+    hostnames = (n.hostname for n in nodes if is_same_node(host, n.name, n.addresses))
+    return next(hostnames, name)
+
+
+def _list_cleanup_gaps(preview: PlanPreview) -> Iterator[str]:
+    """Warn about files of a killed fio that cleanup misses, because it only searches the inventory's scratch_dir."""
+    nodes_by_path: dict[str, list[str]] = {}
+    for step in preview.plan.steps:
+        path = get_workload(step.kind).get_requirements(step.params).host_path
+        for node in step.nodes if path else ():
+            if preview.inventory.get_host(node).scratch_dir != path:
+                nodes_by_path.setdefault(str(path), []).append(node)
+    for path, nodes in nodes_by_path.items():
+        node_names = ", ".join(dict.fromkeys(nodes))
+        yield (
+            f"a kill leaves stressor-RUN.* files in {path} on {node_names}; to have cleanup remove them, "
+            f"set scratch_dir: {path} in the inventory"
+        )
+
+
+def _build_step_json(preview: PlanPreview, step: Step, end_s: float) -> dict[str, object]:
+    kind = get_workload(step.kind)
+    needs = kind.get_requirements(step.params)
+    return {
+        "step": step.index,
+        "phase": step.phase,
+        "pods": count_step_pods((step,)),
+        "jobs": [] if needs.on_host else [_format_job_name(preview, step, node) for node in step.nodes],
+        "gone_by_s": end_s,
+        "touches_storage": kind.touches_storage,
+        "pod": encode_value(needs),
+        "tolerations": {node: encode_value(list_tolerations(step, node)) for node in step.nodes if not needs.on_host},
+        "security_level": "privileged" if needs.privileged_feature else "restricted",
+    }
+
+
+def _format_mib(size_bytes: int) -> str:
+    return f"{math.ceil(size_bytes / MIB)} MiB"
+
+
+def _format_duration(span_s: float) -> str:
+    """Format seconds, adding minutes and hours for long durations."""
+    if span_s < 120:
+        return f"{format_number(span_s)} s"
+    minutes, seconds = divmod(math.ceil(span_s), 60)
+    hours, minutes = divmod(minutes, 60)
+    long = f"{hours}h{minutes:02}m" if hours else f"{minutes}m{seconds:02}s"
+    return f"{format_number(span_s)} s ({long})"

@@ -1,0 +1,99 @@
+"""`stressor run --resume RUN`: plan the phases that an earlier run did not start.
+
+The result is a new run with a new ID, guards and tombstones; load never restarts in the old one (I3). The old journal
+provides the planned phases and their results.
+"""
+
+import shlex
+from dataclasses import replace
+
+from stressor.controller.dependencies import (
+    ResumedRun,
+    SustainedLoad,
+    apply_sustained_levels,
+    list_remaining_phases,
+    select_runnable_phases,
+)
+from stressor.errors import ConfigError, Refused
+from stressor.journal import read_journal
+from stressor.plan.service import PlanSource, build_plan_args, restrict_to_phases
+from stressor.report.builder import build_report
+from stressor.report.model import RunReport
+from stressor.report.phases import list_sustained_loads
+from stressor.report.scorecard import list_all_phases
+from stressor.state.lookup import find_journal
+from stressor.workloads.registry import SOAK_KINDS
+
+
+def resume_run(run: str | None, source: PlanSource) -> tuple[PlanSource, ResumedRun | None]:
+    """Resume from the journal of `run`. If `run` is None, return the source unchanged."""
+    if run is None:
+        return source, None
+    return resume_from_report(build_report(read_journal(find_journal(run))), source)
+
+
+def resume_from_report(report: RunReport, source: PlanSource) -> tuple[PlanSource, ResumedRun]:
+    """Restrict `source` to the phases after the last one started, and carry over the earlier results.
+
+    Soaks get their levels from the phases that they depend on. Raises ConfigError if the run used another suite,
+    cluster or phase file, and Refused if no phases remain.
+    """
+    names = list_remaining_phases(report.phases, {step.phase for step in report.steps})
+    _require_same_suite(report, source, names)
+    results = tuple(phase for phase in list_all_phases(report) if phase.phase not in names)
+    phases = (phase for phase in source.suite.phases if phase.name in names)
+    remaining, skipped = select_runnable_phases(phases, {phase.phase: phase.verdict for phase in results})
+    if not remaining:
+        skip_reasons = "; ".join(f"{skip.phase} is skipped: {skip.reason}" for skip in skipped)
+        reason = skip_reasons or "its last phase already started"
+        raise Refused(f"REFUSED: run {report.run} has no phases left to resume: {reason}")
+    continued = ResumedRun(report.run, results, skipped, list_sustained_loads(report))
+    if source.is_saved_plan:
+        return _restrict_to_saved_steps(report.run, source, remaining), continued
+    return restrict_to_phases(_apply_soak_levels(source, continued.sustained), remaining), continued
+
+
+def build_resume_command(run: str, source: PlanSource) -> str:
+    """Return the command that runs the phases deferred by `run`, or ""."""
+    if not source.plan.deferred:
+        return ""
+    if not source.is_saved_plan:
+        # --phases stays: the cluster may lack the hosts for the phases that it left out.
+        args = build_plan_args(source)
+        return shlex.join(("stressor", "run", source.path, *args, "--resume", run))
+    deferred = tuple(phase.name for phase in source.plan.deferred)
+    args = build_plan_args(replace(source, phases=deferred, levels_from=(run,)))
+    return shlex.join(("stressor", "plan", source.phasefile, *args))
+
+
+def _apply_soak_levels(source: PlanSource, sustained: tuple[SustainedLoad, ...]) -> PlanSource:
+    phases = (
+        apply_sustained_levels(phase, sustained) if phase.kind in SOAK_KINDS and phase.depends_on else phase
+        for phase in source.suite.phases
+    )
+    return replace(source, suite=replace(source.suite, phases=tuple(phases)))
+
+
+def _restrict_to_saved_steps(run: str, source: PlanSource, remaining: tuple[str, ...]) -> PlanSource:
+    """Keep only phases with steps in the plan file. Deferred phases were never reviewed."""
+    saved = tuple(name for name in remaining if any(s.phase == name for s in source.plan.steps))
+    if saved == remaining:
+        return restrict_to_phases(source, remaining)
+    text = (
+        f"{source.path} has no steps for {', '.join(phase_name for phase_name in remaining if phase_name not in saved)}"
+    )
+    if not saved:
+        raise Refused(f"REFUSED: {text}. Nothing was started.\n  -> {build_resume_command(run, source)}")
+    note = f"{text}: plan them afterwards with --phases and --levels-from"
+    return restrict_to_phases(replace(source, notes=(*source.notes, note)), saved)
+
+
+def _require_same_suite(report: RunReport, source: PlanSource, names: tuple[str, ...]) -> None:
+    available = {phase.name for phase in source.suite.phases}
+    pairs = (("cluster", report.cluster, source.inventory.cluster), ("suite", report.suite, source.suite.name))
+    errors = [f"used {field} {previous}, not {current}" for field, previous, current in pairs if previous != current]
+    if not source.phases:  # With --phases, the user chose which phases to keep.
+        missing = (name for name in names if name not in available)
+        errors += [f"has phase `{name}`, which is not in this file" for name in missing]
+    if errors:
+        raise ConfigError(tuple(f"{source.path}: --resume: run {report.run} {error}" for error in errors))

@@ -1,0 +1,546 @@
+"""Build a Plan from a phase file or a saved plan, and check it against the API.
+
+`run` and `plan` share this code, so what is shown is what runs. Nothing here changes a host or the cluster.
+"""
+
+import shlex
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+from stressor import __version__
+from stressor.cluster import checks
+from stressor.cluster.checks import ClusterNode, check_nodes
+from stressor.common.checks import CheckFinding, CheckLevel, make_unknown_finding
+from stressor.common.text import escape_to_ascii
+from stressor.common.units import format_number, parse_duration
+from stressor.config.settings import ELECTION_TIMEOUT_S, Settings, load_settings
+from stressor.config.yaml_loader import did_you_mean
+from stressor.controller import schedule
+from stressor.controller.dependencies import (
+    apply_sustained_levels,
+    find_skip_reason,
+    override_levels,
+    select_level_sources,
+    split_deferred_phases,
+)
+from stressor.controller.schedule import validate_plan_duration
+from stressor.errors import ConfigError, KubeError, Refused
+from stressor.inventory.loader import open_inventory
+from stressor.journal import read_journal
+from stressor.kube import scheduling
+from stressor.kube.model import Kube, NodeFacts
+from stressor.kube.nodes import match_nodes
+from stressor.model import Host, Inventory, Plan, Role, Route, Step, Suite
+from stressor.plan.drift import (
+    PlanDifference,
+    PlanInputs,
+    PlannedCluster,
+    PlannedNode,
+    detect_cluster_drift,
+    detect_drift,
+    detect_suite_drift,
+)
+from stressor.plan.phase_file import load_suite
+from stressor.plan.plan_file import PlanFile, is_plan_file, read_plan
+from stressor.report.builder import build_report
+from stressor.report.model import RunReport
+from stressor.report.phases import list_sustained_loads
+from stressor.report.scorecard import list_all_phases
+from stressor.signals.registry import SIGNALS
+from stressor.ssh.base import SshError, list_hops
+from stressor.ssh.host_keys import load_trusted_keys
+from stressor.state.lookup import find_journal
+from stressor.workloads.base.spec import build_safety_gates, compute_slow_fsync_s
+from stressor.workloads.registry import SOAK_KINDS, WORKLOADS, get_workload, is_podless_step
+
+
+def make_plan(
+    suite: Suite,
+    inventory: Inventory,
+    *,
+    run: str,
+    image: str | None,
+    election_timeout_s: float,
+    storage_notes: Iterable[str] = (),
+) -> Plan:
+    """Plan `suite` up to the first phase that needs an earlier phase's result.
+
+    Raises ConfigError if no load image is set, or if client-server load does not have exactly two nodes.
+    """
+    load_image = image or inventory.load_image
+    if load_image is None:
+        raise ConfigError(("no load image: use --image, or set stressor_load_image in the inventory",))
+    immediate, deferred = split_deferred_phases(suite.phases, SOAK_KINDS)
+    plan = schedule.build_plan(
+        replace(suite, phases=immediate),
+        inventory,
+        run=run,
+        image=load_image,
+        signals=SIGNALS,
+        safety_gates=build_safety_gates(election_timeout_s),
+        kind_gates={kind.KIND: kind.get_default_gates() for kind in WORKLOADS},
+        storage_notes=tuple(storage_notes),
+        slow_fsync_s=compute_slow_fsync_s(election_timeout_s),
+    )
+    if errors := tuple(dict.fromkeys(_validate_node_pairs(plan))):
+        raise ConfigError(tuple(f"{suite.source_path}: {text}" for text in errors))
+    levels = {phase.name: tuple(level.explanation for level in phase.levels) for phase in immediate if phase.levels}
+    return replace(plan, deferred=deferred, levels=levels)
+
+
+def _validate_node_pairs(plan: Plan) -> Iterator[str]:
+    """Yield an error for each client-server step that does not have exactly two nodes."""
+    for step in plan.steps:
+        if get_workload(step.kind).get_requirements(step.params).server and len(step.nodes) != 2:
+            yield (
+                f"phase {step.phase}: {step.kind} load needs two nodes, but has {len(step.nodes)}: "
+                "change its `placement`, or leave the phase out with --phases"
+            )
+
+
+def list_storage_kinds() -> frozenset[str]:
+    """Return the workload kinds that write to a disk."""
+    return frozenset(kind.KIND for kind in WORKLOADS if kind.touches_storage)
+
+
+def has_soak_phase(suite: Suite | None) -> bool:
+    return suite is not None and any(phase.kind in SOAK_KINDS for phase in suite.phases)
+
+
+def parse_phase_names(text: str | None) -> tuple[str, ...]:
+    """Split the value of --phases; empty if not given. Raises ConfigError if it has no names."""
+    if text is None:
+        return ()
+    phase_names = tuple(name.strip() for name in text.split(",") if name.strip())
+    if not phase_names:
+        raise ConfigError(("--phases is empty: list phase names, as in --phases warm,soak",))
+    return phase_names
+
+
+def select_phases(suite: Suite, requested: tuple[str, ...]) -> Suite:
+    """Keep only the named phases (all if none), in file order. Raises ConfigError for unknown names."""
+    if not requested:
+        return suite
+    available = [phase.name for phase in suite.phases]
+    missing = [name for name in dict.fromkeys(requested) if name not in available]
+    if missing:
+        errors = (_describe_unknown_phase(name, available) for name in missing)
+        raise ConfigError(tuple(f"{suite.source_path}: --phases: {text}" for text in errors))
+    return replace(suite, phases=tuple(p for p in suite.phases if p.name in requested))
+
+
+def _describe_unknown_phase(name: str, available: list[str]) -> str:
+    hint = did_you_mean(name, available) or f": choose from {', '.join(available)}"
+    return f"unknown phase `{name}`{hint}"
+
+
+def parse_max_duration(text: str | None) -> float | None:
+    """Parse --max-duration into seconds; None if not given. Raises ConfigError."""
+    if text is None:
+        return None
+    try:
+        return parse_duration(text)
+    except ValueError as error:
+        raise ConfigError((f"--max-duration: {error}",)) from error
+
+
+def collect_plan_inputs(
+    suite: Suite, inventory: Inventory, plan: Plan, *, election_timeout_s: float, cluster: PlannedCluster | None = None
+) -> PlanInputs:
+    """Collect everything that `plan` depends on. Reads known_hosts files."""
+    return PlanInputs(
+        stressor_version=__version__,
+        election_timeout_s=election_timeout_s,
+        image=plan.image,
+        inventory=inventory,
+        known_hosts=_read_known_hosts(inventory),
+        suite=suite,
+        steps=plan.steps,
+        cluster=cluster,
+    )
+
+
+def _read_known_hosts(inventory: Inventory) -> Mapping[str, tuple[str, ...]]:
+    return {
+        host.name: tuple(key for hop in unpinned_hops for key in _read_host_keys(hop))
+        for host in inventory.hosts
+        if (unpinned_hops := [h for r in host.routes for h in list_hops(r) if h.host_key is None])
+    }
+
+
+def _read_host_keys(route: Route) -> tuple[str, ...]:
+    """Return the route's known_hosts keys; empty if the file is unreadable."""
+    try:
+        trust = load_trusted_keys(route)
+    except SshError:
+        return ()
+    revoked = (f"revoked {key.kind} {key.blob}" for key in trust.revoked)
+    return (*(f"{key.kind} {key.blob}" for key in trust.keys), *revoked)
+
+
+API_DEADLINE_S = 5.0
+CLUSTER_CHECK = "cluster"
+PLACEMENT_CHECK = scheduling.SCHEDULING_CHECK
+
+
+def check_plan_on_server(
+    plan: Plan, inventory: Inventory, kube: Kube, known_uid: str | None = None
+) -> tuple[CheckFinding, ...]:
+    """Check `plan` against the API. A failed request gives an unknown FAIL."""
+    return (*_check_cluster_uid(inventory, kube, known_uid), *_check_nodes(plan, inventory, kube))
+
+
+def fetch_cluster_state(kube: Kube, deadline_s: float = API_DEADLINE_S) -> PlannedCluster:
+    """Read the current cluster state. Raises KubeError."""
+    uid = kube.get_cluster_uid(deadline_s=deadline_s)
+    return PlannedCluster(uid, tuple(map(_to_planned_node, kube.list_nodes(deadline_s=deadline_s))))
+
+
+def _to_planned_node(node: NodeFacts) -> PlannedNode:
+    return PlannedNode(
+        name=node.name,
+        uid=node.uid,
+        hostname=node.hostname,
+        control_plane=node.control_plane,
+        unschedulable=node.unschedulable,
+        addresses=node.addresses,
+        # Plan files have always stored taints without their values.
+        taints=tuple(f"{taint.key}:{taint.effect}" for taint in node.taints),
+        cpu_cores=node.cpu_cores,
+        memory_bytes=node.memory_bytes,
+        kubelet_version=node.kubelet_version,
+        kernel_version=node.kernel_version,
+        os_image=node.os_image,
+    )
+
+
+def _check_cluster_uid(inventory: Inventory, kube: Kube, known_uid: str | None) -> Iterator[CheckFinding]:
+    """Check by UID that this is the inventory's cluster."""
+    try:
+        uid = kube.get_cluster_uid(deadline_s=API_DEADLINE_S)
+    except KubeError as error:
+        yield make_unknown_finding(
+            CLUSTER_CHECK, "", CheckLevel.FAIL, str(error), checks.PIN_REMEDY, code="cluster-uid-unknown"
+        )
+        return
+    yield replace(checks.check_cluster_uid(uid, inventory.cluster_uid, remembered=known_uid)[0], check=CLUSTER_CHECK)
+
+
+def _check_nodes(plan: Plan, inventory: Inventory, kube: Kube) -> Iterator[CheckFinding]:
+    try:
+        nodes = kube.list_nodes(deadline_s=API_DEADLINE_S)
+    except KubeError as error:
+        yield make_unknown_finding(
+            PLACEMENT_CHECK, "", CheckLevel.FAIL, str(error), "kubectl get nodes", code="nodes-unknown"
+        )
+        return
+    members = (ClusterNode(n.name, n.addresses, n.is_control_plane_or_etcd, n.ready) for n in nodes)
+    yield from check_nodes(inventory, tuple(members))
+    for host, node, steps in list_pod_placements(plan, inventory, nodes):
+        yield from _check_placement(host, node, steps)
+
+
+def list_pod_placements(
+    plan: Plan, inventory: Inventory, nodes: Sequence[NodeFacts]
+) -> Iterator[tuple[Host, NodeFacts, tuple[Step, ...]]]:
+    """Each host that runs load pods, with its node and the steps that create them."""
+    node_by_host = map_hosts_to_nodes(inventory, nodes)
+    pod_steps = tuple(step for step in plan.steps if not is_podless_step(step))
+    for name in dict.fromkeys(name for step in pod_steps for name in step.nodes):
+        if name in node_by_host:
+            steps = tuple(step for step in pod_steps if name in step.nodes)
+            yield inventory.get_host(name), node_by_host[name], steps
+
+
+def map_hosts_to_nodes(inventory: Inventory, nodes: Sequence[NodeFacts]) -> Mapping[str, NodeFacts]:
+    """Map inventory host names to nodes, omitting hosts that are not nodes."""
+    hosts = (host for host in inventory.hosts if host.roles & {Role.CONTROL_PLANE, Role.WORKER})
+    return match_nodes(hosts, nodes)
+
+
+def _check_placement(host: Host, node: NodeFacts, steps: tuple[Step, ...]) -> Iterator[CheckFinding]:
+    """Check that the load can be scheduled on the node and that the node is large enough."""
+    scheduling_findings = scheduling.check_step_scheduling(host, node, steps)
+    yield from scheduling_findings
+    size_warnings = tuple(_check_node_size(node, steps))
+    for text in size_warnings:
+        remedy = "lower the phase's params, or expect the load to be throttled"
+        yield CheckFinding(PLACEMENT_CHECK, host.name, CheckLevel.WARN, text, remedy, code="node-smaller-than-load")
+    if not scheduling_findings and not size_warnings:
+        yield CheckFinding(PLACEMENT_CHECK, host.name, CheckLevel.PASS, f"node {node.name} can run the load")
+
+
+def _check_node_size(node: NodeFacts, steps: tuple[Step, ...]) -> Iterator[str]:
+    """Yield warnings for limits above the node's size. An unknown size is fine, because requests are small."""
+    for step in steps:
+        needs = get_workload(step.kind).get_requirements(step.params)
+        if node.cpu_cores is not None and needs.cpu_limit_cores > node.cpu_cores:
+            yield f"step {step.index} may use {needs.cpu_limit_cores:g} CPU, but node {node.name} has {node.cpu_cores:g}"
+        if node.memory_bytes is not None and needs.memory_limit_bytes > node.memory_bytes:
+            yield (
+                f"step {step.index} may use {needs.memory_limit_bytes} bytes of memory, but node "
+                f"{node.name} has {node.memory_bytes}"
+            )
+
+
+def apply_levels_from_runs(runs: Sequence[str], suite: Suite, cluster: str) -> Suite:
+    """Set soak levels from the journals of `runs` (--levels-from). Without runs, return the suite unchanged."""
+    reports = [build_report(read_journal(find_journal(run))) for run in runs]
+    return apply_levels_from_reports(reports, suite, cluster) if reports else suite
+
+
+def apply_levels_from_reports(reports: Sequence[RunReport], suite: Suite, cluster: str) -> Suite:
+    """Set each soak to the levels sustained in `reports`. For a repeated phase, use the last verdict and lowest level.
+
+    Raises ConfigError for a run on another cluster, and Refused if a phase in a soak's `stands_on` failed or a phase in
+    its `needs` did not pass.
+    """
+    errors = [f"run {r.run} used cluster {r.cluster}" for r in reports if r.cluster != cluster]
+    if errors:
+        raise ConfigError(tuple(f"--levels-from: {text}, not {cluster}" for text in errors))
+    sustained = tuple(dict.fromkeys(entry for report in reports for entry in list_sustained_loads(report)))
+    verdicts = {entry.phase: entry.verdict for report in reports for entry in list_all_phases(report)}
+    for soak in (phase for phase in suite.phases if phase.kind in SOAK_KINDS):
+        phase_names = soak.depends_on or tuple(dict.fromkeys(o.phase for o in select_level_sources(soak, sustained)))
+        if reason := find_skip_reason(replace(soak, depends_on=phase_names), verdicts):
+            raise Refused(f"REFUSED: --levels-from: cannot run {soak.name} because {reason}. Nothing was started.")
+    phases = (apply_sustained_levels(entry, sustained) if entry.kind in SOAK_KINDS else entry for entry in suite.phases)
+    return replace(suite, phases=tuple(phases))
+
+
+# A saved plan runs its own steps, because those were reviewed. If its inputs have drifted, the run is refused. A
+# changed phase file only produces a note.
+
+PLACEHOLDER_RUN_ID = "planned"
+"""Placeholder for the run ID, which `run` generates."""
+FIXED_OPTION_MESSAGE = "cannot be changed in a saved plan: create a new plan with this option"
+
+
+@dataclass(frozen=True, slots=True)
+class PlanOptions:
+    """Command-line options that determine the plan; None if not given."""
+
+    inventory: str | None = None
+    image: str | None = None
+    election_timeout_s: float | None = None
+    phases: str | None = None
+    max_duration: str | None = None
+    levels_from: tuple[str, ...] = ()
+
+    def to_args(self) -> tuple[str, ...]:
+        """Return the options that affect the plan as command-line arguments."""
+        given = {
+            "--image": self.image,
+            "--election-timeout": self.election_timeout_s,
+            "--phases": self.phases,
+            "--max-duration": self.max_duration,
+        }
+        runs = (("--levels-from", run) for run in self.levels_from)
+        return tuple(
+            arg
+            for name, value in (*given.items(), *runs)
+            if value is not None
+            for arg in (name, value if isinstance(value, str) else format_number(value, 15))
+        )
+
+
+@dataclass(frozen=True, slots=True)
+class PlanSource:
+    """A loaded and planned phase file or plan file.
+
+    `path` is the file given, and `phasefile` the phase file behind it. `plan` uses a placeholder ID; a run plans again
+    under its real one. `planned_cluster` is the cluster state in a plan file, if recorded. `notes` are printed before
+    anything starts. `phases`, `max_duration_s` and `levels_from` record the options.
+    """
+
+    path: str
+    phasefile: str
+    inventory: Inventory
+    inventory_path: str
+    suite: Suite
+    phases: tuple[str, ...]
+    image: str | None
+    election_timeout_s: float
+    max_duration_s: float | None
+    plan: Plan
+    inputs: PlanInputs
+    planned_cluster: PlannedCluster | None = None
+    notes: tuple[str, ...] = ()
+    is_saved_plan: bool = False
+    levels_from: tuple[str, ...] = ()
+
+    @property
+    def duration_errors(self) -> tuple[str, ...]:
+        """Errors if the plan can exceed --max-duration."""
+        return validate_plan_duration(self.plan, self.max_duration_s)
+
+
+def load_plan_source(
+    path: Path, options: PlanOptions, env: Mapping[str, str], on_inventory: Callable[[Inventory], None] = lambda _: None
+) -> PlanSource:
+    """Load a phase file or plan file, detected by content.
+
+    `on_inventory` is called as soon as the inventory is loaded, so that an invalid phase file cannot suppress it.
+    Raises ConfigError for invalid input, and Refused for a plan whose inputs have drifted.
+    """
+    if is_plan_file(path):
+        return _load_saved_plan(path, options, env, on_inventory)
+    config = _load_plan_settings(options, env)
+    inventory = open_inventory(config.inventory_path)
+    on_inventory(inventory)
+    phase_names = parse_phase_names(options.phases)
+    suite = select_phases(load_suite(path, inventory=inventory, selected=phase_names), phase_names)
+    suite = apply_levels_from_runs(options.levels_from, suite, inventory.cluster)
+    limit, timeout_s = parse_max_duration(options.max_duration), config.election_timeout_s
+    source = _build_source(path, suite, inventory, config.image, timeout_s, limit, phase_names)
+    return replace(source, notes=config.notes, levels_from=options.levels_from)
+
+
+def restrict_to_phases(source: PlanSource, phase_names: tuple[str, ...]) -> PlanSource:
+    """Plan again with only the named phases."""
+    replanned = _build_source(
+        Path(source.path),
+        select_phases(source.suite, phase_names),
+        source.inventory,
+        source.image,
+        source.election_timeout_s,
+        source.max_duration_s,
+        phase_names,
+    )
+    return replace(source, suite=replanned.suite, phases=phase_names, plan=replanned.plan, inputs=replanned.inputs)
+
+
+def enforce_max_duration(source: PlanSource) -> None:
+    """Raise Refused if the plan can exceed --max-duration."""
+    if source.duration_errors:
+        raise Refused(f"REFUSED: {'; '.join(source.duration_errors)}. Nothing was started.")
+
+
+def refuse_cluster_drift(source: PlanSource, kube: Kube, deadline_s: float) -> None:
+    """Raise Refused if the cluster differs from the plan file's record, or cannot be read to compare."""
+    if source.planned_cluster is None:
+        return
+    try:
+        current = fetch_cluster_state(kube, deadline_s)
+    except KubeError as error:
+        text = f"REFUSED: {source.path} records the cluster state, but the current state cannot be read: "
+        raise Refused(f"{text}{error}. Nothing was started.") from error
+    _refuse_drift(
+        source.path, _build_replan_command(source.path, source), detect_cluster_drift(source.planned_cluster, current)
+    )
+
+
+def _build_source(
+    path: Path,
+    suite: Suite,
+    inventory: Inventory,
+    image: str | None,
+    election_timeout_s: float,
+    max_duration_s: float | None,
+    phase_names: tuple[str, ...],
+) -> PlanSource:
+    plan = make_plan(suite, inventory, run=PLACEHOLDER_RUN_ID, image=image, election_timeout_s=election_timeout_s)
+    return PlanSource(
+        path=str(path),
+        phasefile=str(path.absolute()),
+        inventory=inventory,
+        inventory_path=str(Path(inventory.source_path).absolute()),
+        suite=suite,
+        phases=phase_names,
+        image=image,
+        election_timeout_s=election_timeout_s,
+        max_duration_s=max_duration_s,
+        plan=plan,
+        inputs=collect_plan_inputs(suite, inventory, plan, election_timeout_s=election_timeout_s),
+    )
+
+
+def _load_plan_settings(options: PlanOptions, env: Mapping[str, str]) -> Settings:
+    """Load settings. Config files apply to phase files, never to saved plans."""
+    given = {"inventory": options.inventory, "image": options.image, "election_timeout": options.election_timeout_s}
+    return load_settings(env, flags=given)
+
+
+def _load_saved_plan(
+    path: Path, options: PlanOptions, env: Mapping[str, str], on_inventory: Callable[[Inventory], None]
+) -> PlanSource:
+    _reject_fixed_options(path, options)
+    plan = read_plan(path)
+    planned = plan.inputs
+    # A saved plan is self-contained, so no config file is read.
+    inventory = open_inventory(Path(options.inventory or plan.inventory_path))
+    on_inventory(inventory)
+    limits = (parse_max_duration(options.max_duration), plan.max_duration_s)
+    lowest_s = min((limit for limit in limits if limit is not None), default=None)
+    source = _build_source(
+        path, planned.suite, inventory, planned.image, planned.election_timeout_s, lowest_s, plan.phases
+    )
+    source = replace(source, phasefile=plan.phasefile, planned_cluster=planned.cluster)
+    source = replace(source, is_saved_plan=True, levels_from=plan.levels_from)
+    differences = detect_drift(replace(planned, cluster=None), source.inputs)
+    _refuse_drift(str(path), _build_replan_command(str(path), source), differences)
+    return replace(source, notes=tuple(_describe_phase_file_changes(plan, inventory)))
+
+
+def _reject_fixed_options(path: Path, options: PlanOptions) -> None:
+    given = {
+        "--image": options.image,
+        "--election-timeout": options.election_timeout_s,
+        "--phases": options.phases,
+        "--levels-from": options.levels_from or None,
+    }
+    errors = tuple(f"{path}: {name} {FIXED_OPTION_MESSAGE}" for name, value in given.items() if value is not None)
+    if errors:
+        raise ConfigError(errors)
+
+
+def _describe_phase_file_changes(plan: PlanFile, inventory: Inventory) -> Iterable[str]:
+    """Yield notes on how the phase file has changed. It may be absent, because the plan does not need it."""
+    path = Path(plan.phasefile)
+    if not path.exists():
+        return
+    try:
+        suite = select_phases(load_suite(path, inventory=inventory, selected=plan.phases), plan.phases)
+    except ConfigError as error:
+        yield f"{path} is no longer valid ({error.problems[0]}); using the saved steps"
+        return
+    levels = {phase.name: phase.levels for phase in plan.inputs.suite.phases}
+    phases = tuple(override_levels(phase, levels.get(phase.name, ())) for phase in suite.phases)
+    if not any(phase.control_plane_nodes for phase in plan.inputs.suite.phases):
+        # Version 1 of the plan file has no such field, which is no change in the phase file.
+        phases = tuple(replace(phase, control_plane_nodes=()) for phase in phases)
+    for difference in detect_suite_drift(plan.inputs.suite, replace(suite, phases=phases)):
+        yield f"{path} has changed; using the saved steps: {difference}"
+
+
+def _refuse_drift(path: str, replan_command: str, differences: tuple[PlanDifference, ...]) -> None:
+    if not differences:
+        return
+    lines = "\n".join(f"  {escape_to_ascii(str(difference))}" for difference in differences)
+    raise Refused(
+        f"REFUSED: {path} is out of date: its inputs have changed. Nothing was started.\n{lines}\n"
+        f"  -> review the changes, then run: {replan_command}"
+    )
+
+
+def _build_replan_command(path: str, source: PlanSource) -> str:
+    """Return the command that recreates the plan file."""
+    args = ("stressor", "plan", source.phasefile, *build_plan_args(source))
+    dry_run = () if source.planned_cluster is None else ("--dry-run=server",)
+    return shlex.join((*args, *dry_run, "--out", path, "--force"))
+
+
+def build_plan_args(source: PlanSource) -> tuple[str, ...]:
+    """Return the options that produce the same plan from the phase file."""
+    image = None if source.image == source.inventory.load_image else source.image
+    default = source.election_timeout_s == ELECTION_TIMEOUT_S
+    limit = None if source.max_duration_s is None else f"{source.max_duration_s:.15g}s"
+    options = PlanOptions(
+        image=image,
+        election_timeout_s=None if default else source.election_timeout_s,
+        phases=",".join(source.phases) or None,
+        max_duration=limit,
+        levels_from=source.levels_from,
+    )
+    return ("--inventory", source.inventory_path, *options.to_args())

@@ -1,0 +1,1 @@
+"""`stressor preflight`: checks of hosts and cluster before any load starts."""

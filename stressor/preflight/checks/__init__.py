@@ -1,0 +1,1 @@
+"""The preflight checks: pure functions from collected facts to findings."""

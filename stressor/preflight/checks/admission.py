@@ -1,0 +1,205 @@
+"""Check admission of the run's objects, and namespaces left by earlier runs.
+
+A dry run passes through the same webhooks and policies as a real creation, but needs an existing namespace. Acceptance
+in a substitute namespace shows that nothing forbids the object everywhere; a rejection may be specific to that
+namespace.
+"""
+
+import re
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+
+from stressor.common.checks import CheckFinding, CheckLevel, make_unknown_finding
+
+ADMISSION_CHECK = "admission"
+SECURITY_LEVELS = ("privileged", "baseline", "restricted")
+"""Pod Security Admission levels, from least to most strict."""
+_MAX_MESSAGE_CHARS = 400
+
+
+@dataclass(frozen=True, slots=True)
+class AdmissionDryRun:
+    """A dry run. `accepted` is None if undecided; `message` gives the reason for that or for a rejection.
+
+    `security_level` is a namespace's pod-security.kubernetes.io/enforce label after admission.
+    `in_substitute_namespace` means that it did not run in the run's namespace.
+    """
+
+    kind: str
+    namespace: str
+    name: str
+    accepted: bool | None
+    message: str = ""
+    warnings: tuple[str, ...] = ()
+    security_level: str | None = None
+    in_substitute_namespace: bool = False
+
+
+def check_admission(security_level: str, dry_runs: Sequence[AdmissionDryRun]) -> tuple[CheckFinding, ...]:
+    """Evaluate dry runs. `security_level` is the level that the run's namespace requests.
+
+    A rejection is FAIL. An undecided dry run is WARN: it cannot be fixed before the run, and load that is rejected
+    later does not start.
+    """
+    if not dry_runs:
+        remedy = "stressor preflight --only admission"
+        return (
+            make_unknown_finding(
+                ADMISSION_CHECK, "", CheckLevel.FAIL, "no dry run was made", remedy, code="admission-not-tested"
+            ),
+        )
+    findings = (finding for dry_run in dry_runs for finding in _check_dry_run(security_level, dry_run))
+    return (*_check_security_level(security_level), *findings)
+
+
+def _check_security_level(requested: str) -> Iterator[CheckFinding]:
+    text = f"the run's namespace enforces pod security level {requested}"
+    if requested == SECURITY_LEVELS[-1]:
+        yield CheckFinding(ADMISSION_CHECK, "", CheckLevel.PASS, text)
+    else:
+        reason = "because a phase uses hostPath or hostNetwork"
+        remedy = "use an emptyDir or storage_class instead of host_path, and `path: pod` for network load"
+        yield CheckFinding(
+            ADMISSION_CHECK, "", CheckLevel.WARN, f"{text}, {reason}", remedy, code="privileged-namespace"
+        )
+
+
+def _check_dry_run(requested: str, dry_run: AdmissionDryRun) -> Iterator[CheckFinding]:
+    subject = f"{dry_run.kind} {dry_run.name}" + (f" in {dry_run.namespace}" if dry_run.namespace else "")
+    message = _shorten_message(dry_run.message)
+    test_hint = f"run kubectl create --dry-run=server with a similar {dry_run.kind}"
+    if dry_run.accepted is None:
+        yield make_unknown_finding(
+            ADMISSION_CHECK,
+            "",
+            CheckLevel.WARN,
+            f"the dry run of {subject} had no result: {message}",
+            test_hint,
+            code="dry-run-undecided",
+        )
+    elif not dry_run.accepted and dry_run.in_substitute_namespace:
+        reason = f"{subject} was rejected in a substitute namespace, and the run's may reject it too: {message}"
+        yield make_unknown_finding(
+            ADMISSION_CHECK, "", CheckLevel.WARN, reason, test_hint, code="dry-run-rejected-in-substitute"
+        )
+    elif not dry_run.accepted:
+        remedy = f"satisfy the policy or exempt stressor from it; to test, {test_hint}"
+        yield CheckFinding(
+            ADMISSION_CHECK, "", CheckLevel.FAIL, f"{subject} is rejected: {message}", remedy, code="admission-rejected"
+        )
+    else:
+        yield from _check_accepted(requested, dry_run, subject)
+
+
+def _check_accepted(requested: str, dry_run: AdmissionDryRun, subject: str) -> Iterator[CheckFinding]:
+    suffix = " (a substitute for the run's namespace)" if dry_run.in_substitute_namespace else ""
+    findings = (*_check_level_change(requested, dry_run), *_report_warnings(dry_run, subject))
+    yield from findings or (CheckFinding(ADMISSION_CHECK, "", CheckLevel.PASS, f"{subject} is accepted{suffix}"),)
+
+
+def _check_level_change(requested: str, dry_run: AdmissionDryRun) -> Iterator[CheckFinding]:
+    """Check whether a webhook changes the namespace's Pod Security level."""
+    stored = dry_run.security_level
+    if dry_run.kind != "Namespace" or stored == requested:
+        return
+    remedy = "kubectl get mutatingwebhookconfigurations"
+    if stored not in SECURITY_LEVELS:
+        text = f"admission leaves the namespace without a valid security level ({stored or 'label removed'})"
+        yield CheckFinding(ADMISSION_CHECK, "", CheckLevel.WARN, text, remedy, code="security-level-removed")
+        return
+    stricter = SECURITY_LEVELS.index(stored) > SECURITY_LEVELS.index(requested)
+    text = f"admission changes the pod security level from {requested} to {stored}"
+    text = f"{text}: load pods would be rejected" if stricter else text
+    yield CheckFinding(
+        ADMISSION_CHECK,
+        "",
+        CheckLevel.FAIL if stricter else CheckLevel.WARN,
+        text,
+        remedy,
+        code="security-level-changed",
+    )
+
+
+def _report_warnings(dry_run: AdmissionDryRun, subject: str) -> Iterator[CheckFinding]:
+    for warning in dict.fromkeys(dry_run.warnings):
+        remedy = f"review the cluster's admission policies and kubectl explain {dry_run.kind.lower()}"
+        yield CheckFinding(
+            ADMISSION_CHECK,
+            "",
+            CheckLevel.WARN,
+            f"{subject}: {_shorten_message(warning)}",
+            remedy,
+            code="admission-warning",
+        )
+
+
+def _shorten_message(text: str) -> str:
+    """Collapse and truncate a webhook's message."""
+    line = " ".join(text.split())
+    return line if len(line) <= _MAX_MESSAGE_CHARS else f"{line[:_MAX_MESSAGE_CHARS]}..."
+
+
+# Live Jobs from an earlier run may be generating load, which would distort the next run and which its abort would
+# miss. A Terminating namespace blocks nothing, but shows a fault that is worth knowing before load is added.
+
+LEFTOVER_RUNS_CHECK = "leftover-runs"
+_RUN = re.compile(r"[a-z0-9]([-a-z0-9]{0,38}[a-z0-9])?")
+
+
+@dataclass(frozen=True, slots=True)
+class LeftoverNamespace:
+    """A namespace of an earlier run. `live_jobs` counts Jobs that are neither finished nor suspended.
+
+    `terminating_since` is the deletion timestamp, if any; `finalizers` and `conditions` show what blocks deletion.
+    """
+
+    namespace: str
+    run: str
+    live_jobs: int
+    terminating_since: str = ""
+    finalizers: tuple[str, ...] = ()
+    conditions: tuple[str, ...] = ()
+
+
+def check_leftover_runs(leftovers: Sequence[LeftoverNamespace] | None, problem: str = "") -> tuple[CheckFinding, ...]:
+    """FAIL for a namespace with live Jobs, WARN for one without. None means that listing failed with `problem`."""
+    if leftovers is None:
+        remedy = "kubectl get namespaces --selector stressor.dev/run"
+        return (
+            make_unknown_finding(
+                LEFTOVER_RUNS_CHECK,
+                "",
+                CheckLevel.FAIL,
+                problem or "no response",
+                remedy,
+                code="run-namespaces-unknown",
+            ),
+        )
+    findings = tuple(_make_leftover_finding(leftover) for leftover in leftovers)
+    return findings or (CheckFinding(LEFTOVER_RUNS_CHECK, "", CheckLevel.PASS, "no namespaces left from earlier runs"),)
+
+
+def _make_leftover_finding(leftover: LeftoverNamespace) -> CheckFinding:
+    level = CheckLevel.FAIL if leftover.live_jobs else CheckLevel.WARN
+    code = "leftover-live-jobs" if leftover.live_jobs else "leftover-namespace"
+    return CheckFinding(
+        LEFTOVER_RUNS_CHECK, "", level, "; ".join(_describe_leftover(leftover)), _suggest_cleanup(leftover), code=code
+    )
+
+
+def _describe_leftover(leftover: LeftoverNamespace) -> Iterator[str]:
+    jobs = f"{leftover.live_jobs} live Jobs" if leftover.live_jobs else "no live Jobs"
+    yield f"namespace {leftover.namespace} of run {leftover.run or '(unnamed)'}, {jobs}"
+    if not leftover.terminating_since:
+        return
+    yield f"Terminating since {leftover.terminating_since}"
+    if leftover.finalizers:
+        yield f"blocked by finalizer {', '.join(leftover.finalizers)}"
+    yield from leftover.conditions
+
+
+def _suggest_cleanup(leftover: LeftoverNamespace) -> str:
+    """The label is untrusted, so it goes into a command only if it is a valid run ID."""
+    if _RUN.fullmatch(leftover.run):
+        return f"stressor cleanup --run {leftover.run}"
+    return f"kubectl get namespace {leftover.namespace} --output yaml"

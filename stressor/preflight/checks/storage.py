@@ -1,0 +1,287 @@
+"""Check StorageClasses, storage isolation from etcd, and control-plane failure domains."""
+
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+
+from stressor.common.checks import CheckFinding, CheckLevel, make_unknown_finding
+from stressor.kube.taints import find_blocking_taints
+from stressor.model import Host, Inventory, Taint
+from stressor.storage.isolation import FAILED_QUERY_HINT, Isolation, check_bystanders_declared
+from stressor.storage.isolation import IsolationFinding as Pair
+
+STORAGE_CLASS_CHECK = "storage-class"
+NO_PROVISIONER = "kubernetes.io/no-provisioner"
+NODE_LOCAL_PROVISIONERS = frozenset({"rancher.io/local-path", "openebs.io/local", "microk8s.io/hostpath"})
+"""Provisioners that use the node's filesystem, with no size limit. On a control-plane node it may be etcd's."""
+_LIST_CLASSES_COMMAND = "kubectl get storageclasses"
+
+
+@dataclass(frozen=True, slots=True)
+class StorageClass:
+    """A StorageClass. `binding` is Immediate or WaitForFirstConsumer, `reclaim` is Delete or Retain; "" if unset."""
+
+    name: str
+    provisioner: str
+    binding: str
+    reclaim: str
+    default: bool
+
+
+def check_storage_classes(
+    requested: Sequence[str | None], classes: Sequence[StorageClass] | None, problem: str = ""
+) -> tuple[CheckFinding, ...]:
+    """Check the classes that phases request (None: the default class). `classes` is None if listing failed.
+
+    A missing class is FAIL. A cluster without any is WARN even if no phase needs one.
+    """
+    if not requested:
+        return (_report_unused_classes(classes),)
+    if classes is None:
+        return (
+            make_unknown_finding(
+                STORAGE_CLASS_CHECK,
+                "",
+                CheckLevel.FAIL,
+                problem or "no response",
+                _LIST_CLASSES_COMMAND,
+                code="storage-classes-unknown",
+            ),
+        )
+    return tuple(finding for name in dict.fromkeys(requested) for finding in _check_requested_class(name, classes))
+
+
+def _report_unused_classes(classes: Sequence[StorageClass] | None) -> CheckFinding:
+    if classes is None:
+        return CheckFinding(STORAGE_CLASS_CHECK, "", CheckLevel.SKIP, "no phase uses a StorageClass")
+    if not classes:
+        text = "no StorageClass exists: a PersistentVolumeClaim would stay Pending"
+        remedy = "install a CSI driver and its StorageClass, if workloads need persistent storage"
+        return CheckFinding(STORAGE_CLASS_CHECK, "", CheckLevel.WARN, text, remedy, code="no-storage-classes")
+    names = ", ".join(storage_class.name for storage_class in classes)
+    return CheckFinding(STORAGE_CLASS_CHECK, "", CheckLevel.SKIP, f"no phase uses a StorageClass; available: {names}")
+
+
+def _check_requested_class(name: str | None, classes: Sequence[StorageClass]) -> tuple[CheckFinding, ...]:
+    matches = [
+        storage_class
+        for storage_class in classes
+        if (storage_class.default if name is None else storage_class.name == name)
+    ]
+    if not matches:
+        names = ", ".join(storage_class.name for storage_class in classes) or "none"
+        text = "no StorageClass is the default" if name is None else f"no StorageClass {name}"
+        remedy = f"set params: {{storage_class: NAME}}; available: {names}"
+        return (CheckFinding(STORAGE_CLASS_CHECK, "", CheckLevel.FAIL, text, remedy, code="storage-class-missing"),)
+    if len(matches) > 1:
+        names = ", ".join(storage_class.name for storage_class in matches)
+        text = f"{names} are all marked as default: Kubernetes uses the newest"
+        return (
+            CheckFinding(
+                STORAGE_CLASS_CHECK,
+                "",
+                CheckLevel.WARN,
+                text,
+                "set params: {storage_class: NAME}",
+                code="multiple-default-classes",
+            ),
+        )
+    (storage_class,) = matches
+    text = f"{storage_class.name} ({storage_class.provisioner}) binds where its pod is scheduled"
+    return tuple(_find_class_problems(storage_class)) or (CheckFinding(STORAGE_CLASS_CHECK, "", CheckLevel.PASS, text),)
+
+
+def _find_class_problems(storage_class: StorageClass) -> Iterator[CheckFinding]:
+    if storage_class.provisioner == NO_PROVISIONER:
+        text = f"{storage_class.name} has no provisioner: each pod needs an existing, unclaimed volume"
+        remedy = f"kubectl get persistentvolumes | grep {storage_class.name}; or use a class with a provisioner"
+        yield CheckFinding(STORAGE_CLASS_CHECK, "", CheckLevel.WARN, text, remedy, code="storage-class-static")
+    if storage_class.provisioner in NODE_LOCAL_PROVISIONERS:
+        text = f"{storage_class.name} ({storage_class.provisioner}) uses the node's local disk, with no size limit"
+        remedy = "keep such phases off etcd nodes with placement: {role: worker}"
+        yield CheckFinding(STORAGE_CLASS_CHECK, "", CheckLevel.WARN, text, remedy, code="storage-class-node-local")
+    if storage_class.binding == "Immediate":
+        text = f"{storage_class.name} binds immediately: the volume may be in a different zone from its node"
+        remedy = "use a class with volumeBindingMode: WaitForFirstConsumer"
+        yield CheckFinding(
+            STORAGE_CLASS_CHECK, "", CheckLevel.WARN, text, remedy, code="storage-class-immediate-binding"
+        )
+    elif not storage_class.binding:
+        remedy = f"kubectl get storageclass {storage_class.name} --output yaml"
+        yield make_unknown_finding(
+            STORAGE_CLASS_CHECK,
+            "",
+            CheckLevel.WARN,
+            f"the volumeBindingMode of {storage_class.name}",
+            remedy,
+            code="storage-class-binding-unknown",
+        )
+    if storage_class.reclaim == "Retain":
+        text = f"{storage_class.name} keeps its volumes after the run (reclaimPolicy: Retain)"
+        remedy = f"kubectl get persistentvolumes | grep {storage_class.name} after the run, and delete them"
+        yield CheckFinding(STORAGE_CLASS_CHECK, "", CheckLevel.WARN, text, remedy, code="storage-class-retains-volumes")
+
+
+# Shared or unknown storage forbids storage load (`storage.isolation`). Host pairs with the same cause are reported
+# together.
+
+ISOLATION_CHECK = "storage"
+_UNKNOWN_STORAGE_REMEDY = '`run --accept-unknown-storage "REASON"`, or place the load elsewhere'
+_SHARED_STORAGE_REMEDY = "place the load on storage that no etcd uses"
+_MAX_LISTED_HOSTS = 3
+
+
+def check_storage_isolation(
+    pairs: Sequence[Pair], inventory: Inventory, *, needed: bool, unknown_reason: str | None
+) -> tuple[CheckFinding, ...]:
+    """Return one finding per cause: FAIL if the plan has storage load (`needed`), otherwise WARN.
+
+    A risk that the inventory or `unknown_reason` accepts is also WARN.
+    """
+    level = CheckLevel.FAIL if needed else CheckLevel.WARN
+    findings = tuple(
+        CheckFinding(
+            ISOLATION_CHECK,
+            "",
+            level,
+            problem,
+            "add a bystanders group, or set stressor_bystanders_none",
+            code="bystanders-not-configured",
+        )
+        for problem in check_bystanders_declared(inventory)
+    )
+    findings = (*findings, *_report_by_cause(pairs, inventory, level, unknown_reason))
+    return findings or (CheckFinding(ISOLATION_CHECK, "", CheckLevel.SKIP, "no etcd and no load in the inventory"),)
+
+
+def _report_by_cause(
+    pairs: Sequence[Pair], inventory: Inventory, level: CheckLevel, unknown_reason: str | None
+) -> Iterator[CheckFinding]:
+    for isolation, reason in dict.fromkeys((pair.isolation, pair.reason) for pair in pairs):
+        group = [pair for pair in pairs if (pair.isolation, pair.reason) == (isolation, reason)]
+        load, etcd = _format_hosts(p.load_host for p in group), _format_hosts(p.etcd_host for p in group)
+        text = f"load on {load}, etcd on {etcd}: {isolation} ({reason})"
+        if isolation is Isolation.DISJOINT:
+            yield CheckFinding(ISOLATION_CHECK, "", CheckLevel.PASS, text)
+            continue
+        is_unknown = isolation is Isolation.UNKNOWN
+        remedy = _UNKNOWN_STORAGE_REMEDY if is_unknown else _SHARED_STORAGE_REMEDY
+        code = "storage-isolation-unknown" if is_unknown else "storage-shared-with-etcd"
+        if inventory.disposable:
+            text = f"{text}; allowed: disposable: true"
+            yield CheckFinding(ISOLATION_CHECK, "", CheckLevel.WARN, text, remedy, is_unknown, code)
+        elif any(pair.query_failed for pair in group):
+            yield CheckFinding(ISOLATION_CHECK, "", level, text, FAILED_QUERY_HINT, is_unknown, "storage-query-failed")
+        elif is_unknown and unknown_reason:
+            yield CheckFinding(
+                ISOLATION_CHECK, "", CheckLevel.WARN, f"{text}; allowed: {unknown_reason}", remedy, True, code
+            )
+        else:
+            yield CheckFinding(ISOLATION_CHECK, "", level, text, remedy, is_unknown, code)
+
+
+def _format_hosts(hosts: Iterator[str]) -> str:
+    names = tuple(dict.fromkeys(hosts))
+    more = len(names) - _MAX_LISTED_HOSTS
+    return ", ".join(names[:_MAX_LISTED_HOSTS]) + (f" and {more} more" if more > 0 else "")
+
+
+# Kubernetes cannot see hypervisors, so failure domains come from the inventory. Losing a machine that hosts most of
+# the control plane loses etcd's quorum.
+
+FAILURE_DOMAIN_CHECK = "failure-domain"
+_CONTROL_PLANE_TAINT = "node-role.kubernetes.io/control-plane:NoSchedule"
+_SET_HYPERVISOR_REMEDY = "set stressor_hypervisor for each in the inventory (on bare metal, to the host's name)"
+
+
+@dataclass(frozen=True, slots=True)
+class ControlPlaneNode:
+    """A control-plane node. `worker` is its inventory name if it is in the workers group too."""
+
+    name: str
+    taints: tuple[Taint, ...]
+    unschedulable: bool
+    worker: str = ""
+
+
+def check_failure_domains(hosts: Sequence[Host], nodes: Sequence[ControlPlaneNode]) -> tuple[CheckFinding, ...]:
+    """Check the control plane's inventory `hosts` and its `nodes` from the API."""
+    return (*check_hypervisors(hosts), *check_control_plane_taints(nodes))
+
+
+def check_hypervisors(hosts: Sequence[Host]) -> tuple[CheckFinding, ...]:
+    """WARN for each hypervisor whose loss would leave no control-plane majority.
+
+    If missing hypervisor names could change the result, WARN as unknown.
+    """
+    if len(hosts) < 2:
+        text = "one control-plane node, one failure domain: nothing to compare"
+        return (CheckFinding(FAILURE_DOMAIN_CHECK, "", CheckLevel.SKIP, text),)
+    counts = Counter(host.hypervisor for host in hosts if host.hypervisor)
+    unassigned = tuple(host.name for host in hosts if not host.hypervisor)
+    findings = tuple(_find_critical_hypervisors(counts, len(hosts)))
+    if findings:
+        return findings
+    if unassigned and _is_quorum_lost(max(counts.values(), default=0) + len(unassigned), len(hosts)):
+        reason = f"the hypervisor of {', '.join(unassigned)}"
+        return (
+            make_unknown_finding(
+                FAILURE_DOMAIN_CHECK, "", CheckLevel.WARN, reason, _SET_HYPERVISOR_REMEDY, code="hypervisor-unknown"
+            ),
+        )
+    text = f"no hypervisor hosts a majority of {len(hosts)} control-plane nodes"
+    return (CheckFinding(FAILURE_DOMAIN_CHECK, "", CheckLevel.PASS, text),)
+
+
+def _find_critical_hypervisors(counts: Counter[str], total: int) -> Iterator[CheckFinding]:
+    for hypervisor, count in counts.items():
+        if not _is_quorum_lost(count, total):
+            continue
+        part = f"all {total}" if count == total else f"{count} of {total}"
+        text = f"{part} control-plane nodes are on {hypervisor}: losing it loses quorum"
+        remedy = f"move nodes off {hypervisor}, then update stressor_hypervisor"
+        yield CheckFinding(FAILURE_DOMAIN_CHECK, "", CheckLevel.WARN, text, remedy, code="quorum-on-one-hypervisor")
+
+
+def _is_quorum_lost(lost: int, total: int) -> bool:
+    """etcd needs more than half of its members."""
+    return total - lost <= total // 2
+
+
+def check_control_plane_taints(nodes: Sequence[ControlPlaneNode]) -> tuple[CheckFinding, ...]:
+    """WARN for each control-plane node that accepts workloads, which compete with etcd."""
+    if not nodes:
+        remedy = "kubectl get nodes --selector node-role.kubernetes.io/control-plane"
+        return (
+            make_unknown_finding(
+                FAILURE_DOMAIN_CHECK,
+                "",
+                CheckLevel.WARN,
+                "the API lists no control-plane node",
+                remedy,
+                code="control-plane-nodes-unknown",
+            ),
+        )
+    findings = tuple(
+        CheckFinding(
+            FAILURE_DOMAIN_CHECK,
+            "",
+            CheckLevel.WARN,
+            f"control-plane node {node.name} accepts workloads",
+            _suggest_taint(node),
+            code="control-plane-schedulable",
+        )
+        for node in nodes
+        if not find_blocking_taints(node.taints, (), cordoned=node.unschedulable)
+    )
+    return findings or (
+        CheckFinding(FAILURE_DOMAIN_CHECK, "", CheckLevel.PASS, "control-plane nodes accept no workloads"),
+    )
+
+
+def _suggest_taint(node: ControlPlaneNode) -> str:
+    """The taint alone would block the `role: worker` phases that select the node."""
+    command = f"kubectl taint node {node.name} {_CONTROL_PLANE_TAINT}"
+    if not node.worker:
+        return command
+    return f"remove {node.worker} from the inventory's workers group, then: {command}"

@@ -1,0 +1,450 @@
+"""Collect the API and storage facts for preflight and pass them to the checks.
+
+The cluster's identity is read first. If that fails or differs from the pinned UID, nothing else is queried, so one
+cause gives one finding.
+"""
+
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass, replace
+from http import HTTPStatus
+
+from stressor.cluster import checks as cluster_checks
+from stressor.cluster.config_collector import ConfigCollector
+from stressor.cluster.connect import load_inventory_credentials, open_cluster
+from stressor.common.checks import CheckFinding, CheckLevel, make_unknown_finding
+from stressor.controller.quorum import list_etcd_hosts
+from stressor.controller.rate_limit import is_apiserver_load
+from stressor.errors import ConfigError, KubeError
+from stressor.kube import model as kube_model
+from stressor.kube import scheduling
+from stressor.kube.client import connect_cluster
+from stressor.kube.job import ENFORCE_LABEL, IMAGE_PULL_POLICY
+from stressor.kube.model import AccessQuery, DryRunResult, Kube, KubeRefused, NodeFacts
+from stressor.kube.nodes import match_nodes
+from stressor.model import Inventory, Plan, Role, Suite
+from stressor.plan.service import list_pod_placements, list_storage_kinds
+from stressor.preflight.checks import admission, capacity, images, rbac, routes, storage
+from stressor.preflight.checks.storage import NO_PROVISIONER
+from stressor.ssh.connect import connect_with_fallback as connect
+from stressor.storage import collector as storage_collector
+from stressor.storage import isolation
+from stressor.storage.collector import read_etcd_mounts, read_load_mounts
+from stressor.storage.parse import CsiVolume, parse_persistent_volume, parse_storage_class
+from stressor.workloads.network import spec as network_spec
+from stressor.workloads.pod_startup import compute_free_capacity
+from stressor.workloads.registry import get_workload
+
+API_DEADLINE_S = 5.0
+MAX_CONCURRENT_CHECKS = 12
+DRY_RUN_NAMESPACE = "default"
+"""Namespace for Job dry runs, because the run's namespace does not exist yet."""
+NODE_CAPACITY_QUERY = f"{capacity.QUOTA_CHECK}: room"
+"""A separate query of the quota check, which works even if quotas cannot be listed."""
+OPENSHIFT_QUOTAS = "quota.openshift.io"
+API_CHECK_NAMES = (
+    routes.ACCESS_PATH_CHECK,
+    cluster_checks.PIN_CHECK,
+    cluster_checks.NODES_CHECK,
+    scheduling.SCHEDULING_CHECK,
+    rbac.RBAC_CHECK,
+    storage.FAILURE_DOMAIN_CHECK,
+    images.IMAGES_CHECK,
+    admission.LEFTOVER_RUNS_CHECK,
+    storage.STORAGE_CLASS_CHECK,
+    capacity.QUOTA_CHECK,
+    admission.ADMISSION_CHECK,
+)
+_KUBECONFIG_REMEDY = "check stressor_kubeconfig, the context and the server"
+
+
+@dataclass(frozen=True, slots=True)
+class ClusterChecker:
+    """Runs the API checks for which `is_selected` is true.
+
+    `notebook` records the images of system pods. `known_uid` is the cluster UID from the first contact.
+    """
+
+    inventory: Inventory
+    plan: Plan | None
+    is_selected: Callable[[str], bool]
+    notebook: ConfigCollector | None = None
+    known_uid: str | None = None
+
+    def run(self) -> tuple[CheckFinding, ...]:
+        """Connect and run the selected checks. API errors become findings."""
+        try:
+            login = load_inventory_credentials(self.inventory)
+            server = str(login.cluster.get("server", ""))
+            kube = connect_cluster(login)
+        except (ConfigError, KubeError) as error:
+            return (
+                make_unknown_finding(
+                    cluster_checks.PIN_CHECK,
+                    "",
+                    CheckLevel.FAIL,
+                    str(error),
+                    _KUBECONFIG_REMEDY,
+                    code="kubeconfig-unusable",
+                ),
+            )
+        return (*self._check_access_path(routes.ACCESS_PATH_CHECK, server), *self.check_cluster(kube))
+
+    def check_cluster(self, kube: Kube) -> tuple[CheckFinding, ...]:
+        """Run the selected checks against `kube`."""
+        try:
+            uid = kube.get_cluster_uid(deadline_s=API_DEADLINE_S)
+        except KubeError as error:
+            return (_report_unreadable_uid(error), *self._report_skipped())
+        pinned = cluster_checks.check_cluster_uid(uid, self.inventory.cluster_uid, remembered=self.known_uid)
+        if pinned[0].level is CheckLevel.FAIL:
+            return (*pinned, *self._report_skipped())
+        return (*(pinned if self.is_selected(cluster_checks.PIN_CHECK) else ()), *self._run_remaining_checks(kube))
+
+    def _check_access_path(self, name: str, server: str) -> tuple[CheckFinding, ...]:
+        return routes.check_api_access_path(server) if self.is_selected(name) else ()
+
+    def _report_skipped(self) -> tuple[CheckFinding, ...]:
+        text = f"the other API checks were skipped: see {cluster_checks.PIN_CHECK}"
+        return (CheckFinding("api", "", CheckLevel.SKIP, text),)
+
+    def _run_remaining_checks(self, kube: Kube) -> tuple[CheckFinding, ...]:
+        """Run the remaining checks concurrently."""
+        checks: Mapping[str, Callable[[Kube], tuple[CheckFinding, ...]]] = {
+            cluster_checks.NODES_CHECK: self._check_nodes,
+            scheduling.SCHEDULING_CHECK: self._check_scheduling,
+            rbac.RBAC_CHECK: self._check_rbac,
+            storage.FAILURE_DOMAIN_CHECK: self._check_failure_domains,
+            images.IMAGES_CHECK: self._check_images,
+            admission.LEFTOVER_RUNS_CHECK: self._check_leftovers,
+            storage.STORAGE_CLASS_CHECK: self._check_storage_classes,
+            capacity.QUOTA_CHECK: self._check_quotas,
+            NODE_CAPACITY_QUERY: self._check_node_capacity,
+            admission.ADMISSION_CHECK: self._check_admission,
+        }
+        selected = [
+            name for name in checks if self.is_selected(capacity.QUOTA_CHECK if name == NODE_CAPACITY_QUERY else name)
+        ]
+        with ThreadPoolExecutor(max_workers=MAX_CONCURRENT_CHECKS, thread_name_prefix="api") as pool:
+            results = pool.map(lambda name: _run_check(name, checks[name], kube), selected)
+            return tuple(finding for findings in results for finding in findings)
+
+    def _check_nodes(self, kube: Kube) -> tuple[CheckFinding, ...]:
+        nodes = kube.list_nodes(deadline_s=API_DEADLINE_S)
+        members = (cluster_checks.ClusterNode(n.name, n.addresses, n.is_control_plane_or_etcd, n.ready) for n in nodes)
+        return cluster_checks.check_nodes(self.inventory, tuple(members))
+
+    def _check_scheduling(self, kube: Kube) -> tuple[CheckFinding, ...]:
+        """Check the plan's nodes or, without a plan, the workers."""
+        nodes = kube.list_nodes(deadline_s=API_DEADLINE_S)
+        if self.plan is None:
+            workers = match_nodes(self.inventory.list_hosts_with_role(Role.WORKER), nodes).items()
+            results = [scheduling.check_worker_scheduling(self.inventory.get_host(h), n) for h, n in workers]
+        else:
+            placements = list_pod_placements(self.plan, self.inventory, nodes)
+            results = [scheduling.check_step_scheduling(*placement) for placement in placements]
+        if not results:
+            return (CheckFinding(scheduling.SCHEDULING_CHECK, "", CheckLevel.SKIP, "no node would run load pods"),)
+        passed = CheckFinding(
+            scheduling.SCHEDULING_CHECK, "", CheckLevel.PASS, "no taint or cordon blocks the load pods"
+        )
+        return tuple(finding for findings in results for finding in findings) or (passed,)
+
+    def _check_rbac(self, kube: Kube) -> tuple[CheckFinding, ...]:
+        plan, groups = self.plan, kube.list_api_groups(deadline_s=API_DEADLINE_S)
+        kinds = () if plan is None else [step.kind for step in plan.steps]
+        permissions = rbac.list_run_permissions(
+            "" if plan is None else plan.namespace,
+            storage_class=plan is not None and bool(capacity.list_required_storage_classes(plan)),
+            cluster_quotas=OPENSHIFT_QUOTAS in groups,
+            calico=kube_model.CALICO_GROUP in groups and network_spec.KIND in kinds,
+            api_load=plan is not None and any(map(is_apiserver_load, plan.steps)),
+            ceph=self.inventory.ceph_conf_path is not None,
+        )
+        results = kube.review_access(tuple(map(_to_access_query, permissions)), deadline_s=API_DEADLINE_S)
+        return rbac.check_permissions(
+            tuple(
+                rbac.PermissionResult(permission, result.allowed, result.reason)
+                for permission, result in zip(permissions, results, strict=True)
+            )
+        )
+
+    def _check_failure_domains(self, kube: Kube) -> tuple[CheckFinding, ...]:
+        all_nodes = kube.list_nodes(deadline_s=API_DEADLINE_S)
+        workers = match_nodes(self.inventory.list_hosts_with_role(Role.WORKER), all_nodes)
+        names = {node.name: host for host, node in workers.items()}
+        nodes = tuple(
+            storage.ControlPlaneNode(node.name, node.taints, node.unschedulable, names.get(node.name, ""))
+            for node in all_nodes
+            if node.control_plane
+        )
+        is_external = bool(self.inventory.list_hosts_with_role(Role.ETCD))
+        control_plane = self.inventory.list_hosts_with_role(Role.CONTROL_PLANE)
+        voters = list_etcd_hosts(self.inventory.hosts) if is_external else control_plane
+        return storage.check_failure_domains(voters, nodes)
+
+    def _check_images(self, kube: Kube) -> tuple[CheckFinding, ...]:
+        image = self.inventory.load_image if self.plan is None else self.plan.image
+        if image is None:
+            return (CheckFinding(images.IMAGES_CHECK, "", CheckLevel.SKIP, "no load image is configured"),)
+        if self.plan is not None and not capacity.list_step_demands(self.plan):
+            return (CheckFinding(images.IMAGES_CHECK, "", CheckLevel.SKIP, "the plan creates no pods"),)
+        hosts = {node.name: host for host, node in self._list_load_nodes(kube)}
+        listed = tuple(
+            images.LoadNodeImages(hosts[node_images.node], node_images.node, node_images.names, node_images.listed)
+            for node_images in kube.list_node_images(deadline_s=API_DEADLINE_S)
+            if node_images.node in hosts
+        )
+        findings = images.check_images(image, IMAGE_PULL_POLICY, listed)
+        workers = {host.name for host in self.inventory.list_hosts_with_role(Role.WORKER)}
+        if self.plan is not None or not workers:
+            return findings
+        # Only some suites place pods on the control plane, so a missing image there is a warning.
+        return tuple(
+            replace(finding, level=CheckLevel.WARN)
+            if finding.level is CheckLevel.FAIL and finding.host and finding.host not in workers
+            else finding
+            for finding in findings
+        )
+
+    def _check_leftovers(self, kube: Kube) -> tuple[CheckFinding, ...]:
+        return admission.check_leftover_runs(
+            tuple(
+                admission.LeftoverNamespace(
+                    namespace.name,
+                    namespace.run,
+                    namespace.live_jobs,
+                    namespace.terminating_since,
+                    namespace.finalizers,
+                    namespace.conditions,
+                )
+                for namespace in kube.list_run_namespaces(deadline_s=API_DEADLINE_S)
+            )
+        )
+
+    def _check_storage_classes(self, kube: Kube) -> tuple[CheckFinding, ...]:
+        """Permission to list StorageClasses is required only if a phase uses one."""
+        requested = () if self.plan is None else capacity.list_required_storage_classes(self.plan)
+        try:
+            listed = kube.list_storage_classes(deadline_s=API_DEADLINE_S)
+        except KubeRefused:
+            if requested:
+                raise
+            return storage.check_storage_classes((), None)
+        classes = tuple(
+            storage.StorageClass(item.name, item.provisioner, item.binding, item.reclaim, item.default)
+            for item in listed
+        )
+        return storage.check_storage_classes(requested, classes)
+
+    def _check_quotas(self, kube: Kube) -> tuple[CheckFinding, ...]:
+        """Check quotas and limit ranges. Missing permission to list them is a warning."""
+        if self.plan is None:
+            return capacity.check_quotas((), (), (), run_namespace="")
+        try:
+            return self._check_plan_quotas(self.plan, kube)
+        except KubeRefused as error:
+            return capacity.report_unreadable_quotas(str(error))
+
+    def _check_plan_quotas(self, plan: Plan, kube: Kube) -> tuple[CheckFinding, ...]:
+        labels = _get_manifest_labels(capacity.build_dry_run_manifests(plan, DRY_RUN_NAMESPACE, {})[0])
+        all_quotas = (
+            *kube.list_quotas(deadline_s=API_DEADLINE_S),
+            *kube.list_cluster_quotas(labels, deadline_s=API_DEADLINE_S),
+        )
+        ranges = tuple(
+            capacity.LimitRange(
+                limit_range.namespace,
+                limit_range.name,
+                tuple(capacity.LimitRangeItem(i.kind, i.maximum, i.minimum, i.max_ratio) for i in limit_range.limits),
+            )
+            for limit_range in kube.list_limit_ranges(deadline_s=API_DEADLINE_S)
+        )
+        limits = tuple(capacity.Quota(q.namespace, q.name, q.hard, q.used, q.scopes) for q in all_quotas)
+        return capacity.check_quotas(capacity.list_step_demands(plan), limits, ranges, run_namespace=plan.namespace)
+
+    def _check_node_capacity(self, kube: Kube) -> tuple[CheckFinding, ...]:
+        if self.plan is None:
+            return ()
+        return capacity.check_node_capacity(capacity.list_step_demands(self.plan), self._read_node_capacities(kube))
+
+    def _read_node_capacities(self, kube: Kube) -> tuple[capacity.NodeCapacity, ...]:
+        requests = {entry.node: entry for entry in kube.list_node_requests(deadline_s=API_DEADLINE_S)}
+        if self.notebook is not None:
+            self.notebook.record_images(requests.values())
+        return tuple(
+            capacity.NodeCapacity(
+                host,
+                node.name,
+                node.cpu_cores,
+                node.memory_bytes,
+                # A node without unfinished pods has no entry, and no requests.
+                requests[node.name].cpu_cores if node.name in requests else 0.0,
+                requests[node.name].memory_bytes if node.name in requests else 0.0,
+                compute_free_capacity(node, requests.get(node.name)),
+            )
+            for host, node in self._list_load_nodes(kube)
+        )
+
+    def _check_admission(self, kube: Kube) -> tuple[CheckFinding, ...]:
+        """Dry-run the run's namespace and one Job per step."""
+        if self.plan is None:
+            text = "no phase file given, so no dry run was made"
+            return (CheckFinding(admission.ADMISSION_CHECK, "", CheckLevel.SKIP, text),)
+        taints = {host: node.taints for host, node in self._list_load_nodes(kube)}
+        manifests = capacity.build_dry_run_manifests(self.plan, DRY_RUN_NAMESPACE, taints)
+        results = kube.dry_run(manifests, deadline_s=API_DEADLINE_S)
+        return admission.check_admission(
+            _get_manifest_labels(manifests[0])[ENFORCE_LABEL], tuple(map(_to_admission_dry_run, results))
+        )
+
+    def _list_load_nodes(self, kube: Kube) -> tuple[tuple[str, NodeFacts], ...]:
+        """Return the nodes that run load pods, by inventory name. Without a plan, return all nodes."""
+        hosts = self.inventory.hosts
+        if self.plan is not None:
+            names = {name for step in capacity.list_step_demands(self.plan) for name in step.nodes}
+            hosts = tuple(host for host in self.inventory.hosts if host.name in names)
+        return tuple(match_nodes(hosts, kube.list_nodes(deadline_s=API_DEADLINE_S)).items())
+
+
+def _report_unreadable_uid(error: KubeError) -> CheckFinding:
+    """Report that the cluster UID could not be read."""
+    refused = isinstance(error, KubeRefused) and error.status == HTTPStatus.UNAUTHORIZED
+    remedy = "the token or certificate is expired or invalid: log in again" if refused else _KUBECONFIG_REMEDY
+    code = "api-unauthorized" if refused else "api-unreachable"
+    return make_unknown_finding(
+        cluster_checks.PIN_CHECK, "", CheckLevel.FAIL, f"cannot read the cluster UID: {error}", remedy, code=code
+    )
+
+
+def _run_check(
+    name: str, run_check: Callable[[Kube], tuple[CheckFinding, ...]], kube: Kube
+) -> tuple[CheckFinding, ...]:
+    try:
+        return run_check(kube)
+    except KubeError as error:
+        check = capacity.QUOTA_CHECK if name == NODE_CAPACITY_QUERY else name
+        return (
+            make_unknown_finding(check, "", CheckLevel.FAIL, str(error), _KUBECONFIG_REMEDY, code="api-request-failed"),
+        )
+
+
+def _to_access_query(permission: rbac.Permission) -> AccessQuery:
+    return AccessQuery(
+        verb=permission.verb,
+        resource=permission.resource,
+        group=permission.group,
+        subresource=permission.subresource,
+        namespace=permission.namespace,
+        name=permission.name,
+    )
+
+
+def _get_manifest_labels(manifest: Mapping[str, object]) -> Mapping[str, str]:
+    metadata = manifest["metadata"]
+    assert isinstance(metadata, Mapping)
+    labels: Mapping[str, str] = metadata["labels"]
+    return labels
+
+
+def _to_admission_dry_run(result: DryRunResult) -> admission.AdmissionDryRun:
+    return admission.AdmissionDryRun(
+        kind=result.kind,
+        namespace=result.namespace,
+        name=result.name,
+        accepted=result.accepted,
+        message=result.message,
+        warnings=result.warnings,
+        security_level=result.labels.get(ENFORCE_LABEL),
+        in_substitute_namespace=result.namespace == DRY_RUN_NAMESPACE,
+    )
+
+
+# `run` and `preflight` share the storage isolation query, so they cannot disagree.
+
+KUBELET_DIR = "/var/lib/kubelet"
+STORAGE_API_DEADLINE_S = 5.0
+
+
+@dataclass(frozen=True, slots=True)
+class IsolationResult:
+    """The comparison of each load location with each etcd, and the resulting decision."""
+
+    pairs: tuple[isolation.IsolationFinding, ...]
+    decision: isolation.StorageLoadDecision
+
+
+def list_load_locations(suite: Suite) -> tuple[isolation.StorageLocation, ...]:
+    """List the locations that the suite's storage load writes to."""
+    kinds = list_storage_kinds()
+    return tuple(
+        isolation.StorageLocation(node, needs.host_path, needs.storage_class)
+        for phase in suite.phases
+        if phase.kind in kinds
+        for step in phase.steps
+        for needs in (get_workload(phase.kind).get_requirements({**phase.params, **step}),)
+        for node in phase.nodes
+    )
+
+
+def list_possible_load_locations(inventory: Inventory) -> tuple[isolation.StorageLocation, ...]:
+    """List where storage load could write: each load node's scratch directory, or else the kubelet's."""
+    nodes = (h for h in inventory.hosts if h.roles & {Role.WORKER, Role.CONTROL_PLANE})
+    return tuple(isolation.StorageLocation(host.name, host.scratch_dir) for host in nodes)
+
+
+def query_storage_isolation(
+    load: tuple[isolation.StorageLocation, ...], inventory: Inventory, unknown_reason: str | None
+) -> IsolationResult:
+    """Compare load and etcd storage, using SSH and any configured storage backend. Unreadable facts are unknown."""
+    with ThreadPoolExecutor(1, thread_name_prefix="backing") as pool:
+        backends = pool.submit(_query_backends, load, inventory)
+        pairs = isolation.compare_storage(
+            read_load_mounts(_default_to_kubelet_dir(load), inventory.hosts, connect),
+            read_etcd_mounts(isolation.list_etcd_locations(inventory), inventory.hosts, connect),
+            backends.result(),
+        )
+    decision = isolation.decide_storage_load(pairs, inventory, unknown_reason=unknown_reason)
+    return IsolationResult(pairs, decision)
+
+
+def locate_class_volumes(names: Iterable[str], kube: Kube) -> storage_collector.VolumesByClass:
+    """Locate the new and unclaimed volumes that a claim of each StorageClass could get. Raises KubeError."""
+    classes = {item.name: item for item in kube.list_storage_classes(deadline_s=STORAGE_API_DEADLINE_S)}
+    free = kube.list_free_volumes(deadline_s=STORAGE_API_DEADLINE_S)
+    volumes_by_class = dict[str, tuple[CsiVolume | None, ...]]()
+    for name in names:
+        class_facts = classes.get(name)
+        unclaimed = (volume for volume in free if volume.storage_class == name)
+        existing = tuple(parse_persistent_volume(v.driver, v.attributes, v.handle) for v in unclaimed)
+        if class_facts is None:
+            volumes_by_class[name] = (None,)
+        elif class_facts.provisioner == NO_PROVISIONER:
+            volumes_by_class[name] = existing
+        else:
+            volumes_by_class[name] = (parse_storage_class(class_facts.provisioner, class_facts.parameters), *existing)
+    return volumes_by_class
+
+
+def _query_backends(load: tuple[isolation.StorageLocation, ...], inventory: Inventory) -> isolation.StorageTopology:
+    """Query the storage backends, only for hosts that run this load or etcd."""
+    classes = dict.fromkeys(location.storage_class for location in load if location.storage_class)
+    locations = (
+        *(load_location for load_location in load if not load_location.storage_class),
+        *isolation.list_etcd_locations(inventory),
+    )
+    host_names = {location.host for location in locations}
+    hosts = tuple(host for host in inventory.hosts if host.name in host_names)
+    relevant = replace(inventory, hosts=hosts)
+    if not classes or inventory.ceph_conf_path is None:
+        return storage_collector.query_storage(relevant, {})
+    try:
+        return storage_collector.query_storage(relevant, locate_class_volumes(classes, open_cluster(inventory)))
+    except (ConfigError, KubeError) as error:
+        gap = f"the Kubernetes API did not list StorageClasses and PersistentVolumes: {error}"
+        failed = isolation.StorageBacking(gap=gap, query_failed=True)
+        return replace(storage_collector.query_storage(relevant, {}), classes=dict.fromkeys(classes, failed))
+
+
+def _default_to_kubelet_dir(locations: tuple[isolation.StorageLocation, ...]) -> Iterator[isolation.StorageLocation]:
+    return (replace(location, path=location.path or KUBELET_DIR) for location in locations)

@@ -1,0 +1,181 @@
+"""Locate etcdctl or etcd's JSON gateway for etcd load and leader transfers, and remove keys that an abort left."""
+
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from pathlib import Path
+from typing import TypeVar
+
+from stressor.common.checks import CheckFinding, CheckLevel
+from stressor.controller.quorum import list_etcd_hosts
+from stressor.controller.rate_limit import is_gateway_client
+from stressor.errors import JournalError, Refused
+from stressor.etcd.model import MemberFacts
+from stressor.journal import parse_journal
+from stressor.model import Host, Inventory, Plan
+from stressor.report.phases import collect_evidence
+from stressor.ssh.base import Remote
+from stressor.ssh.connect import connect_with_fallback
+from stressor.workloads.api import driver as api_driver
+from stressor.workloads.control_plane import gateway_driver
+from stressor.workloads.control_plane import spec as control_plane_spec
+from stressor.workloads.control_plane.analysis import count_leftover_keys
+from stressor.workloads.control_plane.etcdctl_driver import (
+    EtcdAccessProblem,
+    Etcdctl,
+    build_key_prefix,
+    delete_keys,
+    list_etcd_write_steps,
+    list_host_steps,
+    locate_etcdctl,
+    validate_etcd_write_plan,
+)
+from stressor.workloads.control_plane.gateway_driver import EtcdGateway
+
+T = TypeVar("T")
+
+ETCDCTL_CHECK = "etcdctl"
+_RELEVANT_RECORDS = (b"effect.StartLoad", b"note.Fact")
+
+
+def require_etcdctls(plan: Plan, inventory: Inventory) -> Mapping[str, Etcdctl]:
+    """Locate etcdctl on each node that writes to etcd, and on all members if the plan moves the leader.
+
+    Raises Refused if a host lacks a requirement, including those for API load.
+    """
+    _refuse_if_any(api_driver.validate_api_plan(plan, inventory))
+    hosts = _list_etcdctl_hosts(plan, inventory)
+    if not hosts:
+        return {}
+    _refuse_if_any(validate_etcd_write_plan(plan, inventory))
+    clients = locate_etcdctls(hosts, _list_loaded_nodes(plan))
+    _refuse_if_any(str(client) for client in clients.values() if isinstance(client, EtcdAccessProblem))
+    return {name: client for name, client in clients.items() if isinstance(client, Etcdctl)}
+
+
+def require_gateways(plan: Plan, inventory: Inventory) -> Mapping[str, EtcdGateway]:
+    """Locate the gateway of each responding member if stressor writes to one. Raises Refused if a target has none."""
+    nodes = _list_gateway_nodes(plan)
+    if not nodes:
+        return {}
+    _refuse_if_any(validate_etcd_write_plan(plan, inventory))
+    clients = _map_members(list_etcd_hosts(inventory.hosts), gateway_driver.locate_gateway)
+    _refuse_if_any(str(clients[node]) for node in nodes if isinstance(clients[node], EtcdAccessProblem))
+    return {name: client for name, client in clients.items() if isinstance(client, EtcdGateway)}
+
+
+def check_etcd_access(plan: Plan | None, inventory: Inventory) -> tuple[CheckFinding, ...]:
+    """Check access to etcd for preflight. Empty if no load needs it."""
+    if plan is None:
+        return ()
+    ctls = locate_etcdctls(_list_etcdctl_hosts(plan, inventory), _list_loaded_nodes(plan))
+    gateways = _map_members(
+        [inventory.get_host(node) for node in _list_gateway_nodes(plan)], gateway_driver.locate_gateway
+    )
+    return tuple(map(_make_finding, (*ctls.items(), *gateways.items())))
+
+
+def _make_finding(entry: tuple[str, Etcdctl | EtcdGateway | EtcdAccessProblem]) -> CheckFinding:
+    host, client = entry
+    if isinstance(client, EtcdAccessProblem):
+        return CheckFinding(
+            ETCDCTL_CHECK, host, CheckLevel.FAIL, client.reason, client.remedy, code="etcd-client-unavailable"
+        )
+    if isinstance(client, EtcdGateway):
+        return CheckFinding(ETCDCTL_CHECK, host, CheckLevel.PASS, "not needed: etcd's JSON gateway responds")
+    return CheckFinding(ETCDCTL_CHECK, host, CheckLevel.PASS, f"{client.program} can reach etcd")
+
+
+def _list_etcdctl_hosts(plan: Plan, inventory: Inventory) -> list[Host]:
+    names = dict.fromkeys((*_list_loaded_nodes(plan), *plan.members))
+    return [inventory.get_host(name) for name in names]
+
+
+def _list_loaded_nodes(plan: Plan) -> tuple[str, ...]:
+    return tuple(dict.fromkeys(node for step in list_host_steps(plan) for node in step.nodes))
+
+
+def _list_gateway_nodes(plan: Plan) -> tuple[str, ...]:
+    """List the nodes whose etcd gateway stressor writes to."""
+    steps = (step for step in list_etcd_write_steps(plan) if is_gateway_client(step.params))
+    return tuple(dict.fromkeys(node for step in steps for node in step.nodes))
+
+
+def remove_leftover_keys(run: str, journal: Path, hosts: Sequence[Host]) -> tuple[str, ...]:
+    """Remove the keys that the journal says may remain in etcd, because an abort itself never writes to etcd.
+
+    Returns a line for each host where keys remain or may remain.
+    """
+    nodes = _find_nodes_with_keys(journal)
+    pending_hosts = [host for host in hosts if host.name in nodes]
+    key_prefix = build_key_prefix(run)
+    lines = []
+
+    def locate_client(remote: Remote, member: MemberFacts) -> Etcdctl | EtcdGateway | EtcdAccessProblem:
+        return (
+            gateway_driver.locate_gateway(remote, member) if nodes[remote.host.name] else locate_etcdctl(remote, member)
+        )
+
+    for name, ctl in _map_members(pending_hosts, locate_client).items():
+        if isinstance(ctl, EtcdAccessProblem):
+            lines.append(f"etcd: keys under {key_prefix} may remain: {ctl}")
+        elif (remaining := _delete_prefix(ctl, key_prefix)) != 0:
+            count = "an unknown number of" if remaining is None else remaining
+            lines.append(f"etcd: {count} keys remain under {key_prefix} on {name}")
+    return tuple(lines)
+
+
+def _find_nodes_with_keys(journal: Path) -> Mapping[str, bool]:
+    """Map nodes whose keys are not confirmed deleted to whether they used the gateway. Empty without a journal."""
+    try:
+        # Skip the samples, which make up most of a journal.
+        header, *lines = journal.read_bytes().splitlines(keepends=True)
+        relevant = (line for line in lines if any(kind in line for kind in _RELEVANT_RECORDS))
+        phases = collect_evidence(parse_journal(b"".join((header, *relevant)), str(journal)))
+    except (JournalError, OSError, ValueError):
+        return {}
+    steps = (step for phase in phases if phase.kind == control_plane_spec.KIND for step in phase.steps)
+    unclean = (step for step in steps if count_leftover_keys(step) != 0)
+    return {node: is_gateway_client(step.params) for step in unclean for node in step.nodes}
+
+
+def _delete_prefix(ctl: Etcdctl | EtcdGateway, key_prefix: str) -> int | None:
+    remote = connect_with_fallback(ctl.host)
+    try:
+        if isinstance(ctl, EtcdGateway):
+            return gateway_driver.delete_gateway_keys(remote, ctl, key_prefix)
+        return delete_keys(remote, ctl, key_prefix)
+    finally:
+        remote.close()
+
+
+def locate_etcdctls(hosts: Sequence[Host], loaded: Collection[str]) -> dict[str, Etcdctl | EtcdAccessProblem]:
+    """Locate etcdctl on each host, or report what is missing. `loaded` hosts have more requirements."""
+    return _map_members(
+        hosts, lambda remote, member: locate_etcdctl(remote, member, for_load=remote.host.name in loaded)
+    )
+
+
+def _map_members(hosts: Sequence[Host], find: Callable[[Remote, MemberFacts], T]) -> dict[str, T]:
+    """Call `find` on each host with the facts of its etcd member."""
+    if not hosts:
+        return {}
+    # Imported here so that other runs do not load the diagnosis code.
+    from stressor.etcd.diagnose.collector import create_diagnoser
+
+    def find_on_host(host: Host, member: MemberFacts) -> T:
+        with closing(connect_with_fallback(host)) as remote:
+            return find(remote, member)
+
+    facts = create_diagnoser(False).collect_facts(hosts)
+    with ThreadPoolExecutor(max_workers=len(hosts)) as pool:
+        clients = pool.map(find_on_host, hosts, facts)
+        return {host.name: client for host, client in zip(hosts, clients, strict=True)}
+
+
+def _refuse_if_any(reasons: Iterator[str]) -> None:
+    lines = [f"  {reason}" for reason in reasons]
+    if lines:
+        raise Refused(
+            "\n".join(("REFUSED: the plan needs etcd access that is not available. Nothing was started.", *lines))
+        )

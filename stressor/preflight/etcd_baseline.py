@@ -1,0 +1,45 @@
+"""Sample each etcd member briefly before load starts."""
+
+import time
+from collections.abc import Callable, Mapping
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
+
+from stressor.model import Sample
+from stressor.preflight.checks.etcd import is_window_healthy
+from stressor.signals.sampler import EtcdReader
+
+WINDOW_S = 2.0
+"""An idle cluster writes about once per second (leases)."""
+MAX_WINDOWS = 3
+"""Retries keep an idle member from looking hung, and one slow fsync from looking like a slow disk."""
+MAX_CONCURRENT_SCRAPES = 32
+
+Scrape = Callable[[float], bytes]
+
+
+@dataclass(frozen=True, slots=True)
+class BaselineSampler:
+    """Samples etcd members. `sleep` and `now_s` are the caller's clock."""
+
+    slow_above_s: float
+    sleep: Callable[[float], None] = time.sleep
+    now_s: Callable[[], float] = time.monotonic
+
+    def read(self, scrapes: Mapping[str, Scrape]) -> dict[str, tuple[tuple[Sample, ...], ...]]:
+        """Sample all members concurrently, each until its first healthy window.
+
+        If a scrape raises StressorError, that window's samples have no value and carry the reason.
+        """
+        with ThreadPoolExecutor(max_workers=MAX_CONCURRENT_SCRAPES) as pool:
+            windows = pool.map(lambda item: self._sample_member(*item), scrapes.items())
+            return dict(zip(scrapes, windows, strict=True))
+
+    def _sample_member(self, name: str, scrape: Scrape) -> tuple[tuple[Sample, ...], ...]:
+        reader = EtcdReader(name, scrape, self.slow_above_s)
+        reader.read(self.now_s())
+        windows: list[tuple[Sample, ...]] = []
+        while len(windows) < MAX_WINDOWS and not (windows and is_window_healthy(windows[-1])):
+            self.sleep(WINDOW_S)
+            windows.append(reader.read(self.now_s()))
+        return tuple(windows)

@@ -1,0 +1,409 @@
+"""Run all preflight checks, for `stressor preflight` and before every `stressor run`.
+
+Hosts and the API are queried concurrently. Host findings are yielded as they arrive, and cluster findings last.
+"""
+
+import os
+import time
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from concurrent.futures import Future, ThreadPoolExecutor
+from dataclasses import dataclass
+from functools import partial
+
+from stressor.cluster import checks, config_snapshot, stored_routes
+from stressor.cluster.config_collector import ConfigCollector
+from stressor.cluster.config_snapshot import ConfigTopic
+from stressor.cluster.connect import load_inventory_credentials, load_inventory_kubeconfig, open_cluster
+from stressor.cluster.lifeline_update import list_findings, update_lifeline
+from stressor.common.checks import CheckFinding, CheckLevel, make_unknown_finding, render_finding, sort_by_host
+from stressor.common.text import format_row
+from stressor.controller.quorum import list_etcd_hosts
+from stressor.controller.schedule import resolve_trip_limits
+from stressor.drill.model import list_expected_backstops
+from stressor.errors import ConfigError, KubeError, Refused, RemoteError
+from stressor.etcd.maintenance.snapshot import find_latest_snapshot_time, get_snapshot_dir
+from stressor.etcd.model import DbUsage, get_db_usage
+from stressor.etcd.probes import api as probes_api
+from stressor.kube.apiserver import ApiServerCredentials, fetch_readyz, load_credentials
+from stressor.kube.kubeconfig import list_credential_expiries
+from stressor.kubelet import audit
+from stressor.kubelet.audit import KubeletConfig
+from stressor.kubelet.collector import NodeConfigCheck, SettingsRecorder, fetch_kubelet_configs
+from stressor.model import TRIP_LIMITS, Host, Inventory, Plan, Role, Suite, Transport, TripLimit
+from stressor.plan.service import has_soak_phase, list_storage_kinds
+from stressor.preflight import cluster_collector, etcd_access
+from stressor.preflight.checks import (
+    capacity,
+    credentials,
+    etcd,
+    etcd_metrics,
+    etcd_snapshot,
+    free_disk,
+    guard,
+    routes,
+    ssh,
+    storage,
+)
+from stressor.preflight.checks.registry import HOST_CHECKS
+from stressor.preflight.cluster_collector import (
+    ClusterChecker,
+    list_load_locations,
+    list_possible_load_locations,
+    query_storage_isolation,
+)
+from stressor.preflight.etcd_baseline import BaselineSampler
+from stressor.preflight.host_collector import (
+    EtcdMetricsCheck,
+    HostInspector,
+    read_free_bytes,
+    read_local_machine,
+    read_route_validities,
+)
+from stressor.signals.sampler import build_etcd_scraper
+from stressor.ssh.connect import connect_with_fallback as connect
+from stressor.state.known_clusters import read_uid_unless_pinned
+from stressor.state.lifeline import Lifeline, compute_access_digest, get_state_dir
+from stressor.storage.isolation import touches_storage
+
+API_DEADLINE_S = 5.0
+MAX_CONCURRENT_CHECKS = 16
+HOST_CHECK_NAMES = (
+    *(check.NAME for check in HOST_CHECKS),
+    etcd_metrics.NAME,
+    guard.GUARD_CHECK,
+    ssh.LOGIN_CHECK,
+    capacity.MEMORY_CHECK,
+    audit.NODE_CONFIG_CHECK,
+    ssh.NAME,
+)
+CLUSTER_CHECK_NAMES = (
+    routes.ROUTES_CHECK,
+    routes.ORCHESTRATOR_CHECK,
+    capacity.JOURNAL_CHECK,
+    guard.DRILL_CHECK,
+    checks.BYSTANDERS_CHECK,
+    storage.ISOLATION_CHECK,
+    etcd.BASELINE_CHECK,
+    etcd.PROBE_RATE_CHECK,
+    etcd.DB_SIZE_CHECK,
+    etcd_access.ETCDCTL_CHECK,
+    checks.API_CHECK,
+    credentials.NAME,
+    stored_routes.LIFELINE_CHECK,
+    *cluster_collector.API_CHECK_NAMES,
+)
+ALL_CHECK_NAMES = (*HOST_CHECK_NAMES, *CLUSTER_CHECK_NAMES)
+CHECKED_BY_RUN = frozenset({etcd.BASELINE_CHECK, etcd_access.ETCDCTL_CHECK, storage.ISOLATION_CHECK})
+"""Checks that `run` always performs itself: storage and etcdctl before starting, etcd during its baseline."""
+
+ClusterCheck = Callable[[], tuple[CheckFinding, ...]]
+
+
+@dataclass(frozen=True, slots=True)
+class PreflightRequest:
+    """What to check. Without a plan, only checks that apply to any load are run.
+
+    `only` selects checks (empty: all). `notebook` records the cluster's configuration. With `updates_lifeline`, changed
+    routes that work are saved to the lifeline file afterwards.
+    """
+
+    inventory: Inventory
+    lifeline: Lifeline
+    slow_fsync_s: float
+    only: frozenset[str] = frozenset()
+    suite: Suite | None = None
+    plan: Plan | None = None
+    notebook: ConfigCollector | None = None
+    updates_lifeline: bool = False
+
+    @property
+    def note(self) -> SettingsRecorder | None:
+        """The callback that records configuration, if any."""
+        return None if self.notebook is None else self.notebook.record_settings
+
+    def is_selected(self, name: str) -> bool:
+        return not self.only or name in self.only
+
+    def get_guard_limits(self) -> tuple[TripLimit, ...]:
+        """Return the plan's guard limits, or the defaults."""
+        if self.plan is not None:
+            return self.plan.limits
+        return resolve_trip_limits(TRIP_LIMITS, self.slow_fsync_s)
+
+
+def run_preflight(request: PreflightRequest) -> Iterator[tuple[str, tuple[CheckFinding, ...]]]:
+    """Yield each host's name and findings as they arrive, then the cluster's under an empty name."""
+    machine = read_local_machine(get_state_dir(os.environ), os.environ)
+    if request.notebook is not None:
+        request.notebook.query_api_servers(request.inventory)
+    with ThreadPoolExecutor(max_workers=MAX_CONCURRENT_CHECKS, thread_name_prefix="cluster") as pool:
+        is_enabled = request.is_selected(audit.NODE_CONFIG_CHECK)
+        kubelets = pool.submit(_read_live_kubelets, request.inventory, request.note, is_enabled=is_enabled)
+        memory_check = capacity.MemoryCheck(capacity.get_peak_memory_by_host(request.plan))
+        inspector = HostInspector(
+            lambda host, route: connect(host, route=route),
+            _select_host_checks(request),
+            machine,
+            request.inventory.disposable,
+            request.get_guard_limits(),
+            (
+                NodeConfigCheck(partial(_get_live_kubelet, kubelets), request.note),
+                memory_check,
+                EtcdMetricsCheck(request.inventory),
+            ),
+        )
+        futures = [
+            pool.submit(check) for name, check in _build_cluster_checks(request).items() if request.is_selected(name)
+        ]
+        if any(map(request.is_selected, cluster_collector.API_CHECK_NAMES)):
+            inventory = request.inventory
+            known_uid = read_uid_unless_pinned(get_state_dir(os.environ), inventory)
+            checker = ClusterChecker(inventory, request.plan, request.is_selected, request.notebook, known_uid)
+            futures.append(pool.submit(checker.run))
+        host_findings = list[CheckFinding]()
+        for host, findings in inspector.inspect_hosts(request.inventory.hosts):
+            host_findings += findings
+            yield host.name, findings
+        cluster_findings = (*_collect_findings(futures), *_check_snapshot(request, host_findings))
+        if request.updates_lifeline and not _is_other_cluster(cluster_findings):
+            update = update_lifeline(get_state_dir(os.environ), request.inventory, inspector.failed_logins)
+            passed = (stored_routes.LIFELINE_UP_TO_DATE,) if request.is_selected(stored_routes.LIFELINE_CHECK) else ()
+            cluster_findings = (*cluster_findings, *(list_findings(update) or passed))
+        yield "", cluster_findings
+
+
+def _is_other_cluster(findings: Iterable[CheckFinding]) -> bool:
+    """Return whether the inventory points at another cluster of the same name. Its routes must not be stored."""
+    return any(f.check == checks.PIN_CHECK and f.level is CheckLevel.FAIL and not f.unknown for f in findings)
+
+
+def _select_host_checks(request: PreflightRequest) -> frozenset[str]:
+    """`--only bystanders` includes the host check that verifies `stressor_etcd_none`."""
+    if checks.BYSTANDERS_CHECK in request.only and request.inventory.list_hosts_with_role(Role.BYSTANDER):
+        return request.only | {etcd_metrics.NAME}
+    return request.only
+
+
+def _collect_findings(futures: Iterable[Future[tuple[CheckFinding, ...]]]) -> Iterator[CheckFinding]:
+    for future in futures:
+        yield from future.result()
+
+
+def _read_live_kubelets(
+    hosts: Inventory, note: SettingsRecorder | None, *, is_enabled: bool
+) -> Mapping[str, KubeletConfig]:
+    """Read live kubelet configurations. If that fails, the check uses the files on the hosts."""
+    try:
+        return fetch_kubelet_configs(open_cluster(hosts), hosts, API_DEADLINE_S, note) if is_enabled else {}
+    except (ConfigError, KubeError):
+        return {}
+
+
+def _get_live_kubelet(kubelets: Future[Mapping[str, KubeletConfig]], host: str) -> KubeletConfig | None:
+    """Return the host's live kubelet configuration, without waiting long for a hung API."""
+    try:
+        return kubelets.result(2 * API_DEADLINE_S).get(host)
+    except TimeoutError:
+        return None
+
+
+ACCEPTABLE_CHECKS = (
+    free_disk.NAME,
+    routes.ORCHESTRATOR_CHECK,
+    etcd_snapshot.NAME,
+    etcd.DB_SIZE_CHECK,
+    capacity.JOURNAL_CHECK,
+    etcd.PROBE_RATE_CHECK,
+    credentials.NAME,
+)
+"""Checks whose failure can be accepted with a reason. Abort and guards depend on all the others."""
+
+
+def parse_accept_options(options: Sequence[str]) -> Mapping[str, str]:
+    """Parse `--accept CHECK=REASON` options. Raises ConfigError."""
+    reasons = dict(option.partition("=")[::2] for option in options)
+    for name, reason in reasons.items():
+        if name not in ACCEPTABLE_CHECKS:
+            choices = ", ".join(ACCEPTABLE_CHECKS)
+            raise ConfigError((f"--accept {name}: this check cannot be accepted; choose from: {choices}",))
+        if not reason.strip():
+            raise ConfigError((f"--accept {name}: give a reason: --accept '{name}=REASON'",))
+    return reasons
+
+
+def require_preflight(
+    request: PreflightRequest, reasons: Mapping[str, str], echo: Callable[[str], None]
+) -> tuple[str, ...]:
+    """Run preflight, print a summary, and return the accepted failures for the report.
+
+    Raises Refused if any failure was not accepted.
+    """
+    findings = [finding for _, host_findings in run_preflight(request) for finding in host_findings]
+    counts = Counter(finding.level for finding in findings)
+    summary = ", ".join(f"{counts[level]} {level}" for level in CheckLevel)
+    echo("\n".join(format_row("preflight", f"{summary}; run stressor preflight for details")))
+    failed = sort_by_host((f for f in findings if f.level is CheckLevel.FAIL), ())
+    unaccepted = [finding for finding in failed if finding.check not in reasons]
+    if unaccepted:
+        lines = [line for finding in unaccepted for line in render_finding(finding)]
+        head = "REFUSED: preflight failed. No load was started."
+        raise Refused("\n".join((head, *lines, *format_row("NEXT", "stressor preflight"))))
+    return tuple(f"{f.host or 'cluster'}: {f.check}: {f.text}; accepted: {reasons[f.check]}" for f in failed)
+
+
+def _build_cluster_checks(request: PreflightRequest) -> Mapping[str, ClusterCheck]:
+    hosts, state = request.inventory, get_state_dir(os.environ)
+    return {
+        routes.ROUTES_CHECK: lambda: _check_routes(request),
+        routes.ORCHESTRATOR_CHECK: lambda: _check_orchestrator(hosts),
+        capacity.JOURNAL_CHECK: lambda: capacity.check_journal_space(request.plan, read_free_bytes(state)),
+        guard.DRILL_CHECK: lambda: _check_drills(request),
+        checks.BYSTANDERS_CHECK: lambda: checks.check_bystanders(hosts, required=has_soak_phase(request.suite)),
+        storage.ISOLATION_CHECK: lambda: _check_storage(request),
+        etcd.BASELINE_CHECK: lambda: _check_baseline(request),
+        etcd.PROBE_RATE_CHECK: lambda: _check_probe_rate(request),
+        etcd.DB_SIZE_CHECK: lambda: _check_db_sizes(hosts, request.note),
+        etcd_access.ETCDCTL_CHECK: lambda: etcd_access.check_etcd_access(request.plan, hosts),
+        checks.API_CHECK: lambda: checks.check_api_servers(_probe_api_servers(hosts)),
+        credentials.NAME: lambda: _check_api_credentials(request),
+    }
+
+
+def _check_api_credentials(request: PreflightRequest) -> tuple[CheckFinding, ...]:
+    try:
+        kubeconfig = load_inventory_kubeconfig(request.inventory)
+    except ConfigError as error:
+        remedy = "check stressor_kubeconfig and stressor_context"
+        return (
+            make_unknown_finding(credentials.NAME, "", CheckLevel.WARN, str(error), remedy, code="kubeconfig-unusable"),
+        )
+    expiries = list_credential_expiries(kubeconfig)
+    is_final = len(expiries) == 1 and not kubeconfig.user.token_path
+    run_s = 0.0 if request.plan is None else request.plan.deadline_s
+    findings = tuple(
+        credentials.check_expiry(expiry.kind, expiry.at_s, now_unix_s=time.time(), run_s=run_s, is_final=is_final)
+        for expiry in expiries
+    )
+    skipped = CheckFinding(credentials.NAME, "", CheckLevel.SKIP, "the kubeconfig sends no credential")
+    return findings or (skipped,)
+
+
+def _check_routes(request: PreflightRequest) -> tuple[CheckFinding, ...]:
+    """Check that SSH routes stay valid for a day after the load ends or, without a plan, from now."""
+    hosts = [h for h in request.inventory.hosts if h.transport is not Transport.LOCAL]
+    load_s = 0.0 if request.plan is None else request.plan.deadline_s
+    now_unix_s = time.time()
+    findings = [
+        finding
+        for host in hosts
+        for finding in routes.check_route_validity(
+            host.name, read_route_validities(host), worst_case_end_unix_s=now_unix_s + load_s, now_unix_s=now_unix_s
+        )
+    ]
+    return (*routes.check_shared_dependencies(hosts), *findings)
+
+
+def _check_orchestrator(hosts: Inventory) -> tuple[CheckFinding, ...]:
+    machine = read_local_machine(get_state_dir(os.environ), os.environ)
+    return (*routes.check_local_machine(machine), *routes.check_jump_hosts(hosts.hosts))
+
+
+def _check_drills(request: PreflightRequest) -> tuple[CheckFinding, ...]:
+    current = tuple(
+        guard.CurrentAccess(host.name, compute_access_digest(host), list_expected_backstops(host))
+        for host in request.inventory.hosts
+    )
+    last_drills = tuple(
+        guard.LastDrill(
+            record.host,
+            record.at_unix_s,
+            record.mechanisms,
+            record.access,
+            tuple(guard.TestedBackstop(r.mechanism, r.at_unix_s, r.access) for r in record.verified),
+        )
+        for record in request.lifeline.drills
+    )
+    now_unix_s = time.time()
+    backstops = guard.check_backstop_drills(current, last_drills, now_unix_s=now_unix_s)
+    return (*guard.check_drills(current, last_drills, now_unix_s=now_unix_s), *backstops)
+
+
+def _check_storage(request: PreflightRequest) -> tuple[CheckFinding, ...]:
+    suite, hosts = request.suite, request.inventory
+    load = list_possible_load_locations(hosts) if suite is None else list_load_locations(suite)
+    needed = suite is not None and bool(load)
+    result = query_storage_isolation(load, hosts, None)
+    return storage.check_storage_isolation(result.pairs, hosts, needed=needed, unknown_reason=None)
+
+
+def _sample_idle_etcd(request: PreflightRequest) -> Mapping[str, etcd.SampleWindows]:
+    """Sample every etcd with a metrics URL, including bystanders."""
+    members = [host for host in request.inventory.hosts if host.etcd_metrics_url]
+    sampler = BaselineSampler(request.slow_fsync_s)
+    return sampler.read({host.name: build_etcd_scraper(host) for host in members})
+
+
+def _check_probe_rate(request: PreflightRequest) -> tuple[CheckFinding, ...]:
+    rates = capacity.get_probe_rates_per_s(request.plan)
+    members = _sample_idle_etcd(request) if rates else {}
+    return etcd.check_probe_rate(rates, members, disposable=request.inventory.disposable)
+
+
+def _check_baseline(request: PreflightRequest) -> tuple[CheckFinding, ...]:
+    samples = _sample_idle_etcd(request)
+    findings = (f for name, windows in samples.items() for f in etcd.check_etcd_baseline(name, windows))
+    reason = "no host has an etcd_metrics_url"
+    remedy = "set etcd_metrics_url: http://127.0.0.1:2381/metrics"
+    return tuple(findings) or (
+        make_unknown_finding(etcd.BASELINE_CHECK, "", CheckLevel.FAIL, reason, remedy, code="etcd-metrics-url-missing"),
+    )
+
+
+def _check_db_sizes(hosts: Inventory, note: SettingsRecorder | None) -> tuple[CheckFinding, ...]:
+    """Check the database size of all members that have a metrics URL, concurrently."""
+    members = [host for host in list_etcd_hosts(hosts.hosts) if host.etcd_metrics_url]
+    if not members:
+        return (CheckFinding(etcd.DB_SIZE_CHECK, "", CheckLevel.SKIP, "no host has an etcd_metrics_url"),)
+    with ThreadPoolExecutor(max_workers=MAX_CONCURRENT_CHECKS) as pool:
+        return tuple(pool.map(lambda host: etcd.check_etcd_db_size(host.name, _read_db_usage(host, note)), members))
+
+
+def _read_db_usage(host: Host, note: SettingsRecorder | None) -> DbUsage | None:
+    try:
+        metrics = build_etcd_scraper(host)(API_DEADLINE_S)
+    except RemoteError:
+        return None
+    if note is not None:
+        note(ConfigTopic.ETCD, host.name, config_snapshot.parse_etcd_settings(metrics))
+    return get_db_usage(probes_api.parse_counters(metrics, at_s=0.0))
+
+
+def _check_snapshot(request: PreflightRequest, host_findings: Iterable[CheckFinding]) -> tuple[CheckFinding, ...]:
+    """Require a snapshot for storage load, which can endanger etcd's data, unless the cluster is disposable."""
+    if not request.is_selected(etcd_snapshot.NAME):
+        return ()
+    suite, hosts = request.suite, request.inventory
+    writes = suite is not None and touches_storage(suite, list_storage_kinds())
+    needed = writes and not hosts.disposable
+    taken_unix_s = find_latest_snapshot_time(get_snapshot_dir(get_state_dir(os.environ), hosts.cluster))
+    return etcd_snapshot.check_cluster_snapshot(host_findings, taken_unix_s, time.time(), needed=needed)
+
+
+def _probe_api_servers(hosts: Inventory) -> tuple[checks.ReadyzResult, ...]:
+    """Probe all API servers concurrently."""
+    urls = {host.name: host.apiserver_url for host in hosts.hosts if host.apiserver_url}
+    try:
+        login = load_credentials(load_inventory_credentials(hosts))
+    except (ConfigError, KubeError) as error:
+        return tuple(checks.ReadyzResult(name, None, problem=str(error)) for name in urls)
+    with ThreadPoolExecutor(max_workers=MAX_CONCURRENT_CHECKS) as pool:
+        return tuple(pool.map(lambda name: _probe_api_server(name, urls[name], login), urls))
+
+
+def _probe_api_server(name: str, url: str, login: ApiServerCredentials) -> checks.ReadyzResult:
+    try:
+        response = fetch_readyz(url, login, API_DEADLINE_S)
+    except KubeError as error:
+        return checks.ReadyzResult(name, None, problem=str(error))
+    return checks.ReadyzResult(name, response.status, response.took_s)

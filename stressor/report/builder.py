@@ -1,0 +1,533 @@
+"""Build a run's report from its journal alone (I8).
+
+A newer version can therefore report an old run, and a killed run is reported as far as it got. `report.verdict` decides
+the verdict; a run without an end never passes (I5).
+"""
+
+import math
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass, field, replace
+from itertools import pairwise
+
+from stressor.common.results import PhaseResult
+from stressor.common.verdict import merge_verdicts
+from stressor.controller.dependencies import ResumedRun
+from stressor.controller.events import LeaderMoved
+from stressor.controller.leader_transfer import LeaderState
+from stressor.controller.proof_order import ScanTime
+from stressor.controller.state import PROOF_ROUNDING_S
+from stressor.errors import ExitCode
+from stressor.journal import Journal, JournalRecord
+from stressor.model import PROVEN, HostState, Plan, Verdict
+from stressor.report import records
+from stressor.report.model import (
+    BreachFact,
+    CleanupFact,
+    GuardFact,
+    HostTiming,
+    PlanFact,
+    ProofFact,
+    RecoveryFact,
+    RunReport,
+    SignalFact,
+    StepFact,
+    StopFact,
+)
+from stressor.report.phases import NOT_RUN, evaluate_phases, list_inherited_phases
+from stressor.report.verdict import RULES_KIND, VERDICT_KIND, RunVerdict, evaluate_run, prefer_recorded, read_verdict
+
+# Track each host's current proof through a journal, by the controller's rules (I5).
+
+_NO_ANSWER_STATES = frozenset({HostState.UNREACHABLE, HostState.UNVERIFIED, HostState.KEY_CHANGED})
+_SCANNED_STATES = PROVEN | {HostState.UNVERIFIED}
+_SAME_REQUEST_S = 0.25
+"""Journals of release 0.1.0 have no host uptimes. That release ordered reports by the time of their
+request, and took requests less than this apart for the same one."""
+
+
+@dataclass(slots=True)
+class ProofTracker:
+    """The proofs since the last start or stop, by host.
+
+    `requested_s`: when an unanswered proof was requested. `survivor_scans`: scans that found survivors since the last
+    clean proof. `survived_s`: the last request that found survivors and has no host uptime. `unseen_load`: why the
+    controller did not accept the host's scans as proof.
+    """
+
+    by_host: dict[str, ProofFact] = field(default_factory=dict)
+    requested_s: dict[str, float] = field(default_factory=dict)
+    survivor_scans: dict[str, list[ScanTime]] = field(default_factory=dict)
+    survived_s: dict[str, float] = field(default_factory=dict)
+    unseen_load: dict[str, str] = field(default_factory=dict)
+
+    def record_fallback_kill(self, record: JournalRecord) -> None:
+        """Note a host that may have load which its scans do not find."""
+        if reason := records.get_text(record.data, "unseen_load"):
+            self.unseen_load[records.get_text(record.data, "host")] = reason
+
+    def record_request(self, hosts: Iterable[str], at_s: float) -> None:
+        """Record a new request; answers to earlier ones no longer count."""
+        self.requested_s |= dict.fromkeys(hosts, at_s)
+
+    def record_proof(self, record: JournalRecord) -> ProofFact:
+        """Apply a proof and return it, or the host's current one if it predates a report of survivors.
+
+        A missing answer never replaces a proof, and an empty scan never replaces the first kill's count.
+        """
+        data = records.get_mapping(record.data, "proof")
+        proof = records.parse_host_proof(data, record.t, via_new_connection=record.data.get("cold") is True)
+        ordered_s = record.t - (records.get_number(data, "took_s") or 0.0)
+        scan = ScanTime(ordered_s, record.t, records.get_number(data, "uptime_s"))
+        if proof.proven and self._is_outdated(proof.host, scan):
+            return self.by_host[proof.host]
+        has_survivors = self._track_survivors(proof, scan)
+        old, is_repeat = self.by_host.get(proof.host), proof.proven and proof.stopped == 0
+        has_no_answer = proof.state in _NO_ANSWER_STATES and not has_survivors
+        if old is None or not old.proven or not (is_repeat or has_no_answer):
+            self.by_host[proof.host] = proof
+        if proof.proven and ordered_s >= self.requested_s.get(proof.host, 0.0) - PROOF_ROUNDING_S:
+            self.requested_s.pop(proof.host, None)
+        return proof
+
+    def _is_outdated(self, host: str, scan: ScanTime) -> bool:
+        if scan.requested_s < self.survived_s.get(host, -math.inf) - _SAME_REQUEST_S:
+            return True
+        return not all(map(scan.is_after, self.survivor_scans.get(host, ())))
+
+    def _track_survivors(self, proof: ProofFact, scan: ScanTime) -> bool:
+        """Update the host's reports of survivors; return whether `proof` is one."""
+        host, reported = proof.host, proof.state is HostState.SURVIVORS
+        if proof.proven:
+            self.survivor_scans.pop(host, None)
+        elif scan.uptime_s is not None and (reported or proof.survivors):
+            self.survivor_scans.setdefault(host, []).append(scan)
+            return True
+        elif reported:
+            self.survived_s[host] = max(self.survived_s.get(host, -math.inf), scan.requested_s)
+        return reported
+
+    def get_final_proofs(self, guarded: Iterable[str], *, accepted: bool) -> tuple[ProofFact, ...]:
+        """Return one proof per host.
+
+        `accepted` means that the controller accepted all of them as fresh; it knows its request times better than the
+        journal does.
+        """
+        return tuple(self._get_host_proof(host, accepted) for host in dict.fromkeys((*guarded, *self.by_host)))
+
+    def _get_host_proof(self, host: str, accepted: bool) -> ProofFact:
+        proof = self.by_host.get(host)
+        if proof is not None and host in self.unseen_load and proof.state in _SCANNED_STATES:
+            return replace(proof, state=HostState.UNVERIFIED, detail=self.unseen_load[host])
+        if proof is not None and (accepted or not proof.proven or host not in self.requested_s):
+            return proof
+        reason = "no proof in the journal" if proof is None else "no proof since the last request"
+        return ProofFact(host, HostState.UNVERIFIED, None, proof.stopped if proof else 0, (), reason, False)
+
+
+# etcd leadership: what a plan does to it, and who leads after a run that died.
+
+LEADERSHIP_RESTORE_NOTE = (
+    "etcd leadership returns to the original leader automatically; after an abort it stays "
+    "where it is, and the run reports the current leader"
+)
+
+
+def describe_leader_moves(plan: Plan) -> str:
+    """Describe how often leadership moves and what that costs (docs/phases/cpu.md).
+
+    The initial leader is unknown, so the first and last moves may not be needed.
+    """
+    leaders = [step.leader for step in plan.steps if step.leader]
+    max_moves = 2 + sum(leader != next_leader for leader, next_leader in pairwise(leaders))
+    return (
+        f"etcd leadership is moved up to {max_moves} times, between steps. Each move makes some "
+        "client writes fail, immediately or after 7 s, so they must be retried"
+    )
+
+
+def describe_final_leader(journal: Journal) -> str:
+    """Describe who leads etcd after an unfinished run; "" if leadership was not moved or was restored."""
+    leadership = LeaderState()
+    for record in journal.filter_records(("effect.MoveLeader", "event.LeaderMoved")):
+        to = records.get_text(record.data, "to")
+        if record.kind == "effect.MoveLeader":
+            leadership = leadership.begin_transfer(to, ())
+        else:
+            was, now = (records.get_text(record.data, key) or None for key in ("was", "now"))
+            problem = records.get_text(record.data, "problem")
+            leadership = leadership.apply_result(LeaderMoved(record.t, to, was, now, problem))
+    return "" if leadership.is_original_leader else leadership.describe_status()
+
+
+_AFTER_STOP = frozenset({"cleaning", "ended"})
+
+
+def build_report(journal: Journal) -> RunReport:
+    """Build the report. Records of unknown kinds are listed and otherwise ignored."""
+    builder = _ReportBuilder()
+    for record in journal.records:
+        builder.apply_record(record)
+    return _finish_report(journal, builder)
+
+
+@dataclass(slots=True)
+class _ReportBuilder:
+    """The state after the records applied so far."""
+
+    stage: str = "created"
+    plan: PlanFact | None = None
+    steps: dict[int, StepFact] = field(default_factory=dict)
+    step: int | None = None
+    stop: StopFact | None = None
+    warnings: list[BreachFact] = field(default_factory=list)
+    guarded: tuple[str, ...] = ()
+    guards: dict[str, GuardFact] = field(default_factory=dict)
+    proofs: ProofTracker = field(default_factory=ProofTracker)
+    acked_s: dict[str, float] = field(default_factory=dict)
+    proven_s: dict[str, float] = field(default_factory=dict)
+    arrived_s: dict[tuple[str, str], float] = field(default_factory=dict)
+    signals: dict[tuple[str, str], SignalFact] = field(default_factory=dict)
+    cleanup: CleanupFact | None = None
+    recovery: RecoveryFact | None = None
+    manual_abort_commands: tuple[str, ...] = ()
+    suspend_only: bool = False
+    finish: RunVerdict | None = None
+    recorded: RunVerdict | None = None
+    rules_version: int = 1
+    unknown_kinds: dict[str, None] = field(default_factory=dict)
+    continued: ResumedRun | None = None
+
+    @property
+    def exit_code(self) -> int | None:
+        """The controller's exit code, or that of an error which ended the run without one."""
+        end = self.finish or self.recorded
+        return None if end is None else end.exit_code
+
+    def apply_record(self, record: JournalRecord) -> None:
+        handler = _HANDLERS.get(record.kind)
+        if handler is not None:
+            handler(self, record)
+        elif record.kind not in _IGNORED_KINDS and not record.kind.startswith("note."):
+            self.unknown_kinds[record.kind] = None
+
+    def _enter_stage(self, stage: str) -> None:
+        """Enter a stage. An abort can only be followed by cleanup or the end (I3)."""
+        if self.stage != "aborting" or stage in _AFTER_STOP:
+            self.stage = stage
+
+    def _get_guard(self, record: JournalRecord) -> GuardFact:
+        host = records.get_text(record.data, "host")
+        return self.guards.setdefault(host, GuardFact(host))
+
+    def _set_guard(self, guard: GuardFact) -> None:
+        self.guards[guard.host] = guard
+
+    def _update_step(self, index: int | None, change: Callable[[StepFact], StepFact]) -> None:
+        if index is not None and index in self.steps:
+            self.steps[index] = change(self.steps[index])
+
+    def on_plan(self, record: JournalRecord) -> None:
+        self.plan = records.parse_plan_summary(record.data)
+        self.guarded = self.plan.guarded
+
+    def on_continued(self, record: JournalRecord) -> None:
+        self.continued = records.parse_resumed_run(record.data)
+
+    def on_manual_abort(self, record: JournalRecord) -> None:
+        self.manual_abort_commands = records.get_texts(record.data, "commands")
+
+    def on_arm(self, record: JournalRecord) -> None:
+        self.guarded = self.guarded or records.get_texts(record.data, "hosts")
+        self._enter_stage("arming")
+
+    def on_armed(self, record: JournalRecord) -> None:
+        facts = records.get_texts(record.data, "facts")
+        self._set_guard(replace(self._get_guard(record), armed_s=record.t, facts=facts))
+        armed = {guard.host for guard in self.guards.values() if guard.armed_s is not None}
+        if armed.issuperset(self.guarded) and self.stage == "arming":
+            self._enter_stage("baseline")
+
+    def on_refused(self, record: JournalRecord) -> None:
+        holder = records.get_text(record.data, "lock_holder")
+        reason = records.get_text(record.data, "reason") + (f" (held by run {holder})" if holder else "")
+        self._set_guard(replace(self._get_guard(record), refused=reason))
+
+    def on_acknowledged(self, record: JournalRecord) -> None:
+        guard = replace(self._get_guard(record), last_ack_s=record.t)
+        self._set_guard(guard)
+        if self.stop is not None and records.get_text(record.data, "verb") == "kill":
+            self.acked_s.setdefault(guard.host, record.t)
+
+    def on_lost(self, record: JournalRecord) -> None:
+        self._set_guard(replace(self._get_guard(record), lost=records.get_text(record.data, "reason")))
+
+    def on_tripped(self, record: JournalRecord) -> None:
+        """Ignore trips during cleanup: its tombstones trip every guard."""
+        if self.stage in _AFTER_STOP:
+            return
+        self._set_guard(replace(self._get_guard(record), tripped=records.get_text(record.data, "reason")))
+
+    def on_sample(self, record: JournalRecord) -> None:
+        sample = records.get_mapping(record.data, "sample")
+        key = (records.get_text(sample, "signal"), records.get_text(sample, "source"))
+        self.arrived_s[key] = record.t
+        old = self.signals.get(key) or SignalFact(*key, 0, 0, None, None, None, record.t)
+        self.signals[key] = _add_sample(old, records.get_number(sample, "value"), record.t)
+
+    def on_start(self, record: JournalRecord) -> None:
+        step = records.get_mapping(record.data, "step")
+        index = records.get_int(step, "index")
+        if index is None:
+            return
+        self.step, self.proofs = index, ProofTracker()
+        self.steps[index] = StepFact(
+            index=index,
+            phase=records.get_text(step, "phase"),
+            kind=records.get_text(step, "kind"),
+            nodes=records.get_texts(step, "nodes"),
+            params=records.get_mapping(step, "params"),
+            verdict=Verdict.UNKNOWN,
+            ordered_s=record.t,
+        )
+        self._enter_stage("starting")
+
+    def on_created(self, record: JournalRecord) -> None:
+        step = records.get_int(record.data, "step")
+        self._update_step(step, lambda s: replace(s, created_s=record.t))
+        self._enter_stage("appearing")
+
+    def on_granted(self, _: JournalRecord) -> None:
+        self._enter_stage("loading")
+
+    def on_dropped(self, record: JournalRecord) -> None:
+        reason, created = records.get_text(record.data, "reason"), records.get_int(record.data, "created")
+        step = records.get_int(record.data, "step")
+        self._update_step(step, lambda s: replace(s, dropped=reason, created=created))
+
+    def on_seen(self, record: JournalRecord) -> None:
+        if records.get_int(record.data, "processes") and self.stage == "appearing":
+            self._enter_stage("loading")
+
+    def on_finished(self, record: JournalRecord) -> None:
+        result = records.parse_load_result(records.get_mapping(record.data, "result"))
+        step = records.get_int(record.data, "step")
+        self._update_step(step, lambda s: replace(s, results=(*s.results, result)))
+
+    def on_prove(self, record: JournalRecord) -> None:
+        self.proofs.record_request(records.get_texts(record.data, "hosts") if self.stop else (), record.t)
+        self._enter_stage("proving")
+
+    def on_warning(self, record: JournalRecord) -> None:
+        breach = records.parse_breach(records.get_mapping(record.data, "breach"))
+        if breach is not None:
+            self.warnings.append(breach)
+            self._update_step(self.step, lambda s: replace(s, breaches=(*s.breaches, breach)))
+
+    def on_stop(self, record: JournalRecord) -> None:
+        breach = records.parse_breach(records.get_mapping(record.data, "breach"))
+        reason, detail = records.get_text(record.data, "reason"), records.get_text(record.data, "detail")
+        self.stop = StopFact(record.t, reason, detail, breach, self._get_sample_time(breach), ())
+        self.proofs = ProofTracker()
+        self.proofs.record_request(self.guarded, record.t)
+        if breach is not None:
+            self._update_step(self.step, lambda s: replace(s, breaches=(*s.breaches, breach)))
+        self._enter_stage("aborting")
+
+    def _get_sample_time(self, breach: BreachFact | None) -> float | None:
+        """Return when the breaching sample arrived; None for a stale signal."""
+        if breach is None or breach.stale:
+            return None
+        return self.arrived_s.get((breach.signal, breach.source))
+
+    def on_proven(self, record: JournalRecord) -> None:
+        proof = self.proofs.record_proof(record)
+        if self.stop is not None and proof.proven:
+            self.proven_s.setdefault(proof.host, record.t)
+        elif proof.state is HostState.SURVIVORS:
+            self.proven_s.pop(proof.host, None)
+
+    def on_fallback_kill(self, record: JournalRecord) -> None:
+        self.proofs.record_fallback_kill(record)
+
+    def on_cleaning(self, record: JournalRecord) -> None:
+        self.suspend_only = record.data.get("suspend_only") is True
+        self._enter_stage("cleaning")
+
+    def on_cleaned(self, record: JournalRecord) -> None:
+        ok = record.data.get("ok") is True
+        self.cleanup = CleanupFact(ok, records.get_text(record.data, "detail"))
+
+    def on_recovery(self, record: JournalRecord) -> None:
+        self.recovery = records.parse_recovery_start(record.data)
+
+    def on_recovery_message(self, record: JournalRecord) -> None:
+        if self.recovery is not None:
+            messages = (*self.recovery.messages, records.get_text(record.data, "text"))
+            self.recovery = replace(self.recovery, messages=messages)
+
+    def on_recovered(self, record: JournalRecord) -> None:
+        if self.recovery is not None:
+            self.recovery = records.parse_recovery_end(self.recovery, record.data)
+
+    def on_end(self, record: JournalRecord) -> None:
+        self.finish = read_verdict(record)
+        self._enter_stage("ended")
+
+    def on_verdict(self, record: JournalRecord) -> None:
+        self.recorded = read_verdict(record)
+        self._enter_stage("ended")
+
+    def on_rules(self, record: JournalRecord) -> None:
+        self.rules_version = records.get_int(record.data, "version") or 1
+
+
+_HANDLERS: Mapping[str, Callable[[_ReportBuilder, JournalRecord], None]] = {
+    "note.Plan": _ReportBuilder.on_plan,
+    "note.ByHand": _ReportBuilder.on_manual_abort,
+    "note.Continued": _ReportBuilder.on_continued,
+    "note.RecoveryBegun": _ReportBuilder.on_recovery,
+    "note.RecoveryTold": _ReportBuilder.on_recovery_message,
+    "note.RecoveryEnded": _ReportBuilder.on_recovered,
+    "effect.ArmGuards": _ReportBuilder.on_arm,
+    "event.GuardArmed": _ReportBuilder.on_armed,
+    "event.GuardRefused": _ReportBuilder.on_refused,
+    "event.GuardAcknowledged": _ReportBuilder.on_acknowledged,
+    "event.GuardLost": _ReportBuilder.on_lost,
+    "event.GuardTripped": _ReportBuilder.on_tripped,
+    "event.SampleTaken": _ReportBuilder.on_sample,
+    "effect.StartLoad": _ReportBuilder.on_start,
+    "event.LoadCreated": _ReportBuilder.on_created,
+    "effect.GrantRequests": _ReportBuilder.on_granted,
+    "event.StartDropped": _ReportBuilder.on_dropped,
+    "event.LoadSeen": _ReportBuilder.on_seen,
+    "event.LoadFinished": _ReportBuilder.on_finished,
+    "effect.ProveClean": _ReportBuilder.on_prove,
+    "effect.WarnOperator": _ReportBuilder.on_warning,
+    "effect.StopLoad": _ReportBuilder.on_stop,
+    "event.HostProven": _ReportBuilder.on_proven,
+    "effect.ColdKill": _ReportBuilder.on_fallback_kill,
+    "effect.CleanUp": _ReportBuilder.on_cleaning,
+    "event.CleanupDone": _ReportBuilder.on_cleaned,
+    "effect.Finish": _ReportBuilder.on_end,
+    VERDICT_KIND: _ReportBuilder.on_verdict,
+    RULES_KIND: _ReportBuilder.on_rules,
+}
+_IGNORED_KINDS = frozenset(
+    {
+        "event.Tick",
+        "event.StopRequested",
+        "event.PodsPending",
+        "event.PodsChecked",
+        "effect.Beat",
+        "effect.SkipPhase",
+        "effect.WatchLoad",
+        "effect.MoveLeader",
+        "event.LeaderMoved",
+        "effect.Disarm",
+    }
+)
+
+
+def _add_sample(old: SignalFact, value: float | None, at_s: float) -> SignalFact:
+    if value is None:
+        unknown = old.unknown + 1
+        return replace(old, count=old.count + 1, unknown=unknown, last=None, last_s=at_s)
+    low = value if old.low is None else min(old.low, value)
+    high = value if old.high is None else max(old.high, value)
+    # This runs for every sample, and `replace` takes three times as long.
+    return SignalFact(old.signal, old.source, old.count + 1, old.unknown, low, high, value, at_s)
+
+
+def _finish_report(journal: Journal, builder: _ReportBuilder) -> RunReport:
+    header = journal.header
+    started = any(not step.never_started for step in builder.steps.values())
+    accepted = builder.exit_code not in (None, ExitCode.NOT_PROVEN_DEAD)
+    proofs = builder.proofs.get_final_proofs(builder.guarded, accepted=accepted) if started else ()
+    steps = tuple(_evaluate_step(step, builder) for step in builder.steps.values())
+    phases = evaluate_phases(journal)
+    evidence = _list_evidence(steps, proofs)
+    computed = builder.finish and evaluate_run(
+        builder.finish, phases, builder.continued, evidence, builder.rules_version
+    )
+    end = prefer_recorded(builder.recorded, computed)
+    so_far = (*evidence, *(p.verdict for p in (*list_inherited_phases(builder.continued, phases), *phases)))
+    summary = (end.summary if end else "", "" if builder.finish else describe_final_leader(journal))
+    return RunReport(
+        run=header.run if header else "",
+        cluster=header.cluster if header else "",
+        suite=header.suite if header else "",
+        who=header.user if header else "",
+        host=header.host if header else "",
+        argv=header.argv if header else (),
+        reason=header.reason if header else "",
+        started_unix_s=header.anchor_unix_s if header else None,
+        stage=builder.stage,
+        verdict=end.verdict if end else merge_verdicts((Verdict.UNKNOWN, *so_far)),
+        exit_code=end.exit_code if end else None,
+        summary="; ".join(filter(None, summary)),
+        next_command=_choose_next_command(header.run if header else None, builder, started, proofs, phases),
+        is_truncated=journal.is_truncated,
+        last_s=journal.records[-1].t if journal.records else None,
+        plan=builder.plan,
+        steps=steps,
+        phases=phases,
+        stop=_add_host_timings(builder),
+        warnings=tuple(builder.warnings),
+        proofs=proofs,
+        guards=tuple(builder.guards.values()),
+        signals=tuple(builder.signals.values()),
+        cleanup=builder.cleanup,
+        recovery=builder.recovery,
+        manual_abort_commands=builder.manual_abort_commands,
+        unknown_kinds=tuple(builder.unknown_kinds),
+        continued=builder.continued,
+    )
+
+
+def _evaluate_step(step: StepFact, builder: _ReportBuilder) -> StepFact:
+    """Set the step's verdict from its results (one per node) and from a stop during it."""
+    verdicts = [result.verdict for result in step.results]
+    if {result.node for result in step.results} != set(step.nodes):
+        verdicts.append(Verdict.UNKNOWN)
+    if builder.stop is not None and step.index == builder.step:
+        verdicts.append(Verdict.FAIL if builder.stop.breach else Verdict.UNKNOWN)
+    return replace(step, verdict=merge_verdicts(verdicts))
+
+
+def _list_evidence(steps: tuple[StepFact, ...], proofs: tuple[ProofFact, ...]) -> list[Verdict]:
+    """The verdict of each step, and one for each host that is not proven clean."""
+    verdicts = [step.verdict for step in steps]
+    verdicts += [
+        Verdict.FAIL if proof.state is HostState.SURVIVORS else Verdict.UNKNOWN for proof in proofs if not proof.proven
+    ]
+    return verdicts
+
+
+def _choose_next_command(
+    run: str | None,
+    builder: _ReportBuilder,
+    started: bool,
+    proofs: tuple[ProofFact, ...],
+    phases: tuple[PhaseResult, ...],
+) -> str:
+    proven = bool(proofs) and all(proof.proven for proof in proofs)
+    if run is None or (started and not proven) or builder.exit_code == ExitCode.NOT_PROVEN_DEAD:
+        return "stressor abort"
+    if builder.recovery is not None and builder.recovery.next_command:
+        return builder.recovery.next_command
+    cleaned = builder.cleanup is not None and builder.cleanup.ok and not builder.suspend_only
+    if started and not cleaned:
+        return f"stressor cleanup --run {run}"
+    completed = builder.stop is None and builder.exit_code is not None and started
+    if completed and any(phase.measured == NOT_RUN for phase in phases):
+        return f"stressor run PHASEFILE --resume {run}"
+    return f"stressor report {run}"
+
+
+def _add_host_timings(builder: _ReportBuilder) -> StopFact | None:
+    if builder.stop is None:
+        return None
+    hosts = dict.fromkeys((*builder.guarded, *builder.acked_s, *builder.proven_s))
+    proven_s = {h: at_s for h, at_s in builder.proven_s.items() if h not in builder.proofs.unseen_load}
+    timings = tuple(HostTiming(h, builder.acked_s.get(h), proven_s.get(h)) for h in hosts)
+    return replace(builder.stop, hosts=timings)

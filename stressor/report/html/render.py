@@ -1,0 +1,116 @@
+"""Render the HTML report: one self-contained file whose verdict is readable without JavaScript.
+
+The template escapes all text. As a second defence, the Content-Security-Policy allows only the page's own script and
+style, by hash.
+"""
+
+import base64
+import hashlib
+import json
+from functools import cache
+from importlib.resources import files
+
+import jinja2
+
+from stressor import __version__
+from stressor.common.text import (
+    format_compact,
+    format_elapsed,
+    format_sample_count,
+    format_signal_value,
+    format_timestamp,
+)
+from stressor.journal import Journal
+from stressor.report import json as as_json
+from stressor.report import scorecard
+from stressor.report.builder import build_report
+from stressor.report.html import charts, figures
+from stressor.report.html.charts import Timeline
+from stressor.report.live import LiveRunStatus
+from stressor.report.model import RunReport
+from stressor.report.text import UNFINISHED_NOTE
+from stressor.report.tui.render import Viewport, render_frame
+from stressor.report.tui.state import DashboardState
+
+
+def render_html_report(journal: Journal) -> str:
+    """Render the report of a run, as far as its journal goes."""
+    report, timeline = build_report(journal), Timeline()
+    timeline.apply_records(journal.records)
+    data = json.loads(as_json.render_json_report(report))
+    return _render_page(report, timeline, live="", phases=scorecard.list_all_phases(report), data=data)
+
+
+def render_live_page(status: LiveRunStatus, timeline: Timeline, dashboard: DashboardState, now_s: float) -> str:
+    """Render a self-refreshing page for a run in progress, with the live screen in place of the scorecard."""
+    screen = render_frame(status.header, dashboard, now_s, Viewport(100, 30))
+    live = "silent" if dashboard.is_silent(now_s) else "aborting" if status.report.stop else "running"
+    return _render_page(status.report, timeline, live=live, phases=(), screen=screen)
+
+
+def _render_page(report: RunReport, timeline: Timeline, **context: object) -> str:
+    breaches = (*report.warnings, report.stop.breach if report.stop else None)
+    fired = frozenset(breach.signal for breach in breaches if breach is not None)
+    style, script = _read_asset("page.css"), _read_asset("page.js")
+    return _load_template().render(
+        report=report,
+        timeline=timeline,
+        charts=charts.build_signal_charts(timeline, fired),
+        style=style,
+        script=script,
+        policy=f"style-src '{_hash_for_csp(style)}'; script-src '{_hash_for_csp(script)}'",
+        **context,
+    )
+
+
+@cache
+def _load_template() -> jinja2.Template:
+    environment = jinja2.Environment(
+        loader=jinja2.FunctionLoader(_read_asset),
+        autoescape=True,
+        undefined=jinja2.StrictUndefined,
+        trim_blocks=True,
+        lstrip_blocks=True,
+        keep_trailing_newline=True,
+        finalize=_escape_unprintable,
+    )
+    environment.filters |= {
+        "number": format_compact,
+        "moment": format_timestamp,
+        "clock": format_elapsed,
+        "of": _format_percent,
+    }
+    environment.globals |= {
+        "list_overrides": scorecard.list_overrides,
+        "get_resume_hint": scorecard.get_resume_hint,
+        "rank_findings": scorecard.rank_findings,
+        "build_ramp_chart": figures.build_ramp_chart,
+        "build_startup_chart": figures.build_startup_chart,
+        "format_measurement": figures.format_measurement,
+        "format_value": format_signal_value,
+        "format_count": format_sample_count,
+        "version": __version__,
+        "SEVERITY_LABELS": scorecard.SEVERITY_LABELS,
+        "VALUE_STEPS": charts.VALUE_STEPS,
+        "UNFINISHED_NOTE": UNFINISHED_NOTE,
+    }
+    return environment.get_template("page.html.j2")
+
+
+def _escape_unprintable(value: object) -> object:
+    """The file may be printed to a terminal, and a lone surrogate cannot be encoded."""
+    if type(value) is not str or value.isprintable():
+        return value
+    return "".join(c if c.isprintable() else ascii(c)[1:-1] for c in value)
+
+
+def _format_percent(value: float, total: float) -> str:
+    return f"{100 * value / total:.2f}%"
+
+
+def _read_asset(name: str) -> str:
+    return files(__package__).joinpath(name).read_text(encoding="utf-8")
+
+
+def _hash_for_csp(text: str) -> str:
+    return f"sha256-{base64.b64encode(hashlib.sha256(text.encode()).digest()).decode()}"

@@ -1,1 +1,0 @@
-"""The report as one HTML file. Charts are drawn in Python; the script only adds hover, zoom and refresh."""

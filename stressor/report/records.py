@@ -1,0 +1,337 @@
+"""Parse journal records leniently, and describe the notable ones in a line.
+
+A missing or mistyped field is unknown, never an error: every readable journal must yield a report.
+"""
+
+import sys
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import replace
+from types import MappingProxyType
+
+from stressor.common.results import Finding, Measurement, PhaseResult
+from stressor.common.text import format_compact
+from stressor.controller.dependencies import ResumedRun, SustainedLoad
+from stressor.controller.effects import SkipPhase
+from stressor.journal import JournalRecord
+from stressor.model import Comparison, DeferredPhase, Gate, GateAction, HostState, Plan, Step, Verdict
+from stressor.report.model import BreachFact, GateFact, PlanFact, ProofFact, RecordData, RecoveryFact, ResultFact
+
+
+def get_number(data: RecordData, key: str) -> float | None:
+    """Return a finite number, or None."""
+    value = data.get(key)
+    if not isinstance(value, int | float) or isinstance(value, bool):
+        return None
+    return float(value) if abs(value) <= sys.float_info.max else None
+
+
+def get_int(data: RecordData, key: str) -> int | None:
+    """Return an integer, or None."""
+    value = get_number(data, key)
+    return None if value is None else int(value)
+
+
+def get_text(data: RecordData, key: str) -> str:
+    """Return a string, or ""."""
+    value = data.get(key)
+    return value if isinstance(value, str) else ""
+
+
+def get_texts(data: RecordData, key: str) -> tuple[str, ...]:
+    """Return a list's items as strings; empty if it is no list."""
+    value = data.get(key)
+    return tuple(str(item) for item in value) if isinstance(value, list) else ()
+
+
+def get_mapping(data: RecordData, key: str) -> RecordData:
+    """Return a nested mapping, or an empty one."""
+    value = data.get(key)
+    return value if isinstance(value, dict) else {}
+
+
+def get_mappings(data: RecordData, key: str) -> tuple[RecordData, ...]:
+    """Return the mappings in a list; empty if it is no list."""
+    value = data.get(key)
+    return tuple(item for item in value if isinstance(item, dict)) if isinstance(value, list) else ()
+
+
+def parse_breach(data: RecordData) -> BreachFact | None:
+    """Return None if the record has no breach."""
+    gate = get_mapping(data, "gate")
+    if not gate:
+        return None
+    return BreachFact(
+        at_s=get_number(data, "at_s"),
+        signal=get_text(gate, "signal"),
+        source=get_text(data, "source"),
+        value=get_number(data, "value"),
+        comparison=get_text(gate, "comparison"),
+        limit=get_number(gate, "limit"),
+        since_s=get_number(data, "since_s"),
+        stale=data.get("stale") is True,
+        action=get_text(gate, "action"),
+    )
+
+
+def parse_load_result(data: RecordData) -> ResultFact:
+    """An unrecognised verdict becomes UNKNOWN."""
+    metrics = get_mapping(data, "metrics")
+    values = {name: get_number(metrics, name) for name in metrics}
+    return ResultFact(
+        node=get_text(data, "node"),
+        verdict=_parse_verdict(get_text(data, "verdict")),
+        metrics={name: value for name, value in values.items() if value is not None},
+        problems=get_texts(data, "problems"),
+    )
+
+
+def parse_host_proof(data: RecordData, at_s: float, via_new_connection: bool) -> ProofFact:
+    """An unrecognised state becomes UNVERIFIED."""
+    state = get_text(data, "state")
+    return ProofFact(
+        host=get_text(data, "host"),
+        state=HostState(state) if state in tuple(HostState) else HostState.UNVERIFIED,
+        at_s=at_s,
+        stopped=get_int(data, "stopped") or 0,
+        survivors=tuple(_describe_survivor(survivor) for survivor in get_mappings(data, "survivors")),
+        detail=get_text(data, "detail"),
+        via_new_connection=via_new_connection,
+    )
+
+
+def parse_plan_summary(data: RecordData) -> PlanFact:
+    """List each gate once, in step order."""
+    steps = get_mappings(data, "steps")
+    gates = dict.fromkeys(_parse_gate_summary(gate) for step in steps for gate in get_mappings(step, "gates"))
+    return PlanFact(
+        guarded=get_texts(data, "guarded"),
+        steps=len(steps),
+        deadline_s=get_number(data, "deadline_s"),
+        namespace=get_text(data, "namespace"),
+        storage_notes=get_texts(data, "storage_notes"),
+        accepted=get_texts(data, "accepted"),
+        gates=tuple(gates),
+    )
+
+
+def parse_recovery_start(data: RecordData) -> RecoveryFact:
+    return RecoveryFact(
+        quorum=get_text(data, "quorum"),
+        reason=get_text(data, "why"),
+        budget_s=get_number(data, "budget_s"),
+        next_command=get_text(data, "next_command"),
+    )
+
+
+def parse_recovery_end(begun: RecoveryFact, data: RecordData) -> RecoveryFact:
+    """Add the outcome. The initial next command stays unless the record has another."""
+    return replace(
+        begun,
+        members=get_texts(data, "members"),
+        levels=get_texts(data, "rungs"),
+        verdict=get_text(data, "verdict"),
+        exit_code=get_int(data, "exit_code"),
+        next_command=get_text(data, "next_command") if "next_command" in data else begun.next_command,
+    )
+
+
+def parse_phase_result(data: RecordData) -> PhaseResult:
+    """Parse a phase result from a journal or a JSON report."""
+    return PhaseResult(
+        phase=get_text(data, "phase"),
+        kind=get_text(data, "kind"),
+        verdict=_parse_verdict(get_text(data, "verdict")),
+        measured=get_text(data, "measured"),
+        limit=get_text(data, "limit"),
+        bottleneck=get_text(data, "binds"),
+        confidence=get_text(data, "confidence"),
+        measurements=tuple(_parse_measurement(item) for item in get_mappings(data, "figures")),
+        reasons=get_texts(data, "reasons"),
+        findings=tuple(_parse_finding(item) for item in get_mappings(data, "findings")),
+    )
+
+
+def parse_skipped_phase(data: RecordData) -> SkipPhase:
+    return SkipPhase(get_text(data, "phase"), get_text(data, "kind"), get_text(data, "why"))
+
+
+def parse_resumed_run(data: RecordData) -> ResumedRun:
+    phases = tuple(parse_phase_result(item) for item in get_mappings(data, "phases"))
+    skipped_phases = tuple(map(parse_skipped_phase, get_mappings(data, "skipped")))
+    return ResumedRun(
+        get_text(data, "run"), phases, skipped_phases, tuple(map(_parse_sustained_load, get_mappings(data, "borne")))
+    )
+
+
+def parse_deferred_phase(data: RecordData) -> DeferredPhase:
+    return DeferredPhase(
+        get_text(data, "name"), get_text(data, "kind"), get_texts(data, "needs"), get_texts(data, "stands_on")
+    )
+
+
+def _parse_sustained_load(data: RecordData) -> SustainedLoad:
+    identity = (get_text(data, "run"), get_text(data, "phase"), get_text(data, "kind"))
+    return SustainedLoad(*identity, get_texts(data, "nodes"), get_number(data, "amount"), get_text(data, "why"))
+
+
+def _parse_measurement(data: RecordData) -> Measurement:
+    return Measurement(
+        name=get_text(data, "name"),
+        value=get_number(data, "value"),
+        source=get_text(data, "source"),
+        n=get_int(data, "n"),
+        expected=get_int(data, "expected"),
+        low=get_number(data, "low"),
+        high=get_number(data, "high"),
+    )
+
+
+def _parse_finding(data: RecordData) -> Finding:
+    severity = _parse_verdict(get_text(data, "severity"))
+    return Finding(severity, get_text(data, "text"), get_text(data, "advice"), code=get_text(data, "code"))
+
+
+def _parse_gate_summary(data: RecordData) -> GateFact:
+    return GateFact(
+        signal=get_text(data, "signal"),
+        comparison=get_text(data, "comparison"),
+        limit=get_number(data, "limit"),
+        action=get_text(data, "action"),
+    )
+
+
+def _describe_survivor(data: Mapping[str, object]) -> str:
+    age = get_number(data, "age_s")
+    age_text = "age unknown" if age is None else f"{age:.0f} s old"
+    process = f"{get_text(data, 'comm')} pid {get_int(data, 'pid')} state {get_text(data, 'state')}"
+    return f"{process} in {get_text(data, 'wchan') or '?'}, {age_text}"
+
+
+def _parse_verdict(value: str) -> Verdict:
+    return Verdict(value) if value in tuple(Verdict) else Verdict.UNKNOWN
+
+
+# Rebuild the model's Plan from a journal, so that live views can use the controller's functions.
+
+DEFAULT_PERIOD_S = 1.0
+"""For a signal without a period in the plan; that of the fastest signals."""
+
+
+def parse_plan(data: RecordData) -> Plan:
+    """Parse steps, hosts and signals. Missing durations are 0. Never raises."""
+    sources, periods_s = get_mapping(data, "sources"), get_mapping(data, "periods_s")
+    return Plan(
+        run=get_text(data, "run"),
+        cluster=get_text(data, "cluster"),
+        suite=get_text(data, "suite"),
+        baseline_s=_get_duration(data, "baseline_s"),
+        steps=tuple(map(parse_step, get_mappings(data, "steps"))),
+        guarded=get_texts(data, "guarded"),
+        sources={signal: get_texts(sources, signal) for signal in sources},
+        periods_s={name: _get_duration(periods_s, name) or DEFAULT_PERIOD_S for name in (*sources, *periods_s)},
+        deadline_s=_get_duration(data, "deadline_s"),
+        namespace=get_text(data, "namespace"),
+        image=get_text(data, "image"),
+        members=get_texts(data, "members"),
+    )
+
+
+def parse_step(data: RecordData) -> Step:
+    """Gates that this version does not understand are dropped."""
+    return Step(
+        index=get_int(data, "index") or 0,
+        phase=get_text(data, "phase"),
+        kind=get_text(data, "kind"),
+        nodes=get_texts(data, "nodes"),
+        params={name: str(value) for name, value in get_mapping(data, "params").items()},
+        warm_up_s=_get_duration(data, "warm_up_s"),
+        hold_s=_get_duration(data, "hold_s"),
+        cool_down_s=_get_duration(data, "cool_down_s"),
+        deadline_s=_get_duration(data, "deadline_s"),
+        gates=tuple(_parse_gates(data)),
+        leader=get_text(data, "leader"),
+    )
+
+
+def _parse_gates(step: RecordData) -> Iterator[Gate]:
+    for gate in get_mappings(step, "gates"):
+        comparison, action = get_text(gate, "comparison"), get_text(gate, "action")
+        limit, spans_s = get_number(gate, "limit"), ("hold_s", "window_s")
+        if limit is not None and comparison in tuple(Comparison) and action in tuple(GateAction):
+            hold_s, window_s = (_get_duration(gate, name) for name in spans_s)
+            signal = get_text(gate, "signal")
+            yield Gate(signal, Comparison(comparison), limit, hold_s, window_s, GateAction(action))
+
+
+def _get_duration(data: RecordData, key: str) -> float:
+    return max(0.0, get_number(data, key) or 0.0)
+
+
+# One-line descriptions of notable records.
+
+
+def describe_record(record: JournalRecord) -> str | None:
+    """Return None for a routine record. Text from hosts is not escaped; the caller must do that."""
+    describe = _DESCRIBERS.get(record.kind)
+    return None if describe is None else describe(record.data)
+
+
+def _describe_start(data: RecordData) -> str:
+    step = parse_step(get_mapping(data, "step"))
+    return f"START {step.phase} on {', '.join(step.nodes)}"
+
+
+def _describe_warning(data: RecordData) -> str:
+    breach = parse_breach(get_mapping(data, "breach"))
+    if breach is None:
+        return "WARN"
+    limit = f"{breach.comparison} {format_compact(breach.limit)}"
+    return f"WARN {breach.signal} at {breach.source}: {format_compact(breach.value)} (limit: {limit})"
+
+
+def _describe_result(data: RecordData) -> str:
+    result = parse_load_result(get_mapping(data, "result"))
+    return "; ".join((f"load on {result.node} ended: {result.verdict}", *result.problems))
+
+
+def _describe_proof(data: RecordData) -> str | None:
+    proof = parse_host_proof(get_mapping(data, "proof"), 0.0, via_new_connection=False)
+    if proof.state is HostState.CLEAN:
+        return None
+    detail = f"{proof.stopped} killed" if proof.proven else "; ".join(proof.survivors) or proof.detail
+    return f"proof {proof.host} {proof.state}: {detail}"
+
+
+def _describe_note(data: RecordData) -> str | None:
+    prefixes = {"results": "results cannot be read:", "waiting": "pod is not starting on"}
+    prefix = prefixes.get(get_text(data, "topic"))
+    return None if prefix is None else f"{prefix} {get_text(data, 'text')}"
+
+
+def _describe_leader_move(data: RecordData) -> str | None:
+    problem = get_text(data, "problem")
+    return f"leader NOT moved: {problem}" if problem else None
+
+
+def _build_formatter(template: str, *keys: str) -> Callable[[RecordData], str]:
+    return lambda data: template.format(*(get_text(data, key) for key in keys)).rstrip()
+
+
+_DESCRIBERS: Mapping[str, Callable[[RecordData], str | None]] = MappingProxyType(
+    {
+        "event.GuardArmed": _build_formatter("guard {} armed", "host"),
+        "event.GuardRefused": _build_formatter("guard {} REFUSED: {}", "host", "reason"),
+        "event.GuardLost": _build_formatter("guard {} LOST: {}", "host", "reason"),
+        "event.StartDropped": _build_formatter("start dropped: {}", "reason"),
+        "event.LoadFinished": _describe_result,
+        "event.HostProven": _describe_proof,
+        "event.LeaderMoved": _describe_leader_move,
+        "note.Text": _describe_note,
+        "effect.StartLoad": _describe_start,
+        "effect.MoveLeader": _build_formatter("moving etcd leadership to {}", "to"),
+        "effect.SkipPhase": _build_formatter("SKIP {}: {}", "phase", "why"),
+        "effect.WarnOperator": _describe_warning,
+        "effect.StopLoad": _build_formatter("ABORT {}", "detail"),
+        "effect.ColdKill": _build_formatter("{}: no proof yet, killing over a new SSH connection", "host"),
+    }
+)

@@ -1,1 +1,0 @@
-"""The live screen, without I/O: `state` follows a journal and `render` lays it out."""

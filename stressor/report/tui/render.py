@@ -1,0 +1,368 @@
+"""Render one frame of the live screen as printable ASCII that fits any terminal.
+
+When space is short, the worst items stay and the rest are counted. Colour only repeats what the text says.
+"""
+
+import textwrap
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass
+from enum import StrEnum
+
+from stressor.common.text import escape_to_ascii, format_elapsed, format_signal_value, format_timestamp
+from stressor.controller.machine import SILENCE_LIMIT_S
+from stressor.controller.state import STOPPED_STAGES, Stage
+from stressor.controller.thresholds import GateMonitor, GateState, evaluate_gate
+from stressor.journal import JournalHeader
+from stressor.model import Comparison, Gate, GateAction
+from stressor.report.tui.state import SPARKLINE_WINDOW_S, DashboardState, format_step_params
+
+# Gate rows, with the last minute as a sparkline.
+
+SPARKLINE_LEVELS = "_.:-=+*"
+"""From zero up to the limit."""
+OVER_LIMIT_MARK = "#"
+NEAR_LIMIT_RATIO = 0.75
+"""For display only; it affects no decision."""
+
+
+class GateDisplayState(StrEnum):
+    """The worst first. OVER: past the limit, but not yet for the gate's hold time."""
+
+    STOP = "STOP"
+    STALE = "STALE"
+    OVER = "OVER"
+    WARN = "WARN"
+    UNKNOWN = "?"
+    NEAR = "near"
+    OK = "ok"
+
+    @property
+    def rank(self) -> int:
+        """0 is the worst."""
+        return list(GateDisplayState).index(self)
+
+
+@dataclass(frozen=True, slots=True)
+class GateRow:
+    """One gate at one source. `value` is None if it is stale or missing."""
+
+    gate: Gate
+    source: str
+    value: float | None
+    state: GateDisplayState
+
+    @property
+    def sort_key(self) -> tuple[int, float]:
+        """Sorts the worst first: by state, then by the share of the limit used."""
+        used = (self.value or 0.0) / (abs(self.gate.limit) or 1.0)
+        return self.state.rank, -used if self.gate.comparison is Comparison.ABOVE else used
+
+
+def build_gate_rows(dashboard: DashboardState, now_s: float) -> list[GateRow]:
+    """Return a row for every gate at every source, in plan order."""
+    return [_build_gate_row(dashboard, watch, now_s) for watches in dashboard.watched.values() for watch in watches]
+
+
+def select_worst_rows(rows: Iterable[GateRow]) -> list[GateRow]:
+    """Return each gate's worst row."""
+    by_gate: dict[Gate, list[GateRow]] = {}
+    for row in rows:
+        by_gate.setdefault(row.gate, []).append(row)
+    return [min(gate_rows, key=lambda row: row.sort_key) for gate_rows in by_gate.values()]
+
+
+def render_gate_sparkline(dashboard: DashboardState, row: GateRow, now_s: float, width: int) -> str:
+    """Draw the worst reading of each interval as a share of the limit; a blank if there is none (I4)."""
+    marks = f" {SPARKLINE_LEVELS}{OVER_LIMIT_MARK}"
+    levels = [0] * width
+    for at_s, value in dashboard.recent_values.get((row.gate.signal, row.source), ()):
+        if 0 <= now_s - at_s < SPARKLINE_WINDOW_S:
+            column = width - 1 - int((now_s - at_s) / SPARKLINE_WINDOW_S * width)
+            levels[column] = max(levels[column], marks.index(_get_level_mark(row.gate, value)))
+    return "".join(marks[level] for level in levels)
+
+
+def _get_level_mark(gate: Gate, value: float) -> str:
+    if gate.comparison is Comparison.BELOW:
+        return OVER_LIMIT_MARK if value < gate.limit else SPARKLINE_LEVELS[0]
+    if value > gate.limit:
+        return OVER_LIMIT_MARK
+    return SPARKLINE_LEVELS[round(value / gate.limit * (len(SPARKLINE_LEVELS) - 1)) if value > 0 else 0]
+
+
+def _build_gate_row(dashboard: DashboardState, watch: GateMonitor, now_s: float) -> GateRow:
+    """Keep showing STOP for the gate that stopped the run, with its current value."""
+    state, cause, gate = _get_display_state(watch, now_s), dashboard.cause, watch.gate
+    value = None if state is GateDisplayState.STALE else watch.value
+    if cause and (cause.signal, cause.source, cause.limit) == (gate.signal, watch.source, gate.limit):
+        state = GateDisplayState.STOP
+    return GateRow(gate, watch.source, value, state)
+
+
+def _get_display_state(watch: GateMonitor, now_s: float) -> GateDisplayState:
+    gate = watch.gate
+    match evaluate_gate(watch, now_s):
+        case GateState.STALE:
+            return GateDisplayState.STALE
+        case GateState.FIRING:
+            return GateDisplayState.STOP if gate.action is GateAction.STOP else GateDisplayState.WARN
+        case GateState.PENDING:
+            return GateDisplayState.OVER
+        case GateState.INACTIVE:
+            if watch.value is None:
+                return GateDisplayState.UNKNOWN
+            near = gate.comparison is Comparison.ABOVE and watch.value > NEAR_LIMIT_RATIO * gate.limit
+            return GateDisplayState.NEAR if near else GateDisplayState.OK
+
+
+SPARKLINE_WIDTH = 12
+MIN_FULL_WIDTH = 74
+"""Below this width, gate rows have no source, hold or sparkline."""
+MAX_WIDTH = 120
+MAX_ABORT_LINES = 3
+"""For the reason of an abort; other events get one line."""
+
+
+class LineStyle(StrEnum):
+    """The values are also CSS classes in the HTML report."""
+
+    PLAIN = "plain"
+    HEADING = "head"
+    WARNING = "doubt"
+    ERROR = "bad"
+
+
+@dataclass(frozen=True, slots=True)
+class ScreenLine:
+    """One line of a frame."""
+
+    text: str
+    tone: LineStyle = LineStyle.PLAIN
+
+
+@dataclass(frozen=True, slots=True)
+class Viewport:
+    """Terminal size and options. `keys` is the footer; `wide` shows each gate at every source."""
+
+    columns: int = 80
+    lines: int = 24
+    keys: str = ""
+    wide: bool = False
+
+
+def render_frame(header: JournalHeader, dashboard: DashboardState, now_s: float, view: Viewport) -> list[ScreenLine]:
+    """Return at most `view.lines` lines. Each is shorter than `view.columns`, because a full line may wrap."""
+    width = max(1, min(view.columns, MAX_WIDTH) - 1)
+    head, hosts = list(_render_header(header, dashboard, now_s, width)), list(_render_hosts(dashboard, now_s, width))
+    foot = [ScreenLine(view.keys)] if view.keys else []
+    available = view.lines - len(head) - len(hosts) - len(foot)
+    gates = _render_gates(dashboard, now_s, width, max(1, available - 5), view.wide)
+    events = _render_events(header, dashboard, width, available - len(gates))
+    lines = [*head, *gates, *hosts, *events, *(ScreenLine("") for _ in foot)]
+    visible = [*lines[: max(1, view.lines - len(foot))], *foot][: view.lines]
+    return [ScreenLine(_truncate_text(line.text, width), line.tone) for line in visible]
+
+
+def render_progress_line(header: JournalHeader, dashboard: DashboardState, now_s: float) -> str:
+    """Summarise the frame as one `key=value` line for logs."""
+    stage = "SILENT" if dashboard.is_silent(now_s) else dashboard.stage
+    fields = [format_time_of_day(header, now_s), f"stage={stage}"]
+    if dashboard.step is not None:
+        fields += [f"phase={dashboard.step.phase}", f"step={_format_step_position(dashboard)}"]
+    if not dashboard.is_silent(now_s) and (remaining := dashboard.estimate_remaining(now_s)) is not None:
+        fields.append(f"left={remaining.run_s:.0f}s")
+    for row in sorted(build_gate_rows(dashboard, now_s), key=lambda row: row.sort_key)[:1]:
+        value, limit = (format_signal_value(row.gate.signal, number) for number in (row.value, row.gate.limit))
+        worst = f"worst={row.gate.signal}@{row.source}:{value}/{limit}".replace(" ", "")
+        fields += [worst, f"state={row.state}"]
+    return escape_to_ascii(" ".join(fields))
+
+
+def format_time_of_day(header: JournalHeader, at_s: float) -> str:
+    """Format a time since the run's anchor like `03:07:41Z`."""
+    return format_timestamp(header.anchor_unix_s + at_s).rpartition("T")[2]
+
+
+def _truncate_text(text: str, width: int) -> str:
+    plain = escape_to_ascii(text).rstrip()
+    return plain if len(plain) <= width else f"{plain[: width - 1]}~"
+
+
+def _justify_pair(left: str, right: str, width: int) -> str:
+    """Left- and right-align two texts, truncating only the left one."""
+    available = max(1, width - len(right) - 1)
+    return f"{_truncate_text(left, available):<{available}} {right}"
+
+
+def _render_header(header: JournalHeader, dashboard: DashboardState, now_s: float, width: int) -> Iterator[ScreenLine]:
+    name = f"run {header.run}  cluster {header.cluster}  suite {header.suite}"
+    yield ScreenLine(_justify_pair(name, format_time_of_day(header, now_s), width), LineStyle.HEADING)
+    safety = _render_safety_state(dashboard, now_s)
+    yield ScreenLine(_justify_pair(_format_phase(dashboard), safety.text, width), safety.tone)
+    yield _render_progress(header, dashboard, now_s, width)
+    current = dashboard.step.phase if dashboard.step else None
+    done = [f"{name} {format_elapsed(span_s)}" for name, span_s in dashboard.timings.took_s.items() if name != current]
+    if done:
+        yield ScreenLine(f"done  {_join_latest(done, width - 6)}")
+    upcoming = dict.fromkeys(step.phase for step in dashboard.upcoming if step.phase != current)
+    if upcoming and dashboard.stage not in STOPPED_STAGES:
+        yield ScreenLine(f"next  {', '.join(upcoming)}")
+
+
+def _join_latest(items: Sequence[str], width: int) -> str:
+    for omitted in range(len(items)):
+        text = ", ".join([*([f"{omitted} more"] if omitted else []), *items[omitted:]])
+        if len(text) <= width:
+            break
+    return text
+
+
+def _format_phase(dashboard: DashboardState) -> str:
+    phases = list(dict.fromkeys(step.phase for step in dashboard.plan.steps))
+    if dashboard.step is None or dashboard.step.phase not in phases:
+        return str(dashboard.stage).upper()
+    position = f"{phases.index(dashboard.step.phase) + 1}/{len(phases)} {dashboard.step.phase}"
+    params = format_step_params(dashboard.plan, dashboard.step)
+    return f"PHASE {position}  step {_format_step_position(dashboard)}  {dashboard.stage}  {params}"
+
+
+def _format_step_position(dashboard: DashboardState) -> str:
+    assert dashboard.step is not None
+    same = [step.index for step in dashboard.plan.steps if step.phase == dashboard.step.phase]
+    return f"{sum(index <= dashboard.step.index for index in same)}/{len(same)}"
+
+
+def _render_safety_state(dashboard: DashboardState, now_s: float) -> ScreenLine:
+    """Show GUARDS READY only while every guard responds."""
+    survived = dashboard.stage is Stage.CLEANING and any(proof.survivors for proof in dashboard.list_proofs())
+    if dashboard.ended_unproven or survived:
+        return ScreenLine("NOT PROVEN DEAD", LineStyle.ERROR)
+    if dashboard.finish is not None:
+        return ScreenLine("ENDED", LineStyle.HEADING)
+    if dashboard.is_silent(now_s):
+        return ScreenLine("SILENT", LineStyle.ERROR)
+    if dashboard.stage is Stage.ABORTING:
+        return ScreenLine("ABORTING", LineStyle.ERROR)
+    if dashboard.stage in (Stage.ARMING, Stage.CLEANING):
+        return ScreenLine("NO LOAD", LineStyle.HEADING)
+    if any(_get_guard_problem(dashboard, host, now_s) for host in dashboard.plan.guarded):
+        return ScreenLine("GUARD MISSING", LineStyle.ERROR)
+    return ScreenLine("GUARDS READY", LineStyle.HEADING)
+
+
+def _render_progress(header: JournalHeader, dashboard: DashboardState, now_s: float, width: int) -> ScreenLine:
+    if dashboard.is_silent(now_s):
+        last = format_time_of_day(header, dashboard.last_s or 0.0)
+        return ScreenLine(f"no record since {last}: load may be alive: run stressor abort", LineStyle.ERROR)
+    elapsed, remaining = f"elapsed {format_elapsed(max(0.0, now_s))}", dashboard.estimate_remaining(now_s)
+    if remaining is None:
+        return ScreenLine(elapsed)
+    phase_note = f" (phase {format_elapsed(remaining.phase_s)})" if remaining.phase_s < remaining.run_s else ""
+    deadline = format_time_of_day(header, dashboard.plan.deadline_s)
+    times = f"{elapsed}  left {format_elapsed(remaining.run_s)}{phase_note}  deadline {deadline}"
+    length = width - len(times) - 3
+    done = round(length * max(0.0, now_s) / max(1.0, abs(now_s) + remaining.run_s))
+    return ScreenLine(times if length < 10 else f"[{'#' * done:-<{length}}] {times}")
+
+
+def _render_gates(dashboard: DashboardState, now_s: float, width: int, available: int, wide: bool) -> list[ScreenLine]:
+    all_rows = build_gate_rows(dashboard, now_s) if wide else select_worst_rows(build_gate_rows(dashboard, now_s))
+    if not all_rows:
+        return []
+    visible = set(sorted(all_rows, key=lambda row: row.state.rank)[:available])
+    name = "GATE" if len(visible) == len(all_rows) else f"GATE ({len(all_rows) - len(visible)} more)"
+    source_heading = "at" if wide else "worst at"
+    head = (name, source_heading, "now", "limit", "hold", f"last {SPARKLINE_WINDOW_S:.0f} s", "state")
+    lines = (_render_gate(dashboard, row, now_s, width) for row in all_rows if row in visible)
+    return [ScreenLine(""), ScreenLine(_format_columns(head, width), LineStyle.HEADING), *lines]
+
+
+def _render_gate(dashboard: DashboardState, row: GateRow, now_s: float, width: int) -> ScreenLine:
+    gate = row.gate
+    limit = f"{'>' if gate.comparison is Comparison.ABOVE else '<'}{format_signal_value(gate.signal, gate.limit)}"
+    history = render_gate_sparkline(dashboard, row, now_s, SPARKLINE_WIDTH)
+    hold = f"{gate.hold_s:g}s" if gate.hold_s else "-"
+    cells = (gate.signal, row.source, _format_current_value(row), limit, hold, history, row.state)
+    tone = LineStyle.ERROR if row.state.rank <= GateDisplayState.STALE.rank else LineStyle.WARNING
+    return ScreenLine(_format_columns(cells, width), LineStyle.PLAIN if row.state is GateDisplayState.OK else tone)
+
+
+def _format_current_value(row: GateRow) -> str:
+    """A tiny ratio would overflow its column."""
+    tiny = row.gate.signal.endswith("_ratio") and 0 < (row.value or 0.0) < 0.001
+    return "<0.1 %" if tiny else format_signal_value(row.gate.signal, row.value)
+
+
+def _format_columns(cells: Sequence[str], width: int) -> str:
+    signal, source, value, limit, hold, history, state = cells
+    if width < MIN_FULL_WIDTH:
+        return _justify_pair(signal, f"{value:>8} {limit:>8} {state:<5}", width)
+    available = width - 67
+    # Keep the end of the host name, where names differ.
+    host = escape_to_ascii(source) if len(source) <= available else f"~{escape_to_ascii(source)[1 - available :]}"
+    numbers = f"{value:>7} {limit:>7} {hold:>4}"
+    return f"{_truncate_text(signal, 26):<26} {host:<{available}} {numbers} {history:<{SPARKLINE_WIDTH}} {state}"
+
+
+def _render_hosts(dashboard: DashboardState, now_s: float, width: int) -> Iterator[ScreenLine]:
+    yield ScreenLine("")
+    guarded = dashboard.plan.guarded
+    if dashboard.step is not None and dashboard.stage not in (Stage.STARTING, Stage.LOADING):
+        entries = [
+            (proof.proven, f"{proof.host} {'not yet' if proof.at_s is None else proof.state}")
+            for proof in dashboard.list_proofs()
+        ]
+        yield _render_host_list("PROOF", entries, width)
+    elif dashboard.step is not None:
+        load = dashboard.load
+        entries = [(n in load, f"{n} {load.get(n, 'not seen yet')}") for n in dashboard.step.nodes]
+        yield _render_host_list("LOAD", entries, width)
+    # Heartbeats end when the run stops.
+    if dashboard.stage not in STOPPED_STAGES:
+        yield _render_host_list("LIFELINE", [_format_guard_state(dashboard, host, now_s) for host in guarded], width)
+
+
+def _get_guard_problem(dashboard: DashboardState, host: str, now_s: float) -> str:
+    if host in dashboard.guard_problems or host not in dashboard.guard_responses:
+        return dashboard.guard_problems.get(host, "not armed")
+    return "SILENT" if abs(now_s - dashboard.guard_responses[host][0]) > SILENCE_LIMIT_S else ""
+
+
+def _format_guard_state(dashboard: DashboardState, host: str, now_s: float) -> tuple[bool, str]:
+    if problem := _get_guard_problem(dashboard, host, now_s):
+        return False, f"{host} {problem}"
+    took_s = dashboard.guard_responses[host][1]
+    return True, f"{host} {'armed' if took_s is None else f'{took_s * 1000:.0f}ms'}"
+
+
+def _render_host_list(label: str, hosts: Sequence[tuple[bool, str]], width: int) -> ScreenLine:
+    """List (is healthy, text) pairs, unhealthy hosts first."""
+    labels = [text for _, text in sorted(hosts, key=lambda host: host[0])]
+    for count in range(min(len(labels), MAX_WIDTH), -1, -1):
+        more = [f"+{len(labels) - count} more"] if count < len(labels) else []
+        text = f"{label:<9} {'  '.join([*labels[:count], *more])}"
+        if len(text) <= width or count == 1:
+            break
+    return ScreenLine(text, LineStyle.PLAIN if all(is_healthy for is_healthy, _ in hosts) else LineStyle.WARNING)
+
+
+def _render_events(header: JournalHeader, dashboard: DashboardState, width: int, available: int) -> list[ScreenLine]:
+    """Render the latest events. The abort reason stays visible, however many follow it."""
+    max_lines = max(1, min(MAX_ABORT_LINES, available - 1))
+    rendered = (
+        _render_event(f"{format_time_of_day(header, at_s)} ", text, width, max_lines) for at_s, text in dashboard.events
+    )
+    lines = list(enumerate(line for event_lines in rendered for line in event_lines))
+    lines.sort(key=lambda entry: entry[1].tone is LineStyle.ERROR)
+    visible = sorted(lines[-(available - 1) :], key=lambda entry: entry[0]) if available > 1 else []
+    return [ScreenLine(""), *(line for _, line in visible)] if visible else []
+
+
+def _render_event(when: str, text: str, width: int, max_lines: int) -> list[ScreenLine]:
+    if not text.startswith("ABORT"):
+        return [ScreenLine(when + text, LineStyle.WARNING if text.startswith("WARN") else LineStyle.PLAIN)]
+    first, *rest = textwrap.wrap(escape_to_ascii(text), max(1, width - len(when)))
+    lines = [when + first, *(" " * len(when) + line for line in rest)]
+    if len(lines) > max_lines:
+        lines[max_lines - 1 :] = [f"{lines[max_lines - 1]} ~"]
+    return [ScreenLine(line, LineStyle.ERROR) for line in lines]

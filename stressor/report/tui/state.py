@@ -1,0 +1,287 @@
+"""The state of the live screen, built from a journal in constant memory.
+
+It makes no decisions. Gates are evaluated with the controller's functions, on the controller's samples.
+"""
+
+from collections import deque
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass, field, replace
+
+from stressor.controller import leader_transfer
+from stressor.controller.effects import Finish
+from stressor.controller.events import LeaderMoved
+from stressor.controller.leader_transfer import LEADER_SETTLE_S
+from stressor.controller.machine import ARMING_LIMIT_S
+from stressor.controller.state import STOPPED_STAGES, RemainingTime, RunState, Stage, estimate_remaining_time
+from stressor.controller.thresholds import GateMonitor, apply_sample, build_monitors
+from stressor.errors import ExitCode
+from stressor.journal import JournalRecord
+from stressor.model import Gate, Plan, Sample, Step
+from stressor.report import records as report_records
+from stressor.report.builder import ProofTracker
+from stressor.report.model import BreachFact, ProofFact
+from stressor.report.records import describe_record, parse_plan, parse_step
+from stressor.report.status import JOURNAL_SILENCE_S
+
+
+@dataclass(slots=True)
+class StepTimings:
+    """How long steps really took. `took_s` sums each phase's finished steps, from one start to the next."""
+
+    took_s: dict[str, float] = field(default_factory=dict)
+    _last: tuple[Step, float] | None = None
+    _finished_steps: int = 0
+    _total_overhead_s: float = 0.0
+
+    def record_start(self, step: Step, at_s: float) -> None:
+        """Start timing `step`, which ends the previous one."""
+        if self._last is not None:
+            last, since_s = self._last
+            planned_s = last.warm_up_s + last.hold_s + last.cool_down_s
+            planned_s += LEADER_SETTLE_S if step.leader else 0.0
+            self.took_s[last.phase] = self.took_s.get(last.phase, 0.0) + at_s - since_s
+            self._total_overhead_s += max(0.0, at_s - since_s - planned_s)
+            self._finished_steps += 1
+        self._last = (step, at_s)
+
+    @property
+    def mean_overhead_s(self) -> float:
+        """The mean time per step beyond its plan, for pod startup and proofs. About 10 s in the lab."""
+        return self._total_overhead_s / self._finished_steps if self._finished_steps else 0.0
+
+
+def format_step_params(plan: Plan, step: Step, *, only_varying: bool = False) -> str:
+    """Format the step's parameters, starting with those that vary within its phase."""
+    others = [other.params for other in plan.steps if other.phase == step.phase]
+    varying = [name for name, value in step.params.items() if any(o.get(name) != value for o in others)]
+    names = varying if only_varying else dict.fromkeys((*varying, *step.params))
+    return " ".join(f"{name}={step.params[name]}" for name in names)
+
+
+SPARKLINE_WINDOW_S = 60.0
+MAX_EVENTS = 200
+
+
+@dataclass(slots=True)
+class DashboardState:
+    """Times are seconds since the run's anchor. `step` is the latest started step; `cause` stopped the run.
+
+    `watched` and `recent_values` are keyed by signal and source. By host, `guard_responses` has the time and round trip
+    of the last response, and `load` the step's state. `event_count` includes events that were dropped from `events`.
+    """
+
+    plan: Plan = field(default_factory=lambda: parse_plan({}))
+    stage: Stage = Stage.ARMING
+    since_s: float = 0.0
+    last_s: float | None = None
+    step: Step | None = None
+    finish: Finish | None = None
+    cause: BreachFact | None = None
+    watched: dict[tuple[str, str], list[GateMonitor]] = field(default_factory=dict)
+    recent_values: dict[tuple[str, str], deque[tuple[float, float]]] = field(default_factory=dict)
+    guard_responses: dict[str, tuple[float, float | None]] = field(default_factory=dict)
+    guard_problems: dict[str, str] = field(default_factory=dict)
+    load: dict[str, str] = field(default_factory=dict)
+    proofs: ProofTracker = field(default_factory=ProofTracker)
+    skipped: set[str] = field(default_factory=set)
+    timings: StepTimings = field(default_factory=StepTimings)
+    events: deque[tuple[float, str]] = field(default_factory=lambda: deque(maxlen=MAX_EVENTS))
+    event_count: int = 0
+    _leadership: leader_transfer.LeaderState = field(default_factory=leader_transfer.LeaderState)
+
+    def apply_records(self, records: Iterable[JournalRecord]) -> None:
+        for record in records:
+            self.last_s = record.t
+            if handler := _HANDLERS.get(record.kind):
+                handler(self, record)
+            if self.finish is None and (text := self._describe_event(record)) and self._is_new_event(text):
+                self.events.append((record.t, text))
+                self.event_count += 1
+
+    def is_silent(self, now_s: float) -> bool:
+        """Return whether an unfinished run has stopped writing.
+
+        A record from the future is from an earlier boot. Until a host responds, there may be nothing to write.
+        """
+        limit_s = JOURNAL_SILENCE_S + (0.0 if self.guard_responses else ARMING_LIMIT_S)
+        return self.finish is None and not -JOURNAL_SILENCE_S <= now_s - (self.last_s or 0.0) <= limit_s
+
+    @property
+    def ended_unproven(self) -> bool:
+        """Whether the run ended with load that may be alive."""
+        return self.finish is not None and self.finish.exit_code == ExitCode.NOT_PROVEN_DEAD
+
+    def list_proofs(self) -> tuple[ProofFact, ...]:
+        """Return the current proof of each guarded host."""
+        accepted = self.finish is not None and not self.ended_unproven
+        return self.proofs.get_final_proofs(self.plan.guarded, accepted=accepted)
+
+    @property
+    def upcoming(self) -> tuple[Step, ...]:
+        """The steps that have not started."""
+        after = -1 if self.step is None else self.step.index
+        return tuple(s for s in self.plan.steps if s.index > after and s.phase not in self.skipped)
+
+    def estimate_remaining(self, now_s: float) -> RemainingTime | None:
+        """Return the planned remaining time, plus the average overhead so far for each upcoming step."""
+        steps = (*(() if self.step is None else (self.step,)), *self.upcoming)
+        state = RunState(replace(self.plan, steps=steps), self.stage, self.since_s)
+        planned = estimate_remaining_time(state, now_s) if steps else None
+        if planned is None:
+            return None
+        more_s = [(step.phase, self.timings.mean_overhead_s) for step in steps[1:]]
+        same_s = sum(span_s for phase, span_s in more_s if phase == steps[0].phase)
+        return RemainingTime(planned.phase_s + same_s, planned.run_s + sum(s for _, s in more_s))
+
+    def _describe_event(self, record: JournalRecord) -> str | None:
+        """During cleanup a guard may stop responding; that does not revoke its proof."""
+        text = describe_record(record)
+        if record.kind == "event.HostProven" and self.stage is Stage.CLEANING:
+            proof = self.proofs.by_host[
+                report_records.get_text(report_records.get_mapping(record.data, "proof"), "host")
+            ]
+            return text if proof.at_s == record.t else None
+        if record.kind == "effect.StartLoad" and self.step is not None:
+            return f"{text}  {format_step_params(self.plan, self.step, only_varying=True)}".rstrip()
+        return text
+
+    def _is_new_event(self, text: str) -> bool:
+        return not self.events or self.events[-1][1] != text
+
+    def _enter_stage(self, stage: Stage, at_s: float) -> None:
+        if self.stage not in STOPPED_STAGES or stage in STOPPED_STAGES:
+            self.stage, self.since_s = stage, at_s
+
+    def _watch_gates(self, steps: Iterable[Step], at_s: float) -> None:
+        gates: dict[Gate, None] = dict.fromkeys(gate for step in steps for gate in step.gates)
+        existing = tuple(watch for group in self.watched.values() for watch in group)
+        self.watched = {}
+        for gate_watch in build_monitors(gates, dict(self.plan.sources), dict(self.plan.periods_s), at_s, existing):
+            self.watched.setdefault((gate_watch.gate.signal, gate_watch.source), []).append(gate_watch)
+
+    def on_plan(self, record: JournalRecord) -> None:
+        self.plan = parse_plan(record.data)
+
+    def on_guard_response(self, record: JournalRecord) -> None:
+        took_s = report_records.get_number(record.data, "round_trip_s")
+        self.guard_responses[report_records.get_text(record.data, "host")] = (record.t, took_s)
+        if self.stage is Stage.ARMING and self.guard_responses.keys() >= set(self.plan.guarded):
+            self._enter_stage(Stage.BASELINE, record.t)
+            self._watch_gates(self.upcoming[:1], record.t)
+
+    def on_guard_problem(self, record: JournalRecord) -> None:
+        """Ignore problems during cleanup, which trips every guard."""
+        if self.stage not in (Stage.CLEANING, Stage.ENDED):
+            label = record.kind.removeprefix("event.Guard").upper()
+            self.guard_problems[report_records.get_text(record.data, "host")] = label
+
+    def on_sample(self, record: JournalRecord) -> None:
+        data = report_records.get_mapping(record.data, "sample")
+        key, value = (
+            (report_records.get_text(data, "signal"), report_records.get_text(data, "source")),
+            report_records.get_number(data, "value"),
+        )
+        if key not in self.watched or value is None:
+            return
+        taken = Sample(report_records.get_number(data, "at_s") or record.t, *key, value)
+        self._leadership, sample = leader_transfer.discount_requested_change(self._leadership, taken)
+        self.watched[key] = [apply_sample(watch, sample) for watch in self.watched[key]]
+        recent = self.recent_values.setdefault(key, deque())
+        recent.append((record.t, value))
+        while record.t - recent[0][0] > SPARKLINE_WINDOW_S:
+            recent.popleft()
+
+    def on_move(self, record: JournalRecord) -> None:
+        self._leadership = self._leadership.begin_transfer(
+            report_records.get_text(record.data, "to"), self.plan.members
+        )
+
+    def on_moved(self, record: JournalRecord) -> None:
+        fields = (report_records.get_text(record.data, key) for key in ("to", "was", "now", "problem"))
+        self._leadership = self._leadership.apply_result(LeaderMoved(record.t, *fields))
+
+    def on_start(self, record: JournalRecord) -> None:
+        self.step, self.load, self.proofs = (
+            parse_step(report_records.get_mapping(record.data, "step")),
+            {},
+            ProofTracker(),
+        )
+        self._leadership = self._leadership.finish_settling()
+        self.timings.record_start(self.step, record.t)
+        self._enter_stage(Stage.STARTING, record.t)
+        self._watch_gates((self.step,), record.t)
+
+    def on_seen(self, record: JournalRecord) -> None:
+        host, count = report_records.get_text(record.data, "host"), report_records.get_int(record.data, "processes")
+        if self.stage in (Stage.STARTING, Stage.LOADING) and (count or host in self.load):
+            self._update_load({host: f"{count} running"}, record.t)
+
+    def on_granted(self, record: JournalRecord) -> None:
+        self._update_load(dict.fromkeys(self.step.nodes if self.step else (), "sending"), record.t)
+
+    def _update_load(self, load: Mapping[str, str], at_s: float) -> None:
+        self.load |= load
+        if self.stage is Stage.STARTING and self.step and self.load.keys() >= set(self.step.nodes):
+            self._enter_stage(Stage.LOADING, at_s)
+
+    def on_finished(self, record: JournalRecord) -> None:
+        self.load[report_records.get_text(report_records.get_mapping(record.data, "result"), "node")] = "ended"
+
+    def on_prove(self, record: JournalRecord) -> None:
+        self.proofs.record_request(report_records.get_texts(record.data, "hosts"), record.t)
+        self._enter_stage(Stage.PROVING, record.t)
+
+    def on_proven(self, record: JournalRecord) -> None:
+        self.proofs.record_proof(record)
+        if self.stage is Stage.PROVING and self.step and not self.proofs.requested_s:
+            self._enter_stage(Stage.COOLING, record.t)
+            self._watch_gates((self.step, *self.upcoming[:1]), record.t)
+
+    def on_fallback_kill(self, record: JournalRecord) -> None:
+        self.proofs.record_fallback_kill(record)
+
+    def on_skip(self, record: JournalRecord) -> None:
+        self.skipped.add(report_records.get_text(record.data, "phase"))
+
+    def on_stop(self, record: JournalRecord) -> None:
+        self.proofs, self.cause = (
+            ProofTracker(),
+            report_records.parse_breach(report_records.get_mapping(record.data, "breach")),
+        )
+        self.proofs.record_request(self.plan.guarded, record.t)
+        self._enter_stage(Stage.ABORTING, record.t)
+
+    def on_cleaning(self, record: JournalRecord) -> None:
+        """An abort suspends Jobs while it is still waiting for proofs."""
+        if self.stage is not Stage.ABORTING:
+            self._enter_stage(Stage.CLEANING, record.t)
+
+    def on_end(self, record: JournalRecord) -> None:
+        if (code := report_records.get_int(record.data, "exit_code")) is not None and not self.ended_unproven:
+            self.finish = Finish(code, report_records.get_text(record.data, "summary"))
+            self._enter_stage(Stage.ENDED, record.t)
+
+
+_HANDLERS: Mapping[str, Callable[[DashboardState, JournalRecord], None]] = {
+    "note.Plan": DashboardState.on_plan,
+    "event.GuardArmed": DashboardState.on_guard_response,
+    "event.GuardAcknowledged": DashboardState.on_guard_response,
+    "event.GuardRefused": DashboardState.on_guard_problem,
+    "event.GuardLost": DashboardState.on_guard_problem,
+    "event.GuardTripped": DashboardState.on_guard_problem,
+    "event.SampleTaken": DashboardState.on_sample,
+    "event.LeaderMoved": DashboardState.on_moved,
+    "event.LoadSeen": DashboardState.on_seen,
+    "event.LoadFinished": DashboardState.on_finished,
+    "event.HostProven": DashboardState.on_proven,
+    "effect.ColdKill": DashboardState.on_fallback_kill,
+    "effect.MoveLeader": DashboardState.on_move,
+    "effect.StartLoad": DashboardState.on_start,
+    "effect.GrantRequests": DashboardState.on_granted,
+    "effect.ProveClean": DashboardState.on_prove,
+    "effect.SkipPhase": DashboardState.on_skip,
+    "effect.StopLoad": DashboardState.on_stop,
+    "effect.CleanUp": DashboardState.on_cleaning,
+    "effect.Finish": DashboardState.on_end,
+    "note.Verdict": DashboardState.on_end,
+}
