@@ -17,8 +17,8 @@ from bench.changepoint.measure import BenchResults
 from bench.changepoint.series import generate_with_regressions
 from stressor.cli import nights_kept, nights_store
 from stressor.common.results import Measurement
-from stressor.core.past import StoredMeasurement, StoredPhase, StoredRun
 from stressor.core.tonight import evaluate_regressions
+from stressor.history.model import StoredMeasurement, StoredPhase, StoredRun
 from stressor.history.store import HistoryStore, open_store
 from stressor.model import Verdict
 from stressor.stats.changepoint import DetectionRules

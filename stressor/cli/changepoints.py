@@ -10,15 +10,15 @@ from typing import Any, TypeVar
 import click
 
 from stressor.cli import nights_file, nights_store
-from stressor.cli.stores import open_existing_store, store_option
 from stressor.common.options import combine_options, output_option
 from stressor.common.text import format_timestamp
 from stressor.config.acks import parse_acks
 from stressor.config.yaml_loader import read_yaml
 from stressor.core.nights import MetricSeries, RunHistory, evaluate_history, flag_infinite_values
-from stressor.core.past import StoredRun
 from stressor.core.tonight import Ack, evaluate_regressions, find_unmatched_acks
 from stressor.errors import ConfigError
+from stressor.history.model import StoredRun
+from stressor.history.service import open_existing_store, store_option
 from stressor.report import changepoints as report
 from stressor.stats.changepoint import MAX_P, DetectionRules, MetricEvaluation, WorseDirection
 from stressor.tables.model import normalize_text

@@ -11,15 +11,15 @@ from prometheus_client import CollectorRegistry
 from stressor.cli import nights_store, prom_file
 from stressor.cli.changepoints import RuleOverrides, ack_option, load_acks, rule_options
 from stressor.cli.served_runs import LiveRunCollector, is_run_open
-from stressor.cli.stores import resolve_store_location, store_exists, store_option
-from stressor.core.past import StoredRun
 from stressor.core.tonight import Ack, RegressionStatus, evaluate_regressions
 from stressor.errors import NOT_STARTED_CODES, ConfigError
+from stressor.history.ingest import build_stored_run
+from stressor.history.model import StoredRun
+from stressor.history.service import resolve_store_location, store_exists, store_option
 from stressor.history.store import open_store
 from stressor.journal import Journal, read_journal
 from stressor.net.client import is_loopback
 from stressor.net.server import create_metrics_server
-from stressor.report.past import build_stored_run
 from stressor.report.status import JOURNAL_SILENCE_S
 from stressor.report.textfile import build_finished_run_metrics
 from stressor.state.lookup import find_journal

@@ -15,7 +15,6 @@ from typing import NoReturn
 
 from stressor.abort.control_client import get_socket_path
 from stressor.abort.factory import describe_origin, get_user_name
-from stressor.cli.night_run import print_warning
 from stressor.cli.psi_options import RebootOptions
 from stressor.cluster.connect import load_inventory_kubeconfig, open_pinned_cluster
 from stressor.cluster.identity import verify_cluster_identity
@@ -26,7 +25,6 @@ from stressor.common.text import wrap_hanging
 from stressor.config.settings import load_settings
 from stressor.controller import events as ev
 from stressor.core.reboots import BootLoader, BootState
-from stressor.engine.control_server import ControlServer
 from stressor.engine.maintenance.course import JournaledSession
 from stressor.engine.maintenance.mandate import MaintenancePermit
 from stressor.engine.maintenance.rolling import RollingReboot, survey_hosts
@@ -39,6 +37,8 @@ from stressor.journal import JournalHeader, JournalWriter
 from stressor.kube.drain import Kubectl
 from stressor.model import Host, Inventory, Role, StopReason
 from stressor.report.maintenance import MaintenanceResult, format_switch_plan
+from stressor.run.child_process import print_warning
+from stressor.run.control_server import ControlServer
 from stressor.ssh.connect import connect_with_fallback, preload_abort_modules
 from stressor.state.lifeline import RunEntry, close_run, record_run
 from stressor.state.protection import refuse_protected

@@ -208,7 +208,7 @@ def _parse_nightly_args(args: tuple[str, ...]) -> NightlyArgs:
         return NightlyArgs()
     # Imported lazily: these modules load everything that a run needs.
     from stressor.cli.nightly import nightly_command as night
-    from stressor.cli.run import run
+    from stressor.run.cli import run
 
     try:
         nightly_params = night.make_context("nightly", [os.devnull, *args]).params

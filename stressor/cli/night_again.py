@@ -8,19 +8,25 @@ from pathlib import Path
 import click
 from click.core import ParameterSource
 
-from stressor.cli.night_run import ChildRunResult, build_run_command, preserve_exit_code, print_warning, supervise_run
-from stressor.cli.stores import load_run_from_journal
 from stressor.common.ci import detect_ci_job
 from stressor.common.fs import open_private
 from stressor.common.units import parse_duration
 from stressor.config.again import build_rerun_phase_file
 from stressor.core.again import classify_rerun, find_suspects
 from stressor.core.nights import get_data_points
-from stressor.core.past import StoredRun
 from stressor.errors import COMPLETED_CODES, ConfigError, StressorError
+from stressor.history.model import StoredRun
+from stressor.history.service import load_run_from_journal
 from stressor.history.store import open_store
 from stressor.plan.plan_file import is_plan_file
 from stressor.report.night import NightlyResult, RerunCheck
+from stressor.run.child_process import (
+    ChildRunResult,
+    build_run_command,
+    preserve_exit_code,
+    print_warning,
+    supervise_run,
+)
 from stressor.state.lifeline import get_journal_path, get_state_dir
 
 RERUN_OPTION = "--confirm-within"
@@ -43,7 +49,7 @@ def parse_rerun_options(run_args: Sequence[str], within: str) -> RerunOptions | 
     Raises ConfigError for an invalid duration, and for a plan file, which is approved as a whole.
     """
     # Imported lazily: it is slow, and most nightly runs do not use this option.
-    from stressor.cli.run import run
+    from stressor.run.cli import run
 
     try:
         parse_duration(within)

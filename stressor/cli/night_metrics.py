@@ -7,17 +7,17 @@ from typing import Any
 
 import click
 
-from stressor.cli import queried_file
-from stressor.cli.night_run import ChildRunResult
 from stressor.common.options import combine_options
-from stressor.core.queried import PhaseQueryResult, get_query_problems, summarize_query
 from stressor.errors import COMPLETED_CODES, StressorError
+from stressor.history import service as history_service
+from stressor.history.model import PhaseQueryResult, get_query_problems, summarize_query
 from stressor.journal import read_journal
 from stressor.prometheus.client import PrometheusServer, create_prometheus_client, run_queries
 from stressor.prometheus.profile import load_metrics_profile
 from stressor.prometheus.query import MetricsProfile, QueryResult, TimeSpan
 from stressor.report.metrics_cli import parse_assignments
 from stressor.report.phases import get_phase_spans
+from stressor.run.child_process import ChildRunResult
 from stressor.state.lifeline import get_journal_path, get_state_dir
 
 QUERIES_TIMEOUT_S = 300.0
@@ -83,7 +83,7 @@ def query_run_metrics(
     path = get_journal_path(get_state_dir(env), outcome.run)
     try:
         results = _run_queries(options, _select_spans(get_phase_spans(read_journal(path)), options.phases), outcome)
-        queried_file.save_query_results(path, outcome.run, results)
+        history_service.save_query_results(path, outcome.run, results)
     except (StressorError, OSError) as error:
         return {query.name: f"not saved: {error}" for query in options.profile.queries}
     return get_query_problems(results)

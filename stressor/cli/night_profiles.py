@@ -18,23 +18,21 @@ from urllib.parse import quote
 
 import click
 
-from stressor.cli import profile_nights
-from stressor.cli.night_run import ChildRunResult, print_warning
-from stressor.cli.profile import MAX_RECORDING_S
 from stressor.common.fs import create_memory_file, open_private
 from stressor.common.options import combine_options
 from stressor.common.supervisor import build_supervised_argv
 from stressor.common.text import escape_to_ascii
-from stressor.engine.profile_folder import find_run_collection, get_profiles_root
 from stressor.errors import COMPLETED_CODES, ExitCode, StressorError
 from stressor.plan.plan_file import is_plan_file, read_plan
-from stressor.profiles.components import KubeComponent
-from stressor.profiles.flame import render_differential_graph
+from stressor.profiling import service as profiling_service
+from stressor.profiling.cli import MAX_RECORDING_S
+from stressor.profiling.flamegraph import render_differential_graph
+from stressor.profiling.model import KubeComponent
+from stressor.profiling.render import ComponentComparison, ProfileRegression, format_diff_headings, summarize_comparison
+from stressor.profiling.store import find_run_collection, get_profiles_root
 from stressor.report import records
-from stressor.report.collected import ComponentComparison
 from stressor.report.night import NightlyResult
-from stressor.report.profiles import format_diff_headings
-from stressor.report.slower import ProfileRegression, summarize_comparison
+from stressor.run.child_process import ChildRunResult, print_warning
 from stressor.state.lifeline import get_journal_path, get_state_dir
 
 DEFAULT_PROFILE_S = 15
@@ -101,7 +99,7 @@ def parse_profile_options(params: Mapping[str, Any], run_args: Sequence[str]) ->
 def _get_inventory_option(run_args: Sequence[str]) -> tuple[str, ...]:
     """Return the run's --inventory option; nothing if both commands use the default."""
     # Imported lazily: it is slow, and most nightly runs do not profile.
-    from stressor.cli.run import run
+    from stressor.run.cli import run
 
     params = run.make_context("run", list(run_args), resilient_parsing=True).params
     path, inventory = params.get("phasefile"), params.get("inventory")
@@ -188,8 +186,10 @@ def _compare_run_profiles(state: Path, cluster: str, phase: str, good: str, bad:
     """Compare exactly these two runs: other runs include other changes."""
     root = get_profiles_root(state, cluster)
     try:
-        both = (profile_nights.open_collection(find_run_collection(root, run, phase)) for run in (good, bad))
-        comparisons = sorted(profile_nights.compare_collections(*both), key=lambda comparison: not comparison.is_slower)
+        both = (profiling_service.open_collection(find_run_collection(root, run, phase)) for run in (good, bad))
+        comparisons = sorted(
+            profiling_service.compare_collections(*both), key=lambda comparison: not comparison.is_slower
+        )
     except (StressorError, OSError) as error:
         return (ProfileRegression(phase, reason=str(error)),)
     folder = get_journal_path(state, bad).absolute().parent

@@ -13,19 +13,25 @@ import click
 
 from stressor.cli import night_again, night_metrics, night_profiles, nights_kept, nights_store, prom_file
 from stressor.cli.changepoints import RuleOverrides, ack_option, load_acks, rule_options
-from stressor.cli.night_run import ChildRunResult, build_run_command, preserve_exit_code, print_warning, supervise_run
-from stressor.cli.stores import load_run_from_journal, resolve_store_location, store_option
 from stressor.cli.telling import Notifier, notify_option
 from stressor.common.ci import detect_ci_job
 from stressor.common.options import output_option
 from stressor.config import cli as config_cli
 from stressor.core.tonight import Ack, evaluate_regressions, find_unmatched_acks
 from stressor.errors import COMPLETED_CODES, ExitCode, StressorError
+from stressor.history.service import load_run_from_journal, resolve_store_location, store_option
 from stressor.history.store import open_store
 from stressor.report import night as report
 from stressor.report import night_junit, night_markdown
 from stressor.report.changepoints import RegressionContext
 from stressor.report.night import NightlyResult
+from stressor.run.child_process import (
+    ChildRunResult,
+    build_run_command,
+    preserve_exit_code,
+    print_warning,
+    supervise_run,
+)
 from stressor.state.lifeline import get_journal_path, get_state_dir
 
 

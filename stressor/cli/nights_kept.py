@@ -11,11 +11,10 @@ from typing import Any
 from stressor import wire
 from stressor.core import kept
 from stressor.core.kept import CachedEvaluation
-from stressor.core.past import StoredRun
 from stressor.errors import HistoryError
-from stressor.history import columns
-from stressor.history.columns import EMPTY_COLUMN_CACHE, ColumnCache
-from stressor.history.store import HistoryStore
+from stressor.history import store as history_store
+from stressor.history.model import StoredRun
+from stressor.history.store import EMPTY_COLUMN_CACHE, ColumnCache, HistoryStore
 from stressor.stats import changepoint, edivisive, inference
 from stressor.stats.changepoint import ChangePoint, ChangeStatus, DetectionCheckpoint, MetricEvaluation
 
@@ -38,7 +37,7 @@ def load_nightly_cache(store: HistoryStore, run: StoredRun) -> NightlyCache:
         if data.get("method") != hash_detection_code():
             return NightlyCache()
         evaluations = {name: _parse_cached_evaluation(entry) for name, entry in data["judged"].items()}
-        return NightlyCache(columns.parse_column_cache(data["columns"]), evaluations)
+        return NightlyCache(history_store.parse_column_cache(data["columns"]), evaluations)
     except (ValueError, TypeError, KeyError, AttributeError):
         return NightlyCache()
 
@@ -54,7 +53,7 @@ def save_nightly_cache(store: HistoryStore, run: StoredRun, cache: NightlyCache)
 def hash_detection_code() -> str:
     """Hash the source of the modules that read and evaluate the history."""
     digest = blake2b(digest_size=16)
-    for module in (*DETECTION_MODULES, columns):
+    for module in (*DETECTION_MODULES, history_store):
         digest.update(Path(str(module.__file__)).read_bytes())
     return digest.hexdigest()
 

@@ -6,14 +6,14 @@ from dataclasses import dataclass, replace
 from itertools import chain
 from statistics import median
 
-from stressor.core import again, past
-from stressor.core.between import RunDiff, diff_runs
+from stressor.core import again
 from stressor.core.nights import HistoryRun, MetricSeries, RunHistory
-from stressor.core.past import StoredPhase, StoredRun
 from stressor.errors import ConfigError
 from stressor.findings.direction import SPREAD_MEASUREMENTS, infer_worse_direction
-from stressor.history.columns import EMPTY_COLUMN_CACHE, ColumnCache, StoredSeries
-from stressor.history.store import HistoryStore
+from stressor.history import model as history_model
+from stressor.history.compare import RunDiff, diff_runs
+from stressor.history.model import StoredPhase, StoredRun
+from stressor.history.store import EMPTY_COLUMN_CACHE, ColumnCache, HistoryStore, StoredSeries
 from stressor.stats.changepoint import MIN_DATA_POINTS, DetectionRules, MetricEvaluation
 
 MIN_CHANGE_RATIO = 0.1
@@ -88,7 +88,7 @@ def find_causes(
     return {change: diff_runs(good, bad) for change, (good, bad) in pairs.items() if good and bad}
 
 
-def _is_metric_expected(metric: past.HistoryMetric, phase: StoredPhase | None) -> bool:
+def _is_metric_expected(metric: history_model.HistoryMetric, phase: StoredPhase | None) -> bool:
     """Return whether the run has the measurement, or lacks it only because its phase is invalid.
 
     Some measurements exist only in some runs, such as the waits of a rarely full queue.
@@ -101,7 +101,7 @@ def _is_metric_expected(metric: past.HistoryMetric, phase: StoredPhase | None) -
     )
 
 
-def _build_metric_names(metrics: Sequence[past.HistoryMetric]) -> Iterator[str]:
+def _build_metric_names(metrics: Sequence[history_model.HistoryMetric]) -> Iterator[str]:
     """Yield `phase/name`, with the source if it is ambiguous, as `stressor history show` does."""
     count = Counter((metric.phase, metric.name) for metric in metrics)
     for metric in metrics:

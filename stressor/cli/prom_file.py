@@ -5,15 +5,15 @@ from tempfile import NamedTemporaryFile
 
 from prometheus_client import generate_latest
 
-from stressor.cli.night_run import ChildRunResult
 from stressor.cli.served_runs import is_run_open
 from stressor.common.verdict import exit_code_to_verdict
-from stressor.core.past import StoredRun
 from stressor.errors import NOT_STARTED_CODES, ConfigError
+from stressor.history.model import StoredRun
 from stressor.journal import JournalHeader, parse_journal
 from stressor.report.night import NightlyResult
 from stressor.report.prometheus import MetricFamilies
 from stressor.report.textfile import build_finished_run_metrics
+from stressor.run.child_process import ChildRunResult
 from stressor.state.lifeline import get_journal_path, get_runs_dir, get_state_dir
 
 TEXTFILE_SUFFIX = ".prom"

@@ -19,7 +19,6 @@ from stressor.cli.maintenance import (
     open_maintenance_context,
     run_maintenance,
 )
-from stressor.cli.night_run import print_warning
 from stressor.cli.psi_options import CrossoverOptions, RebootOptions
 from stressor.cluster.lock import get_lock_holder_id
 from stressor.common import userfile
@@ -42,6 +41,7 @@ from stressor.model import TRIP_LIMITS, Host, Role
 from stressor.preflight.checks import guard
 from stressor.probes.outcomes import Benchmark, build_sched_pipe_benchmark
 from stressor.report.maintenance import MaintenanceResult, format_crossover_plan, summarize_crossovers
+from stressor.run.child_process import print_warning
 from stressor.ssh.base import CommandOutcome
 from stressor.ssh.connect import connect_with_fallback
 from stressor.state.lifeline import compute_access_digest, get_lifeline_path, read_lifeline

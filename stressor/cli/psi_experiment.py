@@ -10,7 +10,6 @@ from importlib.resources import files
 from pathlib import Path
 
 from stressor.cli.maintenance import ActiveMaintenance, map_psi_by_host, open_maintenance_context, run_maintenance
-from stressor.cli.night_run import ChildRunResult, build_run_command, print_warning, supervise_run
 from stressor.cli.psi_options import ExperimentOptions, MetricsSourceOptions, RebootOptions
 from stressor.common.options import parse_timestamp
 from stressor.common.text import format_row, format_timestamp
@@ -24,6 +23,7 @@ from stressor.prometheus.query import MetricsProfile, QueryResult, TimeSpan
 from stressor.report.before_after import summarize_before_after
 from stressor.report.maintenance import MaintenanceResult, format_switch_plan
 from stressor.report.metrics_cli import load_phase_spans, parse_assignments
+from stressor.run.child_process import ChildRunResult, build_run_command, print_warning, supervise_run
 
 QUERIES_TIMEOUT_S = 600.0
 """For about 170 sequential queries."""

@@ -13,7 +13,6 @@ from pathlib import Path
 
 import click
 
-from stressor.cli.night_run import print_warning
 from stressor.common.ci import detect_ci_job
 from stressor.config.notify import NotifyConfig, WebhookFormat, load_notify_config
 from stressor.engine.posting import MIN_POST_INTERVAL_S, PostBatch, post_batches
@@ -22,6 +21,7 @@ from stressor.journal import read_journal
 from stressor.report import notices
 from stressor.report.night import NightlyResult, is_load_possibly_alive
 from stressor.report.regions import build_annotation_regions, render_annotation
+from stressor.run.child_process import print_warning
 from stressor.state.lifeline import get_journal_path, get_runs_dir, get_state_dir
 
 SEND_BUDGET_S = 10.0

@@ -2,7 +2,7 @@
 
 import re
 
-from stressor.core.queried import PROMETHEUS_PREFIXES
+from stressor.history.model import PROMETHEUS_PREFIXES
 from stressor.stats.changepoint import WorseDirection
 
 SPREAD_MEASUREMENTS = frozenset({"node_pods_per_s"})

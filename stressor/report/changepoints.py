@@ -20,13 +20,13 @@ from stressor.common.text import (
     render_table,
 )
 from stressor.common.verdict import merge_verdicts
-from stressor.core.between import RunDiff
 from stressor.core.nights import MetricSeries, RunHistory, find_changed_labels
 from stressor.core.tonight import AckMismatch, AcknowledgedRegression, UnmatchedAck
 from stressor.errors import ExitCode
+from stressor.history.compare import RunDiff
+from stressor.history.render import COMPARISON_WARNINGS, format_version_change
 from stressor.model import Verdict
-from stressor.report import slower
-from stressor.report.comparison import COMPARISON_WARNINGS, format_version_change
+from stressor.profiling import render as profiling_render
 from stressor.stats.changepoint import (
     MIN_BASELINE_RUNS,
     MIN_DATA_POINTS,
@@ -69,7 +69,7 @@ class RegressionContext:
     acknowledged: Sequence[AcknowledgedRegression] = ()
     expired: Sequence[AcknowledgedRegression] = ()
     causes: Mapping[tuple[str, int], RunDiff] = field(default_factory=dict)
-    profiles: Mapping[tuple[str, int], Sequence[slower.ProfileRegression]] = field(default_factory=dict)
+    profiles: Mapping[tuple[str, int], Sequence[profiling_render.ProfileRegression]] = field(default_factory=dict)
     label_columns: Sequence[str] = ()
     unmatched_acks: Sequence[UnmatchedAck] = ()
 
@@ -263,7 +263,7 @@ def _render_change_details(history: RunHistory, change: ChangePoint) -> Iterator
 def describe_causes(context: RegressionContext, name: str, change: ChangePoint) -> Iterator[str]:
     """Yield a line for each recorded possible cause of a change."""
     yield from _describe_run_diff(context, name, change)
-    yield from slower.format_profile_regressions(context.profiles.get((name, change.first_after), ()))
+    yield from profiling_render.format_profile_regressions(context.profiles.get((name, change.first_after), ()))
 
 
 def _describe_run_diff(context: RegressionContext, name: str, change: ChangePoint) -> Iterator[str]:

@@ -9,11 +9,11 @@ from stressor.common.text import RULE, format_compact, format_row, render_json_d
 from stressor.common.verdict import exit_code_to_verdict
 from stressor.core.again import RerunOutcome
 from stressor.core.nights import RunHistory
-from stressor.core.past import StoredRun
 from stressor.errors import COMPLETED_CODES, NOT_STARTED_CODES, SIGNAL_EXIT_BASE, ExitCode
+from stressor.history.model import StoredRun
+from stressor.history.render import count_valid_measurements
 from stressor.report import changepoints
 from stressor.report.changepoints import EMPTY_CONTEXT, RegressionContext
-from stressor.report.history import count_valid_measurements
 from stressor.stats.changepoint import MetricEvaluation
 
 _WORST_FIRST = (ExitCode.REGRESSION, ExitCode.FAILED, ExitCode.INCONCLUSIVE, ExitCode.PASS)

@@ -3,8 +3,8 @@
 from collections import Counter
 from collections.abc import Mapping, Sequence, Set
 
-from stressor.core.past import StoredMeasurement, StoredPhase, StoredRun
 from stressor.core.tonight import AcknowledgedRegression
+from stressor.history.model import StoredMeasurement, StoredPhase, StoredRun
 from stressor.report.prometheus import (
     MEASUREMENT_PREFIX,
     MetricFamilies,

@@ -23,8 +23,8 @@ from stressor.abort.console import BackgroundWriter, start_stream_writer
 from stressor.abort.control_client import get_socket_path
 from stressor.controller import events as ev
 from stressor.controller.machine import start_run
-from stressor.engine.control_server import ControlServer
 from stressor.model import Host, HostProof, HostState, Route, StopReason, Transport
+from stressor.run.control_server import ControlServer
 from stressor.state import lifeline
 from stressor.state.lifeline import Lifeline, RunEntry
 from stressor.testing.clock import ManualClock

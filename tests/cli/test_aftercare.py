@@ -10,9 +10,6 @@ from typing import Any
 
 import pytest
 
-from stressor.cli import wiring
-from stressor.cli.aftercare import EtcdHealthObserver, PostRunRecovery, build_recover_command, summarize_recovery
-from stressor.cli.errand import SubcommandResult, run_subcommand
 from stressor.common.clock import BootClock
 from stressor.controller import events as ev
 from stressor.controller.effects import Finish
@@ -24,6 +21,15 @@ from stressor.journal import read_journal as read_journal
 from stressor.model import Host, HostState, Inventory, Plan, Role, Route, Sample, StopReason
 from stressor.report.builder import build_report
 from stressor.report.model import RecoveryFact
+from stressor.run import factory as run_factory
+from stressor.run.post_run import (
+    EtcdHealthObserver,
+    PostRunRecovery,
+    SubcommandResult,
+    build_recover_command,
+    run_subcommand,
+    summarize_recovery,
+)
 from stressor.state import lifeline
 from stressor.state.lifeline import Lifeline
 from stressor.testing.story import HOSTS, ControllerScenario, make_plan
@@ -244,7 +250,7 @@ def test_real_recover_command_output_is_parsed(tmp_path: Path, monkeypatch: pyte
 def test_run_does_not_import_recovery_modules(tmp_path: Path) -> None:
     code = """
 import sys
-import stressor.cli.run
+import stressor.run.cli
 names = ("cli.recover", "engine.recover", "engine.recover_crew", "engine.diagnose", "core.recovery")
 print([name for name in names if f"stressor.{name}" in sys.modules])
 """
@@ -273,10 +279,10 @@ def test_late_ctrl_c_skips_recovery_and_closes_the_run(tmp_path: Path, monkeypat
     events: EventQueue = queue.SimpleQueue()
     events.put(ev.StopRequested(1.0, StopReason.OPERATOR, "Ctrl-C"))
     api: Any = None
-    request = wiring.RunRequest(story.plan, INVENTORY, api, {}, 0.5, "", screen)
+    request = run_factory.RunRequest(story.plan, INVENTORY, api, {}, 0.5, "", screen)
     header = JournalHeader("r1", "c", "s", clock.unix_s(), clock.anchor_s, "ops", "desk", (), "", 1)
     journal = JournalWriter(tmp_path / "journal.jsonl", header, clock=clock.now_s)
-    fact = wiring._check_etcd_after_run(request, clock, journal, events, story.observer, finish)
+    fact = run_factory._check_etcd_after_run(request, clock, journal, events, story.observer, finish)
     assert journal.close(5.0)
     assert fact is not None
     assert fact.verdict == "not checked: an operator stopped the run"

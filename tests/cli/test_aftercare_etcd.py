@@ -5,9 +5,9 @@ from pathlib import Path
 
 import pytest
 
-from stressor.cli.errand import run_subcommand
 from stressor.lab.places import resolve_lab_paths
 from stressor.model import Host, Route, Transport
+from stressor.run.post_run import run_subcommand
 from stressor.state import lifeline
 from stressor.state.lifeline import Lifeline
 from tests.cli.test_aftercare import PLANE, RecoveryHarness, run_until_breach

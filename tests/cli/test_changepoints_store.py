@@ -13,8 +13,8 @@ from click.testing import CliRunner, Result
 from stressor.cli.changepoints import changepoints_command
 from stressor.cli.nights_store import read_suite_history
 from stressor.common.results import Measurement
-from stressor.core.past import StoredMeasurement, StoredRun
 from stressor.errors import ConfigError
+from stressor.history.model import StoredMeasurement, StoredRun
 from stressor.history.store import open_store
 from stressor.model import Verdict
 from stressor.stats.changepoint import DetectionRules

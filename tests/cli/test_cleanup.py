@@ -9,11 +9,11 @@ from pathlib import Path
 
 import pytest
 
-from stressor.cli.cleanup import CleanupResult, format_cleanup_json, format_cleanup_text
-from stressor.cli.wiring import _build_cleanup_command
 from stressor.kube.api import ApiKube
 from stressor.kube.job import build_namespace_manifests
 from stressor.model import Host, Route
+from stressor.run.cleanup import CleanupResult, format_cleanup_json, format_cleanup_text
+from stressor.run.factory import _build_cleanup_command
 from stressor.state import lifeline
 from stressor.state.lifeline import Lifeline, RunEntry
 from stressor.testing.kube import FakeKube, MemoryApi

@@ -14,14 +14,14 @@ import click
 import pytest
 from click.testing import CliRunner, Result
 
-from stressor.cli.history import history
-from stressor.cli.live.watched import RunFollower
-from stressor.cli.watch import watch
+from stressor.history.cli import history
 from stressor.journal import Journal, parse_journal
 from stressor.model import Verdict
 from stressor.report.builder import build_report
 from stressor.report.cli import render_status_json, report_command, status_command
 from stressor.report.tui.render import Viewport
+from stressor.run.watch.cli import watch
+from stressor.run.watch.terminal import RunFollower
 from stressor.state.lifeline import get_journal_path
 from tests.lab.turns import LOAD_SEEN, RECORD_KINDS, await_record, classify_record, list_kill_points
 

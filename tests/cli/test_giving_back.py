@@ -6,13 +6,12 @@ from dataclasses import dataclass, field
 
 import pytest
 
-from stressor.cli.errand import SubcommandResult
-from stressor.cli.giving_back import SpaceReclaimer
 from stressor.common.concurrency import DeadlineExceeded
 from stressor.controller.effects import Finish
 from stressor.errors import RemoteError
 from stressor.etcd.cli.maintenance import etcd
 from stressor.model import ParamValue
+from stressor.run.post_run import SpaceReclaimer, SubcommandResult
 from stressor.testing.story import make_plan, make_step
 
 STATUS = {"members": [{"host": "n1", "db_size_bytes": 13, "db_in_use_bytes": 12}]}

@@ -9,11 +9,10 @@ import click
 import pytest
 from click.testing import CliRunner, Result
 
-from stressor.cli.compare import compare_command
-from stressor.cli.history import find_journals, history, match_metrics
 from stressor.common.ci import BUILD_URL_VARIABLES, REVISION_VARIABLES, CiJob, detect_ci_job
-from stressor.core.past import HistoryMetric
 from stressor.errors import ConfigError
+from stressor.history.cli import compare_command, find_journals, history, match_metrics
+from stressor.history.model import HistoryMetric
 from stressor.report.cli import report_command
 from stressor.state.lifeline import get_journal_path
 from tests.report.journals import HEADER, build_aborted_run, build_passed_run, encode_journal

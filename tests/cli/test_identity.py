@@ -106,8 +106,8 @@ def test_commands_refuse_a_different_cluster(
     args: str, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """A run checks the API that it will use, because the kubeconfig may have changed since preflight."""
-    monkeypatch.setattr("stressor.cli.run.verify_hosts_unlocked", lambda *_: None)
-    monkeypatch.setattr("stressor.cli.run.require_preflight", lambda *_: ())
+    monkeypatch.setattr("stressor.run.cli.verify_hosts_unlocked", lambda *_: None)
+    monkeypatch.setattr("stressor.run.cli.require_preflight", lambda *_: ())
     with pytest.raises(SystemExit) as exit_info:
         main(args.split())
     assert "earlier runs used first" in " ".join("".join(capsys.readouterr()).split())

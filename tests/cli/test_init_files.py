@@ -7,10 +7,10 @@ from typing import Any
 
 import pytest
 
-from stressor.cli.init import generate_files, require_no_existing_files, write_new_files
-from stressor.cli.init_facts import InitOptions
 from stressor.config.yaml_loader import parse_yaml
 from stressor.errors import ConfigError
+from stressor.init.cli import generate_files, require_no_existing_files, write_new_files
+from stressor.init.discovery import InitOptions
 from stressor.inventory.schema import load_inventory
 from stressor.playbooks import find_ansible
 from tests.cli.child import run_isolated

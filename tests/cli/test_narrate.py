@@ -6,13 +6,13 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.cli.narrate import NonBlockingStream, ProgressPrinter, describe_late_load_killers
 from stressor.common.text import WIDTH, format_elapsed
 from stressor.controller import events as ev
 from stressor.controller.effects import SkipPhase
 from stressor.controller.machine import start_run
 from stressor.controller.state import Stage
 from stressor.model import HostProof, HostState, Survivor
+from stressor.run.progress import NonBlockingStream, ProgressPrinter, describe_late_load_killers
 from tests.cli.test_abort_contract import open_blocked_output
 from tests.report.journals import PLAN
 

@@ -16,13 +16,13 @@ from click.testing import CliRunner
 
 from stressor.cli import nights_store
 from stressor.cli.night_again import RerunOptions, add_rerun_result, parse_rerun_options, rerun_suspects
-from stressor.cli.night_run import ChildRunResult, supervise_run
 from stressor.cli.nightly import nightly_command
 from stressor.errors import ConfigError
 from stressor.history.store import open_store
 from stressor.report import night as report
 from stressor.report import night_junit, night_markdown
 from stressor.report.night import NightlyResult
+from stressor.run.child_process import ChildRunResult, supervise_run
 from tests.cli.nights import FIRST_START_S, build_journal_with_iops, make_nightly_evaluator, write_journal
 
 NightlyRunner = Callable[[int, int, int], tuple[int, int]]

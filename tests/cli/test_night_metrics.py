@@ -11,19 +11,19 @@ from click.testing import CliRunner
 
 from stressor.cli import night_metrics
 from stressor.cli.changepoints import RuleOverrides, changepoints_command
-from stressor.cli.history import history
-from stressor.cli.night_run import ChildRunResult
 from stressor.cli.nightly import evaluate_nightly_run, nightly_command
-from stressor.cli.stores import load_run_from_journal
-from stressor.core.queried import summarize_query
 from stressor.errors import ConfigError, JournalError
 from stressor.findings.direction import infer_worse_direction
+from stressor.history.cli import history
+from stressor.history.model import summarize_query
+from stressor.history.service import load_run_from_journal
 from stressor.prometheus.client import create_prometheus_client
 from stressor.prometheus.profile import load_metrics_profile
 from stressor.prometheus.query import NO_SERIES, QueryResult, SeriesStats
 from stressor.report import night as report
 from stressor.report import night_junit, night_markdown
 from stressor.report.night import NightlyResult
+from stressor.run.child_process import ChildRunResult
 from stressor.state.lifeline import get_journal_path
 from stressor.stats.changepoint import WorseDirection
 from tests.cli.nights import FIRST_START_S, build_journal_with_iops, write_journal

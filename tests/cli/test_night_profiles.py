@@ -17,15 +17,14 @@ from stressor.cli.night_profiles import (
     parse_profile_options,
     record_profiles,
 )
-from stressor.cli.night_run import ChildRunResult
 from stressor.cli.nightly import nightly_command
-from stressor.cli.profile import collect_command
-from stressor.engine.profile_folder import get_profiles_root, store_collection
-from stressor.profiles.collection import ProfileCollection, ProfileRecording, RecordingState
-from stressor.profiles.components import KubeComponent
+from stressor.profiling.cli import collect_command
+from stressor.profiling.model import KubeComponent, ProfileCollection, ProfileRecording, RecordingState
+from stressor.profiling.store import get_profiles_root, store_collection
 from stressor.report import night as report
 from stressor.report import night_markdown
 from stressor.report.night import NightlyResult
+from stressor.run.child_process import ChildRunResult
 from tests.cli.nights import FIRST_START_S, build_journal_with_iops, make_nightly_evaluator
 from tests.profiles.recorded import FIXTURES
 

@@ -12,9 +12,9 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from stressor.cli.night_run import ChildRunResult, build_run_command, preserve_exit_code, supervise_run
 from stressor.cli.nightly import nightly_command, write_report
 from stressor.report import night as report
+from stressor.run.child_process import ChildRunResult, build_run_command, preserve_exit_code, supervise_run
 from tests.cli.nights import NightlyEvaluator, build_journal_with_iops, make_nightly_evaluator
 from tests.report.journals import build_aborted_run, build_passed_run, encode_journal
 

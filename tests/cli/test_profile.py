@@ -9,8 +9,8 @@ from xml.etree import ElementTree
 import pytest
 from click.testing import CliRunner, Result
 
-from stressor.cli.profile import profile
 from stressor.errors import ConfigError, ProfileError
+from stressor.profiling.cli import profile
 from tests.profiles.recorded import FIXTURES
 
 BEFORE, AFTER = str(FIXTURES / "before.pb.gz"), str(FIXTURES / "allocated.pb.gz")

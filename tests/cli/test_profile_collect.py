@@ -12,15 +12,14 @@ from urllib.parse import parse_qsl, urlsplit
 import pytest
 from click.testing import CliRunner, Result
 
-from stressor.cli.profile import profile
-from stressor.engine.profile_folder import store_collection
 from stressor.errors import ConfigError, ProfileError, Refused
 from stressor.kube.model import AccessQuery
 from stressor.kube.transport import KubeRequest
 from stressor.manifests.rbac import RbacProfile
 from stressor.model import Host, Route
-from stressor.profiles.collection import ProfileCollection, ProfileRecording, RecordingState
-from stressor.profiles.components import KubeComponent
+from stressor.profiling.cli import profile
+from stressor.profiling.model import KubeComponent, ProfileCollection, ProfileRecording, RecordingState
+from stressor.profiling.store import store_collection
 from stressor.state import lifeline
 from stressor.state.lifeline import Lifeline, RunEntry
 from stressor.testing.access import derive_access_attributes

@@ -9,11 +9,11 @@ from pathlib import Path
 
 import pytest
 
-from stressor.cli.profile_when import PhaseLoadState, PhaseLoadTracker, find_active_run, wait_for_phase_load
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
 from stressor.errors import Refused
 from stressor.model import StopReason
+from stressor.profiling.service import PhaseLoadState, PhaseLoadTracker, find_active_run, wait_for_phase_load
 from stressor.state import lifeline
 from stressor.state.lifeline import RunEntry
 from tests.report.journals import PLAN, STEP, Item, build_effect_item, build_event_item, encode_journal

@@ -4,13 +4,13 @@ import io
 
 import pytest
 
-from stressor.cli.run_log import wrap_with_logging
 from stressor.common import log
 from stressor.common.log import LogLevel
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
 from stressor.controller.state import RunState, Stage
 from stressor.model import Breach, HostProof, HostState, LoadResult, Sample, StopReason, Verdict
+from stressor.run.progress import wrap_with_logging
 from tests.report.journals import PLAN, SLOW, STEP
 
 NOTHING: tuple[fx.Effect, ...] = ()

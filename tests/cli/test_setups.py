@@ -11,8 +11,6 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from stressor.cli.compare import compare_command
-from stressor.cli.history import history
 from stressor.cluster import config_collector
 from stressor.cluster.config_collector import ConfigCollector
 from stressor.cluster.config_snapshot import (
@@ -24,7 +22,8 @@ from stressor.cluster.config_snapshot import (
 )
 from stressor.common.checks import HostReading
 from stressor.common.framing import ScriptFacts
-from stressor.core.between import diff_runs
+from stressor.history.cli import compare_command, history
+from stressor.history.compare import diff_runs
 from stressor.kube.model import NodeFacts
 from stressor.kube.parse import sum_node_requests
 from stressor.kubelet.collector import NodeConfigCheck, fetch_kubelet_configs

@@ -6,12 +6,12 @@ from collections.abc import Iterator
 
 import pytest
 
-from stressor.cli.signals import install_signal_handlers
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
 from stressor.controller.state import Stage
 from stressor.errors import ExitCode
 from stressor.model import StopReason
+from stressor.run.loop import install_signal_handlers
 from stressor.testing.clock import ManualClock
 from stressor.testing.story import ControllerScenario
 

@@ -8,11 +8,11 @@ from pathlib import Path
 
 import pytest
 
-from stressor.cli.unlock import CLOCK_SKEW_S, UnlockResult, _check_hosts, _format_json, _release_lease
 from stressor.common.checks import HostReading, ScriptFacts, ScriptOutput, parse_reading
 from stressor.errors import ExitCode, KubeError
 from stressor.guard.leftovers import NAME, HostHold, build_command, evaluate_reading, get_host_hold
 from stressor.model import Host, Transport
+from stressor.run.unlock import CLOCK_SKEW_S, UnlockResult, _check_hosts, _format_json, _release_lease
 from stressor.state import lifeline
 from stressor.state.lifeline import Lifeline, RunEntry
 from stressor.testing.kube import ApiFault, FakeKube

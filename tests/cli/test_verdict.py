@@ -10,20 +10,20 @@ from xml.etree import ElementTree
 import pytest
 from click.testing import CliRunner
 
-from stressor.cli import run as run_command
-from stressor.cli.judging import record_verdict
-from stressor.cli.watch import watch
 from stressor.common.results import PhaseResult
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
+from stressor.history.ingest import build_stored_run
 from stressor.journal import read_journal
 from stressor.model import HostState, LoadResult, StopReason, Verdict
 from stressor.report.builder import build_report
 from stressor.report.cli import report_command, status_command
 from stressor.report.live import CompactedJournal, add_live_metrics
-from stressor.report.past import build_stored_run
 from stressor.report.prometheus import MetricFamilies
 from stressor.report.verdict import RunVerdict, evaluate_run
+from stressor.run import cli as run_cli
+from stressor.run.post_run import record_verdict
+from stressor.run.watch.cli import watch
 from stressor.state.lifeline import get_journal_path
 from tests.cli.test_cut_journal import read_passed_run
 from tests.exporter.pages import get_value, scrape_families
@@ -75,13 +75,13 @@ def finish_run(path, monkeypatch):
     """The output of `stressor run -o json` for the journal at `path`."""
     (end,) = read_journal(path).filter_records(("effect.Finish",))
     request = SimpleNamespace(plan=journals.PLAN)
-    monkeypatch.setattr(run_command, "_prepare_request", lambda *_: (request, None))
-    monkeypatch.setattr(run_command, "_execute_with_display", lambda *_, **__: (fx.Finish(**end.data), None))
-    monkeypatch.setattr(run_command, "build_resume_command", lambda *_: "")
+    monkeypatch.setattr(run_cli, "_prepare_request", lambda *_: (request, None))
+    monkeypatch.setattr(run_cli, "_execute_with_display", lambda *_, **__: (fx.Finish(**end.data), None))
+    monkeypatch.setattr(run_cli, "build_resume_command", lambda *_: "")
     written = []
     screen = SimpleNamespace(write=written.append, drain=lambda: None)
-    monkeypatch.setattr(run_command, "NonBlockingStream", lambda _: screen)
-    return CliRunner().invoke(run_command.run, [str(path), "-o", "json"]), "".join(written)
+    monkeypatch.setattr(run_cli, "NonBlockingStream", lambda _: screen)
+    return CliRunner().invoke(run_cli.run, [str(path), "-o", "json"]), "".join(written)
 
 
 def invoke(command, *args):

@@ -8,12 +8,12 @@ from pathlib import Path
 import pytest
 
 from stressor import __version__
-from stressor.cli.wiring import ApiConnection, RunRequest, execute_run
 from stressor.cluster.config_snapshot import ConfigTopic, SettingsGroup, deserialize_snapshot
 from stressor.errors import ExitCode, LockHeld
 from stressor.journal import read_journal
 from stressor.model import Host, Inventory, Role, Route, Step
 from stressor.report.builder import build_report
+from stressor.run.factory import ApiConnection, RunRequest, execute_run
 from stressor.state.lifeline import get_journal_path
 from stressor.testing.kube import FakeKube
 from stressor.testing.story import HOSTS, make_plan, make_step

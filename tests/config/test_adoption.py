@@ -4,10 +4,10 @@ from pathlib import Path
 
 import pytest
 
-from stressor.config.adoption import GroupOverrides, ImportedInventory, import_ansible_inventory
-from stressor.config.hostlist import HostEntry
 from stressor.config.yaml_loader import parse_yaml
 from stressor.errors import ConfigError
+from stressor.init.adoption import GroupOverrides, ImportedInventory, import_ansible_inventory
+from stressor.init.hosts import HostEntry
 from stressor.inventory.parse import read_groups
 from stressor.model import Role
 

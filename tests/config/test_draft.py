@@ -7,17 +7,21 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from stressor.config.distros import detect_distro_from_versions
-from stressor.config.draft import InventoryDraft, render_inventory, render_settings, validate_draft
-from stressor.config.draft_hosts import DraftHost
-from stressor.config.draft_values import derive_cluster_name, parse_as_variables
-from stressor.config.draft_yaml import format_yaml_value, render_comment
-from stressor.config.hostlist import validate_host_name
 from stressor.config.settings import KEY_NAMES, ConfigFile, ConfigLayer, read_config_file
 from stressor.config.values import INLINE_COMMENT
 from stressor.config.yaml_loader import parse_yaml
 from stressor.errors import ConfigError
 from stressor.etcd.model import Distro
+from stressor.init.hosts import validate_host_name
+from stressor.init.matching import DraftHost, derive_cluster_name, detect_distro_from_versions, parse_as_variables
+from stressor.init.render import (
+    InventoryDraft,
+    format_yaml_value,
+    render_comment,
+    render_inventory,
+    render_settings,
+    validate_draft,
+)
 from stressor.model import Inventory, Role
 
 UID = "3f2a9c1e-0000-4000-8000-000000000001"

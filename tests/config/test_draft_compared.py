@@ -5,11 +5,11 @@ from pathlib import Path
 
 import pytest
 
-from stressor.config.draft import InventoryDraft, render_inventory
-from stressor.config.draft_hosts import DraftHost
-from stressor.config.hostlist import validate_host_name
 from stressor.config.values import INLINE_COMMENT
 from stressor.etcd.model import Distro
+from stressor.init.hosts import validate_host_name
+from stressor.init.matching import DraftHost
+from stressor.init.render import InventoryDraft, render_inventory
 from stressor.inventory.loader import read_inventory
 from stressor.model import Role
 from tests.config.test_ansible_compared import (

@@ -2,11 +2,18 @@
 
 import pytest
 
-from stressor.config.draft_hosts import DraftHost, convert_nodes_to_entries, infer_node_roles, match_hosts_to_nodes
-from stressor.config.draft_trust import KnownHostsFile, add_known_host_key, is_trusted
-from stressor.config.hostlist import HostEntry
 from stressor.errors import ConfigError
 from stressor.etcd.model import Distro
+from stressor.init.hosts import HostEntry
+from stressor.init.matching import (
+    DraftHost,
+    KnownHostsFile,
+    add_known_host_key,
+    convert_nodes_to_entries,
+    infer_node_roles,
+    is_trusted,
+    match_hosts_to_nodes,
+)
 from stressor.kube.model import NodeFacts
 from stressor.model import Role, Taint
 

@@ -6,8 +6,6 @@ from dataclasses import replace
 import pytest
 
 from stressor.cli import maintenance, psi_cluster
-from stressor.cli.init import generate_files
-from stressor.cli.init_facts import InitOptions, detect_distro
 from stressor.cluster.checks import ClusterNode, check_bystanders, check_nodes
 from stressor.common.checks import CheckLevel
 from stressor.controller.quorum import list_etcd_hosts
@@ -15,6 +13,8 @@ from stressor.controller.schedule import list_guarded_hosts
 from stressor.errors import ConfigError
 from stressor.etcd.model import Distro
 from stressor.etcd.recover import ansible
+from stressor.init.cli import generate_files
+from stressor.init.discovery import InitOptions, detect_distro
 from stressor.inventory.schema import load_inventory
 from stressor.kube.model import NodeFacts
 from stressor.model import Role

@@ -4,8 +4,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from stressor.config.hostlist import HostEntry, parse_hosts, validate_host_name
 from stressor.errors import ConfigError
+from stressor.init.hosts import HostEntry, parse_hosts, validate_host_name
 from stressor.model import Role
 
 PUBLIC = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIA=="

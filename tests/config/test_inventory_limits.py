@@ -4,8 +4,8 @@ import os
 
 import pytest
 
-from stressor.config.hostlist import parse_hosts
 from stressor.errors import ConfigError
+from stressor.init.hosts import parse_hosts
 from stressor.inventory import files as inventory_files
 from stressor.inventory import outline
 from stressor.inventory.loader import read_inventory

@@ -4,8 +4,8 @@ import json
 
 import pytest
 
-from stressor.config.hostlist import parse_hosts
 from stressor.errors import ConfigError
+from stressor.init.hosts import parse_hosts
 from stressor.inventory.loader import read_foreign_groups, read_inventory
 from stressor.playbooks import ProgramOutput
 

@@ -6,13 +6,13 @@ from dataclasses import replace
 import pytest
 
 from stressor.errors import ConfigError
+from stressor.history.ingest import hash_plan
 from stressor.journal import encode_value
 from stressor.model import Toleration
 from stressor.plan.phase_file import load_suite
 from stressor.plan.plan_file import PlanFile, read_plan, write_plan
 from stressor.plan.render import PlanPreview, render_plan_json, render_plan_text
 from stressor.plan.service import PlanOptions, load_plan_source
-from stressor.report.past import hash_plan
 
 SUITE = """\
 suite: s

@@ -3,9 +3,8 @@
 from dataclasses import replace
 
 from stressor.common.ci import CiJob
-from stressor.core.between import RunDiff, diff_runs
-from stressor.core.comparison import VersionChange
-from stressor.core.past import ComponentVersion, StoredRun
+from stressor.history.compare import RunDiff, VersionChange, diff_runs
+from stressor.history.model import ComponentVersion, StoredRun
 from tests.history.nights import NEW, OLD, SLOWER, build_nightly_run
 
 GOOD, BAD = build_nightly_run(SLOWER - 1), build_nightly_run(SLOWER)

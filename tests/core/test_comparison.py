@@ -5,14 +5,14 @@ from dataclasses import replace
 import pytest
 
 from stressor.common.results import Measurement
-from stressor.core.comparison import (
+from stressor.history.compare import (
     DifferenceStatus,
     MeasurementDifference,
     VersionChange,
     compare_runs,
     find_version_changes,
 )
-from stressor.core.past import NOT_MEASURED, ComponentVersion, StoredMeasurement, StoredPhase, StoredRun, get_unit
+from stressor.history.model import NOT_MEASURED, ComponentVersion, StoredMeasurement, StoredPhase, StoredRun, get_unit
 from stressor.model import Verdict
 
 Span = tuple[float | None, float | None, float | None]

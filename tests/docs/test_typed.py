@@ -18,11 +18,10 @@ import pytest
 from syrupy.assertion import SnapshotAssertion
 
 from stressor.cluster.lifeline_update import publish_lifeline
-from stressor.engine.profile_folder import get_profiles_root, store_collection
 from stressor.inventory.schema import load_inventory
 from stressor.main import COMMANDS
-from stressor.profiles.collection import ProfileCollection, ProfileRecording, RecordingState
-from stressor.profiles.components import KubeComponent
+from stressor.profiling.model import KubeComponent, ProfileCollection, ProfileRecording, RecordingState
+from stressor.profiling.store import get_profiles_root, store_collection
 from stressor.state.lifeline import RunEntry, get_journal_path, record_run
 from tests.docs.commands import ELSEWHERE
 from tests.paths import ROOT

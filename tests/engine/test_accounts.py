@@ -9,7 +9,7 @@ import pytest
 from stressor.common.results import Measurement
 from stressor.controller import events as ev
 from stressor.controller.state import Stage
-from stressor.engine.accounts import MAX_MEMORY_RECORDS, ServerStatsRecorder
+from stressor.run.monitors import MAX_MEMORY_RECORDS, ServerStatsRecorder
 from stressor.signals import apiserver_metrics, etcd
 from stressor.signals.apiserver_metrics import ApiScrape
 from stressor.testing.story import ControllerScenario, make_plan, make_step

@@ -7,10 +7,10 @@ from dataclasses import dataclass, field, replace
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
 from stressor.controller.state import RunState
-from stressor.engine.loop import EventLoop
 from stressor.errors import ExitCode
 from stressor.kube.transport import KubeRequest
 from stressor.model import HostProof, HostState, Sample
+from stressor.run.loop import EventLoop
 from stressor.testing.clock import ManualClock
 from stressor.testing.story import make_plan, make_step
 from stressor.workloads.api.client import ApiReply

@@ -1,6 +1,6 @@
 """The lines that a run keeps from its cleanup process."""
 
-from stressor.engine.perform import run_cleanup_process
+from stressor.run.executor import run_cleanup_process
 
 
 def test_failed_cleanup_returns_first_leftover_and_last_line() -> None:

@@ -8,7 +8,7 @@ import pytest
 from stressor.common.clock import BootClock
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
-from stressor.engine.start import LoadLauncher
+from stressor.run.launcher import LoadLauncher
 from stressor.testing.kube import FakeKube
 from stressor.testing.story import NODES, make_plan
 from tests.engine.test_start import STEP, LauncherHarness

@@ -26,8 +26,8 @@ from stressor.abort.control_client import (
 )
 from stressor.controller import events as ev
 from stressor.controller.machine import start_run
-from stressor.engine.control_server import ControlServer
 from stressor.model import HostProof, HostState, StopReason, Survivor
+from stressor.run.control_server import ControlServer
 from stressor.testing.clock import ManualClock
 from stressor.testing.story import make_plan
 from tests.disks import frozen_disk
@@ -306,7 +306,7 @@ import json, queue, sys
 from pathlib import Path
 from stressor.core import events as ev
 from stressor.controller.machine import begin
-from stressor.engine.control_server import Control
+from stressor.run.control_server import Control
 from stressor.model import HostProof, HostState
 from stressor.testing.clock import ManualClock
 from stressor.testing.story import a_plan
@@ -344,7 +344,7 @@ def test_i6_abort_request_needs_no_import_or_open_complaint_43(tmp_path: Path) -
 EXITING_RUN = """\
 import queue, sys
 from pathlib import Path
-from stressor.engine.control_server import Control
+from stressor.run.control_server import Control
 from stressor.testing.clock import ManualClock
 control = Control("r1", ManualClock(), queue.SimpleQueue())
 print(control.listen(Path(sys.argv[1])), flush=True)

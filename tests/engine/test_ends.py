@@ -7,12 +7,11 @@ from typing import Any
 import pytest
 
 from stressor.controller import events as ev
-from stressor.engine.ends import apply_termination_causes, list_termination_causes
-from stressor.engine.results import JobWatcher
 from stressor.kube.job import LoadRequirements, build_job_manifest, build_job_name, build_namespace_manifests
 from stressor.kube.model import PodFacts
 from stressor.kube.parse import parse_pod
 from stressor.model import LoadResult, Verdict
+from stressor.run.job_watcher import JobWatcher, apply_termination_causes, list_termination_causes
 from stressor.testing.clock import ManualClock
 from stressor.testing.kube import FakeKube
 from stressor.testing.story import make_plan, make_step

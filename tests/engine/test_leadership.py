@@ -10,8 +10,8 @@ import pytest
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
 from stressor.controller.leader_transfer import TRANSFER_EXPIRY_S
-from stressor.engine.leadership import CONFIRM_TIMEOUT_S, EtcdLeaderMover
 from stressor.model import Host
+from stressor.run.leader_transfer import CONFIRM_TIMEOUT_S, EtcdLeaderMover
 from stressor.ssh.base import CommandOutcome, Completed, Remote, TimedOut
 from stressor.testing.clock import ManualClock
 from stressor.testing.remote import CommandHandler, FakeFault, FakeHost, FakeRemote

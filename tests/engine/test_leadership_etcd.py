@@ -16,8 +16,6 @@ from stressor.controller import events as ev
 from stressor.controller import schedule
 from stressor.controller.events import EventQueue
 from stressor.controller.leader_transfer import LEADER_SETTLE_S
-from stressor.engine.leadership import EtcdLeaderMover
-from stressor.engine.loop import EventLoop
 from stressor.errors import ExitCode
 from stressor.lab.places import resolve_lab_paths
 from stressor.model import (
@@ -34,6 +32,8 @@ from stressor.model import (
     Verdict,
 )
 from stressor.report.phases import collect_evidence
+from stressor.run.leader_transfer import EtcdLeaderMover
+from stressor.run.loop import EventLoop
 from stressor.signals.etcd import ETCD_SIGNALS, parse_etcd_metrics
 from stressor.signals.sampler import EtcdReader, Sampler
 from stressor.ssh.base import Remote

@@ -7,8 +7,8 @@ from stressor.abort.kill import SshKiller
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
 from stressor.controller.events import EventQueue
-from stressor.engine.perform import EffectExecutor
 from stressor.model import Host, HostState, Route
+from stressor.run.executor import EffectExecutor
 from stressor.ssh.base import CommandOutcome, Completed
 from stressor.testing.clock import ManualClock
 from stressor.testing.remote import FakeHost, FakeRemote

@@ -6,7 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from stressor.engine.profile_folder import (
+from stressor.errors import ConfigError, ProfileError
+from stressor.profiling.model import INDEX_FILE, KubeComponent, ProfileCollection, ProfileRecording, RecordingState
+from stressor.profiling.store import (
     KEEP_MARKER,
     find_pair_around,
     find_previous_collection,
@@ -16,9 +18,6 @@ from stressor.engine.profile_folder import (
     read_profiles,
     store_collection,
 )
-from stressor.errors import ConfigError, ProfileError
-from stressor.profiles.collection import INDEX_FILE, ProfileCollection, ProfileRecording, RecordingState
-from stressor.profiles.components import KubeComponent
 from tests.profiles.recorded import FIXTURES
 
 PROFILE = (FIXTURES / "before.pb.gz").read_bytes()

@@ -10,10 +10,16 @@ from pathlib import Path
 
 import pytest
 
-from stressor.engine.api_page import ApiAccess, build_api_access
-from stressor.engine.profiling import ProfileRecorder, ProfileTarget, RawProfile, select_targets
 from stressor.model import Host, Role, Route, Transport
-from stressor.profiles.components import RBAC_COMMAND, KubeComponent, ProfileProblem
+from stressor.profiling.collector import (
+    ApiAccess,
+    ProfileRecorder,
+    ProfileTarget,
+    RawProfile,
+    build_api_access,
+    select_targets,
+)
+from stressor.profiling.model import RBAC_COMMAND, KubeComponent, ProfileProblem
 from stressor.ssh.base import CommandOutcome, Completed
 from stressor.ssh.local import LocalRemote
 from stressor.testing.kube import FakeKube, MemoryApi

@@ -4,11 +4,11 @@ from pathlib import Path
 
 import pytest
 
-from stressor.engine.profiling import ProfileRecorder, ProfileTarget, RawProfile
 from stressor.lab.places import resolve_lab_paths
 from stressor.model import Host, Role, Route, Transport
-from stressor.profiles.components import KubeComponent, ProfileProblem
-from stressor.profiles.decode import decode_profile
+from stressor.profiling.collector import ProfileRecorder, ProfileTarget, RawProfile
+from stressor.profiling.model import KubeComponent, ProfileProblem
+from stressor.profiling.pprof import decode_profile
 from stressor.ssh.connect import connect_with_fallback
 from tests.etcds import find_etcd_binary, running_etcds
 

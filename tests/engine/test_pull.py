@@ -7,12 +7,11 @@ from typing import Any
 
 import pytest
 
-from stressor.cli.pull import pull_under_lock, select_pull_nodes
 from stressor.controller import events as ev
-from stressor.engine.pull import ImagePuller, PullResult
 from stressor.errors import KubeError, LockHeld, Refused
 from stressor.kube.job import build_job_name
 from stressor.model import Host, Inventory, Role, Route
+from stressor.run.prepull import ImagePuller, PullResult, pull_under_lock, select_pull_nodes
 from stressor.testing.kube import ApiFault, FakeKube
 from stressor.testing.story import ControllerScenario, make_plan, make_step
 from stressor.workloads.density.collector import ImagePullCollector

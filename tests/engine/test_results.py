@@ -9,13 +9,13 @@ import pytest
 
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
-from stressor.engine.results import JobProgress, JobWatcher, merge_pod_results
 from stressor.errors import KubeError
 from stressor.kube.capacity import FreeResources
 from stressor.kube.job import build_job_manifest, build_job_name, build_namespace_manifests
 from stressor.kube.model import NodeFacts, NodeRequests
 from stressor.model import LoadResult, Plan, Verdict
 from stressor.report.phases import collect_evidence
+from stressor.run.job_watcher import JobProgress, JobWatcher, merge_pod_results
 from stressor.testing.clock import ManualClock
 from stressor.testing.kube import ApiFault, FakeKube, Object
 from stressor.testing.story import NODES, make_plan, make_step

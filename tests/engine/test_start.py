@@ -10,9 +10,9 @@ import pytest
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
 from stressor.controller.schedule import START_MARGIN_S
-from stressor.engine.start import JOB_EXIT_MARGIN_S, LoadLauncher
 from stressor.kube.model import JobFacts
 from stressor.model import Plan, Step
+from stressor.run.launcher import JOB_EXIT_MARGIN_S, LoadLauncher
 from stressor.ssh.dialer import NO_THREAD
 from stressor.testing.clock import ManualClock
 from stressor.testing.kube import ApiFault, FakeKube

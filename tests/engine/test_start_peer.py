@@ -9,9 +9,9 @@ import pytest
 from stressor.controller import events as ev
 from stressor.controller.state import Stage
 from stressor.controller.stop import START_BY_S
-from stressor.engine.start import PEER_LIMIT_S
 from stressor.kube.model import PodFacts
 from stressor.model import ParamValue, Plan, Toleration, Verdict
+from stressor.run.launcher import PEER_LIMIT_S
 from stressor.testing.clock import ManualClock
 from stressor.testing.kube import ApiFault, FakeKube
 from stressor.testing.story import NODES, ControllerScenario, make_plan, make_step

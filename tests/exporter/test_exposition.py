@@ -5,10 +5,10 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.core.past import StoredRun
 from stressor.core.tonight import Ack, AcknowledgedRegression
 from stressor.errors import ExitCode
-from stressor.report.past import build_stored_run
+from stressor.history.ingest import build_stored_run
+from stressor.history.model import StoredRun
 from stressor.report.prometheus import (
     MEASUREMENT_PREFIX,
     SIGNAL_PREFIX,

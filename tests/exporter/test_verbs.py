@@ -21,7 +21,6 @@ from prometheus_client import CollectorRegistry, generate_latest
 
 from stressor.cli import prom_file
 from stressor.cli.exporter import exporter
-from stressor.cli.night_run import ChildRunResult
 from stressor.cli.nightly import export_nightly_metrics
 from stressor.cli.served_runs import LiveRunCollector
 from stressor.controller import effects as fx
@@ -32,6 +31,7 @@ from stressor.net.server import CLIENT_TIMEOUT_S, MAX_CONNECTIONS, create_metric
 from stressor.report.night import NightlyResult
 from stressor.report.prometheus import MetricFamilies
 from stressor.report.tail import READ_CHUNK_BYTES, RunStatusTail
+from stressor.run.child_process import ChildRunResult
 from stressor.state import lifeline
 from stressor.state.lifeline import Lifeline, RunEntry, get_journal_path
 from tests.cli.child import ROOT

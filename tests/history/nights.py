@@ -5,7 +5,7 @@ from dataclasses import replace
 
 from stressor.common.ci import CiJob
 from stressor.common.results import Measurement
-from stressor.core.past import ComponentVersion, StoredMeasurement, StoredPhase, StoredRun
+from stressor.history.model import ComponentVersion, StoredMeasurement, StoredPhase, StoredRun
 from stressor.model import Verdict
 from tests.history.runs import build_run
 

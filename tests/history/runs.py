@@ -1,7 +1,7 @@
 """Builders for stored runs."""
 
 from stressor.common.results import Measurement
-from stressor.core.past import StoredMeasurement, StoredPhase, StoredRun
+from stressor.history.model import StoredMeasurement, StoredPhase, StoredRun
 from stressor.model import Verdict
 
 DAY_S = 86_400.0

@@ -3,7 +3,7 @@
 import sys
 from collections.abc import Iterator
 
-from stressor.core.past import StoredPhase, StoredRun
+from stressor.history.model import StoredPhase, StoredRun
 from stressor.history.store import open_store
 from tests.history.runs import build_run
 

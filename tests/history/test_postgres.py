@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from stressor.history.opening import BUSY_TIMEOUT_S, write_transaction
+from stressor.history.db import BUSY_TIMEOUT_S, write_transaction
 from stressor.history.store import open_store
 from tests.history.contract import StoreContract
 

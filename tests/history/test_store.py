@@ -13,9 +13,8 @@ from alembic.autogenerate import compare_metadata
 from alembic.migration import MigrationContext
 
 from stressor.errors import ConfigError, HistoryError
-from stressor.history.opening import read_transaction, refuse_network_filesystem
+from stressor.history.db import METADATA, REVISION_TABLE, REVISIONS, read_transaction, refuse_network_filesystem
 from stressor.history.store import open_store
-from stressor.history.tables import METADATA, REVISION_TABLE, REVISIONS
 from tests.history.contract import StoreContract
 from tests.history.runs import build_measurement, build_phase, build_run
 

@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from stressor.cli import queried_file
 from stressor.cluster.lifeline_update import publish_lifeline
 from stressor.errors import ConfigError, JournalError
+from stressor.history import service as history_service
 from stressor.journal import JournalWriter
 from tests.report.journals import HEADER
 
@@ -33,9 +33,9 @@ def test_no_lifeline_file_is_written_through_a_link(tmp_path: Path, link: str) -
 
 
 def test_file_next_to_a_journal_is_private_and_follows_no_link(tmp_path: Path) -> None:
-    queried_file.save_query_results(tmp_path / "journal.jsonl", "r1", ())
-    assert stat.S_IMODE((tmp_path / queried_file.QUERY_RESULTS_FILE).stat().st_mode) == 0o600
-    (tmp_path / f".{queried_file.QUERY_RESULTS_FILE}.part").symlink_to(tmp_path / "theirs")
+    history_service.save_query_results(tmp_path / "journal.jsonl", "r1", ())
+    assert stat.S_IMODE((tmp_path / history_service.QUERY_RESULTS_FILE).stat().st_mode) == 0o600
+    (tmp_path / f".{history_service.QUERY_RESULTS_FILE}.part").symlink_to(tmp_path / "theirs")
     with pytest.raises(OSError, match="symbolic links"):
-        queried_file.save_query_results(tmp_path / "journal.jsonl", "r1", ())
+        history_service.save_query_results(tmp_path / "journal.jsonl", "r1", ())
     assert not (tmp_path / "theirs").exists()

@@ -4,9 +4,9 @@ import shlex
 
 import pytest
 
-from stressor.cli.unlock import _release_lease
 from stressor.errors import LockHeld
 from stressor.preflight.checks import hostname
+from stressor.run.unlock import _release_lease
 from stressor.testing.kube import FakeKube
 from tests.checks.readings import frame_facts, make_reading
 

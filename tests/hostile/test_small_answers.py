@@ -23,7 +23,8 @@ from stressor.net import http
 from stressor.preflight.checks import ssh
 from stressor.preflight.checks.capacity import MemoryCheck
 from stressor.preflight.checks.registry import HOST_CHECKS
-from stressor.probes import alertmanager_api, boot, outcomes, port_owner
+from stressor.probes import alertmanager_api, boot, outcomes
+from stressor.profiling import model as profiling_model
 from stressor.signals import apiserver, apiserver_metrics, etcd, psi
 from stressor.storage import parse as storage_parse
 from stressor.workloads.api import parse as api_parse
@@ -159,7 +160,7 @@ def evaluate_memory(output: str) -> object:
 PARSER_CASES: Mapping[str, tuple[tuple[str, ...], Callable[[str], object]]] = {
     "boot": (tuple(BOOT + s for s in read_fixtures(f"{PROBES}/psi_support/*.txt")), boot.parse_boot_state),
     "memory": ((MEMORY,), lambda s: memory_parse.parse_host_memory(parse_frame("memory", s))),
-    "listeners": ((LISTENER,), lambda s: port_owner.find_port_owner(s, 2379)),
+    "listeners": ((LISTENER,), lambda s: profiling_model.find_port_owner(s, 2379)),
     "cpu-busy": ((STAT,), lambda s: outcomes.compute_cpu_busy_ratio("cpu 1 1 1 1 1 1 1", s)),
     "benchmark": (("# x\n0.123\n",), outcomes.build_sched_pipe_benchmark(10).parse_output),
     "gateway": ((KV,), parse_gateway),

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 from stressor.cli import nights_store
-from stressor.core.past import StoredRun
+from stressor.history.model import StoredRun
 from stressor.history.store import open_store
 from stressor.stats.changepoint import DetectionRules
 from tests.lab.bed import LabHarness

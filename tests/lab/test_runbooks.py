@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from stressor.cli.live.terminal import LEAVE_ALT_SCREEN
+from stressor.run.watch.terminal import LEAVE_ALT_SCREEN
 from tests.lab.bed import LabHarness, wait_for
 from tests.lab.conftest import render_cpu_phases
 from tests.lab.tutorial import Operator, describe_mismatch, parse_exchanges

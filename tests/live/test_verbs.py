@@ -20,11 +20,11 @@ from urllib.parse import urlsplit
 
 import pytest
 
-from stressor.cli.live.detach import rebuild_arguments
-from stressor.cli.live.serving import LivePage, serve_page
-from stressor.cli.live.terminal import ENTER_ALT_SCREEN, LEAVE_ALT_SCREEN
-from stressor.cli.run import run as run_verb
 from stressor.main import stressor
+from stressor.run.cli import run as run_verb
+from stressor.run.detach import rebuild_arguments
+from stressor.run.watch.server import LivePage, serve_page
+from stressor.run.watch.terminal import ENTER_ALT_SCREEN, LEAVE_ALT_SCREEN
 from tests.cli.child import run_isolated
 from tests.report import journals as j
 
@@ -32,8 +32,8 @@ pytestmark = pytest.mark.slow
 STRESSOR = (sys.executable, "-m", "stressor")
 FAKE_RUN = """
 import pathlib, sys
-from stressor.cli.live.relay import open_live_screen
-from stressor.cli.narrate import NonBlockingStream
+from stressor.run.tui import open_live_screen
+from stressor.run.progress import NonBlockingStream
 direct = NonBlockingStream(sys.stderr)
 with open_live_screen(pathlib.Path(sys.argv[1]), direct) as screen:
     for line in sys.stdin:

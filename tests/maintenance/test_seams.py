@@ -10,7 +10,6 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from stressor.cli.night_run import ChildRunResult, supervise_run
 from stressor.cli.psi import psi
 from stressor.cli.psi_experiment import ExperimentMonitor, map_run_exit_code, observe_and_compare, resolve_span
 from stressor.cli.psi_options import MetricsSourceOptions
@@ -25,6 +24,7 @@ from stressor.kube.drain import Kubectl
 from stressor.model import StopReason
 from stressor.probes import boot
 from stressor.prometheus.query import TimeSpan
+from stressor.run.child_process import ChildRunResult, supervise_run
 from tests.prometheuses import FakePrometheus, build_time_response, serve_prometheus
 from tests.report.journals import HEADER
 

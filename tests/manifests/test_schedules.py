@@ -10,13 +10,13 @@ import pytest
 import yaml
 from click.testing import CliRunner
 
-from stressor.cli.aftercare import RECOVERY_OVERRUN_S
 from stressor.cli.manifests import manifests
 from stressor.cli.nightly import nightly_command
-from stressor.cli.run import run
 from stressor.config.schema import RECOVER_MAX_S
 from stressor.controller.stop import ABORT_BUDGET_S, CLEANING_LIMIT_S, START_BY_S
 from stressor.preflight.service import parse_accept_options
+from stressor.run.cli import run
+from stressor.run.post_run import RECOVERY_OVERRUN_S
 from tests.manifests.schema import keep_known_fields
 
 CRONJOB = {

@@ -14,12 +14,12 @@ from pathlib import Path
 
 import pytest
 
-from stressor.cli import watch
-from stressor.cli.live import relay
-from stressor.cli.live.watched import RunFollower
 from stressor.controller import events as ev
 from stressor.errors import ConfigError
 from stressor.report.tui.render import Viewport
+from stressor.run import tui
+from stressor.run.watch import cli as watch_cli
+from stressor.run.watch.terminal import RunFollower
 from stressor.state.lookup import find_journal
 from tests.live.test_verbs import FAKE_RUN, STRESSOR, append_records, write_journal
 from tests.page.test_browser import BROWSER
@@ -78,7 +78,7 @@ def wait_for_frame(tmux: Tmux, path: Path, view: Viewport) -> None:
 def test_screen_survives_resizes_and_restores_the_terminal(tmp_path: Path, command: str) -> None:
     path = write_journal(tmp_path, j.build_loading_run(), 11.5)
     argv = (*STRESSOR, "watch") if command == "watch" else (sys.executable, "-c", FAKE_RUN)
-    keys = watch.KEY_HINTS if command == "watch" else relay.KEY_HINTS
+    keys = watch_cli.KEY_HINTS if command == "watch" else tui.KEY_HINTS
     with open_pane(tmp_path, *argv, str(path)) as tmux:
         for columns, lines in SIZES:
             tmux("resize-window", "-x", str(columns), "-y", str(lines))

@@ -5,7 +5,7 @@ import subprocess
 
 import pytest
 
-from stressor.probes.port_owner import LIST_LISTENERS_ARGV, PortOwner, find_port_owner
+from stressor.profiling.model import LIST_LISTENERS_ARGV, PortOwner, find_port_owner
 
 ROWS = """\
    0: 0100007F:2811 00000000:0000 0A 00000000:00000000 00:00000000 00000000     0        0 3180 1

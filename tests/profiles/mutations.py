@@ -15,7 +15,7 @@ from pathlib import Path
 from random import Random
 
 from stressor.errors import ProfileError
-from stressor.profiles.decode import decode_profile
+from stressor.profiling.pprof import decode_profile
 from tests.profiles import made
 from tests.profiles.recorded import FIXTURES
 

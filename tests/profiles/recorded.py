@@ -3,8 +3,8 @@
 import re
 from pathlib import Path
 
-from stressor.profiles.decode import CpuProfile, decode_profile
-from stressor.profiles.stacks import FunctionTime
+from stressor.profiling.diff import FunctionTime
+from stressor.profiling.pprof import CpuProfile, decode_profile
 
 FIXTURES = Path(__file__).parents[1] / "profiles" / "fixtures"
 _ROW = re.compile(r" *([\d.]+m?s|0) +[\d.]+% +[\d.]+% +([\d.]+m?s|0) +[\d.]+% +(.*?)( \((?:partial-)?inline\))?")

@@ -4,8 +4,8 @@ from collections.abc import Mapping
 
 import pytest
 
-from stressor.profiles.change import FunctionChange, build_scale, find_changes, find_growth_path
-from stressor.profiles.decode import CpuProfile, Stack, decode_profile
+from stressor.profiling.diff import FunctionChange, build_scale, find_changes, find_growth_path
+from stressor.profiling.pprof import CpuProfile, Stack, decode_profile
 from tests.profiles import made
 from tests.profiles.recorded import load_recorded_profile
 

@@ -6,9 +6,10 @@ from dataclasses import replace
 import pytest
 
 from stressor.errors import ProfileError
-from stressor.profiles.change import build_scale
-from stressor.profiles.collection import (
+from stressor.profiling.diff import build_scale
+from stressor.profiling.model import (
     NO_SAMPLES,
+    KubeComponent,
     ProfileCollection,
     ProfileRecording,
     RecordingState,
@@ -17,8 +18,7 @@ from stressor.profiles.collection import (
     merge_profiles,
     parse_collection,
 )
-from stressor.profiles.components import KubeComponent
-from stressor.profiles.decode import decode_profile
+from stressor.profiling.pprof import decode_profile
 from tests.profiles import made
 
 KUBELET, SCHEDULER = KubeComponent.KUBELET, KubeComponent.SCHEDULER

@@ -2,7 +2,7 @@
 
 import pytest
 
-from stressor.profiles.components import RBAC_COMMAND, KubeComponent, explain_http_error
+from stressor.profiling.model import RBAC_COMMAND, KubeComponent, explain_http_error
 
 OFF = b"profiling endpoint is disabled.\n"
 GATEWAY = b'{"code":5, "message":"Not Found", "details":[]}'

@@ -8,10 +8,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from stressor.errors import ExitCode, ProfileError
-from stressor.profiles import decode as limits
-from stressor.profiles.decode import CpuProfile, decode_profile
-from stressor.profiles.stacks import aggregate_by_function
-from stressor.profiles.wire import MAX_GZIP_BYTES, MAX_PROFILE_BYTES
+from stressor.profiling import pprof
+from stressor.profiling.diff import aggregate_by_function
+from stressor.profiling.pprof import MAX_GZIP_BYTES, MAX_PROFILE_BYTES, CpuProfile, decode_profile
 from tests.profiles import made
 from tests.profiles.made import (
     BASE_STRINGS,
@@ -164,12 +163,12 @@ def encode_distinct_stacks(count: int) -> bytes:
 @pytest.mark.parametrize(
     ("make", "message"),
     [
-        (lambda: encode_bytes(6, b"") * (limits.MAX_STRINGS + 1), "strings"),
-        (lambda: encode_messages(limits.MAX_TABLE_ENTRIES + 1, 5), "functions"),
-        (lambda: encode_messages(limits.MAX_TABLE_ENTRIES + 1, 4), "code locations"),
+        (lambda: encode_bytes(6, b"") * (pprof.MAX_STRINGS + 1), "strings"),
+        (lambda: encode_messages(pprof.MAX_TABLE_ENTRIES + 1, 5), "functions"),
+        (lambda: encode_messages(pprof.MAX_TABLE_ENTRIES + 1, 4), "code locations"),
         (lambda: encode_messages(1001, 4, encode_bytes(4, encode_number(1, 1)) * 200), "inlined functions"),
-        (lambda: b"\x78\x01" * (limits.MAX_FIELDS + 1), "entries"),
-        (lambda: encode_distinct_stacks(limits.MAX_STACKS + 1), "distinct stacks"),
+        (lambda: b"\x78\x01" * (pprof.MAX_FIELDS + 1), "entries"),
+        (lambda: encode_distinct_stacks(pprof.MAX_STACKS + 1), "distinct stacks"),
     ],
 )
 def test_profile_above_a_size_limit_is_refused(make: Callable[[], bytes], message: str) -> None:

@@ -10,9 +10,9 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from stressor.errors import ProfileError
-from stressor.profiles.change import build_scale
-from stressor.profiles.decode import CpuProfile, Stack, decode_profile
-from stressor.profiles.flame import GRAPH_WIDTH, MARGIN, ROW_HEIGHT, render_differential_graph, render_flame_graph
+from stressor.profiling.diff import build_scale
+from stressor.profiling.flamegraph import GRAPH_WIDTH, MARGIN, ROW_HEIGHT, render_differential_graph, render_flame_graph
+from stressor.profiling.pprof import CpuProfile, Stack, decode_profile
 from tests.profiles import made
 from tests.profiles.recorded import load_recorded_profile
 

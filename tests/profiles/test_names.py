@@ -2,7 +2,7 @@
 
 import pytest
 
-from stressor.profiles.names import escape_unprintable, format_share, shorten_function_name
+from stressor.profiling.pprof import escape_unprintable, format_share, shorten_function_name
 
 
 @pytest.mark.parametrize(

@@ -3,7 +3,7 @@
 import pytest
 
 from stressor.errors import ProfileError
-from stressor.profiles.program import read_program_name
+from stressor.profiling.pprof import read_program_name
 from tests.profiles import made
 from tests.profiles.recorded import FIXTURES
 

@@ -4,9 +4,8 @@ from collections.abc import Callable
 
 import pytest
 
-from stressor.profiles.change import build_scale, find_changes
-from stressor.profiles.decode import CpuProfile, decode_profile
-from stressor.profiles.renamed import apply_renames, detect_renames
+from stressor.profiling.diff import apply_renames, build_scale, detect_renames, find_changes
+from stressor.profiling.pprof import CpuProfile, decode_profile
 from tests.profiles import made
 from tests.profiles.recorded import load_recorded_profile
 

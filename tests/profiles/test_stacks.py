@@ -2,8 +2,8 @@
 
 import json
 
-from stressor.profiles.decode import decode_profile
-from stressor.profiles.stacks import format_folded_stacks, render_speedscope
+from stressor.profiling.diff import format_folded_stacks, render_speedscope
+from stressor.profiling.pprof import decode_profile
 from tests.profiles import made
 from tests.profiles.recorded import load_recorded_profile
 

@@ -1,8 +1,8 @@
 """Stacks that Go has truncated must not make a function look slower."""
 
-from stressor.profiles.change import build_scale
-from stressor.profiles.decode import CpuProfile, decode_profile
-from stressor.report.profiles import NamedProfile, ProfileDiff, diff_profiles, render_diff_text
+from stressor.profiling.diff import build_scale
+from stressor.profiling.pprof import CpuProfile, decode_profile
+from stressor.profiling.render import NamedProfile, ProfileDiff, diff_profiles, render_diff_text
 from tests.profiles.made import build_raw_profile
 
 

@@ -6,10 +6,10 @@ from xml.etree import ElementTree
 
 import pytest
 
-from stressor.core.between import diff_runs
 from stressor.core.nights import HistoryRun, MetricSeries, RunHistory
-from stressor.core.past import StoredRun
 from stressor.core.tonight import Ack, evaluate_regressions
+from stressor.history.compare import diff_runs
+from stressor.history.model import StoredRun
 from stressor.report import night_junit, night_markdown
 from stressor.report.changepoints import RegressionContext
 from stressor.report.night import NightlyResult

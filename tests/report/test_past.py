@@ -12,13 +12,13 @@ from stressor import __version__
 from stressor.common.ci import CiJob
 from stressor.common.results import Measurement, PhaseResult
 from stressor.controller import events as ev
-from stressor.core.past import ComponentVersion
 from stressor.errors import JournalError
+from stressor.history.ingest import build_stored_phase, build_stored_run
+from stressor.history.model import ComponentVersion
 from stressor.journal import Journal, parse_journal
 from stressor.model import LoadResult, Verdict
 from stressor.report import records
 from stressor.report.builder import build_report
-from stressor.report.past import build_stored_phase, build_stored_run
 from tests.report.journals import (
     HEADER,
     PLAN,

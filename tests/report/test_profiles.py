@@ -6,9 +6,9 @@ from dataclasses import replace
 import pytest
 
 from stressor.common.text import WIDTH
-from stressor.profiles.change import build_scale
-from stressor.profiles.decode import decode_profile
-from stressor.report.profiles import (
+from stressor.profiling.diff import build_scale
+from stressor.profiling.pprof import decode_profile
+from stressor.profiling.render import (
     NamedProfile,
     ProfileDiff,
     diff_profiles,

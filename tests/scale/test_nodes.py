@@ -19,13 +19,13 @@ from stressor.cluster.connect import open_cluster
 from stressor.common.clock import BootClock
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
-from stressor.engine.results import JobWatcher
-from stressor.engine.start import LoadLauncher
 from stressor.inventory.schema import load_inventory
 from stressor.kube.model import Kube
 from stressor.model import Plan
 from stressor.plan.phase_file import load_suite
 from stressor.plan.service import make_plan
+from stressor.run.job_watcher import JobWatcher
+from stressor.run.launcher import LoadLauncher
 from stressor.workloads.pod_startup import CAPACITY_TOPIC, PODS_TOPIC, PodStartupRecorder
 from tests.engine.test_start import LauncherHarness
 from tests.lab.bed import wait_for

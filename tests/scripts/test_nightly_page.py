@@ -9,8 +9,8 @@ import pytest
 
 from scripts.pages import nightly as page
 from stressor.cli import nights_store
-from stressor.core.past import StoredPhase, StoredRun
 from stressor.core.tonight import evaluate_regressions
+from stressor.history.model import StoredPhase, StoredRun
 from stressor.history.store import open_store
 from stressor.model import Verdict
 from stressor.report import night as report

@@ -9,9 +9,9 @@ import pytest
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
 from stressor.controller.state import RunState
-from stressor.engine.loop import EventLoop
 from stressor.errors import ExitCode, NotProvenDead
 from stressor.model import Sample, StopReason
+from stressor.run.loop import EventLoop
 from stressor.testing.clock import ManualClock
 from stressor.testing.story import make_plan
 

@@ -2,7 +2,7 @@
 
 from alembic import context
 
-from stressor.history.tables import METADATA, REVISION_TABLE
+from stressor.history.db import METADATA, REVISION_TABLE
 
 context.configure(
     connection=context.config.attributes["connection"], target_metadata=METADATA, version_table=REVISION_TABLE

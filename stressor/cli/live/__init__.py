@@ -1,1 +1,0 @@
-"""Live views of a run. They always run in a different process from the controller."""

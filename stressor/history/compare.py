@@ -1,0 +1,201 @@
+"""Compare two runs: their measurements, component versions and cluster configuration."""
+
+from collections import Counter
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+from enum import StrEnum
+from math import isfinite
+
+from stressor import wire
+from stressor.cluster.config_snapshot import NO_CONFIG_CHANGES, ConfigDiff, diff_snapshots
+from stressor.common.results import Measurement
+from stressor.history.model import NOT_MEASURED, StoredMeasurement, StoredPhase, StoredRun
+
+MeasurementKey = tuple[str, str, str]
+"""Phase, name and source."""
+
+
+class DifferenceStatus(StrEnum):
+    """UNPROVEN: the values differ, but one has no known interval. UNKNOWN: a value is missing or invalid."""
+
+    NONE = "none"
+    PROVEN = "proven"
+    UNPROVEN = "unproven"
+    UNKNOWN = "unknown"
+
+
+@wire.names("figure doubt")
+@dataclass(frozen=True, slots=True)
+class ComparedValue:
+    """A measurement in one of the two runs; None if that run lacks it."""
+
+    measurement: Measurement | None
+    invalid_reason: str
+
+    @property
+    def value(self) -> float | None:
+        """The measured value, even if it is invalid."""
+        return None if self.measurement is None else self.measurement.value
+
+
+@wire.names("phase name source before after change")
+@dataclass(frozen=True, slots=True)
+class MeasurementDifference:
+    """One measurement in both runs. In `source`, `*` stands for any host."""
+
+    phase: str
+    name: str
+    source: str
+    before: ComparedValue
+    after: ComparedValue
+    status: DifferenceStatus
+
+    @property
+    def ratio(self) -> float | None:
+        """The relative change from the first value, or None if it is undefined."""
+        old, new = self.before.value, self.after.value
+        if old is None or new is None or self.status is DifferenceStatus.UNKNOWN or old == 0:
+            return None
+        ratio = (new - old) / abs(old)
+        return ratio if isfinite(ratio) else None
+
+
+@wire.names("component before after nodes")
+@dataclass(frozen=True, slots=True)
+class VersionChange:
+    """A component whose version changed, and the affected nodes (none for stressor itself)."""
+
+    component: str
+    before: str
+    after: str
+    nodes: tuple[str, ...]
+
+
+def find_version_changes(before: StoredRun, after: StoredRun) -> tuple[VersionChange, ...]:
+    """Return the version changes of the components that both runs recorded."""
+    new = {(entry.node, entry.component): entry.version for entry in after.versions}
+    changes: dict[tuple[str, str, str], list[str]] = {}
+    if before.version and after.version and before.version != after.version:
+        changes["stressor", before.version, after.version] = []
+    for entry in before.versions:
+        new_version = new.get((entry.node, entry.component), entry.version)
+        if new_version != entry.version:
+            changes.setdefault((entry.component, entry.version, new_version), []).append(entry.node)
+    return tuple(VersionChange(*change, tuple(nodes)) for change, nodes in changes.items())
+
+
+def compare_runs(before: StoredRun, after: StoredRun) -> tuple[MeasurementDifference, ...]:
+    """Compare every measurement that either run has, in run order."""
+    by_host = _find_per_host_keys(before) | _find_per_host_keys(after)
+    old, new = _index_measurements(before, by_host), _index_measurements(after, by_host)
+    return tuple(
+        _build_difference(
+            key, old.get(key) or _explain_missing(before, key), new.get(key) or _explain_missing(after, key)
+        )
+        for key in dict.fromkeys((*old, *new))
+    )
+
+
+def _iter_measurements(run: StoredRun) -> Iterator[tuple[StoredPhase, StoredMeasurement]]:
+    return ((phase, stored) for phase in run.phases for stored in phase.measurements)
+
+
+def _find_per_host_keys(run: StoredRun) -> frozenset[MeasurementKey]:
+    """Return the measurements that exist once for each of several hosts."""
+    counts = Counter(
+        (phase.phase, stored.measurement.name, stored.source_pattern) for phase, stored in _iter_measurements(run)
+    )
+    return frozenset(key for key, count in counts.items() if count > 1)
+
+
+def _index_measurements(run: StoredRun, by_host: frozenset[MeasurementKey]) -> Mapping[MeasurementKey, ComparedValue]:
+    values = {}
+    for phase, stored in _iter_measurements(run):
+        key = (phase.phase, stored.measurement.name, stored.source_pattern)
+        index_key = (*key[:2], stored.measurement.source) if key in by_host else key
+        missing = NOT_MEASURED if stored.measurement.value is None else ""
+        values[index_key] = ComparedValue(stored.measurement, phase.invalid_reason or missing)
+    return values
+
+
+def _explain_missing(run: StoredRun, key: MeasurementKey) -> ComparedValue:
+    reasons = (phase.invalid_reason for phase in run.phases if phase.phase == key[0])
+    return ComparedValue(None, next(reasons, "no such phase") or NOT_MEASURED)
+
+
+def _build_difference(key: MeasurementKey, before: ComparedValue, after: ComparedValue) -> MeasurementDifference:
+    return MeasurementDifference(*key, before, after, _classify_difference(before, after))
+
+
+def _classify_difference(before: ComparedValue, after: ComparedValue) -> DifferenceStatus:
+    """Treat overlapping intervals as no difference.
+
+    This is conservative: it misses some differences that a test would find, and has fewer false positives (Schenker and
+    Gentleman, The American Statistician 55, 2001).
+    """
+    old, new = before.measurement, after.measurement
+    if old is None or new is None or before.invalid_reason or after.invalid_reason:
+        return DifferenceStatus.UNKNOWN
+    if old.value == new.value:
+        return DifferenceStatus.NONE
+    first, second = _get_interval(old), _get_interval(new)
+    if first[0] <= second[1] and second[0] <= first[1]:
+        return DifferenceStatus.NONE
+    return DifferenceStatus.PROVEN if _has_interval(old) and _has_interval(new) else DifferenceStatus.UNPROVEN
+
+
+def _has_interval(measurement: Measurement) -> bool:
+    return measurement.low is not None and measurement.high is not None
+
+
+def _get_interval(measurement: Measurement) -> tuple[float, float]:
+    """Without a known interval, return the value itself."""
+    value = measurement.value
+    assert value is not None
+    if measurement.low is None or measurement.high is None:
+        return value, value
+    return min(measurement.low, value), max(measurement.high, value)
+
+
+@wire.names("upgrades revision plan unknown setup")
+@dataclass(frozen=True, slots=True)
+class RunDiff:
+    """What changed between the last good run and the first bad one.
+
+    `version_changes` covers the nodes and stressor. `revision` holds both CI jobs' git revisions, and is empty if they
+    are equal or unknown.
+    """
+
+    version_changes: tuple[VersionChange, ...]
+    revision: tuple[str, ...]
+    plan_changed: bool
+    versions_unknown: bool
+    config_changes: ConfigDiff = NO_CONFIG_CHANGES
+
+
+def diff_runs(good: StoredRun, bad: StoredRun) -> RunDiff:
+    """Ignore what differs in every run, such as IDs, times and build URLs."""
+    revisions = (good.job.revision, bad.job.revision)
+    return RunDiff(
+        (*find_version_changes(good, bad), *_find_new_node_versions(good, bad)),
+        revisions if all(revisions) and len(set(revisions)) == 2 else (),
+        bool(good.plan and bad.plan) and good.plan != bad.plan,
+        not (good.versions and bad.versions),
+        diff_snapshots(good.config_snapshot, bad.config_snapshot),
+    )
+
+
+def _find_new_node_versions(good: StoredRun, bad: StoredRun) -> Iterator[VersionChange]:
+    """Yield versions that arrived with new nodes: many clusters are upgraded by replacing nodes."""
+    if not good.versions:
+        return
+    old_nodes = {entry.node for entry in good.versions}
+    old: dict[str, set[str]] = {}
+    for entry in good.versions:
+        old.setdefault(entry.component, set()).add(entry.version)
+    new: dict[tuple[str, str], list[str]] = {}
+    for entry in bad.versions:
+        if entry.node not in old_nodes and entry.version not in old.get(entry.component, {entry.version}):
+            new.setdefault((entry.component, entry.version), []).append(entry.node)
+    for (component, version), nodes in new.items():
+        yield VersionChange(component, " and ".join(sorted(old[component])), version, tuple(nodes))

@@ -1,0 +1,153 @@
+"""Convert a journal into the run record that the history stores."""
+
+import hashlib
+import json
+import math
+import re
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import replace
+
+from stressor import __version__, wire
+from stressor.cluster.config_snapshot import deserialize_snapshot
+from stressor.common.ci import CiJob
+from stressor.common.results import Measurement, PhaseResult
+from stressor.errors import JournalError
+from stressor.history.model import ComponentVersion, StoredMeasurement, StoredPhase, StoredRun
+from stressor.journal import Journal
+from stressor.model import Verdict
+from stressor.report import records
+from stressor.report.builder import build_report
+from stressor.report.model import RecordData, RunReport
+
+_TOLERATION_KEYS = ("tolerations", "control_plane_nodes")
+RUN_SPECIFIC_KEYS = ("run", "namespace", "storage_notes", "storage_apart", "accepted", "later", "levels")
+"""Plan keys that differ between runs of the same load."""
+STEPLESS_KINDS = ("density", "disk")
+"""Kinds whose measurements do not name their step: if one step is invalid, another's would take its place."""
+_STEP = re.compile(r"(^|, )step (\d{1,9})(?=$|: )")
+
+
+def build_stored_run(journal: Journal) -> StoredRun:
+    """Evaluate a journal with this version of stressor. Raises JournalError if it has no run ID."""
+    header = {} if journal.header is None else wire.to_shallow_dict(journal.header)
+    run, started_unix_s = records.get_text(header, "run"), records.get_number(header, "anchor_unix_s")
+    if not run or started_unix_s is None:
+        raise JournalError("the journal header is missing or damaged; the run may have died at startup")
+    report = build_report(journal)
+    plan = _get_first_record_data(journal, "note.Plan")
+    mask_hosts = _build_host_masker(plan)
+    return StoredRun(
+        run=run,
+        cluster=records.get_text(header, "cluster"),
+        suite=records.get_text(header, "suite"),
+        started_unix_s=started_unix_s,
+        verdict=report.verdict,
+        exit_code=report.exit_code,
+        plan=hash_plan(plan) if plan else "",
+        version=records.get_text(header, "version"),
+        evaluator_version=__version__,
+        job=CiJob(records.get_text(header, "revision"), records.get_text(header, "build_url")),
+        config_snapshot=deserialize_snapshot(_get_first_record_data(journal, "note.Setup")),
+        versions=tuple(_parse_versions(_get_first_record_data(journal, "note.Versions"))),
+        phases=tuple(build_stored_phase(phase, plan, report, mask_hosts) for phase in report.phases),
+    )
+
+
+def hash_plan(plan: RecordData) -> str:
+    """Return the SHA-256 of a plan without its run-specific keys.
+
+    Tolerations are left out: they do not change the load, so runs with and without them stay comparable.
+    """
+    stable = {name: value for name, value in plan.items() if name not in RUN_SPECIFIC_KEYS}
+    if steps := records.get_mappings(plan, "steps"):
+        stable["steps"] = [{key: value for key, value in step.items() if key not in _TOLERATION_KEYS} for step in steps]
+    return hashlib.sha256(json.dumps(stable, sort_keys=True).encode("ascii")).hexdigest()
+
+
+def _get_first_record_data(journal: Journal, kind: str) -> RecordData:
+    return next((record.data for record in journal.filter_records((kind,))), {})
+
+
+def _parse_versions(data: RecordData) -> Iterator[ComponentVersion]:
+    nodes = records.get_mapping(data, "nodes")
+    for node in filter(None, nodes):
+        components = records.get_mapping(nodes, node)
+        versions = ((component, records.get_text(components, component)) for component in components)
+        yield from (ComponentVersion(node, component, version) for component, version in versions if version)
+
+
+def _build_host_masker(plan: RecordData) -> Callable[[str], str]:
+    """Return a function that replaces the plan's host names with `*`."""
+    steps = records.get_mappings(plan, "steps")
+    loaded = (node for step in steps for node in records.get_texts(step, "nodes"))
+    names = {*records.get_texts(plan, "guarded"), *loaded} - {""}
+    if not names:
+        return str
+    alternatives = "|".join(map(re.escape, sorted(names)))
+    host = re.compile(rf"(?<![\w.-])(?:{alternatives})(?![\w-]|\.\w)")
+    return lambda source: host.sub("*", source)
+
+
+def build_stored_phase(
+    result: PhaseResult, plan: RecordData, report: RunReport, mask_hosts: Callable[[str], str]
+) -> StoredPhase:
+    steps = [step for step in records.get_mappings(plan, "steps") if records.get_text(step, "phase") == result.phase]
+    phase = _renumber_steps(result, records.get_int(steps[0], "index") or 0) if steps else result
+    return StoredPhase(
+        phase=phase.phase,
+        kind=phase.kind,
+        verdict=phase.verdict,
+        measured=phase.measured,
+        invalid_reason=_get_invalid_reason(phase, len(steps), report),
+        measurements=tuple(
+            StoredMeasurement(measurement, mask_hosts(measurement.source))
+            for measurement in _number_duplicates(phase.measurements)
+        ),
+    )
+
+
+def _renumber_steps(phase: PhaseResult, first: int) -> PhaseResult:
+    """Number the phase's steps from 0, so that adding a step to another phase does not shift its series."""
+
+    def renumber_step(text: str) -> str:
+        return _STEP.sub(lambda match: f"{match[1]}step {int(match[2]) - first}", text)
+
+    measurements = tuple(
+        replace(measurement, source=renumber_step(measurement.source)) for measurement in phase.measurements
+    )
+    return replace(phase, measurements=measurements, reasons=tuple(map(renumber_step, phase.reasons)))
+
+
+def _get_invalid_reason(phase: PhaseResult, steps: int, report: RunReport) -> str:
+    """Return why the phase's measurements are invalid, or "".
+
+    They are invalid if its verdict is UNKNOWN, or if it ended early, even with FAIL.
+    """
+    if report.steps and report.steps[-1].phase == phase.phase:
+        if report.stop is not None:
+            return f"load was stopped: {report.stop.detail}"
+        if report.exit_code is None:
+            return "the run did not finish"
+    mixed = steps > 1 and phase.kind in STEPLESS_KINDS and phase.reasons
+    if phase.verdict is not Verdict.UNKNOWN and not mixed:
+        return ""
+    unknown = (finding.text for finding in phase.findings if finding.severity is Verdict.UNKNOWN)
+    return "; ".join(phase.reasons) or next(unknown, "") or phase.measured or "no valid measurement"
+
+
+def _number_duplicates(measurements: Sequence[Measurement]) -> Iterator[Measurement]:
+    """Number measurements that repeat a name and source, as two steps may."""
+    seen = set[tuple[str, str]]()
+    for measurement in measurements:
+        source, number = measurement.source, 1
+        while (measurement.name, source) in seen:
+            number += 1
+            source = f"{measurement.source} ({number})"
+        seen.add((measurement.name, source))
+        value, low, high = map(_drop_non_finite, (measurement.value, measurement.low, measurement.high))
+        yield replace(measurement, source=source, value=value, low=low, high=high)
+
+
+def _drop_non_finite(value: float | None) -> float | None:
+    """Return None for infinity or NaN: a sum of finite values can overflow."""
+    return value if value is not None and math.isfinite(value) else None

@@ -1,0 +1,193 @@
+"""Records that the history stores and returns, including measurements queried from Prometheus."""
+
+import math
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, replace
+from types import MappingProxyType
+
+from stressor import wire
+from stressor.cluster.config_snapshot import ConfigSnapshot
+from stressor.common.ci import CiJob
+from stressor.common.results import Measurement
+from stressor.model import Verdict
+from stressor.prometheus.query import QueryResult
+from stressor.stats.changepoint import WorseDirection
+
+NOT_MEASURED = "not measured"
+UNITS: Mapping[str, str] = MappingProxyType(
+    {
+        "_bytes_per_s": "B/s",
+        "_per_s": "1/s",
+        "_iops": "1/s",
+        "_bps": "bit/s",
+        "_bytes": "B",
+        "_cores": "cores",
+        "_s": "s",
+    }
+)
+"""Keyed by name suffix, longer suffixes first. Ratios and counts have no unit."""
+
+
+@wire.names("node component version")
+@dataclass(frozen=True, slots=True)
+class ComponentVersion:
+    """The version of a component (kubelet, kernel, os) on a node."""
+
+    node: str
+    component: str
+    version: str
+
+
+@wire.names("figure place")
+@dataclass(frozen=True, slots=True)
+class StoredMeasurement:
+    """A stored measurement. `source_pattern` is its source with `*` for each host name.
+
+    The worst host differs between runs, but the series is the same.
+    """
+
+    measurement: Measurement
+    source_pattern: str
+
+
+@wire.names("phase kind verdict measured doubt figures")
+@dataclass(frozen=True, slots=True)
+class StoredPhase:
+    """A stored phase. A non-empty `invalid_reason` invalidates all its measurements."""
+
+    phase: str
+    kind: str
+    verdict: Verdict
+    measured: str
+    invalid_reason: str
+    measurements: tuple[StoredMeasurement, ...] = ()
+
+
+@wire.names("run cluster suite started_unix_s verdict exit_code plan version judged_by job versions", "phases setup")
+@dataclass(frozen=True, slots=True)
+class StoredRun:
+    """A stored run. `exit_code` is None if it did not finish.
+
+    `plan` is the plan's digest, `version` the stressor that ran, and `evaluator_version` the stressor that evaluated
+    the journal. Unknown values are empty.
+    """
+
+    run: str
+    cluster: str
+    suite: str
+    started_unix_s: float
+    verdict: Verdict
+    exit_code: int | None
+    plan: str = ""
+    version: str = ""
+    evaluator_version: str = ""
+    job: CiJob = CiJob()
+    versions: tuple[ComponentVersion, ...] = ()
+    phases: tuple[StoredPhase, ...] = ()
+    config_snapshot: ConfigSnapshot = ()
+
+
+@wire.names("cluster suite phase name source")
+@dataclass(frozen=True, slots=True, order=True)
+class HistoryMetric:
+    """One measurement across the runs of a suite on a cluster.
+
+    `source` has `*` for any host, or names the host if a run has a value for each of several hosts.
+    """
+
+    cluster: str
+    suite: str
+    phase: str
+    name: str
+    source: str
+
+    def __str__(self) -> str:
+        return f"{self.phase}/{self.name} ({self.source})"
+
+    @property
+    def unit(self) -> str:
+        """The unit; empty for a ratio or a count."""
+        return get_unit(self.name)
+
+
+@wire.names("run started_unix_s value low high n expected doubt plan")
+@dataclass(frozen=True, slots=True)
+class HistoryPoint:
+    """One run's value of a metric; None if not measured. `plan` is the plan's digest."""
+
+    run: str
+    started_unix_s: float
+    value: float | None
+    low: float | None
+    high: float | None
+    n: int | None
+    expected: int | None
+    invalid_reason: str
+    plan: str
+
+    @property
+    def valid_value(self) -> float | None:
+        """The value, or None if it is invalid."""
+        return None if self.invalid_reason else self.value
+
+
+def get_unit(name: str) -> str:
+    """Return the unit for a measurement name's suffix; empty for a ratio or a count."""
+    return next((unit for suffix, unit in UNITS.items() if name.endswith(suffix)), "")
+
+
+# Measurements queried from Prometheus.
+
+PROMETHEUS_SOURCE = "Prometheus"
+PROMETHEUS_PREFIXES: Mapping[WorseDirection, str] = MappingProxyType(
+    {WorseDirection.HIGHER: "prom_highest_", WorseDirection.LOWER: "prom_lowest_", WorseDirection.EITHER: "prom_mean_"}
+)
+"""The prefix says which series counts, and so which direction is worse. The unit cannot: fewer cores are better for a
+kubelet and worse for the load."""
+
+
+@wire.names("phase figure asked problem")
+@dataclass(frozen=True, slots=True)
+class PhaseQueryResult:
+    """The result of one query over one phase. `problem` says why it has no value."""
+
+    phase: str
+    measurement: Measurement
+    query: str = ""
+    problem: str = ""
+
+
+def summarize_query(result: QueryResult, worse: WorseDirection) -> PhaseQueryResult:
+    """Return the time average of the worst series, or of all series if neither direction is worse.
+
+    Labels are dropped, because node and pod names change between runs.
+    """
+    means = [series.mean for series in result.stats]
+    value = None if result.problems or not means else _aggregate_means(means, worse)
+    measurement = Measurement(
+        PROMETHEUS_PREFIXES[worse] + result.name, value, PROMETHEUS_SOURCE, result.n, result.expected
+    )
+    return PhaseQueryResult(result.span, measurement, result.query, "; ".join(result.problems))
+
+
+def _aggregate_means(means: Sequence[float], worse: WorseDirection) -> float:
+    if worse is WorseDirection.EITHER:
+        return math.fsum(mean / len(means) for mean in means)
+    return max(means) if worse is WorseDirection.HIGHER else min(means)
+
+
+def add_query_results(run: StoredRun, results: Sequence[PhaseQueryResult]) -> StoredRun:
+    """Add the measurements to the run. They are valid if their phase is."""
+    return replace(run, phases=tuple(_add_phase_queries(phase, results) for phase in run.phases))
+
+
+def _add_phase_queries(phase: StoredPhase, results: Sequence[PhaseQueryResult]) -> StoredPhase:
+    by_name = {result.measurement.name: result.measurement for result in results if result.phase == phase.phase}
+    added = (StoredMeasurement(measurement, PROMETHEUS_SOURCE) for measurement in by_name.values())
+    return replace(phase, measurements=(*phase.measurements, *added))
+
+
+def get_query_problems(results: Sequence[PhaseQueryResult]) -> dict[str, str]:
+    """Map each metric without a value to the reason."""
+    lacking = (result for result in results if result.measurement.value is None)
+    return {f"{result.phase}/{result.measurement.name}": result.problem for result in lacking}

@@ -1,0 +1,277 @@
+"""Render run lists, metric series and run comparisons as 80 columns of printable ASCII."""
+
+import textwrap
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from itertools import groupby, pairwise
+
+from stressor import wire
+from stressor.cluster import config_snapshot
+from stressor.cluster.config_snapshot import diff_snapshots
+from stressor.common.text import (
+    WIDTH,
+    escape_to_ascii,
+    format_compact,
+    format_item,
+    format_row,
+    format_sample_count,
+    format_timestamp,
+    render_table,
+)
+from stressor.history.compare import ComparedValue, DifferenceStatus, MeasurementDifference, VersionChange
+from stressor.history.model import HistoryMetric, HistoryPoint, StoredRun
+
+SPARKLINE_LEVELS = "0123456789"
+"""Digits read the same on every terminal, in logs and with a screen reader."""
+UNMEASURED = "?"
+SPARKLINE_RUNS = 30
+MAX_REASON_CHARS = 60
+"""JSON output has the full reason."""
+
+
+def render_import_result(run: StoredRun | None, problem: str) -> list[str]:
+    if run is None:
+        return format_row("FAILED", f"not imported: {problem}")
+    valid, total = count_valid_measurements(run)
+    ended = "" if run.exit_code is not None else "; not finished"
+    summary = f"{valid} of {total} measurements valid" if total else "nothing measured"
+    return format_item(f"{run.run}  {format_timestamp(run.started_unix_s)} {run.verdict}, {summary}{ended}", 0)
+
+
+def count_valid_measurements(run: StoredRun) -> tuple[int, int]:
+    """Return the number of valid measurements and the total."""
+    validity = [
+        stored.measurement.value is not None and not phase.invalid_reason
+        for phase in run.phases
+        for stored in phase.measurements
+    ]
+    return sum(validity), len(validity)
+
+
+def render_import_summary(imported: int, total: int, store: str) -> Iterator[str]:
+    yield from format_row("IMPORTED", f"{imported} of {total} runs into {store}")
+    yield from format_row("NEXT", "stressor history show")
+
+
+def render_run_list(runs: Sequence[StoredRun], width: float = WIDTH) -> Iterator[str]:
+    if not runs:
+        yield from format_item("No runs imported yet. Run `stressor history import`.", 0)
+    head = ("started", "run", "cluster", "suite", "verdict", "exit", "plan", "revision")
+    yield from render_table(
+        head,
+        [
+            (
+                _format_minute(run.started_unix_s),
+                run.run,
+                run.cluster,
+                run.suite,
+                run.verdict.upper(),
+                "none" if run.exit_code is None else str(run.exit_code),
+                run.plan[:8],
+                run.job.revision[:8],
+            )
+            for run in runs
+        ],
+        width,
+    )
+
+
+def _format_minute(unix_s: float) -> str:
+    timestamp = format_timestamp(unix_s)
+    return f"{timestamp[:16]}Z" if timestamp.endswith("Z") else timestamp
+
+
+def render_series(
+    all_series: Sequence[tuple[HistoryMetric, Sequence[HistoryPoint]]], width: float = WIDTH
+) -> Iterator[str]:
+    """Render one metric run by run, or several with one line each."""
+    if len(all_series) == 1:
+        yield from _render_single_series(*all_series[0], width)
+        return
+    names = Counter((*_get_scope(metric), metric.phase, metric.name) for metric, _ in all_series)
+    for index, (scope, group) in enumerate(groupby(all_series, lambda entry: _get_scope(entry[0]))):
+        if index:
+            yield ""
+        yield from format_item(f"cluster {scope[0]}, suite {scope[1]}", 0)
+        rows = [
+            _build_summary_row(*entry, is_unique=names[(*scope, entry[0].phase, entry[0].name)] == 1) for entry in group
+        ]
+        yield from render_table(("metric", "last", "range", "oldest to newest"), rows, width)
+    yield ""
+    yield from _render_sparkline_legend()
+
+
+def render_sparkline(points: Sequence[HistoryPoint]) -> str:
+    """Return one digit per run, scaled from the lowest value to the highest; `?` for no valid value."""
+    values = [point.valid_value for point in points]
+    valid = [value for value in values if value is not None]
+    low, high = min(valid, default=0.0), max(valid, default=0.0)
+    return "".join(UNMEASURED if value is None else _scale_to_digit(value, low, high) for value in values)
+
+
+def _scale_to_digit(value: float, low: float, high: float) -> str:
+    """Halve first: the difference of two floats can overflow."""
+    span = high / 2 - low / 2
+    share = (value / 2 - low / 2) / span if span else 0.0
+    return SPARKLINE_LEVELS[round(share * (len(SPARKLINE_LEVELS) - 1))]
+
+
+def _render_sparkline_legend() -> Iterator[str]:
+    yield from format_item(f"0 is the lowest value, 9 the highest; {UNMEASURED}: no valid value", 0)
+
+
+def _get_scope(metric: HistoryMetric) -> tuple[str, str]:
+    return metric.cluster, metric.suite
+
+
+def _build_summary_row(metric: HistoryMetric, points: Sequence[HistoryPoint], *, is_unique: bool) -> tuple[str, ...]:
+    name = f"{metric.phase}/{metric.name}" if is_unique else str(metric)
+    last = points[-1].valid_value if points else None
+    valid = [value for point in points if (value := point.valid_value) is not None]
+    span = format_interval(min(valid, default=None), max(valid, default=None))
+    return name, format_compact(last), span, render_sparkline(points[-SPARKLINE_RUNS:])
+
+
+def _render_single_series(metric: HistoryMetric, points: Sequence[HistoryPoint], width: float) -> Iterator[str]:
+    yield from format_item(str(metric), 0)
+    yield from format_item(f"cluster {metric.cluster}, suite {metric.suite}", 0)
+    yield ""
+    plan_changes = [False, *(old.plan != new.plan for old, new in pairwise(points))]
+    value = f"value, {metric.unit}" if metric.unit else "value"
+    yield from render_table(
+        ("started", "run", value, "interval", "n", "note"),
+        [_build_point_row(point, plan_changed) for point, plan_changed in zip(points, plan_changes, strict=True)],
+        width,
+    )
+    yield ""
+    yield render_sparkline(points[-SPARKLINE_RUNS:])
+    yield from _render_sparkline_legend()
+
+
+def _build_point_row(point: HistoryPoint, plan_changed: bool) -> tuple[str, ...]:
+    """Show an invalid value in parentheses."""
+    value = format_compact(point.value)
+    notes = ["plan changed"] if plan_changed else []
+    if point.invalid_reason:
+        notes.append(textwrap.shorten(escape_to_ascii(point.invalid_reason), MAX_REASON_CHARS, placeholder=" ..."))
+    return (
+        format_timestamp(point.started_unix_s),
+        point.run,
+        f"({value})" if point.invalid_reason and point.value is not None else value,
+        format_interval(point.low, point.high),
+        format_sample_count(point.n, point.expected),
+        "; ".join(notes),
+    )
+
+
+def format_interval(low: float | None, high: float | None) -> str:
+    """Return `low..high`, or "" if either is unknown."""
+    return "" if low is None or high is None else f"{format_compact(low)}..{format_compact(high)}"
+
+
+# Run comparison.
+
+COMPARISON_WARNINGS = {
+    "cluster": "the runs used different clusters",
+    "suite": "the runs used different suites",
+    "plan": "the plans differ, so the load may differ",
+    "judged_by": "different stressor versions evaluated the runs: import both again",
+}
+MAX_NAMED_NODES = 9
+"""JSON output lists all nodes."""
+
+
+def render_comparison(
+    before: StoredRun,
+    after: StoredRun,
+    measurements: Sequence[MeasurementDifference],
+    version_changes: Sequence[VersionChange],
+    width: float = WIDTH,
+) -> Iterator[str]:
+    """Render both runs, what changed between them, and each measurement."""
+    for name, run in (("A", before), ("B", after)):
+        identity = f"{run.run}  {format_timestamp(run.started_unix_s)}  {run.cluster}  {run.suite}"
+        yield from format_row(name, f"{identity}  {run.verdict.upper()}")
+    before_values, after_values = wire.to_shallow_dict(before), wire.to_shallow_dict(after)
+    for key, text in COMPARISON_WARNINGS.items():
+        if before_values[key] != after_values[key]:
+            yield from format_row("NOTE", text)
+    unknown = [name for name, run in (("A", before), ("B", after)) if not run.versions]
+    if unknown:
+        yield from format_row("NOTE", f"node versions are unknown for {' and '.join(unknown)}")
+    config_changes = diff_snapshots(before.config_snapshot, after.config_snapshot)
+    for line in config_snapshot.format_unrecorded_topics(config_changes):
+        yield from format_row("NOTE", line)
+    for line in (*map(format_version_change, version_changes), *config_snapshot.format_config_changes(config_changes)):
+        yield from format_row("CHANGED", line)
+    yield ""
+    if measurements:
+        yield from render_table(
+            ("metric", "A", "B", "difference"),
+            [_build_difference_row(difference) for difference in measurements],
+            width,
+        )
+        yield ""
+    yield from _render_comparison_legend(measurements)
+
+
+def format_version_change(change: VersionChange) -> str:
+    many = len(change.nodes) > MAX_NAMED_NODES
+    nodes = f"{len(change.nodes)} nodes" if many else ", ".join(change.nodes)
+    text = f"{change.component} {change.before} -> {change.after}"
+    return f"{text} on {nodes}" if nodes else text
+
+
+def _build_difference_row(difference: MeasurementDifference) -> tuple[str, ...]:
+    name = f"{difference.phase}/{difference.name} ({difference.source})"
+    return (
+        name,
+        _format_compared_value(difference.before),
+        _format_compared_value(difference.after),
+        _format_difference(difference),
+    )
+
+
+def _format_compared_value(side: ComparedValue) -> str:
+    """Show an invalid value in parentheses."""
+    text = format_compact(side.value)
+    return f"({text})" if side.invalid_reason and side.value is not None else text
+
+
+def _format_difference(difference: MeasurementDifference) -> str:
+    match difference.status:
+        case DifferenceStatus.NONE:
+            return "none"
+        case DifferenceStatus.UNKNOWN:
+            return "unknown"
+        case DifferenceStatus.PROVEN:
+            return _format_delta(difference)
+        case DifferenceStatus.UNPROVEN:
+            return f"{_format_delta(difference)} ?"
+
+
+def _format_delta(difference: MeasurementDifference) -> str:
+    """Return a percentage, or the absolute change if the first value is zero."""
+    old, new = difference.before.value, difference.after.value
+    assert old is not None
+    assert new is not None
+    sign = "+" if new > old else "-"
+    if difference.ratio is None:
+        return f"{sign}{format_compact(abs(new - old))}"
+    return f"{sign}{format_compact(abs(100 * difference.ratio))} %"
+
+
+def _render_comparison_legend(measurements: Sequence[MeasurementDifference]) -> Iterator[str]:
+    """Explain the table's symbols and why values are invalid."""
+    if not measurements:
+        yield from format_item("neither run has measurements", 0)
+    changes = {difference.status for difference in measurements}
+    if DifferenceStatus.NONE in changes:
+        yield from format_item("none: within the uncertainty of the two values", 0)
+    if DifferenceStatus.UNPROVEN in changes:
+        yield from format_item("?: the uncertainty of one value is unknown", 0)
+    sides = [("A", difference.phase, difference.before) for difference in measurements]
+    sides += [("B", difference.phase, difference.after) for difference in measurements]
+    reasons = dict.fromkeys((name, phase, side.invalid_reason) for name, phase, side in sides if side.invalid_reason)
+    for name, phase, reason in reasons:
+        yield from format_item(f"unknown: {phase} of {name}: {reason}", 0)

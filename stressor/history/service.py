@@ -1,0 +1,124 @@
+"""Locate and open the history database, and load runs from it or from their journals."""
+
+import json
+import os
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from pathlib import Path
+
+import click
+
+from stressor import wire
+from stressor.common.fs import open_private, path_exists
+from stressor.common.results import Measurement
+from stressor.config.settings import resolve_settings
+from stressor.errors import ConfigError, JournalError
+from stressor.history.ingest import build_stored_run
+from stressor.history.model import PROMETHEUS_SOURCE, PhaseQueryResult, StoredRun, add_query_results
+from stressor.history.store import HistoryStore, open_store
+from stressor.journal import encode_value, read_journal
+from stressor.report import records
+from stressor.report.model import RecordData
+from stressor.state.lifeline import get_journal_path, get_state_dir
+
+# Prometheus results are saved next to the journal, so that a re-import works after Prometheus's retention.
+
+QUERY_RESULTS_FILE = "prometheus.json"
+QUERY_RESULTS_SCHEMA = 1
+
+
+def save_query_results(journal: Path, run: str, results: Sequence[PhaseQueryResult]) -> None:
+    """Write the file atomically. Raises OSError."""
+    document = {"schema": QUERY_RESULTS_SCHEMA, "run": run, "queries": [wire.to_dict(result) for result in results]}
+    part = journal.with_name(f".{QUERY_RESULTS_FILE}.part")
+    with open(part, "w", encoding="ascii", opener=open_private) as file:
+        file.write(json.dumps(document, indent=1) + "\n")
+    part.replace(journal.with_name(QUERY_RESULTS_FILE))
+
+
+def load_query_results(journal: Path, run: str) -> tuple[PhaseQueryResult, ...]:
+    """Return nothing if the file is missing or belongs to another run. Raises JournalError."""
+    try:
+        document = json.loads(journal.with_name(QUERY_RESULTS_FILE).read_bytes())
+    except FileNotFoundError:
+        return ()
+    except (OSError, ValueError, RecursionError) as error:
+        raise JournalError(f"cannot read {QUERY_RESULTS_FILE} next to the journal: {type(error).__name__}") from error
+    if not isinstance(document, dict) or document.get("schema") != QUERY_RESULTS_SCHEMA:
+        raise JournalError(f"{QUERY_RESULTS_FILE} next to the journal is damaged or from another stressor version")
+    return (
+        tuple(map(_parse_query_result, records.get_mappings(document, "queries"))) if document.get("run") == run else ()
+    )
+
+
+def _parse_query_result(data: RecordData) -> PhaseQueryResult:
+    raw = records.get_mapping(data, "figure")
+    counts = records.get_int(raw, "n"), records.get_int(raw, "expected")
+    measurement = Measurement(
+        records.get_text(raw, "name"), records.get_number(raw, "value"), PROMETHEUS_SOURCE, *counts
+    )
+    details = records.get_text(data, "asked"), records.get_text(data, "problem")
+    return PhaseQueryResult(records.get_text(data, "phase"), measurement, *details)
+
+
+store_option = click.option(
+    "--store", metavar="FILE", help="History database. Default: history.db in the state directory."
+)
+
+
+def resolve_store_location(option: str | None) -> str:
+    """Resolve the location from the option, the environment or the config file."""
+    settings = resolve_settings(os.environ, flags={"history": option})
+    return str(settings.get_effective("history").value or settings.state_dir / "history.db")
+
+
+@contextmanager
+def open_existing_store(option: str | None) -> Iterator[HistoryStore]:
+    """Open the database, or raise ConfigError if it is missing: read-only commands never create it."""
+    location = resolve_store_location(option)
+    if not store_exists(location):
+        raise ConfigError((f"no history at {location} yet. Run `stressor history import`.",))
+    with open_store(location) as store:
+        yield store
+
+
+def load_run(name: str, option: str | None) -> StoredRun:
+    """Load a run from the database, or from its journal if the stored copy is missing or unfinished.
+
+    Raises ConfigError if neither has it.
+    """
+    location, path = resolve_store_location(option), get_journal_path(get_state_dir(os.environ), name)
+    stored = None
+    if store_exists(location):
+        with open_store(location) as store:
+            stored = store.get_run(name)
+    if path.is_file() and (stored is None or stored.exit_code is None):
+        return load_run_from_journal(path)
+    if stored is None:
+        raise ConfigError((f"run `{name}` not found in {location} or at {path}",))
+    return stored
+
+
+def load_run_from_journal(path: Path) -> StoredRun:
+    """Load a run with its saved Prometheus results. Raises JournalError with the path."""
+    journal = read_journal(path)
+    try:
+        run = build_stored_run(journal)
+        return add_query_results(run, load_query_results(path, run.run))
+    except JournalError as error:
+        raise JournalError(f"{path}: {error}") from error
+
+
+def record_to_dict(record: object) -> dict[str, object]:
+    """Convert a record to its JSON form."""
+    data = encode_value(record)
+    assert isinstance(data, dict)
+    return data
+
+
+def store_exists(location: str) -> bool:
+    """Return whether the file exists. A URL is assumed to exist."""
+    try:
+        return "://" in location or path_exists(Path(location))
+    except OSError as error:
+        raise ConfigError((f"{location}: cannot be read: {error.strerror}",)) from error

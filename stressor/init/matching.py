@@ -1,0 +1,439 @@
+"""Match the hosts given to `stressor init` with the cluster's nodes, host keys and distribution. No I/O.
+
+A host matches a node by name or address. A mismatch is an error if the draft would be wrong, and a note if it would
+only be incomplete. No host is dropped silently.
+"""
+
+import os
+import re
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from types import MappingProxyType
+
+from stressor.common.metrics_url import DEFAULT_URL
+from stressor.config.values import CLUSTER_VARIABLES
+from stressor.errors import ConfigError
+from stressor.etcd.model import Distro
+from stressor.init.hosts import HostEntry, validate_host_name
+from stressor.inventory.routes import ALL_HOST_VARIABLES
+from stressor.kube.model import NodeFacts
+from stressor.kube.taints import find_blocking_taints
+from stressor.model import Role, Transport
+from stressor.ssh.host_keys import TrustedKeys, parse_known_hosts
+
+_EMBEDDED_ETCD_DISTROS = (Distro.RKE2, Distro.K3S)
+"""Distributions that label every etcd node."""
+
+
+@dataclass(frozen=True, slots=True)
+class DraftHost:
+    """A host in the draft. `etcd` and `apiserver` are inferred; `notes` become comments above it."""
+
+    name: str
+    address: str
+    roles: frozenset[Role]
+    etcd: bool = False
+    apiserver: bool = False
+    variables: Mapping[str, object] = field(default_factory=dict)
+    notes: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class MatchedHosts:
+    """The draft's hosts, notes on mismatches, and the nodes that no entry names (`unlisted`)."""
+
+    hosts: tuple[DraftHost, ...]
+    notes: tuple[str, ...] = ()
+    unlisted: tuple[DraftHost, ...] = ()
+
+
+def convert_nodes_to_entries(nodes: Sequence[NodeFacts]) -> tuple[HostEntry, ...]:
+    """Convert nodes to host entries. Raises ConfigError if a node has no InternalIP."""
+    without_ip = [node.name for node in nodes if not node.internal_ips]
+    if without_ip:
+        message = f"the API reports no InternalIP for {', '.join(without_ip)}: list the hosts with --hosts FILE"
+        raise ConfigError((message,))
+    return tuple(HostEntry(n.name, n.internal_ips[0], origin="the API's nodes") for n in nodes)
+
+
+def match_hosts_to_nodes(
+    entries: Sequence[HostEntry],
+    nodes: Sequence[NodeFacts] | None,
+    distro: Distro | None = None,
+    *,
+    keep_all: bool = True,
+) -> MatchedHosts:
+    """Assign roles to hosts. `nodes` is None if the API was not queried or failed.
+
+    A host without a role is an error with `keep_all`, and is otherwise omitted with a note, because Ansible inventories
+    also list unrelated machines. Raises ConfigError, also if there is no control-plane host.
+    """
+    matcher = _HostMatcher(tuple(nodes or ()), nodes is not None, distro, _has_declared_etcd(entries))
+    hosts = tuple(filter(None, (matcher.match_host(entry, keep_all=keep_all) for entry in entries)))
+    if not any(Role.CONTROL_PLANE in host.roles for host in hosts) and not matcher.errors:
+        matcher.errors.append(
+            "no control-plane host found: add group=control_plane in the host list, or pass --control-plane-group"
+        )
+    if matcher.errors:
+        raise ConfigError(tuple(matcher.errors))
+    unlisted = tuple(matcher.find_unlisted_nodes())
+    return MatchedHosts(hosts, tuple(matcher.notes), unlisted)
+
+
+def infer_node_roles(node: NodeFacts) -> frozenset[Role]:
+    """Infer roles. An etcd node counts as control plane; an untainted control-plane node is also a worker."""
+    if not node.is_control_plane_or_etcd:
+        return frozenset({Role.WORKER})
+    if find_blocking_taints(node.taints, ()):
+        return frozenset({Role.CONTROL_PLANE})
+    return frozenset({Role.CONTROL_PLANE, Role.WORKER})
+
+
+def _has_declared_etcd(entries: Iterable[HostEntry]) -> bool:
+    return any(host.etcd and Role.BYSTANDER not in host.roles for host in entries)
+
+
+@dataclass(slots=True)
+class _HostMatcher:
+    """Matches entries to nodes, collecting errors and notes."""
+
+    nodes: tuple[NodeFacts, ...]
+    has_node_list: bool
+    distro: Distro | None
+    has_declared_etcd: bool
+    errors: list[str] = field(default_factory=list)
+    notes: list[str] = field(default_factory=list)
+    claimed: dict[str, str] = field(default_factory=dict)
+
+    def match_host(self, entry: HostEntry, *, keep_all: bool) -> DraftHost | None:
+        """Return the draft host, or None if it is omitted or invalid."""
+        node = self._find_node(entry)
+        roles = self._resolve_roles(entry, node)
+        if not roles and not keep_all:
+            self.notes.append(f"left out: {entry.name}, which is in no recognised group")
+            return None
+        problem = validate_host_name(entry.name)
+        if problem is not None:
+            self._add_error(entry, f"its name {problem}")
+        if not roles:
+            self._add_error(entry, self._describe_missing_role())
+        address = entry.address or next(iter(node.internal_ips if node else ()), None)
+        if address is None:
+            raw_address = entry.raw_address or entry.name
+            remedy = f"use its address (getent ahosts {raw_address})"
+            self._add_error(entry, f"`{raw_address}` is not an IP address, and abort must work without DNS: {remedy}")
+            return None
+        notes = tuple(self._describe_match(entry, node, roles))
+        return DraftHost(
+            name=entry.name,
+            address=address,
+            roles=roles,
+            etcd=self._runs_etcd(entry, node, roles),
+            apiserver=_runs_apiserver(entry, node, roles),
+            variables=entry.variables,
+            notes=notes,
+        )
+
+    def find_unlisted_nodes(self) -> Iterator[DraftHost]:
+        """Yield the nodes that no entry names, and add a note for each."""
+        for node in self.nodes:
+            if node.name in self.claimed:
+                continue
+            address = next(iter(node.internal_ips), "")
+            roles = infer_node_roles(node)
+            is_control_plane = Role.CONTROL_PLANE in roles
+            consequence = "its etcd will not be monitored" if is_control_plane else "it will carry no load"
+            self.notes.append(f"node {node.name} ({address}) is not in the host list: {consequence}")
+            yield DraftHost(node.name, address, roles)
+
+    def _add_error(self, entry: HostEntry, message: str) -> None:
+        self.errors.append(f"{entry.origin}: host `{entry.name}`: {message}")
+
+    def _describe_missing_role(self) -> str:
+        if not self.has_node_list:
+            return "it has no group: add group=control_plane or group=workers"
+        known = ", ".join(f"{node.name} {'/'.join(node.internal_ips)}" for node in self.nodes)
+        return (
+            f"no node of the cluster has its name or address (nodes: {known or 'none'}): correct "
+            "it, or add group=bystanders (another cluster's host) or group=etcd (external etcd)"
+        )
+
+    def _find_node(self, entry: HostEntry) -> NodeFacts | None:
+        names = {entry.name, entry.raw_address} - {""}
+        by_name = [node for node in self.nodes if node.name in names]
+        addresses = {entry.address, entry.raw_address} - {"", None}
+        by_address = [node for node in self.nodes if not addresses.isdisjoint(node.addresses)]
+        matches = by_name or by_address
+        if by_name and by_address and by_name[0].name != by_address[0].name:
+            message = f"{entry.address} belongs to node {by_address[0].name}, but the name matches another node"
+            self._add_error(entry, f"{message}: correct one of the two")
+        if not matches:
+            return None
+        node = matches[0]
+        first = self.claimed.setdefault(node.name, entry.name)
+        if first != entry.name:
+            self._add_error(entry, f"matches node {node.name}, as does `{first}`: remove one")
+        return node
+
+    def _resolve_roles(self, entry: HostEntry, node: NodeFacts | None) -> frozenset[Role]:
+        if Role.BYSTANDER in entry.roles:
+            if node is not None:
+                message = f"is node {node.name} of this cluster, so it cannot be a bystander"
+                self._add_error(entry, f"{message}; remove it from the group bystanders")
+            return entry.roles
+        roles = entry.roles
+        if node is not None:
+            # A control-plane node is always monitored, whatever the host list says.
+            node_roles = infer_node_roles(node)
+            roles = (roles or node_roles) | (node_roles & {Role.CONTROL_PLANE})
+        if entry.etcd and Role.CONTROL_PLANE not in roles:
+            roles |= {Role.CONTROL_PLANE} if node or roles else {Role.ETCD}
+        return roles
+
+    def _runs_etcd(self, entry: HostEntry, node: NodeFacts | None, roles: frozenset[Role]) -> bool:
+        if Role.BYSTANDER in roles:
+            return False
+        if self.has_declared_etcd:
+            return entry.etcd
+        if node is not None and self.distro in _EMBEDDED_ETCD_DISTROS:
+            return "etcd" in node.roles
+        return Role.CONTROL_PLANE in roles
+
+    def _describe_match(self, entry: HostEntry, node: NodeFacts | None, roles: frozenset[Role]) -> Iterator[str]:
+        if node is None:
+            yield from self._describe_unmatched(entry, roles)
+            return
+        if entry.name != node.name:
+            yield f"Node {node.name}."
+        if entry.address is None:
+            raw_address = entry.raw_address or entry.name
+            yield f"Its address is the API's InternalIP; {entry.origin} has `{raw_address}`."
+        elif entry.address not in node.addresses:
+            yield f"Its InternalIP in the API is {', '.join(node.internal_ips) or 'not set'}."
+        if entry.roles and roles != entry.roles and not entry.etcd:
+            note = f"{entry.name} is a control-plane node according to the API, but not in {entry.origin}"
+            self.notes.append(note)
+            yield f"A control-plane node according to the API, but not in {entry.origin}."
+
+    def _describe_unmatched(self, entry: HostEntry, roles: frozenset[Role]) -> Iterator[str]:
+        if self.has_node_list and roles.isdisjoint({Role.BYSTANDER, Role.ETCD}):
+            message = "no node of the cluster has its name or address: preflight will fail for it"
+            self.notes.append(f"{entry.name}: {message}")
+            yield f"{message.capitalize()}."
+
+
+def _runs_apiserver(entry: HostEntry, node: NodeFacts | None, roles: frozenset[Role]) -> bool:
+    if node is not None:
+        return node.control_plane
+    return Role.CONTROL_PLANE in roles & entry.roles
+
+
+# Host keys. Only keys in existing known_hosts files are trusted: a key fetched from the host proves nothing.
+
+_HOST_KEY_VARIABLES = ("stressor_host_key", "stressor_known_hosts")
+
+
+@dataclass(frozen=True, slots=True)
+class KnownHostsFile:
+    """A known_hosts file: its path as the inventory will name it, and its text."""
+
+    path: str
+    text: str
+
+
+def add_known_host_key(host: DraftHost, files: Sequence[KnownHostsFile]) -> DraftHost:
+    """Return the host with its key source set, if a known_hosts file has it.
+
+    A file that lists the address is referenced. If it lists only the name, the fingerprints are copied, because
+    stressor looks up hosts by address.
+    """
+    if is_trusted(host):
+        return host
+    port = host.variables.get("ansible_port", 22)
+    assert isinstance(port, int)
+    for file in files:
+        if _list_valid_fingerprints(parse_known_hosts(file.text, host.address, port)):
+            return _add_variables(host, {"stressor_known_hosts": file.path})
+    for file in files:
+        fingerprints = _list_valid_fingerprints(parse_known_hosts(file.text, host.name, port))
+        if fingerprints:
+            note = f"Host key copied from {file.path}, entry {host.name}."
+            pinned = _add_variables(host, {"stressor_host_key": " ".join(fingerprints)})
+            return replace(pinned, notes=(*host.notes, note))
+    return host
+
+
+def describe_authorities(hosts: Sequence[DraftHost], files: Sequence[KnownHostsFile]) -> Iterator[str]:
+    """Yield a note for each file that has only a certificate authority for some of the hosts."""
+    for file in files:
+        names = [host.name for host in hosts if not is_trusted(host) and _has_authority(host, file)]
+        if names:
+            yield (
+                f"{file.path} has a @cert-authority line for {', '.join(names)}, but host "
+                "certificates are not supported: set stressor_host_key for each host"
+            )
+
+
+def _has_authority(host: DraftHost, file: KnownHostsFile) -> bool:
+    port = host.variables.get("ansible_port", 22)
+    assert isinstance(port, int)
+    names = (host.address, host.name)
+    return any(parse_known_hosts(file.text, name, port).has_authority for name in names)
+
+
+def is_trusted(host: DraftHost) -> bool:
+    """Return whether the host has a key source, or needs none."""
+    local = host.variables.get("stressor_transport") == Transport.LOCAL
+    return local or any(name in host.variables for name in _HOST_KEY_VARIABLES)
+
+
+def _list_valid_fingerprints(trust: TrustedKeys) -> tuple[str, ...]:
+    fingerprints = tuple(key.compute_fingerprint() for key in trust.keys if key not in trust.revoked)
+    return tuple(dict.fromkeys(fingerprints))
+
+
+def _add_variables(host: DraftHost, variables: Mapping[str, object]) -> DraftHost:
+    return replace(host, variables={**host.variables, **variables})
+
+
+# Option values and the cluster name.
+
+_GENERIC_CLUSTER_NAMES = frozenset({"kubernetes", "default", "local", "cluster", "k3s", "rke2"})
+"""Default names of kubeadm, k3s and RKE2. Two clusters with one name would share a lifeline file."""
+_MAX_CLUSTER_NAME_LENGTH = 63
+_UID_PREFIX_LENGTH = 8
+"""Long enough to distinguish one operator's clusters."""
+
+
+def parse_as_variables(candidates: Iterable[tuple[str, str, object]]) -> Mapping[str, object]:
+    """Parse (origin, variable, value) triples as inventory variables, skipping None. Raises ConfigError."""
+    errors: list[str] = []
+    variables: dict[str, object] = {}
+    for origin, variable, value in candidates:
+        if value is None:
+            continue
+        parse = ALL_HOST_VARIABLES.get(variable) or CLUSTER_VARIABLES[variable]
+        try:
+            variables[variable] = parse(value)
+        except ValueError as error:
+            errors.append(f"{origin}: {error}")
+        else:
+            # Parsers strip whitespace, so a context with such a name would not be found again.
+            if isinstance(value, str) and variables[variable] != value:
+                errors.append(f"{origin}: `{value}` begins or ends with a space")
+    if errors:
+        raise ConfigError(tuple(errors))
+    return variables
+
+
+def derive_cluster_name(kubeconfig_name: str | None, uid: str | None) -> tuple[str, str]:
+    """Derive the cluster name from its kubeconfig name, and return it with a note.
+
+    A generic name gets a UID prefix appended. Raises ConfigError if no unique name can be derived.
+    """
+    base = re.sub(r"[^a-z0-9.-]+", "-", (kubeconfig_name or "").lower()).strip("-.")
+    if not base or (base in _GENERIC_CLUSTER_NAMES and uid is None):
+        problem = f"has the generic name `{kubeconfig_name}`" if kubeconfig_name else "has no usable name"
+        raise ConfigError((f"the cluster {problem} in the kubeconfig: name it with --cluster NAME",))
+    if base not in _GENERIC_CLUSTER_NAMES:
+        return base[:_MAX_CLUSTER_NAME_LENGTH].strip("-."), ""
+    assert uid is not None
+    note = f"The kubeconfig uses the generic name `{kubeconfig_name}`: consider a more descriptive name."
+    return f"{base}-{uid[:_UID_PREFIX_LENGTH]}", note
+
+
+def make_path_absolute(path: str) -> str:
+    """Make `path` absolute. A leading `~` is expanded later, for the user who reads the file."""
+    return path if path.startswith("~") else os.path.abspath(path)
+
+
+# Default etcd locations by distribution. These are guesses, which preflight verifies.
+#
+# Sources: kubeadm's etcd manifest (listen-metrics-urls, data-dir); RKE2 and k3s (pkg/etcd: metrics on loopback, 5 s
+# election timeout); kubespray's etcd_defaults role; OpenShift's cluster-etcd-operator; the Talos documentation. etcd's
+# default election timeout is 1 s.
+
+API_PORT = 6443
+"""The default kube-apiserver port of kubeadm, RKE2 and k3s."""
+
+_OPENSHIFT_IMAGES = ("Red Hat Enterprise Linux CoreOS", "CentOS Stream CoreOS")
+_OPENSHIFT_LABEL = "node.openshift.io/os_id"
+_UPSTREAM_VERSION = re.compile(r"v\d+\.\d+\.\d+")
+_RANCHER_VERSION = re.compile(r"v\d+\.\d+\.\d+\+(rke2r|k3s)\d+")
+
+
+@dataclass(frozen=True, slots=True)
+class EtcdDefaults:
+    """A distribution's default etcd settings.
+
+    `name` is the value of `--distro`. `caveat` says why the metrics URL does not work by default.
+    """
+
+    name: str
+    etcd_metrics_url: str
+    etcd_data_dir: str
+    election_timeout_s: float
+    caveat: str = ""
+
+
+ETCD_DEFAULTS: Mapping[Distro, EtcdDefaults] = MappingProxyType(
+    {
+        Distro.KUBEADM: EtcdDefaults("kubeadm", DEFAULT_URL, "/var/lib/etcd", 1.0),
+        Distro.RKE2: EtcdDefaults("rke2", DEFAULT_URL, "/var/lib/rancher/rke2/server/db/etcd", 5.0),
+        Distro.K3S: EtcdDefaults("k3s", DEFAULT_URL, "/var/lib/rancher/k3s/server/db/etcd", 5.0),
+        Distro.SYSTEMD: EtcdDefaults(
+            "kubespray",
+            DEFAULT_URL,
+            "/var/lib/etcd",
+            5.0,
+            "kubespray's etcd has no metrics port by default: set etcd_metrics_port: 2381 in "
+            "kubespray and apply it, which restarts etcd",
+        ),
+        Distro.OPENSHIFT: EtcdDefaults(
+            "openshift",
+            "https://127.0.0.1:9978/metrics",
+            "/var/lib/etcd",
+            1.0,
+            "OpenShift serves etcd's metrics only over TLS, which the gates cannot read: "
+            "`run` will be refused; `diagnose` does not need them",
+        ),
+        Distro.TALOS: EtcdDefaults(
+            "talos",
+            DEFAULT_URL,
+            "/var/lib/etcd",
+            1.0,
+            "Talos has no SSH: no command that logs in to a host works, including `run`",
+        ),
+    }
+)
+DISTROS_BY_NAME: Mapping[str, Distro] = MappingProxyType(
+    {layout.name: distro for distro, layout in ETCD_DEFAULTS.items()}
+)
+
+
+def detect_node_os(nodes: Iterable[NodeFacts]) -> tuple[Distro, str] | None:
+    """Return OpenShift or Talos with the evidence; their kubelet versions look like kubeadm's.
+
+    One node is enough: OpenShift's workers may run RHEL.
+    """
+    for node in nodes:
+        if node.os_image.startswith("Talos"):
+            return Distro.TALOS, f"node {node.name} runs {node.os_image}"
+        if node.os_image.startswith(_OPENSHIFT_IMAGES):
+            return Distro.OPENSHIFT, f"node {node.name} runs {node.os_image}"
+        if _OPENSHIFT_LABEL in node.labels:
+            return Distro.OPENSHIFT, f"node {node.name} has the label {_OPENSHIFT_LABEL}"
+    return None
+
+
+def detect_distro_from_versions(kubelet_versions: Iterable[str]) -> Distro | None:
+    """Detect RKE2 or k3s by version suffix, and kubeadm by its absence. None if mixed, missing or unknown."""
+    distros = {_classify_version(version) for version in kubelet_versions}
+    return distros.pop() if len(distros) == 1 else None
+
+
+def _classify_version(version: str) -> Distro | None:
+    if _UPSTREAM_VERSION.fullmatch(version):
+        return Distro.KUBEADM
+    match = _RANCHER_VERSION.fullmatch(version)
+    return {"rke2r": Distro.RKE2, "k3s": Distro.K3S}[match[1]] if match else None

@@ -1,1 +1,0 @@
-"""Collect, decode, compare and draw CPU profiles of Go programs."""

@@ -1,0 +1,1 @@
+"""Collects and compares Go CPU profiles (pprof)."""

@@ -1,0 +1,227 @@
+"""`stressor profile`: show where a Go program spends CPU time, and which functions regressed."""
+
+import os
+import sys
+from pathlib import Path
+from typing import Any
+
+import click
+
+from stressor import __version__
+from stressor.common.options import output_option, output_option_with
+from stressor.errors import ConfigError
+from stressor.profiling import render as profiling_render
+from stressor.profiling.diff import build_scale, format_folded_stacks, render_speedscope
+from stressor.profiling.flamegraph import render_differential_graph, render_flame_graph
+from stressor.profiling.model import KubeComponent
+from stressor.profiling.render import NamedProfile
+from stressor.profiling.store import read_profile, read_profile_program
+from stressor.state.lifeline import get_state_dir
+
+_FILE = click.Path(exists=True, dir_okay=False, path_type=Path)
+_FILE_OR_DIR = click.Path(exists=True, path_type=Path)
+_OUTPUT_FILE = click.Path(dir_okay=False, path_type=Path)
+_SVG = click.option("--svg", type=_OUTPUT_FILE, help="Write a flame graph to this SVG file.")
+_SPEEDSCOPE = click.option(
+    "--speedscope", type=_OUTPUT_FILE, help="Write a file for the profile viewer speedscope.app."
+)
+_FORCE = click.option("--force", is_flag=True, help="Let --svg and --speedscope overwrite an existing file.")
+_COMPONENT = click.Choice([str(component) for component in KubeComponent])
+MAX_RECORDING_S = 300
+"""With a longer recording, a server with many busy cores exceeds the decoder's stack limit."""
+
+
+@click.group()
+def profile() -> None:
+    """Collect and compare CPU profiles of Kubernetes components.
+
+    Works with pprof profiles of Go programs such as kubelet, kube-apiserver and etcd. Only `collect` contacts a
+    cluster; the other commands read files.
+    """
+
+
+@profile.command("collect")
+@click.option("--inventory", help="Path of the Ansible inventory (YAML). Default: $STRESSOR_INVENTORY.")
+@click.option(
+    "--component",
+    "components",
+    multiple=True,
+    type=_COMPONENT,
+    help="Profile only this component. Repeatable.  [default: all]",
+)
+@click.option(
+    "--node",
+    "nodes",
+    multiple=True,
+    metavar="HOST",
+    help="Profile only on this inventory host. Repeatable.  [default: all]",
+)
+@click.option(
+    "--seconds",
+    type=click.IntRange(1, MAX_RECORDING_S),
+    default=30,
+    show_default=True,
+    help="Recording duration. All components are recorded in parallel.",
+)
+@click.option(
+    "--phase", default="", help="Wait for a run on this machine to reach the load of this phase, then record."
+)
+@output_option
+def collect_command(
+    inventory: str | None, components: tuple[str, ...], nodes: tuple[str, ...], seconds: int, phase: str, output: str
+) -> None:
+    """Record CPU profiles of the cluster's components for later comparison.
+
+    Kubelets and API servers are profiled through the API; etcd, the controller manager and the scheduler
+    over SSH. Profiling adds a little CPU load. Exits with 6 if a component has no profile.
+
+    \b
+    Example:
+      stressor profile collect --component kubelet --seconds 60
+    """
+    # Imported lazily to keep --help fast.
+    from stressor.profiling.render import get_collection_exit_code, render_collection_json, render_collection_text
+    from stressor.profiling.service import CollectOptions
+    from stressor.profiling.service import collect_profiles as collect_profiles
+
+    options = CollectOptions(tuple(map(KubeComponent, components)), nodes, seconds, phase)
+    result = collect_profiles(inventory, options)
+    render = render_collection_json if output == "json" else render_collection_text
+    click.echo(render(result.collection, result.folder, result.next_command), nl=False)
+    sys.exit(int(get_collection_exit_code(result.collection)))
+
+
+@profile.command("show")
+@click.argument("file", type=_FILE)
+@_SVG
+@_SPEEDSCOPE
+@_FORCE
+@output_option_with("folded", help_text="Output format. folded prints one stack per line, for flamegraph.pl.")
+def show_command(file: Path, svg: Path | None, speedscope: Path | None, force: bool, output: str) -> None:
+    """Show which functions use the most CPU time in the profile FILE."""
+    named = _read_named_profile(file)
+    scale = build_scale(named.profile, named.profile)
+    if svg is not None:
+        _write_file(
+            svg,
+            render_flame_graph(named.profile, [profiling_render.format_heading("", named, scale.after, scale.unit)]),
+            force,
+        )
+    _write_speedscope(speedscope, (named,), force)
+    if output == "folded":
+        for line in format_folded_stacks(named.profile):
+            click.echo(line)
+    else:
+        render = profiling_render.render_profile_json if output == "json" else profiling_render.render_profile_text
+        click.echo(render(named, scale), nl=False)
+
+
+@profile.command("diff")
+@click.argument("before", type=_FILE_OR_DIR)
+@click.argument("after", type=_FILE_OR_DIR)
+@click.option(
+    "--cores",
+    type=(click.IntRange(1), click.IntRange(1)),
+    metavar="BEFORE AFTER",
+    help="Core counts of the two machines. Use this if the load scaled with the core count.",
+)
+@click.option("--component", type=_COMPONENT, help="With two directories: show the details of this component.")
+@_SVG
+@_SPEEDSCOPE
+@_FORCE
+@output_option
+def diff_command(before: Path, after: Path, component: str | None, output: str, **options: Any) -> None:
+    """Show which functions got slower from BEFORE to AFTER.
+
+    Give two profile files, or two directories written by `collect`. The most likely cause is listed
+    first. Changes that more load or a busier machine can explain are ignored.
+
+    \b
+    Example:
+      stressor profile diff before.pb.gz after.pb.gz --svg diff.svg
+    """
+    folders = {before.is_dir(), after.is_dir()}
+    if len(folders) == 2:
+        raise click.UsageError("give two files, or two directories written by `collect`")
+    if folders == {False}:
+        if component is not None:
+            raise click.UsageError("--component needs two directories")
+        _print_diff(_read_named_profile(before), _read_named_profile(after), output, options)
+    elif component is not None:
+        from stressor.profiling.service import merge_common_hosts, open_collection
+
+        merged_profiles = merge_common_hosts(open_collection(before), open_collection(after), KubeComponent(component))
+        _print_diff(*merged_profiles, output, options, "--component", component)
+    elif any(options.values()):
+        raise click.UsageError("with two directories, --svg, --speedscope and --cores need --component")
+    else:
+        _print_collection_diff(before, after, output)
+
+
+@profile.command("since")
+@click.argument("time")
+@click.option("--phase", help="Use only profiles recorded under the load of this phase.")
+@click.option("--cluster", help="Cluster name. Needed only if several clusters have profiles.")
+@output_option
+def since_command(time: str, phase: str | None, cluster: str | None, output: str) -> None:
+    """Compare the profiles recorded just before and just after TIME.
+
+    TIME is that of the first bad run, as `stressor changepoints` shows it: 2026-10-19T14:13:20Z.
+    """
+    from stressor.common.options import parse_timestamp
+    from stressor.profiling.service import find_collections_around
+
+    _print_collection_diff(
+        *find_collections_around(get_state_dir(os.environ), cluster, parse_timestamp(time), phase), output
+    )
+
+
+def _print_diff(
+    before: NamedProfile, after: NamedProfile, output: str, options: dict[str, Any], *selection_args: str
+) -> None:
+    """Print the diff of two profiles and exit. `selection_args` selected them from their directories."""
+    result = profiling_render.diff_profiles(before, after, build_scale(before.profile, after.profile, options["cores"]))
+    if options["svg"] is not None:
+        lines = profiling_render.format_diff_headings(result)
+        svg = render_differential_graph(result.before.profile, after.profile, result.scale, lines)
+        _write_file(options["svg"], svg, options["force"])
+    _write_speedscope(options["speedscope"], (before, after), options["force"])
+    next_command = None if options["svg"] else profiling_render.build_svg_command(result, *selection_args)
+    render = profiling_render.render_diff_json if output == "json" else profiling_render.render_diff_text
+    click.echo(render(result, next_command), nl=False)
+    sys.exit(int(result.exit_code))
+
+
+def _print_collection_diff(before: Path, after: Path, output: str) -> None:
+    """Print a summary for each component, regressed ones first, and exit."""
+    from stressor.profiling import service
+    from stressor.profiling.render import get_comparison_exit_code, render_comparison_json, render_comparison_text
+
+    old, new = service.open_collection(before), service.open_collection(after)
+    comparisons = service.compare_collections(old, new)
+    render = render_comparison_json if output == "json" else render_comparison_text
+    next_command = service.build_detail_command(comparisons)
+    click.echo(render(old.collection, new.collection, comparisons, next_command), nl=False)
+    sys.exit(int(get_comparison_exit_code(comparisons)))
+
+
+def _read_named_profile(path: Path) -> NamedProfile:
+    """Raises ProfileError, which names the file."""
+    return NamedProfile(str(path), read_profile(path), read_profile_program(path))
+
+
+def _write_speedscope(path: Path | None, profiles: tuple[NamedProfile, ...], force: bool) -> None:
+    if path is not None:
+        views = {named.name: named.profile for named in profiles}
+        _write_file(path, render_speedscope(views, f"stressor {__version__}"), force)
+
+
+def _write_file(path: Path, text: str, force: bool) -> None:
+    """Raises ConfigError if the file exists or cannot be written."""
+    try:
+        with path.open("w" if force else "x", encoding="utf-8") as file:
+            file.write(text)
+    except FileExistsError as error:
+        raise ConfigError((f"{path} exists: choose another file, or add --force",)) from error
+    except OSError as error:
+        raise ConfigError((f"{path}: {error.strerror}",)) from error

@@ -1,0 +1,375 @@
+"""Record CPU profiles of a cluster's components in parallel.
+
+Kubelets and API servers are reached through the API. etcd, the controller manager and the scheduler listen only on
+their host and are reached over SSH. A failure is reported and does not affect the others.
+"""
+
+import json
+import ssl
+import threading
+import time
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from concurrent.futures import Future
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+from functools import partial
+from typing import assert_never
+from urllib.parse import quote, urlsplit
+
+from stressor.common.concurrency import Deadline
+from stressor.common.framing import format_host_port
+from stressor.controller.quorum import list_etcd_hosts
+from stressor.errors import KubeError, RemoteError
+from stressor.etcd.diagnose.collector import EtcdDiagnoser
+from stressor.etcd.tls import load_client_tls, resolve_host_paths
+from stressor.kube.apiserver import ApiServerCredentials, connect_tls, load_credentials
+from stressor.kube.client import get_auth_headers
+from stressor.kube.model import Kube, KubeLogin, NodeFacts
+from stressor.kube.nodes import match_nodes
+from stressor.model import Host, Role
+from stressor.net.http import Headers, HttpResponse, TlsStream, http_get
+from stressor.net.tunnel import FetchedPage, FetchFailed, HostEndpoint, TlsFilePaths, request_endpoint
+from stressor.profiling import model
+from stressor.profiling.model import KubeComponent, ProfileProblem, explain_http_error
+from stressor.profiling.pprof import MAX_GZIP_BYTES
+from stressor.ssh.base import CommandOutcome, Completed, Remote, SocketStream, Stream, TimedOut, Unreachable
+
+# Non-resource paths, such as profiles, are requested from each API server directly, with the kubeconfig's full
+# credentials (plugin token, impersonation) and a limit on the response size.
+
+LIST_NODES_TIMEOUT_S = 5.0
+
+
+@dataclass(frozen=True, slots=True)
+class ApiAccess:
+    """Credentials and node names for direct requests to API servers.
+
+    `url` is the kubeconfig's server. `nodes` maps host names to nodes, or is the reason why they are unknown.
+    `unverified_tls` presents the same client certificate without verifying the server.
+    """
+
+    url: str
+    credentials: ApiServerCredentials = field(repr=False)
+    unverified_tls: ssl.SSLContext
+    headers: Headers = field(repr=False)
+    nodes: Mapping[str, NodeFacts] | str
+
+    @property
+    def sends_token(self) -> bool:
+        """Whether requests carry a token that the server could reuse."""
+        return any(name.lower() == "authorization" for name, _ in self.headers)
+
+    def find_node(self, host: Host) -> NodeFacts | None:
+        """Return the node of `host`, if known."""
+        return None if isinstance(self.nodes, str) else self.nodes.get(host.name)
+
+
+def build_api_access(login: KubeLogin, kube: Kube, hosts: Sequence[Host]) -> ApiAccess:
+    """Build the access for `login`. Raises KubeError if the credentials cannot be used."""
+    unverified_tls = load_credentials(login).context
+    unverified_tls.check_hostname = False
+    unverified_tls.verify_mode = ssl.CERT_NONE
+    nodes: Mapping[str, NodeFacts] | str
+    try:
+        nodes = match_nodes(hosts, kube.list_nodes(deadline_s=LIST_NODES_TIMEOUT_S))
+    except KubeError as error:
+        nodes = str(error)
+    url = str(login.cluster.get("server", ""))
+    return ApiAccess(url, load_credentials(login), unverified_tls, get_auth_headers(login), nodes)
+
+
+def fetch_api_path(api: ApiAccess, url: str, path: str, *, deadline_s: float, limit_bytes: int) -> HttpResponse:
+    """GET `path` from the API server at `url`. Raises KubeError if no complete response arrives."""
+    deadline = Deadline.after(deadline_s)
+    try:
+        parts = urlsplit(url)
+        if parts.scheme != "https" or parts.hostname is None:
+            raise ValueError("not an https:// address")
+        end_s = time.monotonic() + deadline_s
+        connection = connect_tls(parts.hostname, parts.port or 443, api.credentials, end_s)
+        stream = SocketStream(connection, lambda: None)
+        try:
+            return http_get(
+                stream,
+                parts.path.rstrip("/") + path,
+                host=parts.netloc,
+                deadline_s=deadline.remaining_s(),
+                limit_bytes=limit_bytes,
+                headers=api.headers,
+            )
+        finally:
+            stream.close()
+    except TimeoutError as error:
+        raise KubeError(f"{url}: no complete response within {deadline_s:.0f} s") from error
+    except (RemoteError, OSError, ValueError) as error:
+        raise KubeError(f"{url}: {error}") from error
+
+
+PPROF_PATH = "/debug/pprof/profile"
+SECURE_PORTS: Mapping[KubeComponent, int] = {KubeComponent.CONTROLLERS: 10257, KubeComponent.SCHEDULER: 10259}
+"""The default --secure-port (kubernetes, cmd/kube-controller-manager and cmd/kube-scheduler)."""
+LOGIN_TIMEOUT_S = 14.0
+VERSION_TIMEOUT_S = 5.0
+MAX_VERSION_BYTES = 65536
+MARGIN_S = 20.0
+"""Added to the recording time for handshakes and the transfer of a few hundred KB."""
+MAX_OVERHEAD_S = 120.0
+"""Added to the recording time for all setup: SSH logins on each route, and finding etcd's certificate."""
+_NODE_ROLES = frozenset({Role.CONTROL_PLANE, Role.WORKER})
+
+Connect = Callable[[Host, int], Remote]
+
+
+@dataclass(frozen=True, slots=True)
+class ProfileTarget:
+    """One component on one host."""
+
+    component: KubeComponent
+    host: Host
+
+
+@dataclass(frozen=True, slots=True)
+class RawProfile:
+    """A raw profile and the program's version (empty if unknown)."""
+
+    data: bytes = field(repr=False)
+    version: str = ""
+
+
+class _ProfileUnavailable(Exception):
+    """Carries a ProfileProblem up to `ProfileRecorder.record_target`."""
+
+    def __init__(self, problem: ProfileProblem) -> None:
+        super().__init__(problem.reason)
+        self.problem = problem
+
+
+def select_targets(
+    hosts: Sequence[Host], components: Collection[KubeComponent], names: Collection[str]
+) -> tuple[ProfileTarget, ...]:
+    """List each component on the hosts where it may run, limited to `names` if given.
+
+    Bystanders belong to other clusters and are never profiled.
+    """
+    control_plane = [host for host in hosts if Role.CONTROL_PLANE in host.roles]
+    hosts_by_component: Mapping[KubeComponent, Sequence[Host]] = {
+        KubeComponent.KUBELET: [host for host in hosts if host.roles & _NODE_ROLES],
+        KubeComponent.ETCD: list_etcd_hosts(hosts),
+    }
+    return tuple(
+        ProfileTarget(component, host)
+        for component in KubeComponent
+        if component in components
+        for host in hosts_by_component.get(component, control_plane)
+        if not names or host.name in names
+    )
+
+
+@dataclass(frozen=True, slots=True)
+class ProfileRecorder:
+    """Records each target for `seconds`.
+
+    If the API is unavailable, `api` is the reason. `ports` are those of the controller manager and scheduler.
+    `max_overhead_s` bounds the total extra wait, because a slow peer can exceed the timeouts of single steps.
+    """
+
+    api: ApiAccess | str
+    connect: Connect
+    seconds: int
+    max_overhead_s: float = MAX_OVERHEAD_S
+    ports: Mapping[KubeComponent, int] = field(default_factory=lambda: SECURE_PORTS)
+
+    def record_all(
+        self, profile_targets: Sequence[ProfileTarget]
+    ) -> Iterator[tuple[ProfileTarget, RawProfile | ProfileProblem]]:
+        """Record all targets in parallel, so they see the same load. Yields the results in order."""
+        deadline = Deadline.after(self.seconds + self.max_overhead_s)
+        futures = [
+            _run_in_background(partial(self.record_target, target), str(target.component)) for target in profile_targets
+        ]
+        for target, future in zip(profile_targets, futures, strict=True):
+            try:
+                result = future.result(deadline.remaining_s())
+            except TimeoutError:
+                result = ProfileProblem(f"timed out after {self.seconds + self.max_overhead_s:.0f} s")
+            yield target, result
+
+    def record_target(self, target: ProfileTarget) -> RawProfile | ProfileProblem:
+        try:
+            return self._record_component(target.component, target.host)
+        except _ProfileUnavailable as error:
+            return error.problem
+        except TimeoutError:
+            return ProfileProblem(f"no complete response within {self._limit_s:.0f} s")
+        except (KubeError, RemoteError) as error:
+            return ProfileProblem(str(error))
+
+    def _record_component(self, component: KubeComponent, host: Host) -> RawProfile:
+        match component:
+            case KubeComponent.KUBELET:
+                return self._record_kubelet(self._require_api(), host)
+            case KubeComponent.API_SERVER:
+                return self._record_api_server(self._require_api(), host)
+            case KubeComponent.ETCD:
+                return self._record_etcd(host)
+            case KubeComponent.CONTROLLERS | KubeComponent.SCHEDULER:
+                return self._record_on_secure_port(self._require_api(), component, host)
+            case _:
+                assert_never(component)
+
+    @property
+    def _request_path(self) -> str:
+        return f"{PPROF_PATH}?seconds={self.seconds}"
+
+    @property
+    def _limit_s(self) -> float:
+        return self.seconds + MARGIN_S
+
+    def _require_api(self) -> ApiAccess:
+        if isinstance(self.api, str):
+            raise _ProfileUnavailable(ProfileProblem(self.api))
+        return self.api
+
+    def _record_kubelet(self, api: ApiAccess, host: Host) -> RawProfile:
+        node = api.find_node(host)
+        if node is None:
+            reason = api.nodes if isinstance(api.nodes, str) else "this host is not a node of the cluster"
+            raise _ProfileUnavailable(ProfileProblem(reason))
+        path = f"/api/v1/nodes/{quote(node.name, safe='')}/proxy{self._request_path}"
+        response = self._fetch_profile(api, api.url, path)
+        return RawProfile(
+            _require_profile_body(KubeComponent.KUBELET, response.status, response.body), node.kubelet_version
+        )
+
+    def _record_api_server(self, api: ApiAccess, host: Host) -> RawProfile:
+        if host.apiserver_url is None:
+            reason = "the inventory has no apiserver_url for this host"
+            raise _ProfileUnavailable(ProfileProblem(reason, "set apiserver_url; see docs/inventory.md"))
+        response = self._fetch_profile(api, host.apiserver_url, self._request_path)
+        data = _require_profile_body(KubeComponent.API_SERVER, response.status, response.body)
+        return RawProfile(data, _fetch_api_version(api, host.apiserver_url))
+
+    def _fetch_profile(self, api: ApiAccess, url: str, path: str) -> HttpResponse:
+        return fetch_api_path(api, url, path, deadline_s=self._limit_s, limit_bytes=MAX_GZIP_BYTES)
+
+    def _record_etcd(self, host: Host) -> RawProfile:
+        """Authenticate with a client certificate from etcd's host, such as the one for health checks."""
+        (member,) = EtcdDiagnoser(self.connect).collect_facts((host,))
+        files, gateway = member.client_files, member.gateway
+        if files is None or gateway is None:
+            reason = member.problem or "no client certificate found for etcd"
+            raise _ProfileUnavailable(ProfileProblem(reason, "stressor diagnose"))
+        with self._connect_to_host(host, ("true",)) as (remote, _):
+            tls = load_client_tls(remote, files)
+            if isinstance(tls, str):
+                raise _ProfileUnavailable(ProfileProblem(tls))
+            tls_files = TlsFilePaths(*resolve_host_paths(files, member.distro))
+            endpoint = HostEndpoint(gateway.address, gateway.port, tls, tls_files)
+            response = request_endpoint(remote, endpoint, self._request_path, deadline_s=self._limit_s)
+        if isinstance(response, FetchFailed):
+            raise _ProfileUnavailable(ProfileProblem(response.detail))
+        if not isinstance(response, FetchedPage):
+            raise _build_unreachable_error(response)
+        version = member.status[-1].version if member.status else ""
+        return RawProfile(_require_profile_body(KubeComponent.ETCD, response.status, response.body), version)
+
+    def _record_on_secure_port(self, api: ApiAccess, component: KubeComponent, host: Host) -> RawProfile:
+        """Profile the controller manager or scheduler.
+
+        Their certificates are self-signed and cannot be verified, so a token is sent only to a port that root owns.
+        """
+        port = self.ports[component]
+        with self._connect_to_host(host, model.LIST_LISTENERS_ARGV) as (remote, outcome):
+            rows = _decode_listeners(outcome)
+            listener = model.find_port_owner(rows, port)
+            if listener is None:
+                reason = f"nothing listens on port {port}" if rows else "cannot list the host's listening ports"
+                raise _ProfileUnavailable(ProfileProblem(reason, absent=bool(rows)))
+            if api.sends_token and listener.uid != 0:
+                reason = f"port {port} belongs to uid {listener.uid}, not to root, so the token was not sent"
+                raise _ProfileUnavailable(ProfileProblem(reason, "use a kubeconfig with a client certificate"))
+            endpoint = HostEndpoint(listener.address, port, api.unverified_tls)
+            stream = endpoint.open_tunnel(remote, LOGIN_TIMEOUT_S)
+            if isinstance(stream, Unreachable | TimedOut):
+                raise _build_unreachable_error(stream)
+            # The process may have exited since the first check, and another may have taken its port.
+            recheck = remote.run(model.LIST_LISTENERS_ARGV, deadline_s=LOGIN_TIMEOUT_S) if api.sends_token else outcome
+            if model.find_port_owner(_decode_listeners(recheck), port) != listener:
+                stream.close()
+                raise _ProfileUnavailable(ProfileProblem(f"port {port} changed its owner, so the token was not sent"))
+            response = self._request_on_stream(api, stream, endpoint)
+        return RawProfile(_require_profile_body(component, response.status, response.body))
+
+    def _request_on_stream(self, api: ApiAccess, stream: Stream, endpoint: HostEndpoint) -> HttpResponse:
+        try:
+            # The handshake happens with the first write; the certificate is not inspected.
+            return http_get(
+                TlsStream(stream, api.unverified_tls),
+                self._request_path,
+                host=format_host_port(endpoint.local_address, endpoint.port),
+                deadline_s=self._limit_s,
+                limit_bytes=MAX_GZIP_BYTES,
+                headers=api.headers,
+            )
+        finally:
+            stream.close()
+
+    @contextmanager
+    def _connect_to_host(self, host: Host, argv: Sequence[str]) -> Iterator[tuple[Remote, CommandOutcome]]:
+        """Connect on the first route that works, or else the last one, and yield the outcome of `argv`."""
+        remote = self.connect(host, 0)
+        outcome = remote.run(argv, deadline_s=LOGIN_TIMEOUT_S)
+        for route in range(1, len(host.routes)):
+            if isinstance(outcome, Completed):
+                break
+            remote.close()
+            remote = self.connect(host, route)
+            outcome = remote.run(argv, deadline_s=LOGIN_TIMEOUT_S)
+        try:
+            yield remote, outcome
+        finally:
+            remote.close()
+
+
+def _decode_listeners(outcome: CommandOutcome) -> str:
+    """Return the host's listening sockets as /proc/net/tcp rows."""
+    if not isinstance(outcome, Completed):
+        raise _build_unreachable_error(outcome)
+    return outcome.stdout.decode("ascii", "replace")
+
+
+def _fetch_api_version(api: ApiAccess, url: str) -> str:
+    """Return the API server's version, or empty if unknown. Any user may read /version."""
+    try:
+        response = fetch_api_path(api, url, "/version", deadline_s=VERSION_TIMEOUT_S, limit_bytes=MAX_VERSION_BYTES)
+        return str(json.loads(response.body)["gitVersion"])
+    except (KubeError, ValueError, KeyError, TypeError):
+        return ""
+
+
+def _require_profile_body(component: KubeComponent, status: int, body: bytes) -> bytes:
+    if status != 200:
+        raise _ProfileUnavailable(explain_http_error(component, status, body))
+    return body
+
+
+def _build_unreachable_error(outcome: CommandOutcome) -> _ProfileUnavailable:
+    if isinstance(outcome, Unreachable):
+        return _ProfileUnavailable(ProfileProblem(f"unreachable: {outcome.reason}: {outcome.detail}"))
+    return _ProfileUnavailable(ProfileProblem("SSH timed out"))
+
+
+def _run_in_background(
+    work: Callable[[], RawProfile | ProfileProblem], name: str
+) -> Future[RawProfile | ProfileProblem]:
+    """Run `work` on a daemon thread, so that Ctrl-C does not wait for a profile."""
+    future: Future[RawProfile | ProfileProblem] = Future()
+
+    def run() -> None:
+        try:
+            future.set_result(work())
+        except BaseException as error:  # noqa: BLE001 - re-raised in the waiting thread
+            future.set_exception(error)
+
+    threading.Thread(target=run, name=f"profile {name}", daemon=True).start()
+    return future

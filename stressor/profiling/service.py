@@ -1,0 +1,453 @@
+"""Collect and store CPU profiles at the right moment of a run, and compare stored collections."""
+
+import contextlib
+import json
+import os
+import shlex
+import time
+from collections.abc import Collection as Names
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, nullcontext
+from dataclasses import dataclass, field
+from enum import StrEnum
+from pathlib import Path
+from urllib.parse import quote, unquote
+
+from stressor.cluster.connect import load_inventory_credentials, open_pinned_cluster
+from stressor.common.fs import path_exists
+from stressor.common.text import format_timestamp
+from stressor.config.settings import load_settings
+from stressor.config.yaml_loader import did_you_mean
+from stressor.errors import ConfigError, KubeError, ProfileError, Refused
+from stressor.inventory.loader import open_inventory
+from stressor.model import Inventory
+from stressor.profiling import store
+from stressor.profiling.collector import (
+    ApiAccess,
+    ProfileRecorder,
+    ProfileTarget,
+    RawProfile,
+    build_api_access,
+    select_targets,
+)
+from stressor.profiling.diff import build_scale
+from stressor.profiling.model import (
+    NO_SAMPLES,
+    KubeComponent,
+    ProfileCollection,
+    ProfileProblem,
+    ProfileRecording,
+    RecordingState,
+    find_common_hosts,
+    list_versions,
+    merge_profiles,
+)
+from stressor.profiling.pprof import decode_profile
+from stressor.profiling.render import ComponentComparison, NamedProfile, build_svg_command, diff_profiles
+from stressor.profiling.store import find_pair_around, format_stamp, get_profiles_root, load_collection, read_profiles
+from stressor.report.tail import LineTail
+from stressor.ssh.connect import connect_with_fallback
+from stressor.state.lifeline import RunEntry, get_lifeline_path, get_state_dir, read_lifeline
+from stressor.state.lookup import list_possibly_active_runs
+
+# Profiles are never recorded while a run is being stopped, and are comparable only under the same load. Both are read
+# from the run's files on this machine; the run is not involved.
+
+RUN_START_TIMEOUT_S = 900.0
+"""How long `--phase` waits for a run to start. The run may do a drill and preflight first."""
+POLL_INTERVAL_S = 1.0
+_TAIL_BYTES = 4 * 2**20
+"""More than a run on 64 hosts writes to its journal while it verifies the kill."""
+_KIND_BYTES = 80
+"""A record begins with its time and kind."""
+
+
+class PhaseLoadState(StrEnum):
+    """The state of a phase's load. ON: seen on a host and not ended. OVER: the run ended or has no such phase."""
+
+    AWAITED = "awaited"
+    BEGUN = "begun"
+    ON = "on"
+    STOPPED = "stopped"
+    OVER = "over"
+
+
+@dataclass(slots=True)
+class PhaseLoadTracker:
+    """Tails a run's journal to track the load of `phase`. `steps` counts the started steps of all phases."""
+
+    run: RunEntry
+    phase: str
+    load: PhaseLoadState = field(default=PhaseLoadState.AWAITED, init=False)
+    steps: int = field(default=0, init=False)
+    _warm_up_s: float = field(default=0.0, init=False)
+    _warm_at_s: float = field(default=0.0, init=False)
+    _journal: LineTail = field(init=False)
+
+    def __post_init__(self) -> None:
+        self._journal = LineTail(Path(self.run.journal_path))
+
+    def poll_state(self) -> PhaseLoadState:
+        """Read new journal records and return the current state."""
+        # A run is registered before its journal exists.
+        with contextlib.suppress(FileNotFoundError):
+            for lines in self._journal.read_new_lines():
+                for line in lines.splitlines():
+                    self._apply_record(line)
+        return self.load
+
+    def is_warm(self) -> bool:
+        """Return whether the load is running and its step's warm-up has passed."""
+        return self.poll_state() is PhaseLoadState.ON and time.monotonic() >= self._warm_at_s and self._is_run_alive()
+
+    def _is_run_alive(self) -> bool:
+        """A run writes once a second. A killed run writes no end, but its guards kill the load after this timeout."""
+        written_unix_s = Path(self.run.journal_path).stat().st_mtime
+        return time.time() - written_unix_s < self.run.beat_timeout_s
+
+    def _apply_record(self, line: bytes) -> None:
+        kind = line[:_KIND_BYTES]
+        if self.load in (PhaseLoadState.STOPPED, PhaseLoadState.OVER):
+            return
+        if b'"note.Plan"' in kind:
+            steps = json.loads(line)["data"]["steps"]
+            self.load = PhaseLoadState.AWAITED if self.phase in {s["phase"] for s in steps} else PhaseLoadState.OVER
+        elif b'"effect.StopLoad"' in kind:
+            self.load = PhaseLoadState.STOPPED
+        elif b'"effect.Finish"' in kind:
+            self.load = PhaseLoadState.OVER
+        elif b'"effect.StartLoad"' in kind:
+            step = json.loads(line)["data"]["step"]
+            self.load = PhaseLoadState.BEGUN if step["phase"] == self.phase else PhaseLoadState.AWAITED
+            self.steps, self._warm_up_s = self.steps + 1, float(step["warm_up_s"])
+        elif b'"event.LoadFinished"' in kind or b'"effect.ProveClean"' in kind:
+            self.load = PhaseLoadState.AWAITED
+        elif self.load is PhaseLoadState.BEGUN and _is_load(kind, line):
+            self.load, self._warm_at_s = PhaseLoadState.ON, time.monotonic() + self._warm_up_s
+
+
+def _is_load(kind: bytes, line: bytes) -> bool:
+    """Return whether the record shows load: processes on a host, or API requests, which need none."""
+    if b'"event.LoadSeen"' in kind:
+        return bool(json.loads(line)["data"]["processes"] > 0)
+    return b'"effect.GrantRequests"' in kind
+
+
+def find_active_run(state: Path, cluster: str) -> str:
+    """Return the run that may have load on the cluster according to the lifeline file, or empty.
+
+    Raises Refused if its load was stopped but is not proven dead, so that profiling adds no work.
+    """
+    run = _find_live_run(state, cluster)
+    if run is not None and _was_stopped(Path(run.journal_path)):
+        raise _build_stopped_error(run)
+    return "" if run is None else run.run
+
+
+@contextmanager
+def wait_for_phase_load(
+    phase: str, state: Path, cluster: str, poll_s: float = POLL_INTERVAL_S, start_timeout_s: float = RUN_START_TIMEOUT_S
+) -> Iterator[str]:
+    """Wait until a run's load of `phase` has warmed up, and yield the run's name.
+
+    Raises Refused if no run starts, if it is stopped or ends without that load, or if the load ends before the block
+    does.
+    """
+    end_s, tracker = time.monotonic() + start_timeout_s, None
+    while tracker is None or not tracker.is_warm():
+        live = _find_live_run(state, cluster)
+        if live is not None and live.deadline_unix_s < time.time():
+            # The run is not proven dead, but it is past its deadline and will start no load.
+            live = None
+        if live is not None and (tracker is None or live.run != tracker.run.run):
+            tracker = PhaseLoadTracker(live, phase)
+            continue
+        if tracker is not None:
+            _raise_if_ended(tracker, live)
+        elif time.monotonic() > end_s:
+            raise Refused(f"REFUSED: no run started on {cluster} within {start_timeout_s:.0f} s")
+        time.sleep(poll_s)
+    step = tracker.steps
+    yield tracker.run.run
+    if not tracker.is_warm() or tracker.steps != step:
+        reason = f"the load of phase {phase} ended while profiles were recorded"
+        raise Refused(f"REFUSED: {reason}. Nothing was saved: try fewer --seconds.")
+
+
+def _raise_if_ended(tracker: PhaseLoadTracker, live: RunEntry | None) -> None:
+    if tracker.load is PhaseLoadState.STOPPED:
+        raise _build_stopped_error(tracker.run)
+    if tracker.load is PhaseLoadState.OVER or live is None:
+        reason = f"run {tracker.run.run} has no remaining load in phase {tracker.phase}"
+        raise Refused(f"REFUSED: {reason}. Nothing was recorded.")
+
+
+def _find_live_run(state: Path, cluster: str) -> RunEntry | None:
+    """Return the most recently started run that may be alive."""
+    path = get_lifeline_path(state, cluster)
+    live = list_possibly_active_runs(read_lifeline(path).open_runs, time.time()) if path_exists(path) else ()
+    return max(live, key=lambda run: run.started_unix_s, default=None)
+
+
+def _was_stopped(journal: Path) -> bool:
+    """Read only the tail: the journal may cover hours."""
+    try:
+        with journal.open("rb") as file:
+            file.seek(max(0, journal.stat().st_size - _TAIL_BYTES))
+            return b'"effect.StopLoad"' in file.read(_TAIL_BYTES)
+    except OSError:
+        return False
+
+
+def _build_stopped_error(run: RunEntry) -> Refused:
+    reason = f"run {run.run} was stopped, and its load is not proven dead yet"
+    return Refused(f"REFUSED: {reason}. Nothing was recorded.\n  stressor abort --run {run.run}")
+
+
+MAX_PARALLEL_PROFILES = 64
+"""Profiles recorded at once. Each may take 8 MiB of memory until it is written."""
+
+
+@dataclass(frozen=True, slots=True)
+class CollectResult:
+    """A collection, its directory (None if nothing was recorded), and the previous one's, if any."""
+
+    collection: ProfileCollection
+    folder: Path | None = None
+    previous: Path | None = None
+
+    @property
+    def next_command(self) -> str | None:
+        """A diff with the previous collection, or else a command that shows a profile."""
+        if self.folder is None:
+            return None
+        if self.previous is not None:
+            return shlex.join(("stressor", "profile", "diff", str(self.previous), str(self.folder)))
+        file = next(recording.file for recording in self.collection.recordings if recording.file)
+        return shlex.join(("stressor", "profile", "show", str(self.folder / file)))
+
+
+@dataclass(frozen=True, slots=True)
+class CollectOptions:
+    """Record `components` on the hosts in `names` (empty: all) for `seconds`, under the load of `phase` if set."""
+
+    components: Sequence[KubeComponent]
+    names: Sequence[str]
+    seconds: int
+    phase: str = ""
+
+
+def collect_profiles(inventory: str | None, options: CollectOptions) -> CollectResult:
+    """Record profiles and store them in the state directory.
+
+    Raises ConfigError, or Refused while a run is being stopped.
+    """
+    hosts = open_inventory(load_settings(os.environ, inventory_flag=inventory).inventory_path)
+    selected, state = _resolve_targets(hosts, options), get_state_dir(os.environ)
+    root = store.get_profiles_root(state, hosts.cluster).absolute()
+    _create_root_dir(root)
+    where = (state, hosts.cluster)
+    with wait_for_phase_load(options.phase, *where) if options.phase else nullcontext(find_active_run(*where)) as run:
+        started_unix_s = time.time()
+        recordings, files = _record_targets(selected, _open_api(hosts), options.seconds, started_unix_s)
+    collection = ProfileCollection(hosts.cluster, started_unix_s, options.seconds, run, options.phase, recordings)
+    if not files:
+        # An empty collection would only displace a useful one.
+        return CollectResult(collection)
+    folder = store.store_collection(root, collection, files)
+    store.prune_collections(root)
+    return CollectResult(collection, folder, store.find_previous_collection(root, folder.name, options.phase))
+
+
+def _record_targets(
+    selected: Sequence[ProfileTarget], api: ApiAccess | str, seconds: int, started_unix_s: float
+) -> tuple[tuple[ProfileRecording, ...], dict[str, bytes]]:
+    """Return the result for each target, and the profiles by file name."""
+    recorder = ProfileRecorder(api, lambda host, route: connect_with_fallback(host, route=route), seconds)
+    recordings, files = list[ProfileRecording](), dict[str, bytes]()
+    for target, result in recorder.record_all(selected):
+        name = _build_file_name(target, started_unix_s)
+        recordings.append(_classify_result(target, result, name))
+        if recordings[-1].state is RecordingState.RECORDED and isinstance(result, RawProfile):
+            files[name] = result.data
+    return tuple(recordings), files
+
+
+def _resolve_targets(hosts: Inventory, options: CollectOptions) -> tuple[ProfileTarget, ...]:
+    """Raises ConfigError for unknown hosts, no targets, or too many."""
+    host_names = [host.name for host in hosts.hosts]
+    errors = [
+        f"--node {name}: {hosts.source_path} has no such host{did_you_mean(name, host_names)}"
+        for name in options.names
+        if name not in host_names
+    ]
+    selected = select_targets(hosts.hosts, options.components or tuple(KubeComponent), options.names)
+    if not errors and not selected:
+        errors.append("nothing to profile: none of these components runs on these hosts")
+    if len(selected) > MAX_PARALLEL_PROFILES:
+        errors.append(f"{len(selected)} profiles requested (limit {MAX_PARALLEL_PROFILES}): select hosts with --node")
+    if errors:
+        raise ConfigError(tuple(errors))
+    return selected
+
+
+def _create_root_dir(root: Path) -> None:
+    """Fail on an unwritable directory before the recording starts."""
+    try:
+        root.mkdir(mode=0o700, parents=True, exist_ok=True)
+    except OSError as error:
+        raise ConfigError((f"{root}: {error.strerror}",)) from error
+
+
+def _open_api(hosts: Inventory) -> ApiAccess | str:
+    """Return the API access, or the reason why it is unavailable. etcd can be profiled without it."""
+    try:
+        return build_api_access(load_inventory_credentials(hosts), open_pinned_cluster(hosts), hosts.hosts)
+    except (ConfigError, KubeError) as error:
+        return str(error)
+
+
+def _build_file_name(target: ProfileTarget, started_unix_s: float) -> str:
+    host = quote(target.host.name, safe="")
+    return f"{target.component}-{host}-{store.format_stamp(started_unix_s)}.pb.gz"
+
+
+def _classify_result(target: ProfileTarget, result: RawProfile | ProfileProblem, name: str) -> ProfileRecording:
+    """Decode the profile now to classify it: an unreadable one is useless later."""
+    identity = (target.component, target.host.name)
+    if isinstance(result, ProfileProblem):
+        state = RecordingState.ABSENT if result.absent else RecordingState.MISSING
+        return ProfileRecording(*identity, state, reason=result.reason, remedy=result.remedy)
+    try:
+        decode_profile(result.data)
+    except ProfileError as error:
+        idle = str(error).startswith(NO_SAMPLES)
+        state, reason = (RecordingState.IDLE, "") if idle else (RecordingState.MISSING, str(error))
+        return ProfileRecording(*identity, state, reason=reason, version=result.version)
+    return ProfileRecording(*identity, RecordingState.RECORDED, name, version=result.version)
+
+
+@dataclass(frozen=True, slots=True)
+class StoredCollection:
+    """A collection and its directory."""
+
+    folder: Path
+    collection: ProfileCollection
+
+    def has_profile(self, component: KubeComponent, hosts: Names[str]) -> bool:
+        recordings = self.collection.get_recordings(component)
+        return any(recordings[host].state is RecordingState.RECORDED for host in hosts if host in recordings)
+
+    def explain_missing(self, component: KubeComponent) -> str:
+        """Return why the component has no profile at all, or empty if it has one."""
+        recordings = self.collection.get_recordings(component)
+        if self.has_profile(component, recordings):
+            return ""
+        idle = any(recording.state is RecordingState.IDLE for recording in recordings.values())
+        fallback = "it used no CPU time" if idle else "it was not selected"
+        reason = next((recording.reason for recording in recordings.values() if recording.reason), fallback)
+        return f"no profile in {self.folder}: {reason}"
+
+    def merge_hosts(self, component: KubeComponent, hosts: Names[str]) -> NamedProfile:
+        """Merge the component's profiles on `hosts`. Idle hosts count toward the duration."""
+        recordings = {host: self.collection.get_recordings(component)[host] for host in hosts}
+        idle = sum(recording.state is RecordingState.IDLE for recording in recordings.values())
+        idle_ns = idle * self.collection.seconds * 10**9
+        return NamedProfile(str(self.folder), merge_profiles(read_profiles(self.folder, recordings), idle_ns))
+
+    def describe_versions(self, component: KubeComponent, hosts: Names[str]) -> str:
+        """Return the component's versions on `hosts`, comma-separated; empty if unknown."""
+        recordings = self.collection.get_recordings(component)
+        return ", ".join(list_versions(recordings[host] for host in hosts))
+
+
+def open_collection(folder: Path) -> StoredCollection:
+    """Raises ProfileError."""
+    return StoredCollection(folder, load_collection(folder))
+
+
+def compare_collections(before: StoredCollection, after: StoredCollection) -> tuple[ComponentComparison, ...]:
+    """Compare each component that either collection has. Raises ProfileError if none can be compared."""
+    comparisons = tuple(
+        _compare_component(before, after, component)
+        for component in KubeComponent
+        if not (before.explain_missing(component) and after.explain_missing(component))
+    )
+    if all(comparison.difference is None for comparison in comparisons):
+        reason = "; ".join(comparison.reason for comparison in comparisons) or "no profiles"
+        raise ProfileError(f"{before.folder} and {after.folder} cannot be compared: {reason}")
+    return comparisons
+
+
+def merge_common_hosts(
+    before: StoredCollection, after: StoredCollection, component: KubeComponent
+) -> tuple[NamedProfile, NamedProfile]:
+    """Merge a component's profiles over the hosts common to both collections. Raises ProfileError."""
+    hosts = _require_common_hosts(before, after, component)
+    return before.merge_hosts(component, hosts), after.merge_hosts(component, hosts)
+
+
+def _compare_component(
+    before: StoredCollection, after: StoredCollection, component: KubeComponent
+) -> ComponentComparison:
+    try:
+        hosts = _require_common_hosts(before, after, component)
+    except ProfileError as error:
+        return ComponentComparison(component, reason=str(error))
+    old, new = merge_common_hosts(before, after, component)
+    both = before.collection.get_recordings(component), after.collection.get_recordings(component)
+    missing = {host for recordings in both for host in recordings if recordings[host].state is RecordingState.MISSING}
+    ran = [host for host in hosts if any(recordings[host].state is not RecordingState.ABSENT for recordings in both)]
+    return ComponentComparison(
+        component,
+        tuple(ran),
+        tuple(sorted(missing)),
+        (before.describe_versions(component, hosts), after.describe_versions(component, hosts)),
+        diff_profiles(old, new, build_scale(old.profile, new.profile)),
+    )
+
+
+def _require_common_hosts(
+    before: StoredCollection, after: StoredCollection, component: KubeComponent
+) -> tuple[str, ...]:
+    """Return the hosts with a result in both collections. Raises ProfileError if either has no profile."""
+    for stored in (before, after):
+        if reason := stored.explain_missing(component):
+            raise ProfileError(f"{component}: {reason}")
+    hosts = tuple(find_common_hosts(before.collection, after.collection, component))
+    if not (before.has_profile(component, hosts) and after.has_profile(component, hosts)):
+        raise ProfileError(f"{component}: no host has a profile in both directories")
+    return hosts
+
+
+def build_detail_command(comparisons: Sequence[ComponentComparison]) -> str:
+    """Build the command that shows and draws the first component in detail."""
+    for comparison in sorted(comparisons, key=lambda comparison: not comparison.is_slower):
+        if comparison.difference is not None:
+            return build_svg_command(comparison.difference, "--component", comparison.component)
+    raise ValueError("nothing was compared")
+
+
+def find_collections_around(state: Path, cluster: str | None, unix_s: float, phase: str | None) -> tuple[Path, Path]:
+    """Return the last collection before `unix_s` and the first one since. Raises ConfigError if there are none.
+
+    Both were recorded under the load of `phase`, or of the same phase if it is None.
+    """
+    root = _find_only_root(state) if cluster is None else get_profiles_root(state, cluster)
+    folders = find_pair_around(root, format_stamp(unix_s), phase) if root.is_dir() else None
+    if folders is None:
+        condition = "the same load" if phase is None else f"the load of phase {phase}"
+        reason = f"no profiles were recorded under {condition} both before and after {format_timestamp(unix_s)}"
+        raise ConfigError((f"{root}: {reason}",))
+    return folders
+
+
+def _find_only_root(state: Path) -> Path:
+    """Return the profile directory of the only cluster that has one. Raises ConfigError."""
+    roots = sorted(path for path in (state / "profiles").glob("*") if path.is_dir())
+    if len(roots) != 1:
+        lines = (f"  --cluster {shlex.quote(unquote(path.name))}" for path in roots)
+        several = "several clusters have profiles. Choose one:"
+        reason = several if roots else f"no profiles in {state}. Run `stressor profile collect` first."
+        raise ConfigError((reason, *lines))
+    return roots[0]

@@ -1,0 +1,1 @@
+"""`stressor run`: carries out the controller's effects and feeds it events."""

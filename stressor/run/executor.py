@@ -1,0 +1,152 @@
+"""Execute the controller's effects without blocking the event loop.
+
+Guard commands are non-blocking writes. Everything else runs in threads that report back with events.
+"""
+
+import os
+import subprocess
+from collections.abc import Callable
+from dataclasses import dataclass
+from functools import partial
+from typing import Protocol, assert_never
+
+from stressor.abort.kill import SshKiller
+from stressor.common.clock import Clock
+from stressor.controller import effects as fx
+from stressor.controller import events as ev
+from stressor.controller.events import EventQueue
+from stressor.guard.pool import GuardPool, backdate_proof
+from stressor.guard.script import build_unseen_args
+from stressor.model import Breach, Host, HostProof, HostState, Plan
+from stressor.run.launcher import LoadLauncher
+from stressor.ssh.dialer import NO_THREAD, try_start_thread
+
+DISARM_DEADLINE_S = 3.0
+"""After a kill, a guard first starts its late-load loop through PID 1, which takes a moment."""
+SUSPEND_BUDGET_S = 10.0
+"""How long a stopped run waits for its cleanup process. The verdict does not depend on it."""
+CLEANUP_BUDGET_S = 35.0
+
+
+class LeaderMover(Protocol):
+    """Transfers etcd leadership without blocking."""
+
+    def transfer_leader(self, effect: fx.MoveLeader) -> None: ...
+
+
+@dataclass(slots=True)
+class EffectExecutor:
+    """Executes the effects of one run. `leader_mover` is None if no step needs a specific etcd leader."""
+
+    plan: Plan
+    hosts: dict[str, Host]
+    clock: Clock
+    events: EventQueue
+    guards: GuardPool
+    launcher: LoadLauncher
+    killer: SshKiller
+    build_cleanup_command: Callable[[bool], tuple[str, ...]]
+    warn: Callable[[Breach], None]
+    leader_mover: LeaderMover | None = None
+
+    def execute_effect(self, effect: fx.Effect) -> None:
+        """Start one effect without waiting for its outcome."""
+        match effect:
+            case fx.ArmGuards() | fx.SendHeartbeat() | fx.WatchLoad() | fx.ProveClean():
+                self._command_guards(effect)
+            case fx.StartLoad() | fx.GrantRequests():
+                self._dispatch_load(effect)
+            case fx.MoveLeader():
+                assert self.leader_mover is not None
+                self.leader_mover.transfer_leader(effect)
+            case fx.WarnOperator():
+                self.warn(effect.breach)
+            case fx.StopLoad():
+                self._stop_load(effect)
+            case fx.KillOverSsh():
+                self._start_ssh_kill(effect)
+            case fx.CleanUp():
+                # If no thread can be started, the controller's cleanup limit applies.
+                try_start_thread(partial(self._clean_up, effect.suspend_only), "clean-up")
+            case fx.Disarm():
+                self._disarm_guards()
+            case fx.Finish() | fx.SkipPhase():
+                pass
+            case _:
+                assert_never(effect)
+
+    def _command_guards(self, effect: fx.ArmGuards | fx.SendHeartbeat | fx.WatchLoad | fx.ProveClean) -> None:
+        match effect:
+            case fx.ArmGuards():
+                self._arm_guards(effect.hosts)
+            case fx.SendHeartbeat():
+                self.guards.send_command("beat")
+                self.guards.send_command("sample")
+            case fx.WatchLoad():
+                self.guards.send_command("watch", effect.hosts)
+            case fx.ProveClean():
+                self.guards.send_command("prove", effect.hosts)
+
+    def _arm_guards(self, names: tuple[str, ...]) -> None:
+        hosts = tuple(self.hosts[name] for name in names)
+        remaining_s = self.plan.deadline_s - self.clock.now_s()
+        heartbeat_s, limits = self.plan.beat_timeout_s, self.plan.limits
+        self.guards.arm(hosts, left_s=remaining_s, heartbeat_timeout_s=heartbeat_s, limits=limits)
+
+    def _dispatch_load(self, effect: fx.StartLoad | fx.GrantRequests) -> None:
+        if isinstance(effect, fx.StartLoad):
+            self.launcher.start(effect)
+        else:
+            self.launcher.grant(effect)
+
+    def _stop_load(self, effect: fx.StopLoad) -> None:
+        self.launcher.halted.set()
+        self.guards.send_command(f"kill {effect.reason}")
+
+    def _start_ssh_kill(self, effect: fx.KillOverSsh) -> None:
+        """Always produce a HostProven, because the controller counts pending kills."""
+        if not try_start_thread(partial(self._kill_over_ssh, effect), "cold-kill"):
+            proof = HostProof(effect.host, HostState.UNREACHABLE, detail=NO_THREAD)
+            self.events.put(ev.HostProven(self.clock.now_s(), proof, over_new_connection=True))
+
+    def _kill_over_ssh(self, effect: fx.KillOverSsh) -> None:
+        remaining_s = max(0.0, self.plan.deadline_s - self.clock.now_s())
+        requested_s = self.clock.now_s()
+        unseen = build_unseen_args(effect.pod_uids, effect.unverified_s)
+        proof = self.killer.kill(self.hosts[effect.host], self.plan.run, "cold", remaining_s, unseen)
+        at_s = self.clock.now_s()
+        self.events.put(ev.HostProven(at_s, backdate_proof(proof, requested_s, at_s), over_new_connection=True))
+
+    def _clean_up(self, suspend_only: bool) -> None:
+        self.launcher.idle.wait(SUSPEND_BUDGET_S)
+        budget_s = SUSPEND_BUDGET_S if suspend_only else CLEANUP_BUDGET_S
+        ok, detail = run_cleanup_process(self.build_cleanup_command(suspend_only), budget_s)
+        self.events.put(ev.CleanupDone(self.clock.now_s(), ok, detail))
+
+    def _disarm_guards(self) -> None:
+        self.launcher.halted.set()
+        self.guards.quit()
+        self.guards.wait_for_quit(DISARM_DEADLINE_S)
+        self.guards.close()
+
+
+def run_cleanup_process(argv: tuple[str, ...], budget_s: float) -> tuple[bool, str]:
+    """Run a cleanup for at most `budget_s`. Return whether it succeeded, with its first LEFT line and its last line.
+
+    A slower child is left to its own timeout, because killing it would leave the API objects behind.
+    """
+    child = subprocess.Popen(
+        argv,
+        stdin=subprocess.DEVNULL,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        start_new_session=True,
+        env={**os.environ, "NO_COLOR": "1"},
+    )
+    try:
+        output, _ = child.communicate(timeout=budget_s)
+    except subprocess.TimeoutExpired:
+        return False, f"still running after {budget_s:g} s"
+    lines = output.decode("utf-8", "replace").strip().splitlines()
+    leftovers = [line for line in lines[:-1] if line.startswith("LEFT")]
+    return child.returncode == 0, "; ".join((*leftovers[:1], *lines[-1:]))

@@ -1,0 +1,372 @@
+"""Assemble the components of a run and execute it."""
+
+import getpass
+import os
+import queue
+import secrets
+import socket
+import sys
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field
+from functools import partial
+from pathlib import Path
+
+from stressor import __version__
+from stressor.abort.control_client import get_socket_path
+from stressor.abort.factory import create_ssh_killer, describe_origin
+from stressor.abort.shell_script import list_manual_abort_commands
+from stressor.cluster.config_snapshot import ConfigSnapshot, serialize_snapshot
+from stressor.cluster.lock import ClusterLock, get_lock_holder_id
+from stressor.common.ci import detect_ci_job
+from stressor.common.clock import BootClock
+from stressor.common.log import Logger, NullLogger, TextStream
+from stressor.controller.dependencies import ResumedRun
+from stressor.controller.effects import Finish
+from stressor.controller.events import EventQueue
+from stressor.controller.quorum import list_etcd_hosts
+from stressor.errors import ExitCode, StressorError
+from stressor.guard.pool import GuardPool
+from stressor.guard.script import build_guard_command
+from stressor.journal import JournalHeader, JournalWriter
+from stressor.kube.apiserver import load_credentials
+from stressor.kube.model import Kube, KubeLogin
+from stressor.model import Inventory, Plan, Taint
+from stressor.report.model import RecoveryFact
+from stressor.report.verdict import RULES_KIND, RULES_VERSION, VERDICT_KIND, RunVerdict
+from stressor.run.control_server import ControlServer
+from stressor.run.executor import EffectExecutor
+from stressor.run.job_watcher import JobWatcher
+from stressor.run.launcher import LoadLauncher
+from stressor.run.leader_transfer import EtcdLeaderMover
+from stressor.run.loop import EventLoop, install_signal_handlers
+from stressor.run.monitors import ServerStatsRecorder, start_monitors
+from stressor.run.post_run import EtcdHealthObserver, PostRunRecovery, SpaceReclaimer
+from stressor.run.progress import ProgressPrinter, describe_late_load_killers, wrap_with_logging
+from stressor.signals.sampler import Sampler
+from stressor.ssh.connect import connect, connect_with_fallback, preload_abort_modules
+from stressor.state.lifeline import RunEntry, get_journal_path, get_state_dir, record_run
+from stressor.state.mark_ended import mark_runs_ended
+from stressor.workloads.api.driver import build_api_driver
+from stressor.workloads.base.driver import FactRecorder, RunObserver
+from stressor.workloads.control_plane.etcdctl_driver import Etcdctl, EtcdctlLoadDriver
+from stressor.workloads.control_plane.gateway_driver import EtcdGateway, GatewayLoadDriver
+from stressor.workloads.density.collector import ImagePullCollector
+from stressor.workloads.memory.collector import MemoryCollector
+from stressor.workloads.network.collector import NetworkCollector
+
+JOURNAL_CLOSE_S = 5.0
+CONTROL_CLOSE_S = 0.5
+
+
+@dataclass(frozen=True, slots=True)
+class ApiConnection:
+    """The API client, its credentials, and the kubeconfig files and context that they came from."""
+
+    kube: Kube
+    login: KubeLogin
+    kubeconfig_paths: str
+    context: str
+
+
+@dataclass(frozen=True, slots=True)
+class RunRequest:
+    """Everything needed to execute a planned run.
+
+    `hostnames` maps inventory names to kubernetes.io/hostname labels. `screen` must never block. `etcdctls` cover the
+    hosts with non-pod load, and all members if the plan transfers leadership. `hypervisors` are as Nova reports them.
+    `versions` lists each node's component versions.
+    """
+
+    plan: Plan
+    inventory: Inventory
+    api: ApiConnection
+    hostnames: Mapping[str, str]
+    slow_fsync_s: float
+    reason: str
+    screen: TextStream
+    hang_after_s: float | None = None
+    log: Logger = field(default_factory=NullLogger)
+    etcdctls: Mapping[str, Etcdctl] = field(default_factory=dict)
+    gateways: Mapping[str, EtcdGateway] = field(default_factory=dict)
+    resumed_from: ResumedRun | None = None
+    hypervisors: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
+    versions: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
+    config_snapshot: ConfigSnapshot = ()
+    taints: Mapping[str, tuple[Taint, ...]] = field(default_factory=dict)
+    """By hostname label."""
+
+
+def generate_run_name() -> str:
+    """Return a random name that is short enough to type on a phone."""
+    return f"r{secrets.token_hex(3)}"
+
+
+def execute_run(request: RunRequest) -> tuple[Finish, RecoveryFact | None]:
+    """Run to completion. Return the final effect, and the etcd recovery outcome if quorum was in doubt."""
+    state_path = get_state_dir(os.environ)
+    clock = BootClock.start()
+    started_unix_s = clock.unix_s()
+    plan = request.plan
+    path = get_journal_path(state_path, plan.run)
+    path.parent.mkdir(parents=True, mode=0o700)
+    journal = JournalWriter(path, _build_journal_header(request, clock), clock=clock.now_s, use_subprocess=True)
+
+    def record_note(topic: str, text: str) -> None:
+        journal.append("note.Text", clock.now_s(), {"topic": topic, "text": text})
+
+    _record_inputs(request, clock, journal)
+    control = ControlServer(plan.run, clock, queue.SimpleQueue())
+    observer = EtcdHealthObserver()
+    try:
+        lock = ClusterLock.acquire(request.api.kube, get_lock_holder_id(), plan.run, record_note)
+        try:
+            listen_error = control.listen(get_socket_path(path))
+            if listen_error is not None:
+                record_note("control", f"no control socket; abort will use new SSH connections: {listen_error}")
+            record_run(state_path, plan.cluster, _build_run_entry(request, path, started_unix_s))
+            finish = _run_event_loop(request, clock, journal, record_note, control, observer)
+            control.close(CONTROL_CLOSE_S)
+            # Keep the lock, so that no other run loads an etcd that is being recovered.
+            recovery = _check_etcd_after_run(request, clock, journal, control.events, observer, finish)
+            _reclaim_etcd_space(request, clock, journal, finish)
+        finally:
+            control.close(CONTROL_CLOSE_S)
+            lock.release()
+    except (Exception, KeyboardInterrupt) as error:
+        journal.append(VERDICT_KIND, clock.now_s(), _convert_error(error))
+        raise
+    finally:
+        journal.close(JOURNAL_CLOSE_S)
+    return finish, recovery
+
+
+def _record_inputs(request: RunRequest, clock: BootClock, journal: JournalWriter) -> None:
+    journal.append("note.Plan", clock.now_s(), request.plan)
+    journal.append(RULES_KIND, clock.now_s(), {"version": RULES_VERSION})
+    journal.append("note.Versions", clock.now_s(), {"nodes": request.versions})
+    journal.append("note.Setup", clock.now_s(), serialize_snapshot(request.config_snapshot))
+    if request.resumed_from is not None:
+        journal.append("note.Continued", clock.now_s(), request.resumed_from)
+    commands = [line for host in request.inventory.hosts for line in list_manual_abort_commands(host)]
+    journal.append("note.ByHand", clock.now_s(), {"commands": commands})
+
+
+def _convert_error(error: BaseException) -> RunVerdict:
+    """The verdict of a run that ends with `error`, with the exit code that `main` gives it."""
+    if isinstance(error, StressorError):
+        return RunVerdict(int(error.exit_code), " ".join(str(error).split()))
+    if isinstance(error, KeyboardInterrupt):
+        return RunVerdict(int(ExitCode.INTERRUPTED), "interrupted")
+    return RunVerdict(int(ExitCode.INTERNAL), f"{type(error).__name__}: {error}")
+
+
+def _check_etcd_after_run(
+    request: RunRequest,
+    clock: BootClock,
+    journal: JournalWriter,
+    events: EventQueue,
+    observer: EtcdHealthObserver,
+    finish: Finish,
+) -> RecoveryFact | None:
+    """Mark the run as closed, so that a recovery has no load to stop, then check etcd quorum."""
+    plan, disk_hangs = request.plan, False
+    if finish.exit_code != ExitCode.NOT_PROVEN_DEAD:
+        disk_hangs = mark_runs_ended(get_state_dir(os.environ), plan.cluster, plan.run) is None
+    while not events.empty():
+        # Events after the last decision, such as a Ctrl-C.
+        observer.record_event(events.get(), ())
+    anchor_unix_s = clock.unix_s() - clock.now_s()
+    printer = ProgressPrinter(anchor_unix_s, sys.stderr.isatty(), request.screen)
+    post_run = PostRunRecovery(
+        plan,
+        request.inventory,
+        clock.now_s,
+        lambda kind, data: journal.append(kind, clock.now_s(), data),
+        lambda line: printer.print_line(clock.now_s(), f"etcd   {line}"),
+        request.screen.write,
+        disk_hangs=disk_hangs,
+    )
+    recovery = post_run.check_quorum(finish, observer)
+    if recovery is not None:
+        log = request.log.bind(run=plan.run)
+        log.warning("etcd quorum checked after run", quorum=recovery.quorum, verdict=recovery.verdict)
+    return recovery
+
+
+def _build_journal_header(request: RunRequest, clock: BootClock) -> JournalHeader:
+    ci_job = detect_ci_job(os.environ)
+    return JournalHeader(
+        run=request.plan.run,
+        cluster=request.plan.cluster,
+        suite=request.plan.suite,
+        anchor_unix_s=clock.unix_s(),
+        anchor_boot_s=clock.anchor_s,
+        user=getpass.getuser(),
+        host=socket.gethostname(),
+        argv=tuple(sys.argv),
+        reason=request.reason,
+        pid=os.getpid(),
+        origin=describe_origin(os.environ),
+        version=__version__,
+        revision=ci_job.revision,
+        build_url=ci_job.build_url,
+    )
+
+
+def _build_run_entry(request: RunRequest, journal: Path, started_unix_s: float) -> RunEntry:
+    return RunEntry(
+        run=request.plan.run,
+        started_unix_s=started_unix_s,
+        deadline_unix_s=started_unix_s + request.plan.deadline_s,
+        journal_path=str(journal),
+        namespace=request.plan.namespace,
+        kubeconfig_path=request.api.kubeconfig_paths,
+        context=request.api.context,
+        hosts=request.plan.guarded,
+        beat_timeout_s=request.plan.beat_timeout_s,
+        control_path=str(get_socket_path(journal)),
+    )
+
+
+def _run_event_loop(
+    request: RunRequest,
+    clock: BootClock,
+    journal: JournalWriter,
+    note: Callable[[str, str], None],
+    control: ControlServer,
+    observer: EtcdHealthObserver,
+) -> Finish:
+    preload_abort_modules()
+    plan, events = request.plan, control.events
+    anchor_unix_s = clock.unix_s() - clock.now_s()
+    printer = ProgressPrinter(anchor_unix_s, sys.stderr.isatty(), request.screen)
+    killer = create_ssh_killer()
+    guards = GuardPool(
+        plan.run,
+        clock,
+        events,
+        connect,
+        killer.verify_abort_route,
+        build_guard_command(),
+        get_lock_holder_id(),
+        killer.dialer,
+    )
+    hostname = request.hostnames.__getitem__
+    kube, on_hosts = request.api.kube, _build_host_loads(request, clock, events, journal)
+    launcher = LoadLauncher(
+        plan,
+        clock,
+        events,
+        journal,
+        guards,
+        kube,
+        hostname,
+        get_lock_holder_id(),
+        host_load=on_hosts,
+        taints=request.taints,
+    )
+    record_fact = _build_fact_recorder(clock, journal)
+    requesting = build_api_driver(plan, request.inventory, request.api.login, clock, events, record_fact)
+    launcher.api_load = requesting
+    launcher.etcd_write_load = GatewayLoadDriver(
+        plan, clock, events, request.gateways, connect_with_fallback, record_fact
+    )
+    note_and_print = _wrap_note_with_output(note, lambda text: printer.print_line(clock.now_s(), text))
+    job_watcher = JobWatcher(plan, clock, events, kube, hostname, note_and_print, record_fact)
+    hosts = {host.name: host for host in request.inventory.hosts}
+    components = (guards, launcher, killer, partial(_build_cleanup_command, plan.run), printer.print_warning)
+    leader_mover = _build_leader_mover(request, clock, events, journal, launcher)
+    executor = EffectExecutor(plan, hosts, clock, events, *components, leader_mover)
+    observe = observer.wrap_observer(
+        control.wrap_observer(wrap_with_logging(request.log, plan.run, printer.observe_event))
+    )
+    recorder = ServerStatsRecorder(clock.now_s, record_fact)
+    observe = recorder.wrap_observer(_add_node_collectors(request, record_fact, launcher, observe))
+    observe = job_watcher.monitor.wrap_observer(observe)
+    loop = EventLoop(plan, clock, events, executor, journal, observe, request.hang_after_s)
+    sampler = Sampler(clock, events)
+    install_signal_handlers(clock, events, printer.leave_screen)
+    guards.start()
+    monitored = (host for host in hosts.values() if host.name in plan.guarded)
+    login = load_credentials(request.api.login)
+    start_monitors(monitored, login, request.slow_fsync_s, sampler, recorder, requesting.observe_queues)
+    job_watcher.start()
+    try:
+        finish = loop.run()
+        for text in describe_late_load_killers(guards.late_s, clock.unix_s()):
+            note("late", text)
+            printer.print_line(clock.now_s(), f"late   {text}")
+        return finish
+    finally:
+        sampler.stop()
+        job_watcher.stop()
+        guards.close()
+
+
+def _add_node_collectors(
+    request: RunRequest, record_fact: FactRecorder, launcher: LoadLauncher, observe: RunObserver
+) -> RunObserver:
+    """Extend `observe` with the collectors of node data that some workloads need for their analysis."""
+    plan, kube, hostname = request.plan, request.api.kube, request.hostnames.__getitem__
+    hosts = {host.name: host for host in request.inventory.hosts}
+    observe = MemoryCollector(hosts, hostname, kube, connect_with_fallback, record_fact).wrap_observer(observe)
+    observe = ImagePullCollector(plan, hostname, kube, record_fact).wrap_observer(observe)
+    network = NetworkCollector(
+        plan, hosts, hostname, kube, connect_with_fallback, record_fact, launcher.halted, request.hypervisors
+    )
+    return network.wrap_observer(observe)
+
+
+def _wrap_note_with_output(
+    note: Callable[[str, str], None], print_line: Callable[[str], None]
+) -> Callable[[str, str], None]:
+    """Also print the notes that explain why a run stalls: unreadable results (once) and pods that do not start."""
+    unreported = {"results"}
+
+    def note_and_print(topic: str, text: str) -> None:
+        note(topic, text)
+        if topic in unreported:
+            unreported.remove(topic)
+            print_line(f"api    cannot read results, retrying: {text}")
+        elif topic == "waiting":
+            print_line(f"api    pod is not starting on {text}")
+
+    return note_and_print
+
+
+def _build_host_loads(
+    request: RunRequest, clock: BootClock, events: EventQueue, journal: JournalWriter
+) -> EtcdctlLoadDriver:
+    members = list_etcd_hosts(request.inventory.hosts)
+    args = (request.plan, clock, events, request.etcdctls, members)
+    return EtcdctlLoadDriver(*args, connect_with_fallback, _build_fact_recorder(clock, journal))
+
+
+def _build_leader_mover(
+    request: RunRequest, clock: BootClock, events: EventQueue, journal: JournalWriter, launcher: LoadLauncher
+) -> EtcdLeaderMover:
+    members = {name: request.etcdctls[name] for name in request.plan.members}
+    return EtcdLeaderMover(clock, events, journal, members, connect_with_fallback, launcher.halted)
+
+
+def _build_fact_recorder(clock: BootClock, journal: JournalWriter) -> FactRecorder:
+    def record_fact(step: int, topic: str, data: Mapping[str, object]) -> None:
+        journal.append("note.Fact", clock.now_s(), {"step": step, "topic": topic, "data": data})
+
+    return record_fact
+
+
+def _reclaim_etcd_space(request: RunRequest, clock: BootClock, journal: JournalWriter, finish: Finish) -> None:
+    anchor_unix_s = clock.unix_s() - clock.now_s()
+    printer = ProgressPrinter(anchor_unix_s, sys.stderr.isatty(), request.screen)
+
+    def print_line(line: str) -> None:
+        printer.print_line(clock.now_s(), f"etcd   {line}")
+
+    SpaceReclaimer(request.plan, _build_fact_recorder(clock, journal), print_line).reclaim_space(finish)
+
+
+def _build_cleanup_command(run: str, suspend_only: bool) -> tuple[str, ...]:
+    argv = (sys.executable, "-m", "stressor", "cleanup", "--run", run)
+    flags = ("--suspend", "--timeout", "20") if suspend_only else ("--keep-lock", "--timeout", "30")
+    return (*argv, *flags)

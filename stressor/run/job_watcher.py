@@ -1,0 +1,196 @@
+"""Watch a run's Jobs through the API, for results and for pods that cannot start.
+
+A pod that ended or vanished proves nothing about its processes (I5); only guards prove that. An unresponsive API delays
+results but changes no decision.
+"""
+
+import threading
+from collections import Counter, defaultdict
+from collections.abc import Callable, Collection, Iterable, Mapping
+from dataclasses import dataclass, field, replace
+
+from stressor.common.clock import Clock
+from stressor.common.verdict import merge_verdicts
+from stressor.controller import events as ev
+from stressor.controller.events import EventQueue
+from stressor.controller.pod_start import describe_blocked_pods
+from stressor.errors import KubeError
+from stressor.kube.job import build_job_name
+from stressor.kube.job_inspector import JobInspector
+from stressor.kube.model import Kube, PodFacts
+from stressor.model import LoadResult, Plan, Step, Verdict
+from stressor.run.pod_monitor import PodMonitor
+from stressor.workloads.pod_startup import FactRecorder, PodStartupRecorder
+from stressor.workloads.registry import get_workload
+
+_NORMAL_EXIT_REASONS = frozenset({"", "Completed", "Error"})
+"""Reasons of a container whose program exited, successfully or not."""
+
+
+def apply_termination_causes(result: LoadResult, pod: PodFacts) -> LoadResult:
+    """Make the result UNKNOWN at best if the pod was terminated externally, and list the cause first."""
+    reasons = list_termination_causes(pod)
+    if not reasons:
+        return result
+    verdict = merge_verdicts((result.verdict, Verdict.UNKNOWN))
+    return replace(result, verdict=verdict, problems=(*reasons, *result.problems))
+
+
+def list_termination_causes(pod: PodFacts) -> tuple[str, ...]:
+    """Return the API's reasons for an external termination, such as OOMKilled or Evicted.
+
+    containerd also reports OOMKilled for a container that outlived the killed process and exited with 0.
+    """
+    container_reasons = (
+        () if pod.reason in _NORMAL_EXIT_REASONS or pod.ended_by.startswith(pod.reason) else (pod.reason,)
+    )
+    return tuple(filter(None, (*container_reasons, pod.ended_by)))
+
+
+POLL_S = 1.0
+POLL_DEADLINE_S = 2.0
+LOG_LIMIT_BYTES = 4 * 1024 * 1024
+_NORMAL_WAITING_REASONS = frozenset({"", "ContainerCreating", "PodInitializing"})
+
+
+@dataclass(slots=True)
+class JobProgress:
+    """The Job of one step on one node. `pods` is the expected count, `seen` their UIDs and `ended` their results."""
+
+    step: Step
+    node: str
+    pods: int
+    seen: set[str] = field(default_factory=set)
+    ended: dict[str, LoadResult] = field(default_factory=dict)
+    wait_reported: bool = False
+
+    @property
+    def is_complete(self) -> bool:
+        return len(self.ended) >= self.pods
+
+
+@dataclass(slots=True)
+class JobWatcher:
+    """Polls the run's pods every second, and sends one LoadFinished when all pods of a Job have ended."""
+
+    plan: Plan
+    clock: Clock
+    events: EventQueue
+    kube: Kube
+    hostname: Callable[[str], str]
+    note: Callable[[str, str], None]
+    record_fact: FactRecorder
+    _stopping: threading.Event = field(default_factory=threading.Event, init=False)
+    monitor: PodMonitor = field(init=False)
+
+    def __post_init__(self) -> None:
+        inspector = JobInspector(self.kube, self.plan.run, self.clock)
+        self.monitor = PodMonitor(self.plan, self.clock, self.events, inspector, self.hostname)
+
+    def start(self) -> None:
+        threading.Thread(target=self._poll_periodically, name="results", daemon=True).start()
+
+    def stop(self) -> None:
+        self._stopping.set()
+
+    def _poll_periodically(self) -> None:
+        expected = self.list_expected_jobs()
+        startups = PodStartupRecorder(self.plan, self.kube, self.hostname, self.record_fact)
+        try:
+            startups.read_capacity()
+        except KubeError as error:
+            self.note("ceiling", str(error))
+        while not self._stopping.wait(POLL_S):
+            try:
+                self.poll_pods(expected, startups)
+            except KubeError as error:
+                self.note("results", str(error))
+
+    def list_expected_jobs(self) -> dict[str, JobProgress]:
+        """Return all Jobs of the plan by name."""
+        return {
+            build_job_name(self.plan.run, step.index, self.hostname(node)): JobProgress(step, node, pods)
+            for step in self.plan.steps
+            for pods in (get_workload(step.kind).get_requirements(step.params).pods,)
+            for node in step.nodes
+        }
+
+    def poll_pods(self, expected: dict[str, JobProgress], startups: PodStartupRecorder) -> None:
+        """Poll once and remove finished Jobs from `expected`. Raises KubeError."""
+        pods_by_job: dict[str, list[PodFacts]] = defaultdict(list)
+        pods = self.kube.list_pods(self.plan.run, deadline_s=POLL_DEADLINE_S)
+        for pod in pods:
+            pods_by_job[pod.job].append(pod)
+        startups.mark_poll(self.clock.unix_s())
+        for job, progress in expected.items():
+            startups.record_pods(progress.step, progress.node, pods_by_job[job])
+        self.monitor.report_pods(pods)
+        for job, progress in expected.items():
+            self._collect_results(progress, pods_by_job[job])
+        for job in [job for job, progress in expected.items() if progress.is_complete]:
+            self._report_finished(job, expected.pop(job))
+        for job in self._find_terminated_jobs(expected, pods_by_job):
+            self._report_finished(job, expected.pop(job))
+
+    def _report_finished(self, job: str, progress: JobProgress) -> None:
+        result = merge_pod_results(progress.node, progress.pods, progress.ended.values())
+        if (cause := self.monitor.inspector.get_final_cause(job)) is not None:
+            # The other problems only follow from this one: no output, no exit code.
+            result = replace(result, problems=(describe_blocked_pods((cause,)),))
+        self.events.put(ev.LoadFinished(self.clock.now_s(), progress.step.index, result))
+
+    def _collect_results(self, progress: JobProgress, pods: Iterable[PodFacts]) -> None:
+        for pod in pods:
+            progress.seen.add(pod.uid)
+            stuck = pod.container_state == "waiting" and pod.reason not in _NORMAL_WAITING_REASONS
+            if stuck and not progress.wait_reported:
+                progress.wait_reported = True
+                self.note("waiting", ": ".join(filter(None, (progress.node, pod.reason, pod.message))))
+            if pod.finished and pod.uid not in progress.ended:
+                progress.ended[pod.uid] = self._build_result(pod, progress.step, progress.node)
+
+    def _find_terminated_jobs(
+        self, expected: Mapping[str, JobProgress], pods_by_job: Mapping[str, Collection[PodFacts]]
+    ) -> tuple[str, ...]:
+        """Return the Jobs that ended, and deleted their remaining pods, before all pods finished."""
+        idle = [
+            job for job, progress in expected.items() if progress.seen and all(pod.finished for pod in pods_by_job[job])
+        ]
+        if not idle:
+            return ()
+        jobs = self.kube.list_jobs(self.plan.run, deadline_s=POLL_DEADLINE_S)
+        ended = {job.name for job in jobs if job.condition in ("Complete", "Failed")}
+        return tuple(job for job in idle if job in ended)
+
+    def _build_result(self, pod: PodFacts, step: Step, node: str) -> LoadResult:
+        return apply_termination_causes(self._parse_pod_log(pod, step, node), pod)
+
+    def _parse_pod_log(self, pod: PodFacts, step: Step, node: str) -> LoadResult:
+        try:
+            text = self.kube.read_pod_log(
+                pod.namespace, pod.name, limit_bytes=LOG_LIMIT_BYTES, deadline_s=POLL_DEADLINE_S
+            )
+        except KubeError as error:
+            return LoadResult(node, Verdict.UNKNOWN, {}, (f"its output could not be read: {error}",))
+        requested_s = step.warm_up_s + step.hold_s
+        return get_workload(step.kind).parse_result(text, pod.exit_code, requested_s, node)
+
+
+def merge_pod_results(node: str, pods: int, results: Collection[LoadResult]) -> LoadResult:
+    """Combine a node's pod results: the worst verdict and a count per problem. A pod without a result was deleted
+    early."""
+    if pods == 1 and results:
+        return next(iter(results))
+    gone = pods - len(results)
+    verdicts = [result.verdict for result in results]
+    problems = Counter(problem for result in results for problem in result.problems)
+    if gone > 0:
+        verdicts.append(Verdict.UNKNOWN)
+        problems["deleted before it finished"] = gone
+    passed = verdicts.count(Verdict.PASS)
+    return LoadResult(
+        node,
+        merge_verdicts(verdicts),
+        {"pods_count": float(pods), "pods_passed_count": float(passed)},
+        tuple(f"{count} of {pods} pods: {problem}" for problem, count in problems.items()),
+    )

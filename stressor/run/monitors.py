@@ -1,0 +1,177 @@
+"""Start a run's etcd and API server monitors, and record request and memory statistics from their scrapes."""
+
+import threading
+from collections import deque
+from collections.abc import Callable, Iterable, Mapping
+from contextlib import closing
+from dataclasses import dataclass, field
+from functools import partial
+
+from stressor.controller import effects as fx
+from stressor.controller import events as ev
+from stressor.controller.state import RunState, Stage
+from stressor.kube.apiserver import ApiServerCredentials, fetch_readyz, stream_metrics
+from stressor.model import Host
+from stressor.signals import apiserver_metrics, etcd
+from stressor.signals.apiserver_metrics import ApiScrape
+from stressor.signals.sampler import (
+    ApiMetricsReader,
+    EtcdReader,
+    ReadyzReader,
+    RequestSlots,
+    Sampler,
+    build_etcd_scraper,
+)
+from stressor.workloads.api import parse as api_parse
+from stressor.workloads.api import spec as api_spec
+from stressor.workloads.base import api_latency
+from stressor.workloads.base.driver import FactRecorder, RunObserver
+from stressor.workloads.cpu import spec as cpu_spec
+from stressor.workloads.registry import SOAK_KINDS
+from stressor.workloads.soak import trends
+
+# Statistics taken from scrapes that a run makes anyway (I10): API requests by verb and scope, and during a soak the
+# memory of each API server and etcd.
+#
+# They are recorded as step facts rather than signals: no gate could use them, and signals would enlarge every journal and
+# report.
+
+VERB_STATISTICS_KINDS = frozenset({api_spec.KIND, cpu_spec.KIND})
+MAX_PENDING_WINDOWS = 36
+"""Windows buffered for a step that has not started: two minutes of three servers."""
+MAX_MEMORY_RECORDS = 120
+"""Per step, whatever its length."""
+MIN_MEMORY_PERIOD_S = 10.0
+"""API servers are not scraped more often than this."""
+
+
+@dataclass(slots=True)
+class ServerStatsRecorder:
+    """Collects from the sampler threads, and writes to the journal only from the controller's thread."""
+
+    now_s: Callable[[], float]
+    record_fact: FactRecorder
+    _lock: threading.Lock = field(default_factory=threading.Lock, init=False)
+    _pending: deque[tuple[float, Mapping[str, object]]] = field(
+        default_factory=lambda: deque(maxlen=MAX_PENDING_WINDOWS), init=False
+    )
+    _min_memory: dict[tuple[str, str], float] = field(default_factory=dict, init=False)
+    _since_s: float = field(default=0.0, init=False)
+
+    def wrap_etcd_scraper(self, host: str, scrape: Callable[[float], bytes]) -> Callable[[float], bytes]:
+        """Wrap `scrape` to track etcd's memory."""
+
+        def scrape_and_track(deadline_s: float) -> bytes:
+            response = scrape(deadline_s)
+            self._track_memory(trends.ETCD_PROGRAM, host, etcd.parse_resident_bytes(response))
+            return response
+
+        return scrape_and_track
+
+    def wrap_apiserver_scraper(
+        self, host: str, scrape: Callable[[float], ApiScrape | str]
+    ) -> Callable[[float], ApiScrape | str]:
+        """Wrap `scrape` to track memory and requests. A scrape is timestamped when it is requested."""
+        last: tuple[float, ApiScrape] | None = None
+
+        def scrape_and_track(deadline_s: float) -> ApiScrape | str:
+            nonlocal last
+            at_s, response = self.now_s(), scrape(deadline_s)
+            if isinstance(response, str):
+                return response
+            self._track_memory(trends.APISERVER_PROGRAM, host, response.resident_bytes)
+            if last is not None and (by_kind := apiserver_metrics.compute_windows_by_verb(last[1], response)):
+                with self._lock:
+                    self._pending.append((last[0], api_latency.build_verbs_fact(host, last[0], at_s, by_kind)))
+            last = at_s, response
+            return response
+
+        return scrape_and_track
+
+    def wrap_observer(self, observer: RunObserver) -> RunObserver:
+        """Wrap `observer` to record the facts that are due on each tick."""
+
+        def record_and_observe(state: RunState, event: ev.Event, effects: tuple[fx.Effect, ...]) -> None:
+            if isinstance(event, ev.Tick):
+                self._record_verbs(state)
+                self._record_memory(state, event.at_s)
+            observer(state, event, effects)
+
+        return record_and_observe
+
+    def _track_memory(self, program: str, host: str, size_bytes: float | None) -> None:
+        """Keep the minimum, because memory that the garbage collector returns is not a leak."""
+        if size_bytes:
+            with self._lock:
+                key = program, host
+                self._min_memory[key] = min(size_bytes, self._min_memory.get(key, size_bytes))
+
+    def _record_verbs(self, state: RunState) -> None:
+        """Windows that began during a cool-down are held back as the next step's baseline."""
+        has_started = state.stage in (Stage.LOADING, Stage.PROVING, Stage.COOLING)
+        if not has_started or state.step.kind not in VERB_STATISTICS_KINDS:
+            return
+        with self._lock:
+            windows = list(self._pending)
+            cooling = state.stage is Stage.COOLING
+            later = [window for window in windows if cooling and window[0] > state.stage_since_s]
+            self._pending = deque(later, MAX_PENDING_WINDOWS)
+        for window in windows:
+            if window not in later:
+                self.record_fact(state.step.index, api_latency.API_VERBS_TOPIC, window[1])
+
+    def _record_memory(self, state: RunState, at_s: float) -> None:
+        is_soaking = state.stage is Stage.LOADING and state.step.kind in SOAK_KINDS
+        duration_s = state.step.warm_up_s + state.step.hold_s
+        if is_soaking and at_s - self._since_s < max(MIN_MEMORY_PERIOD_S, duration_s / MAX_MEMORY_RECORDS):
+            return
+        with self._lock:
+            minimums, self._min_memory, self._since_s = self._min_memory, {}, at_s
+        if is_soaking and minimums:
+            self.record_fact(state.step.index, trends.RESIDENT_BYTES_TOPIC, trends.build_resident_bytes_fact(minimums))
+
+
+def start_monitors(
+    hosts: Iterable[Host],
+    login: ApiServerCredentials,
+    slow_fsync_s: float,
+    sampler: Sampler,
+    recorder: ServerStatsRecorder,
+    on_queue_lengths: Callable[[str, Mapping[str, int]], None],
+) -> None:
+    """`on_queue_lengths` receives each API server's queued requests by priority level."""
+    for host in hosts:
+        if host.etcd_metrics_url is not None:
+            fetch_etcd = recorder.wrap_etcd_scraper(host.name, build_etcd_scraper(host))
+            reader = EtcdReader(host.name, fetch_etcd, slow_fsync_s)
+            sampler.start(f"etcd-{host.name}", reader.read)
+        if host.apiserver_url is not None:
+            schedule = RequestSlots()
+            api = ReadyzReader(host.name, _build_readyz_probe(host.apiserver_url, login), schedule)
+            sampler.start(f"api-{host.name}", api.read)
+            scrape_api = _build_apiserver_scraper(host.apiserver_url, login, partial(on_queue_lengths, host.name))
+            metrics_reader = ApiMetricsReader(
+                host.name, recorder.wrap_apiserver_scraper(host.name, scrape_api), schedule
+            )
+            sampler.start(f"api-metrics-{host.name}", metrics_reader.read)
+
+
+def _build_readyz_probe(url: str, login: ApiServerCredentials) -> Callable[[float], tuple[int, bytes, float]]:
+    def probe_readyz(deadline_s: float) -> tuple[int, bytes, float]:
+        response = fetch_readyz(url, login, deadline_s)
+        return response.status, response.body, response.took_s
+
+    return probe_readyz
+
+
+def _build_apiserver_scraper(
+    url: str, login: ApiServerCredentials, on_queue_lengths: Callable[[Mapping[str, int]], None]
+) -> Callable[[float], apiserver_metrics.ApiScrape | str]:
+    def scrape_api(deadline_s: float) -> apiserver_metrics.ApiScrape | str:
+        queues = list[bytes]()
+        with closing(stream_metrics(url, login, deadline_s)) as lines:
+            parsed = apiserver_metrics.parse_apiserver_metrics(api_parse.tee_queue_lines(lines, queues))
+        on_queue_lengths(api_parse.parse_queue_lengths(queues))
+        return parsed
+
+    return scrape_api

@@ -1,0 +1,213 @@
+"""Report to the controller why Jobs have no running pod, and whether stored pods kept their marks.
+
+Pod status comes from the caller's pod list. Jobs and events are listed only while a Job has no pod at all, so a healthy
+start costs no further request (I10).
+"""
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field, replace
+
+from stressor.common.clock import Clock
+from stressor.controller import effects as fx
+from stressor.controller import events as ev
+from stressor.controller.events import EventQueue, PodFinding
+from stressor.controller.pod_coverage import has_pods
+from stressor.controller.pod_start import list_awaited_nodes
+from stressor.controller.state import RunState, Stage
+from stressor.controller.stop import START_BY_S
+from stressor.errors import KubeError
+from stressor.guard.script import is_pod_uid
+from stressor.kube import pod_causes
+from stressor.kube.job import RUN_LABEL, build_job_name
+from stressor.kube.job_inspector import JobInspector
+from stressor.kube.model import Kube, PodFacts
+from stressor.model import Plan, Step
+from stressor.workloads.base.driver import RunObserver
+from stressor.workloads.registry import get_workload, is_podless_step
+
+# Compare the current step's stored pods with what was requested, for `controller.proof`.
+#
+# This uses the caller's pod list. Its only request lists Jobs at the end of an abort, if a node never had a pod. Without
+# an answer it reports nothing, and the host stays unproven.
+
+JOB_LIST_DEADLINE_S = 2.0
+INVISIBLE_AFTER_S = 10.0
+"""How long a pod may run without its guard seeing it. Guards scan every second, and after a kill
+they end a late pod within 5 s."""
+LIST_GAP_S = 5.0
+"""After a longer gap between two pod lists, a pod may have run and been deleted unnoticed."""
+UIDS_LIMIT = 256
+"""Pod UIDs per node. They travel as arguments of the kill command."""
+
+
+@dataclass(slots=True)
+class PodChecker:
+    """Sends PodsChecked when the finding for a node changes. `jobs_with_pods` are the Jobs whose
+    status has counted a pod, as others have looked it up."""
+
+    kube: Kube
+    clock: Clock
+    events: EventQueue
+    hostname: Callable[[str], str]
+    jobs_with_pods: set[str]
+    _listed_s: float | None = field(default=None, init=False)
+    _gap_ended_s: float = field(default=0.0, init=False)
+    _running_since_s: dict[str, float] = field(default_factory=dict, init=False)
+    _sent: dict[str, ev.PodsChecked] = field(default_factory=dict, init=False)
+
+    def check_pods(self, state: RunState, pods: Sequence[PodFacts]) -> None:
+        """Evaluate a fresh list of all pods with the run's label. Only those that the step's Jobs
+        own are evidence or get killed by UID."""
+        now_s = self.clock.now_s()
+        if now_s - (self._listed_s or 0.0) > LIST_GAP_S:
+            self._gap_ended_s = now_s
+        self._listed_s = now_s
+        if not state.started or not has_pods(state.step):
+            return
+        by_job: dict[str, list[PodFacts]] = {}
+        for pod in pods:
+            self.jobs_with_pods.add(pod.job)
+            if pod.is_owned_by_job:
+                by_job.setdefault(pod.job, []).append(pod)
+        run, index = state.plan.run, state.step.index
+        nodes = {build_job_name(run, index, self.hostname(node)): node for node in state.step.nodes}
+        for job, node in nodes.items():
+            if job in by_job:
+                self._check_job(state, job, node, by_job[job])
+        for job in self._list_jobs_without_pods(state, nodes):
+            self._send_if_changed(job, ev.PodsChecked(now_s, index, nodes[job], PodFinding.NO_POD))
+
+    def _check_job(self, state: RunState, job: str, node: str, pods: Sequence[PodFacts]) -> None:
+        """UNMARKED and INVISIBLE are final: a pod that ends or is deleted may leave processes."""
+        previous, is_unseen = self._sent.get(job), node in state.unseen
+        finding, detail = PodFinding.MARKED, ""
+        if previous is not None and previous.finding is not PodFinding.NO_POD:
+            finding, detail = previous.finding, previous.detail
+        if finding is not PodFinding.UNMARKED:
+            if unmarked := [pod for pod in pods if pod.marked is False]:
+                finding, detail = PodFinding.UNMARKED, _describe_unmarked(unmarked[0])
+            elif is_unseen and not detail and (detail := self._explain_invisible(node, pods)):
+                finding = PodFinding.INVISIBLE
+        uids: tuple[str, ...] = ()
+        if finding is not PodFinding.MARKED:
+            all_uids = {*(previous.pod_uids if previous else ()), *(pod.uid for pod in pods)}
+            uids = tuple(sorted(filter(is_pod_uid, all_uids)))[:UIDS_LIMIT]
+        elif not all(pod.marked for pod in pods):
+            return
+        now_s = self.clock.now_s()
+        self._send_if_changed(job, ev.PodsChecked(now_s, state.step.index, node, finding, uids, detail))
+
+    def _explain_invisible(self, node: str, pods: Sequence[PodFacts]) -> str:
+        """Why the node's guard cannot be relied on to see these pods; empty if it can."""
+        now_s = self.clock.now_s()
+        for pod in pods:
+            name = f"pod {pod.namespace}/{pod.name}"
+            if pod.node and pod.hostname != self.hostname(node):
+                return f"admission changed the node selector of {name}. Check node {pod.node}"
+            if pod.node and pod.runtime_class:
+                cause = f"admission gave {name} the runtime class {pod.runtime_class}"
+                return f"{cause}, and the guard never saw it. Check the node with crictl pods"
+            if pod.container_state != "running":
+                continue
+            if now_s - self._running_since_s.setdefault(pod.uid, now_s) >= INVISIBLE_AFTER_S:
+                cause = f"{name} ran for {INVISIBLE_AFTER_S:g} s and the guard never saw it"
+                return f"{cause}. Check the node and its container runtime with crictl pods"
+        return ""
+
+    def _list_jobs_without_pods(self, state: RunState, nodes: dict[str, str]) -> list[str]:
+        """The Jobs that had no pod until it was too late for load to start. A Job that is missing
+        from the list is not among them: it may have lost its label."""
+        requested_s = state.load_since_s or 0.0
+        is_due = state.stage is Stage.ABORTING and self.clock.now_s() >= requested_s + START_BY_S
+        candidates = {job for job, node in nodes.items() if node in state.unseen}
+        candidates -= self.jobs_with_pods | self._sent.keys()
+        if not is_due or not candidates or self._gap_ended_s > requested_s:
+            return []
+        try:
+            jobs = self.kube.list_jobs(state.plan.run, deadline_s=JOB_LIST_DEADLINE_S)
+        except KubeError:
+            return []
+        self.jobs_with_pods.update(job.name for job in jobs if job.has_pods)
+        return [job.name for job in jobs if job.name in candidates and not job.has_pods]
+
+    def _send_if_changed(self, job: str, check: ev.PodsChecked) -> None:
+        last = self._sent.get(job)
+        if last is None or (last.finding, last.pod_uids) != (check.finding, check.pod_uids):
+            self._sent[job] = check
+            self.events.put(check)
+
+
+def _describe_unmarked(pod: PodFacts) -> str:
+    return (
+        f"admission removed STRESSOR_RUN and the run's volume from pod {pod.namespace}/{pod.name}. "
+        f"Exempt pods with the label {RUN_LABEL} from that webhook or policy"
+    )
+
+
+SLOW_START_S = 20.0
+"""Pods that make progress are reported only after this long, to explain a later timeout."""
+
+
+@dataclass(slots=True)
+class PodMonitor:
+    """Sends PodsPending for the nodes on which the controller waits for load, and PodsChecked.
+
+    `observe_state` runs in the controller's thread and only stores values; `report_pods` runs in the polling thread.
+    """
+
+    plan: Plan
+    clock: Clock
+    events: EventQueue
+    inspector: JobInspector
+    hostname: Callable[[str], str]
+    _awaited: tuple[Step, tuple[str, ...], float] | None = field(default=None, init=False)
+    _has_reported: bool = field(default=False, init=False)
+    _state: RunState | None = field(default=None, init=False)
+    _checker: PodChecker = field(init=False)
+
+    def __post_init__(self) -> None:
+        kube, jobs_with_pods = self.inspector.kube, self.inspector.jobs_with_pods
+        self._checker = PodChecker(kube, self.clock, self.events, self.hostname, jobs_with_pods)
+
+    def observe_state(self, state: RunState) -> None:
+        """Store the current step, its nodes without load, and when it was ordered."""
+        self._state, nodes = state, list_awaited_nodes(state)
+        self._awaited = (state.step, nodes, state.load_since_s or 0.0) if nodes else None
+
+    def wrap_observer(self, observer: RunObserver) -> RunObserver:
+        """Wrap `observer` to call `observe_state` after it."""
+
+        def observe_both(state: RunState, event: ev.Event, effects: tuple[fx.Effect, ...]) -> None:
+            observer(state, event, effects)
+            self.observe_state(state)
+
+        return observe_both
+
+    def report_pods(self, pods: Sequence[PodFacts]) -> None:
+        """Evaluate a fresh list of all pods of the run. An empty report is sent once, to withdraw
+        the one before it."""
+        if (state := self._state) is not None:
+            self._checker.check_pods(state, pods)
+        awaited = self._awaited
+        if awaited is None or is_podless_step(awaited[0]):
+            return
+        step, nodes, requested_s = awaited
+        jobs = {build_job_name(self.plan.run, step.index, self.hostname(node)): node for node in nodes}
+        causes = [self._allow_capacity_wait(c, step, pods) for c in self.inspector.diagnose_jobs(jobs, pods).values()]
+        now_s = self.clock.now_s()
+        pending = tuple(c for c in causes if c.blocked or now_s - requested_s >= SLOW_START_S)
+        if pending or self._has_reported:
+            self.events.put(ev.PodsPending(now_s, step.index, pending))
+        self._has_reported = bool(pending)
+
+    def _allow_capacity_wait(self, cause: ev.PendingPod, step: Step, pods: Sequence[PodFacts]) -> ev.PendingPod:
+        """A full node does not block a step that fills it on purpose, nor one that waits for the
+        pods of an earlier step to release their resources."""
+        if not pod_causes.is_capacity_shortage(cause):
+            return cause
+        hostname = self.hostname(cause.node)
+        earlier = {build_job_name(self.plan.run, index, hostname) for index in range(step.index)}
+        releasing = any(pod.job in earlier and not pod.finished for pod in pods)
+        if releasing or get_workload(step.kind).get_requirements(step.params).may_wait:
+            return replace(cause, blocked=False)
+        return cause

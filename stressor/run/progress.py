@@ -1,0 +1,339 @@
+"""A run's progress lines on stderr, and its structured log.
+
+The journal is the record, so losing the terminal stops nothing. Long lines wrap on a terminal and stay whole in a file,
+for grep.
+"""
+
+import sys
+import time
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass, field
+from typing import TextIO
+
+from stressor.abort.console import DRAIN_S, start_stream_writer
+from stressor.common.log import Logger, TextStream
+from stressor.common.text import escape_to_ascii, format_elapsed, wrap_hanging
+from stressor.common.units import format_duration, format_number
+from stressor.controller import effects as fx
+from stressor.controller import events as ev
+from stressor.controller.state import RunState, Stage, estimate_remaining_time
+from stressor.controller.thresholds import GateState, evaluate_gate
+from stressor.model import PROVEN, Breach
+from stressor.workloads.registry import is_podless_step
+
+STATUS_INTERVAL_S = 5.0
+LOG_STATUS_INTERVAL_S = 60.0
+"""Status interval outside a terminal once a stage has lasted this long, so that a soak does not flood a CI log."""
+_FINAL_STAGES = frozenset({Stage.CLEANING, Stage.ENDED})
+INDENT = 27
+"""Columns before a line's text: wall-clock time, run time and label."""
+
+
+class NonBlockingStream:
+    """An output stream that never blocks, so that a suspended or disconnected terminal cannot stall the controller."""
+
+    def __init__(self, target: TextIO | None) -> None:
+        self._sink = start_stream_writer(target)
+
+    def write(self, text: str, /) -> None:
+        """Safe in a signal handler."""
+        self._sink.put(text)
+
+    def flush(self) -> None:
+        """Do nothing: writes are already queued."""
+
+    def drain(self) -> None:
+        """Wait briefly for queued output to be written."""
+        self._sink.wait_until_flushed(DRAIN_S)
+
+
+@dataclass(slots=True)
+class ProgressPrinter:
+    """Prints one line for each notable event or effect. Set `wrap_lines` for a terminal."""
+
+    anchor_unix_s: float
+    wrap_lines: bool = False
+    screen: TextStream = field(default_factory=lambda: sys.stderr)
+    muted: bool = False
+    _stage: Stage | None = field(default=None, init=False)
+    _status_s: float = field(default=0.0, init=False)
+    _printed_trips: set[str] = field(default_factory=set, init=False)
+
+    def print_line(self, at_s: float, text: str) -> None:
+        """Print a line stamped with the wall-clock time of `at_s`."""
+        if self.muted:
+            return
+        stamp = time.strftime("%H:%M:%SZ", time.gmtime(self.anchor_unix_s + at_s))
+        line = f"{stamp} {at_s:7.2f}s  {text}"
+        lines = wrap_hanging(line, INDENT) if self.wrap_lines else [escape_to_ascii(line)]
+        try:
+            self.screen.write("\n".join(lines) + "\n")
+            self.screen.flush()
+        except OSError:
+            self.muted = True
+
+    def leave_screen(self) -> None:
+        """Stop printing. The run and its verification continue."""
+        self.print_line(0.0, "display closed; the abort continues, see stressor status")
+        self.muted = True
+
+    def print_warning(self, breach: Breach) -> None:
+        value = "no valid sample" if breach.value is None else format_number(breach.value, 4)
+        limit = f"{breach.gate.comparison} {format_number(breach.gate.limit)}"
+        self.print_line(breach.at_s, f"WARN   {breach.gate.signal} at {breach.source}: {value} ({limit})")
+
+    def observe_event(self, state: RunState, event: ev.Event, effects: tuple[fx.Effect, ...]) -> None:
+        """Print what changed with `event`."""
+        text = _format_event(event)
+        if text is not None and not self._is_redundant(state, event, text):
+            self.print_line(event.at_s, text)
+        for effect in effects:
+            line = _format_effect(effect)
+            if line is not None:
+                self.print_line(event.at_s, line)
+        self._print_stage(state, event.at_s)
+
+    def _is_redundant(self, state: RunState, event: ev.Event, text: str) -> bool:
+        """Whether a line would add nothing. A tripped guard repeats its trip on every heartbeat, and cleanup's extra
+        kill trips every guard again after the load was proven dead."""
+        # Use the stage in which the event arrived: the last proof of an abort ends that stage.
+        if (self._stage or state.stage) in _FINAL_STAGES:
+            survived = isinstance(event, ev.HostProven) and event.proof.survivors
+            return isinstance(event, ev.GuardTripped | ev.HostProven) and not survived
+        if not isinstance(event, ev.GuardTripped):
+            return False
+        was_printed = text in self._printed_trips
+        self._printed_trips.add(text)
+        return was_printed
+
+    def _is_status_due(self, state: RunState, at_s: float) -> bool:
+        is_log = not self.wrap_lines and at_s - state.stage_since_s > LOG_STATUS_INTERVAL_S
+        return at_s - self._status_s > (LOG_STATUS_INTERVAL_S if is_log else STATUS_INTERVAL_S)
+
+    def _print_stage(self, state: RunState, at_s: float) -> None:
+        if state.stage is not self._stage:
+            self._stage = state.stage
+            self._status_s = at_s
+            if state.stage is Stage.LOADING:
+                running = f"phase {state.step.phase} runs on {', '.join(state.seen)}"
+                self.print_line(at_s, f"LOAD   {running}{_format_remaining_time(state, at_s)}")
+            if state.stage is Stage.ABORTING and state.arrivals_until_s is not None:
+                wait_s = max(0.0, state.arrivals_until_s - at_s)
+                self.print_line(at_s, f"abort  Jobs may still start: final check in {wait_s:.0f} s")
+            if state.stage is Stage.PROVING and state.arrivals_until_s is not None:
+                wait_s = max(0.0, state.arrivals_until_s - at_s)
+                self.print_line(at_s, f"wait   not all load was seen; it may still start within {wait_s:.0f} s")
+            if state.stage is Stage.BASELINE:
+                self.print_line(at_s, f"ARMED  all guards; baseline {format_number(state.plan.baseline_s)} s")
+        elif self._is_status_due(state, at_s) and state.stop is None and state.stage not in _FINAL_STAGES:
+            self._status_s = at_s
+            self.print_line(
+                at_s, f"       {state.stage}: {_describe_worst_gate(state, at_s)}{_format_remaining_time(state, at_s)}"
+            )
+
+
+def _format_remaining_time(state: RunState, at_s: float) -> str:
+    remaining = estimate_remaining_time(state, at_s)
+    if remaining is None:
+        return ""
+    return (
+        f"; {format_elapsed(remaining.phase_s)} left in {state.step.phase}, {format_elapsed(remaining.run_s)} in total"
+    )
+
+
+def describe_late_load_killers(late_s: Mapping[str, float], now_unix_s: float) -> Iterator[str]:
+    """Report how long the hosts keep killing load that starts late. Yields nothing after a run without a kill."""
+    active_s = [remaining_s for remaining_s in late_s.values() if remaining_s > 0]
+    if active_s:
+        until = time.strftime("%H:%M:%SZ", time.gmtime(now_unix_s + min(active_s)))
+        yield f"{len(active_s)} of {len(late_s)} hosts keep killing late load until {until}"
+    elif late_s:
+        yield "no host is watching for late load"
+
+
+def _describe_worst_gate(state: RunState, at_s: float) -> str:
+    by_severity = (GateState.STALE, GateState.FIRING, GateState.PENDING)
+    for gate_state in by_severity:
+        for monitor in state.monitors:
+            if evaluate_gate(monitor, at_s) is gate_state:
+                value = "-" if monitor.value is None else format_number(monitor.value, 4)
+                return f"{monitor.gate.signal} at {monitor.source} {gate_state} ({value})"
+    return f"{len(state.monitors)} gates ok"
+
+
+def _format_event(event: ev.Event) -> str | None:
+    match event:
+        case ev.GuardArmed():
+            return f"guard  {event.host} armed: {' '.join(event.facts)}"
+        case ev.GuardRefused():
+            return f"guard  {event.host} REFUSED: {event.reason}"
+        case ev.GuardLost():
+            return f"guard  {event.host} LOST: {event.reason}"
+        case ev.GuardTripped():
+            return f"guard  {event.host} TRIPPED: {event.reason}"
+        case ev.LoadFinished():
+            return f"result {event.result.node}: {event.result.verdict} {_format_metrics(event)}"
+        case ev.LeaderMoved():
+            if not event.problem:
+                return f"leader {event.current} is etcd leader, confirmed by all members"
+            current = f"leader is {event.current or 'unknown'}"
+            return f"leader NOT moved to {event.to}: {event.problem}; {current}"
+        case ev.HostProven():
+            proof = event.proof
+            took = "" if proof.took_s is None else f" in {format_duration(round(proof.took_s, 3))}"
+            route = " (new connection)" if event.over_new_connection else ""
+            count = f" {proof.stopped} processes" if proof.stopped else ""
+            return f"proof  {proof.host} {proof.state}{count}{took}{route} {proof.detail}".rstrip()
+        case ev.StartDropped():
+            return f"start  dropped: {event.reason}"
+        case ev.CleanupDone():
+            return f"api    {'cleaned' if event.ok else 'NOT cleaned'}: {event.detail}"
+        case _:
+            return None
+
+
+def _format_metrics(event: ev.LoadFinished) -> str:
+    metrics = [f"{name}={format_number(value, 4)}" for name, value in event.result.metrics.items()]
+    return " ".join([*metrics[:4], *(f"({problem})" for problem in event.result.problems)])
+
+
+def _format_effect(effect: fx.Effect) -> str | None:
+    match effect:
+        case fx.StartLoad():
+            step = effect.step
+            size = "without pods" if is_podless_step(step) else f"{len(step.nodes)} jobs"
+            return f"START  phase {step.phase} ({step.kind}), {size}"
+        case fx.MoveLeader():
+            return f"LEADER transferring etcd leadership to {effect.to}; no load is running"
+        case fx.StopLoad():
+            return f"ABORT  {effect.reason}: {effect.detail}"
+        case fx.KillOverSsh():
+            detail = effect.unseen_load or "no proof yet, killing over a new SSH connection"
+            return f"abort  {effect.host}: {detail}"
+        case fx.SkipPhase():
+            return f"SKIP   phase {effect.phase}: {effect.reason}"
+        case _:
+            return None
+
+
+# The structured log: one entry per event, bound to run, phase and node. Called from the event loop, so it never
+# blocks.
+
+Watch = Callable[[RunState, ev.Event, tuple[fx.Effect, ...]], None]
+_BEFORE_LOAD = frozenset({Stage.ARMING, Stage.BASELINE})
+
+
+def wrap_with_logging(log: Logger, run: str, observer: Watch) -> Watch:
+    """Wrap `observer` to log each event and its effects after it."""
+    run_log = log.bind(run=run)
+
+    def observe_and_log(state: RunState, event: ev.Event, effects: tuple[fx.Effect, ...]) -> None:
+        observer(state, event, effects)
+        phase_log = run_log if state.stage in _BEFORE_LOAD else run_log.bind(phase=state.step.phase)
+        log_event(phase_log, event)
+        for effect in effects:
+            log_effect(phase_log, effect)
+
+    return observe_and_log
+
+
+def log_event(log: Logger, event: ev.Event) -> None:
+    """Ticks and acknowledgements go only to the journal. Samples are logged at DEBUG."""
+    match event:
+        case ev.SampleTaken():
+            sample = event.sample
+            log.debug("sample", node=sample.source, signal=sample.signal, value=sample.value)
+        case ev.GuardArmed() | ev.GuardRefused() | ev.GuardLost() | ev.GuardTripped():
+            _log_guard_event(log.bind(node=event.host), event)
+        case ev.LoadCreated() | ev.LoadSeen() | ev.LoadFinished() | ev.StartDropped():
+            _log_load_event(log, event)
+        case ev.PodsPending():
+            for pod in event.pods:
+                log.debug("pod pending", node=pod.node, reason=pod.reason, blocked=pod.blocked)
+        case ev.LeaderMoved():
+            write = log.warning if event.problem else log.info
+            fields = {"to": event.to, "was": event.previous, "now": event.current}
+            write("etcd leader transfer", **fields, problem=event.problem)
+        case ev.HostProven():
+            _log_proof(log, event)
+        case ev.StopRequested():
+            log.warning("stop requested", reason=event.reason, detail=event.detail)
+        case ev.CleanupDone():
+            write = log.info if event.ok else log.warning
+            write("api cleaned" if event.ok else "api not cleaned", detail=event.detail)
+        case ev.Tick() | ev.GuardAcknowledged() | ev.PodsChecked():
+            pass
+
+
+_GuardEvent = ev.GuardArmed | ev.GuardRefused | ev.GuardLost | ev.GuardTripped
+_LoadEvent = ev.LoadCreated | ev.LoadSeen | ev.LoadFinished | ev.StartDropped
+
+
+def _log_guard_event(log: Logger, event: _GuardEvent) -> None:
+    match event:
+        case ev.GuardArmed():
+            log.info("guard armed", facts=event.facts)
+        case ev.GuardRefused():
+            log.error("guard refused", reason=event.reason)
+        case ev.GuardLost():
+            log.error("guard lost", reason=event.reason)
+        case ev.GuardTripped():
+            log.error("guard tripped", reason=event.reason)
+
+
+def _log_load_event(log: Logger, event: _LoadEvent) -> None:
+    match event:
+        case ev.LoadCreated():
+            log.info("jobs created", step=event.step)
+        case ev.LoadSeen():
+            log.debug("load seen", node=event.host, processes=event.processes)
+        case ev.LoadFinished():
+            result = event.result
+            log.info("load finished", node=result.node, step=event.step, verdict=result.verdict)
+        case ev.StartDropped():
+            created = event.created
+            log.error("start dropped", step=event.step, created=created, reason=event.reason)
+
+
+def _log_proof(log: Logger, event: ev.HostProven) -> None:
+    proof = event.proof
+    proven = proof.state in PROVEN
+    write = log.info if proven else log.error
+    write(
+        "host proven" if proven else "host not proven",
+        node=proof.host,
+        state=proof.state,
+        stopped=proof.stopped,
+        took_s=proof.took_s,
+        cold=event.over_new_connection,
+        detail=proof.detail,
+    )
+
+
+def log_effect(log: Logger, effect: fx.Effect) -> None:
+    """Log the effects that change what is running. Heartbeats and scans are omitted."""
+    match effect:
+        case fx.StartLoad():
+            step = effect.step
+            log.info("load requested", step=step.index, kind=step.kind, nodes=step.nodes)
+        case fx.MoveLeader():
+            log.info("leader transfer requested", to=effect.to)
+        case fx.SkipPhase():
+            log.warning("phase skipped", skipped=effect.phase, why=effect.reason)
+        case fx.WarnOperator():
+            log.warning("gate warning", **_get_breach_fields(effect.breach))
+        case fx.StopLoad():
+            cause = {} if effect.breach is None else _get_breach_fields(effect.breach)
+            log.error("stopping load", reason=effect.reason, detail=effect.detail, **cause)
+        case fx.KillOverSsh():
+            log.warning("kill over new SSH connection", node=effect.host)
+        case fx.Finish():
+            log.info("run ended", exit_code=effect.exit_code, summary=effect.summary)
+        case _:
+            pass
+
+
+def _get_breach_fields(breach: Breach) -> dict[str, object]:
+    gate = breach.gate
+    limit = f"{gate.comparison} {format_number(gate.limit)}"
+    return {"node": breach.source, "signal": gate.signal, "value": breach.value, "limit": limit}

@@ -1,0 +1,1 @@
+"""`stressor watch`: follows a run in a terminal or a browser."""

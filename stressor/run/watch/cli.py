@@ -1,0 +1,155 @@
+"""`stressor watch`: follow a run from its journal alone. It changes nothing and needs no API."""
+
+import json
+import os
+import signal
+import sys
+import time
+from collections.abc import Iterator
+from contextlib import ExitStack
+from dataclasses import replace
+
+import click
+
+from stressor.common.text import RULE, escape_to_ascii, format_row
+from stressor.errors import ExitCode
+from stressor.report.text import render_run_summary
+from stressor.report.tui.render import format_time_of_day, render_progress_line
+from stressor.run.post_run import evaluate_run
+from stressor.run.progress import LOG_STATUS_INTERVAL_S
+from stressor.run.watch.terminal import (
+    FRAME_S,
+    RunFollower,
+    encode_frame,
+    get_terminal_view,
+    is_interactive_terminal,
+    use_alternate_screen,
+)
+from stressor.state.lookup import find_journal, format_run_argument
+
+KEY_HINTS = "to stop load: stressor abort     Ctrl-C: exit, the run continues"
+SERVE_LINGER_S = 3.0
+"""How long the page is served after the run ends. An open page polls every 2 s."""
+SILENCE_LIMIT_S = 30.0
+"""Give up on a run that has written nothing for this long, which is the guards' maximum heartbeat timeout."""
+
+
+@click.command()
+@click.argument("run", required=False)
+@click.option("--once", is_flag=True, help="Print the current status and exit.")
+@click.option("--exit-code", is_flag=True, help="Exit with the run's exit code, or 98 if the run has died.")
+@click.option("--plain", is_flag=True, help="Print progress lines instead of the live screen.")
+@click.option("--serve", is_flag=True, help="Also serve a live web page on localhost, at a secret URL.")
+@click.option("--port", type=click.IntRange(0, 65535), default=0, help="Port for --serve. Default: any free port.")
+@click.option(
+    "-o",
+    "--output",
+    type=click.Choice(["text", "table", "wide", "jsonl"]),
+    default="text",
+    help="Output format. wide: every gate on every host. jsonl: one object per event.",
+)
+def watch(run: str | None, once: bool, exit_code: bool, plain: bool, serve: bool, port: int, output: str) -> None:
+    """Follow a run until it ends. Ctrl-C exits without stopping the load.
+
+    RUN is a run name or a journal path. Default: the latest run.
+
+    \b
+    Example:
+      stressor watch --serve
+    """
+    if once and (serve or exit_code or output == "jsonl"):
+        raise click.UsageError("--once cannot be combined with --serve, --exit-code or -o jsonl")
+    follower, wide = RunFollower(find_journal(run)), output == "wide"
+    if once:
+        follower.poll_journal()
+        _print_frame(follower, wide)
+        if follower.board.finish is not None:
+            click.echo("\n".join(format_row("NEXT", f"stressor report {format_run_argument(follower.path)}")))
+        return
+    # Yield the CPU to the run, which also evaluates the journal at its end.
+    os.nice(10)
+    # Exit through the cleanup handlers, which restore the terminal.
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(ExitCode.TERMINATED))
+    with ExitStack() as stack:
+        key_hints = _start_web_view(stack, follower, port) if serve else KEY_HINTS
+        if plain or output == "jsonl" or not is_interactive_terminal(sys.stdout, os.environ):
+            _print_events(follower, as_json=output == "jsonl")
+        else:
+            _show_live_screen(follower, key_hints, wide)
+        code = _print_verdict(follower, as_json=output == "jsonl")
+        if serve:
+            time.sleep(SERVE_LINGER_S)
+    sys.exit(code if exit_code else ExitCode.PASS)
+
+
+def _start_web_view(stack: ExitStack, follower: RunFollower, port: int) -> str:
+    from stressor.run.watch.server import LivePage, serve_page
+
+    link = stack.enter_context(serve_page(LivePage(follower.path).render_current, port))
+    click.echo(f"PAGE      {link}", err=True)
+    return f"{link}   to stop load: stressor abort"
+
+
+def _poll_journal(follower: RunFollower) -> Iterator[None]:
+    """Yield at most once per second until the run ends. A slow terminal gets fewer updates, never stale ones."""
+    while True:
+        follower.poll_journal()
+        yield
+        gone = abs(follower.now_s - (follower.board.last_s or 0.0)) > SILENCE_LIMIT_S
+        gone = gone and follower.board.is_silent(follower.now_s)
+        if follower.board.finish is not None or gone or follower.header is None:
+            return
+        time.sleep(FRAME_S)
+
+
+def _show_live_screen(follower: RunFollower, key_hints: str, wide: bool) -> None:
+    with use_alternate_screen(sys.stdout):
+        for _ in _poll_journal(follower):
+            lines = follower.render_frame(get_terminal_view(sys.stdout, key_hints, wide=wide))
+            print(encode_frame(lines, os.environ), end="", flush=True)
+    _print_frame(follower, wide)
+
+
+def _print_frame(follower: RunFollower, wide: bool) -> None:
+    view = get_terminal_view(sys.stdout, "", wide=wide)
+    if wide:
+        view = replace(view, lines=view.lines + sum(map(len, follower.board.watched.values())))
+    click.echo("\n".join(line.text for line in follower.render_frame(view)))
+
+
+def _print_events(follower: RunFollower, *, as_json: bool) -> None:
+    """Print each event, and a status line for each new stage and each minute."""
+    count, last, board = 0, None, follower.board
+    for _ in _poll_journal(follower):
+        if (header := follower.header) is None:
+            return
+        new_events = list(board.events)[count - board.event_count :] if board.event_count > count else []
+        if missed := board.event_count - count - len(new_events):
+            new_events.insert(0, (new_events[0][0], f"{missed} earlier events are in the journal"))
+        for at_s, text in new_events:
+            _print_record("event", at_s, f"{format_time_of_day(header, at_s)} {text}", as_json)
+        status = (board.stage, board.is_silent(follower.now_s), follower.now_s // LOG_STATUS_INTERVAL_S)
+        if status != last and board.finish is None:
+            _print_record("heartbeat", follower.now_s, render_progress_line(header, board, follower.now_s), as_json)
+        count, last = board.event_count, status
+
+
+def _print_record(kind: str, at_s: float, text: str, as_json: bool, **fields: object) -> None:
+    record = {"kind": kind, "t": round(at_s, 3), "text": text, **fields}
+    click.echo(json.dumps(record) if as_json else escape_to_ascii(text))
+
+
+def _print_verdict(follower: RunFollower, *, as_json: bool) -> int:
+    """Print the verdict and return the run's exit code."""
+    if follower.board.finish is None or follower.header is None:
+        code, summary = int(ExitCode.NOT_PROVEN_DEAD), "the run stopped writing its journal without finishing"
+        lines = [RULE, *format_row("SILENT", summary), *format_row("NEXT", "stressor abort")]
+    else:
+        finish, phases = evaluate_run(str(follower.path), follower.board.finish)
+        code, summary = finish.exit_code, finish.summary
+        lines = list(render_run_summary(format_run_argument(follower.path), finish, None, phases))
+    if as_json:
+        _print_record("end", follower.now_s, summary, as_json, exit_code=code)
+    else:
+        click.echo("\n".join(lines))
+    return code

@@ -1,0 +1,94 @@
+"""Draw frames of a run's journal on a terminal.
+
+Every frame is complete and fits the current size, so resizes, tmux and other writers need no handling.
+"""
+
+import os
+import time
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass, field
+from pathlib import Path
+from types import MappingProxyType
+from typing import TextIO
+
+from stressor.journal import JournalHeader
+from stressor.report.tail import JournalTail
+from stressor.report.tui.render import LineStyle, ScreenLine, Viewport, render_frame
+from stressor.report.tui.state import DashboardState
+
+FRAME_S = 1.0
+ENTER_ALT_SCREEN, LEAVE_ALT_SCREEN = "\x1b[?1049h", "\x1b[?1049l"
+"""xterm's alternate screen, which restores the previous contents on exit."""
+_HOME, _REST_OF_LINE, _REST_OF_SCREEN = "\x1b[H", "\x1b[K", "\x1b[J"
+_COLOURS: Mapping[LineStyle, str] = MappingProxyType(
+    {LineStyle.HEADING: "1", LineStyle.WARNING: "33", LineStyle.ERROR: "1;31"}
+)
+
+
+def is_interactive_terminal(stream: TextIO | None, env: Mapping[str, str]) -> bool:
+    """False for a file, a CI log, a dumb terminal or a background job."""
+    if stream is None or env.get("CI") or env.get("TERM", "") in ("", "dumb"):
+        return False
+    try:
+        return os.tcgetpgrp(stream.fileno()) == os.getpgrp()
+    except (OSError, ValueError):
+        return False
+
+
+def get_terminal_view(stream: TextIO, key_hints: str, *, wide: bool = False) -> Viewport:
+    """Use the terminal's current size, or 80 by 24 if it is unknown."""
+    try:
+        columns, lines = os.get_terminal_size(stream.fileno())
+    except (OSError, ValueError):
+        columns = lines = 0
+    return Viewport(columns or 80, lines or 24, key_hints, wide)
+
+
+def encode_frame(lines: Iterable[ScreenLine], env: Mapping[str, str]) -> str:
+    """Return the escape sequences that replace the screen with `lines`. Honours NO_COLOR (no-color.org)."""
+    colours = {} if env.get("NO_COLOR") else _COLOURS
+    texts = (f"\x1b[{colours[line.tone]}m{line.text}\x1b[0m" if line.tone in colours else line.text for line in lines)
+    return _HOME + f"{_REST_OF_LINE}\r\n".join(texts) + _REST_OF_SCREEN
+
+
+@contextmanager
+def use_alternate_screen(stream: TextIO) -> Iterator[None]:
+    try:
+        print(ENTER_ALT_SCREEN, end="", file=stream, flush=True)
+        yield
+    finally:
+        with suppress(OSError):
+            print(LEAVE_ALT_SCREEN, end="", file=stream, flush=True)
+
+
+@dataclass(slots=True)
+class RunFollower:
+    """Follows one run's journal. `now_s` is the run time of the last poll, or of the run's end."""
+
+    path: Path
+    board: DashboardState = field(default_factory=DashboardState)
+    now_s: float = 0.0
+    _tail: JournalTail = field(init=False)
+
+    def __post_init__(self) -> None:
+        self._tail = JournalTail(self.path)
+
+    @property
+    def header(self) -> JournalHeader | None:
+        """None until the journal has a header."""
+        return self._tail.header
+
+    def poll_journal(self) -> None:
+        """Read new records. Raises JournalError."""
+        self._tail.poll_records(self.board.apply_records)
+        if self.board.finish is not None:
+            self.now_s = self.board.since_s
+        elif self.header is not None:
+            self.now_s = time.clock_gettime(time.CLOCK_BOOTTIME) - self.header.anchor_boot_s
+
+    def render_frame(self, view: Viewport) -> list[ScreenLine]:
+        """Render the state as of the last poll."""
+        if self.header is None:
+            return [ScreenLine("the run has not started its journal")]
+        return render_frame(self.header, self.board, self.now_s, view)
