@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from stressor.lab.spindle import set_delay_ms
+from stressor.lab.slow_disk import set_delay_ms
 
 _STALL_GAP_S = 0.03
 """The gap between two stalls, in which waiting writes complete."""
@@ -128,7 +128,7 @@ def slow_disk(folder: Path) -> Iterator[Callable[[float], None]]:
     folder.mkdir()
     backing.mkdir()
     set_delay_ms(delay_file, 0.0)
-    argv = (sys.executable, "-m", "stressor.lab.spindle", *map(str, (backing, folder, delay_file)))
+    argv = (sys.executable, "-m", "stressor.lab.slow_disk", *map(str, (backing, folder, delay_file)))
     with subprocess.Popen(argv, stdin=subprocess.DEVNULL) as server:
         try:
             end_s = time.monotonic() + 20.0

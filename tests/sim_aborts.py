@@ -7,11 +7,11 @@ from dataclasses import dataclass, field, replace
 from stressor.abort.kill import ClusterKiller, SshKiller
 from stressor.abort.render import AbortSummary
 from stressor.guard.script import build_kill_command
+from stressor.lab.simulation.cluster import SimFault, SimHost
 from stressor.model import PROVEN, Host, HostProof, Route
 from stressor.ssh import base as ssh_base
-from stressor.testing.clock import ManualClock
-from stressor.testing.remote import FakeHost, FakeRemote
-from stressor.testing.simhost import SimFault, SimHost
+from tests.support.fake_clock import ManualClock
+from tests.support.fake_ssh import FakeHost, FakeRemote
 
 BUDGET_S = 20.0
 KILL_ARGS = ("r1", "operator", 60.0)

@@ -7,10 +7,10 @@ from stressor.controller import events as ev
 from stressor.controller.machine import handle_event, start_run
 from stressor.errors import ExitCode
 from stressor.journal import Journal
+from stressor.lab.simulation.cluster import SimCluster
+from stressor.lab.simulation.incident import to_journal_records
 from stressor.model import Verdict
 from stressor.report.builder import build_report
-from stressor.testing.recorded import to_journal_records
-from stressor.testing.sim import SimCluster
 from tests.recovery.test_simulated_clusters import plan_for_seed
 from tests.report.journals import HEADER
 from tests.sim_aborts import simulate_abort

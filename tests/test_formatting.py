@@ -7,7 +7,7 @@ import pytest
 from stressor.common.text import format_compact, format_signal_value
 from stressor.common.units import format_duration, format_number
 from stressor.preflight.checks.etcd import _format_latency
-from stressor.report.psi import format_size
+from stressor.psi.render import format_size
 from stressor.workloads.base.analysis import format_latency
 
 

@@ -21,8 +21,8 @@ import sys
 from pathlib import Path
 from stressor import lifeline
 from stressor.plan.plan_file import read_plan, write_plan
-from stressor.testing.incident import incident
-from stressor.testing.recorded import records
+from stressor.lab.simulation.incident import incident
+from stressor.lab.simulation.incident import records
 
 output = Path(sys.argv[1])
 print(lifeline.write(output, lifeline.read(Path("state/lifeline/lab.json"))).read_text())

@@ -7,7 +7,7 @@ from random import Random
 
 from bench.changepoint.measure import BEFORE, BenchResults, count_alarms
 from bench.changepoint.series import LEVEL
-from stressor.core.again import classify_rerun, find_suspects
+from stressor.regression.detect import classify_rerun, find_suspects
 from stressor.stats.changepoint import (
     MIN_DATA_POINTS,
     ChangeStatus,

@@ -15,12 +15,12 @@ from pathlib import Path
 
 from bench.changepoint.measure import BenchResults
 from bench.changepoint.series import generate_with_regressions
-from stressor.cli import nights_kept, nights_store
 from stressor.common.results import Measurement
-from stressor.core.tonight import evaluate_regressions
 from stressor.history.model import StoredMeasurement, StoredPhase, StoredRun
 from stressor.history.store import HistoryStore, open_store
 from stressor.model import Verdict
+from stressor.regression import sources
+from stressor.regression.detect import evaluate_regressions
 from stressor.stats.changepoint import DetectionRules
 
 PHASES = 6
@@ -62,13 +62,13 @@ def evaluate_latest(store: HistoryStore) -> BenchResults:
     """Do what `stressor nightly` does after storing a run."""
     last = store.list_runs()[-1]
     started_s = time.process_time()
-    cache = nights_kept.load_nightly_cache(store, last)
-    nights = nights_store.read_suite_history(store, last, DetectionRules(), cache.column_cache)
+    cache = sources.load_nightly_cache(store, last)
+    nights = sources.read_suite_history(store, last, DetectionRules(), cache.column_cache)
     read_s = time.process_time()
     now = evaluate_regressions(nights.history, (), cache.evaluations)
     judged_s = time.process_time()
-    nights_kept.save_nightly_cache(store, last, nights_kept.NightlyCache(nights.column_cache, now.cache))
-    nights_store.find_causes(store, nights.stored_runs, now.evaluations)
+    sources.save_nightly_cache(store, last, sources.NightlyCache(nights.column_cache, now.cache))
+    sources.find_causes(store, nights.stored_runs, now.evaluations)
     return {
         "read_s": read_s - started_s,
         "judge_s": judged_s - read_s,

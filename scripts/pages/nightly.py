@@ -10,7 +10,7 @@ from typing import Any
 
 from scripts.pages.results import format_provenance
 from stressor.common.text import format_compact
-from stressor.core.tonight import ACK_TOLERANCE_RUNS
+from stressor.regression.detect import ACK_TOLERANCE_RUNS
 
 THROUGH_KUBELET = re.compile(r"density/(?:(?:kubelet|sandbox|container)_\w+|node_pods_per_s)")
 """Metrics that a slower kubelet makes worse."""

@@ -1,7 +1,7 @@
 """docs/cli.md, from the commands themselves: `make docs` writes it."""
 
-from stressor.cli.manual import walk_commands
 from stressor.main import stressor
+from stressor.manual import walk_commands
 
 HEAD = "# Commands\n\nWhat `--help` prints for each command. `make docs` writes this page.\n"
 

@@ -11,9 +11,10 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
-from stressor.lab import cgroups, golang, images, rootfs
-from stressor.lab import places as p
-from stressor.lab.shell import run_checked
+from stressor.lab import cgroups, golang, rootfs
+from stressor.lab import images as lab_images
+from stressor.lab import paths as lab_paths
+from stressor.lab.process import run_checked
 
 _PAUSE_SOURCE = Path(__file__).with_name("pause.c")
 _SEED_VERSION = "1"
@@ -48,7 +49,7 @@ class LabArtifacts:
     load_image: str
 
 
-def _build_pause(paths: p.LabPaths, progress: Callable[[str], None]) -> Path:
+def _build_pause(paths: lab_paths.LabPaths, progress: Callable[[str], None]) -> Path:
     source = _PAUSE_SOURCE.read_bytes()
     target = paths.cache / "lab" / f"pause-{hashlib.sha256(source).hexdigest()[:12]}"
     if not target.exists():
@@ -60,21 +61,23 @@ def _build_pause(paths: p.LabPaths, progress: Callable[[str], None]) -> Path:
     return target
 
 
-def _list_images(paths: p.LabPaths, root: Path, pause: Path, programs: dict[str, Path]) -> tuple[images.ImageSpec, ...]:
+def _list_images(
+    paths: lab_paths.LabPaths, root: Path, pause: Path, programs: dict[str, Path]
+) -> tuple[lab_images.ImageSpec, ...]:
     """Return all images, with the load image last."""
-    version = p.KUBERNETES_VERSION
+    version = lab_paths.KUBERNETES_VERSION
     names = ("kube-apiserver", "kube-controller-manager", "kube-scheduler")
     etcd = {name: programs[name] for name in ("etcd", "etcdctl", "etcdutl")}
     return (
-        *(images.define_program_image(name, version, {name: programs[name]}) for name in names),
-        images.define_program_image("etcd", images.ETCD_TAG, etcd),
-        images.define_pause_image(pause),
-        images.define_load_image(root, paths.image_folder),
+        *(lab_images.define_program_image(name, version, {name: programs[name]}) for name in names),
+        lab_images.define_program_image("etcd", lab_images.ETCD_TAG, etcd),
+        lab_images.define_pause_image(pause),
+        lab_images.define_load_image(root, paths.image_folder),
     )
 
 
 def _build_image_tars(
-    paths: p.LabPaths, image_specs: tuple[images.ImageSpec, ...], progress: Callable[[str], None]
+    paths: lab_paths.LabPaths, image_specs: tuple[lab_images.ImageSpec, ...], progress: Callable[[str], None]
 ) -> Path:
     """Return a directory with one tar per image, deleting stale ones."""
     folder = paths.cache / "lab" / "images"
@@ -83,7 +86,7 @@ def _build_image_tars(
         target = folder / _make_tar_name(paths, image)
         if not target.exists():
             progress(f"image {image.name}: usually 1-2 s")
-            images.write_image(image, target)
+            lab_images.write_image(image, target)
     keep = {_make_tar_name(paths, image) for image in image_specs}
     for stale in folder.iterdir():
         if stale.name not in keep:
@@ -91,7 +94,7 @@ def _build_image_tars(
     return folder
 
 
-def _make_tar_name(paths: p.LabPaths, image: images.ImageSpec) -> str:
+def _make_tar_name(paths: lab_paths.LabPaths, image: lab_images.ImageSpec) -> str:
     """Combine the image name with a hash of its files' sizes and mtimes, which the tag does not capture."""
     digest = hashlib.sha256()
     for name, path in sorted(image.files.items()):
@@ -100,7 +103,7 @@ def _make_tar_name(paths: p.LabPaths, image: images.ImageSpec) -> str:
     return f"{digest.hexdigest()[:12]}_{image.file_name}"
 
 
-def _build_containerd_seed(paths: p.LabPaths, root: Path, tars: Path, progress: Callable[[str], None]) -> Path:
+def _build_containerd_seed(paths: lab_paths.LabPaths, root: Path, tars: Path, progress: Callable[[str], None]) -> Path:
     names = " ".join([_SEED_VERSION, root.name, *sorted(tar.name for tar in tars.iterdir())])
     key = hashlib.sha256(names.encode()).hexdigest()[:12]
     target = paths.cache / "lab" / f"seed-{key}"
@@ -129,17 +132,17 @@ def _build_containerd_seed(paths: p.LabPaths, root: Path, tars: Path, progress: 
     return target
 
 
-def describe_load_image(paths: p.LabPaths) -> images.ImageSpec:
+def describe_load_image(paths: lab_paths.LabPaths) -> lab_images.ImageSpec:
     """Return the spec of the load image, without building it."""
-    return images.define_load_image(rootfs.get_rootfs_path(paths), paths.image_folder)
+    return lab_images.define_load_image(rootfs.get_rootfs_path(paths), paths.image_folder)
 
 
-def is_cache_cold(paths: p.LabPaths) -> bool:
+def is_cache_cold(paths: lab_paths.LabPaths) -> bool:
     """Return whether an artifact is missing that takes minutes and gigabytes to build."""
     return bool(golang.find_missing_programs(paths)) or not rootfs.get_rootfs_path(paths).exists()
 
 
-def build_artifacts(paths: p.LabPaths, progress: Callable[[str], None]) -> LabArtifacts:
+def build_artifacts(paths: lab_paths.LabPaths, progress: Callable[[str], None]) -> LabArtifacts:
     """Build the missing artifacts. Raises LabError, or LabRefused without a Go toolchain."""
     for _ in golang.build_programs(paths, progress):
         pass

@@ -11,12 +11,12 @@ from pathlib import Path
 
 from stressor.lab import host as hosting
 from stressor.lab import kubeadm
-from stressor.lab import places as p
+from stressor.lab import paths as lab_paths
 from stressor.lab.errors import LabError, LabUnhealthy
-from stressor.lab.flavours import FlavourLayout
 from stressor.lab.kubeadm import MachineCapacity
-from stressor.lab.ledger import LabState
-from stressor.lab.shell import run_checked, run_unchecked
+from stressor.lab.presets import FlavourLayout
+from stressor.lab.process import run_checked, run_unchecked
+from stressor.lab.state import LabState
 
 _KUBEADM_CONFIG = "etc/kubernetes/stressor-kubeadm.yaml"
 _INIT_LIMIT_S = 240.0
@@ -48,7 +48,7 @@ def _copy_files(source: Path, target: Path, names: Iterable[str]) -> None:
 
 
 def start_etcd_units(
-    state: LabState, paths: p.LabPaths, nodes: tuple[p.LabHost, ...], capacity: MachineCapacity
+    state: LabState, paths: lab_paths.LabPaths, nodes: tuple[lab_paths.LabHost, ...], capacity: MachineCapacity
 ) -> None:
     """Create certificates for systemd-managed etcd members and start all at once, as none is ready alone."""
     layout = state.layout
@@ -65,7 +65,9 @@ def start_etcd_units(
         hosting.run_in_host(state, node, ["systemctl", "start", "--no-block", layout.etcd_unit])
 
 
-def init_cluster(state: LabState, paths: p.LabPaths, nodes: tuple[p.LabHost, ...], capacity: MachineCapacity) -> None:
+def init_cluster(
+    state: LabState, paths: lab_paths.LabPaths, nodes: tuple[lab_paths.LabHost, ...], capacity: MachineCapacity
+) -> None:
     """Run `kubeadm init` on the first node and write the operator's kubeconfig."""
     root, layout = paths.get_root(nodes[0]), state.layout
     config = kubeadm.render_init_config(nodes[0], nodes, capacity, layout, state.profile)
@@ -80,7 +82,7 @@ def init_cluster(state: LabState, paths: p.LabPaths, nodes: tuple[p.LabHost, ...
     partial.rename(paths.kubeconfig)
 
 
-def join_node(state: LabState, paths: p.LabPaths, first: p.LabHost, host: p.LabHost) -> None:
+def join_node(state: LabState, paths: lab_paths.LabPaths, first: lab_paths.LabHost, host: lab_paths.LabHost) -> None:
     """Run `kubeadm join`, after copying the shared certificates to a control-plane node."""
     source, root, layout = paths.get_root(first), paths.get_root(host), state.layout
     if host.is_control_plane:
@@ -103,7 +105,7 @@ def _apply_flavour_paths(root: Path, layout: FlavourLayout) -> None:
         (resolve_in_root(root, layout.pki) / "etcd" / name).symlink_to(target)
 
 
-def run_kubectl(paths: p.LabPaths, program: Path, *argv: str, timeout_s: float = 10.0) -> str:
+def run_kubectl(paths: lab_paths.LabPaths, program: Path, *argv: str, timeout_s: float = 10.0) -> str:
     """Run kubectl with the operator's kubeconfig. Raises LabError."""
     timeout_flag = f"--request-timeout={timeout_s:g}s"
     return run_checked(
@@ -137,7 +139,7 @@ def describe_unhealthy_members(health: str, expected_count: int) -> str:
 
 
 def find_cluster_problems(
-    state: LabState, paths: p.LabPaths, kubectl_path: Path, hosts: tuple[p.LabHost, ...]
+    state: LabState, paths: lab_paths.LabPaths, kubectl_path: Path, hosts: tuple[lab_paths.LabHost, ...]
 ) -> tuple[str, ...]:
     nodes = tuple(host for host in hosts if host.is_node)
     problems: list[str] = []
@@ -148,13 +150,13 @@ def find_cluster_problems(
             problems.append(f"not Ready: {', '.join(sorted(unready))}")
     except LabError as error:
         problems.append(f"the API of {nodes[0].name} does not answer: {error}")
-    control_plane = p.select_control_plane(hosts)
+    control_plane = lab_paths.select_control_plane(hosts)
     problems += [problem for host in control_plane if (problem := _check_apiserver(paths, kubectl_path, host))]
     problems += _check_etcd(state, control_plane)
     return tuple(problems)
 
 
-def _check_apiserver(paths: p.LabPaths, kubectl_path: Path, host: p.LabHost) -> str:
+def _check_apiserver(paths: lab_paths.LabPaths, kubectl_path: Path, host: lab_paths.LabHost) -> str:
     """Return why the API server is not ready, or "". A new one returns 403 until it has loaded RBAC."""
     args = ("--server", host.api_url, "get", "--raw", "/readyz")
     try:
@@ -164,7 +166,7 @@ def _check_apiserver(paths: p.LabPaths, kubectl_path: Path, host: p.LabHost) -> 
     return ""
 
 
-def _check_etcd(state: LabState, nodes: tuple[p.LabHost, ...]) -> list[str]:
+def _check_etcd(state: LabState, nodes: tuple[lab_paths.LabHost, ...]) -> list[str]:
     args = ("endpoint", "health", "--cluster", "-w", "json", "--command-timeout=3s")
     with suppress(LabError):
         enter = hosting.build_enter_prefix(state, nodes[0])
@@ -174,7 +176,9 @@ def _check_etcd(state: LabState, nodes: tuple[p.LabHost, ...]) -> list[str]:
     return ["etcd cannot be queried"]
 
 
-def wait_healthy(state: LabState, paths: p.LabPaths, kubectl_path: Path, hosts: tuple[p.LabHost, ...]) -> None:
+def wait_healthy(
+    state: LabState, paths: lab_paths.LabPaths, kubectl_path: Path, hosts: tuple[lab_paths.LabHost, ...]
+) -> None:
     """Wait until all nodes are Ready and all members healthy; raises LabSick after 90 s."""
     deadline = time.monotonic() + _READY_LIMIT_S
     while problems := find_cluster_problems(state, paths, kubectl_path, hosts):

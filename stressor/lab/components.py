@@ -10,10 +10,10 @@ from enum import StrEnum
 from types import MappingProxyType
 
 from stressor.lab import host as hosting
-from stressor.lab import places as p
+from stressor.lab import paths as lab_paths
 from stressor.lab.errors import LabError
 from stressor.lab.launch import signal_process
-from stressor.lab.ledger import LabProcess, LabState, read_start_time
+from stressor.lab.state import LabProcess, LabState, read_start_time
 
 
 class Component(StrEnum):
@@ -41,8 +41,8 @@ class LabNode:
     """A host of a running lab."""
 
     state: LabState
-    paths: p.LabPaths
-    host: p.LabHost
+    paths: lab_paths.LabPaths
+    host: lab_paths.LabHost
 
     def find_processes(self, component: Component) -> tuple[LabProcess, ...]:
         """Find the component's processes by executable, not by process title."""

@@ -8,10 +8,11 @@ from __future__ import annotations
 import json
 import os
 import re
+import secrets
 import subprocess
 import sys
 import time
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -19,11 +20,59 @@ from typing import Any
 import click
 import yaml
 
-from stressor import shipped
+from stressor import __version__, shipped
+from stressor.common.clock import BootClock
+from stressor.common.supervisor import build_supervised_argv
+from stressor.common.text import format_row
 from stressor.errors import ExitCode, StressorError
-from stressor.lab import places as p
-from stressor.lab.simulated import run_simulated_demo
+from stressor.journal import JournalHeader, JournalRecord, JournalWriter, read_journal
+from stressor.lab import paths as lab_paths
+from stressor.lab.simulation.incident import NEIGHBOUR, create_incident, to_journal_records
+from stressor.model import Plan
+from stressor.report.html.render import render_html_report
 from stressor.state.lifeline import get_state_dir
+
+# `--simulated` writes a simulated run to a journal in real time, for the real `watch` and `report`. The journal is
+# stored apart from real runs, so that history, the exporter and `report` never pick it up.
+
+SIMULATION_NOTICE = "SIMULATED: the controller is real; hosts and measurements are not."
+SIMULATION_SUMMARY = (
+    f"Disk load on two workers slowed the etcd of another cluster, {NEIGHBOUR}, whose storage "
+    "was believed to be separate. Its first slow fsync stopped all load."
+)
+SIMULATION_WAIT_S = 30.0
+
+
+def run_simulated_demo(state_root: Path) -> None:
+    """Play the simulated incident (about 20 s). Raises JournalError or StressorError."""
+    sim = create_incident(f"s{secrets.token_hex(3)}")
+    sim.run()
+    path, clock = state_root / "simulated" / sim.plan.run / "journal.jsonl", BootClock.start()
+    click.echo(SIMULATION_NOTICE)
+    journal = JournalWriter(path, build_simulated_header(sim.plan, clock.unix_s(), clock.anchor_s), clock=clock.now_s)
+    with subprocess.Popen(build_supervised_argv((sys.executable, "-m", "stressor", "watch", str(path)))) as watch:
+        try:
+            _replay_records(to_journal_records(sim), journal, clock)
+            if watch.wait(SIMULATION_WAIT_S) != 0:
+                raise StressorError(f"`stressor watch` exited with {watch.returncode}")
+        finally:
+            watch.terminate()
+    report_path = path.with_name("report.html")
+    report_path.write_text(render_html_report(read_journal(path)), encoding="utf-8")
+    click.echo("\n".join(["", *format_row("SIMULATED", SIMULATION_SUMMARY), f"PAGE      {report_path.as_uri()}"]))
+
+
+def build_simulated_header(plan: Plan, unix_s: float, boot_s: float) -> JournalHeader:
+    origin = ("demo", "simulator", ("stressor", "demo", "--simulated"), SIMULATION_NOTICE, os.getpid())
+    return JournalHeader(plan.run, plan.cluster, plan.suite, unix_s, boot_s, *origin, version=__version__)
+
+
+def _replay_records(run_records: Iterable[JournalRecord], journal: JournalWriter, clock: BootClock) -> None:
+    for record in run_records:
+        time.sleep(max(0.0, record.t - clock.now_s()))
+        journal.append(record.kind, record.t, record.data)
+    journal.close(SIMULATION_WAIT_S)
+
 
 SLOW_DISK_MS = 20
 """With 32 synced writers on a disk with 20 ms flushes, an etcd fsync exceeds the immediate gate's 0.5 s limit. Without
@@ -43,7 +92,7 @@ class DemoRunner:
     """Runs the demo's commands."""
 
     phases: Path
-    paths: p.LabPaths
+    paths: lab_paths.LabPaths
     env: Mapping[str, str]
 
     def run_stressor(self, *args: str, expect: int = 0) -> str:
@@ -82,7 +131,7 @@ def demo(phases: Path, simulated: bool) -> None:
         run_simulated_demo(get_state_dir(os.environ))
         return
     started_s = time.monotonic()
-    paths = p.resolve_lab_paths()
+    paths = lab_paths.resolve_lab_paths()
     env = {**os.environ, "STRESSOR_INVENTORY": str(paths.inventory)}
     runner = DemoRunner(phases, paths, env)
     _print_heading("1. A real three-node Kubernetes, and another cluster's etcd on the same disk")
@@ -150,7 +199,7 @@ def _verify_quorum_held(report: Mapping[str, Any]) -> None:
         _print_line(f"etcd {series['source']:<10} had a leader in {received} of {series['count']} samples")
 
 
-def _list_next_steps(run: str, paths: p.LabPaths) -> tuple[str, ...]:
+def _list_next_steps(run: str, paths: lab_paths.LabPaths) -> tuple[str, ...]:
     return (
         f"  export STRESSOR_INVENTORY={paths.inventory}",
         "  .venv/bin/stressor run phases/demo.yaml     and, from another terminal,",

@@ -14,12 +14,12 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 from pathlib import Path
 
-from stressor.lab import cgroups, network, spindle
-from stressor.lab import places as p
+from stressor.lab import cgroups, network, slow_disk
+from stressor.lab import paths as lab_paths
 from stressor.lab.errors import LabError
 from stressor.lab.launch import reap_children, signal_process, wait_for_exit
-from stressor.lab.ledger import LabProcess, LabState, is_alive, read_boot_id, read_start_time
-from stressor.lab.shell import run_unchecked
+from stressor.lab.process import run_unchecked
+from stressor.lab.state import LabProcess, LabState, is_alive, read_boot_id, read_start_time
 
 _GRACE_S = 3.0
 """Grace period for a host to shut down."""
@@ -28,13 +28,13 @@ _KILL_LIMIT_S = 60.0
 _NSPAWN_RUN = Path("/run/systemd/nspawn")
 
 
-def thaw_everything(state: LabState, paths: p.LabPaths) -> None:
+def thaw_everything(state: LabState, paths: lab_paths.LabPaths) -> None:
     """Undo the faults that would keep processes from dying: freezer, fsfreeze, held flushes."""
     for tree in map(Path, state.record.cgroups):
         if tree.exists():
             cgroups.set_frozen(tree, False)
     for host in state.record.hosts:
-        spindle.set_flushes_held(paths.slow_disk_delay_file, host.name, False)
+        slow_disk.set_flushes_held(paths.slow_disk_delay_file, host.name, False)
         point = paths.get_freezable_mount(host)
         if os.path.ismount(point):
             run_unchecked(["fsfreeze", "--unfreeze", str(point)], timeout_s=10)
@@ -147,7 +147,7 @@ def _remove_cgroups(state: LabState) -> None:
             cgroups.remove_tree(tree.parent)
 
 
-def _remove_runtime_folders(hosts: tuple[p.LabHost, ...]) -> None:
+def _remove_runtime_folders(hosts: tuple[lab_paths.LabHost, ...]) -> None:
     """Remove the runtime files that systemd-nspawn leaves for a killed container."""
     for host in hosts:
         for name in ("propagate", "unix-export", "locks"):
@@ -158,7 +158,7 @@ def _remove_runtime_folders(hosts: tuple[p.LabHost, ...]) -> None:
             folder.unlink(missing_ok=True)
 
 
-def _remove_files(state: LabState, paths: p.LabPaths) -> None:
+def _remove_files(state: LabState, paths: lab_paths.LabPaths) -> None:
     for folder in state.record.folders:
         shutil.rmtree(folder, ignore_errors=True)
         if Path(folder).exists():
@@ -167,7 +167,7 @@ def _remove_files(state: LabState, paths: p.LabPaths) -> None:
         path.unlink(missing_ok=True)
 
 
-def take_down(paths: p.LabPaths, progress: Callable[[str], None]) -> bool:
+def take_down(paths: lab_paths.LabPaths, progress: Callable[[str], None]) -> bool:
     """Remove the lab. Return False if there was none. After a LabError, a second call resumes."""
     cgroups.remove_build_leftovers(cgroups.read_hierarchies())
     state = LabState.load(paths.state_file)

@@ -10,14 +10,49 @@ from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 
-from stressor.lab import cgroups, hostfiles, keys
-from stressor.lab import places as p
+from stressor.lab import cgroups, host_files
+from stressor.lab import paths as lab_paths
 from stressor.lab.build import LabArtifacts
 from stressor.lab.errors import LabError
-from stressor.lab.flavours import FlavourLayout
 from stressor.lab.launch import launch_recorded
-from stressor.lab.ledger import LabProcess, LabState, read_start_time
-from stressor.lab.shell import run_checked
+from stressor.lab.presets import FlavourLayout
+from stressor.lab.process import run_checked
+from stressor.lab.state import LabProcess, LabState, read_start_time
+
+# SSH keys: one client key and one key per host, generated once.
+
+
+def ensure_key_pair(path: Path, comment: str) -> None:
+    if path.exists():
+        return
+    partial = path.with_name(f".{path.name}.part")
+    for stale in (partial, partial.with_name(f"{partial.name}.pub")):
+        stale.unlink(missing_ok=True)
+    run_checked(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-C", comment, "-f", str(partial)])
+    partial.with_name(f"{partial.name}.pub").rename(path.with_name(f"{path.name}.pub"))
+    partial.rename(path)
+
+
+def get_host_key_path(paths: lab_paths.LabPaths, host: lab_paths.LabHost) -> Path:
+    return paths.keys / f"{host.name}_ed25519"
+
+
+def read_public_key(path: Path) -> str:
+    """Return the public key for the private key at `path`, without its comment."""
+    fields = path.with_name(f"{path.name}.pub").read_text().split()
+    return " ".join(fields[:2])
+
+
+def ensure_ssh_keys(paths: lab_paths.LabPaths, hosts: tuple[lab_paths.LabHost, ...]) -> None:
+    """Generate missing keys and pin all host keys in `known_hosts`."""
+    paths.keys.mkdir(parents=True, exist_ok=True, mode=0o700)
+    paths.keys.chmod(0o700)
+    ensure_key_pair(paths.client_key, "stressor-lab")
+    for host in hosts:
+        ensure_key_pair(get_host_key_path(paths, host), host.name)
+    lines = [f"{host.address} {read_public_key(get_host_key_path(paths, host))}\n" for host in hosts]
+    paths.known_hosts.write_text("".join(lines))
+
 
 _EXTRA_SYSCALLS = "@known add_key bpf keyctl perf_event_open request_key setns unshare"
 """System calls that containerd, runc and the tools need beyond nspawn's defaults."""
@@ -33,7 +68,9 @@ def mount_recorded(state: LabState, argv: Sequence[str], point: Path) -> None:
     run_checked(["mount", *argv, str(point)], timeout_s=20)
 
 
-def _mount_root_overlay(state: LabState, paths: p.LabPaths, host: p.LabHost, artifacts: LabArtifacts) -> Path:
+def _mount_root_overlay(
+    state: LabState, paths: lab_paths.LabPaths, host: lab_paths.LabHost, artifacts: LabArtifacts
+) -> Path:
     folder = paths.get_node_dir(host)
     for name in ("upper", "work"):
         (folder / name).mkdir(parents=True, exist_ok=True)
@@ -42,19 +79,25 @@ def _mount_root_overlay(state: LabState, paths: p.LabPaths, host: p.LabHost, art
     return paths.get_root(host)
 
 
-def _write_files(state: LabState, root: Path, host: p.LabHost, hosts: tuple[p.LabHost, ...], paths: p.LabPaths) -> None:
+def _write_files(
+    state: LabState,
+    root: Path,
+    host: lab_paths.LabHost,
+    hosts: tuple[lab_paths.LabHost, ...],
+    paths: lab_paths.LabPaths,
+) -> None:
     layout = state.layout
-    identity = hostfiles.SshIdentity(
-        host_key=keys.get_host_key_path(paths, host).read_text(), authorized_key=keys.read_public_key(paths.client_key)
+    identity = host_files.SshIdentity(
+        host_key=get_host_key_path(paths, host).read_text(), authorized_key=read_public_key(paths.client_key)
     )
-    for entry in hostfiles.list_host_files(host, hosts, identity, layout, state.profile):
+    for entry in host_files.list_host_files(host, hosts, identity, layout, state.profile):
         path = root / entry.path
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_text(entry.text)
         path.chmod(entry.mode)
     (root / "root/.ssh").chmod(0o700)
     (root / layout.manifests.lstrip("/")).mkdir(parents=True, exist_ok=True)
-    for name, target in hostfiles.list_symlinks(host, layout):
+    for name, target in host_files.list_symlinks(host, layout):
         path = root / name
         path.parent.mkdir(parents=True, exist_ok=True)
         path.unlink(missing_ok=True)
@@ -76,7 +119,7 @@ def copy_seed(seed: Path, target: Path) -> None:
     shutil.copytree(seed, target, symlinks=True, copy_function=link_or_copy, dirs_exist_ok=True)
 
 
-def _create_disk_dirs(paths: p.LabPaths, host: p.LabHost) -> None:
+def _create_disk_dirs(paths: lab_paths.LabPaths, host: lab_paths.LabHost) -> None:
     """Create the host's directories on the slow disk. `scratch` is world-writable."""
     for name, mode in (("etcd", 0o700), ("scratch", 0o1777)):
         folder = paths.slow_disk_backing / host.name / name
@@ -84,7 +127,7 @@ def _create_disk_dirs(paths: p.LabPaths, host: p.LabHost) -> None:
         folder.chmod(mode)
 
 
-def _create_freezable_disk(state: LabState, paths: p.LabPaths, host: p.LabHost) -> None:
+def _create_freezable_disk(state: LabState, paths: lab_paths.LabPaths, host: lab_paths.LabHost) -> None:
     """Mount a small ext4 loop device for `fsfreeze`, if loop devices work here."""
     image = paths.get_node_dir(host) / "frozen.img"
     point = paths.get_freezable_mount(host)
@@ -98,7 +141,11 @@ def _create_freezable_disk(state: LabState, paths: p.LabPaths, host: p.LabHost) 
 
 
 def prepare_host(
-    state: LabState, paths: p.LabPaths, host: p.LabHost, hosts: tuple[p.LabHost, ...], artifacts: LabArtifacts
+    state: LabState,
+    paths: lab_paths.LabPaths,
+    host: lab_paths.LabHost,
+    hosts: tuple[lab_paths.LabHost, ...],
+    artifacts: LabArtifacts,
 ) -> None:
     """Create everything on disk that `host` needs to boot."""
     paths.get_node_dir(host).mkdir(parents=True, exist_ok=True)
@@ -110,19 +157,21 @@ def prepare_host(
         _create_freezable_disk(state, paths, host)
 
 
-def _build_bind_args(paths: p.LabPaths, host: p.LabHost, artifacts: LabArtifacts, layout: FlavourLayout) -> list[str]:
+def _build_bind_args(
+    paths: lab_paths.LabPaths, host: lab_paths.LabHost, artifacts: LabArtifacts, layout: FlavourLayout
+) -> list[str]:
     pool = paths.slow_disk_mount / host.name
     read_only = {
         artifacts.programs["etcdctl"]: "/usr/local/bin/etcdctl",
         artifacts.programs["etcdutl"]: "/usr/local/bin/etcdutl",
         artifacts.programs["etcd"]: "/usr/local/bin/etcd",
     }
-    writable = {Path("/dev/kmsg"): "/dev/kmsg", Path("/dev/fuse"): "/dev/fuse", pool / "scratch": p.SCRATCH_DIR}
+    writable = {Path("/dev/kmsg"): "/dev/kmsg", Path("/dev/fuse"): "/dev/fuse", pool / "scratch": lab_paths.SCRATCH_DIR}
     if not host.worker_only:
-        writable[pool / "etcd"] = layout.etcd_data if host.is_node else p.ETCD_DATA
+        writable[pool / "etcd"] = layout.etcd_data if host.is_node else lab_paths.ETCD_DATA
     if host.is_node:
         writable[paths.get_node_dir(host) / "containerd"] = layout.runtime_root
-        writable[paths.get_freezable_mount(host)] = p.FREEZABLE_DIR
+        writable[paths.get_freezable_mount(host)] = lab_paths.FREEZABLE_DIR
         for name in ("kubelet", "kubeadm", "kubectl"):
             read_only[artifacts.programs[name]] = f"/usr/bin/{name}"
     return [
@@ -132,7 +181,11 @@ def _build_bind_args(paths: p.LabPaths, host: p.LabHost, artifacts: LabArtifacts
 
 
 def build_nspawn_command(
-    paths: p.LabPaths, host: p.LabHost, artifacts: LabArtifacts, is_cgroup_v1: bool, layout: FlavourLayout
+    paths: lab_paths.LabPaths,
+    host: lab_paths.LabHost,
+    artifacts: LabArtifacts,
+    is_cgroup_v1: bool,
+    layout: FlavourLayout,
 ) -> tuple[list[str], dict[str, str]]:
     """Return the command line and extra environment that boot `host`."""
     argv = [
@@ -149,7 +202,9 @@ def build_nspawn_command(
     return argv, {"SYSTEMD_NSPAWN_API_VFS_WRITABLE": "1", "SYSTEMD_NSPAWN_UNIFIED_HIERARCHY": unified}
 
 
-def boot_host(state: LabState, paths: p.LabPaths, host: p.LabHost, artifacts: LabArtifacts, memory_bytes: int) -> None:
+def boot_host(
+    state: LabState, paths: lab_paths.LabPaths, host: lab_paths.LabHost, artifacts: LabArtifacts, memory_bytes: int
+) -> None:
     """Start `host` in separate cgroups, without waiting for it to boot."""
     mounted = cgroups.read_hierarchies()
     tree_paths = cgroups.list_tree_paths(mounted, host.cgroup_name)
@@ -169,13 +224,13 @@ def boot_host(state: LabState, paths: p.LabPaths, host: p.LabHost, artifacts: La
     )
 
 
-def list_host_cgroups(state: LabState, host: p.LabHost) -> tuple[Path, ...]:
+def list_host_cgroups(state: LabState, host: lab_paths.LabHost) -> tuple[Path, ...]:
     """Return the host's cgroup in each hierarchy."""
     names = map(Path, state.record.cgroups)
     return tuple(path for path in names if path.name == host.cgroup_name)
 
 
-def list_host_pids(state: LabState, host: p.LabHost) -> frozenset[int]:
+def list_host_pids(state: LabState, host: lab_paths.LabHost) -> frozenset[int]:
     """Return the pids in the host's cgroups, in this process's pid namespace."""
     result: frozenset[int] = frozenset()
     for folder in list_host_cgroups(state, host):
@@ -192,7 +247,7 @@ def read_namespace_pids(pid: int) -> tuple[int, ...]:
     return ()
 
 
-def find_init_pid(state: LabState, host: p.LabHost) -> int:
+def find_init_pid(state: LabState, host: lab_paths.LabHost) -> int:
     """Return the outer pid of the host's init. Raises LabError if the host is not running."""
     for pid in list_host_pids(state, host):
         if read_namespace_pids(pid)[1:] == (1,):
@@ -204,7 +259,7 @@ def find_init_pid(state: LabState, host: p.LabHost) -> int:
 _JOIN_CGROUP_SCRIPT = 'echo $$ >"$1" && shift && exec "$@"'
 
 
-def _ensure_guest_cgroup(state: LabState, host: p.LabHost) -> Path:
+def _ensure_guest_cgroup(state: LabState, host: lab_paths.LabHost) -> Path:
     """Return the cgroup for commands run in `host`, so that `down` finds them too.
 
     At shutdown a host stops all its processes. `nsenter` then stops with its child and never reaps it, and the host's
@@ -219,7 +274,7 @@ def _ensure_guest_cgroup(state: LabState, host: p.LabHost) -> Path:
     return folder
 
 
-def build_enter_prefix(state: LabState, host: p.LabHost) -> tuple[str, ...]:
+def build_enter_prefix(state: LabState, host: lab_paths.LabHost) -> tuple[str, ...]:
     """Return an argv prefix that runs a command as root in the namespaces of `host`."""
     pid = str(find_init_pid(state, host))
     procs = str(_ensure_guest_cgroup(state, host) / "cgroup.procs")
@@ -229,12 +284,12 @@ def build_enter_prefix(state: LabState, host: p.LabHost) -> tuple[str, ...]:
     return (*join_cgroup, "nsenter", "--target", pid, *namespaces, "--", "env", "-i", path)
 
 
-def run_in_host(state: LabState, host: p.LabHost, argv: Sequence[str], *, timeout_s: float = 30.0) -> str:
+def run_in_host(state: LabState, host: lab_paths.LabHost, argv: Sequence[str], *, timeout_s: float = 30.0) -> str:
     """Run `argv` as root in `host` and return its output. Raises LabError."""
     return run_checked([*build_enter_prefix(state, host), *argv], timeout_s=timeout_s)
 
 
-def import_image(state: LabState, paths: p.LabPaths, host: p.LabHost, tar: Path) -> None:
+def import_image(state: LabState, paths: lab_paths.LabPaths, host: lab_paths.LabHost, tar: Path) -> None:
     """Import an image into the containerd of a running node."""
     inner = f"var/tmp/{tar.name}"
     shutil.copyfile(tar, paths.get_root(host) / inner)
@@ -246,7 +301,7 @@ def import_image(state: LabState, paths: p.LabPaths, host: p.LabHost, tar: Path)
         (paths.get_root(host) / inner).unlink()
 
 
-def find_process_by_inner_pid(state: LabState, host: p.LabHost, inner: int) -> LabProcess:
+def find_process_by_inner_pid(state: LabState, host: lab_paths.LabHost, inner: int) -> LabProcess:
     """Raises LabError if `host` has no such process."""
     for pid in list_host_pids(state, host):
         started = read_start_time(pid)
@@ -255,7 +310,7 @@ def find_process_by_inner_pid(state: LabState, host: p.LabHost, inner: int) -> L
     raise LabError(f"{host.name} has no process {inner}")
 
 
-def read_ssh_banner(host: p.LabHost, timeout_s: float) -> str:
+def read_ssh_banner(host: lab_paths.LabHost, timeout_s: float) -> str:
     """Return sshd's banner, or "" if it is silent or unreachable."""
     with suppress(OSError), socket.create_connection((host.address, 22), timeout_s) as peer:
         peer.settimeout(timeout_s)
@@ -263,7 +318,7 @@ def read_ssh_banner(host: p.LabHost, timeout_s: float) -> str:
     return ""
 
 
-def wait_booted(paths: p.LabPaths, host: p.LabHost) -> None:
+def wait_booted(paths: lab_paths.LabPaths, host: lab_paths.LabHost) -> None:
     """Wait for sshd; raises LabError that names the boot log after 30 s."""
     deadline = time.monotonic() + _BOOT_LIMIT_S
     while not read_ssh_banner(host, 1.0).startswith("SSH-"):

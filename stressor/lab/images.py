@@ -8,17 +8,18 @@ from __future__ import annotations
 import hashlib
 import io
 import json
+import struct
 import tarfile
 from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from stressor.lab import places as p
+from stressor.lab import paths
 from stressor.lab.errors import LabError
-from stressor.lab.shell import run_checked
+from stressor.lab.process import run_checked
 
-ETCD_TAG = f"{p.ETCD_VERSION}-0"
+ETCD_TAG = f"{paths.ETCD_VERSION}-0"
 ENTRY_POINT = "/usr/local/bin/stressor-entry"
 LOAD_TOOLS = (
     "fio stress-ng iperf3 dash timeout sleep cat date mkdir env test [ printf echo rm ls head tail "
@@ -52,7 +53,7 @@ def define_program_image(name: str, tag: str, programs: dict[str, Path]) -> Imag
     """Define an image of static binaries on PATH, as kubeadm's manifests expect."""
     files = {f"usr/local/bin/{program}": path for program, path in programs.items()}
     return ImageSpec(
-        name=f"{p.IMAGE_REPOSITORY}/{name}:{tag}",
+        name=f"{paths.IMAGE_REPOSITORY}/{name}:{tag}",
         files=files,
         directories={"tmp": 0o1777},
         executable=frozenset(files),
@@ -62,7 +63,7 @@ def define_program_image(name: str, tag: str, programs: dict[str, Path]) -> Imag
 
 def define_pause_image(program: Path) -> ImageSpec:
     return ImageSpec(
-        name=f"{p.IMAGE_REPOSITORY}/pause:{p.PAUSE_TAG}",
+        name=f"{paths.IMAGE_REPOSITORY}/pause:{paths.PAUSE_TAG}",
         files={"pause": program},
         executable=frozenset({"pause"}),
         entry_point=("/pause",),
@@ -146,7 +147,7 @@ def compute_load_image_name(root: Path, image_folder: Path | None) -> str:
     for source in sorted(image_folder.rglob("*")) if image_folder else ():
         if source.is_file():
             digest.update(f"\0{source.name}\0".encode() + source.read_bytes())
-    return f"{p.IMAGE_REPOSITORY}/load:{digest.hexdigest()[:12]}"
+    return f"{paths.IMAGE_REPOSITORY}/load:{digest.hexdigest()[:12]}"
 
 
 def _make_tar_info(name: str, mode: int) -> tarfile.TarInfo:
@@ -210,3 +211,20 @@ def write_image(image: ImageSpec, target: Path) -> None:
         _add_file(archive, layer_name, 0o644, layer)
         _add_file(archive, "manifest.json", 0o644, json.dumps(manifest).encode())
     partial.rename(target)
+
+
+_PT_INTERP = 3
+
+
+def is_static_binary(path: Path) -> bool:
+    """Return whether `path` is a 64-bit little-endian ELF binary without an interpreter segment."""
+    with path.open("rb") as handle:
+        head = handle.read(64)
+        if len(head) < 64 or head[:6] != b"\x7fELF\x02\x01":
+            return False
+        (offset,) = struct.unpack_from("<Q", head, 32)
+        size, count = struct.unpack_from("<HH", head, 54)
+        handle.seek(offset)
+        table = handle.read(size * count)
+    kinds = (struct.unpack_from("<I", table, i * size)[0] for i in range(count))
+    return _PT_INTERP not in kinds

@@ -11,9 +11,8 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
-from stressor.lab import faults
+from stressor.lab import faults, paths
 from stressor.lab import host as hosting
-from stressor.lab import places as p
 from stressor.lab.components import Component, LabNode
 from stressor.lab.errors import LabError
 from stressor.lab.faults import LabFault, RunningLab
@@ -30,7 +29,7 @@ _LIMIT_S = 90.0
 
 def _start_disk_load(node: LabNode) -> None:
     fio = (
-        f"fio --name=soak --directory={p.SCRATCH_DIR} --rw=write --bs=4k --size=1m --fdatasync=1 "
+        f"fio --name=soak --directory={paths.SCRATCH_DIR} --rw=write --bs=4k --size=1m --fdatasync=1 "
         f"--numjobs={_WRITERS} --thread --unlink=1 --time_based --runtime={_LOAD_LIFETIME_S}"
     )
     lifetime = f"--property=RuntimeMaxSec={_LOAD_LIFETIME_S}"
@@ -66,7 +65,7 @@ def _wait_for_quorum_loss(lab_nodes: tuple[LabNode, ...], clock: Callable[[], fl
 
 def reproduce_incident(lab: RunningLab, progress: Callable[[str], None]) -> None:
     """Inject the incident; `lab heal` undoes it. Raises LabError if quorum is not lost."""
-    nodes = p.select_control_plane(lab.state.record.hosts)
+    nodes = paths.select_control_plane(lab.state.record.hosts)
     lab_nodes = tuple(LabNode(lab.state, lab.paths, node) for node in nodes)
     progress(f"{_WRITERS} writers on {nodes[0].name}, on the shared disk")
     _start_disk_load(lab_nodes[0])

@@ -6,31 +6,35 @@ from typing import Any
 
 import yaml
 
-from stressor.lab import keys
-from stressor.lab import places as p
-from stressor.lab.flavours import FlavourLayout
+from stressor.lab import host as lab_host
+from stressor.lab import paths as lab_paths
+from stressor.lab.presets import FlavourLayout
 
 LAB_CLUSTER_NAME = "lab"
 _NO_BYSTANDERS = "this lab profile has no other cluster"
 
 
-def _build_host_variables(paths: p.LabPaths, host: p.LabHost, layout: FlavourLayout) -> dict[str, Any]:
+def _build_host_variables(paths: lab_paths.LabPaths, host: lab_paths.LabHost, layout: FlavourLayout) -> dict[str, Any]:
     variables = {
         "ansible_host": host.address,
         "ansible_port": 22,
-        "stressor_host_key": keys.read_public_key(keys.get_host_key_path(paths, host)),
-        "scratch_dir": p.SCRATCH_DIR,
+        "stressor_host_key": lab_host.read_public_key(lab_host.get_host_key_path(paths, host)),
+        "scratch_dir": lab_paths.SCRATCH_DIR,
     }
     if not host.worker_only:
-        variables["etcd_metrics_url"] = p.METRICS_URL
-        variables["etcd_data_dir"] = layout.etcd_data if host.is_node else p.ETCD_DATA
+        variables["etcd_metrics_url"] = lab_paths.METRICS_URL
+        variables["etcd_data_dir"] = layout.etcd_data if host.is_node else lab_paths.ETCD_DATA
     if host.is_control_plane:
         variables["apiserver_url"] = host.api_url
     return variables
 
 
 def build_lab_inventory(
-    paths: p.LabPaths, hosts: tuple[p.LabHost, ...], load_image: str, layout: FlavourLayout, hypervisor: str = ""
+    paths: lab_paths.LabPaths,
+    hosts: tuple[lab_paths.LabHost, ...],
+    load_image: str,
+    layout: FlavourLayout,
+    hypervisor: str = "",
 ) -> dict[str, Any]:
     """Return the inventory as plain data. `hypervisor`, if set, applies to all hosts."""
     variables = {host: _build_host_variables(paths, host, layout) for host in hosts}
@@ -62,7 +66,11 @@ def build_lab_inventory(
 
 
 def render_lab_inventory(
-    paths: p.LabPaths, hosts: tuple[p.LabHost, ...], load_image: str, layout: FlavourLayout, hypervisor: str = ""
+    paths: lab_paths.LabPaths,
+    hosts: tuple[lab_paths.LabHost, ...],
+    load_image: str,
+    layout: FlavourLayout,
+    hypervisor: str = "",
 ) -> str:
     inventory = build_lab_inventory(paths, hosts, load_image, layout, hypervisor)
     return yaml.safe_dump(inventory, sort_keys=False)

@@ -7,10 +7,8 @@ from typing import Any
 
 import yaml
 
-from stressor.lab import images
-from stressor.lab import places as p
-from stressor.lab.flavours import FlavourLayout
-from stressor.lab.profiles import LabProfile
+from stressor.lab import images, paths
+from stressor.lab.presets import FlavourLayout, LabProfile
 
 DISCOVERY_FILE = "etc/kubernetes/discovery.conf"
 KUBEADM_MANIFESTS_DIR = "etc/kubernetes/manifests"
@@ -60,7 +58,7 @@ def build_kubelet_config(
     }
 
 
-def _build_registration(host: p.LabHost, layout: FlavourLayout, profile: LabProfile) -> dict[str, Any]:
+def _build_registration(host: paths.LabHost, layout: FlavourLayout, profile: LabProfile) -> dict[str, Any]:
     """Without a `taints` key, kubeadm taints a control-plane node and leaves a worker untainted."""
     return {
         "criSocket": f"unix://{layout.runtime_socket}",
@@ -84,7 +82,7 @@ def _disable_leader_election() -> list[dict[str, str]]:
     return _build_extra_args({"leader-elect": "false"})
 
 
-def _build_etcd_section(nodes: tuple[p.LabHost, ...], layout: FlavourLayout) -> dict[str, Any]:
+def _build_etcd_section(nodes: tuple[paths.LabHost, ...], layout: FlavourLayout) -> dict[str, Any]:
     """Return local (static pod) or external (systemd unit) etcd settings."""
     if not layout.etcd_unit:
         local = {"dataDir": layout.etcd_data, "imageTag": images.ETCD_TAG}
@@ -92,7 +90,7 @@ def _build_etcd_section(nodes: tuple[p.LabHost, ...], layout: FlavourLayout) -> 
     client = f"{layout.pki}/apiserver-etcd-client"
     return {
         "external": {
-            "endpoints": [f"https://{node.address}:2379" for node in p.select_control_plane(nodes)],
+            "endpoints": [f"https://{node.address}:2379" for node in paths.select_control_plane(nodes)],
             "caFile": f"{layout.pki}/etcd/ca.crt",
             "certFile": f"{client}.crt",
             "keyFile": f"{client}.key",
@@ -101,8 +99,8 @@ def _build_etcd_section(nodes: tuple[p.LabHost, ...], layout: FlavourLayout) -> 
 
 
 def render_init_config(
-    host: p.LabHost,
-    nodes: tuple[p.LabHost, ...],
+    host: paths.LabHost,
+    nodes: tuple[paths.LabHost, ...],
     capacity: MachineCapacity,
     layout: FlavourLayout,
     profile: LabProfile,
@@ -117,9 +115,9 @@ def render_init_config(
         **_API,
         "kind": "ClusterConfiguration",
         "clusterName": "lab",
-        "kubernetesVersion": p.KUBERNETES_VERSION,
-        "controlPlaneEndpoint": f"{nodes[0].address}:{p.API_PORT}",
-        "imageRepository": p.IMAGE_REPOSITORY,
+        "kubernetesVersion": paths.KUBERNETES_VERSION,
+        "controlPlaneEndpoint": f"{nodes[0].address}:{paths.API_PORT}",
+        "imageRepository": paths.IMAGE_REPOSITORY,
         "certificatesDir": layout.pki,
         "etcd": {"local": {"dataDir": layout.etcd_data}} if certificates else _build_etcd_section(nodes, layout),
         "controllerManager": {"extraArgs": _disable_leader_election()},
@@ -128,7 +126,7 @@ def render_init_config(
     init = {
         **_API,
         "kind": "InitConfiguration",
-        "localAPIEndpoint": {"advertiseAddress": host.address, "bindPort": p.API_PORT},
+        "localAPIEndpoint": {"advertiseAddress": host.address, "bindPort": paths.API_PORT},
         "nodeRegistration": _build_registration(host, layout, profile),
         "skipPhases": ["addon", "preflight"],
     }
@@ -136,9 +134,9 @@ def render_init_config(
     return yaml.safe_dump_all([init, cluster, kubelet])
 
 
-def render_join_config(host: p.LabHost, layout: FlavourLayout, profile: LabProfile) -> str:
+def render_join_config(host: paths.LabHost, layout: FlavourLayout, profile: LabProfile) -> str:
     """Render the `kubeadm join` configuration for a control-plane node or a worker."""
-    endpoint = {"localAPIEndpoint": {"advertiseAddress": host.address, "bindPort": p.API_PORT}}
+    endpoint = {"localAPIEndpoint": {"advertiseAddress": host.address, "bindPort": paths.API_PORT}}
     join = {
         **_API,
         "kind": "JoinConfiguration",

@@ -14,7 +14,7 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 
 from stressor.lab.errors import LabError
-from stressor.lab.ledger import LabProcess, LabState, is_alive, read_start_time
+from stressor.lab.state import LabProcess, LabState, is_alive, read_start_time
 
 _WAIT_THEN_EXEC = 'read -r word && [ "$word" = go ] && exec "$@" </dev/null'
 

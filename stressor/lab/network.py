@@ -8,10 +8,10 @@ from __future__ import annotations
 from contextlib import suppress
 from pathlib import Path
 
-from stressor.lab import places as p
+from stressor.lab import paths
 from stressor.lab.errors import LabError, LabRefused
-from stressor.lab.ledger import LabState
-from stressor.lab.shell import run_checked, run_unchecked
+from stressor.lab.process import run_checked, run_unchecked
+from stressor.lab.state import LabState
 
 _NETNS_DIR = Path("/run/netns")
 _BRIDGE = "br0"
@@ -28,12 +28,12 @@ Measured pod throughput is 0.12 of node throughput, against 0.70 with all offloa
 """
 
 
-def require_names_free(hosts: tuple[p.LabHost, ...]) -> None:
+def require_names_free(hosts: tuple[paths.LabHost, ...]) -> None:
     """Raise LabRefused if another lab holds the namespace or interface names."""
-    names = [p.SWITCH_NAMESPACE, *(host.namespace for host in hosts)]
+    names = [paths.SWITCH_NAMESPACE, *(host.namespace for host in hosts)]
     taken = [name for name in names if (_NETNS_DIR / name).exists()]
-    if Path("/sys/class/net", p.CONTROL_INTERFACE).exists():
-        taken.append(p.CONTROL_INTERFACE)
+    if Path("/sys/class/net", paths.CONTROL_INTERFACE).exists():
+        taken.append(paths.CONTROL_INTERFACE)
     if taken:
         raise LabRefused(
             f"another lab holds {', '.join(taken)}: only one can run on a machine; "
@@ -46,20 +46,20 @@ def _run_batch(namespace: str | None, commands: list[str], program: str = "ip") 
     run_checked([program, *namespace_args, "-batch", "-"], stdin="\n".join(commands) + "\n", timeout_s=30)
 
 
-def _list_peers(host: p.LabHost, others: tuple[p.LabHost, ...]) -> tuple[p.LabHost, ...]:
+def _list_peers(host: paths.LabHost, others: tuple[paths.LabHost, ...]) -> tuple[paths.LabHost, ...]:
     return tuple(other for other in others if other.is_node and other != host)
 
 
-def _get_tunnel_mac(host: p.LabHost) -> str:
+def _get_tunnel_mac(host: paths.LabHost) -> str:
     return f"02:77:00:00:00:{host.number:02x}"
 
 
-def _get_tunnel_address(host: p.LabHost) -> str:
+def _get_tunnel_address(host: paths.LabHost) -> str:
     """Use the pod subnet's network address, as flannel does."""
     return host.pod_subnet.partition("/")[0]
 
 
-def _build_tunnel_commands(host: p.LabHost, others: tuple[p.LabHost, ...]) -> list[str]:
+def _build_tunnel_commands(host: paths.LabHost, others: tuple[paths.LabHost, ...]) -> list[str]:
     """Return `ip` commands that route to other hosts' pods over VXLAN."""
     kind = f"type vxlan id 77 local {host.address} dev eth0 dstport 8472 nolearning"
     lines = [
@@ -76,48 +76,48 @@ def _build_tunnel_commands(host: p.LabHost, others: tuple[p.LabHost, ...]) -> li
     return lines
 
 
-def build_fdb_commands(host: p.LabHost, others: tuple[p.LabHost, ...]) -> list[str]:
+def build_fdb_commands(host: paths.LabHost, others: tuple[paths.LabHost, ...]) -> list[str]:
     """Return `bridge` commands that map each peer's tunnel MAC to its host address."""
     return [
         f"fdb append {_get_tunnel_mac(other)} dev {_OVERLAY} dst {other.address}" for other in _list_peers(host, others)
     ]
 
 
-def build_host_commands(host: p.LabHost, others: tuple[p.LabHost, ...], *, overlay: bool = False) -> list[str]:
+def build_host_commands(host: paths.LabHost, others: tuple[paths.LabHost, ...], *, overlay: bool = False) -> list[str]:
     """Return `ip` commands that set the host's address and its routes to other hosts' pods."""
     routes = [f"route add {peer.pod_subnet} via {peer.address}" for peer in _list_peers(host, others)]
     if overlay:
         routes = _build_tunnel_commands(host, others) if host.is_node else []
     return [
         "link set lo up",
-        f"addr add {host.address}/{p.PREFIX_LENGTH} dev eth0",
+        f"addr add {host.address}/{paths.PREFIX_LENGTH} dev eth0",
         "link set eth0 up",
-        f"route add default via {p.CONTROL_ADDRESS}",
+        f"route add default via {paths.CONTROL_ADDRESS}",
         *routes,
     ]
 
 
-def create_network(state: LabState, hosts: tuple[p.LabHost, ...]) -> None:
+def create_network(state: LabState, hosts: tuple[paths.LabHost, ...]) -> None:
     """Create all namespaces and veth pairs, recording each in the state file first."""
-    names = [p.SWITCH_NAMESPACE, *(host.namespace for host in hosts)]
+    names = [paths.SWITCH_NAMESPACE, *(host.namespace for host in hosts)]
     state.append("namespaces", *names)
-    state.append("interfaces", p.CONTROL_INTERFACE)
+    state.append("interfaces", paths.CONTROL_INTERFACE)
     _run_batch(None, [f"netns add {name}" for name in names])
     switch = [f"link add name {_BRIDGE} type bridge", f"link set {_BRIDGE} up"]
     for host in hosts:
         peer = f"peer name eth0 netns {host.namespace}"
         switch += [f"link add name {host.port_name} type veth {peer}", f"link set {host.port_name} master {_BRIDGE} up"]
-    _run_batch(p.SWITCH_NAMESPACE, switch)
-    uplink = f"peer name uplink netns {p.SWITCH_NAMESPACE}"
+    _run_batch(paths.SWITCH_NAMESPACE, switch)
+    uplink = f"peer name uplink netns {paths.SWITCH_NAMESPACE}"
     _run_batch(
         None,
         [
-            f"link add name {p.CONTROL_INTERFACE} type veth {uplink}",
-            f"addr add {p.CONTROL_ADDRESS}/{p.PREFIX_LENGTH} dev {p.CONTROL_INTERFACE}",
-            f"link set {p.CONTROL_INTERFACE} up",
+            f"link add name {paths.CONTROL_INTERFACE} type veth {uplink}",
+            f"addr add {paths.CONTROL_ADDRESS}/{paths.PREFIX_LENGTH} dev {paths.CONTROL_INTERFACE}",
+            f"link set {paths.CONTROL_INTERFACE} up",
         ],
     )
-    _run_batch(p.SWITCH_NAMESPACE, [f"link set uplink master {_BRIDGE} up"])
+    _run_batch(paths.SWITCH_NAMESPACE, [f"link set uplink master {_BRIDGE} up"])
     for host in hosts:
         overlay = state.profile.overlay
         _run_batch(host.namespace, build_host_commands(host, hosts, overlay=overlay))
@@ -125,10 +125,10 @@ def create_network(state: LabState, hosts: tuple[p.LabHost, ...]) -> None:
             _run_batch(host.namespace, build_fdb_commands(host, hosts), "bridge")
 
 
-def set_link_state(host: p.LabHost, connected: bool) -> None:
+def set_link_state(host: paths.LabHost, connected: bool) -> None:
     """Bring the host's bridge port up or down."""
     state = "up" if connected else "down"
-    run_checked(["ip", "-n", p.SWITCH_NAMESPACE, "link", "set", host.port_name, state], timeout_s=10)
+    run_checked(["ip", "-n", paths.SWITCH_NAMESPACE, "link", "set", host.port_name, state], timeout_s=10)
 
 
 def remove_interface(name: str) -> None:

@@ -7,10 +7,10 @@ import shutil
 from collections.abc import Callable, Iterable
 from pathlib import Path
 
-from stressor.lab import cgroups, golang, spindle
-from stressor.lab import places as p
+from stressor.lab import cgroups, golang, slow_disk
+from stressor.lab import paths as lab_paths
 from stressor.lab.errors import LabError, LabRefused
-from stressor.lab.shell import run_unchecked
+from stressor.lab.process import run_unchecked
 
 COLD_DISK_GIB = 12
 """Go caches 5.4, programs 0.5, root filesystem 0.5, images and seed 1.3; the rest for nodes."""
@@ -46,7 +46,7 @@ def _find_existing_ancestor(folder: Path) -> Path:
     return folder
 
 
-def check_disk_space(paths: p.LabPaths, is_cache_cold: bool) -> list[str]:
+def check_disk_space(paths: lab_paths.LabPaths, is_cache_cold: bool) -> list[str]:
     required_gib = COLD_DISK_GIB if is_cache_cold else WARM_DISK_GIB
     problems = []
     for folder in {_find_existing_ancestor(paths.cache), _find_existing_ancestor(paths.state)}:
@@ -97,7 +97,7 @@ def _check_kernel(overlay: bool) -> Iterable[str]:
         yield "kernel feature overlayfs is missing: modprobe overlay, or another kernel"
     if not _has_filesystem("fuse") or not Path("/dev/fuse").exists():
         yield "kernel feature FUSE (/dev/fuse) is missing: modprobe fuse, or another kernel"
-    if not spindle.has_libfuse():
+    if not slow_disk.has_libfuse():
         yield "library libfuse is missing: apt-get install libfuse2"
     yield from check_network_devices(overlay)
     yield from _check_cgroups()
@@ -122,7 +122,7 @@ def _check_cgroups() -> Iterable[str]:
         yield "no cgroups are mounted: mount -t cgroup2 none /sys/fs/cgroup"
 
 
-def check_requirements(paths: p.LabPaths, is_cache_cold: bool, *, overlay: bool = False) -> None:
+def check_requirements(paths: lab_paths.LabPaths, is_cache_cold: bool, *, overlay: bool = False) -> None:
     """Raise LabRefused with everything that is missing. `overlay` also requires VXLAN."""
     if os.geteuid() != 0:
         raise LabRefused("the lab needs root (namespaces, mounts, cgroups): run it with sudo")

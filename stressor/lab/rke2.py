@@ -17,8 +17,8 @@ import yaml
 
 from stressor.lab.cluster import resolve_in_root
 from stressor.lab.components import Component, LabNode
-from stressor.lab.flavours import FlavourLayout
 from stressor.lab.launch import signal_process
+from stressor.lab.presets import FlavourLayout
 
 _TEXT_FLAGS = (
     "name",

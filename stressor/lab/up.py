@@ -12,16 +12,15 @@ from pathlib import Path
 from typing import Any
 
 from stressor.lab import build as building
-from stressor.lab import cluster, images, inventory, keys, kubeadm, network, requirements, rke2, spindle
+from stressor.lab import cluster, images, inventory, kubeadm, network, requirements, rke2, slow_disk
 from stressor.lab import host as hosting
-from stressor.lab import places as p
+from stressor.lab import paths as lab_paths
 from stressor.lab.components import LabNode
 from stressor.lab.down import take_down
 from stressor.lab.errors import LabError, LabUnhealthy
-from stressor.lab.flavours import Flavour
 from stressor.lab.launch import launch_recorded
-from stressor.lab.ledger import LabRecord, LabState, is_alive, read_boot_id, write_atomic
-from stressor.lab.profiles import ProfileName, get_profile
+from stressor.lab.presets import Flavour, ProfileName, get_profile
+from stressor.lab.state import LabRecord, LabState, is_alive, read_boot_id, write_atomic
 from stressor.state import known_clusters
 
 _MOUNT_LIMIT_S = 15.0
@@ -56,10 +55,12 @@ def _read_capacity() -> kubeadm.MachineCapacity:
     return kubeadm.MachineCapacity(memory_bytes, os.sysconf("SC_NPROCESSORS_ONLN"))
 
 
-def _collect_facts(paths: p.LabPaths, hosts: tuple[p.LabHost, ...], artifacts: building.LabArtifacts) -> dict[str, Any]:
+def _collect_facts(
+    paths: lab_paths.LabPaths, hosts: tuple[lab_paths.LabHost, ...], artifacts: building.LabArtifacts
+) -> dict[str, Any]:
     return {
-        "kubernetes": p.KUBERNETES_VERSION,
-        "etcd": p.ETCD_VERSION,
+        "kubernetes": lab_paths.KUBERNETES_VERSION,
+        "etcd": lab_paths.ETCD_VERSION,
         "load_image": artifacts.load_image,
         "images": list(artifacts.images),
         "programs": {name: str(path) for name, path in artifacts.programs.items()},
@@ -68,12 +69,12 @@ def _collect_facts(paths: p.LabPaths, hosts: tuple[p.LabHost, ...], artifacts: b
         "known_hosts": str(paths.known_hosts),
         "client_key": str(paths.client_key),
         "spindle_delay_file": str(paths.slow_disk_delay_file),
-        "api_endpoints": [host.api_url for host in p.select_control_plane(hosts)],
+        "api_endpoints": [host.api_url for host in lab_paths.select_control_plane(hosts)],
         "addresses": {host.name: host.address for host in hosts},
     }
 
 
-def _mount_backing_tmpfs(state: LabState, paths: p.LabPaths) -> None:
+def _mount_backing_tmpfs(state: LabState, paths: lab_paths.LabPaths) -> None:
     """Back the slow disk with memory, so that only the configured delay counts.
 
     On the machine's disk, an idle etcd saw flushes over 0.5 s whenever other programs wrote.
@@ -81,13 +82,13 @@ def _mount_backing_tmpfs(state: LabState, paths: p.LabPaths) -> None:
     hosting.mount_recorded(state, ["-t", "tmpfs", "-o", _TMPFS_SIZE, "stressor-lab"], paths.slow_disk_backing)
 
 
-def _start_slow_disk(state: LabState, paths: p.LabPaths) -> None:
+def _start_slow_disk(state: LabState, paths: lab_paths.LabPaths) -> None:
     """Start the shared slow disk and wait until it is mounted."""
     paths.slow_disk_mount.mkdir(parents=True, exist_ok=True)
-    spindle.set_delay_ms(paths.slow_disk_delay_file, spindle.DEFAULT_DELAY_MS)
+    slow_disk.set_delay_ms(paths.slow_disk_delay_file, slow_disk.DEFAULT_DELAY_MS)
     state.append("mounts", str(paths.slow_disk_mount))
     path_args = map(str, (paths.slow_disk_backing, paths.slow_disk_mount, paths.slow_disk_delay_file))
-    argv = [sys.executable, "-m", "stressor.lab.spindle", *path_args]
+    argv = [sys.executable, "-m", "stressor.lab.slow_disk", *path_args]
     package_root = str(Path(__file__).resolve().parents[2])
     env = {"PYTHONPATH": package_root, "PYTHONDONTWRITEBYTECODE": "1"}
     process = launch_recorded(state, "spindle", argv, paths.logs / "spindle.log", env=env)
@@ -98,22 +99,22 @@ def _start_slow_disk(state: LabState, paths: p.LabPaths) -> None:
         time.sleep(0.05)
 
 
-def _run_in_parallel(work: Callable[[p.LabHost], None], hosts: Iterable[p.LabHost]) -> None:
+def _run_in_parallel(work: Callable[[lab_paths.LabHost], None], hosts: Iterable[lab_paths.LabHost]) -> None:
     """Run `work` for all hosts. Raises the first error after all have finished."""
     with ThreadPoolExecutor(max_workers=8) as pool:
         for future in [pool.submit(work, host) for host in hosts]:
             future.result()
 
 
-def _disable_tunnel_offloads(state: LabState, node: p.LabHost) -> None:
+def _disable_tunnel_offloads(state: LabState, node: lab_paths.LabHost) -> None:
     for argv in network.NO_TUNNEL_OFFLOADS:
         hosting.run_in_host(state, node, argv)
 
 
 def _start_cluster(
     state: LabState,
-    paths: p.LabPaths,
-    hosts: tuple[p.LabHost, ...],
+    paths: lab_paths.LabPaths,
+    hosts: tuple[lab_paths.LabHost, ...],
     artifacts: building.LabArtifacts,
     progress: ProgressCallback,
 ) -> None:
@@ -132,10 +133,10 @@ def _start_cluster(
         _run_in_parallel(lambda node: _disable_tunnel_offloads(state, node), nodes)
     if state.layout.etcd_unit:
         progress("etcd as a unit on each control-plane node: usually 3 s")
-        cluster.start_etcd_units(state, paths, p.select_control_plane(nodes), capacity)
+        cluster.start_etcd_units(state, paths, lab_paths.select_control_plane(nodes), capacity)
     progress(f"kubeadm init on {nodes[0].name}: usually 8 s")
     cluster.init_cluster(state, paths, nodes, capacity)
-    for node in p.select_control_plane(nodes)[1:]:
+    for node in lab_paths.select_control_plane(nodes)[1:]:
         progress(f"kubeadm join of {node.name}: usually 10-20 s")
         cluster.join_node(state, paths, nodes[0], node)
     if workers := tuple(node for node in nodes if node.worker_only):
@@ -143,15 +144,15 @@ def _start_cluster(
         _run_in_parallel(lambda worker: cluster.join_node(state, paths, nodes[0], worker), workers)
     if state.record.flavour == Flavour.RKE2:
         progress("restarting the control plane as an imitation of RKE2: usually 45 s")
-        control_plane = p.select_control_plane(nodes)
+        control_plane = lab_paths.select_control_plane(nodes)
         rke2.convert_control_plane([LabNode(state, paths, node) for node in control_plane])
     progress("waiting until all nodes are Ready and all etcd members healthy")
     cluster.wait_healthy(state, paths, artifacts.programs["kubectl"], hosts)
     # Not earlier: on a slow disk a join would take minutes.
-    spindle.set_delay_ms(paths.slow_disk_delay_file, state.profile.flush_ms)
+    slow_disk.set_delay_ms(paths.slow_disk_delay_file, state.profile.flush_ms)
 
 
-def find_lab_problems(state: LabState, paths: p.LabPaths) -> tuple[str, ...]:
+def find_lab_problems(state: LabState, paths: lab_paths.LabPaths) -> tuple[str, ...]:
     """Return the lab's problems; empty if it is healthy. Never raises."""
     record = state.record
     if record.boot_id != read_boot_id():
@@ -165,7 +166,7 @@ def find_lab_problems(state: LabState, paths: p.LabPaths) -> tuple[str, ...]:
 
 
 def _wait_for_recovery(
-    state: LabState, paths: p.LabPaths, progress: ProgressCallback, problems: tuple[str, ...]
+    state: LabState, paths: lab_paths.LabPaths, progress: ProgressCallback, problems: tuple[str, ...]
 ) -> tuple[str, ...]:
     """Return the problems that remain after up to 60 s. Members and leases take time to recover."""
     progress("the lab is running but not healthy yet: " + "; ".join(problems))
@@ -176,7 +177,7 @@ def _wait_for_recovery(
     return problems
 
 
-def _can_reuse_lab(state: LabState, paths: p.LabPaths, spec: LabSpec, progress: ProgressCallback) -> bool:
+def _can_reuse_lab(state: LabState, paths: lab_paths.LabPaths, spec: LabSpec, progress: ProgressCallback) -> bool:
     """Return whether the existing lab matches `spec` and is healthy."""
     record = state.record
     existing = (record.nodes, record.flavour, record.profile)
@@ -197,13 +198,15 @@ def _can_reuse_lab(state: LabState, paths: p.LabPaths, spec: LabSpec, progress: 
     return False
 
 
-def _write_inventory(state: LabState, paths: p.LabPaths, hosts: tuple[p.LabHost, ...], load_image: str) -> None:
+def _write_inventory(
+    state: LabState, paths: lab_paths.LabPaths, hosts: tuple[lab_paths.LabHost, ...], load_image: str
+) -> None:
     hypervisor = state.profile.hypervisor
     text = inventory.render_lab_inventory(paths, hosts, load_image, state.layout, hypervisor)
     write_atomic(paths.inventory, text)
 
 
-def _renew_load_image(state: LabState, paths: p.LabPaths, progress: ProgressCallback) -> None:
+def _renew_load_image(state: LabState, paths: lab_paths.LabPaths, progress: ProgressCallback) -> None:
     """Import a new load image into the running nodes if `image/` has changed."""
     facts = state.record.facts
     image = building.describe_load_image(paths)
@@ -220,7 +223,7 @@ def _renew_load_image(state: LabState, paths: p.LabPaths, progress: ProgressCall
     state.update(facts={**facts, "load_image": image.name})
 
 
-def bring_up(paths: p.LabPaths, spec: LabSpec, progress: ProgressCallback) -> LabRecord:
+def bring_up(paths: lab_paths.LabPaths, spec: LabSpec, progress: ProgressCallback) -> LabRecord:
     """Start the lab unless it is already healthy, and return its record.
 
     Raises LabRefused (requirements not met, names in use), LabUnhealthy or LabError.
@@ -237,7 +240,7 @@ def bring_up(paths: p.LabPaths, spec: LabSpec, progress: ProgressCallback) -> La
     hosts = lab_profile.list_hosts(spec.nodes)
     network.require_names_free(hosts)
     artifacts = building.build_artifacts(paths, progress)
-    keys.ensure_ssh_keys(paths, hosts)
+    hosting.ensure_ssh_keys(paths, hosts)
     record = LabRecord(
         boot_id=read_boot_id(),
         phase="starting",

@@ -19,9 +19,8 @@ from stressor.kube.transport import KubeRequest
 from stressor.model import ApiVerb, Step
 from stressor.preflight.checks import rbac
 from stressor.preflight.checks.rbac import Permission, PermissionResult, check_permissions, list_run_permissions
-from stressor.testing.access import derive_access_attributes
-from stressor.testing.kube import FakeKube, MemoryApi
 from stressor.workloads.api import client as api_client
+from tests.support.fake_kube import FakeKube, MemoryApi, derive_access_attributes
 
 RUN, NAMESPACE = "r1", "stressor-r1"
 KUBE = Path(stressor.kube.__file__).parent

@@ -23,15 +23,15 @@ from stressor.abort.console import BackgroundWriter, start_stream_writer
 from stressor.abort.control_client import get_socket_path
 from stressor.controller import events as ev
 from stressor.controller.machine import start_run
+from stressor.lab.simulation.scenarios import make_plan
 from stressor.model import Host, HostProof, HostState, Route, StopReason, Transport
 from stressor.run.control_server import ControlServer
 from stressor.state import lifeline
 from stressor.state.lifeline import Lifeline, RunEntry
-from stressor.testing.clock import ManualClock
-from stressor.testing.story import make_plan
 from tests.cli.child import run_as, run_isolated
 from tests.disks import hanging_program
 from tests.sshd import Sshd, running_sshd
+from tests.support.fake_clock import ManualClock
 
 RUN = "t0000000"
 """An unused run ID, so that these aborts cannot touch other load."""

@@ -18,6 +18,7 @@ from stressor.controller.quorum import HAS_LEADER_SIGNAL, WAL_FSYNC_SIGNAL
 from stressor.etcd.cli.recover import recover as verb
 from stressor.journal import JournalHeader, JournalWriter
 from stressor.journal import read_journal as read_journal
+from stressor.lab.simulation.scenarios import HOSTS, ControllerScenario, make_plan
 from stressor.model import Host, HostState, Inventory, Plan, Role, Route, Sample, StopReason
 from stressor.report.builder import build_report
 from stressor.report.model import RecoveryFact
@@ -32,7 +33,6 @@ from stressor.run.post_run import (
 )
 from stressor.state import lifeline
 from stressor.state.lifeline import Lifeline
-from stressor.testing.story import HOSTS, ControllerScenario, make_plan
 from tests.cli.child import run_isolated
 
 PLANE = frozenset({Role.CONTROL_PLANE})

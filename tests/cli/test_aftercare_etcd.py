@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from stressor.lab.places import resolve_lab_paths
+from stressor.lab.paths import resolve_lab_paths
 from stressor.model import Host, Route, Transport
 from stressor.run.post_run import run_subcommand
 from stressor.state import lifeline

@@ -7,9 +7,9 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner, Result
 
-from stressor.cli.changepoints import changepoints_command
 from stressor.common import userfile
 from stressor.errors import ConfigError
+from stressor.regression.cli import changepoints_command
 
 CPU = (25.1, 24.6, 25.4, 24.9, 25.3, 24.7, 25.0, 25.2, 24.8, 25.1, 32.3, 31.9, 32.4)
 

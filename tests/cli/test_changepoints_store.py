@@ -10,13 +10,13 @@ from typing import Any
 import pytest
 from click.testing import CliRunner, Result
 
-from stressor.cli.changepoints import changepoints_command
-from stressor.cli.nights_store import read_suite_history
 from stressor.common.results import Measurement
 from stressor.errors import ConfigError
 from stressor.history.model import StoredMeasurement, StoredRun
 from stressor.history.store import open_store
 from stressor.model import Verdict
+from stressor.regression.cli import changepoints_command
+from stressor.regression.sources import read_suite_history
 from stressor.stats.changepoint import DetectionRules
 from tests.history.nights import CPU, FIXED, MISSING, NEW, OLD, READY, SLOWER, build_nightly_run, iter_nightly_runs
 from tests.history.runs import build_measurement, build_phase, build_run

@@ -16,9 +16,9 @@ from stressor.run.cleanup import CleanupResult, format_cleanup_json, format_clea
 from stressor.run.factory import _build_cleanup_command
 from stressor.state import lifeline
 from stressor.state.lifeline import Lifeline, RunEntry
-from stressor.testing.kube import FakeKube, MemoryApi
 from tests.cli.child import run_isolated
 from tests.contract.kube.conftest import serve
+from tests.support.fake_kube import FakeKube, MemoryApi
 
 pytestmark = [pytest.mark.slow, pytest.mark.ci]
 HEAD = ["schema_version", "verdict", "exit_code", "next_command"]

@@ -9,7 +9,7 @@ from stressor.errors import KubeError
 from stressor.kube.model import Kube, KubeRefused, StorageClassFacts
 from stressor.model import Host, Inventory, Role, Route
 from stressor.preflight.cluster_collector import API_CHECK_NAMES, ClusterChecker
-from stressor.testing.kube import FakeKube
+from tests.support.fake_kube import FakeKube
 
 NODE = Host("node1", (Route("10.0.0.1"),), frozenset({Role.CONTROL_PLANE, Role.WORKER}))
 INVENTORY = Inventory("c", (NODE,), load_image="registry.example/load:1")

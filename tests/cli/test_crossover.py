@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner, Result
 
-from stressor.cli.crossover import crossover
+from stressor.psi.crossover.cli import crossover
 from tests.cli.child import ROOT
 
 HEADER = "host,period,treatment,value"

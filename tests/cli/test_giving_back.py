@@ -10,9 +10,9 @@ from stressor.common.concurrency import DeadlineExceeded
 from stressor.controller.effects import Finish
 from stressor.errors import RemoteError
 from stressor.etcd.cli.maintenance import etcd
+from stressor.lab.simulation.scenarios import make_plan, make_step
 from stressor.model import ParamValue
 from stressor.run.post_run import SpaceReclaimer, SubcommandResult
-from stressor.testing.story import make_plan, make_step
 
 STATUS = {"members": [{"host": "n1", "db_size_bytes": 13, "db_in_use_bytes": 12}]}
 

@@ -15,10 +15,10 @@ from stressor.inventory.schema import load_inventory
 from stressor.main import main
 from stressor.model import Host, Inventory, Role, Route
 from stressor.state.known_clusters import get_uid_path, read_known_uid, write_known_uid
-from stressor.testing.kube import FakeKube
 from tests.cli.test_cleanup import CleanupEnv
 from tests.cli.test_protection import PHASES
 from tests.contract.kube.conftest import serve
+from tests.support.fake_kube import FakeKube
 
 INVENTORY = Inventory("c", (Host("node1", (Route("192.0.2.1"),), frozenset({Role.WORKER})),))
 

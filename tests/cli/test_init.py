@@ -15,12 +15,12 @@ from stressor.init.discovery import InitOptions, read_host_source
 from stressor.inventory.schema import load_inventory
 from stressor.kube.model import Kube, KubeLogin
 from stressor.lab import inventory as lab_inventory
-from stressor.lab import places as lab_places
-from stressor.lab.flavours import get_layout
+from stressor.lab import paths as lab_paths
+from stressor.lab.presets import get_layout
 from stressor.model import Inventory, Role
 from stressor.state.lifeline import get_state_dir
-from stressor.testing.kube import ApiFault, FakeKube
 from tests.cli.child import run_isolated
+from tests.support.fake_kube import ApiFault, FakeKube
 
 UID = "3f2a9c1e-0000-4000-8000-000000000001"
 OTHER_UID = "00000000-0000-4000-8000-000000000002"
@@ -315,11 +315,11 @@ def test_pinned_uid_is_kept_and_must_match_the_api(workspace: InitWorkspace) -> 
 
 def test_from_lab_reproduces_the_lab_inventory(workspace: InitWorkspace) -> None:
     workspace.env["STRESSOR_STATE"] = str(workspace.path / "state")
-    paths = lab_places.resolve_lab_paths(workspace.env)
+    paths = lab_paths.resolve_lab_paths(workspace.env)
     assert paths.inventory == get_state_dir(workspace.env) / "lab" / "inventory.yaml"
     with pytest.raises(ConfigError, match="stressor lab up"):
         workspace.generate(from_lab=True)
-    hosts = lab_places.list_default_hosts(2)
+    hosts = lab_paths.list_default_hosts(2)
     paths.keys.mkdir(parents=True)
     for host in hosts:
         (paths.keys / f"{host.name}_ed25519.pub").write_text(f"{KEY} {host.name}\n")

@@ -15,6 +15,7 @@ from stressor.cluster.config_snapshot import ConfigTopic
 from stressor.common.checks import CheckLevel
 from stressor.errors import ConfigError, Refused
 from stressor.etcd.maintenance.snapshot import EtcdSnapshot, get_snapshot_dir, record_snapshot
+from stressor.lab.simulation.scenarios import make_plan, make_step
 from stressor.model import Host, Inventory, Phase, Role, Route, Suite, Transport
 from stressor.preflight.checks import etcd as checks_etcd
 from stressor.preflight.checks import etcd_snapshot
@@ -29,7 +30,6 @@ from stressor.preflight.service import (
     run_preflight,
 )
 from stressor.state.lifeline import Lifeline
-from stressor.testing.story import make_plan, make_step
 from tests.sshd import free_port
 
 

@@ -10,8 +10,8 @@ from stressor.model import Host, Inventory, ParamValue, Phase, Role, Suite, Tran
 from stressor.preflight.checks import storage
 from stressor.preflight.cluster_collector import list_load_locations, locate_class_volumes, query_storage_isolation
 from stressor.storage.parse import CsiVolume, PoolChoice
-from stressor.testing.kube import FakeKube, MemoryApi
 from tests.engine.clients import CEPH, install_fake_programs, make_host_root
+from tests.support.fake_kube import FakeKube, MemoryApi
 
 DISKS = {"findmnt": 'echo "252:1 /dev/vda1"', "lsblk": "echo vda1; echo vda"}
 

@@ -12,10 +12,10 @@ import pytest
 import yaml
 from click.testing import CliRunner
 
-from stressor.cli.manual import walk_commands
 from stressor.common.options import OUTPUT_FORMATS, output_option
 from stressor.errors import ConfigError, ExitCode, StressorError
 from stressor.main import LazyCommandGroup, stressor
+from stressor.manual import walk_commands
 from tests.cli.child import run_isolated
 
 

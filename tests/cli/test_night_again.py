@@ -14,14 +14,14 @@ from xml.etree import ElementTree
 import pytest
 from click.testing import CliRunner
 
-from stressor.cli import nights_store
-from stressor.cli.night_again import RerunOptions, add_rerun_result, parse_rerun_options, rerun_suspects
-from stressor.cli.nightly import nightly_command
 from stressor.errors import ConfigError
 from stressor.history.store import open_store
-from stressor.report import night as report
-from stressor.report import night_junit, night_markdown
-from stressor.report.night import NightlyResult
+from stressor.nightly import render as nightly_render
+from stressor.nightly import result as nightly_result_module
+from stressor.nightly.cli import nightly_command
+from stressor.nightly.rerun import RerunOptions, add_rerun_result, parse_rerun_options, rerun_suspects
+from stressor.nightly.result import NightlyResult
+from stressor.regression import sources
 from stressor.run.child_process import ChildRunResult, supervise_run
 from tests.cli.nights import FIRST_START_S, build_journal_with_iops, make_nightly_evaluator, write_journal
 
@@ -81,16 +81,16 @@ def test_rerun_outcome_appears_in_every_report(
     suspect_result: NightlyResult, tmp_path: Path, per_s: float, repeat: str, message: str
 ) -> None:
     nightly_result = add_rerun(tmp_path, suspect_result, per_s)
-    output = " ".join(report.render_nightly_text(nightly_result).split())
+    output = " ".join(nightly_result_module.render_nightly_text(nightly_result).split())
     assert f"{SUSPECT} -25.0% in 2026-10-02T14:13:20Z only: {message}" in output
     assert "RERUN run r11b, exit code 0, suspected phases only" in output
     assert nightly_result.exit_code == 0, "a rerun never confirms a regression"
-    (metric,) = json.loads(report.render_nightly_json(nightly_result))["again"]["suspects"]
+    (metric,) = json.loads(nightly_result_module.render_nightly_json(nightly_result))["again"]["suspects"]
     assert metric == {"metric": SUSPECT, "value": per_s, "repeat": repeat}
-    summary = night_markdown.render_nightly_markdown(nightly_result)
+    summary = nightly_render.render_nightly_markdown(nightly_result)
     assert "Rerun: run r11b, exit code 0, suspected phases only" in summary
     assert message in summary
-    assert message in "".join(ElementTree.fromstring(night_junit.render_nightly_junit(nightly_result)).itertext())
+    assert message in "".join(ElementTree.fromstring(nightly_render.render_nightly_junit(nightly_result)).itertext())
 
 
 def test_rerun_is_not_a_data_point(suspect_result: NightlyResult, tmp_path: Path) -> None:
@@ -98,8 +98,8 @@ def test_rerun_is_not_a_data_point(suspect_result: NightlyResult, tmp_path: Path
     add_rerun(tmp_path, suspect_result, 612.5)
     with open_store(str(tmp_path / "history.db")) as store:
         assert [item.run for item in store.list_runs()][-2:] == ["r11", "r11b"]
-        assert nights_store.find_latest_run(store, None, None).run == "r11"
-        assert nights_store.find_latest_run(store, None, "demo-again").run == "r11b"
+        assert sources.find_latest_run(store, None, None).run == "r11"
+        assert sources.find_latest_run(store, None, "demo-again").run == "r11b"
     third = make_nightly_evaluator(tmp_path)(12, build_journal_with_iops(812.5), 0)
     assert len(third.history.runs) == 13
     assert third.evaluations[SUSPECT].changes == ()
@@ -109,10 +109,10 @@ def test_rerun_is_not_a_data_point(suspect_result: NightlyResult, tmp_path: Path
 def test_stopped_rerun_sets_the_exit_code(suspect_result: NightlyResult, code: int, expected: int) -> None:
     nightly_result = replace(suspect_result, rerun=NightlyResult(code, 1.0, "r11b"))
     assert nightly_result.exit_code == expected
-    command = report.suggest_next_command(nightly_result)
+    command = nightly_result_module.suggest_next_command(nightly_result)
     assert command == ("stressor abort --run r11b" if code == 98 else "stressor report r11")
     assert replace(nightly_result, run_exit_code=99).exit_code == 99
-    (suite,) = ElementTree.fromstring(night_junit.render_nightly_junit(nightly_result))
+    (suite,) = ElementTree.fromstring(nightly_render.render_nightly_junit(nightly_result))
     assert suite.get("errors") == ("1" if expected else "0"), "the report must not pass while load may be alive"
     assert (suite.get("failures"), suite.get("skipped")) == ("0", "0" if expected else "1")
 
@@ -120,7 +120,7 @@ def test_stopped_rerun_sets_the_exit_code(suspect_result: NightlyResult, code: i
 def test_unreadable_rerun_is_reported_as_not_measured(suspect_result: NightlyResult, tmp_path: Path) -> None:
     env = {"STRESSOR_STATE": str(tmp_path)}
     nightly_result = add_rerun_result(suspect_result, ChildRunResult(0, "r11b", 1.0), str(tmp_path / "history.db"), env)
-    output = " ".join(report.render_nightly_text(nightly_result).split())
+    output = " ".join(nightly_result_module.render_nightly_text(nightly_result).split())
     assert "RERUN run r11b, exit code 0, suspected phases only: not stored: " in output
     assert "only: not measured by the rerun" in output
 

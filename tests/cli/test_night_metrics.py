@@ -9,20 +9,20 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from stressor.cli import night_metrics
-from stressor.cli.changepoints import RuleOverrides, changepoints_command
-from stressor.cli.nightly import evaluate_nightly_run, nightly_command
 from stressor.errors import ConfigError, JournalError
-from stressor.findings.direction import infer_worse_direction
 from stressor.history.cli import history
 from stressor.history.model import summarize_query
 from stressor.history.service import load_run_from_journal
+from stressor.nightly import metrics
+from stressor.nightly import render as nightly_render
+from stressor.nightly import result as nightly_result
+from stressor.nightly.cli import evaluate_nightly_run, nightly_command
+from stressor.nightly.result import NightlyResult
 from stressor.prometheus.client import create_prometheus_client
 from stressor.prometheus.profile import load_metrics_profile
 from stressor.prometheus.query import NO_SERIES, QueryResult, SeriesStats
-from stressor.report import night as report
-from stressor.report import night_junit, night_markdown
-from stressor.report.night import NightlyResult
+from stressor.regression.cli import RuleOverrides, changepoints_command
+from stressor.regression.model import infer_worse_direction
 from stressor.run.child_process import ChildRunResult
 from stressor.state.lifeline import get_journal_path
 from stressor.stats.changepoint import WorseDirection
@@ -54,15 +54,15 @@ class NightlyFixture:
     def env(self) -> dict[str, str]:
         return {"STRESSOR_STATE": str(self.folder), "STRESSOR_CONFIG": "/dev/null"}
 
-    def build_options(self, *phases: str) -> night_metrics.NightlyMetricsOptions:
+    def build_options(self, *phases: str) -> metrics.NightlyMetricsOptions:
         profile = load_metrics_profile(self.folder / "small.yaml", {})
-        return night_metrics.NightlyMetricsOptions(profile, create_prometheus_client(self.server.url), phases)
+        return metrics.NightlyMetricsOptions(profile, create_prometheus_client(self.server.url), phases)
 
     def run_night(self, day: int, answer: tuple[int, bytes], *phases: str) -> NightlyResult:
         ran = ChildRunResult(0, f"r{day:02}", 60.0)
         write_journal(self.folder, ran.run, build_journal_with_iops(812.5 + day % 3), FIRST_START_S + 86400 * day)
         self.server.responses = {"cpu": answer}
-        unmeasured = night_metrics.query_run_metrics(self.build_options(*phases), self.env, ran)
+        unmeasured = metrics.query_run_metrics(self.build_options(*phases), self.env, ran)
         store_path, rules = str(self.folder / "history.db"), RuleOverrides.from_options((), (), 0.0001)
         return replace(evaluate_nightly_run(ran, store_path, rules, (), self.env), unmeasured=unmeasured)
 
@@ -94,7 +94,7 @@ def test_kubelet_cpu_regression_is_confirmed_also_after_reimport(nightly_env: Ni
     assert nightly_env.run_stable_nights(11)[9:] == [0, 0]
     suspect = nightly_env.run_night(11, build_vector_response(0.1, 0.32))
     assert suspect.exit_code == 0
-    assert f"{CPU} +27.0% in" in report.render_nightly_text(suspect)
+    assert f"{CPU} +27.0% in" in nightly_result.render_nightly_text(suspect)
     assert nightly_env.run_night(12, build_vector_response(0.1, 0.321)).exit_code == 8
     new_store = ("--store", str(nightly_env.folder / "new.db"))
     assert CliRunner().invoke(history, ("import", *new_store), env=nightly_env.env).exit_code == 0
@@ -117,11 +117,11 @@ def test_new_query_without_value_is_reported_and_does_not_pass(
 ) -> None:
     first = nightly_env.run_night(0, answer, *phases)
     assert reason in first.unmeasured[name]
-    assert f"NO VALUE  {name}: " in report.render_nightly_text(first)
-    assert json.loads(report.render_nightly_json(first))["no_value"] == first.unmeasured
-    assert f'<testcase name="{name}" classname="lab.demo"><error' in night_junit.render_nightly_junit(first)
-    assert "kubelet" in night_markdown.render_nightly_markdown(first).partition("Not evaluated")[2]
-    assert "Prometheus returned no value for 1" in report.format_run_headline(first)
+    assert f"NO VALUE  {name}: " in nightly_result.render_nightly_text(first)
+    assert json.loads(nightly_result.render_nightly_json(first))["no_value"] == first.unmeasured
+    assert f'<testcase name="{name}" classname="lab.demo"><error' in nightly_render.render_nightly_junit(first)
+    assert "kubelet" in nightly_render.render_nightly_markdown(first).partition("Not evaluated")[2]
+    assert "Prometheus returned no value for 1" in nightly_result.format_run_headline(first)
 
 
 @pytest.mark.slow
@@ -135,13 +135,11 @@ def test_prometheus_is_not_queried_after_stop_or_interrupt(nightly_env: NightlyF
     write_journal(nightly_env.folder, "r1", build_journal_with_iops(812.5), FIRST_START_S)
     for code in (98, 99, 143):
         assert (
-            night_metrics.query_run_metrics(
-                nightly_env.build_options(), nightly_env.env, ChildRunResult(code, "r1", 1.0)
-            )
+            metrics.query_run_metrics(nightly_env.build_options(), nightly_env.env, ChildRunResult(code, "r1", 1.0))
             == {}
         )
     late = ChildRunResult(0, "r1", 1.0, was_signalled=True)
-    assert "was interrupted" in night_metrics.query_run_metrics(nightly_env.build_options(), nightly_env.env, late)[CPU]
+    assert "was interrupted" in metrics.query_run_metrics(nightly_env.build_options(), nightly_env.env, late)[CPU]
     assert nightly_env.server.requests == []
 
 
@@ -154,7 +152,7 @@ def test_unreadable_or_unwritable_results_file_is_reported(nightly_env: NightlyF
         load_run_from_journal(journal)
     file.unlink()
     file.mkdir()
-    (reason,) = night_metrics.query_run_metrics(
+    (reason,) = metrics.query_run_metrics(
         nightly_env.build_options(), nightly_env.env, ChildRunResult(0, "r00", 1.0)
     ).values()
     assert reason.startswith("not saved: ")

@@ -10,20 +10,20 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from stressor.cli.night_profiles import (
+from stressor.nightly import render as nightly_render
+from stressor.nightly import result as nightly_result
+from stressor.nightly.cli import nightly_command
+from stressor.nightly.profiles import (
     COLLECTOR_WAIT_S,
     NightlyProfileOptions,
     add_profile_diffs,
     parse_profile_options,
     record_profiles,
 )
-from stressor.cli.nightly import nightly_command
+from stressor.nightly.result import NightlyResult
 from stressor.profiling.cli import collect_command
 from stressor.profiling.model import KubeComponent, ProfileCollection, ProfileRecording, RecordingState
 from stressor.profiling.store import get_profiles_root, store_collection
-from stressor.report import night as report
-from stressor.report import night_markdown
-from stressor.report.night import NightlyResult
 from stressor.run.child_process import ChildRunResult
 from tests.cli.nights import FIRST_START_S, build_journal_with_iops, make_nightly_evaluator
 from tests.profiles.recorded import FIXTURES
@@ -62,7 +62,9 @@ def test_regression_reports_slower_function_and_flame_graph(tmp_path: Path) -> N
     env, first = {"STRESSOR_STATE": str(tmp_path)}, build_suspect_result(tmp_path)
     store_profile(tmp_path, 9, "before")
     store_profile(tmp_path, 11, "allocated")
-    without_profile = " ".join(report.render_nightly_text(add_profile_diffs(first, OPTIONS, OUTCOME, env)).split())
+    without_profile = " ".join(
+        nightly_result.render_nightly_text(add_profile_diffs(first, OPTIONS, OUTCOME, env)).split()
+    )
     assert "in phase disk: unknown: none are kept of run r10" in without_profile
     store_profile(tmp_path, 10, "before")
     store_profile(tmp_path, 12, "before")
@@ -71,9 +73,11 @@ def test_regression_reports_slower_function_and_flame_graph(tmp_path: Path) -> N
     for night, code in ((first, 0), (confirmed, 8)):
         with_profiles = add_profile_diffs(night, OPTIONS, OUTCOME, env)
         assert with_profiles.exit_code == code
-        assert f"\n      {flame_graph}\n" in report.render_nightly_text(with_profiles)
-        assert "main.allocated" in night_markdown.render_nightly_markdown(with_profiles)
-        (change,) = (c for m in json.loads(report.render_nightly_json(with_profiles))["metrics"] for c in m["changes"])
+        assert f"\n      {flame_graph}\n" in nightly_result.render_nightly_text(with_profiles)
+        assert "main.allocated" in nightly_render.render_nightly_markdown(with_profiles)
+        (change,) = (
+            c for m in json.loads(nightly_result.render_nightly_json(with_profiles))["metrics"] for c in m["changes"]
+        )
         slowest = change["profiles"][0]["functions"][0]
         assert "main.allocated" in slowest["function"]
         assert (slowest["before"], round(slowest["after"], 3)) == (0, 0.166)

@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from stressor.cli.nightly import nightly_command, write_report
-from stressor.report import night as report
+from stressor.nightly import result as nightly_result_module
+from stressor.nightly.cli import nightly_command, write_report
 from stressor.run.child_process import ChildRunResult, build_run_command, preserve_exit_code, supervise_run
 from tests.cli.nights import NightlyEvaluator, build_journal_with_iops, make_nightly_evaluator
 from tests.report.journals import build_aborted_run, build_passed_run, encode_journal
@@ -87,25 +87,25 @@ def test_each_run_is_stored_and_evaluated_against_history(evaluate_day: NightlyE
     assert codes == [6] * 9 + [0, 0], "the baseline needs ten runs"
     suspect = evaluate_day(11, build_journal_with_iops(610.5), 0)
     assert suspect.exit_code == 0
-    assert "-25.0% in 2026-10-02T14:13:20Z only: run it" in report.render_nightly_text(suspect)
+    assert "-25.0% in 2026-10-02T14:13:20Z only: run it" in nightly_result_module.render_nightly_text(suspect)
     confirmed = evaluate_day(12, build_journal_with_iops(611.5), 7)
     assert confirmed.exit_code == 8, "a regression outranks a failed run"
-    output = report.render_nightly_text(confirmed).splitlines()
+    output = nightly_result_module.render_nightly_text(confirmed).splitlines()
     assert output[0] == "NIGHTLY   run r12, exit code 7, 2 of 2 measurements valid"
     assert "VERDICT   FAIL  exit code 8" in output
     stopped = evaluate_day(13, encode_journal(build_aborted_run()), 99)
     assert stopped.exit_code == 99
-    assert report.format_run_headline(stopped) == (
+    assert nightly_result_module.format_run_headline(stopped) == (
         "run r13, exit code 99, nothing measured: a limit was breached and the load was stopped"
     )
-    document = json.loads(report.render_nightly_json(stopped))
+    document = json.loads(nightly_result_module.render_nightly_json(stopped))
     assert {item["unknown"] for item in document["metrics"]} == {"not measured in the latest run"}
 
 
 def test_history_is_skipped_if_load_may_be_alive(evaluate_day: NightlyEvaluator, tmp_path: Path) -> None:
     nightly_result = evaluate_day(0, encode_journal(build_passed_run()), 98)
     assert not (tmp_path / "history.db").exists()
-    output = report.render_nightly_text(nightly_result)
+    output = nightly_result_module.render_nightly_text(nightly_result)
     assert "LOAD MAY BE ALIVE" in output
     assert "VERDICT   UNKNOWN  exit code 98" in output
     assert output.endswith("NEXT      stressor abort --run r00\n")
@@ -118,13 +118,13 @@ def test_broken_store_keeps_run_exit_code_and_does_not_pass(evaluate_day: Nightl
     ] == [6, 7, 99]
     # The line breaks depend on the length of the store's path.
     assert "not evaluated: " in " ".join(
-        report.render_nightly_text(evaluate_day(4, encode_journal(build_passed_run()), 0)).split()
+        nightly_result_module.render_nightly_text(evaluate_day(4, encode_journal(build_passed_run()), 0)).split()
     )
 
 
 def test_killed_run_is_not_proven_dead_and_suggests_abort(evaluate_day: NightlyEvaluator) -> None:
     nightly_result = replace(evaluate_day(0, encode_journal(build_passed_run()), 137), run_id="", run=None)
-    output = report.render_nightly_text(nightly_result).splitlines()
+    output = nightly_result_module.render_nightly_text(nightly_result).splitlines()
     assert " ".join(" ".join(output).split()).startswith(
         "NIGHTLY run ?, exit code 137, nothing measured: the run was killed, and its load is not proven dead"
     )

@@ -5,10 +5,9 @@ import json
 import grimp
 import pytest
 
-from stressor.cli import nights_kept, nights_store
-from stressor.core import kept
-from stressor.core.tonight import evaluate_regressions
 from stressor.history.store import open_store
+from stressor.regression import detect, sources
+from stressor.regression.detect import evaluate_regressions
 from stressor.stats import changepoint
 from stressor.stats.changepoint import DetectionRules
 from tests.history.nights import FIXED, SLOWER, build_nightly_run
@@ -28,15 +27,15 @@ def test_cache_is_used_and_never_changes_the_result(store_path: str) -> None:
         for number in range(FIXED + 6):
             run = build_nightly_run(number)
             store.save_run(run)
-            cached = nights_kept.load_nightly_cache(store, run)
-            suite_history = nights_store.read_suite_history(store, run, RULES, cached.column_cache)
-            assert suite_history.history == nights_store.read_suite_history(store, run, RULES).history
+            cached = sources.load_nightly_cache(store, run)
+            suite_history = sources.read_suite_history(store, run, RULES, cached.column_cache)
+            assert suite_history.history == sources.read_suite_history(store, run, RULES).history
             status = evaluate_regressions(suite_history.history, (), cached.evaluations)
             assert status == evaluate_regressions(suite_history.history, ())
             used += sum(item.point_count == number for item in cached.evaluations.values())
-            saved = nights_kept.NightlyCache(suite_history.column_cache, status.cache)
-            nights_kept.save_nightly_cache(store, run, saved)
-            reloaded = nights_kept.load_nightly_cache(store, run)
+            saved = sources.NightlyCache(suite_history.column_cache, status.cache)
+            sources.save_nightly_cache(store, run, saved)
+            reloaded = sources.load_nightly_cache(store, run)
             assert reloaded.evaluations == saved.evaluations
             assert reloaded.column_cache.to_json() == saved.column_cache.to_json()
     assert used > 3 * SLOWER - 30
@@ -51,11 +50,11 @@ def test_foreign_or_damaged_cache_is_ignored(store_path: str) -> None:
         damaged = json.dumps({**data, "judged": {"a": 1}})
         for content in (other, damaged, "{", "[]", "3"):
             store.save_evaluation_cache(run.cluster, run.suite, content)
-            assert nights_kept.load_nightly_cache(store, run) == nights_kept.NightlyCache()
+            assert sources.load_nightly_cache(store, run) == sources.NightlyCache()
 
 
 def test_cache_key_covers_every_detection_module() -> None:
     package = changepoint.__name__.rpartition(".")[0]
     imported = grimp.build_graph("stressor", cache_dir=None).find_upstream_modules(changepoint.__name__)
-    expected = {name for name in imported if name.startswith(f"{package}.")} | {changepoint.__name__, kept.__name__}
-    assert {module.__name__ for module in nights_kept.DETECTION_MODULES} == expected
+    expected = {name for name in imported if name.startswith(f"{package}.")} | {changepoint.__name__, detect.__name__}
+    assert {module.__name__ for module in sources.DETECTION_MODULES} == expected

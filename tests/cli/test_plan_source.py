@@ -18,8 +18,8 @@ from stressor.plan.service import (
     load_plan_source,
     refuse_cluster_drift,
 )
-from stressor.testing.kube import ApiFault, FakeKube
 from tests.cli.test_plan import DISK, make_inventory_without_bystanders
+from tests.support.fake_kube import ApiFault, FakeKube
 
 KEY = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIA=="
 OTHER_KEY = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIB=="

@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from stressor.testing.kube import MemoryApi
 from tests.cli.child import run_isolated
 from tests.cli.test_plan import CPU, INVENTORY
 from tests.contract.kube.conftest import serve
+from tests.support.fake_kube import MemoryApi
 
 AUDIT_SCRIPT = """\
 import sys

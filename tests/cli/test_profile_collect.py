@@ -22,14 +22,13 @@ from stressor.profiling.model import KubeComponent, ProfileCollection, ProfileRe
 from stressor.profiling.store import store_collection
 from stressor.state import lifeline
 from stressor.state.lifeline import Lifeline, RunEntry
-from stressor.testing.access import derive_access_attributes
-from stressor.testing.kube import MemoryApi
 from tests.cli.test_profile_when import PROVE, SEEN, START, write_run
 from tests.contract.kube.test_kube_client import read_request
 from tests.contract.kube.test_readyz import GOOD, login, serve_tls
 from tests.manifests.access import RbacApi
 from tests.manifests.test_rbac import generate_rbac
 from tests.profiles.recorded import FIXTURES
+from tests.support.fake_kube import MemoryApi, derive_access_attributes
 
 INVENTORY = """\
 all:

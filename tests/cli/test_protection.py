@@ -6,10 +6,10 @@ from pathlib import Path
 import click
 import pytest
 
-from stressor.cli.manual import walk_commands
 from stressor.cluster.lifeline_update import publish_lifeline
 from stressor.inventory.schema import load_inventory
 from stressor.main import main, stressor
+from stressor.manual import walk_commands
 from tests.cli.child import run_isolated
 
 PHASES = "suite: s\nphases: [{name: p, kind: cpu, placement: {nodes: [node1]}, hold: 5s, deadline: 60s}]"

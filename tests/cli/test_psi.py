@@ -7,11 +7,11 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from stressor.cli.psi import psi
 from stressor.errors import ConfigError
-from stressor.testing.kube import MemoryApi
+from stressor.psi.cli import psi
 from tests.cadvisors import render_cadvisor_metrics
 from tests.contract.kube.conftest import login, serve
+from tests.support.fake_kube import MemoryApi
 
 
 def test_500_pods_with_3_cgroups_give_9000_series() -> None:

@@ -12,8 +12,8 @@ from typing import Any
 from stressor.common.clock import BootClock
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
+from stressor.lab.simulation.scenarios import make_plan, make_step
 from stressor.model import Host, Inventory, Route, Verdict
-from stressor.testing.story import make_plan, make_step
 from stressor.workloads.api.driver import build_api_driver
 from tests.contract.kube.test_kube_client import read_request
 from tests.contract.kube.test_readyz import GOOD, OK, login, serve_tls

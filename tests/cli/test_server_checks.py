@@ -7,7 +7,7 @@ from stressor.model import Host, Inventory, Phase, Plan, Role, Route, Suite
 from stressor.plan.drift import detect_cluster_drift
 from stressor.plan.service import check_plan_on_server, fetch_cluster_state, make_plan
 from stressor.preflight.checks.capacity import build_dry_run_manifests, list_step_demands
-from stressor.testing.kube import ApiFault, FakeKube
+from tests.support.fake_kube import ApiFault, FakeKube
 
 BOTH = frozenset({Role.CONTROL_PLANE, Role.WORKER})
 INVENTORY = Inventory(

@@ -28,14 +28,15 @@ from stressor.kube.model import NodeFacts
 from stressor.kube.parse import sum_node_requests
 from stressor.kubelet.collector import NodeConfigCheck, fetch_kubelet_configs
 from stressor.model import Host, Inventory, Route
-from stressor.report import changepoints, night_markdown
+from stressor.nightly import render as nightly_render
+from stressor.regression import render as regression_render
 from stressor.state.lifeline import get_journal_path
-from stressor.testing.kube import FakeKube, MemoryApi
 from tests.contract.kube.test_kube_client import read_request
 from tests.contract.kube.test_readyz import GOOD, login, serve_tls
 from tests.history.nights import CPU, SLOWER, build_nightly_run
 from tests.report.journals import HEADER, build_passed_run, encode_journal
 from tests.report.test_night import HOSTILE, build_nightly_result
+from tests.support.fake_kube import FakeKube, MemoryApi
 
 Responder = Callable[[ssl.SSLSocket], None]
 
@@ -149,10 +150,10 @@ def test_nightly_report_lists_config_changes() -> None:
     nightly = build_nightly_result(30)
     nightly = replace(nightly, context=replace(nightly.context, causes={(CPU, 26): diff}))
     facts = (nightly.history, nightly.evaluations, 0, nightly.context)
-    for text in (changepoints.render_changepoints_text(*facts), night_markdown.render_nightly_markdown(nightly)):
+    for text in (regression_render.render_changepoints_text(*facts), nightly_render.render_nightly_markdown(nightly)):
         assert "changed: sysctl s0 1" in text
         assert "not recorded in both runs: etcd" in text
         assert "\x1b" not in text
         assert "nothing that is recorded" not in text
-    assert HOSTILE[5:] not in night_markdown.render_nightly_markdown(nightly)
-    assert '"topic": "sysctl"' in changepoints.render_changepoints_json(*facts)
+    assert HOSTILE[5:] not in nightly_render.render_nightly_markdown(nightly)
+    assert '"topic": "sysctl"' in regression_render.render_changepoints_json(*facts)

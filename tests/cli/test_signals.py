@@ -10,10 +10,10 @@ from stressor.controller import effects as fx
 from stressor.controller import events as ev
 from stressor.controller.state import Stage
 from stressor.errors import ExitCode
+from stressor.lab.simulation.scenarios import ControllerScenario
 from stressor.model import StopReason
 from stressor.run.loop import install_signal_handlers
-from stressor.testing.clock import ManualClock
-from stressor.testing.story import ControllerScenario
+from tests.support.fake_clock import ManualClock
 
 
 @pytest.fixture(autouse=True)

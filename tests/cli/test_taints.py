@@ -10,7 +10,7 @@ from stressor.plan.phase_file import load_suite
 from stressor.plan.service import check_plan_on_server, fetch_cluster_state, make_plan
 from stressor.preflight.checks.capacity import build_dry_run_manifests
 from stressor.preflight.cluster_collector import ClusterChecker
-from stressor.testing.kube import FakeKube
+from tests.support.fake_kube import FakeKube
 
 IMAGE = "localhost/load:1"
 KUBEADM = "node-role.kubernetes.io/control-plane:NoSchedule"

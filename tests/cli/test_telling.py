@@ -10,10 +10,10 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner, Result
 
-from stressor.cli import telling
-from stressor.cli.nightly import nightly_command
-from stressor.cli.telling import Notifier
-from stressor.report.night import NightlyResult
+from stressor.nightly.cli import nightly_command
+from stressor.nightly.notify import sender
+from stressor.nightly.notify.sender import Notifier
+from stressor.nightly.result import NightlyResult
 from stressor.state.lifeline import get_journal_path
 from tests.alertmanagers import FakeAlertmanager
 from tests.inboxes import HttpRecorder, RecordedRequest, build_response, serve_recorder
@@ -60,7 +60,7 @@ def test_breach_is_sent_to_chat_and_annotated_in_grafana(folder: Path) -> None:
 def test_unproven_load_notifies_only_webhooks_within_urgent_budget(
     code: int, folder: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    monkeypatch.setattr(telling, "URGENT_SEND_BUDGET_S", 1.0)
+    monkeypatch.setattr(sender, "URGENT_SEND_BUDGET_S", 1.0)
 
     def never_respond(box: HttpRecorder, _: RecordedRequest) -> bytes:
         box.closing.wait(10)

@@ -15,10 +15,10 @@ from stressor.model import Host, Transport
 from stressor.run.unlock import CLOCK_SKEW_S, UnlockResult, _check_hosts, _format_json, _release_lease
 from stressor.state import lifeline
 from stressor.state.lifeline import Lifeline, RunEntry
-from stressor.testing.kube import ApiFault, FakeKube
 from tests.cli.child import run_isolated
 from tests.guard.trees import new_run_id
 from tests.sshd import running_sshd
+from tests.support.fake_kube import ApiFault, FakeKube
 
 STAT = "S 1 " + "0 " * 17 + "77"
 

@@ -11,14 +11,14 @@ from stressor import __version__
 from stressor.cluster.config_snapshot import ConfigTopic, SettingsGroup, deserialize_snapshot
 from stressor.errors import ExitCode, LockHeld
 from stressor.journal import read_journal
+from stressor.lab.simulation.scenarios import HOSTS, make_plan, make_step
 from stressor.model import Host, Inventory, Role, Route, Step
 from stressor.report.builder import build_report
 from stressor.run.factory import ApiConnection, RunRequest, execute_run
 from stressor.state.lifeline import get_journal_path
-from stressor.testing.kube import FakeKube
-from stressor.testing.story import HOSTS, make_plan, make_step
 from stressor.workloads.control_plane.etcdctl_driver import Etcdctl
 from tests.contract.kube.test_readyz import GOOD, login
+from tests.support.fake_kube import FakeKube
 
 pytestmark = pytest.mark.slow
 SETUP = (SettingsGroup(ConfigTopic.ETCD, ("cp",), (("version", "3.6.5"),)),)

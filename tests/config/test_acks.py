@@ -6,10 +6,10 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from stressor.config.acks import ACK_KEYS, parse_acks
 from stressor.config.yaml_loader import parse_yaml
-from stressor.core.tonight import Ack
 from stressor.errors import ConfigError
+from stressor.regression.detect import Ack
+from stressor.regression.sources import ACK_KEYS, parse_acks
 from stressor.tables.model import normalize_text
 
 GOOD = """

@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from stressor.config.again import build_rerun_phase_file
 from stressor.errors import ConfigError
+from stressor.nightly.rerun import build_rerun_phase_file
 from stressor.plan.phase_file import load_suite
 
 PHASES = Path(__file__).resolve().parents[2] / "phases"

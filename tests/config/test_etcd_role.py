@@ -5,7 +5,6 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.cli import maintenance, psi_cluster
 from stressor.cluster.checks import ClusterNode, check_bystanders, check_nodes
 from stressor.common.checks import CheckLevel
 from stressor.controller.quorum import list_etcd_hosts
@@ -18,6 +17,8 @@ from stressor.init.discovery import InitOptions, detect_distro
 from stressor.inventory.schema import load_inventory
 from stressor.kube.model import NodeFacts
 from stressor.model import Role
+from stressor.psi import collector as psi_collector
+from stressor.psi.reboot import service as reboot_service
 from stressor.state import lifeline
 from stressor.storage.isolation import check_bystanders_declared, list_etcd_locations
 
@@ -152,9 +153,9 @@ def test_an_openshift_draft_has_its_real_metrics_url_and_says_that_run_is_refuse
 
 def test_psi_commands_leave_out_etcd_hosts_unless_they_are_named(tmp_path, monkeypatch):
     inventory = load_inventory_text(tmp_path, NATIVE)
-    monkeypatch.setattr(psi_cluster, "open_pinned_cluster", lambda _: "no API")
-    monkeypatch.setattr(psi_cluster, "collect_psi_statuses", lambda hosts, *_: [host.name for host in hosts])
-    assert psi_cluster.collect_inventory_statuses(str(tmp_path / "inventory.yaml"), 1.0) == ["cp1", "w1"]
+    monkeypatch.setattr(psi_collector, "open_pinned_cluster", lambda _: "no API")
+    monkeypatch.setattr(psi_collector, "collect_psi_statuses", lambda hosts, *_: [host.name for host in hosts])
+    assert psi_collector.collect_inventory_statuses(str(tmp_path / "inventory.yaml"), 1.0) == ["cp1", "w1"]
     for names, selected in (((), ["cp1", "w1"]), (("e1",), ["e1"])):
-        hosts = maintenance.select_hosts(inventory, names, frozenset({Role.BYSTANDER}))
+        hosts = reboot_service.select_hosts(inventory, names, frozenset({Role.BYSTANDER}))
         assert [host.name for host in hosts] == selected

@@ -9,9 +9,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from stressor.config.experiment import parse_experiment
-from stressor.core.crossover import PeriodPair
 from stressor.errors import ConfigError
+from stressor.psi.crossover.analysis import PeriodPair
+from stressor.psi.crossover.table import parse_experiment
 from stressor.tables.formulas import escape_formula
 
 HEADER = "host,period,treatment,value"

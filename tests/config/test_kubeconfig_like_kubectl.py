@@ -26,7 +26,7 @@ from cryptography.x509.oid import NameOID
 from stressor.errors import ConfigError
 from stressor.kube.kubeconfig import Kubeconfig, load_kubeconfig
 from stressor.kube.kubeconfig_parse import KubeconfigCluster, KubeconfigContext, KubeconfigUser
-from stressor.lab.places import KUBERNETES_VERSION, resolve_lab_paths
+from stressor.lab.paths import KUBERNETES_VERSION, resolve_lab_paths
 from tests.config.kubeconfig_maker import EVERY_FILE, NAMES, ODD_TEXTS, KubeconfigGenerator
 
 SEEDS = range(48)

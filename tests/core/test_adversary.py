@@ -10,8 +10,8 @@ from stressor.controller.machine import STARTING_LIMIT_S
 from stressor.controller.state import Stage
 from stressor.controller.stop import ABORT_BUDGET_S, START_BY_S
 from stressor.errors import ExitCode
+from stressor.lab.simulation.scenarios import FSYNC_GATE, LOAD_GATE, NODES, ControllerScenario, make_plan, make_step
 from stressor.model import HostState, Plan, StopReason, Verdict
-from stressor.testing.story import FSYNC_GATE, LOAD_GATE, NODES, ControllerScenario, make_plan, make_step
 
 
 def test_unconfirmed_start_times_out() -> None:

@@ -6,7 +6,7 @@ from random import Random
 
 import pytest
 
-from stressor.core.again import RerunOutcome, classify_rerun, find_suspects, get_rerun_suite_name
+from stressor.regression.detect import RerunOutcome, classify_rerun, find_suspects, get_rerun_suite_name
 from stressor.stats.changepoint import (
     ChangePoint,
     ChangeStatus,

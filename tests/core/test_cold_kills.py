@@ -5,8 +5,8 @@ from stressor.controller import events as ev
 from stressor.controller.state import Stage
 from stressor.controller.stop import ABORT_BUDGET_S, CLEANING_LIMIT_S, SSH_KILL_RETRY_S
 from stressor.errors import ExitCode
+from stressor.lab.simulation.scenarios import HOSTS, ControllerScenario, make_plan
 from stressor.model import HostProof, HostState
-from stressor.testing.story import HOSTS, ControllerScenario, make_plan
 
 MANY = (*HOSTS, *(f"w{n}" for n in range(197)))
 

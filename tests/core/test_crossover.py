@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from stressor.core.crossover import (
+from stressor.psi.crossover.analysis import (
     CrossoverResult,
     ObservationUnit,
     PeriodPair,

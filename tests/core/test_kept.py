@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from stressor.core.kept import CachedEvaluation, cache_evaluation, detect_changes_cached
+from stressor.regression.detect import CachedEvaluation, cache_evaluation, detect_changes_cached
 from stressor.stats.changepoint import (
     DataPoint,
     DetectionCheckpoint,

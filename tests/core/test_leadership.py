@@ -7,8 +7,8 @@ from stressor.controller import events as ev
 from stressor.controller.leader_transfer import LEADER_CHANGES_SIGNAL, LEADER_SETTLE_S, TRANSFER_TIMEOUT_S
 from stressor.controller.state import Stage
 from stressor.errors import ExitCode
+from stressor.lab.simulation.scenarios import FSYNC_GATE, NODES, ControllerScenario, make_plan, make_step
 from stressor.model import Comparison, Gate, HostState, Plan
-from stressor.testing.story import FSYNC_GATE, NODES, ControllerScenario, make_plan, make_step
 
 CHANGE = Gate(LEADER_CHANGES_SIGNAL, Comparison.ABOVE, 1.0, window_s=300.0)
 MEMBERS = ("cp", "n1", "n2")

@@ -2,9 +2,8 @@
 
 from collections.abc import Sequence
 
-from stressor.core.news import find_regression_updates
-from stressor.core.nights import HistoryRun, MetricSeries, RunHistory
-from stressor.core.tonight import Ack, evaluate_regressions
+from stressor.regression.detect import Ack, evaluate_regressions, find_regression_updates
+from stressor.regression.model import HistoryRun, MetricSeries, RunHistory
 from stressor.stats.changepoint import DetectionRules, WorseDirection
 from tests.history.nights import CPU, FIXED, OUTLIER, READY, SLOWER, iter_nightly_runs
 

@@ -4,7 +4,7 @@ import pytest
 
 from stressor.controller import effects as fx
 from stressor.controller.rate_limit import is_apiserver_load
-from stressor.testing.story import ControllerScenario, make_plan, make_step
+from stressor.lab.simulation.scenarios import ControllerScenario, make_plan, make_step
 from stressor.workloads.control_plane.spec import WriteTimings, explain_client_bottleneck
 
 STEP = make_step(kind="control_plane", params={"client": "gateway"}, hold_s=60.0, deadline_s=150.0)

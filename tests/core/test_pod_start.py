@@ -9,8 +9,8 @@ from stressor.controller import events as ev
 from stressor.controller.machine import APPEARING_LIMIT_S
 from stressor.controller.state import Stage
 from stressor.controller.stop import START_BY_S
+from stressor.lab.simulation.scenarios import ControllerScenario, make_plan, make_step
 from stressor.model import HostState, StopReason
-from stressor.testing.story import ControllerScenario, make_plan, make_step
 
 TAINTED = ev.PendingPod("n2", "Unschedulable", "untolerated taint.", "tolerate it", blocked=True)
 

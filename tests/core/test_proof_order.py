@@ -10,9 +10,9 @@ from stressor.abort.race import AbortRace
 from stressor.controller import events as ev
 from stressor.errors import ExitCode
 from stressor.journal import JournalRecord, encode_value
+from stressor.lab.simulation.scenarios import ControllerScenario
 from stressor.model import Host, HostProof, HostState, Survivor
 from stressor.report.builder import ProofTracker
-from stressor.testing.story import ControllerScenario
 
 FIO = Survivor(4711, "fio", "D", "io_schedule", 2.0)
 SURVIVORS = HostProof("n1", HostState.SURVIVORS, 0, (FIO,), took_s=5.0, uptime_s=904.0)

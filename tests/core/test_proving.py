@@ -5,8 +5,8 @@ import pytest
 from stressor.controller import effects as fx
 from stressor.controller.state import Stage
 from stressor.errors import ExitCode
+from stressor.lab.simulation.scenarios import ControllerScenario, make_plan, make_step
 from stressor.model import HostState, StopReason
-from stressor.testing.story import ControllerScenario, make_plan, make_step
 
 
 def finish_near_deadline() -> ControllerScenario:

@@ -2,7 +2,7 @@
 
 import pytest
 
-from stressor.core.psi_cost import PsiCost, estimate_node_cgroups
+from stressor.psi.cardinality import PsiCost, estimate_node_cgroups
 
 REPORT = PsiCost(500 * 3 * 6)
 

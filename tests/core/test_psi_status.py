@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.core.psi_status import RESOURCES, HostPsiSupport, KubeletPsiState, PsiCheck, PsiState, evaluate_psi_status
+from stressor.psi.status import RESOURCES, HostPsiSupport, KubeletPsiState, PsiCheck, PsiState, evaluate_psi_status
 
 YES, NO, UNKNOWN = PsiState.YES, PsiState.NO, PsiState.UNKNOWN
 READ = dict.fromkeys(RESOURCES, "")

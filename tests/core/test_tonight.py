@@ -2,8 +2,8 @@
 
 import pytest
 
-from stressor.core.nights import HistoryRun, MetricSeries, RunHistory
-from stressor.core.tonight import Ack, evaluate_regressions
+from stressor.regression.detect import Ack, evaluate_regressions
+from stressor.regression.model import HistoryRun, MetricSeries, RunHistory
 from stressor.stats.changepoint import DetectionRules, WorseDirection, is_open_regression
 
 

@@ -9,7 +9,7 @@ from stressor.abort.kill import SshKiller
 from stressor.drill.canary import DrillWorkers
 from stressor.model import Host, Role, Route
 from stressor.ssh.base import Channel, CommandOutcome, Completed, Remote, TimedOut, Unreachable
-from stressor.testing.remote import CommandHandler, FakeHost, FakeRemote
+from tests.support.fake_ssh import CommandHandler, FakeHost, FakeRemote
 
 PROOF = "! proof {} state={} stopped={} scans=2 took_ms=300 detail=grep"
 HOST = Host("n1", (Route("10.0.0.1"),), frozenset({Role.WORKER}))

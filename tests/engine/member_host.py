@@ -6,7 +6,7 @@ import time
 from pathlib import Path
 
 from stressor.ssh.base import Completed
-from stressor.testing.remote import CommandHandler
+from tests.support.fake_ssh import CommandHandler
 
 EXEC_AFTER_OPTIONS = 'while :; do case $1 in -*) shift ;; *) break ;; esac; done; exec "$@"'
 """Skips its options and execs the rest, like systemd-run."""

@@ -9,10 +9,10 @@ import pytest
 from stressor.common.results import Measurement
 from stressor.controller import events as ev
 from stressor.controller.state import Stage
+from stressor.lab.simulation.scenarios import ControllerScenario, make_plan, make_step
 from stressor.run.monitors import MAX_MEMORY_RECORDS, ServerStatsRecorder
 from stressor.signals import apiserver_metrics, etcd
 from stressor.signals.apiserver_metrics import ApiScrape
-from stressor.testing.story import ControllerScenario, make_plan, make_step
 from stressor.workloads.base import api_latency
 from stressor.workloads.base.analysis import StepFact, TimeWindow
 from stressor.workloads.registry import evaluate_phase

@@ -12,12 +12,12 @@ from stressor.controller import effects as fx
 from stressor.controller import events as ev
 from stressor.errors import KubeError
 from stressor.kube.transport import KubeRequest
+from stressor.lab.simulation.scenarios import make_plan, make_step
 from stressor.model import LoadResult, Verdict
-from stressor.testing.clock import ManualClock
-from stressor.testing.story import make_plan, make_step
 from stressor.workloads.api.client import ApiReply
 from stressor.workloads.api.driver import ApiLoadDriver
 from stressor.workloads.api.parse import ApiMetricsScrape
+from tests.support.fake_clock import ManualClock
 from tests.threads import exhaust_threads
 
 STEP = make_step(kind="api", nodes=("cp",), params={"requests_per_s": 20, "clients": 4}, hold_s=1.0)

@@ -9,13 +9,13 @@ from stressor.controller import events as ev
 from stressor.controller.state import RunState
 from stressor.errors import ExitCode
 from stressor.kube.transport import KubeRequest
+from stressor.lab.simulation.scenarios import make_plan, make_step
 from stressor.model import HostProof, HostState, Sample
 from stressor.run.loop import EventLoop
-from stressor.testing.clock import ManualClock
-from stressor.testing.story import make_plan, make_step
 from stressor.workloads.api.client import ApiReply
 from stressor.workloads.api.driver import ApiLoadDriver
 from tests.sim.test_loop import ClockAdvancingQueue
+from tests.support.fake_clock import ManualClock
 
 CLIENTS = 2
 STEP = make_step(kind="api", nodes=("n1",), params={"requests_per_s": 8, "clients": CLIENTS}, hold_s=5.0)

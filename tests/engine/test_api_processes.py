@@ -9,8 +9,8 @@ import pytest
 
 from stressor.model import Host, Transport
 from stressor.ssh.connect import connect
-from stressor.testing.remote import FakeFault, FakeHost, FakeRemote
 from stressor.workloads.base.driver import identify_api_servers
+from tests.support.fake_ssh import FakeFault, FakeHost, FakeRemote
 
 HERE = Host("n1", (), transport=Transport.LOCAL)
 

@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from stressor.lab.simulation.scenarios import make_plan, make_step
 from stressor.model import Host, Inventory
 from stressor.storage.collector import query_storage
 from stressor.storage.isolation import (
@@ -18,7 +19,6 @@ from stressor.storage.isolation import (
     compare_storage,
 )
 from stressor.storage.parse import CsiVolume, PoolChoice
-from stressor.testing.story import make_plan, make_step
 from stressor.workloads.network.collector import query_hypervisors
 from tests.engine.clients import CEPH, FIXTURES, FSID, OPENSTACK, RBD, install_fake_programs
 

@@ -3,12 +3,12 @@
 import pytest
 
 from stressor.common.concurrency import Deadline
-from stressor.core.psi_cost import NodeCgroups
-from stressor.engine.cadvisor import TIME_LIMIT_REACHED, count_node_cgroups, query_kubelets
-from stressor.engine.cadvisor import fetch_cadvisor_page as page_of
 from stressor.errors import KubeError
-from stressor.testing.kube import ApiFault, FakeKube, MemoryApi
+from stressor.psi.cardinality import NodeCgroups
+from stressor.psi.collector import TIME_LIMIT_REACHED, count_node_cgroups, query_kubelets
+from stressor.psi.collector import fetch_cadvisor_page as page_of
 from tests.cadvisors import render_cadvisor_metrics
+from tests.support.fake_kube import ApiFault, FakeKube, MemoryApi
 
 
 @pytest.fixture

@@ -8,10 +8,10 @@ import pytest
 from stressor.common.clock import BootClock
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
+from stressor.lab.simulation.scenarios import NODES, make_plan
 from stressor.run.launcher import LoadLauncher
-from stressor.testing.kube import FakeKube
-from stressor.testing.story import NODES, make_plan
 from tests.engine.test_start import STEP, LauncherHarness
+from tests.support.fake_kube import FakeKube
 
 
 def read_job_deadlines(clock: BootClock) -> dict[str, float]:

@@ -13,8 +13,8 @@ from stressor.ssh.base import CommandOutcome, Completed, Remote, TimedOut, Unrea
 from stressor.ssh.base import UnreachableReason as Why
 from stressor.ssh.dialer import AUTH_RETRY_S, Dialer
 from stressor.ssh.routing import RouteCandidate, list_direct_routes
-from stressor.testing.clock import ManualClock
-from stressor.testing.remote import FakeFault, FakeHost, FakeRemote
+from tests.support.fake_clock import ManualClock
+from tests.support.fake_ssh import FakeFault, FakeHost, FakeRemote
 from tests.threads import exhaust_threads
 
 CLEAN = b"! hello kill r1 boot=1.0\n! proof 0 state=CLEAN stopped=0 scans=2 took_ms=400 detail=x\n"

@@ -26,11 +26,11 @@ from stressor.abort.control_client import (
 )
 from stressor.controller import events as ev
 from stressor.controller.machine import start_run
+from stressor.lab.simulation.scenarios import make_plan
 from stressor.model import HostProof, HostState, StopReason, Survivor
 from stressor.run.control_server import ControlServer
-from stressor.testing.clock import ManualClock
-from stressor.testing.story import make_plan
 from tests.disks import frozen_disk
+from tests.support.fake_clock import ManualClock
 from tests.threads import exhaust_threads
 
 WAIT_S = 10.0
@@ -308,8 +308,8 @@ from stressor.core import events as ev
 from stressor.controller.machine import begin
 from stressor.run.control_server import Control
 from stressor.model import HostProof, HostState
-from stressor.testing.clock import ManualClock
-from stressor.testing.story import a_plan
+from tests.support.fake_clock import ManualClock
+from stressor.lab.simulation.scenarios import a_plan
 
 run = Control("r1", ManualClock(), queue.SimpleQueue())
 assert run.listen(Path(sys.argv[1])) is None
@@ -345,7 +345,7 @@ EXITING_RUN = """\
 import queue, sys
 from pathlib import Path
 from stressor.run.control_server import Control
-from stressor.testing.clock import ManualClock
+from tests.support.fake_clock import ManualClock
 control = Control("r1", ManualClock(), queue.SimpleQueue())
 print(control.listen(Path(sys.argv[1])), flush=True)
 sys.stdin.readline()

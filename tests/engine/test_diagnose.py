@@ -17,7 +17,7 @@ from stressor.etcd.probes.facts import HostResponses
 from stressor.model import Host, Role, Route
 from stressor.net.tunnel import HostEndpoint
 from stressor.ssh.base import LOOPBACK, CommandOutcome, Completed, Remote, Stream, TimedOut, Unreachable
-from stressor.testing.remote import FakeFault, FakeHost, FakeRemote, PortHandler
+from tests.support.fake_ssh import FakeFault, FakeHost, FakeRemote, PortHandler
 
 RECORDED = Path(__file__).parents[1] / "probes" / "fixtures" / "member"
 LOOK = re.sub(

@@ -19,7 +19,7 @@ from stressor.etcd.probes.ansible import PlaybookQuery, build_query_command
 from stressor.etcd.probes.ansible import parse_playbook_member as played
 from stressor.etcd.recover.model import RecoveryOptions, RecoveryRefusal
 from stressor.etcd.recover.planner import preview_recovery
-from stressor.lab.places import resolve_lab_paths
+from stressor.lab.paths import resolve_lab_paths
 from stressor.model import Host, Role, Transport
 from stressor.ssh.base import Completed
 from stressor.ssh.connect import connect_with_fallback

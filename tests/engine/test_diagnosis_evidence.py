@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from stressor.lab.places import resolve_lab_paths
+from stressor.lab.paths import resolve_lab_paths
 from tests.checkpoints import load_checkpoint, save_checkpoint
 from tests.engine.diagnosis_runs import RUNS, SEED, Case, list_cases, run_case
 from tests.etcd_loads import EtcdTestbed, run_testbed

@@ -18,9 +18,9 @@ from stressor.drill.service import AbortDrill, parse_script_output, stream_scrip
 from stressor.model import Host, HostProof, HostState, Role, Route, Transport
 from stressor.ssh.base import CommandOutcome, Completed, Remote
 from stressor.ssh.connect import connect
-from stressor.testing.remote import CommandHandler, FakeFault, FakeHost, FakeRemote
 from tests.guard.trees import eventually, is_alive, new_run_id
 from tests.sshd import running_sshd
+from tests.support.fake_ssh import CommandHandler, FakeFault, FakeHost, FakeRemote
 
 STOPPED = HostProof("n1", HostState.STOPPED, 2)
 CANARY = Canary(Host("n1", ()), "d0c", 4242, "777", CanaryIsolation.SCOPE)

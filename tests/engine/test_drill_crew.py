@@ -6,7 +6,7 @@ import pytest
 
 from stressor.drill.canary import LATE_KILL_WINDOW_S, Canary, DrillWorkers
 from stressor.model import Host, HostProof, HostState
-from stressor.testing.remote import FakeHost, FakeRemote
+from tests.support.fake_ssh import FakeHost, FakeRemote
 
 N1, N2 = Host("n1", ()), Host("n2", ())
 

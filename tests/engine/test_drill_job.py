@@ -11,8 +11,8 @@ from stressor.drill.model import Backstop, BackstopResult, DrillVerdict
 from stressor.kube.job import build_job_name
 from stressor.kube.model import Kube
 from stressor.model import Host, Route
-from stressor.testing.kube import ApiFault, FakeKube
 from tests.engine.drill_site import HOST, FakeDrillHost, SequentialPool
+from tests.support.fake_kube import ApiFault, FakeKube
 from tests.tolerations import list_posted_tolerations
 
 QUICK = JobDrillTimeouts(arm_s=0.2, pod_s=0.2, proof_s=0.3)

@@ -10,8 +10,8 @@ from stressor.drill.model import DrillVerdict, format_route
 from stressor.drill.routes import RouteDrill, check_route_logins
 from stressor.model import Host, Route, Transport
 from stressor.ssh.base import Completed, Remote
-from stressor.testing.remote import FakeFault, FakeHost, FakeRemote
 from tests.engine.drill_site import HOST, FakeDrillHost, SequentialPool
+from tests.support.fake_ssh import FakeFault, FakeHost, FakeRemote
 
 FIRST, SECOND = Route("10.0.0.1", host_key="ssh-ed25519 AAAA"), Route("10.0.0.2", port=2222)
 BOTH = Host("n1", (FIRST, SECOND))

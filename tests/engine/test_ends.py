@@ -10,12 +10,12 @@ from stressor.controller import events as ev
 from stressor.kube.job import LoadRequirements, build_job_manifest, build_job_name, build_namespace_manifests
 from stressor.kube.model import PodFacts
 from stressor.kube.parse import parse_pod
+from stressor.lab.simulation.scenarios import make_plan, make_step
 from stressor.model import LoadResult, Verdict
 from stressor.run.job_watcher import JobWatcher, apply_termination_causes, list_termination_causes
-from stressor.testing.clock import ManualClock
-from stressor.testing.kube import FakeKube
-from stressor.testing.story import make_plan, make_step
 from stressor.workloads.cpu import spec as cpu_spec
+from tests.support.fake_clock import ManualClock
+from tests.support.fake_kube import FakeKube
 
 NORMAL = (Path(__file__).parents[1] / "workloads/fixtures/stress_ng/normal.txt").read_text()
 LOW = "The node was low on resource: memory. Threshold quantity: 100Mi, available: 98Mi."

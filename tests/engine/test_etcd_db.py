@@ -35,7 +35,7 @@ from stressor.etcd.recover.model import (
 )
 from stressor.etcd.recover.step_runner import SshStepRunner, StepResult
 from stressor.journal import JournalHeader
-from stressor.lab.places import resolve_lab_paths
+from stressor.lab.paths import resolve_lab_paths
 from stressor.model import Host, Role
 from stressor.ssh.connect import connect, connect_with_fallback
 from stressor.state import lifeline

@@ -12,12 +12,10 @@ import pytest
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
 from stressor.etcd.diagnose.collector import EtcdDiagnoser
-from stressor.lab.places import resolve_lab_paths
+from stressor.lab.paths import resolve_lab_paths
+from stressor.lab.simulation.scenarios import make_plan
 from stressor.model import Verdict
 from stressor.ssh.connect import connect
-from stressor.testing.clock import ManualClock
-from stressor.testing.remote import FakeHost, FakeRemote
-from stressor.testing.story import make_plan
 from stressor.workloads.control_plane import gateway_driver
 from stressor.workloads.control_plane.etcdctl_driver import Etcdctl, EtcdctlLoadDriver, delete_keys, locate_etcdctl
 from stressor.workloads.control_plane.gateway_driver import GatewayLoadDriver
@@ -25,6 +23,8 @@ from tests.engine.member_host import EXEC_AFTER_OPTIONS, make_local_runner, writ
 from tests.engine.test_host_load import STEP
 from tests.engine.ward import RecoveryCluster
 from tests.etcds import EtcdCluster, find_etcd_binary, running_etcds
+from tests.support.fake_clock import ManualClock
+from tests.support.fake_ssh import FakeHost, FakeRemote
 
 pytestmark = [pytest.mark.lab, pytest.mark.no_cluster, pytest.mark.timeout(170)]
 

@@ -9,11 +9,11 @@ import pytest
 from stressor.etcd.model import ClientFiles, MemberFacts, ProcessInfo
 from stressor.model import Host
 from stressor.ssh.base import Completed
-from stressor.testing.remote import FakeFault, FakeHost, FakeRemote
 from stressor.workloads.control_plane.etcdctl_driver import EtcdAccessProblem, Etcdctl, delete_keys, locate_etcdctl
 from tests.core.members import make_member
 from tests.engine.member_host import EXEC_AFTER_OPTIONS, make_local_runner, write_fake_program
 from tests.probes.test_etcdctl import build_status_output
+from tests.support.fake_ssh import FakeFault, FakeHost, FakeRemote
 
 FILES = ClientFiles("/pki/ca.crt", "/pki/client.crt", "/pki/client.key")
 MEMBER = make_member("n1", client_files=FILES)

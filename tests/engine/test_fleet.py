@@ -18,8 +18,8 @@ from stressor.ssh.base import Channel, CommandOutcome, Completed, Remote, TimedO
 from stressor.ssh.base import UnreachableReason as Why
 from stressor.ssh.dialer import ChannelOpener, Dialer, OpenChannel
 from stressor.ssh.routing import RouteCandidate
-from stressor.testing.clock import ManualClock
-from stressor.testing.remote import FakeChannel, FakeFault, FakeHost, FakeRemote
+from tests.support.fake_clock import ManualClock
+from tests.support.fake_ssh import FakeChannel, FakeFault, FakeHost, FakeRemote
 from tests.threads import exhaust_threads
 
 HOST = Host("n1", (Route("127.0.0.1"),))

@@ -14,17 +14,17 @@ import pytest
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
 from stressor.errors import RemoteError
+from stressor.lab.simulation.scenarios import make_plan, make_step
 from stressor.model import Host, LoadResult, Route, Verdict
 from stressor.net.tunnel import HostEndpoint
 from stressor.ssh.base import Remote, TimedOut, Unreachable, UnreachableReason
-from stressor.testing.clock import ManualClock
-from stressor.testing.story import make_plan, make_step
 from stressor.workloads.control_plane.gateway_driver import (
     WRITE_TIMEOUT_S,
     EtcdGateway,
     GatewayLoadDriver,
     delete_gateway_keys,
 )
+from tests.support.fake_clock import ManualClock
 
 HOST = Host("n1", (Route("10.0.0.1"),))
 GATEWAY = EtcdGateway(HOST, HostEndpoint("127.0.0.1", 2379))

@@ -11,7 +11,7 @@ import pytest
 from stressor.etcd.model import MemberState
 from stressor.etcd.recover.executor import RecoveryResult
 from stressor.etcd.recover.model import NoActionNeeded, RecoveryLevel, StepAction
-from stressor.lab.places import resolve_lab_paths
+from stressor.lab.paths import resolve_lab_paths
 from tests.disks import stalling_disk
 from tests.engine.test_recover_etcd import KEY
 from tests.engine.test_states_etcd import stop_member

@@ -14,12 +14,10 @@ import pytest
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
 from stressor.controller.schedule import START_MARGIN_S
+from stressor.lab.simulation.scenarios import make_plan, make_step
 from stressor.model import Host, Inventory, LoadResult, Role, Route, Step, Verdict
 from stressor.report.phases import collect_evidence
 from stressor.ssh.base import CommandOutcome, Completed, Remote, Unreachable, UnreachableReason
-from stressor.testing.clock import ManualClock
-from stressor.testing.remote import FakeHost, FakeRemote
-from stressor.testing.story import make_plan, make_step
 from stressor.workloads.control_plane.etcdctl_driver import (
     Etcdctl,
     EtcdctlLoadDriver,
@@ -31,6 +29,8 @@ from tests.engine.member_host import EXEC_AFTER_OPTIONS, make_local_runner, writ
 from tests.engine.test_start_peer import ClockAdvancingEvent
 from tests.probes.test_etcdctl import build_status_output
 from tests.report.journals import build_effect_item, build_event_item, build_journal
+from tests.support.fake_clock import ManualClock
+from tests.support.fake_ssh import FakeHost, FakeRemote
 
 GOOD = """\
 PASS: Throughput is 150 writes/s

@@ -13,9 +13,9 @@ from stressor.controller.leader_transfer import TRANSFER_EXPIRY_S
 from stressor.model import Host
 from stressor.run.leader_transfer import CONFIRM_TIMEOUT_S, EtcdLeaderMover
 from stressor.ssh.base import CommandOutcome, Completed, Remote, TimedOut
-from stressor.testing.clock import ManualClock
-from stressor.testing.remote import CommandHandler, FakeFault, FakeHost, FakeRemote
 from stressor.workloads.control_plane.etcdctl_driver import Etcdctl
+from tests.support.fake_clock import ManualClock
+from tests.support.fake_ssh import CommandHandler, FakeFault, FakeHost, FakeRemote
 
 MEMBERS = ("n1", "n2", "n3")
 ID = {"n1": 0xA1, "n2": 0xA2, "n3": 0xFFFFFFFFFFFFFFA3}

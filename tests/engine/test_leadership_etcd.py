@@ -17,7 +17,7 @@ from stressor.controller import schedule
 from stressor.controller.events import EventQueue
 from stressor.controller.leader_transfer import LEADER_SETTLE_S
 from stressor.errors import ExitCode
-from stressor.lab.places import resolve_lab_paths
+from stressor.lab.paths import resolve_lab_paths
 from stressor.model import (
     BlockDesign,
     Host,
@@ -37,8 +37,6 @@ from stressor.run.loop import EventLoop
 from stressor.signals.etcd import ETCD_SIGNALS, parse_etcd_metrics
 from stressor.signals.sampler import EtcdReader, Sampler
 from stressor.ssh.base import Remote
-from stressor.testing.clock import ManualClock
-from stressor.testing.remote import FakeHost, FakeRemote
 from stressor.workloads.base.analysis import find_etcd_leaders, find_invalid_reasons
 from stressor.workloads.base.spec import build_safety_gates
 from stressor.workloads.control_plane.etcdctl_driver import Etcdctl
@@ -46,6 +44,8 @@ from tests.engine.member_host import make_local_runner
 from tests.engine.test_leadership import HealthyJournal
 from tests.etcds import EtcdCluster, EtcdMember, find_etcd_binary, running_etcds
 from tests.report.journals import Item, build_journal
+from tests.support.fake_clock import ManualClock
+from tests.support.fake_ssh import FakeHost, FakeRemote
 
 NAMES = ("n1", "n2", "n3")
 pytestmark = [pytest.mark.lab, pytest.mark.no_cluster, pytest.mark.timeout(170)]

@@ -13,17 +13,17 @@ import pytest
 from stressor.controller import events as ev
 from stressor.controller.state import Stage
 from stressor.journal import encode_value
+from stressor.lab.simulation.scenarios import ControllerScenario, make_plan, make_step
 from stressor.model import Host, Verdict
 from stressor.ssh.base import Completed, Remote
-from stressor.testing.kube import ApiFault, FakeKube
-from stressor.testing.remote import FakeFault, FakeHost, FakeRemote
-from stressor.testing.story import ControllerScenario, make_plan, make_step
 from stressor.workloads.base.analysis import StepFact
 from stressor.workloads.base.readiness import STARTS_AFTER_TOPIC, STARTS_BEFORE_TOPIC
 from stressor.workloads.memory.collector import MemoryCollector, get_due_collection_point
 from stressor.workloads.memory.parse import CollectionPoint
 from stressor.workloads.registry import evaluate_phase
 from tests.findings.phases import build_phase, build_series, build_step
+from tests.support.fake_kube import ApiFault, FakeKube
+from tests.support.fake_ssh import FakeFault, FakeHost, FakeRemote
 
 STEP = make_step(kind="memory", nodes=("n1",), params={"bytes": "1GiB"})
 FIXTURES = Path(__file__).parents[1] / "probes" / "fixtures" / "node_config"

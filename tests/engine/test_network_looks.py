@@ -14,16 +14,16 @@ from stressor.controller import events as ev
 from stressor.journal import encode_value
 from stressor.kube import model as kube_model
 from stressor.kube.job import RUN_LABEL, build_job_name
+from stressor.lab.simulation.scenarios import NODES, ControllerScenario, make_plan, make_step
 from stressor.model import Host, Route, Step
 from stressor.ssh.base import CommandOutcome, Completed
-from stressor.testing.kube import ApiFault, FakeKube
-from stressor.testing.remote import FakeFault, FakeHost, FakeRemote
-from stressor.testing.story import NODES, ControllerScenario, make_plan, make_step
 from stressor.workloads.base.analysis import StepFact
 from stressor.workloads.network.analysis import read_node_facts as facts_of
 from stressor.workloads.network.collector import NetworkCollector
 from stressor.workloads.network.overlay import FelixSettings
 from tests.findings import phases
+from tests.support.fake_kube import ApiFault, FakeKube
+from tests.support.fake_ssh import FakeFault, FakeHost, FakeRemote
 
 FIXTURES = Path(__file__).parents[1] / "probes" / "fixtures" / "network"
 STEP = make_step(kind="network", params={})

@@ -8,7 +8,7 @@ from stressor.common.checks import CheckLevel, ScriptOutput, evaluate_check
 from stressor.kubelet.audit import KubeletConfig
 from stressor.kubelet.collector import NodeConfigCheck, fetch_kubelet_configs
 from stressor.model import Host, Inventory
-from stressor.testing.kube import ApiFault, FakeKube, MemoryApi
+from tests.support.fake_kube import ApiFault, FakeKube, MemoryApi
 
 INVENTORY = Inventory("c", (Host("w-1", ()), Host("w-2", ()), Host("db-1", ())))
 HARD = {"memory.available": "200Mi"}

@@ -7,12 +7,12 @@ from stressor.abort.kill import SshKiller
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
 from stressor.controller.events import EventQueue
+from stressor.lab.simulation.scenarios import make_plan
 from stressor.model import Host, HostState, Route
 from stressor.run.executor import EffectExecutor
 from stressor.ssh.base import CommandOutcome, Completed
-from stressor.testing.clock import ManualClock
-from stressor.testing.remote import FakeHost, FakeRemote
-from stressor.testing.story import make_plan
+from tests.support.fake_clock import ManualClock
+from tests.support.fake_ssh import FakeHost, FakeRemote
 from tests.threads import exhaust_threads
 
 HOST = Host("n1", (Route("127.0.0.1"),))

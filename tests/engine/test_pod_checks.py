@@ -12,14 +12,14 @@ from stressor.controller.state import Stage
 from stressor.errors import ExitCode, KubeError
 from stressor.journal import get_record_kind
 from stressor.kube.job import build_job_name
+from stressor.lab.simulation.scenarios import ControllerScenario, make_plan, make_step
 from stressor.model import HostProof, HostState
 from stressor.report.builder import build_report
-from stressor.testing.kube import ApiFault
-from stressor.testing.story import ControllerScenario, make_plan, make_step
 from stressor.workloads.registry import WORKLOADS, is_podless_step
 from tests.engine.test_pod_monitor import TAINT, unschedulable
 from tests.engine.test_results import WatcherHarness
 from tests.report.journals import build_journal
+from tests.support.fake_kube import ApiFault
 
 JOB = build_job_name("r1", 0, "n2")
 UID = "0b5f6a0e-3c1d-4e7a-9f20-5d8c7b6a4e31"

@@ -8,9 +8,9 @@ from stressor.controller import events as ev
 from stressor.controller.state import Stage
 from stressor.kube.job import build_job_name
 from stressor.kube.job_inspector import JobInspector
-from stressor.testing.kube import ApiFault
-from stressor.testing.story import ControllerScenario, make_plan, make_step
+from stressor.lab.simulation.scenarios import ControllerScenario, make_plan, make_step
 from tests.engine.test_results import WatcherHarness
+from tests.support.fake_kube import ApiFault
 
 JOB = build_job_name("r1", 0, "n2")
 TAINT = "0/3 nodes are available: 1 node(s) had untolerated taint {a: b}. preemption: not helpful"

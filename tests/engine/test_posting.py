@@ -10,9 +10,9 @@ from types import SimpleNamespace
 import pytest
 
 from stressor import __version__
-from stressor.engine import posting
-from stressor.engine.posting import PostBatch, parse_retry_after, post_batches
 from stressor.net.client import WebClient, parse_server_url
+from stressor.nightly.notify import sender
+from stressor.nightly.notify.sender import PostBatch, parse_retry_after, post_batches
 from tests.inboxes import HttpRecorder, RecordedRequest, build_response, serve_recorder
 from tests.threads import exhaust_threads
 
@@ -102,7 +102,7 @@ def test_slow_body_builder_is_abandoned_at_deadline() -> None:
 
 
 def test_http_429_is_retried(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(posting, "MIN_POST_INTERVAL_S", 0.01)
+    monkeypatch.setattr(sender, "MIN_POST_INTERVAL_S", 0.01)
 
     def rate_limit_second(box: HttpRecorder, _: RecordedRequest) -> bytes:
         return build_response(429 if len(box.requests) == 2 else 200)
@@ -122,7 +122,7 @@ def test_thread_start_failure_is_reported() -> None:
 def waits(monkeypatch):
     """Record the sender's pauses instead of sleeping."""
     recorded = []
-    monkeypatch.setattr(posting, "time", SimpleNamespace(sleep=recorded.append, time=time.time))
+    monkeypatch.setattr(sender, "time", SimpleNamespace(sleep=recorded.append, time=time.time))
     return recorded
 
 

@@ -18,9 +18,9 @@ from stressor.preflight.host_collector import (
     count_hosts_behind_jumps,
 )
 from stressor.ssh.base import CommandOutcome, Completed, Remote, TimedOut, Unreachable, UnreachableReason
-from stressor.testing.clock import ManualClock
-from stressor.testing.remote import FakeFault, FakeHost, FakeRemote
 from tests.checks.test_key_life import run_keygen
+from tests.support.fake_clock import ManualClock
+from tests.support.fake_ssh import FakeFault, FakeHost, FakeRemote
 
 HOST = Host("n1", (Route("127.0.0.1"),))
 LOCAL = LocalMachine("boot-here", "ext4", "/dev/vda")

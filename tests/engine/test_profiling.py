@@ -22,11 +22,11 @@ from stressor.profiling.collector import (
 from stressor.profiling.model import RBAC_COMMAND, KubeComponent, ProfileProblem
 from stressor.ssh.base import CommandOutcome, Completed
 from stressor.ssh.local import LocalRemote
-from stressor.testing.kube import FakeKube, MemoryApi
 from tests.contract.kube.test_kube_client import read_request
 from tests.contract.kube.test_readyz import GOOD, LOOPBACK, login, make_key_pair, serve_tls
 from tests.profiles.recorded import FIXTURES
 from tests.sshd import free_port
+from tests.support.fake_kube import FakeKube, MemoryApi
 
 PROFILE = (FIXTURES / "before.pb.gz").read_bytes()
 PPROF_PATH = "/debug/pprof/profile?seconds=1"

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from stressor.lab.places import resolve_lab_paths
+from stressor.lab.paths import resolve_lab_paths
 from stressor.model import Host, Role, Route, Transport
 from stressor.profiling.collector import ProfileRecorder, ProfileTarget, RawProfile
 from stressor.profiling.model import KubeComponent, ProfileProblem

@@ -4,15 +4,14 @@ from pathlib import Path
 
 import pytest
 
-from stressor.core.psi_status import NodePsiStatus, PsiState
-from stressor.engine.cadvisor import TIME_LIMIT_REACHED
-from stressor.engine.psi import collect_psi_statuses
 from stressor.model import Host, Route
+from stressor.psi.collector import TIME_LIMIT_REACHED, collect_psi_statuses
+from stressor.psi.status import NodePsiStatus, PsiState
 from stressor.ssh.base import Completed
 from stressor.ssh.handshake_limit import HandshakeLimited, grant_slot_immediately
-from stressor.testing.kube import FakeKube, MemoryApi
-from stressor.testing.remote import FakeFault, FakeHost, FakeRemote
 from tests.cadvisors import render_cadvisor_metrics
+from tests.support.fake_kube import FakeKube, MemoryApi
+from tests.support.fake_ssh import FakeFault, FakeHost, FakeRemote
 
 RECORDED = Path(__file__).parents[1] / "probes" / "fixtures" / "psi_support"
 HYBRID, REFUSED = ((RECORDED / f"{name}.txt").read_text() for name in ("hybrid", "refused"))

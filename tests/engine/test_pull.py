@@ -10,12 +10,12 @@ import pytest
 from stressor.controller import events as ev
 from stressor.errors import KubeError, LockHeld, Refused
 from stressor.kube.job import build_job_name
+from stressor.lab.simulation.scenarios import ControllerScenario, make_plan, make_step
 from stressor.model import Host, Inventory, Role, Route
 from stressor.run.prepull import ImagePuller, PullResult, pull_under_lock, select_pull_nodes
-from stressor.testing.kube import ApiFault, FakeKube
-from stressor.testing.story import ControllerScenario, make_plan, make_step
 from stressor.workloads.density.collector import ImagePullCollector
 from stressor.workloads.density.startup_latency import ImageState, parse_pull_duration_s
+from tests.support.fake_kube import ApiFault, FakeKube
 from tests.tolerations import list_posted_tolerations
 
 COLD = 'Successfully pulled image "i" in 1m2.5s (1m10s including waiting). Image size: 9 bytes.'

@@ -30,8 +30,8 @@ from stressor.etcd.recover.step_runner import SshStepRunner, StepResult, StepSta
 from stressor.journal import JournalHeader, JournalWriter
 from stressor.model import Host, Route
 from stressor.ssh.base import CommandOutcome, Completed, Remote, Unreachable, UnreachableReason
-from stressor.testing.remote import FakeFault, FakeHost, FakeRemote
 from tests.recovery import clusters as c
+from tests.support.fake_ssh import FakeFault, FakeHost, FakeRemote
 
 EXPECTED = {
     "probe": "flushed",

@@ -12,7 +12,7 @@ import pytest
 from stressor.etcd.model import USER_HZ
 from stressor.etcd.recover.model import NoActionNeeded, RecoveryLevel
 from stressor.etcd.recover.planner import find_recovery_problems
-from stressor.lab.places import resolve_lab_paths
+from stressor.lab.paths import resolve_lab_paths
 from tests.engine.recover_site import read_process_info
 from tests.engine.ward import RecoveryCluster
 from tests.etcds import EtcdCluster, find_etcd_binary, running_etcds

@@ -20,7 +20,7 @@ from stressor.etcd.model import Distro, MemberFacts
 from stressor.etcd.probes.api import MEMBER_LIST_PATH
 from stressor.etcd.recover.model import NoActionNeeded, RecoveryLevel
 from stressor.etcd.recover.replace_member import find_replacement_problems
-from stressor.lab.places import resolve_lab_paths
+from stressor.lab.paths import resolve_lab_paths
 from tests.engine import replace_site as r
 from tests.engine.recover_site import SimulatedRemote, wait_until
 from tests.engine.test_recover_etcd import KEY, read_acknowledged_key

@@ -13,15 +13,15 @@ from stressor.errors import KubeError
 from stressor.kube.capacity import FreeResources
 from stressor.kube.job import build_job_manifest, build_job_name, build_namespace_manifests
 from stressor.kube.model import NodeFacts, NodeRequests
+from stressor.lab.simulation.scenarios import NODES, make_plan, make_step
 from stressor.model import LoadResult, Plan, Verdict
 from stressor.report.phases import collect_evidence
 from stressor.run.job_watcher import JobProgress, JobWatcher, merge_pod_results
-from stressor.testing.clock import ManualClock
-from stressor.testing.kube import ApiFault, FakeKube, Object
-from stressor.testing.story import NODES, make_plan, make_step
 from stressor.workloads.pod_startup import PodStartupRecorder, compute_free_capacity
 from stressor.workloads.registry import evaluate_phase, get_workload
 from tests.report import journals
+from tests.support.fake_clock import ManualClock
+from tests.support.fake_kube import ApiFault, FakeKube, Object
 
 STEP = make_step(kind="density", params={"pods": 3})
 PLACED = {"type": "PodScheduled", "status": "True", "lastTransitionTime": "2027-01-15T08:00:01Z"}

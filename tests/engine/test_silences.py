@@ -10,10 +10,10 @@ from pathlib import Path
 
 import pytest
 
-from stressor.core.alert_silence import AlertMatcher
-from stressor.engine import silences
-from stressor.engine.silences import AlertmanagerClient, is_live_child, read_started_run, silence_alerts
 from stressor.net.client import WebClient, parse_server_url
+from stressor.nightly.notify import alertmanager
+from stressor.nightly.notify.alertmanager import AlertmanagerClient, is_live_child, read_started_run, silence_alerts
+from stressor.nightly.notify.silence_rules import AlertMatcher
 from tests.alertmanagers import FakeAlertmanager
 from tests.inboxes import HttpRecorder, RecordedRequest, build_response, serve_recorder
 from tests.report.journals import HEADER, PLAN, build_passed_run, encode_journal
@@ -22,8 +22,8 @@ from tests.threads import exhaust_threads
 
 @pytest.fixture(autouse=True)
 def _shorten_timeouts(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(silences, "POLL_INTERVAL_S", 0.01)
-    monkeypatch.setattr(silences, "SHUTDOWN_WAIT_S", 0.2)
+    monkeypatch.setattr(alertmanager, "POLL_INTERVAL_S", 0.01)
+    monkeypatch.setattr(alertmanager, "SHUTDOWN_WAIT_S", 0.2)
 
 
 PLANNED = encode_journal(build_passed_run())
@@ -65,7 +65,7 @@ def test_child_run_is_silenced_until_it_ends(tmp_path: Path) -> None:
         write_journal(tmp_path, "before", run.pid)
         with silence_alerts(build_client(box.url), tmp_path, messages.append):
             write_journal(tmp_path, "foreign", 1)
-            time.sleep(5 * silences.POLL_INTERVAL_S)
+            time.sleep(5 * alertmanager.POLL_INTERVAL_S)
             write_journal(tmp_path, "ours", run.pid)
             wait_for(lambda: messages)
             assert manager.expired_ids == []
@@ -152,7 +152,7 @@ def test_run_without_deadline_gets_a_warning_and_no_silence(tmp_path: Path) -> N
         silence_alerts(build_client(box.url), tmp_path, messages.append),
     ):
         write_journal(tmp_path, "ours", run.pid, PLANNED.replace(b"deadline_s", b"other_s"))
-        time.sleep(5 * silences.POLL_INTERVAL_S)
+        time.sleep(5 * alertmanager.POLL_INTERVAL_S)
     assert manager.silences == []
     assert messages == ["alerts were not silenced: the run's deadline was not known"]
 

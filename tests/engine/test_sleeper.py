@@ -14,9 +14,9 @@ from stressor.drill import canary as drill_canary
 from stressor.drill.canary import Canary, CanaryIsolation, is_canary_gone, start_canary
 from stressor.model import Host
 from stressor.ssh.base import Completed, TimedOut, Unreachable, UnreachableReason
-from stressor.testing.remote import CommandHandler, FakeFault, FakeHost, FakeRemote
 from tests.guard.trees import eventually, is_alive
 from tests.sshd import list_descendants
+from tests.support.fake_ssh import CommandHandler, FakeFault, FakeHost, FakeRemote
 
 BUSYBOX = shutil.which("busybox")
 SECONDS = 20

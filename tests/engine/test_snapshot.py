@@ -13,9 +13,9 @@ from stressor.model import Host, Transport
 from stressor.net.http import HttpError, stream_post_lines
 from stressor.ssh.base import LOOPBACK, Stream, TimedOut, Unreachable, UnreachableReason
 from stressor.ssh.local import LocalRemote
-from stressor.testing.remote import FakeStream
 from tests.etcds import create_ca, issue_certificate
 from tests.recovery import clusters as c
+from tests.support.fake_ssh import FakeStream
 
 HOST = Host("n2", (), transport=Transport.LOCAL)
 

@@ -11,12 +11,12 @@ from stressor.controller import effects as fx
 from stressor.controller import events as ev
 from stressor.controller.schedule import START_MARGIN_S
 from stressor.kube.model import JobFacts
+from stressor.lab.simulation.scenarios import NODES, make_plan, make_step
 from stressor.model import Plan, Step
 from stressor.run.launcher import JOB_EXIT_MARGIN_S, LoadLauncher
 from stressor.ssh.dialer import NO_THREAD
-from stressor.testing.clock import ManualClock
-from stressor.testing.kube import ApiFault, FakeKube
-from stressor.testing.story import NODES, make_plan, make_step
+from tests.support.fake_clock import ManualClock
+from tests.support.fake_kube import ApiFault, FakeKube
 from tests.threads import exhaust_threads
 
 STEP = make_step(params={"workers": 1, "load": "10%"}, kind="cpu")

@@ -10,13 +10,13 @@ from stressor.controller import events as ev
 from stressor.controller.state import Stage
 from stressor.controller.stop import START_BY_S
 from stressor.kube.model import PodFacts
+from stressor.lab.simulation.scenarios import NODES, ControllerScenario, make_plan, make_step
 from stressor.model import ParamValue, Plan, Toleration, Verdict
 from stressor.run.launcher import PEER_LIMIT_S
-from stressor.testing.clock import ManualClock
-from stressor.testing.kube import ApiFault, FakeKube
-from stressor.testing.story import NODES, ControllerScenario, make_plan, make_step
 from stressor.workloads.network.spec import SERVER_IDLE_TIMEOUT_S
 from tests.engine.test_start import LauncherHarness
+from tests.support.fake_clock import ManualClock
+from tests.support.fake_kube import ApiFault, FakeKube
 from tests.tolerations import list_posted_tolerations
 
 

@@ -7,8 +7,8 @@ import pytest
 
 from stressor.controller import events as ev
 from stressor.kube.transport import KubeRequest, KubeResponse
-from stressor.testing.kube import FakeKube, MemoryApi
 from tests.engine.test_start import LauncherHarness
+from tests.support.fake_kube import FakeKube, MemoryApi
 
 
 def start_with_rewrite(old: str, new: str, *, in_dry_runs: bool = True) -> tuple[ev.Event, int]:

@@ -18,7 +18,7 @@ from stressor.etcd.diagnose.collector import EtcdDiagnoser
 from stressor.etcd.model import CauseKind, ClusterState, Diagnosis, MemberFacts, MemberState, WedgeEvidence
 from stressor.etcd.recover.model import RecoveryOptions, RecoveryRefusal
 from stressor.etcd.recover.planner import plan_recovery
-from stressor.lab.places import resolve_lab_paths
+from stressor.lab.paths import resolve_lab_paths
 from stressor.model import Host
 from stressor.ssh.base import CommandOutcome, Remote
 from stressor.ssh.connect import connect

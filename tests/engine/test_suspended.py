@@ -6,9 +6,8 @@ from stressor.controller import effects as fx
 from stressor.controller import events as ev
 from stressor.controller.machine import LATENESS_LIMIT_S
 from stressor.errors import ExitCode
+from stressor.lab.simulation.cluster import SimCluster, SimFault
 from stressor.model import StopReason
-from stressor.testing.sim import SimCluster
-from stressor.testing.simhost import SimFault
 
 
 def simulate_suspend(seed: int) -> SimCluster:

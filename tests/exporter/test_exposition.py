@@ -5,10 +5,11 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.core.tonight import Ack, AcknowledgedRegression
 from stressor.errors import ExitCode
+from stressor.exporter.metrics import MAX_SOURCES, build_finished_run_metrics
 from stressor.history.ingest import build_stored_run
 from stressor.history.model import StoredRun
+from stressor.regression.detect import Ack, AcknowledgedRegression
 from stressor.report.prometheus import (
     MEASUREMENT_PREFIX,
     SIGNAL_PREFIX,
@@ -16,7 +17,6 @@ from stressor.report.prometheus import (
     is_load_unproven,
     to_prometheus_name,
 )
-from stressor.report.textfile import MAX_SOURCES, build_finished_run_metrics
 from stressor.signals.registry import SIGNALS
 from stressor.stats.changepoint import ChangePoint, ChangeStatus, DetectionCheckpoint, MetricEvaluation
 from tests.exporter.pages import get_value, lint_metric_name, scrape_families

@@ -16,12 +16,12 @@ from urllib.parse import urlencode
 
 import pytest
 
-from stressor.cli.changepoints import RuleOverrides
-from stressor.cli.nightly import evaluate_nightly_run, export_nightly_metrics
 from stressor.controller import events as ev
 from stressor.journal import encode_value
 from stressor.model import Sample
-from stressor.report.night import NightlyResult
+from stressor.nightly.cli import evaluate_nightly_run, export_nightly_metrics
+from stressor.nightly.result import NightlyResult
+from stressor.regression.cli import RuleOverrides
 from stressor.run.child_process import ChildRunResult
 from stressor.state.lifeline import get_journal_path
 from tests.exporter.test_verbs import serve_exporter

@@ -2,7 +2,7 @@
 
 import pytest
 
-from stressor.findings.direction import infer_worse_direction
+from stressor.regression.model import infer_worse_direction
 from stressor.stats.changepoint import WorseDirection
 
 

@@ -8,16 +8,16 @@ from pathlib import Path
 import pytest
 
 from stressor.abort import shell_script
-from stressor.config.acks import parse_acks
-from stressor.config.notify import load_notify_config
 from stressor.config.settings import ConfigFile, ConfigLayer, read_config_file
 from stressor.config.yaml_loader import read_yaml
 from stressor.errors import ConfigError
 from stressor.etcd.maintenance import snapshot
 from stressor.inventory.schema import load_inventory
 from stressor.kube import kubeconfig_parse
+from stressor.nightly.notify.config import load_notify_config
 from stressor.plan import plan_file
 from stressor.prometheus.profile import load_metrics_profile
+from stressor.regression.sources import parse_acks
 from stressor.ssh.host_keys import parse_known_hosts
 from stressor.state import lifeline
 from stressor.state.lifeline import Lifeline, RunEntry

@@ -22,8 +22,8 @@ from stressor.inventory.schema import load_inventory
 from stressor.journal import encode_value, parse_journal
 from stressor.kubelet import parse as kubelet_parse
 from stressor.plan.phase_file import load_suite
-from stressor.probes import cadvisor, psi_support
 from stressor.prometheus import query
+from stressor.psi import status
 from stressor.report import json as as_json
 from stressor.report import markdown, text
 from stressor.report.builder import build_report
@@ -95,13 +95,13 @@ PARSERS: Mapping[str, tuple[str, Callable[[str], object]]] = {
     "network": (f"{PROBES}/network/*.txt", lambda s: network_parse.parse_network_snapshot("n1", s)),
     "node-config": (f"{PROBES}/node_config/*.txt", parse_node_config_output),
     "psi": (f"{PROBES}/psi/*.txt", lambda s: psi.parse_psi_totals({"io": s, "cpu": s}, boot_s=1.0)),
-    "psi-support": (f"{PROBES}/psi_support/*.txt", psi_support.parse_psi_support),
+    "psi-support": (f"{PROBES}/psi_support/*.txt", status.parse_psi_support),
     "api-metrics": (
         f"{PROBES}/apiserver/metrics*",
         lambda s: apiserver_metrics.parse_apiserver_metrics(split_lines(s)),
     ),
     "api-requests": (f"{PROBES}/apiserver/metrics*", lambda s: api_parse.parse_api_metrics(split_lines(s))),
-    "cadvisor": (f"{PROBES}/cadvisor/*.txt", lambda s: cadvisor.parse_cadvisor_metrics(s.encode())),
+    "cadvisor": (f"{PROBES}/cadvisor/*.txt", lambda s: status.parse_cadvisor_metrics(s.encode())),
     "prometheus": (
         f"{PROBES}/prometheus/*.json",
         ignore_value_errors(lambda s: query.parse_query_response(200, s.encode())),

@@ -20,11 +20,13 @@ from stressor.etcd.probes import api as probes_api
 from stressor.journal import encode_value
 from stressor.kubelet import parse as kubelet_parse
 from stressor.net import http
+from stressor.nightly.notify import silence_rules
 from stressor.preflight.checks import ssh
 from stressor.preflight.checks.capacity import MemoryCheck
 from stressor.preflight.checks.registry import HOST_CHECKS
-from stressor.probes import alertmanager_api, boot, outcomes
 from stressor.profiling import model as profiling_model
+from stressor.psi.crossover import analysis as crossover_analysis
+from stressor.psi.reboot import policy
 from stressor.signals import apiserver, apiserver_metrics, etcd, psi
 from stressor.storage import parse as storage_parse
 from stressor.workloads.api import parse as api_parse
@@ -124,8 +126,8 @@ def parse_http(output: str) -> None:
 
 
 def parse_alertmanager(output: str) -> object:
-    ignore_value_errors(lambda s: alertmanager_api.parse_silence_id(200, s.encode(), quote=True))(output)
-    return ignore_value_errors(lambda s: alertmanager_api.require_negative_matchers(200, s.encode()))(output)
+    ignore_value_errors(lambda s: silence_rules.parse_silence_id(200, s.encode(), quote=True))(output)
+    return ignore_value_errors(lambda s: silence_rules.require_negative_matchers(200, s.encode()))(output)
 
 
 def parse_gateway(output: str) -> object:
@@ -158,11 +160,11 @@ def evaluate_memory(output: str) -> object:
 
 
 PARSER_CASES: Mapping[str, tuple[tuple[str, ...], Callable[[str], object]]] = {
-    "boot": (tuple(BOOT + s for s in read_fixtures(f"{PROBES}/psi_support/*.txt")), boot.parse_boot_state),
+    "boot": (tuple(BOOT + s for s in read_fixtures(f"{PROBES}/psi_support/*.txt")), policy.parse_boot_state),
     "memory": ((MEMORY,), lambda s: memory_parse.parse_host_memory(parse_frame("memory", s))),
     "listeners": ((LISTENER,), lambda s: profiling_model.find_port_owner(s, 2379)),
-    "cpu-busy": ((STAT,), lambda s: outcomes.compute_cpu_busy_ratio("cpu 1 1 1 1 1 1 1", s)),
-    "benchmark": (("# x\n0.123\n",), outcomes.build_sched_pipe_benchmark(10).parse_output),
+    "cpu-busy": ((STAT,), lambda s: crossover_analysis.compute_cpu_busy_ratio("cpu 1 1 1 1 1 1 1", s)),
+    "benchmark": (("# x\n0.123\n",), crossover_analysis.build_sched_pipe_benchmark(10).parse_output),
     "gateway": ((KV,), parse_gateway),
     "snapshot": ((PIECE, '{"error": {"message": "no"}}'), parse_snapshot_chunk),
     "csi": ((POOLS,), parse_csi_volume),

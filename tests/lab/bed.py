@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import TypeVar
 
 from stressor.inventory.schema import load_inventory
-from stressor.lab.places import IMAGE_REPOSITORY, PAUSE_TAG, resolve_lab_paths
+from stressor.lab.paths import IMAGE_REPOSITORY, PAUSE_TAG, resolve_lab_paths
 from stressor.model import Inventory, Role
 from stressor.ssh.base import Completed
 from stressor.ssh.connect import connect

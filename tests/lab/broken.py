@@ -14,7 +14,7 @@ from typing import Any
 
 import yaml
 
-from stressor.lab.places import OPERATOR_USER, resolve_lab_paths
+from stressor.lab.paths import OPERATOR_USER, resolve_lab_paths
 from tests.lab.bed import LabHarness, wait_for
 
 FAULTY_HOST = "bystander"

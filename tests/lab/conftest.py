@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from stressor.lab.places import SCRATCH_DIR
+from stressor.lab.paths import SCRATCH_DIR
 from tests.lab.bed import LabHarness, RunProcess
 
 LENIENT_GATE = "    gates: [{signal: etcd_wal_fsync_slow_count, above: 20, action: stop}]\n"

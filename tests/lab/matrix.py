@@ -13,9 +13,9 @@ from enum import StrEnum
 from types import MappingProxyType
 
 from stressor.lab import host as hosting
-from stressor.lab import places as p
+from stressor.lab import paths
 from stressor.lab.components import Component
-from stressor.lab.ledger import LabState
+from stressor.lab.state import LabState
 from stressor.model import StopReason
 from tests.lab.bed import SCAN, LabHarness, RunProcess
 
@@ -143,13 +143,13 @@ class HostInspector:
     """Inspects hosts through their namespaces, without the network."""
 
     state: LabState
-    hosts: Mapping[str, p.LabHost]
+    hosts: Mapping[str, paths.LabHost]
 
     @classmethod
     def from_lab(cls) -> "HostInspector":
-        state = LabState.load(p.resolve_lab_paths().state_file)
+        state = LabState.load(paths.resolve_lab_paths().state_file)
         assert state is not None
-        return cls(state, {host.name: host for host in p.list_default_hosts(state.record.nodes)})
+        return cls(state, {host.name: host for host in paths.list_default_hosts(state.record.nodes)})
 
     def list_marked(self, name: str, run: str) -> tuple[str, ...]:
         """Return the live marked processes of `run`, as pid:comm."""

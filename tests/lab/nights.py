@@ -7,9 +7,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from stressor.cli import nights_store
 from stressor.history.model import StoredRun
 from stressor.history.store import open_store
+from stressor.regression import sources
 from stressor.stats.changepoint import DetectionRules
 from tests.lab.bed import LabHarness
 from tests.paths import ROOT
@@ -114,7 +114,7 @@ def collect_evidence(runs: Sequence[RunSummary], store: Path) -> dict[str, Any]:
     with open_store(str(store)) as database:
         last = database.get_run(measured[-1]["run"])
         assert last is not None
-        history = nights_store.read_suite_history(database, last, DetectionRules()).history
+        history = sources.read_suite_history(database, last, DetectionRules()).history
     return {
         "nights": measured,
         "runs": [run.name for run in history.runs],

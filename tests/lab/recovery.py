@@ -12,10 +12,10 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 
 from stressor.lab import host as hosting
-from stressor.lab import places as p
+from stressor.lab import paths
 from stressor.lab.components import Component, LabNode
 from stressor.lab.launch import signal_process
-from stressor.lab.ledger import LabState
+from stressor.lab.state import LabState
 from tests.lab.bed import LabHarness
 
 KEY = "stressor-evidence"
@@ -77,10 +77,10 @@ def can_read(site: LabNode) -> bool:
 
 def list_nodes() -> tuple[LabNode, ...]:
     """Return the nodes of the running lab."""
-    places = p.resolve_lab_paths()
+    places = paths.resolve_lab_paths()
     ledger = LabState.load(places.state_file)
     assert ledger is not None, "no lab is up"
-    nodes = (host for host in p.list_default_hosts(ledger.record.nodes) if host.is_node)
+    nodes = (host for host in paths.list_default_hosts(ledger.record.nodes) if host.is_node)
     return tuple(LabNode(ledger, places, node) for node in nodes)
 
 
@@ -191,7 +191,7 @@ def recover_with_rolling_restart(bed: LabHarness) -> tuple[str, ...]:
 
 def _read_last_step_s() -> float:
     """Return when the last modifying step finished, from the newest recovery journal."""
-    folder = p.resolve_lab_paths().state.parent / "recover" / "lab"
+    folder = paths.resolve_lab_paths().state.parent / "recover" / "lab"
     newest = max(folder.glob("*.jsonl"), key=lambda path: path.stat().st_mtime)
     records = [json.loads(line) for line in newest.read_text().splitlines()[1:]]
     acts: list[float] = [

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from stressor.lab.places import resolve_lab_paths
+from stressor.lab.paths import resolve_lab_paths
 from tests.checkpoints import load_checkpoint, save_checkpoint
 from tests.lab.bed import LabHarness, RunProcess
 from tests.lab.conftest import open_launcher

@@ -12,20 +12,24 @@ import pytest
 from stressor.abort.factory import create_ssh_killer
 from stressor.cluster.connect import open_cluster
 from stressor.controller import events as ev
-from stressor.engine.maintenance.course import JournaledSession, MaintenanceHalted
-from stressor.engine.maintenance.guarded import GuardedBenchmarks
-from stressor.engine.maintenance.mandate import MaintenancePermit
-from stressor.engine.maintenance.site import SshHostOperations, get_stdout
 from stressor.etcd.diagnose.collector import connect_host, create_diagnoser
 from stressor.guard.cleanup import clean_up_host
 from stressor.guard.pool import GuardPool
 from stressor.guard.script import build_guard_command
 from stressor.model import Host, StopReason
+from stressor.psi.crossover.runner import GuardedBenchmarks
+from stressor.psi.reboot.session import (
+    JournaledSession,
+    MaintenanceHalted,
+    MaintenancePermit,
+    SshHostOperations,
+    get_stdout,
+)
 from stressor.ssh.connect import connect_with_fallback
-from stressor.testing.kube import FakeKube
 from tests.guard.trees import new_run_id
 from tests.lab.bed import LabHarness, wait_for
 from tests.maintenance.test_seams import open_session
+from tests.support.fake_kube import FakeKube
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(180)]
 

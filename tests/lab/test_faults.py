@@ -22,8 +22,8 @@ from cryptography import x509
 from bench.abort.processes import ProcessHandle
 from stressor.lab import build, cgroups
 from stressor.lab import host as hosting
-from stressor.lab.ledger import LabState
-from stressor.lab.places import list_default_hosts, resolve_lab_paths
+from stressor.lab.paths import list_default_hosts, resolve_lab_paths
+from stressor.lab.state import LabState
 from tests.certificates import resign_token_with_expiry, write_certificate
 from tests.lab.bed import LabHarness, RunProcess, wait_for
 from tests.lab.broken import LabSetup

@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterator
 
 import pytest
 
-from stressor.lab.places import FREEZABLE_DIR
+from stressor.lab.paths import FREEZABLE_DIR
 from tests.lab.bed import LabHarness, RunProcess
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from stressor.lab.ledger import LabState
-from stressor.lab.places import SCRATCH_DIR, resolve_lab_paths
+from stressor.lab.paths import SCRATCH_DIR, resolve_lab_paths
+from stressor.lab.state import LabState
 from stressor.workloads.registry import WORKLOADS
 from tests.lab.bed import LabHarness, RunProcess, wait_for
 

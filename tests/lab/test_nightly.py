@@ -7,7 +7,7 @@ from collections.abc import Callable
 import pytest
 
 from scripts.pages import nightly as page
-from stressor.lab.places import resolve_lab_paths
+from stressor.lab.paths import resolve_lab_paths
 from tests.checkpoints import load_checkpoint, locate_checkpoint, save_checkpoint
 from tests.lab.bed import LabHarness
 from tests.lab.nights import (

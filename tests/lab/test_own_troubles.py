@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from stressor.lab.spindle import set_delay_ms
+from stressor.lab.slow_disk import set_delay_ms
 from tests.lab.bed import LabHarness, RunProcess, wait_for
 from tests.lab.conftest import render_cpu_phases
 
@@ -57,7 +57,7 @@ def slow_disk(tmp_path: Path) -> Iterator[tuple[Path, Path]]:
     backing.mkdir()
     folder.mkdir()
     set_delay_ms(delay, 0.0)
-    argv = (sys.executable, "-m", "stressor.lab.spindle", str(backing), str(folder), str(delay))
+    argv = (sys.executable, "-m", "stressor.lab.slow_disk", str(backing), str(folder), str(delay))
     process = subprocess.Popen(argv)
     wait_for(lambda: True if folder.is_mount() else None, 10.0, lambda: str(process.poll()))
     yield folder, delay

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from stressor.lab.components import Component
-from stressor.lab.flavours import Flavour
+from stressor.lab.presets import Flavour
 from tests.lab.bed import LabHarness
 from tests.lab.recovery import (
     RECOVER_LIMIT_S,

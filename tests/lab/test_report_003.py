@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from stressor.lab.places import SCRATCH_DIR
+from stressor.lab.paths import SCRATCH_DIR
 from tests.lab.bed import LabHarness, RunProcess, wait_for
 from tests.lab.recovery import run_lab as verb
 from tests.paths import ROOT

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from stressor.lab.places import SCRATCH_DIR, resolve_lab_paths
+from stressor.lab.paths import SCRATCH_DIR, resolve_lab_paths
 from stressor.workloads.registry import WORKLOADS
 from tests.lab.bed import LabHarness
 

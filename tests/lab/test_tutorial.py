@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from stressor.lab.places import resolve_lab_paths
+from stressor.lab.paths import resolve_lab_paths
 from tests.lab.bed import LabHarness
 from tests.lab.tutorial import Exchange, Operator, describe_mismatch, parse_exchanges
 

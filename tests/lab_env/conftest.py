@@ -12,8 +12,8 @@ from pathlib import Path
 
 import pytest
 
-from stressor.lab import places as p
-from stressor.lab.ledger import LabState, read_start_time
+from stressor.lab import paths as lab_paths
+from stressor.lab.state import LabState, read_start_time
 
 UP_LIMIT_S = 3600
 """A cold build takes 15 minutes on 2 cores; a warm start under 90 s."""
@@ -71,7 +71,7 @@ def _list_loop_devices(prefixes: tuple[str, ...]) -> frozenset[str]:
 def snapshot_machine() -> MachineSnapshot:
     """Snapshot the machine. Only mounts and loop devices under the lab's paths count, as other tests make their own."""
     netns = Path("/run/netns")
-    paths = p.resolve_lab_paths()
+    paths = lab_paths.resolve_lab_paths()
     prefixes = (str(paths.state), str(paths.cache), "/run/netns/stressor-", "/run/systemd/nspawn")
     return MachineSnapshot(
         processes=_list_lab_processes(),
@@ -87,7 +87,7 @@ def snapshot_machine() -> MachineSnapshot:
 class LabDriver:
     """Runs the lab's commands and reads its state."""
 
-    paths: p.LabPaths
+    paths: lab_paths.LabPaths
 
     def run_command(self, *args: str, check: bool = True) -> subprocess.CompletedProcess[str]:
         argv = (sys.executable, "-m", "stressor.lab", *args)
@@ -102,17 +102,17 @@ class LabDriver:
         return state
 
     @property
-    def hosts(self) -> tuple[p.LabHost, ...]:
+    def hosts(self) -> tuple[lab_paths.LabHost, ...]:
         return self.state.record.hosts
 
-    def get_host(self, name: str) -> p.LabHost:
+    def get_host(self, name: str) -> lab_paths.LabHost:
         return next(host for host in self.hosts if host.name == name)
 
     def is_up(self) -> bool:
         state = LabState.load(self.paths.state_file)
         return state is not None and state.record.phase == "up"
 
-    def ssh(self, host: p.LabHost, command: str, limit_s: float = 10.0) -> str:
+    def ssh(self, host: lab_paths.LabHost, command: str, limit_s: float = 10.0) -> str:
         options = (
             f"-oUserKnownHostsFile={self.paths.known_hosts}",
             "-oStrictHostKeyChecking=yes",
@@ -142,7 +142,7 @@ def wait_until(condition: Callable[[], bool], limit_s: float, description: str) 
 @pytest.fixture(scope="session")
 def lab_as_found() -> Iterator[LabDriver]:
     """The lab in whatever state it is. That state is restored at the end."""
-    lab = LabDriver(p.resolve_lab_paths())
+    lab = LabDriver(lab_paths.resolve_lab_paths())
     was_up = lab.is_up()
     yield lab
     lab.run_command("up" if was_up else "down")

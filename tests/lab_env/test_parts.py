@@ -12,26 +12,13 @@ import pytest
 import yaml
 from cryptography import x509
 
-from stressor.lab import (
-    cgroups,
-    cluster,
-    golang,
-    harms,
-    host,
-    hostfiles,
-    images,
-    kubeadm,
-    papers,
-    requirements,
-    spindle,
-)
-from stressor.lab import places as p
+from stressor.lab import cgroups, cluster, faults, golang, host, host_files, images, kubeadm, requirements, slow_disk
+from stressor.lab import paths as lab_paths
 from stressor.lab.down import find_mounts_below
 from stressor.lab.errors import LabError
-from stressor.lab.flavours import Flavour, get_layout
-from stressor.lab.ledger import LabProcess, LabRecord, LabState, is_alive, read_start_time
-from stressor.lab.profiles import get_profile
-from stressor.lab.spindle import DEFAULT_DELAY_MS, read_delay_ms, set_delay_ms
+from stressor.lab.presets import Flavour, get_layout, get_profile
+from stressor.lab.slow_disk import DEFAULT_DELAY_MS, read_delay_ms, set_delay_ms
+from stressor.lab.state import LabProcess, LabRecord, LabState, is_alive, read_start_time
 from tests import etcds
 
 HYBRID = """\
@@ -67,7 +54,7 @@ def test_mirror_cgroups_are_not_listed_as_host_cgroups(tmp_path: Path) -> None:
     state = LabState(tmp_path / "lab.json", LabRecord(boot_id="b", phase="starting", nodes=1))
     state.append("cgroups", "/own/lab-node1", "/own/lab-node2")
     state.append("cgroup_copies", "/other/lab-node1")
-    assert host.list_host_cgroups(state, p.list_default_hosts(1)[0]) == (Path("/own/lab-node1"),)
+    assert host.list_host_cgroups(state, lab_paths.list_default_hosts(1)[0]) == (Path("/own/lab-node1"),)
 
 
 def test_version_2_alone_is_not_legacy() -> None:
@@ -118,7 +105,7 @@ def test_unreadable_delay_file_gives_the_default(tmp_path: Path) -> None:
 def test_each_node_has_routes_to_other_nodes_pods() -> None:
     from stressor.lab.network import build_host_commands
 
-    hosts = p.list_default_hosts(3)
+    hosts = lab_paths.list_default_hosts(3)
     assert [line for line in build_host_commands(hosts[0], hosts) if "10.244" in line] == [
         "route add 10.244.12.0/24 via 10.203.77.12",
         "route add 10.244.13.0/24 via 10.203.77.13",
@@ -143,7 +130,7 @@ def test_incomplete_or_invalid_etcd_health_is_unhealthy() -> None:
 
 @pytest.mark.parametrize("flavour", Flavour)
 def test_configuration_for_kubeadm_parses(flavour: Flavour) -> None:
-    nodes, flavour_layout = p.list_default_hosts(2)[:2], get_layout(flavour)
+    nodes, flavour_layout = lab_paths.list_default_hosts(2)[:2], get_layout(flavour)
     capacity = kubeadm.MachineCapacity(8 << 30, 2)
     init = kubeadm.render_init_config(nodes[0], nodes, capacity, flavour_layout, get_profile("plain"))
     documents = {document["kind"]: document for document in yaml.safe_load_all(init)}
@@ -164,7 +151,7 @@ def test_an_expired_certificate_differs_in_its_dates_alone(tmp_path: Path) -> No
     served = good.cert.read_bytes()
     old, new = map(
         x509.load_pem_x509_certificate,
-        (served, papers.make_expired_certificate(served, authority.key.read_bytes(), now)),
+        (served, faults.make_expired_certificate(served, authority.key.read_bytes(), now)),
     )
     assert new.not_valid_after_utc < now < old.not_valid_after_utc
     assert new.public_key() == old.public_key()
@@ -175,39 +162,39 @@ def test_an_expired_certificate_differs_in_its_dates_alone(tmp_path: Path) -> No
 def test_unread_pipe_fills_and_drained_pipe_raises() -> None:
     reader, writer = os.pipe()
     os.set_blocking(writer, False)
-    assert harms.fill_pipe(writer) >= 1 << 15
+    assert faults.fill_pipe(writer) >= 1 << 15
     with open("/dev/null", "wb", buffering=0) as never_full:
         seconds = itertools.count(step=0.6)
         with pytest.raises(LabError, match="still reading it"):
-            harms.fill_pipe(never_full.fileno(), lambda: next(seconds))
+            faults.fill_pipe(never_full.fileno(), lambda: next(seconds))
     os.close(reader)
     os.close(writer)
 
 
 def test_held_flushes_block_one_host_until_released(tmp_path: Path) -> None:
     delay = tmp_path / "delay_ms"
-    spindle.set_delay_ms(delay, 0.0)
-    spindle.set_flushes_held(delay, "node1", True)
+    slow_disk.set_delay_ms(delay, 0.0)
+    slow_disk.set_flushes_held(delay, "node1", True)
     slept: list[float] = []
 
     def sleep(seconds: float) -> None:
         slept.append(seconds)
         if len(slept) == 3:
-            spindle.set_flushes_held(delay, "node1", False)
+            slow_disk.set_flushes_held(delay, "node1", False)
 
-    disk = spindle.SlowDiskOperations(tmp_path, delay, lambda: (0, 0, 0), sleep)
+    disk = slow_disk.SlowDiskOperations(tmp_path, delay, lambda: (0, 0, 0), sleep)
     with (tmp_path / "wal").open("wb") as file:
         assert disk.fsync("/node2/etcd/wal", 1, file.fileno()) == 0
         assert slept == [0.0]
         assert disk.fsync("/node1/etcd/wal", 1, file.fileno()) == 0
-    assert slept[1:3] == [spindle.HOLD_POLL_S] * 2
+    assert slept[1:3] == [slow_disk.HOLD_POLL_S] * 2
     assert len(slept) == 4
 
 
 def test_direct_io_is_served(tmp_path: Path) -> None:
     """The kernel opens the backing file as the reader asked; Python's buffers are not aligned."""
     (tmp_path / "data").write_bytes(b"x" * 8192)
-    disk = spindle.SlowDiskOperations(tmp_path, tmp_path / "delay", lambda: (0, 0, 0))
+    disk = slow_disk.SlowDiskOperations(tmp_path, tmp_path / "delay", lambda: (0, 0, 0))
     handle = disk.open("/data", os.O_RDWR | os.O_DIRECT)
     assert disk.read("/data", 4096, 4096, handle) == b"x" * 4096
     assert disk.write("/data", b"y" * 100, 0, handle) == 100
@@ -244,9 +231,9 @@ def test_minimum_go_version_comes_from_the_pins() -> None:
 
 
 def test_hosts_have_no_name_server_and_one_key_each() -> None:
-    hosts = p.list_default_hosts(3)
-    identity = hostfiles.SshIdentity("PRIVATE", "ssh-ed25519 AAAA")
-    written = hostfiles.list_host_files(hosts[0], hosts, identity, get_layout("rke2"), get_profile("plain"))
+    hosts = lab_paths.list_default_hosts(3)
+    identity = host_files.SshIdentity("PRIVATE", "ssh-ed25519 AAAA")
+    written = host_files.list_host_files(hosts[0], hosts, identity, get_layout("rke2"), get_profile("plain"))
     files = {f.path: f for f in written}
     assert files["etc/resolv.conf"].text == ""
     assert files["etc/ssh/ssh_host_ed25519_key"].mode == 0o600
@@ -255,8 +242,8 @@ def test_hosts_have_no_name_server_and_one_key_each() -> None:
 
 
 def test_lab_paths_follow_the_environment() -> None:
-    paths = p.resolve_lab_paths({"HOME": "/h"})
+    paths = lab_paths.resolve_lab_paths({"HOME": "/h"})
     assert str(paths.cache) == "/h/.cache/stressor"
     assert str(paths.state) == "/h/.local/state/stressor/lab"
-    chosen = p.resolve_lab_paths({"STRESSOR_CACHE": "/c", "STRESSOR_STATE": "/s"})
+    chosen = lab_paths.resolve_lab_paths({"STRESSOR_CACHE": "/c", "STRESSOR_STATE": "/s"})
     assert (str(chosen.cache), str(chosen.state), chosen.is_cache_explicit) == ("/c", "/s/lab", True)

@@ -14,17 +14,16 @@ from click.testing import CliRunner
 from stressor.etcd.model import Distro
 from stressor.inventory.schema import load_inventory
 from stressor.kubelet.audit import DISTRO_EVICTION_HARD
-from stressor.lab import faults, hostfiles, inventory, kubeadm, network, requirements, spindle
-from stressor.lab import places as p
-from stressor.lab.command import lab
+from stressor.lab import faults, host_files, inventory, kubeadm, network, requirements, slow_disk
+from stressor.lab import paths as lab_paths
+from stressor.lab.cli import lab
 from stressor.lab.faults import LabFault, RunningLab
-from stressor.lab.flavours import Flavour, get_layout
-from stressor.lab.ledger import LabRecord, LabState, decode_record, encode_record
-from stressor.lab.profiles import PROFILES, ProfileName, get_profile
+from stressor.lab.presets import PROFILES, Flavour, ProfileName, get_layout, get_profile
+from stressor.lab.state import LabRecord, LabState, decode_record, encode_record
 from stressor.lab.up import LabSpec
 
 PLAIN, REPORT = get_profile("plain"), get_profile("report-003")
-HOSTS = p.list_default_hosts(3)
+HOSTS = lab_paths.list_default_hosts(3)
 CAPACITY = kubeadm.MachineCapacity(24 << 30, 2)
 
 
@@ -45,9 +44,9 @@ def test_allocatable_cpu_is_the_same_on_every_machine(cpus: int, reserved: str) 
     assert default == {"memory": system_reserved["memory"]}
 
 
-def _index_host_files(name: str) -> dict[str, hostfiles.HostFile]:
-    identity = hostfiles.SshIdentity("PRIVATE", "ssh-ed25519 AAAA")
-    result = hostfiles.list_host_files(HOSTS[0], HOSTS, identity, get_layout("rke2"), get_profile(name))
+def _index_host_files(name: str) -> dict[str, host_files.HostFile]:
+    identity = host_files.SshIdentity("PRIVATE", "ssh-ed25519 AAAA")
+    result = host_files.list_host_files(HOSTS[0], HOSTS, identity, get_layout("rke2"), get_profile(name))
     return {item.path: item for item in result}
 
 
@@ -90,7 +89,7 @@ def test_pod_mtu_allows_for_the_vxlan_header() -> None:
 
 
 def test_inventory_has_the_profiles_hypervisor(tmp_path: Path) -> None:
-    paths = p.resolve_lab_paths({"STRESSOR_STATE": str(tmp_path)})
+    paths = lab_paths.resolve_lab_paths({"STRESSOR_STATE": str(tmp_path)})
     paths.keys.mkdir(parents=True)
     for host in HOSTS:
         (paths.keys / f"{host.name}_ed25519.pub").write_text("ssh-ed25519 AAAA x\n")
@@ -131,14 +130,14 @@ def test_state_file_without_a_profile_is_plain() -> None:
 
 
 def test_heal_restores_the_profiles_flush_delay(tmp_path: Path) -> None:
-    paths = p.resolve_lab_paths({"STRESSOR_STATE": str(tmp_path)})
+    paths = lab_paths.resolve_lab_paths({"STRESSOR_STATE": str(tmp_path)})
     paths.slow_disk_delay_file.parent.mkdir(parents=True)
     running_lab = RunningLab(LabState(paths.state_file, RUNNING), paths)
     faults.inject_fault(running_lab, LabFault.SPINDLE, None, 100)
-    assert spindle.read_delay_ms(paths.slow_disk_delay_file) == 100
+    assert slow_disk.read_delay_ms(paths.slow_disk_delay_file) == 100
     assert [entry.fault for entry in faults.heal_faults(running_lab)] == [LabFault.SPINDLE]
-    assert spindle.read_delay_ms(paths.slow_disk_delay_file) == REPORT.flush_ms
-    faults.inject_fault(running_lab, LabFault.SPINDLE, None, spindle.DEFAULT_DELAY_MS)
+    assert slow_disk.read_delay_ms(paths.slow_disk_delay_file) == REPORT.flush_ms
+    faults.inject_fault(running_lab, LabFault.SPINDLE, None, slow_disk.DEFAULT_DELAY_MS)
     assert faults.load_active_faults(paths.faults_file), "any delay other than the profile's is a fault"
     faults.inject_fault(running_lab, LabFault.SPINDLE, None, REPORT.flush_ms)
     assert not faults.load_active_faults(paths.faults_file)

@@ -5,7 +5,7 @@ import yaml
 from stressor.etcd.probes.discovery import find_gateway
 from stressor.etcd.probes.flags import parse_etcd_config
 from stressor.lab import rke2
-from stressor.lab.flavours import get_layout
+from stressor.lab.presets import get_layout
 
 LAYOUT = get_layout("rke2")
 

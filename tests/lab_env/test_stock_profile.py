@@ -4,14 +4,14 @@ import pytest
 import yaml
 
 from stressor.inventory.schema import load_inventory
-from stressor.lab import cgroups, faults, inventory, keys, kubeadm
-from stressor.lab import places as p
+from stressor.lab import cgroups, faults, inventory, kubeadm
+from stressor.lab import host as lab_host
+from stressor.lab import paths as lab_paths
 from stressor.lab.down import take_down
 from stressor.lab.errors import LabRefused
 from stressor.lab.faults import LabFault, RunningLab
-from stressor.lab.flavours import get_layout
-from stressor.lab.ledger import LabRecord, LabState
-from stressor.lab.profiles import get_profile
+from stressor.lab.presets import get_layout, get_profile
+from stressor.lab.state import LabRecord, LabState
 from stressor.model import Role
 
 RECORD = LabRecord(boot_id="b", phase="up", nodes=3, flavour="kubeadm", profile="stock")
@@ -20,7 +20,7 @@ CONTROL_PLANE, WORKERS = ["cp-a", "cp-b", "cp-c"], ["worker-a", "worker-b"]
 
 @pytest.fixture
 def paths(tmp_path):
-    return p.resolve_lab_paths({"STRESSOR_STATE": str(tmp_path), "STRESSOR_CACHE": str(tmp_path)})
+    return lab_paths.resolve_lab_paths({"STRESSOR_STATE": str(tmp_path), "STRESSOR_CACHE": str(tmp_path)})
 
 
 def test_only_control_plane_nodes_join_the_control_plane_and_keep_the_default_taint():
@@ -31,7 +31,7 @@ def test_only_control_plane_nodes_join_the_control_plane_and_keep_the_default_ta
 
 
 def test_workers_have_neither_etcd_nor_an_api_server_in_the_inventory(paths):
-    keys.ensure_ssh_keys(paths, RECORD.hosts)
+    lab_host.ensure_ssh_keys(paths, RECORD.hosts)
     paths.inventory.write_text(inventory.render_lab_inventory(paths, RECORD.hosts, "i:1", get_layout("kubeadm")))
     loaded = load_inventory(paths.inventory)
     assert [host.name for host in loaded.list_hosts_with_role(Role.WORKER)] == WORKERS

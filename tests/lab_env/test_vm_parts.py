@@ -7,18 +7,18 @@ import shutil
 import subprocess
 from pathlib import Path
 
-from stressor.lab import cpio, vm
-from stressor.lab import places as p
-from stressor.lab.ledger import LabProcess, LabRecord, LabState, read_boot_id, read_start_time
+from stressor.lab import paths as lab_paths
+from stressor.lab import vm
+from stressor.lab.state import LabProcess, LabRecord, LabState, read_boot_id, read_start_time
 
 
 def test_cpio_archive_is_readable_by_busybox(tmp_path: Path) -> None:
-    written = cpio.build_cpio_archive(
+    written = vm.build_cpio_archive(
         [
-            cpio.CpioEntry("a/b/text", b"five\n"),
-            cpio.make_executable_entry("a/b/run", b"#!/bin/sh\necho ran\n"),
-            cpio.make_private_entry("a/key", b"s"),
-            cpio.make_symlink_entry("a/null", "/dev/null"),
+            vm.CpioEntry("a/b/text", b"five\n"),
+            vm.make_executable_entry("a/b/run", b"#!/bin/sh\necho ran\n"),
+            vm.make_private_entry("a/key", b"s"),
+            vm.make_symlink_entry("a/null", "/dev/null"),
         ]
     )
     argv = ("busybox", "cpio", "-i", "-d")
@@ -31,14 +31,14 @@ def test_cpio_archive_is_readable_by_busybox(tmp_path: Path) -> None:
     assert (tmp_path / "a/null").readlink() == Path("/dev/null")
 
 
-def _write_vm_state(paths: p.LabPaths, owner: LabProcess, machine: LabProcess) -> Path:
+def _write_vm_state(paths: lab_paths.LabPaths, owner: LabProcess, machine: LabProcess) -> Path:
     path = paths.state / "vm" / "vm.json"
     LabState(path, LabRecord(read_boot_id(), "up", processes=(owner, machine))).update()
     return path
 
 
 def test_vm_is_stopped_only_after_its_owner_exits(tmp_path: Path) -> None:
-    paths = p.resolve_lab_paths({"STRESSOR_STATE": str(tmp_path), "HOME": str(tmp_path)})
+    paths = lab_paths.resolve_lab_paths({"STRESSOR_STATE": str(tmp_path), "HOME": str(tmp_path)})
     me = LabProcess("owner", os.getpid(), read_start_time(os.getpid()) or 0)
     with subprocess.Popen(["sleep", "30"]) as child:
         machine = LabProcess(vm.QEMU_PROGRAM, child.pid, read_start_time(child.pid) or 0)

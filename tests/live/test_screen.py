@@ -9,13 +9,12 @@ from syrupy.assertion import SnapshotAssertion
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
 from stressor.journal import JournalRecord
+from stressor.lab.simulation.incident import create_incident, to_journal_records
 from stressor.model import HostProof, HostState, StopReason
 from stressor.report.builder import build_report
 from stressor.report.tui.render import LineStyle, ScreenLine, Viewport, render_frame, render_progress_line
 from stressor.report.tui.state import DashboardState
 from stressor.run.watch.terminal import encode_frame
-from stressor.testing.incident import create_incident
-from stressor.testing.recorded import to_journal_records
 from tests.paths import ROOT
 from tests.report import journals as j
 

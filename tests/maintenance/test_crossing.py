@@ -8,15 +8,20 @@ from pathlib import Path
 
 import pytest
 
-from stressor.cli.psi_crossover import build_design, load_experiment, save_measurements
-from stressor.cli.psi_options import CrossoverOptions
-from stressor.core.periods import assign_periods, count_blocks_needed, count_reboots
-from stressor.engine.maintenance.course import MaintenanceHalted
-from stressor.engine.maintenance.crossover import CrossoverRunner
 from stressor.errors import ConfigError
 from stressor.model import Host
-from stressor.probes.outcomes import build_sched_pipe_benchmark, compute_cpu_busy_ratio
-from stressor.report.maintenance import format_crossover_plan, summarize_crossovers
+from stressor.psi.crossover.analysis import (
+    assign_periods,
+    build_sched_pipe_benchmark,
+    compute_cpu_busy_ratio,
+    count_blocks_needed,
+    count_reboots,
+)
+from stressor.psi.crossover.cli import build_design, load_experiment, save_measurements
+from stressor.psi.crossover.render import format_crossover_plan, summarize_crossovers
+from stressor.psi.crossover.runner import CrossoverRunner
+from stressor.psi.options import CrossoverOptions
+from stressor.psi.reboot.session import MaintenanceHalted
 from stressor.ssh.base import CommandOutcome, Completed
 from tests.maintenance.world import W1, W2, FakeRebootCluster, build_success
 

@@ -17,10 +17,10 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from stressor.cli.psi import psi
-from stressor.cli.psi_experiment import ExperimentMonitor, observe_and_compare
-from stressor.cli.psi_options import MetricsSourceOptions
 from stressor.prometheus.query import TimeSpan
+from stressor.psi.cli import psi
+from stressor.psi.experiment.cli import ExperimentMonitor, observe_and_compare
+from stressor.psi.options import MetricsSourceOptions
 from tests.guard.trees import UNIFIED, temporary_cgroup
 from tests.maintenance.scraping import run_prometheus, serve_page
 

@@ -5,12 +5,12 @@ from typing import Any
 
 import pytest
 
-from stressor.core.reboots import BootLoader, NodeBootStatus, find_cluster_problems, find_reboot_blockers
-from stressor.engine.maintenance.course import MaintenanceHalted
-from stressor.engine.maintenance.rolling import RollingReboot, survey_hosts
 from stressor.errors import Refused
 from stressor.etcd.diagnose.diagnosis import diagnose_cluster
 from stressor.etcd.model import ClusterState, ListedMember
+from stressor.psi.reboot.policy import BootLoader, NodeBootStatus, find_cluster_problems, find_reboot_blockers
+from stressor.psi.reboot.rolling import RollingReboot, survey_hosts
+from stressor.psi.reboot.session import MaintenanceHalted
 from tests.core.members import IDS, MEMBER_LIST, NOW_UNIX_S, make_member, make_status
 from tests.maintenance.world import C1, HOSTS, W1, FakeRebootCluster, build_boot_state
 

@@ -10,20 +10,20 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from stressor.cli.psi import psi
-from stressor.cli.psi_experiment import ExperimentMonitor, map_run_exit_code, observe_and_compare, resolve_span
-from stressor.cli.psi_options import MetricsSourceOptions
 from stressor.common.clock import BootClock
 from stressor.controller import events as ev
-from stressor.core.reboots import BootLoader, BootState
-from stressor.engine import psi_stored
-from stressor.engine.maintenance.course import JournaledSession, MaintenanceHalted
 from stressor.errors import ConfigError, KubeError, Refused
 from stressor.journal import JournalWriter, read_journal
 from stressor.kube.drain import Kubectl
 from stressor.model import StopReason
-from stressor.probes import boot
 from stressor.prometheus.query import TimeSpan
+from stressor.psi import collector as psi_collector
+from stressor.psi.cli import psi
+from stressor.psi.experiment.cli import ExperimentMonitor, map_run_exit_code, observe_and_compare, resolve_span
+from stressor.psi.options import MetricsSourceOptions
+from stressor.psi.reboot import policy
+from stressor.psi.reboot.policy import BootLoader, BootState
+from stressor.psi.reboot.session import JournaledSession, MaintenanceHalted
 from stressor.run.child_process import ChildRunResult, supervise_run
 from tests.prometheuses import FakePrometheus, build_time_response, serve_prometheus
 from tests.report.journals import HEADER
@@ -55,12 +55,12 @@ def test_i8_step_is_journaled_first_and_a_stop_is_permanent(tmp_path: Path) -> N
 
 
 def test_boot_probe_parses_locally_and_rejects_truncated_output() -> None:
-    output = subprocess.run(boot.build_boot_probe_argv(), capture_output=True, text=True, check=True).stdout
-    state = boot.parse_boot_state(output)
+    output = subprocess.run(policy.build_boot_probe_argv(), capture_output=True, text=True, check=True).stdout
+    state = policy.parse_boot_state(output)
     assert state is not None
     assert state.boot_id == LOCAL_BOOT_ID
-    assert {boot.parse_boot_state(output[:cut]) for cut in range(len(output) - 1)} == {None}
-    assert boot.parse_boot_state(output.replace(LOCAL_BOOT_ID, "$(reboot)")) is None
+    assert {policy.parse_boot_state(output[:cut]) for cut in range(len(output) - 1)} == {None}
+    assert policy.parse_boot_state(output.replace(LOCAL_BOOT_ID, "$(reboot)")) is None
 
 
 @pytest.mark.parametrize(
@@ -75,7 +75,7 @@ def test_boot_probe_parses_locally_and_rejects_truncated_output() -> None:
 def test_i4_psi_is_off_only_for_errors_that_prove_it(read_result: str, is_enabled: bool | None) -> None:
     files = "".join(f"{name}={read_result}\n" for name in ("cpu", "io", "memory"))
     boot_frame = f"stressor-facts boot\nboot_id={LOCAL_BOOT_ID}\nend boot\n"
-    state = boot.parse_boot_state(f"{boot_frame}stressor-facts psi-support\n{files}end psi-support\n")
+    state = policy.parse_boot_state(f"{boot_frame}stressor-facts psi-support\n{files}end psi-support\n")
     assert state is not None
     assert state.psi is is_enabled
 
@@ -85,8 +85,8 @@ def test_change_requires_the_same_boot_and_returns_the_exit_code(boot_id: str, c
     """Shell functions shadow the programs, so the real ones never run."""
     state, harmless = BootState(boot_id, False), "grubby() { return 9; }\nsystemctl() { return 9; }\n"
     for sh, flag, script, *args in (
-        boot.build_set_psi_argv(state, BootLoader.GRUBBY, on=True),
-        boot.build_reboot_argv(state),
+        policy.build_set_psi_argv(state, BootLoader.GRUBBY, on=True),
+        policy.build_reboot_argv(state),
     ):
         argv = (sh, flag, harmless + script.replace(" reboot", " --version"), *args)
         assert subprocess.run(argv, capture_output=True, check=False).returncode == code
@@ -146,8 +146,8 @@ def test_missing_baseline_data_halts_before_any_reboot() -> None:
 
 def test_estimate_uses_counts_from_prometheus() -> None:
     counts = {
-        psi_stored.CGROUP_COUNT_QUERY: (200, build_time_response(1500)),
-        psi_stored.HEAD_SERIES_QUERY: (200, build_time_response(2e5)),
+        psi_collector.CGROUP_COUNT_QUERY: (200, build_time_response(1500)),
+        psi_collector.HEAD_SERIES_QUERY: (200, build_time_response(2e5)),
     }
     with serve_prometheus(FakePrometheus(counts)) as prometheus, serve_prometheus(EmptyPrometheus()) as empty:
         good, bad = (

@@ -6,13 +6,19 @@ It fails the test if a host is rebooted unsafely.
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
 
-from stressor.core.reboots import BootLoader, BootState, NodeBootStatus, RebootClusterView
-from stressor.engine.maintenance.course import MaintenanceHalted
-from stressor.engine.maintenance.rolling import RollingReboot
 from stressor.errors import ExitCode, KubeError
 from stressor.etcd.model import ClusterState, Diagnosis, PauseCheck
 from stressor.model import Host, Role, Route
-from stressor.probes.boot import build_reboot_argv, build_set_psi_argv
+from stressor.psi.reboot.policy import (
+    BootLoader,
+    BootState,
+    NodeBootStatus,
+    RebootClusterView,
+    build_reboot_argv,
+    build_set_psi_argv,
+)
+from stressor.psi.reboot.rolling import RollingReboot
+from stressor.psi.reboot.session import MaintenanceHalted
 from stressor.ssh.base import CommandOutcome, Completed, Unreachable, UnreachableReason
 
 HOSTS = tuple(

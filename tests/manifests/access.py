@@ -6,7 +6,7 @@ from typing import Any
 
 from stressor.kube.model import AccessQuery, Kube
 from stressor.manifests.rbac import ExtraPermissions, RbacProfile, list_permissions
-from stressor.testing.kube import MemoryApi
+from tests.support.fake_kube import MemoryApi
 
 ALL_EXTRAS = ExtraPermissions(api_load=True, ceph=True, openshift=True)
 PROXY = AccessQuery("get", "nodes", subresource="proxy")

@@ -8,11 +8,11 @@ import pytest
 import yaml
 from click.testing import CliRunner
 
-from stressor.cli.manifests import manifests
 from stressor.errors import ExitCode
 from stressor.main import COMMANDS
+from stressor.manifests.cli import manifests
+from stressor.nightly.notify.messages import ANNOTATION_TAG
 from stressor.report.prometheus import HELP, MEASUREMENT_PREFIX, SIGNAL_PREFIX, is_load_unproven
-from stressor.report.regions import ANNOTATION_TAG
 
 _LABELS = {"cluster", "suite", "phase", "metric", "standing", "state", "stage", "verdict"}
 

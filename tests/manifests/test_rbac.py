@@ -7,19 +7,18 @@ import pytest
 import yaml
 from click.testing import CliRunner
 
-from stressor.cli.manifests import manifests
 from stressor.kube.model import AccessQuery
 from stressor.kube.transport import KubeRequest
+from stressor.manifests.cli import manifests
 from stressor.manifests.rbac import ExtraPermissions, RbacProfile
 from stressor.model import Host, Inventory, Phase, Role, Route, Suite
 from stressor.plan.service import make_plan
 from stressor.preflight.cluster_collector import OPENSHIFT_QUOTAS, ClusterChecker, locate_class_volumes
-from stressor.testing.access import derive_access_attributes
-from stressor.testing.kube import FakeKube, MemoryApi
 from tests.checks.test_rbac import collect_all_requests
 from tests.checks.test_rbac import make_namespace as namespace
 from tests.manifests.access import ALL_EXTRAS, RbacApi, build_expected_access, find_access_mismatches
 from tests.manifests.schema import keep_known_fields
+from tests.support.fake_kube import FakeKube, MemoryApi, derive_access_attributes
 
 OPTIONS = {ALL_EXTRAS: ("--api-load", "--ceph", "--openshift"), ExtraPermissions(): ()}
 INVENTORY = Inventory("c", (Host("w1", (Route("10.9.0.2"),), frozenset({Role.WORKER})),), load_image="image:1")

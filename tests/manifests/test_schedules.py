@@ -10,10 +10,10 @@ import pytest
 import yaml
 from click.testing import CliRunner
 
-from stressor.cli.manifests import manifests
-from stressor.cli.nightly import nightly_command
 from stressor.config.schema import RECOVER_MAX_S
 from stressor.controller.stop import ABORT_BUDGET_S, CLEANING_LIMIT_S, START_BY_S
+from stressor.manifests.cli import manifests
+from stressor.nightly.cli import nightly_command
 from stressor.preflight.service import parse_accept_options
 from stressor.run.cli import run
 from stressor.run.post_run import RECOVERY_OVERRUN_S

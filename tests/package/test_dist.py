@@ -13,7 +13,7 @@ import pytest
 
 from stressor import __version__, shipped
 from stressor.lab import rootfs
-from stressor.lab.places import resolve_lab_paths
+from stressor.lab.paths import resolve_lab_paths
 from tests.paths import ROOT
 
 pytestmark = [pytest.mark.evidence, pytest.mark.timeout(1200)]
@@ -22,7 +22,7 @@ WHEEL = DIST / f"stressor-{__version__}-py3-none-any.whl"
 PYTHONS = os.environ.get("STRESSOR_PYTHONS", "").split() or ["python3.13", "python3.14"]
 """Names on PATH, or paths. One that is not there fails."""
 HELPS = """
-from stressor.cli.manual import commands
+from stressor.manual import commands
 from stressor.main import stressor
 for one in commands(stressor):
     stressor.main([*one.command_path.split()[1:], "--help"], "stressor", standalone_mode=False)

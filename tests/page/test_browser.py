@@ -11,10 +11,10 @@ from typing import Any
 import pytest
 
 from stressor.journal import Journal
-from stressor.lab.simulated import build_simulated_header
+from stressor.lab.demo import build_simulated_header
+from stressor.lab.simulation.incident import create_incident
 from stressor.report.html.render import render_html_report
 from stressor.run.watch.server import LivePage, serve_page
-from stressor.testing.incident import create_incident
 from tests.live.test_screen import load_incident_records
 from tests.live.test_verbs import append_records, write_journal
 from tests.page.soak import build_soak_journal

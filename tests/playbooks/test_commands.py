@@ -22,10 +22,10 @@ from stressor.preflight.checks import clock_skew, ssh
 from stressor.preflight.checks.host_audit import build_audit_commands as audit_commands
 from stressor.preflight.checks.registry import HOST_CHECKS
 from stressor.ssh.base import CommandOutcome, Completed
-from stressor.testing.remote import CommandHandler, FakeHost, FakeRemote
 from tests.engine.test_diagnose import FRAMES, make_host
 from tests.playbooks.hosts import ROOT
 from tests.recovery import clusters as c
+from tests.support.fake_ssh import CommandHandler, FakeHost, FakeRemote
 
 PLAYBOOK_FILES = sorted((ROOT / "playbooks").rglob("*.yml"))
 FAILURE_SCENARIOS = {

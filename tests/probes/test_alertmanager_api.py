@@ -4,8 +4,12 @@ import json
 
 import pytest
 
-from stressor.core.alert_silence import AlertMatcher
-from stressor.probes.alertmanager_api import build_silence_body, parse_silence_id, require_negative_matchers
+from stressor.nightly.notify.silence_rules import (
+    AlertMatcher,
+    build_silence_body,
+    parse_silence_id,
+    require_negative_matchers,
+)
 
 ID = "6d8f1a2e-4e5c-4c7b-9b46-1f9d3c3f7a10"
 

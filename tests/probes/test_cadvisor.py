@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from stressor.probes.cadvisor import CadvisorCounts, parse_cadvisor_metrics
+from stressor.psi.status import CadvisorCounts, parse_cadvisor_metrics
 from tests.cadvisors import list_cgroup_labels, render_cadvisor_metrics
 
 

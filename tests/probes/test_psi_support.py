@@ -7,8 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from stressor.core.psi_status import HostPsiSupport
-from stressor.probes.psi_support import build_support_probe_argv, parse_psi_support
+from stressor.psi.status import HostPsiSupport, build_support_probe_argv, parse_psi_support
 
 RECORDED = Path(__file__).parent / "fixtures" / "psi_support"
 SHELLS = {"sh": ["sh"], "dash": ["dash"], "bash": ["bash"], "busybox": ["busybox", "ash"]}

@@ -7,9 +7,9 @@ from dataclasses import replace
 import pytest
 
 from stressor.common.text import WIDTH
-from stressor.core.nights import HistoryRun, MetricSeries, RunHistory, evaluate_history
 from stressor.errors import ExitCode
-from stressor.report import changepoints as report
+from stressor.regression import render as regression_render
+from stressor.regression.model import HistoryRun, MetricSeries, RunHistory, evaluate_history
 from stressor.stats.changepoint import DetectionRules, WorseDirection
 
 FIRST_START_S = 1750316400.0
@@ -31,7 +31,7 @@ def build_history(values: Sequence[float | None] = CPU, name: str = "cpu_percent
 
 
 def render_text(history: RunHistory, since: int = 0) -> str:
-    return report.render_changepoints_text(history, evaluate_history(history), since)
+    return regression_render.render_changepoints_text(history, evaluate_history(history), since)
 
 
 def test_a_regression_is_shown_between_its_runs() -> None:
@@ -109,15 +109,15 @@ def test_an_outlier_between_two_levels_is_shown() -> None:
 def test_since_filters_changes_and_exit_code() -> None:
     history = build_history()
     evaluations = evaluate_history(history)
-    assert report.get_history_exit_code(evaluations, 12) is ExitCode.REGRESSION
-    assert report.get_history_exit_code(evaluations, 13) is ExitCode.INCONCLUSIVE
+    assert regression_render.get_history_exit_code(evaluations, 12) is ExitCode.REGRESSION
+    assert regression_render.get_history_exit_code(evaluations, 13) is ExitCode.INCONCLUSIVE
     assert "METRIC" not in render_text(history, 13)
-    assert report.get_history_exit_code({"fsync_p99_s": evaluations["fsync_p99_s"]}, 0) is ExitCode.PASS
+    assert regression_render.get_history_exit_code({"fsync_p99_s": evaluations["fsync_p99_s"]}, 0) is ExitCode.PASS
 
 
 def test_json_has_the_runs_on_either_side() -> None:
     history = build_history()
-    document = json.loads(report.render_changepoints_json(history, evaluate_history(history), 0))
+    document = json.loads(regression_render.render_changepoints_json(history, evaluate_history(history), 0))
     head = {key: document[key] for key in ("schema_version", "verdict", "exit_code")}
     assert head == {"schema_version": 1, "verdict": "fail", "exit_code": 8}
     cpu, _, new = document["metrics"]

@@ -6,13 +6,13 @@ from xml.etree import ElementTree
 
 import pytest
 
-from stressor.core.nights import HistoryRun, MetricSeries, RunHistory
-from stressor.core.tonight import Ack, evaluate_regressions
 from stressor.history.compare import diff_runs
 from stressor.history.model import StoredRun
-from stressor.report import night_junit, night_markdown
-from stressor.report.changepoints import RegressionContext
-from stressor.report.night import NightlyResult
+from stressor.nightly import render as nightly_render
+from stressor.nightly.result import NightlyResult
+from stressor.regression.detect import Ack, evaluate_regressions
+from stressor.regression.model import HistoryRun, MetricSeries, RunHistory
+from stressor.regression.render import RegressionContext
 from stressor.stats.changepoint import DetectionRules, WorseDirection
 from tests.history.nights import CPU, READY, SLOWER, iter_nightly_runs
 
@@ -43,7 +43,7 @@ def _build_metric(runs: Iterable[StoredRun], index: int) -> MetricSeries:
 
 
 def test_a_step_summary_has_the_verdict_first_and_orions_columns() -> None:
-    output = night_markdown.render_nightly_markdown(build_nightly_result(SLOWER + 2, (ACK,))).splitlines()
+    output = nightly_render.render_nightly_markdown(build_nightly_result(SLOWER + 2, (ACK,))).splitlines()
     assert output[:3] == [
         "## Nightly: nightly on lab",
         "",
@@ -70,13 +70,13 @@ def test_oversized_summary_is_truncated() -> None:
     many = {f"{name}{index}": item for name, item in nightly.evaluations.items() for index in range(140)}
     metrics = dict.fromkeys(many, nightly.history.metrics[CPU])
     oversized = replace(nightly, evaluations=many, history=replace(nightly.history, metrics=metrics))
-    output = night_markdown.render_nightly_markdown(oversized)
-    assert 800_000 < len(output.encode()) <= night_markdown.MAX_SUMMARY_BYTES
+    output = nightly_render.render_nightly_markdown(oversized)
+    assert 800_000 < len(output.encode()) <= nightly_render.MAX_SUMMARY_BYTES
     assert output.endswith("Run `stressor changepoints` for the rest.\n")
 
 
 def test_unmeasured_metric_does_not_pass_in_junit() -> None:
-    root = ElementTree.fromstring(night_junit.render_nightly_junit(build_nightly_result(SLOWER + 2, (ACK,))))
+    root = ElementTree.fromstring(nightly_render.render_nightly_junit(build_nightly_result(SLOWER + 2, (ACK,))))
     (suite,) = root
     counts = {name: suite.get(name) for name in ("tests", "failures", "errors", "skipped")}
     assert counts == {"tests": "6", "failures": "1", "errors": "1", "skipped": "2"}
@@ -108,9 +108,9 @@ def test_unmeasured_metric_does_not_pass_in_junit() -> None:
     ],
 )
 def test_run_without_measurements_is_an_error(code: int, expected: list[tuple[str, str]]) -> None:
-    (suite,) = ElementTree.fromstring(night_junit.render_nightly_junit(NightlyResult(code, 1.0)))
+    (suite,) = ElementTree.fromstring(nightly_render.render_nightly_junit(NightlyResult(code, 1.0)))
     assert [(item.tag, item.get("message")) for item in suite[0]] == expected
-    assert "nothing measured" in night_markdown.render_nightly_markdown(NightlyResult(code, 1.0))
+    assert "nothing measured" in nightly_render.render_nightly_markdown(NightlyResult(code, 1.0))
 
 
 def test_names_from_journals_are_escaped() -> None:
@@ -119,8 +119,8 @@ def test_names_from_journals_are_escaped() -> None:
     page = replace(nightly.history.runs[25], build_url="https://ci.example.org/\x1b[2J")
     runs = (*nightly.history.runs[:25], page, hostile, *nightly.history.runs[27:])
     nightly = replace(nightly, history=replace(nightly.history, runs=runs))
-    output = night_markdown.render_nightly_markdown(nightly)
+    output = nightly_render.render_nightly_markdown(nightly)
     assert "<script>" not in output
     assert "<javascript" not in output
-    assert "\x1b" not in output + night_junit.render_nightly_junit(nightly)
-    ElementTree.fromstring(night_junit.render_nightly_junit(nightly))
+    assert "\x1b" not in output + nightly_render.render_nightly_junit(nightly)
+    ElementTree.fromstring(nightly_render.render_nightly_junit(nightly))

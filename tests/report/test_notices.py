@@ -5,10 +5,7 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.core.tonight import Ack
-from stressor.report.changepoints import RegressionContext
-from stressor.report.night import NightlyResult
-from stressor.report.notices import (
+from stressor.nightly.notify.messages import (
     MAX_METRIC_NOTIFICATIONS,
     Notification,
     NotificationEvent,
@@ -16,6 +13,9 @@ from stressor.report.notices import (
     render_json_notification,
     render_slack_messages,
 )
+from stressor.nightly.result import NightlyResult
+from stressor.regression.detect import Ack
+from stressor.regression.render import RegressionContext
 from tests.history.nights import CPU, FIXED, READY, SLOWER
 from tests.report.test_night import build_nightly_result
 

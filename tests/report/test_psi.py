@@ -5,9 +5,8 @@ import json
 import pytest
 
 from stressor.common.text import WIDTH
-from stressor.core.psi_cost import NodeCgroups, PsiCost, estimate_node_cgroups
-from stressor.core.psi_status import ENABLE_COMMAND, NodePsiStatus, PsiCheck, PsiState
-from stressor.report.psi import (
+from stressor.psi.cardinality import NodeCgroups, PsiCost, estimate_node_cgroups
+from stressor.psi.render import (
     SeriesCounts,
     format_size,
     get_status_exit_code,
@@ -16,6 +15,7 @@ from stressor.report.psi import (
     render_status_json,
     render_status_text,
 )
+from stressor.psi.status import ENABLE_COMMAND, NodePsiStatus, PsiCheck, PsiState
 
 REPORT = SeriesCounts(pods=500, containers=3)
 

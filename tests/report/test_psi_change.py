@@ -7,7 +7,7 @@ import pytest
 import yaml
 
 from stressor.common.text import WIDTH
-from stressor.report.psi_change import PsiPlatform, render_switch_snippet
+from stressor.psi.render import PsiPlatform, render_switch_snippet
 
 on_and_off = pytest.mark.parametrize("on", [True, False])
 

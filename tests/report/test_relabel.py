@@ -8,8 +8,8 @@ import pytest
 import yaml
 
 from stressor.common.text import WIDTH
-from stressor.probes.cadvisor import CadvisorCounts, parse_cadvisor_metrics
-from stressor.report.relabel import ScrapeSetup, render_relabel_snippet
+from stressor.psi.render import ScrapeSetup, render_relabel_snippet
+from stressor.psi.status import CadvisorCounts, parse_cadvisor_metrics
 from tests.cadvisors import PRESSURE, RUNTIMES, list_cgroup_labels, render_cadvisor_metrics
 
 CONTAINER_ONLY_RULE = {

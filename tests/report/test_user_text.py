@@ -10,8 +10,8 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 from markdown_it import MarkdownIt
 
-from stressor.cli import psi_crossover
-from stressor.report import night_junit, night_markdown
+from stressor.nightly import render as nightly_render
+from stressor.psi.crossover import cli as crossover_cli
 from stressor.report.markdown import escape_markdown, render_markdown_table
 from tests.history.nights import SLOWER
 from tests.report.test_night import build_nightly_result
@@ -57,7 +57,7 @@ def build_result_with_run_names(name):
 
 
 def test_only_the_build_url_of_a_run_is_a_link():
-    page = night_markdown.render_nightly_markdown(build_result_with_run_names("https://a.example"))
+    page = nightly_render.render_nightly_markdown(build_result_with_run_names("https://a.example"))
     assert "| `https://a.example` |" in page
     assert "| <https://ci.example.org/" in page
 
@@ -68,7 +68,7 @@ def test_control_characters_in_run_names_leave_junit_well_formed():
         name: replace(result, changes=tuple(replace(c, regression=False) for c in result.changes))
         for name, result in nightly.evaluations.items()
     }
-    root = ElementTree.fromstring(night_junit.render_nightly_junit(replace(nightly, evaluations=improved)))
+    root = ElementTree.fromstring(nightly_render.render_nightly_junit(replace(nightly, evaluations=improved)))
     assert "r\\x1b" in root.find(".//system-out").text
 
 
@@ -76,7 +76,7 @@ def test_control_characters_in_run_names_leave_junit_well_formed():
 def test_a_host_name_is_no_formula_in_csv(host, tmp_path):
     period = SimpleNamespace(treated=(), block=1, number=1)
     values = [SimpleNamespace(outcome="cpu", host=name, value=-1.5) for name in (host, "web-1")]
-    psi_crossover.save_measurements(tmp_path, period, values)
+    crossover_cli.save_measurements(tmp_path, period, values)
     with (tmp_path / "cpu.csv").open(newline="") as file:
         rows = [(row["host"], row["value"]) for row in csv.DictReader(file)]
     assert rows == [(f"'{host}", "-1.5"), ("web-1", "-1.5")]

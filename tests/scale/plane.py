@@ -11,7 +11,7 @@ from pathlib import Path
 
 from bench.abort.processes import prioritize_client
 from stressor.lab.golang import PROGRAMS, get_binary_path
-from stressor.lab.places import resolve_lab_paths
+from stressor.lab.paths import resolve_lab_paths
 from tests.certificates import write_certificate
 from tests.lab.bed import wait_for
 

@@ -8,13 +8,13 @@ from random import Random
 import pytest
 
 from scripts.pages import nightly as page
-from stressor.cli import nights_store
-from stressor.core.tonight import evaluate_regressions
 from stressor.history.model import StoredPhase, StoredRun
 from stressor.history.store import open_store
 from stressor.model import Verdict
-from stressor.report import night as report
-from stressor.report.changepoints import RegressionContext
+from stressor.nightly import result as nightly_result
+from stressor.regression import sources
+from stressor.regression.detect import evaluate_regressions
+from stressor.regression.render import RegressionContext
 from stressor.stats.changepoint import DetectionRules
 from tests.history.runs import build_measurement, build_run
 from tests.lab.nights import (
@@ -60,12 +60,14 @@ def simulate_nightly(store: Path, number: int, plan: NextRun, *, aborted: bool =
         )
     with open_store(str(store)) as history_store:
         history_store.save_run(stored_run)
-        loaded = nights_store.read_suite_history(history_store, stored_run, DetectionRules())
+        loaded = sources.read_suite_history(history_store, stored_run, DetectionRules())
         now = evaluate_regressions(loaded.history, ())
     context = RegressionContext(stored_run.cluster, stored_run.suite, loaded.too_new)
     code = 99 if aborted else 0
-    result = report.NightlyResult(code, 120.0, stored_run.run, stored_run, "", loaded.history, now.evaluations, context)
-    return summarize_run(json.loads(report.render_nightly_json(result)), plan, store)
+    result = nightly_result.NightlyResult(
+        code, 120.0, stored_run.run, stored_run, "", loaded.history, now.evaluations, context
+    )
+    return summarize_run(json.loads(nightly_result.render_nightly_json(result)), plan, store)
 
 
 @pytest.fixture(scope="module")

@@ -9,9 +9,8 @@ from stressor.controller import effects as fx
 from stressor.controller import events as ev
 from stressor.controller.stop import START_BY_S
 from stressor.errors import ExitCode
-from stressor.testing.sim import SimCluster
-from stressor.testing.simhost import SimFault
-from stressor.testing.story import make_plan, make_step
+from stressor.lab.simulation.cluster import SimCluster, SimFault
+from stressor.lab.simulation.scenarios import make_plan, make_step
 
 SEEDS = range(5)
 STEP = make_step(deadline_s=90.0, hold_s=8.0)

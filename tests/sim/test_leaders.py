@@ -13,6 +13,8 @@ from stressor.controller import schedule
 from stressor.controller.leader_transfer import LEADER_CHANGES_SIGNAL, LEADER_SETTLE_S, MAX_TRANSFER_S
 from stressor.errors import ExitCode
 from stressor.journal import get_record_kind
+from stressor.lab.simulation.cluster import SimCluster, SimFault
+from stressor.lab.simulation.scenarios import FSYNC_GATE, HOSTS
 from stressor.model import (
     BlockDesign,
     Comparison,
@@ -29,9 +31,6 @@ from stressor.model import (
     Verdict,
 )
 from stressor.report.phases import collect_evidence, evaluate_phases
-from stressor.testing.sim import SimCluster
-from stressor.testing.simhost import SimFault
-from stressor.testing.story import FSYNC_GATE, HOSTS
 from tests.report.journals import build_journal
 
 CHANGE = Gate(LEADER_CHANGES_SIGNAL, Comparison.ABOVE, 1.0, window_s=300.0)

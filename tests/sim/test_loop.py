@@ -10,10 +10,10 @@ from stressor.controller import effects as fx
 from stressor.controller import events as ev
 from stressor.controller.state import RunState
 from stressor.errors import ExitCode, NotProvenDead
+from stressor.lab.simulation.scenarios import make_plan
 from stressor.model import Sample, StopReason
 from stressor.run.loop import EventLoop
-from stressor.testing.clock import ManualClock
-from stressor.testing.story import make_plan
+from tests.support.fake_clock import ManualClock
 
 
 class ClockAdvancingQueue(queue.SimpleQueue[ev.Event]):

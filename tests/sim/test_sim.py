@@ -13,11 +13,10 @@ from stressor.controller import events as ev
 from stressor.controller import schedule
 from stressor.errors import ExitCode
 from stressor.journal import get_record_kind
+from stressor.lab.simulation.cluster import InvariantViolation, SimCluster, SimFault
+from stressor.lab.simulation.scenarios import FSYNC_GATE, HOSTS, make_plan
 from stressor.model import BlockDesign, Host, Inventory, Phase, Role, SignalSpec, SignalSubject, Suite, Verdict
 from stressor.report.phases import collect_evidence
-from stressor.testing.sim import InvariantViolation, SimCluster
-from stressor.testing.simhost import SimFault
-from stressor.testing.story import FSYNC_GATE, HOSTS, make_plan
 from stressor.workloads.registry import evaluate_phase
 from tests.report.journals import build_journal
 from tests.sim_aborts import simulate_abort

@@ -5,7 +5,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from stressor.lab import places, vm
+from stressor.lab import paths, vm
 from tests.vm.guest import Guest
 
 
@@ -14,7 +14,7 @@ def guest() -> Iterator[Guest]:
     def print_progress(text: str) -> None:
         print(text, file=sys.stderr)
 
-    with vm.run_vm(places.resolve_lab_paths(), print_progress, vm.VmSpec()) as host:
+    with vm.run_vm(paths.resolve_lab_paths(), print_progress, vm.VmSpec()) as host:
         yield Guest(host)
 
 

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from stressor.lab import places as p
+from stressor.lab import paths
 from tests.exporter.test_prometheus import fetch_text
 from tests.lab.bed import LabHarness, wait_for
 from tests.maintenance.scraping import run_prometheus, serve_page
@@ -39,7 +39,7 @@ spec:
     metadata: {{labels: {{app: tenant}}}}
     spec:
       nodeSelector: {{kubernetes.io/hostname: vm}}
-      containers: [{{name: idle, image: "{p.IMAGE_REPOSITORY}/pause:{p.PAUSE_TAG}"}}]
+      containers: [{{name: idle, image: "{paths.IMAGE_REPOSITORY}/pause:{paths.PAUSE_TAG}"}}]
 """
 # Not on the VM: starting pods under a guard there would take both cores from the API servers.
 LOAD = """\
@@ -130,8 +130,8 @@ def render_state_metrics(bed: LabHarness) -> str:
 
 def test_evidence_psi(bed: LabHarness, tmp_path: Path, record: Callable[[object], None]) -> None:
     (tmp_path / "load.yaml").write_text(LOAD)
-    kubelet = f"{p.CONTROL_ADDRESS}:{METRICS_PORT}/metrics"
-    jobs = {"kubelet": [kubelet, f"{kubelet}/cadvisor"], "node": [f"{p.CONTROL_ADDRESS}:{EXPORTER_PORT}/metrics"]}
+    kubelet = f"{paths.CONTROL_ADDRESS}:{METRICS_PORT}/metrics"
+    jobs = {"kubelet": [kubelet, f"{kubelet}/cadvisor"], "node": [f"{paths.CONTROL_ADDRESS}:{EXPORTER_PORT}/metrics"]}
     before = wait_for_tenant(bed)
     with (
         serve_page(partial(render_state_metrics, bed)) as state,

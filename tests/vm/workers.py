@@ -14,10 +14,8 @@ import pytest
 import yaml
 
 from stressor.inventory.schema import load_inventory
-from stressor.lab import cpio, hostfiles, vm, vm_image
-from stressor.lab import places as p
-from stressor.lab.flavours import get_layout
-from stressor.lab.profiles import get_profile
+from stressor.lab import host_files, paths, vm
+from stressor.lab.presets import get_layout, get_profile
 from tests.lab.bed import LabHarness
 
 KUBELET_PORT, METRICS_PORT, EXPORTER_PORT = 20250, 20255, 29100
@@ -34,10 +32,10 @@ _UNIT = "[Service]\n{}\nRestart=always\nRestartSec=2\n"
 # that address on a device, but replies to it must still go out through qemu's gateway.
 _PREPARE = f"""\
 #!/bin/sh -e
-ip address replace {p.CONTROL_ADDRESS}/32 dev eth0
-ip route flush table local {p.CONTROL_ADDRESS}
+ip address replace {paths.CONTROL_ADDRESS}/32 dev eth0
+ip route flush table local {paths.CONTROL_ADDRESS}
 sysctl -qw net.ipv4.conf.all.accept_local=1
-ip route replace {p.SUBNET}.0/{p.PREFIX_LENGTH} via 10.0.2.2 src {vm_image.GUEST_ADDRESS}
+ip route replace {paths.SUBNET}.0/{paths.PREFIX_LENGTH} via 10.0.2.2 src {vm.GUEST_ADDRESS}
 for image in /images/*; do
     [ ! -e "$image" ] || ctr -n k8s.io images import "$image"
 done
@@ -46,7 +44,7 @@ rm -rf /images
 _UNITS = {
     "runtime": "ExecStartPre=modprobe overlay\nExecStart=containerd\nDelegate=yes\nType=notify",
     "kubelet": "TimeoutStartSec=0\nExecStartPre=/prepare\nExecStart=kubelet --config=/kubelet.yaml "
-    f"--kubeconfig=/kubeconfig --node-ip={p.CONTROL_ADDRESS}",
+    f"--kubeconfig=/kubeconfig --node-ip={paths.CONTROL_ADDRESS}",
     "exporter": "ExecStart=prometheus-node-exporter --collector.disable-defaults --collector.cpu "
     f"--collector.pressure --web.listen-address=:{EXPORTER_PORT}",
 }
@@ -63,7 +61,7 @@ _KUBELET = {
 
 def find_lab_program(name: str) -> Path:
     """Return the path of a program that the lab was built with."""
-    return Path(json.loads((p.resolve_lab_paths().state / "lab.json").read_text())["facts"]["programs"][name])
+    return Path(json.loads((paths.resolve_lab_paths().state / "lab.json").read_text())["facts"]["programs"][name])
 
 
 def define_node_machine(lab: LabHarness, name: str) -> vm.VmSpec:
@@ -74,36 +72,36 @@ def define_node_machine(lab: LabHarness, name: str) -> vm.VmSpec:
         life_s=LIFE_S,
         files=(*_list_program_files(), *_list_config_files(name)),
         exposed_ports=(KUBELET_PORT, METRICS_PORT, EXPORTER_PORT),
-        allowed_targets=((lab.inventory.get_host("node1").routes[0].address, p.API_PORT),),
+        allowed_targets=((lab.inventory.get_host("node1").routes[0].address, paths.API_PORT),),
     )
 
 
-def _list_program_files() -> Iterator[cpio.CpioEntry]:
+def _list_program_files() -> Iterator[vm.CpioEntry]:
     for path in (find_lab_program("kubelet"), Path(shutil.which("prometheus-node-exporter") or "")):
-        yield cpio.make_executable_entry(f"usr/bin/{path.name}", path.read_bytes())
-    for image in (p.resolve_lab_paths().cache / "lab" / "images").iterdir():
+        yield vm.make_executable_entry(f"usr/bin/{path.name}", path.read_bytes())
+    for image in (paths.resolve_lab_paths().cache / "lab" / "images").iterdir():
         if "pause" in image.name:
-            yield cpio.CpioEntry(f"images/{image.name}", image.read_bytes())
-    yield cpio.make_executable_entry("prepare", _PREPARE.encode())
+            yield vm.CpioEntry(f"images/{image.name}", image.read_bytes())
+    yield vm.make_executable_entry("prepare", _PREPARE.encode())
     for name, text in _UNITS.items():
         unit = f"{name}.service"
-        yield cpio.CpioEntry(f"etc/systemd/system/{unit}", _UNIT.format(text).encode())
-        yield cpio.make_symlink_entry(f"etc/systemd/system/multi-user.target.wants/{unit}", f"../{unit}")
+        yield vm.CpioEntry(f"etc/systemd/system/{unit}", _UNIT.format(text).encode())
+        yield vm.make_symlink_entry(f"etc/systemd/system/multi-user.target.wants/{unit}", f"../{unit}")
 
 
-def _list_config_files(name: str) -> Iterator[cpio.CpioEntry]:
-    kubeconfig = yaml.safe_load(p.resolve_lab_paths().kubeconfig.read_text())
+def _list_config_files(name: str) -> Iterator[vm.CpioEntry]:
+    kubeconfig = yaml.safe_load(paths.resolve_lab_paths().kubeconfig.read_text())
     for entry in kubeconfig["clusters"]:
-        entry["cluster"]["server"] = f"https://{vm.GUEST_FORWARD_ADDRESS}:{p.API_PORT}"
+        entry["cluster"]["server"] = f"https://{vm.GUEST_FORWARD_ADDRESS}:{paths.API_PORT}"
         entry["cluster"]["tls-server-name"] = "kubernetes"
     authority = kubeconfig["clusters"][0]["cluster"]["certificate-authority-data"]
-    yield cpio.CpioEntry("ca.crt", base64.b64decode(authority))
-    yield cpio.make_private_entry("kubeconfig", json.dumps(kubeconfig).encode())
-    yield cpio.CpioEntry("kubelet.yaml", json.dumps(_KUBELET).encode())
-    host, keys = p.LabHost(name, 9, is_node=True), hostfiles.SshIdentity("", "")
-    for file in hostfiles.list_host_files(host, (host,), keys, get_layout("kubeadm"), get_profile("plain")):
+    yield vm.CpioEntry("ca.crt", base64.b64decode(authority))
+    yield vm.make_private_entry("kubeconfig", json.dumps(kubeconfig).encode())
+    yield vm.CpioEntry("kubelet.yaml", json.dumps(_KUBELET).encode())
+    host, keys = paths.LabHost(name, 9, is_node=True), host_files.SshIdentity("", "")
+    for file in host_files.list_host_files(host, (host,), keys, get_layout("kubeadm"), get_profile("plain")):
         if file.path.startswith(("etc/containerd/", "etc/cni/")):
-            yield cpio.CpioEntry(file.path, file.text.encode())
+            yield vm.CpioEntry(file.path, file.text.encode())
 
 
 @contextmanager
@@ -113,7 +111,7 @@ def add_vm_workers(lab: LabHarness, folder: Path, *machines: vm.VmSpec) -> Itera
     with ExitStack() as stack:
         for machine in machines:
             stack.callback(lab.kubectl, "delete", "node", machine.name, "--ignore-not-found")
-            (route,) = stack.enter_context(vm.run_vm(p.resolve_lab_paths(), print, machine)).routes
+            (route,) = stack.enter_context(vm.run_vm(paths.resolve_lab_paths(), print, machine)).routes
             inventory["all"]["children"]["workers"]["hosts"][machine.name] = {
                 "ansible_host": route.address,
                 "ansible_port": route.port,

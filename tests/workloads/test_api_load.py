@@ -3,8 +3,8 @@
 import pytest
 
 from stressor.kube.job import RUN_LABEL, STEP_LABEL
+from stressor.lab.simulation.scenarios import make_step
 from stressor.model import ParamValue
-from stressor.testing.story import make_step
 from stressor.workloads.api import spec as api_spec
 
 STEP = make_step(3, kind="api")

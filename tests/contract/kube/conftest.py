@@ -16,8 +16,8 @@ from stressor.kube.client import connect_cluster
 from stressor.kube.kubeconfig import build_login, load_kubeconfig
 from stressor.kube.model import Kube, KubeLogin
 from stressor.kube.transport import KubeRequest
-from stressor.testing.kube import FakeKube, MemoryApi
 from tests.lab.bed import LabHarness
+from tests.support.fake_kube import FakeKube, MemoryApi
 
 
 @dataclass(frozen=True)

@@ -9,7 +9,7 @@ from stressor.kube.job import LoadRequirements, build_job_manifest, build_namesp
 from stressor.kube.model import KubeRefused, Lease
 from stressor.kube.transport import KubeRequest, KubeResponse, parse_response
 from stressor.model import Step
-from stressor.testing.kube import ApiFault, FakeKube, MemoryApi
+from tests.support.fake_kube import ApiFault, FakeKube, MemoryApi
 
 RUN = "r1"
 

@@ -16,7 +16,7 @@ from stressor.kube.parse import (
     sum_node_requests,
 )
 from stressor.kube.transport import KubeRequest
-from stressor.testing.kube import ApiFault, FakeKube, MemoryApi
+from tests.support.fake_kube import ApiFault, FakeKube, MemoryApi
 
 from .conftest import login
 

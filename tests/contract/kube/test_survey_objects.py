@@ -8,7 +8,7 @@ import pytest
 
 from stressor.kube.model import AccessQuery, LimitFacts, RunNamespace, StorageClassFacts
 from stressor.kube.parse import parse_access_review
-from stressor.testing.kube import FakeKube, MemoryApi
+from tests.support.fake_kube import FakeKube, MemoryApi
 
 FIXTURES = Path(__file__).parent / "fixtures"
 GIB = float(1 << 30)

@@ -8,7 +8,7 @@ from stressor.errors import ChannelClosed
 from stressor.model import Host
 from stressor.net.tunnel import FetchedPage, FetchFailed, FetchMethod, Scraper
 from stressor.ssh.base import Completed, Remote, TimedOut, Unreachable, UnreachableReason
-from stressor.testing.remote import FakeChannel, FakeFault, FakeHost, FakeRemote
+from tests.support.fake_ssh import FakeChannel, FakeFault, FakeHost, FakeRemote
 
 ANSWER = b"HTTP/1.1 200 OK\r\nContent-Length: 3\r\n\r\nup\n"
 

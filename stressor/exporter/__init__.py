@@ -1,0 +1,1 @@
+"""Exposes run results as Prometheus metrics."""

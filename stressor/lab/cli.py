@@ -1,0 +1,231 @@
+"""The `stressor lab` commands. Progress goes to stderr and results to stdout."""
+
+from __future__ import annotations
+
+import functools
+import json
+import time
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any, TypeVar
+
+import click
+
+from stressor import wire
+from stressor.lab import faults as faulting
+from stressor.lab import incident
+from stressor.lab import paths as lab_paths
+from stressor.lab.errors import LabError, LabRefused
+from stressor.lab.presets import PROFILES, Flavour, ProfileName
+from stressor.lab.state import LabState, hold_lab_lock
+
+_F = TypeVar("_F", bound=Callable[..., Any])
+
+
+def _make_progress_printer() -> Callable[[str], None]:
+    """Return a function that prints a line with the elapsed seconds."""
+    started = time.monotonic()
+
+    def print_progress(text: str) -> None:
+        click.echo(f"[{time.monotonic() - started:6.1f} s] {text}", err=True)
+
+    return print_progress
+
+
+def _handle_lab_errors(function: _F) -> _F:
+    """Turn lab errors into a message on stderr and their exit code."""
+
+    @functools.wraps(function)
+    def wrapped(*args: Any, **kwargs: Any) -> Any:
+        try:
+            return function(*args, **kwargs)
+        except LabError as error:
+            click.echo(f"stressor lab: {error}", err=True)
+            raise click.exceptions.Exit(int(error.exit_code)) from error
+
+    return wrapped  # type: ignore[return-value]
+
+
+def _load_running_lab(paths: lab_paths.LabPaths) -> LabState:
+    state = LabState.load(paths.state_file)
+    if state is None or state.record.phase != "up":
+        raise LabRefused(f"no lab is up under {paths.state}: run `stressor lab up` first")
+    return state
+
+
+@click.group()
+def lab() -> None:
+    """Run a real Kubernetes cluster on this machine and inject faults, to try stressor."""
+
+
+@lab.command("up")
+@click.option("--nodes", type=click.IntRange(1, 5), default=3, show_default=True, help="Number of control-plane nodes.")
+@click.option(
+    "--flavour",
+    type=click.Choice([member.value for member in Flavour]),
+    help="Distribution whose paths and units to imitate. Default: the running lab's, or the new profile's.",
+)
+@click.option(
+    "--profile",
+    type=click.Choice([member.value for member in ProfileName]),
+    help="Preset to use (see `lab profile`). Default: the running lab's.",
+)
+@_handle_lab_errors
+def start_lab(nodes: int, flavour: str | None, profile: str | None) -> None:
+    """Start the lab, or check its health if it is running. The first start builds its components.
+
+    \b
+    Example:
+      stressor lab up --profile plain
+    """
+    _start_and_report(nodes, flavour, profile)
+
+
+@lab.command("profile")
+@click.argument("name", required=False, type=click.Choice([member.value for member in ProfileName]))
+@_handle_lab_errors
+def select_profile(name: str | None) -> None:
+    """List the lab's profiles, or start the lab with profile NAME.
+
+    `lab profile NAME` equals `lab up --profile NAME`. It replaces a lab that has another profile.
+    """
+    if name is not None:
+        _start_and_report(3, None, name)
+        return
+    for profile_name, preset in PROFILES.items():
+        click.echo(f"{profile_name}: {preset.description[0]}")
+        for line in preset.description[1:]:
+            click.echo(f"    {line}")
+
+
+def _start_and_report(nodes: int, flavour: str | None, profile: str | None) -> None:
+    from stressor.lab.up import LabSpec, bring_up
+
+    paths = lab_paths.resolve_lab_paths()
+    progress = _make_progress_printer()
+    shape = LabSpec(nodes, Flavour(flavour) if flavour else None, ProfileName(profile) if profile else None)
+    with hold_lab_lock(paths.state):
+        record = bring_up(paths, shape, progress)
+    progress("the lab is up and healthy")
+    for name in ("inventory", "kubeconfig"):
+        click.echo(f"{name} {record.facts[name]}")
+
+
+@lab.command("build", hidden=True)
+@click.option("--vm", is_flag=True, help="Build only the virtual machine's boot files.")
+@_handle_lab_errors
+def build_lab(vm: bool) -> None:
+    """Build the binaries, root filesystem and images without starting the lab."""
+    from stressor.lab import build as building
+    from stressor.lab import requirements
+    from stressor.lab import vm as lab_vm
+
+    paths = lab_paths.resolve_lab_paths()
+    with hold_lab_lock(paths.state):
+        if vm:
+            click.echo(f"virtual machine {lab_vm.build_vm_image(paths, _make_progress_printer())}")
+            return
+        requirements.check_requirements(paths, building.is_cache_cold(paths))
+        artifacts = building.build_artifacts(paths, _make_progress_printer())
+    click.echo(f"load image {artifacts.load_image}")
+
+
+@lab.command("status")
+@click.option("-o", "--output", type=click.Choice(["text", "json"]), default="text", help="Output format.")
+@_handle_lab_errors
+def show_status(output: str) -> None:
+    """Show the lab's health and active faults. Exits with 7 if it is unhealthy."""
+    from stressor.lab.up import find_lab_problems
+
+    paths = lab_paths.resolve_lab_paths()
+    state = LabState.load(paths.state_file)
+    problems = ("no lab is up",) if state is None else find_lab_problems(state, paths)
+    active_faults = faulting.load_active_faults(paths.faults_file)
+    if output == "json":
+        record = None if state is None else wire.to_dict(state.record)
+        document = {
+            "schema_version": 1,
+            "healthy": not problems,
+            "wrong": problems,
+            "breaks": [wire.to_dict(entry) for entry in active_faults],
+            "record": record,
+        }
+        click.echo(json.dumps(document, indent=1))
+    else:
+        for entry in active_faults:
+            click.echo(f"injected fault: {entry}")
+        for line in problems:
+            click.echo(f"problem: {line}")
+        if state is not None and state.record.profile != ProfileName.PLAIN:
+            slow = "intentionally slow: " if state.profile.is_slow else ""
+            click.echo(f"{slow}profile {state.record.profile}")
+        click.echo(f"state {paths.state}")
+        click.echo("healthy" if not problems else "not healthy")
+    if problems:
+        raise click.exceptions.Exit(7)
+
+
+@lab.command("break")
+@click.argument("fault", type=click.Choice([*(member.value for member in faulting.LabFault), incident.INCIDENT_NAME]))
+@click.argument("node", required=False)
+@click.option("--ms", type=click.FloatRange(0, 60_000), help="Flush latency in milliseconds, for `spindle`.")
+@click.option("--frozen", is_flag=True, help="Suspend the component (SIGSTOP) instead of killing it.")
+@_handle_lab_errors
+def break_lab(fault: str, node: str | None, ms: float | None, frozen: bool) -> None:
+    """Inject FAULT on NODE (`all`: every Kubernetes node) until `lab heal`.
+
+    \b
+    spindle --ms N   flushes on the shared disk take N ms each, one at a time
+    apiserver NODE   kill the API server and keep it down
+    etcd NODE        kill the etcd member and keep it down
+    kubelet NODE     stop the kubelet unit
+    containerd NODE  stop the containerd unit; containers keep running
+    sshd NODE        suspend the SSH listener: the port is open but silent
+    freeze NODE      freeze every process on the host
+    cut NODE         take the host's network link down
+    partition NODE   cut the host off from the other nodes; SSH still works
+    fsfreeze NODE    writers to /var/lib/stressor-frozen hang in state D
+    diskhang NODE    every flush on the host hangs, including etcd's
+    logpipe NODE     etcd's log pipe is full and has no reader
+    nospace NODE     raise etcd's NOSPACE alarm, which rejects writes
+    certificate NODE etcd serves an expired certificate
+    twin NODE        start a second etcd on the same data directory
+    lock NODE        restart the member while another process locks its db
+    incident-003     shared-disk load causes a lasting quorum loss (takes 5 s)
+    """
+    paths = lab_paths.resolve_lab_paths()
+    with hold_lab_lock(paths.state):
+        running_lab = faulting.RunningLab(_load_running_lab(paths), paths)
+        if fault == incident.INCIDENT_NAME:
+            incident.reproduce_incident(running_lab, _make_progress_printer())
+        else:
+            faulting.inject_fault(running_lab, faulting.LabFault(fault), node, ms, frozen=frozen)
+    click.echo(f"broken: {fault} {node or ''}{'' if ms is None else f'{ms:g} ms'}".rstrip())
+
+
+@lab.command("heal")
+@_handle_lab_errors
+def heal_lab() -> None:
+    """Undo all injected faults."""
+    paths = lab_paths.resolve_lab_paths()
+    with hold_lab_lock(paths.state):
+        healed = faulting.heal_faults(faulting.RunningLab(_load_running_lab(paths), paths))
+    for entry in healed:
+        click.echo(f"healed: {entry}")
+    if not healed:
+        click.echo("nothing was broken")
+
+
+@lab.command("down")
+@_handle_lab_errors
+def stop_lab() -> None:
+    """Stop the lab and remove everything except its caches and keys."""
+    from stressor.lab import vm as lab_vm
+    from stressor.lab.down import take_down
+
+    paths = lab_paths.resolve_lab_paths()
+    progress = _make_progress_printer()
+    with hold_lab_lock(paths.state):
+        lab_vm.stop_orphaned_vms(paths)
+        existed = take_down(paths, progress)
+    click.echo("the lab is down" if existed else f"no lab under {Path(paths.state)}")

@@ -1,0 +1,185 @@
+"""Lab presets. A flavour sets paths and units; a profile sets the hosts and how slow they are.
+
+The `rke2` flavour imitates RKE2's paths and static pods (see `stressor.lab.rke2`) under one unit like
+`rke2-server.service`. With KillMode=process, a stop ends containerd and the kubelet but not the containers.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field
+from enum import StrEnum
+from types import MappingProxyType
+
+from stressor.lab import paths
+from stressor.lab.slow_disk import DEFAULT_DELAY_MS
+
+_RKE2_DIR = "/var/lib/rancher/rke2"
+
+
+class Flavour(StrEnum):
+    """The values of `lab up --flavour`."""
+
+    KUBEADM = "kubeadm"
+    RKE2 = "rke2"
+    SYSTEMD = "systemd"
+
+
+@dataclass(frozen=True, slots=True)
+class FlavourLayout:
+    """The paths and units of a flavour, as seen on a node.
+
+    `etcd_unit` is empty if etcd is a static pod. With `has_supervisor`, `kubelet_unit` is not ready until the API
+    server is.
+    """
+
+    pki: str = "/etc/kubernetes/pki"
+    manifests: str = "/etc/kubernetes/manifests"
+    etcd_data: str = paths.ETCD_DATA
+    runtime_socket: str = "/run/containerd/containerd.sock"
+    runtime_root: str = "/var/lib/containerd"
+    runtime_unit: str = "containerd.service"
+    kubelet_unit: str = "kubelet.service"
+    etcd_unit: str = ""
+    has_supervisor: bool = False
+    gateway_port: int = 2379
+    """The port of etcd's JSON gateway."""
+    apiserver_template_dir: str = ""
+    """Where the supervisor takes the API server's manifest from; empty without a supervisor."""
+    etcd_flags: Mapping[str, str] = field(default_factory=dict)
+    certificate_aliases: Mapping[str, str] = field(default_factory=dict)
+    """Alternative names for files in the `etcd` directory of `pki`, mapped to their targets."""
+
+    @property
+    def etcdctl(self) -> tuple[str, ...]:
+        """The etcdctl argv prefix for the node's local member."""
+        pki = f"{self.pki}/etcd"
+        return (
+            "etcdctl",
+            "--endpoints=https://127.0.0.1:2379",
+            f"--cacert={pki}/ca.crt",
+            f"--cert={pki}/healthcheck-client.crt",
+            f"--key={pki}/healthcheck-client.key",
+        )
+
+
+_LAYOUTS: Mapping[Flavour, FlavourLayout] = MappingProxyType(
+    {
+        Flavour.KUBEADM: FlavourLayout(),
+        Flavour.RKE2: FlavourLayout(
+            pki=f"{_RKE2_DIR}/server/tls",
+            manifests=f"{_RKE2_DIR}/agent/pod-manifests",
+            etcd_data=f"{_RKE2_DIR}/server/db/etcd",
+            runtime_socket="/run/k3s/containerd/containerd.sock",
+            runtime_root=f"{_RKE2_DIR}/agent/containerd",
+            runtime_unit="rke2-server.service",
+            kubelet_unit="rke2-server.service",
+            has_supervisor=True,
+            gateway_port=2382,
+            apiserver_template_dir="/usr/local/lib/stressor-lab/templates",
+            # What k3s' and RKE2's etcd run with (k3s, pkg/etcd).
+            etcd_flags={"heartbeat-interval": "500", "election-timeout": "5000"},
+            certificate_aliases={
+                "server-ca.crt": "ca.crt",
+                "server-client.crt": "server.crt",
+                "server-client.key": "server.key",
+                "peer-ca.crt": "ca.crt",
+                "peer-server-client.crt": "peer.crt",
+                "peer-server-client.key": "peer.key",
+                "client.crt": "healthcheck-client.crt",
+                "client.key": "healthcheck-client.key",
+            },
+        ),
+        Flavour.SYSTEMD: FlavourLayout(etcd_unit="etcd.service"),
+    }
+)
+
+
+def get_layout(flavour: str) -> FlavourLayout:
+    """Raises ValueError for an unknown flavour."""
+    return _LAYOUTS[Flavour(flavour)]
+
+
+# Profiles. `lab heal` restores the profile's delays, not the defaults.
+
+
+class ProfileName(StrEnum):
+    """The values of `lab up --profile`."""
+
+    PLAIN = "plain"
+    STOCK = "stock"
+    REPORT_003 = "report-003"
+
+
+_EVICTION = MappingProxyType({"memory.available": "100Mi", "nodefs.available": "1%", "imagefs.available": "1%"})
+"""The upstream memory threshold. Disk thresholds are minimal, because the disk is the machine's."""
+
+
+@dataclass(frozen=True, slots=True)
+class LabProfile:
+    """The hosts of a lab and their intentional slowness.
+
+    `flavour` is the default flavour. `pods_cpu_m` is the allocatable CPU per node in millicores (None: all).
+    `pod_start_s` is the CNI delay per pod, applied serially. `overlay` uses VXLAN without offloads instead of routes.
+    `hypervisor` is written to the inventory if set. `list_hosts` takes the number of control-plane nodes.
+    `taint_control_plane` keeps kubeadm's `NoSchedule` taint.
+    """
+
+    description: tuple[str, ...]
+    flavour: Flavour = Flavour.KUBEADM
+    flush_ms: float = DEFAULT_DELAY_MS
+    eviction_hard: Mapping[str, str] = field(default_factory=lambda: _EVICTION)
+    pods_cpu_m: int | None = None
+    pod_start_s: float = 0.0
+    overlay: bool = False
+    hypervisor: str = ""
+    list_hosts: Callable[[int], tuple[paths.LabHost, ...]] = paths.list_default_hosts
+    taint_control_plane: bool = False
+
+    @property
+    def is_slow(self) -> bool:
+        """Whether flushes or pod starts are delayed beyond the default."""
+        return self.flush_ms > DEFAULT_DELAY_MS or self.pod_start_s > 0
+
+
+PROFILES: Mapping[ProfileName, LabProfile] = MappingProxyType(
+    {
+        ProfileName.PLAIN: LabProfile(description=("a small healthy cluster with 1 ms flushes",)),
+        ProfileName.STOCK: LabProfile(
+            description=(
+                "a cluster as kubeadm installs it by default:",
+                "control-plane nodes cp-a, cp-b and cp-c with the NoSchedule taint",
+                "workers worker-a and worker-b, and no bystander",
+            ),
+            list_hosts=paths.list_stock_hosts,
+            taint_control_plane=True,
+        ),
+        ProfileName.REPORT_003: LabProfile(
+            description=(
+                "a model of a production cluster whose bottleneck is its storage:",
+                "all etcd members share one disk with serialised 20 ms flushes",
+                "RKE2's kubelet defaults: no eviction under memory pressure",
+                "1.2 allocatable cores per node, which limits pod density",
+                "a network plugin that starts 0.36 pods a second on each node",
+                "VXLAN between the nodes' pods, in software; all nodes on one hypervisor",
+                "no StorageClass",
+            ),
+            flavour=Flavour.RKE2,
+            # The real cluster's fsyncs took 43 ms. Here four etcd members queue for one disk, so 20 ms flushes give a
+            # mean idle fsync of 50 ms. 43 ms would give about 180 ms, which preflight rejects.
+            flush_ms=20.0,
+            # As RKE2 and k3s set it (k3s, pkg/daemons/agent).
+            eviction_hard=MappingProxyType({"imagefs.available": "5%", "nodefs.available": "5%"}),
+            # node1's static pods request 650m of this.
+            pods_cpu_m=1200,
+            pod_start_s=2.8,
+            overlay=True,
+            hypervisor="compute1",
+        ),
+    }
+)
+
+
+def get_profile(name: str) -> LabProfile:
+    """Raises ValueError for an unknown profile."""
+    return PROFILES[ProfileName(name)]

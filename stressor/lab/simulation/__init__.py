@@ -1,0 +1,1 @@
+"""A simulated cluster for `demo --simulated` and for tests of the controller."""

@@ -1,0 +1,235 @@
+"""`stressor manifests`: print YAML, JSON and unit files for the user to apply."""
+
+import os
+import re
+import sys
+from collections.abc import Iterable
+
+import click
+import yaml
+
+from stressor.common.text import WIDTH, wrap_command
+from stressor.common.units import parse_duration
+from stressor.errors import ConfigError
+from stressor.manifests import monitoring, rbac, scheduling
+from stressor.manifests.monitoring import render_dashboard
+from stressor.manifests.rbac import ExtraPermissions, Manifest, RbacProfile
+from stressor.manifests.scheduling import NightlyArgs, is_safe_unit_path
+from stressor.plan.service import parse_max_duration
+from stressor.plan.suites import resolve_phase_file
+
+_DNS_LABEL = re.compile(r"[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?")
+"""An RFC 1123 label, as Kubernetes requires for namespaces."""
+_USER = re.compile(r"[A-Za-z_][A-Za-z0-9_-]*")
+_CALENDAR = re.compile(r"[A-Za-z0-9*:,./~_ +-]+")
+_INVALID_PATH_MESSAGE = "systemd would misread this path. Use only letters, digits and `_@+:,./-`"
+_nightly_args_argument = click.argument("nightly_args", nargs=-1, metavar="[-- NIGHTLY_OPTIONS...]")
+_RBAC_HEADERS = {
+    RbacProfile.READONLY: """\
+# Read-only permissions for `stressor preflight`. This service account cannot
+# run load, and preflight reports that.
+""",
+    RbacProfile.PPROF: """\
+# Permissions for `stressor profile collect` only. `get` on nodes/proxy also
+# allows running commands in every container, so this service account is in
+# effect an administrator. Bind it only while you collect profiles.
+""",
+    RbacProfile.RUN: """\
+# Permissions for `stressor run`, including cleanup. Each run creates a new
+# namespace, and RBAC cannot match a name prefix. This service account can
+# therefore create Jobs in every namespace, with any service account there, and
+# delete any namespace. Protect it like an administrator's credentials.
+""",
+}
+
+
+@click.group()
+def manifests() -> None:
+    """Print RBAC, CronJob, systemd, alert and dashboard manifests.
+
+    Nothing is applied. Review the output first.
+    """
+
+
+@manifests.command(name="rbac")
+@click.option(
+    "--profile",
+    type=click.Choice([str(profile) for profile in RbacProfile]),
+    default=str(RbacProfile.READONLY),
+    show_default=True,
+    help="Permission preset. readonly: for preflight. run: for runs. pprof: for `profile collect`.",
+)
+@click.option("--namespace", default="stressor", show_default=True, help="Namespace of the service account.")
+@click.option("--api-load", is_flag=True, help="Add permissions for phases of kind api.")
+@click.option("--ceph", is_flag=True, help="Add permissions to query Ceph for the placement of volumes.")
+@click.option("--openshift", is_flag=True, help="Add permissions to read OpenShift cluster quotas.")
+def print_rbac(profile: str, namespace: str, api_load: bool, ceph: bool, openshift: bool) -> None:
+    """Print a service account with least-privilege roles.
+
+    The `run` profile is close to administrator access. The header of the output explains why.
+
+    \b
+    Example:
+      stressor manifests rbac --profile run | kubectl apply -f -
+    """
+    _validate_namespace(namespace)
+    extras = ExtraPermissions(api_load=api_load, ceph=ceph, openshift=openshift)
+    rbac_profile = RbacProfile(profile)
+    click.echo(
+        _RBAC_HEADERS[rbac_profile] + dump_manifests(rbac.build_rbac_manifests(rbac_profile, extras, namespace)),
+        nl=False,
+    )
+
+
+@manifests.command(name="cronjob")
+@click.option("--image", required=True, help="Container image with stressor. None is published: build one.")
+@click.option("--schedule", required=True, metavar="CRON", help="Cron schedule, such as '0 2 * * *' for 02:00.")
+@click.option(
+    "--time-zone", default="Etc/UTC", show_default=True, help="Time zone of the schedule, such as Europe/Berlin."
+)
+@click.option("--max-duration", required=True, metavar="2h", help="Time limit of each run.")
+@click.option("--why-in-pod", required=True, metavar="REASON", help="Why the tested cluster cannot kill this pod.")
+@click.option("--namespace", default="stressor", show_default=True, help="Existing namespace for the CronJob.")
+@_nightly_args_argument
+def print_cronjob(
+    image: str,
+    schedule: str,
+    time_zone: str,
+    max_duration: str,
+    why_in_pod: str,
+    namespace: str,
+    nightly_args: tuple[str, ...],
+) -> None:
+    """Print a CronJob that runs `stressor nightly` from another cluster.
+
+    In the tested cluster, the load could kill the pod that monitors it. A run in a pod is therefore refused unless you
+    state why that cannot happen. REASON is recorded in the report.
+    """
+    _validate_namespace(namespace)
+    options = scheduling.CronJobOptions(
+        image,
+        schedule,
+        time_zone,
+        namespace,
+        _validate_reason(why_in_pod),
+        max_duration,
+        _parse_max_duration(max_duration),
+        _parse_nightly_args(nightly_args),
+    )
+    files = " ".join(f"--from-file={name}" for name in scheduling.SECRET_FILES)
+    secret = wrap_command(f"kubectl create secret generic stressor --namespace {namespace} {files}")
+    header = "".join(f"#{line}\n" for line in (" The CronJob needs a Secret with these files:", *secret))
+    click.echo(header + dump_manifests(scheduling.build_cronjob_manifests(options)), nl=False)
+
+
+@manifests.group(name="systemd")
+def systemd_group() -> None:
+    """Print a systemd service and timer that run `stressor nightly`."""
+
+
+@systemd_group.command("service")
+@click.argument("phasefile")
+@click.option("--inventory", required=True, help="Path of the Ansible inventory (YAML).")
+@click.option("--max-duration", required=True, metavar="2h", help="Time limit of each run.")
+@click.option(
+    "--user", default="stressor", show_default=True, help="User that runs the service. Must be able to read its files."
+)
+@_nightly_args_argument
+def print_service(phasefile: str, inventory: str, max_duration: str, user: str, nightly_args: tuple[str, ...]) -> None:
+    """Print the service that runs PHASEFILE.
+
+    Save it as /etc/systemd/system/NAME.service. It keeps its state in /var/lib/stressor.
+    """
+    suite = str(resolve_phase_file(phasefile))
+    python, phases, hosts = map(os.path.abspath, (sys.executable, suite, inventory))
+    errors = [f"{path!a}: {_INVALID_PATH_MESSAGE}" for path in (python, phases, hosts) if not is_safe_unit_path(path)]
+    if _USER.fullmatch(user) is None:
+        errors.append(f"--user {user!a}: is not a valid user name")
+    if errors:
+        raise ConfigError(tuple(errors))
+    options = scheduling.SystemdServiceOptions(
+        python, phases, hosts, max_duration, _parse_max_duration(max_duration), user, _parse_nightly_args(nightly_args)
+    )
+    click.echo(scheduling.render_service_unit(options), nl=False)
+
+
+@systemd_group.command("timer")
+@click.option(
+    "--on-calendar", required=True, metavar="TIME", help="systemd calendar expression, such as '*-*-* 02:00'."
+)
+def print_timer(on_calendar: str) -> None:
+    """Print the timer for the service.
+
+    Save it as /etc/systemd/system/NAME.timer, with the same NAME as the service. Check the schedule with
+    `systemd-analyze calendar TIME`.
+    """
+    if _CALENDAR.fullmatch(on_calendar) is None:
+        raise ConfigError((f"--on-calendar {on_calendar!a}: write it like '*-*-* 02:00'",))
+    click.echo(scheduling.render_timer_unit(on_calendar), nl=False)
+
+
+@manifests.command(name="alerts")
+@click.option(
+    "--missing-after",
+    type=click.IntRange(1),
+    default=monitoring.MISSING_AFTER_H,
+    show_default=True,
+    metavar="HOURS",
+    help="Alert when no run has ended for this many hours.",
+)
+def print_alert_rules(missing_after: int) -> None:
+    """Print Prometheus alert rules for the metrics of `stressor exporter`."""
+    # Do not wrap lines: they contain commands that users copy.
+    text = yaml.safe_dump(monitoring.build_alert_rules(missing_after), sort_keys=False, width=sys.maxsize)
+    click.echo(text, nl=False)
+
+
+@manifests.command(name="dashboard")
+def print_dashboard() -> None:
+    """Print a Grafana dashboard to import."""
+    click.echo(render_dashboard(), nl=False)
+
+
+def _validate_namespace(name: str) -> None:
+    if _DNS_LABEL.fullmatch(name) is None:
+        raise ConfigError((f"--namespace {name!a}: use lowercase letters, digits and `-`",))
+
+
+def _validate_reason(text: str) -> str:
+    if not text.strip():
+        raise ConfigError(("--why-in-pod is empty: a run in a pod needs a reason",))
+    return text
+
+
+def _parse_nightly_args(args: tuple[str, ...]) -> NightlyArgs:
+    """Validate the extra nightly options now, instead of failing at the scheduled time. Raises ConfigError."""
+    if not args:
+        return NightlyArgs()
+    # Imported lazily: these modules load everything that a run needs.
+    from stressor.nightly.cli import nightly_command as night
+    from stressor.run.cli import run
+
+    try:
+        nightly_params = night.make_context("nightly", [os.devnull, *args]).params
+        run_params = run.make_context("run", list(nightly_params["run_args"])).params
+        if run_params["max_duration"] or run_params["inventory"] or run_params["detach"]:
+            raise ValueError("--max-duration, --inventory and --detach cannot be passed after `--`")
+        if not all(arg.isprintable() for arg in args):
+            raise ValueError("use printable characters only")
+        within = nightly_params["confirm_within"]
+        return NightlyArgs(args, None if within is None else parse_duration(within))
+    except click.UsageError as error:
+        raise ConfigError((f"invalid nightly options: {error.format_message()}",)) from error
+    except ValueError as error:
+        raise ConfigError((f"invalid nightly options: {error}",)) from error
+
+
+def _parse_max_duration(max_duration: str) -> float:
+    seconds = parse_max_duration(max_duration)
+    assert seconds is not None
+    return seconds
+
+
+def dump_manifests(documents: Iterable[Manifest]) -> str:
+    """Serialize manifests to one YAML file for kubectl, preserving key order."""
+    return yaml.safe_dump_all(documents, sort_keys=False, explicit_start=True, default_flow_style=None, width=WIDTH)

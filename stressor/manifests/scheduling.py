@@ -1,0 +1,278 @@
+"""Schedule `stressor nightly` with a Kubernetes CronJob (in another cluster) or with systemd units."""
+
+import math
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass
+
+from stressor.controller.stop import ABORT_BUDGET_S, CLEANING_LIMIT_S, START_BY_S
+from stressor.errors import ExitCode
+from stressor.manifests.rbac import Manifest
+
+# Time limits for schedulers. The load ends at its own deadlines, long before these.
+
+DRILL_TIMEOUT_S = 900
+"""Three abort routes of at most 3 minutes each (docs/drill.md), plus setup and teardown."""
+STOP_GRACE_S = math.ceil(START_BY_S + ABORT_BUDGET_S + CLEANING_LIMIT_S) + 30
+"""Time from the stop signal until the load is proven dead and cleaned up. An earlier kill leaves no proof."""
+RUN_OVERHEAD_S = 5400
+"""Preflight, plus work after the load that must not be interrupted: etcd recovery after a breach (a phase file may
+allow an hour) or defragmentation."""
+
+
+@dataclass(frozen=True, slots=True)
+class NightlyArgs:
+    """Extra options for `stressor nightly`. `rerun_s` is the load limit of the confirmation run, if any."""
+
+    args: tuple[str, ...] = ()
+    rerun_s: float | None = None
+
+
+def compute_job_timeout_s(max_duration_s: float, nightly_args: NightlyArgs) -> int:
+    """Return the time limit for a whole nightly job whose first run has load for at most `max_duration_s`.
+
+    A run that completes needs no recovery, which leaves time to query Prometheus and evaluate the results.
+    """
+    loads_s = (max_duration_s,) if nightly_args.rerun_s is None else (max_duration_s, nightly_args.rerun_s)
+    return sum(math.ceil(load_s) + RUN_OVERHEAD_S for load_s in loads_s)
+
+
+SECRET_FILES = ("inventory.yaml", "phases.yaml", "kubeconfig", "id_ed25519", "known_hosts")
+"""The keys of the Secret. The inventory refers to the last three by file name only."""
+_RESOURCE_NAME = "stressor"
+_CONFIG_DIR, _STATE_DIR, _TMP_DIR = "/etc/stressor", "/var/lib/stressor", "/tmp"
+_UID = 1000
+_STARTING_DEADLINE_S = 600
+"""A run that starts later than this has missed its window and is skipped."""
+_FAIL_JOB_CODES = (ExitCode.NOT_PROVEN_DEAD, ExitCode.BREACH, ExitCode.REGRESSION)
+"""One rule per code, so that the rule index in the Job's condition identifies the exit code."""
+
+
+@dataclass(frozen=True, slots=True)
+class CronJobOptions:
+    """Options for the CronJob.
+
+    `why_in_pod` states why the tested cluster cannot kill this pod; a run in a pod is refused without it.
+    `max_duration` is the literal for `stressor run`, and `max_duration_s` the same in seconds.
+    """
+
+    image: str
+    schedule: str
+    time_zone: str
+    namespace: str
+    why_in_pod: str
+    max_duration: str
+    max_duration_s: float
+    nightly_args: NightlyArgs
+
+
+def build_cronjob_manifests(options: CronJobOptions) -> tuple[Manifest, ...]:
+    """Build the PVC for the state directory and the CronJob, in apply order."""
+    metadata = {"name": _RESOURCE_NAME, "namespace": options.namespace}
+    claim = {
+        "apiVersion": "v1",
+        "kind": "PersistentVolumeClaim",
+        "metadata": metadata,
+        "spec": {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "5Gi"}}},
+    }
+    spec = {
+        "schedule": options.schedule,
+        "timeZone": options.time_zone,
+        "concurrencyPolicy": "Forbid",
+        "startingDeadlineSeconds": _STARTING_DEADLINE_S,
+        "jobTemplate": {"spec": _build_job_spec(options)},
+    }
+    return claim, {"apiVersion": "batch/v1", "kind": "CronJob", "metadata": metadata, "spec": spec}
+
+
+def _build_job_spec(options: CronJobOptions) -> Manifest:
+    """Build the Job spec. It is never retried, whatever ended it."""
+    return {
+        "backoffLimit": 0,
+        "activeDeadlineSeconds": DRILL_TIMEOUT_S + compute_job_timeout_s(options.max_duration_s, options.nightly_args),
+        "podFailurePolicy": {"rules": [_build_failure_rule(code) for code in _FAIL_JOB_CODES]},
+        "template": {"spec": _build_pod_spec(options)},
+    }
+
+
+def _build_failure_rule(code: ExitCode) -> Manifest:
+    codes = {"containerName": "run", "operator": "In", "values": [int(code)]}
+    return {"action": "FailJob", "onExitCodes": codes}
+
+
+def _build_pod_spec(options: CronJobOptions) -> Manifest:
+    fixed_args = ("--max-duration", options.max_duration, "--accept", f"orchestrator={options.why_in_pod}")
+    args = ("stressor", "nightly", f"{_CONFIG_DIR}/phases.yaml", *fixed_args, *options.nightly_args.args)
+    # Kubernetes expands $(NAME) in a command; $$ escapes $.
+    command = [arg.replace("$", "$$") for arg in args]
+    return {
+        "restartPolicy": "Never",
+        "terminationGracePeriodSeconds": STOP_GRACE_S,
+        # Otherwise `nightly` is PID 1 and ignores SIGTERM until its run begins (signal(7): PID 1 has no default
+        # handlers). It would start the load and then be killed with the load alive.
+        "shareProcessNamespace": True,
+        "automountServiceAccountToken": False,
+        "enableServiceLinks": False,
+        "securityContext": {
+            "runAsNonRoot": True,
+            "runAsUser": _UID,
+            "runAsGroup": _UID,
+            "fsGroup": _UID,
+            # Otherwise each start makes the lifeline file accessible to the group.
+            "fsGroupChangePolicy": "OnRootMismatch",
+            "seccompProfile": {"type": "RuntimeDefault"},
+        },
+        # The run decides whether a failed drill blocks it.
+        "initContainers": [_build_container("drill", options.image, ["sh", "-c", "stressor drill || true"])],
+        "containers": [_build_container("run", options.image, command)],
+        "volumes": [
+            # Kubernetes adds group read permission to 0400. ssh accepts such a key.
+            {"name": "config", "secret": {"secretName": _RESOURCE_NAME, "defaultMode": 0o400}},
+            {"name": "state", "persistentVolumeClaim": {"claimName": _RESOURCE_NAME}},
+            {"name": "tmp", "emptyDir": {}},
+        ],
+    }
+
+
+def _build_container(name: str, image: str, command: list[str]) -> Manifest:
+    return {
+        "name": name,
+        "image": image,
+        "command": command,
+        "env": [
+            *({"name": key, "value": value} for key, value in _ENV.items()),
+            *(_build_secret_env_var(variable, key) for variable, key in _HISTORY_SECRET_KEYS.items()),
+        ],
+        "resources": {"requests": {"cpu": "500m", "memory": "256Mi"}, "limits": {"cpu": "2", "memory": "1Gi"}},
+        "securityContext": {
+            "allowPrivilegeEscalation": False,
+            "capabilities": {"drop": ["ALL"]},
+            "readOnlyRootFilesystem": True,
+        },
+        "volumeMounts": [
+            {"name": "config", "mountPath": _CONFIG_DIR, "readOnly": True},
+            {"name": "state", "mountPath": _STATE_DIR},
+            {"name": "tmp", "mountPath": _TMP_DIR},
+        ],
+    }
+
+
+def _build_secret_env_var(variable: str, key: str) -> Manifest:
+    reference = {"name": _RESOURCE_NAME, "key": key, "optional": True}
+    return {"name": variable, "valueFrom": {"secretKeyRef": reference}}
+
+
+_HISTORY_SECRET_KEYS: Mapping[str, str] = {"STRESSOR_HISTORY": "history", "PGPASSWORD": "history-password"}
+"""Optional Secret keys by environment variable. Without them the history is kept on the state volume."""
+_ENV: Mapping[str, str] = {
+    "HOME": _TMP_DIR,
+    "STRESSOR_INVENTORY": f"{_CONFIG_DIR}/inventory.yaml",
+    "STRESSOR_STATE": _STATE_DIR,
+}
+
+
+_SAFE_PATH = re.compile(r"/[A-Za-z0-9_@+:,./-]*")
+_SAFE_ARGUMENT = re.compile(r"[A-Za-z0-9_@+:,./=-]+")
+
+
+@dataclass(frozen=True, slots=True)
+class SystemdServiceOptions:
+    """Options for the systemd service. Paths must pass `is_safe_unit_path`.
+
+    `python` is the interpreter that has stressor installed; its console script may be anywhere. `max_duration` is the
+    literal for `stressor run`, and `max_duration_s` the same in seconds.
+    """
+
+    python: str
+    phases_path: str
+    inventory_path: str
+    max_duration: str
+    max_duration_s: float
+    user: str
+    nightly_args: NightlyArgs
+
+
+def is_safe_unit_path(path: str) -> bool:
+    """Return whether `path` is absolute and needs no quoting anywhere in a unit file."""
+    return _SAFE_PATH.fullmatch(path) is not None
+
+
+def _quote_unit_argument(text: str) -> str:
+    """Quote printable text as one argument that systemd does not expand (systemd.service(5), "Command lines")."""
+    if _SAFE_ARGUMENT.fullmatch(text):
+        return text
+    escaped = text.replace("\\", "\\\\").replace('"', '\\"')
+    return f'"{escaped}"'.replace("%", "%%").replace("$", "$$")
+
+
+def render_service_unit(options: SystemdServiceOptions) -> str:
+    """Render the .service file. Only a timer or an operator starts it, and it never restarts."""
+    args = (options.phases_path, "--max-duration", options.max_duration, *options.nightly_args.args)
+    return f"""\
+[Unit]
+Description=stressor nightly {options.phases_path}
+Wants=network-online.target
+After=network-online.target
+
+[Service]
+Type=exec
+User={options.user}
+Environment=STRESSOR_STATE=%S/stressor
+Environment=STRESSOR_INVENTORY={options.inventory_path}
+# The run decides whether a failed drill blocks it.
+ExecStartPre=-{options.python} -m stressor drill
+ExecStart={options.python} -m stressor nightly {" ".join(map(_quote_unit_argument, args))}
+
+# Exit codes 98 and 99 need an operator: never restart the load automatically.
+Restart=no
+TimeoutStartSec={DRILL_TIMEOUT_S}
+# The run refuses a plan that takes longer. This limit stops a run that hangs.
+RuntimeMaxSec={compute_job_timeout_s(options.max_duration_s, options.nightly_args)}
+# Send SIGTERM to the main process only, which stops the run. The run needs its
+# SSH connections to prove that the load is dead.
+KillMode=mixed
+TimeoutStopSec={STOP_GRACE_S}
+
+StateDirectory=stressor
+StateDirectoryMode=0700
+UMask=0077
+NoNewPrivileges=yes
+CapabilityBoundingSet=
+ProtectSystem=strict
+# Keys and kubeconfigs may be in a home directory. Remove this line if a
+# credential plugin, such as aws or gcloud, writes a cache there.
+ProtectHome=read-only
+# Ansible, which reads some inventories, needs a writable temporary directory.
+Environment=ANSIBLE_LOCAL_TEMP=/tmp
+PrivateTmp=yes
+PrivateDevices=yes
+ProtectClock=yes
+ProtectHostname=yes
+ProtectControlGroups=yes
+ProtectKernelLogs=yes
+ProtectKernelModules=yes
+ProtectKernelTunables=yes
+RestrictAddressFamilies=AF_UNIX AF_INET AF_INET6 AF_NETLINK
+RestrictNamespaces=yes
+RestrictRealtime=yes
+RestrictSUIDSGID=yes
+LockPersonality=yes
+SystemCallArchitectures=native
+"""
+
+
+def render_timer_unit(on_calendar: str) -> str:
+    """Render the .timer file for the service of the same name."""
+    return f"""\
+[Unit]
+Description=Schedule for stressor nightly
+
+[Timer]
+OnCalendar={on_calendar}
+# Skip a missed run: load must not start during working hours just because
+# this machine booted then.
+Persistent=false
+
+[Install]
+WantedBy=timers.target
+"""

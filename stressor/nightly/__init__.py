@@ -1,0 +1,1 @@
+"""`stressor nightly`: runs a suite, evaluates regressions and sends notifications."""

@@ -1,0 +1,1 @@
+"""Webhooks, Grafana annotations and Alertmanager silences."""

@@ -1,0 +1,217 @@
+"""Record CPU profiles during a nightly run, and compare them when a metric regresses.
+
+`stressor profile collect` runs as a separate child. It is waited for only if the run completed.
+"""
+
+import json
+import os
+import subprocess
+import sys
+import threading
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass, replace
+from functools import cache, partial
+from pathlib import Path
+from typing import IO, Any
+from urllib.parse import quote
+
+import click
+
+from stressor.common.fs import create_memory_file, open_private
+from stressor.common.options import combine_options
+from stressor.common.supervisor import build_supervised_argv
+from stressor.common.text import escape_to_ascii
+from stressor.errors import COMPLETED_CODES, ExitCode, StressorError
+from stressor.nightly.result import NightlyResult
+from stressor.plan.plan_file import is_plan_file, read_plan
+from stressor.profiling import service as profiling_service
+from stressor.profiling.cli import MAX_RECORDING_S
+from stressor.profiling.flamegraph import render_differential_graph
+from stressor.profiling.model import KubeComponent
+from stressor.profiling.render import ComponentComparison, ProfileRegression, format_diff_headings, summarize_comparison
+from stressor.profiling.store import find_run_collection, get_profiles_root
+from stressor.report import records
+from stressor.run.child_process import ChildRunResult, print_warning
+from stressor.state.lifeline import get_journal_path, get_state_dir
+
+DEFAULT_PROFILE_S = 15
+"""The shipped density phase holds its load for 20 s. In 15 s a kubelet at 0.25 cores gives 375 samples: enough to
+detect a new function with 5 % of its time (`profiling.diff`)."""
+COLLECTOR_WAIT_S = 15.0
+"""Time for fetching and writing profiles after the run ends."""
+_NICE = 19
+_OPTIONS = (
+    click.option(
+        "--profile-phase",
+        metavar="NAME",
+        help="Record CPU profiles during this phase, and report the functions that became slower.",
+    ),
+    click.option(
+        "--profile-seconds",
+        type=click.IntRange(1, MAX_RECORDING_S),
+        help=f"Profile length in seconds; must be shorter than a step's load.  [default: {DEFAULT_PROFILE_S}]",
+    ),
+    click.option(
+        "--profile-component",
+        multiple=True,
+        type=click.Choice([str(component) for component in KubeComponent]),
+        help="Profile only this component. Repeatable.  [default: all]",
+    ),
+    click.option(
+        "--profile-node", multiple=True, metavar="HOST", help="Profile only this host. Repeatable.  [default: all]"
+    ),
+)
+
+
+def profile_options(command: Callable[..., None]) -> Callable[..., None]:
+    """Add the options that `parse_profile_options` reads."""
+    return combine_options(*_OPTIONS)(command)
+
+
+@dataclass(frozen=True, slots=True)
+class NightlyProfileOptions:
+    """The phase to profile, and the collector's command line."""
+
+    phase: str
+    argv: tuple[str, ...]
+
+
+def parse_profile_options(params: Mapping[str, Any], run_args: Sequence[str]) -> NightlyProfileOptions | None:
+    """Return None without --profile-phase. Raises UsageError or ConfigError."""
+    phase = params["profile_phase"]
+    if not phase:
+        for name in ("seconds", "component", "node"):
+            if params[f"profile_{name}"]:
+                raise click.UsageError(f"--profile-{name} needs --profile-phase")
+        return None
+    options = (
+        f"--phase={phase}",
+        f"--seconds={params['profile_seconds'] or DEFAULT_PROFILE_S}",
+        *(f"--component={value}" for value in params["profile_component"]),
+        *(f"--node={value}" for value in params["profile_node"]),
+        *_get_inventory_option(run_args),
+    )
+    command = (sys.executable, "-m", "stressor", "profile", "collect", "--output=json")
+    return NightlyProfileOptions(phase, (*command, *options))
+
+
+def _get_inventory_option(run_args: Sequence[str]) -> tuple[str, ...]:
+    """Return the run's --inventory option; nothing if both commands use the default."""
+    # Imported lazily: it is slow, and most nightly runs do not profile.
+    from stressor.run.cli import run
+
+    params = run.make_context("run", list(run_args), resilient_parsing=True).params
+    path, inventory = params.get("phasefile"), params.get("inventory")
+    if not inventory and isinstance(path, Path) and is_plan_file(path):
+        inventory = read_plan(path).inventory_path
+    return (f"--inventory={inventory}",) if inventory else ()
+
+
+@contextmanager
+def record_profiles(
+    options: NightlyProfileOptions | None, env: Mapping[str, str]
+) -> Iterator[Callable[[ChildRunResult], None]]:
+    """Start the collector, and yield a function that stops it and prints the outcome. Leaving the block kills it."""
+    if options is None:
+        yield lambda _ran: None
+        return
+    # As for the run: output goes to memory, and the child gets a new session.
+    with open(create_memory_file("stressor-profiles"), "r+b") as out:
+        child = subprocess.Popen(
+            build_supervised_argv(options.argv),
+            env=env,
+            stdin=subprocess.DEVNULL,
+            stdout=out,
+            stderr=out,
+            start_new_session=True,
+        )
+        try:
+            # The run's controller has priority on this machine.
+            with suppress(OSError):
+                os.setpriority(os.PRIO_PROCESS, child.pid, _NICE)
+            yield partial(_stop_collector, child, out)
+        finally:
+            child.kill()
+            # A hung disk can delay its exit.
+            threading.Thread(target=child.wait, daemon=True).start()
+
+
+def _stop_collector(child: subprocess.Popen[bytes], out: IO[bytes], outcome: ChildRunResult) -> None:
+    if _can_wait(outcome):
+        with suppress(subprocess.TimeoutExpired):
+            child.wait(COLLECTOR_WAIT_S)
+        out.seek(0)
+        print_warning(f"PROFILES  {escape_to_ascii(_describe_collection(child.poll(), out.read()))}")
+    # Safe: it holds no lock, and writes collections atomically.
+    child.kill()
+
+
+def _can_wait(outcome: ChildRunResult) -> bool:
+    return outcome.exit_code in COMPLETED_CODES and not outcome.was_signalled
+
+
+def _describe_collection(code: int | None, output: bytes) -> str:
+    """Describe the result of `profile collect`. `code` is None if it is still running."""
+    text = output.decode("utf-8", "replace")
+    if code in (ExitCode.PASS, ExitCode.INCONCLUSIVE):
+        with suppress(ValueError):
+            document, _ = json.JSONDecoder().raw_decode(text, text.index("{"))
+            folder = records.get_text(document, "folder")
+            recordings = records.get_mappings(document, "recordings")
+            missing = (entry for entry in recordings if records.get_text(entry, "state") == "missing")
+            reasons = dict.fromkeys(f"no {entry['component']}: {entry['why']}" for entry in missing)
+            return "; ".join((f"saved in {folder}" if folder else "none", *reasons))
+    return f"none: {' '.join(text.split()) or 'the collector had not finished when the run ended'}"
+
+
+def add_profile_diffs(
+    nightly: NightlyResult, options: NightlyProfileOptions | None, outcome: ChildRunResult, env: Mapping[str, str]
+) -> NightlyResult:
+    """Attach a profile comparison to each unresolved regression. The verdict is unchanged."""
+    if options is None or not _can_wait(outcome):
+        return nightly
+    compare = cache(partial(_compare_run_profiles, get_state_dir(env), nightly.context.cluster, options.phase))
+    runs = nightly.history.runs
+    diffs = {
+        (name, change.first_after): compare(runs[change.last_before].name, runs[change.first_after].name)
+        for name, evaluation in nightly.evaluations.items()
+        for change in evaluation.changes
+        if change.regression and change.resolved_by is None
+    }
+    return replace(nightly, context=replace(nightly.context, profiles=diffs))
+
+
+def _compare_run_profiles(state: Path, cluster: str, phase: str, good: str, bad: str) -> tuple[ProfileRegression, ...]:
+    """Compare exactly these two runs: other runs include other changes."""
+    root = get_profiles_root(state, cluster)
+    try:
+        both = (profiling_service.open_collection(find_run_collection(root, run, phase)) for run in (good, bad))
+        comparisons = sorted(
+            profiling_service.compare_collections(*both), key=lambda comparison: not comparison.is_slower
+        )
+    except (StressorError, OSError) as error:
+        return (ProfileRegression(phase, reason=str(error)),)
+    folder = get_journal_path(state, bad).absolute().parent
+    return tuple(
+        summarize_comparison(phase, comparison, _write_flame_graph(comparison, folder, good))
+        for comparison in comparisons
+    )
+
+
+def _write_flame_graph(comparison: ComponentComparison, folder: Path, good: str) -> str:
+    """Return the flame graph's path, or "" if nothing became slower or it cannot be written."""
+    difference = comparison.difference
+    if difference is None or not comparison.is_slower:
+        return ""
+    path = folder / f"flame-{comparison.component}-since-{quote(good, safe='')}.svg"
+    svg = render_differential_graph(
+        difference.before.profile, difference.after.profile, difference.scale, format_diff_headings(difference)
+    )
+    try:
+        with open(path, "w", encoding="utf-8", opener=open_private) as file:
+            file.write(svg)
+    except OSError as error:
+        print_warning(f"WARNING  {path}: not written: {error.strerror}")
+        return ""
+    return str(path)

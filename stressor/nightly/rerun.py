@@ -1,0 +1,184 @@
+"""Rerun the phases with a suspected regression immediately, while the cluster is unchanged."""
+
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager, ExitStack, contextmanager
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+import click
+import yaml
+from click.core import ParameterSource
+
+from stressor.common.ci import detect_ci_job
+from stressor.common.fs import open_private
+from stressor.common.units import parse_duration
+from stressor.config.yaml_loader import read_yaml
+from stressor.errors import COMPLETED_CODES, ConfigError, StressorError
+from stressor.history.model import StoredRun
+from stressor.history.service import load_run_from_journal
+from stressor.history.store import open_store
+from stressor.nightly.result import NightlyResult, RerunCheck
+from stressor.plan.phase_file import expand_includes
+from stressor.plan.plan_file import is_plan_file
+from stressor.regression.detect import classify_rerun, find_suspects, get_rerun_suite_name
+from stressor.regression.model import get_data_points
+from stressor.run.child_process import (
+    ChildRunResult,
+    build_run_command,
+    preserve_exit_code,
+    print_warning,
+    supervise_run,
+)
+from stressor.state.lifeline import get_journal_path, get_state_dir
+
+
+class _NoAliasDumper(yaml.SafeDumper):
+    """Phase files do not allow YAML aliases."""
+
+    def ignore_aliases(self, data: object) -> bool:
+        return True
+
+
+def build_rerun_phase_file(path: Path, phase_names: Collection[str]) -> str:
+    """Return the phase file with only `phase_names`, under the rerun suite's name.
+
+    Dependencies are dropped: the first run met them. Raises ConfigError if none of the phases exists.
+    """
+    data = expand_includes(read_yaml(path)).data
+    items = data.get("phases") if isinstance(data, dict) else None
+    phases = [
+        {key: value for key, value in item.items() if key not in ("needs", "stands_on")}
+        for item in (items if isinstance(items, list) else ())
+        if isinstance(item, dict) and item.get("name") in phase_names
+    ]
+    if not isinstance(data, dict) or not phases:
+        raise ConfigError((f"{path}: no longer has the phase {' or '.join(phase_names)}",))
+    suite = get_rerun_suite_name(str(data.get("suite")))
+    document = {**data, "suite": suite, "phases": phases}
+    return yaml.dump(document, Dumper=_NoAliasDumper, sort_keys=False, allow_unicode=True)
+
+
+RERUN_OPTION = "--confirm-within"
+_NOT_INHERITED = frozenset({"phasefile", "phases", "max_duration", "resume", "reason", "output"})
+"""Parameters of `run` that the rerun does not inherit."""
+
+
+@dataclass(frozen=True, slots=True)
+class RerunOptions:
+    """How to rerun phases of `phasefile`. Their load must end `within` this time in the worst case."""
+
+    phasefile: Path
+    run_args: tuple[str, ...]
+    within: str
+
+
+def parse_rerun_options(run_args: Sequence[str], within: str) -> RerunOptions | None:
+    """Return None if `run_args` name no file; `run` reports that.
+
+    Raises ConfigError for an invalid duration, and for a plan file, which is approved as a whole.
+    """
+    # Imported lazily: it is slow, and most nightly runs do not use this option.
+    from stressor.run.cli import run
+
+    try:
+        parse_duration(within)
+    except ValueError as error:
+        raise ConfigError((f"{RERUN_OPTION}: {error}",)) from error
+    context = run.make_context("run", list(run_args), resilient_parsing=True)
+    path = context.params.get("phasefile")
+    if not isinstance(path, Path):
+        return None
+    if is_plan_file(path):
+        raise ConfigError((f"{path}: {RERUN_OPTION} needs a phase file: a plan is run as a whole",))
+    return RerunOptions(path, tuple(_list_inherited_args(context)), within)
+
+
+def _list_inherited_args(context: click.Context) -> Iterator[str]:
+    for parameter in context.command.params:
+        name = str(parameter.name)
+        source = context.get_parameter_source(name)
+        if source is ParameterSource.COMMANDLINE and name not in _NOT_INHERITED:
+            value = context.params[name]
+            for item in value if parameter.multiple else (value,):
+                yield from (parameter.opts[0], str(item))
+
+
+@contextmanager
+def rerun_suspects(
+    nightly: NightlyResult,
+    options: RerunOptions | None,
+    location: str,
+    env: Mapping[str, str],
+    silence_alerts: Callable[[], AbstractContextManager[None]],
+    query_metrics: Callable[[ChildRunResult], object] = lambda _ran: None,
+) -> Iterator[NightlyResult]:
+    """Yield the result, extended by a rerun if the run completed and has suspected regressions.
+
+    However the block ends, the exit code of a stopped rerun reaches the caller.
+    """
+    suspected = find_suspects(nightly.evaluations, len(nightly.history.runs) - 1)
+    if options is None or nightly.run_exit_code not in COMPLETED_CODES or not suspected:
+        yield nightly
+        return
+    path = get_journal_path(get_state_dir(env), nightly.run_id).with_name("again.yaml")
+    try:
+        phases = {name.partition("/")[0] for name in suspected}
+        text = build_rerun_phase_file(options.phasefile, phases)
+        with open(path, "w", encoding="utf-8", opener=open_private) as file:
+            file.write(text)
+    except (StressorError, OSError) as error:
+        print_warning(f"WARNING  rerun skipped: {error}")
+        yield nightly
+        return
+    rerun_args = ("--max-duration", options.within, "--reason", f"rerun of suspected phases of {nightly.run_id}")
+    silence = ExitStack()
+    silence.enter_context(silence_alerts())
+    with supervise_run(build_run_command((str(path), *options.run_args, *rerun_args)), env) as outcome:
+        stopped = replace(nightly, rerun=NightlyResult(outcome.exit_code, outcome.took_s)).combined_run_code
+        with preserve_exit_code(stopped), silence:
+            query_metrics(outcome)
+            yield add_rerun_result(nightly, outcome, location, env)
+
+
+def add_rerun_result(
+    nightly: NightlyResult, outcome: ChildRunResult, location: str, env: Mapping[str, str]
+) -> NightlyResult:
+    """Store the rerun under its own suite name, and compare it with the first run."""
+    rerun = NightlyResult(outcome.exit_code, outcome.took_s, outcome.run)
+    if outcome.exit_code in COMPLETED_CODES and outcome.run:
+        try:
+            stored_run = load_run_from_journal(get_journal_path(get_state_dir(env), outcome.run))
+            rerun = replace(rerun, run=stored_run)
+            with open_store(location) as store:
+                store.save_run(stored_run, detect_ci_job(env))
+        except (StressorError, OSError) as error:
+            rerun = replace(rerun, problem=f"not stored: {error}")
+    return replace(nightly, rerun=rerun, rerun_checks=check_suspects(nightly, rerun.run))
+
+
+def check_suspects(nightly: NightlyResult, rerun: StoredRun | None) -> dict[str, RerunCheck]:
+    """Return what the rerun shows for each suspected metric."""
+    checks: dict[str, RerunCheck] = {}
+    for name, suspect in find_suspects(nightly.evaluations, len(nightly.history.runs) - 1).items():
+        metric = nightly.history.metrics[name]
+        value = None if rerun is None else get_valid_value(rerun, name)
+        points = get_data_points(nightly.history, metric)
+        checks[name] = RerunCheck(value, classify_rerun(points, metric.rules, suspect, value))
+    return checks
+
+
+def get_valid_value(run: StoredRun, name: str) -> float | None:
+    """Return the run's valid value for a metric name, or None if it has none or the name is ambiguous."""
+    candidates = [
+        (f"{phase.phase}/{stored.measurement.name}", stored)
+        for phase in run.phases
+        if not phase.invalid_reason
+        for stored in phase.measurements
+    ]
+    values = [
+        stored.measurement.value
+        for short_name, stored in candidates
+        if name
+        in (short_name, f"{short_name} ({stored.source_pattern})", f"{short_name} ({stored.measurement.source})")
+    ]
+    return values[0] if len(values) == 1 else None

@@ -1,0 +1,217 @@
+"""The result of a nightly run: its measurements, their evaluation against the history, and one exit code."""
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field
+from typing import Any
+
+from stressor import wire
+from stressor.common.text import RULE, format_compact, format_row, render_json_document
+from stressor.common.verdict import exit_code_to_verdict
+from stressor.errors import COMPLETED_CODES, NOT_STARTED_CODES, SIGNAL_EXIT_BASE, ExitCode
+from stressor.history.model import StoredRun
+from stressor.history.render import count_valid_measurements
+from stressor.regression import render as regression_render
+from stressor.regression.detect import RerunOutcome
+from stressor.regression.model import RunHistory
+from stressor.regression.render import EMPTY_CONTEXT, RegressionContext
+from stressor.stats.changepoint import MetricEvaluation
+
+_WORST_FIRST = (ExitCode.REGRESSION, ExitCode.FAILED, ExitCode.INCONCLUSIVE, ExitCode.PASS)
+_EXIT_REASONS: Mapping[int, str] = {
+    ExitCode.USAGE: "invalid options or files; nothing was started",
+    ExitCode.REFUSED: "the run was refused; nothing was started",
+    ExitCode.LOCK_HELD: "another run holds the cluster lock",
+    ExitCode.NOT_PROVEN_DEAD: "LOAD MAY BE ALIVE",
+    ExitCode.BREACH: "a limit was breached and the load was stopped",
+    ExitCode.INTERRUPTED: "the run was interrupted",
+    ExitCode.TERMINATED: "the run was terminated",
+}
+_RERUN_TEMPLATES: Mapping[RerunOutcome, str] = {
+    RerunOutcome.REPRODUCED: "reproduced by the rerun ({}); the next nightly run decides",
+    RerunOutcome.REFUTED: "not reproduced by the rerun ({})",
+    RerunOutcome.INCONCLUSIVE: "the rerun was inconclusive ({})",
+    RerunOutcome.UNKNOWN: "not measured by the rerun",
+}
+
+
+@wire.names("value repeat")
+@dataclass(frozen=True, slots=True)
+class RerunCheck:
+    """The rerun's value for a suspected metric, and what it shows."""
+
+    value: float | None
+    outcome: RerunOutcome
+
+
+@dataclass(frozen=True, slots=True)
+class NightlyResult:
+    """The result of a nightly run.
+
+    `run_id` is empty if the run did not report one. `run` is None if it was not stored; `problem` may say why.
+    `evaluations` and `context` describe `history`, which ends with this run. `rerun` has no history. `unmeasured` maps
+    each Prometheus metric without a value to the reason.
+    """
+
+    run_exit_code: int
+    took_s: float
+    run_id: str = ""
+    run: StoredRun | None = None
+    problem: str = ""
+    history: RunHistory = field(default_factory=lambda: RunHistory((), {}))
+    evaluations: Mapping[str, MetricEvaluation] = field(default_factory=dict)
+    context: RegressionContext = EMPTY_CONTEXT
+    rerun: "NightlyResult | None" = None
+    rerun_checks: Mapping[str, RerunCheck] = field(default_factory=dict)
+    unmeasured: Mapping[str, str] = field(default_factory=dict)
+
+    @property
+    def measurement_counts(self) -> tuple[int, int]:
+        """The number of valid measurements and the total."""
+        return (0, 0) if self.run is None else count_valid_measurements(self.run)
+
+    @property
+    def combined_run_code(self) -> int:
+        """The run's exit code, or the rerun's if the run completed and the rerun started but was stopped."""
+        rerun_code = self.run_exit_code if self.rerun is None else self.rerun.run_exit_code
+        is_stopped = rerun_code not in (*COMPLETED_CODES, *NOT_STARTED_CODES)
+        return rerun_code if self.run_exit_code in COMPLETED_CODES and is_stopped else self.run_exit_code
+
+    @property
+    def exit_code(self) -> int:
+        """The worst of run and evaluation, or the run's code if it did not complete.
+
+        A Prometheus metric without a value is inconclusive even if it is too new to evaluate.
+        """
+        if self.combined_run_code not in COMPLETED_CODES:
+            return self.combined_run_code
+        queries_code = ExitCode.INCONCLUSIVE if self.unmeasured else ExitCode.PASS
+        codes = (self.run_exit_code, regression_render.get_history_exit_code(self.evaluations, 0), queries_code)
+        return next(code for code in _WORST_FIRST if code in codes)
+
+
+def describe_run_problem(nightly: NightlyResult) -> str:
+    """Return why measurements are missing, or ""."""
+    if _was_killed(nightly):
+        return "the run was killed, and its load is not proven dead"
+    if nightly.run_exit_code not in COMPLETED_CODES:
+        return _EXIT_REASONS.get(nightly.run_exit_code, "the run ended with an error")
+    if nightly.problem:
+        return nightly.problem
+    if not nightly.measurement_counts[0]:
+        return "no measurement is valid"
+    return f"Prometheus returned no value for {len(nightly.unmeasured)} metric(s)" if nightly.unmeasured else ""
+
+
+def describe_missing_values(nightly: NightlyResult) -> Iterator[str]:
+    """Yield each reason for a missing Prometheus value once, with its metrics."""
+    by_reason: dict[str, list[str]] = {}
+    for name, reason in nightly.unmeasured.items():
+        by_reason.setdefault(reason, []).append(name)
+    for reason, names in by_reason.items():
+        subject = ", ".join(names) if len(names) <= regression_render.MAX_NAMED_METRICS else f"{len(names)} metrics"
+        yield f"{subject}: {reason}"
+
+
+def _was_killed(nightly: NightlyResult) -> bool:
+    """Return whether an unhandled signal ended the run, such as the OOM killer's."""
+    return nightly.run_exit_code > SIGNAL_EXIT_BASE and nightly.run_exit_code not in _EXIT_REASONS
+
+
+def is_load_possibly_alive(nightly: NightlyResult) -> bool:
+    return nightly.run_exit_code == ExitCode.NOT_PROVEN_DEAD or _was_killed(nightly)
+
+
+def format_run_headline(nightly: NightlyResult) -> str:
+    """Summarise the run in one line."""
+    valid, total = nightly.measurement_counts
+    summary = f"{valid} of {total} measurements valid" if valid else "nothing measured"
+    return _format_headline(nightly, summary)
+
+
+def _format_headline(nightly: NightlyResult, summary: str) -> str:
+    name = "no run" if nightly.run_exit_code in NOT_STARTED_CODES else "run ?"
+    name = f"run {nightly.run_id}" if nightly.run_id else name
+    reason = f": {describe_run_problem(nightly)}" if describe_run_problem(nightly) else ""
+    return f"{name}, exit code {nightly.run_exit_code}, {summary}{reason}"
+
+
+def format_rerun_headline(nightly: NightlyResult) -> str:
+    """Summarise the rerun in one line; "" if there was none."""
+    summary = "suspected phases only"
+    return "" if nightly.rerun is None else _format_headline(nightly.rerun, summary)
+
+
+def describe_rerun_checks(nightly: NightlyResult) -> dict[str, str]:
+    """Describe the rerun's result for each suspected metric."""
+    return {
+        name: _RERUN_TEMPLATES[check.outcome].format(format_compact(check.value))
+        for name, check in nightly.rerun_checks.items()
+    }
+
+
+def render_nightly_text(nightly: NightlyResult) -> str:
+    """Render for a terminal, with the verdict last."""
+    return "\n".join(_render_text_lines(nightly)) + "\n"
+
+
+def _render_text_lines(nightly: NightlyResult) -> Iterator[str]:
+    yield from format_row("NIGHTLY", format_run_headline(nightly))
+    if nightly.problem and nightly.problem != describe_run_problem(nightly):
+        yield from format_row("PROBLEM", nightly.problem)
+    for description in describe_missing_values(nightly):
+        yield from format_row("NO VALUE", description)
+    if format_rerun_headline(nightly):
+        yield from format_row("RERUN", format_rerun_headline(nightly))
+    if nightly.history.runs:
+        yield from regression_render.render_changepoints_body(nightly.history, nightly.evaluations, 0, nightly.context)
+    yield RULE
+    verdict = exit_code_to_verdict(nightly.exit_code).upper()
+    yield from format_row("VERDICT", f"{verdict}  exit code {nightly.exit_code}")
+    yield from regression_render.render_verdict_reasons(
+        nightly.history, nightly.evaluations, 0, describe_rerun_checks(nightly)
+    )
+    if suggest_next_command(nightly):
+        yield from format_row("NEXT", suggest_next_command(nightly))
+
+
+def suggest_next_command(nightly: NightlyResult) -> str:
+    """Return the command to run next, or "" if the run's own output is more useful."""
+    if is_load_possibly_alive(nightly):
+        return f"stressor abort --run {nightly.run_id}" if nightly.run_id else "stressor abort"
+    if nightly.rerun and is_load_possibly_alive(nightly.rerun):
+        return suggest_next_command(nightly.rerun)
+    if nightly.run_id:
+        return f"stressor report {nightly.run_id}"
+    return "stressor preflight" if nightly.run_exit_code == ExitCode.REFUSED else ""
+
+
+def render_nightly_json(nightly: NightlyResult) -> str:
+    """Render the run and the `changepoints` document as one JSON object."""
+    valid, total = nightly.measurement_counts
+    code = nightly.exit_code
+    payload = {
+        "run": nightly.run_id or None,
+        "run_exit_code": nightly.run_exit_code,
+        "took_s": round(nightly.took_s, 3),
+        "figures": total,
+        "figures_that_count": valid,
+        "not_measured": describe_run_problem(nightly) or None,
+        "problem": nightly.problem or None,
+        "again": _rerun_to_dict(nightly),
+        **({"no_value": dict(nightly.unmeasured)} if nightly.unmeasured else {}),
+        **regression_render.changepoints_to_dict(nightly.history, nightly.evaluations, 0, nightly.context),
+    }
+    return render_json_document(exit_code_to_verdict(code), code, suggest_next_command(nightly) or None, payload)
+
+
+def _rerun_to_dict(nightly: NightlyResult) -> dict[str, Any] | None:
+    rerun = nightly.rerun
+    if rerun is None:
+        return None
+    return {
+        "run": rerun.run_id or None,
+        "run_exit_code": rerun.run_exit_code,
+        "took_s": round(rerun.took_s, 3),
+        "not_measured": describe_run_problem(rerun) or None,
+        "suspects": [{"metric": name, **wire.to_dict(check)} for name, check in nightly.rerun_checks.items()],
+    }

@@ -1,0 +1,1 @@
+"""Pressure stall information (PSI): status, cost, and experiments that measure its overhead."""

@@ -1,0 +1,1 @@
+"""Crossover experiment: hosts alternate between PSI on and off."""

@@ -1,0 +1,1 @@
+"""Rolling reboots that change the PSI kernel setting."""

@@ -1,0 +1,1 @@
+"""Detects regressions in the history of runs."""

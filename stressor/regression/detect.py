@@ -1,0 +1,307 @@
+"""Evaluate a run history: unacknowledged regressions, changes that are new in the latest run, and reruns."""
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from enum import StrEnum
+from hashlib import blake2b
+from math import nan
+from struct import pack
+from types import MappingProxyType
+
+from stressor import wire
+from stressor.regression.model import RunHistory, get_data_points
+from stressor.stats.changepoint import (
+    ChangePoint,
+    ChangeStatus,
+    DataPoint,
+    DetectionRules,
+    MetricEvaluation,
+    detect_changes,
+    is_open_regression,
+)
+
+# The evaluation cache. An entry is ignored if its values or rules have changed.
+
+
+@wire.names("nights digest judgement")
+@dataclass(frozen=True, slots=True)
+class CachedEvaluation:
+    """The evaluation of a metric's first `point_count` points. `digest` covers their values and the rules."""
+
+    point_count: int
+    digest: str
+    evaluation: MetricEvaluation
+
+
+def cache_evaluation(
+    points: Sequence[DataPoint], rules: DetectionRules, evaluation: MetricEvaluation
+) -> CachedEvaluation:
+    """Build a cache entry for `detect_changes_cached`."""
+    return CachedEvaluation(len(points), _hash_points(points, rules), evaluation)
+
+
+def detect_changes_cached(
+    points: Sequence[DataPoint], rules: DetectionRules, cached: CachedEvaluation | None
+) -> MetricEvaluation:
+    """Like `detect_changes`, but much faster if `cached` covers a prefix of `points`.
+
+    The digest covers every cached point, because up to 20 later points decide whether one is an outlier.
+    """
+    if cached is None or cached.digest != _hash_points(points[: cached.point_count], rules):
+        return detect_changes(points, rules)
+    if cached.point_count == len(points):
+        return cached.evaluation
+    return detect_changes(points, rules, cached.evaluation.checkpoint)
+
+
+def _hash_points(points: Sequence[DataPoint], rules: DetectionRules) -> str:
+    values = [nan if point.value is None else point.value for point in points]
+    packed = pack(f"{len(values) + 2}d", rules.precision, rules.max_p, *values)
+    return blake2b(packed, digest_size=16, person=rules.worse.encode()).hexdigest()
+
+
+ACK_TOLERANCE_RUNS = 3
+"""How far a change point may move as runs are added. With 1, 6 of 160 acks stopped matching; with 3, none (steps of 15
+to 50 %, noise of 5 and 10 %, 50 further runs)."""
+
+
+@dataclass(frozen=True, slots=True)
+class Ack:
+    """An acknowledgement that `metric` changed in `run`. It expires at the Unix time `until_s`."""
+
+    metric: str
+    run: str
+    reason: str
+    until_s: float
+
+
+@dataclass(frozen=True, slots=True)
+class AcknowledgedRegression:
+    """A regression and the ack that matches it."""
+
+    metric: str
+    change: ChangePoint
+    ack: Ack
+
+
+class AckMismatch(StrEnum):
+    """The first thing that an acknowledgement names and the history does not have."""
+
+    METRIC = "metric"
+    RUN = "run"
+    REGRESSION = "regression"
+
+
+@dataclass(frozen=True, slots=True)
+class UnmatchedAck:
+    """An acknowledgement that has no effect."""
+
+    ack: Ack
+    mismatch: AckMismatch
+
+
+@dataclass(frozen=True, slots=True)
+class RegressionStatus:
+    """The state of a history after its latest run.
+
+    `evaluations` has only the changes to report: suspected or unacknowledged regressions, and resolutions and
+    improvements that are new in the latest run. `cache` has the full evaluations for the next run.
+    """
+
+    evaluations: Mapping[str, MetricEvaluation]
+    acknowledged: tuple[AcknowledgedRegression, ...] = ()
+    expired: tuple[AcknowledgedRegression, ...] = ()
+    cache: Mapping[str, CachedEvaluation] = field(default_factory=dict)
+
+
+def evaluate_regressions(
+    history: RunHistory, acks: Sequence[Ack], cache: Mapping[str, CachedEvaluation] = MappingProxyType({})
+) -> RegressionStatus:
+    """Return unacknowledged regressions, and the changes first seen in the latest run.
+
+    Acks expire by the latest run's start time. `cache` saves time and never changes the result.
+    """
+    evaluations: dict[str, MetricEvaluation] = {}
+    acknowledged: list[AcknowledgedRegression] = []
+    new_cache: dict[str, CachedEvaluation] = {}
+    for name, metric in history.metrics.items():
+        points = get_data_points(history, metric)
+        previous = detect_changes_cached(points[:-1], metric.rules, cache.get(name))
+        current = detect_changes(points, metric.rules, previous.checkpoint)
+        new_cache[name] = cache_evaluation(points, metric.rules, current)
+        matched_acks = _match_acks(history, current.changes, [entry for entry in acks if entry.metric == name])
+        acknowledged += (
+            AcknowledgedRegression(name, current.changes[index], ack) for index, ack in matched_acks.items()
+        )
+        reportable = (
+            entry
+            for index, entry in enumerate(current.changes)
+            if _is_reportable(entry, previous.changes) and not _is_ack_active(matched_acks.get(index), history)
+        )
+        evaluations[name] = replace(current, changes=tuple(reportable))
+    return RegressionStatus(
+        evaluations,
+        tuple(entry for entry in acknowledged if _is_ack_active(entry.ack, history)),
+        tuple(entry for entry in acknowledged if not _is_ack_active(entry.ack, history)),
+        new_cache,
+    )
+
+
+def find_unmatched_acks(
+    history: RunHistory, acks: Sequence[Ack], cache: Mapping[str, CachedEvaluation]
+) -> tuple[UnmatchedAck, ...]:
+    """Return the acknowledgements that match no open regression. `cache` is `RegressionStatus.cache`."""
+    runs = {run.name: index for index, run in enumerate(history.runs) if run.name}
+    unmatched = []
+    for ack in acks:
+        if ack.metric not in cache:
+            unmatched.append(UnmatchedAck(ack, AckMismatch.METRIC))
+        elif ack.run not in runs:
+            unmatched.append(UnmatchedAck(ack, AckMismatch.RUN))
+        elif _find_acked_change(cache[ack.metric].evaluation.changes, runs[ack.run]) is None:
+            unmatched.append(UnmatchedAck(ack, AckMismatch.REGRESSION))
+    return tuple(unmatched)
+
+
+def _is_ack_active(ack: Ack | None, history: RunHistory) -> bool:
+    return ack is not None and history.runs[-1].at_s < ack.until_s
+
+
+def _is_reportable(change: ChangePoint, previous: Sequence[ChangePoint]) -> bool:
+    is_unresolved = change.regression and change.status is not ChangeStatus.RESOLVED
+    return is_unresolved or is_new_change(change, previous)
+
+
+def is_new_change(change: ChangePoint, previous: Sequence[ChangePoint]) -> bool:
+    """Return whether the change or its status is new since `previous`. Its position may have moved by one run."""
+    return not any(
+        (earlier.status, earlier.regression) == (change.status, change.regression)
+        and abs(earlier.first_after - change.first_after) <= 1
+        for earlier in previous
+    )
+
+
+def _match_acks(history: RunHistory, changes: Sequence[ChangePoint], acks: Sequence[Ack]) -> dict[int, Ack]:
+    """Map change positions to their acks. Of several, the one that expires last wins."""
+    runs = {run.name: index for index, run in enumerate(history.runs) if run.name}
+    matched: dict[int, Ack] = {}
+    for ack in sorted(acks, key=lambda entry: entry.until_s):
+        run = runs.get(ack.run)
+        position = None if run is None else _find_acked_change(changes, run)
+        if position is not None:
+            matched[position] = ack
+    return matched
+
+
+def _find_acked_change(changes: Sequence[ChangePoint], run: int) -> int | None:
+    """Return the position of the nearest regression within ACK_TOLERANCE_RUNS of `run`, or None if it is resolved."""
+    near = {
+        abs(change.first_after - run): index
+        for index, change in reversed(list(enumerate(changes)))
+        if change.regression
+        and change.last_before - ACK_TOLERANCE_RUNS < run <= change.first_after + ACK_TOLERANCE_RUNS
+    }
+    position = near[min(near)] if near else None
+    return None if position is None or changes[position].status is ChangeStatus.RESOLVED else position
+
+
+# Status transitions, so that each is notified once.
+
+
+@dataclass(frozen=True, slots=True)
+class RegressionUpdate:
+    """A regression that the latest run first suspects, confirms or resolves, or whose ack has just expired."""
+
+    metric: str
+    change: ChangePoint
+    expired: Ack | None = None
+
+
+def find_regression_updates(
+    history: RunHistory, evaluations: Mapping[str, MetricEvaluation], expired: Sequence[AcknowledgedRegression]
+) -> tuple[RegressionUpdate, ...]:
+    """Return the updates, confirmed first and resolved last. The arguments come from `RegressionStatus`."""
+    updates = {(update.metric, update.change.first_after): update for update in _find_newly_expired(history, expired)}
+    for name, change in _find_new_regressions(history, evaluations):
+        updates.setdefault((name, change.first_after), RegressionUpdate(name, change))
+    return tuple(sorted(updates.values(), key=_rank_update))
+
+
+def _rank_update(update: RegressionUpdate) -> int:
+    order = (ChangeStatus.CONFIRMED, ChangeStatus.SUSPECT, ChangeStatus.RESOLVED)
+    return order.index(update.change.status)
+
+
+def _find_newly_expired(history: RunHistory, expired: Sequence[AcknowledgedRegression]) -> Iterator[RegressionUpdate]:
+    """Yield the regressions whose ack was still active at the previous run."""
+    earlier_s = [run.at_s for run in history.runs[-2:-1]]
+    for regression in expired:
+        if is_open_regression(regression.change) and any(at_s < regression.ack.until_s for at_s in earlier_s):
+            yield RegressionUpdate(regression.metric, regression.change, regression.ack)
+
+
+def _find_new_regressions(
+    history: RunHistory, evaluations: Mapping[str, MetricEvaluation]
+) -> Iterator[tuple[str, ChangePoint]]:
+    """Re-evaluate without the latest run, but only the metrics that have a regression."""
+    for name, evaluation in evaluations.items():
+        regressions = [change for change in evaluation.changes if change.regression]
+        if not regressions:
+            continue
+        metric = history.metrics[name]
+        previous = detect_changes(get_data_points(history, metric)[:-1], metric.rules).changes
+        yield from ((name, change) for change in regressions if is_new_change(change, previous))
+
+
+# Reruns of a suspected phase.
+#
+# A rerun shares the conditions of its night, such as a neighbour's backup or a failing disk. So it cannot confirm a
+# change, and is not a separate data point (Hurlbert, "Pseudoreplication and the design of ecological field experiments",
+# 1984). It can refute one: a lasting change would still be there an hour later.
+
+RERUN_SUITE_SUFFIX = "-again"
+"""Reruns are stored as a separate suite."""
+REFUTED_BELOW_RATIO = 0.25
+"""Share of the first run's difference. Noise exaggerates most suspects: of lasting 30 % changes with 10 % noise, 0.5
+would refute one in four, and 0.25 one in fifty."""
+_MAX_SUITE_NAME_CHARS = 40
+"""As in `config.schema`."""
+
+
+class RerunOutcome(StrEnum):
+    """REPRODUCED: the rerun alone would be suspected too. REFUTED: less than REFUTED_BELOW_RATIO of the difference
+    remains. UNKNOWN: the rerun has no valid value."""
+
+    REPRODUCED = "shown"
+    REFUTED = "gone"
+    INCONCLUSIVE = "between"
+    UNKNOWN = "unknown"
+
+
+def get_rerun_suite_name(suite: str) -> str:
+    return suite[: _MAX_SUITE_NAME_CHARS - len(RERUN_SUITE_SUFFIX)] + RERUN_SUITE_SUFFIX
+
+
+def find_suspects(evaluations: Mapping[str, MetricEvaluation], newest: int) -> dict[str, ChangePoint]:
+    """Return, by metric, the suspected regressions that start in the run at index `newest`."""
+    return {
+        name: change
+        for name, evaluation in evaluations.items()
+        for change in evaluation.changes
+        if change.regression and change.status is ChangeStatus.SUSPECT and change.first_after == newest
+    }
+
+
+def classify_rerun(
+    points: Sequence[DataPoint], rules: DetectionRules, suspect: ChangePoint, value: float | None
+) -> RerunOutcome:
+    """Classify a rerun by evaluating its `value` in place of the latest point."""
+    first = points[-1].value
+    if value is None or first is None:
+        return RerunOutcome.UNKNOWN
+    evaluation = detect_changes([*points[:-1], points[-1]._replace(value=value)], rules)
+    rerun_suspect = find_suspects({"": evaluation}, len(points) - 1).get("")
+    if rerun_suspect and (rerun_suspect.after > rerun_suspect.before) == (suspect.after > suspect.before):
+        return RerunOutcome.REPRODUCED
+    remaining_ratio = (value - suspect.before) / (first - suspect.before)
+    return RerunOutcome.REFUTED if remaining_ratio < REFUTED_BELOW_RATIO else RerunOutcome.INCONCLUSIVE

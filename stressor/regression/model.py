@@ -1,0 +1,111 @@
+"""The history that regression detection evaluates, whatever its source, and each metric's worse direction."""
+
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass, replace
+
+from stressor.history.model import PROMETHEUS_PREFIXES
+from stressor.stats.changepoint import (
+    MIN_DATA_POINTS,
+    DataPoint,
+    DetectionRules,
+    MetricEvaluation,
+    WorseDirection,
+    detect_changes,
+)
+
+
+@dataclass(frozen=True, slots=True)
+class HistoryRun:
+    """A run that started at the Unix time `at_s`. Its ID and build URL are empty if unknown."""
+
+    at_s: float
+    name: str = ""
+    build_url: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class MetricSeries:
+    """One value per run of the history; None if missing or invalid.
+
+    Only files set the other two: `labels` has each run's labels, and `infinite` the positions of infinite values, which
+    are None in `values`.
+    """
+
+    values: tuple[float | None, ...]
+    rules: DetectionRules
+    labels: tuple[Mapping[str, str], ...] = ()
+    infinite: tuple[int, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class RunHistory:
+    """Runs in time order, and metrics by name."""
+
+    runs: tuple[HistoryRun, ...]
+    metrics: Mapping[str, MetricSeries]
+
+
+def evaluate_history(history: RunHistory) -> dict[str, MetricEvaluation]:
+    """Detect the changes of every metric."""
+    return {
+        name: detect_changes(get_data_points(history, metric), metric.rules) for name, metric in history.metrics.items()
+    }
+
+
+def flag_infinite_values(history: RunHistory, results: Mapping[str, MetricEvaluation]) -> dict[str, MetricEvaluation]:
+    """Mark a metric as unknown if its newest value, or more than one recent value, is infinite.
+    A quantile above a histogram's last bucket is infinite, so this may hide a regression."""
+    flagged = dict(results)
+    newest = len(history.runs) - 1
+    for name, metric in history.metrics.items():
+        recent = [index for index in metric.infinite if index > newest - MIN_DATA_POINTS]
+        if len(recent) > 1 or newest in recent:
+            window = min(MIN_DATA_POINTS, len(history.runs))
+            reason = (
+                f"infinite in {len(recent)} of the last {window} runs. Check the source, for "
+                "example the histogram's highest bucket"
+            )
+            flagged[name] = replace(results[name], unknown=reason)
+    return flagged
+
+
+def find_changed_labels(metric: MetricSeries, before: int, after: int) -> dict[str, tuple[str, str]]:
+    """Return the labels that differ between two runs, with both values."""
+    if not metric.labels:
+        return {}
+    old, new = metric.labels[before], metric.labels[after]
+    return {name: (old[name], new[name]) for name in old if old[name] != new[name]}
+
+
+def get_data_points(history: RunHistory, metric: MetricSeries) -> list[DataPoint]:
+    """Pair the metric's values with the start times of their runs."""
+    starts_s = [run.at_s for run in history.runs]
+    return list(map(DataPoint._make, zip(starts_s, metric.values, strict=True)))
+
+
+# The worse direction follows from the name's suffix, so a new measurement needs an entry only if its unit misleads.
+
+SPREAD_MEASUREMENTS = frozenset({"node_pods_per_s"})
+"""Measurements whose interval is the spread across hosts, not an uncertainty."""
+
+_DIRECTION_BY_SUFFIX = (
+    # The load's duration and volume should stay as requested.
+    (r"held_s|written_bytes", WorseDirection.EITHER),
+    (r"requests_made_count", WorseDirection.LOWER),
+    # Pod throughput relative to the host's.
+    (r"pod_of_host_\w+_ratio", WorseDirection.LOWER),
+    (r"available_\w+_bytes", WorseDirection.LOWER),
+    (r"etcd_db_\w+_bytes|resident_bytes", WorseDirection.HIGHER),
+    (r"_(?:per_s|iops|bps|cores)", WorseDirection.LOWER),
+    (r"_(?:s|ratio|count)", WorseDirection.HIGHER),
+)
+"""The first match wins."""
+
+
+def infer_worse_direction(name: str) -> WorseDirection | None:
+    """Return None if the measurement's name does not imply a direction."""
+    for direction, prefix in PROMETHEUS_PREFIXES.items():
+        if name.startswith(prefix):
+            return direction
+    return next((direction for suffix, direction in _DIRECTION_BY_SUFFIX if re.search(rf"(?:{suffix})\Z", name)), None)

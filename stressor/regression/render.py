@@ -1,0 +1,420 @@
+"""Render change points as text and JSON. The table has those of Orion's columns that fit a terminal."""
+
+import difflib
+from bisect import bisect_left
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from types import MappingProxyType
+from typing import Any
+
+from stressor import wire
+from stressor.cluster import config_snapshot
+from stressor.common.text import (
+    RULE,
+    escape_to_ascii,
+    format_compact,
+    format_item,
+    format_row,
+    format_timestamp,
+    render_json_document,
+    render_table,
+)
+from stressor.common.verdict import merge_verdicts
+from stressor.errors import ExitCode
+from stressor.history.compare import RunDiff
+from stressor.history.render import COMPARISON_WARNINGS, format_version_change
+from stressor.model import Verdict
+from stressor.profiling import render as profiling_render
+from stressor.regression.detect import AckMismatch, AcknowledgedRegression, UnmatchedAck
+from stressor.regression.model import MetricSeries, RunHistory, find_changed_labels
+from stressor.stats.changepoint import (
+    MIN_BASELINE_RUNS,
+    MIN_DATA_POINTS,
+    ChangePoint,
+    ChangeStatus,
+    MetricEvaluation,
+    WorseDirection,
+    is_open_regression,
+)
+
+TABLE_COLUMNS = ("ID", "timestamp", "value", "is_changepoint", "delta")
+MIN_SHOWN_P = 1e-15
+RUNS_SHOWN_AFTER_CHANGE = 2
+MAX_NAMED_METRICS = 5
+"""Per reason, in text output. JSON lists all."""
+MAX_SHOWN_RATIO = 1000
+"""Above this ratio the old level was nearly zero, so the absolute change is shown."""
+_EXIT_CODES = {Verdict.PASS: ExitCode.PASS, Verdict.UNKNOWN: ExitCode.INCONCLUSIVE, Verdict.FAIL: ExitCode.REGRESSION}
+_DIRECTION_LABELS = {
+    WorseDirection.HIGHER: "higher is worse",
+    WorseDirection.LOWER: "lower is worse",
+    WorseDirection.EITHER: "any change is worse",
+}
+
+Evaluations = Mapping[str, MetricEvaluation]
+
+
+@dataclass(frozen=True, slots=True)
+class RegressionContext:
+    """What is known about a history besides its values.
+
+    `cluster`, `suite` and `causes` are empty for a file. `too_new` maps metrics that are not evaluated yet to their
+    number of runs. `causes` and `profiles` are keyed by metric and the change's first run. `label_columns` are a file's
+    non-metric columns.
+    """
+
+    cluster: str = ""
+    suite: str = ""
+    too_new: Mapping[str, int] = field(default_factory=dict)
+    acknowledged: Sequence[AcknowledgedRegression] = ()
+    expired: Sequence[AcknowledgedRegression] = ()
+    causes: Mapping[tuple[str, int], RunDiff] = field(default_factory=dict)
+    profiles: Mapping[tuple[str, int], Sequence[profiling_render.ProfileRegression]] = field(default_factory=dict)
+    label_columns: Sequence[str] = ()
+    unmatched_acks: Sequence[UnmatchedAck] = ()
+
+    def with_unmatched_acks(self, unmatched: Sequence[UnmatchedAck]) -> "RegressionContext":
+        """Add them, except those for metrics that are too new to be evaluated."""
+        acks = tuple(entry for entry in unmatched if entry.ack.metric not in self.too_new)
+        return replace(self, unmatched_acks=acks)
+
+    def select_metrics(self, names: Sequence[str]) -> "RegressionContext":
+        return replace(self, too_new={name: n for name, n in self.too_new.items() if name in names})
+
+
+EMPTY_CONTEXT = RegressionContext()
+
+
+def get_history_verdict(evaluations: Evaluations, since: int) -> Verdict:
+    """FAIL if a metric has an open regression from run `since` on; UNKNOWN if a latest value was not evaluated."""
+    return merge_verdicts(evaluation.get_verdict(since) for evaluation in evaluations.values())
+
+
+def get_history_exit_code(evaluations: Evaluations, since: int) -> ExitCode:
+    return _EXIT_CODES[get_history_verdict(evaluations, since)]
+
+
+def render_changepoints_text(
+    history: RunHistory, evaluations: Evaluations, since: int, context: RegressionContext = EMPTY_CONTEXT
+) -> str:
+    """Render each metric with a change from run `since` on, then the verdict."""
+    lines = (
+        *render_changepoints_body(history, evaluations, since, context),
+        RULE,
+        *_render_verdict(history, evaluations, since),
+    )
+    return "\n".join(lines) + "\n"
+
+
+def render_changepoints_body(
+    history: RunHistory, evaluations: Evaluations, since: int, context: RegressionContext
+) -> Iterator[str]:
+    """Render everything above the verdict."""
+    if context.suite:
+        scope = f"suite {context.suite} on {context.cluster}, {len(history.runs)} runs"
+        yield from format_row("HISTORY", f"{scope} up to {format_timestamp(history.runs[-1].at_s)}")
+        yield ""
+    changed = {name: _list_recent_changes(entry, since) for name, entry in evaluations.items()}
+    for name, changes in changed.items():
+        if changes:
+            yield from _render_metric(history, name, changes, evaluations[name], context)
+            yield ""
+    yield from _render_unknown_metrics(evaluations)
+    if context.too_new:
+        reason = f"fewer than {MIN_DATA_POINTS} runs have measured them"
+        yield from format_row("TOO NEW", f"{len(context.too_new)} metrics: {reason}")
+    for regression in context.acknowledged:
+        yield from format_row(
+            "ACKED",
+            f"{describe_acknowledged(history, regression)}; until {format_ack_expiry(regression)}: {regression.ack.reason}",
+        )
+    for regression in context.expired:
+        until = f"was acknowledged until {format_ack_expiry(regression)}: {regression.ack.reason}"
+        yield from format_row("EXPIRED", f"{describe_acknowledged(history, regression)}; {until}")
+    for entry in context.unmatched_acks:
+        yield from format_row("UNMATCHED", _describe_unmatched_ack(history, entry))
+    yield from _list_skipped_values(history, evaluations, since)
+    if context.label_columns:
+        yield from format_row("LABELS", f"columns not read as metrics: {', '.join(context.label_columns)}")
+    not_unchanged = {entry.metric for entry in context.acknowledged}
+    not_unchanged |= {name for name, changes in changed.items() if changes or evaluations[name].unknown}
+    yield from format_row("UNCHANGED", f"{len(evaluations.keys() - not_unchanged)} of {len(evaluations)} metrics")
+
+
+def _describe_unmatched_ack(history: RunHistory, entry: UnmatchedAck) -> str:
+    ack = entry.ack
+    subject = f"the ack for {ack.metric} in run {ack.run} matches no"
+    if entry.mismatch is AckMismatch.METRIC:
+        similar = difflib.get_close_matches(ack.metric, history.metrics, n=1)
+        advice = f"Did you mean {similar[0]}?" if similar else "Correct or remove it"
+        return f"{subject} metric. {advice}"
+    if entry.mismatch is AckMismatch.REGRESSION:
+        return f"{subject} open regression. Correct its run, or remove it"
+    if any(run.name for run in history.runs):
+        return f"{subject} run. Use the run that is shown as `first after`"
+    return f"{subject} run. Add a column `run` to the file"
+
+
+def _list_skipped_values(history: RunHistory, results: Evaluations, since: int) -> Iterator[str]:
+    """Yield a line for each metric with measured values that were not evaluated."""
+    for name, result in results.items():
+        for positions, reason in (
+            (history.metrics[name].infinite, "the value is infinite"),
+            (result.short_baseline, f"a baseline needs {MIN_BASELINE_RUNS} runs at one level"),
+        ):
+            recent = [index for index in positions if index >= since]
+            if recent:
+                runs = f"{len(recent)} run{'s' * (len(recent) > 1)}"
+                start = format_timestamp(history.runs[recent[0]].at_s)
+                yield from format_row("SKIPPED", f"{name}: {runs} from {start} on: {reason}")
+
+
+def _render_unknown_metrics(evaluations: Evaluations) -> Iterator[str]:
+    """Name each metric, or give a count if many share a reason."""
+    by_reason: dict[str, list[str]] = {}
+    for name, evaluation in evaluations.items():
+        if evaluation.unknown:
+            by_reason.setdefault(evaluation.unknown, []).append(name)
+    for reason, names in by_reason.items():
+        subjects = names if len(names) <= MAX_NAMED_METRICS else [f"{len(names)} metrics"]
+        for name in subjects:
+            yield from format_row("UNKNOWN", f"{name}: {reason}")
+
+
+def describe_acknowledged(history: RunHistory, regression: AcknowledgedRegression) -> str:
+    when = format_timestamp(history.runs[regression.change.first_after].at_s)
+    return f"{regression.metric} {format_change_delta(regression.change)} since {when}"
+
+
+def format_ack_expiry(regression: AcknowledgedRegression) -> str:
+    return format_timestamp(regression.ack.until_s)[:10]
+
+
+def _list_recent_changes(evaluation: MetricEvaluation, since: int) -> list[ChangePoint]:
+    return [change for change in evaluation.changes if change.first_after >= since]
+
+
+def _render_metric(
+    history: RunHistory,
+    name: str,
+    changes: Sequence[ChangePoint],
+    evaluation: MetricEvaluation,
+    context: RegressionContext,
+) -> Iterator[str]:
+    metric = history.metrics[name]
+    measured = sum(value is not None for value in metric.values)
+    runs = f"measured by {measured} of {len(metric.values)} runs"
+    yield from format_row("METRIC", f"{name}: {_DIRECTION_LABELS[metric.rules.worse]}, {runs}")
+    marked_runs = list(mark_change_runs(metric, changes))
+    rows = [
+        (str(index), format_timestamp(history.runs[index].at_s), format_compact(metric.values[index]), *cells)
+        for index, *cells in marked_runs
+    ]
+    yield from render_table(TABLE_COLUMNS, rows)
+    for change in changes:
+        yield from _render_change_details(history, change)
+        labels = find_changed_labels(metric, change.last_before, change.first_after)
+        for label, (old, new) in labels.items():
+            yield from format_item(f"changed: {label} {old or '(empty)'} -> {new or '(empty)'}", 4)
+        for cause in describe_causes(context, name, change):
+            # Do not wrap a path: it could not be opened.
+            yield from [f"      {escape_to_ascii(cause)}"] if cause[:1] == "/" else format_item(cause, 4)
+    for index in evaluation.outliers:
+        if any(index == marked_run[0] for marked_run in marked_runs):
+            when = format_timestamp(history.runs[index].at_s)
+            yield from format_item(f"run {index}, {when}: {format_compact(metric.values[index])} is an outlier")
+
+
+def mark_change_runs(metric: MetricSeries, changes: Sequence[ChangePoint]) -> Iterator[tuple[int, str, str]]:
+    """Yield the index of each run around a change, with status and delta on the change's first run."""
+    marks = {change.first_after: (format_change_status(change), format_change_delta(change)) for change in changes}
+    for index in _select_runs_around(metric, changes):
+        yield index, *marks.get(index, ("", ""))
+
+
+def _select_runs_around(metric: MetricSeries, changes: Sequence[ChangePoint]) -> list[int]:
+    """Return the runs with a value around each change."""
+    measured = [index for index, value in enumerate(metric.values) if value is not None]
+    indexes: set[int] = set()
+    for change in changes:
+        first = bisect_left(measured, change.first_after)
+        indexes.update(measured[bisect_left(measured, change.last_before) : first + 1 + RUNS_SHOWN_AFTER_CHANGE])
+    return sorted(indexes)
+
+
+def _render_change_details(history: RunHistory, change: ChangePoint) -> Iterator[str]:
+    last, first = history.runs[change.last_before], history.runs[change.first_after]
+    levels = f"{format_compact(change.before)} -> {format_compact(change.after)}"
+    between = f"between {format_timestamp(last.at_s)} and {format_timestamp(first.at_s)}"
+    yield from format_item(f"{levels} {between}, p {format_p_value(change.p)}")
+    skipped = change.first_after - change.last_before - 1
+    if skipped:
+        yield from format_item(f"runs between them without a valid value: {skipped}", 4)
+    if change.resolved_by is not None:
+        yield from format_item(f"resolved by {format_timestamp(history.runs[change.resolved_by].at_s)}", 4)
+    for label, run in (("last before", last), ("first after", first)):
+        if run.name or run.build_url:
+            yield from format_item(f"{label}: {run.name}", 4)
+        if run.build_url:
+            # Do not wrap a link: it could not be opened.
+            yield f"      {escape_to_ascii(run.build_url)}"
+
+
+def describe_causes(context: RegressionContext, name: str, change: ChangePoint) -> Iterator[str]:
+    """Yield a line for each recorded possible cause of a change."""
+    yield from _describe_run_diff(context, name, change)
+    yield from profiling_render.format_profile_regressions(context.profiles.get((name, change.first_after), ()))
+
+
+def _describe_run_diff(context: RegressionContext, name: str, change: ChangePoint) -> Iterator[str]:
+    diff = context.causes.get((name, change.first_after))
+    if diff is None:
+        return
+    yield from (f"changed: {format_version_change(version_change)}" for version_change in diff.version_changes)
+    yield from (f"changed: {line}" for line in config_snapshot.format_config_changes(diff.config_changes))
+    if diff.revision:
+        yield f"changed: revision {' -> '.join(diff.revision)}"
+    if diff.plan_changed:
+        yield f"changed: {COMPARISON_WARNINGS['plan']}"
+    if diff.versions_unknown:
+        yield "node versions are unknown for at least one of the runs"
+    elif not (diff.version_changes or diff.config_changes.changed or diff.revision or diff.plan_changed):
+        yield "no recorded version or setting changed between the runs"
+    yield from config_snapshot.format_unrecorded_topics(diff.config_changes)
+
+
+def format_p_value(p: float) -> str:
+    """Values below MIN_SHOWN_P are rounding noise."""
+    return f"{p:.1g}" if p >= MIN_SHOWN_P else f"< {MIN_SHOWN_P:.0g}"
+
+
+def format_change_status(change: ChangePoint) -> str:
+    """Return the text for Orion's `is_changepoint` column."""
+    if change.regression and change.status is ChangeStatus.CONFIRMED:
+        return "regression"
+    if change.regression:
+        return str(change.status)
+    return "better" if change.status is ChangeStatus.CONFIRMED else "better?"
+
+
+def format_change_delta(change: ChangePoint) -> str:
+    """Return a percentage of the old level, or the absolute change if that is meaningless."""
+    if change.ratio is None or change.ratio > MAX_SHOWN_RATIO:
+        difference = change.after - change.before
+        return f"{'+' if difference >= 0 else ''}{format_compact(difference)}"
+    return f"{100 * (change.ratio - 1):+.1f}%"
+
+
+def _render_verdict(history: RunHistory, evaluations: Evaluations, since: int) -> Iterator[str]:
+    code = get_history_exit_code(evaluations, since)
+    yield from format_row("VERDICT", f"{get_history_verdict(evaluations, since).upper()}  exit code {int(code)}")
+    yield from render_verdict_reasons(history, evaluations, since)
+
+
+def render_verdict_reasons(
+    history: RunHistory, evaluations: Evaluations, since: int, rerun_notes: Mapping[str, str] = MappingProxyType({})
+) -> Iterator[str]:
+    """Yield confirmed and suspected regressions. `rerun_notes` has each metric's rerun result."""
+    recent = [
+        (name, change) for name, evaluation in evaluations.items() for change in _list_recent_changes(evaluation, since)
+    ]
+    for name, change in recent:
+        when = format_timestamp(history.runs[change.first_after].at_s)
+        if is_open_regression(change):
+            yield from format_item(f"{name} {format_change_delta(change)} since {when}")
+        elif change.regression and change.status is ChangeStatus.SUSPECT:
+            note = rerun_notes.get(name, "run it again to confirm")
+            yield from format_item(f"{name} {format_change_delta(change)} in {when} only: {note}")
+
+
+def render_changepoints_json(
+    history: RunHistory, evaluations: Evaluations, since: int, context: RegressionContext = EMPTY_CONTEXT
+) -> str:
+    """Render the verdict and every metric with its changes."""
+    code = get_history_exit_code(evaluations, since)
+    return render_json_document(
+        get_history_verdict(evaluations, since), code, None, changepoints_to_dict(history, evaluations, since, context)
+    )
+
+
+def changepoints_to_dict(
+    history: RunHistory, evaluations: Evaluations, since: int, context: RegressionContext
+) -> dict[str, Any]:
+    """Return the JSON fields other than the verdict."""
+    return {
+        "cluster": context.cluster or None,
+        "suite": context.suite or None,
+        "too_new": dict(context.too_new),
+        "known": [_acknowledged_to_dict(history, entry) for entry in context.acknowledged],
+        "expired": [_acknowledged_to_dict(history, entry) for entry in context.expired],
+        "unmatched_acks": [
+            {"metric": entry.ack.metric, "run": entry.ack.run, "no_such": entry.mismatch}
+            for entry in context.unmatched_acks
+        ],
+        "ignored_columns": list(context.label_columns),
+        "metrics": [
+            {
+                "metric": name,
+                **wire.to_dict(history.metrics[name].rules),
+                "verdict": entry.get_verdict(since),
+                "unknown": entry.unknown or None,
+                "outliers": _list_runs(history, name, entry.outliers, since),
+                "infinite": _list_runs(history, name, history.metrics[name].infinite, since),
+                "short_baseline": _list_runs(history, name, entry.short_baseline, since),
+                "changes": [
+                    {**_change_to_dict(history, name, change), "causes": _causes_to_dict(context, name, change)}
+                    | _profiles_to_dict(context, name, change)
+                    for change in _list_recent_changes(entry, since)
+                ],
+            }
+            for name, entry in evaluations.items()
+        ],
+    }
+
+
+def _causes_to_dict(context: RegressionContext, name: str, change: ChangePoint) -> dict[str, Any] | None:
+    diff = context.causes.get((name, change.first_after))
+    return None if diff is None else wire.to_dict(diff)
+
+
+def _profiles_to_dict(context: RegressionContext, name: str, change: ChangePoint) -> dict[str, Any]:
+    profiles = context.profiles.get((name, change.first_after))
+    return {} if profiles is None else {"profiles": [wire.to_dict(profile) for profile in profiles]}
+
+
+def _acknowledged_to_dict(history: RunHistory, regression: AcknowledgedRegression) -> dict[str, Any]:
+    ack_fields = {"reason": regression.ack.reason, "expires": format_ack_expiry(regression)}
+    return {
+        "metric": regression.metric,
+        **ack_fields,
+        "change": _change_to_dict(history, regression.metric, regression.change),
+    }
+
+
+def _change_to_dict(history: RunHistory, name: str, change: ChangePoint) -> dict[str, Any]:
+    runs = {
+        key: None if index is None else _run_to_dict(history, name, index)
+        for key, index in (
+            ("last_before", change.last_before),
+            ("first_after", change.first_after),
+            ("resolved_by", change.resolved_by),
+        )
+    }
+    labels = find_changed_labels(history.metrics[name], change.last_before, change.first_after)
+    changed = {label: {"before": old, "after": new} for label, (old, new) in labels.items()}
+    return {**wire.to_dict(change), **runs, "changed_labels": changed}
+
+
+def _list_runs(history: RunHistory, name: str, positions: Sequence[int], since: int) -> list[dict[str, Any]]:
+    return [_run_to_dict(history, name, index) for index in positions if index >= since]
+
+
+def _run_to_dict(history: RunHistory, name: str, index: int) -> dict[str, Any]:
+    run = history.runs[index]
+    return {
+        "id": index,
+        "uuid": run.name or None,
+        "timestamp": format_timestamp(run.at_s),
+        "build_url": run.build_url or None,
+        "value": history.metrics[name].values[index],
+    }
