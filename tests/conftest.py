@@ -9,9 +9,13 @@ from pathlib import Path
 import pytest
 from hypothesis import settings
 
-from tests.lab.bed import LabHarness
-from tests.provenance import collect_provenance
-from tests.tiers import DEFAULT_PROFILE, mark_compat_tests, rank_by_lab_profile
+from stressor.model import Host, Role, Route
+from stressor.state import lifeline
+from stressor.state.lifeline import Lifeline
+from tests.e2e.harness import LabHarness
+from tests.support.paths import ROOT
+from tests.support.provenance import collect_provenance
+from tests.support.tiers import DEFAULT_PROFILE, mark_compat_tests, rank_by_lab_profile
 
 pytest_plugins = ["pytester"]
 
@@ -50,9 +54,20 @@ def record(request: pytest.FixtureRequest) -> Callable[[object], None]:
     def write_evidence(measurements: object) -> None:
         name = request.node.name.removeprefix("test_evidence_").replace("_", "-")
         document = {"evidence": name, **collect_provenance(), "figures": measurements}
-        folder = Path(__file__).resolve().parents[1] / "docs" / "evidence"
+        folder = ROOT / "docs" / "evidence"
         folder.mkdir(parents=True, exist_ok=True)
         (folder / f"{name}.json").write_text(json.dumps(document, indent=1) + "\n")
         print(json.dumps(document), file=sys.stderr)
 
     return write_evidence
+
+
+# Fixtures shared by the command-line tests.
+
+
+@pytest.fixture
+def state(tmp_path: Path) -> Path:
+    """A cluster of one host behind a closed port."""
+    role = frozenset({Role.CONTROL_PLANE})
+    lifeline.write_lifeline(tmp_path, Lifeline("c", 1.0, (Host("cp1", (Route("127.0.0.1", 1),), role),)))
+    return tmp_path

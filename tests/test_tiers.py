@@ -6,7 +6,7 @@ from functools import cache
 
 import pytest
 
-from tests.paths import ROOT
+from tests.support.paths import ROOT
 
 TESTS = ROOT / "tests"
 INVARIANTS = {

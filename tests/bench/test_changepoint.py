@@ -1,15 +1,13 @@
 """Tests for the change-point benchmark and its section of docs/changepoint.md."""
 
 import json
-from pathlib import Path
 
 from bench.changepoint.measure import count_alarms, measure_false_alarms, measure_power
 from bench.changepoint.page import render
 from bench.changepoint.series import generate_stable
 from bench.section import read_section
 from stressor.stats.changepoint import DetectionRules
-
-ROOT = Path(__file__).resolve().parents[2]
+from tests.support.paths import ROOT
 
 
 def test_page_shows_recorded_results() -> None:

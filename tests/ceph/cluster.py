@@ -1,7 +1,7 @@
 """A live Ceph on loopback, from the packages that scripts/unpack-ceph.sh unpacks.
 
 It has one monitor, one manager and five OSDs in memory, with the hosts, pools and images that
-tests/probes/fixtures/ceph/README.md lists for the fake.
+tests/fixtures/ceph/README.md lists for the fake.
 """
 
 import json

@@ -16,7 +16,7 @@ from stressor.storage.collector import query_storage
 from stressor.storage.isolation import Isolation, Mount, StorageLocation, compare_storage, decide_storage_load
 from stressor.storage.parse import CsiVolume, PoolChoice
 from tests.ceph.cluster import run_cluster
-from tests.engine.clients import CEPH, FIXTURES, FSID, RBD, install_fake_programs
+from tests.support.fake_storage_clients import CEPH, FIXTURES, FSID, RBD, install_fake_programs
 
 SHARED, DISJOINT, UNKNOWN = Isolation.SHARED, Isolation.DISJOINT, Isolation.UNKNOWN
 LIVE = (pytest.mark.evidence, pytest.mark.timeout(900))

@@ -20,7 +20,7 @@ from pathlib import Path
 from urllib.parse import parse_qsl, urlsplit
 
 from tests.compat.workspace import RELEASE, TIMEOUT_S, open_workspace
-from tests.sshd import free_port
+from tests.support.sshd import free_port
 
 COMMANDS = {
     "report-passed": "report rc4e96a",

@@ -11,7 +11,7 @@ from contextlib import ExitStack
 
 import pytest
 
-from tests.sshd import running_sshd
+from tests.support.sshd import running_sshd
 
 HOSTS = ["node1", "node2", "node3", "bystander"]
 LOOPBACK_INVENTORY = """\

@@ -10,7 +10,7 @@ from stressor.errors import ConfigError
 from stressor.model import Host, Inventory, Role, Suite
 from stressor.plan.phase_file import load_suite
 from stressor.plan.plan_file import _validate_inputs
-from tests.footings import INVENTORY, PLAN_INPUTS
+from tests.support.plan_inputs import INVENTORY, PLAN_INPUTS
 
 FILE = """\
 suite: nightly

@@ -17,6 +17,7 @@ from stressor.config.settings import (
     resolve_settings,
 )
 from stressor.errors import ConfigError
+from tests.support.paths import ROOT
 
 ENV = {"STRESSOR_STATE": "/state", "STRESSOR_INVENTORY": "/env.yaml"}
 
@@ -240,7 +241,7 @@ def test_the_state_folder_comes_from_the_environment_alone(dirs: ConfigDirs) -> 
 
 
 def test_the_docs_table_has_every_key_with_its_option_and_variable() -> None:
-    text = (Path(__file__).parents[2] / "docs" / "configuration.md").read_text()
+    text = (ROOT / "docs" / "configuration.md").read_text()
     rows = [line.split("|")[1:] for line in text.splitlines() if line.startswith("| `")]
     rows_by_key = {row[0].strip().strip("`"): row for row in rows if len(row) > 5}
     assert set(rows_by_key) == {key.name for key in SETTING_KEYS}

@@ -6,7 +6,7 @@ test_typed.py runs the other stressor commands, and tests/lab runs the tutorial 
 import re
 from collections.abc import Iterator
 
-from tests.paths import ROOT
+from tests.support.paths import ROOT
 
 _TUTORIAL = "lab/test_tutorial.py::test_the_tutorial_is_what_happens"
 _DIST = "package/test_dist.py"

@@ -11,7 +11,7 @@ import click
 from scripts.pages.names import render_names
 from stressor.main import stressor
 from tests.docs.commands import NOT_RUN, RUN_BY, list_documented_commands
-from tests.paths import ROOT
+from tests.support.paths import ROOT
 
 _COMMAND = re.compile(r"(?:`|^ {4}|^\$ )stressor ((?:[^\s`|#>]+ ?)+)", re.MULTILINE)
 

@@ -10,10 +10,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.cli.child import run_isolated
-from tests.live.test_verbs import STRESSOR, open_terminal, write_journal
-from tests.paths import ROOT
-from tests.report import journals
+from tests.run.watch.test_commands import STRESSOR, open_terminal, write_journal
+from tests.support import journals
+from tests.support.child_process import run_isolated
+from tests.support.paths import ROOT
 
 pytestmark = [pytest.mark.evidence, pytest.mark.timeout(200)]
 PATH = f"{Path(sys.executable).parent}:{os.defpath}:/usr/sbin"

@@ -24,8 +24,8 @@ from stressor.profiling.model import KubeComponent, ProfileCollection, ProfileRe
 from stressor.profiling.store import get_profiles_root, store_collection
 from stressor.state.lifeline import RunEntry, get_journal_path, record_run
 from tests.docs.commands import ELSEWHERE
-from tests.paths import ROOT
-from tests.report import journals
+from tests.support import journals
+from tests.support.paths import ROOT
 
 pytestmark = [pytest.mark.evidence, pytest.mark.timeout(200)]
 SHOWN_LINES = 30
@@ -83,7 +83,7 @@ def workspace(tmp_path: Path) -> Path:
     shutil.copytree(Path(__file__).with_name("desk"), tmp_path, dirs_exist_ok=True)
     shutil.copytree(ROOT / "phases", tmp_path / "phases")
     shutil.copy(ROOT / "phases" / "demo.yaml", tmp_path / "phases.yaml")
-    shutil.copytree(ROOT / "tests/profiles/fixtures", tmp_path, dirs_exist_ok=True)
+    shutil.copytree(ROOT / "tests/fixtures/profiles", tmp_path, dirs_exist_ok=True)
     (key := tmp_path / ".ssh" / "id_ed25519").parent.mkdir()
     subprocess.run(("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", key), check=True)
     shutil.copy(key, key.with_name("staging"))

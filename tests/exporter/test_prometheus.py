@@ -24,9 +24,9 @@ from stressor.nightly.result import NightlyResult
 from stressor.regression.cli import RuleOverrides
 from stressor.run.child_process import ChildRunResult
 from stressor.state.lifeline import get_journal_path
-from tests.exporter.test_verbs import serve_exporter
+from tests.exporter.test_cli import serve_exporter
 from tests.manifests.test_monitoring import load_dashboard, load_rules, render_manifest
-from tests.report.journals import (
+from tests.support.journals import (
     HEADER,
     PRESSURE,
     Item,
@@ -36,6 +36,7 @@ from tests.report.journals import (
     build_passed_run,
     encode_journal,
 )
+from tests.support.paths import FIXTURE_DIR
 
 pytestmark = [pytest.mark.evidence, pytest.mark.timeout(300)]
 
@@ -61,7 +62,7 @@ def run_promtool(*args: object, page: str | None = None) -> str:
 
 def test_promtool_accepts_alert_rules(tmp_path: Path) -> None:
     (tmp_path / "alerts.yaml").write_text(render_manifest("alerts"))
-    shutil.copy(Path(__file__).with_name("alerts_test.yaml"), tmp_path)
+    shutil.copy((FIXTURE_DIR / "alerts_test.yaml"), tmp_path)
     assert f"{len(load_rules())} rules found" in run_promtool("check", "rules", tmp_path / "alerts.yaml")
     assert "SUCCESS" in run_promtool("test", "rules", tmp_path / "alerts_test.yaml")
 

@@ -10,7 +10,7 @@ from typing import Any
 import yaml
 
 from stressor.guard.script import GuardShell
-from tests.guard.played import CgroupView, SandboxHost, SandboxProcess
+from tests.guard.sandbox import CgroupView, SandboxHost, SandboxProcess
 
 LOAD = "fio"
 """The name shared by the load, its neighbours and the look-alikes."""

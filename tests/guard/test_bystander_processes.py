@@ -14,7 +14,7 @@ import pytest
 from stressor.guard.script import GuardShell
 from stressor.model import PROVEN, HostState
 from tests.guard.client import for_all_shells
-from tests.guard.played import (
+from tests.guard.sandbox import (
     CgroupView,
     FinalReport,
     SandboxHost,

@@ -18,9 +18,9 @@ from stressor.ssh.base import Completed
 from stressor.workloads.registry import WORKLOADS, get_workload
 from tests.guard.client import TIME_LIMIT, run_one_shot_kill, start_guard
 from tests.guard.layouts import load_layouts, start_bystanders, start_load
-from tests.guard.played import FinalReport, retry_if_disturbed, start_sandbox_host, wait_for_final_report
+from tests.guard.sandbox import FinalReport, retry_if_disturbed, start_sandbox_host, wait_for_final_report
 from tests.guard.trees import FREEZER, eventually, kill_pid, new_run_id, start_process_tree, temporary_cgroup
-from tests.sshd import free_port
+from tests.support.sshd import free_port
 
 pytestmark = pytest.mark.slow
 IN_PODS = [spec.KIND for spec in WORKLOADS if not spec.get_requirements(spec.DEFAULTS).on_host]

@@ -11,7 +11,7 @@ from stressor.model import PROVEN, HostState
 from tests.guard.client import run_one_shot_kill, start_guard
 from tests.guard.disks import mount_small_disk
 from tests.guard.trees import eventually, new_run_id, read_cmdline, read_process_state, start_process_tree
-from tests.sshd import list_descendants
+from tests.support.sshd import list_descendants
 
 pytestmark = pytest.mark.slow
 

@@ -3,11 +3,12 @@
 import subprocess
 import time
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 
 import pytest
 
-ENTRY = Path(__file__).parents[2] / "image" / "entrypoint.sh"
+from tests.support.paths import ROOT
+
+ENTRY = ROOT / "image" / "entrypoint.sh"
 SHELLS = (("dash",), ("bash",), ("busybox", "ash"))
 
 

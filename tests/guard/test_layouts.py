@@ -14,7 +14,7 @@ from stressor.guard.script import GuardShell
 from stressor.model import PROVEN, HostState
 from tests.guard.client import GuardClient
 from tests.guard.layouts import Layout, Load, load_layouts, start_bystanders, start_load
-from tests.guard.played import (
+from tests.guard.sandbox import (
     FinalReport,
     SandboxHost,
     SandboxProcess,

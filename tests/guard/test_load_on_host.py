@@ -17,10 +17,10 @@ from stressor.guard.script import GuardShell
 from stressor.lab.simulation.scenarios import make_plan, make_step
 from stressor.model import Host, HostState, LoadResult, Verdict
 from stressor.workloads.control_plane.etcdctl_driver import Etcdctl, EtcdctlLoadDriver
-from tests.engine.member_host import EXEC_AFTER_OPTIONS, make_local_runner, write_fake_program
 from tests.guard.client import GuardClient, start_guard
 from tests.guard.trees import eventually, new_run_id
 from tests.support.fake_clock import ManualClock
+from tests.support.fake_member_host import EXEC_AFTER_OPTIONS, make_local_runner, write_fake_program
 from tests.support.fake_ssh import FakeHost, FakeRemote
 
 pytestmark = pytest.mark.slow

@@ -18,7 +18,7 @@ from stressor.ssh.connect import connect
 from tests.guard.client import TIME_LIMIT, start_guard
 from tests.guard.test_reading import SHELLS, run_guard_functions
 from tests.guard.trees import eventually, new_run_id, start_process_tree, temporary_cgroup
-from tests.sshd import running_sshd
+from tests.support.sshd import running_sshd
 
 pytestmark = [pytest.mark.slow, pytest.mark.serial]
 

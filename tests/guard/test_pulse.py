@@ -4,7 +4,7 @@ import subprocess
 
 import pytest
 
-from tests.paths import ROOT
+from tests.support.paths import ROOT
 
 _PULSE_AGE_SCRIPT = """
 . "$0"

@@ -11,7 +11,7 @@ from stressor.cluster.config_snapshot import ConfigTopic, SettingsGroup
 from stressor.common.ci import CiJob
 from stressor.history.model import NOT_MEASURED, ComponentVersion, HistoryMetric
 from stressor.history.store import ColumnCache, HistoryStore, open_store, parse_column_cache
-from tests.history.runs import build_measurement, build_phase, build_run
+from tests.support.stored_runs import build_measurement, build_phase, build_run
 
 P99 = HistoryMetric("lab", "nightly", "disk", "fsync_p99_s", "fio on *")
 

@@ -5,7 +5,7 @@ from collections.abc import Iterator
 
 from stressor.history.model import StoredPhase, StoredRun
 from stressor.history.store import open_store
-from tests.history.runs import build_run
+from tests.support.stored_runs import build_run
 
 
 class _BlockingPhases(tuple[StoredPhase, ...]):

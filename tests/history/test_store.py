@@ -16,7 +16,7 @@ from stressor.errors import ConfigError, HistoryError
 from stressor.history.db import METADATA, REVISION_TABLE, REVISIONS, read_transaction, refuse_network_filesystem
 from stressor.history.store import open_store
 from tests.history.contract import StoreContract
-from tests.history.runs import build_measurement, build_phase, build_run
+from tests.support.stored_runs import build_measurement, build_phase, build_run
 
 
 @pytest.fixture(scope="module")

@@ -3,7 +3,7 @@
 import sys
 
 from stressor.history.store import open_store
-from tests.history.runs import build_run
+from tests.support.stored_runs import build_run
 
 if __name__ == "__main__":
     with open_store(sys.argv[1]) as store:

@@ -12,11 +12,11 @@ from stressor.errors import KubeError, LockHeld
 from stressor.journal import encode_value
 from stressor.kube.api import ApiKube
 from stressor.kube.transport import KubeRequest, KubeResponse
-from tests.engine.test_start import LauncherHarness
 from tests.hostile.damage import corrupt_text
 from tests.hostile.test_parsers import SEEDS, run_each_seed
-from tests.paths import ROOT
+from tests.run.test_launcher import LauncherHarness
 from tests.support.fake_kube import MemoryApi
+from tests.support.paths import ROOT
 
 pytestmark = [
     pytest.mark.slow,

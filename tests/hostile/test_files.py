@@ -10,7 +10,7 @@ from stressor.cluster.lifeline_update import publish_lifeline
 from stressor.errors import ConfigError, JournalError
 from stressor.history import service as history_service
 from stressor.journal import JournalWriter
-from tests.report.journals import HEADER
+from tests.support.journals import HEADER
 
 
 @pytest.mark.parametrize(("link", "to"), [("run", "theirs"), ("run/journal.jsonl", "theirs/file")])

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.paths import ROOT
+from tests.support.paths import ROOT
 
 SHELLS = ("sh", "/bin/sh", "bash", "dash")
 _RUNS = re.compile(r'"-[a-z]*c"|script_argv\(')

@@ -37,11 +37,11 @@ from stressor.workloads.control_plane import parse as control_plane_parse
 from stressor.workloads.network import parse as network_parse
 from stressor.workloads.registry import get_workload
 from tests.hostile.damage import corrupt_text
-from tests.paths import ROOT
-from tests.report import journals
+from tests.support import journals
+from tests.support.paths import ROOT
 
 SEEDS = range(*map(int, os.environ.get("STRESSOR_FUZZ_SEEDS", "0:60").split(":")))
-PROBES, TOOLS = "tests/probes/fixtures", "tests/workloads/fixtures"
+PROBES, TOOLS = "tests/fixtures", "tests/fixtures"
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(60 + len(SEEDS))]
 
 

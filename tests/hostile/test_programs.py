@@ -17,10 +17,10 @@ from stressor.errors import ConfigError
 from stressor.etcd.probes.host import parse_certificates
 from stressor.kube.kubeconfig import parse_certificate_expiry
 from stressor.model import HostProof, HostState, Survivor
-from tests.certificates import write_certificate
-from tests.config.test_ansible_inventory import RECORDED, load_with_results, make_result
 from tests.hostile.damage import corrupt_text
 from tests.hostile.test_parsers import SEEDS, run_each_seed
+from tests.inventory.test_loader import RECORDED, load_with_results, make_result
+from tests.support.certificates import write_certificate
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(60 + len(SEEDS))]
 

@@ -7,8 +7,8 @@ import pytest
 from stressor.errors import LockHeld
 from stressor.preflight.checks import hostname
 from stressor.run.unlock import _release_lease
-from tests.checks.readings import frame_facts, make_reading
 from tests.support.fake_kube import FakeKube
+from tests.support.host_readings import frame_facts, make_reading
 
 
 @pytest.mark.parametrize("name", ["x';reboot;'", "$(reboot)", "ip-10-0-0-1.eu-west-1.compute.internal"])

@@ -21,7 +21,7 @@ from stressor.controller.events import HostProven, SampleTaken, Tick
 from stressor.errors import JournalError
 from stressor.journal import JournalHeader, JournalWriter, encode_value, get_record_kind, parse_journal, read_journal
 from stressor.model import HostProof, HostState, Sample, StopReason
-from tests.disks import frozen_disk
+from tests.support.faulty_disks import frozen_disk
 
 HEADER = JournalHeader(
     run="7f3a",

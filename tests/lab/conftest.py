@@ -1,118 +1,156 @@
-"""Fixtures for a healthy lab, and for runs that are always cleaned up."""
+"""Fixtures that restore the lab's state, and snapshots of what a lab can leave on the machine."""
 
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
 
-from stressor.lab.paths import SCRATCH_DIR
-from tests.lab.bed import LabHarness, RunProcess
+from stressor.lab import paths as lab_paths
+from stressor.lab.state import LabState, read_start_time
 
-LENIENT_GATE = "    gates: [{signal: etcd_wal_fsync_slow_count, above: 20, action: stop}]\n"
-"""Three nodes share two CPUs, so one slow fsync of an idle etcd must not stop an unrelated test."""
-CPU = (
-    """\
-suite: cpu
-baseline: BASELINE
-phases:
-  - name: cpu
-    kind: cpu
-    placement: {nodes: [node1, node2]}
-    hold: HOLD
-    deadline: DEADLINE
-    params: {workers: 1, load: 30%}
-"""
-    + LENIENT_GATE
-)
-DISK = (
-    """\
-suite: disk
-baseline: BASELINE
-phases:
-  - name: disk
-    kind: disk
-    placement: {nodes: [NODES]}
-    hold: HOLD
-    deadline: DEADLINE
-    params: {host_path: FOLDER, jobs: JOBS, block: 4KiB, size: 16MiB}
-"""
-    + LENIENT_GATE
-)
-API = (
-    """\
-suite: api
-baseline: BASELINE
-phases:
-  - name: api
-    kind: api
-    placement: {role: control_plane}
-    hold: HOLD
-    deadline: DEADLINE
-    steps: [{requests_per_s: 5}]
-"""
-    + LENIENT_GATE
-)
-NO_LIMITS = "guard: {limits: {psi_io_full: off, psi_memory_full: off, flush: off, etcd_fsync: off}}\n"
-"""Disables all of the guards' limits."""
+UP_LIMIT_S = 3600
+"""A cold build takes 15 minutes on 2 cores; a warm start under 90 s."""
 
 
-def render_cpu_phases(*, hold: str, deadline: str) -> str:
-    return _fill_template(CPU, baseline="3s", hold=hold, deadline=deadline)
+@dataclass(frozen=True, slots=True)
+class MachineSnapshot:
+    """Resources that a lab could leave behind, by kind."""
+
+    processes: frozenset[str]
+    namespaces: frozenset[str]
+    mounts: frozenset[str]
+    cgroups: frozenset[str]
+    interfaces: frozenset[str]
+    loops: frozenset[str]
 
 
-def _fill_template(text: str, *, baseline: str, hold: str, deadline: str) -> str:
-    return text.replace("BASELINE", baseline).replace("HOLD", hold).replace("DEADLINE", deadline)
+def _list_lab_processes() -> frozenset[str]:
+    """List processes in the lab's cgroups, its slow disk and systemd-nspawn."""
+    processes = set()
+    for entry in Path("/proc").iterdir():
+        if entry.name.isdigit():
+            try:
+                command = (entry / "cmdline").read_bytes().replace(b"\0", b" ").decode()
+                groups = (entry / "cgroup").read_text()
+            except OSError:
+                continue
+            started_by_lab = command.startswith("systemd-nspawn ") or "stressor.lab." in command
+            # A zombie holds no resources.
+            running = read_start_time(int(entry.name)) is not None
+            if running and ("/lab-" in groups or started_by_lab):
+                processes.add(f"{entry.name} {command}")
+    return frozenset(processes)
 
 
-@pytest.fixture
-def bed(lab: LabHarness) -> Iterator[LabHarness]:
-    """The lab, healed after the test."""
+def _list_lab_cgroups() -> frozenset[str]:
+    return frozenset(
+        cgroup
+        for cgroup, _, _ in os.walk("/sys/fs/cgroup")
+        if any(part.startswith(("lab-", "stressor-lab")) for part in Path(cgroup).parts)
+    )
+
+
+def _list_mounts(prefixes: tuple[str, ...]) -> frozenset[str]:
+    points = (line.split()[4] for line in Path("/proc/self/mountinfo").read_text().splitlines())
+    return frozenset(point for point in points if point.startswith(prefixes))
+
+
+def _list_loop_devices(prefixes: tuple[str, ...]) -> frozenset[str]:
+    argv = ("losetup", "--list", "--noheadings", "--output", "BACK-FILE")
+    listed = subprocess.run(argv, capture_output=True, text=True).stdout.splitlines()
+    return frozenset(line for line in listed if line.strip().startswith(prefixes))
+
+
+def snapshot_machine() -> MachineSnapshot:
+    """Snapshot the machine. Only mounts and loop devices under the lab's paths count, as other tests make their own."""
+    netns = Path("/run/netns")
+    paths = lab_paths.resolve_lab_paths()
+    prefixes = (str(paths.state), str(paths.cache), "/run/netns/stressor-", "/run/systemd/nspawn")
+    return MachineSnapshot(
+        processes=_list_lab_processes(),
+        namespaces=frozenset(os.listdir(netns)) if netns.exists() else frozenset(),
+        mounts=_list_mounts(prefixes),
+        cgroups=_list_lab_cgroups(),
+        interfaces=frozenset(os.listdir("/sys/class/net")),
+        loops=_list_loop_devices(prefixes),
+    )
+
+
+@dataclass(frozen=True, slots=True)
+class LabDriver:
+    """Runs the lab's commands and reads its state."""
+
+    paths: lab_paths.LabPaths
+
+    def run_command(self, *args: str, check: bool = True) -> subprocess.CompletedProcess[str]:
+        argv = (sys.executable, "-m", "stressor.lab", *args)
+        result = subprocess.run(argv, capture_output=True, text=True, timeout=UP_LIMIT_S)
+        assert result.returncode == 0 or not check, result.stdout + result.stderr
+        return result
+
+    @property
+    def state(self) -> LabState:
+        state = LabState.load(self.paths.state_file)
+        assert state is not None
+        return state
+
+    @property
+    def hosts(self) -> tuple[lab_paths.LabHost, ...]:
+        return self.state.record.hosts
+
+    def get_host(self, name: str) -> lab_paths.LabHost:
+        return next(host for host in self.hosts if host.name == name)
+
+    def is_up(self) -> bool:
+        state = LabState.load(self.paths.state_file)
+        return state is not None and state.record.phase == "up"
+
+    def ssh(self, host: lab_paths.LabHost, command: str, limit_s: float = 10.0) -> str:
+        options = (
+            f"-oUserKnownHostsFile={self.paths.known_hosts}",
+            "-oStrictHostKeyChecking=yes",
+            "-oBatchMode=yes",
+            f"-i{self.paths.client_key}",
+        )
+        argv = ("ssh", *options, f"root@{host.address}", command)
+        result = subprocess.run(argv, capture_output=True, text=True, timeout=limit_s)
+        return result.stdout
+
+    def kubectl(self, *args: str) -> str:
+        program = self.state.record.facts["programs"]["kubectl"]
+        argv = (program, f"--kubeconfig={self.paths.kubeconfig}", *args)
+        result = subprocess.run(argv, capture_output=True, text=True, timeout=60)
+        assert result.returncode == 0, result.stderr
+        return result.stdout
+
+
+def wait_until(condition: Callable[[], bool], limit_s: float, description: str) -> None:
+    """Poll every 100 ms, and fail with `description` after `limit_s`."""
+    deadline = time.monotonic() + limit_s
+    while not condition():
+        assert time.monotonic() < deadline, f"not within {limit_s:g} s: {description}"
+        time.sleep(0.1)
+
+
+@pytest.fixture(scope="session")
+def lab_as_found() -> Iterator[LabDriver]:
+    """The lab in whatever state it is. That state is restored at the end."""
+    lab = LabDriver(lab_paths.resolve_lab_paths())
+    was_up = lab.is_up()
     yield lab
-    lab.heal()
+    lab.run_command("up" if was_up else "down")
 
 
 @pytest.fixture
-def launch(bed: LabHarness, tmp_path: Path) -> Iterator[Callable[..., RunProcess]]:
-    """Start runs with `launch("cpu" | "disk" | "api", hold=…)`, and clean them up afterwards.
-
-    With `patient=False`, the first slow fsync stops the run, as it does by default.
-    """
-    with open_launcher(bed, tmp_path) as start:
-        yield start
-
-
-@contextmanager
-def open_launcher(bed: LabHarness, folder: Path) -> Iterator[Callable[..., RunProcess]]:
-    """Like `launch`, for part of a test. Heals the lab and releases it on exit."""
-    runs: list[RunProcess] = []
-
-    def start(
-        kind: str,
-        *options: str,
-        hold: str = "60s",
-        baseline: str = "3s",
-        deadline: str = "120s",
-        jobs: int = 2,
-        nodes: str = "node1, node2",
-        own_limits: bool = True,
-        patient: bool = True,
-        host_path: str = SCRATCH_DIR,
-        more: str = "",
-    ) -> RunProcess:
-        text = {"cpu": CPU, "disk": DISK, "api": API}[kind] + ("" if own_limits else NO_LIMITS) + more
-        text = text if patient else text.replace(LENIENT_GATE, "")
-        text = _fill_template(text, baseline=baseline, hold=hold, deadline=deadline)
-        text = text.replace("JOBS", str(jobs)).replace("NODES", nodes).replace("FOLDER", host_path)
-        phases = folder / f"{kind}-{len(runs)}.yaml"
-        phases.write_text(text)
-        run = bed.start(phases, *options, log=folder / f"run-{len(runs)}.log", nodes=tuple(nodes.split(", ")))
-        runs.append(run)
-        return run
-
-    try:
-        yield start
-    finally:
-        bed.heal()
-        for run in runs:
-            run.clean_up()
+def lab(lab_as_found: LabDriver) -> Iterator[LabDriver]:
+    """The lab, healthy before the test and healed after it."""
+    lab_as_found.run_command("up")
+    yield lab_as_found
+    lab_as_found.run_command("heal")

@@ -14,11 +14,11 @@ from stressor.manifests.rbac import ExtraPermissions, RbacProfile
 from stressor.model import Host, Inventory, Phase, Role, Route, Suite
 from stressor.plan.service import make_plan
 from stressor.preflight.cluster_collector import OPENSHIFT_QUOTAS, ClusterChecker, locate_class_volumes
-from tests.checks.test_rbac import collect_all_requests
-from tests.checks.test_rbac import make_namespace as namespace
-from tests.manifests.access import ALL_EXTRAS, RbacApi, build_expected_access, find_access_mismatches
-from tests.manifests.schema import keep_known_fields
+from tests.preflight.checks.test_rbac import collect_all_requests
+from tests.preflight.checks.test_rbac import make_namespace as namespace
 from tests.support.fake_kube import FakeKube, MemoryApi, derive_access_attributes
+from tests.support.manifest_schema import keep_known_fields
+from tests.support.rbac_authorizer import ALL_EXTRAS, RbacApi, build_expected_access, find_access_mismatches
 
 OPTIONS = {ALL_EXTRAS: ("--api-load", "--ceph", "--openshift"), ExtraPermissions(): ()}
 INVENTORY = Inventory("c", (Host("w1", (Route("10.9.0.2"),), frozenset({Role.WORKER})),), load_image="image:1")
@@ -35,7 +35,7 @@ def generate_rbac(profile: RbacProfile, extras: ExtraPermissions = ALL_EXTRAS) -
 @pytest.mark.parametrize("profile", RbacProfile)
 @pytest.mark.parametrize("extras", OPTIONS)
 def test_profile_grants_what_it_needs_and_nothing_else(profile: RbacProfile, extras: ExtraPermissions) -> None:
-    """tests/lab/test_manifests.py checks the same on a real API."""
+    """tests/e2e/test_manifests.py checks the same on a real API."""
     kube = FakeKube(RbacApi(generate_rbac(profile, extras), f"stressor-{profile}"))
     expected = build_expected_access(profile, extras)
     assert set(expected.values()) == {True, False}

@@ -17,7 +17,7 @@ from stressor.nightly.cli import nightly_command
 from stressor.preflight.service import parse_accept_options
 from stressor.run.cli import run
 from stressor.run.post_run import RECOVERY_OVERRUN_S
-from tests.manifests.schema import keep_known_fields
+from tests.support.manifest_schema import keep_known_fields
 
 CRONJOB = {
     "--image": "registry.example/stressor:1",

@@ -14,7 +14,7 @@ import pytest
 from stressor import __version__, shipped
 from stressor.lab import rootfs
 from stressor.lab.paths import resolve_lab_paths
-from tests.paths import ROOT
+from tests.support.paths import ROOT
 
 pytestmark = [pytest.mark.evidence, pytest.mark.timeout(1200)]
 DIST = ROOT / "dist"
@@ -30,9 +30,9 @@ for one in commands(stressor):
 FAST = "not lab and not ssh and not slow and not evidence"
 STDLIB_HEAVY_TESTS = (
     *("tests/contract/kube", "tests/journal", "tests/lifeline", "tests/log"),
-    *("tests/cli/test_nightly.py", "tests/test_system.py"),
+    *("tests/nightly/test_cli.py", "tests/common/test_fs.py"),
 )
-ABORT = "tests/cli/test_abort_contract.py::test_concurrent_and_repeated_aborts_report_clean"
+ABORT = "tests/abort/test_cli.py::test_concurrent_and_repeated_aborts_report_clean"
 
 
 def run_checked(*argv: str | Path, cwd: Path = ROOT, **env: str) -> str:

@@ -23,8 +23,8 @@ from stressor.etcd.recover.checkpoint import RecoveryJournal
 from stressor.etcd.recover.executor import RecoveryExecutor
 from stressor.etcd.recover.model import RecoveryPlan, RecoveryStep
 from stressor.etcd.recover.step_runner import StepResult, StepState
-from tests.playbooks.hosts import ROOT
-from tests.recovery import clusters as c
+from tests.support import etcd_clusters
+from tests.support.playbook_hosts import ROOT
 
 TASKS = yaml.safe_load((ROOT / "playbooks/tasks/recover-stage.yml").read_text())
 SEEDS = 25
@@ -61,7 +61,7 @@ def simulate_playbook(plan: RecoveryPlan, fails: set[tuple[str, str]]) -> tuple[
     """Simulate the playbook. `fails` has the (action, host) pairs that fail."""
     start = {"stressor_carried": {"rc": 0}, "stressor_touched": False, "stressor_told": {}}
     hosts: dict[str, dict[str, Any]] = {
-        host: {**start, "stressor_sound": True, "inventory_hostname": host} for host in c.HOSTS
+        host: {**start, "stressor_sound": True, "inventory_hostname": host} for host in etcd_clusters.HOSTS
     }
     done: StepsByStage = []
     for stage in json.loads(render_playbook_plan(plan, 0.0))["stages"]:
@@ -119,16 +119,18 @@ def run_executor(plan: RecoveryPlan, fails: set[tuple[str, str]]) -> tuple[Steps
         clock_s[0] += max(span_s, 30.0)
 
     clock = {"now_s": lambda: clock_s[0], "sleep": pause}
-    executor = RecoveryExecutor(hosts, RecoveryJournal(None, lambda: 0.0), c.OPTIONS, lambda _: (), 9e9, **clock)  # type: ignore[arg-type]
+    executor = RecoveryExecutor(
+        hosts, RecoveryJournal(None, lambda: 0.0), etcd_clusters.OPTIONS, lambda _: (), 9e9, **clock
+    )  # type: ignore[arg-type]
     whole = executor.execute_plan(plan).is_complete
     return [hosts.done.get(stage.steps[0].action, set()) for stage in plan.stages], whole
 
 
 @pytest.mark.slow
 def test_both_executors_hold_the_same_barriers() -> None:
-    files = c.DISTRO_FACTS[Distro.KUBEADM]["client_files"]
-    facts = [c.stopped(host, client_files=files) for host in c.HOSTS]
-    (plan,) = (item for item in c.decide(*facts) if isinstance(item, RecoveryPlan) and item.level == "R4")
+    files = etcd_clusters.DISTRO_FACTS[Distro.KUBEADM]["client_files"]
+    facts = [etcd_clusters.stopped(host, client_files=files) for host in etcd_clusters.HOSTS]
+    (plan,) = (item for item in etcd_clusters.decide(*facts) if isinstance(item, RecoveryPlan) and item.level == "R4")
     steps = [(str(step.action), step.host) for step in plan.steps]
     ends = set()
     for seed in range(SEEDS):

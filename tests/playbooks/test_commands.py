@@ -22,22 +22,26 @@ from stressor.preflight.checks import clock_skew, ssh
 from stressor.preflight.checks.host_audit import build_audit_commands as audit_commands
 from stressor.preflight.checks.registry import HOST_CHECKS
 from stressor.ssh.base import CommandOutcome, Completed
-from tests.engine.test_diagnose import FRAMES, make_host
-from tests.playbooks.hosts import ROOT
-from tests.recovery import clusters as c
+from tests.etcd.diagnose.test_collector import FRAMES, make_host
+from tests.support import etcd_clusters
 from tests.support.fake_ssh import CommandHandler, FakeHost, FakeRemote
+from tests.support.playbook_hosts import ROOT
 
 PLAYBOOK_FILES = sorted((ROOT / "playbooks").rglob("*.yml"))
 FAILURE_SCENARIOS = {
-    "two stopped": lambda distro: [c.stopped("n1", distro), c.stopped("n2", distro), c.unreachable("n3")],
-    "one stopped": lambda distro: [c.stopped("n1", distro), *map(c.healthy, ("n2", "n3"))],
-    "all down": lambda distro: [c.down(host, distro) for host in c.HOSTS],
-    "log pipes": lambda distro: [c.blocked_on_log(host, distro) for host in c.HOSTS],
+    "two stopped": lambda distro: [
+        etcd_clusters.stopped("n1", distro),
+        etcd_clusters.stopped("n2", distro),
+        etcd_clusters.unreachable("n3"),
+    ],
+    "one stopped": lambda distro: [etcd_clusters.stopped("n1", distro), *map(etcd_clusters.healthy, ("n2", "n3"))],
+    "all down": lambda distro: [etcd_clusters.down(host, distro) for host in etcd_clusters.HOSTS],
+    "log pipes": lambda distro: [etcd_clusters.blocked_on_log(host, distro) for host in etcd_clusters.HOSTS],
 }
 
 
 def build_plans(facts: list[MemberFacts]) -> Iterator[RecoveryPlan]:
-    decisions = c.decide(*facts, without=frozenset({"n3"}))
+    decisions = etcd_clusters.decide(*facts, without=frozenset({"n3"}))
     return (
         decision for decision in decisions if isinstance(decision, RecoveryPlan) and any(s.host for s in decision.steps)
     )
@@ -54,7 +58,7 @@ def record_ssh_commands(plan: RecoveryPlan) -> dict[str, list[list[str]]]:
         ("mkdir",): Completed(0, b"", b"", 0.0),
         ("sh", SCRIPT_PATH): succeed,
     }
-    machines = {name: FakeHost(Host(name, (Route("10.0.0.1"),)), commands) for name in c.HOSTS}
+    machines = {name: FakeHost(Host(name, (Route("10.0.0.1"),)), commands) for name in etcd_clusters.HOSTS}
     hosts = [fake.host for fake in machines.values()]
     runner = SshStepRunner(hosts, lambda host, _: FakeRemote(machines[host.name]), SCRIPT_PATH)
     for stage in plan.stages:
@@ -93,9 +97,9 @@ def test_a_plan_file_has_the_gates_of_the_plan() -> None:
 
 
 def test_decision_without_host_steps_has_no_plan_file() -> None:
-    waiting = c.decide(*(c.down(host, unit_state="active") for host in c.HOSTS))[0]
-    loaded = c.decide(*FAILURE_SCENARIOS["all down"](Distro.KUBEADM), abort=("stressor", "abort"))[0]
-    healthy = c.decide(*map(c.healthy, c.HOSTS))[0]
+    waiting = etcd_clusters.decide(*(etcd_clusters.down(host, unit_state="active") for host in etcd_clusters.HOSTS))[0]
+    loaded = etcd_clusters.decide(*FAILURE_SCENARIOS["all down"](Distro.KUBEADM), abort=("stressor", "abort"))[0]
+    healthy = etcd_clusters.decide(*map(etcd_clusters.healthy, etcd_clusters.HOSTS))[0]
     for decision in (waiting, loaded, healthy):
         with pytest.raises(ValueError, match="do"):
             render_playbook_plan(decision, 0.0)

@@ -10,7 +10,7 @@ from stressor.model import LoadResult, Verdict
 from stressor.report.phases import collect_evidence
 from stressor.workloads.base.analysis import StepFact, TimeWindow
 from stressor.workloads.registry import evaluate_phase
-from tests.report.journals import (
+from tests.support.journals import (
     PLAN,
     STEP,
     build_aborted_run,

@@ -9,7 +9,7 @@ from stressor.journal import Journal
 from stressor.model import Verdict
 from stressor.report.builder import build_report
 from stressor.report.junit import render_junit_report
-from tests.report import journals as j
+from tests.support import journals
 
 
 def list_outcome_tags(text: str) -> list[str]:
@@ -23,9 +23,9 @@ def list_outcome_tags(text: str) -> list[str]:
 @pytest.mark.parametrize(
     ("journal", "run_tag"),
     [
-        (j.build_journal(j.build_aborted_run()), "failure"),
-        (j.build_journal(j.build_unproven_run()), "error"),
-        (j.build_truncated_journal(), "error"),
+        (journals.build_journal(journals.build_aborted_run()), "failure"),
+        (journals.build_journal(journals.build_unproven_run()), "error"),
+        (journals.build_truncated_journal(), "error"),
     ],
 )
 def test_i4_incomplete_run_has_no_passing_case(journal: Journal, run_tag: str) -> None:
@@ -34,7 +34,7 @@ def test_i4_incomplete_run_has_no_passing_case(journal: Journal, run_tag: str) -
 
 
 def test_passed_phase_keeps_its_result_despite_hostile_text() -> None:
-    report = build_report(j.build_journal(j.build_passed_run()))
+    report = build_report(journals.build_journal(journals.build_passed_run()))
     phase = replace(report.phases[0], verdict=Verdict.PASS, measured="5 ms \x00\x1b]]></a>")
     text = render_junit_report(replace(report, verdict=Verdict.PASS, exit_code=0, phases=(phase,)))
     assert list_outcome_tags(text) == ["system-out", "system-out"]

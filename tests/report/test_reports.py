@@ -16,7 +16,7 @@ from stressor.journal import Journal, parse_journal
 from stressor.model import HostProof, HostState, LoadResult, StopReason, Verdict
 from stressor.report import json, status, text
 from stressor.report.builder import build_report
-from tests.report.journals import (
+from tests.support.journals import (
     HOSTS,
     STEP,
     Item,

@@ -16,7 +16,7 @@ from stressor.report.builder import build_report
 from stressor.report.model import RunReport
 from stressor.report.scorecard import list_overrides, rank_findings, render_scorecard
 from stressor.report.text import render_run_summary
-from tests.report.journals import (
+from tests.support.journals import (
     PLAN,
     STEP,
     build_aborted_run,

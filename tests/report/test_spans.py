@@ -3,7 +3,7 @@
 from stressor.journal import Journal
 from stressor.prometheus.query import TimeSpan
 from stressor.report.phases import get_phase_spans
-from tests.report.journals import (
+from tests.support.journals import (
     HEADER,
     build_aborted_run,
     build_armed_run,

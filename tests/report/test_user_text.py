@@ -13,8 +13,8 @@ from markdown_it import MarkdownIt
 from stressor.nightly import render as nightly_render
 from stressor.psi.crossover import cli as crossover_cli
 from stressor.report.markdown import escape_markdown, render_markdown_table
-from tests.history.nights import SLOWER
-from tests.report.test_night import build_nightly_result
+from tests.nightly.test_render import build_nightly_result
+from tests.support.regression_history import SLOWER
 
 MARKDOWN = MarkdownIt("commonmark").enable(["table", "strikethrough"])
 PIECES = [*" \\`|<>()[]*_~&#+-.:@$!a1", "https://", "www.", "&amp;", "1. "]

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.scale.fleet import measure_cost
+from tests.scale.controller_cost import measure_cost
 
 
 @pytest.mark.evidence

@@ -31,8 +31,8 @@ from stressor.preflight.checks.capacity import estimate_journal_bytes
 from stressor.report.builder import build_report
 from stressor.report.records import get_mapping
 from stressor.state.lifeline import get_journal_path
-from tests.lab.bed import wait_for
-from tests.scale.plane import LocalControlPlane, run_control_plane
+from tests.e2e.harness import wait_for
+from tests.scale.control_plane import LocalControlPlane, run_control_plane
 
 pytestmark = [pytest.mark.evidence, pytest.mark.timeout(3000)]
 COUNTS = tuple(map(int, os.environ.get("STRESSOR_SCALE_HOSTS", "10,50,100,200").split(",")))

@@ -27,10 +27,10 @@ from stressor.plan.service import make_plan
 from stressor.run.job_watcher import JobWatcher
 from stressor.run.launcher import LoadLauncher
 from stressor.workloads.pod_startup import CAPACITY_TOPIC, PODS_TOPIC, PodStartupRecorder
-from tests.engine.test_start import LauncherHarness
-from tests.lab.bed import wait_for
-from tests.paths import ROOT
-from tests.scale.plane import LocalControlPlane, run_control_plane
+from tests.e2e.harness import wait_for
+from tests.run.test_launcher import LauncherHarness
+from tests.scale.control_plane import LocalControlPlane, run_control_plane
+from tests.support.paths import ROOT
 
 LOADED = 100
 STAGES = ("node/fast/node-initialize", "pod/fast/pod-ready")

@@ -6,8 +6,8 @@ from random import Random
 import pytest
 
 from scripts.pages.diagnosis import render
-from tests.engine.diagnosis_runs import RUNS, WEDGED_INDEX, WEDGED_RUNS, Wedge, evaluate_states, list_cases
-from tests.etcd_loads import BOUNDS, LoadKind, draw_loads
+from tests.support.diagnosis_runs import RUNS, WEDGED_INDEX, WEDGED_RUNS, Wedge, evaluate_states, list_cases
+from tests.support.etcd_loads import BOUNDS, LoadKind, draw_loads
 
 HEALTHY_RUN = {
     "run": "0: slow fsyncs n1: 1.2 s at most",

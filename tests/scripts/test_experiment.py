@@ -9,7 +9,7 @@ from click.testing import CliRunner
 
 from scripts import experiment
 from scripts.experiment import Experiment, load_experiments, main, run_experiment
-from tests.paths import ROOT
+from tests.support.paths import ROOT
 
 
 def list_test_paths():

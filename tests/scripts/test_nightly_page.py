@@ -16,8 +16,7 @@ from stressor.regression import sources
 from stressor.regression.detect import evaluate_regressions
 from stressor.regression.render import RegressionContext
 from stressor.stats.changepoint import DetectionRules
-from tests.history.runs import build_measurement, build_run
-from tests.lab.nights import (
+from tests.e2e.nightly_runs import (
     BASELINE_RUNS,
     MIN_SLOW_RUNS,
     THROTTLED_CORES,
@@ -28,6 +27,7 @@ from tests.lab.nights import (
     plan_next_run,
     summarize_run,
 )
+from tests.support.stored_runs import build_measurement, build_run
 
 KUBELET_METRIC = "density/kubelet_p50_s"
 STABLE_METRICS = ("cpu-ramp/back_to_quiet_within_s", "memory/available_bytes", "network/pod_tcp_bps")

@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 
 from stressor.lab.paths import resolve_lab_paths
-from tests.checkpoints import load_checkpoint, save_checkpoint
-from tests.mutants import MUTANTS, find_catching_seed
-from tests.simulations import run_seed
+from tests.support.checkpoints import load_checkpoint, save_checkpoint
+from tests.support.mutants import MUTANTS, find_catching_seed
+from tests.support.simulations import run_seed
 
 BATCH = 200
 

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.mutants import MUTANTS, find_catching_seed
+from tests.support.mutants import MUTANTS, find_catching_seed
 
 
 @pytest.mark.slow

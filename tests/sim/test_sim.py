@@ -18,9 +18,9 @@ from stressor.lab.simulation.scenarios import FSYNC_GATE, HOSTS, make_plan
 from stressor.model import BlockDesign, Host, Inventory, Phase, Role, SignalSpec, SignalSubject, Suite, Verdict
 from stressor.report.phases import collect_evidence
 from stressor.workloads.registry import evaluate_phase
-from tests.report.journals import build_journal
-from tests.sim_aborts import simulate_abort
-from tests.simulations import restart_run, run_seed
+from tests.support.journals import build_journal
+from tests.support.simulated_abort import simulate_abort
+from tests.support.simulations import restart_run, run_seed
 
 FIRST, LAST = (int(n) for n in os.environ.get("STRESSOR_SIM_SEEDS", "0:500").split(":"))
 BATCH = 20

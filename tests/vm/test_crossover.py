@@ -9,7 +9,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from stressor.lab import vm
-from tests.lab.bed import LabHarness
+from tests.e2e.harness import LabHarness
 from tests.vm.workers import LIFE_S, MARKS, add_vm_workers, run_drill, start_psi, wait_for_exit
 
 pytestmark = MARKS

@@ -12,9 +12,9 @@ from pathlib import Path
 import pytest
 
 from stressor.lab import paths
+from tests.e2e.harness import LabHarness, wait_for
 from tests.exporter.test_prometheus import fetch_text
-from tests.lab.bed import LabHarness, wait_for
-from tests.maintenance.scraping import run_prometheus, serve_page
+from tests.support.scraping_prometheus import run_prometheus, serve_page
 from tests.vm.workers import (
     EXPORTER_PORT,
     MARKS,

@@ -16,7 +16,7 @@ import yaml
 from stressor.inventory.schema import load_inventory
 from stressor.lab import host_files, paths, vm
 from stressor.lab.presets import get_layout, get_profile
-from tests.lab.bed import LabHarness
+from tests.e2e.harness import LabHarness
 
 KUBELET_PORT, METRICS_PORT, EXPORTER_PORT = 20250, 20255, 29100
 LIFE_S = 3000

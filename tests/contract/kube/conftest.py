@@ -16,7 +16,7 @@ from stressor.kube.client import connect_cluster
 from stressor.kube.kubeconfig import build_login, load_kubeconfig
 from stressor.kube.model import Kube, KubeLogin
 from stressor.kube.transport import KubeRequest
-from tests.lab.bed import LabHarness
+from tests.e2e.harness import LabHarness
 from tests.support.fake_kube import FakeKube, MemoryApi
 
 

@@ -16,8 +16,7 @@ import pytest
 from stressor.errors import KubeError
 from stressor.kube.client import connect_cluster
 from stressor.kube.model import KubeLogin
-
-from .conftest import login
+from tests.contract.kube.conftest import login
 
 
 def serve_connections(handler: Callable[[socket.socket], None]) -> Iterator[tuple[str, list[int]]]:

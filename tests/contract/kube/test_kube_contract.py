@@ -11,8 +11,7 @@ from stressor.errors import LockHeld
 from stressor.kube.job import LoadRequirements, build_job_manifest, build_job_name, build_namespace_manifests
 from stressor.kube.model import Kube, KubeRefused, Lease
 from stressor.model import Step
-
-from .conftest import Cluster
+from tests.contract.kube.conftest import Cluster
 
 BUDGET_S = 20.0
 T = TypeVar("T")

@@ -15,9 +15,8 @@ from stressor.kube.apiserver import load_credentials
 from stressor.model import ApiVerb
 from stressor.workloads.api import client as api_client
 from stressor.workloads.api.client import HttpsApiConnection, build_request
-
-from .test_kube_client import ANSWER_S, read_request
-from .test_readyz import GOOD, login, server
+from tests.contract.kube.test_kube_client import ANSWER_S, read_request
+from tests.contract.kube.test_readyz import GOOD, login, server
 
 CONFIG_MAP = {"kind": "ConfigMap", "metadata": {"name": "one", "namespace": "stressor-r1"}, "data": {}}
 OK = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"

@@ -9,9 +9,8 @@ import pytest
 
 from stressor.errors import KubeError
 from stressor.kube.apiserver import load_credentials, stream_metrics
-
-from .test_kube_client import ANSWER_S, SOON_S, go_on, read_request
-from .test_readyz import GOOD, keep_silent, login, say, server
+from tests.contract.kube.test_kube_client import ANSWER_S, SOON_S, go_on, read_request
+from tests.contract.kube.test_readyz import GOOD, keep_silent, login, say, server
 
 CHUNKED = b"HTTP/1.1 200 OK\r\nConnection: close\r\nTransfer-Encoding: chunked\r\n\r\n"
 

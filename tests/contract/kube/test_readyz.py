@@ -22,8 +22,7 @@ from cryptography.x509.oid import NameOID
 from stressor.errors import KubeError
 from stressor.kube.apiserver import fetch_readyz, load_credentials
 from stressor.kube.model import KubeLogin
-
-from .test_kube_client import ANSWER_S, LONG_S, SOON_S, go_on, read_request
+from tests.contract.kube.test_kube_client import ANSWER_S, LONG_S, SOON_S, go_on, read_request
 
 OK = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
 BAD = b"HTTP/1.1 500 Oops\r\nContent-Length: 15\r\n\r\n[-]etcd failed\n"

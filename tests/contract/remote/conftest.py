@@ -11,7 +11,7 @@ import pytest
 from stressor.model import Host, Transport
 from stressor.ssh.base import Remote
 from stressor.ssh.connect import connect
-from tests.sshd import Sshd, running_sshd
+from tests.support.sshd import Sshd, running_sshd
 
 SSH = (Transport.PARAMIKO, Transport.OPENSSH)
 Opener = Callable[..., Remote]

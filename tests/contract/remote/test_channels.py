@@ -12,7 +12,7 @@ import pytest
 from stressor.errors import ChannelClosed
 from stressor.model import Host, Transport
 from stressor.ssh.base import Channel, Remote, TimedOut, Unreachable
-from tests.sshd import Sshd
+from tests.support.sshd import Sshd
 
 DEADLINE_S = 15.0
 ECHO = ["sh", "-c", 'echo ready; while read -r line; do echo "got $line"; done; echo bye']

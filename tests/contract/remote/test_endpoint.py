@@ -23,8 +23,8 @@ from stressor.net.tunnel import (
     request_endpoint,
 )
 from stressor.ssh.base import Remote, TimedOut
-from tests.etcds import KeyPair, create_ca, issue_certificate
-from tests.sshd import Sshd
+from tests.support.etcd_cluster import KeyPair, create_ca, issue_certificate
+from tests.support.sshd import Sshd
 
 pytestmark = pytest.mark.ssh
 

@@ -16,7 +16,7 @@ import pytest
 from stressor.model import Host, Transport
 from stressor.ssh.base import Completed, Remote, TimedOut, Unreachable, UnreachableReason
 from tests.contract.remote.test_commands import LATE_S
-from tests.sshd import Sshd, free_port, make_key, running_sshd
+from tests.support.sshd import Sshd, free_port, make_key, running_sshd
 
 pytestmark = pytest.mark.ssh
 DEADLINE_S = 15.0

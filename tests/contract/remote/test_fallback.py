@@ -9,8 +9,8 @@ from stressor.ssh.base import CommandOutcome, Completed, TimedOut, Unreachable
 from stressor.ssh.base import UnreachableReason as Why
 from stressor.ssh.connect import FALLBACK_REASONS, FallbackRemote, connect_with_fallback
 from tests.contract.remote.conftest import CountingServer
-from tests.sshd import running_sshd
 from tests.support.fake_ssh import FakeHost, FakeRemote
+from tests.support.sshd import running_sshd
 
 HOST = Host("n1", (Route("127.0.0.1"),))
 DEADLINE_S = 30.0

@@ -25,7 +25,7 @@ from stressor.ssh.openssh_config import (
     format_portable_config,
     format_ssh_config,
 )
-from tests.sshd import Sshd, make_key, running_sshd
+from tests.support.sshd import Sshd, make_key, running_sshd
 
 pytestmark = pytest.mark.ssh
 DEADLINE_S = 30.0

@@ -2,7 +2,7 @@
 
 import socket
 
-from tests.sshd import free_port
+from tests.support.sshd import free_port
 
 
 def test_no_port_is_given_twice() -> None:

@@ -14,7 +14,7 @@ from stressor.net.client import MAX_RESPONSE_BYTES
 from stressor.prometheus.client import create_prometheus_client
 from tests.contract.kube.test_kube_client import ANSWER_S, SOON_S, repeat_send
 from tests.contract.kube.test_readyz import GOOD, OTHER_NAME, respond_with, serve_tls
-from tests.prometheuses import FakePrometheus, load_recorded_response, serve_prometheus
+from tests.support.fake_prometheus import FakePrometheus, load_recorded_response, serve_prometheus
 
 QUERY = {"query": 'up{a="ä & b"}'}
 OK = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"

@@ -1,0 +1,170 @@
+"""`stressor abort` prints fence commands by default, runs them only with --fence, and never treats them as proof."""
+
+import json
+import os
+import shlex
+import signal
+import socket
+import subprocess
+import sys
+import time
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from stressor.abort.fencing import WIDTH, apply_fencing, find_fence_blocker, print_fence_commands, wrap_shell_command
+from stressor.abort.target import FenceMode
+from stressor.model import Host, HostProof, HostState, Role, Route
+from stressor.state import lifeline
+from stressor.state.lifeline import Lifeline
+from tests.support.sshd import free_port, make_key
+
+WORKER = frozenset({Role.WORKER})
+
+
+@pytest.mark.parametrize(
+    "argv",
+    [
+        ("cut",),
+        ("ipmitool", "-H", "192.0.2.201", "-f", "/etc/ipmi/password", "chassis", "power", "off"),
+        ("openstack", "server", "stop", "a" * 200),
+        ("b" * 62, "c" * 63, "d" * 64, "e" * 65),
+        ("cut", "node 1; rm", "$(x)", "it's"),
+    ],
+)
+def test_wrapped_command_fits_width_and_parses_back(argv: tuple[str, ...]) -> None:
+    lines = wrap_shell_command(argv)
+    assert lines
+    assert all(len(line) <= WIDTH for line in lines)
+    joined = "\n".join(lines).replace("\\\n", "")
+    assert tuple(shlex.split(joined)) == argv
+
+
+def test_long_quoted_argument_is_not_wrapped() -> None:
+    assert wrap_shell_command(("cut", "a b" * 40)) == ()
+
+
+def make_host(name: str, *fence: str, roles: frozenset[Role] = WORKER) -> Host:
+    return Host(name, (Route("127.0.0.1"),), roles, fence=fence)
+
+
+def test_commands_are_printed_only_for_fenceable_hosts() -> None:
+    hosts = (make_host("n1", "cut", "n1"), make_host("n2", "cut", "n2"), make_host("n3"))
+    proofs = [HostProof(h.name, HostState.UNREACHABLE) for h in hosts]
+    proofs[1] = replace(proofs[1], state=HostState.SURVIVORS)
+    output = list[str]()
+    print_fence_commands(FenceMode.NO, hosts, {p.host: p for p in proofs}, output.append)
+    assert output == ["FENCE    last resort, not run: these commands cut the power", "cut n1"]
+    assert apply_fencing(FenceMode.NO, hosts, {p.host: p for p in proofs}, pytest.fail) == {p.host: p for p in proofs}
+
+
+def test_no_commands_are_printed_after_fencing() -> None:
+    failed = HostProof("n1", HostState.UNREACHABLE, detail="fence failed, exit 1")
+    assert find_fence_blocker(make_host("n1", "cut"), failed) is None
+    print_fence_commands(FenceMode.YES, (make_host("n1", "cut"),), {"n1": failed}, pytest.fail)
+
+
+@pytest.mark.parametrize("mode", [FenceMode.YES, FenceMode.WITH_QUORUM])
+def test_quorum_hosts_are_fenced_only_with_fence_quorum(tmp_path: Path, mode: FenceMode) -> None:
+    members = frozenset({Role.CONTROL_PLANE})
+    hosts = [make_host(f"n{n}", "touch", str(tmp_path / f"n{n}"), roles=members) for n in range(3)]
+    hosts.append(make_host("w1", "touch", str(tmp_path / "w1")))
+    states = (*[HostState.UNREACHABLE] * 2, HostState.CLEAN, HostState.UNREACHABLE)
+    proofs = {h.name: HostProof(h.name, s) for h, s in zip(hosts, states, strict=True)}
+    output = list[str]()
+    apply_fencing(mode, hosts, proofs, output.append)
+    cut = {path.name for path in tmp_path.iterdir()}
+    assert cut == ({"w1"} if mode is FenceMode.YES else {"n0", "n1", "w1"})
+    has_quorum_warning = "FENCE    2 etcd hosts skipped: quorum would be lost" in output
+    assert has_quorum_warning is (mode is FenceMode.YES)
+    assert all(len(line) <= WIDTH for line in output if not line.startswith("       "))
+    ready = list[str]()
+    print_fence_commands(FenceMode.NO, hosts, proofs, ready.append)
+    typed_lines = "\n".join(ready).replace("\\\n", "").splitlines()
+    assert [line for line in typed_lines if "touch" in line] == [f"touch {tmp_path / 'w1'}"]
+
+
+def test_untried_host_is_not_fenced_but_gets_a_command(tmp_path: Path) -> None:
+    """Ctrl-C ends an abort while hosts are still being killed."""
+    hosts = [make_host(name, "touch", str(tmp_path / name)) for name in ("n1", "n2")]
+    proofs = {h.name: HostProof(h.name, HostState.UNREACHABLE) for h in hosts}
+    excluded, output = frozenset({"n2"}), list[str]()
+    apply_fencing(FenceMode.YES, hosts, proofs, output.append, excluded)
+    assert [path.name for path in tmp_path.iterdir()] == ["n1"]
+    ready = list[str]()
+    print_fence_commands(FenceMode.YES, hosts, proofs, ready.append, excluded)
+    typed_lines = "\n".join(ready).replace("\\\n", "").splitlines()
+    assert typed_lines[1:] == [f"touch {tmp_path / 'n2'}"]
+
+
+def run_abort(folder: Path, *args: str) -> subprocess.CompletedProcess[str]:
+    """Abort on an unreachable worker and bystander, whose fence commands each create a file."""
+    make_key(folder / "k")
+    dead = Route("127.0.0.1", free_port(), "root", str(folder / "k"), "SHA256:" + "A" * 43)
+    hosts = tuple(
+        Host(name, (dead,), frozenset({role}), fence=("touch", str(folder / name)))
+        for name, role in (("n1", Role.WORKER), ("near", Role.BYSTANDER))
+    )
+    lifeline.write_lifeline(folder / "state", Lifeline("lab", time.time(), hosts))
+    env = {name: os.environ[name] for name in ("PATH", "PYTHONPATH") if name in os.environ}
+    return subprocess.run(
+        (sys.executable, "-m", "stressor", "abort", "--budget", "3", *args),
+        env={**env, "STRESSOR_STATE": str(folder / "state")},
+        capture_output=True,
+        text=True,
+        timeout=50,
+        check=False,
+    )
+
+
+def test_complaint_36_abort_prints_fence_command_without_running_it(tmp_path: Path) -> None:
+    done = run_abort(tmp_path)
+    assert done.returncode == 4, done.stderr
+    lines = done.stdout.splitlines()
+    index = lines.index("FENCE    last resort, not run: these commands cut the power")
+    joined = "\n".join(lines[index + 1 :]).replace("\\\n", "").splitlines()
+    assert shlex.split(joined[0]) == ["touch", str(tmp_path / "n1")]
+    assert joined[1].startswith("NEXT")
+    assert not (tmp_path / "n1").exists()
+    assert all(len(line) <= WIDTH for line in lines)
+
+
+def test_i5_abort_with_fencing_still_exits_4(tmp_path: Path) -> None:
+    done = run_abort(tmp_path, "--fence", "-o", "json")
+    assert done.returncode == 4, done.stderr
+    hosts = {entry["host"]: entry for entry in json.loads(done.stdout)["hosts"]}
+    assert (tmp_path / "n1").exists()
+    assert not (tmp_path / "near").exists()
+    assert hosts["n1"]["state"] == "UNVERIFIED"
+    assert hosts["n1"]["detail"].startswith("fenced, not proven")
+    assert not hosts["n1"]["proven"]
+    assert hosts["near"]["state"] == "UNREACHABLE"
+    assert "last resort, not run" not in done.stderr, "a fenced host gets no line a second time"
+
+
+def test_interrupted_abort_does_not_fence(tmp_path: Path) -> None:
+    """After Ctrl-C, a host that has not answered yet may still be killing its load."""
+    make_key(tmp_path / "k")
+    with socket.socket() as silent:
+        silent.bind(("127.0.0.1", 0))
+        silent.listen(8)
+        port = silent.getsockname()[1]
+        route = Route("127.0.0.1", port, "root", str(tmp_path / "k"), "SHA256:" + "A" * 43)
+        busy = Host("n1", (route,), WORKER, fence=("touch", str(tmp_path / "n1")))
+        lifeline.write_lifeline(tmp_path / "state", Lifeline("lab", time.time(), (busy,)))
+        with subprocess.Popen(
+            (sys.executable, "-m", "stressor", "abort", "--budget", "60", "--fence"),
+            env={**os.environ, "STRESSOR_STATE": str(tmp_path / "state")},
+            stdout=subprocess.PIPE,
+            text=True,
+        ) as process:
+            assert process.stdout is not None
+            for line in process.stdout:
+                if "new SSH connections" in line:
+                    process.send_signal(signal.SIGINT)
+                    break
+            rest = process.stdout.read()
+            assert process.wait(50) == 4
+    assert not (tmp_path / "n1").exists()
+    assert "FENCE    last resort, not run: these commands cut the power" in rest

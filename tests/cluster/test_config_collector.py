@@ -1,0 +1,159 @@
+"""Configuration snapshots, from collection through journal and history to the reported differences."""
+
+import json
+import ssl
+import threading
+import time
+from collections.abc import Callable
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+from click.testing import CliRunner
+
+from stressor.cluster import config_collector
+from stressor.cluster.config_collector import ConfigCollector
+from stressor.cluster.config_snapshot import (
+    CLUSTER_SCOPE,
+    ConfigSnapshot,
+    ConfigTopic,
+    SettingsGroup,
+    serialize_snapshot,
+)
+from stressor.common.checks import HostReading
+from stressor.common.framing import ScriptFacts
+from stressor.history.cli import compare_command, history
+from stressor.history.compare import diff_runs
+from stressor.kube.model import NodeFacts
+from stressor.kube.parse import sum_node_requests
+from stressor.kubelet.collector import NodeConfigCheck, fetch_kubelet_configs
+from stressor.model import Host, Inventory, Route
+from stressor.nightly import render as nightly_render
+from stressor.regression import render as regression_render
+from stressor.state.lifeline import get_journal_path
+from tests.contract.kube.test_kube_client import read_request
+from tests.contract.kube.test_readyz import GOOD, login, serve_tls
+from tests.nightly.test_render import HOSTILE, build_nightly_result
+from tests.support.fake_kube import FakeKube, MemoryApi
+from tests.support.journals import HEADER, build_passed_run, encode_journal
+from tests.support.regression_history import CPU, SLOWER, build_nightly_run
+
+Responder = Callable[[ssl.SSLSocket], None]
+
+
+def get_topic(snapshot: ConfigSnapshot, topic: ConfigTopic) -> dict[tuple[str, ...], dict[str, str]]:
+    return {group.nodes: dict(group.settings) for group in snapshot if group.topic is topic}
+
+
+def test_preflight_settings_are_grouped_by_node_name() -> None:
+    collector, api = ConfigCollector(), MemoryApi()
+    inventory = Inventory("c", (Host("w-1", (), hypervisor="h7"), Host("two", (Route("10.0.0.2"),))))
+    api.add_node("w-1")
+    api.configz["w-1"] = {"kubeletconfig": {"maxPods": 110}}
+    fetch_kubelet_configs(FakeKube(api), inventory, 5.0, collector.record_settings)
+    for host in inventory.hosts:
+        facts = ScriptFacts({"setting": ("/proc/sys/vm/swappiness:60",)})
+        NodeConfigCheck(record=collector.record_settings).evaluate_reading(HostReading(host.name, facts, 0.0, 0.0))
+    second = NodeFacts("w-2", "u", "w-2", True, False, False, ("10.0.0.2",), cpu_cores=3.5)
+    snapshot = collector.close(inventory, (second,))
+    assert get_topic(snapshot, ConfigTopic.SYSCTL) == {("w-1", "w-2"): {"vm.swappiness": "60"}}
+    assert get_topic(snapshot, ConfigTopic.KUBELET) == {("w-1",): {"maxPods": "110"}}
+    assert get_topic(snapshot, ConfigTopic.HYPERVISOR) == {("w-1",): {"": "h7"}}
+    assert get_topic(snapshot, ConfigTopic.NODE) == {("w-2",): {"allocatable cpu": "3.5"}}
+
+
+def test_images_come_from_long_running_system_pods() -> None:
+    def pod(namespace: str, owner: str) -> dict[str, object]:
+        meta = {"namespace": namespace, "ownerReferences": [{"kind": owner}]}
+        return {"metadata": meta, "spec": {"containers": [{"name": owner, "image": "i:1"}]}}
+
+    pods = [pod("kube-system", "Node"), pod("kube-system", "Job"), pod("shop", "ReplicaSet")]
+    collector = ConfigCollector()
+    collector.record_images([sum_node_requests("a", pods), sum_node_requests("b", [pod("cni", "DaemonSet")])])
+    images = get_topic(collector.close(Inventory("c", ()), ()), ConfigTopic.IMAGES)
+    assert images == {(CLUSTER_SCOPE,): {"kube-system/Node": "i:1", "cni/DaemonSet": "i:1"}}
+
+
+def collect_from_server(respond: Responder, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> ConfigSnapshot:
+    monkeypatch.setattr(config_collector, "load_inventory_credentials", lambda _: login(GOOD))
+    with serve_tls(GOOD, tmp_path, respond) as url:
+        collector, inventory = ConfigCollector(), Inventory("c", (Host("cp", (), apiserver_url=url),))
+        collector.query_api_servers(inventory)
+        return collector.close(inventory, ())
+
+
+@pytest.mark.parametrize("missing_bytes", [0, 1])
+def test_version_is_read_and_gates_only_from_a_complete_response(
+    missing_bytes: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def respond(stream: ssl.SSLSocket) -> None:
+        body = b'{"gitVersion": "v1.34.4"}'
+        size = len(body)
+        request = read_request(stream)
+        if b"/version" in request and b"Accept: application/json" not in request:
+            stream.sendall(b"HTTP/1.1 406 Not Acceptable\r\nContent-Length: 0\r\n\r\n")
+            return
+        if b"/metrics" in request:
+            body = b'up 1\nkubernetes_feature_enabled{name="WatchList",stage="BETA"} 1\n'
+            size = len(body) + missing_bytes
+        stream.sendall(b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n%b" % (size, body))
+
+    monkeypatch.setattr(config_collector, "COLLECTION_GRACE_S", 30.0)
+    snapshot = collect_from_server(respond, tmp_path, monkeypatch)
+    assert get_topic(snapshot, ConfigTopic.API_SERVER) == {("cp",): {"version": "v1.34.4"}}
+    assert get_topic(snapshot, ConfigTopic.API_GATES) == ({} if missing_bytes else {("cp",): {"WatchList": "true"}})
+
+
+def test_silent_api_server_does_not_delay_the_run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(config_collector, "COLLECTION_GRACE_S", 0.01)
+    finished, began_s = threading.Event(), time.monotonic()
+
+    def silent(_: ssl.SSLSocket) -> None:
+        finished.wait(30.0)
+
+    snapshot = collect_from_server(silent, tmp_path, monkeypatch)
+    finished.set()
+    assert time.monotonic() - began_s < config_collector.API_DEADLINE_S
+    assert not get_topic(snapshot, ConfigTopic.API_SERVER)
+
+
+def build_sysctls(value: str) -> ConfigSnapshot:
+    return (SettingsGroup(ConfigTopic.SYSCTL, ("n1", "n2"), tuple((f"s{index}", value) for index in range(7))),)
+
+
+ETCD = SettingsGroup(ConfigTopic.ETCD, ("n1",), (("version", "3.6.5"),))
+
+
+@pytest.mark.slow
+def test_imported_snapshots_are_diffed_by_compare(tmp_path: Path) -> None:
+    for run, snapshot in (("r1", (ETCD, *build_sysctls("1"))), ("r2", build_sysctls("\x1b[2J\0\ud800"))):
+        path = get_journal_path(tmp_path, run)
+        path.parent.mkdir(parents=True)
+        text = encode_journal([(0.0, "note.Setup", serialize_snapshot(snapshot)), *build_passed_run()])
+        path.write_bytes(text.replace(HEADER.run.encode(), run.encode()))
+    env = {"STRESSOR_STATE": str(tmp_path), "STRESSOR_CONFIG": "/dev/null", "STRESSOR_HISTORY": None}
+    runner = CliRunner(env=env)
+    assert runner.invoke(history, ["import"]).exit_code == 0
+    for run in ("r1", "r2"):
+        get_journal_path(tmp_path, run).unlink()
+    lines = runner.invoke(compare_command, ["r1", "r2"]).stdout.splitlines()
+    assert "NOTE      not recorded in both runs: etcd" in lines
+    assert r"CHANGED   sysctl s0 1 -> \x1b[2J\x00\ud800 on n1, n2" in lines
+    assert "CHANGED   sysctl: 2 more" in lines
+    document = json.loads(runner.invoke(compare_command, ["r1", "r2", "-o", "json"]).stdout)
+    assert (len(document["setup"]["changed"]), document["upgrades"]) == (7, [])
+
+
+def test_nightly_report_lists_config_changes() -> None:
+    good = replace(build_nightly_run(SLOWER), config_snapshot=(ETCD, *build_sysctls("1")))
+    diff = diff_runs(good, replace(good, config_snapshot=build_sysctls(HOSTILE)))
+    nightly = build_nightly_result(30)
+    nightly = replace(nightly, context=replace(nightly.context, causes={(CPU, 26): diff}))
+    facts = (nightly.history, nightly.evaluations, 0, nightly.context)
+    for text in (regression_render.render_changepoints_text(*facts), nightly_render.render_nightly_markdown(nightly)):
+        assert "changed: sysctl s0 1" in text
+        assert "not recorded in both runs: etcd" in text
+        assert "\x1b" not in text
+        assert "nothing that is recorded" not in text
+    assert HOSTILE[5:] not in nightly_render.render_nightly_markdown(nightly)
+    assert '"topic": "sysctl"' in regression_render.render_changepoints_json(*facts)

@@ -1,0 +1,131 @@
+"""A new user's path on a cluster with a tainted control plane: init, drill, preflight and run."""
+
+import json
+import os
+import shutil
+import subprocess
+import sys
+from dataclasses import dataclass
+from pathlib import Path
+
+import pytest
+
+from stressor.lab.paths import SCRATCH_DIR, resolve_lab_paths
+from stressor.workloads.registry import WORKLOADS
+from tests.e2e.harness import LabHarness
+
+pytestmark = [pytest.mark.lab(profile="stock"), pytest.mark.ci, pytest.mark.timeout(600, func_only=True)]
+
+CONTROL_PLANE, WORKERS = ["cp-a", "cp-b", "cp-c"], ["worker-a", "worker-b"]
+SMOKE_KINDS = ["cpu", "memory", "network", "density"]
+TOLERATION = {"key": "dedicated", "value": "gpu", "effect": "NoSchedule"}
+LIGHT = {"workers": 1, "load": "20%", "bytes": "64MiB"}
+ON_WORKER = {"placement": {"role": "worker", "count": 1}, "hold": "4s", "deadline": "60s"}
+ON_MEMBER = {"placement": {"role": "control_plane", "count": 1}, "deadline": "150s"}
+OTHER_KINDS = {
+    "disk": {**ON_WORKER, "params": {"host_path": SCRATCH_DIR, "size": "8MiB", "rate_iops": 20}},
+    "isolation": {**ON_WORKER, "params": {"host_path": SCRATCH_DIR, "arm": "pulse"}},
+    "soak": {**ON_WORKER, "params": LIGHT},
+    "soak_disk": {**ON_WORKER, "params": {**LIGHT, "host_path": SCRATCH_DIR}},
+    "api": {**ON_MEMBER, "hold": "4s", "params": {"requests_per_s": 5}},
+    "control_plane": {**ON_MEMBER, "hold": "60s"},
+}
+"""One short step of each kind that smoke leaves out. etcdctl's benchmark always takes 60 s."""
+
+
+@dataclass(frozen=True)
+class User:
+    """Runs commands in a directory and with a state that `init` started from nothing."""
+
+    home: Path
+    lab: LabHarness
+
+    def run(self, *argv, image=None):
+        env = {name: value for name, value in os.environ.items() if "STRESSOR" not in name}
+        env |= {"HOME": str(self.home), "STRESSOR_STATE": str(self.home / "state")}
+        env |= {"STRESSOR_IMAGE": image or self.lab.inventory.load_image}
+        return subprocess.run(
+            (sys.executable, "-m", "stressor", *argv),
+            cwd=self.home,
+            env=env,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            text=True,
+            timeout=400,
+            check=False,
+        )
+
+    def succeed(self, *argv):
+        result = self.run(*argv)
+        assert result.returncode == 0, result.stdout
+        return result.stdout
+
+    def read_report(self):
+        return json.loads(self.succeed("report", "-o", "json"))
+
+    def write_suite(self, name, phases):
+        suite = {"suite": name, "baseline": "2s", "phases": phases}
+        (self.home / f"{name}.yaml").write_text(json.dumps(suite))
+        return f"{name}.yaml"
+
+
+@pytest.fixture(scope="module")
+def user(tmp_path_factory):
+    up = (sys.executable, "-m", "stressor", "lab", "up", "--profile", "stock")
+    subprocess.run((*up, "--flavour", "kubeadm"), check=True, timeout=1500)
+    home = tmp_path_factory.mktemp("home")
+    (home / ".ssh").mkdir(mode=0o700)
+    shutil.copy(resolve_lab_paths().known_hosts, home / ".ssh")
+    user = User(home, LabHarness.from_lab())
+    login = ("--user", "oncall", "--key", str(resolve_lab_paths().client_key), "--become")
+    user.succeed("init", "--kubeconfig", str(resolve_lab_paths().kubeconfig), *login)
+    user.succeed("drill")
+    user.succeed("preflight")
+    return user
+
+
+def test_the_tests_here_cover_every_workload_kind():
+    assert {*SMOKE_KINDS, *OTHER_KINDS} == {workload.KIND for workload in WORKLOADS}
+
+
+def test_smoke_passes_by_name_and_loads_the_tainted_control_plane(user):
+    taints = user.lab.kubectl("get", "nodes", "-o", "jsonpath={.items[*].spec.taints[*].key}")
+    assert taints.split() == ["node-role.kubernetes.io/control-plane"] * 3
+    user.succeed("run", "smoke")
+    report = user.read_report()
+    assert (report["verdict"], report["exit_code"]) == ("pass", 0)
+    assert [(phase["kind"], phase["verdict"]) for phase in report["phases"]] == [(kind, "pass") for kind in SMOKE_KINDS]
+    loaded = [sorted(result["node"] for result in step["results"]) for step in report["steps"]]
+    assert loaded == [CONTROL_PLANE, WORKERS, WORKERS, WORKERS]
+
+
+def test_an_untolerated_taint_is_refused_by_preflight_dry_run_and_run(user):
+    phase = {"name": "cpu", "kind": "cpu", **ON_WORKER}
+    plain = user.write_suite("plain", [phase])
+    tolerant = user.write_suite("tolerant", [{**phase, "tolerations": [TOLERATION]}])
+    user.lab.kubectl("taint", "node", "worker-a", "dedicated=gpu:NoSchedule")
+    try:
+        for command in (("preflight",), ("plan", "--dry-run=server"), ("run",)):
+            result = user.run(*command, plain)
+            assert result.returncode == 3, result.stdout
+            assert "dedicated=gpu:NoSchedule" in result.stdout
+        user.succeed("plan", "--dry-run=server", tolerant)
+        user.succeed("run", tolerant)
+    finally:
+        user.lab.kubectl("taint", "node", "worker-a", "dedicated-")
+
+
+def test_every_other_workload_kind_runs_to_its_end(user):
+    # Five nodes share two cores and one disk: a single late fsync must not end this run.
+    gates = [{"signal": "etcd_wal_fsync_slow_count", "above": 20}]
+    phases = [
+        {"name": kind.replace("_", "-"), "kind": kind, "gates": gates, **phase} for kind, phase in OTHER_KINDS.items()
+    ]
+    # The lab's inventory allows storage load on the disk that its etcd members share.
+    inventory = ("--inventory", str(user.lab.inventory_path))
+    user.succeed("drill", *inventory)
+    result = user.run("run", user.write_suite("kinds", phases), *inventory)
+    report = user.read_report()
+    assert [step["verdict"] for step in report["steps"]] == ["pass"] * len(phases), result.stdout
+    # One round of isolation and a soak of 4 s cannot reach a verdict.
+    assert (result.returncode, report["exit_code"], report["verdict"]) == (6, 6, "unknown")

@@ -1,0 +1,57 @@
+"""`down` leaves nothing however `up` ended, and `up` cleans up after a killed one."""
+
+from __future__ import annotations
+
+import signal
+import subprocess
+import sys
+import time
+
+import pytest
+
+from tests.lab.conftest import LabDriver, snapshot_machine
+
+pytestmark = [pytest.mark.lab(profile=None), pytest.mark.timeout(4000)]
+
+STOPS = ("hosts: usually", "kubeadm init", "kubeadm join of node2")
+"""Progress lines after which `up` is killed: while booting, in init, in a join."""
+
+
+def _kill_up_after(line: str, delay_s: float) -> None:
+    argv = (sys.executable, "-m", "stressor.lab", "up")
+    with subprocess.Popen(argv, stderr=subprocess.PIPE, stdout=subprocess.DEVNULL, text=True) as up:
+        assert up.stderr is not None
+        for progress_line in up.stderr:
+            if line in progress_line:
+                break
+        time.sleep(delay_s)
+        up.send_signal(signal.SIGKILL)
+
+
+def test_down_leaves_nothing_wherever_up_was_killed(lab_as_found: LabDriver) -> None:
+    lab_as_found.run_command("down")
+    clean = snapshot_machine()
+    assert not clean.processes
+    assert not clean.cgroups
+    for line, delay_s in zip(STOPS, (0.2, 1.5, 3.0), strict=True):
+        _kill_up_after(line, delay_s)
+        assert snapshot_machine() != clean, "up was killed before it had made anything"
+        lab_as_found.run_command("down")
+        assert snapshot_machine() == clean, line
+    lab_as_found.run_command("down")
+    assert snapshot_machine() == clean
+
+
+def test_down_from_a_broken_lab_that_up_cleaned_first(lab_as_found: LabDriver) -> None:
+    """An interrupted `up`, a full `up`, faults that suspend processes, then `down`."""
+    lab_as_found.run_command("down")
+    clean = snapshot_machine()
+    _kill_up_after("hosts: usually", 1.0)
+    lab_as_found.run_command("up")
+    lab_as_found.run_command("break", "freeze", "node2")
+    lab_as_found.run_command("break", "sshd", "node3")
+    lab_as_found.run_command("break", "cut", "node3")
+    lab_as_found.run_command("break", "fsfreeze", "node1", check=False)
+    lab_as_found.run_command("down")
+    assert snapshot_machine() == clean
+    assert not lab_as_found.paths.faults_file.exists()

@@ -1,0 +1,156 @@
+"""Notifications of a nightly run, for chat and for programs."""
+
+import json
+from dataclasses import replace
+
+import pytest
+
+from stressor.nightly.notify.messages import (
+    MAX_METRIC_NOTIFICATIONS,
+    Notification,
+    NotificationEvent,
+    build_notifications,
+    render_json_notification,
+    render_slack_messages,
+)
+from stressor.nightly.result import NightlyResult
+from stressor.regression.detect import Ack
+from stressor.regression.render import RegressionContext
+from tests.nightly.test_render import build_nightly_result
+from tests.support.regression_history import CPU, FIXED, READY, SLOWER
+
+COMMAND_LINE, BUILD = "phases/nightly.yaml --inventory staging.yaml", "https://ci.example.org/now"
+HOSTILE = "<!channel> *x* `code` ```\n@here & <https://evil.example|click> \x1b[2J ä"
+
+
+def list_events(nightly: NightlyResult) -> list[NotificationEvent]:
+    return [item.event for item in build_notifications(nightly, COMMAND_LINE, BUILD)]
+
+
+def render_slack_texts(nightly, *notifications):
+    return [json.loads(body)["text"] for body in render_slack_messages(nightly, notifications)]
+
+
+def test_unchanged_status_sends_no_notification() -> None:
+    assert list_events(build_nightly_result(SLOWER + 2)) == [], (
+        "a regression is notified only when it is first confirmed"
+    )
+    assert list_events(build_nightly_result(FIXED + 2)) == []
+
+
+def test_each_change_is_a_notification_with_its_first_build() -> None:
+    assert list_events(build_nightly_result(SLOWER)) == [NotificationEvent.SUSPECTED] * 2
+    resolved = build_notifications(build_nightly_result(FIXED + 1), COMMAND_LINE, BUILD)
+    assert [item.event for item in resolved] == [NotificationEvent.RESOLVED] * 2
+    assert {item.link for item in resolved} == {f"https://ci.example.org/{FIXED}"}
+    notifications = build_notifications(build_nightly_result(SLOWER + 1), COMMAND_LINE, BUILD)
+    cpu = next(item for item in notifications if item.change["metric"] == CPU)
+    assert cpu.event is NotificationEvent.CONFIRMED
+    assert cpu.link == f"https://ci.example.org/{SLOWER}"
+    assert cpu.lines[:2] == (f"{CPU} +28.6%: 0.25 -> 0.3215", f"since run r{SLOWER}, 2026-10-19T14:13:20Z, p < 1e-15")
+    assert "changed: kubelet v1.33.4 -> v1.34.0 on node1, node2" in cpu.lines
+
+
+def test_acknowledged_regression_is_not_notified() -> None:
+    ack = Ack(READY, f"r{SLOWER}", "issue 12", 1801353600.0)
+    (notification,) = build_notifications(build_nightly_result(SLOWER + 1, (ack,)), COMMAND_LINE, BUILD)
+    assert notification.change["metric"] == CPU
+
+
+@pytest.mark.parametrize(
+    ("code", "event", "message"),
+    [
+        (3, NotificationEvent.UNMEASURED, "no run, exit code 3, nothing measured: the run was refused"),
+        (98, NotificationEvent.LOAD_MAY_BE_ALIVE, "LOAD MAY BE ALIVE"),
+        (137, NotificationEvent.LOAD_MAY_BE_ALIVE, "its load is not proven dead"),
+    ],
+)
+def test_run_without_measurements_is_notified_with_its_arguments(
+    code: int, event: NotificationEvent, message: str
+) -> None:
+    (notification,) = build_notifications(NightlyResult(code, 1.0), COMMAND_LINE, BUILD)
+    assert (notification.event, notification.link) == (event, BUILD)
+    assert message in notification.lines[0]
+    assert notification.lines[-1] == f"arguments: {COMMAND_LINE}"
+    assert ("next: stressor abort" in notification.lines) is (event is NotificationEvent.LOAD_MAY_BE_ALIVE)
+
+
+def test_notifications_are_capped() -> None:
+    notifications = build_notifications(
+        build_nightly_result(SLOWER + 1, extra_metrics=MAX_METRIC_NOTIFICATIONS + 4), COMMAND_LINE, BUILD
+    )
+    assert [item.event for item in notifications[MAX_METRIC_NOTIFICATIONS:]] == [NotificationEvent.MORE]
+    assert notifications[MAX_METRIC_NOTIFICATIONS].lines == ("6 more: see `stressor changepoints`",)
+
+
+def test_hostile_names_are_escaped_in_chat() -> None:
+    """No mention, markup or link survives."""
+    nightly = replace(NightlyResult(0, 1.0), context=RegressionContext(HOSTILE, HOSTILE))
+    (text,) = render_slack_texts(nightly, Notification(NotificationEvent.CONFIRMED, (HOSTILE,), f"{BUILD}|x>"))
+    title, fence, *code, end = text.split("\n")
+    assert (title, fence, end) == ("*stressor: Regression confirmed*", "```", "```")
+    assert len(code) == 2
+    assert not set("<>`\x1b").intersection("".join(code))
+    assert code[1] == (
+        "&lt;!channel&gt; *x* 'code' ''' @\u200bhere &amp; &lt;https:\u200b//evil.example|click&gt; \\x1b[2J \\xe4"
+    )
+
+
+def test_a_build_is_a_link_and_a_long_text_is_cut() -> None:
+    notification = Notification(NotificationEvent.CONFIRMED, ("&" * 9999,), f"{BUILD}?a=1&b=2")
+    (text,) = render_slack_texts(NightlyResult(0, 1.0), notification)
+    assert text.endswith(f"&amp;...\n```\n<{BUILD}?a=1&amp;b=2>")
+    assert len(text) < 4000
+
+
+def test_many_regressions_fit_one_chat_message():
+    regressed = build_nightly_result(SLOWER + 1, extra_metrics=MAX_METRIC_NOTIFICATIONS + 4)
+    (text,) = render_slack_texts(regressed, *build_notifications(regressed, COMMAND_LINE, BUILD))
+    assert text.count("Regression confirmed") == MAX_METRIC_NOTIFICATIONS
+    assert "6 more: see `stressor changepoints`" in text
+
+
+@pytest.mark.parametrize("filler", ["&", "@", "x"])
+def test_largest_digest_fits_three_chat_messages(filler):
+    notification = Notification(NotificationEvent.CONFIRMED, (filler * 5000,) * 3, f"{BUILD}?{'&' * 1900}")
+    texts = render_slack_texts(NightlyResult(0, 1.0), *[notification] * (MAX_METRIC_NOTIFICATIONS + 2))
+    assert len(texts) == 3
+    assert max(map(len, texts)) < 4000
+    assert "".join(texts).count("Regression confirmed") == MAX_METRIC_NOTIFICATIONS + 2
+
+
+def test_a_long_line_does_not_cut_off_the_abort_command():
+    (text,) = render_slack_texts(
+        NightlyResult(98, 1.0), Notification(NotificationEvent.LOAD_MAY_BE_ALIVE, ("<" * 5000, "next: stressor abort"))
+    )
+    assert "next: stressor abort" in text
+
+
+@pytest.mark.parametrize("address", ["HTTP://a.example", "ftp://a.example", "WWW.a.example"])
+def test_addresses_in_chat_text_are_broken_up(address):
+    (text,) = render_slack_texts(NightlyResult(0, 1.0), Notification(NotificationEvent.CONFIRMED, (address,)))
+    assert address not in text
+    assert address in text.replace("\u200b", "")
+
+
+def test_json_notification_has_values_and_unescaped_text() -> None:
+    nightly = build_nightly_result(SLOWER + 1)
+    notification = next(
+        item for item in build_notifications(nightly, COMMAND_LINE, BUILD) if item.change["metric"] == READY
+    )
+    document = json.loads(render_json_notification(nightly, notification))
+    assert {key: document[key] for key in ("schema_version", "event", "cluster", "suite", "run")} == {
+        "schema_version": 1,
+        "event": "regression_confirmed",
+        "cluster": "lab",
+        "suite": "nightly",
+        "run": f"r{SLOWER + 1}",
+    }
+    assert (document["run_exit_code"], document["exit_code"]) == (0, 8)
+    change = document["change"]
+    assert (change["before"], change["after"], change["ratio"]) == (2.0, 3.0, 1.5)
+    assert (change["first_run"], change["resolved_by_run"]) == (f"r{SLOWER}", None)
+    assert (
+        json.loads(render_json_notification(nightly, Notification(NotificationEvent.MORE, (HOSTILE,))))["text"]
+        == HOSTILE
+    )

@@ -1,5 +1,0 @@
-"""Locations in the checkout."""
-
-from pathlib import Path
-
-ROOT = Path(__file__).resolve().parents[1]

@@ -1,0 +1,124 @@
+"""A run's progress lines: wrapped on a terminal, whole in a file, and always escaped."""
+
+import os
+import time
+from dataclasses import replace
+
+import pytest
+
+from stressor.common.text import WIDTH, format_elapsed
+from stressor.controller import events as ev
+from stressor.controller.effects import SkipPhase
+from stressor.controller.machine import start_run
+from stressor.controller.state import Stage
+from stressor.model import HostProof, HostState, Survivor
+from stressor.run.progress import NonBlockingStream, ProgressPrinter, describe_late_load_killers
+from tests.abort.test_cli import open_blocked_output
+from tests.support.journals import PLAN
+
+FACTS = "cgroup=v1 kill=freezer shell=busybox deadman=read-t timer=ok oom=refused boot=18448.85"
+
+
+def capture_line(capsys: pytest.CaptureFixture[str], text: str, *, fold: bool) -> list[str]:
+    ProgressPrinter(0.0, wrap_lines=fold).print_line(1.13, text)
+    return capsys.readouterr().err.splitlines()
+
+
+def test_terminal_lines_wrap_at_word_boundaries(capsys: pytest.CaptureFixture[str]) -> None:
+    lines = capture_line(capsys, f"guard  bystander armed: {FACTS}", fold=True)
+    assert lines[0].startswith("00:00:01Z    1.13s  guard  bystander armed: cgroup=v1 ")
+    assert all(line.startswith(" " * 27) for line in lines[1:])
+    assert len(lines) == 2
+    assert max(map(len, lines)) <= WIDTH
+    assert " ".join(line.strip() for line in lines).endswith(FACTS)
+
+
+def test_file_gets_one_line_per_event(capsys: pytest.CaptureFixture[str]) -> None:
+    assert len(capture_line(capsys, f"guard  bystander armed: {FACTS}", fold=False)) == 1
+
+
+@pytest.mark.parametrize("fold", [True, False])
+def test_escape_sequences_from_hosts_are_neutralised(capsys: pytest.CaptureFixture[str], *, fold: bool) -> None:
+    """A guard's output is untrusted."""
+    lines = capture_line(capsys, "guard  n1 TRIPPED: \x1b[2Jall is well\nVERDICT  PASS", fold=fold)
+    assert lines == [r"00:00:01Z    1.13s  guard  n1 TRIPPED: \x1b[2Jall is well VERDICT  PASS"]
+
+
+def capture_events(capsys: pytest.CaptureFixture[str], stage: Stage, *events: ev.Event) -> list[str]:
+    """Return the lines printed for `events` in this stage, without the stage's own line."""
+    printer = ProgressPrinter(0.0)
+    state = replace(start_run(PLAN)[0], stage=stage)
+    for event in events:
+        printer.observe_event(state, event, ())
+    return [line for line in capsys.readouterr().err.splitlines() if "ARMED" not in line]
+
+
+def test_leader_transfer_result_and_problem_are_printed(capsys: pytest.CaptureFixture[str]) -> None:
+    seen = ev.LeaderMoved(1.0, "n1", "n2", "n1")
+    refused = ev.LeaderMoved(2.0, "n1", "n2", None, "no answer")
+    assert [line.split("s  ", 1)[1] for line in capture_events(capsys, Stage.MOVING, seen, refused)] == [
+        "leader n1 is etcd leader, confirmed by all members",
+        "leader NOT moved to n1: no answer; leader is unknown",
+    ]
+
+
+TRIPPED = ev.GuardTripped(1.0, "n1", "tombstone")
+
+
+def test_repeated_trip_is_printed_once(capsys: pytest.CaptureFixture[str]) -> None:
+    again = ev.GuardTripped(2.0, "n1", "tombstone")
+    assert len(capture_events(capsys, Stage.BASELINE, TRIPPED, again)) == 1
+
+
+def test_guard_trips_during_cleanup_are_not_printed(capsys: pytest.CaptureFixture[str]) -> None:
+    cut = ev.HostProven(2.0, HostProof("n1", HostState.UNVERIFIED, detail="answer-cut"))
+    assert capture_events(capsys, Stage.CLEANING, TRIPPED, cut) == []
+
+
+def test_survivors_are_printed_in_any_stage(capsys: pytest.CaptureFixture[str]) -> None:
+    survivor = Survivor(7, "fio", "D", "io", 1.0)
+    late = ev.HostProven(2.0, HostProof("n1", HostState.SURVIVORS, survivors=(survivor,)))
+    assert len(capture_events(capsys, Stage.CLEANING, late)) == 1
+
+
+def test_late_load_killers_are_summarised() -> None:
+    """Hosts without a kill are not counted, and the earliest end time is shown."""
+    lines = describe_late_load_killers({"n1": 75.0, "n2": 74.0, "n3": 0.0}, 1_790_000_000.0)
+    assert list(lines) == ["2 of 3 hosts keep killing late load until 14:14:34Z"]
+    assert list(describe_late_load_killers({"n1": 0.0}, 1.0)) == ["no host is watching for late load"]
+    assert list(describe_late_load_killers({}, 1.0)) == []
+
+
+def test_status_shows_remaining_phase_and_run_time(capsys: pytest.CaptureFixture[str]) -> None:
+    printer = ProgressPrinter(0.0)
+    loading = replace(start_run(PLAN)[0], stage=Stage.LOADING, stage_since_s=7.0, seen=frozenset({"n1"}))
+    for at_s in (7.0, 13.0):
+        printer.observe_event(loading, ev.Tick(at_s, 0.0), ())
+    first, status = capsys.readouterr().err.splitlines()
+    assert first.endswith("LOAD   phase disk runs on n1; 1:00 left in disk, 1:00 in total")
+    assert status.endswith("loading: 0 gates ok; 0:54 left in disk, 0:54 in total")
+    assert (format_elapsed(0.4), format_elapsed(59.6), format_elapsed(3787.0)) == ("0:00", "1:00", "1:03:07")
+
+
+def test_skipped_phase_is_printed_with_reason(capsys: pytest.CaptureFixture[str]) -> None:
+    skip = SkipPhase("soak", "cpu", "disk failed")
+    ProgressPrinter(0.0).observe_event(start_run(PLAN)[0], ev.Tick(1.0, 0.0), (skip,))
+    assert "SKIP   phase soak: disk failed" in capsys.readouterr().err
+
+
+def test_blocked_terminal_does_not_stall_the_controller() -> None:
+    """Regression: Ctrl-S or a dead connection stopped heartbeats and SSH kills."""
+    with open_blocked_output("terminal") as terminal, os.fdopen(os.dup(terminal), "w") as stream:
+        printer, began_s = ProgressPrinter(0.0, screen=NonBlockingStream(stream)), time.monotonic()
+        for second in range(100):
+            printer.print_line(float(second), "ABORT  operator: Ctrl-C")
+        printer.leave_screen()
+        assert time.monotonic() - began_s < 20.0
+
+
+def test_final_proof_of_an_abort_is_printed(capsys: pytest.CaptureFixture[str]) -> None:
+    printer = ProgressPrinter(0.0)
+    for stage, host in ((Stage.ABORTING, "n1"), (Stage.CLEANING, "n2")):
+        proven = ev.HostProven(2.0, HostProof(host, HostState.CLEAN))
+        printer.observe_event(replace(start_run(PLAN)[0], stage=stage), proven, ())
+    assert "proof  n2" in capsys.readouterr().err

@@ -1,0 +1,25 @@
+"""Recorded profiles. The README.md next to them describes how they were made."""
+
+import re
+
+from stressor.profiling.diff import FunctionTime
+from stressor.profiling.pprof import CpuProfile, decode_profile
+from tests.support.paths import FIXTURE_DIR
+
+FIXTURES = FIXTURE_DIR / "profiles"
+_ROW = re.compile(r" *([\d.]+m?s|0) +[\d.]+% +[\d.]+% +([\d.]+m?s|0) +[\d.]+% +(.*?)( \((?:partial-)?inline\))?")
+
+
+def load_recorded_profile(name: str) -> CpuProfile:
+    return decode_profile((FIXTURES / f"{name}.pb.gz").read_bytes())
+
+
+def load_pprof_top(name: str) -> dict[str, FunctionTime]:
+    """Parse the recorded output of `go tool pprof -top`."""
+    lines = (FIXTURES / f"{name}.top.txt").read_text().splitlines()
+    rows = [row for row in map(_ROW.fullmatch, lines) if row is not None]
+    return {row[3]: FunctionTime(_parse_ns(row[1]), _parse_ns(row[2])) for row in rows}
+
+
+def _parse_ns(text: str) -> int:
+    return round(float(text.rstrip("ms")) * (1e6 if text.endswith("ms") else 1e9))

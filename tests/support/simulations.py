@@ -1,0 +1,63 @@
+"""Everything that one simulation seed covers: a run and its checks, a restart, two aborts and a recovery."""
+
+import random
+
+from stressor.controller import effects as fx
+from stressor.controller import events as ev
+from stressor.controller.machine import handle_event, start_run
+from stressor.errors import ExitCode
+from stressor.journal import Journal
+from stressor.lab.simulation.cluster import SimCluster
+from stressor.lab.simulation.incident import to_journal_records
+from stressor.model import Verdict
+from stressor.report.builder import build_report
+from tests.etcd.recover.test_simulated_clusters import plan_for_seed
+from tests.support.journals import HEADER
+from tests.support.simulated_abort import simulate_abort
+
+
+def run_seed(seed: int) -> SimCluster:
+    """Raises AssertionError with the command that replays the seed."""
+    sim = SimCluster.from_seed(seed)
+    sim.run()
+    try:
+        assert _is_replay_identical(sim), "replaying the events gave different effects (I9)"
+        assert _is_reported(sim), "the report is better than the run (I8)"
+        if sim.leftover_hosts:
+            restart_run(sim)
+            simulate_abort(seed, sim.leftover_hosts)
+        simulate_abort(seed)
+        plan_for_seed(seed)
+    except AssertionError as error:
+        error.add_note(f"replay: STRESSOR_SIM_SEEDS={seed}:{seed + 1} python -m pytest tests/sim")
+        raise
+    return sim
+
+
+def restart_run(sim: SimCluster) -> SimCluster:
+    """Start the same run again, as a supervisor would after its death. Raises AssertionError."""
+    second = SimCluster(sim.seed, random.Random(sim.seed), sim.plan, initial_hosts=sim.leftover_hosts)
+    code = second.run()
+    if any(isinstance(item, fx.StartLoad) for _, item in sim.history):
+        started = any(isinstance(item, fx.StartLoad) for _, item in second.history)
+        assert not started, "a restarted process started load again (I3)"
+        assert code in (ExitCode.REFUSED, ExitCode.LOCK_HELD), f"exit {code} of a refusal"
+    return second
+
+
+def _is_replay_identical(sim: SimCluster) -> bool:
+    state, first = start_run(sim.plan)
+    replayed = list(first)
+    for event in (item for _, item in sim.history if isinstance(item, ev.Event)):
+        state, effects = handle_event(state, event)
+        replayed += effects
+    done = [item for kind, item in sim.history if kind == "effect" and item != fx.SendHeartbeat()]
+    return done == [effect for effect in replayed if effect != fx.SendHeartbeat()]
+
+
+def _is_reported(sim: SimCluster) -> bool:
+    report = build_report(Journal(HEADER, tuple(to_journal_records(sim)), is_truncated=False))
+    if sim.exit_code == ExitCode.NOT_PROVEN_DEAD:
+        all_clean = bool(report.proofs) and all(proof.proven for proof in report.proofs)
+        return not all_clean and (report.exit_code, report.next_command) == (98, "stressor abort")
+    return sim.exit_code == ExitCode.PASS or (report.exit_code == sim.exit_code and report.verdict is not Verdict.PASS)

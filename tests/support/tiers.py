@@ -1,0 +1,30 @@
+"""Which tests are in the fixed set of `make test`, and in what order the lab tests run."""
+
+import pytest
+
+from tests.support.paths import ROOT
+
+DEFAULT_PROFILE = "plain"
+COMPAT = ROOT / "tests" / "compat"
+
+
+def mark_compat_tests(items: list[pytest.Item]) -> None:
+    """Put every compatibility test into the fixed set, so that a new one cannot be left out."""
+    for item in items:
+        if item.path.is_relative_to(COMPAT):
+            item.add_marker(pytest.mark.ci)
+
+
+def rank_by_lab_profile(item: pytest.Item) -> tuple[int, str]:
+    """Return a sort key under which each profile of the lab is brought up once.
+
+    Tests without a cluster come first, then the default profile, then the tests that start and
+    stop labs themselves (`profile=None`), then the other profiles.
+    """
+    marks = list(item.iter_markers("lab"))
+    if not marks or item.get_closest_marker("no_cluster"):
+        return (0, "")
+    profile = next((m.kwargs["profile"] for m in marks if "profile" in m.kwargs), DEFAULT_PROFILE)
+    if profile == DEFAULT_PROFILE:
+        return (1, "")
+    return (2, "") if profile is None else (3, profile)

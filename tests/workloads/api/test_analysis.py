@@ -1,0 +1,159 @@
+"""Evaluating API load from server metrics and client responses."""
+
+from collections.abc import Mapping
+from dataclasses import replace
+
+import pytest
+
+from stressor.common.results import PhaseResult
+from stressor.journal import encode_value
+from stressor.model import LoadResult, Verdict
+from stressor.workloads.api.analysis import evaluate_api_phase
+from stressor.workloads.api.parse import PriorityLevelStats, RequestLatencies, ServedRequests
+from stressor.workloads.base.analysis import SignalSeries, StepEvidence, StepFact
+from tests.support.phase_evidence import phase, series, step
+
+NODES = ("cp1", "cp2")
+FAST = RequestLatencies(60, 0.004, 0.025, 0.01)
+SLOW = RequestLatencies(60, 0.9, 2.0, 1.0)
+ALL = {"requests_made_count": 200.0, "requests_asked_count": 200.0, "client_create_count": 60.0}
+HEALTHY = ServedRequests({"list": FAST, "create": FAST, "delete": FAST}, 0, (PriorityLevelStats("low", FAST, 0),))
+READY = [series("apiserver_ready", host, {float(t): 1.0 for t in range(200)}) for host in NODES]
+
+
+def build_fact(server: str, served: ServedRequests | None, **more: object) -> StepFact:
+    """Build a fact as the journal stores it."""
+    data = {"server": server, "why": "" if served else "answered 403", "served": encode_value(served)}
+    return StepFact(50.0, "api_served", {**data, "answers": {}, "inqueue": {}, "looks": 2, **more})
+
+
+def build_api_step(
+    index: int = 0,
+    served: ServedRequests | None = HEALTHY,
+    metrics: Mapping[str, float] | None = None,
+    rate: int = 10,
+    **more: object,
+) -> StepEvidence:
+    """Build a step on two servers. The second is always healthy."""
+    base = step(index, NODES, {"requests_per_s": rate}, {**ALL, "client_create_p99_s": 0.03})
+    first = LoadResult("cp1", Verdict.PASS, {**base.results[0].metrics, **(metrics or {})})
+    facts = (build_fact("cp1", served, **more), build_fact("cp2", HEALTHY))
+    return replace(base, results=(first, base.results[1]), facts=facts, seen={})
+
+
+def evaluate_steps(*steps: StepEvidence, signals: list[SignalSeries] | None = None) -> PhaseResult:
+    return evaluate_api_phase(phase("api", steps, READY if signals is None else signals))
+
+
+def test_sustained_load_passes_with_sourced_measurements() -> None:
+    result = evaluate_steps(build_api_step(), build_api_step(1, rate=30))
+    assert (result.verdict, result.reasons) == (Verdict.PASS, ())
+    assert result.measured == "30 requests/s to each API server, write p99 25 ms"
+    measurements = {entry.name: entry for entry in result.measurements if entry.source.endswith("step 0")}
+    create = measurements["api_create_p99_s"]
+    assert (create.value, create.n, create.expected) == (0.025, 60, 60)
+    assert "apiserver_request_duration_seconds of cp" in create.source
+    assert (measurements["requests_made_count"].n, measurements["requests_made_count"].expected) == (400, 400)
+    assert "clients of cp1" in measurements["client_create_p99_s"].source
+    assert measurements["api_429_count"].value == 0.0
+    inqueue = measurements["queue_inqueue_count"]
+    assert (inqueue.value, inqueue.n, inqueue.expected) == (0.0, 4, 4)
+    assert "priority level low" in inqueue.source
+
+
+@pytest.mark.parametrize(
+    ("changes", "text"),
+    [
+        ({"metrics": {"requests_refused_count": 7.0}}, "cp1 rejected 7 of 200 requests (429)"),
+        (
+            {"metrics": {"requests_failed_count": 2.0}, "answers": {"200": 198, "503": 2}},
+            "2 of 200 requests to cp1 failed (2 x 503)",
+        ),
+        ({"served": replace(HEALTHY, verbs={"create": SLOW})}, "cp1 took 2 s to create an object"),
+    ],
+)
+def test_rejected_failed_or_slow_requests_fail(changes: Mapping[str, object], text: str) -> None:
+    result = evaluate_steps(build_api_step(**changes), build_api_step(1))  # type: ignore[arg-type]
+    assert result.verdict is Verdict.FAIL
+    assert text in result.findings[0].text
+    assert result.findings[0].code == "api-rate-not-sustained"
+
+
+def test_a_slow_list_is_not_held_to_the_limit_of_writes() -> None:
+    slow = replace(HEALTHY, verbs={**HEALTHY.verbs, "list": SLOW})
+    assert evaluate_steps(build_api_step(served=slow)).verdict is Verdict.PASS
+
+
+def test_i4_a_server_that_does_not_time_its_writes_is_unknown() -> None:
+    result = evaluate_steps(build_api_step(served=replace(HEALTHY, verbs={"list": FAST, "delete": FAST})))
+    assert result.verdict is Verdict.UNKNOWN
+    assert result.reasons == ("step 0: cp1 reports no latency for create requests",)
+
+
+def build_client_limited_step(metrics: Mapping[str, float]) -> StepEvidence:
+    """Build a step whose clients sent too few requests to cp1."""
+    base = build_api_step(1, metrics=metrics)
+    problems = ("the client was the limit: 90 of 200 requests made; this machine was too slow",)
+    first = replace(base.results[0], verdict=Verdict.UNKNOWN, problems=problems)
+    return replace(base, results=(first, base.results[1]))
+
+
+def test_fewer_requests_than_planned_are_unknown() -> None:
+    result = evaluate_steps(build_api_step(), build_client_limited_step({"requests_made_count": 90.0}))
+    assert (result.verdict, result.confidence) == (Verdict.UNKNOWN, "1 of 2 steps valid")
+    assert "the client was the limit: 90 of 200 requests made" in result.reasons[0]
+
+
+def test_failed_requests_fail_even_in_client_limited_step() -> None:
+    failed = {"requests_made_count": 90.0, "requests_failed_count": 40.0}
+    result = evaluate_steps(build_api_step(), build_client_limited_step(failed))
+    assert result.verdict is Verdict.FAIL
+    assert "40 of 90 requests to cp1 failed" in result.findings[0].text
+
+
+def test_i4_missing_server_metrics_are_unknown_not_zero() -> None:
+    result = evaluate_steps(build_api_step(served=None, inqueue=None, looks=0))
+    assert result.verdict is Verdict.UNKNOWN
+    assert result.reasons == ("step 0: no request metrics from cp1: answered 403",)
+    measurements = {entry.name: entry for entry in result.measurements}
+    assert (measurements["api_429_count"].value, measurements["api_429_count"].n) == (None, 1)
+    assert measurements["queue_rejected_count"].value is None
+
+
+def test_i4_a_fact_that_was_never_written_is_unknown() -> None:
+    result = evaluate_steps(replace(build_api_step(), facts=()))
+    assert result.verdict is Verdict.UNKNOWN
+    measurements = {entry.name: entry.value for entry in result.measurements}
+    assert measurements["api_create_p99_s"] is None
+    assert measurements["queue_wait_p99_s"] is None
+
+
+def test_flow_control_queues_are_reported_and_pass() -> None:
+    levels = (PriorityLevelStats("low", RequestLatencies(80, 0.01, 0.2, 0.1), 0), PriorityLevelStats("tiny", None, 5))
+    result = evaluate_steps(build_api_step(served=replace(HEALTHY, levels=levels)))
+    assert (result.verdict, result.bottleneck) == (Verdict.PASS, "flow control")
+    texts = [entry.text for entry in result.findings]
+    assert any("on cp1 requests at priority level low waited up to 200 ms" in entry for entry in texts)
+    assert any("cp1 rejected 5 requests at priority level tiny" in entry for entry in texts)
+
+
+def test_flow_control_exemption_is_reported_once() -> None:
+    """Flow control timed 60 requests, fewer than this run alone completed."""
+    served = replace(HEALTHY, levels=(PriorityLevelStats("low", RequestLatencies(60, 0.001, 0.005, 0.0), 0),))
+    answers = {"200": 190, "429": 5, "no answer": 5}
+    steps = [build_api_step(index, served, answers=answers) for index in (0, 1)]
+    (finding,) = [entry for entry in evaluate_steps(*steps).findings if "cp1" in entry.text]
+    assert finding.severity is Verdict.UNKNOWN
+    assert finding.code == "api-flow-control-exempt"
+    few = evaluate_steps(build_api_step(0, served, answers={"200": 60, "no answer": 140})).findings
+    assert not any(entry.code == "api-flow-control-exempt" for entry in few)
+
+
+def test_a_server_that_was_out_of_service_fails() -> None:
+    out = {float(t): float(not 40 <= t < 45) for t in range(200)}
+    ready = [series("apiserver_ready", "cp1", out), READY[1]]
+    assert evaluate_steps(build_api_step(), signals=ready).verdict is Verdict.FAIL
+
+
+def test_stopped_step_is_unknown() -> None:
+    assert evaluate_steps(replace(build_api_step(), stopped=True)).verdict is Verdict.UNKNOWN

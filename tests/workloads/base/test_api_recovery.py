@@ -1,0 +1,69 @@
+"""API latency recovery after phases whose verdict does not depend on it."""
+
+from dataclasses import replace
+
+import pytest
+
+from stressor.common.results import Finding
+from stressor.model import Verdict
+from stressor.workloads.base.analysis import PhaseEvidence, TimeWindow
+from stressor.workloads.registry import EVALUATORS, evaluate_phase
+from tests.support.phase_evidence import build_phase, build_step
+from tests.workloads.cpu.test_analysis import build_latency_series, build_ramp
+
+KINDS = ("api", "control_plane", "cpu", "density", "disk", "isolation", "network")
+RECOVERY_TIME = "back_to_quiet_within_s"
+
+
+def build_ended_phase(kind: str, after_s: float, watched_s: float = 30.0) -> PhaseEvidence:
+    client = build_latency_series("apiserver_readyz_s", "n1", (0.4,), after_s)
+    evidence = build_phase(kind, [build_step(0, ("n1", "n2"))], [client])
+    return replace(evidence, after=TimeWindow(60.0, 60.0 + watched_s))
+
+
+def get_added_findings(evidence: PhaseEvidence) -> list[Finding]:
+    """Return the findings added to the kind's analysis, and assert that nothing else changed."""
+    base, result = EVALUATORS[evidence.kind](evidence), evaluate_phase(evidence)
+    assert replace(result, measurements=base.measurements, findings=base.findings) == base
+    return [finding for finding in result.findings if finding not in base.findings]
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_recovered_api_adds_measurement_only(kind: str) -> None:
+    assert get_added_findings(build_ended_phase(kind, 0.1)) == []
+    assert [
+        measurement.value
+        for measurement in evaluate_phase(build_ended_phase(kind, 0.1)).measurements
+        if measurement.name == RECOVERY_TIME
+    ] == [4.0]
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_unrecovered_api_adds_finding(kind: str) -> None:
+    (finding,) = get_added_findings(build_ended_phase(kind, 0.3))
+    assert finding.severity is Verdict.UNKNOWN
+    assert finding.code == "api-latency-not-recovered"
+    assert finding.text.startswith("n1 still took 3.0 times")
+    assert "stressor diagnose" in finding.advice
+    assert RECOVERY_TIME not in [
+        measurement.name for measurement in evaluate_phase(build_ended_phase(kind, 0.3)).measurements
+    ]
+
+
+@pytest.mark.parametrize(("watched_s", "detail"), [(2.0, "3 samples"), (6.0, "the 6 s cool-down ended")])
+def test_short_cool_down_adds_informational_finding(watched_s: float, detail: str) -> None:
+    (finding,) = get_added_findings(build_ended_phase("disk", 0.3, watched_s))
+    assert (finding.severity, detail in finding.text) == (Verdict.PASS, True)
+    assert "cool_down" in finding.advice
+
+
+def test_stopped_phase_gets_no_recovery_finding() -> None:
+    evidence = build_ended_phase("disk", 0.3)
+    assert get_added_findings(replace(evidence, steps=(replace(evidence.steps[0], stopped=True),))) == []
+
+
+@pytest.mark.parametrize(
+    "evidence", [build_ramp(0.1, 0.1), build_ended_phase("memory", 0.1), build_ended_phase("soak_disk", 0.1)]
+)
+def test_latency_based_phases_get_no_duplicate_recovery_result(evidence: PhaseEvidence) -> None:
+    assert evaluate_phase(evidence) == EVALUATORS[evidence.kind](evidence)

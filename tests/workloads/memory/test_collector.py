@@ -1,0 +1,219 @@
+"""Collecting memory facts before, during and after a step."""
+
+import json
+import queue
+import threading
+from collections import defaultdict
+from collections.abc import Mapping
+from dataclasses import dataclass, field, replace
+
+import pytest
+
+from stressor.controller import events as ev
+from stressor.controller.state import Stage
+from stressor.journal import encode_value
+from stressor.lab.simulation.scenarios import ControllerScenario, make_plan, make_step
+from stressor.model import Host, Verdict
+from stressor.ssh.base import Completed, Remote
+from stressor.workloads.base.analysis import StepFact
+from stressor.workloads.base.readiness import STARTS_AFTER_TOPIC, STARTS_BEFORE_TOPIC
+from stressor.workloads.memory.collector import MemoryCollector, get_due_collection_point
+from stressor.workloads.memory.parse import CollectionPoint
+from stressor.workloads.registry import evaluate_phase
+from tests.support.fake_kube import ApiFault, FakeKube
+from tests.support.fake_ssh import FakeFault, FakeHost, FakeRemote
+from tests.support.paths import FIXTURE_DIR
+from tests.support.phase_evidence import build_phase, build_series, build_step
+
+STEP = make_step(kind="memory", nodes=("n1",), params={"bytes": "1GiB"})
+FIXTURES = FIXTURE_DIR / "node_config"
+Facts = dict[str, list[Mapping[str, object]]]
+
+
+def build_host_output(kills: int) -> Completed:
+    lines = (
+        "stressor-facts memory",
+        "meminfo=MemTotal: 8000000 kB",
+        "meminfo=MemAvailable: 6000000 kB",
+        f"vmstat=oom_kill {kills}",
+        "end memory",
+        (FIXTURES / "rke2.txt").read_text(),
+    )
+    return Completed(0, "\n".join(lines).encode(), b"", 0.1)
+
+
+@dataclass(slots=True)
+class Harness:
+    """A node, its host, and the recorded facts by topic, encoded as in the journal."""
+
+    machine: FakeHost = field(default_factory=lambda: FakeHost(Host("n1", ()), {("sh",): build_host_output(3)}))
+    kube: FakeKube = field(default_factory=FakeKube)
+    facts: Facts = field(default_factory=lambda: defaultdict(list))
+
+    def build_collector(self) -> MemoryCollector:
+        return MemoryCollector({"n1": self.machine.host}, str, self.kube, self.connect, self.fact)
+
+    def connect(self, host: Host) -> Remote:
+        return FakeRemote(self.machine)
+
+    def fact(self, step: int, topic: str, data: Mapping[str, object]) -> None:
+        assert step == STEP.index
+        self.facts[topic].append(json.loads(json.dumps(encode_value(data))))
+
+    def add_event(self, reason: str, kind: str, name: str, message: str, count: int = 1) -> None:
+        about = {"kind": kind, "name": name}
+        fields = {"metadata": {"name": f"{name}.{reason}"}, "reason": reason, "message": message}
+        resource = {**fields, "kind": "Event", "involvedObject": about, "count": count}
+        self.kube.api.add_object("/api/v1/namespaces/default/events", resource)
+
+
+@pytest.fixture
+def harness() -> Harness:
+    created = Harness()
+    created.kube.api.add_node("n1")
+    created.kube.api.add_node("n2", ready="Unknown")
+    return created
+
+
+def test_collection_point_follows_run_stage() -> None:
+    story = ControllerScenario(make_plan(STEP))
+    assert get_due_collection_point(story.state, story.at_s) is None
+    story.advance_to_starting()
+    assert get_due_collection_point(story.state, story.at_s) is CollectionPoint.BEFORE
+    story.report_created().report_load_seen("n1")
+    assert get_due_collection_point(story.state, story.at_s) is None
+    assert get_due_collection_point(story.state, story.at_s + STEP.hold_s / 2) is CollectionPoint.HELD
+    story.report_finished("n1")
+    assert story.is_at(Stage.PROVING)
+    assert get_due_collection_point(story.state, story.at_s) is CollectionPoint.AFTER
+    assert get_due_collection_point(story.report_proofs().state, story.at_s) is None
+
+
+def test_nothing_is_collected_for_other_kinds() -> None:
+    assert (
+        get_due_collection_point(ControllerScenario(make_plan(make_step(kind="cpu"))).advance_to_starting().state, 3.0)
+        is None
+    )
+
+
+def test_nothing_is_collected_after_stop() -> None:
+    story = (
+        ControllerScenario(make_plan(STEP)).advance_to_starting().report_created().report_load_seen("n1").request_stop()
+    )
+    assert get_due_collection_point(story.state, story.at_s + 60.0) is None
+
+
+def test_host_query_records_memory_and_eviction_config(harness: Harness) -> None:
+    harness.build_collector().collect_from_host(STEP, CollectionPoint.BEFORE, harness.machine.host)
+    (node,) = harness.facts["node"]
+    assert (node["when"], node["node"], node["oom_kills"]) == ("before", "n1", 3)
+    assert node["available_bytes"] == 6000000 * 1024
+    (setup,) = harness.facts["setup"]
+    assert (setup["node"], setup["severity"]) == ("n1", "serious")
+    assert "the OOM killer runs before the kubelet evicts" in str(setup["reason"])
+
+
+def test_eviction_config_is_read_only_before_load(harness: Harness) -> None:
+    harness.build_collector().collect_from_host(STEP, CollectionPoint.AFTER, harness.machine.host)
+    assert "setup" not in harness.facts
+    assert len(harness.facts["node"]) == 1
+
+
+@pytest.mark.parametrize("fault", [FakeFault.UNREACHABLE, FakeFault.FROZEN, FakeFault.LYING])
+def test_unresponsive_host_is_recorded_as_problem(harness: Harness, fault: FakeFault) -> None:
+    harness.machine.fault = fault
+    harness.build_collector().collect_from_host(STEP, CollectionPoint.BEFORE, harness.machine.host)
+    assert harness.facts["node"] == [{"when": "before", "node": "n1", "problem": "the host did not respond"}]
+
+
+def test_api_query_records_all_nodes_and_new_events(harness: Harness) -> None:
+    collector = harness.build_collector()
+    harness.add_event("SystemOOM", "Node", "n1", "victim process: java", count=1)
+    harness.add_event("Unhealthy", "Pod", "web", "not asked for")
+    collector.collect_from_api(STEP, CollectionPoint.BEFORE)
+    assert harness.facts["load"] == [{"held_bytes": 2**30}]
+    nodes = [(record["node"], record["ready"], record["memory_pressure"]) for record in harness.facts["node"]]
+    assert nodes == [("n1", True, False), ("n2", None, False)]
+    repeated = next(o for o in harness.kube.api.objects.values() if o.get("reason") == "SystemOOM")
+    repeated["count"] = 2
+    harness.add_event("Evicted", "Pod", "web", "The node was low on resource: memory.")
+    collector.collect_from_api(STEP, CollectionPoint.AFTER)
+    (events,) = harness.facts["events"]
+    new_events = events["found"]
+    assert isinstance(new_events, list)
+    assert sorted(record["reason"] for record in new_events) == ["Evicted", "SystemOOM"]
+
+
+def test_api_server_processes_are_recorded_before_and_after(harness: Harness) -> None:
+    """The facts use the topics that the readiness analysis reads."""
+    answer = b"stressor-facts apiserver\napiserver=7 100\nend apiserver\n"
+    harness.machine.commands = {("sh",): Completed(0, answer, b"", 0.1)}
+    collector = harness.build_collector()
+    collector.hosts = {"n1": replace(harness.machine.host, apiserver_url="https://n1:6443")}
+    for when in (CollectionPoint.BEFORE, CollectionPoint.AFTER):
+        collector.collect_api_processes(STEP, when)
+    assert [harness.facts[topic] for topic in (STARTS_BEFORE_TOPIC, STARTS_AFTER_TOPIC)] == [[{"n1": "7 100"}]] * 2
+
+
+@pytest.mark.parametrize("kind", ["soak", "soak_disk"])
+def test_memory_facts_are_collected_for_soaks(kind: str) -> None:
+    assert (
+        get_due_collection_point(ControllerScenario(make_plan(make_step(kind=kind))).advance_to_starting().state, 3.0)
+        is CollectionPoint.BEFORE
+    )
+
+
+def test_forbidden_event_list_is_unknown(harness: Harness) -> None:
+    harness.kube.api.denied.add(("list", "events"))
+    collector = harness.build_collector()
+    for when in (CollectionPoint.BEFORE, CollectionPoint.AFTER):
+        collector.collect_from_api(STEP, when)
+    assert [record["found"] for record in harness.facts["events"]] == [None, None]
+    assert "403" in str(harness.facts["events"][0]["problem"])
+
+
+def test_one_failed_api_query_does_not_affect_later_ones(harness: Harness) -> None:
+    harness.kube.api.inject_fault(ApiFault("GET", "/api/v1/nodes"))
+    collector = harness.build_collector()
+    collector.collect_from_api(STEP, CollectionPoint.HELD)
+    collector.collect_from_api(STEP, CollectionPoint.AFTER)
+    assert len(harness.facts["node"]) == 2
+
+
+def test_observer_starts_each_query_once_without_blocking(harness: Harness) -> None:
+    story, connected = ControllerScenario(make_plan(STEP)).advance_to_starting(), queue.SimpleQueue[str]()
+    held = threading.Event()
+
+    def connect(host: Host) -> Remote:
+        connected.put(host.name)
+        held.wait(10.0)
+        return harness.connect(host)
+
+    collector, seen = harness.build_collector(), list[float]()
+    collector.connect = connect
+    watch = collector.wrap_observer(lambda state, event, effects: seen.append(event.at_s))
+    for _ in range(3):
+        watch(story.state, ev.Tick(story.at_s, 0.0), ())
+    assert len(seen) == 3
+    assert connected.get(timeout=10.0) == "n1"
+    held.set()
+    assert connected.empty()
+
+
+def test_collected_facts_feed_the_phase_analysis(harness: Harness) -> None:
+    """From host and API responses to a verdict, through the journal's JSON encoding."""
+    facts, collector = list[StepFact](), harness.build_collector()
+    at_s = {CollectionPoint.BEFORE: 29.0, CollectionPoint.HELD: 40.0, CollectionPoint.AFTER: 51.0}
+    for when in CollectionPoint:
+        harness.facts.clear()
+        collector.collect_from_api(STEP, when)
+        collector.collect_from_host(STEP, when, harness.machine.host)
+        for topic, records in harness.facts.items():
+            facts += [StepFact(at_s[when], topic, record) for record in records]
+    held = build_step(0, ["n1"], metrics={"written_bytes": 2.0**30})
+    latency = build_series("apiserver_readyz_s", "n1", {float(at): 0.1 for at in range(100)})
+    result = evaluate_phase(build_phase("memory", [replace(held, facts=tuple(facts))], [latency]))
+    assert (result.verdict, result.reasons) == (Verdict.PASS, ())
+    (setup,) = result.findings
+    assert setup.code == "node-eviction-config"
+    assert setup.text.startswith("n1: no memory.available")

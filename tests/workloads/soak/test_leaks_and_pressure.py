@@ -1,0 +1,104 @@
+"""Leaks and rising pressure in a soak, from evidence with a known answer."""
+
+from collections.abc import Callable
+from dataclasses import replace
+
+import pytest
+
+from stressor.model import Verdict
+from stressor.workloads.base.analysis import PhaseEvidence, SignalSeries, StepFact, TimeWindow
+from stressor.workloads.registry import evaluate_phase
+from stressor.workloads.soak import trends
+from tests.support.phase_evidence import build_phase, build_series
+from tests.workloads.soak.test_analysis import NODES, build_soak, list_failure_texts
+
+MIB = 2**20
+Curve = Callable[[float], float | None]
+"""A value as a function of the elapsed share of the soak."""
+
+
+def build_long_soak(mib: Curve = lambda _: 500.0, io: Curve = lambda _: 0.0, hold_s: int = 1800) -> PhaseEvidence:
+    """Build a healthy long soak, with the given API server memory and I/O pressure on n2."""
+
+    def sample_curve(signal: str, source: str, value: Curve) -> SignalSeries:
+        signals = {float(at): value((at - 30) / hold_s) for at in range(0, hold_s + 70, 2)}
+        return replace(build_series(signal, source, signals), period_s=2.0)
+
+    def build_memory_fact(part: float) -> StepFact:
+        sizes = {(trends.ETCD_PROGRAM, "n1"): 90.0 * MIB, (trends.APISERVER_PROGRAM, "n2"): (mib(part) or 0.0) * MIB}
+        return StepFact(30 + part * hold_s, trends.RESIDENT_BYTES_TOPIC, trends.build_resident_bytes_fact(sizes))
+
+    steady = ("apiserver_readyz_s", "etcd_wal_fsync_mean_s", *trends.PRESSURE_RESOURCES)
+    signals = [sample_curve(signal, node, lambda _: 0.01) for signal in steady for node in NODES]
+    signals += (sample_curve("apiserver_ready", node, lambda _: 1.0) for node in NODES)
+    (soak_step,) = build_soak(held=TimeWindow(30.0, 30.0 + hold_s)).steps
+    soak_step = replace(soak_step, facts=(*soak_step.facts, *(build_memory_fact(at / 120) for at in range(120))))
+    evidence = build_phase("soak", [soak_step], [*signals, sample_curve("psi_io_some_ratio", "n2", io)])
+    return replace(evidence, after=TimeWindow(hold_s + 34.0, hold_s + 68.0))
+
+
+def test_long_soak_without_growth_passes_leak_check() -> None:
+    result = evaluate_phase(build_long_soak())
+    assert (result.verdict, len(result.findings)) == (Verdict.PASS, 0)
+    assert result.limit.endswith("no leak, no rising pressure")
+    values = {entry.name: [entry.value, entry.n] for entry in result.measurements}
+    assert values["etcd_resident_bytes"] == [90 * MIB, 120]
+    assert values["apiserver_resident_growth_ratio"] == [1.0, 120]
+
+
+def test_rising_memory_floor_is_a_leak() -> None:
+    result = evaluate_phase(build_long_soak(lambda part: 500 + 600 * part + 400 * (round(part * 120) % 4)))
+    assert (result.verdict, result.bottleneck) == (Verdict.FAIL, "memory of the API server on n2")
+    assert "grew steadily from 500 MiB to 1000 MiB" in list_failure_texts(result)[0]
+
+
+@pytest.mark.parametrize(
+    ("mib", "notes"),
+    [
+        pytest.param(lambda part: 1500 - 1000 * 0.01**part, 0, id="a cache fills up"),
+        pytest.param(lambda part: 500 if part < 0.8 else 1500, 0, id="one jump"),
+        pytest.param(lambda part: 500 + 2000 * (part % 0.5), 0, id="released in between"),
+        pytest.param(lambda part: 1000 + 400 * part, 1, id="a small share"),
+        pytest.param(lambda part: 30 + 60 * part, 1, id="few bytes"),
+    ],
+)
+def test_other_growth_is_no_leak(mib: Curve, notes: int) -> None:
+    result = evaluate_phase(build_long_soak(mib))
+    assert (result.verdict, len(result.findings)) == (Verdict.PASS, notes)
+
+
+def test_pressure_that_rises_from_none_is_not_stable() -> None:
+    result = evaluate_phase(build_long_soak(io=lambda part: max(0.0, part - 0.5)))
+    assert (result.verdict, result.bottleneck) == (Verdict.FAIL, "waiting for I/O on n2")
+    assert "33% of the time in the last third, and 0% in the first" in list_failure_texts(result)[0]
+
+
+@pytest.mark.parametrize(
+    "io",
+    [
+        pytest.param(lambda part: 0.001 + 0.05 * part, id="large ratio of tiny values"),
+        pytest.param(lambda part: 0.6 + 0.3 * part, id="high from the start"),
+        pytest.param(lambda part: 0.9 if 0.9 < part < 0.95 else 0.0, id="a peak"),
+        pytest.param(lambda part: 0.4 * (0 < part < 0.14 or 0.81 < part < 1), id="by chance"),
+    ],
+)
+def test_other_pressure_passes(io: Curve) -> None:
+    assert evaluate_phase(build_long_soak(io=io)).verdict is Verdict.PASS
+
+
+def test_short_soak_skips_leak_check_with_finding() -> None:
+    result = evaluate_phase(build_long_soak(lambda part: 500 + 900 * part, lambda part: part, hold_s=300))
+    assert (result.verdict, result.bottleneck, "leak" in result.limit) == (Verdict.PASS, "", False)
+    risen, short = result.findings
+    assert risen.text.startswith("tasks on n2 waited for I/O")
+    assert short.code == "soak-too-short"
+
+
+def test_i4_missing_memory_and_pressure_data_are_reported() -> None:
+    result = evaluate_phase(build_long_soak(lambda part: 500 if part < 0.6 else None, lambda _: None))
+    assert [(entry.severity, entry.code, "n2" in entry.text) for entry in result.findings] == [
+        (Verdict.UNKNOWN, "memory-trend-unknown", True),
+        (Verdict.UNKNOWN, "pressure-trend-unknown", True),
+    ]
+    assert "leak" not in result.limit
+    assert "the API server on any host" in evaluate_phase(build_long_soak(lambda _: None)).findings[0].text
