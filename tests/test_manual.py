@@ -84,7 +84,7 @@ def test_config_option_before_the_command_selects_the_file(tmp_path: Path) -> No
 @pytest.mark.parametrize("command", ["run", "diagnose", "recover", "etcd"])
 def test_first_output_precedes_importing_the_command(tmp_path: Path, command: str) -> None:
     """It then costs only the startup of Python and click, 60 to 80 ms. `abort` has a separate test."""
-    probe = str((ROOT / "tests" / "support" / "first_output.py"))
+    probe = str(ROOT / "tests" / "support" / "first_output.py")
     result = run_isolated(sys.executable, "-P", probe, command, state=tmp_path, TERM="xterm", CI="")
     imported = {name for name in result.stdout.split() if name.startswith("stressor")}
     assert imported == {"stressor", "stressor.errors", "stressor.main"}, result.stderr

@@ -10,7 +10,7 @@ import json
 import os
 import select
 import stat
-import time  # noqa: TID251 - bounds the wait for a pipe
+import time
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from typing import IO, TYPE_CHECKING, Any

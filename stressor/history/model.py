@@ -81,7 +81,7 @@ class StoredRun:
     plan: str = ""
     version: str = ""
     evaluator_version: str = ""
-    job: CiJob = CiJob()
+    job: CiJob = CiJob()  # noqa: RUF009 (frozen)
     versions: tuple[ComponentVersion, ...] = ()
     phases: tuple[StoredPhase, ...] = ()
     config_snapshot: ConfigSnapshot = ()

@@ -320,7 +320,7 @@ def _check_drills(request: PreflightRequest) -> tuple[CheckFinding, ...]:
             record.at_unix_s,
             record.mechanisms,
             record.access,
-            tuple(guard.TestedBackstop(r.mechanism, r.at_unix_s, r.access) for r in record.verified),
+            tuple(guard.DrilledBackstop(r.mechanism, r.at_unix_s, r.access) for r in record.verified),
         )
         for record in request.lifeline.drills
     )

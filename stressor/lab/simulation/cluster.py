@@ -551,10 +551,7 @@ class SimCluster:
         if SimFault.LOAD_ENDS_EARLY in self.faults:
             hold_s = 0.3
         host.deadline_s = effect.issued_at_s + effect.step.deadline_s
-        if SimFault.LOAD_OVERRUNS in self.faults:
-            hold_s = 1e6
-        else:
-            hold_s = min(hold_s, host.deadline_s - self.at_s)
+        hold_s = 1000000.0 if SimFault.LOAD_OVERRUNS in self.faults else min(hold_s, host.deadline_s - self.at_s)
         if hold_s <= 0.0:
             return
         host.started_s = self.at_s

@@ -93,7 +93,7 @@ _DRILL_REMEDY = "stressor drill"
 
 
 @dataclass(frozen=True, slots=True)
-class TestedBackstop:
+class DrilledBackstop:
     """A successfully tested route or fail-safe. `access` is a digest of the SSH settings used."""
 
     method: str
@@ -109,7 +109,7 @@ class LastDrill:
     at_unix_s: float
     methods: tuple[str, ...]
     access: str
-    tested_backstops: tuple[TestedBackstop, ...] = ()
+    tested_backstops: tuple[DrilledBackstop, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -193,7 +193,7 @@ def _check_host_backstops(current: CurrentAccess, drill: LastDrill, now_unix_s: 
     return CheckFinding(DRILL_CHECK, current.host, CheckLevel.PASS, f"{count} routes and backstops tested recently")
 
 
-def _describe_staleness(backstop: TestedBackstop | None, access: str, now_unix_s: float) -> str:
+def _describe_staleness(backstop: DrilledBackstop | None, access: str, now_unix_s: float) -> str:
     """Return why a test no longer counts, or "" if it does."""
     if backstop is None:
         return "(never)"

@@ -16,7 +16,7 @@ from stressor.model import ApiVerb
 from stressor.workloads.api import client as api_client
 from stressor.workloads.api.client import HttpsApiConnection, build_request
 from tests.contract.kube.test_kube_client import ANSWER_S, read_request
-from tests.contract.kube.test_readyz import GOOD, login, server
+from tests.contract.kube.test_readyz import GOOD, login, serve_tls
 
 CONFIG_MAP = {"kind": "ConfigMap", "metadata": {"name": "one", "namespace": "stressor-r1"}, "data": {}}
 OK = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
@@ -41,7 +41,7 @@ def open_connection(
             respond(stream)
 
     headers = (("Authorization", "Bearer t"), ("Impersonate-Group", "a"), ("Impersonate-Group", "b"))
-    with server(GOOD, tmp_path, serve) as url:
+    with serve_tls(GOOD, tmp_path, serve) as url:
         connection = HttpsApiConnection(url, load_credentials(login(GOOD)), headers)
         try:
             yield connection, connections

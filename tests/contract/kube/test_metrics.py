@@ -9,8 +9,8 @@ import pytest
 
 from stressor.errors import KubeError
 from stressor.kube.apiserver import load_credentials, stream_metrics
-from tests.contract.kube.test_kube_client import ANSWER_S, SOON_S, go_on, read_request
-from tests.contract.kube.test_readyz import GOOD, keep_silent, login, say, server
+from tests.contract.kube.test_kube_client import ANSWER_S, SOON_S, read_request, repeat_send
+from tests.contract.kube.test_readyz import GOOD, keep_silent, login, respond_with, serve_tls
 
 CHUNKED = b"HTTP/1.1 200 OK\r\nConnection: close\r\nTransfer-Encoding: chunked\r\n\r\n"
 
@@ -21,7 +21,7 @@ def encode_chunk(data: bytes) -> bytes:
 
 def read_metrics(tmp_path: Path, response: bytes, deadline_s: float = ANSWER_S) -> list[bytes]:
     server_credentials = load_credentials(login(GOOD))
-    with server(GOOD, tmp_path, say(response)) as url:
+    with serve_tls(GOOD, tmp_path, respond_with(response)) as url:
         return list(stream_metrics(url, server_credentials, deadline_s))
 
 
@@ -55,13 +55,13 @@ def test_error_status_or_incomplete_response_is_an_error(tmp_path: Path, respons
 def trickle(stream: ssl.SSLSocket) -> None:
     read_request(stream)
     stream.sendall(CHUNKED)
-    go_on(lambda: stream.sendall(encode_chunk(b"a 1\n")))
+    repeat_send(lambda: stream.sendall(encode_chunk(b"a 1\n")))
 
 
 @pytest.mark.parametrize("response", [trickle, keep_silent])
 def test_endless_response_fails_at_the_deadline(tmp_path: Path, response: Callable[[ssl.SSLSocket], None]) -> None:
     server_credentials = load_credentials(login(GOOD))
-    with server(GOOD, tmp_path, response) as url:
+    with serve_tls(GOOD, tmp_path, response) as url:
         started_s = time.monotonic()
         with pytest.raises(KubeError, match=r"/metrics: .*deadline 0\.2 s"):
             list(stream_metrics(url, server_credentials, 0.2))
@@ -76,7 +76,7 @@ def test_the_login_is_used(tmp_path: Path) -> None:
         stream.sendall(CHUNKED + encode_chunk(b""))
 
     server_credentials = load_credentials(login(GOOD, user={"token": "open"}))
-    with server(GOOD, tmp_path, listen) as url:
+    with serve_tls(GOOD, tmp_path, listen) as url:
         assert list(stream_metrics(url, server_credentials, ANSWER_S)) == []
     assert requests[0].startswith(b"GET /metrics HTTP/1.1\r\n")
     assert b"\r\nAuthorization: Bearer open\r\n" in requests[0]

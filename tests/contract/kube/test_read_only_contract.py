@@ -3,7 +3,7 @@
 from stressor.kube.job import build_namespace_manifests
 from stressor.kube.model import AccessQuery
 from tests.contract.kube.conftest import Cluster
-from tests.contract.kube.test_kube_contract import BUDGET_S, job_of, namespace_of, prepare
+from tests.contract.kube.test_kube_contract import BUDGET_S, create_namespace, get_namespace, make_job
 
 
 def test_each_access_query_gets_a_result_in_order(cluster: Cluster) -> None:
@@ -16,46 +16,46 @@ def test_each_access_query_gets_a_result_in_order(cluster: Cluster) -> None:
 
 
 def test_a_dry_run_is_accepted_and_leaves_nothing(cluster: Cluster) -> None:
-    namespace, _ = build_namespace_manifests(run=cluster.run, namespace=namespace_of(cluster), jobs=1, host_path=False)
+    namespace, _ = build_namespace_manifests(run=cluster.run, namespace=get_namespace(cluster), jobs=1, host_path=False)
     (result,) = cluster.kube.dry_run((namespace,), deadline_s=BUDGET_S)
-    assert (result.kind, result.name, result.accepted) == ("Namespace", namespace_of(cluster), True)
+    assert (result.kind, result.name, result.accepted) == ("Namespace", get_namespace(cluster), True)
     assert result.labels["pod-security.kubernetes.io/enforce"] == "restricted"
     assert cluster.kube.list_leftovers(cluster.run, deadline_s=BUDGET_S) == ()
 
 
 def test_a_dry_run_without_its_namespace_is_undecided(cluster: Cluster) -> None:
-    (result,) = cluster.kube.dry_run((job_of(cluster),), deadline_s=BUDGET_S)
-    assert (result.accepted, result.namespace) == (None, namespace_of(cluster))
+    (result,) = cluster.kube.dry_run((make_job(cluster),), deadline_s=BUDGET_S)
+    assert (result.accepted, result.namespace) == (None, get_namespace(cluster))
     assert "not found" in result.message
 
 
 def test_a_dry_run_of_a_job_is_decided_where_its_namespace_exists(cluster: Cluster) -> None:
-    prepare(cluster)
-    (result,) = cluster.kube.dry_run((job_of(cluster),), deadline_s=BUDGET_S)
+    create_namespace(cluster)
+    (result,) = cluster.kube.dry_run((make_job(cluster),), deadline_s=BUDGET_S)
     assert (result.accepted, result.message) == (True, "")
     assert cluster.kube.list_jobs(cluster.run, deadline_s=BUDGET_S) == ()
 
 
 def test_a_dry_run_of_what_exists_is_refused(cluster: Cluster) -> None:
-    prepare(cluster)
-    namespace, _ = build_namespace_manifests(run=cluster.run, namespace=namespace_of(cluster), jobs=1, host_path=False)
+    create_namespace(cluster)
+    namespace, _ = build_namespace_manifests(run=cluster.run, namespace=get_namespace(cluster), jobs=1, host_path=False)
     (result,) = cluster.kube.dry_run((namespace,), deadline_s=BUDGET_S)
     assert (result.accepted, "already exists" in result.message) == (False, True)
 
 
 def test_run_namespace_is_listed_with_its_live_jobs(cluster: Cluster) -> None:
-    prepare(cluster)
-    cluster.kube.create_job(job_of(cluster), deadline_s=BUDGET_S)
-    cluster.kube.create_job(job_of(cluster, 1), deadline_s=BUDGET_S)
+    create_namespace(cluster)
+    cluster.kube.create_job(make_job(cluster), deadline_s=BUDGET_S)
+    cluster.kube.create_job(make_job(cluster, 1), deadline_s=BUDGET_S)
     (matching,) = (o for o in cluster.kube.list_run_namespaces(deadline_s=BUDGET_S) if o.run == cluster.run)
-    assert (matching.name, matching.live_jobs) == (namespace_of(cluster), 2)
+    assert (matching.name, matching.live_jobs) == (get_namespace(cluster), 2)
     assert matching.terminating_since == ""
 
 
 def test_the_quota_of_a_run_counts_in_base_units(cluster: Cluster) -> None:
-    prepare(cluster)
+    create_namespace(cluster)
     quotas = cluster.kube.list_quotas(deadline_s=BUDGET_S)
-    (matching,) = (quota for quota in quotas if quota.namespace == namespace_of(cluster))
+    (matching,) = (quota for quota in quotas if quota.namespace == get_namespace(cluster))
     assert (matching.hard["pods"], matching.hard["services"], matching.scopes) == (5.0, 0.0, ())
 
 
@@ -63,7 +63,7 @@ def test_absent_resources_give_empty_lists(cluster: Cluster) -> None:
     assert "batch" in cluster.kube.list_api_groups(deadline_s=BUDGET_S)
     assert cluster.kube.list_cluster_quotas({}, deadline_s=BUDGET_S) == ()
     ranges = cluster.kube.list_limit_ranges(deadline_s=BUDGET_S)
-    assert [item for item in ranges if item.namespace == namespace_of(cluster)] == []
+    assert [item for item in ranges if item.namespace == get_namespace(cluster)] == []
     cluster.kube.list_storage_classes(deadline_s=BUDGET_S)
 
 

@@ -22,7 +22,7 @@ from cryptography.x509.oid import NameOID
 from stressor.errors import KubeError
 from stressor.kube.apiserver import fetch_readyz, load_credentials
 from stressor.kube.model import KubeLogin
-from tests.contract.kube.test_kube_client import ANSWER_S, LONG_S, SOON_S, go_on, read_request
+from tests.contract.kube.test_kube_client import ANSWER_S, LONG_S, SOON_S, read_request, repeat_send
 
 OK = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
 BAD = b"HTTP/1.1 500 Oops\r\nContent-Length: 15\r\n\r\n[-]etcd failed\n"
@@ -191,13 +191,13 @@ def test_token_and_client_certificate_are_used(tmp_path: Path) -> None:
 
 def trickle_headers(stream: ssl.SSLSocket) -> None:
     read_request(stream)
-    go_on(lambda: stream.sendall(b"H"))
+    repeat_send(lambda: stream.sendall(b"H"))
 
 
 def trickle_body(stream: ssl.SSLSocket) -> None:
     read_request(stream)
     stream.sendall(b"HTTP/1.1 200 OK\r\nContent-Length: 1000\r\n\r\n")
-    go_on(lambda: stream.sendall(b"H"))
+    repeat_send(lambda: stream.sendall(b"H"))
 
 
 def keep_silent(stream: ssl.SSLSocket) -> None:

@@ -6,7 +6,7 @@ import pytest
 
 from stressor.common.checks import CheckLevel
 from stressor.preflight.checks import guard
-from stressor.preflight.checks.guard import CurrentAccess, LastDrill, TestedBackstop
+from stressor.preflight.checks.guard import CurrentAccess, DrilledBackstop, LastDrill
 
 DAY_S = 86400.0
 NOW_S = 1_800_000_000.0
@@ -33,9 +33,9 @@ def test_drill_must_be_recent_complete_and_match_current_access(entry: LastDrill
     assert level is CheckLevel.PASS or finding.remedy == "stressor drill"
 
 
-TIMER = TestedBackstop("timer", NOW_S - 2 * DAY_S, "aa")
+TIMER = DrilledBackstop("timer", NOW_S - 2 * DAY_S, "aa")
 HOST_WITH_BACKSTOPS = CurrentAccess("n1", "aa", (("timer", "aa"), ("route root@10.0.0.2:22", "r2")))
-SECOND = TestedBackstop("route root@10.0.0.2:22", NOW_S - DAY_S, "r2")
+SECOND = DrilledBackstop("route root@10.0.0.2:22", NOW_S - DAY_S, "r2")
 
 
 @pytest.mark.parametrize(
@@ -49,7 +49,7 @@ SECOND = TestedBackstop("route root@10.0.0.2:22", NOW_S - DAY_S, "r2")
     ],
 )
 def test_each_route_and_backstop_is_dated_separately(
-    tested: tuple[TestedBackstop, ...], level: CheckLevel, text: str
+    tested: tuple[DrilledBackstop, ...], level: CheckLevel, text: str
 ) -> None:
     drilled = replace(FRESH, tested_backstops=tested)
     (finding,) = guard.check_backstop_drills((HOST_WITH_BACKSTOPS,), (drilled,), now_unix_s=NOW_S)

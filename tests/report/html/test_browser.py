@@ -23,7 +23,7 @@ from tests.support.paths import FIXTURE_DIR, ROOT
 from tests.support.soak_journal import build_soak_journal
 
 pytestmark = [pytest.mark.evidence, pytest.mark.timeout(600)]
-BROWSER = ("node", str((FIXTURE_DIR / "browser.js")))
+BROWSER = ("node", str(FIXTURE_DIR / "browser.js"))
 
 
 def inspect_page(journal: Journal, folder: Path, *pictures: Path) -> dict[str, Any]:

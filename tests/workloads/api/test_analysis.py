@@ -11,14 +11,14 @@ from stressor.model import LoadResult, Verdict
 from stressor.workloads.api.analysis import evaluate_api_phase
 from stressor.workloads.api.parse import PriorityLevelStats, RequestLatencies, ServedRequests
 from stressor.workloads.base.analysis import SignalSeries, StepEvidence, StepFact
-from tests.support.phase_evidence import phase, series, step
+from tests.support.phase_evidence import build_phase, build_series, build_step
 
 NODES = ("cp1", "cp2")
 FAST = RequestLatencies(60, 0.004, 0.025, 0.01)
 SLOW = RequestLatencies(60, 0.9, 2.0, 1.0)
 ALL = {"requests_made_count": 200.0, "requests_asked_count": 200.0, "client_create_count": 60.0}
 HEALTHY = ServedRequests({"list": FAST, "create": FAST, "delete": FAST}, 0, (PriorityLevelStats("low", FAST, 0),))
-READY = [series("apiserver_ready", host, {float(t): 1.0 for t in range(200)}) for host in NODES]
+READY = [build_series("apiserver_ready", host, {float(t): 1.0 for t in range(200)}) for host in NODES]
 
 
 def build_fact(server: str, served: ServedRequests | None, **more: object) -> StepFact:
@@ -35,14 +35,14 @@ def build_api_step(
     **more: object,
 ) -> StepEvidence:
     """Build a step on two servers. The second is always healthy."""
-    base = step(index, NODES, {"requests_per_s": rate}, {**ALL, "client_create_p99_s": 0.03})
+    base = build_step(index, NODES, {"requests_per_s": rate}, {**ALL, "client_create_p99_s": 0.03})
     first = LoadResult("cp1", Verdict.PASS, {**base.results[0].metrics, **(metrics or {})})
     facts = (build_fact("cp1", served, **more), build_fact("cp2", HEALTHY))
     return replace(base, results=(first, base.results[1]), facts=facts, seen={})
 
 
 def evaluate_steps(*steps: StepEvidence, signals: list[SignalSeries] | None = None) -> PhaseResult:
-    return evaluate_api_phase(phase("api", steps, READY if signals is None else signals))
+    return evaluate_api_phase(build_phase("api", steps, READY if signals is None else signals))
 
 
 def test_sustained_load_passes_with_sourced_measurements() -> None:
@@ -151,7 +151,7 @@ def test_flow_control_exemption_is_reported_once() -> None:
 
 def test_a_server_that_was_out_of_service_fails() -> None:
     out = {float(t): float(not 40 <= t < 45) for t in range(200)}
-    ready = [series("apiserver_ready", "cp1", out), READY[1]]
+    ready = [build_series("apiserver_ready", "cp1", out), READY[1]]
     assert evaluate_steps(build_api_step(), signals=ready).verdict is Verdict.FAIL
 
 

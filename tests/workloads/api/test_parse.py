@@ -14,7 +14,7 @@ from stressor.workloads.api.parse import (
     parse_queue_lengths,
     tee_queue_lines,
 )
-from tests.signals.test_apiserver_metrics import FIXTURES, histogram
+from tests.signals.test_apiserver_metrics import FIXTURES, format_histogram
 
 DURATION = "apiserver_request_duration_seconds"
 FLOW = "apiserver_flowcontrol"
@@ -37,7 +37,7 @@ def parse_scrape(*lines: str, start: str = START) -> ApiMetricsScrape:
 
 def build_wait_lines(level: str, *waits_s: float, schema: str = "a") -> Iterator[str]:
     labels = f'execute="true",flow_schema="{schema}",priority_level="{level}"'
-    return histogram(f"{FLOW}_request_wait_duration_seconds", labels, waits_s)
+    return format_histogram(f"{FLOW}_request_wait_duration_seconds", labels, waits_s)
 
 
 def build_rejected_line(level: str, count: int) -> str:
@@ -65,10 +65,10 @@ def test_recorded_scrapes_show_creates_and_deletes() -> None:
 
 
 def test_only_namespaced_configmap_requests_are_counted() -> None:
-    noise = [line for labels in OTHERS for line in histogram(DURATION, labels, (9.0,) * 5)]
-    before = parse_scrape(*histogram(DURATION, LIST, (0.001,)), *noise[: len(noise) // 4])
+    noise = [line for labels in OTHERS for line in format_histogram(DURATION, labels, (9.0,) * 5)]
+    before = parse_scrape(*format_histogram(DURATION, LIST, (0.001,)), *noise[: len(noise) // 4])
     after = parse_scrape(
-        *histogram(DURATION, LIST, (0.001, 0.02, 0.02, 0.07)), *histogram(DURATION, POST, (0.2,)), *noise
+        *format_histogram(DURATION, LIST, (0.001, 0.02, 0.02, 0.07)), *format_histogram(DURATION, POST, (0.2,)), *noise
     )
     result = diff_scrapes(before, after).verbs
     summary = {verb: (entry.count, entry.p99_s, entry.above_s) for verb, entry in result.items()}
@@ -114,11 +114,11 @@ def test_i4_missing_metrics_are_unknown_not_zero() -> None:
         ("no answer", parse_scrape(), "no answer"),
         (parse_scrape(), "answered 403", "answered 403"),
         (
-            parse_scrape(*histogram(DURATION, POST, (0.2, 0.2))),
-            parse_scrape(*histogram(DURATION, POST, (0.2,))),
+            parse_scrape(*format_histogram(DURATION, POST, (0.2, 0.2))),
+            parse_scrape(*format_histogram(DURATION, POST, (0.2,))),
             "went backwards",
         ),
-        (parse_scrape(), parse_scrape(*list(histogram(DURATION, POST, (0.2,)))[:-1]), "incomplete|missing"),
+        (parse_scrape(), parse_scrape(*list(format_histogram(DURATION, POST, (0.2,)))[:-1]), "incomplete|missing"),
     ],
 )
 def test_i4_incomparable_scrapes_return_a_reason(
