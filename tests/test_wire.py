@@ -16,7 +16,7 @@ import stressor
 from stressor import wire
 from stressor.controller import effects, events
 from stressor.etcd.recover import model as recover_model
-from stressor.journal import encode_value, get_record_kind
+from stressor.journal.writer import encode_value, get_record_kind
 from stressor.state import lifeline
 from tests.compat.workspace import RELEASE
 

@@ -7,7 +7,7 @@ from stressor.common.text import RULE, escape_to_ascii, format_row
 from stressor.drill.canary import CanaryIsolation
 from stressor.drill.model import BackstopResult, DrillVerdict, KillMethod, KillResult, get_backstop_key
 from stressor.errors import ExitCode
-from stressor.journal import encode_value
+from stressor.journal.writer import encode_value
 from stressor.model import Host, Inventory
 
 SCHEMA_VERSION = 1

@@ -16,7 +16,7 @@ from stressor.history.ingest import build_stored_run
 from stressor.history.model import StoredRun
 from stressor.history.service import resolve_store_location, store_exists, store_option
 from stressor.history.store import open_store
-from stressor.journal import Journal, read_journal
+from stressor.journal.reader import Journal, read_journal
 from stressor.net.client import is_loopback
 from stressor.net.server import create_metrics_server
 from stressor.regression import sources

@@ -12,7 +12,7 @@ from prometheus_client import generate_latest
 from prometheus_client.metrics_core import Metric
 
 from stressor.errors import ConfigError, JournalError
-from stressor.journal import JournalHeader, parse_journal
+from stressor.journal.reader import JournalHeader, parse_journal
 from stressor.report.live import LiveRunStatus, add_live_metrics
 from stressor.report.prometheus import MetricFamilies, is_load_unproven
 from stressor.report.tail import RunStatusTail

@@ -13,7 +13,7 @@ from stressor.common.ci import CiJob
 from stressor.common.results import Measurement, PhaseResult
 from stressor.errors import JournalError
 from stressor.history.model import ComponentVersion, StoredMeasurement, StoredPhase, StoredRun
-from stressor.journal import Journal
+from stressor.journal.reader import Journal
 from stressor.model import Verdict
 from stressor.report import records
 from stressor.report.builder import build_report

@@ -16,7 +16,8 @@ from stressor.errors import ConfigError, JournalError
 from stressor.history.ingest import build_stored_run
 from stressor.history.model import PROMETHEUS_SOURCE, PhaseQueryResult, StoredRun, add_query_results
 from stressor.history.store import HistoryStore, open_store
-from stressor.journal import encode_value, read_journal
+from stressor.journal.reader import read_journal
+from stressor.journal.writer import encode_value
 from stressor.report import records
 from stressor.report.model import RecordData
 from stressor.state.lifeline import get_journal_path, get_state_dir

@@ -6,18 +6,3 @@ unknown kinds. A separate thread writes the file, so that stopping load never wa
 writes to a child process, because a thread blocked on a hung disk would prevent the exit, and alerts depend on the exit
 code.
 """
-
-from stressor.journal.reader import JOURNAL_SCHEMA, Journal, JournalHeader, JournalRecord, parse_journal, read_journal
-from stressor.journal.writer import JournalWriter, encode_value, get_record_kind
-
-__all__ = [
-    "JOURNAL_SCHEMA",
-    "Journal",
-    "JournalHeader",
-    "JournalRecord",
-    "JournalWriter",
-    "encode_value",
-    "get_record_kind",
-    "parse_journal",
-    "read_journal",
-]

@@ -25,7 +25,8 @@ from stressor.common.clock import BootClock
 from stressor.common.supervisor import build_supervised_argv
 from stressor.common.text import format_row
 from stressor.errors import ExitCode, StressorError
-from stressor.journal import JournalHeader, JournalRecord, JournalWriter, read_journal
+from stressor.journal.reader import JournalHeader, JournalRecord, read_journal
+from stressor.journal.writer import JournalWriter
 from stressor.lab import paths as lab_paths
 from stressor.lab.simulation.incident import NEIGHBOUR, create_incident, to_journal_records
 from stressor.model import Plan

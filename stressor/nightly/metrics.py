@@ -15,7 +15,7 @@ from stressor.exporter.collector import is_run_open, read_journal_header
 from stressor.exporter.metrics import build_finished_run_metrics
 from stressor.history import service as history_service
 from stressor.history.model import PhaseQueryResult, StoredRun, get_query_problems, summarize_query
-from stressor.journal import JournalHeader, read_journal
+from stressor.journal.reader import JournalHeader, read_journal
 from stressor.nightly.result import NightlyResult
 from stressor.prometheus.client import PrometheusServer, create_prometheus_client, run_queries
 from stressor.prometheus.profile import load_metrics_profile

@@ -21,7 +21,7 @@ from stressor.controller.rate_limit import (
 )
 from stressor.controller.schedule import compute_step_deadlines_s
 from stressor.errors import ExitCode
-from stressor.journal import encode_value
+from stressor.journal.writer import encode_value
 from stressor.kube.job import LEASE_NAME, MARK_MOUNT, MIB, PEER, SCRATCH_MOUNT, LoadRequirements, build_job_name
 from stressor.kube.model import LOCK_NAMESPACE
 from stressor.kube.nodes import is_same_node

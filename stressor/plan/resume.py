@@ -15,7 +15,7 @@ from stressor.controller.dependencies import (
     select_runnable_phases,
 )
 from stressor.errors import ConfigError, Refused
-from stressor.journal import read_journal
+from stressor.journal.reader import read_journal
 from stressor.plan.service import PlanSource, build_plan_args, restrict_to_phases
 from stressor.report.builder import build_report
 from stressor.report.model import RunReport

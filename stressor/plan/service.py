@@ -27,7 +27,7 @@ from stressor.controller.dependencies import (
 from stressor.controller.schedule import validate_plan_duration
 from stressor.errors import ConfigError, KubeError, Refused
 from stressor.inventory.loader import open_inventory
-from stressor.journal import read_journal
+from stressor.journal.reader import read_journal
 from stressor.kube import scheduling
 from stressor.kube.model import Kube, NodeFacts
 from stressor.kube.nodes import match_nodes

@@ -11,7 +11,7 @@ from stressor.controller.quorum import list_etcd_hosts
 from stressor.controller.rate_limit import is_gateway_client
 from stressor.errors import JournalError, Refused
 from stressor.etcd.model import MemberFacts
-from stressor.journal import parse_journal
+from stressor.journal.reader import parse_journal
 from stressor.model import Host, Inventory, Plan
 from stressor.report.phases import collect_evidence
 from stressor.ssh.base import Remote

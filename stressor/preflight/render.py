@@ -18,7 +18,7 @@ from stressor.common.checks import (
 )
 from stressor.common.text import RULE, escape_to_ascii, format_row, render_json_document, wrap_command
 from stressor.errors import ExitCode
-from stressor.journal import encode_value
+from stressor.journal.writer import encode_value
 
 
 @dataclass(frozen=True, slots=True)

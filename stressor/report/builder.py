@@ -17,7 +17,7 @@ from stressor.controller.leader_transfer import LeaderState
 from stressor.controller.proof_order import ScanTime
 from stressor.controller.state import PROOF_ROUNDING_S
 from stressor.errors import ExitCode
-from stressor.journal import Journal, JournalRecord
+from stressor.journal.reader import Journal, JournalRecord
 from stressor.model import PROVEN, HostState, Plan, Verdict
 from stressor.report import records
 from stressor.report.model import (

@@ -9,7 +9,8 @@ import click
 
 from stressor.common.options import WIDE_HELP, output_option, output_option_with
 from stressor.common.text import get_table_width
-from stressor.journal import Journal, encode_value, read_journal
+from stressor.journal.reader import Journal, read_journal
+from stressor.journal.writer import encode_value
 from stressor.report import json as as_json
 from stressor.report import junit as as_junit
 from stressor.report import markdown as as_markdown

@@ -2,7 +2,7 @@
 
 import json
 
-from stressor.journal import encode_value
+from stressor.journal.writer import encode_value
 from stressor.report.model import RunReport
 
 SCHEMA_VERSION = 1

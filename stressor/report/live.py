@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from types import MappingProxyType
 
 from stressor.errors import ExitCode
-from stressor.journal import Journal, JournalHeader, JournalRecord
+from stressor.journal.reader import Journal, JournalHeader, JournalRecord
 from stressor.report import records as report_records
 from stressor.report.builder import build_report
 from stressor.report.model import GuardFact, RecordData, RunReport

@@ -96,7 +96,7 @@ def _resolve_spans(run: str | None, start: str | None, end: str | None) -> tuple
 
 def load_phase_spans(run: str | None) -> tuple[str, "tuple[TimeSpan, ...]"]:
     """Return the ID of `run` (default: the latest) and its phases' load times. Raises ConfigError."""
-    from stressor.journal import read_journal
+    from stressor.journal.reader import read_journal
     from stressor.report.phases import get_phase_spans
     from stressor.state.lookup import find_journal
 

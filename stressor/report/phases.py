@@ -11,7 +11,7 @@ from stressor.common.results import Finding, PhaseResult
 from stressor.common.units import format_number, try_parse_size
 from stressor.common.verdict import merge_verdicts
 from stressor.controller.dependencies import CPU, CPU_SHARE, MEMORY, ResumedRun, SustainedLoad, select_runnable_phases
-from stressor.journal import Journal, JournalRecord
+from stressor.journal.reader import Journal, JournalRecord
 from stressor.model import DeferredPhase, LoadResult, Verdict
 from stressor.prometheus.query import TimeSpan
 from stressor.report import records

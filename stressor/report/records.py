@@ -12,7 +12,7 @@ from stressor.common.results import Finding, Measurement, PhaseResult
 from stressor.common.text import format_compact
 from stressor.controller.dependencies import ResumedRun, SustainedLoad
 from stressor.controller.effects import SkipPhase
-from stressor.journal import JournalRecord
+from stressor.journal.reader import JournalRecord
 from stressor.model import Comparison, DeferredPhase, Gate, GateAction, HostState, Plan, Step, Verdict
 from stressor.report.model import BreachFact, GateFact, PlanFact, ProofFact, RecordData, RecoveryFact, ResultFact
 

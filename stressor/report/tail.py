@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import BinaryIO
 
 from stressor.errors import JournalError
-from stressor.journal import JournalHeader, JournalRecord, parse_journal
+from stressor.journal.reader import JournalHeader, JournalRecord, parse_journal
 from stressor.report.live import CompactedJournal, LiveRunStatus
 
 READ_CHUNK_BYTES = 2**20

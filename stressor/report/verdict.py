@@ -12,7 +12,7 @@ from stressor.common.results import PhaseResult
 from stressor.common.verdict import exit_code_to_verdict, merge_verdicts, verdict_to_exit_code
 from stressor.controller.dependencies import ResumedRun
 from stressor.errors import ExitCode
-from stressor.journal import JournalRecord
+from stressor.journal.reader import JournalRecord
 from stressor.model import Verdict
 from stressor.report import records
 from stressor.report.phases import NOT_RUN, list_inherited_phases

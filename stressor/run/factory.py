@@ -27,7 +27,8 @@ from stressor.controller.quorum import list_etcd_hosts
 from stressor.errors import ExitCode, StressorError
 from stressor.guard.pool import GuardPool
 from stressor.guard.script import build_guard_command
-from stressor.journal import JournalHeader, JournalWriter
+from stressor.journal.reader import JournalHeader
+from stressor.journal.writer import JournalWriter
 from stressor.kube.apiserver import load_credentials
 from stressor.kube.model import Kube, KubeLogin
 from stressor.model import Inventory, Plan, Taint

@@ -24,7 +24,7 @@ from stressor.errors import ConfigError, JournalError
 from stressor.exporter import collector as exporter_collector
 from stressor.exporter.cli import exporter
 from stressor.exporter.collector import LiveRunCollector
-from stressor.journal import encode_value
+from stressor.journal.writer import encode_value
 from stressor.model import Host, Route
 from stressor.net.server import CLIENT_TIMEOUT_S, MAX_CONNECTIONS, create_metrics_server
 from stressor.nightly.cli import export_nightly_metrics

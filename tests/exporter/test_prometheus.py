@@ -17,7 +17,7 @@ from urllib.parse import urlencode
 import pytest
 
 from stressor.controller import events as ev
-from stressor.journal import encode_value
+from stressor.journal.writer import encode_value
 from stressor.model import Sample
 from stressor.nightly.cli import evaluate_nightly_run, export_nightly_metrics
 from stressor.nightly.result import NightlyResult

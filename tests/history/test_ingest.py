@@ -15,7 +15,7 @@ from stressor.controller import events as ev
 from stressor.errors import JournalError
 from stressor.history.ingest import build_stored_phase, build_stored_run
 from stressor.history.model import ComponentVersion
-from stressor.journal import Journal, parse_journal
+from stressor.journal.reader import Journal, parse_journal
 from stressor.model import LoadResult, Verdict
 from stressor.report import records
 from stressor.report.builder import build_report

@@ -9,7 +9,7 @@ from dataclasses import dataclass, replace
 import pytest
 
 from stressor.errors import KubeError, LockHeld
-from stressor.journal import encode_value
+from stressor.journal.writer import encode_value
 from stressor.kube.api import ApiKube
 from stressor.kube.transport import KubeRequest, KubeResponse
 from tests.hostile.damage import corrupt_text

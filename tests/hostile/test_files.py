@@ -9,7 +9,7 @@ import pytest
 from stressor.cluster.lifeline_update import publish_lifeline
 from stressor.errors import ConfigError, JournalError
 from stressor.history import service as history_service
-from stressor.journal import JournalWriter
+from stressor.journal.writer import JournalWriter
 from tests.support.journals import HEADER
 
 

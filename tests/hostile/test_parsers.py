@@ -19,7 +19,8 @@ from stressor.etcd.probes import api as probes_api
 from stressor.etcd.probes import discovery, flags
 from stressor.etcd.probes import host as probes_host
 from stressor.inventory.schema import load_inventory
-from stressor.journal import encode_value, parse_journal
+from stressor.journal.reader import parse_journal
+from stressor.journal.writer import encode_value
 from stressor.kubelet import parse as kubelet_parse
 from stressor.plan.phase_file import load_suite
 from stressor.prometheus import query

@@ -17,7 +17,7 @@ from stressor.common.framing import ScriptFacts, parse_facts
 from stressor.etcd.diagnose.diagnosis import diagnose_cluster
 from stressor.etcd.probes import ansible
 from stressor.etcd.probes import api as probes_api
-from stressor.journal import encode_value
+from stressor.journal.writer import encode_value
 from stressor.kubelet import parse as kubelet_parse
 from stressor.net import http
 from stressor.nightly.notify import silence_rules

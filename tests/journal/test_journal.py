@@ -19,7 +19,8 @@ from hypothesis import strategies as st
 from stressor.controller.effects import StopLoad
 from stressor.controller.events import HostProven, SampleTaken, Tick
 from stressor.errors import JournalError
-from stressor.journal import JournalHeader, JournalWriter, encode_value, get_record_kind, parse_journal, read_journal
+from stressor.journal.reader import JournalHeader, parse_journal, read_journal
+from stressor.journal.writer import JournalWriter, encode_value, get_record_kind
 from stressor.model import HostProof, HostState, Sample, StopReason
 from tests.support.faulty_disks import frozen_disk
 
@@ -242,7 +243,7 @@ def test_writer_process_reports_disk_errors(tmp_path: Path) -> None:
 EXIT_SCRIPT = """\
 import sys, time
 from pathlib import Path
-from stressor.journal import JournalWriter
+from stressor.journal.writer import JournalWriter
 from tests.journal.test_journal import EVENTS, HEADER
 writer = JournalWriter(Path(sys.argv[1]), HEADER, clock=time.monotonic, use_subprocess=True)
 writer.append("event.Tick", 1.0, EVENTS[0])

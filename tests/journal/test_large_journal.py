@@ -7,7 +7,7 @@ import pytest
 
 from stressor.common.checks import CheckLevel
 from stressor.errors import JournalError
-from stressor.journal import read_journal
+from stressor.journal.reader import read_journal
 from stressor.preflight.checks import capacity
 from stressor.report.builder import build_report
 from tests.scale.controller_cost import build_plan, measure_cost

@@ -7,7 +7,7 @@ import pytest
 
 from stressor.errors import ConfigError
 from stressor.history.ingest import hash_plan
-from stressor.journal import encode_value
+from stressor.journal.writer import encode_value
 from stressor.model import Toleration
 from stressor.plan.phase_file import load_suite
 from stressor.plan.plan_file import PlanFile, read_plan, write_plan

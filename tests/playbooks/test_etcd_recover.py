@@ -17,7 +17,7 @@ from stressor.etcd.recover.checkpoint import open_recovery_journal
 from stressor.etcd.recover.executor import RecoveryExecutor
 from stressor.etcd.recover.model import SCRIPT_PATH, RecoveryLevel, RecoveryPlan
 from stressor.etcd.recover.step_runner import SshStepRunner, StepState
-from stressor.journal import JournalHeader
+from stressor.journal.reader import JournalHeader
 from stressor.model import Host
 from stressor.playbooks import PlaybookRunner, find_ansible
 from stressor.ssh.base import Remote

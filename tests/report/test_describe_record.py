@@ -2,7 +2,7 @@
 
 import pytest
 
-from stressor.journal import JournalRecord
+from stressor.journal.reader import JournalRecord
 from stressor.report.records import describe_record
 
 

@@ -5,7 +5,7 @@ from xml.etree import ElementTree
 
 import pytest
 
-from stressor.journal import Journal
+from stressor.journal.reader import Journal
 from stressor.model import Verdict
 from stressor.report.builder import build_report
 from stressor.report.junit import render_junit_report

@@ -12,7 +12,7 @@ from stressor import wire
 from stressor.common.text import wrap_command
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
-from stressor.journal import Journal, parse_journal
+from stressor.journal.reader import Journal, parse_journal
 from stressor.model import HostProof, HostState, LoadResult, StopReason, Verdict
 from stressor.report import json, status, text
 from stressor.report.builder import build_report

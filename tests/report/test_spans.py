@@ -1,6 +1,6 @@
 """Wall-clock load times of phases."""
 
-from stressor.journal import Journal
+from stressor.journal.reader import Journal
 from stressor.prometheus.query import TimeSpan
 from stressor.report.phases import get_phase_spans
 from tests.support.journals import (

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from stressor.journal import Journal
+from stressor.journal.reader import Journal
 from stressor.report.builder import build_report
 from stressor.report.cli import render_status_json
 from stressor.state.lifeline import get_journal_path

@@ -15,7 +15,7 @@ import pytest
 from click.testing import CliRunner, Result
 
 from stressor.history.cli import history
-from stressor.journal import Journal, parse_journal
+from stressor.journal.reader import Journal, parse_journal
 from stressor.model import Verdict
 from stressor.report.builder import build_report
 from stressor.report.cli import render_status_json, report_command, status_command

@@ -14,7 +14,7 @@ from stressor.common.results import PhaseResult
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
 from stressor.history.ingest import build_stored_run
-from stressor.journal import read_journal
+from stressor.journal.reader import read_journal
 from stressor.model import HostState, LoadResult, StopReason, Verdict
 from stressor.report.builder import build_report
 from stressor.report.cli import report_command, status_command

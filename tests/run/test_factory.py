@@ -10,7 +10,7 @@ import pytest
 from stressor import __version__
 from stressor.cluster.config_snapshot import ConfigTopic, SettingsGroup, deserialize_snapshot
 from stressor.errors import ExitCode, LockHeld
-from stressor.journal import read_journal
+from stressor.journal.reader import read_journal
 from stressor.lab.simulation.scenarios import HOSTS, make_plan, make_step
 from stressor.model import Host, Inventory, Role, Route, Step
 from stressor.report.builder import build_report

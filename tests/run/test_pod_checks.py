@@ -10,7 +10,7 @@ from stressor.controller import events as ev
 from stressor.controller.pod_coverage import has_pods
 from stressor.controller.state import Stage
 from stressor.errors import ExitCode, KubeError
-from stressor.journal import get_record_kind
+from stressor.journal.writer import get_record_kind
 from stressor.kube.job import build_job_name
 from stressor.lab.simulation.scenarios import ControllerScenario, make_plan, make_step
 from stressor.model import HostProof, HostState

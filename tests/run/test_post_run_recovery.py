@@ -16,8 +16,8 @@ from stressor.controller.effects import Finish
 from stressor.controller.events import EventQueue
 from stressor.controller.quorum import HAS_LEADER_SIGNAL, WAL_FSYNC_SIGNAL
 from stressor.etcd.cli.recover import recover as verb
-from stressor.journal import JournalHeader, JournalWriter
-from stressor.journal import read_journal as read_journal
+from stressor.journal.reader import JournalHeader, read_journal
+from stressor.journal.writer import JournalWriter
 from stressor.lab.simulation.scenarios import HOSTS, ControllerScenario, make_plan
 from stressor.model import Host, HostState, Inventory, Plan, Role, Route, Sample, StopReason
 from stressor.report.builder import build_report

@@ -13,7 +13,7 @@ from stressor.controller import events as ev
 from stressor.controller.effects import SendHeartbeat
 from stressor.controller.machine import handle_event, start_run
 from stressor.controller.state import Stage
-from stressor.journal import JournalWriter, get_record_kind
+from stressor.journal.writer import JournalWriter, get_record_kind
 from stressor.model import Host, Inventory, LoadResult, Phase, Plan, Role, Sample, Suite, Verdict
 from stressor.plan.service import make_plan
 from tests.support.journals import HEADER

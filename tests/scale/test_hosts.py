@@ -24,7 +24,7 @@ from bench.abort.hosts import BenchCluster, run_hosts
 from bench.abort.processes import clean_up, prioritize_client, read_cpu_s
 from bench.abort.trees import count_processes, run_trees
 from stressor.cluster.lifeline_update import publish_lifeline
-from stressor.journal import Journal, read_journal
+from stressor.journal.reader import Journal, read_journal
 from stressor.model import Inventory, Phase, Plan, Role, StopReason, Suite, Transport
 from stressor.plan.service import make_plan
 from stressor.preflight.checks.capacity import estimate_journal_bytes

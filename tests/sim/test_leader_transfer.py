@@ -12,7 +12,7 @@ from stressor.controller import events as ev
 from stressor.controller import schedule
 from stressor.controller.leader_transfer import LEADER_CHANGES_SIGNAL, LEADER_SETTLE_S, MAX_TRANSFER_S
 from stressor.errors import ExitCode
-from stressor.journal import get_record_kind
+from stressor.journal.writer import get_record_kind
 from stressor.lab.simulation.cluster import SimCluster, SimFault
 from stressor.lab.simulation.scenarios import FSYNC_GATE, HOSTS
 from stressor.model import (

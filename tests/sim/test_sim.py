@@ -12,7 +12,7 @@ from stressor.controller import effects as fx
 from stressor.controller import events as ev
 from stressor.controller import schedule
 from stressor.errors import ExitCode
-from stressor.journal import get_record_kind
+from stressor.journal.writer import get_record_kind
 from stressor.lab.simulation.cluster import InvariantViolation, SimCluster, SimFault
 from stressor.lab.simulation.scenarios import FSYNC_GATE, HOSTS, make_plan
 from stressor.model import BlockDesign, Host, Inventory, Phase, Role, SignalSpec, SignalSubject, Suite, Verdict

@@ -13,7 +13,8 @@ from stressor.abort.shell_script import export_script
 from stressor.cluster.lifeline_update import publish_lifeline
 from stressor.errors import ConfigError, HistoryError, JournalError
 from stressor.history.store import open_store
-from stressor.journal import JournalWriter, read_journal
+from stressor.journal.reader import read_journal
+from stressor.journal.writer import JournalWriter
 from stressor.model import Host, Route
 from stressor.state.lifeline import get_journal_path
 from tests.support.journals import HEADER

@@ -5,7 +5,8 @@ from collections.abc import Iterable
 
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
-from stressor.journal import Journal, JournalHeader, encode_value, get_record_kind, parse_journal
+from stressor.journal.reader import Journal, JournalHeader, parse_journal
+from stressor.journal.writer import encode_value, get_record_kind
 from stressor.model import (
     Breach,
     Comparison,

@@ -13,7 +13,7 @@ from stressor.etcd.recover.executor import RecoveryExecutor, RecoveryResult
 from stressor.etcd.recover.model import SCRIPT_PATH, AttemptedLevels, RecoveryOptions
 from stressor.etcd.recover.service import QUICK_DIAGNOSIS_S
 from stressor.etcd.recover.step_runner import SshStepRunner
-from stressor.journal import JournalHeader
+from stressor.journal.reader import JournalHeader
 from stressor.model import Host, Route, Transport
 from stressor.ssh.connect import connect
 from tests.support.etcd_cluster import EtcdCluster, EtcdMember

@@ -6,7 +6,7 @@ from stressor.controller import effects as fx
 from stressor.controller import events as ev
 from stressor.controller.machine import handle_event, start_run
 from stressor.errors import ExitCode
-from stressor.journal import Journal
+from stressor.journal.reader import Journal
 from stressor.lab.simulation.cluster import SimCluster
 from stressor.lab.simulation.incident import to_journal_records
 from stressor.model import Verdict

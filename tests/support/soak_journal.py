@@ -6,7 +6,7 @@ Every host reports every signal, and all values are noise, which compresses wors
 import random
 from collections.abc import Iterator
 
-from stressor.journal import Journal, JournalRecord
+from stressor.journal.reader import Journal, JournalRecord
 from stressor.signals.registry import SIGNALS
 from tests.support import journals
 

@@ -57,7 +57,7 @@ from stressor.etcd.recover.render import format_recovery_next_step, get_preview_
 from stressor.etcd.recover.service import RecoveryRequest, print_progress, print_stage_result, start_recovery_journal
 from stressor.etcd.recover.step_runner import SshStepRunner, StepState
 from stressor.etcd.recover.target import ABORT_COMMAND, EtcdTarget, create_recovery_id
-from stressor.journal import encode_value
+from stressor.journal.writer import encode_value
 from stressor.model import Host
 from stressor.ssh.connect import connect_with_fallback
 from stressor.state.lifeline import get_state_dir

@@ -18,7 +18,8 @@ from stressor.etcd.recover.model import (
     list_attempted_levels,
 )
 from stressor.etcd.recover.step_runner import LOCAL_HOST, StepResult, StepState
-from stressor.journal import Journal, JournalHeader, JournalRecord, JournalWriter, encode_value, read_journal
+from stressor.journal.reader import Journal, JournalHeader, JournalRecord, read_journal
+from stressor.journal.writer import JournalWriter, encode_value
 from stressor.ssh.base import Completed
 from stressor.ssh.local import LocalRemote
 

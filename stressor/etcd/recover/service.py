@@ -60,7 +60,8 @@ from stressor.etcd.recover.render import (
 from stressor.etcd.recover.replace_member import find_replacement_problems
 from stressor.etcd.recover.step_runner import SshStepRunner, StepResult, StepRunner, StepState, load_recovery_script
 from stressor.etcd.recover.steps import StepBuilder
-from stressor.journal import JournalHeader, encode_value
+from stressor.journal.reader import JournalHeader
+from stressor.journal.writer import encode_value
 from stressor.model import Host
 
 SCHEMA_VERSION = 1

@@ -10,7 +10,8 @@ from collections.abc import Iterator
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
 from stressor.controller import schedule
-from stressor.journal import JournalRecord, encode_value, get_record_kind
+from stressor.journal.reader import JournalRecord
+from stressor.journal.writer import encode_value, get_record_kind
 from stressor.lab.simulation.cluster import SimCluster
 from stressor.model import Host, Inventory, Phase, Plan, Role, Suite
 from stressor.signals.registry import SIGNALS

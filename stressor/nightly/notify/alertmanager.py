@@ -13,7 +13,7 @@ from pathlib import Path
 
 from stressor.common.text import escape_to_ascii, format_timestamp
 from stressor.errors import JournalError, RemoteError
-from stressor.journal import JournalHeader, read_journal
+from stressor.journal.reader import JournalHeader, read_journal
 from stressor.net.client import WebClient
 from stressor.nightly.notify import silence_rules
 from stressor.nightly.notify.silence_rules import AlertMatcher

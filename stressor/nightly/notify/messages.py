@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 
 from stressor.common.text import SCHEMA_VERSION, escape_to_ascii, format_compact, format_timestamp
-from stressor.journal import Journal
+from stressor.journal.reader import Journal
 from stressor.nightly.render import SAFE_URL
 from stressor.nightly.result import (
     NightlyResult,

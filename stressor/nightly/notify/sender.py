@@ -22,7 +22,7 @@ import click
 from stressor.common.ci import detect_ci_job
 from stressor.common.concurrency import Deadline
 from stressor.errors import RemoteError, StressorError
-from stressor.journal import read_journal
+from stressor.journal.reader import read_journal
 from stressor.net.client import WebClient
 from stressor.nightly.notify import messages
 from stressor.nightly.notify.alertmanager import AlertmanagerClient, silence_alerts

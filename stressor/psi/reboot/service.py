@@ -27,7 +27,8 @@ from stressor.errors import ConfigError, ExitCode, KubeError, Refused, StressorE
 from stressor.etcd.cli.ansible import create_ansible_transport
 from stressor.etcd.diagnose.collector import connect_host, create_diagnoser
 from stressor.inventory.loader import open_inventory
-from stressor.journal import JournalHeader, JournalWriter
+from stressor.journal.reader import JournalHeader
+from stressor.journal.writer import JournalWriter
 from stressor.kube.drain import Kubectl
 from stressor.model import Host, Inventory, Role, StopReason
 from stressor.psi.options import RebootOptions

@@ -18,7 +18,7 @@ from stressor.errors import ExitCode, KubeError, StressorError
 from stressor.etcd.model import Diagnosis, MemberFacts
 from stressor.etcd.recover.ansible import AnsibleTransport, parse_playbook_outcomes
 from stressor.guard.script import STATE_DIR
-from stressor.journal import JournalWriter
+from stressor.journal.writer import JournalWriter
 from stressor.kube.model import Kube, NodeFacts
 from stressor.model import Host, StopReason
 from stressor.psi.reboot import policy

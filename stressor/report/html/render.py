@@ -20,7 +20,7 @@ from stressor.common.text import (
     format_signal_value,
     format_timestamp,
 )
-from stressor.journal import Journal
+from stressor.journal.reader import Journal
 from stressor.report import json as as_json
 from stressor.report import scorecard
 from stressor.report.builder import build_report

@@ -12,7 +12,7 @@ from stressor.common.text import escape_to_ascii, format_elapsed, format_signal_
 from stressor.controller.machine import SILENCE_LIMIT_S
 from stressor.controller.state import STOPPED_STAGES, Stage
 from stressor.controller.thresholds import GateMonitor, GateState, evaluate_gate
-from stressor.journal import JournalHeader
+from stressor.journal.reader import JournalHeader
 from stressor.model import Comparison, Gate, GateAction
 from stressor.report.tui.state import SPARKLINE_WINDOW_S, DashboardState, format_step_params
 

@@ -15,7 +15,7 @@ from stressor.controller.machine import ARMING_LIMIT_S
 from stressor.controller.state import STOPPED_STAGES, RemainingTime, RunState, Stage, estimate_remaining_time
 from stressor.controller.thresholds import GateMonitor, apply_sample, build_monitors
 from stressor.errors import ExitCode
-from stressor.journal import JournalRecord
+from stressor.journal.reader import JournalRecord
 from stressor.model import Gate, Plan, Sample, Step
 from stressor.report import records as report_records
 from stressor.report.builder import ProofTracker

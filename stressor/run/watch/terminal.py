@@ -12,7 +12,7 @@ from pathlib import Path
 from types import MappingProxyType
 from typing import TextIO
 
-from stressor.journal import JournalHeader
+from stressor.journal.reader import JournalHeader
 from stressor.report.tail import JournalTail
 from stressor.report.tui.render import LineStyle, ScreenLine, Viewport, render_frame
 from stressor.report.tui.state import DashboardState

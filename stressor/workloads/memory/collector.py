@@ -13,7 +13,7 @@ from stressor.controller import effects as fx
 from stressor.controller import events as ev
 from stressor.controller.state import RunState, Stage
 from stressor.errors import KubeError
-from stressor.journal import encode_value
+from stressor.journal.writer import encode_value
 from stressor.kube.model import EventFacts, Kube
 from stressor.kubelet import audit
 from stressor.kubelet import parse as kubelet_parse

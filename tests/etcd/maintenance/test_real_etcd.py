@@ -34,7 +34,7 @@ from stressor.etcd.recover.model import (
     RecoveryStage,
 )
 from stressor.etcd.recover.step_runner import SshStepRunner, StepResult
-from stressor.journal import JournalHeader
+from stressor.journal.reader import JournalHeader
 from stressor.lab.paths import resolve_lab_paths
 from stressor.model import Host, Role
 from stressor.ssh.connect import connect, connect_with_fallback

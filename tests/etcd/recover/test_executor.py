@@ -27,7 +27,8 @@ from stressor.etcd.recover.model import (
     StepAction,
 )
 from stressor.etcd.recover.step_runner import SshStepRunner, StepResult, StepState, load_recovery_script
-from stressor.journal import JournalHeader, JournalWriter
+from stressor.journal.reader import JournalHeader
+from stressor.journal.writer import JournalWriter
 from stressor.model import Host, Route
 from stressor.ssh.base import CommandOutcome, Completed, Remote, Unreachable, UnreachableReason
 from tests.support import etcd_clusters

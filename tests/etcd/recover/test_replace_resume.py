@@ -19,7 +19,7 @@ from stressor.etcd.recover.checkpoint import load_checkpoint, open_recovery_jour
 from stressor.etcd.recover.executor import RecoveryExecutor, RecoveryResult
 from stressor.etcd.recover.model import SCRIPT_PATH, NoActionNeeded, RecoveryLevel, RecoveryOptions
 from stressor.etcd.recover.step_runner import LOCAL_HOST, SshStepRunner
-from stressor.journal import JournalHeader
+from stressor.journal.reader import JournalHeader
 from stressor.model import Host
 from stressor.ssh.base import Remote
 from stressor.ssh.local import LocalRemote

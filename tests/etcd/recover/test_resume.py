@@ -14,7 +14,7 @@ from stressor.etcd.recover.checkpoint import load_checkpoint, open_recovery_jour
 from stressor.etcd.recover.executor import RecoveryExecutor, RecoveryResult
 from stressor.etcd.recover.model import SCRIPT_PATH, NoActionNeeded, RecoveryLevel, RecoveryOptions, RecoveryPlan
 from stressor.etcd.recover.step_runner import SshStepRunner
-from stressor.journal import JournalHeader
+from stressor.journal.reader import JournalHeader
 from stressor.model import Host
 from stressor.ssh.base import CommandOutcome
 from tests.support import etcd_clusters

@@ -13,7 +13,8 @@ from click.testing import CliRunner
 from stressor.common.clock import BootClock
 from stressor.controller import events as ev
 from stressor.errors import ConfigError, KubeError, Refused
-from stressor.journal import JournalWriter, read_journal
+from stressor.journal.reader import read_journal
+from stressor.journal.writer import JournalWriter
 from stressor.kube.drain import Kubectl
 from stressor.model import StopReason
 from stressor.prometheus.query import TimeSpan

@@ -10,7 +10,7 @@ from stressor.common.results import Measurement, PhaseResult
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
 from stressor.controller.dependencies import ResumedRun
-from stressor.journal import Journal, parse_journal
+from stressor.journal.reader import Journal, parse_journal
 from stressor.model import Sample, Verdict
 from stressor.report import json as as_json
 from stressor.report.builder import build_report

@@ -6,7 +6,7 @@ from dataclasses import replace
 import pytest
 
 from stressor.common.results import PhaseResult
-from stressor.journal import encode_value
+from stressor.journal.writer import encode_value
 from stressor.model import LoadResult, Verdict
 from stressor.workloads.api.analysis import evaluate_api_phase
 from stressor.workloads.api.parse import PriorityLevelStats, RequestLatencies, ServedRequests

@@ -11,7 +11,7 @@ import pytest
 
 from stressor.controller import events as ev
 from stressor.controller.state import Stage
-from stressor.journal import encode_value
+from stressor.journal.writer import encode_value
 from stressor.lab.simulation.scenarios import ControllerScenario, make_plan, make_step
 from stressor.model import Host, Verdict
 from stressor.ssh.base import Completed, Remote

@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from stressor.common.results import Measurement, PhaseResult
-from stressor.journal import encode_value
+from stressor.journal.writer import encode_value
 from stressor.model import LoadResult, Verdict
 from stressor.workloads.base.analysis import StepEvidence, StepFact
 from stressor.workloads.network.analysis import read_node_facts

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from stressor.controller import events as ev
-from stressor.journal import encode_value
+from stressor.journal.writer import encode_value
 from stressor.kube import model as kube_model
 from stressor.kube.job import RUN_LABEL, build_job_name
 from stressor.lab.simulation.scenarios import NODES, ControllerScenario, make_plan, make_step
