@@ -10,6 +10,20 @@ from enum import StrEnum
 
 from stressor import wire
 
+
+@wire.names("node reason message remedy blocked")
+@dataclass(frozen=True, slots=True)
+class PendingPod:
+    """Why no pod has started on `node`. `reason` and `message` are Kubernetes' own where it gives
+    any. `blocked`: waiting is not expected to help."""
+
+    node: str
+    reason: str
+    message: str
+    remedy: str
+    blocked: bool
+
+
 ParamValue = str | int | float | bool
 
 

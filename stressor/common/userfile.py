@@ -1,4 +1,4 @@
-"""Limits on the files that users supply: size, time to read, nesting depth and alias expansion.
+"""Limits on the files that users supply: size and time to read. `parse_limits` limits their structure.
 
 Every reader of such a file starts here, so a limit is enforced before the content is built in
 memory or passed to another program. docs/file-limits.md lists the limits.
@@ -6,28 +6,18 @@ memory or passed to another program. docs/file-limits.md lists the limits.
 
 import codecs
 import errno
-import json
 import os
 import select
 import stat
 import time
-from collections.abc import Callable, Iterable
-from dataclasses import dataclass
-from typing import IO, TYPE_CHECKING, Any
+from typing import IO
 
 from stressor.errors import ConfigError
-
-if TYPE_CHECKING:
-    import yaml
 
 MAX_BYTES = 16 * 2**20
 """Five times an inventory of 5,000 hosts, each with an RSA key."""
 MAX_DATA_BYTES = 256 * 2**20
 """For files that programs write: plan files, playbook results, tables of measurements."""
-MAX_DEPTH = 100
-"""Levels of nesting. PyYAML's parse time grows with the square of the depth."""
-MAX_NODES = 500_000
-"""YAML keys, values and collections, with aliases expanded: 5,000 hosts of 49 variables each."""
 WRITER_TIMEOUT_S = 1.0
 """How long a named pipe may be without a writer."""
 READ_TIMEOUT_S = 60.0
@@ -41,8 +31,6 @@ _BYTE_ORDER_MARKS = (
     (codecs.BOM_UTF16_LE, "utf-16"),
     (codecs.BOM_UTF16_BE, "utf-16"),
 )
-
-Events = Iterable["yaml.Event"]
 FilePath = str | os.PathLike[str]
 
 
@@ -102,103 +90,6 @@ def describe_error(path: FilePath, error: OSError | UnicodeDecodeError) -> str:
     if error.errno in (errno.EFBIG, errno.EINVAL):
         return f"{path}:1: {error.strerror}"
     return f"{path}:1: cannot be read: {error.strerror}"
-
-
-def parse_json(text: str | bytes, **options: Any) -> Any:
-    """`json.loads` with the depth limit. Raises ValueError."""
-    too_deep = f"nested too deeply: the limit is {MAX_DEPTH} levels"
-    try:
-        data = json.loads(text, **options)
-    except RecursionError as error:
-        raise ValueError(too_deep) from error
-    level = [data] if isinstance(data, dict | list) else []
-    for _ in range(MAX_DEPTH):
-        level = [
-            child
-            for parent in level
-            for child in (parent.values() if isinstance(parent, dict) else parent)
-            if isinstance(child, dict | list)
-        ]
-        if not level:
-            return data
-    raise ValueError(too_deep)
-
-
-@dataclass(slots=True)
-class YamlSize:
-    """The size of a YAML value with every alias replaced by the value that it refers to."""
-
-    nodes: int = 0
-    characters: int = 0
-    depth: int = 0
-
-
-def check_yaml(name: str, text: str, inspect: Callable[[Events], Events] = iter) -> YamlSize:
-    """Raise ConfigError if the YAML exceeds a limit. Aliases are counted, never expanded.
-
-    The parser's events pass through `inspect`, which may enforce further limits.
-    Text that is not YAML passes with size 0: the caller's own parser reports the syntax error.
-    """
-    import yaml  # Not at the top: the abort path reads known_hosts through this module.
-
-    # libyaml is much faster, but rejects a few documents that the Python parser accepts.
-    for loader in (getattr(yaml, "CSafeLoader", yaml.SafeLoader), yaml.SafeLoader):
-        try:
-            return _measure_events(name, inspect(yaml.parse(text, Loader=loader)))
-        except (yaml.YAMLError, UnicodeError):
-            continue
-    return YamlSize()
-
-
-def _measure_events(name: str, events: Events) -> YamlSize:
-    import yaml
-
-    nodes = characters = 0
-    anchors: dict[str | None, YamlSize | None] = {}
-    # For each open collection: its anchor, the totals at its start, and its deepest child.
-    parents: list[tuple[str | None, YamlSize]] = [(None, YamlSize())]
-    for event in events:
-        depth = 0
-        if isinstance(event, yaml.ScalarEvent):
-            nodes, characters = nodes + 1, characters + len(event.value)
-            if event.anchor:
-                anchors[event.anchor] = YamlSize(1, len(event.value))
-        elif isinstance(event, yaml.CollectionStartEvent):
-            parents.append((event.anchor, YamlSize(nodes, characters)))
-            anchors[event.anchor] = None
-            nodes += 1
-        elif isinstance(event, yaml.CollectionEndEvent):
-            anchor, start = parents.pop()
-            depth = start.depth + 1
-            anchors[anchor] = YamlSize(nodes - start.nodes, characters - start.characters, depth)
-        elif isinstance(event, yaml.AliasEvent):
-            size = anchors.get(event.anchor, YamlSize())
-            if size is None:
-                problem = f"nested too deeply: alias `*{event.anchor}` is inside its own anchor"
-                raise _limit_error(name, event, problem)
-            nodes, characters, depth = nodes + size.nodes, characters + size.characters, size.depth
-        if depth:
-            parents[-1][1].depth = max(parents[-1][1].depth, depth)
-        total_depth = len(parents) - 1 + depth
-        if nodes > MAX_NODES or characters > MAX_BYTES or total_depth > MAX_DEPTH:
-            raise _limit_error(name, event, _describe_excess(nodes, characters))
-    return YamlSize(nodes, characters, parents[0][1].depth)
-
-
-def _describe_excess(nodes: int, characters: int) -> str:
-    if nodes > MAX_NODES:
-        return (
-            f"has {nodes:,} values up to here, with aliases expanded; the limit is {MAX_NODES:,}: "
-            "remove values or nested aliases"
-        )
-    if characters > MAX_BYTES:
-        return f"is larger than {MAX_BYTES >> 20} MiB with aliases expanded: use fewer aliases"
-    return f"nested too deeply to be read: the limit is {MAX_DEPTH} levels"
-
-
-def _limit_error(name: str, event: "yaml.Event", problem: str) -> ConfigError:
-    line = event.start_mark.line + 1 if event.start_mark else 1
-    return ConfigError((f"{name}:{line}: {problem}",))
 
 
 def _size_error(max_bytes: int) -> OSError:

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import yaml
 
-from stressor.common import userfile
+from stressor.common import parse_limits, userfile
 from stressor.errors import ConfigError
 
 YamlPath = tuple[str | int, ...]
@@ -102,7 +102,7 @@ def read_yaml(path: Path) -> YamlDocument:
 
 def parse_yaml(display_path: str, text: str) -> YamlDocument:
     """Parse `text` like `read_yaml`. Errors are reported against `display_path`."""
-    userfile.check_yaml(display_path, text)
+    parse_limits.check_yaml(display_path, text)
     try:
         if "*" in text:
             _reject_aliases(display_path, text)

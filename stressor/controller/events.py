@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 
 from stressor import wire
-from stressor.model import HostProof, LoadResult, Sample, StopReason
+from stressor.model import HostProof, LoadResult, PendingPod, Sample, StopReason
 
 
 @wire.names("at_s lateness_s", tag="Tick")
@@ -101,19 +101,6 @@ class StartDropped:
     step: int
     reason: str
     created: int
-
-
-@wire.names("node reason message remedy blocked")
-@dataclass(frozen=True, slots=True)
-class PendingPod:
-    """Why no pod has started on `node`. `reason` and `message` are Kubernetes' own where it gives
-    any. `blocked`: waiting is not expected to help."""
-
-    node: str
-    reason: str
-    message: str
-    remedy: str
-    blocked: bool
 
 
 @wire.names("at_s step pods", tag="PodsPending")

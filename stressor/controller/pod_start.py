@@ -7,6 +7,7 @@ other limits apply (`controller.machine.APPEARING_LIMIT_S`).
 from collections.abc import Sequence
 from dataclasses import replace
 
+from stressor import model
 from stressor.controller import events as ev
 from stressor.controller.state import RunState, Stage
 from stressor.controller.stop import Decision, stop_run
@@ -39,7 +40,7 @@ def handle_pending_pods(state: RunState, event: ev.PodsPending) -> Decision:
     return stop_run(state, event.at_s, StopReason.START_FAILED, describe_blocked_pods(blocked))
 
 
-def describe_blocked_pods(pods: Sequence[ev.PendingPod]) -> str:
+def describe_blocked_pods(pods: Sequence[model.PendingPod]) -> str:
     """The first pod's cause and remedy in full, and the reason for each of the others."""
     first, *others = pods
     also = ", ".join(f"{pod.node} ({pod.reason})" for pod in others)
@@ -47,7 +48,7 @@ def describe_blocked_pods(pods: Sequence[ev.PendingPod]) -> str:
     return f"{text}. Also blocked: {also}" if also else text
 
 
-def describe_cause(pod: ev.PendingPod) -> str:
+def describe_cause(pod: model.PendingPod) -> str:
     """Kubernetes' reason and message, then the remedy."""
     cause = ": ".join(filter(None, (pod.reason, pod.message.rstrip("."))))
     return f"{cause}. To fix: {pod.remedy}" if pod.remedy else cause

@@ -4,11 +4,11 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
 
-from stressor.controller.events import PendingPod, PodsChecked
+from stressor.controller.events import PodsChecked
 from stressor.controller.leader_transfer import LEADER_SETTLE_S, LeaderState
 from stressor.controller.proof_order import ScanTime, has_survivors
 from stressor.controller.thresholds import GateMonitor, build_monitors
-from stressor.model import PROVEN, Gate, HostProof, LoadResult, Plan, Step, StopReason, Verdict
+from stressor.model import PROVEN, Gate, HostProof, LoadResult, PendingPod, Plan, Step, StopReason, Verdict
 
 
 class Stage(StrEnum):

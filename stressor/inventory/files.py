@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
-from stressor.common import userfile
+from stressor.common import parse_limits, userfile
 from stressor.errors import ConfigError
 
 MAX_FILES = 20_000
@@ -96,8 +96,8 @@ def _may_hold_variables(path: Path) -> bool:
 def _walk_folder(folder: Path, skip: tuple[str, ...], ancestors: tuple[str, ...] = ()) -> Iterator[Path]:
     """Files and folders that are not hidden. Follows symbolic links, as Ansible does."""
     real_path = os.path.realpath(folder)
-    if real_path in ancestors or len(ancestors) > userfile.MAX_DEPTH:
-        problem = f"links to a folder above it, or is more than {userfile.MAX_DEPTH} folders deep"
+    if real_path in ancestors or len(ancestors) > parse_limits.MAX_DEPTH:
+        problem = f"links to a folder above it, or is more than {parse_limits.MAX_DEPTH} folders deep"
         raise ConfigError((f"{folder}: {problem}: remove it",))
     try:
         entries = sorted(folder.iterdir())

@@ -17,7 +17,7 @@ from pathlib import Path
 
 import yaml
 
-from stressor.common import userfile
+from stressor.common import parse_limits
 from stressor.errors import ConfigError
 from stressor.inventory.files import OTHER_SUFFIXES, YAML_SUFFIXES, InventoryFile, read_inventory_files
 from stressor.inventory.parse import InventoryGroup, InventoryGroups
@@ -30,7 +30,7 @@ MAX_MERGED_VALUES = 10_000_000
 _SECTION = re.compile(r"\[([^:\]\s]+)(?::(\w+))?\]\s*(?:#.*)?")
 _RANGE = re.compile(r"\[([A-Za-z]|\d*):([A-Za-z]|\d+)(?::(\d+))?\]")
 _TOML_KEY_PART = r"""[ \t]*+(?:[\w-]++|"(?:[^"\\\n]|\\.)*+"|'[^'\n]*+')[ \t]*+\."""
-_DEEP_TOML_KEY = re.compile(rf"(?m)(?:^|[\[{{,])(?:{_TOML_KEY_PART}){{{userfile.MAX_DEPTH}}}")
+_DEEP_TOML_KEY = re.compile(rf"(?m)(?:^|[\[{{,])(?:{_TOML_KEY_PART}){{{parse_limits.MAX_DEPTH}}}")
 """tomllib's time and memory grow with the square of a dotted key's length."""
 _WRAPPERS = ("all", "vars", "stressor")
 """Keys under which a variable ends up when it is indented too far."""
@@ -83,14 +83,14 @@ def outline_inventory(path: Path, folders: tuple[Path, ...]) -> InventoryOutline
     for file in read_inventory_files(path, folders):
         if file.text.startswith("$ANSIBLE_VAULT;"):
             continue
-        size = userfile.YamlSize()
+        size = parse_limits.YamlSize()
         if file.path.suffix not in OTHER_SUFFIXES:
             inspect = iter if file.vars_folder else partial(_limit_hosts, file.path)
-            size = userfile.check_yaml(str(file.path), file.text, inspect)
+            size = parse_limits.check_yaml(str(file.path), file.text, inspect)
         nodes += size.nodes if size.depth else file.text.count("\n")
         nodes += file.text.count(",") if file.path.suffix == ".toml" else 0
-        if nodes > userfile.MAX_NODES:
-            problem = f"the inventory has more than {userfile.MAX_NODES:,} values with this file"
+        if nodes > parse_limits.MAX_NODES:
+            problem = f"the inventory has more than {parse_limits.MAX_NODES:,} values with this file"
             raise ConfigError((f"{file.path}: {problem}: remove unused variables",))
         root = compose_yaml(file.text) if size.depth else None
         _outline_file(outline, file, root, size.nodes)
@@ -132,7 +132,7 @@ def _count_range(first: str, last: str, step: str | None) -> int:
     return max(1, (end - start) // max(1, int(step or 1)) + 1)
 
 
-def _limit_hosts(path: Path, events: userfile.Events) -> userfile.Events:
+def _limit_hosts(path: Path, events: parse_limits.Events) -> parse_limits.Events:
     """Count hosts while the file is parsed: a large one takes seconds to compose."""
     counted = InventoryOutline()
     # For each open mapping, the key whose value is being read; None while a key is expected.
@@ -153,8 +153,8 @@ def _limit_hosts(path: Path, events: userfile.Events) -> userfile.Events:
 
 
 def _check_expansion(path: Path, outline: InventoryOutline) -> None:
-    if outline.groups.find_cycle() is None and outline.groups.measure_depth() > userfile.MAX_DEPTH:
-        limit = f"the limit is {userfile.MAX_DEPTH} levels"
+    if outline.groups.find_cycle() is None and outline.groups.measure_depth() > parse_limits.MAX_DEPTH:
+        limit = f"the limit is {parse_limits.MAX_DEPTH} levels"
         raise ConfigError((f"{path}: groups are nested too deeply: {limit}",))
     merged = 0
     for group, values in outline.values_by_group.items():
@@ -255,7 +255,7 @@ def _outline_ini(outline: InventoryOutline, file: InventoryFile, group: str, kin
 def _outline_toml(outline: InventoryOutline, file: InventoryFile) -> None:
     if deep_key := _DEEP_TOML_KEY.search(file.text):
         line = file.text.count("\n", 0, deep_key.start()) + 1
-        limit = f"the limit is {userfile.MAX_DEPTH} levels"
+        limit = f"the limit is {parse_limits.MAX_DEPTH} levels"
         raise ConfigError((f"{file.path}:{line}: nested too deeply to be read: {limit}",))
     try:
         groups = tomllib.loads(file.text)

@@ -4,8 +4,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from http import HTTPStatus
 
+from stressor import model
 from stressor.common.clock import Clock
-from stressor.controller import events as ev
 from stressor.errors import KubeError
 from stressor.kube import pod_causes
 from stressor.kube.model import EventFacts, JobFacts, Kube, KubeRefused, PodFacts
@@ -27,10 +27,10 @@ class JobInspector:
     _events_forbidden: bool = field(default=False, init=False)
     _had_pods: set[str] = field(default_factory=set, init=False)
     _podless: set[str] = field(default_factory=set, init=False)
-    _looked_up: dict[str, ev.PendingPod] = field(default_factory=dict, init=False)
-    _final: dict[str, ev.PendingPod] = field(default_factory=dict, init=False)
+    _looked_up: dict[str, model.PendingPod] = field(default_factory=dict, init=False)
+    _final: dict[str, model.PendingPod] = field(default_factory=dict, init=False)
 
-    def diagnose_jobs(self, nodes: Mapping[str, str], pods: Sequence[PodFacts]) -> dict[str, ev.PendingPod]:
+    def diagnose_jobs(self, nodes: Mapping[str, str], pods: Sequence[PodFacts]) -> dict[str, model.PendingPod]:
         """The cause for each Job in `nodes` (Job name to node) that has no started pod. A Job with
         several pods is blocked only if all of them are."""
         by_job: dict[str, list[PodFacts]] = {}
@@ -47,17 +47,17 @@ class JobInspector:
                 causes[job] = cause
         return {job: causes[job] for job in nodes if job in causes}
 
-    def diagnose_now(self, job: str, node: str, pods: Sequence[PodFacts]) -> ev.PendingPod | None:
+    def diagnose_now(self, job: str, node: str, pods: Sequence[PodFacts]) -> model.PendingPod | None:
         """The cause for one Job that has had its time to create a pod, for callers that do not
         poll."""
         self._podless, self._lookup_s = {job}, None
         return self.diagnose_jobs({job: node}, pods).get(job)
 
-    def get_final_cause(self, job: str) -> ev.PendingPod | None:
+    def get_final_cause(self, job: str) -> model.PendingPod | None:
         """Why Kubernetes ended the Job's pods before they ran; None if it did not."""
         return self._final.get(job)
 
-    def _diagnose_pods(self, job: str, node: str, pods: Sequence[PodFacts]) -> ev.PendingPod | None:
+    def _diagnose_pods(self, job: str, node: str, pods: Sequence[PodFacts]) -> model.PendingPod | None:
         causes = [cause for pod in pods if (cause := pod_causes.diagnose_pod(node, pod))]
         if len(causes) < len(pods):
             return None
@@ -80,7 +80,7 @@ class JobInspector:
         except KubeError:
             self._looked_up = {}
 
-    def _look_up(self, podless: Mapping[str, str]) -> dict[str, ev.PendingPod]:
+    def _look_up(self, podless: Mapping[str, str]) -> dict[str, model.PendingPod]:
         jobs = [j for j in self.kube.list_jobs(self.run, deadline_s=DEADLINE_S) if j.name in podless]
         self.jobs_with_pods.update(job.name for job in jobs if job.has_pods)
         lost = [job for job in jobs if job.name in self._had_pods or job.failed]

@@ -16,7 +16,7 @@ from typing import TypeVar
 
 import yaml
 
-from stressor.common import userfile
+from stressor.common import parse_limits, userfile
 from stressor.config.yaml_loader import suggest_syntax_fix
 from stressor.errors import ConfigError
 
@@ -93,7 +93,7 @@ def read_text(path: str) -> str:
 def parse_first_document(path: str, text: str) -> yaml.Node | None:
     """Return the first document's node, or None. Raises ConfigError."""
     text = _normalize_json_tabs(text)
-    userfile.check_yaml(path, text)
+    parse_limits.check_yaml(path, text)
     try:
         return next(yaml.compose_all(text, Loader=_GoLoader), None)
     except yaml.YAMLError as error:

@@ -7,8 +7,8 @@ count as progress, so the caller's normal time limit applies.
 import re
 from collections.abc import Sequence
 
-from stressor.controller.events import PendingPod
 from stressor.kube.model import JobFacts, PodFacts
+from stressor.model import PendingPod
 
 FAILED_CREATE, TAINT_EVICTION = "FailedCreate", "TaintManagerEviction"
 """Reasons of events: on a Job whose pod was refused, and on a pod evicted by a NoExecute taint."""

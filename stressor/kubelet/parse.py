@@ -11,7 +11,7 @@ from typing import Any
 
 import yaml
 
-from stressor.common import userfile
+from stressor.common import parse_limits
 from stressor.common.framing import ScriptFacts, build_script_argv, parse_int
 from stressor.errors import ConfigError
 from stressor.etcd.model import Distro
@@ -165,7 +165,7 @@ def _merge_settings(flags: Mapping[str, str], texts: Mapping[str, str], folders:
 
 def _load_yaml_map(path: str, text: str | None) -> KubeletSettings:
     try:
-        userfile.check_yaml(path, text or "")
+        parse_limits.check_yaml(path, text or "")
         document = None if text is None else yaml.safe_load(text)
     except ConfigError as error:
         raise ValueError(str(error)) from error

@@ -18,7 +18,7 @@ from pathlib import Path
 from pydantic import TypeAdapter, ValidationError
 
 from stressor import wire
-from stressor.common import userfile
+from stressor.common import parse_limits, userfile
 from stressor.common.fs import path_exists
 from stressor.config.schema import (
     DEADLINE_LIMIT_S,
@@ -248,7 +248,7 @@ def _read_bytes(path: Path) -> bytes:
 def _parse_json_object(raw: bytes) -> dict[str, object] | None:
     """Return the JSON object in `raw`, or None if it is invalid or has NaN or duplicate keys."""
     try:
-        value = userfile.parse_json(raw, object_pairs_hook=_reject_duplicate_keys, parse_constant=_reject_constant)
+        value = parse_limits.parse_json(raw, object_pairs_hook=_reject_duplicate_keys, parse_constant=_reject_constant)
     except ValueError:
         return None
     return value if isinstance(value, dict) else None

@@ -11,7 +11,7 @@ from ipaddress import ip_address
 from typing import Any, TypeVar, get_origin
 
 from stressor import wire
-from stressor.common import userfile
+from stressor.common import parse_limits
 from stressor.errors import ProfileError
 from stressor.profiling.pprof import MAX_STACKS, CpuProfile, Stack, escape_unprintable
 
@@ -143,7 +143,7 @@ def dump_collection(collection: ProfileCollection) -> str:
 def parse_collection(text: str) -> ProfileCollection:
     """Parse the content of INDEX_FILE. Raises ProfileError if it is invalid."""
     try:
-        data = userfile.parse_json(text)
+        data = parse_limits.parse_json(text)
         if data.pop("schema") != INDEX_SCHEMA:
             raise ProfileError(f"{INDEX_FILE} was written by another version of stressor")
         recordings = tuple(map(_parse_recording, data.pop("recordings")))

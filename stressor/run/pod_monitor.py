@@ -7,6 +7,7 @@ start costs no further request (I10).
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
 
+from stressor import model
 from stressor.common.clock import Clock
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
@@ -200,7 +201,7 @@ class PodMonitor:
             self.events.put(ev.PodsPending(now_s, step.index, pending))
         self._has_reported = bool(pending)
 
-    def _allow_capacity_wait(self, cause: ev.PendingPod, step: Step, pods: Sequence[PodFacts]) -> ev.PendingPod:
+    def _allow_capacity_wait(self, cause: model.PendingPod, step: Step, pods: Sequence[PodFacts]) -> model.PendingPod:
         """A full node does not block a step that fills it on purpose, nor one that waits for the
         pods of an earlier step to release their resources."""
         if not pod_causes.is_capacity_shortage(cause):

@@ -24,7 +24,6 @@ from stressor.common.clock import BootClock, Clock
 from stressor.common.options import output_option
 from stressor.common.text import RULE, format_row
 from stressor.config.settings import load_settings
-from stressor.controller.events import PendingPod
 from stressor.controller.pod_start import GRACE_S, describe_cause
 from stressor.errors import ConfigError, ExitCode, KubeError, Refused
 from stressor.inventory.loader import open_inventory
@@ -34,7 +33,7 @@ from stressor.kube.model import Kube, PodFacts
 from stressor.kube.nodes import match_nodes
 from stressor.kube.pod_causes import is_pull_failure
 from stressor.kube.taints import fetch_node_tolerations
-from stressor.model import Inventory, Role, Step, Toleration
+from stressor.model import Inventory, PendingPod, Role, Step, Toleration
 from stressor.state.protection import refuse_protected
 from stressor.workloads.density.startup_latency import PULLED, ImageState, classify_pulled_event, parse_pull_duration_s
 

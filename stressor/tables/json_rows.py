@@ -5,8 +5,8 @@ import re
 from collections.abc import Iterator, Mapping
 from itertools import islice
 
-from stressor.common.userfile import MAX_DEPTH
-from stressor.common.userfile import parse_json as check_depth
+from stressor.common.parse_limits import MAX_DEPTH
+from stressor.common.parse_limits import parse_json as check_depth
 from stressor.tables.model import (
     MAX_ROWS,
     Cell,

@@ -6,7 +6,7 @@ import threading
 
 import pytest
 
-from stressor.common import userfile
+from stressor.common import parse_limits, userfile
 from stressor.errors import ConfigError
 
 
@@ -61,8 +61,8 @@ def test_byte_order_mark_selects_the_encoding(encoding):
 
 
 def test_aliases_count_as_their_expansion():
-    size = userfile.check_yaml("f", "a: &a {k: [xx, yy]}\nb: {<<: *a}\nc: !vault secret\n")
-    assert size == userfile.YamlSize(nodes=17, characters=21, depth=4)
+    size = parse_limits.check_yaml("f", "a: &a {k: [xx, yy]}\nb: {<<: *a}\nc: !vault secret\n")
+    assert size == parse_limits.YamlSize(nodes=17, characters=21, depth=4)
 
 
 @pytest.mark.parametrize(
@@ -79,13 +79,13 @@ def test_aliases_count_as_their_expansion():
 )
 def test_yaml_over_a_limit_is_refused(text, message):
     with pytest.raises(ConfigError, match=message):
-        userfile.check_yaml("f", text)
+        parse_limits.check_yaml("f", text)
 
 
 def test_depth_limit_is_the_same_for_yaml_and_json():
     deepest = "[" * 100 + "]" * 100
-    assert userfile.check_yaml("f", deepest).depth == 100
-    assert userfile.parse_json(deepest)
+    assert parse_limits.check_yaml("f", deepest).depth == 100
+    assert parse_limits.parse_json(deepest)
     for depth in (101, 1_000_000):
         with pytest.raises(ValueError, match="limit is 100 levels"):
-            userfile.parse_json("[" * depth + "]" * depth)
+            parse_limits.parse_json("[" * depth + "]" * depth)

@@ -10,9 +10,9 @@ from stressor.controller.machine import APPEARING_LIMIT_S
 from stressor.controller.state import Stage
 from stressor.controller.stop import START_BY_S
 from stressor.lab.simulation.scenarios import ControllerScenario, make_plan, make_step
-from stressor.model import HostState, StopReason
+from stressor.model import HostState, PendingPod, StopReason
 
-TAINTED = ev.PendingPod("n2", "Unschedulable", "untolerated taint.", "tolerate it", blocked=True)
+TAINTED = PendingPod("n2", "Unschedulable", "untolerated taint.", "tolerate it", blocked=True)
 
 
 def report_for(story, seconds, *pods, step=0):

@@ -11,6 +11,7 @@ from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from functools import partial
 
+from stressor import model
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
 from stressor.controller.machine import handle_event, start_run
@@ -227,7 +228,7 @@ def block_pod(step: int, node: str, at_s: float, rng: random.Random) -> tuple[in
     """A pod that is unschedulable from `at_s` on: for how many seconds, and each poll's report. The
     block may end within the grace period, after the run was stopped, or too late for any load."""
     blocked_s = rng.choice((rng.randint(1, 9), rng.randint(12, 55), 90))
-    pod = ev.PendingPod(node, "Unschedulable", "untolerated taint", "tolerate it", blocked=True)
+    pod = model.PendingPod(node, "Unschedulable", "untolerated taint", "tolerate it", blocked=True)
     reports = [ev.PodsPending(at_s + second, step, (pod,)) for second in range(blocked_s)]
     return blocked_s, [*reports, ev.PodsPending(at_s + blocked_s, step, ())]
 
