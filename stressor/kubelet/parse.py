@@ -13,10 +13,10 @@ import yaml
 
 from stressor.common import parse_limits
 from stressor.common.framing import ScriptFacts, build_script_argv, parse_int
+from stressor.common.host_scripts import load_scripts
 from stressor.errors import ConfigError
 from stressor.etcd.model import Distro
 from stressor.etcd.probes.flags import parse_etcd_args
-from stressor.etcd.probes.scripts import load_scripts
 from stressor.kubelet.audit import UPSTREAM_EVICTION_HARD, KubeletConfig, KubeletConfigSource, NodeConfig
 
 SCRIPT_NAME = "node-config"
@@ -36,7 +36,7 @@ KubeletSettings = dict[str, Any]
 
 def build_node_config_command(prelude: str = "", *args: str) -> tuple[str, ...]:
     """Return the command to run as root on the node. `prelude` is a constant script to run first, with `args`."""
-    return build_script_argv(SCRIPT_NAME, prelude + load_scripts("node_config"), *args)
+    return build_script_argv(SCRIPT_NAME, prelude + load_scripts("stressor.kubelet", "node_config"), *args)
 
 
 def parse_configz(document: Mapping[str, Any]) -> KubeletConfig | None:

@@ -31,7 +31,7 @@ from stressor.common.checks import (
 )
 from stressor.common.concurrency import ConcurrencyLimiter
 from stressor.etcd.probes.discovery import parse_etcd_servers
-from stressor.etcd.probes.scripts import load_scripts
+from stressor.etcd.probes.scripts import build_discovery_command
 from stressor.guard import protocol
 from stressor.guard.protocol import format_limit_args
 from stressor.guard.script import build_guard_command
@@ -565,7 +565,7 @@ class EtcdMetricsCheck:
     def build_command(self, host: Host) -> tuple[str, ...]:
         """Return the discovery script, or an empty one if the inventory alone decides."""
         if etcd_metrics.is_discovery_needed(host):
-            return build_script_argv(NAME, load_scripts("processes", "etcd_discovery"))
+            return build_discovery_command(NAME)
         return build_script_argv(NAME, ":")
 
     def evaluate_reading(self, reading: HostReading) -> tuple[CheckFinding, ...]:

@@ -13,7 +13,7 @@ from io import BytesIO
 
 from stressor import wire
 from stressor.common.framing import ScriptFacts, build_script_argv, parse_facts
-from stressor.etcd.probes.scripts import load_scripts
+from stressor.common.host_scripts import load_scripts
 
 ENABLE_COMMAND = "stressor psi enable"
 FIRST_PSI_KERNEL = (4, 20)
@@ -247,7 +247,7 @@ _CGROUP_VERSIONS = {"cgroup2": 2, "tmpfs": 1, "cgroup": 1}
 
 def build_support_probe_argv() -> tuple[str, ...]:
     """Build the command that runs psi_support.sh. It does not need root."""
-    return build_script_argv(SUPPORT_PROBE_NAME, load_scripts("psi_support"))
+    return build_script_argv(SUPPORT_PROBE_NAME, load_scripts("stressor.psi", "psi_support"))
 
 
 def parse_psi_support(text: str) -> HostPsiSupport | None:

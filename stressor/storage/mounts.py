@@ -7,7 +7,7 @@ could not be read, then `below=...` for each device below it. The last line is `
 from dataclasses import replace
 from typing import Literal
 
-from stressor.etcd.probes.scripts import load_scripts
+from stressor.common.host_scripts import load_scripts
 from stressor.storage.isolation import Mount
 
 HOST_ROOT = ""
@@ -16,7 +16,7 @@ HOST_ROOT = ""
 
 def build_mounts_command(kind: Literal["load", "etcd"], path: str | None) -> tuple[str, ...]:
     """Return the argv that reports `path` and, for `etcd`, wherever an etcd on the host writes."""
-    return ("sh", "-c", load_scripts("mounts"), "stressor-mounts", kind, path or "", HOST_ROOT)
+    return ("sh", "-c", load_scripts("stressor.storage", "mounts"), "stressor-mounts", kind, path or "", HOST_ROOT)
 
 
 def parse_mounts(text: str) -> list[tuple[str, Mount | None]] | None:

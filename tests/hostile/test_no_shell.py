@@ -19,9 +19,10 @@ ALLOWED_SCRIPTS = {
     ("lab/requirements.py", "script"): "one of the constants above it",
     ("psi/reboot/policy.py", "script"): "a literal, one line above",
     ("etcd/probes/scripts.py", "name"): "one of two literals",
+    ("etcd/probes/scripts.py", "frame"): "the name of a preflight check",
     ("net/tunnel.py", "script"): "one of two constants",
     ("psi/reboot/policy.py", "_REQUIRE_SAME_BOOT + setting"): "a constant with 0 or 1 substituted",
-    ("kubelet/parse.py", "prelude + load_scripts('node_config')"): "a constant, and a file",
+    ("kubelet/parse.py", "prelude + load_scripts('stressor.kubelet', 'node_config')"): "a constant, and a file",
 }
 """Scripts that the lint cannot prove constant, and what each consists of."""
 

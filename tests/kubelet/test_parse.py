@@ -10,8 +10,8 @@ from typing import Any
 import pytest
 
 from stressor.common.framing import parse_facts
+from stressor.common.host_scripts import load_scripts
 from stressor.etcd.model import Distro
-from stressor.etcd.probes.scripts import load_scripts
 from stressor.kubelet import parse as kubelet_parse
 from stressor.kubelet.audit import UPSTREAM_EVICTION_HARD, KubeletConfig, NodeConfig
 from tests.support.paths import FIXTURE_DIR
@@ -186,8 +186,10 @@ def test_the_script_finds_a_kubelet_and_its_files(shell: str, tmp_path: Path) ->
     assert set(config.sysctls) >= {"vm.overcommit_memory", "kernel.panic"}
 
 
-@pytest.mark.parametrize("script", ["node_config", "network"])
-def test_shipped_scripts_pass_shellcheck(script: str) -> None:
+@pytest.mark.parametrize(("package", "script"), [("kubelet", "node_config"), ("workloads.network", "network")])
+def test_shipped_scripts_pass_shellcheck(package: str, script: str) -> None:
     shellcheck = Path(sys.executable).parent / "shellcheck"
-    done = subprocess.run([shellcheck, "-s", "sh", "-"], input=load_scripts(script), capture_output=True, text=True)
+    done = subprocess.run(
+        [shellcheck, "-s", "sh", "-"], input=load_scripts(f"stressor.{package}", script), capture_output=True, text=True
+    )
     assert (done.stdout, done.returncode) == ("", 0)

@@ -116,12 +116,12 @@ def test_diagnose_playbook_has_the_same_scripts_as_ssh() -> None:
     host = make_host(1)
     EtcdDiagnoser(lambda *_: FakeRemote(host), sleep=lambda _: None, budget_s=2.0).collect_facts([host.host])
     direct = extract_scripts([argv for argv in host.calls if argv[:2] == ("sh", "-c")])
-    texts = {"look": FRAMES["look"] + FRAMES["site"], "member": FRAMES["place"]}
+    texts = {"look": FRAMES["process_scan"] + FRAMES["installation"], "member": FRAMES["data_dir"]}
     data_dir = host.host.etcd_data_dir
     via_ansible = extract_scripts(
         [shlex.split(build_query_command(question, texts, data_dir, "")) for question in PlaybookQuery]
     )
-    assert {"look", "site", "place", "log"} <= set(direct)
+    assert {"process_scan", "installation", "data_dir", "log"} <= set(direct)
     assert {name: via_ansible[name] for name in direct} == direct
 
 

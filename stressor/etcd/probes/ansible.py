@@ -28,7 +28,7 @@ from stressor.etcd.probes.scripts import (
 
 CURL_TIMEOUT_CODE = "28"
 """curl's exit code for a timeout."""
-_FILES_MARKER = "stressor-facts papers\n"
+_FILES_MARKER = "stressor-facts read_files\n"
 _LOCAL_ADDRESSES = ("localhost", "0.0.0.0", "::")
 
 
@@ -92,7 +92,7 @@ def parse_query_outputs(outputs: QueryOutputs, data_dir: str | None) -> HostResp
     pems = probes_host.parse_files(member_output, _list_certificate_paths(responses))
     warning = "some processes could not be inspected; log in as root or use sudo"
     return replace(
-        _add_etcd_responses(responses, parse_facts("asks", member_output) or ScriptFacts({})),
+        _add_etcd_responses(responses, parse_facts("curl", member_output) or ScriptFacts({})),
         log=probes_host.parse_log_tail(member_output, since_unix_s=since, now_unix_s=now),
         certificates=tuple(
             certificate for path, pem in pems.items() for certificate in probes_host.parse_certificates(path, pem)

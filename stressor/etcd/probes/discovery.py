@@ -44,7 +44,7 @@ class SystemdUnit:
 
 @dataclass(frozen=True, slots=True)
 class EtcdInstallation:
-    """How etcd is installed on a host, from site.sh.
+    """How etcd is installed on a host, from installation.sh.
 
     `flags` come from the manifest or else etcd's environment file, and apply when no process runs.
     """
@@ -73,8 +73,8 @@ class EtcdInstallation:
 
 
 def parse_installation(text: str) -> EtcdInstallation | None:
-    """Parse the output of site.sh. Return None if it is incomplete."""
-    facts = parse_facts("site", text)
+    """Parse the output of installation.sh. Return None if it is incomplete."""
+    facts = parse_facts("installation", text)
     if facts is None or facts.get_last("asked") is None:
         return None
     system = dict(line.partition("=")[::2] for line in facts.get_all("os"))

@@ -85,11 +85,11 @@ class ProcessScan:
 
 
 def parse_process_scan(text: str) -> ProcessScan | None:
-    """Parse the output of look.sh and words.sh. Return None if it is incomplete."""
-    facts = parse_facts("look", text)
+    """Parse the output of process_scan.sh and cmdlines.sh. Return None if it is incomplete."""
+    facts = parse_facts("process_scan", text)
     if facts is None or facts.get_last("looked") is None:
         return None
-    cmdlines = parse_facts("words", text) or ScriptFacts({})
+    cmdlines = parse_facts("cmdlines", text) or ScriptFacts({})
     unix_s, error_s = parse_host_clock(facts.get_last("unix") or "")
     servers = [
         _parse_process_info(facts, cmdlines, line)
@@ -273,7 +273,7 @@ class DataDirInfo:
 
 def parse_files(text: str, paths: Sequence[str]) -> dict[str, str]:
     """Return file contents by path. Unreadable files are omitted."""
-    facts = parse_facts("papers", text)
+    facts = parse_facts("read_files", text)
     if facts is None:
         return {}
     texts = {path: "\n".join(facts.get_all(str(n))) for n, path in enumerate(paths, 1)}
@@ -284,7 +284,7 @@ def extract_config_text(text: str) -> str:
     """Return the first file with its YAML indentation, which `parse_facts` would strip."""
     has_started, lines = False, []
     for line in text.splitlines():
-        has_started = has_started or line == "stressor-facts papers"
+        has_started = has_started or line == "stressor-facts read_files"
         if has_started and line.startswith("1="):
             lines.append(line[2:])
     return "\n".join(lines)
@@ -311,8 +311,8 @@ def parse_certificates(path: str, pem: str) -> tuple[Certificate, ...]:
 
 
 def parse_data_dir_info(text: str) -> DataDirInfo | None:
-    """Parse the output of place.sh. Return None if it is incomplete or has no data on the directory."""
-    facts = parse_facts("place", text)
+    """Parse the output of data_dir.sh. Return None if it is incomplete or has no data on the directory."""
+    facts = parse_facts("data_dir", text)
     if facts is None:
         return None
     is_db_unknown = facts.get_last("db_unknown") is not None

@@ -4,48 +4,49 @@ They need only POSIX sh, ls, grep, sed, tr, df and stat: no python, ss or etcdct
 """
 
 from collections.abc import Sequence
-from functools import cache
-from importlib.resources import files
 
 from stressor.common.framing import build_script_argv, join_scripts
+from stressor.common.host_scripts import load_scripts
 from stressor.common.server_config import PRINT_SERVER_SETTINGS
 
-
-@cache
-def load_scripts(*names: str) -> str:
-    """Return the named scripts concatenated, without comments."""
-    folder = files("stressor.etcd.probes")
-    texts = (folder.joinpath(f"{name}.sh").read_text(encoding="utf-8") for name in names)
-    lines = (line for text in texts for line in text.splitlines())
-    return "\n".join(line for line in lines if not line.lstrip().startswith("#"))
+_PACKAGE = "stressor.etcd.probes"
 
 
 def build_scan_command() -> tuple[str, ...]:
     """Read processes, threads, sockets, locks and pressure, and in a separate frame the command lines."""
-    frames = (build_script_argv(name, load_scripts("processes", name)) for name in ("look", "words"))
+    frames = (
+        build_script_argv(name, load_scripts(_PACKAGE, "processes", name)) for name in ("process_scan", "cmdlines")
+    )
     return join_scripts(frames)
 
 
 def build_installation_command(units: Sequence[str] = ()) -> tuple[str, ...]:
     """Read the distribution, manifest, units and container runtime sockets."""
-    return build_script_argv("site", PRINT_SERVER_SETTINGS + load_scripts("site"), *units)
+    return build_script_argv("installation", PRINT_SERVER_SETTINGS + load_scripts(_PACKAGE, "installation"), *units)
 
 
 def build_data_dir_command(data_dir: str, root: str) -> tuple[str, ...]:
     """Read the data directory's free space, and the device and inode of the db."""
-    return build_script_argv("place", load_scripts("place"), data_dir, root)
+    return build_script_argv("data_dir", load_scripts(_PACKAGE, "data_dir"), data_dir, root)
 
 
 def build_read_files_command(root: str, paths: Sequence[str]) -> tuple[str, ...]:
     """Read the text files at `paths` on the host, or else below `root`."""
-    return build_script_argv("papers", load_scripts("papers"), root, *paths)
+    return build_script_argv("read_files", load_scripts(_PACKAGE, "read_files"), root, *paths)
 
 
 def build_log_command(file: str, unit: str) -> tuple[str, ...]:
     """Read the tail of etcd's log from `file`, its container log or the unit's journal."""
-    return build_script_argv("log", load_scripts("log"), file, unit)
+    return build_script_argv("log", load_scripts(_PACKAGE, "log"), file, unit)
 
 
 def build_curl_command(metrics_url: str, gateway: str, read_timeout_s: float, files: Sequence[str]) -> tuple[str, ...]:
     """Query etcd's metrics, health endpoints and gateway with curl. `files` holds (CA, certificate, key) triples."""
-    return build_script_argv("asks", load_scripts("asks"), metrics_url, gateway, f"{read_timeout_s:.0f}", *files)
+    return build_script_argv(
+        "curl", load_scripts(_PACKAGE, "curl"), metrics_url, gateway, f"{read_timeout_s:.0f}", *files
+    )
+
+
+def build_discovery_command(frame: str) -> tuple[str, ...]:
+    """List the etcd processes with their data directories and metrics URLs, in the frame named `frame`."""
+    return build_script_argv(frame, load_scripts(_PACKAGE, "processes", "etcd_discovery"))

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from stressor.common.framing import ScriptFacts, build_script_argv, parse_facts
-from stressor.etcd.probes.scripts import load_scripts
+from stressor.common.host_scripts import load_scripts
 from stressor.workloads.network.overlay import (
     TUNNELS,
     MachineIdentity,
@@ -42,7 +42,7 @@ class NetworkSnapshot:
 
 def build_network_command(node: str, pod: str = "") -> tuple[str, ...]:
     """Return the command to run on a node. `node` and `pod` are the addresses of the other node and a pod on it."""
-    return build_script_argv(SCRIPT_NAME, load_scripts("network"), node, pod)
+    return build_script_argv(SCRIPT_NAME, load_scripts("stressor.workloads.network", "network"), node, pod)
 
 
 def parse_network_snapshot(

@@ -26,9 +26,9 @@ LOOK = re.sub(
     (RECORDED / "look-kubeadm.txt").read_text().replace("=https://", "=http://"),
 )
 FRAMES: Mapping[str, str] = {
-    "look": LOOK,
-    "site": (RECORDED / "site-kubeadm.txt").read_text(),
-    "place": (RECORDED / "place.txt").read_text(),
+    "process_scan": LOOK,
+    "installation": (RECORDED / "site-kubeadm.txt").read_text(),
+    "data_dir": (RECORDED / "place.txt").read_text(),
 }
 READ_BY_ALL = {"/v3/kv/range", "/health", "/livez", "/readyz"}
 
@@ -169,7 +169,7 @@ def test_unreachable_host_does_not_affect_the_others() -> None:
 
 def test_metrics_and_health_are_read_when_scripts_time_out() -> None:
     """The processes are unknown, but the inventory's metrics URL still works."""
-    result, (facts, *_) = diagnose_hosts(make_host(1, lacking=("look", "site", "place")))
+    result, (facts, *_) = diagnose_hosts(make_host(1, lacking=("process_scan", "installation", "data_dir")))
     assert facts.processes is None
     assert facts.counters
     assert facts.linearizable[0].ok is True, "/health reads like a client"
@@ -179,7 +179,7 @@ def test_metrics_and_health_are_read_when_scripts_time_out() -> None:
 
 def test_missing_root_is_reported_as_a_problem() -> None:
     other = LOOK.replace("user=root\n", "")
-    _, (facts,) = diagnose_hosts(make_host(1, frames={**FRAMES, "look": other}))
+    _, (facts,) = diagnose_hosts(make_host(1, frames={**FRAMES, "process_scan": other}))
     assert "log in as root" in facts.problem
 
 

@@ -27,7 +27,7 @@ def build_curl_output(**results: str) -> str:
     for turn in (1, 2):
         lines += [f"at{turn}={turn}0.5", f"metrics{turn}=200 0.001 0.002 0"]
         lines += [f"metrics{turn}.body={line}" for line in METRICS.splitlines()]
-    return "\n".join(["", "stressor-facts asks", *lines, "end asks", ""])
+    return "\n".join(["", "stressor-facts curl", *lines, "end curl", ""])
 
 
 def parse_member(**results: str) -> MemberFacts:
@@ -67,7 +67,7 @@ def test_i4_no_answer_is_unknown() -> None:
 
 def test_private_key_is_passed_to_curl_and_never_printed() -> None:
     line = shlex.split(build_query_command(PlaybookQuery.MEMBER, {"look": SCAN + SITE}, None, ""))
-    frame_index = next(at for at, word in enumerate(line) if "stressor-facts papers" in word)
+    frame_index = next(at for at, word in enumerate(line) if "stressor-facts read_files" in word)
     count = int(line[frame_index - 1])
     read = line[frame_index + 1 : frame_index + 1 + count]
     assert any(word.endswith(".crt") for word in read)

@@ -22,13 +22,13 @@ def make_frame(name, *lines):
 
 
 def make_scan(*processes, extra=()):
-    """Build the output of look.sh and words.sh. A process is (pid, executable, argv)."""
+    """Build the output of process_scan.sh and cmdlines.sh. A process is (pid, executable, argv)."""
     scan_lines, cmdline_lines = ["user=root", *extra], []
     for pid, executable, argv in processes:
         scan_lines += [f"etcd={pid} {executable}", f"stat:{pid}={pid} (etcd) S{' 1' * 21}"]
         cmdline_lines += [f"argv:{pid}={word}" for word in argv]
         cmdline_lines.append(f"env:{pid}=ETCD_DATA_DIR=/var/lib/etcd" if "etcd" in executable else "")
-    return make_frame("look", *scan_lines, "looked=yes") + make_frame("words", *cmdline_lines)
+    return make_frame("process_scan", *scan_lines, "looked=yes") + make_frame("cmdlines", *cmdline_lines)
 
 
 def run_script(argv):
@@ -56,19 +56,19 @@ def test_k3s_with_a_custom_data_dir_is_identified(executable, data_dir):
     texts = {"look": make_scan((10, executable, ("k3s server",)))}
     command = ansible.build_query_command(ansible.PlaybookQuery.CONFIG, texts, data_dir, "")
     assert "/srv/k/server/db/etcd/config" in command
-    texts["config"] = make_frame("papers", "1=data-dir: /srv/k/server/db/etcd", "1=name: n1-ab")
+    texts["config"] = make_frame("read_files", "1=data-dir: /srv/k/server/db/etcd", "1=name: n1-ab")
     assert ansible.parse_playbook_member("n1", texts, (), data_dir).member_name == "n1-ab"
 
 
 def test_stopped_k3s_with_a_custom_data_dir_has_its_unit_and_restart_count():
-    texts = {"look": make_scan() + make_frame("site", *K3S_UNIT)}
+    texts = {"look": make_scan() + make_frame("installation", *K3S_UNIT)}
     facts = ansible.parse_playbook_member("n1", texts, (), "/srv/k/server/db/etcd")
     assert (facts.distro, facts.unit, facts.restarts) == (Distro.K3S, "k3s.service", 9)
 
 
 def test_lock_holder_is_named():
     lock = ("lock=1: FLOCK  ADVISORY  WRITE 4471 08:04:5001 0 EOF", "holder=4471 backup agent")
-    place = make_frame("place", "folder=/d", "db=2052:5001")
+    place = make_frame("data_dir", "folder=/d", "db=2052:5001")
     facts = ansible.parse_playbook_member("n1", {"look": make_scan(extra=lock), "member": place}, (), "/d")
     assert (facts.lock_owner, facts.lock_owner_name) == (4471, "backup agent")
 
@@ -76,7 +76,7 @@ def test_lock_holder_is_named():
 def test_empty_or_missing_data_dir_has_no_db_and_a_hung_one_is_unknown(tmp_path):
     for directory in (tmp_path, tmp_path / "missing"):
         assert probes_host.parse_data_dir_info(run_script(build_data_dir_command(str(directory), ""))).has_db is False
-    assert probes_host.parse_data_dir_info(make_frame("place", "folder=/d", "db=")).has_db is None
+    assert probes_host.parse_data_dir_info(make_frame("data_dir", "folder=/d", "db=")).has_db is None
 
 
 def test_fatal_line_is_kept_behind_a_long_stack_trace(tmp_path):
@@ -157,5 +157,5 @@ def test_unparsable_config_is_unknown_and_has_no_defaults(text):
 @pytest.mark.parametrize("url", ["https://[fd00::1:2379", "https://10.0.0.1:23799x"])
 def test_mistyped_url_in_the_manifest_of_a_stopped_member_is_ignored(url):
     flags = (f"flag=--listen-{kind}-urls={url}" for kind in ("client", "peer", "metrics"))
-    site = make_frame("site", "manifest=/etc/kubernetes/manifests/etcd.yaml", *flags, "asked=yes")
+    site = make_frame("installation", "manifest=/etc/kubernetes/manifests/etcd.yaml", *flags, "asked=yes")
     assert ansible.parse_playbook_member("n1", {"look": make_scan() + site}, (), "/d").processes == ()

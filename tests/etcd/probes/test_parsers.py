@@ -174,4 +174,4 @@ def test_data_dir_info_is_parsed() -> None:
     assert parsed is not None
     assert parsed.db is not None
     assert (parsed.storage.device, parsed.storage.free_inodes) == ("tmpfs", 3085399)
-    assert probes_host.parse_data_dir_info("stressor-facts place\ndb=\nend place\n") is None
+    assert probes_host.parse_data_dir_info("stressor-facts data_dir\ndb=\nend data_dir\n") is None

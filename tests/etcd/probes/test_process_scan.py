@@ -1,4 +1,4 @@
-"""Parsing of look.sh and words.sh output that was recorded from real etcd members."""
+"""Parsing of process_scan.sh and cmdlines.sh output that was recorded from real etcd members."""
 
 import os
 import re
@@ -115,7 +115,7 @@ def test_lock_holder_is_the_member_regardless_of_its_flags() -> None:
 
 def test_unread_command_line_gives_unknown_instead_of_absent() -> None:
     """The process memory may be locked or the host too busy, so only the first frame arrived."""
-    scan = probes_host.parse_process_scan(read_fixture("look-healthy.txt").partition("stressor-facts words")[0])
+    scan = probes_host.parse_process_scan(read_fixture("look-healthy.txt").partition("stressor-facts cmdlines")[0])
     member = build_member_facts("n1", HostResponses("/srv/etcd/n1", scan))
     assert (member.processes, member.listeners) == (None, None)
     assert "command lines could not be read" in member.problem
@@ -171,7 +171,9 @@ def build_k3s_scan(cmdline: str) -> probes_host.ProcessScan:
     changed = read_fixture("look-kubeadm.txt").replace("/usr/local/bin/etcd", "/var/lib/rancher/k3s/bin/k3s")
     changed = re.sub("(?m)^argv:19027=.*\n", "", changed)
     argv = "".join(f"argv:19027={word}\n" for word in cmdline.split(" "))
-    result = probes_host.parse_process_scan(changed.replace("stressor-facts words\n", f"stressor-facts words\n{argv}"))
+    result = probes_host.parse_process_scan(
+        changed.replace("stressor-facts cmdlines\n", f"stressor-facts cmdlines\n{argv}")
+    )
     assert result is not None
     return result
 
@@ -189,13 +191,13 @@ def test_the_containerd_of_k3s_is_the_same_file_and_no_etcd() -> None:
 
 def test_without_command_lines_the_threads_are_known_all_the_same() -> None:
     """The memory of a stuck process may be locked, so the second frame never ends."""
-    cut = read_fixture("look-stopped.txt").partition("stressor-facts words")[0]
+    cut = read_fixture("look-stopped.txt").partition("stressor-facts cmdlines")[0]
     result = probes_host.parse_process_scan(cut)
     assert result is not None
     assert all(item.threads and not item.info.argv for item in result.etcds)
 
 
-@pytest.mark.parametrize("missing", ["end look", "looked=yes"])
+@pytest.mark.parametrize("missing", ["end process_scan", "looked=yes"])
 def test_incomplete_scan_parses_to_none(missing: str) -> None:
     assert probes_host.parse_process_scan(read_fixture("look-stopped.txt").replace(missing, "")) is None
 

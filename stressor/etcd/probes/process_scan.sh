@@ -1,7 +1,7 @@
 # shellcheck shell=sh
 # shellcheck disable=SC2154 # processes.sh comes first
 # Print the kernel's view of etcd. Reads only /proc, so a hung disk cannot block it, and no process memory,
-# which may be locked (words.sh reads that).
+# which may be locked (cmdlines.sh reads that).
 echo "unix=$(date +%s.%N </dev/null)"
 # Report etcd processes that cannot be inspected, so that they are not taken as absent.
 [ "$(id -u </dev/null)" = 0 ] && echo user=root
@@ -27,8 +27,8 @@ inodes=$(printf '%s\n' "$listening" | while read -r _ _ _ _ _ _ _ _ _ inode _; d
     echo "socket:[${inode:-none}]"
 done)
 
-# about KIND PID FILE
-about() {
+# print_process KIND PID FILE
+print_process() {
     { read -r stat <"/proc/$2/stat"; } 2>/dev/null || return 0
     echo "$1=$2 $3"
     echo "stat:$2=$stat"
@@ -37,9 +37,9 @@ about() {
 }
 
 running "$ETCD" | while read -r pid file; do
-    about etcd "$pid" "$file"
+    print_process etcd "$pid" "$file"
     shim "$pid" | while read -r parent of; do
-        about "shim:$pid" "$parent" "$of"
+        print_process "shim:$pid" "$parent" "$of"
     done
     grep -Hs '' /proc/"$pid"/task/[0-9]*/stat /proc/"$pid"/task/[0-9]*/wchan </dev/null |
         sed "s/^/thread:$pid=/"
@@ -49,6 +49,6 @@ running "$ETCD" | while read -r pid file; do
     echo "stderr:$pid=$(readlink "/proc/$pid/fd/2" 2>/dev/null </dev/null)"
 done
 running '(kube-apiserver|hyperkube)' | while read -r pid file; do
-    about apiserver "$pid" "$file"
+    print_process apiserver "$pid" "$file"
 done
 echo looked=yes

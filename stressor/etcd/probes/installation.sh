@@ -3,10 +3,10 @@
 limit=''
 command -v timeout >/dev/null 2>&1 && limit='timeout -s KILL 3'
 grep -Es '^(ID|VARIANT_ID|OPENSHIFT_VERSION)=' /etc/os-release </dev/null | sed 's/^/os=/'
-for place in /etc/kubernetes/static-pod-resources /var/lib/rancher/rke2/server \
+for path in /etc/kubernetes/static-pod-resources /var/lib/rancher/rke2/server \
     /var/lib/rancher/k3s/server/db/etcd /etc/kubernetes/manifests/kube-apiserver.yaml \
     /var/lib/rancher/rke2/agent/pod-manifests/kube-apiserver.yaml; do
-    [ -e "$place" ] && echo "there=$place"
+    [ -e "$path" ] && echo "there=$path"
 done
 for manifest in /var/lib/rancher/rke2/agent/pod-manifests/etcd.yaml \
     /etc/kubernetes/manifests/etcd-pod.yaml /etc/kubernetes/manifests/etcd.yaml; do

@@ -1,7 +1,7 @@
 # shellcheck shell=sh
 # Query etcd with curl on its host. $1: metrics URL, $2: gateway URL (each may be empty), $3: read timeout in
 # seconds. Then (CA, certificate, key) triples, best first. The key never leaves the host.
-pages=$1 gateway=$2 most=$3 end='
+metrics_url=$1 gateway=$2 read_timeout=$3 end='
 '
 shift 3
 while [ "$#" -gt 3 ] && ! { [ -r "$2" ] && [ -r "$3" ]; }; do shift 3; done
@@ -23,16 +23,16 @@ get() {
 sample() {
     read -r up _ </proc/uptime
     echo "at$1=$up"
-    [ -z "$pages" ] || get "metrics$1" 3 "$pages/metrics"
+    [ -z "$metrics_url" ] || get "metrics$1" 3 "$metrics_url/metrics"
     [ -z "$gateway" ] || get "status$1" 3 "$gateway/v3/maintenance/status" '{}'
 }
 
 # read_through: a linearizable read. A fast error is retried once, because the leader may be changing.
 read_through() {
-    get linearizable "$most" "$gateway/v3/kv/range" '{"key":"AA=="}'
+    get linearizable "$read_timeout" "$gateway/v3/kv/range" '{"key":"AA=="}'
     case $code:${response##*"$end"} in 0:200*) return ;; 0:*) ;; *) return ;; esac
     sleep 1
-    get linearizable "$most" "$gateway/v3/kv/range" '{"key":"AA=="}'
+    get linearizable "$read_timeout" "$gateway/v3/kv/range" '{"key":"AA=="}'
 }
 
 sample 1
@@ -42,8 +42,8 @@ if [ -n "$gateway" ]; then
     get serializable 3 "$gateway/v3/kv/range" '{"key":"AA==","serializable":true}' &
     read_through &
     wait
-elif [ -n "$pages" ]; then
-    get health "$most" "$pages/health"
+elif [ -n "$metrics_url" ]; then
+    get health "$read_timeout" "$metrics_url/health"
 fi
 sleep 5
 sample 2
