@@ -63,7 +63,15 @@ class ConfigError(StressorError):
         self.problems = problems
 
 
-class Refused(StressorError):
+class RefusalError(StressorError):
+    """Base class of refusals. `code` identifies the condition in JSON output and, unlike the message, is stable."""
+
+    def __init__(self, message: str, *, code: str) -> None:
+        super().__init__(message)
+        self.code = code
+
+
+class Refused(RefusalError):
     """A precondition is not met, and nothing was started."""
 
     exit_code = ExitCode.REFUSED
@@ -75,7 +83,7 @@ class NoSnapshot(StressorError):
     exit_code = ExitCode.FAILED
 
 
-class LockHeld(StressorError):
+class LockHeld(RefusalError):
     """Another run holds the cluster or a host. The message names the run and how to abort it."""
 
     exit_code = ExitCode.LOCK_HELD

@@ -23,11 +23,13 @@ def verify_cluster_identity(state_dir: Path, inventory: Inventory, kube: Kube) -
     (finding,) = checks.check_cluster_uid(uid, inventory.cluster_uid, remembered=remembered)
     if finding.level is CheckLevel.FAIL:
         location = "" if inventory.cluster_uid else f"\n  Remembered in {get_uid_path(state_dir, inventory.cluster)}"
-        raise Refused(f"REFUSED: {finding.text}\n  {finding.remedy}{location}")
+        raise Refused(f"REFUSED: {finding.text}\n  {finding.remedy}{location}", code=finding.code)
     is_first_contact = inventory.cluster_uid is None and remembered is None
     if is_first_contact and not match_nodes(inventory.hosts, kube.list_nodes(deadline_s=API_DEADLINE_S)):
         raise Refused(
-            f"REFUSED: unknown cluster {uid}: its UID is not pinned and it has no inventory node\n  {checks.PIN_REMEDY}"
+            f"REFUSED: unknown cluster {uid}: its UID is not pinned and it has no inventory node\n"
+            f"  {checks.PIN_REMEDY}",
+            code="cluster-not-recognized",
         )
     if uid != remembered:
         write_known_uid(state_dir, inventory.cluster, uid)

@@ -117,4 +117,4 @@ def refuse_outdated_routes(findings: Collection[CheckFinding]) -> None:
     lines = [line for f in findings if f.level is CheckLevel.FAIL for line in render_finding(f)]
     if lines:
         head = "REFUSED: the lifeline file lacks the inventory's routes. Nothing was started."
-        raise Refused("\n".join((head, *lines)))
+        raise Refused("\n".join((head, *lines)), code="lifeline-routes-differ")

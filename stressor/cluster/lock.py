@@ -43,7 +43,7 @@ def verify_hosts_unlocked(hosts: Iterable[Host], connect: Callable[[Host], Remot
             f"run {run} of {user_by_run[run]} holds {', '.join(names)}: {leftovers.format_abort_command(run)}"
             for run, names in hosts_by_run.items()
         )
-        raise LockHeld("\n".join(("another run is in progress; nothing was started", *lines)))
+        raise LockHeld("\n".join(("another run is in progress; nothing was started", *lines)), code="host-locked")
 
 
 def query_host_locks(

@@ -11,6 +11,8 @@ from typing import Any, TypeVar, cast
 
 import click
 
+from stressor.errors import RefusalError
+
 _MIN_UNIX_S, _MAX_UNIX_S = 1e9, 1e11
 """Smaller numbers (before 2001) are dates without dashes; larger ones are milliseconds."""
 
@@ -72,12 +74,27 @@ def table_output_option(command: CommandT) -> CommandT:
 def _wrap_with_conversion(command: CommandT, text_aliases: set[str]) -> CommandT:
     @wraps(command)
     def run_command(*args: Any, output: str, **kwargs: Any) -> Any:
-        if output not in ("jsonl", "yaml"):
+        if output not in ("json", "jsonl", "yaml"):
             return command(*args, output="text" if output in text_aliases else output, **kwargs)
-        with _convert_stdout(_get_serializer(output)):
+        conversion = contextlib.nullcontext() if output == "json" else _convert_stdout(_get_serializer(output))
+        with conversion, _print_refusal_as_json():
             return command(*args, output="json", **kwargs)
 
     return cast(CommandT, run_command)
+
+
+@contextmanager
+def _print_refusal_as_json() -> Iterator[None]:
+    """Print a refusal as the command's JSON document, and re-raise it for the exit code and the message on stderr."""
+    try:
+        yield
+    except RefusalError as refusal:
+        from stressor.common.text import render_json_document
+
+        fields = {"code": refusal.code, "message": str(refusal)}
+        with suppress(OSError):
+            click.echo(render_json_document("refused", refusal.exit_code, None, fields), nl=False)
+        raise
 
 
 def _get_serializer(output_format: str) -> Callable[[object], str]:

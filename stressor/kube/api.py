@@ -467,7 +467,7 @@ def _make_lock_error(lease: Lease) -> LockHeld:
         until = "until " + _format_micro_time(lease.expires_unix_s)
     abort_hint = f"; abort it with: {lease.abort_command}" if lease.abort_command else ""
     holder = f"{lease.holder or 'an unknown holder'} for run {lease.run or '(unnamed)'}"
-    return LockHeld(f"the cluster is locked by {holder} {until}{abort_hint}")
+    return LockHeld(f"the cluster is locked by {holder} {until}{abort_hint}", code="cluster-locked")
 
 
 def _get_server_time_s(response: KubeResponse) -> float:

@@ -14,6 +14,9 @@ class LabRefused(LabError, Refused):
 
     exit_code = ExitCode.REFUSED
 
+    def __init__(self, message: str) -> None:
+        super().__init__(message, code="lab-precondition-failed")
+
 
 class LabUnhealthy(LabError):
     """The lab is running but unhealthy."""

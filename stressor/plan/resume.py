@@ -46,7 +46,7 @@ def resume_from_report(report: RunReport, source: PlanSource) -> tuple[PlanSourc
     if not remaining:
         skip_reasons = "; ".join(f"{skip.phase} is skipped: {skip.reason}" for skip in skipped)
         reason = skip_reasons or "its last phase already started"
-        raise Refused(f"REFUSED: run {report.run} has no phases left to resume: {reason}")
+        raise Refused(f"REFUSED: run {report.run} has no phases left to resume: {reason}", code="nothing-to-resume")
     continued = ResumedRun(report.run, results, skipped, list_sustained_loads(report))
     if source.is_saved_plan:
         return _restrict_to_saved_steps(report.run, source, remaining), continued
@@ -83,7 +83,10 @@ def _restrict_to_saved_steps(run: str, source: PlanSource, remaining: tuple[str,
         f"{source.path} has no steps for {', '.join(phase_name for phase_name in remaining if phase_name not in saved)}"
     )
     if not saved:
-        raise Refused(f"REFUSED: {text}. Nothing was started.\n  -> {build_resume_command(run, source)}")
+        raise Refused(
+            f"REFUSED: {text}. Nothing was started.\n  -> {build_resume_command(run, source)}",
+            code="resume-needs-new-plan",
+        )
     note = f"{text}: plan them afterwards with --phases and --levels-from"
     return restrict_to_phases(replace(source, notes=(*source.notes, note)), saved)
 

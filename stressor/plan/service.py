@@ -304,7 +304,10 @@ def apply_levels_from_reports(reports: Sequence[RunReport], suite: Suite, cluste
     for soak in (phase for phase in suite.phases if phase.kind in SOAK_KINDS):
         phase_names = soak.depends_on or tuple(dict.fromkeys(o.phase for o in select_level_sources(soak, sustained)))
         if reason := find_skip_reason(replace(soak, depends_on=phase_names), verdicts):
-            raise Refused(f"REFUSED: --levels-from: cannot run {soak.name} because {reason}. Nothing was started.")
+            raise Refused(
+                f"REFUSED: --levels-from: cannot run {soak.name} because {reason}. Nothing was started.",
+                code="soak-prerequisite-failed",
+            )
     phases = (apply_sustained_levels(entry, sustained) if entry.kind in SOAK_KINDS else entry for entry in suite.phases)
     return replace(suite, phases=tuple(phases))
 
@@ -414,7 +417,9 @@ def restrict_to_phases(source: PlanSource, phase_names: tuple[str, ...]) -> Plan
 def enforce_max_duration(source: PlanSource) -> None:
     """Raise Refused if the plan can exceed --max-duration."""
     if source.duration_errors:
-        raise Refused(f"REFUSED: {'; '.join(source.duration_errors)}. Nothing was started.")
+        raise Refused(
+            f"REFUSED: {'; '.join(source.duration_errors)}. Nothing was started.", code="max-duration-exceeded"
+        )
 
 
 def refuse_cluster_drift(source: PlanSource, kube: Kube, deadline_s: float) -> None:
@@ -425,7 +430,7 @@ def refuse_cluster_drift(source: PlanSource, kube: Kube, deadline_s: float) -> N
         current = fetch_cluster_state(kube, deadline_s)
     except KubeError as error:
         text = f"REFUSED: {source.path} records the cluster state, but the current state cannot be read: "
-        raise Refused(f"{text}{error}. Nothing was started.") from error
+        raise Refused(f"{text}{error}. Nothing was started.", code="plan-cluster-unreadable") from error
     _refuse_drift(
         source.path, _build_replan_command(source.path, source), detect_cluster_drift(source.planned_cluster, current)
     )
@@ -520,7 +525,8 @@ def _refuse_drift(path: str, replan_command: str, differences: tuple[PlanDiffere
     lines = "\n".join(f"  {escape_to_ascii(str(difference))}" for difference in differences)
     raise Refused(
         f"REFUSED: {path} is out of date: its inputs have changed. Nothing was started.\n{lines}\n"
-        f"  -> review the changes, then run: {replan_command}"
+        f"  -> review the changes, then run: {replan_command}",
+        code="plan-out-of-date",
     )
 
 

@@ -177,5 +177,6 @@ def _refuse_if_any(reasons: Iterator[str]) -> None:
     lines = [f"  {reason}" for reason in reasons]
     if lines:
         raise Refused(
-            "\n".join(("REFUSED: the plan needs etcd access that is not available. Nothing was started.", *lines))
+            "\n".join(("REFUSED: the plan needs etcd access that is not available. Nothing was started.", *lines)),
+            code="etcd-access-missing",
         )

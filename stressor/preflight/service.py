@@ -248,7 +248,7 @@ def require_preflight(
     if unaccepted:
         lines = [line for finding in unaccepted for line in render_finding(finding)]
         head = "REFUSED: preflight failed. No load was started."
-        raise Refused("\n".join((head, *lines, *format_row("NEXT", "stressor preflight"))))
+        raise Refused("\n".join((head, *lines, *format_row("NEXT", "stressor preflight"))), code="preflight-failed")
     return tuple(f"{f.host or 'cluster'}: {f.check}: {f.text}; accepted: {reasons[f.check]}" for f in failed)
 
 

@@ -165,13 +165,15 @@ def wait_for_phase_load(
         if tracker is not None:
             _raise_if_ended(tracker, live)
         elif time.monotonic() > end_s:
-            raise Refused(f"REFUSED: no run started on {cluster} within {start_timeout_s:.0f} s")
+            raise Refused(
+                f"REFUSED: no run started on {cluster} within {start_timeout_s:.0f} s", code="run-not-started"
+            )
         time.sleep(poll_s)
     step = tracker.steps
     yield tracker.run.run
     if not tracker.is_warm() or tracker.steps != step:
         reason = f"the load of phase {phase} ended while profiles were recorded"
-        raise Refused(f"REFUSED: {reason}. Nothing was saved: try fewer --seconds.")
+        raise Refused(f"REFUSED: {reason}. Nothing was saved: try fewer --seconds.", code="load-ended-early")
 
 
 def _raise_if_ended(tracker: PhaseLoadTracker, live: RunEntry | None) -> None:
@@ -179,7 +181,7 @@ def _raise_if_ended(tracker: PhaseLoadTracker, live: RunEntry | None) -> None:
         raise _build_stopped_error(tracker.run)
     if tracker.load is PhaseLoadState.OVER or live is None:
         reason = f"run {tracker.run.run} has no remaining load in phase {tracker.phase}"
-        raise Refused(f"REFUSED: {reason}. Nothing was recorded.")
+        raise Refused(f"REFUSED: {reason}. Nothing was recorded.", code="run-ended")
 
 
 def _find_live_run(state: Path, cluster: str) -> RunEntry | None:
@@ -201,7 +203,7 @@ def _was_stopped(journal: Path) -> bool:
 
 def _build_stopped_error(run: RunEntry) -> Refused:
     reason = f"run {run.run} was stopped, and its load is not proven dead yet"
-    return Refused(f"REFUSED: {reason}. Nothing was recorded.\n  stressor abort --run {run.run}")
+    return Refused(f"REFUSED: {reason}. Nothing was recorded.\n  stressor abort --run {run.run}", code="run-stopped")
 
 
 MAX_PARALLEL_PROFILES = 64

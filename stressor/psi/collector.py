@@ -210,7 +210,10 @@ def query_stored_counts(server: PrometheusServer, timeout_s: float) -> tuple[int
     results = run_queries(MetricsProfile("psi-estimate", _MAX_CLOCK_SKEW_S, queries), [now], server, timeout_s)
     for result in results:
         if result.problems:
-            raise Refused(f"--prometheus: {result.name}: {result.problems[0].removesuffix(' (--set)')}")
+            raise Refused(
+                f"--prometheus: {result.name}: {result.problems[0].removesuffix(' (--set)')}",
+                code="prometheus-series-missing",
+            )
     cgroups, head_series = (round(result.stats[0].max) for result in results)
     return cgroups, head_series
 

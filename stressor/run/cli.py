@@ -247,7 +247,10 @@ def _check_storage_isolation(
         _print_stderr("\n".join(format_row("STORAGE", note)))
     if result.decision.refusals:
         lines = "\n".join(f"  {refusal}" for refusal in result.decision.refusals)
-        raise Refused(f"REFUSED: storage load may share a device with etcd. Nothing was started.\n{lines}")
+        raise Refused(
+            f"REFUSED: storage load may share a device with etcd. Nothing was started.\n{lines}",
+            code="storage-not-isolated",
+        )
     return result
 
 
@@ -257,12 +260,14 @@ def _check_load_nodes(suite: Suite, inventory: Inventory, kube: Kube) -> tuple[d
     load_hosts = {node for phase in suite.phases for node in phase.nodes}
     missing = sorted(load_hosts - names.keys())
     if missing:
-        raise Refused(f"REFUSED: not nodes of the cluster: {', '.join(missing)}. Check the inventory.")
+        raise Refused(
+            f"REFUSED: not nodes of the cluster: {', '.join(missing)}. Check the inventory.", code="node-not-found"
+        )
     nodes = kube.list_nodes(deadline_s=API_DEADLINE_S)
     ready = {node.hostname: node.ready for node in nodes}
     unready = sorted(node for node in load_hosts if ready.get(names[node]) is not True)
     if unready:
-        raise Refused(f"REFUSED: not ready: {', '.join(unready)}")
+        raise Refused(f"REFUSED: not ready: {', '.join(unready)}", code="node-not-ready")
     return names, nodes
 
 

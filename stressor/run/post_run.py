@@ -283,6 +283,9 @@ def build_recover_command(cluster: str, budget_s: float | None) -> tuple[str, ..
 
 def summarize_recovery(result: SubcommandResult, document: Mapping[str, object]) -> dict[str, object]:
     """Return the journal record. Without JSON output, the child's last line serves as the verdict."""
+    if document.get("verdict") == "refused":
+        # The recovery did not start, and its last line says why.
+        document = {}
     members = records.get_mapping(document, "members")
     fallback = "interrupted" if result.interrupted else result.last_line or "no output"
     data: dict[str, object] = {

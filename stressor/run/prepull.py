@@ -212,9 +212,9 @@ def select_pull_nodes(inventory: Inventory, names: Sequence[str], kube: Kube) ->
     selected = names or [host.name for host in inventory.list_hosts_with_role(Role.WORKER)]
     nodes = match_nodes(inventory.hosts, kube.list_nodes(deadline_s=API_DEADLINE_S))
     if not selected:
-        raise Refused("REFUSED: the inventory has no worker; name nodes with --host")
+        raise Refused("REFUSED: the inventory has no worker; name nodes with --host", code="no-worker-nodes")
     if missing := [name for name in selected if name not in nodes]:
-        raise Refused(f"REFUSED: not nodes of the cluster: {', '.join(missing)}")
+        raise Refused(f"REFUSED: not nodes of the cluster: {', '.join(missing)}", code="node-not-found")
     return {name: nodes[name].hostname for name in selected}
 
 

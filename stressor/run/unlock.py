@@ -36,12 +36,13 @@ CLOCK_SKEW_S = 60.0
 
 @dataclass(frozen=True, slots=True)
 class UnlockResult:
-    """`lease` is the Lease as found, or None if it is absent or was not read."""
+    """`lease` is the Lease as found, or None if it is absent or was not read. `refusal_code` says why the lock stays."""
 
     code: ExitCode
     text: str
     next_command: str
     lease: Lease | None = None
+    refusal_code: str | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -98,16 +99,18 @@ def _try_connect(open_: Callable[[], Kube]) -> Kube | KubeError:
 def _check_hosts(run: str, host_locks: Mapping[str, HostHold | None]) -> UnlockResult | None:
     """Return why the lock must stay, or None if the hosts allow its release."""
     abort = f"stressor abort --run {run}"
-    for hold, code, text in (
-        (HostHold.HELD, ExitCode.LOCK_HELD, "the run is active: its guard is running on"),
-        (HostHold.UNPROVEN, ExitCode.UNVERIFIED_HOSTS, "its load is not proven dead on"),
-        (None, ExitCode.UNVERIFIED_HOSTS, "unknown: no answer from"),
+    for hold, code, refusal_code, text in (
+        (HostHold.HELD, ExitCode.LOCK_HELD, "run-active", "the run is active: its guard is running on"),
+        (HostHold.UNPROVEN, ExitCode.UNVERIFIED_HOSTS, "load-not-proven-dead", "its load is not proven dead on"),
+        (None, ExitCode.UNVERIFIED_HOSTS, "host-unreachable", "unknown: no answer from"),
     ):
         names = [name for name, status in host_locks.items() if status is hold]
         if names:
-            return UnlockResult(code, f"{text} {', '.join(names)}", abort)
+            return UnlockResult(code, f"{text} {', '.join(names)}", abort, refusal_code=refusal_code)
     if not host_locks:
-        return UnlockResult(ExitCode.UNVERIFIED_HOSTS, "no hosts are known, so nothing can be proven", abort)
+        return UnlockResult(
+            ExitCode.UNVERIFIED_HOSTS, "no hosts are known, so nothing can be proven", abort, refusal_code="no-hosts"
+        )
     return None
 
 
@@ -126,10 +129,10 @@ def _release_lease(run: str, kube: Kube | KubeError, now_unix_s: float) -> Unloc
     except KubeError as error:
         expiry = f"it expires at {format_timestamp(now_unix_s + EXPIRES_S)} if its holder is gone"
         text = f"the hosts are free, but the Lease could not be checked; {expiry}: {error}"
-        return UnlockResult(ExitCode.UNVERIFIED_HOSTS, text, f"stressor unlock {run}")
+        return UnlockResult(ExitCode.UNVERIFIED_HOSTS, text, f"stressor unlock {run}", refusal_code="lease-unreadable")
     if remaining is not None and remaining.run == run:
         text = f"{_format_holder(remaining)} is still active and has renewed the Lease"
-        return UnlockResult(ExitCode.LOCK_HELD, text, f"stressor unlock {run}", remaining)
+        return UnlockResult(ExitCode.LOCK_HELD, text, f"stressor unlock {run}", remaining, "lease-renewed")
     return UnlockResult(ExitCode.PASS, f"unlocked: was held by {lease.holder}", "stressor preflight", lease)
 
 
@@ -141,7 +144,7 @@ def _describe_other_lease(lease: Lease, now_unix_s: float) -> UnlockResult:
     since = format_timestamp(lease.acquired_unix_s)
     text = f"{_format_holder(lease)} has held the lock since {since}; it expires at {expiry} unless renewed"
     abort = lease.abort_command or shlex.join(("stressor", "unlock", lease.run))
-    return UnlockResult(ExitCode.LOCK_HELD, text, abort, lease)
+    return UnlockResult(ExitCode.LOCK_HELD, text, abort, lease, "cluster-locked")
 
 
 def _format_holder(lease: Lease) -> str:
@@ -179,6 +182,7 @@ def _format_json(run: str, host_locks: Mapping[str, HostHold | None], outcome: U
         "next_command": outcome.next_command,
         "run": run,
         "hosts": {name: str(hold or "unknown") for name, hold in host_locks.items()},
+        "code": outcome.refusal_code,
         "detail": outcome.text,
         "lease": None if outcome.lease is None else _serialize_lease(outcome.lease),
     }

@@ -25,5 +25,6 @@ def refuse_protected(cluster: str, hosts: Iterable[Host]) -> None:
         raise Refused(
             f"cluster {cluster} is protected. Nothing was done.\n"
             "  To allow it, remove `protected: true` from its inventory, then run\n"
-            "  `stressor preflight --only drill` to update the lifeline file."
+            "  `stressor preflight --only drill` to update the lifeline file.",
+            code="cluster-protected",
         )

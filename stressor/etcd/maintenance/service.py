@@ -272,7 +272,7 @@ def save_snapshot(target: EtcdTarget, out: Path | None, as_json: bool) -> ExitCo
     diagnosis, facts = create_diagnoser(False).diagnose(target.hosts)
     source = choose_snapshot_source(facts, diagnosis)
     if isinstance(source, RecoveryRefusal):
-        raise Refused("\n".join(("REFUSED: no member to take a snapshot from", *source.reasons)))
+        raise Refused("\n".join(("REFUSED: no member to take a snapshot from", *source.reasons)), code=source.code)
     if diagnosis.cluster is not ClusterState.HEALTHY:
         print_progress(f"NOTE      the cluster is {diagnosis.cluster}: other members may have newer writes")
     if target.may_have_load:

@@ -144,7 +144,7 @@ class SnapshotDownloader:
         free, needed = self.free_bytes(folder), int(total * FREE_SPACE_FACTOR)
         if free < needed:
             detail = f"{free / 2**20:.0f} MiB free, {needed / 2**20:.0f} MiB needed"
-            raise Refused(f"{folder}: {detail}. Choose another location with --out")
+            raise Refused(f"{folder}: {detail}. Choose another location with --out", code="snapshot-no-space")
 
     def _inspect_with_etcdutl(self, part: Path) -> tuple[int | None, int | None]:
         """Return the revision and key count from etcdutl, which also checks each page. None without etcdutl."""
@@ -165,7 +165,9 @@ class SnapshotDownloader:
 def require_unused_path(path: Path) -> None:
     """Raise Refused if `path` exists."""
     if path_exists(path) or path.is_symlink():
-        raise Refused(f"{path} already exists and is not overwritten. Choose another path with --out")
+        raise Refused(
+            f"{path} already exists and is not overwritten. Choose another path with --out", code="snapshot-path-exists"
+        )
 
 
 def verify_snapshot(path: Path) -> tuple[int, str]:
@@ -201,7 +203,7 @@ def _create_partial_file(path: Path) -> Iterator[Path]:
     try:
         os.close(os.open(part, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600))
     except OSError as error:
-        raise Refused(f"{part}: cannot be written: {error.strerror}") from error
+        raise Refused(f"{part}: cannot be written: {error.strerror}", code="snapshot-path-unwritable") from error
     try:
         yield part
     finally:

@@ -145,7 +145,8 @@ def acquire_recovery_lock(folder: Path) -> int:
     except BlockingIOError as error:
         os.close(fd)
         raise LockHeld(
-            f"another recovery or maintenance of {folder.name} is running on this machine. Wait for it to end."
+            f"another recovery or maintenance of {folder.name} is running on this machine. Wait for it to end.",
+            code="etcd-operation-in-progress",
         ) from error
     return fd
 

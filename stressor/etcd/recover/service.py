@@ -178,7 +178,7 @@ def _choose_next_command(result: RecoveryResult, monitoring: MonitoringResult | 
     if next_step or monitoring is None:
         return next_step
     if monitoring.problems or monitoring.unobserved_s:
-        return format_recovery_next_step(RecoveryRefusal((), "stressor diagnose"), options)
+        return format_recovery_next_step(RecoveryRefusal((), "stressor diagnose", code="etcd-unverified"), options)
     if not monitoring.servers:
         return "kubectl get --raw /readyz"
     units = {member.host: member.unit for member in result.facts}

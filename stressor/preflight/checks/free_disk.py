@@ -69,7 +69,7 @@ def _check_path(reading: HostReading, path: str) -> CheckFinding:
         text = f"{path[-24:]}: {inodes} % of inodes used"
     level = _classify_usage(used, inodes, free_bytes, path)
     if level is CheckLevel.PASS:
-        return CheckFinding(NAME, reading.host, level, text)
+        return CheckFinding(NAME, reading.host, CheckLevel.PASS, text)
     remedy = "free up space, for example with crictl rmi --prune or journalctl --vacuum-size"
     return CheckFinding(NAME, reading.host, level, text, remedy, code="disk-space-low")
 

@@ -179,7 +179,9 @@ def evaluate_reading(reading: HostReading, demand: SshdDemand) -> tuple[CheckFin
             ),
         )
     findings = tuple(
-        CheckFinding(NAME, reading.host, problem.level, problem.text, problem.remedy, problem.unknown, problem.code)
+        CheckFinding(
+            NAME, reading.host, problem.level, problem.text, problem.remedy, problem.unknown, code=problem.code
+        )
         for problem in _find_sshd_problems(settings, demand)
     )
     text = f"accepts {demand.handshakes} concurrent logins"

@@ -169,15 +169,17 @@ def _report_by_cause(
         code = "storage-isolation-unknown" if is_unknown else "storage-shared-with-etcd"
         if inventory.disposable:
             text = f"{text}; allowed: disposable: true"
-            yield CheckFinding(ISOLATION_CHECK, "", CheckLevel.WARN, text, remedy, is_unknown, code)
+            yield CheckFinding(ISOLATION_CHECK, "", CheckLevel.WARN, text, remedy, is_unknown, code=code)
         elif any(pair.query_failed for pair in group):
-            yield CheckFinding(ISOLATION_CHECK, "", level, text, FAILED_QUERY_HINT, is_unknown, "storage-query-failed")
+            yield CheckFinding(
+                ISOLATION_CHECK, "", level, text, FAILED_QUERY_HINT, is_unknown, code="storage-query-failed"
+            )
         elif is_unknown and unknown_reason:
             yield CheckFinding(
-                ISOLATION_CHECK, "", CheckLevel.WARN, f"{text}; allowed: {unknown_reason}", remedy, True, code
+                ISOLATION_CHECK, "", CheckLevel.WARN, f"{text}; allowed: {unknown_reason}", remedy, True, code=code
             )
         else:
-            yield CheckFinding(ISOLATION_CHECK, "", level, text, remedy, is_unknown, code)
+            yield CheckFinding(ISOLATION_CHECK, "", level, text, remedy, is_unknown, code=code)
 
 
 def _format_hosts(hosts: Iterator[str]) -> str:

@@ -83,7 +83,7 @@ def run_psi_crossover(target: RebootOptions, options: CrossoverOptions) -> Maint
     if design.benchmarks:
         _require_drills(context)
         if gaps := tuple(list_coverage_gaps(context.inventory, has_preflight=False)):
-            raise Refused("\n".join(gaps))
+            raise Refused("\n".join(gaps), code="guard-coverage-incomplete")
     boots = context.survey_boots(on=None)
     plan = [
         *format_row("MEASURES", ", ".join(design.outcomes)),
@@ -136,7 +136,7 @@ def _require_drills(context: MaintenanceContext) -> None:
         now_unix_s=time.time(),
     )
     if reasons := [f"{f.host}: {f.text}: {f.remedy}" for f in findings if f.level is not CheckLevel.PASS]:
-        raise Refused("\n".join(reasons))
+        raise Refused("\n".join(reasons), code="drill-required")
 
 
 def _run_experiment(

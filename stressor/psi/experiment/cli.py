@@ -91,10 +91,13 @@ def run_psi_experiment(
         load_suite(options.load, inventory=context.inventory)
     gaps = monitor.find_current_gaps()
     if reasons := analysis.describe_fatal_gaps(gaps):
-        raise Refused("\n".join(reasons))
+        raise Refused("\n".join(reasons), code="experiment-metrics-missing")
     boots = context.survey_boots(on=True)
     if on := [host for host, psi in map_psi_by_host(boots).items() if psi]:
-        raise Refused(f"{', '.join(on)}: PSI is already on, so there is no baseline: run stressor psi disable")
+        raise Refused(
+            f"{', '.join(on)}: PSI is already on, so there is no baseline: run stressor psi disable",
+            code="psi-already-enabled",
+        )
     plan = [
         *_describe_period("BEFORE", options),
         *format_switch_plan(map_psi_by_host(boots), on=True),

@@ -61,7 +61,7 @@ def survey_hosts(
         if node is not None and node.cordoned and len(hosts) > 1:
             reasons.append(f"{host.name}: {_describe_cordon(node)}; or use --host to select only it, or to exclude it")
     if reasons:
-        raise Refused("\n".join(reasons))
+        raise Refused("\n".join(reasons), code="reboot-precondition-failed")
     return boots
 
 

@@ -23,7 +23,7 @@ from stressor.common.clock import BootClock
 from stressor.common.text import wrap_hanging
 from stressor.config.settings import load_settings
 from stressor.controller import events as ev
-from stressor.errors import ConfigError, ExitCode, KubeError, Refused, StressorError
+from stressor.errors import ConfigError, ExitCode, KubeError, RefusalError, Refused, StressorError
 from stressor.etcd.cli.ansible import create_ansible_transport
 from stressor.etcd.diagnose.collector import connect_host, create_diagnoser
 from stressor.inventory.loader import open_inventory
@@ -119,7 +119,7 @@ def open_maintenance_context(
             verify_cluster_identity(resolved.state_dir, inventory, kube)
     except KubeError as error:
         reason = f"cannot verify the cluster's identity: {error}"
-        raise Refused(f"{reason}. Next: stressor diagnose") from error
+        raise Refused(f"{reason}. Next: stressor diagnose", code="cluster-identity-unknown") from error
     playbook_runner = create_ansible_transport(str(resolved.inventory_path)) if options.via == "ansible" else None
     local_boot_id = Path("/proc/sys/kernel/random/boot_id").read_text().strip()
     host_ops = SshHostOperations(
@@ -173,7 +173,8 @@ def run_maintenance(
             maintenance.record_in_lifeline(0.0)
             result = work(maintenance)
         except StressorError as error:
-            result = MaintenanceResult(error.exit_code, str(error), "stressor psi status")
+            facts = {"code": error.code} if isinstance(error, RefusalError) else {}
+            result = MaintenanceResult(error.exit_code, str(error), "stressor psi status", facts=facts)
         maintenance.session.record_note("", f"finished with exit code {result.exit_code:d}")
         if result.exit_code is ExitCode.NOT_PROVEN_DEAD:
             result = replace(result, next_command="stressor abort")
@@ -196,7 +197,7 @@ def run_and_exit(command: Callable[[], MaintenanceResult], output: str) -> NoRet
     try:
         result = command()
     except Refused as refusal:
-        result = MaintenanceResult(ExitCode.REFUSED, f"{refusal}\nnothing was changed")
+        result = MaintenanceResult(ExitCode.REFUSED, f"{refusal}\nnothing was changed", facts={"code": refusal.code})
     sys.stdout.write(result.render_json() if output == "json" else result.render_text())
     sys.exit(int(result.exit_code))
 
