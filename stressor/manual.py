@@ -12,7 +12,8 @@ from click.shell_completion import get_completion_class
 
 from stressor import __version__, shipped
 from stressor.common.options import output_option
-from stressor.common.text import render_json_document, render_table
+from stressor.common.table import render_table
+from stressor.common.text import render_json_document
 from stressor.errors import EXIT_CODE_DESCRIPTIONS, ConfigError, ExitCode
 
 COMPINIT = "(( $+functions[compdef] )) || { autoload -Uz compinit && compinit -i }"

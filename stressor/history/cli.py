@@ -11,7 +11,8 @@ import click
 from stressor.cluster import config_snapshot
 from stressor.common.ci import CiJob, detect_ci_job
 from stressor.common.options import output_option, table_output_option
-from stressor.common.text import escape_to_ascii, get_table_width, render_json_document
+from stressor.common.table import get_table_width
+from stressor.common.text import escape_to_ascii, render_json_document
 from stressor.common.verdict import exit_code_to_verdict
 from stressor.errors import ConfigError, ExitCode, JournalError
 from stressor.history import render

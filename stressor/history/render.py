@@ -8,6 +8,7 @@ from itertools import groupby, pairwise
 from stressor import wire
 from stressor.cluster import config_snapshot
 from stressor.cluster.config_snapshot import diff_snapshots
+from stressor.common.table import render_table
 from stressor.common.text import (
     WIDTH,
     escape_to_ascii,
@@ -16,7 +17,6 @@ from stressor.common.text import (
     format_row,
     format_sample_count,
     format_timestamp,
-    render_table,
 )
 from stressor.history.compare import ComparedValue, DifferenceStatus, MeasurementDifference, VersionChange
 from stressor.history.model import HistoryMetric, HistoryPoint, StoredRun

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any
 
 from stressor import wire
+from stressor.common.table import render_table
 from stressor.common.text import (
     RULE,
     WIDTH,
@@ -17,7 +18,6 @@ from stressor.common.text import (
     format_seconds,
     format_timestamp,
     render_json_document,
-    render_table,
     wrap_command,
     wrap_hanging,
 )

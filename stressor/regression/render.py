@@ -9,6 +9,7 @@ from typing import Any
 
 from stressor import wire
 from stressor.cluster import config_snapshot
+from stressor.common.table import render_table
 from stressor.common.text import (
     RULE,
     escape_to_ascii,
@@ -17,7 +18,6 @@ from stressor.common.text import (
     format_row,
     format_timestamp,
     render_json_document,
-    render_table,
 )
 from stressor.common.verdict import merge_verdicts
 from stressor.errors import ExitCode

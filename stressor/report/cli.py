@@ -8,7 +8,7 @@ from functools import partial
 import click
 
 from stressor.common.options import WIDE_HELP, output_option, output_option_with
-from stressor.common.text import get_table_width
+from stressor.common.table import get_table_width
 from stressor.journal.reader import Journal, read_journal
 from stressor.journal.writer import encode_value
 from stressor.report import json as as_json

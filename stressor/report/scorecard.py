@@ -4,7 +4,8 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 
 from stressor.common.results import Finding, PhaseResult
-from stressor.common.text import WIDTH, escape_to_ascii, format_item, format_row, render_table
+from stressor.common.table import render_table
+from stressor.common.text import WIDTH, escape_to_ascii, format_item, format_row
 from stressor.model import Verdict
 from stressor.report.model import RunReport
 from stressor.report.phases import NOT_RUN, list_inherited_phases
@@ -50,8 +51,8 @@ def render_short_scorecard(phases: Sequence[PhaseResult]) -> Iterator[str]:
         yield from format_row("", f"{len(failures) - len(shown_phases)} more FAIL findings are in the report")
 
 
-def render_phase_lines(phases: Iterable[PhaseResult]) -> Iterator[str]:
-    yield from render_table(("", "", ""), [(p.phase, p.verdict.upper(), p.measured) for p in phases])
+def render_phase_lines(phases: Iterable[PhaseResult]) -> list[str]:
+    return render_table(("", "", ""), [(p.phase, p.verdict.upper(), p.measured) for p in phases])
 
 
 def list_all_phases(report: RunReport) -> tuple[PhaseResult, ...]:

@@ -2,7 +2,7 @@
 
 import pytest
 
-from stressor.common.text import render_table
+from stressor.common.table import render_table
 
 HEADER = ("name", "what", "note")
 
@@ -35,3 +35,18 @@ def test_column_that_adds_the_fewest_lines_is_narrowed() -> None:
         "beta   take two lines here",
         "x      y",
     ]
+
+
+@pytest.mark.parametrize("cell", ["[bold red]x[/]", "[/closes-nothing]", ":fire: 12 https://example.org", "a\\[b]"])
+def test_cells_are_not_read_as_markup(cell: str) -> None:
+    assert render_table((cell,), [(cell,)]) == [cell, cell]
+
+
+def test_environment_changes_neither_layout_nor_colour(monkeypatch: pytest.MonkeyPatch) -> None:
+    for name, value in {"FORCE_COLOR": "1", "TERM": "dumb", "COLUMNS": "5", "LINES": "1"}.items():
+        monkeypatch.setenv(name, value)
+    assert render_table(("a", "b"), [("\xe4", "x" * 100)], 200) == ["a     b", f"\\xe4  {'x' * 100}"]
+
+
+def test_table_without_rows_has_no_lines() -> None:
+    assert render_table(HEADER, []) == []

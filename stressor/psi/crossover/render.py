@@ -4,7 +4,8 @@ import json
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
-from stressor.common.text import format_compact, format_row, render_json_document, render_table
+from stressor.common.table import render_table
+from stressor.common.text import format_compact, format_row, render_json_document
 from stressor.common.verdict import exit_code_to_verdict
 from stressor.errors import ExitCode
 from stressor.psi.crossover.analysis import (

@@ -3,7 +3,8 @@
 from collections.abc import Iterator, Mapping, Sequence
 
 from stressor import wire
-from stressor.common.text import format_compact, format_row, format_timestamp, render_table
+from stressor.common.table import render_table
+from stressor.common.text import format_compact, format_row, format_timestamp
 from stressor.errors import ExitCode
 from stressor.psi.experiment.analysis import MEMORY, BeforeAfterComparison, Confounder, MeanDifference
 from stressor.psi.reboot.render import MaintenanceResult

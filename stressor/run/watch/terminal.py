@@ -1,16 +1,23 @@
 """Draw frames of a run's journal on a terminal.
 
-Every frame is complete and fits the current size, so resizes, tmux and other writers need no handling.
+Every frame is complete and fits the current size, so resizes, tmux and other writers need no handling. rich renders
+a frame to a string and never writes to the terminal, so the caller decides which process may block. `rich.live` is not
+used: it hides the cursor, which a killed process cannot restore, and pads every frame to the full screen.
 """
 
+import io
 import os
 import time
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
-from types import MappingProxyType
-from typing import TextIO
+from typing import Literal, TextIO
+
+from rich.console import Console
+from rich.control import Control
+from rich.segment import ControlType
+from rich.text import Text
 
 from stressor.journal.reader import JournalHeader
 from stressor.report.tail import JournalTail
@@ -18,12 +25,11 @@ from stressor.report.tui.render import LineStyle, ScreenLine, Viewport, render_f
 from stressor.report.tui.state import DashboardState
 
 FRAME_S = 1.0
-ENTER_ALT_SCREEN, LEAVE_ALT_SCREEN = "\x1b[?1049h", "\x1b[?1049l"
+ENTER_ALT_SCREEN, LEAVE_ALT_SCREEN = str(Control.alt_screen(True)), str(Control.alt_screen(False))
 """xterm's alternate screen, which restores the previous contents on exit."""
-_HOME, _REST_OF_LINE, _REST_OF_SCREEN = "\x1b[H", "\x1b[K", "\x1b[J"
-_COLOURS: Mapping[LineStyle, str] = MappingProxyType(
-    {LineStyle.HEADING: "1", LineStyle.WARNING: "33", LineStyle.ERROR: "1;31"}
-)
+_ERASE_REST_OF_LINE = Control((ControlType.ERASE_IN_LINE, 0))
+_ERASE_REST_OF_SCREEN = "\x1b[J"
+_STYLES = {LineStyle.PLAIN: "", LineStyle.HEADING: "bold", LineStyle.WARNING: "yellow", LineStyle.ERROR: "bold red"}
 
 
 def is_interactive_terminal(stream: TextIO | None, env: Mapping[str, str]) -> bool:
@@ -47,9 +53,13 @@ def get_terminal_view(stream: TextIO, key_hints: str, *, wide: bool = False) -> 
 
 def encode_frame(lines: Iterable[ScreenLine], env: Mapping[str, str]) -> str:
     """Return the escape sequences that replace the screen with `lines`. Honours NO_COLOR (no-color.org)."""
-    colours = {} if env.get("NO_COLOR") else _COLOURS
-    texts = (f"\x1b[{colours[line.tone]}m{line.text}\x1b[0m" if line.tone in colours else line.text for line in lines)
-    return _HOME + f"{_REST_OF_LINE}\r\n".join(texts) + _REST_OF_SCREEN
+    buffer = io.StringIO()
+    colours: Literal["standard"] | None = None if env.get("NO_COLOR") else "standard"
+    console = Console(file=buffer, force_terminal=True, color_system=colours, no_color=False, soft_wrap=True)
+    for index, line in enumerate(lines):
+        buffer.write(f"{_ERASE_REST_OF_LINE}\r\n" if index else str(Control.home()))
+        console.print(Text(line.text, _STYLES[line.tone]), end="")
+    return buffer.getvalue() + _ERASE_REST_OF_SCREEN
 
 
 @contextmanager

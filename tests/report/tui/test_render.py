@@ -102,6 +102,11 @@ def test_no_color_variable_disables_colors() -> None:
     assert encode_frame(lines, {"NO_COLOR": "1"}) == "\x1b[HSTOP\x1b[J"
 
 
+def test_frame_text_is_neither_markup_nor_wrapped() -> None:
+    text = "[red]node1[/nothing] :fire: 12 " + "x" * 90
+    assert encode_frame([ScreenLine(text), ScreenLine("")], {}) == f"\x1b[H{text}\x1b[0K\r\n\x1b[J"
+
+
 def test_i5_answer_to_earlier_request_is_not_a_proof() -> None:
     items = [
         *journals.build_stopping_run(),
