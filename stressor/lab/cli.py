@@ -20,6 +20,7 @@ from stressor.lab.presets import PROFILES, Flavour, ProfileName
 from stressor.lab.state import LabState, hold_lab_lock
 
 _F = TypeVar("_F", bound=Callable[..., Any])
+_PROFILE_CHOICE = click.Choice([*(member.label for member in ProfileName), ProfileName.STORAGE_BOUND.value])
 
 
 def _make_progress_printer() -> Callable[[str], None]:
@@ -67,7 +68,7 @@ def lab() -> None:
 )
 @click.option(
     "--profile",
-    type=click.Choice([member.value for member in ProfileName]),
+    type=_PROFILE_CHOICE,
     help="Preset to use (see `lab profile`). Default: the running lab's.",
 )
 @_handle_lab_errors
@@ -82,18 +83,19 @@ def start_lab(nodes: int, flavour: str | None, profile: str | None) -> None:
 
 
 @lab.command("profile")
-@click.argument("name", required=False, type=click.Choice([member.value for member in ProfileName]))
+@click.argument("name", required=False, type=_PROFILE_CHOICE)
 @_handle_lab_errors
 def select_profile(name: str | None) -> None:
     """List the lab's profiles, or start the lab with profile NAME.
 
     `lab profile NAME` equals `lab up --profile NAME`. It replaces a lab that has another profile.
+    report-003 is another name for storage-bound.
     """
     if name is not None:
         _start_and_report(3, None, name)
         return
     for profile_name, preset in PROFILES.items():
-        click.echo(f"{profile_name}: {preset.description[0]}")
+        click.echo(f"{profile_name.label}: {preset.description[0]}")
         for line in preset.description[1:]:
             click.echo(f"    {line}")
 
@@ -158,7 +160,7 @@ def show_status(output: str) -> None:
             click.echo(f"problem: {line}")
         if state is not None and state.record.profile != ProfileName.PLAIN:
             slow = "intentionally slow: " if state.profile.is_slow else ""
-            click.echo(f"{slow}profile {state.record.profile}")
+            click.echo(f"{slow}profile {ProfileName(state.record.profile).label}")
         click.echo(f"state {paths.state}")
         click.echo("healthy" if not problems else "not healthy")
     if problems:
@@ -166,7 +168,7 @@ def show_status(output: str) -> None:
 
 
 @lab.command("break")
-@click.argument("fault", type=click.Choice([*(member.value for member in faulting.LabFault), incident.INCIDENT_NAME]))
+@click.argument("fault", type=click.Choice([*(member.value for member in faulting.LabFault), *incident.FAULT_NAMES]))
 @click.argument("node", required=False)
 @click.option("--ms", type=click.FloatRange(0, 60_000), help="Flush latency in milliseconds, for `spindle`.")
 @click.option("--frozen", is_flag=True, help="Suspend the component (SIGSTOP) instead of killing it.")
@@ -191,12 +193,13 @@ def break_lab(fault: str, node: str | None, ms: float | None, frozen: bool) -> N
     certificate NODE etcd serves an expired certificate
     twin NODE        start a second etcd on the same data directory
     lock NODE        restart the member while another process locks its db
-    incident-003     shared-disk load causes a lasting quorum loss (takes 5 s)
+    quorum-loss      shared-disk load causes a lasting quorum loss (takes 5 s)
+    incident-003     the same as quorum-loss
     """
     paths = lab_paths.resolve_lab_paths()
     with hold_lab_lock(paths.state):
         running_lab = faulting.RunningLab(_load_running_lab(paths), paths)
-        if fault == incident.INCIDENT_NAME:
+        if fault in incident.FAULT_NAMES:
             incident.reproduce_incident(running_lab, _make_progress_printer())
         else:
             faulting.inject_fault(running_lab, faulting.LabFault(fault), node, ms, frozen=frozen)

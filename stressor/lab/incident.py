@@ -1,4 +1,4 @@
-"""Reproduce a real outage (docs/incidents.md): shared-disk load causes a lasting loss of etcd quorum.
+"""Reproduce a real outage (docs/concepts.md): shared-disk load causes a lasting loss of etcd quorum.
 
 One host's writers delay all flushes until etcd's exceed the election timeout. The kubelet and runtime go down, so
 etcd's log has no reader, and a member that logs a slow-disk warning blocks forever. The cluster does not recover when
@@ -17,7 +17,8 @@ from stressor.lab.components import Component, LabNode
 from stressor.lab.errors import LabError
 from stressor.lab.faults import LabFault, RunningLab
 
-INCIDENT_NAME = "incident-003"
+FAULT_NAMES = ("quorum-loss", "incident-003")
+"""Both select this fault in `lab break`. The second is the released name."""
 _LOAD_UNIT = "stressor-lab-soak"
 _WRITERS = 16
 _DELAY_MS = 100.0

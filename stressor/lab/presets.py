@@ -103,12 +103,25 @@ def get_layout(flavour: str) -> FlavourLayout:
 # Profiles. `lab heal` restores the profile's delays, not the defaults.
 
 
+STORAGE_BOUND_LABEL = "storage-bound"
+
+
 class ProfileName(StrEnum):
     """The values of `lab up --profile`."""
 
     PLAIN = "plain"
     STOCK = "stock"
-    REPORT_003 = "report-003"
+    STORAGE_BOUND = "report-003"
+    """Lab records store this released name. Commands also accept STORAGE_BOUND_LABEL."""
+
+    @classmethod
+    def _missing_(cls, value: object) -> ProfileName | None:
+        return cls.STORAGE_BOUND if value == STORAGE_BOUND_LABEL else None
+
+    @property
+    def label(self) -> str:
+        """The name shown to users."""
+        return STORAGE_BOUND_LABEL if self is ProfileName.STORAGE_BOUND else self.value
 
 
 _EVICTION = MappingProxyType({"memory.available": "100Mi", "nodefs.available": "1%", "imagefs.available": "1%"})
@@ -154,7 +167,7 @@ PROFILES: Mapping[ProfileName, LabProfile] = MappingProxyType(
             list_hosts=paths.list_stock_hosts,
             taint_control_plane=True,
         ),
-        ProfileName.REPORT_003: LabProfile(
+        ProfileName.STORAGE_BOUND: LabProfile(
             description=(
                 "a model of a production cluster whose bottleneck is its storage:",
                 "all etcd members share one disk with serialised 20 ms flushes",

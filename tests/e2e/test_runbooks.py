@@ -70,5 +70,5 @@ def test_demo_completes(bed: LabHarness) -> None:
 
 
 def test_lost_quorum_runbook_restores_quorum(bed: LabHarness) -> None:
-    assert bed.stressor("lab", "break", "incident-003").returncode == 0
+    assert bed.stressor("lab", "break", "quorum-loss").returncode == 0
     follow_runbook(bed, "lost-quorum", CLUSTER="lab")

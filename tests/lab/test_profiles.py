@@ -109,11 +109,11 @@ OTHER = LabRecord("b", "up", 3, flavour="systemd")
     [
         (LabSpec(), None, ("plain", "kubeadm")),
         (LabSpec(), RUNNING, ("report-003", "rke2")),
-        (LabSpec(profile=ProfileName.REPORT_003), None, ("report-003", "rke2")),
+        (LabSpec(profile=ProfileName.STORAGE_BOUND), None, ("report-003", "rke2")),
         (LabSpec(profile=ProfileName.PLAIN), RUNNING, ("plain", "kubeadm")),
         (LabSpec(profile=ProfileName.PLAIN), OTHER, ("plain", "systemd")),
         (LabSpec(flavour=Flavour.KUBEADM), RUNNING, ("report-003", "kubeadm")),
-        (LabSpec(profile=ProfileName.REPORT_003, flavour=Flavour.KUBEADM), None, ("report-003", "kubeadm")),
+        (LabSpec(profile=ProfileName.STORAGE_BOUND, flavour=Flavour.KUBEADM), None, ("report-003", "kubeadm")),
     ],
 )
 def test_lab_keeps_its_profile_until_another_is_requested(
@@ -146,7 +146,7 @@ def test_heal_restores_the_profiles_flush_delay(tmp_path: Path) -> None:
 def test_profiles_are_listed_with_what_they_set() -> None:
     output = CliRunner().invoke(lab, ["profile"]).stdout
     for name, item in PROFILES.items():
-        assert f"{name}: {item.description[0]}" in output
+        assert f"{name.label}: {item.description[0]}" in output
         assert all(line in output for line in item.description)
 
 
@@ -198,3 +198,8 @@ def test_pods_of_two_nodes_reach_each_other_through_the_tunnel(tmp_path: Path) -
     assert completed.returncode == 0, completed.stderr
     assert "dev vx0" in completed.stdout
     assert completed.stdout.splitlines()[-1] == "10.244.11.1"
+
+
+def test_storage_bound_profile_has_two_names_and_stores_the_released_one() -> None:
+    assert get_profile("storage-bound") is get_profile("report-003")
+    assert (ProfileName("storage-bound").value, ProfileName("report-003").label) == ("report-003", "storage-bound")

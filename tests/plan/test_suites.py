@@ -18,7 +18,7 @@ from stressor.workloads.density import analysis as density_analysis
 from stressor.workloads.network import analysis as network_analysis
 from stressor.workloads.soak import trends
 
-LAB_SUITES = {"demo", "demo-cpu", "demo-disk", "report-003"}
+LAB_SUITES = {"demo", "demo-cpu", "demo-disk", "report-003", "storage-bound"}
 PORTABLE = sorted(set(list_builtin_suites()) - LAB_SUITES)
 CONTROL_PLANE = ("master-0", "master-1", "master-2")
 WORKERS = ("pool-7f", "pool-9c")
