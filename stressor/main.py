@@ -30,6 +30,7 @@ COMMANDS: Mapping[str, tuple[str, str]] = MappingProxyType(
         "crossover": ("stressor.psi.crossover.cli:crossover", "Analyse an A/B test of a host setting"),
         "demo": ("stressor.lab.demo:demo", "Run a demo on the local lab, or --simulated in 20 s"),
         "diagnose": ("stressor.etcd.cli.diagnose:diagnose", "Diagnose etcd over SSH, without the Kubernetes API"),
+        "docs": ("stressor.manual:docs", "Read the manual"),
         "drill": ("stressor.drill.cli:drill", "Test every abort mechanism with harmless processes"),
         "etcd": ("stressor.etcd.cli.maintenance:etcd", "Check, snapshot, compact or defragment etcd"),
         "examples": ("stressor.manual:examples", "Copy the example phase files and playbooks"),

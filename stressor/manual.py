@@ -1,8 +1,9 @@
-"""The `completion`, `man`, `exit-codes` and `examples` commands.
+"""The `completion`, `docs`, `man`, `exit-codes` and `examples` commands.
 
 Help, man pages and the reference in docs/ are all generated from the click commands.
 """
 
+import difflib
 import shutil
 from collections.abc import Iterator
 from pathlib import Path
@@ -35,6 +36,38 @@ def completion(ctx: click.Context, shell: str) -> None:
     assert kind is not None
     script = kind(ctx.find_root().command, {}, "stressor", "_STRESSOR_COMPLETE").source()
     click.echo(script.replace("    compdef ", f"    {COMPINIT}\n        compdef "))
+
+
+@click.command("docs")
+@click.argument("topic", required=False, shell_complete=lambda _ctx, _param, prefix: _complete_topic(prefix))
+def docs(topic: str | None) -> None:
+    """Print a page of the manual as Markdown, or list the topics.
+
+    TOPIC can also be the target of a link in a page, such as reference/cli.md.
+
+    \b
+    Example:
+      stressor docs stop-load
+    """
+    pages = shipped.list_manual_pages()
+    if topic is None:
+        rows = [(name, _read_title(path)) for name, path in pages.items()]
+        click.echo("\n".join(render_table(("TOPIC", "TITLE"), rows)))
+        return
+    name = Path(topic.partition("#")[0]).stem
+    if name not in pages:
+        hint = "".join(f" Did you mean {match}?" for match in difflib.get_close_matches(name, pages, n=1))
+        raise click.UsageError(f"No such topic {topic!r}.{hint} Run `stressor docs` to list the topics.")
+    # Bytes, because the terminal's encoding may lack characters of the page.
+    click.echo(pages[name].read_bytes(), nl=False)
+
+
+def _complete_topic(prefix: str) -> list[str]:
+    return [name for name in shipped.list_manual_pages() if name.startswith(prefix)]
+
+
+def _read_title(page: Path) -> str:
+    return page.read_text(encoding="utf-8").partition("\n")[0].removeprefix("# ")
 
 
 @click.command("exit-codes")

@@ -140,3 +140,20 @@ def test_terminal_shows_a_notice_while_the_command_loads(tmp_path: Path, term: s
     line = shlex.join((sys.executable, "-X", "importtime", "-m", "stressor", "plan", "--help"))
     output = run_isolated("script", "-qec", line, "/dev/null", state=tmp_path, TERM=term, CI="").stdout
     assert ("plan ..." in output[: output.index("stressor.cli")], "\x1b[K" in output) == (expect_notice, expect_notice)
+
+
+def test_docs_lists_every_page_under_its_own_topic() -> None:
+    rows = [line.split(maxsplit=1) for line in run_cli("docs").splitlines()[1:] if not line.startswith(" ")]
+    assert ["stop-load", "Stop the load"] in rows
+    assert len(rows) == len(list((ROOT / "docs").rglob("*.md")))
+
+
+@pytest.mark.parametrize("topic", ["cli", "reference/cli", "../reference/cli.md#exit-codes"])
+def test_docs_prints_a_page_by_topic_or_link(topic: str) -> None:
+    assert run_cli("docs", topic) == (ROOT / "docs" / "reference" / "cli.md").read_text()
+
+
+def test_docs_suggests_a_similar_topic() -> None:
+    result = CliRunner().invoke(stressor, ("docs", "recovery"))
+    assert result.exit_code == ExitCode.USAGE
+    assert "Did you mean etcd-recovery?" in result.output

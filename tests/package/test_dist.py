@@ -45,6 +45,7 @@ def run_checked(*argv: str | Path, cwd: Path = ROOT, **env: str) -> str:
 def test_the_wheel_has_every_file() -> None:
     expected = {name for name in run_checked("git", "ls-files", "stressor").split() if (ROOT / name).is_file()}
     expected |= {f"stressor/shipped/{n}" for n in run_checked("git", "ls-files", *shipped.DATA_DIRS).split()}
+    expected |= {f"stressor/shipped/{n}" for n in run_checked("git", "ls-files", "docs/*.md").split()}
     with zipfile.ZipFile(WHEEL) as wheel:
         assert expected - set(wheel.namelist()) == set()
 
