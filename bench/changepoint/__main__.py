@@ -17,7 +17,7 @@ from bench.section import replace_section
 from stressor.stats.changepoint import DetectionRules
 
 PATH = Path(__file__).with_name("results.json")
-PAGE = ROOT / "docs" / "changepoint.md"
+PAGE = ROOT / "docs" / "benchmarks.md"
 STEPS = ((0.1, 0.02), (0.1, 0.05), (0.2, 0.05), (0.3, 0.05), (0.3, 0.1), (0.5, 0.1))
 METRICS, RUNS = 60, 5000
 """The size of the history in which one more run is evaluated."""

@@ -34,9 +34,9 @@ class SuspectCause:
 
 
 CASES: Mapping[str, SuspectCause] = {
-    "step": SuspectCause("a change that lasts, by 30 %", 1.3, 1.3),
-    "run": SuspectCause("one odd run, by 50 %", 1.5, 1.0),
-    "night": SuspectCause("one odd night, by 50 %", 1.5, 1.5),
+    "step": SuspectCause("A lasting 30% change", 1.3, 1.3),
+    "run": SuspectCause("One outlier run, 50% higher", 1.5, 1.0),
+    "night": SuspectCause("One outlier night, 50% higher", 1.5, 1.5),
 }
 
 

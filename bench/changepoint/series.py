@@ -39,11 +39,11 @@ def _draw_whole_seconds(rng: Random, _: float) -> float:
 
 
 KINDS: Mapping[str, NoiseModel] = {
-    "normal": NoiseModel("normal, scatter 5 %", _draw_normal),
-    "lognormal": NoiseModel("lognormal, sigma 0.25", _draw_lognormal),
-    "odd": NoiseModel("normal, one night in 30 half as much again", _draw_with_outliers),
-    "seconds": NoiseModel("2.3 s ± 0.15 s, in whole seconds", _draw_whole_seconds, 1000.0),
-    "ar1": NoiseModel("each night takes 0.6 from the last (AR(1)), scatter 5 %", _draw_ar1),
+    "normal": NoiseModel("Normal, 5%", _draw_normal),
+    "lognormal": NoiseModel("Lognormal, sigma 0.25", _draw_lognormal),
+    "odd": NoiseModel("Normal, one night in 30 is 50% higher", _draw_with_outliers),
+    "seconds": NoiseModel("2.3 s ± 0.15 s, rounded to seconds", _draw_whole_seconds, 1000.0),
+    "ar1": NoiseModel("Drifting: AR(1) with 0.6, 5%", _draw_ar1),
 }
 
 

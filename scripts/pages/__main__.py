@@ -1,11 +1,8 @@
-"""Rewrite the generated pages under docs/."""
+"""Rewrite the generated parts of docs/."""
 
-from scripts import ROOT
 from scripts.pages.generate import render_result_pages
-from scripts.pages.names import render_names
-from scripts.pages.reference import render_reference
+from scripts.pages.reference import PAGE, render_reference
 
-(ROOT / "docs" / "cli.md").write_text(render_reference())
-(ROOT / "docs" / "names.md").write_text(render_names())
+PAGE.write_text(render_reference())
 for path, text in render_result_pages():
     path.write_text(text)

@@ -1,23 +1,45 @@
-"""The pages and pictures under docs/ that are generated from recorded results."""
+"""Fill the marked sections of docs/benchmarks.md, and draw its charts, from docs/evidence/."""
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
+from typing import Any
 
+from bench.section import replace_section
 from scripts import ROOT
 from scripts.pages import abort, diagnosis, nightly, recovery, sections
-from scripts.pages.results import load_result
+from scripts.pages.results import format_provenance, load_result
 
-RESULT_PAGES = {"abort": abort, "diagnosis": diagnosis, "nightly": nightly, "recovery": recovery}
+PAGE = ROOT / "docs" / "benchmarks.md"
+RENDERERS: Mapping[str, Callable[[Any], Iterator[str]]] = {
+    "abort": abort.render,
+    "diagnosis": diagnosis.render,
+    "nightly": nightly.render,
+    "recovery": recovery.render,
+    **sections.RENDERERS,
+}
+"""By experiment. Each takes the recorded `figures` and yields the lines of the section `experiment-NAME`."""
 
 
 def render_result_pages() -> Iterator[tuple[Path, str]]:
-    """Yield the path and text of each page and picture that shows a recorded result.
+    """Yield the path and up-to-date text of the benchmarks page and of each chart."""
+    text = PAGE.read_text()
+    for name in RENDERERS:
+        updated = replace_section(text, f"experiment-{name}", _render_section(name))
+        if updated is None:
+            raise ValueError(f"{PAGE} has no markers for the section experiment-{name}")
+        text = updated
+    yield PAGE, text
+    for name, draw in sections.CHARTS.items():
+        yield PAGE.parent / _get_chart_path(name), draw(load_result(name)["figures"])
 
-    Several sections share a page, so write each file before taking the next.
-    """
-    for name, module in RESULT_PAGES.items():
-        yield ROOT / "docs" / f"{name}-evidence.md", module.render(load_result(name))
-    for name in sections.SECTIONS:
-        yield sections.render_page(name)
-    for name in sections.PICTURES:
-        yield sections.render_picture(name)
+
+def _render_section(name: str) -> str:
+    result = load_result(name)
+    paragraphs = ["\n".join(RENDERERS[name](result["figures"]))]
+    if name in sections.CHARTS:
+        paragraphs.append(f"![Chart of the table above]({_get_chart_path(name)})")
+    return "\n\n".join((*paragraphs, format_provenance(name, result))) + "\n"
+
+
+def _get_chart_path(name: str) -> str:
+    return f"pictures/cost-{name}.svg"

@@ -1,9 +1,11 @@
-"""docs/cli.md, from the commands themselves: `make docs` writes it."""
+"""Generate docs/reference/commands.md from the click commands."""
 
+from scripts import ROOT
 from stressor.main import stressor
 from stressor.manual import walk_commands
 
-HEAD = "# Commands\n\nWhat `--help` prints for each command. `make docs` writes this page.\n"
+PAGE = ROOT / "docs" / "reference" / "commands.md"
+HEAD = "# Commands\n\nThe `--help` text of each command. `make docs` generates this page.\n"
 
 
 def render_reference() -> str:

@@ -1,4 +1,4 @@
-"""Tests for the change-point benchmark and its section of docs/changepoint.md."""
+"""Tests for the change-point benchmark and its section of docs/benchmarks.md."""
 
 import json
 
@@ -12,7 +12,7 @@ from tests.support.paths import ROOT
 
 def test_page_shows_recorded_results() -> None:
     document = json.loads((ROOT / "bench/changepoint/results.json").read_text())
-    section = read_section((ROOT / "docs/changepoint.md").read_text(), "changepoint")
+    section = read_section((ROOT / "docs/benchmarks.md").read_text(), "changepoint")
     assert section == render(document), "regenerate it: python -m bench.changepoint table"
     assert document["made"]["revision"]
 

@@ -43,7 +43,7 @@ def test_evidence_nightly(bed: LabHarness, record: Callable[[object], None]) -> 
             assert not (problem := find_reason_to_stop([*done.values()])), problem
             if night["figures"]:
                 interim = collect_evidence([*done.values()], store)
-                page.render({"date": "", "revision": "", "machine": "m", "figures": interim})
+                "\n".join(page.render(interim))
     assert plan is None, "more runs are needed: run the experiment again"
     results = collect_evidence([*done.values()], store)
     record(results)

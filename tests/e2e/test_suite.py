@@ -19,7 +19,7 @@ from tests.support.provenance import collect_provenance
 pytestmark = [pytest.mark.lab, pytest.mark.evidence]
 
 SUITE = ROOT / "phases" / "staging-full.yaml"
-PAGE = ROOT / "docs" / "example-scorecard.md"
+PAGE = ROOT / "build" / "scorecard.md"
 LIMIT_S = 3 * 3600.0
 """Twice the suite's duration, to allow for resuming."""
 CLEAN_EXIT_CODES = (0, 6, 7, 99)
@@ -41,7 +41,8 @@ def test_evidence_suite(bed: LabHarness, tmp_path: Path) -> None:
         print(run.name, code, flush=True)
         # Write after each run, so that a later failure does not lose an hour of measurements.
         provenance = format_provenance("suite", collect_provenance())
-        PAGE.write_text(f"{page}\n{provenance}\nGenerated on the [lab](lab.md); do not edit.\n")
+        PAGE.parent.mkdir(exist_ok=True)
+        PAGE.write_text(f"{page}\n{provenance}\n")
         assert code in CLEAN_EXIT_CODES, run.read_output()
         if not list_resumable_phases(report):
             break

@@ -1,4 +1,4 @@
-"""The evidence page of `make experiment NAME=diagnosis`, and the experiment's load cases."""
+"""The benchmark section of `make experiment NAME=diagnosis`, and the experiment's load cases."""
 
 from collections import Counter
 from random import Random
@@ -27,22 +27,17 @@ WEDGED_RUN = {**HEALTHY_RUN, "wedge": "stopped", "named": False, "accused": [FAL
 
 
 def test_inconclusive_run_is_counted_separately() -> None:
-    page = render(_build_document(HEALTHY_RUN, STARVED)).splitlines()
-    assert "| slow fsyncs | 2 | healthy 2, slow 1 | 0 | 1 | 19 s | 30 s |" in page
-    assert any(" 2 times" in line for line in page)
-    assert "1 conclusive runs without a wedged member and 0 with one." in page
-    assert any(line.startswith("**0 members were wrongly reported as wedged**") for line in page)
+    assert _render_runs(HEALTHY_RUN, STARVED)[-1] == "| None | 2 | 1 | - | 0 | 19 s | 30 s |"
 
 
 def test_false_positive_is_listed() -> None:
-    page = render(_build_document(HEALTHY_RUN, WEDGED_RUN)).splitlines()
-    assert "| stopped | 1 | 0 | healthy 1 | 1 | 0 |" in page
-    assert page[-1] == "- 5: x: n1 wedged: no answer"
+    lines = _render_runs(HEALTHY_RUN, WEDGED_RUN)
+    assert "| Stopped process | 1 | 0 | 0 | 1 | 8 s | 8 s |" in lines
+    assert lines[-1] == "- 5: x: n1 wedged: no answer"
 
 
-def _build_document(*runs: object) -> dict[str, object]:
-    figures = {"seed": 1, "of": 120, "runs": list(runs)}
-    return {"date": "2026-12-17", "revision": "abc", "machine": "m", "figures": figures}
+def _render_runs(*runs: object) -> list[str]:
+    return list(render({"seed": 1, "of": 120, "runs": list(runs)}))
 
 
 def test_load_is_the_same_each_time_and_bounded() -> None:

@@ -79,7 +79,7 @@ def nights(tmp_path_factory: pytest.TempPathFactory) -> tuple[list[RunSummary], 
         results.append(simulate_nightly(store, len(results), plan, aborted=len(results) == 4))
         assert find_reason_to_stop(results) == ""
         if results[-1]["figures"]:
-            page.render({"date": "", "revision": "", "machine": "m", "figures": collect_evidence(results, store)})
+            "\n".join(page.render(collect_evidence(results, store)))
     return results, store
 
 
@@ -98,9 +98,8 @@ def test_first_nine_valid_runs_are_inconclusive(nights: tuple[list[RunSummary], 
 
 def test_page_reports_detections_and_false_alarms(nights: tuple[list[RunSummary], Path]) -> None:
     results = collect_evidence(*nights)
-    text = page.render({"date": "2026-12-22", "revision": "abc", "machine": "m", "figures": results})
-    assert "**1 metrics of the kubelet's own work were confirmed" in text
-    assert "Of the 4 others, which nothing had changed, **0 were suspected for a night" in text
+    text = "\n".join(page.render(results))
+    assert "False alarms among the 4 unaffected metrics: 0." in text
     row = f"| {KUBELET_METRIC} | 3 | 8 | 1 | 2 |"
     assert row in text.splitlines()
     false = {"metric": STABLE_METRICS[0], "first": "r3", "before": 1.0, "after": 2.0}
@@ -109,8 +108,8 @@ def test_page_reports_detections_and_false_alarms(nights: tuple[list[RunSummary]
     with_false_alarm = {**results, "nights": [*results["nights"][:5], early, *results["nights"][6:-1], late]}
     (false_alarm,) = page.list_false_alarms(with_false_alarm)
     assert (false_alarm.metric, false_alarm.first, false_alarm.suspected) == (STABLE_METRICS[0], 5, 6)
-    text = page.render({"date": "", "revision": "", "machine": "m", "figures": with_false_alarm})
-    assert f"- **confirmed**: {STABLE_METRICS[0]}, 1 -> 2 from run 6 on. Why: not explained yet." in text
+    text = "\n".join(page.render(with_false_alarm))
+    assert f"- **confirmed**: {STABLE_METRICS[0]}, 1 -> 2 from run 6. Cause: unknown" in text
 
 
 def test_cpu_share_is_adjusted_until_a_regression_is_confirmed() -> None:
@@ -137,5 +136,5 @@ def test_repeated_useless_runs_end_the_experiment() -> None:
         == find_reason_to_stop([good, aborted, good])
         == ""
     )
-    assert "two nights in a row" in find_reason_to_stop([good, aborted, aborted])
+    assert "two consecutive runs" in find_reason_to_stop([good, aborted, aborted])
     assert "kubelet_p50_s" in find_reason_to_stop([no_latency, no_latency, no_latency])
