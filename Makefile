@@ -106,7 +106,7 @@ bench-abort: setup ## Kill load on 3 to 200 hosts, beside ssh, pdsh, clush, Ansi
 	$(VENV)/python -m bench.abort setup
 	$(VENV)/python -m bench.abort run
 
-bench-changepoint: setup ## False alarms and power of `stressor changepoints`, beside Apache Otava; writes docs/changepoint.md
+bench-changepoint: setup ## False alarms and power of `stressor changepoints`, beside Apache Otava; writes docs/benchmarks.md
 	@test -x .venv-otava/bin/python || { python3 -m venv .venv-otava && \
 		.venv-otava/bin/pip install -q "numpy==2.2.*" "scipy==1.17.*" && \
 		.venv-otava/bin/pip install -q --no-deps apache-otava==0.8.0; }

@@ -1,5 +1,5 @@
 site_name: stressor
-# Readable from a disk, with no network: it may be needed when there is none.
+# The site must be readable from a disk, without a network.
 use_directory_urls: false
 theme: {name: mkdocs, highlightjs: false, color_mode: auto}
 validation: {anchors: warn}
@@ -7,79 +7,33 @@ nav:
   - Start:
       - index.md
       - install.md
-      - tutorial.md
-      - lab.md
+      - getting-started.md
+      - concepts.md
+      - environments.md
       - limitations.md
+      - security.md
+  - Test:
+      - running.md
+      - results.md
+      - phases/compute.md
+      - phases/storage.md
+      - phases/network.md
+      - phases/control-plane.md
   - Emergency:
       - runbooks/stop-load.md
       - runbooks/lost-quorum.md
       - abort.md
-      - diagnosis.md
-      - recovery.md
-  - Phases:
-      - phases/api.md
-      - phases/control-plane.md
-      - phases/cpu.md
-      - phases/density.md
-      - phases/disk.md
-      - phases/memory.md
-      - phases/network.md
-      - phases/soak.md
-      - suites.md
-      - example-scorecard.md
-  - How to:
-      - drill.md
-      - plan.md
-      - watch.md
-      - pod-start.md
-      - etcd.md
-      - node-config.md
-      - overlay.md
-      - playbooks.md
-      - manifests.md
-      - metrics.md
-      - exporter.md
-      - notify.md
-      - history.md
+      - etcd-diagnosis.md
+      - etcd-recovery.md
+  - Track:
       - nightly.md
-      - profiles.md
+      - monitoring.md
+      - profiling.md
       - psi.md
-      - psi-experiments.md
-      - crossover.md
   - Reference:
-      - cli.md
-      - names.md
-      - exit-codes.md
-      - phase-file.md
-      - inventory.md
-      - configuration.md
-      - file-limits.md
-      - signals.md
-      - journal.md
-      - guard-protocol.md
-      - changepoint.md
-      - tables.md
-  - Evidence:
+      - reference/cli.md
+      - reference/commands.md
+      - reference/inventory.md
+      - reference/phase-file.md
+      - reference/signals.md
       - benchmarks.md
-      - security.md
-      - reliability.md
-      - scale.md
-      - abort-evidence.md
-      - diagnosis-evidence.md
-      - recovery-evidence.md
-      - nightly-evidence.md
-      - incidents.md
-      - complaints.md
-  - Decisions:
-      - why-jobs.md
-      - decisions/0001-decide-in-pure-functions.md
-      - decisions/0002-ssh-guards-and-two-marks.md
-      - decisions/0003-paramiko-first-openssh-beside.md
-      - decisions/0004-the-lab-is-a-feature.md
-      - decisions/0005-recovery-one-rung-then-look-again.md
-      - decisions/0006-playbooks-carry-and-do-not-decide.md
-      - decisions/0007-a-new-member-is-proven-to-join.md
-      - decisions/0008-a-stopped-suite-goes-on-as-a-new-run.md
-      - decisions/0009-reboots-are-no-run.md
-      - decisions/0010-screens-are-other-processes.md
-      - decisions/0011-make-test-is-a-fixed-set.md

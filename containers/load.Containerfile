@@ -1,6 +1,6 @@
 # The image that load runs in. From the folder above this one:
 #   podman build -f containers/load.Containerfile -t REGISTRY/stressor-load:1 image
-# Debian 12: stressor reads the output of its fio, stress-ng and iperf3 (docs/signals.md).
+# Debian 12: stressor reads the output of its fio, stress-ng and iperf3 (`stressor docs signals`).
 ARG BASE=debian:12-slim
 FROM ${BASE}
 RUN apt-get update \

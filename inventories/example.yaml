@@ -1,5 +1,5 @@
 # An ordinary Ansible inventory: the same file serves ansible-playbook. `stressor init` drafts one
-# from a kubeconfig, a host list or another inventory; docs/inventory.md explains every variable.
+# from a kubeconfig, a host list or another inventory; `stressor docs inventory` explains every variable.
 # Plain YAML is read here; vault values, templates and ranges need ansible-core.
 all:
   vars:

@@ -1,5 +1,5 @@
 ---
-# Performs a plan that `stressor recover` made: one rung of the ladder in docs/recovery.md.
+# Applies one recovery level that `stressor recover` planned. See `stressor docs etcd-recovery`.
 #
 #   stressor recover --write-plan plan.json
 #   ansible-playbook -i INVENTORY playbooks/etcd-recover.yml -e stressor_plan=$PWD/plan.json

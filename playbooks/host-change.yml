@@ -1,7 +1,6 @@
 ---
-# One change to one host, for `stressor psi enable --via ansible`: the kernel's argument, or the reboot. Whether it is
-# that host's turn, and whether it has come back, stressor decides (docs/decisions/0006). The command names the boot
-# that it is meant for, and does nothing in any other. With --check nothing is done.
+# Sets the kernel argument on one host, or reboots it, for `stressor psi enable --via ansible`. stressor decides the
+# order and verifies the result. The command has no effect after another reboot, or with --check.
 
 - name: Carry one change to one host
   hosts: "control_plane:workers{{ ':etcd:!bystanders' if 'etcd' in groups else '' }}"

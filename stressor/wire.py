@@ -12,8 +12,11 @@ written anywhere declares them above `@dataclass`, one key per field, in the ord
 
 `tag` is needed only where the type itself is written, such as the kind of a journal record. A key
 that ends in `?` is left out while the field has its default value. Use it for every field added to
-a released class: old files then stay complete, and their digests stay the same. docs/journal.md
-has the steps.
+a released class: old files then stay complete, and their digests stay the same.
+
+To add a field, append it with a default that means what the released version did, and append its
+key with `?`. Never change a released key, tag or enum value, and do not use `dataclasses.asdict` or
+`Class(**data)` for stored data. tests/test_wire.py and tests/compat check this.
 
 Writers call `to_dict`, `to_shallow_dict` and `get_tag`; readers call `from_dict`. A missing name
 never stops a run or an abort: the Python name is used, with a MissingNameWarning that only the

@@ -1,4 +1,4 @@
-# Is the control plane well while load is on? For `stressor metrics`: docs/metrics.md.
+# Is the control plane well while load is on? For `stressor metrics`; see `stressor docs results`.
 #
 # Your Prometheus has to scrape API servers and etcd. kubeadm's etcd shows its metrics on the node's own
 # loopback only, and a managed cluster has none to see: take its queries out of a copy of this file, or

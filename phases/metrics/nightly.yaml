@@ -1,5 +1,5 @@
 # What kubelets and API servers take for the same load, night after night. For `stressor nightly --metrics`:
-# docs/nightly.md. A kubelet that took 32 % of a core instead of 25 % is how Red Hat found a regression of
+# `stressor docs nightly`. A kubelet that took 32 % of a core instead of 25 % is how Red Hat found a regression of
 # Kubernetes 1.33.
 #
 # Each query is over a whole phase, in which Prometheus has to scrape twice at least: name the phases that

@@ -1,6 +1,6 @@
 # What pressure metrics (PSI) of containers cost a Prometheus and the kubelets: the queries of the one
 # report that has figures (kubernetes#136642), and those that tell a restart or a truncated head from a
-# saving. For `stressor metrics`, once before PSI is enabled and once some hours later: docs/metrics.md.
+# saving. For `stressor metrics`, once before PSI is enabled and once some hours later. See `stressor docs results`.
 #
 # Pods, containers and roles of nodes are told by kube-state-metrics. The chart kube-prometheus-stack drops
 # what cAdvisor says of services, and so the queries named kubelet_slice_….

@@ -1,7 +1,7 @@
 """Limits on the files that users supply: size and time to read. `parse_limits` limits their structure.
 
 Every reader of such a file starts here, so a limit is enforced before the content is built in
-memory or passed to another program. docs/file-limits.md lists the limits.
+memory or passed to another program. docs/reference/inventory.md lists the limits.
 """
 
 import codecs

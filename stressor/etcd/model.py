@@ -350,7 +350,7 @@ class MemberFacts:
 
 
 class MemberState(StrEnum):
-    """The state of one member (docs/diagnosis.md)."""
+    """The state of one member (docs/etcd-diagnosis.md)."""
 
     HEALTHY = "healthy"
     DOWN = "down"
@@ -423,7 +423,7 @@ class ClusterState(StrEnum):
 
 
 class CauseKind(StrEnum):
-    """The kinds of cause in docs/diagnosis.md. The values appear in JSON output."""
+    """The kinds of cause in docs/etcd-diagnosis.md. The values appear in JSON output."""
 
     MEMBER_ADD_TOOK_QUORUM = "member_add_took_quorum"
     UNSTARTED_VOTER = "unstarted_voter"

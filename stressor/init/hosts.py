@@ -8,7 +8,7 @@ A host list has one host per line:
     w1   192.0.2.21  group=workers  stressor_host_key="ssh-ed25519 AAAA..."
 
 `key=value` sets a scalar inventory variable, and `group=` the group. Names are not resolved and ranges are not
-expanded. See docs/inventory.md.
+expanded. See docs/reference/inventory.md.
 """
 
 import ipaddress

@@ -139,7 +139,7 @@ def validate_draft(draft: InventoryDraft, text: str, folder: Path) -> Inventory:
 
 
 def render_settings(draft: InventoryDraft) -> str:
-    """Render stressor.yaml (see docs/configuration.md)."""
+    """Render stressor.yaml (see docs/reference/inventory.md)."""
     timeout_s = ETCD_DEFAULTS[draft.distro].election_timeout_s if draft.distro else ELECTION_TIMEOUT_S
     lines = (
         *render_comment(
@@ -189,7 +189,7 @@ def _render_header(draft: InventoryDraft) -> Iterator[str]:
     yield from render_comment(
         "A standard Ansible inventory, which also works with ansible-playbook. No host was contacted: verify it "
         "with `stressor preflight`. To enable an example, remove its `# example:` prefix. The variables are "
-        "described in docs/inventory.md."
+        "described in `stressor docs inventory`."
     )
     for note in draft.omissions:
         yield from render_comment(f"{note[:1].upper()}{note[1:]}.")

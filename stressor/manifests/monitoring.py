@@ -1,4 +1,4 @@
-"""Prometheus alert rules and a Grafana dashboard for the exporter's metrics (docs/exporter.md).
+"""Prometheus alert rules and a Grafana dashboard for the exporter's metrics (docs/monitoring.md).
 
 Alerts aggregate by cluster and suite, so a run that both a textfile and `stressor exporter serve` report fires one
 alert.

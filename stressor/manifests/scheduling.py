@@ -12,7 +12,7 @@ from stressor.manifests.rbac import Manifest
 # Time limits for schedulers. The load ends at its own deadlines, long before these.
 
 DRILL_TIMEOUT_S = 900
-"""Three abort routes of at most 3 minutes each (docs/drill.md), plus setup and teardown."""
+"""Three abort routes of at most 3 minutes each (docs/abort.md), plus setup and teardown."""
 STOP_GRACE_S = math.ceil(START_BY_S + ABORT_BUDGET_S + CLEANING_LIMIT_S) + 30
 """Time from the stop signal until the load is proven dead and cleaned up. An earlier kill leaves no proof."""
 RUN_OVERHEAD_S = 5400

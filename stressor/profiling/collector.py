@@ -244,7 +244,7 @@ class ProfileRecorder:
     def _record_api_server(self, api: ApiAccess, host: Host) -> RawProfile:
         if host.apiserver_url is None:
             reason = "the inventory has no apiserver_url for this host"
-            raise _ProfileUnavailable(ProfileProblem(reason, "set apiserver_url; see docs/inventory.md"))
+            raise _ProfileUnavailable(ProfileProblem(reason, "set apiserver_url; see `stressor docs inventory`"))
         response = self._fetch_profile(api, host.apiserver_url, self._request_path)
         data = _require_profile_body(KubeComponent.API_SERVER, response.status, response.body)
         return RawProfile(data, _fetch_api_version(api, host.apiserver_url))

@@ -55,7 +55,7 @@ def explain_http_error(component: KubeComponent, status: int, body: bytes) -> Pr
     """Explain an HTTP status other than 200. `body` is untrusted."""
     message = escape_unprintable(" ".join(body[:_MAX_BODY_BYTES].decode("utf-8", "replace").split()))
     if status == _METHOD_NOT_ALLOWED or (status == _NOT_FOUND and component is not KubeComponent.KUBELET):
-        return ProfileProblem(f"profiling is disabled: {_DISABLED_REASONS[component]}", "docs/profiles.md")
+        return ProfileProblem(f"profiling is disabled: {_DISABLED_REASONS[component]}", "see `stressor docs profiling`")
     if status == 403:
         resource = _REQUIRED_RESOURCES.get(component, "/debug/pprof/profile")
         return ProfileProblem(f"forbidden: these credentials may not get {resource}", RBAC_COMMAND)

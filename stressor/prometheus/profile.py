@@ -1,4 +1,4 @@
-"""Load and validate a metrics profile (docs/metrics.md). All errors are reported at once, with line numbers.
+"""Load and validate a metrics profile (docs/results.md). All errors are reported at once, with line numbers.
 
 Only Prometheus can check whether a query is valid PromQL.
 """

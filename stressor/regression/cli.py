@@ -147,7 +147,8 @@ def changepoints_command(
     """Find the runs in which a metric became worse or better.
 
     Without FILE, evaluates the suite of the latest run in the history (see `stressor history import`). FILE (- for
-    stdin) is CSV or JSON with the columns time, metric and value, or time and one column per metric (docs/tables.md).
+    stdin) is CSV or JSON with the columns time, metric and value, or time and one column per metric.
+    See `stressor docs nightly`.
 
     Exit codes: 0 no confirmed regression, 8 confirmed regression, 6 some metrics could not be evaluated.
 

@@ -1,4 +1,4 @@
-"""Inputs of regression detection: a table file (docs/tables.md), the history database, its cache, and acks."""
+"""Inputs of regression detection: a table file (docs/nightly.md), the history database, its cache, and acks."""
 
 import json
 import math
@@ -278,7 +278,7 @@ def _explain_duplicate(metric: str, first: MetricCell, labels: Mapping[str, str]
 
 MIN_CHANGE_RATIO = 0.1
 """By default, a change below this share of the level is ignored. With dozens of metrics, small drifts would otherwise
-alert every week (docs/changepoint.md)."""
+alert every week (docs/benchmarks.md)."""
 
 
 @dataclass(frozen=True, slots=True)

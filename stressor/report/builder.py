@@ -133,7 +133,7 @@ LEADERSHIP_RESTORE_NOTE = (
 
 
 def describe_leader_moves(plan: Plan) -> str:
-    """Describe how often leadership moves and what that costs (docs/phases/cpu.md).
+    """Describe how often leadership moves and what that costs (docs/phases/compute.md).
 
     The initial leader is unknown, so the first and last moves may not be needed.
     """

@@ -14,7 +14,7 @@ from stressor.report.status import is_run_silent
 from stressor.report.verdict import RULES_KIND, VERDICT_KIND, prefer_recorded, read_verdict
 
 MAX_SAMPLE_AGE_S = 60.0
-"""The slowest signals are sampled every 15 s, and less often on a large cluster (docs/signals.md)."""
+"""The slowest signals are sampled every 15 s, and less often on a large cluster (docs/reference/signals.md)."""
 STAGES = (
     "created", "arming", "baseline", "starting", "appearing", "loading", "proving", "aborting",
     "cleaning", "ended",

@@ -35,7 +35,7 @@ _UNIT_SUFFIXES = (
 HELP: Mapping[str, str] = MappingProxyType(
     {
         "stressor_run_info": "ID and stressor version of the latest run.",
-        "stressor_run_exit_code": "Exit code of stressor run, see docs/exit-codes.md.",
+        "stressor_run_exit_code": "Exit code of stressor run, see `stressor docs cli`.",
         "stressor_run_verdict": "1 for the run's verdict, 0 for the others.",
         "stressor_run_start_timestamp_seconds": "Start time of the run.",
         "stressor_run_end_timestamp_seconds": "End time of the run.",
@@ -58,8 +58,8 @@ HELP: Mapping[str, str] = MappingProxyType(
 MEASUREMENT_PREFIX, SIGNAL_PREFIX = "stressor_figure_", "stressor_signal_"
 _HELP_BY_PREFIX: Mapping[str, str] = MappingProxyType(
     {
-        MEASUREMENT_PREFIX: "Valid measurement of a phase, see docs/phases.",
-        SIGNAL_PREFIX: "Latest value of a signal, see docs/signals.md.",
+        MEASUREMENT_PREFIX: "Valid measurement of a phase, see `stressor docs results`.",
+        SIGNAL_PREFIX: "Latest value of a signal, see `stressor docs signals`.",
     }
 )
 

@@ -27,7 +27,7 @@ MIN_BASELINE_RUNS = 3
 """Runs that a level needs before a later level is compared with it. The t-test pools the variance,
 so a long level after two unusual runs would make any difference significant."""
 MAX_P = 0.0001
-"""Otava's default of 0.001 gives up to ten times as many false positives (docs/changepoint.md). Candidate boundaries
+"""Otava's default of 0.001 gives up to ten times as many false positives (docs/benchmarks.md). Candidate boundaries
 use ten times this value."""
 SEARCH_WINDOW = 50
 """Points that are searched at a time; Otava's default."""

@@ -16,7 +16,7 @@ from stressor.model import Inventory, Role, Suite
 
 FAILED_QUERY_HINT = (
     "fix the failed query and try again; --accept-unknown-storage does not cover it, because the"
-    " missing answer could be shared. If it cannot be fixed, see docs/phases/disk.md"
+    " missing answer could be shared. If it cannot be fixed, see `stressor docs storage`"
 )
 
 

@@ -1,6 +1,6 @@
 """Which test runs each command shown in the README and docs/. Keys match the start of a line.
 
-test_typed.py runs the other stressor commands, and tests/lab runs the tutorial and the runbooks.
+test_typed.py runs the other stressor commands, and tests/e2e runs the tutorial and the runbooks.
 """
 
 import re
@@ -8,33 +8,30 @@ from collections.abc import Iterator
 
 from tests.support.paths import ROOT
 
-_TUTORIAL = "lab/test_tutorial.py::test_the_tutorial_is_what_happens"
+_TUTORIAL = "e2e/test_tutorial.py::test_the_tutorial_is_what_happens"
 _DIST = "package/test_dist.py"
-_CHECKED = "playbooks/test_checked.py"
-_LOGIN = "lab/test_manifests.py::test_a_login_may_do_what_it_needs_and_nothing_else"
+_CHECKED = "playbooks/test_check_mode.py"
+_LOGIN = "e2e/test_manifests.py::test_a_login_may_do_what_it_needs_and_nothing_else"
 RUN_BY = {
-    r"make demo|stressor demo$": "lab/test_runbooks.py::test_demo_completes",
-    r"stressor demo --simulated": ("live/test_verbs.py::test_simulated_demo_is_not_listed_as_a_real_run"),
-    r"make lab-up|stressor lab (up$|down)": ("lab_env/test_down.py::test_down_from_a_broken_lab_that_up_cleaned_first"),
+    r"make demo|stressor demo$": "e2e/test_runbooks.py::test_demo_completes",
+    r"stressor demo --simulated": ("run/watch/test_commands.py::test_simulated_demo_is_not_listed_as_a_real_run"),
+    r"make lab-up|stressor lab (up$|down)": ("lab/test_down.py::test_down_from_a_broken_lab_that_up_cleaned_first"),
     r"stressor lab (profile|up --profile|break spindle)": (
-        "lab/test_report_003.py::test_etcd_takes_less_than_the_least_and_gives_its_room_back"
+        "e2e/test_report_003.py::test_etcd_takes_less_than_the_least_and_gives_its_room_back"
     ),
-    r"stressor lab heal": ("lab/test_replace.py::test_member_with_a_damaged_log_is_replaced"),
+    r"stressor lab heal": ("e2e/test_replace.py::test_member_with_a_damaged_log_is_replaced"),
     r"stressor profile collect .*--phase ": (
-        "cli/test_profile_collect.py::test_phase_collection_is_stored_only_if_the_load_outlasts_it"
+        "profiling/test_collect_cli.py::test_phase_collection_is_stored_only_if_the_load_outlasts_it"
     ),
     r"stressor watch --serve": "docs/test_shells.py::test_the_page_of_a_run_is_served",
     r"stressor exporter serve|curl ": "docs/test_shells.py::test_curl_gets_the_metrics",
     r'eval "\$\(stressor completion': "docs/test_shells.py::test_a_shell_completes",
     r"sudo (install|systemctl enable)": "docs/test_shells.py::test_systemd_takes_the_units",
-    r"(loops|treatment)=|if cat /proc/pressure|for turn|done$": (
-        "docs/test_shells.py::test_the_script_of_a_crossover_writes_its_rows"
-    ),
-    r"sh abort-CLUSTER\.sh": ("engine/test_abort_script.py::test_real_host_is_proven_clean"),
+    r"sh abort-CLUSTER\.sh": ("abort/test_shell_script.py::test_real_host_is_proven_clean"),
     r"ansible-playbook .*/(etcd-diagnose|host-audit)": f"{_CHECKED}::test_check_mode_changes_nothing",
     r"ansible-playbook .*/host-prepare": (f"{_CHECKED}::test_host_prepare_is_idempotent_and_can_be_undone"),
     r"ansible-playbook .*/etcd-recover": (
-        "playbooks/test_recover_played.py::test_i7_playbook_kills_only_the_verified_etcds"
+        "playbooks/test_etcd_recover.py::test_i7_playbook_kills_only_the_verified_etcds"
     ),
     r"kubectl (apply -f rbac|create token)": _LOGIN,
     r"pipx install": f"{_DIST}::test_pipx_installs_it_and_it_works_without_a_network",

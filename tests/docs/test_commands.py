@@ -8,11 +8,12 @@ from pathlib import Path
 
 import click
 
-from scripts.pages.names import render_names
 from stressor.main import stressor
+from stressor.shipped import list_manual_pages
 from tests.docs.commands import NOT_RUN, RUN_BY, list_documented_commands
 from tests.support.paths import ROOT
 
+_SOURCE_SUFFIXES = (".py", ".sh", ".yaml", ".yml", ".j2", ".toml", ".Containerfile")
 _COMMAND = re.compile(r"(?:`|^ {4}|^\$ )stressor ((?:[^\s`|#>]+ ?)+)", re.MULTILINE)
 
 
@@ -41,18 +42,25 @@ def test_unknown_subcommand_and_option_are_detected() -> None:
 def test_every_command_in_the_docs_exists() -> None:
     pages = (ROOT / "README.md", *(ROOT / "docs").rglob("*.md"))
     lines = {(page.name, line) for page in pages for line in _COMMAND.findall(page.read_text())}
-    assert len(lines) > 200
+    assert len(lines) > 100
     assert sorted(item for item in lines if any(find_unknown_arguments(item[1]))) == []
 
 
 def test_the_reference_is_what_help_prints() -> None:
     """Uses a child process, because a command that a test has invoked directly loses its `-h` option."""
     output = subprocess.check_output((sys.executable, "-m", "scripts.pages.reference"), cwd=ROOT)
-    assert (ROOT / "docs" / "cli.md").read_bytes() == output, "make docs"
+    assert (ROOT / "docs" / "reference" / "commands.md").read_bytes() == output, "make docs"
 
 
-def test_the_names_are_those_of_the_code() -> None:
-    assert (ROOT / "docs" / "names.md").read_text() == render_names(), "make docs"
+def test_source_points_only_to_existing_pages() -> None:
+    folders = ("stressor", "phases", "playbooks", "inventories", "containers", "image", "scripts", "bench")
+    files = [path for folder in folders for path in (ROOT / folder).rglob("*") if path.suffix in _SOURCE_SUFFIXES]
+    text = "\n".join(path.read_text() for path in (*files, ROOT / "Makefile"))
+    paths, topics = set(re.findall(r"\bdocs/[\w/-]+\.md", text)), set(re.findall(r"`stressor docs ([\w-]+)`", text))
+    assert paths
+    assert topics
+    assert sorted(path for path in paths if not (ROOT / path).exists()) == []
+    assert topics - set(list_manual_pages()) == set()
 
 
 def test_every_page_is_on_the_site() -> None:

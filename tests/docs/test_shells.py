@@ -71,7 +71,7 @@ def run_script(script: str, folder: Path, *args: str) -> str:
 
 def test_curl_gets_the_metrics(tmp_path: Path) -> None:
     (tmp_path / ".curlrc").write_text("fail\nretry-connrefused\nretry 150\nretry-delay 1\n")
-    assert "# TYPE stressor_" in run_script(read_code_block("exporter.md", "stressor exporter serve"), tmp_path)
+    assert "# TYPE stressor_" in run_script(read_code_block("monitoring.md", "stressor exporter serve"), tmp_path)
 
 
 def test_the_page_of_a_run_is_served(tmp_path: Path) -> None:
@@ -86,14 +86,9 @@ def test_systemd_takes_the_units(tmp_path: Path) -> None:
     """In an empty /etc/systemd/system. Nothing is started: the systemd that runs is not ours."""
     shutil.copy(Path(__file__).with_name("desk") / "inventory.yaml", tmp_path)
     shutil.copy(ROOT / "phases" / "demo.yaml", tmp_path / "phases.yaml")
-    lines = read_code_block("manifests.md", "stressor manifests systemd service").replace("sudo ", "")
+    lines = read_code_block("monitoring.md", "stressor manifests systemd service").replace("sudo ", "")
     lines = lines.replace("systemctl daemon-reload", "").replace("--now", "--root=/")
     script = f"""mount -t tmpfs none /etc/systemd/system; {lines}
         systemd-analyze verify /etc/systemd/system/nightly.* 2>&1
         ls /etc/systemd/system/timers.target.wants"""
     assert run_script(script, tmp_path) == "nightly.timer\n"
-
-
-def test_the_script_of_a_crossover_writes_its_rows(tmp_path: Path) -> None:
-    script = read_code_block("crossover.md", "loops=").replace("loops=1000000", "loops=1000")
-    assert re.fullmatch(r"([^,]+,7,2,(no)?psi,\d[\d.]*\n){5}", run_script(script, tmp_path, "2", "7"))

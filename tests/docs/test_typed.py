@@ -1,6 +1,6 @@
 """Run every documented command with two old runs and an unreachable cluster: `make experiment NAME=docs`.
 
-Output is compared with a snapshot, with # for varying parts. tests/lab runs the tutorial and runbooks on a live
+Output is compared with a snapshot, with # for varying parts. tests/e2e runs the tutorial and runbooks on a live
 cluster.
 """
 
@@ -30,6 +30,7 @@ from tests.support.paths import ROOT
 pytestmark = [pytest.mark.evidence, pytest.mark.timeout(200)]
 SHOWN_LINES = 30
 INLINE_COMMANDS = (
+    "docs",
     "status",
     "exit-codes",
     "completion fish",
@@ -69,7 +70,9 @@ def list_command_lines() -> list[str]:
         r" \\\n +",
         " ",
         "".join(
-            p.read_text() for p in pages if p.name not in ("cli.md", "tutorial.md") and p.parent.name != "runbooks"
+            p.read_text()
+            for p in pages
+            if p.name not in ("commands.md", "getting-started.md") and p.parent.name != "runbooks"
         ),
     )
     lines = re.findall(r"(?m)^(?: {4})?(?:\$ )?(?:\.venv/bin/)?stressor (\S.*)", text)

@@ -1,6 +1,6 @@
 """The cases of the `abort` experiment: a stopped or frozen Kubernetes component, a trigger and a load.
 
-In half of the cases nothing but the trigger can stop the load. Each case is one real run (docs/abort-evidence.md).
+In half of the cases nothing but the trigger can stop the load. Each case is one real run (docs/benchmarks.md).
 """
 
 import random

@@ -36,7 +36,7 @@ EXPECTED_STATES = {
     "lock": {"blocked: db is locked"},
     "partition": {"partitioned"},
 }
-"""The accepted states for each fault (docs/diagnosis.md)."""
+"""The accepted states for each fault (docs/etcd-diagnosis.md)."""
 SAMPLED = random.Random(20261217).sample(sorted(EXPECTED_STATES), 1)
 """The faults that `make test-all` runs. `make experiment NAME=diagnosis` runs all."""
 

@@ -1,4 +1,4 @@
-"""Run docs/tutorial.md as a non-root user, with a wheel installed outside the checkout."""
+"""Run docs/getting-started.md as a non-root user, with a wheel installed outside the checkout."""
 
 import os
 import re
@@ -16,7 +16,7 @@ from tests.e2e.tutorial import Exchange, Operator, describe_mismatch, parse_exch
 from tests.support.paths import ROOT
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(900)]
-PAGE = ROOT / "docs" / "tutorial.md"
+PAGE = ROOT / "docs" / "getting-started.md"
 UNPRIVILEGED_UID = 65534
 
 

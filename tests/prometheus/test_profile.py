@@ -131,7 +131,7 @@ def test_file_with_wrong_structure_is_an_error(tmp_path: Path, text: str) -> Non
 
 
 def test_documented_profile_loads(tmp_path: Path) -> None:
-    page = (ROOT / "docs" / "metrics.md").read_text()
+    page = (ROOT / "docs" / "results.md").read_text()
     block = page[page.index("    profile: mine") :].partition("\n\n")[0]
     assert len(load_profile_text(tmp_path, textwrap.dedent(block)).queries) == 2
 

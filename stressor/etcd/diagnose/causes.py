@@ -1,7 +1,7 @@
 """Causes of an etcd outage, as data for the diagnosis and the recovery planner.
 
 A member's state says how it behaves. A cause says why, and what the operator has to do. The table
-of causes is in docs/diagnosis.md.
+of causes is in docs/etcd-diagnosis.md.
 """
 
 from collections import Counter
@@ -33,7 +33,7 @@ MIN_FREE_BYTES = 128 * 2**20
 CRASH_LOOP_RESTARTS = 3
 """Reboots and upgrades also count as restarts, so one or two are not significant."""
 
-_REPLACE_MEMBER = "replace the member on {host} (docs/recovery.md); a restart does not help"
+_REPLACE_MEMBER = "replace the member on {host} (`stressor docs etcd-recovery`); a restart does not help"
 _FATAL_LOG_CAUSES = (
     (log.WRONG_CLUSTER, CauseKind.CANNOT_JOIN, "etcd cannot join the cluster"),
     (log.DAMAGED_DATA, CauseKind.DAMAGED_DATA, "etcd cannot read its data"),
@@ -179,7 +179,7 @@ def _find_membership_cause(
         is_unlisted = symptoms.is_running(member) is not None and listed_ids <= other_ids
     step = (
         f"no restart brings {host} back. Move its data directory aside and join it as a new "
-        "member (docs/recovery.md), or take it out of the inventory"
+        "member (`stressor docs etcd-recovery`), or take it out of the inventory"
     )
     if log.find_line(member, log.REMOVED):
         message = f"{host} was removed from the cluster, according to its log"
@@ -203,7 +203,7 @@ def _find_start_failure(member: MemberFacts, state: MemberState) -> Cause | None
         message = f"{host}: the data directory {member.data_dir} is empty or missing"
         step = (
             f"do not just start {host}: it may form a new cluster. Mount its data again, or "
-            "join it as a new member (docs/recovery.md)"
+            "join it as a new member (`stressor docs etcd-recovery`)"
         )
         return Cause(CauseKind.EMPTY_DATA_DIR, message, (host,), None, step)
     if log.find_line(member, log.DISK_FULL) and not _has_free_space(member):

@@ -117,7 +117,7 @@ class ResponseStore:
 # forward to a listener with a full queue hangs, and the connection is then considered dead.
 
 FAST_REQUEST_S = 3.0
-"""Timeout for requests that a member serves from memory (docs/diagnosis.md)."""
+"""Timeout for requests that a member serves from memory (docs/etcd-diagnosis.md)."""
 SAMPLE_INTERVAL_S = 5.0
 """Interval between two samples of a counter. An fsync on a slow disk takes 1.5 s."""
 RESERVE_S = 1.0

@@ -182,6 +182,6 @@ def _describe_step_without_leader(diagnosis: Diagnosis) -> tuple[str, NextStepCo
     if missing or any(c.kind is CauseKind.VOTER_NOT_QUERIED for c in diagnosis.cause_details):
         return (
             f"bring back {', '.join(missing) or 'the other voters'}, then: stressor diagnose. "
-            "If the majority is permanently lost, see docs/recovery.md"
+            "If the majority is permanently lost, see `stressor docs etcd-recovery`"
         ), NextStepCode.MANUAL
     return "check the network between the members, then: stressor diagnose", NextStepCode.MANUAL

@@ -3,7 +3,7 @@
 A member's state comes from the first rule in RULES that matches its facts. Rules that forbid a kill come before those
 that allow one, except where the kernel evidence is unambiguous. A kill needs kernel evidence, or three full-length read
 timeouts while peers make progress; a quiet log or any single signal is never enough. Missing facts give "unknown" or
-"wedged, not yet proven". docs/diagnosis.md has the table and its sources.
+"wedged, not yet proven". docs/etcd-diagnosis.md has the table and its sources.
 """
 
 from collections.abc import Callable

@@ -1,6 +1,6 @@
 """Predicates and values derived from `MemberFacts`, used by the diagnosis rules.
 
-None means unknown, and no rule treats it as true or false. docs/diagnosis.md has the sources of the signatures and
+None means unknown, and no rule treats it as true or false. docs/etcd-diagnosis.md has the sources of the signatures and
 limits.
 """
 
@@ -21,7 +21,7 @@ from stressor.etcd.model import (
 
 MAX_STARTUP_S = 120.0
 """A younger process may still be starting: InitialCorruptCheck waits 15 s per unresponsive peer, and a restarted API
-server delays the kubelet by 34 s (docs/diagnosis.md)."""
+server delays the kubelet by 34 s (docs/etcd-diagnosis.md)."""
 PROOF_SPAN_S = 10.0
 """How long counters must be unchanged to count toward a proof."""
 FROZEN_S = 4.0
@@ -31,7 +31,7 @@ HANG_S = 30.0
 SLOW_FSYNC_S = 0.1
 """Limit for the mean WAL fsync duration: ten times the p99 that etcd's FAQ allows."""
 SLOW_READ_S = 1.0
-"""A linearizable read that takes longer is slow (see Verify in docs/diagnosis.md)."""
+"""A linearizable read that takes longer is slow."""
 MAX_SKEW_S = 1.0
 """etcd warns above this offset (rafthttp: "the clock difference against peer ... is too high")."""
 

@@ -47,7 +47,7 @@ _SNAPSHOT_SOURCE_STATES = (
     MemberState.UNKNOWN,
 )
 """States in which a member can be the snapshot source, best first. The checksum verifies the result. A member with a
-full log pipe would hang (docs/diagnosis.md)."""
+full log pipe would hang (docs/etcd-diagnosis.md)."""
 
 
 class MaintenanceOperation(StrEnum):

@@ -1,4 +1,4 @@
-"""How each distribution runs etcd. The sources are listed in docs/recovery.md."""
+"""How each distribution runs etcd. The sources are listed in docs/etcd-recovery.md."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass

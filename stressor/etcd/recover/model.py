@@ -17,7 +17,7 @@ SCRIPT_PATH = "/run/stressor/recover.sh"
 
 
 class RecoveryLevel(StrEnum):
-    """Recovery levels, from least to most invasive (docs/recovery.md). R0 to R4 never change data (I7)."""
+    """Recovery levels, from least to most invasive (docs/etcd-recovery.md). R0 to R4 never change data (I7)."""
 
     ABORT = "R0"
     WAIT = "R1"

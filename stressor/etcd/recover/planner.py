@@ -1,7 +1,7 @@
 """Plan the next recovery level from the facts and the diagnosis, and verify the cluster afterwards.
 
 The result is a plan for one level, a refusal, or no action. After a plan, the planner is called again with new facts
-and that level in `RecoveryOptions.attempted`. No level is repeated for a host, so the loop ends. docs/recovery.md
+and that level in `RecoveryOptions.attempted`. No level is repeated for a host, so the loop ends. docs/etcd-recovery.md
 explains each gate.
 """
 

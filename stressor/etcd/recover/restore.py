@@ -1,7 +1,7 @@
 """Manual procedures for a lost majority (R6). They are printed and never run.
 
 A surviving member comes first: a reset to one member keeps its data, while a snapshot loses all
-later writes. No command deletes anything. The sources are listed in docs/recovery.md.
+later writes. No command deletes anything. The sources are listed in docs/etcd-recovery.md.
 """
 
 import shlex

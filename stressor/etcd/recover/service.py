@@ -71,7 +71,7 @@ _PROBLEMS = {StepAction.READY: "the API server is not ready", StepAction.START: 
 
 @dataclass(frozen=True, slots=True)
 class RecoveryVerdict:
-    """A short verdict and its exit code (docs/exit-codes.md)."""
+    """A short verdict and its exit code (docs/reference/cli.md)."""
 
     code: ExitCode
     verdict: str

@@ -34,7 +34,7 @@ TERM_S = 10.0
 """Grace period between SIGTERM and SIGKILL. A healthy etcd exits within one second."""
 STUCK_TERM_S = 1.0
 """Grace period for a process that is stopped or blocked on its log pipe. It ignores SIGTERM for over 15 s
-(docs/recovery.md)."""
+(docs/etcd-recovery.md)."""
 API_TERM_S = 1.0
 """Grace period for an API server without etcd, which cannot shut down cleanly anyway."""
 PROBE_S = 1.0

@@ -108,7 +108,7 @@ class SimHost:
             case SimFault.PROOF_CUT:
                 self.cuts_proofs = True
             case SimFault.CLOCK_SKEWED:
-                # A clock further behind would start load after the last proof (docs/reliability.md).
+                # A clock further behind would start load after the last proof (docs/abort.md).
                 self.clock_ahead_s = rng.choice((-2.0, 30.0, 3600.0))
             case SimFault.HOST_REBOOTS:
                 # The guard, tombstone and timer were in memory. A pending pod may still start.

@@ -1,6 +1,6 @@
 """A simulated outage under the real controller and gates: disk load on two workers slows another cluster's etcd.
 
-All readings are synthetic, except that the slowest fsync is from the real outage (docs/incidents.md).
+All readings are synthetic, except that the slowest fsync is from the real outage (docs/concepts.md).
 """
 
 import math

@@ -1,4 +1,4 @@
-"""Load the notification file of `nightly` (docs/notify.md), reporting every error with its line.
+"""Load the notification file of `nightly` (docs/monitoring.md), reporting every error with its line.
 
 Secrets come from separate files or environment variables, and never appear in a message. A webhook URL is a secret:
 anyone who has it can post.

@@ -1,4 +1,4 @@
-"""Send nightly notifications concurrently, within one time budget (docs/notify.md).
+"""Send nightly notifications concurrently, within one time budget (docs/monitoring.md).
 
 Nothing here can stop, delay or fail a run: errors become warnings.
 """
@@ -152,7 +152,7 @@ URGENT_SEND_BUDGET_S = 2.0
 """Used if load may be alive, because the caller is waiting for the exit code."""
 
 notify_option = click.option(
-    "--notify", metavar="FILE", help="YAML file with webhooks, alert silences and annotations (docs/notify.md)."
+    "--notify", metavar="FILE", help="Webhooks, silences and annotations, in YAML (`stressor docs monitoring`)."
 )
 
 

@@ -4,7 +4,7 @@
     web1,1,1,psi=1,5.59
     web1,1,2,psi=0,5.23
 
-docs/tables.md lists the file formats. `block` is optional. An empty value means that nothing was
+docs/nightly.md lists the file formats. `block` is optional. An empty value means that nothing was
 measured. Several values of one host in one period are averaged. Other columns are not read.
 """
 

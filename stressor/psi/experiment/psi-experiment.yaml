@@ -1,4 +1,4 @@
-# The metrics profile (docs/metrics.md) of `stressor psi compare` and `psi experiment`. Each query returns one
+# The metrics profile (docs/results.md) of `stressor psi compare` and `psi experiment`. Each query returns one
 # series, averaged over Prometheus instances or kubelets. Pod addresses and names change with a reboot, so
 # individual series from before could not be matched with those from after.
 profile: psi-experiment

@@ -82,12 +82,12 @@ _GBIT = 1e9
 _ADVICE = {
     OverlayCause.NONE: "",
     OverlayCause.OFFLOAD: "measure with the offload on, on an expendable node, because some NICs drop"
-    " packets with it (docs/overlay.md); or route pod traffic without a tunnel",
+    " packets with it (`stressor docs network`); or route pod traffic without a tunnel",
     OverlayCause.ENCAPSULATION: "use native routing instead of a tunnel if the network allows it, and an"
     " MTU that allows for the tunnel header",
     OverlayCause.RATE_LIMIT: "if the limit is unintended, check pods for kubernetes.io/egress-bandwidth"
     " and run `tc qdisc show` on the node",
-    OverlayCause.UNKNOWN: "compare this evidence with the node facts listed in docs/overlay.md",
+    OverlayCause.UNKNOWN: "compare this evidence with the node facts listed in `stressor docs network`",
 }
 
 

@@ -132,6 +132,6 @@ def test_documented_example_matches_output() -> None:
         for index, value in enumerate(values.split())
     ]
     output = run_crossover("\n".join([HEADER, *lines]), "--baseline", "salbutamol").stdout
-    page = (ROOT / "docs" / "crossover.md").read_text()
+    page = (ROOT / "docs" / "psi.md").read_text()
     documented = [line.strip() for line in page[page.index("CROSSOVER") :].splitlines()[:7]]
     assert [line.strip() for line in output.splitlines()[:7]] == documented

@@ -122,7 +122,7 @@ def test_i5_end_without_proof_shows_not_proven_dead() -> None:
 
 def test_screen_in_docs_matches_rendered_frame() -> None:
     lines = render_frame(journals.HEADER, build_state_at(12.0), 12.0, Viewport())[1:]
-    assert "\n".join(line.text for line in lines) in (ROOT / "docs" / "watch.md").read_text()
+    assert "\n".join(line.text for line in lines) in (ROOT / "docs" / "running.md").read_text()
 
 
 def test_remaining_time_includes_step_overhead() -> None:
