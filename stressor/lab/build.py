@@ -3,8 +3,6 @@
 Each is keyed by its inputs and published by an atomic rename, so an interrupted build can resume.
 """
 
-from __future__ import annotations
-
 import hashlib
 import shutil
 from collections.abc import Callable
@@ -13,7 +11,7 @@ from pathlib import Path
 
 from stressor.lab import cgroups, golang, rootfs
 from stressor.lab import images as lab_images
-from stressor.lab import paths as lab_paths
+from stressor.lab.paths import KUBERNETES_VERSION, LabPaths
 from stressor.lab.process import run_checked
 
 _PAUSE_SOURCE = Path(__file__).with_name("pause.c")
@@ -49,7 +47,7 @@ class LabArtifacts:
     load_image: str
 
 
-def _build_pause(paths: lab_paths.LabPaths, progress: Callable[[str], None]) -> Path:
+def _build_pause(paths: LabPaths, progress: Callable[[str], None]) -> Path:
     source = _PAUSE_SOURCE.read_bytes()
     target = paths.cache / "lab" / f"pause-{hashlib.sha256(source).hexdigest()[:12]}"
     if not target.exists():
@@ -62,10 +60,10 @@ def _build_pause(paths: lab_paths.LabPaths, progress: Callable[[str], None]) -> 
 
 
 def _list_images(
-    paths: lab_paths.LabPaths, root: Path, pause: Path, programs: dict[str, Path]
+    paths: LabPaths, root: Path, pause: Path, programs: dict[str, Path]
 ) -> tuple[lab_images.ImageSpec, ...]:
     """Return all images, with the load image last."""
-    version = lab_paths.KUBERNETES_VERSION
+    version = KUBERNETES_VERSION
     names = ("kube-apiserver", "kube-controller-manager", "kube-scheduler")
     etcd = {name: programs[name] for name in ("etcd", "etcdctl", "etcdutl")}
     return (
@@ -77,7 +75,7 @@ def _list_images(
 
 
 def _build_image_tars(
-    paths: lab_paths.LabPaths, image_specs: tuple[lab_images.ImageSpec, ...], progress: Callable[[str], None]
+    paths: LabPaths, image_specs: tuple[lab_images.ImageSpec, ...], progress: Callable[[str], None]
 ) -> Path:
     """Return a directory with one tar per image, deleting stale ones."""
     folder = paths.cache / "lab" / "images"
@@ -94,7 +92,7 @@ def _build_image_tars(
     return folder
 
 
-def _make_tar_name(paths: lab_paths.LabPaths, image: lab_images.ImageSpec) -> str:
+def _make_tar_name(paths: LabPaths, image: lab_images.ImageSpec) -> str:
     """Combine the image name with a hash of its files' sizes and mtimes, which the tag does not capture."""
     digest = hashlib.sha256()
     for name, path in sorted(image.files.items()):
@@ -103,7 +101,7 @@ def _make_tar_name(paths: lab_paths.LabPaths, image: lab_images.ImageSpec) -> st
     return f"{digest.hexdigest()[:12]}_{image.file_name}"
 
 
-def _build_containerd_seed(paths: lab_paths.LabPaths, root: Path, tars: Path, progress: Callable[[str], None]) -> Path:
+def _build_containerd_seed(paths: LabPaths, root: Path, tars: Path, progress: Callable[[str], None]) -> Path:
     names = " ".join([_SEED_VERSION, root.name, *sorted(tar.name for tar in tars.iterdir())])
     key = hashlib.sha256(names.encode()).hexdigest()[:12]
     target = paths.cache / "lab" / f"seed-{key}"
@@ -132,17 +130,17 @@ def _build_containerd_seed(paths: lab_paths.LabPaths, root: Path, tars: Path, pr
     return target
 
 
-def describe_load_image(paths: lab_paths.LabPaths) -> lab_images.ImageSpec:
+def describe_load_image(paths: LabPaths) -> lab_images.ImageSpec:
     """Return the spec of the load image, without building it."""
     return lab_images.define_load_image(rootfs.get_rootfs_path(paths), paths.image_folder)
 
 
-def is_cache_cold(paths: lab_paths.LabPaths) -> bool:
+def is_cache_cold(paths: LabPaths) -> bool:
     """Return whether an artifact is missing that takes minutes and gigabytes to build."""
     return bool(golang.find_missing_programs(paths)) or not rootfs.get_rootfs_path(paths).exists()
 
 
-def build_artifacts(paths: lab_paths.LabPaths, progress: Callable[[str], None]) -> LabArtifacts:
+def build_artifacts(paths: LabPaths, progress: Callable[[str], None]) -> LabArtifacts:
     """Build the missing artifacts. Raises LabError, or LabRefused without a Go toolchain."""
     for _ in golang.build_programs(paths, progress):
         pass

@@ -4,8 +4,6 @@ The trees are below the lab's own cgroup, because its siblings may belong to oth
 namespace makes each tree the root for its host.
 """
 
-from __future__ import annotations
-
 import os
 import time
 from contextlib import suppress

@@ -12,10 +12,10 @@ from typing import Any, TypeVar
 import click
 
 from stressor import wire
-from stressor.lab import faults as faulting
+from stressor.lab import faults as lab_faults
 from stressor.lab import incident
-from stressor.lab import paths as lab_paths
 from stressor.lab.errors import LabError, LabRefused
+from stressor.lab.paths import LabPaths, resolve_lab_paths
 from stressor.lab.presets import PROFILES, Flavour, ProfileName
 from stressor.lab.state import LabState, hold_lab_lock
 
@@ -47,7 +47,7 @@ def _handle_lab_errors(function: _F) -> _F:
     return wrapped  # type: ignore[return-value]
 
 
-def _load_running_lab(paths: lab_paths.LabPaths) -> LabState:
+def _load_running_lab(paths: LabPaths) -> LabState:
     state = LabState.load(paths.state_file)
     if state is None or state.record.phase != "up":
         raise LabRefused(f"no lab is up under {paths.state}: run `stressor lab up` first")
@@ -103,7 +103,7 @@ def select_profile(name: str | None) -> None:
 def _start_and_report(nodes: int, flavour: str | None, profile: str | None) -> None:
     from stressor.lab.up import LabSpec, bring_up
 
-    paths = lab_paths.resolve_lab_paths()
+    paths = resolve_lab_paths()
     progress = _make_progress_printer()
     shape = LabSpec(nodes, Flavour(flavour) if flavour else None, ProfileName(profile) if profile else None)
     with hold_lab_lock(paths.state):
@@ -118,17 +118,17 @@ def _start_and_report(nodes: int, flavour: str | None, profile: str | None) -> N
 @_handle_lab_errors
 def build_lab(vm: bool) -> None:
     """Build the binaries, root filesystem and images without starting the lab."""
-    from stressor.lab import build as building
+    from stressor.lab import build as lab_build
     from stressor.lab import requirements
     from stressor.lab import vm as lab_vm
 
-    paths = lab_paths.resolve_lab_paths()
+    paths = resolve_lab_paths()
     with hold_lab_lock(paths.state):
         if vm:
             click.echo(f"virtual machine {lab_vm.build_vm_image(paths, _make_progress_printer())}")
             return
-        requirements.check_requirements(paths, building.is_cache_cold(paths))
-        artifacts = building.build_artifacts(paths, _make_progress_printer())
+        requirements.check_requirements(paths, lab_build.is_cache_cold(paths))
+        artifacts = lab_build.build_artifacts(paths, _make_progress_printer())
     click.echo(f"load image {artifacts.load_image}")
 
 
@@ -139,10 +139,10 @@ def show_status(output: str) -> None:
     """Show the lab's health and active faults. Exits with 7 if it is unhealthy."""
     from stressor.lab.up import find_lab_problems
 
-    paths = lab_paths.resolve_lab_paths()
+    paths = resolve_lab_paths()
     state = LabState.load(paths.state_file)
     problems = ("no lab is up",) if state is None else find_lab_problems(state, paths)
-    active_faults = faulting.load_active_faults(paths.faults_file)
+    active_faults = lab_faults.load_active_faults(paths.faults_file)
     if output == "json":
         record = None if state is None else wire.to_dict(state.record)
         document = {
@@ -168,7 +168,7 @@ def show_status(output: str) -> None:
 
 
 @lab.command("break")
-@click.argument("fault", type=click.Choice([*(member.value for member in faulting.LabFault), *incident.FAULT_NAMES]))
+@click.argument("fault", type=click.Choice([*(member.value for member in lab_faults.LabFault), *incident.FAULT_NAMES]))
 @click.argument("node", required=False)
 @click.option("--ms", type=click.FloatRange(0, 60_000), help="Flush latency in milliseconds, for `spindle`.")
 @click.option("--frozen", is_flag=True, help="Suspend the component (SIGSTOP) instead of killing it.")
@@ -196,13 +196,13 @@ def break_lab(fault: str, node: str | None, ms: float | None, frozen: bool) -> N
     quorum-loss      shared-disk load causes a lasting quorum loss (takes 5 s)
     incident-003     the same as quorum-loss
     """
-    paths = lab_paths.resolve_lab_paths()
+    paths = resolve_lab_paths()
     with hold_lab_lock(paths.state):
-        running_lab = faulting.RunningLab(_load_running_lab(paths), paths)
+        running_lab = lab_faults.RunningLab(_load_running_lab(paths), paths)
         if fault in incident.FAULT_NAMES:
             incident.reproduce_incident(running_lab, _make_progress_printer())
         else:
-            faulting.inject_fault(running_lab, faulting.LabFault(fault), node, ms, frozen=frozen)
+            lab_faults.inject_fault(running_lab, lab_faults.LabFault(fault), node, ms, frozen=frozen)
     click.echo(f"broken: {fault} {node or ''}{'' if ms is None else f'{ms:g} ms'}".rstrip())
 
 
@@ -210,9 +210,9 @@ def break_lab(fault: str, node: str | None, ms: float | None, frozen: bool) -> N
 @_handle_lab_errors
 def heal_lab() -> None:
     """Undo all injected faults."""
-    paths = lab_paths.resolve_lab_paths()
+    paths = resolve_lab_paths()
     with hold_lab_lock(paths.state):
-        healed = faulting.heal_faults(faulting.RunningLab(_load_running_lab(paths), paths))
+        healed = lab_faults.heal_faults(lab_faults.RunningLab(_load_running_lab(paths), paths))
     for entry in healed:
         click.echo(f"healed: {entry}")
     if not healed:
@@ -226,7 +226,7 @@ def stop_lab() -> None:
     from stressor.lab import vm as lab_vm
     from stressor.lab.down import take_down
 
-    paths = lab_paths.resolve_lab_paths()
+    paths = resolve_lab_paths()
     progress = _make_progress_printer()
     with hold_lab_lock(paths.state):
         lab_vm.stop_orphaned_vms(paths)

@@ -1,22 +1,20 @@
 """Bootstrap Kubernetes on the lab's hosts, and check its health."""
 
-from __future__ import annotations
-
 import json
 import shutil
-import time
 from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
 
-from stressor.lab import host as hosting
+from stressor.lab import host as lab_host
 from stressor.lab import kubeadm
-from stressor.lab import paths as lab_paths
 from stressor.lab.errors import LabError, LabUnhealthy
 from stressor.lab.kubeadm import MachineCapacity
+from stressor.lab.paths import LabHost, LabPaths, select_control_plane
+from stressor.lab.polling import poll_while
 from stressor.lab.presets import FlavourLayout
 from stressor.lab.process import run_checked, run_unchecked
-from stressor.lab.state import LabState
+from stressor.lab.state import LabState, write_atomic
 
 _KUBEADM_CONFIG = "etc/kubernetes/stressor-kubeadm.yaml"
 _INIT_LIMIT_S = 240.0
@@ -47,9 +45,7 @@ def _copy_files(source: Path, target: Path, names: Iterable[str]) -> None:
         shutil.copy2(source / name, target / name)
 
 
-def start_etcd_units(
-    state: LabState, paths: lab_paths.LabPaths, nodes: tuple[lab_paths.LabHost, ...], capacity: MachineCapacity
-) -> None:
+def start_etcd_units(state: LabState, paths: LabPaths, nodes: tuple[LabHost, ...], capacity: MachineCapacity) -> None:
     """Create certificates for systemd-managed etcd members and start all at once, as none is ready alone."""
     layout = state.layout
     folders = [resolve_in_root(paths.get_root(node), layout.pki) for node in nodes]
@@ -60,29 +56,23 @@ def start_etcd_units(
             _copy_files(folders[0], folder, ("etcd/ca.crt", "etcd/ca.key"))
         for certificate in (*(("etcd-ca",) if node == nodes[0] else ()), *_MEMBER_CERTIFICATES):
             phase = ["kubeadm", "init", "phase", "certs", certificate, f"--config=/{_KUBEADM_CONFIG}"]
-            hosting.run_in_host(state, node, phase)
+            lab_host.run_in_host(state, node, phase)
     for node in nodes:
-        hosting.run_in_host(state, node, ["systemctl", "start", "--no-block", layout.etcd_unit])
+        lab_host.run_in_host(state, node, ["systemctl", "start", "--no-block", layout.etcd_unit])
 
 
-def init_cluster(
-    state: LabState, paths: lab_paths.LabPaths, nodes: tuple[lab_paths.LabHost, ...], capacity: MachineCapacity
-) -> None:
+def init_cluster(state: LabState, paths: LabPaths, nodes: tuple[LabHost, ...], capacity: MachineCapacity) -> None:
     """Run `kubeadm init` on the first node and write the operator's kubeconfig."""
     root, layout = paths.get_root(nodes[0]), state.layout
     config = kubeadm.render_init_config(nodes[0], nodes, capacity, layout, state.profile)
     _write_private_file(root / _KUBEADM_CONFIG, config)
     argv = ["kubeadm", "init", f"--config=/{_KUBEADM_CONFIG}"]
-    hosting.run_in_host(state, nodes[0], argv, timeout_s=_INIT_LIMIT_S)
+    lab_host.run_in_host(state, nodes[0], argv, timeout_s=_INIT_LIMIT_S)
     _apply_flavour_paths(root, layout)
-    admin = (root / "etc/kubernetes/admin.conf").read_text()
-    partial = paths.kubeconfig.with_name(".kubeconfig.part")
-    partial.write_text(admin)
-    partial.chmod(0o600)
-    partial.rename(paths.kubeconfig)
+    write_atomic(paths.kubeconfig, (root / "etc/kubernetes/admin.conf").read_text(), 0o600)
 
 
-def join_node(state: LabState, paths: lab_paths.LabPaths, first: lab_paths.LabHost, host: lab_paths.LabHost) -> None:
+def join_node(state: LabState, paths: LabPaths, first: LabHost, host: LabHost) -> None:
     """Run `kubeadm join`, after copying the shared certificates to a control-plane node."""
     source, root, layout = paths.get_root(first), paths.get_root(host), state.layout
     if host.is_control_plane:
@@ -90,7 +80,7 @@ def join_node(state: LabState, paths: lab_paths.LabPaths, first: lab_paths.LabHo
     _write_private_file(root / kubeadm.DISCOVERY_FILE, (source / "etc/kubernetes/admin.conf").read_text())
     _write_private_file(root / _KUBEADM_CONFIG, kubeadm.render_join_config(host, layout, state.profile))
     argv = ["kubeadm", "join", f"--config=/{_KUBEADM_CONFIG}"]
-    hosting.run_in_host(state, host, argv, timeout_s=_INIT_LIMIT_S)
+    lab_host.run_in_host(state, host, argv, timeout_s=_INIT_LIMIT_S)
     if host.is_control_plane:
         for name in _FIRST_NODE_MANIFESTS:
             (resolve_in_root(root, layout.manifests) / name).unlink()
@@ -105,7 +95,7 @@ def _apply_flavour_paths(root: Path, layout: FlavourLayout) -> None:
         (resolve_in_root(root, layout.pki) / "etcd" / name).symlink_to(target)
 
 
-def run_kubectl(paths: lab_paths.LabPaths, program: Path, *argv: str, timeout_s: float = 10.0) -> str:
+def run_kubectl(paths: LabPaths, program: Path, *argv: str, timeout_s: float = 10.0) -> str:
     """Run kubectl with the operator's kubeconfig. Raises LabError."""
     timeout_flag = f"--request-timeout={timeout_s:g}s"
     return run_checked(
@@ -139,7 +129,7 @@ def describe_unhealthy_members(health: str, expected_count: int) -> str:
 
 
 def find_cluster_problems(
-    state: LabState, paths: lab_paths.LabPaths, kubectl_path: Path, hosts: tuple[lab_paths.LabHost, ...]
+    state: LabState, paths: LabPaths, kubectl_path: Path, hosts: tuple[LabHost, ...]
 ) -> tuple[str, ...]:
     nodes = tuple(host for host in hosts if host.is_node)
     problems: list[str] = []
@@ -150,13 +140,13 @@ def find_cluster_problems(
             problems.append(f"not Ready: {', '.join(sorted(unready))}")
     except LabError as error:
         problems.append(f"the API of {nodes[0].name} does not answer: {error}")
-    control_plane = lab_paths.select_control_plane(hosts)
+    control_plane = select_control_plane(hosts)
     problems += [problem for host in control_plane if (problem := _check_apiserver(paths, kubectl_path, host))]
     problems += _check_etcd(state, control_plane)
     return tuple(problems)
 
 
-def _check_apiserver(paths: lab_paths.LabPaths, kubectl_path: Path, host: lab_paths.LabHost) -> str:
+def _check_apiserver(paths: LabPaths, kubectl_path: Path, host: LabHost) -> str:
     """Return why the API server is not ready, or "". A new one returns 403 until it has loaded RBAC."""
     args = ("--server", host.api_url, "get", "--raw", "/readyz")
     try:
@@ -166,22 +156,17 @@ def _check_apiserver(paths: lab_paths.LabPaths, kubectl_path: Path, host: lab_pa
     return ""
 
 
-def _check_etcd(state: LabState, nodes: tuple[lab_paths.LabHost, ...]) -> list[str]:
+def _check_etcd(state: LabState, nodes: tuple[LabHost, ...]) -> list[str]:
     args = ("endpoint", "health", "--cluster", "-w", "json", "--command-timeout=3s")
     with suppress(LabError):
-        enter = hosting.build_enter_prefix(state, nodes[0])
+        enter = lab_host.build_enter_prefix(state, nodes[0])
         result = run_unchecked([*enter, *state.layout.etcdctl, *args], timeout_s=8)
         problem = describe_unhealthy_members(result.stdout, len(nodes))
         return [problem] if problem else []
     return ["etcd cannot be queried"]
 
 
-def wait_healthy(
-    state: LabState, paths: lab_paths.LabPaths, kubectl_path: Path, hosts: tuple[lab_paths.LabHost, ...]
-) -> None:
-    """Wait until all nodes are Ready and all members healthy; raises LabSick after 90 s."""
-    deadline = time.monotonic() + _READY_LIMIT_S
-    while problems := find_cluster_problems(state, paths, kubectl_path, hosts):
-        if time.monotonic() > deadline:
-            raise LabUnhealthy("the lab did not become healthy: " + "; ".join(problems))
-        time.sleep(0.5)
+def wait_healthy(state: LabState, paths: LabPaths, kubectl_path: Path, hosts: tuple[LabHost, ...]) -> None:
+    """Wait until all nodes are Ready and all members healthy; raises LabUnhealthy after 90 s."""
+    if problems := poll_while(lambda: find_cluster_problems(state, paths, kubectl_path, hosts), _READY_LIMIT_S, 0.5):
+        raise LabUnhealthy("the lab did not become healthy: " + "; ".join(problems))

@@ -9,10 +9,10 @@ from dataclasses import dataclass
 from enum import StrEnum
 from types import MappingProxyType
 
-from stressor.lab import host as hosting
-from stressor.lab import paths as lab_paths
+from stressor.lab import host as lab_host
 from stressor.lab.errors import LabError
 from stressor.lab.launch import signal_process
+from stressor.lab.paths import LabHost, LabPaths
 from stressor.lab.state import LabProcess, LabState, read_start_time
 
 
@@ -41,13 +41,13 @@ class LabNode:
     """A host of a running lab."""
 
     state: LabState
-    paths: lab_paths.LabPaths
-    host: lab_paths.LabHost
+    paths: LabPaths
+    host: LabHost
 
     def find_processes(self, component: Component) -> tuple[LabProcess, ...]:
         """Find the component's processes by executable, not by process title."""
         matches = []
-        for pid in hosting.list_host_pids(self.state, self.host):
+        for pid in lab_host.list_host_pids(self.state, self.host):
             started = read_start_time(pid)
             if _read_executable_name(pid) == EXECUTABLES[component] and started is not None:
                 matches.append(LabProcess(f"{self.host.name} {component}", pid, started))
@@ -101,7 +101,7 @@ class LabNode:
     def _run_systemctl(self, action: str, unit: str) -> None:
         """Do not wait for a unit whose readiness needs etcd quorum, which may be lost."""
         flags = ["--no-block"] if self.state.layout.has_supervisor and action != "stop" else []
-        hosting.run_in_host(self.state, self.host, ["systemctl", *flags, action, unit], timeout_s=60)
+        lab_host.run_in_host(self.state, self.host, ["systemctl", *flags, action, unit], timeout_s=60)
 
     def _move_manifest(self, source: str, target: str, component: Component) -> None:
         root, name = self.paths.get_root(self.host), f"{EXECUTABLES[component]}.yaml"

@@ -3,8 +3,6 @@
 On the lab, each step runs the real command as a child process and fails the demo on an unexpected exit code.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re
@@ -27,7 +25,7 @@ from stressor.common.text import format_row
 from stressor.errors import ExitCode, StressorError
 from stressor.journal.reader import JournalHeader, JournalRecord, read_journal
 from stressor.journal.writer import JournalWriter
-from stressor.lab import paths as lab_paths
+from stressor.lab.paths import LabPaths, resolve_lab_paths
 from stressor.lab.simulation.incident import NEIGHBOUR, create_incident, to_journal_records
 from stressor.model import Plan
 from stressor.report.html.render import render_html_report
@@ -93,7 +91,7 @@ class DemoRunner:
     """Runs the demo's commands."""
 
     phases: Path
-    paths: lab_paths.LabPaths
+    paths: LabPaths
     env: Mapping[str, str]
 
     def run_stressor(self, *args: str, expect: int = 0) -> str:
@@ -132,7 +130,7 @@ def demo(phases: Path, simulated: bool) -> None:
         run_simulated_demo(get_state_dir(os.environ))
         return
     started_s = time.monotonic()
-    paths = lab_paths.resolve_lab_paths()
+    paths = resolve_lab_paths()
     env = {**os.environ, "STRESSOR_INVENTORY": str(paths.inventory)}
     runner = DemoRunner(phases, paths, env)
     _print_heading("1. A real three-node Kubernetes, and another cluster's etcd on the same disk")
@@ -200,7 +198,7 @@ def _verify_quorum_held(report: Mapping[str, Any]) -> None:
         _print_line(f"etcd {series['source']:<10} had a leader in {received} of {series['count']} samples")
 
 
-def _list_next_steps(run: str, paths: lab_paths.LabPaths) -> tuple[str, ...]:
+def _list_next_steps(run: str, paths: LabPaths) -> tuple[str, ...]:
     return (
         f"  export STRESSOR_INVENTORY={paths.inventory}",
         "  .venv/bin/stressor run phases/demo.yaml     and, from another terminal,",

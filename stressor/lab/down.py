@@ -4,8 +4,6 @@ Order: thaw (a frozen process cannot die), processes, mounts, network, cgroups, 
 that an interrupted `down` can be run again.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import signal
@@ -15,9 +13,9 @@ from contextlib import suppress
 from pathlib import Path
 
 from stressor.lab import cgroups, network, slow_disk
-from stressor.lab import paths as lab_paths
 from stressor.lab.errors import LabError
 from stressor.lab.launch import reap_children, signal_process, wait_for_exit
+from stressor.lab.paths import LabHost, LabPaths
 from stressor.lab.process import run_unchecked
 from stressor.lab.state import LabProcess, LabState, is_alive, read_boot_id, read_start_time
 
@@ -28,7 +26,7 @@ _KILL_LIMIT_S = 60.0
 _NSPAWN_RUN = Path("/run/systemd/nspawn")
 
 
-def thaw_everything(state: LabState, paths: lab_paths.LabPaths) -> None:
+def thaw_everything(state: LabState, paths: LabPaths) -> None:
     """Undo the faults that would keep processes from dying: freezer, fsfreeze, held flushes."""
     for tree in map(Path, state.record.cgroups):
         if tree.exists():
@@ -147,7 +145,7 @@ def _remove_cgroups(state: LabState) -> None:
             cgroups.remove_tree(tree.parent)
 
 
-def _remove_runtime_folders(hosts: tuple[lab_paths.LabHost, ...]) -> None:
+def _remove_runtime_folders(hosts: tuple[LabHost, ...]) -> None:
     """Remove the runtime files that systemd-nspawn leaves for a killed container."""
     for host in hosts:
         for name in ("propagate", "unix-export", "locks"):
@@ -158,7 +156,7 @@ def _remove_runtime_folders(hosts: tuple[lab_paths.LabHost, ...]) -> None:
             folder.unlink(missing_ok=True)
 
 
-def _remove_files(state: LabState, paths: lab_paths.LabPaths) -> None:
+def _remove_files(state: LabState, paths: LabPaths) -> None:
     for folder in state.record.folders:
         shutil.rmtree(folder, ignore_errors=True)
         if Path(folder).exists():
@@ -167,7 +165,7 @@ def _remove_files(state: LabState, paths: lab_paths.LabPaths) -> None:
         path.unlink(missing_ok=True)
 
 
-def take_down(paths: lab_paths.LabPaths, progress: Callable[[str], None]) -> bool:
+def take_down(paths: LabPaths, progress: Callable[[str], None]) -> bool:
     """Remove the lab. Return False if there was none. After a LabError, a second call resumes."""
     cgroups.remove_build_leftovers(cgroups.read_hierarchies())
     state = LabState.load(paths.state_file)

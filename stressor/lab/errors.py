@@ -1,7 +1,5 @@
 """Lab errors and their exit codes."""
 
-from __future__ import annotations
-
 from stressor.errors import ExitCode, Refused, StressorError
 
 

@@ -1,7 +1,5 @@
 """Inject faults into the lab and heal them. Each fault is recorded before it is injected."""
 
-from __future__ import annotations
-
 import datetime
 import json
 import os
@@ -19,10 +17,11 @@ from cryptography.hazmat.primitives.asymmetric import ec, rsa
 
 from stressor import wire
 from stressor.lab import cgroups, components, network, slow_disk
-from stressor.lab import host as hosting
-from stressor.lab import paths as lab_paths
+from stressor.lab import host as lab_host
 from stressor.lab.components import Component, LabNode
 from stressor.lab.errors import LabError, LabRefused
+from stressor.lab.paths import LabHost, LabPaths, select_control_plane
+from stressor.lab.polling import poll_while
 from stressor.lab.process import run_checked, run_unchecked
 from stressor.lab.state import LabProcess, LabState, write_atomic
 
@@ -89,11 +88,11 @@ class HostFault:
 
 
 def _run_on_node(node: LabNode, *argv: str) -> str:
-    return hosting.run_in_host(node.state, node.host, argv)
+    return lab_host.run_in_host(node.state, node.host, argv)
 
 
 def _set_host_frozen(node: LabNode, frozen: bool) -> None:
-    tree = cgroups.find_freezer(hosting.list_host_cgroups(node.state, node.host))
+    tree = cgroups.find_freezer(lab_host.list_host_cgroups(node.state, node.host))
     if tree is None:
         raise LabError(f"{node.host.name} has no freezer cgroup")
     cgroups.set_frozen(tree, frozen)
@@ -116,7 +115,7 @@ def _hang_disk(node: LabNode) -> None:
     slow_disk.set_flushes_held(node.paths.slow_disk_delay_file, node.host.name, True)
     if node.host.is_control_plane:
         write = (*node.state.layout.etcdctl, "--command-timeout=2s", "del", "stressor-lab-nothing")
-        run_unchecked([*hosting.build_enter_prefix(node.state, node.host), *write], timeout_s=30)
+        run_unchecked([*lab_host.build_enter_prefix(node.state, node.host), *write], timeout_s=30)
 
 
 def _set_partitioned(node: LabNode, cut: bool) -> None:
@@ -125,7 +124,7 @@ def _set_partitioned(node: LabNode, cut: bool) -> None:
         if other.is_node and other != node.host:
             action = "replace" if cut else "delete"
             route = ["ip", "route", action, "blackhole", f"{other.address}/32"]
-            enter = hosting.build_enter_prefix(node.state, node.host)
+            enter = lab_host.build_enter_prefix(node.state, node.host)
             (run_checked if cut else run_unchecked)([*enter, *route], timeout_s=10)
 
 
@@ -193,7 +192,7 @@ def _start_helper_unit(node: LabNode, unit: str, *argv: str) -> None:
 
 
 def _kill_helper_unit(node: LabNode, unit: str) -> None:
-    enter = hosting.build_enter_prefix(node.state, node.host)
+    enter = lab_host.build_enter_prefix(node.state, node.host)
     run_unchecked([*enter, "systemctl", "kill", "--signal=KILL", f"{unit}.service"], timeout_s=10)
 
 
@@ -218,11 +217,8 @@ def _restart_with_locked_db(node: LabNode) -> None:
     lock = f"{node.state.layout.etcd_data}/member/snap/db"
     _start_helper_unit(node, _LOCK_HOLDER_UNIT, "flock", "--exclusive", lock, "sleep", _HELPER_LIFETIME_S)
     node.start_component(Component.ETCD)
-    until_s = time.monotonic() + _RESTART_LIMIT_S
-    while not node.find_processes(Component.ETCD):
-        if time.monotonic() > until_s:
-            raise LabError(f"{node.host.name} did not restart etcd within {_RESTART_LIMIT_S:g} s")
-        time.sleep(0.2)
+    if poll_while(lambda: not node.find_processes(Component.ETCD), _RESTART_LIMIT_S, 0.2):
+        raise LabError(f"{node.host.name} did not restart etcd within {_RESTART_LIMIT_S:g} s")
 
 
 HOST_FAULTS: Mapping[str, HostFault] = MappingProxyType(
@@ -292,9 +288,9 @@ class RunningLab:
     """The state and paths of a running lab."""
 
     state: LabState
-    paths: lab_paths.LabPaths
+    paths: LabPaths
 
-    def get_host(self, name: str) -> lab_paths.LabHost:
+    def get_host(self, name: str) -> LabHost:
         """Raises LabRefused for an unknown name."""
         hosts = {host.name: host for host in self.state.record.hosts}
         if name not in hosts:
@@ -326,7 +322,7 @@ def _save_active_faults(path: Path, active: tuple[ActiveFault, ...]) -> None:
         path.unlink(missing_ok=True)
 
 
-def select_fault_targets(lab: RunningLab, fault: LabFault, name: str | None) -> tuple[lab_paths.LabHost, ...]:
+def select_fault_targets(lab: RunningLab, fault: LabFault, name: str | None) -> tuple[LabHost, ...]:
     """Return the host `name`, or for `all` every Kubernetes node that the fault applies to. Raises LabRefused."""
     if fault is LabFault.SPINDLE:
         return ()
@@ -334,7 +330,7 @@ def select_fault_targets(lab: RunningLab, fault: LabFault, name: str | None) -> 
         raise LabRefused(f"{fault} needs the name of a host, or `all`")
     if name == "all":
         nodes = tuple(host for host in lab.state.record.hosts if host.is_node)
-        return nodes if fault in _WORKER_FAULTS else lab_paths.select_control_plane(nodes)
+        return nodes if fault in _WORKER_FAULTS else select_control_plane(nodes)
     host = lab.get_host(name)
     if not host.is_node and fault not in _ANY_HOST_FAULTS:
         raise LabRefused(f"{name} has no {fault}: it runs no Kubernetes")
@@ -343,11 +339,11 @@ def select_fault_targets(lab: RunningLab, fault: LabFault, name: str | None) -> 
     return (host,)
 
 
-def _find_sshd_listener(lab: RunningLab, host: lab_paths.LabHost) -> LabProcess:
+def _find_sshd_listener(lab: RunningLab, host: LabHost) -> LabProcess:
     """While the listener is suspended, the kernel still accepts connections, but they get no banner."""
     argv = ["systemctl", "show", "--property=MainPID", "--value", "ssh.service"]
-    inner_pid = int(hosting.run_in_host(lab.state, host, argv, timeout_s=10).strip() or 0)
-    return hosting.find_process_by_inner_pid(lab.state, host, inner_pid)
+    inner_pid = int(lab_host.run_in_host(lab.state, host, argv, timeout_s=10).strip() or 0)
+    return lab_host.find_process_by_inner_pid(lab.state, host, inner_pid)
 
 
 def _get_node(lab: RunningLab, entry: ActiveFault) -> LabNode:
@@ -375,9 +371,7 @@ def _revert_fault(lab: RunningLab, entry: ActiveFault) -> None:
         HOST_FAULTS[entry.fault].revert(_get_node(lab, entry))
 
 
-def _find_processes_to_suspend(
-    lab: RunningLab, fault: LabFault, host: lab_paths.LabHost, frozen: bool
-) -> tuple[LabProcess, ...]:
+def _find_processes_to_suspend(lab: RunningLab, fault: LabFault, host: LabHost, frozen: bool) -> tuple[LabProcess, ...]:
     if fault is LabFault.SSHD:
         return (_find_sshd_listener(lab, host),)
     if frozen:

@@ -1,20 +1,18 @@
 """A lab host: create its root filesystem and SSH keys, boot it with systemd-nspawn, and run commands in it."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import socket
-import time
 from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 
 from stressor.lab import cgroups, host_files
-from stressor.lab import paths as lab_paths
 from stressor.lab.build import LabArtifacts
 from stressor.lab.errors import LabError
 from stressor.lab.launch import launch_recorded
+from stressor.lab.paths import ETCD_DATA, FREEZABLE_DIR, SCRATCH_DIR, LabHost, LabPaths
+from stressor.lab.polling import poll_while
 from stressor.lab.presets import FlavourLayout
 from stressor.lab.process import run_checked
 from stressor.lab.state import LabProcess, LabState, read_start_time
@@ -33,7 +31,7 @@ def ensure_key_pair(path: Path, comment: str) -> None:
     partial.rename(path)
 
 
-def get_host_key_path(paths: lab_paths.LabPaths, host: lab_paths.LabHost) -> Path:
+def get_host_key_path(paths: LabPaths, host: LabHost) -> Path:
     return paths.keys / f"{host.name}_ed25519"
 
 
@@ -43,7 +41,7 @@ def read_public_key(path: Path) -> str:
     return " ".join(fields[:2])
 
 
-def ensure_ssh_keys(paths: lab_paths.LabPaths, hosts: tuple[lab_paths.LabHost, ...]) -> None:
+def ensure_ssh_keys(paths: LabPaths, hosts: tuple[LabHost, ...]) -> None:
     """Generate missing keys and pin all host keys in `known_hosts`."""
     paths.keys.mkdir(parents=True, exist_ok=True, mode=0o700)
     paths.keys.chmod(0o700)
@@ -68,9 +66,7 @@ def mount_recorded(state: LabState, argv: Sequence[str], point: Path) -> None:
     run_checked(["mount", *argv, str(point)], timeout_s=20)
 
 
-def _mount_root_overlay(
-    state: LabState, paths: lab_paths.LabPaths, host: lab_paths.LabHost, artifacts: LabArtifacts
-) -> Path:
+def _mount_root_overlay(state: LabState, paths: LabPaths, host: LabHost, artifacts: LabArtifacts) -> Path:
     folder = paths.get_node_dir(host)
     for name in ("upper", "work"):
         (folder / name).mkdir(parents=True, exist_ok=True)
@@ -82,9 +78,9 @@ def _mount_root_overlay(
 def _write_files(
     state: LabState,
     root: Path,
-    host: lab_paths.LabHost,
-    hosts: tuple[lab_paths.LabHost, ...],
-    paths: lab_paths.LabPaths,
+    host: LabHost,
+    hosts: tuple[LabHost, ...],
+    paths: LabPaths,
 ) -> None:
     layout = state.layout
     identity = host_files.SshIdentity(
@@ -119,7 +115,7 @@ def copy_seed(seed: Path, target: Path) -> None:
     shutil.copytree(seed, target, symlinks=True, copy_function=link_or_copy, dirs_exist_ok=True)
 
 
-def _create_disk_dirs(paths: lab_paths.LabPaths, host: lab_paths.LabHost) -> None:
+def _create_disk_dirs(paths: LabPaths, host: LabHost) -> None:
     """Create the host's directories on the slow disk. `scratch` is world-writable."""
     for name, mode in (("etcd", 0o700), ("scratch", 0o1777)):
         folder = paths.slow_disk_backing / host.name / name
@@ -127,7 +123,7 @@ def _create_disk_dirs(paths: lab_paths.LabPaths, host: lab_paths.LabHost) -> Non
         folder.chmod(mode)
 
 
-def _create_freezable_disk(state: LabState, paths: lab_paths.LabPaths, host: lab_paths.LabHost) -> None:
+def _create_freezable_disk(state: LabState, paths: LabPaths, host: LabHost) -> None:
     """Mount a small ext4 loop device for `fsfreeze`, if loop devices work here."""
     image = paths.get_node_dir(host) / "frozen.img"
     point = paths.get_freezable_mount(host)
@@ -142,9 +138,9 @@ def _create_freezable_disk(state: LabState, paths: lab_paths.LabPaths, host: lab
 
 def prepare_host(
     state: LabState,
-    paths: lab_paths.LabPaths,
-    host: lab_paths.LabHost,
-    hosts: tuple[lab_paths.LabHost, ...],
+    paths: LabPaths,
+    host: LabHost,
+    hosts: tuple[LabHost, ...],
     artifacts: LabArtifacts,
 ) -> None:
     """Create everything on disk that `host` needs to boot."""
@@ -157,21 +153,19 @@ def prepare_host(
         _create_freezable_disk(state, paths, host)
 
 
-def _build_bind_args(
-    paths: lab_paths.LabPaths, host: lab_paths.LabHost, artifacts: LabArtifacts, layout: FlavourLayout
-) -> list[str]:
+def _build_bind_args(paths: LabPaths, host: LabHost, artifacts: LabArtifacts, layout: FlavourLayout) -> list[str]:
     pool = paths.slow_disk_mount / host.name
     read_only = {
         artifacts.programs["etcdctl"]: "/usr/local/bin/etcdctl",
         artifacts.programs["etcdutl"]: "/usr/local/bin/etcdutl",
         artifacts.programs["etcd"]: "/usr/local/bin/etcd",
     }
-    writable = {Path("/dev/kmsg"): "/dev/kmsg", Path("/dev/fuse"): "/dev/fuse", pool / "scratch": lab_paths.SCRATCH_DIR}
+    writable = {Path("/dev/kmsg"): "/dev/kmsg", Path("/dev/fuse"): "/dev/fuse", pool / "scratch": SCRATCH_DIR}
     if not host.worker_only:
-        writable[pool / "etcd"] = layout.etcd_data if host.is_node else lab_paths.ETCD_DATA
+        writable[pool / "etcd"] = layout.etcd_data if host.is_node else ETCD_DATA
     if host.is_node:
         writable[paths.get_node_dir(host) / "containerd"] = layout.runtime_root
-        writable[paths.get_freezable_mount(host)] = lab_paths.FREEZABLE_DIR
+        writable[paths.get_freezable_mount(host)] = FREEZABLE_DIR
         for name in ("kubelet", "kubeadm", "kubectl"):
             read_only[artifacts.programs[name]] = f"/usr/bin/{name}"
     return [
@@ -181,8 +175,8 @@ def _build_bind_args(
 
 
 def build_nspawn_command(
-    paths: lab_paths.LabPaths,
-    host: lab_paths.LabHost,
+    paths: LabPaths,
+    host: LabHost,
     artifacts: LabArtifacts,
     is_cgroup_v1: bool,
     layout: FlavourLayout,
@@ -202,9 +196,7 @@ def build_nspawn_command(
     return argv, {"SYSTEMD_NSPAWN_API_VFS_WRITABLE": "1", "SYSTEMD_NSPAWN_UNIFIED_HIERARCHY": unified}
 
 
-def boot_host(
-    state: LabState, paths: lab_paths.LabPaths, host: lab_paths.LabHost, artifacts: LabArtifacts, memory_bytes: int
-) -> None:
+def boot_host(state: LabState, paths: LabPaths, host: LabHost, artifacts: LabArtifacts, memory_bytes: int) -> None:
     """Start `host` in separate cgroups, without waiting for it to boot."""
     mounted = cgroups.read_hierarchies()
     tree_paths = cgroups.list_tree_paths(mounted, host.cgroup_name)
@@ -224,13 +216,13 @@ def boot_host(
     )
 
 
-def list_host_cgroups(state: LabState, host: lab_paths.LabHost) -> tuple[Path, ...]:
+def list_host_cgroups(state: LabState, host: LabHost) -> tuple[Path, ...]:
     """Return the host's cgroup in each hierarchy."""
     names = map(Path, state.record.cgroups)
     return tuple(path for path in names if path.name == host.cgroup_name)
 
 
-def list_host_pids(state: LabState, host: lab_paths.LabHost) -> frozenset[int]:
+def list_host_pids(state: LabState, host: LabHost) -> frozenset[int]:
     """Return the pids in the host's cgroups, in this process's pid namespace."""
     result: frozenset[int] = frozenset()
     for folder in list_host_cgroups(state, host):
@@ -247,7 +239,7 @@ def read_namespace_pids(pid: int) -> tuple[int, ...]:
     return ()
 
 
-def find_init_pid(state: LabState, host: lab_paths.LabHost) -> int:
+def find_init_pid(state: LabState, host: LabHost) -> int:
     """Return the outer pid of the host's init. Raises LabError if the host is not running."""
     for pid in list_host_pids(state, host):
         if read_namespace_pids(pid)[1:] == (1,):
@@ -259,7 +251,7 @@ def find_init_pid(state: LabState, host: lab_paths.LabHost) -> int:
 _JOIN_CGROUP_SCRIPT = 'echo $$ >"$1" && shift && exec "$@"'
 
 
-def _ensure_guest_cgroup(state: LabState, host: lab_paths.LabHost) -> Path:
+def _ensure_guest_cgroup(state: LabState, host: LabHost) -> Path:
     """Return the cgroup for commands run in `host`, so that `down` finds them too.
 
     At shutdown a host stops all its processes. `nsenter` then stops with its child and never reaps it, and the host's
@@ -274,7 +266,7 @@ def _ensure_guest_cgroup(state: LabState, host: lab_paths.LabHost) -> Path:
     return folder
 
 
-def build_enter_prefix(state: LabState, host: lab_paths.LabHost) -> tuple[str, ...]:
+def build_enter_prefix(state: LabState, host: LabHost) -> tuple[str, ...]:
     """Return an argv prefix that runs a command as root in the namespaces of `host`."""
     pid = str(find_init_pid(state, host))
     procs = str(_ensure_guest_cgroup(state, host) / "cgroup.procs")
@@ -284,12 +276,12 @@ def build_enter_prefix(state: LabState, host: lab_paths.LabHost) -> tuple[str, .
     return (*join_cgroup, "nsenter", "--target", pid, *namespaces, "--", "env", "-i", path)
 
 
-def run_in_host(state: LabState, host: lab_paths.LabHost, argv: Sequence[str], *, timeout_s: float = 30.0) -> str:
+def run_in_host(state: LabState, host: LabHost, argv: Sequence[str], *, timeout_s: float = 30.0) -> str:
     """Run `argv` as root in `host` and return its output. Raises LabError."""
     return run_checked([*build_enter_prefix(state, host), *argv], timeout_s=timeout_s)
 
 
-def import_image(state: LabState, paths: lab_paths.LabPaths, host: lab_paths.LabHost, tar: Path) -> None:
+def import_image(state: LabState, paths: LabPaths, host: LabHost, tar: Path) -> None:
     """Import an image into the containerd of a running node."""
     inner = f"var/tmp/{tar.name}"
     shutil.copyfile(tar, paths.get_root(host) / inner)
@@ -301,7 +293,7 @@ def import_image(state: LabState, paths: lab_paths.LabPaths, host: lab_paths.Lab
         (paths.get_root(host) / inner).unlink()
 
 
-def find_process_by_inner_pid(state: LabState, host: lab_paths.LabHost, inner: int) -> LabProcess:
+def find_process_by_inner_pid(state: LabState, host: LabHost, inner: int) -> LabProcess:
     """Raises LabError if `host` has no such process."""
     for pid in list_host_pids(state, host):
         started = read_start_time(pid)
@@ -310,20 +302,14 @@ def find_process_by_inner_pid(state: LabState, host: lab_paths.LabHost, inner: i
     raise LabError(f"{host.name} has no process {inner}")
 
 
-def read_ssh_banner(host: lab_paths.LabHost, timeout_s: float) -> str:
-    """Return sshd's banner, or "" if it is silent or unreachable."""
-    with suppress(OSError), socket.create_connection((host.address, 22), timeout_s) as peer:
-        peer.settimeout(timeout_s)
-        return peer.recv(64).decode(errors="replace").strip()
-    return ""
+def has_ssh_banner(address: str, port: int, timeout_s: float) -> bool:
+    """Return whether an SSH server answers. False if it is silent or unreachable."""
+    with suppress(OSError), socket.create_connection((address, port), timeout_s) as peer:
+        return peer.recv(64).startswith(b"SSH-")
+    return False
 
 
-def wait_booted(paths: lab_paths.LabPaths, host: lab_paths.LabHost) -> None:
+def wait_booted(paths: LabPaths, host: LabHost) -> None:
     """Wait for sshd; raises LabError that names the boot log after 30 s."""
-    deadline = time.monotonic() + _BOOT_LIMIT_S
-    while not read_ssh_banner(host, 1.0).startswith("SSH-"):
-        if time.monotonic() > deadline:
-            raise LabError(
-                f"{host.name} sent no SSH banner within {_BOOT_LIMIT_S:g} s: see {paths.logs}/{host.name}.log"
-            )
-        time.sleep(0.1)
+    if poll_while(lambda: not has_ssh_banner(host.address, 22, 1.0), _BOOT_LIMIT_S, 0.1):
+        raise LabError(f"{host.name} sent no SSH banner within {_BOOT_LIMIT_S:g} s: see {paths.logs}/{host.name}.log")

@@ -1,7 +1,5 @@
 """The files that customise the shared root filesystem for one host. No I/O."""
 
-from __future__ import annotations
-
 import json
 import shlex
 from dataclasses import dataclass

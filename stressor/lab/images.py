@@ -3,8 +3,6 @@
 All entries have the same owner and mtime, so equal content gives an equal digest.
 """
 
-from __future__ import annotations
-
 import hashlib
 import io
 import json

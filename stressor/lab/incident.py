@@ -5,14 +5,12 @@ etcd's log has no reader, and a member that logs a slow-disk warning blocks fore
 the load ends.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from pathlib import Path
 
 from stressor.lab import faults, paths
-from stressor.lab import host as hosting
+from stressor.lab import host as lab_host
 from stressor.lab.components import Component, LabNode
 from stressor.lab.errors import LabError
 from stressor.lab.faults import LabFault, RunningLab
@@ -35,7 +33,7 @@ def _start_disk_load(node: LabNode) -> None:
     )
     lifetime = f"--property=RuntimeMaxSec={_LOAD_LIFETIME_S}"
     unit = ("systemd-run", "--quiet", "--collect", f"--unit={_LOAD_UNIT}", lifetime)
-    hosting.run_in_host(node.state, node.host, [*unit, *fio.split()])
+    lab_host.run_in_host(node.state, node.host, [*unit, *fio.split()])
 
 
 def is_blocked_on_pipe(pid: int) -> bool:
@@ -78,6 +76,6 @@ def reproduce_incident(lab: RunningLab, progress: Callable[[str], None]) -> None
         progress(f"{_wait_for_quorum_loss(lab_nodes)} of {len(lab_nodes)} members are blocked")
     finally:
         stop = ["systemctl", "kill", "--signal=KILL", f"{_LOAD_UNIT}.service"]
-        hosting.run_in_host(lab.state, nodes[0], stop)
+        lab_host.run_in_host(lab.state, nodes[0], stop)
         faults.inject_fault(lab, LabFault.SPINDLE, None, lab.state.profile.flush_ms)
     progress("the load has ended; quorum will not recover by itself")

@@ -1,37 +1,35 @@
 """The lab's Ansible inventory, for both stressor and ansible-playbook."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import yaml
 
 from stressor.lab import host as lab_host
-from stressor.lab import paths as lab_paths
+from stressor.lab.paths import ETCD_DATA, METRICS_URL, SCRATCH_DIR, LabHost, LabPaths
 from stressor.lab.presets import FlavourLayout
 
 LAB_CLUSTER_NAME = "lab"
 _NO_BYSTANDERS = "this lab profile has no other cluster"
 
 
-def _build_host_variables(paths: lab_paths.LabPaths, host: lab_paths.LabHost, layout: FlavourLayout) -> dict[str, Any]:
+def _build_host_variables(paths: LabPaths, host: LabHost, layout: FlavourLayout) -> dict[str, Any]:
     variables = {
         "ansible_host": host.address,
         "ansible_port": 22,
         "stressor_host_key": lab_host.read_public_key(lab_host.get_host_key_path(paths, host)),
-        "scratch_dir": lab_paths.SCRATCH_DIR,
+        "scratch_dir": SCRATCH_DIR,
     }
     if not host.worker_only:
-        variables["etcd_metrics_url"] = lab_paths.METRICS_URL
-        variables["etcd_data_dir"] = layout.etcd_data if host.is_node else lab_paths.ETCD_DATA
+        variables["etcd_metrics_url"] = METRICS_URL
+        variables["etcd_data_dir"] = layout.etcd_data if host.is_node else ETCD_DATA
     if host.is_control_plane:
         variables["apiserver_url"] = host.api_url
     return variables
 
 
 def build_lab_inventory(
-    paths: lab_paths.LabPaths,
-    hosts: tuple[lab_paths.LabHost, ...],
+    paths: LabPaths,
+    hosts: tuple[LabHost, ...],
     load_image: str,
     layout: FlavourLayout,
     hypervisor: str = "",
@@ -66,8 +64,8 @@ def build_lab_inventory(
 
 
 def render_lab_inventory(
-    paths: lab_paths.LabPaths,
-    hosts: tuple[lab_paths.LabHost, ...],
+    paths: LabPaths,
+    hosts: tuple[LabHost, ...],
     load_image: str,
     layout: FlavourLayout,
     hypervisor: str = "",

@@ -1,7 +1,5 @@
 """kubeadm configuration for the lab's nodes. No I/O."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Any
 

@@ -4,8 +4,6 @@ The child blocks on stdin until its pid and start time are in the state file and
 program. If this process dies first, the child reads EOF and exits.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

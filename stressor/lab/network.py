@@ -3,8 +3,6 @@
 Pods on different hosts communicate over static routes, or over a VXLAN tunnel with static peers.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Run subprocesses with an argument list, a timeout and descriptive errors."""
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Mapping, Sequence
 from pathlib import Path

@@ -1,15 +1,13 @@
 """Check that this machine can run the lab. Each problem comes with a remedy."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from collections.abc import Callable, Iterable
 from pathlib import Path
 
 from stressor.lab import cgroups, golang, slow_disk
-from stressor.lab import paths as lab_paths
 from stressor.lab.errors import LabError, LabRefused
+from stressor.lab.paths import LabPaths
 from stressor.lab.process import run_unchecked
 
 COLD_DISK_GIB = 12
@@ -46,7 +44,7 @@ def _find_existing_ancestor(folder: Path) -> Path:
     return folder
 
 
-def check_disk_space(paths: lab_paths.LabPaths, is_cache_cold: bool) -> list[str]:
+def check_disk_space(paths: LabPaths, is_cache_cold: bool) -> list[str]:
     required_gib = COLD_DISK_GIB if is_cache_cold else WARM_DISK_GIB
     problems = []
     for folder in {_find_existing_ancestor(paths.cache), _find_existing_ancestor(paths.state)}:
@@ -122,7 +120,7 @@ def _check_cgroups() -> Iterable[str]:
         yield "no cgroups are mounted: mount -t cgroup2 none /sys/fs/cgroup"
 
 
-def check_requirements(paths: lab_paths.LabPaths, is_cache_cold: bool, *, overlay: bool = False) -> None:
+def check_requirements(paths: LabPaths, is_cache_cold: bool, *, overlay: bool = False) -> None:
     """Raise LabRefused with everything that is missing. `overlay` also requires VXLAN."""
     if os.geteuid() != 0:
         raise LabRefused("the lab needs root (namespaces, mounts, cgroups): run it with sudo")

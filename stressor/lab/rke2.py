@@ -6,8 +6,6 @@ reads a configuration file and serves HTTP on a separate port, and the API serve
 requests. The supervisor in `host_files` installs the API server's manifest from a template.
 """
 
-from __future__ import annotations
-
 import secrets
 import signal
 from collections.abc import Sequence

@@ -1,15 +1,13 @@
 """The read-only root filesystem that all hosts share, built once with debootstrap."""
 
-from __future__ import annotations
-
 import hashlib
 import shutil
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 
-from stressor.lab import paths as lab_paths
 from stressor.lab.errors import LabError
+from stressor.lab.paths import OPERATOR_USER, LabPaths
 from stressor.lab.process import run_checked, run_unchecked
 
 SUITE = "bookworm"
@@ -24,7 +22,7 @@ _ROOTFS_VERSION = "3"
 """Part of the cache key. Increment it when `_finalize_rootfs` changes."""
 
 
-def get_rootfs_path(paths: lab_paths.LabPaths) -> Path:
+def get_rootfs_path(paths: LabPaths) -> Path:
     text = " ".join([_ROOTFS_VERSION, SUITE, *PACKAGES])
     return paths.cache / "lab" / f"rootfs-{hashlib.sha256(text.encode()).hexdigest()[:12]}"
 
@@ -56,11 +54,11 @@ def _finalize_rootfs(root: Path) -> None:
     for name in ("var/cache/apt/archives", "var/lib/apt/lists", "usr/share/man", "usr/share/doc"):
         shutil.rmtree(root / name, ignore_errors=True)
     (root / "etc/machine-id").write_text("")
-    run_checked(["chroot", str(root), "useradd", "--create-home", "--shell=/bin/bash", lab_paths.OPERATOR_USER])
+    run_checked(["chroot", str(root), "useradd", "--create-home", "--shell=/bin/bash", OPERATOR_USER])
     (root / "etc/resolv.conf").write_text("")
 
 
-def build_rootfs(paths: lab_paths.LabPaths, progress: Callable[[str], None]) -> Path:
+def build_rootfs(paths: LabPaths, progress: Callable[[str], None]) -> Path:
     """Build the root filesystem unless it is cached. Raises LabError with debootstrap's output."""
     target = get_rootfs_path(paths)
     if target.exists():

@@ -5,8 +5,6 @@ lock and sleeps for the milliseconds currently in DELAY_FILE. Reads and writes a
 be held, which leaves its writers in state D, as on a failed disk.
 """
 
-from __future__ import annotations
-
 import contextlib
 import ctypes.util
 import os

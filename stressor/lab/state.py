@@ -6,6 +6,7 @@ however `up` ended. Removing a resource that was never created succeeds.
 
 from __future__ import annotations
 
+import fcntl
 import json
 import os
 import threading
@@ -189,8 +190,6 @@ def hold_lab_lock(state: Path) -> Iterator[None]:
 
     Raises LabError when another process holds it.
     """
-    import fcntl
-
     state.mkdir(parents=True, exist_ok=True)
     with (state / "lock").open("w") as handle:
         try:

@@ -4,21 +4,21 @@ from __future__ import annotations
 
 import os
 import sys
-import time
 from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
-from stressor.lab import build as building
+from stressor.lab import build as lab_build
 from stressor.lab import cluster, images, inventory, kubeadm, network, requirements, rke2, slow_disk
-from stressor.lab import host as hosting
-from stressor.lab import paths as lab_paths
+from stressor.lab import host as lab_host
 from stressor.lab.components import LabNode
 from stressor.lab.down import take_down
 from stressor.lab.errors import LabError, LabUnhealthy
 from stressor.lab.launch import launch_recorded
+from stressor.lab.paths import ETCD_VERSION, KUBERNETES_VERSION, LabHost, LabPaths, select_control_plane
+from stressor.lab.polling import poll_while
 from stressor.lab.presets import Flavour, ProfileName, get_profile
 from stressor.lab.state import LabRecord, LabState, is_alive, read_boot_id, write_atomic
 from stressor.state import known_clusters
@@ -55,12 +55,10 @@ def _read_capacity() -> kubeadm.MachineCapacity:
     return kubeadm.MachineCapacity(memory_bytes, os.sysconf("SC_NPROCESSORS_ONLN"))
 
 
-def _collect_facts(
-    paths: lab_paths.LabPaths, hosts: tuple[lab_paths.LabHost, ...], artifacts: building.LabArtifacts
-) -> dict[str, Any]:
+def _collect_facts(paths: LabPaths, hosts: tuple[LabHost, ...], artifacts: lab_build.LabArtifacts) -> dict[str, Any]:
     return {
-        "kubernetes": lab_paths.KUBERNETES_VERSION,
-        "etcd": lab_paths.ETCD_VERSION,
+        "kubernetes": KUBERNETES_VERSION,
+        "etcd": ETCD_VERSION,
         "load_image": artifacts.load_image,
         "images": list(artifacts.images),
         "programs": {name: str(path) for name, path in artifacts.programs.items()},
@@ -69,20 +67,20 @@ def _collect_facts(
         "known_hosts": str(paths.known_hosts),
         "client_key": str(paths.client_key),
         "spindle_delay_file": str(paths.slow_disk_delay_file),
-        "api_endpoints": [host.api_url for host in lab_paths.select_control_plane(hosts)],
+        "api_endpoints": [host.api_url for host in select_control_plane(hosts)],
         "addresses": {host.name: host.address for host in hosts},
     }
 
 
-def _mount_backing_tmpfs(state: LabState, paths: lab_paths.LabPaths) -> None:
+def _mount_backing_tmpfs(state: LabState, paths: LabPaths) -> None:
     """Back the slow disk with memory, so that only the configured delay counts.
 
     On the machine's disk, an idle etcd saw flushes over 0.5 s whenever other programs wrote.
     """
-    hosting.mount_recorded(state, ["-t", "tmpfs", "-o", _TMPFS_SIZE, "stressor-lab"], paths.slow_disk_backing)
+    lab_host.mount_recorded(state, ["-t", "tmpfs", "-o", _TMPFS_SIZE, "stressor-lab"], paths.slow_disk_backing)
 
 
-def _start_slow_disk(state: LabState, paths: lab_paths.LabPaths) -> None:
+def _start_slow_disk(state: LabState, paths: LabPaths) -> None:
     """Start the shared slow disk and wait until it is mounted."""
     paths.slow_disk_mount.mkdir(parents=True, exist_ok=True)
     slow_disk.set_delay_ms(paths.slow_disk_delay_file, slow_disk.DEFAULT_DELAY_MS)
@@ -92,30 +90,28 @@ def _start_slow_disk(state: LabState, paths: lab_paths.LabPaths) -> None:
     package_root = str(Path(__file__).resolve().parents[2])
     env = {"PYTHONPATH": package_root, "PYTHONDONTWRITEBYTECODE": "1"}
     process = launch_recorded(state, "spindle", argv, paths.logs / "spindle.log", env=env)
-    deadline = time.monotonic() + _MOUNT_LIMIT_S
-    while not os.path.ismount(paths.slow_disk_mount):
-        if not is_alive(process) or time.monotonic() > deadline:
-            raise LabError(f"the slow disk did not mount: see {paths.logs}/spindle.log")
-        time.sleep(0.05)
+    poll_while(lambda: is_alive(process) and not os.path.ismount(paths.slow_disk_mount), _MOUNT_LIMIT_S, 0.05)
+    if not os.path.ismount(paths.slow_disk_mount):
+        raise LabError(f"the slow disk did not mount: see {paths.logs}/spindle.log")
 
 
-def _run_in_parallel(work: Callable[[lab_paths.LabHost], None], hosts: Iterable[lab_paths.LabHost]) -> None:
+def _run_in_parallel(work: Callable[[LabHost], None], hosts: Iterable[LabHost]) -> None:
     """Run `work` for all hosts. Raises the first error after all have finished."""
     with ThreadPoolExecutor(max_workers=8) as pool:
         for future in [pool.submit(work, host) for host in hosts]:
             future.result()
 
 
-def _disable_tunnel_offloads(state: LabState, node: lab_paths.LabHost) -> None:
+def _disable_tunnel_offloads(state: LabState, node: LabHost) -> None:
     for argv in network.NO_TUNNEL_OFFLOADS:
-        hosting.run_in_host(state, node, argv)
+        lab_host.run_in_host(state, node, argv)
 
 
 def _start_cluster(
     state: LabState,
-    paths: lab_paths.LabPaths,
-    hosts: tuple[lab_paths.LabHost, ...],
-    artifacts: building.LabArtifacts,
+    paths: LabPaths,
+    hosts: tuple[LabHost, ...],
+    artifacts: lab_build.LabArtifacts,
     progress: ProgressCallback,
 ) -> None:
     nodes = tuple(host for host in hosts if host.is_node)
@@ -124,19 +120,19 @@ def _start_cluster(
     progress("slow disk, network and host folders: usually 2 s")
     network.create_network(state, hosts)
     _mount_backing_tmpfs(state, paths)
-    _run_in_parallel(lambda host: hosting.prepare_host(state, paths, host, hosts, artifacts), hosts)
+    _run_in_parallel(lambda host: lab_host.prepare_host(state, paths, host, hosts, artifacts), hosts)
     _start_slow_disk(state, paths)
     progress(f"{len(hosts)} hosts: usually 3 s")
-    _run_in_parallel(lambda host: hosting.boot_host(state, paths, host, artifacts, share), hosts)
-    _run_in_parallel(lambda host: hosting.wait_booted(paths, host), hosts)
+    _run_in_parallel(lambda host: lab_host.boot_host(state, paths, host, artifacts, share), hosts)
+    _run_in_parallel(lambda host: lab_host.wait_booted(paths, host), hosts)
     if state.profile.overlay:
         _run_in_parallel(lambda node: _disable_tunnel_offloads(state, node), nodes)
     if state.layout.etcd_unit:
         progress("etcd as a unit on each control-plane node: usually 3 s")
-        cluster.start_etcd_units(state, paths, lab_paths.select_control_plane(nodes), capacity)
+        cluster.start_etcd_units(state, paths, select_control_plane(nodes), capacity)
     progress(f"kubeadm init on {nodes[0].name}: usually 8 s")
     cluster.init_cluster(state, paths, nodes, capacity)
-    for node in lab_paths.select_control_plane(nodes)[1:]:
+    for node in select_control_plane(nodes)[1:]:
         progress(f"kubeadm join of {node.name}: usually 10-20 s")
         cluster.join_node(state, paths, nodes[0], node)
     if workers := tuple(node for node in nodes if node.worker_only):
@@ -144,7 +140,7 @@ def _start_cluster(
         _run_in_parallel(lambda worker: cluster.join_node(state, paths, nodes[0], worker), workers)
     if state.record.flavour == Flavour.RKE2:
         progress("restarting the control plane as an imitation of RKE2: usually 45 s")
-        control_plane = lab_paths.select_control_plane(nodes)
+        control_plane = select_control_plane(nodes)
         rke2.convert_control_plane([LabNode(state, paths, node) for node in control_plane])
     progress("waiting until all nodes are Ready and all etcd members healthy")
     cluster.wait_healthy(state, paths, artifacts.programs["kubectl"], hosts)
@@ -152,7 +148,7 @@ def _start_cluster(
     slow_disk.set_delay_ms(paths.slow_disk_delay_file, state.profile.flush_ms)
 
 
-def find_lab_problems(state: LabState, paths: lab_paths.LabPaths) -> tuple[str, ...]:
+def find_lab_problems(state: LabState, paths: LabPaths) -> tuple[str, ...]:
     """Return the lab's problems; empty if it is healthy. Never raises."""
     record = state.record
     if record.boot_id != read_boot_id():
@@ -165,19 +161,7 @@ def find_lab_problems(state: LabState, paths: lab_paths.LabPaths) -> tuple[str, 
     return cluster.find_cluster_problems(state, paths, Path(record.facts["programs"]["kubectl"]), record.hosts)
 
 
-def _wait_for_recovery(
-    state: LabState, paths: lab_paths.LabPaths, progress: ProgressCallback, problems: tuple[str, ...]
-) -> tuple[str, ...]:
-    """Return the problems that remain after up to 60 s. Members and leases take time to recover."""
-    progress("the lab is running but not healthy yet: " + "; ".join(problems))
-    deadline = time.monotonic() + _RECOVERY_LIMIT_S
-    while problems and time.monotonic() < deadline:
-        time.sleep(1.0)
-        problems = find_lab_problems(state, paths)
-    return problems
-
-
-def _can_reuse_lab(state: LabState, paths: lab_paths.LabPaths, spec: LabSpec, progress: ProgressCallback) -> bool:
+def _can_reuse_lab(state: LabState, paths: LabPaths, spec: LabSpec, progress: ProgressCallback) -> bool:
     """Return whether the existing lab matches `spec` and is healthy."""
     record = state.record
     existing = (record.nodes, record.flavour, record.profile)
@@ -191,25 +175,24 @@ def _can_reuse_lab(state: LabState, paths: lab_paths.LabPaths, spec: LabSpec, pr
     if record.phase == "up" and running:
         if paths.faults_file.exists():
             raise LabUnhealthy("the lab has injected faults; run `stressor lab heal` first: " + problems[0])
-        problems = _wait_for_recovery(state, paths, progress, problems)
+        progress("the lab is running but not healthy yet: " + "; ".join(problems))
+        problems = poll_while(lambda: find_lab_problems(state, paths), _RECOVERY_LIMIT_S, 1.0)
         if not problems:
             return True
     progress("cleaning up an earlier lab: " + "; ".join(problems))
     return False
 
 
-def _write_inventory(
-    state: LabState, paths: lab_paths.LabPaths, hosts: tuple[lab_paths.LabHost, ...], load_image: str
-) -> None:
+def _write_inventory(state: LabState, paths: LabPaths, hosts: tuple[LabHost, ...], load_image: str) -> None:
     hypervisor = state.profile.hypervisor
     text = inventory.render_lab_inventory(paths, hosts, load_image, state.layout, hypervisor)
     write_atomic(paths.inventory, text)
 
 
-def _renew_load_image(state: LabState, paths: lab_paths.LabPaths, progress: ProgressCallback) -> None:
+def _renew_load_image(state: LabState, paths: LabPaths, progress: ProgressCallback) -> None:
     """Import a new load image into the running nodes if `image/` has changed."""
     facts = state.record.facts
-    image = building.describe_load_image(paths)
+    image = lab_build.describe_load_image(paths)
     if image.name == facts["load_image"]:
         return
     progress(f"importing {image.name} into the running nodes: usually 5 s")
@@ -217,13 +200,13 @@ def _renew_load_image(state: LabState, paths: lab_paths.LabPaths, progress: Prog
     tar = paths.state / image.file_name
     images.write_image(image, tar)
     nodes = tuple(host for host in hosts if host.is_node)
-    _run_in_parallel(lambda host: hosting.import_image(state, paths, host, tar), nodes)
+    _run_in_parallel(lambda host: lab_host.import_image(state, paths, host, tar), nodes)
     tar.unlink()
     _write_inventory(state, paths, hosts, image.name)
     state.update(facts={**facts, "load_image": image.name})
 
 
-def bring_up(paths: lab_paths.LabPaths, spec: LabSpec, progress: ProgressCallback) -> LabRecord:
+def bring_up(paths: LabPaths, spec: LabSpec, progress: ProgressCallback) -> LabRecord:
     """Start the lab unless it is already healthy, and return its record.
 
     Raises LabRefused (requirements not met, names in use), LabUnhealthy or LabError.
@@ -236,11 +219,11 @@ def bring_up(paths: lab_paths.LabPaths, spec: LabSpec, progress: ProgressCallbac
             return state.record
         take_down(paths, progress)
     lab_profile = get_profile(str(spec.profile))
-    requirements.check_requirements(paths, building.is_cache_cold(paths), overlay=lab_profile.overlay)
+    requirements.check_requirements(paths, lab_build.is_cache_cold(paths), overlay=lab_profile.overlay)
     hosts = lab_profile.list_hosts(spec.nodes)
     network.require_names_free(hosts)
-    artifacts = building.build_artifacts(paths, progress)
-    hosting.ensure_ssh_keys(paths, hosts)
+    artifacts = lab_build.build_artifacts(paths, progress)
+    lab_host.ensure_ssh_keys(paths, hosts)
     record = LabRecord(
         boot_id=read_boot_id(),
         phase="starting",

@@ -12,16 +12,17 @@ import shutil
 import signal
 import socket
 import stat
-import time
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path, PurePosixPath
 
 from stressor.lab import host, host_files, images, rootfs
-from stressor.lab import paths as lab_paths
 from stressor.lab.errors import LabError, LabRefused
+from stressor.lab.host import has_ssh_banner
 from stressor.lab.launch import launch_recorded, signal_process, wait_for_exit
+from stressor.lab.paths import CONTROL_ADDRESS, LabPaths
+from stressor.lab.polling import poll_while
 from stressor.lab.process import run_checked
 from stressor.lab.state import LabProcess, LabRecord, LabState, hold_lab_lock, is_alive, read_boot_id, read_start_time
 from stressor.model import Host, Route
@@ -115,7 +116,7 @@ exec busybox switch_root /disk /sbin/init
 """
 
 
-def get_vm_image_path(paths: lab_paths.LabPaths) -> Path:
+def get_vm_image_path(paths: LabPaths) -> Path:
     text = " ".join([_VM_IMAGE_VERSION, rootfs.get_rootfs_path(paths).name, KERNEL_PACKAGE, *VM_PACKAGES, *_MODULES])
     return paths.cache / "lab" / f"vm-{hashlib.sha256(text.encode()).hexdigest()[:12]}"
 
@@ -177,7 +178,7 @@ def _make_bootable(root: Path, kernel: Path) -> None:
     run_checked(["chroot", str(root), "grub-mkimage", *loader])
 
 
-def build_vm_image(paths: lab_paths.LabPaths, progress: Callable[[str], None]) -> Path:
+def build_vm_image(paths: LabPaths, progress: Callable[[str], None]) -> Path:
     """Return the directory with `loader` and `disk`, building it unless cached. Raises LabError."""
     target = get_vm_image_path(paths)
     if target.exists():
@@ -250,20 +251,20 @@ class VmSpec:
     allowed_targets: tuple[tuple[str, int], ...] = ()
 
 
-def _get_vms_dir(paths: lab_paths.LabPaths) -> Path:
+def _get_vms_dir(paths: LabPaths) -> Path:
     return paths.state / "vm"
 
 
-def _get_state_file(paths: lab_paths.LabPaths, name: str) -> Path:
+def _get_state_file(paths: LabPaths, name: str) -> Path:
     return _get_vms_dir(paths) / f"{name}.json"
 
 
-def _get_vm_dir(paths: lab_paths.LabPaths, name: str) -> Path:
+def _get_vm_dir(paths: LabPaths, name: str) -> Path:
     """Return the directory for one VM's keys, seed and log, which is deleted when it stops."""
     return _get_vms_dir(paths) / name
 
 
-def stop_orphaned_vms(paths: lab_paths.LabPaths) -> None:
+def stop_orphaned_vms(paths: LabPaths) -> None:
     """Stop the VMs whose owner process has exited."""
     for path in sorted(_get_vms_dir(paths).glob("*.json")):
         state = LabState.load(path)
@@ -290,7 +291,7 @@ def _stop_vm(state: LabState, vm_dir: Path) -> None:
     state.remove()
 
 
-def _claim_vm_name(paths: lab_paths.LabPaths, name: str) -> LabState:
+def _claim_vm_name(paths: LabPaths, name: str) -> LabState:
     """Create the state file of a new VM. Raises LabRefused if the name is in use."""
     with hold_lab_lock(_get_vms_dir(paths)):
         stop_orphaned_vms(paths)
@@ -325,7 +326,7 @@ def _build_seed_archive(machine: VmSpec, vm_dir: Path) -> bytes:
 
 def _build_netdev(machine: VmSpec, ssh_port: int) -> str:
     options = ["user,id=lan,restrict=on", f"hostfwd=tcp:127.0.0.1:{ssh_port}-:22"]
-    options += (f"hostfwd=tcp:{lab_paths.CONTROL_ADDRESS}:{port}-:{port}" for port in machine.exposed_ports)
+    options += (f"hostfwd=tcp:{CONTROL_ADDRESS}:{port}-:{port}" for port in machine.exposed_ports)
     for address, port in machine.allowed_targets:
         options.append(f"guestfwd=tcp:{GUEST_FORWARD_ADDRESS}:{port}-cmd:busybox nc {address} {port}")
     return ",".join(options)
@@ -362,27 +363,21 @@ def _start_vm(state: LabState, machine: VmSpec, vm_dir: Path, image: Path) -> Ro
     return Route("127.0.0.1", port, "root", key_path=str(vm_dir / "login"), host_key=host_key)
 
 
-def _read_banner(port: int) -> bytes:
-    """Return sshd's banner. qemu accepts immediately, but is silent until the guest listens."""
-    with suppress(OSError), socket.create_connection(("127.0.0.1", port), 2.0) as peer:
-        peer.settimeout(2.0)
-        return peer.recv(64)
-    return b""
-
-
 def _wait_booted(state: LabState, vm_dir: Path, route: Route) -> None:
+    """Wait for sshd's banner: qemu accepts connections immediately, but is silent until the guest listens."""
     machine = state.find_process(QEMU_PROGRAM)
-    until_s = time.monotonic() + _BOOT_LIMIT_S
-    while not _read_banner(route.port).startswith(b"SSH-"):
-        timed_out = time.monotonic() > until_s
-        if timed_out or machine is None or not is_alive(machine):
-            log_tail = (vm_dir / "log").read_text(errors="replace")[-2000:]
-            raise LabError(f"the virtual machine {'did not boot in time' if timed_out else 'exited'}: {log_tail}")
-        time.sleep(0.2)
+
+    def is_running() -> bool:
+        return machine is not None and is_alive(machine)
+
+    poll_while(lambda: is_running() and not has_ssh_banner("127.0.0.1", route.port, 2.0), _BOOT_LIMIT_S, 0.2)
+    if not has_ssh_banner("127.0.0.1", route.port, 10.0):
+        log_tail = (vm_dir / "log").read_text(errors="replace")[-2000:]
+        raise LabError(f"the virtual machine {'did not boot in time' if is_running() else 'exited'}: {log_tail}")
 
 
 @contextmanager
-def run_vm(paths: lab_paths.LabPaths, progress: VmProgressCallback, machine: VmSpec) -> Iterator[Host]:
+def run_vm(paths: LabPaths, progress: VmProgressCallback, machine: VmSpec) -> Iterator[Host]:
     """Boot a VM, yield it as a host with a root login and a pinned key, and remove it afterwards.
 
     Raises LabRefused (qemu is missing, or the name is in use) or LabError.

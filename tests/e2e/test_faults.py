@@ -84,7 +84,7 @@ def test_faulty_api_connection_ends_with_a_correct_verdict(lab_setup: LabSetup, 
         lab_setup.use_kubeconfig(kubeconfig)
         with run_until_loaded(lab_setup) as run, tcp_proxy.with_fault(fault):
             assert run.wait_for_exit(120.0) == (0 if fault == "slow" else 99), run.read_output()
-            assert fault == "slow" or "results cannot be read" in run.read_output(), run.read_output()
+            assert fault == "slow" or "cannot read results" in run.read_output(), run.read_output()
 
 
 @pytest.mark.parametrize("fault", ["reset", "half-open"])
@@ -224,7 +224,7 @@ def test_read_only_state_disk_stops_the_run(lab_setup: LabSetup) -> None:
             print(f"\n{args[0]}: exit {result.returncode}: {result.stderr}")
             assert result.returncode != 0
             assert str(state) in result.stderr
-            assert "unforeseen" not in result.stderr
+            assert "For a bug report" not in result.stderr
 
 
 def test_no_secret_is_written_or_shown(lab_setup: LabSetup, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -8,7 +8,7 @@ import urllib.request
 
 import pytest
 
-from stressor.lab import host as hosting
+from stressor.lab import host as lab_host
 from tests.lab.conftest import LabDriver, wait_until
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(4000)]
@@ -27,7 +27,7 @@ def _is_api_live(lab: LabDriver, name: str) -> bool:
 
 
 def _has_ssh_banner(lab: LabDriver, name: str) -> bool:
-    return hosting.read_ssh_banner(lab.get_host(name), 1.5).startswith("SSH-")
+    return lab_host.has_ssh_banner(lab.get_host(name).address, 22, 1.5)
 
 
 @pytest.mark.parametrize(("fault", "name"), [("sshd", "node2"), ("freeze", "node3")])
