@@ -23,7 +23,7 @@ COMMANDS: Mapping[str, tuple[str, str]] = MappingProxyType(
     {
         "abort": ("stressor.abort.cli:abort", "Stop all load over SSH and verify that it is gone"),
         "changepoints": ("stressor.regression.cli:changepoints_command", "Find the run in which a metric regressed"),
-        "cleanup": ("stressor.run.cleanup:cleanup", "Remove a run's Jobs, namespace and host files"),
+        "cleanup": ("stressor.run.cleanup.cli:cleanup", "Remove a run's Jobs, namespace and host files"),
         "compare": ("stressor.history.cli:compare_command", "Compare the results of two runs"),
         "completion": ("stressor.manual:completion", "Print a completion script for bash, zsh or fish"),
         "config": ("stressor.config.cli:config", "Show the effective settings and their sources"),
@@ -47,11 +47,11 @@ COMMANDS: Mapping[str, tuple[str, str]] = MappingProxyType(
         "preflight": ("stressor.preflight.cli:preflight", "Check that load can be started and stopped safely"),
         "psi": ("stressor.psi.cli:psi", "Check kubelet PSI metrics and measure their overhead"),
         "profile": ("stressor.profiling.cli:profile", "Collect and compare Go CPU profiles (pprof)"),
-        "pull": ("stressor.run.prepull:pull", "Pull the load image onto the nodes and time it"),
+        "pull": ("stressor.run.pull.cli:pull", "Pull the load image onto the nodes and time it"),
         "recover": ("stressor.etcd.cli.recover:recover", "Restore etcd quorum over SSH"),
         "report": ("stressor.report.cli:report_command", "Show the results of a run"),
         "run": ("stressor.run.cli:run", "Run a load test, stopping it if a limit is breached"),
-        "unlock": ("stressor.run.unlock:unlock", "Release the cluster lock of a finished run"),
+        "unlock": ("stressor.run.unlock.cli:unlock", "Release the cluster lock of a finished run"),
         "status": ("stressor.report.cli:status_command", "Show the progress of a run"),
         "watch": ("stressor.run.watch.cli:watch", "Follow a run live in the terminal or a browser"),
     }

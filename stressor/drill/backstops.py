@@ -10,21 +10,15 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 
+from stressor.abort.fencing import check_fence_command
 from stressor.abort.kill import KILL_DEADLINE_S, SshKiller, evaluate_kill_outcome
 from stressor.common.checks import build_script_argv, parse_facts
 from stressor.common.clock import Clock
-from stressor.drill import canary as drill_canary
-from stressor.drill.canary import (
-    CANARY_LIFETIME_S,
-    DETECT_TIMEOUT_S,
-    INTERRUPTED_DETAIL,
-    Canary,
-    DrillGuard,
-    DrillWorkers,
-    NotTestedError,
-    arm_drill_guard,
-)
+from stressor.common.polling import poll_until
+from stressor.drill.canary import CANARY_LIFETIME_S, Canary, is_canary_gone, start_canary
+from stressor.drill.guard import DETECT_TIMEOUT_S, DrillGuard, NotTestedError, arm_drill_guard
 from stressor.drill.model import Backstop, BackstopResult, DrillVerdict, KillReport, find_kill_problem
+from stressor.drill.workers import INTERRUPTED_DETAIL, DrillWorkers
 from stressor.guard.cleanup import clean_up_host
 from stressor.guard.script import STATE_DIR
 from stressor.model import PROVEN, Host
@@ -34,6 +28,8 @@ POLL_INTERVAL_S = 0.3
 END_DEADLINE_S = 10.0
 EXPIRY_MARGIN_S = 5.0
 """A canary found dead this close to its timeout may simply have expired."""
+FENCE_CHECK_TIMEOUT_S = 30.0
+"""ipmitool makes 4 attempts of a few seconds each; a cloud client fetches a token first."""
 
 # Stop all of the guard's processes before killing them, so that none notices another's exit and kills the canary. The
 # pid and start time come from the guard's pid file.
@@ -166,7 +162,7 @@ class BackstopDrill:
             return DrillVerdict.FAILED, None, "no proof arrived at the guard's deadline"
         if guard.tripped not in (None, "deadline"):
             raise NotTestedError(f"the guard tripped early: {guard.tripped}")
-        return _evaluate_backstop_kill(KillReport(proof, took_s), self._is_gone(remote, started.canary))
+        return _evaluate_backstop_kill(KillReport(proof, took_s), is_canary_gone(remote, started.canary))
 
     def _test_timer(self, remote: Remote, run: str) -> _TestOutcome:
         """Test the systemd timer alone, with guard and channel gone."""
@@ -178,7 +174,7 @@ class BackstopDrill:
         guard.channel.close()
         if not ended:
             raise NotTestedError("the guard could not be stopped before the test")
-        if self._is_gone(remote, started.canary) is not False:
+        if is_canary_gone(remote, started.canary) is not False:
             raise NotTestedError("the canary was gone before its timer was due")
         if self.clock.now_s() >= guard.deadline_s:
             raise NotTestedError("host too slow: the timer was due before the guard was gone")
@@ -191,7 +187,7 @@ class BackstopDrill:
         argv = ("sh", f"{STATE_DIR}/{run}/kill.sh")
         proof = evaluate_kill_outcome(remote.host.name, remote.run(argv, deadline_s=KILL_DEADLINE_S))
         took_s = self.clock.now_s() - began_s
-        return _evaluate_backstop_kill(KillReport(proof, took_s), self._is_gone(remote, started.canary))
+        return _evaluate_backstop_kill(KillReport(proof, took_s), is_canary_gone(remote, started.canary))
 
     def _test_late_load(self, remote: Remote, run: str) -> _TestOutcome:
         """Check that load that starts after an abort is killed too."""
@@ -203,7 +199,7 @@ class BackstopDrill:
         """Start a canary and abort it over a new SSH connection. Raises NotTestedError if that fails."""
         started = self._start_canary(remote, run)
         proof = self.killer.kill(remote.host, run, "drill", lifetime_s)
-        reason = find_kill_problem(KillReport(proof, None), self._is_gone(remote, started.canary))
+        reason = find_kill_problem(KillReport(proof, None), is_canary_gone(remote, started.canary))
         if reason:
             raise NotTestedError(f"the preceding abort was not proven: {reason}")
 
@@ -216,30 +212,29 @@ class BackstopDrill:
         if not self.workers.register_run(remote.host, run):
             raise NotTestedError(INTERRUPTED_DETAIL)
         started_s = self.clock.now_s()
-        canary = drill_canary.start_canary(remote, run, is_second=is_second)
+        canary = start_canary(remote, run, is_second=is_second)
         if isinstance(canary, str):
             raise NotTestedError(canary)
         self.workers.register_canary(canary)
         return StartedCanary(canary, started_s)
 
-    def _is_gone(self, remote: Remote, canary: Canary) -> bool | None:
-        return drill_canary.is_canary_gone(remote, canary)
-
     def _wait_until_gone(
         self, remote: Remote, started: StartedCanary, since_s: float, timeout_s: float
     ) -> _TestOutcome:
         """Poll until the canary is gone, for at most `timeout_s` after `since_s`."""
-        while True:
-            gone = self._is_gone(remote, started.canary)
-            now_s = self.clock.now_s()
-            took_s = max(0.0, now_s - since_s)
-            if gone and now_s - started.started_s > CANARY_LIFETIME_S - EXPIRY_MARGIN_S:
-                raise NotTestedError("host too slow: the canary may have expired")
-            if gone:
-                return DrillVerdict.PROVEN, took_s, ""
-            if took_s > timeout_s:
-                break
-            self.pause(POLL_INTERVAL_S)
+        gone = poll_until(
+            partial(is_canary_gone, remote, started.canary),
+            bool,
+            is_expired=lambda: self.clock.now_s() - since_s > timeout_s,
+            interval_s=POLL_INTERVAL_S,
+            sleep=self.pause,
+        )
+        now_s = self.clock.now_s()
+        took_s = max(0.0, now_s - since_s)
+        if gone and now_s - started.started_s > CANARY_LIFETIME_S - EXPIRY_MARGIN_S:
+            raise NotTestedError("host too slow: the canary may have expired")
+        if gone:
+            return DrillVerdict.PROVEN, took_s, ""
         if gone is None:
             raise NotTestedError("could not confirm that the canary is gone")
         return DrillVerdict.FAILED, took_s, f"the canary is still running after {took_s:.1f} s (limit {timeout_s:g} s)"
@@ -265,3 +260,16 @@ def _evaluate_backstop_kill(kill: KillReport, gone: bool | None) -> _TestOutcome
     if gone is None:
         raise NotTestedError(reason)
     return (DrillVerdict.FAILED if reason else DrillVerdict.PROVEN), kill.took_s, reason
+
+
+def run_fence_drill(hosts: Sequence[Host], workers: DrillWorkers) -> Iterator[BackstopResult]:
+    """Run the harmless form of each host's fence command. Hosts without one get no result."""
+
+    def check_host(host: Host) -> Iterable[BackstopResult]:
+        outcome = check_fence_command(host, FENCE_CHECK_TIMEOUT_S)
+        verdict = {True: DrillVerdict.PROVEN, False: DrillVerdict.FAILED, None: DrillVerdict.UNKNOWN}[outcome.works]
+        yield BackstopResult(
+            host.name, Backstop.FENCE, verdict, outcome.took_s, "" if outcome.works else outcome.detail
+        )
+
+    return workers.stream_results(check_host, [host for host in hosts if host.fence])

@@ -7,7 +7,7 @@ the result is unknown.
 
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
@@ -17,9 +17,11 @@ from stressor.cluster.connect import fetch_hostname_labels, open_cluster
 from stressor.cluster.identity import verify_cluster_identity
 from stressor.cluster.lock import ClusterLock, get_lock_holder_id
 from stressor.common.clock import BootClock, Clock
+from stressor.common.polling import poll_until
 from stressor.controller.pod_start import describe_cause
-from stressor.drill.canary import INTERRUPTED_DETAIL, DrillGuard, DrillWorkers, NotTestedError, arm_drill_guard
+from stressor.drill.guard import DrillGuard, NotTestedError, arm_drill_guard
 from stressor.drill.model import Backstop, BackstopResult, DrillVerdict, KillReport, find_kill_problem
+from stressor.drill.workers import INTERRUPTED_DETAIL, DrillWorkers
 from stressor.errors import ConfigError, KubeError, LockHeld, Refused
 from stressor.guard.cleanup import clean_up_host
 from stressor.kube.job import LoadRequirements, build_job_manifest, build_job_name, build_namespace_manifests
@@ -30,6 +32,7 @@ from stressor.model import PROVEN, Host, HostState, Inventory, Role, Step, Toler
 from stressor.ssh.base import Remote
 from stressor.ssh.connect import connect
 
+API_DEADLINE_S = 5.0
 KILLED_STEP, EXPIRING_STEP = 0, 1
 """Step indexes of the Job that is killed and of the Job that its entry point ends."""
 TIMEOUT_EXIT_CODES = frozenset({124, 143})
@@ -44,7 +47,7 @@ class JobDrillTimeouts:
     pod to start. `load_s`: the Jobs' deadline. `delete_s`: namespace deletion.
     """
 
-    api_s: float = 5.0
+    api_s: float = API_DEADLINE_S
     arm_s: float = 25.0
     pod_s: float = 30.0
     entry_s: float = 12.0
@@ -86,7 +89,7 @@ class JobDrill:
             self._require_cluster()
             lock = ClusterLock.acquire(self.kube, self.holder, self._run_id, lambda _topic, _text: None)
         except (KubeError, LockHeld) as error:
-            yield from build_untested_results(nodes, f"API: {_get_first_line(error)}")
+            yield from build_untested_results(nodes, _describe_api_error(error))
             return
         try:
             yield from self._run_under_lock(nodes)
@@ -145,7 +148,7 @@ class JobDrill:
             end_by_unix_s = self._create_jobs(hosts)
             ended = tuple(self._wait_for_expiry(hosts, end_by_unix_s))
         except KubeError as error:
-            return build_untested_results(hosts, f"API: {_get_first_line(error)}")
+            return build_untested_results(hosts, _describe_api_error(error))
         killed = self.workers.map_items(lambda host: self._test_guard_kill(host, guards[host.name]), hosts)
         return (*ended, *killed)
 
@@ -192,13 +195,22 @@ class JobDrill:
         took_s: dict[str, float] = {}
         pods: dict[str, PodFacts] = {}
         give_up_unix_s = end_by_unix_s + self.timeouts.proof_s
-        while len(took_s) < len(jobs) and self.clock.unix_s() < give_up_unix_s:
+
+        def count_ended_pods() -> int:
             for pod in self.kube.list_pods(self._run_id, deadline_s=self.timeouts.api_s):
                 if pod.job in jobs and pod.job not in took_s:
                     pods[pod.job] = pod
                     if pod.exit_code is not None:
                         took_s[pod.job] = max(0.0, self.clock.unix_s() - end_by_unix_s)
-            self.pause(self.timeouts.poll_s)
+            return len(took_s)
+
+        poll_until(
+            count_ended_pods,
+            lambda count: count == len(jobs),
+            is_expired=lambda: self.clock.unix_s() >= give_up_unix_s,
+            interval_s=self.timeouts.poll_s,
+            sleep=self.pause,
+        )
         for job, host in jobs.items():
             yield _evaluate_entry_timeout(host, pods.get(job), took_s.get(job))
 
@@ -223,15 +235,15 @@ class JobDrill:
         reason = find_kill_problem(KillReport(proof, took_s), gone)
         if gone is None:
             return replace(result, took_s=took_s, detail=f"not tested: {reason}")
-        evidence = DrillVerdict.FAILED if reason else DrillVerdict.PROVEN
-        return replace(result, verdict=evidence, took_s=took_s, detail=reason)
+        verdict = DrillVerdict.FAILED if reason else DrillVerdict.PROVEN
+        return replace(result, verdict=verdict, took_s=took_s, detail=reason)
 
     def _explain_missing_pod(self, host: Host) -> str:
         job = build_job_name(self._run_id, KILLED_STEP, self.hostname[host.name])
         try:
             pods = self.kube.list_pods(self._run_id, deadline_s=self.timeouts.api_s)
         except KubeError as error:
-            return f"the guard saw no pod; API: {_get_first_line(error)}"
+            return f"the guard saw no pod; {_describe_api_error(error)}"
         states = [f"{pod.phase} {pod.reason}".strip() for pod in pods if pod.job == job]
         cause = JobInspector(self.kube, self._run_id, self.clock).diagnose_now(job, host.name, pods)
         status = describe_cause(cause) if cause else "".join(states) or "none"
@@ -242,7 +254,7 @@ class JobDrill:
         try:
             leftovers = self.kube.delete_run(self._run_id, deadline_s=deadline_s).remaining
         except KubeError as error:
-            return f"API: {_get_first_line(error)}"
+            return _describe_api_error(error)
         return ", ".join(f"{resource.kind} {resource.name}" for resource in leftovers) or None
 
     def _clean_up_host(self, host: Host, remote: Remote, results: Sequence[BackstopResult]) -> None:
@@ -281,24 +293,19 @@ def _fail_on_leftovers(result: BackstopResult, leftovers: str) -> BackstopResult
         return result
     text = f"{result.detail}; " if result.detail else ""
     detail = f"{text}its namespace was not removed: {leftovers}"
-    evidence = DrillVerdict.FAILED if result.verdict is DrillVerdict.PROVEN else result.verdict
-    return replace(result, verdict=evidence, detail=detail)
+    verdict = DrillVerdict.FAILED if result.verdict is DrillVerdict.PROVEN else result.verdict
+    return replace(result, verdict=verdict, detail=detail)
 
 
 def _release_guard(guard: DrillGuard, *, kill: bool) -> None:
-    if kill:
-        try:
+    with suppress(NotTestedError):
+        if kill:
             guard.send_command("kill interrupted")
-        except NotTestedError:
-            return
-    guard.quit()
+        guard.quit()
 
 
-def _get_first_line(error: Exception) -> str:
-    return str(error).partition("\n")[0]
-
-
-API_DEADLINE_S = 5.0
+def _describe_api_error(error: Exception) -> str:
+    return "API: " + str(error).partition("\n")[0]
 
 
 def run_job_drill(
@@ -315,7 +322,7 @@ def run_job_drill(
         nodes = fetch_hostname_labels(inventory, kube, API_DEADLINE_S)
         verify_cluster_identity(state_dir, inventory, kube)
     except (ConfigError, KubeError, Refused) as error:
-        return build_untested_results(load_hosts, f"API: {str(error).partition(chr(10))[0]}")
+        return build_untested_results(load_hosts, _describe_api_error(error))
     job = JobDrill(
         name,
         kube,

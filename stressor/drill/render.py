@@ -1,16 +1,14 @@
 """Text and JSON output of `stressor drill`."""
 
-import json
 from collections.abc import Sequence
 
-from stressor.common.text import RULE, escape_to_ascii, format_row
+from stressor.common.text import RULE, escape_to_ascii, format_row, render_json_document
 from stressor.drill.canary import CanaryIsolation
 from stressor.drill.model import BackstopResult, DrillVerdict, KillMethod, KillResult, get_backstop_key
 from stressor.errors import ExitCode
 from stressor.journal.writer import encode_value
 from stressor.model import Host, Inventory
 
-SCHEMA_VERSION = 1
 _VERDICT_LABELS = {
     ExitCode.PASS: ("PASS", "pass"),
     ExitCode.INCONCLUSIVE: ("UNKNOWN", "unknown"),
@@ -72,11 +70,7 @@ def format_drill_summary(
 
 
 def _suggest_next_command(code: ExitCode) -> str:
-    return "stressor preflight --only login" if _is_failure(code) else "stressor preflight"
-
-
-def _is_failure(code: ExitCode) -> bool:
-    return code is ExitCode.UNVERIFIED_HOSTS
+    return "stressor preflight --only login" if code is ExitCode.UNVERIFIED_HOSTS else "stressor preflight"
 
 
 def format_drill_json(
@@ -84,16 +78,12 @@ def format_drill_json(
 ) -> str:
     """`hosts` holds the duration in seconds of every test on each host."""
     data = {
-        "schema_version": SCHEMA_VERSION,
-        "verdict": _VERDICT_LABELS[code][1],
-        "exit_code": int(code),
-        "next_command": _suggest_next_command(code),
         "cluster": inventory.cluster,
         "trials": [encode_value(kill) for kill in kills],
         "rehearsals": [encode_value(result) for result in backstops],
         "hosts": _collect_durations(kills, backstops),
     }
-    return json.dumps(data, indent=2, allow_nan=False)
+    return render_json_document(_VERDICT_LABELS[code][1], code, _suggest_next_command(code), data)
 
 
 def _collect_durations(

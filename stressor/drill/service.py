@@ -1,368 +1,174 @@
-"""Run a drill: kill a canary on every host with each abort method, and test the fence commands.
+"""Run a drill: test every abort method on a harmless process, and record the results in the lifeline file.
 
-The three methods run in sequence, on all hosts at once: an armed guard, a new SSH connection, and the abort script.
-Each uses its own run ID, because a tombstone would make the next guard refuse. A method is proven when the host reports
-that it killed something and nothing is left, and an independent check finds the canary gone. A guard must have seen the
-canary before the kill.
+Hosts are tested over SSH only. The Kubernetes client is imported only for the Job test.
 """
 
-import queue
-import re
-import selectors
-from collections.abc import Callable, Iterable, Iterator, Sequence
-from concurrent import futures
-from dataclasses import dataclass, field
+import os
+import secrets
+import signal
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import closing
+from dataclasses import dataclass
 from pathlib import Path
-from typing import Protocol
 
-from stressor.abort.kill import SshKiller
-from stressor.abort.shell_script import sanitize_ascii
-from stressor.common.clock import Clock
-from stressor.controller import events as ev
-from stressor.controller.events import EventQueue
-from stressor.drill import canary as drill_canary
-from stressor.drill.canary import CANARY_LIFETIME_S, INTERRUPTED_DETAIL, Canary, DrillWorkers
+import click
+
+from stressor.abort.factory import create_ssh_killer
+from stressor.abort.shell_script import export_script, get_abort_script_path
+from stressor.cluster.host_merge import KeepReason
+from stressor.cluster.lifeline_update import publish_lifeline, refuse_outdated_routes, update_lifeline
+from stressor.cluster.lock import get_lock_holder_id, verify_hosts_unlocked
+from stressor.cluster.stored_routes import check_stored_routes
+from stressor.common.clock import BootClock
+from stressor.common.log import Logger
+from stressor.common.process import handle_signals, print_stderr
+from stressor.common.text import escape_to_ascii, format_row
+from stressor.config.cli import start_logging_best_effort
+from stressor.config.settings import load_settings
+from stressor.drill import render
+from stressor.drill.backstops import BackstopDrill, run_fence_drill
+from stressor.drill.canary import CANARY_LIFETIME_S, Canary, kill_canary
+from stressor.drill.kill_methods import AbortDrill
 from stressor.drill.model import (
-    Backstop,
     BackstopResult,
     DrillVerdict,
-    KillCallback,
-    KillMethod,
-    KillReport,
     KillResult,
-    build_unverified_proof,
-    evaluate_kill,
+    build_drill_entries,
+    collect_failed_backstops,
+    get_backstop_key,
 )
-from stressor.errors import ChannelClosed, RemoteError
-from stressor.guard.cleanup import clean_up_host
-from stressor.guard.pool import GuardPool
-from stressor.guard.script import build_guard_command
-from stressor.model import PROVEN, Host, HostProof, HostState
-from stressor.ssh import process
-from stressor.ssh.base import Remote
-
-# Run the abort script and parse its output.
-
-SCRIPT_POLL_S = 0.25
-"""How often the remaining time is checked. It drops to zero on an interrupt."""
-
-
-def parse_script_output(host: str, output: str) -> HostProof:
-    """Return the proof for `host`, or UNVERIFIED if the output has no line for it."""
-    proofs = (parse_script_line(host, line) for line in output.splitlines())
-    return next(filter(None, proofs), build_unverified_proof(host, "the abort script did not report on this host"))
-
-
-def parse_script_line(host: str, line: str) -> HostProof | None:
-    """Return None if the line is not about `host`."""
-    start = f"  {sanitize_ascii(host):<14} "
-    state, _, rest = line.removeprefix(start).partition(" ")
-    if not line.startswith(start) or state not in tuple(HostState):
-        return None
-    detail = rest.strip()
-    count = re.match(r"(\d+) processes killed", detail)
-    return HostProof(host, HostState(state), int(count[1]) if count else 0, detail=detail)
-
-
-def stream_script_output(argv: Sequence[str], get_remaining_s: Callable[[], float]) -> Iterator[str]:
-    """Yield a child's output lines. On timeout, kill it and its descendants, which could hold the pipe open.
-
-    Raises RemoteError if it cannot be started.
-    """
-    try:
-        channel = process.PipeChannel(process.start_child(argv), kill=True)
-    except OSError as error:
-        raise RemoteError(f"{argv[0]} cannot be started: {error.strerror}") from error
-    try:
-        with selectors.DefaultSelector() as selector:
-            selector.register(channel.fileno(), selectors.EVENT_READ)
-            while (wait_s := get_remaining_s()) > 0:
-                if selector.select(min(wait_s, SCRIPT_POLL_S)):
-                    yield from channel.receive()
-    except ChannelClosed:
-        return
-    finally:
-        channel.close()
-
-
-HEARTBEAT_TIMEOUT_S = float(CANARY_LIFETIME_S)
-"""Drills send no heartbeats, so a guard trips if the drill takes longer than this."""
-ARM_WAIT_S = 25.0
-DETECT_TIMEOUT_S = 6.0
-"""Three scans. A guard answers each within 2 s."""
-RESCAN_INTERVAL_S = 2.0
-PROOF_WAIT_S = 10.0
-"""A guard reports survivors for the last time 5 s after its kill."""
-QUIT_WAIT_S = 12.0
-SCRIPT_WAIT_S = float(CANARY_LIFETIME_S)
-"""All canaries have expired by then. The script gives each route at most 20 s."""
-METHOD_TIMEOUT_S = 180.0
-"""Longer than any method takes. Hosts that have not answered by then are reported as unverified."""
-INTERRUPTED_QUIT_WAIT_S = 1.0
-"""Time for guards to acknowledge a quit after an interrupt. A live guard needs milliseconds."""
+from stressor.drill.routes import RouteDrill
+from stressor.drill.workers import DrillWorkers
+from stressor.errors import ConfigError, ExitCode
+from stressor.inventory.loader import open_inventory
+from stressor.model import PROVEN, Host, HostProof, Inventory
+from stressor.ssh.connect import connect_with_fallback as connect
+from stressor.ssh.connect import preload_abort_modules
+from stressor.state.lifeline import record_drills
+from stressor.state.protection import refuse_protected
 
 
 @dataclass(frozen=True, slots=True)
-class AbortDrill:
-    """Tests the kill methods under run IDs that begin with `name`. `script` is the abort script."""
+class DrillOptions:
+    inventory: str | None
+    names: tuple[str, ...]
+    backstops: bool
+    export_sh: Path | None
+    output: str
 
-    name: str
-    connect: Callable[[Host], Remote]
-    killer: SshKiller
-    clock: Clock
-    holder: str
-    script: Path
-    detect_timeout_s: float = DETECT_TIMEOUT_S
-    workers: DrillWorkers = field(default_factory=DrillWorkers)
 
-    def run(self, hosts: Sequence[Host]) -> Iterator[KillResult]:
-        """Yield results as they arrive, method by method. Finally remove the drill's files from proven hosts."""
-        proven: list[KillResult] = []
-        for results in (
-            self._test_guard_method(hosts),
-            self._test_method(hosts, KillMethod.NEW_CONNECTION, self._kill_over_ssh),
-            self._test_method(hosts, KillMethod.SCRIPT, self._kill_by_script),
-        ):
-            for result in results:
-                proven += [result] if result.proven else []
-                yield result
-        self._clean_up_hosts(hosts, proven)
-
-    def _get_run_id(self, method: KillMethod) -> str:
-        return f"{self.name}{method[0]}"
-
-    def _test_method(
-        self, hosts: Sequence[Host], method: KillMethod, kill: Callable[[Sequence[Canary], KillCallback], None]
-    ) -> Iterator[KillResult]:
-        """Start a canary on each host, kill it and verify the kill."""
-        started = self.workers.map_items(lambda host: self._start_canary(host, self._get_run_id(method)), hosts)
-        for host, canary in zip(hosts, started, strict=True):
-            if isinstance(canary, str):
-                yield KillResult(host.name, method, False, None, detail=canary)
-        canaries = tuple(canary for canary in started if isinstance(canary, Canary))
-        if canaries:
-            yield from self._kill_and_verify(method, canaries, kill)
-
-    def _kill_and_verify(
-        self, method: KillMethod, canaries: Sequence[Canary], kill: Callable[[Sequence[Canary], KillCallback], None]
-    ) -> Iterator[KillResult]:
-        """Yield one result per canary. A hung host does not delay the others."""
-        waiting = {canary.host.name: canary for canary in canaries}
-        results = queue.SimpleQueue[KillResult]()
-
-        def verify_kill(report: KillReport, canary: Canary) -> None:
-            results.put(evaluate_kill(method, report, self._is_gone(canary), canary))
-
-        def on_report(report: KillReport) -> None:
-            canary = waiting.pop(report.proof.host, None)
-            if canary is not None:
-                self.workers.submit_task(lambda: verify_kill(report, canary))
-
-        def kill_all() -> None:
-            try:
-                kill(canaries, on_report)
-            finally:
-                for host in tuple(waiting):
-                    on_report(KillReport(build_unverified_proof(host, "no proof arrived"), None))
-
-        working = self.workers.spawn_task(kill_all)
-        yield from self._collect_results(results, method, canaries)
-        if futures.wait((working,), INTERRUPTED_QUIT_WAIT_S).done:
-            working.result()
-
-    def _collect_results(
-        self, results: "queue.SimpleQueue[KillResult]", method: KillMethod, canaries: Sequence[Canary]
-    ) -> Iterator[KillResult]:
-        missing = {canary.host.name: canary for canary in canaries}
-        until_s = self.clock.now_s() + METHOD_TIMEOUT_S
-        while missing:
-            try:
-                result = results.get(timeout=max(0.01, until_s - self.clock.now_s()))
-            except queue.Empty:
-                break
-            del missing[result.host]
-            yield result
-        for host, canary in missing.items():
-            yield evaluate_kill(
-                method, KillReport(build_unverified_proof(host, "the host did not answer"), None), None, canary
-            )
-
-    def _test_guard_method(self, hosts: Sequence[Host]) -> Iterator[KillResult]:
-        """Arm all guards in one pool, as a run does, then have them kill their canaries."""
-        events = queue.SimpleQueue[ev.Event]()
-        guards = GuardPool(
-            self._get_run_id(KillMethod.GUARD),
-            self.clock,
-            events,
-            self.connect,
-            self.killer.verify_abort_route,
-            build_guard_command(),
-            self.holder,
-            self.killer.dialer,
-        )
-        guards.start()
-        wait_s = INTERRUPTED_QUIT_WAIT_S
+def run_drill(options: DrillOptions) -> ExitCode:
+    """Print each result as it arrives, then a summary. Raises ConfigError, Refused or LockHeld before any test."""
+    config = load_settings(os.environ, inventory_flag=options.inventory)
+    inventory = open_inventory(config.inventory_path)
+    hosts, state_dir = _select_hosts(inventory, options.names), config.state_dir
+    publish_lifeline(state_dir, inventory.cluster, inventory.hosts, time.time())
+    refuse_protected(inventory.cluster, inventory.hosts)
+    verify_hosts_unlocked(hosts, connect)
+    preload_abort_modules()
+    _store_routes(state_dir, inventory, hosts)
+    name, workers = f"d{secrets.token_hex(3)}", DrillWorkers()
+    kills, backstops = list[KillResult](), list[BackstopResult]()
+    handlers = dict.fromkeys((signal.SIGTERM, signal.SIGHUP), _raise_termination)
+    with start_logging_best_effort() as base_log, handle_signals(handlers):
+        log = base_log.bind(run=name)
+        log.info("drill started", cluster=inventory.cluster, hosts=[h.name for h in hosts], backstops=options.backstops)
         try:
-            guards.arm(hosts, left_s=CANARY_LIFETIME_S * 2.0, heartbeat_timeout_s=HEARTBEAT_TIMEOUT_S)
-            refused = self._wait_for_arming(events, hosts)
-            yield from refused.values()
-            armed = [host for host in hosts if host.name not in refused]
-            yield from self._test_method(
-                armed,
-                KillMethod.GUARD,
-                lambda canaries, on_report: self._kill_by_guards(guards, events, canaries, on_report),
-            )
-            wait_s = QUIT_WAIT_S
-        except BaseException:
-            guards.send_command("kill interrupted")
-            raise
-        finally:
-            guards.quit()
-            guards.wait_for_quit(wait_s)
-            guards.close()
-
-    def _wait_for_arming(self, events: EventQueue, hosts: Sequence[Host]) -> dict[str, KillResult]:
-        """Wait until every host is armed or has refused. Return a failed result for each unarmed host."""
-        waiting = {host.name for host in hosts}
-        refused: dict[str, KillResult] = {}
-        until_s = self.clock.now_s() + ARM_WAIT_S
-        while waiting and (event := self._read_event(events, until_s)) is not None:
-            if isinstance(event, ev.GuardArmed):
-                waiting.discard(event.host)
-            elif isinstance(event, ev.GuardRefused | ev.GuardLost) and event.host in waiting:
-                waiting.discard(event.host)
-                refused[event.host] = _build_unarmed_result(event.host, event.reason)
-        return refused | {name: _build_unarmed_result(name, "the guard did not arm in time") for name in waiting}
-
-    def _kill_by_guards(
-        self, guards: GuardPool, events: EventQueue, canaries: Sequence[Canary], on_report: KillCallback
-    ) -> None:
-        """Send the kill once every guard has seen its canary. Report each proof on arrival, and the last status of
-        unproven hosts at the end."""
-        hosts = tuple(canary.host.name for canary in canaries)
-        seen = self._wait_for_detection(guards, events, hosts)
-        began_s, last = self.clock.now_s(), dict[str, KillReport]()
-        guards.send_command("kill drill", hosts)
-        pending = set(hosts)
-        while pending and (event := self._read_event(events, began_s + PROOF_WAIT_S)) is not None:
-            if not isinstance(event, ev.HostProven):
-                continue
-            host = event.proof.host
-            last[host] = KillReport(event.proof, self.clock.now_s() - began_s, host in seen)
-            if event.proof.state in PROVEN and host in pending:
-                pending.discard(host)
-                on_report(last[host])
-        for host in pending & last.keys():
-            on_report(last[host])
-
-    def _wait_for_detection(self, guards: GuardPool, events: EventQueue, hosts: Sequence[str]) -> frozenset[str]:
-        """Return the hosts whose guard sees the canary. A kill proves nothing on the others."""
-        unseen = set(hosts)
-        until_s = self.clock.now_s() + self.detect_timeout_s
-        while unseen and self.clock.now_s() < until_s:
-            guards.send_command("watch", tuple(unseen))
-            rescan_s = min(until_s, self.clock.now_s() + RESCAN_INTERVAL_S)
-            while unseen and (event := self._read_event(events, rescan_s)) is not None:
-                if isinstance(event, ev.LoadSeen) and event.processes > 0:
-                    unseen.discard(event.host)
-        return frozenset(hosts) - unseen
-
-    def _read_event(self, events: EventQueue, until_s: float) -> ev.Event | None:
-        """Return the next event, even after `until_s` if it is already queued, or None on timeout."""
-        try:
-            return events.get(timeout=max(0.01, until_s - self.clock.now_s()))
-        except queue.Empty:
-            return None
-
-    def _kill_over_ssh(self, canaries: Sequence[Canary], on_report: KillCallback) -> None:
-        def kill_host(canary: Canary) -> None:
-            began_s = self.clock.now_s()
-            proof = self.killer.kill(canary.host, canary.run, "drill", 0.0)
-            on_report(KillReport(proof, self.clock.now_s() - began_s))
-
-        self.workers.map_items(kill_host, canaries)
-
-    def _kill_by_script(self, canaries: Sequence[Canary], on_report: KillCallback) -> None:
-        """Call the script once. It kills on every host in the lifeline file, whether drilled or not."""
-        began_s = self.clock.now_s()
-        until_s = began_s + SCRIPT_WAIT_S
-        waiting = [canary.host.name for canary in canaries]
-        argv = ("sh", str(self.script), self._get_run_id(KillMethod.SCRIPT), "0")
-
-        def get_remaining_s() -> float:
-            return 0.0 if self.workers.is_stopping else until_s - self.clock.now_s()
-
-        for line in stream_script_output(argv, get_remaining_s):
-            took_s = self.clock.now_s() - began_s
-            for name in [name for name in waiting if parse_script_line(name, line) is not None]:
-                waiting.remove(name)
-                on_report(KillReport(parse_script_output(name, line), took_s))
-
-    def _start_canary(self, host: Host, run: str) -> Canary | str:
-        if not self.workers.register_run(host, run):
-            return INTERRUPTED_DETAIL
-        with self.workers.track_remote(self.connect(host)) as remote:
-            canary = drill_canary.start_canary(remote, run)
-        if isinstance(canary, Canary):
-            self.workers.register_canary(canary)
-        return canary
-
-    def _is_gone(self, canary: Canary) -> bool | None:
-        with self.workers.track_remote(self.connect(canary.host)) as remote:
-            gone = drill_canary.is_canary_gone(remote, canary)
-        if gone:
-            self.workers.unregister_run(canary.host, canary.run)
-        return gone
-
-    def _clean_up_hosts(self, hosts: Sequence[Host], proven: Sequence[KillResult]) -> None:
-        """Remove the drill's run directories. Any that remain are harmless tombstones, which preflight lists."""
-        by_name = {host.name: host for host in hosts}
-
-        def clean_up_one_host(result: KillResult) -> None:
-            with self.workers.track_remote(self.connect(by_name[result.host])) as remote:
-                clean_up_host(remote, by_name[result.host], self._get_run_id(result.method))
-
-        self.workers.map_items(clean_up_one_host, proven)
+            for result in _run_tests(name, inventory, hosts, workers, state_dir, backstops=options.backstops):
+                _log_result(log, result)
+                if isinstance(result, KillResult):
+                    kills.append(result)
+                    click.echo(render.format_kill_result(result), err=options.output != "text")
+                else:
+                    backstops.append(result)
+                    click.echo(render.format_backstop_result(result), err=options.output != "text")
+        except KeyboardInterrupt as interrupt:
+            _kill_canaries(workers)
+            log.info("drill interrupted")
+            return ExitCode.TERMINATED if isinstance(interrupt, TerminationSignal) else ExitCode.INTERRUPTED
+        code = render.decide_drill_exit_code(hosts, kills, backstops)
+        log.info("drill ended", exit_code=int(code))
+    records = build_drill_entries(hosts, kills, backstops, time.time())
+    record_drills(state_dir, inventory.cluster, records, collect_failed_backstops(backstops))
+    if options.export_sh is not None:
+        written = export_script(state_dir, inventory.cluster, options.export_sh)
+        click.echo("\n".join(format_row("WRITTEN", str(written))), err=True)
+    if options.output == "json":
+        click.echo(render.format_drill_json(inventory, kills, code, backstops), nl=False)
+    else:
+        click.echo(render.format_drill_summary(inventory, kills, backstops, code))
+    return code
 
 
-def _build_unarmed_result(host: str, reason: str) -> KillResult:
-    return KillResult(host, KillMethod.GUARD, False, None, detail=reason)
+def _store_routes(state_dir: Path, inventory: Inventory, drilled: Sequence[Host]) -> None:
+    """Store changed routes, so that the script is drilled with them. A route that does not work is
+    left to the drill to report. Raises Refused if an open run holds other routes."""
+    unchanged = update_lifeline(state_dir, inventory).keep_reasons
+    held = {h.name: KeepReason.OPEN_RUN for h in drilled if unchanged.get(h.name) is KeepReason.OPEN_RUN}
+    refuse_outdated_routes(check_stored_routes(held, ()))
 
 
-# Test each host's fence command in its harmless form.
+def _run_tests(
+    name: str, inventory: Inventory, hosts: Sequence[Host], workers: DrillWorkers, state_dir: Path, *, backstops: bool
+) -> Iterator[KillResult | BackstopResult]:
+    killer, clock, holder = create_ssh_killer(), BootClock.start(), get_lock_holder_id()
+    script = get_abort_script_path(state_dir, inventory.cluster)
+    yield from AbortDrill(name, connect, killer, clock, holder, script, workers=workers).run(hosts)
+    yield from RouteDrill(name, killer, clock, workers).run(hosts)
+    if backstops:
+        yield from BackstopDrill(name, connect, killer, clock, holder, workers).run(hosts)
+        yield from run_fence_drill(hosts, workers)
+        # Imported late because it loads the Kubernetes client.
+        from stressor.drill.job import run_job_drill
 
-FENCE_CHECK_TIMEOUT_S = 30.0
-"""ipmitool makes 4 attempts of a few seconds each; a cloud client fetches a token first."""
-
-
-class FenceOutcome(Protocol):
-    """The result of a fence check. `works` is None if there was nothing to test."""
-
-    @property
-    def works(self) -> bool | None: ...
-
-    @property
-    def detail(self) -> str: ...
-
-    @property
-    def took_s(self) -> float | None: ...
+        yield from run_job_drill(inventory, hosts, name, workers, state_dir)
 
 
-FenceCheck = Callable[[Host, float], FenceOutcome]
-"""Runs a host's fence check with a timeout in seconds. Never raises."""
+def _log_result(log: Logger, result: KillResult | BackstopResult) -> None:
+    if isinstance(result, KillResult):
+        test, verdict = str(result.method), DrillVerdict.PROVEN if result.proven else DrillVerdict.FAILED
+    else:
+        test, verdict = get_backstop_key(result), result.verdict
+    log.info("test ended", node=result.host, test=test, verdict=verdict, took_s=result.took_s, detail=result.detail)
 
 
-def run_fence_drill(hosts: Sequence[Host], check: FenceCheck | None, workers: DrillWorkers) -> Iterator[BackstopResult]:
-    """Yield a result for each host that has a fence command. All are unknown if `check` is None."""
+def _select_hosts(inventory: Inventory, names: tuple[str, ...]) -> tuple[Host, ...]:
+    unknown = sorted(set(names) - {host.name for host in inventory.hosts})
+    if unknown:
+        raise ConfigError((f"not in the inventory: {', '.join(unknown)}",))
+    selected = tuple(host for host in inventory.hosts if not names or host.name in names)
+    if not selected:
+        raise ConfigError(("the inventory has no hosts to drill",))
+    return selected
 
-    def check_host(host: Host) -> Iterable[BackstopResult]:
-        if check is None:
-            detail = "not tested: no fence check is available"
-            return (BackstopResult(host.name, Backstop.FENCE, DrillVerdict.UNKNOWN, detail=detail),)
-        outcome = check(host, FENCE_CHECK_TIMEOUT_S)
-        verdicts = {True: DrillVerdict.PROVEN, False: DrillVerdict.FAILED, None: DrillVerdict.UNKNOWN}
-        verdict = verdicts[outcome.works]
-        detail = "" if verdict is DrillVerdict.PROVEN else outcome.detail
-        return (BackstopResult(host.name, Backstop.FENCE, verdict, outcome.took_s, detail),)
 
-    yield from workers.stream_results(check_host, [host for host in hosts if host.fence])
+class TerminationSignal(KeyboardInterrupt):
+    """SIGTERM or SIGHUP, handled like Ctrl-C, so that the drill kills what it started."""
+
+
+def _raise_termination(_signal: int, _frame: object) -> None:
+    raise TerminationSignal
+
+
+def _kill_canaries(workers: DrillWorkers) -> None:
+    """Kill the canaries and report any that may remain. A second interrupt exits immediately."""
+    try:
+        print_stderr("INTERRUPTED: killing the canaries; interrupt again to exit immediately")
+        for host, proof in workers.interrupt_all(create_ssh_killer().kill, _kill_over_new_connection):
+            print_stderr(_format_interrupt_result(host, proof))
+    except KeyboardInterrupt:
+        print_stderr(f"exiting: remaining canaries expire within {CANARY_LIFETIME_S} s")
+
+
+def _kill_over_new_connection(canary: Canary) -> bool | None:
+    """Use a new connection, because the drill's own may be hung."""
+    with closing(connect(canary.host)) as remote:
+        return kill_canary(remote, canary)
+
+
+def _format_interrupt_result(host: str, proof: HostProof | None) -> str:
+    if proof is not None and proof.state in PROVEN:
+        return f"  {escape_to_ascii(host):<14} {proof.state:<12} no canary left"
+    status = "UNVERIFIED" if proof is None else str(proof.state)
+    return f"  {escape_to_ascii(host):<14} {status:<12} its canary expires within {CANARY_LIFETIME_S} s"

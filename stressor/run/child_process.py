@@ -4,7 +4,6 @@ The run has its own stop path, and nothing here may interfere: no timeout, no pi
 shares this process's stderr.
 """
 
-import json
 import signal
 import subprocess
 import sys
@@ -16,8 +15,10 @@ from dataclasses import dataclass, field
 import click
 
 from stressor.common.fs import create_memory_file
+from stressor.common.process import handle_signals
 from stressor.errors import COMPLETED_CODES, SIGNAL_EXIT_BASE
 from stressor.report import records
+from stressor.run.subcommand import parse_json_object
 
 FORWARDED_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGQUIT)
 _POLL_S = 0.2
@@ -45,7 +46,10 @@ def supervise_run(
     acts like SIGTERM.
     """
     began_s = time.monotonic()
-    with _SignalForwarder().install_handlers() as forwarder:
+    forwarder = _SignalForwarder()
+    handlers = dict.fromkeys(FORWARDED_SIGNALS, forwarder.forward_signal)
+    # SIGHUP ends neither the run nor the work after it. Unlike SIG_IGN, a handler is not inherited by the child.
+    with handle_signals({**handlers, signal.SIGHUP: lambda *_: None}):
         # Use memory: on a hung disk the run could not write its final report.
         with open(create_memory_file("stressor-run"), "r+b") as out:
             # Use a new session, or a terminal's Ctrl-C would arrive twice. A second one abandons a recovery and leaves
@@ -53,7 +57,7 @@ def supervise_run(
             child = subprocess.Popen(argv, env=env, stdout=out, start_new_session=True)
             code = forwarder.wait(child, should_stop)
             out.seek(0)
-            name = _parse_run_name(out.read())
+            name = records.get_text(parse_json_object(out.read()), "run")
         code, took_s = SIGNAL_EXIT_BASE - code if code < 0 else code, time.monotonic() - began_s
         forwarder.is_finished = True
         yield ChildRunResult(code, name, took_s, child.pid, forwarder.has_forwarded)
@@ -83,14 +87,6 @@ def build_run_command(args: Sequence[str]) -> tuple[str, ...]:
     return (sys.executable, "-m", "stressor", "run", *args, "--output", "json")
 
 
-def _parse_run_name(report: bytes) -> str:
-    try:
-        document = json.loads(report)
-    except (ValueError, RecursionError):
-        return ""
-    return records.get_text(document, "run") if isinstance(document, dict) else ""
-
-
 @dataclass(slots=True)
 class _SignalForwarder:
     """Forwards signals to the run, including those that arrive before it starts."""
@@ -100,17 +96,6 @@ class _SignalForwarder:
     is_finished: bool = False
     has_forwarded: bool = False
 
-    @contextmanager
-    def install_handlers(self) -> Iterator["_SignalForwarder"]:
-        """Install the handlers. SIGHUP ends neither the run nor the work after it."""
-        previous = {number: signal.signal(number, self._forward_signal) for number in FORWARDED_SIGNALS}
-        previous[signal.SIGHUP] = signal.signal(signal.SIGHUP, _ignore_signal)
-        try:
-            yield self
-        finally:
-            for number, handler in previous.items():
-                signal.signal(number, handler)
-
     def wait(self, child: subprocess.Popen[bytes], should_stop: Callable[[], bool]) -> int:
         """Return the child's exit code, which is negative after a signal."""
         self.child = child
@@ -119,10 +104,10 @@ class _SignalForwarder:
         while not should_stop():
             with suppress(subprocess.TimeoutExpired):
                 return child.wait(_POLL_S)
-        self._forward_signal(signal.SIGTERM, None)
+        self.forward_signal(signal.SIGTERM, None)
         return child.wait()
 
-    def _forward_signal(self, number: int, _frame: object) -> None:
+    def forward_signal(self, number: int, _frame: object) -> None:
         if self.is_finished:
             raise SystemExit(SIGNAL_EXIT_BASE + number)
         self.has_forwarded = True
@@ -130,7 +115,3 @@ class _SignalForwarder:
             self.pending.append(number)
         else:
             self.child.send_signal(number)
-
-
-def _ignore_signal(_number: int, _frame: object) -> None:
-    """Do nothing. Unlike SIG_IGN, a handler is not inherited by the child."""

@@ -1,25 +1,15 @@
-"""The steps after a run: check etcd quorum, reclaim etcd space, evaluate the results and record the verdict.
+"""etcd steps after a run: check its quorum, and reclaim the space that the load's writes used.
 
 If a breach may have cost etcd its quorum, `stressor recover` diagnoses it, and recovers it if the phase file allows
 that. This never changes the exit code. Each step runs the operator's own subcommand as a child process, so the run
 imports none of its code and survives its failures.
 """
 
-import contextlib
-import json
-import selectors
-import signal
-import subprocess
 import sys
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field, replace
-from functools import partial
-from pathlib import Path
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass, field
 
-from stressor import wire
-from stressor.common.concurrency import Deadline, DeadlineExceeded, TimedCall
-from stressor.common.results import PhaseResult
-from stressor.common.verdict import exit_code_to_verdict
+from stressor.common.concurrency import DeadlineExceeded
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
 from stressor.controller.effects import Finish
@@ -34,127 +24,11 @@ from stressor.controller.state import RunState
 from stressor.errors import ExitCode, StressorError
 from stressor.model import Inventory, Plan, Sample, StopReason
 from stressor.report import records
-from stressor.report.json import SCHEMA_VERSION
 from stressor.report.model import RecoveryFact
-from stressor.report.verdict import COMPLETED, VERDICT_KIND, RunVerdict
-from stressor.ssh.base import LineBuffer
-from stressor.ssh.process import ChildProcess, kill_child, read_available, start_child
-from stressor.state.mark_ended import run_detached_write
+from stressor.run.subcommand import SubcommandResult, SubcommandRunner, parse_json_object, run_subcommand
 from stressor.workloads.base.driver import FactRecorder
 from stressor.workloads.control_plane.analysis import DB_RECLAIMED_TOPIC
 from stressor.workloads.control_plane.etcdctl_driver import list_etcd_write_steps
-
-# Run a subcommand as a child process, with time limits on both its start (a disk may hang) and its end.
-
-SPAWN_LIMIT_S = 5.0
-"""A healthy disk starts an interpreter in a hundredth of this."""
-INTERRUPT_GRACE_S = 45.0
-"""Time for an interrupted recovery to restart the units that it stopped (a login plus 15 s). After that it is killed,
-and the hosts' timers restart the units."""
-_POLL_S = 0.5
-"""The longest delay in noticing an interrupt or the child's exit."""
-
-
-@dataclass(frozen=True, slots=True)
-class SubcommandResult:
-    """`exit_code` is None if the child was killed. `last_line` is from stderr."""
-
-    exit_code: int | None
-    stdout: bytes
-    last_line: str = ""
-    interrupted: bool = False
-
-
-def run_subcommand(argv: Sequence[str], limit_s: float, on_line: Callable[[str], None]) -> SubcommandResult:
-    """Run `argv`, passing each stderr line to `on_line`. Main thread only.
-
-    SIGINT, SIGTERM and the expiry of `limit_s` all send the child SIGINT. Raises Overrun, OSError or RuntimeError if it
-    cannot be started, and ChannelClosed for an overlong line.
-    """
-    supervisor = _ChildSupervisor(on_line, Deadline.after(limit_s))
-    with _handle_interrupts(supervisor.interrupt_child):
-        child = TimedCall(partial(start_child, argv), discard=kill_child).wait(Deadline.after(SPAWN_LIMIT_S))
-        try:
-            return supervisor.run(child)
-        finally:
-            kill_child(child)
-
-
-@contextlib.contextmanager
-def _handle_interrupts(interrupt: Callable[[], None]) -> Iterator[None]:
-    previous = {
-        number: signal.signal(number, lambda _signal, _frame: interrupt()) for number in (signal.SIGINT, signal.SIGTERM)
-    }
-    try:
-        yield
-    finally:
-        for number, handler in previous.items():
-            signal.signal(number, handler)
-
-
-@dataclass(slots=True)
-class _ChildSupervisor:
-    on_line: Callable[[str], None]
-    deadline: Deadline
-    interrupted: bool = False
-    _child: ChildProcess | None = field(default=None, init=False)
-    _out: bytearray = field(default_factory=bytearray, init=False)
-    _lines: LineBuffer = field(default_factory=LineBuffer, init=False)
-    _last_line: str = field(default="", init=False)
-
-    def interrupt_child(self) -> None:
-        """Send the child SIGINT. Safe in a signal handler and before the child exists."""
-        if not self.interrupted:
-            self.deadline = Deadline.after(INTERRUPT_GRACE_S)
-        self.interrupted = True
-        if self._child is not None:
-            self._child.send_signal(signal.SIGINT)
-
-    def run(self, child: ChildProcess) -> SubcommandResult:
-        """Read the child's output until it exits."""
-        assert child.stdout is not None
-        assert child.stderr is not None
-        self._child = child
-        if self.interrupted:
-            self.interrupt_child()
-        with selectors.DefaultSelector() as selector:
-            selector.register(child.stdout, selectors.EVENT_READ, self._out.extend)
-            selector.register(child.stderr, selectors.EVENT_READ, self._handle_stderr)
-            while selector.get_map() and not self._check_deadline():
-                ready = selector.select(_POLL_S)
-                for key, _ in ready:
-                    _read_ready_pipe(selector, key)
-                if not ready and child.poll() is not None:
-                    break  # A descendant still holds the pipes.
-        with contextlib.suppress(subprocess.TimeoutExpired):
-            child.wait(_POLL_S)
-        # A negative code means death by signal.
-        code = None if child.returncode is None or child.returncode < 0 else child.returncode
-        return SubcommandResult(code, bytes(self._out), self._last_line, self.interrupted)
-
-    def _check_deadline(self) -> bool:
-        """Interrupt the child at its deadline. Return True once the grace period has also passed."""
-        if not self.deadline.is_expired():
-            return False
-        if not self.interrupted:
-            self.interrupt_child()
-            return False
-        return True
-
-    def _handle_stderr(self, data: bytes) -> None:
-        for line in self._lines.feed(data):
-            if line.strip():
-                self._last_line = line
-                self.on_line(line)
-
-
-def _read_ready_pipe(selector: selectors.BaseSelector, key: selectors.SelectorKey) -> None:
-    data = read_available(key.fd)
-    if data:
-        key.data(data)
-    elif data is not None:
-        selector.unregister(key.fileobj)
-
 
 DIAGNOSE_LIMIT_S = 60.0
 """A 20 s diagnosis, plus process startup and exit on a busy machine."""
@@ -165,7 +39,6 @@ RECOVERY_OVERRUN_S = 180.0
 _OPERATOR_STOPS = frozenset({StopReason.OPERATOR, StopReason.TERMINATED, StopReason.ABORTED_ELSEWHERE})
 
 Watch = Callable[[RunState, ev.Event, tuple[fx.Effect, ...]], None]
-SubcommandRunner = Callable[[tuple[str, ...], float, Callable[[str], None]], SubcommandResult]
 
 
 @dataclass(slots=True)
@@ -261,7 +134,7 @@ class PostRunRecovery:
         self.print_line(f"{action}; the load has stopped, Ctrl-C cancels this step")
         limit_s = DIAGNOSE_LIMIT_S if budget_s is None else budget_s + RECOVERY_OVERRUN_S
         result = self.run_child(build_recover_command(self.plan.cluster, budget_s), limit_s, self._relay_line)
-        document = _parse_json_object(result.stdout)
+        document = parse_json_object(result.stdout)
         self.print_text(f"\n{records.get_text(document, 'text')}\n" if "text" in document else "")
         return summarize_recovery(result, document)
 
@@ -305,31 +178,21 @@ def _describe_recovery_step(performed: Mapping[str, object]) -> str:
     return f"{records.get_text(plan, 'rung')} {hosts}: {status}"
 
 
-def _parse_json_object(stdout: bytes) -> Mapping[str, object]:
-    try:
-        document = json.loads(stdout)
-    except ValueError:
-        return {}
-    return document if isinstance(document, dict) else {}
-
-
-# Reclaim the etcd space that a load's writes used, if the phase file asks for it. Members are processed one at a time,
-# each after the previous one is healthy, and the leader last.
-
 MAINTENANCE_LIMIT_S = 900.0
 """Per subcommand. After it no further member starts; one in progress finishes."""
-
-MaintenanceRunner = Callable[[tuple[str, ...], float, Callable[[str], None]], SubcommandResult]
 
 
 @dataclass(frozen=True, slots=True)
 class SpaceReclaimer:
-    """Compacts and defragments etcd after a run."""
+    """Compacts and defragments etcd after a run, if the phase file asks for it.
+
+    Members are processed one at a time, each after the previous one is healthy, and the leader last.
+    """
 
     plan: Plan
     record_fact: FactRecorder
     print_line: Callable[[str], None]
-    run_child: MaintenanceRunner = run_subcommand
+    run_child: SubcommandRunner = run_subcommand
 
     def reclaim_space(self, finish: Finish) -> None:
         """Compact, defragment and record the database sizes. Skipped after a stop, whose cause needs attention
@@ -359,86 +222,9 @@ class SpaceReclaimer:
 
 def _parse_db_sizes(stdout: bytes) -> Iterator[dict[str, object]]:
     """Yield each member's sizes from the output of `stressor etcd status`."""
-    try:
-        document = json.loads(stdout)
-    except ValueError:
-        return
-    for member in records.get_mappings(document if isinstance(document, dict) else {}, "members"):
+    for member in records.get_mappings(parse_json_object(stdout), "members"):
         yield {
             "member": records.get_text(member, "host"),
             "size_bytes": records.get_int(member, "db_size_bytes"),
             "in_use_bytes": records.get_int(member, "db_in_use_bytes"),
         }
-
-
-# Evaluate a completed run's measurements with `stressor report`. A stopped run already has its exit code.
-
-RECORD_LIMIT_S = 5.0
-_REPORT_ERRORS = (StressorError, DeadlineExceeded, OSError, RuntimeError, ValueError, LookupError, TypeError)
-"""Errors that mean that the report is missing or incomplete."""
-REPORT_LIMIT_S = 60.0
-REPORT_LIMIT_SHARE = 0.1
-"""The report may take REPORT_LIMIT_S plus this share of the run's length. Extrapolating from ten hosts, a journal of
-200 needs about half of that."""
-
-
-def evaluate_run(
-    run: str, finish: Finish, run_child: Callable[..., SubcommandResult] = run_subcommand, length_s: float = 0.0
-) -> tuple[Finish, tuple[PhaseResult, ...]]:
-    """Return `finish` with the exit code that the phase results imply, and those results.
-
-    Without a report the run is inconclusive, or stays failed. The journal can be evaluated again later.
-    """
-    if finish.exit_code not in COMPLETED:
-        return finish, ()
-    try:
-        report = json.loads(
-            run_child(_build_report_command(run), REPORT_LIMIT_S + REPORT_LIMIT_SHARE * length_s, _discard_line).stdout
-        )
-        code, phases = int(report["exit_code"]), tuple(map(records.parse_phase_result, report["phases"]))
-        summary = records.get_text(report, "summary") or finish.summary
-        return replace(finish, exit_code=code, summary=summary), phases
-    except _REPORT_ERRORS as error:
-        detail = f"{finish.summary}; not evaluated: {type(error).__name__} {error}"
-        failed = finish.exit_code == ExitCode.FAILED
-        code = ExitCode.FAILED if failed else ExitCode.INCONCLUSIVE
-        return replace(finish, exit_code=code, summary=detail), ()
-
-
-def record_verdict(journal: Path, finish: Finish) -> bool:
-    """Append the evaluated verdict to the journal; False if that failed. A stopped run needs no
-    record, because the exit code in its `effect.Finish` is final."""
-    if finish.exit_code not in COMPLETED:
-        return True
-    data = json.dumps(wire.to_dict(RunVerdict(int(finish.exit_code), finish.summary)))
-    argv = (sys.executable, "-m", "stressor.journal.append", str(journal), VERDICT_KIND, data)
-    return run_detached_write(argv, RECORD_LIMIT_S) is True
-
-
-def fetch_json_report(
-    run: str, finish: Finish, run_child: Callable[..., SubcommandResult] = run_subcommand, length_s: float = 0.0
-) -> bytes:
-    """Return the JSON report, or only the verdict if it is unavailable. A child process builds it, so that a hung disk
-    or a damaged journal cannot delay the exit code."""
-    with contextlib.suppress(*_REPORT_ERRORS):
-        result = run_child(_build_report_command(run), REPORT_LIMIT_S + REPORT_LIMIT_SHARE * length_s, _discard_line)
-        if json.loads(result.stdout)["exit_code"] == finish.exit_code:
-            return result.stdout
-    unproven = finish.exit_code == ExitCode.NOT_PROVEN_DEAD
-    verdict = {
-        "schema_version": SCHEMA_VERSION,
-        "verdict": exit_code_to_verdict(finish.exit_code),
-        "exit_code": finish.exit_code,
-        "next_command": f"stressor {'abort --run' if unproven else 'report'} {run}",
-        "run": run,
-        "summary": finish.summary,
-    }
-    return json.dumps(verdict, indent=2).encode() + b"\n"
-
-
-def _build_report_command(run: str) -> tuple[str, ...]:
-    return (sys.executable, "-m", "stressor", "report", run, "--output", "json")
-
-
-def _discard_line(_: str) -> None:
-    """Ignore the child's progress output."""

@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from stressor.cluster.identity import verify_cluster_identity
-from stressor.drill.canary import DrillWorkers
 from stressor.drill.job import run_job_drill
+from stressor.drill.workers import DrillWorkers
 from stressor.errors import ConfigError, Refused
 from stressor.inventory.schema import load_inventory
 from stressor.main import main
@@ -107,8 +107,8 @@ def test_commands_refuse_a_different_cluster(
     args: str, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """A run checks the API that it will use, because the kubeconfig may have changed since preflight."""
-    monkeypatch.setattr("stressor.run.cli.verify_hosts_unlocked", lambda *_: None)
-    monkeypatch.setattr("stressor.run.cli.require_preflight", lambda *_: ())
+    monkeypatch.setattr("stressor.run.service.verify_hosts_unlocked", lambda *_: None)
+    monkeypatch.setattr("stressor.run.service.require_preflight", lambda *_: ())
     with pytest.raises(SystemExit) as exit_info:
         main(args.split())
     assert "earlier runs used first" in " ".join("".join(capsys.readouterr()).split())

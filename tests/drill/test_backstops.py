@@ -5,8 +5,8 @@ from dataclasses import replace
 import pytest
 
 from stressor.drill.backstops import BackstopDrill, BackstopTimeouts
-from stressor.drill.canary import DrillWorkers
 from stressor.drill.model import Backstop, BackstopResult, DrillVerdict
+from stressor.drill.workers import DrillWorkers
 from stressor.model import HostProof, HostState
 from tests.support.fake_drill_host import HOST, FakeDrillHost, SequentialPool
 

@@ -16,8 +16,7 @@ import pytest
 from stressor.drill import render as drill_render
 from stressor.drill.canary import CanaryIsolation
 from stressor.drill.model import Backstop, BackstopResult, DrillVerdict, KillMethod, KillResult, build_drill_entries
-from stressor.drill.render import format_drill_json as as_document
-from stressor.drill.render import format_kill_result
+from stressor.drill.render import format_drill_json, format_kill_result
 from stressor.errors import ExitCode
 from stressor.model import Host, HostState, Inventory, Route
 from stressor.state import lifeline
@@ -57,14 +56,14 @@ def test_only_hosts_with_all_methods_proven_get_a_date() -> None:
 
 def test_json_lists_each_method_of_each_host() -> None:
     drilled = Inventory("c", NODES)
-    document = json.loads(as_document(drilled, (*GOOD[:-2], BAD), ExitCode.UNVERIFIED_HOSTS))
+    document = json.loads(format_drill_json(drilled, (*GOOD[:-2], BAD), ExitCode.UNVERIFIED_HOSTS))
     assert document["schema_version"] == 1
     assert (document["verdict"], document["exit_code"]) == ("fail", 4)
     assert document["next_command"].startswith("stressor ")
     last = document["trials"][-1]
     assert (last["host"], last["way"], last["state"]) == ("n2", "cold", "SURVIVORS")
     assert (last["stopped"], last["took_s"], last["pid"]) == (1, 6.0, 42)
-    assert json.loads(as_document(drilled, GOOD, ExitCode.PASS))["verdict"] == "pass"
+    assert json.loads(format_drill_json(drilled, GOOD, ExitCode.PASS))["verdict"] == "pass"
 
 
 def test_line_mentions_missing_systemd_scope() -> None:
@@ -161,7 +160,7 @@ def test_i5_failure_outranks_unknown_and_unknown_outranks_pass(
     assert drill_render.decide_drill_exit_code(NODES, kills, backstops) is code
     output = drill_render.format_drill_summary(Inventory("c", NODES), kills, backstops, code)
     assert verdict_line in output
-    document = json.loads(as_document(Inventory("c", NODES), kills, code, backstops))
+    document = json.loads(format_drill_json(Inventory("c", NODES), kills, code, backstops))
     assert document["exit_code"] == int(code)
     assert (document["verdict"] == "pass") is (code is ExitCode.PASS)
 
@@ -173,7 +172,7 @@ def test_result_lines_show_duration_and_reason() -> None:
         "       n1             job      UNKNOWN not tested: API down",
         "       n2             route    FAILED  root@10.0.0.2:22, refused",
     ]
-    times = json.loads(as_document(Inventory("c", NODES), GOOD, ExitCode.PASS, (TIMER,)))["hosts"]
+    times = json.loads(format_drill_json(Inventory("c", NODES), GOOD, ExitCode.PASS, (TIMER,)))["hosts"]
     assert times["n1"] == {"guard": 0.5, "cold": 0.5, "script": 0.5, "timer": 0.4}
 
 

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from stressor.drill.routes import find_lifeline_changes
+from stressor.drill.lifeline import find_lifeline_changes
 from stressor.model import Host, Inventory, Route
 from stressor.state import lifeline
 from stressor.state.lifeline import Lifeline

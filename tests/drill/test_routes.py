@@ -5,9 +5,10 @@ from collections.abc import Callable
 import pytest
 
 from stressor.abort.kill import SshKiller
-from stressor.drill.canary import DrillWorkers
+from stressor.drill.lifeline import check_route_logins
 from stressor.drill.model import DrillVerdict, format_route
-from stressor.drill.routes import RouteDrill, check_route_logins
+from stressor.drill.routes import RouteDrill
+from stressor.drill.workers import DrillWorkers
 from stressor.model import Host, Route, Transport
 from stressor.ssh.base import Completed, Remote
 from tests.support.fake_drill_host import HOST, FakeDrillHost, SequentialPool
@@ -68,7 +69,7 @@ def test_login_without_root_fails() -> None:
     machine = FakeHost(BOTH, {("id", "-u"): Completed(0, b"1000\n", b"", 0.0)})
     killer = SshKiller(lambda _host, _route: FakeRemote(machine))
     results = tuple(check_route_logins((BOTH,), killer, FakeDrillHost().clock, DrillWorkers()))
-    assert all(result.problem == "not root there: 1000" for result in results)
+    assert [result.problem for result in results] == ["not root, UID is 1000"] * 2
 
 
 def test_local_host_has_no_route_to_check() -> None:

@@ -6,7 +6,7 @@ import pytest
 
 from stressor.errors import LockHeld
 from stressor.preflight.checks import hostname
-from stressor.run.unlock import _release_lease
+from stressor.run.unlock.service import release_lease
 from tests.support.fake_kube import FakeKube
 from tests.support.host_readings import frame_facts, make_reading
 
@@ -22,7 +22,7 @@ def test_host_name_is_complete_and_quoted_in_the_remedy(name: str) -> None:
 def test_command_planted_in_a_lease_is_never_suggested(planted: str) -> None:
     kube = FakeKube()
     kube.acquire_lease(holder="a", run="r1", abort_command=planted, expires_s=60, deadline_s=1.0)
-    assert _release_lease("r2", kube, kube.api.unix_s).next_command == "stressor unlock r1"
+    assert release_lease("r2", kube, kube.api.unix_s).next_command == "stressor unlock r1"
     with pytest.raises(LockHeld, match="for run r1") as held:
         kube.acquire_lease(holder="b", run="r2", abort_command="", expires_s=60, deadline_s=1.0)
     assert "reboot" not in str(held.value)

@@ -22,7 +22,8 @@ from stressor.report.live import CompactedJournal, add_live_metrics
 from stressor.report.prometheus import MetricFamilies
 from stressor.report.verdict import RunVerdict, evaluate_run
 from stressor.run import cli as run_cli
-from stressor.run.post_run import record_verdict
+from stressor.run import service as run_service
+from stressor.run.evaluation import record_verdict
 from stressor.run.watch.cli import watch
 from stressor.state.lifeline import get_journal_path
 from tests.report.test_truncated_journal import read_passed_run
@@ -75,12 +76,12 @@ def finish_run(path, monkeypatch):
     """The output of `stressor run -o json` for the journal at `path`."""
     (end,) = read_journal(path).filter_records(("effect.Finish",))
     request = SimpleNamespace(plan=journals.PLAN)
-    monkeypatch.setattr(run_cli, "_prepare_request", lambda *_: (request, None))
-    monkeypatch.setattr(run_cli, "_execute_with_display", lambda *_, **__: (fx.Finish(**end.data), None))
-    monkeypatch.setattr(run_cli, "build_resume_command", lambda *_: "")
+    monkeypatch.setattr(run_service, "_prepare_request", lambda *_: (request, None))
+    monkeypatch.setattr(run_service, "_execute_with_display", lambda *_, **__: (fx.Finish(**end.data), None))
+    monkeypatch.setattr(run_service, "build_resume_command", lambda *_: "")
     written = []
     screen = SimpleNamespace(write=written.append, drain=lambda: None)
-    monkeypatch.setattr(run_cli, "NonBlockingStream", lambda _: screen)
+    monkeypatch.setattr(run_service, "NonBlockingStream", lambda _: screen)
     return CliRunner().invoke(run_cli.run, [str(path), "-o", "json"]), "".join(written)
 
 

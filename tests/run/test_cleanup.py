@@ -12,7 +12,8 @@ import pytest
 from stressor.kube.api import ApiKube
 from stressor.kube.job import build_namespace_manifests
 from stressor.model import Host, Route
-from stressor.run.cleanup import CleanupResult, format_cleanup_json, format_cleanup_text
+from stressor.run.cleanup.render import format_cleanup_json, format_cleanup_text
+from stressor.run.cleanup.service import CleanupResult
 from stressor.run.factory import _build_cleanup_command
 from stressor.state import lifeline
 from stressor.state.lifeline import Lifeline, RunEntry
@@ -173,9 +174,11 @@ def test_text_ends_with_verdict_or_next_command() -> None:
 
 def test_log_records_each_host_and_the_api(cleanup_env: CleanupEnv) -> None:
     cleanup_env.record_run("node1")
-    file = cleanup_env.path / "stressor.common.log"
+    file = cleanup_env.path / "stressor.log"
     done = cleanup_env.run_stressor("-v", "--log-file", str(file), "cleanup", "--run", "r1")
-    scanned, cleaned = file.read_text().splitlines()
+    started, scanned, cleaned, ended = file.read_text().splitlines()
+    assert 'event="cleanup started" run=r1 cluster=c hosts=node1' in started
+    assert 'event="cleanup ended" run=r1 exit_code=4 problems="node1 UNREACHABLE' in ended
     assert 'level=info event="host scanned" run=r1 node=node1 state=UNREACHABLE' in scanned
     assert 'event="api cleaned" run=r1 deleted=0 left=' in cleaned
     assert done.stderr == file.read_text()
@@ -201,4 +204,4 @@ def test_unwritable_log_file_does_not_block_cleanup(cleanup_env: CleanupEnv) -> 
     cleanup_env.record_run()
     done = cleanup_env.run_stressor("--log-file", "/nowhere/x.log", "cleanup", "--run", "r1")
     assert done.returncode == 0
-    assert "WARNING  /nowhere/x.log: the log cannot be written: " in done.stderr
+    assert "WARNING  /nowhere/x.log: cannot open the log file: " in done.stderr

@@ -9,7 +9,8 @@ from stressor.common.results import PhaseResult
 from stressor.controller.effects import Finish
 from stressor.errors import RemoteError
 from stressor.model import Verdict
-from stressor.run.post_run import SubcommandResult, evaluate_run, fetch_json_report
+from stressor.run.evaluation import evaluate_run, fetch_json_report
+from stressor.run.subcommand import SubcommandResult
 
 COMPLETED_RUN = Finish(0, "all steps completed")
 PHASE = {"phase": "cpu", "verdict": "unknown", "measured": "1 of 2 steps carried"}

@@ -122,7 +122,7 @@ def test_node_result_is_that_of_its_worst_pod() -> None:
         bench.finish_pod("n1", index, code=137 if index else 0)
     (event,) = bench.poll_once()
     assert event.result.verdict is Verdict.UNKNOWN
-    assert event.result.problems == ("2 of 3 pods: ended with 137",)
+    assert event.result.problems == ("2 of 3 pods: exited with status 137",)
 
 
 def test_failed_job_counts_its_deleted_pods() -> None:
@@ -137,7 +137,7 @@ def test_failed_job_counts_its_deleted_pods() -> None:
     ended = [{"type": "Failed", "status": "True"}]
     bench.kube.api.objects[f"/apis/batch/v1/namespaces/n/jobs/{job}"]["status"] = {"conditions": ended}
     (event,) = bench.poll_once()
-    assert event.result.problems == ("1 of 3 pods: ended with 137", "2 of 3 pods: deleted before it finished")
+    assert event.result.problems == ("1 of 3 pods: exited with status 137", "2 of 3 pods: deleted before it finished")
 
 
 def test_finished_nodes_are_reported_if_jobs_cannot_be_listed() -> None:

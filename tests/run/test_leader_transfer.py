@@ -116,7 +116,7 @@ def test_refusal_includes_the_etcd_error() -> None:
 @pytest.mark.parametrize(
     ("status_fields", "reason"),
     [
-        ({"isLearner": True}, "it is a learner, and has no vote"),
+        ({"isLearner": True}, "it is a non-voting learner"),
         ({"errors": ["memberID:161 alarm:CORRUPT "]}, "memberID:161 alarm:CORRUPT"),
     ],
 )

@@ -40,7 +40,7 @@ def evaluate_pod(facts: PodFacts) -> LoadResult:
 def test_pod_that_exits_normally_is_evaluated_by_its_output() -> None:
     assert evaluate_pod(build_pod(0, "Completed")).verdict is Verdict.PASS
     assert evaluate_pod(build_pod(1, "Error")).problems == (
-        "exit code 1: stress-ng refused its options or lacked a resource",
+        "exit code 1: stress-ng rejected its options or lacked a resource",
     )
 
 

@@ -23,14 +23,8 @@ from stressor.model import Host, HostState, Inventory, Plan, Role, Route, Sample
 from stressor.report.builder import build_report
 from stressor.report.model import RecoveryFact
 from stressor.run import factory as run_factory
-from stressor.run.post_run import (
-    EtcdHealthObserver,
-    PostRunRecovery,
-    SubcommandResult,
-    build_recover_command,
-    run_subcommand,
-    summarize_recovery,
-)
+from stressor.run.post_run import EtcdHealthObserver, PostRunRecovery, build_recover_command, summarize_recovery
+from stressor.run.subcommand import SubcommandResult, run_subcommand
 from stressor.state import lifeline
 from stressor.state.lifeline import Lifeline
 from tests.support.child_process import run_isolated
@@ -251,10 +245,14 @@ def test_run_does_not_import_recovery_modules(tmp_path: Path) -> None:
     code = """
 import sys
 import stressor.run.cli
-names = ("cli.recover", "engine.recover", "engine.recover_crew", "engine.diagnose", "core.recovery")
-print([name for name in names if f"stressor.{name}" in sys.modules])
+import importlib
+names = ("stressor.etcd.recover.service", "stressor.etcd.recover.executor", "stressor.etcd.diagnose.rules")
+print([name for name in names if name in sys.modules])
+for name in names:
+    importlib.import_module(name)
 """
-    assert run_isolated(sys.executable, "-c", code, state=tmp_path).stdout == "[]\n"
+    done = run_isolated(sys.executable, "-c", code, state=tmp_path)
+    assert (done.returncode, done.stdout) == (0, "[]\n"), done.stderr
 
 
 class RecordingScreen:

@@ -7,7 +7,7 @@ import pytest
 
 from stressor.lab.paths import resolve_lab_paths
 from stressor.model import Host, Route, Transport
-from stressor.run.post_run import run_subcommand
+from stressor.run.subcommand import run_subcommand
 from stressor.state import lifeline
 from stressor.state.lifeline import Lifeline
 from tests.run.test_post_run_recovery import PLANE, RecoveryHarness, run_until_breach

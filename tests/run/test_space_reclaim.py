@@ -12,7 +12,8 @@ from stressor.errors import RemoteError
 from stressor.etcd.cli.maintenance import etcd
 from stressor.lab.simulation.scenarios import make_plan, make_step
 from stressor.model import ParamValue
-from stressor.run.post_run import SpaceReclaimer, SubcommandResult
+from stressor.run.post_run import SpaceReclaimer
+from stressor.run.subcommand import SubcommandResult
 
 STATUS = {"members": [{"host": "n1", "db_size_bytes": 13, "db_in_use_bytes": 12}]}
 
@@ -67,4 +68,4 @@ def test_failed_operation_is_reported_and_stops_the_rest() -> None:
     assert (done.commands, done.notes) == (["compact --confirm c"], [])
     assert done.lines == ["compact did not finish; run stressor etcd compact"]
     assert "no child" in FakeSubcommands("raises").reclaim_after(0, defrag=True).lines[0]
-    assert FakeSubcommands("hangs").reclaim_after(0, defrag=True).lines == ["space was not reclaimed: Overrun"]
+    assert FakeSubcommands("hangs").reclaim_after(0, defrag=True).lines == ["space was not reclaimed: DeadlineExceeded"]

@@ -6,8 +6,8 @@ import time
 
 import pytest
 
-from stressor.run import post_run
-from stressor.run.post_run import SubcommandResult, run_subcommand
+from stressor.run import subcommand
+from stressor.run.subcommand import SubcommandResult, run_subcommand
 
 
 def run_shell(script: str, limit_s: float = 20.0) -> tuple[SubcommandResult, list[str]]:
@@ -43,7 +43,7 @@ def test_child_is_interrupted_after_its_limit() -> None:
 
 @pytest.mark.slow
 def test_child_that_ignores_sigint_is_killed(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(post_run, "INTERRUPT_GRACE_S", 0.2)
+    monkeypatch.setattr(subcommand, "INTERRUPT_GRACE_S", 0.2)
     began_s = time.monotonic()
     script = "trap '' INT; echo $$ >&2; while :; do sleep 0.05; done"
     lines: list[str] = []

@@ -12,7 +12,8 @@ from stressor.common.checks import HostReading, ScriptFacts, ScriptOutput, parse
 from stressor.errors import ExitCode, KubeError
 from stressor.guard.leftovers import NAME, HostHold, build_command, evaluate_reading, get_host_hold
 from stressor.model import Host, Transport
-from stressor.run.unlock import CLOCK_SKEW_S, UnlockResult, _check_hosts, _format_json, _release_lease
+from stressor.run.unlock.cli import format_unlock_json
+from stressor.run.unlock.service import CLOCK_SKEW_S, UnlockResult, check_hosts, release_lease
 from stressor.state import lifeline
 from stressor.state.lifeline import Lifeline, RunEntry
 from tests.guard.trees import new_run_id
@@ -68,7 +69,7 @@ def test_host_facts_determine_lock_status(facts: dict[str, tuple[str, ...]], exp
 def test_lock_stays_unless_every_host_is_free(
     host_locks: dict[str, HostHold | None], code: ExitCode, text: str
 ) -> None:
-    outcome = _check_hosts("r1", host_locks)
+    outcome = check_hosts("r1", host_locks)
     assert outcome is not None
     assert outcome.code is code
     assert text in outcome.text
@@ -80,16 +81,16 @@ def acquire_lock(kube: FakeKube, run: str = "r1") -> None:
 
 
 def test_lease_decides_when_hosts_are_free() -> None:
-    assert _check_hosts("r1", {"n1": HostHold.FREE}) is None
+    assert check_hosts("r1", {"n1": HostHold.FREE}) is None
     kube = FakeKube()
     now_s = kube.api.unix_s
-    assert _release_lease("r1", kube, now_s).text == "free: the cluster is not locked"
+    assert release_lease("r1", kube, now_s).text == "free: the cluster is not locked"
     acquire_lock(kube)
-    other = _release_lease("r2", kube, now_s)
+    other = release_lease("r2", kube, now_s)
     assert (other.code, other.next_command) == (ExitCode.LOCK_HELD, "stressor abort")
     assert "run r1 of ann@desk:7 has held the lock since 2027-01-15T08:00:00Z;" in other.text
     assert kube.read_lease(deadline_s=1.0) is not None
-    assert _release_lease("r1", kube, now_s).code is ExitCode.PASS
+    assert release_lease("r1", kube, now_s).code is ExitCode.PASS
     assert kube.read_lease(deadline_s=1.0) is None
 
 
@@ -97,8 +98,8 @@ def test_expired_lease_of_another_run_is_free_and_untouched() -> None:
     kube = FakeKube()
     acquire_lock(kube)
     expired_s = kube.api.unix_s + 60
-    assert _release_lease("r2", kube, expired_s + CLOCK_SKEW_S).code is ExitCode.LOCK_HELD
-    later = _release_lease("r2", kube, expired_s + CLOCK_SKEW_S + 1)
+    assert release_lease("r2", kube, expired_s + CLOCK_SKEW_S).code is ExitCode.LOCK_HELD
+    later = release_lease("r2", kube, expired_s + CLOCK_SKEW_S + 1)
     assert (later.code, later.next_command) == (ExitCode.PASS, "stressor preflight")
     assert "expired at 2027-01-15T08:01:00Z" in later.text
     assert kube.read_lease(deadline_s=1.0) is not None
@@ -109,14 +110,14 @@ def test_i5_lease_that_survives_deletion_stays_locked() -> None:
     kube = FakeKube()
     acquire_lock(kube)
     kube.api.inject_fault(ApiFault("DELETE", "/leases/", status=409))
-    outcome = _release_lease("r1", kube, kube.api.unix_s)
+    outcome = release_lease("r1", kube, kube.api.unix_s)
     assert outcome.code is ExitCode.LOCK_HELD
     assert "still active" in outcome.text
     assert kube.read_lease(deadline_s=1.0) is not None
 
 
 def test_i4_unreachable_api_is_unknown() -> None:
-    outcome = _release_lease("r1", KubeError("connection refused"), 1_800_000_000.0)
+    outcome = release_lease("r1", KubeError("connection refused"), 1_800_000_000.0)
     assert outcome.code is ExitCode.UNVERIFIED_HOSTS
     assert "expires at 2027-01-15T08:01:00Z" in outcome.text
     assert "connection refused" in outcome.text
@@ -126,7 +127,7 @@ def test_i4_unreachable_api_is_unknown() -> None:
     ("code", "verdict"), [(ExitCode.PASS, "pass"), (ExitCode.LOCK_HELD, "fail"), (ExitCode.UNVERIFIED_HOSTS, "unknown")]
 )
 def test_json_verdict_distinguishes_fail_from_unknown(code: ExitCode, verdict: str) -> None:
-    document = json.loads(_format_json("r1", {"n1": None}, UnlockResult(code, "why", "next")))
+    document = json.loads(format_unlock_json("r1", {"n1": None}, UnlockResult(code, "why", "next")))
     assert (document["verdict"], document["exit_code"]) == (verdict, int(code))
     assert (document["hosts"], document["lease"]) == ({"n1": "unknown"}, None)
 
@@ -184,6 +185,6 @@ def test_host_script_reports_lock_status_of_each_run(tmp_path: Path, shell: str)
         "e": HostHold.FREE,
     }
     assert [item.text for item in evaluate_reading(facts)] == [
-        "run b killed, not proven dead: load may live",
-        "run c killed, not proven dead: load may live",
+        "run b was killed without proof: load may still be running",
+        "run c was killed without proof: load may still be running",
     ]

@@ -111,7 +111,7 @@ def test_refused_transfer_appears_in_the_report() -> None:
     run_journal = build_journal([(0.0, "note.Plan", sim.plan), *items])
     (result,) = evaluate_phases(run_journal)
     assert result.verdict is Verdict.UNKNOWN
-    assert result.reasons[-1].startswith("only 3 of 8 steps began: ")
+    assert result.reasons[-1].startswith("only 3 of 8 steps started: ")
     assert "etcd leader transfer to " in result.reasons[-1]
     (seen,) = collect_evidence(run_journal)
     assert all(item.leader and item.idle and item.idle.length_s >= LEADER_SETTLE_S for item in seen.steps)

@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from typing import TypeVar
 
 from stressor.abort.kill import SshKiller
-from stressor.drill.canary import DrillWorkers
+from stressor.drill.workers import DrillWorkers
 from stressor.model import Host, Role, Route
 from stressor.ssh.base import Channel, CommandOutcome, Completed, Remote, TimedOut, Unreachable
 from tests.support.fake_ssh import CommandHandler, FakeHost, FakeRemote

@@ -10,7 +10,7 @@ from functools import partial
 from stressor.abort.kill import SshKiller
 from stressor.controller import events as ev
 from stressor.controller.schedule import START_MARGIN_S
-from stressor.drill.service import ARM_WAIT_S, PROOF_WAIT_S, QUIT_WAIT_S
+from stressor.drill.kill_methods import ARM_WAIT_S, PROOF_WAIT_S, QUIT_WAIT_S
 from stressor.errors import ExitCode
 from stressor.guard.cleanup import clean_up_host
 from stressor.guard.pool import GuardPool

@@ -15,7 +15,7 @@ from stressor.common.text import RULE, escape_to_ascii, format_row
 from stressor.errors import ExitCode
 from stressor.report.text import render_run_summary
 from stressor.report.tui.render import format_time_of_day, render_progress_line
-from stressor.run.post_run import evaluate_run
+from stressor.run.evaluation import evaluate_run
 from stressor.run.progress import LOG_STATUS_INTERVAL_S
 from stressor.run.watch.terminal import (
     FRAME_S,

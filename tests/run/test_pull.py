@@ -6,13 +6,16 @@ from dataclasses import dataclass, field
 from typing import Any
 
 import pytest
+from rich.console import Console
 
+from stressor.common.log import Logger, NullLogger
 from stressor.controller import events as ev
 from stressor.errors import KubeError, LockHeld, Refused
 from stressor.kube.job import build_job_name
 from stressor.lab.simulation.scenarios import ControllerScenario, make_plan, make_step
 from stressor.model import Host, Inventory, Role, Route
-from stressor.run.prepull import ImagePuller, PullResult, pull_under_lock, select_pull_nodes
+from stressor.run.pull.display import PullDisplay, PullResult
+from stressor.run.pull.service import ImagePuller, pull_under_lock, select_pull_nodes
 from stressor.workloads.density.collector import ImagePullCollector
 from stressor.workloads.density.startup_latency import ImageState, parse_pull_duration_s
 from tests.support.fake_kube import ApiFault, FakeKube
@@ -38,6 +41,8 @@ class FakeKubelets:
     kube: FakeKube = field(default_factory=FakeKube)
     lines: list[str] = field(default_factory=list)
     at_s: float = 0.0
+    console: Console | None = None
+    log: Logger = field(default_factory=NullLogger)
 
     def now_s(self) -> float:
         return self.at_s
@@ -60,7 +65,8 @@ class FakeKubelets:
                 add_event(self.kube, pod.namespace, pod.name, "Pulled", self.pulled_messages[pod.node])
 
     def run_pull(self) -> tuple[tuple[PullResult, ...], tuple[str, ...]]:
-        return pull_under_lock(ImagePuller("p1", self.kube, "i", 5.0, self, self.pause), NODES, self.lines.append)
+        puller = ImagePuller("p1", self.kube, "i", 5.0, self, self.pause)
+        return pull_under_lock(puller, NODES, PullDisplay(len(NODES), self.lines.append, self.console), self.log)
 
     def is_clean(self) -> bool:
         leftovers = self.kube.list_leftovers("p1", deadline_s=1.0)
@@ -105,7 +111,7 @@ def test_pull_names_a_refused_pod_without_waiting_for_its_timeout() -> None:
             objects[f"/apis/batch/v1/namespaces/stressor-p1/jobs/{job}"]["status"] = {}
             add_event(kubelets.kube, "stressor-p1", job, "FailedCreate", "exceeded quota")
 
-    first, _ = ImagePuller("p1", kubelets.kube, "i", 300.0, kubelets, refuse_pod).pull_on_nodes(NODES)
+    first, _ = ImagePuller("p1", kubelets.kube, "i", 300.0, kubelets, refuse_pod).pull_on_nodes(NODES, lambda *_: None)
     assert first.problem.startswith("FailedCreate: exceeded quota. To fix: raise")
     assert kubelets.at_s < 15.0
 

@@ -13,8 +13,8 @@ from stressor.abort.shell_script import get_abort_script_path
 from stressor.cluster.lifeline_update import publish_lifeline
 from stressor.common.clock import BootClock
 from stressor.drill.canary import Canary, CanaryIsolation
+from stressor.drill.kill_methods import AbortDrill, parse_script_line, stream_script_output
 from stressor.drill.model import KillMethod, KillReport, KillResult, evaluate_kill
-from stressor.drill.service import AbortDrill, parse_script_output, stream_script_output
 from stressor.model import Host, HostProof, HostState, Role, Route, Transport
 from stressor.ssh.base import CommandOutcome, Completed, Remote
 from stressor.ssh.connect import connect
@@ -63,12 +63,12 @@ def test_guard_that_never_saw_the_canary_is_not_proven() -> None:
 
 
 def test_only_well_formed_script_lines_count() -> None:
-    output = "ABORT  cluster c, 2 hosts\n  n1             STOPPED      2 processes killed\n"
-    assert parse_script_output("n1", output).stopped == 2
-    assert parse_script_output("n1", output).state is HostState.STOPPED
-    assert parse_script_output("n", output).state is HostState.UNVERIFIED
-    assert parse_script_output("n1", "").state is HostState.UNVERIFIED
-    assert parse_script_output("n1", "  n1  FINE  2 processes killed\n").state is HostState.UNVERIFIED
+    line = "  n1             STOPPED      2 processes killed"
+    proof = parse_script_line("n1", line)
+    assert (proof.state, proof.stopped) == (HostState.STOPPED, 2)
+    assert parse_script_line("n", line) is None
+    for other in ("ABORT  cluster c, 2 hosts", "", "  n1  FINE  2 processes killed", line.replace("STOPPED", "FINE")):
+        assert parse_script_line("n1", other) is None
 
 
 @pytest.mark.parametrize("fault", [FakeFault.UNREACHABLE, FakeFault.LYING])
@@ -205,7 +205,7 @@ def test_host_missing_from_script_output_is_not_proven(tmp_path: Path) -> None:
 
 def test_host_name_that_resembles_a_proof_proves_no_other_host() -> None:
     output = "  n1 STOPPED 9 processes killed UNREACHABLE  refused\n"
-    assert parse_script_output("n1", output).state is HostState.UNVERIFIED
+    assert parse_script_line("n1", output) is None
 
 
 def test_hung_script_is_killed_with_its_descendants() -> None:

@@ -1,25 +1,19 @@
-"""`stressor unlock RUN`: release the cluster lock of a run that is proven to be over.
+"""Release the cluster lock of a run that is proven to be over.
 
 The lock stays while the run's guard is alive on a host or its load is not proven dead. The Lease also expires on its
 own; this command avoids the wait.
 """
 
-import json
 import os
 import shlex
-import sys
 import time
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
-from types import MappingProxyType
-
-import click
 
 from stressor.cluster.connect import open_cluster, open_run_cluster
 from stressor.cluster.lock import API_DEADLINE_S, EXPIRES_S, query_host_locks
-from stressor.common.options import output_option
-from stressor.common.text import RULE, escape_to_ascii, format_row, format_timestamp
+from stressor.common.text import format_timestamp
 from stressor.errors import ConfigError, ExitCode, KubeError
 from stressor.guard.leftovers import HostHold
 from stressor.inventory.loader import open_inventory
@@ -29,14 +23,16 @@ from stressor.ssh.connect import connect_with_fallback as connect
 from stressor.state.lifeline import get_lifeline_path, get_state_dir, read_lifeline
 from stressor.state.lookup import find_run_entry
 
-SCHEMA_VERSION = 1
 CLOCK_SKEW_S = 60.0
 """A Lease expires by the API server's clock, and the local clock may be ahead by this much."""
+
+HostLocks = Mapping[str, HostHold | None]
+"""The state of the run's lock on each host, or None if the host did not answer."""
 
 
 @dataclass(frozen=True, slots=True)
 class UnlockResult:
-    """`lease` is the Lease as found, or None if it is absent or was not read. `refusal_code` says why the lock stays."""
+    """`lease` is None if the Lease is absent or was not read. `refusal_code` says why the lock stays."""
 
     code: ExitCode
     text: str
@@ -54,24 +50,11 @@ class UnlockTarget:
     kube: Kube | KubeError
 
 
-@click.command()
-@click.argument("run", metavar="RUN")
-@click.option("--inventory", help="Inventory of the cluster. Needed if the run was started on another machine.")
-@output_option
-def unlock(run: str, inventory: str | None, output: str) -> None:
-    """Release the cluster lock that RUN left behind, if the run is proven to be over.
-
-    Exit codes: 0 the lock is free; 4 a host or the API did not answer, or load is not proven dead;
-    5 RUN is still active, or another run holds the lock.
-    """
+def unlock_run(run: str, inventory: str | None) -> tuple[HostLocks, UnlockResult]:
+    """Query the run's hosts, and release its Lease if all of them are free."""
     target = _resolve_target(run, inventory)
     host_locks = query_host_locks(target.hosts, run, connect) | dict.fromkeys(target.unrouted)
-    outcome = _check_hosts(run, host_locks) or _release_lease(run, target.kube, time.time())
-    if output == "json":
-        click.echo(_format_json(run, host_locks, outcome))
-    else:
-        click.echo("\n".join(_format_text(run, host_locks, outcome)))
-    sys.exit(int(outcome.code))
+    return host_locks, check_hosts(run, host_locks) or release_lease(run, target.kube, time.time())
 
 
 def _resolve_target(run: str, inventory: str | None) -> UnlockTarget:
@@ -96,7 +79,7 @@ def _try_connect(open_: Callable[[], Kube]) -> Kube | KubeError:
         return KubeError(str(error))
 
 
-def _check_hosts(run: str, host_locks: Mapping[str, HostHold | None]) -> UnlockResult | None:
+def check_hosts(run: str, host_locks: HostLocks) -> UnlockResult | None:
     """Return why the lock must stay, or None if the hosts allow its release."""
     abort = f"stressor abort --run {run}"
     for hold, code, refusal_code, text in (
@@ -114,7 +97,7 @@ def _check_hosts(run: str, host_locks: Mapping[str, HostHold | None]) -> UnlockR
     return None
 
 
-def _release_lease(run: str, kube: Kube | KubeError, now_unix_s: float) -> UnlockResult:
+def release_lease(run: str, kube: Kube | KubeError, now_unix_s: float) -> UnlockResult:
     try:
         if isinstance(kube, KubeError):
             raise kube
@@ -149,41 +132,3 @@ def _describe_other_lease(lease: Lease, now_unix_s: float) -> UnlockResult:
 
 def _format_holder(lease: Lease) -> str:
     return f"run {lease.run or '(unnamed)'} of {lease.holder or 'an unknown user'}"
-
-
-def _format_text(run: str, host_locks: Mapping[str, HostHold | None], outcome: UnlockResult) -> Iterator[str]:
-    for name, hold in host_locks.items():
-        yield f"  {escape_to_ascii(name):<16} {hold or 'unknown'}"
-    yield RULE
-    yield from format_row("UNLOCK" if outcome.code is ExitCode.PASS else "LOCKED", f"{run}: {outcome.text}")
-    yield from format_row("NEXT", outcome.next_command)
-
-
-_VERDICTS: Mapping[ExitCode, str] = MappingProxyType(
-    {ExitCode.PASS: "pass", ExitCode.LOCK_HELD: "fail", ExitCode.UNVERIFIED_HOSTS: "unknown"}
-)
-
-
-def _serialize_lease(lease: Lease) -> dict[str, str]:
-    """Times are UTC, or `?` if unknown."""
-    return {
-        "holder": lease.holder,
-        "run": lease.run,
-        "since": format_timestamp(lease.acquired_unix_s),
-        "until": format_timestamp(lease.expires_unix_s),
-    }
-
-
-def _format_json(run: str, host_locks: Mapping[str, HostHold | None], outcome: UnlockResult) -> str:
-    document = {
-        "schema_version": SCHEMA_VERSION,
-        "verdict": _VERDICTS[outcome.code],
-        "exit_code": int(outcome.code),
-        "next_command": outcome.next_command,
-        "run": run,
-        "hosts": {name: str(hold or "unknown") for name, hold in host_locks.items()},
-        "code": outcome.refusal_code,
-        "detail": outcome.text,
-        "lease": None if outcome.lease is None else _serialize_lease(outcome.lease),
-    }
-    return json.dumps(document, indent=2)

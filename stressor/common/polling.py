@@ -1,0 +1,32 @@
+"""Bounded polling with tenacity.
+
+Not for abort, diagnose, recover or the start of load, which import no retry library and never repeat a start (I6).
+"""
+
+from collections.abc import Callable
+from typing import TypeVar
+
+import tenacity
+
+T = TypeVar("T")
+
+
+def poll_until(
+    read: Callable[[], T],
+    is_done: Callable[[T], bool],
+    *,
+    is_expired: Callable[[], bool],
+    interval_s: float,
+    sleep: Callable[[float], None],
+) -> T:
+    """Call `read` at least once, and again until its result is done or the time has expired. Return the last result.
+
+    An exception from `read` propagates without a retry.
+    """
+    return tenacity.Retrying(
+        retry=tenacity.retry_if_result(lambda result: not is_done(result)),
+        stop=lambda _state: is_expired(),
+        wait=tenacity.wait_fixed(interval_s),
+        sleep=sleep,
+        retry_error_callback=lambda state: state.outcome and state.outcome.result(),
+    )(read)

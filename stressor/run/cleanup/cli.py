@@ -1,0 +1,42 @@
+"""The `stressor cleanup` command."""
+
+import click
+
+from stressor.common.options import output_option
+from stressor.config.cli import start_logging_best_effort
+from stressor.run.cleanup import render, service
+from stressor.state.lookup import find_run_entry
+
+
+@click.command()
+@click.option("--run", "run_name", required=True, help="Name of the run to clean up.")
+@click.option("--suspend", is_flag=True, help="Only suspend the run's Jobs; do not connect to hosts.")
+@click.option("--dry-run", is_flag=True, help="List what would be removed. Queries only the API.")
+@click.option("--keep-lock", is_flag=True, hidden=True, help="Keep the cluster lock, which the run still needs.")
+@click.option("--timeout", default=60.0, show_default=True, help="Time limit for API deletions, in seconds.")
+@output_option
+def cleanup(run_name: str, suspend: bool, dry_run: bool, keep_lock: bool, timeout: float, output: str) -> None:
+    """Remove what a run left in the cluster and on its hosts.
+
+    Kills the run's load on each host first, and removes files only from hosts that are proven clean.
+    Exits with 0 if nothing is left.
+
+    \b
+    Example:
+      stressor cleanup --run r4f09c2 --dry-run
+    """
+    if dry_run and suspend:
+        raise click.UsageError("--dry-run cannot be combined with --suspend")
+    cluster, entry = find_run_entry(run_name)
+    as_json = output == "json"
+    if dry_run:
+        objects = service.list_api_objects(entry, timeout)
+        click.echo(render.format_preview(cluster, entry, objects, as_json=as_json), nl=False)
+    elif suspend:
+        jobs, pods = service.suspend_run(entry, timeout)
+        click.echo(render.format_suspension(cluster, entry.run, jobs, pods, as_json=as_json), nl=False)
+    else:
+        with start_logging_best_effort() as log:
+            result = service.clean_up_run(cluster, entry, timeout, log.bind(run=entry.run), keep_lock=keep_lock)
+        click.echo(render.format_cleanup_json(result) if as_json else render.format_cleanup_text(result), nl=False)
+        raise SystemExit(int(result.exit_code))

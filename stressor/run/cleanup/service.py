@@ -1,0 +1,142 @@
+"""Kill a run's load on its hosts, then remove its files, API objects and etcd keys."""
+
+import os
+import time
+from collections.abc import Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from dataclasses import dataclass
+from pathlib import Path
+
+from stressor.abort.factory import create_ssh_killer
+from stressor.cluster.connect import open_run_cluster
+from stressor.common.log import Logger
+from stressor.errors import ConfigError, ExitCode, KubeError
+from stressor.guard.cleanup import clean_up_host
+from stressor.kube.model import Kube
+from stressor.model import PROVEN, Host
+from stressor.ssh.connect import connect_with_fallback as connect
+from stressor.state.known_clusters import get_uid_path, read_known_uid
+from stressor.state.lifeline import RunEntry, close_run, get_lifeline_path, get_state_dir, read_lifeline
+
+API_DEADLINE_S = 5.0
+
+
+@dataclass(frozen=True, slots=True)
+class CleanupResult:
+    """The result of a cleanup. `host_problems` is None for a cleaned host. `deleted` counts API objects, or is None if
+    the API did not answer. `leftovers` are remaining API objects and etcd keys."""
+
+    cluster: str
+    run: str
+    host_problems: Mapping[str, str | None]
+    deleted: int | None
+    leftovers: tuple[str, ...]
+
+    @property
+    def problems(self) -> tuple[str, ...]:
+        """One line for each thing that remains or may remain."""
+        return (*(text for text in self.host_problems.values() if text is not None), *self.leftovers)
+
+    @property
+    def exit_code(self) -> ExitCode:
+        return ExitCode.UNVERIFIED_HOSTS if self.problems else ExitCode.PASS
+
+    @property
+    def next_command(self) -> str:
+        command = "cleanup --run" if self.problems else "report"
+        return f"stressor {command} {self.run}"
+
+
+def list_api_objects(entry: RunEntry, timeout_s: float) -> list[str]:
+    """List what a cleanup would delete. API errors propagate, because an empty list would read as clean."""
+    resources = open_run_cluster(entry).list_leftovers(entry.run, deadline_s=timeout_s)
+    return [f"{resource.kind} {resource.namespace}/{resource.name}".replace(" /", " ") for resource in resources]
+
+
+def suspend_run(entry: RunEntry, timeout_s: float) -> tuple[Sequence[str], Sequence[str]]:
+    """Suspend the run's Jobs and delete their pods, so that waiting pods never start even if the Job controller is
+    down. Return the names of both.
+
+    This is not proof that load has stopped. Abort calls this, so it reads no config file and opens no log.
+    """
+    kube, end_s = open_run_cluster(entry), time.monotonic() + timeout_s
+    jobs = kube.suspend_jobs(entry.run, deadline_s=timeout_s)
+    return jobs, kube.delete_pods(entry.run, deadline_s=max(0.1, end_s - time.monotonic()))
+
+
+def clean_up_run(cluster: str, entry: RunEntry, timeout_s: float, log: Logger, *, keep_lock: bool) -> CleanupResult:
+    """Clean up hosts, API objects and etcd keys, in that order. Close the run's lifeline entry if nothing is left."""
+    state_dir = get_state_dir(os.environ)
+    hosts = read_lifeline(get_lifeline_path(state_dir, cluster)).hosts
+    log.info("cleanup started", cluster=cluster, hosts=entry.hosts, timeout_s=timeout_s)
+    host_problems = _clean_up_hosts(hosts, entry, log)
+    # As in `unlock`, keep the lock while load may be alive. It expires on its own.
+    keep_lock = keep_lock or any(host_problems.values())
+    deleted, leftovers = _delete_api_objects(cluster, entry, timeout_s, keep_lock)
+    log.info("api cleaned", deleted=deleted, left=leftovers, keep_lock=keep_lock)
+    # Imported late to keep `cleanup --suspend`, which abort calls, fast.
+    from stressor.preflight.etcd_access import remove_leftover_keys
+
+    keys = remove_leftover_keys(entry.run, Path(entry.journal_path), hosts)
+    result = CleanupResult(cluster, entry.run, host_problems, deleted, (*leftovers, *keys))
+    if not result.problems:
+        close_run(state_dir, cluster, entry.run, time.time())
+    log.info("cleanup ended", exit_code=int(result.exit_code), problems=result.problems)
+    return result
+
+
+def _clean_up_hosts(stored_hosts: Sequence[Host], entry: RunEntry, log: Logger) -> dict[str, str | None]:
+    """Return each host's problem, or None if it was proven clean and its files were removed."""
+    hosts = tuple(host for host in stored_hosts if host.name in entry.hosts)
+    unrouted = sorted(set(entry.hosts) - {host.name for host in hosts})
+    with ThreadPoolExecutor(max_workers=max(1, min(len(hosts), 32))) as pool:
+        problems = tuple(pool.map(lambda host: _clean_up_host(host, entry.run, log), hosts))
+    by_host = {host.name: text for host, text in zip(hosts, problems, strict=True)}
+    return by_host | {name: f"{name}: no route in the lifeline file; not cleaned up" for name in unrouted}
+
+
+def _clean_up_host(host: Host, run: str, log: Logger) -> str | None:
+    host_log = log.bind(node=host.name)
+    proof = create_ssh_killer().kill(host, run, "cleanup", 0.0)
+    host_log.info("host scanned", state=proof.state, stopped=proof.stopped, took_s=proof.took_s)
+    if proof.state not in PROVEN:
+        return f"{host.name} {proof.state}: {proof.detail}; not cleaned up"
+    with closing(connect(host)) as remote:
+        problem = clean_up_host(remote, host, run)
+    host_log.info("host cleaned up" if problem is None else "host not cleaned up", detail=problem or "")
+    return problem
+
+
+def _verify_same_cluster(cluster: str, kube: Kube) -> None:
+    """Raise KubeError for a different cluster, which would look clean because it never had the run."""
+    state_path = get_state_dir(os.environ)
+    if (expected := read_known_uid(state_path, cluster)) is None:
+        return
+    if (uid := kube.get_cluster_uid(deadline_s=API_DEADLINE_S)) != expected:
+        hint = f"if that cluster no longer exists, remove {get_uid_path(state_path, cluster)}"
+        raise KubeError(f"wrong cluster: UID is {uid}, but {cluster} had {expected}; {hint}")
+
+
+def _release_stale_lease(kube: Kube, run: str) -> None:
+    """Release the cluster lock if a killed process of this run still holds it."""
+    lease = kube.read_lease(deadline_s=API_DEADLINE_S)
+    if lease is not None and lease.run == run:
+        kube.release_lease(lease, deadline_s=API_DEADLINE_S)
+
+
+def _delete_api_objects(
+    cluster: str, entry: RunEntry, timeout_s: float, keep_lock: bool
+) -> tuple[int | None, tuple[str, ...]]:
+    """Return the number of objects found, and descriptions of those that remain."""
+    try:
+        kube = open_run_cluster(entry)
+        deletion = kube.delete_run(entry.run, deadline_s=timeout_s)
+        if not deletion.object_count:
+            _verify_same_cluster(cluster, kube)
+        if not keep_lock:
+            _release_stale_lease(kube, entry.run)
+    except (ConfigError, KubeError) as error:
+        return None, (f"API objects: {error}",)
+    leftovers = tuple(f"{o.kind} {o.namespace}/{o.name} {o.detail}" for o in deletion.remaining)
+    return deletion.object_count, leftovers

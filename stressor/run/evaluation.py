@@ -1,0 +1,80 @@
+"""Evaluate a completed run's measurements with `stressor report`, and record the verdict.
+
+A stopped run already has its exit code.
+"""
+
+import contextlib
+import json
+import sys
+from dataclasses import replace
+from pathlib import Path
+
+from stressor import wire
+from stressor.common.concurrency import DeadlineExceeded
+from stressor.common.results import PhaseResult
+from stressor.common.text import render_json_document
+from stressor.common.verdict import exit_code_to_verdict
+from stressor.controller.effects import Finish
+from stressor.errors import ExitCode, StressorError
+from stressor.report import records
+from stressor.report.verdict import COMPLETED, VERDICT_KIND, RunVerdict
+from stressor.run.subcommand import SubcommandRunner, run_subcommand
+from stressor.state.mark_ended import run_detached_write
+
+RECORD_LIMIT_S = 5.0
+_REPORT_ERRORS = (StressorError, DeadlineExceeded, OSError, RuntimeError, ValueError, LookupError, TypeError)
+"""Errors that mean that the report is missing or incomplete."""
+REPORT_LIMIT_S = 60.0
+REPORT_LIMIT_SHARE = 0.1
+"""The report may take REPORT_LIMIT_S plus this share of the run's length. Extrapolating from ten hosts, a journal of
+200 needs about half of that."""
+
+
+def evaluate_run(
+    run: str, finish: Finish, run_child: SubcommandRunner = run_subcommand, length_s: float = 0.0
+) -> tuple[Finish, tuple[PhaseResult, ...]]:
+    """Return `finish` with the exit code that the phase results imply, and those results.
+
+    Without a report the run is inconclusive, or stays failed. The journal can be evaluated again later.
+    """
+    if finish.exit_code not in COMPLETED:
+        return finish, ()
+    try:
+        report = json.loads(_fetch_report(run, run_child, length_s))
+        code, phases = int(report["exit_code"]), tuple(map(records.parse_phase_result, report["phases"]))
+        summary = records.get_text(report, "summary") or finish.summary
+        return replace(finish, exit_code=code, summary=summary), phases
+    except _REPORT_ERRORS as error:
+        detail = f"{finish.summary}; not evaluated: {type(error).__name__} {error}"
+        failed = finish.exit_code == ExitCode.FAILED
+        code = ExitCode.FAILED if failed else ExitCode.INCONCLUSIVE
+        return replace(finish, exit_code=code, summary=detail), ()
+
+
+def record_verdict(journal: Path, finish: Finish) -> bool:
+    """Append the evaluated verdict to the journal; False if that failed. A stopped run needs no
+    record, because the exit code in its `effect.Finish` is final."""
+    if finish.exit_code not in COMPLETED:
+        return True
+    data = json.dumps(wire.to_dict(RunVerdict(int(finish.exit_code), finish.summary)))
+    argv = (sys.executable, "-m", "stressor.journal.append", str(journal), VERDICT_KIND, data)
+    return run_detached_write(argv, RECORD_LIMIT_S) is True
+
+
+def fetch_json_report(
+    run: str, finish: Finish, run_child: SubcommandRunner = run_subcommand, length_s: float = 0.0
+) -> bytes:
+    """Return the JSON report, or only the verdict if it is unavailable. A child process builds it, so that a hung disk
+    or a damaged journal cannot delay the exit code."""
+    with contextlib.suppress(*_REPORT_ERRORS):
+        report = _fetch_report(run, run_child, length_s)
+        if json.loads(report)["exit_code"] == finish.exit_code:
+            return report
+    command = "abort --run" if finish.exit_code == ExitCode.NOT_PROVEN_DEAD else "report"
+    verdict, fields = exit_code_to_verdict(finish.exit_code), {"run": run, "summary": finish.summary}
+    return render_json_document(verdict, finish.exit_code, f"stressor {command} {run}", fields).encode()
+
+
+def _fetch_report(run: str, run_child: SubcommandRunner, length_s: float) -> bytes:
+    argv = (sys.executable, "-m", "stressor", "report", run, "--output", "json")
+    return run_child(argv, REPORT_LIMIT_S + REPORT_LIMIT_SHARE * length_s, lambda _progress: None).stdout

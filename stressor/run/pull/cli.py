@@ -1,0 +1,61 @@
+"""The `stressor pull` command."""
+
+import os
+import signal
+import sys
+from functools import partial
+
+import click
+from rich.console import Console
+
+from stressor import wire
+from stressor.common.log import LogLevel
+from stressor.common.options import output_option
+from stressor.common.text import RULE, format_row, render_json_document
+from stressor.config.cli import get_global_flags, start_logging_best_effort
+from stressor.config.settings import load_settings
+from stressor.errors import ExitCode
+from stressor.run.pull.display import PullDisplay
+from stressor.run.pull.service import prepare_pull, pull_under_lock
+from stressor.run.watch.terminal import is_interactive_terminal
+
+
+@click.command()
+@click.option("--inventory", help="Ansible inventory file (YAML). Default: $STRESSOR_INVENTORY.")
+@click.option("--image", help="Load image. Default: the inventory's stressor_load_image.")
+@click.option(
+    "--host", multiple=True, metavar="NAME", help="Inventory host to pull on. Repeatable. Default: all workers."
+)
+@click.option(
+    "--timeout", type=click.IntRange(1, 3600), default=300, help="Time limit per node in seconds. Default: 300."
+)
+@output_option
+def pull(inventory: str | None, image: str | None, host: tuple[str, ...], timeout: int, output: str) -> None:
+    """Pull the load image on each node, one at a time, and report how long it took.
+
+    Exit codes: 0 every node has the image and nothing is left in the cluster; 4 otherwise, or unknown.
+
+    \b
+    Example:
+      stressor pull --host worker-1
+    """
+    config = load_settings(os.environ, inventory_flag=inventory, flags=get_global_flags())
+    puller, nodes = prepare_pull(config, image, host, timeout)
+    for number in (signal.SIGTERM, signal.SIGHUP):
+        signal.signal(number, signal.default_int_handler)
+    # Log lines would overwrite the bar, and with -q the operator wants neither.
+    has_bar = config.log_level is LogLevel.WARNING and is_interactive_terminal(sys.stderr, os.environ)
+    as_json = output != "text"
+    display = PullDisplay(len(nodes), partial(click.echo, err=as_json), Console(stderr=True) if has_bar else None)
+    with start_logging_best_effort() as log:
+        results, leftovers = pull_under_lock(puller, nodes, display, log.bind(run=puller.run))
+    succeeded = sum(not result.problem for result in results)
+    code = ExitCode.UNVERIFIED_HOSTS if leftovers or succeeded < len(results) else ExitCode.PASS
+    if as_json:
+        fields = {"image": puller.image, "nodes": [wire.to_dict(result) for result in results], "left": leftovers}
+        next_command = f"kubectl delete namespace {puller.namespace}" if leftovers else None
+        click.echo(render_json_document("unknown" if code else "pass", code, next_command, fields), nl=False)
+    else:
+        summary = f"{puller.image} started on {succeeded} of {len(results)} nodes"
+        click.echo("\n".join((RULE, *format_row("IMAGE", summary))))
+    sys.exit(int(code))

@@ -1,0 +1,248 @@
+"""Load the suite, run preflight, build the plan, execute it and print the verdict."""
+
+import contextlib
+import os
+import sys
+import time
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+import click
+
+from stressor.cluster import connect as cluster_connect
+from stressor.cluster.config_collector import ConfigCollector
+from stressor.cluster.connect import load_inventory_kubeconfig
+from stressor.cluster.identity import verify_cluster_identity
+from stressor.cluster.lifeline_update import publish_lifeline
+from stressor.cluster.lock import verify_hosts_unlocked
+from stressor.common.process import print_stderr
+from stressor.common.text import format_row
+from stressor.config import cli as config_cli
+from stressor.config.settings import resolve_settings
+from stressor.controller.dependencies import ResumedRun
+from stressor.controller.effects import Finish
+from stressor.errors import Refused
+from stressor.kube.client import connect_cluster as connect_kube
+from stressor.kube.kubeconfig import build_login
+from stressor.kube.model import Kube, NodeFacts
+from stressor.model import Inventory, Plan, Suite
+from stressor.plan.render import describe_deferred_phases, describe_soak_levels
+from stressor.plan.resume import build_resume_command, resume_run
+from stressor.plan.service import (
+    PlanOptions,
+    PlanSource,
+    enforce_max_duration,
+    list_storage_kinds,
+    load_plan_source,
+    make_plan,
+    refuse_cluster_drift,
+)
+from stressor.preflight import cluster_collector
+from stressor.preflight.etcd_access import require_etcdctls, require_gateways
+from stressor.preflight.service import (
+    ALL_CHECK_NAMES,
+    CHECKED_BY_RUN,
+    PreflightRequest,
+    parse_accept_options,
+    require_preflight,
+)
+from stressor.report.model import RecoveryFact
+from stressor.report.text import describe_recovery_policy, render_run_summary
+from stressor.run import factory
+from stressor.run.evaluation import evaluate_run, fetch_json_report, record_verdict
+from stressor.run.progress import NonBlockingStream
+from stressor.run.tui import open_live_screen
+from stressor.run.watch.terminal import is_interactive_terminal
+from stressor.ssh.connect import connect_with_fallback as connect
+from stressor.state.lifeline import check_file_permissions, get_journal_path, get_lifeline_path, get_state_dir
+from stressor.state.protection import refuse_protected
+from stressor.storage import isolation as storage_isolation
+from stressor.workloads.base.spec import compute_slow_fsync_s
+from stressor.workloads.network import collector as network_collector
+
+API_DEADLINE_S = 10.0
+
+
+@dataclass(frozen=True, slots=True)
+class RunOptions:
+    phasefile: Path
+    inventory: str | None
+    image: str | None
+    reason: str
+    accept_unknown_storage: str | None
+    accept: tuple[str, ...]
+    election_timeout: float | None
+    phases: str | None
+    max_duration: str | None
+    levels_from: tuple[str, ...]
+    resume: str | None
+    plain: bool
+    output: str
+    debug_hang_after: float | None
+
+
+def run_suite(options: RunOptions) -> int:
+    """Return the run's exit code. Raises ConfigError, Refused or LockHeld before anything is started."""
+    screen = NonBlockingStream(sys.stderr)
+    request, source = _prepare_request(options, screen)
+    name, length_s = request.plan.run, request.plan.deadline_s
+    finish, recovery = _execute_with_display(request, screen, plain=options.plain)
+    finish, report = evaluate_run(name, finish, length_s=length_s)
+    journal = get_journal_path(get_state_dir(os.environ), name)
+    if not record_verdict(journal, finish):
+        screen.write(f"WARNING  could not write the verdict to {journal}; check its disk\n")
+    if options.output == "json":
+        with contextlib.suppress(OSError):
+            click.echo(fetch_json_report(name, finish, length_s=length_s), nl=False)
+    screen.write(
+        "\n".join([*render_run_summary(name, finish, recovery, report, build_resume_command(name, source)), ""])
+    )
+    screen.drain()
+    return finish.exit_code
+
+
+def _execute_with_display(
+    request: factory.RunRequest, screen: NonBlockingStream, *, plain: bool
+) -> tuple[Finish, RecoveryFact | None]:
+    with contextlib.ExitStack() as stack:
+        stack.callback(screen.drain)
+        if not plain and is_interactive_terminal(sys.stderr, os.environ):
+            journal = get_journal_path(get_state_dir(os.environ), request.plan.run)
+            screen = stack.enter_context(open_live_screen(journal, screen))
+        log = stack.enter_context(
+            config_cli.start_logging(resolve_settings(os.environ, flags=config_cli.get_global_flags()), screen)
+        )
+        return factory.execute_run(replace(request, screen=screen, log=log))
+
+
+def _prepare_request(options: RunOptions, screen: NonBlockingStream) -> tuple[factory.RunRequest, PlanSource]:
+    """Load, check and plan, without starting anything. Raises ConfigError, Refused or LockHeld."""
+    reasons = parse_accept_options(options.accept)
+    limits = (options.election_timeout, options.phases, options.max_duration)
+    plan_options = PlanOptions(options.inventory, options.image, *limits, options.levels_from)
+    state_path = get_state_dir(os.environ)
+    source = load_plan_source(
+        options.phasefile,
+        plan_options,
+        os.environ,
+        lambda i: _warn_about_lifeline_mode(get_lifeline_path(state_path, i.cluster)),
+    )
+    source, resumed_from = resume_run(options.resume, source)
+    enforce_max_duration(source)
+    for text in source.notes:
+        print_stderr(f"NOTE  {text}")
+    inventory, suite = source.inventory, source.suite
+    # From now on `stressor abort` works on this machine, even against another operator's run.
+    lifeline = publish_lifeline(state_path, inventory.cluster, inventory.hosts, time.time()).lifeline
+    refuse_protected(inventory.cluster, inventory.hosts)
+    verify_hosts_unlocked(inventory.hosts, connect)
+    slow_s = compute_slow_fsync_s(source.election_timeout_s)
+    checks = frozenset(ALL_CHECK_NAMES) - CHECKED_BY_RUN
+    collector = ConfigCollector()
+    inspection = PreflightRequest(
+        inventory, lifeline, slow_s, checks, suite, source.plan, collector, updates_lifeline=True
+    )
+    accepted_failures = require_preflight(inspection, reasons, print_stderr)
+    storage = _check_storage_isolation(suite, inventory, options.accept_unknown_storage)
+    kubeconfig = load_inventory_kubeconfig(inventory)
+    login = build_login(kubeconfig)
+    kube = connect_kube(login)
+    refuse_cluster_drift(source, kube, API_DEADLINE_S)
+    names, nodes = _check_load_nodes(suite, inventory, kube)
+    verify_cluster_identity(state_path, inventory, kube)
+    plan = make_plan(
+        suite,
+        inventory,
+        run=factory.generate_run_name(),
+        image=source.image,
+        election_timeout_s=source.election_timeout_s,
+        storage_notes=storage.decision.notes,
+    )
+    plan = replace(
+        plan, accepted=accepted_failures, storage_apart=storage_isolation.collect_isolation_proofs(storage.pairs)
+    )
+    etcdctls, gateways = require_etcdctls(plan, inventory), require_gateways(plan, inventory)
+    _print_plan(plan, resumed_from)
+    api = factory.ApiConnection(kube, login, os.pathsep.join(kubeconfig.paths), kubeconfig.context.name)
+    request = factory.RunRequest(
+        plan,
+        inventory,
+        api,
+        names,
+        slow_s,
+        options.reason,
+        screen,
+        options.debug_hang_after,
+        etcdctls=etcdctls,
+        gateways=gateways,
+        resumed_from=resumed_from,
+        hypervisors=network_collector.query_hypervisors(plan, inventory.hosts, print_stderr),
+        versions={node.name: node.versions for node in nodes},
+        config_snapshot=collector.close(inventory, nodes),
+        taints={node.hostname: node.taints for node in nodes},
+    )
+    return request, source
+
+
+def _warn_about_lifeline_mode(path: Path) -> None:
+    """Warn before the run rewrites the file and resets its mode: entries that others added may be kept."""
+    warning = check_file_permissions(path)
+    if warning is not None:
+        print_stderr(f"WARNING  {path} {warning}")
+
+
+def _check_storage_isolation(
+    suite: Suite, inventory: Inventory, unknown_reason: str | None
+) -> cluster_collector.IsolationResult:
+    """Raise Refused if the suite has storage load that may share a device with etcd."""
+    kinds = list_storage_kinds()
+    if not storage_isolation.touches_storage(suite, kinds):
+        return cluster_collector.IsolationResult((), storage_isolation.StorageLoadDecision((), ()))
+    result = cluster_collector.query_storage_isolation(
+        cluster_collector.list_load_locations(suite), inventory, unknown_reason
+    )
+    for note in result.decision.notes:
+        print_stderr("\n".join(format_row("STORAGE", note)))
+    if result.decision.refusals:
+        lines = "\n".join(f"  {refusal}" for refusal in result.decision.refusals)
+        raise Refused(
+            f"REFUSED: storage load may share a device with etcd. Nothing was started.\n{lines}",
+            code="storage-not-isolated",
+        )
+    return result
+
+
+def _check_load_nodes(suite: Suite, inventory: Inventory, kube: Kube) -> tuple[dict[str, str], tuple[NodeFacts, ...]]:
+    """Refuse load hosts that are not Ready nodes. Return each host's hostname label, and all nodes."""
+    names = cluster_connect.fetch_hostname_labels(inventory, kube, API_DEADLINE_S)
+    load_hosts = {node for phase in suite.phases for node in phase.nodes}
+    missing = sorted(load_hosts - names.keys())
+    if missing:
+        raise Refused(
+            f"REFUSED: not nodes of the cluster: {', '.join(missing)}. Check the inventory.", code="node-not-found"
+        )
+    nodes = kube.list_nodes(deadline_s=API_DEADLINE_S)
+    ready = {node.hostname: node.ready for node in nodes}
+    unready = sorted(node for node in load_hosts if ready.get(names[node]) is not True)
+    if unready:
+        raise Refused(f"REFUSED: not ready: {', '.join(unready)}", code="node-not-ready")
+    return names, nodes
+
+
+def _print_plan(plan: Plan, resumed_from: ResumedRun | None) -> None:
+    print_stderr(f"RUN {plan.run}  suite {plan.suite}  cluster {plan.cluster}")
+    if resumed_from is not None:
+        print_stderr(f"  continues run {resumed_from.run}")
+        for skip in resumed_from.skipped:
+            print_stderr(f"  skipped: phase {skip.phase}: {skip.reason}")
+    for step in plan.steps:
+        print_stderr(
+            f"  step {step.index}: {step.phase} ({step.kind}) on {', '.join(step.nodes)}, "
+            f"{step.hold_s:g} s, deadline {step.deadline_s:g} s, {len(step.gates)} gates"
+        )
+    for text in (*describe_soak_levels(plan), *describe_deferred_phases(plan)):
+        print_stderr(f"  {text}")
+    print_stderr(f"  guarded: {', '.join(plan.guarded)}; all load ends within {plan.deadline_s:.0f} s")
+    if plan.recover_s is not None:
+        print_stderr("\n".join(format_row("  recover", describe_recovery_policy(plan.recover_s))))
+    print_stderr(f"  abort from any terminal: stressor abort --run {plan.run}")
