@@ -18,12 +18,11 @@ from stressor.model import Verdict
 from stressor.report import records
 from stressor.report.builder import build_report
 from stressor.report.model import RecordData, RunReport
+from stressor.workloads.registry import WORKLOADS_BY_KIND
 
 _TOLERATION_KEYS = ("tolerations", "control_plane_nodes")
 RUN_SPECIFIC_KEYS = ("run", "namespace", "storage_notes", "storage_apart", "accepted", "later", "levels")
 """Plan keys that differ between runs of the same load."""
-STEPLESS_KINDS = ("density", "disk")
-"""Kinds whose measurements do not name their step: if one step is invalid, another's would take its place."""
 _STEP = re.compile(r"(^|, )step (\d{1,9})(?=$|: )")
 
 
@@ -128,7 +127,8 @@ def _get_invalid_reason(phase: PhaseResult, steps: int, report: RunReport) -> st
             return f"load was stopped: {report.stop.detail}"
         if report.exit_code is None:
             return "the run did not finish"
-    mixed = steps > 1 and phase.kind in STEPLESS_KINDS and phase.reasons
+    workload = WORKLOADS_BY_KIND.get(phase.kind)
+    mixed = steps > 1 and workload and workload.merges_steps and phase.reasons
     if phase.verdict is not Verdict.UNKNOWN and not mixed:
         return ""
     unknown = (finding.text for finding in phase.findings if finding.severity is Verdict.UNKNOWN)

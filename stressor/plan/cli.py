@@ -24,8 +24,7 @@ from stressor.state.known_clusters import read_uid_unless_pinned
 from stressor.state.lifeline import get_state_dir
 from stressor.state.protection import describe_protection
 from stressor.storage import isolation
-from stressor.workloads.api import driver as api_driver
-from stressor.workloads.control_plane import etcdctl_driver
+from stressor.workloads.registry import WORKLOADS
 
 
 @click.command()
@@ -107,17 +106,12 @@ def _build_preview(
     needs_bystanders = storage or has_soak_phase(source.suite)
     bystander_errors = isolation.check_bystanders_declared(source.inventory) if needs_bystanders else ()
     cluster_changes = detect_cluster_drift(source.planned_cluster, cluster) if cluster is not None else ()
-    planned_load = (source.plan, source.inventory)
-    podless_errors = (
-        *etcdctl_driver.validate_etcd_write_plan(*planned_load),
-        *api_driver.validate_api_plan(*planned_load),
-    )
     gaps = list_coverage_gaps(source.inventory)
     errors = (
         *describe_protection(source.inventory.cluster, source.inventory.hosts),
         *schedule.validate_plan(source.plan),
         *gaps,
-        *podless_errors,
+        *(error for workload in WORKLOADS for error in workload.validate_plan(source.plan, source.inventory)),
         *source.duration_errors,
         *bystander_errors,
         *map(str, cluster_changes),

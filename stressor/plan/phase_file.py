@@ -7,7 +7,6 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from types import MappingProxyType
-from typing import Protocol
 
 from pydantic import ValidationError
 
@@ -61,7 +60,8 @@ from stressor.plan.placement import (
 )
 from stressor.plan.suites import resolve_phase_file
 from stressor.signals.registry import SIGNALS
-from stressor.workloads.registry import LOAD_DIVIDERS, STARTUP_ALLOWANCES_S, WORKLOADS
+from stressor.workloads.base.workload import Workload
+from stressor.workloads.registry import WORKLOADS
 
 # Includes: `{from: cpu.yaml}` under `phases` expands to all phases of that file. Sibling keys replace the same key in
 # each of them. Baseline, guard and recover come from the including suite.
@@ -214,12 +214,13 @@ def build_turns(
 
     Nothing is split with `move_leader` or without nodes (a role without an inventory).
     """
-    if kind not in LOAD_DIVIDERS:
-        supported = ", ".join(f"`{name}`" for name in LOAD_DIVIDERS)
+    dividers = {workload.kind: workload.divide_load for workload in WORKLOADS if workload.divide_load}
+    if kind not in dividers:
+        supported = ", ".join(f"`{name}`" for name in dividers)
         raise ValueError(f"`turns`: load of kind `{kind}` cannot be split across nodes (supported: {supported})")
     if move_leader or not nodes:
         return BlockDesign(blocks, seed, {}, move_leader)
-    return BlockDesign(blocks, seed, LOAD_DIVIDERS[kind](params, nodes))
+    return BlockDesign(blocks, seed, dividers[kind](params, nodes))
 
 
 def validate_turn_limits(
@@ -274,26 +275,13 @@ def validate_phase_turns(phase: Phase, hosts: Iterable[Host]) -> Iterator[str]:
         yield "its nodes do not share the load equally"
 
 
-class WorkloadValidator(Protocol):
-    """The part of a workload module that phase file validation uses."""
-
-    @property
-    def KIND(self) -> str:  # noqa: N802 - a module's constant
-        """The value of `kind` that selects this workload."""
-        ...
-
-    def validate_params(self, params: Mapping[str, ParamValue]) -> tuple[str, ...]:
-        """Return the errors in a step's merged parameters. Each names its parameter in backticks."""
-        ...
-
-
 def load_suite(
     path: Path,
     *,
     inventory: Inventory | None,
     selected: Collection[str] = (),
     signals: Iterable[SignalSpec] = SIGNALS,
-    workloads: Iterable[WorkloadValidator] = WORKLOADS,
+    workloads: Iterable[Workload] = WORKLOADS,
 ) -> Suite:
     """Load the suite at `path` and select its nodes from `inventory`. Raises ConfigError with all errors.
 
@@ -307,7 +295,7 @@ def load_suite(
         inventory,
         selected,
         {signal.name for signal in signals},
-        {workload.KIND: workload for workload in workloads},
+        {workload.kind: workload for workload in workloads},
     )
     errors = [*document.errors, *validator.find_errors()]
     entry: SuiteEntry | None = None
@@ -396,7 +384,7 @@ class _SuiteValidator:
     inventory: Inventory | None
     selected: Collection[str]
     signals: set[str]
-    workloads: Mapping[str, WorkloadValidator]
+    workloads: Mapping[str, Workload]
 
     def find_errors(self) -> Iterator[FileError]:
         for location, value in self.document.find_tagged_values():
@@ -464,9 +452,7 @@ class _SuiteValidator:
             return
         yield from self._validate_params(location, phase, self.workloads[kind])
 
-    def _validate_params(
-        self, location: YamlPath, phase: dict[str, object], workload: WorkloadValidator
-    ) -> Iterator[FileError]:
+    def _validate_params(self, location: YamlPath, phase: dict[str, object], workload: Workload) -> Iterator[FileError]:
         """Validate each step's merged parameters. Errors in inherited parameters point to the phase."""
         params, steps = phase.get("params", {}), phase.get("steps", [{}])
         if not isinstance(params, dict) or not isinstance(steps, list):
@@ -567,7 +553,8 @@ class _SuiteValidator:
             yield self._make_error((*location, "hold"), "`hold` must be above 0")
         if deadline is None or hold is None or warm_up is None:
             return
-        startup_s = STARTUP_ALLOWANCES_S.get(str(phase.get("kind")), 0.0)
+        workload = self.workloads.get(str(phase.get("kind")))
+        startup_s = workload.startup_allowance_s if workload else 0.0
         if deadline < warm_up + hold + startup_s:
             late = f" + {format_number(startup_s)}s for late pods" if startup_s else ""
             need = f"warm_up + hold{late} = {format_number(warm_up + hold + startup_s)}s"

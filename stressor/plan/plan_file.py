@@ -35,7 +35,7 @@ from stressor.plan.drift import PlanInputs
 from stressor.plan.phase_file import validate_phase_turns as turn_flaws
 from stressor.plan.placement import LOAD_ROLES, validate_toleration
 from stressor.signals.registry import SIGNALS
-from stressor.workloads.registry import WORKLOADS
+from stressor.workloads.registry import WORKLOADS_BY_KIND
 
 SCHEMAS = (1, 2, 3)
 """Version 2 adds tolerations; version 3 adds the etcd role, `no_etcd_reason` and
@@ -174,7 +174,7 @@ def _validate_durations(phase: Phase) -> Iterator[str]:
 
 
 def _validate_workload(phase: Phase) -> Iterator[str]:
-    kind = next((workload for workload in WORKLOADS if phase.kind == workload.KIND), None)
+    kind = WORKLOADS_BY_KIND.get(phase.kind)
     if kind is None:
         yield f"unknown kind `{phase.kind}`"
         return

@@ -2,7 +2,7 @@
 
 import math
 import shlex
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from types import MappingProxyType
 
@@ -10,15 +10,6 @@ from stressor import wire
 from stressor.common.checks import CheckFinding, CheckLevel, select_problems
 from stressor.common.text import RULE, escape_to_ascii, format_compact, format_item, format_row, render_json_document
 from stressor.common.units import format_number
-from stressor.controller.rate_limit import (
-    GRANT_LIFETIME_S,
-    PERF_LOADS,
-    count_step_requests,
-    get_load_name,
-    get_request_rate,
-    is_apiserver_load,
-    is_gateway_client,
-)
 from stressor.controller.schedule import compute_step_deadlines_s
 from stressor.errors import ExitCode
 from stressor.journal.writer import encode_value
@@ -30,7 +21,6 @@ from stressor.model import Comparison, Gate, Host, Inventory, Plan, Step, Transp
 from stressor.plan.drift import PlannedCluster
 from stressor.report.builder import LEADERSHIP_RESTORE_NOTE, describe_leader_moves
 from stressor.report.text import describe_recovery_policy
-from stressor.workloads.api import spec as api_spec
 from stressor.workloads.registry import count_step_pods, get_workload, is_podless_step
 
 
@@ -61,54 +51,6 @@ def describe_guard_limit(limit: TripLimit) -> str:
     _, resource, kind = limit.trip.split("_")
     tasks = "all tasks" if kind == "full" else "some tasks"
     return f"or {tasks} stall on {_STALLS[resource]} for {above:.0%} of {window_s:g} s"
-
-
-def render_podless_step(step: Step) -> Iterator[str]:
-    """Render a step that has no pod: a program on a host, or requests sent by stressor itself."""
-    for text in _describe_api_load(step) if is_apiserver_load(step) else _describe_etcd_load(step):
-        yield from format_item(text)
-
-
-def list_podless_objects(steps: Iterable[Step]) -> Iterator[str]:
-    """List the objects that API load creates in the run's namespace."""
-    for step in filter(is_apiserver_load, steps):
-        yield f"up to {_count_config_maps(step)} ConfigMaps in it, each created and deleted repeatedly"
-
-
-def _count_config_maps(step: Step) -> int:
-    return len(step.nodes) * api_spec.get_client_count(step.params)
-
-
-def _describe_etcd_load(step: Step) -> Iterator[str]:
-    if is_gateway_client(step.params):
-        yield (
-            f"no pod: stressor writes to etcd's JSON gateway over SSH, {get_request_rate(step.params)} times per "
-            f"second, at most {count_step_requests(step)} in total and {PERF_LOADS[get_load_name(step.params)].clients} at once, "
-            "subject to the controller's rate limit"
-        )
-    else:
-        yield f"no pod: runs on the host as root, in stressor-RUN_{step.index}.scope"
-    yield "I/O: writes keys under /stressor/RUN/ in the cluster's etcd, and removes them"
-    if step.params.get("defrag"):
-        yield "after the run: etcd is compacted, and each member is defragmented, which pauses it"
-
-
-def _describe_api_load(step: Step) -> Iterator[str]:
-    rate, clients = get_request_rate(step.params), api_spec.get_client_count(step.params)
-    yield (
-        f"sends {rate} requests/s to each of these API servers, {count_step_requests(step)} in total: "
-        f"{api_spec.describe_request_mix(step.params)}"
-    )
-    yield f"combined: {rate * len(step.nodes)} requests/s to the cluster"
-    yield (
-        "no pod: stressor sends the requests, subject to the controller's rate limit; requests not started "
-        f"within {GRANT_LIFETIME_S:g} s are dropped, and none is retried"
-    )
-    yield f"limit: {clients} concurrent requests per server, {api_spec.REQUEST_TIMEOUT_S:g} s timeout each"
-    yield (
-        f"writes: at most {_count_config_maps(step)} ConfigMaps of {api_spec.OBJECT_BYTES} bytes at a time, in "
-        "the run's namespace; they are deleted with it"
-    )
 
 
 @dataclass(frozen=True, slots=True)
@@ -269,8 +211,10 @@ def _render_step(preview: PlanPreview, step: Step, end_s: float) -> Iterator[str
         f"{format_number(step.cool_down_s)} s cool-down; deadline {format_number(step.deadline_s)} s"
     )
     yield from format_item(f"worst case: load ends {_format_duration(end_s)} after the run starts")
-    yield from render_podless_step(step) if needs.on_host else _render_pod(needs, kind.touches_storage)
+    for text in kind.describe_step(step):
+        yield from format_item(text)
     if not needs.on_host:
+        yield from _render_pod(needs, kind.touches_storage)
         yield from _render_tolerations(step)
     for gate in step.gates:
         yield from format_item(f"{gate.action}: {_format_gate(gate)} at {_format_sources(preview.plan, gate)}")
@@ -414,7 +358,8 @@ def _list_objects(preview: PlanPreview) -> Iterator[str]:
     for step in pod_steps:
         for node in step.nodes:
             yield f"Job stressor-RUN/{_format_job_name(preview, step, node)}: step {step.index} on {node}"
-    yield from list_podless_objects(plan.steps)
+    for step in plan.steps:
+        yield from get_workload(step.kind).list_objects(step)
     yield f"Lease {LOCK_NAMESPACE}/{LEASE_NAME}, the cluster's lock"
 
 

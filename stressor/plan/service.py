@@ -79,7 +79,7 @@ def make_plan(
         image=load_image,
         signals=SIGNALS,
         safety_gates=build_safety_gates(election_timeout_s),
-        kind_gates={kind.KIND: kind.get_default_gates() for kind in WORKLOADS},
+        kind_gates={workload.kind: workload.gates for workload in WORKLOADS},
         storage_notes=tuple(storage_notes),
         slow_fsync_s=compute_slow_fsync_s(election_timeout_s),
     )
@@ -101,7 +101,7 @@ def _validate_node_pairs(plan: Plan) -> Iterator[str]:
 
 def list_storage_kinds() -> frozenset[str]:
     """Return the workload kinds that write to a disk."""
-    return frozenset(kind.KIND for kind in WORKLOADS if kind.touches_storage)
+    return frozenset(workload.kind for workload in WORKLOADS if workload.touches_storage)
 
 
 def has_soak_phase(suite: Suite | None) -> bool:

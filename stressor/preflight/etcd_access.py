@@ -16,7 +16,7 @@ from stressor.model import Host, Inventory, Plan
 from stressor.report.phases import collect_evidence
 from stressor.ssh.base import Remote
 from stressor.ssh.connect import connect_with_fallback
-from stressor.workloads.api import driver as api_driver
+from stressor.workloads.api.planning import validate_api_plan
 from stressor.workloads.control_plane import gateway_driver
 from stressor.workloads.control_plane import spec as control_plane_spec
 from stressor.workloads.control_plane.analysis import count_leftover_keys
@@ -25,12 +25,10 @@ from stressor.workloads.control_plane.etcdctl_driver import (
     Etcdctl,
     build_key_prefix,
     delete_keys,
-    list_etcd_write_steps,
-    list_host_steps,
     locate_etcdctl,
-    validate_etcd_write_plan,
 )
 from stressor.workloads.control_plane.gateway_driver import EtcdGateway
+from stressor.workloads.control_plane.planning import list_etcd_write_steps, validate_etcd_write_plan
 
 T = TypeVar("T")
 
@@ -43,7 +41,7 @@ def require_etcdctls(plan: Plan, inventory: Inventory) -> Mapping[str, Etcdctl]:
 
     Raises Refused if a host lacks a requirement, including those for API load.
     """
-    _refuse_if_any(api_driver.validate_api_plan(plan, inventory))
+    _refuse_if_any(validate_api_plan(plan, inventory))
     hosts = _list_etcdctl_hosts(plan, inventory)
     if not hosts:
         return {}
@@ -92,7 +90,8 @@ def _list_etcdctl_hosts(plan: Plan, inventory: Inventory) -> list[Host]:
 
 
 def _list_loaded_nodes(plan: Plan) -> tuple[str, ...]:
-    return tuple(dict.fromkeys(node for step in list_host_steps(plan) for node in step.nodes))
+    steps = (step for step in list_etcd_write_steps(plan) if not is_gateway_client(step.params))
+    return tuple(dict.fromkeys(node for step in steps for node in step.nodes))
 
 
 def _list_gateway_nodes(plan: Plan) -> tuple[str, ...]:

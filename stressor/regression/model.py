@@ -13,6 +13,7 @@ from stressor.stats.changepoint import (
     WorseDirection,
     detect_changes,
 )
+from stressor.workloads.registry import WORKLOADS_BY_KIND
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,28 +85,20 @@ def get_data_points(history: RunHistory, metric: MetricSeries) -> list[DataPoint
     return list(map(DataPoint._make, zip(starts_s, metric.values, strict=True)))
 
 
-# The worse direction follows from the name's suffix, so a new measurement needs an entry only if its unit misleads.
-
-SPREAD_MEASUREMENTS = frozenset({"node_pods_per_s"})
-"""Measurements whose interval is the spread across hosts, not an uncertainty."""
-
-_DIRECTION_BY_SUFFIX = (
-    # The load's duration and volume should stay as requested.
-    (r"held_s|written_bytes", WorseDirection.EITHER),
-    (r"requests_made_count", WorseDirection.LOWER),
-    # Pod throughput relative to the host's.
-    (r"pod_of_host_\w+_ratio", WorseDirection.LOWER),
-    (r"available_\w+_bytes", WorseDirection.LOWER),
-    (r"etcd_db_\w+_bytes|resident_bytes", WorseDirection.HIGHER),
-    (r"_(?:per_s|iops|bps|cores)", WorseDirection.LOWER),
-    (r"_(?:s|ratio|count)", WorseDirection.HIGHER),
-)
+_DIRECTION_BY_UNIT = {"_(?:per_s|iops|bps|cores)": WorseDirection.LOWER, "_(?:s|ratio|count)": WorseDirection.HIGHER}
 """The first match wins."""
 
 
-def infer_worse_direction(name: str) -> WorseDirection | None:
-    """Return None if the measurement's name does not imply a direction."""
+def infer_worse_direction(name: str, kind: str = "") -> WorseDirection | None:
+    """Return the direction that the workload `kind` declares for a measurement, or else that of its unit, if any."""
     for direction, prefix in PROMETHEUS_PREFIXES.items():
         if name.startswith(prefix):
             return direction
-    return next((direction for suffix, direction in _DIRECTION_BY_SUFFIX if re.search(rf"(?:{suffix})\Z", name)), None)
+    workload = WORKLOADS_BY_KIND.get(kind)
+    by_suffix = (*(workload.worse_directions.items() if workload else ()), *_DIRECTION_BY_UNIT.items())
+    return next((direction for suffix, direction in by_suffix if re.search(rf"(?:{suffix})\Z", name)), None)
+
+
+def is_spread_measurement(name: str, kind: str) -> bool:
+    """Whether the measurement's interval is the spread across hosts, not an uncertainty."""
+    return kind in WORKLOADS_BY_KIND and name in WORKLOADS_BY_KIND[kind].spread_measurements

@@ -22,7 +22,7 @@ from stressor.history.model import StoredPhase, StoredRun
 from stressor.history.store import EMPTY_COLUMN_CACHE, ColumnCache, HistoryStore, StoredSeries
 from stressor.regression import detect
 from stressor.regression.detect import Ack, CachedEvaluation
-from stressor.regression.model import SPREAD_MEASUREMENTS, HistoryRun, MetricSeries, RunHistory, infer_worse_direction
+from stressor.regression.model import HistoryRun, MetricSeries, RunHistory, infer_worse_direction, is_spread_measurement
 from stressor.stats import changepoint, edivisive, inference
 from stressor.stats.changepoint import (
     MAX_VALUE,
@@ -329,7 +329,8 @@ def read_suite_history(
         if measured < MIN_DATA_POINTS:
             too_new[name] = measured
         else:
-            metrics[name] = MetricSeries(series.values, _derive_rules(metric.name, series, defaults))
+            rules = _derive_rules(metric.name, phases[metric.phase].kind, series, defaults)
+            metrics[name] = MetricSeries(series.values, rules)
     history_runs = tuple(HistoryRun(run.started_unix_s, run.run, run.job.build_url) for run in runs)
     return SuiteHistory(runs, RunHistory(history_runs, metrics), too_new, column_cache)
 
@@ -368,14 +369,14 @@ def _build_metric_names(metrics: Sequence[history_model.HistoryMetric]) -> Itera
         yield f"{metric.phase}/{metric.name}" if count[metric.phase, metric.name] == 1 else str(metric)
 
 
-def _derive_rules(name: str, series: StoredSeries, defaults: DetectionRules) -> DetectionRules:
-    uncertainties = [] if name in SPREAD_MEASUREMENTS else [value for value in series.uncertainty if value is not None]
+def _derive_rules(name: str, kind: str, series: StoredSeries, defaults: DetectionRules) -> DetectionRules:
+    uncertainties = [] if is_spread_measurement(name, kind) else [v for v in series.uncertainty if v is not None]
     level = median([abs(value) for value in series.values if value is not None])
     minimum = _round_to_two_digits(MIN_CHANGE_RATIO * level)
     precision = (
         max(minimum, _round_to_two_digits(median(uncertainties))) if uncertainties else defaults.precision or minimum
     )
-    return replace(defaults, worse=infer_worse_direction(name) or defaults.worse, precision=precision)
+    return replace(defaults, worse=infer_worse_direction(name, kind) or defaults.worse, precision=precision)
 
 
 def _round_to_two_digits(value: float) -> float:

@@ -20,8 +20,7 @@ from stressor.report.model import StepFact as ReportStepFact
 from stressor.workloads.base.analysis import PhaseEvidence, SignalSeries, StepEvidence, StepFact, TimeWindow
 from stressor.workloads.cpu import analysis as cpu_analysis
 from stressor.workloads.memory import spec as memory_spec
-from stressor.workloads.network import spec as network_spec
-from stressor.workloads.registry import evaluate_phase
+from stressor.workloads.registry import WORKLOADS_BY_KIND, evaluate_phase
 
 # Evidence is a separate pass over the journal: analysis needs every reading, and the report only summaries.
 
@@ -119,7 +118,8 @@ class _EvidenceBuilder:
         if held is None and not set(step.nodes) - set(seen):
             from_s = record.t + warm_up_s
             held = TimeWindow(from_s, from_s)
-            if self.step_info[self.current_step][1] == network_spec.KIND:
+            workload = WORKLOADS_BY_KIND.get(self.step_info[self.current_step][1])
+            if workload and workload.is_client_server:
                 # The server starts first, waits for its client and ends with it.
                 self.until_s[self.current_step] = from_s + hold_s
         self.steps[self.current_step] = replace(step, seen=seen, held=held)

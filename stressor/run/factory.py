@@ -54,6 +54,7 @@ from stressor.workloads.control_plane.gateway_driver import EtcdGateway, Gateway
 from stressor.workloads.density.collector import ImagePullCollector
 from stressor.workloads.memory.collector import MemoryCollector
 from stressor.workloads.network.collector import NetworkCollector
+from stressor.workloads.registry import get_workload
 
 JOURNAL_CLOSE_S = 5.0
 CONTROL_CLOSE_S = 0.5
@@ -310,7 +311,9 @@ def _add_node_collectors(
     """Extend `observe` with the collectors of node data that some workloads need for their analysis."""
     plan, kube, hostname = request.plan, request.api.kube, request.hostnames.__getitem__
     hosts = {host.name: host for host in request.inventory.hosts}
-    observe = MemoryCollector(hosts, hostname, kube, connect_with_fallback, record_fact).wrap_observer(observe)
+    observe = MemoryCollector(hosts, hostname, kube, connect_with_fallback, record_fact, get_workload).wrap_observer(
+        observe
+    )
     observe = ImagePullCollector(plan, hostname, kube, record_fact).wrap_observer(observe)
     network = NetworkCollector(
         plan, hosts, hostname, kube, connect_with_fallback, record_fact, launcher.halted, request.hypervisors

@@ -23,11 +23,9 @@ from stressor.signals.sampler import (
     build_etcd_scraper,
 )
 from stressor.workloads.api import parse as api_parse
-from stressor.workloads.api import spec as api_spec
 from stressor.workloads.base import api_latency
 from stressor.workloads.base.driver import FactRecorder, RunObserver
-from stressor.workloads.cpu import spec as cpu_spec
-from stressor.workloads.registry import SOAK_KINDS
+from stressor.workloads.registry import SOAK_KINDS, WORKLOADS
 from stressor.workloads.soak import trends
 
 # Statistics taken from scrapes that a run makes anyway (I10): API requests by verb and scope, and during a soak the
@@ -36,7 +34,7 @@ from stressor.workloads.soak import trends
 # They are recorded as step facts rather than signals: no gate could use them, and signals would enlarge every journal and
 # report.
 
-VERB_STATISTICS_KINDS = frozenset({api_spec.KIND, cpu_spec.KIND})
+VERB_STATISTICS_KINDS = frozenset(workload.kind for workload in WORKLOADS if workload.needs_verb_latencies)
 MAX_PENDING_WINDOWS = 36
 """Windows buffered for a step that has not started: two minutes of three servers."""
 MAX_MEMORY_RECORDS = 120

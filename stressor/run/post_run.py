@@ -28,7 +28,7 @@ from stressor.report.model import RecoveryFact
 from stressor.run.subcommand import SubcommandResult, SubcommandRunner, parse_json_object, run_subcommand
 from stressor.workloads.base.driver import FactRecorder
 from stressor.workloads.control_plane.analysis import DB_RECLAIMED_TOPIC
-from stressor.workloads.control_plane.etcdctl_driver import list_etcd_write_steps
+from stressor.workloads.control_plane.planning import list_etcd_write_steps
 
 DIAGNOSE_LIMIT_S = 60.0
 """A 20 s diagnosis, plus process startup and exit on a busy machine."""

@@ -124,7 +124,7 @@ def test_invalid_file_exits_2_with_file_and_line(workspace: Workspace) -> None:
 def test_verbose_and_quiet_contradict_each_other(workspace: Workspace) -> None:
     result = workspace.run_stressor("-v", "-q", "config", "view")
     assert result.returncode == 2
-    assert "--verbose and --quiet contradict each other" in result.stderr
+    assert "--verbose and --quiet cannot be used together" in result.stderr
 
 
 def test_misspelled_variable_warns_and_unrelated_one_does_not(workspace: Workspace) -> None:

@@ -4,8 +4,8 @@ import os
 from pathlib import Path
 
 import pytest
+from stressor.log import LogLevel
 
-from stressor.common.log import LogLevel
 from stressor.config.settings import (
     SETTING_KEYS,
     ConfigLayer,
@@ -104,7 +104,7 @@ def test_file_paths_are_relative_to_the_file_and_option_paths_unchanged(dirs: Co
     dirs.project.write_text("inventory: inventories/a.yaml\nlog_file: ~/stressor.log\n")
     result = dirs.resolve()
     assert result.get_effective("inventory").value == str(dirs.root / "inventories/a.yaml")
-    assert result.log_file == dirs.user.parents[2] / "stressor.common.log"
+    assert result.log_file == dirs.user.parents[2] / "stressor.log"
     assert dirs.resolve(inventory="b.yaml").get_effective("inventory").value == "b.yaml"
     assert dirs.resolve({"STRESSOR_LOG_FILE": "c.log"}).log_file == Path("c.log")
 

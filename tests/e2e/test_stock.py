@@ -85,7 +85,7 @@ def user(tmp_path_factory):
 
 
 def test_the_tests_here_cover_every_workload_kind():
-    assert {*SMOKE_KINDS, *OTHER_KINDS} == {workload.KIND for workload in WORKLOADS}
+    assert {*SMOKE_KINDS, *OTHER_KINDS} == {workload.kind for workload in WORKLOADS}
 
 
 def test_smoke_passes_by_name_and_loads_the_tainted_control_plane(user):

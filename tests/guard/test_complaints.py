@@ -23,7 +23,7 @@ from tests.guard.trees import FREEZER, eventually, kill_pid, new_run_id, start_p
 from tests.support.sshd import free_port
 
 pytestmark = pytest.mark.slow
-IN_PODS = [spec.KIND for spec in WORKLOADS if not spec.get_requirements(spec.DEFAULTS).on_host]
+IN_PODS = [spec.kind for spec in WORKLOADS if not spec.get_requirements(spec.defaults).on_host]
 
 
 def test_complaint_02_already_dead_load_is_clean_after_scan(state: Path) -> None:
@@ -75,8 +75,8 @@ def test_complaint_04_load_is_found_without_saved_state(state: Path, shell: Guar
 def build_load_command(kind: str, run: str, hold_s: float) -> str:
     """The command line of a kind of load, for sh in the folder that it may write to."""
     spec = get_workload(kind)
-    served = bool(spec.get_requirements(spec.DEFAULTS).server)
-    params = {**spec.DEFAULTS, **({"port": free_port()} if served else {})}
+    served = bool(spec.get_requirements(spec.defaults).server)
+    params = {**spec.defaults, **({"port": free_port()} if served else {})}
 
     def format_command(argv: Sequence[str]) -> str:
         args = ("127.0.0.1" if arg == PEER else arg for arg in argv)

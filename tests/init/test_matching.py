@@ -66,7 +66,7 @@ def test_nodes_alone_give_names_addresses_and_roles() -> None:
 
 def test_a_node_without_an_internal_address_needs_a_list() -> None:
     bare = NodeFacts("n", "u", "n", True, False, True, addresses=("n", "203.0.113.1"))
-    with pytest.raises(ConfigError, match=r"no InternalIP of n: list the hosts with --hosts"):
+    with pytest.raises(ConfigError, match=r"no InternalIP for n: list the hosts with --hosts"):
         convert_nodes_to_entries((bare,))
 
 

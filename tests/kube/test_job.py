@@ -19,7 +19,7 @@ from stressor.kube.job import (
 from stressor.model import Step
 from stressor.workloads.registry import WORKLOADS, get_workload
 
-IN_PODS = [module.KIND for module in WORKLOADS if not module.get_requirements(module.DEFAULTS).on_host]
+IN_PODS = [module.kind for module in WORKLOADS if not module.get_requirements(module.defaults).on_host]
 STEP = Step(3, "disk ramp", "disk", ("w-1",), {}, 0.0, 10.0, 0.0, 60.0, ())
 
 
@@ -251,7 +251,7 @@ def test_lease_has_holder_and_abort_command() -> None:
 def test_every_workload_makes_a_job_from_its_defaults(kind: str) -> None:
     module = get_workload(kind)
     job = build_test_job(
-        argv=module.build_command(module.DEFAULTS, 10.0), needs=module.get_requirements(module.DEFAULTS)
+        argv=module.build_command(module.defaults, 10.0), needs=module.get_requirements(module.defaults)
     )
     assert json.loads(json.dumps(job)) == job
     args = " ".join(get_container(job)["command"][1:]).split()
@@ -264,7 +264,7 @@ def test_complaint_14_deleted_pod_is_not_replaced(kind: str) -> None:
     fields exempts deletions (isPodFailed and onlyReplaceFailedPods in job_controller.go)."""
     module = get_workload(kind)
     job = build_test_job(
-        argv=module.build_command(module.DEFAULTS, 10.0), needs=module.get_requirements(module.DEFAULTS)
+        argv=module.build_command(module.defaults, 10.0), needs=module.get_requirements(module.defaults)
     )
     spec = job["spec"]
     assert (job["kind"], spec["backoffLimit"], get_pod_spec(job)["restartPolicy"]) == ("Job", 0, "Never")
@@ -277,7 +277,7 @@ def test_complaint_18_a_phase_chooses_no_stressor_and_no_option(kind: str) -> No
     for name in ("io-uring", "io_uring", "ioengine", "stressor", "options", "args"):
         (error,) = module.validate_params({name: "4"})
         assert error.startswith(f"unknown parameter `{name}`")
-    assert not any("uring" in arg for arg in module.build_command(module.DEFAULTS, 10.0))
+    assert not any("uring" in arg for arg in module.build_command(module.defaults, 10.0))
 
 
 def test_an_unknown_kind_is_refused() -> None:

@@ -1,7 +1,7 @@
 """Loading phase files, and reporting every error with its line."""
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -21,19 +21,17 @@ from stressor.model import (
     Suite,
 )
 from stressor.plan.phase_file import load_suite
+from stressor.workloads.registry import get_workload
 
 
-@dataclass(frozen=True, slots=True)
-class FakeWorkload:
-    """A workload that knows two parameters."""
+def validate_two_params(params: Mapping[str, ParamValue]) -> tuple[str, ...]:
+    unknown = [f"unknown parameter `{key}`" for key in params if key not in ("workers", "load")]
+    if not isinstance(params.get("workers"), int):
+        unknown.append("`workers` must be a whole number")
+    return tuple(unknown)
 
-    KIND: str = "cpu"
 
-    def validate_params(self, params: Mapping[str, ParamValue]) -> tuple[str, ...]:
-        unknown = [f"unknown parameter `{key}`" for key in params if key not in ("workers", "load")]
-        if not isinstance(params.get("workers"), int):
-            unknown.append("`workers` must be a whole number")
-        return tuple(unknown)
+FAKE_WORKLOAD = replace(get_workload("cpu"), validate_params=validate_two_params)
 
 
 SIGNALS = (
@@ -79,7 +77,7 @@ phases:
 def load_text(path: Path, text: str, inventory: Inventory | None = INVENTORY) -> Suite:
     path = path / "p.yaml"
     path.write_text(text)
-    return load_suite(path, inventory=inventory, signals=SIGNALS, workloads=(FakeWorkload(),))
+    return load_suite(path, inventory=inventory, signals=SIGNALS, workloads=(FAKE_WORKLOAD,))
 
 
 def list_errors(path: Path, text: str, inventory: Inventory | None = INVENTORY) -> list[str]:

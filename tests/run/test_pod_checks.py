@@ -180,7 +180,7 @@ def test_runtime_class_is_accepted_where_the_guard_sees_the_load():
     assert run.finish() == ExitCode.INTERRUPTED
 
 
-@pytest.mark.parametrize("kind", [workload.KIND for workload in WORKLOADS])
+@pytest.mark.parametrize("kind", [workload.kind for workload in WORKLOADS])
 def test_controller_and_workloads_agree_on_which_steps_have_pods(kind):
     step = make_step(kind=kind, params={})
     assert has_pods(step) != is_podless_step(step)

@@ -15,49 +15,21 @@ from stressor.common.clock import Clock
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
 from stressor.controller.events import EventQueue
-from stressor.controller.rate_limit import count_step_requests, is_apiserver_load
+from stressor.controller.rate_limit import count_step_requests
 from stressor.errors import KubeError
 from stressor.kube.apiserver import load_credentials, stream_metrics
 from stressor.kube.client import get_auth_headers
 from stressor.kube.model import KubeLogin
 from stressor.model import Inventory, LoadResult, Plan, Step, Verdict
 from stressor.ssh.dialer import NO_THREAD, try_start_thread
-from stressor.storage.isolation import check_bystanders_declared
 from stressor.workloads.api import parse, spec
 from stressor.workloads.api.analysis import API_SERVED_TOPIC
 from stressor.workloads.api.client import ApiConnection, ApiLoadClient, ClientStats, HttpsApiConnection, RequestOutcome
-from stressor.workloads.api.client import ApiConnection as Client
 from stressor.workloads.api.parse import ApiMetricsScrape, ServedRequests
 from stressor.workloads.base.driver import STOP_POLL_PERIOD_S, FactRecorder, RequestGrants
 
-METRICS_TIMEOUT_S = 5.0
-"""The timeout for one server's metrics. Starting a step may take this long per server."""
 BUSY_RATIO = 0.8
 """Clients that spent this share of their time waiting for responses were not limited by this machine."""
-
-
-def list_api_steps(plan: Plan) -> tuple[Step, ...]:
-    """Return the steps that make API load."""
-    return tuple(filter(is_apiserver_load, plan.steps))
-
-
-def validate_api_plan(plan: Plan, inventory: Inventory) -> Iterator[str]:
-    """Yield the reasons why the planned API load cannot run, without contacting the cluster."""
-    steps = list_api_steps(plan)
-    if steps:
-        # Every create and delete is synced to a disk that another cluster's etcd may share.
-        yield from check_bystanders_declared(inventory)
-    for step in steps:
-        label = f"step {step.index} ({step.phase}):"
-        if step.warm_up_s:
-            yield f"{label} API load does not support `warm_up`: remove it"
-        for node in step.nodes:
-            if inventory.get_host(node).apiserver_url is None:
-                yield f"{label} {node} has no API server: place it on `role: control_plane`"
-        # Metrics are read from each server in turn before the load, and the last responses may be late.
-        needed_s = step.hold_s + spec.REQUEST_TIMEOUT_S + METRICS_TIMEOUT_S * (len(step.nodes) + 1)
-        if step.deadline_s < needed_s:
-            yield f"{label} `deadline` must be {needed_s:g} s or more, to allow time to read the API servers' metrics"
 
 
 @dataclass(slots=True)
@@ -73,7 +45,7 @@ class ApiLoadDriver:
     """Runs the API load of one plan.
 
     `make_connector` is called once per step and node, because tokens may be short-lived. It and `fetch_metrics` raise
-    KubeError. `record_fact` takes a step index, a topic and a record.
+    KubeError.
     """
 
     plan: Plan
@@ -81,7 +53,7 @@ class ApiLoadDriver:
     events: EventQueue
     make_connector: Callable[[str], Callable[[], ApiConnection]]
     fetch_metrics: Callable[[str], ApiMetricsScrape | str]
-    record_fact: Callable[[int, str, Mapping[str, object]], None]
+    record_fact: FactRecorder
     _grants: dict[tuple[int, str], RequestGrants] = field(default_factory=dict, init=False)
     _queues: dict[str, _QueuePeaks] = field(default_factory=dict, init=False)
 
@@ -232,11 +204,11 @@ def build_api_driver(
     def get_url(node: str) -> str:
         return inventory.get_host(node).apiserver_url or ""
 
-    def make_connector(node: str) -> Callable[[], Client]:
+    def make_connector(node: str) -> Callable[[], ApiConnection]:
         return partial(HttpsApiConnection, get_url(node), tls_credentials, get_auth_headers(login))
 
     def fetch_metrics(node: str) -> ApiMetricsScrape | str:
-        with closing(stream_metrics(get_url(node), tls_credentials, METRICS_TIMEOUT_S)) as response:
+        with closing(stream_metrics(get_url(node), tls_credentials, spec.METRICS_TIMEOUT_S)) as response:
             return parse.parse_api_metrics(response)
 
     return ApiLoadDriver(plan, clock, events, make_connector, fetch_metrics, record_fact)

@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from stressor.controller.rate_limit import API_KIND as _KIND
 from stressor.controller.rate_limit import DEFAULT_RATE_PER_S, build_request_mix
 from stressor.kube.job import RUN_LABEL, STEP_LABEL, LoadRequirements, build_job_name, validate_run_id
-from stressor.model import ApiVerb, Gate, LoadResult, ParamValue, Step, Verdict
+from stressor.model import ApiVerb, LoadResult, ParamValue, Step, Verdict
 from stressor.workloads.base.spec import (
     ParamValidator,
     find_param_errors,
@@ -24,10 +24,10 @@ DEFAULTS: Mapping[str, ParamValue] = {
     "watches": "10%",
     "clients": 10,
 }
-touches_storage = False
-"""Writes go through etcd, and no faster than it accepts them."""
 REQUEST_TIMEOUT_S = 5.0
 """For one request, including the connect. Half of the 10 s that a kubelet allows its heartbeats."""
+METRICS_TIMEOUT_S = 5.0
+"""The timeout for one server's metrics. Starting a step may take this long per server."""
 OBJECT_BYTES = 1024
 _CHECKS: Mapping[str, ParamValidator] = {
     # Above this, the threads of one Python process become the bottleneck.
@@ -44,11 +44,6 @@ def validate_params(params: Mapping[str, ParamValue]) -> tuple[str, ...]:
     if not errors and sum(_parse_shares(params)) > 1.0:
         return ("`watches` and lists add up to more than 100%",)
     return errors
-
-
-def get_default_gates() -> tuple[Gate, ...]:
-    """Return no gates: the safety gates already watch etcd and the API servers."""
-    return ()
 
 
 def get_requirements(params: Mapping[str, ParamValue]) -> LoadRequirements:

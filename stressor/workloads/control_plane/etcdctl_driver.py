@@ -7,7 +7,7 @@ output; if that breaks, the guards still see and stop the load.
 
 import contextlib
 import threading
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 from functools import partial
 
@@ -16,20 +16,17 @@ from stressor.common.clock import Clock
 from stressor.common.framing import build_script_argv, format_host_port, parse_facts
 from stressor.controller import events as ev
 from stressor.controller.events import EventQueue
-from stressor.controller.quorum import list_etcd_hosts
 from stressor.controller.schedule import compute_load_bounds_unix_s
 from stressor.etcd.model import MemberFacts
 from stressor.etcd.tls import resolve_host_paths
 from stressor.guard.script import STATE_DIR
 from stressor.kube.job import validate_run_id
-from stressor.model import Host, Inventory, LoadResult, Plan, Step, Verdict
+from stressor.model import Host, LoadResult, Plan, Step, Verdict
 from stressor.ssh.base import CommandOutcome, Completed, Remote, TimedOut, Unreachable, UnreachableReason
 from stressor.ssh.dialer import NO_THREAD, try_start_thread
-from stressor.storage.isolation import check_bystanders_declared
 from stressor.workloads.base.driver import identify_api_servers
 from stressor.workloads.control_plane import parse, spec
-from stressor.workloads.control_plane.spec import PERF_DURATION_S, DbSize
-from stressor.workloads.registry import get_workload
+from stressor.workloads.control_plane.spec import DbSize
 
 # Finding and running etcdctl. If the host has none, the static binary in etcd's container is run from the host; anyone
 # who can change it already controls the cluster. It never joins the container's mount namespace, because a guard would
@@ -189,9 +186,6 @@ SSH_SLACK_S = 5.0
 _MAY_HAVE_STARTED = frozenset({UnreachableReason.LOST, UnreachableReason.SILENT, UnreachableReason.PROTOCOL})
 """The host may have received the command without a process yet, so a proof could pass too early. Such load has ended
 only once it can no longer start and the guards see none."""
-OVERHEAD_S = 90.0
-"""The worst case for the queries before the writes (18 s) and the cleanup after them (70 s). A deadline during these
-would stop the run as if the cluster were unhealthy."""
 EARLY_END_SLACK_S = 1.0
 """A run that is shorter than requested by more than this ended early."""
 
@@ -218,36 +212,6 @@ def build_key_prefix(run: str) -> str:
     """Return the only prefix under which a run writes. Raise ValueError for an invalid run id, because everything under
     the prefix is deleted."""
     return f"/stressor/{validate_run_id(run)}/"
-
-
-def list_host_steps(plan: Plan) -> tuple[Step, ...]:
-    """Return the steps whose load is a program on a host."""
-    needs = ((step, get_workload(step.kind).get_requirements(step.params)) for step in plan.steps)
-    return tuple(step for step, need in needs if need.on_host and not need.from_here)
-
-
-def list_etcd_write_steps(plan: Plan) -> tuple[Step, ...]:
-    """Return the steps that write to etcd, with either client."""
-    return tuple(step for step in plan.steps if step.kind == spec.KIND)
-
-
-def validate_etcd_write_plan(plan: Plan, inventory: Inventory) -> Iterator[str]:
-    """Yield the reasons why the planned etcd writes cannot run, without contacting the cluster."""
-    members = {host.name for host in list_etcd_hosts(inventory.hosts)}
-    if list_etcd_write_steps(plan):
-        # Every write is synced to a disk that another cluster's etcd may share.
-        yield from check_bystanders_declared(inventory)
-    for step in list_etcd_write_steps(plan):
-        label = f"step {step.index} ({step.phase}):"
-        if len(step.nodes) != 1:
-            yield f"{label} etcd write load runs on one member: set `count: 1` in the placement"
-        for node in step.nodes:
-            if node not in members:
-                yield f"{label} {node} is not an etcd member"
-        if step.warm_up_s or step.hold_s != PERF_DURATION_S:
-            yield f"{label} `check perf` writes for {PERF_DURATION_S:g} s: set `hold: {PERF_DURATION_S:g}s` and no warm_up"
-        if step.deadline_s < PERF_DURATION_S + OVERHEAD_S:
-            yield f"{label} `deadline` must be {PERF_DURATION_S + OVERHEAD_S:g} s or more, for etcd queries and cleanup"
 
 
 @dataclass(frozen=True, slots=True)
@@ -304,7 +268,7 @@ class EtcdctlLoadDriver:
         properties = (f"--property=RuntimeMaxSec={runtime_s}", *ETCDCTL_ENVIRONMENT, f"STRESSOR_RUN={run}")
         entry = ("sh", "-c", ENTRY_SCRIPT, "stressor-load", f"{self.state_dir}/{run}")
         times = (str(start_by), str(end_by))
-        _, *tool_args = get_workload(step.kind).build_command(step.params, step.warm_up_s + step.hold_s)
+        _, *tool_args = spec.build_command(step.params, step.warm_up_s + step.hold_s)
         return (*scope, *properties, *entry, *times, *ctl.argv, *tool_args, f"--prefix={build_key_prefix(run)}")
 
     def _delete_run_keys(self, remote: Remote, ctl: Etcdctl, step: Step, halted: threading.Event) -> None:
@@ -340,7 +304,7 @@ def _parse_completed(step: Step, node: str, completed: Completed) -> LoadResult:
     code = 128 - completed.returncode if completed.returncode < 0 else completed.returncode
     text = b"\n".join((completed.stdout, completed.stderr)).decode("utf-8", "replace")
     requested_s = step.warm_up_s + step.hold_s
-    result = get_workload(step.kind).parse_result(text, code, requested_s, node)
+    result = spec.parse_result(text, code, requested_s, node)
     if result.verdict is Verdict.PASS and completed.took_s < requested_s - EARLY_END_SLACK_S:
         problem = f"ended early: ran {completed.took_s:.1f} s of {requested_s:.1f} s"
         return LoadResult(node, Verdict.UNKNOWN, result.metrics, (problem,))

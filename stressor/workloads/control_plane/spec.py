@@ -14,14 +14,12 @@ from stressor import wire
 from stressor.common.units import format_duration
 from stressor.controller.rate_limit import ETCDCTL, GATEWAY, PERF_LOADS, get_load_name, is_gateway_client
 from stressor.kube.job import LoadRequirements
-from stressor.model import Gate, LoadResult, ParamValue, Verdict
+from stressor.model import LoadResult, ParamValue, Verdict
 from stressor.workloads.base.spec import ParamValidator, find_param_errors, require_choice, validate_bool
 
 KIND = "control_plane"
 DEFAULTS: Mapping[str, ParamValue] = {"load": "s", "defrag": False, "client": ETCDCTL}
 """`defrag`: compact and defragment etcd at the end of the run."""
-touches_storage = False
-"""Writes go through etcd, and no faster than it accepts them. Bystander etcds have the same gates."""
 
 _NUMBER = r"(\d+(?:\.\d+)?|NaN)"
 _METRIC_PATTERNS = {
@@ -59,11 +57,6 @@ def validate_params(params: Mapping[str, ParamValue]) -> tuple[str, ...]:
     if not errors and is_gateway_client(params) and get_load_name(params) not in _GATEWAY_LOADS:
         return (f"`load` must be s or m with client gateway (larger loads need etcdctl): {params['load']!r}",)
     return errors
-
-
-def get_default_gates() -> tuple[Gate, ...]:
-    """Return no gates: the safety gates already watch etcd."""
-    return ()
 
 
 def get_requirements(params: Mapping[str, ParamValue]) -> LoadRequirements:

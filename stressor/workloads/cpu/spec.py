@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 
 from stressor.kube.job import LoadRequirements
-from stressor.model import Gate, LoadResult, ParamValue, Verdict
+from stressor.model import LoadResult, ParamValue, Verdict
 from stressor.workloads.base import stress_ng
 from stressor.workloads.base.spec import (
     ParamValidator,
@@ -16,7 +16,6 @@ from stressor.workloads.base.stress_ng import describe_overrun
 
 KIND = "cpu"
 DEFAULTS: Mapping[str, ParamValue] = {"workers": 1, "load": "100%"}
-touches_storage = False
 
 # `--cpu -5` and `--cpu 0` silently mean all CPUs, so both are refused.
 CHECKS: Mapping[str, ParamValidator] = {
@@ -28,11 +27,6 @@ CHECKS: Mapping[str, ParamValidator] = {
 def validate_params(params: Mapping[str, ParamValue]) -> tuple[str, ...]:
     """Return the errors in a step's merged parameters."""
     return tuple(text for _, text in find_param_errors(params, CHECKS))
-
-
-def get_default_gates() -> tuple[Gate, ...]:
-    """Return no gates: CPU pressure alone says little (a throttled pod shows 58 % on a healthy node)."""
-    return ()
 
 
 def get_requirements(params: Mapping[str, ParamValue]) -> LoadRequirements:

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 
 from stressor.common.units import parse_quantity
 from stressor.kube.job import MIB, LoadRequirements
-from stressor.model import Gate, LoadResult, ParamValue, Verdict
+from stressor.model import LoadResult, ParamValue, Verdict
 from stressor.workloads.base.spec import (
     ParamValidator,
     find_param_errors,
@@ -24,7 +24,6 @@ DEFAULTS: Mapping[str, ParamValue] = {
     "memory_request": "16MiB",
     "beyond_ceiling": False,
 }
-touches_storage = False
 STARTUP_ALLOWANCE_S = 75.0
 """The last pod may start 60 s after its Job was created, and must be seen to end. A shorter deadline would stop the run
 as if the cluster were unhealthy."""
@@ -60,11 +59,6 @@ _CHECKS: Mapping[str, ParamValidator] = {
 def validate_params(params: Mapping[str, ParamValue]) -> tuple[str, ...]:
     """Return the errors in a step's merged parameters."""
     return tuple(text for _, text in find_param_errors(params, _CHECKS))
-
-
-def get_default_gates() -> tuple[Gate, ...]:
-    """Return no gates: the safety gates already watch the resulting etcd writes."""
-    return ()
 
 
 def get_requirements(params: Mapping[str, ParamValue]) -> LoadRequirements:

@@ -81,7 +81,8 @@ class DiskProfile(StrEnum):
 
 KIND = "disk"
 DEFAULTS: Mapping[str, ParamValue] = {"profile": "sync", "size": "64MiB", "block": "4KiB", "jobs": 1}
-touches_storage = True
+DISK_GATES = (Gate("etcd_wal_fsync_p99_s", Comparison.ABOVE, 0.016, hold_s=10.0, action=GateAction.WARN),)
+"""Warn above 16 ms, the bucket bound above the 10 ms that the etcd FAQ requires."""
 
 PROBE_BLOCK_BYTES = 2300
 """The mean size of a WAL write, from etcd's advice on benchmarking disks."""
@@ -163,12 +164,6 @@ def _is_unaligned(value: ParamValue, unit_bytes: int) -> bool:
         return parse_size_param(value) % unit_bytes != 0
     except ValueError:
         return False
-
-
-def get_default_gates() -> tuple[Gate, ...]:
-    """Warn above 16 ms, the bucket bound above the 10 ms that the etcd FAQ requires."""
-    warn = GateAction.WARN
-    return (Gate("etcd_wal_fsync_p99_s", Comparison.ABOVE, 0.016, hold_s=10.0, action=warn),)
 
 
 def get_requirements(params: Mapping[str, ParamValue]) -> LoadRequirements:

@@ -7,7 +7,7 @@ differ. A pulse's writers sync at the same moments, so an etcd on the same disk 
 from collections.abc import Mapping
 
 from stressor.kube.job import LoadRequirements
-from stressor.model import Gate, LoadResult, ParamValue
+from stressor.model import LoadResult, ParamValue
 from stressor.workloads.base.spec import (
     ParamValidator,
     find_param_errors,
@@ -21,7 +21,6 @@ from stressor.workloads.isolation.analysis import PulseArm
 
 KIND = "isolation"
 DEFAULTS: Mapping[str, ParamValue] = {"arm": "rest", "rate_iops": 2}
-touches_storage = True
 
 _WRITERS = 8
 """Waiting for all of them is a clear slowdown, but at 43 ms per sync only 0.35 s, which causes no election."""
@@ -39,11 +38,6 @@ def validate_params(params: Mapping[str, ParamValue]) -> tuple[str, ...]:
     """Return the errors in a step's merged parameters."""
     location = {name: value for name, value in params.items() if name in _LOCATION_PARAMS}
     return (*(text for _, text in find_param_errors(params, _CHECKS)), *disk_spec.validate_params(location))
-
-
-def get_default_gates() -> tuple[Gate, ...]:
-    """Return the gates of disk load."""
-    return disk_spec.get_default_gates()
 
 
 def get_requirements(params: Mapping[str, ParamValue]) -> LoadRequirements:

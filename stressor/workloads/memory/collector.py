@@ -22,12 +22,10 @@ from stressor.model import Host, Step
 from stressor.ssh.base import Completed, Remote
 from stressor.ssh.dialer import try_start_thread
 from stressor.workloads.base.driver import FactRecorder, RunObserver, identify_api_servers
+from stressor.workloads.base.workload import Workload
 from stressor.workloads.memory import parse, spec
 from stressor.workloads.memory.parse import EVENTS_TOPIC, LOAD_TOPIC, NODE_TOPIC, SETUP_TOPIC, CollectionPoint
-from stressor.workloads.registry import SOAK_KINDS, get_workload
 
-MEMORY_KINDS = frozenset({spec.KIND}) | SOAK_KINDS
-"""Other kinds do not fill memory, and their measurements should not be disturbed."""
 HOST_DEADLINE_S = 5.0
 API_DEADLINE_S = 5.0
 MAX_EVENTS = 50
@@ -43,6 +41,7 @@ class MemoryCollector:
     kube: Kube
     connect: Callable[[Host], Remote]
     record_fact: FactRecorder
+    get_workload: Callable[[str], Workload]
     _done: set[tuple[int, CollectionPoint]] = field(default_factory=set, init=False)
     _events: dict[int, Mapping[str, int]] = field(default_factory=dict, init=False)
 
@@ -50,7 +49,7 @@ class MemoryCollector:
         """Wrap `watch` to start the queries that are due. They run in threads, so the controller never blocks."""
 
         def observe_event(state: RunState, event: ev.Event, effects: tuple[fx.Effect, ...]) -> None:
-            when = get_due_collection_point(state, event.at_s)
+            when = self.get_due_point(state, event.at_s)
             if when is not None and (state.step.index, when) not in self._done:
                 self._done.add((state.step.index, when))
                 self._start_queries(state.step, when)
@@ -58,17 +57,31 @@ class MemoryCollector:
 
         return observe_event
 
+    def get_due_point(self, state: RunState, at_s: float) -> CollectionPoint | None:
+        """Return the collection point that is due, if any."""
+        # Other kinds do not fill memory, and their measurements should not be disturbed.
+        if state.step.kind != spec.KIND and not self.get_workload(state.step.kind).is_soak:
+            return None
+        if state.stage is Stage.STARTING:
+            return CollectionPoint.BEFORE
+        if state.stage is Stage.PROVING:
+            return CollectionPoint.AFTER
+        half_s = state.step.warm_up_s + state.step.hold_s / 2
+        if state.stage is Stage.LOADING and at_s - state.stage_since_s >= half_s:
+            return CollectionPoint.HELD
+        return None
+
     def _start_queries(self, step: Step, when: CollectionPoint) -> None:
         try_start_thread(partial(self.collect_from_api, step, when), f"look-{when}")
         for name in step.nodes:
             try_start_thread(partial(self.collect_from_host, step, when, self.hosts[name]), f"look-{name}")
-        if step.kind in SOAK_KINDS and when is not CollectionPoint.HELD:
+        if self.get_workload(step.kind).is_soak and when is not CollectionPoint.HELD:
             try_start_thread(partial(self.collect_api_processes, step, when), "look-servers")
 
     def collect_from_api(self, step: Step, when: CollectionPoint) -> None:
         """Record every node's conditions, and new events."""
         if when is CollectionPoint.BEFORE:
-            held_bytes = get_workload(step.kind).get_requirements(step.params).held_bytes
+            held_bytes = self.get_workload(step.kind).get_requirements(step.params).held_bytes
             self.record_fact(step.index, LOAD_TOPIC, {"held_bytes": held_bytes})
         names = {self.hostname(name): name for name in step.nodes}
         try:
@@ -113,20 +126,6 @@ class MemoryCollector:
         if is_first:
             for finding in _audit_kubelet(text):
                 self.record_fact(step.index, SETUP_TOPIC, {"node": host.name, **finding})
-
-
-def get_due_collection_point(state: RunState, at_s: float) -> CollectionPoint | None:
-    """Return the collection point that is due, if any."""
-    if state.step.kind not in MEMORY_KINDS:
-        return None
-    if state.stage is Stage.STARTING:
-        return CollectionPoint.BEFORE
-    if state.stage is Stage.PROVING:
-        return CollectionPoint.AFTER
-    half_s = state.step.warm_up_s + state.step.hold_s / 2
-    if state.stage is Stage.LOADING and at_s - state.stage_since_s >= half_s:
-        return CollectionPoint.HELD
-    return None
 
 
 def _parse_kernel_facts(text: str) -> Mapping[str, object]:

@@ -8,7 +8,7 @@ import re
 from collections.abc import Mapping
 
 from stressor.kube.job import MIB, LoadRequirements
-from stressor.model import Gate, LoadResult, ParamValue, Verdict
+from stressor.model import LoadResult, ParamValue, Verdict
 from stressor.workloads.base import stress_ng
 from stressor.workloads.base.spec import (
     ParamValidator,
@@ -21,7 +21,6 @@ from stressor.workloads.base.stress_ng import describe_overrun
 
 KIND = "memory"
 DEFAULTS: Mapping[str, ParamValue] = {"bytes": "256MiB"}
-touches_storage = False
 
 HANG_S = 5
 """The interval between rewrites, which keeps the pages from being reclaimed."""
@@ -47,12 +46,6 @@ _VERDICT_CHECKS: Mapping[str, ParamValidator] = {"compare_latency": validate_boo
 def validate_params(params: Mapping[str, ParamValue]) -> tuple[str, ...]:
     """Return the errors in a step's merged parameters."""
     return tuple(text for _, text in find_param_errors(params, {**CHECKS, **_VERDICT_CHECKS}))
-
-
-def get_default_gates() -> tuple[Gate, ...]:
-    """Return no gates: many kernels have PSI off, and a stopping gate would refuse their nodes. The safety gates warn
-    of memory stalls, and guards kill on them where PSI is on."""
-    return ()
 
 
 def get_requirements(params: Mapping[str, ParamValue]) -> LoadRequirements:

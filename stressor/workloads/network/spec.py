@@ -8,7 +8,7 @@ import re
 from collections.abc import Iterator, Mapping
 
 from stressor.kube.job import MARK_MOUNT, PEER, LoadRequirements
-from stressor.model import Gate, LoadResult, ParamValue, Verdict
+from stressor.model import LoadResult, ParamValue, Verdict
 from stressor.workloads.base.spec import (
     ParamValidator,
     find_param_errors,
@@ -27,7 +27,6 @@ from stressor.workloads.base.stress_ng import (
 
 KIND = "network"
 DEFAULTS: Mapping[str, ParamValue] = {"path": "pod", "protocol": "tcp", "streams": 1, "datagram": "64B", "port": 5201}
-touches_storage = False
 
 OMIT_S = 1
 """TCP slow start is excluded from the measurement. UDP has none."""
@@ -67,11 +66,6 @@ def validate_params(params: Mapping[str, ParamValue]) -> tuple[str, ...]:
             if params.get(name, DEFAULTS.get(name)) != DEFAULTS.get(name):
                 errors.setdefault(name, f"`{name}` requires protocol: udp")
     return tuple(errors.values())
-
-
-def get_default_gates() -> tuple[Gate, ...]:
-    """Return no gates: the safety gates already watch etcd's quorum."""
-    return ()
 
 
 def get_requirements(params: Mapping[str, ParamValue]) -> LoadRequirements:

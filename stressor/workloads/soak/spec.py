@@ -7,7 +7,7 @@ from collections.abc import Mapping
 
 from stressor.common.verdict import merge_verdicts
 from stressor.kube.job import LoadRequirements
-from stressor.model import Gate, LoadResult, ParamValue
+from stressor.model import LoadResult, ParamValue
 from stressor.workloads.base import stress_ng
 from stressor.workloads.base.spec import ParamValidator, find_param_errors
 from stressor.workloads.cpu import spec as cpu_spec
@@ -15,7 +15,6 @@ from stressor.workloads.memory import spec as memory_spec
 
 KIND = "soak"
 DEFAULTS: Mapping[str, ParamValue] = {**cpu_spec.DEFAULTS, **memory_spec.DEFAULTS}
-touches_storage = False
 
 CHECKS: Mapping[str, ParamValidator] = {**cpu_spec.CHECKS, **memory_spec.CHECKS}
 
@@ -23,11 +22,6 @@ CHECKS: Mapping[str, ParamValidator] = {**cpu_spec.CHECKS, **memory_spec.CHECKS}
 def validate_params(params: Mapping[str, ParamValue]) -> tuple[str, ...]:
     """Return the errors in a step's merged parameters."""
     return tuple(text for _, text in find_param_errors(params, CHECKS))
-
-
-def get_default_gates() -> tuple[Gate, ...]:
-    """Return no gates: the safety gates cover both loads."""
-    return ()
 
 
 def get_requirements(params: Mapping[str, ParamValue]) -> LoadRequirements:

@@ -14,6 +14,7 @@ from stressor.errors import KubeError
 from stressor.kube.transport import KubeRequest
 from stressor.lab.simulation.scenarios import make_plan, make_step
 from stressor.model import LoadResult, Verdict
+from stressor.ssh.dialer import NO_THREAD
 from stressor.workloads.api.client import ApiReply
 from stressor.workloads.api.driver import ApiLoadDriver
 from stressor.workloads.api.parse import ApiMetricsScrape
@@ -221,4 +222,4 @@ def test_peak_length_of_each_queue_is_recorded() -> None:
 def test_start_fails_when_no_thread_is_available() -> None:
     harness = Harness()
     with exhaust_threads():
-        assert harness.start() == "this machine has no thread left"
+        assert harness.start() == NO_THREAD

@@ -7,7 +7,7 @@ import pytest
 from stressor.common.results import Finding
 from stressor.model import Verdict
 from stressor.workloads.base.analysis import PhaseEvidence, TimeWindow
-from stressor.workloads.registry import EVALUATORS, evaluate_phase
+from stressor.workloads.registry import evaluate_phase, get_workload
 from tests.support.phase_evidence import build_phase, build_step
 from tests.workloads.cpu.test_analysis import build_latency_series, build_ramp
 
@@ -23,7 +23,7 @@ def build_ended_phase(kind: str, after_s: float, watched_s: float = 30.0) -> Pha
 
 def get_added_findings(evidence: PhaseEvidence) -> list[Finding]:
     """Return the findings added to the kind's analysis, and assert that nothing else changed."""
-    base, result = EVALUATORS[evidence.kind](evidence), evaluate_phase(evidence)
+    base, result = get_workload(evidence.kind).evaluate(evidence), evaluate_phase(evidence)
     assert replace(result, measurements=base.measurements, findings=base.findings) == base
     return [finding for finding in result.findings if finding not in base.findings]
 
@@ -66,4 +66,4 @@ def test_stopped_phase_gets_no_recovery_finding() -> None:
     "evidence", [build_ramp(0.1, 0.1), build_ended_phase("memory", 0.1), build_ended_phase("soak_disk", 0.1)]
 )
 def test_latency_based_phases_get_no_duplicate_recovery_result(evidence: PhaseEvidence) -> None:
-    assert evaluate_phase(evidence) == EVALUATORS[evidence.kind](evidence)
+    assert evaluate_phase(evidence) == get_workload(evidence.kind).evaluate(evidence)

@@ -34,6 +34,6 @@ def test_pressure_alone_only_warns() -> None:
 
 
 def test_every_gate_has_a_signal_that_a_probe_reports() -> None:
-    gates = [*build_safety_gates(1.0), *(gate for module in WORKLOADS for gate in module.get_default_gates())]
+    gates = [*build_safety_gates(1.0), *(gate for workload in WORKLOADS for gate in workload.gates)]
     assert len(gates) > 7
     assert [get_signal_spec(gate.signal).name for gate in gates] == [gate.signal for gate in gates]

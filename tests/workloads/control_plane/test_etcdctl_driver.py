@@ -22,8 +22,8 @@ from stressor.workloads.control_plane.etcdctl_driver import (
     Etcdctl,
     EtcdctlLoadDriver,
     build_key_prefix,
-    validate_etcd_write_plan,
 )
+from stressor.workloads.control_plane.planning import validate_etcd_write_plan
 from stressor.workloads.registry import evaluate_phase
 from tests.run.test_launcher_peer import ClockAdvancingEvent
 from tests.support.fake_clock import ManualClock

@@ -85,8 +85,8 @@ def test_a_rise_that_nothing_confirms_is_inconclusive() -> None:
     assert result.verdict is Verdict.UNKNOWN
     assert result.measured == "knee: inconclusive above 1 busy cores per node"
     (reason,) = result.reasons
-    assert reason.startswith("1.5 busy cores per node: 3 times the baseline's latency")
-    assert reason.endswith("nothing confirms it: repeat it, or go one step higher")
+    assert reason.startswith("1.5 busy cores per node: 3 times the baseline latency")
+    assert reason.endswith("nothing confirms it: repeat the step, or add a higher one")
 
 
 def test_invalid_step_is_reported_and_excluded() -> None:
@@ -156,7 +156,7 @@ def test_zero_latencies_give_unknown() -> None:
     none = {key: replace(o, values=(0.0,) * len(o.values)) for key, o in evidence.series.items()}
     result = evaluate_phase(replace(evidence, series=none))
     assert result.verdict is Verdict.UNKNOWN
-    assert "a latency is no positive number" in result.reasons[0]
+    assert "a latency is not a positive number" in result.reasons[0]
 
 
 def test_lowest_load_is_baseline_without_idle_window() -> None:

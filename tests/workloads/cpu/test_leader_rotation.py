@@ -101,7 +101,7 @@ def test_no_difference_passes_without_advice() -> None:
 def test_too_few_blocks_give_unknown() -> None:
     result = evaluate_phase(build_rotation(2))
     assert (result.verdict, result.findings) == (Verdict.UNKNOWN, ())
-    assert result.reasons[-1].endswith("so few blocks cannot show p below 0.5: 6 are needed")
+    assert result.reasons[-1].endswith("too few blocks for p below 0.5: 6 are needed")
 
 
 def test_unplanned_leader_change_invalidates_its_step() -> None:

@@ -92,7 +92,7 @@ def test_too_few_blocks_give_unknown() -> None:
     result = evaluate_phase(build_rotation(2))
     assert result.verdict is Verdict.UNKNOWN
     assert get_ratio(result, "spread") == pytest.approx(1.59)
-    assert result.reasons[-1].endswith("so few blocks cannot show p below 0.5: 6 are needed")
+    assert result.reasons[-1].endswith("too few blocks for p below 0.5: 6 are needed")
     assert result.findings == ()
 
 
@@ -115,7 +115,7 @@ def test_unknown_leader_invalidates_every_step() -> None:
     result = evaluate_phase(replace(evidence, series=remaining))
     assert result.verdict is Verdict.UNKNOWN
     assert result.reasons[0] == "step 0: the etcd leader is unknown"
-    assert result.reasons[-1] == "leader against spread: unknown, no whole block; 6 void"
+    assert result.reasons[-1] == "leader against spread: unknown, no valid block; 6 invalid"
     assert len(result.reasons) == 48 + 1
 
 

@@ -4,6 +4,7 @@ import pytest
 
 from stressor.model import ParamValue, Verdict
 from stressor.workloads.disk import spec as disk_spec
+from stressor.workloads.registry import get_workload
 from tests.support.paths import FIXTURE_DIR
 
 FIXTURES = FIXTURE_DIR / "fio"
@@ -140,7 +141,7 @@ def test_claim_is_at_least_one_gib() -> None:
 
 
 def test_disk_load_touches_storage() -> None:
-    assert disk_spec.touches_storage is True
+    assert get_workload("disk").touches_storage is True
 
 
 def test_a_normal_end_passes() -> None:

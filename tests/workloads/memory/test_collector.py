@@ -10,16 +10,16 @@ from dataclasses import dataclass, field, replace
 import pytest
 
 from stressor.controller import events as ev
-from stressor.controller.state import Stage
+from stressor.controller.state import RunState, Stage
 from stressor.journal.writer import encode_value
 from stressor.lab.simulation.scenarios import ControllerScenario, make_plan, make_step
 from stressor.model import Host, Verdict
 from stressor.ssh.base import Completed, Remote
 from stressor.workloads.base.analysis import StepFact
 from stressor.workloads.base.readiness import STARTS_AFTER_TOPIC, STARTS_BEFORE_TOPIC
-from stressor.workloads.memory.collector import MemoryCollector, get_due_collection_point
+from stressor.workloads.memory.collector import MemoryCollector
 from stressor.workloads.memory.parse import CollectionPoint
-from stressor.workloads.registry import evaluate_phase
+from stressor.workloads.registry import evaluate_phase, get_workload
 from tests.support.fake_kube import ApiFault, FakeKube
 from tests.support.fake_ssh import FakeFault, FakeHost, FakeRemote
 from tests.support.paths import FIXTURE_DIR
@@ -51,7 +51,7 @@ class Harness:
     facts: Facts = field(default_factory=lambda: defaultdict(list))
 
     def build_collector(self) -> MemoryCollector:
-        return MemoryCollector({"n1": self.machine.host}, str, self.kube, self.connect, self.fact)
+        return MemoryCollector({"n1": self.machine.host}, str, self.kube, self.connect, self.fact, get_workload)
 
     def connect(self, host: Host) -> Remote:
         return FakeRemote(self.machine)
@@ -75,32 +75,33 @@ def harness() -> Harness:
     return created
 
 
+def get_due_point(state: RunState, at_s: float) -> CollectionPoint | None:
+    return Harness().build_collector().get_due_point(state, at_s)
+
+
 def test_collection_point_follows_run_stage() -> None:
     story = ControllerScenario(make_plan(STEP))
-    assert get_due_collection_point(story.state, story.at_s) is None
+    assert get_due_point(story.state, story.at_s) is None
     story.advance_to_starting()
-    assert get_due_collection_point(story.state, story.at_s) is CollectionPoint.BEFORE
+    assert get_due_point(story.state, story.at_s) is CollectionPoint.BEFORE
     story.report_created().report_load_seen("n1")
-    assert get_due_collection_point(story.state, story.at_s) is None
-    assert get_due_collection_point(story.state, story.at_s + STEP.hold_s / 2) is CollectionPoint.HELD
+    assert get_due_point(story.state, story.at_s) is None
+    assert get_due_point(story.state, story.at_s + STEP.hold_s / 2) is CollectionPoint.HELD
     story.report_finished("n1")
     assert story.is_at(Stage.PROVING)
-    assert get_due_collection_point(story.state, story.at_s) is CollectionPoint.AFTER
-    assert get_due_collection_point(story.report_proofs().state, story.at_s) is None
+    assert get_due_point(story.state, story.at_s) is CollectionPoint.AFTER
+    assert get_due_point(story.report_proofs().state, story.at_s) is None
 
 
 def test_nothing_is_collected_for_other_kinds() -> None:
-    assert (
-        get_due_collection_point(ControllerScenario(make_plan(make_step(kind="cpu"))).advance_to_starting().state, 3.0)
-        is None
-    )
+    assert get_due_point(ControllerScenario(make_plan(make_step(kind="cpu"))).advance_to_starting().state, 3.0) is None
 
 
 def test_nothing_is_collected_after_stop() -> None:
     story = (
         ControllerScenario(make_plan(STEP)).advance_to_starting().report_created().report_load_seen("n1").request_stop()
     )
-    assert get_due_collection_point(story.state, story.at_s + 60.0) is None
+    assert get_due_point(story.state, story.at_s + 60.0) is None
 
 
 def test_host_query_records_memory_and_eviction_config(harness: Harness) -> None:
@@ -158,7 +159,7 @@ def test_api_server_processes_are_recorded_before_and_after(harness: Harness) ->
 @pytest.mark.parametrize("kind", ["soak", "soak_disk"])
 def test_memory_facts_are_collected_for_soaks(kind: str) -> None:
     assert (
-        get_due_collection_point(ControllerScenario(make_plan(make_step(kind=kind))).advance_to_starting().state, 3.0)
+        get_due_point(ControllerScenario(make_plan(make_step(kind=kind))).advance_to_starting().state, 3.0)
         is CollectionPoint.BEFORE
     )
 

@@ -9,10 +9,11 @@ from pathlib import Path
 import pytest
 
 from stressor.model import ParamValue, Verdict
-from stressor.workloads.disk import spec as workloads_disk_spec
+from stressor.workloads.disk import spec as disk_spec
 from stressor.workloads.memory import spec as memory_spec
-from stressor.workloads.soak import disk_spec
+from stressor.workloads.registry import get_workload
 from stressor.workloads.soak import spec as soak_spec
+from stressor.workloads.soak_disk import spec as soak_disk_spec
 from tests.support.paths import FIXTURE_DIR
 
 FIXTURES = FIXTURE_DIR / "stress_ng"
@@ -68,36 +69,34 @@ def test_early_end_is_reported_once() -> None:
 
 def test_only_soak_disk_touches_storage() -> None:
     """Storage isolation is enforced by kind."""
-    assert (soak_spec.touches_storage, disk_spec.touches_storage) == (False, True)
-    assert disk_spec.get_requirements({"host_path": "/data"}).host_path == "/data"
-    assert disk_spec.get_requirements({"storage_class": "fast"}).storage_class == "fast"
+    assert (get_workload("soak").touches_storage, get_workload("soak_disk").touches_storage) == (False, True)
+    assert soak_disk_spec.get_requirements({"host_path": "/data"}).host_path == "/data"
+    assert soak_disk_spec.get_requirements({"storage_class": "fast"}).storage_class == "fast"
 
 
 def test_soak_disk_is_rate_limited_by_default() -> None:
-    assert disk_spec.get_requirements({}).ios_per_s == 10
-    assert "--rate_iops=10" in disk_spec.build_command({}, 60.0)
+    assert soak_disk_spec.get_requirements({}).ios_per_s == 10
+    assert "--rate_iops=10" in soak_disk_spec.build_command({}, 60.0)
 
 
 def test_invalid_disk_parameters_are_reported() -> None:
     both: dict[str, ParamValue] = {"host_path": "/a", "storage_class": "b"}
-    assert disk_spec.validate_params(both) == ("`storage_class` and `host_path` are mutually exclusive",)
-    assert disk_spec.validate_params({"size": "1B"}) == ("`size` must be 1MiB to 64GiB: '1B'",)
-    assert len(disk_spec.validate_params({"profile": "write"})) == 1
+    assert soak_disk_spec.validate_params(both) == ("`storage_class` and `host_path` are mutually exclusive",)
+    assert soak_disk_spec.validate_params({"size": "1B"}) == ("`size` must be 1MiB to 64GiB: '1B'",)
+    assert len(soak_disk_spec.validate_params({"profile": "write"})) == 1
 
 
 def test_both_commands_are_passed_as_arguments() -> None:
     params = {**LEVELS, "host_path": "/da ta", "size": "8MiB"}
-    shell, flag, script, name, steady, *written = disk_spec.build_command(params, 65.0)
+    shell, flag, script, name, steady, *written = soak_disk_spec.build_command(params, 65.0)
     assert (shell, flag, name) == ("sh", "-c", "soak_disk")
     assert "da ta" not in script, "parameters must not be embedded in the script"
     assert steady.split() == list(soak_spec.build_command(LEVELS, 65.0))
-    assert tuple(written) == workloads_disk_spec.build_command(
-        {"host_path": "/da ta", "size": "8MiB", "rate_iops": 10}, 65.0
-    )
+    assert tuple(written) == disk_spec.build_command({"host_path": "/da ta", "size": "8MiB", "rate_iops": 10}, 65.0)
 
 
 def test_the_output_of_two_tools_is_read_as_one_load() -> None:
-    result = disk_spec.parse_result(read_fixture("soak-disk"), 0, 7.0, "w-1")
+    result = soak_disk_spec.parse_result(read_fixture("soak-disk"), 0, 7.0, "w-1")
     assert result.verdict is Verdict.PASS
     assert {"cpu_bogo_ops_count", "written_bytes", "fdatasync_p95_s"} <= result.metrics.keys()
 
@@ -114,7 +113,7 @@ def test_the_output_of_two_tools_is_read_as_one_load() -> None:
     ],
 )
 def test_exit_code_is_attributed_to_the_right_tool(was: str, now: str, code: int | None, problem: str) -> None:
-    result = disk_spec.parse_result(read_fixture("soak-disk").replace(was, now), code, 7.0, "w-1")
+    result = soak_disk_spec.parse_result(read_fixture("soak-disk").replace(was, now), code, 7.0, "w-1")
     assert result.verdict is Verdict.UNKNOWN
     assert problem in result.problems
 
@@ -122,7 +121,7 @@ def test_exit_code_is_attributed_to_the_right_tool(was: str, now: str, code: int
 @pytest.mark.parametrize(("steady", "written", "code"), [("true", "true", 0), ("false", "true", 1)])
 def test_shell_waits_for_both_tools_and_prints_exit_codes(steady: str, written: str, code: int, tmp_path: Path) -> None:
     """Two trivial programs replace the tools."""
-    shell, flag, script, name, *_ = disk_spec.build_command({}, 1.0)
+    shell, flag, script, name, *_ = soak_disk_spec.build_command({}, 1.0)
     local_script = script.replace("/stressor/fio.json", str(tmp_path / "none"))
     done = subprocess.run(
         (shell, flag, local_script, name, steady, written), capture_output=True, text=True, check=False

@@ -9,17 +9,16 @@ from collections.abc import Mapping
 from dataclasses import replace
 
 from stressor.kube.job import LoadRequirements
-from stressor.model import Gate, LoadResult, ParamValue, Verdict
+from stressor.model import LoadResult, ParamValue, Verdict
 from stressor.workloads.base.spec import ParamValidator, find_param_errors
 from stressor.workloads.disk import spec as disk_spec
-from stressor.workloads.soak import spec
+from stressor.workloads.soak import spec as soak_spec
 
 KIND = "soak_disk"
 _DISK_PARAMS = ("host_path", "storage_class", "rate_iops", "size")
-DEFAULTS: Mapping[str, ParamValue] = {**spec.DEFAULTS, "rate_iops": 10, "size": "64MiB"}
-touches_storage = True
+DEFAULTS: Mapping[str, ParamValue] = {**soak_spec.DEFAULTS, "rate_iops": 10, "size": "64MiB"}
 
-_CHECKS: Mapping[str, ParamValidator] = {**spec.CHECKS, **{name: disk_spec.CHECKS[name] for name in _DISK_PARAMS}}
+_CHECKS: Mapping[str, ParamValidator] = {**soak_spec.CHECKS, **{name: disk_spec.CHECKS[name] for name in _DISK_PARAMS}}
 
 # $1 is stress-ng's command line, whose arguments have no spaces; the rest is fio's. fio writes to a file, so that
 # stress-ng's lines cannot corrupt its JSON.
@@ -38,14 +37,9 @@ def validate_params(params: Mapping[str, ParamValue]) -> tuple[str, ...]:
     return tuple(dict.fromkeys((*errors, *disk_spec.validate_params(_select_disk_params(params)))))
 
 
-def get_default_gates() -> tuple[Gate, ...]:
-    """Return the gates of disk load."""
-    return disk_spec.get_default_gates()
-
-
 def get_requirements(params: Mapping[str, ParamValue]) -> LoadRequirements:
     """Combine the requirements of a soak and of disk load."""
-    soak_needs = spec.get_requirements(params)
+    soak_needs = soak_spec.get_requirements(params)
     return replace(
         disk_spec.get_requirements(_select_disk_params(params)),
         cpu_limit_cores=soak_needs.cpu_limit_cores,
@@ -56,8 +50,8 @@ def get_requirements(params: Mapping[str, ParamValue]) -> LoadRequirements:
 
 def build_command(params: Mapping[str, ParamValue], hold_s: float) -> tuple[str, ...]:
     """Return a command that runs both tools, each limited to `hold_s` seconds."""
-    soak_params = {name: value for name, value in params.items() if name in spec.CHECKS}
-    soak_command = " ".join(spec.build_command(soak_params, hold_s))
+    soak_params = {name: value for name, value in params.items() if name in soak_spec.CHECKS}
+    soak_command = " ".join(soak_spec.build_command(soak_params, hold_s))
     return ("sh", "-c", _SCRIPT, KIND, soak_command, *disk_spec.build_command(_select_disk_params(params), hold_s))
 
 
@@ -68,9 +62,9 @@ def parse_result(stdout: str, exit_code: int | None, requested_s: float, node: s
     stress_ng_code, fio_code = (int(match[1]), int(match[2])) if match else (exit_code, exit_code)
     if (stress_ng_code or fio_code) != exit_code:
         stress_ng_code = fio_code = exit_code
-    result = spec.merge_load_results(
+    result = soak_spec.merge_load_results(
         disk_spec.parse_result(stdout, fio_code, requested_s, node),
-        spec.parse_result(stdout, stress_ng_code, requested_s, node),
+        soak_spec.parse_result(stdout, stress_ng_code, requested_s, node),
     )
     if match is None and result.verdict is Verdict.PASS:
         return replace(result, verdict=Verdict.UNKNOWN, problems=("the output is truncated",))

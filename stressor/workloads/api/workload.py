@@ -1,0 +1,21 @@
+"""The definition of the `api` workload."""
+
+from stressor.stats.changepoint import WorseDirection
+from stressor.workloads.api import analysis, planning, spec
+from stressor.workloads.base.workload import Workload
+
+# It needs no storage isolation: writes go through etcd, and no faster than it accepts them.
+WORKLOAD = Workload(
+    kind=spec.KIND,
+    defaults=spec.DEFAULTS,
+    validate_params=spec.validate_params,
+    get_requirements=spec.get_requirements,
+    build_command=spec.build_command,
+    parse_result=spec.parse_result,
+    validate_plan=planning.validate_api_plan,
+    describe_step=planning.describe_api_load,
+    list_objects=planning.list_config_maps,
+    evaluate=analysis.evaluate_api_phase,
+    needs_verb_latencies=True,
+    worse_directions={"requests_made_count": WorseDirection.LOWER},
+)

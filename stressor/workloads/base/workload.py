@@ -1,0 +1,64 @@
+"""The definition of a workload kind: everything that plan, run, report and regression detection know about it."""
+
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass, field
+
+from stressor.common.results import PhaseResult
+from stressor.kube.job import LoadRequirements
+from stressor.model import Gate, Inventory, LoadResult, ParamValue, Plan, Step
+from stressor.stats.changepoint import WorseDirection
+from stressor.workloads.base.analysis import PhaseEvidence, evaluate_load_only_phase
+
+Params = Mapping[str, ParamValue]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Workload:
+    """A kind of load. Its functions may raise ValueError for parameters that `validate_params` rejects."""
+
+    kind: str
+    """The value of `kind` in a phase file."""
+    defaults: Params
+    validate_params: Callable[[Params], tuple[str, ...]]
+    """Returns the errors in a step's merged parameters. Each names its parameter in backticks."""
+    get_requirements: Callable[[Params], LoadRequirements]
+    build_command: Callable[[Params, float], tuple[str, ...]]
+    """Returns the tool's command line for that many seconds of load. Load without a pod needs a driver in `run`."""
+    parse_result: Callable[[str, int | None, float, str], LoadResult]
+    """Takes the tool's output and exit code, the requested seconds and the node."""
+
+    # Safety and planning
+    touches_storage: bool = False
+    """Whether it writes to storage on purpose, so that storage isolation must be proven."""
+    gates: tuple[Gate, ...] = ()
+    """Gates in addition to the safety gates."""
+    is_soak: bool = False
+    """A soak starts only if the inventory declares its bystanders. Its memory use is monitored."""
+    is_client_server: bool = False
+    """Whether a server starts first, waits for its client and ends with it."""
+    startup_allowance_s: float = 0.0
+    """The extra deadline, beyond warm-up and hold, if pods start one by one."""
+    divide_load: Callable[[Params, int], Params] | None = None
+    """Divides one node's load among that many nodes, for `turns`. Raises ValueError if it does not divide."""
+    validate_plan: Callable[[Plan, Inventory], Iterable[str]] = lambda plan, inventory: ()
+    """Returns the reasons why this kind's steps cannot run, without contacting the cluster."""
+    describe_step: Callable[[Step], Iterable[str]] = lambda step: ()
+    """Returns additional lines for a step in `stressor plan`."""
+    list_objects: Callable[[Step], Iterable[str]] = lambda step: ()
+    """Describes the objects that a step creates in the run's namespace, other than Jobs."""
+
+    # Analysis
+    evaluate: Callable[[PhaseEvidence], PhaseResult] = evaluate_load_only_phase
+    """A pure function of the journal. Its result is the phase's section in every report format."""
+    evaluates_api_recovery: Callable[[PhaseEvidence], bool] = lambda phase: False
+    """Whether `evaluate` covers the return of API latency to its baseline. If not, that is appended to the result."""
+    needs_verb_latencies: bool = False
+    """Whether the run records the API servers' latency by verb during its steps."""
+
+    # History and regression detection
+    worse_directions: Mapping[str, WorseDirection] = field(default_factory=dict)
+    """By a regular expression for the end of a measurement's name. Needed only where the unit misleads."""
+    spread_measurements: tuple[str, ...] = ()
+    """Measurements whose interval is the spread across hosts, not an uncertainty."""
+    merges_steps: bool = False
+    """Whether measurements do not name their step: if one step is invalid, another's would take its place."""

@@ -1,0 +1,20 @@
+"""The definition of the `control_plane` workload."""
+
+from stressor.stats.changepoint import WorseDirection
+from stressor.workloads.base.workload import Workload
+from stressor.workloads.control_plane import analysis, planning, spec
+
+# It needs no storage isolation: writes go through etcd, and no faster than it accepts them. Bystander etcds have the
+# same gates.
+WORKLOAD = Workload(
+    kind=spec.KIND,
+    defaults=spec.DEFAULTS,
+    validate_params=spec.validate_params,
+    get_requirements=spec.get_requirements,
+    build_command=spec.build_command,
+    parse_result=spec.parse_result,
+    validate_plan=planning.validate_etcd_write_plan,
+    describe_step=planning.describe_etcd_writes,
+    evaluate=analysis.evaluate_control_plane_phase,
+    worse_directions={r"etcd_db_\w+_bytes": WorseDirection.HIGHER},
+)

@@ -1,0 +1,18 @@
+"""The definition of the `cpu` workload."""
+
+from stressor.workloads.base.workload import Workload
+from stressor.workloads.cpu import analysis, spec
+
+# No gate on CPU pressure, which alone says little: a throttled pod shows 58 % on a healthy node.
+WORKLOAD = Workload(
+    kind=spec.KIND,
+    defaults=spec.DEFAULTS,
+    validate_params=spec.validate_params,
+    get_requirements=spec.get_requirements,
+    build_command=spec.build_command,
+    parse_result=spec.parse_result,
+    divide_load=spec.divide_workers,
+    evaluate=analysis.evaluate_cpu_phase,
+    evaluates_api_recovery=analysis.is_ramp,
+    needs_verb_latencies=True,
+)

@@ -1,0 +1,17 @@
+"""The definition of the `density` workload."""
+
+from stressor.workloads.base.workload import Workload
+from stressor.workloads.density import analysis, spec
+
+WORKLOAD = Workload(
+    kind=spec.KIND,
+    defaults=spec.DEFAULTS,
+    validate_params=spec.validate_params,
+    get_requirements=spec.get_requirements,
+    build_command=spec.build_command,
+    parse_result=spec.parse_result,
+    startup_allowance_s=spec.STARTUP_ALLOWANCE_S,
+    evaluate=analysis.evaluate_density_phase,
+    spread_measurements=("node_pods_per_s",),
+    merges_steps=True,
+)

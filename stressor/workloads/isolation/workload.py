@@ -1,0 +1,17 @@
+"""The definition of the `isolation` workload."""
+
+from stressor.workloads.base.workload import Workload
+from stressor.workloads.disk.spec import DISK_GATES
+from stressor.workloads.isolation import analysis, spec
+
+WORKLOAD = Workload(
+    kind=spec.KIND,
+    defaults=spec.DEFAULTS,
+    validate_params=spec.validate_params,
+    get_requirements=spec.get_requirements,
+    build_command=spec.build_command,
+    parse_result=spec.parse_result,
+    touches_storage=True,
+    gates=DISK_GATES,
+    evaluate=analysis.evaluate_isolation_phase,
+)

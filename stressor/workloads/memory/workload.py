@@ -1,0 +1,23 @@
+"""The definition of the `memory` workload."""
+
+from stressor.stats.changepoint import WorseDirection
+from stressor.workloads.base.workload import Workload
+from stressor.workloads.memory import analysis, spec
+
+# No gate on memory pressure: many kernels have PSI off, and a stopping gate would refuse their nodes. The safety gates
+# warn of memory stalls, and guards kill on them where PSI is on.
+WORKLOAD = Workload(
+    kind=spec.KIND,
+    defaults=spec.DEFAULTS,
+    validate_params=spec.validate_params,
+    get_requirements=spec.get_requirements,
+    build_command=spec.build_command,
+    parse_result=spec.parse_result,
+    evaluate=analysis.evaluate_memory_phase,
+    evaluates_api_recovery=analysis.is_latency_compared,
+    worse_directions={
+        # The load's duration and volume should stay as requested.
+        "held_s|written_bytes": WorseDirection.EITHER,
+        r"available_\w+_bytes": WorseDirection.LOWER,
+    },
+)

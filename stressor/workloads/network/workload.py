@@ -1,0 +1,18 @@
+"""The definition of the `network` workload."""
+
+from stressor.stats.changepoint import WorseDirection
+from stressor.workloads.base.workload import Workload
+from stressor.workloads.network import analysis, spec
+
+WORKLOAD = Workload(
+    kind=spec.KIND,
+    defaults=spec.DEFAULTS,
+    validate_params=spec.validate_params,
+    get_requirements=spec.get_requirements,
+    build_command=spec.build_command,
+    parse_result=spec.parse_result,
+    is_client_server=True,
+    evaluate=analysis.evaluate_network_phase,
+    # Pod throughput relative to the host's.
+    worse_directions={r"pod_of_host_\w+_ratio": WorseDirection.LOWER},
+)

@@ -1,0 +1,18 @@
+"""The definition of the `soak` workload."""
+
+from stressor.stats.changepoint import WorseDirection
+from stressor.workloads.base.workload import Workload
+from stressor.workloads.soak import analysis, spec
+
+WORKLOAD = Workload(
+    kind=spec.KIND,
+    defaults=spec.DEFAULTS,
+    validate_params=spec.validate_params,
+    get_requirements=spec.get_requirements,
+    build_command=spec.build_command,
+    parse_result=spec.parse_result,
+    is_soak=True,
+    evaluate=analysis.evaluate_soak_phase,
+    evaluates_api_recovery=lambda phase: True,
+    worse_directions={"resident_bytes": WorseDirection.HIGHER},
+)

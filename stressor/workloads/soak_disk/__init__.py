@@ -1,0 +1,1 @@
+"""The `soak_disk` workload: a soak that also writes to disk."""
