@@ -152,7 +152,7 @@ def render_settings(draft: InventoryDraft) -> str:
         *render_comment("etcd's election timeout: 1s by default, 5s on RKE2, k3s, kubespray."),
         render_example(0, f"election_timeout: {timeout_s:g}s"),
         *render_comment("stressor's diagnostic log. Run results are in the journal, not here."),
-        render_example(0, "log_file: stressor.common.log"),
+        render_example(0, "log_file: stressor.log"),
         render_example(0, "log_level: info"),
         *render_comment("The results database of `stressor history`. Do not put it on NFS."),
         render_example(0, "history: history.db"),
