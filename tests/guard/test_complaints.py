@@ -1,4 +1,18 @@
-"""Known failures of other tools' kill mechanisms, tested on real processes. The numbers refer to docs/complaints.md."""
+"""Known failures of other tools' kill mechanisms, tested on real processes.
+
+A test anywhere in tests/ that is named `complaint_NN` covers the upstream report with that number:
+
+01: chaos-mesh#847; 02: chaos-mesh#834; 03: chaos-mesh#5060; 04: chaos-mesh#4955; 05: chaos-mesh#4392;
+06: chaos-mesh#2689; 07: chaos-mesh#4286; 08: chaosd#146; 09: chaosd#32; 10: chaosblade#152; 11: chaosblade#604;
+12: litmus#3704; 13: litmus#4991; 14: litmus#932; 15: benchmark-operator#525; 16: krknctl#126; 17: stress-ng#151;
+18: stress-ng#370; 19: fio#1004; 20: kubernetes#98718, kubernetes#88613; 21: kubernetes#110543; 22: rke2#7824;
+23: containerd#8285, moby#43491; 24: krkn#1495; 25: krkn#1137; 26: krkn-hub#162; 27: chaostoolkit#176,
+chaostoolkit#258; 28: chaostoolkit#210; 30: chaos-mesh#4827; 31: chaos-mesh#2449; 33: chaos-controller#495;
+34: openraft#1976; 35: openraft#1965; 36: powerfulseal#260; 37: containerd#12560; 38: krkn#408, krkn#431;
+39: krkn#842; 40: krkn#1226; 41: krkn#402; 42: chaos-controller#375; 43: litmus#3397; 44: litmus-go#532;
+45: chaos-mesh#1931, chaos-mesh#4945; 46: chaos-mesh#3846; 47: benchmark-operator#705; 48: ocs-ci#4807;
+49: kube-monkey#115; 50: powerfulseal#291, powerfulseal#306.
+"""
 
 import os
 import shlex
