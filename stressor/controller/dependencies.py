@@ -15,14 +15,13 @@ from stressor.common.verdict import merge_verdicts
 from stressor.controller.effects import SkipPhase
 from stressor.model import DeferredPhase, ParamValue, Phase, Plan, SoakLevel, Verdict
 
-# Soak levels, derived from the load that earlier phases sustained.
-
 CPU, MEMORY = "cpu", "memory"
 """The phase kinds that provide a level."""
 CPU_SHARE = 0.7
 """Fraction of the knee, or of the highest step of a ramp without one. This is a chosen margin: a step lasts seconds, a
 soak lasts hours, and its memory workers use CPU too."""
 _PARAMS = {CPU: ("workers", "load"), MEMORY: ("bytes",)}
+_VERDICT_TEXT = {Verdict.UNKNOWN: "was not valid", Verdict.FAIL: "failed"}
 
 
 @wire.names("run phase kind nodes amount why")
@@ -64,7 +63,7 @@ def _derive_level(phase: Phase, kind: str, loads: Sequence[SustainedLoad]) -> So
     """Use the lowest sustained load. If any source gives no level, keep the configured one, unless it is a CPU load
     above what another source sustained."""
     problems = "; ".join(_list_level_problems(phase, kind, loads))
-    lowest = min((source for source in loads if source.amount), key=lambda o: o.amount or 0.0, default=None)
+    lowest = min((source for source in loads if source.amount), key=lambda load: load.amount or 0.0, default=None)
     if lowest is None or (problems and not _exceeds_sustained_cpu(phase, lowest)):
         return SoakLevel({}, f"{kind} level from the phase file: {problems}")
     params = (_build_cpu_params if kind == CPU else _build_memory_params)(lowest.amount or 0.0)
@@ -111,9 +110,6 @@ def _build_cpu_params(cores: float) -> Mapping[str, ParamValue]:
 
 def _build_memory_params(size_bytes: float) -> Mapping[str, ParamValue]:
     return {"bytes": f"{max(1, int(size_bytes) >> 20)}MiB"}
-
-
-_VERDICT_TEXT = {Verdict.UNKNOWN: "was not valid", Verdict.FAIL: "failed"}
 
 
 @wire.names("run phases skipped borne")

@@ -33,7 +33,7 @@ class SampleTaken:
 @wire.names("at_s host facts", tag="GuardArmed")
 @dataclass(frozen=True, slots=True)
 class GuardArmed:
-    """A host acknowledged arming; `facts` is its list of trips and backstops in force."""
+    """A host acknowledged arming; `facts` lists its active limits and backstops."""
 
     at_s: float
     host: str

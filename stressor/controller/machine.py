@@ -9,170 +9,19 @@ clock and arrive with the events.
 import math
 from collections.abc import Iterable
 from dataclasses import replace
-from types import MappingProxyType
 from typing import assert_never
 
-from stressor.common.verdict import merge_load_result, merge_verdicts
+from stressor.common.verdict import merge_load_result
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
-from stressor.controller import leader_transfer, pod_coverage, pod_start, rate_limit, stop
-from stressor.controller.dependencies import skip_blocked_phases, skip_current_phase
-from stressor.controller.pod_coverage import describe_unseen_load, find_unseen_load
-from stressor.controller.proof_order import has_survivors
+from stressor.controller import leader_transfer, pod_coverage, pod_start, proving, rate_limit, stop
+from stressor.controller.dependencies import skip_current_phase
 from stressor.controller.schedule import validate_plan
 from stressor.controller.state import STOPPED_STAGES, RunState, Stage
-from stressor.controller.stop import PROOF_AFTER_S, Decision, stop_run
+from stressor.controller.stop import Decision, stop_run
 from stressor.controller.thresholds import GateMonitor, apply_sample, apply_sample_to_all, detect_breach
-from stressor.model import PROVEN, GateAction, HostProof, HostState, Plan, Sample, StopReason, Verdict
-
-# Proving: from the API's report that a step's load has ended to each host's proof of it (I5).
-#
-# The API also reports a pod as ended if its node is silent, and that node may still start it. So unless the load is known
-# to have run, no proof counts before its start deadline.
-
-PROVING_LIMIT_S = 10.0
-"""A finished container is torn down well within this time. Anything still running then is killed."""
-SCAN_PERIOD_S = 1.0
-"""Scan interval while waiting for load to appear or disappear."""
-
-
-def _begin_proving(state: RunState, at_s: float) -> Decision:
-    """Enter the proving stage once the load of every node is reported as finished."""
-    if not {r.node for r in state.finished} >= set(state.step.nodes):
-        return state, ()
-    if state.stage not in (Stage.APPEARING, Stage.LOADING):
-        return state, ()
-    verdict = merge_verdicts(_downgrade_unseen_verdict(state, r.node, r.verdict) for r in state.finished)
-    state = replace(state, verdicts=(*state.verdicts, verdict), last_scan_s=at_s)
-    # A guard saw each node's first pod. A PASS means that the other pods produced output, so they ran too.
-    if state.arrivals_until_s is None or verdict is Verdict.PASS:
-        return _request_proofs(state, at_s)
-    return replace(state.enter_stage(Stage.PROVING, at_s), proofs_since_s=at_s), ()
-
-
-def _downgrade_unseen_verdict(state: RunState, node: str, verdict: Verdict) -> Verdict:
-    """Load that no guard saw cannot pass, whatever its output (I4)."""
-    return verdict if node in state.seen or verdict is Verdict.FAIL else Verdict.UNKNOWN
-
-
-def _request_proofs(state: RunState, at_s: float) -> Decision:
-    state = replace(state, proofs_since_s=at_s, arrivals_until_s=None, last_scan_s=at_s)
-    return state.enter_stage(Stage.PROVING, at_s), (fx.ProveClean(state.plan.guarded),)
-
-
-def _handle_load_after_end(state: RunState, event: ev.LoadSeen) -> Decision:
-    """Handle load seen while waiting for late pods. Load seen earlier gets time to exit, within the step's deadline.
-    The result of a scan from before the end is ignored."""
-    grace_s = PROVING_LIMIT_S if event.host in state.seen else SCAN_PERIOD_S
-    gone_by_s = min(_get_step_deadline_s(state), state.stage_since_s + grace_s)
-    if state.arrivals_until_s is None or event.at_s < gone_by_s:
-        return state, ()
-    detail = f"load is still running on {event.host}, although the API reports it as ended"
-    return stop_run(state, event.at_s, StopReason.LEFTOVERS, detail)
-
-
-def _handle_proof(state: RunState, proof: HostProof, at_s: float) -> Decision:
-    """Record a host's proof. The last one completes the step."""
-    is_idle = state.stage in (Stage.COOLING, Stage.MOVING)
-    if is_idle and has_survivors(proof):
-        detail = f"load was found on {proof.host} after the host was proven clean"
-        return stop_run(state, at_s, StopReason.LEFTOVERS, detail)
-    overdue = state.stage is Stage.PROVING and at_s >= _get_step_deadline_s(state)
-    if overdue and has_survivors(proof):
-        detail = f"load on {proof.host} is past its deadline, although the API reports it as ended"
-        return stop_run(state, at_s, StopReason.LEFTOVERS, detail)
-    is_requested = state.stage is Stage.PROVING and state.arrivals_until_s is None
-    if not is_requested or not state.is_valid_evidence(proof, at_s):
-        return state, ()
-    state = state.record_proof(proof, at_s)
-    if state.list_unproven(state.plan.guarded):
-        return state, ()
-    if loads := find_unseen_load(state):
-        return stop_run(state, at_s, StopReason.LEFTOVERS, describe_unseen_load(loads))
-    return _begin_cooldown(state, at_s)
-
-
-def _advance_proving(state: RunState, at_s: float) -> Decision:
-    """On a tick, scan for late pods or repeat the proof request to hosts that were not clean."""
-    if state.arrivals_until_s is None and at_s > _get_proof_deadline_s(state):
-        hosts = ", ".join(state.list_unproven(state.plan.guarded))
-        detail = f"load ended, but {hosts} could not be proven clean"
-        return stop_run(state, at_s, StopReason.LEFTOVERS, detail)
-    if at_s - (state.last_scan_s or 0.0) < SCAN_PERIOD_S:
-        return state, ()
-    state = replace(state, last_scan_s=at_s)
-    if state.arrivals_until_s is None:
-        unproven = tuple(h for h, p in state.proofs.items() if p.state not in PROVEN)
-        return state, (fx.ProveClean(unproven),) if unproven else ()
-    if at_s >= state.arrivals_until_s:
-        return _request_proofs(state, at_s)
-    # An empty scan is not proof (I4), so request real proofs around the deadline (I2).
-    due = 0.0 <= at_s - _get_step_deadline_s(state) <= 2 * SCAN_PERIOD_S
-    return state, ((fx.ProveClean if due else fx.WatchLoad)(state.step.nodes),)
-
-
-def _get_proof_deadline_s(state: RunState) -> float:
-    """Return when to stop waiting for proofs, which must not keep load alive past the step's deadline (I2).
-
-    Survivors are killed at the deadline; a silent host gets time for one answer. Hosts first asked after the deadline
-    were scanned every second until then.
-    """
-    limit_s, deadline_s = state.stage_since_s + PROVING_LIMIT_S, _get_step_deadline_s(state)
-    if any(proof.state is HostState.SURVIVORS for proof in state.proofs.values()):
-        return min(limit_s, deadline_s)
-    if state.stage_since_s > deadline_s + SCAN_PERIOD_S:
-        return limit_s
-    return min(limit_s, deadline_s + PROOF_AFTER_S)
-
-
-def _get_step_deadline_s(state: RunState) -> float:
-    return (state.load_since_s or 0.0) + state.step.deadline_s
-
-
-def _begin_cooldown(state: RunState, at_s: float) -> Decision:
-    """Enter the cool-down and start monitoring the next step's gates, so that they have samples before it starts."""
-    verdicts, skipped = skip_blocked_phases(state.plan, state.verdicts)
-    state = replace(state, verdicts=verdicts)
-    gates = dict.fromkeys((*state.step.gates, *(g for s in state.upcoming_steps for g in s.gates)))
-    return state.enter_stage(Stage.COOLING, at_s).monitor_gates(tuple(gates), at_s), skipped
-
-
-# Descriptions of the guard's trip reasons.
-
-_LIMIT_TRIP_TEXT = MappingProxyType(
-    {
-        "psi_cpu_some": "tasks waited for a CPU for {} % of the time",
-        "psi_io_some": "tasks waited for I/O for {} % of the time",
-        "psi_io_full": "all tasks waited for I/O for {} % of the time",
-        "psi_memory_some": "tasks waited for memory for {} % of the time",
-        "psi_memory_full": "all tasks waited for memory for {} % of the time",
-        "flush": "mean flush time was {} ms on {}",
-        "etcd_fsync": "{} etcd fsyncs took longer than half the election timeout",
-    }
-)
-_TRIP_TEXT = MappingProxyType(
-    {
-        "beat": "heartbeat timed out",
-        "eof": "its SSH channel closed",
-        "deadline": "the run's deadline passed",
-        "watcher": "a guard process died or hung",
-        "etcd_silent": "etcd stopped serving metrics",
-        "etcd_reader": "its etcd metrics reader died",
-        "guard-exit": "its shell exited",
-    }
-)
-
-
-def describe_trip_reason(reason: str) -> str:
-    """Append an explanation to a guard's trip reason. Return unknown reasons unchanged."""
-    name, *values = reason.split(":")
-    if values == ["unread"] and name in _LIMIT_TRIP_TEXT:
-        return f"{reason} (the signal became unreadable)"
-    meaning = _LIMIT_TRIP_TEXT.get(name) if values else _TRIP_TEXT.get(name)
-    if meaning is None or meaning.count("{}") != len(values):
-        return reason
-    return f"{reason} ({meaning.format(*values)})"
-
+from stressor.controller.trip_reasons import describe_trip_reason
+from stressor.model import GateAction, Plan, Sample, StopReason
 
 ARMING_LIMIT_S = 45.0
 """Allows two attempts, each a 15 s handshake and a round trip. A slower host counts as unreachable."""
@@ -230,9 +79,9 @@ def _dispatch_event(state: RunState, event: ev.Event) -> Decision:
         case ev.LeaderMoved():
             return _handle_transfer_result(state, event)
         case ev.HostProven():
-            return _handle_proof(state, event.proof, event.at_s)
+            return proving.handle_proof(state, event.proof, event.at_s)
         case ev.StopRequested():
-            return stop.stop_run(state, event.at_s, event.reason, event.detail)
+            return stop_run(state, event.at_s, event.reason, event.detail)
         case ev.CleanupDone():
             return state, ()
         case _:
@@ -256,16 +105,16 @@ def _handle_guard_event(
             detail = f"{event.host} could not be armed: {event.reason}"
             if event.lock_holder is not None:
                 return stop.handle_lock_held(state, event.at_s, detail)
-            return stop.stop_run(state, event.at_s, StopReason.GUARD_LOST, detail)
+            return stop_run(state, event.at_s, StopReason.GUARD_LOST, detail)
         case ev.GuardLost():
             detail = f"lost the guard of {event.host}: {event.reason}"
-            return stop.stop_run(state, event.at_s, StopReason.GUARD_LOST, detail)
+            return stop_run(state, event.at_s, StopReason.GUARD_LOST, detail)
         case ev.GuardTripped():
             reason = StopReason.GUARD_TRIPPED
             if event.reason == "tombstone":
                 reason = StopReason.ABORTED_ELSEWHERE
             detail = f"the guard of {event.host} killed the load: {describe_trip_reason(event.reason)}"
-            return stop.stop_run(state, event.at_s, reason, detail)
+            return stop_run(state, event.at_s, reason, detail)
         case _:
             assert_never(event)
 
@@ -286,12 +135,12 @@ def _handle_sample(state: RunState, sample: Sample, at_s: float) -> Decision:
     """Evaluate only the gates of the sample's source; ticks detect stale ones. Evaluating all gates for every sample
     would be quadratic in the number of hosts."""
     leader_state, sample = leader_transfer.discount_requested_change(state.leader_state, sample)
-    watches, updated = apply_sample_to_all(state.monitors, sample)
-    return _evaluate_gates(replace(state, leader_state=leader_state, monitors=watches), updated, at_s)
+    monitors, updated = apply_sample_to_all(state.monitors, sample)
+    return _evaluate_gates(replace(state, leader_state=leader_state, monitors=monitors), updated, at_s)
 
 
-def _evaluate_gates(state: RunState, watches: Iterable[GateMonitor], at_s: float) -> Decision:
-    breaches = [b for b in (detect_breach(w, at_s) for w in watches) if b is not None]
+def _evaluate_gates(state: RunState, monitors: Iterable[GateMonitor], at_s: float) -> Decision:
+    breaches = [breach for monitor in monitors if (breach := detect_breach(monitor, at_s)) is not None]
     if not breaches:
         return state, ()
     stops = [b for b in breaches if b.gate.action is GateAction.STOP]
@@ -308,11 +157,11 @@ def _evaluate_gates(state: RunState, watches: Iterable[GateMonitor], at_s: float
 def _handle_tick(state: RunState, event: ev.Tick) -> Decision:
     if event.lateness_s > LATENESS_LIMIT_S and state.stage is not Stage.ARMING:
         detail = f"the controller was {event.lateness_s:.1f} s late (limit {LATENESS_LIMIT_S:g} s)"
-        return stop.stop_run(state, event.at_s, StopReason.LATE_TICK, detail)
+        return stop_run(state, event.at_s, StopReason.LATE_TICK, detail)
     silent = state.list_silent_hosts(event.at_s - SILENCE_LIMIT_S)
     if silent and state.stage is not Stage.ARMING:
         detail = f"no answer from the guard of {', '.join(silent)} for {SILENCE_LIMIT_S:.0f} s"
-        return stop.stop_run(state, event.at_s, StopReason.GUARD_LOST, detail)
+        return stop_run(state, event.at_s, StopReason.GUARD_LOST, detail)
     state, warnings = _evaluate_gates(state, state.monitors, event.at_s)
     if state.stage in STOPPED_STAGES:
         return state, warnings
@@ -328,7 +177,7 @@ def _advance_stage(state: RunState, at_s: float) -> Decision:
         case Stage.ARMING if elapsed_s > arming_s:
             missing = ", ".join(sorted(frozenset(state.plan.guarded) - state.armed))
             detail = f"{missing} did not arm within {arming_s:.0f} s"
-            return stop.stop_run(state, at_s, StopReason.GUARD_LOST, detail)
+            return stop_run(state, at_s, StopReason.GUARD_LOST, detail)
         case Stage.BASELINE if elapsed_s >= state.plan.baseline_s and _has_all_gate_samples(state):
             return _begin_step(state, at_s)
         case Stage.MOVING:
@@ -336,7 +185,7 @@ def _advance_stage(state: RunState, at_s: float) -> Decision:
         case Stage.STARTING | Stage.APPEARING | Stage.LOADING:
             return _supervise_load(state, at_s)
         case Stage.PROVING:
-            return _advance_proving(state, at_s)
+            return proving.advance_proving(state, at_s)
         case Stage.COOLING if elapsed_s >= state.step.cool_down_s and _has_all_gate_samples(state):
             return _advance_to_next_step(state, at_s)
         case _:
@@ -345,8 +194,8 @@ def _advance_stage(state: RunState, at_s: float) -> Decision:
 
 def _has_all_gate_samples(state: RunState) -> bool:
     """Whether every stopping gate has a valid sample from each source. Load must not start before that."""
-    stops = (w for w in state.monitors if w.gate.action is GateAction.STOP)
-    return all(w.last_good_s is not None for w in stops)
+    stopping = (monitor for monitor in state.monitors if monitor.gate.action is GateAction.STOP)
+    return all(monitor.last_good_s is not None for monitor in stopping)
 
 
 # --- etcd leader transfer
@@ -368,11 +217,11 @@ def _request_transfer(state: RunState, to: str, at_s: float, *, is_restoring: bo
 def _handle_transfer_result(state: RunState, event: ev.LeaderMoved) -> Decision:
     if state.stage is not Stage.MOVING or not state.leader_state.pending or event.to != state.leader_state.target:
         return state, ()
-    watches = state.monitors
+    monitors = state.monitors
     for sample in leader_transfer.list_unrequested_changes(state.leader_state, state.plan.members, event):
         # The next tick evaluates these before it starts anything.
-        watches = tuple(apply_sample(watch, sample) for watch in watches)
-    state = replace(state, leader_state=state.leader_state.apply_result(event), monitors=watches)
+        monitors = tuple(apply_sample(monitor, sample) for monitor in monitors)
+    state = replace(state, leader_state=state.leader_state.apply_result(event), monitors=monitors)
     return _handle_transfer_failure(state, event.at_s, event.problem) if event.problem else (state, ())
 
 
@@ -395,7 +244,7 @@ def _handle_transfer_failure(state: RunState, at_s: float, detail: str) -> Decis
         return _advance_to_next_step(state, at_s)
     detail = f"etcd leader transfer to {state.leader_state.target} failed: {detail}"
     verdicts, skip = skip_current_phase(state.plan, state.verdicts, detail)
-    state, effects = _begin_cooldown(replace(state, verdicts=verdicts), at_s)
+    state, effects = proving.begin_cooldown(replace(state, verdicts=verdicts), at_s)
     return state, (skip, *effects)
 
 
@@ -417,7 +266,7 @@ def _handle_pods(state: RunState, event: ev.PodsPending | ev.PodsChecked) -> Dec
         return pod_start.handle_pending_pods(state, event)
     if loads := pod_coverage.find_unmarked_load(state):
         detail = pod_coverage.describe_unseen_load(loads)
-        return stop.stop_run(state, event.at_s, StopReason.START_FAILED, detail)
+        return stop_run(state, event.at_s, StopReason.START_FAILED, detail)
     return state, ()
 
 
@@ -425,20 +274,20 @@ def _supervise_load(state: RunState, at_s: float) -> Decision:
     elapsed_s = at_s - state.stage_since_s
     if state.load_since_s is not None and at_s - state.load_since_s > state.step.deadline_s:
         detail = f"phase {state.step.phase} is past its deadline of {state.step.deadline_s:g} s"
-        return stop.stop_run(state, at_s, StopReason.DEADLINE, detail)
+        return stop_run(state, at_s, StopReason.DEADLINE, detail)
     if state.stage is Stage.STARTING and elapsed_s > STARTING_LIMIT_S:
         detail = f"Job creation was not confirmed within {STARTING_LIMIT_S:.0f} s"
-        return stop.stop_run(state, at_s, StopReason.START_FAILED, detail)
+        return stop_run(state, at_s, StopReason.START_FAILED, detail)
     if state.stage is Stage.APPEARING and elapsed_s > APPEARING_LIMIT_S:
         detail = pod_start.describe_timeout(state, APPEARING_LIMIT_S)
-        return stop.stop_run(state, at_s, StopReason.START_FAILED, detail)
+        return stop_run(state, at_s, StopReason.START_FAILED, detail)
     if state.stage is Stage.STARTING:
         return state, ()
     if rate_limit.is_request_load(state.step):
         return rate_limit.grant_due_requests(state, at_s)
     if state.stage is Stage.LOADING and at_s >= (state.arrivals_until_s or math.inf):
         state = replace(state, arrivals_until_s=None)
-    period_s = LOADING_SCAN_PERIOD_S if state.stage is Stage.LOADING else SCAN_PERIOD_S
+    period_s = LOADING_SCAN_PERIOD_S if state.stage is Stage.LOADING else proving.SCAN_PERIOD_S
     if state.last_scan_s is not None and at_s - state.last_scan_s < period_s:
         return state, ()
     return replace(state, last_scan_s=at_s), (fx.WatchLoad(state.step.nodes),)
@@ -454,19 +303,19 @@ def _handle_load_event(
         ):
             # API load starts no process on a host, so there is nothing to wait for.
             state = replace(state, seen=frozenset(state.step.nodes))
-            return _begin_proving(state.enter_stage(Stage.LOADING, event.at_s), event.at_s)
+            return proving.begin_proving(state.enter_stage(Stage.LOADING, event.at_s), event.at_s)
         case ev.LoadCreated() if state.stage is Stage.STARTING and is_current:
             state = replace(state.enter_stage(Stage.APPEARING, event.at_s), pods=event.pods)
-            return _begin_proving(state, event.at_s)
+            return proving.begin_proving(state, event.at_s)
         case ev.StartDropped() if state.stage is Stage.STARTING and is_current:
             return stop.handle_dropped_start(state, event)
         case ev.LoadSeen() if state.stage is Stage.APPEARING and event.processes > 0:
             return _handle_load_seen(state, event)
         case ev.LoadSeen() if state.stage is Stage.PROVING and event.processes > 0:
-            return _handle_load_after_end(state, event)
+            return proving.handle_load_after_end(state, event)
         case ev.LoadFinished() if is_current:
             finished = merge_load_result(state.finished, event.result)
-            return _begin_proving(replace(state, finished=finished), event.at_s)
+            return proving.begin_proving(replace(state, finished=finished), event.at_s)
         case _:
             return state, ()
 

@@ -1,5 +1,8 @@
-"""A scan finds load by its marks, so a clean scan proves nothing about a pod that lost them. It counts only if the
-guard has seen the step's load, the API has listed the pods with a mark, or the Job never had a pod."""
+"""Track the pods that a guard's scan may miss.
+
+A scan finds load by its marks, so a clean scan proves nothing about a pod that lost them. It counts only if the guard
+has seen the step's load, the API has listed the pods with a mark, or the Job never had a pod.
+"""
 
 from dataclasses import replace
 
@@ -10,7 +13,7 @@ from stressor.controller.proof_order import has_survivors
 from stressor.controller.state import RunState, UnseenLoad
 from stressor.model import Step
 
-_ETCD_WRITES = "control_plane"
+_ETCD_WRITE_KIND = "control_plane"
 _NOT_LISTED = (
     "the guard never saw its load, and the API did not show whether its pod ran or kept its marks. "
     "Check the node with crictl pods"
@@ -19,7 +22,7 @@ _NOT_LISTED = (
 
 def has_pods(step: Step) -> bool:
     """Whether the step's load passes through admission. API requests and etcd writes do not."""
-    return not rate_limit.is_request_load(step) and step.kind != _ETCD_WRITES
+    return not rate_limit.is_request_load(step) and step.kind != _ETCD_WRITE_KIND
 
 
 def expect_pods(state: RunState) -> RunState:

@@ -174,7 +174,7 @@ def estimate_remaining_time(state: RunState, at_s: float) -> RemainingTime | Non
     if state.stage is Stage.ARMING or state.stage in STOPPED_STAGES:
         return None
     current_s = _estimate_step_remaining_s(state, at_s)
-    later_steps = state.plan.steps[max(state.step_index + 1, len(state.verdicts)) :]
+    later_steps = state.plan.steps[state.next_step_index :]
     same_phase = (step for step in later_steps if step.phase == state.step.phase)
     return RemainingTime(current_s + _sum_planned_s(same_phase), current_s + _sum_planned_s(later_steps))
 

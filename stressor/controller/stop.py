@@ -51,8 +51,7 @@ def stop_run(state: RunState, at_s: float, reason: StopReason, detail: str, brea
     state = replace(state, stop=StopCause(at_s, reason, detail))
     if not state.started:
         return _end_without_load(state, at_s, int(get_refusal_exit_code(reason)), detail)
-    state = replace(state, stage=Stage.ABORTING, stage_since_s=at_s)
-    state = replace(state, proofs={}, proofs_since_s=at_s)
+    state = replace(state.enter_stage(Stage.ABORTING, at_s), proofs={}, proofs_since_s=at_s)
     may_still_start = state.arrivals_until_s is not None
     suspend = (fx.CleanUp(suspend_only=True),) if may_still_start else ()
     return state, (fx.StopLoad(reason, detail, breach), *suspend)
@@ -126,9 +125,8 @@ def finish_run(state: RunState, at_s: float) -> Decision:
     If any host is unproven, the guards stay armed and keep killing until the run's deadline.
     """
     code, summary = _decide_outcome(state)
-    ended = replace(state, stage=Stage.ENDED, stage_since_s=at_s)
     disarm = () if state.list_unproven(state.plan.guarded) else (fx.Disarm(),)
-    return ended, (*disarm, fx.Finish(code, summary))
+    return state.enter_stage(Stage.ENDED, at_s), (*disarm, fx.Finish(code, summary))
 
 
 def refuse_run(state: RunState, at_s: float, detail: str) -> Decision:
@@ -158,8 +156,7 @@ def _advance_cleanup(state: RunState, at_s: float) -> Decision:
 
 
 def _end_without_load(state: RunState, at_s: float, code: int, detail: str) -> Decision:
-    ended = replace(state, stage=Stage.ENDED, stage_since_s=at_s)
-    return ended, (fx.Disarm(), fx.Finish(code, f"nothing was started: {detail}"))
+    return state.enter_stage(Stage.ENDED, at_s), (fx.Disarm(), fx.Finish(code, f"nothing was started: {detail}"))
 
 
 def _record_dropped_start(state: RunState, event: ev.StartDropped) -> RunState:
@@ -182,17 +179,12 @@ def _merge_proof(state: RunState, proof: HostProof, at_s: float) -> RunState:
     return state.record_proof(proof, at_s)
 
 
-def _begin_cleanup(state: RunState, at_s: float) -> Decision:
-    cleaning = replace(state, stage=Stage.CLEANING, stage_since_s=at_s)
-    return cleaning, (fx.CleanUp(suspend_only=True),)
-
-
 def _advance_abort(state: RunState, at_s: float) -> Decision:
     if state.arrivals_until_s is not None:
         if at_s >= state.arrivals_until_s:
             return _repeat_proofs(state, at_s)
     elif _is_proven(state) or at_s - state.stage_since_s > ABORT_BUDGET_S:
-        return _begin_cleanup(state, at_s)
+        return state.enter_stage(Stage.CLEANING, at_s), (fx.CleanUp(suspend_only=True),)
     hosts = tuple(h for h in state.list_unproven(state.plan.guarded) if _is_ssh_kill_due(state, h, at_s))
     return _request_ssh_kills(state, hosts, at_s)
 
@@ -243,13 +235,10 @@ def _decide_outcome(state: RunState) -> tuple[int, str]:
         detail = detail if cause in detail else f"{detail}; {cause}"
         return int(ExitCode.NOT_PROVEN_DEAD), f"NOT PROVEN DEAD on {', '.join(missing)}: {detail}"
     if state.stop is None:
-        verdict = merge_verdicts(
-            (*state.verdicts, *(() if state.leader_state.is_original_leader else (Verdict.UNKNOWN,)))
-        )
-        summary = f"all steps completed: {verdict}"
-        return int(verdict_to_exit_code(verdict)), "; ".join(
-            filter(None, (summary, state.leader_state.describe_status()))
-        )
+        leader = state.leader_state
+        verdict = merge_verdicts(state.verdicts if leader.is_original_leader else (*state.verdicts, Verdict.UNKNOWN))
+        summary = "; ".join(filter(None, (f"all steps completed: {verdict}", leader.describe_status())))
+        return int(verdict_to_exit_code(verdict)), summary
     code = int(get_stop_exit_code(state.stop.reason, proven=True))
     return code, f"stopped, every host proven clean: {state.stop.detail}"
 

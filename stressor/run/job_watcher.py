@@ -23,6 +23,10 @@ from stressor.run.pod_monitor import PodMonitor
 from stressor.workloads.pod_startup import FactRecorder, PodStartupRecorder
 from stressor.workloads.registry import get_workload
 
+POLL_S = 1.0
+POLL_DEADLINE_S = 2.0
+LOG_LIMIT_BYTES = 4 * 1024 * 1024
+_NORMAL_WAITING_REASONS = frozenset({"", "ContainerCreating", "PodInitializing"})
 _NORMAL_EXIT_REASONS = frozenset({"", "Completed", "Error"})
 """Reasons of a container whose program exited, successfully or not."""
 
@@ -45,12 +49,6 @@ def list_termination_causes(pod: PodFacts) -> tuple[str, ...]:
         () if pod.reason in _NORMAL_EXIT_REASONS or pod.ended_by.startswith(pod.reason) else (pod.reason,)
     )
     return tuple(filter(None, (*container_reasons, pod.ended_by)))
-
-
-POLL_S = 1.0
-POLL_DEADLINE_S = 2.0
-LOG_LIMIT_BYTES = 4 * 1024 * 1024
-_NORMAL_WAITING_REASONS = frozenset({"", "ContainerCreating", "PodInitializing"})
 
 
 @dataclass(slots=True)

@@ -54,7 +54,7 @@ class SyncableJournal(Protocol):
 
 
 class GuardPinger(Protocol):
-    """`round_trip` returns the hosts whose guards did not answer in time."""
+    """Sends a request to guards and waits for their answers."""
 
     def find_unresponsive_hosts(self, hosts: tuple[str, ...], deadline_s: float) -> tuple[str, ...]: ...
 

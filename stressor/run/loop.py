@@ -14,7 +14,6 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Protocol
 
-from stressor import wire
 from stressor.common.clock import Clock
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
@@ -22,6 +21,7 @@ from stressor.controller.events import EventQueue
 from stressor.controller.machine import handle_event, start_run
 from stressor.controller.state import RunState
 from stressor.errors import NotProvenDead, StressorError
+from stressor.journal.writer import get_record_kind
 from stressor.model import Plan, StopReason
 
 TICK_S = 0.25
@@ -140,9 +140,8 @@ class EventLoop:
     def _append_to_journal(self, item: ev.Event | fx.Effect) -> None:
         if isinstance(item, fx.SendHeartbeat) or (isinstance(item, ev.Tick) and item.lateness_s < TICK_S):
             return
-        at_s = item.at_s if not isinstance(item, fx.Effect) else self.clock.now_s()
-        family = "effect" if isinstance(item, fx.Effect) else "event"
-        self.journal.append(f"{family}.{wire.get_tag(item)}", at_s, item)
+        family, at_s = ("effect", self.clock.now_s()) if isinstance(item, fx.Effect) else ("event", item.at_s)
+        self.journal.append(get_record_kind(family, item), at_s, item)
 
     def _hang_if_requested(self) -> None:
         if self.hang_after_s is not None and self.clock.now_s() > self.hang_after_s:

@@ -26,11 +26,6 @@ from stressor.model import Plan, Step
 from stressor.workloads.base.driver import RunObserver
 from stressor.workloads.registry import get_workload, is_podless_step
 
-# Compare the current step's stored pods with what was requested, for `controller.proof`.
-#
-# This uses the caller's pod list. Its only request lists Jobs at the end of an abort, if a node never had a pod. Without
-# an answer it reports nothing, and the host stays unproven.
-
 JOB_LIST_DEADLINE_S = 2.0
 INVISIBLE_AFTER_S = 10.0
 """How long a pod may run without its guard seeing it. Guards scan every second, and after a kill
@@ -39,12 +34,17 @@ LIST_GAP_S = 5.0
 """After a longer gap between two pod lists, a pod may have run and been deleted unnoticed."""
 UIDS_LIMIT = 256
 """Pod UIDs per node. They travel as arguments of the kill command."""
+SLOW_START_S = 20.0
+"""Pods that make progress are reported only after this long, to explain a later timeout."""
 
 
 @dataclass(slots=True)
 class PodChecker:
-    """Sends PodsChecked when the finding for a node changes. `jobs_with_pods` are the Jobs whose
-    status has counted a pod, as others have looked it up."""
+    """Compares the current step's stored pods with what was requested, and sends PodsChecked when a finding changes.
+
+    Its only request lists Jobs at the end of an abort, if a node never had a pod. Without an answer it reports nothing,
+    and the host stays unproven. `jobs_with_pods` are the Jobs known to have had a pod; JobInspector adds to it too.
+    """
 
     kube: Kube
     clock: Clock
@@ -143,10 +143,6 @@ def _describe_unmarked(pod: PodFacts) -> str:
         f"admission removed STRESSOR_RUN and the run's volume from pod {pod.namespace}/{pod.name}. "
         f"Exempt pods with the label {RUN_LABEL} from that webhook or policy"
     )
-
-
-SLOW_START_S = 20.0
-"""Pods that make progress are reported only after this long, to explain a later timeout."""
 
 
 @dataclass(slots=True)

@@ -1,4 +1,4 @@
-"""API server signals: readiness from /readyz, and request latency from /metrics.
+"""API server readiness signals, from /readyz.
 
 No response from /readyz means unknown rather than unready, because the network path may be at fault. A stale signal
 fires its gate anyway.
@@ -24,10 +24,6 @@ _ACCESS_DENIED_STATUSES = frozenset({401, 403, 404})
 def parse_readyz(status: int, body: bytes | str, took_s: float, *, source: str, at_s: float) -> tuple[Sample, ...]:
     """Convert a /readyz response to its two samples."""
     return (_build_ready_sample(status, body, source, at_s), Sample(at_s, "apiserver_readyz_s", source, took_s, 1))
-
-
-def build_unknown_readyz_samples(source: str, at_s: float, detail: str) -> tuple[Sample, ...]:
-    return tuple(Sample(at_s, spec.name, source, None, None, detail) for spec in READYZ_SIGNALS)
 
 
 def _build_ready_sample(status: int, body: bytes | str, source: str, at_s: float) -> Sample:

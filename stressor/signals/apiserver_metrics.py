@@ -1,4 +1,6 @@
-"""Server-side latency. Every value is the difference between two scrapes, summed over all resources.
+"""API server latency signals, from /metrics.
+
+Every value is the difference between two scrapes, summed over all resources.
 
 Reads are GET of one object and LIST of one namespace. A cluster-wide LIST is excluded because its time depends on the
 response size (upstream allows it 30 s, against 1 s for one object).
@@ -128,10 +130,6 @@ def compute_windows_by_verb(before: ApiScrape, after: ApiScrape) -> Mapping[str,
         if not isinstance(window, str):
             windows[name] = window
     return windows
-
-
-def build_unknown_latency_samples(source: str, at_s: float, detail: str) -> tuple[Sample, ...]:
-    return tuple(Sample(at_s, spec.name, source, None, None, detail) for spec in LATENCY_SIGNALS)
 
 
 @dataclass(slots=True)

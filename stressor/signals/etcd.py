@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 
 from stressor.model import Sample, SignalSpec, SignalSubject
+from stressor.signals.unknown import build_unknown_samples
 from stressor.stats import histogram
 from stressor.stats.histogram import Histogram, HistogramWindow
 
@@ -100,7 +101,7 @@ def compute_etcd_samples(
         _get_fsync_histogram(before), _get_fsync_histogram(after), process="etcd", event="fsync"
     )
     if isinstance(fsyncs, str):
-        slow, p99, mean = (_build_unknown_sample(spec.name, source, at_s, fsyncs) for spec in FSYNC_SIGNALS)
+        slow, p99, mean = build_unknown_samples(FSYNC_SIGNALS, source, at_s, fsyncs)
     else:
         slow = _build_slow_count_sample(fsyncs, source, at_s, slow_above_s)
         p99 = _build_p99_sample(fsyncs, source, at_s)
@@ -111,10 +112,6 @@ def compute_etcd_samples(
         _build_flag_sample("etcd_is_leader", after.is_leader, source, at_s),
         _build_leader_changes_sample(before, after, source, at_s),
     )
-
-
-def build_unknown_etcd_samples(source: str, at_s: float, detail: str) -> tuple[Sample, ...]:
-    return tuple(_build_unknown_sample(spec.name, source, at_s, detail) for spec in ETCD_SIGNALS)
 
 
 def estimate_p99(window: HistogramWindow, event: str) -> tuple[float, str]:
@@ -183,7 +180,7 @@ def _build_p99_sample(window: HistogramWindow, source: str, at_s: float) -> Samp
 def _build_flag_sample(name: str, flag: bool | None, source: str, at_s: float) -> Sample:
     if flag is None:
         metric = name.replace("etcd_", "etcd_server_", 1)
-        return _build_unknown_sample(name, source, at_s, f"{metric} is missing")
+        return Sample(at_s, name, source, None, None, f"{metric} is missing")
     return Sample(at_s, name, source, float(flag))
 
 
@@ -191,14 +188,10 @@ def _build_leader_changes_sample(before: EtcdScrape, after: EtcdScrape, source: 
     name = "etcd_leader_changes_count"
     if before.leader_changes is None or after.leader_changes is None:
         detail = "etcd_server_leader_changes_seen_total is missing"
-        return _build_unknown_sample(name, source, at_s, detail)
+        return Sample(at_s, name, source, None, None, detail)
     changes = after.leader_changes - before.leader_changes
     restart = histogram.check_process_restart(before.process_start_s, after.process_start_s, "etcd")
     if restart is not None or changes < 0:
         detail = restart or "a counter went backwards: window discarded"
-        return _build_unknown_sample(name, source, at_s, detail)
+        return Sample(at_s, name, source, None, None, detail)
     return Sample(at_s, name, source, float(changes))
-
-
-def _build_unknown_sample(signal: str, source: str, at_s: float, detail: str) -> Sample:
-    return Sample(at_s, signal, source, None, None, detail)

@@ -62,10 +62,6 @@ def compute_psi_samples(before: PsiTotals, after: PsiTotals, *, source: str, at_
     )
 
 
-def build_unknown_psi_samples(source: str, at_s: float, detail: str) -> tuple[Sample, ...]:
-    return tuple(Sample(at_s, spec.name, source, None, None, detail) for spec in PSI_SIGNALS)
-
-
 def _list_totals(totals: PsiTotals) -> tuple[int | None, ...]:
     return (totals.cpu_some_us, totals.io_some_us, totals.io_full_us, totals.memory_some_us, totals.memory_full_us)
 

@@ -1,6 +1,6 @@
-"""The signals that gates can use: pure parsers from host and server output to samples, and their sampler.
+"""The signals that gates can use.
 
-Each signal source has one module here and one folder of recorded fixtures.
+Each signal source has one parser module in this package and one folder of recorded fixtures.
 """
 
 from stressor.model import SignalSpec

@@ -16,7 +16,25 @@ from stressor.model import Host, Sample
 from stressor.net import tunnel
 from stressor.signals import apiserver, apiserver_metrics, etcd
 from stressor.signals.apiserver_metrics import ApiScrape
+from stressor.signals.unknown import build_unknown_samples
 from stressor.ssh.connect import connect_with_fallback
+
+SCRAPE_DEADLINE_S = 1.0
+"""A slower scrape counts as no response."""
+SCRAPE_PERIOD_S = 1.0
+"""At most one request a second per endpoint (I10)."""
+METRICS_DEADLINE_S = 5.0
+"""For an API server's /metrics, which is megabytes and may pass through a tunnel. Nothing blocks on it."""
+METRICS_EVERY = 10
+"""One in this many requests to an API server fetches /metrics, which costs more than /readyz."""
+METRICS_BYTES = 4_000_000
+"""Larger responses are fetched less often. A megabyte costs the server 17 to 20 ms of CPU, so this much per ten seconds
+is 0.8 % of a core; nine /readyz requests are 0.2 % (I10)."""
+MAX_METRICS_BACKOFF_SLOTS = 5
+"""The most slots skipped after failed scrapes, whose cost to the server is unknown."""
+_FIRST_SCRAPE = "first scrape: a window needs two"
+
+SampleReader = Callable[[float], tuple[Sample, ...]]
 
 
 def build_etcd_scraper(host: Host) -> Callable[[float], bytes]:
@@ -38,23 +56,6 @@ def build_etcd_scraper(host: Host) -> Callable[[float], bytes]:
     return fetch_metrics
 
 
-SCRAPE_DEADLINE_S = 1.0
-"""A slower scrape counts as no response."""
-SCRAPE_PERIOD_S = 1.0
-"""At most one request a second per endpoint (I10)."""
-METRICS_DEADLINE_S = 5.0
-"""For an API server's /metrics, which is megabytes and may pass through a tunnel. Nothing blocks on it."""
-METRICS_EVERY = 10
-"""One in this many requests to an API server fetches /metrics, which costs more than /readyz."""
-METRICS_BYTES = 4_000_000
-"""Larger responses are fetched less often. A megabyte costs the server 17 to 20 ms of CPU, so this much per ten seconds
-is 0.8 % of a core; nine /readyz requests are 0.2 % (I10)."""
-MAX_METRICS_BACKOFF_SLOTS = 5
-"""The most slots skipped after failed scrapes, whose cost to the server is unknown."""
-
-SampleReader = Callable[[float], tuple[Sample, ...]]
-
-
 @dataclass(slots=True)
 class EtcdReader:
     """Reads one etcd member. `scrape` returns the metrics or raises StressorError within its deadline. `slow_above_s`
@@ -70,10 +71,10 @@ class EtcdReader:
         try:
             after = etcd.parse_etcd_metrics(self.scrape(SCRAPE_DEADLINE_S))
         except StressorError as error:
-            return etcd.build_unknown_etcd_samples(self.source, at_s, str(error))
+            return build_unknown_samples(etcd.ETCD_SIGNALS, self.source, at_s, str(error))
         before, self._before = self._before, after
         if before is None:
-            return etcd.build_unknown_etcd_samples(self.source, at_s, "first scrape: a window needs two")
+            return build_unknown_samples(etcd.ETCD_SIGNALS, self.source, at_s, _FIRST_SCRAPE)
         return etcd.compute_etcd_samples(before, after, source=self.source, at_s=at_s, slow_above_s=self.slow_above_s)
 
 
@@ -122,7 +123,7 @@ class ReadyzReader:
         try:
             status, body, took_s = self.probe(SCRAPE_DEADLINE_S)
         except StressorError as error:
-            return apiserver.build_unknown_readyz_samples(self.source, at_s, str(error))
+            return build_unknown_samples(apiserver.READYZ_SIGNALS, self.source, at_s, str(error))
         ready, took = apiserver.parse_readyz(status, body, took_s, source=self.source, at_s=at_s)
         self._is_healthy = ready.value != 0.0
         return ready, took
@@ -154,12 +155,11 @@ class ApiMetricsReader:
         if isinstance(after, str):
             self._failures = min(self._failures + 1, MAX_METRICS_BACKOFF_SLOTS)
             self._skip_slots = self._failures
-            return apiserver_metrics.build_unknown_latency_samples(self.source, at_s, after)
+            return build_unknown_samples(apiserver_metrics.LATENCY_SIGNALS, self.source, at_s, after)
         self._failures, self._skip_slots = 0, after.size_bytes // METRICS_BYTES
         before, self._before = self._before, after
         if before is None:
-            detail = "first scrape: a window needs two"
-            return apiserver_metrics.build_unknown_latency_samples(self.source, at_s, detail)
+            return build_unknown_samples(apiserver_metrics.LATENCY_SIGNALS, self.source, at_s, _FIRST_SCRAPE)
         return apiserver_metrics.compute_apiserver_samples(before, after, source=self.source, at_s=at_s)
 
 
@@ -170,13 +170,10 @@ class Sampler:
     clock: Clock
     events: EventQueue
     stopping: threading.Event = field(default_factory=threading.Event)
-    _threads: list[threading.Thread] = field(default_factory=list, init=False)
 
     def start(self, name: str, read: SampleReader) -> None:
         """Call `read` about once a second until `stop`."""
-        thread = threading.Thread(target=self._sample_periodically, args=(read,), name=name, daemon=True)
-        self._threads.append(thread)
-        thread.start()
+        threading.Thread(target=self._sample_periodically, args=(read,), name=name, daemon=True).start()
 
     def stop(self) -> None:
         """Ask the daemon threads to stop, without waiting."""

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from stressor.controller.schedule import ArmComparison, ArmSample, compare_arms, format_arm_comparison, order_arms
+from stressor.controller.arms import ArmComparison, ArmSample, compare_arms, format_arm_comparison, order_arms
 
 ARMS = ("leader", "follower", "spread")
 

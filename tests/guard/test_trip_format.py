@@ -2,7 +2,7 @@
 
 import pytest
 
-from stressor.controller.machine import describe_trip_reason
+from stressor.controller.trip_reasons import describe_trip_reason
 from stressor.guard.protocol import Tripped, format_limit_args, parse_guard_line
 from stressor.model import TRIP_LIMITS, Trip, TripLimit
 

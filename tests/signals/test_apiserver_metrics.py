@@ -14,10 +14,10 @@ from stressor.model import Sample
 from stressor.signals.apiserver_metrics import (
     LATENCY_SIGNALS,
     ApiScrape,
-    build_unknown_latency_samples,
     compute_apiserver_samples,
     parse_apiserver_metrics,
 )
+from stressor.signals.unknown import build_unknown_samples
 from tests.support.paths import FIXTURE_DIR, ROOT
 
 FIXTURES = FIXTURE_DIR / "apiserver"
@@ -171,7 +171,7 @@ def test_every_declared_signal_is_reported() -> None:
     names = [spec.name for spec in LATENCY_SIGNALS]
     some = build_scrape({GET: (0.1,)})
     assert [sample.signal for sample in compute_apiserver_samples(some, some, source="cp-1", at_s=1.0)] == names
-    assert [sample.signal for sample in build_unknown_latency_samples("cp-1", 1.0, "403")] == names
+    assert [sample.signal for sample in build_unknown_samples(LATENCY_SIGNALS, "cp-1", 1.0, "403")] == names
 
 
 @pytest.mark.parametrize(

@@ -2,7 +2,8 @@
 
 import pytest
 
-from stressor.signals.apiserver import READYZ_SIGNALS, build_unknown_readyz_samples, parse_readyz
+from stressor.signals.apiserver import READYZ_SIGNALS, parse_readyz
+from stressor.signals.unknown import build_unknown_samples
 from tests.support.paths import FIXTURE_DIR
 
 FAILED = (FIXTURE_DIR / "apiserver" / "etcd_failed.txt").read_bytes()
@@ -37,6 +38,6 @@ def test_denied_request_is_unknown(status: int) -> None:
 
 
 def test_complaint_38_no_answer_is_unknown_and_not_unready() -> None:
-    samples = build_unknown_readyz_samples("cp-1", 3.0, "no answer within 1 s")
+    samples = build_unknown_samples(READYZ_SIGNALS, "cp-1", 3.0, "no answer within 1 s")
     assert {s.signal for s in samples} == {spec.name for spec in READYZ_SIGNALS}
     assert [(s.value, s.detail) for s in samples] == [(None, "no answer within 1 s")] * 2

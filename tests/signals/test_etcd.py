@@ -8,10 +8,10 @@ from stressor.model import Sample
 from stressor.signals.etcd import (
     ETCD_SIGNALS,
     EtcdScrape,
-    build_unknown_etcd_samples,
     compute_etcd_samples,
     parse_etcd_metrics,
 )
+from stressor.signals.unknown import build_unknown_samples
 from tests.support.paths import FIXTURE_DIR
 
 FIXTURES = FIXTURE_DIR / "etcd"
@@ -75,7 +75,7 @@ def test_recorded_window_gives_the_expected_values() -> None:
 def test_every_declared_signal_is_reported() -> None:
     names = {spec.name for spec in ETCD_SIGNALS}
     assert set(compute_signals(BEFORE, AFTER)) == names
-    assert {sample.signal for sample in build_unknown_etcd_samples("cp-1", 1.0, "timed out")} == names
+    assert {sample.signal for sample in build_unknown_samples(ETCD_SIGNALS, "cp-1", 1.0, "timed out")} == names
 
 
 def test_truncated_last_line_is_ignored() -> None:
@@ -174,7 +174,7 @@ def test_leader_changes_are_counted_without_any_fsync() -> None:
 
 def test_a_silent_member_is_unknown_and_never_zero() -> None:
     for sample in (
-        *build_unknown_etcd_samples("cp-1", 1.0, "timed out"),
+        *build_unknown_samples(ETCD_SIGNALS, "cp-1", 1.0, "timed out"),
         *compute_signals(EtcdScrape(), EtcdScrape()).values(),
     ):
         assert sample.value is None

@@ -8,10 +8,10 @@ from stressor.model import Sample
 from stressor.signals.psi import (
     PSI_SIGNALS,
     PsiTotals,
-    build_unknown_psi_samples,
     compute_psi_samples,
     parse_psi_totals,
 )
+from stressor.signals.unknown import build_unknown_samples
 from tests.support.paths import FIXTURE_DIR
 
 FIXTURES = FIXTURE_DIR / "psi"
@@ -74,6 +74,6 @@ def test_a_reboot_discards_the_window(after: PsiTotals) -> None:
 
 
 def test_a_silent_host_is_unknown() -> None:
-    samples = build_unknown_psi_samples("w-1", 5.0, "channel lost")
+    samples = build_unknown_samples(PSI_SIGNALS, "w-1", 5.0, "channel lost")
     assert [s.signal for s in samples] == [spec.name for spec in PSI_SIGNALS]
     assert {(s.value, s.detail) for s in samples} == {(None, "channel lost")}

@@ -10,14 +10,14 @@ from tests.support.paths import ROOT
 
 MUTANTS: Mapping[str, tuple[str, str, str]] = {
     "one armed guard is enough": ("machine", "not state.armed >= frozenset(state.plan.guarded)", "0"),
-    "load starts before gates have values": ("machine", "w.last_good_s is not None for", "True for"),
+    "load starts before gates have values": ("machine", "monitor.last_good_s is not None for", "True for"),
     "a silent guard is tolerated": ("machine", "SILENCE_LIMIT_S = 3.0", "SILENCE_LIMIT_S = 30.0"),
     "a late tick is tolerated": ("machine", "LATENESS_LIMIT_S = 1.0", "LATENESS_LIMIT_S = 10.0"),
     "a tripped guard is ignored": ("machine", 'detail = f"the guard of', 'return state, (); detail = f"the guard of'),
     "a step has no deadline": ("machine", "> state.step.deadline_s", "> 1e9"),
-    "unseen load passes": ("machine", "if node in state.seen or", "if True or"),
-    "one proof is enough between steps": ("machine", "if state.list_unproven(state.plan.guarded):", "if 0:"),
-    "the API's report counts as proof": ("machine", "or verdict is Verdict.PASS", "or True"),
+    "unseen load passes": ("proving", "if node in state.seen or", "if True or"),
+    "one proof is enough between steps": ("proving", "if state.list_unproven(state.plan.guarded):", "if 0:"),
+    "the API's report counts as proof": ("proving", "or verdict is Verdict.PASS", "or True"),
     "nothing becomes stale": ("thresholds", "STALE_PERIODS = 3.0", "STALE_PERIODS = 300.0"),
     "a missing value counts as zero": (
         "thresholds",
@@ -36,7 +36,7 @@ MUTANTS: Mapping[str, tuple[str, str, str]] = {
     "an abort has no end": ("stop", "ABORT_BUDGET_S = 30.0", "ABORT_BUDGET_S = 1e9"),
 }
 """By name: the module in `stressor.controller`, the original text and its replacement."""
-_HUNT = """
+_SEED_SEARCH = """
 from stressor.lab.simulation.cluster import InvariantViolation, SimCluster, SimFault
 for seed in range(600):
     sim = SimCluster.from_seed(seed)
@@ -66,5 +66,5 @@ def find_catching_seed(name: str, folder: Path) -> str:
     path = folder / "stressor" / "controller" / f"{module}.py"
     assert path.read_text().count(original) == 1, f"{name}: the code has changed"
     path.write_text(path.read_text().replace(original, mutated))
-    argv = (sys.executable, "-S", "-c", _HUNT)
+    argv = (sys.executable, "-S", "-c", _SEED_SEARCH)
     return subprocess.check_output(argv, cwd=folder, text=True, timeout=200).strip()

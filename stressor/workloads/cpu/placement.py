@@ -12,7 +12,7 @@ from enum import StrEnum
 from statistics import fmean, median
 
 from stressor.common.results import Finding, Measurement, PhaseResult
-from stressor.controller.schedule import ArmComparison, ArmSample, compare_arms, format_arm_comparison
+from stressor.controller.arms import ArmComparison, ArmSample, compare_arms, format_arm_comparison
 from stressor.model import Verdict
 from stressor.stats.inference import count_pairs_needed
 from stressor.workloads.base.analysis import PhaseEvidence, SignalSeries, StepEvidence, TimeWindow, find_etcd_leaders

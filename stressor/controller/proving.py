@@ -1,0 +1,123 @@
+"""The proving stage: from the API's report that a step's load has ended to each host's proof of it (I5).
+
+The API also reports a pod as ended if its node is silent, and that node may still start it. So unless the load is known
+to have run, no proof counts before its start deadline.
+"""
+
+from dataclasses import replace
+
+from stressor.common.verdict import merge_verdicts
+from stressor.controller import effects as fx
+from stressor.controller import events as ev
+from stressor.controller.dependencies import skip_blocked_phases
+from stressor.controller.pod_coverage import describe_unseen_load, find_unseen_load
+from stressor.controller.proof_order import has_survivors
+from stressor.controller.state import RunState, Stage
+from stressor.controller.stop import PROOF_AFTER_S, Decision, stop_run
+from stressor.model import PROVEN, HostProof, HostState, StopReason, Verdict
+
+PROVING_LIMIT_S = 10.0
+"""A finished container is torn down well within this time. Anything still running then is killed."""
+SCAN_PERIOD_S = 1.0
+"""Scan interval while waiting for load to appear or disappear."""
+
+
+def begin_proving(state: RunState, at_s: float) -> Decision:
+    """Enter the proving stage once the load of every node is reported as finished."""
+    if not {r.node for r in state.finished} >= set(state.step.nodes):
+        return state, ()
+    if state.stage not in (Stage.APPEARING, Stage.LOADING):
+        return state, ()
+    verdict = merge_verdicts(_downgrade_unseen_verdict(state, r.node, r.verdict) for r in state.finished)
+    state = replace(state, verdicts=(*state.verdicts, verdict), last_scan_s=at_s)
+    # A guard saw each node's first pod. A PASS means that the other pods produced output, so they ran too.
+    if state.arrivals_until_s is None or verdict is Verdict.PASS:
+        return _request_proofs(state, at_s)
+    return replace(state.enter_stage(Stage.PROVING, at_s), proofs_since_s=at_s), ()
+
+
+def _downgrade_unseen_verdict(state: RunState, node: str, verdict: Verdict) -> Verdict:
+    """Load that no guard saw cannot pass, whatever its output (I4)."""
+    return verdict if node in state.seen or verdict is Verdict.FAIL else Verdict.UNKNOWN
+
+
+def _request_proofs(state: RunState, at_s: float) -> Decision:
+    state = replace(state, proofs_since_s=at_s, arrivals_until_s=None, last_scan_s=at_s)
+    return state.enter_stage(Stage.PROVING, at_s), (fx.ProveClean(state.plan.guarded),)
+
+
+def handle_load_after_end(state: RunState, event: ev.LoadSeen) -> Decision:
+    """Handle load seen while waiting for late pods. Load seen earlier gets time to exit, within the step's deadline.
+    The result of a scan from before the end is ignored."""
+    grace_s = PROVING_LIMIT_S if event.host in state.seen else SCAN_PERIOD_S
+    gone_by_s = min(_get_step_deadline_s(state), state.stage_since_s + grace_s)
+    if state.arrivals_until_s is None or event.at_s < gone_by_s:
+        return state, ()
+    detail = f"load is still running on {event.host}, although the API reports it as ended"
+    return stop_run(state, event.at_s, StopReason.LEFTOVERS, detail)
+
+
+def handle_proof(state: RunState, proof: HostProof, at_s: float) -> Decision:
+    """Record a host's proof. The last one completes the step."""
+    is_idle = state.stage in (Stage.COOLING, Stage.MOVING)
+    if is_idle and has_survivors(proof):
+        detail = f"load was found on {proof.host} after the host was proven clean"
+        return stop_run(state, at_s, StopReason.LEFTOVERS, detail)
+    overdue = state.stage is Stage.PROVING and at_s >= _get_step_deadline_s(state)
+    if overdue and has_survivors(proof):
+        detail = f"load on {proof.host} is past its deadline, although the API reports it as ended"
+        return stop_run(state, at_s, StopReason.LEFTOVERS, detail)
+    is_requested = state.stage is Stage.PROVING and state.arrivals_until_s is None
+    if not is_requested or not state.is_valid_evidence(proof, at_s):
+        return state, ()
+    state = state.record_proof(proof, at_s)
+    if state.list_unproven(state.plan.guarded):
+        return state, ()
+    if loads := find_unseen_load(state):
+        return stop_run(state, at_s, StopReason.LEFTOVERS, describe_unseen_load(loads))
+    return begin_cooldown(state, at_s)
+
+
+def advance_proving(state: RunState, at_s: float) -> Decision:
+    """On a tick, scan for late pods or repeat the proof request to hosts that were not clean."""
+    if state.arrivals_until_s is None and at_s > _get_proof_deadline_s(state):
+        hosts = ", ".join(state.list_unproven(state.plan.guarded))
+        detail = f"load ended, but {hosts} could not be proven clean"
+        return stop_run(state, at_s, StopReason.LEFTOVERS, detail)
+    if at_s - (state.last_scan_s or 0.0) < SCAN_PERIOD_S:
+        return state, ()
+    state = replace(state, last_scan_s=at_s)
+    if state.arrivals_until_s is None:
+        unproven = tuple(h for h, p in state.proofs.items() if p.state not in PROVEN)
+        return state, (fx.ProveClean(unproven),) if unproven else ()
+    if at_s >= state.arrivals_until_s:
+        return _request_proofs(state, at_s)
+    # An empty scan is not proof (I4), so request real proofs around the deadline (I2).
+    due = 0.0 <= at_s - _get_step_deadline_s(state) <= 2 * SCAN_PERIOD_S
+    return state, ((fx.ProveClean if due else fx.WatchLoad)(state.step.nodes),)
+
+
+def _get_proof_deadline_s(state: RunState) -> float:
+    """Return when to stop waiting for proofs, which must not keep load alive past the step's deadline (I2).
+
+    Survivors are killed at the deadline; a silent host gets time for one answer. Hosts first asked after the deadline
+    were scanned every second until then.
+    """
+    limit_s, deadline_s = state.stage_since_s + PROVING_LIMIT_S, _get_step_deadline_s(state)
+    if any(proof.state is HostState.SURVIVORS for proof in state.proofs.values()):
+        return min(limit_s, deadline_s)
+    if state.stage_since_s > deadline_s + SCAN_PERIOD_S:
+        return limit_s
+    return min(limit_s, deadline_s + PROOF_AFTER_S)
+
+
+def _get_step_deadline_s(state: RunState) -> float:
+    return (state.load_since_s or 0.0) + state.step.deadline_s
+
+
+def begin_cooldown(state: RunState, at_s: float) -> Decision:
+    """Enter the cool-down and start monitoring the next step's gates, so that they have samples before it starts."""
+    verdicts, skipped = skip_blocked_phases(state.plan, state.verdicts)
+    state = replace(state, verdicts=verdicts)
+    gates = dict.fromkeys((*state.step.gates, *(g for s in state.upcoming_steps for g in s.gates)))
+    return state.enter_stage(Stage.COOLING, at_s).monitor_gates(tuple(gates), at_s), skipped

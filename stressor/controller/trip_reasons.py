@@ -1,0 +1,37 @@
+"""Explain the reason that a guard gives when it kills the load itself."""
+
+from types import MappingProxyType
+
+_LIMIT_TRIP_TEXT = MappingProxyType(
+    {
+        "psi_cpu_some": "tasks waited for a CPU for {} % of the time",
+        "psi_io_some": "tasks waited for I/O for {} % of the time",
+        "psi_io_full": "all tasks waited for I/O for {} % of the time",
+        "psi_memory_some": "tasks waited for memory for {} % of the time",
+        "psi_memory_full": "all tasks waited for memory for {} % of the time",
+        "flush": "mean flush time was {} ms on {}",
+        "etcd_fsync": "{} etcd fsyncs took longer than half the election timeout",
+    }
+)
+_TRIP_TEXT = MappingProxyType(
+    {
+        "beat": "heartbeat timed out",
+        "eof": "its SSH channel closed",
+        "deadline": "the run's deadline passed",
+        "watcher": "a guard process died or hung",
+        "etcd_silent": "etcd stopped serving metrics",
+        "etcd_reader": "its etcd metrics reader died",
+        "guard-exit": "its shell exited",
+    }
+)
+
+
+def describe_trip_reason(reason: str) -> str:
+    """Append an explanation to a guard's trip reason. Return unknown reasons unchanged."""
+    name, *values = reason.split(":")
+    if values == ["unread"] and name in _LIMIT_TRIP_TEXT:
+        return f"{reason} (the signal became unreadable)"
+    meaning = _LIMIT_TRIP_TEXT.get(name) if values else _TRIP_TEXT.get(name)
+    if meaning is None or meaning.count("{}") != len(values):
+        return reason
+    return f"{reason} ({meaning.format(*values)})"
