@@ -5,14 +5,13 @@ kill script and each route's ssh_config and host keys. All data is quoted with `
 """
 
 import itertools
-import os
 import re
 import shlex
 from collections.abc import Iterator
-from contextlib import suppress
 from importlib.resources import files
 from pathlib import Path
 
+from stressor.common.fs import write_atomically
 from stressor.errors import ConfigError
 from stressor.guard.script import STATE_DIR, build_kill_command
 from stressor.model import Host, Route, Transport
@@ -66,26 +65,18 @@ def export_script(state: Path, cluster: str, path: Path) -> Path:
         text = source.read_text(encoding="utf-8", errors="replace")
     except OSError as error:
         raise ConfigError((f"{source}: cannot be read: {error.strerror}",)) from error
-    return _write_atomically(path / source.name if path.is_dir() else path, text)
+    return _write_script_file(path / source.name if path.is_dir() else path, text)
 
 
 def write_script(state: Path, lifeline: Lifeline) -> Path:
     """Write the script atomically with mode 0700. Raises ConfigError."""
-    return _write_atomically(get_abort_script_path(state, lifeline.cluster), build_abort_script(lifeline))
+    return _write_script_file(get_abort_script_path(state, lifeline.cluster), build_abort_script(lifeline))
 
 
-def _write_atomically(path: Path, text: str) -> Path:
-    temporary = path.with_name(f".{path.name}.{os.getpid()}")
+def _write_script_file(path: Path, text: str) -> Path:
     try:
-        fd = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_NOFOLLOW, 0o700)
-        with open(fd, "w", encoding="utf-8") as file:
-            file.write(text)
-            file.flush()
-            os.fsync(fd)
-        temporary.replace(path)
+        write_atomically(path, text.encode(), 0o700)
     except OSError as error:
-        with suppress(OSError):
-            temporary.unlink()
         raise ConfigError((f"{path}: cannot be written: {error.strerror}",)) from error
     return path
 

@@ -25,6 +25,30 @@ def path_exists(path: Path) -> bool:
     return True
 
 
+def write_atomically(path: Path, data: bytes, mode: int = 0o600, *, overwrite: bool = True) -> None:
+    """Write `path` durably with exactly `mode`. Readers see the old file or the new one. Raises OSError.
+
+    Without `overwrite`, raises FileExistsError even if another process has only just created the file.
+    """
+    # Another user may own the directory and plant a symlink, so the name is unpredictable. Its suffix differs from the
+    # file's, so that a reader of *.json or *.prom never opens it.
+    temporary = path.with_name(f".{path.name}.{os.urandom(4).hex()}")
+    descriptor = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
+    try:
+        with open(descriptor, "wb") as file:
+            file.write(data)
+            file.flush()
+            if mode != 0o600:
+                os.fchmod(descriptor, mode)
+            os.fsync(descriptor)
+        if overwrite:
+            temporary.replace(path)
+        else:
+            os.link(temporary, path)
+    finally:
+        temporary.unlink(missing_ok=True)
+
+
 def create_memory_file(name: str) -> int:
     """Create an anonymous in-memory file (memfd_create(2)) that is closed on exec. Raises OSError."""
     if hasattr(os, "memfd_create"):

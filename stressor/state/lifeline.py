@@ -20,7 +20,7 @@ from types import MappingProxyType
 from typing import Any
 
 from stressor import wire
-from stressor.common.fs import path_exists
+from stressor.common.fs import path_exists, write_atomically
 from stressor.errors import ConfigError
 from stressor.model import Host, Role, Route, Transport
 
@@ -302,16 +302,7 @@ def _acquire_lock(fd: int, path: Path) -> None:
 def replace_file(path: Path, data: bytes) -> None:
     """Replace `path` atomically with mode 0600, without following symlinks. Raises OSError."""
     path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-    temporary = path.with_name(f".{path.name}.{os.getpid()}")
-    fd = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_NOFOLLOW, 0o600)
-    try:
-        with open(fd, "wb") as file:
-            file.write(data)
-            file.flush()
-            os.fsync(fd)
-        temporary.replace(path)
-    finally:
-        temporary.unlink(missing_ok=True)
+    write_atomically(path, data)
     folder = os.open(path.parent, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
         os.fsync(folder)
