@@ -7,7 +7,6 @@ import resource
 import select
 import sys
 from collections.abc import Mapping, Sequence
-from types import MappingProxyType
 from typing import TYPE_CHECKING, TextIO
 
 import click
@@ -19,43 +18,51 @@ from stressor.errors import ExitCode, StressorError
 if TYPE_CHECKING:
     from click.shell_completion import CompletionItem
 
-COMMANDS: Mapping[str, tuple[str, str]] = MappingProxyType(
-    {
-        "abort": ("stressor.abort.cli:abort", "Stop all load over SSH and verify that it is gone"),
-        "changepoints": ("stressor.regression.cli:changepoints_command", "Find the run in which a metric regressed"),
-        "cleanup": ("stressor.run.cleanup.cli:cleanup", "Remove a run's Jobs, namespace and host files"),
-        "compare": ("stressor.history.cli:compare_command", "Compare the results of two runs"),
-        "completion": ("stressor.manual:completion", "Print a completion script for bash, zsh or fish"),
-        "config": ("stressor.config.cli:config", "Show the effective settings and their sources"),
-        "crossover": ("stressor.psi.crossover.cli:crossover", "Analyse an A/B test of a host setting"),
-        "demo": ("stressor.lab.demo:demo", "Run a demo on the local lab, or --simulated in 20 s"),
-        "diagnose": ("stressor.etcd.cli.diagnose:diagnose", "Diagnose etcd over SSH, without the Kubernetes API"),
-        "docs": ("stressor.manual:docs", "Read the manual"),
-        "drill": ("stressor.drill.cli:drill", "Test every abort mechanism with harmless processes"),
-        "etcd": ("stressor.etcd.cli.maintenance:etcd", "Check, snapshot, compact or defragment etcd"),
-        "examples": ("stressor.manual:examples", "Copy the example phase files and playbooks"),
-        "exit-codes": ("stressor.manual:exit_codes", "List the exit codes"),
-        "exporter": ("stressor.exporter.cli:exporter", "Serve run metrics to Prometheus"),
-        "history": ("stressor.history.cli:history", "Store and query results across runs"),
+COMMAND_GROUPS: Mapping[str, Mapping[str, tuple[str, str]]] = {
+    "Test a cluster": {
         "init": ("stressor.init.cli:init", "Generate an inventory for a cluster"),
-        "lab": ("stressor.lab.cli:lab", "Run a local Kubernetes cluster and inject faults"),
-        "man": ("stressor.manual:man", "Write man pages"),
-        "manifests": ("stressor.manifests.cli:manifests", "Print RBAC, schedule, alert and dashboard manifests"),
-        "metrics": ("stressor.report.metrics_cli:metrics_command", "Query Prometheus for the time range of a run"),
-        "nightly": ("stressor.nightly.cli:nightly_command", "Run a suite and report regressions from earlier runs"),
-        "plan": ("stressor.plan.cli:plan", "Show what a phase file would do, without running it"),
         "preflight": ("stressor.preflight.cli:preflight", "Check that load can be started and stopped safely"),
-        "psi": ("stressor.psi.cli:psi", "Check kubelet PSI metrics and measure their overhead"),
-        "profile": ("stressor.profiling.cli:profile", "Collect and compare Go CPU profiles (pprof)"),
-        "pull": ("stressor.run.pull.cli:pull", "Pull the load image onto the nodes and time it"),
-        "recover": ("stressor.etcd.cli.recover:recover", "Restore etcd quorum over SSH"),
-        "report": ("stressor.report.cli:report_command", "Show the results of a run"),
+        "drill": ("stressor.drill.cli:drill", "Test every abort mechanism with harmless processes"),
+        "plan": ("stressor.plan.cli:plan", "Show what a phase file would do, without running it"),
         "run": ("stressor.run.cli:run", "Run a load test, stopping it if a limit is breached"),
-        "unlock": ("stressor.run.unlock.cli:unlock", "Release the cluster lock of a finished run"),
-        "status": ("stressor.report.cli:status_command", "Show the progress of a run"),
         "watch": ("stressor.run.watch.cli:watch", "Follow a run live in the terminal or a browser"),
-    }
-)
+        "status": ("stressor.report.cli:status_command", "Show the progress of a run"),
+        "report": ("stressor.report.cli:report_command", "Show the results of a run"),
+        "cleanup": ("stressor.run.cleanup.cli:cleanup", "Remove a run's Jobs, namespace and host files"),
+    },
+    "Emergency": {
+        "abort": ("stressor.abort.cli:abort", "Stop all load over SSH and verify that it is gone"),
+        "diagnose": ("stressor.etcd.cli.diagnose:diagnose", "Diagnose etcd over SSH, without the Kubernetes API"),
+        "recover": ("stressor.etcd.cli.recover:recover", "Restore etcd quorum over SSH"),
+        "etcd": ("stressor.etcd.cli.maintenance:etcd", "Check, snapshot, compact or defragment etcd"),
+        "unlock": ("stressor.run.unlock.cli:unlock", "Release the cluster lock of a finished run"),
+    },
+    "Track results": {
+        "nightly": ("stressor.nightly.cli:nightly_command", "Run a suite and report regressions from earlier runs"),
+        "history": ("stressor.history.cli:history", "Store and query results across runs"),
+        "compare": ("stressor.history.cli:compare_command", "Compare the results of two runs"),
+        "changepoints": ("stressor.regression.cli:changepoints_command", "Find the run in which a metric regressed"),
+        "metrics": ("stressor.report.metrics_cli:metrics_command", "Query Prometheus for the time range of a run"),
+        "profile": ("stressor.profiling.cli:profile", "Collect and compare Go CPU profiles (pprof)"),
+        "exporter": ("stressor.exporter.cli:exporter", "Serve run metrics to Prometheus"),
+    },
+    "More": {
+        "docs": ("stressor.manual:docs", "Read the manual"),
+        "demo": ("stressor.lab.demo:demo", "Run a demo on the local lab, or --simulated in 20 s"),
+        "lab": ("stressor.lab.cli:lab", "Run a local Kubernetes cluster and inject faults"),
+        "pull": ("stressor.run.pull.cli:pull", "Pull the load image onto the nodes and time it"),
+        "psi": ("stressor.psi.cli:psi", "Check kubelet PSI metrics and measure their overhead"),
+        "crossover": ("stressor.psi.crossover.cli:crossover", "Analyse an A/B test of a host setting"),
+        "manifests": ("stressor.manifests.cli:manifests", "Print RBAC, schedule, alert and dashboard manifests"),
+        "config": ("stressor.config.cli:config", "Show the effective settings and their sources"),
+        "examples": ("stressor.manual:examples", "Copy the example phase files and playbooks"),
+        "completion": ("stressor.manual:completion", "Print a completion script for bash, zsh or fish"),
+        "man": ("stressor.manual:man", "Write man pages"),
+        "exit-codes": ("stressor.manual:exit_codes", "List the exit codes"),
+    },
+}
+"""The import path and summary of each command, in the order of `--help`."""
+COMMANDS = {name: entry for group in COMMAND_GROUPS.values() for name, entry in group.items()}
 ABORT_SYNONYMS = frozenset({"stop", "kill", "cancel", "halt"})
 """Unknown commands for which `abort` is suggested."""
 
@@ -126,12 +133,20 @@ class LazyCommandGroup(click.Group):
                 raise
             raise StressorError(_describe_unexpected_error(error)) from error
 
-    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        with formatter.section("Commands"):
-            formatter.write_dl([(name, COMMANDS[name][1]) for name in sorted(COMMANDS)])
+    def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        """List the commands by task, before the options and without importing them."""
+        width = max(map(len, COMMANDS))
+        for title, group in COMMAND_GROUPS.items():
+            with formatter.section(title):
+                formatter.write_dl([(name.ljust(width), summary) for name, (_, summary) in group.items()])
+        click.Command.format_options(self, ctx, formatter)
 
 
-@click.group(cls=LazyCommandGroup, context_settings={"help_option_names": ["-h", "--help"]})
+@click.group(
+    cls=LazyCommandGroup,
+    context_settings={"help_option_names": ["-h", "--help"]},
+    epilog="Run `stressor COMMAND --help` for the options of a command and an example.",
+)
 @click.version_option(__version__)
 @click.option(
     "-c",

@@ -22,7 +22,7 @@ COMPINIT = "(( $+functions[compdef] )) || { autoload -Uz compinit && compinit -i
 
 
 @click.command("completion")
-@click.argument("shell", type=click.Choice(["bash", "zsh", "fish"]))
+@click.argument("shell", type=click.Choice(["bash", "zsh", "fish"]), help="Shell to print the script for.")
 @click.pass_context
 def completion(ctx: click.Context, shell: str) -> None:
     """Print the shell completion script.
@@ -39,7 +39,12 @@ def completion(ctx: click.Context, shell: str) -> None:
 
 
 @click.command("docs")
-@click.argument("topic", required=False, shell_complete=lambda _ctx, _param, prefix: _complete_topic(prefix))
+@click.argument(
+    "topic",
+    required=False,
+    shell_complete=lambda _ctx, _param, prefix: _complete_topic(prefix),
+    help="Page to print. Without it, the topics are listed.",
+)
 def docs(topic: str | None) -> None:
     """Print a page of the manual as Markdown, or list the topics.
 
@@ -83,7 +88,7 @@ def exit_codes(output: str) -> None:
 
 
 @click.command("examples")
-@click.argument("folder", type=click.Path(file_okay=False, path_type=Path))
+@click.argument("folder", type=click.Path(file_okay=False, path_type=Path), help="Destination directory.")
 def examples(folder: Path) -> None:
     """Copy the shipped examples into FOLDER.
 
@@ -96,13 +101,14 @@ def examples(folder: Path) -> None:
 
 
 @click.command("man")
-@click.argument("folder", type=click.Path(file_okay=False, path_type=Path))
+@click.argument(
+    "folder",
+    type=click.Path(file_okay=False, path_type=Path),
+    help="Destination directory, such as ~/.local/share/man/man1.",
+)
 @click.pass_context
 def man(ctx: click.Context, folder: Path) -> None:
-    """Write a man page for each command into FOLDER.
-
-    For example, FOLDER can be ~/.local/share/man/man1.
-    """
+    """Write a man page for each command into FOLDER."""
     folder.mkdir(parents=True, exist_ok=True)
     contexts = list(walk_commands(ctx.find_root().command))
     for context in contexts:
@@ -142,8 +148,9 @@ def _render_man_page(ctx: click.Context) -> Iterator[str]:
     for paragraph in (command.help or "").strip().split("\n\n"):
         text = _escape_roff(paragraph.replace("\b", "").strip())
         yield f".PP\n.nf\n{text}\n.fi" if "\b" in paragraph else f".PP\n{text}"
-    records = (param.get_help_record(ctx) for param in command.get_params(ctx))
-    yield from _render_section("OPTIONS", [record for record in records if record])
+    for title, param_type in (("ARGUMENTS", click.Argument), ("OPTIONS", click.Option)):
+        records = (param.get_help_record(ctx) for param in command.get_params(ctx) if isinstance(param, param_type))
+        yield from _render_section(title, [record for record in records if record])
     subcommands = [
         (f"{_get_page_title(ctx)}-{n}(1)", child.get_short_help_str(200)) for n, child in _list_subcommands(ctx)
     ]

@@ -15,6 +15,7 @@ import click
 from stressor.abort.console import DRAIN_S, WIDTH, AbortConsole, AbortLog, get_abort_log_path
 from stressor.abort.target import AbortTarget, FenceMode, list_target_names
 from stressor.abort.target import resolve_target_hosts as routes_of
+from stressor.common.options import Duration, run_argument
 from stressor.errors import ConfigError, StressorError
 from stressor.ssh.options import SshOptions, build_hosts_from_options, require_usable_keys
 from stressor.state.lifeline import Lifeline, check_file_permissions, get_state_dir
@@ -25,9 +26,11 @@ _RUN_ID_PATTERN = re.compile(r"[a-z0-9][a-z0-9-]{0,62}")
 
 
 @click.command()
+@run_argument("Stop only this run. Default: the open run, or all runs.")
 @click.option("--cluster", help="Cluster name. Required only when several clusters are known.")
-@click.option("--run", "run_name", help="Stop only this run. Default: the open run, or all runs.")
-@click.option("--budget", default=60.0, show_default=True, help="Seconds to keep retrying before the verdict.")
+@click.option(
+    "--budget", type=Duration(), default=60, show_default=True, help="How long to keep retrying, in seconds or like 2m."
+)
 @click.option("--reason", default="operator", help="One-word reason to record in the tombstones and the journal.")
 @click.option("--host", "hosts", multiple=True, metavar="IP", help="Use this host, not the lifeline file. Repeatable.")
 @click.option("--user", default="root", show_default=True, help="SSH user (with --host).")
@@ -49,7 +52,7 @@ _RUN_ID_PATTERN = re.compile(r"[a-z0-9][a-z0-9-]{0,62}")
 @click.option("-o", "--output", type=click.Choice(["text", "json"]), default="text", help="Output format.")
 def abort(
     cluster: str | None,
-    run_name: str | None,
+    run: str | None,
     budget: float,
     reason: str,
     hosts: tuple[str, ...],
@@ -73,16 +76,17 @@ def abort(
     \b
     Example:
       stressor abort
+      stressor abort r4f09c2
       stressor abort --host 10.0.0.11 --user ops --sudo
     """
     console = AbortConsole(time.monotonic(), as_json=output == "json")
     signal.signal(signal.SIGHUP, signal.SIG_IGN)
-    if run_name is not None and not _RUN_ID_PATTERN.fullmatch(run_name):
-        raise ConfigError((f"--run {run_name}: invalid run ID. Use only a-z, 0-9 and `-`.",))
-    options = SshOptions(hosts, user, port, key, host_keys, sudo, jumps, run_name, jump_key)
+    if run is not None and not _RUN_ID_PATTERN.fullmatch(run):
+        raise ConfigError((f"`{run}` is not a valid run ID. Use only a-z, 0-9 and `-`.",))
+    options = SshOptions(hosts, user, port, key, host_keys, sudo, jumps, run, jump_key)
     if hosts and cluster is not None:
         raise ConfigError(("--cluster and --host both select hosts. Use only one of them.",))
-    if not hosts and options != SshOptions((), run=run_name):
+    if not hosts and options != SshOptions((), run=run):
         message = "--user, --port, --key, --host-key, --sudo and --jump require --host"
         raise ConfigError((message,))
     if fence_quorum and not fence:
@@ -90,7 +94,7 @@ def abort(
     fencing = FenceMode.WITH_QUORUM if fence_quorum else FenceMode.YES if fence else FenceMode.NO
     settings = (reason, budget, fencing)
     selection, target = (
-        _target_from_options(options, *settings) if hosts else _target_from_lifeline(cluster, run_name, *settings)
+        _target_from_options(options, *settings) if hosts else _target_from_lifeline(cluster, run, *settings)
     )
     if print_commands:
         _print_commands(target)
@@ -125,21 +129,21 @@ def _target_from_options(
 
 
 def _target_from_lifeline(
-    cluster: str | None, run_name: str | None, reason: str, budget_s: float, fence: FenceMode
+    cluster: str | None, run: str | None, reason: str, budget_s: float, fence: FenceMode
 ) -> tuple[LifelineSelection, AbortTarget]:
-    selection = select_lifeline(get_state_dir(os.environ), cluster, run_name, time.time())
-    return selection, select_abort_target(selection.lifeline, run_name, reason, budget_s, fence)
+    selection = select_lifeline(get_state_dir(os.environ), cluster, run, time.time())
+    return selection, select_abort_target(selection.lifeline, run, reason, budget_s, fence)
 
 
 def select_abort_target(
-    lifeline: Lifeline, run_name: str | None, reason: str, budget_s: float, fence: FenceMode
+    lifeline: Lifeline, run: str | None, reason: str, budget_s: float, fence: FenceMode
 ) -> AbortTarget:
     """Select the named run, else the only run that may be active, else all runs."""
     candidates = list_possibly_active_runs(lifeline.open_runs, time.time())
-    if run_name is not None:
-        candidates = tuple(entry for entry in lifeline.runs if entry.run == run_name)
+    if run is not None:
+        candidates = tuple(entry for entry in lifeline.runs if entry.run == run)
     entry = candidates[0] if len(candidates) == 1 else None
-    run = run_name or (entry.run if entry is not None else "all")
+    run = run or (entry.run if entry is not None else "all")
     return AbortTarget(lifeline, entry, run, reason, budget_s, lifeline.cluster, fence)
 
 

@@ -4,6 +4,7 @@ Lines fit in 64 columns. Times of day are UTC and include the time remaining.
 """
 
 import json
+import re
 import shlex
 import sys
 import time
@@ -331,19 +332,23 @@ class AbortResult:
     late_until_unix_s: float | None = None
 
 
+_OPTIONS_WITHOUT_VALUE = ("--", "--sudo", "--fence", "--fence-quorum")
+
+
 def format_current_command() -> str:
     """Return the command line that started this abort."""
     return shlex.join(("stressor", *sys.argv[1:]))
 
 
-def format_command_without_run() -> str:
-    """Return the same command line without --run."""
+def format_command_without_run(run: str) -> str:
+    """Return the same command line without `run`, whether it was the argument or the value of --run."""
     args = sys.argv[1:]
-    remaining = [
-        arg
-        for previous, arg in zip(("", *args), args, strict=False)
-        if "--run" not in (arg, previous) and not arg.startswith("--run=")
-    ]
+    remaining = []
+    for previous, arg in zip(("", *args), args, strict=False):
+        is_option_value = re.fullmatch(r"-o|--[a-z-]*", previous) and previous not in _OPTIONS_WITHOUT_VALUE
+        is_run = arg == run and (previous == "--run" or not is_option_value)
+        if not is_run and arg not in ("--run", f"--run={run}"):
+            remaining.append(arg)
     return shlex.join(("stressor", *remaining))
 
 

@@ -162,13 +162,13 @@ def _choose_next_command(target: AbortTarget, summary: AbortSummary) -> str:
         return render.format_current_command()
     if summary.unknown_run is None:
         return _format_cleanup_command(target)
-    return summary.retry_command if target.cluster is not None else render.format_command_without_run()
+    return summary.retry_command if target.cluster is not None else render.format_command_without_run(target.run)
 
 
 def _suggest_other_run(target: AbortTarget, guarded_runs: tuple[str, ...]) -> str:
     """Suggest a command when the requested run is unknown."""
     if target.cluster is None:
-        return "repeat without --run to stop all runs"
+        return "repeat without the run to stop all runs"
     run_option = f" --run {guarded_runs[0]}" if len(guarded_runs) == 1 else ""
     return f"stressor abort --cluster {target.cluster}{run_option}"
 

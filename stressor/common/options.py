@@ -1,10 +1,10 @@
 """Shared click options, including `-o`. Keep the imports light: every `--help` loads this module."""
 
-import contextlib
 import io
 import json
+import re
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, redirect_stdout, suppress
+from contextlib import contextmanager, nullcontext, redirect_stdout, suppress
 from datetime import datetime
 from functools import wraps
 from typing import Any, TypeVar, cast
@@ -19,15 +19,50 @@ _MIN_UNIX_S, _MAX_UNIX_S = 1e9, 1e11
 
 def parse_timestamp(text: str) -> float:
     """Parse Unix seconds, or RFC 3339 with a time zone. Raises UsageError."""
-    with contextlib.suppress(ValueError):
+    with suppress(ValueError):
         seconds = float(text)
         if _MIN_UNIX_S < seconds < _MAX_UNIX_S:
             return seconds
-    with contextlib.suppress(ValueError):
+    with suppress(ValueError):
         parsed = datetime.fromisoformat(text)
         if parsed.tzinfo is not None:
             return parsed.timestamp()
     raise click.UsageError(f"`{text}` is not a time with a time zone. Write it like 2026-08-31T10:00:00Z")
+
+
+def parse_option_duration(text: str) -> float:
+    """Parse `90s`, `1h30m` or `2d` to seconds. Unlike phase files, options accept days. Raises ValueError."""
+    from stressor.common.units import parse_duration
+
+    days = re.fullmatch(r"(\d{1,6})d(\d.*)?", text)
+    return int(days[1]) * 86400 + parse_duration(days[2] or 0) if days else parse_duration(text)
+
+
+class Duration(click.ParamType[float]):
+    """A duration with units, or a bare number of `unit`. The command receives a number of `unit`.
+
+    `number_type` validates that number, for example `click.IntRange(1, 60)`.
+    """
+
+    name = "duration"
+
+    def __init__(self, number_type: "click.ParamType[Any]" = click.FLOAT, unit: str = "s") -> None:
+        self.number_type, self.unit = number_type, unit
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> float:
+        try:
+            number = float(value)
+        except ValueError:
+            try:
+                number = round(parse_option_duration(value) / parse_option_duration(f"1{self.unit}"), 9)
+            except ValueError as error:
+                self.fail(str(error), param, ctx)
+        if isinstance(self.number_type, click.IntRange) and not number.is_integer():
+            self.fail(f"`{value}` is not a multiple of 1{self.unit}", param, ctx)
+        try:
+            return cast(float, self.number_type.convert(number, param, ctx))
+        except click.BadParameter as error:
+            self.fail(f"{error.message.rstrip('.')} (in {self.unit})", param, ctx)
 
 
 CommandFunction = Callable[..., None]
@@ -44,6 +79,29 @@ def combine_options(
         return command
 
     return apply_options
+
+
+def run_argument(help_text: str, *, required: bool = False) -> Callable[[CommandFunction], CommandFunction]:
+    """Accept a run as the argument RUN or as `--run RUN`. The command receives it as `run`."""
+
+    def merge_run_parameters(command: CommandFunction) -> CommandFunction:
+        @wraps(command)
+        def run_command(*args: Any, run: str | None, run_option: str | None, **kwargs: Any) -> None:
+            if run is None:
+                run = run_option
+            elif run_option not in (None, run):
+                raise click.UsageError(f"two runs given, {run} and --run {run_option}. Give only one.")
+            if required and run is None:
+                raise click.UsageError("Missing argument 'RUN'.")
+            command(*args, run=run, **kwargs)
+
+        return run_command
+
+    return combine_options(
+        click.argument("run", required=False, metavar="RUN" if required else None, help=help_text),
+        click.option("--run", "run_option", metavar="RUN", help="The same as the argument RUN."),
+        merge_run_parameters,
+    )
 
 
 # The `-o` option. Commands print text or JSON; YAML and JSON lines are converted from the JSON here.
@@ -76,7 +134,7 @@ def _wrap_with_conversion(command: CommandT, text_aliases: set[str]) -> CommandT
     def run_command(*args: Any, output: str, **kwargs: Any) -> Any:
         if output not in ("json", "jsonl", "yaml"):
             return command(*args, output="text" if output in text_aliases else output, **kwargs)
-        conversion = contextlib.nullcontext() if output == "json" else _convert_stdout(_get_serializer(output))
+        conversion = nullcontext() if output == "json" else _convert_stdout(_get_serializer(output))
         with conversion, _print_refusal_as_json():
             return command(*args, output="json", **kwargs)
 

@@ -32,7 +32,12 @@ LOWEST_CPU_PRIORITY = 19
 
 @click.group()
 def exporter() -> None:
-    """Export live and finished runs as Prometheus metrics."""
+    """Export live and finished runs as Prometheus metrics.
+
+    \b
+    Example:
+      stressor exporter serve
+    """
 
 
 @exporter.command("serve")
@@ -69,7 +74,7 @@ def _parse_listen_address(listen: str) -> tuple[str, int]:
 
 
 @exporter.command("textfile")
-@click.argument("run", required=False)
+@click.argument("run", required=False, help="Run ID or path of a journal. Default: the latest run.")
 @click.option(
     "--out",
     required=True,
@@ -91,7 +96,7 @@ def export_textfile(
 ) -> None:
     """Write the results of a finished run for node_exporter's textfile collector.
 
-    RUN defaults to the latest run. If the run is in the history, the file includes its regressions. `stressor nightly
+    If the run is in the history, the file includes its regressions. `stressor nightly
     --textfile FILE.prom` writes the same file automatically.
     """
     path, rules = collector.validate_textfile_path(out), RuleOverrides.from_options(directions, precisions, max_p)

@@ -36,7 +36,13 @@ JOURNAL_FILE_NAME = "journal.jsonl"
 
 @click.group()
 def history() -> None:
-    """Store run results and show each metric over time."""
+    """Store run results and show each metric over time.
+
+    \b
+    Example:
+      stressor history import
+      stressor history show kubelet --last 10
+    """
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,7 +55,12 @@ class ImportResult:
 
 
 @history.command(name="import")
-@click.argument("runs", nargs=-1, metavar="[RUN|DIR]...")
+@click.argument(
+    "runs",
+    nargs=-1,
+    metavar="[RUN|DIR]...",
+    help="Run IDs, or directories to search for journals. Default: every run on this machine.",
+)
 @click.option("--revision", help="Git revision to record for the run (single run only).")
 @click.option("--build-url", help="CI job URL to record for the run (single run only).")
 @store_option
@@ -65,8 +76,7 @@ def import_runs(
 ) -> None:
     """Import run results into the history.
 
-    Give run IDs, or directories to search for journals. The default is every run on this machine. Importing a run again
-    replaces it. For a single run, the CI job is read from the environment.
+    Importing a run again replaces it. For a single run, the CI job is read from the environment.
 
     Exits 6 if a journal is unreadable; the others are still imported.
     """
@@ -157,7 +167,7 @@ def list_runs(last: int, store: str | None, output: str) -> None:
 
 
 @history.command("show")
-@click.argument("metric", default="")
+@click.argument("metric", default="", help="Metric name or part of one. Default: every metric, one per line.")
 @click.option("--cluster", help="Only runs on this cluster.")
 @click.option("--suite", help="Only runs of this suite.")
 @last_option
@@ -168,8 +178,7 @@ def show_metrics(
 ) -> None:
     """Show the values of METRIC over time.
 
-    METRIC is a name or part of one. Without it, every metric is shown on one line. `?` marks a run that included the
-    phase but has no valid value.
+    `?` marks a run that included the phase but has no valid value.
     """
     with open_existing_store(store) as database:
         candidates = [
@@ -217,8 +226,8 @@ def _print_lines(lines: Iterable[str]) -> None:
 
 
 @click.command("compare")
-@click.argument("a")
-@click.argument("b")
+@click.argument("a", help="ID of the baseline run.")
+@click.argument("b", help="ID of the run to compare with it.")
 @store_option
 @table_output_option
 @click.pass_context
@@ -227,6 +236,10 @@ def compare_command(ctx: click.Context, a: str, b: str, store: str | None, outpu
 
     Differences within the uncertainty of the two values are ignored. To see whether a difference lasts, use `stressor
     history show`. Exits 6 if nothing can be compared.
+
+    \b
+    Example:
+      stressor compare r85c974 rf4c44a
     """
     before, after = load_run(a, store), load_run(b, store)
     measurements, version_changes = compare_runs(before, after), find_version_changes(before, after)

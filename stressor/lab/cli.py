@@ -12,6 +12,7 @@ from typing import Any, TypeVar
 import click
 
 from stressor import wire
+from stressor.common.options import Duration
 from stressor.lab import faults as lab_faults
 from stressor.lab import incident
 from stressor.lab.errors import LabError, LabRefused
@@ -83,7 +84,12 @@ def start_lab(nodes: int, flavour: str | None, profile: str | None) -> None:
 
 
 @lab.command("profile")
-@click.argument("name", required=False, type=_PROFILE_CHOICE)
+@click.argument(
+    "name",
+    required=False,
+    type=_PROFILE_CHOICE,
+    help="Profile to start. Without it, the profiles are listed.",
+)
 @_handle_lab_errors
 def select_profile(name: str | None) -> None:
     """List the lab's profiles, or start the lab with profile NAME.
@@ -168,9 +174,17 @@ def show_status(output: str) -> None:
 
 
 @lab.command("break")
-@click.argument("fault", type=click.Choice([*(member.value for member in lab_faults.LabFault), *incident.FAULT_NAMES]))
-@click.argument("node", required=False)
-@click.option("--ms", type=click.FloatRange(0, 60_000), help="Flush latency in milliseconds, for `spindle`.")
+@click.argument(
+    "fault",
+    type=click.Choice([*(member.value for member in lab_faults.LabFault), *incident.FAULT_NAMES]),
+    help="Fault to inject; see the list above.",
+)
+@click.argument("node", required=False, help="Lab host, or `all` for every Kubernetes node.")
+@click.option(
+    "--ms",
+    type=Duration(click.FloatRange(0, 60_000), "ms"),
+    help="Flush latency for `spindle`, in milliseconds or like 1s.",
+)
 @click.option("--frozen", is_flag=True, help="Suspend the component (SIGSTOP) instead of killing it.")
 @_handle_lab_errors
 def break_lab(fault: str, node: str | None, ms: float | None, frozen: bool) -> None:

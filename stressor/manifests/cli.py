@@ -8,6 +8,7 @@ from collections.abc import Iterable
 import click
 import yaml
 
+from stressor.common.options import Duration
 from stressor.common.text import WIDTH, wrap_command
 from stressor.common.units import parse_duration
 from stressor.errors import ConfigError
@@ -23,7 +24,9 @@ _DNS_LABEL = re.compile(r"[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?")
 _USER = re.compile(r"[A-Za-z_][A-Za-z0-9_-]*")
 _CALENDAR = re.compile(r"[A-Za-z0-9*:,./~_ +-]+")
 _INVALID_PATH_MESSAGE = "systemd would misread this path. Use only letters, digits and `_@+:,./-`"
-_nightly_args_argument = click.argument("nightly_args", nargs=-1, metavar="[-- NIGHTLY_OPTIONS...]")
+_nightly_args_argument = click.argument(
+    "nightly_args", nargs=-1, metavar="[-- NIGHTLY_OPTIONS...]", help="Options to pass to `stressor nightly`."
+)
 _RBAC_HEADERS = {
     RbacProfile.READONLY: """\
 # Read-only permissions for `stressor preflight`. This service account cannot
@@ -87,7 +90,7 @@ def print_rbac(profile: str, namespace: str, api_load: bool, ceph: bool, openshi
 @click.option(
     "--time-zone", default="Etc/UTC", show_default=True, help="Time zone of the schedule, such as Europe/Berlin."
 )
-@click.option("--max-duration", required=True, metavar="2h", help="Time limit of each run.")
+@click.option("--max-duration", required=True, metavar="DURATION", help="Time limit of each run, like 2h.")
 @click.option("--why-in-pod", required=True, metavar="REASON", help="Why the tested cluster cannot kill this pod.")
 @click.option("--namespace", default="stressor", show_default=True, help="Existing namespace for the CronJob.")
 @_nightly_args_argument
@@ -128,9 +131,9 @@ def systemd_group() -> None:
 
 
 @systemd_group.command("service")
-@click.argument("phasefile")
+@click.argument("phasefile", help="Path of the phase file on the machine that runs the service.")
 @click.option("--inventory", required=True, help="Path of the Ansible inventory (YAML).")
-@click.option("--max-duration", required=True, metavar="2h", help="Time limit of each run.")
+@click.option("--max-duration", required=True, metavar="DURATION", help="Time limit of each run, like 2h.")
 @click.option(
     "--user", default="stressor", show_default=True, help="User that runs the service. Must be able to read its files."
 )
@@ -171,11 +174,10 @@ def print_timer(on_calendar: str) -> None:
 @manifests.command(name="alerts")
 @click.option(
     "--missing-after",
-    type=click.IntRange(1),
+    type=Duration(click.IntRange(1), "h"),
     default=monitoring.MISSING_AFTER_H,
     show_default=True,
-    metavar="HOURS",
-    help="Alert when no run has ended for this many hours.",
+    help="Alert when no run has ended for this long, in whole hours or like 8d.",
 )
 def print_alert_rules(missing_after: int) -> None:
     """Print Prometheus alert rules for the metrics of `stressor exporter`."""

@@ -37,7 +37,14 @@ from stressor.state.lifeline import get_journal_path, get_state_dir
 
 
 @click.command("nightly", context_settings={"ignore_unknown_options": True})
-@click.argument("run_args", nargs=-1, required=True, type=click.UNPROCESSED, metavar="PHASEFILE|PLAN [RUN OPTION]...")
+@click.argument(
+    "run_args",
+    nargs=-1,
+    required=True,
+    type=click.UNPROCESSED,
+    metavar="PHASEFILE|PLAN [RUN OPTION]...",
+    help="Phase file or saved plan, then any options of `stressor run`.",
+)
 @metrics.metrics_options
 @nightly_profiles.profile_options
 @notify_option
@@ -45,8 +52,8 @@ from stressor.state.lifeline import get_journal_path, get_state_dir
 @ack_option
 @click.option(
     rerun.RERUN_OPTION,
-    metavar="30m",
-    help="Rerun the phases with a suspected regression, if they fit within this time.",
+    metavar="DURATION",
+    help="Rerun the phases with a suspected regression, if they fit within this time, like 30m.",
 )
 @click.option("--junit", metavar="FILE", help="Also write a JUnit report.")
 @click.option("--markdown", metavar="FILE", help='Append a Markdown summary, for example to "$GITHUB_STEP_SUMMARY".')

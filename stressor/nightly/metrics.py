@@ -78,7 +78,7 @@ _OPTIONS = (
     click.option(
         "--set", multiple=True, metavar="NAME=VALUE", help="Set a variable of the metrics profile. Repeatable."
     ),
-    click.option("--step", metavar="TIME", help="Query resolution, such as 15s."),
+    click.option("--step", metavar="DURATION", help="Query resolution, such as 15s."),
     click.option("--token-file", type=_PATH, help="File with a bearer token for Prometheus."),
     click.option("--ca-file", type=_PATH, help="CA bundle that verifies Prometheus."),
 )

@@ -19,7 +19,7 @@ from urllib.parse import quote
 import click
 
 from stressor.common.fs import create_memory_file, open_private
-from stressor.common.options import combine_options
+from stressor.common.options import Duration, combine_options
 from stressor.common.supervisor import build_supervised_argv
 from stressor.common.text import escape_to_ascii
 from stressor.errors import COMPLETED_CODES, ExitCode, StressorError
@@ -49,8 +49,8 @@ _OPTIONS = (
     ),
     click.option(
         "--profile-seconds",
-        type=click.IntRange(1, MAX_RECORDING_S),
-        help=f"Profile length in seconds; must be shorter than a step's load.  [default: {DEFAULT_PROFILE_S}]",
+        type=Duration(click.IntRange(1, MAX_RECORDING_S)),
+        help=f"Profile length, in seconds or like 1m. Shorter than a step's load.  [default: {DEFAULT_PROFILE_S}]",
     ),
     click.option(
         "--profile-component",

@@ -9,7 +9,7 @@ from pathlib import Path
 import click
 
 from stressor.common.checks import CheckFinding, CheckLevel, make_unknown_finding
-from stressor.common.options import output_option
+from stressor.common.options import Duration, output_option
 from stressor.config.settings import ELECTION_TIMEOUT_S
 from stressor.controller import schedule
 from stressor.controller.etcd_coverage import list_coverage_gaps
@@ -28,14 +28,18 @@ from stressor.workloads.registry import WORKLOADS
 
 
 @click.command()
-@click.argument("phasefile", type=PHASE_FILE)
+@click.argument(
+    "phasefile", type=PHASE_FILE, help="Phase file, saved plan, or the name of a built-in suite such as smoke or cpu."
+)
 @click.option("--inventory", help="Ansible inventory (YAML). Default: $STRESSOR_INVENTORY or stressor.yaml.")
 @click.option("--image", help="Load image. Default: stressor_load_image in the inventory.")
 @click.option(
-    "--election-timeout", type=float, help=f"etcd election timeout in seconds. Default: {ELECTION_TIMEOUT_S:g}."
+    "--election-timeout",
+    type=Duration(),
+    help=f"etcd election timeout, in seconds or like 500ms. Default: {ELECTION_TIMEOUT_S:g}s.",
 )
 @click.option("--phases", metavar="NAME,NAME", help="Plan only these phases, in file order.")
-@click.option("--max-duration", metavar="2h", help="Refuse a plan whose worst-case duration is longer.")
+@click.option("--max-duration", metavar="DURATION", help="Refuse a plan whose worst case is longer than this, like 2h.")
 @click.option("--levels-from", multiple=True, metavar="RUN", help="Set the soak load from the results of RUN.")
 @click.option("--dry-run", type=click.Choice(["server"]), help="Also check the plan against the API (read-only).")
 @click.option("--out", type=click.Path(path_type=Path), help="Save the plan to a file for `stressor run`.")
@@ -55,8 +59,6 @@ def plan(
     output: str,
 ) -> None:
     """Show what a run would do: objects, nodes, resource limits, privileges, gates and deadlines.
-
-    PHASEFILE is a phase file, a plan file, or the name of a built-in suite such as smoke or cpu.
 
     No host is contacted, and only --dry-run=server reads the API. If a run would be refused, the exit
     code is 3 and no plan file is written. Storage isolation is checked later, by `stressor run`.

@@ -14,7 +14,7 @@ import click
 from stressor.abort.shell_script import list_manual_abort_commands
 from stressor.cluster.lifeline_update import publish_lifeline
 from stressor.common.checks import CheckFinding, CheckLevel, get_worst_level, render_finding, select_problems
-from stressor.common.options import output_option_with
+from stressor.common.options import Duration, output_option_with
 from stressor.config.settings import ELECTION_TIMEOUT_S, load_settings
 from stressor.errors import ConfigError, ExitCode
 from stressor.etcd.recover.ansible import parse_playbook_outcomes
@@ -68,12 +68,19 @@ def report_audit(path: str) -> NoReturn:
 
 
 @click.command()
-@click.argument("phasefile", required=False, type=PHASE_FILE)
+@click.argument(
+    "phasefile",
+    required=False,
+    type=PHASE_FILE,
+    help="Phase file, saved plan, or the name of a built-in suite such as smoke or cpu.",
+)
 @click.option("--inventory", help="Ansible inventory (YAML). Default: $STRESSOR_INVENTORY or stressor.yaml.")
 @click.option("--phases", metavar="NAME,NAME", help="Check only these phases of PHASEFILE.")
 @click.option("--only", multiple=True, metavar="NAME", help="Run only this check. Can be repeated.")
 @click.option(
-    "--election-timeout", type=float, help=f"etcd election timeout in seconds. Default: {ELECTION_TIMEOUT_S:g}."
+    "--election-timeout",
+    type=Duration(),
+    help=f"etcd election timeout, in seconds or like 500ms. Default: {ELECTION_TIMEOUT_S:g}s.",
 )
 @click.option("--script", is_flag=True, help="Print the commands for playbooks/host-audit.yml and exit.")
 @click.option("--answers", metavar="FILE", help="Evaluate that playbook's output (- for stdin).")
@@ -90,8 +97,7 @@ def preflight(
 ) -> None:
     """Check the hosts and the API to confirm that load can start safely and can be stopped.
 
-    With PHASEFILE (a phase file, plan file or built-in suite), also check what its load needs: storage,
-    quotas, images and taints.
+    With PHASEFILE, also check what its load needs: storage, quotas, images and taints.
 
     No load is started. Only the local lifeline file and abort script are updated. The exit code is 3 if
     any check fails; warnings do not affect it.

@@ -8,7 +8,7 @@ from typing import Any
 import click
 
 from stressor import __version__
-from stressor.common.options import output_option, output_option_with
+from stressor.common.options import Duration, output_option, output_option_with
 from stressor.errors import ConfigError
 from stressor.profiling import render as profiling_render
 from stressor.profiling.diff import build_scale, format_folded_stacks, render_speedscope
@@ -37,6 +37,10 @@ def profile() -> None:
 
     Works with pprof profiles of Go programs such as kubelet, kube-apiserver and etcd. Only `collect` contacts a
     cluster; the other commands read files.
+
+    \b
+    Example:
+      stressor profile diff before.pb.gz after.pb.gz
     """
 
 
@@ -58,10 +62,10 @@ def profile() -> None:
 )
 @click.option(
     "--seconds",
-    type=click.IntRange(1, MAX_RECORDING_S),
+    type=Duration(click.IntRange(1, MAX_RECORDING_S)),
     default=30,
     show_default=True,
-    help="Recording duration. All components are recorded in parallel.",
+    help=f"Profile length, in seconds or like 1m; at most {MAX_RECORDING_S}s. Components are recorded in parallel.",
 )
 @click.option(
     "--phase", default="", help="Wait for a run on this machine to reach the load of this phase, then record."
@@ -92,7 +96,7 @@ def collect_command(
 
 
 @profile.command("show")
-@click.argument("file", type=_FILE)
+@click.argument("file", type=_FILE, help="CPU profile in pprof format.")
 @_SVG
 @_SPEEDSCOPE
 @_FORCE
@@ -117,8 +121,8 @@ def show_command(file: Path, svg: Path | None, speedscope: Path | None, force: b
 
 
 @profile.command("diff")
-@click.argument("before", type=_FILE_OR_DIR)
-@click.argument("after", type=_FILE_OR_DIR)
+@click.argument("before", type=_FILE_OR_DIR, help="Baseline profile, or a directory written by `collect`.")
+@click.argument("after", type=_FILE_OR_DIR, help="Profile or directory to compare with it.")
 @click.option(
     "--cores",
     type=(click.IntRange(1), click.IntRange(1)),
@@ -133,8 +137,7 @@ def show_command(file: Path, svg: Path | None, speedscope: Path | None, force: b
 def diff_command(before: Path, after: Path, component: str | None, output: str, **options: Any) -> None:
     """Show which functions got slower from BEFORE to AFTER.
 
-    Give two profile files, or two directories written by `collect`. The most likely cause is listed
-    first. Changes that more load or a busier machine can explain are ignored.
+    The most likely cause is listed first. Changes that more load or a busier machine can explain are ignored.
 
     \b
     Example:
@@ -159,14 +162,16 @@ def diff_command(before: Path, after: Path, component: str | None, output: str, 
 
 
 @profile.command("since")
-@click.argument("time")
+@click.argument("time", help="Start of the first bad run, as `stressor changepoints` shows it.")
 @click.option("--phase", help="Use only profiles recorded under the load of this phase.")
 @click.option("--cluster", help="Cluster name. Needed only if several clusters have profiles.")
 @output_option
 def since_command(time: str, phase: str | None, cluster: str | None, output: str) -> None:
     """Compare the profiles recorded just before and just after TIME.
 
-    TIME is that of the first bad run, as `stressor changepoints` shows it: 2026-10-19T14:13:20Z.
+    \b
+    Example:
+      stressor profile since 2026-10-19T14:13:20Z
     """
     from stressor.common.options import parse_timestamp
     from stressor.profiling.service import find_collections_around

@@ -6,7 +6,7 @@ from typing import Any
 
 import click
 
-from stressor.common.options import output_option
+from stressor.common.options import Duration, output_option
 from stressor.plan.suites import PHASE_FILE
 from stressor.psi.options import (
     BOOT_LOADERS,
@@ -25,8 +25,8 @@ _TIMEOUT_OPTION = click.option(
     "--timeout",
     default=60.0,
     show_default=True,
-    type=click.FloatRange(1.0),
-    help="Time limit in seconds for all nodes together. Raise it for about 1,000 nodes.",
+    type=Duration(click.FloatRange(1.0)),
+    help="Time limit for all nodes together, in seconds or like 2m. Raise it for about 1,000 nodes.",
 )
 
 _PODS_AND_CONTAINERS_MESSAGE = (

@@ -73,7 +73,7 @@ def duration_option(flag: str, default: str, help_text: str) -> Callable[[Comman
     """Define an option like `--hold 5m`, which the command receives as `hold_s`."""
     name = f"{flag.removeprefix('--')}_s"
     return click.option(
-        flag, name, type=_parse_seconds, default=default, metavar="TIME", show_default=True, help=help_text
+        flag, name, type=_parse_seconds, default=default, metavar="DURATION", show_default=True, help=help_text
     )
 
 
@@ -132,5 +132,5 @@ metrics_source_options = combine_options(
         metavar="NAME=VALUE",
         help="Override a profile variable: prometheus_job, kubelet_job or rate. Repeatable.",
     ),
-    click.option("--step", metavar="TIME", help="Query resolution.  [default: 30s]"),
+    click.option("--step", metavar="DURATION", help="Query resolution.  [default: 30s]"),
 )

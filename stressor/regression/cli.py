@@ -9,7 +9,7 @@ from typing import Any, TypeVar
 
 import click
 
-from stressor.common.options import combine_options, output_option
+from stressor.common.options import combine_options, output_option, parse_option_duration
 from stressor.common.text import format_timestamp
 from stressor.config.yaml_loader import read_yaml
 from stressor.errors import ConfigError
@@ -103,10 +103,16 @@ def _check_time_format(_: click.Context, __: click.Parameter, value: str | None)
 
 
 @click.command("changepoints")
-@click.argument("file", required=False)
+@click.argument(
+    "file", required=False, help="CSV or JSON file of measurements; - for standard input. Default: the history."
+)
 @rule_options
 @click.option("--metric", "names", multiple=True, metavar="METRIC", help="Evaluate only this metric. Repeatable.")
-@click.option("--since", metavar="TIME|Nd", help="Report only changes since this time, or in the last N days (14d).")
+@click.option(
+    "--since",
+    metavar="TIME|DURATION",
+    help="Report only changes since this time, or this long before the latest run (14d, 36h).",
+)
 @click.option(
     "--ack", metavar="FILE", help="YAML file of acknowledged regressions. With it, improvements are shown only once."
 )
@@ -260,10 +266,10 @@ def _find_first_run(history: RunHistory, since: str | None) -> int:
     """Return the index of the first run after --since. Raises ConfigError if there is none."""
     if since is None:
         return 0
-    days = re.fullmatch(r"(\d{1,6})d", since)
+    is_duration = re.fullmatch(r"([\d.]+(d|h|m|s))+", since)
     try:
         newest_s = history.runs[-1].at_s
-        since_s = newest_s - int(days[1]) * DAY_S if days else sources.parse_time(since)
+        since_s = newest_s - parse_option_duration(since) if is_duration else sources.parse_time(since)
         if since_s > newest_s:
             raise ValueError(f"no run matches; the latest started at {format_timestamp(newest_s)}")
     except ValueError as error:

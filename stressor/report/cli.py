@@ -22,7 +22,7 @@ from stressor.state.lookup import find_journal
 
 
 @click.command("report")
-@click.argument("run", required=False)
+@click.argument("run", required=False, help="Run ID or path of a journal. Default: the latest run.")
 @output_option_with(
     "wide",
     "markdown",
@@ -32,8 +32,6 @@ from stressor.state.lookup import find_journal
 )
 def report_command(run: str | None, output: str) -> None:
     """Show the results of a run and what to do next.
-
-    RUN is a run ID or the path of a journal. The default is the latest run.
 
     \b
     Example:
@@ -59,10 +57,15 @@ STATUS_SCHEMA_VERSION = 1
 
 
 @click.command("status")
-@click.argument("run", required=False)
+@click.argument("run", required=False, help="Run ID or path of a journal. Default: the latest run.")
 @output_option
 def status_command(run: str | None, output: str) -> None:
-    """Show the current state of RUN (default: the latest run)."""
+    """Show the current state of a run.
+
+    \b
+    Example:
+      stressor status r4f09c2
+    """
     journal = read_journal(find_journal(run))
     now_s = time.clock_gettime(time.CLOCK_BOOTTIME) - _get_boot_anchor(journal)
     report = build_report(journal)

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from stressor.common.options import output_option, parse_timestamp
+from stressor.common.options import Duration, output_option, parse_timestamp, run_argument
 from stressor.errors import ConfigError
 
 if TYPE_CHECKING:
@@ -19,23 +19,23 @@ _PATH = click.Path(path_type=Path)
 
 
 @click.command("metrics")
-@click.argument("profile", type=_PATH, metavar="FILE")
+@click.argument("profile", type=_PATH, metavar="FILE", help="Metrics profile: a YAML file of PromQL queries.")
+@run_argument("Run whose phases are queried. Default: the latest run.")
 @click.option("--prometheus", "url", required=True, metavar="URL", help="Prometheus base URL.")
-@click.option("--run", metavar="RUN", help="Query the phases of this run.  [default: latest]")
 @click.option("--start", metavar="TIME", help="Query a time range instead, from 2026-08-31T10:00:00Z for example.")
 @click.option("--end", metavar="TIME", help="End of the time range (with --start).  [default: now]")
 @click.option(
     "--set", "assignments", multiple=True, metavar="NAME=VALUE", help="Override a variable of FILE. Repeatable."
 )
-@click.option("--step", metavar="TIME", help="Query resolution, such as 15s.  [default: from FILE]")
+@click.option("--step", metavar="DURATION", help="Query resolution, such as 15s.  [default: from FILE]")
 @click.option("--token-file", type=_PATH, help="File with a bearer token, which is never printed.")
 @click.option("--ca-file", type=_PATH, help="CA bundle (PEM) that verifies an https URL.")
 @click.option(
     "--timeout",
     default=300.0,
     show_default=True,
-    type=click.FloatRange(1.0),
-    help="Time limit for all queries together, in seconds.",
+    type=Duration(click.FloatRange(1.0)),
+    help="Time limit for all queries together, in seconds or like 5m.",
 )
 @output_option
 def metrics_command(
@@ -54,6 +54,10 @@ def metrics_command(
     """Run the Prometheus queries in FILE for each phase of a run.
 
     Example profiles are in phases/metrics. Exits 6 if a query fails or returns no data.
+
+    \b
+    Example:
+      stressor metrics phases/metrics/control-plane.yaml r4f09c2 --prometheus http://127.0.0.1:9090
     """
     # Imported lazily to keep --help fast.
     from stressor.prometheus.client import create_prometheus_client, run_queries
@@ -86,7 +90,7 @@ def _resolve_spans(run: str | None, start: str | None, end: str | None) -> tuple
             raise click.UsageError("--end needs --start")
         return load_phase_spans(run)
     if run is not None:
-        raise click.UsageError("--run and --start cannot be used together")
+        raise click.UsageError("a run and --start cannot be used together")
     now_s = time.time()
     span = TimeSpan("", parse_timestamp(start), now_s if end is None else parse_timestamp(end))
     if span.length_s < 1 or span.to_unix_s > now_s:

@@ -5,7 +5,7 @@ from typing import Any
 
 import click
 
-from stressor.common.options import output_option
+from stressor.common.options import Duration, output_option
 from stressor.config.settings import ELECTION_TIMEOUT_S
 from stressor.plan.suites import PHASE_FILE
 from stressor.run.detach import run_detached
@@ -13,7 +13,9 @@ from stressor.run.service import RunOptions, run_suite
 
 
 @click.command()
-@click.argument("phasefile", type=PHASE_FILE)
+@click.argument(
+    "phasefile", type=PHASE_FILE, help="Phase file, saved plan, or the name of a built-in suite such as smoke or cpu."
+)
 @click.option("--inventory", help="Ansible inventory file (YAML). Default: $STRESSOR_INVENTORY.")
 @click.option("--image", help="Load image. Default: the inventory's stressor_load_image.")
 @click.option("--reason", default="", help="Reason for the run, recorded in the journal.")
@@ -26,10 +28,14 @@ from stressor.run.service import RunOptions, run_suite
     "--accept", multiple=True, metavar="CHECK=REASON", help="Start although this preflight check fails. Repeatable."
 )
 @click.option(
-    "--election-timeout", type=float, help=f"etcd election timeout in seconds. Default: {ELECTION_TIMEOUT_S:g}."
+    "--election-timeout",
+    type=Duration(),
+    help=f"etcd election timeout, in seconds or like 500ms. Default: {ELECTION_TIMEOUT_S:g}s.",
 )
 @click.option("--phases", metavar="NAME,NAME", help="Run only these phases, in file order.")
-@click.option("--max-duration", metavar="2h", help="Refuse to start if the worst-case duration is longer.")
+@click.option(
+    "--max-duration", metavar="DURATION", help="Refuse to start if the worst case is longer than this, like 2h."
+)
 @click.option(
     "--levels-from", multiple=True, metavar="RUN", help="Set the soak load from the results of RUN. Repeatable."
 )
@@ -37,12 +43,13 @@ from stressor.run.service import RunOptions, run_suite
 @click.option("-d", "--detach", is_flag=True, help="Run in the background; return once the guards are armed.")
 @click.option("--plain", is_flag=True, help="Print progress lines instead of the live screen.")
 @output_option
-@click.option("--debug-hang-after", type=float, hidden=True)
+@click.option(
+    "--debug-hang-after", type=Duration(), hidden=True, help="For tests: hang the event loop after this time."
+)
 def run(detach: bool, **params: Any) -> None:
     """Run a load test, and stop it over SSH if a limit is breached.
 
-    PHASEFILE is a phase file, a saved plan, or the name of a built-in suite such as smoke or cpu. Guards
-    are armed on the hosts before any Job starts. A saved plan is refused if its inputs have changed.
+    Guards are armed on the hosts before any Job starts. A saved plan is refused if its inputs have changed.
 
     To stop the load, press Ctrl-C or run `stressor abort` in any terminal.
 

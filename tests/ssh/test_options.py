@@ -127,7 +127,7 @@ def test_ssh_options_require_host(args: tuple[str, ...]) -> None:
     ("args", "expected"),
     [
         (("--cluster", "lab"), "--cluster and --host"),
-        (("--run", "r1;id"), "invalid run ID"),
+        (("--run", "r1;id"), "not a valid run ID"),
         (("--port", "70000"), "1<=x<=65535"),
         (("--key", "/none"), "--key KEY"),
     ],

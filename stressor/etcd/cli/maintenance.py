@@ -29,7 +29,13 @@ def _add_target_options(command: F) -> F:
 
 @click.group()
 def etcd() -> None:
-    """Check, snapshot, compact or defragment etcd over SSH."""
+    """Check, snapshot, compact or defragment etcd over SSH.
+
+    \b
+    Example:
+      stressor etcd status
+      stressor etcd defrag --confirm staging
+    """
 
 
 @etcd.command()

@@ -12,7 +12,7 @@ from typing import Any, TypeVar
 
 import click
 
-from stressor.common.options import output_option
+from stressor.common.options import Duration, output_option
 from stressor.errors import ConfigError
 from stressor.etcd.cli.diagnose import require_etcd_hosts
 from stressor.etcd.recover.model import RecoveryOptions
@@ -80,15 +80,15 @@ def add_host_options(command: F) -> F:
     "--hold",
     default=300.0,
     show_default=True,
-    metavar="SECONDS",
-    help="How long to monitor the quorum after the recovery.",
+    type=Duration(),
+    help="How long to monitor the quorum after the recovery, in seconds or like 5m.",
 )
 @click.option(
     "--budget",
     default=900.0,
     show_default=True,
-    metavar="SECONDS",
-    help="Time limit for the recovery, excluding --hold.",
+    type=Duration(),
+    help="Time limit for the recovery without --hold, in seconds or like 15m.",
 )
 @add_host_options
 @click.option("--script", is_flag=True, help="Print the shell script that runs on the hosts, and exit.")

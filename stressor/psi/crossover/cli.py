@@ -207,7 +207,7 @@ def load_experiment(path: Path) -> CrossoverData | str:
 
 
 @click.command("crossover")
-@click.argument("file")
+@click.argument("file", help="CSV or JSON file of measurements; - for standard input.")
 @click.option("--baseline", metavar="NAME", help="The treatment to compare against.  [default: the first in FILE]")
 @decimal_option
 @output_option

@@ -2,20 +2,26 @@
 
 import click
 
-from stressor.common.options import output_option
+from stressor.common.options import Duration, output_option, run_argument
 from stressor.config.cli import start_logging_best_effort
 from stressor.run.cleanup import render, service
 from stressor.state.lookup import find_run_entry
 
 
 @click.command()
-@click.option("--run", "run_name", required=True, help="Name of the run to clean up.")
+@run_argument("ID of the run to clean up.", required=True)
 @click.option("--suspend", is_flag=True, help="Only suspend the run's Jobs; do not connect to hosts.")
 @click.option("--dry-run", is_flag=True, help="List what would be removed. Queries only the API.")
 @click.option("--keep-lock", is_flag=True, hidden=True, help="Keep the cluster lock, which the run still needs.")
-@click.option("--timeout", default=60.0, show_default=True, help="Time limit for API deletions, in seconds.")
+@click.option(
+    "--timeout",
+    type=Duration(),
+    default=60,
+    show_default=True,
+    help="Time limit for API deletions, in seconds or like 2m.",
+)
 @output_option
-def cleanup(run_name: str, suspend: bool, dry_run: bool, keep_lock: bool, timeout: float, output: str) -> None:
+def cleanup(run: str, suspend: bool, dry_run: bool, keep_lock: bool, timeout: float, output: str) -> None:
     """Remove what a run left in the cluster and on its hosts.
 
     Kills the run's load on each host first, and removes files only from hosts that are proven clean.
@@ -23,11 +29,11 @@ def cleanup(run_name: str, suspend: bool, dry_run: bool, keep_lock: bool, timeou
 
     \b
     Example:
-      stressor cleanup --run r4f09c2 --dry-run
+      stressor cleanup r4f09c2 --dry-run
     """
     if dry_run and suspend:
         raise click.UsageError("--dry-run cannot be combined with --suspend")
-    cluster, entry = find_run_entry(run_name)
+    cluster, entry = find_run_entry(run)
     as_json = output == "json"
     if dry_run:
         objects = service.list_api_objects(entry, timeout)

@@ -10,7 +10,7 @@ from rich.console import Console
 
 from stressor import wire
 from stressor.common.log import LogLevel
-from stressor.common.options import output_option
+from stressor.common.options import Duration, output_option
 from stressor.common.text import RULE, format_row, render_json_document
 from stressor.config.cli import get_global_flags, start_logging_best_effort
 from stressor.config.settings import load_settings
@@ -27,7 +27,11 @@ from stressor.run.watch.terminal import is_interactive_terminal
     "--host", multiple=True, metavar="NAME", help="Inventory host to pull on. Repeatable. Default: all workers."
 )
 @click.option(
-    "--timeout", type=click.IntRange(1, 3600), default=300, help="Time limit per node in seconds. Default: 300."
+    "--timeout",
+    type=Duration(click.IntRange(1, 3600)),
+    default=300,
+    show_default=True,
+    help="Time limit per node, in seconds or like 5m; at most 1h.",
 )
 @output_option
 def pull(inventory: str | None, image: str | None, host: tuple[str, ...], timeout: int, output: str) -> None:

@@ -15,7 +15,7 @@ _VERDICTS = {ExitCode.PASS: "pass", ExitCode.LOCK_HELD: "fail", ExitCode.UNVERIF
 
 
 @click.command()
-@click.argument("run", metavar="RUN")
+@click.argument("run", help="ID of the run that holds the lock.")
 @click.option("--inventory", help="Inventory of the cluster. Needed if the run was started on another machine.")
 @output_option
 def unlock(run: str, inventory: str | None, output: str) -> None:
@@ -23,6 +23,10 @@ def unlock(run: str, inventory: str | None, output: str) -> None:
 
     Exit codes: 0 the lock is free; 4 a host or the API did not answer, or load is not proven dead;
     5 RUN is still active, or another run holds the lock.
+
+    \b
+    Example:
+      stressor unlock r4f09c2
     """
     host_locks, result = unlock_run(run, inventory)
     if output == "json":

@@ -35,7 +35,7 @@ SILENCE_LIMIT_S = 30.0
 
 
 @click.command()
-@click.argument("run", required=False)
+@click.argument("run", required=False, help="Run ID or path of a journal. Default: the latest run.")
 @click.option("--once", is_flag=True, help="Print the current status and exit.")
 @click.option("--exit-code", is_flag=True, help="Exit with the run's exit code, or 98 if the run has died.")
 @click.option("--plain", is_flag=True, help="Print progress lines instead of the live screen.")
@@ -50,8 +50,6 @@ SILENCE_LIMIT_S = 30.0
 )
 def watch(run: str | None, once: bool, exit_code: bool, plain: bool, serve: bool, port: int, output: str) -> None:
     """Follow a run until it ends. Ctrl-C exits without stopping the load.
-
-    RUN is a run name or a journal path. Default: the latest run.
 
     \b
     Example:

@@ -1,0 +1,133 @@
+"""Conventions that hold for every command: help, examples, durations and run arguments."""
+
+import re
+import shlex
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import click
+import pytest
+from click.testing import CliRunner
+
+from stressor.common.options import Duration, run_argument
+from stressor.main import COMMAND_GROUPS, COMMANDS, stressor
+from stressor.manual import walk_commands
+from tests.support.child_process import run_isolated
+
+NUMBERS_WITHOUT_TIME = {
+    *("--blocks", "--churned", "--containers", "--last", "--loops", "--max-p", "--metrics", "--nodes"),
+    *("--pods", "--port", "--repeats", "--seed", "--verbose"),
+}
+SECONDS_PER_BARE_NUMBER = {"--ms": 0.001, "--missing-after": 3600}
+PRINT_IMPORTS = """\
+import atexit, sys
+atexit.register(lambda: print(*sys.modules, file=sys.stderr))
+from stressor.main import main
+main(sys.argv[1:])
+"""
+
+
+def walk_parameters() -> Iterator[tuple[str, Any]]:
+    for ctx in walk_commands(stressor):
+        for param in ctx.command.params:
+            yield f"{ctx.command_path} {param.opts[-1]}", param
+
+
+def parse_command_line(args: list[str]) -> None:
+    """Parse the options of the innermost command without running it. Raises UsageError."""
+    ctx = click.Context(stressor)
+    while isinstance(ctx.command, click.Group) and args and (child := ctx.command.get_command(ctx, args[0])):
+        ctx, args = click.Context(child, ctx, **child.context_settings), args[1:]
+    _, unparsed, _ = ctx.command.make_parser(ctx).parse_args(args)
+    assert unparsed == []
+
+
+def test_help_lists_every_command_once_by_task() -> None:
+    text = CliRunner().invoke(stressor, ["--help"]).output
+    assert re.findall(r"^(\w[\w ]*):$", text, re.M) == [
+        "Test a cluster",
+        "Emergency",
+        "Track results",
+        "More",
+        "Options",
+    ]
+    listed = re.findall(r"^  ([a-z][a-z-]*)  ", text, re.M)
+    assert listed == list(COMMANDS)
+    assert sorted(listed) == sorted(
+        ctx.info_name for ctx in walk_commands(stressor) if ctx.command_path.count(" ") == 1
+    )
+
+
+@pytest.mark.slow
+def test_help_imports_no_command(tmp_path: Path) -> None:
+    result = run_isolated(sys.executable, "-c", PRINT_IMPORTS, "--help", state=tmp_path)
+    imported = {name for name in result.stderr.split() if name.startswith("stressor")}
+    assert imported == {"stressor", "stressor.errors", "stressor.main"}
+
+
+def test_every_option_and_argument_has_help() -> None:
+    assert [name for name, param in walk_parameters() if not param.help] == []
+
+
+def test_main_commands_have_an_example_that_parses() -> None:
+    with_example = set()
+    for ctx in walk_commands(stressor):
+        for line in re.findall(r"^ +stressor (.*)$", (ctx.command.help or "").partition("Example")[2], re.M):
+            parse_command_line(shlex.split(re.split(r" [>|] ", line)[0], comments=True))
+            with_example.add(ctx.command_path.removeprefix("stressor "))
+    assert set(COMMANDS) - set(COMMAND_GROUPS["More"]) - with_example == set()
+
+
+def test_every_duration_option_accepts_units_and_keeps_bare_numbers() -> None:
+    """A new numeric option must be a Duration, or be listed as a number without time."""
+    numeric = (click.types.IntParamType, click.types.FloatParamType)
+    plain = {param.opts[-1] for _, param in walk_parameters() if isinstance(param.type, numeric)}
+    assert plain - NUMBERS_WITHOUT_TIME == set()
+    durations = {name: param for name, param in walk_parameters() if isinstance(param.type, Duration)}
+    assert {"stressor abort --budget", "stressor lab break --ms"} <= set(durations)
+    for name, param in durations.items():
+        with_unit = f"{20 * SECONDS_PER_BARE_NUMBER.get(param.opts[-1], 1):g}s"
+        assert [param.type.convert(text, param, None) for text in ("20", with_unit)] == [20, 20], name
+
+
+@pytest.mark.parametrize(("text", "seconds"), [("1.5", 1.5), ("100ms", 0.1), ("1h30m", 5400), ("1d12h", 129600)])
+def test_duration_is_converted_to_seconds(text: str, seconds: float) -> None:
+    assert Duration().convert(text, None, None) == seconds
+
+
+@pytest.mark.parametrize(
+    ("text", "problem"),
+    [("soon", "not a duration"), ("", "not a duration"), ("1500ms", "multiple of 1s"), ("2m", r"120 .*<=60 \(in s\)")],
+)
+def test_invalid_duration_is_a_usage_error(text: str, problem: str) -> None:
+    with pytest.raises(click.BadParameter, match=problem):
+        Duration(click.IntRange(1, 60)).convert(text, None, None)
+
+
+def test_every_command_with_a_run_option_takes_a_run_argument() -> None:
+    parameters = dict(walk_parameters())
+    commands = [name.removesuffix(" --run") for name in parameters if name.endswith(" --run")]
+    assert {"stressor abort", "stressor cleanup", "stressor metrics"} <= set(commands)
+    assert [name for name in commands if not isinstance(parameters.get(f"{name} run"), click.Argument)] == []
+
+
+@pytest.mark.parametrize(
+    ("args", "exit_code", "output"),
+    [
+        ("r1", 0, "got r1"),
+        ("--run r1", 0, "got r1"),
+        ("r1 --run r1", 0, "got r1"),
+        ("r1 --run r2", 2, "r1 and --run r2"),
+        ("", 2, "Missing argument"),
+    ],
+)
+def test_run_is_given_as_argument_or_option(args: str, exit_code: int, output: str) -> None:
+    @click.command()
+    @run_argument("The run.", required=True)
+    def command(run: str) -> None:
+        click.echo(f"got {run}")
+
+    result = CliRunner().invoke(command, args)
+    assert (result.exit_code, output in result.output) == (exit_code, True)
