@@ -112,7 +112,7 @@ bench-changepoint: setup ## False alarms and power of `stressor changepoints`, b
 		.venv-otava/bin/pip install -q --no-deps apache-otava==0.8.0; }
 	$(VENV)/python -m bench.changepoint run --otava .venv-otava/bin/python
 
-lock: ## Write requirements.lock anew from pyproject.toml
+lock: ## Regenerate requirements.lock from pyproject.toml
 	$(VENV)/python -m pip install -q uv
 	$(VENV)/uv pip compile -q --universal --python-version 3.11 --generate-hashes \
 		--no-emit-index-url --no-header --extra lab --extra ansible --extra dev \
