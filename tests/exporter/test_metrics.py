@@ -106,12 +106,12 @@ def test_regression_state_is_exported_per_metric() -> None:
         "odd": build_evaluation(build_change(ChangeStatus.SUSPECT)),
         "better": build_evaluation(build_change(ChangeStatus.CONFIRMED, regression=False)),
         "accepted": build_evaluation(),
-        "not measured": build_evaluation(unknown="the newest run has not measured it"),
+        "not measured": build_evaluation(unknown="not measured in the latest run"),
     }
     series = scrape_families(build_finished_run_metrics(build_run(12), END_S, False, evaluations, (acknowledged,)))
     states = {
         name: [
-            get_value(series, "stressor_regression", metric=name, status=item)
+            get_value(series, "stressor_regression", metric=name, standing=item)
             for item in ("suspect", "confirmed", "accepted")
         ]
         for name in evaluations

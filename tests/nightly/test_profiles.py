@@ -65,7 +65,7 @@ def test_regression_reports_slower_function_and_flame_graph(tmp_path: Path) -> N
     without_profile = " ".join(
         nightly_result.render_nightly_text(add_profile_diffs(first, OPTIONS, OUTCOME, env)).split()
     )
-    assert "in phase disk: unknown: none are kept of run r10" in without_profile
+    assert "in phase disk: unknown: no profiles are stored for run r10" in without_profile
     store_profile(tmp_path, 10, "before")
     store_profile(tmp_path, 12, "before")
     flame_graph = tmp_path / "runs" / "r11" / "flame-kubelet-since-r10.svg"

@@ -45,7 +45,10 @@ def test_latest_run_phases_are_queried_by_default(tmp_path: Path) -> None:
     assert (result.exit_code, result.stderr) == (6, "")
     document = json.loads(result.stdout)
     assert (document["run"], document["spans"][0]["name"]) == ("7f3a", "disk")
-    assert [item["problems"] for item in document["queries"]] == [["values for 9 of 30 times"], [NO_SERIES]]
+    assert [item["problems"] for item in document["queries"]] == [
+        ["values at only 9 of 30 evaluation times"],
+        [NO_SERIES],
+    ]
     assert float(server.requests[1][1]["start"]) == HEADER.anchor_unix_s + 7.5
 
 
@@ -54,7 +57,7 @@ def test_explicit_time_range_is_queried(tmp_path: Path) -> None:
     result, server = invoke_metrics(tmp_path, *args, "--set", "job=k3s")
     assert result.exit_code == 6
     assert "INVALID   nothing: no series" in result.stdout
-    assert "UNKNOWN   1 of 2 queries have a valid answer" in result.stdout
+    assert "UNKNOWN   1 of 2 queries have a valid result" in result.stdout
     assert "NEXT" not in result.stdout
     request = server.requests[1][1]
     assert (request["query"], float(request["end"]) - float(request["start"])) == ('max(db{job=~"k3s"})', 24.0)

@@ -116,12 +116,12 @@ def test_killed_run_reports_moved_etcd_leader() -> None:
         build_event_item(ev.LeaderMoved(4.0, "node2", "node1", "node2")),
     ]
     reports = [build_report(build_journal([*build_armed_run(), *moved[:count]])) for count in range(5)]
-    by_node1 = "etcd is led by node1 by now, and was by node2 before this run"
+    by_node1 = "etcd leader is now node1 (node2 was leader before this run)"
     assert [report.summary for report in reports] == [
         "",
-        "etcd may be led by node1 by now",
+        "etcd leader may now be node1",
         by_node1,
-        "etcd may be led by node2 by now, and was by node2 before this run",
+        "etcd leader may now be node2 (node2 was leader before this run)",
         "",
     ]
     for output in (text.render_text_report(reports[2]), status.render_status_text(reports[2], 99.0)):

@@ -94,7 +94,7 @@ def _iter_notifications(nightly: NightlyResult, command_line: str, build_url: st
     if updates[MAX_METRIC_NOTIFICATIONS:]:
         yield Notification(
             NotificationEvent.MORE,
-            (f"{len(updates[MAX_METRIC_NOTIFICATIONS:])} more: see `stressor changepoints`",),
+            (f"{len(updates[MAX_METRIC_NOTIFICATIONS:])} more: run stressor changepoints",),
             build_url,
         )
 

@@ -80,7 +80,7 @@ def test_notifications_are_capped() -> None:
         build_nightly_result(SLOWER + 1, extra_metrics=MAX_METRIC_NOTIFICATIONS + 4), COMMAND_LINE, BUILD
     )
     assert [item.event for item in notifications[MAX_METRIC_NOTIFICATIONS:]] == [NotificationEvent.MORE]
-    assert notifications[MAX_METRIC_NOTIFICATIONS].lines == ("6 more: see `stressor changepoints`",)
+    assert notifications[MAX_METRIC_NOTIFICATIONS].lines == ("6 more: run stressor changepoints",)
 
 
 def test_hostile_names_are_escaped_in_chat() -> None:
@@ -107,7 +107,7 @@ def test_many_regressions_fit_one_chat_message():
     regressed = build_nightly_result(SLOWER + 1, extra_metrics=MAX_METRIC_NOTIFICATIONS + 4)
     (text,) = render_slack_texts(regressed, *build_notifications(regressed, COMMAND_LINE, BUILD))
     assert text.count("Regression confirmed") == MAX_METRIC_NOTIFICATIONS
-    assert "6 more: see `stressor changepoints`" in text
+    assert "6 more: run stressor changepoints" in text
 
 
 @pytest.mark.parametrize("filler", ["&", "@", "x"])

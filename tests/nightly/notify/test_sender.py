@@ -52,8 +52,8 @@ def test_messages_arrive_in_order_without_problems() -> None:
     [
         (respond_with(404), "HTTP 404"),
         (respond_with(302, "Location: /elsewhere"), "HTTP 302: redirects are not followed"),
-        (respond_truncated, "the answer ended 97 bytes early"),
-        (echo_request, "no whole answer"),
+        (respond_truncated, "the response ended 97 bytes early"),
+        (echo_request, "incomplete HTTP response"),
     ],
 )
 def test_failure_is_reported_without_the_url(
