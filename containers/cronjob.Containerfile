@@ -1,8 +1,8 @@
-# stressor itself, for `stressor manifests cronjob`. In a clone, after `make dist` with Python 3.11:
+# The stressor image for `stressor manifests cronjob`. In a clone, after `make dist` with Python 3.11:
 #   podman build -f containers/cronjob.Containerfile -t REGISTRY/stressor:1 dist
 ARG BASE=debian:12-slim
 FROM ${BASE}
-# ssh does not start for a user without a name.
+# ssh refuses to run for a UID without a passwd entry.
 RUN apt-get update \
     && DEBIAN_FRONTEND=noninteractive apt-get install -y --no-install-recommends \
         ca-certificates openssh-client python3-venv \

@@ -1,4 +1,4 @@
-# The image that load runs in. From the folder above this one:
+# The image of the load pods. Build it from the parent folder:
 #   podman build -f containers/load.Containerfile -t REGISTRY/stressor-load:1 image
 # Debian 12: stressor reads the output of its fio, stress-ng and iperf3 (`stressor docs signals`).
 ARG BASE=debian:12-slim

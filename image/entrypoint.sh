@@ -1,10 +1,10 @@
 #!/bin/sh
-# Entry point of the load image: it refuses to start late, and nothing that it starts outlives its
-# end. Needs no API and no guard: a kubelet that comes back hours later must not start old load.
-#   STRESSOR_RUN       the run, left in the environment as its mark
-#   STRESSOR_START_BY  Unix seconds: not started after this moment
-#   STRESSOR_END_BY    Unix seconds: ended at this moment
-# Arguments: the tool's own command line. Nothing but the tool writes to stdout.
+# Entry point of the load image. It refuses to start late and ends the load at its deadline, without
+# the API or a guard: a kubelet that returns hours later must not start old load.
+#   STRESSOR_RUN       the run ID; stays in the environment to mark the processes
+#   STRESSOR_START_BY  Unix time after which the load must not start
+#   STRESSOR_END_BY    Unix time at which the load is ended
+# The arguments are the load tool's command line. Only the tool writes to stdout.
 set -u
 
 refuse() {
@@ -14,7 +14,7 @@ refuse() {
 
 seconds() {
     case $2 in
-    '' | *[!0-9]* | ????????????*) refuse "$1 is no Unix time: '$2'" ;;
+    '' | *[!0-9]* | ????????????*) refuse "$1 is not a Unix time: '$2'" ;;
     esac
 }
 
@@ -26,5 +26,5 @@ now=$(date +%s) || refuse "the clock cannot be read"
 seconds date "$now"
 [ "$now" -le "$STRESSOR_START_BY" ] || refuse "$((now - STRESSOR_START_BY)) s too late"
 left=$((STRESSOR_END_BY - now))
-[ "$left" -gt 0 ] || refuse "its end is past"
+[ "$left" -gt 0 ] || refuse "the deadline has passed"
 exec timeout -k 1 "$left" "$@"

@@ -1,47 +1,47 @@
-# An ordinary Ansible inventory: the same file serves ansible-playbook. `stressor init` drafts one
-# from a kubeconfig, a host list or another inventory; `stressor docs inventory` explains every variable.
-# Plain YAML is read here; vault values, templates and ranges need ansible-core.
+# An ordinary Ansible inventory, also usable with ansible-playbook. `stressor init` drafts one from a
+# kubeconfig, a host list or another inventory. `stressor docs inventory` explains every variable.
+# stressor reads plain YAML itself; vault values, templates and ranges need ansible-core.
 all:
   vars:
-    # Names the cluster in files, labels and reports.
+    # The cluster's name in files, labels and reports.
     stressor_cluster: staging-1
-    # Which API. Relative paths are relative to this file. `~` works.
+    # The kubeconfig. A relative path is relative to this file, and `~` is expanded.
     stressor_kubeconfig: ~/.kube/staging-1
     stressor_context: staging-1
-    # Pins the cluster, whatever names and addresses may come to mean:
+    # Pins the cluster's identity, in case a context or address later points elsewhere:
     #   kubectl get ns kube-system -o jsonpath={.metadata.uid}
     # stressor_cluster_uid: 3f2a9c1e-5d0b-4c7e-9a41-8e6f2b7d1c05
     stressor_load_image: registry.example/stressor-load:1
-    # Only for a lab: allows storage load on storage that an etcd is known to share.
+    # For labs only: allows disk load on storage that is known to be shared with etcd.
     disposable: false
-    # Lets phase files have a run bring etcd's quorum back while nobody looks:
+    # Allows phase files to enable unattended recovery of etcd's quorum:
     # stressor_recover_unattended: true
-    # Either list bystanders below, or say why there are none:
-    # stressor_bystanders_none: "the storage of this cluster is its own; checked with its owner"
+    # List bystanders below, or state why there are none:
+    # stressor_bystanders_none: "dedicated storage, confirmed by the storage team"
     ansible_user: ops
-    # Commands run under `sudo -n`; no password is ever asked or kept.
+    # Commands run under `sudo -n`. stressor never prompts for a password or stores one.
     ansible_become: true
     ansible_ssh_private_key_file: ~/.ssh/staging
-    # Vouches for the hosts' keys. A host that it does not know is not even dialled.
+    # Trusted host keys. stressor does not connect to a host whose key is unknown.
     stressor_known_hosts: ~/.ssh/known_hosts
-    # Jump hosts towards every host, outermost first: USER@IP:PORT, or a mapping.
+    # Jump hosts for all hosts, outermost first: USER@IP:PORT, or a mapping.
     # stressor_jumps: [ops@203.0.113.1]
 
 control_plane:
   vars:
-    # As the host itself sees it. Addresses are IP addresses: abort asks no DNS.
+    # The URL as seen from the host. Use IP addresses: abort does not use DNS.
     etcd_metrics_url: http://127.0.0.1:2381/metrics
     etcd_data_dir: /var/lib/etcd
   hosts:
     cp1:
       ansible_host: 192.0.2.11
       apiserver_url: https://192.0.2.11:6443
-      # Further ways in, tried in their order when the first does not answer. What a route does not
-      # say is the host's own, but for the port (22) and the pinned key.
+      # Fallback SSH routes, tried in order. Unset values come from the host, except the port (22)
+      # and the pinned host key.
       # stressor_routes: [{address: 198.51.100.21, user: rescue}]
-      # What cuts its power from the machine that aborts: words, no shell. The last resort.
+      # Last resort: a command (argument list, no shell) that powers the host off, run where you abort.
       # stressor_fence: [openstack, server, stop, cp1]
-      # The machine that it stands on: two hosts with one hypervisor share its disks.
+      # Hosts on the same hypervisor share its disks.
       # stressor_hypervisor: kvm7
     cp2: {ansible_host: 192.0.2.12, apiserver_url: "https://192.0.2.12:6443"}
     cp3: {ansible_host: 192.0.2.13, apiserver_url: "https://192.0.2.13:6443"}
@@ -57,8 +57,8 @@ workers:
   hosts:
     work1:
       ansible_host: 192.0.2.21
-      # Pins the host's key, or its fingerprint as `ssh-keygen -lf` shows it at the host's console;
-      # without it, stressor_known_hosts must know the host.
+      # Pins the host key, or its fingerprint from `ssh-keygen -lf` at the host's console.
+      # Without it, the host must be in stressor_known_hosts.
       # stressor_host_key: SHA256:...
     work2:
       ansible_host: 192.0.2.22

@@ -1,13 +1,13 @@
 ---
-# What is wrong with each member of the etcd. It only reads, with --check as without.
+# Diagnoses each etcd member. Read-only, with or without --check.
 #
 #   ansible-playbook -i INVENTORY playbooks/etcd-diagnose.yml
 #
-# Nothing is decided here: `stressor diagnose --command` says what to ask next, and `stressor diagnose --answers`
-# judges what was said. Hosts need sh and, for etcd's own word, curl; no Python.
-# With -e stressor_answers=/PATH/FILE the answers go to that file, to be judged anywhere.
+# The playbook only collects: `stressor diagnose --command` supplies each command, and `stressor diagnose --answers`
+# evaluates the output. Hosts need sh, and curl to query etcd; they need no Python.
+# With -e stressor_answers=/PATH/FILE the output is saved to that file, for evaluation on another machine.
 
-- name: Look at the members of the etcd
+- name: Collect the state of the etcd members
   hosts: "control_plane{{ ':etcd:!bystanders' if 'etcd' in groups else '' }}"
   gather_facts: false
   ignore_unreachable: true
@@ -15,7 +15,7 @@
     ansible_ssh_use_tty: false
     stressor_command: "{{ stressor_program | default(ansible_playbook_python ~ ' -m stressor') }}"
   tasks:
-    - name: Begin with what the inventory says
+    - name: Start from the inventory's variables
       ansible.builtin.set_fact:
         stressor_told: {}
         stressor_reached: true
@@ -26,14 +26,14 @@
             {{ 'etcd' if 'etcd' in group_names and groups['etcd'] | difference(groups['control_plane'])
                | difference(groups['bystanders'] | default([])) else '' }}
 
-    - name: Ask one question after the other
+    - name: Run the probes in order
       ansible.builtin.include_tasks:
         file: tasks/etcd-ask.yml
       loop: [look, config, member, look_again]
       loop_control:
         loop_var: stressor_question
 
-- name: Say what is wrong
+- name: Report the diagnosis
   hosts: localhost
   connection: local
   gather_facts: false
@@ -49,20 +49,20 @@
       hosts: "{{ dict(stressor_hosts | zip(stressor_hosts | map('extract', hostvars, 'stressor_told'))) }}"
       members: "{{ dict(stressor_hosts | zip(stressor_hosts | map('extract', hostvars, 'stressor_member'))) }}"
   tasks:
-    - name: Keep the answers
+    - name: Save the output
       ansible.builtin.copy:
         content: "{{ stressor_document | to_json }}"
         dest: "{{ stressor_answers }}"
         mode: "0600"
       when: stressor_answers is defined
 
-    - name: Judge the answers
+    - name: Evaluate the output
       ansible.builtin.command:
         cmd: "{{ stressor_command }} diagnose --answers -"
         stdin: "{{ stressor_document | to_json }}"
       register: stressor_verdict
       changed_when: false
-      # 6: not known. 7: some member is sick.
+      # 6: inconclusive. 7: a member is unhealthy.
       failed_when: stressor_verdict.rc not in [0, 6, 7]
       check_mode: false
       when: stressor_answers is not defined

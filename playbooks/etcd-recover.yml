@@ -5,12 +5,12 @@
 #   ansible-playbook -i INVENTORY playbooks/etcd-recover.yml -e stressor_plan=$PWD/plan.json
 #   ... the same with -e stressor_confirm=CLUSTER
 #
-# Without stressor_confirm, and with --check, it only shows the commands. Which commands, for whom and in which
-# order is the plan's; here is only what `stressor recover --confirm` does with it: all hosts of a stage at the
-# same time, a barrier behind it, and once something fails only what brings stopped units back. Then look
-# again (`stressor recover`): the next rung stands on new facts. Hosts need sh and systemd, no Python.
+# Without stressor_confirm, or with --check, it only shows the commands. The plan sets the commands, hosts and order.
+# Like `stressor recover --confirm`, the playbook runs a stage on all its hosts at once and waits at a barrier. After
+# a failure it only restarts the units that it stopped. Run `stressor recover` again afterwards: the next level is
+# planned from a new diagnosis. Hosts need sh and systemd; they need no Python.
 
-- name: Perform one rung of a recovery of etcd
+- name: Apply one etcd recovery level
   hosts: "control_plane{{ ':etcd:!bystanders' if 'etcd' in groups else '' }}"
   gather_facts: false
   strategy: linear
@@ -18,7 +18,7 @@
   ignore_unreachable: true
   vars:
     ansible_ssh_use_tty: false
-    # Each step may be done twice: a broken connection is tried once more.
+    # Steps are idempotent, so a broken connection is retried once.
     ansible_ssh_retries: 1
     stressor_text: "{{ lookup('ansible.builtin.file', stressor_plan) }}"
     stressor_acts: "{{ not ansible_check_mode and stressor_confirm | default('') | length > 0 }}"
@@ -39,7 +39,7 @@
         label: "{{ stressor_stage.name }}"
       when: inventory_hostname == stressor_recovery.hosts | first
 
-    - name: Refuse a plan that is not for these hosts, or not for now
+    - name: Refuse a plan that is outdated or for other hosts
       ansible.builtin.assert:
         that:
           - stressor_recovery.schema_version == 1
@@ -49,7 +49,7 @@
           - not stressor_acts or now().timestamp() < stressor_recovery.valid_until_unix_s
           # Members have to start together.
           - ansible_forks >= stressor_recovery.hosts | length
-          # A host's own words are data, and never a template.
+          # Output from a host is data and must never be templated.
           - stressor_text is not search('[{]([{]|%|#)')
         fail_msg: >-
           The plan is for the cluster {{ stressor_recovery.cluster }}, for all of the hosts
@@ -58,7 +58,7 @@
         quiet: true
       any_errors_fatal: true
 
-    - name: Put the script of the steps in its place
+    - name: Upload the recovery script
       ansible.builtin.raw: "{{ stressor_recovery.carry }}"
       register: stressor_carried
       changed_when: stressor_carried.rc | default(1) == 0
@@ -66,13 +66,13 @@
       timeout: 30
       when: stressor_acts and inventory_hostname in stressor_recovery.hosts
 
-    - name: Note who has it
+    - name: Record which hosts have the script
       ansible.builtin.set_fact:
         stressor_told:
           carry: "{{ stressor_carried }}"
       when: stressor_acts and inventory_hostname in stressor_recovery.hosts
 
-    - name: Go through the stages
+    - name: Run the stages
       ansible.builtin.include_tasks:
         file: tasks/recover-stage.yml
       loop: "{{ stressor_recovery.stages }}"
@@ -81,7 +81,7 @@
         label: "{{ stressor_stage.name }}"
       when: stressor_acts
 
-    - name: Keep the answers
+    - name: Save the output
       ansible.builtin.copy:
         content: "{{ stressor_document | to_json }}"
         dest: "{{ stressor_answers }}"
@@ -95,9 +95,9 @@
       delegate_to: localhost
       when: stressor_acts and stressor_answers is defined and inventory_hostname == stressor_recovery.hosts | first
 
-    - name: Say whether each step was done
+    - name: Report whether all steps completed
       ansible.builtin.assert:
         that: stressor_sound
-        fail_msg: Not every step was done, or nobody could see whether etcd serves. Look again with stressor diagnose.
-        success_msg: Each step was done. Look again with stressor recover.
+        fail_msg: A step did not complete, or etcd's health could not be checked. Run stressor diagnose.
+        success_msg: All steps completed. Run stressor recover again to verify.
       when: stressor_acts

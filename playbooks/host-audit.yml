@@ -1,13 +1,13 @@
 ---
-# What `stressor preflight` would say of hosts that it cannot log in to, but Ansible can. It only reads, with
-# --check as without (two checks try a write, and take it back: /run, and the priority of a process).
+# Runs the host checks of `stressor preflight` on hosts that only Ansible can reach. With or without --check it
+# changes nothing, except that two checks try a write and undo it: a file in /run, and a process's priority.
 #
 #   ansible-playbook -i INVENTORY playbooks/host-audit.yml
 #
-# The scripts come from `stressor preflight --script`, and `stressor preflight --answers` judges what they bring.
-# Hosts need sh, no Python. With -e stressor_answers=/PATH/FILE the answers go to that file.
+# `stressor preflight --script` supplies the scripts, and `stressor preflight --answers` evaluates their output.
+# Hosts need sh but no Python. With -e stressor_answers=/PATH/FILE the output is saved to that file.
 
-- name: Read which scripts there are
+- name: Load the check scripts
   hosts: localhost
   connection: local
   gather_facts: false
@@ -18,7 +18,7 @@
       ansible.builtin.set_fact:
         stressor_scripts: "{{ lookup('ansible.builtin.pipe', stressor_command ~ ' preflight --script') | from_json }}"
 
-- name: Read what a run needs of its hosts
+- name: Run the host checks
   hosts: "control_plane:workers:bystanders{{ ':etcd' if 'etcd' in groups else '' }}"
   gather_facts: false
   ignore_unreachable: true
@@ -34,7 +34,7 @@
       check_mode: false
       timeout: 60
 
-    - name: See what room there is
+    - name: Check free disk space
       ansible.builtin.raw: "{{ stressor_scripts.room }} {{ stressor_folders | select | map('quote') | join(' ') }}"
       vars:
         stressor_folders: "{{ [scratch_dir | default(''), etcd_data_dir | default('')] }}"
@@ -45,7 +45,7 @@
       timeout: 30
       when: stressor_checks.rc is defined
 
-    - name: Look for snapshots of etcd
+    - name: Find etcd snapshots
       ansible.builtin.raw: "{{ stressor_scripts.snapshots }}"
       register: stressor_snapshots
       changed_when: false
@@ -56,13 +56,13 @@
         - stressor_checks.rc is defined
         - inventory_hostname in groups['control_plane'] or 'etcd' in group_names
 
-    - name: Put the answers together
+    - name: Combine the output
       ansible.builtin.set_fact:
         stressor_told: >-
           {{ {'checks': stressor_checks, 'room': stressor_room}
              | combine({} if stressor_snapshots is skipped else {'snapshots': stressor_snapshots}) }}
 
-- name: Say what stands in the way
+- name: Report the findings
   hosts: localhost
   connection: local
   gather_facts: false
@@ -77,20 +77,20 @@
       schema_version: 1
       hosts: "{{ dict(stressor_hosts | zip(stressor_hosts | map('extract', hostvars, 'stressor_told'))) }}"
   tasks:
-    - name: Keep the answers
+    - name: Save the output
       ansible.builtin.copy:
         content: "{{ stressor_document | to_json }}"
         dest: "{{ stressor_answers }}"
         mode: "0600"
       when: stressor_answers is defined
 
-    - name: Judge the answers
+    - name: Evaluate the output
       ansible.builtin.command:
         cmd: "{{ stressor_command }} preflight --answers -"
         stdin: "{{ stressor_document | to_json }}"
       register: stressor_verdict
       changed_when: false
-      # 3: some check has failed.
+      # 3: a check failed.
       failed_when: stressor_verdict.rc not in [0, 3]
       check_mode: false
 

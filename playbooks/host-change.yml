@@ -2,7 +2,7 @@
 # Sets the kernel argument on one host, or reboots it, for `stressor psi enable --via ansible`. stressor decides the
 # order and verifies the result. The command has no effect after another reboot, or with --check.
 
-- name: Carry one change to one host
+- name: Apply one change to one host
   hosts: "control_plane:workers{{ ':etcd:!bystanders' if 'etcd' in groups else '' }}"
   gather_facts: false
   ignore_unreachable: true
@@ -16,7 +16,7 @@
       failed_when: false
       when: inventory_hostname == stressor_step.host
 
-    - name: Keep the answer
+    - name: Save the output
       ansible.builtin.copy:
         content: "{{ stressor_document | to_json }}"
         dest: "{{ stressor_answers }}"

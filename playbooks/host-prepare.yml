@@ -1,14 +1,14 @@
 ---
-# What a run wants of its hosts, and only what you ask for by name. See it first: --check --diff.
+# Prepares hosts for a run. It makes only the changes that you select; preview them with --check --diff.
 #
 #   ansible-playbook -i INVENTORY playbooks/host-prepare.yml --check --diff -e stressor_sshd=true
 #
-# stressor_scratch=true    the folder scratch_dir of the inventory, where disk phases write as uid 65534
-# stressor_sudo_user=NAME  sudo without a password for NAME: /etc/sudoers.d/stressor (with -K the first time)
-# stressor_sshd=true       sshd that takes many logins at once: /etc/ssh/sshd_config.d/10-stressor.conf
-# stressor_undo=true       removes these two files again; a scratch folder stays, for it may hold something
+# stressor_scratch=true    creates the inventory's scratch_dir, where disk phases write as uid 65534
+# stressor_sudo_user=NAME  passwordless sudo for NAME: /etc/sudoers.d/stressor (use -K the first time)
+# stressor_sshd=true       lets sshd accept many logins at once: /etc/ssh/sshd_config.d/10-stressor.conf
+# stressor_undo=true       removes these two files; the scratch folder stays, because it may hold data
 #
-# Without any of them it changes nothing. It needs Python on the hosts; without it, make the same files by hand.
+# It needs Python on the hosts. Without Python, create the same files manually.
 
 - name: Prepare hosts for a run
   hosts: "control_plane:workers:bystanders{{ ':etcd' if 'etcd' in groups else '' }}"
@@ -19,13 +19,13 @@
     # Debian and Ubuntu call it ssh.
     stressor_sshd_unit: sshd
   tasks:
-    - name: Refuse a name that would say more than a name in sudoers
+    - name: Refuse a user name that contains sudoers syntax
       ansible.builtin.assert:
         that: stressor_sudo_user is match('^[a-z_][a-z0-9_-]*$')
         quiet: true
       when: stressor_sudo_user is defined
 
-    - name: Make the scratch folder
+    - name: Create the scratch folder
       ansible.builtin.file:
         path: "{{ scratch_dir }}"
         state: directory
@@ -48,7 +48,7 @@
         - stressor_sudo_user is defined
         - not stressor_undo | default(false) | bool
 
-    - name: Let sshd take many logins at once, without asking a resolver
+    - name: Let sshd accept many logins at once, without DNS lookups
       ansible.builtin.copy:
         content: |
           # Of stressor's playbooks/host-prepare.yml. An abort logs in everywhere at once.
@@ -64,17 +64,17 @@
         - stressor_sshd | default(false) | bool
         - not stressor_undo | default(false) | bool
 
-    - name: Take back what sshd was told
+    - name: Remove the sshd settings
       ansible.builtin.file:
         path: "{{ stressor_sshd_file }}"
         state: absent
       notify: Reload sshd
       when: stressor_undo | default(false) | bool
 
-    - name: Reload sshd while there is still sudo
+    - name: Reload sshd before sudo is removed
       ansible.builtin.meta: flush_handlers
 
-    - name: Take back sudo without a password
+    - name: Remove passwordless sudo
       ansible.builtin.file:
         path: "{{ stressor_sudoers_file }}"
         state: absent

@@ -1,6 +1,6 @@
 #!/bin/sh
-# A release, into dist/. The wheel is built from the sdist; what it needs is fetched in the versions
-# and with the hashes of requirements.lock, which are those that the tests have run with.
+# Build a release into dist/. The wheel is built from the sdist. Dependencies are downloaded with the versions and
+# hashes of requirements.lock, which the tests ran with.
 set -eu
 cd "$(dirname "$0")/.."
 tools=.venv-tools/bin

@@ -1,7 +1,6 @@
 #!/bin/sh
-# Set-up from a bare Debian 12 as root: packages, then the tool's own virtual environment.
-# Its arguments are packages that only the caller needs.
-# Safe to interrupt and to repeat: each part is skipped when its result is there (seconds).
+# Set up a bare Debian 12 as root: packages, then the virtual environment.
+# The arguments are extra Debian packages. Safe to interrupt and to repeat: finished parts are skipped.
 set -eu
 cd "$(dirname "$0")/.."
 
@@ -36,8 +35,7 @@ for package in $packages; do
 done
 if [ -n "$missing" ]; then
     say "Debian packages (usually 1-2 min):$missing"
-    # Tests need the sshd program, and nobody wants a new listener on this machine: services of
-    # packages that are installed here are not started.
+    # Tests need the sshd binary but no running service, so the packages' services are not started.
     policy=/usr/sbin/policy-rc.d
     if [ ! -e "$policy" ]; then
         trap 'rm -f /usr/sbin/policy-rc.d' EXIT INT TERM

@@ -1,5 +1,5 @@
 ---
-# One question of a diagnosis. Which command asks it is stressor's to say, by the answers so far.
+# One probe of a diagnosis. stressor chooses the command from the output so far.
 
 - name: "Choose the command: {{ stressor_question }}"
   ansible.builtin.command:
@@ -19,7 +19,7 @@
   check_mode: false
   when: stressor_reached
 
-- name: "Ask it: {{ stressor_question }}"
+- name: "Run the probe: {{ stressor_question }}"
   ansible.builtin.raw: "{{ stressor_next.stdout }}"
   register: stressor_said
   changed_when: false
@@ -28,9 +28,9 @@
   timeout: "{{ 60 if stressor_question == 'member' else 20 }}"
   when: stressor_reached
 
-- name: Note the answer
+- name: Record the output
   ansible.builtin.set_fact:
     stressor_told: "{{ stressor_told | combine({stressor_question: stressor_said}) }}"
-    # A host that has not answered once is not asked again.
+    # A host that failed to answer once is skipped from then on.
     stressor_reached: "{{ stressor_said.rc is defined }}"
   when: stressor_reached

@@ -1,10 +1,10 @@
 ---
-# One stage of a plan, as etcd/recover/executor.py does it.
+# One stage of a recovery plan. It mirrors etcd/recover/executor.py.
 
-- name: See whose turn it is
+- name: Select the hosts of this stage
   ansible.builtin.set_fact:
     stressor_step: "{{ stressor_stage.steps[inventory_hostname] | default({}) }}"
-    # Once something has failed, only what brings units back is done, on the hosts that were touched.
+    # After a failure, only steps that restart units run, and only on hosts that were changed.
     stressor_turn: >-
       {{ inventory_hostname in stressor_stage.steps
          and stressor_carried.rc | default(1) == 0
@@ -12,10 +12,10 @@
     stressor_end_unix_s: "{{ now().timestamp() + stressor_stage.wait_s }}"
     stressor_done: false
 
-- name: "Do the steps: {{ stressor_stage.name }}"
+- name: "Run the steps: {{ stressor_stage.name }}"
   ansible.builtin.raw: "{{ stressor_step.command }}"
   register: stressor_said
-  # Only the script's own last line counts. Where etcd has to serve, it is asked until it does.
+  # Only the script's last line counts. If etcd must be serving, the check is repeated until it is.
   until: >-
     (stressor_said.stdout | default('') | trim).splitlines() | last | default('')
     is match(stressor_step.expects | regex_escape)
@@ -27,7 +27,7 @@
   timeout: "{{ stressor_step.limit_s | int + 10 }}"
   when: stressor_turn
 
-- name: Note what came of it
+- name: Record the results
   ansible.builtin.set_fact:
     stressor_done: >-
       {{ (stressor_said.stdout | default('') | trim).splitlines() | last | default('')
@@ -36,9 +36,9 @@
     stressor_told: "{{ stressor_told | combine({stressor_step.action: stressor_said}) }}"
   when: stressor_turn
 
-- name: Hold the barrier
+- name: Check the barrier
   ansible.builtin.set_fact:
-    # Without anybody who can be asked, nobody knows whether etcd serves.
+    # If no member can be queried, it is unknown whether etcd is serving.
     stressor_sound: >-
       {{ stressor_sound and stressor_dones | length > 0
          and ((stressor_dones is any) if stressor_stage.by_any else (stressor_dones is all)) }}
