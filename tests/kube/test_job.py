@@ -175,7 +175,7 @@ def test_host_path_with_storage_class_is_rejected() -> None:
     ],
 )
 def test_complaint_46_load_without_a_bound_or_a_name_is_refused(changes: dict[str, Any]) -> None:
-    with pytest.raises(ValueError, match=r"no command|needs a deadline|not a run id"):
+    with pytest.raises(ValueError, match=r"no command|needs a deadline|invalid run ID"):
         build_test_job(**changes)
 
 

@@ -65,7 +65,7 @@ def parse_run_options(args: list[str], folder: Path) -> dict[str, Any]:
     file.touch()
     there = [str(file) if arg.endswith("phases.yaml") else arg for arg in args]
     context: click.Context = run.make_context(
-        "run", list(nightly_command.make_context("nightly", there).params["words"])
+        "run", list(nightly_command.make_context("nightly", there).params["run_args"])
     )
     return context.params
 
@@ -166,9 +166,9 @@ def test_extra_options_reach_nightly_and_extend_the_deadline() -> None:
     ("more", "reason"),
     [
         (("--metrcis", "a.yaml"), "No such option"),
-        (("--max-duration", "9h"), "are not for here"),
+        (("--max-duration", "9h"), "cannot be passed after"),
         (("--confirm-within", "9"), "is not a duration"),
-        (("--reason", "a\nExecStart=/b"), "printable letters only"),
+        (("--reason", "a\nExecStart=/b"), "printable characters only"),
     ],
 )
 def test_invalid_nightly_options_are_refused_when_rendering(more: tuple[str, ...], reason: str) -> None:
@@ -183,8 +183,8 @@ def test_timer_does_not_catch_up_on_missed_runs() -> None:
 def test_values_that_systemd_would_misread_are_refused() -> None:
     reported = get_error("systemd", "service", "a b.yaml", *flatten_options(SERVICE), "--user", "x\nExecStart=/y")
     assert [line.partition(": ")[2] for line in reported.splitlines()] == [
-        "systemd would read this path otherwise: letters, digits and `_@+:,./-` only",
-        "is no name of a user",
+        "systemd would misread this path. Use only letters, digits and `_@+:,./-`",
+        "is not a valid user name",
     ]
     assert "a%i.yaml': systemd would" in get_error("systemd", "service", "a%i.yaml", *flatten_options(SERVICE))
     reported = get_error("systemd", "timer", "--on-calendar", "daily\nPersistent=yes")

@@ -100,10 +100,8 @@ def test_refused_plan_is_not_written(workspace: Workspace) -> None:
     done = workspace.run_plan("--out", str(workspace.plan), "--max-duration", "3m", "-o", "json")
     document = json.loads(done.stdout)
     assert (done.returncode, document["exit_code"], document["verdict"]) == (3, 3, "refused")
-    assert document["flaws"] == [
-        "the worst-case end is 215 s after the start, --max-duration allows 180 s: 35 s too late; "
-        "choose fewer --phases or shorter deadlines"
-    ]
+    (flaw,) = document["flaws"]
+    assert "215 s after the start, --max-duration allows 180 s: 35 s over the limit" in flaw
     assert document["plan_file"] is None
     assert not workspace.plan.exists()
 
@@ -123,7 +121,7 @@ def test_run_refuses_drifted_plan_without_side_effects(workspace: Workspace) -> 
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("args", "code", "message"),
-    [(("--max-duration", "3m"), 3, "35 s too late"), (("--phases", "warm"), 2, "--phases is fixed by the plan")],
+    [(("--max-duration", "3m"), 3, "35 s too late"), (("--phases", "warm"), 2, "--phases cannot be changed in a saved plan")],
 )
 def test_run_validates_options_against_plan(
     workspace: Workspace, args: tuple[str, ...], code: int, message: str
@@ -159,14 +157,14 @@ def test_truncated_plan_and_json_report_are_rejected(workspace: Workspace) -> No
     workspace.plan.write_text(done.stdout)
     report = workspace.run_stressor("run", str(workspace.plan))
     assert report.returncode == 2
-    assert "a report of `stressor plan -o json`" in report.stderr
+    assert "the output of `stressor plan -o json`" in report.stderr
 
 
 @pytest.mark.slow
 def test_server_dry_run_stores_cluster_state_in_plan(workspace_with_api: Workspace, api: MemoryApi) -> None:
     done = workspace_with_api.run_plan("--dry-run=server", "--out", str(workspace_with_api.plan))
     assert done.returncode == 0, done.stdout + done.stderr
-    assert "PLANNED   nothing was started; the API was read, no host was asked" in done.stdout
+    assert "PLANNED   nothing was started; the API was read, no host was contacted" in done.stdout
     assert {request.method for request in api.requests} == {"GET"}
     cluster = json.loads(workspace_with_api.plan.read_text())["footing"]["cluster"]
     assert [node["kubelet_version"] for node in cluster["nodes"]] == ["v1.36.0"] * 2

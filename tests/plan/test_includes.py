@@ -75,9 +75,9 @@ def test_error_in_included_file_names_both_files(tmp_path: Path) -> None:
     errors = list_errors(tmp_path, "  - {from: cpu.yaml}\n  - 7\n", cpu, INVENTORY)
     assert errors == [
         "s.yaml:5: a phase must be a mapping of names to values",
-        "cpu.yaml:6: unknown node `nod1` (did you mean `node1`?); taken by s.yaml:4",
-        "cpu.yaml:10: missing `hold`; taken by s.yaml:4",
-        "cpu.yaml:13: unknown key `hodl` (did you mean `hold`?); taken by s.yaml:4",
+        "cpu.yaml:6: unknown node `nod1` (did you mean `node1`?); included from s.yaml:4",
+        "cpu.yaml:10: missing `hold`; included from s.yaml:4",
+        "cpu.yaml:13: unknown key `hodl` (did you mean `hold`?); included from s.yaml:4",
         "cpu.yaml:14: duplicate key `hodl` (first on line 13)",
     ]
 
@@ -91,7 +91,7 @@ def test_including_a_file_without_phases_is_an_error(tmp_path: Path, cpu: str) -
 def test_names_are_unique_over_all_files(tmp_path: Path) -> None:
     twice = "  - {from: cpu.yaml, phases: [cpu]}\n  - {from: cpu.yaml, phases: [cpu]}\n"
     assert list_errors(tmp_path, twice) == [
-        "cpu.yaml:4: duplicate phase name `cpu` (first in cpu.yaml:4); taken by s.yaml:5"
+        "cpu.yaml:4: duplicate phase name `cpu` (first in cpu.yaml:4); included from s.yaml:5"
     ]
 
 

@@ -184,7 +184,7 @@ def test_missing_nested_key_is_refused(tmp_path: Path) -> None:
         ({"turns": BlockDesign(2, 0, {"workers": 1})}, "it needs at least 2, but the phase has 1"),
         (
             {"nodes": ("node3", "node4"), "turns": BlockDesign(2, 0, {"workers": 2})},
-            "`workers`: 1 cannot be shared equally by 2 nodes: write 2",
+            "`workers`: 1 cannot be divided equally among 2 nodes: use 2",
         ),
         (
             {"nodes": ("node3", "node4"), "params": {"workers": 4}, "turns": BlockDesign(2, 0, {"workers": 4})},

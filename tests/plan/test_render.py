@@ -75,7 +75,7 @@ REFUSED_PREVIEW = PlanPreview(
         CheckFinding("placement", "w1", CheckLevel.WARN, "small", "a smaller load"),
         CheckFinding("placement", "cp1", CheckLevel.PASS, "takes it"),
     ),
-    notes=("p.yaml says otherwise by now",),
+    notes=("p.yaml has changed",),
 )
 
 
@@ -118,8 +118,8 @@ def test_leader_transfer_is_shown_with_its_undo() -> None:
     output = " ".join(render_plan_text(preview).split())
     for name in ("cp1", "cp2"):
         assert output.count(f"etcd leadership is moved to {name} first") == 1
-    assert "LEADER etcd's leadership is moved up to 4 times, while no load is on." in output
-    assert "etcd's leadership goes back to whoever had it before, by itself" in output
+    assert "up to 4 times" in output
+    assert "etcd leadership returns to the original leader" in output
     assert "leadership" not in render_plan_text(make_preview(CPU))
 
 

@@ -62,7 +62,7 @@ def test_unpinned_cluster_warns_with_the_setting_to_add() -> None:
 def test_another_cluster_than_the_pinned_one_fails() -> None:
     (failure,) = find_problems(make_cluster(), inventory=replace(INVENTORY, cluster_uid="0" * 8))
     assert failure.level is CheckLevel.FAIL
-    assert "another cluster" in failure.text
+    assert failure.code == "cluster-uid-mismatch"
 
 
 def test_i4_unreachable_api_is_an_unknown_failure() -> None:

@@ -260,7 +260,7 @@ def test_complaint_48_plan_over_max_duration_is_refused(folder: PlanDirectory) -
     fits = folder.load_phase_file(PlanOptions(max_duration="340s"))
     assert fits.plan.deadline_s == 340.0
     enforce_max_duration(fits)
-    with pytest.raises(Refused, match=r"340 s after the start.* allows 339 s: 1 s too late"):
+    with pytest.raises(Refused, match=r"340 s after the start.* allows 339 s: 1 s over the limit"):
         enforce_max_duration(folder.load_phase_file(PlanOptions(max_duration="339s")))
     with pytest.raises(ConfigError, match="--max-duration: `5` is not a duration"):
         folder.load_phase_file(PlanOptions(max_duration="5"))

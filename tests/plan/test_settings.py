@@ -59,5 +59,5 @@ def test_saved_plan_ignores_config_files_and_variables(folder: PlanDirectory) ->
 
 def test_zero_election_timeout_is_an_error(folder: PlanDirectory) -> None:
     (folder.path / "stressor.yaml").write_text("inventory: inventory.yaml\n")
-    with pytest.raises(ConfigError, match="--election-timeout: 0 s is no time-out"):
+    with pytest.raises(ConfigError, match="--election-timeout: timeout is 0 s"):
         load_source(folder, options=PlanOptions(election_timeout_s=0.0))

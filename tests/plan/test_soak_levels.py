@@ -110,8 +110,8 @@ def test_soak_can_depend_only_on_earlier_phases(tmp_path: Path) -> None:
         (KNEE, 1, "100%", "the highest step below the knee at 1.5 busy cores"),
         ((0.1, 0.1, 0.1, 0.3, 0.4), 2, "70%", "70% of the knee at 2 busy cores"),
         ((0.3, 0.4), 1, "35%", "70% of the knee at 0.5 busy cores"),
-        (FLAT, 2, "70%", "70% of 2 busy cores a node, with no knee"),
-        (UNSURE, 1, "20%", "as written: ramp of run r1 gives none: it was inconclusive"),
+        (FLAT, 2, "70%", "70% of 2 busy cores per node, with no knee"),
+        (UNSURE, 1, "20%", "from the phase file: ramp of run r1 gives no level"),
     ],
 )
 def test_soak_levels_follow_the_sustained_load(
@@ -177,9 +177,9 @@ def test_levels_ignore_other_clusters_and_keep_step_params(source: PlanSource) -
     sustained = (SustainedLoad("r", "ramp", "cpu", ("n1",), 2, ""), SustainedLoad("r", "held", "memory", (), 1e9, ""))
     result = apply_sustained_levels(soak, sustained)
     assert result.params == soak.params
-    assert [level.explanation.partition("as written: ")[2] for level in result.levels] == [
-        "its steps have their own",
-        "held of run r held nothing on n1",
+    assert [level.explanation.partition("from the phase file: ")[2] for level in result.levels] == [
+        "its steps set their own levels",
+        "held of run r did not test memory on n1",
     ]
 
 

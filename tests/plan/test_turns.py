@@ -83,8 +83,8 @@ def test_load_is_not_split_without_an_inventory(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("old", "new", "expected"),
     [
-        ("workers: 6", "workers: 4", "8: `workers`: 4 cannot be shared equally by 3 nodes: write 6"),
-        ("{workers: 6, load: 30%}", "{}", "5: `workers`: 1 cannot be shared equally by 3 nodes"),
+        ("workers: 6", "workers: 4", "8: `workers`: 4 cannot be divided equally among 3 nodes: use 6"),
+        ("{workers: 6, load: 30%}", "{}", "5: `workers`: 1 cannot be divided equally among 3 nodes"),
         ("turns: 6", "turns: 0", "5: `turns` must be at least 1"),
         ("turns: 6", "turns: many", "5: `turns` must be a whole number"),
         ("turns: 6", "turns: 13", "5: `turns` is 13 (limit 12)"),

@@ -18,20 +18,20 @@ def list_levels_and_texts(findings: tuple[CheckFinding, ...]) -> list[tuple[Chec
 
 def test_the_pinned_cluster_passes() -> None:
     assert list_levels_and_texts(checks.check_cluster_uid(UID, UID)) == [
-        (CheckLevel.PASS, f"its UID is the pinned one, {UID}")
+        (CheckLevel.PASS, f"cluster UID matches the pinned UID {UID}")
     ]
 
 
 def test_another_cluster_is_a_failure() -> None:
     (finding,) = checks.check_cluster_uid("another", UID)
     assert finding.level is CheckLevel.FAIL
-    assert "another cluster" in finding.text
+    assert finding.code == "cluster-uid-mismatch"
     assert UID in finding.text
 
 
 def test_unpinned_cluster_warns_with_the_setting_to_add() -> None:
     (finding,) = checks.check_cluster_uid(UID, None)
-    assert (finding.level, finding.remedy) == (CheckLevel.WARN, f"stressor_cluster_uid: {UID}")
+    assert (finding.level, finding.remedy) == (CheckLevel.WARN, f"set stressor_cluster_uid: {UID}")
 
 
 @pytest.mark.parametrize("uid", [None, ""])

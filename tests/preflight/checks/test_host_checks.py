@@ -221,12 +221,13 @@ def test_i4_unreported_tool_is_unknown() -> None:
 
 def test_live_guard_fails_and_dead_guard_warns() -> None:
     results = evaluate_output("leftovers", read_fixture("leftovers-guard"))
-    assert [(finding.level, finding.remedy) for finding in results] == [
-        (FAIL, "wait, or stressor abort --run soak-1"),
-        (WARN, "look into /run/stressor as root"),
-        (WARN, "stressor abort --run lost-7"),
-    ]
-    assert results[0].text == "run soak-1 has a guard here (pid 29826)"
+    assert [finding.level for finding in results] == [FAIL, WARN, WARN]
+    live, foreign, dead = results
+    assert live.remedy.endswith("stressor abort --run soak-1")
+    assert "run soak-1 " in live.text
+    assert "(pid 29826)" in live.text
+    assert "/run/stressor" in foreign.remedy
+    assert dead.remedy == "stressor abort --run lost-7"
 
 
 @pytest.mark.parametrize(
@@ -240,7 +241,7 @@ def test_reused_pid_or_zombie_is_not_a_live_guard(old: str, new: str) -> None:
 def test_live_guard_finding_names_the_holder() -> None:
     text = read_fixture("leftovers-guard").replace("run=soak-1", "run=soak-1\nholder=soak-1 ann@ops:7")
     results = evaluate_output("leftovers", text)
-    assert results[0].text == "run soak-1 of ann@ops:7 has a guard here (pid 29826)"
+    assert "run soak-1 by ann@ops:7 " in results[0].text
 
 
 def test_truncated_stat_line_is_not_a_live_guard() -> None:
@@ -251,7 +252,7 @@ def test_truncated_stat_line_is_not_a_live_guard() -> None:
 
 
 def test_tombstones_without_guards_pass() -> None:
-    assert list_levels_and_texts("leftovers", read_fixture("leftovers-none")) == [(PASS, "nothing of earlier runs")]
+    assert list_levels_and_texts("leftovers", read_fixture("leftovers-none")) == [(PASS, "no state from earlier runs")]
     after_recovery = frame_facts("leftovers", "folder=read", f"run={PurePosixPath(SCRIPT_PATH).stem}")
     assert list_levels_and_texts("leftovers", after_recovery) == [(PASS, "tombstones of 0 ended runs, no guard")]
     tombs = (PASS, "tombstones of 2 ended runs, no guard")

@@ -95,7 +95,8 @@ def test_pull_policy_always_warns_even_if_image_is_present() -> None:
 def test_i4_absence_from_possibly_incomplete_list_is_unknown(image: str, listed: int) -> None:
     finding = check_node(image, listed=listed)
     assert (finding.level, finding.unknown) == (CheckLevel.WARN, True)
-    assert f"lists {listed} images" in finding.text
+    assert finding.code == "image-presence-unknown"
+    assert f" {listed} images" in finding.text
 
 
 def test_image_in_a_full_list_passes() -> None:

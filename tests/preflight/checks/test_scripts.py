@@ -36,11 +36,12 @@ def test_a_script_is_clean_posix_sh(name: str) -> None:
 @pytest.mark.parametrize("shell", [shell for shell in SHELLS if shutil.which(shell)])
 def test_script_prints_complete_facts_and_no_errors(shell: str, name: str) -> None:
     argv = [*SHELLS[shell], *SCRIPTS[name][1:]]
-    done = subprocess.run(argv, capture_output=True, text=True, timeout=20)
-    facts = parse_facts(name, done.stdout)
-    assert facts is not None
-    assert (done.stderr, done.returncode) == ("", 0)
-    assert not list(Path("/run").glob(".stressor-preflight.*"))
+    with subprocess.Popen(argv, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as process:
+        stdout, stderr = process.communicate(timeout=20)
+    assert parse_facts(name, stdout) is not None
+    assert (stderr, process.returncode) == ("", 0)
+    # Only this shell's probe file: other tests may be running the same script.
+    assert not Path(f"/run/.stressor-preflight.{process.pid}").exists()
 
 
 @pytest.mark.parametrize("shell", [shell for shell in SHELLS if shutil.which(shell)])
