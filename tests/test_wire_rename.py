@@ -19,18 +19,17 @@ NOT_REPEATABLE = ("status", "abort-unreachable", "diagnose-unreachable", "histor
 WRITER = """
 import sys
 from pathlib import Path
-from stressor import lifeline
+from stressor.lab.simulation.incident import create_incident, to_journal_records
 from stressor.plan.plan_file import read_plan, write_plan
-from stressor.lab.simulation.incident import incident
-from stressor.lab.simulation.incident import records
+from stressor.state.lifeline import read_lifeline, write_lifeline
 
 output = Path(sys.argv[1])
-print(lifeline.write(output, lifeline.read(Path("state/lifeline/lab.json"))).read_text())
+print(write_lifeline(output, read_lifeline(Path("state/lifeline/lab.json"))).read_text())
 write_plan(output / "plan.json", read_plan(Path("plans/report-003.json")))
 print((output / "plan.json").read_text())
-simulation = incident("r1")
+simulation = create_incident("r1")
 simulation.run()
-for record in records(simulation):
+for record in to_journal_records(simulation):
     print(record.kind, record.data)
 """
 

@@ -22,14 +22,14 @@ WHEEL = DIST / f"stressor-{__version__}-py3-none-any.whl"
 PYTHONS = os.environ.get("STRESSOR_PYTHONS", "").split() or ["python3.13", "python3.14"]
 """Names on PATH, or paths. One that is not there fails."""
 HELPS = """
-from stressor.manual import commands
 from stressor.main import stressor
-for one in commands(stressor):
-    stressor.main([*one.command_path.split()[1:], "--help"], "stressor", standalone_mode=False)
+from stressor.manual import walk_commands
+for context in walk_commands(stressor):
+    stressor.main([*context.command_path.split()[1:], "--help"], "stressor", standalone_mode=False)
 """
 FAST = "not lab and not ssh and not slow and not evidence"
 STDLIB_HEAVY_TESTS = (
-    *("tests/contract/kube", "tests/journal", "tests/lifeline", "tests/log"),
+    *("tests/contract/kube", "tests/journal", "tests/state/test_lifeline.py", "tests/common/test_log.py"),
     *("tests/nightly/test_cli.py", "tests/common/test_fs.py"),
 )
 ABORT = "tests/abort/test_cli.py::test_concurrent_and_repeated_aborts_report_clean"

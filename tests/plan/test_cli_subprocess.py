@@ -121,7 +121,10 @@ def test_run_refuses_drifted_plan_without_side_effects(workspace: Workspace) -> 
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("args", "code", "message"),
-    [(("--max-duration", "3m"), 3, "35 s too late"), (("--phases", "warm"), 2, "--phases cannot be changed in a saved plan")],
+    [
+        (("--max-duration", "3m"), 3, "35 s over the limit"),
+        (("--phases", "warm"), 2, "--phases cannot be changed in a saved plan"),
+    ],
 )
 def test_run_validates_options_against_plan(
     workspace: Workspace, args: tuple[str, ...], code: int, message: str
@@ -135,7 +138,7 @@ def test_run_validates_options_against_plan(
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("args", "code", "message"),
-    [(("--max-duration", "3m"), 3, "35 s too late"), (("--phases", "wram"), 2, "did you mean `warm`?")],
+    [(("--max-duration", "3m"), 3, "35 s over the limit"), (("--phases", "wram"), 2, "did you mean `warm`?")],
 )
 def test_run_validates_options_against_phase_file(
     workspace: Workspace, args: tuple[str, ...], code: int, message: str

@@ -56,7 +56,7 @@ def test_unpinned_cluster_warns_with_the_setting_to_add() -> None:
     kube = make_cluster()
     (warning,) = find_problems(kube)
     assert warning.level is CheckLevel.WARN
-    assert warning.remedy == f"stressor_cluster_uid: {kube.get_cluster_uid(deadline_s=1.0)}"
+    assert warning.remedy == f"set stressor_cluster_uid: {kube.get_cluster_uid(deadline_s=1.0)}"
 
 
 def test_another_cluster_than_the_pinned_one_fails() -> None:

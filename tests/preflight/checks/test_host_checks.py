@@ -254,8 +254,10 @@ def test_truncated_stat_line_is_not_a_live_guard() -> None:
 def test_tombstones_without_guards_pass() -> None:
     assert list_levels_and_texts("leftovers", read_fixture("leftovers-none")) == [(PASS, "no state from earlier runs")]
     after_recovery = frame_facts("leftovers", "folder=read", f"run={PurePosixPath(SCRIPT_PATH).stem}")
-    assert list_levels_and_texts("leftovers", after_recovery) == [(PASS, "tombstones of 0 ended runs, no guard")]
-    tombs = (PASS, "tombstones of 2 ended runs, no guard")
+    assert list_levels_and_texts("leftovers", after_recovery) == [
+        (PASS, "no guard running; 0 ended runs left tombstones")
+    ]
+    tombs = (PASS, "no guard running; 2 ended runs left tombstones")
     assert list_levels_and_texts("leftovers", read_fixture("leftovers-tombstones")) == [tombs]
     assert evaluate_single("leftovers", frame_facts("leftovers")).unknown
 
