@@ -196,4 +196,6 @@ def evaluate_nightly_run(
         run.cluster, run.suite, suite_history.too_new, status.acknowledged, status.expired, causes
     )
     context = context.with_unmatched_acks(find_unmatched_acks(history, acks, status.cache))
-    return replace(nightly, run=run, history=history, evaluations=status.evaluations, context=context)
+    return replace(
+        nightly, run=run, history=history, evaluations=status.evaluations, context=context, updates=status.updates
+    )

@@ -2,7 +2,6 @@
 
 import re
 from collections.abc import Iterable, Iterator, Sequence
-from itertools import chain
 from xml.etree import ElementTree
 
 from stressor.common.text import escape_to_ascii, format_compact, format_timestamp
@@ -18,39 +17,31 @@ from stressor.nightly.result import (
     format_run_headline,
     suggest_next_command,
 )
-from stressor.regression.detect import AcknowledgedRegression
 from stressor.regression.render import (
     describe_causes,
-    format_ack_expiry,
+    format_ack_terms,
     format_change_delta,
+    format_change_levels,
+    format_change_since,
     format_change_status,
     format_p_value,
     mark_change_runs,
     render_verdict_reasons,
 )
+from stressor.report.junit import count_cases, render_test_suite
 from stressor.report.markdown import escape_markdown, render_markdown_table
 from stressor.stats.changepoint import ChangePoint, MetricEvaluation, is_open_regression
-
-_JUNIT_COUNTERS = {"failure": "failures", "error": "errors", "skipped": "skipped"}
 
 
 def render_nightly_junit(nightly: NightlyResult) -> str:
     """Render one test suite, with a case for each run and each metric."""
     context = nightly.context
-    suite_name = escape_to_ascii(f"{context.cluster}.{context.suite}" if context.suite else "nightly")
     cases = [_build_run_case(nightly), *_build_rerun_case(nightly), *_build_metric_cases(nightly)]
-    suite = ElementTree.Element("testsuite", name=suite_name, tests=str(len(cases)))
-    for kind, name in _JUNIT_COUNTERS.items():
-        suite.set(name, str(sum(case.find(kind) is not None for case in cases)))
-    suite.set("time", f"{nightly.took_s:.3f}")
+    attributes = {"skipped": count_cases(cases, "skipped"), "time": f"{nightly.took_s:.3f}"}
     if nightly.run is not None:
-        suite.set("timestamp", format_timestamp(nightly.run.started_unix_s).removesuffix("Z"))
-    for case in cases:
-        case.set("classname", suite_name)
-        suite.append(case)
-    root = ElementTree.Element("testsuites", name="stressor nightly")
-    root.append(suite)
-    return ElementTree.tostring(root, encoding="unicode") + "\n"
+        attributes["timestamp"] = format_timestamp(nightly.run.started_unix_s).removesuffix("Z")
+    name = f"{context.cluster}.{context.suite}" if context.suite else "nightly"
+    return render_test_suite("stressor nightly", name, cases, **attributes)
 
 
 def _build_run_case(nightly: NightlyResult) -> ElementTree.Element:
@@ -67,16 +58,10 @@ def _build_run_case(nightly: NightlyResult) -> ElementTree.Element:
 def _build_rerun_case(nightly: NightlyResult) -> Iterator[ElementTree.Element]:
     """An inconclusive rerun is skipped; a stopped one is an error."""
     if nightly.rerun is not None:
-        took = f"{nightly.rerun.took_s:.3f}"
-        case = ElementTree.Element("testcase", name="run once more", time=took)
-        if describe_run_problem(nightly.rerun):
+        case = ElementTree.Element("testcase", name="run once more", time=f"{nightly.rerun.took_s:.3f}")
+        if problem := describe_run_problem(nightly.rerun):
             is_stopped = nightly.combined_run_code != nightly.run_exit_code
-            _add_outcome(
-                case,
-                "error" if is_stopped else "skipped",
-                describe_run_problem(nightly.rerun),
-                format_rerun_headline(nightly),
-            )
+            _add_outcome(case, "error" if is_stopped else "skipped", problem, format_rerun_headline(nightly))
         yield case
 
 
@@ -85,25 +70,16 @@ def _build_metric_cases(nightly: NightlyResult) -> Iterator[ElementTree.Element]
     for name, evaluation in nightly.evaluations.items():
         case = ElementTree.Element("testcase", name=escape_to_ascii(name))
         if evaluation.get_verdict() is Verdict.FAIL:
-            _add_outcome(
-                case,
-                "failure",
-                _describe_regressions(nightly, evaluation),
-                _describe_levels(nightly, name, evaluation),
-                "regression",
-            )
+            regressions = filter(is_open_regression, evaluation.changes)
+            message = ", ".join(format_change_since(nightly.history, change) for change in regressions)
+            _add_outcome(case, "failure", message, _describe_levels(nightly, name, evaluation), "regression")
         elif evaluation.unknown:
             _add_outcome(case, "error", evaluation.unknown, nightly.unmeasured.get(name, evaluation.unknown))
         elif name in acknowledged:
-            ack = acknowledged[name].ack
-            _add_outcome(case, "skipped", f"acknowledged until {format_ack_expiry(acknowledged[name])}: {ack.reason}")
+            _add_outcome(case, "skipped", f"acknowledged until {format_ack_terms(acknowledged[name])}")
         elif evaluation.changes:
-            summary = " ".join(
-                map(
-                    str.strip,
-                    render_verdict_reasons(nightly.history, {name: evaluation}, 0, describe_rerun_checks(nightly)),
-                )
-            )
+            reasons = render_verdict_reasons(nightly.history, {name: evaluation}, 0, describe_rerun_checks(nightly))
+            summary = " ".join(map(str.strip, reasons))
             output = escape_to_ascii(summary or _describe_levels(nightly, name, evaluation))
             ElementTree.SubElement(case, "system-out").text = output
         yield case
@@ -131,25 +107,12 @@ def _add_outcome(case: ElementTree.Element, kind: str, message: str, text: str =
         element.text = escape_to_ascii(text)
 
 
-def _describe_regressions(nightly: NightlyResult, evaluation: MetricEvaluation) -> str:
-    changes = [change for change in evaluation.changes if is_open_regression(change)]
-    since = (format_timestamp(nightly.history.runs[change.first_after].at_s) for change in changes)
-    return ", ".join(
-        f"{format_change_delta(change)} since {start}" for change, start in zip(changes, since, strict=True)
-    )
-
-
 def _describe_levels(nightly: NightlyResult, name: str, evaluation: MetricEvaluation) -> str:
-    runs = nightly.history.runs
-    lines = (
-        (
-            f"{name}: {format_compact(change.before)} -> {format_compact(change.after)} between"
-            f" {runs[change.last_before].name} and {runs[change.first_after].name}",
-            *describe_causes(nightly.context, name, change),
-        )
-        for change in evaluation.changes
-    )
-    return "; ".join(chain.from_iterable(lines))
+    runs, parts = nightly.history.runs, []
+    for change in evaluation.changes:
+        between = f"between {runs[change.last_before].name} and {runs[change.first_after].name}"
+        parts += [f"{name}: {format_change_levels(change)} {between}", *describe_causes(nightly.context, name, change)]
+    return "; ".join(parts)
 
 
 # Markdown, for a CI step summary, an issue or a chat.
@@ -191,9 +154,8 @@ def _render_markdown_lines(nightly: NightlyResult) -> Iterator[str]:
     yield from _render_rerun(nightly)
     yield from _render_summary_table(nightly)
     yield from _render_unevaluated(nightly)
-    for name, evaluation in sorted(
-        nightly.evaluations.items(), key=lambda item: not _has_open_regression(item[1].changes)
-    ):
+    worst_first = sorted(nightly.evaluations.items(), key=lambda item: item[1].get_verdict() is not Verdict.FAIL)
+    for name, evaluation in worst_first:
         if evaluation.changes:
             yield from ("", f"### {escape_markdown(name)}", "")
             yield from render_markdown_table(_RUN_COLUMNS, _build_run_rows(nightly, name, evaluation.changes), str)
@@ -213,39 +175,29 @@ def _render_rerun(nightly: NightlyResult) -> Iterator[str]:
     )
 
 
-def _has_open_regression(changes: Sequence[ChangePoint]) -> bool:
-    return any(map(is_open_regression, changes))
-
-
 def _render_summary_table(nightly: NightlyResult) -> Iterator[str]:
     changes = [(name, change) for name, entry in nightly.evaluations.items() for change in entry.changes]
     rows = [
         _build_change_row(nightly, name, change, format_change_status(change))
         for name, change in sorted(changes, key=lambda entry: not is_open_regression(entry[1]))
     ]
-    rows += [_build_acknowledged_row(nightly, entry, "acknowledged until") for entry in nightly.context.acknowledged]
+    rows += [
+        _build_change_row(nightly, entry.metric, entry.change, f"acknowledged until {format_ack_terms(entry)}")
+        for entry in nightly.context.acknowledged
+    ]
     if rows:
         yield ""
         yield from render_markdown_table(_SUMMARY_COLUMNS, rows)
     if nightly.context.expired:
         yield ""
     for entry in nightly.context.expired:
-        yield f"- {escape_markdown(entry.metric)} was acknowledged until {format_ack_expiry(entry)}: {escape_markdown(entry.ack.reason)}"
+        yield f"- {escape_markdown(entry.metric)} was acknowledged until {escape_markdown(format_ack_terms(entry))}"
 
 
 def _build_change_row(nightly: NightlyResult, name: str, change: ChangePoint, state: str) -> tuple[str, ...]:
     levels = (format_compact(change.before), format_compact(change.after))
     when = format_timestamp(nightly.history.runs[change.first_after].at_s)
     return (name, *levels, format_change_delta(change), format_p_value(change.p), when, state)
-
-
-def _build_acknowledged_row(nightly: NightlyResult, regression: AcknowledgedRegression, state: str) -> tuple[str, ...]:
-    return _build_change_row(
-        nightly,
-        regression.metric,
-        regression.change,
-        f"{state} {format_ack_expiry(regression)}: {regression.ack.reason}",
-    )
 
 
 def _render_unevaluated(nightly: NightlyResult) -> Iterator[str]:

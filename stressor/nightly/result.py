@@ -1,6 +1,6 @@
 """The result of a nightly run: its measurements, their evaluation against the history, and one exit code."""
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -11,7 +11,7 @@ from stressor.errors import COMPLETED_CODES, NOT_STARTED_CODES, SIGNAL_EXIT_BASE
 from stressor.history.model import StoredRun
 from stressor.history.render import count_valid_measurements
 from stressor.regression import render as regression_render
-from stressor.regression.detect import RerunOutcome
+from stressor.regression.detect import RegressionUpdate, RerunOutcome
 from stressor.regression.model import RunHistory
 from stressor.regression.render import EMPTY_CONTEXT, RegressionContext
 from stressor.stats.changepoint import MetricEvaluation
@@ -48,8 +48,9 @@ class NightlyResult:
     """The result of a nightly run.
 
     `run_id` is empty if the run did not report one. `run` is None if it was not stored; `problem` may say why.
-    `evaluations` and `context` describe `history`, which ends with this run. `rerun` has no history. `unmeasured` maps
-    each Prometheus metric without a value to the reason.
+    `evaluations`, `context` and `updates` describe `history`, which ends with this run. They are computed once; reports
+    and notifications only format them. `rerun` has no history. `unmeasured` maps each Prometheus metric without a
+    value to the reason.
     """
 
     run_exit_code: int
@@ -60,6 +61,7 @@ class NightlyResult:
     history: RunHistory = field(default_factory=lambda: RunHistory((), {}))
     evaluations: Mapping[str, MetricEvaluation] = field(default_factory=dict)
     context: RegressionContext = EMPTY_CONTEXT
+    updates: Sequence[RegressionUpdate] = ()
     rerun: "NightlyResult | None" = None
     rerun_checks: Mapping[str, RerunCheck] = field(default_factory=dict)
     unmeasured: Mapping[str, str] = field(default_factory=dict)
@@ -104,12 +106,8 @@ def describe_run_problem(nightly: NightlyResult) -> str:
 
 def describe_missing_values(nightly: NightlyResult) -> Iterator[str]:
     """Yield each reason for a missing Prometheus value once, with its metrics."""
-    by_reason: dict[str, list[str]] = {}
-    for name, reason in nightly.unmeasured.items():
-        by_reason.setdefault(reason, []).append(name)
-    for reason, names in by_reason.items():
-        subject = ", ".join(names) if len(names) <= regression_render.MAX_NAMED_METRICS else f"{len(names)} metrics"
-        yield f"{subject}: {reason}"
+    for reason, subjects in regression_render.group_metrics_by_reason(nightly.unmeasured).items():
+        yield f"{', '.join(subjects)}: {reason}"
 
 
 def _was_killed(nightly: NightlyResult) -> bool:
@@ -137,8 +135,7 @@ def _format_headline(nightly: NightlyResult, summary: str) -> str:
 
 def format_rerun_headline(nightly: NightlyResult) -> str:
     """Summarise the rerun in one line; "" if there was none."""
-    summary = "suspected phases only"
-    return "" if nightly.rerun is None else _format_headline(nightly.rerun, summary)
+    return "" if nightly.rerun is None else _format_headline(nightly.rerun, "suspected phases only")
 
 
 def describe_rerun_checks(nightly: NightlyResult) -> dict[str, str]:

@@ -1,6 +1,6 @@
 """Evaluate a run history: unacknowledged regressions, changes that are new in the latest run, and reruns."""
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from hashlib import blake2b
@@ -101,17 +101,31 @@ class UnmatchedAck:
 
 
 @dataclass(frozen=True, slots=True)
+class RegressionUpdate:
+    """A regression that the latest run first suspects, confirms or resolves, or whose ack has just expired."""
+
+    metric: str
+    change: ChangePoint
+    expired: Ack | None = None
+
+
+_UPDATE_ORDER = (ChangeStatus.CONFIRMED, ChangeStatus.SUSPECT, ChangeStatus.RESOLVED)
+
+
+@dataclass(frozen=True, slots=True)
 class RegressionStatus:
     """The state of a history after its latest run.
 
     `evaluations` has only the changes to report: suspected or unacknowledged regressions, and resolutions and
-    improvements that are new in the latest run. `cache` has the full evaluations for the next run.
+    improvements that are new in the latest run. `cache` has the full evaluations for the next run. `updates` are what
+    to notify, confirmed first and resolved last.
     """
 
     evaluations: Mapping[str, MetricEvaluation]
     acknowledged: tuple[AcknowledgedRegression, ...] = ()
     expired: tuple[AcknowledgedRegression, ...] = ()
     cache: Mapping[str, CachedEvaluation] = field(default_factory=dict)
+    updates: tuple[RegressionUpdate, ...] = ()
 
 
 def evaluate_regressions(
@@ -124,6 +138,7 @@ def evaluate_regressions(
     evaluations: dict[str, MetricEvaluation] = {}
     acknowledged: list[AcknowledgedRegression] = []
     new_cache: dict[str, CachedEvaluation] = {}
+    new_regressions: list[RegressionUpdate] = []
     for name, metric in history.metrics.items():
         points = get_data_points(history, metric)
         previous = detect_changes_cached(points[:-1], metric.rules, cache.get(name))
@@ -133,18 +148,34 @@ def evaluate_regressions(
         acknowledged += (
             AcknowledgedRegression(name, current.changes[index], ack) for index, ack in matched_acks.items()
         )
-        reportable = (
+        reportable = tuple(
             entry
             for index, entry in enumerate(current.changes)
             if _is_reportable(entry, previous.changes) and not _is_ack_active(matched_acks.get(index), history)
         )
-        evaluations[name] = replace(current, changes=tuple(reportable))
-    return RegressionStatus(
-        evaluations,
-        tuple(entry for entry in acknowledged if _is_ack_active(entry.ack, history)),
-        tuple(entry for entry in acknowledged if not _is_ack_active(entry.ack, history)),
-        new_cache,
-    )
+        evaluations[name] = replace(current, changes=reportable)
+        new_regressions += (
+            RegressionUpdate(name, entry)
+            for entry in reportable
+            if entry.regression and _is_new_change(entry, previous.changes)
+        )
+    active = tuple(entry for entry in acknowledged if _is_ack_active(entry.ack, history))
+    expired = tuple(entry for entry in acknowledged if not _is_ack_active(entry.ack, history))
+    return RegressionStatus(evaluations, active, expired, new_cache, _list_updates(history, new_regressions, expired))
+
+
+def _list_updates(
+    history: RunHistory, new_regressions: Sequence[RegressionUpdate], expired: Sequence[AcknowledgedRegression]
+) -> tuple[RegressionUpdate, ...]:
+    """Add the open regressions whose ack was still active at the previous run. Each change appears once."""
+    updates = {
+        (entry.metric, entry.change.first_after): RegressionUpdate(entry.metric, entry.change, entry.ack)
+        for entry in expired
+        if is_open_regression(entry.change) and history.runs[-2].at_s < entry.ack.until_s
+    }
+    for update in new_regressions:
+        updates.setdefault((update.metric, update.change.first_after), update)
+    return tuple(sorted(updates.values(), key=lambda update: _UPDATE_ORDER.index(update.change.status)))
 
 
 def find_unmatched_acks(
@@ -169,10 +200,10 @@ def _is_ack_active(ack: Ack | None, history: RunHistory) -> bool:
 
 def _is_reportable(change: ChangePoint, previous: Sequence[ChangePoint]) -> bool:
     is_unresolved = change.regression and change.status is not ChangeStatus.RESOLVED
-    return is_unresolved or is_new_change(change, previous)
+    return is_unresolved or _is_new_change(change, previous)
 
 
-def is_new_change(change: ChangePoint, previous: Sequence[ChangePoint]) -> bool:
+def _is_new_change(change: ChangePoint, previous: Sequence[ChangePoint]) -> bool:
     """Return whether the change or its status is new since `previous`. Its position may have moved by one run."""
     return not any(
         (earlier.status, earlier.regression) == (change.status, change.regression)
@@ -205,59 +236,11 @@ def _find_acked_change(changes: Sequence[ChangePoint], run: int) -> int | None:
     return None if position is None or changes[position].status is ChangeStatus.RESOLVED else position
 
 
-# Status transitions, so that each is notified once.
-
-
-@dataclass(frozen=True, slots=True)
-class RegressionUpdate:
-    """A regression that the latest run first suspects, confirms or resolves, or whose ack has just expired."""
-
-    metric: str
-    change: ChangePoint
-    expired: Ack | None = None
-
-
-def find_regression_updates(
-    history: RunHistory, evaluations: Mapping[str, MetricEvaluation], expired: Sequence[AcknowledgedRegression]
-) -> tuple[RegressionUpdate, ...]:
-    """Return the updates, confirmed first and resolved last. The arguments come from `RegressionStatus`."""
-    updates = {(update.metric, update.change.first_after): update for update in _find_newly_expired(history, expired)}
-    for name, change in _find_new_regressions(history, evaluations):
-        updates.setdefault((name, change.first_after), RegressionUpdate(name, change))
-    return tuple(sorted(updates.values(), key=_rank_update))
-
-
-def _rank_update(update: RegressionUpdate) -> int:
-    order = (ChangeStatus.CONFIRMED, ChangeStatus.SUSPECT, ChangeStatus.RESOLVED)
-    return order.index(update.change.status)
-
-
-def _find_newly_expired(history: RunHistory, expired: Sequence[AcknowledgedRegression]) -> Iterator[RegressionUpdate]:
-    """Yield the regressions whose ack was still active at the previous run."""
-    earlier_s = [run.at_s for run in history.runs[-2:-1]]
-    for regression in expired:
-        if is_open_regression(regression.change) and any(at_s < regression.ack.until_s for at_s in earlier_s):
-            yield RegressionUpdate(regression.metric, regression.change, regression.ack)
-
-
-def _find_new_regressions(
-    history: RunHistory, evaluations: Mapping[str, MetricEvaluation]
-) -> Iterator[tuple[str, ChangePoint]]:
-    """Re-evaluate without the latest run, but only the metrics that have a regression."""
-    for name, evaluation in evaluations.items():
-        regressions = [change for change in evaluation.changes if change.regression]
-        if not regressions:
-            continue
-        metric = history.metrics[name]
-        previous = detect_changes(get_data_points(history, metric)[:-1], metric.rules).changes
-        yield from ((name, change) for change in regressions if is_new_change(change, previous))
-
-
 # Reruns of a suspected phase.
 #
 # A rerun shares the conditions of its night, such as a neighbour's backup or a failing disk. So it cannot confirm a
-# change, and is not a separate data point (Hurlbert, "Pseudoreplication and the design of ecological field experiments",
-# 1984). It can refute one: a lasting change would still be there an hour later.
+# change, and is not a separate data point (Hurlbert, "Pseudoreplication and the design of ecological field
+# experiments", 1984). It can refute one: a lasting change would still be there an hour later.
 
 RERUN_SUITE_SUFFIX = "-again"
 """Reruns are stored as a separate suite."""

@@ -123,14 +123,13 @@ def render_changepoints_body(
     if context.too_new:
         reason = f"fewer than {MIN_DATA_POINTS} runs have measured them"
         yield from format_row("TOO NEW", f"{len(context.too_new)} metrics: {reason}")
-    for regression in context.acknowledged:
-        yield from format_row(
-            "ACKED",
-            f"{describe_acknowledged(history, regression)}; until {format_ack_expiry(regression)}: {regression.ack.reason}",
-        )
-    for regression in context.expired:
-        until = f"was acknowledged until {format_ack_expiry(regression)}: {regression.ack.reason}"
-        yield from format_row("EXPIRED", f"{describe_acknowledged(history, regression)}; {until}")
+    for label, regressions, state in (
+        ("ACKED", context.acknowledged, "until"),
+        ("EXPIRED", context.expired, "was acknowledged until"),
+    ):
+        for regression in regressions:
+            subject = f"{regression.metric} {format_change_since(history, regression.change)}"
+            yield from format_row(label, f"{subject}; {state} {format_ack_terms(regression)}")
     for entry in context.unmatched_acks:
         yield from format_row("UNMATCHED", _describe_unmatched_ack(history, entry))
     yield from _list_skipped_values(history, evaluations, since)
@@ -170,23 +169,32 @@ def _list_skipped_values(history: RunHistory, results: Evaluations, since: int) 
 
 
 def _render_unknown_metrics(evaluations: Evaluations) -> Iterator[str]:
-    """Name each metric, or give a count if many share a reason."""
-    by_reason: dict[str, list[str]] = {}
-    for name, evaluation in evaluations.items():
-        if evaluation.unknown:
-            by_reason.setdefault(evaluation.unknown, []).append(name)
-    for reason, names in by_reason.items():
-        subjects = names if len(names) <= MAX_NAMED_METRICS else [f"{len(names)} metrics"]
-        for name in subjects:
-            yield from format_row("UNKNOWN", f"{name}: {reason}")
+    reasons = {name: evaluation.unknown for name, evaluation in evaluations.items() if evaluation.unknown}
+    for reason, subjects in group_metrics_by_reason(reasons).items():
+        for subject in subjects:
+            yield from format_row("UNKNOWN", f"{subject}: {reason}")
 
 
-def describe_acknowledged(history: RunHistory, regression: AcknowledgedRegression) -> str:
-    when = format_timestamp(history.runs[regression.change.first_after].at_s)
-    return f"{regression.metric} {format_change_delta(regression.change)} since {when}"
+def group_metrics_by_reason(reasons: Mapping[str, str]) -> dict[str, list[str]]:
+    """Map each reason to the names of its metrics, or to their count if there are many."""
+    groups: dict[str, list[str]] = {}
+    for name, reason in reasons.items():
+        groups.setdefault(reason, []).append(name)
+    return {
+        key: names if len(names) <= MAX_NAMED_METRICS else [f"{len(names)} metrics"] for key, names in groups.items()
+    }
 
 
-def format_ack_expiry(regression: AcknowledgedRegression) -> str:
+def format_change_since(history: RunHistory, change: ChangePoint) -> str:
+    return f"{format_change_delta(change)} since {format_timestamp(history.runs[change.first_after].at_s)}"
+
+
+def format_ack_terms(regression: AcknowledgedRegression) -> str:
+    """Return the ack's expiry date and reason."""
+    return f"{_format_ack_expiry(regression)}: {regression.ack.reason}"
+
+
+def _format_ack_expiry(regression: AcknowledgedRegression) -> str:
     return format_timestamp(regression.ack.until_s)[:10]
 
 
@@ -244,9 +252,8 @@ def _select_runs_around(metric: MetricSeries, changes: Sequence[ChangePoint]) ->
 
 def _render_change_details(history: RunHistory, change: ChangePoint) -> Iterator[str]:
     last, first = history.runs[change.last_before], history.runs[change.first_after]
-    levels = f"{format_compact(change.before)} -> {format_compact(change.after)}"
     between = f"between {format_timestamp(last.at_s)} and {format_timestamp(first.at_s)}"
-    yield from format_item(f"{levels} {between}, p {format_p_value(change.p)}")
+    yield from format_item(f"{format_change_levels(change)} {between}, p {format_p_value(change.p)}")
     skipped = change.first_after - change.last_before - 1
     if skipped:
         yield from format_item(f"runs between them without a valid value: {skipped}", 4)
@@ -295,6 +302,10 @@ def format_change_status(change: ChangePoint) -> str:
     if change.regression:
         return str(change.status)
     return "better" if change.status is ChangeStatus.CONFIRMED else "better?"
+
+
+def format_change_levels(change: ChangePoint) -> str:
+    return f"{format_compact(change.before)} -> {format_compact(change.after)}"
 
 
 def format_change_delta(change: ChangePoint) -> str:
@@ -383,7 +394,7 @@ def _profiles_to_dict(context: RegressionContext, name: str, change: ChangePoint
 
 
 def _acknowledged_to_dict(history: RunHistory, regression: AcknowledgedRegression) -> dict[str, Any]:
-    ack_fields = {"reason": regression.ack.reason, "expires": format_ack_expiry(regression)}
+    ack_fields = {"reason": regression.ack.reason, "expires": _format_ack_expiry(regression)}
     return {
         "metric": regression.metric,
         **ack_fields,

@@ -1,5 +1,6 @@
 """JUnit. A breached limit is a failure; an unknown result is an error, never a pass."""
 
+from collections.abc import Sequence
 from xml.etree import ElementTree
 
 from stressor.common.results import PhaseResult
@@ -10,20 +11,29 @@ from stressor.report.model import RunReport
 from stressor.report.scorecard import list_all_phases
 
 _JUNIT_ELEMENTS = {Verdict.FAIL: "failure", Verdict.UNKNOWN: "error"}
+_COUNTERS = {"failure": "failures", "error": "errors"}
 
 
 def render_junit_report(report: RunReport) -> str:
     """Render one test suite, with a case for the run and for each phase."""
-    suite_name = escape_to_ascii(f"{report.cluster or '?'}.{report.suite or '?'}")
     cases = [_build_run_case(report), *map(_build_phase_case, list_all_phases(report))]
-    root = ElementTree.Element("testsuites", name="stressor run")
-    suite = ElementTree.SubElement(root, "testsuite", name=suite_name, tests=str(len(cases)))
-    for kind in _JUNIT_ELEMENTS.values():
-        suite.set(f"{kind}s", str(sum(case.find(kind) is not None for case in cases)))
+    return render_test_suite("stressor run", f"{report.cluster or '?'}.{report.suite or '?'}", cases)
+
+
+def render_test_suite(title: str, name: str, cases: Sequence[ElementTree.Element], **attributes: str) -> str:
+    """Render a JUnit document with one suite, which has `attributes` after its counts."""
+    root = ElementTree.Element("testsuites", name=title)
+    suite = ElementTree.SubElement(root, "testsuite", name=escape_to_ascii(name), tests=str(len(cases)))
+    suite.attrib |= {counter: count_cases(cases, kind) for kind, counter in _COUNTERS.items()} | attributes
     for case in cases:
-        case.set("classname", suite_name)
+        case.set("classname", escape_to_ascii(name))
         suite.append(case)
     return ElementTree.tostring(root, encoding="unicode") + "\n"
+
+
+def count_cases(cases: Sequence[ElementTree.Element], kind: str) -> str:
+    """Count the cases that have an element of this kind, as an attribute value."""
+    return str(sum(case.find(kind) is not None for case in cases))
 
 
 def _build_run_case(report: RunReport) -> ElementTree.Element:

@@ -367,18 +367,17 @@ def get_phase_spans(journal: Journal) -> tuple[TimeSpan, ...]:
 
     A phase without load has a `problem` instead.
     """
-    return tuple(_iter_spans(journal))
+    started = {span.name: span for span in list_load_spans(journal)}
+    return tuple(
+        started.get(result.phase) or TimeSpan(result.phase, 0.0, 0.0, result.measured)
+        for result in evaluate_phases(journal)
+    )
 
 
-def _iter_spans(journal: Journal) -> Iterator[TimeSpan]:
+def list_load_spans(journal: Journal) -> list[TimeSpan]:
+    """Return the spans of the phases that started, without evaluating them."""
     anchor_unix_s = journal.header.anchor_unix_s if journal.header else 0.0
-    begun = {phase.phase: phase for phase in collect_evidence(journal)}
-    for result in evaluate_phases(journal):
-        phase = begun.get(result.phase)
-        if phase is None:
-            yield TimeSpan(result.phase, 0.0, 0.0, result.measured)
-        else:
-            yield _get_load_span(phase, anchor_unix_s)
+    return [_get_load_span(phase, anchor_unix_s) for phase in collect_evidence(journal)]
 
 
 def _get_load_span(phase: PhaseEvidence, anchor_unix_s: float) -> TimeSpan:

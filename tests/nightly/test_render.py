@@ -34,7 +34,7 @@ def build_nightly_result(last: int, acks: Iterable[Ack] = (), code: int = 0, ext
     status = evaluate_regressions(history, tuple(acks))
     causes = {(CPU, 26): diff_runs(runs[25], runs[26])}
     context = RegressionContext("lab", "nightly", {"density/new_s": 3}, status.acknowledged, status.expired, causes)
-    return NightlyResult(code, 61.5, runs[-1].run, runs[-1], "", history, status.evaluations, context)
+    return NightlyResult(code, 61.5, runs[-1].run, runs[-1], "", history, status.evaluations, context, status.updates)
 
 
 def _build_metric(runs: Iterable[StoredRun], index: int) -> MetricSeries:

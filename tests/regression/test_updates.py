@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 
-from stressor.regression.detect import Ack, evaluate_regressions, find_regression_updates
+from stressor.regression.detect import Ack, evaluate_regressions
 from stressor.regression.model import HistoryRun, MetricSeries, RunHistory
 from stressor.stats.changepoint import DetectionRules, WorseDirection
 from tests.support.regression_history import CPU, FIXED, OUTLIER, READY, SLOWER, iter_nightly_runs
@@ -15,9 +15,7 @@ def list_updates(acks: Sequence[Ack] = ()) -> list[tuple[int, str, str]]:
     """Replay the kubelet upgrade history run by run."""
     updates = []
     for last in range(12, LAST):
-        history = _build_history(last)
-        status = evaluate_regressions(history, acks)
-        for update in find_regression_updates(history, status.evaluations, status.expired):
+        for update in evaluate_regressions(_build_history(last), acks).updates:
             status_name = "expired" if update.expired else str(update.change.status)
             updates.append((last, update.metric, status_name))
     return updates
@@ -66,5 +64,5 @@ def test_confirmed_regressions_come_first() -> None:
         tuple(HistoryRun(index * DAY_S) for index in range(30)),
         {name: MetricSeries(entry, rules) for name, entry in values.items()},
     )
-    updates = find_regression_updates(history, evaluate_regressions(history, ()).evaluations, ())
+    updates = evaluate_regressions(history, ()).updates
     assert [(item.metric, item.change.status) for item in updates] == [("b", "confirmed"), ("a", "suspect")]

@@ -11,7 +11,9 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import StrEnum
 
-from stressor.common.text import SCHEMA_VERSION, escape_to_ascii, format_compact, format_timestamp
+from stressor.common.text import SCHEMA_VERSION, escape_to_ascii, format_timestamp
+from stressor.history.ingest import build_stored_run
+from stressor.history.model import StoredRun
 from stressor.journal.reader import Journal
 from stressor.nightly.render import SAFE_URL
 from stressor.nightly.result import (
@@ -21,11 +23,10 @@ from stressor.nightly.result import (
     is_load_possibly_alive,
     suggest_next_command,
 )
-from stressor.regression.detect import RegressionUpdate, find_regression_updates
+from stressor.regression.detect import RegressionUpdate
 from stressor.regression.model import HistoryRun
-from stressor.regression.render import describe_causes, format_change_delta, format_p_value
-from stressor.report.builder import build_report
-from stressor.report.phases import get_phase_spans
+from stressor.regression.render import describe_causes, format_change_delta, format_change_levels, format_p_value
+from stressor.report.phases import list_load_spans
 from stressor.stats.changepoint import ChangeStatus
 
 MAX_METRIC_NOTIFICATIONS = 10
@@ -75,28 +76,23 @@ class Notification:
     change: Mapping[str, object] = field(default_factory=dict)
 
 
-def build_notifications(nightly: NightlyResult, command_line: str, build_url: str) -> tuple[Notification, ...]:
+def build_notifications(nightly: NightlyResult, command_line: str, build_url: str) -> list[Notification]:
     """Return the notifications of a nightly run; usually none.
 
     `command_line` is the only thing that identifies a refused run. `build_url` is this run's CI job.
     """
-    return tuple(_iter_notifications(nightly, command_line, build_url))
-
-
-def _iter_notifications(nightly: NightlyResult, command_line: str, build_url: str) -> Iterator[Notification]:
+    notifications = []
     if describe_run_problem(nightly):
         event = NotificationEvent.LOAD_MAY_BE_ALIVE if is_load_possibly_alive(nightly) else NotificationEvent.UNMEASURED
         command = suggest_next_command(nightly)
         lines = (format_run_headline(nightly), f"next: {command}" if command else "", f"arguments: {command_line}")
-        yield Notification(event, tuple(filter(None, lines)), build_url)
-    updates = find_regression_updates(nightly.history, nightly.evaluations, nightly.context.expired)
-    yield from (_build_metric_notification(nightly, update) for update in updates[:MAX_METRIC_NOTIFICATIONS])
-    if updates[MAX_METRIC_NOTIFICATIONS:]:
-        yield Notification(
-            NotificationEvent.MORE,
-            (f"{len(updates[MAX_METRIC_NOTIFICATIONS:])} more: run stressor changepoints",),
-            build_url,
-        )
+        notifications.append(Notification(event, tuple(filter(None, lines)), build_url))
+    shown, omitted = nightly.updates[:MAX_METRIC_NOTIFICATIONS], nightly.updates[MAX_METRIC_NOTIFICATIONS:]
+    notifications += (_build_metric_notification(nightly, update) for update in shown)
+    if omitted:
+        summary = f"{len(omitted)} more: run stressor changepoints"
+        notifications.append(Notification(NotificationEvent.MORE, (summary,), build_url))
+    return notifications
 
 
 def _build_metric_notification(nightly: NightlyResult, update: RegressionUpdate) -> Notification:
@@ -105,7 +101,7 @@ def _build_metric_notification(nightly: NightlyResult, update: RegressionUpdate)
     resolving_run = None if change.resolved_by is None else runs[change.resolved_by]
     event = NotificationEvent.EXPIRED if update.expired else _EVENTS[change.status]
     lines = (
-        f"{update.metric} {format_change_delta(change)}: {format_compact(change.before)} -> {format_compact(change.after)}",
+        f"{update.metric} {format_change_delta(change)}: {format_change_levels(change)}",
         f"since run {_format_run(first)}, p {format_p_value(change.p)}",
         *_describe_update(nightly, update, resolving_run),
     )
@@ -226,24 +222,23 @@ class AnnotationRegion:
     text: str
 
 
-def build_annotation_regions(journal: Journal) -> tuple[AnnotationRegion, ...]:
-    """Return one region for the run and one for each phase's load; none if the journal has no times."""
-    return tuple(_iter_regions(journal))
+def build_annotation_regions(journal: Journal, run: StoredRun | None = None) -> tuple[AnnotationRegion, ...]:
+    """Return one region for the run and one for each phase's load; none if the journal has no times.
 
-
-def _iter_regions(journal: Journal) -> Iterator[AnnotationRegion]:
-    header, report = journal.header, build_report(journal)
-    if header is None or report.last_s is None:
-        return
-    code = "no exit code" if report.exit_code is None else f"exit code {report.exit_code}"
-    title = f"stressor run {header.run}: suite {header.suite} on {header.cluster}"
-    end_unix_s = header.anchor_unix_s + report.last_s
-    yield AnnotationRegion("", header.anchor_unix_s, end_unix_s, f"{title}, {code}")
-    verdicts = {phase.phase: phase.verdict for phase in report.phases}
-    for span in get_phase_spans(journal):
+    `run` is the journal's evaluation, if the caller already has it.
+    """
+    if journal.header is None or not journal.records:
+        return ()
+    run, start_unix_s = run or build_stored_run(journal), journal.header.anchor_unix_s
+    code = "no exit code" if run.exit_code is None else f"exit code {run.exit_code}"
+    title = f"stressor run {run.run}: suite {run.suite} on {run.cluster}, {code}"
+    regions = [AnnotationRegion("", start_unix_s, start_unix_s + journal.records[-1].t, title)]
+    verdicts = {phase.phase: phase.verdict for phase in run.phases}
+    for span in list_load_spans(journal):
         if not span.problem:
-            text = f"phase {span.name} of run {header.run}: {verdicts.get(span.name, 'unknown')}"
-            yield AnnotationRegion(span.name, span.from_unix_s, span.to_unix_s, text)
+            text = f"phase {span.name} of run {run.run}: {verdicts.get(span.name, 'unknown')}"
+            regions.append(AnnotationRegion(span.name, span.from_unix_s, span.to_unix_s, text))
+    return tuple(regions)
 
 
 def render_annotation(region: AnnotationRegion, cluster: str) -> bytes:

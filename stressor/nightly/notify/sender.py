@@ -3,6 +3,7 @@
 Nothing here can stop, delay or fail a run: errors become warnings.
 """
 
+import itertools
 import os
 import re
 import shlex
@@ -16,18 +17,21 @@ from email.utils import parsedate_to_datetime
 from functools import partial
 from http import HTTPStatus
 from pathlib import Path
+from typing import NoReturn
 
 import click
+from tenacity import RetryCallState, Retrying, retry_if_result
 
 from stressor.common.ci import detect_ci_job
 from stressor.common.concurrency import Deadline
 from stressor.errors import RemoteError, StressorError
+from stressor.history.model import StoredRun
 from stressor.journal.reader import read_journal
 from stressor.net.client import WebClient
+from stressor.net.http import HttpResponse
 from stressor.nightly.notify import messages
 from stressor.nightly.notify.alertmanager import AlertmanagerClient, silence_alerts
 from stressor.nightly.notify.config import NotifyConfig, WebhookFormat, load_notify_config
-from stressor.nightly.notify.messages import build_annotation_regions, render_annotation
 from stressor.nightly.result import NightlyResult, is_load_possibly_alive
 from stressor.run.child_process import print_warning
 from stressor.state.lifeline import get_journal_path, get_runs_dir, get_state_dir
@@ -106,24 +110,42 @@ class _BatchSender:
     def _send_body(self, body: bytes) -> str:
         """Post one message and return why it failed, or an empty string. A 429 is retried while
         the budget allows, a 5xx once."""
-        web = self._batch.web
-        has_retried_server_error = False
-        while (left_s := self._deadline.remaining_s()) > 0:
-            try:
-                response = web.post(self._batch.path, body, min(POST_TIMEOUT_S, left_s))
-            except RemoteError as error:
-                return str(error).removeprefix(web.name).lstrip(": ")
-            problem = _describe_status(response.status)
-            if response.status >= 500 and not has_retried_server_error:
-                has_retried_server_error = True
-            elif response.status != HTTPStatus.TOO_MANY_REQUESTS:
-                return problem
-            wait_s = max(MIN_POST_INTERVAL_S, parse_retry_after(response.retry_after, time.time()))
-            left_s = self._deadline.remaining_s()
-            if wait_s >= left_s:
-                return f"{problem}; a retry must wait {wait_s:.0f} s, and {left_s:.1f} s are left"
-            time.sleep(wait_s)
-        return "timed out"
+        server_errors = itertools.count(1)
+
+        def is_retryable(response: HttpResponse) -> bool:
+            is_rate_limited = response.status == HTTPStatus.TOO_MANY_REQUESTS
+            return is_rate_limited or (response.status >= 500 and next(server_errors) == 1)
+
+        retrying = Retrying(
+            retry=retry_if_result(is_retryable),
+            wait=_compute_retry_wait,
+            stop=lambda state: state.upcoming_sleep >= self._deadline.remaining_s(),
+            sleep=time.sleep,
+            retry_error_callback=self._raise_over_budget,
+        )
+        try:
+            return _describe_status(retrying(self._post_body, body).status)
+        except RemoteError as error:
+            return str(error).removeprefix(self._batch.web.name).lstrip(": ")
+
+    def _post_body(self, body: bytes) -> HttpResponse:
+        if (left_s := self._deadline.remaining_s()) <= 0:
+            raise RemoteError("timed out")
+        return self._batch.web.post(self._batch.path, body, min(POST_TIMEOUT_S, left_s))
+
+    def _raise_over_budget(self, state: RetryCallState) -> NoReturn:
+        budget = f"a retry must wait {state.upcoming_sleep:.0f} s, and {self._deadline.remaining_s():.1f} s are left"
+        raise RemoteError(f"{_describe_status(_get_response(state).status)}; {budget}")
+
+
+def _get_response(state: RetryCallState) -> HttpResponse:
+    assert state.outcome is not None
+    response: HttpResponse = state.outcome.result()
+    return response
+
+
+def _compute_retry_wait(state: RetryCallState) -> float:
+    return max(MIN_POST_INTERVAL_S, parse_retry_after(_get_response(state).retry_after, time.time()))
 
 
 def parse_retry_after(header: str, now_unix_s: float) -> float:
@@ -191,7 +213,8 @@ class Notifier:
         # Do not wait for the disk if load may be alive.
         if self.config.grafana is not None and nightly.run_id and not alive:
             path = get_journal_path(get_state_dir(os.environ), nightly.run_id)
-            batches.append(PostBatch(self.config.grafana, "/api/annotations", partial(_build_annotations, path)))
+            build_bodies = partial(_build_annotations, path, nightly.run)
+            batches.append(PostBatch(self.config.grafana, "/api/annotations", build_bodies))
         for problem in post_batches(batches, URGENT_SEND_BUDGET_S if alive else SEND_BUDGET_S):
             print_notify_message(problem)
 
@@ -202,20 +225,18 @@ class Notifier:
         )
         for hook in hooks if notifications else ():
             if hook.format is WebhookFormat.SLACK:
-                bodies, interval_s = messages.render_slack_messages(nightly, notifications), MIN_POST_INTERVAL_S
+                bodies = messages.render_slack_messages(nightly, notifications)
+                yield PostBatch(hook.web, "", partial(tuple, bodies), MIN_POST_INTERVAL_S)
             else:
-                bodies, interval_s = (
-                    [messages.render_json_notification(nightly, notification) for notification in notifications],
-                    0.0,
-                )
-            yield PostBatch(hook.web, "", partial(tuple, bodies), interval_s)
+                bodies = [messages.render_json_notification(nightly, notification) for notification in notifications]
+                yield PostBatch(hook.web, "", partial(tuple, bodies))
 
 
-def _build_annotations(path: Path) -> Sequence[bytes]:
+def _build_annotations(path: Path, run: StoredRun | None) -> Sequence[bytes]:
     """Return the Grafana annotation bodies for a journal. Raises JournalError."""
     journal = read_journal(path)
     cluster = journal.header.cluster if journal.header else ""
-    return [render_annotation(region, cluster) for region in build_annotation_regions(journal)]
+    return [messages.render_annotation(region, cluster) for region in messages.build_annotation_regions(journal, run)]
 
 
 def print_notify_message(text: str) -> None:

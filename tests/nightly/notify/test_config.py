@@ -117,7 +117,7 @@ annotations:
         "17: `matchers`: add an exact matcher",
         "18: item 1 of `protect`: must be text",
         "19: `token`: No such file or directory",
-        "21: `grafana`: no address: write it like https://server.example:9090",
+        "21: `grafana`: not a valid URL: write it like https://server.example:9090",
         "22: `token`: is a secret: write {file: PATH} or {variable: NAME} instead",
     ]
     assert [item[: len(begin)] for item, begin in zip(messages, expected, strict=True)] == expected

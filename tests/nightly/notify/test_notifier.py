@@ -3,21 +3,33 @@
 import json
 import os
 import signal
+import sys
+import threading
 import time
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
+from types import FrameType
 
 import pytest
 from click.testing import CliRunner, Result
 
+from stressor.history.service import load_run_from_journal
 from stressor.nightly.cli import nightly_command
 from stressor.nightly.notify import sender
 from stressor.nightly.notify.sender import Notifier
-from stressor.nightly.result import NightlyResult
+from stressor.nightly.render import render_nightly_junit, render_nightly_markdown
+from stressor.nightly.result import NightlyResult, render_nightly_json, render_nightly_text
+from stressor.regression.detect import evaluate_regressions
+from stressor.report.phases import evaluate_phases
 from stressor.state.lifeline import get_journal_path
+from stressor.stats.changepoint import detect_changes
+from tests.nightly.test_render import build_nightly_result
 from tests.support.fake_alertmanager import FakeAlertmanager
 from tests.support.http_recorder import HttpRecorder, RecordedRequest, build_response, serve_recorder
 from tests.support.journals import HEADER, build_aborted_run, build_passed_run, encode_journal
+from tests.support.nightly_runs import FIRST_START_S, write_journal
+from tests.support.regression_history import SLOWER
 
 HOOK = """\
 webhooks:
@@ -55,6 +67,43 @@ def test_breach_is_sent_to_chat_and_annotated_in_grafana(folder: Path) -> None:
     assert "arguments: night.yaml --reason 'a b'" in got[2].json["text"]
 
 
+def count_calls(function: Callable[..., object], action: Callable[[], object]) -> int:
+    """Count the calls of `function` during `action`, in any thread and under any imported name."""
+    calls = []
+
+    def record_call(frame: FrameType, event: str, _: object) -> None:
+        if event == "call" and frame.f_code is function.__code__:
+            calls.append(frame.f_code)
+
+    threading.setprofile(record_call)
+    sys.setprofile(record_call)
+    try:
+        action()
+    finally:
+        sys.setprofile(None)
+        threading.setprofile(None)
+    return len(calls)
+
+
+def test_changes_are_detected_once_and_never_while_formatting(folder: Path) -> None:
+    nightly = build_nightly_result(SLOWER + 1)
+    detections = count_calls(detect_changes, lambda: evaluate_regressions(nightly.history, ()))
+    assert detections == 2 * len(nightly.history.metrics), "each metric with and without the latest run"
+    for render in (render_nightly_text, render_nightly_json, render_nightly_junit, render_nightly_markdown):
+        assert count_calls(detect_changes, partial(render, nightly)) == 0
+    with serve_recorder() as box:
+        assert count_calls(detect_changes, partial(build_notifier(folder, box.url).send, nightly, ())) == 0
+    assert box.requests[0].json["text"].count("Regression confirmed") == 2
+
+
+def test_annotations_reuse_the_evaluated_run(folder: Path) -> None:
+    write_journal(folder, HEADER.run, encode_journal(build_passed_run()), FIRST_START_S)
+    nightly = NightlyResult(0, 60.0, HEADER.run, load_run_from_journal(get_journal_path(folder, HEADER.run)))
+    with serve_recorder() as box:
+        assert count_calls(evaluate_phases, partial(build_notifier(folder, box.url).send, nightly, ())) == 0
+    assert box.requests[-1].json["text"] == f"phase disk of run {HEADER.run}: pass"
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("code", [98, 137])
 def test_unproven_load_notifies_only_webhooks_within_urgent_budget(
@@ -87,7 +136,7 @@ def test_unreadable_journal_does_not_block_webhooks(folder: Path, capsys: pytest
 
 def test_unexpected_exception_is_only_a_warning(folder: Path, capsys: pytest.CaptureFixture[str]) -> None:
     with serve_recorder() as box:
-        broken = NightlyResult(0, 60.0, evaluations={"no such metric": None})  # type: ignore[dict-item]
+        broken = NightlyResult(0, 60.0, updates=[None])  # type: ignore[list-item]
         build_notifier(folder, box.url).send(broken, ())
     assert capsys.readouterr().err == "NOTIFY  some notifications were not sent: AttributeError\n"
 
