@@ -9,15 +9,15 @@ from pathlib import Path
 
 import click
 
-from stressor.cluster import connect as cluster_connect
 from stressor.cluster.config_collector import ConfigCollector
-from stressor.cluster.connect import load_inventory_kubeconfig
+from stressor.cluster.connect import fetch_hostname_labels, load_inventory_kubeconfig
 from stressor.cluster.identity import verify_cluster_identity
 from stressor.cluster.lifeline_update import publish_lifeline
 from stressor.cluster.lock import verify_hosts_unlocked
+from stressor.common.log import Logger, TextStream
 from stressor.common.process import print_stderr
 from stressor.common.text import format_row
-from stressor.config import cli as config_cli
+from stressor.config.cli import get_global_flags, start_logging
 from stressor.config.settings import resolve_settings
 from stressor.controller.dependencies import ResumedRun
 from stressor.controller.effects import Finish
@@ -84,10 +84,11 @@ class RunOptions:
 def run_suite(options: RunOptions) -> int:
     """Return the run's exit code. Raises ConfigError, Refused or LockHeld before anything is started."""
     screen = NonBlockingStream(sys.stderr)
-    request, source = _prepare_request(options, screen)
+    with _start_logging(sys.stderr) as log:
+        request, source = _prepare_request(options, screen, log)
     name, length_s = request.plan.run, request.plan.deadline_s
     finish, recovery = _execute_with_display(request, screen, plain=options.plain)
-    finish, report = evaluate_run(name, finish, length_s=length_s)
+    finish, phases = evaluate_run(name, finish, length_s=length_s)
     journal = get_journal_path(get_state_dir(os.environ), name)
     if not record_verdict(journal, finish):
         screen.write(f"WARNING  could not write the verdict to {journal}; check its disk\n")
@@ -95,10 +96,14 @@ def run_suite(options: RunOptions) -> int:
         with contextlib.suppress(OSError):
             click.echo(fetch_json_report(name, finish, length_s=length_s), nl=False)
     screen.write(
-        "\n".join([*render_run_summary(name, finish, recovery, report, build_resume_command(name, source)), ""])
+        "\n".join([*render_run_summary(name, finish, recovery, phases, build_resume_command(name, source)), ""])
     )
     screen.drain()
     return finish.exit_code
+
+
+def _start_logging(screen: TextStream) -> contextlib.AbstractContextManager[Logger]:
+    return start_logging(resolve_settings(os.environ, flags=get_global_flags()), screen)
 
 
 def _execute_with_display(
@@ -109,47 +114,51 @@ def _execute_with_display(
         if not plain and is_interactive_terminal(sys.stderr, os.environ):
             journal = get_journal_path(get_state_dir(os.environ), request.plan.run)
             screen = stack.enter_context(open_live_screen(journal, screen))
-        log = stack.enter_context(
-            config_cli.start_logging(resolve_settings(os.environ, flags=config_cli.get_global_flags()), screen)
-        )
+        log = stack.enter_context(_start_logging(screen))
         return factory.execute_run(replace(request, screen=screen, log=log))
 
 
-def _prepare_request(options: RunOptions, screen: NonBlockingStream) -> tuple[factory.RunRequest, PlanSource]:
+def _prepare_request(
+    options: RunOptions, screen: NonBlockingStream, log: Logger
+) -> tuple[factory.RunRequest, PlanSource]:
     """Load, check and plan, without starting anything. Raises ConfigError, Refused or LockHeld."""
     reasons = parse_accept_options(options.accept)
     limits = (options.election_timeout, options.phases, options.max_duration)
     plan_options = PlanOptions(options.inventory, options.image, *limits, options.levels_from)
-    state_path = get_state_dir(os.environ)
+    state_dir = get_state_dir(os.environ)
     source = load_plan_source(
         options.phasefile,
         plan_options,
         os.environ,
-        lambda i: _warn_about_lifeline_mode(get_lifeline_path(state_path, i.cluster)),
+        lambda inventory: _warn_about_lifeline_mode(get_lifeline_path(state_dir, inventory.cluster)),
     )
     source, resumed_from = resume_run(options.resume, source)
     enforce_max_duration(source)
     for text in source.notes:
         print_stderr(f"NOTE  {text}")
     inventory, suite = source.inventory, source.suite
+    log.info("suite loaded", suite=suite.name, cluster=inventory.cluster, phases=[phase.name for phase in suite.phases])
     # From now on `stressor abort` works on this machine, even against another operator's run.
-    lifeline = publish_lifeline(state_path, inventory.cluster, inventory.hosts, time.time()).lifeline
+    lifeline = publish_lifeline(state_dir, inventory.cluster, inventory.hosts, time.time()).lifeline
     refuse_protected(inventory.cluster, inventory.hosts)
     verify_hosts_unlocked(inventory.hosts, connect)
     slow_s = compute_slow_fsync_s(source.election_timeout_s)
     checks = frozenset(ALL_CHECK_NAMES) - CHECKED_BY_RUN
     collector = ConfigCollector()
-    inspection = PreflightRequest(
+    preflight = PreflightRequest(
         inventory, lifeline, slow_s, checks, suite, source.plan, collector, updates_lifeline=True
     )
-    accepted_failures = require_preflight(inspection, reasons, print_stderr)
+    log.info("preflight started", hosts=len(inventory.hosts), checks=len(checks))
+    accepted_failures = require_preflight(preflight, reasons, print_stderr)
+    log.info("preflight ended", accepted_failures=len(accepted_failures))
     storage = _check_storage_isolation(suite, inventory, options.accept_unknown_storage)
     kubeconfig = load_inventory_kubeconfig(inventory)
     login = build_login(kubeconfig)
     kube = connect_kube(login)
     refuse_cluster_drift(source, kube, API_DEADLINE_S)
     names, nodes = _check_load_nodes(suite, inventory, kube)
-    verify_cluster_identity(state_path, inventory, kube)
+    verify_cluster_identity(state_dir, inventory, kube)
+    log.info("cluster verified", context=kubeconfig.context.name, nodes=len(nodes))
     plan = make_plan(
         suite,
         inventory,
@@ -162,6 +171,7 @@ def _prepare_request(options: RunOptions, screen: NonBlockingStream) -> tuple[fa
         plan, accepted=accepted_failures, storage_apart=storage_isolation.collect_isolation_proofs(storage.pairs)
     )
     etcdctls, gateways = require_etcdctls(plan, inventory), require_gateways(plan, inventory)
+    log.info("plan built", run=plan.run, steps=len(plan.steps), image=plan.image, deadline_s=plan.deadline_s)
     _print_plan(plan, resumed_from)
     api = factory.ApiConnection(kube, login, os.pathsep.join(kubeconfig.paths), kubeconfig.context.name)
     request = factory.RunRequest(
@@ -214,7 +224,7 @@ def _check_storage_isolation(
 
 def _check_load_nodes(suite: Suite, inventory: Inventory, kube: Kube) -> tuple[dict[str, str], tuple[NodeFacts, ...]]:
     """Refuse load hosts that are not Ready nodes. Return each host's hostname label, and all nodes."""
-    names = cluster_connect.fetch_hostname_labels(inventory, kube, API_DEADLINE_S)
+    names = fetch_hostname_labels(inventory, kube, API_DEADLINE_S)
     load_hosts = {node for phase in suite.phases for node in phase.nodes}
     missing = sorted(load_hosts - names.keys())
     if missing:

@@ -96,6 +96,19 @@ def test_unreachable_host_fails_and_gets_no_date(tmp_path: Path) -> None:
     assert stored.drills == ()
 
 
+@pytest.mark.slow
+def test_verbose_drill_logs_each_test_and_keeps_stdout_for_json(tmp_path: Path) -> None:
+    path = write_inventory(tmp_path, free_port(), str(tmp_path / "k"), make_key(tmp_path / "k"))
+    args = ("-v", "drill", "--inventory", str(path), "-o", "json")
+    done = run_isolated(sys.executable, "-m", "stressor", *args, state=tmp_path)
+    assert json.loads(done.stdout)["exit_code"] == 4
+    started, *tests, ended = (line for line in done.stderr.splitlines() if " event=" in line)
+    assert started.endswith("cluster=c hosts=loop backstops=false")
+    for method, line in zip(KillMethod, tests, strict=True):
+        assert f"node=loop test={method} verdict=failed" in line
+    assert ended.endswith("exit_code=4")
+
+
 @pytest.mark.ssh
 def test_host_locked_by_a_run_is_refused_with_its_holder(tmp_path: Path) -> None:
     """The fake guard is a pid file naming a live process, in a /run private to these logins."""

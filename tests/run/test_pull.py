@@ -1,5 +1,7 @@
 """Image pulls: timed separately before a run, and detected during a burst of pods."""
 
+import errno
+import io
 import queue
 from collections.abc import Mapping
 from dataclasses import dataclass, field
@@ -8,7 +10,7 @@ from typing import Any
 import pytest
 from rich.console import Console
 
-from stressor.common.log import Logger, NullLogger
+from stressor.common.log import Logger, LogLevel, NullLogger, open_log
 from stressor.controller import events as ev
 from stressor.errors import KubeError, LockHeld, Refused
 from stressor.kube.job import build_job_name
@@ -139,6 +141,44 @@ def test_pull_is_refused_during_a_run_and_on_non_nodes() -> None:
     hosts = (Host("n1", (Route("192.0.2.1"),), frozenset({Role.WORKER})),)
     with pytest.raises(Refused, match="not nodes of the cluster: n1"):
         select_pull_nodes(Inventory("c", hosts), (), kubelets.kube)
+
+
+def test_terminal_shows_progress_and_gets_the_same_result_lines() -> None:
+    terminal = io.StringIO()
+    console = Console(file=terminal, force_terminal=True, force_interactive=True, no_color=True, width=100, _environ={})
+    plain, shown = FakeKubelets({"n1": COLD}), FakeKubelets({"n1": COLD}, console=console)
+    assert shown.run_pull() == plain.run_pull()
+    assert shown.lines == plain.lines
+    output = terminal.getvalue()
+    for text in ("0/2", "n1: Succeeded", "1/2", "n2: Succeeded", "2/2", "deleting namespace stressor-p1"):
+        assert text in output
+    assert output.rindex("\x1b[?25h") > output.rindex("\x1b[?25l"), "the cursor is visible again"
+
+
+def test_closed_terminal_does_not_prevent_the_cleanup() -> None:
+    class ClosedTerminal(io.StringIO):
+        def write(self, text: str) -> int:
+            raise OSError(errno.EIO, "Input/output error")
+
+    kubelets = FakeKubelets({}, console=Console(file=ClosedTerminal(), force_terminal=True, _environ={}))
+    results, _ = kubelets.run_pull()
+    assert [result.problem for result in results] == ["", ""]
+    assert kubelets.is_clean()
+
+
+def test_log_has_each_status_change_once_and_each_result() -> None:
+    stream = io.StringIO()
+    with open_log(LogLevel.INFO, stderr=stream) as log:
+        FakeKubelets({"n1": COLD}, {"n2": "ContainerCreating"}, log=log).run_pull()
+    events = [line.partition(" event=")[2] for line in stream.getvalue().splitlines()]
+    assert events[:4] == [
+        '"pull started" image=i nodes=n1,n2 limit_s=5',
+        '"waiting for pod" node=n1 status=Succeeded',
+        '"pull ended" node=n1 image=pulled pull_s=62.5 problem=',
+        '"waiting for pod" node=n2 status=ContainerCreating',
+    ]
+    assert events[4].startswith('"pull ended" node=n2 image=unknown pull_s=? problem="not started within 5 s')
+    assert events[5:] == ['"api cleaned" namespace=stressor-p1 left=']
 
 
 PLAN = make_plan(make_step(kind="density", params={}))
