@@ -154,6 +154,6 @@ def test_nightly_report_lists_config_changes() -> None:
         assert "changed: sysctl s0 1" in text
         assert "not recorded in both runs: etcd" in text
         assert "\x1b" not in text
-        assert "nothing that is recorded" not in text
+        assert "no recorded version or setting changed" not in text
     assert HOSTILE[5:] not in nightly_render.render_nightly_markdown(nightly)
     assert '"topic": "sysctl"' in regression_render.render_changepoints_json(*facts)

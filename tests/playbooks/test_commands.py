@@ -101,7 +101,7 @@ def test_decision_without_host_steps_has_no_plan_file() -> None:
     loaded = etcd_clusters.decide(*FAILURE_SCENARIOS["all down"](Distro.KUBEADM), abort=("stressor", "abort"))[0]
     healthy = etcd_clusters.decide(*map(etcd_clusters.healthy, etcd_clusters.HOSTS))[0]
     for decision in (waiting, loaded, healthy):
-        with pytest.raises(ValueError, match="do"):
+        with pytest.raises(ValueError, match=r"no recovery is needed|does not run on the hosts"):
             render_playbook_plan(decision, 0.0)
 
 

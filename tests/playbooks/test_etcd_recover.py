@@ -39,7 +39,7 @@ NOW_S = 4e9
 
 
 def forbid_ssh(host: Host, route: int) -> Remote:
-    raise AssertionError(f"{host.name} is reached by Ansible, not over route {route}")
+    raise AssertionError(f"{host.name} must be reached through Ansible, not over route {route}")
 
 
 @contextmanager

@@ -135,7 +135,7 @@ def test_since_finds_the_collections_around_a_time(cluster: FakeCluster) -> None
     assert "LOOK FIRST at main.mix" in result.stdout
     for time_ in ("2025-12-31T00:00:00Z", "2099-01-01T00:00:00Z"):
         alone = cluster.run_profile("since", time_)
-        assert "no profiles were recorded under the same load before" in str(alone.exception)
+        assert "no profiles were recorded under the same load both before and after" in str(alone.exception)
     (cluster.profiles_root.parent / "other%2Fone").mkdir()
     several = cluster.run_profile("since", "2026-01-02T02:15:00Z")
     assert "--cluster c\n  --cluster other/one" in str(several.exception)

@@ -57,7 +57,7 @@ def test_error_suggests_a_command_with_the_full_subcommand(tmp_path: Path) -> No
 def test_i6_etcd_commands_import_nothing_heavy(state: Path) -> None:
     code = f"""
 import sys
-import stressor.main, stressor.etcd.cli.maintenance, stressor.etcd.maintenance.service, stressor.etcd.maintenance.service
+import stressor.main, stressor.etcd.cli.maintenance, stressor.etcd.maintenance.service
 print(sorted(set(sys.modules) & set({HEAVY!r}.split())))
 """
     assert run_isolated(sys.executable, "-c", code, state=state).stdout == "[]\n"

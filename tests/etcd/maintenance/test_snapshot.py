@@ -56,7 +56,7 @@ def test_openshift_certificates_are_read_through_the_process_root(tmp_path: Path
 def test_missing_or_invalid_certificate_is_reported(tmp_path: Path) -> None:
     text = tmp_path / "text"
     text.write_text("hello\n")
-    with pytest.raises(NoSnapshot, match="n2: not a certificate"):
+    with pytest.raises(NoSnapshot, match="n2: invalid certificate or key"):
         take_snapshot(tmp_path, ClientFiles(str(text), str(text), str(text)))
     with pytest.raises(NoSnapshot, match="/none cannot be read"):
         take_snapshot(tmp_path, ClientFiles(str(text), f"{tmp_path}/none", str(text)))
