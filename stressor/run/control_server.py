@@ -6,7 +6,7 @@ import queue
 import socket
 import threading
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -34,8 +34,6 @@ SEND_LIMIT_S = 2.0
 MAX_CLIENTS = 8
 BACKLOG = 16
 MAX_FIELD_LENGTH = 200
-
-Watch = Callable[[RunState, ev.Event, tuple[fx.Effect, ...]], None]
 
 
 @dataclass(slots=True)
@@ -69,16 +67,11 @@ class ControlServer:
         threading.Thread(target=self._accept_clients, args=(server,), name="control", daemon=True).start()
         return None
 
-    def wrap_observer(self, observer: Watch) -> Watch:
-        """Return an observer that also forwards acknowledgements and proofs to all clients, without blocking."""
-
-        def observe_and_forward(state: RunState, event: ev.Event, effects: tuple[fx.Effect, ...]) -> None:
-            observer(state, event, effects)
-            if isinstance(event, ev.GuardAcknowledged | ev.HostProven):
-                for client in self._clients:
-                    client.events.put(event)
-
-        return observe_and_forward
+    def observe_event(self, _state: RunState, event: ev.Event, _effects: tuple[fx.Effect, ...]) -> None:
+        """Forward acknowledgements and proofs to all clients, without blocking."""
+        if isinstance(event, ev.GuardAcknowledged | ev.HostProven):
+            for client in self._clients:
+                client.events.put(event)
 
     def close(self, deadline_s: float) -> None:
         """Disconnect the clients, waiting at most `deadline_s`, and remove the socket."""

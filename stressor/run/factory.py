@@ -35,6 +35,7 @@ from stressor.model import Inventory, Plan, Taint
 from stressor.report.model import RecoveryFact
 from stressor.report.verdict import RULES_KIND, RULES_VERSION, VERDICT_KIND, RunVerdict
 from stressor.run.control_server import ControlServer
+from stressor.run.event_log import EventLogger
 from stressor.run.executor import EffectExecutor
 from stressor.run.job_watcher import JobWatcher
 from stressor.run.launcher import LoadLauncher
@@ -42,7 +43,7 @@ from stressor.run.leader_transfer import EtcdLeaderMover
 from stressor.run.loop import EventLoop, install_signal_handlers
 from stressor.run.monitors import ServerStatsRecorder, start_monitors
 from stressor.run.post_run import EtcdHealthObserver, PostRunRecovery, SpaceReclaimer
-from stressor.run.progress import ProgressPrinter, describe_late_load_killers, wrap_with_logging
+from stressor.run.progress import ProgressPrinter, describe_late_load_killers
 from stressor.signals.sampler import Sampler
 from stressor.ssh.connect import connect, connect_with_fallback, preload_abort_modules
 from stressor.state.lifeline import RunEntry, get_journal_path, get_state_dir, record_run
@@ -115,6 +116,7 @@ def execute_run(request: RunRequest) -> tuple[Finish, RecoveryFact | None]:
 
     def record_note(topic: str, text: str) -> None:
         journal.append("note.Text", clock.now_s(), {"topic": topic, "text": text})
+        request.log.info("note recorded", topic=topic, text=text)
 
     _record_inputs(request, clock, journal)
     control = ControlServer(plan.run, clock, queue.SimpleQueue())
@@ -122,6 +124,7 @@ def execute_run(request: RunRequest) -> tuple[Finish, RecoveryFact | None]:
     try:
         lock = ClusterLock.acquire(request.api.kube, get_lock_holder_id(), plan.run, record_note)
         try:
+            request.log.info("cluster lock acquired", journal=path)
             listen_error = control.listen(get_socket_path(path))
             if listen_error is not None:
                 record_note("control", f"no control socket; abort will use new SSH connections: {listen_error}")
@@ -130,7 +133,8 @@ def execute_run(request: RunRequest) -> tuple[Finish, RecoveryFact | None]:
             control.close(CONTROL_CLOSE_S)
             # Keep the lock, so that no other run loads an etcd that is being recovered.
             recovery = _check_etcd_after_run(request, clock, journal, control.events, observer, finish)
-            _reclaim_etcd_space(request, clock, journal, finish)
+            print_line = _build_etcd_line_printer(request, clock)
+            SpaceReclaimer(plan, _build_fact_recorder(clock, journal), print_line).reclaim_space(finish)
         finally:
             control.close(CONTROL_CLOSE_S)
             lock.release()
@@ -177,21 +181,18 @@ def _check_etcd_after_run(
     while not events.empty():
         # Events after the last decision, such as a Ctrl-C.
         observer.record_event(events.get(), ())
-    anchor_unix_s = clock.unix_s() - clock.now_s()
-    printer = ProgressPrinter(anchor_unix_s, sys.stderr.isatty(), request.screen)
     post_run = PostRunRecovery(
         plan,
         request.inventory,
         clock.now_s,
         lambda kind, data: journal.append(kind, clock.now_s(), data),
-        lambda line: printer.print_line(clock.now_s(), f"etcd   {line}"),
+        _build_etcd_line_printer(request, clock),
         request.screen.write,
         disk_hangs=disk_hangs,
     )
     recovery = post_run.check_quorum(finish, observer)
     if recovery is not None:
-        log = request.log.bind(run=plan.run)
-        log.warning("etcd quorum checked after run", quorum=recovery.quorum, verdict=recovery.verdict)
+        request.log.warning("etcd quorum checked after run", quorum=recovery.quorum, verdict=recovery.verdict)
     return recovery
 
 
@@ -240,8 +241,7 @@ def _run_event_loop(
 ) -> Finish:
     preload_abort_modules()
     plan, events = request.plan, control.events
-    anchor_unix_s = clock.unix_s() - clock.now_s()
-    printer = ProgressPrinter(anchor_unix_s, sys.stderr.isatty(), request.screen)
+    printer = _create_printer(request, clock)
     killer = create_ssh_killer()
     guards = GuardPool(
         plan.run,
@@ -279,13 +279,17 @@ def _run_event_loop(
     components = (guards, launcher, killer, partial(_build_cleanup_command, plan.run), printer.print_warning)
     leader_mover = _build_leader_mover(request, clock, events, journal, launcher)
     executor = EffectExecutor(plan, hosts, clock, events, *components, leader_mover)
-    observe = observer.wrap_observer(
-        control.wrap_observer(wrap_with_logging(request.log, plan.run, printer.observe_event))
-    )
     recorder = ServerStatsRecorder(clock.now_s, record_fact)
-    observe = recorder.wrap_observer(_add_node_collectors(request, record_fact, launcher, observe))
-    observe = job_watcher.monitor.wrap_observer(observe)
-    loop = EventLoop(plan, clock, events, executor, journal, observe, request.hang_after_s)
+    observers = (
+        recorder.observe_event,
+        printer.observe_event,
+        EventLogger(request.log).observe_event,
+        control.observe_event,
+        observer.observe_event,
+        _add_node_collectors(request, record_fact, launcher, lambda *_: None),
+        job_watcher.monitor.observe_event,
+    )
+    loop = EventLoop(plan, clock, events, executor, journal, observers, request.hang_after_s)
     sampler = Sampler(clock, events)
     install_signal_handlers(clock, events, printer.leave_screen)
     guards.start()
@@ -360,14 +364,14 @@ def _build_fact_recorder(clock: BootClock, journal: JournalWriter) -> FactRecord
     return record_fact
 
 
-def _reclaim_etcd_space(request: RunRequest, clock: BootClock, journal: JournalWriter, finish: Finish) -> None:
-    anchor_unix_s = clock.unix_s() - clock.now_s()
-    printer = ProgressPrinter(anchor_unix_s, sys.stderr.isatty(), request.screen)
+def _create_printer(request: RunRequest, clock: BootClock) -> ProgressPrinter:
+    return ProgressPrinter(clock.unix_s() - clock.now_s(), sys.stderr.isatty(), request.screen)
 
-    def print_line(line: str) -> None:
-        printer.print_line(clock.now_s(), f"etcd   {line}")
 
-    SpaceReclaimer(request.plan, _build_fact_recorder(clock, journal), print_line).reclaim_space(finish)
+def _build_etcd_line_printer(request: RunRequest, clock: BootClock) -> Callable[[str], None]:
+    """The steps after a run print even if a second Ctrl-C has closed the run's display."""
+    printer = _create_printer(request, clock)
+    return lambda line: printer.print_line(clock.now_s(), f"etcd   {line}")
 
 
 def _build_cleanup_command(run: str, suspend_only: bool) -> tuple[str, ...]:

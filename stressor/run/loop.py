@@ -10,7 +10,7 @@ import signal
 import threading
 import time
 import traceback
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Protocol
 
@@ -19,10 +19,10 @@ from stressor.controller import effects as fx
 from stressor.controller import events as ev
 from stressor.controller.events import EventQueue
 from stressor.controller.machine import handle_event, start_run
-from stressor.controller.state import RunState
 from stressor.errors import NotProvenDead, StressorError
 from stressor.journal.writer import get_record_kind
 from stressor.model import Plan, StopReason
+from stressor.workloads.base.driver import RunObserver
 
 TICK_S = 0.25
 """Half of SSH_KILL_AFTER_S, so that no limit is noticed later than that."""
@@ -45,15 +45,15 @@ class JournalSink(Protocol):
 
 @dataclass(slots=True)
 class EventLoop:
-    """Drives one run to its end. `observe` sees every state and event but cannot influence them. `hang_after_s` is a
-    debug hook that simulates a hung controller."""
+    """Drives one run to its end. `observers` see every state and event but cannot influence them. `hang_after_s` is
+    a debug hook that simulates a hung controller."""
 
     plan: Plan
     clock: Clock
     events: EventQueue
     executor: Executor
     journal: JournalSink
-    observe: Callable[[RunState, ev.Event, tuple[fx.Effect, ...]], None]
+    observers: Sequence[RunObserver]
     hang_after_s: float | None = None
     sleep: Callable[[float], None] = time.sleep
     _due_s: float = field(default=0.0, init=False)
@@ -85,7 +85,8 @@ class EventLoop:
             self._started = state.started
             self._append_to_journal(event)
             finish = self._execute_effects(effects)
-            self.observe(state, event, effects)
+            for observe in self.observers:
+                observe(state, event, effects)
             self._hang_if_requested()
         return finish
 

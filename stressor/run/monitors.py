@@ -24,15 +24,9 @@ from stressor.signals.sampler import (
 )
 from stressor.workloads.api import parse as api_parse
 from stressor.workloads.base import api_latency
-from stressor.workloads.base.driver import FactRecorder, RunObserver
+from stressor.workloads.base.driver import FactRecorder
 from stressor.workloads.registry import SOAK_KINDS, WORKLOADS
 from stressor.workloads.soak import trends
-
-# Statistics taken from scrapes that a run makes anyway (I10): API requests by verb and scope, and during a soak the
-# memory of each API server and etcd.
-#
-# They are recorded as step facts rather than signals: no gate could use them, and signals would enlarge every journal and
-# report.
 
 VERB_STATISTICS_KINDS = frozenset(workload.kind for workload in WORKLOADS if workload.needs_verb_latencies)
 MAX_PENDING_WINDOWS = 36
@@ -45,7 +39,12 @@ MIN_MEMORY_PERIOD_S = 10.0
 
 @dataclass(slots=True)
 class ServerStatsRecorder:
-    """Collects from the sampler threads, and writes to the journal only from the controller's thread."""
+    """Takes statistics from the scrapes that a run makes anyway (I10): API requests by verb and scope, and during a
+    soak the memory of each API server and etcd.
+
+    They are step facts rather than signals, because no gate could use them and signals would enlarge every journal. The
+    sampler threads collect them; only the controller's thread writes to the journal.
+    """
 
     now_s: Callable[[], float]
     record_fact: FactRecorder
@@ -86,16 +85,11 @@ class ServerStatsRecorder:
 
         return scrape_and_track
 
-    def wrap_observer(self, observer: RunObserver) -> RunObserver:
-        """Wrap `observer` to record the facts that are due on each tick."""
-
-        def record_and_observe(state: RunState, event: ev.Event, effects: tuple[fx.Effect, ...]) -> None:
-            if isinstance(event, ev.Tick):
-                self._record_verbs(state)
-                self._record_memory(state, event.at_s)
-            observer(state, event, effects)
-
-        return record_and_observe
+    def observe_event(self, state: RunState, event: ev.Event, _effects: tuple[fx.Effect, ...]) -> None:
+        """Record the facts that are due on a tick."""
+        if isinstance(event, ev.Tick):
+            self._record_verbs(state)
+            self._record_memory(state, event.at_s)
 
     def _track_memory(self, program: str, host: str, size_bytes: float | None) -> None:
         """Keep the minimum, because memory that the garbage collector returns is not a leak."""
@@ -144,13 +138,11 @@ def start_monitors(
             reader = EtcdReader(host.name, fetch_etcd, slow_fsync_s)
             sampler.start(f"etcd-{host.name}", reader.read)
         if host.apiserver_url is not None:
-            schedule = RequestSlots()
-            api = ReadyzReader(host.name, _build_readyz_probe(host.apiserver_url, login), schedule)
+            slots = RequestSlots()
+            api = ReadyzReader(host.name, _build_readyz_probe(host.apiserver_url, login), slots)
             sampler.start(f"api-{host.name}", api.read)
             scrape_api = _build_apiserver_scraper(host.apiserver_url, login, partial(on_queue_lengths, host.name))
-            metrics_reader = ApiMetricsReader(
-                host.name, recorder.wrap_apiserver_scraper(host.name, scrape_api), schedule
-            )
+            metrics_reader = ApiMetricsReader(host.name, recorder.wrap_apiserver_scraper(host.name, scrape_api), slots)
             sampler.start(f"api-metrics-{host.name}", metrics_reader.read)
 
 
@@ -164,8 +156,8 @@ def _build_readyz_probe(url: str, login: ApiServerCredentials) -> Callable[[floa
 
 def _build_apiserver_scraper(
     url: str, login: ApiServerCredentials, on_queue_lengths: Callable[[Mapping[str, int]], None]
-) -> Callable[[float], apiserver_metrics.ApiScrape | str]:
-    def scrape_api(deadline_s: float) -> apiserver_metrics.ApiScrape | str:
+) -> Callable[[float], ApiScrape | str]:
+    def scrape_api(deadline_s: float) -> ApiScrape | str:
         queues = list[bytes]()
         with closing(stream_metrics(url, login, deadline_s)) as lines:
             parsed = apiserver_metrics.parse_apiserver_metrics(api_parse.tee_queue_lines(lines, queues))

@@ -23,7 +23,6 @@ from stressor.kube.job import RUN_LABEL, build_job_name
 from stressor.kube.job_inspector import JobInspector
 from stressor.kube.model import Kube, PodFacts
 from stressor.model import Plan, Step
-from stressor.workloads.base.driver import RunObserver
 from stressor.workloads.registry import get_workload, is_podless_step
 
 JOB_LIST_DEADLINE_S = 2.0
@@ -149,7 +148,7 @@ def _describe_unmarked(pod: PodFacts) -> str:
 class PodMonitor:
     """Sends PodsPending for the nodes on which the controller waits for load, and PodsChecked.
 
-    `observe_state` runs in the controller's thread and only stores values; `report_pods` runs in the polling thread.
+    `observe_event` runs in the controller's thread and only stores values; `report_pods` runs in the polling thread.
     """
 
     plan: Plan
@@ -166,19 +165,10 @@ class PodMonitor:
         kube, jobs_with_pods = self.inspector.kube, self.inspector.jobs_with_pods
         self._checker = PodChecker(kube, self.clock, self.events, self.hostname, jobs_with_pods)
 
-    def observe_state(self, state: RunState) -> None:
+    def observe_event(self, state: RunState, _event: ev.Event, _effects: tuple[fx.Effect, ...]) -> None:
         """Store the current step, its nodes without load, and when it was ordered."""
         self._state, nodes = state, list_awaited_nodes(state)
         self._awaited = (state.step, nodes, state.load_since_s or 0.0) if nodes else None
-
-    def wrap_observer(self, observer: RunObserver) -> RunObserver:
-        """Wrap `observer` to call `observe_state` after it."""
-
-        def observe_both(state: RunState, event: ev.Event, effects: tuple[fx.Effect, ...]) -> None:
-            observer(state, event, effects)
-            self.observe_state(state)
-
-        return observe_both
 
     def report_pods(self, pods: Sequence[PodFacts]) -> None:
         """Evaluate a fresh list of all pods of the run. An empty report is sent once, to withdraw

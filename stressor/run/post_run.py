@@ -38,8 +38,6 @@ RECOVERY_OVERRUN_S = 180.0
 """A recovery starts no step after its budget. Its longest step takes 125 s, and stopped units are then restarted."""
 _OPERATOR_STOPS = frozenset({StopReason.OPERATOR, StopReason.TERMINATED, StopReason.ABORTED_ELSEWHERE})
 
-Watch = Callable[[RunState, ev.Event, tuple[fx.Effect, ...]], None]
-
 
 @dataclass(slots=True)
 class EtcdHealthObserver:
@@ -49,14 +47,8 @@ class EtcdHealthObserver:
     stopped: bool = False
     reasons: set[StopReason] = field(default_factory=set)
 
-    def wrap_observer(self, observer: Watch) -> Watch:
-        """Wrap `observer` to record each event after it."""
-
-        def observe_both(state: RunState, event: ev.Event, effects: tuple[fx.Effect, ...]) -> None:
-            observer(state, event, effects)
-            self.record_event(event, effects)
-
-        return observe_both
+    def observe_event(self, _state: RunState, event: ev.Event, effects: tuple[fx.Effect, ...]) -> None:
+        self.record_event(event, effects)
 
     def record_event(self, event: ev.Event, effects: tuple[fx.Effect, ...]) -> None:
         if isinstance(event, ev.SampleTaken) and event.sample.value is not None:

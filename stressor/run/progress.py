@@ -1,4 +1,4 @@
-"""A run's progress lines on stderr, and its structured log.
+"""A run's progress lines on stderr.
 
 The journal is the record, so losing the terminal stops nothing. Long lines wrap on a terminal and stay whole in a file,
 for grep.
@@ -6,19 +6,19 @@ for grep.
 
 import sys
 import time
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import TextIO
 
 from stressor.abort.console import DRAIN_S, start_stream_writer
-from stressor.common.log import Logger, TextStream
+from stressor.common.log import TextStream
 from stressor.common.text import escape_to_ascii, format_elapsed, wrap_hanging
 from stressor.common.units import format_duration, format_number
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
 from stressor.controller.state import RunState, Stage, estimate_remaining_time
 from stressor.controller.thresholds import GateState, evaluate_gate
-from stressor.model import PROVEN, Breach
+from stressor.model import Breach
 from stressor.workloads.registry import is_podless_step
 
 STATUS_INTERVAL_S = 5.0
@@ -214,126 +214,3 @@ def _format_effect(effect: fx.Effect) -> str | None:
             return f"SKIP   phase {effect.phase}: {effect.reason}"
         case _:
             return None
-
-
-# The structured log: one entry per event, bound to run, phase and node. Called from the event loop, so it never
-# blocks.
-
-Watch = Callable[[RunState, ev.Event, tuple[fx.Effect, ...]], None]
-_BEFORE_LOAD = frozenset({Stage.ARMING, Stage.BASELINE})
-
-
-def wrap_with_logging(log: Logger, run: str, observer: Watch) -> Watch:
-    """Wrap `observer` to log each event and its effects after it."""
-    run_log = log.bind(run=run)
-
-    def observe_and_log(state: RunState, event: ev.Event, effects: tuple[fx.Effect, ...]) -> None:
-        observer(state, event, effects)
-        phase_log = run_log if state.stage in _BEFORE_LOAD else run_log.bind(phase=state.step.phase)
-        log_event(phase_log, event)
-        for effect in effects:
-            log_effect(phase_log, effect)
-
-    return observe_and_log
-
-
-def log_event(log: Logger, event: ev.Event) -> None:
-    """Ticks and acknowledgements go only to the journal. Samples are logged at DEBUG."""
-    match event:
-        case ev.SampleTaken():
-            sample = event.sample
-            log.debug("sample", node=sample.source, signal=sample.signal, value=sample.value)
-        case ev.GuardArmed() | ev.GuardRefused() | ev.GuardLost() | ev.GuardTripped():
-            _log_guard_event(log.bind(node=event.host), event)
-        case ev.LoadCreated() | ev.LoadSeen() | ev.LoadFinished() | ev.StartDropped():
-            _log_load_event(log, event)
-        case ev.PodsPending():
-            for pod in event.pods:
-                log.debug("pod pending", node=pod.node, reason=pod.reason, blocked=pod.blocked)
-        case ev.LeaderMoved():
-            write = log.warning if event.problem else log.info
-            fields = {"to": event.to, "was": event.previous, "now": event.current}
-            write("etcd leader transfer", **fields, problem=event.problem)
-        case ev.HostProven():
-            _log_proof(log, event)
-        case ev.StopRequested():
-            log.warning("stop requested", reason=event.reason, detail=event.detail)
-        case ev.CleanupDone():
-            write = log.info if event.ok else log.warning
-            write("api cleaned" if event.ok else "api not cleaned", detail=event.detail)
-        case ev.Tick() | ev.GuardAcknowledged() | ev.PodsChecked():
-            pass
-
-
-_GuardEvent = ev.GuardArmed | ev.GuardRefused | ev.GuardLost | ev.GuardTripped
-_LoadEvent = ev.LoadCreated | ev.LoadSeen | ev.LoadFinished | ev.StartDropped
-
-
-def _log_guard_event(log: Logger, event: _GuardEvent) -> None:
-    match event:
-        case ev.GuardArmed():
-            log.info("guard armed", facts=event.facts)
-        case ev.GuardRefused():
-            log.error("guard refused", reason=event.reason)
-        case ev.GuardLost():
-            log.error("guard lost", reason=event.reason)
-        case ev.GuardTripped():
-            log.error("guard tripped", reason=event.reason)
-
-
-def _log_load_event(log: Logger, event: _LoadEvent) -> None:
-    match event:
-        case ev.LoadCreated():
-            log.info("jobs created", step=event.step)
-        case ev.LoadSeen():
-            log.debug("load seen", node=event.host, processes=event.processes)
-        case ev.LoadFinished():
-            result = event.result
-            log.info("load finished", node=result.node, step=event.step, verdict=result.verdict)
-        case ev.StartDropped():
-            created = event.created
-            log.error("start dropped", step=event.step, created=created, reason=event.reason)
-
-
-def _log_proof(log: Logger, event: ev.HostProven) -> None:
-    proof = event.proof
-    proven = proof.state in PROVEN
-    write = log.info if proven else log.error
-    write(
-        "host proven" if proven else "host not proven",
-        node=proof.host,
-        state=proof.state,
-        stopped=proof.stopped,
-        took_s=proof.took_s,
-        cold=event.over_new_connection,
-        detail=proof.detail,
-    )
-
-
-def log_effect(log: Logger, effect: fx.Effect) -> None:
-    """Log the effects that change what is running. Heartbeats and scans are omitted."""
-    match effect:
-        case fx.StartLoad():
-            step = effect.step
-            log.info("load requested", step=step.index, kind=step.kind, nodes=step.nodes)
-        case fx.MoveLeader():
-            log.info("leader transfer requested", to=effect.to)
-        case fx.SkipPhase():
-            log.warning("phase skipped", skipped=effect.phase, why=effect.reason)
-        case fx.WarnOperator():
-            log.warning("gate warning", **_get_breach_fields(effect.breach))
-        case fx.StopLoad():
-            cause = {} if effect.breach is None else _get_breach_fields(effect.breach)
-            log.error("stopping load", reason=effect.reason, detail=effect.detail, **cause)
-        case fx.KillOverSsh():
-            log.warning("kill over new SSH connection", node=effect.host)
-        case fx.Finish():
-            log.info("run ended", exit_code=effect.exit_code, summary=effect.summary)
-        case _:
-            pass
-
-
-def _get_breach_fields(breach: Breach) -> dict[str, object]:
-    gate = breach.gate
-    limit = f"{gate.comparison} {format_number(gate.limit)}"
-    return {"node": breach.source, "signal": gate.signal, "value": breach.value, "limit": limit}

@@ -115,7 +115,7 @@ def _execute_with_display(
             journal = get_journal_path(get_state_dir(os.environ), request.plan.run)
             screen = stack.enter_context(open_live_screen(journal, screen))
         log = stack.enter_context(_start_logging(screen))
-        return factory.execute_run(replace(request, screen=screen, log=log))
+        return factory.execute_run(replace(request, screen=screen, log=log.bind(run=request.plan.run)))
 
 
 def _prepare_request(

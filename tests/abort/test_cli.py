@@ -250,7 +250,7 @@ def test_relayed_proof_is_used_when_ssh_login_fails(state: Path) -> None:
         args = (*ABORT, "--budget", "60", "--reason", "paged at 3")
         with subprocess.Popen(args, env=make_env(state), stdout=subprocess.PIPE, text=True) as process:
             order = control.events.get(timeout=LONG_S)
-            watch = control.wrap_observer(lambda _state, _event, _effects: None)
+            watch = control.observe_event
             watch(start_run(make_plan())[0], ev.GuardAcknowledged(0.0, "node1", "kill", 0.0), ())
             watch(start_run(make_plan())[0], ev.HostProven(0.0, proof), ())
             output, _ = process.communicate(timeout=LONG_S)
@@ -343,7 +343,7 @@ def test_guard_kill_count_is_added_to_direct_proof(tmp_path: Path, sshd: Sshd) -
         args = (*ABORT, "--budget", "30")
         with subprocess.Popen(args, env=make_env(tmp_path), stdout=subprocess.PIPE, text=True) as process:
             control.events.get(timeout=LONG_S)
-            watch = control.wrap_observer(lambda _state, _event, _effects: None)
+            watch = control.observe_event
             watch(start_run(make_plan())[0], ev.HostProven(0.0, proof), ())
             output, _ = process.communicate(timeout=LONG_S)
     assert process.returncode == 0, output

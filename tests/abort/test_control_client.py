@@ -66,7 +66,7 @@ def run(tmp_path: Path, clock: ManualClock) -> Iterator[ControlServer]:
 
 def emit_events(run: ControlServer, *events: ev.Event) -> None:
     """Pass events to the control server as the run loop would."""
-    watch = run.wrap_observer(lambda _state, _event, _effects: None)
+    watch = run.observe_event
     for event in events:
         watch(STATE, event, ())
 

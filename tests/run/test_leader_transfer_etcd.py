@@ -201,7 +201,7 @@ def test_phase_with_transfers_trips_no_gate_and_stays_valid(testbed: EtcdTestbed
         reader = EtcdReader(item.name, lambda _, item=item: testbed.fetch_metrics(item), 0.5)  # type: ignore[misc]
         sampler.start(item.name, reader.read)
     with testbed.etcds.background_writes(testbed.etcds.members[0]):
-        finish = PunctualLoop(plan, clock, events, fakes, fakes, lambda *_: None).run()
+        finish = PunctualLoop(plan, clock, events, fakes, fakes, ()).run()
     sampler.stop()
     assert (finish.exit_code, first) == (ExitCode.PASS, "n3"), finish
     assert finish.summary.endswith("etcd leader is n3, as before")

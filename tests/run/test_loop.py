@@ -57,7 +57,7 @@ class LoopHarness:
             self.events,
             self,
             self,
-            self.observe_event,
+            (self.observe_event,),
             hang_after_s=self.hang_after_s,
             sleep=self.clock.advance,
         )

@@ -64,7 +64,7 @@ class Run:
             bench.clock.advance(1.0)
             story.at_s += 0.75
             story.run_healthy(0.25)
-            bench.watcher.monitor.observe_state(story.state)
+            bench.watcher.monitor.observe_event(story.state, ev.Tick(0.0, 0.0), ())
             with suppress(KubeError):
                 bench.watcher.poll_pods(bench.loads, bench.startups)
             while not bench.events.empty():

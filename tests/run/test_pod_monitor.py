@@ -63,7 +63,7 @@ class Cluster:
         bench = self.bench
         for _ in range(seconds):
             bench.clock.advance(1.0)
-            bench.watcher.monitor.observe_state(self.story.run_healthy(1.0).state)
+            bench.watcher.monitor.observe_event(self.story.run_healthy(1.0).state, ev.Tick(0.0, 0.0), ())
             bench.watcher.poll_pods(bench.loads, bench.startups)
             while not bench.events.empty():
                 self.story.send_events(bench.events.get())
@@ -196,7 +196,7 @@ def test_full_node_is_not_blocked_while_an_earlier_step_holds_its_resources():
     pod = {"kind": "Pod", "metadata": {"name": "new", "labels": labels}}
     cluster.api.add_object("/api/v1/namespaces/n/pods", pod | {"status": unschedulable(FULL)})
     plan = make_plan(make_step(kind="cpu"), make_step(1, kind="cpu"))
-    monitor.observe_state(replace(cluster.story.state, plan=plan, step_index=1))
+    monitor.observe_event(replace(cluster.story.state, plan=plan, step_index=1), ev.Tick(0.0, 0.0), ())
     monitor.report_pods(cluster.bench.kube.list_pods("r1", deadline_s=1.0))
     assert cluster.bench.events.empty()
     cluster.api.finish_job(JOB, exit_code=0)

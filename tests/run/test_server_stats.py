@@ -47,7 +47,7 @@ class StatsHarness:
         assert self.read(1.0) is page
 
     def tick(self, stage: Stage = Stage.LOADING, since_s: float = 0.0) -> None:
-        observer = self.recorder.wrap_observer(lambda state, event, effects: None)
+        observer = self.recorder.observe_event
         observer(self.state.enter_stage(stage, since_s), ev.Tick(self.at_s, 0.0), ())
 
 

@@ -53,7 +53,7 @@ class PacedRun:
         )
 
     def run(self) -> int:
-        arguments = (PLAN, self.clock, self.events, self, self, self.watch)
+        arguments = (PLAN, self.clock, self.events, self, self, (self.watch,))
         return EventLoop(*arguments, self.hang_after_s, self.hang).run().exit_code
 
     # Fake API server

@@ -10,7 +10,7 @@ from stressor.controller import effects as fx
 from stressor.controller import events as ev
 from stressor.controller.state import RunState, Stage
 from stressor.model import Breach, HostProof, HostState, LoadResult, Sample, StopReason, Verdict
-from stressor.run.progress import wrap_with_logging
+from stressor.run.event_log import EventLogger
 from tests.support.journals import PLAN, SLOW, STEP
 
 NOTHING: tuple[fx.Effect, ...] = ()
@@ -20,8 +20,7 @@ def _capture_log(stage: Stage, event: ev.Event, *effects: fx.Effect, level: LogL
     """Return the lines without the time and the run, which each must have."""
     screen = io.StringIO()
     with log.open_log(level, stderr=screen) as base:
-        observer = wrap_with_logging(base, "r1", lambda *_: None)
-        observer(RunState(PLAN, stage, 0.0), event, effects)
+        EventLogger(base.bind(run="r1"), stage).observe_event(RunState(PLAN, stage, 0.0), event, effects)
     lines = screen.getvalue().splitlines()
     assert all(" run=r1" in line for line in lines)
     return [line.split(" ", 1)[1].replace(" run=r1", "") for line in lines]
@@ -46,18 +45,22 @@ def _capture_log(stage: Stage, event: ev.Event, *effects: fx.Effect, level: LogL
         ),
         (ev.CleanupDone(1.0, False, "down"), 'warning event="api not cleaned" detail=down'),
         (ev.CleanupDone(1.0, True, "gone"), 'info event="api cleaned" detail=gone'),
-        (ev.LeaderMoved(1.0, "n1", "n2", "n1"), 'info event="etcd leader transfer" to=n1 was=n2 now=n1 problem='),
+        (
+            ev.LeaderMoved(1.0, "n1", "n2", "n1"),
+            'info event="etcd leader transfer" to=n1 previous=n2 current=n1 problem=',
+        ),
         (
             ev.LeaderMoved(1.0, "n1", "n2", None, "refused"),
-            'warning event="etcd leader transfer" to=n1 was=n2 now=? problem=refused',
+            'warning event="etcd leader transfer" to=n1 previous=n2 current=? problem=refused',
         ),
         (
             ev.HostProven(1.0, HostProof("n1", HostState.CLEAN, took_s=0.25)),
-            'info event="host proven" node=n1 state=CLEAN stopped=0 took_s=0.25 cold=false detail=',
+            'info event="host proven" node=n1 state=CLEAN stopped=0 took_s=0.25 new_connection=false detail=',
         ),
         (
             ev.HostProven(1.0, HostProof("n1", HostState.UNREACHABLE, detail="gone"), over_new_connection=True),
-            'error event="host not proven" node=n1 state=UNREACHABLE stopped=0 took_s=? cold=true detail=gone',
+            'error event="host not proven" node=n1 state=UNREACHABLE stopped=0 took_s=? '
+            "new_connection=true detail=gone",
         ),
     ],
 )
@@ -107,10 +110,13 @@ def test_samples_and_scans_are_debug_and_ticks_are_omitted() -> None:
         assert _capture_log(Stage.LOADING, silent, level=LogLevel.DEBUG) == []
 
 
-def test_wrapped_observer_is_still_called() -> None:
-    seen: list[ev.Event] = []
-    tick = ev.Tick(1.0, 0.0)
-    with log.open_log(LogLevel.ERROR) as base:
-        observer = wrap_with_logging(base, "r1", lambda _state, event, _effects: seen.append(event))
-        observer(RunState(PLAN, Stage.LOADING, 0.0), tick, NOTHING)
-    assert seen == [tick]
+def test_stage_change_is_logged_once() -> None:
+    screen = io.StringIO()
+    with log.open_log(LogLevel.INFO, stderr=screen) as base:
+        logger = EventLogger(base)
+        for stage in (Stage.ARMING, Stage.BASELINE, Stage.BASELINE, Stage.STARTING):
+            logger.observe_event(RunState(PLAN, stage, 0.0), ev.Tick(1.0, 0.0), NOTHING)
+    assert [line.partition(' event="stage changed" ')[2] for line in screen.getvalue().splitlines()] == [
+        "previous=arming stage=baseline",
+        "phase=disk previous=baseline stage=starting",
+    ]
