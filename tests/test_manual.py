@@ -60,13 +60,13 @@ def test_every_json_command_supports_all_formats() -> None:
     assert lacking == {"stressor abort", "stressor lab status"}
 
 
-@pytest.mark.parametrize(("typed", "meant"), [("stop", "abort"), ("recovr", "recover")])
-def test_unknown_command_gets_a_suggestion(typed: str, meant: str) -> None:
-    assert f"Did you mean {meant}?" in run_cli(typed)
+@pytest.mark.parametrize(("typed", "expected"), [("stop", "abort"), ("recovr", "recover")])
+def test_unknown_command_gets_a_suggestion(typed: str, expected: str) -> None:
+    assert f"Did you mean {expected}?" in run_cli(typed)
 
 
 def test_misplaced_global_option_gets_a_hint() -> None:
-    assert "Error: --debug goes before the verb." in run_cli("exit-codes", "--debug")
+    assert "Error: --debug must come before the subcommand." in run_cli("exit-codes", "--debug")
     assert "No such option" in run_cli("exit-codes", "--fast")
 
 
@@ -111,7 +111,7 @@ def test_file_name_completion_is_left_to_the_shell(tmp_path: Path) -> None:
 def test_each_command_has_a_man_page_with_its_options(tmp_path: Path) -> None:
     run_cli("man", str(tmp_path))
     assert "\\-\\-confirm CLUSTER" in (tmp_path / "stressor-etcd-defrag.1").read_text()
-    assert "page a human" in (tmp_path / "stressor.1").read_text()
+    assert "load may still be running" in (tmp_path / "stressor.1").read_text()
     assert "debug\\-hang" not in (tmp_path / "stressor-run.1").read_text()
 
 
@@ -128,7 +128,7 @@ def test_unexpected_error_shows_a_traceback_only_with_debug() -> None:
             return click.Command(cmd_name, callback=lambda: 1 / 0)
 
     buggy = Buggy(params=stressor.params)
-    with pytest.raises(StressorError, match=r"^unforeseen ZeroDivisionError.*\n.*\n.*abort.*$"):
+    with pytest.raises(StressorError, match=r"^unexpected ZeroDivisionError.*\n.*\n.*abort.*$"):
         buggy.main(["run"])
     with pytest.raises(ZeroDivisionError):
         buggy.main(["--debug", "run"])
@@ -139,7 +139,7 @@ def test_unexpected_error_shows_a_traceback_only_with_debug() -> None:
 def test_terminal_shows_a_notice_while_the_command_loads(tmp_path: Path, term: str, expect_notice: bool) -> None:
     line = shlex.join((sys.executable, "-X", "importtime", "-m", "stressor", "plan", "--help"))
     output = run_isolated("script", "-qec", line, "/dev/null", state=tmp_path, TERM=term, CI="").stdout
-    assert ("plan ..." in output[: output.index("stressor.cli")], "\x1b[K" in output) == (expect_notice, expect_notice)
+    assert ("plan ..." in output[: output.index("stressor.common")], "\x1b[K" in output) == (expect_notice, expect_notice)
 
 
 def test_docs_lists_every_page_under_its_own_topic() -> None:

@@ -299,7 +299,7 @@ def _explain_survivors(proof: HostProof, backstops: Backstops, now_unix_s: float
         yield "state D: blocked on storage I/O, so SIGKILL is pending;"
         yield "the process exits when the storage responds"
     if backstops.deadline_unix_s is not None:
-        yield f"the deadline cannot end it either: {format_time_of_day(backstops.deadline_unix_s, now_unix_s)}"
+        yield f"the deadline cannot end it: {format_time_of_day(backstops.deadline_unix_s, now_unix_s)}"
 
 
 def _format_backstops(backstops: Backstops, now_unix_s: float) -> Iterator[str]:

@@ -25,7 +25,7 @@ STATES = {
     "mgmt-2": HostProof("mgmt-2", HostState.SURVIVORS, 2, STUCK, 5.0),
     "work-1": HostProof("work-1", HostState.UNREACHABLE, detail="no route to host"),
     "work-2": HostProof("work-2", HostState.UNVERIFIED, detail="no answer for 8 s"),
-    "work-3": HostProof("work-3", HostState.KEY_CHANGED, detail="10.0.5.23 shows another key"),
+    "work-3": HostProof("work-3", HostState.KEY_CHANGED, detail="10.0.5.23: untrusted key"),
 }
 BACKSTOPS = Backstops(NOW + 6.0, NOW + 74.0)
 

@@ -49,7 +49,7 @@ def test_parameter_and_limit_parsers_explain_invalid_values() -> None:
         units.parse_size("1KB")
     with pytest.raises(ValueError, match=r"^is not a percentage: '40'; write it like 40%$"):
         workload_spec.parse_ratio_param("40")
-    with pytest.raises(ValueError, match=r"^`40` is not a share: write it like 40%$"):
+    with pytest.raises(ValueError, match=r"^`40` is not a percentage: write it like 40%$"):
         units.parse_percent("40")
 
 

@@ -37,7 +37,7 @@ def test_fsync_limit_is_rounded_up_to_bucket(above: float, bound: str) -> None:
         ("psi_io_full:unread", "became unreadable"),
         ("flush:812:vda", "mean flush time was 812 ms on vda"),
         ("etcd_fsync:2", "2 etcd fsyncs took longer"),
-        ("etcd_silent", "no longer gave its metrics"),
+        ("etcd_silent", "stopped serving metrics"),
         ("beat", "heartbeat timed out"),
     ],
 )

@@ -62,7 +62,7 @@ def test_trickling_server_times_out() -> None:
 
     threading.Thread(target=trickle, daemon=True).start()
     began_s = time.monotonic()
-    with pytest.raises(RemoteError, match=r"has not answered within 0\.05 s"):
+    with pytest.raises(RemoteError, match=r"did not respond within 0\.05 s"):
         create_prometheus_client(f"http://127.0.0.1:{listener.getsockname()[1]}").request("/x", QUERY, 0.05)
     assert time.monotonic() - began_s < SOON_S
     listener.close()
@@ -103,11 +103,11 @@ def test_certificate_for_other_name_is_rejected(tmp_path: Path) -> None:
     [
         ("prometheus:9090", "write it like https://"),
         ("ftp://a", "write it like https://"),
-        ("http://a:99999", "no address"),
-        ("http://[::1", "no address"),
+        ("http://a:99999", "not a valid URL"),
+        ("http://[::1", "not a valid URL"),
         ("http://a/b c", "write it like"),
-        ("https://me:s3cret@a", "a token in --token-file"),
-        ("https://a/?x=1", "an address only"),
+        ("https://me:s3cret@a", "must not contain credentials"),
+        ("https://a/?x=1", "must not contain a query"),
         ("http://192.0.2.1:9090", "use https://"),
     ],
 )
@@ -119,7 +119,7 @@ def test_invalid_url_is_refused(tmp_path: Path, url: str, reason: str) -> None:
 
 @pytest.mark.parametrize("text", [b"", b"two s3crets", b"s3cret\xff", b"a\r\nX: s3cret"])
 def test_invalid_token_is_refused_and_not_printed(tmp_path: Path, text: bytes) -> None:
-    with pytest.raises(ConfigError, match="is no token") as caught:
+    with pytest.raises(ConfigError, match="is not a valid token") as caught:
         create_prometheus_client("http://127.0.0.1", write_file(tmp_path / "token", text))
     assert "s3cret" not in str(caught.value)
 
@@ -127,5 +127,5 @@ def test_invalid_token_is_refused_and_not_printed(tmp_path: Path, text: bytes) -
 def test_missing_files_are_named_in_error(tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match=r"--token-file .*token: No such file"):
         create_prometheus_client("http://127.0.0.1", tmp_path / "token")
-    with pytest.raises(ConfigError, match=r"--ca-file .*ca.pem: no certificates"):
+    with pytest.raises(ConfigError, match=r"--ca-file .*ca.pem: cannot load PEM"):
         create_prometheus_client("https://127.0.0.1", None, tmp_path / "ca.pem")
