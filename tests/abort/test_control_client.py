@@ -304,25 +304,25 @@ def test_socket_of_other_user_is_rejected(tmp_path: Path) -> None:
 ARMED_RUN = """\
 import json, queue, sys
 from pathlib import Path
-from stressor.core import events as ev
-from stressor.controller.machine import begin
-from stressor.run.control_server import Control
+from stressor.controller import events as ev
+from stressor.controller.machine import start_run
+from stressor.run.control_server import ControlServer
 from stressor.model import HostProof, HostState
 from tests.support.fake_clock import ManualClock
-from stressor.lab.simulation.scenarios import a_plan
+from stressor.lab.simulation.scenarios import make_plan
 
-run = Control("r1", ManualClock(), queue.SimpleQueue())
+run = ControlServer("r1", ManualClock(), queue.SimpleQueue())
 assert run.listen(Path(sys.argv[1])) is None
-state, seen = begin(a_plan())[0], []
+state, seen = start_run(make_plan())[0], []
 sys.addaudithook(lambda event, args: seen.append(event) if event in ("open", "import") else None)
 print("armed", flush=True)
-asked = run.events.get(timeout=20)
-watch = run.watched(lambda *_: None)
+request = run.events.get(timeout=20)
+watch = run.wrap_observer(lambda *_: None)
 watch(state, ev.GuardAcknowledged(0.0, "n", "kill", 0.0), ())
 watch(state, ev.HostProven(0.0, HostProof("n", HostState.CLEAN, 0, (), 0.0)), ())
 taken = list(seen)
 run.close(20)
-print(json.dumps([type(asked).__name__, taken]))
+print(json.dumps([type(request).__name__, taken]))
 """
 
 
@@ -344,9 +344,9 @@ def test_i6_abort_request_needs_no_import_or_open_complaint_43(tmp_path: Path) -
 EXITING_RUN = """\
 import queue, sys
 from pathlib import Path
-from stressor.run.control_server import Control
+from stressor.run.control_server import ControlServer
 from tests.support.fake_clock import ManualClock
-control = Control("r1", ManualClock(), queue.SimpleQueue())
+control = ControlServer("r1", ManualClock(), queue.SimpleQueue())
 print(control.listen(Path(sys.argv[1])), flush=True)
 sys.stdin.readline()
 control.close(0.5)

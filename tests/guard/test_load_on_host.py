@@ -74,4 +74,4 @@ def test_i3_guard_kills_host_load_and_tombstone_blocks_restart(state: Path, tmp_
         loads.start(STEP, "n1", threading.Event(), time.time())
         again = wait_for_result()
     assert again.verdict is Verdict.UNKNOWN
-    assert again.problems[0].endswith("the run was stopped here")
+    assert again.problems[0].endswith("the run was stopped on this host")
