@@ -1,29 +1,19 @@
 """`stressor exporter`: expose run metrics to Prometheus. It only reads journals; runs do not depend on it."""
 
 import os
-import time
 from contextlib import suppress
 from pathlib import Path
 
 import click
 from prometheus_client import CollectorRegistry
 
-from stressor.errors import NOT_STARTED_CODES, ConfigError
-from stressor.exporter import collector
-from stressor.exporter.collector import LiveRunCollector, is_run_open
-from stressor.exporter.metrics import build_finished_run_metrics
-from stressor.history.ingest import build_stored_run
-from stressor.history.model import StoredRun
-from stressor.history.service import resolve_store_location, store_exists, store_option
-from stressor.history.store import open_store
-from stressor.journal.reader import Journal, read_journal
+from stressor.errors import ConfigError
+from stressor.exporter.collector import LiveRunCollector
+from stressor.exporter.textfile import export_run, validate_textfile_path
+from stressor.history.service import store_option
 from stressor.net.client import is_loopback
 from stressor.net.server import create_metrics_server
-from stressor.regression import sources
-from stressor.regression.cli import RuleOverrides, ack_option, load_acks, rule_options
-from stressor.regression.detect import Ack, RegressionStatus, evaluate_regressions
-from stressor.report.status import JOURNAL_SILENCE_S
-from stressor.state.lookup import find_journal
+from stressor.regression.options import RuleOverrides, ack_option, load_acks, rule_options
 
 DEFAULT_LISTEN_ADDRESS = "127.0.0.1:10380"
 """Outside the range of registered Prometheus exporter ports, which is full."""
@@ -99,45 +89,5 @@ def export_textfile(
     If the run is in the history, the file includes its regressions. `stressor nightly
     --textfile FILE.prom` writes the same file automatically.
     """
-    path, rules = collector.validate_textfile_path(out), RuleOverrides.from_options(directions, precisions, max_p)
-    acks = load_acks(ack)
-    journal = read_journal(find_journal(run))
-    stored_run = build_stored_run(journal)
-    if stored_run.exit_code in NOT_STARTED_CODES:
-        raise ConfigError((f"run {stored_run.run} was refused before any load started. Choose another run.",))
-    ended_unix_s = _get_end_time(journal, stored_run)
-    status = _evaluate_against_history(stored_run, resolve_store_location(store), rules, acks)
-    families = build_finished_run_metrics(
-        stored_run,
-        ended_unix_s,
-        is_run_open(stored_run.run, stored_run.cluster),
-        status.evaluations,
-        status.acknowledged,
-    )
-    try:
-        collector.write_textfile(path, families)
-    except OSError as error:
-        raise ConfigError((f"{path}: cannot be written: {error.strerror}",)) from error
-
-
-def _get_end_time(journal: Journal, run: StoredRun) -> float | None:
-    """Return the Unix end time, or None if the run was killed. Raises ConfigError if it is still running."""
-    assert journal.header is not None
-    last_s = journal.records[-1].t if journal.records else 0.0
-    if run.exit_code is not None:
-        return journal.header.anchor_unix_s + last_s
-    now_s = time.clock_gettime(time.CLOCK_BOOTTIME) - journal.header.anchor_boot_s
-    if abs(now_s - last_s) <= JOURNAL_SILENCE_S:
-        raise ConfigError((f"run {run.run} is still running. For live metrics, use `stressor exporter serve`.",))
-    return None
-
-
-def _evaluate_against_history(
-    run: StoredRun, location: str, overrides: RuleOverrides, acks: tuple[Ack, ...]
-) -> RegressionStatus:
-    """Evaluate `run` against earlier runs. The result is empty if the history does not contain it."""
-    if not store_exists(location):
-        return RegressionStatus({})
-    with open_store(location) as store:
-        history = sources.read_suite_history(store, run, overrides.defaults).history
-    return evaluate_regressions(overrides.apply_to(history), acks)
+    path, rules = validate_textfile_path(out), RuleOverrides.from_options(directions, precisions, max_p)
+    export_run(run, path, rules, load_acks(ack), store)

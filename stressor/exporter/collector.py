@@ -1,4 +1,4 @@
-"""Collect run metrics from local journals for a scrape, and write textfile collector files."""
+"""Collect run metrics from local journals for a scrape."""
 
 import os
 import threading
@@ -6,9 +6,7 @@ import time
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from pathlib import Path
-from tempfile import NamedTemporaryFile
 
-from prometheus_client import generate_latest
 from prometheus_client.metrics_core import Metric
 
 from stressor.errors import ConfigError, JournalError
@@ -82,36 +80,6 @@ def _find_live_journals() -> Iterator[Path]:
     for stored in readable:
         newest = sorted(stored.lifeline.open_runs, key=lambda entry: entry.started_unix_s)[-1:]
         yield from (Path(entry.journal_path) for entry in newest)
-
-
-TEXTFILE_SUFFIX = ".prom"
-
-
-def validate_textfile_path(path: Path) -> Path:
-    """Return `path`, or raise ConfigError if node_exporter would not read it."""
-    if path.suffix != TEXTFILE_SUFFIX or path.name.startswith("."):
-        raise ConfigError((f"{path}: node_exporter only reads non-hidden files that end in {TEXTFILE_SUFFIX}",))
-    if not path.parent.is_dir():
-        raise ConfigError((f"{path}: directory {path.parent} does not exist",))
-    return path
-
-
-def write_textfile(path: Path, families: MetricFamilies) -> None:
-    """Replace the file atomically and make it world-readable. On OSError the old file is left in place."""
-    # The name is unpredictable because another user may own the directory and plant a symlink. It lacks the .prom
-    # suffix, so node_exporter never reads a partial file.
-    with NamedTemporaryFile(dir=path.parent, prefix=f".{path.name}.", delete=False) as file:
-        try:
-            file.write(generate_latest(families))
-            file.flush()
-            # Ignore the umask: node_exporter runs as another user.
-            os.fchmod(file.fileno(), 0o644)
-            os.fsync(file.fileno())
-            os.replace(file.name, path)
-        except OSError:
-            with suppress(OSError):
-                os.unlink(file.name)
-            raise
 
 
 def read_journal_header(path: Path) -> JournalHeader | None:

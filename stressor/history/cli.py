@@ -1,10 +1,7 @@
 """`stressor history` and `stressor compare`. Journals are the source of truth; the database can be rebuilt."""
 
-import difflib
 import os
-from collections.abc import Iterable, Sequence
-from dataclasses import dataclass, replace
-from pathlib import Path
+from collections.abc import Iterable
 
 import click
 
@@ -12,26 +9,24 @@ from stressor.cluster import config_snapshot
 from stressor.common.ci import CiJob, detect_ci_job
 from stressor.common.options import output_option, table_output_option
 from stressor.common.table import get_table_width
-from stressor.common.text import escape_to_ascii, render_json_document
+from stressor.common.text import render_json_document
 from stressor.common.verdict import exit_code_to_verdict
-from stressor.errors import ConfigError, ExitCode, JournalError
+from stressor.errors import ExitCode
 from stressor.history import render
-from stressor.history.compare import DifferenceStatus, find_version_changes
-from stressor.history.compare import compare_runs as compare_runs
-from stressor.history.model import HistoryMetric, HistoryPoint, StoredRun
-from stressor.history.render import render_comparison
+from stressor.history.compare import DifferenceStatus, compare_runs, find_version_changes
+from stressor.history.model import HistoryPoint
 from stressor.history.service import (
+    find_journals,
+    import_journal,
     load_run,
-    load_run_from_journal,
+    match_metrics,
     open_existing_store,
     record_to_dict,
     resolve_store_location,
     store_option,
 )
 from stressor.history.store import NO_JOB, open_store
-from stressor.state.lifeline import get_journal_path, get_runs_dir, get_state_dir
-
-JOURNAL_FILE_NAME = "journal.jsonl"
+from stressor.state.lifeline import get_state_dir
 
 
 @click.group()
@@ -43,15 +38,6 @@ def history() -> None:
       stressor history import
       stressor history show kubelet --last 10
     """
-
-
-@dataclass(frozen=True, slots=True)
-class ImportResult:
-    """The run imported from a journal, or the reason why the import failed."""
-
-    path: Path
-    run: StoredRun | None
-    problem: str = ""
 
 
 @history.command(name="import")
@@ -85,63 +71,22 @@ def import_runs(
     if (revision or build_url) and not is_single_run:
         raise click.UsageError("--revision and --build-url apply to a single run. Name one run.")
     detected_job = detect_ci_job(os.environ) if is_single_run else NO_JOB
-    results = []
+    entries = []
     with open_store(resolve_store_location(store)) as database:
         for path in journals:
-            result = _read_run(path, CiJob(revision or "", build_url or ""))
-            if result.run is not None:
-                database.save_run(result.run, detected_job)
-            results.append(result)
+            run, problem = import_journal(database, path, CiJob(revision or "", build_url or ""), detected_job)
+            entries.append({"journal": str(path), "run": run.run if run else None, "problem": problem or None})
             if output == "text":
-                _print_lines(render.render_import_result(result.run, result.problem))
+                _print_lines(render.render_import_result(run, problem))
         name = database.name
-    imported_count = sum(result.run is not None for result in results)
-    code = ExitCode.PASS if imported_count == len(results) else ExitCode.INCONCLUSIVE
+    imported_count = sum(entry["run"] is not None for entry in entries)
+    code = ExitCode.PASS if imported_count == len(entries) else ExitCode.INCONCLUSIVE
     if output == "text":
-        _print_lines(render.render_import_summary(imported_count, len(results), name))
+        _print_lines(render.render_import_summary(imported_count, len(entries), name))
     else:
-        entries = [
-            {
-                "journal": str(result.path),
-                "run": result.run.run if result.run else None,
-                "problem": result.problem or None,
-            }
-            for result in results
-        ]
         payload = {"store": name, "runs": entries}
         click.echo(render_json_document(exit_code_to_verdict(code), code, "stressor history show", payload), nl=False)
     ctx.exit(code)
-
-
-def find_journals(arguments: Sequence[str], state: Path) -> tuple[Path, ...]:
-    """Resolve run IDs, directories and files to unique journal paths. Raises ConfigError if there are none."""
-    local_runs = get_runs_dir(state)
-    paths = [path for argument in arguments for path in _resolve_journal_argument(argument, state)]
-    paths = paths if arguments else sorted(local_runs.rglob(JOURNAL_FILE_NAME))
-    if not paths:
-        raise ConfigError((f"no {JOURNAL_FILE_NAME} found in {', '.join(arguments) or local_runs}",))
-    return tuple(dict.fromkeys(paths))
-
-
-def _resolve_journal_argument(argument: str, state: Path) -> Iterable[Path]:
-    local_journal = get_journal_path(state, argument)
-    if "/" not in argument and os.path.isfile(local_journal):
-        return (local_journal,)
-    if os.path.isdir(argument):
-        return sorted(Path(argument).rglob(JOURNAL_FILE_NAME))
-    if os.path.isfile(argument):
-        return (Path(argument),)
-    raise ConfigError((f"`{argument}` is neither a run in {get_runs_dir(state)} nor an existing path",))
-
-
-def _read_run(path: Path, override: CiJob) -> ImportResult:
-    try:
-        run = load_run_from_journal(path)
-    except JournalError as error:
-        return ImportResult(path, None, str(error))
-    recorded = run.job
-    job = CiJob(override.revision or recorded.revision, override.build_url or recorded.build_url)
-    return ImportResult(path, replace(run, job=job))
 
 
 last_option = click.option(
@@ -205,21 +150,6 @@ def _point_to_dict(point: HistoryPoint) -> dict[str, object]:
     return {**data, "counted": None if point.valid_value is None else data["value"]}
 
 
-def match_metrics(metrics: Sequence[HistoryMetric], pattern: str) -> tuple[HistoryMetric, ...]:
-    """Return exact matches, otherwise substring matches on name, phase or source. Raises ConfigError for none."""
-    exact = [metric for metric in metrics if pattern in (metric.name, f"{metric.phase}/{metric.name}", str(metric))]
-    matches = exact or [metric for metric in metrics if pattern in str(metric)]
-    if not metrics:
-        raise ConfigError(("no matching run has measurements. See `stressor history list`.",))
-    if not matches:
-        close_matches = difflib.get_close_matches(pattern, {metric.name for metric in metrics}, n=1)
-        suggestion = f" (did you mean `{escape_to_ascii(close_matches[0])}`?)" if close_matches else ""
-        raise ConfigError(
-            (f"no run has measured `{pattern}`{suggestion}. List the metrics with `stressor history show`.",)
-        )
-    return tuple(matches)
-
-
 def _print_lines(lines: Iterable[str]) -> None:
     for line in lines:
         click.echo(line)
@@ -246,8 +176,7 @@ def compare_command(ctx: click.Context, a: str, b: str, store: str | None, outpu
     is_comparable = any(entry.status is not DifferenceStatus.UNKNOWN for entry in measurements)
     code = ExitCode.PASS if is_comparable else ExitCode.INCONCLUSIVE
     if output != "json":
-        for line in render_comparison(before, after, measurements, version_changes, get_table_width(output)):
-            click.echo(line)
+        _print_lines(render.render_comparison(before, after, measurements, version_changes, get_table_width(output)))
     else:
         payload = {
             "a": before.run,

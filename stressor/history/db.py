@@ -246,9 +246,6 @@ def _describe_error(error: SQLAlchemyError | sqlite3.Error) -> str:
     return next((f"{message}: {remedy}" for fragment, remedy in _REMEDIES.items() if fragment in message), message)
 
 
-# --- PostgreSQL
-
-
 def _open_postgres(location: str) -> Engine:
     try:
         url = make_url(location)
@@ -261,9 +258,6 @@ def _open_postgres(location: str) -> Engine:
     except ModuleNotFoundError as error:
         message = "PostgreSQL needs psycopg: pip install 'stressor[postgres]'"
         raise ConfigError((message,)) from error
-
-
-# --- SQLite
 
 
 def _open_sqlite(path: Path) -> Engine:

@@ -107,7 +107,7 @@ class HistoryMetric:
     @property
     def unit(self) -> str:
         """The unit; empty for a ratio or a count."""
-        return get_unit(self.name)
+        return next((unit for suffix, unit in UNITS.items() if self.name.endswith(suffix)), "")
 
 
 @wire.names("run started_unix_s value low high n expected doubt plan")
@@ -129,11 +129,6 @@ class HistoryPoint:
     def valid_value(self) -> float | None:
         """The value, or None if it is invalid."""
         return None if self.invalid_reason else self.value
-
-
-def get_unit(name: str) -> str:
-    """Return the unit for a measurement name's suffix; empty for a ratio or a count."""
-    return next((unit for suffix, unit in UNITS.items() if name.endswith(suffix)), "")
 
 
 # Measurements queried from Prometheus.

@@ -18,7 +18,7 @@ from stressor.common.text import (
     format_sample_count,
     format_timestamp,
 )
-from stressor.history.compare import ComparedValue, DifferenceStatus, MeasurementDifference, VersionChange
+from stressor.history.compare import DifferenceStatus, MeasurementDifference, VersionChange
 from stressor.history.model import HistoryMetric, HistoryPoint, StoredRun
 
 SPARKLINE_LEVELS = "0123456789"
@@ -57,23 +57,20 @@ def render_run_list(runs: Sequence[StoredRun], width: float = WIDTH) -> Iterator
     if not runs:
         yield from format_item("No runs imported yet. Run `stressor history import`.", 0)
     head = ("started", "run", "cluster", "suite", "verdict", "exit", "plan", "revision")
-    yield from render_table(
-        head,
-        [
-            (
-                _format_minute(run.started_unix_s),
-                run.run,
-                run.cluster,
-                run.suite,
-                run.verdict.upper(),
-                "none" if run.exit_code is None else str(run.exit_code),
-                run.plan[:8],
-                run.job.revision[:8],
-            )
-            for run in runs
-        ],
-        width,
-    )
+    rows = [
+        (
+            _format_minute(run.started_unix_s),
+            run.run,
+            run.cluster,
+            run.suite,
+            run.verdict.upper(),
+            "none" if run.exit_code is None else str(run.exit_code),
+            run.plan[:8],
+            run.job.revision[:8],
+        )
+        for run in runs
+    ]
+    yield from render_table(head, rows, width)
 
 
 def _format_minute(unix_s: float) -> str:
@@ -149,15 +146,13 @@ def _render_single_series(metric: HistoryMetric, points: Sequence[HistoryPoint],
 
 
 def _build_point_row(point: HistoryPoint, plan_changed: bool) -> tuple[str, ...]:
-    """Show an invalid value in parentheses."""
-    value = format_compact(point.value)
     notes = ["plan changed"] if plan_changed else []
     if point.invalid_reason:
         notes.append(textwrap.shorten(escape_to_ascii(point.invalid_reason), MAX_REASON_CHARS, placeholder=" ..."))
     return (
         format_timestamp(point.started_unix_s),
         point.run,
-        f"({value})" if point.invalid_reason and point.value is not None else value,
+        _format_value(point.value, point.invalid_reason),
         format_interval(point.low, point.high),
         format_sample_count(point.n, point.expected),
         "; ".join(notes),
@@ -206,11 +201,7 @@ def render_comparison(
         yield from format_row("CHANGED", line)
     yield ""
     if measurements:
-        yield from render_table(
-            ("metric", "A", "B", "difference"),
-            [_build_difference_row(difference) for difference in measurements],
-            width,
-        )
+        yield from render_table(("metric", "A", "B", "difference"), [*map(_build_difference_row, measurements)], width)
         yield ""
     yield from _render_comparison_legend(measurements)
 
@@ -224,18 +215,14 @@ def format_version_change(change: VersionChange) -> str:
 
 def _build_difference_row(difference: MeasurementDifference) -> tuple[str, ...]:
     name = f"{difference.phase}/{difference.name} ({difference.source})"
-    return (
-        name,
-        _format_compared_value(difference.before),
-        _format_compared_value(difference.after),
-        _format_difference(difference),
-    )
+    before, after = (_format_value(side.value, side.invalid_reason) for side in (difference.before, difference.after))
+    return name, before, after, _format_difference(difference)
 
 
-def _format_compared_value(side: ComparedValue) -> str:
+def _format_value(value: float | None, invalid_reason: str) -> str:
     """Show an invalid value in parentheses."""
-    text = format_compact(side.value)
-    return f"({text})" if side.invalid_reason and side.value is not None else text
+    text = format_compact(value)
+    return f"({text})" if invalid_reason and value is not None else text
 
 
 def _format_difference(difference: MeasurementDifference) -> str:

@@ -1,26 +1,38 @@
-"""Locate and open the history database, and load runs from it or from their journals."""
+"""Open the history database, import runs from their journals, and look up runs and metrics."""
 
+import difflib
 import json
 import os
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
+from dataclasses import replace
 from pathlib import Path
 
 import click
 
 from stressor import wire
-from stressor.common.fs import open_private, path_exists
+from stressor.common.ci import CiJob
+from stressor.common.fs import path_exists, write_atomically
 from stressor.common.results import Measurement
+from stressor.common.text import escape_to_ascii
 from stressor.config.settings import resolve_settings
 from stressor.errors import ConfigError, JournalError
 from stressor.history.ingest import build_stored_run
-from stressor.history.model import PROMETHEUS_SOURCE, PhaseQueryResult, StoredRun, add_query_results
+from stressor.history.model import (
+    PROMETHEUS_SOURCE,
+    HistoryMetric,
+    PhaseQueryResult,
+    StoredRun,
+    add_query_results,
+)
 from stressor.history.store import HistoryStore, open_store
 from stressor.journal.reader import read_journal
 from stressor.journal.writer import encode_value
 from stressor.report import records
 from stressor.report.model import RecordData
-from stressor.state.lifeline import get_journal_path, get_state_dir
+from stressor.state.lifeline import get_journal_path, get_runs_dir, get_state_dir
+
+JOURNAL_FILE_NAME = "journal.jsonl"
 
 # Prometheus results are saved next to the journal, so that a re-import works after Prometheus's retention.
 
@@ -31,10 +43,7 @@ QUERY_RESULTS_SCHEMA = 1
 def save_query_results(journal: Path, run: str, results: Sequence[PhaseQueryResult]) -> None:
     """Write the file atomically. Raises OSError."""
     document = {"schema": QUERY_RESULTS_SCHEMA, "run": run, "queries": [wire.to_dict(result) for result in results]}
-    part = journal.with_name(f".{QUERY_RESULTS_FILE}.part")
-    with open(part, "w", encoding="ascii", opener=open_private) as file:
-        file.write(json.dumps(document, indent=1) + "\n")
-    part.replace(journal.with_name(QUERY_RESULTS_FILE))
+    write_atomically(journal.with_name(QUERY_RESULTS_FILE), (json.dumps(document, indent=1) + "\n").encode("ascii"))
 
 
 def load_query_results(journal: Path, run: str) -> tuple[PhaseQueryResult, ...]:
@@ -123,3 +132,53 @@ def store_exists(location: str) -> bool:
         return "://" in location or path_exists(Path(location))
     except OSError as error:
         raise ConfigError((f"{location}: cannot be read: {error.strerror}",)) from error
+
+
+def import_journal(store: HistoryStore, path: Path, override: CiJob, detected: CiJob) -> tuple[StoredRun | None, str]:
+    """Store a journal's run and return it, or return why the journal is unreadable.
+
+    The CI job comes from `override`, then from the journal, then from `detected`.
+    """
+    try:
+        run = load_run_from_journal(path)
+    except JournalError as error:
+        return None, str(error)
+    job = CiJob(override.revision or run.job.revision, override.build_url or run.job.build_url)
+    store.save_run(replace(run, job=job), detected)
+    return run, ""
+
+
+def find_journals(arguments: Sequence[str], state: Path) -> tuple[Path, ...]:
+    """Resolve run IDs, directories and files to unique journal paths. Raises ConfigError if there are none."""
+    local_runs = get_runs_dir(state)
+    paths = [path for argument in arguments for path in _resolve_journal_argument(argument, state)]
+    paths = paths if arguments else sorted(local_runs.rglob(JOURNAL_FILE_NAME))
+    if not paths:
+        raise ConfigError((f"no {JOURNAL_FILE_NAME} found in {', '.join(arguments) or local_runs}",))
+    return tuple(dict.fromkeys(paths))
+
+
+def _resolve_journal_argument(argument: str, state: Path) -> Iterable[Path]:
+    local_journal = get_journal_path(state, argument)
+    if "/" not in argument and os.path.isfile(local_journal):
+        return (local_journal,)
+    if os.path.isdir(argument):
+        return sorted(Path(argument).rglob(JOURNAL_FILE_NAME))
+    if os.path.isfile(argument):
+        return (Path(argument),)
+    raise ConfigError((f"`{argument}` is neither a run in {get_runs_dir(state)} nor an existing path",))
+
+
+def match_metrics(metrics: Sequence[HistoryMetric], pattern: str) -> tuple[HistoryMetric, ...]:
+    """Return exact matches, otherwise substring matches on name, phase or source. Raises ConfigError for none."""
+    exact = [metric for metric in metrics if pattern in (metric.name, f"{metric.phase}/{metric.name}", str(metric))]
+    matches = exact or [metric for metric in metrics if pattern in str(metric)]
+    if not metrics:
+        raise ConfigError(("no matching run has measurements. See `stressor history list`.",))
+    if not matches:
+        close_matches = difflib.get_close_matches(pattern, {metric.name for metric in metrics}, n=1)
+        suggestion = f" (did you mean `{escape_to_ascii(close_matches[0])}`?)" if close_matches else ""
+        raise ConfigError(
+            (f"no run has measured `{pattern}`{suggestion}. List the metrics with `stressor history show`.",)
+        )
+    return tuple(matches)

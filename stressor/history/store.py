@@ -356,7 +356,7 @@ def _select_run_rows(table: Table, run_id: int) -> Select[tuple[object, ...]]:
     return select(table).where(table.c.run_id == run_id).order_by(table.c.position)
 
 
-# --- records to rows
+# Records to rows.
 
 
 def _sanitize_value(value: object) -> object:
@@ -404,7 +404,7 @@ def _insert_rows(connection: Connection, table: Table, run_id: int, rows: Iterab
         connection.execute(insert(table), values)
 
 
-# --- rows to records
+# Rows to records.
 
 
 def _row_to_run(row: Row[tuple[object, ...]]) -> StoredRun:

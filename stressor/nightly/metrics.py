@@ -1,7 +1,6 @@
 """Query a Prometheus metrics profile for each phase after a nightly run."""
 
-import os
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -9,65 +8,22 @@ from typing import Any
 import click
 
 from stressor.common.options import combine_options
-from stressor.common.verdict import exit_code_to_verdict
-from stressor.errors import COMPLETED_CODES, NOT_STARTED_CODES, StressorError
-from stressor.exporter.collector import is_run_open, read_journal_header
-from stressor.exporter.metrics import build_finished_run_metrics
+from stressor.errors import COMPLETED_CODES, StressorError
 from stressor.history import service as history_service
-from stressor.history.model import PhaseQueryResult, StoredRun, get_query_problems, summarize_query
-from stressor.journal.reader import JournalHeader, read_journal
-from stressor.nightly.result import NightlyResult
+from stressor.history.model import PhaseQueryResult, get_query_problems, summarize_query
+from stressor.journal.reader import read_journal
 from stressor.prometheus.client import PrometheusServer, create_prometheus_client, run_queries
 from stressor.prometheus.profile import load_metrics_profile
 from stressor.prometheus.query import MetricsProfile, QueryResult, TimeSpan
 from stressor.report.metrics_cli import parse_assignments
 from stressor.report.phases import get_phase_spans
-from stressor.report.prometheus import MetricFamilies
 from stressor.run.child_process import ChildRunResult
-from stressor.state.lifeline import get_journal_path, get_runs_dir, get_state_dir
-
-
-def build_nightly_metrics(
-    outcome: ChildRunResult, nightly: NightlyResult, ended_unix_s: float
-) -> MetricFamilies | None:
-    """Return the metrics of a nightly run, or None if no load started.
-
-    In that case the previous file goes stale, which triggers an alert. If the run was not stored, only its end is
-    reported.
-    """
-    header = None if outcome.exit_code in NOT_STARTED_CODES else _find_run_header(outcome, ended_unix_s)
-    if header is None:
-        return None
-    run = nightly.run or StoredRun(
-        run=header.run,
-        cluster=header.cluster,
-        suite=header.suite,
-        started_unix_s=header.anchor_unix_s,
-        verdict=exit_code_to_verdict(outcome.exit_code),
-        exit_code=outcome.exit_code,
-        version=header.version,
-    )
-    return build_finished_run_metrics(
-        run, ended_unix_s, is_run_open(run.run, run.cluster), nightly.evaluations, nightly.context.acknowledged
-    )
-
-
-def _find_run_header(outcome: ChildRunResult, ended_unix_s: float) -> JournalHeader | None:
-    """Return the run's journal header. A killed run never printed its ID, so it is matched by PID."""
-    state = get_state_dir(os.environ)
-    if outcome.run:
-        return read_journal_header(get_journal_path(state, outcome.run))
-    for path in get_runs_dir(state).glob("*/journal.jsonl"):
-        header = read_journal_header(path) if path.stat().st_mtime > ended_unix_s - outcome.took_s else None
-        if header is not None and header.pid == outcome.pid:
-            return header
-    return None
-
+from stressor.state.lifeline import get_journal_path, get_state_dir
 
 QUERIES_TIMEOUT_S = 300.0
 """For all queries of a run together; the default of `stressor metrics`."""
 _PATH = click.Path(path_type=Path)
-_OPTIONS = (
+metrics_options = combine_options(
     click.option(
         "--metrics", type=_PATH, metavar="FILE", help="Also store and evaluate the queries of this metrics profile."
     ),
@@ -83,11 +39,6 @@ _OPTIONS = (
     click.option("--ca-file", type=_PATH, help="CA bundle that verifies Prometheus."),
 )
 _DEPENDENT_OPTIONS = ("prometheus", "metrics_phase", "set", "step", "token_file", "ca_file")
-
-
-def metrics_options(command: Callable[..., None]) -> Callable[..., None]:
-    """Add the options that `parse_metrics_options` reads."""
-    return combine_options(*_OPTIONS)(command)
 
 
 @dataclass(frozen=True, slots=True)

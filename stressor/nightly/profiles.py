@@ -23,6 +23,7 @@ from stressor.common.options import Duration, combine_options
 from stressor.common.supervisor import build_supervised_argv
 from stressor.common.text import escape_to_ascii
 from stressor.errors import COMPLETED_CODES, ExitCode, StressorError
+from stressor.nightly.rerun import parse_run_args
 from stressor.nightly.result import NightlyResult
 from stressor.plan.plan_file import is_plan_file, read_plan
 from stressor.profiling import service as profiling_service
@@ -41,7 +42,7 @@ detect a new function with 5 % of its time (`profiling.diff`)."""
 COLLECTOR_WAIT_S = 15.0
 """Time for fetching and writing profiles after the run ends."""
 _NICE = 19
-_OPTIONS = (
+profile_options = combine_options(
     click.option(
         "--profile-phase",
         metavar="NAME",
@@ -62,11 +63,6 @@ _OPTIONS = (
         "--profile-node", multiple=True, metavar="HOST", help="Profile only this host. Repeatable.  [default: all]"
     ),
 )
-
-
-def profile_options(command: Callable[..., None]) -> Callable[..., None]:
-    """Add the options that `parse_profile_options` reads."""
-    return combine_options(*_OPTIONS)(command)
 
 
 @dataclass(frozen=True, slots=True)
@@ -98,10 +94,7 @@ def parse_profile_options(params: Mapping[str, Any], run_args: Sequence[str]) ->
 
 def _get_inventory_option(run_args: Sequence[str]) -> tuple[str, ...]:
     """Return the run's --inventory option; nothing if both commands use the default."""
-    # Imported lazily: it is slow, and most nightly runs do not profile.
-    from stressor.run.cli import run
-
-    params = run.make_context("run", list(run_args), resilient_parsing=True).params
+    params = parse_run_args(run_args).params
     path, inventory = params.get("phasefile"), params.get("inventory")
     if not inventory and isinstance(path, Path) and is_plan_file(path):
         inventory = read_plan(path).inventory_path
@@ -114,7 +107,7 @@ def record_profiles(
 ) -> Iterator[Callable[[ChildRunResult], None]]:
     """Start the collector, and yield a function that stops it and prints the outcome. Leaving the block kills it."""
     if options is None:
-        yield lambda _ran: None
+        yield lambda _outcome: None
         return
     # As for the run: output goes to memory, and the child gets a new session.
     with open(create_memory_file("stressor-profiles"), "r+b") as out:

@@ -77,20 +77,25 @@ def parse_rerun_options(run_args: Sequence[str], within: str) -> RerunOptions | 
 
     Raises ConfigError for an invalid duration, and for a plan file, which is approved as a whole.
     """
-    # Imported lazily: it is slow, and most nightly runs do not use this option.
-    from stressor.run.cli import run
-
     try:
         parse_duration(within)
     except ValueError as error:
         raise ConfigError((f"{RERUN_OPTION}: {error}",)) from error
-    context = run.make_context("run", list(run_args), resilient_parsing=True)
+    context = parse_run_args(run_args)
     path = context.params.get("phasefile")
     if not isinstance(path, Path):
         return None
     if is_plan_file(path):
         raise ConfigError((f"{path}: {RERUN_OPTION} needs a phase file: a plan is run as a whole",))
     return RerunOptions(path, tuple(_list_inherited_args(context)), within)
+
+
+def parse_run_args(run_args: Sequence[str]) -> click.Context:
+    """Parse the arguments as `stressor run` does, but ignore errors: the child reports them."""
+    # Imported lazily: it is slow, and most nightly runs neither rerun nor profile.
+    from stressor.run.cli import run
+
+    return run.make_context("run", list(run_args), resilient_parsing=True)
 
 
 def _list_inherited_args(context: click.Context) -> Iterator[str]:
@@ -110,7 +115,7 @@ def rerun_suspects(
     location: str,
     env: Mapping[str, str],
     silence_alerts: Callable[[], AbstractContextManager[None]],
-    query_metrics: Callable[[ChildRunResult], object] = lambda _ran: None,
+    query_metrics: Callable[[ChildRunResult], object] = lambda _outcome: None,
 ) -> Iterator[NightlyResult]:
     """Yield the result, extended by a rerun if the run completed and has suspected regressions.
 

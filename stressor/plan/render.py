@@ -20,7 +20,7 @@ from stressor.kube.taints import CONTROL_PLANE_TOLERATIONS, format_toleration, l
 from stressor.model import Comparison, Gate, Host, Inventory, Plan, Step, Transport, Trip, TripLimit
 from stressor.plan.drift import PlannedCluster
 from stressor.report.builder import LEADERSHIP_RESTORE_NOTE, describe_leader_moves
-from stressor.report.text import describe_recovery_policy
+from stressor.report.recovery import describe_recovery_policy
 from stressor.workloads.registry import count_step_pods, get_workload, is_podless_step
 
 

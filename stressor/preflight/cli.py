@@ -29,7 +29,7 @@ from stressor.preflight.checks import ssh
 from stressor.preflight.checks.host_audit import build_audit_commands, evaluate_audit_outputs
 from stressor.preflight.host_collector import CONCURRENT_HANDSHAKES, CONCURRENT_SESSIONS
 from stressor.preflight.service import ALL_CHECK_NAMES, PreflightRequest, run_preflight
-from stressor.report.text import describe_recovery_policy
+from stressor.report.recovery import describe_recovery_policy
 from stressor.ssh.base import Completed, Unreachable
 from stressor.state.lifeline import get_state_dir
 from stressor.workloads.base.spec import compute_slow_fsync_s

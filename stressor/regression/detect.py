@@ -126,6 +126,7 @@ class RegressionStatus:
     expired: tuple[AcknowledgedRegression, ...] = ()
     cache: Mapping[str, CachedEvaluation] = field(default_factory=dict)
     updates: tuple[RegressionUpdate, ...] = ()
+    unmatched_acks: tuple[UnmatchedAck, ...] = ()
 
 
 def evaluate_regressions(
@@ -161,7 +162,11 @@ def evaluate_regressions(
         )
     active = tuple(entry for entry in acknowledged if _is_ack_active(entry.ack, history))
     expired = tuple(entry for entry in acknowledged if not _is_ack_active(entry.ack, history))
-    return RegressionStatus(evaluations, active, expired, new_cache, _list_updates(history, new_regressions, expired))
+    updates, unmatched = (
+        _list_updates(history, new_regressions, expired),
+        _find_unmatched_acks(history, acks, new_cache),
+    )
+    return RegressionStatus(evaluations, active, expired, new_cache, updates, unmatched)
 
 
 def _list_updates(
@@ -178,10 +183,10 @@ def _list_updates(
     return tuple(sorted(updates.values(), key=lambda update: _UPDATE_ORDER.index(update.change.status)))
 
 
-def find_unmatched_acks(
+def _find_unmatched_acks(
     history: RunHistory, acks: Sequence[Ack], cache: Mapping[str, CachedEvaluation]
 ) -> tuple[UnmatchedAck, ...]:
-    """Return the acknowledgements that match no open regression. `cache` is `RegressionStatus.cache`."""
+    """Return the acknowledgements that match no open regression."""
     runs = {run.name: index for index, run in enumerate(history.runs) if run.name}
     unmatched = []
     for ack in acks:

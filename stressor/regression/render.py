@@ -25,7 +25,7 @@ from stressor.history.compare import RunDiff
 from stressor.history.render import COMPARISON_WARNINGS, format_version_change
 from stressor.model import Verdict
 from stressor.profiling import render as profiling_render
-from stressor.regression.detect import AckMismatch, AcknowledgedRegression, UnmatchedAck
+from stressor.regression.detect import AckMismatch, AcknowledgedRegression, RegressionStatus, UnmatchedAck
 from stressor.regression.model import MetricSeries, RunHistory, find_changed_labels
 from stressor.stats.changepoint import (
     MIN_BASELINE_RUNS,
@@ -73,13 +73,10 @@ class RegressionContext:
     label_columns: Sequence[str] = ()
     unmatched_acks: Sequence[UnmatchedAck] = ()
 
-    def with_unmatched_acks(self, unmatched: Sequence[UnmatchedAck]) -> "RegressionContext":
-        """Add them, except those for metrics that are too new to be evaluated."""
-        acks = tuple(entry for entry in unmatched if entry.ack.metric not in self.too_new)
-        return replace(self, unmatched_acks=acks)
-
-    def select_metrics(self, names: Sequence[str]) -> "RegressionContext":
-        return replace(self, too_new={name: n for name, n in self.too_new.items() if name in names})
+    def with_acks(self, status: RegressionStatus) -> "RegressionContext":
+        """Add the state of the acks. One for a metric that is too new to evaluate does not count as unmatched."""
+        unmatched = tuple(entry for entry in status.unmatched_acks if entry.ack.metric not in self.too_new)
+        return replace(self, acknowledged=status.acknowledged, expired=status.expired, unmatched_acks=unmatched)
 
 
 EMPTY_CONTEXT = RegressionContext()

@@ -1,4 +1,4 @@
-"""Render a run's report as JSON, JUnit or Markdown."""
+"""Render a run's report as JSON."""
 
 import json
 

@@ -6,10 +6,10 @@ from types import MappingProxyType
 
 from stressor.errors import ExitCode
 from stressor.journal.reader import Journal, JournalHeader, JournalRecord
-from stressor.report import records as report_records
 from stressor.report.builder import build_report
 from stressor.report.model import GuardFact, RecordData, RunReport
 from stressor.report.prometheus import SIGNAL_PREFIX, MetricFamilies, add_in_base_units, add_run_info, is_load_unproven
+from stressor.report.records import get_mapping, get_text
 from stressor.report.status import is_run_silent
 from stressor.report.verdict import RULES_KIND, VERDICT_KIND, prefer_recorded, read_verdict
 
@@ -89,8 +89,8 @@ def _extract_key(data: RecordData, key_paths: tuple[tuple[str, ...], ...]) -> It
     for *parents, name in key_paths:
         part = data
         for parent in parents:
-            part = report_records.get_mapping(part, parent)
-        yield report_records.get_text(part, name)
+            part = get_mapping(part, parent)
+        yield get_text(part, name)
 
 
 def add_live_metrics(families: MetricFamilies, status: LiveRunStatus, now_s: float, is_open: bool | None) -> None:

@@ -219,7 +219,7 @@ class RunReport:
     run: str
     cluster: str
     suite: str
-    who: str
+    user: str
     host: str
     argv: tuple[str, ...]
     reason: str

@@ -15,9 +15,9 @@ from stressor.journal.reader import Journal, JournalRecord
 from stressor.model import DeferredPhase, LoadResult, Verdict
 from stressor.prometheus.query import TimeSpan
 from stressor.report import records
-from stressor.report.model import RecordData, RunReport
-from stressor.report.model import StepFact as ReportStepFact
-from stressor.workloads.base.analysis import PhaseEvidence, SignalSeries, StepEvidence, StepFact, TimeWindow
+from stressor.report.model import RecordData, RunReport, StepFact
+from stressor.workloads.base import analysis
+from stressor.workloads.base.analysis import PhaseEvidence, SignalSeries, StepEvidence, TimeWindow
 from stressor.workloads.cpu import analysis as cpu_analysis
 from stressor.workloads.memory import spec as memory_spec
 from stressor.workloads.registry import WORKLOADS_BY_KIND, evaluate_phase
@@ -59,8 +59,8 @@ class _Readings(Sequence[float | None]):
 class _EvidenceBuilder:
     """`step_info` has each step's phase, kind, warm-up and hold. `until_s`: when its earliest load is due to end.
 
-    `clean_s`: when the hosts were last proven clean or armed. `led_s`: when the last requested leader took over.
-    `cleaning_s`: when the last cool-down ended.
+    `clean_s`: when the hosts were last proven clean or armed. `leader_moved_s`: when the last requested leader took
+    over. `cleaning_s`: when the last cool-down ended.
     """
 
     periods_s: dict[str, float] = field(default_factory=dict)
@@ -72,7 +72,7 @@ class _EvidenceBuilder:
     current_step: int | None = None
     clean_s: float | None = None
     stopped_s: float | None = None
-    led_s: float | None = None
+    leader_moved_s: float | None = None
     cleaning_s: float = math.inf
     readings: dict[tuple[str, str], _Readings] = field(default_factory=lambda: defaultdict(_Readings))
 
@@ -100,11 +100,11 @@ class _EvidenceBuilder:
         self.step_info[index] = (records.get_text(step, "phase"), records.get_text(step, "kind"), *spans_s)
         nodes, params = records.get_texts(step, "nodes"), records.get_mapping(step, "params")
         leader = records.get_text(step, "leader")
-        baseline = TimeWindow(self.led_s, record.t) if leader and self.led_s is not None else None
+        baseline = TimeWindow(self.leader_moved_s, record.t) if leader and self.leader_moved_s is not None else None
         self.steps[index] = StepEvidence(index, nodes, params, record.t, None, leader=leader, idle=baseline)
 
     def on_leader_moved(self, record: JournalRecord) -> None:
-        self.led_s = None if records.get_text(record.data, "problem") else record.t
+        self.leader_moved_s = None if records.get_text(record.data, "problem") else record.t
 
     def on_seen(self, record: JournalRecord) -> None:
         """The measured window starts when the last node shows its load."""
@@ -175,7 +175,7 @@ class _EvidenceBuilder:
         if index in self.steps:
             topic, data = records.get_text(record.data, "topic"), records.get_mapping(record.data, "data")
             step = self.steps[index]
-            self.steps[index] = replace(step, facts=(*step.facts, StepFact(record.t, topic, data)))
+            self.steps[index] = replace(step, facts=(*step.facts, analysis.StepFact(record.t, topic, data)))
 
     def on_sample(self, record: JournalRecord) -> None:
         sample = records.get_mapping(record.data, "sample")
@@ -409,7 +409,7 @@ def _iter_sustained_loads(report: RunReport) -> Iterator[SustainedLoad]:
             yield from (SustainedLoad(*identity, *entry) for entry in _iter_amounts(phase, steps))
 
 
-def _iter_amounts(phase: PhaseResult, steps: Sequence[ReportStepFact]) -> Iterator[_AmountAndReason]:
+def _iter_amounts(phase: PhaseResult, steps: Sequence[StepFact]) -> Iterator[_AmountAndReason]:
     if phase.verdict is Verdict.PASS:
         yield _get_sustained_cores(phase) if phase.kind == CPU else _get_sustained_bytes(steps)
         return
@@ -433,7 +433,7 @@ def _get_sustained_cores(phase: PhaseResult) -> _AmountAndReason:
     return CPU_SHARE * knee.value, f"{CPU_SHARE:.0%} of {description}"
 
 
-def _get_sustained_bytes(steps: Sequence[ReportStepFact]) -> _AmountAndReason:
+def _get_sustained_bytes(steps: Sequence[StepFact]) -> _AmountAndReason:
     """Every step of a passed phase is valid."""
     sizes = [try_parse_size({**memory_spec.DEFAULTS, **step.params}["bytes"]) for step in steps]
     largest = max((size for size in sizes if size), default=None)

@@ -100,11 +100,8 @@ def _build_invalid_finding(phase: PhaseResult) -> Iterator[Finding]:
 
 
 def _render_inherited_note(report: RunReport) -> Iterator[str]:
-    if report.continued is None:
-        return
-    own_phases = {phase.phase for phase in report.phases}
-    names = [phase.phase for phase in report.continued.phases if phase.phase not in own_phases]
-    if names:
+    names = [phase.phase for phase in list_inherited_phases(report.continued, report.phases)]
+    if report.continued is not None and names:
         yield from format_item(f"{', '.join(names)}: measured by run {report.continued.run}")
 
 

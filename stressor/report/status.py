@@ -1,11 +1,14 @@
-"""The short status view."""
+"""Render `stressor status` as text or JSON. It is used in emergencies, so it has no tables and does not load rich."""
 
+import json
 from collections.abc import Iterator
 
-from stressor.common.text import RULE, format_compact, format_item, format_row, format_seconds
+from stressor.common.text import RULE, SCHEMA_VERSION, format_compact, format_item, format_row, format_seconds
+from stressor.journal.writer import encode_value
 from stressor.report.model import GateFact, RunReport, SignalFact
-from stressor.report.text import UNFINISHED_NOTE, render_recovery_outcome
+from stressor.report.recovery import render_recovery_outcome
 
+UNFINISHED_NOTE = "the run has not finished: its process was killed or is still running"
 JOURNAL_SILENCE_S = 5.0
 """A live run writes records every second. This equals the guards' heartbeat timeout, so after this much silence they
 kill the load."""
@@ -67,3 +70,41 @@ def _render_status_end(report: RunReport, now_s: float) -> Iterator[str]:
     else:
         yield from format_row("RUNNING", f"last record {format_seconds(now_s - (report.last_s or 0.0))} ago")
         yield from format_row("NEXT", "stressor abort   (stops it; safe to repeat)")
+
+
+def render_status_json(report: RunReport, now_s: float, *, has_anchor: bool = True) -> str:
+    """Render the status at `now_s`, in seconds since the run's anchor.
+
+    `state` is `running`, `silent` (the process is gone or stopped) or `ended`. `exit_code` is null until the run ends.
+    `elapsed_s` and `silent_s` (since the last record) are null without an anchor, and for a run from an earlier boot.
+    """
+    state = _get_run_state(report, now_s)
+    ago_s = None if report.last_s is None else now_s - report.last_s
+    document = {
+        "schema_version": SCHEMA_VERSION,
+        "verdict": report.verdict.value,
+        "exit_code": report.exit_code,
+        "next_command": "stressor abort" if state == "running" else report.next_command,
+        "state": state,
+        "run": report.run or None,
+        "cluster": report.cluster or None,
+        "stage": report.stage,
+        "summary": report.summary or None,
+        "elapsed_s": _round_elapsed(now_s, has_anchor),
+        "silent_s": None if ago_s is None else _round_elapsed(ago_s, has_anchor),
+        "steps_planned": None if report.plan is None else report.plan.steps,
+        "steps": [encode_value(step) for step in report.steps],
+        "signals": [encode_value(signal) for signal in report.signals],
+        "guards": [encode_value(guard) for guard in report.guards],
+    }
+    return json.dumps(document, indent=2, allow_nan=False) + "\n"
+
+
+def _get_run_state(report: RunReport, now_s: float) -> str:
+    if report.exit_code is not None:
+        return "ended"
+    return "silent" if is_run_silent(report, now_s) else "running"
+
+
+def _round_elapsed(span_s: float, has_anchor: bool) -> float | None:
+    return round(span_s, 3) if has_anchor and span_s >= 0 else None

@@ -1,4 +1,4 @@
-"""Terminal output for a run: the full report, scorecard, status and final summary.
+"""Terminal output for a run: the full report and the final summary.
 
 The verdict and next command come last, so that they stay on screen.
 """
@@ -20,55 +20,13 @@ from stressor.common.text import (
 )
 from stressor.common.verdict import exit_code_to_verdict
 from stressor.controller.effects import Finish
-from stressor.controller.quorum import QuorumStatus
 from stressor.errors import ExitCode
 from stressor.model import Verdict
 from stressor.report.model import BreachFact, GuardFact, ProofFact, RecoveryFact, RunReport, StepFact, StopFact
 from stressor.report.phases import NOT_RUN
-from stressor.report.scorecard import render_phase_lines, render_scorecard
-from stressor.report.scorecard import render_short_scorecard as scored
-
-# etcd quorum and recovery.
-
-_QUORUM_LABELS = {QuorumStatus.LOST: "no quorum", QuorumStatus.UNKNOWN: "quorum unknown"}
-_RECOVERY_UNFINISHED_NOTE = (
-    "recovery is running or was interrupted; if interrupted, hosts restart stopped units automatically"
-)
-
-
-def describe_recovery_policy(recover_s: float | None) -> str:
-    """Describe what a run may do if etcd loses quorum after a breach."""
-    if recover_s is None:
-        return "off: if etcd loses quorum after a breach, the recovery steps are only printed"
-    return (
-        "auto: if etcd loses quorum after a breach, recovery levels R0 to R4 of `stressor recover` "
-        f"run for up to {recover_s:g} s; they never modify data"
-    )
-
-
-def render_recovery_outcome(fact: RecoveryFact) -> Iterator[str]:
-    yield from format_row("ETCD", f"{_describe_quorum(fact)}; {fact.verdict or _RECOVERY_UNFINISHED_NOTE}")
-    for level in fact.levels:
-        yield from format_item(level, 10)
-
-
-def render_recovery_details(fact: RecoveryFact) -> Iterator[str]:
-    """Render the quorum state, recovery messages and member diagnosis."""
-    yield from format_row("ETCD", _describe_quorum(fact))
-    if fact.budget_s is not None:
-        yield from format_item(f"automatic recovery was allowed for {fact.budget_s:g} s")
-    for line in fact.messages:
-        yield from format_item(line, 4)
-    for line in fact.members:
-        yield from format_item(line)
-
-
-def _describe_quorum(fact: RecoveryFact) -> str:
-    label = next((text for quorum, text in _QUORUM_LABELS.items() if quorum == fact.quorum), "quorum unknown")
-    return f"{label} at the end of the run ({fact.reason})" if fact.reason else f"{label} at the end of the run"
-
-
-UNFINISHED_NOTE = "the run has not finished: its process was killed or is still running"
+from stressor.report.recovery import render_recovery_details, render_recovery_outcome
+from stressor.report.scorecard import render_phase_lines, render_scorecard, render_short_scorecard
+from stressor.report.status import UNFINISHED_NOTE
 
 
 def render_text_report(report: RunReport, width: float = WIDTH) -> str:
@@ -95,7 +53,7 @@ def _render_report_lines(report: RunReport, width: float) -> Iterator[str]:
 def _render_header(report: RunReport) -> Iterator[str]:
     yield from format_row("RUN", f"{report.run or '?'}  cluster {report.cluster or '?'}  suite {report.suite or '?'}")
     yield from format_row(
-        "started", f"{format_timestamp(report.started_unix_s)} by {report.who or '?'} on {report.host or '?'}"
+        "started", f"{format_timestamp(report.started_unix_s)} by {report.user or '?'} on {report.host or '?'}"
     )
     if report.reason:
         yield from format_row("reason", report.reason)
@@ -292,7 +250,7 @@ def render_run_summary(
     unproven = finish.exit_code == ExitCode.NOT_PROVEN_DEAD
     yield RULE
     if phases:
-        yield from scored(phases)
+        yield from render_short_scorecard(phases)
         yield RULE
     yield from format_row("summary", finish.summary)
     if recovery is not None:

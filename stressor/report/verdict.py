@@ -11,7 +11,7 @@ from stressor import wire
 from stressor.common.results import PhaseResult
 from stressor.common.verdict import exit_code_to_verdict, merge_verdicts, verdict_to_exit_code
 from stressor.controller.dependencies import ResumedRun
-from stressor.errors import ExitCode
+from stressor.errors import COMPLETED_CODES, ExitCode
 from stressor.journal.reader import JournalRecord
 from stressor.model import Verdict
 from stressor.report import records
@@ -21,8 +21,6 @@ VERDICT_KIND = "note.Verdict"
 RULES_KIND, RULES_VERSION = "note.VerdictRules", 2
 """A journal without this record follows version 1, in which a failed phase did not raise the
 controller's exit code 6 to 7."""
-COMPLETED = frozenset({ExitCode.PASS, ExitCode.INCONCLUSIVE, ExitCode.FAILED})
-"""Exit codes of a run that was not stopped. Only these depend on the results of its phases."""
 
 
 @wire.names("exit_code summary")
@@ -53,7 +51,7 @@ def evaluate_run(
 ) -> RunVerdict:
     """The worst of the controller's verdict, the phases, the `evidence` of steps and hosts, and the
     phases of a resumed run. A stopped run keeps the exit code of its stop."""
-    if finish.exit_code not in COMPLETED:
+    if finish.exit_code not in COMPLETED_CODES:
         return finish
     result = finish
     if finish.exit_code == ExitCode.PASS or rules_version >= RULES_VERSION:
@@ -72,7 +70,7 @@ def prefer_recorded(recorded: RunVerdict | None, computed: RunVerdict | None) ->
         return recorded or computed
     if computed.exit_code == ExitCode.NOT_PROVEN_DEAD:
         return computed
-    if computed.exit_code == recorded.exit_code or recorded.exit_code not in COMPLETED:
+    if computed.exit_code == recorded.exit_code or recorded.exit_code not in COMPLETED_CODES:
         return recorded
     remark = f"evaluated again by this version: {computed.verdict}"
     return replace(recorded, summary=f"{recorded.summary}; {remark}")

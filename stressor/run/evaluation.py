@@ -15,9 +15,9 @@ from stressor.common.results import PhaseResult
 from stressor.common.text import render_json_document
 from stressor.common.verdict import exit_code_to_verdict
 from stressor.controller.effects import Finish
-from stressor.errors import ExitCode, StressorError
+from stressor.errors import COMPLETED_CODES, ExitCode, StressorError
 from stressor.report import records
-from stressor.report.verdict import COMPLETED, VERDICT_KIND, RunVerdict
+from stressor.report.verdict import VERDICT_KIND, RunVerdict
 from stressor.run.subcommand import SubcommandRunner, run_subcommand
 from stressor.state.mark_ended import run_detached_write
 
@@ -37,7 +37,7 @@ def evaluate_run(
 
     Without a report the run is inconclusive, or stays failed. The journal can be evaluated again later.
     """
-    if finish.exit_code not in COMPLETED:
+    if finish.exit_code not in COMPLETED_CODES:
         return finish, ()
     try:
         report = json.loads(_fetch_report(run, run_child, length_s))
@@ -54,7 +54,7 @@ def evaluate_run(
 def record_verdict(journal: Path, finish: Finish) -> bool:
     """Append the evaluated verdict to the journal; False if that failed. A stopped run needs no
     record, because the exit code in its `effect.Finish` is final."""
-    if finish.exit_code not in COMPLETED:
+    if finish.exit_code not in COMPLETED_CODES:
         return True
     data = json.dumps(wire.to_dict(RunVerdict(int(finish.exit_code), finish.summary)))
     argv = (sys.executable, "-m", "stressor.journal.append", str(journal), VERDICT_KIND, data)

@@ -47,7 +47,8 @@ from stressor.preflight.service import (
     require_preflight,
 )
 from stressor.report.model import RecoveryFact
-from stressor.report.text import describe_recovery_policy, render_run_summary
+from stressor.report.recovery import describe_recovery_policy
+from stressor.report.text import render_run_summary
 from stressor.run import factory
 from stressor.run.evaluation import evaluate_run, fetch_json_report, record_verdict
 from stressor.run.progress import NonBlockingStream

@@ -139,8 +139,6 @@ def _list_subset_means(logs: Sequence[float]) -> list[float]:
 
 # Seeded randomness: the same seed reproduces the same order and interval (I9).
 
-_Item = TypeVar("_Item")
-
 
 def draw_uniform(seed: int, count: int) -> tuple[float, ...]:
     """Return `count` uniform numbers in [0, 1).
@@ -151,7 +149,7 @@ def draw_uniform(seed: int, count: int) -> tuple[float, ...]:
     return tuple((bits >> 11) * 2.0**-53 for (bits,) in struct.iter_unpack("<Q", stream))
 
 
-def draw_permutations(items: Sequence[_Item], count: int, seed: int) -> tuple[tuple[_Item, ...], ...]:
+def draw_permutations(items: Sequence[_T], count: int, seed: int) -> tuple[tuple[_T, ...], ...]:
     """Return `count` uniformly random permutations of `items`."""
     keys = draw_uniform(seed, count * len(items))
     blocks = (keys[begin : begin + len(items)] for begin in range(0, len(keys), len(items)))

@@ -9,6 +9,7 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import groupby
+from operator import attrgetter
 from statistics import fmean, median
 
 from stressor.common.units import format_duration, format_number
@@ -198,7 +199,8 @@ def find_knee(
         reason = f"{format_load(knee_level.load)}: the latency rise is within the noise; use longer steps"
         return InconclusiveRamp((*invalid.values(), reason))
     baseline_s = median(levels[0].latencies_s)
-    return Knee(knee_level.load, below.load, knee_level.ratio, baseline_s, _fit_hinge(levels, seed))
+    hinge = find_hinge([level.load for level in levels], [level.latencies_s for level in levels], seed=seed)
+    return Knee(knee_level.load, below.load, knee_level.ratio, baseline_s, hinge)
 
 
 def _get_invalid_reason(step: RampStep) -> str:
@@ -217,17 +219,13 @@ def _get_invalid_reason(step: RampStep) -> str:
 def _group_by_load(steps: Iterable[RampStep]) -> list[_LoadLevel]:
     """Group steps by ascending load, each with its ratio to the lowest."""
     levels: list[_LoadLevel] = []
-    for load, same in groupby(sorted(steps, key=_get_load), key=_get_load):
+    for load, same in groupby(sorted(steps, key=attrgetter("load")), key=attrgetter("load")):
         per_step = [_fill_timeouts(step) for step in same]
         latencies_s = tuple(latency for step_latencies in per_step for latency in step_latencies)
         baseline_s = median(levels[0].latencies_s if levels else latencies_s)
         ratio = median(latencies_s) / baseline_s
         levels.append(_LoadLevel(load, latencies_s, tuple(map(median, per_step)), ratio))
     return levels
-
-
-def _get_load(step: RampStep) -> float:
-    return step.load
 
 
 def _fill_timeouts(step: RampStep) -> tuple[float, ...]:
@@ -273,11 +271,6 @@ def _compute_rise_z(levels: Sequence[_LoadLevel], slow: int) -> float:
     wins = sum(bisect_left(below, latency_s) + bisect_right(below, latency_s) for latency_s in above) / 2
     pairs = len(below) * len(above)
     return (wins - pairs / 2) / math.sqrt(pairs * (len(below) + len(above) + 1) / 12)
-
-
-def _fit_hinge(levels: Sequence[_LoadLevel], seed: int) -> Hinge | None:
-    loads = [level.load for level in levels]
-    return find_hinge(loads, [level.latencies_s for level in levels], seed=seed)
 
 
 def _conclude_without_knee(

@@ -13,7 +13,7 @@ from stressor.journal.reader import JournalRecord
 from stressor.journal.writer import encode_value
 from stressor.lab.simulation.scenarios import ControllerScenario
 from stressor.model import Host, HostProof, HostState, Survivor
-from stressor.report.builder import ProofTracker
+from stressor.report.proofs import ProofTracker
 
 FIO = Survivor(4711, "fio", "D", "io_schedule", 2.0)
 SURVIVORS = HostProof("n1", HostState.SURVIVORS, 0, (FIO,), took_s=5.0, uptime_s=904.0)

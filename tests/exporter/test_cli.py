@@ -21,14 +21,14 @@ from prometheus_client import CollectorRegistry, generate_latest
 
 from stressor.controller import effects as fx
 from stressor.errors import ConfigError, JournalError
-from stressor.exporter import collector as exporter_collector
 from stressor.exporter.cli import exporter
 from stressor.exporter.collector import LiveRunCollector
+from stressor.exporter.textfile import write_textfile
 from stressor.journal.writer import encode_value
 from stressor.model import Host, Route
 from stressor.net.server import CLIENT_TIMEOUT_S, MAX_CONNECTIONS, create_metrics_server
-from stressor.nightly.cli import export_nightly_metrics
 from stressor.nightly.result import NightlyResult
+from stressor.nightly.textfile import export_nightly_metrics
 from stressor.report.prometheus import MetricFamilies
 from stressor.report.tail import READ_CHUNK_BYTES, RunStatusTail
 from stressor.run.child_process import ChildRunResult
@@ -92,7 +92,7 @@ def test_a_file_that_cannot_be_written_leaves_the_old_one(tmp_path: Path) -> Non
     out = tmp_path / "a.prom"
     (tmp_path / "a.prom" / "in the way").mkdir(parents=True)
     with pytest.raises(OSError, match="directory"):
-        exporter_collector.write_textfile(out, MetricFamilies())
+        write_textfile(out, MetricFamilies())
     assert [path.name for path in tmp_path.iterdir()] == ["a.prom"]
 
 

@@ -19,9 +19,10 @@ import pytest
 from stressor.controller import events as ev
 from stressor.journal.writer import encode_value
 from stressor.model import Sample
-from stressor.nightly.cli import evaluate_nightly_run, export_nightly_metrics
 from stressor.nightly.result import NightlyResult
-from stressor.regression.cli import RuleOverrides
+from stressor.nightly.service import evaluate_nightly_run
+from stressor.nightly.textfile import export_nightly_metrics
+from stressor.regression.options import RuleOverrides
 from stressor.run.child_process import ChildRunResult
 from stressor.state.lifeline import get_journal_path
 from tests.exporter.test_cli import serve_exporter

@@ -11,8 +11,9 @@ from click.testing import CliRunner, Result
 
 from stressor.common.ci import BUILD_URL_VARIABLES, REVISION_VARIABLES, CiJob, detect_ci_job
 from stressor.errors import ConfigError
-from stressor.history.cli import compare_command, find_journals, history, match_metrics
+from stressor.history.cli import compare_command, history
 from stressor.history.model import HistoryMetric
+from stressor.history.service import find_journals, match_metrics
 from stressor.report.cli import report_command
 from stressor.state.lifeline import get_journal_path
 from tests.support.journals import HEADER, build_aborted_run, build_passed_run, encode_journal

@@ -12,7 +12,14 @@ from stressor.history.compare import (
     compare_runs,
     find_version_changes,
 )
-from stressor.history.model import NOT_MEASURED, ComponentVersion, StoredMeasurement, StoredPhase, StoredRun, get_unit
+from stressor.history.model import (
+    NOT_MEASURED,
+    ComponentVersion,
+    HistoryMetric,
+    StoredMeasurement,
+    StoredPhase,
+    StoredRun,
+)
 from stressor.model import Verdict
 
 Span = tuple[float | None, float | None, float | None]
@@ -110,7 +117,7 @@ def test_sources_are_split_only_if_a_run_has_several() -> None:
     ],
 )
 def test_unit_follows_name_suffix(name: str, unit: str) -> None:
-    assert get_unit(name) == unit
+    assert HistoryMetric("lab", "demo", "disk", name, "fio").unit == unit
 
 
 def test_version_change_lists_affected_nodes() -> None:

@@ -17,7 +17,7 @@ from stressor.kube import kubeconfig_parse
 from stressor.nightly.notify.config import load_notify_config
 from stressor.plan import plan_file
 from stressor.prometheus.profile import load_metrics_profile
-from stressor.regression.sources import parse_acks
+from stressor.regression.acks import parse_acks
 from stressor.ssh.host_keys import parse_known_hosts
 from stressor.state import lifeline
 from stressor.state.lifeline import Lifeline, RunEntry

@@ -13,7 +13,8 @@ import pytest
 from click.testing import CliRunner
 
 from stressor.nightly import result as nightly_result_module
-from stressor.nightly.cli import nightly_command, write_report
+from stressor.nightly.cli import nightly_command
+from stressor.nightly.service import write_report
 from stressor.run.child_process import ChildRunResult, build_run_command, preserve_exit_code, supervise_run
 from tests.support.journals import build_aborted_run, build_passed_run, encode_journal
 from tests.support.nightly_runs import NightlyEvaluator, build_journal_with_iops, make_nightly_evaluator

@@ -16,13 +16,15 @@ from stressor.history.service import load_run_from_journal
 from stressor.nightly import metrics
 from stressor.nightly import render as nightly_render
 from stressor.nightly import result as nightly_result
-from stressor.nightly.cli import evaluate_nightly_run, nightly_command
+from stressor.nightly.cli import nightly_command
 from stressor.nightly.result import NightlyResult
+from stressor.nightly.service import evaluate_nightly_run
 from stressor.prometheus.client import create_prometheus_client
 from stressor.prometheus.profile import load_metrics_profile
 from stressor.prometheus.query import NO_SERIES, QueryResult, SeriesStats
-from stressor.regression.cli import RuleOverrides, changepoints_command
+from stressor.regression.cli import changepoints_command
 from stressor.regression.model import infer_worse_direction
+from stressor.regression.options import RuleOverrides
 from stressor.run.child_process import ChildRunResult
 from stressor.state.lifeline import get_journal_path
 from stressor.stats.changepoint import WorseDirection

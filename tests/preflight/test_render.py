@@ -13,7 +13,7 @@ from stressor.preflight.render import (
     render_preflight_junit,
     render_preflight_text,
 )
-from stressor.report.text import describe_recovery_policy
+from stressor.report.recovery import describe_recovery_policy
 
 FINDINGS = (
     CheckFinding("psi", "n2", CheckLevel.PASS, "cpu, io and memory read"),

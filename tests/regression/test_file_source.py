@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from stressor.errors import ConfigError
-from stressor.regression import sources
+from stressor.regression import file_source
 from stressor.regression.model import HistoryRun, RunHistory
 from stressor.stats.changepoint import DetectionRules, WorseDirection
 
@@ -17,7 +17,7 @@ DEFAULTS = DetectionRules(5.0, WorseDirection.LOWER)
 
 
 def parse_text(text: str) -> RunHistory:
-    return sources.parse_history(text, "f", DEFAULTS).history
+    return file_source.parse_history(text, "f", DEFAULTS).history
 
 
 def get_errors(text: str) -> tuple[str, ...]:
@@ -61,7 +61,7 @@ def test_json_lines_and_csv_give_same_history() -> None:
 
 @pytest.mark.parametrize("time", ["20250717T070103Z", "2025-07-17 07:01:03", "2025-07-17T09:01:03+02:00", "1752735663"])
 def test_time_formats_parse_to_same_instant(time: str) -> None:
-    assert sources.parse_time(time) == 1752735663
+    assert file_source.parse_time(time) == 1752735663
 
 
 def test_default_rules_apply_without_rule_columns() -> None:

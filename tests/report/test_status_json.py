@@ -1,6 +1,7 @@
 """`stressor status -o json`."""
 
 import json
+import subprocess
 import sys
 from pathlib import Path
 from typing import Any
@@ -9,7 +10,7 @@ import pytest
 
 from stressor.journal.reader import Journal
 from stressor.report.builder import build_report
-from stressor.report.cli import render_status_json
+from stressor.report.status import render_status_json
 from stressor.state.lifeline import get_journal_path
 from tests.support.child_process import run_isolated
 from tests.support.journals import (
@@ -84,3 +85,9 @@ def test_status_needs_only_the_journal(tmp_path: Path) -> None:
     result = run_isolated(sys.executable, "-m", "stressor", "status", "-o", "json", state=tmp_path)
     assert (result.returncode, result.stderr) == (0, "")
     assert json.loads(result.stdout)["run"] == "7f3a"
+
+
+@pytest.mark.slow
+def test_status_does_not_load_rich() -> None:
+    script = "import sys, stressor.report.cli; print('rich' in sys.modules)"
+    assert subprocess.check_output((sys.executable, "-c", script), text=True) == "False\n"

@@ -18,7 +18,8 @@ from stressor.history.cli import history
 from stressor.journal.reader import Journal, parse_journal
 from stressor.model import Verdict
 from stressor.report.builder import build_report
-from stressor.report.cli import render_status_json, report_command, status_command
+from stressor.report.cli import report_command, status_command
+from stressor.report.status import render_status_json
 from stressor.report.tui.render import Viewport
 from stressor.run.watch.cli import watch
 from stressor.run.watch.terminal import RunFollower

@@ -5,7 +5,7 @@ import json
 import pytest
 
 from stressor.errors import ConfigError
-from stressor.regression.sources import HistoryFile, ReadOptions, parse_history
+from stressor.regression.file_source import HistoryFile, ReadOptions, parse_history
 from stressor.stats.changepoint import DetectionRules
 
 RUNS = [(16, 1201.9, 25.63), (17, 1584.3, 25.5), (18, 1590.0, 24.87)]

@@ -1,4 +1,4 @@
-"""Chart geometry for the HTML report: signal timelines, ramps and pod startup stages.
+"""Chart geometry for the HTML report: signal timelines.
 
 Lines use a grid of buckets by VALUE_STEPS. Everything else is in per cent of the plot from its top left, so that text
 keeps its size on any screen.
@@ -15,9 +15,17 @@ from stressor.controller.leader_transfer import LEADER_CHANGES_SIGNAL
 from stressor.controller.thresholds import STALE_PERIODS
 from stressor.journal.reader import JournalRecord
 from stressor.model import Comparison, Gate, Plan
-from stressor.report import records as report_records
 from stressor.report.model import BreachFact
-from stressor.report.records import DEFAULT_PERIOD_S, describe_record, parse_plan, parse_step
+from stressor.report.records import (
+    DEFAULT_PERIOD_S,
+    describe_record,
+    get_mapping,
+    get_number,
+    get_text,
+    parse_breach,
+    parse_plan,
+    parse_step,
+)
 from stressor.signals.registry import SIGNALS
 
 # Readings are downsampled into buckets. Each keeps its minimum and maximum: a mean would hide the single slow fsync
@@ -104,7 +112,7 @@ class Timeline:
             case "note.Plan":
                 self.plan = parse_plan(record.data)
             case "effect.StartLoad":
-                self.bands.append(StepBand(parse_step(report_records.get_mapping(record.data, "step")).phase, record.t))
+                self.bands.append(StepBand(parse_step(get_mapping(record.data, "step")).phase, record.t))
             case "effect.ProveClean":
                 self._end_band(record.t)
             case "effect.StopLoad":
@@ -116,7 +124,7 @@ class Timeline:
                 pass
 
     def _add_mark(self, record: JournalRecord, kind: MarkKind) -> None:
-        breach = report_records.parse_breach(report_records.get_mapping(record.data, "breach"))
+        breach = parse_breach(get_mapping(record.data, "breach"))
         signal = breach.signal if breach is not None and kind is MarkKind.WARNING else ""
         self.marks.append(TimelineMark(record.t, kind, describe_record(record) or "", signal, breach))
 
@@ -125,12 +133,12 @@ class Timeline:
             self.bands[-1] = StepBand(self.bands[-1].phase, self.bands[-1].from_s, at_s)
 
     def _add_sample(self, record: JournalRecord) -> None:
-        sample, at_s = report_records.get_mapping(record.data, "sample"), max(0.0, record.t)
-        signal, source = report_records.get_text(sample, "signal"), report_records.get_text(sample, "source")
+        sample, at_s = get_mapping(record.data, "sample"), max(0.0, record.t)
+        signal, source = get_text(sample, "signal"), get_text(sample, "source")
         while at_s >= self.bucket_s * MAX_BUCKETS:
             self._double_bucket_size()
         buckets = self.series.setdefault(signal, {}).setdefault(source, {})
-        if (value := report_records.get_number(sample, "value")) is None:
+        if (value := get_number(sample, "value")) is None:
             return
         since_s = at_s - self._last_value_s.get((signal, source), at_s)
         gap = since_s > STALE_PERIODS * self.plan.periods_s.get(signal, DEFAULT_PERIOD_S)

@@ -21,14 +21,14 @@ from stressor.common.text import (
     format_timestamp,
 )
 from stressor.journal.reader import Journal
-from stressor.report import json as as_json
 from stressor.report import scorecard
 from stressor.report.builder import build_report
 from stressor.report.html import charts, figures
 from stressor.report.html.charts import Timeline
+from stressor.report.json import render_json_report
 from stressor.report.live import LiveRunStatus
 from stressor.report.model import RunReport
-from stressor.report.text import UNFINISHED_NOTE
+from stressor.report.status import UNFINISHED_NOTE
 from stressor.report.tui.render import Viewport, render_frame
 from stressor.report.tui.state import DashboardState
 
@@ -37,7 +37,7 @@ def render_html_report(journal: Journal) -> str:
     """Render the report of a run, as far as its journal goes."""
     report, timeline = build_report(journal), Timeline()
     timeline.apply_records(journal.records)
-    data = json.loads(as_json.render_json_report(report))
+    data = json.loads(render_json_report(report))
     return _render_page(report, timeline, live="", phases=scorecard.list_all_phases(report), data=data)
 
 

@@ -137,7 +137,7 @@ class ScreenLine:
     """One line of a frame."""
 
     text: str
-    tone: LineStyle = LineStyle.PLAIN
+    style: LineStyle = LineStyle.PLAIN
 
 
 @dataclass(frozen=True, slots=True)
@@ -160,7 +160,7 @@ def render_frame(header: JournalHeader, dashboard: DashboardState, now_s: float,
     events = _render_events(header, dashboard, width, available - len(gates))
     lines = [*head, *gates, *hosts, *events, *(ScreenLine("") for _ in foot)]
     visible = [*lines[: max(1, view.lines - len(foot))], *foot][: view.lines]
-    return [ScreenLine(_truncate_text(line.text, width), line.tone) for line in visible]
+    return [ScreenLine(_truncate_text(line.text, width), line.style) for line in visible]
 
 
 def render_progress_line(header: JournalHeader, dashboard: DashboardState, now_s: float) -> str:
@@ -198,7 +198,7 @@ def _render_header(header: JournalHeader, dashboard: DashboardState, now_s: floa
     name = f"run {header.run}  cluster {header.cluster}  suite {header.suite}"
     yield ScreenLine(_justify_pair(name, format_time_of_day(header, now_s), width), LineStyle.HEADING)
     safety = _render_safety_state(dashboard, now_s)
-    yield ScreenLine(_justify_pair(_format_phase(dashboard), safety.text, width), safety.tone)
+    yield ScreenLine(_justify_pair(_format_phase(dashboard), safety.text, width), safety.style)
     yield _render_progress(header, dashboard, now_s, width)
     current = dashboard.step.phase if dashboard.step else None
     done = [f"{name} {format_elapsed(span_s)}" for name, span_s in dashboard.timings.took_s.items() if name != current]
@@ -283,8 +283,8 @@ def _render_gate(dashboard: DashboardState, row: GateRow, now_s: float, width: i
     history = render_gate_sparkline(dashboard, row, now_s, SPARKLINE_WIDTH)
     hold = f"{gate.hold_s:g}s" if gate.hold_s else "-"
     cells = (gate.signal, row.source, _format_current_value(row), limit, hold, history, row.state)
-    tone = LineStyle.ERROR if row.state.rank <= GateDisplayState.STALE.rank else LineStyle.WARNING
-    return ScreenLine(_format_columns(cells, width), LineStyle.PLAIN if row.state is GateDisplayState.OK else tone)
+    style = LineStyle.ERROR if row.state.rank <= GateDisplayState.STALE.rank else LineStyle.WARNING
+    return ScreenLine(_format_columns(cells, width), LineStyle.PLAIN if row.state is GateDisplayState.OK else style)
 
 
 def _format_current_value(row: GateRow) -> str:
@@ -353,7 +353,7 @@ def _render_events(header: JournalHeader, dashboard: DashboardState, width: int,
         _render_event(f"{format_time_of_day(header, at_s)} ", text, width, max_lines) for at_s, text in dashboard.events
     )
     lines = list(enumerate(line for event_lines in rendered for line in event_lines))
-    lines.sort(key=lambda entry: entry[1].tone is LineStyle.ERROR)
+    lines.sort(key=lambda entry: entry[1].style is LineStyle.ERROR)
     visible = sorted(lines[-(available - 1) :], key=lambda entry: entry[0]) if available > 1 else []
     return [ScreenLine(""), *(line for _, line in visible)] if visible else []
 

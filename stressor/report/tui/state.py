@@ -17,10 +17,19 @@ from stressor.controller.thresholds import GateMonitor, apply_sample, build_moni
 from stressor.errors import ExitCode
 from stressor.journal.reader import JournalRecord
 from stressor.model import Gate, Plan, Sample, Step
-from stressor.report import records as report_records
-from stressor.report.builder import ProofTracker
 from stressor.report.model import BreachFact, ProofFact
-from stressor.report.records import describe_record, parse_plan, parse_step
+from stressor.report.proofs import ProofTracker
+from stressor.report.records import (
+    describe_record,
+    get_int,
+    get_mapping,
+    get_number,
+    get_text,
+    get_texts,
+    parse_breach,
+    parse_plan,
+    parse_step,
+)
 from stressor.report.status import JOURNAL_SILENCE_S
 
 
@@ -137,9 +146,7 @@ class DashboardState:
         """During cleanup a guard may stop responding; that does not revoke its proof."""
         text = describe_record(record)
         if record.kind == "event.HostProven" and self.stage is Stage.CLEANING:
-            proof = self.proofs.by_host[
-                report_records.get_text(report_records.get_mapping(record.data, "proof"), "host")
-            ]
+            proof = self.proofs.by_host[get_text(get_mapping(record.data, "proof"), "host")]
             return text if proof.at_s == record.t else None
         if record.kind == "effect.StartLoad" and self.step is not None:
             return f"{text}  {format_step_params(self.plan, self.step, only_varying=True)}".rstrip()
@@ -163,8 +170,8 @@ class DashboardState:
         self.plan = parse_plan(record.data)
 
     def on_guard_response(self, record: JournalRecord) -> None:
-        took_s = report_records.get_number(record.data, "round_trip_s")
-        self.guard_responses[report_records.get_text(record.data, "host")] = (record.t, took_s)
+        took_s = get_number(record.data, "round_trip_s")
+        self.guard_responses[get_text(record.data, "host")] = (record.t, took_s)
         if self.stage is Stage.ARMING and self.guard_responses.keys() >= set(self.plan.guarded):
             self._enter_stage(Stage.BASELINE, record.t)
             self._watch_gates(self.upcoming[:1], record.t)
@@ -173,17 +180,14 @@ class DashboardState:
         """Ignore problems during cleanup, which trips every guard."""
         if self.stage not in (Stage.CLEANING, Stage.ENDED):
             label = record.kind.removeprefix("event.Guard").upper()
-            self.guard_problems[report_records.get_text(record.data, "host")] = label
+            self.guard_problems[get_text(record.data, "host")] = label
 
     def on_sample(self, record: JournalRecord) -> None:
-        data = report_records.get_mapping(record.data, "sample")
-        key, value = (
-            (report_records.get_text(data, "signal"), report_records.get_text(data, "source")),
-            report_records.get_number(data, "value"),
-        )
+        data = get_mapping(record.data, "sample")
+        key, value = (get_text(data, "signal"), get_text(data, "source")), get_number(data, "value")
         if key not in self.watched or value is None:
             return
-        taken = Sample(report_records.get_number(data, "at_s") or record.t, *key, value)
+        taken = Sample(get_number(data, "at_s") or record.t, *key, value)
         self._leadership, sample = leader_transfer.discount_requested_change(self._leadership, taken)
         self.watched[key] = [apply_sample(watch, sample) for watch in self.watched[key]]
         recent = self.recent_values.setdefault(key, deque())
@@ -192,27 +196,21 @@ class DashboardState:
             recent.popleft()
 
     def on_move(self, record: JournalRecord) -> None:
-        self._leadership = self._leadership.begin_transfer(
-            report_records.get_text(record.data, "to"), self.plan.members
-        )
+        self._leadership = self._leadership.begin_transfer(get_text(record.data, "to"), self.plan.members)
 
     def on_moved(self, record: JournalRecord) -> None:
-        fields = (report_records.get_text(record.data, key) for key in ("to", "was", "now", "problem"))
+        fields = (get_text(record.data, key) for key in ("to", "was", "now", "problem"))
         self._leadership = self._leadership.apply_result(LeaderMoved(record.t, *fields))
 
     def on_start(self, record: JournalRecord) -> None:
-        self.step, self.load, self.proofs = (
-            parse_step(report_records.get_mapping(record.data, "step")),
-            {},
-            ProofTracker(),
-        )
+        self.step, self.load, self.proofs = parse_step(get_mapping(record.data, "step")), {}, ProofTracker()
         self._leadership = self._leadership.finish_settling()
         self.timings.record_start(self.step, record.t)
         self._enter_stage(Stage.STARTING, record.t)
         self._watch_gates((self.step,), record.t)
 
     def on_seen(self, record: JournalRecord) -> None:
-        host, count = report_records.get_text(record.data, "host"), report_records.get_int(record.data, "processes")
+        host, count = get_text(record.data, "host"), get_int(record.data, "processes")
         if self.stage in (Stage.STARTING, Stage.LOADING) and (count or host in self.load):
             self._update_load({host: f"{count} running"}, record.t)
 
@@ -225,10 +223,10 @@ class DashboardState:
             self._enter_stage(Stage.LOADING, at_s)
 
     def on_finished(self, record: JournalRecord) -> None:
-        self.load[report_records.get_text(report_records.get_mapping(record.data, "result"), "node")] = "ended"
+        self.load[get_text(get_mapping(record.data, "result"), "node")] = "ended"
 
     def on_prove(self, record: JournalRecord) -> None:
-        self.proofs.record_request(report_records.get_texts(record.data, "hosts"), record.t)
+        self.proofs.record_request(get_texts(record.data, "hosts"), record.t)
         self._enter_stage(Stage.PROVING, record.t)
 
     def on_proven(self, record: JournalRecord) -> None:
@@ -241,13 +239,10 @@ class DashboardState:
         self.proofs.record_fallback_kill(record)
 
     def on_skip(self, record: JournalRecord) -> None:
-        self.skipped.add(report_records.get_text(record.data, "phase"))
+        self.skipped.add(get_text(record.data, "phase"))
 
     def on_stop(self, record: JournalRecord) -> None:
-        self.proofs, self.cause = (
-            ProofTracker(),
-            report_records.parse_breach(report_records.get_mapping(record.data, "breach")),
-        )
+        self.proofs, self.cause = ProofTracker(), parse_breach(get_mapping(record.data, "breach"))
         self.proofs.record_request(self.plan.guarded, record.t)
         self._enter_stage(Stage.ABORTING, record.t)
 
@@ -257,8 +252,8 @@ class DashboardState:
             self._enter_stage(Stage.CLEANING, record.t)
 
     def on_end(self, record: JournalRecord) -> None:
-        if (code := report_records.get_int(record.data, "exit_code")) is not None and not self.ended_unproven:
-            self.finish = Finish(code, report_records.get_text(record.data, "summary"))
+        if (code := get_int(record.data, "exit_code")) is not None and not self.ended_unproven:
+            self.finish = Finish(code, get_text(record.data, "summary"))
             self._enter_stage(Stage.ENDED, record.t)
 
 

@@ -58,7 +58,7 @@ def encode_frame(lines: Iterable[ScreenLine], env: Mapping[str, str]) -> str:
     console = Console(file=buffer, force_terminal=True, color_system=colours, no_color=False, soft_wrap=True)
     for index, line in enumerate(lines):
         buffer.write(f"{_ERASE_REST_OF_LINE}\r\n" if index else str(Control.home()))
-        console.print(Text(line.text, _STYLES[line.tone]), end="")
+        console.print(Text(line.text, _STYLES[line.style]), end="")
     return buffer.getvalue() + _ERASE_REST_OF_SCREEN
 
 

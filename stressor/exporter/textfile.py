@@ -1,0 +1,78 @@
+"""Write the metrics of a finished run for node_exporter's textfile collector."""
+
+import time
+from pathlib import Path
+
+from prometheus_client import generate_latest
+
+from stressor.common.fs import write_atomically
+from stressor.errors import NOT_STARTED_CODES, ConfigError
+from stressor.exporter.collector import is_run_open
+from stressor.exporter.metrics import build_finished_run_metrics
+from stressor.history.ingest import build_stored_run
+from stressor.history.model import StoredRun
+from stressor.history.service import resolve_store_location, store_exists
+from stressor.history.store import open_store
+from stressor.journal.reader import Journal, read_journal
+from stressor.regression import sources
+from stressor.regression.detect import Ack, RegressionStatus, evaluate_regressions
+from stressor.regression.options import RuleOverrides
+from stressor.report.prometheus import MetricFamilies
+from stressor.report.status import JOURNAL_SILENCE_S
+from stressor.state.lookup import find_journal
+
+TEXTFILE_SUFFIX = ".prom"
+
+
+def validate_textfile_path(path: Path) -> Path:
+    """Return `path`, or raise ConfigError if node_exporter would not read it."""
+    if path.suffix != TEXTFILE_SUFFIX or path.name.startswith("."):
+        raise ConfigError((f"{path}: node_exporter only reads non-hidden files that end in {TEXTFILE_SUFFIX}",))
+    if not path.parent.is_dir():
+        raise ConfigError((f"{path}: directory {path.parent} does not exist",))
+    return path
+
+
+def write_textfile(path: Path, families: MetricFamilies) -> None:
+    """Replace the file atomically and make it world-readable. On OSError the old file is left in place."""
+    # node_exporter runs as another user.
+    write_atomically(path, generate_latest(families), 0o644)
+
+
+def export_run(run: str | None, path: Path, rules: RuleOverrides, acks: tuple[Ack, ...], store: str | None) -> None:
+    """Write the file for `run`, by default the latest. Raises ConfigError if it was refused or is still running."""
+    journal = read_journal(find_journal(run))
+    stored_run = build_stored_run(journal)
+    if stored_run.exit_code in NOT_STARTED_CODES:
+        raise ConfigError((f"run {stored_run.run} was refused before any load started. Choose another run.",))
+    ended_unix_s = _get_end_time(journal, stored_run)
+    status = _evaluate_against_history(stored_run, resolve_store_location(store), rules, acks)
+    is_open = is_run_open(stored_run.run, stored_run.cluster)
+    families = build_finished_run_metrics(stored_run, ended_unix_s, is_open, status.evaluations, status.acknowledged)
+    try:
+        write_textfile(path, families)
+    except OSError as error:
+        raise ConfigError((f"{path}: cannot be written: {error.strerror}",)) from error
+
+
+def _get_end_time(journal: Journal, run: StoredRun) -> float | None:
+    """Return the Unix end time, or None if the run was killed. Raises ConfigError if it is still running."""
+    assert journal.header is not None
+    last_s = journal.records[-1].t if journal.records else 0.0
+    if run.exit_code is not None:
+        return journal.header.anchor_unix_s + last_s
+    now_s = time.clock_gettime(time.CLOCK_BOOTTIME) - journal.header.anchor_boot_s
+    if abs(now_s - last_s) <= JOURNAL_SILENCE_S:
+        raise ConfigError((f"run {run.run} is still running. For live metrics, use `stressor exporter serve`.",))
+    return None
+
+
+def _evaluate_against_history(
+    run: StoredRun, location: str, overrides: RuleOverrides, acks: tuple[Ack, ...]
+) -> RegressionStatus:
+    """Evaluate `run` against earlier runs. The result is empty if the history does not contain it."""
+    if not store_exists(location):
+        return RegressionStatus({})
+    with open_store(location) as store:
+        history = sources.read_suite_history(store, run, overrides.defaults).history
+    return evaluate_regressions(overrides.apply_to(history), acks)
