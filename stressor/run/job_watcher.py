@@ -20,7 +20,8 @@ from stressor.kube.job_inspector import JobInspector
 from stressor.kube.model import Kube, PodFacts
 from stressor.model import LoadResult, Plan, Step, Verdict
 from stressor.run.pod_monitor import PodMonitor
-from stressor.workloads.pod_startup import FactRecorder, PodStartupRecorder
+from stressor.workloads.base.driver import FactRecorder
+from stressor.workloads.pod_startup import PodStartupRecorder
 from stressor.workloads.registry import get_workload
 
 POLL_S = 1.0

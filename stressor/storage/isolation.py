@@ -186,12 +186,6 @@ def _compare_mount_pair(
     return IsolationFinding(load_host, etcd_host, Isolation.UNKNOWN, reason)
 
 
-@dataclass(frozen=True, slots=True)
-class PulseResult:
-    isolation: Isolation
-    reason: str
-
-
 # Ceph pools can share OSDs, and Ceph moves placement groups wherever the CRUSH rule allows. So two pools are disjoint
 # only if their rules cannot choose a common disk or machine.
 

@@ -4,14 +4,15 @@ New information is written at once, so an interrupted run keeps it.
 """
 
 import ipaddress
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 
 from stressor import wire
-from stressor.kube.capacity import FreeResources, PodCapacity, compute_pod_capacity
+from stressor.kube.capacity import FreeResources, compute_pod_capacity
 from stressor.kube.job import LoadRequirements
 from stressor.kube.model import Kube, NodeFacts, NodeRequests, PodFacts
 from stressor.model import Plan, Step
+from stressor.workloads.base.driver import FactRecorder
 from stressor.workloads.registry import get_workload
 
 DEADLINE_S = 5.0
@@ -20,9 +21,6 @@ MAX_POLL_GAP_S = 2.5
 """The longest gap between two pod polls for which the time of first sight is still meaningful."""
 _RESERVED_ADDRESSES = 3
 """The network, gateway and broadcast addresses."""
-
-FactRecorder = Callable[[int, str, Mapping[str, object]], None]
-"""Records a fact: step index, topic and data."""
 
 
 @dataclass(slots=True)
@@ -82,7 +80,8 @@ class PodStartupRecorder:
         self._capacity_recorded.add((step.index, node))
         capacity = compute_pod_capacity(available, needs.cpu_request_cores, needs.memory_request_bytes)
         if capacity is not None:
-            self.record_fact(step.index, CAPACITY_TOPIC, {"node": node, **_encode_capacity(capacity)})
+            data = {"node": node, "pods": capacity.pods, "binds": capacity.bottleneck, "unknown": capacity.unknown}
+            self.record_fact(step.index, CAPACITY_TOPIC, data)
 
 
 def compute_free_capacity(node: NodeFacts, requests: NodeRequests | None) -> FreeResources:
@@ -110,7 +109,3 @@ def _count_pod_addresses(cidr: str) -> int | None:
         return ipaddress.ip_network(cidr, strict=False).num_addresses - _RESERVED_ADDRESSES
     except ValueError:
         return None
-
-
-def _encode_capacity(capacity: PodCapacity) -> Mapping[str, object]:
-    return {"pods": capacity.pods, "binds": capacity.bottleneck, "unknown": capacity.unknown}

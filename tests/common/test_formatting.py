@@ -8,7 +8,6 @@ from stressor.common.text import format_compact, format_signal_value
 from stressor.common.units import format_duration, format_number
 from stressor.preflight.checks.etcd import _format_latency
 from stressor.psi.render import format_size
-from stressor.workloads.base.analysis import format_latency
 
 
 @pytest.mark.parametrize(
@@ -31,7 +30,7 @@ def test_format_number(value, digits, text):
     assert format_number(value, digits) == text
 
 
-@pytest.mark.parametrize("render", [format_duration, _format_latency, format_latency])
+@pytest.mark.parametrize("render", [format_duration, _format_latency])
 @pytest.mark.parametrize(
     ("seconds", "text"), [(2.05, "2.05 s"), (0.9997, "1 s"), (0.038, "38 ms"), (0.00042, "0.42 ms"), (1800, "1800 s")]
 )

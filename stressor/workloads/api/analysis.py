@@ -4,8 +4,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from stressor import wire
 from stressor.common.results import Finding, Measurement, PhaseResult
+from stressor.common.units import format_duration
 from stressor.common.verdict import merge_verdicts
 from stressor.controller.rate_limit import DEFAULT_RATE_PER_S
 from stressor.model import ApiVerb, LoadResult, Verdict
@@ -14,9 +14,9 @@ from stressor.workloads.base import api_latency
 from stressor.workloads.base.analysis import (
     PhaseEvidence,
     StepEvidence,
+    decode_record,
     describe_leader_change,
     find_invalid_reasons,
-    format_latency,
     format_step_reasons,
     sort_findings,
 )
@@ -40,14 +40,22 @@ class ApiServerStats:
     inqueue: Mapping[str, int] | None = None
     polls: int = 0
 
+    @property
+    def verbs(self) -> Mapping[str, RequestLatencies]:
+        return {} if self.served is None else self.served.verbs
+
+    @property
+    def levels(self) -> tuple[PriorityLevelStats, ...]:
+        return () if self.served is None else self.served.levels or ()
+
 
 def read_server_stats(step: StepEvidence) -> Iterator[ApiServerStats]:
     """Yield the statistics of each server. Missing or malformed facts are unknown."""
-    by_server = {fact.data.get("server"): fact.data for fact in step.facts if fact.topic == API_SERVED_TOPIC}
+    by_server = {data.get("server"): data for data in step.get_facts(API_SERVED_TOPIC)}
     for server in step.nodes:
         try:
             yield _parse_server_stats(server, by_server[server])
-        except (AttributeError, KeyError, TypeError):
+        except (KeyError, TypeError, ValueError):
             yield ApiServerStats(server, None, "its metrics were not read")
 
 
@@ -55,24 +63,12 @@ def _parse_server_stats(server: str, data: Mapping[str, Any]) -> ApiServerStats:
     served, inqueue = data["served"], data["inqueue"]
     return ApiServerStats(
         server,
-        None if served is None else _parse_served(served),
+        None if served is None else decode_record(ServedRequests, served),
         data["why"],
         dict(data["answers"]),
         None if inqueue is None else dict(inqueue),
         data["looks"],
     )
-
-
-def _parse_served(data: Mapping[str, Any]) -> ServedRequests:
-    verbs = {verb: wire.from_dict(RequestLatencies, latencies) for verb, latencies in data["verbs"].items()}
-    levels = data["levels"]
-    return ServedRequests(verbs, data["refused"], None if levels is None else tuple(map(_parse_priority_level, levels)))
-
-
-def _parse_priority_level(data: Mapping[str, Any]) -> PriorityLevelStats:
-    waits = data["waits"]
-    latencies = None if waits is None else wire.from_dict(RequestLatencies, waits)
-    return PriorityLevelStats(data["name"], latencies, data["rejected"])
 
 
 # Measurements of one step: latencies are those of the slowest server, and counts are summed over all.
@@ -101,15 +97,12 @@ def measure_api_step(step: StepEvidence, server_stats: Sequence[ApiServerStats])
 def describe_throttling(server_stats: Sequence[ApiServerStats]) -> Iterator[str]:
     """Yield a message for each priority level that queued or rejected requests."""
     for stats in server_stats:
-        for level in _get_priority_levels(stats):
-            waited = level.waits is not None and level.waits.above_s >= MIN_QUEUE_WAIT_S
+        for level in stats.levels:
             if level.rejected:
                 yield f"{stats.server} rejected {level.rejected} requests at priority level {level.name}"
-            elif waited and level.waits is not None:
-                yield (
-                    f"on {stats.server} requests at priority level {level.name} waited up to "
-                    f"{format_latency(level.waits.p99_s)}"
-                )
+            elif level.waits is not None and level.waits.above_s >= MIN_QUEUE_WAIT_S:
+                wait = format_duration(level.waits.p99_s)
+                yield f"on {stats.server} requests at priority level {level.name} waited up to {wait}"
 
 
 def find_exempting_servers(server_stats: Sequence[ApiServerStats]) -> Iterator[str]:
@@ -120,7 +113,7 @@ def find_exempting_servers(server_stats: Sequence[ApiServerStats]) -> Iterator[s
     """
     for stats in server_stats:
         answered = sum(n for status, n in (stats.responses or {}).items() if status.isdigit())
-        timed = sum(0 if level.waits is None else level.waits.count for level in _get_priority_levels(stats))
+        timed = sum(0 if level.waits is None else level.waits.count for level in stats.levels)
         if stats.served is not None and stats.served.levels is not None and timed < answered:
             yield stats.server
 
@@ -131,23 +124,13 @@ def _measure_server_latency(
     """Yield server-side latencies. Watch durations are meaningless, so they are skipped."""
     if verb is ApiVerb.WATCH:
         return
-    by_server = [
-        (stats.server, stats.served.verbs[verb])
-        for stats in server_stats
-        if stats.served is not None and verb in stats.served.verbs
-    ]
+    by_server = [(stats.server, stats.verbs[verb]) for stats in server_stats if verb in stats.verbs]
     server, latencies = max(by_server, key=lambda entry: entry[1].p99_s, default=("the API servers", None))
     source = f"apiserver_request_duration_seconds of {server}, step {step.index}"
     expected = next((_get_client_count(entry, verb) for entry in step.results if entry.node == server), None)
-    for name, value_s in _get_percentiles(latencies):
-        count = 0 if latencies is None else latencies.count
-        yield Measurement(f"api_{verb}_{name}", value_s, source, count, expected)
-
-
-def _get_percentiles(latencies: RequestLatencies | None) -> tuple[tuple[str, float | None], ...]:
-    if latencies is None:
-        return (("p50_s", None), ("p99_s", None))
-    return (("p50_s", latencies.p50_s), ("p99_s", latencies.p99_s))
+    p50_s, p99_s, count = (latencies.p50_s, latencies.p99_s, latencies.count) if latencies else (None, None, 0)
+    yield Measurement(f"api_{verb}_p50_s", p50_s, source, count, expected)
+    yield Measurement(f"api_{verb}_p99_s", p99_s, source, count, expected)
 
 
 def _get_client_count(result: LoadResult, verb: ApiVerb) -> int | None:
@@ -176,8 +159,9 @@ def _measure_rejections(step: StepEvidence, server_stats: Sequence[ApiServerStat
 
 
 def _measure_flow_control(step: StepEvidence, server_stats: Sequence[ApiServerStats]) -> Iterator[Measurement]:
-    names = sorted({level.name for stats in server_stats for level in _get_priority_levels(stats)})
+    names = sorted({level.name for stats in server_stats for level in stats.levels})
     if not names:
+        # The source identifies a series in the history, so its wording must not change.
         source = f"no API server tells of flow control, step {step.index}"
         yield Measurement("queue_wait_p99_s", None, source, 0, len(server_stats))
     for name in names:
@@ -188,7 +172,7 @@ def _measure_priority_level(
     step: StepEvidence, server_stats: Sequence[ApiServerStats], name: str
 ) -> Iterator[Measurement]:
     reporting = [entry for entry in server_stats if entry.served is not None and entry.served.levels is not None]
-    matching = [(entry.server, lv) for entry in reporting for lv in _get_priority_levels(entry) if lv.name == name]
+    matching = [(entry.server, lv) for entry in reporting for lv in entry.levels if lv.name == name]
     waits = [(server, level.waits) for server, level in matching if level.waits is not None]
     source = f"priority level {name}, step {step.index}"
     if waits:
@@ -211,9 +195,7 @@ def _measure_queue_length(
     return Measurement("queue_inqueue_count", longest, source, polls, expected * len(server_stats))
 
 
-def _get_priority_levels(stats: ApiServerStats) -> tuple[PriorityLevelStats, ...]:
-    return () if stats.served is None else stats.served.levels or ()
-
+# The verdict of the phase.
 
 WRITE_LIMIT_S = 1.0
 """The p99 limit for single-object writes: the Kubernetes API call latency SLO (sig-scalability). The SLO for lists is
@@ -243,14 +225,16 @@ def evaluate_api_phase(phase: PhaseEvidence) -> PhaseResult:
     of its request count.
     """
     invalid = {step.index: find_invalid_reasons(phase, step, guard_visible=False) for step in phase.steps}
-    valid_steps = [ApiStep(entry, tuple(read_server_stats(entry))) for entry in phase.steps if not invalid[entry.index]]
+    steps = [ApiStep(step, tuple(read_server_stats(step))) for step in phase.steps]
+    valid_steps = [entry for entry in steps if not invalid[entry.step.index]]
     ready = evaluate_readiness(phase)
     completed_steps = [
-        ApiStep(entry, tuple(read_server_stats(entry)))
-        for entry in phase.steps
-        if entry.held and not entry.stopped and not describe_leader_change(phase, entry.held)
+        entry
+        for entry in steps
+        if entry.step.held and not entry.step.stopped and not describe_leader_change(phase, entry.step.held)
     ]
     failed_steps = [(entry, lines) for entry in completed_steps if (lines := tuple(_describe_failures(entry)))]
+    throttling = tuple(_report_throttling(valid_steps))
     missing_metrics = tuple(_describe_missing_metrics(valid_steps))
     validity = Verdict.PASS if len(valid_steps) == len(phase.steps) and not missing_metrics else Verdict.UNKNOWN
     sustained = Verdict.FAIL if failed_steps else Verdict.PASS
@@ -260,7 +244,7 @@ def evaluate_api_phase(phase: PhaseEvidence) -> PhaseResult:
         verdict=merge_verdicts((sustained, validity, ready.verdict)),
         measured=_summarize_best_rate([entry for entry in valid_steps if not any(_describe_failures(entry))]),
         limit=f"no errors, write p99 under {WRITE_LIMIT_S:g} s, API ready",
-        bottleneck=_find_bottleneck(valid_steps),
+        bottleneck="flow control" if throttling else "",
         confidence=f"{len(valid_steps)} of {len(phase.steps)} steps valid",
         measurements=(
             *(f for entry in valid_steps for f in _measure_step_and_verbs(phase, entry)),
@@ -268,12 +252,7 @@ def evaluate_api_phase(phase: PhaseEvidence) -> PhaseResult:
         ),
         reasons=(*format_step_reasons(invalid), *missing_metrics, *ready.reasons),
         findings=sort_findings(
-            (
-                *_report_failures(failed_steps),
-                *_report_exemption(valid_steps),
-                *_report_throttling(valid_steps),
-                *ready.findings,
-            )
+            (*_report_failures(failed_steps), *_report_exemption(valid_steps), *throttling, *ready.findings)
         ),
     )
 
@@ -291,15 +270,10 @@ def _summarize_best_rate(sustained: Sequence[ApiStep]) -> str:
     if not sustained:
         return "no step was sustained"
     best = max(sustained, key=lambda api_step: api_step.rate_per_s)
-    slowest = max(_list_write_latencies(best), default=None)
-    within = "" if slowest is None else f", write p99 {format_latency(slowest)}"
+    writes_s = (stats.verbs[verb].p99_s for stats in best.server_stats for verb in _WRITE_VERBS if verb in stats.verbs)
+    slowest = max(writes_s, default=None)
+    within = "" if slowest is None else f", write p99 {format_duration(slowest)}"
     return f"{best.rate_per_s} requests/s to each API server{within}"
-
-
-def _list_write_latencies(api_step: ApiStep) -> Iterator[float]:
-    for stats in api_step.server_stats:
-        verbs = {} if stats.served is None else stats.served.verbs
-        yield from (verbs[verb].p99_s for verb in _WRITE_VERBS if verb in verbs)
 
 
 def _describe_failures(api_step: ApiStep) -> Iterator[str]:
@@ -312,9 +286,10 @@ def _describe_failures(api_step: ApiStep) -> Iterator[str]:
             statuses = _format_error_statuses(api_step.server_stats, result.node)
             yield f"{failed:.0f} of {made:.0f} requests to {result.node} failed{statuses}"
     for stats in api_step.server_stats:
-        for verb, latencies in ({} if stats.served is None else stats.served.verbs).items():
+        for verb, latencies in stats.verbs.items():
             if verb in _WRITE_VERBS and latencies.above_s >= WRITE_LIMIT_S:
-                yield f"{stats.server} took {format_latency(latencies.p99_s)} to {verb} an object (p99, limit {WRITE_LIMIT_S:g} s)"
+                took = format_duration(latencies.p99_s)
+                yield f"{stats.server} took {took} to {verb} an object (p99, limit {WRITE_LIMIT_S:g} s)"
 
 
 def _format_error_statuses(server_stats: Sequence[ApiServerStats], server: str) -> str:
@@ -367,11 +342,3 @@ def _report_throttling(api_steps: Sequence[ApiStep]) -> Iterator[Finding]:
             text = f"at {api_step.rate_per_s} requests/s flow control throttled requests: {level}"
             advice = "kubectl get --raw /debug/api_priority_and_fairness/dump_priority_levels"
             yield Finding(Verdict.PASS, text, advice, code="api-flow-control-throttled")
-
-
-def _find_bottleneck(api_steps: Sequence[ApiStep]) -> str:
-    return (
-        "flow control"
-        if any(True for api_step in api_steps for _ in describe_throttling(api_step.server_stats))
-        else ""
-    )

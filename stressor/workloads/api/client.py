@@ -16,6 +16,7 @@ from collections import Counter, defaultdict
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import StrEnum
+from http import HTTPStatus
 from typing import NamedTuple, Protocol, assert_never
 from urllib.parse import urlencode, urlsplit
 
@@ -148,10 +149,6 @@ class HttpsApiConnection:
         return connection.getresponse()
 
 
-_THROTTLED, _CONFLICT, _NOT_FOUND = 429, 409, 404
-_DENIED = (401, 403)
-
-
 class ApiConnection(Protocol):
     """A client's connection to one API server."""
 
@@ -176,12 +173,13 @@ def classify_reply(verb: ApiVerb, reply: ApiReply | None) -> RequestOutcome:
     """
     if reply is None:
         return RequestOutcome.FAILED
-    expected = {ApiVerb.CREATE: _CONFLICT, ApiVerb.DELETE: _NOT_FOUND}.get(verb)
+    expected = {ApiVerb.CREATE: HTTPStatus.CONFLICT, ApiVerb.DELETE: HTTPStatus.NOT_FOUND}.get(verb)
     if reply.status < 300 or reply.status == expected:
         return RequestOutcome.SERVED
-    if reply.status == _THROTTLED:
+    if reply.status == HTTPStatus.TOO_MANY_REQUESTS:
         return RequestOutcome.REFUSED
-    return RequestOutcome.DENIED if reply.status in _DENIED else RequestOutcome.FAILED
+    is_denied = reply.status in (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN)
+    return RequestOutcome.DENIED if is_denied else RequestOutcome.FAILED
 
 
 @dataclass(slots=True)

@@ -106,11 +106,10 @@ def parse_api_metrics(lines: Iterable[bytes]) -> ApiMetricsScrape | str:
 
 def diff_api_metrics(before: ApiMetricsScrape | str, after: ApiMetricsScrape | str) -> ServedRequests | str:
     """Return the difference between two scrapes of one server, or an error message."""
-    for scrape in (before, after):
-        if isinstance(scrape, str):
-            return scrape
-    assert isinstance(before, ApiMetricsScrape)
-    assert isinstance(after, ApiMetricsScrape)
+    if isinstance(before, str):
+        return before
+    if isinstance(after, str):
+        return after
     error_message = histogram.check_process_restart(before.process_start_s, after.process_start_s, "the API server")
     if error_message is not None:
         return error_message
@@ -231,17 +230,8 @@ def _diff_priority_levels(
     names = sorted(name for metric, name in by_series if metric == _WAIT)
     if not names:
         return None
-    return tuple(_iter_active_levels(before, after, by_series, names))
-
-
-def _iter_active_levels(
-    before: ApiMetricsScrape,
-    after: ApiMetricsScrape,
-    by_series: Mapping[SeriesKey, RequestLatencies | None],
-    names: Iterable[str],
-) -> Iterator[PriorityLevelStats]:
-    for name in names:
-        rejected = after.rejected.get(name, 0) - before.rejected.get(name, 0)
-        waits = by_series[_WAIT, name]
-        if waits is not None or rejected:
-            yield PriorityLevelStats(name, waits, rejected)
+    levels = (
+        PriorityLevelStats(name, by_series[_WAIT, name], after.rejected.get(name, 0) - before.rejected.get(name, 0))
+        for name in names
+    )
+    return tuple(level for level in levels if level.waits is not None or level.rejected)

@@ -5,11 +5,11 @@ stressor sends the requests itself, without a pod or an external tool.
 
 from collections.abc import Mapping
 
-from stressor.controller.rate_limit import API_KIND as _KIND
-from stressor.controller.rate_limit import DEFAULT_RATE_PER_S, build_request_mix
+from stressor.controller.rate_limit import API_KIND, DEFAULT_RATE_PER_S, build_request_mix
 from stressor.kube.job import RUN_LABEL, STEP_LABEL, LoadRequirements, build_job_name, validate_run_id
-from stressor.model import ApiVerb, LoadResult, ParamValue, Step, Verdict
+from stressor.model import ApiVerb, LoadResult, Step, Verdict
 from stressor.workloads.base.spec import (
+    Params,
     ParamValidator,
     find_param_errors,
     parse_int_param,
@@ -17,8 +17,8 @@ from stressor.workloads.base.spec import (
     require_range,
 )
 
-KIND = _KIND
-DEFAULTS: Mapping[str, ParamValue] = {
+KIND = API_KIND
+DEFAULTS: Params = {
     "requests_per_s": DEFAULT_RATE_PER_S,
     "lists": "60%",
     "watches": "10%",
@@ -38,20 +38,19 @@ _CHECKS: Mapping[str, ParamValidator] = {
 }
 
 
-def validate_params(params: Mapping[str, ParamValue]) -> tuple[str, ...]:
-    """Return the errors in a step's merged parameters."""
-    errors = tuple(text for _, text in find_param_errors(params, _CHECKS))
+def validate_params(params: Params) -> tuple[str, ...]:
+    errors = tuple(find_param_errors(params, _CHECKS).values())
     if not errors and sum(_parse_shares(params)) > 1.0:
-        return ("`watches` and lists add up to more than 100%",)
+        return ("`watches` and `lists` add up to more than 100%",)
     return errors
 
 
-def get_requirements(params: Mapping[str, ParamValue]) -> LoadRequirements:
+def get_requirements(params: Params) -> LoadRequirements:
     """Require no pod and no program on a node."""
     return LoadRequirements(on_host=True, from_here=True)
 
 
-def build_command(params: Mapping[str, ParamValue], hold_s: float) -> tuple[str, ...]:
+def build_command(params: Params, hold_s: float) -> tuple[str, ...]:
     """Return no command: no tool is run."""
     return ()
 
@@ -61,17 +60,17 @@ def parse_result(stdout: str, exit_code: int | None, requested_s: float, node: s
     return LoadResult(node, Verdict.UNKNOWN, {}, ("API load has no output",))
 
 
-def get_client_count(params: Mapping[str, ParamValue]) -> int:
+def get_client_count(params: Params) -> int:
     """Return the maximum number of concurrent requests per server."""
     return parse_int_param({**DEFAULTS, **params}["clients"])
 
 
-def build_verb_sequence(params: Mapping[str, ParamValue]) -> tuple[ApiVerb | None, ...]:
+def build_verb_sequence(params: Params) -> tuple[ApiVerb | None, ...]:
     """Return the verbs of 100 consecutive requests. None means create or delete."""
     return build_request_mix(*_parse_shares(params))
 
 
-def describe_request_mix(params: Mapping[str, ParamValue]) -> str:
+def describe_request_mix(params: Params) -> str:
     """Describe the request mix in percentages."""
     lists, watches = _parse_shares(params)
     return f"{lists:.0%} list, {watches:.0%} watch, {1 - lists - watches:.0%} create or delete"
@@ -92,6 +91,6 @@ def build_config_map(run: str, namespace: str, step: Step, node: str, client: in
     }
 
 
-def _parse_shares(params: Mapping[str, ParamValue]) -> tuple[float, float]:
+def _parse_shares(params: Params) -> tuple[float, float]:
     merged = {**DEFAULTS, **params}
     return parse_ratio_param(merged["lists"]), parse_ratio_param(merged["watches"])

@@ -7,10 +7,17 @@ since the run's anchor.
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import cache
+from statistics import median
+from typing import Any, TypeVar, cast
 
-from stressor.common.results import MIN_READINGS_RATIO, Finding, Measurement, PhaseResult
-from stressor.common.units import format_duration, format_number
+from stressor.common.results import MIN_READINGS_RATIO, Finding, PhaseResult
 from stressor.model import LoadResult, Verdict
+
+READYZ_LATENCY_SIGNAL = "apiserver_readyz_s"
+"""API latency as a client sees it, polled once a second."""
+FSYNC_MEAN_SIGNAL = "etcd_wal_fsync_mean_s"
+T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,6 +48,14 @@ class SignalSeries:
         first = bisect_left(self.at_s, window.from_s)
         end = bisect_right(self.at_s, window.to_s)
         return tuple(zip(self.at_s[first:end], self.values[first:end], strict=True))
+
+    def get_samples(self, window: TimeWindow | None) -> tuple[float | None, ...]:
+        """Return the readings in the window, including failed ones."""
+        return () if window is None else tuple(value for _, value in self.get_readings(window))
+
+    def get_values(self, *windows: TimeWindow | None) -> list[float]:
+        """Return the successful readings in the windows."""
+        return [value for window in windows for value in self.get_samples(window) if value is not None]
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,6 +89,14 @@ class StepEvidence:
     leader: str = ""
     idle: TimeWindow | None = None
 
+    def get_facts(self, topic: str) -> list[Mapping[str, object]]:
+        """Return the data of the facts on a topic, in time order."""
+        return [fact.data for fact in self.facts if fact.topic == topic]
+
+    def get_first_fact(self, topic: str) -> Mapping[str, object]:
+        """Return the data of the first fact on a topic, which is empty if there is none."""
+        return next(iter(self.get_facts(topic)), {})
+
 
 @dataclass(frozen=True, slots=True)
 class PhaseEvidence:
@@ -93,33 +116,53 @@ class PhaseEvidence:
         return tuple(series for (name, _), series in self.series.items() if name == signal)
 
 
-# Any step is invalid if its load was missing, the etcd leader changed, or signals have gaps.
+def get_number(data: Mapping[str, object], key: str) -> float | None:
+    value = data.get(key)
+    return float(value) if isinstance(value, int | float) and not isinstance(value, bool) else None
+
+
+def decode_record(cls: type[T], data: object) -> T:
+    """Decode a dataclass from a fact, by its wire names. Raise ValueError if the fact is malformed."""
+    return cast(T, _build_adapter(cls).validate_python(data))
+
+
+@cache
+def _build_adapter(cls: type) -> Any:
+    # Imported late: commands such as `status` and `cleanup` rarely need pydantic, and should start quickly.
+    from pydantic import TypeAdapter
+
+    return TypeAdapter(cls)
+
+
+def find_highest_median(series: Iterable[SignalSeries], *windows: TimeWindow) -> tuple[str, float | None, int]:
+    """Return the source with the highest median, that median and its number of readings; without any, ("", None, 0)."""
+    medians = [
+        (entry.source, median(values), len(values)) for entry in series if (values := entry.get_values(*windows))
+    ]
+    return max(medians, key=lambda entry: entry[1]) if medians else ("", None, 0)
 
 
 def find_invalid_reasons(phase: PhaseEvidence, step: StepEvidence, *, guard_visible: bool = True) -> tuple[str, ...]:
     """Return the reasons why a step is invalid. `guard_visible`: guards can see this kind of load."""
-    return tuple(_iter_invalid_reasons(phase, step, guard_visible))
+    # A short or missing result is expected after a stop.
+    reasons = ("the run was stopped during this step",) if step.stopped else _check_load_results(step, guard_visible)
+    window_problem = "no load was held" if step.held is None else describe_leader_change(phase, step.held)
+    return tuple(filter(None, (*reasons, window_problem)))
 
 
 def find_etcd_leaders(phase: PhaseEvidence, window: TimeWindow) -> frozenset[str]:
     """Return the hosts whose etcd was leader in the window, including leaders of bystander clusters."""
-    return frozenset(
-        series.source
-        for series in phase.get_series("etcd_is_leader")
-        if any(value == 1.0 for _, value in series.get_readings(window))
-    )
+    return frozenset(series.source for series in phase.get_series("etcd_is_leader") if 1.0 in series.get_values(window))
 
 
 def describe_leader_change(phase: PhaseEvidence, window: TimeWindow) -> str:
     """Describe a leader change in the window, or return an empty string."""
     members = phase.get_series("etcd_is_leader")
-    values_by_host = {series.source: {value for _, value in series.get_readings(window)} for series in members}
-    hosts = sorted(host for host, values in values_by_host.items() if values >= {0.0, 1.0})
+    hosts = sorted(series.source for series in members if set(series.get_values(window)) >= {0.0, 1.0})
     if hosts:
         between = f" between {' and '.join(hosts)}" if len(hosts) > 1 else ""
         return f"etcd's leader moved{between}"
-    changes = (series.get_readings(window) for series in phase.get_series("etcd_leader_changes_count"))
-    if any(value for readings in changes for _, value in readings):
+    if any(any(series.get_values(window)) for series in phase.get_series("etcd_leader_changes_count")):
         return "etcd's leader changed"
     return ""
 
@@ -127,22 +170,10 @@ def describe_leader_change(phase: PhaseEvidence, window: TimeWindow) -> str:
 def describe_missing_readings(series: SignalSeries, window: TimeWindow) -> str:
     """Describe a shortage of readings in the window, or return an empty string."""
     expected = int(window.length_s / series.period_s)
-    received = sum(value is not None for _, value in series.get_readings(window))
+    received = len(series.get_values(window))
     if received >= max(1.0, MIN_READINGS_RATIO * expected):
         return ""
     return f"{series.signal} of {series.source}: {received} of {expected} readings"
-
-
-def _iter_invalid_reasons(phase: PhaseEvidence, step: StepEvidence, guard_visible: bool) -> Iterator[str]:
-    if step.stopped:
-        # A short or missing result is expected after a stop.
-        yield "the run was stopped during this step"
-    else:
-        yield from _check_load_results(step, guard_visible)
-    if step.held is None:
-        yield "no load was held"
-    elif change := describe_leader_change(phase, step.held):
-        yield change
 
 
 def _check_load_results(step: StepEvidence, guard_visible: bool) -> Iterator[str]:
@@ -169,35 +200,6 @@ def sort_findings(findings: Iterable[Finding]) -> tuple[Finding, ...]:
 def format_step_reasons(invalid: Mapping[int, Iterable[str]]) -> tuple[str, ...]:
     """Prefix each reason with its step index."""
     return tuple(f"step {index}: {reason}" for index, reasons in invalid.items() for reason in reasons)
-
-
-@dataclass(frozen=True, slots=True)
-class NodeStepResult:
-    """The evaluation of one step on one node. Among those with the same `label`, the scorecard shows the lowest
-    `per_s`.
-
-    `reason` explains UNKNOWN. `pace_per_s` is a rate limit that was reached, so the disk can do more; it is None if the
-    disk was the limit.
-    """
-
-    label: str
-    verdict: Verdict
-    per_s: float
-    measured: str
-    measurements: tuple[Measurement, ...]
-    findings: tuple[Finding, ...] = ()
-    reason: str = ""
-    pace_per_s: int | None = None
-
-
-def format_latency(time_s: float) -> str:
-    """Format a latency: `43 ms`, `1.26 s`."""
-    return format_duration(time_s)
-
-
-def format_step_rate(per_s: float) -> str:
-    """Format a rate to two significant digits: `23`, `1900`, `0.8`."""
-    return format_number(per_s, 2) if per_s < 10 else f"{float(f'{per_s:.2g}'):.0f}"
 
 
 def evaluate_load_only_phase(phase: PhaseEvidence) -> PhaseResult:

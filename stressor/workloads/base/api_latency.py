@@ -15,7 +15,13 @@ from stressor.controller.thresholds import STALE_PERIODS
 from stressor.model import Verdict
 from stressor.stats import histogram
 from stressor.stats.knee import MIN_SAMPLES, SLO_RATIO
-from stressor.workloads.base.analysis import PhaseEvidence, SignalSeries, TimeWindow, sort_findings
+from stressor.workloads.base.analysis import (
+    READYZ_LATENCY_SIGNAL,
+    PhaseEvidence,
+    SignalSeries,
+    TimeWindow,
+    sort_findings,
+)
 
 # Latency that stays high after the load means lasting damage, or a cause other than the load.
 
@@ -93,7 +99,6 @@ def _find_recovered_times(medians: Sequence[tuple[float, float]], limit_s: float
     return [at_s for at_s, _ in medians[last_slow + 1 :]]
 
 
-READYZ_LATENCY_SIGNAL = "apiserver_readyz_s"
 MIN_COOL_DOWN_S = 10.0
 """Twice the samples of one median. A shorter slowdown may just be the load's pods terminating."""
 
@@ -103,9 +108,7 @@ def add_api_recovery(phase: PhaseEvidence, result: PhaseResult) -> PhaseResult:
     was stopped."""
     if phase.after is None or any(step.stopped for step in phase.steps):
         return result
-    recoveries = {
-        series.source: evaluate_server_recovery(phase, series) for series in phase.get_series(READYZ_LATENCY_SIGNAL)
-    }
+    recoveries = evaluate_recoveries(phase)
     added = tuple(_report_recovery(recoveries, phase.after.length_s))
     findings = sort_findings((*result.findings, *added)) if added else result.findings
     return replace(result, measurements=(*result.measurements, *measure_recovery_time(recoveries)), findings=findings)
@@ -126,6 +129,11 @@ def _report_recovery(recoveries: Mapping[str, LatencyRecovery], cool_down_s: flo
     )
 
 
+def evaluate_recoveries(phase: PhaseEvidence) -> dict[str, LatencyRecovery]:
+    """Return the recovery of each API server."""
+    return {entry.source: evaluate_server_recovery(phase, entry) for entry in phase.get_series(READYZ_LATENCY_SIGNAL)}
+
+
 def evaluate_server_recovery(
     phase: PhaseEvidence, server: SignalSeries, since_s: float | None = None
 ) -> LatencyRecovery:
@@ -133,7 +141,7 @@ def evaluate_server_recovery(
     time at which the hosts were proven clean."""
     if phase.before is None or phase.after is None:
         return LatencyRecovery(LatencyRecoveryState.UNKNOWN, reason="there was no baseline or no cool-down")
-    baseline = [value for _, value in server.get_readings(phase.before) if value]
+    baseline = [value for value in server.get_values(phase.before) if value]
     window = TimeWindow(phase.after.from_s if since_s is None else since_s, phase.after.to_s)
     later = [(at_s - window.from_s, value) for at_s, value in server.get_readings(window)]
     return evaluate_latency_recovery(baseline, later, end_s=window.length_s, period_s=server.period_s)
@@ -230,9 +238,9 @@ def _measure_percentiles(name: str, summary: histogram.LatencySummary, source: s
 
 def _read_intervals(phase: PhaseEvidence) -> Iterator[_ScrapeInterval]:
     """Yield the intervals in the journal, skipping malformed ones."""
-    for fact in (fact for step in phase.steps for fact in step.facts if fact.topic == API_VERBS_TOPIC):
+    for data in (data for step in phase.steps for data in step.get_facts(API_VERBS_TOPIC)):
         try:
-            interval = _parse_interval(fact.data)
+            interval = _parse_interval(data)
         except (AttributeError, LookupError, OverflowError, TypeError, ValueError):
             continue
         if interval.time.length_s > 0:

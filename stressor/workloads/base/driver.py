@@ -1,12 +1,10 @@
-"""Identify each host's kube-apiserver process, to detect a restart during load.
-
-Matching by name is safe, because nothing is killed. k3s embeds its API server and is not covered.
-"""
+"""Shared parts of load drivers and collectors: callback types, request grants, and API server restart detection."""
 
 import threading
 from collections import deque
 from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 from dataclasses import dataclass, field
 
 from stressor.common.framing import build_script_argv, parse_facts
@@ -76,7 +74,10 @@ done
 
 
 def identify_api_servers(hosts: Sequence[Host], connect: Callable[[Host], Remote]) -> Mapping[str, str]:
-    """Return the pid and start time (proc(5), field 22) of each host's API server, where it could be read."""
+    """Return the pid and start time (proc(5), field 22) of each host's API server, where it could be read.
+
+    Matching by name is safe, because nothing is killed. k3s embeds its API server and is not covered.
+    """
     if not hosts:
         return {}
     with ThreadPoolExecutor(max_workers=len(hosts)) as pool:
@@ -85,10 +86,8 @@ def identify_api_servers(hosts: Sequence[Host], connect: Callable[[Host], Remote
 
 
 def _query_api_server_process(remote: Remote) -> str | None:
-    try:
+    with closing(remote):
         outcome = remote.run(build_script_argv("apiserver", _SCRIPT), deadline_s=PROCESS_QUERY_TIMEOUT_S)
-    finally:
-        remote.close()
     if not isinstance(outcome, Completed):
         return None
     facts = parse_facts("apiserver", outcome.stdout.decode("utf-8", "replace"))

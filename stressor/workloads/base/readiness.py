@@ -1,20 +1,19 @@
 """Evaluate API server readiness and latency during a phase that loads the API or etcd."""
 
 import math
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import groupby
-from statistics import median
 
 from stressor.common.results import Finding, Measurement
+from stressor.common.units import format_duration
 from stressor.model import Verdict
 from stressor.workloads.base.analysis import (
     PhaseEvidence,
     SignalSeries,
-    StepFact,
     TimeWindow,
     describe_missing_readings,
-    format_latency,
+    find_highest_median,
 )
 
 # Flaps are found by polling /readyz once a second. A timeout, as when etcd hangs, proves neither a flap nor health
@@ -48,7 +47,15 @@ class ReadinessFlap:
 
 def find_flaps(ready: SignalSeries) -> tuple[ReadinessFlap, ...]:
     """Return the flaps in one server's `apiserver_ready` readings."""
-    return tuple(_iter_flaps(ready))
+    readings = zip(ready.at_s, ready.values, strict=True)
+    spans = [(is_ready, list(group)) for is_ready, group in groupby(readings, lambda reading: reading[1] == 1.0)]
+    flaps = []
+    for number, (is_ready, span) in enumerate(spans):
+        if not is_ready:
+            timeouts = sum(value is None for _, value in span)
+            until_s = spans[number + 1][1][0][0] if number + 1 < len(spans) else None
+            flaps.append(ReadinessFlap(ready.source, span[0][0], until_s, len(span) - timeouts, timeouts))
+    return tuple(flaps)
 
 
 def select_flaps_started_in(
@@ -58,17 +65,6 @@ def select_flaps_started_in(
     spans = tuple(windows)
     within = (flap for flap in candidates if any(w.from_s <= flap.from_s <= w.to_s for w in spans))
     return tuple(sorted(within, key=lambda flap: (flap.from_s, flap.server)))
-
-
-def _iter_flaps(ready: SignalSeries) -> Iterator[ReadinessFlap]:
-    readings = zip(ready.at_s, ready.values, strict=True)
-    spans = [(is_ready, list(group)) for is_ready, group in groupby(readings, lambda reading: reading[1] == 1.0)]
-    for number, (is_ready, span) in enumerate(spans):
-        if is_ready:
-            continue
-        timeouts = sum(value is None for _, value in span)
-        until_s = spans[number + 1][1][0][0] if number + 1 < len(spans) else None
-        yield ReadinessFlap(ready.source, span[0][0], until_s, len(span) - timeouts, timeouts)
 
 
 STARTS_BEFORE_TOPIC, STARTS_AFTER_TOPIC = "apiserver_starts_before", "apiserver_starts_after"
@@ -131,17 +127,10 @@ def find_restarted_servers(phase: PhaseEvidence) -> frozenset[str] | None:
     comparisons = [
         (host, process == after[host])
         for step in phase.steps
-        for before, after in [
-            (_get_fact_data(step.facts, STARTS_BEFORE_TOPIC), _get_fact_data(step.facts, STARTS_AFTER_TOPIC))
-        ]
-        for host, process in before.items()
-        if host in after
+        for host, process in step.get_first_fact(STARTS_BEFORE_TOPIC).items()
+        if host in (after := step.get_first_fact(STARTS_AFTER_TOPIC))
     ]
     return frozenset(host for host, same in comparisons if not same) if comparisons else None
-
-
-def _get_fact_data(facts: Sequence[StepFact], topic: str) -> Mapping[str, object]:
-    return next((fact.data for fact in facts if fact.topic == topic), {})
 
 
 def _measure_flaps(load_flaps: Sequence[ReadinessFlap], *, was_polled: bool) -> Iterator[Measurement]:
@@ -204,7 +193,7 @@ def _measure_latencies(phase: PhaseEvidence, loaded: Sequence[TimeWindow]) -> It
         series = phase.get_series(name)
         baseline = () if phase.before is None else (phase.before,)
         for prefix, spans in (("", loaded), ("quiet_", baseline)):
-            value, count = _find_slowest_median(series, spans)
+            _, value, count = find_highest_median(series, *spans)
             if series:
                 yield Measurement(f"{prefix}{name}", value, _HISTOGRAM_SOURCE, count)
 
@@ -212,7 +201,7 @@ def _measure_latencies(phase: PhaseEvidence, loaded: Sequence[TimeWindow]) -> It
 def _measure_throttling(phase: PhaseEvidence, loaded: Sequence[TimeWindow]) -> tuple[Measurement, ...]:
     """Count the 429 responses of all servers to all clients during the load."""
     series = phase.get_series(_THROTTLED_SIGNAL)
-    readings = [value for server in series for span in loaded for _, value in server.get_readings(span)]
+    readings = [value for server in series for span in loaded for value in server.get_samples(span)]
     counts = [value for value in readings if value is not None]
     total = sum(counts) if counts else None
     return (Measurement(_THROTTLED_SIGNAL, total, _HISTOGRAM_SOURCE, len(counts), len(readings)),) if series else ()
@@ -230,19 +219,10 @@ def _report_latencies(latencies: Sequence[Measurement]) -> Iterator[Finding]:
     """Report median latencies that are known both with and without load."""
     values = {measurement.name: measurement.value for measurement in latencies if measurement.value is not None}
     parts = [
-        f"{verb} p50 {format_latency(values[name])} (baseline {format_latency(values[baseline])})"
+        f"{verb} p50 {format_duration(values[name])} (baseline {format_duration(values[baseline])})"
         for verb in ("read", "write")
         for name, baseline in [(f"apiserver_{verb}_p50_s", f"quiet_apiserver_{verb}_p50_s")]
         if name in values and baseline in values
     ]
     if len(parts) > 1:
         yield Finding(Verdict.PASS, f"slowest API server: {', '.join(parts)}", code="apiserver-latency")
-
-
-def _find_slowest_median(series: Sequence[SignalSeries], spans: Sequence[TimeWindow]) -> tuple[float | None, int]:
-    """Return the largest per-server median and its number of readings."""
-    readings = [
-        [value for span in spans for _, value in entry.get_readings(span) if value is not None] for entry in series
-    ]
-    medians = [(median(values), len(values)) for values in readings if values]
-    return max(medians, default=(None, 0), key=lambda entry: entry[0] or 0.0)

@@ -1,7 +1,7 @@
 """Parameter validation for all workload kinds, and the safety gates of every step."""
 
 import difflib
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Mapping
 
 from stressor.common import units
 from stressor.model import Comparison, Gate, GateAction, ParamValue
@@ -9,6 +9,7 @@ from stressor.model import Comparison, Gate, GateAction, ParamValue
 # Parameters arrive as written (`40%`, `64MiB`). Every error names its parameter in backticks, so that the phase file
 # loader can point at the line.
 
+Params = Mapping[str, ParamValue]
 ParamValidator = Callable[[ParamValue], str | None]
 """Returns an error message that follows the parameter's name, or None if the value is valid."""
 
@@ -63,16 +64,15 @@ def validate_bool(value: ParamValue) -> str | None:
     return None if isinstance(value, bool) else f"must be true or false: {value!r}"
 
 
-def find_param_errors(
-    params: Mapping[str, ParamValue], validators: Mapping[str, ParamValidator]
-) -> Iterator[tuple[str, str]]:
-    """Yield (name, message) for each unknown or invalid parameter."""
+def find_param_errors(params: Params, validators: Mapping[str, ParamValidator]) -> dict[str, str]:
+    """Return a message for each unknown or invalid parameter, by name."""
+    errors = {}
     for name, value in params.items():
-        check = validators.get(name)
-        if check is None:
-            yield name, f"unknown parameter `{name}`{_suggest_param(name, validators)}"
-        elif (problem := check(value)) is not None:
-            yield name, f"`{name}` {problem}"
+        if name not in validators:
+            errors[name] = f"unknown parameter `{name}`{_suggest_param(name, validators)}"
+        elif (problem := validators[name](value)) is not None:
+            errors[name] = f"`{name}` {problem}"
+    return errors
 
 
 def _parse_literal(text: str) -> ParamValue:

@@ -5,11 +5,10 @@ from dataclasses import dataclass, field
 
 from stressor.common.results import PhaseResult
 from stressor.kube.job import LoadRequirements
-from stressor.model import Gate, Inventory, LoadResult, ParamValue, Plan, Step
+from stressor.model import Gate, Inventory, LoadResult, Plan, Step
 from stressor.stats.changepoint import WorseDirection
 from stressor.workloads.base.analysis import PhaseEvidence, evaluate_load_only_phase
-
-Params = Mapping[str, ParamValue]
+from stressor.workloads.base.spec import Params
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

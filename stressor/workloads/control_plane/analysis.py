@@ -9,6 +9,7 @@ from stressor.common.verdict import merge_verdicts
 from stressor.controller.rate_limit import PERF_LOADS, get_load_name, is_gateway_client
 from stressor.model import Verdict
 from stressor.workloads.base.analysis import (
+    FSYNC_MEAN_SIGNAL,
     PhaseEvidence,
     StepEvidence,
     find_etcd_leaders,
@@ -40,7 +41,7 @@ _MIB = 2**20
 
 def count_leftover_keys(step: StepEvidence) -> int | None:
     """Return the number of the step's keys that remain in etcd, or None if unknown."""
-    count = next((fact.data.get("left") for fact in step.facts if fact.topic == KEYS_TOPIC), None)
+    count = step.get_first_fact(KEYS_TOPIC).get("left")
     return count if isinstance(count, int) else None
 
 
@@ -73,7 +74,7 @@ def _has_load_started(step: StepEvidence) -> bool:
     """Guards cannot see the built-in client's writes, so other evidence is used for it."""
     if not is_gateway_client(step.params):
         return bool(step.seen)
-    return step.held is not None or any(fact.topic == DB_BEFORE_TOPIC for fact in step.facts)
+    return step.held is not None or bool(step.get_facts(DB_BEFORE_TOPIC))
 
 
 def _report_db_growth(phase: PhaseEvidence, growth: DbGrowth) -> Finding:
@@ -112,7 +113,7 @@ def list_loaded_members(step: StepEvidence) -> frozenset[str]:
 
 
 def _read_db_sizes(step: StepEvidence, topic: str) -> tuple[DbSize, ...]:
-    rows = next((fact.data.get("members") for fact in step.facts if fact.topic == topic), ())
+    rows = step.get_first_fact(topic).get("members")
     sizes = (_parse_db_size(row) for row in (rows if isinstance(rows, Sequence) else ()))
     return tuple(size for size in sizes if size is not None)
 
@@ -127,9 +128,11 @@ def _parse_db_size(row: object) -> DbSize | None:
 
 def _get_name_for_command(phase: PhaseEvidence, key: str) -> str:
     """Return the cluster or run name for a command, or an upper-case placeholder."""
-    facts = (fact for step in phase.steps for fact in step.facts if fact.topic == DB_BEFORE_TOPIC)
-    return str(next((fact.data.get(key) for fact in facts), key.upper()))
+    facts = (data for step in phase.steps for data in step.get_facts(DB_BEFORE_TOPIC))
+    return str(next((data.get(key) for data in facts), key.upper()))
 
+
+# The verdict of the phase.
 
 SLOW_MEAN_FSYNC_S = 0.010
 """The etcd FAQ wants the fsync p99 below this. A mean above it means that the disk limits all writes."""
@@ -149,16 +152,14 @@ def evaluate_control_plane_phase(phase: PhaseEvidence) -> PhaseResult:
     valid_steps = [(step, _read_write_perf(step)) for step in phase.steps if not invalid[step.index]]
     ready = evaluate_readiness(phase)
     stalled = tuple(_report_stalls(phase))
-    smallest = _select_smallest_load([perf for _, perf in valid_steps])
+    perfs = [perf for _, perf in valid_steps]
+    smallest = [perf for perf in perfs if perf.target_per_s == min(other.target_per_s for other in perfs)]
+    throughput = merge_verdicts(Verdict.FAIL if describe_missed_limits(perf) else Verdict.PASS for perf in smallest)
     return PhaseResult(
         phase=phase.phase,
         kind=phase.kind,
-        verdict=merge_verdicts(
-            (_evaluate_throughput(smallest), ready.verdict, *(finding.severity for finding in stalled))
-        ),
-        measured=", ".join(
-            (_format_rates([perf for _, perf in valid_steps]) or "no valid step", *_describe_outage(ready))
-        ),
+        verdict=merge_verdicts((throughput, ready.verdict, *(finding.severity for finding in stalled))),
+        measured=", ".join((_format_rates(perfs) or "no valid step", *_describe_outage(ready))),
         limit=_format_limit(smallest),
         bottleneck=_find_bottleneck(phase, [step for step, perf in valid_steps if describe_missed_limits(perf)]),
         confidence=f"{len(valid_steps)} of {len(phase.steps)} steps valid",
@@ -171,16 +172,6 @@ def evaluate_control_plane_phase(phase: PhaseEvidence) -> PhaseResult:
 def _read_write_perf(step: StepEvidence) -> WritePerf:
     metrics = step.results[0].metrics if step.results else {}
     return WritePerf.from_metrics(get_load_name(step.params), metrics)
-
-
-def _select_smallest_load(perfs: Sequence[WritePerf]) -> list[WritePerf]:
-    """Return all measurements of the smallest load."""
-    smallest = min((perf.target_per_s for perf in perfs), default=0)
-    return [perf for perf in perfs if perf.target_per_s == smallest]
-
-
-def _evaluate_throughput(perfs: Sequence[WritePerf]) -> Verdict:
-    return merge_verdicts(Verdict.FAIL if describe_missed_limits(perf) else Verdict.PASS for perf in perfs)
 
 
 def _describe_outage(ready: ApiReadiness) -> Iterator[str]:
@@ -226,8 +217,8 @@ def _list_leader_fsyncs(phase: PhaseEvidence, step: StepEvidence) -> Iterator[tu
     leading = find_etcd_leaders(phase, step.held)
     # A bystander may lead a different etcd cluster.
     leading = leading & list_loaded_members(step) or leading
-    for series in phase.get_series("etcd_wal_fsync_mean_s"):
-        values = [value for _, value in series.get_readings(step.held) if value is not None]
+    for series in phase.get_series(FSYNC_MEAN_SIGNAL):
+        values = series.get_values(step.held)
         if values and series.source in leading:
             yield series.source, sum(values) / len(values)
 
@@ -238,7 +229,7 @@ def _report_stalls(phase: PhaseEvidence) -> Iterator[Finding]:
         if not step.stopped or step.held is None:
             continue
         slow = phase.get_series("etcd_wal_fsync_slow_count")
-        hosts = [series.source for series in slow if any(v for _, v in series.get_readings(step.held))]
+        hosts = [series.source for series in slow if any(series.get_values(step.held))]
         if hosts:
             yield Finding(
                 Verdict.FAIL,
@@ -269,12 +260,8 @@ def _collect_findings(
         if lines:
             severity = Verdict.FAIL if perf.target_per_s == smallest else Verdict.PASS
             text = f"etcd did not sustain {perf.target_per_s} writes/s: {'; '.join(lines)}"
-            yield Finding(
-                severity,
-                text,
-                _choose_advice(perf, _find_bottleneck(phase, [step])),
-                code="etcd-write-rate-not-sustained",
-            )
+            advice = _choose_advice(perf, _find_bottleneck(phase, [step]))
+            yield Finding(severity, text, advice, code="etcd-write-rate-not-sustained")
     yield from ready
     yield from _report_gateway_client([step for step, _ in valid_steps if is_gateway_client(step.params)])
     yield from report_etcd_leftovers(phase)

@@ -7,7 +7,7 @@ output; if that breaks, the guards still see and stop the load.
 
 import contextlib
 import threading
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, replace
 from functools import partial
 
@@ -24,8 +24,10 @@ from stressor.kube.job import validate_run_id
 from stressor.model import Host, LoadResult, Plan, Step, Verdict
 from stressor.ssh.base import CommandOutcome, Completed, Remote, TimedOut, Unreachable, UnreachableReason
 from stressor.ssh.dialer import NO_THREAD, try_start_thread
-from stressor.workloads.base.driver import identify_api_servers
+from stressor.workloads.base.driver import FactRecorder, identify_api_servers
+from stressor.workloads.base.tool_output import describe_early_end
 from stressor.workloads.control_plane import parse, spec
+from stressor.workloads.control_plane.analysis import KEYS_TOPIC
 from stressor.workloads.control_plane.spec import DbSize
 
 # Finding and running etcdctl. If the host has none, the static binary in etcd's container is run from the host; anyone
@@ -181,13 +183,13 @@ def _query_etcdctl(remote: Remote, ctl: Etcdctl, timeout_s: int, *args: str) -> 
     return outcome.stdout.decode("utf-8", "replace") if isinstance(outcome, Completed) else None
 
 
+# The driver.
+
 SSH_SLACK_S = 5.0
 """Added to the load's deadline, for the SSH login and the final output."""
 _MAY_HAVE_STARTED = frozenset({UnreachableReason.LOST, UnreachableReason.SILENT, UnreachableReason.PROTOCOL})
 """The host may have received the command without a process yet, so a proof could pass too early. Such load has ended
 only once it can no longer start and the guards see none."""
-EARLY_END_SLACK_S = 1.0
-"""A run that is shorter than requested by more than this ended early."""
 
 ENTRY_SCRIPT = """\
 refuse() {
@@ -214,9 +216,13 @@ def build_key_prefix(run: str) -> str:
     return f"/stressor/{validate_run_id(run)}/"
 
 
+def build_db_fact(plan: Plan, sizes: Iterable[DbSize]) -> Mapping[str, object]:
+    return {"cluster": plan.cluster, "run": plan.run, "members": [wire.to_dict(size) for size in sizes]}
+
+
 @dataclass(frozen=True, slots=True)
 class EtcdctlLoadDriver:
-    """Runs the etcdctl steps of one plan. `record_fact` takes a step index, a topic and a record."""
+    """Runs the etcdctl steps of one plan."""
 
     plan: Plan
     clock: Clock
@@ -224,31 +230,30 @@ class EtcdctlLoadDriver:
     etcdctls: Mapping[str, Etcdctl]
     members: tuple[Host, ...]
     connect: Callable[[Host], Remote]
-    record_fact: Callable[[int, str, Mapping[str, object]], None]
+    record_fact: FactRecorder
     state_dir: str = STATE_DIR
 
     def start(self, step: Step, node: str, halted: threading.Event, requested_unix_s: float) -> str | None:
         """Start the load in a thread that ends with LoadFinished, or return an error message.
 
-        Nothing is sent to the host after `halted` is set. The latest start and the end count from `ordered_unix_s`,
-        when the controller ordered the load.
+        Nothing is sent to the host after `halted` is set. The latest start and the end count from `requested_unix_s`,
+        when the controller requested the load.
         """
         if node not in self.etcdctls:
             return f"no etcd endpoint is known for {node}"
         work = partial(self._run_step, step, node, halted, requested_unix_s)
         return None if try_start_thread(work, f"load-{node}") else NO_THREAD
 
-    def _run_step(self, step: Step, node: str, halted: threading.Event, ordered_unix_s: float) -> None:
+    def _run_step(self, step: Step, node: str, halted: threading.Event, requested_unix_s: float) -> None:
         ctl = self.etcdctls[node]
-        remote = self.connect(ctl.host)
-        try:
+        with contextlib.closing(self.connect(ctl.host)) as remote:
             self._record_state(remote, ctl, step, "before")
             if halted.is_set():
                 return
             timeout_s = step.deadline_s + SSH_SLACK_S
-            outcome = remote.run(self._build_command(step, ctl, ordered_unix_s), deadline_s=timeout_s)
+            outcome = remote.run(self._build_command(step, ctl, requested_unix_s), deadline_s=timeout_s)
             if isinstance(outcome, Unreachable) and outcome.reason in _MAY_HAVE_STARTED:
-                start_by, _ = compute_load_bounds_unix_s(ordered_unix_s, step.deadline_s)
+                start_by, _ = compute_load_bounds_unix_s(requested_unix_s, step.deadline_s)
                 halted.wait(max(0.0, start_by + 1.0 - self.clock.unix_s()))
             result = _build_result(step, node, outcome)
             # The load may have been killed to protect etcd, so delete keys only after a clean end.
@@ -257,11 +262,9 @@ class EtcdctlLoadDriver:
                 with contextlib.suppress(RuntimeError):
                     self._delete_run_keys(remote, ctl, step, halted)
             self.events.put(ev.LoadFinished(self.clock.now_s(), step.index, result))
-        finally:
-            remote.close()
 
-    def _build_command(self, step: Step, ctl: Etcdctl, ordered_unix_s: float) -> tuple[str, ...]:
-        start_by, end_by = compute_load_bounds_unix_s(ordered_unix_s, step.deadline_s)
+    def _build_command(self, step: Step, ctl: Etcdctl, requested_unix_s: float) -> tuple[str, ...]:
+        start_by, end_by = compute_load_bounds_unix_s(requested_unix_s, step.deadline_s)
         runtime_s = max(1, end_by - int(self.clock.unix_s()))
         run = self.plan.run
         scope = ("systemd-run", "--quiet", "--collect", "--scope", f"--unit=stressor-{run}_{step.index}")
@@ -275,17 +278,15 @@ class EtcdctlLoadDriver:
         """Delete the run's keys. The space that they used remains allocated."""
         key_prefix = build_key_prefix(self.plan.run)
         remaining = delete_keys(remote, ctl, key_prefix, halted.is_set)
-        self.record_fact(step.index, "etcd_keys", {"prefix": key_prefix, "left": remaining})
+        self.record_fact(step.index, KEYS_TOPIC, {"prefix": key_prefix, "left": remaining})
         if not halted.is_set():
             self._record_state(remote, ctl, step, "after")
 
     def _record_state(self, remote: Remote, ctl: Etcdctl, step: Step, when: str) -> None:
         """Record the database sizes and the API server processes."""
-        db_sizes = [wire.to_dict(size) for size in query_db_sizes(remote, ctl, self.members)]
-        context = {"cluster": self.plan.cluster, "run": self.plan.run}
-        self.record_fact(step.index, f"etcd_db_{when}", {**context, "members": db_sizes})
-        servers = identify_api_servers(self.members, self.connect)
-        self.record_fact(step.index, f"apiserver_starts_{when}", servers)
+        db_sizes = query_db_sizes(remote, ctl, self.members)
+        self.record_fact(step.index, f"etcd_db_{when}", build_db_fact(self.plan, db_sizes))
+        self.record_fact(step.index, f"apiserver_starts_{when}", identify_api_servers(self.members, self.connect))
 
 
 def _build_result(step: Step, node: str, outcome: CommandOutcome) -> LoadResult:
@@ -305,7 +306,6 @@ def _parse_completed(step: Step, node: str, completed: Completed) -> LoadResult:
     text = b"\n".join((completed.stdout, completed.stderr)).decode("utf-8", "replace")
     requested_s = step.warm_up_s + step.hold_s
     result = spec.parse_result(text, code, requested_s, node)
-    if result.verdict is Verdict.PASS and completed.took_s < requested_s - EARLY_END_SLACK_S:
-        problem = f"ended early: ran {completed.took_s:.1f} s of {requested_s:.1f} s"
-        return LoadResult(node, Verdict.UNKNOWN, result.metrics, (problem,))
+    if result.verdict is Verdict.PASS and (problems := describe_early_end(completed.took_s, requested_s)):
+        return LoadResult(node, Verdict.UNKNOWN, result.metrics, problems)
     return result

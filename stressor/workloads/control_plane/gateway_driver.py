@@ -13,7 +13,6 @@ from contextlib import closing
 from dataclasses import dataclass, field, replace
 from functools import partial
 
-from stressor import wire
 from stressor.common.clock import Clock
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
@@ -28,10 +27,10 @@ from stressor.net.http import TlsStream, http_get, http_post
 from stressor.net.tunnel import FetchedPage, HostEndpoint, request_endpoint
 from stressor.ssh.base import LOOPBACK, Remote, Stream, TimedOut, Unreachable
 from stressor.ssh.dialer import NO_THREAD, try_start_thread
-from stressor.workloads.base.driver import RequestGrants, identify_api_servers
+from stressor.workloads.base.driver import FactRecorder, RequestGrants, identify_api_servers
 from stressor.workloads.control_plane import parse
 from stressor.workloads.control_plane.analysis import KEYS_TOPIC
-from stressor.workloads.control_plane.etcdctl_driver import EtcdAccessProblem, build_key_prefix
+from stressor.workloads.control_plane.etcdctl_driver import EtcdAccessProblem, build_db_fact, build_key_prefix
 from stressor.workloads.control_plane.spec import ECHO_PERIOD_S, DbSize, WriteTimings, explain_client_bottleneck
 
 GATEWAY_QUERY_TIMEOUT_S = 6.0
@@ -246,14 +245,14 @@ CONNECT_ALL_TIMEOUT_S = 20.0
 
 @dataclass(slots=True)
 class GatewayLoadDriver:
-    """Runs the gateway writes of one plan. `record_fact` takes a step index, a topic and a record."""
+    """Runs the gateway writes of one plan."""
 
     plan: Plan
     clock: Clock
     events: EventQueue
     gateways: Mapping[str, EtcdGateway]
     connect: Callable[[Host], Remote]
-    record_fact: Callable[[int, str, Mapping[str, object]], None]
+    record_fact: FactRecorder
     _grants: dict[int, RequestGrants] = field(default_factory=dict, init=False)
 
     def start(self, step: Step, node: str, halted: threading.Event, requested_unix_s: float) -> str | None:
@@ -289,7 +288,8 @@ class GatewayLoadDriver:
             if halted.is_set():
                 return "the run was stopped while connecting"
             if self.clock.now_s() >= end_s:
-                return f"{target.host.name}: opened only {len(streams)} of {count} connections in {CONNECT_ALL_TIMEOUT_S:g} s"
+                opened = f"{len(streams)} of {count} connections"
+                return f"{target.host.name}: opened only {opened} in {CONNECT_ALL_TIMEOUT_S:g} s"
             stream = open_gateway_stream(remote, target, GATEWAY_QUERY_TIMEOUT_S)
             if isinstance(stream, str):
                 return f"{target.host.name}: {stream}"
@@ -328,9 +328,8 @@ class GatewayLoadDriver:
     def _record_state(self, step: Step, when: str) -> None:
         """Record the database sizes and the API server processes, if threads can be started."""
         with contextlib.suppress(RuntimeError):
-            db_sizes = [wire.to_dict(entry) for entry in query_gateway_db_sizes(self.gateways.values(), self.connect)]
-            context = {"cluster": self.plan.cluster, "run": self.plan.run}
-            self.record_fact(step.index, f"etcd_db_{when}", {**context, "members": db_sizes})
+            db_sizes = query_gateway_db_sizes(self.gateways.values(), self.connect)
+            self.record_fact(step.index, f"etcd_db_{when}", build_db_fact(self.plan, db_sizes))
             members = tuple(entry.host for entry in self.gateways.values())
             self.record_fact(step.index, f"apiserver_starts_{when}", identify_api_servers(members, self.connect))
 

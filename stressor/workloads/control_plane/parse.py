@@ -37,11 +37,8 @@ def parse_member_status(text: str) -> MemberLeaderStatus | None:
     if not isinstance(status, dict) or not isinstance(header, dict):
         return None
     member = _get_int_or_zero(header.get("member_id"))
-    return (
-        MemberLeaderStatus(member, _get_int_or_zero(status.get("leader")), _find_leadership_blocker(status))
-        if member
-        else None
-    )
+    leader = _get_int_or_zero(status.get("leader"))
+    return MemberLeaderStatus(member, leader, _find_leadership_blocker(status)) if member else None
 
 
 def _find_leadership_blocker(status: Mapping[str, object]) -> str:

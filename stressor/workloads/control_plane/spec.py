@@ -2,6 +2,8 @@
 
 It runs on the host, so etcd's certificates never leave it. If etcd is too slow, etcdctl exits with 1 and prints all its
 metrics, which is still a valid measurement. With `client: gateway`, stressor makes the same writes itself.
+
+This module also has the limits of `check perf`, which apply to both clients, and the records of database sizes.
 """
 
 import math
@@ -14,11 +16,11 @@ from stressor import wire
 from stressor.common.units import format_duration
 from stressor.controller.rate_limit import ETCDCTL, GATEWAY, PERF_LOADS, get_load_name, is_gateway_client
 from stressor.kube.job import LoadRequirements
-from stressor.model import LoadResult, ParamValue, Verdict
-from stressor.workloads.base.spec import ParamValidator, find_param_errors, require_choice, validate_bool
+from stressor.model import LoadResult, Verdict
+from stressor.workloads.base.spec import Params, ParamValidator, find_param_errors, require_choice, validate_bool
 
 KIND = "control_plane"
-DEFAULTS: Mapping[str, ParamValue] = {"load": "s", "defrag": False, "client": ETCDCTL}
+DEFAULTS: Params = {"load": "s", "defrag": False, "client": ETCDCTL}
 """`defrag`: compact and defragment etcd at the end of the run."""
 
 _NUMBER = r"(\d+(?:\.\d+)?|NaN)"
@@ -51,20 +53,19 @@ _GATEWAY_LOADS = ("s", "m")
 """Each gateway client is a thread of the process that must be able to stop the run in time."""
 
 
-def validate_params(params: Mapping[str, ParamValue]) -> tuple[str, ...]:
-    """Return the errors in a step's merged parameters."""
-    errors = tuple(text for _, text in find_param_errors(params, _CHECKS))
+def validate_params(params: Params) -> tuple[str, ...]:
+    errors = tuple(find_param_errors(params, _CHECKS).values())
     if not errors and is_gateway_client(params) and get_load_name(params) not in _GATEWAY_LOADS:
         return (f"`load` must be s or m with client gateway (larger loads need etcdctl): {params['load']!r}",)
     return errors
 
 
-def get_requirements(params: Mapping[str, ParamValue]) -> LoadRequirements:
+def get_requirements(params: Params) -> LoadRequirements:
     """Require no pod."""
     return LoadRequirements(on_host=True, from_here=is_gateway_client(params))
 
 
-def build_command(params: Mapping[str, ParamValue], hold_s: float) -> tuple[str, ...]:
+def build_command(params: Params, hold_s: float) -> tuple[str, ...]:
     """Return etcdctl's arguments; the driver adds the path, endpoint and prefix. It always writes for 60 s."""
     return () if is_gateway_client(params) else ("etcdctl", "check", "perf", f"--load={get_load_name(params)}")
 
@@ -235,13 +236,9 @@ class DbGrowth:
 def compute_db_growth(before: Sequence[DbSize], after: Sequence[DbSize]) -> tuple[DbGrowth, ...]:
     """Compare members that were measured both times. What was in use before the load is what would remain."""
     previous = {size.member: size for size in before}
-    return tuple(
-        DbGrowth(
-            current.member,
-            previous[current.member].size_bytes,
-            current.size_bytes,
-            max(0, current.size_bytes - (previous[current.member].in_use_bytes or previous[current.member].size_bytes)),
-        )
-        for current in after
-        if current.member in previous
-    )
+    growths = []
+    for new in after:
+        if old := previous.get(new.member):
+            reclaimable_bytes = max(0, new.size_bytes - (old.in_use_bytes or old.size_bytes))
+            growths.append(DbGrowth(new.member, old.size_bytes, new.size_bytes, reclaimable_bytes))
+    return tuple(growths)

@@ -7,38 +7,38 @@ are reported beside it.
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 from statistics import fmean, median
 
 from stressor.common.results import Finding, Measurement, PhaseResult
 from stressor.common.units import format_number, try_parse_percent
 from stressor.model import Verdict
 from stressor.stats.knee import MIN_SAMPLES, SLO_RATIO, InconclusiveRamp, Knee, NoKnee, RampStep, find_knee
-from stressor.workloads.base import analysis as workload_analysis
 from stressor.workloads.base import api_latency
 from stressor.workloads.base.analysis import (
+    READYZ_LATENCY_SIGNAL,
     PhaseEvidence,
     SignalSeries,
     StepEvidence,
     TimeWindow,
     describe_leader_change,
     describe_missing_readings,
+    evaluate_load_only_phase,
     find_etcd_leaders,
+    find_highest_median,
     find_invalid_reasons,
 )
-from stressor.workloads.cpu import placement
+from stressor.workloads.cpu import placement, spec
 
-CLIENT_LATENCY_SIGNAL = "apiserver_readyz_s"
 CPU_PRESSURE_SIGNAL = "psi_cpu_some_ratio"
 RAMP_SIGNALS: Mapping[str, tuple[str, str]] = {
-    CLIENT_LATENCY_SIGNAL: ("apiserver_readyz_p50_s", "a client of {}"),
+    READYZ_LATENCY_SIGNAL: ("apiserver_readyz_p50_s", "a client of {}"),
     "apiserver_read_p99_s": ("apiserver_read_p99_s", "the API server of {} itself"),
     "apiserver_write_p99_s": ("apiserver_write_p99_s", "the API server of {} itself"),
     "etcd_wal_fsync_p99_s": ("etcd_wal_fsync_p99_s", "the etcd of {}"),
     CPU_PRESSURE_SIGNAL: (CPU_PRESSURE_SIGNAL, "the kernel of {}"),
 }
 """By signal, the name and source of the measurement that is reported at each load."""
-CPU_DEFAULTS: Mapping[str, object] = {"workers": 1, "load": "100%"}
-"""The same as the workload's defaults."""
 MIN_CPU_RATIO = 0.7
 """Of the requested CPU time. At 40 % load stress-ng itself can fall this short (ColinIanKing/stress-ng#288); below it,
 the load is not comparable."""
@@ -46,7 +46,7 @@ HINGE_SEED = 1
 """Fixed, so that a journal always gives the same hinge interval."""
 
 KNEE_CORES, HINGE_CORES = "knee_cores", "hinge_cores"
-_LATENCY_AT = re.compile(rf"at (\d+(?:\.\d+)?(?:e[+-]\d\d)?) cores: {RAMP_SIGNALS[CLIENT_LATENCY_SIGNAL][0]}")
+_LATENCY_AT = re.compile(rf"at (\d+(?:\.\d+)?(?:e[+-]\d\d)?) cores: {RAMP_SIGNALS[READYZ_LATENCY_SIGNAL][0]}")
 _NO_KNEE = re.compile(r"no knee up to (\S+) busy cores (?:a|per) node")
 
 RampOutcome = Knee | NoKnee | InconclusiveRamp
@@ -74,18 +74,10 @@ def evaluate_cpu_phase(phase: PhaseEvidence) -> PhaseResult:
     if is_ramp(phase):
         return _evaluate_ramp(phase)
     if any(step.leader for step in phase.steps):
-        return placement.evaluate_leader_rotation(
-            phase,
-            CLIENT_LATENCY_SIGNAL,
-            lambda step: (*find_invalid_reasons(phase, step), *_check_load_comparable(step)),
-        )
+        return placement.evaluate_leader_rotation(phase, partial(_find_rotation_invalid_reasons, phase))
     if len({step.nodes for step in phase.steps}) > 1:
-        return placement.evaluate_node_rotation(
-            phase,
-            CLIENT_LATENCY_SIGNAL,
-            lambda step: (*find_invalid_reasons(phase, step), *_check_load_comparable(step)),
-        )
-    return replace(workload_analysis.evaluate_load_only_phase(phase), findings=tuple(_report_starvation(phase)))
+        return placement.evaluate_node_rotation(phase, partial(_find_rotation_invalid_reasons, phase))
+    return replace(evaluate_load_only_phase(phase), findings=tuple(_report_starvation(phase)))
 
 
 def is_ramp(phase: PhaseEvidence) -> bool:
@@ -97,7 +89,7 @@ def is_ramp(phase: PhaseEvidence) -> bool:
 
 def measure_busy_cores(step: StepEvidence) -> BusyCores:
     """Compute busy cores from the CPU time of stress-ng's workers, averaged over the nodes."""
-    params = {**CPU_DEFAULTS, **step.params}
+    params = {**spec.DEFAULTS, **step.params}
     workers, load = params["workers"], try_parse_percent(params["load"])
     requested = workers * load if isinstance(workers, int) and load else 0.0
     times = [(result.metrics.get("cpu_time_s"), result.metrics.get("wall_s")) for result in step.results]
@@ -105,15 +97,15 @@ def measure_busy_cores(step: StepEvidence) -> BusyCores:
     return BusyCores(requested, fmean(achieved) if achieved and len(achieved) == len(step.nodes) else None)
 
 
-def _check_load_comparable(step: StepEvidence) -> Iterator[str]:
+def _find_rotation_invalid_reasons(phase: PhaseEvidence, step: StepEvidence) -> tuple[str, ...]:
     """A step that got too little CPU is not comparable with the others."""
-    if measure_busy_cores(step).is_starved:
-        yield str(measure_busy_cores(step))
+    busy = measure_busy_cores(step)
+    return (*find_invalid_reasons(phase, step), *((str(busy),) if busy.is_starved else ()))
 
 
 def _evaluate_ramp(phase: PhaseEvidence) -> PhaseResult:
     """Find a knee for each API server, because load may slow only the one beside it. The lowest counts."""
-    servers = phase.get_series(CLIENT_LATENCY_SIGNAL)
+    servers = phase.get_series(READYZ_LATENCY_SIGNAL)
     outcomes = {
         entry.source: find_knee(tuple(_build_load_steps(phase, entry)), seed=HINGE_SEED, format_load=_format_load)
         for entry in servers
@@ -122,7 +114,7 @@ def _evaluate_ramp(phase: PhaseEvidence) -> PhaseResult:
     server, outcome = _combine_outcomes(
         {name: _restate_in_achieved_cores(entry, achieved) for name, entry in outcomes.items()}
     )
-    recoveries = {entry.source: api_latency.evaluate_server_recovery(phase, entry) for entry in servers}
+    recoveries = api_latency.evaluate_recoveries(phase)
     unrecovered = tuple(api_latency.describe_unrecovered_servers(recoveries))
     invalid = (
         f"step {step.index}: {reason}" for step in phase.steps for reason in _find_ramp_invalid_reasons(phase, step)
@@ -168,18 +160,14 @@ def _find_ramp_invalid_reasons(phase: PhaseEvidence, step: StepEvidence) -> tupl
 def _build_load_steps(phase: PhaseEvidence, server: SignalSeries) -> Iterator[RampStep]:
     """Yield the steps, with the baseline as load 0 if it has enough samples."""
     if phase.before is not None and not describe_leader_change(phase, phase.before):
-        baseline = _get_values(server, phase.before)
+        baseline = server.get_samples(phase.before)
         if len(baseline) >= MIN_SAMPLES:
             yield RampStep(0.0, baseline)
     for step in phase.steps:
-        reasons, latencies_s = _find_ramp_invalid_reasons(phase, step), _get_values(server, step.held)
+        reasons, latencies_s = _find_ramp_invalid_reasons(phase, step), server.get_samples(step.held)
         if step.held is not None and (gap := describe_missing_readings(server, step.held)):
             reasons = (*reasons, gap)
         yield RampStep(measure_busy_cores(step).requested, latencies_s, reasons)
-
-
-def _get_values(series: SignalSeries, window: TimeWindow | None) -> tuple[float | None, ...]:
-    return () if window is None else tuple(value for _, value in series.get_readings(window))
 
 
 def _combine_outcomes(outcomes: Mapping[str, RampOutcome]) -> tuple[str, RampOutcome]:
@@ -239,10 +227,7 @@ def _summarize_ramp(outcome: RampOutcome) -> str:
 
 def _format_confidence(phase: PhaseEvidence) -> str:
     valid = sum(not _find_ramp_invalid_reasons(phase, step) for step in phase.steps)
-    return f"{valid} of {len(phase.steps)} steps, {len(phase.get_series(CLIENT_LATENCY_SIGNAL))} API servers"
-
-
-# Measurements and findings
+    return f"{valid} of {len(phase.steps)} steps, {len(phase.get_series(READYZ_LATENCY_SIGNAL))} API servers"
 
 
 def get_ramp_latencies_s(result: PhaseResult) -> tuple[tuple[float, float], ...]:
@@ -267,7 +252,7 @@ def get_load_without_knee(result: PhaseResult) -> float | None:
 def _measure_knee(outcome: RampOutcome, server: str) -> Iterator[Measurement]:
     if not isinstance(outcome, Knee):
         return
-    source = RAMP_SIGNALS[CLIENT_LATENCY_SIGNAL][1].format(server)
+    source = RAMP_SIGNALS[READYZ_LATENCY_SIGNAL][1].format(server)
     yield Measurement(KNEE_CORES, outcome.load, source, low=outcome.flat_up_to, high=outcome.load)
     if outcome.hinge is not None:
         hinge = outcome.hinge
@@ -280,7 +265,7 @@ def _measure_signals(phase: PhaseEvidence, achieved: Mapping[float | None, float
     for step in phase.steps:
         if step.held is not None:
             spans.setdefault(measure_busy_cores(step).requested, []).append(step.held)
-    hosts = {series.source for series in phase.get_series(CLIENT_LATENCY_SIGNAL)}.union(
+    hosts = {series.source for series in phase.get_series(READYZ_LATENCY_SIGNAL)}.union(
         *(step.nodes for step in phase.steps)
     )
     for load, windows in sorted(spans.items()):
@@ -296,16 +281,11 @@ def _measure_signals(phase: PhaseEvidence, achieved: Mapping[float | None, float
 def _measure_worst_host(load: float, windows: Sequence[TimeWindow], candidates: Sequence[SignalSeries]) -> Measurement:
     """Measure the highest per-host median."""
     name, source = RAMP_SIGNALS[candidates[0].signal]
-    readings = {
-        entry.source: [v for window in windows for v in _get_values(entry, window) if v is not None]
-        for entry in candidates
-    }
-    medians = {host: median(values) for host, values in readings.items() if values}
-    host = max(medians, key=lambda entry: medians[entry]) if medians else candidates[0].source
+    host, value, count = find_highest_median(candidates, *windows)
     expected = sum(int(window.length_s / candidates[0].period_s) for window in windows)
     # The name is the key of a series in the history, so its format must not change.
     name = f"at {load:.2g} cores: {name}"
-    return Measurement(name, medians.get(host), source.format(host), len(readings[host]), expected)
+    return Measurement(name, value, source.format(host or candidates[0].source), count, expected)
 
 
 def _report_knee(phase: PhaseEvidence, server: str, outcome: RampOutcome) -> Iterator[Finding]:
@@ -331,7 +311,7 @@ def _report_starvation(phase: PhaseEvidence) -> Iterator[Finding]:
         if not busy.is_starved or busy.achieved is None or step.held is None:
             continue
         pressures = [series for series in phase.get_series(CPU_PRESSURE_SIGNAL) if series.source in step.nodes]
-        pressure = [v for series in pressures for v in _get_values(series, step.held) if v is not None]
+        pressure = [v for series in pressures for v in series.get_values(step.held)]
         yield Finding(
             Verdict.UNKNOWN,
             f"step {step.index}: {busy}; {_explain_starvation(busy, pressure)}",

@@ -7,7 +7,7 @@ loaded node's etcd.
 import math
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import StrEnum
 from statistics import fmean, median
 
@@ -15,11 +15,17 @@ from stressor.common.results import Finding, Measurement, PhaseResult
 from stressor.controller.arms import ArmComparison, ArmSample, compare_arms, format_arm_comparison
 from stressor.model import Verdict
 from stressor.stats.inference import count_pairs_needed
-from stressor.workloads.base.analysis import PhaseEvidence, SignalSeries, StepEvidence, TimeWindow, find_etcd_leaders
+from stressor.workloads.base.analysis import (
+    READYZ_LATENCY_SIGNAL,
+    PhaseEvidence,
+    StepEvidence,
+    TimeWindow,
+    find_etcd_leaders,
+)
 
 MIN_READINGS = 3
 """Per server and step: the median of three tolerates one outlier."""
-
+_BOTTLENECK = "CPU on the etcd leader"
 PLACEMENT_ADVICE = (
     "keep CPU-heavy pods off the etcd leader's node, and preferably off all etcd nodes, "
     "since any member can become leader"
@@ -49,33 +55,35 @@ StepValidator = Callable[[StepEvidence], Sequence[str]]
 """Returns the reasons why a step is invalid."""
 
 
-def evaluate_node_rotation(phase: PhaseEvidence, signal: str, validate_step: StepValidator) -> PhaseResult:
-    """Compare latency (`signal`, in seconds) under load on the leader with spread load, and with load on a follower.
+def evaluate_node_rotation(phase: PhaseEvidence, validate_step: StepValidator) -> PhaseResult:
+    """Compare API latency under load on the leader with spread load, and with load on a follower.
     PASS if there were enough blocks to detect a difference, whether or not there is one."""
-    latencies = [_measure_step(phase, step, signal, validate_step) for step in phase.steps]
+    latencies = [_measure_step(phase, step, validate_step) for step in phase.steps]
     blocks = _group_into_blocks(phase, latencies)
     spread = compare_arms(blocks, PlacementArm.LEADER, PlacementArm.SPREAD)
     follower = compare_arms(blocks, PlacementArm.LEADER, PlacementArm.FOLLOWER)
-    invalid = tuple(
-        f"step {step.index}: {step_latency.reason}"
-        for step, step_latency in zip(phase.steps, latencies, strict=True)
-        if step_latency.reason
-    )
-    ratio = spread.ratio
-    return PhaseResult(
-        phase=phase.phase,
-        kind=phase.kind,
-        verdict=Verdict.PASS if has_enough_blocks(spread) else Verdict.UNKNOWN,
-        measured=_summarize_node_rotation(spread),
-        bottleneck="CPU on the etcd leader" if is_significantly_slower(spread) else "",
-        confidence="" if ratio is None else f"p = {ratio.p:.2g} of {ratio.pairs} blocks",
-        measurements=tuple(map(measure_contrast, (spread, follower))),
-        reasons=invalid if has_enough_blocks(spread) else (*invalid, format_arm_comparison(spread)),
+    return replace(
+        _build_result(phase, spread, "spread load", [latency.reason for latency in latencies]),
+        bottleneck=_BOTTLENECK if is_significantly_slower(spread) else "",
+        measurements=(measure_contrast(spread), measure_contrast(follower)),
         findings=tuple(_report_node_rotation(spread, follower)),
     )
 
 
-def _measure_step(phase: PhaseEvidence, step: StepEvidence, signal: str, validate_step: StepValidator) -> _StepLatency:
+def _build_result(phase: PhaseEvidence, main: ArmComparison, reference: str, reasons: Sequence[str]) -> PhaseResult:
+    """Build a result from the comparison that decides the verdict. `reasons` has one entry per step, empty if valid."""
+    invalid = tuple(f"step {step.index}: {reason}" for step, reason in zip(phase.steps, reasons, strict=True) if reason)
+    measured, confidence = "effect of load placement: unknown", ""
+    if ratio := main.ratio:
+        times = f"{ratio.ratio:.2f} ({ratio.low:.2f} to {ratio.high:.2f}) times"
+        measured = f"load on the etcd leader gives {times} the latency of {reference}"
+        confidence = f"p = {ratio.p:.2g} of {ratio.pairs} blocks"
+    verdict = Verdict.PASS if has_enough_blocks(main) else Verdict.UNKNOWN
+    invalid += () if has_enough_blocks(main) else (format_arm_comparison(main),)
+    return PhaseResult(phase.phase, phase.kind, verdict, measured, confidence=confidence, reasons=invalid)
+
+
+def _measure_step(phase: PhaseEvidence, step: StepEvidence, validate_step: StepValidator) -> _StepLatency:
     reason, held = "; ".join(validate_step(step)), step.held
     arm = PlacementArm.SPREAD if len(step.nodes) > 1 else None
     if held is None:
@@ -83,7 +91,7 @@ def _measure_step(phase: PhaseEvidence, step: StepEvidence, signal: str, validat
     arm = arm or _classify_node(phase, step.nodes[0], held)
     if reason or arm is None or not find_etcd_leaders(phase, held):
         return _StepLatency(arm, None, reason or "the etcd leader is unknown")
-    return _StepLatency(arm, *compute_mean_latency(phase.get_series(signal), held))
+    return _StepLatency(arm, *_compute_mean_latency(phase, held))
 
 
 def _classify_node(phase: PhaseEvidence, node: str, held: TimeWindow) -> PlacementArm | None:
@@ -91,18 +99,18 @@ def _classify_node(phase: PhaseEvidence, node: str, held: TimeWindow) -> Placeme
     series = phase.series.get(("etcd_is_leader", node))
     if series is None:
         return PlacementArm.ELSEWHERE
-    values = {value for _, value in series.get_readings(held) if value is not None}
+    values = set(series.get_values(held))
     if len(values) != 1:
         return None
     return PlacementArm.LEADER if values == {1.0} else PlacementArm.FOLLOWER
 
 
-def compute_mean_latency(servers: Sequence[SignalSeries], held: TimeWindow) -> tuple[float | None, str]:
+def _compute_mean_latency(phase: PhaseEvidence, held: TimeWindow) -> tuple[float | None, str]:
     """Return the geometric mean of the servers' medians, which weights them equally, or None and a reason. A timeout
     counts as infinitely slow."""
     medians = []
-    for server in servers:
-        readings = [math.inf if value is None else value for _, value in server.get_readings(held)]
+    for server in phase.get_series(READYZ_LATENCY_SIGNAL):
+        readings = [math.inf if value is None else value for value in server.get_samples(held)]
         median_s = median(readings) if len(readings) >= MIN_READINGS else math.inf
         if not 0.0 < median_s < math.inf:
             return None, f"{server.signal} of {server.source} has too few readings"
@@ -140,14 +148,6 @@ def has_enough_blocks(comparison: ArmComparison) -> bool:
 def is_significantly_slower(comparison: ArmComparison) -> bool:
     """Whether the first arm is significantly slower."""
     return comparison.is_significant and comparison.ratio is not None and comparison.ratio.ratio > 1.0
-
-
-def _summarize_node_rotation(spread: ArmComparison) -> str:
-    ratio = spread.ratio
-    if ratio is None:
-        return "effect of load placement: unknown"
-    times = f"{ratio.ratio:.2f} ({ratio.low:.2f} to {ratio.high:.2f}) times"
-    return f"load on the etcd leader gives {times} the latency of spread load"
 
 
 def measure_contrast(comparison: ArmComparison, prefix: str = "") -> Measurement:
@@ -190,49 +190,36 @@ TURNS_PER_BLOCK = 4
 """Each arm once, then in reverse."""
 
 
-def evaluate_leader_rotation(phase: PhaseEvidence, signal: str, validate_step: StepValidator) -> PhaseResult:
-    """Compare latency (`signal`, in seconds) when the loaded node leads etcd with when another does. PASS if there were
+def evaluate_leader_rotation(phase: PhaseEvidence, validate_step: StepValidator) -> PhaseResult:
+    """Compare API latency when the loaded node leads etcd with when another does. PASS if there were
     enough blocks to detect a difference, whether or not there is one."""
-    latencies = [_measure_loaded_latency(phase, step, signal, validate_step) for step in phase.steps]
+    latencies = [_measure_loaded_latency(phase, step, validate_step) for step in phase.steps]
     loaded = _compare_leader_with_follower(phase.steps, [latency_s for latency_s, _ in latencies])
-    idle = _compare_leader_with_follower(
-        phase.steps, [_measure_idle_latency(phase, step, signal) for step in phase.steps]
-    )
-    pairs = zip(phase.steps, latencies, strict=True)
-    invalid = tuple(f"step {step.index}: {reason}" for step, (_, reason) in pairs if reason)
-    ratio = loaded.ratio
-    return PhaseResult(
-        phase=phase.phase,
-        kind=phase.kind,
-        verdict=Verdict.PASS if has_enough_blocks(loaded) else Verdict.UNKNOWN,
-        measured=_summarize_leader_rotation(loaded),
-        bottleneck="CPU on the etcd leader"
-        if is_significantly_slower(loaded) and _has_equal_idle_latency(idle)
-        else "",
-        confidence="" if ratio is None else f"p = {ratio.p:.2g} of {ratio.pairs} blocks",
+    idle = _compare_leader_with_follower(phase.steps, [_measure_idle_latency(phase, step) for step in phase.steps])
+    return replace(
+        _build_result(phase, loaded, "load on a follower", [reason for _, reason in latencies]),
+        bottleneck=_BOTTLENECK if is_significantly_slower(loaded) and _has_equal_idle_latency(idle) else "",
         measurements=(measure_contrast(loaded), measure_contrast(idle, "without_load_")),
-        reasons=invalid if has_enough_blocks(loaded) else (*invalid, format_arm_comparison(loaded)),
         findings=tuple(_report_leader_rotation(phase, loaded, idle)),
     )
 
 
 def _measure_loaded_latency(
-    phase: PhaseEvidence, step: StepEvidence, signal: str, validate_step: StepValidator
+    phase: PhaseEvidence, step: StepEvidence, validate_step: StepValidator
 ) -> tuple[float | None, str]:
     """Return the latency under load, or None and the reason why the step is invalid."""
     reason = "; ".join(validate_step(step))
     if reason or step.held is None:
         return None, reason or "no load was held"
     series = phase.series.get(("etcd_is_leader", step.leader))
-    values = {value for _, value in series.get_readings(step.held)} if series else set()
-    if values - {None} != {1.0}:
+    if series is None or set(series.get_values(step.held)) != {1.0}:
         return None, f"{step.leader} was not confirmed as the etcd leader"
-    return compute_mean_latency(phase.get_series(signal), step.held)
+    return _compute_mean_latency(phase, step.held)
 
 
-def _measure_idle_latency(phase: PhaseEvidence, step: StepEvidence, signal: str) -> float | None:
+def _measure_idle_latency(phase: PhaseEvidence, step: StepEvidence) -> float | None:
     """Return the latency before the load, under the same leader."""
-    return None if step.idle is None else compute_mean_latency(phase.get_series(signal), step.idle)[0]
+    return None if step.idle is None else _compute_mean_latency(phase, step.idle)[0]
 
 
 def _compare_leader_with_follower(steps: Sequence[StepEvidence], latencies_s: Sequence[float | None]) -> ArmComparison:
@@ -247,14 +234,6 @@ def _compare_leader_with_follower(steps: Sequence[StepEvidence], latencies_s: Se
 def _has_equal_idle_latency(idle: ArmComparison) -> bool:
     """Whether no difference between the leaders was detected without load."""
     return has_enough_blocks(idle) and not is_significantly_slower(idle)
-
-
-def _summarize_leader_rotation(loaded: ArmComparison) -> str:
-    ratio = loaded.ratio
-    if ratio is None:
-        return "effect of load placement: unknown"
-    times = f"{ratio.ratio:.2f} ({ratio.low:.2f} to {ratio.high:.2f}) times"
-    return f"load on the etcd leader gives {times} the latency of load on a follower"
 
 
 def _report_leader_rotation(phase: PhaseEvidence, loaded: ArmComparison, idle: ArmComparison) -> Iterator[Finding]:

@@ -10,7 +10,7 @@ from stressor.common.results import Finding, Measurement, PhaseResult
 from stressor.common.units import format_number
 from stressor.common.verdict import merge_verdicts
 from stressor.model import Verdict
-from stressor.workloads.base.analysis import PhaseEvidence, StepEvidence, TimeWindow, describe_leader_change
+from stressor.workloads.base.analysis import PhaseEvidence, StepEvidence, TimeWindow, describe_leader_change, get_number
 from stressor.workloads.base.readiness import evaluate_readiness
 from stressor.workloads.density.startup_latency import (
     IMAGE_TOPIC,
@@ -76,7 +76,7 @@ def evaluate_density_phase(phase: PhaseEvidence) -> PhaseResult:
     if not candidates:
         return PhaseResult(phase.phase, phase.kind, Verdict.UNKNOWN, "no steps ran")
     burst = max(candidates, key=lambda entry: entry.expected)
-    limit_s = _parse_number(burst.step.params.get("startup_limit_s")) or STARTUP_LIMIT_S
+    limit_s = get_number(burst.step.params, "startup_limit_s") or STARTUP_LIMIT_S
     stages = tuple(_evaluate_stage(burst, stage, limit_s) for stage in _measure_stages(burst))
     ready = evaluate_readiness(phase)
     verdict = merge_verdicts((ready.verdict, *(entry.verdict for entry in stages)))
@@ -104,35 +104,19 @@ def evaluate_density_phase(phase: PhaseEvidence) -> PhaseResult:
 def _read_burst(phase: PhaseEvidence, step: StepEvidence) -> _Burst:
     records: dict[tuple[str, str], Mapping[str, object]] = {}
     per_node = 0
-    for data in (fact.data for fact in step.facts if fact.topic == "pods"):
+    for data in step.get_facts("pods"):
         pods = data.get("pods")
-        per_node = max(per_node, int(_parse_number(data.get("expected")) or 0))
+        per_node = max(per_node, int(get_number(data, "expected") or 0))
         for name, record in pods.items() if isinstance(pods, Mapping) else ():
             records[str(data.get("node")), str(name)] = record if isinstance(record, Mapping) else {}
     startups = tuple(_parse_startup(node, record) for (node, _), record in records.items())
-    return _Burst(
-        step,
-        startups,
-        per_node * len(step.nodes),
-        tuple(_find_invalid_reasons(phase, step, startups)),
-        _find_reporting_delays_s(startups),
-    )
+    invalid = tuple(_find_invalid_reasons(phase, step, startups))
+    return _Burst(step, startups, per_node * len(step.nodes), invalid, _find_reporting_delays_s(startups))
 
 
 def _parse_startup(node: str, record: Mapping[str, object]) -> PodStartup:
-    return PodStartup(
-        node=node,
-        created_s=_parse_number(record.get("created_unix_s")),
-        scheduled_s=_parse_number(record.get("scheduled_unix_s")),
-        networked_s=_parse_number(record.get("networked_unix_s")),
-        started_s=_parse_number(record.get("started_unix_s")),
-        created_seen_s=_parse_number(record.get("created_seen_unix_s")),
-        started_seen_s=_parse_number(record.get("started_seen_unix_s")),
-    )
-
-
-def _parse_number(value: object) -> float | None:
-    return float(value) if isinstance(value, int | float) and not isinstance(value, bool) else None
+    events = ("created", "scheduled", "networked", "started", "created_seen", "started_seen")
+    return PodStartup(node, **{f"{event}_s": get_number(record, f"{event}_unix_s") for event in events})
 
 
 def _find_invalid_reasons(phase: PhaseEvidence, step: StepEvidence, pods: tuple[PodStartup, ...]) -> Iterator[str]:
@@ -151,9 +135,8 @@ def _find_invalid_reasons(phase: PhaseEvidence, step: StepEvidence, pods: tuple[
 
 
 def _measure_stages(burst: _Burst) -> tuple[StartupStage, StartupStage]:
-    return measure_scheduler_stage(burst.pods, burst.expected), measure_kubelet_stage(
-        _select_pods_without_pull(burst), burst.expected
-    )
+    scheduler = measure_scheduler_stage(burst.pods, burst.expected)
+    return scheduler, measure_kubelet_stage(_select_pods_without_pull(burst), burst.expected)
 
 
 def _select_pods_without_pull(burst: _Burst) -> tuple[PodStartup, ...]:
@@ -182,7 +165,7 @@ def _describe_image_pulls(step: StepEvidence) -> str:
     """Describe the nodes whose pods may have waited for a pull. Any report of a pull takes precedence. Journals without
     image facts predate this check."""
     states_by_node: dict[str, set[str]] = {}
-    for nodes in (fact.data.get("nodes") for fact in step.facts if fact.topic == IMAGE_TOPIC):
+    for nodes in (data.get("nodes") for data in step.get_facts(IMAGE_TOPIC)):
         for node, image in nodes.items() if isinstance(nodes, Mapping) else ():
             states_by_node.setdefault(node, set()).add(str(image))
     if pulled := ", ".join(node for node, states in states_by_node.items() if ImageState.PULLED in states):
@@ -197,9 +180,8 @@ def _describe_clock_offsets(burst: _Burst) -> str:
     skewed = {
         node: offset_s
         for node, offset_s in estimate_clock_offsets_s(burst.pods).items()
-        if abs(offset_s) > MAX_CLOCK_OFFSET_S
+        if abs(offset_s) > MAX_CLOCK_OFFSET_S and node not in burst.late_s
     }
-    skewed = {node: offset_s for node, offset_s in skewed.items() if node not in burst.late_s}
     if not skewed:
         return ""
     offsets = ", ".join(f"{node} {offset_s:+.0f} s" for node, offset_s in sorted(skewed.items()))
@@ -291,10 +273,8 @@ def _report_slow_stages(stages: tuple[_StageResult, ...], limit_s: float) -> Ite
 
 def _read_capacities(step: StepEvidence) -> Mapping[str, tuple[int, str]]:
     """Return, by node, the pod capacity before the step and the limiting resource."""
-    records = (fact.data for fact in step.facts if fact.topic == "ceiling")
-    return {
-        str(data.get("node")): (int(_parse_number(data.get("pods")) or 0), str(data.get("binds"))) for data in records
-    }
+    records = step.get_facts("ceiling")
+    return {str(data.get("node")): (int(get_number(data, "pods") or 0), str(data.get("binds"))) for data in records}
 
 
 def _find_bottleneck(capacities: Mapping[str, tuple[int, str]]) -> str:

@@ -46,7 +46,7 @@ class ImagePullCollector:
             if (state.step.index, state.stage) not in self._started:
                 self._started.add((state.step.index, state.stage))
                 collect = self.record_present_images if state.stage is Stage.STARTING else self.record_pull_events
-                try_start_thread(partial(collect, state.step), "image-looks")
+                try_start_thread(partial(collect, state.step), "image-collector")
 
         return observe_event
 

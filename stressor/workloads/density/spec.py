@@ -9,6 +9,7 @@ from stressor.common.units import parse_quantity
 from stressor.kube.job import MIB, LoadRequirements
 from stressor.model import LoadResult, ParamValue, Verdict
 from stressor.workloads.base.spec import (
+    Params,
     ParamValidator,
     find_param_errors,
     parse_int_param,
@@ -18,7 +19,7 @@ from stressor.workloads.base.spec import (
 )
 
 KIND = "density"
-DEFAULTS: Mapping[str, ParamValue] = {
+DEFAULTS: Params = {
     "pods": 10,
     "cpu_request": "100m",
     "memory_request": "16MiB",
@@ -56,12 +57,11 @@ _CHECKS: Mapping[str, ParamValidator] = {
 }
 
 
-def validate_params(params: Mapping[str, ParamValue]) -> tuple[str, ...]:
-    """Return the errors in a step's merged parameters."""
-    return tuple(text for _, text in find_param_errors(params, _CHECKS))
+def validate_params(params: Params) -> tuple[str, ...]:
+    return tuple(find_param_errors(params, _CHECKS).values())
 
 
-def get_requirements(params: Mapping[str, ParamValue]) -> LoadRequirements:
+def get_requirements(params: Params) -> LoadRequirements:
     """Return the configured requests. Actual usage is negligible."""
     merged = {**DEFAULTS, **params}
     cpu_cores, memory_bytes = _parse_cores(merged["cpu_request"]), parse_size_param(merged["memory_request"])
@@ -76,7 +76,7 @@ def get_requirements(params: Mapping[str, ParamValue]) -> LoadRequirements:
     )
 
 
-def build_command(params: Mapping[str, ParamValue], hold_s: float) -> tuple[str, ...]:
+def build_command(params: Params, hold_s: float) -> tuple[str, ...]:
     """Each pod sleeps for `hold_s` seconds from its own start."""
     return ("sleep", str(max(1, round(hold_s))))
 

@@ -6,18 +6,17 @@ from math import comb
 from statistics import median
 
 from stressor.common.results import Finding, Measurement, PhaseResult
+from stressor.common.units import format_duration, format_number
 from stressor.common.verdict import merge_verdicts
 from stressor.model import LoadResult, Verdict
 from stressor.stats.inference import ALPHA
 from stressor.workloads.base.analysis import (
-    NodeStepResult,
+    FSYNC_MEAN_SIGNAL,
     PhaseEvidence,
     SignalSeries,
     StepEvidence,
     TimeWindow,
     find_invalid_reasons,
-    format_latency,
-    format_step_rate,
     format_step_reasons,
     sort_findings,
 )
@@ -34,10 +33,32 @@ from stressor.workloads.disk.spec import (
     evaluate_fsync_latency,
 )
 
-# The fsync probe: whether the disk is fast enough for etcd.
-
-FSYNC_LIMIT_TEXT = f"fsync p99 < {format_latency(ETCD_FSYNC_P99_LIMIT_S)}, >= {MIN_COMMITS_PER_S:g}/s"
+FSYNC_LIMIT_TEXT = f"fsync p99 < {format_duration(ETCD_FSYNC_P99_LIMIT_S)}, >= {MIN_COMMITS_PER_S:g}/s"
 _SLOW_DISK_ADVICE = "give etcd a dedicated SSD; more CPU or memory will not help"
+
+
+@dataclass(frozen=True, slots=True)
+class NodeStepResult:
+    """The evaluation of one step on one node. Among those with the same `label`, the scorecard shows the lowest
+    `per_s`.
+
+    `reason` explains UNKNOWN. `pace_per_s` is a rate limit that was reached, so the disk can do more; it is None if the
+    disk was the limit.
+    """
+
+    label: str
+    verdict: Verdict
+    per_s: float
+    measured: str
+    measurements: tuple[Measurement, ...]
+    findings: tuple[Finding, ...] = ()
+    reason: str = ""
+    pace_per_s: int | None = None
+
+
+def _format_rate(per_s: float) -> str:
+    """Format a rate to two significant digits: `23`, `1900`, `0.8`."""
+    return format_number(per_s, 2) if per_s < 10 else f"{float(f'{per_s:.2g}'):.0f}"
 
 
 def evaluate_fsync_probe(step: StepEvidence, result: LoadResult, etcd_mean_s: Mapping[str, float]) -> NodeStepResult:
@@ -55,10 +76,10 @@ def evaluate_fsync_probe(step: StepEvidence, result: LoadResult, etcd_mean_s: Ma
         label="fsync",
         verdict=verdict,
         per_s=per_s,
-        measured=f"fsync {tail} {format_latency(tail_s)}, {format_step_rate(per_s)}/s",
+        measured=f"fsync {tail} {format_duration(tail_s)}, {_format_rate(per_s)}/s",
         measurements=tuple(_measure_fsyncs(step, result)),
         findings=(
-            *_report_etcd_suitability(node, verdict, mean_s, f"{tail} {format_latency(tail_s)}", etcd_mean_s),
+            *_report_etcd_suitability(node, verdict, mean_s, f"{tail} {format_duration(tail_s)}", etcd_mean_s),
             *_report_probe_impact(metrics.get("write_iops"), etcd_mean_s),
         ),
         reason=_explain_too_few_fsyncs(node, count) if verdict is Verdict.UNKNOWN else "",
@@ -69,9 +90,7 @@ def _measure_fsyncs(step: StepEvidence, result: LoadResult) -> Iterator[Measurem
     metrics, source = result.metrics, f"fio on {result.node}"
     count, runtime_s = round(metrics["fdatasync_count"]), metrics.get("runtime_s")
     target = step.params.get("rate_iops", MAX_PROBE_PER_S)
-    expected = None
-    if runtime_s is not None and isinstance(target, int):
-        expected = round(target * runtime_s)
+    expected = round(target * runtime_s) if runtime_s is not None and isinstance(target, int) else None
     for name in ("p50_s", "p95_s", "p99_s", "max_s"):
         if (value := metrics.get(f"fdatasync_{name}")) is not None:
             yield Measurement(f"fsync_{name}", value, source, count, expected)
@@ -85,13 +104,13 @@ def _report_etcd_suitability(
     """Report what the fsyncs mean for etcd. The cluster's etcd may be on another disk, so it is called storage-bound
     only if its metrics agree."""
     per_s = estimate_commits_per_s(mean_s)
-    latency = f"an fsync takes {format_latency(mean_s)} on {node} ({tail})"
-    commits = f"etcd can commit {format_step_rate(per_s)} sequential writes/s"
+    latency = f"an fsync takes {format_duration(mean_s)} on {node} ({tail})"
+    commits = f"etcd can commit {_format_rate(per_s)} sequential writes/s"
     if per_s < MIN_COMMITS_PER_S:
         slow_members = {host: member_s for host, member_s in etcd_mean_s.items() if member_s > 1 / MIN_COMMITS_PER_S}
         subject = "the control plane is" if slow_members else "an etcd on this disk would be"
         minimum = f"minimum {MIN_COMMITS_PER_S:g}, {BUSY_COMMITS_PER_S:g} for a busy cluster"
-        confirmation = ", ".join(f"{format_latency(member_s)} on {host}" for host, member_s in slow_members.items())
+        confirmation = ", ".join(f"{format_duration(member_s)} on {host}" for host, member_s in slow_members.items())
         confirmation = f"; etcd's metrics agree: {confirmation}" if slow_members else ""
         yield Finding(
             Verdict.FAIL,
@@ -100,7 +119,9 @@ def _report_etcd_suitability(
             code="fsync-rate-below-minimum",
         )
     elif verdict is Verdict.FAIL:
-        text = f"intermittently too slow for etcd: {latency}; the p99 limit is {format_latency(ETCD_FSYNC_P99_LIMIT_S)}"
+        text = (
+            f"intermittently too slow for etcd: {latency}; the p99 limit is {format_duration(ETCD_FSYNC_P99_LIMIT_S)}"
+        )
         yield Finding(Verdict.FAIL, text, _SLOW_DISK_ADVICE, code="fsync-p99-above-limit")
     elif verdict is Verdict.PASS:
         busy = "" if per_s >= BUSY_COMMITS_PER_S else f"; a busy cluster needs {BUSY_COMMITS_PER_S:g}"
@@ -130,7 +151,6 @@ def _explain_too_few_fsyncs(node: str, count: float) -> str:
 # etcd's fsyncs under load, compared with the idle time around it. This does not establish the cause: there is no
 # randomisation and no sham, and CPU work alone has slowed fsyncs 3.6 times. The `isolation` workload does.
 
-FSYNC_MEAN_SIGNAL = "etcd_wal_fsync_mean_s"
 MIN_SLOWDOWN = 2.0
 """The same as for isolation pulses."""
 MIN_READINGS = 3
@@ -189,13 +209,12 @@ def _iter_comparisons(phase: PhaseEvidence) -> Iterator[_FsyncComparison]:
 
 
 def _get_positive_values(series: SignalSeries, window: TimeWindow | None) -> list[float]:
-    readings = () if window is None else series.get_readings(window)
-    return [value for _, value in readings if value]
+    return [value for value in series.get_values(window) if value]
 
 
 def _build_slowdown_finding(comparison: _FsyncComparison) -> Finding:
     latencies = (
-        f"{format_latency(median(comparison.idle_s))} idle, {format_latency(median(comparison.loaded_s))} under load"
+        f"{format_duration(median(comparison.idle_s))} idle, {format_duration(median(comparison.loaded_s))} under load"
     )
     return Finding(
         Verdict.UNKNOWN,
@@ -205,6 +224,8 @@ def _build_slowdown_finding(comparison: _FsyncComparison) -> Finding:
         code="etcd-fsync-slowed",
     )
 
+
+# The phase, and the profiles other than the probe.
 
 MIN_IOPS_RATIO = 0.9
 """Of the requested IOPS. Below this, the disk was the limit."""
@@ -268,7 +289,7 @@ def _evaluate_profile(profile: str, step: StepEvidence, result: LoadResult) -> N
         label=profile,
         verdict=Verdict.PASS,
         per_s=per_s,
-        measured=f"{profile} {format_step_rate(per_s)}",
+        measured=f"{profile} {_format_rate(per_s)}",
         measurements=tuple(_measure_profile(profile, direction, step, result)),
         findings=tuple(_report_low_iops(profile, per_s, target, result.node)),
         pace_per_s=None if is_disk_limited else target,
@@ -297,7 +318,7 @@ def _get_target_iops(step: StepEvidence) -> int | None:
 
 def _report_low_iops(profile: str, per_s: float, target: int | None, node: str) -> Iterator[Finding]:
     if target is not None and per_s < MIN_IOPS_RATIO * target:
-        text = f"{node} reached {format_step_rate(per_s)} of the requested {target} {profile} IOPS"
+        text = f"{node} reached {_format_rate(per_s)} of the requested {target} {profile} IOPS"
         yield Finding(Verdict.PASS, f"{text}: the disk is the limit", code="disk-iops-below-target")
 
 

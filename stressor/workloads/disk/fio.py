@@ -6,10 +6,15 @@ from dataclasses import dataclass
 
 from stressor.model import LoadResult, Verdict
 from stressor.stats.histogram import P99_MIN_COUNT
-from stressor.workloads.base.stress_ng import describe_exit_code, describe_overrun, get_json_number, iter_json_objects
+from stressor.workloads.base.tool_output import (
+    describe_early_end,
+    describe_exit_code,
+    describe_overrun,
+    get_json_number,
+    iter_json_objects,
+)
 
 _EXIT_MESSAGES = {1: "fio reported an error", 128: "terminated by a signal", 129: "hung up (SIGHUP)"}
-_TIMING_SLACK_S = 1.0
 _PERCENTILES = {"p50_s": "50.000000", "p95_s": "95.000000"}
 _IO_ERRORS = "the storage returned I/O errors: check the node's kernel log and the volume"
 _ERRNO_CAUSES: Mapping[object, str] = {
@@ -123,14 +128,9 @@ def _list_latency_paths(count: float) -> Mapping[str, tuple[str, ...]]:
 
 
 def _check_metrics(metrics: Mapping[str, float], event: str, requested_s: float) -> tuple[str, ...]:
-    problems = []
-    runtime_s = metrics.get("runtime_s")
-    if runtime_s is None or runtime_s < requested_s - _TIMING_SLACK_S:
-        ran = "an unknown time" if runtime_s is None else f"{runtime_s:.1f} s"
-        problems.append(f"ended early: ran {ran} of {requested_s:.1f} s")
-    if not metrics.get(f"{event}_count"):
-        problems.append(f"no {event} finished")
-    return tuple(problems)
+    unknown = (f"ended early: ran an unknown time of {requested_s:.1f} s",)
+    problems = describe_early_end(metrics["runtime_s"], requested_s) if "runtime_s" in metrics else unknown
+    return problems if metrics.get(f"{event}_count") else (*problems, f"no {event} finished")
 
 
 def _describe_missing_p99(metrics: Mapping[str, float], event: str) -> tuple[str, ...]:

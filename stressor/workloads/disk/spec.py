@@ -13,9 +13,10 @@ from collections.abc import Mapping
 from enum import StrEnum
 
 from stressor.kube.job import MARK_MOUNT, MIB, SCRATCH_MOUNT, LoadRequirements
-from stressor.model import Comparison, Gate, GateAction, LoadResult, ParamValue, Verdict
+from stressor.model import Comparison, Gate, GateAction, ParamValue, Verdict
 from stressor.stats.histogram import P99_MIN_COUNT
 from stressor.workloads.base.spec import (
+    Params,
     ParamValidator,
     find_param_errors,
     parse_int_param,
@@ -23,7 +24,6 @@ from stressor.workloads.base.spec import (
     require_choice,
     require_range,
 )
-from stressor.workloads.disk import fio
 
 ETCD_FSYNC_P99_LIMIT_S = 0.010
 """The etcd FAQ's limit for the p99 of WAL fsyncs."""
@@ -80,7 +80,7 @@ class DiskProfile(StrEnum):
 
 
 KIND = "disk"
-DEFAULTS: Mapping[str, ParamValue] = {"profile": "sync", "size": "64MiB", "block": "4KiB", "jobs": 1}
+DEFAULTS: Params = {"profile": "sync", "size": "64MiB", "block": "4KiB", "jobs": 1}
 DISK_GATES = (Gate("etcd_wal_fsync_p99_s", Comparison.ABOVE, 0.016, hold_s=10.0, action=GateAction.WARN),)
 """Warn above 16 ms, the bucket bound above the 10 ms that the etcd FAQ requires."""
 
@@ -122,9 +122,8 @@ CHECKS: Mapping[str, ParamValidator] = {
 }
 
 
-def validate_params(params: Mapping[str, ParamValue]) -> tuple[str, ...]:
-    """Return the errors in a step's merged parameters."""
-    errors = dict(find_param_errors(params, CHECKS))
+def validate_params(params: Params) -> tuple[str, ...]:
+    errors = find_param_errors(params, CHECKS)
     merged = {**DEFAULTS, **params}
     sizes_valid = "size" not in errors and "block" not in errors
     if sizes_valid and parse_size_param(merged["block"]) > parse_size_param(merged["size"]):
@@ -137,9 +136,7 @@ def validate_params(params: Mapping[str, ParamValue]) -> tuple[str, ...]:
     return tuple(errors.values())
 
 
-def _find_profile_conflicts(
-    profile: DiskProfile, params: Mapping[str, ParamValue], merged: Mapping[str, ParamValue]
-) -> Mapping[str, str]:
+def _find_profile_conflicts(profile: DiskProfile, params: Params, merged: Params) -> Mapping[str, str]:
     """Return conflicts with the profile, by parameter. Unparsable values are reported elsewhere."""
     if profile is DiskProfile.FSYNC:
         conflicts = {
@@ -166,7 +163,7 @@ def _is_unaligned(value: ParamValue, unit_bytes: int) -> bool:
         return False
 
 
-def get_requirements(params: Mapping[str, ParamValue]) -> LoadRequirements:
+def get_requirements(params: Params) -> LoadRequirements:
     """Require space for every job's file, in an emptyDir, the host path or a volume of the StorageClass."""
     merged = {**DEFAULTS, **params}
     host_path, jobs = merged.get("host_path"), parse_int_param(merged["jobs"])
@@ -191,7 +188,7 @@ def _compute_claim_bytes(file_bytes: int) -> int:
     return max(_MIN_CLAIM_BYTES, file_bytes + file_bytes // 8)
 
 
-def build_command(params: Mapping[str, ParamValue], hold_s: float) -> tuple[str, ...]:
+def build_command(params: Params, hold_s: float) -> tuple[str, ...]:
     """Return fio's command line for `hold_s` seconds.
 
     Kubernetes expands `$(STRESSOR_RUN)`. Files in a host path are named after the run, because a subdirectory cannot be
@@ -228,7 +225,7 @@ def _build_pause_options(rate: int) -> tuple[str, ...]:
     return (f"--thinktime={1_000_000 // rate}",)
 
 
-def _build_layout_job(merged: Mapping[str, ParamValue]) -> tuple[str, ...]:
+def _build_layout_job(merged: Params) -> tuple[str, ...]:
     """Add a paced job that writes the files to be read, so that a disk shared with etcd is not flooded."""
     jobs = parse_int_param(merged["jobs"])
     return (
@@ -245,7 +242,7 @@ def _build_layout_job(merged: Mapping[str, ParamValue]) -> tuple[str, ...]:
     )
 
 
-def _build_file_options(merged: Mapping[str, ParamValue]) -> tuple[str, ...]:
+def _build_file_options(merged: Params) -> tuple[str, ...]:
     """fio names its files after the job."""
     has_volume = "host_path" in merged or "storage_class" in merged
     return ("--name=stressor-$(STRESSOR_RUN)", f"--directory={SCRATCH_MOUNT if has_volume else MARK_MOUNT}")
@@ -255,18 +252,13 @@ def _get_io_pattern(profile: DiskProfile) -> str:
     return "write" if profile in _SYNCED_PROFILES else profile
 
 
-def _get_block_bytes(merged: Mapping[str, ParamValue]) -> int:
+def _get_block_bytes(merged: Params) -> int:
     probe = merged["profile"] == DiskProfile.FSYNC
     return PROBE_BLOCK_BYTES if probe else parse_size_param(merged["block"])
 
 
-def _get_rate_limit(merged: Mapping[str, ParamValue]) -> int | None:
+def _get_rate_limit(merged: Params) -> int | None:
     """Return the IOPS limit per job, or None if there is none."""
     if "rate_iops" in merged:
         return parse_int_param(merged["rate_iops"])
     return MAX_PROBE_PER_S if merged["profile"] == DiskProfile.FSYNC else None
-
-
-def parse_result(stdout: str, exit_code: int | None, requested_s: float, node: str) -> LoadResult:
-    """Parse fio's output."""
-    return fio.parse_result(stdout, exit_code, requested_s, node)

@@ -1,7 +1,7 @@
 """The definition of the `disk` workload."""
 
 from stressor.workloads.base.workload import Workload
-from stressor.workloads.disk import analysis, spec
+from stressor.workloads.disk import analysis, fio, spec
 
 WORKLOAD = Workload(
     kind=spec.KIND,
@@ -9,7 +9,7 @@ WORKLOAD = Workload(
     validate_params=spec.validate_params,
     get_requirements=spec.get_requirements,
     build_command=spec.build_command,
-    parse_result=spec.parse_result,
+    parse_result=fio.parse_result,
     touches_storage=True,
     gates=spec.DISK_GATES,
     evaluate=analysis.evaluate_disk_phase,

@@ -11,12 +11,12 @@ from enum import StrEnum
 from stressor.common.results import Finding, PhaseResult
 from stressor.model import Verdict
 from stressor.stats.inference import ALPHA, PairedRatio, compare_pairs, count_pairs_needed, draw_permutations
-from stressor.storage.isolation import Isolation, PulseResult
+from stressor.storage.isolation import Isolation, IsolationVerdict
 from stressor.workloads.base.analysis import PhaseEvidence, SignalSeries, StepEvidence, find_invalid_reasons
 
 # Each round has a pulse, a sham (the same CPU work without writes) and a rest, in random order. In tests, pulses made
-# the median fsync faster and CPU work alone made the tail 3.6 times slower. So tails are compared, and a pulse must also
-# stand out from the sham.
+# the median fsync faster and CPU work alone made the tail 3.6 times slower. So tails are compared, and a pulse must
+# also stand out from the sham.
 
 PULSE_ROUNDS = 6
 """Enough for a two-sided p of 0.05. The test is one-sided, so one round may be lost."""
@@ -48,7 +48,7 @@ def plan_pulse_rounds(seed: int, rounds: int = PULSE_ROUNDS) -> tuple[tuple[Puls
     return draw_permutations(tuple(PulseArm), rounds, seed)
 
 
-def evaluate_pulse_rounds(rounds: Sequence[PulseRound], proof: str = "") -> PulseResult:
+def evaluate_pulse_rounds(rounds: Sequence[PulseRound], proof: str = "") -> IsolationVerdict:
     """Decide isolation. DISJOINT needs `proof` from the storage system, enough complete rounds, and no fsync over the
     limit during a pulse."""
     pulses = _test_pulse_effect(rounds)
@@ -57,27 +57,27 @@ def evaluate_pulse_rounds(rounds: Sequence[PulseRound], proof: str = "") -> Puls
     slow = (pulse.over_limit_count for arms in rounds if (pulse := arms.get(PulseArm.PULSE)))
     if count := sum(slow):
         reason = f"{count} etcd fsyncs exceeded the limit during a pulse"
-        return PulseResult(Isolation.UNKNOWN, reason)
+        return IsolationVerdict(Isolation.UNKNOWN, reason)
     complete = sum(all(arms.get(arm) for arm in PulseArm) for arms in rounds)
     if proof and complete >= _MIN_ROUNDS:
-        return PulseResult(Isolation.DISJOINT, proof)
+        return IsolationVerdict(Isolation.DISJOINT, proof)
     return pulses
 
 
-def _test_pulse_effect(rounds: Sequence[PulseRound]) -> PulseResult:
+def _test_pulse_effect(rounds: Sequence[PulseRound]) -> IsolationVerdict:
     """Return SHARED or UNKNOWN from the pulses alone."""
     sham, rest = _compare_pulse_with(rounds, PulseArm.SHAM), _compare_pulse_with(rounds, PulseArm.REST)
     if sham is None or rest is None or min(sham.pairs, rest.pairs) < _MIN_ROUNDS:
         complete = min(0 if ratio is None else ratio.pairs for ratio in (sham, rest))
         reason = f"only {complete} complete rounds of pulses (minimum {_MIN_ROUNDS})"
-        return PulseResult(Isolation.UNKNOWN, reason)
+        return IsolationVerdict(Isolation.UNKNOWN, reason)
     if _is_significant(sham) and _is_significant(rest):
         reason = f"pulses made etcd's fsyncs {sham.ratio:.1f} times slower than CPU work alone"
-        return PulseResult(Isolation.SHARED, f"{reason} (p = {sham.p_higher:.2g})")
+        return IsolationVerdict(Isolation.SHARED, f"{reason} (p = {sham.p_higher:.2g})")
     if _is_significant(rest):
         reason = "CPU work alone also slows etcd's fsyncs, so the effect of the writes is unclear"
-        return PulseResult(Isolation.UNKNOWN, reason)
-    return PulseResult(Isolation.UNKNOWN, "pulses did not slow etcd, which does not prove separate disks")
+        return IsolationVerdict(Isolation.UNKNOWN, reason)
+    return IsolationVerdict(Isolation.UNKNOWN, "pulses did not slow etcd, which does not prove separate disks")
 
 
 def _compare_pulse_with(rounds: Sequence[PulseRound], arm: PulseArm) -> PairedRatio | None:
@@ -121,7 +121,7 @@ def evaluate_isolation_phase(phase: PhaseEvidence) -> PhaseResult:
     )
 
 
-def _summarize_isolation(by_host: Mapping[str, PulseResult]) -> tuple[Verdict, str]:
+def _summarize_isolation(by_host: Mapping[str, IsolationVerdict]) -> tuple[Verdict, str]:
     shared = [host for host, result in by_host.items() if result.isolation is Isolation.SHARED]
     if shared:
         return Verdict.FAIL, f"shared with etcd on {', '.join(shared)}"
@@ -130,7 +130,7 @@ def _summarize_isolation(by_host: Mapping[str, PulseResult]) -> tuple[Verdict, s
     return Verdict.UNKNOWN, "unknown"
 
 
-def _report_isolation(phase: PhaseEvidence, by_host: Mapping[str, PulseResult]) -> Iterator[Finding]:
+def _report_isolation(phase: PhaseEvidence, by_host: Mapping[str, IsolationVerdict]) -> Iterator[Finding]:
     nodes = ", ".join(dict.fromkeys(node for step in phase.steps for node in step.nodes))
     for host, result in by_host.items():
         if result.isolation is Isolation.SHARED:
@@ -157,8 +157,7 @@ def _measure_fsync_tail(phase: PhaseEvidence, series: SignalSeries, step: StepEv
     """A pulse that a gate stopped still counts, because its load ran until then."""
     if step.held is None or (find_invalid_reasons(phase, step) and not step.stopped):
         return None
-    slowest = [value for _, value in series.get_readings(step.held) if value]
+    slowest = [value for value in series.get_values(step.held) if value]
     slow = phase.series.get(("etcd_wal_fsync_slow_count", series.source))
-    slow_counts = () if slow is None else slow.get_readings(step.held)
-    count = sum(round(value) for _, value in slow_counts if value)
+    count = 0 if slow is None else sum(map(round, slow.get_values(step.held)))
     return FsyncTail(max(slowest), count) if slowest else None

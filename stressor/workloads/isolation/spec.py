@@ -7,20 +7,19 @@ differ. A pulse's writers sync at the same moments, so an etcd on the same disk 
 from collections.abc import Mapping
 
 from stressor.kube.job import LoadRequirements
-from stressor.model import LoadResult, ParamValue
 from stressor.workloads.base.spec import (
+    Params,
     ParamValidator,
     find_param_errors,
     parse_int_param,
     require_choice,
     require_range,
 )
-from stressor.workloads.disk import fio
 from stressor.workloads.disk import spec as disk_spec
 from stressor.workloads.isolation.analysis import PulseArm
 
 KIND = "isolation"
-DEFAULTS: Mapping[str, ParamValue] = {"arm": "rest", "rate_iops": 2}
+DEFAULTS: Params = {"arm": "rest", "rate_iops": 2}
 
 _WRITERS = 8
 """Waiting for all of them is a clear slowdown, but at 43 ms per sync only 0.35 s, which causes no election."""
@@ -34,18 +33,17 @@ _CHECKS: Mapping[str, ParamValidator] = {
 }
 
 
-def validate_params(params: Mapping[str, ParamValue]) -> tuple[str, ...]:
-    """Return the errors in a step's merged parameters."""
+def validate_params(params: Params) -> tuple[str, ...]:
     location = {name: value for name, value in params.items() if name in _LOCATION_PARAMS}
-    return (*(text for _, text in find_param_errors(params, _CHECKS)), *disk_spec.validate_params(location))
+    return (*find_param_errors(params, _CHECKS).values(), *disk_spec.validate_params(location))
 
 
-def get_requirements(params: Mapping[str, ParamValue]) -> LoadRequirements:
+def get_requirements(params: Params) -> LoadRequirements:
     """Require the same as the equivalent disk load, so that the pods of all arms start alike."""
     return disk_spec.get_requirements(_to_disk_params(params))
 
 
-def build_command(params: Mapping[str, ParamValue], hold_s: float) -> tuple[str, ...]:
+def build_command(params: Params, hold_s: float) -> tuple[str, ...]:
     """Return fio's command line for `hold_s` seconds of an arm."""
     command = disk_spec.build_command(_to_disk_params(params), hold_s)
     if _get_arm(params) is PulseArm.PULSE:
@@ -53,17 +51,12 @@ def build_command(params: Mapping[str, ParamValue], hold_s: float) -> tuple[str,
     return tuple("--ioengine=null" if arg == "--ioengine=sync" else arg for arg in command)
 
 
-def parse_result(stdout: str, exit_code: int | None, requested_s: float, node: str) -> LoadResult:
-    """Parse fio's output."""
-    return fio.parse_result(stdout, exit_code, requested_s, node)
-
-
-def _to_disk_params(params: Mapping[str, ParamValue]) -> Mapping[str, ParamValue]:
+def _to_disk_params(params: Params) -> Params:
     location = {name: value for name, value in params.items() if name in _LOCATION_PARAMS}
     resting = _get_arm(params) is PulseArm.REST
     rate = 1 if resting else {**DEFAULTS, **params}["rate_iops"]
     return {**location, "size": "4MiB", "jobs": 1 if resting else _WRITERS, "rate_iops": rate}
 
 
-def _get_arm(params: Mapping[str, ParamValue]) -> PulseArm:
+def _get_arm(params: Params) -> PulseArm:
     return PulseArm(str({**DEFAULTS, **params}["arm"]))

@@ -1,6 +1,7 @@
 """The definition of the `isolation` workload."""
 
 from stressor.workloads.base.workload import Workload
+from stressor.workloads.disk import fio
 from stressor.workloads.disk.spec import DISK_GATES
 from stressor.workloads.isolation import analysis, spec
 
@@ -10,7 +11,7 @@ WORKLOAD = Workload(
     validate_params=spec.validate_params,
     get_requirements=spec.get_requirements,
     build_command=spec.build_command,
-    parse_result=spec.parse_result,
+    parse_result=fio.parse_result,
     touches_storage=True,
     gates=DISK_GATES,
     evaluate=analysis.evaluate_isolation_phase,

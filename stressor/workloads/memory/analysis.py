@@ -8,10 +8,10 @@ from stressor.common.results import Finding, Measurement, PhaseResult
 from stressor.common.units import format_number
 from stressor.common.verdict import merge_verdicts
 from stressor.model import Verdict
-from stressor.stats import knee
-from stressor.stats.knee import SLO_RATIO, InconclusiveRamp, Knee, RampStep
+from stressor.stats.knee import SLO_RATIO, InconclusiveRamp, Knee, RampStep, find_knee
 from stressor.workloads.base import api_latency
 from stressor.workloads.base.analysis import (
+    READYZ_LATENCY_SIGNAL,
     PhaseEvidence,
     SignalSeries,
     StepEvidence,
@@ -19,13 +19,13 @@ from stressor.workloads.base.analysis import (
     describe_missing_readings,
     find_invalid_reasons,
     format_step_reasons,
+    get_number,
     sort_findings,
 )
 from stressor.workloads.base.api_latency import LatencyRecoveryState
 from stressor.workloads.memory import parse
-from stressor.workloads.memory.parse import SETUP_TOPIC, CollectionPoint, get_node_state, get_number
+from stressor.workloads.memory.parse import SETUP_TOPIC, CollectionPoint, get_node_state
 
-CLIENT_LATENCY_SIGNAL = "apiserver_readyz_s"
 LIMIT_WITHOUT_LATENCY = "no OOM kill or eviction"
 LIMIT_WITH_LATENCY = f"no OOM kill or eviction, API below {SLO_RATIO:g}x"
 _SEED = 7
@@ -57,7 +57,7 @@ def evaluate_memory_phase(phase: PhaseEvidence) -> PhaseResult:
     valid_steps = [step for step in phase.steps if not invalid[step.index]]
     compare = bool(valid_steps) and is_latency_compared(phase)
     latencies = (
-        tuple(_evaluate_latency(phase, series, valid_steps) for series in phase.get_series(CLIENT_LATENCY_SIGNAL))
+        tuple(_evaluate_latency(phase, series, valid_steps) for series in phase.get_series(READYZ_LATENCY_SIGNAL))
         if compare
         else ()
     )
@@ -119,7 +119,7 @@ def _evaluate_latency(phase: PhaseEvidence, series: SignalSeries, steps: Sequenc
     for step in steps:
         halves = () if step.held is None else _split_window(step.held)
         loads += [_build_load_step(parse.get_requested_bytes(step) or 0.0, series, half) for half in halves]
-    outcome = knee.find_knee(loads, seed=_SEED, format_load=_format_held)
+    outcome = find_knee(loads, seed=_SEED, format_load=lambda size: f"{_format_size(size)} held")
     reasons = tuple(_check_recovery(phase, series, steps[-1]))
     if isinstance(outcome, InconclusiveRamp):
         return _ServerLatency(series.source, unknown_reasons=(*outcome.reasons, *reasons))
@@ -130,13 +130,8 @@ def _evaluate_latency(phase: PhaseEvidence, series: SignalSeries, steps: Sequenc
     return _ServerLatency(series.source, slow, reasons, outcome.ratio)
 
 
-def _format_held(size_bytes: float) -> str:
-    return f"{_format_size(size_bytes)} held"
-
-
 def _build_load_step(load: float, series: SignalSeries, window: TimeWindow) -> RampStep:
-    values = tuple(value for _, value in series.get_readings(window))
-    return RampStep(load, values, tuple(filter(None, (describe_missing_readings(series, window),))))
+    return RampStep(load, series.get_samples(window), tuple(filter(None, (describe_missing_readings(series, window),))))
 
 
 def _split_window(window: TimeWindow) -> tuple[TimeWindow, TimeWindow]:
@@ -181,7 +176,7 @@ def _collect_measurements(
         yield from _measure_step(step)
     for latency in latencies:
         yield Measurement("apiserver_readyz_ratio", latency.ratio, f"a client of {latency.source}")
-    for series in phase.get_series(CLIENT_LATENCY_SIGNAL):
+    for series in phase.get_series(READYZ_LATENCY_SIGNAL):
         yield _measure_latency("quiet", series, phase.before)
         yield from (_measure_latency(_format_step_label(step), series, step.held) for step in valid_steps)
 
@@ -211,8 +206,7 @@ def _format_step_label(step: StepEvidence) -> str:
 
 
 def _measure_latency(label: str, series: SignalSeries, window: TimeWindow | None) -> Measurement:
-    values = [] if window is None else [value for _, value in series.get_readings(window)]
-    readings = [value for value in values if value is not None]
+    readings = series.get_values(window)
     expected = 0 if window is None else int(window.length_s / series.period_s)
     value, source = median(readings) if readings else None, f"a client of {series.source}"
     return Measurement(f"{label}: apiserver_readyz_p50_s", value, source, len(readings), expected)
@@ -237,8 +231,7 @@ def _collect_findings(phase: PhaseEvidence, exhaustions: Iterable[str], slow: It
 def _report_eviction_config(phase: PhaseEvidence) -> Iterator[Finding]:
     """Report each node's eviction settings. Nodes with equal settings share a finding."""
     nodes: dict[tuple[str, ...], list[str]] = {}
-    facts = (fact.data for step in phase.steps for fact in step.facts if fact.topic == SETUP_TOPIC)
-    for data in facts:
+    for data in (data for step in phase.steps for data in step.get_facts(SETUP_TOPIC)):
         group = nodes.setdefault(tuple(str(data.get(key)) for key in _SETUP_KEYS), [])
         if data.get("node") not in group:
             group.append(str(data.get("node")))

@@ -5,6 +5,7 @@ and a failure is recorded as such. A stopped step is not queried further.
 """
 
 from collections.abc import Callable, Mapping
+from contextlib import closing
 from dataclasses import dataclass, field
 from functools import partial
 
@@ -72,11 +73,11 @@ class MemoryCollector:
         return None
 
     def _start_queries(self, step: Step, when: CollectionPoint) -> None:
-        try_start_thread(partial(self.collect_from_api, step, when), f"look-{when}")
+        try_start_thread(partial(self.collect_from_api, step, when), f"memory-{when}")
         for name in step.nodes:
-            try_start_thread(partial(self.collect_from_host, step, when, self.hosts[name]), f"look-{name}")
+            try_start_thread(partial(self.collect_from_host, step, when, self.hosts[name]), f"memory-{name}")
         if self.get_workload(step.kind).is_soak and when is not CollectionPoint.HELD:
-            try_start_thread(partial(self.collect_api_processes, step, when), "look-servers")
+            try_start_thread(partial(self.collect_api_processes, step, when), "memory-api-servers")
 
     def collect_from_api(self, step: Step, when: CollectionPoint) -> None:
         """Record every node's conditions, and new events."""
@@ -116,11 +117,8 @@ class MemoryCollector:
         argv = join_scripts(
             (parse.build_memory_command(), *((kubelet_parse.build_node_config_command(),) if is_first else ()))
         )
-        remote = self.connect(host)
-        try:
+        with closing(self.connect(host)) as remote:
             outcome = remote.run(argv, deadline_s=HOST_DEADLINE_S)
-        finally:
-            remote.close()
         text = outcome.stdout.decode("utf-8", "replace") if isinstance(outcome, Completed) else ""
         self.record_fact(step.index, NODE_TOPIC, {"when": when, "node": host.name, **_parse_kernel_facts(text)})
         if is_first:

@@ -7,7 +7,7 @@ from enum import StrEnum
 
 from stressor import wire
 from stressor.common.framing import ScriptFacts, build_script_argv, parse_unsigned_int
-from stressor.workloads.base.analysis import StepEvidence
+from stressor.workloads.base.analysis import StepEvidence, get_number
 
 SCRIPT_NAME = "memory"
 _SCRIPT = """\
@@ -94,8 +94,7 @@ def get_node_state(step: StepEvidence, node: str, when: CollectionPoint) -> Mapp
 
 def get_requested_bytes(step: StepEvidence) -> float | None:
     """Return the amount that each node's load was to hold."""
-    values = (get_number(fact.data, "held_bytes") for fact in step.facts if fact.topic == LOAD_TOPIC)
-    return next(values, None)
+    return get_number(step.get_first_fact(LOAD_TOPIC), "held_bytes")
 
 
 def describe_memory_exhaustion(step: StepEvidence) -> tuple[str, ...]:
@@ -106,9 +105,18 @@ def describe_memory_exhaustion(step: StepEvidence) -> tuple[str, ...]:
     return tuple(dict.fromkeys(evidence))
 
 
-def describe_missing_memory_facts(step: StepEvidence) -> tuple[str, ...]:
-    """Return what is unknown about the step's nodes and the cluster's evictions."""
-    return tuple(_iter_missing_facts(step))
+def describe_missing_memory_facts(step: StepEvidence) -> Iterator[str]:
+    """Yield what is unknown about the step's nodes and the cluster's evictions."""
+    for node in step.nodes:
+        after = get_node_state(step, node, CollectionPoint.AFTER)
+        if count_oom_kills(step, node) is None:
+            problem = after.get("problem") or get_node_state(step, node, CollectionPoint.BEFORE).get("problem")
+            yield f"OOM kills on {node} are unknown: {problem or 'the query timed out'}"
+        if "memory_pressure" not in after:
+            yield f"whether {node} was under MemoryPressure is unknown"
+    if count_evictions(step) is None:
+        problems = (data.get("problem") for data in step.get_facts(EVENTS_TOPIC))
+        yield f"evictions are unknown: {next(filter(None, problems), 'events were not queried')}"
 
 
 def count_oom_kills(step: StepEvidence, node: str) -> int | None:
@@ -121,35 +129,25 @@ def count_oom_kills(step: StepEvidence, node: str) -> int | None:
 
 def list_oom_victims(step: StepEvidence, node: str) -> tuple[str, ...]:
     """Return the processes OOM-killed during the step that are still in the kernel log."""
-    before = get_strings(get_node_state(step, node, CollectionPoint.BEFORE), "killed")
-    return tuple(
-        victim
-        for victim in get_strings(get_node_state(step, node, CollectionPoint.AFTER), "killed")
-        if victim not in before
-    )
+    before, after = (_get_victims(step, node, when) for when in (CollectionPoint.BEFORE, CollectionPoint.AFTER))
+    return tuple(victim for victim in after if victim not in before)
+
+
+def _get_victims(step: StepEvidence, node: str, when: CollectionPoint) -> tuple[str, ...]:
+    victims = get_node_state(step, node, when).get("killed")
+    return tuple(map(str, victims)) if isinstance(victims, list | tuple) else ()
 
 
 def count_evictions(step: StepEvidence) -> int | None:
     """Return the number of pods evicted for memory in the whole cluster, or None if unknown."""
-    event_lists = [fact.data.get("found") for fact in step.facts if fact.topic == EVENTS_TOPIC]
+    event_lists = [data.get("found") for data in step.get_facts(EVENTS_TOPIC)]
     if not any(isinstance(events, list | tuple) for events in event_lists):
         return None
     return sum(reason == EVICTED for reason, _ in _iter_oom_events(step))
 
 
-def get_number(data: Mapping[str, object], key: str) -> float | None:
-    value = data.get(key)
-    return value if isinstance(value, int | float) and not isinstance(value, bool) else None
-
-
-def get_strings(data: Mapping[str, object], key: str) -> tuple[str, ...]:
-    value = data.get(key)
-    return tuple(map(str, value)) if isinstance(value, list | tuple) else ()
-
-
 def _check_node_states(step: StepEvidence) -> Iterator[str]:
-    names = (fact.data.get("node") for fact in step.facts if fact.topic == NODE_TOPIC)
-    for name in dict.fromkeys(map(str, names)):
+    for name in dict.fromkeys(str(data.get("node")) for data in step.get_facts(NODE_TOPIC)):
         before = get_node_state(step, name, CollectionPoint.BEFORE)
         later = [get_node_state(step, name, when) for when in (CollectionPoint.HELD, CollectionPoint.AFTER)]
         under_pressure = any(state.get("memory_pressure") is True for state in later)
@@ -164,24 +162,10 @@ def _check_node_states(step: StepEvidence) -> Iterator[str]:
 
 def _iter_oom_events(step: StepEvidence) -> Iterator[tuple[str, str]]:
     """Yield (reason, text) for each new out-of-memory event."""
-    for fact in step.facts:
-        events = fact.data.get("found") if fact.topic == EVENTS_TOPIC else None
+    for events in (data.get("found") for data in step.get_facts(EVENTS_TOPIC)):
         for event in events if isinstance(events, list | tuple) else ():
             if not isinstance(event, Mapping):
                 continue
             reason, message = str(event.get("reason")), str(event.get("message"))
             if reason in OOM_EVENT_REASONS or (reason == EVICTED and "memory" in message):
                 yield reason, f"{event.get('name')}: {reason}: {message}"
-
-
-def _iter_missing_facts(step: StepEvidence) -> Iterator[str]:
-    for node in step.nodes:
-        after = get_node_state(step, node, CollectionPoint.AFTER)
-        if count_oom_kills(step, node) is None:
-            problem = after.get("problem") or get_node_state(step, node, CollectionPoint.BEFORE).get("problem")
-            yield f"OOM kills on {node} are unknown: {problem or 'the query timed out'}"
-        if "memory_pressure" not in after:
-            yield f"whether {node} was under MemoryPressure is unknown"
-    if count_evictions(step) is None:
-        problems = (fact.data.get("problem") for fact in step.facts if fact.topic == EVENTS_TOPIC)
-        yield f"evictions are unknown: {next(filter(None, problems), 'events were not queried')}"

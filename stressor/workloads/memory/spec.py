@@ -4,29 +4,29 @@ Pages are rewritten every few seconds, so they stay resident without keeping a c
 stress-ng restarts it and still exits with 0; only `--verbose` shows that.
 """
 
-import re
 from collections.abc import Mapping
+from dataclasses import replace
 
+from stressor.common.verdict import merge_verdicts
 from stressor.kube.job import MIB, LoadRequirements
 from stressor.model import LoadResult, ParamValue, Verdict
 from stressor.workloads.base import stress_ng
 from stressor.workloads.base.spec import (
+    Params,
     ParamValidator,
     find_param_errors,
     parse_size_param,
     require_range,
     validate_bool,
 )
-from stressor.workloads.base.stress_ng import describe_overrun
 
 KIND = "memory"
-DEFAULTS: Mapping[str, ParamValue] = {"bytes": "256MiB"}
+DEFAULTS: Params = {"bytes": "256MiB"}
 
 HANG_S = 5
 """The interval between rewrites, which keeps the pages from being reclaimed."""
 BYTES_PER_BOGO_OP = MIB
 """One bogo operation of the write64 method: 4096 times 32 words (stress-vm.c)."""
-_STRESSOR = "vm"
 _OOM_KILL_MARKER = "killed by OOM killer"
 _SIZE = require_range(parse_size_param, "1MiB", "16TiB")
 
@@ -43,12 +43,11 @@ _VERDICT_CHECKS: Mapping[str, ParamValidator] = {"compare_latency": validate_boo
 """With `compare_latency: false` the verdict covers OOM kills and evictions, not API latency."""
 
 
-def validate_params(params: Mapping[str, ParamValue]) -> tuple[str, ...]:
-    """Return the errors in a step's merged parameters."""
-    return tuple(text for _, text in find_param_errors(params, {**CHECKS, **_VERDICT_CHECKS}))
+def validate_params(params: Params) -> tuple[str, ...]:
+    return tuple(find_param_errors(params, {**CHECKS, **_VERDICT_CHECKS}).values())
 
 
-def get_requirements(params: Mapping[str, ParamValue]) -> LoadRequirements:
+def get_requirements(params: Params) -> LoadRequirements:
     """Allow for stress-ng itself (a few MiB) and page tables (1/512). The request stays small, so that the load is
     evicted and OOM-killed first."""
     held_bytes = parse_size_param({**DEFAULTS, **params}["bytes"])
@@ -56,12 +55,12 @@ def get_requirements(params: Mapping[str, ParamValue]) -> LoadRequirements:
     return LoadRequirements(memory_limit_bytes=limit_bytes, held_bytes=held_bytes)
 
 
-def build_command(params: Mapping[str, ParamValue], hold_s: float) -> tuple[str, ...]:
+def build_command(params: Params, hold_s: float) -> tuple[str, ...]:
     """Return stress-ng's command line for `hold_s` seconds. `--verbose` reports killed workers."""
     return ("stress-ng", *build_vm_options(params), *stress_ng.build_common_options(hold_s), "--verbose")
 
 
-def build_vm_options(params: Mapping[str, ParamValue]) -> tuple[str, ...]:
+def build_vm_options(params: Params) -> tuple[str, ...]:
     """Return the stress-ng options for this load. Without `--vm-madvise normal`, stress-ng picks random advice, which
     may let the kernel merge or reclaim the pages."""
     held_bytes = parse_size_param({**DEFAULTS, **params}["bytes"])
@@ -76,20 +75,13 @@ def build_vm_options(params: Mapping[str, ParamValue]) -> tuple[str, ...]:
 
 
 def parse_result(stdout: str, exit_code: int | None, requested_s: float, node: str) -> LoadResult:
-    """PASS needs exit code 0, work done, the requested wall time and no OOM kill. FAIL means that stress-ng reported a
-    failed stressor. Anything else is UNKNOWN."""
-    metrics = stress_ng.parse_stress_ng_metrics(stdout, _STRESSOR)
-    kills = len(re.findall(_OOM_KILL_MARKER, stdout))
-    problems = (
-        *((f"the stress-ng worker was OOM-killed ({kills}x)",) if kills else ()),
-        *stress_ng.describe_stress_ng_exit(exit_code),
-        *stress_ng.check_stress_ng_metrics(metrics, _STRESSOR, requested_s),
-    )
-    if metrics:
-        metrics["written_bytes"] = metrics["vm_bogo_ops_count"] * BYTES_PER_BOGO_OP
-        metrics["oom_kills_count"] = float(kills)
-    verdict = Verdict.UNKNOWN if problems else Verdict.PASS
-    if exit_code == 2:
-        verdict = Verdict.FAIL
-    notes = describe_overrun(metrics.get("wall_s"), requested_s)
-    return LoadResult(node, verdict, metrics, problems + notes)
+    """Parse stress-ng's output. A worker that was OOM-killed turns PASS into UNKNOWN."""
+    result, kills = stress_ng.parse_result("vm", stdout, exit_code, requested_s, node), stdout.count(_OOM_KILL_MARKER)
+    if result.metrics:
+        written_bytes = result.metrics["vm_bogo_ops_count"] * BYTES_PER_BOGO_OP
+        metrics = {**result.metrics, "written_bytes": written_bytes, "oom_kills_count": float(kills)}
+        result = replace(result, metrics=metrics)
+    if not kills:
+        return result
+    problems = (f"the stress-ng worker was OOM-killed ({kills}x)", *result.problems)
+    return replace(result, verdict=merge_verdicts((result.verdict, Verdict.UNKNOWN)), problems=problems)

@@ -4,38 +4,33 @@ Steps that differ only in `path` form a variant. Adjacent steps with different p
 pod, host cancels a steady drift.
 """
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from statistics import median
-from typing import Any
 
-from stressor import wire
 from stressor.common.results import Finding, Measurement, PhaseResult
-from stressor.common.units import format_number
 from stressor.common.verdict import merge_verdicts
 from stressor.model import Verdict
 from stressor.stats.inference import CONFIDENCE, PairedRatio, compare_pairs
 from stressor.workloads.base.analysis import (
     PhaseEvidence,
     StepEvidence,
+    decode_record,
     find_invalid_reasons,
     format_step_reasons,
     sort_findings,
 )
-from stressor.workloads.network import overlay
 from stressor.workloads.network.overlay import (
     MIN_OVERLAY_RATIO,
     FabricResult,
-    FelixSettings,
     MachineIdentity,
-    NetworkDevice,
     NodeNetwork,
-    NodeTraffic,
     OverlayCause,
     OverlayDiagnosis,
-    QdiscStats,
     Throughput,
     diagnose_overlay,
+    evaluate_fabric,
+    format_gbit,
 )
 
 NETWORK_TOPIC = "network"
@@ -43,42 +38,18 @@ NETWORK_TOPIC = "network"
 
 def read_node_facts(step: StepEvidence) -> Iterator[tuple[NodeNetwork, MachineIdentity]]:
     """Yield the facts of each node that answered, skipping malformed records."""
-    for fact in step.facts:
-        nodes = fact.data.get("nodes") if fact.topic == NETWORK_TOPIC else None
+    for nodes in (data.get("nodes") for data in step.get_facts(NETWORK_TOPIC)):
         for node in nodes if isinstance(nodes, list) else ():
             try:
-                yield _parse_node_network(node["end"]), wire.from_dict(MachineIdentity, node["machine"])
-            except (AttributeError, KeyError, TypeError, ValueError):
+                yield decode_record(NodeNetwork, node["end"]), decode_record(MachineIdentity, node["machine"])
+            except (KeyError, TypeError, ValueError):
                 continue
-
-
-def _parse_node_network(data: Mapping[str, Any]) -> NodeNetwork:
-    traffic, felix = data["traffic"], data.get("felix")
-    return NodeNetwork(
-        data["host"],
-        _parse_device(data["underlay"]),
-        _parse_device(data["overlay"]),
-        None if traffic is None else _parse_traffic(traffic),
-        None if felix is None else wire.from_dict(FelixSettings, felix),
-    )
-
-
-def _parse_device(data: Mapping[str, Any] | None) -> NetworkDevice | None:
-    return None if data is None else wire.from_dict(NetworkDevice, data)
-
-
-def _parse_traffic(data: Mapping[str, Any]) -> NodeTraffic:
-    """JSON keys are strings, but core ids are integers."""
-    softirq = {int(core): ratio for core, ratio in data["softirq_ratio"].items()}
-    qdiscs = tuple(wire.from_dict(QdiscStats, item) for item in data["held"])
-    return NodeTraffic(data["packets_per_s"], softirq, qdiscs)
 
 
 MIN_PAIRS = 2
 """One sequence of host, pod, pod, host."""
 MIN_STREAM_GAIN = 1.2
 """More streams that gain less than this factor count as no gain. The threshold is our own choice."""
-_GBIT = 1e9
 _ADVICE = {
     OverlayCause.NONE: "",
     OverlayCause.OFFLOAD: "measure with the offload on, on an expendable node, because some NICs drop"
@@ -121,26 +92,15 @@ class NetworkVariant:
     def get_node_facts(self, path: str) -> tuple[NodeNetwork, ...]:
         """Return both nodes' latest facts for a path. A pod may send before the API knows its address, so the overlay
         device may come from another step."""
-        by_host = {
-            node.host: node
-            for network_step in self.get_valid_steps(path)
-            for node, _ in read_node_facts(network_step.step)
-        }
-        all_facts = (
-            node
-            for network_step in (*self.steps, *self.get_valid_steps(path))
-            for node, _ in read_node_facts(network_step.step)
-        )
-        devices = {node.host: node.overlay for node in all_facts if node.overlay}
+        valid = [node for entry in self.get_valid_steps(path) for node, _ in read_node_facts(entry.step)]
+        every = [node for entry in self.steps for node, _ in read_node_facts(entry.step)]
+        devices = {node.host: node.overlay for node in (*every, *valid) if node.overlay}
+        by_host = {node.host: node for node in valid}
         return tuple(replace(node, overlay=devices.get(host)) for host, node in by_host.items())
 
     def summarize_throughput(self, path: str) -> Throughput | None:
         """Return None if the path has no valid step."""
-        rates_bps = [
-            network_step.received_bps
-            for network_step in self.get_valid_steps(path)
-            if network_step.received_bps is not None
-        ]
+        rates_bps = [entry.received_bps for entry in self.get_valid_steps(path) if entry.received_bps is not None]
         return Throughput(median(rates_bps), min(rates_bps), max(rates_bps)) if rates_bps else None
 
     @property
@@ -182,9 +142,6 @@ def evaluate_network_phase(phase: PhaseEvidence) -> PhaseResult:
     )
 
 
-# Steps and variants
-
-
 def _group_into_variants(
     steps: Iterable[StepEvidence], invalid: dict[int, tuple[str, ...]]
 ) -> Iterator[NetworkVariant]:
@@ -214,10 +171,8 @@ def _name_variant(step: StepEvidence) -> str:
 
 def _build_network_step(step: StepEvidence, invalid_reasons: tuple[str, ...]) -> NetworkStep:
     path = str(step.params.get("path", "pod"))
-    network_step = NetworkStep(step, path, None)
-    return (
-        network_step if invalid_reasons else NetworkStep(step, path, network_step.get_metric(0, "received_bps") or None)
-    )
+    unmeasured = NetworkStep(step, path, None)
+    return unmeasured if invalid_reasons else NetworkStep(step, path, unmeasured.get_metric(0, "received_bps") or None)
 
 
 def _pair_steps(steps: Sequence[NetworkStep]) -> Iterator[tuple[float, float]]:
@@ -227,9 +182,6 @@ def _pair_steps(steps: Sequence[NetworkStep]) -> Iterator[tuple[float, float]]:
         pod, host = by_path.get("pod"), by_path.get("host")
         if pod is not None and host is not None:
             yield pod, host
-
-
-# Evaluation
 
 
 def _evaluate_variant(variant: NetworkVariant) -> VariantResult:
@@ -262,7 +214,7 @@ def _check_fabric(steps: Sequence[StepEvidence], variants: Sequence[NetworkVaria
     machines = {machine.host: machine for _, machine in facts}
     first, second = (machines.get(name, MachineIdentity(name)) for name in names)
     line_rates = (end.underlay.line_rate_bps for end, _ in facts if end.underlay)
-    return overlay.evaluate_fabric(first, second, _find_fastest(variants), min(filter(None, line_rates), default=None))
+    return evaluate_fabric(first, second, _find_fastest(variants), min(filter(None, line_rates), default=None))
 
 
 def _find_fastest(variants: Iterable[NetworkVariant]) -> Throughput | None:
@@ -274,16 +226,13 @@ def _get_pod_share(result: VariantResult) -> float:
     return 1.0 if result.share is None else result.share.ratio
 
 
-# Text
-
-
 def _summarize_throughput(variants: Sequence[NetworkVariant], worst: VariantResult | None) -> str:
     """Summarize the worst comparison, or else the fastest variant."""
     if worst is not None and (host_throughput := worst.variant.summarize_throughput("host")) is not None:
-        nodes = f"{format_number(host_throughput.median_bps / _GBIT, 3)} Gbit/s"
+        nodes = f"{format_gbit(host_throughput.median_bps)} Gbit/s"
         return f"pods reach {_get_pod_share(worst):.0%} of node throughput ({nodes})"
     fastest = _find_fastest(variants)
-    return "no valid measurement" if fastest is None else f"{format_number(fastest.median_bps / _GBIT, 3)} Gbit/s"
+    return "no valid measurement" if fastest is None else f"{format_gbit(fastest.median_bps)} Gbit/s"
 
 
 def _find_bottleneck(worst: VariantResult | None) -> str:
@@ -342,14 +291,11 @@ def _report_stream_scaling(variants: Sequence[NetworkVariant]) -> Iterator[Findi
     if with_many.median_bps < MIN_STREAM_GAIN * with_few.median_bps:
         text = (
             f"{many.streams} streams between pods carry no more than {few.streams}:"
-            f" {format_number(with_many.median_bps / _GBIT, 3)} and"
-            f" {format_number(with_few.median_bps / _GBIT, 3)} Gbit/s;"
+            f" {format_gbit(with_many.median_bps)} and"
+            f" {format_gbit(with_few.median_bps)} Gbit/s;"
             " the cost is per packet, not per connection"
         )
         yield Finding(Verdict.PASS, text, code="streams-do-not-scale")
-
-
-# Measurements
 
 
 def _collect_measurements(results: Iterable[VariantResult]) -> Iterator[Measurement]:

@@ -15,19 +15,27 @@ from stressor.controller import effects as fx
 from stressor.controller import events as ev
 from stressor.controller.state import RunState, Stage
 from stressor.errors import KubeError
-from stressor.kube import model as kube_model
 from stressor.kube.job import build_job_name
-from stressor.kube.model import Kube, KubeRefused, NodeFacts
+from stressor.kube.model import FelixFacts, Kube, KubeRefused, resolve_felix_config
 from stressor.model import Host, Plan, Step
 from stressor.ssh.base import Completed, Remote
 from stressor.ssh.dialer import try_start_thread
 from stressor.storage.collector import query_servers
 from stressor.storage.parse import NovaServer
+from stressor.workloads.base.driver import FactRecorder, RunObserver
 from stressor.workloads.network import parse, spec
+from stressor.workloads.network.analysis import NETWORK_TOPIC
 from stressor.workloads.network.overlay import FelixSettings
 from stressor.workloads.network.parse import NetworkSnapshot
 
+SNAPSHOT_TIMEOUT_S = 5.0
+"""For one snapshot of one host, including the SSH login."""
+API_TIMEOUT_S = 2.0
 HYPERVISOR_QUERY_TIMEOUT_S = 30.0
+_UNAVAILABLE_STATUSES = (HTTPStatus.FORBIDDEN, HTTPStatus.NOT_FOUND)
+SNAPSHOT_GAP_RATIO = 0.5
+"""The share of the load's duration between the snapshots. The first follows the guards' report and an SSH login, so
+this keeps the second within the load."""
 
 
 def query_hypervisors(
@@ -40,18 +48,6 @@ def query_hypervisors(
         if isinstance(server, str):
             warn(f"NOTE  the hypervisor of {name} is unknown: {server}")
     return {name: server.hypervisors for name, server in results.items() if isinstance(server, NovaServer)}
-
-
-TOPIC = "network"
-SNAPSHOT_TIMEOUT_S = 5.0
-"""For one snapshot of one host, including the SSH login."""
-API_TIMEOUT_S = 2.0
-_UNAVAILABLE_STATUSES = (HTTPStatus.FORBIDDEN, HTTPStatus.NOT_FOUND)
-SNAPSHOT_GAP_RATIO = 0.5
-"""The share of the load's duration between the snapshots. The first follows the guards' report and an SSH login, so
-this keeps the second within the load."""
-
-RunObserver = Callable[[RunState, ev.Event, tuple[fx.Effect, ...]], None]
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,11 +71,11 @@ class NetworkCollector:
     hostname: Callable[[str], str]
     kube: Kube
     connect: Callable[[Host], Remote]
-    record_fact: Callable[[int, str, Mapping[str, object]], None]
+    record_fact: FactRecorder
     halted: threading.Event
     hypervisors: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
     _collected: set[int] = field(default_factory=set, init=False)
-    _felix: tuple[kube_model.FelixFacts, ...] | None = field(default=None, init=False)
+    _felix: tuple[FelixFacts, ...] | None = field(default=None, init=False)
 
     def wrap_observer(self, watch: RunObserver) -> RunObserver:
         """Wrap `watch` to start collecting once the load is running on all nodes of a step."""
@@ -96,7 +92,7 @@ class NetworkCollector:
         if step.kind != spec.KIND or step.index in self._collected:
             return
         self._collected.add(step.index)
-        try_start_thread(partial(self._collect_step, step), "network-looks")
+        try_start_thread(partial(self._collect_step, step), "network-collector")
 
     def _collect_step(self, step: Step) -> None:
         targets = self._build_targets(step)
@@ -114,7 +110,7 @@ class NetworkCollector:
         hypervisors = [self.hypervisors.get(entry.host.name, {}) for entry in targets]
         felix = [_resolve_felix_settings(entry.name, self._felix or ()) for entry in targets]
         records = [_build_node_record(*inputs) for inputs in zip(first, second, hypervisors, felix, strict=True)]
-        self.record_fact(step.index, TOPIC, {"nodes": [entry for entry in records if entry is not None]})
+        self.record_fact(step.index, NETWORK_TOPIC, {"nodes": [entry for entry in records if entry is not None]})
 
     def fetch_felix_settings(self) -> None:
         """Fetch Felix's settings until the API has answered once. They stay unknown without Calico or permission."""
@@ -136,25 +132,18 @@ class NetworkCollector:
             return [NetworkTarget(host) for host in hosts]
         names = [self.hostname(name) for name in step.nodes]
         jobs = [build_job_name(self.plan.run, step.index, name) for name in names]
-        return [
-            NetworkTarget(
-                host, _get_internal_ip(nodes.get(other)), pods.get(job, ""), *_get_labels_and_name(nodes.get(name))
-            )
-            for host, name, other, job in zip(hosts, names, reversed(names), reversed(jobs), strict=True)
-        ]
+        targets = []
+        for host, name, peer_name, peer_job in zip(hosts, names, reversed(names), reversed(jobs), strict=True):
+            node, peer = nodes.get(name), nodes.get(peer_name)
+            peer_address = peer.internal_ips[0] if peer and peer.internal_ips else ""
+            labels, node_name = (node.labels, node.name) if node else ({}, "")
+            targets.append(NetworkTarget(host, peer_address, pods.get(peer_job, ""), labels, node_name))
+        return targets
 
 
-def _get_internal_ip(node: NodeFacts | None) -> str:
-    return node.internal_ips[0] if node is not None and node.internal_ips else ""
-
-
-def _get_labels_and_name(node: NodeFacts | None) -> tuple[Mapping[str, str], str]:
-    return ({}, "") if node is None else (node.labels, node.name)
-
-
-def _resolve_felix_settings(node: str, configs: tuple[kube_model.FelixFacts, ...]) -> FelixSettings | None:
+def _resolve_felix_settings(node: str, configs: tuple[FelixFacts, ...]) -> FelixSettings | None:
     """Without the node's name, per-node overrides cannot be resolved."""
-    settings = kube_model.resolve_felix_config(node, configs) if node else None
+    settings = resolve_felix_config(node, configs) if node else None
     return None if settings is None else FelixSettings(settings.offload_broken, settings.vxlan_mtu)
 
 

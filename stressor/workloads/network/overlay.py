@@ -20,7 +20,6 @@ SATURATED_SOFTIRQ_RATIO = 0.8
 """A core that spends this share in softirq cannot handle more packets."""
 SHAPING_QDISCS = frozenset({"tbf", "htb", "hfsc", "cake", "netem"})
 """Qdiscs that delay packets to enforce a rate. Others count no overlimits."""
-_GBIT = 1e9
 
 
 @dataclass(frozen=True, slots=True)
@@ -130,6 +129,10 @@ class OverlayDiagnosis:
     evidence: tuple[str, ...]
 
 
+def format_gbit(rate_bps: float) -> str:
+    return format_number(rate_bps / 1e9, 3)
+
+
 def diagnose_overlay(
     underlay: Throughput | None, overlay: Throughput | None, nodes: Sequence[NodeNetwork]
 ) -> OverlayDiagnosis:
@@ -140,8 +143,8 @@ def diagnose_overlay(
     max_ratio = overlay.max_bps / underlay.min_bps
     share = overlay.median_bps / underlay.median_bps
     summary = (
-        f"overlay {format_number(overlay.median_bps / _GBIT, 3)} Gbit/s"
-        f" of {format_number(underlay.median_bps / _GBIT, 3)}:"
+        f"overlay {format_gbit(overlay.median_bps)} Gbit/s"
+        f" of {format_gbit(underlay.median_bps)}:"
         f" {share:.2f} of the underlay ({min_ratio:.2f} to {max_ratio:.2f})"
     )
     if max_ratio >= 1.0:
@@ -160,7 +163,7 @@ def _describe_rate_limits(node: NodeNetwork, overlay: Throughput) -> Iterator[st
     for qdisc in node.traffic.qdiscs if node.traffic else ():
         near = qdisc.rate_bps is None or overlay.max_bps >= NEAR_LIMIT_RATIO * qdisc.rate_bps
         if qdisc.kind in SHAPING_QDISCS and qdisc.overlimits > 0 and near:
-            rate = "" if qdisc.rate_bps is None else f" at {format_number(qdisc.rate_bps / _GBIT, 3)} Gbit/s"
+            rate = "" if qdisc.rate_bps is None else f" at {format_gbit(qdisc.rate_bps)} Gbit/s"
             activity = f"delayed packets {qdisc.overlimits} times and dropped {qdisc.drops}"
             yield f"{node.host}: {qdisc.kind} on {qdisc.device}{rate} {activity}"
 
@@ -303,8 +306,7 @@ def _find_same_machine_evidence(
     if first.boot_id is not None and first.boot_id == second.boot_id:
         yield "both nodes share one kernel"
     if underlay is not None and line_rate_bps and underlay.median_bps > line_rate_bps:
-        measured, line_rate = underlay.median_bps / 1e9, line_rate_bps / 1e9
-        yield (f"{format_number(measured, 3)} Gbit/s exceeds the line rate of {format_number(line_rate, 3)} Gbit/s")
+        yield f"{format_gbit(underlay.median_bps)} Gbit/s exceeds the line rate of {format_gbit(line_rate_bps)} Gbit/s"
     if first.hypervisor is not None and first.hypervisor == second.hypervisor:
         yield f"both are on {first.hypervisor}, according to the inventory"
     if first.host_id is not None and first.host_id == second.host_id:

@@ -105,13 +105,9 @@ def _diff_qdiscs(before: NetworkSnapshot, after: NetworkSnapshot) -> Iterator[Qd
     """A qdisc that was added or recreated in between counts from zero."""
     for key, current in after.qdiscs.items():
         old = before.qdiscs.get(key)
-        base = (0, 0) if old is None or old.overlimits > current.overlimits else _get_counters(old)
+        base = (0, 0) if old is None or old.overlimits > current.overlimits else (old.overlimits, old.drops)
         overlimits, drops = current.overlimits - base[0], max(0, current.drops - base[1])
         yield QdiscStats(current.device, current.kind, overlimits, drops, current.rate_bps)
-
-
-def _get_counters(qdisc: QdiscStats) -> tuple[int, int]:
-    return qdisc.overlimits, qdisc.drops
 
 
 def _parse_json_rows(text: str | None) -> JsonRows:

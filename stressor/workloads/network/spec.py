@@ -8,8 +8,9 @@ import re
 from collections.abc import Iterator, Mapping
 
 from stressor.kube.job import MARK_MOUNT, PEER, LoadRequirements
-from stressor.model import LoadResult, ParamValue, Verdict
+from stressor.model import LoadResult, Verdict
 from stressor.workloads.base.spec import (
+    Params,
     ParamValidator,
     find_param_errors,
     parse_int_param,
@@ -17,7 +18,8 @@ from stressor.workloads.base.spec import (
     require_choice,
     require_range,
 )
-from stressor.workloads.base.stress_ng import (
+from stressor.workloads.base.tool_output import (
+    describe_early_end,
     describe_exit_code,
     describe_overrun,
     get_json_number,
@@ -26,7 +28,7 @@ from stressor.workloads.base.stress_ng import (
 )
 
 KIND = "network"
-DEFAULTS: Mapping[str, ParamValue] = {"path": "pod", "protocol": "tcp", "streams": 1, "datagram": "64B", "port": 5201}
+DEFAULTS: Params = {"path": "pod", "protocol": "tcp", "streams": 1, "datagram": "64B", "port": 5201}
 
 OMIT_S = 1
 """TCP slow start is excluded from the measurement. UDP has none."""
@@ -38,7 +40,6 @@ CONNECT_TIMEOUT_S = 10
 FIRST_THREADED_VERSION = (3, 16)
 """The first version with one thread per stream."""
 _UDP_ONLY_PARAMS = ("datagram", "rate_pps")
-_TIMING_SLACK_S = 1.0
 _WRAPPED_COUNT = 2**31
 """iperf3 subtracts 32-bit kernel counters: a negative difference may be printed unsigned."""
 _MSS_PATH = ("start", "tcp_mss_default")
@@ -58,9 +59,8 @@ _CHECKS: Mapping[str, ParamValidator] = {
 }
 
 
-def validate_params(params: Mapping[str, ParamValue]) -> tuple[str, ...]:
-    """Return the errors in a step's merged parameters."""
-    errors = dict(find_param_errors(params, _CHECKS))
+def validate_params(params: Params) -> tuple[str, ...]:
+    errors = find_param_errors(params, _CHECKS)
     if {**DEFAULTS, **params}["protocol"] == "tcp":
         for name in _UDP_ONLY_PARAMS:
             if params.get(name, DEFAULTS.get(name)) != DEFAULTS.get(name):
@@ -68,7 +68,7 @@ def validate_params(params: Mapping[str, ParamValue]) -> tuple[str, ...]:
     return tuple(errors.values())
 
 
-def get_requirements(params: Mapping[str, ParamValue]) -> LoadRequirements:
+def get_requirements(params: Params) -> LoadRequirements:
     """Allow one core per stream plus one, so that the limit never throttles. `path: host` requires the privileged Pod
     Security level."""
     merged = {**DEFAULTS, **params}
@@ -80,7 +80,7 @@ def get_requirements(params: Mapping[str, ParamValue]) -> LoadRequirements:
     )
 
 
-def build_command(params: Mapping[str, ParamValue], hold_s: float) -> tuple[str, ...]:
+def build_command(params: Params, hold_s: float) -> tuple[str, ...]:
     """Return the sender's command line for `hold_s` seconds. UDP is unlimited unless `rate_pps` is set."""
     merged = {**DEFAULTS, **params}
     duration_s = max(1, round(hold_s))
@@ -186,8 +186,8 @@ def _check_metrics(metrics: Mapping[str, float], requested_s: float) -> Iterator
     ran_s = metrics.get("ran_s")
     if ran_s is None or not (metrics.get("received_bps") or metrics.get("sent_bps")):
         yield "the output is missing or truncated, or no data was transferred: no iperf3 metrics"
-    elif ran_s < requested_s - _TIMING_SLACK_S:
-        yield f"ended early: ran {ran_s:.1f} s of {requested_s:.1f} s"
+    else:
+        yield from describe_early_end(ran_s, requested_s)
 
 
 def _describe_thread_limit(metrics: Mapping[str, float]) -> Iterator[str]:

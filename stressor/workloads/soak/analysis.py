@@ -7,22 +7,22 @@ not invalidate the step.
 import math
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from statistics import median
 
 from stressor.common.results import Finding, Measurement, PhaseResult
-from stressor.common.units import format_number
+from stressor.common.units import format_duration, format_number
 from stressor.common.verdict import merge_verdicts
 from stressor.model import Verdict
 from stressor.stats.knee import SLO_RATIO
 from stressor.workloads.base import api_latency
 from stressor.workloads.base.analysis import (
+    FSYNC_MEAN_SIGNAL,
+    READYZ_LATENCY_SIGNAL,
     PhaseEvidence,
-    SignalSeries,
     StepEvidence,
     TimeWindow,
     describe_leader_change,
+    find_highest_median,
     find_invalid_reasons,
-    format_latency,
     format_step_reasons,
     sort_findings,
 )
@@ -35,12 +35,11 @@ from stressor.workloads.base.readiness import (
 )
 from stressor.workloads.memory import analysis as memory_analysis
 from stressor.workloads.memory import parse as memory_parse
-from stressor.workloads.soak import trends as soak_trends
+from stressor.workloads.soak import trends
 from stressor.workloads.soak.trends import LatencyDrift, get_outer_thirds, measure_drift
 
-CLIENT_LATENCY_SIGNAL, FSYNC_MEAN_SIGNAL = "apiserver_readyz_s", "etcd_wal_fsync_mean_s"
 DRIFT_SIGNALS: Mapping[str, str] = {
-    CLIENT_LATENCY_SIGNAL: "answers of the API on {}",
+    READYZ_LATENCY_SIGNAL: "answers of the API on {}",
     FSYNC_MEAN_SIGNAL: "fsyncs of the etcd on {}",
 }
 """The latencies that must not drift, with the source of their measurements."""
@@ -81,12 +80,9 @@ def evaluate_soak_phase(phase: PhaseEvidence) -> PhaseResult:
     """
     drifts = tuple(_iter_drifts(phase))
     ready = evaluate_readiness(phase)
-    recoveries = {
-        entry.source: api_latency.evaluate_server_recovery(phase, entry)
-        for entry in phase.get_series(CLIENT_LATENCY_SIGNAL)
-    }
-    trends = [_evaluate_resource_trends(phase, step, step.held) for step in phase.steps if step.held is not None]
-    trend_findings = dict.fromkeys(finding for entry in trends for finding in entry.findings)
+    recoveries = api_latency.evaluate_recoveries(phase)
+    usage = [_evaluate_resource_trends(phase, step, step.held) for step in phase.steps if step.held is not None]
+    trend_findings = dict.fromkeys(finding for entry in usage for finding in entry.findings)
     findings = (*_report_instability(phase, drifts), *ready.findings, *_collect_notes(phase, drifts), *trend_findings)
     drifted = (entry.subject for entry in drifts if entry.drift.verdict is Verdict.FAIL)
     reasons = (*_collect_reasons(phase, drifts), *ready.reasons, *api_latency.describe_unrecovered_servers(recoveries))
@@ -99,12 +95,12 @@ def evaluate_soak_phase(phase: PhaseEvidence) -> PhaseResult:
         kind=phase.kind,
         verdict=verdict,
         measured=_summarize_stability(phase, verdict),
-        limit=LONG_SOAK_LIMIT_TEXT if any(entry.is_conclusive for entry in trends) else SOAK_LIMIT_TEXT,
-        bottleneck="; ".join((*drifted, *(bottleneck for entry in trends for bottleneck in entry.bottlenecks))),
+        limit=LONG_SOAK_LIMIT_TEXT if any(entry.is_conclusive for entry in usage) else SOAK_LIMIT_TEXT,
+        bottleneck="; ".join((*drifted, *(bottleneck for entry in usage for bottleneck in entry.bottlenecks))),
         confidence=_format_confidence(drifts),
         measurements=(
             *_collect_measurements(phase, drifts, ready),
-            *(measurement for entry in trends for measurement in entry.measurements),
+            *(measurement for entry in usage for measurement in entry.measurements),
             *api_latency.measure_recovery_time(recoveries),
         ),
         reasons=reasons,
@@ -118,30 +114,27 @@ def _iter_drifts(phase: PhaseEvidence) -> Iterator[_SignalDrift]:
         if step.held is None:
             continue
         for signal in DRIFT_SIGNALS:
-            missing_value = math.inf if signal == CLIENT_LATENCY_SIGNAL else None
+            missing_value = math.inf if signal == READYZ_LATENCY_SIGNAL else None
             for series in phase.get_series(signal):
                 yield _SignalDrift(signal, measure_drift(series, step.held, missing_value=missing_value))
 
 
 def _evaluate_resource_trends(phase: PhaseEvidence, step: StepEvidence, held: TimeWindow) -> _ResourceTrends:
-    memory_trends, pressure_rises = (
-        soak_trends.measure_memory_trends(step, held),
-        soak_trends.find_pressure_rises(phase, held),
-    )
-    measurements = tuple(soak_trends.measure_memory_growth(memory_trends))
+    memory_trends, pressure_rises = trends.measure_memory_trends(step, held), trends.find_pressure_rises(phase, held)
+    measurements = tuple(trends.measure_memory_growth(memory_trends))
     # The measured window is a few seconds shorter than `hold`, because it ends with the first node.
-    if held.length_s < 0.95 * soak_trends.MIN_LEAK_HOLD_S:
+    if held.length_s < 0.95 * trends.MIN_LEAK_HOLD_S:
         text = f"{_format_hold_time(held.length_s)} is too short to detect a leak or rising pressure"
-        advice = f"set `hold` to at least {soak_trends.MIN_LEAK_HOLD_S / 60:g}m"
+        advice = f"set `hold` to at least {trends.MIN_LEAK_HOLD_S / 60:g}m"
         too_short = Finding(Verdict.PASS, text, advice, code="soak-too-short")
         return _ResourceTrends(
-            False, (), measurements, (*soak_trends.report_pressure_rises(pressure_rises, long_enough=False), too_short)
+            False, (), measurements, (*trends.report_pressure_rises(pressure_rises, long_enough=False), too_short)
         )
     leaking = (f"memory of {entry.subject}" for entry in memory_trends if entry.is_leak)
     findings = (
-        *soak_trends.report_memory_trends(memory_trends),
-        *soak_trends.report_pressure_rises(pressure_rises, long_enough=True),
-        *soak_trends.report_unknown_pressure(phase, step.nodes, held),
+        *trends.report_memory_trends(memory_trends),
+        *trends.report_pressure_rises(pressure_rises, long_enough=True),
+        *trends.report_unknown_pressure(phase, step.nodes, held),
     )
     is_complete = all(entry.severity is not Verdict.UNKNOWN for entry in findings)
     return _ResourceTrends(
@@ -171,9 +164,8 @@ def _collect_reasons(phase: PhaseEvidence, drifts: Sequence[_SignalDrift]) -> It
     unknown: dict[tuple[str, str], list[str]] = {}
     for signal_drift in drifts:
         if signal_drift.drift.verdict is Verdict.UNKNOWN:
-            unknown.setdefault((signal_drift.signal, _explain_unknown_drift(signal_drift.drift)), []).append(
-                signal_drift.drift.source
-            )
+            reason = _explain_unknown_drift(signal_drift.drift)
+            unknown.setdefault((signal_drift.signal, reason), []).append(signal_drift.drift.source)
     for (signal, reason), sources in unknown.items():
         yield f"{DRIFT_SIGNALS[signal].format(', '.join(sources))}: {reason}"
     if find_restarted_servers(phase) is None and _has_readiness_gaps(phase):
@@ -195,9 +187,6 @@ def _has_readiness_gaps(phase: PhaseEvidence) -> bool:
     loaded = [step.held for step in phase.steps if step.held is not None]
     gaps = (gap for series in phase.get_series("apiserver_ready") for gap in find_flaps(series))
     return bool(select_flaps_started_in(gaps, loaded))
-
-
-# Findings
 
 
 def _report_instability(phase: PhaseEvidence, drifts: Sequence[_SignalDrift]) -> Iterator[Finding]:
@@ -228,7 +217,7 @@ def _describe_drift(signal_drift: _SignalDrift) -> str:
     return (
         f"{signal_drift.subject} took {format_number(ratio.ratio, 2)} times"
         " as long in the last third as in the first "
-        f"({interval}; {format_latency(first)}, then {format_latency(last)})"
+        f"({interval}; {format_duration(first)}, then {format_duration(last)})"
     )
 
 
@@ -236,20 +225,12 @@ def _collect_notes(phase: PhaseEvidence, drifts: Sequence[_SignalDrift]) -> Iter
     """Report drifts within the limit, and gaps in the eviction history."""
     for entry in drifts:
         if entry.drift.has_increased and entry.drift.verdict is Verdict.PASS:
-            yield Finding(
-                Verdict.PASS,
-                _describe_drift(entry),
-                "use a longer `hold` to see if it continues",
-                code="latency-drift-minor",
-            )
+            yield Finding(Verdict.PASS, _describe_drift(entry), trends.LONGER_HOLD_ADVICE, code="latency-drift-minor")
     if any(entry.held and entry.held.length_s > EVENT_TTL_S for entry in phase.steps):
         text = "evictions are known only for the last hour, because older events expire"
         yield Finding(
             Verdict.UNKNOWN, text, "look for evicted pods with kubectl get pods -A", code="eviction-events-expired"
         )
-
-
-# Measurements
 
 
 def _summarize_stability(phase: PhaseEvidence, verdict: Verdict) -> str:
@@ -280,20 +261,9 @@ def _collect_measurements(
         yield Measurement(f"first third: {signal_drift.signal}", result.first, signal_drift.subject, result.n)
         yield Measurement(f"last third: {signal_drift.signal}", result.last, signal_drift.subject, result.n)
     for held in (step.held for step in phase.steps if step.held is not None):
-        for signal in soak_trends.PRESSURE_RESOURCES:
+        for signal in trends.PRESSURE_RESOURCES:
             if series := phase.get_series(signal):
-                first, last = get_outer_thirds(held)
-                yield _measure_pressure("first", series, first)
-                yield _measure_pressure("last", series, last)
+                for third, window in zip(("first", "last"), get_outer_thirds(held), strict=True):
+                    host, value, count = find_highest_median(series, window)
+                    yield Measurement(f"{third} third: {signal}", value, f"the kernel of {host}", count)
     yield from ready.measurements
-
-
-def _measure_pressure(third: str, candidates: Sequence[SignalSeries], window: TimeWindow) -> Measurement:
-    """Measure the host with the highest median pressure."""
-    readings = {
-        entry.source: [value for _, value in entry.get_readings(window) if value is not None] for entry in candidates
-    }
-    medians = {host: median(values) for host, values in readings.items() if values}
-    host = max(medians, key=lambda entry: medians[entry], default="")
-    name = f"{third} third: {candidates[0].signal}"
-    return Measurement(name, medians.get(host), f"the kernel of {host}", len(readings.get(host, ())))

@@ -7,24 +7,23 @@ from collections.abc import Mapping
 
 from stressor.common.verdict import merge_verdicts
 from stressor.kube.job import LoadRequirements
-from stressor.model import LoadResult, ParamValue
+from stressor.model import LoadResult
 from stressor.workloads.base import stress_ng
-from stressor.workloads.base.spec import ParamValidator, find_param_errors
+from stressor.workloads.base.spec import Params, ParamValidator, find_param_errors
 from stressor.workloads.cpu import spec as cpu_spec
 from stressor.workloads.memory import spec as memory_spec
 
 KIND = "soak"
-DEFAULTS: Mapping[str, ParamValue] = {**cpu_spec.DEFAULTS, **memory_spec.DEFAULTS}
+DEFAULTS: Params = {**cpu_spec.DEFAULTS, **memory_spec.DEFAULTS}
 
 CHECKS: Mapping[str, ParamValidator] = {**cpu_spec.CHECKS, **memory_spec.CHECKS}
 
 
-def validate_params(params: Mapping[str, ParamValue]) -> tuple[str, ...]:
-    """Return the errors in a step's merged parameters."""
-    return tuple(text for _, text in find_param_errors(params, CHECKS))
+def validate_params(params: Params) -> tuple[str, ...]:
+    return tuple(find_param_errors(params, CHECKS).values())
 
 
-def get_requirements(params: Mapping[str, ParamValue]) -> LoadRequirements:
+def get_requirements(params: Params) -> LoadRequirements:
     """Combine both requirements: one core per CPU worker, and one for the memory worker."""
     memory_needs = memory_spec.get_requirements(params)
     return LoadRequirements(
@@ -34,7 +33,7 @@ def get_requirements(params: Mapping[str, ParamValue]) -> LoadRequirements:
     )
 
 
-def build_command(params: Mapping[str, ParamValue], hold_s: float) -> tuple[str, ...]:
+def build_command(params: Params, hold_s: float) -> tuple[str, ...]:
     """Return stress-ng's command line for `hold_s` seconds. The stressors run in parallel."""
     options = (*cpu_spec.build_cpu_options(params), *memory_spec.build_vm_options(params))
     return ("stress-ng", *options, *stress_ng.build_common_options(hold_s), "--verbose")

@@ -28,9 +28,10 @@ from stressor.workloads.base.analysis import (
     StepEvidence,
     TimeWindow,
     describe_missing_readings,
+    get_number,
 )
-from stressor.workloads.memory.parse import get_number
 
+LONGER_HOLD_ADVICE = "use a longer `hold` to see if it continues"
 MAX_PAIRS = 12
 """The most that the sign-flip test handles."""
 MIN_GROUP_SIZE = 3
@@ -92,7 +93,7 @@ def measure_drift(series: SignalSeries, held: TimeWindow, *, missing_value: floa
 
 
 def _get_positive_values(series: SignalSeries, window: TimeWindow, missing_value: float | None) -> list[float]:
-    values = (missing_value if value is None else value for _, value in series.get_readings(window))
+    values = (missing_value if value is None else value for value in series.get_samples(window))
     return [value for value in values if value]
 
 
@@ -148,9 +149,7 @@ def report_pressure_rises(pressure_rises: Sequence[PressureRise], *, long_enough
             advice = "find the growing consumer on that host: kubectl top pods -A, systemd-cgtop"
             yield Finding(Verdict.FAIL, f"{rise}, under the same load", advice, code="pressure-rising")
         else:
-            yield Finding(
-                Verdict.PASS, str(rise), "use a longer `hold` to see if it continues", code="pressure-rise-unconfirmed"
-            )
+            yield Finding(Verdict.PASS, str(rise), LONGER_HOLD_ADVICE, code="pressure-rise-unconfirmed")
 
 
 def report_unknown_pressure(phase: PhaseEvidence, nodes: Sequence[str], held: TimeWindow) -> Iterator[Finding]:
@@ -173,7 +172,7 @@ def _has_enough_readings(series: SignalSeries, held: TimeWindow) -> bool:
 
 
 def _detect_rise(series: SignalSeries, held: TimeWindow) -> PressureRise | None:
-    early, late = ([v for _, v in series.get_readings(third) if v is not None] for third in get_outer_thirds(held))
+    early, late = (series.get_values(third) for third in get_outer_thirds(held))
     first, last = median(early), median(late)
     if last - first < MIN_PRESSURE_RISE or last < SLO_RATIO * first:
         return None
@@ -263,12 +262,7 @@ def report_memory_trends(trends: Sequence[MemoryTrend]) -> Iterator[Finding]:
             advice = "find what accumulates (objects, watches, etcd's database), or take a heap profile"
             yield Finding(Verdict.FAIL, _describe_growth(trend), advice, code="memory-leak")
         elif trend.is_steady and (trend.ratio or 0.0) >= REPORTED_GROWTH_RATIO:
-            yield Finding(
-                Verdict.PASS,
-                _describe_growth(trend),
-                "use a longer `hold` to see if it continues",
-                code="memory-growth-minor",
-            )
+            yield Finding(Verdict.PASS, _describe_growth(trend), LONGER_HOLD_ADVICE, code="memory-growth-minor")
     unknown = [trend.subject for trend in trends if not trend.floors]
     unread = {trend.program for trend in trends}.symmetric_difference(_PROGRAM_SOURCES)
     unknown += (_PROGRAM_SOURCES[program].format("any host") for program in sorted(unread))

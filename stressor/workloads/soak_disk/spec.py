@@ -9,14 +9,15 @@ from collections.abc import Mapping
 from dataclasses import replace
 
 from stressor.kube.job import LoadRequirements
-from stressor.model import LoadResult, ParamValue, Verdict
-from stressor.workloads.base.spec import ParamValidator, find_param_errors
+from stressor.model import LoadResult, Verdict
+from stressor.workloads.base.spec import Params, ParamValidator, find_param_errors
+from stressor.workloads.disk import fio
 from stressor.workloads.disk import spec as disk_spec
 from stressor.workloads.soak import spec as soak_spec
 
 KIND = "soak_disk"
 _DISK_PARAMS = ("host_path", "storage_class", "rate_iops", "size")
-DEFAULTS: Mapping[str, ParamValue] = {**soak_spec.DEFAULTS, "rate_iops": 10, "size": "64MiB"}
+DEFAULTS: Params = {**soak_spec.DEFAULTS, "rate_iops": 10, "size": "64MiB"}
 
 _CHECKS: Mapping[str, ParamValidator] = {**soak_spec.CHECKS, **{name: disk_spec.CHECKS[name] for name in _DISK_PARAMS}}
 
@@ -31,13 +32,12 @@ _SCRIPT = (
 _EXIT_CODES_LINE = re.compile(r"^ended: stress-ng (\d+), fio (\d+)$", re.MULTILINE)
 
 
-def validate_params(params: Mapping[str, ParamValue]) -> tuple[str, ...]:
-    """Return the errors in a step's merged parameters."""
-    errors = (text for _, text in find_param_errors(params, _CHECKS))
+def validate_params(params: Params) -> tuple[str, ...]:
+    errors = find_param_errors(params, _CHECKS).values()
     return tuple(dict.fromkeys((*errors, *disk_spec.validate_params(_select_disk_params(params)))))
 
 
-def get_requirements(params: Mapping[str, ParamValue]) -> LoadRequirements:
+def get_requirements(params: Params) -> LoadRequirements:
     """Combine the requirements of a soak and of disk load."""
     soak_needs = soak_spec.get_requirements(params)
     return replace(
@@ -48,7 +48,7 @@ def get_requirements(params: Mapping[str, ParamValue]) -> LoadRequirements:
     )
 
 
-def build_command(params: Mapping[str, ParamValue], hold_s: float) -> tuple[str, ...]:
+def build_command(params: Params, hold_s: float) -> tuple[str, ...]:
     """Return a command that runs both tools, each limited to `hold_s` seconds."""
     soak_params = {name: value for name, value in params.items() if name in soak_spec.CHECKS}
     soak_command = " ".join(soak_spec.build_command(soak_params, hold_s))
@@ -63,7 +63,7 @@ def parse_result(stdout: str, exit_code: int | None, requested_s: float, node: s
     if (stress_ng_code or fio_code) != exit_code:
         stress_ng_code = fio_code = exit_code
     result = soak_spec.merge_load_results(
-        disk_spec.parse_result(stdout, fio_code, requested_s, node),
+        fio.parse_result(stdout, fio_code, requested_s, node),
         soak_spec.parse_result(stdout, stress_ng_code, requested_s, node),
     )
     if match is None and result.verdict is Verdict.PASS:
@@ -71,6 +71,6 @@ def parse_result(stdout: str, exit_code: int | None, requested_s: float, node: s
     return result
 
 
-def _select_disk_params(params: Mapping[str, ParamValue]) -> Mapping[str, ParamValue]:
+def _select_disk_params(params: Params) -> Params:
     merged = {**DEFAULTS, **params}
     return {name: merged[name] for name in _DISK_PARAMS if name in merged}

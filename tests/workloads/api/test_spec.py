@@ -18,7 +18,7 @@ STEP = make_step(3, kind="api")
         ({"requests_per_s": "20"}, "`requests_per_s` is not a whole number: '20'"),
         ({"clients": 51}, "`clients` must be 1 to 50: 51"),
         ({"lists": 0.5}, "`lists` is not a percentage: 0.5; write it like 40%"),
-        ({"watches": "50%"}, "`watches` and lists add up to more than 100%"),
+        ({"watches": "50%"}, "`watches` and `lists` add up to more than 100%"),
         ({"rate": 5}, "unknown parameter `rate`"),
     ],
 )

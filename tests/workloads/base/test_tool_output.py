@@ -73,7 +73,7 @@ def test_older_stress_ng_prints_its_table_after_info(workload, name):
     ],
 )
 def test_an_overrun_is_noted_and_still_passes(workload, name, duration, monkeypatch):
-    monkeypatch.setattr("stressor.workloads.base.stress_ng.OVERRUN_SLACK_S", 0.5)
+    monkeypatch.setattr("stressor.workloads.base.tool_output.OVERRUN_SLACK_S", 0.5)
     output = read_fixture(name)
     ran_s = workload.parse_result(output, 0, 1.0, "n1").metrics[duration]
     on_time, late = (workload.parse_result(output, 0, ran_s - extra_s, "n1") for extra_s in (0.4, 0.9))

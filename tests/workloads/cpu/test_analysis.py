@@ -7,8 +7,7 @@ import pytest
 
 from stressor.model import Verdict
 from stressor.workloads.base.analysis import PhaseEvidence, SignalSeries, StepEvidence
-from stressor.workloads.cpu import spec as cpu_spec
-from stressor.workloads.cpu.analysis import CPU_DEFAULTS, measure_busy_cores
+from stressor.workloads.cpu.analysis import measure_busy_cores
 from stressor.workloads.registry import evaluate_phase
 from tests.support.phase_evidence import BASELINE_S, GAP_S, HOLD_S, build_phase, build_series, build_step
 
@@ -214,7 +213,3 @@ def test_cores_are_workers_times_load(
 ) -> None:
     busy = measure_busy_cores(change(build_cpu_step(0, 2)))
     assert (busy.requested, busy.achieved) == (requested, achieved)
-
-
-def test_analysis_defaults_equal_workload_defaults() -> None:
-    assert CPU_DEFAULTS == cpu_spec.DEFAULTS

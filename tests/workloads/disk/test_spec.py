@@ -3,6 +3,7 @@
 import pytest
 
 from stressor.model import ParamValue, Verdict
+from stressor.workloads.disk import fio
 from stressor.workloads.disk import spec as disk_spec
 from stressor.workloads.registry import get_workload
 from tests.support.paths import FIXTURE_DIR
@@ -145,7 +146,7 @@ def test_disk_load_touches_storage() -> None:
 
 
 def test_a_normal_end_passes() -> None:
-    result = disk_spec.parse_result(read_fixture("normal"), 0, 2.0, "w-1")
+    result = fio.parse_result(read_fixture("normal"), 0, 2.0, "w-1")
     assert (result.node, result.verdict) == ("w-1", Verdict.PASS)
     assert result.problems == ("no p99: only 100 fdatasyncs (minimum 500)",)
     assert result.metrics == {
@@ -163,7 +164,7 @@ def test_a_normal_end_passes() -> None:
 
 def test_a_p99_needs_many_samples() -> None:
     text = read_fixture("normal").replace('"N" : 100,', '"N" : 500,')
-    result = disk_spec.parse_result(text, 0, 2.0, "w-1")
+    result = fio.parse_result(text, 0, 2.0, "w-1")
     assert result.metrics["fdatasync_p99_s"] == pytest.approx(0.006979584)
     assert result.problems == ()
 
@@ -171,7 +172,7 @@ def test_a_p99_needs_many_samples() -> None:
 def test_read_profile_reports_read_latency() -> None:
     text = read_fixture("randread")
     assert not text.startswith("{"), "fio prints text before its JSON"
-    result = disk_spec.parse_result(text, 0, 3.0, "w-1")
+    result = fio.parse_result(text, 0, 3.0, "w-1")
     assert result.verdict is Verdict.PASS
     assert result.problems == ("no p99: only 300 reads (minimum 500)",)
     assert result.metrics == {
@@ -188,7 +189,7 @@ def test_read_profile_reports_read_latency() -> None:
 
 
 def test_direct_write_profile_reports_write_latency() -> None:
-    result = disk_spec.parse_result(read_fixture("randwrite"), 0, 2.0, "w-1")
+    result = fio.parse_result(read_fixture("randwrite"), 0, 2.0, "w-1")
     assert result.verdict is Verdict.PASS
     assert result.metrics["write_count"] == 101
     assert result.metrics["write_max_s"] == pytest.approx(0.0287735)
@@ -196,13 +197,13 @@ def test_direct_write_profile_reports_write_latency() -> None:
 
 
 def test_run_terminated_during_layout_is_unknown() -> None:
-    result = disk_spec.parse_result(read_fixture("sigterm_layout"), 128, 1.0, "w-1")
+    result = fio.parse_result(read_fixture("sigterm_layout"), 128, 1.0, "w-1")
     assert result.verdict is Verdict.UNKNOWN
     assert "no read finished" in result.problems
 
 
 def test_reads_of_files_that_could_not_be_written_fail() -> None:
-    result = disk_spec.parse_result(read_fixture("error_layout"), 1, 1.0, "w-1")
+    result = fio.parse_result(read_fixture("error_layout"), 1, 1.0, "w-1")
     assert result.verdict is Verdict.FAIL
     assert result.problems[1].endswith("lower `size` (fio reported error 27)")
 
@@ -210,66 +211,66 @@ def test_reads_of_files_that_could_not_be_written_fail() -> None:
 def test_terminated_run_is_unknown_and_keeps_metrics() -> None:
     text = read_fixture("sigterm")
     assert not text.startswith("{")
-    result = disk_spec.parse_result(text, 128, 10.0, "w-1")
+    result = fio.parse_result(text, 128, 10.0, "w-1")
     assert result.verdict is Verdict.UNKNOWN
     assert result.problems[:2] == ("exit code 128: terminated by a signal", "ended early: ran 1.2 s of 10.0 s")
     assert result.metrics["fdatasync_count"] > 0
 
 
 def test_exit_128_is_never_a_pass_even_at_full_length() -> None:
-    assert disk_spec.parse_result(read_fixture("sigterm"), 128, 1.0, "w-1").verdict is Verdict.UNKNOWN
+    assert fio.parse_result(read_fixture("sigterm"), 128, 1.0, "w-1").verdict is Verdict.UNKNOWN
 
 
 def test_a_killed_run_is_unknown() -> None:
-    result = disk_spec.parse_result(read_fixture("sigkill"), 137, 5.0, "w-1")
+    result = fio.parse_result(read_fixture("sigkill"), 137, 5.0, "w-1")
     assert (result.verdict, result.metrics) == (Verdict.UNKNOWN, {})
     assert result.problems[0] == "exit code 137: killed (SIGKILL)"
 
 
 def test_a_full_disk_fails() -> None:
-    result = disk_spec.parse_result(read_fixture("enospc"), 1, 2.0, "w-1")
+    result = fio.parse_result(read_fixture("enospc"), 1, 2.0, "w-1")
     assert result.verdict is Verdict.FAIL
     assert result.problems[1].startswith("the storage is full")
     assert result.problems[2].endswith("error=No space left on device")
 
 
 def test_error_in_json_fails_despite_exit_zero() -> None:
-    assert disk_spec.parse_result(read_fixture("enospc"), 0, 0.0, "w-1").verdict is Verdict.FAIL
+    assert fio.parse_result(read_fixture("enospc"), 0, 0.0, "w-1").verdict is Verdict.FAIL
 
 
 def test_an_early_end_with_exit_zero_is_unknown() -> None:
-    result = disk_spec.parse_result(read_fixture("short"), 0, 2.0, "w-1")
+    result = fio.parse_result(read_fixture("short"), 0, 2.0, "w-1")
     assert result.verdict is Verdict.UNKNOWN
     assert "ended early: ran 0.0 s of 2.0 s" in result.problems
 
 
 def test_of_several_documents_the_last_counts() -> None:
-    result = disk_spec.parse_result(read_fixture("usr1"), 0, 3.0, "w-1")
+    result = fio.parse_result(read_fixture("usr1"), 0, 3.0, "w-1")
     assert result.verdict is Verdict.PASS
     assert result.metrics["runtime_s"] == 3.001
 
 
 def test_invalid_directory_is_unknown() -> None:
-    result = disk_spec.parse_result(read_fixture("baddir"), 1, 2.0, "w-1")
+    result = fio.parse_result(read_fixture("baddir"), 1, 2.0, "w-1")
     assert result.verdict is Verdict.UNKNOWN
     assert result.problems[0] == "exit code 1: fio reported an error"
 
 
 def test_truncated_json_is_unknown() -> None:
     text = read_fixture("normal")
-    result = disk_spec.parse_result(text[: len(text) // 2], 0, 2.0, "w-1")
+    result = fio.parse_result(text[: len(text) // 2], 0, 2.0, "w-1")
     assert (result.verdict, result.metrics) == (Verdict.UNKNOWN, {})
 
 
 def test_an_unknown_exit_code_is_unknown() -> None:
-    result = disk_spec.parse_result(read_fixture("normal"), None, 2.0, "w-1")
+    result = fio.parse_result(read_fixture("normal"), None, 2.0, "w-1")
     assert result.verdict is Verdict.UNKNOWN
     assert result.problems[0] == "the exit code is not known"
 
 
 def test_a_run_without_any_sync_is_unknown() -> None:
     text = read_fixture("normal").replace('"N" : 100,', '"N" : 0,')
-    result = disk_spec.parse_result(text, 0, 2.0, "w-1")
+    result = fio.parse_result(text, 0, 2.0, "w-1")
     assert result.verdict is Verdict.UNKNOWN
     assert "no fdatasync finished" in result.problems
     assert "fdatasync_mean_s" not in result.metrics
