@@ -1,0 +1,1 @@
+"""Settings, and the YAML loader and value parsers that inventories and phase files share."""

@@ -106,8 +106,7 @@ RECOVER_MAX_S = 3600.0
 
 def parse_recover_budget(value: object) -> float | None:
     """Parse the time limit for automatic recovery into seconds, or None for `off`. Raises ValueError."""
-    # YAML 1.1 reads `off` as false.
-    if value is False or value == "off":
+    if _is_off(value):
         return None
     if not isinstance(value, dict) or set(value) != {"auto"}:
         raise ValueError("must be `off`, or `{auto: 10m}` with a time limit")
@@ -130,10 +129,6 @@ DEADLINE_LIMIT_S = 24 * 3600.0
 Name = Annotated[str, StringConstraints(pattern=r"^[a-z0-9]([-a-z0-9]{0,38}[a-z0-9])?$")]
 Duration = Annotated[float, BeforeValidator(parse_duration)]
 Params = dict[str, ParamValue]
-
-
-def _default_steps() -> list[Params]:
-    return [{}]
 
 
 class StrictModel(BaseModel):
@@ -188,7 +183,7 @@ class PhaseEntry(StrictModel):
     warm_up: Duration = 0.0
     cool_down: Duration = 0.0
     params: Params = Field(default_factory=dict)
-    steps: list[Params] = Field(default_factory=_default_steps, min_length=1)
+    steps: list[Params] = Field(default=[{}], min_length=1)
     gates: list[GateEntry] = Field(default_factory=list)
     needs: list[str] = Field(default_factory=list)
     stands_on: list[str] = Field(default_factory=list)

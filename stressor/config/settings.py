@@ -325,7 +325,8 @@ class ResolvedSettings:
 
     @property
     def log_file(self) -> Path | None:
-        return _to_path(self.get_effective("log_file").value)
+        path = self.get_effective("log_file").value
+        return None if path is None else Path(str(path))
 
     @property
     def log_level(self) -> LogLevel:
@@ -335,14 +336,12 @@ class ResolvedSettings:
     @property
     def notes(self) -> tuple[str, ...]:
         """Warnings, and the values that come from files, which may be far above the working directory."""
-        return (
-            *self.warnings,
-            *(
-                f"{setting.key.name} {setting.key.format_value(setting.effective.value)} (from {setting.effective.origin})"
-                for setting in self.settings
-                if setting.key.name in _ANNOUNCED_KEYS and setting.effective.origin.line
-            ),
+        announced = (
+            f"{key.name} {key.format_value(effective.value)} (from {effective.origin})"
+            for key in SETTING_KEYS
+            if key.name in _ANNOUNCED_KEYS and (effective := self.get_effective(key.name)).origin.line
         )
+        return (*self.warnings, *announced)
 
 
 @dataclass(frozen=True, slots=True)
@@ -404,8 +403,16 @@ def resolve_settings(
     """
     files = locate_config_files(env, cwd or _get_cwd(), system)
     errors: list[str] = []
-    layers = [_read_flag_layer(flags, errors), _read_environment_layer(env, errors)]
-    layers += _read_file_layers(files, env, errors)
+    options = [(key, flags.get(key.name), SettingOrigin(ConfigLayer.FLAG, key.flag)) for key in SETTING_KEYS]
+    variables = [
+        (key, env.get(key.variable), SettingOrigin(ConfigLayer.ENVIRONMENT, f"${key.variable}")) for key in SETTING_KEYS
+    ]
+    layers = [_parse_layer(options, errors), _parse_layer(variables, errors)]
+    for file in files:
+        try:
+            layers.append(read_config_file(file, env))
+        except ConfigError as error:
+            errors += error.problems
     if errors:
         raise ConfigError(tuple(errors))
     warnings = tuple(line for file in files if (line := check_group_writable(file)) is not None)
@@ -421,41 +428,14 @@ def _get_cwd() -> Path | None:
         return None
 
 
-def _read_file_layers(
-    files: tuple[ConfigFile, ...], env: Mapping[str, str], errors: list[str]
-) -> list[dict[str, SourcedValue]]:
-    layers: list[dict[str, SourcedValue]] = []
-    for file in files:
+def _parse_layer(entries: list[tuple[SettingKey, object, SettingOrigin]], errors: list[str]) -> dict[str, SourcedValue]:
+    layer = {}
+    for key, value, origin in entries:
         try:
-            layers.append(read_config_file(file, env))
-        except ConfigError as error:
-            errors += error.problems
-    return layers
-
-
-def _read_flag_layer(flags: Mapping[str, object], errors: list[str]) -> dict[str, SourcedValue]:
-    origins = {key: SettingOrigin(ConfigLayer.FLAG, key.flag) for key in SETTING_KEYS}
-    return _parse_layer(origins, {key: flags.get(key.name) for key in SETTING_KEYS}, errors)
-
-
-def _read_environment_layer(env: Mapping[str, str], errors: list[str]) -> dict[str, SourcedValue]:
-    origins = {key: SettingOrigin(ConfigLayer.ENVIRONMENT, f"${key.variable}") for key in SETTING_KEYS}
-    return _parse_layer(origins, {key: env.get(key.variable) for key in SETTING_KEYS}, errors)
-
-
-def _parse_layer(
-    origins: Mapping[SettingKey, SettingOrigin], values: Mapping[SettingKey, object], errors: list[str]
-) -> dict[str, SourcedValue]:
-    layer: dict[str, SourcedValue] = {}
-    for key, value in values.items():
-        if value in (None, ""):
-            continue
-        try:
-            parsed: SettingValue = parse_flag(key, value)
+            if value not in (None, ""):
+                layer[key.name] = SourcedValue(parse_flag(key, value), origin)
         except ValueError as error:
-            errors.append(f"{origins[key]}: {error}")
-            continue
-        layer[key.name] = SourcedValue(parsed, origins[key])
+            errors.append(f"{origin}: {error}")
     return layer
 
 
@@ -471,7 +451,3 @@ def _find_state_origin(env: Mapping[str, str]) -> SettingOrigin:
     if env.get("XDG_STATE_HOME", "").startswith("/"):
         return SettingOrigin(ConfigLayer.ENVIRONMENT, "$XDG_STATE_HOME")
     return SettingOrigin(ConfigLayer.DEFAULT)
-
-
-def _to_path(value: SettingValue | None) -> Path | None:
-    return None if value is None else Path(str(value))

@@ -81,12 +81,8 @@ def raise_if_errors(path: str, errors: Iterable[FileError]) -> None:
     """Raise ConfigError with the distinct errors, sorted by line, those of other files last."""
     unique = sorted(set(errors), key=lambda error: (error.path, error.line, error.message))
     if unique:
-        lines = (f"{error.path or path}{_format_line_suffix(error.line)}: {error.message}" for error in unique)
+        lines = (f"{error.path or path}{f':{error.line}' if error.line else ''}: {error.message}" for error in unique)
         raise ConfigError(tuple(lines))
-
-
-def _format_line_suffix(line: int) -> str:
-    return f":{line}" if line else ""
 
 
 def did_you_mean(word: str, candidates: Iterable[str]) -> str:

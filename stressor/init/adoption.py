@@ -1,5 +1,8 @@
-"""Ansible inventories. Groups are recognised by the names that common playbooks use. Variables that are not imported
-are reported by name only, because a value may be a password."""
+"""Import the hosts of another tool's Ansible inventory.
+
+Groups are recognised by the names that common playbooks use. Variables that are not imported are reported by name only,
+because a value may be a password.
+"""
 
 import ipaddress
 import os
@@ -77,8 +80,7 @@ def import_ansible_inventory(path: Path, groups: InventoryGroups, overrides: Gro
     entries = {name: importer.import_host(name, roles) for name in groups.host_lines}
     jumps = JumpConverter(groups, entries, importer.make_absolute)
     hosts = jumps.convert()
-    global_vars = groups.groups["all"].vars if "all" in groups.groups else {}
-    cluster = dict(importer.parse_values("the cluster", global_vars, CLUSTER_VARIABLES))
+    cluster = dict(importer.parse_values("the cluster", groups.global_vars, CLUSTER_VARIABLES))
     notes = (
         *_describe_group_mapping(path, roles, importer.find_etcd_groups()),
         *jumps.notes,

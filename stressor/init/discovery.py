@@ -12,18 +12,10 @@ from urllib.parse import urlsplit
 from stressor.common import userfile
 from stressor.config.values import parse_cluster_uid
 from stressor.errors import ConfigError, KubeError
-from stressor.etcd.model import Distro
 from stressor.init.adoption import GroupOverrides, import_ansible_inventory
+from stressor.init.distros import API_PORT
 from stressor.init.hosts import HostEntry, describe_ambiguous_users, parse_hosts
-from stressor.init.matching import (
-    API_PORT,
-    DISTROS_BY_NAME,
-    DraftHost,
-    KnownHostsFile,
-    detect_distro_from_versions,
-    detect_node_os,
-    parse_as_variables,
-)
+from stressor.init.matching import DraftHost, KnownHostsFile, parse_as_variables
 from stressor.inventory.loader import AnsibleRunner, read_foreign_groups
 from stressor.kube.kubeconfig import Kubeconfig, build_login, load_kubeconfig
 from stressor.kube.model import Kube, KubeLogin, NodeFacts
@@ -162,25 +154,6 @@ def resolve_cluster_uid(source: HostSource, api: ApiDiscovery) -> tuple[str | No
     return uid, "" if uid else api.problem
 
 
-def detect_distro(
-    distro_option: str | None, nodes: Sequence[NodeFacts] | None, *, is_kubespray: bool = False
-) -> tuple[Distro | None, str]:
-    """Return the distribution, or None, and the evidence."""
-    if distro_option is not None:
-        return DISTROS_BY_NAME[distro_option], "--distro"
-    if by_os := detect_node_os(nodes or ()):
-        return by_os
-    distro = detect_distro_from_versions(node.kubelet_version for node in nodes or ())
-    if is_kubespray and (not nodes or distro is Distro.KUBEADM):
-        return DISTROS_BY_NAME["kubespray"], "the inventory has kubespray's groups"
-    if not nodes:
-        return None, "the distribution is unknown because no nodes were read"
-    versions = ", ".join(sorted({node.kubelet_version or "unknown" for node in nodes}))
-    if distro is None:
-        return None, f"the kubelet versions ({versions}) do not identify a distribution"
-    return distro, f"kubelet {versions}"
-
-
 def read_known_hosts_files(env: Mapping[str, str]) -> Iterator[KnownHostsFile]:
     """Yield the user's and the system's known_hosts files, if readable."""
     home = env.get("HOME")
@@ -219,9 +192,7 @@ def _load_selected_kubeconfig(options: InitOptions, source: HostSource, env: Map
     source_context = None if options.kubeconfig else source.cluster.get("stressor_context")
     context = options.context or (None if source_context is None else str(source_context))
     kubeconfig = load_kubeconfig(path, env, context=context)
-    parse_as_variables(
-        (f"{kubeconfig.context.defined_at}: context", "stressor_context", name) for name in (kubeconfig.context.name,)
-    )
+    parse_as_variables([(f"{kubeconfig.context.defined_at}: context", "stressor_context", kubeconfig.context.name)])
     return kubeconfig
 
 

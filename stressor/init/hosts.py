@@ -1,6 +1,4 @@
-"""Read hosts for `stressor init` from a host list or from another tool's Ansible inventory.
-
-A host list has one host per line:
+"""Parse the host list of `stressor init --hosts`, which has one host per line:
 
     cp1  192.0.2.11                          # a name and an address, then user and port
     cp2  192.0.2.12  ops  2222
@@ -16,7 +14,7 @@ import re
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 
-from stressor.config.values import HOST_VARIABLES, UNSUPPORTED_VARIABLES
+from stressor.config.values import HOST_VARIABLES, UNSUPPORTED_VARIABLES, MultipleValueErrors
 from stressor.config.yaml_loader import FileError, did_you_mean, raise_if_errors
 from stressor.inventory.outline import MAX_HOSTS
 from stressor.inventory.parse import describe_unsafe_name, has_port, is_range
@@ -90,7 +88,7 @@ def parse_hosts(display_path: str, text: str) -> tuple[HostEntry, ...]:
             tokens = tuple(_split_tokens(line))
             if tokens:
                 entries.append((number, _parse_host_line(tokens, f"{display_path}:{number}")))
-        except _LineError as line_error:
+        except MultipleValueErrors as line_error:
             errors += (FileError(number, message) for message in line_error.messages)
     errors += _find_duplicates(entries)
     if not entries and not errors:
@@ -111,14 +109,6 @@ def describe_ambiguous_users(hosts: Iterable[HostEntry]) -> tuple[str, ...]:
     )
 
 
-class _LineError(Exception):
-    """The errors in one line."""
-
-    def __init__(self, *messages: str) -> None:
-        super().__init__(*messages)
-        self.messages = messages
-
-
 def _split_tokens(line: str) -> Iterator[str]:
     """Yield tokens up to a `#` that starts a token. Quotes group spaces and are preserved."""
     position = 0
@@ -127,7 +117,7 @@ def _split_tokens(line: str) -> Iterator[str]:
             return
         match = _TOKEN.match(line, position)
         if match is None:
-            raise _LineError("a quote is not closed")
+            raise MultipleValueErrors(["a quote is not closed"])
         yield match[0]
         position = match.end()
 
@@ -139,7 +129,7 @@ def _strip_quotes(token: str) -> str:
 def _parse_host_line(tokens: tuple[str, ...], origin: str) -> HostEntry:
     positional = [_strip_quotes(token) for token in tokens if "=" not in token]
     if tokens and "=" in tokens[0]:
-        raise _LineError(f"begins with `{tokens[0]}`: write `name address` first")
+        raise MultipleValueErrors([f"begins with `{tokens[0]}`: write `name address` first"])
     errors: list[str] = []
     name, endpoint, rest = _parse_name_and_endpoint(positional, errors)
     variables = _parse_variables([token for token in tokens if "=" in token], errors)
@@ -151,7 +141,7 @@ def _parse_host_line(tokens: tuple[str, ...], origin: str) -> HostEntry:
         elif value is not None:
             variables |= _parse_variable(key, value, errors)
     if errors:
-        raise _LineError(*errors)
+        raise MultipleValueErrors(errors)
     assert isinstance(roles, frozenset)
     has_etcd = Role.ETCD in roles
     ambiguous_user = (user or "") if name == endpoint.address and endpoint.user is None else ""
@@ -170,10 +160,10 @@ def _parse_name_and_endpoint(tokens: list[str], errors: list[str]) -> tuple[str,
     if leading_endpoint is not None:
         return name, leading_endpoint, tokens[1:]
     if len(tokens) == 1:
-        raise _LineError(*errors, f"`{tokens[0]}` needs an IP address, because abort must work without DNS")
+        raise MultipleValueErrors([*errors, f"`{tokens[0]}` needs an IP address, because abort must work without DNS"])
     endpoint = _parse_endpoint(tokens[1])
     if endpoint is None:
-        raise _LineError(*errors, f"`{tokens[1]}` is not an IP address: abort must work without DNS")
+        raise MultipleValueErrors([*errors, f"`{tokens[1]}` is not an IP address: abort must work without DNS"])
     return tokens[0], endpoint, tokens[2:]
 
 
@@ -212,8 +202,8 @@ def _parse_variables(tokens: list[str], errors: list[str]) -> dict[str, object]:
         if key in variables:
             errors.append(f"`{key}` is given twice")
         else:
-            variables |= _parse_roles(_strip_quotes(value), errors) if key == _GROUP_KEY else {}
-            variables |= _parse_variable(key, _strip_quotes(value), errors) if key != _GROUP_KEY else {}
+            text = _strip_quotes(value)
+            variables |= _parse_roles(text, errors) if key == _GROUP_KEY else _parse_variable(key, text, errors)
     return variables
 
 

@@ -23,6 +23,7 @@ _FORWARD_TARGETS = ("%h:%p", "[%h]:%p")
 _NETCATS = ("nc", "ncat", "netcat")
 _OPTION = re.compile(r"\s*(\w+)\s*=?\s*(.*)", re.DOTALL)
 _DESTINATION = re.compile(r"(?:ssh://)?(?:(\S+)@)?(?:\[([^\]]+)\]|([^:@\s]+))(?::(\d+))?")
+"""Unlike in `stressor_jumps`, the user name may contain `@`."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,4 +1,4 @@
-"""Match the hosts given to `stressor init` with the cluster's nodes, host keys and distribution. No I/O.
+"""Match the hosts given to `stressor init` with the cluster's nodes and known host keys, and name the cluster. No I/O.
 
 A host matches a node by name or address. A mismatch is an error if the draft would be wrong, and a note if it would
 only be incomplete. No host is dropped silently.
@@ -8,9 +8,7 @@ import os
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from types import MappingProxyType
 
-from stressor.common.metrics_url import DEFAULT_URL
 from stressor.config.values import CLUSTER_VARIABLES
 from stressor.errors import ConfigError
 from stressor.etcd.model import Distro
@@ -36,6 +34,10 @@ class DraftHost:
     apiserver: bool = False
     variables: Mapping[str, object] = field(default_factory=dict)
     notes: tuple[str, ...] = ()
+
+    @property
+    def port(self) -> int:
+        return int(str(self.variables.get("ansible_port", 22)))
 
 
 @dataclass(frozen=True, slots=True)
@@ -249,13 +251,11 @@ def add_known_host_key(host: DraftHost, files: Sequence[KnownHostsFile]) -> Draf
     """
     if is_trusted(host):
         return host
-    port = host.variables.get("ansible_port", 22)
-    assert isinstance(port, int)
     for file in files:
-        if _list_valid_fingerprints(parse_known_hosts(file.text, host.address, port)):
+        if _list_valid_fingerprints(parse_known_hosts(file.text, host.address, host.port)):
             return _add_variables(host, {"stressor_known_hosts": file.path})
     for file in files:
-        fingerprints = _list_valid_fingerprints(parse_known_hosts(file.text, host.name, port))
+        fingerprints = _list_valid_fingerprints(parse_known_hosts(file.text, host.name, host.port))
         if fingerprints:
             note = f"Host key copied from {file.path}, entry {host.name}."
             pinned = _add_variables(host, {"stressor_host_key": " ".join(fingerprints)})
@@ -275,10 +275,8 @@ def describe_authorities(hosts: Sequence[DraftHost], files: Sequence[KnownHostsF
 
 
 def _has_authority(host: DraftHost, file: KnownHostsFile) -> bool:
-    port = host.variables.get("ansible_port", 22)
-    assert isinstance(port, int)
     names = (host.address, host.name)
-    return any(parse_known_hosts(file.text, name, port).has_authority for name in names)
+    return any(parse_known_hosts(file.text, name, host.port).has_authority for name in names)
 
 
 def is_trusted(host: DraftHost) -> bool:
@@ -345,95 +343,3 @@ def derive_cluster_name(kubeconfig_name: str | None, uid: str | None) -> tuple[s
 def make_path_absolute(path: str) -> str:
     """Make `path` absolute. A leading `~` is expanded later, for the user who reads the file."""
     return path if path.startswith("~") else os.path.abspath(path)
-
-
-# Default etcd locations by distribution. These are guesses, which preflight verifies.
-#
-# Sources: kubeadm's etcd manifest (listen-metrics-urls, data-dir); RKE2 and k3s (pkg/etcd: metrics on loopback, 5 s
-# election timeout); kubespray's etcd_defaults role; OpenShift's cluster-etcd-operator; the Talos documentation. etcd's
-# default election timeout is 1 s.
-
-API_PORT = 6443
-"""The default kube-apiserver port of kubeadm, RKE2 and k3s."""
-
-_OPENSHIFT_IMAGES = ("Red Hat Enterprise Linux CoreOS", "CentOS Stream CoreOS")
-_OPENSHIFT_LABEL = "node.openshift.io/os_id"
-_UPSTREAM_VERSION = re.compile(r"v\d+\.\d+\.\d+")
-_RANCHER_VERSION = re.compile(r"v\d+\.\d+\.\d+\+(rke2r|k3s)\d+")
-
-
-@dataclass(frozen=True, slots=True)
-class EtcdDefaults:
-    """A distribution's default etcd settings.
-
-    `name` is the value of `--distro`. `caveat` says why the metrics URL does not work by default.
-    """
-
-    name: str
-    etcd_metrics_url: str
-    etcd_data_dir: str
-    election_timeout_s: float
-    caveat: str = ""
-
-
-ETCD_DEFAULTS: Mapping[Distro, EtcdDefaults] = MappingProxyType(
-    {
-        Distro.KUBEADM: EtcdDefaults("kubeadm", DEFAULT_URL, "/var/lib/etcd", 1.0),
-        Distro.RKE2: EtcdDefaults("rke2", DEFAULT_URL, "/var/lib/rancher/rke2/server/db/etcd", 5.0),
-        Distro.K3S: EtcdDefaults("k3s", DEFAULT_URL, "/var/lib/rancher/k3s/server/db/etcd", 5.0),
-        Distro.SYSTEMD: EtcdDefaults(
-            "kubespray",
-            DEFAULT_URL,
-            "/var/lib/etcd",
-            5.0,
-            "kubespray's etcd has no metrics port by default: set etcd_metrics_port: 2381 in "
-            "kubespray and apply it, which restarts etcd",
-        ),
-        Distro.OPENSHIFT: EtcdDefaults(
-            "openshift",
-            "https://127.0.0.1:9978/metrics",
-            "/var/lib/etcd",
-            1.0,
-            "OpenShift serves etcd's metrics only over TLS, which the gates cannot read: "
-            "`run` will be refused; `diagnose` does not need them",
-        ),
-        Distro.TALOS: EtcdDefaults(
-            "talos",
-            DEFAULT_URL,
-            "/var/lib/etcd",
-            1.0,
-            "Talos has no SSH: no command that logs in to a host works, including `run`",
-        ),
-    }
-)
-DISTROS_BY_NAME: Mapping[str, Distro] = MappingProxyType(
-    {layout.name: distro for distro, layout in ETCD_DEFAULTS.items()}
-)
-
-
-def detect_node_os(nodes: Iterable[NodeFacts]) -> tuple[Distro, str] | None:
-    """Return OpenShift or Talos with the evidence; their kubelet versions look like kubeadm's.
-
-    One node is enough: OpenShift's workers may run RHEL.
-    """
-    for node in nodes:
-        if node.os_image.startswith("Talos"):
-            return Distro.TALOS, f"node {node.name} runs {node.os_image}"
-        if node.os_image.startswith(_OPENSHIFT_IMAGES):
-            return Distro.OPENSHIFT, f"node {node.name} runs {node.os_image}"
-        if _OPENSHIFT_LABEL in node.labels:
-            return Distro.OPENSHIFT, f"node {node.name} has the label {_OPENSHIFT_LABEL}"
-    return None
-
-
-def detect_distro_from_versions(kubelet_versions: Iterable[str]) -> Distro | None:
-    """Detect RKE2 or k3s by version suffix, and kubeadm by its absence. None if mixed, missing or unknown."""
-    distros = {_classify_version(version) for version in kubelet_versions}
-    return distros.pop() if len(distros) == 1 else None
-
-
-def _classify_version(version: str) -> Distro | None:
-    if _UPSTREAM_VERSION.fullmatch(version):
-        return Distro.KUBEADM
-    match = _RANCHER_VERSION.fullmatch(version)
-    return {"rke2r": Distro.RKE2, "k3s": Distro.K3S}[match[1]] if match else None

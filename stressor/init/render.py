@@ -5,7 +5,7 @@ Guesses are marked as such, and examples are commented out. Bystanders are never
 
 import re
 import textwrap
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from ipaddress import ip_address
 from pathlib import Path
@@ -16,13 +16,12 @@ from stressor.common.metrics_url import DEFAULT_URL
 from stressor.config.settings import ELECTION_TIMEOUT_S, PROJECT_FILE
 from stressor.config.yaml_loader import parse_yaml
 from stressor.etcd.model import Distro
-from stressor.init.matching import API_PORT, ETCD_DEFAULTS, DraftHost, is_trusted
+from stressor.init.distros import API_PORT, ETCD_DEFAULTS
+from stressor.init.matching import DraftHost, is_trusted
 from stressor.inventory.parse import read_groups
 from stressor.inventory.routes import ALL_HOST_VARIABLES
 from stressor.inventory.schema import build_inventory
 from stressor.model import Inventory, Role
-
-# YAML lines.
 
 _PLAIN_SCALAR = re.compile(r"[A-Za-z0-9_/~][A-Za-z0-9_/~.+@-]*")
 _COMMENT_WIDTH = 96
@@ -38,7 +37,8 @@ def format_yaml_value(value: object) -> str:
         case str():
             return _quote_if_needed(value)
         case Mapping():
-            return f"{{{', '.join(f'{format_yaml_value(key)}: {format_yaml_value(item)}' for key, item in value.items())}}}"
+            pairs = (f"{format_yaml_value(key)}: {format_yaml_value(item)}" for key, item in value.items())
+            return f"{{{', '.join(pairs)}}}"
         case Sequence():
             return f"[{', '.join(map(format_yaml_value, value))}]"
         case _:
@@ -173,7 +173,7 @@ def render_inventory(draft: InventoryDraft) -> str:
         *_render_host_examples(),
         "control_plane:",
         *_render_group_etcd_guesses(draft),
-        *_render_hosts(draft, Role.CONTROL_PLANE, _make_host_renderer(draft)),
+        *_render_hosts(draft, Role.CONTROL_PLANE),
         "",
         *_render_etcd_group(draft),
         "workers:",
@@ -205,16 +205,14 @@ def _render_cluster_vars(draft: InventoryDraft) -> Iterator[str]:
     else:
         yield from render_comment("The load image. The nodes must be able to pull it.", 4)
         yield render_example(4, "stressor_load_image: registry.example/stressor-load:1")
-    if "disposable" in draft.cluster_variables:
-        yield from render_comment("Allows load on storage that is known to be shared with an etcd.", 4)
-        yield from render_entry(4, "disposable", draft.cluster_variables["disposable"])
-    if "protected" in draft.cluster_variables:
-        yield from render_comment("Refuses every command that would change this cluster.", 4)
-        yield from render_entry(4, "protected", draft.cluster_variables["protected"])
-    if "stressor_recover_unattended" in draft.cluster_variables:
-        yield from render_comment("Allows a run to recover etcd quorum unattended.", 4)
-        is_allowed = draft.cluster_variables["stressor_recover_unattended"]
-        yield from render_entry(4, "stressor_recover_unattended", is_allowed)
+    for name, description in (
+        ("disposable", "Allows load on storage that is known to be shared with an etcd."),
+        ("protected", "Refuses every command that would change this cluster."),
+        ("stressor_recover_unattended", "Allows a run to recover etcd quorum unattended."),
+    ):
+        if name in draft.cluster_variables:
+            yield from render_comment(description, 4)
+            yield from render_entry(4, name, draft.cluster_variables[name])
 
 
 def _render_api_vars(draft: InventoryDraft) -> Iterator[str]:
@@ -338,7 +336,7 @@ def _render_etcd_group(draft: InventoryDraft) -> Iterator[str]:
         return
     yield from render_comment("Members of this cluster's etcd. Hosts that are not nodes carry no load.")
     yield "etcd:"
-    yield from _render_hosts(draft, Role.ETCD, _make_host_renderer(draft))
+    yield from _render_hosts(draft, Role.ETCD)
     yield from (f"    {format_yaml_value(h.name)}: {{}}" for h in draft.filter_by_role(Role.CONTROL_PLANE) if h.etcd)
     yield ""
 
@@ -346,15 +344,7 @@ def _render_etcd_group(draft: InventoryDraft) -> Iterator[str]:
 def _render_workers(draft: InventoryDraft) -> Iterator[str]:
     yield from render_comment("Where disk phases may write, on the host:", 2)
     yield render_example(2, "vars: {scratch_dir: /var/lib/stressor-scratch}")
-    render_host = _make_host_renderer(draft)
-
-    def render_worker(host: DraftHost) -> Iterator[str]:
-        if Role.CONTROL_PLANE in host.roles:
-            yield f"    {format_yaml_value(host.name)}: {{}}"
-        else:
-            yield from render_host(host)
-
-    yield from _render_hosts(draft, Role.WORKER, render_worker)
+    yield from _render_hosts(draft, Role.WORKER)
 
 
 def _render_bystanders(draft: InventoryDraft) -> Iterator[str]:
@@ -365,7 +355,7 @@ def _render_bystanders(draft: InventoryDraft) -> Iterator[str]:
         "directory that it finds on a host without them."
     )
     yield "bystanders:"
-    yield from _render_hosts(draft, Role.BYSTANDER, _make_host_renderer(draft))
+    yield from _render_hosts(draft, Role.BYSTANDER)
     if draft.needs_bystander_answer:
         yield from render_comment("Empty until you answer the question above.", 4)
         yield from render_comment("This example is an RKE2 server, such as one of Rancher's.", 4)
@@ -374,40 +364,37 @@ def _render_bystanders(draft: InventoryDraft) -> Iterator[str]:
         yield render_example(4, f"mgmt1: {{ansible_host: 198.51.100.11, {variables}}}")
 
 
-def _render_hosts(
-    draft: InventoryDraft, role: Role, render_host: Callable[[DraftHost], Iterator[str]]
-) -> Iterator[str]:
+def _render_hosts(draft: InventoryDraft, role: Role) -> Iterator[str]:
     yield "  hosts:"
+    common = _find_common_variables(draft)
     for host in draft.filter_by_role(role):
-        yield from render_host(host)
+        if role is Role.WORKER and Role.CONTROL_PLANE in host.roles:
+            yield f"    {format_yaml_value(host.name)}: {{}}"
+        else:
+            yield from _render_host(draft, host, common)
     for host in draft.unlisted:
         primary_role = Role.CONTROL_PLANE if Role.CONTROL_PLANE in host.roles else Role.WORKER
         if primary_role is role:
             yield from render_comment(f"Not listed: node {host.name}, {host.address or 'no address'}.", 4)
 
 
-def _make_host_renderer(draft: InventoryDraft) -> Callable[[DraftHost], Iterator[str]]:
-    """Return a function that renders a host with its host-specific variables."""
-    common = _find_common_variables(draft)
-
-    def render_host(host: DraftHost) -> Iterator[str]:
-        for note in host.notes:
-            yield from render_comment(note, 4)
-        yield f"    {format_yaml_value(host.name)}:"
-        yield from render_entry(6, "ansible_host", host.address)
-        for name in ALL_HOST_VARIABLES:
-            if name in host.variables and name not in common:
-                yield from render_entry(6, name, host.variables[name])
-        yield from _render_host_guesses(draft, host)
-        if host in draft.unwatched_bystanders:
-            yield from render_comment("Preflight fails until one of these is set:", 6)
-            yield render_example(6, f"etcd_metrics_url: {DEFAULT_URL}")
-            yield render_example(6, 'stressor_etcd_none: "a worker node; its etcd is on other hosts"')
-        if not is_trusted(host):
-            yield from render_comment("No trusted host key yet: read the fingerprint at the host's console.", 6)
-            yield render_example(6, "stressor_host_key: SHA256:THE-FINGERPRINT-THAT-YOU-READ")
-
-    return render_host
+def _render_host(draft: InventoryDraft, host: DraftHost, common: Mapping[str, object]) -> Iterator[str]:
+    """Render a host with the variables that are not `common` to all hosts."""
+    for note in host.notes:
+        yield from render_comment(note, 4)
+    yield f"    {format_yaml_value(host.name)}:"
+    yield from render_entry(6, "ansible_host", host.address)
+    for name in ALL_HOST_VARIABLES:
+        if name in host.variables and name not in common:
+            yield from render_entry(6, name, host.variables[name])
+    yield from _render_host_guesses(draft, host)
+    if host in draft.unwatched_bystanders:
+        yield from render_comment("Preflight fails until one of these is set:", 6)
+        yield render_example(6, f"etcd_metrics_url: {DEFAULT_URL}")
+        yield render_example(6, 'stressor_etcd_none: "a worker node; its etcd is on other hosts"')
+    if not is_trusted(host):
+        yield from render_comment("No trusted host key yet: read the fingerprint at the host's console.", 6)
+        yield render_example(6, "stressor_host_key: SHA256:THE-FINGERPRINT-THAT-YOU-READ")
 
 
 def _render_host_guesses(draft: InventoryDraft, host: DraftHost) -> Iterator[str]:

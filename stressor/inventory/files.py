@@ -15,7 +15,7 @@ VARS_FOLDERS = ("group_vars", "host_vars")
 YAML_SUFFIXES = (".yaml", ".yml", ".json")
 OTHER_SUFFIXES = (".ini", ".cfg", ".toml")
 
-IGNORED_SUFFIXES = (*(".pyc", ".pyo", ".swp", ".bak", ".rpm", ".md", ".txt", ".rst", ".orig", ".cfg", ".retry"),)
+IGNORED_SUFFIXES = (".pyc", ".pyo", ".swp", ".bak", ".rpm", ".md", ".txt", ".rst", ".orig", ".cfg", ".retry")
 """Ansible's default for INVENTORY_IGNORE_EXTS."""
 
 
@@ -38,7 +38,7 @@ class InventoryFile:
 
 
 def read_inventory_files(path: Path, folders: tuple[Path, ...]) -> Iterator[InventoryFile]:
-    """The inventory at `path` and the variable files in `folders`. Raises ConfigError."""
+    """Yield the inventory at `path` and the variable files in `folders`. Raises ConfigError."""
     total_bytes = 0
     for count, (file, vars_folder) in enumerate(_list_entries(path, folders), start=1):
         if count > MAX_FILES:
@@ -94,7 +94,7 @@ def _may_hold_variables(path: Path) -> bool:
 
 
 def _walk_folder(folder: Path, skip: tuple[str, ...], ancestors: tuple[str, ...] = ()) -> Iterator[Path]:
-    """Files and folders that are not hidden. Follows symbolic links, as Ansible does."""
+    """Yield the files and folders that are not hidden. Follows symbolic links, as Ansible does."""
     real_path = os.path.realpath(folder)
     if real_path in ancestors or len(ancestors) > parse_limits.MAX_DEPTH:
         problem = f"links to a folder above it, or is more than {parse_limits.MAX_DEPTH} folders deep"

@@ -8,6 +8,7 @@ from pathlib import Path
 
 from stressor.config.values import INLINE_COMMENT
 from stressor.config.yaml_loader import FileError
+from stressor.inventory.ansible_features import is_unresolved
 from stressor.inventory.files import OTHER_SUFFIXES, YAML_SUFFIXES, read_regular_file
 from stressor.inventory.outline import Assignment, InventoryOutline
 from stressor.inventory.parse import InventoryGroups
@@ -16,7 +17,6 @@ from stressor.inventory.variables import (
     PROTECTED,
     describe_misspelling,
     is_other_ansible_name,
-    is_unresolved,
     means_protection,
     try_parse_bool,
 )
@@ -39,7 +39,7 @@ def find_inline_comments(outline: InventoryOutline) -> Iterator[FileError]:
 
 
 def find_misspellings(outline: InventoryOutline) -> Iterator[FileError]:
-    """Misspelled variables of this inventory's groups and hosts, with file and line."""
+    """Yield the misspelled variables of this inventory's groups and hosts, with file and line."""
     names = {"all", *outline.groups.groups, *outline.hosts}
     for item in outline.assignments:
         # Files of variables serve playbooks too, which have names such as `ansible_users`.
@@ -52,7 +52,7 @@ def find_misspellings(outline: InventoryOutline) -> Iterator[FileError]:
 
 def find_ignored_protection(path: Path, outline: InventoryOutline, groups: InventoryGroups) -> Iterator[FileError]:
     """Yield each attempt to set `protected`, if the inventory at `path` ends up unprotected."""
-    variable = groups.groups["all"].vars.get(PROTECTED) if "all" in groups.groups else None
+    variable = groups.global_vars.get(PROTECTED)
     effective = None if variable is None else try_parse_bool(variable.value)
     if effective:
         return

@@ -16,11 +16,11 @@ from pathlib import Path
 from stressor.config.values import CLUSTER_VARIABLES
 from stressor.config.yaml_loader import FileError, TaggedValue, raise_if_errors, read_yaml
 from stressor.errors import ConfigError
+from stressor.inventory.ansible_features import RESOLVED_VARIABLES, find_ansible_requirements, is_unresolved
 from stressor.inventory.lint import find_ignored_protection, find_inline_comments, find_misspellings
 from stressor.inventory.outline import InventoryOutline, outline_inventory
 from stressor.inventory.parse import InventoryGroup, InventoryGroups, InventoryVariable, read_groups
 from stressor.inventory.schema import build_inventory, find_unread_variables
-from stressor.inventory.variables import RESOLVED_VARIABLES, find_ansible_requirements, is_unresolved
 from stressor.model import Inventory
 from stressor.playbooks import INVENTORY_PROGRAM, TEMPLATE_PROGRAM, ProgramOutput, find_ansible
 
@@ -31,6 +31,7 @@ ANSIBLE_DEADLINE_S = 60.0
 """Timeout for one call. 0.5 to 2 s is typical, but inventory plugins may call a cloud API."""
 
 ANSIBLE_INSTALL_COMMAND = "pip install 'stressor[ansible]'"
+_ANSIBLE_REQUIRED = f"this requires Ansible, which is not installed: {ANSIBLE_INSTALL_COMMAND}"
 _HARMLESS_WARNINGS = (
     "Invalid characters were found in group names but not replaced",
     "Found variable using reserved name",
@@ -56,7 +57,9 @@ def read_inventory(path: Path, run_ansible: AnsibleRunner | None, working_folder
     `working_folder` (default: the current directory).
     """
     outline, groups, is_plain = _read_sources(path, run_ansible, working_folder)
-    misspellings = [_omit_default_path(path, error) for error in find_misspellings(outline)]
+    misspellings = [
+        replace(error, path="") if error.path == str(path) else error for error in find_misspellings(outline)
+    ]
     if not is_plain:
         # Ansible reports no lines, and would repeat each of these for every host.
         raise_if_errors(str(path), misspellings)
@@ -87,13 +90,6 @@ def _read_sources(
         raise_if_errors(str(path), (FileError(r.line, f"{r.message}: {_ANSIBLE_REQUIRED}") for r in reasons))
         raise AssertionError("unreachable: every reason is raised as an error")
     return outline, read_groups_with_ansible(path, run_ansible), False
-
-
-def _omit_default_path(path: Path, error: FileError) -> FileError:
-    return replace(error, path="") if error.path == str(path) else error
-
-
-_ANSIBLE_REQUIRED = f"this requires Ansible, which is not installed: {ANSIBLE_INSTALL_COMMAND}"
 
 
 def read_groups_with_ansible(path: Path, run_ansible: AnsibleRunner) -> InventoryGroups:
@@ -238,11 +234,7 @@ def _parse_stderr(stderr: bytes) -> tuple[str, ...]:
     text = stderr.decode("utf-8", "replace")
     starts = [match.start() for match in _MESSAGE_START.finditer(text)]
     parts = (text[a:b] for a, b in zip(starts, [*starts[1:], len(text)], strict=False))
-    return tuple(" ".join(_EXCERPT.sub(_shorten_excerpt, part).split()) for part in parts)
-
-
-def _shorten_excerpt(match: re.Match[str]) -> str:
-    return f"({match[0].splitlines()[0]})"
+    return tuple(" ".join(_EXCERPT.sub(lambda match: f"({match[0].splitlines()[0]})", part).split()) for part in parts)
 
 
 def _find_significant_warnings(stderr: bytes) -> tuple[str, ...]:
@@ -254,32 +246,29 @@ def _find_significant_warnings(stderr: bytes) -> tuple[str, ...]:
 def _parse_listing(path: str, listing: object) -> InventoryGroups:
     """Convert the output of `ansible-inventory --list`. Raises ConfigError for an unexpected structure."""
     try:
-        return _ListingParser().parse_groups(listing)
+        return _parse_listing_groups(listing)
     except (TypeError, KeyError) as error:
         message = f"{path}: unexpected output from {INVENTORY_PROGRAM}: {error}"
         raise ConfigError((message,)) from error
 
 
-@dataclass(frozen=True, slots=True)
-class _ListingParser:
-    """Parses a listing: groups by name, each with `hosts` and `children`, and `_meta`."""
-
-    def parse_groups(self, listing: object) -> InventoryGroups:
-        bodies = _require_mapping(listing, "the output")
-        hostvars = _require_mapping(_require_mapping(bodies["_meta"], "_meta")["hostvars"], "hostvars")
-        groups = InventoryGroups(top_line=0)
-        for name in sorted((n for n in bodies if n != "_meta"), key=lambda n: (n != "all", n)):
-            body = _require_mapping(bodies[name], f"group {name}")
-            groups.group_lines[name] = 0
-            groups.groups[name] = InventoryGroup(
-                name, hosts=_require_name_list(body, "hosts"), children=_require_name_list(body, "children")
-            )
-        for host in (*(h for g in groups.groups.values() for h in g.hosts), *hostvars):
-            groups.host_lines.setdefault(host, 0)
-        for host in groups.host_lines:
-            host_vars = _require_mapping(hostvars.get(host, {}), f"variables of {host}")
-            groups.host_vars[host] = {name: InventoryVariable(_unwrap_value(v), 0) for name, v in host_vars.items()}
-        return groups
+def _parse_listing_groups(listing: object) -> InventoryGroups:
+    """A listing has groups by name, each with `hosts` and `children`, and `_meta`."""
+    bodies = _require_mapping(listing, "the output")
+    hostvars = _require_mapping(_require_mapping(bodies["_meta"], "_meta")["hostvars"], "hostvars")
+    groups = InventoryGroups(top_line=0)
+    for name in sorted((n for n in bodies if n != "_meta"), key=lambda n: (n != "all", n)):
+        body = _require_mapping(bodies[name], f"group {name}")
+        groups.group_lines[name] = 0
+        groups.groups[name] = InventoryGroup(
+            name, hosts=_require_name_list(body, "hosts"), children=_require_name_list(body, "children")
+        )
+    for host in (*(h for g in groups.groups.values() for h in g.hosts), *hostvars):
+        groups.host_lines.setdefault(host, 0)
+    for host in groups.host_lines:
+        host_vars = _require_mapping(hostvars.get(host, {}), f"variables of {host}")
+        groups.host_vars[host] = {name: InventoryVariable(_unwrap_value(v), 0) for name, v in host_vars.items()}
+    return groups
 
 
 def _unwrap_value(value: object) -> object:

@@ -39,7 +39,7 @@ _WRAPPERS = ("all", "vars", "stressor")
 @dataclass(frozen=True, slots=True)
 class Assignment:
     """A variable as written. `value` is None unless it is a scalar without a tag. `owner` is the
-    group or host. `nested`: it stands in a mapping that Ansible takes for one variable's value."""
+    group or host. `nested`: it is inside a mapping that Ansible reads as one variable's value."""
 
     name: str
     value: str | None
@@ -99,7 +99,7 @@ def outline_inventory(path: Path, folders: tuple[Path, ...]) -> InventoryOutline
 
 
 def compose_yaml(text: str) -> yaml.Node | None:
-    """The node tree of text that passed `check_yaml`; None if it is empty or not YAML."""
+    """Return the node tree of text that passed `check_yaml`; None if it is empty or not YAML."""
     # Garbage collection would take two thirds of the time for a large file, and free nothing.
     was_enabled = gc.isenabled()
     gc.disable()
@@ -115,7 +115,7 @@ def compose_yaml(text: str) -> yaml.Node | None:
 
 
 def count_hosts(pattern: str) -> int:
-    """How many names Ansible makes of a pattern such as `rack[a:c]-node[01:40:2]`. Counting
+    """Count the names that Ansible expands from a pattern such as `rack[a:c]-node[01:40:2]`. Counting
     stops above MAX_HOSTS."""
     count = 1
     for match in _RANGE.finditer(pattern):
@@ -186,7 +186,7 @@ def _outline_file(outline: InventoryOutline, file: InventoryFile, root: yaml.Nod
 
 
 def _list_pairs(node: yaml.Node | None) -> Iterator[tuple[yaml.Node, yaml.Node]]:
-    """The entries of a mapping, with merge keys resolved."""
+    """Yield the entries of a mapping, with merge keys resolved."""
     for key, value in node.value if isinstance(node, yaml.MappingNode) else ():
         if key.value == "<<":
             for merged in value.value if isinstance(value, yaml.SequenceNode) else (value,):
@@ -196,7 +196,7 @@ def _list_pairs(node: yaml.Node | None) -> Iterator[tuple[yaml.Node, yaml.Node]]
 
 
 def _list_names(node: yaml.Node) -> Iterator[tuple[yaml.Node, yaml.Node | None]]:
-    """The entries of `hosts` or `children`, where Ansible also accepts a single name."""
+    """Yield the entries of `hosts` or `children`, where Ansible also accepts a single name."""
     if isinstance(node, yaml.ScalarNode) and node.tag.endswith(":str"):
         yield node, None
     yield from _list_pairs(node)

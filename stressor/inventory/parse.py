@@ -47,6 +47,10 @@ class InventoryGroups:
     errors: list[FileError] = field(default_factory=list)
     top_line: int = 1
 
+    @property
+    def global_vars(self) -> Mapping[str, InventoryVariable]:
+        return self.groups["all"].vars if "all" in self.groups else {}
+
     def list_members(self, name: str) -> frozenset[str]:
         """Return the hosts of a group and its descendants; empty for an unknown group."""
         names = _find_reachable(lambda n: self.groups[n].children if n in self.groups else (), (name,))
@@ -65,7 +69,7 @@ class InventoryGroups:
         return merged
 
     def find_cycle(self) -> str | None:
-        """A group that is its own descendant, if there is one."""
+        """Return a group that is its own descendant, if there is one."""
         try:
             TopologicalSorter({g.name: g.children for g in self.groups.values()}).prepare()
         except CycleError as error:
@@ -74,11 +78,11 @@ class InventoryGroups:
         return None
 
     def measure_depth(self) -> int:
-        """The length of the longest chain of child groups. There must be no cycle."""
+        """Return the length of the longest chain of child groups. There must be no cycle."""
         return max(_measure_depths(self._index_parents()).values(), default=0)
 
     def _index_parents(self) -> dict[str, list[str]]:
-        """Without `all`, which is above every group."""
+        """Return each group's parents, without `all`, which is above every group."""
         parents: dict[str, list[str]] = {name: [] for name in self.groups}
         for group in self.groups.values():
             for child in group.children if group.name != "all" else ():
@@ -97,11 +101,10 @@ def has_port(name: str) -> bool:
 
 
 def describe_unsafe_name(name: str) -> str | None:
-    """Why a host must not have this name, or None."""
+    """Return why a host must not have this name, or None."""
     if name.lstrip().startswith(("=", "+", "-", "@")):
-        return (
-            f"begins with `{name.lstrip()[0]}`, which spreadsheets read as a formula: begin it with a letter or a digit"
-        )
+        first = name.lstrip()[0]
+        return f"begins with `{first}`, which spreadsheets read as a formula: begin it with a letter or a digit"
     return None
 
 

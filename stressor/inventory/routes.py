@@ -1,4 +1,4 @@
-"""Fallback routes and jump hosts.
+"""Parse the structured host variables: fallback routes, jump hosts, fence commands and Ceph pools.
 
 `stressor_routes` is a list of mappings; `stressor_jumps` also accepts `USER@IP:PORT`. Omitted fields are inherited from
 the host, except the host key. A plain ProxyJump in `ansible_ssh_common_args` or `ansible_ssh_extra_args` is supported;

@@ -22,9 +22,10 @@ from stressor.config.values import (
 )
 from stressor.config.yaml_loader import FileError, did_you_mean, raise_if_errors, read_yaml
 from stressor.inventory import routes
+from stressor.inventory.files import VARS_FOLDERS
 from stressor.inventory.parse import InventoryGroups, InventoryVariable, describe_unsafe_name, read_groups
 from stressor.inventory.routes import ALL_HOST_VARIABLES, CephPools
-from stressor.inventory.variables import describe_misspelling
+from stressor.inventory.variables import KNOWN_VARIABLES, describe_misspelling
 from stressor.model import Host, Inventory, Role, Route, Transport
 
 ROLES: Mapping[str, Role] = {
@@ -37,8 +38,6 @@ ROLES: Mapping[str, Role] = {
 
 _SPELL_CHECKED_GROUPS = tuple(name for name in ROLES if name != "etcd")
 """Groups such as `etcd1` or `etcds` are common, and are not misspellings of `etcd`."""
-_PARSED_VARIABLES = (*ALL_HOST_VARIABLES, *CLUSTER_VARIABLES)
-_VARS_DIRS = ("group_vars", "host_vars")
 
 
 def load_inventory(path: Path) -> Inventory:
@@ -84,7 +83,7 @@ class _InventoryBuilder:
     groups: InventoryGroups
 
     def parse_cluster_variables(self, errors: list[FileError]) -> dict[str, object]:
-        global_vars = self.groups.groups["all"].vars if "all" in self.groups.groups else {}
+        global_vars = self.groups.global_vars
         parsed = dict(_parse_variables(global_vars, CLUSTER_VARIABLES, errors))
         if "stressor_cluster" not in global_vars:
             line = self.groups.group_lines.get("all", self.groups.top_line)
@@ -202,7 +201,7 @@ def _parse_variables(
 def _find_unsupported_variables(variables: Mapping[str, InventoryVariable]) -> Iterator[FileError]:
     """Yield errors for unsupported connection variables and for misspelled names."""
     for name, variable in variables.items():
-        if name in _PARSED_VARIABLES:
+        if name in KNOWN_VARIABLES:
             continue
         if name in UNSUPPORTED_VARIABLES:
             yield FileError(variable.line, f"`{name}` {UNSUPPORTED_VARIABLES[name]}")
@@ -253,7 +252,7 @@ def _validate_hosts(
             message = f"host `{host.name}` has `stressor_etcd_none` and {conflict}: keep one"
             yield FileError(groups.host_lines[host.name], message)
     if any(Role.BYSTANDER in h.roles for h in hosts) and "stressor_bystanders_none" in cluster:
-        line = groups.groups["all"].vars["stressor_bystanders_none"].line
+        line = groups.global_vars["stressor_bystanders_none"].line
         yield FileError(line, "`stressor_bystanders_none` is set, but bystanders are listed: keep one")
     yield from _find_duplicate_addresses(groups, hosts)
 
@@ -273,7 +272,7 @@ def find_unread_variables(path: Path) -> Iterator[FileError]:
 
     Ansible reads those directories; the plain YAML loader does not.
     """
-    for folder in _VARS_DIRS:
+    for folder in VARS_FOLDERS:
         for file in sorted((path.parent / folder).rglob("*")):
             needed = _find_needed_variable(file) if file.is_file() else None
             if needed is not None:
@@ -287,7 +286,7 @@ def _find_needed_variable(file: Path) -> str | None:
     except OSError:
         return None
     names = {line.split(":", 1)[0].strip() for line in lines}
-    return next((name for name in (*_PARSED_VARIABLES, *UNSUPPORTED_VARIABLES) if name in names), None)
+    return next((name for name in (*KNOWN_VARIABLES, *UNSUPPORTED_VARIABLES) if name in names), None)
 
 
 def _to_optional_str(value: object) -> str | None:

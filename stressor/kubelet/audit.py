@@ -73,6 +73,8 @@ def _format_yaml_map(values: Mapping[str, str]) -> str:
     return "{" + ", ".join(f"{key}: {value}" for key, value in values.items()) + "}"
 
 
+# The audit.
+
 UPSTREAM_EVICTION_HARD: Mapping[str, str] = MappingProxyType(
     {
         "memory.available": "100Mi",
@@ -95,13 +97,13 @@ SUGGESTED_RESERVATION = "1Gi"
 
 
 class SettingSeverity(StrEnum):
-    """SERIOUS: running out of memory causes an outage. NOTE: unusual but harmless, or a deliberate choice."""
+    """Most severe first. SERIOUS: running out of memory causes an outage. NOTE: unusual but harmless, or deliberate."""
 
-    GOOD = "good"
-    NOTE = "note"
-    MINOR = "minor"
     SERIOUS = "serious"
     UNKNOWN = "unknown"
+    MINOR = "minor"
+    NOTE = "note"
+    GOOD = "good"
 
 
 @dataclass(frozen=True, slots=True)
@@ -141,13 +143,7 @@ class NodeConfig:
 
 def audit_node_config(config: NodeConfig) -> tuple[SettingFinding, ...]:
     """Evaluate every setting, most severe first."""
-    order = (
-        SettingSeverity.SERIOUS,
-        SettingSeverity.UNKNOWN,
-        SettingSeverity.MINOR,
-        SettingSeverity.NOTE,
-        SettingSeverity.GOOD,
-    )
+    order = list(SettingSeverity)
     findings = (*_audit_kubelet(config), *_audit_swap(config), *_audit_sysctls(config))
     return tuple(sorted(findings, key=lambda finding: order.index(finding.severity)))
 
@@ -186,7 +182,7 @@ def _audit_eviction(config: NodeConfig, kubelet: KubeletConfig, hard: Mapping[st
         )
     reason = f"no {', '.join(missing)}: no pods are evicted when a disk fills up"
     if is_too_low:
-        reason = f"{MEMORY_SIGNAL} {hard[MEMORY_SIGNAL]} is below the upstream default of {UPSTREAM_EVICTION_HARD[MEMORY_SIGNAL]}"
+        reason = f"{MEMORY_SIGNAL} {hard[MEMORY_SIGNAL]} is below the upstream default of {wanted[MEMORY_SIGNAL]}"
     return SettingFinding(SettingSeverity.MINOR, "evictionHard", reason, fix)
 
 
@@ -297,13 +293,6 @@ def _audit_sysctls(config: NodeConfig) -> Iterator[SettingFinding]:
 # defaults.
 
 NODE_CONFIG_CHECK = "node-config"
-_LEVEL_BY_SEVERITY = {
-    SettingSeverity.GOOD: CheckLevel.PASS,
-    SettingSeverity.NOTE: CheckLevel.PASS,
-    SettingSeverity.MINOR: CheckLevel.WARN,
-    SettingSeverity.SERIOUS: CheckLevel.WARN,
-    SettingSeverity.UNKNOWN: CheckLevel.WARN,
-}
 
 
 def check_node_config(host: str, config: NodeConfig, live: KubeletConfig | None = None) -> tuple[CheckFinding, ...]:
@@ -321,6 +310,6 @@ def _to_check_finding(host: str, finding: SettingFinding) -> CheckFinding:
         return make_unknown_finding(
             NODE_CONFIG_CHECK, host, CheckLevel.WARN, finding.reason, finding.fix, code=f"{slug}-unknown"
         )
-    level = _LEVEL_BY_SEVERITY[finding.severity]
+    level = CheckLevel.PASS if finding.severity in (SettingSeverity.GOOD, SettingSeverity.NOTE) else CheckLevel.WARN
     code = f"{slug}-unsafe" if level is CheckLevel.WARN else ""
     return CheckFinding(NODE_CONFIG_CHECK, host, level, f"{finding.setting}: {finding.reason}", finding.fix, code=code)

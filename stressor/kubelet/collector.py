@@ -35,11 +35,9 @@ class NodeConfigCheck:
 
     def build_command(self, host: Host) -> tuple[str, ...]:
         """Return the command to run on the host."""
-        return (
-            parse.build_node_config_command()
-            if self.record is None
-            else parse.build_node_config_command(config_snapshot.SETTINGS_SCRIPT, *config_snapshot.SETTINGS_FILES)
-        )
+        if self.record is None:
+            return parse.build_node_config_command()
+        return parse.build_node_config_command(config_snapshot.SETTINGS_SCRIPT, *config_snapshot.SETTINGS_FILES)
 
     def evaluate_reading(self, reading: HostReading) -> tuple[CheckFinding, ...]:
         """Record and audit the settings in the command's output."""

@@ -3,6 +3,7 @@
 import shlex
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import closing
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import Literal, TypeVar
@@ -12,7 +13,7 @@ from stressor.common.supervisor import build_supervised_argv
 from stressor.model import Host, Inventory
 from stressor.ssh.base import Completed, Remote
 from stressor.ssh.process import run_child
-from stressor.storage import parse as storage_parse
+from stressor.storage import parse
 from stressor.storage.isolation import (
     BackingDisk,
     CephState,
@@ -26,6 +27,7 @@ from stressor.storage.mounts import build_mounts_command, parse_mounts
 from stressor.storage.parse import CinderVolume, CsiVolume, NovaServer, RbdPool
 
 READ_DEADLINE_S = 15.0
+T = TypeVar("T")
 _Records = list[tuple[str, Mount | None]]
 
 
@@ -81,11 +83,8 @@ def _query_hosts(
     def query(location: StorageLocation) -> _Records | None:
         if location.host not in hosts_by_name:
             return None
-        remote = connect(hosts_by_name[location.host])
-        try:
+        with closing(connect(hosts_by_name[location.host])) as remote:
             outcome = remote.run(build_mounts_command(kind, location.path), deadline_s=READ_DEADLINE_S)
-        finally:
-            remote.close()
         if not isinstance(outcome, Completed) or outcome.returncode != 0:
             return None
         return parse_mounts(outcome.stdout.decode("utf-8", "replace"))
@@ -98,14 +97,12 @@ def _query_hosts(
 # The clients run as local child processes, without a shell, and are killed at the deadline. They read their own
 # configuration and secrets. Their stderr is discarded, because it may quote a configuration line.
 
-Parsed = TypeVar("Parsed")
-
 
 class StorageQueryError(Exception):
     """A storage client returned no usable answer."""
 
 
-def run_client_query(argv: Sequence[str], parse: Callable[[str], Parsed | None], deadline: Deadline) -> Parsed:
+def run_client_query(argv: Sequence[str], parse_output: Callable[[str], T | None], deadline: Deadline) -> T:
     """Run a client and parse its output. Raise StorageQueryError if it is missing, fails, times out or prints something
     unexpected."""
     program = argv[0]
@@ -119,7 +116,7 @@ def run_client_query(argv: Sequence[str], parse: Callable[[str], Parsed | None],
         raise StorageQueryError(
             f"`{program}` exited with status {process.returncode}; to see why, run: {shlex.join(argv)}"
         )
-    parsed = parse(process.stdout.decode("utf-8", "replace"))
+    parsed = parse_output(process.stdout.decode("utf-8", "replace"))
     if parsed is None:
         raise StorageQueryError(f"truncated or unexpected output from: {shlex.join(argv)}")
     return parsed
@@ -132,7 +129,6 @@ CEPH_CONNECT_TIMEOUT_S = 10
 MAX_CLONE_DEPTH = 16
 """Cinder limits a chain of clones to five (rbd_max_clone_depth)."""
 CEPH_CONCURRENCY = 3
-T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -147,12 +143,12 @@ class CephClient:
     def read_cluster(self) -> CephState:
         """Query pools, rules and OSDs. A failed query does not discard the other answers."""
         with ThreadPoolExecutor(CEPH_CONCURRENCY, thread_name_prefix="ceph") as pool:
-            fsid = pool.submit(self._query_ceph, storage_parse.parse_fsid, "fsid")
-            pools = pool.submit(self._query_ceph, storage_parse.parse_pools, "osd", "pool", "ls", "detail")
-            placements = pool.submit(self._query_ceph, storage_parse.parse_placements, "pg", "dump", "pgs_brief")
-            rules = pool.submit(self._query_ceph, storage_parse.parse_crush_rules, "osd", "crush", "rule", "dump")
-            tree = pool.submit(self._query_ceph, storage_parse.parse_osd_tree, "osd", "tree")
-            osds = pool.submit(self._query_ceph, storage_parse.parse_osd_metadata, "osd", "metadata")
+            fsid = pool.submit(self._query_ceph, parse.parse_fsid, "fsid")
+            pools = pool.submit(self._query_ceph, parse.parse_pools, "osd", "pool", "ls", "detail")
+            placements = pool.submit(self._query_ceph, parse.parse_placements, "pg", "dump", "pgs_brief")
+            rules = pool.submit(self._query_ceph, parse.parse_crush_rules, "osd", "crush", "rule", "dump")
+            tree = pool.submit(self._query_ceph, parse.parse_osd_tree, "osd", "tree")
+            osds = pool.submit(self._query_ceph, parse.parse_osd_metadata, "osd", "metadata")
         errors = dict[str, str]()
 
         def get_result(name: str, query: Future[T], empty: T) -> T:
@@ -195,7 +191,7 @@ class CephClient:
         """Return where an image would be that is created in `pool`, with `data_pool` if not empty.
         Otherwise a setting of the pool or of any client may assign a data pool."""
         try:
-            cluster = self._query_ceph(storage_parse.parse_cluster_defaults, "config", "dump")
+            cluster = self._query_ceph(parse.parse_cluster_defaults, "config", "dump")
             local = self._read_pool_defaults(pool)
         except StorageQueryError as error:
             return StorageBacking((BackingDisk(data_pool or pool),), frozenset({pool}), str(error), True)
@@ -209,21 +205,21 @@ class CephClient:
         pools = defaults | cluster.journal_pools | local.journal_pools | {pool}
         return StorageBacking(tuple(BackingDisk(choice) for choice in sorted(choices)), pools - choices)
 
-    def _read_pool_defaults(self, pool: str) -> storage_parse.ImageDefaults:
+    def _read_pool_defaults(self, pool: str) -> parse.ImageDefaults:
         if pool.startswith("-"):
             raise StorageQueryError(f"`rbd` would parse the pool name {pool} as an option")
         argv = ("rbd", *self._build_auth_args(), "config", "pool", "list", "--format=json", pool)
-        return run_client_query(argv, storage_parse.parse_pool_defaults, self.deadline)
+        return run_client_query(argv, parse.parse_pool_defaults, self.deadline)
 
-    def _read_image(self, pool: str, name: str, namespace: str) -> storage_parse.RbdImage:
+    def _read_image(self, pool: str, name: str, namespace: str) -> parse.RbdImage:
         scope = (f"--namespace={namespace}",) if namespace else ()
         spec = (f"--pool={pool}", *scope, f"--image={name}", "--format=json")
         argv = ("rbd", *self._build_auth_args(), "info", *spec)
-        return run_client_query(argv, partial(storage_parse.parse_image_info, pool=pool), self.deadline)
+        return run_client_query(argv, partial(parse.parse_image_info, pool=pool), self.deadline)
 
-    def _query_ceph(self, parse: Callable[[str], T | None], *args: str) -> T:
+    def _query_ceph(self, parse_output: Callable[[str], T | None], *args: str) -> T:
         argv = ("ceph", *self._build_auth_args(), f"--connect-timeout={CEPH_CONNECT_TIMEOUT_S}", "--format=json", *args)
-        return run_client_query(argv, parse, self.deadline)
+        return run_client_query(argv, parse_output, self.deadline)
 
     def _build_auth_args(self) -> tuple[str, ...]:
         return (f"--conf={self.conf}", *(() if self.user is None else (f"--id={self.user}",)))
@@ -244,15 +240,13 @@ class OpenStackClient:
 
     def get_server(self, server_id: str) -> NovaServer:
         """Query Nova for a server."""
-        args = (f"--os-compute-api-version={storage_parse.NOVA_API_VERSION}", "server", "show", "-f", "json", server_id)
-        return run_client_query(
-            self._build_command(*args), partial(storage_parse.parse_server, cloud=self.name), self.deadline
-        )
+        args = (f"--os-compute-api-version={parse.NOVA_API_VERSION}", "server", "show", "-f", "json", server_id)
+        return run_client_query(self._build_command(*args), partial(parse.parse_server, cloud=self.name), self.deadline)
 
     def get_volume(self, volume_id: str) -> CinderVolume:
         """Query Cinder for a volume."""
         args = ("volume", "show", "-f", "json", volume_id)
-        return run_client_query(self._build_command(*args), storage_parse.parse_volume, self.deadline)
+        return run_client_query(self._build_command(*args), parse.parse_volume, self.deadline)
 
     def list_backend_pools(self) -> Mapping[str, RbdPool | None]:
         """Return Cinder's backend pools. This needs the admin role."""
@@ -272,12 +266,12 @@ def query_servers(hosts: Iterable[Host], deadline: Deadline) -> Mapping[str, Nov
 
 
 def _parse_backend_pools(text: str) -> Mapping[str, RbdPool | None] | None:
-    if storage_parse.is_from_old_client(text):
+    if parse.is_from_old_client(text):
         raise StorageQueryError(
             "`openstack volume backend pool list --long` printed no Capabilities column: install"
-            f" python-openstackclient {storage_parse.MIN_CLIENT_VERSION} or newer"
+            f" python-openstackclient {parse.MIN_CLIENT_VERSION} or newer"
         )
-    return storage_parse.parse_rbd_backends(text)
+    return parse.parse_rbd_backends(text)
 
 
 def _query_server(host: Host, deadline: Deadline) -> NovaServer | str:
@@ -334,25 +328,25 @@ class _CephCluster:
 
     def resolve_cinder_volume(self, volume: CinderVolume, backends: _Backends) -> StorageBacking:
         if isinstance(backends, str):
-            return _record_failure(backends)
+            return _build_failed(backends)
         if volume.backend not in backends:
-            return _record_failure(f"Cinder did not report where backend {volume.backend} is")
+            return _build_failed(f"Cinder did not report where backend {volume.backend} is")
         location = backends[volume.backend]
         if location is None:
-            return _record_gap(f"Cinder backend {volume.backend} is not Ceph")
+            return _build_unlocated(f"Cinder backend {volume.backend} is not Ceph")
         if "fsid" in self.state.errors:
-            return _record_failure(self.state.errors["fsid"])
+            return _build_failed(self.state.errors["fsid"])
         if location.fsid != self.state.fsid:
-            return _record_gap(f"Cinder backend {volume.backend} is in another Ceph cluster")
+            return _build_unlocated(f"Cinder backend {volume.backend} is in another Ceph cluster")
         return self.client.resolve_image(location.pool, volume.image)
 
     def _resolve_csi_volume(self, volume: CsiVolume | None) -> StorageBacking:
         if volume is None:
-            return _record_gap("the class or one of its volumes is not Ceph RBD, or names no pool")
+            return _build_unlocated("the class or one of its volumes is not Ceph RBD, or names no pool")
         if volume.cluster_id not in (self.csi_id, self.state.fsid):
             if "fsid" in self.state.errors:
-                return _record_failure(self.state.errors["fsid"])
-            return _record_gap(
+                return _build_failed(self.state.errors["fsid"])
+            return _build_unlocated(
                 f"clusterID {volume.cluster_id} is not the fsid {self.state.fsid}: if it is the"
                 " same cluster, set stressor_ceph_cluster_id"
             )
@@ -377,7 +371,7 @@ def _resolve_hosts(
         if server is None:
             return declared
         if isinstance(server, str):
-            return _fill_disks(_record_failure(server), declared)
+            return _fill_disks(_build_failed(server), declared)
         cloud = OpenStackClient(host.openstack_cloud or "", deadline)
         parts = [
             _resolve_volume(volume_id, cloud, cluster, backends.get(cloud.name, {}), declared)
@@ -405,15 +399,15 @@ def _resolve_volume(
     try:
         volume = cloud.get_volume(volume_id)
     except StorageQueryError as error:
-        return _fill_disks(_record_failure(str(error)), declared)
+        return _fill_disks(_build_failed(str(error)), declared)
     if not volume.backend:
         reason = (
             f"Cinder shows a volume's backend only to an administrator of {cloud.name}: use such"
             " an account, or remove stressor_openstack_server"
         )
-        return _fill_disks(_record_failure(reason), declared)
+        return _fill_disks(_build_failed(reason), declared)
     if cluster is None:
-        backing = _fill_disks(_record_gap("stressor_ceph_conf is not set"), declared)
+        backing = _fill_disks(_build_unlocated("stressor_ceph_conf is not set"), declared)
     else:
         backing = cluster.resolve_cinder_volume(volume, backends)
         backing = _fill_disks(backing, declared) if backing.query_failed else backing
@@ -424,21 +418,21 @@ def _resolve_local_disks(server: NovaServer, declared: StorageBacking) -> Storag
     """Return the disks that Nova itself provides. Only the inventory can name their pools."""
     if server.has_local_disks is None:
         reason = "Nova did not report whether the server has ephemeral or swap disks"
-        return _fill_disks(_record_failure(reason), declared)
+        return _fill_disks(_build_failed(reason), declared)
     if not server.hypervisors:
-        return _fill_disks(_record_failure("Nova did not report the server's hypervisor"), declared)
-    unnamed = _record_gap("Nova does not report the pools of its local disks: set stressor_ceph_pools")
+        return _fill_disks(_build_failed("Nova did not report the server's hypervisor"), declared)
+    unnamed = _build_unlocated("Nova does not report the pools of its local disks: set stressor_ceph_pools")
     scope, hypervisor = min(server.hypervisors.items())
     store = f"Nova's disks on hypervisor {hypervisor} ({scope})"
     return _set_store(declared if declared.disks else unnamed, store)
 
 
-def _record_gap(reason: str) -> StorageBacking:
+def _build_unlocated(reason: str) -> StorageBacking:
     """Return a disk that the answers do not locate."""
     return StorageBacking((BackingDisk(),), gap=reason)
 
 
-def _record_failure(error: str) -> StorageBacking:
+def _build_failed(error: str) -> StorageBacking:
     return StorageBacking((BackingDisk(),), gap=error, query_failed=True)
 
 

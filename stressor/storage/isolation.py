@@ -5,6 +5,9 @@ Only the storage system or a written reason overrides UNKNOWN, and only a dispos
 etcd that is shared or unknown forbids the load.
 
 A written reason does not cover a failed query, because the missing answer could be SHARED (I11).
+
+The comparison has three levels, in the order of this file: mounts, Ceph pools, and the disks behind a host or a
+StorageClass.
 """
 
 from collections.abc import Iterable, Iterator, Mapping

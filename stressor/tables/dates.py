@@ -1,4 +1,4 @@
-"""One date as text, with an optional time of day and zone."""
+"""Parse one date, with an optional time of day and zone."""
 
 import calendar
 import re

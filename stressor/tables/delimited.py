@@ -1,4 +1,4 @@
-"""CSV with commas, semicolons or tabs, and the extra rows that spreadsheets put around it."""
+"""Parse CSV with commas, semicolons or tabs, skipping the extra rows that spreadsheets put around it."""
 
 import csv
 import re

@@ -1,4 +1,4 @@
-"""Escapes text in a CSV cell that a spreadsheet would evaluate, or a reader take for a comment."""
+"""Escape text in a CSV cell that a spreadsheet would evaluate, or a reader take for a comment."""
 
 _SPECIAL = ("=", "+", "-", "@", "#", "'")
 """The apostrophe is escaped too, so that different names stay different."""

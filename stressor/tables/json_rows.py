@@ -1,4 +1,4 @@
-"""Tables in JSON: one object per line, an array of objects, or Orion's output."""
+"""Parse tables in JSON: one object per line, an array of objects, or Orion's output."""
 
 import json
 import re

@@ -1,4 +1,4 @@
-"""The roles of the columns in a history of runs: time, run, metrics and labels.
+"""Detect the roles of the columns in a history of runs: time, run, metrics and labels.
 
 The long form has one row per run and metric. The wide form has one row per run and one column per
 metric.

@@ -1,4 +1,4 @@
-"""Numbers with a decimal point or a decimal comma, with or without thousands separators."""
+"""Parse numbers with a decimal point or a decimal comma, with or without thousands separators."""
 
 import re
 from collections.abc import Mapping, Sequence

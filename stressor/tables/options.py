@@ -1,4 +1,4 @@
-"""Reads the FILE argument of the commands that take a table, and declares their shared option."""
+"""Read the FILE argument of the commands that take a table, and declare their shared option."""
 
 import codecs
 import sys

@@ -1,4 +1,4 @@
-"""The entry point of the table reader: detects the format of a text and parses it."""
+"""Detect the format of a table and parse it."""
 
 import re
 from collections.abc import Sequence

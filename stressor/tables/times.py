@@ -1,4 +1,4 @@
-"""A column of times. Its format is chosen once, from all of its cells."""
+"""Parse a column of times. Its format is chosen once, from all of its cells."""
 
 import re
 from collections.abc import Mapping, Sequence

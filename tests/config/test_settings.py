@@ -4,8 +4,8 @@ import os
 from pathlib import Path
 
 import pytest
-from stressor.log import LogLevel
 
+from stressor.common.log import LogLevel
 from stressor.config.settings import (
     SETTING_KEYS,
     ConfigLayer,

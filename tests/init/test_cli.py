@@ -10,8 +10,8 @@ from typing import Any
 import pytest
 
 from stressor.errors import ConfigError, KubeError
-from stressor.init.cli import GeneratedFiles, generate_files
 from stressor.init.discovery import InitOptions, read_host_source
+from stressor.init.service import GeneratedFiles, generate_files
 from stressor.inventory.schema import load_inventory
 from stressor.kube.model import Kube, KubeLogin
 from stressor.lab import inventory as lab_inventory

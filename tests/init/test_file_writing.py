@@ -9,8 +9,8 @@ import pytest
 
 from stressor.config.yaml_loader import parse_yaml
 from stressor.errors import ConfigError
-from stressor.init.cli import generate_files, require_no_existing_files, write_new_files
 from stressor.init.discovery import InitOptions
+from stressor.init.service import generate_files, require_no_existing_files, write_new_files
 from stressor.inventory.schema import load_inventory
 from stressor.playbooks import find_ansible
 from tests.contract.kube.conftest import serve

@@ -12,8 +12,9 @@ from stressor.config.values import INLINE_COMMENT
 from stressor.config.yaml_loader import parse_yaml
 from stressor.errors import ConfigError
 from stressor.etcd.model import Distro
+from stressor.init.distros import detect_distro_from_versions
 from stressor.init.hosts import validate_host_name
-from stressor.init.matching import DraftHost, derive_cluster_name, detect_distro_from_versions, parse_as_variables
+from stressor.init.matching import DraftHost, derive_cluster_name, parse_as_variables
 from stressor.init.render import (
     InventoryDraft,
     format_yaml_value,

@@ -4,8 +4,8 @@ import sys
 
 import pytest
 
-from stressor.init.cli import generate_files
 from stressor.init.discovery import InitOptions
+from stressor.init.service import generate_files
 from stressor.inventory.schema import load_inventory
 from stressor.model import Route
 from stressor.playbooks import find_ansible

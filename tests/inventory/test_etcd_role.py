@@ -12,8 +12,9 @@ from stressor.controller.schedule import list_guarded_hosts
 from stressor.errors import ConfigError
 from stressor.etcd.model import Distro
 from stressor.etcd.recover import ansible
-from stressor.init.cli import generate_files
-from stressor.init.discovery import InitOptions, detect_distro
+from stressor.init.discovery import InitOptions
+from stressor.init.distros import detect_distro
+from stressor.init.service import generate_files
 from stressor.inventory.schema import load_inventory
 from stressor.kube.model import NodeFacts
 from stressor.model import Role

@@ -1,0 +1,119 @@
+"""Detect the Kubernetes distribution, and guess its etcd locations, which preflight verifies.
+
+Sources: kubeadm's etcd manifest (listen-metrics-urls, data-dir); RKE2 and k3s (pkg/etcd: metrics on loopback, 5 s
+election timeout); kubespray's etcd_defaults role; OpenShift's cluster-etcd-operator; the Talos documentation. etcd's
+default election timeout is 1 s.
+"""
+
+import re
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from types import MappingProxyType
+
+from stressor.common.metrics_url import DEFAULT_URL
+from stressor.etcd.model import Distro
+from stressor.kube.model import NodeFacts
+
+API_PORT = 6443
+"""The default kube-apiserver port of kubeadm, RKE2 and k3s."""
+
+_OPENSHIFT_IMAGES = ("Red Hat Enterprise Linux CoreOS", "CentOS Stream CoreOS")
+_OPENSHIFT_LABEL = "node.openshift.io/os_id"
+_UPSTREAM_VERSION = re.compile(r"v\d+\.\d+\.\d+")
+_RANCHER_VERSION = re.compile(r"v\d+\.\d+\.\d+\+(rke2r|k3s)\d+")
+
+
+@dataclass(frozen=True, slots=True)
+class EtcdDefaults:
+    """A distribution's default etcd settings.
+
+    `name` is the value of `--distro`. `caveat` says why the metrics URL does not work by default.
+    """
+
+    name: str
+    etcd_metrics_url: str
+    etcd_data_dir: str
+    election_timeout_s: float
+    caveat: str = ""
+
+
+ETCD_DEFAULTS: Mapping[Distro, EtcdDefaults] = MappingProxyType(
+    {
+        Distro.KUBEADM: EtcdDefaults("kubeadm", DEFAULT_URL, "/var/lib/etcd", 1.0),
+        Distro.RKE2: EtcdDefaults("rke2", DEFAULT_URL, "/var/lib/rancher/rke2/server/db/etcd", 5.0),
+        Distro.K3S: EtcdDefaults("k3s", DEFAULT_URL, "/var/lib/rancher/k3s/server/db/etcd", 5.0),
+        Distro.SYSTEMD: EtcdDefaults(
+            "kubespray",
+            DEFAULT_URL,
+            "/var/lib/etcd",
+            5.0,
+            "kubespray's etcd has no metrics port by default: set etcd_metrics_port: 2381 in "
+            "kubespray and apply it, which restarts etcd",
+        ),
+        Distro.OPENSHIFT: EtcdDefaults(
+            "openshift",
+            "https://127.0.0.1:9978/metrics",
+            "/var/lib/etcd",
+            1.0,
+            "OpenShift serves etcd's metrics only over TLS, which the gates cannot read: "
+            "`run` will be refused; `diagnose` does not need them",
+        ),
+        Distro.TALOS: EtcdDefaults(
+            "talos",
+            DEFAULT_URL,
+            "/var/lib/etcd",
+            1.0,
+            "Talos has no SSH: no command that logs in to a host works, including `run`",
+        ),
+    }
+)
+DISTROS_BY_NAME: Mapping[str, Distro] = MappingProxyType(
+    {layout.name: distro for distro, layout in ETCD_DEFAULTS.items()}
+)
+
+
+def detect_node_os(nodes: Iterable[NodeFacts]) -> tuple[Distro, str] | None:
+    """Return OpenShift or Talos with the evidence; their kubelet versions look like kubeadm's.
+
+    One node is enough: OpenShift's workers may run RHEL.
+    """
+    for node in nodes:
+        if node.os_image.startswith("Talos"):
+            return Distro.TALOS, f"node {node.name} runs {node.os_image}"
+        if node.os_image.startswith(_OPENSHIFT_IMAGES):
+            return Distro.OPENSHIFT, f"node {node.name} runs {node.os_image}"
+        if _OPENSHIFT_LABEL in node.labels:
+            return Distro.OPENSHIFT, f"node {node.name} has the label {_OPENSHIFT_LABEL}"
+    return None
+
+
+def detect_distro_from_versions(kubelet_versions: Iterable[str]) -> Distro | None:
+    """Detect RKE2 or k3s by version suffix, and kubeadm by its absence. None if mixed, missing or unknown."""
+    distros = {_classify_version(version) for version in kubelet_versions}
+    return distros.pop() if len(distros) == 1 else None
+
+
+def _classify_version(version: str) -> Distro | None:
+    if _UPSTREAM_VERSION.fullmatch(version):
+        return Distro.KUBEADM
+    match = _RANCHER_VERSION.fullmatch(version)
+    return {"rke2r": Distro.RKE2, "k3s": Distro.K3S}[match[1]] if match else None
+
+
+def detect_distro(
+    distro_option: str | None, nodes: Sequence[NodeFacts] | None, *, is_kubespray: bool = False
+) -> tuple[Distro | None, str]:
+    """Return the distribution, or None, and the evidence."""
+    if distro_option is not None:
+        return DISTROS_BY_NAME[distro_option], "--distro"
+    if by_os := detect_node_os(nodes or ()):
+        return by_os
+    distro = detect_distro_from_versions(node.kubelet_version for node in nodes or ())
+    if is_kubespray and (not nodes or distro is Distro.KUBEADM):
+        return DISTROS_BY_NAME["kubespray"], "the inventory has kubespray's groups"
+    if not nodes:
+        return None, "the distribution is unknown because no nodes were read"
+    versions = ", ".join(sorted({node.kubelet_version or "unknown" for node in nodes}))
+    if distro is None:
+        return None, f"the kubelet versions ({versions}) do not identify a distribution"
+    return distro, f"kubelet {versions}"
