@@ -2,7 +2,7 @@
 
 Settings come from the node's files or from the kubelet's /configz. Sources: kubelet 1.34 (cmd/kubelet/app/server.go,
 pkg/kubelet/eviction, pkg/kubelet/cm) and k3s, whose agent also starts RKE2's kubelet (pkg/daemons/agent).
-docs/running.md lists them by setting.
+docs/running.md lists the serious findings.
 """
 
 from collections.abc import Iterator, Mapping

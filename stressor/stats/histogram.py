@@ -12,7 +12,7 @@ from stressor.common.units import format_number
 
 P99_MIN_COUNT = 500
 """Below this, p99 rests on fewer than five observations, so p95 and the maximum are reported instead (measured with
-fio's fdatasyncs, docs/reference/signals.md)."""
+fio's fdatasyncs)."""
 
 
 @dataclass(frozen=True, slots=True)

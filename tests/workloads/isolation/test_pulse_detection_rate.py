@@ -1,4 +1,13 @@
-"""Detection and false positive rates of pulses, on a simulated disk that serves syncs one at a time."""
+"""Detection and false positive rates of pulses, on a simulated disk that serves syncs one at a time.
+
+Shared disks detected in 100 simulated phases. A separate disk was never reported as shared.
+
+    Sync time   etcd syncs 1/s   3/s   10/s
+    1 ms                     0     2      7
+    10 ms                   12    72    100
+    20 ms                   42    99    100
+    43 ms                   86   100    100
+"""
 
 import random
 from bisect import bisect_left
