@@ -8,18 +8,12 @@ from collections.abc import Iterator
 
 from tests.support.paths import ROOT
 
-_TUTORIAL = "e2e/test_tutorial.py::test_the_tutorial_is_what_happens"
 _DIST = "package/test_dist.py"
 _CHECKED = "playbooks/test_check_mode.py"
 _LOGIN = "e2e/test_manifests.py::test_a_login_may_do_what_it_needs_and_nothing_else"
 RUN_BY = {
     r"make demo|stressor demo$": "e2e/test_runbooks.py::test_demo_completes",
     r"stressor demo --simulated": ("run/watch/test_commands.py::test_simulated_demo_is_not_listed_as_a_real_run"),
-    r"make lab-up|stressor lab (up$|down)": ("lab/test_down.py::test_down_from_a_broken_lab_that_up_cleaned_first"),
-    r"stressor lab (profile|up --profile|break spindle)": (
-        "e2e/test_report_003.py::test_etcd_takes_less_than_the_least_and_gives_its_room_back"
-    ),
-    r"stressor lab heal": ("e2e/test_replace.py::test_member_with_a_damaged_log_is_replaced"),
     r"stressor profile collect .*--phase ": (
         "profiling/test_collect_cli.py::test_phase_collection_is_stored_only_if_the_load_outlasts_it"
     ),
@@ -42,12 +36,9 @@ RUN_BY = {
 """The test that runs each command, with different names and paths."""
 NOT_RUN = {
     r"make test": "it is what runs the tests",
-    r"export |cd |less ": "they only prepare a shell, or show a file",
-    r"\.venv/bin/pip wheel|python3 -m venv ~": f"{_TUTORIAL} does the same, with pinned versions",
     r"podman build": f"no engine runs where tests do: {_DIST} builds both files with buildah",
     r"sudo systemctl daemon-reload": "it would change the machine that the tests run on",
     r"kubectl -n monitoring port-forward": "the lab has no Prometheus inside of its cluster",
-    r"\(umask 077; oc whoami|oc -n openshift-": "it needs an OpenShift",
 }
 ELSEWHERE = re.compile("|".join(RUN_BY))
 """stressor commands that create a cluster or never exit."""
